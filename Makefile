@@ -34,6 +34,8 @@ DESTDIR ?=
 
 .PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-chaos test-faults test-rollout test-operators test-upgrade test-crash test-vm conformance bench-failover bench-store bench-api bench-idle bench-scale bench-scheduler bench-volumes soak bench bench-write lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
 
+.PHONY: test-network
+
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
 
@@ -85,6 +87,11 @@ test-rollout: deps-test build ## 20 rolling updates under 2,000 requests per sec
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_ROLLOUTS=$${ROLLOUTS:-20} WHERRY_ROLLOUT_RATE=$${RATE:-2000} \
 		$(GO) test -count=1 -v -timeout 30m -run 'TestRollingUpdate$$' ./e2e/
 
+test-network: deps-test build ## endpoints that change for five minutes under traffic; 1,000 pods whose first packet is forbidden
+	$(call step,services and policies under change)
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_CHURN_SECONDS=300 $(GO) test -count=1 -v -timeout 30m -run 'TestEndpointChurn$$' ./e2e/
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_POLICY_STARTS=1000 $(GO) test -count=1 -v -timeout 30m -run 'TestFirstPacket$$' ./e2e/
+
 # They have a go.mod of their own, so that the product does not need controller-runtime.
 OPERATORS := $(CURDIR)/.cache/operators
 test-operators: deps-test build ## operators in a cluster: one made with controller-runtime, and Kubernetes' sample-controller
@@ -114,9 +121,10 @@ test-vm: deps-vm build ## on virtual machines with systemd: boots, power cuts, s
 # Where the suite, the images of its pods, the log and the JUnit report are.
 SUITE  := $(CURDIR)/.cache/conformance
 LABELS ?= Conformance
-conformance: deps-conformance build $(SUITE)/images.tar ## Kubernetes' conformance tests, into docs/conformance.md; FOCUS= SKIP= LABELS=Conformance
+conformance: deps-conformance build $(SUITE)/images.tar ## Kubernetes' conformance tests, into docs/conformance.md; FOCUS= SKIP= LABELS=Conformance FAMILIES=ipv4 NODES=2 PARALLEL=6
 	$(call step,the end-to-end suite of Kubernetes)
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) run ./e2e/conformance -dir $(SUITE) -focus '$(FOCUS)' -skip '$(SKIP)' -labels '$(LABELS)'
+	@WHERRY_BIN=$(CURDIR)/bin $(GO) run ./e2e/conformance -dir $(SUITE) -focus '$(FOCUS)' -skip '$(SKIP)' -labels '$(LABELS)' \
+		$(FAMILIES:%=-families %) $(NODES:%=-nodes %) $(PARALLEL:%=-parallel %)
 
 $(SUITE)/images.tar: $(SUITE)/e2e.test $(SUITE)/etcd e2e/conformance/images/main.go
 	$(call step,images for the pods of the suite)

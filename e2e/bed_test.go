@@ -26,7 +26,7 @@ const (
 	helloImage   = "example.test/hello:1"   // on every node; see e2e/images/hello
 	busyboxImage = "example.test/busybox:1" // on every node
 	registryHost = "client:5000"            // serves the images pushed to suite.registry
-	upstream     = "10.99.0.2:5353"         // the nodes' upstream resolver, which tests run on the client host
+	upstream     = "10.98.0.2:5353"         // the nodes' upstream resolver, which tests run on the client host
 	nodeGrace    = 10 * time.Second         // after which an unresponsive node is NotReady
 )
 

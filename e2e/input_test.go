@@ -267,7 +267,7 @@ func TestJoinRefused(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 				defer cancel()
 				out, err := on(ctx, testbed.Client, "", daemon, "join", "c1:7443", "--token-file", "/run/token",
-					"--name", "stranger", "--advertise-address", "10.99.0.2", "--data-dir", "/run/stranger", "--config",
+					"--name", "stranger", "--advertise-address", "10.98.0.2", "--data-dir", "/run/stranger", "--config",
 					"/run/stranger.yaml")
 				checkRefused(t, out, err, c.says)
 				if left, err := on(ctx, testbed.Client, "", "ls", "/run/stranger.yaml", "/run/stranger/pki",

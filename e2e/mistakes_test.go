@@ -15,7 +15,7 @@ func TestMistakes(t *testing.T) {
 	if err := suite.WriteFile(testbed.Client, "/run/token", []byte(token), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	join := []string{"--token-file", "/run/token", "--name", "stranger", "--advertise-address", "10.99.0.2", "--data-dir", "/run/mistakes",
+	join := []string{"--token-file", "/run/token", "--name", "stranger", "--advertise-address", "10.98.0.2", "--data-dir", "/run/mistakes",
 		"--config", "/run/mistakes.yaml"}
 	nobody := []string{"env", "HOME=/nonexistent", "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"}
 	for _, tt := range []struct {

@@ -32,10 +32,13 @@ func ownBed(t *testing.T, name string, controls, nodes int, config string) *test
 // newBed creates a testbed for a part of a test.
 func newBed(t *testing.T, name string, controls, nodes int, config string) *testbed.Testbed {
 	t.Helper()
-	o := testbed.Options{
-		Name: name, Dir: suite.Dir(), Bin: os.Getenv("WHERRY_BIN"), Controls: controls, Nodes: nodes,
-		ControlConfig: controlConfig + config, NodeConfig: nodeConfig, Progress: func(string) {}, ReadyTimeout: patience,
-	}
+	return newBedWith(t, testbed.Options{Name: name, Controls: controls, Nodes: nodes, ControlConfig: config})
+}
+
+func newBedWith(t *testing.T, o testbed.Options) *testbed.Testbed {
+	t.Helper()
+	o.Dir, o.Bin, o.ReadyTimeout = suite.Dir(), os.Getenv("WHERRY_BIN"), patience
+	o.ControlConfig, o.NodeConfig = controlConfig+o.ControlConfig, nodeConfig
 	var bed *testbed.Testbed
 	t.Cleanup(func() {
 		if t.Failed() && bed != nil {

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/announce"
 	"github.com/wherry-project/wherry/internal/devices"
 	"github.com/wherry-project/wherry/internal/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -94,7 +95,7 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 	if err := h.stop(ctx, sandboxes); err != nil {
 		return 0, err
 	}
-	if err := errors.Join(h.network.Remove(ctx), h.services.Remove(ctx), h.policies.Remove(ctx)); err != nil {
+	if err := errors.Join(h.network.Remove(ctx), h.services.Remove(ctx), h.policies.Remove(ctx), h.announce.Apply(ctx, announce.Config{})); err != nil {
 		return 0, err
 	}
 	h.csi.Retire()

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -72,7 +73,7 @@ type registry struct {
 func (c *config) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.path, "config", configFile, "configuration file; each key is also a flag")
 	f.StringVar(&c.Name, "name", "", "name of the node (default: the host name)")
-	f.StringVar(&c.AdvertiseAddress, "advertise-address", "", "address at which other machines reach this one (default: the only global address, or that of the default route)")
+	f.StringVar(&c.AdvertiseAddress, "advertise-address", "", "address at which other machines reach this one, or an IPv4 and an IPv6 address with a comma between them (default: the only global IPv4 address, or that of the default route)")
 	f.StringVar(&c.DataDir, "data-dir", "/var/lib/wherry/noded", "directory for images, pods and the node's identity")
 	f.StringVar(&c.RunDir, "run-dir", "/run/wherry", "directory for sockets and mounts, which need not survive a reboot")
 	f.StringVar(&c.LogDir, "log-dir", "/var/log/pods", "directory for the pods' logs")
@@ -146,12 +147,22 @@ func (c *config) complete() error {
 	return nil
 }
 
-// address returns the address at which other machines reach this one.
-func (c *config) address() (netip.Addr, error) {
-	if c.AdvertiseAddress != "" {
-		return netip.ParseAddr(c.AdvertiseAddress)
+// addresses returns those at which other machines reach this one: one, or one of each family.
+func (c *config) addresses() (out []netip.Addr, err error) {
+	if c.AdvertiseAddress == "" {
+		a, err := hostaddr.Own()
+		return []netip.Addr{a}, err
 	}
-	return hostaddr.Own()
+	for text := range strings.SplitSeq(c.AdvertiseAddress, ",") {
+		a, err := netip.ParseAddr(strings.TrimSpace(text))
+		usable := a.IsGlobalUnicast() && !a.Is4In6() && a.Zone() == "" || a.Is4() && a.IsLinkLocalUnicast()
+		if err != nil || !usable || slices.ContainsFunc(out, func(o netip.Addr) bool { return o.Is4() == a.Is4() }) {
+			return nil, fmt.Errorf("advertise-address %q: must be an address at which other machines reach this one, "+
+				"or an IPv4 and an IPv6 address with a comma between them", c.AdvertiseAddress)
+		}
+		out = append(out, a)
+	}
+	return out, nil
 }
 
 var dnsName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
@@ -161,8 +172,10 @@ func (c *config) validate() error {
 	if len(c.Name) > 63 || !dnsName.MatchString(c.Name) {
 		return fmt.Errorf("name %q: must be a lowercase RFC 1123 subdomain of at most 63 characters", c.Name)
 	}
-	if a, err := netip.ParseAddr(c.AdvertiseAddress); c.AdvertiseAddress != "" && (err != nil || !a.Is4() || a.IsUnspecified() || a.IsLoopback()) {
-		return fmt.Errorf("advertise-address %q: must be an IPv4 address at which other machines reach this one", c.AdvertiseAddress)
+	if c.AdvertiseAddress != "" {
+		if _, err := c.addresses(); err != nil {
+			return err
+		}
 	}
 	for _, p := range []struct{ key, path string }{
 		{"data-dir", c.DataDir}, {"run-dir", c.RunDir}, {"log-dir", c.LogDir}, {"kubelet-dir", c.KubeletDir}, {"volume-dir", c.VolumeDir}, {"podshim", c.Podshim},

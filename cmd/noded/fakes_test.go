@@ -46,7 +46,7 @@ func (f *fakeNetwork) Attach(_ context.Context, cfg network.PodConfig) (network.
 	}
 	// The pods here use the loopback network, so that streams can reach them.
 	f.pods[cfg.ID] = network.Pod{ID: cfg.ID, NetNS: "/proc/self/ns/net",
-		Address: netip.AddrFrom4([4]byte{127, 0, 1, byte(len(f.pods) + 1)})}
+		Addresses: []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 1, byte(len(f.pods) + 1)})}}
 	return f.pods[cfg.ID], nil
 }
 

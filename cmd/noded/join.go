@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"path/filepath"
 
@@ -50,7 +49,7 @@ func joinCluster(ctx context.Context, c config, addresses, tokenFile string) err
 	if err != nil {
 		return err
 	}
-	addr, err := c.address()
+	own, err := c.addresses()
 	if err != nil {
 		return err
 	}
@@ -61,7 +60,7 @@ func joinCluster(ctx context.Context, c config, addresses, tokenFile string) err
 	if err != nil {
 		return err
 	}
-	csr, err := pki.NewCSR(key, c.Name, []string{c.Name}, []netip.Addr{addr})
+	csr, err := pki.NewCSR(key, c.Name, []string{c.Name}, own)
 	if err != nil {
 		return err
 	}

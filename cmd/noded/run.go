@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -20,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/backoff"
 	"github.com/wherry-project/wherry/internal/checkpoint"
 	"github.com/wherry-project/wherry/internal/daemon"
+	"github.com/wherry-project/wherry/internal/hostaddr"
 	"github.com/wherry-project/wherry/internal/images"
 	"github.com/wherry-project/wherry/internal/kinds"
 	"github.com/wherry-project/wherry/internal/kubelethttp"
@@ -56,7 +58,7 @@ func run(ctx context.Context, c config) (err error) {
 	if err != nil {
 		return fmt.Errorf("read the node's identity: %w", err)
 	}
-	address, ok := daemon.Await(ctx, notify, log, "an address", c.address)
+	addresses, ok := daemon.Await(ctx, notify, log, "an address", c.addresses)
 	if !ok {
 		return nil
 	}
@@ -76,7 +78,7 @@ func run(ctx context.Context, c config) (err error) {
 	inside := kubelethttp.NewInside()
 	parts.Machine, parts.Inside = stats.Machine, inside.Dial
 	n := node.New(node.Config{
-		Name: c.Name, Version: kubeversion.String(version), Address: address, Controls: member.Controls, Seeds: known.seeds,
+		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Controls: member.Controls, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
 		MaxPods: c.MaxPods, Parallel: parallel(),
 	}, parts)
@@ -101,10 +103,10 @@ func run(ctx context.Context, c config) (err error) {
 		{Name: "node", Run: n.Run, Grace: 25 * time.Second},
 		{Name: "plug-ins", Run: n.ServePlugins},
 		port,
-		daemon.Ready("certificate", func(ctx context.Context) error { return renewCertificate(ctx, c.Name, address, id, n, log) }),
+		daemon.Ready("certificate", func(ctx context.Context) error { return renewCertificate(ctx, c.Name, addresses, id, n, log) }),
 	}
 	if c.AdvertiseAddress == "" {
-		running = append(running, daemon.Ready("address", func(ctx context.Context) error { return daemon.StayAt(ctx, address, c.address) }))
+		running = append(running, daemon.Ready("address", func(ctx context.Context) error { return daemon.StayAt(ctx, addresses[0], hostaddr.Own) }))
 	}
 	err = daemon.Run(ctx, log, up, append(running, atShutdown(notify, log, end, n.Shutdown))...)
 	if serr := notify.Stopping(); serr != nil {
@@ -222,11 +224,11 @@ func dial(address string, id *pki.KeyPair, known *controls) (*grpc.ClientConn, e
 
 // renewCertificate renews the node's certificate before it expires, and immediately if the
 // certificate does not contain the node's current address.
-func renewCertificate(ctx context.Context, name string, address netip.Addr, id *pki.KeyPair, n *node.Node, log *slog.Logger) error {
-	ask := func(ctx context.Context) ([]byte, error) { return renew(ctx, name, address, id, n) }
+func renewCertificate(ctx context.Context, name string, addresses []netip.Addr, id *pki.KeyPair, n *node.Node, log *slog.Logger) error {
+	ask := func(ctx context.Context) ([]byte, error) { return renew(ctx, name, addresses, id, n) }
 	failed := func(err error) { log.Warn("renew certificate failed", "err", err) }
 	retry := backoff.Backoff{First: time.Second, Last: time.Minute}
-	for id.Leaf().VerifyHostname(address.String()) != nil {
+	for slices.ContainsFunc(addresses, func(a netip.Addr) bool { return id.Leaf().VerifyHostname(a.String()) != nil }) {
 		cert, err := ask(ctx)
 		if err == nil {
 			err = id.Replace(cert)
@@ -246,8 +248,8 @@ func renewCertificate(ctx context.Context, name string, address netip.Addr, id *
 const renewTimeout = 20 * time.Second
 
 // renew asks the control plane for a new certificate.
-func renew(ctx context.Context, name string, address netip.Addr, id *pki.KeyPair, n *node.Node) ([]byte, error) {
-	csr, err := id.CSR([]string{name}, []netip.Addr{address})
+func renew(ctx context.Context, name string, addresses []netip.Addr, id *pki.KeyPair, n *node.Node) ([]byte, error) {
+	csr, err := id.CSR([]string{name}, addresses)
 	if err != nil {
 		return nil, err
 	}

@@ -14,13 +14,13 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testbed"
 )
 
 const (
 	page     = "docs/conformance.md"
 	standard = "Conformance"  // the label that selects the tests of a conforming cluster
-	nodes    = 2              // the suite requires two
-	atOnce   = "6"            // tests that run at the same time
 	limit    = 3 * time.Hour  // for the whole run
 	prefix   = "conformance-" // the testbed's name is this and the process ID
 )
@@ -41,6 +41,9 @@ func run(ctx context.Context) error {
 	flag.StringVar(&s.skip, "skip", "", "run no tests whose name matches this regular expression")
 	flag.StringVar(&s.labels, "labels", standard, "run only tests with these labels, a filter of ginkgo; empty: all tests")
 	flag.StringVar(&s.dir, "dir", "", "the directory with the suite's programs and images")
+	flag.StringVar((*string)(&s.families), "families", string(testbed.IPv4), "the testbed's address families: ipv4, ipv6 or dual")
+	flag.IntVar(&s.nodes, "nodes", 2, "the number of nodes; the suite requires two, and a few tests outside Conformance three")
+	flag.IntVar(&s.parallel, "parallel", 6, "the number of tests that run at the same time")
 	flag.Parse()
 	bin := os.Getenv("WHERRY_BIN")
 	if bin == "" || s.dir == "" {
@@ -71,8 +74,8 @@ func run(ctx context.Context) error {
 		r.tests[i].why = strings.ReplaceAll(r.tests[i].why, s.dir+"/", "") // the page names no path of this machine
 	}
 	fmt.Printf("\n%s\nJUnit report: %s\n", r.markdown(), s.junit())
-	if s.focus != "" || s.skip != "" || s.labels != standard {
-		fmt.Printf("%s was not updated: only a run without FOCUS, SKIP and LABELS updates it\n", page)
+	if s.focus != "" || s.skip != "" || s.labels != standard || s.families != testbed.IPv4 {
+		fmt.Printf("%s was not updated: only a run without FOCUS, SKIP, LABELS and FAMILIES updates it\n", page)
 	} else if err := r.write(page); err != nil {
 		return err
 	}

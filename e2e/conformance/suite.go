@@ -22,6 +22,8 @@ import (
 // and images, where the results go too.
 type suite struct {
 	dir, focus, skip, labels string
+	families                 testbed.Families
+	nodes, parallel          int
 }
 
 func (s *suite) program(name string) string { return filepath.Join(s.dir, name) }
@@ -99,14 +101,19 @@ func (s *suite) test(ctx context.Context, bin string, names []string) (tests []t
 	}()
 	begun := time.Now()
 	say := func(step string) { fmt.Printf("%8.1fs  %s\n", time.Since(begun).Seconds(), step) }
-	bed, err := testbed.Up(ctx, testbed.Options{Name: name, Bin: bin, Controls: 1, Nodes: nodes, Progress: say})
+	bed, err := testbed.Up(ctx, testbed.Options{Name: name, Bin: bin, Controls: 1, Nodes: s.nodes, Families: s.families, Progress: say})
 	if err != nil {
 		return nil, err
 	}
 	if err := bed.Load(ctx, s.program("images.tar")); err != nil {
 		return nil, err
 	}
-	if err := systemPods(ctx, bed); err != nil {
+	if err := systemPods(ctx, bed, s.nodes); err != nil {
+		return nil, err
+	}
+	// Many tests create a load balancer at port 80, so each needs an address of its own.
+	if _, err := bed.Exec(ctx, testbed.Client, "wherry", "--namespace=kube-system", "create", "configmap", "wherry",
+		"--from-literal=load-balancer-addresses=10.99.200.0/24,fd00:99::200:0/120"); err != nil {
 		return nil, err
 	}
 	skip := s.skip
@@ -126,7 +133,7 @@ func (s *suite) test(ctx context.Context, bin string, names []string) (tests []t
 
 // systemPods creates a pod on each node whose name matches the patterns of three system
 // pods. Without them, each test that needs all nodes waits for a minute.
-func systemPods(ctx context.Context, bed *testbed.Testbed) error {
+func systemPods(ctx context.Context, bed *testbed.Testbed, nodes int) error {
 	for n := range nodes {
 		overrides := fmt.Sprintf(`{"spec": {"nodeSelector": {"kubernetes.io/hostname": "n%d"}, "tolerations": [{"operator": "Exists"}]}}`, n+1)
 		if _, err := bed.Exec(ctx, testbed.Client, "wherry", "--namespace=kube-system", "run", "--image=registry.k8s.io/pause:3.10.1",
@@ -145,10 +152,10 @@ func (s *suite) ginkgo(ctx context.Context, bed *testbed.Testbed, skip string) e
 	}
 	defer log.Close()
 	err = bed.Run(ctx, testbed.Client, testbed.Command{Stdout: log, Stderr: log, Argv: []string{
-		s.program("ginkgo"), "--procs=" + atOnce, "--timeout=" + (limit * 9 / 10).String(), "-v", "--no-color", "--silence-skips",
+		s.program("ginkgo"), "--procs=" + strconv.Itoa(s.parallel), "--timeout=" + (limit * 9 / 10).String(), "-v", "--no-color", "--silence-skips",
 		"--label-filter=" + s.labels, "--focus=" + s.focusOrAll(), "--skip=" + skip, s.program("e2e.test"), "--",
 		"--kubeconfig=/root/.kube/config", "--kubectl-path=" + s.program("kubectl"), "--provider=skeleton", "--report-dir=" + s.program("report"),
-		"--disable-log-dump", "--minStartupPods=-1", "--system-pods-startup-timeout=10s", "--node-schedulable-timeout=20s",
+		"--num-nodes=" + strconv.Itoa(s.nodes), "--disable-log-dump", "--minStartupPods=-1", "--system-pods-startup-timeout=10s", "--node-schedulable-timeout=20s",
 	}})
 	if ctx.Err() != nil {
 		return fmt.Errorf("the suite has not finished: %w", ctx.Err())

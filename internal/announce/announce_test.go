@@ -78,7 +78,12 @@ func TestRelease(t *testing.T) {
 }
 
 // lan is a switch, in a network namespace of its own.
-type lan struct{ *link.Handle }
+type lan struct {
+	*link.Handle
+	format string // of addresses
+}
+
+func (l lan) address(n int) netip.Addr { return netip.MustParseAddr(fmt.Sprintf(l.format, n)) }
 
 func open(t *testing.T, ns testkit.NetNS) *link.Handle {
 	t.Helper()
@@ -90,16 +95,16 @@ func open(t *testing.T, ns testkit.NetNS) *link.Handle {
 	return h
 }
 
-func newLAN(t *testing.T) lan {
+func newLAN(t *testing.T, format string) lan {
 	t.Helper()
-	l := lan{open(t, testkit.ScratchNetNS(t))}
+	l := lan{open(t, testkit.ScratchNetNS(t)), format}
 	if err := errors.Join(l.AddBridge("switch"), l.SetUp("switch")); err != nil {
 		t.Fatal(err)
 	}
 	return l
 }
 
-// host adds the host 10.0.0.N to the switch.
+// host adds host number n to the switch.
 func (l lan) host(t *testing.T, n int) testkit.NetNS {
 	t.Helper()
 	ns, port := testkit.ScratchNetNS(t), fmt.Sprint("port", n)
@@ -107,7 +112,7 @@ func (l lan) host(t *testing.T, n int) testkit.NetNS {
 	_, err := l.AddVeth(link.Veth{Name: port, Peer: "eth0", PeerNetNSHandle: h, Up: true})
 	err = errors.Join(err, l.SetMaster(port, "switch"), h.SetUp("eth0"))
 	eth, _, ferr := h.Find("eth0")
-	own := link.Address{Link: eth.Index, Prefix: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(n)}), 24)}
+	own := link.Address{Link: eth.Index, Prefix: netip.PrefixFrom(l.address(n), 24)}
 	if err = errors.Join(err, ferr, h.AddAddress(own)); err != nil {
 		t.Fatal(err)
 	}
@@ -117,9 +122,17 @@ func (l lan) host(t *testing.T, n int) testkit.NetNS {
 // TestAnnouncer runs two nodes that may hold an address. When the holder's link fails, the other one takes over; when
 // it works again, one of them gives the address up. No port of the host can be reached at the address.
 func TestAnnouncer(t *testing.T) {
-	l := newLAN(t)
+	for name, format := range map[string]string{"ARP": "10.0.0.%d", "NDP": "fd00::%d"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testAnnouncer(t, newLAN(t, format))
+		})
+	}
+}
+
+func testAnnouncer(t *testing.T, l lan) {
 	client := l.host(t, 9)
-	service := netip.MustParseAddr("10.0.0.200")
+	service := l.address(200)
 	nodes := map[string]*Announcer{}
 	listen := net.ListenConfig{}
 	for n := 1; n <= 2; n++ {
@@ -129,7 +142,7 @@ func TestAnnouncer(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := ns.Do(func() error {
-			program, err := listen.Listen(t.Context(), "tcp4", ":22")
+			program, err := listen.Listen(t.Context(), "tcp", ":22")
 			if err == nil {
 				t.Cleanup(func() { program.Close() })
 			}
@@ -145,7 +158,7 @@ func TestAnnouncer(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		cfg := Config{Node: netip.AddrFrom4([4]byte{10, 0, 0, byte(n)}), Addresses: []Address{{IP: service, Rank: n - 1}}}
+		cfg := Config{Node: []netip.Addr{l.address(n)}, Addresses: []Address{{IP: service, Rank: n - 1}}}
 		if err := a.Apply(t.Context(), cfg); err != nil {
 			t.Fatal(err)
 		}
@@ -173,7 +186,7 @@ func TestAnnouncer(t *testing.T) {
 		t.Helper()
 		testkit.Eventually(t, time.Minute, func() error {
 			return client.Do(func() error {
-				c, err := net.DialTimeout("tcp4", service.String()+":22", 10*time.Second)
+				c, err := net.DialTimeout("tcp", netip.AddrPortFrom(service, 22).String(), 10*time.Second)
 				switch {
 				case err == nil:
 					t.Error("a program of the host can be reached at the address of a service")

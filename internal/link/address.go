@@ -1,7 +1,9 @@
 package link
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"net/netip"
 	"time"
 
@@ -9,8 +11,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ServiceLabel marks addresses on lo that belong to services, and not to the node itself.
-const ServiceLabel = "lo:wherry-lb"
+// The labels of addresses that do not belong to the node itself.
+const (
+	// ClusterLabel marks permanent addresses on lo that every node has.
+	ClusterLabel = "lo:wherry"
+	// ServiceLabel marks the addresses of services. They have a lifetime.
+	ServiceLabel = "lo:wherry-lb"
+)
+
+// Loopback is the index of lo in every namespace.
+const Loopback = 1
+
+// IPv6 addresses have neither labels nor a scope that can be chosen. A deprecated address is not chosen as a
+// source either, and this unusual combination of flags identifies those with a label.
+const labelFlags = unix.IFA_F_DEPRECATED | unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE
 
 // Address is an address of a link.
 type Address struct {
@@ -20,29 +34,41 @@ type Address struct {
 	// other links.
 	HostScope bool
 	// Label identifies the owner of the address. It begins with the link's name and a colon and
-	// has at most 15 bytes.
+	// has at most 15 bytes. IPv6 addresses can have only ClusterLabel and ServiceLabel, with HostScope.
 	Label string
 	// Lifetime is after how long the kernel removes the address; 0 means never. It is rounded up to seconds.
 	Lifetime time.Duration
 }
 
-// Addresses returns all IPv4 addresses.
+// Addresses returns all addresses, except IPv6's link-local ones.
 func (h *Handle) Addresses() ([]Address, error) {
-	list, err := complete(func() ([]netlink.Addr, error) { return h.nl.AddrList(nil, netlink.FAMILY_V4) })
+	list, err := complete(func() ([]netlink.Addr, error) { return h.nl.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
 	out := make([]Address, 0, len(list))
 	for _, a := range list {
-		out = append(out, Address{
-			Link: a.LinkIndex, Prefix: prefixOf(a.IPNet), HostScope: a.Scope == unix.RT_SCOPE_HOST,
-			Label: a.Label,
-		})
+		if one := addrFrom(a); one.Prefix.Addr().Is4() || !one.Prefix.Addr().IsLinkLocalUnicast() {
+			out = append(out, one)
+		}
 	}
 	return out, nil
 }
 
-// AddAddress adds an address to a link. If the link has it already, its lifetime begins anew.
+func addrFrom(m netlink.Addr) Address {
+	a := Address{Link: m.LinkIndex, Prefix: prefixOf(m.IPNet), HostScope: m.Scope == unix.RT_SCOPE_HOST, Label: m.Label}
+	switch {
+	case a.Prefix.Bits() != 128 || m.Flags&labelFlags != labelFlags:
+	case m.Flags&unix.IFA_F_PERMANENT == 0:
+		a.HostScope, a.Label = true, ServiceLabel
+	case a.Link == Loopback:
+		a.HostScope, a.Label = true, ClusterLabel
+	}
+	return a
+}
+
+// AddAddress adds an address to a link. If the link has it already, its lifetime begins anew. IPv6 addresses
+// can be used at once, without duplicate address detection.
 func (h *Handle) AddAddress(a Address) error {
 	if err := h.nl.AddrReplace(at(a.Link), addrMessage(a)); err != nil && !exists(err) {
 		return fmt.Errorf("add address %v: %w", a.Prefix, err)
@@ -65,6 +91,16 @@ func addrMessage(a Address) *netlink.Addr {
 	}
 	m.ValidLft = int((a.Lifetime + time.Second - 1) / time.Second)
 	m.PreferedLft = m.ValidLft
+	if a.Prefix.Addr().Is6() {
+		m.Label, m.Flags = "", unix.IFA_F_NODAD
+		if a.Prefix.IsSingleIP() {
+			m.Flags |= unix.IFA_F_NOPREFIXROUTE
+		}
+		if a.HostScope {
+			forever := uint32(math.MaxUint32)
+			m.PreferedLft, m.ValidLft = 0, cmp.Or(m.ValidLft, int(forever))
+		}
+	}
 	return m
 }
 

@@ -20,7 +20,7 @@ var Broadcast = MAC{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
 func (m MAC) String() string { return net.HardwareAddr(m[:]).String() }
 
-// ARP is an ARP packet for IPv4 over Ethernet (RFC 826).
+// ARP is an ARP packet for IPv4 over Ethernet (RFC 826), or its equivalent for IPv6.
 type ARP struct {
 	Reply bool
 	// Sender is the address that the sender claims to have: 0.0.0.0 in a probe, and the same as
@@ -62,11 +62,13 @@ type ARPConn struct {
 	// MAC and Link are the link's address and index.
 	MAC  MAC
 	Link int
+	ndp  bool
 	file *os.File
 	raw  syscall.RawConn
 }
 
-// ListenARP opens the link that has the given address. It returns an error if the kernel does not answer ARP
+// ListenARP opens the link that has the given address; for an IPv6 address, the packets are those of neighbour
+// discovery. For IPv4, it returns an error if the kernel does not answer ARP
 // requests on that link for all addresses of the machine.
 func (h *Handle) ListenARP(address netip.Addr) (*ARPConn, error) {
 	list, err := h.Addresses()
@@ -75,13 +77,13 @@ func (h *Handle) ListenARP(address netip.Addr) (*ARPConn, error) {
 	}
 	for _, a := range list {
 		if a.Prefix.Addr() == address {
-			return h.listenARP(a.Link)
+			return h.listenARP(a.Link, address.Is6())
 		}
 	}
 	return nil, fmt.Errorf("listen for ARP: no link has the address %v", address)
 }
 
-func (h *Handle) listenARP(index int) (*ARPConn, error) {
+func (h *Handle) listenARP(index int, ndp bool) (*ARPConn, error) {
 	on, err := h.nl.LinkByIndex(index)
 	if err != nil {
 		return nil, fmt.Errorf("listen for ARP: %w", err)
@@ -90,15 +92,18 @@ func (h *Handle) listenARP(index int) (*ARPConn, error) {
 		name := "net/ipv4/conf/" + of + "/arp_ignore"
 		if value, err := h.Sysctl(name); err != nil {
 			return nil, err
-		} else if value != "0" {
+		} else if value != "0" && !ndp {
 			return nil, fmt.Errorf("the kernel does not answer ARP requests for addresses of other links, since %s is %s: set it to 0", name, value)
 		}
 	}
-	c := &ARPConn{Link: index}
+	c := &ARPConn{Link: index, ndp: ndp}
 	if copy(c.MAC[:], on.Attrs().HardwareAddr) != len(c.MAC) {
 		return nil, fmt.Errorf("listen for ARP: %s is not an Ethernet link", on.Attrs().Name)
 	}
 	err = h.within(func() error {
+		if ndp {
+			return c.openNDP(on.Attrs().Name)
+		}
 		// Without a protocol, the socket receives nothing before it is bound to the link.
 		fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 		if err != nil {
@@ -134,11 +139,11 @@ func (c *ARPConn) Close() error {
 
 // Receive returns the next ARP packet.
 func (c *ARPConn) Receive() (ARP, error) {
-	b := make([]byte, 64)
+	b, control := make([]byte, 128), make([]byte, 64)
 	for {
-		n, err := 0, error(nil)
+		n, controlSize, err := 0, 0, error(nil)
 		if rerr := c.raw.Read(func(fd uintptr) bool {
-			n, _, err = unix.Recvfrom(int(fd), b, 0)
+			n, controlSize, _, _, err = unix.Recvmsg(int(fd), b, control, 0)
 			return err != unix.EAGAIN && err != unix.EINTR
 		}); rerr != nil {
 			return ARP{}, fmt.Errorf("receive ARP: %w", rerr)
@@ -146,7 +151,11 @@ func (c *ARPConn) Receive() (ARP, error) {
 		if err != nil {
 			return ARP{}, fmt.Errorf("receive ARP: %w", err)
 		}
-		if p, ok := parseARP(b[:n]); ok {
+		p, ok := parseARP(b[:n])
+		if c.ndp {
+			p, ok = parseNDP(b[:n], control[:controlSize])
+		}
+		if ok {
 			return p, nil
 		}
 	}
@@ -154,12 +163,20 @@ func (c *ARPConn) Receive() (ARP, error) {
 
 // Send sends a packet to one machine, or to all with Broadcast. It never waits.
 func (c *ARPConn) Send(p ARP, to MAC) error {
+	packet, address := c.encode(p, to)
 	err := io.ErrClosedPipe
-	if werr := c.raw.Control(func(fd uintptr) { err = unix.Sendto(int(fd), p.bytes(), 0, c.to(to)) }); werr != nil {
+	if werr := c.raw.Control(func(fd uintptr) { err = unix.Sendto(int(fd), packet, 0, address) }); werr != nil {
 		err = werr
 	}
 	if err != nil {
 		return fmt.Errorf("send ARP: %w", err)
 	}
 	return nil
+}
+
+func (c *ARPConn) encode(p ARP, to MAC) ([]byte, unix.Sockaddr) {
+	if c.ndp {
+		return p.ndpBytes(), c.group(p.Target, to)
+	}
+	return p.bytes(), c.to(to)
 }

@@ -21,13 +21,13 @@ type Connection struct {
 	Server netip.AddrPort
 }
 
-// ForgetConnections deletes the IPv4 connections for which drop returns true. It calls drop for
+// ForgetConnections deletes the connections for which drop returns true. It calls drop for
 // every tracked connection, possibly more than once.
 func (h *Handle) ForgetConnections(drop func(Connection) bool) error {
 	var replies []netlink.IPTuple
 	if _, err := complete(func() (uint, error) {
 		replies = replies[:0]
-		return h.nl.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.FAMILY_V4, flowFilter(func(f *netlink.ConntrackFlow) {
+		return h.nl.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.FAMILY_ALL, flowFilter(func(f *netlink.ConntrackFlow) {
 			if drop(connection(f)) {
 				replies = append(replies, f.Reverse)
 			}
@@ -65,11 +65,15 @@ func (f flowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 func forget(socket *nl.NetlinkSocket, reply netlink.IPTuple) error {
 	request := nl.NewNetlinkRequest(int(netlink.ConntrackTable)<<8|nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK)
 	request.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: socket}}
-	request.AddData(&nl.Nfgenmsg{NfgenFamily: unix.AF_INET, Version: nl.NFNETLINK_V0})
+	request.AddData(&nl.Nfgenmsg{NfgenFamily: uint8(familyOf(addrOf(reply.SrcIP))), Version: nl.NFNETLINK_V0})
 	tuple := nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_REPLY, nil)
 	addresses := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_IP, nil)
-	addresses.AddRtAttr(nl.CTA_IP_V4_SRC, reply.SrcIP.To4())
-	addresses.AddRtAttr(nl.CTA_IP_V4_DST, reply.DstIP.To4())
+	source, destination := nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST
+	if addrOf(reply.SrcIP).Is6() {
+		source, destination = nl.CTA_IP_V6_SRC, nl.CTA_IP_V6_DST
+	}
+	addresses.AddRtAttr(source, ipOf(addrOf(reply.SrcIP)))
+	addresses.AddRtAttr(destination, ipOf(addrOf(reply.DstIP)))
 	ports := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_PROTO, nil)
 	ports.AddRtAttr(nl.CTA_PROTO_NUM, []byte{reply.Protocol})
 	ports.AddRtAttr(nl.CTA_PROTO_SRC_PORT, nl.BEUint16Attr(reply.SrcPort))

@@ -96,6 +96,13 @@ func gone(err error) bool {
 		errors.Is(err, unix.EADDRNOTAVAIL) || errors.As(err, &notFound)
 }
 
+func familyOf(a netip.Addr) int {
+	if a.Is6() {
+		return unix.AF_INET6
+	}
+	return unix.AF_INET
+}
+
 func ipOf(a netip.Addr) net.IP {
 	if !a.IsValid() {
 		return nil

@@ -70,6 +70,15 @@ func (h *Handle) Find(name string) (l Link, ok bool, err error) {
 	return from(n), true, nil
 }
 
+// ByIndex returns the link with an index.
+func (h *Handle) ByIndex(index int) (Link, error) {
+	n, err := h.nl.LinkByIndex(index)
+	if err != nil {
+		return Link{}, fmt.Errorf("find link %d: %w", index, err)
+	}
+	return from(n), nil
+}
+
 // Running reports whether a link can transmit, after the kernel has processed its last carrier
 // change: until then, a link whose carrier has just come up drops packets. Kernels before 6.8
 // process the change asynchronously.

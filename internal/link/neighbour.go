@@ -25,9 +25,9 @@ type Forward struct {
 	Host netip.Addr
 }
 
-// Neighbours returns a link's permanent IPv4 neighbours.
+// Neighbours returns a link's permanent neighbours.
 func (h *Handle) Neighbours(index int) ([]Neighbour, error) {
-	list, err := complete(func() ([]netlink.Neigh, error) { return h.nl.NeighList(index, netlink.FAMILY_V4) })
+	list, err := complete(func() ([]netlink.Neigh, error) { return h.nl.NeighList(index, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list neighbours: %w", err)
 	}
@@ -58,7 +58,7 @@ func (h *Handle) DeleteNeighbour(n Neighbour) error {
 
 func neighMessage(n Neighbour) *netlink.Neigh {
 	return &netlink.Neigh{
-		LinkIndex: n.Link, Family: netlink.FAMILY_V4, State: netlink.NUD_PERMANENT,
+		LinkIndex: n.Link, Family: familyOf(n.Address), State: netlink.NUD_PERMANENT,
 		IP: ipOf(n.Address), HardwareAddr: n.MAC,
 	}
 }

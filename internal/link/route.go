@@ -10,7 +10,7 @@ import (
 
 // Route is a unicast or blackhole route of the main table.
 type Route struct {
-	Destination netip.Prefix // 0.0.0.0/0 is the default route
+	Destination netip.Prefix // 0.0.0.0/0 or ::/0 is the default route
 	Link        int          // index; 0: a blackhole, which drops packets without an answer
 	Gateway     netip.Addr   // invalid: destinations are on the link itself
 	Source      netip.Addr   // preferred source address; invalid: the kernel's choice
@@ -18,13 +18,13 @@ type Route struct {
 	OnLink   bool
 	Protocol uint8 // the program that created the route
 	MTU      int
-	Metric   int
+	Metric   int // 0: the default
 }
 
 // AnyProtocol makes Routes return the routes of all protocols.
 const AnyProtocol = 0
 
-// Routes returns the IPv4 routes of the main table with the given protocol.
+// Routes returns the routes of the main table with the given protocol.
 func (h *Handle) Routes(protocol uint8) ([]Route, error) {
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN}
 	mask := netlink.RT_FILTER_TABLE
@@ -33,7 +33,7 @@ func (h *Handle) Routes(protocol uint8) ([]Route, error) {
 		mask |= netlink.RT_FILTER_PROTOCOL
 	}
 	out, err := complete(func() (out []Route, err error) {
-		err = h.nl.RouteListFilteredIter(netlink.FAMILY_V4, filter, mask, func(r netlink.Route) bool {
+		err = h.nl.RouteListFilteredIter(netlink.FAMILY_ALL, filter, mask, func(r netlink.Route) bool {
 			if (r.Type == unix.RTN_UNICAST || r.Type == unix.RTN_BLACKHOLE) && len(r.MultiPath) == 0 {
 				out = append(out, routeFrom(r))
 			}
@@ -45,6 +45,16 @@ func (h *Handle) Routes(protocol uint8) ([]Route, error) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
 	return out, nil
+}
+
+// IsLocal reports whether packets to an address, which must have a route, are delivered to this host. The kernel
+// begins that in the background after an IPv6 address was added.
+func (h *Handle) IsLocal(a netip.Addr) (bool, error) {
+	found, err := h.nl.RouteGet(ipOf(a))
+	if err != nil {
+		return false, fmt.Errorf("look up the route to %v: %w", a, err)
+	}
+	return len(found) > 0 && found[0].Type == unix.RTN_LOCAL, nil
 }
 
 // AddRoute adds a route; one to the same destination and metric is replaced.
@@ -86,8 +96,21 @@ func routeFrom(m netlink.Route) Route {
 		Destination: prefixOf(m.Dst), Link: m.LinkIndex, Gateway: addrOf(m.Gw), Source: addrOf(m.Src),
 		OnLink: m.Flags&int(netlink.FLAG_ONLINK) != 0, Protocol: uint8(m.Protocol), MTU: m.MTU, Metric: m.Priority,
 	}
+	if m.Type == unix.RTN_BLACKHOLE {
+		r.Link = 0 // IPv6 reports lo
+	}
+	all := netip.IPv4Unspecified()
+	if m.Family == unix.AF_INET6 {
+		all = netip.IPv6Unspecified()
+		if r.Metric == defaultMetric6 {
+			r.Metric = 0
+		}
+	}
 	if !r.Destination.IsValid() {
-		r.Destination = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+		r.Destination = netip.PrefixFrom(all, 0)
 	}
 	return r
 }
+
+// defaultMetric6 is the metric of IPv6 routes that were added without one.
+const defaultMetric6 = 1024

@@ -25,7 +25,7 @@ type Balancer struct {
 	Sources []netip.Prefix
 }
 
-// Pod is a pod and the names of the policies that apply to it.
+// Pod is an address of a pod and the names of the policies that apply to it.
 type Pod struct {
 	Address netip.Addr
 	// To restricts connections to the pod, and From those that it opens. Each is nil if no policy restricts

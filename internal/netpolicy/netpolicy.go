@@ -20,10 +20,8 @@ type Rules struct {
 	kernel ruleset
 	close  func() error
 
-	mu sync.Mutex
-	// now is the table in the kernel; nil if there is no table. It is valid only if known is set.
-	now   *nft.Table
-	known bool
+	mu     sync.Mutex
+	tables []*nft.Owned
 }
 
 // Open returns the rules in a network namespace, whose path is netNS; "" is the caller's own. Those of an earlier process
@@ -33,52 +31,29 @@ func Open(netNS string) (*Rules, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Rules{kernel: conn, close: conn.Close}, nil
+	return &Rules{kernel: conn, close: conn.Close, tables: nft.Own(tableName)}, nil
 }
 
 // Close leaves the rules in force.
 func (r *Rules) Close() error { return r.close() }
 
-// Apply replaces the rules in one transaction. Applying the same cfg again restores rules that another program has
+// Apply replaces the rules of each address family in one transaction. Applying the same cfg again restores rules that another program has
 // changed. On error, the former rules still hold.
 func (r *Rules) Apply(ctx context.Context, cfg Config) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.known && r.now != nil {
-		intact, err := r.kernel.Intact(ctx, nft.IPv4, tableName)
-		if err != nil {
-			return fmt.Errorf("check the rules of network policies: %w", err)
-		}
-		r.known = intact
-	}
-	return r.commitLocked(ctx, render(cfg))
-}
-
-func (r *Rules) commitLocked(ctx context.Context, want *nft.Table) error {
-	changes := nft.Diff(r.now, want)
-	if !r.known {
-		changes = nft.Diff(nil, want)
-		if want == nil {
-			changes = nft.Changes{Family: nft.IPv4, Table: tableName, Remove: true}
+	for _, t := range r.tables {
+		if err := t.Apply(ctx, r.kernel, render(t.Family, cfg)); err != nil {
+			return fmt.Errorf("commit the rules of network policies: %w", err)
 		}
 	}
-	r.known = false // until the commit has succeeded
-	if err := r.kernel.Commit(ctx, changes); err != nil {
-		return fmt.Errorf("commit the rules of network policies: %w", err)
-	}
-	r.now, r.known = want, true
 	return nil
 }
 
 // Remove deletes all rules.
-func (r *Rules) Remove(ctx context.Context) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.known = false
-	return r.commitLocked(ctx, nil)
-}
+func (r *Rules) Remove(ctx context.Context) error { return r.Apply(ctx, Config{}) }
 
 // Watch calls changed when another program has changed the rules, until ctx ends.
 func (r *Rules) Watch(ctx context.Context, changed func()) error {
-	return r.kernel.Watch(ctx, changed, nft.TableID{Family: nft.IPv4, Name: tableName})
+	return r.kernel.Watch(ctx, changed, nft.BothFamilies(tableName)...)
 }

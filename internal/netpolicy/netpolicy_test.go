@@ -27,7 +27,7 @@ type node struct {
 	pods [3]network.Pod
 }
 
-func newNode(t *testing.T) *node {
+func newNode(t *testing.T, podRange string) *node {
 	t.Helper()
 	n := &node{t: t, ns: testkit.ScratchNetNS(t).Path}
 	h, err := link.Open(n.ns)
@@ -55,7 +55,7 @@ func newNode(t *testing.T) *node {
 		pods.Close()
 	})
 	err = pods.Apply(t.Context(), network.Config{
-		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}, Address: netip.MustParseAddr("10.0.0.1"),
+		PodCIDRs: []netip.Prefix{netip.MustParsePrefix(podRange)}, Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")},
 		ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")},
 	})
 	for i := range n.pods {
@@ -69,12 +69,17 @@ func newNode(t *testing.T) *node {
 	return n
 }
 
+func inBothFamilies(t *testing.T, test func(*testing.T, *node)) {
+	t.Run("IPv4", func(t *testing.T) { test(t, newNode(t, "10.244.1.0/24")) })
+	t.Run("IPv6", func(t *testing.T) { test(t, newNode(t, "fd00:244:0:1::/64")) })
+}
+
 // listen returns a UDP socket of a pod.
 func (n *node) listen(pod int, port uint16) net.PacketConn {
 	n.t.Helper()
 	var c net.PacketConn
 	err := netns.Do(n.pods[pod].NetNS, func() (err error) {
-		c, err = net.ListenPacket("udp4", fmt.Sprintf(":%d", port))
+		c, err = net.ListenPacket("udp", fmt.Sprintf(":%d", port))
 		return err
 	})
 	if err != nil {
@@ -88,7 +93,7 @@ func (n *node) send(ns string, to net.PacketConn, pod int, text string) {
 	n.t.Helper()
 	err := netns.Do(ns, func() error {
 		port := to.LocalAddr().(*net.UDPAddr).Port
-		c, err := net.Dial("udp4", netip.AddrPortFrom(n.pods[pod].Address, uint16(port)).String())
+		c, err := net.Dial("udp", netip.AddrPortFrom(n.pods[pod].Addresses[0], uint16(port)).String())
 		if err != nil {
 			return err
 		}
@@ -123,14 +128,15 @@ func (n *node) reached(from, to int, c net.PacketConn, expected bool) bool {
 }
 
 // TestPackets sends packets between pods under all kinds of rules.
-func TestPackets(t *testing.T) {
-	n := newNode(t)
+func TestPackets(t *testing.T) { inBothFamilies(t, testPackets) }
+
+func testPackets(t *testing.T, n *node) {
 	rules, err := Open(n.ns)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer rules.Close()
-	a, b, c := n.pods[0].Address, n.pods[1].Address, n.pods[2].Address
+	a, b, c := n.pods[0].Addresses[0], n.pods[1].Addresses[0], n.pods[2].Addresses[0]
 	const low, high = 7000, 7010
 	sockets := map[int]map[uint16]net.PacketConn{}
 	for pod := range n.pods {
@@ -156,7 +162,7 @@ func TestPackets(t *testing.T) {
 		{"all in", toB(all), ""},
 		{"from one pod", toB(Rule{Peers: []netip.Addr{c, c}, AnyPort: true}), "a>b:*"},
 		{"from a block", toB(Rule{
-			Blocks: []Block{{netip.PrefixFrom(a, 24).Masked(), []netip.Prefix{netip.PrefixFrom(c, 32)}}}, AnyPort: true,
+			Blocks: []Block{{netip.PrefixFrom(a, a.BitLen()-8).Masked(), []netip.Prefix{netip.PrefixFrom(c, c.BitLen())}}}, AnyPort: true,
 		}), "c>b:*"},
 		{"one port", toB(Rule{AnyPeer: true, Ports: []Port{udp(low, low), udp(low, low)}}), "a>b:high c>b:high"},
 		{"a range", toB(Rule{AnyPeer: true, Ports: []Port{udp(low+1, high)}}), "a>b:low c>b:low"},
@@ -168,7 +174,7 @@ func TestPackets(t *testing.T) {
 		{"two rules", toB(Rule{Peers: []netip.Addr{a}, Ports: []Port{udp(low, low)}}, Rule{Peers: []netip.Addr{c}, AnyPort: true}),
 			"a>b:high"},
 		{"several peers and ports", toB(Rule{
-			Peers: []netip.Addr{c}, Blocks: []Block{{Range: netip.MustParsePrefix("192.0.2.0/24")}, {Range: netip.PrefixFrom(c, 31)}},
+			Peers: []netip.Addr{c}, Blocks: []Block{{Range: netip.MustParsePrefix("192.0.2.0/24")}, {Range: netip.PrefixFrom(c, c.BitLen()-1)}},
 			Ports: []Port{{Protocol: 6}, udp(low, low), udp(low+1, high-1)},
 		}, Rule{Peers: []netip.Addr{a}, Ports: []Port{udp(high, high)}}), "a>b:low c>b:high"},
 		{"nothing out", fromA(), "a>b:* a>c:*"},
@@ -202,18 +208,19 @@ func TestPackets(t *testing.T) {
 }
 
 // TestSources checks that only clients in its source ranges reach a load balancer.
-func TestSources(t *testing.T) {
-	n := newNode(t)
+func TestSources(t *testing.T) { inBothFamilies(t, testSources) }
+
+func testSources(t *testing.T, n *node) {
 	rules, err := Open(n.ns)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer rules.Close()
-	a, b := n.pods[0].Address, n.pods[1].Address
+	a, b := n.pods[0].Addresses[0], n.pods[1].Addresses[0]
 	at, other := n.listen(2, 7000), n.listen(2, 7001)
 	cfg := Config{Balancers: []Balancer{{
-		Name: "x/s", Addresses: []netip.Addr{n.pods[2].Address}, Ports: []Port{{Protocol: 17, First: 7000, Last: 7000}},
-		Sources: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.PrefixFrom(a, 32)},
+		Name: "x/s", Addresses: []netip.Addr{n.pods[2].Addresses[0]}, Ports: []Port{{Protocol: 17, First: 7000, Last: 7000}},
+		Sources: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.PrefixFrom(a, a.BitLen())},
 	}}}
 	if err := rules.Apply(t.Context(), cfg); err != nil {
 		t.Fatal(err)
@@ -252,7 +259,7 @@ func TestSources(t *testing.T) {
 func TestRestored(t *testing.T) {
 	var kernel nft.Fake
 	cfg := Config{Pods: []Pod{{Address: netip.MustParseAddr("10.0.0.1"), To: []string{"a/b"}}}, Policies: []Policy{{Name: "a/b"}}}
-	r := &Rules{kernel: &kernel}
+	r := &Rules{kernel: &kernel, tables: nft.Own(tableName)}
 	apply := func(r *Rules, cfg Config) string {
 		t.Helper()
 		if err := r.Apply(t.Context(), cfg); err != nil {
@@ -268,7 +275,7 @@ func TestRestored(t *testing.T) {
 	if got := apply(r, cfg); got != want {
 		t.Errorf("after another program deleted the rules: %s", got)
 	}
-	if got := apply(&Rules{kernel: &kernel}, Config{}); got != "" {
+	if got := apply(&Rules{kernel: &kernel, tables: nft.Own(tableName)}, Config{}); got != "" {
 		t.Errorf("a new process without policies keeps: %s", got)
 	}
 }

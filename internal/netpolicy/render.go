@@ -31,27 +31,29 @@ type table struct{ nft.Table }
 
 // render returns the table for cfg, or nil if nothing is restricted. Each direction has a chain with a hook, because an accept ends only the
 // chain of its hook: a connection between two pods must pass both.
-func render(cfg Config) *nft.Table {
+func render(family nft.Family, cfg Config) *nft.Table {
+	cfg.Pods = slices.DeleteFunc(slices.Clone(cfg.Pods), func(p Pod) bool { return !family.Has(p.Address) })
+	cfg.Balancers = slices.DeleteFunc(slices.Clone(cfg.Balancers), func(b Balancer) bool { return !slices.ContainsFunc(b.Addresses, family.Has) })
 	if len(cfg.Pods)+len(cfg.Balancers) == 0 {
 		return nil
 	}
-	t := &table{nft.Table{Family: nft.IPv4, Name: tableName}}
+	t := &table{nft.Table{Family: family, Name: tableName}}
 	t.addBalancers(cfg.Balancers)
 	if len(cfg.Pods) == 0 {
 		return &t.Table
 	}
 	for _, d := range []direction{to, from} {
-		pods := nft.Set{Name: d.name, Key: []nft.Type{nft.TypeAddr}, Verdicts: true}
+		pods := nft.Set{Name: d.name, Key: []nft.Type{t.Family.AddrType()}, Verdicts: true}
 		used := map[string]bool{}
 		for _, p := range cfg.Pods {
 			names := p.To
 			if d == from {
 				names = p.From
 			}
-			if names == nil || !p.Address.Is4() {
+			if names == nil {
 				continue
 			}
-			chain := nft.Chain{Name: d.name + "-" + p.Address.String()}
+			chain := nft.Chain{Name: d.name + "-" + strings.ReplaceAll(p.Address.String(), ":", "-")}
 			// A pod may always connect to itself.
 			chain.Rules = append(chain.Rules, nft.Rule{nft.Is(d.peer, nft.Addr(p.Address)), nft.Do(nft.Verdict{Action: nft.Accept})})
 			for _, name := range names {
@@ -85,11 +87,11 @@ func (t *table) addBalancers(list []Balancer) {
 	if len(list) == 0 {
 		return
 	}
-	set := nft.Set{Name: "balancers", Key: []nft.Type{nft.TypeAddr, nft.TypeProto, nft.TypePort}, Verdicts: true}
+	set := nft.Set{Name: "balancers", Key: []nft.Type{t.Family.AddrType(), nft.TypeProto, nft.TypePort}, Verdicts: true}
 	for _, b := range list {
 		chain := nft.Chain{Name: "sources-" + short(b.Name)}
 		for _, p := range b.Sources {
-			if p.Addr().Is4() {
+			if t.Family.Has(p.Addr()) {
 				chain.Rules = append(chain.Rules, nft.Rule{nft.Within(nft.SourceAddr, p), nft.Do(nft.Verdict{Action: nft.Accept})})
 			}
 		}
@@ -97,7 +99,7 @@ func (t *table) addBalancers(list []Balancer) {
 		t.Chains = append(t.Chains, chain)
 		for _, a := range b.Addresses {
 			for _, p := range b.Ports {
-				if a.Is4() {
+				if t.Family.Has(a) {
 					key := nft.Addr(a) + nft.Proto(p.Protocol) + nft.Port(p.First)
 					set.Elements = append(set.Elements, nft.Element{Key: key, Verdict: nft.Verdict{Action: nft.GoTo, Chain: chain.Name}})
 				}
@@ -151,23 +153,16 @@ func (t *table) peers(d direction, name string, r Rule) []nft.Rule {
 		return []nft.Rule{nil}
 	}
 	var out []nft.Rule
-	set := nft.Set{Name: name, Key: []nft.Type{nft.TypeAddr}}
-	for _, a := range r.Peers {
-		if a.Is4() {
-			set.Elements = append(set.Elements, nft.Element{Key: nft.Addr(a)})
-		}
-	}
-	if len(set.Elements) > 0 {
-		set.Elements = unique(set.Elements)
+	if set := t.Family.AddrSet(name, r.Peers); len(set.Elements) > 0 {
 		t.Sets = append(t.Sets, set)
 		out = append(out, nft.Rule{nft.In(name, nft.Fields(d.peer)...)})
 	}
 	for _, b := range r.Blocks {
-		if !b.Range.Addr().Is4() {
+		if !t.Family.Has(b.Range.Addr()) {
 			continue
 		}
 		match := nft.Rule{nft.Within(d.peer, b.Range)}
-		for _, e := range b.Except {
+		for _, e := range t.Family.Prefixes(b.Except) {
 			match = append(match, nft.Outside(d.peer, e))
 		}
 		out = append(out, match)
@@ -182,11 +177,14 @@ func (t *table) ports(d direction, name string, r Rule) []nft.Rule {
 	}
 	var out []nft.Rule
 	single := nft.Set{Name: name + "-ports", Key: []nft.Type{nft.TypeProto, nft.TypePort}}
-	named := nft.Set{Name: name + "-named", Key: []nft.Type{nft.TypeAddr, nft.TypeProto, nft.TypePort}}
+	named := nft.Set{Name: name + "-named", Key: []nft.Type{t.Family.AddrType(), nft.TypeProto, nft.TypePort}}
 	for _, p := range r.Ports {
 		switch {
 		case p.Named != nil:
 			for _, at := range p.Named {
+				if !t.Family.Has(at.Addr()) {
+					continue
+				}
 				named.Elements = append(named.Elements, nft.Element{Key: nft.Addr(at.Addr()) + nft.Proto(p.Protocol) + nft.Port(at.Port())})
 			}
 		case p.First == 0:

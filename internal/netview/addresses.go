@@ -3,6 +3,7 @@ package netview
 import (
 	"cmp"
 	"hash/fnv"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -13,43 +14,55 @@ import (
 	"github.com/wherry-project/wherry/internal/svcproxy"
 )
 
-// Addresses returns the addresses of load balancers that this node may hold: those from the cluster's settings.
-// With externalTrafficPolicy Local, the node must have an endpoint of the service. cfg is the result of Proxy.
-func (v *View) Addresses(cfg svcproxy.Config) []announce.Address {
+// Addresses returns the addresses of load balancers that are from the cluster's settings. With
+// externalTrafficPolicy Local, only nodes with an endpoint of the service may hold them. Call Proxy first.
+func (v *View) Addresses() []announce.Address {
 	pool := v.settings.LoadBalancerAddresses
 	self := v.Self()
 	if pool == "" || v.settings.LoadBalancer == settings.LoadBalancerNone || self == nil {
 		return nil
 	}
-	if _, excluded := self.Labels[corev1.LabelNodeExcludeBalancers]; excluded {
-		return nil
-	}
+	_, excluded := self.Labels[corev1.LabelNodeExcludeBalancers]
 	var out []announce.Address
-	for _, n := range v.order {
-		s := v.services[n]
-		if s.Spec.Type != corev1.ServiceTypeLoadBalancer || s.Spec.LoadBalancerClass != nil {
-			continue
-		}
-		if one := v.rendered[n]; one.ExternalLocal && !hasLocal(&one, &cfg) {
-			continue
-		}
+	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
+		s, rendered := v.balancers[n], v.rendered[n]
 		for _, ip := range balancerAddresses(s) {
-			if pool.Contains(ip) {
-				out = append(out, announce.Address{IP: ip, Rank: v.rank(ip)})
+			if s.Spec.LoadBalancerClass != nil || !pool.Contains(ip) || slices.ContainsFunc(out, func(a announce.Address) bool { return a.IP == ip }) {
+				continue
 			}
+			a := announce.Address{IP: ip, Rank: v.rank(ip), Standby: excluded || rendered.ExternalLocal && servedPorts(self, &rendered) == 0}
+			if !a.Standby && rendered.ExternalLocal && rendered.Affinity == 0 {
+				a.Others = v.others(&rendered, ip)
+			}
+			out = append(out, a)
 		}
 	}
 	return out
 }
 
-// hasLocal reports whether a service has an endpoint on this node.
-func hasLocal(s *svcproxy.Service, cfg *svcproxy.Config) bool {
-	return slices.ContainsFunc(s.Ports, func(p svcproxy.Port) bool {
-		return slices.ContainsFunc(p.Endpoints, func(e netip.AddrPort) bool {
-			return slices.Contains(cfg.NodeAddresses, e.Addr()) ||
-				slices.ContainsFunc(cfg.LocalPodCIDRs, func(r netip.Prefix) bool { return r.Contains(e.Addr()) })
-		})
-	})
+// others returns the addresses, in the family of ip, of the other nodes that serve all ports of a service.
+func (v *View) others(s *svcproxy.Service, ip netip.Addr) (out []netip.Addr) {
+	for name, n := range v.nodes {
+		own := internalIPs(n)
+		i := slices.IndexFunc(own, func(a netip.Addr) bool { return a.Is4() == ip.Is4() })
+		if name != v.node && i >= 0 && servedPorts(n, s) == len(s.Ports) {
+			out = append(out, own[i])
+		}
+	}
+	slices.SortFunc(out, netip.Addr.Compare)
+	return out
+}
+
+// servedPorts counts the ports of a service that have an endpoint on a node. Terminating endpoints count only
+// if no node has a ready one.
+func servedPorts(n *corev1.Node, s *svcproxy.Service) (count int) {
+	node := svcproxy.Config{NodeAddresses: internalIPs(n), LocalPodCIDRs: prefixes(n)}
+	for _, p := range s.Ports {
+		if slices.ContainsFunc(p.Endpoints, node.Local) || len(p.Endpoints) == 0 && slices.ContainsFunc(p.Terminating, node.Local) {
+			count++
+		}
+	}
+	return count
 }
 
 // rank returns the place of this node in an order of all nodes that is the same on every node, but differs

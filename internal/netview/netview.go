@@ -17,6 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/podspec"
+	"github.com/wherry-project/wherry/internal/podstate"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/svcproxy"
 )
@@ -36,7 +37,11 @@ type View struct {
 	policies   map[Name]*networkingv1.NetworkPolicy
 	// restricted has the services whose load balancers accept only some clients.
 	restricted map[Name]*corev1.Service
-	settings   settings.Settings
+	// balancers has the services of type LoadBalancer.
+	balancers map[Name]*corev1.Service
+	// ranges has the ranges of each ServiceCIDR.
+	ranges   map[string][]netip.Prefix
+	settings settings.Settings
 
 	// order has the sorted names of the services; nil after one was added or removed.
 	order []Name
@@ -65,6 +70,7 @@ func (v *View) Reset() {
 	v.policies, v.restricted = map[Name]*networkingv1.NetworkPolicy{}, map[Name]*corev1.Service{}
 	v.pods, v.rendered = map[Name]*corev1.Pod{}, map[Name]svcproxy.Service{}
 	v.stale, v.spaces, v.clean = map[Name]bool{}, map[string]bool{}, false
+	v.balancers, v.ranges = map[Name]*corev1.Service{}, map[string][]netip.Prefix{}
 	v.settings = settings.Default()
 }
 
@@ -97,6 +103,9 @@ func (v *View) Put(obj api.Object) Change {
 	case *networkingv1.NetworkPolicy:
 		v.policies[Name{o.Namespace, o.Name}] = o
 		return Change{Policies: true}
+	case *networkingv1.ServiceCIDR:
+		v.ranges[o.Name] = parsePrefixes(o.Spec.CIDRs)
+		return Change{Network: true, Proxy: true}
 	case *corev1.ConfigMap:
 		if o.Namespace == settings.Key.Namespace && o.Name == settings.Key.Name {
 			v.settings = settings.Of(o)
@@ -125,6 +134,9 @@ func (v *View) Delete(key api.Key) Change {
 	case "networkpolicies.networking.k8s.io":
 		delete(v.policies, Name{key.Namespace, key.Name})
 		return Change{Policies: true}
+	case "servicecidrs.networking.k8s.io":
+		delete(v.ranges, key.Name)
+		return Change{Network: true, Proxy: true}
 	case settings.Key.Resource:
 		if key == settings.Key {
 			v.settings = settings.Default()
@@ -141,6 +153,9 @@ func (v *View) putService(s *corev1.Service) bool {
 		v.order = nil
 	}
 	v.services[n] = s
+	if delete(v.balancers, n); s.Spec.Type == corev1.ServiceTypeLoadBalancer && proxied(s) {
+		v.balancers[n] = s
+	}
 	v.touch(n)
 	was := v.restricted[n] != nil
 	if delete(v.restricted, n); len(s.Spec.LoadBalancerSourceRanges) > 0 {
@@ -153,6 +168,7 @@ func (v *View) putService(s *corev1.Service) bool {
 func (v *View) deleteService(namespace, name string) bool {
 	n := Name{namespace, name}
 	delete(v.services, n)
+	delete(v.balancers, n)
 	v.order = nil
 	v.touch(n)
 	was := v.restricted[n] != nil
@@ -252,15 +268,16 @@ func (v *View) ServiceReady(namespace, name string) bool {
 	return false
 }
 
-// HasEndpoint reports whether an endpoint slice in the pod's namespace has the pod's address.
+// HasEndpoint reports whether an endpoint slice in the pod's namespace has one of the pod's addresses.
 func (v *View) HasEndpoint(p *corev1.Pod) bool {
+	own := podstate.Addresses(p)
 	for service, parts := range v.slices {
 		if service.Namespace != p.Namespace {
 			continue
 		}
 		for _, s := range parts {
 			for i := range s.Endpoints {
-				if slices.Contains(s.Endpoints[i].Addresses, p.Status.PodIP) {
+				if slices.ContainsFunc(s.Endpoints[i].Addresses, func(a string) bool { return slices.Contains(own, a) }) {
 					return true
 				}
 			}
@@ -274,7 +291,11 @@ func (v *View) HasEndpoint(p *corev1.Pod) bool {
 func (v *View) putNode(n *corev1.Node) bool {
 	old := v.nodes[n.Name]
 	v.nodes[n.Name] = n
-	return old == nil || internalIP(old) != internalIP(n) || !slices.Equal(prefixes(old), prefixes(n))
+	if n.Name == v.node && (old == nil || old.Labels[corev1.LabelTopologyZone] != n.Labels[corev1.LabelTopologyZone]) {
+		clear(v.rendered) // the preferred endpoints depend on the zone
+		return true
+	}
+	return old == nil || !slices.Equal(internalIPs(old), internalIPs(n)) || !slices.Equal(prefixes(old), prefixes(n))
 }
 
 // Self returns the node's own object, or nil if it is not known.
@@ -311,13 +332,14 @@ func (v *View) deletePod(namespace, name string) bool {
 	return old != nil && hasHostPorts(old)
 }
 
-func internalIP(n *corev1.Node) string {
+func internalIPs(n *corev1.Node) []netip.Addr {
+	var list []string
 	for _, a := range n.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP {
-			return a.Address
+			list = append(list, a.Address)
 		}
 	}
-	return ""
+	return addresses(list)
 }
 
 // sortedSlices returns a service's slices, sorted by name.
@@ -335,7 +357,7 @@ func addresses(list []string) []netip.Addr {
 	var out []netip.Addr
 	for _, s := range list {
 		if a, err := netip.ParseAddr(s); err == nil {
-			out = append(out, a)
+			out = append(out, a.Unmap())
 		}
 	}
 	return out

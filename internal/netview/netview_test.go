@@ -495,9 +495,11 @@ func TestAddresses(t *testing.T) {
 	on := func(node string) string {
 		v.node = node
 		var out []string
-		cfg := v.Proxy(svcproxy.Config{LocalPodCIDRs: prefixes(v.Self())})
-		for _, a := range v.Addresses(cfg) {
-			out = append(out, a.IP.String())
+		v.Proxy(svcproxy.Config{})
+		for _, a := range v.Addresses() {
+			if !a.Standby {
+				out = append(out, a.IP.String())
+			}
 		}
 		return strings.Join(out, " ")
 	}

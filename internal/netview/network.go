@@ -1,6 +1,8 @@
 package netview
 
 import (
+	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"sort"
@@ -24,14 +26,38 @@ func (v *View) Network(base network.Config) (network.Config, bool) {
 	cfg.PodCIDRs = prefixes(self)
 	cfg.Peers = nil
 	for name, n := range v.nodes {
-		a, err := netip.ParseAddr(internalIP(n))
-		if name == v.node || err != nil || len(prefixes(n)) == 0 {
+		own := internalIPs(n)
+		if name == v.node || len(own) == 0 || len(prefixes(n)) == 0 {
 			continue
 		}
-		cfg.Peers = append(cfg.Peers, network.Peer{Name: name, Address: a, PodCIDRs: prefixes(n)})
+		cfg.Peers = append(cfg.Peers, network.Peer{Name: name, Addresses: own, PodCIDRs: prefixes(n)})
 	}
 	sort.Slice(cfg.Peers, func(i, j int) bool { return cfg.Peers[i].Name < cfg.Peers[j].Name })
 	return cfg, len(cfg.PodCIDRs) > 0
+}
+
+// ServiceRanges returns the cluster's first service ranges, and those of further ServiceCIDRs with the same
+// families. It leaves out ranges with an address of a node or a member, which could no longer be reached.
+func (v *View) ServiceRanges(first []netip.Prefix, members []netip.AddrPort) []netip.Prefix {
+	out := slices.Clone(first)
+	for _, name := range slices.Sorted(maps.Keys(v.ranges)) {
+		for _, r := range v.ranges[name] {
+			served := slices.ContainsFunc(first, func(p netip.Prefix) bool { return p.Addr().Is4() == r.Addr().Is4() })
+			if served && !slices.Contains(out, r) && !v.hasMachine(r, members) {
+				out = append(out, r)
+			}
+		}
+	}
+	return out
+}
+
+func (v *View) hasMachine(r netip.Prefix, members []netip.AddrPort) bool {
+	for _, n := range v.nodes {
+		if slices.ContainsFunc(internalIPs(n), r.Contains) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(v.controlPlane(members), func(m netip.AddrPort) bool { return r.Contains(m.Addr()) })
 }
 
 func prefixes(n *corev1.Node) []netip.Prefix {
@@ -91,7 +117,7 @@ func serviceVars(s *corev1.Service) []corev1.EnvVar {
 	}
 	for i, p := range s.Spec.Ports {
 		port, proto := strconv.Itoa(int(p.Port)), strings.ToLower(string(p.Protocol))
-		url := proto + "://" + ip + ":" + port
+		url := proto + "://" + net.JoinHostPort(ip, port)
 		if i == 0 {
 			out = append(out, corev1.EnvVar{Name: prefix + "_PORT", Value: url})
 		}

@@ -25,9 +25,9 @@ type selected struct {
 
 // Policies returns the configuration of network policies. addresses has those of the attached pods, by UID. In the
 // policies that a node gets, all peers are blocks of addresses.
-func (v *View) Policies(addresses map[string]netip.Addr) netpolicy.Config {
+func (v *View) Policies(addresses map[string][]netip.Addr) netpolicy.Config {
 	var cfg netpolicy.Config
-	pods := map[Name]*netpolicy.Pod{}
+	pods := map[netip.Addr]*netpolicy.Pod{}
 	for _, n := range slices.SortedFunc(maps.Keys(v.policies), compare) {
 		p := v.policies[n]
 		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.PodSelector)
@@ -36,14 +36,17 @@ func (v *View) Policies(addresses map[string]netip.Addr) netpolicy.Config {
 		}
 		name := n.Namespace + "/" + n.Name
 		var applies []selected
-		for at, pod := range v.pods {
-			address, attached := addresses[string(pod.UID)]
-			if pod.Namespace != p.Namespace || !attached || !selector.Matches(labels.Set(pod.Labels)) {
-				continue
+		for _, pod := range v.pods {
+			if pod.Namespace == p.Namespace && selector.Matches(labels.Set(pod.Labels)) {
+				for _, a := range addresses[string(pod.UID)] {
+					applies = append(applies, selected{pod, a})
+				}
 			}
-			applies = append(applies, selected{pod, address})
+		}
+		for _, s := range applies {
+			at := s.address
 			if pods[at] == nil {
-				pods[at] = &netpolicy.Pod{Address: address}
+				pods[at] = &netpolicy.Pod{Address: at}
 			}
 			if slices.Contains(p.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
 				pods[at].To = append(pods[at].To, name)
@@ -64,7 +67,7 @@ func (v *View) Policies(addresses map[string]netip.Addr) netpolicy.Config {
 		}
 		cfg.Policies = append(cfg.Policies, out)
 	}
-	for _, n := range slices.SortedFunc(maps.Keys(pods), compare) {
+	for _, n := range slices.SortedFunc(maps.Keys(pods), netip.Addr.Compare) {
 		cfg.Pods = append(cfg.Pods, *pods[n])
 	}
 	for _, n := range slices.SortedFunc(maps.Keys(v.restricted), compare) {

@@ -28,7 +28,7 @@ func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
 	cfg.Services = make([]svcproxy.Service, 0, len(v.order))
 	for _, n := range v.order {
 		s := v.services[n]
-		if s.Spec.Type == corev1.ServiceTypeExternalName || s.Spec.ClusterIP == corev1.ClusterIPNone || s.Spec.ClusterIP == "" {
+		if !proxied(s) {
 			continue
 		}
 		one, ok := v.rendered[n]
@@ -39,15 +39,46 @@ func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
 		cfg.Services = append(cfg.Services, one)
 	}
 	cfg.HostPorts = v.hostPorts()
+	cfg.HealthChecks = v.healthChecks(&cfg)
 	return cfg
+}
+
+// labelProxyName leaves a service to another implementation.
+const labelProxyName = "service.kubernetes.io/service-proxy-name"
+
+// proxied reports whether nodes have rules for a service.
+func proxied(s *corev1.Service) bool {
+	_, other := s.Labels[labelProxyName]
+	_, headless := s.Labels[corev1.IsHeadlessService]
+	return !other && !headless && s.Spec.Type != corev1.ServiceTypeExternalName && s.Spec.ClusterIP != corev1.ClusterIPNone && s.Spec.ClusterIP != ""
+}
+
+// healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.
+func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
+	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
+		port, s := v.balancers[n].Spec.HealthCheckNodePort, v.rendered[n]
+		if port == 0 || len(s.ClusterIPs) == 0 {
+			continue
+		}
+		local := map[netip.Addr]bool{}
+		for _, p := range s.Ports {
+			for _, e := range p.Endpoints {
+				if cfg.Local(e) && e.Addr().Is4() == s.ClusterIPs[0].Is4() {
+					local[e.Addr()] = true
+				}
+			}
+		}
+		out = append(out, svcproxy.HealthCheck{Service: s.Name, Port: uint16(port), Endpoints: len(local)}) //nolint:gosec // validated to 1-65535
+	}
+	return out
 }
 
 // peers returns the addresses of the other nodes.
 func (v *View) peers() []netip.Addr {
 	var out []netip.Addr
 	for name, n := range v.nodes {
-		if a, err := netip.ParseAddr(internalIP(n)); err == nil && name != v.node {
-			out = append(out, a)
+		if name != v.node {
+			out = append(out, internalIPs(n)...)
 		}
 	}
 	slices.SortFunc(out, netip.Addr.Compare)
@@ -98,10 +129,7 @@ func (v *View) service(s *corev1.Service) svcproxy.Service {
 	}
 	parts := v.sortedSlices(Name{s.Namespace, s.Name})
 	for _, p := range s.Spec.Ports {
-		out.Ports = append(out.Ports, svcproxy.Port{
-			Protocol: protocol(p.Protocol), Port: uint16(p.Port), NodePort: uint16(p.NodePort), //nolint:gosec // validated to 1-65535
-			Endpoints: usable(parts, p),
-		})
+		out.Ports = append(out.Ports, v.port(parts, p))
 	}
 	return out
 }
@@ -127,10 +155,13 @@ func balancerAddresses(s *corev1.Service) []netip.Addr {
 	return out
 }
 
-// usable returns the endpoints of a service port: the ready ones or, if there are none, those
-// that still serve while they terminate.
-func usable(parts []*discoveryv1.EndpointSlice, p corev1.ServicePort) []netip.AddrPort {
+// port returns a service port with its endpoints.
+func (v *View) port(parts []*discoveryv1.EndpointSlice, p corev1.ServicePort) svcproxy.Port {
 	var ready, serving []netip.AddrPort
+	near := hints{node: v.node}
+	if self := v.Self(); self != nil {
+		near.zone = self.Labels[corev1.LabelTopologyZone]
+	}
 	for _, s := range parts {
 		number, ok := slicePort(s, p)
 		if !ok || s.AddressType == discoveryv1.AddressTypeFQDN {
@@ -149,16 +180,22 @@ func usable(parts []*discoveryv1.EndpointSlice, p corev1.ServicePort) []netip.Ad
 			switch {
 			case c.Ready == nil || *c.Ready:
 				ready = append(ready, ap)
+				near.add(ap, e.Hints)
 			case (c.Serving == nil || *c.Serving) && c.Terminating != nil && *c.Terminating:
 				serving = append(serving, ap)
 			}
 		}
 	}
-	if len(ready) == 0 {
-		ready = serving
+	return svcproxy.Port{
+		Protocol: protocol(p.Protocol), Port: uint16(p.Port), NodePort: uint16(p.NodePort), //nolint:gosec // validated to 1-65535
+		Endpoints: unique(ready), Preferred: unique(near.preferred()), Terminating: unique(serving),
 	}
-	sort.Slice(ready, func(i, j int) bool { return ready[i].Compare(ready[j]) < 0 })
-	return ready
+}
+
+// unique sorts endpoints. One that moves between slices is in both for a moment.
+func unique(list []netip.AddrPort) []netip.AddrPort {
+	slices.SortFunc(list, netip.AddrPort.Compare)
+	return slices.Compact(list)
 }
 
 // slicePort returns the port number in a slice for a service port.
@@ -182,11 +219,8 @@ func slicePort(s *discoveryv1.EndpointSlice, p corev1.ServicePort) (uint16, bool
 func (v *View) hostPorts() []svcproxy.HostPort {
 	var out []svcproxy.HostPort
 	for n, p := range v.pods {
-		if p.Spec.HostNetwork || p.Status.PodIP == "" || podstate.Done(p) {
-			continue
-		}
-		ip, err := netip.ParseAddr(p.Status.PodIP)
-		if err != nil {
+		own := addresses(podstate.Addresses(p))
+		if p.Spec.HostNetwork || len(own) == 0 || podstate.Done(p) {
 			continue
 		}
 		for _, c := range podspec.LongRunning(&p.Spec) {
@@ -196,16 +230,22 @@ func (v *View) hostPorts() []svcproxy.HostPort {
 				}
 				h := svcproxy.HostPort{
 					Name: n.Namespace + "/" + n.Name, Created: p.CreationTimestamp.Unix(), Protocol: protocol(port.Protocol), Port: uint16(port.HostPort), //nolint:gosec // validated
-					Endpoint: netip.AddrPortFrom(ip, uint16(port.ContainerPort)), //nolint:gosec // validated
 				}
-				if a, err := netip.ParseAddr(port.HostIP); err == nil && !a.IsUnspecified() {
-					h.Address = a
+				targets := own
+				if a, err := netip.ParseAddr(port.HostIP); err == nil {
+					i := max(0, slices.IndexFunc(own, func(o netip.Addr) bool { return o.Is4() == a.Is4() }))
+					if targets = own[i : i+1]; !a.IsUnspecified() {
+						h.Address = a
+					}
 				}
-				out = append(out, h)
+				for _, ip := range targets {
+					h.Endpoint = netip.AddrPortFrom(ip, uint16(port.ContainerPort)) //nolint:gosec // validated
+					out = append(out, h)
+				}
 			}
 		}
 	}
-	sort.Slice(out, func(i, j int) bool {
+	sort.SliceStable(out, func(i, j int) bool {
 		if out[i].Port != out[j].Port {
 			return out[i].Port < out[j].Port
 		}

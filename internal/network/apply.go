@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/link"
-	"github.com/wherry-project/wherry/internal/nft"
 )
 
 // Apply sets the kernel's state according to cfg: routes, VXLAN, masquerading, local addresses,
@@ -25,9 +24,9 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 		return err
 	}
 	// Restore lost rules first, whatever else fails: without them pods could reach more than they may.
-	if n.nat != nil {
-		if err := n.applyNAT(ctx, n.nat); err != nil {
-			return err
+	for _, t := range n.tables {
+		if err := t.Restore(ctx, n.rules); err != nil {
+			return fmt.Errorf("restore network rules: %w", err)
 		}
 	}
 	f, err := n.look()
@@ -38,17 +37,19 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
+	if len(w.unreachable) > 0 && n.opts.Log != nil {
+		n.opts.Log.Warn("pods of other nodes cannot be reached: give either all nodes an IPv4 advertise-address, or none", "nodes", w.unreachable)
+	}
 	// Commit the rules first: no pod may send a packet before they are in force.
-	if w.firewall, err = n.passFirewalls(ctx); err != nil {
+	if w.firewall, err = n.passFirewalls(ctx, w.uses); err != nil {
 		return err
 	}
-	if err := n.applyNAT(ctx, render(cfg, w)); err != nil {
-		return err
+	for _, t := range n.tables {
+		if err := t.Apply(ctx, n.rules, render(t.Family, cfg, w)); err != nil {
+			return fmt.Errorf("commit network rules: %w", err)
+		}
 	}
-	// A link sends redirects if its own setting or that of "all" is on: other links keep their
-	// own setting.
-	err = n.links.SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}, noRedirects("all"))
-	if err != nil {
+	if err := n.forward(f, w.settings.ipv6()); err != nil {
 		return fmt.Errorf("switch forwarding on: %w", err)
 	}
 	if err := n.reconcile(w); err != nil {
@@ -57,8 +58,8 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.now = w.settings
-	if len(cfg.PodCIDRs) > 0 {
-		n.addrs.setRange(cfg.PodCIDRs[0])
+	for _, r := range cfg.PodCIDRs {
+		n.addrs.of(r.Addr()).setRange(r)
 	}
 	return nil
 }
@@ -76,24 +77,6 @@ func (n *Network) look() (f facts, err error) {
 	return f, err
 }
 
-func (n *Network) applyNAT(ctx context.Context, want *nft.Table) error {
-	if n.nat != nil {
-		ok, err := n.rules.Intact(ctx, want.Family, want.Name)
-		if err != nil {
-			return fmt.Errorf("check network rules: %w", err)
-		}
-		if !ok {
-			n.nat = nil // another program changed the table; recreate it
-		}
-	}
-	if err := n.rules.Commit(ctx, nft.Diff(n.nat, want)); err != nil {
-		n.nat = nil // the kernel's state is unknown; the next Apply replaces it
-		return fmt.Errorf("commit network rules: %w", err)
-	}
-	n.nat = want
-	return nil
-}
-
 // reconcile sets links, addresses, neighbours and routes according to w. It adds new objects
 // before those that use them, and deletes old ones afterwards.
 func (n *Network) reconcile(w wanted) error {
@@ -101,7 +84,7 @@ func (n *Network) reconcile(w wanted) error {
 	if err != nil {
 		return err
 	}
-	index, err := n.applyVXLAN(f, w.vxlan)
+	index, err := n.applyVXLAN(f, w.vxlan, w.settings.ipv6())
 	if err != nil {
 		return err
 	}
@@ -120,7 +103,7 @@ func (n *Network) reconcile(w wanted) error {
 	// A change to all links, for example by sysctl --system, has also changed these.
 	for _, l := range f.links {
 		if strings.HasPrefix(l.Name, podLinkPrefix) {
-			if err := harden(n.links, l.Name); err != nil {
+			if err := harden(n.links, l.Name, w.settings.ipv6()); err != nil {
 				return err
 			}
 		}
@@ -150,7 +133,7 @@ func (w *wanted) bind(index int) {
 
 // applyVXLAN creates the VXLAN device, recreates it if its settings differ, or removes it. It
 // returns the device's index.
-func (n *Network) applyVXLAN(f facts, want *device) (int, error) {
+func (n *Network) applyVXLAN(f facts, want *device, ipv6 bool) (int, error) {
 	have, ok := f.byName(vxlanName)
 	if ok && (want == nil || have.VXLAN == nil || *have.VXLAN != want.spec || !bytes.Equal(have.MAC, want.mac)) {
 		if err := n.links.Delete(vxlanName); err != nil {
@@ -175,7 +158,7 @@ func (n *Network) applyVXLAN(f facts, want *device) (int, error) {
 			return 0, err
 		}
 	}
-	if err := harden(n.links, vxlanName); err != nil {
+	if err := harden(n.links, vxlanName, ipv6); err != nil {
 		return 0, err
 	}
 	if !have.Up {
@@ -199,7 +182,7 @@ func (n *Network) applyAddresses(f facts, w wanted, vxlan int) error {
 			delete(want, key)
 			continue
 		}
-		if a.Label == loLabel || vxlan != 0 && a.Link == vxlan {
+		if a.Label == link.ClusterLabel || vxlan != 0 && a.Link == vxlan {
 			if err := n.links.DeleteAddress(a); err != nil {
 				return err
 			}
@@ -295,8 +278,8 @@ func (n *Network) applyRoutes(w wanted) error {
 				foreign[id] = r
 			}
 		case pods[r.Link]:
-			if r.Source != w.settings.source && w.settings.ready {
-				r.Source = w.settings.source
+			if source := sameFamily(w.settings.sources, r.Destination.Addr()); r.Source != source && w.settings.ready {
+				r.Source = source
 				if err := n.links.AddRoute(r); err != nil {
 					return err
 				}

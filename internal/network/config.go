@@ -2,18 +2,21 @@
 // routes and the VXLAN device to the other nodes, masquerading of external traffic, and the
 // cluster addresses that the node itself holds.
 //
-// Invariants: every pod has its own namespace, one veth and a /32 address; the node routes every
+// Invariants: every pod has its own namespace, one veth and one address of each family; the node routes every
 // packet of a pod (there is no bridge). The kernel's state alone shows what belongs to this
-// package: links named whp* and wherry-vxlan, routes of protocol 119, the nftables table ip
+// package: links named whp* and wherry-vxlan, routes of protocol 119, the nftables tables ip and ip6
 // wherry-network, and pins in the run directory. Nothing else is changed.
 package network
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 
 	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/nft"
 )
 
 // Options are the settings of a Network that do not depend on the cluster.
@@ -40,15 +43,16 @@ const (
 
 // Config is everything that the node's network depends on.
 type Config struct {
-	// PodCIDRs are this node's own pod ranges (today: one, IPv4).
+	// PodCIDRs are this node's own pod ranges, at most one of each address family.
 	PodCIDRs []netip.Prefix
 	// ClusterCIDRs contain the pods of all nodes; traffic between them is never masqueraded.
 	ClusterCIDRs []netip.Prefix
 	// ServiceCIDRs contain the cluster IPs. The node gets a route for each range, so that it can
 	// connect to services even without a default route.
 	ServiceCIDRs []netip.Prefix
-	// Address is the node's own address, at which the other nodes reach it.
-	Address netip.Addr
+	// Addresses are the node's own, at which the other nodes reach it: one, or one of each family.
+	// VXLAN uses the IPv4 address if there is one, and carries the families that a node lacks.
+	Addresses []netip.Addr
 	// Peers are the other nodes.
 	Peers []Peer
 	// LocalAddresses are added to the node's lo, for the cluster DNS.
@@ -58,8 +62,8 @@ type Config struct {
 	Masquerade bool
 	// Encapsulation defaults to EncapAuto.
 	Encapsulation Encapsulation
-	// MTU is that of the pods' links. 0 means the MTU of the link that has Address, minus 50 for
-	// VXLAN unless Encapsulation is EncapNever.
+	// MTU is that of the pods' links. 0 means the MTU of the node's link, minus 50 for
+	// VXLAN (70 over IPv6) unless Encapsulation is EncapNever.
 	MTU int
 	// VXLANPort defaults to 8472, VNI to 4096.
 	VXLANPort uint16
@@ -68,9 +72,9 @@ type Config struct {
 
 // Peer is another node.
 type Peer struct {
-	Name     string
-	Address  netip.Addr
-	PodCIDRs []netip.Prefix
+	Name      string
+	Addresses []netip.Addr
+	PodCIDRs  []netip.Prefix
 }
 
 // PodConfig describes a pod to attach.
@@ -83,18 +87,18 @@ type PodConfig struct {
 	NetNS string
 	// HostPorts is set if the pod has host ports. The node's programs reach them at 127.0.0.1, too.
 	HostPorts bool
-	// Address is the address that the pod must get; the zero value means the next free one of the
-	// node's range.
-	Address netip.Addr
+	// Addresses are those that the pod must get. In the other families, it gets the next free one of
+	// the node's range.
+	Addresses []netip.Addr
 }
 
 // Pod is an attached pod, as returned by Attach and List.
 type Pod struct {
 	ID    string
 	NetNS string // path of the namespace; empty if the caller provided it and the process has restarted
-	// Address is the pod's address. It is invalid if List found an incompletely attached pod:
-	// Attach completes it, Detach removes it.
-	Address netip.Addr
+	// Addresses are in the order of the node's ranges. There are none if List found an incompletely
+	// attached pod: Attach completes it, Detach removes it.
+	Addresses []netip.Addr
 	// Link is the node's end of the veth pair.
 	Link string
 }
@@ -103,6 +107,7 @@ const (
 	defaultVXLANPort = 8472
 	defaultVNI       = 4096
 	vxlanOverhead    = 50
+	vxlanOverhead6   = 70
 )
 
 func (c Config) withDefaults() Config {
@@ -117,15 +122,15 @@ func (c Config) withDefaults() Config {
 
 // Validate returns an error if c is invalid.
 func (c Config) Validate() error {
-	if len(c.PodCIDRs) > 1 {
-		return apierr.BadRequest("podCIDRs: %v: a node has one pod range; dual stack is not built yet", c.PodCIDRs)
+	if len(nft.IPv4.Prefixes(c.PodCIDRs)) > 1 || len(nft.IPv6.Prefixes(c.PodCIDRs)) > 1 {
+		return apierr.BadRequest("podCIDRs: %v: a node has one pod range of each address family", c.PodCIDRs)
 	}
 	for _, p := range c.PodCIDRs {
 		if err := validPrefix("podCIDRs", p); err != nil {
 			return err
 		}
-		if p.Bits() > 30 {
-			return apierr.BadRequest("podCIDRs: %v: too small, use a /30 or larger", p)
+		if most := p.Addr().BitLen() - 2; p.Bits() > most {
+			return apierr.BadRequest("podCIDRs: %v: too small, use a /%d or larger", p, most)
 		}
 	}
 	for _, p := range c.ClusterCIDRs {
@@ -138,13 +143,11 @@ func (c Config) Validate() error {
 			return err
 		}
 	}
-	if err := validAddr("address", c.Address); err != nil {
-		return err
+	if len(c.Addresses) == 0 {
+		return apierr.BadRequest("addresses: the node needs an address")
 	}
-	for _, a := range c.LocalAddresses {
-		if err := validAddr("localAddresses", a); err != nil {
-			return err
-		}
+	if err := errors.Join(validAddrs("addresses", c.Addresses), validAddrs("localAddresses", c.LocalAddresses)); err != nil {
+		return err
 	}
 	return c.validatePeers()
 }
@@ -153,7 +156,7 @@ func (c Config) validatePeers() error {
 	seen := make(map[netip.Prefix]string, len(c.Peers))
 	for _, p := range c.Peers {
 		field := fmt.Sprintf("peers[%s]", p.Name)
-		if err := validAddr(field+".address", p.Address); err != nil {
+		if err := validAddrs(field+".addresses", p.Addresses); err != nil {
 			return err
 		}
 		for _, r := range p.PodCIDRs {
@@ -173,15 +176,32 @@ func validPrefix(field string, p netip.Prefix) error {
 	if !p.IsValid() || p != p.Masked() {
 		return apierr.BadRequest("%s: %v is not a network prefix", field, p)
 	}
-	if !p.Addr().Is4() {
-		return apierr.BadRequest("%s: %v: the pod network supports only IPv4; use an IPv4 range", field, p)
+	return nil
+}
+
+func validAddrs(field string, list []netip.Addr) error {
+	for _, a := range list {
+		if !a.IsValid() || a.Is4In6() {
+			return apierr.BadRequest("%s: %v is not an IPv4 or IPv6 address", field, a)
+		}
 	}
 	return nil
 }
 
-func validAddr(field string, a netip.Addr) error {
-	if !a.Is4() {
-		return apierr.BadRequest("%s: %v is not an IPv4 address; the pod network supports only IPv4", field, a)
+// of returns c with only the ranges and local addresses of one family.
+func (c Config) of(f nft.Family) Config {
+	c.PodCIDRs, c.ClusterCIDRs, c.ServiceCIDRs = f.Prefixes(c.PodCIDRs), f.Prefixes(c.ClusterCIDRs), f.Prefixes(c.ServiceCIDRs)
+	c.LocalAddresses, c.Peers = f.Addrs(c.LocalAddresses), slices.Clone(c.Peers)
+	for i := range c.Peers {
+		c.Peers[i].PodCIDRs = f.Prefixes(c.Peers[i].PodCIDRs)
 	}
-	return nil
+	return c
+}
+
+// sameFamily returns the first address in list that has the family of a, or the zero value.
+func sameFamily(list []netip.Addr, a netip.Addr) netip.Addr {
+	if i := slices.IndexFunc(list, nft.FamilyOf(a).Has); i >= 0 {
+		return list[i]
+	}
+	return netip.Addr{}
 }

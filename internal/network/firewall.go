@@ -18,12 +18,14 @@ import (
 // of the firewall's chains accepts packets with the mark. Rules that an administrator puts before it
 // still apply to pods.
 
-// firewalls are the chains of known firewalls: iptables, and with it ufw and Docker; firewalld.
+// firewalls are the chains of known firewalls: iptables, and with it ufw and Docker; firewalld; ip6tables.
 var firewalls = []nft.ForeignChain{
 	{Family: nft.IPv4, Table: "filter", Chain: "FORWARD"},
 	{Family: nft.IPv4, Table: "filter", Chain: "INPUT"},
 	{Family: nft.Inet, Table: "firewalld", Chain: "filter_FORWARD"},
 	{Family: nft.Inet, Table: "firewalld", Chain: "filter_INPUT"},
+	{Family: nft.IPv6, Table: "filter", Chain: "FORWARD"},
+	{Family: nft.IPv6, Table: "filter", Chain: "INPUT"},
 }
 
 const (
@@ -36,9 +38,12 @@ const (
 )
 
 // passFirewalls makes all firewalls accept packets with the mark, and reports whether there are any.
-func (n *Network) passFirewalls(ctx context.Context) (found bool, err error) {
+func (n *Network) passFirewalls(ctx context.Context, used func(nft.Family) bool) (found bool, err error) {
 	var problem string
 	for _, at := range firewalls {
+		if !used(at.Family) {
+			continue
+		}
 		exists, err := n.rules.Insert(ctx, at, passComment, nft.Rule{nft.HasMark(passMark), nft.Do(nft.Verdict{Action: nft.Accept})})
 		if errors.Is(err, unix.EPERM) {
 			problem = "firewalld owns its rules and may block pods: set NftablesTableOwner=no in firewalld.conf, " +
@@ -122,7 +127,7 @@ const dnsPort = 53
 
 // markInput marks the pods' queries to the cluster's DNS, and the VXLAN packets of other nodes. Pods
 // cannot reach other ports of the node unless the firewall allows it.
-func markInput(cfg Config, w wanted) nft.Chain {
+func markInput(cfg Config, tunnel bool) nft.Chain {
 	mark := nft.AddMark(passMark)
 	c := nft.Chain{Name: "pass-input", Hook: &nft.Hook{Type: "filter", At: nft.Input, Priority: priorityPass}}
 	for _, a := range cfg.LocalAddresses {
@@ -133,7 +138,7 @@ func markInput(cfg Config, w wanted) nft.Chain {
 			})
 		}
 	}
-	if w.vxlan != nil {
+	if tunnel {
 		c.Rules = append(c.Rules, nft.Rule{
 			nft.Is(nft.L4Proto, nft.Proto(protoUDP)), nft.Is(nft.DestinationPort, nft.Port(cfg.VXLANPort)),
 			nft.In("remote-nodes", nft.Fields(nft.SourceAddr)...), mark,

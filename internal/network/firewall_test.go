@@ -87,17 +87,17 @@ func TestFirewall(t *testing.T) {
 				case <-time.After(50 * time.Millisecond):
 				}
 			}
-			if no, err := blocked(a.NetNS, b.Address.String()+":80"); err != nil || !no {
+			if no, err := blocked(a.NetNS, b.Addresses[0].String()+":80"); err != nil || !no {
 				t.Fatalf("the firewall does not block the connection: %v", err)
 			}
 			l.apply(n1, c1)
-			at := func(p Pod) string { return p.Address.String() + ":80" }
-			l.wantSeen(a.NetNS, at(b), a.Address.String())
-			l.wantSeen(a.NetNS, at(c), a.Address.String())
-			l.wantSeen(c.NetNS, at(a), c.Address.String())
+			at := func(p Pod) string { return p.Addresses[0].String() + ":80" }
+			l.wantSeen(a.NetNS, at(b), a.Addresses[0].String())
+			l.wantSeen(a.NetNS, at(c), a.Addresses[0].String())
+			l.wantSeen(c.NetNS, at(a), c.Addresses[0].String())
 			l.wantSeen(a.NetNS, "10.0.0.9:80", "10.0.0.1")
 			l.serve(ns1, ":53")
-			l.wantSeen(a.NetNS, "10.96.0.10:53", a.Address.String()) // the cluster's DNS
+			l.wantSeen(a.NetNS, "10.96.0.10:53", a.Addresses[0].String()) // the cluster's DNS
 			from := map[bool]string{true: "10.244.2.0", false: "10.0.0.2"}[encap == EncapAlways]
 			l.wantSeen(ns2, at(a), from) // the other node
 			for _, closed := range []struct{ ns, address string }{

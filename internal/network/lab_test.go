@@ -99,7 +99,7 @@ func (l *lab) serve(ns, address string) {
 	l.t.Helper()
 	var ln net.Listener
 	err := netns.Do(ns, func() (err error) {
-		ln, err = net.Listen("tcp4", address)
+		ln, err = net.Listen("tcp", address)
 		return err
 	})
 	if err != nil {
@@ -124,7 +124,7 @@ func (l *lab) serve(ns, address string) {
 // ask connects and returns the client address that the server reports.
 func ask(ns, address string) (seen string, err error) {
 	err = netns.Do(ns, func() error {
-		c, err := net.DialTimeout("tcp4", address, time.Minute)
+		c, err := net.DialTimeout("tcp", address, time.Minute)
 		if err != nil {
 			return err
 		}
@@ -162,12 +162,12 @@ func config(i int, peers ...int) Config {
 		ClusterCIDRs:   []netip.Prefix{prefix("10.244.0.0/16")},
 		ServiceCIDRs:   []netip.Prefix{prefix("10.96.0.0/16")},
 		LocalAddresses: []netip.Addr{addr("10.96.0.10")},
-		Address:        addr(fmt.Sprintf("10.0.0.%d", i)),
+		Addresses:      []netip.Addr{addr(fmt.Sprintf("10.0.0.%d", i))},
 		Masquerade:     true,
 	}
 	for _, p := range peers {
 		c.Peers = append(c.Peers, Peer{
-			Name: fmt.Sprintf("n%d", p), Address: addr(fmt.Sprintf("10.0.0.%d", p)),
+			Name: fmt.Sprintf("n%d", p), Addresses: []netip.Addr{addr(fmt.Sprintf("10.0.0.%d", p))},
 			PodCIDRs: []netip.Prefix{prefix(fmt.Sprintf("10.244.%d.0/24", p))},
 		})
 	}

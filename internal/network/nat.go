@@ -7,7 +7,7 @@ import (
 	"github.com/wherry-project/wherry/internal/nft"
 )
 
-// render returns the table of the network rules:
+// render returns the table of the network rules for a family, or nil if none is needed:
 //
 //   - A pod can send only from its own address, and not to the node's loopback
 //     addresses.
@@ -21,21 +21,16 @@ import (
 //   - Packets that the node itself sends through VXLAN get its address on the
 //     VXLAN device as their source, so that the answer takes the same path.
 //   - If there is a firewall, the packets of the pod network get a mark.
-func render(cfg Config, w wanted) *nft.Table {
-	t := &nft.Table{Family: nft.IPv4, Name: tableName}
+func render(family nft.Family, cfg Config, w wanted) *nft.Table {
+	if !w.uses(family) {
+		return nil
+	}
+	cfg = cfg.of(family)
+	t := &nft.Table{Family: family, Name: tableName, Chains: []nft.Chain{fromPods(family)}}
 	drop := nft.Do(nft.Verdict{Action: nft.Drop})
-	t.Chains = append(t.Chains, nft.Chain{
-		Name: "from-pods",
-		Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityRaw},
-		Rules: []nft.Rule{
-			{nft.LinkLike(nft.InputLink, podLinkPrefix), nft.SourceElsewhere(), drop},
-			// The rule above admits the source 0.0.0.0, which DHCP clients use.
-			{nft.LinkLike(nft.InputLink, podLinkPrefix), nft.Within(nft.SourceAddr, netip.MustParsePrefix("0.0.0.0/8")), drop},
-			{nft.LinkLike(nft.InputLink, podLinkPrefix), nft.Within(nft.DestinationAddr, netip.MustParsePrefix("127.0.0.0/8")), drop},
-		},
-	})
-	if w.vxlan != nil {
-		t.Sets = append(t.Sets, addressSet("remote-nodes", w.remote))
+	tunnel := w.vxlan != nil && family.Has(w.tunnel)
+	if tunnel {
+		t.Sets = append(t.Sets, family.AddrSet("remote-nodes", w.remote))
 		udp, port := nft.Is(nft.L4Proto, nft.Proto(protoUDP)), nft.Is(nft.DestinationPort, nft.Port(cfg.VXLANPort))
 		toRemote := nft.In("remote-nodes", nft.Fields(nft.DestinationAddr)...)
 		t.Chains = append(t.Chains, nft.Chain{
@@ -54,9 +49,9 @@ func render(cfg Config, w wanted) *nft.Table {
 			},
 		})
 	}
-	t.Sets = append(t.Sets, addressSet("direct-nodes", w.direct))
+	t.Sets = append(t.Sets, family.AddrSet("direct-nodes", w.direct))
 	if w.firewall {
-		t.Chains = append(t.Chains, unmark(), markForwarded(cfg), markInput(cfg, w))
+		t.Chains = append(t.Chains, unmark(), markForwarded(cfg), markInput(cfg, tunnel))
 	}
 	post := nft.Chain{Name: "postrouting", Hook: &nft.Hook{Type: "nat", At: nft.Postrouting, Priority: nft.PrioritySNAT}}
 	if w.vxlan != nil {
@@ -70,10 +65,41 @@ func render(cfg Config, w wanted) *nft.Table {
 		for _, p := range cfg.PodCIDRs {
 			post.Rules = append(post.Rules, nft.Rule{nft.Within(nft.SourceAddr, p), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "leaving"})})
 		}
-		t.Chains = append(t.Chains, leaving(cfg))
+		t.Chains = append(t.Chains, leaving(family, cfg))
 	}
 	t.Chains = append(t.Chains, post)
 	return t
+}
+
+// uses reports whether packets of a family need rules. IPv4 cannot be disabled on a link.
+func (w *wanted) uses(f nft.Family) bool { return f != nft.IPv6 || w.settings.ipv6() || w.tunnel.Is6() }
+
+// prefixes returns those of a family.
+func prefixes(family nft.Family, texts ...string) (out []netip.Prefix) {
+	for _, text := range texts {
+		out = append(out, netip.MustParsePrefix(text))
+	}
+	return family.Prefixes(out)
+}
+
+// fromPods drops the packets that no pod may send.
+func fromPods(family nft.Family) nft.Chain {
+	forbidden := []nft.Statement{nft.SourceElsewhere()}
+	// That check admits the sources with which machines configure themselves.
+	for _, p := range prefixes(family, "0.0.0.0/8", "::/128", "fe80::/10") {
+		forbidden = append(forbidden, nft.Within(nft.SourceAddr, p))
+	}
+	for _, p := range prefixes(family, "127.0.0.0/8", "ff00::/8") {
+		forbidden = append(forbidden, nft.Within(nft.DestinationAddr, p))
+	}
+	if family == nft.IPv6 {
+		forbidden = append(forbidden, nft.ICMPType(133, 137)) // router and neighbour discovery, redirects
+	}
+	c := nft.Chain{Name: "from-pods", Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityRaw}}
+	for _, match := range forbidden {
+		c.Rules = append(c.Rules, nft.Rule{nft.LinkLike(nft.InputLink, podLinkPrefix), match, nft.Do(nft.Verdict{Action: nft.Drop})})
+	}
+	return c
 }
 
 const (
@@ -82,11 +108,11 @@ const (
 )
 
 // leaving masquerades connections that leave the cluster.
-func leaving(cfg Config) nft.Chain {
+func leaving(family nft.Family, cfg Config) nft.Chain {
 	c := nft.Chain{Name: "leaving"}
 	stay := nft.Do(nft.Verdict{Action: nft.Return})
 	inside := append(podRanges(cfg), cfg.ServiceCIDRs...)
-	for _, p := range append(inside, netip.MustParsePrefix("224.0.0.0/4")) {
+	for _, p := range append(inside, prefixes(family, "224.0.0.0/4", "ff00::/8")...) {
 		c.Rules = append(c.Rules, nft.Rule{nft.Within(nft.DestinationAddr, p), stay})
 	}
 	return nft.Chain{Name: c.Name, Rules: append(c.Rules,
@@ -119,14 +145,4 @@ func merge(list []netip.Prefix) []netip.Prefix {
 		}
 	}
 	return out
-}
-
-func addressSet(name string, addrs []netip.Addr) nft.Set {
-	s := nft.Set{Name: name, Key: []nft.Type{nft.TypeAddr}}
-	sorted := slices.Clone(addrs)
-	slices.SortFunc(sorted, netip.Addr.Compare)
-	for _, a := range slices.Compact(sorted) {
-		s.Elements = append(s.Elements, nft.Element{Key: nft.Addr(a)})
-	}
-	return s
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/link"
+	"github.com/wherry-project/wherry/internal/nft"
 )
 
 // here returns the facts of a node with one link, a default route and a gateway.
@@ -70,7 +71,7 @@ func TestRender(t *testing.T) {
 	}
 }
 `
-	if got := render(cfg, w).String(); got != want {
+	if got := render(nft.IPv4, cfg, w).String(); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	cfg.Masquerade, cfg.Peers = false, nil
@@ -92,7 +93,7 @@ func TestRender(t *testing.T) {
 	}
 }
 `
-	if got := render(cfg, w).String(); got != want {
+	if got := render(nft.IPv4, cfg, w).String(); got != want {
 		t.Errorf("alone: got\n%s\nwant\n%s", got, want)
 	}
 }
@@ -109,7 +110,7 @@ func TestPlan(t *testing.T) {
 		"off the segment": {func(c *Config) { c.Encapsulation = EncapNever },
 			"node n200 at 10.0.0.200 is not on a segment of this node, and encapsulation is off: put them on one segment or allow VXLAN",
 			0},
-		"not ours": {func(c *Config) { c.Address = addr("10.0.0.3") },
+		"not ours": {func(c *Config) { c.Addresses = []netip.Addr{addr("10.0.0.3")} },
 			"address 10.0.0.3 of this node is not assigned to any of its network interfaces; assign it to one, or set another advertise-address", 0},
 		"no range yet": {func(c *Config) { c.PodCIDRs = nil }, "", 1450},
 	} {

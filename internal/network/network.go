@@ -29,13 +29,13 @@ type Network struct {
 
 	mu    sync.Mutex // guards the fields below; not held during netlink calls
 	now   settings   // the settings for new pods
-	addrs pool
+	addrs pools
 	pods  map[string]Pod  // attached
 	busy  map[string]bool // links that an Attach is creating
 
-	applying sync.Mutex // one Apply or Remove at a time; guards the field below
-	nat      *nft.Table // the last table that this process committed
-	problem  string     // the last warning about a firewall
+	applying sync.Mutex // one Apply or Remove at a time; guards the fields below
+	tables   []*nft.Owned
+	problem  string // the last warning about a firewall
 }
 
 // Open returns a Network that knows the pods which an earlier process attached, so that their
@@ -49,7 +49,7 @@ func Open(ctx context.Context, opts Options) (*Network, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open pod network: %w", err), links.Close())
 	}
-	n := &Network{opts: opts, links: links, rules: rules, pods: make(map[string]Pod), busy: make(map[string]bool)}
+	n := &Network{opts: opts, links: links, rules: rules, tables: nft.Own(tableName), pods: make(map[string]Pod), busy: make(map[string]bool)}
 	if err := n.adopt(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("open pod network: %w", err), n.Close())
 	}
@@ -64,7 +64,7 @@ func (n *Network) Close() error {
 // Watch runs until ctx ends and calls changed when another program has changed the network's rules
 // or those of a firewall, so that the caller can repair them with Apply.
 func (n *Network) Watch(ctx context.Context, changed func()) error {
-	tables := []nft.TableID{{Family: nft.IPv4, Name: tableName}}
+	tables := nft.BothFamilies(tableName)
 	for _, f := range firewalls {
 		tables = append(tables, nft.TableID{Family: f.Family, Name: f.Table})
 	}
@@ -80,11 +80,13 @@ func (n *Network) adopt(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, p := range pods {
-		if !p.Address.IsValid() {
+		if len(p.Addresses) == 0 {
 			continue // incomplete: Attach recreates it
 		}
-		if _, err := n.addrs.take(p.ID, p.Address); err != nil {
-			return err
+		for _, a := range p.Addresses {
+			if _, err := n.addrs.of(a).take(p.ID, a); err != nil {
+				return err
+			}
 		}
 		n.pods[p.ID] = p
 	}
@@ -104,8 +106,8 @@ func (n *Network) Remove(ctx context.Context) error {
 	n.applying.Lock()
 	defer n.applying.Unlock()
 	errs = append(errs, n.reconcile(wanted{}))
-	gone := nft.Changes{Family: nft.IPv4, Table: tableName, Remove: true}
-	errs = append(errs, n.rules.Commit(ctx, gone), n.leaveFirewalls(ctx))
-	n.nat = nil
-	return errors.Join(errs...)
+	for _, t := range n.tables {
+		errs = append(errs, t.Apply(ctx, n.rules, nil))
+	}
+	return errors.Join(append(errs, n.leaveFirewalls(ctx))...)
 }

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -39,22 +40,22 @@ func TestTraffic(t *testing.T) {
 			for _, ns := range []string{ns1, ns2, out} {
 				l.serve(ns, ":80")
 			}
-			at := func(p Pod) string { return p.Address.String() + ":80" }
-			l.wantSeen(a.NetNS, at(b), a.Address.String()) // same node
-			l.wantSeen(a.NetNS, at(a), a.Address.String())
-			l.wantSeen(a.NetNS, at(c), a.Address.String()) // across nodes: the source address is kept
-			l.wantSeen(c.NetNS, at(a), c.Address.String())
+			at := func(p Pod) string { return p.Addresses[0].String() + ":80" }
+			l.wantSeen(a.NetNS, at(b), a.Addresses[0].String()) // same node
+			l.wantSeen(a.NetNS, at(a), a.Addresses[0].String())
+			l.wantSeen(a.NetNS, at(c), a.Addresses[0].String()) // across nodes: the source address is kept
+			l.wantSeen(c.NetNS, at(a), c.Addresses[0].String())
 			l.wantSeen(a.NetNS, "10.0.0.9:80", "10.0.0.1") // external: masqueraded
-			l.wantSeen(a.NetNS, "10.0.0.1:80", a.Address.String())
+			l.wantSeen(a.NetNS, "10.0.0.1:80", a.Addresses[0].String())
 			l.wantSeen(ns1, at(a), "10.0.0.1") // the node and its pods
 			if encap == EncapAlways {
 				l.wantSeen(ns1, at(c), "10.244.1.0")
 				l.wantSeen(a.NetNS, "10.0.0.2:80", "10.0.0.1")
 			} else {
 				l.wantSeen(ns1, at(c), "10.0.0.1")
-				l.wantSeen(a.NetNS, "10.0.0.2:80", a.Address.String())
+				l.wantSeen(a.NetNS, "10.0.0.2:80", a.Addresses[0].String())
 			}
-			l.wantSeen(a.NetNS, "10.96.0.10:80", a.Address.String()) // an address on lo
+			l.wantSeen(a.NetNS, "10.96.0.10:80", a.Addresses[0].String()) // an address on lo
 		})
 	}
 }
@@ -85,25 +86,25 @@ func TestAutoChooses(t *testing.T) {
 		})
 	}
 	n1, n2, n3 := l.node(ns1), l.node(ns2), l.node(ns3)
-	far := Peer{Name: "n3", Address: addr("10.0.9.3"), PodCIDRs: []netip.Prefix{prefix("10.244.3.0/24")}}
+	far := Peer{Name: "n3", Addresses: []netip.Addr{addr("10.0.9.3")}, PodCIDRs: []netip.Prefix{prefix("10.244.3.0/24")}}
 	c1, c2, c3 := config(1, 2), config(2, 1), config(3, 1, 2)
-	c1.Peers, c2.Peers, c3.Address = append(c1.Peers, far), append(c2.Peers, far), far.Address
+	c1.Peers, c2.Peers, c3.Addresses = append(c1.Peers, far), append(c2.Peers, far), far.Addresses
 	l.apply(n1, c1)
 	l.apply(n2, c2)
 	l.apply(n3, c3)
 	a, b, c := l.attach(n1, "a"), l.attach(n2, "b"), l.attach(n3, "c")
 	l.serve(b.NetNS, ":80")
 	l.serve(c.NetNS, ":80")
-	l.wantSeen(a.NetNS, b.Address.String()+":80", a.Address.String())
-	l.wantSeen(a.NetNS, c.Address.String()+":80", a.Address.String())
-	l.wantSeen(ns1, c.Address.String()+":80", "10.244.1.0")
+	l.wantSeen(a.NetNS, b.Addresses[0].String()+":80", a.Addresses[0].String())
+	l.wantSeen(a.NetNS, c.Addresses[0].String()+":80", a.Addresses[0].String())
+	l.wantSeen(ns1, c.Addresses[0].String()+":80", "10.244.1.0")
 	via := l.routes(ns1)
 	if !strings.Contains(via, "10.244.2.0/24 via 10.0.0.2 eth0") || !strings.Contains(via, "10.244.3.0/24 via 10.244.3.0 wherry-vxlan") {
 		t.Errorf("routes:\n%s", via)
 	}
 
 	// The remote node joins the segment: its VXLAN entries are removed.
-	c1.Peers[1].Address = addr("10.0.0.3")
+	c1.Peers[1].Addresses = []netip.Addr{addr("10.0.0.3")}
 	l.apply(n1, c1)
 	if via := l.routes(ns1); !strings.Contains(via, "10.244.3.0/24 via 10.0.0.3 eth0") || strings.Contains(via, vxlanName) {
 		t.Errorf("routes after the move:\n%s", via)
@@ -250,14 +251,14 @@ func TestTakesOver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := []Pod{a, {ID: "half", NetNS: filepath.Join(dir, "half"), Link: linkName("half")}}; !slices.Equal(pods, want) {
+	if want := []Pod{a, {ID: "half", NetNS: filepath.Join(dir, "half"), Link: linkName("half")}}; !reflect.DeepEqual(pods, want) {
 		t.Errorf("List = %+v, want %+v", pods, want)
 	}
 	if _, err := n.Attach(t.Context(), PodConfig{ID: "b"}); !errors.Is(err, apierr.ErrUnavailable) {
 		t.Errorf("Attach before Apply: %v", err)
 	}
 	l.apply(n, config(1, 2))
-	if via := l.routes(ns); strings.Contains(via, "10.244.3.0") || !strings.Contains(via, a.Address.String()+"/32") {
+	if via := l.routes(ns); strings.Contains(via, "10.244.3.0") || !strings.Contains(via, a.Addresses[0].String()+"/32") {
 		t.Errorf("routes after taking over:\n%s", via)
 	}
 	index := func() (i int) {
@@ -269,15 +270,15 @@ func TestTakesOver(t *testing.T) {
 		return i
 	}
 	before := index()
-	if again := l.attach(n, "a"); again != a || index() != before {
+	if again := l.attach(n, "a"); !reflect.DeepEqual(again, a) || index() != before {
 		t.Errorf("pod a became %+v, link %d, was %+v, link %d", again, index(), a, before)
 	}
 	b, half := l.attach(n, "b"), l.attach(n, "half")
-	if b.Address == a.Address || half.Address == a.Address {
-		t.Errorf("the address of a, %v, was assigned again: b %v, half %v", a.Address, b.Address, half.Address)
+	if b.Addresses[0] == a.Addresses[0] || half.Addresses[0] == a.Addresses[0] {
+		t.Errorf("the address of a, %v, was assigned again: b %v, half %v", a.Addresses[0], b.Addresses[0], half.Addresses[0])
 	}
 	l.serve(a.NetNS, ":80")
-	l.wantSeen(half.NetNS, a.Address.String()+":80", half.Address.String())
+	l.wantSeen(half.NetNS, a.Addresses[0].String()+":80", half.Addresses[0].String())
 
 	if err := n.Remove(t.Context()); err != nil {
 		t.Fatal(err)
@@ -322,7 +323,7 @@ func TestFirstPacket(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		client.WriteTo([]byte("?"), &net.UDPAddr{IP: p.Address.AsSlice(), Port: 80})
+		client.WriteTo([]byte("?"), &net.UDPAddr{IP: p.Addresses[0].AsSlice(), Port: 80})
 		server.SetReadDeadline(time.Now().Add(time.Minute)) // a lost packet is not sent again
 		if _, _, err := server.ReadFrom(make([]byte, 9)); err != nil {
 			t.Errorf("pod %d: %v", i, err)
@@ -338,10 +339,10 @@ func TestDetach(t *testing.T) {
 	n := l.node(ns)
 	l.apply(n, config(1))
 	a := l.attach(n, "a")
-	if _, err := n.Attach(t.Context(), PodConfig{ID: "b", Address: addr("10.99.1.7")}); !errors.Is(err, apierr.ErrConflict) {
+	if _, err := n.Attach(t.Context(), PodConfig{ID: "b", Addresses: []netip.Addr{addr("10.99.1.7")}}); !errors.Is(err, apierr.ErrConflict) {
 		t.Errorf("an address out of range: %v", err)
 	}
-	if _, err := n.Attach(t.Context(), PodConfig{ID: "b", Address: a.Address}); !errors.Is(err, apierr.ErrConflict) {
+	if _, err := n.Attach(t.Context(), PodConfig{ID: "b", Addresses: []netip.Addr{a.Addresses[0]}}); !errors.Is(err, apierr.ErrConflict) {
 		t.Errorf("Attach with an address in use: %v", err)
 	}
 	for range 2 {
@@ -352,12 +353,12 @@ func TestDetach(t *testing.T) {
 	if pods, err := n.List(t.Context()); err != nil || len(pods) != 0 {
 		t.Errorf("List = %v, %v", pods, err)
 	}
-	if b := l.attach(n, "b"); b.Address == a.Address {
-		t.Errorf("address %v was reused immediately", b.Address)
+	if b := l.attach(n, "b"); b.Addresses[0] == a.Addresses[0] {
+		t.Errorf("address %v was reused immediately", b.Addresses[0])
 	}
 	own := testkit.ScratchNetNS(t)
-	p, err := n.Attach(t.Context(), PodConfig{ID: "own", NetNS: own.Path, Address: addr("10.244.1.77")})
-	if err != nil || p.Address != addr("10.244.1.77") || p.NetNS != own.Path {
+	p, err := n.Attach(t.Context(), PodConfig{ID: "own", NetNS: own.Path, Addresses: []netip.Addr{addr("10.244.1.77")}})
+	if err != nil || p.Addresses[0] != addr("10.244.1.77") || p.NetNS != own.Path {
 		t.Errorf("Attach to a given namespace: %+v, %v", p, err)
 	}
 	if err := n.Detach(t.Context(), "own"); err != nil {
@@ -415,14 +416,14 @@ func TestLeavesOthersAlone(t *testing.T) {
 
 func TestValidate(t *testing.T) {
 	for name, change := range map[string]func(*Config){
-		"two ranges": func(c *Config) { c.PodCIDRs = append(c.PodCIDRs, prefix("10.245.0.0/24")) },
-		"IPv6 range": func(c *Config) { c.PodCIDRs = []netip.Prefix{prefix("fd00::/64")} },
-		"tiny range": func(c *Config) { c.PodCIDRs = []netip.Prefix{prefix("10.244.1.0/31")} },
-		"host bits":  func(c *Config) { c.ClusterCIDRs = []netip.Prefix{prefix("10.244.1.1/16")} },
-		"no address": func(c *Config) { c.Address = netip.Addr{} },
-		"IPv6 peer":  func(c *Config) { c.Peers[0].Address = addr("fd00::1") },
+		"two ranges":      func(c *Config) { c.PodCIDRs = append(c.PodCIDRs, prefix("10.245.0.0/24")) },
+		"tiny IPv6 range": func(c *Config) { c.PodCIDRs = []netip.Prefix{prefix("fd00::/127")} },
+		"tiny range":      func(c *Config) { c.PodCIDRs = []netip.Prefix{prefix("10.244.1.0/31")} },
+		"host bits":       func(c *Config) { c.ClusterCIDRs = []netip.Prefix{prefix("10.244.1.1/16")} },
+		"no address":      func(c *Config) { c.Addresses = nil },
+		"mapped peer":     func(c *Config) { c.Peers[0].Addresses = []netip.Addr{addr("::ffff:10.0.0.2")} },
 		"range twice": func(c *Config) {
-			c.Peers = append(c.Peers, Peer{Name: "x", Address: addr("10.0.0.8"), PodCIDRs: c.Peers[0].PodCIDRs})
+			c.Peers = append(c.Peers, Peer{Name: "x", Addresses: []netip.Addr{addr("10.0.0.8")}, PodCIDRs: c.Peers[0].PodCIDRs})
 		},
 		"bad services": func(c *Config) { c.ServiceCIDRs = []netip.Prefix{{}} },
 		"bad held":     func(c *Config) { c.LocalAddresses = []netip.Addr{{}} },

@@ -51,8 +51,8 @@ func inOwnNamespace(t *testing.T) {
 	l.apply(n, config(1))
 	a, b := l.attach(n, "a"), l.attach(n, "b")
 	l.serve(b.NetNS, ":80")
-	l.wantSeen(a.NetNS, b.Address.String()+":80", a.Address.String())
-	l.wantSeen("", b.Address.String()+":80", "10.0.0.1")
+	l.wantSeen(a.NetNS, b.Addresses[0].String()+":80", a.Addresses[0].String())
+	l.wantSeen("", b.Addresses[0].String()+":80", "10.0.0.1")
 	if err := n.Remove(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -91,10 +91,10 @@ func TestManyAtOnce(t *testing.T) {
 					return
 				}
 				mu.Lock()
-				if other, taken := seen[p.Address]; taken {
-					t.Errorf("%s and %s both have %v", id, other, p.Address)
+				if other, taken := seen[p.Addresses[0]]; taken {
+					t.Errorf("%s and %s both have %v", id, other, p.Addresses[0])
 				}
-				seen[p.Address] = id
+				seen[p.Addresses[0]] = id
 				mu.Unlock()
 				if i%3 == 0 {
 					if err := n.Detach(t.Context(), id); err != nil {

@@ -1,12 +1,16 @@
 package network
 
 import (
+	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/link"
+	"github.com/wherry-project/wherry/internal/nft"
 )
 
 // These names and numbers identify Wherry's objects in the kernel.
@@ -15,16 +19,18 @@ const (
 	vxlanName     = "wherry-vxlan"
 	tableName     = "wherry-network"
 	protocol      = 119 // of routes
-	loLabel       = "lo:wherry"
-	lo            = 1 // its index in every namespace
+	lo            = link.Loopback
 )
 
 // settings is the part of the current Config that Attach needs.
 type settings struct {
-	ready  bool
-	mtu    int
-	source netip.Addr // of traffic from the node to its pods
+	ready   bool
+	mtu     int
+	ranges  []netip.Prefix
+	sources []netip.Addr // of traffic from the node to its pods, one for each range
 }
+
+func (s settings) ipv6() bool { return slices.ContainsFunc(s.sources, netip.Addr.Is6) }
 
 // facts is the relevant state of the kernel.
 type facts struct {
@@ -43,86 +49,124 @@ type device struct {
 // wanted is the desired state of the kernel. Routes, neighbours and forwarding entries whose Link
 // is viaVXLAN belong to the VXLAN device, whose index is known only after it was created.
 type wanted struct {
-	settings  settings
-	vxlan     *device
-	addresses []link.Address
-	routes    []link.Route
-	neighs    []link.Neighbour
-	forwards  []link.Forward
-	direct    []netip.Addr // nodes on a shared segment
-	remote    []netip.Addr // nodes behind VXLAN
-	firewall  bool         // there is a firewall that the pods' packets have to pass
+	settings    settings
+	tunnel      netip.Addr // the source of VXLAN packets
+	vxlan       *device
+	addresses   []link.Address
+	routes      []link.Route
+	neighs      []link.Neighbour
+	forwards    []link.Forward
+	direct      []netip.Addr // nodes on a shared segment
+	remote      []netip.Addr // nodes behind VXLAN
+	unreachable []string     // nodes without an address of the tunnel's family
+	firewall    bool         // there is a firewall that the pods' packets have to pass
 }
 
 const viaVXLAN = -1
 
 // plan returns the desired state of the kernel. It is a pure function.
 func plan(cfg Config, f facts) (wanted, error) {
-	uplink, err := f.holder(cfg.Address)
+	w := wanted{tunnel: slices.MinFunc(cfg.Addresses, netip.Addr.Compare)} // IPv4 sorts first
+	uplink, err := f.holder(w.tunnel)
 	if err != nil {
 		return wanted{}, err
 	}
-	w := wanted{settings: settings{ready: true, mtu: cfg.MTU, source: cfg.Address}}
-	if w.settings.mtu == 0 {
-		w.settings.mtu = uplink.MTU
-		if cfg.Encapsulation != EncapNever {
-			w.settings.mtu -= vxlanOverhead
-		}
+	inner := uplink.MTU - vxlanOverhead
+	if w.tunnel.Is6() {
+		inner = uplink.MTU - vxlanOverhead6
+	}
+	w.settings = settings{ready: true, mtu: cmp.Or(cfg.MTU, inner), ranges: cfg.PodCIDRs}
+	if cfg.Encapsulation == EncapNever {
+		w.settings.mtu = cmp.Or(cfg.MTU, uplink.MTU)
 	}
 	for _, a := range cfg.LocalAddresses {
-		w.addresses = append(w.addresses, link.Address{Link: lo, Prefix: host(a), HostScope: true, Label: loLabel})
+		w.addresses = append(w.addresses, link.Address{Link: lo, Prefix: host(a), HostScope: true, Label: link.ClusterLabel})
 	}
-	for _, p := range cfg.ServiceCIDRs {
-		w.routes = append(w.routes, link.Route{
-			Destination: p, Link: lo, Source: cfg.Address, MTU: w.settings.mtu, Protocol: protocol,
-		})
-	}
-	for _, p := range cfg.PodCIDRs {
-		// Packets to a pod that has just ended are dropped. Without this route, the default route would send
-		// them to another machine, or the client would get an error instead of trying again.
-		w.routes = append(w.routes, link.Route{Destination: p, Protocol: protocol})
-	}
-	for _, p := range cfg.Peers {
-		if err := w.addPeer(cfg, f, p); err != nil {
+	for _, own := range cfg.PodCIDRs {
+		if err := w.addFamily(cfg.of(nft.FamilyOf(own.Addr())), f, own); err != nil {
 			return wanted{}, err
 		}
 	}
-	if len(w.remote) > 0 {
+	if slices.ContainsFunc(w.addresses, func(a link.Address) bool { return a.Link == viaVXLAN }) {
 		w.vxlan = &device{
-			mac: nodeMAC(cfg.Address), mtu: uplink.MTU - vxlanOverhead,
-			spec: link.VXLAN{VNI: cfg.VNI, Port: cfg.VXLANPort, Local: cfg.Address, Device: uplink.Index},
+			mac: nodeMAC(w.tunnel), mtu: inner,
+			spec: link.VXLAN{VNI: cfg.VNI, Port: cfg.VXLANPort, Local: w.tunnel, Device: uplink.Index},
 		}
-		w.addresses = append(w.addresses, link.Address{Link: viaVXLAN, Prefix: host(cfg.PodCIDRs[0].Addr())})
 	}
 	return w, nil
 }
 
-func (w *wanted) addPeer(cfg Config, f facts, p Peer) error {
-	at, onLink := f.segment(p.Address)
-	if onLink && cfg.Encapsulation != EncapAlways {
-		w.direct = append(w.direct, p.Address)
+// minMTU6 is the smallest MTU with which a link can carry IPv6 (RFC 8200).
+const minMTU6 = 1280
+
+// addFamily adds the routes and addresses for one of the node's pod ranges. cfg has only ranges of its family.
+func (w *wanted) addFamily(cfg Config, f facts, own netip.Prefix) error {
+	if own.Addr().Is6() && w.settings.mtu < minMTU6 {
+		return fmt.Errorf("the pods' MTU is %d, but IPv6 needs %d: raise the MTU of the node's network", w.settings.mtu, minMTU6)
+	}
+	// A node without an address of the family uses the first one of its range, on the VXLAN device.
+	source, via := own.Addr(), viaVXLAN
+	if a := sameFamily(cfg.Addresses, source); a.IsValid() {
+		uplink, err := f.holder(a)
+		if err != nil {
+			return err
+		}
+		source, via = a, uplink.Index
+	}
+	w.settings.sources = append(w.settings.sources, source)
+	if source.Is4() { // with IPv6, a route through lo rejects all packets
+		via = lo
+	}
+	for _, p := range cfg.ServiceCIDRs {
+		w.routes = append(w.routes, link.Route{Destination: p, Link: via, Source: source, MTU: w.settings.mtu, Protocol: protocol})
+	}
+	// Packets to a pod that has just ended are dropped. Without this route, the default route would send
+	// them to another machine, or the client would get an error instead of trying again.
+	w.routes = append(w.routes, link.Route{Destination: own, Protocol: protocol})
+	before := len(w.remote)
+	for _, p := range cfg.Peers {
+		if err := w.addPeer(cfg, f, own, p); err != nil {
+			return err
+		}
+	}
+	if len(w.remote) > before || source == own.Addr() {
+		w.addresses = append(w.addresses, link.Address{Link: viaVXLAN, Prefix: host(own.Addr())})
+	}
+	return nil
+}
+
+func (w *wanted) addPeer(cfg Config, f facts, own netip.Prefix, p Peer) error {
+	source, gateway := sameFamily(cfg.Addresses, own.Addr()), sameFamily(p.Addresses, own.Addr())
+	if at, onLink := f.segment(gateway); onLink && source.IsValid() && cfg.Encapsulation != EncapAlways {
+		w.direct = append(w.direct, gateway)
 		for _, r := range p.PodCIDRs {
-			w.routes = append(w.routes, link.Route{
-				Destination: r, Link: at, Gateway: p.Address, Source: cfg.Address, Protocol: protocol,
-			})
+			w.routes = append(w.routes, link.Route{Destination: r, Link: at, Gateway: gateway, Source: source, Protocol: protocol})
 		}
 		return nil
 	}
 	if cfg.Encapsulation == EncapNever {
 		return fmt.Errorf("node %s at %v is not on a segment of this node, and encapsulation is off: "+
-			"put them on one segment or allow VXLAN", p.Name, p.Address)
+			"put them on one segment or allow VXLAN", p.Name, gateway)
 	}
-	if len(cfg.PodCIDRs) == 0 || len(p.PodCIDRs) == 0 {
+	if len(p.PodCIDRs) == 0 {
 		return nil // no pod traffic to route yet
 	}
-	w.remote = append(w.remote, p.Address)
-	mac := nodeMAC(p.Address)
-	w.forwards = append(w.forwards, link.Forward{Link: viaVXLAN, MAC: mac, Host: p.Address})
+	end := sameFamily(p.Addresses, w.tunnel)
+	if !end.IsValid() {
+		w.unreachable = append(w.unreachable, p.Name)
+		return nil
+	}
+	w.remote = append(w.remote, end)
+	mac := nodeMAC(end)
+	w.forwards = append(w.forwards, link.Forward{Link: viaVXLAN, MAC: mac, Host: end})
 	for _, r := range p.PodCIDRs {
-		w.neighs = append(w.neighs, link.Neighbour{Link: viaVXLAN, Address: r.Addr(), MAC: mac})
+		// No link has the gateway's address. For IPv6, the kernel accepts that only of link-local ones.
+		if gateway = r.Addr(); gateway.Is6() {
+			gateway = netip.AddrFrom16([16]byte(append([]byte{0xfe, 0x80, 9: 0}, mac...)))
+		}
+		w.neighs = append(w.neighs, link.Neighbour{Link: viaVXLAN, Address: gateway, MAC: mac})
 		w.routes = append(w.routes, link.Route{
-			Destination: r, Link: viaVXLAN, Gateway: r.Addr(), Source: cfg.PodCIDRs[0].Addr(),
-			OnLink: true, Protocol: protocol,
+			Destination: r, Link: viaVXLAN, Gateway: gateway, Source: own.Addr(), OnLink: gateway.Is4(), Protocol: protocol,
 		})
 	}
 	return nil
@@ -186,6 +230,10 @@ func nodeMAC(a netip.Addr) net.HardwareAddr { return macOf(0x0e, a) }
 func podMAC(a netip.Addr) net.HardwareAddr { return macOf(0x0a, a) }
 
 func macOf(first byte, a netip.Addr) net.HardwareAddr {
+	if a.Is6() {
+		sum := sha256.Sum256(a.AsSlice())
+		return append(net.HardwareAddr{first}, sum[:5]...)
+	}
 	b := a.As4()
 	return net.HardwareAddr{first, 0x57, b[0], b[1], b[2], b[3]}
 }

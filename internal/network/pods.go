@@ -19,9 +19,15 @@ import (
 	"github.com/wherry-project/wherry/internal/netns"
 )
 
-// gateway is the next hop of every pod. No link has this address: a permanent neighbour entry in
-// the pod maps it to the node's end of the link.
-var gateway = netip.AddrFrom4([4]byte{169, 254, 1, 1})
+// defaultRoute returns a pod's default route for the family of an address. No link has the gateway's
+// address: a permanent neighbour entry in the pod maps it to the node's end of the link.
+func defaultRoute(index int, a netip.Addr) link.Route {
+	gateway := netip.AddrFrom4([4]byte{169, 254, 1, 1})
+	if a.Is6() {
+		gateway = netip.AddrFrom16([16]byte{0xfe, 0x80, 15: 1})
+	}
+	return link.Route{Destination: netip.PrefixFrom(a, 0).Masked(), Link: index, Gateway: gateway, OnLink: a.Is4()}
+}
 
 const (
 	podLink     = "eth0"
@@ -31,7 +37,7 @@ const (
 
 // Attach creates a pod's namespace and link and assigns its address. A pod that is already
 // attached is returned unchanged; an incomplete one is recreated. The error is ErrUnavailable
-// before the first Apply and when the range has no free address, and ErrConflict when cfg.Address
+// before the first Apply and when the range has no free address, and ErrConflict when one of cfg.Addresses
 // belongs to another pod.
 func (n *Network) Attach(ctx context.Context, cfg PodConfig) (Pod, error) {
 	if err := validID(cfg.ID); err != nil {
@@ -68,15 +74,15 @@ func (n *Network) Attach(ctx context.Context, cfg PodConfig) (Pod, error) {
 func (n *Network) begin(cfg PodConfig) (p Pod, set settings, there bool, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if p, there = n.pods[cfg.ID]; there && cfg.Address.IsValid() && cfg.Address != p.Address {
-		return p, set, there, apierr.New(apierr.ErrConflict, "it has address %v, not %v", p.Address, cfg.Address)
+	if p, there = n.pods[cfg.ID]; there && len(cfg.Addresses) > 0 && !slices.Equal(cfg.Addresses, p.Addresses) {
+		return p, set, there, apierr.New(apierr.ErrConflict, "it has the addresses %v, not %v", p.Addresses, cfg.Addresses)
 	}
 	if !n.now.ready {
 		return p, set, there, apierr.Unavailable("the node's network is not configured yet")
 	}
 	if !there {
 		p = Pod{ID: cfg.ID, NetNS: cfg.NetNS, Link: linkName(cfg.ID)}
-		if p.Address, err = n.addrs.take(cfg.ID, cfg.Address); err != nil {
+		if p.Addresses, err = n.addrs.take(cfg.ID, n.now.ranges, cfg.Addresses); err != nil {
 			return p, set, there, err
 		}
 	}
@@ -122,7 +128,7 @@ func (n *Network) stillThere(p Pod) (bool, error) {
 	if err != nil || !ok {
 		return false, err
 	}
-	if a, ok := parseAlias(l.Alias); !ok || a.ID != p.ID || a.Address != p.Address {
+	if a, ok := parseAlias(l.Alias); !ok || a.ID != p.ID || !slices.Equal(a.Addresses, p.Addresses) {
 		return false, nil
 	}
 	return netns.Pinned(p.NetNS)
@@ -136,7 +142,7 @@ func (n *Network) build(ctx context.Context, p Pod, set settings, hostPorts bool
 		return err
 	}
 	defer inner.Close()
-	mac := podMAC(p.Address)
+	mac := podMAC(p.Addresses[0])
 	veth := link.Veth{
 		Name: p.Link, Peer: podLink, MAC: gatewayMAC(), PeerMAC: mac, MTU: set.mtu, PeerNetNSHandle: inner, Up: true,
 	}
@@ -151,27 +157,29 @@ func (n *Network) build(ctx context.Context, p Pod, set settings, hostPorts bool
 		return err
 	}
 	// Do this before the pod's end is up: until then no packet can arrive.
-	if err := harden(n.links, p.Link); err != nil {
+	if err := harden(n.links, p.Link, set.ipv6()); err != nil {
 		return err
 	}
 	if hostPorts {
 		// Otherwise the kernel drops translated packets from and to loopback addresses.
-		if err := n.links.SetSysctls(link.Sysctl{Name: "net/ipv4/conf/" + p.Link + "/route_localnet", Value: "1"}); err != nil {
+		if err := n.links.SetSysctls(conf4(p.Link, "route_localnet", "1")); err != nil {
 			return err
 		}
 	}
-	if err := configure(inner, p.Address); err != nil {
+	if err := configure(inner, p.Addresses); err != nil {
 		return err
 	}
-	if err := n.awaitCarrier(ctx, index); err != nil {
+	if err := n.awaitLink(ctx, index, inner, p.Addresses); err != nil {
 		return err
 	}
-	if err := n.links.SetNeighbour(link.Neighbour{Link: index, Address: p.Address, MAC: mac}); err != nil {
-		return err
-	}
-	route := link.Route{Destination: host(p.Address), Link: index, Source: set.source, Protocol: protocol}
-	if err := n.links.AddRoute(route); err != nil {
-		return err
+	for _, a := range p.Addresses {
+		if err := n.links.SetNeighbour(link.Neighbour{Link: index, Address: a, MAC: mac}); err != nil {
+			return err
+		}
+		route := link.Route{Destination: host(a), Link: index, Source: sameFamily(set.sources, a), Protocol: protocol}
+		if err := n.links.AddRoute(route); err != nil {
+			return err
+		}
 	}
 	return n.links.SetAliasIndex(index, aliasOf(p))
 }
@@ -196,12 +204,16 @@ func (n *Network) openInner(p Pod) (inner *link.Handle, err error) {
 	return link.Open(p.NetNS)
 }
 
-// awaitCarrier waits until the node's end of a pod link can send, so that the first packet to a
-// pod is not lost. On Linux 6.8 and later the first check succeeds.
-func (n *Network) awaitCarrier(ctx context.Context, index int) error {
-	const tries, pause = 500, time.Millisecond
+// awaitLink waits until the node's end of a pod link can send and the pod can receive, so that the
+// first packet to a pod is not lost. Usually, the first check succeeds.
+func (n *Network) awaitLink(ctx context.Context, index int, inner *link.Handle, addresses []netip.Addr) error {
+	const tries, pause = 10_000, time.Millisecond
 	for range tries {
-		if ok, err := n.links.Running(index); err != nil || ok {
+		ok, err := n.links.Running(index)
+		if i := slices.IndexFunc(addresses, netip.Addr.Is6); ok && i >= 0 {
+			ok, err = inner.IsLocal(addresses[i])
+		}
+		if err != nil || ok {
 			return err
 		}
 		select {
@@ -210,32 +222,11 @@ func (n *Network) awaitCarrier(ctx context.Context, index int) error {
 		case <-time.After(pause):
 		}
 	}
-	return fmt.Errorf("link %d has no carrier after %v", index, tries*pause)
-}
-
-// noRedirects stops the node from sending ICMP redirects to a pod that connects to itself through
-// a service. There is no shorter route, and the redirects would use up the pod's ICMP rate limit,
-// so that rejected connections would time out.
-func noRedirects(name string) link.Sysctl {
-	return link.Sysctl{Name: "net/ipv4/conf/" + name + "/send_redirects", Value: "0"}
-}
-
-// harden restricts a link between node and pods, or between nodes, to IPv4. All neighbours on
-// these links are permanent, so ARP requests are ignored and cannot change the node's neighbour
-// table. IPv6 is disabled because no rule filters it: with a router advertisement a pod could
-// become the node's router.
-func harden(links *link.Handle, name string) error {
-	err := links.SetSysctls(noRedirects(name),
-		link.Sysctl{Name: "net/ipv4/conf/" + name + "/arp_ignore", Value: "8"}, // all requests
-		link.Sysctl{Name: "net/ipv6/conf/" + name + "/disable_ipv6", Value: "1"})
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil // the kernel has no IPv6, or the link has gone
-	}
-	return err
+	return fmt.Errorf("link %d is not ready after %v", index, tries*pause)
 }
 
 // configure sets up the links in a pod's namespace.
-func configure(inner *link.Handle, addr netip.Addr) error {
+func configure(inner *link.Handle, addresses []netip.Addr) error {
 	if err := inner.SetUpIndex(lo); err != nil {
 		return err
 	}
@@ -245,20 +236,25 @@ func configure(inner *link.Handle, addr netip.Addr) error {
 	} else if !ok {
 		return fmt.Errorf("link %s is missing in the pod's namespace", podLink)
 	}
-	if err := harden(inner, podLink); err != nil { // ::1 on lo still works
-		return err
-	}
-	if err := inner.AddAddress(link.Address{Link: l.Index, Prefix: host(addr)}); err != nil {
+	if err := harden(inner, podLink, slices.ContainsFunc(addresses, netip.Addr.Is6)); err != nil { // ::1 on lo still works
 		return err
 	}
 	if err := inner.SetUpIndex(l.Index); err != nil {
 		return err
 	}
-	if err := inner.SetNeighbour(link.Neighbour{Link: l.Index, Address: gateway, MAC: gatewayMAC()}); err != nil {
-		return err
+	for _, a := range addresses {
+		if err := inner.AddAddress(link.Address{Link: l.Index, Prefix: host(a)}); err != nil {
+			return err
+		}
+		route := defaultRoute(l.Index, a)
+		if err := inner.SetNeighbour(link.Neighbour{Link: l.Index, Address: route.Gateway, MAC: gatewayMAC()}); err != nil {
+			return err
+		}
+		if err := inner.AddRoute(route); err != nil {
+			return err
+		}
 	}
-	any4 := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
-	return inner.AddRoute(link.Route{Destination: any4, Link: l.Index, Gateway: gateway, OnLink: true})
+	return nil
 }
 
 // Detach removes a pod's link, route and address, and its namespace if Attach created it. It is
@@ -302,8 +298,9 @@ func (n *Network) disown(name string) error {
 	if err != nil || !ok {
 		return err
 	}
-	if p, ok := parseAlias(l.Alias); ok {
-		route := link.Route{Destination: host(p.Address), Link: l.Index, Protocol: protocol}
+	p, _ := parseAlias(l.Alias) // an incomplete link has no addresses
+	for _, a := range p.Addresses {
+		route := link.Route{Destination: host(a), Link: l.Index, Protocol: protocol}
 		if err := n.links.DeleteRoute(route); err != nil {
 			return err
 		}
@@ -384,17 +381,27 @@ func linkName(id string) string {
 	return podLinkPrefix + hex.EncodeToString(sum[:6])
 }
 
-func aliasOf(p Pod) string { return strings.Join([]string{aliasFormat, p.ID, p.Address.String()}, " ") }
+func aliasOf(p Pod) string {
+	fields := []string{aliasFormat, p.ID}
+	for _, a := range p.Addresses {
+		fields = append(fields, a.String())
+	}
+	return strings.Join(fields, " ")
+}
 
 // parseAlias parses an alias that aliasOf created; ok is false for any other text.
 func parseAlias(alias string) (p Pod, ok bool) {
 	f := strings.Split(alias, " ")
-	if len(f) != 3 || f[0] != aliasFormat {
+	if len(f) < 3 || f[0] != aliasFormat {
 		return Pod{}, false
 	}
-	a, err := netip.ParseAddr(f[2])
-	if err != nil {
-		return Pod{}, false
+	p = Pod{ID: f[1], Link: linkName(f[1])}
+	for _, text := range f[2:] {
+		a, err := netip.ParseAddr(text)
+		if err != nil {
+			return Pod{}, false
+		}
+		p.Addresses = append(p.Addresses, a)
 	}
-	return Pod{ID: f[1], Address: a, Link: linkName(f[1])}, true
+	return p, true
 }

@@ -1,7 +1,6 @@
 package network
 
 import (
-	"encoding/binary"
 	"net/netip"
 
 	"github.com/wherry-project/wherry/internal/apierr"
@@ -63,16 +62,12 @@ func (p *pool) next() (netip.Addr, error) {
 	if !p.cidr.IsValid() {
 		return netip.Addr{}, apierr.Unavailable("this node has no pod range yet")
 	}
-	first := number(p.cidr.Addr())
-	size := uint32(1) << (32 - p.cidr.Bits())
-	offset := uint32(0)
-	if p.last.IsValid() {
-		offset = number(p.last) - first
-	}
-	for range size {
-		offset = (offset + 1) % size
-		a := address(first + offset)
-		if _, taken := p.byAddr[a]; !taken && offset != 0 && offset != size-1 {
+	a := p.last
+	for range len(p.byAddr) + 1 {
+		if a = a.Next(); !p.cidr.Contains(a.Next()) {
+			a = p.cidr.Addr().Next()
+		}
+		if _, taken := p.byAddr[a]; !taken {
 			return a, nil
 		}
 	}
@@ -85,10 +80,33 @@ func (p *pool) free(id string) {
 	delete(p.byID, id)
 }
 
-func number(a netip.Addr) uint32 { b := a.As4(); return binary.BigEndian.Uint32(b[:]) }
+// pools has a pool for each address family.
+type pools struct{ four, six pool }
 
-func address(n uint32) netip.Addr {
-	var b [4]byte
-	binary.BigEndian.PutUint32(b[:], n)
-	return netip.AddrFrom4(b)
+func (p *pools) of(a netip.Addr) *pool {
+	if a.Is6() {
+		return &p.six
+	}
+	return &p.four
+}
+
+// take assigns an address of each range to a pod, or none at all.
+func (p *pools) take(id string, ranges []netip.Prefix, want []netip.Addr) (out []netip.Addr, err error) {
+	if len(ranges) == 0 {
+		return nil, apierr.Unavailable("this node has no pod range yet")
+	}
+	for _, r := range ranges {
+		a, err := p.of(r.Addr()).take(id, sameFamily(want, r.Addr()))
+		if err != nil {
+			p.free(id)
+			return nil, err
+		}
+		out = append(out, a)
+	}
+	return out, nil
+}
+
+func (p *pools) free(id string) {
+	p.four.free(id)
+	p.six.free(id)
 }

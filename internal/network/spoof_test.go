@@ -140,14 +140,14 @@ func TestSpoof(t *testing.T) {
 		return h.AddAddress(link.Address{Link: eth.Index, Prefix: prefix("10.244.1.200/32")})
 	})
 	server := l.receive(b.NetNS, ":80")
-	l.send(a.NetNS, "10.244.1.200", b.Address.String()+":80", []byte("spoofed"))
-	l.send(a.NetNS, a.Address.String(), b.Address.String()+":80", []byte("honest"))
+	l.send(a.NetNS, "10.244.1.200", b.Addresses[0].String()+":80", []byte("spoofed"))
+	l.send(a.NetNS, a.Addresses[0].String(), b.Addresses[0].String()+":80", []byte("honest"))
 	wantHonest(t, server)
 
 	// Programs on the node may listen at loopback addresses without any access control.
 	reached := l.attachConfig(n, PodConfig{ID: "c", HostPorts: true})
 	server = l.receive(ns, ":90")
-	l.sendRaw(reached, unix.ETH_P_IP, udp4(reached.Address.String()+":90", "127.0.0.1:90", "loopback"))
+	l.sendRaw(reached, unix.ETH_P_IP, udp4(reached.Addresses[0].String()+":90", "127.0.0.1:90", "loopback"))
 	l.send(reached.NetNS, "", "10.0.0.1:90", []byte("honest"))
 	wantHonest(t, server)
 
@@ -155,10 +155,10 @@ func TestSpoof(t *testing.T) {
 	server = l.receive(ns, ":67")
 	l.sendRaw(a, unix.ETH_P_IP, udp4("0.0.0.0:68", "255.255.255.255:67", "no address"))
 	request := []byte{0, 1, 8, 0, 6, 4, 0, 1} // ARP: who has the node's address?
-	request = append(append(request, podMAC(a.Address)...), 10, 0, 0, 77)
+	request = append(append(request, podMAC(a.Addresses[0])...), 10, 0, 0, 77)
 	request = append(append(request, make([]byte, 6)...), 10, 0, 0, 1)
 	l.sendRaw(a, unix.ETH_P_ARP, request)
-	l.send(a.NetNS, a.Address.String(), "10.0.0.1:67", []byte("honest"))
+	l.send(a.NetNS, a.Addresses[0].String(), "10.0.0.1:67", []byte("honest"))
 	wantHonest(t, server)
 	if got := l.procNet(ns, "arp"); strings.Contains(got, "10.0.0.77") {
 		t.Errorf("the node learned a neighbour from a pod:\n%s", got)
@@ -196,12 +196,7 @@ func TestIPv6OfPods(t *testing.T) {
 	server := l.receive(ns, ":80")
 	advertise := func() {
 		t.Helper()
-		from, to := addr("fe80::1").As16(), addr("ff02::1").As16()
-		body := []byte{134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0} // a default router for half an hour
-		sum := append(append(from[:], to[:]...), 0, 0, 0, byte(len(body)), 0, 0, 0, 58)
-		binary.BigEndian.PutUint16(body[2:], checksum(append(sum, body...)))
-		packet := append([]byte{0x60, 0, 0, 0, 0, byte(len(body)), 58, 255}, from[:]...)
-		l.sendRaw(a, unix.ETH_P_IPV6, append(append(packet, to[:]...), body...))
+		l.sendRaw(a, unix.ETH_P_IPV6, icmp6("fe80::1", "ff02::1", 134)) // a default router for half an hour
 		l.send(a.NetNS, "", "10.0.0.1:80", []byte("honest"))
 		wantHonest(t, server)
 		if got := l.procNet(ns, "ipv6_route"); strings.Contains(got, a.Link) {
@@ -237,9 +232,9 @@ func TestForgedVXLAN(t *testing.T) {
 	} {
 		forged := []byte{8, 0, 0, 0, 0, defaultVNI >> 8, defaultVNI & 0xff, 0}
 		forged = append(append(forged, nodeMAC(addr("10.0.0.2"))...), nodeMAC(addr("10.0.0.1"))...)
-		forged = append(append(forged, 8, 0), udp4("10.244.1.99:1", victim.Address.String()+":80", "forged by "+way.to)...)
+		forged = append(append(forged, 8, 0), udp4("10.244.1.99:1", victim.Addresses[0].String()+":80", "forged by "+way.to)...)
 		l.send(way.from, "", way.to, forged)
-		l.send(a.NetNS, "", victim.Address.String()+":80", []byte("honest"))
+		l.send(a.NetNS, "", victim.Addresses[0].String()+":80", []byte("honest"))
 		wantHonest(t, server)
 	}
 }

@@ -93,6 +93,9 @@ func (c *Conn) Commit(ctx context.Context, changes Changes) error {
 	if err == nil {
 		err = c.conn.Flush()
 	}
+	if changes.Remove && errors.Is(err, unix.EOPNOTSUPP) { // a kernel without IPv6 has no such table
+		return c.redial()
+	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("commit to table %v %s: %w", changes.Family, changes.Table, err), c.redial())
 	}
@@ -315,6 +318,8 @@ func typeOf(types []Type) nftables.SetDatatype {
 		switch t {
 		case TypeAddr:
 			list[i] = nftables.TypeIPAddr
+		case TypeAddr6:
+			list[i] = nftables.TypeIP6Addr
 		case TypeProto:
 			list[i] = nftables.TypeInetProto
 		case TypePort:

@@ -298,6 +298,10 @@ func (t *Table) checkStatement(s Statement) error {
 		sets = []string{s.set}
 	case translateTo:
 		sets = []string{s.set}
+	case forget:
+		sets = []string{s.set}
+	case copyToMap:
+		sets = []string{s.set}
 	case remember:
 		sets = []string{s.set, s.choices}
 	}

@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 )
@@ -54,7 +53,7 @@ func compile(family Family, r Rule) ([]expr.Any, error) {
 func (p *program) load(word int, ops ...Operand) int {
 	for _, o := range ops {
 		p.loadOne(register(word), o)
-		word += o.typ().padded() / 4
+		word += o.typ(p.family).padded() / 4
 	}
 	if word > words {
 		p.fail("the rule needs %d registers, more than nftables has", word)
@@ -65,9 +64,9 @@ func (p *program) load(word int, ops ...Operand) int {
 func (p *program) loadOne(reg uint32, o Operand) {
 	switch o.Field {
 	case SourceAddr:
-		p.loadAddr(reg, 12)
+		p.loadAddr(reg, 12, 8)
 	case DestinationAddr:
-		p.loadAddr(reg, 16)
+		p.loadAddr(reg, 16, 24)
 	case L4Proto:
 		p.add(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg})
 	case SourcePort:
@@ -80,6 +79,8 @@ func (p *program) loadOne(reg uint32, o Operand) {
 		p.add(&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: reg})
 	case PacketMark:
 		p.add(&expr.Meta{Key: expr.MetaKeyMARK, Register: reg})
+	case clientHash:
+		p.loadClientHash(reg, o.N)
 	case randomIndex:
 		p.add(&expr.Numgen{Register: reg, Modulus: o.N, Type: unix.NFT_NG_RANDOM})
 	default:
@@ -87,11 +88,16 @@ func (p *program) loadOne(reg uint32, o Operand) {
 	}
 }
 
-func (p *program) loadAddr(reg uint32, offset uint32) {
-	if p.family != IPv4 {
-		p.fail("addresses are built for ip tables only, not %v", p.family)
+// loadAddr loads the address that has these offsets in the headers of IPv4 and IPv6.
+func (p *program) loadAddr(reg, offset4, offset6 uint32) {
+	switch p.family {
+	case IPv4:
+		p.add(&expr.Payload{DestRegister: reg, Base: expr.PayloadBaseNetworkHeader, Offset: offset4, Len: 4})
+	case IPv6:
+		p.add(&expr.Payload{DestRegister: reg, Base: expr.PayloadBaseNetworkHeader, Offset: offset6, Len: 16})
+	default:
+		p.fail("addresses are built for ip and ip6 tables only, not %v", p.family)
 	}
-	p.add(&expr.Payload{DestRegister: reg, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 4})
 }
 
 func op(not bool) expr.CmpOp {
@@ -104,11 +110,11 @@ func op(not bool) expr.CmpOp {
 func (s compare) compile(p *program) {
 	o := Operand{Field: s.field}
 	p.load(0, o)
-	if len(s.value) != o.typ().padded() {
+	if len(s.value) != o.typ(p.family).padded() {
 		p.fail("value of %d bytes", len(s.value))
 		return
 	}
-	p.add(&expr.Cmp{Op: op(s.not), Register: register(0), Data: exact([]Type{o.typ()}, s.value)})
+	p.add(&expr.Cmp{Op: op(s.not), Register: register(0), Data: exact([]Type{o.typ(p.family)}, s.value)})
 }
 
 func (s within) compile(p *program) {
@@ -119,14 +125,14 @@ func (s within) compile(p *program) {
 // comparePrefix compares the loaded address with a prefix.
 func (p *program) comparePrefix(prefix netip.Prefix, not bool) {
 	addr := prefix.Masked().Addr()
-	if !addr.Is4() {
-		p.fail("%v is not an IPv4 prefix", prefix)
+	if !p.family.Has(addr) {
+		p.fail("%v is not a prefix of the family %v", prefix, p.family)
 		return
 	}
-	if prefix.Bits() < 32 {
+	if bits := addr.BitLen(); prefix.Bits() < bits {
 		p.add(&expr.Bitwise{
-			SourceRegister: register(0), DestRegister: register(0), Len: 4,
-			Mask: net.CIDRMask(prefix.Bits(), 32), Xor: make([]byte, 4),
+			SourceRegister: register(0), DestRegister: register(0), Len: uint32(bits / 8),
+			Mask: net.CIDRMask(prefix.Bits(), bits), Xor: make([]byte, bits/8),
 		})
 	}
 	p.add(&expr.Cmp{Op: op(not), Register: register(0), Data: addr.AsSlice()})
@@ -155,9 +161,21 @@ func (s member) compile(p *program) {
 	p.add(&expr.Lookup{SourceRegister: register(0), SetName: s.set, Invert: s.not})
 }
 
-func (s toLocal) compile(p *program) {
+func (s icmpType) compile(p *program) {
+	compare{L4Proto, p.family.ICMP(), false}.compile(p)
 	p.add(
-		&expr.Fib{Register: register(0), ResultADDRTYPE: true, FlagDADDR: true},
+		&expr.Payload{DestRegister: register(0), Base: expr.PayloadBaseTransportHeader, Len: 1},
+		&expr.Range{Op: expr.CmpOpEq, Register: register(0), FromData: []byte{s.first}, ToData: []byte{s.last}},
+	)
+}
+
+func (s toLocal) compile(p *program) { p.isLocal(DestinationAddr) }
+
+func (s fromLocal) compile(p *program) { p.isLocal(SourceAddr) }
+
+func (p *program) isLocal(f Field) {
+	p.add(
+		&expr.Fib{Register: register(0), ResultADDRTYPE: true, FlagDADDR: f == DestinationAddr, FlagSADDR: f == SourceAddr},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: register(0), Data: binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL)},
 	)
 }
@@ -239,32 +257,37 @@ func (s translateTo) compile(p *program) {
 	p.load(0, s.ops...)
 	p.add(
 		&expr.Lookup{SourceRegister: register(0), SetName: s.set, DestRegister: register(0), IsDestRegSet: true},
-		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(nftables.TableFamilyIPv4), RegAddrMin: register(0), RegProtoMin: register(1)},
+		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(p.family), RegAddrMin: register(0), RegProtoMin: register(p.family.AddrType().padded() / 4)},
 	)
 }
 
 func (s remember) compile(p *program) {
-	value := p.load(0, s.ops...)
-	p.load(value, s.choiceOps...)
-	p.add(
-		&expr.Lookup{SourceRegister: register(value), SetName: s.choices, DestRegister: register(value), IsDestRegSet: true},
-		&expr.Dynset{
-			SrcRegKey: register(0), SrcRegData: register(value), SetName: s.set,
-			Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.timeout,
-		},
-	)
+	// The lookup comes first: with IPv6, the registers cannot hold both keys.
+	p.load(0, s.choiceOps...)
+	p.add(&expr.Lookup{SourceRegister: register(0), SetName: s.choices, DestRegister: register(0), IsDestRegSet: true})
+	const key = 5 // after the longest value, an IPv6 address and a port
+	p.load(key, s.ops...)
+	p.add(&expr.Dynset{
+		SrcRegKey: register(key), SrcRegData: register(0), SetName: s.set,
+		Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.timeout,
+	})
 }
 
 func (s masquerade) compile(p *program) { p.add(&expr.Masq{FullyRandom: true}) }
 
 const (
-	icmpPortUnreachable = 3
-	protoTCP            = 6
+	icmpPortUnreachable  = 3
+	icmp6PortUnreachable = 4
+	protoTCP             = 6
 )
 
 func (s reject) compile(p *program) {
 	if !s.tcp {
-		p.add(&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: icmpPortUnreachable})
+		code := uint8(icmpPortUnreachable)
+		if p.family == IPv6 {
+			code = icmp6PortUnreachable
+		}
+		p.add(&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: code})
 		return
 	}
 	compare{L4Proto, Proto(protoTCP), false}.compile(p)

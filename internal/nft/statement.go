@@ -37,6 +37,7 @@ const (
 	PacketMark
 	// randomIndex is a random number below the N of Random; see Random.
 	randomIndex
+	clientHash // see ClientHash
 )
 
 // Operand is a field, possibly with a parameter.
@@ -57,10 +58,10 @@ func Fields(fields ...Field) []Operand {
 	return ops
 }
 
-func (o Operand) typ() Type {
+func (o Operand) typ(f Family) Type {
 	switch o.Field {
 	case SourceAddr, DestinationAddr:
-		return TypeAddr
+		return f.AddrType()
 	case L4Proto:
 		return TypeProto
 	case SourcePort, DestinationPort:
@@ -89,6 +90,8 @@ func (o Operand) text() string {
 		return "oifname"
 	case PacketMark:
 		return "meta mark"
+	case clientHash:
+		return "jhash ip saddr . th sport mod " + strconv.Itoa(int(o.N))
 	case randomIndex:
 		return "numgen random mod " + strconv.Itoa(int(o.N))
 	}
@@ -133,6 +136,12 @@ func NotIn(set string, ops ...Operand) Statement { return member{set, ops, true}
 
 // ToLocal matches packets to an address of this host.
 func ToLocal() Statement { return toLocal{} }
+
+// FromLocal matches packets from an address of this host.
+func FromLocal() Statement { return fromLocal{} }
+
+// ICMPType matches ICMP packets whose type is in a range, with both ends.
+func ICMPType(first, last uint8) Statement { return icmpType{first, last} }
 
 // SourceElsewhere matches packets whose source address is not routed through the link on which
 // they arrived.
@@ -211,6 +220,8 @@ type (
 		not bool
 	}
 	toLocal         struct{}
+	fromLocal       struct{}
+	icmpType        struct{ first, last uint8 }
 	sourceElsewhere struct{}
 	translated      struct{}
 	established     struct{}
@@ -247,7 +258,11 @@ func not(b bool) string {
 
 func (s compare) text() string {
 	o := Operand{Field: s.field}
-	return o.text() + not(s.not) + " " + o.typ().text(s.value)
+	typ := o.typ(IPv4)
+	if len(s.value) != typ.padded() {
+		typ = o.typ(IPv6)
+	}
+	return o.text() + not(s.not) + " " + typ.text(s.value)
 }
 
 func (s within) text() string {
@@ -264,6 +279,8 @@ func (s linkLike) text() string {
 
 func (s member) text() string          { return operandsText(s.ops) + not(s.not) + " @" + s.set }
 func (s toLocal) text() string         { return "fib daddr type local" }
+func (s fromLocal) text() string       { return "fib saddr type local" }
+func (s icmpType) text() string        { return fmt.Sprintf("icmp type %d-%d", s.first, s.last) }
 func (s sourceElsewhere) text() string { return "fib saddr . iif oif 0" }
 func (s translated) text() string      { return "ct status dnat" }
 func (s established) text() string     { return "ct state established,related" }

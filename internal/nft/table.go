@@ -6,7 +6,11 @@ package nft
 
 import (
 	"fmt"
+	"net/netip"
+	"slices"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Family selects the packets that a table handles.
@@ -32,6 +36,54 @@ func (f Family) String() string {
 		return "ip6"
 	}
 	return fmt.Sprintf("family(%d)", uint8(f))
+}
+
+// FamilyOf returns IPv4 or IPv6.
+func FamilyOf(a netip.Addr) Family {
+	if a.Is6() {
+		return IPv6
+	}
+	return IPv4
+}
+
+// Has reports whether an address is of this family.
+func (f Family) Has(a netip.Addr) bool { return a.IsValid() && FamilyOf(a) == f }
+
+// Addrs returns the addresses of this family.
+func (f Family) Addrs(list []netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(list), func(a netip.Addr) bool { return !f.Has(a) })
+}
+
+// Prefixes returns the prefixes of this family.
+func (f Family) Prefixes(list []netip.Prefix) []netip.Prefix {
+	return slices.DeleteFunc(slices.Clone(list), func(p netip.Prefix) bool { return !f.Has(p.Addr()) })
+}
+
+// AddrType returns the type of the family's addresses.
+func (f Family) AddrType() Type {
+	if f == IPv6 {
+		return TypeAddr6
+	}
+	return TypeAddr
+}
+
+// ICMP returns the protocol number of the family's ICMP.
+func (f Family) ICMP() Data {
+	if f == IPv6 {
+		return Proto(unix.IPPROTO_ICMPV6)
+	}
+	return Proto(unix.IPPROTO_ICMP)
+}
+
+// AddrSet returns a set of those addresses that are of this family.
+func (f Family) AddrSet(name string, list []netip.Addr) Set {
+	s := Set{Name: name, Key: []Type{f.AddrType()}}
+	list = f.Addrs(list)
+	slices.SortFunc(list, netip.Addr.Compare)
+	for _, a := range slices.Compact(list) {
+		s.Elements = append(s.Elements, Element{Key: Addr(a)})
+	}
+	return s
 }
 
 // Table is the complete content of a table. Sets and chains have unique names and keep their

@@ -16,7 +16,7 @@ func (t *Table) String() string {
 		writeSet(&b, &t.Sets[i])
 	}
 	for i := range t.Chains {
-		writeChain(&b, &t.Chains[i])
+		writeChain(&b, t.Family, &t.Chains[i])
 	}
 	b.WriteString("}\n")
 	return b.String()
@@ -65,13 +65,13 @@ func (s *Set) elementText(e Element) string {
 	return key
 }
 
-func writeChain(b *strings.Builder, c *Chain) {
+func writeChain(b *strings.Builder, f Family, c *Chain) {
 	fmt.Fprintf(b, "\tchain %s {\n", c.Name)
 	if c.Hook != nil {
 		fmt.Fprintf(b, "\t\ttype %s hook %v priority %d; policy accept;\n", c.Hook.Type, c.Hook.At, c.Hook.Priority)
 	}
 	for _, r := range c.Rules {
-		fmt.Fprintf(b, "\t\t%v\n", r)
+		fmt.Fprintf(b, "\t\t%s\n", strings.ReplaceAll(" "+r.String(), " ip ", " "+f.String()+" ")[1:])
 	}
 	b.WriteString("\t}\n")
 }

@@ -69,9 +69,6 @@ func (n *Node) status() *corev1.NodeStatus {
 	allocatable[corev1.ResourceMemory] = *resource.NewQuantity(max(memory-reservedMemory, 0), resource.BinarySI)
 	st := &corev1.NodeStatus{
 		Capacity: capacity, Allocatable: allocatable,
-		Addresses: []corev1.NodeAddress{
-			{Type: corev1.NodeInternalIP, Address: n.cfg.Address.String()}, {Type: corev1.NodeHostName, Address: n.cfg.Name},
-		},
 		DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: kubeletPort}},
 		NodeInfo: corev1.NodeSystemInfo{
 			MachineID: line("/etc/machine-id"), SystemUUID: line("/sys/class/dmi/id/product_uuid"), BootID: bootID(),
@@ -80,6 +77,10 @@ func (n *Node) status() *corev1.NodeStatus {
 		},
 		Conditions: n.conditions(),
 	}
+	for _, a := range n.cfg.Addresses {
+		st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a.String()})
+	}
+	st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: n.cfg.Name})
 	if n.parts.CSI != nil {
 		st.VolumesInUse = n.volumesInUse()
 	}

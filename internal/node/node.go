@@ -43,8 +43,8 @@ import (
 type Config struct {
 	Name    string
 	Version string
-	// Address is the node's own address, at which other machines reach it.
-	Address netip.Addr
+	// Addresses are the node's own, at which other machines reach it: one, or one of each family.
+	Addresses []netip.Addr
 	// Controls are host:port of the control plane members known at start.
 	Controls []string
 	// Seeds returns further addresses to look for members, see nodelink.Config.
@@ -169,7 +169,7 @@ type Node struct {
 	pods     map[string]*corev1.Pod       // those of objects, by UID
 	statuses map[string]*corev1.PodStatus // the newest ones, from the workers
 	// addresses has those of the attached pods, by UID.
-	addresses map[string]netip.Addr
+	addresses map[string][]netip.Addr
 	objects   assignment.Objects
 	workers   map[string]*worker
 	found     map[string]*runtime.Sandbox            // left by an earlier noded; no worker yet
@@ -201,7 +201,7 @@ func New(cfg Config, parts Parts) *Node {
 		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, objects: assignment.Objects{}, workers: map[string]*worker{},
 		found: map[string]*runtime.Sandbox{}, controls: cfg.Controls, pressed: map[corev1.NodeConditionType]time.Time{},
 		netChanged: make(chan struct{}, 1), proxyChanged: make(chan struct{}, 1), saveChanged: make(chan struct{}, 1), nodeChanged: make(chan struct{}, 1),
-		policiesChanged: make(chan struct{}, 1), addresses: map[string]netip.Addr{},
+		policiesChanged: make(chan struct{}, 1), addresses: map[string][]netip.Addr{},
 		sweepNow: make(chan struct{}, 1), podsEnded: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1),
 		driversChanged: make(chan struct{}, 1),
 	}
@@ -212,7 +212,7 @@ func New(cfg Config, parts Parts) *Node {
 	n.events = events.New(n.link, parts.Kinds, "kubelet", cfg.Name, parts.Log)
 	n.tokens = newTokens(n.link.RequestToken, parts.Tokens)
 	n.shared = &podworker.Node{
-		Name: cfg.Name, Addresses: []netip.Addr{cfg.Address}, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir,
+		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir,
 		Runtime: parts.Runtime, Network: guardedNetwork{parts.Network, n}, Images: parts.Images, Volumes: parts.Volumes,
 		Devices: parts.Devices,
 		Slots:   make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending, Fits: n.fits, Cluster: clusterFacts{n}, Log: parts.Log,
@@ -295,7 +295,7 @@ func (n *Node) recover(ctx context.Context) error {
 		return fmt.Errorf("list attached pods: %w", err)
 	}
 	for _, p := range attached {
-		n.addresses[p.ID] = p.Address
+		n.addresses[p.ID] = p.Addresses
 	}
 	if err := n.tokens.load(); err != nil {
 		n.log.Warn("load service account tokens failed; pods get new ones", "err", err)

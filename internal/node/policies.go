@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/netpolicy"
@@ -30,8 +31,10 @@ func (g guardedNetwork) Attach(ctx context.Context, cfg network.PodConfig) (netw
 	}
 	g.n.mu.Lock()
 	// Detach frees an address before it deletes the entry.
-	maps.DeleteFunc(g.n.addresses, func(_ string, a netip.Addr) bool { return a == p.Address })
-	g.n.addresses[p.ID] = p.Address
+	maps.DeleteFunc(g.n.addresses, func(_ string, list []netip.Addr) bool {
+		return slices.ContainsFunc(list, func(a netip.Addr) bool { return slices.Contains(p.Addresses, a) })
+	})
+	g.n.addresses[p.ID] = p.Addresses
 	g.n.mu.Unlock()
 	return p, g.n.applyPolicies(ctx)
 }

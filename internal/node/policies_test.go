@@ -22,7 +22,7 @@ type oneAddress struct{ Network }
 var only = netip.MustParseAddr("10.0.0.1")
 
 func (oneAddress) Attach(_ context.Context, cfg network.PodConfig) (network.Pod, error) {
-	return network.Pod{ID: cfg.ID, Address: only}, nil
+	return network.Pod{ID: cfg.ID, Addresses: []netip.Addr{only}}, nil
 }
 
 // applied records the configurations.
@@ -40,7 +40,7 @@ func (a *applied) Apply(_ context.Context, cfg netpolicy.Config) error {
 // node without an assignment leaves the rules of an earlier noded in force.
 func TestPoliciesOfPods(t *testing.T) {
 	rules := &applied{}
-	n := &Node{view: netview.New("n1"), addresses: map[string]netip.Addr{}, parts: Parts{Policies: rules}}
+	n := &Node{view: netview.New("n1"), addresses: map[string][]netip.Addr{}, parts: Parts{Policies: rules}}
 	if err := n.applyPolicies(t.Context()); err != nil || len(rules.all) != 0 {
 		t.Errorf("without an assignment: %+v, %v", rules.all, err)
 	}

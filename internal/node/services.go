@@ -80,21 +80,27 @@ func (n *Node) again(ctx context.Context, c chan struct{}) {
 }
 
 func (n *Node) networkBase() network.Config {
-	cfg := network.Config{Address: n.cfg.Address, Masquerade: true}
-	cfg.ClusterCIDRs = prefix(n.cluster.PodCIDR)
-	cfg.ServiceCIDRs = prefix(n.cluster.ServiceCIDR)
+	cfg := network.Config{Addresses: n.cfg.Addresses, Masquerade: true}
+	cfg.ClusterCIDRs = prefixes(n.cluster.PodCIDR)
+	cfg.ServiceCIDRs = n.serviceRangesLocked()
 	if a, err := netip.ParseAddr(n.cluster.DNS); err == nil {
 		cfg.LocalAddresses = []netip.Addr{a}
 	}
 	return cfg
 }
 
-func prefix(text string) []netip.Prefix {
-	p, err := netip.ParsePrefix(text)
-	if err != nil {
-		return nil
+func (n *Node) serviceRangesLocked() []netip.Prefix {
+	return n.view.ServiceRanges(prefixes(n.cluster.ServiceCIDR), addressPorts(n.controls))
+}
+
+// prefixes parses ranges that are separated by commas.
+func prefixes(list string) (out []netip.Prefix) {
+	for text := range strings.SplitSeq(list, ",") {
+		if p, err := netip.ParsePrefix(text); err == nil {
+			out = append(out, p)
+		}
 	}
-	return []netip.Prefix{p}
+	return out
 }
 
 // syncProxy applies the service rules of the view.
@@ -106,8 +112,8 @@ func (n *Node) syncProxy(ctx context.Context) {
 	for n.changed(ctx, n.proxyChanged, again.C) {
 		n.mu.Lock()
 		local := svcproxy.Config{
-			ServiceCIDRs: prefix(n.cluster.ServiceCIDR), PodCIDRs: prefix(n.cluster.PodCIDR),
-			NodeAddresses: []netip.Addr{n.cfg.Address}, ControlPlane: addressPorts(n.controls),
+			ServiceCIDRs: n.serviceRangesLocked(), PodCIDRs: prefixes(n.cluster.PodCIDR),
+			NodeAddresses: n.cfg.Addresses, ControlPlane: addressPorts(n.controls),
 		}
 		if a, err := netip.ParseAddr(n.cluster.DNS); err == nil {
 			local.Untranslated = []netip.Addr{a}
@@ -116,7 +122,7 @@ func (n *Node) syncProxy(ctx context.Context) {
 			local.LocalPodCIDRs = self.PodCIDRs
 		}
 		cfg := n.view.Proxy(local)
-		held := announce.Config{Node: n.cfg.Address, Addresses: n.view.Addresses(cfg)}
+		held := announce.Config{Node: n.cfg.Addresses, Addresses: n.view.Addresses()}
 		known, removed, revision := n.joined, n.removed, n.revision
 		n.mu.Unlock()
 		if !known {
@@ -178,10 +184,12 @@ const forgetPause = 20
 func (n *Node) forgetPods(ctx context.Context) {
 	for n.changed(ctx, n.podsEnded, nil) {
 		n.mu.Lock()
-		ended, pods := n.view.Ended(), prefix(n.cluster.PodCIDR)
+		ended, pods := n.view.Ended(), prefixes(n.cluster.PodCIDR)
 		n.mu.Unlock()
 		// Pods on the host's network share its address.
-		ended = slices.DeleteFunc(ended, func(a netip.Addr) bool { return len(pods) == 0 || !pods[0].Contains(a) })
+		ended = slices.DeleteFunc(ended, func(a netip.Addr) bool {
+			return !slices.ContainsFunc(pods, func(p netip.Prefix) bool { return p.Contains(a) })
+		})
 		if len(ended) == 0 {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -186,6 +187,11 @@ func (n *Node) Dial(ctx context.Context, uid, address string) (net.Conn, error) 
 	dial := func() (err error) {
 		d := net.Dialer{Timeout: 10 * time.Second, FallbackDelay: -1}
 		conn, err = d.DialContext(ctx, "tcp", address) // an address, so no goroutine looks a name up
+		if port, loopback := strings.CutPrefix(address, "127.0.0.1:"); loopback && err != nil {
+			if conn, _ = d.DialContext(ctx, "tcp", "[::1]:"+port); conn != nil { // a program may listen only with IPv6
+				return nil
+			}
+		}
 		return err
 	}
 	if err := netns.Do(path, dial); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -177,10 +176,7 @@ func hasHostPorts(s *corev1.PodSpec) bool {
 
 func (w *Worker) attach(ctx context.Context) error {
 	if w.pod.Spec.HostNetwork {
-		w.state.attached = true
-		if len(w.node.Addresses) > 0 {
-			w.state.address = w.node.Addresses[0]
-		}
+		w.state.attached, w.state.addresses = true, w.node.Addresses
 		return nil
 	}
 	release, err := w.slot(ctx)
@@ -188,10 +184,10 @@ func (w *Worker) attach(ctx context.Context) error {
 		return w.setUp(noSandbox, err)
 	}
 	defer release()
-	cfg := network.PodConfig{ID: string(w.pod.UID), Address: w.state.former, HostPorts: hasHostPorts(&w.pod.Spec)}
+	cfg := network.PodConfig{ID: string(w.pod.UID), Addresses: w.state.former, HostPorts: hasHostPorts(&w.pod.Spec)}
 	p, err := w.node.Network.Attach(ctx, cfg)
 	if errors.Is(err, apierr.ErrConflict) { // another pod has the address, or the node's range has changed
-		cfg.Address = netip.Addr{}
+		cfg.Addresses = nil
 		p, err = w.node.Network.Attach(ctx, cfg)
 	}
 	if w.state.sandbox && errors.Is(err, apierr.ErrUnavailable) {
@@ -202,7 +198,7 @@ func (w *Worker) attach(ctx context.Context) error {
 	if err != nil {
 		return w.setUp(noSandbox, fmt.Errorf("Failed to create pod sandbox: attach the pod to the network: %w", err)) //nolint:staticcheck // the event's text
 	}
-	w.state.attached, w.state.address, w.state.netns, w.state.problem = true, p.Address, p.NetNS, nil
+	w.state.attached, w.state.addresses, w.state.netns, w.state.problem = true, p.Addresses, p.NetNS, nil
 	return nil
 }
 

@@ -461,15 +461,15 @@ func (f *fakeNetwork) Attach(_ context.Context, cfg network.PodConfig) (network.
 	if f.fail != nil {
 		return network.Pod{}, f.fail
 	}
-	a := cfg.Address
-	if !a.IsValid() {
-		a = netip.MustParseAddr(cmp.Or(f.next, "10.244.0.7"))
+	a := netip.MustParseAddr(cmp.Or(f.next, "10.244.0.7"))
+	if len(cfg.Addresses) > 0 {
+		a = cfg.Addresses[0]
 	}
 	if a.String() == f.taken {
 		return network.Pod{}, apierr.New(apierr.ErrConflict, "taken")
 	}
 	f.pods[cfg.ID] = true
-	return network.Pod{ID: cfg.ID, NetNS: "/run/netns/" + cfg.ID, Address: a}, nil
+	return network.Pod{ID: cfg.ID, NetNS: "/run/netns/" + cfg.ID, Addresses: []netip.Addr{a}}, nil
 }
 
 func (f *fakeNetwork) Detach(_ context.Context, id string) error {

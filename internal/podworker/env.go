@@ -1,9 +1,11 @@
 package podworker
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -264,9 +266,13 @@ func (w *Worker) field(path string) (string, error) {
 		return p.Spec.NodeName, nil
 	case "spec.serviceAccountName":
 		return p.Spec.ServiceAccountName, nil
-	case "status.podIP", "status.podIPs":
+	case "status.podIPs":
+		return cmp.Or(commaList(w.state.addresses), w.address()), nil
+	case "status.podIP":
 		return w.address(), nil
-	case "status.hostIP", "status.hostIPs":
+	case "status.hostIPs":
+		return commaList(w.node.Addresses), nil
+	case "status.hostIP":
 		if len(w.node.Addresses) > 0 {
 			return w.node.Addresses[0].String(), nil
 		}
@@ -319,4 +325,12 @@ func (w *Worker) resource(spec *corev1.Container, ref *corev1.ResourceFieldSelec
 		return fmt.Sprint(int64(math.Ceil(float64(q.MilliValue()) / float64(divisor.MilliValue())))), nil
 	}
 	return fmt.Sprint(int64(math.Ceil(float64(q.Value()) / float64(divisor.Value())))), nil
+}
+
+func commaList(addresses []netip.Addr) string {
+	texts := make([]string, len(addresses))
+	for i, a := range addresses {
+		texts[i] = a.String()
+	}
+	return strings.Join(texts, ",")
 }

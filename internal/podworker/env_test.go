@@ -140,7 +140,7 @@ func lone(t *testing.T, p *corev1.Pod) (*Worker, *fakeCluster) {
 		Cluster: cl, Volumes: fakeVolumes{dir}, Event: func(*corev1.Pod, string, string, string) {},
 	}
 	w := New(n, p, nil)
-	w.state.address = netip.MustParseAddr("10.244.0.7")
+	w.state.addresses = []netip.Addr{netip.MustParseAddr("10.244.0.7")}
 	return w, cl
 }
 

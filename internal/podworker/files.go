@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -113,15 +112,11 @@ func (w *Worker) writeFiles() error {
 	for _, m := range warnings {
 		w.event(corev1.EventTypeWarning, "DNSConfigForming", m)
 	}
-	var addresses []netip.Addr
-	if w.state.address.IsValid() {
-		addresses = append(addresses, w.state.address)
-	}
 	host, err := w.hostname()
 	if err != nil {
 		return err
 	}
-	files := map[string]string{"resolv.conf": resolv, "hosts": w.node.Cluster.Hosts(w.pod, addresses), "hostname": host + "\n"}
+	files := map[string]string{"resolv.conf": resolv, "hosts": w.node.Cluster.Hosts(w.pod, w.state.addresses), "hostname": host + "\n"}
 	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil { //nolint:gosec // every program in the pod reads them
 			return fmt.Errorf("write the pod's %s: %w", name, err)

@@ -24,7 +24,7 @@ func planned(change func(p *corev1.Pod, s *state)) (*corev1.Pod, *state) {
 	p.Spec.InitContainers = []corev1.Container{side("s", "serve"), con("i", "true")}
 	s := newState(p, &p.Status, nil, now)
 	s.volumesDone, s.attached, s.sandbox = true, true, true
-	s.address = netip.MustParseAddr("10.244.0.7")
+	s.addresses = []netip.Addr{netip.MustParseAddr("10.244.0.7")}
 	for _, c := range s.containers {
 		c.image = &images.Image{}
 	}

@@ -134,8 +134,8 @@ func (w *Worker) check(spec *corev1.Container, c *container, p *corev1.Probe) pr
 
 // address returns the pod's address for hooks and probes.
 func (w *Worker) address() string {
-	if w.state.address.IsValid() {
-		return w.state.address.String()
+	if len(w.state.addresses) > 0 {
+		return w.state.addresses[0].String()
 	}
 	return w.pod.Status.PodIP
 }

@@ -17,14 +17,14 @@ import (
 type state struct {
 	orphan bool // the pod was deleted from the API
 	unsure bool // the sandbox may be lost: the runtime must be queried
-	// attached means that this noded has attached the pod; only then is address valid.
-	attached bool
-	address  netip.Addr
-	netns    string
-	// former is the pod's previous address. After a power failure of the machine the pod gets it
-	// again if possible, because services refer to it and may be unable to learn another one
+	// attached means that this noded has attached the pod; only then does it have addresses.
+	attached  bool
+	addresses []netip.Addr
+	netns     string
+	// former has the pod's previous addresses. After a power failure of the machine the pod gets them
+	// again if possible, because services refer to them and may be unable to learn others
 	// while there is no control plane.
-	former netip.Addr
+	former []netip.Addr
 	// devicesDone means that the containers have the devices that they request.
 	devicesDone bool
 	// volumesDone means that the volumes exist, at the paths in volumes. stale means that their
@@ -164,8 +164,10 @@ func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, 
 	if known.StartTime != nil {
 		s.startedAt = known.StartTime.Time
 	}
-	if a, err := netip.ParseAddr(known.PodIP); err == nil && !pod.Spec.HostNetwork {
-		s.former = a
+	for _, ip := range known.PodIPs {
+		if a, err := netip.ParseAddr(ip.IP); err == nil && !pod.Spec.HostNetwork {
+			s.former = append(s.former, a)
+		}
 	}
 	for _, c := range everyContainer(pod) {
 		s.containers[c.Name] = &container{name: c.Name}

@@ -31,9 +31,11 @@ func status(pod *corev1.Pod, s *state, node []netip.Addr, now time.Time) *corev1
 		st.HostIP = st.HostIPs[0].IP
 	}
 	switch {
-	case s.address.IsValid():
-		st.PodIP = s.address.String()
-		st.PodIPs = []corev1.PodIP{{IP: st.PodIP}}
+	case len(s.addresses) > 0:
+		st.PodIP = s.addresses[0].String()
+		for _, a := range s.addresses {
+			st.PodIPs = append(st.PodIPs, corev1.PodIP{IP: a.String()})
+		}
 	case s.sandbox || s.cleaned || over(pod, s): // not attached yet by this noded, or no longer
 		st.PodIP, st.PodIPs = pod.Status.PodIP, pod.Status.PodIPs
 	}

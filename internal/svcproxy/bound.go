@@ -24,7 +24,10 @@ func (s *Service) size() int {
 		if s.Ports[i].NodePort != 0 {
 			frontends++
 		}
-		n += frontends * (1 + len(s.Ports[i].Endpoints))
+		if s.ExternalLocal {
+			frontends *= 2 // for connections from inside
+		}
+		n += frontends * (1 + len(s.Ports[i].Endpoints) + len(s.Ports[i].Terminating))
 	}
 	return min(n, maxElements)
 }

@@ -3,9 +3,13 @@ package svcproxy
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/nft"
 )
 
 // Several services and pods may request the same address and port. The winner depends only on the
@@ -19,16 +23,19 @@ import (
 //     it listens, and a control plane member keeps its own (input.taken).
 //  4. Of the remaining objects, the oldest wins (older).
 
-// input holds everything that the rules depend on: the Config and the state of the host.
+// input holds everything that the rules of one address family depend on: the Config and the state of the host.
 type input struct {
 	Config
-	pods []Service // the pods with host ports
-	host host
-	left map[string]bool // services that exceed the table's limit
+	family nft.Family
+	pods   []Service // the pods with host ports
+	host   host
+	left   map[string]bool // services that exceed the table's limit
 }
 
-func newInput(cfg Config, h host) *input {
-	return &input{Config: cfg, pods: podsOf(cfg.HostPorts), host: h, left: leaveOut(cfg.Services, maxTotal)}
+func newInput(f nft.Family, cfg Config, h host) *input {
+	cfg.ServiceCIDRs, cfg.LocalPodCIDRs = f.Prefixes(cfg.ServiceCIDRs), f.Prefixes(cfg.LocalPodCIDRs)
+	cfg.NodeAddresses, h.addresses = f.Addrs(cfg.NodeAddresses), f.Prefixes(h.addresses)
+	return &input{Config: cfg, family: f, pods: podsOf(cfg.HostPorts), host: h, left: leaveOut(cfg.Services, maxTotal)}
 }
 
 func within(list []netip.Prefix, a netip.Addr) bool {
@@ -53,8 +60,6 @@ func podsOf(list []HostPort) []Service {
 // if it can.
 func (s *input) unusable(a netip.Addr) string {
 	switch {
-	case !a.Is4():
-		return "services support only IPv4"
 	case within(s.ServiceCIDRs, a):
 		return "it is in the service range, whose addresses belong to their services"
 	case within(s.PodCIDRs, a):
@@ -125,4 +130,6 @@ func (s *input) find(i id) *Service {
 	return &list[n]
 }
 
-func (f frontend) String() string { return fmt.Sprintf("%v:%d/%v", f.addr, f.port, f.proto) }
+func (f frontend) String() string {
+	return fmt.Sprintf("%s/%v", net.JoinHostPort(f.addr.String(), strconv.Itoa(int(f.port))), f.proto)
+}

@@ -16,7 +16,7 @@ import (
 // external returns a service with one endpoint, whose port identifies it.
 func external(name string, created int64, port, endpoint uint16, ips ...string) Service {
 	s := Service{
-		Name: name, Created: created,
+		Name: name, Created: created, ClusterIPs: base().Untranslated, // which needs no rules
 		Ports: []Port{{Protocol: TCP, Port: port, Endpoints: []netip.AddrPort{netip.AddrPortFrom(addr("10.244.1.1"), endpoint)}}},
 	}
 	for _, ip := range ips {
@@ -188,7 +188,7 @@ func TestExternalAddresses(t *testing.T) {
 		"224.0.0.1": "cannot be the address",
 		"239.1.2.3": "cannot be the address", "255.255.255.255": "cannot be the address", "10.0.0.255": "cannot be the address",
 		"10.0.0.0":  "cannot be the address",
-		"10.96.0.1": "service range", "10.96.0.10": "service range", "10.244.7.7": "pod range", "fd00::1": "only IPv4",
+		"10.96.0.1": "service range", "10.96.0.10": "service range", "10.244.7.7": "pod range", "fd00::1": "ipFamilies",
 		"10.0.0.7": "", "10.0.0.8": "",
 	} {
 		var fake nft.Fake
@@ -234,13 +234,6 @@ func TestSortedOnce(t *testing.T) {
 	if err := p.Apply(t.Context(), cfg); err == nil {
 		t.Error("a service given twice is accepted")
 	}
-	cfg.Services = []Service{service("demo/six", "fd00::1", Port{Protocol: TCP, Port: 80, Endpoints: endpoints("[fd00::2]:80")})}
-	if err := p.Apply(t.Context(), cfg); err != nil {
-		t.Fatal(err)
-	}
-	if got := p.Problems(); len(got) != 2 {
-		t.Errorf("problems of IPv6: %v", got)
-	}
 }
 
 // TestSockets finds the same programs through netlink and through /proc.
@@ -262,9 +255,6 @@ func TestSockets(t *testing.T) {
 			} else {
 				c, err = net.ListenPacket(network, address)
 			}
-			if err != nil && network == "tcp6" {
-				continue // a machine without IPv6
-			}
 			if err != nil {
 				return err
 			}
@@ -282,7 +272,7 @@ func TestSockets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer o.diag.Close()
-	want := "[127.0.0.1:81/tcp 127.0.0.1:85/udp invalid IP:82/tcp invalid IP:83/tcp invalid IP:86/udp]"
+	want := "[127.0.0.1:81/tcp 127.0.0.1:85/udp [::1]:84/tcp invalid IP:82/tcp invalid IP:83/tcp invalid IP:86/udp]"
 	for name, look := range map[string]func(func(frontend)) error{
 		"netlink": o.sockets,
 		"proc":    func(yield func(frontend)) error { return ns.Do(func() error { return readSockets(yield) }) },
@@ -295,7 +285,7 @@ func TestSockets(t *testing.T) {
 			t.Errorf("%s: %v, want %s", name, got, want)
 		}
 	}
-	for _, text := range []string{"", "0100007F", "0100007F:XX", "01:1F40", "00000000000000000000000001000000:0016"} {
+	for _, text := range []string{"", "0100007F", "0100007F:XX", "01:1F40"} {
 		if got, ok := parseSocket(TCP, text); ok {
 			t.Errorf("%q is %+v", text, got)
 		}

@@ -1,5 +1,6 @@
 // Package svcproxy implements services: it translates services and their endpoints into one
-// nftables table, ip wherry-services. A service consists only of elements in maps and never has a
+// nftables table for each address family, named wherry-services.
+// A service consists only of elements in maps and never has a
 // chain or rule of its own. Therefore ten thousand services load in about 0.1 s, and a change
 // updates only the elements concerned.
 package svcproxy
@@ -39,7 +40,10 @@ type Config struct {
 	Services []Service
 	// HostPorts are ports of this node that lead to its pods.
 	HostPorts []HostPort
-	// ServiceCIDRs contain the cluster IPs. Connections to an address in them that is not a
+	// HealthChecks are served over HTTP, for external load balancers.
+	HealthChecks []HealthCheck
+	// ServiceCIDRs contain the cluster IPs. Only their address families are served.
+	// Connections to an address in them that is not a
 	// service port are rejected.
 	ServiceCIDRs []netip.Prefix
 	// PodCIDRs hold the addresses of all pods of the cluster.
@@ -78,7 +82,8 @@ type Service struct {
 	// connection restarts the timeout.
 	Affinity time.Duration
 	// InternalLocal and ExternalLocal are set for the traffic policy Local: only endpoints on
-	// this node are used, and external traffic keeps its source address.
+	// this node are used, and external traffic keeps its source address. ExternalLocal does not apply
+	// to connections of this node and its pods.
 	InternalLocal bool
 	ExternalLocal bool
 }
@@ -88,8 +93,13 @@ type Port struct {
 	Protocol Protocol
 	Port     uint16
 	NodePort uint16 // 0 means none
-	// Endpoints are the usable ones on all nodes. If there are none, connections are rejected.
+	// Endpoints are the ready ones on all nodes, of both address families.
 	Endpoints []netip.AddrPort
+	// Preferred are those of Endpoints that this node uses, unless there are none or a policy is Local.
+	Preferred []netip.AddrPort
+	// Terminating endpoints still serve, and are used if no ready one can be. Without any endpoints,
+	// connections are rejected.
+	Terminating []netip.AddrPort
 	// hostIP is the only address of a host port; an invalid one means all addresses.
 	hostIP netip.Addr
 }

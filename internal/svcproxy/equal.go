@@ -23,17 +23,17 @@ func equalServices(a, b *Service) bool {
 
 func equalPorts(a, b Port) bool {
 	return a.Protocol == b.Protocol && a.Port == b.Port && a.NodePort == b.NodePort && a.hostIP == b.hostIP &&
-		equal(a.Endpoints, b.Endpoints)
+		equal(a.Endpoints, b.Endpoints) && equal(a.Preferred, b.Preferred) && equal(a.Terminating, b.Terminating)
 }
 
 // sameFrame reports whether the parts of a Config are equal from which the table without its
 // elements is built, and which affect the elements of all objects.
 func sameFrame(a, b *Config) bool {
-	return equal(a.ServiceCIDRs, b.ServiceCIDRs) && equal(a.LocalPodCIDRs, b.LocalPodCIDRs) && equal(a.Untranslated, b.Untranslated)
+	return equal(a.LocalPodCIDRs, b.LocalPodCIDRs) && equal(a.Untranslated, b.Untranslated)
 }
 
 // sameAddresses reports whether objects request the same frontends with both inputs.
 func sameAddresses(a, b *input) bool {
 	return equal(a.NodeAddresses, b.NodeAddresses) && equal(a.PodCIDRs, b.PodCIDRs) && equal(a.Peers, b.Peers) &&
-		equal(a.ControlPlane, b.ControlPlane) && slices.Equal(a.host.addresses, b.host.addresses)
+		equal(a.ServiceCIDRs, b.ServiceCIDRs) && equal(a.ControlPlane, b.ControlPlane) && slices.Equal(a.host.addresses, b.host.addresses)
 }

@@ -64,7 +64,7 @@ func TestHostKeepsItsPorts(t *testing.T) {
 		r.answers(r.nodes[0], proto, "10.96.1.1:80", "a 10.0.0.1")
 	}
 	r.answers(r.nodes[0], "tcp4", "10.0.0.1:80", "host 10.0.0.1")
-	r.answers(a.NetNS, "tcp4", "10.0.0.1:80", "host "+a.Address.String())
+	r.answers(a.NetNS, "tcp4", "10.0.0.1:80", "host "+a.Addresses[0].String())
 	// This program starts to listen later.
 	r.serveAt(r.nodes[0], "10.0.0.1:81", "late")
 	testkit.Eventually(t, time.Minute, func() error {

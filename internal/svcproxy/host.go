@@ -52,7 +52,7 @@ func (h *host) broadcast(a netip.Addr) bool {
 		return true
 	}
 	return slices.ContainsFunc(h.addresses, func(p netip.Prefix) bool {
-		if !p.Contains(a) || p.Bits() > 30 {
+		if !p.Contains(a) || a.Is6() || p.Bits() > 30 {
 			return false
 		}
 		rest := uint32(1)<<(32-p.Bits()) - 1
@@ -79,10 +79,11 @@ const (
 // observer reads the state of the host in a network namespace; an empty path means the caller's
 // own.
 type observer struct {
-	ns    string
-	links *link.Handle
-	diag  *netlink.Conn          // of NETLINK_SOCK_DIAG
-	seen  map[frontend]time.Time // when a program last listened
+	ns     string
+	links  *link.Handle
+	diag   *netlink.Conn          // of NETLINK_SOCK_DIAG
+	seen   map[frontend]time.Time // when a program last listened
+	ignore func(frontend) bool    // the proxy's own ports
 }
 
 func newObserver(ns string, links *link.Handle) (*observer, error) {
@@ -111,7 +112,11 @@ func (o *observer) look() (host, error) {
 	slices.SortFunc(h.addresses, netip.Prefix.Compare)
 	h.addresses = slices.Compact(h.addresses)
 	now := time.Now()
-	see := func(f frontend) { o.seen[f] = now }
+	see := func(f frontend) {
+		if !o.ignore(f) {
+			o.seen[f] = now
+		}
+	}
 	if err := o.sockets(see); err != nil { // the kernel does not support sock_diag
 		err = netns.Do(o.ns, func() error { return readSockets(see) })
 	}
@@ -166,14 +171,14 @@ func (o *observer) sockets(yield func(frontend)) error {
 	return nil
 }
 
-// socketFrontend converts a socket's address and port to a frontend; ok is false if IPv4 clients
-// cannot reach it.
+// socketFrontend converts a socket's address and port to a frontend. A wildcard address counts for both
+// families.
 func socketFrontend(proto Protocol, address []byte, port uint16) (frontend, bool) {
 	a, ok := netip.AddrFromSlice(address)
 	if a = a.Unmap(); a.IsUnspecified() {
 		a = netip.Addr{}
 	}
-	return frontend{addr: a, proto: proto, port: port}, ok && !a.Is6()
+	return frontend{addr: a, proto: proto, port: port}, ok
 }
 
 // readSockets does the same as sockets with /proc/net of the thread's network namespace. It is

@@ -28,25 +28,29 @@ const ephemeral = 32768
 func (p *Proxy) PortsInUse() []PortInUse {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.state == nil {
-		return nil
-	}
 	var out []PortInUse
-	for f := range p.state.host.listening {
-		if f.port < ephemeral && (!f.addr.IsValid() || contains(p.state.NodeAddresses, f.addr)) {
-			out = append(out, PortInUse{f.proto, f.port})
-		}
-	}
-	for i := range p.state.pods {
-		for _, port := range p.state.pods[i].Ports {
-			serves := func(a netip.Addr) bool { return p.state.owners[frontend{a, port.Protocol, port.Port}].pod }
-			if slices.ContainsFunc(p.state.NodeAddresses, serves) {
-				out = append(out, PortInUse{port.Protocol, port.Port})
-			}
-		}
+	for _, s := range p.active() {
+		out = append(out, s.portsInUse()...)
 	}
 	slices.SortFunc(out, func(a, b PortInUse) int {
 		return cmp.Or(cmp.Compare(a.Port, b.Port), cmp.Compare(a.Protocol, b.Protocol))
 	})
 	return slices.Compact(out)
+}
+
+func (s *state) portsInUse() (out []PortInUse) {
+	for f := range s.host.listening {
+		if f.port < ephemeral && (!f.addr.IsValid() || slices.Contains(s.NodeAddresses, f.addr)) {
+			out = append(out, PortInUse{f.proto, f.port})
+		}
+	}
+	for i := range s.pods {
+		for _, port := range s.pods[i].Ports {
+			serves := func(a netip.Addr) bool { return s.owners[frontend{a, port.Protocol, port.Port}].pod }
+			if slices.ContainsFunc(s.NodeAddresses, serves) {
+				out = append(out, PortInUse{port.Protocol, port.Port})
+			}
+		}
+	}
+	return out
 }

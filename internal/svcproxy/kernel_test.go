@@ -29,11 +29,17 @@ type rack struct {
 	nodes   [2]string
 	nets    [2]*network.Network
 	proxies [2]*Proxy
+	stack   stack
 }
 
 func newRack(t *testing.T, encap network.Encapsulation) *rack {
 	t.Helper()
-	r := &rack{t: t, fabric: testkit.ScratchNetNS(t).Path}
+	return newRackWith(t, encap, stack{nodes: "4", pods: "4"})
+}
+
+func newRackWith(t *testing.T, encap network.Encapsulation, s stack) *rack {
+	t.Helper()
+	r := &rack{t: t, stack: s, fabric: testkit.ScratchNetNS(t).Path}
 	r.in(r.fabric, func(h *link.Handle) error { return errors.Join(h.AddBridge("switch"), h.SetUp("switch")) })
 	r.outside = r.host("out", "10.0.0.9/24")
 	for i := range r.nodes {
@@ -52,15 +58,13 @@ func (r *rack) join(i int, encap network.Encapsulation) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	peer := 2 - i
+	peer, nodes, pods := 2-i, r.stack.nodes, r.stack.pods
 	err = n.Apply(t.Context(), network.Config{
-		PodCIDRs:     []netip.Prefix{prefix(fmt.Sprintf("10.244.%d.0/24", i+1))},
-		ClusterCIDRs: []netip.Prefix{prefix("10.244.0.0/16")}, ServiceCIDRs: []netip.Prefix{prefix("10.96.0.0/16")},
-		LocalAddresses: []netip.Addr{addr("10.96.0.10")}, Address: addr(fmt.Sprintf("10.0.0.%d", i+1)),
+		PodCIDRs: pods.prefixes("10.244.%d.0/24", i+1), ClusterCIDRs: pods.prefixes("10.244.0.0/16"),
+		ServiceCIDRs: pods.prefixes("10.96.0.0/16"), LocalAddresses: pods.addrs("10.96.0.10"), Addresses: nodes.addrs("10.0.0.%d", i+1),
 		Masquerade: true, Encapsulation: encap,
 		Peers: []network.Peer{{
-			Name: "peer", Address: addr(fmt.Sprintf("10.0.0.%d", peer)),
-			PodCIDRs: []netip.Prefix{prefix(fmt.Sprintf("10.244.%d.0/24", peer))},
+			Name: "peer", Addresses: nodes.addrs("10.0.0.%d", peer), PodCIDRs: pods.prefixes("10.244.%d.0/24", peer),
 		}},
 	})
 	if err != nil {
@@ -101,7 +105,12 @@ func (r *rack) host(name, address string) string {
 	})
 	r.in(ns, func(h *link.Handle) error {
 		eth, _, err := h.Find("eth0")
-		return errors.Join(err, h.SetUp("eth0"), h.AddAddress(link.Address{Link: eth.Index, Prefix: prefix(address)}))
+		// Duplicate address detection would delay the first packets by seconds.
+		err = errors.Join(err, h.SetSysctls(link.Sysctl{Name: "net/ipv6/conf/eth0/accept_dad", Value: "0"}), h.SetUp("eth0"))
+		for _, p := range r.stack.nodes.prefixes("%s", address) {
+			err = errors.Join(err, h.AddAddress(link.Address{Link: eth.Index, Prefix: p}))
+		}
+		return err
 	})
 	return ns
 }
@@ -123,7 +132,7 @@ func (r *rack) pod(node int, name string) network.Pod {
 // of UDP answers by route, so an address that is not the link's must be given explicitly.
 func (r *rack) serve(ns, address, name string) {
 	r.t.Helper()
-	r.serveAt(ns, address+":80", name)
+	r.serveAt(ns, net.JoinHostPort(address, "80"), name)
 }
 
 func (r *rack) serveAt(ns, address, name string) {
@@ -131,8 +140,8 @@ func (r *rack) serveAt(ns, address, name string) {
 	var ln net.Listener
 	var pc net.PacketConn
 	err := netns.Do(ns, func() (err error) {
-		if ln, err = net.Listen("tcp4", address); err == nil {
-			pc, err = net.ListenPacket("udp4", address)
+		if ln, err = net.Listen("tcp", address); err == nil {
+			pc, err = net.ListenPacket("udp", address)
 		}
 		return err
 	})
@@ -140,7 +149,7 @@ func (r *rack) serveAt(ns, address, name string) {
 		r.t.Fatal(err)
 	}
 	done := make(chan struct{}, 2)
-	answer := func(a net.Addr) string { return fmt.Sprintf("%s %s\n", name, strings.Split(a.String(), ":")[0]) }
+	answer := func(a net.Addr) string { return fmt.Sprintf("%s %s\n", name, endpoint(a.String()).Addr()) }
 	go func() {
 		defer func() { done <- struct{}{} }()
 		for {
@@ -230,7 +239,7 @@ func (r *rack) lists(node int, want ...string) {
 	}
 	var got []string
 	for _, route := range routes {
-		endpoints := strings.Trim(fmt.Sprint(route.Endpoints), "[]")
+		endpoints := strings.TrimSuffix(fmt.Sprint(route.Endpoints)[1:], "]")
 		got = append(got, fmt.Sprintf("%v/%s %s: %s", route.Address, route.Protocol, route.Owner, endpoints))
 	}
 	for _, w := range want {
@@ -244,7 +253,7 @@ func (r *rack) refused(ns, proto, to string) {
 	r.t.Helper()
 	got, err := ask(ns, proto, to)
 	// On the node itself the kernel reports the rejection of a datagram at once, as EPERM.
-	sent := proto == "udp4" && errors.Is(err, syscall.EPERM)
+	sent := strings.HasPrefix(proto, "udp") && errors.Is(err, syscall.EPERM)
 	if !sent && !errors.Is(err, syscall.ECONNREFUSED) {
 		r.t.Errorf("%s %s: %q, %v; want it refused", proto, to, got, err)
 	}
@@ -258,71 +267,14 @@ func (r *rack) apply(node int, services []Service, ports ...HostPort) {
 }
 
 func (r *rack) config(node int, services []Service, ports ...HostPort) Config {
-	cfg := base()
-	cfg.LocalPodCIDRs = []netip.Prefix{prefix(fmt.Sprintf("10.244.%d.0/24", node+1))}
-	cfg.NodeAddresses = []netip.Addr{addr(fmt.Sprintf("10.0.0.%d", node+1))}
-	cfg.Services, cfg.HostPorts = services, ports
-	return cfg
-}
-
-func at(p network.Pod) netip.AddrPort { return netip.AddrPortFrom(p.Address, 80) }
-
-// TestTraffic connects to services from pods, from the node itself and from outside, on a shared
-// segment and through VXLAN.
-func TestTraffic(t *testing.T) {
-	for _, encap := range []network.Encapsulation{network.EncapNever, network.EncapAlways} {
-		t.Run(fmt.Sprint("encapsulation ", encap), func(t *testing.T) {
-			r := newRack(t, encap)
-			a, b := r.pod(0, "a"), r.pod(1, "b")
-			port := Port{Protocol: TCP, Port: 80, NodePort: 30080, Endpoints: []netip.AddrPort{at(a), at(b)}}
-			udp := Port{Protocol: UDP, Port: 80, Endpoints: []netip.AddrPort{at(b)}}
-			local := port
-			local.NodePort = 30081
-			services := []Service{
-				service("demo/both", "10.96.1.1", port, udp),
-				service("demo/empty", "10.96.1.2", Port{Protocol: TCP, Port: 80, NodePort: 30090}, Port{Protocol: UDP, Port: 80}),
-				service("demo/local", "10.96.1.3", local),
-				service("kube-system/kube-dns", "10.96.0.10", udp),
-			}
-			services[2].InternalLocal, services[2].ExternalLocal = true, true
-			r.apply(0, services, HostPort{Protocol: TCP, Port: 8080, Endpoint: at(a)})
-			r.apply(1, services)
-			r.lists(0, "10.0.0.1:8080/tcp pod : "+at(a).String(), "10.96.1.1:80/udp service demo/both: "+at(b).String(),
-				"10.96.1.2:80/tcp service demo/empty: ", "10.96.1.3:80/tcp service demo/local: "+at(a).String())
-			an, bn, node := a.Address.String(), b.Address.String(), "10.0.0.1"
-			// A pod's source address is kept, unless the pod connects to itself.
-			r.answers(a.NetNS, "tcp4", "10.96.1.1:80", "a "+node, "b "+an)
-			r.answers(b.NetNS, "tcp4", "10.96.1.1:80", "a "+bn, "b 10.0.0.2")
-			r.answers(a.NetNS, "udp4", "10.96.1.1:80", "b "+an)
-			// From the node.
-			remote := node
-			if encap == network.EncapAlways {
-				remote = "10.244.1.0"
-			}
-			r.answers(r.nodes[0], "tcp4", "10.96.1.1:80", "a "+node, "b "+remote)
-			r.answers(r.nodes[0], "tcp4", "10.0.0.1:30080", "a "+node, "b "+remote)
-			// From outside through a node port; the policy Local keeps the source address.
-			r.answers(r.outside, "tcp4", "10.0.0.1:30080", "a "+node, "b "+remote)
-			r.answers(r.outside, "tcp4", "10.0.0.1:30081", "a 10.0.0.9")
-			r.answers(r.outside, "tcp4", "10.0.0.1:8080", "a 10.0.0.9")
-			r.answers(a.NetNS, "tcp4", "10.96.1.3:80", "a "+node)
-			r.answers(b.NetNS, "tcp4", "10.96.1.3:80", "b 10.0.0.2")
-			r.answers(b.NetNS, "tcp4", "10.0.0.1:30080", "a "+node, "b "+remote)
-			// Connections to services without endpoints, and to ports and addresses of no
-			// service, are rejected.
-			for _, ns := range []string{a.NetNS, r.nodes[0]} {
-				for _, to := range []string{"10.96.1.2:80", "10.96.1.1:81", "10.96.9.9:80", "10.0.0.1:30090"} {
-					r.refused(ns, "tcp4", to)
-				}
-				r.refused(ns, "udp4", "10.96.1.2:80")
-			}
-			r.refused(r.outside, "tcp4", "10.0.0.1:30090")
-			// The cluster DNS is served by the node itself, whatever the service's endpoints are.
-			r.serve(r.nodes[0], "10.96.0.10", "dns")
-			r.answers(a.NetNS, "udp4", "10.96.0.10:80", "dns "+an)
-		})
+	nodes, pods := r.stack.nodes, r.stack.pods
+	return Config{
+		ServiceCIDRs: pods.prefixes("10.96.0.0/16"), Untranslated: pods.addrs("10.96.0.10"), Services: services, HostPorts: ports,
+		LocalPodCIDRs: pods.prefixes("10.244.%d.0/24", node+1), NodeAddresses: nodes.addrs("10.0.0.%d", node+1),
 	}
 }
+
+func at(p network.Pod) netip.AddrPort { return netip.AddrPortFrom(p.Addresses[0], 80) }
 
 // TestChanges removes and adds endpoints and services under traffic; a UDP client that keeps its
 // socket is moved to the new endpoint.
@@ -338,7 +290,7 @@ func TestChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	from := " " + c.Address.String()
+	from := " " + c.Addresses[0].String()
 	expect := func(want string) {
 		t.Helper()
 		if got, err := talk(conn); got != want+from || err != nil {

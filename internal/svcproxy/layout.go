@@ -3,7 +3,7 @@ package svcproxy
 import (
 	"fmt"
 	"net/netip"
-	"slices"
+	"strconv"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/nft"
@@ -20,49 +20,46 @@ const (
 // The sets that always exist.
 const (
 	setServices     = "services" // address, protocol, port → chain
+	setInside       = "inside"   // the same, where it differs for the node and its pods
 	setUntranslated = "untranslated"
 	setHairpin      = "hairpin"  // a local endpoint, as source and destination
 	setAffinity     = "affinity" // client, address, protocol, port → endpoint
 	chainRefuse     = "refuse"
 )
 
-func fixedSet(name string) nft.Set {
-	frontend := []nft.Type{nft.TypeAddr, nft.TypeProto, nft.TypePort}
-	endpoint := []nft.Type{nft.TypeAddr, nft.TypePort}
+func fixedSet(f nft.Family, name string) nft.Set {
+	frontend := []nft.Type{f.AddrType(), nft.TypeProto, nft.TypePort}
+	endpoint := []nft.Type{f.AddrType(), nft.TypePort}
 	switch name {
-	case setServices:
+	case setServices, setInside:
 		return nft.Set{Name: name, Key: frontend, Verdicts: true}
 	case setHairpin:
-		return nft.Set{Name: name, Key: []nft.Type{nft.TypeAddr, nft.TypeAddr}}
+		return nft.Set{Name: name, Key: []nft.Type{f.AddrType(), f.AddrType()}}
 	case setAffinity:
 		return nft.Set{
-			Name: name, Key: append([]nft.Type{nft.TypeAddr}, frontend...), Value: endpoint, Dynamic: true,
+			Name: name, Key: append([]nft.Type{f.AddrType()}, frontend...), Value: endpoint, Dynamic: true,
 		}
 	}
-	return nft.Set{Name: name, Key: []nft.Type{nft.TypeAddr}}
+	return nft.Set{Name: name, Key: []nft.Type{f.AddrType()}}
 }
 
 // frame returns the table without any service.
-func frame(cfg *Config) *nft.Table {
-	t := &nft.Table{Family: nft.IPv4, Name: tableName}
-	for _, name := range []string{setServices, setUntranslated, setHairpin, setAffinity} {
-		s := fixedSet(name)
-		if name == setUntranslated {
-			s.Elements = addresses(cfg.Untranslated)
-		}
-		t.Sets = append(t.Sets, s)
+func frame(in *input) *nft.Table {
+	cfg, f := &in.Config, in.family
+	t := &nft.Table{Family: f, Name: tableName, Sets: []nft.Set{f.AddrSet(setUntranslated, cfg.Untranslated)}}
+	for _, name := range []string{setServices, setInside, setHairpin, setAffinity} {
+		t.Sets = append(t.Sets, fixedSet(f, name))
 	}
 	jump := nft.Rule{nft.Do(nft.Verdict{Action: nft.Jump, Chain: "services"})}
+	inside := nft.VerdictMap(setInside, nft.Fields(nft.DestinationAddr, nft.L4Proto, nft.DestinationPort)...)
+	var fromPods []nft.Rule
+	for _, p := range cfg.LocalPodCIDRs {
+		fromPods = append(fromPods, nft.Rule{nft.Within(nft.SourceAddr, p), inside})
+	}
 	t.Chains = []nft.Chain{
-		{Name: "prerouting", Hook: &nft.Hook{Type: "nat", At: nft.Prerouting, Priority: nft.PriorityDNAT}, Rules: []nft.Rule{jump}},
-		{Name: "output", Hook: &nft.Hook{Type: "nat", At: nft.Output, Priority: nft.PriorityDNAT}, Rules: append(own(cfg), jump)},
-		{Name: "postrouting", Hook: &nft.Hook{Type: "nat", At: nft.Postrouting, Priority: nft.PrioritySNAT}, Rules: []nft.Rule{
-			// The mark would stay on the VXLAN packet that contains this one.
-			{nft.HasMark(masqueradeMark), nft.ClearMark(masqueradeMark), nft.Masquerade()},
-			// A program of the node that connects to a host port at 127.0.0.1.
-			{nft.Translated(), nft.Within(nft.SourceAddr, netip.MustParsePrefix("127.0.0.0/8")), nft.Masquerade()},
-			{nft.Translated(), nft.In(setHairpin, nft.Fields(nft.SourceAddr, nft.DestinationAddr)...), nft.Masquerade()},
-		}},
+		{Name: "prerouting", Hook: &nft.Hook{Type: "nat", At: nft.Prerouting, Priority: nft.PriorityDNAT}, Rules: append(fromPods, jump)},
+		{Name: "output", Hook: &nft.Hook{Type: "nat", At: nft.Output, Priority: nft.PriorityDNAT}, Rules: append(own(cfg), nft.Rule{inside}, jump)},
+		{Name: "postrouting", Hook: &nft.Hook{Type: "nat", At: nft.Postrouting, Priority: nft.PrioritySNAT}, Rules: masquerade(f)},
 		{Name: "stray-prerouting", Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityFilter}, Rules: dropUntranslated(cfg)},
 		{Name: "stray-output", Hook: &nft.Hook{Type: "filter", At: nft.Output, Priority: nft.PriorityFilter}, Rules: dropUntranslated(cfg)},
 		{Name: chainRefuse, Rules: []nft.Rule{{nft.RejectTCP()}, {nft.RejectICMP()}}},
@@ -108,31 +105,42 @@ func dropUntranslated(cfg *Config) []nft.Rule {
 	return rules
 }
 
-func addresses(list []netip.Addr) []nft.Element {
-	sorted := slices.Clone(list)
-	slices.SortFunc(sorted, netip.Addr.Compare)
-	var out []nft.Element
-	for _, a := range slices.Compact(sorted) {
-		out = append(out, nft.Element{Key: nft.Addr(a)})
+// masquerade returns the rules for connections whose answers would otherwise not return through this node.
+func masquerade(f nft.Family) []nft.Rule {
+	// The mark would stay on the VXLAN packet that contains this one.
+	rules := []nft.Rule{{nft.HasMark(masqueradeMark), nft.ClearMark(masqueradeMark), nft.Masquerade()}}
+	if f == nft.IPv4 { // a program of the node connects to a host port at 127.0.0.1
+		rules = append(rules, nft.Rule{nft.Translated(), nft.Within(nft.SourceAddr, netip.MustParsePrefix("127.0.0.0/8")), nft.Masquerade()})
 	}
-	return out
+	return append(rules, nft.Rule{nft.Translated(), nft.In(setHairpin, nft.Fields(nft.SourceAddr, nft.DestinationAddr)...), nft.Masquerade()})
 }
 
 // choice is a way to choose one of n endpoints. All services with the same choice share its
-// chain, and all choices with the same n share a map.
+// chain, and all choices with the same group share a map.
 type choice struct {
-	n          int
+	group
 	sticky     time.Duration // timeout of the session affinity
 	masquerade bool          // masquerade the connection
 }
 
-func (c choice) mapName() string {
-	return fmt.Sprintf("endpoints-%d", c.n)
+// group identifies a map of endpoints.
+type group struct {
+	n      int  // endpoints of each frontend
+	inside bool // for the frontends in setInside
 }
 
-func (c choice) mapSet() nft.Set {
-	key := []nft.Type{nft.TypeAddr, nft.TypeProto, nft.TypePort, nft.TypeMark}
-	return nft.Set{Name: c.mapName(), Key: key, Value: []nft.Type{nft.TypeAddr, nft.TypePort}}
+func (g group) mapName() string { return g.name("endpoints") }
+
+func (g group) name(kind string) string {
+	if g.inside {
+		kind = "inside-" + kind
+	}
+	return kind + "-" + strconv.Itoa(g.n)
+}
+
+func (g group) mapSet(f nft.Family) nft.Set {
+	key := []nft.Type{f.AddrType(), nft.TypeProto, nft.TypePort, nft.TypeMark}
+	return nft.Set{Name: g.mapName(), Key: key, Value: []nft.Type{f.AddrType(), nft.TypePort}}
 }
 
 func (c choice) chainName() string {
@@ -143,7 +151,7 @@ func (c choice) chainName() string {
 	if c.masquerade {
 		name = "hide-" + name
 	}
-	name = fmt.Sprintf("%s-%d", name, c.n)
+	name = c.name(name)
 	if c.sticky > 0 {
 		name += fmt.Sprintf("-%ds", int(c.sticky.Seconds()))
 	}
@@ -155,6 +163,8 @@ func (c choice) chain() nft.Chain {
 	ch := nft.Chain{Name: c.chainName()}
 	if c.masquerade {
 		ch.Rules = append(ch.Rules, nft.Rule{nft.AddMark(masqueradeMark)})
+	} else if c.inside { // the node may have chosen the service's own address as the source
+		ch.Rules = append(ch.Rules, nft.Rule{nft.FromLocal(), nft.AddMark(masqueradeMark)})
 	}
 	if c.sticky > 0 {
 		client := nft.Fields(nft.SourceAddr, nft.DestinationAddr, nft.L4Proto, nft.DestinationPort)

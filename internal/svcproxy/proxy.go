@@ -35,12 +35,10 @@ type Proxy struct {
 	conns connections
 	close func() error
 
-	mu   sync.Mutex
-	look func() (host, error)
-	// state is that of the last commit of this process. It is nil before the first commit and
-	// after a failed one; the next Apply then recreates the table.
-	state   *state
-	pending stale
+	mu     sync.Mutex
+	look   func() (host, error)
+	tables []*table // IPv4, IPv6
+	health healthPorts
 }
 
 // Options configure a Proxy.
@@ -75,18 +73,24 @@ func Open(ctx context.Context, opts Options) (*Proxy, error) {
 		return nil, errors.Join(fmt.Errorf("open service rules: %w", err), rules.Close(), links.Close())
 	}
 	p := newProxy(rules, links, o.look)
+	p.health.netNS, o.ignore = opts.NetNS, p.health.serves
 	p.close = func() error { return errors.Join(rules.Close(), links.Close(), o.diag.Close()) }
 	return p, nil
 }
 
 func newProxy(rules ruleset, conns connections, look func() (host, error)) *Proxy {
-	return &Proxy{rules: rules, conns: conns, look: look, close: func() error { return nil }, pending: newStale()}
+	p := &Proxy{rules: rules, conns: conns, look: look, close: func() error { return nil }}
+	for _, id := range nft.BothFamilies(tableName) {
+		p.tables = append(p.tables, &table{family: id.Family, rules: rules, conns: conns, pending: newStale()})
+	}
+	return p
 }
 
-// Close closes the netlink connections. The rules stay.
+// Close closes the netlink connections and the ports for health checks. The rules stay.
 func (p *Proxy) Close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.health.apply(nil, false)
 	return p.close()
 }
 
@@ -97,7 +101,7 @@ func (p *Proxy) Close() error {
 func (p *Proxy) Apply(ctx context.Context, cfg Config) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.state == nil || !same(p.state.Services, cfg.Services) {
+	if last := p.active(); len(last) == 0 || !same(last[0].Services, cfg.Services) {
 		var err error
 		if cfg.Services, err = sorted(cfg.Services); err != nil {
 			return err
@@ -107,68 +111,21 @@ func (p *Proxy) Apply(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("service rules: %w", err)
 	}
-	if err := p.commit(ctx, newInput(cfg, h.without(&cfg))); err != nil {
-		return fmt.Errorf("commit service rules: %w", err)
+	for _, t := range p.tables {
+		err = errors.Join(err, t.apply(ctx, cfg, h.without(&cfg)))
 	}
-	return p.clear(ctx)
+	p.health.apply(cfg.HealthChecks, err == nil)
+	return err
 }
 
-func (p *Proxy) commit(ctx context.Context, next *input) error {
-	if p.state != nil {
-		ok, err := p.rules.Intact(ctx, nft.IPv4, tableName)
-		if err != nil {
-			return err
-		}
-		if !ok || !sameFrame(&p.state.Config, &next.Config) {
-			p.state = nil
+// active returns the states of the tables that this process has committed.
+func (p *Proxy) active() (out []*state) {
+	for _, t := range p.tables {
+		if t.state != nil {
+			out = append(out, t.state)
 		}
 	}
-	s, fresh := p.state, p.state == nil
-	if fresh {
-		empty := *next
-		empty.Services, empty.pods = nil, nil
-		s = newState(&empty)
-	}
-	changes, left := s.advance(next)
-	if fresh {
-		base := nft.Diff(nil, frame(&next.Config))
-		changes.Replace = true
-		left = newStale()
-		left.all = true
-		changes.AddSets = append(base.AddSets, changes.AddSets...)
-		changes.AddChains = append(base.AddChains, changes.AddChains...)
-	}
-	if err := p.rules.Commit(ctx, changes); err != nil {
-		p.state = nil // the state was advanced, but the kernel's rules were not
-		return err
-	}
-	p.state = s
-	p.pending.merge(left)
-	return nil
-}
-
-// clear removes stale connections and session affinities from the kernel.
-func (p *Proxy) clear(ctx context.Context) error {
-	if p.pending.all || len(p.pending.gone)+len(p.pending.opened) > 0 {
-		drops := p.pending.drops
-		if p.pending.all {
-			drops = p.state.misdirected()
-		}
-		if err := p.conns.ForgetConnections(drops); err != nil {
-			return fmt.Errorf("clear UDP connections of former endpoints: %w", err)
-		}
-		p.pending.all = false
-		clear(p.pending.gone)
-		clear(p.pending.opened)
-	}
-	if len(p.pending.kept) > 0 {
-		set := fixedSet(setAffinity)
-		if err := p.rules.DropElements(ctx, nft.IPv4, tableName, &set, p.pending.forgets); err != nil {
-			return fmt.Errorf("clear session affinity to former endpoints: %w", err)
-		}
-		clear(p.pending.kept)
-	}
-	return nil
+	return out
 }
 
 // ForgetPods deletes the tracked TCP connections to pods that have ended. Otherwise the kernel would send
@@ -187,23 +144,22 @@ func (p *Proxy) ForgetPods(ended []netip.Addr) error {
 func (p *Proxy) Problems() []Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.state == nil {
-		return nil
-	}
-	var out []Problem
-	for of, list := range p.state.problems {
-		for _, what := range list {
-			one := Problem{Service: of.name, What: what}
-			if of.pod {
-				one.Service, one.Pod = "", of.name
+	out := slices.Clone(p.health.problems)
+	for _, s := range p.active() {
+		for of, list := range s.problems {
+			for _, what := range list {
+				one := Problem{Service: of.name, What: what}
+				if of.pod {
+					one.Service, one.Pod = "", of.name
+				}
+				out = append(out, one)
 			}
-			out = append(out, one)
 		}
 	}
 	slices.SortStableFunc(out, func(a, b Problem) int {
 		return cmp.Or(strings.Compare(a.Service, b.Service), strings.Compare(a.Pod, b.Pod))
 	})
-	return out
+	return slices.Compact(out)
 }
 
 // Watch runs until ctx ends and calls changed when Apply is needed although no object has
@@ -213,7 +169,7 @@ func (p *Proxy) Watch(ctx context.Context, changed func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ended := make(chan error, 1)
-	go func() { ended <- p.rules.Watch(ctx, changed, nft.TableID{Family: nft.IPv4, Name: tableName}) }()
+	go func() { ended <- p.rules.Watch(ctx, changed, nft.BothFamilies(tableName)...) }()
 	again := time.NewTicker(checkInterval)
 	defer again.Stop()
 	for {
@@ -235,27 +191,22 @@ func (p *Proxy) Watch(ctx context.Context, changed func()) error {
 func (p *Proxy) differs() (bool, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.state == nil {
+	if len(p.active()) == 0 {
 		return false, nil // an Apply is pending anyway
 	}
 	h, err := p.look()
 	if err != nil {
 		return false, err
 	}
-	h = h.without(&p.state.Config)
-	return !h.equal(&p.state.host), nil
+	return slices.ContainsFunc(p.active(), func(s *state) bool {
+		now := h.without(&s.Config)
+		now.addresses = s.family.Prefixes(now.addresses)
+		return !now.equal(&s.host)
+	}), nil
 }
 
 // Remove removes the service rules.
-func (p *Proxy) Remove(ctx context.Context) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.state = nil
-	if err := p.rules.Commit(ctx, nft.Changes{Family: nft.IPv4, Table: tableName, Remove: true}); err != nil {
-		return fmt.Errorf("remove service rules: %w", err)
-	}
-	return nil
-}
+func (p *Proxy) Remove(ctx context.Context) error { return p.Apply(ctx, Config{}) }
 
 // sorted returns the list sorted by name; it returns the list itself if it is sorted already.
 func sorted(list []Service) ([]Service, error) {

@@ -267,12 +267,12 @@ func TestStale(t *testing.T) {
 	step := func(list ...Service) stale {
 		t.Helper()
 		h, _ := p.look()
-		if p.state == nil {
-			p.state = newState(newInput(cfg, h))
+		if p.tables[0].state == nil {
+			p.tables[0].state = newState(newInput(nft.IPv4, cfg, h))
 		}
 		next := cfg
 		next.Services = list
-		_, left := p.state.advance(newInput(next, h))
+		_, left := p.tables[0].state.advance(newInput(nft.IPv4, next, h))
 		return left
 	}
 	if s := step(svc("10.244.1.1:53", "10.244.2.1:53")); !s.drops(conn("10.96.1.1:53", "10.96.1.1:53")) ||
@@ -303,8 +303,8 @@ func TestStale(t *testing.T) {
 	if !s.forgets(kept("10.244.2.1:53")) || s.forgets(kept("10.244.1.1:53")) {
 		t.Error("wrong clients forgotten")
 	}
-	p.state.Services = []Service{svc("10.244.1.1:53")}
-	misdirected := p.state.misdirected()
+	p.tables[0].state.Services = []Service{svc("10.244.1.1:53")}
+	misdirected := p.tables[0].state.misdirected()
 	for to, want := range map[string]bool{"10.96.1.1:53": true, "10.96.7.7:53": true, "10.96.0.10:53": false, "8.8.8.8:53": false,
 		"10.0.0.1:30053": true, "10.0.0.1:500": false} {
 		if got := misdirected(conn(to, "10.244.2.1:53")); got != want {

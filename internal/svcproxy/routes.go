@@ -25,11 +25,23 @@ type Route struct {
 func (p *Proxy) Routes(ctx context.Context) ([]Route, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.state == nil {
+	if len(p.active()) == 0 {
 		return nil, fmt.Errorf("the node has no service rules yet")
 	}
-	set := fixedSet(setServices)
-	list, err := p.rules.Elements(ctx, nft.IPv4, tableName, &set)
+	out := []Route{}
+	for _, s := range p.active() {
+		list, err := p.routes(ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, list...)
+	}
+	return out, nil
+}
+
+func (p *Proxy) routes(ctx context.Context, s *state) ([]Route, error) {
+	set := fixedSet(s.family, setServices)
+	list, err := p.rules.Elements(ctx, s.family, tableName, &set)
 	if err != nil {
 		return nil, err
 	}
@@ -37,18 +49,21 @@ func (p *Proxy) Routes(ctx context.Context) ([]Route, error) {
 	for _, e := range list {
 		f := frontendFrom(e.Key)
 		owner := "unknown"
-		if of, ok := p.state.owners[f]; ok {
+		if of, ok := s.owners[f]; ok {
 			owner = of.String()
 		}
 		found[f] = &Route{Address: netip.AddrPortFrom(f.addr, f.port), Protocol: f.proto.String(), Owner: owner, Endpoints: []netip.AddrPort{}}
 	}
-	for n := range p.state.maps {
-		set := choice{n: n}.mapSet()
-		if list, err = p.rules.Elements(ctx, nft.IPv4, tableName, &set); err != nil {
+	for g := range s.maps {
+		if g.inside {
+			continue
+		}
+		set := g.mapSet(s.family)
+		if list, err = p.rules.Elements(ctx, s.family, tableName, &set); err != nil {
 			return nil, err
 		}
 		for _, e := range list {
-			if r := found[frontendFrom(e.Key)]; r != nil {
+			if r := found[frontendFrom(e.Key[:len(e.Key)-4])]; r != nil { // without the index
 				r.Endpoints = append(r.Endpoints, endpointFrom(e.Value))
 			}
 		}
@@ -62,11 +77,13 @@ func (p *Proxy) Routes(ctx context.Context) ([]Route, error) {
 	return out, nil
 }
 
-// frontendFrom returns the frontend at the beginning of a key.
+// frontendFrom is the inverse of frontend.key.
 func frontendFrom(key nft.Data) frontend {
-	return frontend{addr: addrFrom(key[:4]), proto: Protocol(key[4]), port: portFrom(key[8:10])}
+	size := len(key) - 8
+	return frontend{addr: addrFrom(key[:size]), proto: Protocol(key[size]), port: portFrom(key[size+4:])}
 }
 
 func endpointFrom(value nft.Data) netip.AddrPort {
-	return netip.AddrPortFrom(addrFrom(value[:4]), portFrom(value[4:6]))
+	size := len(value) - 4
+	return netip.AddrPortFrom(addrFrom(value[:size]), portFrom(value[size:]))
 }

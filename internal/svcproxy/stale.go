@@ -39,15 +39,15 @@ func (s *stale) compare(old, now []target) {
 	}
 	served := make(map[frontend]bool, len(old))
 	for _, t := range old {
-		served[t.frontend] = len(t.endpoints) > 0
+		served[t.frontend] = len(t.reachable()) > 0
 		if t.proto != UDP && t.sticky == 0 {
 			continue
 		}
 		still := make(map[netip.AddrPort]bool)
-		for _, ep := range present[t.frontend].endpoints {
+		for _, ep := range present[t.frontend].reachable() {
 			still[ep] = true
 		}
-		for _, ep := range t.endpoints {
+		for _, ep := range t.reachable() {
 			r := route{t.frontend, ep}
 			if still[ep] {
 				continue
@@ -61,7 +61,7 @@ func (s *stale) compare(old, now []target) {
 		}
 	}
 	for _, t := range now {
-		if t.proto == UDP && len(t.endpoints) > 0 && !served[t.frontend] {
+		if t.proto == UDP && len(t.reachable()) > 0 && !served[t.frontend] {
 			s.opened[t.frontend] = true
 		}
 	}
@@ -104,7 +104,7 @@ func (s *state) misdirected() func(link.Connection) bool {
 			}
 			for _, t := range s.targets(&list[i], func(string) {}) {
 				if t.proto == UDP && s.owners[t.frontend] == list[i].id() {
-					ways[t.frontend] = t.endpoints
+					ways[t.frontend] = t.reachable()
 				}
 			}
 		}
@@ -124,12 +124,16 @@ func (s *state) misdirected() func(link.Connection) bool {
 
 // forgets reports whether an element of the affinity map leads to an endpoint that was removed.
 func (s *stale) forgets(e nft.Element) bool {
-	if len(e.Key) != 16 || len(e.Value) != 8 {
+	size := len(e.Value) - 4 // of an address
+	if size < 4 || len(e.Key) != 2*size+8 {
 		return false
 	}
-	return s.kept[route{frontendFrom(e.Key[4:]), endpointFrom(e.Value)}]
+	return s.kept[route{frontendFrom(e.Key[size:]), endpointFrom(e.Value)}]
 }
 
-func addrFrom(d nft.Data) netip.Addr { return netip.AddrFrom4([4]byte([]byte(d))) }
+func addrFrom(d nft.Data) netip.Addr {
+	a, _ := netip.AddrFromSlice([]byte(d)) // an invalid one matches nothing
+	return a
+}
 
 func portFrom(d nft.Data) uint16 { return uint16(d[0])<<8 | uint16(d[1]) }

@@ -16,7 +16,7 @@ type state struct {
 	*input
 	owners map[frontend]id
 	chains map[choice]int
-	maps   map[int]int // by number of endpoints
+	maps   map[group]int
 	local  map[netip.Addr]int
 	// problems are by service or pod. Every Apply checks these objects again, because the cause
 	// of a problem may have gone.
@@ -25,7 +25,7 @@ type state struct {
 
 func newState(s *input) *state {
 	return &state{
-		input: s, owners: make(map[frontend]id), chains: make(map[choice]int), maps: make(map[int]int),
+		input: s, owners: make(map[frontend]id), chains: make(map[choice]int), maps: make(map[group]int),
 		local: make(map[netip.Addr]int), problems: make(map[id][]string),
 	}
 }
@@ -37,7 +37,7 @@ type step struct {
 	add, del map[string][]nft.Element
 	// before holds the previous values of changed counts, to detect what is new or unused.
 	chainsBefore map[choice]int
-	mapsBefore   map[int]int
+	mapsBefore   map[group]int
 	localBefore  map[netip.Addr]int
 	stale        stale
 }
@@ -47,7 +47,7 @@ type step struct {
 func (s *state) advance(next *input) (nft.Changes, stale) {
 	st := &step{
 		state: s, next: next, add: make(map[string][]nft.Element), del: make(map[string][]nft.Element),
-		chainsBefore: make(map[choice]int), mapsBefore: make(map[int]int), localBefore: make(map[netip.Addr]int),
+		chainsBefore: make(map[choice]int), mapsBefore: make(map[group]int), localBefore: make(map[netip.Addr]int),
 		stale: newStale(),
 	}
 	pairs := st.changed()
@@ -262,12 +262,15 @@ func (s *step) replace(old, now []target) {
 
 // use updates the reference counts of what a target shares with others.
 func (s *step) use(t target, by int) {
+	if len(t.fromInside) > 0 {
+		s.use(t.insideTarget(), by)
+	}
 	if len(t.endpoints) == 0 {
 		return
 	}
 	c := t.choice()
 	count(s.chains, s.chainsBefore, c, by)
-	count(s.maps, s.mapsBefore, c.n, by)
+	count(s.maps, s.mapsBefore, c.group, by)
 	for _, ep := range t.endpoints {
 		if s.next.localPod(ep.Addr()) {
 			count(s.local, s.localBefore, ep.Addr(), by)
@@ -288,7 +291,7 @@ func count[K comparable](m, before map[K]int, k K, by int) {
 // changes returns the changes of the step: the chains, maps and hairpin elements that are new or
 // unused, and the other elements.
 func (s *step) changes() nft.Changes {
-	c := nft.Changes{Family: nft.IPv4, Table: tableName}
+	c := nft.Changes{Family: s.family, Table: tableName}
 	for ch, before := range s.chainsBefore {
 		switch after := s.chains[ch]; {
 		case before == 0 && after > 0:
@@ -298,10 +301,10 @@ func (s *step) changes() nft.Changes {
 		}
 	}
 	sets := make(map[string]*nft.Set)
-	for n, before := range s.mapsBefore {
-		set := choice{n: n}.mapSet()
+	for g, before := range s.mapsBefore {
+		set := g.mapSet(s.family)
 		sets[set.Name] = &set
-		switch after := s.maps[n]; {
+		switch after := s.maps[g]; {
 		case before == 0 && after > 0:
 			c.AddSets = append(c.AddSets, set)
 		case before > 0 && after == 0:
@@ -321,17 +324,17 @@ func (s *step) changes() nft.Changes {
 	slices.Sort(c.DelSets)
 	slices.SortFunc(c.AddChains, func(a, b nft.Chain) int { return strings.Compare(a.Name, b.Name) })
 	slices.SortFunc(c.AddSets, func(a, b nft.Set) int { return strings.Compare(a.Name, b.Name) })
-	c.DelElements = elements(s.del, sets)
-	c.AddElements = elements(s.add, sets)
+	c.DelElements = s.elements(s.del, sets)
+	c.AddElements = s.elements(s.add, sets)
 	return c
 }
 
-func elements(by map[string][]nft.Element, sets map[string]*nft.Set) []nft.Elements {
+func (s *step) elements(by map[string][]nft.Element, sets map[string]*nft.Set) []nft.Elements {
 	var out []nft.Elements
 	for _, name := range slices.Sorted(maps.Keys(by)) {
 		set, ok := sets[name]
 		if !ok {
-			fixed := fixedSet(name)
+			fixed := fixedSet(s.family, name)
 			set = &fixed
 		}
 		out = append(out, nft.Elements{Set: set, List: by[name]})

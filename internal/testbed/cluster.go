@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"time"
 
@@ -135,7 +136,7 @@ func (t *Testbed) joiner(s *state, host string) (h hostState, to []string, err e
 	}
 	for _, c := range s.ofRole(RoleControl) {
 		if c.Joined && (h.Role == RoleNode || len(to) == 0) {
-			to = append(to, c.Address.String()+":"+grpcPort)
+			to = append(to, net.JoinHostPort(c.Address.String(), grpcPort))
 		}
 	}
 	return h, to, nil
@@ -156,10 +157,14 @@ func (t *Testbed) joined(s *state, h hostState) error {
 
 // configure writes the daemon's configuration file.
 func (t *Testbed) configure(s *state, h hostState) error {
-	c := fmt.Sprintf("name: %s\nadvertise-address: %s\n", h.Name, h.Address)
+	own := h.Address.String()
+	if h.Role == RoleNode && s.Families == DualStack {
+		own += "," + Address6(h.Address).String()
+	}
+	c := fmt.Sprintf("name: %s\nadvertise-address: %s\n", h.Name, own)
 	more := s.NodeConfig
 	if h.Role == RoleControl {
-		c += fmt.Sprintf("server-names: [%s]\n", ServerName)
+		c += fmt.Sprintf("server-names: [%s]\n", ServerName) + s.Families.ranges()
 		more = s.ControlConfig
 	}
 	if more != "" {

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -119,7 +118,7 @@ func (t *Testbed) boot(ctx context.Context, s *state, h hostState) error {
 		err = t.writePower(h.Name, p)
 	}
 	if err == nil {
-		err = t.plug(h, pid, p.Cut)
+		err = t.plug(h, s.Families, pid, p.Cut)
 	}
 	if err == nil {
 		err = awaitReady(ctx, ready)
@@ -248,7 +247,7 @@ func (t *Testbed) makeSwitch() error {
 
 // plug connects a host to the switch. The port is named after the host; the host's end is eth0. If
 // the host is cut off, its port stays disconnected.
-func (t *Testbed) plug(h hostState, pid int, cut bool) error {
+func (t *Testbed) plug(h hostState, f Families, pid int, cut bool) error {
 	inside, err := link.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
 	if err != nil {
 		return err
@@ -259,8 +258,8 @@ func (t *Testbed) plug(h hostState, pid int, cut bool) error {
 		return err
 	}
 	defer l.Close()
-	a := h.Address.As4()
-	mac := net.HardwareAddr{0x02, 0x57, a[0], a[1], a[2], a[3]} // the same after each power-on
+	a := h.Address.As16()
+	mac := net.HardwareAddr{0x02, 0x57, a[12], a[13], a[14], a[15]} // the same after each power-on
 	if _, err := l.AddVeth(link.Veth{Name: h.Name, Peer: "eth0", PeerMAC: mac, PeerNetNSHandle: inside}); err != nil {
 		return err
 	}
@@ -271,8 +270,10 @@ func (t *Testbed) plug(h hostState, pid int, cut bool) error {
 	if err != nil || !ok {
 		return errors.Join(errors.New("the host's network interface eth0 is missing"), err)
 	}
-	if err := inside.AddAddress(link.Address{Link: eth0.Index, Prefix: netip.PrefixFrom(h.Address, switchBits)}); err != nil {
-		return err
+	for _, a := range f.addresses(h.Address) {
+		if err := inside.AddAddress(link.Address{Link: eth0.Index, Prefix: onSwitch(a)}); err != nil {
+			return err
+		}
 	}
 	if err := errors.Join(inside.SetUp("lo"), inside.SetUp("eth0")); err != nil {
 		return err

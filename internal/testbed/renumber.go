@@ -34,6 +34,9 @@ func (t *Testbed) Renumber(ctx context.Context, host string) error {
 	if !alive(p) {
 		return t.offError(host)
 	}
+	if s.Families == IPv6 || s.Families == DualStack {
+		return errors.New("only hosts of a testbed without IPv6 can be renumbered")
+	}
 	a := h.Address.As4()
 	a[2] ^= 16 // no role has it
 	next := netip.AddrFrom4(a)
@@ -65,8 +68,8 @@ func move(ns string, old, next netip.Addr) error {
 	}
 	// Delete the old address first: the kernel would delete both if they were in
 	// the same network, because the newer one would be secondary.
-	if err := l.DeleteAddress(link.Address{Link: eth0.Index, Prefix: netip.PrefixFrom(old, switchBits)}); err != nil {
+	if err := l.DeleteAddress(link.Address{Link: eth0.Index, Prefix: onSwitch(old)}); err != nil {
 		return err
 	}
-	return l.AddAddress(link.Address{Link: eth0.Index, Prefix: netip.PrefixFrom(next, switchBits)})
+	return l.AddAddress(link.Address{Link: eth0.Index, Prefix: onSwitch(next)})
 }

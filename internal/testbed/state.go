@@ -26,6 +26,7 @@ type state struct {
 	Name          string        `json:"name"`
 	Bin           string        `json:"bin"`
 	Init          string        `json:"init"`
+	Families      Families      `json:"families,omitempty"`
 	ControlConfig string        `json:"controlConfig,omitempty"`
 	NodeConfig    string        `json:"nodeConfig,omitempty"`
 	ReadyTimeout  time.Duration `json:"readyTimeout"`
@@ -111,7 +112,8 @@ func (s *state) ofRole(r Role) []hostState {
 }
 
 // add appends the next host of a role. Addresses are 10.99.ROLE.NUMBER and are valid only behind
-// the testbed's own switch.
+// the testbed's own switch. The client has 10.98.0.2, since Kubernetes' tests take every address in the nodes' /16
+// for that of a node.
 func (s *state) add(r Role) (hostState, error) {
 	n := len(s.ofRole(r)) + 1
 	if n > maxOfRole {
@@ -124,9 +126,12 @@ func (s *state) add(r Role) (hostState, error) {
 	case RoleNode:
 		h.Name, h.Address = fmt.Sprintf("n%d", n), netip.AddrFrom4([4]byte{10, 99, 2, byte(n)})
 	case RoleClient:
-		h.Name, h.Address = Client, netip.AddrFrom4([4]byte{10, 99, 0, 2})
+		h.Name, h.Address = Client, netip.AddrFrom4([4]byte{10, 98, 0, 2})
 	default:
 		return hostState{}, fmt.Errorf("a host's role must be control or node, not %q", r)
+	}
+	if s.Families == IPv6 {
+		h.Address = Address6(h.Address)
 	}
 	id := make([]byte, 16)
 	if _, err := rand.Read(id); err != nil {
@@ -136,8 +141,6 @@ func (s *state) add(r Role) (hostState, error) {
 	s.Hosts = append(s.Hosts, h)
 	return h, nil
 }
-
-const switchBits = 16 // all hosts are in 10.99.0.0/16
 
 // hostsFile renders /etc/hosts with every host and the name that all controls share.
 func (s *state) hostsFile() string {

@@ -71,6 +71,8 @@ type Options struct {
 	Init string
 	// Controls and Nodes are the numbers of hosts that run controld and noded.
 	Controls, Nodes int
+	// Families are those of the hosts, pods and services.
+	Families Families
 	// HostsOnly makes the hosts but no cluster.
 	HostsOnly bool
 	// ControlConfig and NodeConfig are lines of YAML added to controld.yaml and noded.yaml on every
@@ -130,6 +132,9 @@ func (o Options) validate() error {
 	}
 	if o.Controls < 0 || o.Controls > maxOfRole || o.Nodes < 0 || o.Nodes > maxOfRole {
 		return fmt.Errorf("a testbed can have 0 to %d controls and 0 to %d nodes, not %d and %d", maxOfRole, maxOfRole, o.Controls, o.Nodes)
+	}
+	if !slices.Contains([]Families{"", IPv4, IPv6, DualStack}, o.Families) {
+		return fmt.Errorf("invalid address families %q: use %s, %s or %s", o.Families, IPv4, IPv6, DualStack)
 	}
 	if !o.HostsOnly && o.Controls == 0 {
 		return fmt.Errorf("a cluster needs at least one control (three to tolerate the loss of one)")

@@ -32,7 +32,7 @@ func Up(ctx context.Context, o Options) (*Testbed, error) {
 	}
 	s := &state{
 		Format: stateFormat, Name: o.Name, Bin: o.Bin, Init: o.Init, ReadyTimeout: o.ReadyTimeout,
-		ControlConfig: o.ControlConfig, NodeConfig: o.NodeConfig,
+		ControlConfig: o.ControlConfig, NodeConfig: o.NodeConfig, Families: o.Families,
 	}
 	if err := t.makeHosts(ctx, s, o); err != nil {
 		return t, err

@@ -36,6 +36,9 @@ const usage = `usage: hello COMMAND
                            print "N answers, M failures"
   end COMMAND              send SIGTERM to those who run COMMAND here
   dial HOST:PORT           connect once, and print how that went and how long it took
+  answer PORT              answer each byte, over TCP and UDP, with the host name and the
+                           client's address; ignore SIGTERM
+  knock ADDRESS:PORT       send the host name by UDP, and try briefly to connect
   lookup NAME [TYPE]       print what NAME resolves to: A AAAA HOST CNAME SRV PTR TXT
   sleep [DURATION]         wait, for ever if no duration is given
   echo TEXT...             print TEXT
@@ -72,6 +75,10 @@ func run(ctx context.Context, args []string) int {
 		err = end(arg(1, ""))
 	case "dial":
 		err = dial(ctx, arg(1, ""))
+	case "answer":
+		err = answer(arg(1, "8080"))
+	case "knock":
+		err = knock(arg(1, ""))
 	case "lookup":
 		err = lookup(ctx, arg(1, ""), strings.ToUpper(arg(2, "HOST")))
 	case "sleep":

@@ -1,0 +1,106 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/testbed"
+	"github.com/wherry-project/wherry/internal/testimage"
+)
+
+const familiesYAML = `
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: wherry, namespace: kube-system}
+data: {load-balancer-addresses: "10.99.9.1,fd00:99::9:1"}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: LoadBalancer, externalTrafficPolicy: Local, ipFamilyPolicy: PreferDualStack, selector: {role: web}, ports: [{port: 8080}]}
+---
+`
+
+// TestDualStack runs pods and a load balancer with both address families.
+func TestDualStack(t *testing.T) {
+	d := familiesBed(t, testbed.DualStack)
+	d.says(testbed.Client, "10.99.2.1 fd00:99::2:1 n1", "wherry", "get", "node", "n1", "-o", "jsonpath={.status.addresses[*].address}")
+	d.says(testbed.Client, "10.96.", inClient("lookup", "web", "A")...)
+	d.hasIPv6()
+	open := append(d.spreads("10.99.9.1:8080", "10.98.0.2:"), d.spreads("[fd00:99::9:1]:8080", "[fd00:98::2]:")...)
+	for _, node := range nodes {
+		if err := errors.Join(d.bed.Kill(t.Context(), node, testbed.Noded), d.bed.Start(t.Context(), node, testbed.Noded)); err != nil {
+			t.Fatal(err)
+		}
+		d.says(testbed.Client, "fd00:99::9:1", "wherry", "net", "services", "--node", node)
+	}
+	for _, c := range open {
+		if _, _, err := exchange(c, patience); err != nil {
+			t.Errorf("a restart of noded has broken a connection: %v", err)
+		}
+	}
+}
+
+// TestIPv6Only does the same on machines that have no IPv4 address.
+func TestIPv6Only(t *testing.T) {
+	d := familiesBed(t, testbed.IPv6)
+	d.hasIPv6()
+	d.spreads("[fd00:99::9:1]:8080", "[fd00:98::2]:")
+	d.soon(testbed.Client, `{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "web"},
+		"spec": {"podSelector": {}, "ingress": [{"from": [{"podSelector": {}}]}]}}`, "wherry", "apply", "-f", "-")
+	eventually(t, func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if c, err := d.bed.Dial(ctx, testbed.Client, "tcp", "n2:8090"); err == nil {
+			return errors.Join(errors.New("the policy admits other machines"), c.Close())
+		}
+		return nil
+	})
+	d.says(testbed.Client, "connected", inClient("dial", "[fd00:99::2:2]:8090")...)
+}
+
+// familiesBed creates a cluster with the pods a and client on n1, and b on n2.
+func familiesBed(t *testing.T, f testbed.Families) *disaster {
+	t.Parallel()
+	d := &disaster{T: t, bed: newBedWith(t, testbed.Options{Name: string(f), Controls: 1, Nodes: 2, Families: f})}
+	file := filepath.Join(t.TempDir(), "images.tar")
+	if err := errors.Join(testimage.WriteFile(file, testimage.WriteOCI, map[string]*testimage.Image{helloImage: suite.hello}),
+		d.bed.Load(t.Context(), file)); err != nil {
+		t.Fatal(err)
+	}
+	server := []string{"args: [answer]", "ports: [{containerPort: 8080, hostPort: 8090}]"}
+	d.soon(testbed.Client, familiesYAML+podYAML("a", "n1", helloImage, server...)+podYAML("b", "n2", helloImage, server...)+
+		podYAML("client", "n1", helloImage, "args: [sleep]"), "wherry", "apply", "-f", "-")
+	d.soon(testbed.Client, "", "wherry", "label", "pod", "a", "b", "role=web")
+	d.soon(testbed.Client, "", "wherry", "wait", "--for=condition=Ready", "pod", "--all")
+	return d
+}
+
+func inClient(args ...string) []string {
+	return append([]string{"wherry", "exec", "client", "--", "/hello"}, args...)
+}
+
+func (d *disaster) hasIPv6() {
+	d.says(testbed.Client, "fd00:244:", inClient("lookup", "client")...)
+	d.says(testbed.Client, "gitVersion", inClient("api", "/version")...)
+	service := strings.TrimSpace(d.soon(testbed.Client, "", inClient("lookup", "web", "AAAA")...))
+	d.says(testbed.Client, "connected", inClient("dial", net.JoinHostPort(service, "8080"))...)
+	connectTo(d.T, d.bed, testbed.Client, "[fd00:99::2:2]:8090", "b")
+}
+
+// spreads returns connections through a load balancer to the pods of both nodes. They must see the client's address.
+func (d *disaster) spreads(address, client string) (open []net.Conn) {
+	for _, pod := range []string{"a", "b"} {
+		c := connectTo(d.T, d.bed, testbed.Client, address, pod)
+		if _, seen, err := exchange(c, patience); !strings.HasPrefix(seen, client) {
+			d.Errorf("pod %s sees the client as %q: %v", pod, seen, err)
+		}
+		open = append(open, c)
+	}
+	return open
+}

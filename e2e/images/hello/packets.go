@@ -1,0 +1,57 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"time"
+)
+
+// answer runs until the process is killed.
+func answer(port string) error {
+	line := func(client net.Addr) []byte { return fmt.Appendln(nil, os.Getenv("HOSTNAME"), client) }
+	udp, err := net.ListenPacket("udp", ":"+port)
+	if err != nil {
+		return err
+	}
+	go func() {
+		for b := []byte{0}; ; {
+			if _, client, err := udp.ReadFrom(b); err == nil {
+				udp.WriteTo(line(client), client)
+			}
+		}
+	}()
+	tcp, err := net.Listen("tcp", ":"+port)
+	if err != nil {
+		return err
+	}
+	for {
+		c, err := tcp.Accept()
+		if err != nil {
+			return err
+		}
+		go func() {
+			defer c.Close()
+			for b := []byte{0}; ; c.Write(line(c.RemoteAddr())) {
+				if _, err := c.Read(b); err != nil {
+					return
+				}
+			}
+		}()
+	}
+}
+
+func knock(address string) error {
+	udp, err := net.Dial("udp", address)
+	if err != nil {
+		return err
+	}
+	defer udp.Close()
+	if _, err := udp.Write([]byte(os.Getenv("HOSTNAME"))); err != nil {
+		return err
+	}
+	if tcp, err := net.DialTimeout("tcp", address, 20*time.Millisecond); err == nil {
+		return tcp.Close()
+	}
+	return nil
+}

@@ -1,0 +1,67 @@
+package network
+
+import (
+	"errors"
+	"io/fs"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/link"
+)
+
+func conf4(name, key, value string) link.Sysctl {
+	return link.Sysctl{Name: "net/ipv4/conf/" + name + "/" + key, Value: value}
+}
+
+func conf6(name, key, value string) link.Sysctl {
+	return link.Sysctl{Name: "net/ipv6/conf/" + name + "/" + key, Value: value}
+}
+
+// noRedirects stops the node from sending ICMP redirects to a pod that connects to itself through
+// a service. There is no shorter route, and the redirects would use up the pod's ICMP rate limit,
+// so that rejected connections would time out.
+func noRedirects(name string) link.Sysctl { return conf4(name, "send_redirects", "0") }
+
+// forward makes the node a router.
+func (n *Network) forward(f facts, ipv6 bool) error {
+	// A link sends redirects if its own setting or that of "all" is on: other links keep their
+	// own setting.
+	err := n.links.SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}, noRedirects("all"))
+	if err != nil || !ipv6 {
+		return err
+	}
+	// A router ignores router advertisements unless accept_ra is 2, so the node would lose its default route.
+	for _, l := range f.links {
+		own := strings.HasPrefix(l.Name, podLinkPrefix) || l.Name == vxlanName
+		if own || !n.isSet(conf6(l.Name, "accept_ra", "1")) || !n.isSet(conf6(l.Name, "forwarding", "0")) {
+			continue
+		}
+		if err := n.links.SetSysctls(conf6(l.Name, "accept_ra", "2")); err != nil {
+			return err
+		}
+	}
+	return n.links.SetSysctls(conf6("all", "forwarding", "1"))
+}
+
+// isSet reports whether a setting exists and has this value.
+func (n *Network) isSet(s link.Sysctl) bool {
+	value, err := n.links.Sysctl(s.Name)
+	return err == nil && value == s.Value
+}
+
+// harden makes a link between node and pods, or between nodes, learn nothing from its other end. All
+// neighbours on these links are permanent, so ARP requests are ignored and no link-local address is needed.
+// With a router advertisement, a pod could become the node's router. In a cluster without IPv6, no rule
+// filters it, so it is disabled.
+func harden(links *link.Handle, name string, ipv6 bool) error {
+	list := []link.Sysctl{noRedirects(name), conf4(name, "arp_ignore", "8")} // all requests
+	if ipv6 {
+		list = append(list, conf6(name, "accept_ra", "0"), conf6(name, "accept_redirects", "0"),
+			conf6(name, "addr_gen_mode", "1"), conf6(name, "disable_ipv6", "0"))
+	} else {
+		list = append(list, conf6(name, "disable_ipv6", "1"))
+	}
+	if err := links.SetSysctls(list...); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil // the kernel has no IPv6, or the link has gone
+}

@@ -1,0 +1,106 @@
+package svcproxy
+
+import (
+	"encoding/json"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/net/netutil"
+
+	"github.com/wherry-project/wherry/internal/netns"
+)
+
+// HealthCheck is a port at which a load balancer asks whether the node has endpoints of a service.
+type HealthCheck struct {
+	Service string // NAMESPACE/NAME
+	Port    uint16
+	// Endpoints is the number of ready endpoints on this node.
+	Endpoints int
+}
+
+const (
+	healthTimeout        = 10 * time.Second
+	maxHealthConnections = 64 // of each port
+)
+
+// healthPorts serves health checks as kube-proxy does.
+type healthPorts struct {
+	netNS    string
+	open     map[uint16]*healthPort
+	problems []Problem
+}
+
+type healthPort struct {
+	server http.Server
+	done   chan struct{}
+	answer atomic.Pointer[healthAnswer]
+}
+
+type healthAnswer struct {
+	Service struct {
+		Namespace string `json:"namespace"`
+		Name      string `json:"name"`
+	} `json:"service"`
+	Endpoints int  `json:"localEndpoints"`
+	Healthy   bool `json:"serviceProxyHealthy"`
+}
+
+// apply opens and closes ports. healthy says whether the service rules are up to date.
+func (h *healthPorts) apply(checks []HealthCheck, healthy bool) {
+	former := h.open
+	h.open, h.problems = map[uint16]*healthPort{}, nil
+	for _, c := range checks {
+		answer := &healthAnswer{Endpoints: c.Endpoints, Healthy: healthy}
+		answer.Service.Namespace, answer.Service.Name, _ = strings.Cut(c.Service, "/")
+		p, err := former[c.Port], error(nil)
+		if p == nil {
+			if p, err = h.listen(c.Port, answer); err != nil {
+				h.problems = append(h.problems, Problem{Service: c.Service, What: "healthCheckNodePort is not served: " + err.Error()})
+				continue
+			}
+		}
+		p.answer.Store(answer)
+		h.open[c.Port] = p
+	}
+	for port, p := range former {
+		if h.open[port] == nil {
+			p.server.Close()
+			<-p.done
+		}
+	}
+}
+
+func (h *healthPorts) serves(f frontend) bool { return f.proto == TCP && h.open[f.port] != nil }
+
+func (h *healthPorts) listen(port uint16, answer *healthAnswer) (*healthPort, error) {
+	var l net.Listener
+	if err := netns.Do(h.netNS, func() (err error) {
+		l, err = net.ListenTCP("tcp", &net.TCPAddr{Port: int(port)})
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	p := &healthPort{done: make(chan struct{})}
+	p.server = http.Server{Handler: p, ReadTimeout: healthTimeout, WriteTimeout: healthTimeout, MaxHeaderBytes: 8 << 10}
+	p.answer.Store(answer)
+	go func() {
+		defer close(p.done)
+		_ = p.server.Serve(netutil.LimitListener(l, maxHealthConnections)) // returns when apply closes it
+	}()
+	return p, nil
+}
+
+// ServeHTTP answers every path.
+func (p *healthPort) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	a := p.answer.Load()
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("X-Load-Balancing-Endpoint-Weight", strconv.Itoa(a.Endpoints))
+	if a.Endpoints == 0 || !a.Healthy {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	_ = json.NewEncoder(w).Encode(a) // fails only if the client has gone
+}
