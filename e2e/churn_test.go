@@ -131,7 +131,8 @@ func TestEndpointChurn(t *testing.T) {
 	for end := time.Now().Add(length); added < 4 || time.Now().Before(end); {
 		for want := 2 + random.IntN(3); len(pods) < want; added++ {
 			name := fmt.Sprint("web", added)
-			apply(t, ns, strings.Replace(podYAML(name, nodes[random.IntN(2)], helloImage, "args: [answer]"), "{app:", "{role: web, app:", 1))
+			pod := podYAML(name, nodes[random.IntN(2)], helloImage, "args: [answer]")
+			apply(t, ns, strings.Replace(pod, "{app:", "{role: web, app:", 1))
 			connectTo(t, suite.Testbed, "n1", ways["n1"], name)
 			pods = append(pods, name)
 		}
@@ -139,7 +140,8 @@ func TestEndpointChurn(t *testing.T) {
 		slowest = max(slowest, s.remove(t, ns, pods[i], ways))
 		pods = slices.Delete(pods, i, i+1)
 	}
-	t.Logf("%d pods added, %d removed, %d answers; the last one of a removed pod after %v", added, added-len(pods), s.answers.Load(), slowest)
+	t.Logf("%d pods added, %d removed, %d answers; the last one of a removed pod after %v",
+		added, added-len(pods), s.answers.Load(), slowest)
 	if length > 0 && slowest > time.Second {
 		t.Error("a removed pod was reached after more than a second")
 	}

@@ -174,8 +174,9 @@ func testPackets(t *testing.T, n *node) {
 		{"two rules", toB(Rule{Peers: []netip.Addr{a}, Ports: []Port{udp(low, low)}}, Rule{Peers: []netip.Addr{c}, AnyPort: true}),
 			"a>b:high"},
 		{"several peers and ports", toB(Rule{
-			Peers: []netip.Addr{c}, Blocks: []Block{{Range: netip.MustParsePrefix("192.0.2.0/24")}, {Range: netip.PrefixFrom(c, c.BitLen()-1)}},
-			Ports: []Port{{Protocol: 6}, udp(low, low), udp(low+1, high-1)},
+			Peers:  []netip.Addr{c},
+			Blocks: []Block{{Range: netip.MustParsePrefix("192.0.2.0/24")}, {Range: netip.PrefixFrom(c, c.BitLen()-1)}},
+			Ports:  []Port{{Protocol: 6}, udp(low, low), udp(low+1, high-1)},
 		}, Rule{Peers: []netip.Addr{a}, Ports: []Port{udp(high, high)}}), "a>b:low c>b:high"},
 		{"nothing out", fromA(), "a>b:* a>c:*"},
 		{"out to one pod", fromA(Rule{Peers: []netip.Addr{b}, AnyPort: true}), "a>c:*"},

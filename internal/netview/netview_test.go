@@ -69,6 +69,9 @@ func text(c svcproxy.Config) string {
 			s.ExternalLocal)
 		for _, p := range s.Ports {
 			fmt.Fprintf(&b, "  %v %d node %d -> %v\n", p.Protocol, p.Port, p.NodePort, p.Endpoints)
+			if len(p.Terminating) > 0 {
+				fmt.Fprintf(&b, "    terminating %v\n", p.Terminating)
+			}
 		}
 	}
 	for _, h := range c.HostPorts {
@@ -84,7 +87,7 @@ func TestGolden(t *testing.T) {
 	net, ok := v.Network(network.Config{Masquerade: true})
 	got += fmt.Sprintf("network %v %v masquerade %v\n", ok, net.PodCIDRs, net.Masquerade)
 	for _, p := range net.Peers {
-		got += fmt.Sprintf("  peer %s %v %v\n", p.Name, p.Address, p.PodCIDRs)
+		got += fmt.Sprintf("  peer %s %v %v\n", p.Name, p.Addresses[0], p.PodCIDRs)
 	}
 	for _, e := range v.ServiceEnv("demo", true) {
 		got += "env " + e.Name + "=" + e.Value + "\n"
@@ -111,11 +114,11 @@ func TestGolden(t *testing.T) {
 // TestPolicyRules checks to which pods policies apply, and the translation of their peers and ports.
 func TestPolicyRules(t *testing.T) {
 	v := New("n1")
-	addresses := map[string]netip.Addr{}
+	addresses := map[string][]netip.Addr{}
 	for i, labels := range []string{"app: db", "app: web"} {
 		p := parse[corev1.Pod](t, fmt.Sprintf(`{metadata: {namespace: a, name: p%d, uid: u%d, labels: {%s}}, spec: {containers: [`+
 			`{name: c, ports: [{name: sql, containerPort: %d, protocol: TCP}]}]}}`, i, i, labels, 5432+i))
-		addresses[string(p.UID)] = netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)})
+		addresses[string(p.UID)] = []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)})}
 		v.Put(p)
 	}
 	v.Put(parse[corev1.Pod](t, `{metadata: {namespace: a, name: hosted, uid: u9, labels: {app: db}}}`)) // on the host's network
@@ -183,7 +186,7 @@ func TestEndpoints(t *testing.T) {
 		{"sorted", []*discoveryv1.EndpointSlice{slice("x", "web", "10.1.0.2"), slice("y", "web", "10.1.0.1")},
 			"[10.1.0.1:8080 10.1.0.2:8080]"},
 		{"not ready", []*discoveryv1.EndpointSlice{slice("x", "web", "-10.1.0.2", "10.1.0.3", "~10.1.0.4")}, "[10.1.0.3:8080]"},
-		{"ending ones at last", []*discoveryv1.EndpointSlice{slice("x", "web", "-10.1.0.2", "~10.1.0.4")}, "[10.1.0.4:8080]"},
+		{"none ready", []*discoveryv1.EndpointSlice{slice("x", "web", "-10.1.0.2", "~10.1.0.4")}, "[]"},
 		{"another service's", []*discoveryv1.EndpointSlice{slice("x", "other", "10.1.0.2")}, "[]"},
 		{"nobody's", []*discoveryv1.EndpointSlice{slice("x", "", "10.1.0.2")}, "[]"},
 		{"no address", []*discoveryv1.EndpointSlice{slice("x", "web", "nonsense")}, "[]"},
@@ -321,7 +324,7 @@ func TestNetworkFollowsNodes(t *testing.T) {
 		}
 	}
 	cfg, ok := v.Network(network.Config{Peers: []network.Peer{{Name: "old"}}})
-	if !ok || len(cfg.Peers) != 1 || cfg.Peers[0].Address != netip.MustParseAddr("10.0.0.3") {
+	if !ok || len(cfg.Peers) != 1 || cfg.Peers[0].Addresses[0] != netip.MustParseAddr("10.0.0.3") {
 		t.Errorf("%+v, %v", cfg, ok)
 	}
 	v.Delete(api.Key{Resource: "nodes", Name: "n2"})

@@ -101,7 +101,8 @@ func TestRouterAdvertisements(t *testing.T) {
 	defer node.Close()
 	const advertisement, spoofed, honest = 134, 200, 201
 	for _, packet := range [][]byte{
-		icmp6("fe80::2", "ff02::1", advertisement), icmp6("fe80::2", "fd00::1", advertisement), icmp6("fd00:1::1", "fd00::1", advertisement),
+		icmp6("fe80::2", "ff02::1", advertisement), icmp6("fe80::2", "fd00::1", advertisement),
+		icmp6("fd00:1::1", "fd00::1", advertisement),
 		icmp6("fd00:1::9", "fd00::1", spoofed), icmp6("fd00::9", "fd00::1", spoofed), icmp6("::", "fd00::1", spoofed),
 		icmp6("fd00:1::1", "fd00::1", honest),
 	} {

@@ -339,10 +339,11 @@ func TestDetach(t *testing.T) {
 	n := l.node(ns)
 	l.apply(n, config(1))
 	a := l.attach(n, "a")
-	if _, err := n.Attach(t.Context(), PodConfig{ID: "b", Addresses: []netip.Addr{addr("10.99.1.7")}}); !errors.Is(err, apierr.ErrConflict) {
+	foreign := []netip.Addr{addr("10.99.1.7")}
+	if _, err := n.Attach(t.Context(), PodConfig{ID: "b", Addresses: foreign}); !errors.Is(err, apierr.ErrConflict) {
 		t.Errorf("an address out of range: %v", err)
 	}
-	if _, err := n.Attach(t.Context(), PodConfig{ID: "b", Addresses: []netip.Addr{a.Addresses[0]}}); !errors.Is(err, apierr.ErrConflict) {
+	if _, err := n.Attach(t.Context(), PodConfig{ID: "b", Addresses: a.Addresses}); !errors.Is(err, apierr.ErrConflict) {
 		t.Errorf("Attach with an address in use: %v", err)
 	}
 	for range 2 {

@@ -27,6 +27,7 @@ import (
 	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/events"
 	"github.com/wherry-project/wherry/internal/images"
+	"github.com/wherry-project/wherry/internal/netpolicy"
 	"github.com/wherry-project/wherry/internal/netview"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/nodelink"
@@ -158,6 +159,8 @@ type Node struct {
 
 	// applying is held while network policies are applied.
 	applying sync.Mutex
+	// restricted has the pods of the last policies that were applied. applying guards it.
+	restricted []netpolicy.Pod
 
 	mu       sync.Mutex
 	cluster  nodelink.Cluster

@@ -58,11 +58,29 @@ func (n *Node) applyPolicies(ctx context.Context) error {
 	defer n.applying.Unlock()
 	n.mu.Lock()
 	cfg, known := n.view.Policies(n.addresses), n.revision > 0
+	cfg.Pods = append(cfg.Pods, n.isolateDeletedLocked()...)
 	n.mu.Unlock()
 	if !known {
 		return nil
 	}
+	n.restricted = cfg.Pods
 	return n.parts.Policies.Apply(ctx, cfg)
+}
+
+// isolateDeletedLocked returns the restricted pods that were deleted by force and still run. The node no longer gets their
+// policies, so they get no new connections in the directions that were restricted.
+func (n *Node) isolateDeletedLocked() (out []netpolicy.Pod) {
+	for uid, addresses := range n.addresses {
+		if n.pods[uid] != nil {
+			continue
+		}
+		for _, p := range n.restricted {
+			if slices.Contains(addresses, p.Address) {
+				out = append(out, netpolicy.Pod{Address: p.Address, To: p.To[:0], From: p.From[:0]}) // nil stays nil
+			}
+		}
+	}
+	return out
 }
 
 // syncPolicies applies changes of network policies, and retries after errors.

@@ -44,7 +44,7 @@ func TestPoliciesOfPods(t *testing.T) {
 	if err := n.applyPolicies(t.Context()); err != nil || len(rules.all) != 0 {
 		t.Errorf("without an assignment: %+v, %v", rules.all, err)
 	}
-	n.revision = 1
+	n.revision, n.pods = 1, map[string]*corev1.Pod{"former": {}, "new": {}}
 	guarded := guardedNetwork{oneAddress{}, n}
 	for _, name := range []string{"former", "new"} {
 		of := map[string]string{"app": name}
@@ -59,5 +59,12 @@ func TestPoliciesOfPods(t *testing.T) {
 		if got := rules.all[len(rules.all)-1].Pods; !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: the restricted pods are %+v, want %+v", name, got, want)
 		}
+	}
+	// A pod that is deleted by force stays isolated until it is detached.
+	clear(n.pods)
+	n.view.Reset()
+	err := n.applyPolicies(t.Context())
+	if got := rules.all[len(rules.all)-1].Pods; err != nil || !reflect.DeepEqual(got, []netpolicy.Pod{{Address: only, To: []string{}}}) {
+		t.Errorf("after the deletion, the restricted pods are %+v, %v", got, err)
 	}
 }

@@ -163,7 +163,8 @@ func TestTraffic(t *testing.T) {
 func (x *traffic) prepare(bridged string) {
 	for _, ns := range x.nodes {
 		x.in(ns, func(h *link.Handle) error {
-			err := h.SetSysctls(link.Sysctl{Name: "net/ipv4/icmp_ratemask", Value: "0"}, link.Sysctl{Name: "net/ipv6/icmp/ratelimit", Value: "0"},
+			err := h.SetSysctls(link.Sysctl{Name: "net/ipv4/icmp_ratemask", Value: "0"},
+				link.Sysctl{Name: "net/ipv6/icmp/ratelimit", Value: "0"},
 				link.Sysctl{Name: "net/bridge/bridge-nf-call-iptables", Value: bridged},
 				link.Sysctl{Name: "net/bridge/bridge-nf-call-ip6tables", Value: bridged})
 			if errors.Is(err, fs.ErrNotExist) {
@@ -283,7 +284,8 @@ func (x *traffic) others() {
 	dns.Ports = []Port{{Protocol: UDP, Port: 80, Endpoints: all(x.b)}}
 	cfg := x.config(0, []Service{dns})
 	for _, e := range all(x.a) {
-		cfg.HostPorts = append(cfg.HostPorts, HostPort{Protocol: TCP, Port: 8080, Endpoint: e}, HostPort{Protocol: UDP, Port: 8080, Endpoint: e})
+		cfg.HostPorts = append(cfg.HostPorts,
+			HostPort{Protocol: TCP, Port: 8080, Endpoint: e}, HostPort{Protocol: UDP, Port: 8080, Endpoint: e})
 	}
 	for count, status := range []int{http.StatusServiceUnavailable, http.StatusOK} {
 		cfg.HealthChecks = []HealthCheck{{Service: "demo/s", Port: 30999, Endpoints: count}}
