@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/hostaddr"
@@ -64,7 +65,17 @@ func (c config) wanted(self netip.Addr) (names []string, addrs []netip.Addr) {
 // member describes this machine's member, for its creation.
 func (c config) member(self netip.Addr) member.New {
 	names, addrs := c.wanted(self)
-	return member.New{Name: c.Name, Names: names, Addresses: addrs, Address: c.grpcAddress(self), Check: c.fixed}
+	check := func(s cluster.Settings) error { return errors.Join(c.fixed(s), checkFamily(self, s)) }
+	return member.New{Name: c.Name, Names: names, Addresses: addrs, Address: c.grpcAddress(self), Check: check}
+}
+
+// checkFamily returns an error unless the member's address can be an endpoint of
+// the Service default/kubernetes.
+func checkFamily(self netip.Addr, s cluster.Settings) error {
+	if want := api.FamilyOf(s.FirstService()); api.FamilyOf(self) != want {
+		return fmt.Errorf("advertise-address: %s: must be an %s address, since pods reach the API at %s, the first address of service-cidr", self, want, s.FirstService())
+	}
+	return nil
 }
 
 // certified reports whether the certificate covers all wanted names and

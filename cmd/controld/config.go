@@ -105,7 +105,6 @@ const (
 	defaultPods     = "10.244.0.0/16"
 	defaultServices = "10.96.0.0/16"
 	defaultDomain   = "cluster.local"
-	nodeBits        = 24
 )
 
 // flags adds a flag for each setting to a command, with the current values as
@@ -113,11 +112,11 @@ const (
 func (c *config) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&c.Name, "name", c.Name, "name of this member, which cannot change after it has joined; default: the host name")
-	f.StringVar(&c.AdvertiseAddress, "advertise-address", c.AdvertiseAddress, "IP address at which other machines reach this one; default: the only global address, or that of the default route")
+	f.StringVar(&c.AdvertiseAddress, "advertise-address", c.AdvertiseAddress, "IP address at which other machines reach this one, of the cluster's primary family; default: the only global address, or that of the default route")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the cluster's state")
 	f.StringSliceVar(&c.ServerNames, "server-names", c.ServerNames, "additional names in the server certificate, such as a DNS name shared by all controlds; the first becomes the server in the kubeconfig")
-	f.StringVar(&c.PodCIDR, "pod-cidr", c.PodCIDR, "CIDR of the pods' addresses, which cannot change after init; default: "+defaultPods)
-	f.StringVar(&c.ServiceCIDR, "service-cidr", c.ServiceCIDR, "CIDR of the services' addresses, which cannot change after init; default: "+defaultServices)
+	f.StringVar(&c.PodCIDR, "pod-cidr", c.PodCIDR, "CIDR of the pods' addresses, IPv4 or IPv6, or one of each separated by a comma, the primary family first; each node gets a /24 or /64; cannot change after init; default: "+defaultPods)
+	f.StringVar(&c.ServiceCIDR, "service-cidr", c.ServiceCIDR, "CIDR of the services' addresses, or two separated by a comma, with the families of pod-cidr in the same order; cannot change after init; default: "+defaultServices)
 	f.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain, "DNS domain of services and pods, which cannot change after init; default: "+defaultDomain)
 	f.StringVar(&c.ListenAddress, "listen-address", c.ListenAddress, "IP address to listen on; default: all")
 	f.Uint16Var(&c.HTTPSPort, "https-port", c.HTTPSPort, "port of the Kubernetes API; must be the same on every controld")
@@ -230,19 +229,13 @@ func (c config) settings() (cluster.Settings, error) {
 	}
 	for _, r := range []struct {
 		key, text string
-		into      *netip.Prefix
+		into      *alloc.Ranges
 	}{{"pod-cidr", or(c.PodCIDR, defaultPods), &s.PodCIDR}, {"service-cidr", or(c.ServiceCIDR, defaultServices), &s.ServiceCIDR}} {
-		p, err := netip.ParsePrefix(r.text)
-		if err != nil || p != p.Masked() || !p.Addr().Is4() {
-			return s, fmt.Errorf("%s: %q: must be an IPv4 CIDR such as 10.96.0.0/16, with no host bits set", r.key, r.text)
+		p, err := alloc.ParseRanges(r.text)
+		if err != nil {
+			return s, fmt.Errorf("%s: %q: %w", r.key, r.text, err)
 		}
 		*r.into = p
-	}
-	if s.PodCIDR.Overlaps(s.ServiceCIDR) {
-		return s, fmt.Errorf("pod-cidr, service-cidr: %s and %s overlap; choose separate ranges", s.PodCIDR, s.ServiceCIDR)
-	}
-	if s.PodCIDR.Bits() > nodeBits {
-		return s, fmt.Errorf("pod-cidr: %s: must be /%d or larger, since each node gets a /%d", s.PodCIDR, nodeBits, nodeBits)
 	}
 	if err := ranges(s).Validate(); err != nil {
 		return s, fmt.Errorf("pod-cidr, service-cidr: %w", err)
@@ -252,14 +245,14 @@ func (c config) settings() (cluster.Settings, error) {
 
 // ranges returns the ranges from which addresses and ports are allocated.
 func ranges(s cluster.Settings) alloc.Config {
-	return alloc.Config{Services: s.ServiceCIDR, Pods: s.PodCIDR, NodeBits: nodeBits, FirstPort: 30000, LastPort: 32767, DNS: s.DNS()}
+	return alloc.Config{Services: s.ServiceCIDR, Pods: s.PodCIDR, FirstPort: 30000, LastPort: 32767, DNS: s.DNS()}
 }
 
 // fixed returns an error if a setting differs from the cluster's, which cannot
 // change.
 func (c config) fixed(s cluster.Settings) error {
 	for _, k := range []struct{ key, have, want string }{
-		{"pod-cidr", c.PodCIDR, s.PodCIDR.String()}, {"service-cidr", c.ServiceCIDR, s.ServiceCIDR.String()},
+		{"pod-cidr", canonical(c.PodCIDR), s.PodCIDR.String()}, {"service-cidr", canonical(c.ServiceCIDR), s.ServiceCIDR.String()},
 		{"cluster-domain", c.ClusterDomain, s.Domain},
 	} {
 		if k.have != "" && k.have != k.want {
@@ -267,6 +260,12 @@ func (c config) fixed(s cluster.Settings) error {
 		}
 	}
 	return nil
+}
+
+// canonical returns validated ranges in the notation of the cluster's settings.
+func canonical(text string) string {
+	r, _ := alloc.ParseRanges(text) // an empty text stays empty
+	return r.String()
 }
 
 func or(v, otherwise string) string {

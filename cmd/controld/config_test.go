@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"strings"
@@ -57,7 +58,10 @@ func TestConfigIsRefused(t *testing.T) {
 		{"listen-address", "listen-address: host\n", "", "listen-address:"},
 		{"server-names", "server-names: ['a b']\n", "", "server-names:"},
 		{"pod-cidr", "pod-cidr: 10.244.0.1/16\n", "", "pod-cidr:"},
-		{"small pod-cidr", "pod-cidr: 10.244.0.0/25\n", "", "pod-cidr:"},
+		{"small pod-cidr", "pod-cidr: 10.244.0.0/25\n", "", "must be /24 or larger"},
+		{"small IPv6 pod-cidr", "pod-cidr: fd00::/80\nservice-cidr: fd01::/112\n", "", "must be /64 or larger"},
+		{"one family twice", "pod-cidr: 10.1.0.0/16,10.2.0.0/16\n", "", "at most one IPv4 range"},
+		{"other order", "pod-cidr: fd00::/56,10.1.0.0/16\nservice-cidr: 10.2.0.0/16,fd01::/112\n", "", "in the same order"},
 		{"small service-cidr", "service-cidr: 10.96.0.0/30\n", "", "service range"},
 		{"overlap", "pod-cidr: 10.96.0.0/12\n", "", "overlap"},
 		{"cluster-domain", "cluster-domain: '-'\n", "", "cluster-domain:"},
@@ -123,6 +127,9 @@ func TestFixedSettings(t *testing.T) {
 	}
 	if err := c.fixed(s); err != nil {
 		t.Error(err)
+	}
+	if b, err := json.Marshal(s); err != nil || !strings.Contains(string(b), `"podCIDR":"10.244.0.0/16","serviceCIDR":"10.96.0.0/16"`) {
+		t.Errorf("older versions cannot read %s, %v", b, err)
 	}
 	c.PodCIDR = "10.1.0.0/16"
 	if err := c.fixed(s); err == nil || !strings.Contains(err.Error(), "pod-cidr") || !strings.Contains(err.Error(), "10.244.0.0/16") {

@@ -33,6 +33,9 @@ func initCluster(ctx context.Context, cfg config, adminFile string, out io.Write
 	if err != nil {
 		return err
 	}
+	if err := checkFamily(self, set); err != nil {
+		return err
+	}
 	m, ca, err := cfg.member(self).Found(ctx, cfg.DataDir, set, cfg.bootstrap(set, kinds.Table()))
 	if err != nil {
 		return err

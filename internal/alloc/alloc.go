@@ -5,13 +5,14 @@
 package alloc
 
 import (
-	"encoding/binary"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -20,19 +21,17 @@ import (
 
 // The resources of the records of allocated values. The API does not serve them.
 const (
-	addresses = "addresses.internal.wherry"
+	Addresses = "addresses.internal.wherry"
 	ports     = "nodeports.internal.wherry"
 	ranges    = "podranges.internal.wherry"
 )
 
 // Config holds the ranges. They never change during the life of a cluster.
 type Config struct {
-	// Services is the IPv4 range of service addresses.
-	Services netip.Prefix
-	// Pods is the range of all pods. It is divided into one range per node, with prefix length
-	// NodeBits.
-	Pods     netip.Prefix
-	NodeBits int
+	// Services holds the ranges of service addresses. ServiceCIDR objects add more.
+	Services Ranges
+	// Pods holds the ranges of all pods. Each node gets a /24 (IPv4) and a /64 (IPv6) of them.
+	Pods Ranges
 	// FirstPort and LastPort are the inclusive limits of the node ports.
 	FirstPort, LastPort int32
 	// DNS is the address of the cluster's DNS server, reserved for kube-system/kube-dns.
@@ -41,17 +40,25 @@ type Config struct {
 
 // Validate returns an error if the ranges are invalid.
 func (c Config) Validate() error {
+	if len(c.Pods) == 0 || !slices.Equal(c.Pods.Families(), c.Services.Families()) {
+		return fmt.Errorf("%s and %s must have the same address families in the same order", c.Pods, c.Services)
+	}
+	for i, pods := range c.Pods {
+		services := c.Services[i]
+		switch smallest := services.Addr().BitLen() - 4; {
+		case services.Bits() > smallest:
+			return fmt.Errorf("service range %s: must be /%d or larger", services, smallest)
+		case pods.Bits() > nodeBits(pods):
+			return fmt.Errorf("pod range %s: must be /%d or larger, since each node gets a /%[2]d", pods, nodeBits(pods))
+		case pods.Overlaps(services):
+			return fmt.Errorf("%s and %s overlap; choose separate ranges", pods, services)
+		}
+	}
 	switch {
-	case !c.Services.IsValid() || !c.Services.Addr().Is4() || c.Services.Bits() > 28:
-		return fmt.Errorf("service range %s: must be an IPv4 range of /28 or larger", c.Services)
-	case !c.Pods.IsValid() || !c.Pods.Addr().Is4():
-		return fmt.Errorf("pod range %s: must be an IPv4 range", c.Pods)
-	case c.NodeBits < c.Pods.Bits() || c.NodeBits > 30:
-		return fmt.Errorf("a node's pod range of /%d does not fit into %s", c.NodeBits, c.Pods)
 	case c.FirstPort < 1 || c.LastPort > 65535 || c.FirstPort > c.LastPort:
 		return fmt.Errorf("node ports %d-%d: must be a range within 1-65535", c.FirstPort, c.LastPort)
-	case !c.Services.Contains(c.DNS):
-		return fmt.Errorf("DNS address %s is not in the service range %s", c.DNS, c.Services)
+	case !c.Services[0].Contains(c.DNS):
+		return fmt.Errorf("DNS address %s is not in the service range %s", c.DNS, c.Services[0])
 	}
 	return nil
 }
@@ -62,11 +69,11 @@ type Allocator struct{ cfg Config }
 // New returns an allocator for a valid Config.
 func New(cfg Config) *Allocator { return &Allocator{cfg} }
 
-// ServiceRange returns the range of service addresses.
-func (a *Allocator) ServiceRange() netip.Prefix { return a.cfg.Services }
+// ServiceRanges returns the configured ranges of service addresses.
+func (a *Allocator) ServiceRanges() Ranges { return a.cfg.Services }
 
 // First returns the service address of default/kubernetes.
-func (a *Allocator) First() netip.Addr { return nth(a.cfg.Services, 1) }
+func (a *Allocator) First() netip.Addr { return a.cfg.Services.Nth(1) }
 
 // Reserve allocates what obj lacks and checks what it specifies itself. It returns the changes that
 // allocate the new values and release those that only old had. old is nil for a new object.
@@ -78,8 +85,11 @@ func (a *Allocator) Reserve(s *store.Snapshot, obj, old api.Object, subresource 
 		case "":
 			return a.Service(s, o, before)
 		case "status":
-			return nil, a.Ingress(o, before)
+			return nil, a.Ingress(s, o, before)
 		}
+	case *networkingv1.ServiceCIDR:
+		before, _ := old.(*networkingv1.ServiceCIDR)
+		return nil, a.serviceCIDR(s, o, before)
 	case *corev1.Node:
 		if old == nil {
 			return a.Node(s, o)
@@ -88,300 +98,114 @@ func (a *Allocator) Reserve(s *store.Snapshot, obj, old api.Object, subresource 
 	return nil, nil
 }
 
-// Service sets the addresses and node ports that svc lacks. It returns the changes that allocate
-// the new values and release those that only old had.
+// Service sets the families, addresses and node ports that svc lacks. It returns the changes that
+// allocate the new values and release those that only old had.
 func (a *Allocator) Service(s *store.Snapshot, svc, old *corev1.Service) ([]store.Change, field.ErrorList) {
-	var had, want []store.Change
+	if errs := append(a.Families(svc), a.external(s, svc, old)...); len(errs) > 0 {
+		return nil, errs
+	}
+	r := reserve(s, svc)
+	if errs := append(a.clusterIPs(r, svc), a.nodePorts(r, svc, old)...); len(errs) > 0 {
+		return nil, errs
+	}
 	if old != nil {
-		had = a.Release(old)
+		r.release(old)
 	}
-	if errs := a.external(svc, old); len(errs) > 0 {
-		return nil, errs
-	}
-	owner := "services/" + svc.Namespace + "/" + svc.Name
-	has := map[api.Key]bool{}
-	for _, c := range had {
-		has[c.Key] = true
-	}
-	if errs := a.address(s, svc, owner, has, &want); len(errs) > 0 {
-		return nil, errs
-	}
-	if errs := a.nodePorts(s, svc, owner, has, &want); len(errs) > 0 {
-		return nil, errs
-	}
-	return difference(had, want), nil
-}
-
-// external rejects external addresses within the cluster's own ranges. Existing objects may keep
-// such addresses from before this rule, because no node serves them.
-func (a *Allocator) external(svc, old *corev1.Service) field.ErrorList {
-	var errs field.ErrorList
-	for i, ip := range svc.Spec.ExternalIPs {
-		if old == nil || !slices.Contains(old.Spec.ExternalIPs, ip) {
-			errs = append(errs, a.outside(field.NewPath("spec", "externalIPs").Index(i), ip)...)
-		}
-	}
-	return errs
-}
-
-// Ingress rejects new addresses in a service's status that are within the cluster's own ranges.
-func (a *Allocator) Ingress(svc, old *corev1.Service) field.ErrorList {
-	var errs field.ErrorList
-	for i, in := range svc.Status.LoadBalancer.Ingress {
-		had := func(o corev1.LoadBalancerIngress) bool { return o.IP == in.IP }
-		if in.IP != "" && !slices.ContainsFunc(old.Status.LoadBalancer.Ingress, had) {
-			errs = append(errs, a.outside(field.NewPath("status", "loadBalancer", "ingress").Index(i).Child("ip"), in.IP)...)
-		}
-	}
-	return errs
-}
-
-func (a *Allocator) outside(path *field.Path, text string) field.ErrorList {
-	ip, err := netip.ParseAddr(text)
-	switch ip = ip.Unmap(); {
-	case err != nil: // an old notation, for example with leading zeros, which no node serves
-	case a.cfg.Services.Contains(ip):
-		return field.ErrorList{field.Invalid(path, text, fmt.Sprintf("may not be in the service range %s: a cluster IP belongs to its own service", a.cfg.Services))}
-	case a.cfg.Pods.Contains(ip):
-		return field.ErrorList{field.Invalid(path, text, fmt.Sprintf("may not be in the pod range %s", a.cfg.Pods))}
-	}
-	return nil
-}
-
-func (a *Allocator) address(s *store.Snapshot, svc *corev1.Service, owner string, has map[api.Key]bool, want *[]store.Change) field.ErrorList {
-	path := field.NewPath("spec", "clusterIPs")
-	if svc.Spec.Type == corev1.ServiceTypeExternalName {
-		svc.Spec.ClusterIP, svc.Spec.ClusterIPs = "", nil
-		svc.Spec.IPFamilies, svc.Spec.IPFamilyPolicy = nil, nil
-		return nil
-	}
-	if svc.Spec.ClusterIP == "" && len(svc.Spec.ClusterIPs) > 0 {
-		svc.Spec.ClusterIP = svc.Spec.ClusterIPs[0]
-	}
-	if svc.Spec.ClusterIP == corev1.ClusterIPNone {
-		svc.Spec.ClusterIPs = []string{corev1.ClusterIPNone}
-		return nil
-	}
-	if svc.Spec.ClusterIP == "" {
-		free, ok := a.freeAddress(s, has)
-		if !ok {
-			return field.ErrorList{field.InternalError(path, fmt.Errorf("failed to allocate IP: range %s is full", a.cfg.Services))}
-		}
-		svc.Spec.ClusterIP = free.String()
-	} else {
-		ip, err := netip.ParseAddr(svc.Spec.ClusterIP)
-		if err != nil {
-			return field.ErrorList{field.Invalid(path, svc.Spec.ClusterIPs, "must be a valid IP address")}
-		}
-		if !a.cfg.Services.Contains(ip) {
-			return field.ErrorList{field.Invalid(path, []string{ip.String()}, fmt.Sprintf("failed to allocate IP %s: the provided IP (%s) is not in the valid range. The range of valid IPs is %s", ip, ip, a.cfg.Services))}
-		}
-		key := api.Key{Resource: addresses, Name: ip.String()}
-		if r, taken := s.Get(key); taken && !has[key] && string(r.Bytes) != owner {
-			return field.ErrorList{field.Invalid(path, []string{ip.String()}, fmt.Sprintf("failed to allocate IP %s: provided IP is already allocated", ip))}
-		}
-	}
-	svc.Spec.ClusterIPs = []string{svc.Spec.ClusterIP}
-	single := corev1.IPFamilyPolicySingleStack
-	if svc.Spec.IPFamilyPolicy == nil {
-		svc.Spec.IPFamilyPolicy = &single
-	}
-	if len(svc.Spec.IPFamilies) == 0 {
-		svc.Spec.IPFamilies = []corev1.IPFamily{corev1.IPv4Protocol}
-	}
-	*want = append(*want, take(addresses, svc.Spec.ClusterIP, owner))
-	return nil
-}
-
-// freeAddress prefers the upper part of the range. The lower part is for users who choose an
-// address themselves.
-func (a *Allocator) freeAddress(s *store.Snapshot, has map[api.Key]bool) (netip.Addr, bool) {
-	size := uint32(1) << (32 - a.cfg.Services.Bits())
-	low := min(max(16, size/16), 256)
-	for _, band := range [][2]uint32{{low, size - 1}, {1, low}} {
-		n := band[1] - band[0]
-		if n == 0 || band[1] <= band[0] {
-			continue
-		}
-		start := rand.Uint32N(n)
-		for i := range n {
-			ip := nth(a.cfg.Services, band[0]+(start+i)%n)
-			key := api.Key{Resource: addresses, Name: ip.String()}
-			if _, taken := s.Get(key); !taken && !has[key] && ip != a.cfg.DNS && ip != a.First() {
-				return ip, true
-			}
-		}
-	}
-	return netip.Addr{}, false
-}
-
-func (a *Allocator) nodePorts(s *store.Snapshot, svc *corev1.Service, owner string, has map[api.Key]bool, want *[]store.Change) field.ErrorList {
-	var errs field.ErrorList
-	if svc.Spec.Type != corev1.ServiceTypeNodePort && svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
-		for i := range svc.Spec.Ports {
-			svc.Spec.Ports[i].NodePort = 0
-		}
-		return nil
-	}
-	mine := map[string]bool{}
-	for _, p := range svc.Spec.Ports {
-		if p.NodePort != 0 {
-			mine[portName(p.Protocol, p.NodePort)] = true
-		}
-	}
-	byNumber := map[int32]int32{} // TCP and UDP of the same port get the same node port
-	skip := svc.Spec.Type == corev1.ServiceTypeLoadBalancer && svc.Spec.AllocateLoadBalancerNodePorts != nil && !*svc.Spec.AllocateLoadBalancerNodePorts
-	for i := range svc.Spec.Ports {
-		p := &svc.Spec.Ports[i]
-		path := field.NewPath("spec", "ports").Index(i).Child("nodePort")
-		switch {
-		case p.NodePort != 0:
-			key := api.Key{Resource: ports, Name: portName(p.Protocol, p.NodePort)}
-			r, taken := s.Get(key)
-			if p.NodePort < a.cfg.FirstPort || p.NodePort > a.cfg.LastPort {
-				errs = append(errs, field.Invalid(path, p.NodePort, fmt.Sprintf("provided port is not in the valid range. The range of valid ports is %d-%d", a.cfg.FirstPort, a.cfg.LastPort)))
-				continue
-			}
-			if taken && !has[key] && string(r.Bytes) != owner {
-				errs = append(errs, field.Invalid(path, p.NodePort, "provided port is already allocated"))
-				continue
-			}
-		case skip:
-			continue
-		default:
-			n, ok := a.freePort(s, p.Protocol, mine, byNumber[p.Port])
-			if !ok {
-				return append(errs, field.InternalError(path, fmt.Errorf("failed to allocate a nodePort: range is full")))
-			}
-			p.NodePort = n
-		}
-		byNumber[p.Port] = p.NodePort
-		mine[portName(p.Protocol, p.NodePort)] = true
-		*want = append(*want, take(ports, portName(p.Protocol, p.NodePort), owner))
-	}
-	return errs
-}
-
-func (a *Allocator) freePort(s *store.Snapshot, proto corev1.Protocol, mine map[string]bool, like int32) (int32, bool) {
-	free := func(n int32) bool {
-		name := portName(proto, n)
-		_, taken := s.Get(api.Key{Resource: ports, Name: name})
-		return !taken && !mine[name]
-	}
-	if like != 0 && free(like) {
-		return like, true
-	}
-	size := a.cfg.LastPort - a.cfg.FirstPort + 1
-	low := min(max(16, size/32), 128, size)
-	for _, band := range [][2]int32{{low, size}, {0, low}} {
-		n := band[1] - band[0]
-		if n <= 0 {
-			continue
-		}
-		start := rand.Int32N(n)
-		for i := range n {
-			if p := a.cfg.FirstPort + band[0] + (start+i)%n; free(p) {
-				return p, true
-			}
-		}
-	}
-	return 0, false
-}
-
-// Node allocates the pod range that a node specifies, or a free one if it specifies none.
-func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, field.ErrorList) {
-	owner := "nodes/" + n.Name
-	path := field.NewPath("spec", "podCIDR")
-	if n.Spec.PodCIDR != "" {
-		p, err := netip.ParsePrefix(n.Spec.PodCIDR)
-		if err != nil || p.Bits() != a.cfg.NodeBits || !a.cfg.Pods.Contains(p.Addr()) || p.Masked() != p {
-			return nil, field.ErrorList{field.Invalid(path, n.Spec.PodCIDR, fmt.Sprintf("must be a /%d range within %s", a.cfg.NodeBits, a.cfg.Pods))}
-		}
-		if _, taken := s.Get(api.Key{Resource: ranges, Name: rangeName(n.Spec.PodCIDR)}); taken {
-			return nil, field.ErrorList{field.Invalid(path, n.Spec.PodCIDR, "is already assigned to another node")}
-		}
-		n.Spec.PodCIDRs = []string{n.Spec.PodCIDR}
-		return []store.Change{take(ranges, rangeName(n.Spec.PodCIDR), owner)}, nil
-	}
-	step := uint32(1) << (32 - a.cfg.NodeBits)
-	for i := range uint32(1) << (a.cfg.NodeBits - a.cfg.Pods.Bits()) {
-		p := netip.PrefixFrom(nth(a.cfg.Pods, i*step), a.cfg.NodeBits)
-		if _, taken := s.Get(api.Key{Resource: ranges, Name: rangeName(p.String())}); !taken {
-			n.Spec.PodCIDR, n.Spec.PodCIDRs = p.String(), []string{p.String()}
-			return []store.Change{take(ranges, rangeName(p.String()), owner)}, nil
-		}
-	}
-	return nil, field.ErrorList{field.InternalError(path, fmt.Errorf("no range of /%d is left in %s", a.cfg.NodeBits, a.cfg.Pods))}
+	return r.changes, nil
 }
 
 // Release returns the changes that release all values of a deleted object.
-func (a *Allocator) Release(obj api.Object) []store.Change {
-	var out []store.Change
-	switch o := obj.(type) {
+func (a *Allocator) Release(s *store.Snapshot, obj api.Object) []store.Change {
+	switch obj.(type) {
+	case *corev1.Service, *corev1.Node:
+		r := reserve(s, obj)
+		r.release(obj)
+		return r.changes
+	}
+	return nil
+}
+
+// reservation collects the changes for one write of a Service or Node.
+type reservation struct {
+	snap    *store.Snapshot
+	owner   string           // the contents of the object's records
+	seen    map[api.Key]bool // the records that are changed or kept
+	changes []store.Change
+}
+
+func reserve(s *store.Snapshot, obj api.Object) *reservation {
+	owner := "nodes/" + obj.GetName()
+	if _, ok := obj.(*corev1.Service); ok {
+		owner = "services/" + obj.GetNamespace() + "/" + obj.GetName()
+	}
+	return &reservation{snap: s, owner: owner, seen: map[api.Key]bool{}}
+}
+
+// add adds a change, unless its record is already changed or kept.
+func (r *reservation) add(c store.Change) {
+	if !r.seen[c.Key] {
+		r.seen[c.Key], r.changes = true, append(r.changes, c)
+	}
+}
+
+// owns reports whether the object had a value before this write.
+func (r *reservation) owns(key api.Key) bool {
+	record, ok := r.snap.Get(key)
+	return ok && string(record.Bytes) == r.owner
+}
+
+// acquire reports whether it could allocate or keep a value. It succeeds only once for each.
+func (r *reservation) acquire(key api.Key) bool {
+	switch record, taken := r.snap.Get(key); {
+	case r.seen[key], taken && string(record.Bytes) != r.owner:
+		return false
+	case taken:
+		r.seen[key] = true
+	default:
+		r.add(store.Change{Op: store.Put, If: store.Cond{Absent: true}, Key: key, Record: &api.Record{Key: key, Bytes: []byte(r.owner)}})
+	}
+	return true
+}
+
+// release releases the values of old that were not acquired again.
+func (r *reservation) release(old api.Object) {
+	var keys []api.Key
+	switch o := old.(type) {
 	case *corev1.Service:
-		if ip := o.Spec.ClusterIP; ip != "" && ip != corev1.ClusterIPNone {
-			out = append(out, free(addresses, ip))
-		}
-		for _, p := range o.Spec.Ports {
-			if p.NodePort != 0 {
-				out = append(out, free(ports, portName(p.Protocol, p.NodePort)))
+		for _, text := range o.Spec.ClusterIPs {
+			if ip, err := netip.ParseAddr(text); err == nil {
+				keys = append(keys, addressKey(ip))
 			}
 		}
+		for _, p := range o.Spec.Ports {
+			keys = append(keys, portKey(p.Protocol, p.NodePort))
+		}
+		keys = append(keys, portKey(corev1.ProtocolTCP, o.Spec.HealthCheckNodePort))
 	case *corev1.Node:
-		if o.Spec.PodCIDR != "" {
-			out = append(out, free(ranges, rangeName(o.Spec.PodCIDR)))
+		for _, cidr := range o.Spec.PodCIDRs {
+			keys = append(keys, rangeKey(cidr))
 		}
 	}
-	return out
-}
-
-// difference returns the changes without the values that are in both had and want.
-func difference(had, want []store.Change) []store.Change {
-	keep := map[api.Key]bool{}
-	var out []store.Change
-	for _, w := range want {
-		keep[w.Key] = true
-	}
-	mine := map[api.Key]bool{}
-	for _, h := range had {
-		mine[h.Key] = true
-		if !keep[h.Key] {
-			out = append(out, h)
+	for _, key := range keys {
+		if r.owns(key) {
+			r.add(store.Change{Op: store.Delete, Key: key})
 		}
 	}
-	for _, w := range want {
-		if !mine[w.Key] {
-			out = append(out, w)
+}
+
+// candidates returns all numbers below size, from a random start. Those below static come last:
+// they are for users who choose a value themselves.
+func candidates[T int32 | uint64](size, static T) iter.Seq[T] {
+	static = min(static, size)
+	return func(yield func(T) bool) {
+		for _, band := range [][2]T{{static, size}, {0, static}} {
+			n := band[1] - band[0]
+			start := rand.N(max(n, 1))
+			for i := T(0); i < n; i++ {
+				if !yield(band[0] + (start+i)%n) {
+					return
+				}
+			}
 		}
 	}
-	return out
-}
-
-func take(resource, name, owner string) store.Change {
-	key := api.Key{Resource: resource, Name: name}
-	return store.Change{Op: store.Put, If: store.Cond{Absent: true}, Key: key, Record: &api.Record{Key: key, Bytes: []byte(owner)}}
-}
-
-func free(resource, name string) store.Change {
-	return store.Change{Op: store.Delete, Key: api.Key{Resource: resource, Name: name}}
-}
-
-func portName(p corev1.Protocol, n int32) string { return fmt.Sprintf("%s-%d", p, n) }
-
-func rangeName(cidr string) string {
-	out := []byte(cidr)
-	for i, b := range out {
-		if b == '/' {
-			out[i] = '-'
-		}
-	}
-	return string(out)
-}
-
-// nth returns the n-th address of an IPv4 range.
-func nth(p netip.Prefix, n uint32) netip.Addr {
-	b := p.Masked().Addr().As4()
-	var out [4]byte
-	binary.BigEndian.PutUint32(out[:], binary.BigEndian.Uint32(b[:])+n)
-	return netip.AddrFrom4(out)
 }

@@ -18,7 +18,7 @@ import (
 
 func config() Config {
 	return Config{
-		Services: netip.MustParsePrefix("10.96.0.0/24"), Pods: netip.MustParsePrefix("10.244.0.0/22"), NodeBits: 24,
+		Services: Ranges{netip.MustParsePrefix("10.96.0.0/24")}, Pods: Ranges{netip.MustParsePrefix("10.244.0.0/22")},
 		FirstPort: 30000, LastPort: 30099, DNS: netip.MustParseAddr("10.96.0.10"),
 	}
 }
@@ -29,6 +29,9 @@ func service(name string, change func(*corev1.Service)) *corev1.Service {
 	}}
 	if change != nil {
 		change(s)
+	}
+	if s.Spec.ClusterIP != "" {
+		s.Spec.ClusterIPs = []string{s.Spec.ClusterIP}
 	}
 	return s
 }
@@ -167,9 +170,9 @@ func TestExternalAddresses(t *testing.T) {
 		{with("10.96.0.1"), with("10.96.0.1"), "", ""},
 	} {
 		for path, errs := range map[string]field.ErrorList{
-			"spec." + c.field: b.a.external(c.is, c.was),
+			"spec." + c.field: b.a.external(b.snapshot(), c.is, c.was),
 			"status.loadBalancer." + strings.Replace(c.field, "externalIPs", "ingress", 1) +
-				".ip": b.a.Ingress(c.is, cmp.Or(c.was, with())),
+				".ip": b.a.Ingress(b.snapshot(), c.is, cmp.Or(c.was, with())),
 		} {
 			switch {
 			case c.want == "" && len(errs) > 0:
@@ -211,7 +214,7 @@ func TestTypeChangesTakeAndFree(t *testing.T) {
 	if err := b.service(other, nil); err != nil {
 		t.Errorf("a released port cannot be allocated again: %v", err)
 	}
-	b.commit(b.a.Release(closed))
+	b.commit(b.a.Release(b.snapshot(), closed))
 	again := service("again", func(o *corev1.Service) { o.Spec.ClusterIP = closed.Spec.ClusterIP })
 	if err := b.service(again, nil); err != nil {
 		t.Errorf("a released address cannot be allocated again: %v", err)
@@ -253,7 +256,7 @@ func TestNodeRanges(t *testing.T) {
 	if _, errs := b.a.Node(b.snapshot(), n); len(errs) == 0 || !strings.Contains(errs.ToAggregate().Error(), "no range of /24 is left") {
 		t.Errorf("a fifth /24 of a /22: %v", errs)
 	}
-	n.Spec.PodCIDR = "10.99.0.0/24"
+	n.Spec.PodCIDRs = []string{"10.99.0.0/24"}
 	if _, errs := b.a.Node(b.snapshot(), n); len(errs) == 0 {
 		t.Error("a range outside the pods' was accepted")
 	}
@@ -261,9 +264,9 @@ func TestNodeRanges(t *testing.T) {
 
 func TestConfigValidate(t *testing.T) {
 	for name, change := range map[string]func(*Config){
-		"services": func(c *Config) { c.Services = netip.MustParsePrefix("10.96.0.0/30") },
-		"pods":     func(c *Config) { c.Pods = netip.MustParsePrefix("fd00::/64") },
-		"node":     func(c *Config) { c.NodeBits = 20 },
+		"services": func(c *Config) { c.Services = Ranges{netip.MustParsePrefix("10.96.0.0/30")} },
+		"pods":     func(c *Config) { c.Pods = Ranges{netip.MustParsePrefix("fd00::/64")} },
+		"node":     func(c *Config) { c.Pods = Ranges{netip.MustParsePrefix("10.244.0.0/25")} },
 		"ports":    func(c *Config) { c.FirstPort, c.LastPort = 9, 8 },
 		"dns":      func(c *Config) { c.DNS = netip.MustParseAddr("10.0.0.1") },
 	} {
@@ -272,5 +275,50 @@ func TestConfigValidate(t *testing.T) {
 		if c.Validate() == nil {
 			t.Errorf("%s: no error", name)
 		}
+	}
+}
+
+func TestDualStackNodeRanges(t *testing.T) {
+	b := newBed(t)
+	b.a.cfg.Pods = append(Ranges{netip.MustParsePrefix("fd00::/8")}, b.a.cfg.Pods...)
+	add := func(name, want string, given ...string) *corev1.Node {
+		t.Helper()
+		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{PodCIDRs: given}}
+		changes, errs := b.a.Node(b.snapshot(), n)
+		if b.commit(changes); len(errs) > 0 || strings.Join(n.Spec.PodCIDRs, " ") != want || n.Spec.PodCIDR != n.Spec.PodCIDRs[0] {
+			t.Errorf("%s: %v, %v; want %s", name, n.Spec.PodCIDRs, errs, want)
+		}
+		return n
+	}
+	first := add("a", "fd00::/64 10.244.0.0/24")
+	add("b", "fd00:0:0:1::/64 10.244.3.0/24", "10.244.3.0/24")
+	b.commit(b.a.Release(b.snapshot(), first))
+	add("c", "fd00::/64 10.244.0.0/24")
+}
+
+func TestHealthCheckNodePort(t *testing.T) {
+	b := newBed(t)
+	local := func(name string, port int32) *corev1.Service {
+		return service(name, func(s *corev1.Service) {
+			s.Spec.Type, s.Spec.ExternalTrafficPolicy, s.Spec.HealthCheckNodePort = "LoadBalancer", "Local", port
+		})
+	}
+	s := local("a", 0)
+	err := b.service(s, nil)
+	port := s.Spec.HealthCheckNodePort
+	if err != nil || port < 30000 || port == s.Spec.Ports[0].NodePort {
+		t.Fatalf("%+v, %v", s.Spec, err)
+	}
+	// A service of an older version can have the same port, without a record.
+	if err := b.service(local("old", port), local("old", port)); err != nil {
+		t.Error(err)
+	}
+	b.commit(b.a.Release(b.snapshot(), local("old", port)))
+	if b.service(local("b", port), nil) == nil {
+		t.Error("the port was allocated twice")
+	}
+	b.commit(b.a.Release(b.snapshot(), s))
+	if err := b.service(local("b", port), nil); err != nil {
+		t.Errorf("a released port cannot be allocated again: %v", err)
 	}
 }

@@ -3,6 +3,7 @@ package apiserver
 import (
 	"context"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/admission"
@@ -25,6 +26,7 @@ func (s *Server) chain(reviewed bool) admission.Chain {
 	c = append(c,
 		admission.Plugin{Name: "RoleEscalation", Admit: admission.Only(s.mayGrant)},
 		admission.Plugin{Name: "Validation", Admit: admission.Only(valid)},
+		admission.Plugin{Name: "ServiceFamilies", Admit: admission.Only(s.families)},
 		customresource.Admission(),
 		admission.PodSecurity(),
 		admission.LimitRanger(),
@@ -101,6 +103,15 @@ func validate(k *api.Kind, obj, old api.Object, sub string) field.ErrorList {
 	return errs
 }
 
+// families completes the address families of a Service, so that validating
+// webhooks and policies see them.
+func (s *Server) families(r *admission.Request) error {
+	if svc, ok := r.Object.(*corev1.Service); ok && r.Subresource == "" {
+		return invalid(r, s.alloc.Families(svc))
+	}
+	return nil
+}
+
 // allocate reserves the addresses, ports and ranges of an object.
 func (s *Server) allocate(r *admission.Request) ([]store.Change, error) {
 	if r.Object == nil {
@@ -111,5 +122,5 @@ func (s *Server) allocate(r *admission.Request) ([]store.Change, error) {
 }
 
 func (s *Server) release(r *admission.Request) ([]store.Change, error) {
-	return s.alloc.Release(r.Old), nil
+	return s.alloc.Release(r.Snapshot, r.Old), nil
 }

@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/alloc"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/claims"
 	"github.com/wherry-project/wherry/internal/kinds"
@@ -36,8 +37,8 @@ func Fixtures(cfg Config) []api.Object {
 		all = append(all, apiregistration.Local(k.Group, k.Version, kinds.Priority(k.Group), kinds.VersionPriority(k.Group, k.Version)))
 	}
 	return append(all, localClass(), &networkingv1.ServiceCIDR{
-		ObjectMeta: metav1.ObjectMeta{Name: "kubernetes"},
-		Spec:       networkingv1.ServiceCIDRSpec{CIDRs: []string{cfg.Alloc.ServiceRange().String()}},
+		ObjectMeta: metav1.ObjectMeta{Name: alloc.DefaultServiceCIDR},
+		Spec:       networkingv1.ServiceCIDRSpec{CIDRs: cfg.Alloc.ServiceRanges().Strings()},
 	})
 }
 

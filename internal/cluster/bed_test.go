@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/alloc"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apierr"
 	"github.com/wherry-project/wherry/internal/apiserver"
@@ -132,7 +133,8 @@ func (c *clock) Add(d time.Duration) {
 
 var settings = cluster.Settings{
 	ClusterID: "test", Domain: "cluster.local",
-	PodCIDR: netip.MustParsePrefix("10.244.0.0/16"), ServiceCIDR: netip.MustParsePrefix("10.96.0.0/16"),
+	PodCIDR:     alloc.Ranges{netip.MustParsePrefix("10.244.0.0/16")},
+	ServiceCIDR: alloc.Ranges{netip.MustParsePrefix("10.96.0.0/16")},
 }
 
 func must[T any](v T, err error) T {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 
+	"github.com/wherry-project/wherry/internal/alloc"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -29,21 +30,15 @@ const (
 type Settings struct {
 	ClusterID   string       `json:"clusterID"`
 	Domain      string       `json:"domain"`
-	PodCIDR     netip.Prefix `json:"podCIDR"`
-	ServiceCIDR netip.Prefix `json:"serviceCIDR"`
+	PodCIDR     alloc.Ranges `json:"podCIDR"`
+	ServiceCIDR alloc.Ranges `json:"serviceCIDR"`
 }
 
-// DNS returns the cluster DNS address, the tenth of the service range.
-func (s Settings) DNS() netip.Addr {
-	a := s.ServiceCIDR.Masked().Addr()
-	for range 10 {
-		a = a.Next()
-	}
-	return a
-}
+// DNS returns the cluster DNS address, the tenth of the primary service range.
+func (s Settings) DNS() netip.Addr { return s.ServiceCIDR.Nth(10) }
 
 // FirstService returns the address of the Service default/kubernetes.
-func (s Settings) FirstService() netip.Addr { return s.ServiceCIDR.Masked().Addr().Next() }
+func (s Settings) FirstService() netip.Addr { return s.ServiceCIDR.Nth(1) }
 
 // authority is the CA as it is stored.
 type authority struct {

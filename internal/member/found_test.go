@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
 	"testing"
 	"time"
 
@@ -23,10 +24,11 @@ import (
 func TestFound(t *testing.T) {
 	dataDir := t.TempDir()
 	set := cluster.Settings{
-		Domain: "cluster.local", PodCIDR: netip.MustParsePrefix("10.244.0.0/16"), ServiceCIDR: netip.MustParsePrefix("10.96.0.0/16"),
+		Domain: "cluster.local", PodCIDR: alloc.Ranges{netip.MustParsePrefix("10.244.0.0/16")},
+		ServiceCIDR: alloc.Ranges{netip.MustParsePrefix("10.96.0.0/16")},
 	}
 	first := member.New{Name: "c1", Names: []string{"c1"}, Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Address: own}
-	ranges := alloc.Config{Services: set.ServiceCIDR, Pods: set.PodCIDR, NodeBits: 24, FirstPort: 30000, LastPort: 32767, DNS: set.DNS()}
+	ranges := alloc.Config{Services: set.ServiceCIDR, Pods: set.PodCIDR, FirstPort: 30000, LastPort: 32767, DNS: set.DNS()}
 	m, ca, err := first.Found(t.Context(), dataDir, set, bootstrap.Config{
 		Kinds: kinds.Table(), Alloc: alloc.New(ranges), DNS: set.DNS(), APIPort: 6443, Now: time.Now(),
 	})
@@ -54,7 +56,7 @@ func TestFound(t *testing.T) {
 	}
 	defer o.Close()
 	snap := o.State().Snapshot()
-	if got, err := cluster.ReadSettings(snap); err != nil || got != m.Settings || got.ClusterID == "" {
+	if got, err := cluster.ReadSettings(snap); err != nil || !reflect.DeepEqual(got, m.Settings) || got.ClusterID == "" {
 		t.Errorf("the state has the settings %+v, %v; want %+v", got, err, m.Settings)
 	}
 	if _, known, err := cluster.Known(snap, keys.Self().Key); err != nil || !known {

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"path/filepath"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/alloc"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/join"
 	"github.com/wherry-project/wherry/internal/level"
@@ -48,8 +48,8 @@ func (n New) Join(ctx context.Context, dataDir string, addresses []string, token
 func settingsOf(r *wherryv1.JoinResponse) (cluster.Settings, error) {
 	s := cluster.Settings{ClusterID: r.GetClusterId(), Domain: r.GetClusterDomain()}
 	var perr, serr error
-	s.PodCIDR, perr = netip.ParsePrefix(r.GetPodCidr())
-	s.ServiceCIDR, serr = netip.ParsePrefix(r.GetServiceCidr())
+	s.PodCIDR, perr = alloc.ParseRanges(r.GetPodCidr())
+	s.ServiceCIDR, serr = alloc.ParseRanges(r.GetServiceCidr())
 	if err := errors.Join(perr, serr); err != nil {
 		return s, fmt.Errorf("invalid response from the cluster: %w", err)
 	}

@@ -21,7 +21,7 @@ var Admin = api.User{Name: "kubernetes-admin", Groups: []string{authz.Masters}}
 // Alloc returns an allocator with the ranges of a cluster's default settings.
 func Alloc() *alloc.Allocator {
 	return alloc.New(alloc.Config{
-		Services: netip.MustParsePrefix("10.96.0.0/16"), Pods: netip.MustParsePrefix("10.244.0.0/16"), NodeBits: 24,
+		Services: alloc.Ranges{netip.MustParsePrefix("10.96.0.0/16")}, Pods: alloc.Ranges{netip.MustParsePrefix("10.244.0.0/16")},
 		FirstPort: 30000, LastPort: 32767, DNS: netip.MustParseAddr("10.96.0.10"),
 	})
 }

@@ -7,6 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 func defaultService(s *corev1.Service) {
@@ -40,7 +42,15 @@ func defaultService(s *corev1.Service) {
 		yes := true
 		spec.AllocateLoadBalancerNodePorts = &yes
 	}
-	defaultFamilies(s)
+	// The address families depend on the cluster's, so package alloc sets them.
+	if spec.ClusterIP != "" && len(spec.ClusterIPs) == 0 && spec.Type != corev1.ServiceTypeExternalName {
+		spec.ClusterIPs = []string{spec.ClusterIP}
+	}
+	for i := range s.Status.LoadBalancer.Ingress {
+		if in := &s.Status.LoadBalancer.Ingress[i]; in.IP != "" && in.IPMode == nil {
+			in.IPMode = ptr.To(corev1.LoadBalancerIPModeVIP)
+		}
+	}
 }
 
 // external reports whether a service receives traffic from outside the cluster.
@@ -59,53 +69,9 @@ func headless(s *corev1.Service) bool {
 	return s.Spec.ClusterIP == corev1.ClusterIPNone || (len(s.Spec.ClusterIPs) == 1 && s.Spec.ClusterIPs[0] == corev1.ClusterIPNone)
 }
 
-// defaultFamilies makes clusterIP and clusterIPs agree and sets the address
-// families. By default, a headless service without a selector gets both, because
-// its endpoints are written manually.
-func defaultFamilies(s *corev1.Service) {
-	spec := &s.Spec
-	if spec.Type == corev1.ServiceTypeExternalName {
-		return
-	}
-	if spec.ClusterIP != "" && len(spec.ClusterIPs) == 0 {
-		spec.ClusterIPs = []string{spec.ClusterIP}
-	}
-	both := headless(s) && len(spec.Selector) == 0
-	if spec.IPFamilyPolicy == nil {
-		policy := corev1.IPFamilyPolicySingleStack
-		if both || len(spec.ClusterIPs) == 2 || len(spec.IPFamilies) == 2 {
-			policy = corev1.IPFamilyPolicyRequireDualStack
-		}
-		spec.IPFamilyPolicy = &policy
-	}
-	if len(spec.IPFamilies) == 0 {
-		for _, ip := range spec.ClusterIPs {
-			if f, ok := familyOf(ip); ok {
-				spec.IPFamilies = append(spec.IPFamilies, f)
-			}
-		}
-	}
-	if len(spec.IPFamilies) == 0 {
-		spec.IPFamilies = []corev1.IPFamily{corev1.IPv4Protocol}
-	}
-	if both && len(spec.IPFamilies) == 1 && *spec.IPFamilyPolicy != corev1.IPFamilyPolicySingleStack {
-		other := corev1.IPv6Protocol
-		if spec.IPFamilies[0] == other {
-			other = corev1.IPv4Protocol
-		}
-		spec.IPFamilies = append(spec.IPFamilies, other)
-	}
-}
-
 func familyOf(ip string) (corev1.IPFamily, bool) {
 	a, err := netip.ParseAddr(ip)
-	if err != nil {
-		return "", false
-	}
-	if a.Unmap().Is4() {
-		return corev1.IPv4Protocol, true
-	}
-	return corev1.IPv6Protocol, true
+	return api.FamilyOf(a), err == nil
 }
 
 // keepOfService keeps the status and all allocated values that the new object
@@ -118,7 +84,7 @@ func keepOfService(s, old *corev1.Service) {
 	if s.Spec.Type == corev1.ServiceTypeExternalName || old.Spec.Type == corev1.ServiceTypeExternalName {
 		return
 	}
-	if s.Spec.ClusterIP == "" && len(s.Spec.ClusterIPs) == 0 {
+	if (s.Spec.ClusterIP == "" || s.Spec.ClusterIP == old.Spec.ClusterIP) && len(s.Spec.ClusterIPs) == 0 {
 		s.Spec.ClusterIP, s.Spec.ClusterIPs = old.Spec.ClusterIP, slices.Clone(old.Spec.ClusterIPs)
 	}
 	if s.Spec.IPFamilyPolicy == nil && old.Spec.IPFamilyPolicy != nil {
@@ -128,12 +94,28 @@ func keepOfService(s, old *corev1.Service) {
 	if len(s.Spec.IPFamilies) == 0 {
 		s.Spec.IPFamilies = slices.Clone(old.Spec.IPFamilies)
 	}
+	if singleStack(s) {
+		s.Spec.ClusterIPs = dropSecond(s.Spec.ClusterIPs, old.Spec.ClusterIPs)
+		s.Spec.IPFamilies = dropSecond(s.Spec.IPFamilies, old.Spec.IPFamilies)
+	}
 	if s.Spec.Type != corev1.ServiceTypeClusterIP {
 		keepNodePorts(s, old)
 	}
 	if healthChecked(s) && healthChecked(old) && s.Spec.HealthCheckNodePort == 0 {
 		s.Spec.HealthCheckNodePort = old.Spec.HealthCheckNodePort
 	}
+}
+
+func singleStack(s *corev1.Service) bool {
+	return ptr.Deref(s.Spec.IPFamilyPolicy, "") == corev1.IPFamilyPolicySingleStack
+}
+
+// dropSecond returns only the first value of a list that an update left unchanged.
+func dropSecond[T comparable](is, was []T) []T {
+	if len(is) > 1 && slices.Equal(is, was) {
+		return is[:1]
+	}
+	return is
 }
 
 func keepNodePorts(s, old *corev1.Service) {

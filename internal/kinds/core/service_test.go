@@ -16,32 +16,32 @@ func TestServiceDefaults(t *testing.T) {
 	for _, tt := range []struct{ name, in, want string }{
 		{
 			"cluster", `selector: {a: b}, ports: [{port: 80}]`,
-			`{selector: {a: b}, type: ClusterIP, sessionAffinity: None, internalTrafficPolicy: Cluster, ipFamilies: [IPv4], ipFamilyPolicy: SingleStack, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
+			`{selector: {a: b}, type: ClusterIP, sessionAffinity: None, internalTrafficPolicy: Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
 		},
 		{
 			"node port", `type: NodePort, ports: [{port: 80, protocol: UDP, targetPort: dns}]`,
-			`{type: NodePort, sessionAffinity: None, internalTrafficPolicy: Cluster, externalTrafficPolicy: Cluster, ipFamilies: [IPv4], ipFamilyPolicy: SingleStack, ports: [{port: 80, protocol: UDP, targetPort: dns}]}`,
+			`{type: NodePort, sessionAffinity: None, internalTrafficPolicy: Cluster, externalTrafficPolicy: Cluster, ports: [{port: 80, protocol: UDP, targetPort: dns}]}`,
 		},
 		{
 			"balancer", `type: LoadBalancer, ports: [{port: 80}]`,
-			`{type: LoadBalancer, allocateLoadBalancerNodePorts: true, sessionAffinity: None, internalTrafficPolicy: Cluster, externalTrafficPolicy: Cluster, ipFamilies: [IPv4], ipFamilyPolicy: SingleStack, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
+			`{type: LoadBalancer, allocateLoadBalancerNodePorts: true, sessionAffinity: None, internalTrafficPolicy: Cluster, externalTrafficPolicy: Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
 		},
 		{
 			"affinity", `sessionAffinity: ClientIP, ports: [{port: 80}]`,
-			`{type: ClusterIP, sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 10800}}, internalTrafficPolicy: Cluster, ipFamilies: [IPv4], ipFamilyPolicy: SingleStack, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
+			`{type: ClusterIP, sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 10800}}, internalTrafficPolicy: Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
 		},
 		{"name", `type: ExternalName, externalName: a.b`, `{type: ExternalName, externalName: a.b, sessionAffinity: None}`},
 		{
 			"headless", `clusterIP: None, selector: {a: b}`,
-			`{type: ClusterIP, clusterIP: None, clusterIPs: [None], selector: {a: b}, sessionAffinity: None, internalTrafficPolicy: Cluster, ipFamilies: [IPv4], ipFamilyPolicy: SingleStack}`,
+			`{type: ClusterIP, clusterIP: None, clusterIPs: [None], selector: {a: b}, sessionAffinity: None, internalTrafficPolicy: Cluster}`,
 		},
 		{
 			"headless without selector", `clusterIP: None`,
-			`{type: ClusterIP, clusterIP: None, clusterIPs: [None], sessionAffinity: None, internalTrafficPolicy: Cluster, ipFamilies: [IPv4, IPv6], ipFamilyPolicy: RequireDualStack}`,
+			`{type: ClusterIP, clusterIP: None, clusterIPs: [None], sessionAffinity: None, internalTrafficPolicy: Cluster}`,
 		},
 		{
 			"own address", `clusterIP: "10.96.0.9", ports: [{port: 80}]`,
-			`{type: ClusterIP, clusterIP: "10.96.0.9", clusterIPs: ["10.96.0.9"], sessionAffinity: None, internalTrafficPolicy: Cluster, ipFamilies: [IPv4], ipFamilyPolicy: SingleStack, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
+			`{type: ClusterIP, clusterIP: "10.96.0.9", clusterIPs: ["10.96.0.9"], sessionAffinity: None, internalTrafficPolicy: Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -108,8 +108,7 @@ func TestServiceInvalid(t *testing.T) {
 		{"family", service(`ipFamilies: [IPv5], ports: [{port: 1}]`),
 			[]string{`spec.ipFamilies[0]: Unsupported value: "IPv5": supported values: "IPv4", "IPv6"`}},
 		{"family of address", service(`clusterIP: 10.96.0.9, ipFamilies: [IPv6], ports: [{port: 1}]`),
-			[]string{`spec.ipFamilies[0]: Invalid value: "IPv6": not configured on this cluster`,
-				"spec.clusterIPs[0]: Invalid value: \"10.96.0.9\": expected an IPv6 value as indicated by `ipFamilies[0]`"}},
+			[]string{"spec.clusterIPs[0]: Invalid value: \"10.96.0.9\": expected an IPv6 value as indicated by `ipFamilies[0]`"}},
 		{"distribution", service(`trafficDistribution: Far, ports: [{port: 1}]`),
 			[]string{`spec.trafficDistribution: Unsupported value: "Far"`}},
 		{"ranges", service(`loadBalancerSourceRanges: [x], type: LoadBalancer, ports: [{port: 1}]`),
@@ -134,10 +133,7 @@ func TestServiceUpdate(t *testing.T) {
 			service(`type: LoadBalancer, loadBalancerClass: a/c, ports: [{port: 1}]`),
 			[]string{"spec.loadBalancerClass: Invalid value: \"a/c\": may not change once set"}},
 		{"family", service(`ipFamilies: [IPv4], ports: [{port: 1}]`), service(`ipFamilies: [IPv6], ports: [{port: 1}]`),
-			[]string{`spec.ipFamilies[0]: Invalid value: "IPv6": not configured on this cluster`,
-				`spec.ipFamilies[0]: Invalid value: ["IPv6"]: may not change once set`}},
-		{"two families", service(`ipFamilies: [IPv4], ports: [{port: 1}]`), service(`ipFamilyPolicy: RequireDualStack, ports: [{port: 1}]`),
-			[]string{`spec.ipFamilyPolicy: Invalid value: "RequireDualStack": this cluster is not configured for dual-stack services`}},
+			[]string{`spec.ipFamilies[0]: Invalid value: ["IPv6"]: may not change once set`}},
 	}.run(t, core.Service())
 }
 
@@ -153,6 +149,15 @@ func TestServiceKeepsWhatWasAllocated(t *testing.T) {
 	if obj.Spec.ClusterIP != "10.96.0.9" || len(obj.Spec.ClusterIPs) != 1 || obj.Spec.Ports[0].NodePort != 30002 ||
 		obj.Spec.Ports[1].NodePort != 0 {
 		t.Errorf("kept %+v", obj.Spec)
+	}
+}
+
+func TestIngressModeDefault(t *testing.T) {
+	s := &corev1.Service{}
+	in := []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}, {Hostname: "a.example"}}
+	s.Status.LoadBalancer.Ingress = in
+	if core.Service().Default(s); in[0].IPMode == nil || *in[0].IPMode != corev1.LoadBalancerIPModeVIP || in[1].IPMode != nil {
+		t.Errorf("ingress %v", in)
 	}
 }
 

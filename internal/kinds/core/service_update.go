@@ -40,8 +40,15 @@ func validateKeptAddresses(s, old *corev1.Service, path *field.Path) field.Error
 		errs = append(errs, field.Invalid(at.Index(1), is, "may not change once set"))
 	}
 	fams, had := s.Spec.IPFamilies, old.Spec.IPFamilies
-	if len(fams) > 0 && len(had) > 0 && fams[0] != had[0] {
+	if len(fams) > 0 && len(had) > 0 && fams[0] != had[0] && !headless(s) {
 		errs = append(errs, field.Invalid(path.Child("ipFamilies").Index(0), fams, "may not change once set"))
+	}
+	switch at := path.Child("ipFamilyPolicy"); {
+	case singleStack(s):
+	case len(is) < len(was):
+		errs = append(errs, field.Invalid(at, s.Spec.IPFamilyPolicy, "must be 'SingleStack' to release the secondary cluster IP"))
+	case len(fams) < len(had):
+		errs = append(errs, field.Invalid(at, s.Spec.IPFamilyPolicy, "must be 'SingleStack' to release the secondary IP family"))
 	}
 	return errs
 }

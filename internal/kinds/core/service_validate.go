@@ -239,16 +239,6 @@ func (v *serviceCheck) families() {
 			v.add(field.Duplicate(path.Index(i), f))
 		}
 	}
-	if !headless(v.s) || len(spec.Selector) > 0 { // otherwise the endpoints are written manually and may have any family
-		for i, f := range spec.IPFamilies {
-			if f == corev1.IPv6Protocol {
-				v.invalid(path.Index(i), f, "not configured on this cluster")
-			}
-		}
-		if p := spec.IPFamilyPolicy; p != nil && *p == corev1.IPFamilyPolicyRequireDualStack {
-			v.invalid(v.path.Child("ipFamilyPolicy"), *p, "this cluster is not configured for dual-stack services")
-		}
-	}
 	v.clusterIPs()
 }
 

@@ -274,8 +274,6 @@ bad:
 - {set: {spec: {selector: {"a b": c}}}, want: "spec.selector: Invalid value"}
 - {set: {spec: {clusterIP: here}}, want: "spec.clusterIPs[0]: Invalid value"}
 - {set: {spec: {externalIPs: [127.0.0.1]}}, want: "spec.externalIPs[0]: Invalid value", text: may not be in the loopback range}
-- {set: {spec: {clusterIP: null, ipFamilies: [IPv6]}}, want: "spec.ipFamilies[0]: Invalid value", text: not configured on this cluster}
-- {set: {spec: {ipFamilyPolicy: RequireDualStack}}, want: "spec.ipFamilyPolicy: Invalid value", text: this cluster is not configured for dual-stack services}
 - {set: {spec: {loadBalancerClass: a/b}}, want: "spec.loadBalancerClass: Forbidden", text: "may only be used when `type` is 'LoadBalancer'"}
 - {update: true, set: {spec: {clusterIP: 10.96.0.10, clusterIPs: [10.96.0.10]}}, want: "spec.clusterIPs[0]: Invalid value", text: may not change once set}
 - {status: true, set: {status: {loadBalancer: {ingress: [{ip: 192.0.2.1}]}}}, want: "status.loadBalancer.ingress: Forbidden", text: "may only be used when `spec.type` is"}

@@ -1,0 +1,58 @@
+package alloc
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// nodeBits returns the prefix length of each node's part of a pod range.
+func nodeBits(pods netip.Prefix) int {
+	if pods.Addr().Is4() {
+		return 24
+	}
+	return 64
+}
+
+// Node allocates a pod range of each family: the one that the node specifies, or a free one.
+func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, field.ErrorList) {
+	r, path := reserve(s, n), field.NewPath("spec", "podCIDR")
+	own := make(Ranges, len(a.cfg.Pods))
+	for _, text := range n.Spec.PodCIDRs {
+		p, err := netip.ParsePrefix(text)
+		i := max(0, slices.Index(a.cfg.Pods.Families(), api.FamilyOf(p.Addr())))
+		switch pods := a.cfg.Pods[i]; {
+		case err != nil || p.Bits() != nodeBits(pods) || !pods.Contains(p.Addr()) || p.Masked() != p:
+			return nil, field.ErrorList{field.Invalid(path, text, fmt.Sprintf("must be a /%d range within %s", nodeBits(pods), pods))}
+		case own[i].IsValid():
+			return nil, field.ErrorList{field.Invalid(path, text, "may specify no more than one CIDR for each IP family")}
+		case !r.acquire(rangeKey(p.String())):
+			return nil, field.ErrorList{field.Invalid(path, text, "is already assigned to another node")}
+		}
+		own[i] = p
+	}
+	for i, pods := range a.cfg.Pods {
+		bits := nodeBits(pods)
+		for j := uint64(0); !own[i].IsValid(); j++ {
+			if j == count(pods, bits) {
+				return nil, field.ErrorList{field.InternalError(path, fmt.Errorf("no range of /%d is left in %s", bits, pods))}
+			}
+			if p := netip.PrefixFrom(nth(pods, bits, j), bits); r.acquire(rangeKey(p.String())) {
+				own[i] = p
+			}
+		}
+	}
+	n.Spec.PodCIDR, n.Spec.PodCIDRs = own[0].String(), own.Strings()
+	return r.changes, nil
+}
+
+func rangeKey(cidr string) api.Key {
+	return api.Key{Resource: ranges, Name: strings.ReplaceAll(cidr, "/", "-")}
+}

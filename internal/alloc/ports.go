@@ -1,0 +1,83 @@
+package alloc
+
+import (
+	"errors"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
+)
+
+// nodePorts acquires the node ports that a service specifies, and then free ones for the rest.
+func (a *Allocator) nodePorts(r *reservation, svc, old *corev1.Service) field.ErrorList {
+	spec := &svc.Spec
+	balanced := spec.Type == corev1.ServiceTypeLoadBalancer
+	if !balanced && spec.Type != corev1.ServiceTypeNodePort {
+		for i := range spec.Ports {
+			spec.Ports[i].NodePort = 0
+		}
+		return nil
+	}
+	var errs field.ErrorList
+	path, healthPath := field.NewPath("spec", "ports"), field.NewPath("spec", "healthCheckNodePort")
+	byNumber := map[int32]int32{} // TCP and UDP of the same port get the same node port
+	for i, p := range spec.Ports {
+		if p.NodePort != 0 {
+			errs = append(errs, a.givenPort(r, p.Protocol, p.NodePort, path.Index(i).Child("nodePort"))...)
+			byNumber[p.Port] = p.NodePort
+		}
+	}
+	if n := spec.HealthCheckNodePort; n != 0 {
+		// Older versions accepted any number, and the field is immutable.
+		if bad := a.givenPort(r, corev1.ProtocolTCP, n, healthPath); old == nil || old.Spec.HealthCheckNodePort != n {
+			errs = append(errs, bad...)
+		}
+	}
+	free := func(protocol corev1.Protocol, preferred int32, at *field.Path) int32 {
+		n, ok := a.freePort(r, protocol, preferred)
+		if !ok {
+			errs = append(errs, field.InternalError(at, errors.New("failed to allocate a nodePort: range is full")))
+		}
+		return n
+	}
+	for i := range spec.Ports {
+		if p := &spec.Ports[i]; p.NodePort == 0 && ptr.Deref(spec.AllocateLoadBalancerNodePorts, true) {
+			p.NodePort = free(p.Protocol, byNumber[p.Port], path.Index(i).Child("nodePort"))
+			byNumber[p.Port] = p.NodePort
+		}
+	}
+	if balanced && spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && spec.HealthCheckNodePort == 0 {
+		spec.HealthCheckNodePort = free(corev1.ProtocolTCP, 0, healthPath)
+	}
+	return errs
+}
+
+func (a *Allocator) givenPort(r *reservation, protocol corev1.Protocol, n int32, path *field.Path) field.ErrorList {
+	if n < a.cfg.FirstPort || n > a.cfg.LastPort {
+		return field.ErrorList{field.Invalid(path, n, fmt.Sprintf("provided port is not in the valid range. The range of valid ports is %d-%d", a.cfg.FirstPort, a.cfg.LastPort))}
+	}
+	if !r.acquire(portKey(protocol, n)) {
+		return field.ErrorList{field.Invalid(path, n, "provided port is already allocated")}
+	}
+	return nil
+}
+
+func (a *Allocator) freePort(r *reservation, protocol corev1.Protocol, preferred int32) (int32, bool) {
+	if preferred != 0 && r.acquire(portKey(protocol, preferred)) {
+		return preferred, true
+	}
+	size := a.cfg.LastPort - a.cfg.FirstPort + 1
+	for i := range candidates(size, min(max(16, size/32), 128)) {
+		if n := a.cfg.FirstPort + i; r.acquire(portKey(protocol, n)) {
+			return n, true
+		}
+	}
+	return 0, false
+}
+
+func portKey(p corev1.Protocol, n int32) api.Key {
+	return api.Key{Resource: ports, Name: fmt.Sprintf("%s-%d", p, n)}
+}
