@@ -177,6 +177,9 @@ func endpointsOf(snap *store.Snapshot, svc *corev1.Service, port string) ([]api.
 		if err != nil {
 			return nil, err
 		}
+		if f := svc.Spec.IPFamilies; len(f) > 1 && len(svc.Spec.Selector) > 0 && string(slice.AddressType) != string(f[0]) {
+			continue // the same pods, which may listen only in the primary family
+		}
 		for _, p := range slice.Ports {
 			if p.Port == nil || p.Name != nil && *p.Name != port || p.Name == nil && port != "" {
 				continue

@@ -5,6 +5,7 @@ package apiendpoints
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -35,8 +36,9 @@ func New(w reconcile.Writer, controls func(ctx context.Context) []netip.AddrPort
 		Name:   Name,
 		Inputs: []reconcile.Input{{Resource: "services", Keys: own}, {Resource: "endpoints", Keys: own}, {Resource: "endpointslices.discovery.k8s.io", Keys: own}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
-			if _, ok := s.Get(api.Key{Resource: "services", Namespace: key.Namespace, Name: key.Name}); !ok {
-				return 0, nil
+			svc, err := store.Get[*corev1.Service](s, api.Key{Resource: "services", Namespace: key.Namespace, Name: key.Name})
+			if err != nil {
+				return 0, apierr.IgnoreNotFound(err)
 			}
 			asked, cancel := context.WithTimeout(ctx, every)
 			list := controls(asked)
@@ -45,6 +47,11 @@ func New(w reconcile.Writer, controls func(ctx context.Context) []netip.AddrPort
 				return every, nil // this member always responds, so an empty list means that the check failed
 			}
 			list = slices.SortedFunc(slices.Values(list), netip.AddrPort.Compare)
+			family := api.FamilyOfText(svc.Spec.ClusterIP)
+			list = slices.DeleteFunc(list, func(a netip.AddrPort) bool { return api.FamilyOf(a.Addr()) != family })
+			if len(list) == 0 {
+				return every, fmt.Errorf("no member has an %s address: set advertise-address", family)
+			}
 			return every, errors.Join(writeSlice(ctx, w, s, slice(list)), writeObject(ctx, w, s, object(list)))
 		},
 	}
@@ -91,7 +98,7 @@ func slice(list []netip.AddrPort) *discoveryv1.EndpointSlice {
 	yes, name, tcp, port := true, "https", corev1.ProtocolTCP, int32(list[0].Port())
 	out := &discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: service, Labels: map[string]string{discoveryv1.LabelServiceName: service}},
-		AddressType: discoveryv1.AddressTypeIPv4,
+		AddressType: discoveryv1.AddressType(api.FamilyOf(list[0].Addr())),
 		Ports:       []discoveryv1.EndpointPort{{Name: &name, Protocol: &tcp, Port: &port}},
 	}
 	for _, a := range list {

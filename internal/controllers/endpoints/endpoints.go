@@ -44,7 +44,9 @@ func New(w reconcile.Writer) reconcile.Controller {
 	c := &controller{w}
 	return reconcile.Controller{
 		Name: Name, Workers: workers, Reconcile: c.reconcile,
-		Inputs: []reconcile.Input{{Resource: "services"}, {Resource: "pods", Keys: ofPod}, {Resource: resource, Keys: ofSlice(managedBy)}},
+		Inputs: []reconcile.Input{
+			{Resource: "services"}, {Resource: "pods", Keys: ofPod}, {Resource: "nodes", Keys: ofNode}, {Resource: resource, Keys: ofSlice(managedBy)},
+		},
 	}
 }
 
@@ -60,6 +62,18 @@ func ofPod(e store.Event, s *store.Snapshot) []reconcile.Key {
 		if e.New != nil && sel.Matches(labels.Set(e.New.Index.Labels)) || e.Old != nil && sel.Matches(labels.Set(e.Old.Index.Labels)) {
 			keys = append(keys, reconcile.KeyOf(r))
 		}
+	}
+	return keys
+}
+
+// ofNode returns the Services with pods on a node whose zone has changed.
+func ofNode(e store.Event, s *store.Snapshot) []reconcile.Key {
+	if e.Old == nil || e.New == nil || e.Old.Index.Labels[corev1.LabelTopologyZone] == e.New.Index.Labels[corev1.LabelTopologyZone] {
+		return nil
+	}
+	var keys []reconcile.Key
+	for pod := range s.ByField("pods", "spec.nodeName", e.New.Name) {
+		keys = append(keys, ofPod(store.Event{New: pod}, s)...)
 	}
 	return keys
 }
@@ -95,17 +109,17 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	if err != nil {
 		return 0, err
 	}
-	var groups []group
+	var pods []*corev1.Pod
 	if len(svc.Spec.Selector) > 0 && svc.Spec.Type != corev1.ServiceTypeExternalName {
-		pods, err := podsOf(s, svc)
-		if err != nil {
+		if pods, err = podsOf(s, svc); err != nil {
 			return 0, err
 		}
-		groups = grouped(svc, pods, zones(s, pods))
 	} else if len(have) == 0 {
 		return 0, nil
 	}
-	return 0, write(ctx, c.w, svc, corev1.SchemeGroupVersion.WithKind("Service"), labelsOf(svc), plan(svc, groups, have))
+	p := plan(svc, grouped(svc, pods, zones(s, pods)), have)
+	p.annotate(triggerTime(svc, pods, have))
+	return 0, write(ctx, c.w, svc, corev1.SchemeGroupVersion.WithKind("Service"), labelsOf(svc), p)
 }
 
 // slicesOf returns the slices of a Service that one manager manages.
@@ -159,7 +173,7 @@ func write(ctx context.Context, w reconcile.Writer, of api.Object, kind schema.G
 	var failed error
 	for _, s := range p.create {
 		s.ObjectMeta = metav1.ObjectMeta{
-			Namespace: of.GetNamespace(), GenerateName: of.GetName() + "-", Labels: maps.Clone(labels),
+			Namespace: of.GetNamespace(), GenerateName: of.GetName() + "-", Labels: maps.Clone(labels), Annotations: s.Annotations,
 			OwnerReferences: []metav1.OwnerReference{owner.Ref(of, kind)},
 		}
 		_, err := w.Create(ctx, s)

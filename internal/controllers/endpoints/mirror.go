@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -68,11 +67,10 @@ func copied(subsets []corev1.EndpointSubset) []group {
 		add := func(list []corev1.EndpointAddress, ready bool) {
 			for j := range list {
 				a := &list[j]
-				ip, err := netip.ParseAddr(a.IP)
-				v6 := err == nil && !ip.Unmap().Is4()
-				at := slices.IndexFunc(out, func(g group) bool { return g.v6 == v6 && samePorts(g.ports, ports) })
+				family := api.FamilyOfText(a.IP)
+				at := slices.IndexFunc(out, func(g group) bool { return g.family == family && samePorts(g.ports, ports) })
 				if at < 0 {
-					at, out = len(out), append(out, group{v6: v6, ports: ports})
+					at, out = len(out), append(out, group{family: family, ports: ports})
 				}
 				e := discoveryv1.Endpoint{
 					Addresses: []string{a.IP}, Conditions: discoveryv1.EndpointConditions{Ready: &ready}, NodeName: a.NodeName, TargetRef: a.TargetRef,

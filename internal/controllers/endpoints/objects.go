@@ -130,7 +130,8 @@ func (o *objects) remove(ctx context.Context, old *corev1.Endpoints) error {
 	return err
 }
 
-// object returns the Endpoints object with the contents of a Service's slices.
+// object returns the Endpoints object with the contents of a Service's slices
+// of its primary family.
 func object(svc *corev1.Service, parts []*discoveryv1.EndpointSlice) *corev1.Endpoints {
 	out := &corev1.Endpoints{ObjectMeta: metav1.ObjectMeta{Namespace: svc.Namespace, Name: svc.Name, Labels: map[string]string{}}}
 	maps.Copy(out.Labels, svc.Labels)
@@ -139,6 +140,9 @@ func object(svc *corev1.Service, parts []*discoveryv1.EndpointSlice) *corev1.End
 		out.Labels[corev1.IsHeadlessService] = ""
 	}
 	out.Labels[objectManagedBy] = objectManager
+	parts = slices.DeleteFunc(slices.Clone(parts), func(p *discoveryv1.EndpointSlice) bool {
+		return slices.Index(svc.Spec.IPFamilies, corev1.IPFamily(p.AddressType)) != 0
+	})
 	out.Subsets = subsets(parts, len(svc.Spec.Ports) == 0)
 	if truncate(out.Subsets) {
 		out.Subsets = slices.DeleteFunc(out.Subsets, func(s corev1.EndpointSubset) bool { return len(s.Addresses)+len(s.NotReadyAddresses) == 0 })

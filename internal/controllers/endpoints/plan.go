@@ -2,6 +2,7 @@ package endpoints
 
 import (
 	"fmt"
+	"slices"
 	"sort"
 
 	corev1 "k8s.io/api/core/v1"
@@ -9,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/podspec"
 	"github.com/wherry-project/wherry/internal/podstate"
 )
@@ -19,7 +21,7 @@ const perSlice = 100
 // group holds the endpoints that can share slices: those with the same address
 // family and ports.
 type group struct {
-	v6        bool
+	family    corev1.IPFamily
 	ports     []discoveryv1.EndpointPort
 	endpoints []discoveryv1.Endpoint // sorted by address
 }
@@ -29,22 +31,28 @@ type actions struct {
 	create, update, remove []*discoveryv1.EndpointSlice
 }
 
-// grouped groups the endpoints of a Service's pods by their ports: a named
+// grouped groups the endpoints of a Service's pods by family and ports: a named
 // target port can have a different number in each pod, or be missing.
 func grouped(svc *corev1.Service, pods []*corev1.Pod, zones map[string]string) []group {
 	byPorts := map[string]*group{}
 	for _, p := range pods {
-		if p.Status.PodIP == "" || podstate.Done(p) {
+		if podstate.Done(p) {
 			continue
 		}
 		ports := portsOf(svc, p)
-		key := fmt.Sprint(portKeys(ports))
-		g := byPorts[key]
-		if g == nil {
-			g = &group{ports: ports}
-			byPorts[key] = g
+		for _, family := range svc.Spec.IPFamilies {
+			ip := addressOf(p, family)
+			if ip == "" {
+				continue
+			}
+			key := fmt.Sprint(family, portKeys(ports))
+			g := byPorts[key]
+			if g == nil {
+				g = &group{family: family, ports: ports}
+				byPorts[key] = g
+			}
+			g.endpoints = append(g.endpoints, endpoint(svc, p, ip, zones[p.Spec.NodeName]))
 		}
-		g.endpoints = append(g.endpoints, endpoint(svc, p, zones[p.Spec.NodeName]))
 	}
 	var keys []string
 	for k := range byPorts {
@@ -58,6 +66,19 @@ func grouped(svc *corev1.Service, pods []*corev1.Pod, zones map[string]string) [
 		out = append(out, *g)
 	}
 	return out
+}
+
+// addressOf returns the pod's address of a family, or "".
+func addressOf(p *corev1.Pod, family corev1.IPFamily) string {
+	for _, a := range p.Status.PodIPs {
+		if api.FamilyOfText(a.IP) == family {
+			return a.IP
+		}
+	}
+	if api.FamilyOfText(p.Status.PodIP) == family {
+		return p.Status.PodIP
+	}
+	return ""
 }
 
 func portKeys(ports []discoveryv1.EndpointPort) []string {
@@ -99,12 +120,12 @@ func target(sp *corev1.ServicePort, p *corev1.Pod) (int32, bool) {
 }
 
 // endpoint returns the endpoint for a pod.
-func endpoint(svc *corev1.Service, p *corev1.Pod, zone string) discoveryv1.Endpoint {
+func endpoint(svc *corev1.Service, p *corev1.Pod, ip, zone string) discoveryv1.Endpoint {
 	serving, ending := podstate.Ready(p), p.DeletionTimestamp != nil
 	ready := svc.Spec.PublishNotReadyAddresses || serving && !ending
 	node := p.Spec.NodeName
 	e := discoveryv1.Endpoint{
-		Addresses:  []string{p.Status.PodIP},
+		Addresses:  []string{ip},
 		Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &ending},
 		TargetRef:  &corev1.ObjectReference{Kind: "Pod", Namespace: p.Namespace, Name: p.Name, UID: p.UID},
 	}
@@ -118,14 +139,35 @@ func endpoint(svc *corev1.Service, p *corev1.Pod, zone string) discoveryv1.Endpo
 		name := p.Spec.Hostname
 		e.Hostname = &name
 	}
+	if ready && svc.Spec.TrafficDistribution != nil {
+		e.Hints = hints(*svc.Spec.TrafficDistribution, node, zone)
+	}
 	return e
 }
 
+// hints returns the clients that should prefer an endpoint. PreferSameNode falls
+// back to the zone, so every distribution has a hint for it.
+func hints(distribution, node, zone string) *discoveryv1.EndpointHints {
+	var h discoveryv1.EndpointHints
+	if zone != "" {
+		h.ForZones = []discoveryv1.ForZone{{Name: zone}}
+	}
+	if node != "" && distribution == corev1.ServiceTrafficDistributionPreferSameNode {
+		h.ForNodes = []discoveryv1.ForNode{{Name: node}}
+	}
+	if h.ForZones == nil && h.ForNodes == nil {
+		return nil
+	}
+	return &h
+}
+
 // plan distributes the endpoints over the Service's slices. If a Service has a
-// selector but no endpoints, it gets one empty slice.
+// selector but no endpoints of a family, it gets one empty slice for it.
 func plan(svc *corev1.Service, groups []group, have []*discoveryv1.EndpointSlice) actions {
-	if len(groups) == 0 && len(svc.Spec.Selector) > 0 {
-		groups = []group{{}}
+	for _, family := range svc.Spec.IPFamilies {
+		if len(svc.Spec.Selector) > 0 && !slices.ContainsFunc(groups, func(g group) bool { return g.family == family }) {
+			groups = append(groups, group{family: family})
+		}
 	}
 	return distribute(groups, labelsOf(svc), have)
 }
@@ -139,7 +181,7 @@ func distribute(groups []group, labels map[string]string, have []*discoveryv1.En
 	for _, g := range groups {
 		var mine []*discoveryv1.EndpointSlice
 		for _, s := range have {
-			if !used[s.Name] && s.DeletionTimestamp == nil && s.AddressType == g.family() && samePorts(s.Ports, g.ports) {
+			if !used[s.Name] && s.DeletionTimestamp == nil && s.AddressType == discoveryv1.AddressType(g.family) && samePorts(s.Ports, g.ports) {
 				used[s.Name] = true
 				mine = append(mine, s)
 			}
@@ -152,13 +194,6 @@ func distribute(groups []group, labels map[string]string, have []*discoveryv1.En
 		}
 	}
 	return a
-}
-
-func (g group) family() discoveryv1.AddressType {
-	if g.v6 {
-		return discoveryv1.AddressTypeIPv6
-	}
-	return discoveryv1.AddressTypeIPv4
 }
 
 func samePorts(a, b []discoveryv1.EndpointPort) bool {
@@ -196,7 +231,7 @@ func (a *actions) fill(g group, labels map[string]string, mine []*discoveryv1.En
 		a.create = append(a.create, g.slice(rest[:n]))
 		rest = rest[n:]
 	}
-	if len(mine)+len(a.create) == 0 {
+	if len(mine)+len(g.endpoints) == 0 {
 		a.create = append(a.create, g.slice(nil))
 	}
 	empty := len(g.endpoints) == 0
@@ -226,5 +261,5 @@ func identity(e *discoveryv1.Endpoint) string {
 
 // slice returns a new slice with some of the group's endpoints.
 func (g group) slice(list []discoveryv1.Endpoint) *discoveryv1.EndpointSlice {
-	return &discoveryv1.EndpointSlice{AddressType: g.family(), Ports: g.ports, Endpoints: list}
+	return &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressType(g.family), Ports: g.ports, Endpoints: list}
 }

@@ -15,7 +15,9 @@ import (
 func service(ports ...corev1.ServicePort) *corev1.Service {
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "svc", Labels: map[string]string{"team": "a"}},
-		Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.20", Selector: map[string]string{"app": "web"}, Ports: ports},
+		Spec: corev1.ServiceSpec{
+			ClusterIP: "10.96.0.20", IPFamilies: []corev1.IPFamily{"IPv4"}, Selector: map[string]string{"app": "web"}, Ports: ports,
+		},
 	}
 }
 
@@ -173,5 +175,27 @@ func TestPlan(t *testing.T) {
 	svc.Spec.ClusterIP = corev1.ClusterIPNone
 	if _, ok := labelsOf(svc)[corev1.IsHeadlessService]; !ok {
 		t.Error("a headless service's slices are not marked")
+	}
+}
+
+func TestSlicesPerFamily(t *testing.T) {
+	svc := service(http(intstr.FromInt32(80)))
+	svc.Spec.IPFamilies = []corev1.IPFamily{"IPv6", "IPv4"}
+	if a := plan(svc, nil, nil); len(a.create) != 2 || a.create[0].AddressType != "IPv6" || a.create[1].AddressType != "IPv4" {
+		t.Errorf("slices without pods: %v", a.create)
+	}
+	dual := pod(1, func(p *corev1.Pod) { p.Status.PodIPs = []corev1.PodIP{{IP: p.Status.PodIP}, {IP: "fd00::2"}} })
+	pods := []*corev1.Pod{pod(0, nil), dual}
+	groups := grouped(svc, pods, nil)
+	if got := show(groups); got != "http/TCP/80: 10.244.0.1[rs] 10.244.0.2[rs]; http/TCP/80: fd00::2[rs]" {
+		t.Errorf("groups %s", got)
+	}
+	have := made(svc, plan(svc, groups, nil), nil)
+	if got := object(svc, have).Subsets; len(got) != 1 || len(got[0].Addresses) != 1 || got[0].Addresses[0].IP != "fd00::2" {
+		t.Errorf("subsets %v, want only the primary family", got)
+	}
+	svc.Spec.IPFamilies = svc.Spec.IPFamilies[:1]
+	if a := plan(svc, grouped(svc, pods, nil), have); len(a.remove) != 1 || a.remove[0].AddressType != "IPv4" {
+		t.Errorf("removed with the second family: %v", a.remove)
 	}
 }
