@@ -44,6 +44,8 @@ func TestPolicies(t *testing.T) {
 		}
 	}
 	put := func(obj api.Object) func() diff { return func() diff { return c.put(obj) } }
+	dual := pod("b", "web", "n3", "10.0.3.3", "app: web").(*corev1.Pod)
+	dual.Status.PodIPs = []corev1.PodIP{{IP: "10.0.3.3"}, {IP: "fd00::3"}}
 	for _, step := range []struct {
 		name string
 		do   func() diff
@@ -60,6 +62,7 @@ func TestPolicies(t *testing.T) {
 		{"the client is deleted", drop("pods", "a", "web"), "from-web in [10.0.3.1]"},
 		{"no client is left", drop("pods", "a", "web2"), "from-web"},
 		{"a port by name", put(policy("to-http", toHTTP)), "to-http out 53 [10.0.3.3] out 8080 [10.0.3.3]"},
+		{"a second address", put(dual), "to-http out 53 [10.0.3.3 fd00::3/128] out 8080 [10.0.3.3 fd00::3/128]"},
 		{"the namespace has other labels", put(object(&corev1.Namespace{}, `{metadata: {name: b}}`)), "to-http"},
 		{"the pod has other labels", put(pod("a", "db", "n1", "10.0.1.1", "app: other")), "-from-web"},
 		{"the pod is deleted", drop("pods", "a", "db"), "-to-http"},

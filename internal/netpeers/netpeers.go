@@ -3,9 +3,11 @@
 package netpeers
 
 import (
+	"cmp"
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -51,16 +53,32 @@ func addresses(s *store.Snapshot, namespace string, peers []networkingv1.Network
 			continue
 		}
 		for r := range pods(s, namespace, peer) {
-			found[r.Index.Fields["status.podIP"]] = true
+			addAddresses(found, r)
 		}
 	}
 	return append(out, blocks(found)...), len(out)+len(found) > 0
 }
 
+// podIPs returns the addresses of a pod, separated by a comma.
+func podIPs(pod *api.Record) string {
+	return cmp.Or(pod.Index.Fields["status.podIPs"], pod.Index.Fields["status.podIP"])
+}
+
+// addAddresses adds the addresses of a pod to a set, in CIDR notation.
+func addAddresses(set map[string]bool, pod *api.Record) {
+	for a := range strings.SplitSeq(podIPs(pod), ",") {
+		if strings.Contains(a, ":") {
+			set[a+"/128"] = true
+		} else {
+			set[a+"/32"] = true
+		}
+	}
+}
+
 func blocks(addresses map[string]bool) []networkingv1.NetworkPolicyPeer {
 	var out []networkingv1.NetworkPolicyPeer
 	for _, a := range slices.Sorted(maps.Keys(addresses)) {
-		out = append(out, networkingv1.NetworkPolicyPeer{IPBlock: &networkingv1.IPBlock{CIDR: a + "/32"}})
+		out = append(out, networkingv1.NetworkPolicyPeer{IPBlock: &networkingv1.IPBlock{CIDR: a}})
 	}
 	return out
 }
@@ -101,7 +119,7 @@ func egress(s *store.Snapshot, namespace string, r networkingv1.NetworkPolicyEgr
 					if by[n] == nil {
 						by[n] = map[string]bool{}
 					}
-					by[n][pod.Status.PodIP] = true
+					addAddresses(by[n], rec)
 				}
 			}
 		}
@@ -165,7 +183,7 @@ func Concerns(s *store.Snapshot, p *networkingv1.NetworkPolicy, e store.Event) b
 	if e.Key().Resource == "namespaces" {
 		return e.Old == nil || e.New == nil || !maps.Equal(e.Old.Index.Labels, e.New.Index.Labels)
 	}
-	if e.Old != nil && e.New != nil && hasAddress(e.Old) == hasAddress(e.New) && e.Old.Index.Fields["status.podIP"] == e.New.Index.Fields["status.podIP"] &&
+	if e.Old != nil && e.New != nil && hasAddress(e.Old) == hasAddress(e.New) && podIPs(e.Old) == podIPs(e.New) &&
 		maps.Equal(e.Old.Index.Labels, e.New.Index.Labels) {
 		return false
 	}
