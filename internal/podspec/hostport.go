@@ -1,17 +1,26 @@
 package podspec
 
-import corev1 "k8s.io/api/core/v1"
+import (
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+)
 
 // HostPort is a port of the node that a pod uses.
 type HostPort struct {
-	IP       string // empty means all addresses
+	IP       netip.Addr // the zero value means all addresses; 0.0.0.0 and :: all of one family
 	Protocol corev1.Protocol
 	Port     int32
 }
 
 // Conflicts reports whether two pods on one node cannot both have their port.
 func (p HostPort) Conflicts(q HostPort) bool {
-	return p.Port == q.Port && p.Protocol == q.Protocol && (p.IP == q.IP || p.IP == "" || q.IP == "")
+	return p.Port == q.Port && p.Protocol == q.Protocol && (covers(p.IP, q.IP) || covers(q.IP, p.IP))
+}
+
+// covers reports whether a port at address a is also served at b.
+func covers(a, b netip.Addr) bool {
+	return a == b || !a.IsValid() || a.IsUnspecified() && a.Is4() == b.Is4()
 }
 
 // HostPorts returns the host ports of a pod's long-running containers.
@@ -22,11 +31,8 @@ func HostPorts(s *corev1.PodSpec) []HostPort {
 			if p.HostPort == 0 {
 				continue
 			}
-			ip := p.HostIP
-			if ip == "0.0.0.0" || ip == "::" {
-				ip = ""
-			}
-			out = append(out, HostPort{ip, p.Protocol, p.HostPort})
+			ip, _ := netip.ParseAddr(p.HostIP) // the zero value if it is empty
+			out = append(out, HostPort{ip.Unmap(), p.Protocol, p.HostPort})
 		}
 	}
 	for i := range s.Containers {
