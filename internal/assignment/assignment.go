@@ -69,7 +69,10 @@ var table = newIndex(
 	}},
 	Kind{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.labels", "addressType", "ports",
-		"endpoints.addresses", "endpoints.conditions", "endpoints.hostname",
+		"endpoints.addresses", "endpoints.conditions", "endpoints.hostname", "endpoints.nodeName", "endpoints.hints",
+	}},
+	Kind{Resource: "servicecidrs.networking.k8s.io", New: empty[networkingv1.ServiceCIDR], Since: level.Checked, Fields: []string{
+		"metadata.name", "spec", "status",
 	}},
 	Kind{Resource: "runtimeclasses.node.k8s.io", New: empty[nodev1.RuntimeClass], Since: level.Checked},
 	Kind{Resource: "csidrivers.storage.k8s.io", New: empty[storagev1.CSIDriver], Since: level.Checked},

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -86,11 +87,16 @@ func TestFieldsThatAreSent(t *testing.T) {
 		AddressType: slice.AddressType, Ports: slice.Ports}
 	for _, address := range []string{"10.244.1.2", "10.244.1.3"} {
 		e := discoveryv1.Endpoint{Addresses: []string{address}, Conditions: discoveryv1.EndpointConditions{Ready: &ready}, Hostname: &host}
+		e.NodeName, e.Hints = &host, &discoveryv1.EndpointHints{ForZones: []discoveryv1.ForZone{{Name: zone}}}
 		small.Endpoints = append(small.Endpoints, e)
 		e.Zone, e.TargetRef = &zone, &corev1.ObjectReference{Kind: "Pod", Name: "web"}
 		slice.Endpoints = append(slice.Endpoints, e)
 	}
 	same(t, received(t, slice), small)
+
+	cidr := &networkingv1.ServiceCIDR{}
+	cidr.Name, cidr.Spec.CIDRs = "more", []string{"10.97.0.0/16"}
+	same(t, received(t, cidr), cidr)
 }
 
 func TestChangesOfFieldsThatAreNotSent(t *testing.T) {
