@@ -30,7 +30,10 @@ func roles() map[string][]rbacv1.PolicyRule {
 			rule("", "persistentvolumeclaims", "create"), events,
 		},
 		Controller("service"): {
-			rule("", "services/status", "update"), events,
+			rule("", "services services/status", "update"), events,
+		},
+		Controller("service-cidrs"): {
+			rule("networking.k8s.io", "servicecidrs", "update"), rule("networking.k8s.io", "ipaddresses", "create", "delete"),
 		},
 		Controller("attachdetach-controller"): {
 			rule("storage.k8s.io", "volumeattachments", "create", "delete"), events,
