@@ -22,6 +22,9 @@ const (
 	// Counters allows store commands that add to counters (store.Add), and so the enforcement of
 	// ResourceQuotas.
 	Counters Level = 2
+	// Finalizers allows the finalizer on Services of type LoadBalancer, which older versions would
+	// never remove.
+	Finalizers Level = 2
 
 	// Newest is the newest level that this version understands. New clusters start with it.
 	Newest = Counters

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Addresses is a list of IPv4 addresses, as users write it: single ones, ranges such as
-// 192.168.1.240-192.168.1.250 and networks such as 192.168.1.64/28, separated by commas.
+// Addresses is a list of IP addresses, as users write it: single ones, ranges such as
+// 192.168.1.240-192.168.1.250 and networks such as fd00:1::100/120, separated by commas.
 type Addresses string
 
 // maxAddresses limits how many addresses a list has.
@@ -42,20 +42,20 @@ func parseRange(text string) (r addressRange, err error) {
 		err = errors.Join(err, err2)
 	} else if strings.Contains(text, "/") {
 		var p netip.Prefix
-		if p, err = netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
+		if p, err = netip.ParsePrefix(text); err == nil {
 			r.first = p.Masked().Addr()
-			b := r.first.As4()
-			for i := p.Bits(); i < 32; i++ {
+			b := r.first.AsSlice()
+			for i := p.Bits(); i < len(b)*8; i++ {
 				b[i/8] |= 0x80 >> (i % 8)
 			}
-			r.last = netip.AddrFrom4(b)
+			r.last, _ = netip.AddrFromSlice(b)
 		}
 	} else {
 		r.first, err = netip.ParseAddr(text)
 		r.last = r.first
 	}
-	if err == nil && (!r.first.Is4() || !r.last.Is4() || r.last.Less(r.first)) {
-		err = fmt.Errorf("%s is no range of IPv4 addresses", text)
+	if err == nil && (r.first.Is4() != r.last.Is4() || r.first.Is4In6() || strings.Contains(text, "%") || r.last.Less(r.first)) {
+		err = fmt.Errorf("%s is not a range of IP addresses", text)
 	}
 	return r, err
 }
@@ -74,18 +74,27 @@ func (l Addresses) ranges() iter.Seq[addressRange] {
 	}
 }
 
-// All returns the addresses in the order of the list, without those that end in 0 or 255, which some devices
-// take for the address of a network or of all machines.
+// All returns the addresses in the order of the list, without IPv4 addresses that end in 0 or 255 and the first
+// address of an IPv6 /64.
 func (l Addresses) All() iter.Seq[netip.Addr] {
 	return func(yield func(netip.Addr) bool) {
 		for r := range l.ranges() {
 			for a := r.first; a.IsValid() && a.Compare(r.last) <= 0; a = a.Next() {
-				if end := a.As4()[3]; end != 0 && end != 255 && !yield(a) {
+				if !special(a) && !yield(a) {
 					return
 				}
 			}
 		}
 	}
+}
+
+// special reports whether some devices take an address for that of a network, its routers or all its machines.
+func special(a netip.Addr) bool {
+	if a.Is6() {
+		return netip.PrefixFrom(a, 64).Masked().Addr() == a
+	}
+	end := a.As4()[3]
+	return end == 0 || end == 255
 }
 
 // Contains reports whether the list has an address.

@@ -52,8 +52,8 @@ var table = []setting{
 		value(integer, func(s *Settings) *int64 { return &s.DefaultNotReadyTolerationSeconds })},
 	{"load-balancer", "nodes", "nodes or " + LoadBalancerNone, "Where Services of type LoadBalancer are reached: at the nodes' own addresses, or wherever another load balancer such as MetalLB says.",
 		choice(func(s *Settings) *string { return &s.LoadBalancer })},
-	{"load-balancer-addresses", "", "IPv4 addresses such as 192.168.1.240-192.168.1.250 or 192.168.1.64/28, separated by commas",
-		"Free addresses of the nodes' local network. Each Service of type LoadBalancer gets one of them for itself, instead of those of the nodes.",
+	{"load-balancer-addresses", "", "up to 4096 addresses such as 192.168.1.240-192.168.1.250, 192.168.1.64/28 or fd00:1::100/120, separated by commas",
+		"Free addresses of the nodes' local network. Each Service of type LoadBalancer gets one per address family for itself, instead of those of the nodes.",
 		func(to *Settings, _ setting, text string) bool {
 			if text == "" {
 				return true

@@ -71,7 +71,7 @@ func TestRead(t *testing.T) {
 		"all": {map[string]string{"node-monitor-grace-period": "10s", "default-not-ready-toleration-seconds": "60",
 			"default-unreachable-toleration-seconds": "0", "load-balancer": "none", "load-balancer-addresses": "10.0.0.9"},
 			Settings{10 * time.Second, 60, 0, "none", "10.0.0.9"}},
-		"from another version": {map[string]string{"node-monitor-grace-period": "1ms", "new": "x", "load-balancer-addresses": "fd00::1",
+		"from another version": {map[string]string{"node-monitor-grace-period": "1ms", "new": "x", "load-balancer-addresses": "dhcp",
 			"default-not-ready-toleration-seconds": "60"}, Settings{50 * time.Second, 60, 300, "nodes", ""}},
 	} {
 		if got := Read(held{tt.data}); got != tt.want {
@@ -92,11 +92,12 @@ func TestCheck(t *testing.T) {
 			`must be 0 to 86400, such as "300"; remove it for the default, 300`},
 		"addresses":    {"load-balancer-addresses: '10.0.0.9, 10.0.1.1 - 10.0.1.9,10.1.0.0/24'", ""},
 		"no address":   {`load-balancer-addresses: ""`, ""},
-		"IPv6":         {"load-balancer-addresses: fd00::1", "must be IPv4 addresses such as 192.168.1.240-192.168.1.250 or"},
-		"wrong order":  {"load-balancer-addresses: 10.0.0.9-10.0.0.1", "must be IPv4 addresses"},
-		"too many":     {"load-balancer-addresses: 10.0.0.0/8", "must be IPv4 addresses"},
+		"IPv6":         {"load-balancer-addresses: fd00::100/120", ""},
+		"two families": {"load-balancer-addresses: 255.255.255.254-fd00::1", "must be up to 4096 addresses"},
+		"wrong order":  {"load-balancer-addresses: 10.0.0.9-10.0.0.1", "must be up to 4096 addresses"},
+		"too many":     {"load-balancer-addresses: 10.0.0.0/8", "must be up to 4096 addresses"},
 		"to the end":   {"load-balancer-addresses: 255.255.255.0/24", ""},
-		"half a range": {"load-balancer-addresses: 10.0.0.1-", "must be IPv4 addresses"},
+		"half a range": {"load-balancer-addresses: 10.0.0.1-", "must be up to 4096 addresses"},
 		"misspelt": {"node-monitor-grace: 10s",
 			"data[node-monitor-grace]: Invalid value: \"10s\": no such setting; correct or remove it. The settings are node-monitor-"},
 	} {
@@ -115,7 +116,7 @@ func TestCheck(t *testing.T) {
 }
 
 func TestAddresses(t *testing.T) {
-	list := Addresses("10.0.0.7, 10.0.1.254-10.0.2.2,10.1.0.16/30")
+	list := Addresses("10.0.0.7, 10.0.1.254-10.0.2.2,10.1.0.16/30,fd01::/127,fd01::ff-fd01::100")
 	var got []string
 	for a := range list.All() {
 		got = append(got, a.String())
@@ -123,7 +124,8 @@ func TestAddresses(t *testing.T) {
 			t.Errorf("does not contain %v", a)
 		}
 	}
-	if want := "10.0.0.7 10.0.1.254 10.0.2.1 10.0.2.2 10.1.0.16 10.1.0.17 10.1.0.18 10.1.0.19"; strings.Join(got, " ") != want {
+	want := "10.0.0.7 10.0.1.254 10.0.2.1 10.0.2.2 10.1.0.16 10.1.0.17 10.1.0.18 10.1.0.19 fd01::1 fd01::ff fd01::100"
+	if strings.Join(got, " ") != want {
 		t.Errorf("got %v, want %s", got, want)
 	}
 	for _, other := range []string{"10.0.0.6", "10.0.0.8", "10.0.2.3", "10.1.0.20", "fd00::1"} {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/level"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/store"
@@ -54,14 +55,15 @@ func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	}
 }
 
-// serviceChanged reports whether the service has ports on nodes, or had some.
+// serviceChanged reports whether the service has or had ports on nodes or the finalizer.
 func serviceChanged(e store.Event, s *store.Snapshot) bool {
 	return slices.ContainsFunc([]*api.Record{e.Old, e.New}, func(r *api.Record) bool {
 		if r == nil {
 			return false
 		}
 		svc, err := store.Decode[*corev1.Service](s, r)
-		return err == nil && (svc.Spec.Type == corev1.ServiceTypeLoadBalancer || svc.Spec.Type == corev1.ServiceTypeNodePort)
+		return err == nil && (svc.Spec.Type == corev1.ServiceTypeLoadBalancer || svc.Spec.Type == corev1.ServiceTypeNodePort ||
+			slices.Contains(svc.Finalizers, finalizer))
 	})
 }
 
@@ -99,7 +101,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 		return 0, err
 	}
 	var results map[api.Key]result
-	switch set := settings.Read(s); {
+	set := settings.Read(s)
+	switch {
 	case set.LoadBalancer == settings.LoadBalancerNone:
 		results = planNone(services, nodes)
 	case set.LoadBalancerAddresses != "":
@@ -110,6 +113,10 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	maps.DeleteFunc(c.reported, func(key api.Key, _ string) bool { _, ok := results[key]; return !ok })
 	var failed error
 	for _, svc := range services {
+		if s.Allows(level.Finalizers) {
+			svc, err = c.finalize(ctx, svc, set.LoadBalancer != settings.LoadBalancerNone)
+			failed = errors.Join(failed, apierr.IgnoreNotFound(err))
+		}
 		if r, ok := results[keyOf(svc)]; ok {
 			failed = errors.Join(failed, apierr.IgnoreNotFound(c.update(ctx, svc, r)))
 		}
@@ -141,7 +148,7 @@ func (c *controller) update(ctx context.Context, svc *corev1.Service, r result) 
 	problems := strings.Join(r.problems, "; ")
 	if problems != "" && problems != c.reported[keyOf(svc)] {
 		reason := "SyncLoadBalancerFailed"
-		if len(r.addresses) > 0 {
+		if !slices.ContainsFunc(svc.Spec.IPFamilies, func(f corev1.IPFamily) bool { return !hasFamily(r.addresses, f) }) {
 			reason = "NodesLeftOut"
 		}
 		c.events.Event(svc, corev1.EventTypeWarning, reason, problems)

@@ -1,9 +1,7 @@
 package loadbalancer
 
 import (
-	"cmp"
 	"fmt"
-	"iter"
 	"net/netip"
 	"slices"
 
@@ -40,56 +38,88 @@ func planNone(services []*corev1.Service, nodes []*corev1.Node) map[api.Key]resu
 	return results
 }
 
-// planOwn gives each service of type LoadBalancer an address for itself. A service keeps the one that it has. The nodes
-// decide which of them holds an address.
-func planOwn(services []*corev1.Service, nodes []*corev1.Node, pool settings.Addresses) map[api.Key]result {
+// planOwn gives each service of type LoadBalancer an address of each of its families for itself. A service keeps those
+// that it has, and requested addresses come before those that any service can get. The nodes decide which of them holds
+// an address.
+func planOwn(services []*corev1.Service, nodes []*corev1.Node, addresses settings.Addresses) map[api.Key]result {
 	services = slices.SortedFunc(slices.Values(services), older)
 	services = slices.DeleteFunc(services, func(s *corev1.Service) bool { return !managed(s) })
-	owners := ownersOf(nodes)
+	p := &pool{addresses: addresses, owners: ownersOf(nodes), rest: map[corev1.IPFamily][]netip.Addr{}}
+	for ip := range addresses.All() {
+		p.rest[api.FamilyOf(ip)] = append(p.rest[api.FamilyOf(ip)], ip)
+	}
 	results := map[api.Key]result{}
-	give := func(s *corev1.Service, ip netip.Addr) {
-		owners[ip] = fmt.Sprintf("service %s/%s", s.Namespace, s.Name)
-		results[keyOf(s)] = result{addresses: []string{ip.String()}}
-	}
-	for _, s := range services {
-		if now := s.Status.LoadBalancer.Ingress; len(now) == 1 {
-			ip, err := netip.ParseAddr(now[0].IP)
-			if err == nil && owners[ip] == "" && pool.Contains(ip) && (s.Spec.LoadBalancerIP == "" || s.Spec.LoadBalancerIP == now[0].IP) {
-				give(s, ip)
-			}
-		}
-	}
-	// Requested addresses come before those that any service can get.
-	slices.SortStableFunc(services, func(a, b *corev1.Service) int {
-		return cmp.Compare(min(len(b.Spec.LoadBalancerIP), 1), min(len(a.Spec.LoadBalancerIP), 1))
-	})
-	next, stop := iter.Pull(pool.All())
-	defer stop()
-	for _, s := range services {
-		if _, has := results[keyOf(s)]; has {
-			continue
-		}
-		if s.Spec.LoadBalancerIP != "" {
-			ip, err := netip.ParseAddr(s.Spec.LoadBalancerIP)
-			switch {
-			case err != nil || !pool.Contains(ip):
-				results[keyOf(s)] = result{problems: []string{fmt.Sprintf("spec.loadBalancerIP %s is not in the cluster's setting load-balancer-addresses (%s)", s.Spec.LoadBalancerIP, pool)}}
-			case owners[ip] != "":
-				results[keyOf(s)] = result{problems: []string{fmt.Sprintf("spec.loadBalancerIP %s belongs to %s: use another address", ip, owners[ip])}}
-			default:
-				give(s, ip)
-			}
-			continue
-		}
-		ip, ok := next()
-		for ok && owners[ip] != "" {
-			ip, ok = next()
-		}
-		if ok {
-			give(s, ip)
-		} else {
-			results[keyOf(s)] = result{problems: []string{fmt.Sprintf("all addresses in the cluster's setting load-balancer-addresses (%s) are in use: add more", pool)}}
+	for _, step := range []func(*corev1.Service, *result){p.keep, p.request, p.fill} {
+		for _, s := range services {
+			r := results[keyOf(s)]
+			step(s, &r)
+			results[keyOf(s)] = r
 		}
 	}
 	return results
+}
+
+// pool tracks the addresses of the cluster's settings during one plan.
+type pool struct {
+	addresses settings.Addresses
+	owners    map[netip.Addr]string
+	rest      map[corev1.IPFamily][]netip.Addr // the addresses that fill has not tried yet
+}
+
+func (p *pool) give(s *corev1.Service, r *result, ip netip.Addr) {
+	p.owners[ip] = fmt.Sprintf("service %s/%s", s.Namespace, s.Name)
+	r.addresses = ordered(s, append(r.addresses, ip.String()))
+}
+
+// needs reports whether a service still needs an address of a family.
+func needs(s *corev1.Service, r *result, f corev1.IPFamily) bool {
+	return slices.Contains(s.Spec.IPFamilies, f) && !hasFamily(r.addresses, f)
+}
+
+// acceptsAny reports whether a service accepts any address of a family.
+func acceptsAny(s *corev1.Service, f corev1.IPFamily) bool {
+	return s.Spec.LoadBalancerIP == "" || len(s.Spec.IPFamilies) > 1 && api.FamilyOf(requested(s)) != f
+}
+
+// keep gives a service the addresses in its status.
+func (p *pool) keep(s *corev1.Service, r *result) {
+	for _, in := range s.Status.LoadBalancer.Ingress {
+		ip, err := netip.ParseAddr(in.IP)
+		f := api.FamilyOf(ip)
+		if err == nil && p.owners[ip] == "" && p.addresses.Contains(ip) && needs(s, r, f) && (acceptsAny(s, f) || ip == requested(s)) {
+			p.give(s, r, ip)
+		}
+	}
+}
+
+// request gives a service its spec.loadBalancerIP.
+func (p *pool) request(s *corev1.Service, r *result) {
+	switch ip := requested(s); {
+	case s.Spec.LoadBalancerIP == "", slices.Contains(r.addresses, ip.String()):
+	case !p.addresses.Contains(ip):
+		r.problems = []string{fmt.Sprintf("spec.loadBalancerIP %s is not in the cluster's setting load-balancer-addresses (%s)", s.Spec.LoadBalancerIP, p.addresses)}
+	case !needs(s, r, api.FamilyOf(ip)):
+		r.problems = []string{fmt.Sprintf("spec.loadBalancerIP %s does not match spec.ipFamilies", ip)}
+	case p.owners[ip] != "":
+		r.problems = []string{fmt.Sprintf("spec.loadBalancerIP %s belongs to %s: use another address", ip, p.owners[ip])}
+	default:
+		p.give(s, r, ip)
+	}
+}
+
+// fill gives a service the first free address of each remaining family.
+func (p *pool) fill(s *corev1.Service, r *result) {
+	for _, f := range s.Spec.IPFamilies {
+		if !needs(s, r, f) || !acceptsAny(s, f) {
+			continue
+		}
+		i := slices.IndexFunc(p.rest[f], func(ip netip.Addr) bool { return p.owners[ip] == "" })
+		if i < 0 {
+			p.rest[f] = nil
+			r.problems = append(r.problems, fmt.Sprintf("the cluster's setting load-balancer-addresses (%s) has no free %s address: add more", p.addresses, f))
+			continue
+		}
+		p.give(s, r, p.rest[f][i])
+		p.rest[f] = p.rest[f][i+1:]
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -16,24 +17,31 @@ import (
 
 // node is a node that can receive traffic from outside.
 type node struct {
-	name, address string
-	// used contains the ports of the address that do not lead to services, such as 80/TCP.
+	name      string
+	addresses []string
+	// used contains the ports of the addresses that do not lead to services, such as 80/TCP.
 	used []string
 }
 
 // result is what a service gets.
 type result struct {
-	// addresses are those at which the service can be reached, sorted.
+	// addresses are those at which the service can be reached, sorted, those of its primary family first.
 	addresses []string
 	// problems says why it gets no address, or not those of all nodes.
 	problems []string
+}
+
+// familyPort is a port, such as 80/TCP, on the nodes' addresses of one family.
+type familyPort struct {
+	family corev1.IPFamily
+	port   string
 }
 
 // plan returns what each service of type LoadBalancer gets. Of two services that request the same port, the older one
 // gets it. serves reports whether a node has ready endpoints of a service.
 func plan(services []*corev1.Service, nodes []node, serves func(s *corev1.Service, node string) bool) map[api.Key]result {
 	services = slices.SortedFunc(slices.Values(services), older)
-	owners := map[string]*corev1.Service{} // by port
+	owners := map[familyPort]*corev1.Service{}
 	results := map[api.Key]result{}
 	for _, s := range services {
 		var r result
@@ -43,8 +51,10 @@ func plan(services []*corev1.Service, nodes []node, serves func(s *corev1.Servic
 		}
 		for _, p := range s.Spec.Ports {
 			claim := func(port int32) {
-				if name := portName(p.Protocol, port); port != 0 && owners[name] == nil {
-					owners[name] = s
+				for _, f := range s.Spec.IPFamilies {
+					if key := (familyPort{f, portName(p.Protocol, port)}); port != 0 && owners[key] == nil {
+						owners[key] = s
+					}
 				}
 			}
 			claim(p.NodePort)
@@ -56,10 +66,12 @@ func plan(services []*corev1.Service, nodes []node, serves func(s *corev1.Servic
 	return results
 }
 
-func assign(s *corev1.Service, nodes []node, owners map[string]*corev1.Service, serves func(*corev1.Service, string) bool) result {
+func assign(s *corev1.Service, nodes []node, owners map[familyPort]*corev1.Service, serves func(*corev1.Service, string) bool) result {
 	for _, p := range s.Spec.Ports {
-		if owner := owners[portName(p.Protocol, p.Port)]; owner != nil {
-			return result{problems: []string{fmt.Sprintf("port %s belongs to service %s/%s, which is older: use another port", portName(p.Protocol, p.Port), owner.Namespace, owner.Name)}}
+		for _, f := range s.Spec.IPFamilies {
+			if owner := owners[familyPort{f, portName(p.Protocol, p.Port)}]; owner != nil {
+				return result{problems: []string{fmt.Sprintf("port %s belongs to service %s/%s, which is older: use another port", portName(p.Protocol, p.Port), owner.Namespace, owner.Name)}}
+			}
 		}
 	}
 	var r result
@@ -68,18 +80,17 @@ func assign(s *corev1.Service, nodes []node, owners map[string]*corev1.Service, 
 	for _, n := range nodes {
 		i := slices.IndexFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return slices.Contains(n.used, portName(p.Protocol, p.Port)) })
 		switch {
-		case s.Spec.LoadBalancerIP != "" && s.Spec.LoadBalancerIP != n.address, local && !serves(s, n.name):
+		case s.Spec.LoadBalancerIP != "" && !slices.Contains(n.addresses, requested(s).String()), local && !serves(s, n.name):
 		case i >= 0:
 			port := portName(s.Spec.Ports[i].Protocol, s.Spec.Ports[i].Port)
 			used[port] = append(used[port], n.name)
 		default:
-			r.addresses = append(r.addresses, n.address)
+			r.addresses = append(r.addresses, n.addresses...)
 		}
 	}
 	for _, port := range slices.Sorted(maps.Keys(used)) {
 		r.problems = append(r.problems, fmt.Sprintf("port %s is used by a program or a host port on %s", port, strings.Join(used[port], ", ")))
 	}
-	slices.Sort(r.addresses)
 	if len(r.addresses) == 0 && len(r.problems) == 0 {
 		switch {
 		case s.Spec.LoadBalancerIP != "":
@@ -90,7 +101,30 @@ func assign(s *corev1.Service, nodes []node, owners map[string]*corev1.Service, 
 			r.problems = []string{"There are no available nodes for LoadBalancer"}
 		}
 	}
+	for _, f := range s.Spec.IPFamilies {
+		if len(r.addresses) > 0 && !hasFamily(r.addresses, f) {
+			r.problems = append(r.problems, fmt.Sprintf("no available node has an %s address", f))
+		}
+	}
+	r.addresses = ordered(s, r.addresses)
 	return r
+}
+
+// requested returns spec.loadBalancerIP, or the zero Addr if it is empty or invalid.
+func requested(s *corev1.Service) netip.Addr {
+	ip, _ := netip.ParseAddr(s.Spec.LoadBalancerIP)
+	return ip
+}
+
+func hasFamily(addresses []string, f corev1.IPFamily) bool {
+	return slices.ContainsFunc(addresses, func(a string) bool { return api.FamilyOfText(a) == f })
+}
+
+// ordered sorts addresses by the service's families, and removes those of other families.
+func ordered(s *corev1.Service, addresses []string) []string {
+	rank := func(a string) int { return slices.Index(s.Spec.IPFamilies, api.FamilyOfText(a)) }
+	slices.SortFunc(addresses, func(a, b string) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a, b)) })
+	return slices.DeleteFunc(addresses, func(a string) bool { return rank(a) < 0 })
 }
 
 // older orders services by age.
@@ -119,9 +153,14 @@ func usable(all []*corev1.Node) []node {
 		if excluded || n.DeletionTimestamp != nil || !placement.NodeReady(n) {
 			continue
 		}
-		i := slices.IndexFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == corev1.NodeInternalIP })
-		if i >= 0 {
-			out = append(out, node{n.Name, n.Status.Addresses[i].Address, strings.Split(n.Annotations[assignment.PortsInUse], ",")})
+		var addresses []string
+		for _, a := range n.Status.Addresses {
+			if a.Type == corev1.NodeInternalIP && !hasFamily(addresses, api.FamilyOfText(a.Address)) {
+				addresses = append(addresses, a.Address)
+			}
+		}
+		if len(addresses) > 0 {
+			out = append(out, node{n.Name, addresses, strings.Split(n.Annotations[assignment.PortsInUse], ",")})
 		}
 	}
 	return out

@@ -15,7 +15,10 @@ import (
 
 // TestPlan checks the addresses and problems of services, which are created one second after the other.
 func TestPlan(t *testing.T) {
-	nodes := []node{{"a", "10.0.0.1", []string{"22/TCP", "53/UDP"}}, {"b", "10.0.0.2", []string{"22/TCP"}}}
+	nodes := []node{
+		{"a", []string{"10.0.0.1", "fd00::1"}, []string{"22/TCP", "53/UDP"}},
+		{"b", []string{"10.0.0.2"}, []string{"22/TCP"}},
+	}
 	serves := func(_ *corev1.Service, node string) bool { return node == "b" }
 	for name, tt := range map[string]struct {
 		nodes    []node
@@ -28,6 +31,9 @@ func TestPlan(t *testing.T) {
 			"0: 10.0.0.2 ! port 53/UDP is used by a program or a host port on a"},
 		"other protocol":    {nodes, `{ports: [{port: 53}]}`, "0: 10.0.0.1 10.0.0.2"},
 		"in use everywhere": {nodes, `{ports: [{port: 22}]}`, "0: ! port 22/TCP is used by a program or a host port on a, b"},
+		"two families":      {nodes, `{ipFamilies: [IPv6, IPv4], ports: [{port: 80}]}`, "0: fd00::1 10.0.0.1 10.0.0.2"},
+		"other family":      {nodes, `{ipFamilies: [IPv6], ports: [{port: 80}]}; {ports: [{port: 80}]}`, "0: fd00::1; 1: 10.0.0.1 10.0.0.2"},
+		"missing family":    {nodes[1:], `{ipFamilies: [IPv6], ports: [{port: 80}]}`, "0: ! no available node has an IPv6 address"},
 		"older service": {nodes, `{ports: [{port: 80}]}; {ports: [{port: 81}, {port: 80}]}; {ports: [{port: 81}]}`,
 			"0: 10.0.0.1 10.0.0.2; 1: ! port 80/TCP belongs to service default/0, which is older: use another port; 2: 10.0.0.1 10.0.0.2"},
 		"pending service": {nodes, `{ports: [{port: 22}]}; {ports: [{port: 22}], loadBalancerIP: 10.0.0.9}`,
@@ -57,7 +63,7 @@ func parse(t *testing.T, text string) (services []*corev1.Service) {
 		spec, address, _ := strings.Cut(text, " = ")
 		s := &corev1.Service{}
 		s.Namespace, s.Name, s.CreationTimestamp = "default", fmt.Sprint(i), metav1.Unix(int64(i), 0)
-		s.Spec.Type = corev1.ServiceTypeLoadBalancer
+		s.Spec.Type, s.Spec.IPFamilies = corev1.ServiceTypeLoadBalancer, []corev1.IPFamily{"IPv4"}
 		if address != "" {
 			s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: address}}
 		}
@@ -101,7 +107,7 @@ func TestPlanOwn(t *testing.T) {
 		"those of nodes before":   {"{} = 10.0.0.1", "0: 10.0.0.2"},
 		"outside the setting":     {"{} = 10.0.0.4", "0: 10.0.0.2"},
 		"used up": {"{}; {}; {}",
-			"0: 10.0.0.2; 1: 10.0.0.3; 2: ! all addresses in the cluster's setting load-balancer-addresses (10.0.0.1-10.0.0.3) are in use: add more"},
+			"0: 10.0.0.2; 1: 10.0.0.3; 2: ! the cluster's setting load-balancer-addresses (10.0.0.1-10.0.0.3) has no free IPv4 address: add more"},
 		"a requested one":            {"{}; {loadBalancerIP: 10.0.0.3} = 10.0.0.2", "0: 10.0.0.2; 1: 10.0.0.3"},
 		"requested by the newer one": {"{}; {loadBalancerIP: 10.0.0.2}", "0: 10.0.0.3; 1: 10.0.0.2"},
 		"requested twice": {"{loadBalancerIP: 10.0.0.3}; {loadBalancerIP: 10.0.0.3}",
@@ -121,6 +127,15 @@ func TestPlanOwn(t *testing.T) {
 	}
 }
 
+func TestPlanOwnPerFamily(t *testing.T) {
+	services := parse(t, "{ipFamilies: [IPv6, IPv4]} = 10.0.0.2; {ipFamilies: [IPv4, IPv6], loadBalancerIP: 'fd00::1'}; "+
+		"{} = fd00::3; {loadBalancerIP: 'fd00::3'}")
+	want := "0: fd00::2 10.0.0.2; 1: 10.0.0.1 fd00::1; 2: 10.0.0.3; 3: ! spec.loadBalancerIP fd00::3 does not match spec.ipFamilies"
+	if got := describe(services, planOwn(services, nil, "10.0.0.0/29,fd00::/126")); got != want {
+		t.Errorf("got %s\nwant %s", got, want)
+	}
+}
+
 // TestUsable checks which nodes receive traffic from outside.
 func TestUsable(t *testing.T) {
 	one := func(name string, ready corev1.ConditionStatus, change func(*corev1.Node)) *corev1.Node {
@@ -129,6 +144,7 @@ func TestUsable(t *testing.T) {
 		n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready}}
 		n.Status.Addresses = []corev1.NodeAddress{
 			{Type: corev1.NodeHostName, Address: name}, {Type: corev1.NodeInternalIP, Address: "10.0.0.1"},
+			{Type: corev1.NodeInternalIP, Address: "fd00::1"},
 		}
 		if change != nil {
 			change(n)
@@ -142,7 +158,7 @@ func TestUsable(t *testing.T) {
 		one("excluded", corev1.ConditionTrue, func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: ""} }),
 		one("new", corev1.ConditionTrue, func(n *corev1.Node) { n.Status.Addresses = nil }),
 	})
-	if text := fmt.Sprint(got); text != "[{good 10.0.0.1 [22/TCP 53/UDP]}]" {
+	if text := fmt.Sprint(got); text != "[{good [10.0.0.1 fd00::1] [22/TCP 53/UDP]}]" {
 		t.Errorf("usable nodes: %s", text)
 	}
 }
