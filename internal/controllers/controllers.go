@@ -37,6 +37,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/replicationcontroller"
 	"github.com/wherry-project/wherry/internal/controllers/rootca"
 	"github.com/wherry-project/wherry/internal/controllers/serviceaccount"
+	"github.com/wherry-project/wherry/internal/controllers/servicecidr"
 	"github.com/wherry-project/wherry/internal/controllers/statefulset"
 	"github.com/wherry-project/wherry/internal/controllers/token"
 	"github.com/wherry-project/wherry/internal/controllers/ttl"
@@ -115,6 +116,8 @@ func All(cfg Config) []daemon.Part {
 	l.add(endpoints.Objects(l.as(endpoints.ObjectsName)))
 	l.add(endpoints.Mirror(l.as(endpoints.MirrorName)))
 	l.add(loadbalancer.New(l.as(loadbalancer.Name), l.events("service-controller", authz.Controller(loadbalancer.Name))))
+	l.add(servicecidr.New(l.as(servicecidr.Name)))
+	l.add(servicecidr.Addresses(l.as(servicecidr.Name)))
 	l.add(namespace.New(l.as(namespace.Name)))
 	l.add(gc.New(l.as(gc.Name), l.events("garbage-collector-controller", authz.Controller(gc.Name))))
 	l.add(nodelife.New(l.as(nodelife.Name), l.events("node-controller", authz.Controller(nodelife.Name)), cfg.LastSeen))

@@ -21,6 +21,7 @@ var acting = map[string]string{
 	"ClusterRole": "authz", "ClusterRoleBinding": "authz", "Role": "authz", "RoleBinding": "authz", "PriorityClass": "admission",
 	"LimitRange": "admission", "PodDisruptionBudget": "controllers/disruption", "HorizontalPodAutoscaler": "controllers/hpa",
 	"APIService":               "aggregation",
+	"IPAddress":                "alloc",
 	"NetworkPolicy":            "netpolicy",
 	"CustomResourceDefinition": "controllers/crd", "PersistentVolume": "controllers/volume", "PersistentVolumeClaim": "controllers/volume",
 	"StorageClass": "controllers/volume", "ResourceQuota": "controllers/quota",

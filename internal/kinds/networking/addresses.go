@@ -7,6 +7,7 @@ import (
 	"time"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
@@ -17,15 +18,14 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 )
 
-// clusterRange is the name of the ServiceCIDR from the cluster's configuration.
-const clusterRange = "kubernetes"
+// ServiceCIDRFinalizer keeps a deleted ServiceCIDR while services have its addresses.
+const ServiceCIDRFinalizer = "networking.k8s.io/service-cidr-finalizer"
 
 // IPAddress returns the definition of the kind for allocated IP addresses. Each
 // object is named after its address.
 func IPAddress() *api.Kind {
 	return &api.Kind{
 		Group: networkingv1.GroupName, Version: "v1", Kind: "IPAddress",
-		Unused:   "IPAddress is kept, but not acted on yet: the addresses of services are allocated without it",
 		Resource: "ipaddresses", Singular: "ipaddress",
 		ShortNames: []string{"ip"},
 		Verbs:      api.AllVerbs(),
@@ -87,11 +87,9 @@ func validateParent(p *networkingv1.ParentReference) field.ErrorList {
 
 // ServiceCIDR returns the definition of the kind for ranges of service
 // addresses. The range from the cluster's configuration is named kubernetes.
-// Others are not used yet, which their status reports.
 func ServiceCIDR() *api.Kind {
 	k := api.WithStatus(&api.Kind{
 		Group: networkingv1.GroupName, Version: "v1", Kind: "ServiceCIDR",
-		Unused:   "ServiceCIDR is kept, but not acted on yet: services get their addresses from the cluster's first range",
 		Resource: "servicecidrs", Singular: "servicecidr",
 		StatusKeepsMeta: true,
 		Verbs:           api.AllVerbs(),
@@ -116,11 +114,16 @@ func ServiceCIDR() *api.Kind {
 			Type: networkingv1.ServiceCIDRConditionReady, Status: metav1.ConditionTrue, Reason: "Ready",
 			Message: "Kubernetes Service CIDR is ready", LastTransitionTime: c.CreationTimestamp,
 		}
-		if c.Name != clusterRange {
-			ready.Status, ready.Reason = metav1.ConditionFalse, "NotUsed"
-			ready.Message = "services get addresses only out of the range that the cluster was made with, which is the ServiceCIDR " + clusterRange
-		}
 		c.Status = networkingv1.ServiceCIDRStatus{Conditions: []metav1.Condition{ready}}
+	})
+	k.OnDelete = api.On(func(c *networkingv1.ServiceCIDR) {
+		if !slices.Contains(c.Finalizers, ServiceCIDRFinalizer) {
+			c.Finalizers = append(c.Finalizers, ServiceCIDRFinalizer)
+		}
+		meta.SetStatusCondition(&c.Status.Conditions, metav1.Condition{
+			Type: networkingv1.ServiceCIDRConditionReady, Status: metav1.ConditionFalse, Reason: networkingv1.ServiceCIDRReasonTerminating,
+			Message: "the ServiceCIDR is removed when no Service has one of its addresses", LastTransitionTime: *c.DeletionTimestamp,
+		})
 	})
 	return k
 }
