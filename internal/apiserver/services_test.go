@@ -22,7 +22,8 @@ func TestServiceFamilies(t *testing.T) {
 		prefer   = "ipFamilyPolicy: PreferDualStack"
 		headless = "clusterIP: None, selector: {a: b}"
 	)
-	c := local(t)
+	c, allocator := local(t), new(alloc.Allocator)
+	c.api = apiserver.New(apiserver.Config{Store: c.store, Codec: c.codec, Alloc: allocator})
 	for i, tt := range []struct{ ranges, steps, want string }{
 		{v4, "", `SingleStack IPv4 10\S+$`},
 		{v6, "", `SingleStack IPv6 fd00::\S+$`},
@@ -54,7 +55,7 @@ func TestServiceFamilies(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.api = apiserver.New(apiserver.Config{Store: c.store, Codec: c.codec, Alloc: alloc.New(alloc.Config{Services: ranges})})
+		*allocator = *alloc.New(alloc.Config{Services: ranges})
 		got := c.writeService(fmt.Sprint("s", i), strings.Split(tt.steps, "; "))
 		if !regexp.MustCompile(tt.want).MatchString(got) {
 			t.Errorf("%s in %s:\n got %s\nwant %s", tt.steps, tt.ranges, got, tt.want)
