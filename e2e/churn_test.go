@@ -114,8 +114,8 @@ func TestEndpointChurn(t *testing.T) {
 	apply(t, ns, `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {role: web}, ports: [
 		{name: tcp, port: 8080, nodePort: 30077}, {name: udp, port: 8080, nodePort: 30077, protocol: UDP}]}}`)
 	ways := map[string]string{
-		"n1":           wherry(t, "-n", ns, "get", "service", "web", "-o", "jsonpath={.spec.clusterIP}") + ":8080",
-		testbed.Client: wherry(t, "get", "node", "n2", "-o", "jsonpath={.status.addresses[0].address}") + ":30077",
+		"n1": wherry(t, "-n", ns, "get", "service", "web", "-o", "jsonpath={.spec.clusterIP}") + ":8080",
+		"c1": wherry(t, "get", "node", "n2", "-o", "jsonpath={.status.addresses[0].address}") + ":30077",
 	}
 	var s senders
 	defer s.group.Wait()
