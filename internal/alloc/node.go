@@ -40,11 +40,13 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 	}
 	for i, pods := range a.cfg.Pods {
 		bits := nodeBits(pods)
+		all := count(pods, bits)
+		start := firstRange(s, all)
 		for j := uint64(0); !own[i].IsValid(); j++ {
-			if j == count(pods, bits) {
+			if j == all {
 				return nil, field.ErrorList{field.InternalError(path, fmt.Errorf("no range of /%d is left in %s", bits, pods))}
 			}
-			if p := netip.PrefixFrom(nth(pods, bits, j), bits); r.acquire(rangeKey(p.String())) {
+			if p := netip.PrefixFrom(nth(pods, bits, (start+j)%all), bits); r.acquire(rangeKey(p.String())) {
 				own[i] = p
 			}
 		}
