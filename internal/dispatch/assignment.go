@@ -155,9 +155,7 @@ func (t *tracker) concerns(k *assignment.Kind, e store.Event) bool {
 	return e.Old == nil || e.New == nil || !t.encoder.Same(e.Old, e.New, t.node)
 }
 
-func (t *tracker) isAssigned(r *api.Record) bool {
-	return r != nil && r.Index.Fields["spec.nodeName"] == t.node
-}
+func (t *tracker) isAssigned(r *api.Record) bool { return hostOf(r) == t.node }
 
 // namesOf returns the objects that a record names. A record that cannot be decoded names none; the
 // node reports the error.

@@ -88,6 +88,7 @@ type Server struct {
 	wherryv1.UnimplementedNodesServer
 	cfg     Config
 	encoder assignment.Encoder // shared by the sessions
+	router  *router
 
 	mu       sync.Mutex
 	sessions map[string]*session
@@ -103,10 +104,12 @@ func New(cfg Config) *Server {
 	if cfg.Heartbeat == nil {
 		cfg.Heartbeat = func() time.Duration { return 4 * time.Second }
 	}
-	return &Server{
+	s := &Server{
 		cfg: cfg, sessions: map[string]*session{}, entered: make(chan struct{}), seen: map[string]time.Time{}, waiting: map[string]chan *tunnel{},
 		rules: map[string]*rules{},
 	}
+	s.router = &router{store: cfg.Store, encoder: &s.encoder}
+	return s
 }
 
 // Lead tells the server that this member leads from now on. The grace period starts again for nodes

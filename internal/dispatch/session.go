@@ -31,6 +31,9 @@ const (
 	// downQueue bounds the messages that wait for a slow node. If the queue stays full, the session
 	// ends and the node starts over with a full set.
 	downQueue = 256
+	// pausePerNode, times the number of nodes, is the pause after a delta about other nodes. Nodes that join
+	// meanwhile share the next delta, so all sessions together send at most 5,000 of these per second.
+	pausePerNode = 200 * time.Microsecond
 )
 
 // session is one node's stream to this controld.
@@ -243,32 +246,31 @@ func (se *session) send(ctx context.Context) error {
 // sendAssignment sends the node's assignment in full, then its changes. If the watch expires, it
 // starts over.
 func (se *session) sendAssignment(ctx context.Context) error {
-	t := newTracker(se.node, se.level, &se.s.encoder)
 	for {
-		snap, err := se.s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
-		if err != nil {
-			return err
-		}
-		all := t.full(snap)
-		if err := se.deltas(ctx, t.messages(snap.Revision(), true, all)); err != nil {
-			return err
-		}
-		se.rules.wasSent(snap.Revision(), all)
-		err = se.follow(ctx, t, snap.Revision())
-		if !errors.Is(err, apierr.ErrExpired) {
+		if err := se.follow(ctx); !errors.Is(err, apierr.ErrExpired) {
 			return err
 		}
 	}
 }
 
-func (se *session) follow(ctx context.Context, t *tracker, from uint64) error {
-	w, err := se.s.cfg.Store.Watch(ctx, store.Filter{}, from)
+func (se *session) follow(ctx context.Context) error {
+	in, err := se.s.router.subscribe(ctx, se.node)
 	if err != nil {
 		return err
 	}
-	defer w.Stop()
+	defer se.s.router.unsubscribe(in)
+	first, err := se.s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
+	if err != nil {
+		return err
+	}
+	t, from := newTracker(se.node, se.level, &se.s.encoder), first.Revision()
+	all := t.full(first)
+	if err := se.deltas(ctx, t.messages(from, true, all)); err != nil {
+		return err
+	}
+	se.rules.wasSent(from, all)
 	for {
-		events, upTo, err := w.Next(ctx)
+		events, upTo, err := in.next(ctx, from)
 		if err != nil {
 			return err
 		}
@@ -283,6 +285,12 @@ func (se *session) follow(ctx context.Context, t *tracker, from uint64) error {
 			}
 		}
 		se.rules.wasSent(upTo, d)
+		if slices.ContainsFunc(d.put, func(r *api.Record) bool { return r.Resource == "nodes" && r.Name != se.node }) {
+			select {
+			case <-time.After(time.Duration(snap.Count("nodes", "")) * pausePerNode):
+			case <-ctx.Done():
+			}
+		}
 	}
 }
 
