@@ -140,6 +140,7 @@ func (d *bed) simulate(ctx context.Context, n int) (stop func() error, err error
 	}
 	err = each(ctx, n, func(i int) error {
 		node := &simNode{name: fmt.Sprintf("sim-%d", i), address: netip.AddrFrom4([4]byte{10, 32, byte(i >> 8), byte(i)}), podIPs: podIPs}
+		var err error
 		if node.conn, err = d.joinNode(ctx, wherryv1.NewClusterClient(joining), token, node); err != nil {
 			return fmt.Errorf("%s joins: %w", node.name, err)
 		}
@@ -192,9 +193,10 @@ func (d *bed) joinNode(ctx context.Context, cluster wherryv1.ClusterClient, toke
 	return d.connect(config)
 }
 
-// connect returns a connection from c1 to its own gRPC port.
+// connect returns a connection from c1 to its own gRPC port. It has gRPC's default time limit: with a short
+// one, many nodes would abandon their handshakes and repeat them.
 func (d *bed) connect(config *tls.Config) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///c1:7443", grpc.WithTransportCredentials(credentials.NewTLS(config)), quickBackOff(),
+	return grpc.NewClient("passthrough:///c1:7443", grpc.WithTransportCredentials(credentials.NewTLS(config)),
 		grpc.WithContextDialer(from(d.Testbed, "c1")), grpc.WithReadBufferSize(4<<10), grpc.WithWriteBufferSize(4<<10))
 }
 
@@ -360,14 +362,15 @@ func probe(ctx context.Context, kube *kubernetes.Clientset, end <-chan struct{})
 	}
 }
 
-// until calls done repeatedly until it reports true.
+// until calls done repeatedly until it reports true. It pauses for longer after a slow call.
 func until(ctx context.Context, done func() (bool, error)) error {
 	for {
+		began := time.Now()
 		ok, err := done()
 		if ok || err != nil {
 			return err
 		}
-		if err := pause(ctx, 200*time.Millisecond); err != nil {
+		if err := pause(ctx, max(200*time.Millisecond, time.Since(began))); err != nil {
 			return err
 		}
 	}
