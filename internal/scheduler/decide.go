@@ -84,7 +84,8 @@ func decide(v *View, w *podInfo) Decision {
 		}
 	}
 	reasons := map[string]int{}
-	var fit, solvable []*nodeState
+	fit := make([]*nodeState, 0, enough)
+	var solvable []*nodeState
 	for n := range v.from(w.hash()) {
 		refused, may := a.refuse(n)
 		for _, r := range refused {
@@ -263,7 +264,7 @@ func best(v *View, w *podInfo, fit []*nodeState, near *neighbours) *nodeState {
 	}
 	scores := score(v, w, fit, near)
 	top := slices.Max(scores)
-	var equal []*nodeState
+	equal := make([]*nodeState, 0, enough)
 	for i, n := range fit {
 		if scores[i] >= top-1e-9 {
 			equal = append(equal, n)

@@ -216,10 +216,10 @@ func (n *neighbours) refuse(node *corev1.Node) string {
 			return reasonAffinity
 		}
 	}
-	if n.avoid.of(node) > 0 {
+	if len(n.avoid) > 0 && n.avoid.of(node) > 0 {
 		return reasonAntiAffinity
 	}
-	if n.bar.of(node) > 0 {
+	if len(n.bar) > 0 && n.bar.of(node) > 0 {
 		return reasonBarred
 	}
 	return ""

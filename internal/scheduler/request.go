@@ -1,11 +1,12 @@
 package scheduler
 
 import (
-	"fmt"
 	"hash/fnv"
 	"maps"
 	"math"
 	"slices"
+	"strconv"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -98,11 +99,15 @@ func groupOf(pod *corev1.Pod) *group {
 		namespace: pod.Namespace, labels: pod.Labels, deleting: pod.DeletionTimestamp != nil, terms: termsOf(pod),
 		on: map[*nodeState]int64{},
 	}
-	rules := ""
-	if len(g.terms) > 0 {
-		rules = pod.Spec.Affinity.String()
+	parts := append(make([]string, 0, 16), g.namespace, strconv.FormatBool(g.deleting))
+	for name, value := range g.labels {
+		parts = append(parts, name+"="+value)
 	}
-	g.key = fmt.Sprintf("%s %t %q %s", g.namespace, g.deleting, g.labels, rules)
+	slices.Sort(parts[2:])
+	if len(g.terms) > 0 {
+		parts = append(parts, pod.Spec.Affinity.String())
+	}
+	g.key = strings.Join(parts, " ") // labels contain no spaces
 	return g
 }
 

@@ -57,6 +57,8 @@ type tally struct {
 	self    int64
 	// on holds the pods by node instead, for a constraint with perNode.
 	on map[*nodeState]int64
+	// inZone holds them by zone, for the other constraint with byOwner.
+	inZone map[zone]int64
 	// weight makes many small domains matter as much as a few large ones.
 	weight float64
 }
@@ -68,14 +70,17 @@ func (v *View) tallies(w *podInfo, hard bool) []tally {
 		if c.hard != hard {
 			continue
 		}
-		t := tally{constraint: c, count: map[string]int64{}, domains: map[int64]int{}, least: math.MaxInt64}
+		t := tally{constraint: c}
 		switch {
 		case c.perNode():
 			t.on = v.owners[w.owner]
 			t.weight = math.Log(float64(len(v.order) + 2))
+		case c.byOwner && v.zones[zone{}] == len(v.order):
+			continue // no node has a zone
 		case c.byOwner:
+			t.inZone = map[zone]int64{}
 			for at, n := range v.owners[w.owner] {
-				t.count[at.zone] += n
+				t.inZone[at.zone] += n
 			}
 			t.weight = math.Log(float64(len(v.zones) + 2))
 		default:
@@ -89,6 +94,7 @@ func (v *View) tallies(w *podInfo, hard bool) []tally {
 
 // fill counts the pods that the selector of a constraint matches.
 func (t *tally) fill(v *View, w *podInfo) {
+	t.count, t.domains, t.least = map[string]int64{}, map[int64]int{}, math.MaxInt64
 	if t.pods.Matches(labels.Set(w.labels)) {
 		t.self = 1
 	}
@@ -186,10 +192,10 @@ func spreadScore(list []tally, n *nodeState) float64 {
 		switch {
 		case t.perNode():
 			count = t.on[n]
-		case t.byOwner && n.zone == "":
+		case t.byOwner && n.zone == zone{}:
 			continue
 		case t.byOwner:
-			count = t.count[n.zone]
+			count = t.inZone[n.zone]
 		default:
 			value, ok := n.node.Labels[t.key]
 			if !ok {

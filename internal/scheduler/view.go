@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unique"
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -30,8 +31,9 @@ type View struct {
 	// owners holds the number of pods by controller and node. Pods that are being deleted do not count.
 	owners map[string]map[*nodeState]int64
 	// zones and images hold the number of nodes in each zone and with each image.
-	zones, images map[string]int
-	namespaces    map[string]map[string]string
+	zones      map[zone]int
+	images     map[string]int
+	namespaces map[string]map[string]string
 	storage
 	// budgets holds the PodDisruptionBudgets.
 	budgets map[api.Key]disruptions
@@ -58,8 +60,18 @@ type nodeState struct {
 	images      map[string]int64
 	// zone is the node's zone, and open is set if the node is schedulable and has no taints. Reading them
 	// here is faster than in node: a decision compares many nodes.
-	zone string
+	zone zone
 	open bool
+}
+
+// zone identifies a zone, and is faster to look up than its name. The zero value means no zone.
+type zone = unique.Handle[string]
+
+func zoneOf(node *corev1.Node) zone {
+	if name := node.Labels[corev1.LabelTopologyZone]; name != "" {
+		return unique.Make(name)
+	}
+	return zone{}
 }
 
 // add adds a pod to what the filters check.
@@ -86,7 +98,7 @@ func (n *nodeState) clone() *nodeState {
 func NewView() *View {
 	return &View{
 		nodes: map[string]*nodeState{}, pods: map[string]*placed{}, groups: map[string]*group{}, ruled: map[string]*group{},
-		owners: map[string]map[*nodeState]int64{}, zones: map[string]int{}, images: map[string]int{},
+		owners: map[string]map[*nodeState]int64{}, zones: map[zone]int{}, images: map[string]int{},
 		namespaces: map[string]map[string]string{}, storage: newStorage(), budgets: map[api.Key]disruptions{},
 		nominated: map[string]*placed{},
 	}
@@ -188,7 +200,7 @@ func (v *View) putNode(node *corev1.Node) hint {
 	if was != nil {
 		count(v.zones, n.zone, -1)
 	}
-	n.zone, n.open = node.Labels[corev1.LabelTopologyZone], !node.Spec.Unschedulable && len(node.Spec.Taints) == 0
+	n.zone, n.open = zoneOf(node), !node.Spec.Unschedulable && len(node.Spec.Taints) == 0
 	count(v.zones, n.zone, 1)
 	if was == nil || !slices.EqualFunc(was.Status.Images, node.Status.Images, sameImage) {
 		v.setImages(n, imagesOf(node))
