@@ -121,6 +121,8 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 	if err := mountDevice(dev.Name(), dir, "ext4", v.Options); err != nil {
 		return err
 	}
+	// e2fsck creates lost+found again. Rmdir keeps it if it holds recovered files.
+	defer func() { _ = unix.Rmdir(filepath.Join(dir, "lost+found")) }()
 	err = d.resize(v, dev, dir, size)
 	if !errors.Is(err, unix.EPERM) || found {
 		return err

@@ -126,6 +126,9 @@ func TestVolume(t *testing.T) {
 	if fi, err := os.Stat(filepath.Join(b.target, "data")); err != nil || fi.Size() != 80*mib {
 		t.Errorf("the data are gone: %v", err)
 	}
+	if entries, err := os.ReadDir(b.target); err != nil || len(entries) != 1 {
+		t.Errorf("after growth the volume contains %v, %v", entries, err)
+	}
 	if err := os.WriteFile(filepath.Join(b.target, "new"), nil, 0o600); !errors.Is(err, unix.EROFS) {
 		t.Errorf("write to a read-only volume: %v", err)
 	}
