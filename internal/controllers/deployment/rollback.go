@@ -33,7 +33,8 @@ type rollback struct {
 
 func timedOut(what string) string { return what + " has timed out progressing." }
 
-// markComplete marks the ReplicaSet of the revision whose rollout the status shows as completed.
+// markComplete marks the ReplicaSet of the revision whose rollout the status shows as completed. If it
+// had no part in the last rollback, that one is forgotten.
 func (p *planner) markComplete() {
 	c := progressing(&p.deployment.Status)
 	if c == nil || c.Reason != reasonDone {
@@ -43,6 +44,10 @@ func (p *planner) markComplete() {
 		if n := revision(rs); n > 0 && n == revision(p.deployment) && rs.Status.AvailableReplicas > 0 {
 			rs.Annotations = maps.Clone(rs.Annotations)
 			rs.Annotations[completeKey] = "true"
+			if last := p.d.Annotations[rolledBackKey]; last != "" && !slices.Contains(strings.Fields(last), rs.Name) {
+				delete(p.d.Annotations, rolledBackKey)
+				p.do.annotations = maps.Clone(p.d.Annotations)
+			}
 		}
 	}
 }
