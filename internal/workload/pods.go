@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// burst bounds the pods that one call creates or deletes.
-	burst = 500
+	// Burst bounds the pods that one call creates or deletes.
+	Burst = 500
 	// atOnce bounds the pods that are created or deleted concurrently. Concurrent writes are batched
 	// into shared Raft log entries.
 	atOnce = 64
@@ -73,7 +73,7 @@ func (k Kind[T]) Pod(obj T, t *corev1.PodTemplateSpec) *corev1.Pod {
 // *Failure. One call creates at most 500 pods; the next reconciliation, which they trigger, creates
 // more. before is called for each pod before it is created; an error counts as the refusal of the pod.
 func (s *Sync[T]) Create(ctx context.Context, n int, pod func(i int) *corev1.Pod, before ...func(context.Context, *corev1.Pod) error) error {
-	n = min(n, burst)
+	n = min(n, Burst)
 	var mu sync.Mutex
 	var err error
 	var refused string
@@ -117,7 +117,7 @@ func TerminatingNamespace(err error) bool {
 // Delete deletes pods concurrently. The error is a *Failure. One call deletes at most 500 pods; the
 // next reconciliation, which they trigger, deletes more.
 func (s *Sync[T]) Delete(ctx context.Context, pods []*corev1.Pod) error {
-	pods = pods[:min(len(pods), burst)]
+	pods = pods[:min(len(pods), Burst)]
 	var mu sync.Mutex
 	var err error
 	deleted, gone := map[types.UID]bool{}, map[types.UID]bool{}
@@ -158,7 +158,7 @@ func (s *Sync[T]) Delete(ctx context.Context, pods []*corev1.Pod) error {
 // since it was read. One call changes at most 500 pods; the next reconciliation, which they trigger,
 // changes more.
 func (s *Sync[T]) Untrack(ctx context.Context, pods []*corev1.Pod) error {
-	pods = pods[:min(len(pods), burst)]
+	pods = pods[:min(len(pods), Burst)]
 	var mu sync.Mutex
 	var err error
 	after := map[types.UID]*corev1.Pod{}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/kinds/batch"
 	"github.com/wherry-project/wherry/internal/owner"
+	"github.com/wherry-project/wherry/internal/workload"
 )
 
 // margin is how long after a scheduled time the next plan is made, so that small
@@ -126,7 +127,7 @@ func (p *planner) start(schedule cron.Schedule) {
 	}
 	p.do.again = schedule.Next(from).Sub(p.now) + margin
 	if s := spec.StartingDeadlineSeconds; s != nil && missed > 0 {
-		window := time.Duration(*s) * time.Second
+		window := workload.Seconds(*s)
 		if at.Add(window).Before(p.now) {
 			p.event(corev1.EventTypeWarning, "MissSchedule", "Missed scheduled time to start a job: "+at.UTC().Format(time.RFC1123Z))
 			return

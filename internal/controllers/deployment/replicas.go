@@ -50,9 +50,9 @@ func limits(d *appsv1.Deployment) (surge, unavailable int32) {
 		if err != nil { // validation rejects such values
 			return 0
 		}
-		return int32(n)
+		return int32(min(n, math.MaxInt32))
 	}
-	surge = scaled(d.Spec.Strategy.RollingUpdate.MaxSurge, true)
+	surge = min(scaled(d.Spec.Strategy.RollingUpdate.MaxSurge, true), math.MaxInt32-number(d.Spec.Replicas)) // their sum must fit
 	unavailable = scaled(d.Spec.Strategy.RollingUpdate.MaxUnavailable, false)
 	if surge == 0 && unavailable == 0 {
 		unavailable = 1

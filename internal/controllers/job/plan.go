@@ -157,7 +157,7 @@ func (p *planner) scale() {
 	if p.indexed() {
 		p.createIndexes(missing, taken)
 	} else {
-		p.do.create = make([]newPod, missing)
+		p.do.create = make([]newPod, min(missing, workload.Burst))
 	}
 }
 

@@ -3,12 +3,12 @@ package job
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/podstate"
+	"github.com/wherry-project/wherry/internal/workload"
 )
 
 // result returns the condition that decides how the job ends, or nil if it
@@ -84,7 +84,7 @@ func (p *planner) expired() bool {
 	if p.spec.ActiveDeadlineSeconds == nil || p.suspended() {
 		return false
 	}
-	left := p.do.status.StartTime.Add(time.Duration(*p.spec.ActiveDeadlineSeconds) * time.Second).Sub(p.now)
+	left := p.do.status.StartTime.Add(workload.Seconds(*p.spec.ActiveDeadlineSeconds)).Sub(p.now)
 	p.look(left)
 	return left <= 0
 }

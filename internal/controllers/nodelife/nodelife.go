@@ -25,6 +25,7 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/workload"
 )
 
 // Name is the controller's name. authz.Controller derives its user name from it.
@@ -311,7 +312,7 @@ func until(pod *corev1.Pod, taints []corev1.Taint, set settings.Settings, now ti
 			if tol.TolerationSeconds == nil {
 				continue
 			}
-			end := added.Add(time.Duration(max(*tol.TolerationSeconds, 0)) * time.Second)
+			end := added.Add(workload.Seconds(max(*tol.TolerationSeconds, 0)))
 			if !limited || end.Before(at) {
 				at, limited = end, true
 			}

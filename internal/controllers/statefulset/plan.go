@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/podstate"
+	"github.com/wherry-project/wherry/internal/workload"
 )
 
 // state is the input of a plan. It is shared and must not be modified.
@@ -49,7 +50,8 @@ type planner struct {
 	// ordered is true with the policy OrderedReady: a pod is created or deleted only while all others
 	// are available.
 	ordered bool
-	// members are the desired pods by ordinal; nil means that the pod is missing.
+	// members are the desired pods by ordinal; nil means that the pod is missing. If more are missing
+	// than one step creates, the highest ordinals are left for later steps.
 	members []*corev1.Pod
 	// surplus are the pods outside the desired range, highest ordinal first.
 	surplus []*corev1.Pod
@@ -62,17 +64,17 @@ func plan(s state) actions {
 		return actions{} // the garbage collector deletes or orphans the pods
 	}
 	p := &planner{state: s, ordered: s.set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement}
-	p.members = make([]*corev1.Pod, *s.set.Spec.Replicas)
+	p.members = make([]*corev1.Pod, min(int(*s.set.Spec.Replicas), len(s.pods)+workload.Burst))
 	for _, pod := range s.pods {
 		n := ordinal(s.set, pod)
 		if n < 0 {
 			continue
 		}
 		p.conform(pod)
-		if wanted(s.set, n) {
-			p.members[n-start(s.set)] = pod
-		} else {
+		if !wanted(s.set, n) {
 			p.surplus = append(p.surplus, pod)
+		} else if i := n - start(s.set); i < len(p.members) {
+			p.members[i] = pod
 		}
 	}
 	slices.SortFunc(p.surplus, func(a, b *corev1.Pod) int { return ordinal(s.set, b) - ordinal(s.set, a) })
@@ -182,7 +184,7 @@ func (p *planner) roll() {
 	if p.set.Spec.UpdateStrategy.Type != appsv1.RollingUpdateStatefulSetStrategyType {
 		return
 	}
-	budget := p.maxUnavailable()
+	budget := p.maxUnavailable() - (int(*p.set.Spec.Replicas) - len(p.members))
 	for _, pod := range p.members {
 		if !p.available(pod) {
 			budget--
@@ -218,7 +220,7 @@ func (p *planner) maxUnavailable() int {
 	if r == nil || r.MaxUnavailable == nil {
 		return 1
 	}
-	n, err := intstr.GetScaledValueFromIntOrPercent(r.MaxUnavailable, len(p.members), false)
+	n, err := intstr.GetScaledValueFromIntOrPercent(r.MaxUnavailable, int(*p.set.Spec.Replicas), false)
 	if err != nil { // refused by validation
 		return 1
 	}
