@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -48,6 +49,8 @@ type cluster struct {
 	ca    *pki.Authority
 	// tokens has its signing keys from the start.
 	tokens *authn.Accounts
+	// resign stops the control loops. lead starts new ones, as a new leader does.
+	lead, resign func()
 
 	mu   sync.Mutex
 	seen map[string]time.Time
@@ -101,19 +104,35 @@ func newCluster(t testing.TB, more func(*controllers.Config)) *cluster {
 	if more != nil {
 		more(&cfg)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	parts := append(controllers.All(cfg), daemon.Ready("custom resources", func(ctx context.Context) error {
-		return definitions.Run(ctx, cfg.Log)
-	}))
-	go func() { done <- daemon.Run(ctx, cfg.Log, nil, parts...) }()
-	t.Cleanup(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
+	c.lead = func() {
+		ctx, cancel := context.WithCancel(context.Background())
+		done := make(chan error, 1)
+		parts := append(controllers.All(cfg), daemon.Ready("custom resources", func(ctx context.Context) error {
+			return definitions.Run(ctx, cfg.Log)
+		}))
+		go func() { done <- daemon.Run(ctx, cfg.Log, nil, parts...) }()
+		c.resign = func() {
+			cancel()
+			if err := <-done; err != nil {
+				t.Error(err)
+			}
 		}
-	})
+	}
+	c.lead()
+	t.Cleanup(func() { c.resign() })
 	return c
+}
+
+// inFakeTime runs a test on a cluster whose clock advances only while everything waits.
+func inFakeTime(t *testing.T, test func(*testing.T, *cluster)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { test(t, newCluster(t, nil)) })
+}
+
+// pass lets fake time pass, and waits until the control loops have done what is due.
+func pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
 }
 
 func (c *cluster) lastSeen(node string) time.Time {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -248,5 +249,44 @@ spec: {accessModes: [ReadWriteMany], resources: {requests: {storage: 1Gi}}}}`)
 			return fmt.Errorf("the claim has no class yet")
 		}
 		return nil
+	})
+}
+
+// TestStaticVolumes checks which of the existing volumes a claim gets, and the phases when either is deleted.
+func TestStaticVolumes(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		for name, spec := range map[string]string{
+			"small":  "capacity: {storage: 500Mi}, accessModes: [ReadWriteOnce]",
+			"reader": "capacity: {storage: 1Gi}, accessModes: [ReadOnlyMany]",
+			"block":  "capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], volumeMode: Block",
+			"class":  "capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], storageClassName: other",
+			"shared": "capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce, ReadWriteMany]",
+			"two":    "capacity: {storage: 2Gi}, accessModes: [ReadWriteOnce]",
+			"three":  "capacity: {storage: 3Gi}, accessModes: [ReadWriteOnce]",
+			"four":   "capacity: {storage: 4Gi}, accessModes: [ReadWriteOnce]",
+		} {
+			c.make(&corev1.PersistentVolume{}, fmt.Sprintf(`{metadata: {name: %s, labels: {is: %[1]s}}, spec: {hostPath: {path: /data}, %s}}`, name, spec))
+			c.phase(pvs, name, "Available")
+		}
+		for _, step := range []struct{ claim, more, want string }{
+			{"a", "selector: {matchLabels: {is: four}}", "four"}, {"b", "", "two"}, {"c", "", "three"}, {"d", "", "shared"}, {"e", "", ""},
+		} {
+			c.claim(step.claim, `storageClassName: "", `+step.more)
+			pass(time.Second)
+			if got := must(get[*corev1.PersistentVolumeClaim](c, pvcs, "default", step.claim)).Spec.VolumeName; got != step.want {
+				t.Errorf("claim %s has the volume %q, want %q", step.claim, got, step.want)
+			}
+		}
+		for _, key := range []api.Key{{Resource: pvcs, Namespace: "default", Name: "a"}, {Resource: pvs, Name: "two"}} {
+			if err := c.admin.Delete(t.Context(), key, metav1.DeleteOptions{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		pass(time.Second)
+		c.phase(pvs, "four", "Released")
+		c.phase(pvcs, "e", "Pending") // it must not get the data of another claim
+		c.phase(pvs, "two", "Bound")
+		change(c, pvs, "", "two", func(v *corev1.PersistentVolume) { v.Finalizers = nil })
+		c.phase(pvcs, "b", "Lost")
 	})
 }

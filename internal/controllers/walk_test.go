@@ -1,0 +1,163 @@
+package controllers_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/admission"
+	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/apiserver"
+	"github.com/wherry-project/wherry/internal/controllers"
+	"github.com/wherry-project/wherry/internal/kinds/batch"
+	"github.com/wherry-project/wherry/internal/podstate"
+	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testcluster"
+)
+
+// faulty is the store of the control loops. Their writes fail at random, before or after they have taken
+// effect, and the leader may lose its office after any of them.
+type faulty struct {
+	*store.Local
+
+	mu      sync.Mutex
+	rand    *rand.Rand
+	percent int
+	deposed bool // all writes fail until the next leader starts
+	check   func(*store.Snapshot)
+}
+
+func (f *faulty) Commit(ctx context.Context, c store.Command) (uint64, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	fails := f.rand.IntN(100) < f.percent
+	if f.deposed || fails && f.rand.IntN(2) == 0 {
+		return 0, apierr.Unavailable("injected")
+	}
+	revision, err := f.Local.Commit(ctx, c)
+	if f.check != nil {
+		f.check(f.Mem().Snapshot())
+	}
+	f.deposed = f.rand.IntN(500) < f.percent
+	if fails {
+		return 0, apierr.Unavailable("injected")
+	}
+	return revision, err
+}
+
+func (f *faulty) locked(do func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	do()
+}
+
+// elect starts a new leader if the last one was deposed.
+func (f *faulty) elect(c *cluster) {
+	var deposed bool
+	if f.locked(func() { deposed = f.deposed }); deposed {
+		c.resign()
+		f.locked(func() { f.deposed = false })
+		c.lead()
+	}
+}
+
+// walkQuota leaves room for one pod more than the Deployment and the StatefulSet have. The surge and the
+// CronJob compete for it.
+const walkQuota = 8
+
+// violation returns the first invariant of TestWalk that does not hold.
+func violation(s *store.Snapshot) error {
+	active, available, counted, runs := map[string]int{}, map[string]int{}, int64(0), 0
+	for _, p := range must(store.List[*corev1.Pod](s, "pods", "default")) {
+		app := p.Labels["app"]
+		if !podstate.Done(p) {
+			counted++
+		}
+		if podstate.Active(p) {
+			active[app]++
+			if left, ready := podstate.AvailableIn(p, 2, time.Now()); ready && left == 0 {
+				available[app]++
+			}
+		}
+		if app == "db" && p.Name != "db-"+p.Labels[appsv1.PodIndexLabel] {
+			return fmt.Errorf("pod %s has the ordinal of another", p.Name)
+		}
+	}
+	for _, j := range must(store.List[*batchv1.Job](s, "jobs.batch", "default")) {
+		if batch.Finished(j) == nil {
+			runs++
+		}
+	}
+	used, _ := admission.Used(s, must(store.List[*corev1.ResourceQuota](s, "resourcequotas", "default"))[0])
+	switch {
+	case active["web"] > 5 || available["web"] < 3:
+		return fmt.Errorf("the Deployment has %d pods, %d available", active["web"], available["web"])
+	case active["db"] > 3 || available["db"] < 2:
+		return fmt.Errorf("the StatefulSet has %d pods, %d available", active["db"], available["db"])
+	case runs > 1 || active["tick"] > 1:
+		return fmt.Errorf("the CronJob has %d runs with %d pods", runs, active["tick"])
+	case counted > walkQuota || used.Pods().Value() != counted:
+		return fmt.Errorf("%d pods exist, and the quota has counted %s", counted, used.Pods())
+	}
+	return nil
+}
+
+// TestWalk rolls a Deployment and a StatefulSet beside a Forbid CronJob under one quota, with all control
+// loops. The invariants must hold after each of their writes, and all work must end once the faults do.
+func TestWalk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &faulty{rand: rand.New(rand.NewPCG(1, 1))}
+		c := newCluster(t, func(cfg *controllers.Config) {
+			f.Local = cfg.Source.(*store.Local)
+			cfg.API = apiserver.New(apiserver.Config{Store: f, Codec: cfg.API.Codec(), Alloc: testcluster.Alloc()})
+		})
+		c.sick["web:0"] = true
+		c.node("n1")
+		c.quota(walkQuota)
+		c.make(&appsv1.Deployment{}, workloadOf("web", "replicas: 4, minReadySeconds: 2"))
+		c.make(&appsv1.StatefulSet{}, workloadOf("db", "replicas: 3, minReadySeconds: 2"))
+		c.make(&batchv1.CronJob{}, `{metadata: {name: tick, namespace: default}, spec: {schedule: "* * * * *", concurrencyPolicy: Forbid,
+			jobTemplate: {spec: {activeDeadlineSeconds: 70, template: {metadata: {labels: {app: tick}},
+			spec: {restartPolicy: Never, containers: [{name: c, image: tick}]}}}}}}`)
+		pass(30 * time.Second)
+		f.locked(func() {
+			f.percent, f.check = 10, func(s *store.Snapshot) {
+				if err := violation(s); err != nil && !t.Failed() {
+					t.Errorf("revision %d: %v", s.Revision(), err)
+				}
+			}
+		})
+		r := rand.New(rand.NewPCG(1, 2))
+		for range 150 {
+			switch r.IntN(20) {
+			case 0, 1, 2:
+				setImage(c, "web", fmt.Sprint("web:", r.IntN(4)))
+			case 3:
+				image := fmt.Sprint("db:", r.IntN(3))
+				change(c, "statefulsets.apps", "default", "db", func(s *appsv1.StatefulSet) { s.Spec.Template.Spec.Containers[0].Image = image })
+			}
+			pass(time.Duration(r.IntN(3)) * time.Second)
+			f.elect(c)
+		}
+		f.locked(func() { f.percent = 0 })
+		f.elect(c)
+		setImage(c, "web", "web:1")
+		change(c, "cronjobs.batch", "default", "tick", func(j *batchv1.CronJob) { j.Spec.Suspend = new(true) })
+		pass(10 * time.Minute)
+		web := must(get[*appsv1.Deployment](c, "deployments.apps", "default", "web")).Status
+		db := must(get[*appsv1.StatefulSet](c, "statefulsets.apps", "default", "db")).Status
+		tick := must(get[*batchv1.CronJob](c, "cronjobs.batch", "default", "tick")).Status
+		if web.Replicas != 4 || web.UpdatedReplicas != 4 || web.AvailableReplicas != 4 || db.UpdatedReplicas != 3 || db.AvailableReplicas != 3 ||
+			tick.LastScheduleTime == nil || len(tick.Active) > 0 {
+			t.Errorf("not settled:\n%+v\n%+v\n%+v", web, db, tick)
+		}
+	})
+}
