@@ -83,7 +83,7 @@ func violation(s *store.Snapshot) error {
 		}
 		if podstate.Active(p) {
 			active[app]++
-			if left, ready := podstate.AvailableIn(p, 2, time.Now()); ready && left == 0 {
+			if left, ready := podstate.AvailableIn(p, 1, time.Now()); ready && left == 0 {
 				available[app]++
 			}
 		}
@@ -122,8 +122,8 @@ func TestWalk(t *testing.T) {
 		c.sick["web:0"] = true
 		c.node("n1")
 		c.quota(walkQuota)
-		c.make(&appsv1.Deployment{}, workloadOf("web", "replicas: 4, minReadySeconds: 2"))
-		c.make(&appsv1.StatefulSet{}, workloadOf("db", "replicas: 3, minReadySeconds: 2"))
+		c.make(&appsv1.Deployment{}, workloadOf("web", "replicas: 4, minReadySeconds: 1"))
+		c.make(&appsv1.StatefulSet{}, workloadOf("db", "replicas: 3, minReadySeconds: 1"))
 		c.make(&batchv1.CronJob{}, `{metadata: {name: tick, namespace: default}, spec: {schedule: "* * * * *", concurrencyPolicy: Forbid,
 			jobTemplate: {spec: {activeDeadlineSeconds: 70, template: {metadata: {labels: {app: tick}},
 			spec: {restartPolicy: Never, containers: [{name: c, image: tick}]}}}}}}`)
