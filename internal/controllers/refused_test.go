@@ -38,7 +38,9 @@ func (c *cluster) quota(pods int) {
 // wantPods checks the number of pods whose names start with a prefix.
 func (c *cluster) wantPods(prefix string, want int) {
 	c.t.Helper()
-	pods := slices.DeleteFunc(list[*corev1.Pod](c, "pods", "default"), func(p *corev1.Pod) bool { return !strings.HasPrefix(p.Name, prefix) })
+	pods := slices.DeleteFunc(list[*corev1.Pod](c, "pods", "default"), func(p *corev1.Pod) bool {
+		return !strings.HasPrefix(p.Name, prefix)
+	})
 	if len(pods) != want {
 		c.t.Errorf("%d pods named %s*, want %d", len(pods), prefix, want)
 	}
@@ -58,10 +60,12 @@ func TestRefusedPods(t *testing.T) {
 		text          string
 		refuse, allow func(*cluster)
 	}{
-		{`is forbidden: violates PodSecurity "restricted:latest": allowPrivilegeEscalation != false`, enforce("restricted"), enforce("baseline")},
-		{"is forbidden: exceeded quota: q, requested: pods=1, used: pods=0, limited: pods=0", func(c *cluster) { c.quota(0) }, func(c *cluster) {
-			change(c, "resourcequotas", "default", "q", func(q *corev1.ResourceQuota) { q.Spec.Hard["pods"] = qty("4") })
-		}},
+		{`is forbidden: violates PodSecurity "restricted:latest": allowPrivilegeEscalation != false`,
+			enforce("restricted"), enforce("baseline")},
+		{"is forbidden: exceeded quota: q, requested: pods=1, used: pods=0, limited: pods=0",
+			func(c *cluster) { c.quota(0) }, func(c *cluster) {
+				change(c, "resourcequotas", "default", "q", func(q *corev1.ResourceQuota) { q.Spec.Hard["pods"] = qty("4") })
+			}},
 	} {
 		inFakeTime(t, func(t *testing.T, c *cluster) {
 			c.node("n1")
@@ -78,7 +82,8 @@ func TestRefusedPods(t *testing.T) {
 					t.Errorf("no Event of the %s says %s", kind, tt.text)
 				}
 			}
-			if got := c.condition("web", appsv1.DeploymentReplicaFailure); got.Reason != "FailedCreate" || !strings.Contains(got.Message, tt.text) {
+			if got := c.condition("web", appsv1.DeploymentReplicaFailure); got.Reason != "FailedCreate" ||
+				!strings.Contains(got.Message, tt.text) {
 				t.Errorf("condition %+v, want %s", got, tt.text)
 			}
 			tt.allow(c)
@@ -148,12 +153,14 @@ func TestQuotaScopes(t *testing.T) {
 			"affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: k, namespaces: [other]}]}}",
 		} {
 			for range i + 1 {
-				c.make(&corev1.Pod{}, `{metadata: {generateName: p-, namespace: default}, spec: {containers: [{name: c, image: i}], `+spec+`}}`)
+				c.make(&corev1.Pod{},
+					`{metadata: {generateName: p-, namespace: default}, spec: {containers: [{name: c, image: i}], `+spec+`}}`)
 			}
 		}
 		pass(time.Second)
 		for i, s := range scopes {
-			if got := must(get[*corev1.ResourceQuota](c, "resourcequotas", "default", fmt.Sprint("q", i))).Status.Used.Pods().Value(); got != s.want {
+			q := must(get[*corev1.ResourceQuota](c, "resourcequotas", "default", fmt.Sprint("q", i)))
+			if got := q.Status.Used.Pods().Value(); got != s.want {
 				t.Errorf("%s: %d pods, want %d", s.scope, got, s.want)
 			}
 		}

@@ -14,14 +14,17 @@ func TestHugeDeadlines(t *testing.T) {
 	inFakeTime(t, func(_ *testing.T, c *cluster) {
 		c.node("n1")
 		c.make(&batchv1.Job{}, batchOf("once", "activeDeadlineSeconds: 9999999999"))
-		c.make(&batchv1.CronJob{}, `{metadata: {name: tick, namespace: default}, spec: {schedule: "* * * * *", startingDeadlineSeconds: 9999999999,
+		c.make(&batchv1.CronJob{}, `{metadata: {name: tick, namespace: default}, spec: {schedule: "* * * * *",
+			startingDeadlineSeconds: 9999999999,
 			jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}}}`)
 		c.make(&corev1.Pod{}, `{metadata: {name: patient, namespace: default}, spec: {containers: [{name: c, image: i}],
 			tolerations: [{key: k, operator: Exists, effect: NoExecute, tolerationSeconds: 9999999999}]}}`)
 		pass(70 * time.Second)
 		c.wantPods("once", 1)
 		c.wantPods("tick", 1)
-		change(c, "nodes", "", "n1", func(n *corev1.Node) { n.Spec.Taints = []corev1.Taint{{Key: "k", Effect: corev1.TaintEffectNoExecute}} })
+		change(c, "nodes", "", "n1", func(n *corev1.Node) {
+			n.Spec.Taints = []corev1.Taint{{Key: "k", Effect: corev1.TaintEffectNoExecute}}
+		})
 		pass(time.Minute)
 		c.wantPods("patient", 1)
 	})

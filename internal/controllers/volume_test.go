@@ -265,7 +265,8 @@ func TestStaticVolumes(t *testing.T) {
 			"three":  "capacity: {storage: 3Gi}, accessModes: [ReadWriteOnce]",
 			"four":   "capacity: {storage: 4Gi}, accessModes: [ReadWriteOnce]",
 		} {
-			c.make(&corev1.PersistentVolume{}, fmt.Sprintf(`{metadata: {name: %s, labels: {is: %[1]s}}, spec: {hostPath: {path: /data}, %s}}`, name, spec))
+			c.make(&corev1.PersistentVolume{},
+				fmt.Sprintf(`{metadata: {name: %s, labels: {is: %[1]s}}, spec: {hostPath: {path: /data}, %s}}`, name, spec))
 			c.phase(pvs, name, "Available")
 		}
 		for _, step := range []struct{ claim, more, want string }{

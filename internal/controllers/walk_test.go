@@ -142,7 +142,9 @@ func TestWalk(t *testing.T) {
 				setImage(c, "web", fmt.Sprint("web:", r.IntN(4)))
 			case 3:
 				image := fmt.Sprint("db:", r.IntN(3))
-				change(c, "statefulsets.apps", "default", "db", func(s *appsv1.StatefulSet) { s.Spec.Template.Spec.Containers[0].Image = image })
+				change(c, "statefulsets.apps", "default", "db", func(s *appsv1.StatefulSet) {
+					s.Spec.Template.Spec.Containers[0].Image = image
+				})
 			}
 			pass(time.Duration(r.IntN(3)) * time.Second)
 			f.elect(c)
@@ -155,7 +157,8 @@ func TestWalk(t *testing.T) {
 		web := must(get[*appsv1.Deployment](c, "deployments.apps", "default", "web")).Status
 		db := must(get[*appsv1.StatefulSet](c, "statefulsets.apps", "default", "db")).Status
 		tick := must(get[*batchv1.CronJob](c, "cronjobs.batch", "default", "tick")).Status
-		if web.Replicas != 4 || web.UpdatedReplicas != 4 || web.AvailableReplicas != 4 || db.UpdatedReplicas != 3 || db.AvailableReplicas != 3 ||
+		if web.Replicas != 4 || web.UpdatedReplicas != 4 || web.AvailableReplicas != 4 ||
+			db.UpdatedReplicas != 3 || db.AvailableReplicas != 3 ||
 			tick.LastScheduleTime == nil || len(tick.Active) > 0 {
 			t.Errorf("not settled:\n%+v\n%+v\n%+v", web, db, tick)
 		}
