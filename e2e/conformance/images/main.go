@@ -26,7 +26,7 @@ const (
 )
 
 // packages are the Debian packages whose programs the tests call.
-const packages = "bash,ca-certificates,curl,dnsutils,iperf,iproute2,iputils-ping,netcat-openbsd,nginx-light,procps,util-linux"
+const packages = "bash,ca-certificates,curl,dnsutils,iperf,iproute2,iputils-ping,netcat-openbsd,nginx-light,procps,util-linux,wget"
 
 // nginxConfig serves the directory that replaces %s.
 const nginxConfig = `worker_processes 1; pid /tmp/nginx.pid; error_log /dev/stderr; events {}
@@ -105,8 +105,11 @@ func (b *builder) debian(ctx context.Context) error {
 	// A test looks up the groups of these users.
 	const users = `echo user-defined-in-image:x:1000:1000::/home/user-defined-in-image:/bin/sh >>"$1/etc/passwd"
 		printf 'user-defined-in-image:x:1000:\ngroup-defined-in-image:x:50000:user-defined-in-image\n' >>"$1/etc/group"`
+	// The original images have the wget of busybox, which tries once.
+	const wget = `echo 'tries = 1' >>"$1/etc/wgetrc"`
 	err := command(ctx, "mmdebstrap", "--quiet", "--variant=minbase", "--include="+packages, "--dpkgopt=path-exclude=/usr/share/doc/*",
-		"--dpkgopt=path-exclude=/usr/share/man/*", "--dpkgopt=path-exclude=/usr/share/locale/*", "--customize-hook="+users, "bookworm", file)
+		"--dpkgopt=path-exclude=/usr/share/man/*", "--dpkgopt=path-exclude=/usr/share/locale/*", "--customize-hook="+users,
+		"--customize-hook="+wget, "bookworm", file)
 	if err != nil {
 		return err
 	}
