@@ -6,8 +6,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/wherry-project/wherry/internal/store"
 )
 
 // TestNodesThatJoinTogether checks that nodes that see the same state of a larger cluster rarely select the
@@ -16,7 +14,9 @@ func TestNodesThatJoinTogether(t *testing.T) {
 	b, cfg := newBed(t), config()
 	cfg.Pods = Ranges{netip.MustParsePrefix("10.244.0.0/16")}
 	for i := range inOrder {
-		b.commit([]store.Change{take("nodes", fmt.Sprint("n", i), "a node")})
+		n := &corev1.Node{}
+		n.Name = fmt.Sprint("n", i)
+		b.put(n)
 	}
 	selected := map[string]bool{}
 	for range 100 {

@@ -289,6 +289,9 @@ func (w *Worker) Run(ctx context.Context) {
 	defer w.group.Wait()
 	defer cancel()
 	defer w.signalHalted()
+	if len(w.sizeLimits()) > 0 {
+		w.group.Go(func() { w.enforceSizeLimits(ctx) })
+	}
 	for ctx.Err() == nil {
 		w.drain()
 		for _, c := range w.state.containers {

@@ -1,0 +1,56 @@
+package podworker
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+)
+
+// TestSizeLimit evicts a pod when the files in its emptyDir take too much space. Links and holes take none.
+func TestSizeLimit(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p, limit := podOf(corev1.RestartPolicyAlways, con("a", "serve")), resource.MustParse("1Mi")
+		p.Spec.Volumes = []corev1.Volume{{Name: "tmp"}}
+		p.Spec.Volumes[0].EmptyDir = &corev1.EmptyDirVolumeSource{SizeLimit: &limit}
+		dir := filepath.Join(b.node.Volumes.(fakeVolumes).dir, "volumes", string(p.UID), "tmp", "sub")
+		data := make([]byte, 700<<10)
+		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(dir+"/a", data, 0o600), os.Truncate(dir+"/a", 1<<30),
+			os.Link(dir+"/a", dir+"/b"), os.Symlink("/usr", dir+"/c")); err != nil {
+			t.Error(err)
+		}
+		b.run(p)
+		time.Sleep(2*measureEvery + time.Second)
+		b.is(p, "Running Ready | a Running ready")
+		if err := os.WriteFile(dir+"/d", data, 0o600); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(measureEvery)
+		b.is(p, "Failed(Evicted) | a Completed/0")
+		if got := b.status(p).Message; got != `Usage of EmptyDir volume "tmp" exceeds the limit "1Mi". ` {
+			t.Errorf("message %q", got)
+		}
+		b.restart(b.stored(p))
+		b.is(p, "Failed(Evicted) | a Completed/0")
+	})
+}
+
+// TestEphemeralStorageLimit: a container's logs count against its limit.
+func TestEphemeralStorageLimit(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		c := con("a", "serve")
+		c.Resources.Limits = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("64Ki")}
+		p := podOf(corev1.RestartPolicyAlways, c)
+		b.run(p)
+		b.is(p, "Running Ready | a Running ready")
+		if err := os.WriteFile(LogPath(b.node.LogDir, p, "a", 0), make([]byte, 70<<10), 0o600); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(measureEvery + time.Second)
+		b.is(p, "Failed(Evicted) | a Completed/0")
+	})
+}
