@@ -11,6 +11,9 @@ import (
 // dnsVersion is the version of the DNS specification, served as the TXT record of dns-version.ZONE.
 const dnsVersion = "1.1.0"
 
+// The timers of the SOA record, in seconds.
+const soaRefresh, soaRetry, soaExpire = 7200, 1800, 86400
+
 // result is the records' answer to a question.
 type result struct {
 	rcode  int
@@ -147,12 +150,9 @@ func (z *zone) serviceAddresses(below string) []netip.Addr {
 	case s == nil:
 		return nil
 	case n == 3:
-		return s.ClusterIPs
+		return s.addresses.unpack()
 	}
-	if h := s.host(parts[0]); h != nil {
-		return h.addresses()
-	}
-	return nil
+	return s.host(parts[0]).unpack()
 }
 
 // podNames answers a-b-c-d.N.pod.
@@ -218,7 +218,7 @@ func (z *zone) header(name string, rrtype uint16) dns.RR_Header {
 func (z *zone) soa() *dns.SOA {
 	return &dns.SOA{
 		Hdr: z.header(z.domain, dns.TypeSOA), Ns: "ns.dns." + z.domain, Mbox: "hostmaster." + z.domain,
-		Serial: z.serial, Refresh: 7200, Retry: 1800, Expire: 86400, Minttl: z.ttl,
+		Serial: z.serial, Refresh: soaRefresh, Retry: soaRetry, Expire: soaExpire, Minttl: z.ttl,
 	}
 }
 

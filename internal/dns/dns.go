@@ -3,6 +3,48 @@
 // Kubernetes DNS specification 1.1.0. It forwards all other questions to upstream resolvers and
 // caches their answers for at most 30 s.
 //
+// # Names
+//
+// Case does not matter. ZONE is the cluster domain.
+//
+//	name     = service | host "." service | port "." service | pod | reverse | other
+//	service  = SERVICE "." NAMESPACE ".svc." ZONE
+//	host     = HOSTNAME | dashed       dashed only for an endpoint without a host name
+//	port     = "_" PORTNAME "._" ( "tcp" | "udp" | "sctp" )
+//	pod      = dashed "." NAMESPACE ".pod." ZONE
+//	dashed   = an address with "-" for each "." or ":", and "0" after a final "-"
+//	reverse  = 4 bytes ".in-addr.arpa" | 32 hex digits ".ip6.arpa", the last one first
+//	other    = ZONE | "ns.dns." ZONE | "dns-version." ZONE
+//
+// In these examples, web has two cluster IPs, db is headless, and out has an external name:
+//
+//	web.default.svc.cluster.local.             A      10.96.1.1
+//	web.default.svc.cluster.local.             AAAA   fd00::1:1
+//	10-244-1-5.web.default.svc.cluster.local.  A      10.244.1.5
+//	fd01--5.web.default.svc.cluster.local.     AAAA   fd01::5
+//	_http._tcp.web.default.svc.cluster.local.  SRV    0 100 80 web.default.svc.cluster.local.
+//	db.default.svc.cluster.local.              A      10.244.1.10
+//	db.default.svc.cluster.local.              A      10.244.1.11
+//	db-1.db.default.svc.cluster.local.         A      10.244.1.11
+//	_http._tcp.db.default.svc.cluster.local.   SRV    0 25 8080 db-1.db.default.svc.cluster.local.
+//	out.default.svc.cluster.local.             CNAME  www.example.org.
+//	10-244-1-5.default.pod.cluster.local.      A      10.244.1.5
+//	fd01--5.default.pod.cluster.local.         AAAA   fd01::5
+//	1.1.96.10.in-addr.arpa.                    PTR    web.default.svc.cluster.local.
+//	11.1.244.10.in-addr.arpa.                  PTR    db-1.db.default.svc.cluster.local.
+//	dns-version.cluster.local.                 TXT    "1.1.0"
+//
+// A name without records of the requested type gets an empty answer, and so does a name on the way
+// to others, such as default.svc.ZONE. All other names in the zone get NXDOMAIN, including a
+// headless service without ready endpoints. Unknown reverse names are forwarded.
+//
+// # Answers
+//
+// Most queries arrive over UDP and ask for the addresses of a service, of one of its hosts, or of a
+// name that a search list has produced and that does not exist. The fast path (fast.go) answers
+// these in the goroutine that reads the socket, by copying records that are stored in wire format.
+// All other queries take the slow path through miekg/dns, which can answer every query.
+//
 // Each answer comes from one immutable [Records], which is replaced as a whole. The cost of making
 // the next version depends on the size of the change, not of the cluster. The package also renders
 // the resolv.conf and hosts files of pods, as pure functions.

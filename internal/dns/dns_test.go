@@ -32,7 +32,7 @@ func cluster() *Records {
 	return NewRecords([]string{"default", "empty"}, []Service{
 		{Namespace: "default", Name: "web", ClusterIPs: addrs("10.96.1.1", "fd00::1:1"),
 			Ports:     []Port{{"http", "TCP", 80}, {"dns", "UDP", 53}, {"", "TCP", 99}},
-			Endpoints: []Endpoint{endpoint("10.244.1.5", "", true), endpoint("10.244.1.6", "", false)}},
+			Endpoints: []Endpoint{endpoint("10.244.1.5", "", true), endpoint("fd01::5", "", true), endpoint("10.244.1.6", "", false)}},
 		{Namespace: "default", Name: "v4", ClusterIPs: addrs("10.96.1.2")},
 		{Namespace: "default", Name: "db", Headless: true, Endpoints: []Endpoint{
 			endpoint("10.244.1.10", "db-0", true, http, metrics), endpoint("10.244.1.11", "db-1", true, http),
@@ -50,14 +50,16 @@ func cluster() *Records {
 		{Namespace: "default", Name: "round", ExternalName: "round.default.svc.cluster.local"},
 		{Namespace: "default", Name: "ip", ExternalName: "192.0.2.7"},
 		{Namespace: "kube-system", Name: "kube-dns", ClusterIPs: addrs("127.0.0.1"), Ports: []Port{{"dns", "UDP", 53}}},
-	}, []Pod{{Namespace: "default", Name: "p", Addresses: addrs("10.244.1.5")}})
+	}, []Pod{{Namespace: "default", Name: "p", Addresses: addrs("10.244.1.5", "fd01::5")}})
 }
 
 // serve runs a server on loopback with the given records.
 func serve(t testing.TB, cfg Config, r *Records) *Server {
 	t.Helper()
 	testkit.Leaks(t)
-	cfg.Listen = []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:0")}
+	if cfg.Listen == nil {
+		cfg.Listen = []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:0")}
+	}
 	s, err := Open(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -201,6 +203,7 @@ var table = []struct {
 	{"10-244-9-9.default.pod" + z, dns.TypeA, "NOERROR: 5 IN A 10.244.9.9"},
 	{"10-244-9-9.default.pod" + z, dns.TypeAAAA, "NOERROR SOA"},
 	{"fd01--11.default.pod" + z, dns.TypeAAAA, "NOERROR: 5 IN AAAA fd01::11"},
+	{"fd01--11%a.default.pod" + z, dns.TypeAAAA, "NXDOMAIN SOA"},
 	{"10-244-9-9.none.pod" + z, dns.TypeA, "NXDOMAIN SOA"},
 	{"10-244-9.default.pod" + z, dns.TypeA, "NXDOMAIN SOA"},
 	{"default.pod" + z, dns.TypeA, "NOERROR SOA"},
@@ -379,10 +382,12 @@ func TestEdits(t *testing.T) {
 	e.DeleteNamespace("empty")
 	e.DeletePod("default", "p")
 	b := e.Records()
-	if a.service("default", "web").ClusterIPs[0].String() != "10.96.1.1" || !a.hasNamespace("empty") || a.service("default", "db") == nil {
+	if a.service("default", "web").addresses.unpack()[0].String() != "10.96.1.1" ||
+		!a.hasNamespace("empty") || a.service("default", "db") == nil {
 		t.Error("the previous records were modified")
 	}
-	if b.service("default", "web").ClusterIPs[0].String() != "10.96.1.9" || b.hasNamespace("empty") || b.service("default", "db") != nil {
+	if b.service("default", "web").addresses.unpack()[0].String() != "10.96.1.9" ||
+		b.hasNamespace("empty") || b.service("default", "db") != nil {
 		t.Error("the new records did not change")
 	}
 	if n := b.names(netip.MustParseAddr("10.96.1.1")); len(n) != 0 {

@@ -1,11 +1,10 @@
 package dns
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
-
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
 
 // Records holds all names of the cluster at one moment. It is immutable; Edit makes another
@@ -13,32 +12,39 @@ import (
 //
 // Names are stored in lower case. The trees are persistent: versions share their unchanged parts.
 type Records struct {
-	namespaces *iradix.Tree[struct{}]
-	services   *iradix.Tree[*service] // "namespace/name"
-	pods       *iradix.Tree[Pod]      // "namespace/name"
-	reverse    *iradix.Tree[string]   // address, 0, "s" and service or "e", service and host; value: name below svc
-	podIPs     *iradix.Tree[struct{}] // "namespace/", address, 0, name
+	namespaces tree[struct{}]
+	services   tree[*service] // "namespace/name"
+	pods       tree[Pod]      // "namespace/name"
+	reverse    tree[struct{}] // address, "s" for a service or "e" for an endpoint, name below the domain
+	podIPs     tree[struct{}] // "namespace/", address, name
 }
 
 // service is a service prepared for answering.
 type service struct {
-	Service
-	key   string // namespace/name
-	below string // name.namespace.svc, without the domain
-	hosts []host // published endpoints, by name
+	key          string // namespace/name
+	externalName string
+	headless     bool
+	addresses    packed // the cluster IPs or, if it is headless, the endpoints
+	ports        []Port // nil if it is headless
+	hosts        []host // published endpoints, sorted by name
+	// unnamed has the endpoints without a host name, unless the service is headless. These are most
+	// endpoints of a cluster, and need only an address, so they are not in hosts.
+	unnamed packed
 }
 
-// host is a name below a service, with all endpoints that have that name.
+// host is a name below a service, with the addresses and ports of all endpoints that have that name.
 type host struct {
 	name      string
-	endpoints []Endpoint
+	addresses packed
+	ports     []Port // nil unless the service is headless
 }
 
 func emptyRecords() *Records {
-	return &Records{
-		namespaces: iradix.New[struct{}](), services: iradix.New[*service](), pods: iradix.New[Pod](),
-		reverse: iradix.New[string](), podIPs: iradix.New[struct{}](),
-	}
+	return &Records{newTree[struct{}](), newTree[*service](), newTree[Pod](), newTree[struct{}](), newTree[struct{}]()}
+}
+
+func (r *Records) clone() *Records {
+	return &Records{r.namespaces.clone(), r.services.clone(), r.pods.clone(), r.reverse.clone(), r.podIPs.clone()}
 }
 
 // NewRecords returns the records of a whole cluster.
@@ -56,47 +62,40 @@ func NewRecords(namespaces []string, services []Service, pods []Pod) *Records {
 	return e.Records()
 }
 
-// Edit starts a change of r. The result shares its unchanged parts with r.
+// Edit starts a change of r. The result shares its unchanged parts with r. Edit may run while a
+// server answers from r, but not concurrently with another call of Edit.
 func (r *Records) Edit() *Edit {
 	if r == nil {
 		r = emptyRecords()
 	}
-	return &Edit{
-		namespaces: r.namespaces.Txn(), services: r.services.Txn(), pods: r.pods.Txn(),
-		reverse: r.reverse.Txn(), podIPs: r.podIPs.Txn(),
-	}
+	return &Edit{r.clone()}
 }
 
 // Edit collects changes to Records. It is not safe for concurrent use.
-type Edit struct {
-	namespaces *iradix.Txn[struct{}]
-	services   *iradix.Txn[*service]
-	pods       *iradix.Txn[Pod]
-	reverse    *iradix.Txn[string]
-	podIPs     *iradix.Txn[struct{}]
-}
+type Edit struct{ r *Records }
 
 // PutNamespace adds a namespace.
-func (e *Edit) PutNamespace(name string) {
-	e.namespaces.Insert([]byte(strings.ToLower(name)), struct{}{})
-}
+func (e *Edit) PutNamespace(name string) { e.r.namespaces.put(strings.ToLower(name), struct{}{}) }
 
 // DeleteNamespace removes a namespace but not its services.
-func (e *Edit) DeleteNamespace(name string) { e.namespaces.Delete([]byte(strings.ToLower(name))) }
+func (e *Edit) DeleteNamespace(name string) { e.r.namespaces.delete(strings.ToLower(name)) }
 
 // PutService adds or replaces a service with its endpoints.
 func (e *Edit) PutService(s Service) {
 	e.DeleteService(s.Namespace, s.Name)
 	c := compile(s)
-	e.services.Insert([]byte(c.key), c)
-	c.eachReverse(func(key []byte, name string) { e.reverse.Insert(key, name) })
+	e.r.services.put(c.key, c)
+	for _, key := range c.reverseKeys() {
+		e.r.reverse.put(key, struct{}{})
+	}
 }
 
 // DeleteService removes a service.
 func (e *Edit) DeleteService(namespace, name string) {
-	old, ok := e.services.Delete(objectKey(namespace, name))
-	if ok {
-		old.eachReverse(func(key []byte, _ string) { e.reverse.Delete(key) })
+	if old, ok := e.r.services.delete(objectKey(namespace, name)); ok {
+		for _, key := range old.reverseKeys() {
+			e.r.reverse.delete(key)
+		}
 	}
 }
 
@@ -104,158 +103,129 @@ func (e *Edit) DeleteService(namespace, name string) {
 func (e *Edit) PutPod(p Pod) {
 	e.DeletePod(p.Namespace, p.Name)
 	p.Addresses = slices.Clone(p.Addresses)
-	e.pods.Insert(objectKey(p.Namespace, p.Name), p)
+	e.r.pods.put(objectKey(p.Namespace, p.Name), p)
 	for _, a := range p.Addresses {
-		e.podIPs.Insert(append(podKey(p.Namespace, a), strings.ToLower(p.Name)...), struct{}{})
+		e.r.podIPs.put(podKey(p.Namespace, a)+strings.ToLower(p.Name), struct{}{})
 	}
 }
 
 // DeletePod removes a pod's addresses.
 func (e *Edit) DeletePod(namespace, name string) {
-	p, ok := e.pods.Delete(objectKey(namespace, name))
-	if !ok {
-		return
-	}
+	p, _ := e.r.pods.delete(objectKey(namespace, name))
 	for _, a := range p.Addresses {
-		e.podIPs.Delete(append(podKey(namespace, a), strings.ToLower(name)...))
+		e.r.podIPs.delete(podKey(namespace, a) + strings.ToLower(name))
 	}
 }
 
 // Records returns the changed records. The Edit can still be used afterwards.
-func (e *Edit) Records() *Records {
-	return &Records{
-		namespaces: e.namespaces.CommitOnly(), services: e.services.CommitOnly(), pods: e.pods.CommitOnly(),
-		reverse: e.reverse.CommitOnly(), podIPs: e.podIPs.CommitOnly(),
-	}
-}
+func (e *Edit) Records() *Records { return e.r.clone() }
 
 // compile converts names to lower case, drops unpublished endpoints and groups the others by name.
 func compile(s Service) *service {
-	s.Namespace, s.Name = strings.ToLower(s.Namespace), strings.ToLower(s.Name)
-	s.ClusterIPs = slices.Clone(s.ClusterIPs)
-	s.Ports = lowerPorts(s.Ports)
-	c := &service{Service: s, key: string(objectKey(s.Namespace, s.Name)), below: s.Name + "." + s.Namespace + ".svc"}
-	c.Endpoints = nil
+	c := &service{key: objectKey(s.Namespace, s.Name), externalName: s.ExternalName}
 	if s.ExternalName != "" {
-		c.ClusterIPs, c.Headless = nil, false
 		return c
 	}
-	at := map[string]int{}
+	var all []netip.Addr
+	addresses, ports := map[string][]netip.Addr{}, map[string][]Port{}
 	for _, ep := range s.Endpoints {
 		if !ep.Ready && !s.PublishNotReady || !ep.Address.IsValid() {
 			continue
 		}
-		ep.Address = ep.Address.Unmap()
-		ep.Hostname = strings.ToLower(ep.Hostname)
-		ep.Ports = lowerPorts(ep.Ports)
-		name := ep.Hostname
-		if name == "" {
-			name = dashed(ep.Address)
+		name := strings.ToLower(ep.Hostname)
+		if s.Headless {
+			if name == "" {
+				name = dashed(ep.Address.Unmap())
+			}
+			all, ports[name] = append(all, ep.Address), append(ports[name], lowerPorts(ep.Ports)...)
 		}
-		i, ok := at[name]
-		if !ok {
-			i = len(c.hosts)
-			at[name] = i
-			c.hosts = append(c.hosts, host{name: name})
-		}
-		c.hosts[i].add(ep)
+		addresses[name] = append(addresses[name], ep.Address)
+	}
+	c.unnamed = pack(addresses[""])
+	delete(addresses, "")
+	c.hosts = make([]host, 0, len(addresses))
+	for _, name := range slices.Sorted(maps.Keys(addresses)) {
+		c.hosts = append(c.hosts, host{name, pack(addresses[name]), unique(ports[name])})
+	}
+	if s.Headless {
+		c.headless, c.addresses = true, pack(all)
+	} else {
+		c.addresses, c.ports = pack(s.ClusterIPs), lowerPorts(s.Ports)
 	}
 	return c
 }
 
-// add merges an endpoint: EndpointSlices may list one address twice, with different ports.
-func (h *host) add(ep Endpoint) {
-	for i, have := range h.endpoints {
-		if have.Address == ep.Address {
-			for _, p := range ep.Ports {
-				if !slices.Contains(have.Ports, p) {
-					h.endpoints[i].Ports = append(h.endpoints[i].Ports, p)
-				}
-			}
-			return
-		}
-	}
-	h.endpoints = append(h.endpoints, ep)
+// below returns the service's name below the domain.
+func (s *service) below() string {
+	namespace, name, _ := strings.Cut(s.key, "/")
+	return name + "." + namespace + ".svc"
 }
 
-// host returns the host with that name, or nil.
-func (s *service) host(name string) *host {
-	for i := range s.hosts {
-		if s.hosts[i].name == name {
-			return &s.hosts[i]
-		}
+// exists reports whether the service's own name exists. A headless service needs an endpoint.
+func (s *service) exists() bool { return !s.headless || len(s.hosts) > 0 }
+
+// host returns the records of the host with that name, if there is one.
+func (s *service) host(name string) packed {
+	if i, ok := slices.BinarySearchFunc(s.hosts, name, func(h host, name string) int { return strings.Compare(h.name, name) }); ok {
+		return s.hosts[i].addresses
 	}
-	return nil
+	if a, ok := undashed(name); ok && dashed(a) == name && slices.Contains(s.unnamed.unpack(), a) {
+		return pack([]netip.Addr{a})
+	}
+	return ""
 }
 
-// eachReverse calls f for every address that resolves to the service in reverse.
-func (s *service) eachReverse(f func(key []byte, name string)) {
-	for _, a := range s.ClusterIPs {
-		f(append(append(addressKey(a), 's'), s.key...), s.below)
+// reverseKeys returns the service's keys in Records.reverse.
+func (s *service) reverseKeys() []string {
+	var keys []string
+	add := func(addresses packed, prefix string) {
+		for _, a := range addresses.unpack() {
+			keys = append(keys, addressKey(a)+prefix+s.below())
+		}
 	}
-	if !s.Headless {
-		return
+	if !s.headless {
+		add(s.addresses, "s")
+		return keys
 	}
 	for _, h := range s.hosts {
-		for _, ep := range h.endpoints {
-			key := append(append(addressKey(ep.Address), 'e'), s.key...)
-			f(append(append(key, '/'), h.name...), h.name+"."+s.below)
-		}
+		add(h.addresses, "e"+h.name+".")
 	}
+	return keys
 }
 
 // hasNamespace reports whether a namespace exists, either as an object or because a service is in
 // it.
 func (r *Records) hasNamespace(name string) bool {
-	if _, ok := r.namespaces.Get([]byte(name)); ok {
-		return true
-	}
-	return hasPrefix(r.services, []byte(name+"/"))
+	_, ok := r.namespaces.get(name)
+	return ok || r.services.hasPrefix(name+"/")
 }
 
 func (r *Records) service(namespace, name string) *service {
-	s, _ := r.services.Get(objectKey(namespace, name))
+	s, _ := r.services.get(objectKey(namespace, name))
 	return s
 }
 
 // names returns the names of an address below the domain: those of the services with that address
 // or, if there are none, those of the endpoints.
 func (r *Records) names(a netip.Addr) []string {
-	for _, kind := range "se" {
-		var out []string
-		it := r.reverse.Root().Iterator()
-		it.SeekPrefix(append(addressKey(a), byte(kind)))
-		for _, name, ok := it.Next(); ok; _, name, ok = it.Next() {
-			out = append(out, name)
-		}
-		if len(out) > 0 {
-			return out
-		}
+	if services := slices.Collect(r.reverse.below(addressKey(a) + "s")); len(services) > 0 {
+		return services
 	}
-	return nil
+	return slices.Collect(r.reverse.below(addressKey(a) + "e"))
 }
 
 // hasPod reports whether a pod of the namespace has the address.
 func (r *Records) hasPod(namespace string, a netip.Addr) bool {
-	return hasPrefix(r.podIPs, podKey(namespace, a))
+	return r.podIPs.hasPrefix(podKey(namespace, a))
 }
 
-func hasPrefix[T any](t *iradix.Tree[T], prefix []byte) bool {
-	it := t.Root().Iterator()
-	it.SeekPrefix(prefix)
-	_, _, ok := it.Next()
-	return ok
-}
-
-func objectKey(namespace, name string) []byte {
-	return []byte(strings.ToLower(namespace) + "/" + strings.ToLower(name))
-}
+func objectKey(namespace, name string) string { return strings.ToLower(namespace + "/" + name) }
 
 // addressKey returns the same key for both forms of an IPv4 address. No key is a prefix of another.
-func addressKey(a netip.Addr) []byte { b := a.As16(); return b[:] }
+func addressKey(a netip.Addr) string { b := a.As16(); return string(b[:]) }
 
-func podKey(namespace string, a netip.Addr) []byte {
-	return append([]byte(strings.ToLower(namespace)+"/"), addressKey(a)...)
+func podKey(namespace string, a netip.Addr) string {
+	return strings.ToLower(namespace) + "/" + addressKey(a)
 }
 
 func lowerPorts(in []Port) []Port {
@@ -289,5 +259,5 @@ func undashed(s string) (netip.Addr, bool) {
 		}
 	}
 	a, err := netip.ParseAddr(strings.ReplaceAll(s, "-", ":"))
-	return a, err == nil && a.Is6()
+	return a, err == nil && a.Is6() && a.Zone() == ""
 }

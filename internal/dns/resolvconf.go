@@ -203,8 +203,8 @@ func ParseResolvConf(r io.Reader) (ResolvConf, error) {
 }
 
 // unique removes duplicates and keeps the order.
-func unique(in []string) []string {
-	var out []string
+func unique[T comparable](in []T) []T {
+	var out []T
 	for _, s := range in {
 		if !slices.Contains(out, s) {
 			out = append(out, s)

@@ -142,9 +142,12 @@ func (s *Server) zone(name, spelt string, qtype uint16) *zone {
 	}
 	return &zone{
 		r: c.records, cfg: &s.cfg, self: s.self, name: name, domain: spelt, qtype: qtype,
-		ttl: uint32(s.cfg.TTL.Seconds()), serial: c.serial, turn: int(s.turn.Add(1) & 0xffff),
+		ttl: uint32(s.cfg.TTL.Seconds()), serial: c.serial, turn: s.nextTurn(),
 	}
 }
+
+// nextTurn returns how far to rotate the records of the next answer.
+func (s *Server) nextTurn() int { return int(s.turn.Add(1) & 0xffff) }
 
 // cluster answers a name below the cluster domain.
 func (s *Server) cluster(ctx context.Context, m, req *dns.Msg, labels []string, spelt string, from netip.Addr) {

@@ -28,6 +28,7 @@ const (
 type Server struct {
 	cfg     Config
 	domain  string // with a dot at its end
+	suffix  string // the domain in the form of query.name
 	listens []listener
 	self    []netip.Addr
 	current atomic.Pointer[current]
@@ -44,7 +45,7 @@ type current struct {
 
 // listener is one address, opened for both transports.
 type listener struct {
-	udp net.PacketConn
+	udp *net.UDPConn
 	tcp net.Listener
 }
 
@@ -56,6 +57,7 @@ func Open(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("open DNS server: %w", err)
 	}
 	s := &Server{cfg: cfg, domain: dns.Fqdn(cfg.Domain), forward: newForwarder(cfg)}
+	s.suffix = "." + strings.ToLower(s.domain)
 	for _, a := range cfg.Listen {
 		l, err := listen(a)
 		if err != nil {
@@ -161,7 +163,7 @@ func (s *Server) Run(ctx context.Context) error {
 			return func(w dns.ResponseWriter, req *dns.Msg) { s.serve(ctx, w, req, tcp) }
 		}
 		for _, srv := range []*dns.Server{
-			{PacketConn: l.udp, Handler: handler(false), UDPSize: maxUDP},
+			{PacketConn: s.withFastPath(l.udp), Handler: handler(false), UDPSize: maxUDP},
 			{Listener: l.tcp, Handler: handler(true), IdleTimeout: func() time.Duration { return 10 * time.Second }},
 		} {
 			all.Go(func() { failed <- runOne(ctx, srv) })
@@ -176,6 +178,15 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	all.Wait()
 	return err
+}
+
+// withFastPath puts the fast path in front of a socket, unless the socket listens on all addresses:
+// only the library then chooses the right source address for a reply.
+func (s *Server) withFastPath(c *net.UDPConn) net.PacketConn {
+	if c.LocalAddr().(*net.UDPAddr).IP.IsUnspecified() {
+		return c
+	}
+	return &fastConn{UDPConn: c, server: s}
 }
 
 // runOne serves one transport until ctx ends and all its questions are answered.

@@ -2,6 +2,7 @@ package dns
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/miekg/dns"
@@ -25,7 +26,7 @@ func (z *zone) services(rest []string) result {
 	if s == nil {
 		return nxdomain()
 	}
-	if s.ExternalName != "" {
+	if s.externalName != "" {
 		return z.external(s, rest[2:])
 	}
 	switch len(rest) {
@@ -44,7 +45,7 @@ func (z *zone) services(rest []string) result {
 
 // service answers the service's own name.
 func (z *zone) service(s *service) result {
-	if s.Headless && len(s.hosts) == 0 {
+	if !s.exists() {
 		return nxdomain()
 	}
 	switch z.qtype {
@@ -53,14 +54,7 @@ func (z *zone) service(s *service) result {
 		r.rcode = dns.RcodeSuccess // the name exists, with or without ports
 		return r
 	case dns.TypeA, dns.TypeAAAA, dns.TypeANY:
-		if !s.Headless {
-			return result{answer: z.addresses(z.name, s.ClusterIPs)}
-		}
-		var all []netip.Addr
-		for i := range s.hosts {
-			all = append(all, s.hosts[i].addresses()...)
-		}
-		return result{answer: z.addresses(z.name, uniqueAddrs(all))}
+		return result{answer: z.addresses(z.name, s.addresses.unpack())}
 	}
 	return nodata()
 }
@@ -75,10 +69,10 @@ func (z *zone) host(s *service, name string) result {
 		return nxdomain()
 	}
 	h := s.host(name)
-	if h == nil {
+	if h == "" {
 		return nxdomain()
 	}
-	return result{answer: z.addresses(z.name, h.addresses())}
+	return result{answer: z.addresses(z.name, h.unpack())}
 }
 
 // srv answers with the ports of s that want accepts; for a headless service, those of each
@@ -94,14 +88,14 @@ func (z *zone) srv(s *service, want func(Port) bool) result {
 	add := func(target string, p Port) {
 		out.answer = append(out.answer, &dns.SRV{Hdr: z.header(z.name, dns.TypeSRV), Port: p.Port, Target: target})
 	}
-	if !s.Headless {
-		target := s.below + "." + z.domain
-		for _, p := range s.Ports {
+	if !s.headless {
+		target := s.below() + "." + z.domain
+		for _, p := range s.ports {
 			if want(p) {
 				add(target, p)
 			}
 		}
-		out.extra = z.glue(target, s.ClusterIPs)
+		out.extra = z.glue(target, s.addresses.unpack())
 	} else {
 		z.hostPorts(s, want, add, &out)
 	}
@@ -115,20 +109,15 @@ func (z *zone) srv(s *service, want func(Port) bool) result {
 
 // hostPorts adds each host once per port number, together with its addresses.
 func (z *zone) hostPorts(s *service, want func(Port) bool, add func(string, Port), out *result) {
-	for i := range s.hosts {
-		h := &s.hosts[i]
-		target := h.name + "." + s.below + "." + z.domain
-		seen := map[Port]bool{}
-		for _, ep := range h.endpoints {
-			for _, p := range ep.Ports {
-				if want(p) && !seen[p] {
-					seen[p] = true
-					add(target, p)
-				}
+	for _, h := range s.hosts {
+		target := h.name + "." + s.below() + "." + z.domain
+		for _, p := range h.ports {
+			if want(p) {
+				add(target, p)
 			}
 		}
-		if len(seen) > 0 {
-			out.extra = append(out.extra, z.glue(target, h.addresses())...)
+		if slices.ContainsFunc(h.ports, want) {
+			out.extra = append(out.extra, z.glue(target, h.addresses.unpack())...)
 		}
 	}
 }
@@ -136,24 +125,8 @@ func (z *zone) hostPorts(s *service, want func(Port) bool, add func(string, Port
 // has reports whether want accepts a port of the service or, if it is headless, of one of its
 // endpoints.
 func (s *service) has(want func(Port) bool) bool {
-	for _, p := range s.Ports {
-		if !s.Headless && want(p) {
-			return true
-		}
-	}
-	if !s.Headless {
-		return false
-	}
-	for _, h := range s.hosts {
-		for _, ep := range h.endpoints {
-			for _, p := range ep.Ports {
-				if want(p) {
-					return true
-				}
-			}
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.ports, want) ||
+		slices.ContainsFunc(s.hosts, func(h host) bool { return slices.ContainsFunc(h.ports, want) })
 }
 
 // external answers a service of type ExternalName.
@@ -166,32 +139,11 @@ func (z *zone) external(s *service, before []string) result {
 	default:
 		return nodata()
 	}
-	target := dns.Fqdn(s.ExternalName)
+	target := dns.Fqdn(s.externalName)
 	out := result{answer: []dns.RR{&dns.CNAME{Hdr: z.header(z.name, dns.TypeCNAME), Target: target}}}
 	_, err := netip.ParseAddr(strings.TrimSuffix(target, "."))
 	if isIP := err == nil; !isIP && (z.qtype == dns.TypeA || z.qtype == dns.TypeAAAA) {
 		out.chase = target
-	}
-	return out
-}
-
-func (h *host) addresses() []netip.Addr {
-	var out []netip.Addr
-	for _, ep := range h.endpoints {
-		out = append(out, ep.Address)
-	}
-	return out
-}
-
-// uniqueAddrs removes duplicates: an address may have several names.
-func uniqueAddrs(in []netip.Addr) []netip.Addr {
-	seen := make(map[netip.Addr]bool, len(in))
-	out := in[:0:0]
-	for _, a := range in {
-		if !seen[a] {
-			seen[a] = true
-			out = append(out, a)
-		}
 	}
 	return out
 }
