@@ -32,7 +32,7 @@ step = @printf '\033[1m== %s\033[0m\n' "$(1)"
 PREFIX  ?= /usr/local
 DESTDIR ?=
 
-.PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-chaos test-faults test-rollout test-operators test-upgrade test-crash test-vm conformance bench-failover bench-store bench-api bench-idle bench-scale bench-scheduler bench-volumes soak bench bench-write lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
+.PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-chaos test-faults test-rollout test-operators test-upgrade test-crash test-vm conformance bench-failover bench-store bench-api bench-idle bench-scale bench-scheduler bench-volumes bench-net bench-dns soak bench bench-write lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
 
 .PHONY: test-network
 
@@ -162,6 +162,14 @@ bench-scheduler: deps-bench build ## pods bound per second, with the store in me
 bench-volumes: deps-bench build ## claims beside emptyDirs, and the speed of a volume beside a directory on the same disk, into docs/
 	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only volumes \
 		-write $(CURDIR)/docs/performance.md -target bench-volumes $(BENCH)
+
+bench-net: deps-bench build ## pod to service beside a bare routed path, and changes among 10,000 services, into docs/
+	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only net \
+		-write $(CURDIR)/docs/performance.md -target bench-net $(BENCH)
+
+bench-dns: deps-bench build ## DNS queries per second beside bare miekg/dns, and the memory of 10,000 services, into docs/
+	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only dns \
+		-write $(CURDIR)/docs/performance.md -target bench-dns $(BENCH)
 
 bench-failover: ## the leader killed, to the next write; ROUNDS=
 	$(call step,leader killed → next write)

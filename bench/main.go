@@ -50,6 +50,8 @@ func parts() []part {
 		{"kubeapi", "the Kubernetes API: create, get, patch, list, fan-out to watchers, memory of a pod", (*bench).kubeAPI},
 		{"objects", "memory, disk and start with many objects, beside etcd", (*bench).manyObjects},
 		{"volumes", "claim created → pod running, beside an emptyDir; speed inside a volume, beside a directory", (*bench).volumes},
+		{"net", "pod to service, beside a bare routed path; changes of the service rules", (*bench).services},
+		{"dns", "DNS queries per second, beside bare miekg/dns; memory of the records", (*bench).dns},
 		{"idle", "what an idle cluster writes to its disks", (*bench).idle},
 		{"scale", "the control plane with simulated nodes and their pods", (*bench).scale},
 		{"scheduler", "pods bound per second, with the store in memory", (*bench).schedule},
@@ -67,6 +69,8 @@ func main() {
 		err = member(ctx, os.Args[2:])
 	case len(os.Args) > 1 && os.Args[1] == httpCommand:
 		err = httpFloor(ctx, os.Args[2:])
+	case len(os.Args) == 4 && os.Args[1] == dnsCommand:
+		err = serveDNS(ctx, os.Args[2], os.Args[3])
 	default:
 		err = run(ctx)
 	}
@@ -170,7 +174,9 @@ func numbers(into *[]int) func(string) error {
 func choose(only string) ([]part, error) {
 	all := parts()
 	if only == "" { // except those with a target of their own
-		return slices.DeleteFunc(all, func(p part) bool { return slices.Contains([]string{"idle", "scale", "scheduler", "volumes"}, p.name) }), nil
+		return slices.DeleteFunc(all, func(p part) bool {
+			return slices.Contains([]string{"idle", "scale", "scheduler", "volumes", "net", "dns"}, p.name)
+		}), nil
 	}
 	var chosen []part
 	for _, name := range strings.Split(only, ",") {
