@@ -152,7 +152,7 @@ func httpsPort(c config, id *pki.KeyPair, n *node.Node, parts node.Parts, inside
 			return s, nil
 		},
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
-		Logs:     n.ContainerLogs, Volumes: n, LogDir: "/var/log", Inside: inside,
+		Logs:     n.ContainerLogs, Volumes: n, NetCheck: n.NetCheck, LogDir: "/var/log", Inside: inside,
 		Log: log,
 	}
 	return daemon.Part{Name: "HTTPS port", Run: func(ctx context.Context, ready func()) error { return kubelethttp.Run(ctx, cfg, ready) }}, nil

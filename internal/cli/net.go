@@ -18,9 +18,9 @@ import (
 func (c *command) net() *cobra.Command {
 	root := &cobra.Command{
 		Use: "net", Short: "Look at the network as the nodes see it",
-		Example: "  wherry net services --node n1",
+		Example: "  wherry net check\n  wherry net services --node n1",
 	}
-	root.AddCommand(c.netServices())
+	root.AddCommand(c.netCheck(), c.netServices())
 	return root
 }
 

@@ -25,6 +25,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/netcheck"
 )
 
 const (
@@ -53,6 +54,8 @@ type Config struct {
 	Summary func(ctx context.Context) (*Summary, error)
 	// Services returns the node's service rules, as a value for JSON.
 	Services func(ctx context.Context) (any, error)
+	// NetCheck returns the node's part in a network check. If it is nil, checks are not served.
+	NetCheck func() netcheck.Node
 	// Logs writes a container's log with the options in the query.
 	Logs func(ctx context.Context, namespace, pod, container string, q url.Values, out io.Writer) error
 	// Volumes gives access to the volumes' data. If it is nil, these are not served.
@@ -179,11 +182,14 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 	if cfg.Volumes != nil {
 		serveVolumes(cfg.Volumes, guarded)
 	}
+	if cfg.NetCheck != nil {
+		serveNetCheck(cfg, guarded)
+	}
 	if cfg.LogDir != "" {
 		guarded("GET /logs/", func(w http.ResponseWriter, r *http.Request) { logFiles(cfg.LogDir, w, r) })
 	}
 	guarded("/", func(w http.ResponseWriter, r *http.Request) {
-		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /pods, /stats/summary, /services, /containerLogs/, /logs/, /volumes/ and /deletedvolumes, and controld the rest", r.URL.Path))
+		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /pods, /stats/summary, /services, /netcheck/, /containerLogs/, /logs/, /volumes/ and /deletedvolumes, and controld the rest", r.URL.Path))
 	})
 	return mux
 }
