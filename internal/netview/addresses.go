@@ -25,7 +25,7 @@ func (v *View) Addresses() []announce.Address {
 	_, excluded := self.Labels[corev1.LabelNodeExcludeBalancers]
 	var out []announce.Address
 	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
-		s, rendered := v.balancers[n], v.rendered[n]
+		s, rendered := v.balancers[n], v.renderedService(n)
 		for _, ip := range balancerAddresses(s) {
 			if s.Spec.LoadBalancerClass != nil || !pool.Contains(ip) || slices.ContainsFunc(out, func(a announce.Address) bool { return a.IP == ip }) {
 				continue

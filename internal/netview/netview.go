@@ -44,14 +44,15 @@ type View struct {
 	ranges   map[string][]netip.Prefix
 	settings settings.Settings
 
-	// order has the sorted names of the services; nil after one was added or removed.
-	order []Name
-	// rendered caches the result for each service until it or its slices change.
-	rendered map[Name]svcproxy.Service
+	// rendered has the services that have rules, sorted by name. It is up to date except for outdated.
+	rendered []svcproxy.Service
+	outdated map[Name]bool
 	records  *dns.Records
 	stale    map[Name]bool   // services whose records are outdated
 	spaces   map[string]bool // namespaces that were added or removed
 	clean    bool            // records are up to date except for stale and spaces
+	// endpoints counts how often each address occurs in slices.
+	endpoints map[string]int
 	// ended has the addresses of pods that terminated and are gone since the last call of Ended.
 	ended map[string]bool
 }
@@ -66,10 +67,10 @@ func New(node string) *View {
 // Reset removes all objects, before a full update.
 func (v *View) Reset() {
 	v.namespaces, v.services = map[string]bool{}, map[Name]*corev1.Service{}
-	v.owners, v.order = map[Name]string{}, nil
+	v.owners, v.endpoints = map[Name]string{}, map[string]int{}
 	v.slices, v.nodes = map[Name]map[string]*discoveryv1.EndpointSlice{}, map[string]*corev1.Node{}
 	v.policies, v.restricted = map[Name]*networkingv1.NetworkPolicy{}, map[Name]*corev1.Service{}
-	v.pods, v.rendered = map[Name]*corev1.Pod{}, map[Name]svcproxy.Service{}
+	v.pods, v.rendered, v.outdated = map[Name]*corev1.Pod{}, nil, map[Name]bool{}
 	v.stale, v.spaces, v.clean = map[Name]bool{}, map[string]bool{}, false
 	v.balancers, v.ranges = map[Name]*corev1.Service{}, map[string][]netip.Prefix{}
 	v.settings = settings.Default()
@@ -153,9 +154,6 @@ func (v *View) Delete(key api.Key) Change {
 // putService adds or replaces a service and reports whether that affects who may use load balancers.
 func (v *View) putService(s *corev1.Service) bool {
 	n := Name{s.Namespace, s.Name}
-	if v.services[n] == nil {
-		v.order = nil
-	}
 	v.services[n] = s
 	if delete(v.balancers, n); s.Spec.Type == corev1.ServiceTypeLoadBalancer && proxied(s) {
 		v.balancers[n] = s
@@ -173,7 +171,6 @@ func (v *View) deleteService(namespace, name string) bool {
 	n := Name{namespace, name}
 	delete(v.services, n)
 	delete(v.balancers, n)
-	v.order = nil
 	v.touch(n)
 	was := v.restricted[n] != nil
 	delete(v.restricted, n)
@@ -181,8 +178,7 @@ func (v *View) deleteService(namespace, name string) bool {
 }
 
 func (v *View) touch(n Name) {
-	delete(v.rendered, n)
-	v.stale[n] = true
+	v.outdated[n], v.stale[n] = true, true
 }
 
 // putSlice adds or replaces an endpoint slice.
@@ -195,11 +191,12 @@ func (v *View) putSlice(s *discoveryv1.EndpointSlice) {
 		return
 	}
 	n := Name{s.Namespace, owner}
-	v.noteEnded(v.slices[n][s.Name])
+	v.releaseEndpoints(v.slices[n][s.Name])
 	if v.slices[n] == nil {
 		v.slices[n] = map[string]*discoveryv1.EndpointSlice{}
 	}
 	v.slices[n][s.Name] = s
+	v.countEndpoints(s, +1)
 	v.owners[Name{s.Namespace, s.Name}] = owner
 	v.touch(n)
 }
@@ -212,18 +209,29 @@ func (v *View) deleteSlice(namespace, name string) {
 	}
 	delete(v.owners, Name{namespace, name})
 	n := Name{namespace, owner}
-	v.noteEnded(v.slices[n][name])
+	v.releaseEndpoints(v.slices[n][name])
 	if delete(v.slices[n], name); len(v.slices[n]) == 0 {
 		delete(v.slices, n)
 	}
 	v.touch(n)
 }
 
-// noteEnded records the terminating endpoints of a slice that is about to change.
-func (v *View) noteEnded(s *discoveryv1.EndpointSlice) {
+func (v *View) countEndpoints(s *discoveryv1.EndpointSlice, by int) {
+	for i := range s.Endpoints {
+		for _, a := range s.Endpoints[i].Addresses {
+			if v.endpoints[a] += by; v.endpoints[a] == 0 {
+				delete(v.endpoints, a)
+			}
+		}
+	}
+}
+
+// releaseEndpoints takes the endpoints of a slice that is about to change out of the count, and records the terminating ones.
+func (v *View) releaseEndpoints(s *discoveryv1.EndpointSlice) {
 	if s == nil {
 		return
 	}
+	v.countEndpoints(s, -1)
 	for i := range s.Endpoints {
 		if t := s.Endpoints[i].Conditions.Terminating; t != nil && *t {
 			for _, a := range s.Endpoints[i].Addresses {
@@ -236,18 +244,7 @@ func (v *View) noteEnded(s *discoveryv1.EndpointSlice) {
 // Ended returns the addresses of terminated pods that were endpoints and are no longer, since the last
 // call.
 func (v *View) Ended() []netip.Addr {
-	if len(v.ended) == 0 {
-		return nil
-	}
-	for _, parts := range v.slices {
-		for _, s := range parts {
-			for i := range s.Endpoints {
-				for _, a := range s.Endpoints[i].Addresses {
-					delete(v.ended, a)
-				}
-			}
-		}
-	}
+	maps.DeleteFunc(v.ended, func(a string, _ bool) bool { return v.endpoints[a] > 0 })
 	out := addresses(slices.Sorted(maps.Keys(v.ended)))
 	clear(v.ended)
 	return out
@@ -296,7 +293,9 @@ func (v *View) putNode(n *corev1.Node) bool {
 	old := v.nodes[n.Name]
 	v.nodes[n.Name] = n
 	if n.Name == v.node && (old == nil || old.Labels[corev1.LabelTopologyZone] != n.Labels[corev1.LabelTopologyZone]) {
-		clear(v.rendered) // the preferred endpoints depend on the zone
+		for name := range v.services { // the preferred endpoints depend on the zone
+			v.outdated[name] = true
+		}
 		return true
 	}
 	return old == nil || !slices.Equal(internalIPs(old), internalIPs(n)) || !slices.Equal(prefixes(old), prefixes(n))

@@ -22,25 +22,41 @@ func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
 	cfg := local
 	cfg.Peers = v.peers()
 	cfg.ControlPlane = v.controlPlane(local.ControlPlane)
-	if v.order == nil {
-		v.order = slices.SortedFunc(maps.Keys(v.services), compare)
-	}
-	cfg.Services = make([]svcproxy.Service, 0, len(v.order))
-	for _, n := range v.order {
-		s := v.services[n]
-		if !proxied(s) {
-			continue
-		}
-		one, ok := v.rendered[n]
-		if !ok {
-			one = v.service(s)
-			v.rendered[n] = one
-		}
-		cfg.Services = append(cfg.Services, one)
-	}
+	v.render()
+	cfg.Services = v.rendered
 	cfg.HostPorts = v.hostPorts()
 	cfg.HealthChecks = v.healthChecks(&cfg)
 	return cfg
+}
+
+// render brings rendered up to date. It makes a new list, because svcproxy retains the previous one.
+func (v *View) render() {
+	if len(v.outdated) == 0 {
+		return
+	}
+	rest, next := v.rendered, make([]svcproxy.Service, 0, len(v.services))
+	for _, n := range slices.SortedFunc(maps.Keys(v.outdated), compare) {
+		i, found := search(rest, n)
+		if next, rest = append(next, rest[:i]...), rest[i:]; found {
+			rest = rest[1:]
+		}
+		if s := v.services[n]; s != nil && proxied(s) {
+			next = append(next, v.service(s))
+		}
+	}
+	v.rendered, v.outdated = append(next, rest...), map[Name]bool{}
+}
+
+// renderedService returns a service as of the last call of Proxy; the zero value if it has no rules.
+func (v *View) renderedService(n Name) svcproxy.Service {
+	if i, found := search(v.rendered, n); found {
+		return v.rendered[i]
+	}
+	return svcproxy.Service{}
+}
+
+func search(list []svcproxy.Service, n Name) (i int, found bool) {
+	return slices.BinarySearchFunc(list, n.Namespace+"/"+n.Name, func(s svcproxy.Service, name string) int { return strings.Compare(s.Name, name) })
 }
 
 // labelProxyName leaves a service to another implementation.
@@ -56,7 +72,7 @@ func proxied(s *corev1.Service) bool {
 // healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.
 func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
 	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
-		port, s := v.balancers[n].Spec.HealthCheckNodePort, v.rendered[n]
+		port, s := v.balancers[n].Spec.HealthCheckNodePort, v.renderedService(n)
 		if port == 0 || len(s.ClusterIPs) == 0 {
 			continue
 		}

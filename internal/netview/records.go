@@ -41,7 +41,7 @@ func (v *View) Records() *dns.Records {
 		}
 		v.records = e.Records()
 	}
-	clear(v.stale)
+	v.stale = map[Name]bool{} // a cleared map would keep its size, and be slow to range over
 	clear(v.spaces)
 	return v.records
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -46,32 +48,32 @@ func (n *Node) saveLast() {
 func (n *Node) save() error {
 	n.mu.Lock()
 	known := n.joined && n.revision > 0
-	var data []byte
-	var err error
-	if known {
-		data, err = n.stateLocked()
+	revision, objects := n.revision, slices.AppendSeq(make([]api.Object, 0, len(n.objects)), maps.Values(n.objects))
+	w := &wherryv1.Welcome{
+		Format: nodelink.Format, NodeUid: n.cluster.NodeUID, Controls: n.controls, ClusterDomain: n.cluster.Domain,
+		ClusterDns: n.cluster.DNS, PodCidr: n.cluster.PodCIDR, ServiceCidr: n.cluster.ServiceCIDR,
 	}
 	n.mu.Unlock()
-	if err != nil || !known {
+	if !known {
+		return nil
+	}
+	data, err := encodeState(w, revision, objects) // without the lock: it takes long in a large cluster
+	if err != nil {
 		return err
 	}
 	return n.parts.Checkpoint.Save(data)
 }
 
-// stateLocked returns the state to save: the node's objects as one delta, and what the node knows
-// about the cluster.
-func (n *Node) stateLocked() ([]byte, error) {
-	d := &wherryv1.Delta{Revision: n.revision, Full: true}
-	for _, o := range n.objects {
+// encodeState returns the state to save: what the node knows about the cluster, and its objects as
+// one delta.
+func encodeState(w *wherryv1.Welcome, revision uint64, objects []api.Object) ([]byte, error) {
+	d := &wherryv1.Delta{Revision: revision, Full: true}
+	for _, o := range objects {
 		a, err := api.ToAny(o)
 		if err != nil {
 			return nil, err
 		}
 		d.Put = append(d.Put, &wherryv1.NodeObject{Object: a})
-	}
-	w := &wherryv1.Welcome{
-		Format: nodelink.Format, NodeUid: n.cluster.NodeUID, Controls: n.controls, ClusterDomain: n.cluster.Domain,
-		ClusterDns: n.cluster.DNS, PodCidr: n.cluster.PodCIDR, ServiceCidr: n.cluster.ServiceCIDR,
 	}
 	head, err := proto.Marshal(w)
 	if err != nil {
