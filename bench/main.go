@@ -93,7 +93,7 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&write, "write", "", "Markdown file in which to replace the results")
 	flag.StringVar(&target, "target", "bench-write", "target of the Makefile whose results are replaced in that file")
 	flag.DurationVar(&b.cell, "cell", 3*time.Second, "duration of each measurement of the store")
-	flag.IntVar(&b.rounds, "rounds", 10, "rounds of fail-over and of starts")
+	flag.IntVar(&b.rounds, "rounds", 10, "rounds of fail-over, of starts and of the part net")
 	flag.Func("sizes", "sizes of the store's values, separated by commas; default 256,1024,8192", numbers(&b.sizes))
 	flag.Func("clients", "numbers of the store's clients, separated by commas; default 1,16,100,1000", numbers(&b.clients))
 	flag.Func("members", "numbers of the store's members, separated by commas; default 1,3", numbers(&b.members))

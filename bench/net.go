@@ -18,7 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/svcproxy"
 )
 
-const fewServices, netRounds, sliceChanges = 10, 30, 200
+const fewServices, sliceChanges = 10, 200
 
 // services measures the service rules of a small and a large cluster in turn.
 func (b *bench) services(ctx context.Context) (err error) {
@@ -50,18 +50,18 @@ func (b *bench) services(ctx context.Context) (err error) {
 }
 
 func (b *bench) packetPaths(ctx context.Context, bare, direct, few, many netPath) error {
-	paths := []netPath{bare, direct, few, many}
-	rates, err := inTurn(netRounds, len(paths), func(i int) (float64, error) { return paths[i].throughput(ctx) })
+	paths, rounds := []netPath{bare, direct, few, many}, 3*b.rounds
+	rates, err := inTurn(rounds, len(paths), func(i int) (float64, error) { return paths[i].throughput(ctx) })
 	if err != nil {
 		return err
 	}
-	times, err := inTurn(netRounds, len(paths), func(i int) (float64, error) { return paths[i].handshake(ctx) })
+	times, err := inTurn(rounds, len(paths), func(i int) (float64, error) { return paths[i].handshake(ctx) })
 	if err != nil {
 		return err
 	}
 	t := &table{
 		title: "Pod to service",
-		about: fmt.Sprintf("Client and servers are pods of one node; each service has %d endpoints. The bare path is two veth pairs and a namespace that routes, without rules or connection tracking. The first packet is the time of `connect` to a random service. Medians of %d rounds, in turn.", endpointsEach, netRounds),
+		about: fmt.Sprintf("Client and servers are pods of one node; each service has %d endpoints. The bare path is two veth pairs and a namespace that routes, without rules or connection tracking. The first packet is the time of `connect` to a random service. Medians of %d rounds, in turn.", endpointsEach, rounds),
 		head:  []string{"", "one TCP stream", "÷ bare", "first packet"},
 	}
 	for i, name := range []string{"bare routed path", "pod to pod", fmt.Sprint("one of ", fewServices, " services"), fmt.Sprint("one of ", manyServices, " services")} {
