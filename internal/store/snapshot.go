@@ -94,6 +94,13 @@ func (s *Snapshot) ByField(resource, field, value string) iter.Seq[*api.Record] 
 	}
 }
 
+// EndpointSlices returns the EndpointSlices whose label names the service, from an index.
+func (s *Snapshot) EndpointSlices(namespace, service string) iter.Seq[*api.Record] {
+	return func(yield func(*api.Record) bool) {
+		s.ascend(&s.state.fields, namespace+"/"+service, endpointSlices, yield)
+	}
+}
+
 // ascend yields the records of an index with the given value, of one resource or of all.
 func (s *Snapshot) ascend(index *tree[entry], value, resource string, yield func(*api.Record) bool) {
 	begin := entry{value, &api.Record{Key: api.Key{Resource: resource}}}

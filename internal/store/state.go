@@ -62,6 +62,20 @@ const (
 	indexedField    = "spec.nodeName"
 )
 
+const endpointSlices = "endpointslices.discovery.k8s.io"
+
+// indexedValue returns a record's value in state.fields: the node of a pod, or the service of an
+// EndpointSlice.
+func indexedValue(r *api.Record) (value string, ok bool) {
+	switch r.Resource {
+	case indexedResource:
+		return r.Index.Fields[indexedField], true
+	case endpointSlices:
+		return r.Namespace + "/" + r.Index.Labels["kubernetes.io/service-name"], true
+	}
+	return "", false
+}
+
 func (s *state) get(key api.Key) *api.Record {
 	r, _ := s.records.get(&api.Record{Key: key})
 	return r
@@ -83,12 +97,14 @@ func (s *state) put(r, old *api.Record) {
 	for _, uid := range r.Index.Owners {
 		s.owned.put(entry{uid, r})
 	}
-	if r.Resource != indexedResource {
+	value, ok := indexedValue(r)
+	if !ok {
 		return
 	}
-	value := r.Index.Fields[indexedField]
-	if old != nil && old.Index.Fields[indexedField] != value {
-		s.fields.delete(entry{old.Index.Fields[indexedField], old})
+	if old != nil {
+		if was, _ := indexedValue(old); was != value {
+			s.fields.delete(entry{was, old})
+		}
 	}
 	s.fields.put(entry{value, r})
 }
@@ -102,8 +118,8 @@ func (s *state) delete(old *api.Record) {
 	for _, uid := range old.Index.Owners {
 		s.owned.delete(entry{uid, old})
 	}
-	if old.Resource == indexedResource {
-		s.fields.delete(entry{old.Index.Fields[indexedField], old})
+	if value, ok := indexedValue(old); ok {
+		s.fields.delete(entry{value, old})
 	}
 }
 

@@ -125,8 +125,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 // slicesOf returns the slices of a Service that one manager manages.
 func slicesOf(s *store.Snapshot, service reconcile.Key, manager string) ([]*discoveryv1.EndpointSlice, error) {
 	var out []*discoveryv1.EndpointSlice
-	for r := range s.Scan(resource, service.Namespace, api.Key{}) {
-		if r.Index.Labels[discoveryv1.LabelServiceName] != service.Name || r.Index.Labels[discoveryv1.LabelManagedBy] != manager {
+	for r := range s.EndpointSlices(service.Namespace, service.Name) {
+		if r.Index.Labels[discoveryv1.LabelManagedBy] != manager {
 			continue
 		}
 		one, err := store.Decode[*discoveryv1.EndpointSlice](s, r)
