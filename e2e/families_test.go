@@ -86,6 +86,7 @@ func inClient(args ...string) []string {
 }
 
 func (d *disaster) hasIPv6() {
+	d.says(testbed.Client, "n2 fd00:244:", "wherry", "net", "check")
 	d.says(testbed.Client, "fd00:244:", inClient("lookup", "client")...)
 	d.says(testbed.Client, "gitVersion", inClient("api", "/version")...)
 	service := strings.TrimSpace(d.soon(testbed.Client, "", inClient("lookup", "web", "AAAA")...))

@@ -73,7 +73,6 @@ func awaitNetCheck(t *testing.T, code int, rows []string, flags ...string) {
 				return fmt.Errorf("no row matches %q:\n%s", row, out)
 			}
 		}
-		t.Logf("\n%s", out)
 		return nil
 	})
 }
