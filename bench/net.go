@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/svcproxy"
+	"github.com/wherry-project/wherry/internal/testbed"
 )
 
 const fewServices, sliceChanges = 10, 200
@@ -37,6 +38,9 @@ func (b *bench) services(ctx context.Context) (err error) {
 		if err := d.createServices(ctx, n); err != nil {
 			return err
 		}
+	}
+	if err := beds[1].awaitIdle(ctx); err != nil {
+		return err
 	}
 	bare, remove, err := barePath(b.dir, &servers)
 	defer func() { err = errors.Join(err, remove()) }()
@@ -203,6 +207,19 @@ func (d *serviceBed) createServices(ctx context.Context, n int) error {
 		err = d.await(ctx, i, nil)
 	}
 	return err
+}
+
+// awaitIdle waits until the controllers have dealt with the new services.
+func (d *serviceBed) awaitIdle(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	var before time.Duration
+	return until(ctx, func() (bool, error) {
+		now, err := d.cpuTime(ctx)
+		used := now[testbed.RoleControl] - before
+		before += used
+		return used < 40*time.Millisecond, errors.Join(err, pause(ctx, time.Second))
+	})
 }
 
 // change points a service to the open or to a closed port of its pods, and returns how long that took to have effect.
