@@ -152,6 +152,15 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		})
 	}
 	guarded("GET /metrics", cfg.Metrics.ServeHTTP)
+	guarded("GET /metrics/resource", func(w http.ResponseWriter, r *http.Request) {
+		s, err := cfg.Summary(r.Context())
+		if err != nil {
+			refuse(w, apierr.Internal(err))
+			return
+		}
+		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
+		_, _ = w.Write(resourceMetrics(s)) // an error only means that the client is gone
+	})
 	guarded("GET /pods", func(w http.ResponseWriter, _ *http.Request) {
 		list := corev1.PodList{TypeMeta: metav1.TypeMeta{Kind: "PodList", APIVersion: "v1"}, Items: []corev1.Pod{}}
 		for _, p := range cfg.Pods() {
@@ -189,7 +198,7 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		guarded("GET /logs/", func(w http.ResponseWriter, r *http.Request) { logFiles(cfg.LogDir, w, r) })
 	}
 	guarded("/", func(w http.ResponseWriter, r *http.Request) {
-		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /pods, /stats/summary, /services, /netcheck/, /containerLogs/, /logs/, /volumes/ and /deletedvolumes, and controld the rest", r.URL.Path))
+		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /metrics/resource, /pods, /stats/summary, /services, /netcheck/, /containerLogs/, /logs/, /volumes/ and /deletedvolumes, and controld the rest", r.URL.Path))
 	})
 	return mux
 }

@@ -115,7 +115,7 @@ func TestWhoMayWhat(t *testing.T) {
 			t.Errorf("%s, health: %d %s", who, code, text)
 		}
 		for path, want := range map[string]string{"/metrics": "a_metric 1", "/pods": `"kind":"PodList"`,
-			"/stats/summary": `"nodeName":"n1"`, "/exec/x": `"code":404`} {
+			"/stats/summary": `"nodeName":"n1"`, "/metrics/resource": "node_cpu_usage_seconds_total 0", "/exec/x": `"code":404`} {
 			code, text := get(who, path)
 			switch who {
 			case "admin", "member":
