@@ -25,23 +25,23 @@ import (
 const idleAfter = 5 * time.Minute
 
 // Documents generates the OpenAPI documents. It is safe for concurrent use. It
-// builds documents on first use and caches them, compressed, while they are in
+// builds v3 documents on first use and caches them, compressed, while they are in
 // use: they are several megabytes, and most clients read them once. Only their
 // hashes are kept permanently. When the served kinds change, it rebuilds only the
 // documents that describe a changed kind.
 type Documents struct {
 	catalog api.Catalog
+	v2      documentV2
 
 	mu     sync.Mutex
 	kinds  *api.Kinds             // the kinds that the fields below describe
 	groups map[string][]*api.Kind // by path, such as apis/apps/v1
 	hashes map[string]string      // of the JSON, by path; without those not built yet
-	hash2  string
 	packed map[packedKey][]byte
 	idle   *time.Timer
 }
 
-// packedKey identifies a compressed document: v3 by path, v2 with an empty path.
+// packedKey identifies a compressed v3 document.
 type packedKey struct {
 	path  string
 	proto bool
@@ -75,7 +75,6 @@ func (d *Documents) refreshLocked() {
 			d.forgetLocked(path)
 		}
 	}
-	d.forgetLocked("")
 	d.kinds, d.groups = now, groups
 }
 
@@ -121,27 +120,7 @@ func (d *Documents) V3Proto(path string) ([]byte, error) {
 	if err := d.knownLocked(path); err != nil {
 		return nil, err
 	}
-	return d.protoLocked(path, encodeV3)
-}
-
-// V2 returns the v2 document as JSON, and its hash.
-func (d *Documents) V2() (doc []byte, hash string, err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.refreshLocked()
-	doc, err = d.jsonLocked("")
-	return doc, d.hash2, err
-}
-
-// V2Proto returns the v2 document in gnostic's protobuf format,
-// application/com.github.proto-openapi.spec.v2.v1.0+protobuf, and the hash of
-// the JSON.
-func (d *Documents) V2Proto() (doc []byte, hash string, err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.refreshLocked()
-	doc, err = d.protoLocked("", encodeV2)
-	return doc, d.hash2, err
+	return d.protoLocked(path)
 }
 
 func (d *Documents) knownLocked(path string) error {
@@ -180,28 +159,18 @@ func (d *Documents) jsonLocked(path string) ([]byte, error) {
 	if packed, ok := d.packed[key]; ok {
 		return unpack(packed)
 	}
-	tree := node(nil)
-	if path == "" {
-		tree = tree2(d.kinds.All())
-	} else {
-		tree = tree3(d.groups[path])
-	}
-	text, err := json.Marshal(tree)
+	text, err := json.Marshal(tree3(d.groups[path]))
 	if err != nil {
 		return nil, fmt.Errorf("build OpenAPI document %q: %w", path, err)
 	}
 	if d.packed[key], err = compress(text); err != nil {
 		return nil, err
 	}
-	if path == "" {
-		d.hash2 = hashOf(text)
-		debug.FreeOSMemory()
-	}
 	return text, nil
 }
 
 // protoLocked returns a document as protobuf.
-func (d *Documents) protoLocked(path string, encode func(node) []byte) ([]byte, error) {
+func (d *Documents) protoLocked(path string) ([]byte, error) {
 	d.usedLocked()
 	key := packedKey{path: path, proto: true}
 	if packed, ok := d.packed[key]; ok {
@@ -215,7 +184,7 @@ func (d *Documents) protoLocked(path string, encode func(node) []byte) ([]byte, 
 	if err := json.Unmarshal(text, &tree); err != nil {
 		return nil, fmt.Errorf("read OpenAPI document: %w", err)
 	}
-	out := encode(tree)
+	out := encodeV3(tree)
 	if d.packed[key], err = compress(out); err != nil {
 		return nil, err
 	}
@@ -231,7 +200,7 @@ func (d *Documents) usedLocked() {
 	d.idle.Reset(idleAfter)
 }
 
-// drop discards all documents but keeps their hashes. Documents that are
+// drop discards the v3 documents but keeps their hashes. Documents that are
 // requested again are rebuilt with the same content.
 func (d *Documents) drop() {
 	d.mu.Lock()

@@ -26,9 +26,15 @@ func (w *wire) text(num protowire.Number, v any) {
 }
 
 func (w *wire) texts(num protowire.Number, v any) {
-	list, _ := v.([]any)
-	for _, s := range list {
-		w.text(num, s)
+	switch list := v.(type) {
+	case []string:
+		for _, s := range list {
+			w.text(num, s)
+		}
+	case []any:
+		for _, s := range list {
+			w.text(num, s)
+		}
 	}
 }
 
@@ -82,7 +88,7 @@ func (w *wire) extensions(num protowire.Number, n node) {
 		}
 		text, err := json.Marshal(n[name])
 		if err != nil {
-			continue // impossible: n was parsed from JSON
+			continue // impossible: n holds only JSON values
 		}
 		var value, e wire
 		value.text(2, string(text))

@@ -78,7 +78,7 @@ func (s *shaper) op3(o *operation) node {
 	return n
 }
 
-// tree2 returns the v2 document for all kinds.
+// tree2 returns the v2 document for some kinds.
 func tree2(kinds []*api.Kind) node {
 	s := newShaper(true)
 	r := newRouter(s, kinds)
