@@ -112,8 +112,9 @@ func (t *Kinds) ObjectOf(a *anypb.Any) (Object, error) {
 		}
 		return unwrap(a, k.New(), k.GVK())
 	}
-	if name == MessageName(&runtime.Unknown{}) {
-		return t.unknownOf(a)
+	if IsCustom(a) {
+		obj, _, err := t.CustomOf(a, ValidateIgnore)
+		return obj, err
 	}
 	for _, gvk := range bodyKinds() {
 		if obj, ok := t.NewBody(gvk); ok && MessageName(obj) == name {
@@ -123,23 +124,28 @@ func (t *Kinds) ObjectOf(a *anypb.Any) (Object, error) {
 	return nil, fmt.Errorf("%q is not a kind that is served", a.GetTypeUrl())
 }
 
-// unknownOf unwraps the JSON of an object without a Go type.
-func (t *Kinds) unknownOf(a *anypb.Any) (Object, error) {
+// IsCustom reports whether an Any holds the JSON of an object without a Go type.
+func IsCustom(a *anypb.Any) bool {
+	return strings.TrimPrefix(a.GetTypeUrl(), typePrefix) == MessageName(&runtime.Unknown{})
+}
+
+// CustomOf unwraps the JSON of an object without a Go type. It treats unknown fields like DecodeJSON.
+func (t *Kinds) CustomOf(a *anypb.Any, validation string) (Object, []string, error) {
 	var u runtime.Unknown
 	if err := FromAny(a, &u); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	gvk := schema.FromAPIVersionAndKind(u.APIVersion, u.Kind)
 	k, ok := t.ByGVK(gvk)
 	if !ok || k.Schema == nil {
-		return nil, fmt.Errorf("%s is not a custom resource that is served", gvk)
+		return nil, nil, fmt.Errorf("%s is not a custom resource that is served", gvk)
 	}
 	if u.ContentEncoding != "" || u.ContentType != "" && u.ContentType != MediaJSON {
-		return nil, fmt.Errorf("expected %s, got %q with encoding %q", MediaJSON, u.ContentType, u.ContentEncoding)
+		return nil, nil, fmt.Errorf("expected %s, got %q with encoding %q", MediaJSON, u.ContentType, u.ContentEncoding)
 	}
 	obj := k.New()
-	_, err := DecodeJSON(u.Raw, gvk, obj, ValidateIgnore)
-	return obj, err
+	warnings, err := DecodeJSON(u.Raw, gvk, obj, validation)
+	return obj, warnings, err
 }
 
 func unwrap(a *anypb.Any, obj Object, gvk schema.GroupVersionKind) (Object, error) {

@@ -318,13 +318,17 @@ func watchMessage(k *api.Kind, e api.WatchEvent) (*wherryv1.WatchResponse, error
 	return m, err
 }
 
-// body decodes the object in a request.
-func (g *Service) body(a *anypb.Any) (api.Object, error) {
-	obj, err := g.s.Kinds().ObjectOf(a)
-	if err != nil {
-		return nil, apierr.BadRequest("object: %v", err)
+// body decodes the object in a request, and returns warnings about its unknown fields.
+func (g *Service) body(a *anypb.Any, o *wherryv1.WriteOptions) (obj api.Object, warnings []string, err error) {
+	if api.IsCustom(a) {
+		obj, warnings, err = g.s.Kinds().CustomOf(a, o.GetFieldValidation())
+	} else {
+		obj, err = g.s.Kinds().ObjectOf(a)
 	}
-	return obj, nil
+	if err != nil {
+		return nil, nil, apierr.BadRequest("object: %v", err)
+	}
+	return obj, warnings, nil
 }
 
 // Create implements wherryv1.ResourcesServer.
@@ -333,7 +337,7 @@ func (g *Service) Create(ctx context.Context, r *wherryv1.CreateRequest) (*wherr
 	if err != nil {
 		return nil, err
 	}
-	obj, err := g.body(r.GetObject())
+	obj, warnings, err := g.body(r.GetObject(), r.GetOptions())
 	if err != nil {
 		return nil, err
 	}
@@ -342,7 +346,7 @@ func (g *Service) Create(ctx context.Context, r *wherryv1.CreateRequest) (*wherr
 		return nil, err
 	}
 	a, err := g.s.Kinds().ValueAny(v)
-	return &wherryv1.CreateResponse{Object: a, Warnings: v.Warnings}, err
+	return &wherryv1.CreateResponse{Object: a, Warnings: append(warnings, v.Warnings...)}, err
 }
 
 // Update implements wherryv1.ResourcesServer.
@@ -351,7 +355,7 @@ func (g *Service) Update(ctx context.Context, r *wherryv1.UpdateRequest) (*wherr
 	if err != nil {
 		return nil, err
 	}
-	obj, err := g.body(r.GetObject())
+	obj, warnings, err := g.body(r.GetObject(), r.GetOptions())
 	if err != nil {
 		return nil, err
 	}
@@ -360,7 +364,7 @@ func (g *Service) Update(ctx context.Context, r *wherryv1.UpdateRequest) (*wherr
 		return nil, err
 	}
 	a, err := g.s.Kinds().ValueAny(v)
-	return &wherryv1.UpdateResponse{Object: a, Warnings: v.Warnings, Created: v.Created}, err
+	return &wherryv1.UpdateResponse{Object: a, Warnings: append(warnings, v.Warnings...), Created: v.Created}, err
 }
 
 // Patch implements wherryv1.ResourcesServer.

@@ -151,6 +151,9 @@ func manifest(t *testing.T, kinds *api.Kinds, text string) api.Object {
 	if !ok {
 		t.Fatalf("no kind %s %s", meta.APIVersion, meta.Kind)
 	}
+	if d, ok := obj.(*api.Dynamic); ok {
+		d.Schema = nil // keep unknown fields
+	}
 	if err := yaml.UnmarshalStrict([]byte(text), obj); err != nil {
 		t.Fatal(err)
 	}
@@ -376,7 +379,7 @@ func (g *overGRPC) do(t *testing.T, s step) (o outcome) {
 	var object *anypb.Any
 	var err error
 	if s.object != "" {
-		if object, err = api.ToAny(manifest(t, g.c.api.Kinds(), s.object)); err != nil {
+		if object, err = api.ObjectAny(manifest(t, g.c.api.Kinds(), s.object)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -985,7 +985,7 @@ type WriteOptions struct {
 	DryRun bool `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// The manager's name in managedFields.
 	FieldManager string `protobuf:"bytes,2,opt,name=field_manager,json=fieldManager,proto3" json:"field_manager,omitempty"`
-	// Ignore, Warn or Strict. Only patches can have unknown fields.
+	// Ignore, Warn or Strict. Only patches and custom resources can have unknown fields.
 	FieldValidation string `protobuf:"bytes,3,opt,name=field_validation,json=fieldValidation,proto3" json:"field_validation,omitempty"`
 	// Take ownership of conflicting fields. Only for server-side apply.
 	Force         *bool `protobuf:"varint,4,opt,name=force,proto3,oneof" json:"force,omitempty"`
