@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"reflect"
 	"slices"
 	"strings"
@@ -53,7 +54,7 @@ func (a *APIs) list(ctx context.Context, s *apiregv1.APIService) (*metav1.APIRes
 	if err != nil {
 		return nil, err
 	}
-	code, body, err := a.get(ctx, *to, checker)
+	code, body, err := a.send(ctx, http.MethodGet, *to, checker)
 	if err != nil {
 		return nil, err
 	}

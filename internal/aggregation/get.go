@@ -23,13 +23,18 @@ const maxAnswer = 16 << 20
 // Get reads a JSON object as a user from the API server of a group version, which authorizes the user. path begins
 // after the version. found is false if no other API server serves the group version.
 func (a *APIs) Get(ctx context.Context, u api.User, gv schema.GroupVersion, path string, query url.Values, into any) (found bool, err error) {
+	return a.call(ctx, u, http.MethodGet, gv, path, query, into)
+}
+
+// call is like Get, with any method that needs no body.
+func (a *APIs) call(ctx context.Context, u api.User, method string, gv schema.GroupVersion, path string, query url.Values, into any) (found bool, err error) {
 	to, err := a.Find(ctx, gv.Group, gv.Version)
 	if err != nil || to == nil {
 		return false, err
 	}
 	at := url.URL{Path: "/apis/" + gv.Group + "/" + gv.Version + "/" + path, RawQuery: query.Encode()}
 	to.Service.Path = at.String()
-	code, body, err := a.get(ctx, *to, u)
+	code, body, err := a.send(ctx, method, *to, u)
 	if err != nil {
 		return true, err
 	}
@@ -48,8 +53,8 @@ func (a *APIs) Get(ctx context.Context, u api.User, gv schema.GroupVersion, path
 
 func succeeded(code int) bool { return code >= 200 && code <= 299 }
 
-// get sends a GET request to the path of a server as a user.
-func (a *APIs) get(ctx context.Context, to webhook.Server, u api.User) (code int, body []byte, err error) {
+// send sends a request to the path of a server as a user.
+func (a *APIs) send(ctx context.Context, method string, to webhook.Server, u api.User) (code int, body []byte, err error) {
 	at, err := to.Address()
 	if err != nil {
 		return 0, nil, err
@@ -58,7 +63,7 @@ func (a *APIs) get(ctx context.Context, to webhook.Server, u api.User) (code int
 	if err != nil {
 		return 0, nil, err
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, at.String(), nil)
+	r, err := http.NewRequestWithContext(ctx, method, at.String(), nil)
 	if err != nil {
 		return 0, nil, err
 	}

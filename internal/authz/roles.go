@@ -89,7 +89,7 @@ func roles() map[string][]rbacv1.PolicyRule {
 			rule("discovery.k8s.io", "endpointslices", "create", "update"), rule("", "endpoints", "create", "update"),
 		},
 		Controller("namespace"): {
-			rule("*", "*", "delete", "deletecollection"), rule("", "namespaces/status namespaces/finalize", "update"),
+			rule("*", "*", "list", "delete", "deletecollection"), rule("", "namespaces/status namespaces/finalize", "update"),
 		},
 		Controller("node"): {
 			rule("", "nodes nodes/status", "update"), rule("", "pods", "delete"), rule("", "pods/status", "update"), events,

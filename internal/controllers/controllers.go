@@ -64,6 +64,8 @@ type Config struct {
 	Nodes volumemove.Nodes
 	// Metrics reads metrics from the API servers of extensions: aggregation.APIs.
 	Metrics hpa.Metrics
+	// EmptyAggregated deletes the objects that these servers store in a namespace: aggregation.APIs.Empty.
+	EmptyAggregated func(ctx context.Context, u api.User, namespace string) (map[string]int, error)
 	// RolloutHold is how long a rolling update of a Deployment pauses after its
 	// first step.
 	RolloutHold time.Duration
@@ -118,7 +120,9 @@ func All(cfg Config) []daemon.Part {
 	l.add(loadbalancer.New(l.as(loadbalancer.Name), l.events("service-controller", authz.Controller(loadbalancer.Name))))
 	l.add(servicecidr.New(l.as(servicecidr.Name)))
 	l.add(servicecidr.Addresses(l.as(servicecidr.Name)))
-	l.add(namespace.New(l.as(namespace.Name)))
+	l.add(namespace.New(l.as(namespace.Name), func(ctx context.Context, name string) (map[string]int, error) {
+		return cfg.EmptyAggregated(ctx, api.User{Name: authz.Controller(namespace.Name)}, name)
+	}))
 	l.add(gc.New(l.as(gc.Name), l.events("garbage-collector-controller", authz.Controller(gc.Name))))
 	l.add(nodelife.New(l.as(nodelife.Name), l.events("node-controller", authz.Controller(nodelife.Name)), cfg.LastSeen))
 	l.add(podgc.New(l.as(podgc.Name)))

@@ -1,8 +1,11 @@
 package controllers_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -12,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/customresource"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -162,5 +166,41 @@ func TestDefinitionsOfServedKinds(t *testing.T) {
 			return fmt.Errorf("another definition is not served, %v", err)
 		}
 		return err
+	})
+}
+
+// TestNamespaceWaitsForAggregatedAPIs checks that a namespace stays, with the reason, while another API server
+// fails to delete its objects.
+func TestNamespaceWaitsForAggregatedAPIs(t *testing.T) {
+	var repaired atomic.Bool
+	c := newCluster(t, func(cfg *controllers.Config) {
+		cfg.EmptyAggregated = func(context.Context, api.User, string) (map[string]int, error) {
+			if repaired.Load() {
+				return nil, nil
+			}
+			return map[string]int{"flunders": 2}, errors.New("the server is down")
+		}
+	})
+	c.make(&corev1.Namespace{}, `metadata: {name: demo}`)
+	if err := c.admin.Delete(t.Context(), api.Key{Resource: "namespaces", Name: "demo"}, metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Eventually(t, patience, func() error {
+		ns, err := get[*corev1.Namespace](c, "namespaces", "", "demo")
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := fmt.Sprint(ns.Status.Conditions)
+		if !strings.Contains(got, "remaining: flunders has 2 resource instances}") || !strings.Contains(got, "the server is down") {
+			return errors.New(got)
+		}
+		return nil
+	})
+	repaired.Store(true)
+	testkit.Eventually(t, patience, func() error {
+		if _, err := get[*corev1.Namespace](c, "namespaces", "", "demo"); !errors.Is(err, apierr.ErrNotFound) {
+			return errors.Join(err, errors.New("the namespace is not gone"))
+		}
+		return nil
 	})
 }

@@ -87,8 +87,9 @@ func newCluster(t testing.TB, more func(*controllers.Config)) *cluster {
 	if err != nil {
 		t.Fatal(err)
 	}
+	aggregated := aggregation.New(aggregation.Config{Store: st})
 	cfg := controllers.Config{
-		Source: st, Tokens: c.tokens, API: c.api, LastSeen: c.lastSeen, Metrics: aggregation.New(aggregation.Config{Store: st}),
+		Source: st, Tokens: c.tokens, API: c.api, LastSeen: c.lastSeen, Metrics: aggregated, EmptyAggregated: aggregated.Empty,
 		CA:        func(*store.Snapshot) (string, error) { return "the certificate", nil },
 		Schemas:   documents.V3,
 		Members:   func(*store.Snapshot) []string { return []string{"a", "b"} },

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,16 +40,22 @@ func TestAggregatedAPIs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var deleted atomic.Value
 	other := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		if r.URL.Path == "/apis/wardle.example.com/v1" {
 			fmt.Fprint(w, `{"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": "wardle.example.com/v1", "resources": [
-				{"name": "flunders", "singularName": "flunder", "namespaced": true, "kind": "Flunder", "verbs": ["get"]},
+				{"name": "flunders", "singularName": "flunder", "namespaced": true, "kind": "Flunder", "verbs": ["list", "delete"]},
 				{"name": "flunders/status", "namespaced": true, "kind": "Flunder", "verbs": ["get"]}]}`)
 			return
 		}
 		if r.URL.Query().Has("timeout") {
 			stream(w, r)
+			return
+		}
+		if rest, ok := strings.CutPrefix(r.URL.Path, "/apis/wardle.example.com/v1/namespaces/old/"); ok {
+			deleted.Store(r.Method + " " + rest)
+			fmt.Fprint(w, `{"items": [{"metadata": {"name": "a"}}]}`)
 			return
 		}
 		if strings.HasSuffix(r.URL.Path, "/missing") {
@@ -142,6 +149,13 @@ func TestAggregatedAPIs(t *testing.T) {
 	_, err = apis.Get(t.Context(), bob, wardle, "missing", nil, &answer)
 	if !errors.Is(err, apierr.ErrNotFound) || err.Error() != "no such flunder" {
 		t.Errorf("%v: want the server's error", err)
+	}
+	left, err := apis.Empty(t.Context(), bob, "old")
+	if err != nil || left["flunders.wardle.example.com"] != 1 || deleted.Load() != "DELETE flunders/a" {
+		t.Errorf("empty a namespace: %v, %v; the last request was %v", left, err, deleted.Load())
+	}
+	if left, err := apis.Empty(t.Context(), bob, "demo"); err != nil || len(left) > 0 {
+		t.Errorf("empty the server's own namespace: %v, %v", left, err)
 	}
 	apps := schema.GroupVersion{Group: "apps", Version: "v1"}
 	if found, err := apis.Get(t.Context(), bob, apps, "x", nil, &answer); found || err != nil {

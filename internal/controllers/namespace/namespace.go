@@ -28,11 +28,18 @@ const Name = "namespace"
 // for its contents to be removed.
 const lookAgain = 15 * time.Second
 
-type controller struct{ write reconcile.Writer }
+// Aggregated deletes the objects that the API servers of extensions store in a
+// namespace, and returns how many it has found of each resource.
+type Aggregated func(ctx context.Context, namespace string) (map[string]int, error)
+
+type controller struct {
+	write      reconcile.Writer
+	aggregated Aggregated
+}
 
 // New returns the controller.
-func New(w reconcile.Writer) reconcile.Controller {
-	c := &controller{w}
+func New(w reconcile.Writer, aggregated Aggregated) reconcile.Controller {
+	c := &controller{w, aggregated}
 	in := []reconcile.Input{{Resource: "namespaces", Keys: func(e store.Event, _ *store.Snapshot) []reconcile.Key {
 		if e.New == nil || !e.New.Index.Deleting {
 			return nil
@@ -66,14 +73,19 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		return 0, nil
 	}
 	left := content(s, ns.Name)
-	if len(left) == 0 {
+	failed := reconcile.DeleteAll(ctx, c.write, next(left))
+	var remote map[string]int
+	if len(left["pods"]) == 0 {
+		remote, err = c.aggregated(ctx, ns.Name)
+		failed = errors.Join(failed, err)
+	}
+	if len(left)+len(remote) == 0 && failed == nil {
 		free := ns.DeepCopy()
 		free.Spec.Finalizers = slices.DeleteFunc(free.Spec.Finalizers, func(f corev1.FinalizerName) bool { return f == corev1.FinalizerKubernetes })
 		_, err := c.write.UpdateSubresource(ctx, free, "finalize")
 		return 0, ignore(err)
 	}
-	failed := reconcile.DeleteAll(ctx, c.write, next(left))
-	return lookAgain, errors.Join(failed, c.report(ctx, s.Codec(), ns, left, failed))
+	return lookAgain, errors.Join(failed, c.report(ctx, s.Codec(), ns, left, remote, failed))
 }
 
 // ignore drops errors that mean that the object was deleted or changed
@@ -121,16 +133,23 @@ func next(left map[string][]*api.Record) []*api.Record {
 
 // report updates the namespace conditions that show what the deletion is waiting
 // for.
-func (c *controller) report(ctx context.Context, codec *api.Codec, ns *corev1.Namespace, left map[string][]*api.Record, failed error) error {
+func (c *controller) report(ctx context.Context, codec *api.Codec, ns *corev1.Namespace, left map[string][]*api.Record, remote map[string]int, failed error) error {
 	var remaining []string
 	for resource, list := range left {
 		remaining = append(remaining, fmt.Sprintf("%s has %d resource instances", resource, len(list)))
+	}
+	for resource, n := range remote {
+		remaining = append(remaining, fmt.Sprintf("%s has %d resource instances", resource, n))
 	}
 	sort.Strings(remaining)
 	waits := held(codec, left)
 	want := ns.DeepCopy()
 	set(want, corev1.NamespaceDeletionDiscoveryFailure, false, "ResourcesDiscovered", "All resources successfully discovered")
-	set(want, corev1.NamespaceContentRemaining, true, "SomeResourcesRemain", "Some resources are remaining: "+strings.Join(remaining, ", "))
+	if len(remaining) > 0 {
+		set(want, corev1.NamespaceContentRemaining, true, "SomeResourcesRemain", "Some resources are remaining: "+strings.Join(remaining, ", "))
+	} else {
+		set(want, corev1.NamespaceContentRemaining, false, "ContentRemoved", "All content successfully removed")
+	}
 	if len(waits) > 0 {
 		set(want, corev1.NamespaceFinalizersRemaining, true, "SomeFinalizersRemain", "Some content in the namespace has finalizers remaining: "+strings.Join(waits, ", "))
 	} else {
