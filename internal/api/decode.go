@@ -121,9 +121,6 @@ func decodeText(body, original []byte, want schema.GroupVersionKind, into runtim
 	}
 	warnings, err := Unmarshal(body, original, into, validation)
 	if err != nil {
-		if strict := (*StrictError)(nil); asStrict(err, &strict) {
-			return nil, apierr.BadRequest("%w", err)
-		}
 		return nil, cannotDecode(body, named(got, want), want, err)
 	}
 	into.GetObjectKind().SetGroupVersionKind(named(got, want))
@@ -174,14 +171,6 @@ func (e *StrictError) Error() string { return e.err.Error() }
 
 // Unwrap returns the error that runtime.IsStrictDecodingError recognizes.
 func (e *StrictError) Unwrap() error { return e.err }
-
-func asStrict(err error, into **StrictError) bool {
-	e, ok := err.(*StrictError)
-	if ok {
-		*into = e
-	}
-	return ok
-}
 
 // named returns the kind of a body, with missing parts taken from want.
 func named(got, want schema.GroupVersionKind) schema.GroupVersionKind {
