@@ -40,7 +40,7 @@ func (s *schema) prune(content map[string]any, drop bool) (removed []string, err
 func (v *version) setDefaults(obj api.Object) {
 	d := obj.(*api.Dynamic)
 	s, err := v.schemas.of(v)
-	if err != nil {
+	if err != nil || !s.defaultsFit(d.Content) {
 		return // validation, which follows, reports it
 	}
 	if d.Content == nil {

@@ -19,6 +19,7 @@ import (
 type schema struct {
 	structural *structuralschema.Structural
 	rules      int
+	defaults   bool // whether any field has one
 	// checks is built for the first write, because it needs much more memory.
 	checks func() (*checks, error)
 }
@@ -43,17 +44,18 @@ func compile(props *apiextensionsv1.JSONSchemaProps) (*schema, error) {
 	if err := defaulting.PruneDefaults(s); err != nil {
 		return nil, err
 	}
-	return &schema{s, countRules(internal), sync.OnceValues(func() (*checks, error) { return newChecks(internal, s) })}, nil
+	defaults := rules.SchemaHas(internal, func(s *apiextensions.JSONSchemaProps) bool { return s.Default != nil })
+	return &schema{s, countRules(internal), defaults, sync.OnceValues(func() (*checks, error) { return newChecks(internal, s) })}, nil
 }
 
 func newChecks(props *apiextensions.JSONSchemaProps, s *structuralschema.Structural) (*checks, error) {
 	c := &checks{rules: cel.NewValidator(s, true, celconfig.PerCallLimit)}
 	var err error
-	if c.object, _, err = validation.NewSchemaValidator(props); err != nil {
+	if c.object, err = newLimited(props); err != nil {
 		return nil, err
 	}
 	if status, ok := props.Properties["status"]; ok {
-		if c.status, _, err = validation.NewSchemaValidator(&status); err != nil {
+		if c.status, err = newLimited(&status); err != nil {
 			return nil, err
 		}
 	}

@@ -2,6 +2,7 @@ package customresource
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema/listtype"
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema/objectmeta"
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/validation"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	celconfig "k8s.io/apiserver/pkg/apis/cel"
 	"k8s.io/apiserver/pkg/cel/common"
@@ -33,6 +35,9 @@ func (v *version) validate(obj, old api.Object, status bool) field.ErrorList {
 	s, err := v.schemas.of(v)
 	if err != nil {
 		return field.ErrorList{field.InternalError(nil, err)}
+	}
+	if !s.defaultsFit(obj.(*api.Dynamic).Content) {
+		return field.ErrorList{field.Forbidden(nil, fmt.Sprintf("the schema's defaults would add more than %d bytes", maxDefaults))}
 	}
 	c, err := s.checks()
 	if err != nil {
@@ -101,7 +106,7 @@ func (v *version) validateScale(content map[string]any, status bool) field.Error
 		paths = []string{v.scale.SpecReplicasPath, v.scale.StatusReplicasPath}
 	}
 	for _, path := range paths {
-		n, err := valueAt[int64](content, parts(path))
+		n, _, err := unstructured.NestedInt64(content, parts(path)...)
 		switch {
 		case err != nil:
 			errs = append(errs, field.Invalid(field.NewPath(path), n, err.Error()))
@@ -112,7 +117,7 @@ func (v *version) validateScale(content map[string]any, status bool) field.Error
 		}
 	}
 	if p := v.scale.LabelSelectorPath; p != nil {
-		if text, err := valueAt[string](content, parts(*p)); err != nil {
+		if text, _, err := unstructured.NestedString(content, parts(*p)...); err != nil {
 			errs = append(errs, field.Invalid(field.NewPath(*p), text, err.Error()))
 		}
 	}

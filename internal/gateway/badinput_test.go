@@ -68,6 +68,8 @@ func TestBadBodies(t *testing.T) {
 		{"100 levels of a schema", "POST", crds, crd(deep(`{"type":"object","properties":{"a":`, "}}", 99)), json, []int{400, 422}, ""},
 		{"5,000 levels of a schema", "POST", crds, crd(strings.Repeat(`{"not":`, 5000) + "{}" + strings.Repeat("}", 5000)), json,
 			[]int{400, 422}, ""},
+		{"a reference beside a default", "POST", crds, crd(`{"type":"object","properties":{"a":{"type":"object","default":{"b":""},` +
+			`"properties":{"b":{"type":"string","$ref":"c"}}}}}`), json, []int{422}, "$ref is not supported"},
 		{"2,001 rules", "POST", crds, crd(`{"type":"object","properties":{` +
 			many(2001, `"p%d":{"type":"string","x-kubernetes-validations":[{"rule":"self=='a'"}]}`) + "}}"), json, []int{422},
 			"x-kubernetes-validations: Too many: 2001: must have at most 2000 items"},

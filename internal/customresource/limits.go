@@ -1,0 +1,145 @@
+package customresource
+
+import (
+	"errors"
+
+	"k8s.io/apiextensions-apiserver/pkg/apis/apiextensions"
+	structuralschema "k8s.io/apiextensions-apiserver/pkg/apiserver/schema"
+	"k8s.io/apiextensions-apiserver/pkg/apiserver/validation"
+	"k8s.io/kube-openapi/pkg/validation/spec"
+	"k8s.io/kube-openapi/pkg/validation/strfmt"
+	"k8s.io/kube-openapi/pkg/validation/validate"
+)
+
+const (
+	// maxDefaults bounds the bytes that defaults add to an object. Defaults apply to each item of a list, and
+	// also inside other defaults, so a short schema can describe gigabytes.
+	maxDefaults = 3 << 20
+	// maxMessages is the length of error messages after which validation stops. Kubernetes' validator needs
+	// quadratic time in the number of errors.
+	maxMessages = 256 << 10
+)
+
+// defaultsFit reports whether defaults add at most maxDefaults bytes to an object.
+func (s *schema) defaultsFit(content map[string]any) bool {
+	return !s.defaults || roomAfterDefaults(maxDefaults, content, s.structural) >= 0
+}
+
+// roomAfterDefaults subtracts from room the bytes that defaults would add to a value. It stops as soon as the
+// result is negative.
+func roomAfterDefaults(room int, value any, s *structuralschema.Structural) int {
+	if s == nil || room < 0 {
+		return room
+	}
+	if value == nil && !s.Nullable {
+		value = s.Default.Object
+		room -= sizeOf(value)
+	}
+	switch value := value.(type) {
+	case []any:
+		for _, item := range value {
+			room = roomAfterDefaults(room, item, s.Items)
+		}
+	case map[string]any:
+		var name string
+		var field structuralschema.Structural // declared here, it stays on the stack
+		for name, field = range s.Properties {
+			if v, ok := value[name]; ok {
+				room = roomAfterDefaults(room, v, &field)
+			} else if v = field.Default.Object; v != nil {
+				room = roomAfterDefaults(room-len(name)-len(`"":`)-sizeOf(v), v, &field)
+			}
+		}
+		if s.AdditionalProperties != nil {
+			for _, v := range value {
+				room = roomAfterDefaults(room, v, s.AdditionalProperties.Structural)
+			}
+		}
+	}
+	return room
+}
+
+// sizeOf estimates the length of a value as JSON.
+func sizeOf(value any) int {
+	n := len(`{},`)
+	switch value := value.(type) {
+	case string:
+		n += len(value)
+	case []any:
+		for _, item := range value {
+			n += sizeOf(item)
+		}
+	case map[string]any:
+		for name, v := range value {
+			n += len(name) + len(`"":`) + sizeOf(v)
+		}
+	}
+	return n
+}
+
+// limited validates like Kubernetes, but stops after maxMessages bytes of errors.
+type limited struct {
+	ratcheting validation.SchemaValidator
+	schema     *spec.Schema
+}
+
+func newLimited(props *apiextensions.JSONSchemaProps) (l limited, err error) {
+	l.ratcheting, l.schema, err = validation.NewSchemaValidator(props)
+	return l, err
+}
+
+// Validate implements validation.SchemaValidator.
+func (l limited) Validate(value any, _ ...validation.ValidationOption) *validate.Result {
+	result, _ := l.run(value)
+	return result
+}
+
+// ValidateUpdate implements validation.SchemaValidator.
+func (l limited) ValidateUpdate(value, old any, o ...validation.ValidationOption) *validate.Result {
+	if result, stopped := l.run(value); stopped || result.IsValid() {
+		return result
+	}
+	return l.ratcheting.ValidateUpdate(value, old, o...)
+}
+
+func (l limited) run(value any) (result *validate.Result, stopped bool) {
+	var m messages
+	result = m.field("", l.schema, nil, "", strfmt.Default).Validate(value)
+	if stopped = m > maxMessages; stopped {
+		result.AddErrors(errors.New("validation stopped because there are too many errors"))
+	}
+	return result, stopped
+}
+
+// messages is the length of the errors that one validation has found so far.
+type messages int
+
+// field returns a validator that adds to m, as do those of the values inside.
+func (m *messages) field(_ string, s *spec.Schema, root any, path string, f strfmt.Registry, _ ...validate.Option) validate.ValueValidator {
+	if *m > maxMessages {
+		return (*validate.SchemaValidator)(nil) // it checks nothing
+	}
+	return counted{validate.NewSchemaValidator(s, root, path, f, func(o *validate.SchemaValidatorOptions) {
+		o.NewValidatorForField, o.NewValidatorForIndex = m.field, m.item
+	}), m}
+}
+
+func (m *messages) item(_ int, s *spec.Schema, root any, path string, f strfmt.Registry, _ ...validate.Option) validate.ValueValidator {
+	return m.field("", s, root, path, f)
+}
+
+type counted struct {
+	*validate.SchemaValidator
+	total *messages
+}
+
+// Validate implements validate.ValueValidator.
+func (c counted) Validate(value any) *validate.Result {
+	total := *c.total // the result includes the errors of the values inside
+	result := c.SchemaValidator.Validate(value)
+	for _, err := range result.Errors {
+		total += messages(len(err.Error()))
+	}
+	*c.total = max(*c.total, total)
+	return result
+}
