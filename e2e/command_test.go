@@ -142,10 +142,16 @@ type background struct {
 
 func start(t testing.TB, args ...string) *background {
 	t.Helper()
+	return startProgram(t, append([]string{"wherry"}, args...)...)
+}
+
+// startProgram is like start, for any program.
+func startProgram(t testing.TB, argv ...string) *background {
+	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	b, done := &background{}, make(chan error, 1)
 	go func() {
-		done <- suite.Run(ctx, testbed.Client, testbed.Command{Argv: append([]string{"wherry"}, args...), Stdout: &b.out, Stderr: &b.out})
+		done <- suite.Run(ctx, testbed.Client, testbed.Command{Argv: argv, Stdout: &b.out, Stderr: &b.out})
 	}()
 	b.stop = sync.OnceValue(func() error { cancel(); return <-done })
 	t.Cleanup(func() { _ = b.stop() })

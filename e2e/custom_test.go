@@ -32,6 +32,14 @@ func TestCustomResources(t *testing.T) {
 	apply(t, "", backups)
 	t.Cleanup(func() { cleanUp(t, backups, "delete", "-f", "-") })
 	wherry(t, "wait", "--for=condition=Established", "crd/backups.e2e.example.com")
+	for _, control := range controls { // without waiting: each catches up before it responds
+		for _, path := range []string{"/apis/e2e.example.com/v1", "/openapi/v2", "/openapi/v3/apis/e2e.example.com/v1"} {
+			out, err := kube(t, control).RESTClient().Get().AbsPath(path).DoRaw(t.Context())
+			if err != nil || !strings.Contains(string(out), `"kind":"Backup"`) {
+				t.Errorf("%s of %s lacks the new kind: %v", path, control, err)
+			}
+		}
+	}
 	resource := func(name, keep string) string {
 		return "{apiVersion: e2e.example.com/v1, kind: Backup, metadata: {name: " + name + "}, spec: {keep: " + keep + "}}"
 	}

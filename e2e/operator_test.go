@@ -13,30 +13,32 @@ import (
 	"github.com/wherry-project/wherry/internal/testimage"
 )
 
-// pushOperators builds an image of the programs in $WHERRY_OPERATORS and adds it to the registry. It returns the
-// image's name.
-func pushOperators(t *testing.T) string {
+// operatorFile returns the path of a file that scripts/operators.sh has made.
+func operatorFile(t *testing.T, path ...string) string {
 	t.Helper()
 	dir := os.Getenv("WHERRY_OPERATORS")
 	if dir == "" {
 		t.Skip("$WHERRY_OPERATORS is not set; `make test-operators` builds the programs and sets it")
 	}
-	var layer testimage.Layer
-	for _, name := range []string{"operator", "sample-controller"} {
-		body, err := os.ReadFile(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		layer = append(layer, testimage.File{Name: name, Body: body, Mode: 0o755})
-	}
-	image, err := testimage.Build(testimage.Spec{Layers: []testimage.Layer{layer}})
+	return filepath.Join(dir, filepath.Join(path...))
+}
+
+// pushOperator builds an image of one of these programs and adds it to the registry. It returns the image's name.
+func pushOperator(t *testing.T, name string) string {
+	t.Helper()
+	body, err := os.ReadFile(operatorFile(t, name))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := suite.registry.Push("operators:1", image); err != nil {
+	layer := testimage.Layer{{Name: name, Body: body, Mode: 0o755}}
+	image, err := testimage.Build(testimage.Spec{Layers: []testimage.Layer{layer}, Entrypoint: []string{"/" + name}})
+	if err != nil {
 		t.Fatal(err)
 	}
-	return registryHost + "/operators:1"
+	if err := suite.registry.Push(name+":1", image); err != nil {
+		t.Fatal(err)
+	}
+	return registryHost + "/" + name + ":1"
 }
 
 // operatorYAML runs an operator with all permissions. Its arguments are the namespace, the name, the number of
@@ -119,7 +121,7 @@ webhooks:
 // webhooks that default, validate and convert its resource.
 func TestOperator(t *testing.T) {
 	t.Parallel()
-	image, ns := pushOperators(t), namespace(t)
+	image, ns := pushOperator(t, "operator"), namespace(t)
 	crt, key, err := cert.GenerateSelfSignedCertKey("webhooks."+ns+".svc", nil, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -173,8 +175,8 @@ func TestOperator(t *testing.T) {
 // TestSampleController runs Kubernetes' example of a controller, which creates a Deployment for each of its objects.
 func TestSampleController(t *testing.T) {
 	t.Parallel()
-	image, ns := pushOperators(t), namespace(t)
-	crd, err := os.ReadFile(filepath.Join(os.Getenv("WHERRY_OPERATORS"), "crd-status-subresource.yaml"))
+	image, ns := pushOperator(t, "sample-controller"), namespace(t)
+	crd, err := os.ReadFile(operatorFile(t, "crd-status-subresource.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}

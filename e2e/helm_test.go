@@ -1,0 +1,96 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/testbed"
+)
+
+// TestHelm takes a chart with a definition and hooks through the life of a release: once undisturbed, and then
+// with the leader killed at a random moment of each command. Every command must succeed. helm is connected to
+// a control that survives, because it does not repeat a write whose connection breaks.
+func TestHelm(t *testing.T) {
+	program, home := operatorFile(t, "helm"), t.TempDir()
+	chart, err := filepath.Abs("testdata/chart")
+	if err != nil {
+		t.Fatal(err)
+	}
+	breaks(t)
+	ns := namespace(t)
+	t.Cleanup(func() { cleanUp(t, "", "delete", "crd", "notes.helm.example.com") })
+	helm := func(control string, args ...string) (string, error) {
+		return on(t.Context(), testbed.Client, "", append([]string{"env", "HOME=" + home, program, "--namespace", ns,
+			"--kubeconfig=/root/.kube/config", "--kube-apiserver=https://" + control + ":6443",
+			"--kube-tls-server-name=" + testbed.ServerName}, args...)...)
+	}
+	steps := []struct {
+		args                  []string
+		prints, history, note string
+	}{
+		{[]string{"install", "r", chart, "--set=text=first", "--wait"}, "STATUS: deployed", "[{deployed}]", "first"},
+		{[]string{"upgrade", "r", chart, "--set=text=second", "--wait"}, "REVISION: 2", "[{superseded} {deployed}]", "second"},
+		{[]string{"rollback", "r", "1", "--wait"}, "success", "[{superseded} {superseded} {deployed}]", "first"},
+		{[]string{"test", "r", "--logs"}, "first", "[{superseded} {superseded} {deployed}]", "first"},
+		{[]string{"uninstall", "r", "--wait"}, "uninstalled", "[]", ""},
+	}
+	took := make([]time.Duration, len(steps))
+	for round := range 3 {
+		for i, s := range steps {
+			control := follower(t)
+			var out string
+			run := func() { out, err = helm(control, s.args...) }
+			if begun := time.Now(); round == 0 {
+				run()
+				took[i] = time.Since(begun)
+			} else {
+				delay := rand.N(took[i])
+				t.Logf("%s: the leader is killed after %v of about %v", s.args[0], delay, took[i])
+				killLeaderDuring(t, control, delay, run)
+			}
+			if err != nil || !strings.Contains(out, s.prints) {
+				t.Fatalf("%s: %v\n%s", s.args[0], err, out)
+			}
+			var history []struct{ Status string }
+			if out, err = helm(control, "history", "r", "--output=json"); err == nil {
+				err = json.Unmarshal([]byte(out), &history)
+			}
+			if err != nil && !strings.Contains(err.Error(), "release: not found") || fmt.Sprint(history) != s.history {
+				t.Fatalf("history after %s: %v, %v; want %s", s.args[0], history, err, s.history)
+			}
+			if got := wherry(t, "-n", ns, "get", "notes.helm.example.com", "-o", "jsonpath={.items[*].text}"); got != s.note {
+				t.Errorf("after %s the note is %q, want %q", s.args[0], got, s.note)
+			}
+		}
+		if left := wherry(t, "-n", ns, "get", "deployments,services,jobs,secrets", "-o", "name"); left != "" {
+			t.Errorf("left after uninstall:\n%s", left)
+		}
+		wherry(t, "delete", "crd", "notes.helm.example.com")
+	}
+}
+
+// killLeaderDuring calls f and kills the leader after a delay, unless the spared control has become the leader.
+// It starts the leader again when f has returned.
+func killLeaderDuring(t *testing.T, spared string, delay time.Duration, f func()) {
+	t.Helper()
+	victim := leader(t)
+	if victim == spared {
+		f()
+		return
+	}
+	killed := make(chan error, 1)
+	time.AfterFunc(delay, func() { killed <- suite.Kill(t.Context(), victim, "") })
+	f()
+	if err := <-killed; err != nil {
+		t.Fatal(err)
+	}
+	if err := suite.Start(t.Context(), victim, ""); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, func() error { return whole(t.Context()) })
+}

@@ -1,0 +1,76 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/wherry-project/wherry/internal/testbed"
+)
+
+// installAddOn applies the manifests that a program's project ships, with only the image replaced.
+func installAddOn(t *testing.T, name string) {
+	t.Helper()
+	manifests := wherry(t, "kustomize", operatorFile(t, "manifests", name))
+	manifests = regexp.MustCompile(`image: \S+`).ReplaceAllString(manifests, "image: "+pushOperator(t, name))
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(addOnLog(t, name))
+		}
+		cleanUp(t, manifests, "delete", "-f", "-")
+	})
+	apply(t, "kube-system", manifests)
+	wherry(t, "-n", "kube-system", "rollout", "status", "deployment/"+name, "--timeout=230s")
+}
+
+func addOnLog(t *testing.T, name string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), attempt)
+	defer cancel()
+	out, err := on(ctx, testbed.Client, "", "wherry", "-n", "kube-system", "logs", "deployment/"+name)
+	if err != nil {
+		t.Error(err)
+	}
+	return out
+}
+
+// TestKubeStateMetrics checks that kube-state-metrics can watch all its kinds, and follows changes.
+func TestKubeStateMetrics(t *testing.T) {
+	t.Parallel()
+	installAddOn(t, "kube-state-metrics")
+	ns := namespace(t)
+	wherry(t, "-n", ns, "create", "deployment", "web", "--image="+helloImage, "--replicas=2")
+	for _, want := range []string{
+		`kube_deployment_status_replicas_available{namespace="` + ns + `",deployment="web"} 2`,
+		`kube_pod_container_status_running{namespace="` + ns + `",pod="web-`,
+		`kube_node_status_condition{node="n1",condition="Ready",status="true"} 1`,
+	} {
+		says(t, want, "get", "--raw", "/api/v1/namespaces/kube-system/services/kube-state-metrics:http-metrics/proxy/metrics")
+	}
+	if log := addOnLog(t, "kube-state-metrics"); strings.Contains(log, "could not find") || strings.Contains(log, "forbidden") {
+		t.Error("kube-state-metrics cannot read some kinds")
+	}
+}
+
+// TestMetricsServer checks that metrics-server reads the nodes, and that `top` then gets its figures from it.
+func TestMetricsServer(t *testing.T) {
+	t.Parallel()
+	installAddOn(t, "metrics-server")
+	wherry(t, "wait", "--for=condition=Available", "apiservice/v1beta1.metrics.k8s.io", "--timeout=230s")
+	for _, node := range nodes {
+		says(t, "Mi", "top", "node", node)
+	}
+	t.Log(says(t, "metrics-server-", "-n", "kube-system", "top", "pods", "--containers"))
+
+	// Without its server the group is unavailable, but namespaces can still be deleted.
+	wherry(t, "-n", "kube-system", "scale", "deployment/metrics-server", "--replicas=0")
+	eventually(t, func() error {
+		if out, err := tryWherry(t, "", "top", "nodes"); err == nil {
+			return fmt.Errorf("top works without metrics-server:\n%s", out)
+		}
+		return nil
+	})
+	wherry(t, "delete", "namespace", namespace(t), "--timeout=230s")
+}
