@@ -32,9 +32,7 @@ step = @printf '\033[1m== %s\033[0m\n' "$(1)"
 PREFIX  ?= /usr/local
 DESTDIR ?=
 
-.PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-chaos test-faults test-rollout test-operators test-upgrade test-crash test-vm conformance bench-failover bench-store bench-api bench-idle bench-scale bench-scheduler bench-volumes bench-net bench-dns soak bench bench-write lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
-
-.PHONY: test-network
+.PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-chaos test-faults test-rollout test-network test-operators test-upgrade test-crash test-vm conformance bench-failover bench-store bench-api bench-custom bench-idle bench-scale bench-scheduler bench-volumes bench-net bench-dns soak bench bench-write lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
 
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -94,11 +92,11 @@ test-network: deps-test build ## endpoints that change for five minutes under tr
 
 # They have a go.mod of their own, so that the product does not need controller-runtime.
 OPERATORS := $(CURDIR)/.cache/operators
-test-operators: deps-test build ## operators in a cluster: one made with controller-runtime, and Kubernetes' sample-controller
-	$(call step,operators)
-	@mkdir -p $(OPERATORS) && CGO_ENABLED=0 $(GO) -C e2e/operator build -ldflags '-s -w' -o $(OPERATORS)/ . k8s.io/sample-controller
-	@install -m 644 "$$($(GO) -C e2e/operator list -m -f '{{.Dir}}' k8s.io/sample-controller)/artifacts/examples/crd-status-subresource.yaml" $(OPERATORS)/
-	@WHERRY_BIN=$(CURDIR)/bin WHERRY_OPERATORS=$(OPERATORS) $(GO) test -count=1 -v -timeout 30m -run 'TestOperator$$|TestSampleController$$' ./e2e/
+test-operators: deps-bench build ## helm, operators, metrics-server and kube-state-metrics; custom resources beside Kubernetes' server; RUN=TestName
+	$(call step,programs of other projects: some 10 minutes the first time)
+	@scripts/operators.sh $(OPERATORS)
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_OPERATORS=$(OPERATORS) $(GO) test -count=1 -v -timeout 60m \
+		-run '$(or $(RUN),^Test(Operator|SampleController|Helm|KubeStateMetrics|MetricsServer|LikeUpstream)$$)' ./e2e/
 
 # The last version without levels: see docs/upgrade.md.
 FROM ?= fb2dc20
@@ -145,8 +143,14 @@ $(SUITE)/etcd: tools/sampleapi/go.mod tools/sampleapi/go.sum
 bench-store: deps-bench build ## the store beside etcd: speed, memory, disk, start, fail-over; BENCH="-what … -sizes … -clients … -members …"
 	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only store,objects,failover $(BENCH)
 
-bench-api: deps-bench build ## the Kubernetes API: rates, times, 1,000 watchers, memory of 10,000 pods; BENCH="-write FILE …"
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only kubeapi $(BENCH)
+# The last version without custom resources.
+BASELINE ?= 3f9a7af
+bench-api: deps-bench build ## the Kubernetes API: rates, times, 1,000 watchers, memory of 10,000 pods, custom resources; BENCH="-write FILE …"
+	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only kubeapi,custom -baseline "$$(scripts/older.sh $(BASELINE))" $(BENCH)
+
+bench-custom: deps-bench build ## only the part of bench-api about custom resources, into docs/
+	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only custom -baseline "$$(scripts/older.sh $(BASELINE))" \
+		-write $(CURDIR)/docs/performance.md -target bench-custom $(BENCH)
 
 bench-idle: deps-bench build ## what an idle cluster of 3 controls and 2 nodes with 30 pods writes, scaled to a day; BENCH="-idle-for …"
 	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only idle $(BENCH)

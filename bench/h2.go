@@ -181,9 +181,13 @@ func (p *plainConn) open(method, path string, body []byte, content string, data 
 			return p.err
 		}
 		p.head.Reset()
+		accept := protobufMedia
+		if content == jsonMedia {
+			accept = jsonMedia
+		}
 		fields := [][2]string{
 			{":method", method}, {":scheme", "https"}, {":authority", p.authority}, {":path", path},
-			{"accept", protobufMedia}, {"user-agent", "bench"},
+			{"accept", accept}, {"user-agent", "bench"},
 		}
 		if body != nil {
 			fields = append(fields, [2]string{"content-type", content})

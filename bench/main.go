@@ -21,13 +21,14 @@ import (
 
 // bench is one run.
 type bench struct {
-	bin    string // the built programs
-	dir    string // all files are written below it
-	cell   time.Duration
-	rounds int
-	procs  *spawner
-	out    *report
-	beds   map[[2]int]*bed // by the numbers of controls and nodes
+	bin      string // the built programs
+	baseline string // those of the last version without custom resources; may be empty
+	dir      string // all files are written below it
+	cell     time.Duration
+	rounds   int
+	procs    *spawner
+	out      *report
+	beds     map[[2]int]*bed // by the numbers of controls and nodes
 	// The parameters of the store benchmarks.
 	sizes, clients, members []int
 	what                    []string
@@ -48,6 +49,7 @@ func parts() []part {
 		{"pods", "pod created → Running, beside the kernel's and libcontainer's floor", (*bench).pods},
 		{"store", "writes/s and reads/s of the bare store and of the API, beside etcd", (*bench).store},
 		{"kubeapi", "the Kubernetes API: create, get, patch, list, fan-out to watchers, memory of a pod", (*bench).kubeAPI},
+		{"custom", "custom resources: memory and documents of 1,000 definitions, creates beside ConfigMaps", (*bench).custom},
 		{"objects", "memory, disk and start with many objects, beside etcd", (*bench).manyObjects},
 		{"volumes", "claim created → pod running, beside an emptyDir; speed inside a volume, beside a directory", (*bench).volumes},
 		{"net", "pod to service, beside a bare routed path; changes of the service rules", (*bench).services},
@@ -89,6 +91,7 @@ func run(ctx context.Context) (err error) {
 	var only, write, target, parent string
 	flag.StringVar(&only, "only", "", "parts to measure, separated by commas; default all")
 	flag.StringVar(&b.bin, "bin", os.Getenv("WHERRY_BIN"), "directory of the built programs; default $WHERRY_BIN")
+	flag.StringVar(&b.baseline, "baseline", "", "directory of programs without custom resources, with which the part custom compares idle memory")
 	flag.StringVar(&parent, "dir", "/var/tmp", "directory for all data, on the disk to be measured")
 	flag.StringVar(&write, "write", "", "Markdown file in which to replace the results")
 	flag.StringVar(&target, "target", "bench-write", "target of the Makefile whose results are replaced in that file")
@@ -175,7 +178,7 @@ func choose(only string) ([]part, error) {
 	all := parts()
 	if only == "" { // except those with a target of their own
 		return slices.DeleteFunc(all, func(p part) bool {
-			return slices.Contains([]string{"idle", "scale", "scheduler", "volumes", "net", "dns"}, p.name)
+			return slices.Contains([]string{"custom", "idle", "scale", "scheduler", "volumes", "net", "dns"}, p.name)
 		}), nil
 	}
 	var chosen []part
