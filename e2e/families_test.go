@@ -34,16 +34,37 @@ func TestDualStack(t *testing.T) {
 	d.hasIPv6()
 	open := append(d.spreads("10.99.9.1:8080", "10.98.0.2:"), d.spreads("[fd00:99::9:1]:8080", "[fd00:98::2]:")...)
 	for _, node := range nodes {
-		if err := errors.Join(d.bed.Kill(t.Context(), node, testbed.Noded), d.bed.Start(t.Context(), node, testbed.Noded)); err != nil {
+		if err := errors.Join(d.bed.Stop(t.Context(), node, testbed.Noded), d.bed.Start(t.Context(), node, testbed.Noded)); err != nil {
 			t.Fatal(err)
 		}
 		d.says(testbed.Client, "fd00:99::9:1", "wherry", "net", "services", "--node", node)
 	}
-	for _, c := range open {
-		if _, _, err := exchange(c, patience); err != nil {
-			t.Errorf("a restart of noded has broken a connection: %v", err)
+	continues := func(cause string) {
+		for _, c := range open {
+			if _, _, err := exchange(c, patience); err != nil {
+				t.Errorf("%s has broken a connection: %v", cause, err)
+			}
 		}
 	}
+	continues("a restart of noded")
+	// The connections to a pod that terminates continue, also if its node holds the address and has no other pod.
+	holder := d.holder()
+	pod := map[string]string{"n1": "a", "n2": "b"}[holder]
+	d.soon(testbed.Client, "", "wherry", "delete", "pod", pod, "--grace-period=3600", "--wait=false")
+	eventually(t, func() error {
+		for range 20 {
+			c, err := d.bed.Dial(t.Context(), testbed.Client, "tcp", "10.99.9.1:8080")
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if got, _, err := exchange(c, attempt); got == pod || err != nil {
+				return errors.Join(errors.New("the terminating pod gets new connections"), err)
+			}
+		}
+		return nil
+	})
+	continues("the deletion of a pod")
 }
 
 // TestIPv6Only does the same on machines that have no IPv4 address.

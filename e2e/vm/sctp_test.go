@@ -48,6 +48,7 @@ kind: Service
 metadata: {name: server}
 spec:
   type: LoadBalancer
+  externalTrafficPolicy: Local
   ipFamilyPolicy: RequireDualStack
   selector: {app: server}
   ports: [{protocol: SCTP, port: 90, targetPort: 9000, nodePort: 30090}]`)

@@ -43,8 +43,11 @@ type Address struct {
 	// Rank is the place of this node among the cluster's nodes, from 0, in an order that differs between
 	// addresses. Of the nodes that may hold an address, the first one takes it.
 	Rank int
-	// Standby means that this node may not hold the address now.
+	// Standby means that this node may not take the address now. If it holds it and there are Others, it keeps it
+	// and passes all new connections on, so that existing ones continue.
 	Standby bool
+	// Shared means that the address has Others, or may have had some.
+	Shared bool
 	// Others are addresses of further nodes. The holder passes each of them a share of the connections,
 	// unchanged, and they answer the clients directly.
 	Others []netip.Addr

@@ -41,9 +41,12 @@ func render(node netip.Addr, uplink string, addresses []Address, alive func(neti
 		hook(nft.Input, nft.PriorityFilter, nft.Rule{to, refuse}),
 		// Packets that the holder has passed on must not be routed back to it.
 		hook(nft.Forward, nft.PriorityFilter, nft.Rule{to, arrived, nft.Opening(), refuse}, nft.Rule{to, arrived, nft.Do(nft.Verdict{Action: nft.Drop})}),
-		hook(nft.Prerouting, nft.PriorityMangle+1, nft.Rule{to, arrived, nft.ToLocal(), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "spread"})}),
 	}}
-	addSpread(t, node, addresses, alive)
+	if slices.ContainsFunc(addresses, func(a Address) bool { return a.Shared }) {
+		spread := nft.Rule{to, arrived, nft.ToLocal(), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "spread"})}
+		t.Chains = append(t.Chains, hook(nft.Prerouting, nft.PriorityMangle+1, spread))
+		addSpread(t, node, addresses, alive)
+	}
 	return t
 }
 
@@ -63,8 +66,11 @@ func addSpread(t *nft.Table, node netip.Addr, addresses []Address, alive func(ne
 		for _, o := range others { // a router's report of a lower MTU may concern any of them
 			rules = append(rules, nft.Rule{tooBig, nft.Is(nft.DestinationAddr, nft.Addr(a.IP)), nft.CopyTo(o)})
 		}
+		if !a.Standby && len(others) > 0 {
+			others = append(others, node)
+		}
 		for b := 0; b < buckets && len(others) > 0; b++ {
-			if o := owner(b, append(others, node)); o != node {
+			if o := owner(b, others); o != node {
 				nodes.Elements = append(nodes.Elements, nft.Element{Key: nft.Addr(a.IP) + nft.Mark(uint32(b)), Value: nft.Addr(o)})
 			}
 		}

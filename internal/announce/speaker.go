@@ -59,13 +59,13 @@ func (a *speaker) apply(ctx context.Context, cfg Config) error {
 	}
 	claims := map[netip.Addr]*claim{}
 	for _, x := range a.addresses {
-		if x.Standby {
-			continue
-		}
 		c := a.claims[x.IP]
 		if c == nil {
 			_, held := present[x.IP]
 			c = &claim{held: held}
+		}
+		if x.Standby && (!c.held || len(x.Others) == 0) {
+			continue
 		}
 		c.rank = x.Rank
 		claims[x.IP] = c

@@ -65,7 +65,7 @@ var table = newIndex(
 		"metadata.name", "metadata.uid", "spec.podCIDR", "spec.podCIDRs", "status.addresses",
 	}},
 	Kind{Resource: "services", New: empty[corev1.Service], Fields: []string{
-		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp", "spec", "status.loadBalancer",
+		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp", "metadata.labels", "spec", "status.loadBalancer",
 	}},
 	Kind{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.labels", "addressType", "ports",

@@ -54,9 +54,16 @@ func (t *tracker) changesSelection(e store.Event) bool {
 // selectPolicies updates the list of policies. New and changed ones have not been sent yet.
 func (t *tracker) selectPolicies(snap *store.Snapshot, d *diff) {
 	now := map[api.Key]*policy{}
+	// The snapshot can be newer than the events. A pod that is missing from it keeps its policies until the node
+	// learns of its deletion.
+	deleted := map[string]bool{} // namespaces
 	for key := range t.own {
 		pod, ok := snap.Get(key)
-		if !ok || key.Resource != "pods" {
+		if key.Resource != "pods" {
+			continue
+		}
+		if !ok {
+			deleted[key.Namespace] = true
 			continue
 		}
 		for r := range snap.Scan(netpeers.Resource, key.Namespace, api.Key{}) {
@@ -73,8 +80,10 @@ func (t *tracker) selectPolicies(snap *store.Snapshot, d *diff) {
 			}
 		}
 	}
-	for key := range t.policies {
-		if now[key] == nil {
+	for key, p := range t.policies {
+		if now[key] == nil && deleted[key.Namespace] {
+			now[key] = p
+		} else if now[key] == nil {
 			d.drop(&api.Record{Key: key})
 		}
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // Addresses returns the addresses of load balancers that are from the cluster's settings. With
-// externalTrafficPolicy Local, only nodes with an endpoint of the service may hold them. Call Proxy first.
+// externalTrafficPolicy Local, only nodes with an endpoint of the service may take them. Call Proxy first.
 func (v *View) Addresses() []announce.Address {
 	pool := v.settings.LoadBalancerAddresses
 	self := v.Self()
@@ -31,7 +31,7 @@ func (v *View) Addresses() []announce.Address {
 				continue
 			}
 			a := announce.Address{IP: ip, Rank: v.rank(ip), Standby: excluded || rendered.ExternalLocal && servedPorts(self, &rendered) == 0}
-			if !a.Standby && rendered.ExternalLocal && rendered.Affinity == 0 {
+			if a.Shared = !excluded && rendered.ExternalLocal && rendered.Affinity == 0; a.Shared {
 				a.Others = v.others(&rendered, ip)
 			}
 			out = append(out, a)

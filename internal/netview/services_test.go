@@ -51,7 +51,7 @@ func TestHints(t *testing.T) {
 func TestLocalBalancer(t *testing.T) {
 	for endpoints, want := range map[string]string{
 		"10.244.1.1 10.244.1.2 10.244.2.1 ~10.244.3.1": "2 false [10.0.0.2]",
-		"~10.244.1.1 10.244.2.1":                       "0 true []",
+		"~10.244.1.1 10.244.2.1":                       "0 true [10.0.0.2]",
 		"~10.244.1.1 ~10.244.3.1":                      "0 false [10.0.0.3]",
 	} {
 		v := balanced(t, "")

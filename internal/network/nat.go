@@ -38,6 +38,7 @@ func render(family nft.Family, cfg Config, w wanted) *nft.Table {
 			Hook: &nft.Hook{Type: "filter", At: nft.Input, Priority: nft.PriorityFilter},
 			Rules: []nft.Rule{
 				{udp, port, nft.NotIn("remote-nodes", nft.Fields(nft.SourceAddr)...), drop},
+				{udp, port, nft.IsNot(nft.DestinationAddr, nft.Addr(w.tunnel)), drop}, // other nodes guard only this address
 				{udp, port, nft.Translated(), drop},
 			},
 		}, nft.Chain{

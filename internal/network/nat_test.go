@@ -50,6 +50,7 @@ func TestRender(t *testing.T) {
 	chain vxlan {
 		type filter hook input priority 0; policy accept;
 		meta l4proto udp th dport 8472 ip saddr != @remote-nodes drop
+		meta l4proto udp th dport 8472 ip daddr != 10.0.0.1 drop
 		meta l4proto udp th dport 8472 ct status dnat drop
 	}
 	chain vxlan-forward {

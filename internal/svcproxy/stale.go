@@ -43,26 +43,29 @@ func (s *stale) compare(old, now []target) {
 		if t.proto != UDP && t.sticky == 0 {
 			continue
 		}
-		still := make(map[netip.AddrPort]bool)
-		for _, ep := range present[t.frontend].reachable() {
-			still[ep] = true
-		}
-		for _, ep := range t.reachable() {
-			r := route{t.frontend, ep}
-			if still[ep] {
-				continue
-			}
-			if t.proto == UDP {
-				s.gone[r] = true
-			}
-			if t.sticky > 0 {
-				s.kept[r] = true
-			}
-		}
+		next := present[t.frontend]
+		s.removed(t, t.endpoints, next.endpoints)
+		s.removed(t, t.fromInside, next.reachable())
 	}
 	for _, t := range now {
 		if t.proto == UDP && len(t.reachable()) > 0 && !served[t.frontend] {
 			s.opened[t.frontend] = true
+		}
+	}
+}
+
+// removed notes the endpoints of a target that it no longer has.
+func (s *stale) removed(t target, before, after []netip.AddrPort) {
+	still := make(map[netip.AddrPort]bool, len(after))
+	for _, ep := range after {
+		still[ep] = true
+	}
+	for _, ep := range before {
+		if !still[ep] && t.proto == UDP {
+			s.gone[route{t.frontend, ep}] = true
+		}
+		if !still[ep] && t.sticky > 0 {
+			s.kept[route{t.frontend, ep}] = true
 		}
 	}
 }

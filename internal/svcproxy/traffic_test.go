@@ -238,7 +238,7 @@ func (x *traffic) fallback() {
 	x.gets(x.outside, nodePort, "a "+ipOutside)
 }
 
-// affinity: a client keeps its endpoint when another one is added, and loses it when it is removed.
+// affinity: a client keeps its endpoint when another one is added, and loses it when it may no longer use it.
 func (x *traffic) affinity() {
 	sticky := Service{Affinity: time.Hour}
 	for _, endpoints := range [][]netip.AddrPort{all(x.b), all(x.a, x.b)} {
@@ -249,6 +249,8 @@ func (x *traffic) affinity() {
 			x.gets(x.outside, externalIP, "b "+x.far)
 		}
 	}
+	x.put(Service{Affinity: time.Hour, ExternalLocal: true}, Port{Endpoints: all(x.a, x.b)})
+	x.gets(x.outside, externalIP, "a "+ipOutside)
 	x.put(sticky, Port{Endpoints: all(x.a)})
 	x.gets(x.c.NetNS, clusterIP, "a "+ipC)
 }
