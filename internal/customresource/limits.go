@@ -77,13 +77,16 @@ func sizeOf(value any) int {
 	return n
 }
 
-// limited validates like Kubernetes, but stops after maxMessages bytes of errors.
+// limited validates like Kubernetes, but stops after maxMessages bytes of errors, and does not begin what
+// would exceed maxWork.
 type limited struct {
 	ratcheting validation.SchemaValidator
 	schema     *spec.Schema
+	work       *work
 }
 
 func newLimited(props *apiextensions.JSONSchemaProps) (l limited, err error) {
+	l.work = &work{}
 	l.ratcheting, l.schema, err = validation.NewSchemaValidator(props)
 	return l, err
 }
@@ -103,6 +106,10 @@ func (l limited) ValidateUpdate(value, old any, o ...validation.ValidationOption
 }
 
 func (l limited) run(value any) (result *validate.Result, stopped bool) {
+	if l.work.left(maxWork, value, l.schema) < 0 {
+		err := errors.New("validation would take too long: make the object smaller, or the schema's patterns and alternatives simpler")
+		return &validate.Result{Errors: []error{err}}, true
+	}
 	var m messages
 	result = m.field("", l.schema, nil, "", strfmt.Default).Validate(value)
 	if stopped = m > maxMessages; stopped {
