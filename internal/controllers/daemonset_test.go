@@ -60,9 +60,9 @@ func daemonsRun(c *cluster, name, image string, nodes ...string) map[string]*cor
 }
 
 // TestDaemonSet follows a DaemonSet through changes of its pods, its nodes and its template.
-func TestDaemonSet(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestDaemonSet(t *testing.T) { inFakeTime(t, testDaemonSet) }
+
+func testDaemonSet(t *testing.T, c *cluster) {
 	c.node("n1")
 	c.node("n2")
 	c.make(&appsv1.DaemonSet{}, `{metadata: {name: agent, namespace: default}, spec: {selector: {matchLabels: {app: agent}},
@@ -113,9 +113,9 @@ func TestDaemonSet(t *testing.T) {
 
 // TestDaemonSetRollback undoes an update that never becomes ready, as kubectl rollout undo does it. The
 // pods that were not updated must stay.
-func TestDaemonSetRollback(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestDaemonSetRollback(t *testing.T) { inFakeTime(t, testDaemonSetRollback) }
+
+func testDaemonSetRollback(t *testing.T, c *cluster) {
 	c.sick["agent:broken"] = true
 	for _, n := range []string{"n1", "n2", "n3"} {
 		c.node(n)

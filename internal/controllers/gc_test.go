@@ -80,32 +80,32 @@ func TestGarbage(t *testing.T) {
 		}, metav1.DeletePropagationForeground, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			testkit.Leaks(t)
-			c := newCluster(t, nil)
-			own(c, "a")
-			tt.make(c)
-			remove(c, "a", tt.policy)
-			testkit.Eventually(t, patience, func() error {
-				if got := names(c, "default"); got != tt.want {
-					return fmt.Errorf("%q still exist, want %q", got, tt.want)
+			inFakeTime(t, func(t *testing.T, c *cluster) {
+				own(c, "a")
+				tt.make(c)
+				remove(c, "a", tt.policy)
+				testkit.Eventually(t, patience, func() error {
+					if got := names(c, "default"); got != tt.want {
+						return fmt.Errorf("%q still exist, want %q", got, tt.want)
+					}
+					return nil
+				})
+				if strings.Contains(tt.want, "c") {
+					m := must(get[*corev1.ConfigMap](c, "configmaps", "default", "c"))
+					if slices.ContainsFunc(m.OwnerReferences, func(r metav1.OwnerReference) bool { return r.Name == "a" }) {
+						t.Errorf("c still names the dead owner: %v", m.OwnerReferences)
+					}
 				}
-				return nil
 			})
-			if strings.Contains(tt.want, "c") {
-				m := must(get[*corev1.ConfigMap](c, "configmaps", "default", "c"))
-				if slices.ContainsFunc(m.OwnerReferences, func(r metav1.OwnerReference) bool { return r.Name == "a" }) {
-					t.Errorf("c still names the dead owner: %v", m.OwnerReferences)
-				}
-			}
 		})
 	}
 }
 
 // TestGarbageOfAbsentOwner checks that an object is deleted if its owner never
 // existed, or was another object with the same name.
-func TestGarbageOfAbsentOwner(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestGarbageOfAbsentOwner(t *testing.T) { inFakeTime(t, testGarbageOfAbsentOwner) }
+
+func testGarbageOfAbsentOwner(t *testing.T, c *cluster) {
 	own(c, "a")
 	m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "b",
 		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "ConfigMap", Name: "a", UID: "another"}}}}
@@ -123,9 +123,9 @@ func TestGarbageOfAbsentOwner(t *testing.T) {
 // TestGarbageAcrossNamespaces checks that an owner in another namespace counts
 // as absent, and that a cluster-scoped object with a namespaced owner is never
 // collected. Both cases are reported in Events.
-func TestGarbageAcrossNamespaces(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestGarbageAcrossNamespaces(t *testing.T) { inFakeTime(t, testGarbageAcrossNamespaces) }
+
+func testGarbageAcrossNamespaces(t *testing.T, c *cluster) {
 	own(c, "a")
 	yes := true
 	ref := []metav1.OwnerReference{{APIVersion: "v1", Kind: "ConfigMap", Name: "a",

@@ -73,9 +73,9 @@ func (c *cluster) wantEvents(name string, want ...string) {
 }
 
 // TestJob checks how an indexed job runs to its end and what its pods know.
-func TestJob(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestJob(t *testing.T) { inFakeTime(t, testJob) }
+
+func testJob(t *testing.T, c *cluster) {
 	c.node("n1")
 	c.codes["ok"] = 0
 	c.startJob("work", "ok", "completions: 3, parallelism: 2, completionMode: Indexed")
@@ -101,9 +101,9 @@ func TestJob(t *testing.T) {
 
 // TestJobFails checks that a policy ends a job at the first failure, and that its
 // other pods end.
-func TestJobFails(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestJobFails(t *testing.T) { inFakeTime(t, testJobFails) }
+
+func testJobFails(t *testing.T, c *cluster) {
 	c.node("n1")
 	c.startJob("work", "runs", `parallelism: 3, completions: 3,
 		podFailurePolicy: {rules: [{action: FailJob, onExitCodes: {operator: In, values: [42]}}]}`)
@@ -122,9 +122,9 @@ func TestJobFails(t *testing.T) {
 
 // TestJobSuspended checks that a suspended job has no pods, that these do not count
 // as failed, and that it can be resumed.
-func TestJobSuspended(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestJobSuspended(t *testing.T) { inFakeTime(t, testJobSuspended) }
+
+func testJobSuspended(t *testing.T, c *cluster) {
 	c.node("n1")
 	suspend := func(yes bool) {
 		t.Helper()
@@ -181,29 +181,29 @@ func TestDeletedJob(t *testing.T) {
 		left   int
 	}{{metav1.DeletePropagationBackground, 0}, {metav1.DeletePropagationForeground, 0}, {metav1.DeletePropagationOrphan, 2}} {
 		t.Run(string(tt.policy), func(t *testing.T) {
-			testkit.Leaks(t)
-			c := newCluster(t, nil)
-			c.node("n1")
-			c.startJob("work", "runs", "parallelism: 2, completions: 2")
-			c.wantJob("work", "2 active, 0 succeeded, 0 failed")
-			if err := c.admin.Delete(t.Context(), api.Key{Resource: "jobs.batch", Namespace: "default", Name: "work"},
-				metav1.DeleteOptions{PropagationPolicy: &tt.policy}); err != nil {
-				t.Fatal(err)
-			}
-			testkit.Eventually(t, patience, func() error {
-				if _, err := get[*batchv1.Job](c, "jobs.batch", "default", "work"); !errors.Is(err, apierr.ErrNotFound) {
-					return fmt.Errorf("the job still exists: %v", err)
+			inFakeTime(t, func(t *testing.T, c *cluster) {
+				c.node("n1")
+				c.startJob("work", "runs", "parallelism: 2, completions: 2")
+				c.wantJob("work", "2 active, 0 succeeded, 0 failed")
+				if err := c.admin.Delete(t.Context(), api.Key{Resource: "jobs.batch", Namespace: "default", Name: "work"},
+					metav1.DeleteOptions{PropagationPolicy: &tt.policy}); err != nil {
+					t.Fatal(err)
 				}
-				pods := c.podsOf("work")
-				for _, p := range pods {
-					if len(p.Finalizers) > 0 || len(p.OwnerReferences) > 0 {
-						return fmt.Errorf("left is %+v", p.ObjectMeta)
+				testkit.Eventually(t, patience, func() error {
+					if _, err := get[*batchv1.Job](c, "jobs.batch", "default", "work"); !errors.Is(err, apierr.ErrNotFound) {
+						return fmt.Errorf("the job still exists: %v", err)
 					}
-				}
-				if len(pods) != tt.left {
-					return fmt.Errorf("%d pods are left", len(pods))
-				}
-				return nil
+					pods := c.podsOf("work")
+					for _, p := range pods {
+						if len(p.Finalizers) > 0 || len(p.OwnerReferences) > 0 {
+							return fmt.Errorf("left is %+v", p.ObjectMeta)
+						}
+					}
+					if len(pods) != tt.left {
+						return fmt.Errorf("%d pods are left", len(pods))
+					}
+					return nil
+				})
 			})
 		})
 	}

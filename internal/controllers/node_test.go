@@ -98,9 +98,9 @@ func TestSilentNode(t *testing.T) {
 
 // TestOutOfService checks that a StatefulSet replaces its pods on a lost node once the administrator has marked the node
 // as switched off.
-func TestOutOfService(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestOutOfService(t *testing.T) { inFakeTime(t, testOutOfService) }
+
+func testOutOfService(t *testing.T, c *cluster) {
 	c.node("n1")
 	c.make(&appsv1.StatefulSet{}, `{metadata: {name: db, namespace: default}, spec: {replicas: 1, selector: {matchLabels: {app: db}},
 	  template: {metadata: {labels: {app: db}}, spec: {containers: [{name: c, image: "db:1"}]}}}}`)

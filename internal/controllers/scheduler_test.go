@@ -47,9 +47,9 @@ func TestSchedulerBindsMany(t *testing.T) {
 	})
 }
 
-func TestSchedulerReportsAndRetries(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestSchedulerReportsAndRetries(t *testing.T) { inFakeTime(t, testSchedulerReportsAndRetries) }
+
+func testSchedulerReportsAndRetries(t *testing.T, c *cluster) {
 	c.node("n1")
 	c.make(&corev1.Pod{},
 		`{metadata: {name: choosy, namespace: default}, spec: {nodeSelector: {disk: ssd}, containers: [{name: c, image: i}]}}`)
@@ -98,9 +98,9 @@ func TestSchedulerReportsAndRetries(t *testing.T) {
 }
 
 // TestSchedulerFollowsNeighbours checks that a pod with affinity to a later one is scheduled right after it.
-func TestSchedulerFollowsNeighbours(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestSchedulerFollowsNeighbours(t *testing.T) { inFakeTime(t, testSchedulerFollowsNeighbours) }
+
+func testSchedulerFollowsNeighbours(t *testing.T, c *cluster) {
 	c.node("n1")
 	c.make(&corev1.Pod{}, `{metadata: {name: near, namespace: default}, spec: {containers: [{name: c, image: i}],
 affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname,
@@ -125,9 +125,9 @@ affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topol
 
 // TestSchedulerPreempts checks that a pod gets the room of one with a lower priority, that the room is
 // reserved for it while the victim terminates, and that the victim says why it was deleted.
-func TestSchedulerPreempts(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestSchedulerPreempts(t *testing.T) { inFakeTime(t, testSchedulerPreempts) }
+
+func testSchedulerPreempts(t *testing.T, c *cluster) {
 	c.make(&corev1.ConfigMap{}, `{metadata: {name: wherry, namespace: kube-system}, data: {node-monitor-grace-period: 1h}}`)
 	c.node("n1")
 	for name, value := range map[string]int32{"low": 1, "middle": 5, "high": 10} {
