@@ -57,6 +57,7 @@ func TestBadConfig(t *testing.T) {
 		"unknown key":      {"colour: red", "", `unknown key "colour"`},
 		"name":             {"name: A_b", "", `name "A_b"`},
 		"address":          {"name: a\nadvertise-address: 127.0.0.1", "", "advertise-address"},
+		"one family twice": {"name: a\nadvertise-address: fd00::1,fd00::2", "", "advertise-address"},
 		"relative folder":  {"name: a\nadvertise-address: 192.0.2.1\ndata-dir: x", "", `data-dir "x"`},
 		"max-pods":         {"name: a\nadvertise-address: 192.0.2.1", "--max-pods=0", "max-pods 0"},
 		"trash size":       {"name: a\nadvertise-address: 192.0.2.1\nvolume-trash-size: much", "", `volume-trash-size "much"`},

@@ -281,7 +281,7 @@ func (c *cluster) start() {
 		addrs = append(addrs, m.addr)
 	}
 	n := node.New(node.Config{
-		Name: "n1", Version: "v1.34.0", Address: netip.MustParseAddr("192.0.2.1"), Controls: addrs[:1],
+		Name: "n1", Version: "v1.34.0", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Controls: addrs[:1],
 		Seeds: func() []string { return c.seeds }, DataDir: c.dir, LogDir: filepath.Join(c.dir, "logs"),
 		KubeletDir: filepath.Join(c.dir, "kubelet"),
 		ResolvConf: "/dev/null", Hosts: "/dev/null", MaxPods: 110, Parallel: 4, DNSPort: c.port,
