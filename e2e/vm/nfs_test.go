@@ -61,6 +61,7 @@ spec: {volumeName: shared, storageClassName: "", accessModes: [ReadWriteMany], r
 		name := fmt.Sprintf("other%d", others)
 		node.apply(writes(name, "emptyDir: {}"))
 		node.run("wherry wait --for=condition=Ready --timeout=5m pod/" + name + " && wherry delete pod --timeout=5m " + name)
+		time.Sleep(min(time.Minute, outage-time.Since(cut)))
 	}
 	if helpers := strings.Fields(node.run("pgrep -x 'mount|mount.nfs|umount|stat' || true")); len(helpers) > 16 {
 		t.Errorf("%d processes wait for the server", len(helpers))

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -114,14 +115,15 @@ func TestStatefulSet(t *testing.T) {
 
 // TestStatefulSetClaims checks that pods get their claims, that these outlive pods as the policy says, and
 // that a later pod with the same name continues with the same claim.
-func TestStatefulSetClaims(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestStatefulSetClaims(t *testing.T) { inFakeTime(t, testStatefulSetClaims) }
+
+func testStatefulSetClaims(t *testing.T, c *cluster) {
 	c.make(&appsv1.StatefulSet{}, fmt.Sprintf(members, `, podManagementPolicy: Parallel,
 		persistentVolumeClaimRetentionPolicy: {whenScaled: Delete, whenDeleted: Retain},
 		volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]`))
 	claims := func(want string) {
 		t.Helper()
+		pass(time.Second) // intermediate states can have the same names
 		testkit.Eventually(t, patience, func() error {
 			var got []string
 			for _, p := range list[*corev1.Pod](c, "pods", "default") {
@@ -140,6 +142,7 @@ func TestStatefulSetClaims(t *testing.T) {
 	old := must(get[*corev1.PersistentVolumeClaim](c, "persistentvolumeclaims", "default", "data-db-0"))
 	c.delete("pods", "default", "db-0")
 	c.delete("persistentvolumeclaims", "default", "data-db-1") // the waiting pod gets another one
+	pass(time.Second)
 	testkit.Eventually(t, patience, func() error {
 		_, pod := get[*corev1.Pod](c, "pods", "default", "db-0")
 		_, claim := get[*corev1.PersistentVolumeClaim](c, "persistentvolumeclaims", "default", "data-db-1")
@@ -148,9 +151,9 @@ func TestStatefulSetClaims(t *testing.T) {
 	if now := must(get[*corev1.PersistentVolumeClaim](c, "persistentvolumeclaims", "default", "data-db-0")); now.UID != old.UID {
 		t.Error("the claim of a deleted pod was replaced")
 	}
-	for _, n := range []int32{1, 2} {
-		changeSet(c, func(s *appsv1.StatefulSetSpec) { s.Replicas = &n })
-	}
+	changeSet(c, func(s *appsv1.StatefulSetSpec) { *s.Replicas = 1 })
+	claims("db-0 data-db-0")
+	changeSet(c, func(s *appsv1.StatefulSetSpec) { *s.Replicas = 2 })
 	claims("db-0 db-1 data-db-0 data-db-1")
 	c.delete("statefulsets.apps", "default", "db")
 	claims("data-db-0 data-db-1")
