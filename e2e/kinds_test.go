@@ -70,6 +70,7 @@ func TestExamplesOfKinds(t *testing.T) {
 		text = regexp.MustCompile(`(?m)^status:.*\n`).ReplaceAllString(text, "")
 		text = strings.ReplaceAll(strings.ReplaceAll(text, "namespace: shop", "namespace: "+ns), "{name: kubernetes}",
 			"{name: kubernetes-two}")
+		text = strings.ReplaceAll(text, "{name: 10.96.0.10}", "{name: 192.0.2.10}") // the cluster has that IPAddress already
 		t.Cleanup(func() {
 			cleanUp(t, text, "delete", "-f", "-")
 		})
