@@ -22,7 +22,7 @@ func (v *View) Addresses() []announce.Address {
 	if pool == "" || v.settings.LoadBalancer == settings.LoadBalancerNone || self == nil {
 		return nil
 	}
-	_, excluded := self.Labels[corev1.LabelNodeExcludeBalancers]
+	excluded := excludedFromBalancers(self)
 	var out []announce.Address
 	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
 		s, rendered := v.balancers[n], v.renderedService(n)
@@ -38,6 +38,11 @@ func (v *View) Addresses() []announce.Address {
 		}
 	}
 	return out
+}
+
+func excludedFromBalancers(n *corev1.Node) bool {
+	_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
+	return excluded
 }
 
 // others returns the addresses, in the family of ip, of the other nodes that serve all ports of a service.

@@ -298,7 +298,8 @@ func (v *View) putNode(n *corev1.Node) bool {
 		}
 		return true
 	}
-	return old == nil || !slices.Equal(internalIPs(old), internalIPs(n)) || !slices.Equal(prefixes(old), prefixes(n))
+	return old == nil || excludedFromBalancers(old) != excludedFromBalancers(n) ||
+		!slices.Equal(internalIPs(old), internalIPs(n)) || !slices.Equal(prefixes(old), prefixes(n))
 }
 
 // Self returns the node's own object, or nil if it is not known.

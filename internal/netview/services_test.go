@@ -81,3 +81,12 @@ func TestServiceRanges(t *testing.T) {
 		t.Errorf("ranges %v", got)
 	}
 }
+
+func TestExclusionTakesEffectAtOnce(t *testing.T) {
+	v := balanced(t, "")
+	self := v.Self().DeepCopy()
+	self.Labels[corev1.LabelNodeExcludeBalancers] = ""
+	if !v.Put(self).Proxy {
+		t.Error("the label changes nothing")
+	}
+}
