@@ -128,7 +128,7 @@ func fullSync(ctx context.Context, pin string) (_ time.Duration, err error) {
 		for j := range endpointsEach {
 			port.Endpoints = append(port.Endpoints, netip.AddrPortFrom(numbered(244, 1+endpointsEach*i+j), sinkPort))
 		}
-		cfg.Services = append(cfg.Services, svcproxy.Service{Name: fmt.Sprintf("bench/s%05d", i), ClusterIPs: []netip.Addr{numbered(96, 1+i)}, Ports: []svcproxy.Port{port}})
+		cfg.Services = cfg.Services.With(svcproxy.Service{Name: fmt.Sprintf("bench/s%05d", i), ClusterIPs: []netip.Addr{numbered(96, 1+i)}, Ports: []svcproxy.Port{port}})
 	}
 	begun := time.Now()
 	err = p.Apply(ctx, cfg)

@@ -229,12 +229,12 @@ func (c *cluster) serves(svc *corev1.Service, hostPort bool) {
 		if hostPort && len(c.proxy.cfg.HostPorts) != 1 {
 			return fmt.Errorf("host ports %v", c.proxy.cfg.HostPorts)
 		}
-		for _, s := range c.proxy.cfg.Services {
+		for s := range c.proxy.cfg.Services.All() {
 			if s.Name == "demo/web" && fmt.Sprint(s.Ports[0].Endpoints) == "[10.244.0.7:8080]" {
 				return nil
 			}
 		}
-		return fmt.Errorf("services %v", c.proxy.cfg.Services)
+		return fmt.Errorf("%d other services", c.proxy.cfg.Services.Len())
 	})
 	r := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		var d net.Dialer

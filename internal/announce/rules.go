@@ -22,7 +22,7 @@ const (
 
 // render returns the rules of a node for addresses of its family, or nil if there are none. The node refuses
 // connections that the service rules have not translated.
-func render(node netip.Addr, uplink string, addresses []Address, alive func(netip.Addr) bool) *nft.Table {
+func render(node netip.Addr, uplink string, addresses []Address) *nft.Table {
 	if len(addresses) == 0 {
 		return nil
 	}
@@ -45,13 +45,13 @@ func render(node netip.Addr, uplink string, addresses []Address, alive func(neti
 	if slices.ContainsFunc(addresses, func(a Address) bool { return a.Shared }) {
 		spread := nft.Rule{to, arrived, nft.ToLocal(), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "spread"})}
 		t.Chains = append(t.Chains, hook(nft.Prerouting, nft.PriorityMangle+1, spread))
-		addSpread(t, node, addresses, alive)
+		addSpread(t, node, addresses)
 	}
 	return t
 }
 
 // addSpread adds the chain in which a holder passes connections to other nodes. The node's own buckets have no entry.
-func addSpread(t *nft.Table, node netip.Addr, addresses []Address, alive func(netip.Addr) bool) {
+func addSpread(t *nft.Table, node netip.Addr, addresses []Address) {
 	addr := t.Family.AddrType()
 	nodes := nft.Set{Name: "nodes", Key: []nft.Type{addr, nft.TypeMark}, Value: []nft.Type{addr}}
 	flows := nft.Set{Name: "flows", Key: []nft.Type{addr, nft.TypePort, addr, nft.TypePort}, Value: []nft.Type{addr}, Dynamic: true}
@@ -62,7 +62,7 @@ func addSpread(t *nft.Table, node netip.Addr, addresses []Address, alive func(ne
 		tooBig = nft.ICMPType(2, 2)
 	}
 	for _, a := range addresses {
-		others := slices.DeleteFunc(slices.Clone(a.Others), func(o netip.Addr) bool { return !alive(o) })
+		others := slices.Clip(a.Others)
 		for _, o := range others { // a router's report of a lower MTU may concern any of them
 			rules = append(rules, nft.Rule{tooBig, nft.Is(nft.DestinationAddr, nft.Addr(a.IP)), nft.CopyTo(o)})
 		}

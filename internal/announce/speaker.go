@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -29,6 +30,16 @@ type speaker struct {
 	peers     peers
 	conn      *link.ARPConn // nil while the link is not open
 	changed   chan struct{}
+	// rendered is the table for input. It is kept because every change of any service leads to an apply.
+	input    ruleInput
+	rendered *nft.Table
+}
+
+// ruleInput is what the rules depend on. The Others of its addresses are those that are alive.
+type ruleInput struct {
+	node      netip.Addr
+	uplink    string
+	addresses []Address
 }
 
 // onLink returns a held address as the kernel has it. With IPv6, the kernel answers only for addresses
@@ -132,7 +143,14 @@ func (a *speaker) targets(claims map[netip.Addr]*claim) (out []netip.Addr) {
 }
 
 func (a *speaker) commit(ctx context.Context) error {
-	err := a.table.Apply(ctx, a.rules, render(a.node, a.uplink.Name, a.addresses, a.peers.alive))
+	in := ruleInput{node: a.node, uplink: a.uplink.Name, addresses: slices.Clone(a.addresses)}
+	for i, x := range in.addresses {
+		in.addresses[i].Others = slices.DeleteFunc(slices.Clone(x.Others), func(o netip.Addr) bool { return !a.peers.alive(o) })
+	}
+	if !reflect.DeepEqual(in, a.input) {
+		a.input, a.rendered = in, render(in.node, in.uplink, in.addresses)
+	}
+	err := a.table.Apply(ctx, a.rules, a.rendered)
 	a.peers.changed = err != nil
 	return err
 }

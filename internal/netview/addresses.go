@@ -14,9 +14,18 @@ import (
 	"github.com/wherry-project/wherry/internal/svcproxy"
 )
 
+// balancing is what follows from the services of type LoadBalancer, the nodes and the settings.
+type balancing struct {
+	checks    []svcproxy.HealthCheck
+	addresses []announce.Address
+}
+
 // Addresses returns the addresses of load balancers that are from the cluster's settings. With
-// externalTrafficPolicy Local, only nodes with an endpoint of the service may take them. Call Proxy first.
-func (v *View) Addresses() []announce.Address {
+// externalTrafficPolicy Local, only nodes with an endpoint of the service may take them. Call Proxy first,
+// and do not change the view in between.
+func (v *View) Addresses() []announce.Address { return v.balancing.addresses }
+
+func (v *View) poolAddresses() []announce.Address {
 	pool := v.settings.LoadBalancerAddresses
 	self := v.Self()
 	if pool == "" || v.settings.LoadBalancer == settings.LoadBalancerNone || self == nil {
@@ -24,15 +33,17 @@ func (v *View) Addresses() []announce.Address {
 	}
 	excluded := excludedFromBalancers(self)
 	var out []announce.Address
+	seen := map[netip.Addr]bool{}
 	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
-		s, rendered := v.balancers[n], v.renderedService(n)
+		s, rendered := v.balancers[n], v.rendered.Get(n.String())
 		for _, ip := range balancerAddresses(s) {
-			if s.Spec.LoadBalancerClass != nil || !pool.Contains(ip) || slices.ContainsFunc(out, func(a announce.Address) bool { return a.IP == ip }) {
+			if s.Spec.LoadBalancerClass != nil || !pool.Contains(ip) || seen[ip] {
 				continue
 			}
-			a := announce.Address{IP: ip, Rank: v.rank(ip), Standby: excluded || rendered.ExternalLocal && servedPorts(self, &rendered) == 0}
+			seen[ip] = true
+			a := announce.Address{IP: ip, Rank: v.rank(ip), Standby: excluded || rendered.ExternalLocal && servedPorts(self, rendered) == 0}
 			if a.Shared = !excluded && rendered.ExternalLocal && rendered.Affinity == 0; a.Shared {
-				a.Others = v.others(&rendered, ip)
+				a.Others = v.others(rendered, ip)
 			}
 			out = append(out, a)
 		}

@@ -26,6 +26,9 @@ import (
 // Name is the namespace and name of an object.
 type Name struct{ Namespace, Name string }
 
+// String returns NAMESPACE/NAME.
+func (n Name) String() string { return n.Namespace + "/" + n.Name }
+
 // View is the node's view of the cluster. It is not safe for concurrent use.
 type View struct {
 	node       string
@@ -44,13 +47,17 @@ type View struct {
 	ranges   map[string][]netip.Prefix
 	settings settings.Settings
 
-	// rendered has the services that have rules, sorted by name. It is up to date except for outdated.
-	rendered []svcproxy.Service
+	// rendered has the services that have rules. It is up to date except for outdated.
+	rendered svcproxy.Services
 	outdated map[Name]bool
-	records  *dns.Records
-	stale    map[Name]bool   // services whose records are outdated
-	spaces   map[string]bool // namespaces that were added or removed
-	clean    bool            // records are up to date except for stale and spaces
+	// peers and balancing are computed by Proxy. They are nil while they are outdated.
+	peers     []netip.Addr
+	balancing *balancing
+
+	records *dns.Records
+	stale   map[Name]bool   // services whose records are outdated
+	spaces  map[string]bool // namespaces that were added or removed
+	clean   bool            // records are up to date except for stale and spaces
 	// endpoints counts how often each address occurs in slices.
 	endpoints map[string]int
 	// ended has the addresses of pods that terminated and are gone since the last call of Ended.
@@ -70,7 +77,8 @@ func (v *View) Reset() {
 	v.owners, v.endpoints = map[Name]string{}, map[string]int{}
 	v.slices, v.nodes = map[Name]map[string]*discoveryv1.EndpointSlice{}, map[string]*corev1.Node{}
 	v.policies, v.restricted = map[Name]*networkingv1.NetworkPolicy{}, map[Name]*corev1.Service{}
-	v.pods, v.rendered, v.outdated = map[Name]*corev1.Pod{}, nil, map[Name]bool{}
+	v.pods, v.rendered, v.outdated = map[Name]*corev1.Pod{}, svcproxy.Services{}, map[Name]bool{}
+	v.peers, v.balancing = nil, nil
 	v.stale, v.spaces, v.clean = map[Name]bool{}, map[string]bool{}, false
 	v.balancers, v.ranges = map[Name]*corev1.Service{}, map[string][]netip.Prefix{}
 	v.settings = settings.Default()
@@ -96,6 +104,9 @@ func (v *View) Put(obj api.Object) Change {
 		return Change{Proxy: true, Records: true}
 	case *corev1.Node:
 		changed := v.putNode(o)
+		if changed {
+			v.peers, v.balancing = nil, nil
+		}
 		return Change{Network: changed, Proxy: changed}
 	case *corev1.Namespace:
 		v.putNamespace(o.Name)
@@ -113,7 +124,7 @@ func (v *View) Put(obj api.Object) Change {
 		return Change{Network: true, Proxy: true}
 	case *corev1.ConfigMap:
 		if o.Namespace == settings.Key.Namespace && o.Name == settings.Key.Name {
-			v.settings = settings.Of(o)
+			v.settings, v.balancing = settings.Of(o), nil
 			return Change{Proxy: true}
 		}
 	}
@@ -130,6 +141,7 @@ func (v *View) Delete(key api.Key) Change {
 		return Change{Proxy: true, Records: true}
 	case "nodes":
 		delete(v.nodes, key.Name)
+		v.peers, v.balancing = nil, nil
 		return Change{Network: true, Proxy: true}
 	case "namespaces":
 		v.deleteNamespace(key.Name)
@@ -144,7 +156,7 @@ func (v *View) Delete(key api.Key) Change {
 		return Change{Network: true, Proxy: true}
 	case settings.Key.Resource:
 		if key == settings.Key {
-			v.settings = settings.Default()
+			v.settings, v.balancing = settings.Default(), nil
 			return Change{Proxy: true}
 		}
 	}
@@ -154,11 +166,11 @@ func (v *View) Delete(key api.Key) Change {
 // putService adds or replaces a service and reports whether that affects who may use load balancers.
 func (v *View) putService(s *corev1.Service) bool {
 	n := Name{s.Namespace, s.Name}
+	v.touch(n)
 	v.services[n] = s
 	if delete(v.balancers, n); s.Spec.Type == corev1.ServiceTypeLoadBalancer && proxied(s) {
-		v.balancers[n] = s
+		v.balancers[n], v.balancing = s, nil
 	}
-	v.touch(n)
 	was := v.restricted[n] != nil
 	if delete(v.restricted, n); len(s.Spec.LoadBalancerSourceRanges) > 0 {
 		v.restricted[n] = s
@@ -169,16 +181,20 @@ func (v *View) putService(s *corev1.Service) bool {
 // deleteService removes a service and reports the same as putService. Its slices are deleted separately.
 func (v *View) deleteService(namespace, name string) bool {
 	n := Name{namespace, name}
+	v.touch(n)
 	delete(v.services, n)
 	delete(v.balancers, n)
-	v.touch(n)
 	was := v.restricted[n] != nil
 	delete(v.restricted, n)
 	return was
 }
 
+// touch marks everything as outdated that follows from a service.
 func (v *View) touch(n Name) {
 	v.outdated[n], v.stale[n] = true, true
+	if v.balancers[n] != nil {
+		v.balancing = nil
+	}
 }
 
 // putSlice adds or replaces an endpoint slice.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -60,10 +61,15 @@ func parse[T any](t *testing.T, doc string) *T {
 	return o
 }
 
+// sorted returns the services of a configuration by name.
+func sorted(c svcproxy.Config) []*svcproxy.Service {
+	return slices.SortedFunc(c.Services.All(), func(a, b *svcproxy.Service) int { return strings.Compare(a.Name, b.Name) })
+}
+
 // text formats a proxy configuration in lines.
 func text(c svcproxy.Config) string {
 	var b strings.Builder
-	for _, s := range c.Services {
+	for _, s := range sorted(c) {
 		fmt.Fprintf(&b, "service %s %v external %v affinity %v local %v/%v\n", s.Name, s.ClusterIPs, s.ExternalIPs, s.Affinity,
 			s.InternalLocal,
 			s.ExternalLocal)
@@ -197,7 +203,7 @@ func TestEndpoints(t *testing.T) {
 		for _, s := range tt.slices {
 			v.putSlice(s)
 		}
-		if got := fmt.Sprint(v.Proxy(svcproxy.Config{}).Services[0].Ports[0].Endpoints); got != tt.want {
+		if got := fmt.Sprint(v.Proxy(svcproxy.Config{}).Services.Get("demo/web").Ports[0].Endpoints); got != tt.want {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
 		}
 	}
@@ -231,7 +237,7 @@ func TestViewFollows(t *testing.T) {
 	for _, st := range steps {
 		st.do()
 		var got []string
-		for _, s := range v.Proxy(svcproxy.Config{}).Services {
+		for _, s := range sorted(v.Proxy(svcproxy.Config{})) {
 			got = append(got, fmt.Sprintf("%s %v", s.Name, s.Ports[0].Endpoints))
 		}
 		if text := strings.Join(got, " "); text != st.want {
@@ -240,8 +246,7 @@ func TestViewFollows(t *testing.T) {
 	}
 }
 
-// Unchanged services share their slices with the previous result, so that svcproxy need not
-// compare them.
+// Unchanged services are shared with the previous result, so that svcproxy need not compare them.
 func TestUnchangedServicesAreShared(t *testing.T) {
 	v := New("n1")
 	v.putService(service("a", "10.96.0.5"))
@@ -250,7 +255,7 @@ func TestUnchangedServicesAreShared(t *testing.T) {
 	one := v.Proxy(svcproxy.Config{})
 	v.putSlice(slice("y", "b", "10.1.0.2"))
 	two := v.Proxy(svcproxy.Config{})
-	if &one.Services[0].Ports[0] != &two.Services[0].Ports[0] || &one.Services[1].Ports[0] == &two.Services[1].Ports[0] {
+	if one.Services.Get("demo/a") != two.Services.Get("demo/a") || one.Services.Get("demo/b") == two.Services.Get("demo/b") {
 		t.Error("an unchanged service was rebuilt, or a changed one was not")
 	}
 }
@@ -496,7 +501,9 @@ func TestAddresses(t *testing.T) {
 	put("class", "10.0.0.202", func(s *corev1.ServiceSpec) { s.LoadBalancerClass = &class })
 	put("outside", "10.0.0.1", nil)
 	on := func(node string) string {
-		v.node = node
+		if v.node != node {
+			v.node, v.balancing = node, nil
+		}
 		var out []string
 		v.Proxy(svcproxy.Config{})
 		for _, a := range v.Addresses() {

@@ -36,6 +36,14 @@ func (v *View) Network(base network.Config) (network.Config, bool) {
 	return cfg, len(cfg.PodCIDRs) > 0
 }
 
+// PodRanges returns the pod ranges of this node, or nil until it has some.
+func (v *View) PodRanges() []netip.Prefix {
+	if self := v.Self(); self != nil {
+		return prefixes(self)
+	}
+	return nil
+}
+
 // ServiceRanges returns the cluster's first service ranges, and those of further ServiceCIDRs with the same
 // families. It leaves out ranges with an address of a node or a member, which could no longer be reached.
 func (v *View) ServiceRanges(first []netip.Prefix, members []netip.AddrPort) []netip.Prefix {

@@ -20,43 +20,31 @@ import (
 // only the node knows; they are copied unchanged.
 func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
 	cfg := local
-	cfg.Peers = v.peers()
+	if v.peers == nil {
+		v.peers = v.peerAddresses()
+	}
+	cfg.Peers = v.peers
 	cfg.ControlPlane = v.controlPlane(local.ControlPlane)
 	v.render()
 	cfg.Services = v.rendered
 	cfg.HostPorts = v.hostPorts()
-	cfg.HealthChecks = v.healthChecks(&cfg)
+	if v.balancing == nil {
+		v.balancing = &balancing{checks: v.healthChecks(&cfg), addresses: v.poolAddresses()}
+	}
+	cfg.HealthChecks = v.balancing.checks
 	return cfg
 }
 
-// render brings rendered up to date. It makes a new list, because svcproxy retains the previous one.
+// render brings rendered up to date.
 func (v *View) render() {
-	if len(v.outdated) == 0 {
-		return
-	}
-	rest, next := v.rendered, make([]svcproxy.Service, 0, len(v.services))
-	for _, n := range slices.SortedFunc(maps.Keys(v.outdated), compare) {
-		i, found := search(rest, n)
-		if next, rest = append(next, rest[:i]...), rest[i:]; found {
-			rest = rest[1:]
-		}
+	for n := range v.outdated {
 		if s := v.services[n]; s != nil && proxied(s) {
-			next = append(next, v.service(s))
+			v.rendered = v.rendered.With(v.service(s))
+		} else {
+			v.rendered = v.rendered.Without(n.String())
 		}
 	}
-	v.rendered, v.outdated = append(next, rest...), map[Name]bool{}
-}
-
-// renderedService returns a service as of the last call of Proxy; the zero value if it has no rules.
-func (v *View) renderedService(n Name) svcproxy.Service {
-	if i, found := search(v.rendered, n); found {
-		return v.rendered[i]
-	}
-	return svcproxy.Service{}
-}
-
-func search(list []svcproxy.Service, n Name) (i int, found bool) {
-	return slices.BinarySearchFunc(list, n.Namespace+"/"+n.Name, func(s svcproxy.Service, name string) int { return strings.Compare(s.Name, name) })
+	v.outdated = map[Name]bool{} // a cleared map would keep its size, and be slow to range over
 }
 
 // labelProxyName leaves a service to another implementation.
@@ -72,7 +60,7 @@ func proxied(s *corev1.Service) bool {
 // healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.
 func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
 	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
-		port, s := v.balancers[n].Spec.HealthCheckNodePort, v.renderedService(n)
+		port, s := v.balancers[n].Spec.HealthCheckNodePort, v.rendered.Get(n.String())
 		if port == 0 || len(s.ClusterIPs) == 0 {
 			continue
 		}
@@ -89,9 +77,9 @@ func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
 	return out
 }
 
-// peers returns the addresses of the other nodes.
-func (v *View) peers() []netip.Addr {
-	var out []netip.Addr
+// peerAddresses returns the addresses of the other nodes. The result is not nil.
+func (v *View) peerAddresses() []netip.Addr {
+	out := make([]netip.Addr, 0, len(v.nodes))
 	for name, n := range v.nodes {
 		if name != v.node {
 			out = append(out, internalIPs(n)...)
@@ -121,10 +109,7 @@ func (v *View) controlPlane(known []netip.AddrPort) []netip.AddrPort {
 	return slices.Compact(out)
 }
 
-// compare orders names as NAMESPACE/NAME, as svcproxy does.
-func compare(a, b Name) int {
-	return strings.Compare(a.Namespace+"/"+a.Name, b.Namespace+"/"+b.Name)
-}
+func compare(a, b Name) int { return strings.Compare(a.String(), b.String()) }
 
 func (v *View) service(s *corev1.Service) svcproxy.Service {
 	out := svcproxy.Service{

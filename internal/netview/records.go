@@ -41,7 +41,7 @@ func (v *View) Records() *dns.Records {
 		}
 		v.records = e.Records()
 	}
-	v.stale = map[Name]bool{} // a cleared map would keep its size, and be slow to range over
+	v.stale = map[Name]bool{} // not cleared, as in render
 	clear(v.spaces)
 	return v.records
 }

@@ -41,7 +41,7 @@ func TestHints(t *testing.T) {
 			s.Endpoints[i].Hints = parse[discoveryv1.EndpointHints](t, "{"+h+"}")
 		}
 		v.Put(s)
-		if got := fmt.Sprint(v.Proxy(svcproxy.Config{}).Services[0].Ports[0].Preferred); got != want {
+		if got := fmt.Sprint(v.Proxy(svcproxy.Config{}).Services.Get("demo/web").Ports[0].Preferred); got != want {
 			t.Errorf("%q: %s, want %s", hints, got, want)
 		}
 	}
@@ -65,7 +65,7 @@ func TestLocalBalancer(t *testing.T) {
 
 func TestServiceOfAnotherProxy(t *testing.T) {
 	v := balanced(t, labelProxyName+": other")
-	if cfg := v.Proxy(svcproxy.Config{}); len(cfg.Services)+len(cfg.HealthChecks)+len(v.Addresses()) > 0 {
+	if cfg := v.Proxy(svcproxy.Config{}); cfg.Services.Len()+len(cfg.HealthChecks)+len(v.Addresses()) > 0 {
 		t.Errorf("it is served: %+v", cfg)
 	}
 }

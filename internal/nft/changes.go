@@ -45,7 +45,7 @@ func (c *Changes) Empty() bool {
 // it contains; if to is nil, it is removed.
 func Diff(from, to *Table) Changes {
 	switch {
-	case to == nil && from == nil:
+	case to == from:
 		return Changes{}
 	case to == nil:
 		return Changes{Family: from.Family, Table: from.Name, Remove: true}

@@ -113,13 +113,10 @@ func (n *Node) syncProxy(ctx context.Context) {
 		n.mu.Lock()
 		local := svcproxy.Config{
 			ServiceCIDRs: n.serviceRangesLocked(), PodCIDRs: prefixes(n.cluster.PodCIDR),
-			NodeAddresses: n.cfg.Addresses, ControlPlane: addressPorts(n.controls),
+			NodeAddresses: n.cfg.Addresses, ControlPlane: addressPorts(n.controls), LocalPodCIDRs: n.view.PodRanges(),
 		}
 		if a, err := netip.ParseAddr(n.cluster.DNS); err == nil {
 			local.Untranslated = []netip.Addr{a}
-		}
-		if self, ok := n.view.Network(network.Config{}); ok {
-			local.LocalPodCIDRs = self.PodCIDRs
 		}
 		cfg := n.view.Proxy(local)
 		held := announce.Config{Node: n.cfg.Addresses, Addresses: n.view.Addresses()}
@@ -195,7 +192,7 @@ func (n *Node) forgetPods(ctx context.Context) {
 		}
 		begun := time.Now()
 		if err := n.parts.Proxy.ForgetPods(ended); err != nil {
-			n.log.Warn("service rules", "err", err)
+			n.log.Warn("forget connections to ended pods failed", "err", err)
 		}
 		n.changed(ctx, nil, time.After(forgetPause*time.Since(begun)))
 	}

@@ -35,11 +35,8 @@ func (s *Service) size() int {
 // leaveOut returns the services to leave out so that the rest needs at most limit elements. It
 // repeatedly picks the largest service of the namespace with the most elements, so that no
 // namespace can crowd out another.
-func leaveOut(list []Service, limit int) map[string]bool {
-	total := 0
-	for i := range list {
-		total += list[i].size()
-	}
+func leaveOut(all Services, limit int) map[string]bool {
+	total := all.elements
 	if total <= limit {
 		return nil
 	}
@@ -48,13 +45,13 @@ func leaveOut(list []Service, limit int) map[string]bool {
 		services []*Service // the largest one last
 	}
 	spaces := map[string]*space{}
-	for i := range list {
-		name, _, _ := strings.Cut(list[i].Name, "/")
+	for s := range all.All() {
+		name, _, _ := strings.Cut(s.Name, "/")
 		if spaces[name] == nil {
 			spaces[name] = &space{}
 		}
-		spaces[name].total += list[i].size()
-		spaces[name].services = append(spaces[name].services, &list[i])
+		spaces[name].total += s.size()
+		spaces[name].services = append(spaces[name].services, s)
 	}
 	for _, s := range spaces {
 		slices.SortFunc(s.services, func(a, b *Service) int { return cmp.Or(cmp.Compare(a.size(), b.size()), older(b, a)) })

@@ -27,7 +27,7 @@ import (
 type input struct {
 	Config
 	family nft.Family
-	pods   []Service // the pods with host ports
+	pods   Services // the pods with host ports
 	host   host
 	left   map[string]bool // services that exceed the table's limit
 }
@@ -42,16 +42,15 @@ func within(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// podsOf groups host ports by pod, sorted by name.
-func podsOf(list []HostPort) []Service {
-	list = slices.SortedStableFunc(slices.Values(list), func(a, b HostPort) int { return strings.Compare(a.Name, b.Name) })
-	var out []Service
-	for i, h := range list {
-		if i == 0 || list[i-1].Name != h.Name {
-			out = append(out, Service{Name: h.Name, Created: h.Created, pod: true})
+// podsOf groups host ports by pod.
+func podsOf(list []HostPort) (out Services) {
+	for _, h := range list {
+		p := Service{Name: h.Name, Created: h.Created, pod: true}
+		if before := out.Get(h.Name); before != nil {
+			p = *before
 		}
-		p := &out[len(out)-1]
 		p.Ports = append(p.Ports, Port{Protocol: h.Protocol, Port: h.Port, hostIP: h.Address, Endpoints: []netip.AddrPort{h.Endpoint}})
+		out = out.With(p)
 	}
 	return out
 }
@@ -119,15 +118,15 @@ func (i id) String() string {
 
 // find returns an object of the input, or nil.
 func (s *input) find(i id) *Service {
-	list := s.Services
 	if i.pod {
-		list = s.pods
+		return s.pods.Get(i.name)
 	}
-	n, ok := slices.BinarySearchFunc(list, i.name, func(o Service, name string) int { return strings.Compare(o.Name, name) })
-	if !ok {
-		return nil
-	}
-	return &list[n]
+	return s.Services.Get(i.name)
+}
+
+// objects returns all services and pods of the input.
+func (s *input) objects() []*Service {
+	return slices.AppendSeq(slices.Collect(s.Services.All()), s.pods.All())
 }
 
 func (f frontend) String() string {

@@ -74,7 +74,7 @@ func TestOlderWins(t *testing.T) {
 				cfg := base()
 				switch {
 				case first < len(tt.services):
-					cfg.Services = tt.services[first : first+1]
+					cfg.Services = ServicesOf(tt.services[first])
 				case first < len(tt.services)+len(tt.ports):
 					cfg.HostPorts = tt.ports
 				}
@@ -82,7 +82,7 @@ func TestOlderWins(t *testing.T) {
 					if err := p.Apply(t.Context(), cfg); err != nil {
 						t.Fatal(err)
 					}
-					cfg.Services, cfg.HostPorts = slices.Clone(tt.services), tt.ports
+					cfg.Services, cfg.HostPorts = ServicesOf(tt.services...), tt.ports
 				}
 				got := slices.DeleteFunc(ways(&fake), func(w string) bool {
 					return strings.HasPrefix(w, "10.0.0.2") || strings.HasPrefix(w, "10.0.0.3")
@@ -109,7 +109,7 @@ func TestPortsInUse(t *testing.T) {
 	cfg := base()
 	node := external("demo/node", 2, 1, 3)
 	node.Ports[0].NodePort = 30080
-	cfg.Services = []Service{node, external("demo/web", 2, 80, 1, "10.0.0.1")}
+	cfg.Services = ServicesOf(node, external("demo/web", 2, 80, 1, "10.0.0.1"))
 	host := func(name string, created int64, port uint16) HostPort {
 		return HostPort{Name: name, Created: created, Protocol: TCP, Port: port, Endpoint: endpoint("10.244.1.9:9")}
 	}
@@ -137,7 +137,7 @@ func TestClaimedPorts(t *testing.T) {
 	victim.Created = 9
 	thief := external("demo/thief", 1, 22, 2, "10.96.1.1", "10.0.0.1", "10.0.0.2", "192.0.2.1")
 	thief.Ports = append(thief.Ports, external("", 1, 7443, 2).Ports[0], external("", 1, 8080, 2).Ports[0])
-	cfg.Services = []Service{thief, victim}
+	cfg.Services = ServicesOf(thief, victim)
 	cfg.HostPorts = []HostPort{
 		{Name: "demo/pod", Created: 2, Protocol: TCP, Port: 22, Endpoint: endpoint("10.244.1.3:3")},
 		{Name: "demo/pod", Created: 2, Protocol: TCP, Address: addr("10.0.0.9"), Port: 7443, Endpoint: endpoint("10.244.1.3:3")},
@@ -196,7 +196,7 @@ func TestExternalAddresses(t *testing.T) {
 		cfg := base()
 		cfg.PodCIDRs = []netip.Prefix{prefix("10.244.0.0/16")}
 		cfg.Peers, cfg.ControlPlane = []netip.Addr{addr("10.0.0.7")}, []netip.AddrPort{endpoint("10.0.0.8:7443")}
-		cfg.Services = []Service{external("demo/a", 1, 80, 1, ip)}
+		cfg.Services = ServicesOf(external("demo/a", 1, 80, 1, ip))
 		if err := p.Apply(t.Context(), cfg); err != nil {
 			t.Fatal(err)
 		}
@@ -214,25 +214,15 @@ func TestLeaveOut(t *testing.T) {
 	sized := func(name string, n int) Service {
 		return Service{Name: name, ClusterIPs: []netip.Addr{addr("10.96.0.1")}, Ports: make([]Port, n)}
 	}
-	list := []Service{sized("a/big", 50), sized("a/less", 40), sized("a/small", 5), sized("b/one", 30), sized("c/one", 20)}
+	list := ServicesOf(sized("a/big", 50), sized("a/less", 40), sized("a/small", 5), sized("b/one", 30), sized("c/one", 20))
 	for limit, want := range map[int]string{200: "map[]", 145: "map[]", 144: "map[a/big:true]", 90: "map[a/big:true a/less:true]",
 		50: "map[a/big:true a/less:true b/one:true]", 0: "map[a/big:true a/less:true a/small:true b/one:true c/one:true]"} {
 		if got := fmt.Sprint(leaveOut(list, limit)); got != want {
 			t.Errorf("limit %d leaves out %s, want %s", limit, got, want)
 		}
 	}
-	if n := len(leaveOut([]Service{sized("a/huge", 1<<20)}, maxElements)); n != 0 {
+	if n := len(leaveOut(ServicesOf(sized("a/huge", 1<<20)), maxElements)); n != 0 {
 		t.Error("a service counts for more than it gets")
-	}
-}
-
-func TestSortedOnce(t *testing.T) {
-	p := newProxy(&nft.Fake{}, &noConnections{}, machine())
-	cfg := base()
-	a := service("demo/a", "10.96.1.1", Port{Protocol: TCP, Port: 80})
-	cfg.Services = []Service{a, a}
-	if err := p.Apply(t.Context(), cfg); err == nil {
-		t.Error("a service given twice is accepted")
 	}
 }
 

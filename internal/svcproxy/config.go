@@ -33,11 +33,10 @@ func (p Protocol) String() string {
 }
 
 // Config is everything that the service rules depend on. Apply retains it: the caller must not
-// modify its slices afterwards. A new Config is applied fastest if it shares the slices of
-// unchanged services.
+// modify its slices afterwards.
 type Config struct {
-	// Services may be in any order; their names are unique.
-	Services []Service
+	// Services are applied fastest if they are derived from those of the previous Config.
+	Services Services
 	// HostPorts are ports of this node that lead to its pods.
 	HostPorts []HostPort
 	// HealthChecks are served over HTTP, for external load balancers.

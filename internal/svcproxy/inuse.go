@@ -44,8 +44,8 @@ func (s *state) portsInUse() (out []PortInUse) {
 			out = append(out, PortInUse{f.proto, f.port})
 		}
 	}
-	for i := range s.pods {
-		for _, port := range s.pods[i].Ports {
+	for pod := range s.pods.All() {
+		for _, port := range pod.Ports {
 			serves := func(a netip.Addr) bool { return s.owners[frontend{a, port.Protocol, port.Port}].pod }
 			if slices.ContainsFunc(s.NodeAddresses, serves) {
 				out = append(out, PortInUse{port.Protocol, port.Port})

@@ -269,7 +269,8 @@ func (r *rack) apply(node int, services []Service, ports ...HostPort) {
 func (r *rack) config(node int, services []Service, ports ...HostPort) Config {
 	nodes, pods := r.stack.nodes, r.stack.pods
 	return Config{
-		ServiceCIDRs: pods.prefixes("10.96.0.0/16"), Untranslated: pods.addrs("10.96.0.10"), Services: services, HostPorts: ports,
+		ServiceCIDRs: pods.prefixes("10.96.0.0/16"), Untranslated: pods.addrs("10.96.0.10"),
+		Services: ServicesOf(services...), HostPorts: ports,
 		LocalPodCIDRs: pods.prefixes("10.244.%d.0/24", node+1), NodeAddresses: nodes.addrs("10.0.0.%d", node+1),
 	}
 }
@@ -470,10 +471,10 @@ func BenchmarkFewer(b *testing.B) {
 func benchChange(b *testing.B, change func(*Port)) {
 	p, cfg := bench(b)
 	next := cfg
-	next.Services = slices.Clone(cfg.Services)
-	port := next.Services[5000].Ports[0]
-	change(&port)
-	next.Services[5000].Ports = []Port{port}
+	changed := *cfg.Services.Get("ns/s05000")
+	changed.Ports = slices.Clone(changed.Ports)
+	change(&changed.Ports[0])
+	next.Services = cfg.Services.With(changed)
 	i := 0
 	for b.Loop() {
 		i++

@@ -101,12 +101,6 @@ func (p *Proxy) Close() error {
 func (p *Proxy) Apply(ctx context.Context, cfg Config) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if last := p.active(); len(last) == 0 || !same(last[0].Services, cfg.Services) {
-		var err error
-		if cfg.Services, err = sorted(cfg.Services); err != nil {
-			return err
-		}
-	}
 	h, err := p.look()
 	if err != nil {
 		return fmt.Errorf("service rules: %w", err)
@@ -207,22 +201,3 @@ func (p *Proxy) differs() (bool, error) {
 
 // Remove removes the service rules.
 func (p *Proxy) Remove(ctx context.Context) error { return p.Apply(ctx, Config{}) }
-
-// sorted returns the list sorted by name; it returns the list itself if it is sorted already.
-func sorted(list []Service) ([]Service, error) {
-	byName := func(a, b Service) int { return strings.Compare(a.Name, b.Name) }
-	rising := true
-	for i := 1; i < len(list) && rising; i++ {
-		rising = list[i-1].Name < list[i].Name
-	}
-	if rising {
-		return list, nil
-	}
-	list = slices.SortedFunc(slices.Values(list), byName)
-	for i := 1; i < len(list); i++ {
-		if list[i-1].Name == list[i].Name {
-			return nil, fmt.Errorf("service rules: duplicate service %s", list[i].Name)
-		}
-	}
-	return list, nil
-}

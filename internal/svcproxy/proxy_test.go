@@ -70,39 +70,40 @@ func examples() map[string]Config {
 	none := base()
 
 	plain := base()
-	plain.Services = []Service{
+	plain.Services = ServicesOf(
 		service("demo/empty", "10.96.1.2", Port{Protocol: TCP, Port: 80}),
 		service("demo/hello", "10.96.1.1",
 			Port{Protocol: TCP, Port: 80, Endpoints: endpoints("10.244.1.2:8080", "10.244.2.2:8080")},
 			Port{Protocol: UDP, Port: 53, Endpoints: endpoints("10.244.1.2:5353")}),
 		service("kube-system/kube-dns", "10.96.0.10", Port{Protocol: UDP, Port: 53, Endpoints: endpoints("10.244.1.9:53")}),
-		{Name: "demo/headless", Ports: []Port{{Protocol: TCP, Port: 80, Endpoints: endpoints("10.244.1.2:80")}}},
-	}
+		Service{Name: "demo/headless", Ports: []Port{{Protocol: TCP, Port: 80, Endpoints: endpoints("10.244.1.2:80")}}},
+	)
 
 	outside := base()
-	outside.Services = []Service{
-		{
+	outside.Services = ServicesOf(
+		Service{
 			Name: "demo/local", ClusterIPs: []netip.Addr{addr("10.96.1.1")}, ExternalIPs: []netip.Addr{addr("192.0.2.1")},
 			ExternalLocal: true,
 			Ports:         []Port{{Protocol: TCP, Port: 80, NodePort: 30080, Endpoints: endpoints("10.244.1.2:80", "10.244.2.2:80")}},
 		},
-		{
+		Service{
 			Name: "demo/nodeport", ClusterIPs: []netip.Addr{addr("10.96.1.2")}, InternalLocal: true,
 			Ports: []Port{
 				{Protocol: TCP, Port: 80, NodePort: 30081, Endpoints: endpoints("10.244.2.2:80")},
 				{Protocol: TCP, Port: 81, NodePort: 30082},
 			},
 		},
-	}
+	)
 	outside.HostPorts = []HostPort{
 		{Name: "demo/pod", Protocol: TCP, Port: 8080, Endpoint: endpoint("10.244.1.5:80")},
 		{Name: "demo/pod", Protocol: UDP, Address: addr("10.0.0.1"), Port: 53, Endpoint: endpoint("10.244.1.5:53")},
 	}
 
 	sticky := base()
-	sticky.Services = []Service{service("demo/sticky", "10.96.1.1",
-		Port{Protocol: TCP, Port: 80, NodePort: 30080, Endpoints: endpoints("10.244.1.2:80", "10.244.2.2:80")})}
-	sticky.Services[0].Affinity = 3 * time.Hour
+	affine := service("demo/sticky", "10.96.1.1",
+		Port{Protocol: TCP, Port: 80, NodePort: 30080, Endpoints: endpoints("10.244.1.2:80", "10.244.2.2:80")})
+	affine.Affinity = 3 * time.Hour
+	sticky.Services = ServicesOf(affine)
 	return map[string]Config{"none": none, "plain": plain, "outside": outside, "sticky": sticky}
 }
 
@@ -151,7 +152,10 @@ func TestWalk(t *testing.T) {
 		}
 		before := fake.Commits
 		again := cfg
-		again.Services = slices.Clone(cfg.Services)
+		again.Services = Services{}
+		for s := range cfg.Services.All() {
+			again.Services = again.Services.With(*s)
+		}
 		if err := p.Apply(t.Context(), again); err != nil {
 			t.Fatalf("step %d again: %v", step, err)
 		}
@@ -175,7 +179,6 @@ func TestWalk(t *testing.T) {
 // mutate changes a few services and host ports in a copy of the Config.
 func mutate(r *rand.Rand, old Config) Config {
 	cfg := old
-	cfg.Services = slices.Clone(old.Services)
 	for range 1 + r.IntN(3) {
 		i := r.IntN(12)
 		s := Service{
@@ -198,9 +201,9 @@ func mutate(r *rand.Rand, old Config) Config {
 			}
 			s.Ports = append(s.Ports, port)
 		}
-		cfg.Services = slices.DeleteFunc(cfg.Services, func(x Service) bool { return x.Name == s.Name })
+		cfg.Services = cfg.Services.Without(s.Name)
 		if r.IntN(4) > 0 {
-			cfg.Services = append(cfg.Services, s)
+			cfg.Services = cfg.Services.With(s)
 		}
 	}
 	if r.IntN(5) == 0 {
@@ -271,7 +274,7 @@ func TestStale(t *testing.T) {
 			p.tables[0].state = newState(newInput(nft.IPv4, cfg, h))
 		}
 		next := cfg
-		next.Services = list
+		next.Services = ServicesOf(list...)
 		_, left := p.tables[0].state.advance(newInput(nft.IPv4, next, h))
 		return left
 	}
@@ -303,7 +306,7 @@ func TestStale(t *testing.T) {
 	if !s.forgets(kept("10.244.2.1:53")) || s.forgets(kept("10.244.1.1:53")) {
 		t.Error("wrong clients forgotten")
 	}
-	p.tables[0].state.Services = []Service{svc("10.244.1.1:53")}
+	p.tables[0].state.Services = ServicesOf(svc("10.244.1.1:53"))
 	misdirected := p.tables[0].state.misdirected()
 	for to, want := range map[string]bool{"10.96.1.1:53": true, "10.96.7.7:53": true, "10.96.0.10:53": false, "8.8.8.8:53": false,
 		"10.0.0.1:30053": true, "10.0.0.1:500": false} {
@@ -318,7 +321,7 @@ func many(n int) Config {
 	cfg := base()
 	for i := range n {
 		ip := netip.AddrFrom4([4]byte{10, 96, byte(i>>8 + 1), byte(i)})
-		cfg.Services = append(cfg.Services, Service{
+		cfg.Services = cfg.Services.With(Service{
 			Name: fmt.Sprintf("ns/s%05d", i), ClusterIPs: []netip.Addr{ip},
 			Ports: []Port{{Protocol: TCP, Port: 80, Endpoints: []netip.AddrPort{
 				netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 244, byte(i >> 8), byte(i)}), 80),

@@ -100,15 +100,13 @@ func (s *stale) drops(c link.Connection) bool {
 // the current rules would not choose. It does not need the previous rules.
 func (s *state) misdirected() func(link.Connection) bool {
 	ways := make(map[frontend][]netip.AddrPort)
-	for _, list := range [][]Service{s.Services, s.pods} {
-		for i := range list {
-			if !slices.ContainsFunc(list[i].Ports, func(p Port) bool { return p.Protocol == UDP }) {
-				continue
-			}
-			for _, t := range s.targets(&list[i], func(string) {}) {
-				if t.proto == UDP && s.owners[t.frontend] == list[i].id() {
-					ways[t.frontend] = t.reachable()
-				}
+	for _, o := range s.objects() {
+		if !slices.ContainsFunc(o.Ports, func(p Port) bool { return p.Protocol == UDP }) {
+			continue
+		}
+		for _, t := range s.targets(o, func(string) {}) {
+			if t.proto == UDP && s.owners[t.frontend] == o.id() {
+				ways[t.frontend] = t.reachable()
 			}
 		}
 	}

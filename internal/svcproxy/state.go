@@ -42,7 +42,7 @@ type step struct {
 	stale        stale
 }
 
-// advance moves s to next, whose services are sorted by name, and returns the changes. If the
+// advance moves s to next and returns the changes. If the
 // caller fails to commit them, s must not be used again.
 func (s *state) advance(next *input) (nft.Changes, stale) {
 	st := &step{
@@ -85,13 +85,13 @@ func (p *pair) id() id {
 // not get all requested frontends, and those that have a frontend that an older object or a
 // program of the host now requests.
 func (s *step) changed() []pair {
-	all := !sameAddresses(s.input, s.next)
-	pairs := s.differing(nil, s.Services, s.next.Services, all)
-	pairs = s.differing(pairs, s.pods, s.next.pods, all)
-	for i := range pairs {
-		pairs[i].wants(s.next)
+	pairs := make([]pair, 0, max(s.next.Services.Len()-s.Services.Len(), 1))
+	for _, sets := range [][2]Services{{s.Services, s.next.Services}, {s.pods, s.next.pods}} {
+		for was, is := range sets[0].changes(sets[1]) {
+			pairs = append(pairs, s.pairOf(was, is))
+		}
 	}
-	if len(s.owners) == 0 { // everything is new: allocate once
+	if s.Services.Len()+s.pods.Len() == 0 { // everything is new: allocate once
 		s.add[setServices] = make([]nft.Element, 0, len(pairs))
 		s.owners = make(map[frontend]id, len(pairs))
 		return pairs
@@ -100,64 +100,47 @@ func (s *step) changed() []pair {
 	for i := range pairs {
 		there[pairs[i].id()] = true
 	}
-	loses := func(owner id) {
-		if !there[owner] {
-			there[owner] = true
-			p := pair{was: s.find(owner), is: s.next.find(owner)}
-			p.wants(s.next)
-			pairs = append(pairs, p)
+	recheck := func(object id) {
+		if !there[object] {
+			there[object] = true
+			pairs = append(pairs, s.pairOf(s.find(object), s.next.find(object)))
 		}
+	}
+	if !sameAddresses(s.input, s.next) {
+		for _, o := range s.next.objects() {
+			recheck(o.id())
+		}
+	}
+	for object := range s.problems {
+		recheck(object)
 	}
 	for _, p := range pairs {
 		for _, t := range p.want {
 			if owner, ok := s.owners[t.frontend]; ok && !there[owner] && older(p.is, s.next.find(owner)) < 0 {
-				loses(owner)
+				recheck(owner)
 			}
 		}
 	}
 	for name := range s.next.left {
-		loses(id{name: name})
+		recheck(id{name: name})
 	}
 	if !maps.Equal(s.host.listening, s.next.host.listening) {
 		for f, owner := range s.owners {
 			if s.next.taken(f) {
-				loses(owner)
+				recheck(owner)
 			}
 		}
 	}
 	return pairs
 }
 
-// differing merges two lists that are sorted by name, and appends the objects that differ or had
-// problems.
-func (s *step) differing(out []pair, a, b []Service, all bool) []pair {
-	if same(a, b) && !all && len(s.problems) == 0 {
-		return out
+// pairOf returns a pair with the targets that the object requests now.
+func (s *step) pairOf(was, is *Service) pair {
+	p := pair{was: was, is: is}
+	if is != nil {
+		p.want = s.next.targets(is, p.problem)
 	}
-	out = slices.Grow(out, max(len(b)-len(a), 8))
-	for len(a) > 0 || len(b) > 0 {
-		order := 0
-		switch {
-		case len(a) == 0:
-			order = 1
-		case len(b) == 0:
-			order = -1
-		default:
-			order = strings.Compare(a[0].Name, b[0].Name)
-		}
-		switch {
-		case order < 0:
-			out, a = append(out, pair{was: &a[0]}), a[1:]
-		case order > 0:
-			out, b = append(out, pair{is: &b[0]}), b[1:]
-		default:
-			if all || !equalServices(&a[0], &b[0]) || len(s.problems) > 0 && s.problems[a[0].id()] != nil {
-				out = append(out, pair{was: &a[0], is: &b[0]})
-			}
-			a, b = a[1:], b[1:]
-		}
-	}
-	return out
+	return p
 }
 
 // maxProblems limits how many problems are reported for one object.
@@ -166,13 +149,6 @@ const maxProblems = 10
 func (p *pair) problem(what string) {
 	if len(p.problems) < maxProblems {
 		p.problems = append(p.problems, what)
-	}
-}
-
-// wants sets the targets that the object requests with an input.
-func (p *pair) wants(s *input) {
-	if p.is != nil {
-		p.want = s.targets(p.is, p.problem)
 	}
 }
 

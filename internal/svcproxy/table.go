@@ -3,6 +3,7 @@ package svcproxy
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/wherry-project/wherry/internal/nft"
 )
@@ -56,12 +57,12 @@ func (t *table) commit(ctx context.Context, next *input) error {
 	s, fresh := t.state, t.state == nil
 	if fresh {
 		empty := *next
-		empty.Services, empty.pods = nil, nil
+		empty.Services, empty.pods = Services{}, Services{}
 		s = newState(&empty)
 	}
 	before := s.input
 	changes, left := s.advance(next)
-	if !equal(before.ServiceCIDRs, next.ServiceCIDRs) { // a new table would forget the session affinities
+	if !slices.Equal(before.ServiceCIDRs, next.ServiceCIDRs) { // a new table would forget the session affinities
 		changes.SetRules = nft.Diff(frame(before), frame(next)).SetRules
 	}
 	if fresh {
