@@ -1,7 +1,7 @@
 // Package checkpoint stores on disk what noded needs after a restart: its assignment, so that a
 // machine that starts without a connection to the control plane can run its pods. The file contains
 // Secrets and is therefore encrypted with the node's own key. It is replaced atomically: after a
-// power failure, it is either the old or the new one.
+// power failure, it is either the old or the new one. Small changes go to a journal beside it.
 package checkpoint
 
 import (
@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 )
 
 // Format is the version at the start of every file. Other versions are rejected.
@@ -21,10 +22,14 @@ const Format = 1
 
 const magic = "WHCP"
 
-// Store reads and writes one checkpoint file.
+// Store reads and writes one checkpoint file and its journal. It is not safe for concurrent use.
 type Store struct {
 	path string
 	seal cipher.AEAD
+	// id identifies the checkpoint that was loaded or saved last: it is its nonce.
+	id []byte
+	// written is the size of the journal in bytes, and limit the size that it may reach.
+	written, limit int
 }
 
 // Open returns a Store for the file at path, encrypted with a key derived from secret, which may
@@ -48,6 +53,7 @@ func Open(path string, secret []byte) (*Store, error) {
 // Load returns the data saved last, or nil if there is none. If the file has another format version
 // or cannot be decrypted, Load returns an error and leaves the file unchanged.
 func (s *Store) Load() ([]byte, error) {
+	s.id, s.limit = nil, 0
 	b, err := os.ReadFile(s.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
@@ -66,41 +72,59 @@ func (s *Store) Load() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint %s is damaged or belongs to another node; delete it, and noded fetches its assignment from the control plane: %w", s.path, err)
 	}
+	s.id = slices.Clone(nonce)
 	return plain, nil
 }
 
-// Save replaces the checkpoint. The new one is on disk when Save returns.
-func (s *Store) Save(data []byte) (err error) {
+// Save replaces the checkpoint and discards the journal. The new checkpoint is on disk when Save returns.
+func (s *Store) Save(data []byte) error {
+	s.limit = 0
 	nonce := make([]byte, s.seal.NonceSize())
 	if _, err := rand.Read(nonce); err != nil {
 		return fmt.Errorf("seal checkpoint: %w", err)
 	}
 	out := append([]byte(magic), Format)
 	out = s.seal.Seal(append(out, nonce...), nonce, data, out[:len(magic)+1])
-	f, err := os.OpenFile(s.path+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	next := s.path + ".new"
+	err := writeSynced(next, os.O_CREATE|os.O_TRUNC, out)
+	if err == nil {
+		err = os.Rename(next, s.path)
+	}
 	if err != nil {
+		return errors.Join(fmt.Errorf("write checkpoint: %w", err), removeIfExists(next))
+	}
+	if err := s.syncDirectory(); err != nil {
 		return fmt.Errorf("write checkpoint: %w", err)
 	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(f.Name()))
-		}
-	}()
-	if _, err := f.Write(out); err != nil {
-		return errors.Join(fmt.Errorf("write checkpoint: %w", err), f.Close())
+	if err := removeIfExists(s.journalPath()); err != nil {
+		return fmt.Errorf("discard the checkpoint's journal: %w", err)
 	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
-		return fmt.Errorf("write checkpoint: %w", err)
+	s.id, s.written, s.limit = nonce, 0, len(out)
+	return nil
+}
+
+func writeSynced(path string, flags int, data []byte) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|flags, 0o600)
+	if err != nil {
+		return err
 	}
-	if err := os.Rename(f.Name(), s.path); err != nil {
-		return fmt.Errorf("write checkpoint: %w", err)
+	if _, err := f.Write(data); err != nil {
+		return errors.Join(err, f.Close())
 	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+func (s *Store) syncDirectory() error {
 	dir, err := os.Open(filepath.Dir(s.path))
 	if err != nil {
-		return fmt.Errorf("write checkpoint: %w", err)
+		return err
 	}
-	if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
-		return fmt.Errorf("write checkpoint: %w", err)
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
+func removeIfExists(path string) error {
+	if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
+		return err
 	}
 	return nil
 }

@@ -88,6 +88,7 @@ func (n *Node) applyLocked(u nodelink.Update) {
 		changed[assignment.KeyOf(obj)] = true
 	}
 	remove(false)
+	n.noteUnsavedLocked(changed)
 	if c.Network {
 		signal(n.netChanged)
 	}
@@ -127,6 +128,7 @@ func (n *Node) resetLocked(u nodelink.Update) {
 		}
 	}
 	clear(n.objects)
+	n.unsaved = nil
 }
 
 func (n *Node) putLocked(obj api.Object) netview.Change {

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +13,8 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/assignment"
+	"github.com/wherry-project/wherry/internal/checkpoint"
 	"github.com/wherry-project/wherry/internal/nodelink"
 )
 
@@ -31,44 +34,96 @@ func (n *Node) saveCheckpoints(ctx context.Context) {
 }
 
 // saveLast saves what changed while the node was stopping, so that the state is complete if the
-// machine boots without a control plane.
+// machine boots without a control plane. It leaves no journal, which older versions would not read.
 func (n *Node) saveLast() {
-	select {
-	case <-n.saveChanged:
-		if err := n.save(); err != nil {
+	if len(n.saveChanged) > 0 || n.parts.Checkpoint.HasJournal() {
+		if err := n.saveAll(); err != nil {
 			n.log.Error("save checkpoint failed", "err", err)
 		}
-	default:
 	}
 	if err := n.tokens.store(); err != nil {
 		n.log.Error("save tokens failed", "err", err)
 	}
 }
 
+// noteUnsavedLocked records the objects that the next checkpoint has to include. Only objects that all nodes get,
+// such as services, go to the journal. A change of the node's own objects replaces the checkpoint: an old Secret must
+// leave the disk, and a deleted pod must not start again if the journal is lost or an older version ignores it.
+func (n *Node) noteUnsavedLocked(changed map[api.Key]bool) {
+	for key := range changed {
+		if k := assignment.KindOf(key.Resource); k == nil || k.To != assignment.Everyone {
+			n.unsaved = nil
+		}
+	}
+	if n.unsaved != nil {
+		maps.Copy(n.unsaved, changed)
+	}
+}
+
+// save appends the changes to the checkpoint's journal. If that is not possible, it saves everything.
 func (n *Node) save() error {
 	n.mu.Lock()
-	known := n.joined && n.revision > 0
-	revision, objects := n.revision, slices.AppendSeq(make([]api.Object, 0, len(n.objects)), maps.Values(n.objects))
-	w := &wherryv1.Welcome{
+	if n.unsaved == nil {
+		n.mu.Unlock()
+		return n.saveAll()
+	}
+	w, u := n.welcomeLocked(), nodelink.Update{Revision: n.revision}
+	for key := range n.unsaved {
+		if obj, ok := n.objects[key]; ok {
+			u.Put = append(u.Put, obj)
+		} else {
+			u.Remove = append(u.Remove, &wherryv1.ObjectName{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name})
+		}
+	}
+	n.unsaved = map[api.Key]bool{}
+	n.mu.Unlock()
+	data, err := encodeState(w, u)
+	if err == nil {
+		err = n.parts.Checkpoint.Append(data)
+	}
+	if err == nil {
+		return nil
+	}
+	if !errors.Is(err, checkpoint.ErrJournalFull) {
+		n.log.Warn("append to the checkpoint's journal failed; saving everything", "err", err)
+	}
+	return n.saveAll()
+}
+
+// saveAll replaces the checkpoint.
+func (n *Node) saveAll() error {
+	n.mu.Lock()
+	if !n.joined || n.revision == 0 {
+		n.mu.Unlock()
+		return nil
+	}
+	w, u := n.welcomeLocked(), nodelink.Update{Revision: n.revision, Full: true, Put: slices.Collect(maps.Values(n.objects))}
+	n.unsaved = map[api.Key]bool{}
+	n.mu.Unlock()
+	data, err := encodeState(w, u) // without the lock: it takes long in a large cluster
+	if err == nil {
+		err = n.parts.Checkpoint.Save(data)
+	}
+	if err != nil {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.unsaved = nil
+	}
+	return err
+}
+
+// welcomeLocked returns what the node knows about the cluster.
+func (n *Node) welcomeLocked() *wherryv1.Welcome {
+	return &wherryv1.Welcome{
 		Format: nodelink.Format, NodeUid: n.cluster.NodeUID, Controls: n.controls, ClusterDomain: n.cluster.Domain,
 		ClusterDns: n.cluster.DNS, PodCidr: n.cluster.PodCIDR, ServiceCidr: n.cluster.ServiceCIDR,
 	}
-	n.mu.Unlock()
-	if !known {
-		return nil
-	}
-	data, err := encodeState(w, revision, objects) // without the lock: it takes long in a large cluster
-	if err != nil {
-		return err
-	}
-	return n.parts.Checkpoint.Save(data)
 }
 
-// encodeState returns the state to save: what the node knows about the cluster, and its objects as
-// one delta.
-func encodeState(w *wherryv1.Welcome, revision uint64, objects []api.Object) ([]byte, error) {
-	d := &wherryv1.Delta{Revision: revision, Full: true}
-	for _, o := range objects {
+// encodeState returns a checkpoint, or an entry of its journal if the update is not full.
+func encodeState(w *wherryv1.Welcome, u nodelink.Update) ([]byte, error) {
+	d := &wherryv1.Delta{Revision: u.Revision, Full: u.Full, Remove: u.Remove}
+	for _, o := range u.Put {
 		a, err := api.ToAny(o)
 		if err != nil {
 			return nil, err
@@ -86,35 +141,52 @@ func encodeState(w *wherryv1.Welcome, revision uint64, objects []api.Object) ([]
 	return join(head, body), nil
 }
 
-// load returns the state in the checkpoint, or nil if there is none.
-func (n *Node) load() (*nodelink.Update, error) {
-	b, err := n.parts.Checkpoint.Load()
-	if err != nil || b == nil {
-		return nil, err
-	}
-	head, body, err := split(b)
+// decodeState reverses encodeState.
+func decodeState(data []byte) (*wherryv1.Welcome, *nodelink.Update, error) {
+	head, body, err := split(data)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	var w wherryv1.Welcome
 	var d wherryv1.Delta
-	if err := proto.Unmarshal(head, &w); err != nil {
-		return nil, fmt.Errorf("read checkpoint: %w", err)
-	}
-	if err := proto.Unmarshal(body, &d); err != nil {
-		return nil, fmt.Errorf("read checkpoint: %w", err)
+	if err := errors.Join(proto.Unmarshal(head, &w), proto.Unmarshal(body, &d)); err != nil {
+		return nil, nil, fmt.Errorf("read checkpoint: %w", err)
 	}
 	u, err := nodelink.Decode(&d)
+	return &w, u, err
+}
+
+// load returns the state in the checkpoint and its journal as one full update, or nil if there is none.
+func (n *Node) load() (*nodelink.Update, error) {
+	first, err := n.parts.Checkpoint.Load()
+	if err != nil || first == nil {
+		return nil, err
+	}
+	entries, err := n.parts.Checkpoint.Journal()
 	if err != nil {
 		return nil, err
+	}
+	var w *wherryv1.Welcome
+	var u *nodelink.Update
+	objects := assignment.Objects{}
+	for _, data := range append([][]byte{first}, entries...) {
+		if w, u, err = decodeState(data); err != nil {
+			return nil, err
+		}
+		for _, obj := range u.Put {
+			objects[assignment.KeyOf(obj)] = obj
+		}
+		for _, gone := range u.Remove {
+			delete(objects, removedKey(gone))
+		}
 	}
 	n.cluster = nodelink.Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(), PodCIDR: w.GetPodCidr(), ServiceCIDR: w.GetServiceCidr()}
 	n.joined = true
 	if len(w.GetControls()) > 0 {
 		n.controls = w.GetControls()
 	}
-	n.link.Know(w.GetControls(), d.GetRevision())
-	return u, nil
+	n.link.Know(w.GetControls(), u.Revision)
+	return &nodelink.Update{Revision: u.Revision, Full: true, Put: slices.Collect(maps.Values(objects))}, nil
 }
 
 // join packs two messages into one; split reverses it.

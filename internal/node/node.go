@@ -174,6 +174,7 @@ type Node struct {
 	// addresses has those of the attached pods, by UID.
 	addresses map[string][]netip.Addr
 	objects   assignment.Objects
+	unsaved   map[api.Key]bool // the objects that changed since the last checkpoint; nil means all
 	workers   map[string]*worker
 	found     map[string]*runtime.Sandbox            // left by an earlier noded; no worker yet
 	whole     bool                                   // a full update has arrived
