@@ -169,10 +169,7 @@ func portOf(svc *corev1.Service, port string) (string, error) {
 // endpointsOf lists the ready endpoints of a port.
 func endpointsOf(snap *store.Snapshot, svc *corev1.Service, port string) ([]api.Backend, error) {
 	var out []api.Backend
-	for r := range snap.Scan("endpointslices.discovery.k8s.io", svc.Namespace, api.Key{}) {
-		if r.Index.Labels[discoveryv1.LabelServiceName] != svc.Name {
-			continue
-		}
+	for r := range snap.EndpointSlices(svc.Namespace, svc.Name) {
 		slice, err := store.Get[*discoveryv1.EndpointSlice](snap, r.Key)
 		if err != nil {
 			return nil, err

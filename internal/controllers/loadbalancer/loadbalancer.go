@@ -55,16 +55,20 @@ func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	}
 }
 
-// serviceChanged reports whether the service has or had ports on nodes or the finalizer.
+// serviceChanged reports whether the service is relevant, or was before its change.
 func serviceChanged(e store.Event, s *store.Snapshot) bool {
 	return slices.ContainsFunc([]*api.Record{e.Old, e.New}, func(r *api.Record) bool {
 		if r == nil {
 			return false
 		}
 		svc, err := store.Decode[*corev1.Service](s, r)
-		return err == nil && (svc.Spec.Type == corev1.ServiceTypeLoadBalancer || svc.Spec.Type == corev1.ServiceTypeNodePort ||
-			slices.Contains(svc.Finalizers, finalizer))
+		return err == nil && relevant(svc)
 	})
+}
+
+// relevant reports whether a service has ports on nodes or the finalizer.
+func relevant(s *corev1.Service) bool {
+	return s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort || slices.Contains(s.Finalizers, finalizer)
 }
 
 func nodeChanged(e store.Event, s *store.Snapshot) bool {
@@ -96,6 +100,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	if err != nil {
 		return 0, err
 	}
+	services = slices.DeleteFunc(services, func(svc *corev1.Service) bool { return !relevant(svc) })
 	nodes, err := store.List[*corev1.Node](s, "nodes", "")
 	if err != nil {
 		return 0, err
@@ -159,10 +164,7 @@ func (c *controller) update(ctx context.Context, svc *corev1.Service, r result) 
 
 // serves reports whether a node has ready endpoints of a service.
 func serves(s *store.Snapshot, svc *corev1.Service, node string) bool {
-	for r := range s.Scan("endpointslices.discovery.k8s.io", svc.Namespace, api.Key{}) {
-		if r.Index.Labels[discoveryv1.LabelServiceName] != svc.Name {
-			continue
-		}
+	for r := range s.EndpointSlices(svc.Namespace, svc.Name) {
 		slice, err := store.Decode[*discoveryv1.EndpointSlice](s, r)
 		if err == nil && slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
 			return ptr.Deref(e.NodeName, "") == node && ptr.Deref(e.Conditions.Ready, true)
