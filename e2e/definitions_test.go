@@ -189,7 +189,9 @@ func (p serverPair) lifeOfAnObject(t *testing.T) {
 
 	// With a stricter schema, the color is invalid but may stay.
 	p.await(t, request{"PATCH", definitionsPath + "/gadgets.example.com", "json-patch+json", `[{"op": "replace", "value": 3,
-		"path": "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/color/maxLength"}]`}, "maxLength:3")
+		"path": "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/color/maxLength"},
+		{"op": "add", "value": [{"rule": "self != 'purple'", "message": "not purple"}],
+		"path": "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/color/x-kubernetes-validations"}]`}, "maxLength:3")
 	p.await(t, request{"PATCH", all + "/a?dryRun=All", merge, `{"spec": {"color": "orange"}}`}, "Too long")
 	for _, r := range []request{
 		{"PATCH", all + "/a", merge, `{"spec": {"size": 6}}`},

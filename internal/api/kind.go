@@ -227,6 +227,9 @@ func (k *Kind) APIVersion() string {
 	return schema.GroupVersion{Group: k.Group, Version: k.Version}.String()
 }
 
+// ErrorTypeWarning marks a result of validation that does not refuse the object. The user gets its Detail as a warning.
+const ErrorTypeWarning field.ErrorType = "Warning"
+
 // Warnings returns the warnings for the user who writes an object; old is nil for a new one.
 func (k *Kind) Warnings(obj, old Object) []string {
 	var out []string

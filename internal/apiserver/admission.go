@@ -66,7 +66,16 @@ func valid(r *admission.Request) error {
 	return invalid(r, validate(r.Kind, r.Object, r.Old, r.Subresource))
 }
 
-func invalid(r *admission.Request, errs field.ErrorList) error {
+// invalid returns the error for the results of a validation, or nil. It adds the warnings among them to the request.
+func invalid(r *admission.Request, results field.ErrorList) error {
+	var errs field.ErrorList
+	for _, e := range results {
+		if e.Type == api.ErrorTypeWarning {
+			r.Warnings = append(r.Warnings, e.Detail)
+		} else {
+			errs = append(errs, e)
+		}
+	}
 	if len(errs) == 0 {
 		return nil
 	}

@@ -18,6 +18,8 @@ const (
 	// maxMessages is the length of error messages after which validation stops. Kubernetes' validator needs
 	// quadratic time in the number of errors.
 	maxMessages = 256 << 10
+	// maxWarnings bounds the warnings about failed rules, each of which becomes a header of the response.
+	maxWarnings = 100
 )
 
 // defaultsFit reports whether defaults add at most maxDefaults bytes to an object.

@@ -50,6 +50,7 @@ func compile(props *apiextensionsv1.JSONSchemaProps) (*schema, error) {
 
 func newChecks(props *apiextensions.JSONSchemaProps, s *structuralschema.Structural) (*checks, error) {
 	c := &checks{rules: cel.NewValidator(s, true, celconfig.PerCallLimit)}
+	narrowSchemas(c.rules)
 	var err error
 	if c.object, err = newLimited(props); err != nil {
 		return nil, err

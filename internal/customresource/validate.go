@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	celconfig "k8s.io/apiserver/pkg/apis/cel"
 	"k8s.io/apiserver/pkg/cel/common"
+	"k8s.io/apiserver/pkg/warning"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
@@ -91,8 +92,20 @@ func (c *checks) follow(s *schema, is, was map[string]any, found field.ErrorList
 	if was != nil {
 		old = was
 	}
-	errs, _ := c.rules.Validate(context.Background(), nil, s.structural, is, old, celconfig.RuntimeCELCostBudget, o...)
-	return errs
+	var tolerated warnings
+	ctx := warning.WithWarningRecorder(context.Background(), &tolerated)
+	errs, _ := c.rules.Validate(ctx, nil, s.structural, is, old, celconfig.RuntimeCELCostBudget, o...)
+	return append(errs, tolerated...)
+}
+
+// warnings collects the failed rules whose values an update has not changed.
+type warnings field.ErrorList
+
+// AddWarning implements warning.Recorder.
+func (w *warnings) AddWarning(_, text string) {
+	if len(*w) < maxWarnings {
+		*w = append(*w, &field.Error{Type: api.ErrorTypeWarning, Detail: text})
+	}
 }
 
 // validateScale checks the fields that /scale shows.

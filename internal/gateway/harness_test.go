@@ -43,6 +43,7 @@ type cluster struct {
 	admin tls.Certificate
 	api   *apiserver.Server
 	kinds *catalog.Catalog
+	store store.Store
 }
 
 // options configure a test cluster.
@@ -67,6 +68,7 @@ func start(t testing.TB, o options) *cluster {
 	c.kinds = catalog.New(kinds.Table())
 	codec := api.NewCodec(c.kinds, 8<<20)
 	st := store.NewLocal(codec)
+	c.store = st
 	definitions := customresource.Follow(st, c.kinds, webhook.New(nil))
 	c.api = apiserver.New(apiserver.Config{
 		Store: st, Codec: codec,
