@@ -100,3 +100,20 @@ func TestPodSecurity(t *testing.T) {
 		t.Errorf("warnings about a controller of pods: %q", v.Warnings)
 	}
 }
+
+// TestPodSecurityVersions checks that the audit mode annotates the audit event, by the rules of the pinned version.
+func TestPodSecurityVersions(t *testing.T) {
+	const pod = `{metadata: {name: p}, spec: {securityContext: {sysctls: [{name: net.ipv4.tcp_keepalive_time, value: "1"}]},
+		containers: [{name: a, image: a:1}]}}`
+	for version, want := range map[string]string{
+		"v1.28": `would violate PodSecurity "baseline:v1.28": forbidden sysctls (net.ipv4.tcp_keepalive_time)`,
+		"v1.29": "",
+	} {
+		c := local(t)
+		c.must(c.update("namespaces", c.read("namespaces", `metadata: {name: demo, labels: {pod-security.kubernetes.io/audit: baseline,
+			pod-security.kubernetes.io/audit-version: `+version+`}}`), ""))
+		if got := c.audited("pods", pod)["pod-security.kubernetes.io/audit-violations"]; got != want {
+			t.Errorf("%s: got %q, want %q", version, got, want)
+		}
+	}
+}

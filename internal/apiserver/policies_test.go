@@ -1,6 +1,9 @@
 package apiserver_test
 
 import (
+	"bytes"
+	"encoding/json"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/audit"
 )
 
 const (
@@ -18,6 +22,28 @@ const (
 	mapk = "mutatingadmissionpolicies.admissionregistration.k8s.io"
 	mapb = "mutatingadmissionpolicybindings.admissionregistration.k8s.io"
 )
+
+// auditFile holds an audit log in memory.
+type auditFile struct{ bytes.Buffer }
+
+func (*auditFile) Close() error { return nil }
+
+// audited creates an object in the namespace demo, and returns the annotations of the request's audit event.
+func (c *cluster) audited(resource, text string) map[string]string {
+	c.t.Helper()
+	var file auditFile
+	at := c.at(resource, "demo", "", "")
+	log := audit.New(&file, audit.AllMetadata(), slog.New(slog.DiscardHandler))
+	entry := log.Begin(audit.Call{Verb: "create", User: admin, Target: &at})
+	c.must(c.api.Create(audit.NewContext(c.t.Context(), entry), admin, at, c.read(resource, text), api.WriteOptions{}))
+	file.Reset()
+	entry.Complete(metav1.Status{})
+	var event struct{ Annotations map[string]string }
+	if err := json.Unmarshal(file.Bytes(), &event); err != nil {
+		c.t.Fatal(err)
+	}
+	return event.Annotations
+}
 
 // TestValidatingPolicies checks expressions with parameters, variables and messages, and the actions of
 // bindings.
@@ -36,6 +62,8 @@ spec:
   - expression: object.spec.replicas <= variables.max
     messageExpression: "'at most ' + string(variables.max) + ' in ' + namespaceObject.metadata.name + ', ' + request.userInfo.username"
   - {expression: "!has(object.metadata.labels)", message: no labels, reason: Forbidden}
+  - expression: authorizer.group('apps').resource('deployments').namespace('demo').check('delete').allowed()
+  - expression: "!authorizer.serviceAccount('demo', 'nobody').group('').resource('secrets').check('get').allowed()"
   auditAnnotations: [{key: replicas, valueExpression: "string(object.spec.replicas)"}]`))
 	deploy := func(name, more string) (api.Value, error) {
 		text := strings.Replace(aDeployment, "name: web}", "name: "+name+more+"}", 1)
@@ -48,6 +76,12 @@ spec:
 	}
 	bind("warn", "Warn, Audit", "selector: {matchLabels: {limits: 'yes'}}, parameterNotFoundAction: Allow")
 	v, err := deploy("warned", "")
+	four := strings.NewReplacer("name: web}", "name: audited}", "replicas: 2", "replicas: 4").Replace(aDeployment)
+	audited := c.audited("deployments.apps", four)
+	if audited["replicas/replicas"] != "4" ||
+		!strings.Contains(audited["validation.policy.admission.k8s.io/validation_failure"], "at most 3") {
+		t.Errorf("audit annotations %q", audited)
+	}
 	const why = "at most 3 in demo, kubernetes-admin"
 	want := "Validation failed for ValidatingAdmissionPolicy 'replicas' with binding 'warn': " + why
 	if err != nil || !slices.Equal(v.Warnings, []string{want}) {
@@ -85,6 +119,32 @@ func TestMutatingPolicies(t *testing.T) {
 	if pod.Labels["containers"] != "2" || len(pod.Spec.Containers) != 2 || len(pod.Spec.InitContainers) != 1 ||
 		pod.Spec.InitContainers[0].TerminationMessagePath == "" {
 		t.Errorf("the pod is %+v", pod)
+	}
+}
+
+// TestPoliciesChangeBodies checks that policies change a Binding, which is not stored itself, also in a second round.
+func TestPoliciesChangeBodies(t *testing.T) {
+	c := local(t)
+	for name, mutation := range map[string]string{
+		"a": `{patchType: JSONPatch, jsonPatch: {expression: "[JSONPatch{op: 'add', path: '/metadata/annotations',
+			value: {'node': object.target.name}}]"}}`,
+		"b": `{patchType: ApplyConfiguration, applyConfiguration: {expression: "Object{target: Object.target{name: 'n2'}}"}}`,
+	} {
+		c.must(c.create(mapk, "", `{metadata: {name: `+name+`}, spec: {reinvocationPolicy: IfNeeded, matchConstraints: {resourceRules: [
+			{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods/binding]}]}, mutations: [`+mutation+`]}}`))
+		c.must(c.create(mapb, "", `{metadata: {name: `+name+`}, spec: {policyName: `+name+`}}`))
+	}
+	name := c.must(c.create("pods", "demo", aPod)).GetName()
+	binding := &corev1.Binding{ObjectMeta: metav1.ObjectMeta{Name: name}, Target: corev1.ObjectReference{Name: "n1"}}
+	if _, err := c.api.Create(t.Context(), admin, c.at("pods", "demo", name, "binding"), binding, api.WriteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	obj, err := c.get("pods", "demo", name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if pod := obj.(*corev1.Pod); pod.Spec.NodeName != "n2" || pod.Annotations["node"] != "n2" {
+		t.Errorf("the pod is on %s, with the annotations %v", pod.Spec.NodeName, pod.Annotations)
 	}
 }
 

@@ -58,18 +58,21 @@ func (p *Plugins) mutate(ctx context.Context, r *own.Request) error {
 			rounds *rounds
 			run    func(ctx context.Context, r *request, s *rounds) (changed bool, err error)
 		}{{&policies, p.mutatePolicies}, {&hooks, p.mutateHooks}} {
-			step.rounds.begin(round, r.Object)
+			step.rounds.begin(round, asked.subject())
 			did, err := step.run(ctx, asked, step.rounds)
 			if err != nil {
 				return err
 			}
 			changed = changed || did
-			if r.Object != nil {
-				step.rounds.output = r.Object.DeepCopyObject()
+			if obj := asked.subject(); obj != nil {
+				step.rounds.output = obj.DeepCopyObject()
 			}
 		}
-		if !changed || round > 0 || r.Object == nil {
+		if !changed || round > 0 {
 			return nil
+		}
+		if r.Object == nil {
+			continue // the built-in plug-ins change only objects
 		}
 		if err := own.BuiltIn().Repeat(r); err != nil {
 			return err
@@ -146,7 +149,7 @@ func (p *Plugins) mutateHook(ctx context.Context, h *hook, r *request, v view) (
 	if len(operations) == 0 {
 		return false, nil
 	}
-	if r.Object == nil && r.Body == nil {
+	if r.subject() == nil {
 		return false, apierr.Internal(fmt.Errorf("admission webhook %q attempted to modify the object, which is not supported for this operation", h.name))
 	}
 	return r.change(ctx, v, func(current, next runtime.Object) error {
@@ -155,6 +158,15 @@ func (p *Plugins) mutateHook(ctx context.Context, h *hook, r *request, v view) (
 		}
 		return nil
 	})
+}
+
+// subject returns what policies and webhooks may change: the body, such as an Eviction, or the object. It is nil
+// for a deletion.
+func (r *request) subject() runtime.Object {
+	if r.Body != nil || r.Object == nil {
+		return r.Body
+	}
+	return r.Object
 }
 
 // change replaces the object or body by what do makes of it in a version, and reports whether it is

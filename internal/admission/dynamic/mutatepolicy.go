@@ -8,6 +8,7 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/managedfields"
 	"k8s.io/apiserver/pkg/admission"
 	mutations "k8s.io/apiserver/pkg/admission/plugin/policy/mutating/patch"
 	celconfig "k8s.io/apiserver/pkg/apis/cel"
@@ -42,7 +43,7 @@ func mutatingPolicy(obj *admissionv1.MutatingAdmissionPolicy) *policy {
 
 // mutatePolicies applies the policies that change objects.
 func (p *Plugins) mutatePolicies(ctx context.Context, r *request, s *rounds) (changed bool, err error) {
-	if r.Object == nil {
+	if r.subject() == nil {
 		return false, nil
 	}
 	uses, problems := p.uses(ctx, r, mutatingPolicies, mutatingBindings)
@@ -107,10 +108,10 @@ func (p *Plugins) mutateBy(ctx context.Context, r *request, u use) (changed bool
 			MatchedResource: u.view.resource, VersionedAttributes: e.object, OptionalVariables: e.bindings, Namespace: e.namespace,
 			ObjectInterfaces: admission.NewObjectInterfacesFromScheme(runtime.NewScheme()),
 		}
-		if u.view.as != nil {
-			if ask.TypeConverter, err = p.fields.Types(u.view.as); err != nil {
-				return err
-			}
+		if u.view.as == nil {
+			ask.TypeConverter = managedfields.NewDeducedTypeConverter() // such bodies have no lists with keys
+		} else if ask.TypeConverter, err = p.fields.Types(u.view.as); err != nil {
+			return err
 		}
 		for _, one := range u.policy.patches {
 			e.object.UpdateObject(obj)
