@@ -228,3 +228,24 @@ func TestQuotaChanges(t *testing.T) {
 		api.WriteOptions{DryRun: true})
 	wants(t, err, apierr.ErrForbidden, `secrets "c" is forbidden: exceeded quota: second`)
 }
+
+// TestQuotaKeys checks that a second object is refused by each of the less common keys.
+func TestQuotaKeys(t *testing.T) {
+	const pod = `{metadata: {name: %s}, spec: {containers: [{name: a, image: a:1,
+		resources: {limits: {ephemeral-storage: 1Gi, example.com/gpu: 1, hugepages-2Mi: 2Mi, memory: 1Gi}}}]}}`
+	for _, tt := range []struct{ key, limit, resource, text string }{
+		{"services.loadbalancers", "1", "services", `{metadata: {name: %s}, spec: {type: LoadBalancer, ports: [{port: 1}]}}`},
+		{"requests.ephemeral-storage", "1Gi", "pods", pod},
+		{"limits.ephemeral-storage", "1Gi", "pods", pod},
+		{"requests.example.com/gpu", "1", "pods", pod},
+		{"hugepages-2Mi", "2Mi", "pods", pod},
+	} {
+		c := local(t)
+		c.raise()
+		c.must(c.create("resourcequotas", "demo", fmt.Sprintf(`{metadata: {name: q}, spec: {hard: {%s: %s}}}`, tt.key, tt.limit)))
+		c.must(c.create(tt.resource, "demo", fmt.Sprintf(tt.text, "a")))
+		_, err := c.create(tt.resource, "demo", fmt.Sprintf(tt.text, "b"))
+		wants(t, err, apierr.ErrForbidden,
+			fmt.Sprintf(`%s "b" is forbidden: exceeded quota: q, requested: %s=%s, used: %[2]s=%[3]s`, tt.resource, tt.key, tt.limit))
+	}
+}

@@ -88,11 +88,9 @@ func validateQuotaList(l corev1.ResourceList, path *field.Path) field.ErrorList 
 	return errs
 }
 
-// quotaResource reports whether a quota may contain a resource without a prefix
-// such as "requests.".
+// quotaResource reports whether a quota may contain a resource whose name has no domain.
 func quotaResource(name corev1.ResourceName) bool {
-	return podspec.StandardResource(name) && name != corev1.ResourceStorage && !strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix) ||
-		strings.HasPrefix(string(name), corev1.ResourceRequestsHugePagesPrefix)
+	return podspec.StandardResource(name) && name != corev1.ResourceStorage
 }
 
 // scopeCovers reports whether a scope applies to a resource. All scopes except
