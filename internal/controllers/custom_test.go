@@ -178,7 +178,7 @@ func TestNamespaceWaitsForAggregatedAPIs(t *testing.T) {
 			if repaired.Load() {
 				return nil, nil
 			}
-			return map[string]int{"flunders": 2}, errors.New("the server is down")
+			return map[string]int{"flunders": 2}, apierr.Unavailable("the server is down")
 		}
 	})
 	c.make(&corev1.Namespace{}, `metadata: {name: demo}`)
@@ -191,7 +191,8 @@ func TestNamespaceWaitsForAggregatedAPIs(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := fmt.Sprint(ns.Status.Conditions)
-		if !strings.Contains(got, "remaining: flunders has 2 resource instances}") || !strings.Contains(got, "the server is down") {
+		if !strings.Contains(got, "remaining: flunders has 2 resource instances}") ||
+			!strings.Contains(got, "DiscoveryFailed Discovery failed for some groups: the server is down") {
 			return errors.New(got)
 		}
 		return nil

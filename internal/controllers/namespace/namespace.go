@@ -79,13 +79,17 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		remote, err = c.aggregated(ctx, ns.Name)
 		failed = errors.Join(failed, err)
 	}
+	var unavailable error // of an aggregated API
+	if errors.Is(err, apierr.ErrUnavailable) {
+		unavailable = err
+	}
 	if len(left)+len(remote) == 0 && failed == nil {
 		free := ns.DeepCopy()
 		free.Spec.Finalizers = slices.DeleteFunc(free.Spec.Finalizers, func(f corev1.FinalizerName) bool { return f == corev1.FinalizerKubernetes })
 		_, err := c.write.UpdateSubresource(ctx, free, "finalize")
 		return 0, ignore(err)
 	}
-	return lookAgain, errors.Join(failed, c.report(ctx, s.Codec(), ns, left, remote, failed))
+	return lookAgain, errors.Join(failed, c.report(ctx, s.Codec(), ns, left, remote, failed, unavailable))
 }
 
 // ignore drops errors that mean that the object was deleted or changed
@@ -133,7 +137,7 @@ func next(left map[string][]*api.Record) []*api.Record {
 
 // report updates the namespace conditions that show what the deletion is waiting
 // for.
-func (c *controller) report(ctx context.Context, codec *api.Codec, ns *corev1.Namespace, left map[string][]*api.Record, remote map[string]int, failed error) error {
+func (c *controller) report(ctx context.Context, codec *api.Codec, ns *corev1.Namespace, left map[string][]*api.Record, remote map[string]int, failed, unavailable error) error {
 	var remaining []string
 	for resource, list := range left {
 		remaining = append(remaining, fmt.Sprintf("%s has %d resource instances", resource, len(list)))
@@ -144,7 +148,11 @@ func (c *controller) report(ctx context.Context, codec *api.Codec, ns *corev1.Na
 	sort.Strings(remaining)
 	waits := held(codec, left)
 	want := ns.DeepCopy()
-	set(want, corev1.NamespaceDeletionDiscoveryFailure, false, "ResourcesDiscovered", "All resources successfully discovered")
+	if unavailable != nil {
+		set(want, corev1.NamespaceDeletionDiscoveryFailure, true, "DiscoveryFailed", "Discovery failed for some groups: "+unavailable.Error())
+	} else {
+		set(want, corev1.NamespaceDeletionDiscoveryFailure, false, "ResourcesDiscovered", "All resources successfully discovered")
+	}
 	if len(remaining) > 0 {
 		set(want, corev1.NamespaceContentRemaining, true, "SomeResourcesRemain", "Some resources are remaining: "+strings.Join(remaining, ", "))
 	} else {
