@@ -32,7 +32,7 @@ step = @printf '\033[1m== %s\033[0m\n' "$(1)"
 PREFIX  ?= /usr/local
 DESTDIR ?=
 
-.PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-chaos test-faults test-rollout test-network test-operators test-upgrade test-crash test-vm conformance bench-failover bench-store bench-api bench-custom bench-idle bench-scale bench-scheduler bench-volumes bench-net bench-dns soak bench bench-write lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
+.PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-chaos test-faults test-rollout test-healing test-network test-operators test-upgrade test-crash test-vm conformance bench-failover bench-store bench-api bench-custom bench-idle bench-scale bench-scheduler bench-volumes bench-net bench-dns soak bench bench-write lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
 
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -84,6 +84,10 @@ test-rollout: deps-test build ## 20 rolling updates under 2,000 requests per sec
 	$(call step,rolling updates under load)
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_ROLLOUTS=$${ROLLOUTS:-20} WHERRY_ROLLOUT_RATE=$${RATE:-2000} \
 		$(GO) test -count=1 -v -timeout 30m -run 'TestRollingUpdate$$' ./e2e/
+
+test-healing: deps-test build ## on a quiet machine: a load balancer's address moves within 3 s of a power cut, pods are replaced within 20 s
+	$(call step,self-healing against the clock)
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_QUIET=1 $(GO) test -count=1 -v -timeout 30m -run 'TestSelfHealing$$' ./e2e/
 
 test-network: deps-test build ## endpoints that change for five minutes under traffic; 1,000 pods whose first packet is forbidden
 	$(call step,services and policies under change)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -257,6 +258,8 @@ func (d *disaster) losesPower() {
 			d.Errorf("a pod is ready on %s, which is off", node)
 		}
 	}
+	d.inTime("the takeover of the address", gap, 3*time.Second)
+	d.inTime("the replacement of the pods", time.Since(begun), 20*time.Second)
 	d.Logf("%s lost its power: no connection to its service for %.1f s, pods deleted after %.1f s, replaced after %.1f s",
 		lost, gap.Seconds(), deleted.Seconds(), time.Since(begun).Seconds())
 	begun = time.Now()
@@ -306,6 +309,15 @@ func (d *disaster) grows() {
 	}
 	joined := time.Since(begun)
 	d.awaitPods(patience, "agent", 3)
+	d.inTime("the start of the DaemonSet's pod", time.Since(begun)-joined, 5*time.Second)
 	d.Logf("%s joined after %.1f s, and its pod of the DaemonSet was ready %.1f s later", m.Name, joined.Seconds(),
 		(time.Since(begun) - joined).Seconds())
+}
+
+// inTime checks a promised time if $WHERRY_QUIET says that the machine has no other work, as in `make test-healing`.
+func (d *disaster) inTime(what string, took, limit time.Duration) {
+	d.Helper()
+	if os.Getenv("WHERRY_QUIET") != "" && took > limit {
+		d.Errorf("%s took %v, want at most %v", what, took, limit)
+	}
 }

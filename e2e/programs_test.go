@@ -166,7 +166,18 @@ spec:
   jobTemplate:
     spec:
       %s
-`, pod("test $JOB_COMPLETION_INDEX != 1"), pod("echo done")))
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: slow}
+spec:
+  schedule: "* * * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    metadata: {labels: {cron: slow}}
+    spec:
+      %s
+`, pod("test $JOB_COMPLETION_INDEX != 1"), pod("echo done"), pod("trap exit TERM; sleep 3600 & wait")))
 	says(t, "completed 0,2,3, failed 1, FailedIndexes.", "-n", ns, "get", "job", "parts", "-o",
 		`jsonpath=completed {.status.completedIndexes}, failed {.status.failedIndexes}, {.status.conditions[?(@.type=="Failed")].reason}.`)
 	eventually(t, func() error {
@@ -176,6 +187,10 @@ spec:
 		}
 		return err
 	})
+	says(t, "concurrency policy is Forbid", "-n", ns, "get", "events", "--field-selector=involvedObject.name=slow,reason=JobAlreadyActive")
+	if jobs := wherry(t, "-n", ns, "get", "jobs", "-l", "cron=slow", "-o", "name"); len(strings.Fields(jobs)) != 1 {
+		t.Errorf("the jobs of a CronJob that forbids concurrent runs: %s", jobs)
+	}
 }
 
 // TestClaims checks that a StatefulSet creates a claim for each pod, and that its retention policy

@@ -28,10 +28,15 @@ func batchOf(name, more string) string {
 		template: {spec: {restartPolicy: Never, containers: [{name: c, image: %[1]s}]}}, %s}}`, name, more)
 }
 
+// allowCounters raises the level of the cluster to that which quotas need.
+func (c *cluster) allowCounters() {
+	must(c.store.Commit(c.t.Context(), store.Command{Changes: []store.Change{c.store.Mem().Snapshot().RaiseLevel(level.Counters)}}))
+}
+
 // quota limits the number of pods.
 func (c *cluster) quota(pods int) {
 	c.t.Helper()
-	must(c.store.Commit(c.t.Context(), store.Command{Changes: []store.Change{c.store.Mem().Snapshot().RaiseLevel(level.Counters)}}))
+	c.allowCounters()
 	c.make(&corev1.ResourceQuota{}, fmt.Sprintf(`{metadata: {name: q, namespace: default}, spec: {hard: {pods: %d}}}`, pods))
 }
 

@@ -23,4 +23,5 @@ Service:
   spec: {selector: {app: NAME}, ports: [{port: 80}]}
 ConfigMap: {}
 PriorityClass: {}
+ResourceQuota: {}
 ServiceAccount: {}
