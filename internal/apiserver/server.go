@@ -25,6 +25,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apierr"
 	"github.com/wherry-project/wherry/internal/authn"
 	"github.com/wherry-project/wherry/internal/authz"
+	"github.com/wherry-project/wherry/internal/backoff"
 	"github.com/wherry-project/wherry/internal/patch"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/webhook"
@@ -240,7 +241,7 @@ func pause(ctx context.Context, try int) error {
 	if try < 3 {
 		return nil
 	}
-	t := time.NewTimer(rand.N(time.Millisecond << min(try-2, 5)))
+	t := time.NewTimer(rand.N(backoff.Delay(time.Millisecond, 32*time.Millisecond, try-2)))
 	defer t.Stop()
 	select {
 	case <-t.C:

@@ -137,6 +137,10 @@ func TestRules(t *testing.T) {
 			"use backoff"},
 		{"8: with one timer", "internal/network/r.go",
 			"package network\nimport \"time\"\nfunc f(t *time.Timer) {\nd := time.Second\nfor range t.C {\nd = min(2*d, time.Minute)\nt.Reset(d)\n}\n}\n", "use backoff"},
+		{"8: without a limit", "internal/network/r.go",
+			"package network\nimport \"time\"\nfunc f() {\nfor d := time.Second; ; d *= 2 {\ntime.Sleep(d)\n}\n}\n", "use backoff"},
+		{"8: a shift", "internal/network/r.go",
+			"package network\nimport \"time\"\nfunc f(n int) {\ntime.Sleep(time.Second << min(n, 5))\n}\n", "use backoff.Delay"},
 		{"8: a size that doubles", "internal/network/r.go",
 			"package network\nimport \"time\"\nfunc f() {\nfor n := 1; ; n = min(2*n, 64) {\ntime.Sleep(time.Second)\n}\n}\n", ""},
 	}

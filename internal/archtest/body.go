@@ -58,15 +58,20 @@ func (b *body) terms() {
 	})
 }
 
-// ownBackoff checks rule 8: a loop that waits for d and sets it to min(2*d, …) must use backoff.
+// ownBackoff checks rule 8: a loop that waits for d and doubles it must use backoff, and so must a
+// shift such as d << min(n, 10).
 func (b *body) ownBackoff() {
 	if layer, _ := b.layer(b.source.dir); layer <= 1 {
 		return // it cannot import backoff
 	}
 	ast.Inspect(b.file, func(n ast.Node) bool {
-		switch n.(type) {
+		switch n := n.(type) {
 		case *ast.ForStmt, *ast.RangeStmt:
 			b.doublesDelay(n)
+		case *ast.BinaryExpr:
+			if _, number := n.X.(*ast.BasicLit); n.Op == token.SHL && !number && strings.HasPrefix(types.ExprString(n.Y), "min(") {
+				b.report(b.source, b.line(n), "%s doubles with each attempt: use backoff.Delay", types.ExprString(n.X))
+			}
 		}
 		return true
 	})
@@ -93,7 +98,9 @@ func (b *body) doublesDelay(loop ast.Node) {
 		}
 		for i, to := range a.Lhs {
 			d, value := types.ExprString(to), types.ExprString(a.Rhs[i])
-			if delays[d] && (strings.HasPrefix(value, "min(2 * "+d+", ") || strings.HasPrefix(value, "min("+d+" * 2, ")) {
+			doubles := strings.HasPrefix(value, "min(2 * "+d+", ") || strings.HasPrefix(value, "min("+d+" * 2, ") ||
+				a.Tok == token.MUL_ASSIGN && value == "2"
+			if delays[d] && doubles {
 				b.report(b.source, b.line(a), "%s doubles after each attempt: use backoff", d)
 			}
 		}

@@ -22,6 +22,15 @@ func (b *Backoff) Next() time.Duration {
 	return d
 }
 
+// Delay returns the delay after n earlier ones, for callers that count the attempts themselves: first for 0,
+// then twice as much each time, up to last.
+func Delay(first, last time.Duration, n int) time.Duration {
+	for ; n > 0 && first > 0 && first < last; n-- {
+		first *= 2
+	}
+	return min(first, last)
+}
+
 // Reset makes First the next delay again. Call it after a success.
 func (b *Backoff) Reset() { b.next = 0 }
 

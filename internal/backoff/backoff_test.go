@@ -46,3 +46,11 @@ func TestWait(t *testing.T) {
 		}
 	})
 }
+
+func TestDelay(t *testing.T) {
+	for n, want := range map[int]time.Duration{-1: 3, 0: 3, 1: 6, 2: 12, 3: 20, 1 << 30: 20} {
+		if got := Delay(3, 20, n); got != want {
+			t.Errorf("after %d delays: %v, want %v", n, got, want)
+		}
+	}
+}

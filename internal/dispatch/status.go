@@ -13,6 +13,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/backoff"
 )
 
 // atOnce bounds how many statuses of one node are stored concurrently. Concurrent writes share Raft
@@ -22,8 +23,8 @@ const atOnce = 64
 const (
 	// storeTimeout bounds one write.
 	storeTimeout = 10 * time.Second
-	// firstPause is the delay before the first retry of a write, lastPause the delay before the last
-	// one.
+	// A write is tried maxTries times. The delay after a failure doubles from firstPause up to lastPause.
+	maxTries   = 6
 	firstPause = 100 * time.Millisecond
 	lastPause  = 3200 * time.Millisecond
 )
@@ -149,11 +150,11 @@ func (r *reports) wait() {
 // work stores the statuses that wait for one pod until there are none. It retries temporary
 // failures for a while and then gives up, because the node repeats the status.
 func (r *reports) work(ctx context.Context, uid string) {
-	pause := firstPause
+	retry, failures := backoff.Backoff{First: firstPause, Last: lastPause}, 0
 	for {
 		r.mu.Lock()
 		m := r.newest[uid]
-		if m == nil || ctx.Err() != nil || pause > lastPause {
+		if m == nil || ctx.Err() != nil || failures == maxTries {
 			delete(r.newest, uid)
 			delete(r.busy, uid)
 			r.mu.Unlock()
@@ -161,7 +162,8 @@ func (r *reports) work(ctx context.Context, uid string) {
 		}
 		r.mu.Unlock()
 		if r.store(ctx, m) {
-			pause = firstPause
+			retry.Reset()
+			failures = 0
 			r.mu.Lock()
 			if r.newest[uid] == m {
 				delete(r.newest, uid)
@@ -169,13 +171,8 @@ func (r *reports) work(ctx context.Context, uid string) {
 			r.mu.Unlock()
 			continue
 		}
-		t := time.NewTimer(pause)
-		select {
-		case <-ctx.Done():
-		case <-t.C:
-		}
-		t.Stop()
-		pause *= 2
+		failures++
+		_ = retry.Wait(ctx) // the next round notices the end of ctx
 	}
 }
 

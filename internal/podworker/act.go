@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/backoff"
 	"github.com/wherry-project/wherry/internal/devices"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/podspec"
@@ -107,7 +108,7 @@ func worse(p *problem, reason, message string, first, last time.Duration) *probl
 		n = p.times
 	}
 	now := time.Now()
-	return &problem{reason: reason, message: message, times: n + 1, at: now, again: now.Add(min(first<<min(n, 10), last))}
+	return &problem{reason: reason, message: message, times: n + 1, at: now, again: now.Add(backoff.Delay(first, last, n))}
 }
 
 func (w *Worker) event(kind, reason, message string) {

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/backoff"
 	"github.com/wherry-project/wherry/internal/podstate"
 )
 
@@ -390,5 +391,5 @@ func backOff(n int) time.Duration {
 	if n <= 0 {
 		return 0
 	}
-	return min(firstBackOff<<min(n-1, maxFails), lastBackOff)
+	return backoff.Delay(firstBackOff, lastBackOff, n-1)
 }

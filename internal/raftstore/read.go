@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/backoff"
 	"github.com/wherry-project/wherry/internal/raftnet"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -88,7 +89,7 @@ func (s *Store) readRevision(ctx context.Context) (uint64, error) {
 // pause waits before a retry, until leadership changes or an increasing delay has passed. It
 // returns false if ctx or the store has ended.
 func (s *Store) pause(ctx context.Context, changed <-chan struct{}, try int) bool {
-	timer := time.NewTimer(min(10*time.Millisecond<<min(try, 8), 250*time.Millisecond))
+	timer := time.NewTimer(backoff.Delay(10*time.Millisecond, 250*time.Millisecond, try))
 	defer timer.Stop()
 	select {
 	case <-changed:

@@ -3,6 +3,8 @@ package reconcile
 import (
 	"sync"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/backoff"
 )
 
 const (
@@ -112,7 +114,7 @@ func (q *queue) failed(k Key) time.Duration {
 	defer q.mu.Unlock()
 	n := q.fails[k]
 	q.fails[k] = n + 1
-	return min(firstPause<<min(n, 20), lastPause)
+	return backoff.Delay(firstPause, lastPause, n)
 }
 
 func (q *queue) forget(k Key) {

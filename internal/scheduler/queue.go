@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/backoff"
 )
 
 const (
@@ -147,7 +148,7 @@ func (q *queue) take(now time.Time) *waiting {
 
 // backoffEnd returns when the back-off of a pod expires.
 func (w *waiting) backoffEnd() time.Time {
-	return w.triedAt.Add(min(initialBackoff<<min(max(w.tries-1, 0), 10), maxBackoff))
+	return w.triedAt.Add(backoff.Delay(initialBackoff, maxBackoff, w.tries-1))
 }
 
 // due returns when an idle pod is tried again, whether or not something has changed.

@@ -5,6 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/backoff"
 	"github.com/wherry-project/wherry/internal/podstate"
 )
 
@@ -26,7 +27,7 @@ func (f failures) pause(now time.Time) time.Duration {
 	if f.n == 0 {
 		return 0
 	}
-	pause := min(firstPause<<min(f.n-1, 10), lastPause)
+	pause := backoff.Delay(firstPause, lastPause, f.n-1)
 	return max(0, f.last.Add(pause).Sub(now))
 }
 
