@@ -355,11 +355,11 @@ func TestGRPCClientsOfOthers(t *testing.T) {
 	_, err = wherryv1.NewResourcesClient(conn).List(t.Context(),
 		&wherryv1.ListRequest{Target: &wherryv1.Target{Version: "v1", Resource: "secrets"}})
 	if grpcstatus.Code(err) != codes.Unauthenticated {
-		t.Errorf("secrets for a stranger: %v", err)
+		t.Errorf("secrets for an unknown peer: %v", err)
 	}
 	_, err = wherryv1.NewClusterClient(conn).CreateToken(t.Context(), &wherryv1.CreateTokenRequest{Role: wherryv1.Role_ROLE_NODE})
 	if grpcstatus.Code(err) != codes.Unauthenticated {
-		t.Errorf("a token for a stranger: %v", err)
+		t.Errorf("a token for an unknown peer: %v", err)
 	}
 }
 

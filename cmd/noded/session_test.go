@@ -71,7 +71,7 @@ func TestNodeRegistersAndRunsPods(t *testing.T) {
 	})
 }
 
-func TestShareFollowsWhatPodsName(t *testing.T) {
+func TestAssignmentFollowsWhatPodsName(t *testing.T) {
 	c := up(t, 1)
 	c.create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "unrelated"}})
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "p"}}

@@ -136,7 +136,7 @@ func TestStatusOfOthers(t *testing.T) {
 		{"client's", apierrors.NewBadRequest("no"), 400, "no"},
 		{"a gRPC call's", status.Error(codes.NotFound, "gone"), 404, "gone"},
 		{"gone", apierr.FromStatus(metav1.Status{Reason: metav1.StatusReasonGone, Message: "old"}), 410, "old"},
-		{"stranger's code", apierr.FromStatus(metav1.Status{Code: 418, Message: "tea"}), 418, "tea"},
+		{"unknown code", apierr.FromStatus(metav1.Status{Code: 418, Message: "tea"}), 418, "tea"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

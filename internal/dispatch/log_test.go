@@ -7,10 +7,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 )
 
 func TestCheckLog(t *testing.T) {
-	n := func(v int64) *int64 { return &v }
+	n := ptr.To[int64]
 	for _, tt := range []struct {
 		o    corev1.PodLogOptions
 		want string

@@ -57,7 +57,7 @@ func TestPolicies(t *testing.T) {
 		{"the pod here", put(pod("a", "db", "n1", "", "app: db")), "from-web in [10.0.2.1]"},
 		{"its address", put(pod("a", "db", "n1", "10.0.1.1", "app: db")), ""},
 		{"another client", put(pod("a", "web2", "n3", "10.0.3.1", "app: web")), "from-web in [10.0.2.1 10.0.3.1]"},
-		{"a stranger", put(pod("a", "other", "n3", "10.0.3.2", "app: other")), ""},
+		{"an unrelated pod", put(pod("a", "other", "n3", "10.0.3.2", "app: other")), ""},
 		{"a client in another namespace", put(pod("b", "web", "n3", "10.0.3.3", "app: web")), ""},
 		{"the client is deleted", drop("pods", "a", "web"), "from-web in [10.0.3.1]"},
 		{"no client is left", drop("pods", "a", "web2"), "from-web"},

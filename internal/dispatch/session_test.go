@@ -222,7 +222,7 @@ func onNode(name, node string, secrets ...string) *corev1.Pod {
 	return p
 }
 
-func TestShare(t *testing.T) {
+func TestAssignment(t *testing.T) {
 	m := newMember(t, n1())
 	secret := func(name string) *corev1.Secret { return &corev1.Secret{ObjectMeta: meta(name)} }
 	m.write(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "demo"}}, secret("s1"), secret("s2"), secret("s3"),
@@ -311,8 +311,8 @@ func TestStatusOfOthersIsNotSent(t *testing.T) {
 	is("its own status", "n1 u-n1 10.244.1.0/24 10.0.0.1 labels=1 images=1")
 }
 
-// TestLargeShare checks that a large assignment arrives as one delta in several messages.
-func TestLargeShare(t *testing.T) {
+// TestLargeAssignment checks that a large assignment arrives as one delta in several messages.
+func TestLargeAssignment(t *testing.T) {
 	m := newMember(t, n1())
 	for n := range 30 {
 		m.write(&corev1.Service{ObjectMeta: meta(fmt.Sprintf("s%d", n)),

@@ -111,7 +111,7 @@ func TestForward(t *testing.T) {
 		t.Errorf("upstream was asked %v", q)
 	}
 	if m := ask(t, s, "7.2.0.192.in-addr.arpa.", dns.TypePTR); m.Rcode != dns.RcodeSuccess || up.asked.Load() != 2 {
-		t.Errorf("a stranger's address: %s", words(m))
+		t.Errorf("an unknown address: %s", words(m))
 	}
 	if m := ask(t, s, "web.default.svc.cluster.local.", dns.TypeA); !m.Authoritative || !m.RecursionAvailable {
 		t.Errorf("a cluster name: %v", m)

@@ -225,7 +225,7 @@ func TestWho(t *testing.T) {
 		{"a user sees no metrics", jane, "/metrics", "", 403, "cannot get path"},
 		{"a user sees no objects", jane, maps, "", 403, `User \"jane\"`},
 		{"a user attaches to nothing", jane, "/api/v1/namespaces/demo/pods/p/exec?stdout=1&command=x", "", 403, "jane"},
-		{"a stranger is refused", unknownPeer, maps, "", 401, `"message":"Unauthorized"`},
+		{"an unknown peer is refused", unknownPeer, maps, "", 401, `"message":"Unauthorized"`},
 		{"a token is refused", admin, maps, "Authorization: Bearer x", 401, `"message":"Unauthorized"`},
 		{"admin sees metrics", admin, "/metrics", "", 200, "apiserver_request_total"},
 		{"admin is jane", admin, maps, "Impersonate-User: jane", 403, `User \"jane\"`},

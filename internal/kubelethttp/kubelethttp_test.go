@@ -93,7 +93,7 @@ func TestWhoMayWhat(t *testing.T) {
 	clients := map[string][]tls.Certificate{
 		"nobody": nil, "admin": {pair(t, ca, pki.AdminRequest())}, "member": {pair(t, ca, pki.MemberRequest("c1", nil, []netip.Addr{}))},
 		"node": {pair(t, ca, pki.NodeRequest("n2", nil, nil))}, "user": {pair(t, ca, user)},
-		"stranger": {pair(t, other, pki.AdminRequest())},
+		"another CA": {pair(t, other, pki.AdminRequest())},
 	}
 	get := func(who, path string) (int, string) {
 		t.Helper()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/podspec"
+	"github.com/wherry-project/wherry/internal/podstate"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -148,7 +149,7 @@ func pods(s *store.Snapshot, namespace string, peer networkingv1.NetworkPolicyPe
 
 func hasAddress(r *api.Record) bool {
 	f := r.Index.Fields
-	return f["status.podIP"] != "" && f["spec.hostNetwork"] != "true" && f["status.phase"] != string(corev1.PodSucceeded) && f["status.phase"] != string(corev1.PodFailed)
+	return f["status.podIP"] != "" && f["spec.hostNetwork"] != "true" && !podstate.TerminalPhase(corev1.PodPhase(f["status.phase"]))
 }
 
 func namespaces(s *store.Snapshot, namespace string, peer networkingv1.NetworkPolicyPeer) []string {

@@ -240,7 +240,7 @@ func TestForgedVXLAN(t *testing.T) {
 }
 
 // services creates UDP services with one endpoint, which accept clients from everywhere.
-func (l *lab) services(ns, endpoint string, fronts ...string) {
+func (l *lab) services(ns, endpoint string, frontends ...string) {
 	l.t.Helper()
 	rules, err := nft.Open(ns)
 	if err != nil {
@@ -249,7 +249,7 @@ func (l *lab) services(ns, endpoint string, fronts ...string) {
 	defer rules.Close()
 	endpoints := nft.Set{Name: "endpoints", Key: []nft.Type{nft.TypeAddr, nft.TypeProto, nft.TypePort},
 		Value: []nft.Type{nft.TypeAddr, nft.TypePort}}
-	for _, f := range fronts {
+	for _, f := range frontends {
 		at := netip.MustParseAddrPort(f)
 		endpoints.Elements = append(endpoints.Elements, nft.Element{
 			Key: nft.Addr(at.Addr()) + nft.Proto(protoUDP) + nft.Port(at.Port()), Value: nft.Endpoint(netip.MustParseAddrPort(endpoint)),

@@ -31,24 +31,24 @@ func TestRulesets(t *testing.T) {
 }
 
 func example() *Table {
-	front := []Type{TypeAddr, TypeProto, TypePort}
+	frontend := []Type{TypeAddr, TypeProto, TypePort}
 	return &Table{
 		Family: IPv4, Name: "wherry-test",
 		Sets: []Set{
-			{Name: "fronts", Key: front, Verdicts: true, Elements: []Element{
+			{Name: "frontends", Key: frontend, Verdicts: true, Elements: []Element{
 				{Key: key("10.0.0.1", 80), Verdict: Verdict{Action: GoTo, Chain: "pick"}},
 				{Key: key("10.0.0.2", 80), Verdict: Verdict{Action: Drop}},
 			}},
-			{Name: "ends", Key: append(slices.Clone(front), TypeMark), Value: []Type{TypeAddr, TypePort}, Elements: []Element{
+			{Name: "ends", Key: append(slices.Clone(frontend), TypeMark), Value: []Type{TypeAddr, TypePort}, Elements: []Element{
 				{Key: key("10.0.0.1", 80) + Mark(0), Value: Endpoint(netip.MustParseAddrPort("10.1.0.1:8080"))},
 			}},
 			{Name: "links", Key: []Type{TypeIfName}, Elements: []Element{{Key: IfName("eth0")}}},
 			{Name: "ports", Key: []Type{TypePort}, Elements: []Element{{Key: Port(53)}}},
-			{Name: "kept", Key: append([]Type{TypeAddr}, front...), Value: []Type{TypeAddr, TypePort}, Dynamic: true, Size: 100},
+			{Name: "kept", Key: append([]Type{TypeAddr}, frontend...), Value: []Type{TypeAddr, TypePort}, Dynamic: true, Size: 100},
 		},
 		Chains: []Chain{
 			{Name: "pre", Hook: &Hook{Type: "nat", At: Prerouting, Priority: PriorityDNAT}, Rules: []Rule{
-				{VerdictMap("fronts", Fields(DestinationAddr, L4Proto, DestinationPort)...)},
+				{VerdictMap("frontends", Fields(DestinationAddr, L4Proto, DestinationPort)...)},
 				{In("links", Fields(InputLink)...), NotIn("ports", Fields(SourcePort)...), Do(Verdict{Action: Return})},
 			}},
 			{Name: "pick", Rules: []Rule{
@@ -114,7 +114,7 @@ func testRuleset(t *testing.T, r ruleset) {
 		"missing element": {DelElements: []Elements{{&one.Sets[0], []Element{{Key: key("10.9.9.9", 1)}}}}},
 		"missing chain":   {SetRules: []Chain{{Name: "nobody", Rules: one.Chains[0].Rules}}},
 		"chain in use":    {DelChains: []string{"pick"}},
-		"set in use":      {DelSets: []string{"fronts"}},
+		"set in use":      {DelSets: []string{"frontends"}},
 		"unknown target": {AddElements: []Elements{{&one.Sets[0],
 			[]Element{{Key: key("10.0.0.4", 80), Verdict: Verdict{Action: GoTo, Chain: "nobody"}}}}}},
 		"other value": {AddElements: []Elements{{&one.Sets[1],
@@ -179,7 +179,7 @@ func testRuleset(t *testing.T, r ruleset) {
 
 func TestText(t *testing.T) {
 	want := `table ip wherry-test {
-	map fronts {
+	map frontends {
 		type ipv4_addr . inet_proto . inet_service : verdict
 		elements = {
 			10.0.0.1 . tcp . 80 : goto pick
@@ -211,7 +211,7 @@ func TestText(t *testing.T) {
 	}
 	chain pre {
 		type nat hook prerouting priority -100; policy accept;
-		ip daddr . meta l4proto . th dport vmap @fronts
+		ip daddr . meta l4proto . th dport vmap @frontends
 		iifname @links th sport != @ports return
 	}
 	chain pick {

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/devices"
+	"github.com/wherry-project/wherry/internal/podstate"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -64,7 +65,7 @@ func (w *Worker) allocateDevices(ctx context.Context) error {
 // freeDevices takes the devices from a pod that has ended. It is called before the end is reported, because the
 // scheduler then gives them to another pod.
 func (w *Worker) freeDevices(phase corev1.PodPhase) {
-	if w.node.Devices == nil || phase != corev1.PodFailed && phase != corev1.PodSucceeded {
+	if w.node.Devices == nil || !podstate.TerminalPhase(phase) {
 		return
 	}
 	if err := w.node.Devices.Free(string(w.pod.UID)); err != nil {

@@ -69,8 +69,9 @@ func TestPlan(t *testing.T) {
 		{"then the sandbox", func(_ *corev1.Pod, s *state) { s.sandbox = false }, "sandbox"},
 		{"a problem waits", func(_ *corev1.Pod, s *state) { s.sandbox, s.problem = false, &problem{again: later(7)} }, "wait 7s"},
 		{"and is tried again", func(_ *corev1.Pod, s *state) { s.sandbox, s.problem = false, &problem{again: now} }, "sandbox"},
-		{"doubt asks", func(_ *corev1.Pod, s *state) { allUp(s); s.unsure = true }, "ask"},
-		{"doubt waits after a problem", func(_ *corev1.Pod, s *state) { s.unsure, s.problem = true, &problem{again: later(2)} }, "wait 2s"},
+		{"an unknown state asks", func(_ *corev1.Pod, s *state) { allUp(s); s.unsure = true }, "ask"},
+		{"an unknown state waits after a problem",
+			func(_ *corev1.Pod, s *state) { s.unsure, s.problem = true, &problem{again: later(2)} }, "wait 2s"},
 		{"the sidecar starts first", func(*corev1.Pod, *state) {}, "start s"},
 		{"the next waits for its startup probe", func(p *corev1.Pod, s *state) {
 			p.Spec.InitContainers[0].StartupProbe = &corev1.Probe{}

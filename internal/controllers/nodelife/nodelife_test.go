@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/settings"
 )
@@ -97,7 +98,7 @@ func TestUntil(t *testing.T) {
 	taint := func(key string) corev1.Taint {
 		return corev1.Taint{Key: key, Value: "v", Effect: corev1.TaintEffectNoExecute, TimeAdded: &stamp}
 	}
-	seconds := func(n int64) *int64 { return &n }
+	seconds := ptr.To[int64]
 	exists := func(key string, s *int64) corev1.Toleration {
 		return corev1.Toleration{Key: key, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: s}
 	}
