@@ -42,19 +42,26 @@ func (b *bench) services(ctx context.Context) (err error) {
 	if err := beds[1].awaitIdle(ctx); err != nil {
 		return err
 	}
-	bare, remove, err := barePath(b.dir, &servers)
-	defer func() { err = errors.Join(err, remove()) }()
-	if err != nil {
+	var bare [2]netPath
+	for i, name := range []string{"bare", "translated"} {
+		var remove func() error
+		bare[i], remove, err = barePath(filepath.Join(b.dir, name), &servers)
+		defer func() { err = errors.Join(err, remove()) }()
+		if err != nil {
+			return err
+		}
+	}
+	if bare[1], err = translated(ctx, filepath.Join(b.dir, "translated"), bare[1]); err != nil {
 		return err
 	}
-	if err := b.packetPaths(ctx, bare, beds[1].pods, beds[0].services, beds[1].services); err != nil {
+	if err := b.packetPaths(ctx, bare[0], bare[1], beds[1].pods, beds[0].services, beds[1].services); err != nil {
 		return err
 	}
 	return b.ruleChanges(ctx, &beds[0], &beds[1])
 }
 
-func (b *bench) packetPaths(ctx context.Context, bare, direct, few, many netPath) error {
-	paths, rounds := []netPath{bare, direct, few, many}, 3*b.rounds
+func (b *bench) packetPaths(ctx context.Context, bare, floor, direct, few, many netPath) error {
+	paths, rounds := []netPath{bare, floor, direct, few, many}, 3*b.rounds
 	rates, err := inTurn(rounds, len(paths), func(i int) (float64, error) { return paths[i].throughput(ctx) })
 	if err != nil {
 		return err
@@ -68,10 +75,10 @@ func (b *bench) packetPaths(ctx context.Context, bare, direct, few, many netPath
 		about: fmt.Sprintf("Client and servers are pods of one node; each service has %d endpoints. The bare path is two veth pairs and a namespace that routes, without rules or connection tracking. The first packet is the time of `connect` to a random service. Medians of %d rounds, in turn.", endpointsEach, rounds),
 		head:  []string{"", "one TCP stream", "÷ bare", "first packet"},
 	}
-	for i, name := range []string{"bare routed path", "pod to pod", fmt.Sprint("one of ", fewServices, " services"), fmt.Sprint("one of ", manyServices, " services")} {
+	for i, name := range []string{"bare routed path", "— with one rule that translates the address", "pod to pod", fmt.Sprint("one of ", fewServices, " services"), fmt.Sprint("one of ", manyServices, " services")} {
 		t.add(name, perSecondBytes(median(rates[i])), fmt.Sprintf("%.2f", medianRatio(rates[i], rates[0])), fmt.Sprintf("%.1f µs", median(times[i])/1e3))
 	}
-	rate, first := medianRatio(rates[3], rates[0]), medianRatio(times[3], times[2])
+	rate, first := medianRatio(rates[4], rates[0]), medianRatio(times[4], times[3])
 	t.note("With %d services, a stream has %.2f of the bare rate; %s. The first packet takes %.2f times as long as with %d; %s.",
 		manyServices, rate, goal(rate >= 0.95, "≥ 0.95"), first, fewServices, goal(first <= 1.1, "≤ 1.10"))
 	b.out.show(t)

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/link"
 	"github.com/wherry-project/wherry/internal/netns"
+	"github.com/wherry-project/wherry/internal/nft"
 )
 
 const sinkPort, streamBuffer = 8080, 128 << 10
@@ -109,10 +111,14 @@ func (s *sinks) close() {
 	s.serving.Wait()
 }
 
-// barePath creates a client, a router and a server as namespaces. The caller calls remove, also after an error.
+// barePath creates a client, a router and a server as namespaces, in a new directory. The caller calls remove, also
+// after an error.
 func barePath(dir string, servers *sinks) (_ netPath, remove func() error, err error) {
 	client, server, router := filepath.Join(dir, "client"), filepath.Join(dir, "server"), filepath.Join(dir, "router")
 	remove = func() error { return errors.Join(netns.Delete(client), netns.Delete(server), netns.Delete(router)) }
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return netPath{}, remove, err
+	}
 	r, err := newNamespace(router)
 	if err != nil {
 		return netPath{}, remove, err
@@ -120,6 +126,25 @@ func barePath(dir string, servers *sinks) (_ netPath, remove func() error, err e
 	defer r.Close()
 	return netPath{client, []netip.Addr{numbered(2, 2)}}, remove, errors.Join(r.SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}),
 		behindRouter(r, client, 1), behindRouter(r, server, 2), servers.listen(server))
+}
+
+// translated adds the least that any service needs to the bare path in dir: one rule that translates an address.
+func translated(ctx context.Context, dir string, p netPath) (netPath, error) {
+	rules, err := nft.Open(filepath.Join(dir, "router"))
+	if err != nil {
+		return p, err
+	}
+	defer rules.Close()
+	service := numbered(96, 1)
+	servers := nft.Set{Name: "servers", Key: []nft.Type{nft.TypeAddr}, Value: []nft.Type{nft.TypeAddr, nft.TypePort}, Elements: []nft.Element{
+		{Key: nft.Addr(service), Value: nft.Endpoint(netip.AddrPortFrom(p.to[0], sinkPort))},
+	}}
+	chain := nft.Chain{
+		Name: "prerouting", Hook: &nft.Hook{Type: "nat", At: nft.Prerouting, Priority: nft.PriorityDNAT},
+		Rules: []nft.Rule{{nft.TranslateTo(servers.Name, nft.Fields(nft.DestinationAddr)...)}},
+	}
+	table := &nft.Table{Family: nft.IPv4, Name: "floor", Sets: []nft.Set{servers}, Chains: []nft.Chain{chain}}
+	return netPath{p.from, []netip.Addr{service}}, rules.Commit(ctx, nft.Diff(nil, table))
 }
 
 func newNamespace(pin string) (*link.Handle, error) {

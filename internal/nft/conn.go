@@ -300,7 +300,7 @@ func (b *batch) set(s *Set) *nftables.Set {
 		Table: b.table, Name: s.Name, KeyType: typeOf(s.Key), Concatenation: len(s.Key) > 1,
 		Timeout: s.Timeout, HasTimeout: s.Timeout > 0 || s.Dynamic, Dynamic: s.Dynamic,
 	}
-	if s.Dynamic {
+	if n.Size = s.Size; s.Dynamic {
 		n.Size = s.size()
 	}
 	switch {

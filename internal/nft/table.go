@@ -102,8 +102,8 @@ type Set struct {
 	Value    []Type
 	Verdicts bool // a map to verdicts, used by VerdictMap
 	// Timeout is the time after which elements expire. Dynamic allows rules to add elements
-	// (Remember); Size limits their number and defaults to 65535. Diff ignores the elements of a
-	// dynamic set.
+	// (Remember); Diff ignores the elements of a dynamic set. Size limits the number of elements, and a
+	// commit that would exceed it fails with ENFILE. The default is 65535 for a dynamic set, and otherwise no limit.
 	Timeout  time.Duration
 	Dynamic  bool
 	Size     uint32

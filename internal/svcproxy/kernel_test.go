@@ -442,6 +442,26 @@ func TestExampleTables(t *testing.T) {
 	}
 }
 
+// TestMapOutgrowsItsSize adds more services than the maps of the first Apply have room for.
+func TestMapOutgrowsItsSize(t *testing.T) {
+	p, err := Open(t.Context(), Options{NetNS: testkit.ScratchNetNS(t).Path})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	const first = largeMap/3 + 1 // each has three endpoints
+	for _, n := range []int{first, headroom*first + 1} {
+		if err := p.Apply(t.Context(), many(n)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	last := many(headroom*first + 1).Services.Get(fmt.Sprintf("ns/s%05d", headroom*first))
+	routes, err := p.Routes(t.Context())
+	if err != nil || len(routes) != headroom*first+1 || !slices.Equal(routes[len(routes)-1].Endpoints, last.Ports[0].Endpoints) {
+		t.Errorf("the kernel has %d routes, %v", len(routes), err)
+	}
+}
+
 // BenchmarkLoad loads 10,000 services of three endpoints.
 func BenchmarkLoad(b *testing.B) {
 	p, cfg := bench(b)

@@ -2,8 +2,11 @@ package svcproxy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/nft"
 )
@@ -72,14 +75,33 @@ func (t *table) commit(ctx context.Context, next *input) error {
 		left.all = true
 		changes.AddSets = append(base.AddSets, changes.AddSets...)
 		changes.AddChains = append(base.AddChains, changes.AddChains...)
+		presize(&changes)
 	}
 	if err := t.rules.Commit(ctx, changes); err != nil {
-		t.state = nil // the state was advanced, but the kernel's rules were not
+		t.state = nil                              // the state was advanced, but the kernel's rules were not
+		if !fresh && errors.Is(err, unix.ENFILE) { // a map has outgrown its size
+			return t.commit(ctx, next)
+		}
 		return err
 	}
 	t.state = s
 	t.pending.merge(left)
 	return nil
+}
+
+// A map that starts with at least largeMap elements has room for headroom times as many.
+const largeMap, headroom = 4096, 4
+
+// presize gives the large maps of a new table a fixed size. Without one, the kernel starts with a small hash table and
+// resizes it again and again, which takes longer than everything else. The size is also a limit.
+func presize(c *nft.Changes) {
+	for _, e := range c.AddElements {
+		for i := range c.AddSets {
+			if s := &c.AddSets[i]; s.Name == e.Set.Name && len(e.List) >= largeMap {
+				s.Size = uint32(headroom * len(e.List)) //nolint:gosec // bounded by maxTotal
+			}
+		}
+	}
 }
 
 // clear removes stale connections and session affinities from the kernel.
