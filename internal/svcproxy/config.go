@@ -1,7 +1,7 @@
 // Package svcproxy implements services: it translates services and their endpoints into one
 // nftables table for each address family, named wherry-services.
 // A service consists only of elements in maps and never has a
-// chain or rule of its own. Therefore ten thousand services load in about 0.1 s, and a change
+// chain or rule of its own. Therefore ten thousand services load in about 0.2 s, and a change
 // updates only the elements concerned.
 package svcproxy
 
