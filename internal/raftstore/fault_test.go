@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
@@ -25,6 +26,8 @@ func TestLeaderKilledUnderWrites(t *testing.T) {
 	var mu sync.Mutex
 	acked := map[string]uint64{}
 	var wg sync.WaitGroup
+	stopWriters := sync.OnceFunc(func() { close(stop); wg.Wait() })
+	defer stopWriters()
 	var tried, lost atomic.Int64
 	for w := range 6 {
 		wg.Go(func() {
@@ -65,14 +68,16 @@ func TestLeaderKilledUnderWrites(t *testing.T) {
 		if before != 3 {
 			t.Fatal("members are missing")
 		}
-		time.Sleep(200 * time.Millisecond) // let writes continue between the faults
+		least := tried.Load() - lost.Load() + 50
+		testkit.Eventually(t, patience, func() error { // let writes continue between the faults
+			if tried.Load()-lost.Load() < least {
+				return errors.New("too few writes are acknowledged")
+			}
+			return nil
+		})
 	}
-	close(stop)
-	wg.Wait()
+	stopWriters()
 	t.Logf("%d writes, %d acknowledged, %d left open", tried.Load(), len(acked), lost.Load())
-	if len(acked) < 30 {
-		t.Errorf("only %d writes were acknowledged", len(acked))
-	}
 	for _, m := range c.all() {
 		snap, err := m.Snapshot(c.ctx(), store.At{})
 		if err != nil {
@@ -83,6 +88,36 @@ func TestLeaderKilledUnderWrites(t *testing.T) {
 				t.Errorf("%s: acknowledged write %s of revision %d is at %d", m.id, name, revision, at)
 			}
 		}
+	}
+}
+
+// TestPromotionReachesAllMembers adds a third member while the second one gets no entries for a while. AddMember
+// must wait, because until then these two cannot elect a leader without the first.
+func TestPromotionReachesAllMembers(t *testing.T) {
+	c := newClusterWith(t, 2, Limits{}, calm)
+	m1 := c.leader()
+	m2, m3 := c.but(m1)[0], c.start("m3", "")
+	add := &wherryv1.AddMember{Id: m3.id, Address: m3.cfg.Address}
+	if err := m1.change(c.ctx(), &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: add}}); err != nil {
+		t.Fatal(err)
+	}
+	c.net.set(m2.id, true)
+	added := make(chan error, 1)
+	ctx := c.ctx()
+	go func() { added <- m1.AddMember(ctx, m3.id, m3.cfg.Address) }()
+	testkit.Eventually(t, patience, func() error {
+		if m3.voters() != 3 {
+			return errors.New("m3 is not a voter")
+		}
+		return nil
+	})
+	time.Sleep(200 * time.Millisecond) // time to return too early
+	if len(added) > 0 && !m1.transport.IsAway(m2.id) {
+		t.Errorf("AddMember has returned, and m2 has the members %+v", m2.Members())
+	}
+	c.net.set(m2.id, false)
+	if err := <-added; err != nil {
+		t.Error(err)
 	}
 }
 

@@ -248,7 +248,7 @@ func (s *Store) promote(ctx context.Context, now *raft.Server, id string) error 
 		return apierr.NotFound("members", id)
 	}
 	if now.Suffrage == raft.Voter {
-		return nil
+		return s.awaitConfiguration(ctx)
 	}
 	for {
 		target := s.raft.LastIndex()
@@ -259,7 +259,28 @@ func (s *Store) promote(ctx context.Context, now *raft.Server, id string) error 
 			break
 		}
 	}
-	return changed(s.await(ctx, s.raft.AddVoter(now.ID, now.Address, 0, within(ctx))))
+	if err := changed(s.await(ctx, s.raft.AddVoter(now.ID, now.Address, 0, within(ctx)))); err != nil {
+		return err
+	}
+	return s.awaitConfiguration(ctx)
+}
+
+// awaitConfiguration waits until all members that respond have the current configuration. A majority is not enough:
+// the library refuses its vote to a candidate that it does not know as a voter yet. If the leader died before then,
+// the new voter and a member that has missed its promotion could not elect each other.
+func (s *Store) awaitConfiguration(ctx context.Context) error {
+	waiting, cancel := context.WithTimeout(ctx, s.cfg.Timeouts.Request/2)
+	defer cancel()
+	index := s.raft.LastIndex()
+	for _, m := range s.Members() {
+		if m.ID == s.cfg.ID || !m.Voter || s.transport.IsAway(m.ID) {
+			continue
+		}
+		if err := s.transport.WaitAcked(waiting, m.ID, index); err != nil {
+			return changed(ctx.Err()) // nil if only the member is late
+		}
+	}
+	return nil
 }
 
 func (s *Store) transfer(ctx context.Context, to *raft.Server, id string) error {
