@@ -148,6 +148,22 @@ func TestPoliciesChangeBodies(t *testing.T) {
 	}
 }
 
+// TestChangedConnectionIsRefused checks that a command does not run after another one was validated in its place.
+func TestChangedConnectionIsRefused(t *testing.T) {
+	c := local(t)
+	c.must(c.create(mapk, "", `{metadata: {name: a}, spec: {reinvocationPolicy: Never, matchConstraints: {resourceRules: [
+		{apiGroups: [""], apiVersions: [v1], operations: [CONNECT], resources: [pods/exec]}]}, mutations: [
+		{patchType: JSONPatch, jsonPatch: {expression: "[JSONPatch{op: 'add', path: '/command', value: ['true']}]"}}]}}`))
+	c.must(c.create(mapb, "", `{metadata: {name: a}, spec: {policyName: a}}`))
+	exec := func(command string) error {
+		return c.api.Connect(t.Context(), admin, c.at("pods", "demo", "p", "exec"), &corev1.PodExecOptions{Command: []string{command}})
+	}
+	if err := exec("true"); err != nil {
+		t.Error(err)
+	}
+	wants(t, exec("sh"), apierr.ErrForbidden, `pods "p" is forbidden: a mutating webhook or policy has changed the options`)
+}
+
 // TestInvalidExpressions checks that expressions are compiled when they are written.
 func TestInvalidExpressions(t *testing.T) {
 	c := local(t)

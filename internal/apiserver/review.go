@@ -2,13 +2,16 @@ package apiserver
 
 import (
 	"context"
+	"errors"
 	"reflect"
 
+	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/wherry-project/wherry/internal/admission"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -19,8 +22,17 @@ func (s *Server) Connect(ctx context.Context, u api.User, t api.Target, options 
 	if !ok {
 		return errNoResource()
 	}
-	_, err := s.review(ctx, u, k, t, admission.Connect, options, api.WriteOptions{})
-	return err
+	reviewed := options.DeepCopyObject()
+	if _, err := s.review(ctx, u, k, t, admission.Connect, reviewed, api.WriteOptions{}); err != nil {
+		return err
+	}
+	// The stream uses the client's options, so those that were validated must be the same.
+	reviewed.GetObjectKind().SetGroupVersionKind(options.GetObjectKind().GroupVersionKind())
+	if !equality.Semantic.DeepEqual(reviewed, options) {
+		return apierr.Forbidden(t.Resource, t.Name,
+			errors.New("a mutating webhook or policy has changed the options of the connection, which is not supported: remove CONNECT from its operations"))
+	}
+	return nil
 }
 
 // review asks the webhooks and policies about a request whose body is not stored. They may change the
