@@ -57,7 +57,7 @@ func (a *APIs) deletePage(ctx context.Context, u api.User, gv schema.GroupVersio
 	}
 	var list metav1.PartialObjectMetadataList
 	if err := do(http.MethodGet, "", url.Values{"limit": {"500"}}, &list); err != nil {
-		return 0, err
+		return 0, apierr.Unavailable("%w", err) // it is not known what the server has
 	}
 	for _, obj := range list.Items {
 		if obj.DeletionTimestamp != nil {
