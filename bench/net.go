@@ -72,7 +72,7 @@ func (b *bench) packetPaths(ctx context.Context, bare, floor, direct, few, many 
 	}
 	t := &table{
 		title: "Pod to service",
-		about: fmt.Sprintf("Client and servers are pods of one node; each service has %d endpoints. The bare path is two veth pairs and a namespace that routes, without rules or connection tracking. The first packet is the time of `connect` to a random service. Medians of %d rounds, in turn.", endpointsEach, rounds),
+		about: fmt.Sprintf("Client and servers are pods of one node; each service has %d endpoints. The bare path is two veth pairs and a namespace that routes, without rules or connection tracking. The first packet is the time of `connect` to a random service. Medians of %d rounds, in turn; ratios are the medians of each round's ratio.", endpointsEach, rounds),
 		head:  []string{"", "one TCP stream", "÷ bare", "first packet"},
 	}
 	for i, name := range []string{"bare routed path", "— with one rule that translates the address", "pod to pod", fmt.Sprint("one of ", fewServices, " services"), fmt.Sprint("one of ", manyServices, " services")} {

@@ -260,6 +260,9 @@ func (t *Table) addElements(e Elements) error {
 		}
 		have[x.Key] = x
 	}
+	if s.Size > 0 && len(s.Elements) > int(s.Size) {
+		return fmt.Errorf("elements of %s: %w", s.Name, unix.ENFILE)
+	}
 	return nil
 }
 

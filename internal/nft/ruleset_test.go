@@ -119,6 +119,7 @@ func testRuleset(t *testing.T, r ruleset) {
 			[]Element{{Key: key("10.0.0.4", 80), Verdict: Verdict{Action: GoTo, Chain: "nobody"}}}}}},
 		"other value": {AddElements: []Elements{{&one.Sets[1],
 			[]Element{{Key: one.Sets[1].Elements[0].Key, Value: Endpoint(netip.MustParseAddrPort("10.1.0.9:1"))}}}}},
+		"too many":  {AddSets: []Set{{Name: "one", Key: []Type{TypeMark}, Size: 1, Elements: []Element{{Key: Mark(1)}, {Key: Mark(2)}}}}},
 		"short key": {AddElements: []Elements{{&one.Sets[0], []Element{{Key: "x"}}}}},
 	}
 	for name, c := range bad {
