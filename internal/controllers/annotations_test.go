@@ -17,9 +17,9 @@ import (
 // TestAutoRollback applies templates whose pods never become ready. The first one must be rolled back,
 // but not again when a tool applies it again. The next template must need no force, and must not get what
 // only the restored one has.
-func TestAutoRollback(t *testing.T) {
-	testkit.Leaks(t)
-	c := newCluster(t, nil)
+func TestAutoRollback(t *testing.T) { inFakeTime(t, autoRollback) } // in real time, a good rollout may miss the deadline
+
+func autoRollback(t *testing.T, c *cluster) {
 	c.sick["web:bad"] = true
 	c.node("n1")
 	apply := func(image string) {
