@@ -131,38 +131,43 @@ func TestTooLarge(t *testing.T) {
 // TestFlushedRules: Watch reports at once when another program removes or empties the table, and
 // Apply restores it.
 func TestFlushedRules(t *testing.T) {
+	// Each case has its own node: a late report of the previous change would be taken for the next one's.
+	for name, change := range map[string]nft.Changes{
+		"table removed":           {Family: nft.IPv4, Table: tableName, Remove: true},
+		"rules removed":           {Family: nft.IPv4, Table: tableName, SetRules: []nft.Chain{{Name: "services"}}},
+		"network's table removed": {Family: nft.IPv4, Table: "wherry-network", Remove: true},
+	} {
+		t.Run(name, func(t *testing.T) { flushedRules(t, change) })
+	}
+}
+
+func flushedRules(t *testing.T, change nft.Changes) {
 	r := newRack(t, network.EncapAuto)
 	a := r.pod(0, "a")
-	changed := watch(t, r.proxies[0].Watch)
-	networkChanged := watch(t, r.nets[0].Watch)
+	watcher := r.nets[0].Watch
+	if change.Table == tableName {
+		watcher = r.proxies[0].Watch
+	}
+	seen := watch(t, watcher)
 	services := []Service{service("demo/a", "10.96.1.1", Port{Protocol: TCP, Port: 80, Endpoints: []netip.AddrPort{at(a)}})}
 	other, err := nft.Open(r.nodes[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	for name, c := range map[string]struct {
-		change nft.Changes
-		seen   <-chan struct{}
-	}{
-		"table removed":  {nft.Changes{Family: nft.IPv4, Table: tableName, Remove: true}, changed},
-		"rules removed":  {nft.Changes{Family: nft.IPv4, Table: tableName, SetRules: []nft.Chain{{Name: "services"}}}, changed},
-		"network's gone": {nft.Changes{Family: nft.IPv4, Table: "wherry-network", Remove: true}, networkChanged},
-	} {
-		// Repeat until it is reported: Watch may not have started yet.
-		testkit.Eventually(t, time.Minute, func() error {
-			r.apply(0, services)
-			if err := other.Commit(t.Context(), c.change); err != nil {
-				return err
-			}
-			select {
-			case <-c.seen:
-				return nil
-			case <-time.After(5 * time.Second):
-				return errors.New(name + ": nobody is told")
-			}
-		})
+	// Repeat until it is reported: Watch may not have started yet.
+	testkit.Eventually(t, time.Minute, func() error {
 		r.apply(0, services)
-		r.answers(r.nodes[0], "tcp4", "10.96.1.1:80", "a 10.0.0.1")
-	}
+		if err := other.Commit(t.Context(), change); err != nil {
+			return err
+		}
+		select {
+		case <-seen:
+			return nil
+		case <-time.After(5 * time.Second):
+			return errors.New("the change is not reported")
+		}
+	})
+	r.apply(0, services)
+	r.answers(r.nodes[0], "tcp4", "10.96.1.1:80", "a 10.0.0.1")
 }
