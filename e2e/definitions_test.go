@@ -193,8 +193,14 @@ func (p serverPair) lifeOfAnObject(t *testing.T) {
 		{"op": "add", "value": [{"rule": "self != 'purple'", "message": "not purple"}],
 		"path": "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/color/x-kubernetes-validations"}]`}, "maxLength:3")
 	p.await(t, request{"PATCH", all + "/a?dryRun=All", merge, `{"spec": {"color": "orange"}}`}, "Too long")
+	p.compare(t, request{"PATCH", all + "/a", merge, `{"spec": {"size": 6}}`})
+
+	// The rule goes again: Kubernetes would also add its warning to an error, which Wherry does not.
+	p.await(t, request{"PATCH", definitionsPath + "/gadgets.example.com", "json-patch+json", `[{"op": "replace",
+		"path": "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/color", "value": {"type": "string", "maxLength": 2}}]`},
+		"maxLength:2")
+	p.await(t, request{"PATCH", all + "/a?dryRun=All", merge, `{"spec": {"color": "red"}}`}, "Too long")
 	for _, r := range []request{
-		{"PATCH", all + "/a", merge, `{"spec": {"size": 6}}`},
 		{"DELETE", all + "/a", "json", ""},
 		{"PATCH", all + "/a", merge, `{"metadata": {"finalizers": ["plain", "example.com/late"]}}`},
 		{"PATCH", all + "/a", merge, `{"metadata": {"finalizers": null}}`},
