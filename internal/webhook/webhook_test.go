@@ -148,12 +148,11 @@ func TestConnectionsAreReused(t *testing.T) {
 func TestDeadline(t *testing.T) {
 	var dialled atomic.Int32
 	address, ca := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body) // the server notices the end of a connection only after that
 		if r.URL.Path == "/slow" {
 			fmt.Fprint(w, `{"text":`)
 			_ = http.NewResponseController(w).Flush()
 		}
-		<-r.Context().Done()
+		<-t.Context().Done() // if it returned when the client leaves, the client might still read a complete response
 	})
 	c := client(t, address, &dialled)
 	at := hook(ca)
