@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"sync"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -25,7 +26,13 @@ import (
 //go:embed schema.yaml
 var applySchema string
 
-// loadTypes parses the schema. This produces much garbage.
+// parseSchema parses applySchema on its first call. The result is shared and read-only.
+var parseSchema = sync.OnceValues(func() (*typed.Parser, error) {
+	defer debug.FreeOSMemory() // parsing produces much garbage
+	return typed.NewParser(typed.YAMLObject(applySchema))
+})
+
+// loadTypes finds the built-in kinds in the schema.
 func loadTypes(kinds *api.Kinds) (builtInTypes, error) {
 	scheme := runtime.NewScheme()
 	for _, k := range kinds.All() {
@@ -34,7 +41,7 @@ func loadTypes(kinds *api.Kinds) (builtInTypes, error) {
 		}
 		scheme.AddKnownTypeWithName(k.GVK(), k.New())
 	}
-	parser, err := typed.NewParser(typed.YAMLObject(applySchema))
+	parser, err := parseSchema()
 	if err != nil {
 		return nil, fmt.Errorf("read the schema of server-side apply: %w", err)
 	}
@@ -48,7 +55,6 @@ func loadTypes(kinds *api.Kinds) (builtInTypes, error) {
 			types.known[k.GVK()] = parser.Type(name)
 		}
 	}
-	debug.FreeOSMemory()
 	return types, nil
 }
 
