@@ -5,8 +5,10 @@ SHELL       := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := build
 MAKEFLAGS   += --no-print-directory
-# Run the steps of `make test` one after the other.
+# Run the steps of a target one after the other, except in the last step of `make test`.
+ifndef SIDE_BY_SIDE
 .NOTPARALLEL:
+endif
 
 GO      ?= go
 # Use the same flags for vet, tests and programs, so that they share the build cache.
@@ -28,6 +30,15 @@ PURE    := controld noded wherry podshim
 PODRUN  := -tags "seccomp netgo osusergo" -ldflags '$(LDFLAGS) -extldflags "-static"'
 
 step = @printf '\033[1m== %s\033[0m\n' "$(1)"
+
+# go vet is a step of its own. Many tests mostly wait, so run more packages at once
+# than a small machine has processors.
+UNIT_TEST = $(GO) test -tags seccomp -vet=off -p $(shell echo $$(($$(nproc) + 2))) -timeout 60m
+UNIT      = $(shell $(GO) list -tags seccomp ./... | grep -v /e2e)
+# The tests of these packages call their code from one goroutine, so the race detector
+# would only slow them down. The tests of internal/controllers run the same controllers
+# concurrently, with the race detector.
+SEQUENTIAL := $(addprefix %/internal/,archtest kinds $(addprefix controllers/,cronjob daemonset deployment disruption job statefulset))
 
 PREFIX  ?= /usr/local
 DESTDIR ?=
@@ -54,19 +65,22 @@ demo: deps-test build ## a cluster on this machine: apply, reach by name, kill t
 
 check: fmt vet archtest unused ## before each commit: format, vet, layers, unused code, unit tests without the race detector
 	$(call step,go test)
-	@$(GO) test -tags seccomp -timeout 40m $$($(GO) list -tags seccomp ./... | grep -v /e2e)
+	@$(UNIT_TEST) $(UNIT)
 
-test: deps-test tools $(NODE_MODULES) lint-proto drift vet archtest unused test-unit build test-e2e ## everything that must hold; .ci/run is this
+# The end-to-end tests mostly wait, so the unit tests run at the same time.
+test: deps-test tools $(NODE_MODULES) lint-proto drift vet archtest unused build $(PROGRAMS) ## everything that must hold; .ci/run is this
+	@$(MAKE) SIDE_BY_SIDE=1 --jobs=2 --assume-old=build test-unit test-e2e
 	$(call step,all passed)
 
-test-unit: ## all Go tests with the race detector
-	$(call step,go test -race)
-	@$(GO) test -race -tags seccomp -timeout 40m $$($(GO) list -tags seccomp ./... | grep -v /e2e)
+test-unit: ## all unit tests, with the race detector where there are goroutines
+	$(call step,unit tests)
+	@$(UNIT_TEST) $(filter $(SEQUENTIAL),$(UNIT))
+	@$(UNIT_TEST) -race $(filter-out $(SEQUENTIAL),$(UNIT))
 
 # Without the race detector, which would not see the daemons.
 test-e2e: build tools $(NODE_MODULES) $(PROGRAMS) ## the end-to-end tests, on the built programs
 	$(call step,end-to-end tests)
-	@WHERRY_BIN=$(CURDIR)/bin WHERRY_TOOLS=$(TOOLS) WHERRY_PROGRAMS=$(PROGRAMS) $(GO) test -count=1 -timeout 40m ./e2e/...
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_TOOLS=$(TOOLS) WHERRY_PROGRAMS=$(PROGRAMS) $(GO) test -count=1 -timeout 60m ./e2e/...
 
 # The seed determines the faults: `make test-chaos SEED=… ROUNDS=…` repeats a run.
 test-chaos: ## 200 rounds of faults under checked clients; ROUNDS= SEED=
@@ -212,7 +226,7 @@ vet:
 
 archtest:
 	$(call step,layers and other rules of docs/layout.md)
-	@$(GO) test ./internal/archtest/...
+	@$(UNIT_TEST) ./internal/archtest
 
 lint: ## golangci-lint; not part of `make test`
 	$(call step,golangci-lint)
