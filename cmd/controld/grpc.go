@@ -84,7 +84,11 @@ func (d *controld) serveGRPC(ctx context.Context, ready func()) error {
 	cut := time.AfterFunc(200*time.Millisecond, d.grpc.Stop)
 	defer cut.Stop()
 	d.grpc.GracefulStop()
-	return <-served
+	// ErrServerStopped means that ctx ended before Serve had started.
+	if err := <-served; !errors.Is(err, grpc.ErrServerStopped) {
+		return err
+	}
+	return nil
 }
 
 // dialer connects to other members.

@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/member"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // recovered is a member that continues alone: for it, all others are removed.
@@ -51,14 +52,7 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 	}
 	srv := grpc.NewServer(grpc.Creds(credentials.NewTLS(c3.ServerConfig())), grpc.UnaryInterceptor(apierr.ServerUnary))
 	wherryv1.RegisterClusterServer(srv, recovered{})
-	served := make(chan error, 1)
-	go func() { served <- srv.Serve(l) }()
-	t.Cleanup(func() {
-		srv.Stop()
-		if err := <-served; err != nil {
-			t.Error(err)
-		}
-	})
+	testkit.Serve(t, srv, l)
 
 	state := store.NewLocal(api.NewCodec(kinds.Table(), 0))
 	commit := func(c store.Command) {

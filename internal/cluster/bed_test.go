@@ -30,6 +30,7 @@ import (
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // fakeRaft is an in-memory list of members.
@@ -186,14 +187,7 @@ func newBed(t *testing.T) *bed {
 	wherryv1.RegisterNodesServer(srv, echo{})
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	b.address = l.Addr().String()
-	served := make(chan error, 1)
-	go func() { served <- srv.Serve(l) }()
-	t.Cleanup(func() {
-		srv.Stop()
-		if err := <-served; err != nil {
-			t.Error(err)
-		}
-	})
+	testkit.Serve(t, srv, l)
 	return b
 }
 

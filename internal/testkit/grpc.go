@@ -1,7 +1,9 @@
 package testkit
 
 import (
+	"errors"
 	"net"
+	"sync"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -22,14 +24,7 @@ func GRPC(t testing.TB, register func(*grpc.Server), options ...grpc.ServerOptio
 	if err != nil {
 		t.Fatal(err)
 	}
-	served := make(chan error, 1)
-	go func() { served <- srv.Serve(l) }()
-	t.Cleanup(func() {
-		srv.Stop()
-		if err := <-served; err != nil {
-			t.Error(err)
-		}
-	})
+	Serve(t, srv, l)
 	conn, err := grpc.NewClient(l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(apierr.ClientUnary), grpc.WithStreamInterceptor(apierr.ClientStream))
 	if err != nil {
@@ -37,4 +32,21 @@ func GRPC(t testing.TB, register func(*grpc.Server), options ...grpc.ServerOptio
 	}
 	t.Cleanup(func() { conn.Close() })
 	return conn
+}
+
+// Serve runs srv on l until the test ends or stop is called.
+func Serve(t testing.TB, srv *grpc.Server, l net.Listener) (stop func()) {
+	var served sync.WaitGroup
+	served.Go(func() {
+		// A short test can stop the server before this goroutine has started.
+		if err := srv.Serve(l); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+			t.Error(err)
+		}
+	})
+	stop = func() {
+		srv.Stop()
+		served.Wait()
+	}
+	t.Cleanup(stop)
+	return stop
 }

@@ -2,10 +2,11 @@ package csitest
 
 import (
 	"net"
-	"sync"
 	"testing"
 
 	"google.golang.org/grpc"
+
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // Listen serves a driver on a Unix socket until the test ends or stop is called, which removes the socket.
@@ -17,16 +18,5 @@ func Listen(t testing.TB, d *Driver, socket string) (stop func()) {
 	}
 	s := grpc.NewServer()
 	d.Serve(s)
-	var served sync.WaitGroup
-	served.Go(func() {
-		if err := s.Serve(l); err != nil {
-			t.Error(err)
-		}
-	})
-	stop = func() {
-		s.Stop()
-		served.Wait()
-	}
-	t.Cleanup(stop)
-	return stop
+	return testkit.Serve(t, s, l)
 }
