@@ -40,6 +40,8 @@ type world struct {
 	ended     map[types.UID]bool
 	successes map[int]int
 	active    int
+	// interrupted is true if a write of the job controller's last reconcile failed.
+	interrupted bool
 }
 
 func newWorld(t *testing.T, seed uint64, spec string) *world {
@@ -90,6 +92,9 @@ func (w *world) reconcile(c reconcile.Controller, name string) {
 	_, err := c.Reconcile(w.t.Context(), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: name})
 	if err != nil && !errors.Is(err, testcluster.ErrInjected) && !errors.Is(err, apierr.ErrConflict) {
 		w.t.Fatalf("%s: %v", c.Name, err)
+	}
+	if c.Name == Name {
+		w.interrupted = err != nil
 	}
 }
 
@@ -223,7 +228,9 @@ func (w *world) check(what string) {
 	}
 	done := parse(s.CompletedIndexes, int(*j.Spec.Completions))
 	for i, n := range busy {
-		if n > 1 || done.has(i) {
+		// A deleted pod can still succeed and complete its index. Its replacement then
+		// runs until the controller has managed to delete it.
+		if n > 1 || done.has(i) && !w.interrupted {
 			w.t.Fatalf("after %s: index %d has %d active pods; completed are %s", what, i, n, done)
 		}
 	}
