@@ -35,9 +35,9 @@ step = @printf '\033[1m== %s\033[0m\n' "$(1)"
 # than a small machine has processors.
 UNIT_TEST = $(GO) test -tags seccomp -vet=off -p $(shell echo $$(($$(nproc) + 2))) -timeout 60m
 UNIT      = $(shell $(GO) list -tags seccomp ./... | grep -v /e2e)
-# The tests of these packages call their code from one goroutine, so the race detector
-# would only slow them down. The tests of internal/controllers run the same controllers
-# concurrently, with the race detector.
+# These packages start no goroutines themselves, and their tests are slow with the race
+# detector. It checks these controllers in the tests of internal/controllers, and their
+# concurrent writes in those of internal/workload.
 SEQUENTIAL := $(addprefix %/internal/,archtest kinds $(addprefix controllers/,cronjob daemonset deployment disruption job statefulset))
 
 PREFIX  ?= /usr/local
