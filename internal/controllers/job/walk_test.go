@@ -1,6 +1,7 @@
 package job
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -42,6 +43,8 @@ type world struct {
 	active    int
 	// interrupted is true if a write of the job controller's last reconcile failed.
 	interrupted bool
+	// needed holds the pods that were active before their index was completed.
+	needed map[types.UID]bool
 }
 
 func newWorld(t *testing.T, seed uint64, spec string) *world {
@@ -50,6 +53,7 @@ func newWorld(t *testing.T, seed uint64, spec string) *world {
 	srv := testcluster.New(t, apiserver.Config{Store: st, Codec: codec})
 	r := rand.New(rand.NewPCG(seed, 1))
 	w := &world{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin), ended: map[types.UID]bool{}, successes: map[int]int{}}
+	w.needed = map[types.UID]bool{}
 	w.write = &testcluster.Flaky{Writer: srv.As(api.User{Name: authz.Controller(Name)}), Rand: r}
 	w.lead()
 	j := &batchv1.Job{}
@@ -228,10 +232,17 @@ func (w *world) check(what string) {
 	}
 	done := parse(s.CompletedIndexes, int(*j.Spec.Completions))
 	for i, n := range busy {
-		// A deleted pod can still succeed and complete its index. Its replacement then
-		// runs until the controller has managed to delete it.
-		if n > 1 || done.has(i) && !w.interrupted {
-			w.t.Fatalf("after %s: index %d has %d active pods; completed are %s", what, i, n, done)
+		if n > 1 {
+			w.t.Fatalf("after %s: index %d has %d active pods", what, i, n)
+		}
+	}
+	for _, p := range w.pods() {
+		switch {
+		case !podstate.Active(p):
+		case !done.has(indexOf(p)):
+			w.needed[p.UID] = true
+		case !w.needed[p.UID] || !w.interrupted: // see TestDeletedPodSucceeds
+			w.t.Fatalf("after %s: %s is active, but the indexes %s are completed", what, p.Name, done)
 		}
 	}
 	for i, n := range w.successes {
@@ -302,4 +313,46 @@ func TestWalk(t *testing.T) {
 			})
 		}
 	}
+}
+
+// noDeletes refuses all deletions.
+type noDeletes struct{ reconcile.Writer }
+
+func (noDeletes) Delete(context.Context, api.Key, metav1.DeleteOptions) error {
+	return testcluster.ErrInjected
+}
+
+// TestDeletedPodSucceeds lets a deleted pod complete its index after it was replaced.
+// The replacement runs until the controller has managed to delete it.
+func TestDeletedPodSucceeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 0, "{completions: 2, parallelism: 1, backoffLimitPerIndex: 2, completionMode: Indexed}")
+		expect := func(completed string, active int) {
+			t.Helper()
+			w.reconcile(w.job, "work")
+			w.check("reconcile")
+			if got := w.get().Status.CompletedIndexes; got != completed || w.active != active {
+				t.Fatalf("completed %q with %d active pods, want %q with %d", got, w.active, completed, active)
+			}
+		}
+		expect("", 1)
+		first := w.pods()[0]
+		key := api.Key{Resource: "pods", Namespace: first.Namespace, Name: first.Name}
+		if err := w.admin.Delete(t.Context(), key, metav1.DeleteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute) // the back-off
+		expect("", 1)
+		for _, p := range w.pods() {
+			if p.UID == first.UID {
+				w.live(p, 0)
+			}
+		}
+		w.check("live")
+		working := w.write.Writer
+		w.write.Writer = noDeletes{working}
+		expect("0", 1)
+		w.write.Writer = working
+		expect("0", 0)
+	})
 }
