@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/kinds"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // lonely is a store without a majority: each call blocks until the caller's
@@ -60,8 +61,7 @@ func TestHealthFollowsReadiness(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { _ = srv.Serve(l) }() // ends with Stop
-	t.Cleanup(srv.Stop)
+	testkit.Serve(t, srv, l)
 	conn, err := grpc.NewClient(l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)

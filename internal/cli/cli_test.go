@@ -164,9 +164,7 @@ func serve(t *testing.T) (s *server, address, kubeconfig string) {
 		grpc.UnaryInterceptor(apierr.ServerUnary), grpc.StreamInterceptor(apierr.ServerStream))
 	wherryv1.RegisterClusterServer(g, s)
 	wherryv1.RegisterImagesServer(g, s)
-	done := make(chan struct{})
-	go func() { defer close(done); _ = g.Serve(l) }()
-	t.Cleanup(func() { g.Stop(); <-done })
+	testkit.Serve(t, g, l)
 	config := clientcmdapi.NewConfig()
 	config.Clusters["c"] = &clientcmdapi.Cluster{Server: "https://127.0.0.1:6443", CertificateAuthorityData: certPEM}
 	config.AuthInfos["u"] = &clientcmdapi.AuthInfo{ClientCertificateData: certPEM, ClientKeyData: keyPEM}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // ask opens a reflection stream to a server with one of Wherry's services.
@@ -23,8 +24,7 @@ func ask(t *testing.T) v1.ServerReflection_ServerReflectionInfoClient {
 	srv := grpc.NewServer()
 	wherryv1.RegisterResourcesServer(srv, wherryv1.UnimplementedResourcesServer{})
 	Register(srv)
-	go func() { _ = srv.Serve(lis) }()
-	t.Cleanup(srv.Stop)
+	testkit.Serve(t, srv, lis)
 	cc, err := grpc.NewClient("passthrough:///x", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }))
 	if err != nil {
@@ -66,16 +66,22 @@ func TestReflection(t *testing.T) {
 		"k8s.io.apimachinery.pkg.runtime.Unknown":                       "k8s.io/apimachinery/pkg/runtime/generated.proto",
 		"k8s.io.apimachinery.pkg.apis.meta.v1.Status":                   "k8s.io/apimachinery/pkg/apis/meta/v1/generated.proto",
 	} {
-		resp := call(&v1.ServerReflectionRequest{MessageRequest: &v1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: symbol}})
+		resp := call(&v1.ServerReflectionRequest{
+			MessageRequest: &v1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: symbol},
+		})
 		if !slices.Contains(files(t, resp), file) {
 			t.Errorf("%s: %v, want %s", symbol, resp, file)
 		}
 	}
-	resp := call(&v1.ServerReflectionRequest{MessageRequest: &v1.ServerReflectionRequest_FileByFilename{FileByFilename: "k8s.io/api/batch/v1/generated.proto"}})
+	resp := call(&v1.ServerReflectionRequest{
+		MessageRequest: &v1.ServerReflectionRequest_FileByFilename{FileByFilename: "k8s.io/api/batch/v1/generated.proto"},
+	})
 	if len(files(t, resp)) == 0 {
 		t.Errorf("file by name: %v", resp)
 	}
-	resp = call(&v1.ServerReflectionRequest{MessageRequest: &v1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: "no.such.Thing"}})
+	resp = call(&v1.ServerReflectionRequest{
+		MessageRequest: &v1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: "no.such.Thing"},
+	})
 	if resp.GetErrorResponse() == nil {
 		t.Errorf("unknown symbol: %v", resp)
 	}

@@ -50,9 +50,7 @@ func (s *served) serve(t *testing.T, socket string) (stop func()) {
 	}
 	g := grpc.NewServer()
 	registerapi.RegisterRegistrationServer(g, s)
-	go g.Serve(l) //nolint:errcheck // ends with Stop
-	t.Cleanup(g.Stop)
-	return g.Stop
+	return testkit.Serve(t, g, l)
 }
 
 // handler records the plug-ins that are registered.

@@ -210,8 +210,7 @@ func TestGRPC(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		go func() { _ = s.Serve(l) }()
-		t.Cleanup(s.Stop)
+		testkit.Serve(t, s, l)
 		return l.Addr().String()
 	}
 	h := health.NewServer()
