@@ -45,7 +45,9 @@ func (m *fakeMember) Session(s grpc.BidiStreamingServer[wherryv1.SessionRequest,
 		if err != nil {
 			return err
 		}
-		answer := &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_HeartbeatAck{HeartbeatAck: &wherryv1.HeartbeatAck{Controls: m.controls(), RemovedMembers: *m.removed.Load()}}}
+		answer := &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_HeartbeatAck{
+			HeartbeatAck: &wherryv1.HeartbeatAck{Controls: m.controls(), RemovedMembers: *m.removed.Load()},
+		}}
 		if r.GetHello() != nil {
 			answer.Message = &wherryv1.SessionResponse_Welcome{Welcome: &wherryv1.Welcome{
 				Format: nodelink.Format, Controls: m.controls(), HeartbeatMillis: 10, RemovedMembers: *m.removed.Load(),

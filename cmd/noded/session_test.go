@@ -78,7 +78,9 @@ func TestAssignmentFollowsWhatPodsName(t *testing.T) {
 	p.Spec.Containers = []corev1.Container{{Name: "a", Image: "example.test/tool:1", Command: []string{"serve"},
 		VolumeMounts: []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}}}
 	p.Spec.Volumes = []corev1.Volume{{Name: "v",
-		VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "cm"}}}}}
+		VolumeSource: corev1.VolumeSource{
+			ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "cm"}},
+		}}}
 	made := c.bound(p)
 	c.is("p", corev1.PodPending, false)
 	c.create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "cm"}, Data: map[string]string{"k": "1"}})

@@ -118,7 +118,9 @@ func TestAutoscalerInBothVersions(t *testing.T) {
 	full.Spec.Metrics = append(full.Spec.Metrics, autoscalingv2.MetricSpec{Type: "Resource", Resource: &autoscalingv2.ResourceMetricSource{
 		Name: "memory", Target: autoscalingv2.MetricTarget{Type: "Utilization", AverageUtilization: &percent},
 	}})
-	full.Spec.Behavior = &autoscalingv2.HorizontalPodAutoscalerBehavior{ScaleDown: &autoscalingv2.HPAScalingRules{StabilizationWindowSeconds: &window}}
+	full.Spec.Behavior = &autoscalingv2.HorizontalPodAutoscalerBehavior{
+		ScaleDown: &autoscalingv2.HPAScalingRules{StabilizationWindowSeconds: &window},
+	}
 	full = c.must(c.api.Update(t.Context(), admin, v2, full, api.WriteOptions{})).(*autoscalingv2.HorizontalPodAutoscaler)
 
 	shown := c.must(c.api.Get(t.Context(), admin, v1, api.GetOptions{})).(*autoscalingv1.HorizontalPodAutoscaler).DeepCopy()

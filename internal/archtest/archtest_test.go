@@ -128,6 +128,8 @@ func TestRules(t *testing.T) {
 		{"6: name", "internal/controllers/util/util.go", "package util\n", "says nothing"},
 		{"9: a long line", "internal/api/l_test.go", "package api\nvar a = []int{" + strings.Repeat("1, ", 50) + "1}\n",
 			"columns: break the line"},
+		{"9: a long line without a comma", "internal/api/l_test.go", "package api\nvar a = b" + strings.Repeat(".c", 70) + "\n",
+			"columns: break the line"},
 		{"9: a long string", "internal/api/l_test.go",
 			"package api\nvar a = []string{\n\"" + strings.Repeat("a, ", 50) + "\", \"b\"}\n", ""},
 		{"9: a long comment", "internal/api/l_test.go", "package api\nvar a, b int // " + strings.Repeat("a, ", 50) + "\n", ""},

@@ -11,8 +11,11 @@ import (
 // maxColumns is the greatest width of a line in a test. A tab counts as four columns.
 const maxColumns = 140
 
-// longLines checks rule 9 on lines that have a comma or an operator at which they can be broken.
-// Comments do not count.
+// longString is the width from which a string may be the reason for a long line.
+const longString = 40
+
+// longLines checks rule 9. A line with a long string must only be broken if it has a comma or an
+// operator at which that is possible. Comments do not count.
 func (c *checker) longLines(f source) error {
 	text, err := fs.ReadFile(c.root, f.name)
 	if err != nil {
@@ -23,6 +26,7 @@ func (c *checker) longLines(f source) error {
 	s.Init(file, text, nil, 0)
 	width := map[int]int{} // up to the end of the line's last token
 	first := map[int]int{} // up to the end of its first comma or operator
+	excused := map[int]bool{}
 	for {
 		pos, tok, lit := s.Scan()
 		if tok == token.EOF {
@@ -34,8 +38,11 @@ func (c *checker) longLines(f source) error {
 		if lit == "" {
 			lit = tok.String()
 		}
-		lit, _, _ = strings.Cut(lit, "\n")
 		line := file.Line(pos)
+		if tok == token.STRING && columns(lit) >= longString {
+			excused[line], excused[line+strings.Count(lit, "\n")] = true, true
+		}
+		lit, _, _ = strings.Cut(lit, "\n")
 		width[line] = columns(string(text[file.Offset(file.LineStart(line)):file.Offset(pos)]) + lit)
 		switch tok {
 		case token.COMMA, token.LAND, token.LOR, token.ADD:
@@ -45,7 +52,7 @@ func (c *checker) longLines(f source) error {
 		}
 	}
 	for line, columns := range width {
-		if columns > maxColumns && first[line] > 0 && first[line] <= maxColumns {
+		if columns > maxColumns && (!excused[line] || first[line] > 0 && first[line] <= maxColumns) {
 			c.report(f, line, "%d columns: break the line, so that it has at most %d", columns, maxColumns)
 		}
 	}

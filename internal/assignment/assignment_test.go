@@ -144,8 +144,12 @@ func TestPodNames(t *testing.T) {
 	class := "gvisor"
 	env := func(name string) []corev1.EnvVar {
 		return []corev1.EnvVar{
-			{ValueFrom: &corev1.EnvVarSource{SecretKeyRef: &corev1.SecretKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: name}}}},
-			{ValueFrom: &corev1.EnvVarSource{ConfigMapKeyRef: &corev1.ConfigMapKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: name}}}},
+			{ValueFrom: &corev1.EnvVarSource{
+				SecretKeyRef: &corev1.SecretKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: name}},
+			}},
+			{ValueFrom: &corev1.EnvVarSource{
+				ConfigMapKeyRef: &corev1.ConfigMapKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: name}},
+			}},
 			{Value: "x"},
 		}
 	}
@@ -163,7 +167,9 @@ func TestPodNames(t *testing.T) {
 		EphemeralContainers: []corev1.EphemeralContainer{{EphemeralContainerCommon: corev1.EphemeralContainerCommon{Env: env("debug")}}},
 		Volumes: []corev1.Volume{
 			volume("a",
-				corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "mounted"}}}),
+				corev1.VolumeSource{
+					ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "mounted"}},
+				}),
 			volume("b", corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: "mounted"}}),
 			volume("c", corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}),
 			volume("d", corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{}}),

@@ -45,7 +45,9 @@ func TestLeaveServices(t *testing.T) {
 					r = m.next(s)
 				}
 				applied := &wherryv1.RulesApplied{Revision: r.GetDelta().GetRevision()}
-				if err := s.Send(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_RulesApplied{RulesApplied: applied}}); err != nil {
+				if err := s.Send(&wherryv1.SessionRequest{
+					Message: &wherryv1.SessionRequest_RulesApplied{RulesApplied: applied},
+				}); err != nil {
 					t.Fatal(err)
 				}
 			}

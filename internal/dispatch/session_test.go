@@ -466,7 +466,9 @@ func TestHeartbeats(t *testing.T) {
 	s := m.welcomed()
 	m.delta(s)
 	at := time.Now()
-	if err := s.Send(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: &wherryv1.Heartbeat{Sequence: 7}}}); err != nil {
+	if err := s.Send(&wherryv1.SessionRequest{
+		Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: &wherryv1.Heartbeat{Sequence: 7}},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if r := m.next(s).GetHeartbeatAck(); r.GetSequence() != 7 || r.GetHeartbeatMillis() != 4000 ||
@@ -491,7 +493,9 @@ func TestRemovedMembers(t *testing.T) {
 	for _, step := range []struct{ now, want []string }{{[]string{"c2"}, nil}, {[]string{"c2", "c3"}, []string{"c2", "c3"}},
 		{[]string{"c2", "c3"}, nil}} {
 		m.removed.Store(&step.now)
-		if err := s.Send(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: &wherryv1.Heartbeat{}}}); err != nil {
+		if err := s.Send(&wherryv1.SessionRequest{
+			Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: &wherryv1.Heartbeat{}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		if got := m.next(s).GetHeartbeatAck().GetRemovedMembers(); !slices.Equal(got, step.want) {

@@ -206,7 +206,9 @@ func TestAuditOfStreams(t *testing.T) {
 		}
 		forward, err := pods.PortForward(ctx)
 		if err == nil {
-			err = forward.Send(&wherryv1.PortForwardRequest{Request: &wherryv1.PortForwardRequest_Start{Start: &wherryv1.PortForwardStart{Namespace: "demo", Pod: "p", Port: 80}}})
+			err = forward.Send(&wherryv1.PortForwardRequest{
+				Request: &wherryv1.PortForwardRequest_Start{Start: &wherryv1.PortForwardStart{Namespace: "demo", Pod: "p", Port: 80}},
+			})
 		}
 		if err == nil {
 			_, err = forward.Recv()
@@ -214,7 +216,9 @@ func TestAuditOfStreams(t *testing.T) {
 		gone(t, err)
 		connect, err := pods.Connect(ctx)
 		if err == nil {
-			err = connect.Send(&wherryv1.ConnectRequest{Request: &wherryv1.ConnectRequest_Start{Start: &wherryv1.ConnectStart{Resource: "services", Namespace: "demo", Name: "s", Port: "80"}}})
+			err = connect.Send(&wherryv1.ConnectRequest{Request: &wherryv1.ConnectRequest_Start{
+				Start: &wherryv1.ConnectStart{Resource: "services", Namespace: "demo", Name: "s", Port: "80"},
+			}})
 		}
 		if err == nil {
 			_, err = connect.Recv()

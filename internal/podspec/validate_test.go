@@ -20,7 +20,9 @@ func good() *corev1.PodSpec {
 		Volumes: []corev1.Volume{
 			{Name: "scratch"},
 			{Name: "conf",
-				VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "conf"}}}},
+				VolumeSource: corev1.VolumeSource{
+					ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "conf"}},
+				}},
 			{Name: "all", VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{
 				{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}},
 				{DownwardAPI: &corev1.DownwardAPIProjection{Items: []corev1.DownwardAPIVolumeFile{{Path: "labels",
@@ -38,9 +40,11 @@ func good() *corev1.PodSpec {
 				Ports: []corev1.ContainerPort{{Name: "http", ContainerPort: 80}},
 				Env: []corev1.EnvVar{{Name: "A", Value: "b"},
 					{Name: "IP", ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{FieldPath: "status.podIP"}}}},
-				VolumeMounts:  []corev1.VolumeMount{{Name: "scratch", MountPath: "/tmp"}, {Name: "conf", MountPath: "/etc/app"}},
-				LivenessProbe: &corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromString("http")}}},
-				Lifecycle:     &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 5}}},
+				VolumeMounts: []corev1.VolumeMount{{Name: "scratch", MountPath: "/tmp"}, {Name: "conf", MountPath: "/etc/app"}},
+				LivenessProbe: &corev1.Probe{
+					ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromString("http")}},
+				},
+				Lifecycle: &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 5}}},
 				Resources: corev1.ResourceRequirements{
 					Requests: list("cpu", "100m"), Limits: list("cpu", "1", "memory", "64Mi"),
 				},
@@ -240,15 +244,23 @@ func TestValidate(t *testing.T) {
 		{"node selector", func(s *spec) { s.NodeSelector = map[string]string{"a b": ""} },
 			[]string{`spec.nodeSelector: Invalid value: "a b": name part must consist of`}},
 		{"affinity without terms", func(s *spec) {
-			s.Affinity = &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{}}}
+			s.Affinity = &corev1.Affinity{
+				NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{}},
+			}
 		},
 			[]string{"spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms: Required value: must have at least one node selector term"}},
 		{"affinity weight", func(s *spec) {
-			s.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{{Weight: 101, PodAffinityTerm: corev1.PodAffinityTerm{TopologyKey: "a"}}}}}
+			s.Affinity = &corev1.Affinity{
+				PodAntiAffinity: &corev1.PodAntiAffinity{PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{
+					{Weight: 101, PodAffinityTerm: corev1.PodAffinityTerm{TopologyKey: "a"}},
+				}},
+			}
 		},
 			[]string{"spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight: Invalid value: 101: must be in the range 1-100"}},
 		{"topology key", func(s *spec) {
-			s.Affinity = &corev1.Affinity{PodAffinity: &corev1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{}}}}
+			s.Affinity = &corev1.Affinity{
+				PodAffinity: &corev1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{}}},
+			}
 		},
 			[]string{"spec.affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey: Required value: can not be empty"}},
 		{"spread", func(s *spec) {
@@ -307,7 +319,9 @@ func match(t *testing.T, errs field.ErrorList, want []string) {
 func TestTemplateRules(t *testing.T) {
 	template := &corev1.PodTemplateSpec{Spec: *good()}
 	template.Labels = map[string]string{"a b": "c"}
-	template.Spec.EphemeralContainers = []corev1.EphemeralContainer{{EphemeralContainerCommon: corev1.EphemeralContainerCommon{Name: "debug", Image: "i"}}}
+	template.Spec.EphemeralContainers = []corev1.EphemeralContainer{
+		{EphemeralContainerCommon: corev1.EphemeralContainerCommon{Name: "debug", Image: "i"}},
+	}
 	podspec.DefaultTemplate(template)
 	template.Spec.HostNetwork = true // unset host ports get a default in pods, not in templates
 	template.Spec.Containers[0].Image = " x"

@@ -157,7 +157,9 @@ func TestEnvironment(t *testing.T) {
 		return &corev1.EnvVarSource{ResourceFieldRef: r}
 	}
 	key := func(name, k string, optional *bool) *corev1.EnvVarSource {
-		return &corev1.EnvVarSource{ConfigMapKeyRef: &corev1.ConfigMapKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: name}, Key: k, Optional: optional}}
+		return &corev1.EnvVarSource{ConfigMapKeyRef: &corev1.ConfigMapKeySelector{
+			LocalObjectReference: corev1.LocalObjectReference{Name: name}, Key: k, Optional: optional,
+		}}
 	}
 	secret := func(name, k string, optional *bool) *corev1.EnvVarSource {
 		return &corev1.EnvVarSource{SecretKeyRef: &corev1.SecretKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: name},
@@ -216,7 +218,9 @@ func TestEnvironment(t *testing.T) {
 			{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}, Optional: &yes}},
 		}, "P_k=v P_z=w k=v"},
 		{"from no ConfigMap", nil,
-			[]corev1.EnvFromSource{{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}}}}, `! configmap "none" not found`},
+			[]corev1.EnvFromSource{
+				{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}}},
+			}, `! configmap "none" not found`},
 		{"from no Secret", nil,
 			[]corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}}}},
 			`! secret "none" not found`},
@@ -383,7 +387,9 @@ func TestVolumeTranslation(t *testing.T) {
 				ResourceFieldRef: &corev1.ResourceFieldSelector{ContainerName: "a", Resource: "limits.cpu"}}}}},
 		}}}, ""},
 		{"projected token",
-			corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{}}}}}, "this node cannot request tokens"},
+			corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
+				Sources: []corev1.VolumeProjection{{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{}}},
+			}}, "this node cannot request tokens"},
 		{"projected of an unknown kind",
 			corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{}}}}}, "is not built; configMap, secret, downwardAPI and serviceAccountToken are"},
 		{"nfs", corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "nas", Path: "/srv"}}, ""},

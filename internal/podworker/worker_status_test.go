@@ -35,7 +35,9 @@ func TestActiveDeadline(t *testing.T) {
 func TestConfigProblems(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		c := con("a", "serve")
-		c.EnvFrom = []corev1.EnvFromSource{{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "cm"}}}}
+		c.EnvFrom = []corev1.EnvFromSource{
+			{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "cm"}}},
+		}
 		p := podOf(corev1.RestartPolicyAlways, c)
 		w := b.run(p)
 		b.is(p, "Pending | a CreateContainerConfigError")
