@@ -20,7 +20,7 @@ NODE_MODULES := examples/grpc/node/node_modules/.package-lock.json
 VM      ?= $(CURDIR)/.cache/vm
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 # k8s.io/component-base/version.gitVersion is the client version in `kubectl version`.
-INFO    := github.com/wherry-project/wherry/internal/version
+INFO    := github.com/wherry-project/wherry/internal/base/version
 LDFLAGS := -s -w -X main.version=$(VERSION) -X $(INFO).commit=$(shell git rev-parse HEAD 2>/dev/null) -X $(INFO).date=$(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y-%m-%dT%H:%M:%SZ 2>/dev/null) -X k8s.io/component-base/version.gitVersion=v1.34.0+wherry.$(VERSION:v%=%)
 
 # The daemons and tools are pure Go. Only podrun is built with cgo, statically,
@@ -37,8 +37,8 @@ UNIT_TEST = $(GO) test -tags seccomp -vet=off -p $(shell echo $$(($$(nproc) + 2)
 UNIT      = $(shell $(GO) list -tags seccomp ./... | grep -v /e2e)
 # These packages start no goroutines themselves, and their tests are slow with the race
 # detector. It checks these controllers in the tests of internal/controllers, and their
-# concurrent writes in those of internal/workload.
-SEQUENTIAL := $(addprefix %/internal/,archtest kinds $(addprefix controllers/,cronjob daemonset deployment disruption job statefulset))
+# concurrent writes in those of internal/reconcile/workload.
+SEQUENTIAL := $(addprefix %/internal/,testkit/archtest api/kinds $(addprefix controllers/,cronjob daemonset deployment disruption job statefulset))
 
 PREFIX  ?= /usr/local
 DESTDIR ?=
@@ -124,7 +124,7 @@ test-upgrade: deps-test build ## an upgrade from an older revision, machine by m
 
 test-crash: ## 1000 power cuts under the log and under a replica, 200 under a cluster; elections on very slow disks; CUTS= CRASH_SEED=
 	$(call step,power cuts)
-	@$(GO) test -count=1 -v -timeout 30m -run TestCrash ./internal/raftlog -cuts $${CUTS:-1000} -seed $${CRASH_SEED:-0}
+	@$(GO) test -count=1 -v -timeout 30m -run TestCrash ./internal/raftstore/raftlog -cuts $${CUTS:-1000} -seed $${CRASH_SEED:-0}
 	@$(GO) test -count=1 -v -timeout 60m -run TestCrash ./internal/raftstore -cuts $${CUTS:-1000} -seed $${CRASH_SEED:-0}
 	@$(GO) test -count=1 -v -timeout 60m -run TestBoltPowerCut ./internal/raftstore -boltcuts $${CUTS:-1000} -seed $${CRASH_SEED:-0}
 	@$(GO) test -count=1 -v -timeout 10m -run TestSlowElection ./internal/raftstore -long
@@ -226,7 +226,7 @@ vet:
 
 archtest:
 	$(call step,layers and other rules of docs/layout.md)
-	@$(UNIT_TEST) ./internal/archtest
+	@$(UNIT_TEST) ./internal/testkit/archtest
 
 lint: ## golangci-lint; not part of `make test`
 	$(call step,golangci-lint)

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/heap"
-	"github.com/wherry-project/wherry/internal/kinds"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -58,7 +58,7 @@ func member(ctx context.Context, args []string) (err error) {
 	}
 	creds := credentials.NewTLS(conf)
 	// The same settings as in controld.
-	go heap.Tune(ctx, heap.Config{Percent: 100, Headroom: 48 << 20, Every: 5 * time.Second, Rest: 8 << 20})
+	go daemon.TuneHeap(ctx, daemon.HeapConfig{Percent: 100, Headroom: 48 << 20, Every: 5 * time.Second, Rest: 8 << 20})
 	s, err := raftstore.Open(raftstore.Config{
 		Log: *kind, ID: *name, Address: *address, Dir: *dir, Codec: api.NewCodec(kinds.Table(), 16<<20),
 		Dial: func(_ context.Context, address string) (grpc.ClientConnInterface, error) {

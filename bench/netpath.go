@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/link"
 	"github.com/wherry-project/wherry/internal/netns"
-	"github.com/wherry-project/wherry/internal/nft"
+	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 const sinkPort, streamBuffer = 8080, 128 << 10

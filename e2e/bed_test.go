@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/testbed"
-	"github.com/wherry-project/wherry/internal/testimage"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 const (

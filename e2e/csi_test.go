@@ -3,7 +3,7 @@ package e2e
 import (
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/testimage"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 // TestCSIDriver runs a CSI driver as a DaemonSet. A claim of its class gets a volume when a pod uses it; the volume is attached,

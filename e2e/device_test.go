@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/testimage"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 const driverImage = registryHost + "/driver:1" // see e2e/images/driver

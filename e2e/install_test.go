@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/nft"
+	"github.com/wherry-project/wherry/internal/network/nft"
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 

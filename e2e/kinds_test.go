@@ -17,7 +17,7 @@ import (
 // documents.
 func TestKindsThatAreServed(t *testing.T) {
 	t.Parallel()
-	golden, err := os.ReadFile(filepath.Join("..", "internal", "discovery", "testdata", "resources.golden"))
+	golden, err := os.ReadFile(filepath.Join("..", "internal", "gateway", "discovery", "testdata", "resources.golden"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestKindsThatAreServed(t *testing.T) {
 func TestExamplesOfKinds(t *testing.T) {
 	ns := namespace(t)
 	for _, group := range []string{"networking", "rbac", "storage", "extension"} {
-		b, err := os.ReadFile(filepath.Join("..", "internal", "kinds", "testdata", "examples-"+group+".yaml"))
+		b, err := os.ReadFile(filepath.Join("..", "internal", "api", "kinds", "testdata", "examples-"+group+".yaml"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -103,7 +103,7 @@ func TestExamplesOfKinds(t *testing.T) {
 // TestApprovalOfCertificates checks that a certificate request is signed only after
 // approval, and that the decision is final.
 func TestApprovalOfCertificates(t *testing.T) {
-	b, err := os.ReadFile(filepath.Join("..", "internal", "kinds", "testdata", "examples-extension.yaml"))
+	b, err := os.ReadFile(filepath.Join("..", "internal", "api", "kinds", "testdata", "examples-extension.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/testimage"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 // TestOfflineImage runs the command of most tutorials on a cluster without internet access, after an

@@ -10,7 +10,7 @@ import (
 
 	"k8s.io/client-go/util/cert"
 
-	"github.com/wherry-project/wherry/internal/testimage"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 // operatorFile returns the path of a file that scripts/operators.sh has made.

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/testimage"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 const programsImage = registryHost + "/programs:1"

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/nft"
+	"github.com/wherry-project/wherry/internal/network/nft"
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/testimage"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 // TestVolumes mounts volumes nested in any order, a single key of a Secret that is

@@ -16,7 +16,7 @@ tools=$(realpath "${1:-.cache/tools}")
 export PATH="$tools:$PATH"
 
 # All generated files, which --check compares.
-generated=(gen internal/descriptors/descriptors.binpb)
+generated=(gen internal/apiserver/descriptors/descriptors.binpb)
 
 # The Kubernetes messages that are sent in google.protobuf.Any. They are not
 # fields of Wherry's messages, so no import includes them. This list adds them to
@@ -36,7 +36,7 @@ trap 'rm -rf "$scratch"' EXIT
 root=.
 if [[ -n $check ]]; then
 	root=$scratch/out
-	mkdir -p "$root/internal/descriptors"
+	mkdir -p "$root/internal/apiserver/descriptors"
 fi
 
 buf generate --output "$root"
@@ -49,7 +49,7 @@ for at in "${kubernetes[@]}"; do
 	module=k8s.io/${at%%/*}
 	install -D -m 644 "$(go list -m -f '{{.Dir}}' "$module")/${at#*/}/generated.proto" "$protos/k8s.io/$at/generated.proto"
 done
-buf build "$protos" --exclude-source-info --as-file-descriptor-set -o "$root/internal/descriptors/descriptors.binpb"
+buf build "$protos" --exclude-source-info --as-file-descriptor-set -o "$root/internal/apiserver/descriptors/descriptors.binpb"
 
 [[ -z $check ]] && exit 0
 stale=0

@@ -10,10 +10,10 @@ import (
 	"syscall"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/bootstrap"
+	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/hostaddr"
-	"github.com/wherry-project/wherry/internal/member"
+	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
+	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -22,7 +22,7 @@ func (c config) advertise() (netip.Addr, error) {
 	if c.AdvertiseAddress != "" {
 		return netip.ParseAddr(c.AdvertiseAddress)
 	}
-	return hostaddr.Own()
+	return daemon.OwnAddress()
 }
 
 // online is like advertise, but fails until the machine has the address to

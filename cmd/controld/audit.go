@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/wherry-project/wherry/internal/audit"
+	"github.com/wherry-project/wherry/internal/apiserver/audit"
 )
 
 // openAudit opens the configured audit log, or returns nil if there is none. It

@@ -14,12 +14,12 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/wherry-project/wherry/internal/alloc"
+	"github.com/wherry-project/wherry/internal/apiserver/alloc"
+	"github.com/wherry-project/wherry/internal/base/configfile"
+	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/configfile"
-	"github.com/wherry-project/wherry/internal/raftlog"
 	"github.com/wherry-project/wherry/internal/raftstore"
-	"github.com/wherry-project/wherry/internal/telemetry"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 )
 
 const defaultConfig = "/etc/wherry/controld.yaml"

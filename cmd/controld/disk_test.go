@@ -18,10 +18,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
-	"github.com/wherry-project/wherry/internal/configfile"
-	"github.com/wherry-project/wherry/internal/daemon"
-	"github.com/wherry-project/wherry/internal/raftlog"
-	"github.com/wherry-project/wherry/internal/raftlog/diskfault"
+	"github.com/wherry-project/wherry/internal/base/configfile"
+	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog/diskfault"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 

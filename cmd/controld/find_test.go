@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/member"
+	"github.com/wherry-project/wherry/internal/cluster/member"
 )
 
 // TestResolve looks up names of which one is unknown and one never gets an

@@ -18,12 +18,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/apierr"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/descriptors"
+	"github.com/wherry-project/wherry/internal/apiserver/descriptors"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/gateway"
-	"github.com/wherry-project/wherry/internal/level"
-	"github.com/wherry-project/wherry/internal/outbound"
 )
 
 // request holds the names and addresses for a certificate.

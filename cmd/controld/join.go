@@ -7,9 +7,9 @@ import (
 	"io"
 	"os"
 
-	"github.com/wherry-project/wherry/internal/join"
-	"github.com/wherry-project/wherry/internal/member"
+	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/pki/join"
 )
 
 // joinCluster requests an identity from a cluster and writes the data with which the

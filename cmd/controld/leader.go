@@ -5,12 +5,12 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/backoff"
-	"github.com/wherry-project/wherry/internal/bootstrap"
+	"github.com/wherry-project/wherry/internal/api/events"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/cluster"
+	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/controllers"
-	"github.com/wherry-project/wherry/internal/daemon"
-	"github.com/wherry-project/wherry/internal/events"
 )
 
 // leaderParts returns new parts that run only on the leader, for each term.

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/level"
-	"github.com/wherry-project/wherry/internal/member"
+	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 

@@ -15,9 +15,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/wherry-project/wherry/internal/daemon"
-	"github.com/wherry-project/wherry/internal/heap"
-	"github.com/wherry-project/wherry/internal/outbound"
+	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/outbound"
 )
 
 // version is set by the linker.
@@ -49,7 +48,7 @@ func command() *cobra.Command {
 	root.CompletionOptions.DisableDefaultCmd = true
 	withConfig(root, func(ctx context.Context, cfg config, _ []string) error {
 		if os.Getenv("GOGC") == "" {
-			go heap.Tune(ctx, heap.Config{Percent: 100, Headroom: 48 << 20, Every: 5 * time.Second, Rest: 8 << 20})
+			go daemon.TuneHeap(ctx, daemon.HeapConfig{Percent: 100, Headroom: 48 << 20, Every: 5 * time.Second, Rest: 8 << 20})
 		}
 		return run(ctx, cfg)
 	})

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/backup"
+	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
 )

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/backoff"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/daemon"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

@@ -10,8 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/events"
-	"github.com/wherry-project/wherry/internal/member"
+	"github.com/wherry-project/wherry/internal/api/events"
+	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/wherry-project/wherry/internal/member"
+	"github.com/wherry-project/wherry/internal/cluster/member"
 )
 
 func recoverCommand() *cobra.Command {

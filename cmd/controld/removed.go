@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/member"
+	"github.com/wherry-project/wherry/internal/cluster/member"
 )
 
 // A member that is removed while it is running learns this from the replicated

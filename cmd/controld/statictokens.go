@@ -3,7 +3,7 @@ package main
 import (
 	"fmt"
 
-	"github.com/wherry-project/wherry/internal/authn"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
 )
 
 // staticTokens reads the configured token file, or returns nil if there is none.

@@ -14,11 +14,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/announce"
-	"github.com/wherry-project/wherry/internal/devices"
-	"github.com/wherry-project/wherry/internal/podworker"
+	"github.com/wherry-project/wherry/internal/network/announce"
+	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 

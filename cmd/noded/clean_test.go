@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/podworker"
+	"github.com/wherry-project/wherry/internal/node/podworker"
 )
 
 // TestCleanKeepsOthersFiles checks that `noded clean --data` leaves the files of a kubelet that has run on the machine.

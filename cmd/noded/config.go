@@ -14,13 +14,13 @@ import (
 	"github.com/spf13/pflag"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/wherry-project/wherry/internal/claims"
-	"github.com/wherry-project/wherry/internal/configfile"
-	"github.com/wherry-project/wherry/internal/hostaddr"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/configfile"
+	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/node"
-	"github.com/wherry-project/wherry/internal/shim"
-	"github.com/wherry-project/wherry/internal/shutdown"
-	"github.com/wherry-project/wherry/internal/telemetry"
+	"github.com/wherry-project/wherry/internal/node/shutdown"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
@@ -150,7 +150,7 @@ func (c *config) complete() error {
 // addresses returns those at which other machines reach this one: one, or one of each family.
 func (c *config) addresses() (out []netip.Addr, err error) {
 	if c.AdvertiseAddress == "" {
-		a, err := hostaddr.Own()
+		a, err := daemon.OwnAddress()
 		return []netip.Addr{a}, err
 	}
 	for text := range strings.SplitSeq(c.AdvertiseAddress, ",") {

@@ -5,11 +5,11 @@ import (
 	"net/netip"
 	"sync"
 
-	"github.com/wherry-project/wherry/internal/announce"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/netpolicy"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/network"
-	"github.com/wherry-project/wherry/internal/svcproxy"
+	"github.com/wherry-project/wherry/internal/network/announce"
+	"github.com/wherry-project/wherry/internal/network/netpolicy"
+	"github.com/wherry-project/wherry/internal/network/svcproxy"
 )
 
 type fakeNetwork struct {

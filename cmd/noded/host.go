@@ -10,13 +10,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/announce"
-	"github.com/wherry-project/wherry/internal/devices"
-	"github.com/wherry-project/wherry/internal/images"
-	"github.com/wherry-project/wherry/internal/netpolicy"
 	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/network/announce"
+	"github.com/wherry-project/wherry/internal/network/netpolicy"
+	"github.com/wherry-project/wherry/internal/network/svcproxy"
+	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/runtime/runc"
-	"github.com/wherry-project/wherry/internal/svcproxy"
 	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/csi"
 	"github.com/wherry-project/wherry/internal/volumes/local"

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/join"
 	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/pki/join"
 )
 
 // membership is what a node stores about its cluster.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/wherry-project/wherry/internal/daemon"
-	"github.com/wherry-project/wherry/internal/outbound"
+	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/outbound"
 )
 
 // version is set by the build.

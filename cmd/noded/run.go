@@ -17,21 +17,20 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/backoff"
-	"github.com/wherry-project/wherry/internal/checkpoint"
-	"github.com/wherry-project/wherry/internal/daemon"
-	"github.com/wherry-project/wherry/internal/hostaddr"
-	"github.com/wherry-project/wherry/internal/images"
-	"github.com/wherry-project/wherry/internal/kinds"
-	"github.com/wherry-project/wherry/internal/kubelethttp"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/outbound"
+	"github.com/wherry-project/wherry/internal/base/telemetry"
+	kubeversion "github.com/wherry-project/wherry/internal/base/version"
 	"github.com/wherry-project/wherry/internal/node"
-	"github.com/wherry-project/wherry/internal/outbound"
+	"github.com/wherry-project/wherry/internal/node/checkpoint"
+	"github.com/wherry-project/wherry/internal/node/kubelethttp"
+	"github.com/wherry-project/wherry/internal/node/shutdown"
+	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/pki"
-	"github.com/wherry-project/wherry/internal/shutdown"
-	"github.com/wherry-project/wherry/internal/stats"
-	"github.com/wherry-project/wherry/internal/telemetry"
-	kubeversion "github.com/wherry-project/wherry/internal/version"
+	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
 // maxMessage limits the size of a session's messages; deltas are split at 1 MiB.
@@ -106,7 +105,7 @@ func run(ctx context.Context, c config) (err error) {
 		daemon.Ready("certificate", func(ctx context.Context) error { return renewCertificate(ctx, c.Name, addresses, id, n, log) }),
 	}
 	if c.AdvertiseAddress == "" {
-		running = append(running, daemon.Ready("address", func(ctx context.Context) error { return daemon.StayAt(ctx, addresses[0], hostaddr.Own) }))
+		running = append(running, daemon.Ready("address", func(ctx context.Context) error { return daemon.StayAt(ctx, addresses[0], daemon.OwnAddress) }))
 	}
 	err = daemon.Run(ctx, log, up, append(running, atShutdown(notify, log, end, n.Shutdown))...)
 	if serr := notify.Stopping(); serr != nil {

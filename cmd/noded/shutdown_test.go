@@ -14,9 +14,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/daemon"
+	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/node/shutdown"
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/shutdown"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/testcluster"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
 func TestStreams(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // container is one container of the pod, from its start until its removal.

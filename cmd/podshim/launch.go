@@ -7,7 +7,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // launched is a program that podrun started, with the shim's ends of its streams.

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"unsafe"
 
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // Process 1 of a shared process namespace is visible to all containers of the pod, and a

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // prepare creates what the pod's containers share, except the UTS and IPC namespaces: noded

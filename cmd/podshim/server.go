@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // server handles noded's requests.

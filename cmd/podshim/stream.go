@@ -10,7 +10,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 func itoa(n int) string { return strconv.Itoa(n) }

@@ -26,7 +26,7 @@ import (
 
 	"github.com/wherry-project/wherry/e2e/traces"
 	"github.com/wherry-project/wherry/internal/testbed"
-	"github.com/wherry-project/wherry/internal/testimage"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 const (

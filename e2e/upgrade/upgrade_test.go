@@ -22,8 +22,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/testbed"
-	"github.com/wherry-project/wherry/internal/testimage"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/testimage"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 // patience is the time limit for every condition. It is long because the machines are

@@ -15,10 +15,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// Kind describes a kind of object to the API. Kinds are literals in internal/kinds/<group>. A nil
+// Kind describes a kind of object to the API. Kinds are literals in internal/api/kinds/<group>. A nil
 // function means that there is nothing to do.
 type Kind struct {
 	Group, Version, Kind string

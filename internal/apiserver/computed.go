@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // Computed serves a kind that is not stored (api.Kind.Computed) by computing its

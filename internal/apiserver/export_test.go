@@ -3,7 +3,7 @@ package apiserver
 import (
 	"slices"
 
-	"github.com/wherry-project/wherry/internal/admission"
+	"github.com/wherry-project/wherry/internal/apiserver/admission"
 )
 
 // Plug adds a plug-in before the validation.

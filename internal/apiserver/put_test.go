@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // The rules of Kubernetes 1.34 for updates: the kinds that require a

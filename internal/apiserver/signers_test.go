@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // TestSignersAreAskedFor checks that a user who may write /approval and /status
@@ -18,7 +18,7 @@ import (
 // RBAC grants, by name or by domain.
 func TestSignersAreAskedFor(t *testing.T) {
 	c := local(t)
-	file, err := os.ReadFile("../kinds/testdata/examples-extension.yaml")
+	file, err := os.ReadFile("../api/kinds/testdata/examples-extension.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}

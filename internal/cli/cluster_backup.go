@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/backup"
+	"github.com/wherry-project/wherry/internal/cluster/backup"
 )
 
 func (c *command) backup(address *string) *cobra.Command {

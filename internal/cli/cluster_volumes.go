@@ -14,8 +14,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/backup"
-	"github.com/wherry-project/wherry/internal/claims"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/cluster/backup"
 )
 
 // volumesDir returns the directory beside a backup of the cluster that has those of its volumes.

@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/wherry-project/wherry/internal/svcproxy"
+	"github.com/wherry-project/wherry/internal/network/svcproxy"
 )
 
 func (c *command) net() *cobra.Command {

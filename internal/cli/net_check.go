@@ -19,7 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/wherry-project/wherry/internal/netcheck"
+	"github.com/wherry-project/wherry/internal/network/netcheck"
 )
 
 func (c *command) netCheck() *cobra.Command {

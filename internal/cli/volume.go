@@ -17,9 +17,9 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	utilcompletion "k8s.io/kubectl/pkg/util/completion"
 
-	"github.com/wherry-project/wherry/internal/claims"
-	"github.com/wherry-project/wherry/internal/podstate"
-	"github.com/wherry-project/wherry/internal/volumedata"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
 )
 
 func (c *command) volume() *cobra.Command {

@@ -17,8 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 	"k8s.io/client-go/util/retry"
 
-	"github.com/wherry-project/wherry/internal/backup"
-	"github.com/wherry-project/wherry/internal/claims"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/cluster/backup"
 )
 
 // passphraseFlag adds the flag --passphrase-file.

@@ -6,11 +6,11 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/kinds"
 	"github.com/wherry-project/wherry/internal/pki"
-	"github.com/wherry-project/wherry/internal/seal"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

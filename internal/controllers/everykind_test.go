@@ -21,7 +21,7 @@ import (
 // kinds' examples. It returns the resources of the stored kinds.
 func (c *cluster) everyKind(namespace string, owner *metav1.OwnerReference) []string {
 	c.t.Helper()
-	files, err := filepath.Glob(filepath.Join("..", "kinds", "testdata", "examples*.yaml"))
+	files, err := filepath.Glob(filepath.Join("..", "api", "kinds", "testdata", "examples*.yaml"))
 	if err != nil || len(files) == 0 {
 		c.t.Fatalf("no examples: %v", err)
 	}

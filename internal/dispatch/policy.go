@@ -7,7 +7,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/netpeers"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -22,17 +21,17 @@ type policy struct {
 // updatePolicies adds the changes of the node's NetworkPolicies to a diff. events are those since the last call; nil
 // means that the node has no policies yet.
 func (t *tracker) updatePolicies(snap *store.Snapshot, events []store.Event, d *diff) {
-	if len(t.policies) == 0 && snap.Count(netpeers.Resource, "") == 0 {
+	if len(t.policies) == 0 && snap.Count(policyResource, "") == 0 {
 		return
 	}
 	if events == nil || slices.ContainsFunc(events, t.changesSelection) {
 		t.selectPolicies(snap, d)
 	}
 	for key, p := range t.policies {
-		if p.sent != nil && !slices.ContainsFunc(events, func(e store.Event) bool { return isPeer(e) && netpeers.Concerns(snap, p.object, e) }) {
+		if p.sent != nil && !slices.ContainsFunc(events, func(e store.Event) bool { return isPeer(e) && concernsPolicy(snap, p.object, e) }) {
 			continue
 		}
-		resolved := netpeers.Resolve(snap, p.object)
+		resolved := resolvePeers(snap, p.object)
 		message, err := resolved.Marshal()
 		if err != nil || bytes.Equal(message, p.sent) {
 			continue
@@ -48,7 +47,7 @@ func isPeer(e store.Event) bool {
 
 // changesSelection reports whether an event can change which policies select the node's pods.
 func (t *tracker) changesSelection(e store.Event) bool {
-	return e.Key().Resource == netpeers.Resource || e.Key().Resource == "pods" && (t.isAssigned(e.Old) || t.isAssigned(e.New))
+	return e.Key().Resource == policyResource || e.Key().Resource == "pods" && (t.isAssigned(e.Old) || t.isAssigned(e.New))
 }
 
 // selectPolicies updates the list of policies. New and changed ones have not been sent yet.
@@ -66,12 +65,12 @@ func (t *tracker) selectPolicies(snap *store.Snapshot, d *diff) {
 			deleted[key.Namespace] = true
 			continue
 		}
-		for r := range snap.Scan(netpeers.Resource, key.Namespace, api.Key{}) {
+		for r := range snap.Scan(policyResource, key.Namespace, api.Key{}) {
 			if now[r.Key] != nil {
 				continue
 			}
 			object, err := store.Decode[*networkingv1.NetworkPolicy](snap, r)
-			if err != nil || !netpeers.Selects(object, pod) {
+			if err != nil || !policySelects(object, pod) {
 				continue
 			}
 			now[r.Key] = &policy{revision: r.Revision, object: object}

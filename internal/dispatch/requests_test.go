@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 

@@ -7,9 +7,8 @@ import (
 	"sync"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/assignment"
-	"github.com/wherry-project/wherry/internal/netpeers"
+	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -133,7 +132,7 @@ func (r *router) follow(ctx context.Context, w *store.Watch, inboxes map[string]
 // route sorts events by their receivers. It may name too many: each tracker decides what its node gets.
 func (r *router) route(snap *store.Snapshot, events []store.Event, upTo uint64) *batch {
 	b := &batch{upTo: upTo, byNode: map[string][]store.Event{}}
-	policies := snap.Count(netpeers.Resource, "") > 0 // then any pod may be a peer of a node's pods
+	policies := snap.Count(policyResource, "") > 0 // then any pod may be a peer of a node's pods
 	for _, e := range events {
 		switch k := assignment.KindOf(e.Key().Resource); {
 		case k == nil:

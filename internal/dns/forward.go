@@ -11,7 +11,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/wherry-project/wherry/internal/outbound"
+	"github.com/wherry-project/wherry/internal/base/outbound"
 )
 
 // downFor is how long an upstream that failed to answer is tried last.

@@ -6,10 +6,10 @@ import (
 	"net/http/httputil"
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/aggregation"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/upgrade"
-	"github.com/wherry-project/wherry/internal/webhook"
+	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
+	"github.com/wherry-project/wherry/internal/apiserver/webhook"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/gateway/streaming"
 )
 
 // aggregated returns the API server that serves a path below /apis, or nil if that is this server.
@@ -29,7 +29,7 @@ func (c *call) longRunning() bool {
 	switch c.subresource().Subresource {
 	case "attach", "exec", "log", "portforward", "proxy":
 	default:
-		if !upgrade.Requested(c.r) {
+		if !streaming.Requested(c.r) {
 			return false
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/authn"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
 )
 
 // slowMessages is the number of unary calls that may wait for a slow message at

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/gateway"
-	"github.com/wherry-project/wherry/internal/openapi"
+	"github.com/wherry-project/wherry/internal/gateway/openapi"
 )
 
 // widgets is a definition with all features that do not need other servers.

@@ -24,12 +24,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 	"k8s.io/apimachinery/pkg/version"
 
-	"github.com/wherry-project/wherry/internal/aggregation"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/audit"
-	"github.com/wherry-project/wherry/internal/discovery"
-	"github.com/wherry-project/wherry/internal/render"
+	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
+	"github.com/wherry-project/wherry/internal/apiserver/audit"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/gateway/discovery"
+	"github.com/wherry-project/wherry/internal/gateway/render"
 )
 
 // Config holds the dependencies and settings of a Gateway.

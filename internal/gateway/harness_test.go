@@ -22,18 +22,18 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"github.com/wherry-project/wherry/internal/aggregation"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/catalog"
+	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/authn"
-	"github.com/wherry-project/wherry/internal/catalog"
-	"github.com/wherry-project/wherry/internal/customresource"
+	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
+	"github.com/wherry-project/wherry/internal/apiserver/customresource"
+	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/gateway"
-	"github.com/wherry-project/wherry/internal/kinds"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
-	"github.com/wherry-project/wherry/internal/testcluster"
-	"github.com/wherry-project/wherry/internal/webhook"
+	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
 // cluster is a gateway in front of a real API server with a store without Raft.

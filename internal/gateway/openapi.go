@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // OpenAPI provides the schema documents. *openapi.Documents implements it.

@@ -19,7 +19,7 @@ import (
 )
 
 // samples returns an object of each stored kind, from the examples in
-// internal/kinds, in the namespace demo.
+// internal/api/kinds, in the namespace demo.
 func samples(t *testing.T, kinds *api.Kinds) map[schema.GroupVersionKind]*unstructured.Unstructured {
 	t.Helper()
 	out := map[schema.GroupVersionKind]*unstructured.Unstructured{}
@@ -50,7 +50,7 @@ func samples(t *testing.T, kinds *api.Kinds) map[schema.GroupVersionKind]*unstru
 
 func exampleTexts(t *testing.T, pattern string) (out []string) {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join("..", "kinds", "testdata", pattern))
+	files, err := filepath.Glob(filepath.Join("..", "api", "kinds", "testdata", pattern))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("%v, %v", files, err)
 	}
@@ -241,7 +241,7 @@ func walk(t *testing.T, f frontend, kinds *api.Kinds) (out []*life) {
 		}
 		sample := given[k.GVK()]
 		if sample == nil {
-			t.Errorf("internal/kinds/testdata has no example of %s", k.GVK())
+			t.Errorf("internal/api/kinds/testdata has no example of %s", k.GVK())
 			continue
 		}
 		all := k.Group + "/" + k.Version + "/" + k.Resource + "/" + sample.GetNamespace()

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/authn"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // pool is a bounded number of requests or bytes that is divided between users.

@@ -20,8 +20,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/proxy"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/upgrade"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/gateway/streaming"
 )
 
 const (
@@ -63,7 +63,7 @@ func (c *call) serveProxy() error {
 	transport := c.transport(b)
 	defer transport.CloseIdleConnections()
 	switch {
-	case upgrade.Requested(c.r):
+	case streaming.Requested(c.r):
 		return c.proxyUpgrade(at, transport)
 	case c.path.rest == "" && (c.r.Method == http.MethodGet || c.r.Method == http.MethodHead):
 		to := c.r.URL.EscapedPath() + "/"

@@ -15,7 +15,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/gateway"
 )
 

@@ -16,8 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/upgrade"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/gateway/streaming"
 )
 
 // serveStream serves a pod's log, exec, attach and portforward.
@@ -48,7 +48,7 @@ func (c *call) serveStream() error {
 		if err := c.g.cfg.Streams.Ready(c.r.Context(), c.user, t.Namespace, t.Name, nil); err != nil {
 			return err
 		}
-		return c.upgraded(upgrade.PortForward(c.w, c.r, func(ctx context.Context, port uint16) (net.Conn, error) {
+		return c.upgraded(streaming.PortForward(c.w, c.r, func(ctx context.Context, port uint16) (net.Conn, error) {
 			return c.g.cfg.Streams.Dial(ctx, c.user, t.Namespace, t.Name, port)
 		}))
 	}
@@ -76,7 +76,7 @@ func (c *call) reviewed(options runtime.Object) error {
 
 // upgraded drops an error that was already sent to the client.
 func (c *call) upgraded(err error) error {
-	if err != nil && (upgrade.Answered(err) || c.w.status != 0) {
+	if err != nil && (streaming.Answered(err) || c.w.status != 0) {
 		return nil
 	}
 	return err
@@ -85,7 +85,7 @@ func (c *call) upgraded(err error) error {
 // exec serves exec and attach.
 func (c *call) exec() error {
 	q := c.r.URL.Query()
-	o := upgrade.Options{Stdin: isTrue(q, "stdin"), Stdout: isTrue(q, "stdout"), Stderr: isTrue(q, "stderr"), TTY: isTrue(q, "tty")}
+	o := streaming.Options{Stdin: isTrue(q, "stdin"), Stdout: isTrue(q, "stdout"), Stderr: isTrue(q, "stderr"), TTY: isTrue(q, "tty")}
 	if !o.Stdin && !o.Stdout && !o.Stderr {
 		return apierr.BadRequest("you must specify at least 1 of stdin, stdout, stderr")
 	}
@@ -107,7 +107,7 @@ func (c *call) exec() error {
 	if err := c.g.cfg.Streams.Ready(c.r.Context(), c.user, t.Namespace, t.Name, &in); err != nil {
 		return err
 	}
-	return c.upgraded(upgrade.Exec(c.w, c.r, o, func(ctx context.Context, s upgrade.Streams) (int, error) {
+	return c.upgraded(streaming.Exec(c.w, c.r, o, func(ctx context.Context, s streaming.Streams) (int, error) {
 		return c.g.cfg.Streams.Exec(ctx, c.user, api.ExecRequest{
 			Namespace: t.Namespace, Pod: t.Name, Container: in, Command: command, TTY: o.TTY,
 			Stdin: s.Stdin, Stdout: s.Stdout, Stderr: s.Stderr, Resize: s.Resize,
@@ -127,8 +127,8 @@ func (c *call) log() error {
 		return err
 	}
 	defer r.Close()
-	if upgrade.Requested(c.r) {
-		return c.upgraded(upgrade.Log(c.w, c.r, r))
+	if streaming.Requested(c.r) {
+		return c.upgraded(streaming.Log(c.w, c.r, r))
 	}
 	c.w.Header().Set("Content-Type", "text/plain")
 	c.w.WriteHeader(http.StatusOK)

@@ -18,7 +18,7 @@ import (
 	utilexec "k8s.io/client-go/util/exec"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // node implements the streams of one pod.

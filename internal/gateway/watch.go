@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/render"
-	"github.com/wherry-project/wherry/internal/upgrade"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/gateway/render"
+	"github.com/wherry-project/wherry/internal/gateway/streaming"
 )
 
 // watchTime is the minimum duration of a watch without a timeout. A random time
@@ -72,8 +72,8 @@ type out struct {
 // events sends events until the watch ends, its timeout passes or the client
 // disconnects.
 func (c *call) events(ctx context.Context, stream api.Stream, f render.Form, k *api.Kind) error {
-	if upgrade.IsWebSocket(c.r) {
-		return c.upgraded(upgrade.Events(ctx, c.w, c.r, c.g.cfg.Limits.Unread, func(ctx context.Context, send func([]byte, bool) error) error {
+	if streaming.IsWebSocket(c.r) {
+		return c.upgraded(streaming.Events(ctx, c.w, c.r, c.g.cfg.Limits.Unread, func(ctx context.Context, send func([]byte, bool) error) error {
 			return c.frames(ctx, stream, f, k, out{func(frames [][]byte) error {
 				for _, b := range frames {
 					binary := f.Media == api.MediaProtobuf

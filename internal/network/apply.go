@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/link"
+	"github.com/wherry-project/wherry/internal/network/link"
 )
 
 // Apply sets the kernel's state according to cfg: routes, VXLAN, masquerading, local addresses,

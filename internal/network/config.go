@@ -15,8 +15,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/nft"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 // Options are the settings of a Network that do not depend on the cluster.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/netns"
-	"github.com/wherry-project/wherry/internal/nft"
+	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 // block creates the table of a firewall that drops everything except packets of existing connections.

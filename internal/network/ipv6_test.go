@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/link"
 	"github.com/wherry-project/wherry/internal/netns"
+	"github.com/wherry-project/wherry/internal/network/link"
 )
 
 // dualStack returns a node with both families, and its Config.

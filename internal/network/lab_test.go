@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/link"
 	"github.com/wherry-project/wherry/internal/netns"
+	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/wherry-project/wherry/internal/nft"
+	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 // render returns the table of the network rules for a family, or nil if none is needed:

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/wherry-project/wherry/internal/link"
-	"github.com/wherry-project/wherry/internal/nft"
+	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 // ruleset is the part of nftables that Network uses. nft.Conn implements it.

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/link"
+	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/link"
-	"github.com/wherry-project/wherry/internal/nft"
+	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 // These names and numbers identify Wherry's objects in the kernel.

@@ -14,9 +14,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/link"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/netns"
+	"github.com/wherry-project/wherry/internal/network/link"
 )
 
 // defaultRoute returns a pod's default route for the family of an address. No link has the gateway's

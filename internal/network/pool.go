@@ -3,7 +3,7 @@ package network
 import (
 	"net/netip"
 
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // pool assigns the addresses of the node's range to pods. It continues after the last assigned

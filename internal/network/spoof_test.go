@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/link"
 	"github.com/wherry-project/wherry/internal/netns"
-	"github.com/wherry-project/wherry/internal/nft"
+	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 // Each test here sends packets that must be dropped, followed by a valid one. Links preserve the

@@ -5,7 +5,7 @@ import (
 	"io/fs"
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/link"
+	"github.com/wherry-project/wherry/internal/network/link"
 )
 
 func conf4(name, key, value string) link.Sysctl {

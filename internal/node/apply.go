@@ -5,10 +5,10 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/assignment"
-	"github.com/wherry-project/wherry/internal/netview"
-	"github.com/wherry-project/wherry/internal/nodelink"
-	"github.com/wherry-project/wherry/internal/podspec"
+	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/node/netview"
+	"github.com/wherry-project/wherry/internal/node/nodelink"
 )
 
 // Joined implements nodelink.Handler.

@@ -14,11 +14,11 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/devices"
-	"github.com/wherry-project/wherry/internal/images"
-	"github.com/wherry-project/wherry/internal/kinds"
-	"github.com/wherry-project/wherry/internal/nodelink"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
 // TestRecreatedPodIsGone checks that a pod ends although only the deletion of its successor was sent:

@@ -13,9 +13,9 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/assignment"
-	"github.com/wherry-project/wherry/internal/checkpoint"
-	"github.com/wherry-project/wherry/internal/nodelink"
+	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/node/checkpoint"
+	"github.com/wherry-project/wherry/internal/node/nodelink"
 )
 
 // saveEvery is the minimum interval between two checkpoints.

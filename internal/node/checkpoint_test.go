@@ -14,9 +14,9 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/checkpoint"
-	"github.com/wherry-project/wherry/internal/kinds"
-	"github.com/wherry-project/wherry/internal/nodelink"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/node/checkpoint"
+	"github.com/wherry-project/wherry/internal/node/nodelink"
 )
 
 // savingNode returns a node with the state in the checkpoint at path, if there is one.

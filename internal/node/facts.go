@@ -7,9 +7,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	nodev1 "k8s.io/api/node/v1"
 
-	"github.com/wherry-project/wherry/internal/assignment"
+	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/dns"
-	"github.com/wherry-project/wherry/internal/podworker"
+	"github.com/wherry-project/wherry/internal/node/podworker"
 )
 
 // clusterFacts provides the cluster's objects and settings to the pods' workers.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 
-	"github.com/wherry-project/wherry/internal/netcheck"
+	"github.com/wherry-project/wherry/internal/network/netcheck"
 )
 
 // NetCheck returns the node's part in a check of the network.

@@ -8,8 +8,8 @@ import (
 
 	registerapi "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
-	"github.com/wherry-project/wherry/internal/backoff"
-	"github.com/wherry-project/wherry/internal/plugins"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/node/plugins"
 )
 
 // ServePlugins serves the node's plug-ins until ctx ends.

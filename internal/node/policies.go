@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/netpolicy"
 	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/network/netpolicy"
 )
 
 // Policies manages the rules of network policies.

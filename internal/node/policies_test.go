@@ -11,9 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/wherry-project/wherry/internal/netpolicy"
-	"github.com/wherry-project/wherry/internal/netview"
 	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/network/netpolicy"
+	"github.com/wherry-project/wherry/internal/node/netview"
 )
 
 // oneAddress gives every pod the same address.

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/stats"
+	"github.com/wherry-project/wherry/internal/node/stats"
 )
 
 // The limits below which a node is under pressure. They match the kubelet's defaults.

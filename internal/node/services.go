@@ -11,11 +11,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/announce"
-	"github.com/wherry-project/wherry/internal/assignment"
+	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/network"
-	"github.com/wherry-project/wherry/internal/svcproxy"
+	"github.com/wherry-project/wherry/internal/network/announce"
+	"github.com/wherry-project/wherry/internal/network/svcproxy"
 )
 
 // syncNetwork applies the pod network of the view, and retries after errors.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/kinds"
+	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 

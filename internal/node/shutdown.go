@@ -6,7 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/shutdown"
+	"github.com/wherry-project/wherry/internal/node/shutdown"
 )
 
 const (

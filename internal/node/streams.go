@@ -13,13 +13,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/images"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/netns"
-	"github.com/wherry-project/wherry/internal/podstate"
-	"github.com/wherry-project/wherry/internal/podworker"
+	"github.com/wherry-project/wherry/internal/node/logs"
+	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/streams"
+	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
 // info asks a pod's worker about a container.
@@ -55,7 +55,7 @@ func (n *Node) Logs(ctx context.Context, uid string, r *wherryv1.LogsRequest, ou
 		close(over)
 		ended = over
 	}
-	o := streams.Options{Follow: r.GetFollow(), Timestamps: r.GetTimestamps(), Tail: -1, Limit: -1}
+	o := logs.Options{Follow: r.GetFollow(), Timestamps: r.GetTimestamps(), Tail: -1, Limit: -1}
 	if r.TailLines != nil {
 		o.Tail = r.GetTailLines()
 	}
@@ -70,7 +70,7 @@ func (n *Node) Logs(ctx context.Context, uid string, r *wherryv1.LogsRequest, ou
 			return apierr.BadRequest("sinceTime %q is not RFC 3339: %v", r.GetSinceTime(), err)
 		}
 	}
-	err = streams.Logs(ctx, podworker.LogPath(n.cfg.LogDir, info.Pod, r.GetContainer(), run), ended, o, out)
+	err = logs.Logs(ctx, podworker.LogPath(n.cfg.LogDir, info.Pod, r.GetContainer(), run), ended, o, out)
 	if errors.Is(err, os.ErrNotExist) {
 		return apierr.New(apierr.ErrNotFound, "the log of container %q in pod %q does not exist: the container never started, or its logs were removed", r.GetContainer(), r.GetPod())
 	}

@@ -14,7 +14,7 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/checkpoint"
+	"github.com/wherry-project/wherry/internal/node/checkpoint"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/wherry-project/wherry/internal/kinds"
+	"github.com/wherry-project/wherry/internal/api/kinds"
 )
 
 // TestPortsTaken checks which pods keep a new pod from its host port: those that are on the node and have

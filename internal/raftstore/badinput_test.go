@@ -16,9 +16,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/raftdisk"
-	"github.com/wherry-project/wherry/internal/raftlog"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/raftlog"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 )
 
 // heldDisk blocks the next sync of the term and the vote once it is armed.

@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/raftlog"
-	"github.com/wherry-project/wherry/internal/raftnet"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
+	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/raftdisk"
-	"github.com/wherry-project/wherry/internal/raftlog"
+	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

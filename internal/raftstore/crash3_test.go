@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/raftlog"
-	"github.com/wherry-project/wherry/internal/raftlog/diskfault"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog/diskfault"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
 )

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/raftnet"
+	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 )
 
 // forwardBatch sends a batch to the leader and waits for the outcomes. It returns the proposals

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/wherry-project/wherry/internal/backoff"
+	"github.com/wherry-project/wherry/internal/base/backoff"
 )
 
 // raftLogger adapts slog for the Raft library. Errors are logged as warnings, because most of them

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/raftdisk"
-	"github.com/wherry-project/wherry/internal/raftlog"
+	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

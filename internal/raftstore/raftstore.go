@@ -15,10 +15,10 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
 
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/level"
-	"github.com/wherry-project/wherry/internal/raftdisk"
-	"github.com/wherry-project/wherry/internal/raftnet"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
+	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -231,7 +231,7 @@ func (s *Store) Bootstrap() error {
 // limits only the transfer; after that, Close waits for the disk, however long a sync takes. A
 // caller that cannot wait has to abandon the call, as [daemon.Run] does.
 //
-// [daemon.Run]: github.com/wherry-project/wherry/internal/daemon.Run
+// [daemon.Run]: github.com/wherry-project/wherry/internal/base/daemon.Run
 func (s *Store) Close(ctx context.Context) error {
 	var err error
 	s.closed.Do(func() {

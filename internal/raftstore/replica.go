@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/raftnet"
+	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 )
 
 // replica is the store as its transport sees it.

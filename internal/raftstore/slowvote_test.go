@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/raftdisk"
+	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/wherry-project/wherry/internal/raftdisk"
+	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
 )
 
 const (

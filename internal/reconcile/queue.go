@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/backoff"
+	"github.com/wherry-project/wherry/internal/base/backoff"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // Program is a function that takes the place of a program in the containers of a Fake. It returns

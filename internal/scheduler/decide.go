@@ -11,7 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/placement"
+	"github.com/wherry-project/wherry/internal/api/placement"
 )
 
 // Decision is the selected node, or the reason why there is none.

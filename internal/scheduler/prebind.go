@@ -11,8 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/claims"
-	"github.com/wherry-project/wherry/internal/placement"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/placement"
 )
 
 // volumeTimeout is how long a pod keeps its node while it waits for its volumes.

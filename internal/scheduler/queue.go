@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/backoff"
+	"github.com/wherry-project/wherry/internal/base/backoff"
 )
 
 const (

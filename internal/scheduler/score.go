@@ -6,7 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/placement"
+	"github.com/wherry-project/wherry/internal/api/placement"
 )
 
 // The weights of the scores, each of which ranges from 0 to 100.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // valid checks the rules that apply to every command.

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/level"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/level"
 )
 
 // The first byte of an encoded command is its format. Each change of the encoding needs a new number,

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 func image(t testing.TB, m *Mem) []byte {

@@ -2,7 +2,7 @@ package store
 
 import (
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/level"
+	"github.com/wherry-project/wherry/internal/base/level"
 )
 
 // levelKey is the key of the record that holds the cluster's level, as a decimal number. Clusters

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/level"
+	"github.com/wherry-project/wherry/internal/base/level"
 )
 
 func raise(t *testing.T, m *Mem, to level.Level) error {

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
-	"github.com/wherry-project/wherry/internal/level"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/level"
 )
 
 // Limits bound the size of a Mem's ring and of commands; zero fields have defaults.

@@ -5,7 +5,7 @@ import (
 	"iter"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // Get returns a decoded object, which is shared and read-only. If it does not exist, the error is

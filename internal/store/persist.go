@@ -9,7 +9,7 @@ import (
 	"io"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/level"
+	"github.com/wherry-project/wherry/internal/base/level"
 )
 
 // A persisted snapshot consists of a magic word, a format byte, the revision, the number of

@@ -4,7 +4,7 @@ import (
 	"sync"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/seal"
+	"github.com/wherry-project/wherry/internal/base/seal"
 )
 
 // Sealer encrypts some records at rest: in the log, in snapshots and in copies of them. The state

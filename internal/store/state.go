@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/level"
+	"github.com/wherry-project/wherry/internal/base/level"
 )
 
 // state holds the records by key, and indexes by owner and by field value.

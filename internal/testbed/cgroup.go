@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/backoff"
+	"github.com/wherry-project/wherry/internal/base/backoff"
 )
 
 // hierarchy is one mounted cgroup tree. A machine has one with cgroup v2, several with v1, and both

@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/link"
 	"github.com/wherry-project/wherry/internal/netns"
+	"github.com/wherry-project/wherry/internal/network/link"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"path/filepath"
 
-	"github.com/wherry-project/wherry/internal/link"
+	"github.com/wherry-project/wherry/internal/network/link"
 )
 
 // Renumber changes a host's address, as a new DHCP lease does, and updates every

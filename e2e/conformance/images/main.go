@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/testimage"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"github.com/wherry-project/wherry/internal/volumes/csi/csitest"
+	"github.com/wherry-project/wherry/internal/testkit/csitest"
 )
 
 const (

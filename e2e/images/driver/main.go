@@ -15,8 +15,8 @@ import (
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 	registerapi "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
-	"github.com/wherry-project/wherry/internal/devices/devicetest"
-	"github.com/wherry-project/wherry/internal/volumes/csi/csitest"
+	"github.com/wherry-project/wherry/internal/testkit/csitest"
+	"github.com/wherry-project/wherry/internal/testkit/devicetest"
 )
 
 const usage = `usage: driver COMMAND

@@ -14,7 +14,7 @@ const name = 'grpc-example-node'
 
 // The descriptors contain Wherry's services and Kubernetes' messages. `json: true` unpacks each
 // google.protobuf.Any: an object has its type in '@type', beside its fields.
-const descriptors = readFileSync(new URL('../../../internal/descriptors/descriptors.binpb', import.meta.url))
+const descriptors = readFileSync(new URL('../../../internal/apiserver/descriptors/descriptors.binpb', import.meta.url))
 const { wherry } = grpc.loadPackageDefinition(loadFileDescriptorSetFromBuffer(descriptors, { json: true, longs: Number, enums: String }))
 
 // connect returns the address and the credentials of a kubeconfig's current context. The gRPC API

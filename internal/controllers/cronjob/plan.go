@@ -14,9 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/kinds/batch"
-	"github.com/wherry-project/wherry/internal/owner"
-	"github.com/wherry-project/wherry/internal/workload"
+	"github.com/wherry-project/wherry/internal/api/kinds/batch"
+	"github.com/wherry-project/wherry/internal/reconcile/owner"
+	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
 // margin is how long after a scheduled time the next plan is made, so that small

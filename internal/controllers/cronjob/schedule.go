@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/kinds/batch"
+	"github.com/wherry-project/wherry/internal/api/kinds/batch"
 )
 
 // manyMissed is the number of missed runs above which something is probably wrong.

@@ -14,14 +14,14 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apierr"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/api/kinds/batch"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/authz"
-	"github.com/wherry-project/wherry/internal/kinds"
-	"github.com/wherry-project/wherry/internal/kinds/batch"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
-	"github.com/wherry-project/wherry/internal/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
 // world is a cron job in a real API server, whose controller may fail at every

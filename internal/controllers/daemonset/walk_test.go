@@ -17,13 +17,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/authz"
-	"github.com/wherry-project/wherry/internal/kinds"
-	"github.com/wherry-project/wherry/internal/podstate"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
-	"github.com/wherry-project/wherry/internal/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
 // world is an API server whose nodes and scheduler work in small random steps. It is also the writer of

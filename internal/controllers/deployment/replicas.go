@@ -15,9 +15,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/owner"
-	"github.com/wherry-project/wherry/internal/podspec"
-	"github.com/wherry-project/wherry/internal/workload"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/reconcile/owner"
+	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
 // These annotations record a ReplicaSet's place in the history of its

@@ -11,7 +11,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/podspec"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/wherry-project/wherry/internal/budget"
-	"github.com/wherry-project/wherry/internal/podstate"
+	"github.com/wherry-project/wherry/internal/api/budget"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
 // evictedWithin is how long after a granted eviction the deletion of the pod must have begun.

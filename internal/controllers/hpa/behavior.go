@@ -8,7 +8,7 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/kinds/autoscaling"
+	"github.com/wherry-project/wherry/internal/api/kinds/autoscaling"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 	"sigs.k8s.io/yaml"
 
-	"github.com/wherry-project/wherry/internal/kinds/autoscaling"
+	"github.com/wherry-project/wherry/internal/api/kinds/autoscaling"
 )
 
 var epoch = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
-	"github.com/wherry-project/wherry/internal/podspec"
-	"github.com/wherry-project/wherry/internal/podstate"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/wherry-project/wherry/internal/podstate"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
 // settle moves pods whose finalizers are gone from the list of uncounted pods to

@@ -7,8 +7,8 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/podstate"
-	"github.com/wherry-project/wherry/internal/workload"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
 // result returns the condition that decides how the job ends, or nil if it

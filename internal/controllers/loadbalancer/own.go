@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/settings"
+	"github.com/wherry-project/wherry/internal/api/settings"
 )
 
 // ownersOf returns the nodes by their addresses.

@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/owner"
+	"github.com/wherry-project/wherry/internal/reconcile/owner"
 )
 
 // revision is a version of the pod template. Pods have its name in the label controller-revision-hash.

@@ -9,8 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/wherry-project/wherry/internal/podstate"
-	"github.com/wherry-project/wherry/internal/workload"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
 // state is the input of a plan. It is shared and must not be modified.

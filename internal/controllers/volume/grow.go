@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/claims"
+	"github.com/wherry-project/wherry/internal/api/claims"
 )
 
 // grow gives a volume of the built-in driver the size that its claim requests. The node then grows the file system and

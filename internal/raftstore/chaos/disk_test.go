@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/raftlog"
+	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 )
 
 // faultyDisk adds faults to the machine's disk. slow lengthens every sync. While full is set, files

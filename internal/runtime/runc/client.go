@@ -11,7 +11,7 @@ import (
 	"encoding/json"
 
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 func (s *sandbox) dial(ctx context.Context) (net.Conn, error) {

@@ -27,7 +27,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // Config has the paths of the runtime's files and programs. Every path must be absolute.

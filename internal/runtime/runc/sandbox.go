@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // sandbox is the state of one sandbox, which the shim's events keep current.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // StartSandbox implements runtime.Runtime.

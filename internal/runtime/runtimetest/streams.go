@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 func output(e *env) {

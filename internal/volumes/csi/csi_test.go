@@ -19,8 +19,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/csitest"
 	"github.com/wherry-project/wherry/internal/volumes"
-	"github.com/wherry-project/wherry/internal/volumes/csi/csitest"
 )
 
 // bed is a registered driver with a volume.

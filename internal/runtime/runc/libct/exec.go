@@ -9,7 +9,7 @@ import (
 	"github.com/opencontainers/runc/libcontainer"
 
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // execute starts another program in a running container.

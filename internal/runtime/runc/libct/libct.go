@@ -23,7 +23,7 @@ import (
 	_ "github.com/opencontainers/runc/libcontainer/nsenter" // C code that runs before Go in `init`
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // Main is the main function of podrun. It does not return if this process is an init that

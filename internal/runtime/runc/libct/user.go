@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/shim"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 type identity struct {

@@ -1,0 +1,105 @@
+// Package assignment defines which objects are sent to nodes: one table of kinds that says which
+// nodes get an object, which fields of it, and how it is decoded. The control plane sends
+// assignments by this table, lets nodes read the same objects through the API, and noded decodes by
+// it.
+//
+// To send one more field, add it to Fields. To send one more kind, add a row and, if pods name its
+// objects, the reference to Names.
+package assignment
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	nodev1 "k8s.io/api/node/v1"
+	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/level"
+)
+
+// Audience says which nodes get the objects of a kind, and may read them.
+type Audience int
+
+const (
+	// Everyone means all nodes.
+	Everyone Audience = iota
+	// Users means the nodes with a pod that names the object, directly or through another object.
+	Users
+	// Host means the node in the object's spec.nodeName.
+	Host
+	// Selected means the nodes with a pod that the object selects. They get it in another form, and may
+	// not read the object itself.
+	Selected
+)
+
+// Kind is a row of the table.
+type Kind struct {
+	// Resource identifies the kind, as in api.Key.
+	Resource string
+	To       Audience
+	// New returns an empty object. It is nil for kinds that nodes may read, as in Kubernetes, but
+	// that noded does not use yet: they are not sent.
+	New func() api.Object
+	// Since is the lowest level of nodes that know the kind. Nodes of level.Base end their session when
+	// they get an unknown one; later versions skip it, so new kinds need no level.
+	Since level.Level
+	// Fields lists the fields that are sent, by their names in YAML; nil means all. A node's own
+	// Node is always sent with all fields. managedFields are never sent. A change of other fields
+	// causes no message.
+	Fields []string
+	// Names returns the keys of the objects to which obj refers, such as a pod's ConfigMaps. It is nil
+	// for kinds without references.
+	Names func(obj api.Object) []api.Key
+	// On returns the name of a node that has the object in addition to those that To says, and may change
+	// it: the one with a volume's data. It is nil for kinds without such objects.
+	On func(obj api.Object) string
+
+	typeURL   string
+	all, some selection
+}
+
+var table = newIndex(
+	Kind{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{"metadata.name"}},
+	Kind{Resource: "nodes", New: empty[corev1.Node], Fields: []string{
+		"metadata.name", "metadata.uid", "spec.podCIDR", "spec.podCIDRs", "status.addresses",
+	}},
+	Kind{Resource: "services", New: empty[corev1.Service], Fields: []string{
+		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp", "metadata.labels", "spec", "status.loadBalancer",
+	}},
+	Kind{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
+		"metadata.name", "metadata.namespace", "metadata.labels", "addressType", "ports",
+		"endpoints.addresses", "endpoints.conditions", "endpoints.hostname", "endpoints.nodeName", "endpoints.hints",
+	}},
+	Kind{Resource: "servicecidrs.networking.k8s.io", New: empty[networkingv1.ServiceCIDR], Since: level.Checked, Fields: []string{
+		"metadata.name", "spec", "status",
+	}},
+	Kind{Resource: "runtimeclasses.node.k8s.io", New: empty[nodev1.RuntimeClass], Since: level.Checked},
+	Kind{Resource: "csidrivers.storage.k8s.io", New: empty[storagev1.CSIDriver], Since: level.Checked},
+	Kind{Resource: "storageclasses.storage.k8s.io"},
+	Kind{Resource: "configmaps", To: Users, New: empty[corev1.ConfigMap]},
+	Kind{Resource: "secrets", To: Users, New: empty[corev1.Secret]},
+	Kind{Resource: "serviceaccounts", To: Users, New: empty[corev1.ServiceAccount], Since: level.Checked},
+	Kind{Resource: "persistentvolumeclaims", To: Users, New: empty[corev1.PersistentVolumeClaim], Names: names(claimNames), Since: level.Checked},
+	Kind{Resource: "persistentvolumes", To: Users, New: empty[corev1.PersistentVolume], Names: names(volumeNames), On: volumeOn, Since: level.Checked},
+	Kind{Resource: "networkpolicies.networking.k8s.io", To: Selected, New: empty[networkingv1.NetworkPolicy], Since: level.Checked},
+	Kind{Resource: "volumeattachments.storage.k8s.io", To: Host, New: empty[storagev1.VolumeAttachment], Since: level.Checked},
+	Kind{Resource: "pods", To: Host, New: empty[corev1.Pod], Names: names(PodNames)},
+)
+
+// Kinds returns the rows of the table.
+func Kinds() []*Kind { return table.kinds }
+
+// KindOf returns the row of a resource, as in api.Key; nil if nodes neither get nor read it.
+func KindOf(resource string) *Kind { return table.byResource[resource] }
+
+// Sent reports whether nodes get objects of this kind.
+func (k *Kind) Sent() bool { return k.New != nil }
+
+// empty returns a new object of type T.
+func empty[T any, P interface {
+	*T
+	api.Object
+}]() api.Object {
+	return P(new(T))
+}

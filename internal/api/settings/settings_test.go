@@ -1,0 +1,136 @@
+package settings
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/api"
+)
+
+var update = flag.Bool("update", false, "write the table in docs/settings.md anew")
+
+// TestDocs checks the table and the example of docs/settings.md.
+func TestDocs(t *testing.T) {
+	const file, head = "../../../docs/settings.md", "| setting | default | allowed | meaning |\n| --- | --- | --- | --- |\n"
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, after, _ := strings.Cut(string(text), head)
+	_, after, _ = strings.Cut(after, "\n\n")
+	want := before + head
+	for _, s := range table {
+		want += fmt.Sprintf("| `%s` | %s | %s | %s |\n", s.name, cmp.Or(s.usual, "none"), s.allowed, s.meaning)
+	}
+	want += "\n" + after
+	if *update {
+		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if want != string(text) {
+		t.Errorf("the table in %s is old; run this test with -update", file)
+	}
+	_, example, _ := strings.Cut(want, "```yaml\n")
+	example, _, _ = strings.Cut(example, "```")
+	m := &corev1.ConfigMap{}
+	if err := yaml.UnmarshalStrict([]byte(example), m); err != nil {
+		t.Fatal(err)
+	}
+	if errs := Check(m); len(errs) > 0 || len(m.Data) == 0 || m.Name != Key.Name || m.Namespace != Key.Namespace {
+		t.Errorf("the example is invalid: %v", errs)
+	}
+}
+
+// held is a snapshot with only the ConfigMap.
+type held struct{ data map[string]string }
+
+func (h held) Lookup(key api.Key) api.Object {
+	if h.data == nil || key != Key {
+		return nil
+	}
+	return &corev1.ConfigMap{Data: h.data}
+}
+
+func TestRead(t *testing.T) {
+	usual := Settings{50 * time.Second, 300, 300, "nodes", ""}
+	for name, tt := range map[string]struct {
+		data map[string]string
+		want Settings
+	}{
+		"no ConfigMap": {nil, usual},
+		"empty":        {map[string]string{}, usual},
+		"all": {map[string]string{"node-monitor-grace-period": "10s", "default-not-ready-toleration-seconds": "60",
+			"default-unreachable-toleration-seconds": "0", "load-balancer": "none", "load-balancer-addresses": "10.0.0.9"},
+			Settings{10 * time.Second, 60, 0, "none", "10.0.0.9"}},
+		"from another version": {map[string]string{"node-monitor-grace-period": "1ms", "new": "x", "load-balancer-addresses": "dhcp",
+			"default-not-ready-toleration-seconds": "60"}, Settings{50 * time.Second, 60, 300, "nodes", ""}},
+	} {
+		if got := Read(held{tt.data}); got != tt.want {
+			t.Errorf("%s: %+v, want %+v", name, got, tt.want)
+		}
+	}
+}
+
+func TestCheck(t *testing.T) {
+	for name, tt := range map[string]struct{ data, want string }{
+		"good": {"node-monitor-grace-period: 5s", ""},
+		"no unit": {`node-monitor-grace-period: "10"`,
+			`data[node-monitor-grace-period]: Invalid value: "10": must be 5s to 1h, such as "50s"`},
+		"too short":      {"node-monitor-grace-period: 4999ms", "must be 5s to 1h"},
+		"too long":       {"node-monitor-grace-period: 61m", "must be 5s to 1h"},
+		"another choice": {"load-balancer: metallb", `must be nodes or none, such as "nodes"`},
+		"a unit": {"default-unreachable-toleration-seconds: 10s",
+			`must be 0 to 86400, such as "300"; remove it for the default, 300`},
+		"addresses":    {"load-balancer-addresses: '10.0.0.9, 10.0.1.1 - 10.0.1.9,10.1.0.0/24'", ""},
+		"no address":   {`load-balancer-addresses: ""`, ""},
+		"IPv6":         {"load-balancer-addresses: fd00::100/120", ""},
+		"two families": {"load-balancer-addresses: 255.255.255.254-fd00::1", "must be up to 4096 addresses"},
+		"wrong order":  {"load-balancer-addresses: 10.0.0.9-10.0.0.1", "must be up to 4096 addresses"},
+		"too many":     {"load-balancer-addresses: 10.0.0.0/8", "must be up to 4096 addresses"},
+		"to the end":   {"load-balancer-addresses: 255.255.255.0/24", ""},
+		"half a range": {"load-balancer-addresses: 10.0.0.1-", "must be up to 4096 addresses"},
+		"misspelt": {"node-monitor-grace: 10s",
+			"data[node-monitor-grace]: Invalid value: \"10s\": no such setting; correct or remove it. The settings are node-monitor-"},
+	} {
+		m := &corev1.ConfigMap{}
+		if err := yaml.Unmarshal([]byte("data: {"+tt.data+"}"), m); err != nil {
+			t.Fatal(name, err)
+		}
+		errs := Check(m)
+		if tt.want == "" && len(errs) > 0 || tt.want != "" && (len(errs) != 1 || !strings.Contains(errs[0].Error(), tt.want)) {
+			t.Errorf("%s: %v, want %s", name, errs, tt.want)
+		}
+	}
+	if errs := Check(&corev1.ConfigMap{BinaryData: map[string][]byte{"node-monitor-grace-period": nil}}); len(errs) != 1 {
+		t.Errorf("binary data: %v", errs)
+	}
+}
+
+func TestAddresses(t *testing.T) {
+	list := Addresses("10.0.0.7, 10.0.1.254-10.0.2.2,10.1.0.16/30,fd01::/127,fd01::ff-fd01::100")
+	var got []string
+	for a := range list.All() {
+		got = append(got, a.String())
+		if !list.Contains(a) {
+			t.Errorf("does not contain %v", a)
+		}
+	}
+	want := "10.0.0.7 10.0.1.254 10.0.2.1 10.0.2.2 10.1.0.16 10.1.0.17 10.1.0.18 10.1.0.19 fd01::1 fd01::ff fd01::100"
+	if strings.Join(got, " ") != want {
+		t.Errorf("got %v, want %s", got, want)
+	}
+	for _, other := range []string{"10.0.0.6", "10.0.0.8", "10.0.2.3", "10.1.0.20", "fd00::1"} {
+		if list.Contains(netip.MustParseAddr(other)) {
+			t.Errorf("contains %s", other)
+		}
+	}
+}

@@ -1,0 +1,126 @@
+// Package volumedata is the client of the HTTP endpoints at which nodes give access to the data of the
+// volumes on their disks. Package kubelethttp serves them.
+package volumedata
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// The paths of the endpoints, without the volume's name.
+const (
+	Path        = "volumes"
+	DeletedPath = "deletedvolumes"
+)
+
+// CopiedHeader says how a volume's data were kept from changing while they were copied.
+const CopiedHeader = "X-Wherry-Copied"
+
+// maxAnswer limits the responses that are kept in memory, in bytes.
+const maxAnswer = 32 << 20
+
+// Node sends requests to one node. URL is noded's, or that of the API's proxy to it.
+type Node struct {
+	Name      string
+	URL       *url.URL
+	Transport http.RoundTripper
+}
+
+// Read returns a volume's data, and how they are kept from changing. If pods use the volume, they may be paused for
+// up to pause; if that is 0, Read returns an error of kind Conflict. Only io.EOF means that the data are complete.
+func (n Node) Read(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, string, error) {
+	query := url.Values{}
+	if pause > 0 {
+		query.Set("pause", pause.String())
+	}
+	resp, err := n.send(ctx, http.MethodGet, query, nil, Path, volume)
+	if err != nil {
+		return nil, "", err
+	}
+	return resp.Body, resp.Header.Get(CopiedHeader), nil
+}
+
+// Write creates a volume of a size from data that Read has returned. Existing data are replaced only if the volume belongs to
+// another node; they move to the trash.
+func (n Node) Write(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error {
+	about, err := json.Marshal(corev1.PersistentVolume{Spec: v.Spec})
+	if err != nil {
+		return err
+	}
+	return n.do(ctx, http.MethodPut, url.Values{"size": {strconv.FormatInt(size, 10)}, "volume": {string(about)}}, data, Path, v.Name)
+}
+
+// Discard removes an obsolete copy of a volume's data.
+func (n Node) Discard(ctx context.Context, volume string) error {
+	return n.do(ctx, http.MethodDelete, nil, nil, Path, volume)
+}
+
+// Deleted returns the volumes whose data can be restored, the oldest first.
+func (n Node) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
+	resp, err := n.send(ctx, http.MethodGet, nil, nil, DeletedPath)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	var list corev1.PersistentVolumeList
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(&list); err != nil {
+		return nil, fmt.Errorf("node %s: decode its deleted volumes: %w", n.Name, err)
+	}
+	return list.Items, nil
+}
+
+// Undelete brings the data of a deleted volume back.
+func (n Node) Undelete(ctx context.Context, volume string) error {
+	return n.do(ctx, http.MethodPost, nil, nil, DeletedPath, volume)
+}
+
+// Purge removes the data of a deleted volume.
+func (n Node) Purge(ctx context.Context, volume string) error {
+	return n.do(ctx, http.MethodDelete, nil, nil, DeletedPath, volume)
+}
+
+func (n Node) do(ctx context.Context, method string, query url.Values, body io.Reader, path ...string) error {
+	resp, err := n.send(ctx, method, query, body, path...)
+	if err != nil {
+		return err
+	}
+	return resp.Body.Close()
+}
+
+// send sends a request. Refusals become errors.
+func (n Node) send(ctx context.Context, method string, query url.Values, body io.Reader, path ...string) (*http.Response, error) {
+	at := n.URL.JoinPath(path...)
+	at.RawQuery = query.Encode()
+	r, err := http.NewRequestWithContext(ctx, method, at.String(), body)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := n.Transport.RoundTrip(r)
+	if err != nil {
+		return nil, fmt.Errorf("node %s: %w", n.Name, err)
+	}
+	if resp.StatusCode < http.StatusBadRequest {
+		return resp, nil
+	}
+	defer resp.Body.Close()
+	var st metav1.Status
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(&st); err != nil || st.Message == "" {
+		return nil, fmt.Errorf("node %s: %s", n.Name, resp.Status)
+	}
+	if st.Reason == metav1.StatusReasonNotFound && (st.Details == nil || st.Details.Kind != "persistentvolumes") {
+		// The node is missing, or an older noded does not know these endpoints. That says nothing about the volume.
+		return nil, fmt.Errorf("node %s: %s", n.Name, st.Message)
+	}
+	return nil, fmt.Errorf("node %s: %w", n.Name, apierr.FromStatus(st))
+}

@@ -1,0 +1,233 @@
+package dynamic
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/wherry-project/wherry/internal/api"
+	own "github.com/wherry-project/wherry/internal/apiserver/admission"
+	"github.com/wherry-project/wherry/internal/apiserver/patch"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// rounds determines which webhooks or policies see an object again that others have changed after them.
+// Like in Kubernetes, there is one more round, and only for those that have asked for it.
+type rounds struct {
+	number int
+	// output is the object after the last round.
+	output runtime.Object
+	// seen holds those that have been called since the last change, again those to be called again.
+	seen, again map[string]bool
+}
+
+// begin starts a round with an object that the built-in plug-ins may have changed.
+func (s *rounds) begin(number int, obj runtime.Object) {
+	s.number = number
+	if number == 0 {
+		s.seen, s.again = map[string]bool{}, map[string]bool{}
+	} else if !equality.Semantic.DeepEqual(s.output, obj) {
+		s.changed()
+	}
+}
+
+// changed means that everyone who was called before wants to see the object again.
+func (s *rounds) changed() {
+	for id := range s.seen {
+		s.again[id] = true
+	}
+	clear(s.seen)
+}
+
+// skips reports whether the current round leaves one out.
+func (s *rounds) skips(id string) bool { return s.number > 0 && !s.again[id] }
+
+// mutate lets policies and webhooks change the object of a request.
+func (p *Plugins) mutate(ctx context.Context, r *own.Request) error {
+	asked := reviewed(r)
+	var policies, hooks rounds
+	for round := range 2 {
+		changed := false
+		for _, step := range []struct {
+			rounds *rounds
+			run    func(ctx context.Context, r *request, s *rounds) (changed bool, err error)
+		}{{&policies, p.mutatePolicies}, {&hooks, p.mutateHooks}} {
+			step.rounds.begin(round, asked.subject())
+			did, err := step.run(ctx, asked, step.rounds)
+			if err != nil {
+				return err
+			}
+			changed = changed || did
+			if obj := asked.subject(); obj != nil {
+				step.rounds.output = obj.DeepCopyObject()
+			}
+		}
+		if !changed || round > 0 {
+			return nil
+		}
+		if r.Object == nil {
+			continue // the built-in plug-ins change only objects
+		}
+		if err := own.BuiltIn().Repeat(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *Plugins) mutateHooks(ctx context.Context, r *request, s *rounds) (changed bool, err error) {
+	for i, h := range p.hooks(r.Snapshot, mutatingHooks) {
+		v, ok, err := p.wants(ctx, h, r)
+		if err != nil {
+			return changed, err
+		}
+		if !ok || s.skips(h.id) {
+			continue
+		}
+		did, err := p.mutateHook(ctx, h, r, v)
+		if f := (*failure)(nil); errors.As(err, &f) {
+			if err = p.failed(ctx, h, f); err == nil {
+				r.Annotate(fmt.Sprintf("failed-open.mutation.webhook.admission.k8s.io/round_%d_index_%d", s.number, i), h.name)
+			}
+		}
+		if err != nil {
+			return changed, err
+		}
+		r.Annotate(fmt.Sprintf("mutation.webhook.admission.k8s.io/round_%d_index_%d", s.number, i), mutation(h, did))
+		if did {
+			s.changed()
+			changed = true
+		}
+		if h.again {
+			s.seen[h.id] = true
+		}
+	}
+	return changed, nil
+}
+
+// mutation returns the audit annotation about a webhook's call.
+func mutation(h *hook, changed bool) string {
+	b, err := json.Marshal(struct {
+		Configuration string `json:"configuration"`
+		Webhook       string `json:"webhook"`
+		Mutated       bool   `json:"mutated"`
+	}{h.configuration, h.name, changed})
+	if err != nil { // impossible: the fields are text
+		return err.Error()
+	}
+	return string(b)
+}
+
+// failed returns the error for a webhook that did not decide; nil if the request may continue.
+func (p *Plugins) failed(ctx context.Context, h *hook, f *failure) error {
+	if ctx.Err() != nil { // the client no longer waits
+		return apierr.Timeout("request did not complete within requested timeout", 0)
+	}
+	if !h.ignore {
+		return apierr.Internal(f)
+	}
+	p.log.Warn("calling a webhook failed, its failurePolicy ignores that", "webhook", h.name, "err", f.cause)
+	return nil
+}
+
+func (p *Plugins) mutateHook(ctx context.Context, h *hook, r *request, v view) (changed bool, err error) {
+	answer, err := p.ask(ctx, h, r, v, true)
+	r.note(h, answer)
+	if err != nil || len(answer.Patch) == 0 {
+		return false, err
+	}
+	var operations []json.RawMessage
+	if err := json.Unmarshal(answer.Patch, &operations); err != nil {
+		return false, &failure{h.name, fmt.Errorf("received undecodable patch in webhook response: %w", err)}
+	}
+	if len(operations) == 0 {
+		return false, nil
+	}
+	if r.subject() == nil {
+		return false, apierr.Internal(fmt.Errorf("admission webhook %q attempted to modify the object, which is not supported for this operation", h.name))
+	}
+	return r.change(ctx, v, func(current, next runtime.Object) error {
+		if err := patch.Operations(next, current, answer.Patch); err != nil {
+			return apierr.Internal(err)
+		}
+		return nil
+	})
+}
+
+// subject returns what policies and webhooks may change: the body, such as an Eviction, or the object. It is nil
+// for a deletion.
+func (r *request) subject() runtime.Object {
+	if r.Body != nil || r.Object == nil {
+		return r.Body
+	}
+	return r.Object
+}
+
+// change replaces the object or body by what do makes of it in a version, and reports whether it is
+// different.
+func (r *request) change(ctx context.Context, v view, do func(current, next runtime.Object) error) (changed bool, err error) {
+	if r.Body != nil {
+		next := reflect.New(reflect.TypeOf(r.Body).Elem()).Interface().(runtime.Object)
+		if err := do(r.Body, next); err != nil {
+			return false, err
+		}
+		next.GetObjectKind().SetGroupVersionKind(v.kind)
+		changed = !equality.Semantic.DeepEqual(r.Body, next)
+		reflect.ValueOf(r.Body).Elem().Set(reflect.ValueOf(next).Elem())
+		return changed, nil
+	}
+	before := r.Object.DeepCopyObject().(api.Object)
+	if r.Scale {
+		shown, err := r.Requested.FromStored(ctx, before)
+		if err != nil {
+			return false, err
+		}
+		current, next := r.Requested.ScaleOf(shown), &autoscalingv1.Scale{}
+		if err := do(current, next); err != nil || next.Spec.Replicas == current.Spec.Replicas {
+			return false, err
+		}
+		r.Requested.Scale.Set(shown, next.Spec.Replicas)
+		stored, err := r.Requested.ToStored(ctx, shown)
+		if err == nil {
+			reflect.ValueOf(r.Object).Elem().Set(reflect.ValueOf(stored).Elem())
+		}
+		return err == nil, err
+	}
+	r.Object.GetObjectKind().SetGroupVersionKind(r.Kind.GVK())
+	next := v.as.New()
+	current, err := v.as.FromStored(ctx, r.Object)
+	if err != nil {
+		return false, err
+	}
+	if err := do(current, next); err != nil {
+		return false, err
+	}
+	next.GetObjectKind().SetGroupVersionKind(v.kind)
+	stored, err := v.as.ToStored(ctx, next)
+	if err != nil {
+		return false, err
+	}
+	keep(stored, before)
+	reflect.ValueOf(r.Object).Elem().Set(reflect.ValueOf(stored).Elem())
+	if r.Settle != nil {
+		r.Settle(r.Object)
+	}
+	return !equality.Semantic.DeepEqual(before, r.Object), nil
+}
+
+// keep restores the metadata that only the server sets.
+func keep(obj, before api.Object) {
+	obj.SetUID(before.GetUID())
+	obj.SetResourceVersion(before.GetResourceVersion())
+	obj.SetGeneration(before.GetGeneration())
+	obj.SetCreationTimestamp(before.GetCreationTimestamp())
+	obj.SetDeletionTimestamp(before.GetDeletionTimestamp())
+	obj.SetDeletionGracePeriodSeconds(before.GetDeletionGracePeriodSeconds())
+	obj.SetManagedFields(before.GetManagedFields())
+}

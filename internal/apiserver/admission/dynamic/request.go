@@ -1,0 +1,164 @@
+package dynamic
+
+import (
+	"context"
+
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apiserver/pkg/admission"
+	"k8s.io/apiserver/pkg/authentication/user"
+
+	"github.com/wherry-project/wherry/internal/api"
+	own "github.com/wherry-project/wherry/internal/apiserver/admission"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// request is an admission request in the terms of Kubernetes' libraries.
+type request struct {
+	*own.Request
+	// attributes describe the request in the version that the client used. They have no objects.
+	attributes admission.Attributes
+	// equivalent holds the other versions in which the object can be read.
+	equivalent []*api.Kind
+}
+
+// view is a version of a request's resource.
+type view struct {
+	resource schema.GroupVersionResource
+	kind     schema.GroupVersionKind
+	// as is the version of the object; nil if the body is not such an object.
+	as *api.Kind
+}
+
+// reviewed returns the request for policies and webhooks. Webhooks read the object at the same time, so its
+// apiVersion and kind are set here.
+func reviewed(r *own.Request) *request {
+	if r.Object != nil {
+		r.Object.GetObjectKind().SetGroupVersionKind(r.Kind.GVK())
+	}
+	return newRequest(r)
+}
+
+func newRequest(r *own.Request) *request {
+	out := &request{Request: r}
+	k := r.Requested
+	object := r.Old
+	if r.Object != nil {
+		object = r.Object
+	}
+	namespace, name := r.Namespace, r.Name
+	if object != nil {
+		namespace, name = object.GetNamespace(), object.GetName()
+	}
+	if k.Resource == "namespaces" && k.Group == "" {
+		namespace = name
+	}
+	v, subresource := viewOf(r, k), r.Subresource
+	if r.Scale {
+		subresource = "scale"
+	}
+	u := &user.DefaultInfo{Name: r.User.Name, UID: r.User.UID, Groups: r.User.Groups, Extra: r.User.Extra}
+	out.attributes = admission.NewAttributesRecord(nil, nil, v.kind, namespace, name, v.resource, subresource,
+		admission.Operation(r.Operation), r.Options, r.DryRun, u)
+	if r.Body == nil {
+		for _, other := range r.Snapshot.Codec().Kinds().All() {
+			if other != k && other.Stored() == k.Stored() {
+				out.equivalent = append(out.equivalent, other)
+			}
+		}
+	}
+	return out
+}
+
+// viewOf returns the resource and the kind of the body for a version of the object.
+func viewOf(r *own.Request, k *api.Kind) view {
+	v := view{resource: schema.GroupVersionResource{Group: k.Group, Version: k.Version, Resource: k.Resource}, kind: k.GVK(), as: k}
+	switch {
+	case r.Body != nil:
+		v.kind, v.as = r.Body.GetObjectKind().GroupVersionKind(), nil
+	case r.Scale:
+		v.kind = autoscalingv1.SchemeGroupVersion.WithKind("Scale")
+	}
+	return v
+}
+
+// old returns the present object in a version; nil if there is none.
+func (r *request) old(ctx context.Context, v view) (runtime.Object, error) {
+	switch {
+	case r.Old == nil || v.as == nil:
+		return nil, nil
+	case r.Scale:
+		return r.scale(ctx, r.Old)
+	}
+	return encodable(v.as.FromStored(ctx, r.Old))
+}
+
+// object returns the written object or the body in a version; nil if there is none.
+func (r *request) object(ctx context.Context, v view) (runtime.Object, error) {
+	switch {
+	case v.as == nil:
+		return r.Body, nil
+	case r.Object == nil:
+		return nil, nil
+	case r.Scale:
+		return r.scale(ctx, r.Object)
+	}
+	return encodable(v.as.FromStored(ctx, r.Object))
+}
+
+// scale returns the Scale of a stored object. Only the version that the client named is sure to have one.
+func (r *request) scale(ctx context.Context, obj api.Object) (*autoscalingv1.Scale, error) {
+	shown, err := r.Requested.FromStored(ctx, obj)
+	if err != nil {
+		return nil, err
+	}
+	return r.Requested.ScaleOf(shown), nil
+}
+
+// encodable returns a converted object as a type that Kubernetes' libraries understand.
+func encodable(obj api.Object, err error) (runtime.Object, error) {
+	if err != nil {
+		return nil, err
+	}
+	d, ok := obj.(*api.Dynamic)
+	if !ok {
+		return obj, nil
+	}
+	all, err := d.Map()
+	if err != nil {
+		return nil, err
+	}
+	return &unstructured.Unstructured{Object: all}, nil
+}
+
+// versioned returns what expressions are evaluated on.
+func (r *request) versioned(ctx context.Context, v view) (*admission.VersionedAttributes, error) {
+	out := &admission.VersionedAttributes{Attributes: r.attributes, VersionedKind: v.kind}
+	old, err := r.old(ctx, v)
+	if err != nil {
+		return nil, err
+	}
+	if old != nil {
+		out.VersionedOldObject.Set(old)
+	}
+	obj, err := r.object(ctx, v)
+	if err != nil {
+		return nil, err
+	}
+	if obj != nil {
+		out.VersionedObject.Set(obj)
+	}
+	return out, nil
+}
+
+// namespace returns the namespace of the object; nil for cluster-scoped ones.
+func (r *request) namespace() (*corev1.Namespace, error) {
+	name := r.attributes.GetNamespace()
+	if name == "" || r.attributes.GetResource().Resource == namespaces {
+		return nil, nil
+	}
+	return store.Get[*corev1.Namespace](r.Snapshot, api.Key{Resource: namespaces, Name: name})
+}

@@ -1,0 +1,31 @@
+package admission
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/settings"
+)
+
+// defaultTolerations lets a pod stay for a while on a node that is not ready or unreachable, unless
+// the pod has its own tolerations for that.
+func defaultTolerations(r *Request) error {
+	pod, ok := r.Object.(*corev1.Pod)
+	if !ok || r.Subresource != "" || r.Operation == Delete {
+		return nil
+	}
+	for _, t := range settings.Read(r.Snapshot).Tolerations() {
+		if !tolerates(pod.Spec.Tolerations, t.Key) {
+			pod.Spec.Tolerations = append(pod.Spec.Tolerations, t)
+		}
+	}
+	return nil
+}
+
+func tolerates(list []corev1.Toleration, key string) bool {
+	for _, t := range list {
+		if (t.Key == key || t.Key == "") && (t.Effect == corev1.TaintEffectNoExecute || t.Effect == "") {
+			return true
+		}
+	}
+	return false
+}

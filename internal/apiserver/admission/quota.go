@@ -1,0 +1,214 @@
+package admission
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// The usage of a ResourceQuota is held in a record of counters. Each write of an object adds what it
+// uses, in the same command, and the store refuses an addition above the limit. So concurrent creates in
+// one namespace do not conflict, and none can exceed the quota. The quota controller copies the counters
+// to the status.
+
+const (
+	quotas = "resourcequotas"
+	// QuotaUsage is the resource of the records of counters. They have the names of their quotas. The
+	// API does not serve them.
+	QuotaUsage = "quotausage.internal.wherry"
+
+	unenforced = "ResourceQuota is not enforced until the cluster's upgrade is finished: see `wherry cluster upgrade`"
+)
+
+// Quota returns the plug-in that enforces ResourceQuotas. It runs last, on valid objects.
+func Quota() Plugin { return Plugin{Name: "ResourceQuota", Admit: chargeQuotas, Release: refundQuotas} }
+
+func chargeQuotas(r *Request) ([]store.Change, error) {
+	if r.Object == nil || !r.Kind.Namespaced {
+		return nil, nil
+	}
+	q, isQuota := r.Object.(*corev1.ResourceQuota)
+	if !r.Snapshot.Allows(level.Counters) {
+		if isQuota && r.Subresource == "" {
+			r.Warnings = append(r.Warnings, unenforced)
+		}
+		return nil, nil
+	}
+	changes, err := changeUsage(r, r.Object.GetNamespace())
+	if isQuota && err == nil {
+		var counted []store.Change
+		counted, err = recount(r, q)
+		changes = append(changes, counted...)
+	}
+	return changes, err
+}
+
+func refundQuotas(r *Request) ([]store.Change, error) {
+	if !r.Kind.Namespaced {
+		return nil, nil
+	}
+	removed := *r
+	removed.Object = nil
+	changes, err := changeUsage(&removed, r.Old.GetNamespace())
+	if r.Kind.KeyResource() == quotas && err == nil {
+		if usage, ok := r.Snapshot.Get(usageKey(r.Old)); ok {
+			changes = append(changes, store.Change{Op: store.Delete, Key: usage.Key})
+		}
+	}
+	return changes, err
+}
+
+// changeUsage returns the additions to the counters of all quotas in a namespace for replacing r.Old,
+// which may be nil, by r.Object, which may be nil.
+func changeUsage(r *Request, namespace string) ([]store.Change, error) {
+	var changes []store.Change
+	for record := range r.Snapshot.Scan(quotas, namespace, api.Key{}) {
+		q, err := store.Decode[*corev1.ResourceQuota](r.Snapshot, record)
+		if err != nil {
+			return nil, err
+		}
+		usage, ok := r.Snapshot.Get(usageKey(q))
+		if !ok || r.Kind.KeyResource() == quotas && r.Old != nil && r.Old.GetUID() == q.UID {
+			continue // not counted yet, or the quota itself, which recount handles
+		}
+		now, before := uses(q, r.Kind.KeyResource(), r.Object), uses(q, r.Kind.KeyResource(), r.Old)
+		if r.Old != nil && maps.Equal(now, before) {
+			continue // like most updates
+		}
+		used, err := store.Counters(usage)
+		if err != nil {
+			return nil, err
+		}
+		add, err := charge(r, q, used, now, before)
+		if err != nil {
+			return nil, apierr.Forbidden(r.Kind.KeyResource(), r.Object.GetName(), err)
+		}
+		if len(add) > 0 {
+			changes = append(changes, store.Change{Op: store.Add, Key: usage.Key, If: store.Cond{UID: usage.UID}, Add: add})
+		}
+	}
+	return changes, nil
+}
+
+// charge returns what the write of r adds to the counters of a quota, or why the quota refuses it. now
+// and before are the usages of the new and the old object.
+func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, before map[corev1.ResourceName]int64) ([]store.Amount, error) {
+	if pod, ok := r.Object.(*corev1.Pod); ok && r.Old == nil && inScope(q, pod) {
+		if missing := unspecified(q, pod); missing != "" {
+			return nil, fmt.Errorf("failed quota: %s: must specify %s", q.Name, missing)
+		}
+	}
+	var add []store.Amount
+	var requested, has, limited []string
+	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
+		have, ok := used[string(name)]
+		n := now[name] - before[name]
+		if !ok || n == 0 {
+			continue
+		}
+		hard := q.Spec.Hard[name]
+		most := amount(name, hard)
+		if n > 0 && have > most-n {
+			requested = append(requested, fmt.Sprintf("%s=%s", name, quantity(name, n, hard)))
+			has = append(has, fmt.Sprintf("%s=%s", name, quantity(name, have, hard)))
+			limited = append(limited, fmt.Sprintf("%s=%s", name, &hard))
+		}
+		add = append(add, store.Amount{Counter: string(name), Add: n, Max: most})
+	}
+	if len(requested) > 0 {
+		return nil, fmt.Errorf("exceeded quota: %s, requested: %s, used: %s, limited: %s",
+			q.Name, strings.Join(requested, ","), strings.Join(has, ","), strings.Join(limited, ","))
+	}
+	return add, nil
+}
+
+// recount sets the counters and the status of a quota from the objects in its namespace. It does so when
+// the quota is created, when its spec changes, and when a status is written without the usage.
+func recount(r *Request, q *corev1.ResourceQuota) ([]store.Change, error) {
+	if old, ok := r.Old.(*corev1.ResourceQuota); ok && equality.Semantic.DeepEqual(old.Spec, q.Spec) && counted(q) {
+		return nil, nil
+	}
+	total := map[string]int64{}
+	resources := map[string]bool{}
+	for name := range q.Spec.Hard {
+		total[string(name)] = 0
+		resources[countedResource(name)] = true
+	}
+	add := func(resource string, obj api.Object) {
+		for name, n := range uses(q, resource, obj) {
+			total[string(name)] = plus(total[string(name)], n)
+		}
+	}
+	for resource := range resources {
+		if _, ok := r.Snapshot.Codec().Kinds().ByKey(resource); !ok {
+			continue
+		}
+		for record := range r.Snapshot.Scan(resource, q.Namespace, api.Key{}) {
+			obj, err := r.Snapshot.Codec().Decode(record)
+			if err != nil {
+				return nil, err
+			}
+			add(resource, obj)
+		}
+	}
+	if r.Old == nil {
+		add(quotas, q)
+	}
+	if r.Subresource != "status" || len(q.Status.Hard) == 0 {
+		q.Status.Hard = q.Spec.Hard.DeepCopy()
+	}
+	q.Status.Used = usedOf(q, total)
+	change := store.Change{Op: store.Put, If: store.Cond{Absent: true}, Key: usageKey(q), Record: store.NewCounters(usageKey(q), string(q.UID), total)}
+	if usage, ok := r.Snapshot.Get(change.Key); ok {
+		if used, err := store.Counters(usage); err == nil && usage.UID == string(q.UID) && maps.Equal(used, total) {
+			return nil, nil
+		}
+		change.If = store.Cond{Revision: usage.Revision}
+	}
+	return []store.Change{change}, nil
+}
+
+// counted reports whether the status of a quota contains the usage of each limited resource.
+func counted(q *corev1.ResourceQuota) bool {
+	for name := range q.Spec.Hard {
+		if _, ok := q.Status.Used[name]; !ok {
+			return false
+		}
+	}
+	return true
+}
+
+// Used returns the usage of a quota, or false if it has not been counted since its spec changed.
+func Used(s *store.Snapshot, q *corev1.ResourceQuota) (corev1.ResourceList, bool) {
+	usage, ok := s.Get(usageKey(q))
+	if !ok || usage.UID != string(q.UID) {
+		return nil, false
+	}
+	used, err := store.Counters(usage)
+	list := usedOf(q, used)
+	return list, err == nil && len(list) == len(q.Spec.Hard)
+}
+
+// usedOf converts counters to the quantities in a quota's status.
+func usedOf(q *corev1.ResourceQuota, used map[string]int64) corev1.ResourceList {
+	list := corev1.ResourceList{}
+	for name, hard := range q.Spec.Hard {
+		if n, ok := used[string(name)]; ok {
+			list[name] = *quantity(name, n, hard)
+		}
+	}
+	return list
+}
+
+func usageKey(q api.Object) api.Key {
+	return api.Key{Resource: QuotaUsage, Namespace: q.GetNamespace(), Name: q.GetName()}
+}

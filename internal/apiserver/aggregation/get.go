@@ -1,0 +1,116 @@
+package aggregation
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/webhook"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// maxAnswer bounds the answers that this server reads itself, in bytes.
+const maxAnswer = 16 << 20
+
+// Get reads a JSON object as a user from the API server of a group version, which authorizes the user. path begins
+// after the version. found is false if no other API server serves the group version.
+func (a *APIs) Get(ctx context.Context, u api.User, gv schema.GroupVersion, path string, query url.Values, into any) (found bool, err error) {
+	return a.call(ctx, u, http.MethodGet, gv, path, query, into)
+}
+
+// call is like Get, with any method that needs no body.
+func (a *APIs) call(ctx context.Context, u api.User, method string, gv schema.GroupVersion, path string, query url.Values, into any) (found bool, err error) {
+	to, err := a.Find(ctx, gv.Group, gv.Version)
+	if err != nil || to == nil {
+		return false, err
+	}
+	at := url.URL{Path: "/apis/" + gv.Group + "/" + gv.Version + "/" + path, RawQuery: query.Encode()}
+	to.Service.Path = at.String()
+	code, body, err := a.send(ctx, method, *to, u)
+	if err != nil {
+		return true, err
+	}
+	if !succeeded(code) {
+		refused := metav1.Status{}
+		if json.Unmarshal(body, &refused) == nil && refused.Message != "" {
+			return true, apierr.FromStatus(refused)
+		}
+		return true, fmt.Errorf("the server for %s answered with status %d", gv, code)
+	}
+	if err := json.Unmarshal(body, into); err != nil {
+		return true, fmt.Errorf("decode the answer of the server for %s: %w", gv, err)
+	}
+	return true, nil
+}
+
+func succeeded(code int) bool { return code >= 200 && code <= 299 }
+
+// send sends a request to the path of a server as a user.
+func (a *APIs) send(ctx context.Context, method string, to webhook.Server, u api.User) (code int, body []byte, err error) {
+	at, err := to.Address()
+	if err != nil {
+		return 0, nil, err
+	}
+	transport, err := a.cfg.Client.Transport(to)
+	if err != nil {
+		return 0, nil, err
+	}
+	r, err := http.NewRequestWithContext(ctx, method, at.String(), nil)
+	if err != nil {
+		return 0, nil, err
+	}
+	r.Header.Set("Accept", api.MediaJSON)
+	Identify(r.Header, u)
+	resp, err := transport.RoundTrip(r)
+	if err != nil {
+		return 0, nil, fmt.Errorf("%s: %w", at, err)
+	}
+	defer resp.Body.Close()
+	if body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer)); err != nil {
+		return 0, nil, fmt.Errorf("%s: %w", at, err)
+	}
+	return resp.StatusCode, body, nil
+}
+
+// Identify sets the headers that tell an API server who made a request. It believes them because of the
+// certificate of the connection. Headers of the client with these names are removed.
+func Identify(h http.Header, u api.User) {
+	for name := range h {
+		if strings.HasPrefix(name, "X-Remote-") {
+			delete(h, name)
+		}
+	}
+	h.Set("X-Remote-User", u.Name)
+	if u.UID != "" {
+		h.Set("X-Remote-Uid", u.UID)
+	}
+	for _, group := range u.Groups {
+		h.Add("X-Remote-Group", group)
+	}
+	for key, values := range u.Extra {
+		for _, v := range values {
+			h.Add("X-Remote-Extra-"+escape(key), v)
+		}
+	}
+}
+
+// escape encodes the bytes of a key that a header's name cannot have.
+func escape(key string) string {
+	var out strings.Builder
+	for _, c := range []byte(key) {
+		if c > ' ' && c < 0x7f && !strings.ContainsRune(`"(),/:;<=>?@[\]{}%`, rune(c)) {
+			out.WriteByte(c)
+		} else {
+			fmt.Fprintf(&out, "%%%02X", c)
+		}
+	}
+	return out.String()
+}

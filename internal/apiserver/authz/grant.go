@@ -1,0 +1,128 @@
+package authz
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// Group is the API group of RBAC objects.
+const Group = rbacv1.GroupName
+
+// MayGrant refuses a write of an RBAC object that would grant permissions which
+// the user does not have (privilege escalation). A user with the verb "escalate"
+// on a role, or "bind" on the role of a binding, may grant all of it. old is nil
+// for a create. Writes that change only what the garbage collector changes are
+// always allowed. Changes of labels are checked too, because aggregated roles
+// select their rules by label. Objects that are not of RBAC pass.
+func (z *Authorizer) MayGrant(u api.User, obj, old api.Object) error {
+	if u.Has(Masters) || u.Has(Controls) || old != nil && onlyCollected(obj, old) {
+		return nil
+	}
+	switch o := obj.(type) {
+	case *rbacv1.Role:
+		return z.mayRule(u, "roles", o.Namespace, o.Name, o.Rules)
+	case *rbacv1.ClusterRole:
+		rules := o.Rules
+		// A role with an aggregationRule can come to grant anything, and a role that
+		// loses its aggregationRule keeps the aggregated rules.
+		was, _ := old.(*rbacv1.ClusterRole)
+		if o.AggregationRule != nil || was != nil && was.AggregationRule != nil {
+			rules = append(slices.Clone(rules), everything()...)
+		}
+		return z.mayRule(u, "clusterroles", "", o.Name, rules)
+	case *rbacv1.RoleBinding:
+		return z.mayBind(u, "rolebindings", o.Namespace, o.Name, o.RoleRef)
+	case *rbacv1.ClusterRoleBinding:
+		return z.mayBind(u, "clusterrolebindings", "", o.Name, o.RoleRef)
+	}
+	return nil
+}
+
+// onlyCollected reports whether two versions of an object differ only in fields
+// that the garbage collector writes or that the server maintains.
+func onlyCollected(obj, old api.Object) bool {
+	now, ok := obj.DeepCopyObject().(api.Object)
+	if !ok {
+		return false
+	}
+	now.GetObjectKind().SetGroupVersionKind(old.GetObjectKind().GroupVersionKind())
+	now.SetOwnerReferences(old.GetOwnerReferences())
+	now.SetFinalizers(old.GetFinalizers())
+	now.SetManagedFields(old.GetManagedFields())
+	now.SetResourceVersion(old.GetResourceVersion())
+	return equality.Semantic.DeepEqual(now, old)
+}
+
+func (z *Authorizer) mayRule(u api.User, resource, namespace, name string, rules []rbacv1.PolicyRule) error {
+	t := api.Target{Group: Group, Version: "v1", Resource: resource, Namespace: namespace, Name: name}
+	if ok, _ := z.Decide(Attributes{User: u, Verb: "escalate", Target: t}); ok {
+		return nil
+	}
+	return z.holds(u, t, rules)
+}
+
+func (z *Authorizer) mayBind(u api.User, resource, namespace, binding string, ref rbacv1.RoleRef) error {
+	role := roleOf(namespace, ref)
+	to := api.Target{Group: Group, Version: "v1", Resource: "clusterroles", Namespace: namespace, Name: ref.Name}
+	if ref.Kind == "Role" {
+		to.Resource = "roles"
+	}
+	if ok, _ := z.Decide(Attributes{User: u, Verb: "bind", Target: to}); ok {
+		return nil
+	}
+	ix, err := z.current()
+	if err != nil {
+		return err
+	}
+	rules, ok := ix.roles[role]
+	if !ok {
+		return notThere(role)
+	}
+	return z.holds(u, api.Target{Group: Group, Resource: resource, Namespace: namespace, Name: binding}, rules)
+}
+
+// holds returns an error unless the user has all permissions in the rules.
+func (z *Authorizer) holds(u api.User, t api.Target, rules []rbacv1.PolicyRule) error {
+	own, unresolved := z.Rules(u, t.Namespace)
+	var missing []rbacv1.PolicyRule
+	for _, r := range rules {
+		missing = append(missing, covers(own, r)...)
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	var lines []string
+	for _, r := range merged(missing) {
+		lines = append(lines, compact(r))
+	}
+	slices.Sort(lines)
+	text := fmt.Sprintf("user %q (groups=%q) is attempting to grant RBAC permissions not currently held:\n%s", u.Name, u.Groups, strings.Join(lines, "\n"))
+	if unresolved != nil {
+		text += fmt.Sprintf("; resolution errors: [%s]", strings.ReplaceAll(unresolved.Error(), "\n", ", "))
+	}
+	return apierr.Forbidden(t.Resource+"."+t.Group, t.Name, fmt.Errorf("%s", text))
+}
+
+// merged combines rules that differ only in their verb.
+func merged(rules []rbacv1.PolicyRule) []rbacv1.PolicyRule {
+	var out []rbacv1.PolicyRule
+	for _, r := range rules {
+		i := slices.IndexFunc(out, func(o rbacv1.PolicyRule) bool {
+			return slices.Equal(o.APIGroups, r.APIGroups) && slices.Equal(o.Resources, r.Resources) &&
+				slices.Equal(o.ResourceNames, r.ResourceNames) && slices.Equal(o.NonResourceURLs, r.NonResourceURLs)
+		})
+		if i < 0 {
+			out = append(out, r)
+		} else if !slices.Contains(out[i].Verbs, r.Verbs[0]) {
+			out[i].Verbs = append(slices.Clone(out[i].Verbs), r.Verbs[0])
+		}
+	}
+	return out
+}

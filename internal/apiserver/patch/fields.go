@@ -1,0 +1,346 @@
+package patch
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"reflect"
+	"slices"
+	"sync"
+
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/util/managedfields"
+	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
+	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// Fields patches objects and maintains metadata.managedFields, which records who
+// set each field. It is safe for concurrent use.
+//
+// An object is tracked from its creation, unless it is very wide. If a client
+// clears an object's managedFields, tracking resumes with the next server-side
+// apply, and the existing fields then belong to "before-first-apply".
+type Fields struct {
+	catalog api.Catalog
+	types   func() (builtInTypes, error)
+
+	mu sync.Mutex
+	// managers are those of kinds, without the ones that were not needed yet.
+	kinds    *api.Kinds
+	managers map[managerKey]*managedfields.FieldManager
+	// dynamic holds the structure of kinds without a Go type.
+	dynamic map[*api.Kind]managedfields.TypeConverter
+}
+
+type managerKey struct {
+	kind        *api.Kind
+	subresource string
+}
+
+// NewFields returns a Fields for the served kinds.
+func NewFields(catalog api.Catalog) *Fields {
+	return &Fields{
+		catalog:  catalog,
+		types:    sync.OnceValues(func() (builtInTypes, error) { return loadTypes(catalog.Kinds()) }),
+		managers: map[managerKey]*managedfields.FieldManager{}, dynamic: map[*api.Kind]managedfields.TypeConverter{},
+	}
+}
+
+// New returns the object that an apply patch creates if none exists. In all
+// methods, k is the kind in the version of the patch or writer, while objects
+// have the storage version.
+func (f *Fields) New(k *api.Kind, namespace, name string, patch []byte, o api.WriteOptions) (api.Object, error) {
+	live := k.Stored().New()
+	obj, err := f.Apply(k, live, patch, o.FieldManager, "", o.Force)
+	if err != nil {
+		return nil, err
+	}
+	if obj.GetUID() != "" {
+		return nil, apierr.Conflict(k.KeyResource(), name, fmt.Errorf("uid mismatch: the provided object specified uid %s, and no existing object was found", obj.GetUID()))
+	}
+	if obj.GetName() == "" {
+		obj.SetName(name)
+	}
+	if k.Namespaced && obj.GetNamespace() == "" {
+		obj.SetNamespace(namespace)
+	}
+	return obj, nil
+}
+
+// Apply returns the result of a server-side apply of patch, which is YAML or
+// JSON, and records the field owner. It does not modify live. If another manager
+// owns a field with a different value, Apply returns an apierr Conflict error,
+// unless force is set.
+func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subresource string, force bool) (api.Object, error) {
+	wanted := &unstructured.Unstructured{Object: map[string]any{}}
+	if err := yaml.Unmarshal(patch, &wanted.Object); err != nil {
+		return nil, badYAML(err)
+	}
+	if wanted.Object == nil {
+		wanted.Object = map[string]any{}
+	}
+	if len(patch) > wideFrom && wide(reflect.ValueOf(wanted.Object)) || tooWide(live) {
+		return nil, apierr.TooLarge("fields of maps and lists with more than %d entries cannot be applied; create or update the object instead", maxWidth)
+	}
+	fm, err := f.manager(k, subresource)
+	if err != nil {
+		return nil, err
+	}
+	before := live.DeepCopyObject().(api.Object)
+	before.GetObjectKind().SetGroupVersionKind(k.Stored().GVK())
+	out, err := fm.Apply(before, wanted, manager, force)
+	if err != nil {
+		return nil, applyError(err)
+	}
+	obj, ok := out.(api.Object)
+	if !ok {
+		return nil, fmt.Errorf("apply gave a %T instead of a %s", out, k.Kind)
+	}
+	KeepTimes(live, obj)
+	return obj, nil
+}
+
+// Update records in obj, which will replace live (nil for a create), the fields
+// that manager changed. Call it before admission, which adds fields that the
+// manager did not send.
+func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource string) error {
+	given := obj.GetManagedFields()
+	if reset(given) && (subresource == "" || live == nil) {
+		obj.SetManagedFields(nil)
+		return nil
+	}
+	if tooWide(obj) || live != nil && tooWide(live) {
+		obj.SetManagedFields(nil)
+		return nil
+	}
+	tracked := live == nil || len(given) > 0 || len(live.GetManagedFields()) > 0
+	if !tracked {
+		return nil
+	}
+	if live != nil && unchanged(live, obj) {
+		return nil
+	}
+	fm, err := f.manager(k, subresource)
+	if err != nil {
+		return err
+	}
+	before := live
+	if before == nil { // in the request version, so that no webhook has to convert it
+		before = k.New()
+		before.GetObjectKind().SetGroupVersionKind(k.GVK())
+	}
+	if before.GetObjectKind().GroupVersionKind().Empty() {
+		before = before.DeepCopyObject().(api.Object)
+		before.GetObjectKind().SetGroupVersionKind(k.Stored().GVK())
+	}
+	obj.GetObjectKind().SetGroupVersionKind(k.Stored().GVK())
+	fm.UpdateNoErrors(before, obj, manager)
+	if live != nil {
+		KeepTimes(live, obj)
+	}
+	return nil
+}
+
+// unchanged reports whether obj and live differ at most in their
+// resourceVersion.
+func unchanged(live, obj api.Object) bool {
+	if rv := obj.GetResourceVersion(); rv != live.GetResourceVersion() {
+		obj.SetResourceVersion(live.GetResourceVersion())
+		defer obj.SetResourceVersion(rv)
+	}
+	return reflect.DeepEqual(live, obj)
+}
+
+// reset reports whether a client asks to clear the managed fields, with an empty
+// list or a single empty entry.
+func reset(m []metav1.ManagedFieldsEntry) bool {
+	return m != nil && len(m) == 0 || len(m) == 1 && reflect.DeepEqual(m[0], metav1.ManagedFieldsEntry{})
+}
+
+// KeepTimes copies the managed fields of live to obj if only their times differ
+// and nothing else changed, so that the write becomes a no-op. Applied objects
+// are compared after defaulting, because lists that are replaced as a whole lack
+// the defaults.
+func KeepTimes(live, obj api.Object) {
+	if rv := obj.GetResourceVersion(); rv != live.GetResourceVersion() {
+		obj.SetResourceVersion(live.GetResourceVersion())
+		defer obj.SetResourceVersion(rv)
+	}
+	obj.GetObjectKind().SetGroupVersionKind(live.GetObjectKind().GroupVersionKind())
+	was, is := live.GetManagedFields(), obj.GetManagedFields()
+	if len(was) != len(is) {
+		return
+	}
+	for i := range is {
+		a, b := was[i], is[i]
+		a.Time, b.Time = nil, nil
+		if !equality.Semantic.DeepEqual(a, b) {
+			return
+		}
+	}
+	obj.SetManagedFields(was)
+	if !equality.Semantic.DeepEqual(live, obj) {
+		obj.SetManagedFields(is)
+	}
+}
+
+// applyError converts errors of the managedfields library. As in Kubernetes,
+// errors about fields that are not in the schema have no reason.
+func applyError(err error) error {
+	var known apierrors.APIStatus
+	if errors.As(err, &known) {
+		return apierr.FromStatus(known.Status())
+	}
+	return apierr.FromStatus(metav1.Status{Status: metav1.StatusFailure, Code: http.StatusInternalServerError, Message: err.Error()})
+}
+
+// manager returns the library's field manager for a kind or subresource.
+func (f *Fields) manager(k *api.Kind, subresource string) (*managedfields.FieldManager, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.refreshLocked()
+	key := managerKey{k, subresource}
+	if fm := f.managers[key]; fm != nil {
+		return fm, nil
+	}
+	types, err := f.typesLocked(k)
+	if err != nil {
+		return nil, err
+	}
+	m := model{f.kinds}
+	gv := k.Stored().GVK().GroupVersion()
+	fm, err := managedfields.NewDefaultFieldManager(types, m, m, m, k.GVK(), gv, subresource, notOwned(k, subresource))
+	if err != nil {
+		return nil, fmt.Errorf("make a field manager for %s: %w", k.Kind, err)
+	}
+	f.managers[key] = fm
+	return fm, nil
+}
+
+// Types returns the structure of a kind's objects.
+func (f *Fields) Types(k *api.Kind) (managedfields.TypeConverter, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.refreshLocked()
+	return f.typesLocked(k)
+}
+
+func (f *Fields) typesLocked(k *api.Kind) (managedfields.TypeConverter, error) {
+	builtIn, err := f.types()
+	if err != nil || k.Schema == nil {
+		return builtIn, err
+	}
+	if t := f.dynamic[k]; t != nil {
+		return t, nil
+	}
+	t, err := newDynamicTypes(f.kinds.Versions(k), builtIn.schema())
+	if err == nil {
+		f.dynamic[k] = t
+	}
+	return t, err
+}
+
+// refreshLocked forgets the managers of kinds that were removed or changed.
+func (f *Fields) refreshLocked() {
+	now := f.catalog.Kinds()
+	if now == f.kinds {
+		return
+	}
+	f.kinds = now
+	clear(f.dynamic)
+	maps.DeleteFunc(f.managers, func(key managerKey, _ *managedfields.FieldManager) bool {
+		k, _ := now.ByGVK(key.kind.GVK())
+		return k != key.kind
+	})
+}
+
+// notOwned returns the fields that a write of a kind or its /status cannot set.
+func notOwned(k *api.Kind, subresource string) map[fieldpath.APIVersion]fieldpath.Filter {
+	if _, ok := k.Subresource("status"); !ok {
+		return nil
+	}
+	set := fieldpath.NewSet(fieldpath.MakePathOrDie("status"))
+	if subresource == "status" {
+		set = fieldpath.NewSet(fieldpath.MakePathOrDie("spec"))
+		if k.Stored().StatusKeepsMeta {
+			set.Insert(fieldpath.MakePathOrDie("metadata"))
+		}
+	}
+	return fieldpath.NewExcludeFilterSetMap(map[fieldpath.APIVersion]*fieldpath.Set{fieldpath.APIVersion(k.APIVersion()): set})
+}
+
+// Restore records in obj, which will replace live, who owns the fields of a pod template's spec that nobody
+// owns in live: whoever applied others there. So the next apply removes them if the applied object lacks
+// them. All other fields keep their owners.
+func (f *Fields) Restore(k *api.Kind, live, obj api.Object) error {
+	const writer = "restore"
+	owners := slices.Clone(live.GetManagedFields())
+	changed := obj.DeepCopyObject().(api.Object)
+	if err := f.Update(k, live, changed, writer, ""); err != nil {
+		return err
+	}
+	restored, owned := fieldpath.NewSet(), fieldpath.NewSet()
+	for _, e := range changed.GetManagedFields() {
+		if e.Manager == writer {
+			all, err := fieldSet(e)
+			if err != nil {
+				return err
+			}
+			restored = inPodSpec(all)
+		}
+	}
+	appliers := map[int]*fieldpath.Set{}
+	for i, e := range owners {
+		all, err := fieldSet(e)
+		if err != nil {
+			return err
+		}
+		owned = owned.Union(all)
+		if e.Operation == metav1.ManagedFieldsOperationApply && e.Subresource == "" && !inPodSpec(all).Empty() {
+			appliers[i] = all
+		}
+	}
+	if restored = restored.Difference(owned); !restored.Empty() {
+		for i, all := range appliers {
+			raw, err := all.Union(restored).ToJSON()
+			if err != nil {
+				return fmt.Errorf("encode the fields of %s: %w", owners[i].Manager, err)
+			}
+			owners[i].FieldsV1 = &metav1.FieldsV1{Raw: raw}
+		}
+	}
+	obj.SetManagedFields(owners)
+	return nil
+}
+
+// inPodSpec returns the fields of a set that are in the spec of a workload's pod template.
+func inPodSpec(all *fieldpath.Set) *fieldpath.Set {
+	out := fieldpath.NewSet()
+	all.Iterate(func(p fieldpath.Path) {
+		if len(p) > len(podSpec) && p[:len(podSpec)].Equals(podSpec) {
+			out.Insert(p.Copy())
+		}
+	})
+	return out
+}
+
+var podSpec = fieldpath.MakePathOrDie("spec", "template", "spec")
+
+func fieldSet(e metav1.ManagedFieldsEntry) (*fieldpath.Set, error) {
+	set := fieldpath.NewSet()
+	if e.FieldsV1 == nil {
+		return set, nil
+	}
+	if err := set.FromJSON(bytes.NewReader(e.FieldsV1.Raw)); err != nil {
+		return nil, fmt.Errorf("decode the fields of %s: %w", e.Manager, err)
+	}
+	return set, nil
+}

@@ -1,0 +1,104 @@
+package daemon
+
+import (
+	"context"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+)
+
+// HeapConfig configures TuneHeap. All fields must be positive.
+type HeapConfig struct {
+	// Percent is the minimum room in percent of the live heap, as in GOGC.
+	Percent int
+	// Headroom is the minimum room in bytes.
+	Headroom uint64
+	// Every is how often TuneHeap checks whether the program is idle. It is idle if it has allocated
+	// less than Rest bytes since the last check.
+	Every time.Duration
+	Rest  uint64
+}
+
+// maxPercent limits the room of a nearly empty heap.
+const maxPercent = 1000
+
+// TuneHeap tunes the garbage collector until ctx ends. While the daemon works, its heap may grow, so
+// that collections are rare; while it is idle, its free memory is returned to the machine. TuneHeap
+// must be called only once, because the collector's settings apply to the whole process.
+//
+// The cost of a collection is proportional to the live heap, and a collection starts when the
+// room for new allocations is used up. If that room is only proportional to the live heap, a
+// small heap under load is collected many times a second (https://go.dev/doc/gc-guide).
+func TuneHeap(ctx context.Context, c HeapConfig) {
+	collected := make(chan struct{}, 1)
+	afterGC(collected)
+	ticks := time.NewTicker(c.Every)
+	defer ticks.Stop()
+	k := tuner{HeapConfig: c}
+	for k.tune(readHeap()); ; {
+		select {
+		case <-collected:
+			afterGC(collected)
+			k.tune(readHeap())
+		case <-ticks.C:
+			if k.idle(readHeap()) {
+				debug.FreeOSMemory()
+				k.freed = readHeap().allocated
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// afterGC signals collected after the next collection, once.
+func afterGC(collected chan<- struct{}) {
+	unreachable := &struct{ self *int }{new(int)} // a pointer field keeps it in a memory block of its own
+	runtime.AddCleanup(unreachable, func(c chan<- struct{}) {
+		select {
+		case c <- struct{}{}:
+		default:
+		}
+	}, collected)
+}
+
+// heapSample has the runtime's heap statistics in bytes.
+type heapSample struct {
+	live      uint64 // after the last collection
+	allocated uint64 // since the start
+}
+
+func readHeap() heapSample {
+	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
+	metrics.Read(s)
+	return heapSample{live: s[0].Value.Uint64(), allocated: s[1].Value.Uint64()}
+}
+
+type tuner struct {
+	HeapConfig
+	percent int    // the current setting; 0 before the first one
+	seen    uint64 // allocated at the last check
+	freed   uint64 // allocated when memory was last returned to the machine
+}
+
+// tune sets the collector's percentage for the live heap.
+func (k *tuner) tune(s heapSample) {
+	p := k.percentFor(s.live)
+	if d := p - k.percent; d*10 < k.percent && -d*10 < k.percent {
+		return // changing it stops the program for a moment
+	}
+	k.percent = p
+	debug.SetGCPercent(p)
+}
+
+func (k *tuner) percentFor(live uint64) int {
+	return max(k.Percent, int(min(100*k.Headroom/max(live, 1), maxPercent)))
+}
+
+// idle reports whether the program is idle now but has worked since memory was last returned.
+func (k *tuner) idle(s heapSample) bool {
+	since := s.allocated - k.seen
+	k.seen = s.allocated
+	return since < k.Rest && s.allocated-k.freed >= k.Rest
+}

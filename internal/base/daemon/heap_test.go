@@ -1,0 +1,98 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit"
+)
+
+func TestRoom(t *testing.T) {
+	k := tuner{HeapConfig: HeapConfig{Percent: 50, Headroom: 64 << 20}}
+	for _, c := range []struct {
+		live uint64
+		want int
+	}{{0, 1000}, {1 << 20, 1000}, {16 << 20, 400}, {64 << 20, 100}, {128 << 20, 50}, {1 << 30, 50}} {
+		if got := k.percentFor(c.live); got != c.want {
+			t.Errorf("%d MiB live: %d%%, want %d%%", c.live>>20, got, c.want)
+		}
+	}
+}
+
+func TestRests(t *testing.T) {
+	k := tuner{HeapConfig: HeapConfig{Rest: 10}}
+	for i, c := range []struct {
+		allocated uint64
+		idle      bool
+	}{
+		{100, false}, // the program works
+		{105, true},
+		{109, false}, // hardly any allocations since
+		{114, false}, // still too few in total
+		{116, true},  // enough in total by now
+		{190, false},
+		{250, false},
+		{250, true},
+		{250, false},
+	} {
+		got := k.idle(heapSample{allocated: c.allocated})
+		if got != c.idle {
+			t.Errorf("step %d: %v", i, got)
+		}
+		if got {
+			k.freed = c.allocated
+		}
+	}
+}
+
+// TestKeep checks that the room follows the live heap, and that memory is returned to the
+// machine.
+func TestKeep(t *testing.T) {
+	was := debug.SetGCPercent(100)
+	defer debug.SetGCPercent(was)
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan struct{})
+	go func() {
+		TuneHeap(ctx, HeapConfig{Percent: 30, Headroom: 32 << 20, Every: 50 * time.Millisecond, Rest: 1 << 20})
+		close(ended)
+	}()
+	defer func() { cancel(); <-ended }()
+	eventually := func(what string, ok func() bool) {
+		t.Helper()
+		testkit.Eventually(t, time.Minute, func() error {
+			if !ok() {
+				return errors.New("no " + what)
+			}
+			return nil
+		})
+	}
+	percent := func() uint64 { return gauge("/gc/gogc:percent") }
+	eventually("much room for little", func() bool { return percent() > 200 })
+	held := make([]byte, 96<<20)
+	for i := 0; i < len(held); i += os.Getpagesize() {
+		held[i] = 1
+	}
+	eventually("less room for much", func() bool { runtime.GC(); return percent() < 60 })
+	used := func() uint64 {
+		return gauge("/memory/classes/total:bytes") - gauge("/memory/classes/heap/released:bytes")
+	}
+	before := used()
+	runtime.KeepAlive(held)
+	held = nil
+	garbage := make([]byte, 2<<20) // the program has worked since
+	runtime.KeepAlive(garbage)
+	eventually("memory given back", func() bool { return used()+80<<20 < before })
+	eventually("room again", func() bool { return percent() > 200 })
+}
+
+func gauge(name string) uint64 {
+	s := []metrics.Sample{{Name: name}}
+	metrics.Read(s)
+	return s[0].Value.Uint64()
+}

@@ -1,0 +1,203 @@
+package dispatch
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// policyResource is the resource of NetworkPolicies, as in api.Key.
+const policyResource = "networkpolicies.networking.k8s.io"
+
+// resolvePeers returns the policy with addresses instead of the selectors of its peers, and with port numbers in its egress
+// rules. A rule whose selectors match no pod is left out, since it allows nothing.
+func resolvePeers(s *store.Snapshot, p *networkingv1.NetworkPolicy) *networkingv1.NetworkPolicy {
+	out := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID}}
+	out.Spec = networkingv1.NetworkPolicySpec{PodSelector: p.Spec.PodSelector, PolicyTypes: p.Spec.PolicyTypes}
+	for _, r := range p.Spec.Ingress {
+		if peers, ok := peerAddresses(s, p.Namespace, r.From); ok {
+			out.Spec.Ingress = append(out.Spec.Ingress, networkingv1.NetworkPolicyIngressRule{Ports: r.Ports, From: peers})
+		}
+	}
+	for _, r := range p.Spec.Egress {
+		out.Spec.Egress = append(out.Spec.Egress, egress(s, p.Namespace, r)...)
+	}
+	return out
+}
+
+// peerAddresses returns the peers as blocks of addresses, and whether there are any. No peers in a rule mean all.
+func peerAddresses(s *store.Snapshot, namespace string, peers []networkingv1.NetworkPolicyPeer) ([]networkingv1.NetworkPolicyPeer, bool) {
+	if len(peers) == 0 {
+		return nil, true
+	}
+	var out []networkingv1.NetworkPolicyPeer
+	found := map[string]bool{}
+	for _, peer := range peers {
+		if peer.IPBlock != nil {
+			out = append(out, peer)
+			continue
+		}
+		for r := range peerPods(s, namespace, peer) {
+			addAddresses(found, r)
+		}
+	}
+	return append(out, blocks(found)...), len(out)+len(found) > 0
+}
+
+// podIPs returns the addresses of a pod, separated by a comma.
+func podIPs(pod *api.Record) string {
+	return cmp.Or(pod.Index.Fields["status.podIPs"], pod.Index.Fields["status.podIP"])
+}
+
+// addAddresses adds the addresses of a pod to a set, in CIDR notation.
+func addAddresses(set map[string]bool, pod *api.Record) {
+	for a := range strings.SplitSeq(podIPs(pod), ",") {
+		if strings.Contains(a, ":") {
+			set[a+"/128"] = true
+		} else {
+			set[a+"/32"] = true
+		}
+	}
+}
+
+func blocks(addresses map[string]bool) []networkingv1.NetworkPolicyPeer {
+	var out []networkingv1.NetworkPolicyPeer
+	for _, a := range slices.Sorted(maps.Keys(addresses)) {
+		out = append(out, networkingv1.NetworkPolicyPeer{IPBlock: &networkingv1.IPBlock{CIDR: a}})
+	}
+	return out
+}
+
+// egress returns the rules that a rule becomes: ports that are given by name differ between pods, so each number gets a
+// rule of its own, with the pods that have it.
+func egress(s *store.Snapshot, namespace string, r networkingv1.NetworkPolicyEgressRule) []networkingv1.NetworkPolicyEgressRule {
+	var out []networkingv1.NetworkPolicyEgressRule
+	var numbered, named []networkingv1.NetworkPolicyPort
+	for _, port := range r.Ports {
+		if byName(port) {
+			named = append(named, port)
+		} else {
+			numbered = append(numbered, port)
+		}
+	}
+	if len(numbered) > 0 || len(r.Ports) == 0 {
+		if peers, ok := peerAddresses(s, namespace, r.To); ok {
+			out = append(out, networkingv1.NetworkPolicyEgressRule{Ports: numbered, To: peers})
+		}
+	}
+	for _, port := range named {
+		by := map[int32]map[string]bool{}
+		to := r.To
+		if len(to) == 0 {
+			to = []networkingv1.NetworkPolicyPeer{{NamespaceSelector: &metav1.LabelSelector{}}}
+		}
+		for _, peer := range to {
+			if peer.IPBlock != nil {
+				continue // only pods have named ports
+			}
+			for rec := range peerPods(s, namespace, peer) {
+				pod, err := store.Decode[*corev1.Pod](s, rec)
+				if err != nil {
+					continue
+				}
+				for _, n := range podspec.PortNumbers(&pod.Spec, port.Port.StrVal, ptr.Deref(port.Protocol, corev1.ProtocolTCP)) {
+					if by[n] == nil {
+						by[n] = map[string]bool{}
+					}
+					addAddresses(by[n], rec)
+				}
+			}
+		}
+		for _, n := range slices.Sorted(maps.Keys(by)) {
+			number := intstr.FromInt32(n)
+			out = append(out, networkingv1.NetworkPolicyEgressRule{
+				Ports: []networkingv1.NetworkPolicyPort{{Protocol: port.Protocol, Port: &number}}, To: blocks(by[n]),
+			})
+		}
+	}
+	return out
+}
+
+// peerPods returns the pods that a peer with selectors selects. Those on the host's network have no address of their own.
+func peerPods(s *store.Snapshot, namespace string, peer networkingv1.NetworkPolicyPeer) iter.Seq[*api.Record] {
+	return func(yield func(*api.Record) bool) {
+		for _, ns := range peerNamespaces(s, namespace, peer) {
+			for r := range s.Scan("pods", ns, api.Key{}) {
+				if hasAddress(r) && matches(peer.PodSelector, r) && !yield(r) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func hasAddress(r *api.Record) bool {
+	f := r.Index.Fields
+	return f["status.podIP"] != "" && f["spec.hostNetwork"] != "true" && !podstate.TerminalPhase(corev1.PodPhase(f["status.phase"]))
+}
+
+func peerNamespaces(s *store.Snapshot, namespace string, peer networkingv1.NetworkPolicyPeer) []string {
+	if peer.NamespaceSelector == nil {
+		return []string{namespace}
+	}
+	var out []string
+	for r := range s.Scan("namespaces", "", api.Key{}) {
+		if matches(peer.NamespaceSelector, r) {
+			out = append(out, r.Name)
+		}
+	}
+	return out
+}
+
+// matches reports whether a selector selects a record. A missing selector selects all.
+func matches(selector *metav1.LabelSelector, r *api.Record) bool {
+	if selector == nil {
+		return true
+	}
+	parsed, err := metav1.LabelSelectorAsSelector(selector)
+	return err == nil && parsed.Matches(labels.Set(r.Index.Labels))
+}
+
+// policySelects reports whether a policy applies to a pod.
+func policySelects(p *networkingv1.NetworkPolicy, pod *api.Record) bool {
+	return p.Namespace == pod.Namespace && pod.Index.Fields["spec.hostNetwork"] != "true" && matches(&p.Spec.PodSelector, pod)
+}
+
+// concernsPolicy reports whether a change of a pod or namespace can change the addresses in a policy.
+func concernsPolicy(s *store.Snapshot, p *networkingv1.NetworkPolicy, e store.Event) bool {
+	if e.Key().policyResource == "namespaces" {
+		return e.Old == nil || e.New == nil || !maps.Equal(e.Old.Index.Labels, e.New.Index.Labels)
+	}
+	if e.Old != nil && e.New != nil && hasAddress(e.Old) == hasAddress(e.New) && podIPs(e.Old) == podIPs(e.New) &&
+		maps.Equal(e.Old.Index.Labels, e.New.Index.Labels) {
+		return false
+	}
+	selected := func(peers []networkingv1.NetworkPolicyPeer) bool {
+		return slices.ContainsFunc(peers, func(peer networkingv1.NetworkPolicyPeer) bool {
+			return peer.IPBlock == nil && slices.Contains(peerNamespaces(s, p.Namespace, peer), e.Key().Namespace) &&
+				(e.Old != nil && matches(peer.PodSelector, e.Old) || e.New != nil && matches(peer.PodSelector, e.New))
+		})
+	}
+	return slices.ContainsFunc(p.Spec.Ingress, func(r networkingv1.NetworkPolicyIngressRule) bool { return selected(r.From) }) ||
+		slices.ContainsFunc(p.Spec.Egress, func(r networkingv1.NetworkPolicyEgressRule) bool {
+			return len(r.To) == 0 && slices.ContainsFunc(r.Ports, byName) || selected(r.To)
+		})
+}
+
+func byName(p networkingv1.NetworkPolicyPort) bool {
+	return p.Port != nil && p.Port.Type == intstr.String
+}

@@ -1,0 +1,57 @@
+package announce
+
+import (
+	"net/netip"
+
+	"github.com/wherry-project/wherry/internal/network/link"
+)
+
+// peers has the nodes to which this one passes connections. A node gets them only while it answers probes, which
+// also shows that it is on the same segment.
+type peers struct {
+	all map[netip.Addr]*peer
+	// changed is set when a node starts or stops to answer.
+	changed bool
+}
+
+type peer struct {
+	mac    link.MAC
+	silent int // steps since its last answer
+}
+
+// set replaces the nodes. alive says whether new ones count as answering before they have been asked.
+func (ps *peers) set(nodes []netip.Addr, alive bool) {
+	former := ps.all
+	ps.all = make(map[netip.Addr]*peer, len(nodes))
+	for _, a := range nodes {
+		p := former[a]
+		if p == nil {
+			p, ps.changed = &peer{mac: link.Broadcast}, true
+			if !alive {
+				p.silent = patience + 1
+			}
+		}
+		ps.all[a] = p
+	}
+}
+
+func (ps *peers) alive(a netip.Addr) bool { return ps.all[a] != nil && ps.all[a].silent <= patience }
+
+// step calls probe for the nodes that must be asked now. Those that stay silent are asked rarely.
+func (ps *peers) step(probe func(netip.Addr, link.MAC)) {
+	for a, p := range ps.all {
+		if p.silent++; p.silent == patience+1 {
+			p.mac, ps.changed = link.Broadcast, true
+		}
+		if p.silent < repeat || p.silent%repeat == 0 {
+			probe(a, p.mac)
+		}
+	}
+}
+
+func (ps *peers) answered(a netip.Addr, by link.MAC) {
+	if p := ps.all[a]; p != nil {
+		ps.changed = ps.changed || !ps.alive(a)
+		p.mac, p.silent = by, 0
+	}
+}

@@ -1,0 +1,331 @@
+package announce
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/network/nft"
+)
+
+// speaker holds and announces the addresses of one family.
+type speaker struct {
+	links *link.Handle
+	rules *nft.Conn
+	log   *slog.Logger
+
+	mu        sync.Mutex
+	table     *nft.Owned
+	applied   bool
+	node      netip.Addr
+	uplink    link.Link // the link that has node
+	addresses []Address
+	claims    map[netip.Addr]*claim
+	peers     peers
+	conn      *link.ARPConn // nil while the link is not open
+	changed   chan struct{}
+	// rendered is the table for input. It is kept because every change of any service leads to an apply.
+	input    ruleInput
+	rendered *nft.Table
+}
+
+// ruleInput is what the rules depend on. The Others of its addresses are those that are alive.
+type ruleInput struct {
+	node      netip.Addr
+	uplink    string
+	addresses []Address
+}
+
+// onLink returns a held address as the kernel has it. With IPv6, the kernel answers only for addresses
+// of the link on which it is asked.
+func (a *speaker) onLink(ip netip.Addr) link.Address {
+	at := link.Loopback
+	if ip.Is6() {
+		at = a.uplink.Index
+	}
+	return link.Address{Link: at, Prefix: netip.PrefixFrom(ip, ip.BitLen()), HostScope: true, Label: link.ServiceLabel, Lifetime: lifetime}
+}
+
+func (a *speaker) apply(ctx context.Context, cfg Config) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	family := a.table.Family
+	a.addresses = nil
+	if own := family.Addrs(cfg.Node); len(own) > 0 {
+		a.node = own[0]
+		a.addresses = slices.DeleteFunc(slices.Clone(cfg.Addresses), func(x Address) bool { return !family.Has(x.IP) })
+	}
+	if a.applied && len(a.addresses)+len(a.claims) == 0 {
+		return a.commit(ctx)
+	}
+	present, err := a.look()
+	if err != nil {
+		return err
+	}
+	claims := map[netip.Addr]*claim{}
+	for _, x := range a.addresses {
+		c := a.claims[x.IP]
+		if c == nil {
+			_, held := present[x.IP]
+			c = &claim{held: held}
+		}
+		if x.Standby && (!c.held || len(x.Others) == 0) {
+			continue
+		}
+		c.rank = x.Rank
+		claims[x.IP] = c
+	}
+	// After a restart, connections must continue to go to the same nodes, without waiting for their answers.
+	a.peers.set(a.targets(claims), !a.applied)
+	if err := a.commit(ctx); err != nil {
+		return err
+	}
+	a.claims, a.applied = claims, true
+	select {
+	case a.changed <- struct{}{}:
+	default:
+	}
+	return a.converge(present)
+}
+
+// look finds the node's link, and returns the addresses of services that the kernel has.
+func (a *speaker) look() (map[netip.Addr]link.Address, error) {
+	list, err := a.links.Addresses()
+	if err != nil {
+		return nil, err
+	}
+	present := map[netip.Addr]link.Address{}
+	for _, x := range list {
+		switch ip := x.Prefix.Addr(); {
+		case ip == a.node:
+			if a.uplink, err = a.links.ByIndex(x.Link); err != nil {
+				return nil, err
+			}
+		case x.Label == link.ServiceLabel && a.table.Family.Has(ip):
+			present[ip] = x
+		}
+	}
+	return present, nil
+}
+
+// converge gives the kernel exactly the addresses that the node holds.
+func (a *speaker) converge(present map[netip.Addr]link.Address) (err error) {
+	for ip, x := range present {
+		if c := a.claims[ip]; c == nil || !c.held {
+			err = errors.Join(err, a.links.DeleteAddress(x))
+			if a.conn != nil { // another node can take it over at once
+				err = errors.Join(err, a.conn.Send(a.request(ip), link.Broadcast))
+			}
+		}
+	}
+	for ip, c := range a.claims {
+		if _, there := present[ip]; c.held && !there {
+			err = errors.Join(err, a.links.AddAddress(a.onLink(ip)))
+		}
+	}
+	return err
+}
+
+// targets returns the other nodes that get connections to the addresses that this node holds.
+func (a *speaker) targets(claims map[netip.Addr]*claim) (out []netip.Addr) {
+	for _, x := range a.addresses {
+		if c := claims[x.IP]; c != nil && c.held {
+			out = append(out, x.Others...)
+		}
+	}
+	return out
+}
+
+func (a *speaker) commit(ctx context.Context) error {
+	in := ruleInput{node: a.node, uplink: a.uplink.Name, addresses: slices.Clone(a.addresses)}
+	for i, x := range in.addresses {
+		in.addresses[i].Others = slices.DeleteFunc(slices.Clone(x.Others), func(o netip.Addr) bool { return !a.peers.alive(o) })
+	}
+	if !reflect.DeepEqual(in, a.input) {
+		a.input, a.rendered = in, render(in.node, in.uplink, in.addresses)
+	}
+	err := a.table.Apply(ctx, a.rules, a.rendered)
+	a.peers.changed = err != nil
+	return err
+}
+
+// request returns the packet that asks who has an address.
+func (a *speaker) request(ip netip.Addr) link.ARP {
+	return link.ARP{Sender: netip.IPv4Unspecified(), SenderMAC: a.conn.MAC, Target: ip}
+}
+
+// run takes, announces and gives up addresses until ctx ends. It leaves those that it holds.
+func (a *speaker) run(ctx context.Context) {
+	problem := ""
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-a.changed:
+		}
+		for ctx.Err() == nil {
+			err := a.serve(ctx)
+			if err == nil {
+				break
+			}
+			if text := err.Error(); text != problem {
+				problem = text
+				a.log.Warn("this node cannot hold addresses of services; trying again", "err", err)
+			}
+			select {
+			case <-ctx.Done():
+			case <-time.After(reopen):
+			}
+		}
+	}
+}
+
+// open opens the link. It returns nil if there are no addresses.
+func (a *speaker) open() (*link.ARPConn, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.claims) == 0 {
+		return nil, nil
+	}
+	conn, err := a.links.ListenARP(a.node)
+	if err != nil {
+		return nil, errors.Join(err, a.disconnected())
+	}
+	a.conn = conn
+	return conn, nil
+}
+
+// shut closes the link. If it has failed, the node gives all addresses up.
+func (a *speaker) shut(failed bool) (err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if failed {
+		err = a.disconnected()
+	}
+	conn := a.conn
+	a.conn = nil
+	return errors.Join(err, conn.Close())
+}
+
+// serve returns nil when ctx ends or no addresses are left.
+func (a *speaker) serve(ctx context.Context) error {
+	conn, err := a.open()
+	if conn == nil {
+		return err
+	}
+	received := make(chan error, 1)
+	go func() {
+		for {
+			p, err := conn.Receive()
+			if err != nil {
+				received <- err
+				return
+			}
+			a.receive(p, conn.MAC)
+		}
+	}()
+	next := time.NewTicker(interval)
+	defer next.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			err = nil
+		case err = <-received:
+			return errors.Join(err, a.shut(true))
+		case <-next.C:
+			var left bool
+			if left, err = a.step(ctx); left && err == nil {
+				continue
+			}
+		}
+		err = errors.Join(err, a.shut(false))
+		<-received
+		return err
+	}
+}
+
+// step does what is due for each address, and reports whether there are any.
+func (a *speaker) step(ctx context.Context) (left bool, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if up, err := a.links.Connected(a.conn.Link); err != nil || !up {
+		return true, errors.Join(err, a.disconnected())
+	}
+	for ip, c := range a.claims {
+		switch c.step() {
+		case wait:
+		case probe:
+			to := c.holder
+			if c.steps != 1 || to == (link.MAC{}) {
+				to = link.Broadcast // the holder has not answered, so it may be another one by now
+			}
+			err = errors.Join(err, a.conn.Send(a.request(ip), to))
+		case take:
+			a.log.Info("this node takes over the address of a service", "address", ip)
+			err = errors.Join(err, a.announce(ip))
+		case announce:
+			err = errors.Join(err, a.announce(ip))
+		}
+	}
+	a.peers.set(a.targets(a.claims), false)
+	a.peers.step(func(node netip.Addr, to link.MAC) {
+		err = errors.Join(err, a.conn.Send(link.ARP{Sender: a.node, SenderMAC: a.conn.MAC, Target: node}, to))
+	})
+	if a.peers.changed {
+		err = errors.Join(err, a.commit(ctx))
+	}
+	return len(a.claims) > 0, err
+}
+
+// announce adds or keeps an address, and tells all machines that it is here.
+func (a *speaker) announce(ip netip.Addr) error {
+	if err := a.links.AddAddress(a.onLink(ip)); err != nil {
+		*a.claims[ip] = claim{rank: a.claims[ip].rank}
+		return err
+	}
+	return a.conn.Send(link.ARP{Sender: ip, SenderMAC: a.conn.MAC, Target: ip}, link.Broadcast)
+}
+
+// disconnected gives all addresses up.
+func (a *speaker) disconnected() (err error) {
+	for ip, c := range a.claims {
+		if c.disconnected() {
+			a.log.Info("this node gives up the address of a service, since its link is down", "address", ip)
+			err = errors.Join(err, a.links.DeleteAddress(a.onLink(ip)))
+		}
+	}
+	return err
+}
+
+// receive handles another machine's packet.
+func (a *speaker) receive(p link.ARP, own link.MAC) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if p.SenderMAC == own {
+		return
+	}
+	if c := a.claims[p.Target]; c != nil && !p.Reply && p.Sender.IsUnspecified() {
+		c.asked(p.SenderMAC)
+	}
+	a.peers.answered(p.Sender, p.SenderMAC)
+	c := a.claims[p.Sender]
+	if c == nil {
+		return
+	}
+	before := c.holder
+	lost := c.answered(p.SenderMAC, own)
+	if c.holder != before {
+		a.log.Info("another machine has the address of a service", "address", p.Sender, "mac", p.SenderMAC)
+	}
+	if lost {
+		if err := a.links.DeleteAddress(a.onLink(p.Sender)); err != nil {
+			a.log.Error("give up the address of a service failed", "err", err)
+		}
+	}
+}

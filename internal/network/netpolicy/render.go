@@ -1,0 +1,225 @@
+package netpolicy
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/network/nft"
+)
+
+// tableName is the name of the table. Its rules see forwarded packets, after the address of a Service was
+// replaced by that of a pod.
+const tableName = "wherry-policies"
+
+// direction says in which direction of a connection a rule compares addresses.
+type direction struct {
+	name string
+	// pod is the field with the pod's address, peer the one with the other address.
+	pod, peer nft.Field
+}
+
+var (
+	to   = direction{"to", nft.DestinationAddr, nft.SourceAddr}
+	from = direction{"from", nft.SourceAddr, nft.DestinationAddr}
+)
+
+// table is the table as it is built.
+type table struct{ nft.Table }
+
+// render returns the table for cfg, or nil if nothing is restricted. Each direction has a chain with a hook, because an accept ends only the
+// chain of its hook: a connection between two pods must pass both.
+func render(family nft.Family, cfg Config) *nft.Table {
+	cfg.Pods = slices.DeleteFunc(slices.Clone(cfg.Pods), func(p Pod) bool { return !family.Has(p.Address) })
+	cfg.Balancers = slices.DeleteFunc(slices.Clone(cfg.Balancers), func(b Balancer) bool { return !slices.ContainsFunc(b.Addresses, family.Has) })
+	if len(cfg.Pods)+len(cfg.Balancers) == 0 {
+		return nil
+	}
+	t := &table{nft.Table{Family: family, Name: tableName}}
+	t.addBalancers(cfg.Balancers)
+	if len(cfg.Pods) == 0 {
+		return &t.Table
+	}
+	for _, d := range []direction{to, from} {
+		pods := nft.Set{Name: d.name, Key: []nft.Type{t.Family.AddrType()}, Verdicts: true}
+		used := map[string]bool{}
+		for _, p := range cfg.Pods {
+			names := p.To
+			if d == from {
+				names = p.From
+			}
+			if names == nil {
+				continue
+			}
+			chain := nft.Chain{Name: d.name + "-" + strings.ReplaceAll(p.Address.String(), ":", "-")}
+			// A pod may always connect to itself.
+			chain.Rules = append(chain.Rules, nft.Rule{nft.Is(d.peer, nft.Addr(p.Address)), nft.Do(nft.Verdict{Action: nft.Accept})})
+			for _, name := range names {
+				used[name] = true
+				chain.Rules = append(chain.Rules, nft.Rule{nft.Do(nft.Verdict{Action: nft.Jump, Chain: chainOf(d, name)})})
+			}
+			chain.Rules = append(chain.Rules, nft.Rule{nft.Do(nft.Verdict{Action: nft.Drop})})
+			t.Chains = append(t.Chains, chain)
+			pods.Elements = append(pods.Elements, nft.Element{Key: nft.Addr(p.Address), Verdict: nft.Verdict{Action: nft.Jump, Chain: chain.Name}})
+		}
+		for _, p := range cfg.Policies {
+			if used[p.Name] {
+				t.addPolicy(d, p)
+			}
+		}
+		t.Sets = append(t.Sets, pods)
+		t.Chains = append(t.Chains, nft.Chain{
+			Name: "forward-" + d.name, Hook: &nft.Hook{Type: "filter", At: nft.Forward, Priority: nft.PriorityFilter},
+			Rules: []nft.Rule{
+				{nft.Established(), nft.Do(nft.Verdict{Action: nft.Accept})},
+				{nft.VerdictMap(d.name, nft.Fields(d.pod)...)},
+			},
+		})
+	}
+	return &t.Table
+}
+
+// addBalancers adds the chain that drops packets to load balancers from other clients than theirs. It comes before the
+// address of a Service is replaced by that of a pod.
+func (t *table) addBalancers(list []Balancer) {
+	if len(list) == 0 {
+		return
+	}
+	set := nft.Set{Name: "balancers", Key: []nft.Type{t.Family.AddrType(), nft.TypeProto, nft.TypePort}, Verdicts: true}
+	for _, b := range list {
+		chain := nft.Chain{Name: "sources-" + short(b.Name)}
+		for _, p := range b.Sources {
+			if t.Family.Has(p.Addr()) {
+				chain.Rules = append(chain.Rules, nft.Rule{nft.Within(nft.SourceAddr, p), nft.Do(nft.Verdict{Action: nft.Accept})})
+			}
+		}
+		chain.Rules = append(chain.Rules, nft.Rule{nft.Do(nft.Verdict{Action: nft.Drop})})
+		t.Chains = append(t.Chains, chain)
+		for _, a := range b.Addresses {
+			for _, p := range b.Ports {
+				if t.Family.Has(a) {
+					key := nft.Addr(a) + nft.Proto(p.Protocol) + nft.Port(p.First)
+					set.Elements = append(set.Elements, nft.Element{Key: key, Verdict: nft.Verdict{Action: nft.GoTo, Chain: chain.Name}})
+				}
+			}
+		}
+	}
+	set.Elements = unique(set.Elements) // of two Services with the same address and port, the first one counts
+	t.Sets = append(t.Sets, set)
+	t.Chains = append(t.Chains, nft.Chain{
+		Name: "prerouting", Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityMangle},
+		Rules: []nft.Rule{
+			// Among them are answers to connections that a program of the node has opened from the same port.
+			{nft.Established(), nft.Do(nft.Verdict{Action: nft.Accept})},
+			{nft.VerdictMap(set.Name, nft.Fields(nft.DestinationAddr, nft.L4Proto, nft.DestinationPort)...)},
+		},
+	})
+}
+
+// addPolicy adds the chain that accepts what a policy allows in one direction.
+func (t *table) addPolicy(d direction, p Policy) {
+	rules := p.To
+	if d == from {
+		rules = p.From
+	}
+	chain := nft.Chain{Name: chainOf(d, p.Name)}
+	for i, r := range rules {
+		name := fmt.Sprintf("%s-%d", chain.Name, i)
+		peers, ports := t.peers(d, name, r), t.ports(d, name, r)
+		verdict := nft.Verdict{Action: nft.Accept}
+		if len(peers) > 1 && len(ports) > 1 {
+			// A rule for each pair could make millions out of one policy.
+			both := nft.Chain{Name: fmt.Sprintf("%s/%d", chain.Name, i)}
+			for _, port := range ports {
+				both.Rules = append(both.Rules, slices.Concat(port, nft.Rule{nft.Do(verdict)}))
+			}
+			t.Chains = append(t.Chains, both)
+			ports, verdict = []nft.Rule{nil}, nft.Verdict{Action: nft.Jump, Chain: both.Name}
+		}
+		for _, peer := range peers {
+			for _, port := range ports {
+				chain.Rules = append(chain.Rules, slices.Concat(peer, port, nft.Rule{nft.Do(verdict)}))
+			}
+		}
+	}
+	t.Chains = append(t.Chains, chain)
+}
+
+// peers returns the matches for the peers of a rule, one of which must apply.
+func (t *table) peers(d direction, name string, r Rule) []nft.Rule {
+	if r.AnyPeer {
+		return []nft.Rule{nil}
+	}
+	var out []nft.Rule
+	if set := t.Family.AddrSet(name, r.Peers); len(set.Elements) > 0 {
+		t.Sets = append(t.Sets, set)
+		out = append(out, nft.Rule{nft.In(name, nft.Fields(d.peer)...)})
+	}
+	for _, b := range r.Blocks {
+		if !t.Family.Has(b.Range.Addr()) {
+			continue
+		}
+		match := nft.Rule{nft.Within(d.peer, b.Range)}
+		for _, e := range t.Family.Prefixes(b.Except) {
+			match = append(match, nft.Outside(d.peer, e))
+		}
+		out = append(out, match)
+	}
+	return out
+}
+
+// ports returns the matches for the ports of a rule, one of which must apply.
+func (t *table) ports(d direction, name string, r Rule) []nft.Rule {
+	if r.AnyPort {
+		return []nft.Rule{nil}
+	}
+	var out []nft.Rule
+	single := nft.Set{Name: name + "-ports", Key: []nft.Type{nft.TypeProto, nft.TypePort}}
+	named := nft.Set{Name: name + "-named", Key: []nft.Type{t.Family.AddrType(), nft.TypeProto, nft.TypePort}}
+	for _, p := range r.Ports {
+		switch {
+		case p.Named != nil:
+			for _, at := range p.Named {
+				if !t.Family.Has(at.Addr()) {
+					continue
+				}
+				named.Elements = append(named.Elements, nft.Element{Key: nft.Addr(at.Addr()) + nft.Proto(p.Protocol) + nft.Port(at.Port())})
+			}
+		case p.First == 0:
+			out = append(out, nft.Rule{nft.Is(nft.L4Proto, nft.Proto(p.Protocol))})
+		case p.First == p.Last:
+			single.Elements = append(single.Elements, nft.Element{Key: nft.Proto(p.Protocol) + nft.Port(p.First)})
+		default:
+			out = append(out, nft.Rule{nft.Is(nft.L4Proto, nft.Proto(p.Protocol)), nft.Between(nft.DestinationPort, p.First, p.Last)})
+		}
+	}
+	add := func(s nft.Set, fields ...nft.Field) {
+		if len(s.Elements) > 0 {
+			s.Elements = unique(s.Elements)
+			t.Sets = append(t.Sets, s)
+			out = append(out, nft.Rule{nft.In(s.Name, nft.Fields(fields...)...)})
+		}
+	}
+	add(single, nft.L4Proto, nft.DestinationPort)
+	add(named, d.pod, nft.L4Proto, nft.DestinationPort)
+	return out
+}
+
+// unique removes repeated elements, which the kernel would refuse.
+func unique(list []nft.Element) []nft.Element {
+	slices.SortStableFunc(list, func(a, b nft.Element) int { return strings.Compare(string(a.Key), string(b.Key)) })
+	return slices.CompactFunc(list, func(a, b nft.Element) bool { return a.Key == b.Key })
+}
+
+func chainOf(d direction, policy string) string { return d.name + "-" + short(policy) }
+
+// short returns a name that fits into that of a chain or set, for which the kernel allows 255 bytes.
+func short(name string) string {
+	if len(name) <= 200 {
+		return name
+	}
+	sum := sha256.Sum256([]byte(name))
+	return hex.EncodeToString(sum[:])
+}

@@ -1,0 +1,283 @@
+package svcproxy
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/wherry-project/wherry/internal/network/nft"
+	"github.com/wherry-project/wherry/internal/testkit"
+)
+
+// external returns a service with one endpoint, whose port identifies it.
+func external(name string, created int64, port, endpoint uint16, ips ...string) Service {
+	s := Service{
+		Name: name, Created: created, ClusterIPs: base().Untranslated, // which needs no rules
+		Ports: []Port{{Protocol: TCP, Port: port, Endpoints: []netip.AddrPort{netip.AddrPortFrom(addr("10.244.1.1"), endpoint)}}},
+	}
+	for _, ip := range ips {
+		s.ExternalIPs = append(s.ExternalIPs, addr(ip))
+	}
+	return s
+}
+
+// ways returns the rules of a table that lead to endpoints, as FRONTEND>PORT.
+func ways(fake *nft.Fake) []string {
+	var out []string
+	for line := range strings.Lines(fake.Text(nft.IPv4, tableName)) {
+		f := strings.Fields(line)
+		if len(f) == 11 && f[1] == "." && f[7] == ":" {
+			out = append(out, f[0]+":"+f[4]+">"+f[10])
+		}
+	}
+	return out
+}
+
+// TestOlderWins: the older object gets an address and port, whatever its name is and whichever
+// object arrives first, on every node and after a restart.
+func TestOlderWins(t *testing.T) {
+	old, young := external("demo/z", 1, 80, 1, "192.0.2.1"), external("demo/a", 2, 80, 2, "192.0.2.1")
+	node := external("demo/node", 3, 1, 3)
+	node.Ports[0].NodePort = 30080
+	port := func(created int64) HostPort {
+		return HostPort{Name: "demo/pod", Created: created, Protocol: TCP, Port: 30080, Endpoint: endpoint("10.244.1.9:9")}
+	}
+	for _, tt := range []struct {
+		name     string
+		services []Service
+		ports    []HostPort
+		want     []string // on 10.0.0.1 and outside
+		problem  string
+	}{
+		{"services", []Service{old, young}, nil, []string{"192.0.2.1:80>1"},
+			"demo/a 192.0.2.1:80/tcp is not served: it belongs to service demo/z"},
+		{"same age", []Service{external("demo/z", 1, 80, 1, "192.0.2.1"), external("demo/a", 1, 80, 2, "192.0.2.1")}, nil,
+			[]string{"192.0.2.1:80>2"}, "demo/z"},
+		{"external address and node port", []Service{external("demo/a", 2, 30080, 1, "10.0.0.1"), node}, nil, []string{"10.0.0.1:30080>1"},
+			"demo/node 10.0.0.1:30080/tcp is not served: it belongs to service demo/a"},
+		{"node port and external address", []Service{external("demo/a", 4, 30080, 1, "10.0.0.1"), node}, nil,
+			[]string{"10.0.0.1:30080>3"}, "demo/a"},
+		{"node port and host port", []Service{node}, []HostPort{port(4)}, []string{"10.0.0.1:30080>3", "127.0.0.1:30080>9"},
+			"demo/pod 10.0.0.1:30080/tcp is not served: it belongs to service demo/node"},
+		{"host port and node port", []Service{node}, []HostPort{port(2)}, []string{"10.0.0.1:30080>9", "127.0.0.1:30080>9"},
+			"demo/node 10.0.0.1:30080/tcp is not served: it belongs to pod demo/pod"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			// Apply each object first and then the others, and also all at once.
+			for first := range len(tt.services) + len(tt.ports) + 1 {
+				var fake nft.Fake
+				p := newProxy(&fake, &noConnections{}, machine())
+				cfg := base()
+				switch {
+				case first < len(tt.services):
+					cfg.Services = ServicesOf(tt.services[first])
+				case first < len(tt.services)+len(tt.ports):
+					cfg.HostPorts = tt.ports
+				}
+				for range 2 {
+					if err := p.Apply(t.Context(), cfg); err != nil {
+						t.Fatal(err)
+					}
+					cfg.Services, cfg.HostPorts = ServicesOf(tt.services...), tt.ports
+				}
+				got := slices.DeleteFunc(ways(&fake), func(w string) bool {
+					return strings.HasPrefix(w, "10.0.0.2") || strings.HasPrefix(w, "10.0.0.3")
+				})
+				if !slices.Equal(got, tt.want) {
+					t.Errorf("starting with object %d: %q, want %q", first, got, tt.want)
+				}
+				problems := p.Problems()
+				if len(problems) != 1 || !strings.HasPrefix(problems[0].Service+problems[0].Pod+" "+problems[0].What, tt.problem) {
+					t.Errorf("starting with object %d: problems %+v, want %q", first, problems, tt.problem)
+				}
+			}
+		})
+	}
+}
+
+// TestPortsInUse checks that ports of the host's programs and host ports of pods are reported, but neither
+// those of services nor those that the kernel assigns to clients.
+func TestPortsInUse(t *testing.T) {
+	var fake nft.Fake
+	p := newProxy(&fake, &noConnections{}, machine(
+		frontend{proto: TCP, port: 22}, frontend{addr("10.0.0.1"), UDP, 53},
+		frontend{addr("127.0.0.1"), TCP, 631}, frontend{proto: UDP, port: 40000}))
+	cfg := base()
+	node := external("demo/node", 2, 1, 3)
+	node.Ports[0].NodePort = 30080
+	cfg.Services = ServicesOf(node, external("demo/web", 2, 80, 1, "10.0.0.1"))
+	host := func(name string, created int64, port uint16) HostPort {
+		return HostPort{Name: name, Created: created, Protocol: TCP, Port: port, Endpoint: endpoint("10.244.1.9:9")}
+	}
+	cfg.HostPorts = []HostPort{host("demo/a", 1, 443), host("demo/b", 3, 80)}
+	if err := p.Apply(t.Context(), cfg); err != nil {
+		t.Fatal(err)
+	}
+	if got := fmt.Sprint(p.PortsInUse()); got != "[22/TCP 53/UDP 443/TCP]" {
+		t.Errorf("ports in use: %s", got)
+	}
+}
+
+// TestClaimedPorts: a cluster IP stays with its service, and a port of the host with the program
+// that listens there, whatever other objects request and however old they are. When a program
+// ends, its port is released.
+func TestClaimedPorts(t *testing.T) {
+	var fake nft.Fake
+	p := newProxy(&fake, &noConnections{}, machine(frontend{proto: TCP, port: 22}, frontend{addr("10.0.0.2"), TCP, 8080}))
+	cfg := base()
+	cfg.PodCIDRs = []netip.Prefix{prefix("10.244.0.0/16")}
+	cfg.Peers = []netip.Addr{addr("10.0.0.7")}
+	cfg.ControlPlane = []netip.AddrPort{endpoint("10.0.0.1:7443"), endpoint("10.0.0.8:7443")}
+	victim := service("demo/victim", "10.96.1.1", Port{Protocol: TCP, Port: 22, Endpoints: endpoints("10.244.1.1:1")},
+		Port{Protocol: TCP, Port: 7443, Endpoints: endpoints("10.244.1.1:1")})
+	victim.Created = 9
+	thief := external("demo/thief", 1, 22, 2, "10.96.1.1", "10.0.0.1", "10.0.0.2", "192.0.2.1")
+	thief.Ports = append(thief.Ports, external("", 1, 7443, 2).Ports[0], external("", 1, 8080, 2).Ports[0])
+	cfg.Services = ServicesOf(thief, victim)
+	cfg.HostPorts = []HostPort{
+		{Name: "demo/pod", Created: 2, Protocol: TCP, Port: 22, Endpoint: endpoint("10.244.1.3:3")},
+		{Name: "demo/pod", Created: 2, Protocol: TCP, Address: addr("10.0.0.9"), Port: 7443, Endpoint: endpoint("10.244.1.3:3")},
+		{Name: "demo/pod", Created: 2, Protocol: TCP, Address: addr("10.0.0.2"), Port: 81, Endpoint: endpoint("10.244.1.3:3")},
+		{Name: "demo/pod", Created: 2, Protocol: TCP, Address: addr("127.0.0.1"), Port: 7443, Endpoint: endpoint("10.244.1.3:3")},
+	}
+	check := func(want ...string) {
+		t.Helper()
+		if err := p.Apply(t.Context(), cfg); err != nil {
+			t.Fatal(err)
+		}
+		got := ways(&fake)
+		slices.Sort(got)
+		if slices.Sort(want); !slices.Equal(got, want) {
+			t.Errorf("got\n%q, want\n%q", got, want)
+		}
+	}
+	always := []string{
+		"10.96.1.1:22>1", "10.96.1.1:7443>1", "192.0.2.1:22>2", "192.0.2.1:7443>2", "192.0.2.1:8080>2",
+		"10.0.0.1:8080>2", "10.0.0.2:7443>2", "10.0.0.2:81>3",
+	}
+	check(always...)
+	var said []string
+	for _, pr := range p.Problems() {
+		said = append(said, pr.Service+pr.Pod+" "+pr.What)
+	}
+	for _, want := range []string{
+		"demo/thief address 10.96.1.1 is not served: it is in the service range, whose addresses belong to their services",
+		"demo/thief 10.0.0.1:22/tcp is not served: a program of the node itself has this port",
+		"demo/thief 10.0.0.1:7443/tcp is not served: a program of the node itself has this port",
+		"demo/thief 10.0.0.2:8080/tcp is not served: a program of the node itself has this port",
+		"demo/pod host port 7443 is not served: hostIP 10.0.0.9 is not an address of this node",
+	} {
+		if !slices.Contains(said, want) {
+			t.Errorf("the problem %q is missing in\n%s", want, strings.Join(said, "\n"))
+		}
+	}
+	p.look = machine(frontend{proto: TCP, port: 8080}) // sshd ended, another program listens everywhere
+	check(append(slices.DeleteFunc(slices.Clone(always), func(w string) bool { return w == "10.0.0.1:8080>2" }),
+		"10.0.0.1:22>2", "10.0.0.2:22>2", "10.0.0.3:22>3", "127.0.0.1:22>3")...)
+}
+
+// TestExternalAddresses: an external address is not served if other machines cannot connect to
+// it, or if it belongs to another machine of the cluster.
+func TestExternalAddresses(t *testing.T) {
+	for ip, why := range map[string]string{
+		"0.0.0.0": "cannot be the address", "127.0.0.1": "cannot be the address", "169.254.169.254": "cannot be the address",
+		"224.0.0.1": "cannot be the address",
+		"239.1.2.3": "cannot be the address", "255.255.255.255": "cannot be the address", "10.0.0.255": "cannot be the address",
+		"10.0.0.0":  "cannot be the address",
+		"10.96.0.1": "service range", "10.96.0.10": "service range", "10.244.7.7": "pod range", "fd00::1": "ipFamilies",
+		"10.0.0.7": "", "10.0.0.8": "",
+	} {
+		var fake nft.Fake
+		p := newProxy(&fake, &noConnections{}, machine())
+		cfg := base()
+		cfg.PodCIDRs = []netip.Prefix{prefix("10.244.0.0/16")}
+		cfg.Peers, cfg.ControlPlane = []netip.Addr{addr("10.0.0.7")}, []netip.AddrPort{endpoint("10.0.0.8:7443")}
+		cfg.Services = ServicesOf(external("demo/a", 1, 80, 1, ip))
+		if err := p.Apply(t.Context(), cfg); err != nil {
+			t.Fatal(err)
+		}
+		if got := ways(&fake); len(got) != 0 {
+			t.Errorf("%s is served: %q", ip, got)
+		}
+		if got := fmt.Sprint(p.Problems()); (why == "") != (len(p.Problems()) == 0) || !strings.Contains(got, why) {
+			t.Errorf("%s: %s, want %q", ip, got, why)
+		}
+	}
+}
+
+// TestLeaveOut leaves out the largest services of the namespace with the most elements.
+func TestLeaveOut(t *testing.T) {
+	sized := func(name string, n int) Service {
+		return Service{Name: name, ClusterIPs: []netip.Addr{addr("10.96.0.1")}, Ports: make([]Port, n)}
+	}
+	list := ServicesOf(sized("a/big", 50), sized("a/less", 40), sized("a/small", 5), sized("b/one", 30), sized("c/one", 20))
+	for limit, want := range map[int]string{200: "map[]", 145: "map[]", 144: "map[a/big:true]", 90: "map[a/big:true a/less:true]",
+		50: "map[a/big:true a/less:true b/one:true]", 0: "map[a/big:true a/less:true a/small:true b/one:true c/one:true]"} {
+		if got := fmt.Sprint(leaveOut(list, limit)); got != want {
+			t.Errorf("limit %d leaves out %s, want %s", limit, got, want)
+		}
+	}
+	if n := len(leaveOut(ServicesOf(sized("a/huge", 1<<20)), maxElements)); n != 0 {
+		t.Error("a service counts for more than it gets")
+	}
+}
+
+// TestSockets finds the same programs through netlink and through /proc.
+func TestSockets(t *testing.T) {
+	ns := testkit.ScratchNetNS(t)
+	var open []io.Closer
+	defer func() {
+		for _, c := range open {
+			c.Close()
+		}
+	}()
+	err := ns.Do(func() error {
+		for _, at := range []string{"tcp4 127.0.0.1:81", "tcp4 :82", "tcp :83", "tcp6 [::1]:84", "udp4 127.0.0.1:85", "udp :86"} {
+			network, address, _ := strings.Cut(at, " ")
+			var c io.Closer
+			var err error
+			if network[:3] == "tcp" {
+				c, err = net.Listen(network, address)
+			} else {
+				c, err = net.ListenPacket(network, address)
+			}
+			if err != nil {
+				return err
+			}
+			open = append(open, c)
+		}
+		c, err := net.Dial("udp4", "127.0.0.1:85") // connected: it accepts datagrams only from its peer
+		open = append(open, c)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	o, err := newObserver(ns.Path, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer o.diag.Close()
+	want := "[127.0.0.1:81/tcp 127.0.0.1:85/udp [::1]:84/tcp invalid IP:82/tcp invalid IP:83/tcp invalid IP:86/udp]"
+	for name, look := range map[string]func(func(frontend)) error{
+		"netlink": o.sockets,
+		"proc":    func(yield func(frontend)) error { return ns.Do(func() error { return readSockets(yield) }) },
+	} {
+		var got []string
+		if err := look(func(f frontend) { got = append(got, f.String()) }); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		if slices.Sort(got); fmt.Sprint(got) != want {
+			t.Errorf("%s: %v, want %s", name, got, want)
+		}
+	}
+	for _, text := range []string{"", "0100007F", "0100007F:XX", "01:1F40"} {
+		if got, ok := parseSocket(TCP, text); ok {
+			t.Errorf("%q is %+v", text, got)
+		}
+	}
+}

@@ -1,0 +1,144 @@
+package kubelethttp
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+const (
+	// stalled is how long a transfer of a volume may make no progress.
+	stalled = time.Minute
+	// discardFor is how long the rest of refused data is read, so that the client receives the reason.
+	discardFor = 10 * time.Second
+)
+
+// Volumes gives access to the data of the volumes on the node's disk.
+type Volumes interface {
+	// OpenVolume returns a copy of a volume's data, and how it was made. It fails if pods use the volume, unless
+	// they may be paused.
+	OpenVolume(ctx context.Context, name string, pause time.Duration) (data io.WriterTo, how string, done func() error, err error)
+	// WriteVolume creates a volume of a size from such a copy.
+	WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error
+	// DiscardVolume removes an obsolete copy of a volume that has moved to another node.
+	DiscardVolume(ctx context.Context, name string) error
+	// DeletedVolumes returns the volumes whose data can be restored. UndeleteVolume does that, PurgeVolume removes them.
+	DeletedVolumes() (*corev1.PersistentVolumeList, error)
+	UndeleteVolume(name string) error
+	PurgeVolume(name string) error
+}
+
+// serveVolumes adds the handlers for the volumes' data.
+func serveVolumes(v Volumes, handle func(pattern string, h http.HandlerFunc)) {
+	const volumes, deleted = "/" + volumedata.Path, "/" + volumedata.DeletedPath
+	handle("GET "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) { sendVolume(v, w, r) })
+	handle("PUT "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) { receiveVolume(v, w, r) })
+	handle("DELETE "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) {
+		result(w, v.DiscardVolume(r.Context(), r.PathValue("name")))
+	})
+	handle("GET "+deleted, func(w http.ResponseWriter, _ *http.Request) {
+		list, err := v.DeletedVolumes()
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		answer(w, http.StatusOK, list)
+	})
+	handle("POST "+deleted+"/{name}", func(w http.ResponseWriter, r *http.Request) { result(w, v.UndeleteVolume(r.PathValue("name"))) })
+	handle("DELETE "+deleted+"/{name}", func(w http.ResponseWriter, r *http.Request) { result(w, v.PurgeVolume(r.PathValue("name"))) })
+}
+
+func result(w http.ResponseWriter, err error) {
+	st := apierr.StatusOf(err)
+	answer(w, max(int(st.Code), http.StatusOK), st)
+}
+
+// sendVolume responds with a volume's data. Without the parameter pause, no pod may use the volume.
+func sendVolume(v Volumes, w http.ResponseWriter, r *http.Request) {
+	pause := time.Duration(0)
+	if text := r.URL.Query().Get("pause"); text != "" {
+		var err error
+		if pause, err = time.ParseDuration(text); err != nil || pause <= 0 {
+			refuse(w, apierr.BadRequest("pause %q: must be a duration such as 1m", text))
+			return
+		}
+	}
+	rc := http.NewResponseController(w)
+	if err := errors.Join(rc.SetReadDeadline(time.Time{}), rc.SetWriteDeadline(time.Time{})); err != nil {
+		refuse(w, apierr.Internal(err))
+		return
+	}
+	data, how, done, err := v.OpenVolume(r.Context(), r.PathValue("name"), pause)
+	if err != nil {
+		refuse(w, err)
+		return
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set(volumedata.CopiedHeader, how)
+	_, err = data.WriteTo(steadyWriter{w, rc})
+	if err = errors.Join(err, done()); err != nil {
+		panic(http.ErrAbortHandler) // break the connection, so that the client notices that the data are incomplete
+	}
+}
+
+// receiveVolume creates a volume from the request's body.
+func receiveVolume(v Volumes, w http.ResponseWriter, r *http.Request) {
+	rc := http.NewResponseController(w)
+	if err := errors.Join(rc.EnableFullDuplex(), rc.SetWriteDeadline(time.Time{})); err != nil {
+		refuse(w, apierr.Internal(err))
+		return
+	}
+	about := corev1.PersistentVolume{}
+	query := r.URL.Query()
+	size, err := strconv.ParseInt(query.Get("size"), 10, 64)
+	if err != nil || size <= 0 {
+		err = apierr.BadRequest("size %q: must be a number of bytes", query.Get("size"))
+	} else if err = json.Unmarshal([]byte(cmp.Or(query.Get("volume"), "{}")), &about); err != nil { // older clients do not send it
+		err = apierr.BadRequest("volume: must be a PersistentVolume as JSON: %v", err)
+	} else {
+		about.Name = r.PathValue("name")
+		err = v.WriteVolume(r.Context(), &about, size, steadyReader{r.Body, rc})
+	}
+	result(w, err)
+	if err != nil && rc.Flush() == nil && rc.SetReadDeadline(time.Now().Add(discardFor)) == nil {
+		_, _ = io.Copy(io.Discard, r.Body) // the client has the reason
+	}
+}
+
+// steadyWriter fails when the client does not read for too long.
+type steadyWriter struct {
+	io.Writer
+	rc *http.ResponseController
+}
+
+// Write implements io.Writer.
+func (s steadyWriter) Write(p []byte) (int, error) {
+	if err := s.rc.SetWriteDeadline(time.Now().Add(stalled)); err != nil {
+		return 0, err
+	}
+	return s.Writer.Write(p)
+}
+
+// steadyReader fails when the client does not send for too long.
+type steadyReader struct {
+	io.Reader
+	rc *http.ResponseController
+}
+
+// Read implements io.Reader.
+func (s steadyReader) Read(p []byte) (int, error) {
+	if err := s.rc.SetReadDeadline(time.Now().Add(stalled)); err != nil {
+		return 0, err
+	}
+	return s.Reader.Read(p)
+}

@@ -1,0 +1,150 @@
+package kubelethttp
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit"
+)
+
+// disk has the data of one volume, data. The volume "torn" has an error in the middle of its data.
+type disk struct {
+	data    []byte
+	pause   time.Duration
+	deleted []corev1.PersistentVolume
+}
+
+type contents struct {
+	data []byte
+	err  error
+}
+
+func (c contents) WriteTo(w io.Writer) (int64, error) {
+	n, err := w.Write(c.data)
+	return int64(n), errors.Join(err, c.err)
+}
+
+func (d *disk) OpenVolume(_ context.Context, name string, pause time.Duration) (io.WriterTo, string, func() error, error) {
+	d.pause = pause
+	if name == "torn" {
+		return contents{d.data, errors.New("the disk is broken")}, "frozen", func() error { return nil }, nil
+	}
+	if name != "data" {
+		return nil, "", nil, apierr.NotFound("persistentvolumes", name)
+	}
+	return contents{data: d.data}, "frozen", func() error { return nil }, nil
+}
+
+func (d *disk) WriteVolume(_ context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) (err error) {
+	if v.Name != "data" || v.Spec.StorageClassName != "local" {
+		return apierr.AlreadyExists("persistentvolumes", v.Name)
+	}
+	d.data, err = io.ReadAll(io.LimitReader(data, size))
+	return err
+}
+
+func (d *disk) DiscardVolume(_ context.Context, name string) error {
+	return apierr.Conflict("persistentvolumes", name, errors.New("pod p uses it"))
+}
+
+func (d *disk) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
+	return &corev1.PersistentVolumeList{Items: d.deleted}, nil
+}
+
+func (d *disk) UndeleteVolume(name string) error { return d.PurgeVolume(name) }
+func (d *disk) PurgeVolume(name string) error {
+	if len(d.deleted) == 0 || d.deleted[0].Name != name {
+		return apierr.NotFound("persistentvolumes", name)
+	}
+	d.deleted = nil
+	return nil
+}
+
+// TestVolumes sends and receives volumes over the connection that the node's sessions use.
+func TestVolumes(t *testing.T) {
+	testkit.Leaks(t)
+	d := &disk{deleted: []corev1.PersistentVolume{{ObjectMeta: metav1.ObjectMeta{Name: "old"}}}}
+	inside := NewInside()
+	cfg := Config{Node: "n1", Volumes: d, Metrics: http.NotFoundHandler(), Log: slog.New(slog.DiscardHandler)}
+	srv := listening{server(t.Context(), cfg, func(Config, *http.Request) error { return nil }), inside}
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- srv.run(ctx) }()
+	defer func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	}()
+	n := volumedata.Node{Name: "n1", URL: &url.URL{Scheme: "http", Host: "n1", Path: "/"}, Transport: &http.Transport{
+		DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return inside.Dial(ctx) },
+	}}
+	volume := func(name string) *corev1.PersistentVolume {
+		spec := corev1.PersistentVolumeSpec{StorageClassName: "local"}
+		return &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}
+	}
+	large := bytes.Repeat([]byte("rows"), 4<<20)
+	if err := n.Write(t.Context(), volume("data"), int64(len(large)), bytes.NewReader(large)); err != nil {
+		t.Fatal(err)
+	}
+	read := func(name string, pause time.Duration) ([]byte, error) {
+		data, how, err := n.Read(t.Context(), name, pause)
+		if err != nil {
+			return nil, err
+		}
+		defer data.Close()
+		if how != "frozen" || d.pause != pause {
+			t.Errorf("%q after a pause of %v", how, d.pause)
+		}
+		return io.ReadAll(data)
+	}
+	for _, pause := range []time.Duration{0, 90 * time.Second} {
+		if got, err := read("data", pause); err != nil || !bytes.Equal(got, large) {
+			t.Errorf("received %d of %d bytes, %v", len(got), len(large), err)
+		}
+	}
+	if _, err := read("torn", 0); err == nil {
+		t.Error("incomplete data look complete")
+	}
+	if _, err := read("other", 0); !errors.Is(err, apierr.ErrNotFound) {
+		t.Errorf("a missing volume: %v", err)
+	}
+	older := n
+	older.URL = &url.URL{Scheme: "http", Host: "n1", Path: "/unknown/"}
+	if _, _, err := older.Read(t.Context(), "data", 0); err == nil || errors.Is(err, apierr.ErrNotFound) {
+		t.Errorf("a noded that does not serve volumes says that one is missing: %v", err)
+	}
+	// The reason of a refusal arrives although the client is still sending.
+	if err := n.Write(t.Context(), volume("other"), 1, bytes.NewReader(large)); !errors.Is(err, apierr.ErrAlreadyExists) {
+		t.Errorf("an existing volume: %v", err)
+	}
+	if err := n.Write(t.Context(), volume("data"), 0, bytes.NewReader(large)); err == nil || !strings.Contains(err.Error(), `size "0"`) {
+		t.Errorf("without a size: %v", err)
+	}
+	if err := n.Discard(t.Context(), "data"); !errors.Is(err, apierr.ErrConflict) || !strings.Contains(err.Error(), "pod p uses it") {
+		t.Errorf("a volume in use: %v", err)
+	}
+	if list, err := n.Deleted(t.Context()); err != nil || len(list) != 1 || list[0].Name != "old" {
+		t.Errorf("deleted: %v, %v", list, err)
+	}
+	if err := n.Undelete(t.Context(), "old"); err != nil {
+		t.Error(err)
+	}
+	if err := n.Purge(t.Context(), "old"); !errors.Is(err, apierr.ErrNotFound) {
+		t.Errorf("purged twice: %v", err)
+	}
+}

@@ -1,0 +1,99 @@
+package netview
+
+import (
+	"cmp"
+	"hash/fnv"
+	"maps"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/network/announce"
+	"github.com/wherry-project/wherry/internal/network/svcproxy"
+)
+
+// balancing is what follows from the services of type LoadBalancer, the nodes and the settings.
+type balancing struct {
+	checks    []svcproxy.HealthCheck
+	addresses []announce.Address
+}
+
+// Addresses returns the addresses of load balancers that are from the cluster's settings. With
+// externalTrafficPolicy Local, only nodes with an endpoint of the service may take them. Call Proxy first,
+// and do not change the view in between.
+func (v *View) Addresses() []announce.Address { return v.balancing.addresses }
+
+func (v *View) poolAddresses() []announce.Address {
+	pool := v.settings.LoadBalancerAddresses
+	self := v.Self()
+	if pool == "" || v.settings.LoadBalancer == settings.LoadBalancerNone || self == nil {
+		return nil
+	}
+	excluded := excludedFromBalancers(self)
+	var out []announce.Address
+	seen := map[netip.Addr]bool{}
+	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
+		s, rendered := v.balancers[n], v.rendered.Get(n.String())
+		for _, ip := range balancerAddresses(s) {
+			if s.Spec.LoadBalancerClass != nil || !pool.Contains(ip) || seen[ip] {
+				continue
+			}
+			seen[ip] = true
+			a := announce.Address{IP: ip, Rank: v.rank(ip), Standby: excluded || rendered.ExternalLocal && servedPorts(self, rendered) == 0}
+			if a.Shared = !excluded && rendered.ExternalLocal && rendered.Affinity == 0; a.Shared {
+				a.Others = v.others(rendered, ip)
+			}
+			out = append(out, a)
+		}
+	}
+	return out
+}
+
+func excludedFromBalancers(n *corev1.Node) bool {
+	_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
+	return excluded
+}
+
+// others returns the addresses, in the family of ip, of the other nodes that serve all ports of a service.
+func (v *View) others(s *svcproxy.Service, ip netip.Addr) (out []netip.Addr) {
+	for name, n := range v.nodes {
+		own := internalIPs(n)
+		i := slices.IndexFunc(own, func(a netip.Addr) bool { return a.Is4() == ip.Is4() })
+		if name != v.node && i >= 0 && servedPorts(n, s) == len(s.Ports) {
+			out = append(out, own[i])
+		}
+	}
+	slices.SortFunc(out, netip.Addr.Compare)
+	return out
+}
+
+// servedPorts counts the ports of a service that have an endpoint on a node. Terminating endpoints count only
+// if no node has a ready one.
+func servedPorts(n *corev1.Node, s *svcproxy.Service) (count int) {
+	node := svcproxy.Config{NodeAddresses: internalIPs(n), LocalPodCIDRs: prefixes(n)}
+	for _, p := range s.Ports {
+		if slices.ContainsFunc(p.Endpoints, node.Local) || len(p.Endpoints) == 0 && slices.ContainsFunc(p.Terminating, node.Local) {
+			count++
+		}
+	}
+	return count
+}
+
+// rank returns the place of this node in an order of all nodes that is the same on every node, but differs
+// between addresses, so that the addresses are spread over the nodes.
+func (v *View) rank(ip netip.Addr) int {
+	score := func(node string) uint64 {
+		h := fnv.New64a()
+		h.Write([]byte(node + " " + ip.String()))
+		return h.Sum64()
+	}
+	own, before := score(v.node), 0
+	for node := range v.nodes {
+		if cmp.Or(cmp.Compare(score(node), own), cmp.Compare(node, v.node)) < 0 {
+			before++
+		}
+	}
+	return before
+}

@@ -1,0 +1,124 @@
+package netview
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/network/netpolicy"
+)
+
+// selected is a pod of the node with an address of its own.
+type selected struct {
+	pod     *corev1.Pod
+	address netip.Addr
+}
+
+// Policies returns the configuration of network policies. addresses has those of the attached pods, by UID. In the
+// policies that a node gets, all peers are blocks of addresses.
+func (v *View) Policies(addresses map[string][]netip.Addr) netpolicy.Config {
+	var cfg netpolicy.Config
+	pods := map[netip.Addr]*netpolicy.Pod{}
+	for _, n := range slices.SortedFunc(maps.Keys(v.policies), compare) {
+		p := v.policies[n]
+		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.PodSelector)
+		if err != nil {
+			continue // the API refuses such policies
+		}
+		name := n.Namespace + "/" + n.Name
+		var applies []selected
+		for _, pod := range v.pods {
+			if pod.Namespace == p.Namespace && selector.Matches(labels.Set(pod.Labels)) {
+				for _, a := range addresses[string(pod.UID)] {
+					applies = append(applies, selected{pod, a})
+				}
+			}
+		}
+		for _, s := range applies {
+			at := s.address
+			if pods[at] == nil {
+				pods[at] = &netpolicy.Pod{Address: at}
+			}
+			if slices.Contains(p.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
+				pods[at].To = append(pods[at].To, name)
+			}
+			if slices.Contains(p.Spec.PolicyTypes, networkingv1.PolicyTypeEgress) {
+				pods[at].From = append(pods[at].From, name)
+			}
+		}
+		if len(applies) == 0 {
+			continue
+		}
+		out := netpolicy.Policy{Name: name}
+		for _, r := range p.Spec.Ingress {
+			out.To = append(out.To, policyRule(r.From, r.Ports, applies))
+		}
+		for _, r := range p.Spec.Egress {
+			out.From = append(out.From, policyRule(r.To, r.Ports, nil))
+		}
+		cfg.Policies = append(cfg.Policies, out)
+	}
+	for _, n := range slices.SortedFunc(maps.Keys(pods), netip.Addr.Compare) {
+		cfg.Pods = append(cfg.Pods, *pods[n])
+	}
+	for _, n := range slices.SortedFunc(maps.Keys(v.restricted), compare) {
+		cfg.Balancers = append(cfg.Balancers, balancer(v.restricted[n]))
+	}
+	return cfg
+}
+
+func balancer(s *corev1.Service) netpolicy.Balancer {
+	b := netpolicy.Balancer{Name: s.Namespace + "/" + s.Name, Addresses: balancerAddresses(s)}
+	for _, r := range s.Spec.LoadBalancerSourceRanges {
+		b.Sources = append(b.Sources, parsePrefixes([]string{strings.TrimSpace(r)})...)
+	}
+	for _, p := range s.Spec.Ports {
+		b.Ports = append(b.Ports, netpolicy.Port{Protocol: uint8(protocol(p.Protocol)), First: uint16(p.Port), Last: uint16(p.Port)}) //nolint:gosec // validated to 1-65535
+	}
+	return b
+}
+
+// policyRule translates a rule. Ports that are given by name are those of the pods to which the policy applies.
+func policyRule(peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort, applies []selected) netpolicy.Rule {
+	r := netpolicy.Rule{AnyPeer: len(peers) == 0, AnyPort: len(ports) == 0}
+	for _, peer := range peers {
+		if peer.IPBlock == nil {
+			continue
+		}
+		for _, block := range parsePrefixes([]string{peer.IPBlock.CIDR}) {
+			if block.IsSingleIP() && len(peer.IPBlock.Except) == 0 {
+				r.Peers = append(r.Peers, block.Addr())
+				continue
+			}
+			r.Blocks = append(r.Blocks, netpolicy.Block{Range: block, Except: parsePrefixes(peer.IPBlock.Except)})
+		}
+	}
+	for _, p := range ports {
+		proto := ptr.Deref(p.Protocol, corev1.ProtocolTCP)
+		port := netpolicy.Port{Protocol: uint8(protocol(proto))}
+		switch {
+		case p.Port == nil:
+		case p.Port.Type == intstr.String:
+			port.Named = []netip.AddrPort{}
+			for _, s := range applies {
+				for _, n := range podspec.PortNumbers(&s.pod.Spec, p.Port.StrVal, proto) {
+					port.Named = append(port.Named, netip.AddrPortFrom(s.address, uint16(n))) //nolint:gosec // validated to 1-65535
+				}
+			}
+		default:
+			port.First = uint16(p.Port.IntVal)                      //nolint:gosec // as above
+			port.Last = uint16(ptr.Deref(p.EndPort, p.Port.IntVal)) //nolint:gosec // as above
+		}
+		r.Ports = append(r.Ports, port)
+	}
+	return r
+}

@@ -1,0 +1,256 @@
+package netview
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"sort"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/network/svcproxy"
+)
+
+// Proxy returns the configuration of the service rules. Local has the ranges and addresses that
+// only the node knows; they are copied unchanged.
+func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
+	cfg := local
+	if v.peers == nil {
+		v.peers = v.peerAddresses()
+	}
+	cfg.Peers = v.peers
+	cfg.ControlPlane = v.controlPlane(local.ControlPlane)
+	v.render()
+	cfg.Services = v.rendered
+	cfg.HostPorts = v.hostPorts()
+	if v.balancing == nil {
+		v.balancing = &balancing{checks: v.healthChecks(&cfg), addresses: v.poolAddresses()}
+	}
+	cfg.HealthChecks = v.balancing.checks
+	return cfg
+}
+
+// render brings rendered up to date.
+func (v *View) render() {
+	for n := range v.outdated {
+		if s := v.services[n]; s != nil && proxied(s) {
+			v.rendered = v.rendered.With(v.service(s))
+		} else {
+			v.rendered = v.rendered.Without(n.String())
+		}
+	}
+	v.outdated = map[Name]bool{} // a cleared map would keep its size, and be slow to range over
+}
+
+// labelProxyName leaves a service to another implementation.
+const labelProxyName = "service.kubernetes.io/service-proxy-name"
+
+// proxied reports whether nodes have rules for a service.
+func proxied(s *corev1.Service) bool {
+	_, other := s.Labels[labelProxyName]
+	_, headless := s.Labels[corev1.IsHeadlessService]
+	return !other && !headless && s.Spec.Type != corev1.ServiceTypeExternalName && s.Spec.ClusterIP != corev1.ClusterIPNone && s.Spec.ClusterIP != ""
+}
+
+// healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.
+func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
+	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
+		port, s := v.balancers[n].Spec.HealthCheckNodePort, v.rendered.Get(n.String())
+		if port == 0 || len(s.ClusterIPs) == 0 {
+			continue
+		}
+		local := map[netip.Addr]bool{}
+		for _, p := range s.Ports {
+			for _, e := range p.Endpoints {
+				if cfg.Local(e) && e.Addr().Is4() == s.ClusterIPs[0].Is4() {
+					local[e.Addr()] = true
+				}
+			}
+		}
+		out = append(out, svcproxy.HealthCheck{Service: s.Name, Port: uint16(port), Endpoints: len(local)}) //nolint:gosec // validated to 1-65535
+	}
+	return out
+}
+
+// peerAddresses returns the addresses of the other nodes. The result is not nil.
+func (v *View) peerAddresses() []netip.Addr {
+	out := make([]netip.Addr, 0, len(v.nodes))
+	for name, n := range v.nodes {
+		if name != v.node {
+			out = append(out, internalIPs(n)...)
+		}
+	}
+	slices.SortFunc(out, netip.Addr.Compare)
+	return out
+}
+
+// controlPlane returns the known addresses of the control plane members and those in the
+// endpoints of default/kubernetes.
+func (v *View) controlPlane(known []netip.AddrPort) []netip.AddrPort {
+	out := slices.Clone(known)
+	for _, s := range v.slices[Name{"default", "kubernetes"}] {
+		for _, p := range s.Ports {
+			for _, e := range s.Endpoints {
+				if p.Port == nil || len(e.Addresses) == 0 {
+					continue
+				}
+				if a, err := netip.ParseAddr(e.Addresses[0]); err == nil {
+					out = append(out, netip.AddrPortFrom(a, uint16(*p.Port))) //nolint:gosec // validated to 1-65535
+				}
+			}
+		}
+	}
+	slices.SortFunc(out, netip.AddrPort.Compare)
+	return slices.Compact(out)
+}
+
+func compare(a, b Name) int { return strings.Compare(a.String(), b.String()) }
+
+func (v *View) service(s *corev1.Service) svcproxy.Service {
+	out := svcproxy.Service{
+		Name: s.Namespace + "/" + s.Name, Created: s.CreationTimestamp.Unix(), ClusterIPs: addresses(s.Spec.ClusterIPs), ExternalIPs: addresses(s.Spec.ExternalIPs),
+		InternalLocal: s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
+		ExternalLocal: s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
+	}
+	if len(out.ClusterIPs) == 0 {
+		out.ClusterIPs = addresses([]string{s.Spec.ClusterIP})
+	}
+	out.ExternalIPs = append(out.ExternalIPs, balancerAddresses(s)...)
+	if s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP {
+		seconds := corev1.DefaultClientIPServiceAffinitySeconds
+		if c := s.Spec.SessionAffinityConfig; c != nil && c.ClientIP != nil && c.ClientIP.TimeoutSeconds != nil {
+			seconds = *c.ClientIP.TimeoutSeconds
+		}
+		out.Affinity = time.Duration(seconds) * time.Second
+	}
+	parts := v.sortedSlices(Name{s.Namespace, s.Name})
+	for _, p := range s.Spec.Ports {
+		out.Ports = append(out.Ports, v.port(parts, p))
+	}
+	return out
+}
+
+func protocol(p corev1.Protocol) svcproxy.Protocol {
+	switch p {
+	case corev1.ProtocolUDP:
+		return svcproxy.UDP
+	case corev1.ProtocolSCTP:
+		return svcproxy.SCTP
+	}
+	return svcproxy.TCP
+}
+
+// balancerAddresses returns the addresses of a service's load balancer that nodes translate.
+func balancerAddresses(s *corev1.Service) []netip.Addr {
+	var out []netip.Addr
+	for _, in := range s.Status.LoadBalancer.Ingress {
+		if in.IPMode == nil || *in.IPMode == corev1.LoadBalancerIPModeVIP {
+			out = append(out, addresses([]string{in.IP})...)
+		}
+	}
+	return out
+}
+
+// port returns a service port with its endpoints.
+func (v *View) port(parts []*discoveryv1.EndpointSlice, p corev1.ServicePort) svcproxy.Port {
+	var ready, serving []netip.AddrPort
+	near := hints{node: v.node}
+	if self := v.Self(); self != nil {
+		near.zone = self.Labels[corev1.LabelTopologyZone]
+	}
+	for _, s := range parts {
+		number, ok := slicePort(s, p)
+		if !ok || s.AddressType == discoveryv1.AddressTypeFQDN {
+			continue
+		}
+		for _, e := range s.Endpoints {
+			if len(e.Addresses) == 0 {
+				continue
+			}
+			a, err := netip.ParseAddr(e.Addresses[0])
+			if err != nil {
+				continue
+			}
+			ap := netip.AddrPortFrom(a, number)
+			c := e.Conditions
+			switch {
+			case c.Ready == nil || *c.Ready:
+				ready = append(ready, ap)
+				near.add(ap, e.Hints)
+			case (c.Serving == nil || *c.Serving) && c.Terminating != nil && *c.Terminating:
+				serving = append(serving, ap)
+			}
+		}
+	}
+	return svcproxy.Port{
+		Protocol: protocol(p.Protocol), Port: uint16(p.Port), NodePort: uint16(p.NodePort), //nolint:gosec // validated to 1-65535
+		Endpoints: unique(ready), Preferred: unique(near.preferred()), Terminating: unique(serving),
+	}
+}
+
+// unique sorts endpoints. One that moves between slices is in both for a moment.
+func unique(list []netip.AddrPort) []netip.AddrPort {
+	slices.SortFunc(list, netip.AddrPort.Compare)
+	return slices.Compact(list)
+}
+
+// slicePort returns the port number in a slice for a service port.
+func slicePort(s *discoveryv1.EndpointSlice, p corev1.ServicePort) (uint16, bool) {
+	for _, sp := range s.Ports {
+		name, proto := "", corev1.ProtocolTCP
+		if sp.Name != nil {
+			name = *sp.Name
+		}
+		if sp.Protocol != nil {
+			proto = *sp.Protocol
+		}
+		if name == p.Name && proto == p.Protocol && sp.Port != nil {
+			return uint16(*sp.Port), true //nolint:gosec // validated to 1-65535
+		}
+	}
+	return 0, false
+}
+
+// hostPorts returns the host ports of the node's own pods.
+func (v *View) hostPorts() []svcproxy.HostPort {
+	var out []svcproxy.HostPort
+	for n, p := range v.pods {
+		own := addresses(podstate.Addresses(p))
+		if p.Spec.HostNetwork || len(own) == 0 || podstate.Done(p) {
+			continue
+		}
+		for _, c := range podspec.LongRunning(&p.Spec) {
+			for _, port := range c.Ports {
+				if port.HostPort == 0 {
+					continue
+				}
+				h := svcproxy.HostPort{
+					Name: n.Namespace + "/" + n.Name, Created: p.CreationTimestamp.Unix(), Protocol: protocol(port.Protocol), Port: uint16(port.HostPort), //nolint:gosec // validated
+				}
+				targets := own
+				if a, err := netip.ParseAddr(port.HostIP); err == nil {
+					i := max(0, slices.IndexFunc(own, func(o netip.Addr) bool { return o.Is4() == a.Is4() }))
+					if targets = own[i : i+1]; !a.IsUnspecified() {
+						h.Address = a
+					}
+				}
+				for _, ip := range targets {
+					h.Endpoint = netip.AddrPortFrom(ip, uint16(port.ContainerPort)) //nolint:gosec // validated
+					out = append(out, h)
+				}
+			}
+		}
+	}
+	sort.SliceStable(out, func(i, j int) bool {
+		if out[i].Port != out[j].Port {
+			return out[i].Port < out[j].Port
+		}
+		return out[i].Name < out[j].Name
+	})
+	return out
+}

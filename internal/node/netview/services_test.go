@@ -1,0 +1,92 @@
+package netview
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/wherry-project/wherry/internal/network/svcproxy"
+)
+
+// balanced returns the view of n1, in zone a, with a load balancer whose policy is Local.
+func balanced(t *testing.T, labels string) *View {
+	v := New("n1")
+	for i := 1; i <= 3; i++ {
+		v.Put(parse[corev1.Node](t, fmt.Sprintf(`{metadata: {name: n%d, labels: {topology.kubernetes.io/zone: a}}, `+
+			`spec: {podCIDR: 10.244.%[1]d.0/24}, status: {addresses: [{type: InternalIP, address: 10.0.0.%[1]d}]}}`, i)))
+	}
+	v.Put(parse[corev1.ConfigMap](t, `{metadata: {namespace: kube-system, name: wherry}, data: {load-balancer-addresses: 10.0.0.200}}`))
+	v.Put(parse[corev1.Service](t, `{metadata: {namespace: demo, name: web, labels: {`+labels+`}}, spec: {type: LoadBalancer, `+
+		`clusterIP: 10.96.0.5, externalTrafficPolicy: Local, healthCheckNodePort: 30001, ports: [{name: http, port: 80, protocol: TCP}]}, `+
+		`status: {loadBalancer: {ingress: [{ip: 10.0.0.200}]}}}`))
+	return v
+}
+
+func TestHints(t *testing.T) {
+	const zoneA, zoneB, n1, n2 = "forZones: [{name: a}],", "forZones: [{name: b}],", "forNodes: [{name: n1}]", "forNodes: [{name: n2}]"
+	for hints, want := range map[[2]string]string{
+		{zoneA, zoneB}:           "[10.244.1.1:8080]",
+		{zoneB, zoneB}:           "[]",
+		{zoneA, ""}:              "[]",
+		{zoneA + n1, zoneA + n2}: "[10.244.1.1:8080]",
+		{zoneB + n2, zoneA + n2}: "[10.244.2.1:8080]",
+	} {
+		v, s := balanced(t, ""), slice("s", "web", "10.244.1.1", "10.244.2.1")
+		for i, h := range hints {
+			s.Endpoints[i].Hints = parse[discoveryv1.EndpointHints](t, "{"+h+"}")
+		}
+		v.Put(s)
+		if got := fmt.Sprint(v.Proxy(svcproxy.Config{}).Services.Get("demo/web").Ports[0].Preferred); got != want {
+			t.Errorf("%q: %s, want %s", hints, got, want)
+		}
+	}
+}
+
+// TestLocalBalancer checks the health check's count, whether the node stands by, and which others get connections.
+func TestLocalBalancer(t *testing.T) {
+	for endpoints, want := range map[string]string{
+		"10.244.1.1 10.244.1.2 10.244.2.1 ~10.244.3.1": "2 false [10.0.0.2]",
+		"~10.244.1.1 10.244.2.1":                       "0 true [10.0.0.2]",
+		"~10.244.1.1 ~10.244.3.1":                      "0 false [10.0.0.3]",
+	} {
+		v := balanced(t, "")
+		v.Put(slice("s", "web", strings.Fields(endpoints)...))
+		check, a := v.Proxy(svcproxy.Config{LocalPodCIDRs: prefixes(v.Self())}).HealthChecks[0], v.Addresses()[0]
+		if got := fmt.Sprint(check.Endpoints, a.Standby, a.Others); got != want {
+			t.Errorf("%s: %s, want %s", endpoints, got, want)
+		}
+	}
+}
+
+func TestServiceOfAnotherProxy(t *testing.T) {
+	v := balanced(t, labelProxyName+": other")
+	if cfg := v.Proxy(svcproxy.Config{}); cfg.Services.Len()+len(cfg.HealthChecks)+len(v.Addresses()) > 0 {
+		t.Errorf("it is served: %+v", cfg)
+	}
+}
+
+// TestServiceRanges: a ServiceCIDR cannot cut a node off from the other machines.
+func TestServiceRanges(t *testing.T) {
+	v := balanced(t, "")
+	for _, r := range []string{"10.96.0.0/16", "10.97.0.0/24", "10.0.0.0/24", "10.1.0.0/24", "fd00::/112"} {
+		v.Put(parse[networkingv1.ServiceCIDR](t, fmt.Sprintf(`{metadata: {name: %q}, spec: {cidrs: [%[1]q]}}`, r)))
+	}
+	got := v.ServiceRanges(parsePrefixes([]string{"10.96.0.0/16"}), []netip.AddrPort{netip.MustParseAddrPort("10.1.0.1:7443")})
+	if fmt.Sprint(got) != "[10.96.0.0/16 10.97.0.0/24]" {
+		t.Errorf("ranges %v", got)
+	}
+}
+
+func TestExclusionTakesEffectAtOnce(t *testing.T) {
+	v := balanced(t, "")
+	self := v.Self().DeepCopy()
+	self.Labels[corev1.LabelNodeExcludeBalancers] = ""
+	if !v.Put(self).Proxy {
+		t.Error("the label changes nothing")
+	}
+}

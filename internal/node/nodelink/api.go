@@ -1,0 +1,136 @@
+package nodelink
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	authenticationv1 "k8s.io/api/authentication/v1"
+	authorizationv1 "k8s.io/api/authorization/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// RequestToken requests a token for a service account.
+func (l *Link) RequestToken(ctx context.Context, namespace, account string, want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
+	out := &authenticationv1.TokenRequest{}
+	t := &wherryv1.Target{Version: "v1", Resource: "serviceaccounts", Namespace: namespace, Name: account, Subresource: "token"}
+	return out, l.create(ctx, t, want, out)
+}
+
+// ReviewToken asks the API which user a token belongs to.
+func (l *Link) ReviewToken(ctx context.Context, r *authenticationv1.TokenReview) (*authenticationv1.TokenReview, error) {
+	out := &authenticationv1.TokenReview{}
+	return out, l.create(ctx, &wherryv1.Target{Group: authenticationv1.GroupName, Version: "v1", Resource: "tokenreviews"}, r, out)
+}
+
+// ReviewAccess asks the API whether a user may perform an action.
+func (l *Link) ReviewAccess(ctx context.Context, r *authorizationv1.SubjectAccessReview) (*authorizationv1.SubjectAccessReview, error) {
+	out := &authorizationv1.SubjectAccessReview{}
+	return out, l.create(ctx, &wherryv1.Target{Group: authorizationv1.GroupName, Version: "v1", Resource: "subjectaccessreviews"}, r, out)
+}
+
+// Identify asks the control plane which user a client certificate (DER) belongs to.
+func (l *Link) Identify(ctx context.Context, certificate []byte) (authenticationv1.UserInfo, error) {
+	var u authenticationv1.UserInfo
+	conn, err := l.member()
+	if err != nil {
+		return u, err
+	}
+	resp, err := wherryv1.NewClusterClient(conn).Identify(ctx, &wherryv1.IdentifyRequest{Certificate: certificate})
+	u.Username, u.Groups = resp.GetUser(), resp.GetGroups()
+	return u, apierr.FromGRPC(err)
+}
+
+// Renew asks for a new certificate of this node.
+func (l *Link) Renew(ctx context.Context, csr []byte) ([]byte, error) {
+	conn, err := l.member()
+	if err != nil {
+		return nil, err
+	}
+	r, err := wherryv1.NewClusterClient(conn).Renew(ctx, &wherryv1.RenewRequest{Csr: csr})
+	return r.GetCertificate(), apierr.FromGRPC(err)
+}
+
+// LeaveServices waits until no node sends new connections for a Service to a pod that ends, or until
+// ctx ends. It returns an error if no control plane member can tell.
+func (l *Link) LeaveServices(ctx context.Context, pod *corev1.Pod) error {
+	for {
+		conn, err := l.member()
+		if err != nil {
+			return err
+		}
+		_, err = wherryv1.NewNodesClient(conn).LeaveServices(ctx, &wherryv1.LeaveServicesRequest{PodNamespace: pod.Namespace, PodUid: string(pod.UID)})
+		if err == nil || ctx.Err() != nil || status.Code(err) == codes.Unimplemented { // an older member
+			return err
+		}
+		select { // the member may be restarting; another one takes over
+		case <-ctx.Done():
+			return err
+		case <-time.After(firstPause):
+		}
+	}
+}
+
+// Patch changes an object as this node. patch is encoded as JSON.
+func (l *Link) Patch(ctx context.Context, t *wherryv1.Target, kind wherryv1.PatchType, patch any) error {
+	conn, err := l.member()
+	if err != nil {
+		return err
+	}
+	body, err := json.Marshal(patch)
+	if err != nil {
+		return err
+	}
+	options := &wherryv1.WriteOptions{FieldManager: "kubelet"}
+	if kind == wherryv1.PatchType_PATCH_TYPE_APPLY {
+		options.Force = proto.Bool(true)
+	}
+	_, err = wherryv1.NewResourcesClient(conn).Patch(ctx, &wherryv1.PatchRequest{Target: t, Type: kind, Patch: body, Options: options})
+	return apierr.FromGRPC(err)
+}
+
+// message is a Kubernetes API object that can be encoded as protobuf.
+type message interface {
+	Marshal() ([]byte, error)
+	Unmarshal([]byte) error
+}
+
+// member returns the connection of the primary session.
+func (l *Link) member() (*grpc.ClientConn, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.primary == nil {
+		return nil, apierr.Unavailable("no control plane member can be reached")
+	}
+	return l.primary.conn, nil
+}
+
+// create posts an object to the API as this node, over the connection of the primary session, and
+// decodes the answer.
+func (l *Link) create(ctx context.Context, t *wherryv1.Target, what, answer message) error {
+	conn, err := l.member()
+	if err != nil {
+		return err
+	}
+	body, err := api.ToAny(what)
+	if err != nil {
+		return err
+	}
+	resp, err := wherryv1.NewResourcesClient(conn).Create(ctx, &wherryv1.CreateRequest{Target: t, Object: body})
+	if err != nil {
+		return apierr.FromGRPC(err)
+	}
+	if err := api.FromAny(resp.GetObject(), answer); err != nil {
+		return fmt.Errorf("decode the API's response: %w", err)
+	}
+	return nil
+}

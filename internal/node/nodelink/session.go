@@ -1,0 +1,422 @@
+package nodelink
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/pki"
+)
+
+const (
+	// heartbeatEvery is the heartbeat interval if the member does not set one, and silentFor is how
+	// long a member may be silent before its session is closed.
+	heartbeatEvery = 4 * time.Second
+	silentFor      = 12 * time.Second
+	firstPause     = 100 * time.Millisecond
+	lastPause      = 3 * time.Second
+	// repeatAfter is the time after which an unacknowledged status is sent again.
+	repeatAfter = 5 * time.Second
+)
+
+// session is a stream to one member.
+type session struct {
+	l      *Link
+	addr   string
+	conn   *grpc.ClientConn
+	stream grpc.BidiStreamingClient[wherryv1.SessionRequest, wherryv1.SessionResponse]
+	send   sync.Mutex
+	// whole collects the messages of one delta.
+	whole *Update
+	slots chan struct{} // bounds the streams of one session
+	// ignored has what a newer member sends and this node skips; each is logged once.
+	ignored map[string]bool
+	every   atomic.Int64 // heartbeat interval in milliseconds that the member asked for, or 0
+	rules   uint64       // the revision of the service rules that the member knows; guarded by the link
+}
+
+// maxStreams bounds the concurrent requests of a member, per session.
+const maxStreams = 256
+
+// runSessions runs sessions with one member, one after another, until ctx ends. Only the first of
+// several consecutive failures is logged as a warning.
+func (l *Link) runSessions(ctx, linkCtx context.Context, addr string) {
+	severity := slog.LevelWarn
+	retry := backoff.Backoff{First: firstPause, Last: lastPause}
+	for ctx.Err() == nil {
+		began := time.Now()
+		err := l.session(ctx, linkCtx, addr)
+		if ctx.Err() != nil {
+			return
+		}
+		if errors.Is(err, apierr.ErrUnauthorized) && strings.Contains(err.Error(), pki.ErrRemoved.Error()) {
+			l.cfg.Handler.Removed()
+		}
+		if time.Since(began) > 10*time.Second {
+			retry.Reset()
+			severity = slog.LevelWarn
+		}
+		pause := retry.Next()
+		l.cfg.Log.Log(ctx, severity, "session to a control plane member ended", "control", addr, "retry", pause, "err", err)
+		severity = slog.LevelDebug
+		t := time.NewTimer(pause/2 + rand.N(pause))
+		select {
+		case <-ctx.Done():
+		case <-t.C:
+		}
+		t.Stop()
+	}
+}
+
+// session runs one session, from hello to its end.
+func (l *Link) session(ctx, linkCtx context.Context, addr string) error {
+	conn, err := l.cfg.Dial(addr)
+	if err != nil {
+		return fmt.Errorf("dial %s: %w", addr, err)
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silent := time.AfterFunc(silentFor, func() { cancel(fmt.Errorf("no message from %s for %s", addr, silentFor)) })
+	defer silent.Stop()
+	stream, err := wherryv1.NewNodesClient(conn).Session(ctx)
+	if err != nil {
+		return err
+	}
+	se := &session{l: l, addr: addr, conn: conn, stream: stream, slots: make(chan struct{}, maxStreams), ignored: map[string]bool{}}
+	if err := se.hello(); err != nil {
+		return err
+	}
+	defer l.leave(se)
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer cancel(nil)
+	for started := false; ; started = true {
+		m, err := stream.Recv()
+		if err != nil {
+			if cause := context.Cause(ctx); cause != nil {
+				return cause
+			}
+			return err
+		}
+		silent.Reset(silentFor)
+		if err := se.handle(ctx, linkCtx, m); err != nil {
+			return err
+		}
+		if !started {
+			writer.Go(func() { cancel(se.write(ctx)) })
+		}
+	}
+}
+
+func (se *session) hello() error {
+	l := se.l
+	reg, err := anyOf(l.cfg.Describe())
+	if err != nil {
+		return err
+	}
+	l.order.Lock()
+	h := &wherryv1.Hello{Format: Format, Node: l.cfg.Node, BootId: l.cfg.BootID, Revision: l.revision, Registration: reg, Level: uint32(level.Newest), ReportsRules: true}
+	l.order.Unlock()
+	return se.push(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Hello{Hello: h}})
+}
+
+func (se *session) push(m *wherryv1.SessionRequest) error {
+	se.send.Lock()
+	defer se.send.Unlock()
+	return se.stream.Send(m)
+}
+
+// ignore logs what this node skips because only newer versions know it, once per session.
+func (se *session) ignore(what string) {
+	if what != "" && !se.ignored[what] {
+		se.ignored[what] = true
+		se.l.cfg.Log.Info("ignored an unknown field of a message", "control", se.addr, "what", what)
+	}
+}
+
+func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionResponse) error {
+	se.ignore(level.Unknown(m))
+	switch m := m.GetMessage().(type) {
+	case *wherryv1.SessionResponse_Welcome:
+		w := m.Welcome
+		if w.GetFormat() != Format {
+			return fmt.Errorf("%s speaks session format %d, this node %d; upgrade the older side", se.addr, w.GetFormat(), Format)
+		}
+		se.every.Store(w.GetHeartbeatMillis())
+		se.l.adopt(w.GetCa())
+		se.l.remove(w.GetRemovedMembers())
+		se.l.cfg.Handler.Joined(Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(), PodCIDR: w.GetPodCidr(), ServiceCIDR: w.GetServiceCidr()})
+		if se.l.enter(se, w.GetLeader()) {
+			se.l.update(linkCtx, w.GetControls(), w.GetLeader())
+			se.l.signs(w.GetTokenKey())
+		}
+	case *wherryv1.SessionResponse_HeartbeatAck:
+		if every := m.HeartbeatAck.GetHeartbeatMillis(); every > 0 {
+			se.every.Store(every)
+		}
+		se.l.adopt(m.HeartbeatAck.GetCa())
+		se.l.remove(m.HeartbeatAck.GetRemovedMembers())
+		if se.l.lead(se, m.HeartbeatAck.GetLeader()) {
+			se.l.update(linkCtx, m.HeartbeatAck.GetControls(), m.HeartbeatAck.GetLeader())
+			se.l.signs(m.HeartbeatAck.GetTokenKey())
+		}
+	case *wherryv1.SessionResponse_Delta:
+		return se.delta(m.Delta)
+	case *wherryv1.SessionResponse_StatusAck:
+		se.l.acknowledged(m.StatusAck)
+	case *wherryv1.SessionResponse_OpenStream:
+		se.serve(ctx, func(ctx context.Context) { se.open(ctx, m.OpenStream) })
+	case *wherryv1.SessionResponse_ImagesCall:
+		se.serve(ctx, func(ctx context.Context) { se.answer(ctx, m.ImagesCall) })
+	}
+	return nil
+}
+
+// adopt passes on the cluster's CAs if the message contains them.
+func (l *Link) adopt(cas []byte) {
+	if len(cas) == 0 || l.cfg.Adopt == nil {
+		return
+	}
+	if err := l.cfg.Adopt(cas); err != nil {
+		l.cfg.Log.Warn("adopt the cluster's CA failed", "err", err)
+	}
+}
+
+// remove passes on the keys of removed members, and ends the sessions with these members.
+func (l *Link) remove(members []string) {
+	if len(members) == 0 || l.cfg.Removed == nil {
+		return
+	}
+	l.cfg.Removed(members)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.wakeLocked() // every session's writer checks its member
+}
+
+// signs passes on the id of the key that signs service account tokens.
+func (l *Link) signs(tokenKey string) {
+	if tokenKey != "" && l.cfg.TokenKey != nil {
+		l.cfg.TokenKey(tokenKey)
+	}
+}
+
+// serve runs a member's request concurrently with the session. Requests beyond the limit get no
+// answer and end at the member's own deadline.
+func (se *session) serve(ctx context.Context, do func(context.Context)) {
+	select {
+	case se.slots <- struct{}{}:
+	default:
+		se.l.cfg.Log.Warn("too many streams at once", "control", se.addr, "limit", maxStreams)
+		return
+	}
+	se.l.group.Go(func() { // the next session does not wait for it
+		defer func() { <-se.slots }()
+		do(ctx)
+	})
+}
+
+// Decode returns the update in one delta message, without objects of unknown kinds.
+func Decode(d *wherryv1.Delta) (*Update, error) {
+	u := &Update{Revision: d.GetRevision(), Full: d.GetFull(), Remove: d.GetRemove()}
+	for _, p := range d.GetPut() {
+		obj, err := assignment.Decode(p.GetObject())
+		if errors.Is(err, assignment.ErrUnknownKind) {
+			u.Unknown = append(u.Unknown, p.GetObject().GetTypeUrl())
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		u.Put = append(u.Put, obj)
+	}
+	return u, nil
+}
+
+func (se *session) delta(d *wherryv1.Delta) error {
+	part, err := Decode(d)
+	if err != nil {
+		return err
+	}
+	for _, kind := range part.Unknown {
+		se.ignore(kind)
+	}
+	if se.whole == nil {
+		se.whole = part
+	} else {
+		se.whole.Put = append(se.whole.Put, part.Put...)
+		se.whole.Remove = append(se.whole.Remove, part.Remove...)
+	}
+	if d.GetMore() {
+		return nil
+	}
+	u := *se.whole
+	se.whole = nil
+	se.l.apply(u)
+	return nil
+}
+
+// write sends heartbeats and everything new until ctx ends. Only the primary session sends status
+// and events; every session reports the service rules.
+func (se *session) write(ctx context.Context) error {
+	heartbeat := time.NewTimer(se.heartbeatEvery())
+	defer heartbeat.Stop()
+	sent := map[string]sending{}
+	var node *wherryv1.NodeStatus
+	for n := uint64(1); ; {
+		batch, wake := se.l.nextBatch(se, sent, &node)
+		if se.l.cfg.Refused != nil {
+			if err := se.l.cfg.Refused(se.stream.Context()); err != nil {
+				se.l.unsent(batch)
+				return err
+			}
+		}
+		for i, m := range batch {
+			if err := se.push(m); err != nil {
+				se.l.unsent(batch[i:])
+				return err
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-wake:
+		case <-heartbeat.C:
+			heartbeat.Reset(se.heartbeatEvery())
+			m := &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: &wherryv1.Heartbeat{Sequence: n}}}
+			if err := se.push(m); err != nil {
+				return err
+			}
+			n++
+		}
+	}
+}
+
+func (se *session) heartbeatEvery() time.Duration {
+	return cmp.Or(time.Duration(se.every.Load())*time.Millisecond, heartbeatEvery)
+}
+
+// sending records the last status of a pod that a session sent.
+type sending struct {
+	sequence uint64
+	at       time.Time
+}
+
+// nextBatch returns the messages that the session has yet to send, and a channel that is closed
+// when there may be more.
+func (l *Link) nextBatch(se *session, sent map[string]sending, node **wherryv1.NodeStatus) ([]*wherryv1.SessionRequest, <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var out []*wherryv1.SessionRequest
+	if se.rules != l.rules {
+		se.rules = l.rules
+		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_RulesApplied{RulesApplied: &wherryv1.RulesApplied{Revision: l.rules}}})
+	}
+	if l.primary != se {
+		clear(sent)
+		*node = nil
+		return out, l.wake
+	}
+	if l.node != nil && l.node != *node {
+		*node = l.node
+		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_NodeStatus{NodeStatus: l.node}})
+	}
+	now := time.Now()
+	for uid, s := range l.statuses {
+		if was := sent[uid]; was.sequence == s.GetSequence() && now.Sub(was.at) < repeatAfter {
+			continue
+		}
+		sent[uid] = sending{s.GetSequence(), now}
+		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_PodStatus{PodStatus: s}})
+	}
+	for uid := range sent {
+		if l.statuses[uid] == nil {
+			delete(sent, uid)
+		}
+	}
+	for _, e := range l.events {
+		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Event{Event: e}})
+	}
+	l.events = nil
+	if l.dropped > 0 {
+		l.cfg.Log.Warn("events dropped while no control plane member could be reached", "count", l.dropped)
+		l.dropped = 0
+	}
+	return out, l.wake
+}
+
+// unsent queues again the events of a batch that could not be sent.
+func (l *Link) unsent(batch []*wherryv1.SessionRequest) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var back []*wherryv1.NodeEvent
+	for _, m := range batch {
+		if e := m.GetEvent(); e != nil {
+			back = append(back, e)
+		}
+	}
+	l.events = append(back, l.events...)
+}
+
+// enter registers a session. Like lead, it reports whether to use the cluster information that the
+// member sends.
+func (l *Link) enter(se *session, leader bool) bool {
+	l.mu.Lock()
+	l.live[se.addr] = se
+	if l.primary == nil {
+		l.primary, l.led = se, false
+	}
+	l.wakeLocked()
+	l.mu.Unlock()
+	return l.lead(se, leader)
+}
+
+// lead makes the leader's session the primary one. It reports whether to use the cluster
+// information that the member sends: the leader's always, another member's only while no leader can
+// be reached.
+func (l *Link) lead(se *session, leader bool) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case leader && (l.primary != se || !l.led):
+		l.primary, l.led = se, true
+		l.wakeLocked()
+	case !leader && l.primary == se:
+		l.led = false
+	}
+	return leader || !l.led
+}
+
+func (l *Link) leave(se *session) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.live[se.addr] == se {
+		delete(l.live, se.addr)
+	}
+	if l.primary == se {
+		l.primary, l.led = nil, false
+		for _, other := range l.live {
+			l.primary = other
+			break
+		}
+		l.wakeLocked()
+	}
+}
+
+func anyOf(m interface{ Marshal() ([]byte, error) }) (*anypb.Any, error) { return api.ToAny(m) }

@@ -1,0 +1,395 @@
+package podworker
+
+import (
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+)
+
+// kind is the kind of a step.
+type kind string
+
+const (
+	waitFor      kind = "wait"          // for a message, or for the delay
+	ask          kind = "ask"           // list what the runtime has
+	refuse       kind = "refuse"        // reject a pod that the node does not support
+	expire       kind = "expire"        // the pod's active deadline has passed
+	allocate     kind = "devices"       // assign the devices
+	setVolume    kind = "volumes"       // create the volumes
+	attach       kind = "attach"        // attach the pod to the network
+	sandbox      kind = "sandbox"       // create the namespaces and the shim
+	pull         kind = "pull"          // find the container's image
+	pullLater    kind = "pull later"    // report that the pull is retried later
+	start        kind = "start"         // start the container
+	resize       kind = "resize"        // change the container's resources
+	retire       kind = "retire"        // record how a run ended and when the next may start
+	stop         kind = "stop"          // stop the container gracefully
+	refreshFiles kind = "refresh files" // update the files in volumes
+	teardown     kind = "tear down"     // remove the sandbox, network and volumes
+	sweep        kind = "sweep"         // remove the directory and logs
+	finish       kind = "finish"        // nothing is left
+)
+
+// step is the next thing to do for a pod.
+type step struct {
+	kind      kind
+	container string
+	delay     time.Duration
+}
+
+const (
+	firstBackOff = 10 * time.Second
+	lastBackOff  = 5 * time.Minute
+	// goodRun is the length of a run after which the back-off starts over.
+	goodRun = 10 * time.Minute
+	// lostRun is the same for a run that was lost with its sandbox, mostly in a power failure. A
+	// shorter run may itself have caused the loss.
+	lostRun  = time.Second
+	maxFails = 7 // the back-off has reached its maximum by then
+	// pullErrorShown is how long the status shows the error of a pull before it shows the
+	// back-off.
+	pullErrorShown = time.Second
+	// killFailed is the reason of a failed stop or teardown, which is retried.
+	killFailed = "FailedKillPod"
+	// shortGrace is the minimum grace period of a container, and the one of a pod that was
+	// deleted from the API.
+	shortGrace = 2 * time.Second
+	// leaveWithin is how long a pod that ends may take to leave its services.
+	leaveWithin = 5 * time.Second
+)
+
+// plan chooses the next step: a pure function of the desired and the actual state.
+func plan(pod *corev1.Pod, s *state, now time.Time) step {
+	if s.tearing {
+		return step{kind: waitFor}
+	}
+	for _, spec := range everyContainer(pod) {
+		if c := s.containers[spec.Name]; c.current.ended() && c.current.reason == "" {
+			return step{kind: retire, container: spec.Name}
+		}
+	}
+	if s.unsure {
+		if p := s.problem; p != nil && now.Before(p.again) {
+			return step{kind: waitFor, delay: p.again.Sub(now)}
+		}
+		return step{kind: ask}
+	}
+	if ending(pod, s) || over(pod, s) || s.halt != nil {
+		return end(pod, s, now)
+	}
+	if s.refused != nil && !s.sandbox && !s.ran() {
+		return step{kind: refuse}
+	}
+	next := live(pod, s, now)
+	if t := deadline(pod, s); !t.IsZero() {
+		if !now.Before(t) {
+			return step{kind: expire}
+		}
+		if next.kind == waitFor {
+			next = sooner(next, step{delay: t.Sub(now)})
+		}
+	}
+	return next
+}
+
+// ending reports whether the whole pod has to end.
+func ending(pod *corev1.Pod, s *state) bool {
+	return s.orphan || pod.DeletionTimestamp != nil || s.failed != nil
+}
+
+// deadline returns the time of the pod's active deadline; zero if it has none.
+func deadline(pod *corev1.Pod, s *state) time.Time {
+	if pod.Spec.ActiveDeadlineSeconds == nil {
+		return time.Time{}
+	}
+	return s.startedAt.Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
+}
+
+// live returns the next step of a pod that should run.
+func live(pod *corev1.Pod, s *state, now time.Time) step {
+	if p := s.problem; p != nil && now.Before(p.again) {
+		return step{kind: waitFor, delay: p.again.Sub(now)}
+	}
+	switch {
+	case !s.devicesDone:
+		return step{kind: allocate}
+	case !s.volumesDone:
+		return step{kind: setVolume}
+	case !s.attached:
+		return step{kind: attach}
+	case !s.sandbox:
+		return step{kind: sandbox}
+	case len(s.awaits) > 0:
+		return step{kind: waitFor}
+	}
+	next := advance(pod, s, now)
+	if next.kind != waitFor || !s.stale {
+		return next
+	}
+	if f := s.staleFail; f != nil && now.Before(f.again) {
+		return sooner(next, step{delay: f.again.Sub(now)})
+	}
+	return step{kind: refreshFiles}
+}
+
+// advance starts what is due: the init containers in order, then the others, each after the
+// postStart hook of the previous one.
+func advance(pod *corev1.Pod, s *state, now time.Time) step {
+	wait := step{kind: waitFor}
+	for _, spec := range ephemeral(pod) {
+		next := oneContainer(pod, spec, s, now)
+		if next.kind != waitFor {
+			return next
+		}
+		wait = sooner(wait, next)
+	}
+	for i := range pod.Spec.InitContainers {
+		spec := &pod.Spec.InitContainers[i]
+		c := s.containers[spec.Name]
+		if !sidecar(spec) && (s.begun || c.done()) {
+			continue
+		}
+		next := oneContainer(pod, spec, s, now)
+		if next.kind != waitFor {
+			return next
+		}
+		wait = sooner(wait, next)
+		if !s.begun && (!sidecar(spec) || !started(spec, c)) {
+			return wait // the next container waits for this one
+		}
+	}
+	for i := range pod.Spec.Containers {
+		spec := &pod.Spec.Containers[i]
+		c := s.containers[spec.Name]
+		next := oneContainer(pod, spec, s, now)
+		if next.kind != waitFor {
+			return next
+		}
+		wait = sooner(wait, next)
+		if c.hooking {
+			return wait
+		}
+	}
+	return wait
+}
+
+// oneContainer returns the next step of a container that should run.
+func oneContainer(pod *corev1.Pod, spec *corev1.Container, s *state, now time.Time) step {
+	c := s.containers[spec.Name]
+	idle := step{kind: waitFor}
+	until := func(t time.Time) step { return step{kind: waitFor, delay: t.Sub(now)} }
+	if c.stopping != nil || c.pulling {
+		return idle
+	}
+	if c.current.running() {
+		if c.kill != nil {
+			return step{kind: stop, container: c.name}
+		}
+		if outdated(spec, c) {
+			return replace(c, now)
+		}
+		if next, ok := resizeStep(spec, c, s, now); ok {
+			return next
+		}
+		return idle
+	}
+	if c.current.ended() && !again(pod, spec, c) {
+		return idle
+	}
+	if now.Before(c.again) {
+		return until(c.again)
+	}
+	if c.image == nil {
+		f := c.pullFail
+		switch {
+		case f == nil || !now.Before(f.again):
+			return step{kind: pull, container: c.name}
+		case f.reason == errImagePull && !f.reported && now.Before(f.at.Add(pullErrorShown)):
+			return until(f.at.Add(pullErrorShown))
+		case f.reason == errImagePull && !f.reported:
+			return step{kind: pullLater, container: c.name}
+		}
+		return until(f.again)
+	}
+	if c.config != nil && now.Before(c.config.again) {
+		return until(c.config.again)
+	}
+	return step{kind: start, container: c.name}
+}
+
+// imageSettles is how long a container keeps its former image after a change, so that several changes
+// in a row restart it once.
+const imageSettles = time.Second
+
+// replace returns the next step of a running container that has to use another image. The pull ends
+// before the container does, so that it is down only briefly.
+func replace(c *container, now time.Time) step {
+	switch due := c.imageChanged.Add(imageSettles); {
+	case now.Before(due):
+		return step{kind: waitFor, delay: due.Sub(now)}
+	case c.image == nil && c.pullFail == nil:
+		return step{kind: pull, container: c.name}
+	}
+	return step{kind: stop, container: c.name}
+}
+
+// outdated reports whether a running container uses another image than its spec now names.
+func outdated(spec *corev1.Container, c *container) bool {
+	return c.current.image != "" && c.current.image != spec.Image
+}
+
+// again reports whether an ended container is restarted.
+func again(pod *corev1.Pod, spec *corev1.Container, c *container) bool {
+	switch restartPolicy(pod, spec) {
+	case corev1.RestartPolicyNever:
+		return false
+	case corev1.RestartPolicyOnFailure:
+		return c.current.failed()
+	}
+	// The policy is Always, but an init container that succeeded is done.
+	return sidecar(spec) || !isInit(pod, spec.Name) || c.current.failed()
+}
+
+func restartPolicy(pod *corev1.Pod, spec *corev1.Container) corev1.RestartPolicy {
+	if isEphemeral(pod, spec.Name) {
+		return corev1.RestartPolicyNever
+	}
+	if spec.RestartPolicy != nil {
+		return corev1.RestartPolicy(*spec.RestartPolicy)
+	}
+	return pod.Spec.RestartPolicy
+}
+
+func isInit(pod *corev1.Pod, name string) bool {
+	return slices.ContainsFunc(pod.Spec.InitContainers, func(c corev1.Container) bool { return c.Name == name })
+}
+
+// started reports whether the containers after this one may start: it runs, its postStart hook
+// has ended and its startup probe has succeeded.
+func started(spec *corev1.Container, c *container) bool {
+	return c.current.running() && !c.hooking && (spec.StartupProbe == nil || c.probeStarted)
+}
+
+func sooner(a, b step) step {
+	if b.delay > 0 && (a.delay == 0 || b.delay < a.delay) {
+		a.delay = b.delay
+	}
+	return a
+}
+
+// over reports whether all containers of the pod have ended for good.
+func over(pod *corev1.Pod, s *state) bool {
+	if podstate.Done(pod) {
+		return true
+	}
+	if initFailed(pod, s) {
+		return true
+	}
+	for i := range pod.Spec.Containers {
+		spec := &pod.Spec.Containers[i]
+		c := s.containers[spec.Name]
+		if !c.current.ended() || again(pod, spec, c) {
+			return false
+		}
+	}
+	return true
+}
+
+// initFailed reports whether an init container failed and is not restarted.
+func initFailed(pod *corev1.Pod, s *state) bool {
+	for i := range pod.Spec.InitContainers {
+		spec := &pod.Spec.InitContainers[i]
+		c := s.containers[spec.Name]
+		if !sidecar(spec) && !s.begun && c.current.ended() && c.current.failed() && !again(pod, spec, c) {
+			return true
+		}
+	}
+	return false
+}
+
+// end stops the running containers, the sidecars last and in reverse order, and then tears the
+// pod down.
+func end(pod *corev1.Pod, s *state, now time.Time) step {
+	if p := s.problem; p != nil && p.reason == killFailed && now.Before(p.again) {
+		return step{kind: waitFor, delay: p.again.Sub(now)}
+	}
+	hurry := grace(pod, s)
+	busy := false
+	for _, spec := range ephemeral(pod) {
+		c := s.containers[spec.Name]
+		if mustStop(c, hurry) {
+			return step{kind: stop, container: c.name}
+		}
+		busy = busy || c.stopping != nil
+	}
+	for i := range pod.Spec.Containers {
+		c := s.containers[pod.Spec.Containers[i].Name]
+		if mustStop(c, hurry) {
+			return step{kind: stop, container: c.name}
+		}
+		busy = busy || c.stopping != nil
+	}
+	for i := len(pod.Spec.InitContainers) - 1; i >= 0 && !busy; i-- {
+		c := s.containers[pod.Spec.InitContainers[i].Name]
+		if mustStop(c, hurry) {
+			return step{kind: stop, container: c.name}
+		}
+		busy = busy || c.stopping != nil
+	}
+	switch {
+	case busy, !ending(pod, s) && !over(pod, s): // a halted pod stays as it is
+		return step{kind: waitFor}
+	case !s.cleaned:
+		return step{kind: teardown}
+	case s.orphan && !s.swept:
+		return step{kind: sweep}
+	case s.orphan:
+		return step{kind: finish}
+	}
+	return step{kind: waitFor} // the pod has ended; the object stays until it is deleted
+}
+
+// mustStop reports whether a container has to be stopped, for the first time or again with a
+// shorter grace period.
+func mustStop(c *container, grace time.Duration) bool {
+	if c.stopping != nil {
+		return grace < c.stopping.grace
+	}
+	return c.current.running()
+}
+
+// grace returns the grace period for the containers of a pod that ends.
+func grace(pod *corev1.Pod, s *state) time.Duration {
+	whole := podGrace(pod, s)
+	if s.halt != nil {
+		return min(whole, *s.halt)
+	}
+	return whole
+}
+
+func podGrace(pod *corev1.Pod, s *state) time.Duration {
+	if s.orphan {
+		return shortGrace
+	}
+	seconds := int64(corev1.DefaultTerminationGracePeriodSeconds)
+	if g := pod.Spec.TerminationGracePeriodSeconds; g != nil {
+		seconds = *g
+	}
+	if g := pod.DeletionGracePeriodSeconds; g != nil && pod.DeletionTimestamp != nil {
+		seconds = *g
+	}
+	return time.Duration(max(seconds, 1)) * time.Second
+}
+
+// backOff returns the delay before the start after n consecutive failures: 0 for n = 0, then
+// 10 s, 20 s, 40 s … 5 min.
+func backOff(n int) time.Duration {
+	if n <= 0 {
+		return 0
+	}
+	return backoff.Delay(firstBackOff, lastBackOff, n-1)
+}

@@ -1,0 +1,393 @@
+// Package podworker manages the life of one pod on a node. A worker compares the desired with the
+// actual state, takes the next step, and reports the status. Both the next step and the status
+// are pure functions of the two states; a status never goes back to an earlier phase.
+//
+// A worker may die with noded at any point. The next one finds the sandbox and the containers in
+// the runtime's list. What the runtime does not know (restart counts, how runs ended whose
+// sandbox is gone) it reads from the status that the worker saves in the pod's directory.
+package podworker
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+
+	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/images"
+)
+
+// Network attaches pods to the pod network.
+type Network interface {
+	Attach(ctx context.Context, cfg network.PodConfig) (network.Pod, error)
+	Detach(ctx context.Context, id string) error
+}
+
+// Images finds and pulls images.
+type Images interface {
+	Lookup(ref string) (images.Image, bool)
+	// Imported finds an image that an administrator imported.
+	Imported(ref string) (images.Image, bool)
+	Pull(ctx context.Context, ref string, auth ...images.Auth) (images.Image, error)
+}
+
+// Node holds what all workers of a node share.
+type Node struct {
+	Name string
+	// Addresses are the node's own; the first is its InternalIP.
+	Addresses []netip.Addr
+	// Dir has a directory for each pod (files, termination messages, the last status); LogDir has
+	// the pods' logs.
+	Dir, LogDir string
+	Runtime     runtime.Runtime
+	Network     Network
+	Images      Images
+	Volumes     Volumes
+	Devices     Devices // nil if the node has none
+	// Slots limits how many containers and sandboxes start at the same time.
+	Slots chan struct{}
+	// Report sends the newest status to the API. Terminated means that only the object is left,
+	// which may now be deleted.
+	Report func(pod *corev1.Pod, status *corev1.PodStatus, terminated bool)
+	// Pending reports whether a status of the pod is still on its way to the API. Nil means
+	// never.
+	Pending func(pod *corev1.Pod) bool
+	// Fits returns why the node cannot give a pod the resources that it requests (Deferred or
+	// Infeasible, and a message), or nothing. Nil means that it always can.
+	Fits func(pod *corev1.Pod) (reason, message string)
+	// Event records an event of a pod.
+	Event func(pod *corev1.Pod, eventType, reason, message string)
+	// Token returns a token of the pod's service account, the same one until it is due for
+	// renewal. Nil means that the node has no tokens.
+	Token func(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceAccountTokenProjection) (string, error)
+	// LeaveServices waits until no node sends new connections for a Service to a pod that ends, or until
+	// ctx ends. Nil means that no Service has pods of this node.
+	LeaveServices func(ctx context.Context, pod *corev1.Pod)
+	// Cluster provides the cluster's objects and settings.
+	Cluster Cluster
+	Log     *slog.Logger
+}
+
+// Cluster provides what a pod's files and environment contain.
+type Cluster interface {
+	// ResolvConf and Hosts return the contents of the pod's files; the warnings are reported in a
+	// DNSConfigForming event.
+	ResolvConf(pod *corev1.Pod) (text string, warnings []string)
+	Hosts(pod *corev1.Pod, addresses []netip.Addr) string
+	// Domain returns the cluster domain.
+	Domain() string
+	// ServiceEnv returns the variables of the services that are visible to the pod.
+	ServiceEnv(pod *corev1.Pod) []corev1.EnvVar
+	// ConfigMap and Secret return an object that the pod refers to; false if it is missing.
+	ConfigMap(namespace, name string) (*corev1.ConfigMap, bool)
+	Secret(namespace, name string) (*corev1.Secret, bool)
+	// Claim returns a claim that the pod uses, and PersistentVolume the volume to which one is bound;
+	// false if it is missing.
+	Claim(namespace, name string) (*corev1.PersistentVolumeClaim, bool)
+	PersistentVolume(name string) (*corev1.PersistentVolume, bool)
+	// Self returns the node's own object; nil if it is not known yet.
+	Self() *corev1.Node
+	// ServiceReady reports whether a Service has a ready endpoint.
+	ServiceReady(namespace, name string) bool
+	// RuntimeHandler returns the handler of a RuntimeClass; false if it is missing.
+	RuntimeHandler(class string) (string, bool)
+}
+
+// Worker manages one pod. Its methods may be called concurrently, but Run only once.
+type Worker struct {
+	node    *Node
+	inbox   chan func(*Worker)
+	done    chan struct{}
+	updated chan struct{} // signals that the fields under mu have changed
+
+	mu           sync.Mutex
+	desired      *corev1.Pod
+	desiredIsNew bool
+	refresh      bool
+	images       bool                     // some arrived; not handled yet
+	exits        map[string]runtime.Event // by container; not handled yet
+	lost         bool                     // the sandbox may be lost; not handled yet
+	halt         *time.Duration
+
+	halted chan struct{} // closed by Run's goroutine; see Halted
+
+	// Only Run's goroutine uses the fields below.
+	pod      *corev1.Pod
+	state    state
+	reported *corev1.PodStatus
+	final    bool // the end was reported
+	idle     bool // halted is closed
+	group    sync.WaitGroup
+}
+
+// inboxSize is how many messages a busy worker queues before senders block.
+const inboxSize = 64
+
+// New returns a worker for a pod. Found is the pod's existing sandbox, or nil.
+func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
+	w := &Worker{
+		node: node, inbox: make(chan func(*Worker), inboxSize), done: make(chan struct{}), updated: make(chan struct{}, 1), halted: make(chan struct{}),
+		pod: pod, exits: map[string]runtime.Event{},
+	}
+	known, err := w.lastStatus()
+	if err != nil {
+		node.Log.Warn("read last pod status failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+	}
+	if known == nil {
+		known = &pod.Status
+	}
+	w.state = newState(pod, known, found, time.Now())
+	return w
+}
+
+// Refuse makes the pod fail, unless it has started before. It must be called before Run.
+func (w *Worker) Refuse(reason, message string) {
+	w.state.refused = &problem{reason: reason, message: "Pod was rejected: " + message}
+}
+
+// Want sets the desired state. A nil pod means that it was deleted from the API: its containers
+// are stopped with a short grace period. Want never blocks.
+func (w *Worker) Want(pod *corev1.Pod) {
+	w.mu.Lock()
+	w.desired, w.desiredIsNew = pod, true
+	w.mu.Unlock()
+	w.wake()
+}
+
+// Refresh makes the worker read ConfigMaps and Secrets again after one has changed. It never
+// blocks.
+func (w *Worker) Refresh() {
+	w.mu.Lock()
+	w.refresh = true
+	w.mu.Unlock()
+	w.wake()
+}
+
+// ImagesCame makes the worker check again for the images that it waits for. It never blocks.
+func (w *Worker) ImagesCame() {
+	w.mu.Lock()
+	w.images = true
+	w.mu.Unlock()
+	w.wake()
+}
+
+// ServicesChanged makes the worker check again for the Services that it waits for. It never blocks.
+func (w *Worker) ServicesChanged() { w.wake() }
+
+// Event reports an event of the pod's sandbox. It never blocks.
+func (w *Worker) Event(e runtime.Event) {
+	w.mu.Lock()
+	if e.Kind == runtime.SandboxLost {
+		w.lost = true
+	} else {
+		w.exits[e.Container.ID] = e
+	}
+	w.mu.Unlock()
+	w.wake()
+}
+
+// Halt stops the pod's containers because the machine shuts down. Their preStop hooks run, and
+// the grace period is the pod's or the given one, whichever is shorter. The pod stays on the
+// node, and after the reboot its containers start again unless its restart policy is Never.
+// Another call with a shorter grace period shortens the current one. Halt never blocks.
+func (w *Worker) Halt(grace time.Duration) {
+	w.mu.Lock()
+	w.halt = &grace
+	w.mu.Unlock()
+	w.wake()
+}
+
+// Halted is closed when no container of the pod runs after a Halt, or when the worker has ended.
+func (w *Worker) Halted() <-chan struct{} { return w.halted }
+
+// Done is closed when nothing is left of the pod, neither on the node nor in the API.
+func (w *Worker) Done() <-chan struct{} { return w.done }
+
+func (w *Worker) wake() {
+	select {
+	case w.updated <- struct{}{}:
+	default:
+	}
+}
+
+// take handles what Want, Refresh, ImagesCame, Event and Halt have set.
+func (w *Worker) take() {
+	w.mu.Lock()
+	desired, desiredIsNew, refresh, came, lost := w.desired, w.desiredIsNew, w.refresh, w.images, w.lost
+	w.desiredIsNew, w.refresh, w.images, w.lost = false, false, false, false
+	w.state.halt = w.halt
+	var exits map[string]runtime.Event
+	if len(w.exits) > 0 {
+		exits, w.exits = w.exits, map[string]runtime.Event{}
+	}
+	w.mu.Unlock()
+	for _, e := range exits {
+		w.state.observe(e)
+	}
+	w.state.unsure = w.state.unsure || lost
+	if refresh {
+		w.state.refresh()
+		w.newLogins()
+	}
+	if desiredIsNew {
+		w.want(desired)
+	}
+	if came {
+		w.lookForImages()
+	}
+}
+
+// want applies a new desired state.
+func (w *Worker) want(pod *corev1.Pod) {
+	if pod == nil {
+		w.state.orphan = true
+		return
+	}
+	w.state.changed(w.pod, pod, time.Now())
+	w.pod = pod
+	pending := w.node.Pending != nil && w.node.Pending(pod)
+	if w.reported != nil && !pending && !sameStatus(&pod.Status, w.reported) {
+		w.reported = nil // the API's status was overwritten: report it again
+	}
+}
+
+// sameStatus reports whether the API has the status that the node reported.
+func sameStatus(have, said *corev1.PodStatus) bool {
+	owned := map[corev1.PodConditionType]corev1.ConditionStatus{}
+	for _, c := range have.Conditions {
+		owned[c.Type] = c.Status
+	}
+	for _, c := range said.Conditions {
+		if owned[c.Type] != c.Status {
+			return false
+		}
+	}
+	return have.Phase == said.Phase && have.PodIP == said.PodIP &&
+		equality.Semantic.DeepEqual(have.ContainerStatuses, said.ContainerStatuses) &&
+		equality.Semantic.DeepEqual(have.InitContainerStatuses, said.InitContainerStatuses) &&
+		equality.Semantic.DeepEqual(have.EphemeralContainerStatuses, said.EphemeralContainerStatuses)
+}
+
+// send queues a message for the worker, unless the worker has ended.
+func (w *Worker) send(ctx context.Context, f func(*Worker)) {
+	select {
+	case w.inbox <- f:
+	case <-w.done:
+	case <-ctx.Done():
+	}
+}
+
+// Run manages the pod until it is gone from the node and the API, or ctx ends. In the latter case
+// the containers keep running.
+func (w *Worker) Run(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer w.group.Wait()
+	defer cancel()
+	defer w.signalHalted()
+	if len(w.sizeLimits()) > 0 {
+		w.group.Go(func() { w.enforceSizeLimits(ctx) })
+	}
+	for ctx.Err() == nil {
+		w.drain()
+		for _, c := range w.state.containers {
+			c.current.closeEnded()
+		}
+		w.watchProbes(ctx)
+		w.awaitServices()
+		s := plan(w.pod, &w.state, time.Now())
+		if s.kind == waitFor {
+			if !w.state.tearing { // the teardown ends with its own report
+				w.report()
+				if w.state.halt != nil && !w.state.anyRunning() {
+					w.signalHalted()
+				}
+			}
+			w.rest(ctx, s.delay)
+			continue
+		}
+		if s.kind == finish {
+			close(w.done)
+			return
+		}
+		if err := w.act(ctx, s); err != nil && ctx.Err() == nil {
+			w.node.Log.Warn("pod step failed", "pod", w.pod.Namespace+"/"+w.pod.Name, "step", s.kind, "container", s.container, "err", err)
+		}
+	}
+}
+
+func (w *Worker) signalHalted() {
+	if !w.idle {
+		w.idle = true
+		close(w.halted)
+	}
+}
+
+// drain handles all queued messages.
+func (w *Worker) drain() {
+	w.take()
+	for {
+		select {
+		case f := <-w.inbox:
+			f(w)
+		default:
+			return
+		}
+	}
+}
+
+// rest waits for a message, or at most for delay if that is positive.
+func (w *Worker) rest(ctx context.Context, delay time.Duration) {
+	var due <-chan time.Time
+	if delay > 0 {
+		t := time.NewTimer(delay)
+		defer t.Stop()
+		due = t.C
+	}
+	select {
+	case <-ctx.Done():
+	case <-due:
+	case <-w.updated:
+	case f := <-w.inbox:
+		f(w)
+	}
+}
+
+// report sends the status if it has changed, and saves it for the next noded.
+func (w *Worker) report() {
+	if w.state.orphan {
+		return // the API no longer has the object
+	}
+	st := w.look()
+	end := w.state.cleaned && w.pod.DeletionTimestamp != nil
+	if w.reported != nil && w.final == end && equality.Semantic.DeepEqual(w.reported, st) {
+		return
+	}
+	if err := w.saveStatus(st, false); err != nil {
+		w.node.Log.Warn("save pod status failed", "pod", w.pod.Namespace+"/"+w.pod.Name, "err", err)
+	}
+	w.reported, w.final = st, end
+	w.freeDevices(st.Phase)
+	w.node.Report(w.pod, st, end)
+}
+
+// look returns the current status. Unchanged conditions keep their transition times.
+func (w *Worker) look() *corev1.PodStatus {
+	st := status(w.pod, &w.state, w.node.Addresses, time.Now())
+	w.state.conditions = st.Conditions
+	return st
+}
+
+// background runs slow work outside the worker's goroutine and sends the result back as a
+// message, unless ctx has ended.
+func (w *Worker) background(ctx context.Context, work func(ctx context.Context) func(*Worker)) {
+	w.group.Go(func() {
+		if result := work(ctx); ctx.Err() == nil {
+			w.send(ctx, result)
+		}
+	})
+}

@@ -1,0 +1,95 @@
+package podworker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/volumes"
+)
+
+// measureEvery is how often directories with a limit are measured, as in the kubelet.
+const measureEvery = time.Minute
+
+// sizeLimit limits the total size of some directories.
+type sizeLimit struct {
+	dirs    []string
+	bytes   int64
+	message string // the kubelet's
+}
+
+// sizeLimits returns the limits of the pod's emptyDirs on disk, and its limits of ephemeral-storage. A container's limit
+// covers its writable layer and its logs; the sum of these limits also covers the emptyDirs.
+func (w *Worker) sizeLimits() (out []sizeLimit) {
+	var all []string
+	for _, v := range w.pod.Spec.Volumes {
+		if e := v.EmptyDir; e != nil && e.Medium != corev1.StorageMediumMemory {
+			dirs := []string{w.state.volumes[v.Name]}
+			if all = append(all, dirs...); e.SizeLimit != nil && e.SizeLimit.Sign() > 0 {
+				limit := e.SizeLimit.DeepCopy()
+				out = append(out, sizeLimit{dirs, limit.Value(), fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q. ", v.Name, &limit)})
+			}
+		}
+	}
+	for _, spec := range everyContainer(w.pod) {
+		dirs := []string{filepath.Join(w.logDir(), spec.Name)}
+		if c := w.state.containers[spec.Name]; c != nil && c.current.running() {
+			dirs = append(dirs, c.current.Upper)
+		}
+		all = append(all, dirs...)
+		if limit := spec.Resources.Limits.StorageEphemeral(); limit.Sign() > 0 {
+			out = append(out, sizeLimit{dirs, limit.Value(), fmt.Sprintf("Container %s exceeded its local ephemeral storage limit %q. ", spec.Name, limit)})
+		}
+	}
+	limits := podspec.Limits(&w.pod.Spec)
+	if limit := limits.StorageEphemeral(); limit.Sign() > 0 {
+		out = append(out, sizeLimit{all, limit.Value(), fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. ", limit)})
+	}
+	return out
+}
+
+// enforceSizeLimits runs beside the worker until ctx ends or it has evicted the pod.
+func (w *Worker) enforceSizeLimits(ctx context.Context) {
+	current := make(chan []sizeLimit, 1)
+	due := time.After(measureEvery)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-due:
+			w.send(ctx, func(w *Worker) { current <- w.sizeLimits() })
+		case limits := <-current:
+			if i := slices.IndexFunc(limits, func(l sizeLimit) bool { return w.node.diskUsage(ctx, l.dirs) > l.bytes }); i >= 0 {
+				w.send(ctx, func(w *Worker) { w.evict(limits[i].message) })
+				return
+			}
+			due = time.After(measureEvery)
+		}
+	}
+}
+
+// diskUsage returns the total size of those directories that exist.
+func (n *Node) diskUsage(ctx context.Context, dirs []string) (total int64) {
+	for _, dir := range dirs {
+		bytes, err := volumes.DiskUsage(ctx, dir)
+		if err != nil && ctx.Err() == nil && !errors.Is(err, fs.ErrNotExist) {
+			n.Log.Warn("measure ephemeral storage failed", "err", err)
+		}
+		total += bytes
+	}
+	return total
+}
+
+// evict makes the pod fail, unless it ends anyway.
+func (w *Worker) evict(message string) {
+	if w.state.failed == nil && w.pod.DeletionTimestamp == nil && !over(w.pod, &w.state) {
+		w.fail(&problem{reason: "Evicted", message: message}, corev1.EventTypeWarning)
+	}
+}

@@ -1,0 +1,466 @@
+package podworker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/images"
+)
+
+// These container labels tell noded after a restart which image a container uses.
+const (
+	labelImage   = "image"
+	labelImageID = "imageID"
+)
+
+func (w *Worker) sandboxConfig() (runtime.SandboxConfig, error) {
+	spec := w.pod.Spec
+	cfg := runtime.SandboxConfig{
+		ID: string(w.pod.UID), Name: w.pod.Namespace + "/" + w.pod.Name, NetNS: w.state.netns,
+		HostIPC: spec.HostIPC, HostPID: spec.HostPID, SharePID: ptr.Deref(spec.ShareProcessNamespace, false),
+		LogDir:    w.logDir(),
+		Labels:    map[string]string{"namespace": w.pod.Namespace, "name": w.pod.Name},
+		Resources: podLimits(w.pod),
+	}
+	if !spec.HostNetwork {
+		host, err := w.hostname()
+		if err != nil {
+			return cfg, err
+		}
+		cfg.Hostname = host
+		// Programs without root may use every port and send pings, because the pod has its own
+		// network namespace. Docker and containerd set the same sysctls.
+		cfg.Sysctls = map[string]string{
+			"net.ipv4.ip_unprivileged_port_start": "0",
+			"net.ipv4.ping_group_range":           "0 2147483647",
+		}
+	}
+	switch w.pod.Status.QOSClass {
+	case corev1.PodQOSBurstable:
+		cfg.CgroupParent = "burstable"
+	case corev1.PodQOSBestEffort:
+		cfg.CgroupParent = "besteffort"
+	}
+	if sc := spec.SecurityContext; sc != nil {
+		for _, s := range sc.Sysctls {
+			if cfg.Sysctls == nil {
+				cfg.Sysctls = map[string]string{}
+			}
+			cfg.Sysctls[sysctlName(s.Name)] = s.Value
+		}
+	}
+	return cfg, nil
+}
+
+// podLimits returns the limits of the whole pod. A resource is limited only if every container
+// has a limit for it.
+func podLimits(pod *corev1.Pod) runtime.Resources {
+	requests, all := podspec.Requests(&pod.Spec), podspec.Limits(&pod.Spec)
+	r := corev1.ResourceRequirements{Requests: requests, Limits: corev1.ResourceList{}}
+	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
+		bounded := true
+		for _, c := range allContainers(pod) {
+			q, ok := c.Resources.Limits[name]
+			bounded = bounded && ok && !q.IsZero()
+		}
+		if pod.Spec.Resources != nil {
+			q, ok := pod.Spec.Resources.Limits[name]
+			bounded = bounded || ok && !q.IsZero()
+		}
+		if bounded {
+			r.Limits[name] = all[name]
+		}
+	}
+	return limits(r)
+}
+
+// containerConfig translates a container's spec. Its error says which part of the spec, or which
+// object that it refers to, prevents the container's creation.
+func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c *container) (runtime.ContainerConfig, error) {
+	img := c.image
+	id := fmt.Sprintf("%s-%d", c.name, c.starts)
+	env, err := w.environment(spec, img.Config.Env)
+	if err != nil {
+		return runtime.ContainerConfig{}, err
+	}
+	cfg := runtime.ContainerConfig{
+		ID: id, Name: c.name, Attempt: c.starts, Layers: img.Layers, Env: env.list(),
+		Labels: map[string]string{labelImage: spec.Image, labelImageID: img.PinnedName()},
+		TTY:    spec.TTY, Stdin: spec.Stdin, StdinOnce: spec.StdinOnce,
+		LogPath: LogPath(w.node.LogDir, w.pod, c.name, c.starts),
+		Cwd:     spec.WorkingDir,
+	}
+	if cfg.Cwd == "" {
+		cfg.Cwd = img.Config.WorkingDir
+	}
+	for _, v := range img.Config.Volumes {
+		if v = path.Clean("/" + v); v != "/" && !mounts(spec, v) {
+			cfg.Volumes = append(cfg.Volumes, v)
+		}
+	}
+	if cfg.Args, err = arguments(spec, img.Config, env); err != nil {
+		return cfg, err
+	}
+	if len(cfg.Args) == 0 {
+		return cfg, errors.New("no command specified")
+	}
+	cfg.StopSignal, err = stopSignal(img.Config.StopSignal)
+	if err != nil {
+		return cfg, err
+	}
+	cfg.Resources = limits(spec.Resources)
+	adj := oomScore(w.pod, spec, memoryTotal())
+	cfg.OOMScoreAdj = &adj
+	if err := w.security(spec, *img, &cfg); err != nil {
+		return cfg, err
+	}
+	if err := w.mount(ctx, spec, id, env, &cfg); err != nil {
+		return cfg, err
+	}
+	blocks, err := w.blockDevices(spec)
+	if err != nil {
+		return cfg, err
+	}
+	cfg.Devices = append(cfg.Devices, blocks...)
+	if err := w.addDevices(ctx, spec, &cfg); err != nil {
+		return cfg, err
+	}
+	return cfg, w.mountpoints(spec, *img, &cfg)
+}
+
+// arguments combines command and args of the spec and the image as Kubernetes does, with
+// variables expanded.
+func arguments(spec *corev1.Container, img images.ContainerConfig, env *environment) ([]string, error) {
+	command, err := env.expandAll("command", spec.Command)
+	if err != nil {
+		return nil, err
+	}
+	args, err := env.expandAll("args", spec.Args)
+	if err != nil {
+		return nil, err
+	}
+	if len(command) == 0 {
+		command = img.Entrypoint
+		if len(args) == 0 {
+			args = img.Cmd
+		}
+	}
+	return slices.Concat(command, args), nil
+}
+
+func stopSignal(name string) (syscall.Signal, error) {
+	name = strings.TrimPrefix(strings.ToUpper(name), "SIG")
+	if name == "" {
+		return 0, nil
+	}
+	if n, err := strconv.Atoi(name); err == nil && n > 0 && n < 65 {
+		return syscall.Signal(n), nil
+	}
+	s, ok := map[string]syscall.Signal{
+		"TERM": syscall.SIGTERM, "INT": syscall.SIGINT, "QUIT": syscall.SIGQUIT, "HUP": syscall.SIGHUP, "KILL": syscall.SIGKILL,
+		"USR1": syscall.SIGUSR1, "USR2": syscall.SIGUSR2, "WINCH": syscall.SIGWINCH, "ABRT": syscall.SIGABRT, "ALRM": syscall.SIGALRM,
+		"CONT": syscall.SIGCONT, "STOP": syscall.SIGSTOP, "PIPE": syscall.SIGPIPE, "PWR": syscall.SIGPWR, "RTMIN+3": syscall.Signal(37),
+	}[name]
+	if !ok {
+		return 0, fmt.Errorf("stop signal %q of the image is not a signal", name)
+	}
+	return s, nil
+}
+
+// limits converts requests and limits to those of a cgroup.
+func limits(r corev1.ResourceRequirements) runtime.Resources {
+	var out runtime.Resources
+	request, ok := r.Requests[corev1.ResourceCPU]
+	if !ok {
+		request = r.Limits[corev1.ResourceCPU]
+	}
+	out.CPUShares = shares(request)
+	if q, ok := r.Limits[corev1.ResourceCPU]; ok && !q.IsZero() {
+		out.CPUPeriod = 100000
+		out.CPUQuota = max(q.MilliValue()*100, 1000)
+	}
+	if q, ok := r.Limits[corev1.ResourceMemory]; ok && !q.IsZero() {
+		out.Memory = q.Value()
+	}
+	return out
+}
+
+func shares(q resource.Quantity) uint64 { return uint64(max(q.MilliValue()*1024/1000, 2)) }
+
+// oomScore returns the container's OOM score adjustment, computed from its memory request and the
+// machine's memory. The score of a sidecar is at most the highest of the app containers that it
+// serves, so that it is not killed first.
+func oomScore(pod *corev1.Pod, spec *corev1.Container, total int64) int {
+	if pod.Spec.PriorityClassName == "system-node-critical" {
+		return -997
+	}
+	switch pod.Status.QOSClass {
+	case corev1.PodQOSGuaranteed:
+		return -997
+	case corev1.PodQOSBestEffort:
+		return 1000
+	}
+	score := scoreOf(spec, total)
+	if sidecar(spec) {
+		least := int64(-1) // the smallest request of the app containers
+		for i := range pod.Spec.Containers {
+			q := pod.Spec.Containers[i].Resources.Requests[corev1.ResourceMemory]
+			if least < 0 || q.Value() < least {
+				least = q.Value()
+			}
+		}
+		score = min(score, scoreFor(least, total))
+	}
+	return score
+}
+
+func scoreOf(spec *corev1.Container, total int64) int {
+	request := spec.Resources.Requests[corev1.ResourceMemory]
+	return scoreFor(request.Value(), total)
+}
+
+func scoreFor(request, total int64) int {
+	if total <= 0 {
+		return 999
+	}
+	return int(min(max(1000-1000*request/total, 3), 999))
+}
+
+func memoryTotal() int64 {
+	var info syscall.Sysinfo_t
+	if err := syscall.Sysinfo(&info); err != nil {
+		return 0
+	}
+	return int64(info.Totalram) * int64(info.Unit) //nolint:gosec // sizes of a machine fit
+}
+
+// security applies the security contexts of pod and container.
+func (w *Worker) security(spec *corev1.Container, img images.Image, cfg *runtime.ContainerConfig) error {
+	sc := spec.SecurityContext
+	if sc == nil {
+		sc = &corev1.SecurityContext{}
+	}
+	psc := w.pod.Spec.SecurityContext
+	if psc == nil {
+		psc = &corev1.PodSecurityContext{}
+	}
+	user := cmp.Or(sc.RunAsUser, psc.RunAsUser)
+	group := cmp.Or(sc.RunAsGroup, psc.RunAsGroup)
+	cfg.User.Name = img.Config.User
+	if user != nil {
+		cfg.User.Name = strconv.FormatInt(*user, 10)
+	}
+	if group != nil {
+		name, _, _ := strings.Cut(cfg.User.Name, ":")
+		if name == "" {
+			name = "0"
+		}
+		cfg.User.Name = name + ":" + strconv.FormatInt(*group, 10)
+	}
+	if err := nonRoot(cmp.Or(sc.RunAsNonRoot, psc.RunAsNonRoot), user, img, spec.Name, w.pod); err != nil {
+		return err
+	}
+	cfg.User.OnlyGroups = psc.SupplementalGroupsPolicy != nil && *psc.SupplementalGroupsPolicy == corev1.SupplementalGroupsPolicyStrict
+	for _, g := range psc.SupplementalGroups {
+		cfg.User.Groups = append(cfg.User.Groups, int(g))
+	}
+	if psc.FSGroup != nil {
+		cfg.User.Groups = append(cfg.User.Groups, int(*psc.FSGroup))
+	}
+	if sc.Capabilities != nil {
+		for _, c := range sc.Capabilities.Add {
+			cfg.CapAdd = append(cfg.CapAdd, string(c))
+		}
+		for _, c := range sc.Capabilities.Drop {
+			cfg.CapDrop = append(cfg.CapDrop, string(c))
+		}
+	}
+	cfg.Privileged = ptr.Deref(sc.Privileged, false)
+	cfg.ReadOnlyRoot = ptr.Deref(sc.ReadOnlyRootFilesystem, false)
+	cfg.NoNewPrivileges = sc.AllowPrivilegeEscalation != nil && !*sc.AllowPrivilegeEscalation
+	cfg.UnmaskedProc = sc.ProcMount != nil && *sc.ProcMount == corev1.UnmaskedProcMount
+	profile := sc.SeccompProfile
+	if profile == nil {
+		profile = psc.SeccompProfile
+	}
+	if profile != nil && profile.Type == corev1.SeccompProfileTypeUnconfined {
+		cfg.Seccomp = runtime.SeccompUnconfined
+	}
+	if profile != nil && profile.Type == corev1.SeccompProfileTypeLocalhost && profile.LocalhostProfile != nil {
+		cfg.Seccomp = filepath.Join("/var/lib/wherry/seccomp", filepath.Clean("/"+*profile.LocalhostProfile))
+	}
+	return nil
+}
+
+func nonRoot(must *bool, user *int64, img images.Image, name string, pod *corev1.Pod) error {
+	if !ptr.Deref(must, false) {
+		return nil
+	}
+	where := fmt.Sprintf("(pod: %q, container: %s)", pod.Name+"_"+pod.Namespace+"("+string(pod.UID)+")", name)
+	if user != nil {
+		if *user == 0 {
+			return fmt.Errorf("container's runAsUser breaks non-root policy %s", where)
+		}
+		return nil
+	}
+	id, _, _ := strings.Cut(img.Config.User, ":")
+	n, err := strconv.Atoi(id)
+	switch {
+	case id == "" || err == nil && n == 0:
+		return fmt.Errorf("container has runAsNonRoot and image will run as root %s", where)
+	case err != nil:
+		return fmt.Errorf("container has runAsNonRoot and image has non-numeric user (%s), cannot verify user is non-root %s", id, where)
+	}
+	return nil
+}
+
+// mount adds the mounts of the container's files and volumes.
+func (w *Worker) mount(ctx context.Context, spec *corev1.Container, id string, env *environment, cfg *runtime.ContainerConfig) error {
+	cfg.Mounts = append(cfg.Mounts, w.fileMounts(spec)...)
+	if spec.TerminationMessagePath != "" {
+		m, err := w.terminationMount(spec, id)
+		if err != nil {
+			return err
+		}
+		cfg.Mounts = append(cfg.Mounts, m)
+	}
+	for i, vm := range spec.VolumeMounts {
+		source, ok := w.state.volumes[vm.Name]
+		if !ok {
+			return fmt.Errorf("volumeMounts %q: volume is not there", vm.Name)
+		}
+		sub := vm.SubPath
+		if vm.SubPathExpr != "" {
+			var err error
+			if sub, err = env.expand(fmt.Sprintf("subPathExpr of volumeMount %q", vm.Name), vm.SubPathExpr); err != nil {
+				return err
+			}
+		}
+		if sub != "" {
+			var err error
+			if source, err = w.node.Volumes.SubPath(ctx, string(w.pod.UID), fmt.Sprintf("%s-%d", spec.Name, i), source, sub, w.readOnly(vm.Name)); err != nil {
+				return fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w", vm.Name, spec.Name, err)
+			}
+		}
+		m := runtime.Mount{Source: source, Target: path.Clean(vm.MountPath), ReadOnly: vm.ReadOnly || w.readOnly(vm.Name) || w.claimReadOnly(vm.Name)}
+		if rr := vm.RecursiveReadOnly; rr != nil && vm.ReadOnly {
+			m.RecursiveReadOnly = *rr == corev1.RecursiveReadOnlyEnabled || *rr == corev1.RecursiveReadOnlyIfPossible
+		}
+		if vm.MountPropagation != nil {
+			switch *vm.MountPropagation {
+			case corev1.MountPropagationHostToContainer:
+				m.Propagation = runtime.PropagationFromHost
+			case corev1.MountPropagationBidirectional:
+				m.Propagation = runtime.PropagationBoth
+			}
+		}
+		cfg.Mounts = append(cfg.Mounts, m)
+	}
+	return nil
+}
+
+// place is a mount target, with the image's symbolic links resolved.
+type place struct {
+	at, source string
+	filled     bool // with files from the API
+}
+
+// mountpoints creates the targets of mounts inside volumes with files from the API, because the
+// container sees these volumes read-only.
+func (w *Worker) mountpoints(spec *corev1.Container, img images.Image, cfg *runtime.ContainerConfig) error {
+	filled := map[string]bool{}
+	for _, vm := range spec.VolumeMounts {
+		filled[path.Clean(vm.MountPath)] = w.readOnly(vm.Name)
+	}
+	mounts := slices.Clone(cfg.Mounts)
+	for _, v := range cfg.Volumes {
+		mounts = append(mounts, runtime.Mount{Target: v})
+	}
+	var places []place
+	for _, m := range mounts {
+		at, err := img.Path(m.Target)
+		if err != nil {
+			return fmt.Errorf("mount %s: %w", m.Target, err)
+		}
+		places = append(places, place{at: at, source: m.Source, filled: filled[m.Target]})
+	}
+	for _, inner := range places {
+		outer := enclosing(places, inner.at)
+		if !outer.filled {
+			continue
+		}
+		if err := w.node.Volumes.Mountpoint(outer.source, strings.TrimPrefix(inner.at, outer.at+"/"), inner.source); err != nil {
+			return fmt.Errorf("mount %s below %s: %w", inner.at, outer.at, err)
+		}
+	}
+	return nil
+}
+
+// enclosing returns the innermost of the places that contain the path, if any.
+func enclosing(places []place, at string) place {
+	var outer place
+	for _, p := range places {
+		if strings.HasPrefix(at, p.at+"/") && len(p.at) > len(outer.at) {
+			outer = p
+		}
+	}
+	return outer
+}
+
+// readOnly reports whether a volume holds files from the API, which containers cannot change.
+func (w *Worker) readOnly(volume string) bool {
+	for _, v := range w.pod.Spec.Volumes {
+		if v.Name == volume {
+			return v.ConfigMap != nil || v.Secret != nil || v.DownwardAPI != nil || v.Projected != nil
+		}
+	}
+	return false
+}
+
+// refusal returns why the node rejects a pod, or nil.
+func refusal(pod *corev1.Pod) *problem {
+	if pod.Spec.SecurityContext == nil {
+		return nil
+	}
+	for _, s := range pod.Spec.SecurityContext.Sysctls {
+		name := sysctlName(s.Name)
+		if !safeSysctl(name) {
+			return &problem{reason: "SysctlForbidden", message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowlisted", s.Name)}
+		}
+		if pod.Spec.HostNetwork && strings.HasPrefix(name, "net.") {
+			return &problem{reason: "SysctlForbidden", message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowed with host net enabled", s.Name)}
+		}
+		if pod.Spec.HostIPC && strings.HasPrefix(name, "kernel.") {
+			return &problem{reason: "SysctlForbidden", message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowed with host ipc enabled", s.Name)}
+		}
+	}
+	return nil
+}
+
+// sysctlName returns a sysctl's name with dots; specs may use slashes.
+func sysctlName(name string) string { return strings.ReplaceAll(name, "/", ".") }
+
+// safeSysctl reports whether a sysctl affects only the pod.
+func safeSysctl(name string) bool {
+	switch name {
+	case "kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net.ipv4.tcp_syncookies", "net.ipv4.ping_group_range",
+		"net.ipv4.ip_unprivileged_port_start", "net.ipv4.ip_local_reserved_ports", "net.ipv4.tcp_keepalive_time",
+		"net.ipv4.tcp_fin_timeout", "net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes", "net.ipv4.tcp_rmem", "net.ipv4.tcp_wmem":
+		return true
+	}
+	return false
+}

@@ -1,0 +1,412 @@
+package podworker
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/images"
+)
+
+// state is what a worker knows about its pod on the node.
+type state struct {
+	orphan bool // the pod was deleted from the API
+	unsure bool // the sandbox may be lost: the runtime must be queried
+	// attached means that this noded has attached the pod; only then does it have addresses.
+	attached  bool
+	addresses []netip.Addr
+	netns     string
+	// former has the pod's previous addresses. After a power failure of the machine the pod gets them
+	// again if possible, because services refer to them and may be unable to learn others
+	// while there is no control plane.
+	former []netip.Addr
+	// devicesDone means that the containers have the devices that they request.
+	devicesDone bool
+	// volumesDone means that the volumes exist, at the paths in volumes. stale means that their
+	// files may be outdated; staleFail is why the last update failed.
+	volumesDone bool
+	volumes     map[string]string
+	stale       bool
+	staleFail   *problem
+	sandbox     bool
+	// awaits has the Services that need a ready endpoint before the pod's first container starts.
+	awaits []string
+	// begun means that an app container has started in this sandbox: init containers no longer
+	// run.
+	begun     bool
+	tearing   bool // sandbox, network and volumes are being removed
+	cleaned   bool // only the directory and the logs are left
+	swept     bool // these are removed too
+	startedAt time.Time
+	// ending is when the pod's containers were first stopped.
+	ending time.Time
+	// left is closed when the pod has left its services, or when the containers wait no longer for that;
+	// nil before the pod ends.
+	left chan struct{}
+	// halt is set when the machine shuts down: the containers must end within it, and none
+	// starts.
+	halt *time.Duration
+	// problem is why the set-up failed; it is retried.
+	problem    *problem
+	containers map[string]*container
+	// refused is why the node rejects the pod. It has no effect once the pod has started.
+	refused *problem
+	// failed ends the whole pod with a reason, such as DeadlineExceeded.
+	failed *problem
+	// resize is why a container's new resources cannot be applied now.
+	resize *problem
+	// conditions are the last reported ones, for their transition times.
+	conditions []corev1.PodCondition
+}
+
+type problem struct {
+	reason, message string
+	at, again       time.Time
+	times           int
+	reported        bool // the status has reported that it is retried later
+}
+
+// container is one container of the pod.
+type container struct {
+	name string
+	// image is the image to start; nil until it is found or pulled. imageChanged is when the spec last
+	// named another one.
+	image        *images.Image
+	imageChanged time.Time
+	pulling      bool
+	pullFail     *problem
+	// endPull cancels the pull in progress. present means that the image was on the node when the
+	// pull began or failed; came is when it was first seen there since.
+	endPull context.CancelFunc
+	present bool
+	came    time.Time
+	// unreached is the error if the registry did not answer the last pull; logins identifies the
+	// pull secrets that the pull used.
+	unreached error
+	logins    string
+	// current is the newest run, running or ended. It is nil before the first run, and when an
+	// init container has to run again.
+	current *run
+	last    *run
+	// starts counts the runs.
+	starts int
+	// fails counts consecutive failures, for the back-off; again is the earliest time of the next
+	// start.
+	fails int
+	again time.Time
+	// has holds the resources of the newest run; nil before the first one.
+	has *corev1.ResourceRequirements
+	// config is why the container cannot be created.
+	config *problem
+	// hooking means that the postStart hook runs.
+	hooking bool
+	// kill is why a container must be stopped although the pod continues; stopping is the stop in
+	// progress.
+	kill     *kill
+	stopping *stopping
+	// halted means that the newest run was stopped because the machine shuts down.
+	halted bool
+	// probing has the cancel functions of the running probes, which belong to run number probed.
+	probing map[probeKind]context.CancelFunc
+	// probeReady and probeStarted are the results of the probes; they are ignored for a container
+	// without such a probe.
+	probeReady, probeStarted bool
+}
+
+type kill struct {
+	message string
+	grace   *time.Duration // nil: the pod's
+}
+
+type stopping struct {
+	grace  time.Duration
+	cancel context.CancelFunc
+}
+
+// run is one run of a container.
+type run struct {
+	runtime.Container
+	// reason and message are set when the end of the run has been handled.
+	reason, message string
+	imageID, image  string
+	over            chan struct{} // created when the end is first waited for
+}
+
+func (r *run) running() bool { return r != nil && r.State == runtime.Running }
+func (r *run) ended() bool   { return r != nil && r.State != runtime.Running }
+
+const (
+	// nodeShutdown is the reason of a run that ended because the machine shut down. After the
+	// reboot it marks a run that neither succeeded nor failed.
+	nodeShutdown = "NodeShutdown"
+	// shutdownMessage is the message that the kubelet reports.
+	shutdownMessage = "Pod was terminated in response to imminent node shutdown."
+)
+
+// failed reports whether an ended run did not complete its work.
+func (r *run) failed() bool { return r.ExitCode != 0 || r.reason == nodeShutdown }
+
+// done reports whether an init container has completed its work.
+func (c *container) done() bool { return c.current.ended() && !c.current.failed() }
+
+// lostMessage is the kubelet's message for a container whose end was not observed.
+const lostMessage = "The container could not be located when the pod was terminated"
+
+// newState returns the state of a pod that is new on the node or that an earlier noded managed:
+// it starts from the newest known status and then applies what the runtime found.
+func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, now time.Time) state {
+	s := state{containers: map[string]*container{}, startedAt: now, conditions: known.Conditions, refused: refusal(pod), devicesDone: !wantsDevices(pod)}
+	if known.StartTime != nil {
+		s.startedAt = known.StartTime.Time
+	}
+	for _, ip := range known.PodIPs {
+		if a, err := netip.ParseAddr(ip.IP); err == nil && !pod.Spec.HostNetwork {
+			s.former = append(s.former, a)
+		}
+	}
+	for _, c := range everyContainer(pod) {
+		s.containers[c.Name] = &container{name: c.Name}
+	}
+	s.remember(known, now)
+	if found != nil {
+		s.sandbox = found.State == runtime.SandboxReady
+		list := slices.Clone(found.Containers)
+		slices.SortFunc(list, func(a, b runtime.Container) int { return a.Attempt - b.Attempt })
+		for _, rc := range list {
+			s.adopt(rc)
+		}
+		for _, spec := range pod.Spec.Containers {
+			s.begun = s.begun || s.sandbox && s.containers[spec.Name].current != nil
+		}
+	}
+	for _, spec := range allContainers(pod) {
+		if c := s.containers[spec.Name]; c.has == nil && c.current.running() {
+			c.has = spec.Resources.DeepCopy()
+		}
+	}
+	for _, c := range s.containers {
+		c.resume()
+	}
+	return s
+}
+
+// remember restores the earlier runs from a status.
+func (s *state) remember(known *corev1.PodStatus, now time.Time) {
+	for i, st := range slices.Concat(known.InitContainerStatuses, known.ContainerStatuses, known.EphemeralContainerStatuses) {
+		c := s.containers[st.Name]
+		if c == nil {
+			continue
+		}
+		c.has = st.Resources.DeepCopy()
+		c.starts = int(st.RestartCount)
+		if t := st.LastTerminationState.Terminated; t != nil {
+			c.last = ended(t, &st)
+		}
+		switch {
+		case st.State.Terminated != nil:
+			c.current = ended(st.State.Terminated, &st)
+		case st.State.Running != nil:
+			c.current = &run{imageID: st.ImageID, image: st.Image, Container: runtime.Container{
+				ID: runID(st.ContainerID), Name: st.Name, State: runtime.Lost, ExitCode: runtime.ExitLost,
+				StartedAt: st.State.Running.StartedAt.Time, FinishedAt: now,
+			}}
+			c.probeReady, c.probeStarted = st.Ready, st.Started != nil && *st.Started
+		case c.last != nil && (c.last.ExitCode != 0 || i >= len(known.InitContainerStatuses)): // a restart was due
+			c.current, c.last = c.last, nil
+		}
+		if c.current != nil || c.last != nil {
+			c.starts++
+		}
+	}
+}
+
+// ended returns a run from its terminated state in a status.
+func ended(t *corev1.ContainerStateTerminated, st *corev1.ContainerStatus) *run {
+	reason := t.Reason
+	if reason == "" {
+		reason = "Error"
+	}
+	return &run{
+		Container: runtime.Container{
+			ID: runID(t.ContainerID), Name: st.Name, State: runtime.Exited, ExitCode: int(t.ExitCode),
+			StartedAt: t.StartedAt.Time, FinishedAt: t.FinishedAt.Time,
+		},
+		reason: reason, message: t.Message, imageID: st.ImageID, image: st.Image,
+	}
+}
+
+// adopt applies a container that the runtime has, unless the status knows of later runs.
+func (s *state) adopt(rc runtime.Container) {
+	c := s.containers[rc.Name]
+	if c == nil || rc.Attempt < c.starts-1 {
+		return
+	}
+	r := &run{Container: rc, imageID: rc.Labels[labelImageID], image: rc.Labels[labelImage]}
+	switch {
+	case rc.Attempt >= c.starts:
+		if c.current != nil {
+			c.last = c.current
+		}
+		c.starts = rc.Attempt + 1
+		c.probeReady, c.probeStarted = false, false
+	case c.current != nil && r.ended(): // its end was handled already if it has a reason
+		r.reason, r.message = c.current.reason, c.current.message
+	}
+	if r.running() && c.current != nil && c.current.ID != r.ID {
+		c.probeReady, c.probeStarted = false, false
+	}
+	c.current = r
+}
+
+// resume restores a container's position in its back-off.
+func (c *container) resume() {
+	if c.current != nil && c.current.reason == "" || c.current.running() {
+		c.fails = min(c.starts-1, maxFails)
+		if c.last != nil && c.last.reason == "" {
+			c.last.reason = "Error"
+		}
+		return
+	}
+	if c.current != nil && c.current.reason != nodeShutdown {
+		c.fails = min(c.starts, maxFails)
+		c.again = c.current.FinishedAt.Add(backOff(c.fails - 1))
+	}
+}
+
+// observe records the end of a container.
+func (s *state) observe(e runtime.Event) {
+	c := s.containers[e.Container.Name]
+	if c != nil && c.current.running() && c.current.ID == e.Container.ID {
+		c.current.Container = e.Container
+	}
+}
+
+// seen applies the runtime's view of the sandbox; nil means that it has none.
+func (s *state) seen(sb *runtime.Sandbox, now time.Time) {
+	s.unsure, s.sandbox = false, sb != nil && sb.State == runtime.SandboxReady
+	for _, c := range s.containers {
+		if !c.current.running() {
+			continue
+		}
+		if sb != nil {
+			if rc, ok := sb.Container(c.current.ID); ok {
+				c.current.Container = rc
+				continue
+			}
+		}
+		c.current.lose(now)
+	}
+}
+
+// lose records that a run ended in an unknown way.
+func (r *run) lose(now time.Time) {
+	r.State, r.ExitCode, r.FinishedAt = runtime.Lost, runtime.ExitLost, now
+}
+
+// refresh retries at once what failed because a ConfigMap, Secret or RuntimeClass was missing.
+func (s *state) refresh() {
+	s.stale, s.staleFail = true, nil
+	if s.problem != nil && slices.Contains([]string{failedMount, failedMap, noSandbox}, s.problem.reason) {
+		s.problem.again = time.Time{}
+	}
+	for _, c := range s.containers {
+		if c.config != nil {
+			c.config.again = time.Time{}
+		}
+	}
+}
+
+// changed applies a new spec: a container whose image changed starts over, and volumes are
+// updated with new labels and annotations.
+func (s *state) changed(old, pod *corev1.Pod, now time.Time) {
+	was := map[string]string{}
+	for _, c := range everyContainer(old) {
+		was[c.Name] = c.Image
+	}
+	for _, spec := range everyContainer(pod) {
+		c := s.containers[spec.Name]
+		if c == nil {
+			s.containers[spec.Name] = &container{name: spec.Name}
+		} else if was[spec.Name] != spec.Image {
+			c.image, c.pullFail, c.unreached, c.config, c.again, c.fails = nil, nil, nil, nil, time.Time{}, 0
+			c.imageChanged = now
+		}
+	}
+	if old.Generation != pod.Generation {
+		s.resize = nil // the new spec may request other resources
+	}
+	s.stale = s.stale || !sameMap(old.Labels, pod.Labels) || !sameMap(old.Annotations, pod.Annotations)
+}
+
+func sameMap(a, b map[string]string) bool {
+	if len(a) != len(b) {
+		return false
+	}
+	for k, v := range a {
+		if w, ok := b[k]; !ok || v != w {
+			return false
+		}
+	}
+	return true
+}
+
+// rerun prepares for a new sandbox, in which the init containers run again.
+func (s *state) rerun(pod *corev1.Pod) {
+	s.begun = false
+	for i := range pod.Spec.InitContainers {
+		spec := &pod.Spec.InitContainers[i]
+		if c := s.containers[spec.Name]; !sidecar(spec) && c.current.ended() {
+			c.last, c.current, c.again = c.current, nil, time.Time{}
+		}
+	}
+}
+
+// ran reports whether any container has ever run.
+func (s *state) ran() bool {
+	for _, c := range s.containers {
+		if c.starts > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *state) anyRunning() bool {
+	for _, c := range s.containers {
+		if c.current.running() {
+			return true
+		}
+	}
+	return false
+}
+
+// allContainers returns the init containers, followed by the app containers.
+func allContainers(pod *corev1.Pod) []*corev1.Container {
+	var out []*corev1.Container
+	for i := range pod.Spec.InitContainers {
+		out = append(out, &pod.Spec.InitContainers[i])
+	}
+	for i := range pod.Spec.Containers {
+		out = append(out, &pod.Spec.Containers[i])
+	}
+	return out
+}
+
+// sidecar reports whether an init container keeps running beside the app containers.
+func sidecar(c *corev1.Container) bool {
+	return c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways
+}
+
+// idPrefix begins a container's ID in the API: wherry://POD/RUN.
+const idPrefix = "wherry://"
+
+// runID extracts the runtime's ID of a container from the ID in the API.
+func runID(id string) string {
+	_, rest, _ := strings.Cut(strings.TrimPrefix(id, idPrefix), "/")
+	return rest
+}

@@ -1,0 +1,83 @@
+package join
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"google.golang.org/grpc"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/testkit"
+)
+
+// TestJoinMistakes checks that each common mistake in an address yields a one-line
+// error that says what to do.
+func TestJoinMistakes(t *testing.T) {
+	for _, tt := range []struct{ name, address, want string }{
+		{"unknown host name", "c1..lan:7443", `cannot resolve the host name "c1..lan"`}, // invalid, so no DNS query is sent
+		{"controld does not run", testkit.Refusing(t), "is controld running there?"},
+	} {
+		_, err := Send(t.Context(), []string{tt.address}, pki.Token{}, &wherryv1.JoinRequest{})
+		if err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%s: the error is %v, want one line with %q", tt.name, err, tt.want)
+		}
+	}
+}
+
+// electing is a cluster that answers the first requests with errors.
+type electing struct {
+	wherryv1.ClusterClient
+	errs  []error
+	asked int
+}
+
+func (e *electing) Join(context.Context, *wherryv1.JoinRequest, ...grpc.CallOption) (*wherryv1.JoinResponse, error) {
+	if e.asked++; e.asked <= len(e.errs) {
+		return nil, e.errs[e.asked-1]
+	}
+	return &wherryv1.JoinResponse{MemberId: "c2"}, nil
+}
+
+// TestJoinDuringElection checks that a request is repeated while the cluster has no
+// leader, and not after another error.
+func TestJoinDuringElection(t *testing.T) {
+	lost, none := apierr.New(apierr.ErrTimeout, "the write may or may not have been done"), apierr.Unavailable("no leader is known")
+	for _, tt := range []struct {
+		name  string
+		errs  []error
+		asked int
+	}{
+		{"no leader", []error{none, lost, none}, 4},
+		{"refused", []error{apierr.New(apierr.ErrForbidden, "unknown join token")}, 1},
+		{"no connection", []error{apierr.Unavailable(`connection error: desc = "transport: authentication handshake failed"`)}, 1},
+		{"no leader for long", slices.Repeat([]error{none}, 1000), int(answerTimeout / askAgain)},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), answerTimeout-askAgain/2)
+				defer cancel()
+				cluster := &electing{errs: tt.errs}
+				answer, err := request(ctx, cluster, nil)
+				if cluster.asked != tt.asked || (err == nil) != (tt.asked > len(tt.errs)) || err == nil && answer.GetMemberId() != "c2" {
+					t.Errorf("asked %d times, want %d: %v, %v", cluster.asked, tt.asked, answer, err)
+				}
+			})
+		})
+	}
+}
+
+func TestAddresses(t *testing.T) {
+	for _, list := range []string{"c1", "c1:7443,c2", "", ":7443", "https://c1:7443"} {
+		if got, err := Addresses(list); err == nil || !strings.Contains(err.Error(), "must be HOST:PORT") {
+			t.Errorf("%q: %v, %v", list, got, err)
+		}
+	}
+	if got, err := Addresses("c1:7443,[fd00::1]:7443"); err != nil || len(got) != 2 {
+		t.Errorf("%v, %v", got, err)
+	}
+}

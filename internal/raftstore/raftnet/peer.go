@@ -1,0 +1,207 @@
+package raftnet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// Peer holds the connections to another member.
+type Peer struct {
+	ID, Address string
+
+	t             *Transport
+	control, bulk grpc.ClientConnInterface
+	confirming    atomic.Int32
+
+	mu         sync.Mutex // held while a stream is opened
+	heartbeats *appendStream
+	entries    *appendStream
+
+	forwardMu sync.Mutex // held while forwards is opened
+	forwards  *forwardStream
+}
+
+// Peer returns the connections to a member that is listed at the given address, or to the address
+// at which it was found instead.
+func (t *Transport) Peer(id, address string) (*Peer, error) {
+	t.mu.Lock()
+	if m := t.moves[id]; m.listed == address && m.found != "" {
+		address = m.found
+	}
+	p := t.peers[id]
+	t.mu.Unlock()
+	if p != nil && p.Address == address {
+		return p, nil
+	}
+	fresh, err := t.connect(id, address)
+	if err != nil {
+		return nil, err
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.peers == nil {
+		fresh.close()
+		return nil, ErrClosed
+	}
+	if now := t.peers[id]; now != nil {
+		if now.Address == address {
+			fresh.close()
+			return now, nil
+		}
+		now.close()
+	}
+	t.peers[id] = fresh
+	return fresh, nil
+}
+
+func (t *Transport) connect(id, address string) (*Peer, error) {
+	ctx, cancel := context.WithTimeout(t.ctx, t.cfg.CallTimeout)
+	defer cancel()
+	control, err := t.cfg.Dial(ctx, address)
+	if err != nil {
+		return nil, fmt.Errorf("connect to member %s at %s: %w", id, address, err)
+	}
+	bulk, err := t.cfg.Dial(ctx, address)
+	if err != nil {
+		closeConn(control)
+		return nil, fmt.Errorf("connect to member %s at %s: %w", id, address, err)
+	}
+	return &Peer{ID: id, Address: address, t: t, control: control, bulk: bulk}, nil
+}
+
+// drop closes and discards connections that went silent, so that the next request opens new ones
+// instead of waiting for the TCP timeout.
+func (t *Transport) drop(p *Peer) {
+	t.mu.Lock()
+	if t.peers[p.ID] == p {
+		delete(t.peers, p.ID)
+	}
+	t.mu.Unlock()
+	p.close()
+}
+
+// recipient returns the recipient for the headers of requests to this peer.
+func (p *Peer) recipient() recipient { return recipient{p.ID, p.t.cfg.Cluster} }
+
+func (p *Peer) close() {
+	closeConn(p.control)
+	closeConn(p.bulk)
+}
+
+func closeConn(conn grpc.ClientConnInterface) {
+	if c, ok := conn.(io.Closer); ok {
+		_ = c.Close() // requests on the connection fail and report the error
+	}
+}
+
+// failed wraps an error. It also discards connections that went silent or that are in gRPC's
+// exponential back-off, so that a returning member is reached immediately. Raft limits how often it
+// retries.
+func (p *Peer) failed(err error) error {
+	if errors.Is(err, errSilent) || waits(p.control) || waits(p.bulk) {
+		p.t.drop(p)
+	}
+	return fmt.Errorf("member %s at %s: %w", p.ID, p.Address, err)
+}
+
+// waits reports whether a connection failed and is in back-off.
+func waits(conn grpc.ClientConnInterface) bool {
+	c, ok := conn.(interface{ GetState() connectivity.State })
+	return ok && c.GetState() == connectivity.TransientFailure
+}
+
+// heartbeatStream returns the stream for heartbeats; entryStream returns the one for entries outside a
+// pipeline.
+func (p *Peer) heartbeatStream() (*appendStream, error) {
+	return p.streamOn(&p.heartbeats, p.control, p.t.cfg.CallTimeout, 16)
+}
+
+func (p *Peer) entryStream() (*appendStream, error) {
+	return p.streamOn(&p.entries, p.bulk, bulkTimeout, 4)
+}
+
+func (p *Peer) streamOn(at **appendStream, conn grpc.ClientConnInterface, answer time.Duration, room int) (*appendStream, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if *at == nil || !(*at).alive() {
+		s, err := p.t.openAppend(p.recipient(), conn, p.t.cfg.CallTimeout, answer, room)
+		if err != nil {
+			return nil, err
+		}
+		*at = s
+	}
+	return *at, nil
+}
+
+func (p *Peer) call(open func() (*appendStream, error), req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, wait bool) error {
+	s, err := open()
+	if err != nil {
+		return p.failed(err)
+	}
+	c := &appendCall{req: req, resp: &raft.AppendEntriesResponse{}, start: time.Now(), done: make(chan struct{})}
+	if err := s.send(c, wait); err != nil {
+		return p.failed(err)
+	}
+	<-c.done // an answer, or the stream's timeout
+	if c.err != nil {
+		if time.Since(c.start) >= s.timeout {
+			return p.failed(fmt.Errorf("append: %w", errSilent))
+		}
+		return p.failed(c.err)
+	}
+	*resp = *c.resp
+	return nil
+}
+
+// call sends one request to a member.
+type call func(context.Context, recipient, wherryv1.RaftClient) error
+
+func (t *Transport) ask(ctx context.Context, id raft.ServerID, target raft.ServerAddress, f call) error {
+	if err := t.replica.Err(); err != nil {
+		return err
+	}
+	p, err := t.Peer(string(id), string(target))
+	if err != nil {
+		return err
+	}
+	if err := f(ctx, p.recipient(), wherryv1.NewRaftClient(p.control)); err != nil {
+		return p.failed(silent(ctx, err))
+	}
+	return nil
+}
+
+// silent returns errSilent if the request's deadline has passed, otherwise err.
+func silent(ctx context.Context, err error) error {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return errSilent
+	}
+	return err
+}
+
+// ReadIndex asks the leader for a revision that includes every write acknowledged before the call.
+func (p *Peer) ReadIndex(ctx context.Context) (uint64, error) {
+	m, err := wherryv1.NewRaftClient(p.control).ReadIndex(ctx, &wherryv1.ReadIndexRequest{})
+	if err != nil {
+		_ = p.failed(silent(ctx, err)) // called only to make the next request reconnect soon
+		return 0, fmt.Errorf("ask the leader %s: %w", p.ID, apierr.FromGRPC(err))
+	}
+	return m.GetRevision(), nil
+}
+
+// Change requests a change to the members.
+func (p *Peer) Change(ctx context.Context, m *wherryv1.ChangeRequest) error {
+	_, err := wherryv1.NewRaftClient(p.control).Change(ctx, m)
+	return apierr.FromGRPC(err)
+}
