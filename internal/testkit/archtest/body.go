@@ -111,7 +111,8 @@ func (b *body) doublesDelay(loop ast.Node) {
 // Functions and packages for time and randomness, which a replicated state machine must not use.
 var (
 	clocks = []string{"Now", "Since", "Until", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick", "Sleep"}
-	chance = []string{"math/rand", "math/rand/v2", "crypto/rand", "github.com/google/uuid", "k8s.io/apimachinery/pkg/util/uuid", "k8s.io/apimachinery/pkg/util/rand"}
+	chance = []string{"math/rand", "math/rand/v2", "crypto/rand", "github.com/google/uuid", "k8s.io/apimachinery/pkg/util/uuid",
+		"k8s.io/apimachinery/pkg/util/rand"}
 )
 
 // deterministic checks rule 5: the store and raftstore's state machine (the files that handle
@@ -152,7 +153,7 @@ func (b *body) logsElsewhere() {
 		}
 		ast.Inspect(fn.Type, func(n ast.Node) bool {
 			if s, ok := n.(*ast.SelectorExpr); ok && selects(s, raft) && s.Sel.Name == "Log" {
-				b.report(b.source, b.line(fn), "%s applies Raft's log: the state machine is in files named fsm….go, which are held to be deterministic", fn.Name.Name)
+				b.report(b.source, b.line(fn), "%s applies Raft's log: the state machine belongs in files named fsm….go", fn.Name.Name)
 			}
 			return true
 		})

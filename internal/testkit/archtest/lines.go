@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// maxColumns is the greatest width of a line in a test. A tab counts as four columns.
+// maxColumns is the greatest width of a line of code. A tab counts as four columns.
 const maxColumns = 140
 
 // longString is the width from which a string may be the reason for a long line.

@@ -27,9 +27,10 @@ type imported struct {
 	line int
 }
 
-// inside returns the path below internal/ of one of this module's packages.
+// inside returns the directory of an imported package, and reports whether it is below internal/.
 func inside(importPath string) (string, bool) {
-	return strings.CutPrefix(importPath, Module+"/internal/")
+	dir, ok := strings.CutPrefix(importPath, Module+"/")
+	return dir, ok && strings.HasPrefix(dir, "internal/")
 }
 
 // readSources reads the imports of all Go files below root, except in nested modules, testdata and

@@ -1,0 +1,120 @@
+// Package archtest checks the repository against the rules of docs/layout.md. rules.go has the tables:
+// which folders and packages may import which, and which modules a program must not link.
+package archtest
+
+// Module is the path of this repository's module.
+const Module = "github.com/wherry-project/wherry"
+
+// Rules describes a source tree. Package paths are relative to internal/, and a list of paths is separated by spaces.
+type Rules struct {
+	// Folders maps each folder of internal/ to the other folders that its non-test code may import.
+	Folders map[string]Folder
+	// Layers lists the packages from the lowest layer up. Non-test code imports only lower layers; tests may also import
+	// their own layer. "dir/*" stands for the packages directly below dir.
+	Layers []string
+	// TestOnly lists the packages outside the layers, which only tests may import.
+	TestOnly string
+	// Mechanisms lists the packages that take their own Config and do not import Kubernetes' objects.
+	Mechanisms string
+	// Sole maps a module, or one of our packages, to the only packages that may import it.
+	Sole map[string]string
+}
+
+// Folder is a top-level folder of internal/.
+type Folder struct {
+	Side    Side
+	Imports string
+}
+
+// Side is the part of the system to which a folder belongs. Control and Node never import each other, even in tests.
+type Side string
+
+// The sides.
+const (
+	Shared  Side = "shared"
+	Control Side = "control plane"
+	Node    Side = "node"
+	Tools   Side = "tools"
+)
+
+// Wherry returns the rules of this repository.
+func Wherry() Rules {
+	return Rules{
+		Folders: map[string]Folder{
+			"base": {Shared, ""},
+			"api":  {Shared, "base"},
+			"pki":  {Shared, "base"},
+
+			"store":       {Control, "api base"},
+			"raftstore":   {Control, "store api base"},
+			"apiserver":   {Control, "store pki api base"},
+			"gateway":     {Control, "apiserver api base"},
+			"reconcile":   {Control, "store api base"},
+			"scheduler":   {Control, "reconcile store api base"},
+			"controllers": {Control, "apiserver reconcile scheduler store pki api base"},
+			"dispatch":    {Control, "apiserver store api base"},
+			"cluster":     {Control, "raftstore apiserver store pki api base"},
+
+			"node":    {Node, "runtime volumes network dns netns pki api base"},
+			"runtime": {Node, "base"},
+			"volumes": {Node, "base"},
+			"network": {Node, "netns base"},
+			"dns":     {Node, "base"},
+			"netns":   {Node, "base"},
+
+			"cli":     {Tools, "testbed cluster network pki api base"},
+			"testbed": {Tools, "network netns base"},
+			"testkit": {Tools, "apiserver cluster reconcile store api base"},
+		},
+		Layers: []string{
+			`base/atomicfile`,
+			// Foundations.
+			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki
+			apiserver/descriptors apiserver/satoken
+			netns network/link network/nft runtime/shim`,
+			// The model.
+			`base/configfile pki/join
+			api api/budget api/claims api/expression api/placement api/podspec api/podstate api/volumedata
+			raftstore/raftlog reconcile/owner`,
+			// Contracts and mechanisms.
+			`api/assignment api/catalog api/kinds/* api/settings
+			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
+			dns network network/announce network/netpolicy network/svcproxy
+			node/checkpoint node/logs node/probes node/shutdown node/stats
+			runtime runtime/images volumes volumes/sparse`,
+			// Engines.
+			`api/events api/kinds
+			raftstore reconcile cluster/backup
+			apiserver/admission apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/patch
+			network/netcheck node/devices node/plugins
+			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
+			// Extensions of the engines.
+			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
+			reconcile/workload`,
+			// Components.
+			`apiserver cluster cluster/bootstrap controllers/* dispatch scheduler
+			gateway/discovery gateway/openapi gateway/render gateway/streaming
+			node/kubelethttp node/netview node/nodelink node/podworker
+			testbed`,
+			// Assemblies.
+			`cli cluster/member controllers gateway
+			node`,
+		},
+		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault`,
+		Mechanisms: `dns network network/announce network/netpolicy network/svcproxy runtime runtime/images volumes volumes/sparse
+			node/checkpoint node/logs node/probes node/shutdown node/stats`,
+		Sole: map[string]string{
+			"github.com/google/nftables":             "network/nft",
+			"github.com/vishvananda/netlink":         "netns network/link",
+			"github.com/miekg/dns":                   "dns",
+			"github.com/google/go-containerregistry": "runtime/images",
+			"github.com/hashicorp/raft":              "raftstore raftstore/raftdisk raftstore/raftnet",
+			"github.com/opencontainers/runc":         "runtime/runc/libct",
+			"sigs.k8s.io/structured-merge-diff":      "apiserver/patch",
+			"k8s.io/kubectl":                         "cli",
+			"gopkg.in/natefinch/lumberjack.v2":       "apiserver/audit",
+			Module + "/internal/raftstore/raftdisk":  "raftstore",
+			Module + "/internal/raftstore/raftnet":   "raftstore",
+		},
+	}
+}
