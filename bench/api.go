@@ -61,7 +61,8 @@ func (b *bench) readAPI(ctx context.Context, d *bed, clients, size int) (cell, e
 	return load(ctx, clients, b.cell, func(ctx context.Context, client, _ int) error {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
-		target := &wherryv1.Target{Version: "v1", Resource: "configmaps", Namespace: metav1.NamespaceDefault, Name: fmt.Sprintf("w%d-%d-%d", size, clients, client)}
+		target := &wherryv1.Target{Version: "v1", Resource: "configmaps", Namespace: metav1.NamespaceDefault,
+			Name: fmt.Sprintf("w%d-%d-%d", size, clients, client)}
 		_, err := wherryv1.NewResourcesClient(conns[client%len(conns)]).Get(ctx, &wherryv1.GetRequest{Target: target})
 		return err
 	})

@@ -29,7 +29,8 @@ var documents = []struct{ name, path, accept string }{
 func (b *bench) custom(ctx context.Context) (err error) {
 	t := &table{
 		title: "Custom resources",
-		about: fmt.Sprintf("One control. %d definitions of %.1f KiB in %d groups, each with %d fields and five CEL rules. Memory is controld's PSS after %s without requests. "+
+		about: fmt.Sprintf("One control. %d definitions of %.1f KiB in %d groups, each with %d fields and five CEL rules. "+
+			"Memory is controld's PSS after %s without requests. "+
 			"The times of documents include their download. Creates: %d clients, JSON of the same length, %s each.",
 			definitions, float64(len(definition(0)))/1024, definitionGroups, definitionFields, settle, apiClients, b.cell),
 		head: []string{"", "measured", "goal"},
@@ -98,13 +99,15 @@ func (d *bed) settledMemory(ctx context.Context) (int64, error) {
 func definition(i int) []byte {
 	fields := []string{`"min":{"type":"integer","default":1},"max":{"type":"integer"},"v":{"type":"string","maxLength":999}`}
 	for n := 3; n < definitionFields; n++ {
-		fields = append(fields, fmt.Sprintf(`"f%d":{"type":"string","description":"Field %[1]d of kind %d has a description of one line, as is usual."}`, n, i))
+		fields = append(fields,
+			fmt.Sprintf(`"f%d":{"type":"string","description":"Field %[1]d of kind %d has a description of one line, as is usual."}`, n, i))
 	}
 	return fmt.Appendf(nil, `{"metadata":{"name":"k%[1]ds.g%[2]d.test"},"spec":{"group":"g%[2]d.test","scope":"Namespaced",
 		"names":{"plural":"k%[1]ds","kind":"K%[1]d"},"versions":[{"name":"v1","served":true,"storage":true,"subresources":{"status":{}},
 		"schema":{"openAPIV3Schema":{"type":"object","properties":{"spec":{"type":"object","properties":{%[3]s},"x-kubernetes-validations":[
 		{"rule":"self.min <= self.max"},{"rule":"self.max - self.min < 100"},{"rule":"self.v.startsWith('0')"},
-		{"rule":"self.v.matches('^[0-9]+$')"},{"rule":"!has(self.f3) || has(self.f4)"}]}}}}}]}}`, i, i%definitionGroups, strings.Join(fields, ","))
+		{"rule":"self.v.matches('^[0-9]+$')"},{"rule":"!has(self.f3) || has(self.f4)"}]}}}}}]}}`,
+		i, i%definitionGroups, strings.Join(fields, ","))
 }
 
 func objectsPath(i int) string {

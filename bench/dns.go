@@ -55,7 +55,8 @@ func (b *bench) dns(ctx context.Context) (err error) {
 	}
 	t := &table{
 		title: "DNS queries per second",
-		about: fmt.Sprintf("Each server is a process of its own. Up to %d queries are in flight over UDP on loopback, for random ones of %d services with %d endpoints each. Medians of %d rounds, in turn.",
+		about: fmt.Sprintf("Each server is a process of its own. Up to %d queries are in flight over UDP on loopback, "+
+			"for random ones of %d services with %d endpoints each. Medians of %d rounds, in turn.",
 			dnsClients*dnsBatch, manyServices, endpointsEach, dnsRounds),
 		head: []string{"", "queries", "÷ bare", "goal"},
 	}
@@ -198,7 +199,8 @@ func serveDNS(ctx context.Context, kind, address string) error {
 		s := miekg.Server{Addr: address, Net: "udp", NotifyStartedFunc: func() { fmt.Println("ready") }}
 		s.Handler = miekg.HandlerFunc(func(w miekg.ResponseWriter, req *miekg.Msg) {
 			m := new(miekg.Msg).SetReply(req)
-			m.Answer = []miekg.RR{&miekg.A{Hdr: miekg.RR_Header{Name: req.Question[0].Name, Rrtype: miekg.TypeA, Class: miekg.ClassINET}, A: ip}}
+			m.Answer = []miekg.RR{&miekg.A{Hdr: miekg.RR_Header{Name: req.Question[0].Name, Rrtype: miekg.TypeA, Class: miekg.ClassINET},
+				A: ip}}
 			_ = w.WriteMsg(m) // the client notices a missing reply
 		})
 		return s.ListenAndServe()

@@ -14,8 +14,10 @@ import (
 func (b *bench) failover(ctx context.Context) error {
 	t := &table{
 		title: "Leader killed → next successful write",
-		about: fmt.Sprintf("Three members, %d rounds. From SIGKILL on a client begins a write every %s, at one of the two others in turn, until one has succeeded. The killed one is started again before the next round.", b.rounds, tryEvery),
-		head:  []string{"", "p50", "max", "goal"},
+		about: fmt.Sprintf("Three members, %d rounds. From SIGKILL on a client begins a write every %s, "+
+			"at one of the two others in turn, until one has succeeded. The killed one is started again before the next round.",
+			b.rounds, tryEvery),
+		head: []string{"", "p50", "max", "goal"},
 	}
 	took, err := b.controlFailover(ctx)
 	if err == nil {

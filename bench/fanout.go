@@ -32,12 +32,14 @@ func plainFanOut(ctx context.Context, clients *kubeClients) (c cell, err error) 
 	for i := range apiWatchers {
 		open.Add(1)
 		first := sync.OnceFunc(open.Done)
-		_, err := conns[i%len(conns)].open("GET", "/api/v1/namespaces/default/configmaps?watch=1&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&labelSelector=bench%3Dplain", nil, "", func(data []byte) {
-			first() // the bookmark after the initial objects
-			if r := now.Load(); r != nil && bytes.Contains(data, r.name) {
-				r.received()
-			}
-		})
+		_, err := conns[i%len(conns)].open("GET",
+			"/api/v1/namespaces/default/configmaps?watch=1&allowWatchBookmarks=true&sendInitialEvents=true"+
+				"&resourceVersionMatch=NotOlderThan&labelSelector=bench%3Dplain", nil, "", func(data []byte) {
+				first() // the bookmark after the initial objects
+				if r := now.Load(); r != nil && bytes.Contains(data, r.name) {
+					r.received()
+				}
+			})
 		if err != nil {
 			return c, err
 		}

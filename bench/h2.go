@@ -81,7 +81,8 @@ func (p *plainConn) begin(ctx context.Context) error {
 	p.fr.SetReuseFrames()
 	_, err := io.WriteString(p.out, http2.ClientPreface)
 	return errors.Join(err,
-		p.fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: plainWindow}, http2.Setting{ID: http2.SettingEnablePush, Val: 0}),
+		p.fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: plainWindow},
+			http2.Setting{ID: http2.SettingEnablePush, Val: 0}),
 		p.fr.WriteWindowUpdate(0, plainWindow), p.out.Flush())
 }
 
@@ -200,7 +201,8 @@ func (p *plainConn) open(method, path string, body []byte, content string, data 
 		id := p.next
 		p.next += 2
 		p.calls[id] = c
-		err := p.fr.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: p.head.Bytes(), EndHeaders: true, EndStream: body == nil})
+		err := p.fr.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: p.head.Bytes(),
+			EndHeaders: true, EndStream: body == nil})
 		if err == nil && body != nil {
 			err = p.fr.WriteData(id, true, body)
 		}

@@ -46,7 +46,8 @@ var kubeRows = []struct {
 	{"— by client-go", nil},
 	{fmt.Sprintf("list of %d, one client-go", apiObjects), nil},
 	{fanRow, func(c cell, n int) string {
-		return goal(c.took.at(50) <= 3*time.Millisecond, fmt.Sprintf("p50 ≤ 3 ms with %d", n)) + ", " + goal(c.took.at(99) <= 10*time.Millisecond, "p99 ≤ 10 ms")
+		return goal(c.took.at(50) <= 3*time.Millisecond, fmt.Sprintf("p50 ≤ 3 ms with %d", n)) + ", " +
+			goal(c.took.at(99) <= 10*time.Millisecond, "p99 ≤ 10 ms")
 	}},
 	{"— by client-go", nil},
 }
@@ -55,9 +56,12 @@ var kubeRows = []struct {
 func (b *bench) kubeAPI(ctx context.Context) error {
 	t := &table{
 		title: "The Kubernetes API",
-		about: fmt.Sprintf("Over HTTPS with protobuf, %d clients in one process, ten to a connection, %s per cell; ConfigMaps of 256 B in a namespace of their own, %d of them for the list. "+
-			"With three controls the connections go to all in turn, to each on its own host. The clients of the first line of each pair do no more than HTTP/2 and TLS, as those of other machines would seem to controld; those of the second are client-go's. "+
-			"Floor: the same clients at a server of net/http that looks nothing up. Fan-out: %d watches over ten connections, %d writes, from before the write until each watch has delivered it.",
+		about: fmt.Sprintf("Over HTTPS with protobuf, %d clients in one process, ten to a connection, %s per cell; "+
+			"ConfigMaps of 256 B in a namespace of their own, %d of them for the list. "+
+			"With three controls the connections go to all in turn, to each on its own host. The clients of the first line of each pair "+
+			"do no more than HTTP/2 and TLS, as those of other machines would seem to controld; those of the second are client-go's. "+
+			"Floor: the same clients at a server of net/http that looks nothing up. "+
+			"Fan-out: %d watches over ten connections, %d writes, from before the write until each watch has delivered it.",
 			apiClients, b.cell, apiObjects, apiWatchers, apiEvents),
 		head: []string{"", "1 control", "3 controls", "goal"},
 	}
@@ -90,7 +94,8 @@ func (b *bench) kubeAPI(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.note("A pod of 1.2 KiB with its managed fields takes %.2f KiB of controld's resident memory, index included (%d pods of %d Deployments, created through the API): %s.",
+	t.note("A pod of 1.2 KiB with its managed fields takes %.2f KiB of controld's resident memory, "+
+		"index included (%d pods of %d Deployments, created through the API): %s.",
 		kept/1024, apiObjects, apiOwners, goal(kept <= 3<<10, "≤ 3 KiB"))
 	b.out.show(t)
 	return nil
@@ -157,7 +162,8 @@ func (b *bench) kubeCells(ctx context.Context, controls int) (cells []cell, err 
 	}
 	defer func() { err = errors.Join(err, clients.close()) }()
 	for _, name := range []string{apiSpace, apiSpace + "-list"} {
-		if _, err := clients.full[0].CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}); err != nil {
+		if _, err := clients.full[0].CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}},
+			metav1.CreateOptions{}); err != nil {
 			return nil, err
 		}
 	}
@@ -194,11 +200,13 @@ func (b *bench) kubeCells(ctx context.Context, controls int) (cells []cell, err 
 		return err
 	})
 	do("patch", apiClients, func(ctx context.Context, client, n int) error {
-		_, err := plain(client).do(ctx, "PATCH", fmt.Sprintf(mapsPath+"/p%d-0", client), fmt.Appendf(nil, `{"data":{"n":"%d"}}`, n), string(types.MergePatchType))
+		_, err := plain(client).do(ctx, "PATCH", fmt.Sprintf(mapsPath+"/p%d-0", client),
+			fmt.Appendf(nil, `{"data":{"n":"%d"}}`, n), string(types.MergePatchType))
 		return err
 	})
 	do("patch by client-go", apiClients, func(ctx context.Context, client, n int) error {
-		_, err := full(client).CoreV1().ConfigMaps(apiSpace).Patch(ctx, fmt.Sprintf("c%d-0", client), types.MergePatchType, fmt.Appendf(nil, `{"data":{"n":"%d"}}`, n), metav1.PatchOptions{})
+		_, err := full(client).CoreV1().ConfigMaps(apiSpace).Patch(ctx, fmt.Sprintf("c%d-0", client),
+			types.MergePatchType, fmt.Appendf(nil, `{"data":{"n":"%d"}}`, n), metav1.PatchOptions{})
 		return err
 	})
 	if err != nil {

@@ -106,7 +106,8 @@ func dialMany(ctx context.Context, n int, dial func() (*grpc.ClientConn, error))
 // quickBackOff makes a lost connection reconnect almost immediately.
 func quickBackOff() grpc.DialOption {
 	return grpc.WithConnectParams(grpc.ConnectParams{
-		Backoff: backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.2, MaxDelay: 100 * time.Millisecond}, MinConnectTimeout: time.Second,
+		Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.2, MaxDelay: 100 * time.Millisecond},
+		MinConnectTimeout: time.Second,
 	})
 }
 

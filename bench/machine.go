@@ -29,7 +29,8 @@ func (b *bench) describeMachine() error {
 	t.add("when", time.Now().UTC().Format("2006-01-02 15:04 UTC")+", "+b.version())
 	t.add("processors", fmt.Sprintf("%d × %s", runtime.NumCPU(), field("/proc/cpuinfo", "model name")))
 	t.add("memory", field("/proc/meminfo", "MemTotal"))
-	t.add("system", fmt.Sprintf("Linux %s %s, %s, cgroup %s", unix.ByteSliceToString(uts.Release[:]), unix.ByteSliceToString(uts.Machine[:]),
+	t.add("system", fmt.Sprintf("Linux %s %s, %s, cgroup %s",
+		unix.ByteSliceToString(uts.Release[:]), unix.ByteSliceToString(uts.Machine[:]),
 		strings.Trim(field("/etc/os-release", "PRETTY_NAME"), `"`), cgroups()))
 	t.add("disk", fmt.Sprintf("%s; fdatasync of a growing file p50 %s, p99 %s", fileSystem(b.dir), sync.p50(), sync.p99()))
 	t.add("Go", runtime.Version())

@@ -91,7 +91,8 @@ func run(ctx context.Context) (err error) {
 	var only, write, target, parent string
 	flag.StringVar(&only, "only", "", "parts to measure, separated by commas; default all")
 	flag.StringVar(&b.bin, "bin", os.Getenv("WHERRY_BIN"), "directory of the built programs; default $WHERRY_BIN")
-	flag.StringVar(&b.baseline, "baseline", "", "directory of programs without custom resources, with which the part custom compares idle memory")
+	flag.StringVar(&b.baseline, "baseline", "",
+		"directory of programs without custom resources, with which the part custom compares idle memory")
 	flag.StringVar(&parent, "dir", "/var/tmp", "directory for all data, on the disk to be measured")
 	flag.StringVar(&write, "write", "", "Markdown file in which to replace the results")
 	flag.StringVar(&target, "target", "bench-write", "target of the Makefile whose results are replaced in that file")

@@ -151,22 +151,24 @@ func (p *putter) get(ctx context.Context, request []byte) ([]byte, error) {
 // serviceDesc is written by hand: three methods with well-known messages.
 func serviceDesc() *grpc.ServiceDesc {
 	return &grpc.ServiceDesc{ServiceName: benchService, HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{
-		{MethodName: "Put", Handler: func(srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-			var in wrapperspb.BytesValue
-			if err := decode(&in); err != nil {
-				return nil, err
-			}
-			revision, err := srv.(*putter).put(ctx, in.GetValue())
-			return wrapperspb.UInt64(revision), err
-		}},
-		{MethodName: "Get", Handler: func(srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-			var in wrapperspb.BytesValue
-			if err := decode(&in); err != nil {
-				return nil, err
-			}
-			value, err := srv.(*putter).get(ctx, in.GetValue())
-			return wrapperspb.Bytes(value), err
-		}},
+		{MethodName: "Put",
+			Handler: func(srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+				var in wrapperspb.BytesValue
+				if err := decode(&in); err != nil {
+					return nil, err
+				}
+				revision, err := srv.(*putter).put(ctx, in.GetValue())
+				return wrapperspb.UInt64(revision), err
+			}},
+		{MethodName: "Get",
+			Handler: func(srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+				var in wrapperspb.BytesValue
+				if err := decode(&in); err != nil {
+					return nil, err
+				}
+				value, err := srv.(*putter).get(ctx, in.GetValue())
+				return wrapperspb.Bytes(value), err
+			}},
 		{MethodName: "Lead", Handler: func(srv any, _ context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 			var in wrapperspb.BytesValue
 			if err := decode(&in); err != nil {

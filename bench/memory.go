@@ -58,8 +58,9 @@ func (b *bench) memory(ctx context.Context) (err error) {
 	}
 	t := &table{
 		title: "Resident memory",
-		about: fmt.Sprintf("PSS of smaps_rollup, our programs only: one controld and one noded, %s after their start, and %s after %d pods run.", 2*settle, settle, memoryPods),
-		head:  []string{"", "idle", fmt.Sprint(memoryPods, " pods"), "per pod", "goal"},
+		about: fmt.Sprintf("PSS of smaps_rollup, our programs only: one controld and one noded, %s after their start, "+
+			"and %s after %d pods run.", 2*settle, settle, memoryPods),
+		head: []string{"", "idle", fmt.Sprint(memoryPods, " pods"), "per pod", "goal"},
 	}
 	per := func(a, b int64) string { return fmt.Sprintf("%.2f MiB", float64(b-a)/memoryPods/(1<<20)) }
 	t.add("controld", mebi(idle.controld), mebi(full.controld), per(idle.controld, full.controld), "")

@@ -72,11 +72,15 @@ func (b *bench) packetPaths(ctx context.Context, bare, floor, direct, few, many 
 	}
 	t := &table{
 		title: "Pod to service",
-		about: fmt.Sprintf("Client and servers are pods of one node; each service has %d endpoints. The bare path is two veth pairs and a namespace that routes, without rules or connection tracking. The first packet is the time of `connect` to a random service. Medians of %d rounds, in turn; ratios are the medians of each round's ratio.", endpointsEach, rounds),
-		head:  []string{"", "one TCP stream", "÷ bare", "first packet"},
+		about: fmt.Sprintf("Client and servers are pods of one node; each service has %d endpoints. The bare path is two veth pairs and "+
+			"a namespace that routes, without rules or connection tracking. The first packet is the time of `connect` to a random "+
+			"service. Medians of %d rounds, in turn; ratios are the medians of each round's ratio.", endpointsEach, rounds),
+		head: []string{"", "one TCP stream", "÷ bare", "first packet"},
 	}
-	for i, name := range []string{"bare routed path", "— with one rule that translates the address", "pod to pod", fmt.Sprint("one of ", fewServices, " services"), fmt.Sprint("one of ", manyServices, " services")} {
-		t.add(name, perSecondBytes(median(rates[i])), fmt.Sprintf("%.2f", medianRatio(rates[i], rates[0])), fmt.Sprintf("%.1f µs", median(times[i])/1e3))
+	for i, name := range []string{"bare routed path", "— with one rule that translates the address",
+		"pod to pod", fmt.Sprint("one of ", fewServices, " services"), fmt.Sprint("one of ", manyServices, " services")} {
+		t.add(name, perSecondBytes(median(rates[i])), fmt.Sprintf("%.2f", medianRatio(rates[i], rates[0])),
+			fmt.Sprintf("%.1f µs", median(times[i])/1e3))
 	}
 	rate, first := medianRatio(rates[4], rates[0]), medianRatio(times[4], times[3])
 	t.note("With %d services, a stream has %.2f of the bare rate; %s. The first packet takes %.2f times as long as with %d; %s.",
@@ -88,8 +92,9 @@ func (b *bench) packetPaths(ctx context.Context, bare, floor, direct, few, many 
 func (b *bench) ruleChanges(ctx context.Context, beds ...*serviceBed) error {
 	t := &table{
 		title: "Changes of the service rules",
-		about: fmt.Sprintf("A change is one of %d patches of an EndpointSlice, from the API's response until a pod's new connection takes the new way. A full sync is the first `Apply` in a new network namespace.", sliceChanges),
-		head:  []string{"", "p50", "p99", "goal for p50"},
+		about: fmt.Sprintf("A change is one of %d patches of an EndpointSlice, from the API's response until a pod's new connection "+
+			"takes the new way. A full sync is the first `Apply` in a new network namespace.", sliceChanges),
+		head: []string{"", "p50", "p99", "goal for p50"},
 	}
 	for _, d := range beds {
 		var took samples
@@ -100,7 +105,8 @@ func (b *bench) ruleChanges(ctx context.Context, beds ...*serviceBed) error {
 			}
 			took = append(took, one)
 		}
-		t.add(fmt.Sprint("one change among ", len(d.services.to), " services"), took.p50(), took.p99(), goal(took.at(50) <= 5*time.Millisecond, "≤ 5 ms"))
+		t.add(fmt.Sprint("one change among ", len(d.services.to), " services"), took.p50(), took.p99(),
+			goal(took.at(50) <= 5*time.Millisecond, "≤ 5 ms"))
 	}
 	var took samples
 	for range b.rounds {
@@ -110,7 +116,8 @@ func (b *bench) ruleChanges(ctx context.Context, beds ...*serviceBed) error {
 		}
 		took = append(took, one)
 	}
-	t.add(fmt.Sprintf("full sync of %d × %d endpoints", manyServices, endpointsEach), took.p50(), took.p99(), goal(took.at(50) <= 300*time.Millisecond, "≤ 300 ms"))
+	t.add(fmt.Sprintf("full sync of %d × %d endpoints", manyServices, endpointsEach), took.p50(), took.p99(),
+		goal(took.at(50) <= 300*time.Millisecond, "≤ 300 ms"))
 	b.out.show(t)
 	return nil
 }
@@ -135,7 +142,8 @@ func fullSync(ctx context.Context, pin string) (_ time.Duration, err error) {
 		for j := range endpointsEach {
 			port.Endpoints = append(port.Endpoints, netip.AddrPortFrom(numbered(244, 1+endpointsEach*i+j), sinkPort))
 		}
-		cfg.Services = cfg.Services.With(svcproxy.Service{Name: fmt.Sprintf("bench/s%05d", i), ClusterIPs: []netip.Addr{numbered(96, 1+i)}, Ports: []svcproxy.Port{port}})
+		cfg.Services = cfg.Services.With(svcproxy.Service{Name: fmt.Sprintf("bench/s%05d", i),
+			ClusterIPs: []netip.Addr{numbered(96, 1+i)}, Ports: []svcproxy.Port{port}})
 	}
 	begun := time.Now()
 	err = p.Apply(ctx, cfg)
@@ -206,7 +214,8 @@ func (d *serviceBed) createServices(ctx context.Context, n int) error {
 		}
 		meta.Labels = map[string]string{discoveryv1.LabelServiceName: s.Name}
 		_, err = d.kube.DiscoveryV1().EndpointSlices(podNamespace).Create(ctx, &discoveryv1.EndpointSlice{
-			ObjectMeta: meta, AddressType: discoveryv1.AddressTypeIPv4, Endpoints: endpoints, Ports: []discoveryv1.EndpointPort{{Port: new(int32(sinkPort))}},
+			ObjectMeta: meta, AddressType: discoveryv1.AddressTypeIPv4, Endpoints: endpoints,
+			Ports: []discoveryv1.EndpointPort{{Port: new(int32(sinkPort))}},
 		}, metav1.CreateOptions{})
 		return err
 	})

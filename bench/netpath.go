@@ -124,8 +124,9 @@ func barePath(dir string, servers *sinks) (_ netPath, remove func() error, err e
 		return netPath{}, remove, err
 	}
 	defer r.Close()
-	return netPath{client, []netip.Addr{numbered(2, 2)}}, remove, errors.Join(r.SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}),
-		behindRouter(r, client, 1), behindRouter(r, server, 2), servers.listen(server))
+	return netPath{client,
+			[]netip.Addr{numbered(2, 2)}}, remove, errors.Join(r.SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}),
+			behindRouter(r, client, 1), behindRouter(r, server, 2), servers.listen(server))
 }
 
 // translated adds the least that any service needs to the bare path in dir: one rule that translates an address.
@@ -136,9 +137,10 @@ func translated(ctx context.Context, dir string, p netPath) (netPath, error) {
 	}
 	defer rules.Close()
 	service := numbered(96, 1)
-	servers := nft.Set{Name: "servers", Key: []nft.Type{nft.TypeAddr}, Value: []nft.Type{nft.TypeAddr, nft.TypePort}, Elements: []nft.Element{
-		{Key: nft.Addr(service), Value: nft.Endpoint(netip.AddrPortFrom(p.to[0], sinkPort))},
-	}}
+	servers := nft.Set{Name: "servers", Key: []nft.Type{nft.TypeAddr}, Value: []nft.Type{nft.TypeAddr, nft.TypePort},
+		Elements: []nft.Element{
+			{Key: nft.Addr(service), Value: nft.Endpoint(netip.AddrPortFrom(p.to[0], sinkPort))},
+		}}
 	chain := nft.Chain{
 		Name: "prerouting", Hook: &nft.Hook{Type: "nat", At: nft.Prerouting, Priority: nft.PriorityDNAT},
 		Rules: []nft.Rule{{nft.TranslateTo(servers.Name, nft.Fields(nft.DestinationAddr)...)}},

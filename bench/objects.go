@@ -29,8 +29,9 @@ type filled struct {
 func (b *bench) manyObjects(ctx context.Context) error {
 	t := &table{
 		title: fmt.Sprintf("One member with %d objects of %d B", b.objects, objectBytes),
-		about: fmt.Sprintf("Written by %d clients. Memory: PSS %s after the last write, and after a restart. Disk: blocks of all files. Start: from the start of the process, stopped by SIGTERM before, to the first linearizable read.", fillers, settle),
-		head:  []string{"", "memory", "after a restart", "disk", "start"},
+		about: fmt.Sprintf("Written by %d clients. Memory: PSS %s after the last write, and after a restart. Disk: blocks of all files. "+
+			"Start: from the start of the process, stopped by SIGTERM before, to the first linearizable read.", fillers, settle),
+		head: []string{"", "memory", "after a restart", "disk", "start"},
 	}
 	show := func(name string, f filled) {
 		t.add(name, mebi(f.memory), mebi(f.started), mebi(f.disk), millis(f.start))

@@ -25,7 +25,8 @@ const (
 func (b *bench) pods(ctx context.Context) error {
 	t := &table{
 		title: "Pod created by the API → Running seen by a watch",
-		about: fmt.Sprintf("The image is on the node. A client creates the pod over HTTPS and a watch of its own sees phase Running. One by one: %d pods; at once: %d. "+
+		about: fmt.Sprintf("The image is on the node. A client creates the pod over HTTPS and a watch of its own sees phase Running. "+
+			"One by one: %d pods; at once: %d. "+
 			"CPU a pod: processor time of its start, of those at once. Nothing is removed meanwhile.", oneByOne, atOnce),
 		head: []string{"", "one by one p50", "p99", "at once", "p50", "p99", "CPU a pod", "goal"},
 	}
@@ -50,7 +51,8 @@ func (b *bench) pods(ctx context.Context) error {
 		rate := float64(atOnce) / r.wall.Seconds()
 		t.add(name, one.p50(), one.p99(), perSecond(rate), all.p50(), all.p99(),
 			fmt.Sprintf("%s + %s of controld", millis(r.cpu[testbed.RoleNode]/atOnce), millis(r.cpu[testbed.RoleControl]/atOnce)),
-			goal(one.at(50) <= 60*time.Millisecond, "p50 ≤ 60 ms")+", "+goal(one.at(99) <= 200*time.Millisecond, "p99 ≤ 200 ms")+", "+goal(rate >= 40, "≥ 40 pods/s"))
+			goal(one.at(50) <= 60*time.Millisecond, "p50 ≤ 60 ms")+", "+goal(one.at(99) <= 200*time.Millisecond,
+				"p99 ≤ 200 ms")+", "+goal(rate >= 40, "≥ 40 pods/s"))
 		var created, bound samples
 		for _, p := range r.single {
 			created = append(created, p.created)
@@ -113,7 +115,8 @@ func (b *bench) floor(ctx context.Context, t *table) error {
 			return err
 		}
 		one, all := durations(single.Total), durations(many.Total)
-		t.add(f.name, one.p50(), one.p99(), perSecond(float64(atOnce)/many.Wall*1000)+" (4 at a time)", all.p50(), all.p99(), millis(time.Duration(many.CPU/atOnce*float64(time.Millisecond))), "")
+		t.add(f.name, one.p50(), one.p99(), perSecond(float64(atOnce)/many.Wall*1000)+" (4 at a time)", all.p50(),
+			all.p99(), millis(time.Duration(many.CPU/atOnce*float64(time.Millisecond))), "")
 		if f.runc == "" && !f.seccomp {
 			t.note("The floor's parts, p50: network %s, overlay %s, container %s.",
 				durations(single.Network).p50(), durations(single.Mount).p50(), durations(single.Container).p50())
@@ -202,7 +205,8 @@ type followed struct {
 
 // watchPods follows the pods of the namespace, which it creates if necessary.
 func (d *bed) watchPods(ctx context.Context) (*podWatch, error) {
-	_, err := d.kube.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: podNamespace}}, metav1.CreateOptions{})
+	_, err := d.kube.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: podNamespace}},
+		metav1.CreateOptions{})
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		return nil, err
 	}

@@ -28,7 +28,8 @@ func (b *bench) podsKept(ctx context.Context) (per float64, err error) {
 	}
 	defer func() { err = errors.Join(err, clients.close()) }()
 	ns := apiSpace + "-pods"
-	if _, err := clients.full[0].CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: ns}}, metav1.CreateOptions{}); err != nil {
+	if _, err := clients.full[0].CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: ns}},
+		metav1.CreateOptions{}); err != nil {
 		return 0, err
 	}
 	for { // until the namespace has its service account
@@ -74,14 +75,16 @@ func benchPod(i int) *corev1.Pod {
 	res := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("250m"), corev1.ResourceMemory: resource.MustParse("128Mi")}
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
-			Name: fmt.Sprintf("%s-5d59d67564-%05d", app, i), GenerateName: app + "-5d59d67564-", Labels: map[string]string{"app": app, "pod-template-hash": "5d59d67564"},
+			Name: fmt.Sprintf("%s-5d59d67564-%05d", app, i), GenerateName: app + "-5d59d67564-",
+			Labels:      map[string]string{"app": app, "pod-template-hash": "5d59d67564"},
 			Annotations: map[string]string{"example.com/about": fmt.Sprintf("%0400d", i)},
 		},
 		Spec: corev1.PodSpec{
 			SchedulingGates: []corev1.PodSchedulingGate{{Name: "example.com/never"}},
 			Containers: []corev1.Container{{
-				Name: "web", Image: "registry.example.com/team/web:1.2.3", Resources: corev1.ResourceRequirements{Limits: res, Requests: res},
-				Env: []corev1.EnvVar{{Name: "A", Value: "some value"}}, Ports: []corev1.ContainerPort{{ContainerPort: 8080}},
+				Name: "web", Image: "registry.example.com/team/web:1.2.3",
+				Resources: corev1.ResourceRequirements{Limits: res, Requests: res},
+				Env:       []corev1.EnvVar{{Name: "A", Value: "some value"}}, Ports: []corev1.ContainerPort{{ContainerPort: 8080}},
 			}},
 		},
 	}

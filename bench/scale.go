@@ -52,9 +52,12 @@ type scaled struct {
 func (b *bench) scale(ctx context.Context) error {
 	t := &table{
 		title: "Simulated nodes",
-		about: fmt.Sprintf("One controld, and nodes that keep real sessions but start no containers, with %d pods each, in Deployments of up to %d replicas, one of which is rolled. "+
-			"The simulated nodes and the clients use the same processors. Memory is the PSS of controld; beside it, the size of all nodes and pods as protobuf.", podsPerNode, replicas),
-		head: []string{"nodes", "pods", "all nodes Ready", "all pods Running", "roll", "API calls during the roll: p50, p99", "memory", "objects alone", "processor, idle", "goal"},
+		about: fmt.Sprintf("One controld, and nodes that keep real sessions but start no containers, with %d pods each, "+
+			"in Deployments of up to %d replicas, one of which is rolled. "+
+			"The simulated nodes and the clients use the same processors. Memory is the PSS of controld; "+
+			"beside it, the size of all nodes and pods as protobuf.", podsPerNode, replicas),
+		head: []string{"nodes", "pods", "all nodes Ready", "all pods Running", "roll", "API calls during the roll: p50, p99",
+			"memory", "objects alone", "processor, idle", "goal"},
 	}
 	var all []scaled
 	for _, n := range b.nodes {

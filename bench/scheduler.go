@@ -33,8 +33,10 @@ func (b *bench) schedule(ctx context.Context) error {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(cores))
 	t := &table{
 		title: "The scheduler",
-		about: fmt.Sprintf("%d pending pods, %d of each ReplicaSet, from the start of the scheduler until all are bound, on %d processors. The store is in memory, and the bindings are written to it directly, without the API server. "+
-			"Floor: the same bindings to the same store, without a scheduler. The pods with rules have a hard topology spread over the zones, and an anti-affinity by host.", toBind, ofOwner, cores),
+		about: fmt.Sprintf("%d pending pods, %d of each ReplicaSet, from the start of the scheduler until all are bound, "+
+			"on %d processors. The store is in memory, and the bindings are written to it directly, without the API server. "+
+			"Floor: the same bindings to the same store, without a scheduler. "+
+			"The pods with rules have a hard topology spread over the zones, and an anti-affinity by host.", toBind, ofOwner, cores),
 		head: []string{"", "pods", "processor time a pod", "goal"},
 	}
 	for _, c := range []struct {
@@ -58,7 +60,9 @@ func (b *bench) schedule(ctx context.Context) error {
 }
 
 // bind measures how long run takes to bind all pods of a new store.
-func (b *bench) bind(ctx context.Context, t *table, name string, nodes, ruled int, want float64, run func(*binder, context.Context) error) error {
+func (b *bench) bind(
+	ctx context.Context, t *table, name string, nodes, ruled int, want float64, run func(*binder, context.Context) error,
+) error {
 	w, err := newBinder(ctx, nodes, ruled)
 	if err != nil {
 		return err
@@ -137,10 +141,12 @@ func readyNode(i int) *corev1.Node {
 	name := fmt.Sprintf("node-%04d", i)
 	return &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name), Labels: map[string]string{
-			corev1.LabelHostname: name, corev1.LabelTopologyZone: fmt.Sprint("zone-", i%5), corev1.LabelOSStable: "linux", corev1.LabelArchStable: "amd64",
+			corev1.LabelHostname: name, corev1.LabelTopologyZone: fmt.Sprint("zone-", i%5), corev1.LabelOSStable: "linux",
+			corev1.LabelArchStable: "amd64",
 		}},
 		Status: corev1.NodeStatus{Allocatable: corev1.ResourceList{
-			corev1.ResourceCPU: resource.MustParse("16"), corev1.ResourceMemory: resource.MustParse("64Gi"), corev1.ResourcePods: resource.MustParse("110"),
+			corev1.ResourceCPU: resource.MustParse("16"), corev1.ResourceMemory: resource.MustParse("64Gi"),
+			corev1.ResourcePods: resource.MustParse("110"),
 		}},
 	}
 }
@@ -150,8 +156,9 @@ func pendingPod(i int, ruled bool) *corev1.Pod {
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: "default", Name: fmt.Sprint(owner, "-", i), UID: types.UID(fmt.Sprintf("7f8e9a10-0000-4000-8000-%012d", i)),
-			Labels:          map[string]string{"app": owner},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: owner, UID: types.UID(owner), Controller: &yes}},
+			Labels: map[string]string{"app": owner},
+			OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: owner,
+				UID: types.UID(owner), Controller: &yes}},
 		},
 		Spec: corev1.PodSpec{SchedulerName: scheduler.Name, Containers: []corev1.Container{{
 			Name: "web", Image: "registry.example.com/team/web:1.2.3", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{
@@ -166,7 +173,8 @@ func pendingPod(i int, ruled bool) *corev1.Pod {
 			MaxSkew: 1, TopologyKey: corev1.LabelTopologyZone, WhenUnsatisfiable: corev1.DoNotSchedule, LabelSelector: same,
 		}}
 		p.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{
-			RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{TopologyKey: corev1.LabelHostname, LabelSelector: same}},
+			RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{TopologyKey: corev1.LabelHostname,
+				LabelSelector: same}},
 		}}
 	}
 	return p
@@ -185,7 +193,8 @@ func (w *binder) Bind(ctx context.Context, pod *corev1.Pod, node string) error {
 	if err != nil {
 		return err
 	}
-	if _, err = w.store.Commit(ctx, store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}}); err == nil && w.bound.Add(1) == toBind {
+	if _, err = w.store.Commit(ctx, store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}}); err == nil &&
+		w.bound.Add(1) == toBind {
 		close(w.done)
 	}
 	return err

@@ -82,7 +82,9 @@ func (n *simNode) run(ctx context.Context, welcomed func()) error {
 			}
 			if m.GetWelcome() != nil {
 				welcomed()
-				m := &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_NodeStatus{NodeStatus: &wherryv1.NodeStatus{Status: status}}}
+				m := &wherryv1.SessionRequest{
+					Message: &wherryv1.SessionRequest_NodeStatus{NodeStatus: &wherryv1.NodeStatus{Status: status}},
+				}
 				if err := n.stream.Send(m); err != nil {
 					return err
 				}
@@ -121,7 +123,8 @@ func (n *simNode) apply(d *wherryv1.Delta) error {
 		if err != nil {
 			return err
 		}
-		m := &wherryv1.PodStatus{Namespace: p.Namespace, Name: p.Name, Uid: uid, Sequence: n.running[uid], Status: status, Terminated: deleted}
+		m := &wherryv1.PodStatus{Namespace: p.Namespace, Name: p.Name, Uid: uid, Sequence: n.running[uid],
+			Status: status, Terminated: deleted}
 		if err := n.stream.Send(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_PodStatus{PodStatus: m}}); err != nil {
 			return err
 		}
@@ -159,16 +162,20 @@ func (n *simNode) status(p *corev1.Pod, ended bool) *corev1.PodStatus {
 // describe returns the Node object with which the node registers.
 func (n *simNode) describe() *corev1.Node {
 	resources := corev1.ResourceList{
-		corev1.ResourceCPU: resource.MustParse("32"), corev1.ResourceMemory: resource.MustParse("128Gi"), corev1.ResourcePods: resource.MustParse("250"),
+		corev1.ResourceCPU: resource.MustParse("32"), corev1.ResourceMemory: resource.MustParse("128Gi"),
+		corev1.ResourcePods: resource.MustParse("250"),
 	}
 	labels := map[string]string{corev1.LabelHostname: n.name, corev1.LabelOSStable: "linux", corev1.LabelArchStable: "amd64"}
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name, Labels: labels}}
 	node.Status = corev1.NodeStatus{
 		Capacity: resources, Allocatable: resources,
-		Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: n.address.String()}, {Type: corev1.NodeHostName, Address: n.name}},
-		NodeInfo:  corev1.NodeSystemInfo{KubeletVersion: "v1.34.0", OperatingSystem: "linux", Architecture: "amd64", ContainerRuntimeVersion: "simulated://1"},
+		Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: n.address.String()},
+			{Type: corev1.NodeHostName, Address: n.name}},
+		NodeInfo: corev1.NodeSystemInfo{KubeletVersion: "v1.34.0", OperatingSystem: "linux", Architecture: "amd64",
+			ContainerRuntimeVersion: "simulated://1"},
 		Conditions: []corev1.NodeCondition{{
-			Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady", LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now(),
+			Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady", LastHeartbeatTime: metav1.Now(),
+			LastTransitionTime: metav1.Now(),
 		}},
 	}
 	return node

@@ -19,8 +19,9 @@ type startCase struct {
 func (b *bench) start(ctx context.Context) error {
 	t := &table{
 		title: "Start of a daemon → serving",
-		about: fmt.Sprintf("From the start of the process until it reports READY to the service manager: controld then answers linearizable reads, noded runs the pods of its checkpoint. %d rounds; stopped by SIGTERM before each.", b.rounds),
-		head:  []string{"", "p50", "max", "goal"},
+		about: fmt.Sprintf("From the start of the process until it reports READY to the service manager: controld then answers "+
+			"linearizable reads, noded runs the pods of its checkpoint. %d rounds; stopped by SIGTERM before each.", b.rounds),
+		head: []string{"", "p50", "max", "goal"},
 	}
 	for _, program := range []string{"controld", "noded"} {
 		s, err := b.versionTimes(ctx, program)
@@ -37,7 +38,8 @@ func (b *bench) start(ctx context.Context) error {
 		{3, 2, "n1", "noded, three controlds", 200 * time.Millisecond},
 	}
 	if b.beds[writtenBed] != nil {
-		cases = append(cases, startCase{writtenBed[0], writtenBed[1], "follower", "controld, a follower of three, after all the writes above", 500 * time.Millisecond})
+		cases = append(cases, startCase{writtenBed[0], writtenBed[1], "follower",
+			"controld, a follower of three, after all the writes above", 500 * time.Millisecond})
 	}
 	for _, c := range cases {
 		d, err := b.bed(ctx, c.controls, c.nodes)

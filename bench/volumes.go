@@ -63,14 +63,16 @@ func (b *bench) claimTimes(ctx context.Context, d *bed) error {
 	}
 	t := &table{
 		title: "Claim created → pod running",
-		about: fmt.Sprintf("One controld, one noded. %d pods with an emptyDir in turn with as many that have a claim of %s, which is created before the pod. Each of them gets a new ext4 file system.", volumePods, claimed),
-		head:  []string{"", "p50", "p99", "bound to a node, p50", "goal"},
+		about: fmt.Sprintf("One controld, one noded. %d pods with an emptyDir in turn with as many that have a claim of %s, "+
+			"which is created before the pod. Each of them gets a new ext4 file system.", volumePods, claimed),
+		head: []string{"", "p50", "p99", "bound to a node, p50", "goal"},
 	}
 	e, l := running(empty), running(local)
 	allowed := e.at(50) + bare.at(50) + claimGoal
 	t.add("pod with an emptyDir", e.p50(), e.p99(), boundTimes(empty).p50(), "")
 	t.add("bare `mke2fs` and `mount` of such a file", bare.p50(), bare.p99(), "", "")
-	t.add("claim and its pod", l.p50(), l.p99(), boundTimes(local).p50(), goal(l.at(50) <= allowed, "≤ both + "+millis(claimGoal)+" = "+millis(allowed)))
+	t.add("claim and its pod", l.p50(), l.p99(), boundTimes(local).p50(),
+		goal(l.at(50) <= allowed, "≤ both + "+millis(claimGoal)+" = "+millis(allowed)))
 	b.out.show(t)
 	return nil
 }
@@ -110,9 +112,13 @@ type fioJob struct {
 }
 
 var speeds = []speed{
-	{"write 256 MiB and sync", "--rw=write --bs=1M --size=256M --end_fsync=1", func(j fioJob) float64 { return j.Write.Rate }, perSecondBytes},
+	{"write 256 MiB and sync", "--rw=write --bs=1M --size=256M --end_fsync=1", func(j fioJob) float64 {
+		return j.Write.Rate
+	}, perSecondBytes},
 	{"read them", "--rw=read --bs=1M --size=256M", func(j fioJob) float64 { return j.Read.Rate }, perSecondBytes},
-	{"fdatasync after 4 KiB, p50", "--rw=write --bs=4k --size=1M --fdatasync=1", func(j fioJob) float64 { return j.Sync.Latency.Percentile["50.000000"] },
+	{"fdatasync after 4 KiB, p50", "--rw=write --bs=4k --size=1M --fdatasync=1", func(j fioJob) float64 {
+		return j.Sync.Latency.Percentile["50.000000"]
+	},
 		func(ns float64) string { return millis(time.Duration(ns)) }},
 }
 
@@ -132,15 +138,17 @@ func (b *bench) volumeSpeed(ctx context.Context, d *bed) error {
 	if err != nil {
 		return err
 	}
-	mounted, err := d.Exec(ctx, "n1", "sh", "-c", `grep '^/dev/loop' /proc/self/mounts | cut -d' ' -f2 | grep -F -m1 `+claim.Spec.VolumeName)
+	mounted, err := d.Exec(ctx, "n1", "sh", "-c",
+		`grep '^/dev/loop' /proc/self/mounts | cut -d' ' -f2 | grep -F -m1 `+claim.Spec.VolumeName)
 	if err != nil {
 		return fmt.Errorf("find the mounted volume: %w", err)
 	}
 	places := [2]string{volumeDir, strings.TrimSpace(mounted)}
 	t := &table{
 		title: "Inside a volume of the class local",
-		about: fmt.Sprintf("The volume is an ext4 file system in a file, mounted through a loop device; the directory is the one with that file. Medians of %d pairs of runs of fio, in turn.", pairs),
-		head:  []string{"", "directory", "volume", "volume ÷ directory"},
+		about: fmt.Sprintf("The volume is an ext4 file system in a file, mounted through a loop device; "+
+			"the directory is the one with that file. Medians of %d pairs of runs of fio, in turn.", pairs),
+		head: []string{"", "directory", "volume", "volume ÷ directory"},
 	}
 	results := map[string]*[3][]float64{} // by test: directory, volume, and their ratio
 	for range pairs {
@@ -177,8 +185,9 @@ func median(s []float64) float64 {
 func (d *bed) fio(ctx context.Context, dir string, s speed) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	out, err := d.Exec(ctx, "n1", append([]string{"fio", "--name=bench", "--directory=" + dir, "--filename=fio", "--ioengine=psync", "--output-format=json"},
-		strings.Fields(s.args)...)...)
+	out, err := d.Exec(ctx, "n1",
+		append([]string{"fio", "--name=bench", "--directory=" + dir, "--filename=fio", "--ioengine=psync", "--output-format=json"},
+			strings.Fields(s.args)...)...)
 	if err != nil {
 		return 0, err
 	}

@@ -171,7 +171,8 @@ func TestAuthCommands(t *testing.T) {
 	}
 	ok("kubernetes-admin", "auth", "whoami")
 	ok("[cartographers system:authenticated]", "auth", "whoami", "--as=ina", "--as-group=cartographers")
-	placed := strings.ReplaceAll(rolesYAML, "{name: maps}", "{name: maps, namespace: "+ns+"}") // `auth reconcile` needs the namespace in the manifest
+	// `auth reconcile` needs the namespace in the manifest
+	placed := strings.ReplaceAll(rolesYAML, "{name: maps}", "{name: maps, namespace: "+ns+"}")
 	out, err := tryWherry(t, placed, "-n", ns, "auth", "reconcile", "-f", "-")
 	if err != nil || !strings.Contains(out, "role.rbac.authorization.k8s.io/maps reconciled") ||
 		!strings.Contains(out, "rolebinding.rbac.authorization.k8s.io/maps reconciled") {

@@ -130,8 +130,9 @@ func podYAML(name, node, image string, more ...string) string {
 	if node != "" {
 		fmt.Fprintf(&spec, "  nodeName: %s\n", node)
 	}
-	return fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata:\n  name: %s\n  labels: {app: %s}\nspec:\n  terminationGracePeriodSeconds: 1\n%s"+
-		"  containers:\n  - name: main\n    image: %s\n%s---\n", name, name, &spec, image, &container)
+	return fmt.Sprintf(
+		"apiVersion: v1\nkind: Pod\nmetadata:\n  name: %s\n  labels: {app: %s}\nspec:\n  terminationGracePeriodSeconds: 1\n%s"+
+			"  containers:\n  - name: main\n    image: %s\n%s---\n", name, name, &spec, image, &container)
 }
 
 // awaitPod waits until ok returns nil for a pod.
@@ -198,7 +199,8 @@ func nodeReady(ctx context.Context, t testing.TB, node string) (corev1.NodeCondi
 func processes(t testing.TB, host, text string) map[string]string {
 	t.Helper()
 	out, err := suite.Exec(t.Context(), host, "sh", "-c",
-		`for p in /proc/[0-9]*; do c=$(tr '\0' ' ' <$p/cmdline 2>/dev/null) && s=$(cat $p/stat 2>/dev/null) && echo "${p#/proc/}|${s##*) }|$c"; done; true`)
+		`for p in /proc/[0-9]*; do c=$(tr '\0' ' ' <$p/cmdline 2>/dev/null) && s=$(cat $p/stat 2>/dev/null) && echo "${p#/proc/}|${s##*) `+
+			`}|$c"; done; true`)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -214,7 +214,8 @@ func cutControl(t *testing.T, cut string) {
 		asking.Go(func() {
 			begun := time.Now()
 			err := verb.Namespace(ns).Resource("configmaps").Param("timeout", "3s").Do(t.Context()).Error()
-			if took := time.Since(begun); err == nil || !unavailable(err) || took > 50*time.Second { // the default timeout would be a minute
+			// the default timeout would be a minute
+			if took := time.Since(begun); err == nil || !unavailable(err) || took > 50*time.Second {
 				t.Errorf("a %s on the partitioned control, after %v: %v", what, took, err)
 			} else {
 				t.Logf("a %s is refused after %v: %v", what, took.Round(time.Millisecond), err)

@@ -239,7 +239,8 @@ func onlyThese(t *testing.T, node string, pods int) error {
 		"pods' directories":     `ls /var/lib/wherry/noded/pods | wc -l`,
 		"runtime's directories": `ls -d /var/lib/wherry/noded/runtime/*-*-*-*-* 2>/dev/null | wc -l`,
 		"log directories":       `ls /var/log/pods | wc -l`,
-		"cgroups":               `find /sys/fs/cgroup -path '*/wherry-pods/*' -name 'pod*-*-*-*-*' -type d -printf '%f\n' | sort -u | wc -l`,
+		"cgroups": `find /sys/fs/cgroup -path '*/wherry-pods/*' -name 'pod*-*-*-*-*' -type d -printf '%f\n` +
+			`' | sort -u | wc -l`,
 	} {
 		out, err := suite.Exec(t.Context(), node, "sh", "-c", command+"; true")
 		if err != nil {

@@ -7,9 +7,11 @@ func creates(k *typist) {
 	k.does("$K create configmap f --from-file=file.txt && $K get configmap f -o jsonpath='{.data.file\\.txt}'", "text")
 	k.does("$K create secret generic s --from-literal=p=word && $K get secret s -o jsonpath='{.data.p}' | base64 -d", "word")
 	k.does("$K create secret docker-registry r --docker-server=x --docker-username=u --docker-password=p", "secret/r created")
-	k.does("openssl req -x509 -newkey rsa:2048 -nodes -keyout k.pem -out c.pem -subj /CN=x 2>/dev/null; $K create secret tls t --cert=c.pem --key=k.pem", "secret/t created")
+	k.does("openssl req -x509 -newkey rsa:2048 -nodes -keyout k.pem -out c.pem -subj /CN=x 2>/dev/null; "+
+		"$K create secret tls t --cert=c.pem --key=k.pem", "secret/t created")
 	k.does("$K create deployment d --image="+helloImage+" --replicas=2 --port=8080", "deployment.apps/d created")
-	k.does("$K create service clusterip c --tcp=80:8080 && $K create service nodeport np --tcp=80:8080 && $K create service loadbalancer lb --tcp=80 && $K create service externalname en --external-name=example.test",
+	k.does("$K create service clusterip c --tcp=80:8080 && $K create service nodeport np --tcp=80:8080 && $K create service loadbalancer "+
+		"lb --tcp=80 && $K create service externalname en --external-name=example.test",
 		"service/c created", "service/np created", "service/lb created", "service/en created")
 	k.does("$K create job j --image="+busyboxImage+" -- sh -c 'exit 0'", "job.batch/j created")
 	k.does("$K create cronjob cj --image="+busyboxImage+" --schedule='0 0 1 1 *' -- true", "cronjob.batch/cj created")
@@ -19,8 +21,10 @@ func creates(k *typist) {
 	k.does("$K create poddisruptionbudget p --selector=app=d --min-available=1", "poddisruptionbudget.policy/p created")
 	k.does("$K create priorityclass $N --value=1 --description=x && $K delete priorityclass $N",
 		"priorityclass.scheduling.k8s.io/"+k.ns+" created", "deleted")
-	k.does("$K create serviceaccount sa && $K create role ro --verb=get --resource=pods && $K create rolebinding rb --role=ro --serviceaccount=$N:sa", "rolebinding.rbac.authorization.k8s.io/rb created")
-	k.does("$K create clusterrole $N --verb=list --resource=pods && $K create clusterrolebinding $N --clusterrole=$N --user=x; $K delete clusterrole,clusterrolebinding $N", "created", "deleted")
+	k.does("$K create serviceaccount sa && $K create role ro --verb=get --resource=pods && $K create rolebinding rb --role=ro "+
+		"--serviceaccount=$N:sa", "rolebinding.rbac.authorization.k8s.io/rb created")
+	k.does("$K create clusterrole $N --verb=list --resource=pods && $K create clusterrolebinding $N --clusterrole=$N --user=x; "+
+		"$K delete clusterrole,clusterrolebinding $N", "created", "deleted")
 	k.does("$K create namespace $N-more && $K delete namespace $N-more", "created", "deleted")
 	k.does("$K get all,cm,secret,ingress,pdb,quota", "configmap/m", "secret/s", "job.batch/j", "cronjob.batch/cj",
 		"ingress.networking.k8s.io/i")
@@ -48,7 +52,8 @@ func changes(k *typist) {
 	k.does("sed s/red/blue/ m.yaml | $K apply -f -", "configmap/m configured")
 	k.does("$K apply view-last-applied cm/m", "colour: blue")
 	k.does("$K apply set-last-applied -f m.yaml && $K apply view-last-applied cm/m", "colour: red")
-	k.does("$K apply --server-side --force-conflicts -f m.yaml && $K get cm m --show-managed-fields -o jsonpath='{.metadata.managedFields[*].manager}'", "serverside-applied", "kubectl")
+	k.does("$K apply --server-side --force-conflicts -f m.yaml && $K get cm m --show-managed-fields -o "+
+		"jsonpath='{.metadata.managedFields[*].manager}'", "serverside-applied", "kubectl")
 	k.does("$K apply --server-side --field-manager=other --dry-run=server -f m.yaml", "serverside-applied (server dry run)")
 	k.fails(1, "sed s/red/green/ m.yaml | $K apply --server-side --field-manager=other -f -", "Apply failed with 1 conflict",
 		".data.colour")
@@ -69,7 +74,8 @@ fi
 `)
 	k.does("chmod +x again; KUBE_EDITOR=$PWD/again $K edit cm m && cat opened && $K get cm m -o jsonpath={.data.colour}",
 		"configmap/m edited", `# configmaps "m" was not valid:`, "# * data[co/lour]: Invalid value:", "right")
-	k.does(`$K patch cm m -p '{"data":{"a":"b"}}' && $K patch cm m --type merge -p '{"data":{"a":null}}' && $K patch cm m --type json -p '[{"op":"add","path":"/data/z","value":"y"}]' && $K get cm m -o jsonpath='{.data}'`, "patched", `"z":"y"`, `!"a"`)
+	k.does(`$K patch cm m -p '{"data":{"a":"b"}}' && $K patch cm m --type merge -p '{"data":{"a":null}}' && $K patch cm m --type json -p `+
+		`'[{"op":"add","path":"/data/z","value":"y"}]' && $K get cm m -o jsonpath='{.data}'`, "patched", `"z":"y"`, `!"a"`)
 	k.does("$K label cm m x=y && $K label cm m x=z --overwrite && $K label cm m --list", "configmap/m labeled", "x=z")
 	k.fails(1, "$K label cm m x=w", "--overwrite is false")
 	k.does("$K label cm m x- && $K label cm --all all=yes && $K get cm -l all=yes -o name", "configmap/m unlabeled", "configmap/m")
@@ -80,15 +86,18 @@ fi
 		"deployment.apps/d env updated", "A=b")
 	k.does("$K set resources deploy d --limits=memory=64Mi --requests=memory=8Mi", "deployment.apps/d resource requirements updated")
 	k.does("$K set serviceaccount deploy d default", "serviceaccount updated")
-	k.does("$K create sa s && $K create role r --verb=get --resource=pods && $K create rolebinding b --role=r --user=u && $K set subject rolebinding b --serviceaccount=$N:s", "rolebinding.rbac.authorization.k8s.io/b subjects updated")
-	k.does("$K expose deploy d --port=80 --target-port=http && $K set selector service d app=other && $K get service d -o jsonpath='{.spec.selector.app} {.spec.ports[0].targetPort}'", "service/d exposed", "selector updated", "other http")
+	k.does("$K create sa s && $K create role r --verb=get --resource=pods && $K create rolebinding b --role=r --user=u && $K set subject "+
+		"rolebinding b --serviceaccount=$N:s", "rolebinding.rbac.authorization.k8s.io/b subjects updated")
+	k.does("$K expose deploy d --port=80 --target-port=http && $K set selector service d app=other && $K get service d -o "+
+		"jsonpath='{.spec.selector.app} {.spec.ports[0].targetPort}'", "service/d exposed", "selector updated", "other http")
 	k.does("$K scale deploy d --replicas=2 && $K scale deploy d --current-replicas=2 --replicas=1", "deployment.apps/d scaled")
 	k.fails(1, "$K scale deploy d --current-replicas=7 --replicas=1", "Expected replicas to be 7, was 1")
 	k.fails(1, "$K scale deploy d --resource-version=1 --replicas=1", "Expected resource version to be 1, was ")
 	k.until("$K scale deploy d --resource-version=$($K get deploy d -o jsonpath={.metadata.resourceVersion}) --replicas=1",
 		"deployment.apps/d scaled")
 	k.does("$K patch deploy d --subresource=scale --type=merge -p '{\"spec\":{\"replicas\":2}}'", "scale.autoscaling/d patched")
-	k.does("$K autoscale deploy d --min=1 --max=3 --cpu-percent=80 2>/dev/null || $K autoscale deploy d --min=1 --max=3 --cpu=80%; $K get hpa d -o jsonpath='{.spec.maxReplicas}'", "autoscaled", "3")
+	k.does("$K autoscale deploy d --min=1 --max=3 --cpu-percent=80 2>/dev/null || $K autoscale deploy d --min=1 --max=3 --cpu=80%; $K "+
+		"get hpa d -o jsonpath='{.spec.maxReplicas}'", "autoscaled", "3")
 	k.fails(1, "$K patch deploy d -p '{\"spec\":{\"selector\":{\"matchLabels\":{\"app\":\"x\"}}}}'", "The Deployment \"d\" is invalid",
 		"field is immutable")
 }
@@ -113,7 +122,8 @@ func removes(k *typist) {
 	k.does("$K wait --for=condition=Ready pod -l a=b --timeout=230s", "condition met")
 	k.does("$K delete pod now --now", `pod "now" deleted`)
 	k.does("$K delete pod force --grace-period=0 --force", "Immediate deletion does not wait", `pod "force" force deleted`)
-	k.does("$K -v=6 wait --for=delete pod/wait --timeout=230s > waits 2>&1 & p=$!; until grep -q 'watch=true' waits; do sleep .1; done; $K delete pod wait --grace-period=1; wait $p; cat waits", `pod "wait" deleted`, "pod/wait condition met")
+	k.does("$K -v=6 wait --for=delete pod/wait --timeout=230s > waits 2>&1 & p=$!; until grep -q 'watch=true' waits; do sleep .1; done; "+
+		"$K delete pod wait --grace-period=1; wait $p; cat waits", `pod "wait" deleted`, "pod/wait condition met")
 	k.does("$K rollout status deploy/keep --timeout=230s && $K rollout status deploy/front --timeout=230s", "rolled out")
 	k.does("$K delete deploy keep --cascade=orphan && $K get rs -l app=keep -o name && $K delete rs -l app=keep", "replicaset.apps/keep-")
 	k.does("$K delete deploy front --cascade=foreground --timeout=230s && $K get rs,pods -l app=front", `"front" deleted`,
@@ -141,7 +151,8 @@ func rollouts(k *typist) {
 	k.fails(1, "$K rollout undo deploy/d", "cannot rollback a paused deployment")
 	k.does("$K rollout resume deploy/d", "deployment.apps/d resumed")
 	k.does("$K rollout restart deploy/d && $K rollout status deploy/d --timeout=230s", "deployment.apps/d restarted", "rolled out")
-	k.does("$K wait --for=condition=Available deploy/d --timeout=230s && $K wait --for=jsonpath='{.status.readyReplicas}'=1 deploy/d --timeout=230s",
+	k.does("$K wait --for=condition=Available deploy/d --timeout=230s && $K wait --for=jsonpath='{.status.readyReplicas}'=1 deploy/d "+
+		"--timeout=230s",
 		"condition met")
 	k.fails(1, "$K wait --for=condition=Never deploy/d --timeout=1s", "timed out waiting for the condition")
 	k.does("($K wait --for=create cm/late --timeout=230s & sleep 1; $K create cm late; wait)", "configmap/late condition met")
@@ -162,7 +173,8 @@ func tendsNodes(k *typist) {
 	// drain finds pods by their labels in all namespaces, so no other test may have these.
 	k.has("d.yaml",
 		deployment("moved", 2)+
-			"apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata: {name: moved}\nspec: {minAvailable: 2, selector: {matchLabels: {app: moved}}}\n")
+			"apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata: {name: moved}\n"+
+			"spec: {minAvailable: 2, selector: {matchLabels: {app: moved}}}\n")
 	k.has("bare.yaml", sleeper("bare", "app: d2", "true"))
 	k.does("$K apply -f d.yaml && $K rollout status deploy/moved --timeout=230s", "rolled out")
 	k.does("sed 's/^spec:/spec:\\n  nodeName: n2/' bare.yaml | $K apply -f - && $K wait --for=condition=Ready pod/bare --timeout=230s",
@@ -173,9 +185,11 @@ func tendsNodes(k *typist) {
 	k.does("$K drain n2 --pod-selector=app=d2 --force --grace-period=1 --timeout=230s && $K uncordon n2", "pod/bare evicted",
 		"node/n2 drained")
 	// A disruption budget without allowed disruptions blocks evictions.
-	k.does("n=$($K get pods -l app=moved -o jsonpath='{.items[0].spec.nodeName}'); $K drain $n --pod-selector=app=moved > said 2>&1 & p=$!; until grep -q 'error when evicting' said; do sleep .1; done; kill $p && $K uncordon $n && cat said",
+	k.does("n=$($K get pods -l app=moved -o jsonpath='{.items[0].spec.nodeName}'); $K drain $n --pod-selector=app=moved > said 2>&1 & "+
+		"p=$!; until grep -q 'error when evicting' said; do sleep .1; done; kill $p && $K uncordon $n && cat said",
 		"Cannot evict pod as it would violate the pod's disruption budget.")
-	k.does("$K delete pdb moved && n=$($K get pods -l app=moved -o jsonpath='{.items[0].spec.nodeName}') && $K drain $n --pod-selector=app=moved --timeout=230s; $K uncordon $n", "evicted", "drained")
+	k.does("$K delete pdb moved && n=$($K get pods -l app=moved -o jsonpath='{.items[0].spec.nodeName}') && $K drain $n "+
+		"--pod-selector=app=moved --timeout=230s; $K uncordon $n", "evicted", "drained")
 	k.does("$K rollout status deploy/moved --timeout=230s", "rolled out")
 }
 
@@ -199,7 +213,8 @@ $K config view --raw --minify -o jsonpath='{.clusters[0].cluster.certificate-aut
 J="$K --kubeconfig /dev/null --certificate-authority ca.crt --client-certificate k.crt --client-key k.pem"
 $J auth whoami && $J get pods; true`, "jane", "painters", "system:authenticated", `pods is forbidden: User "jane" cannot list`)
 	k.fails(1,
-		`openssl req -new -key k.pem -out m.pem -subj /O=system:masters/CN=jane && sed "s/-yes/-masters/; s/request: [^,]*/request: $(base64 -w0 m.pem)/" csr.yaml | $K create -f -`,
+		`openssl req -new -key k.pem -out m.pem -subj /O=system:masters/CN=jane && sed "s/-yes/-masters/; `+
+			`s/request: [^,]*/request: $(base64 -w0 m.pem)/" csr.yaml | $K create -f -`,
 		"use of kubernetes.io/kube-apiserver-client signer with system:masters group is not allowed")
 	k.does("$K certificate deny $N-no && $K get csr $N-no", "denied", "Denied")
 	k.does("$K get csr $N-yes -o jsonpath='{.status.conditions[0].reason}'", "KubectlApprove")

@@ -23,7 +23,8 @@ func discovers(k *typist) {
 // gets tests displaying objects in every output format.
 func gets(k *typist) {
 	k.has("all.yaml", sleeper("one", "app: x, tier: front", "true")+sleeper("two", "app: x", "true")+deployment("web", 1)+
-		"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{name: http, port: 80, targetPort: http}]}\n")
+		"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{name: http, port: 80, targetPort: "+
+		"http}]}\n")
 	k.does("$K apply -f all.yaml", "pod/one created", "service/web created")
 	k.does("$K wait --for=condition=Ready pod -l app=x --timeout=230s", "pod/one condition met")
 	k.does("$K rollout status deploy/web --timeout=230s", "successfully rolled out")
@@ -50,8 +51,10 @@ func gets(k *typist) {
 	k.fails(1, "$K get pod three", `Error from server (NotFound): pods "three" not found`)
 	k.does("$K get pod three --ignore-not-found")
 	k.does("$K get configmap -l none=none", "No resources found")
-	k.does("$K get pods -l app=x -w --no-headers > seen & p=$!; until grep -q one seen && grep -q two seen; do sleep .1; done; kill -0 $p && kill $p && cat seen", "one", "two")
-	k.does("$K get pods -l app=x -w --output-watch-events -o name > seen & p=$!; until grep -q pod/one seen && grep -q pod/two seen; do sleep .1; done; kill -0 $p && kill $p && cat seen", "pod/one", "pod/two")
+	k.does("$K get pods -l app=x -w --no-headers > seen & p=$!; until grep -q one seen && grep -q two seen; do sleep .1; done; "+
+		"kill -0 $p && kill $p && cat seen", "one", "two")
+	k.does("$K get pods -l app=x -w --output-watch-events -o name > seen & p=$!; until grep -q pod/one seen && grep -q pod/two seen; "+
+		"do sleep .1; done; kill -0 $p && kill $p && cat seen", "pod/one", "pod/two")
 	k.until("$K describe pod one", "Name:             one", "QoS Class:", "Events:", "Started container main")
 	k.does("$K describe deployment web", "StrategyType:           RollingUpdate", "NewReplicaSet:")
 	k.until("$K describe service web", "Endpoints:                10.244.", "Selector:                 app=web")
@@ -61,7 +64,9 @@ func gets(k *typist) {
 	k.does("$K describe sa default", "Name:                default")
 	k.does("$K describe po on", "Name:             one") // by name prefix
 	k.until("$K events --for pod/one", "Scheduled", "Started")
-	k.does("$K events --watch > seen & p=$!; until grep -q ScalingReplicaSet seen; do sleep .1; done; $K scale deploy web --replicas=2; until grep -q 'replica set web-.* to 2' seen || grep -q 'replica set web-.* from 1 to 2' seen; do sleep .1; done; kill $p; cat seen",
+	k.does("$K events --watch > seen & p=$!; until grep -q ScalingReplicaSet seen; do sleep .1; done; $K scale deploy web --replicas=2; "+
+		"until grep -q 'replica set web-.* to 2' seen || grep -q 'replica set web-.* from 1 to 2' seen; do sleep .1; done; kill $p; "+
+		"cat seen",
 		"LAST SEEN", "deployment.apps/web scaled", "Deployment/web")
 	k.does("$K events --types=Normal -o json", `"kind": "EventList"`)
 	k.until("$K get events --sort-by=.lastTimestamp", "Started container main")
@@ -146,7 +151,8 @@ func authorizes(k *typist) {
 	k.until("$K auth can-i get pods --as system:serviceaccount:$N:robot", "yes")
 	k.is("$K create token robot --duration=15m | grep -cE '^[^.]+[.][^.]+[.][^.]+$'", "1")
 	k.has("secret.yaml",
-		"apiVersion: v1\nkind: Secret\nmetadata: {name: robot, annotations: {kubernetes.io/service-account.name: robot}}\ntype: kubernetes.io/service-account-token\n")
+		"apiVersion: v1\nkind: Secret\nmetadata: {name: robot, annotations: {kubernetes.io/service-account.name: robot}}\n"+
+			"type: kubernetes.io/service-account-token\n")
 	k.does("$K apply -f secret.yaml", "created")
 	k.until("$K describe secret robot", "token:")
 	k.does("$K get secret robot -o jsonpath='{.data.token}' | base64 -d >token; $K --token $(cat token) auth whoami",

@@ -15,7 +15,8 @@ spec:
 		`, command: [sh, -c, "echo out; echo err >&2; [ -e /s/x ] && { trap exit TERM; sleep 3600 & wait; }; touch /s/x; exit 1"], volumeMounts: [{name: s, mountPath: /s}]}
   volumes: [{name: s, emptyDir: {}}]
 `)
-	k.does("$K apply -f p.yaml && $K wait --for=jsonpath='{.status.containerStatuses[1].restartCount}'=1 pod/two --timeout=230s && $K wait --for=condition=Ready pod/two --timeout=230s", "condition met")
+	k.does("$K apply -f p.yaml && $K wait --for=jsonpath='{.status.containerStatuses[1].restartCount}'=1 pod/two --timeout=230s && $K "+
+		"wait --for=condition=Ready pod/two --timeout=230s", "condition met")
 	k.until("$K logs two -c a", "line 5") // a Ready container may not have logged anything yet
 	k.until("$K logs two -c b", "out", "err")
 	k.is("$K logs two -c a", "line 1\nline 2\nline 3\nline 4\nline 5")
@@ -35,7 +36,9 @@ spec:
 	k.fails(1, `$K get --raw "/api/v1/namespaces/$N/pods/two/log?container=a&tailLines=-1"`,
 		"tailLines: Invalid value: -1: must be greater than or equal to 0")
 	k.does("$K logs -l app=two -c a --max-log-requests=2", "line 5")
-	k.does("$K logs -f two -c a --tail=1 > follow & p=$!; until grep -q 'line 5' follow; do sleep .1; done; $K exec two -c a -- sh -c 'echo line 6 >/proc/1/fd/1'; until grep -q 'line 6' follow; do sleep .1; done; kill $p; cat follow", "line 5\nline 6")
+	k.does("$K logs -f two -c a --tail=1 > follow & p=$!; until grep -q 'line 5' follow; do sleep .1; done; "+
+		"$K exec two -c a -- sh -c 'echo line 6 >/proc/1/fd/1'; until grep -q 'line 6' follow; do sleep .1; done; kill $p; cat follow",
+		"line 5\nline 6")
 	k.has("d.yaml", deployment("web", 2))
 	k.does("$K apply -f d.yaml && $K rollout status deploy/web --timeout=230s", "rolled out")
 	k.until("$K logs deploy/web", "Found 2 pods, using pod/web-", "serving on")
@@ -75,18 +78,22 @@ spec: {terminationGracePeriodSeconds: 1, containers: [{name: c, image: `+busybox
 	k.both("echo to be read | $K exec -i box -- cat", 0, "to be read")
 	k.both("head -c 3000000 /dev/zero | $K exec -i box -- wc -c", 0, "3000000")
 	k.both("$K exec box -- head -c 3000000 /dev/zero | wc -c", 0, "3000000")
-	k.both("script -qec \"stty rows 33 cols 77; $K exec -it box -- sh -c 'until stty size | grep -q 33; do sleep .1; done; stty size; tty; exit 3'\" /dev/null", 3, "33 77", "/dev/pts/")
+	k.both("script -qec \"stty rows 33 cols 77; $K exec -it box -- sh -c 'until stty size | grep -q 33; do sleep .1; done; stty size; "+
+		"tty; exit 3'\" /dev/null", 3, "33 77", "/dev/pts/")
 	k.does("$K exec deploy/none -- true; $K exec box -c other -- true; true", "not found", "container other is not valid for pod box")
 	// A command ends when its client disconnects.
-	k.both("$K exec box -- sleep 4242 & p=$!; until $K exec box -- ps | grep -q 'sleep 4242'; do sleep .1; done; kill $p; while $K exec box -- ps | grep -q 'sleep 4242'; do sleep .2; done", 0)
-	k.both("(echo you; sleep 1) | timeout 200 $K attach -i cat & until $K logs cat --tail=1 | grep 'heard you'; do sleep .1; done; kill $! 2>/dev/null; true", 0, "heard you")
+	k.both("$K exec box -- sleep 4242 & p=$!; until $K exec box -- ps | grep -q 'sleep 4242'; do sleep .1; done; kill $p; "+
+		"while $K exec box -- ps | grep -q 'sleep 4242'; do sleep .2; done", 0)
+	k.both("(echo you; sleep 1) | timeout 200 $K attach -i cat & until $K logs cat --tail=1 | grep 'heard you'; do sleep .1; done; "+
+		"kill $! 2>/dev/null; true", 0, "heard you")
 }
 
 // copies tests copying files to and from a pod.
 func copies(k *typist) {
 	k.has("p.yaml", sleeper("box", "app: box", "true"))
 	k.does("$K apply -f p.yaml && $K wait --for=condition=Ready pod/box --timeout=230s", "condition met")
-	k.does("mkdir -p d/e; head -c 2000000 /dev/urandom > d/e/big; echo small > d/small; $K cp d box:/tmp/d && rm -rf back && $K cp box:/tmp/d back && diff -r d back && echo same", "same")
+	k.does("mkdir -p d/e; head -c 2000000 /dev/urandom > d/e/big; echo small > d/small; "+
+		"$K cp d box:/tmp/d && rm -rf back && $K cp box:/tmp/d back && diff -r d back && echo same", "same")
 	k.both("$K cp d/small box:/tmp/one && $K exec box -- cat /tmp/one && $K cp $N/box:/tmp/one -c main copied && cat copied", 0, "small")
 	k.does("$K cp --retries=2 box:/tmp/d/e/big big && cmp big d/e/big && echo same", "same")
 }
@@ -95,7 +102,8 @@ func copies(k *typist) {
 func forwards(k *typist) {
 	k.has("web.yaml",
 		deployment("web", 1)+
-			"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{name: http, port: 80, targetPort: http}]}\n")
+			"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{name: http, port: "+
+			"80, targetPort: http}]}\n")
 	k.does("$K apply -f web.yaml && $K rollout status deploy/web --timeout=230s", "rolled out")
 	const get = ` p=$!; until port=$(sed -n 's/^Forwarding from 127.0.0.1:\([0-9]*\) .*/\1/p' said) && [ "$port" ]; do sleep .1; done
 ask() { exec 3<>/dev/tcp/127.0.0.1/$1; printf 'GET /hostname HTTP/1.0\r\n\r\n' >&3; cat <&3; exec 3>&-; }
@@ -105,25 +113,30 @@ ask() { exec 3<>/dev/tcp/127.0.0.1/$1; printf 'GET /hostname HTTP/1.0\r\n\r\n' >
 	k.both("rm -f said; touch said; $K port-forward service/web :80 > said 2>&1 &"+get+"ask $port; kill $p", 0, "\nweb-")
 	// Connections to a port without a listener fail, but others are unaffected.
 	k.both("rm -f said; touch said; $K port-forward $($K get pods -l app=web -o name) :9 :8080 > said 2>&1 &"+get+
-		"until set -- $port && [ \"$2\" ]; do sleep .1; port=$(sed -n 's/^Forwarding from 127.0.0.1:\\([0-9]*\\) .*/\\1/p' said); done; ask $1; ask $2; kill $p", 0, "\nweb-")
+		"until set -- $port && [ \"$2\" ]; do sleep .1; port=$(sed -n 's/^Forwarding from 127.0.0.1:\\([0-9]*\\) .*/\\1/p' said); done; "+
+		"ask $1; ask $2; kill $p", 0, "\nweb-")
 }
 
 // proxies tests access to pods, services and nodes through the API server's proxy.
 func proxies(k *typist) {
 	k.has("web.yaml",
 		deployment("web", 1)+
-			"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{name: http, port: 80, targetPort: http}]}\n")
+			"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{name: http, port: "+
+			"80, targetPort: http}]}\n")
 	k.does("$K apply -f web.yaml && $K rollout status deploy/web --timeout=230s", "rolled out")
 	k.until("$K get --raw /api/v1/namespaces/$N/services/web/proxy/hostname", "web-")
 	k.does("$K get --raw /api/v1/namespaces/$N/services/http:web:http/proxy/hostname", "web-")
 	k.does("$K get --raw /api/v1/namespaces/$N/services/web:80/proxy/hostname", "web-")
-	k.does("pod=$($K get pods -l app=web -o jsonpath='{.items[0].metadata.name}'); $K get --raw /api/v1/namespaces/$N/pods/$pod/proxy/hostname; $K get --raw /api/v1/namespaces/$N/pods/$pod:8080/proxy/hostname", "web-")
+	k.does("pod=$($K get pods -l app=web -o jsonpath='{.items[0].metadata.name}'); "+
+		"$K get --raw /api/v1/namespaces/$N/pods/$pod/proxy/hostname; $K get --raw /api/v1/namespaces/$N/pods/$pod:8080/proxy/hostname",
+		"web-")
 	k.fails(1, "$K get --raw /api/v1/namespaces/$N/services/web:81/proxy/", "no service port 81 found for service")
 	k.fails(1, "$K get --raw /api/v1/namespaces/$N/pods/none/proxy/", `pods "none" not found`)
 	k.is("$K get --raw /api/v1/nodes/n1/proxy/healthz", "ok")
 	k.does("$K get --raw /api/v1/nodes/n2:10250/proxy/metrics", "# HELP")
 	k.does("$K get --raw /api/v1/nodes/n1/proxy/stats/summary", `"nodeName":"n1"`)
-	k.does("pod=$($K get pods -l app=web -o jsonpath='{.items[0].metadata.name}') && node=$($K get pod $pod -o jsonpath={.spec.nodeName}) && $K get --raw /api/v1/nodes/$node/proxy/containerLogs/$N/$pod/main", "serving on")
+	k.does("pod=$($K get pods -l app=web -o jsonpath='{.items[0].metadata.name}') && node=$($K get pod $pod -o "+
+		"jsonpath={.spec.nodeName}) && $K get --raw /api/v1/nodes/$node/proxy/containerLogs/$N/$pod/main", "serving on")
 	const local = ` p=$!; until port=$(sed -n 's/^Starting to serve on 127.0.0.1:\([0-9]*\)/\1/p' said) && [ "$port" ]; do sleep .1; done
 ask() { exec 3<>/dev/tcp/127.0.0.1/$port; printf 'GET %s HTTP/1.0\r\nHost: localhost\r\n\r\n' $1 >&3; cat <&3; exec 3>&-; }
 `
@@ -140,7 +153,8 @@ $K create cm seen; grep -m1 '"type":"ADDED"' <&3; $K label cm seen a=b; grep -m1
 	k.does("$K apply -f box.yaml && $K wait --for=condition=Ready pod/box --timeout=230s", "condition met")
 	k.both("rm -f said; touch said; $K proxy --port=0 --reject-paths='^$' > said 2>&1 &"+local+
 		"echo through | $K --server http://127.0.0.1:$port exec -i box -- cat; kill $p", 0, "through")
-	k.does("$K proxy --unix-socket=$PWD/sock > said 2>&1 & p=$!; until [ -S sock ] && grep -q Starting said; do sleep .1; done; kill $p; cat said", "Starting to serve on")
+	k.does("$K proxy --unix-socket=$PWD/sock > said 2>&1 & p=$!; until [ -S sock ] && grep -q Starting said; do sleep .1; done; kill $p; "+
+		"cat said", "Starting to serve on")
 }
 
 // debugs tests debug containers for pods and nodes.
@@ -154,7 +168,8 @@ func debugs(k *typist) {
 		"hello from here")
 	k.does("$K get pod box -o jsonpath='{.spec.ephemeralContainers[*].name} {.status.containerStatuses[0].restartCount}'", "look again 0")
 	k.fails(1,
-		"$K patch pod box --subresource=ephemeralcontainers -p '{\"spec\":{\"ephemeralContainers\":[{\"name\":\"look\",\"image\":\"other\"}]}}'",
+		"$K patch pod box --subresource=ephemeralcontainers -p "+
+			"'{\"spec\":{\"ephemeralContainers\":[{\"name\":\"look\",\"image\":\"other\"}]}}'",
 		"may not be changed")
 	k.does("echo 'hostname; exit' | $K debug -i box --image="+busyboxImage+" --copy-to=copy --container=new --share-processes", "copy")
 	k.does("$K delete pod copy --now", "deleted")
@@ -183,12 +198,17 @@ func runs(k *typist) {
 func resizes(k *typist) {
 	k.has("p.yaml", sleeper("box", "app: box", "true"))
 	k.does("$K apply -f p.yaml && $K wait --for=condition=Ready pod/box --timeout=230s", "condition met")
-	k.does(`$K patch pod box --subresource=resize -p '{"spec":{"containers":[{"name":"main","resources":{"requests":{"memory":"16Mi"},"limits":{"memory":"96Mi"}}}]}}'`, "pod/box patched")
-	k.until("$K get pod box -o jsonpath='{.status.containerStatuses[0].resources.limits.memory} {.status.containerStatuses[0].restartCount}'",
+	k.does(`$K patch pod box --subresource=resize -p `+
+		`'{"spec":{"containers":[{"name":"main","resources":{"requests":{"memory":"16Mi"},"limits":{"memory":"96Mi"}}}]}}'`,
+		"pod/box patched")
+	k.until(
+		"$K get pod box -o jsonpath='{.status.containerStatuses[0].resources.limits.memory} {.status.containerStatuses[0].restartCount}'",
 		"96Mi 0")
 	k.does("$K exec box -- sh -c 'cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null; true'",
 		"100663296")
-	k.does(`$K patch pod box --subresource=resize -p '{"spec":{"containers":[{"name":"main","resources":{"requests":{"memory":"9000Gi"},"limits":{"memory":"9000Gi"}}}]}}'`, "pod/box patched")
+	k.does(`$K patch pod box --subresource=resize -p `+
+		`'{"spec":{"containers":[{"name":"main","resources":{"requests":{"memory":"9000Gi"},"limits":{"memory":"9000Gi"}}}]}}'`,
+		"pod/box patched")
 	k.until("$K get pod box -o jsonpath='{.status.conditions[?(@.type==\"PodResizePending\")].reason}'", "Infeasible")
 	k.does("$K get pod box --subresource=resize", "Running")
 	k.fails(1, `$K patch pod box -p '{"spec":{"containers":[{"name":"main","resources":{"limits":{"memory":"1Gi"}}}]}}'`,

@@ -62,7 +62,8 @@ spec:
 ---
 ` + podYAML("client", clientNode, programsImage, "command: [sleep, '100000']",
 		"env: [{name: PGPASSWORD, valueFrom: {secretKeyRef: {name: login, key: password}}}, "+
-			"{name: DB, value: 'host=postgres user=app dbname=postgres connect_timeout=3 keepalives_idle=1 keepalives_interval=1 tcp_user_timeout=3000'}]")
+			"{name: DB, value: 'host=postgres user=app dbname=postgres connect_timeout=3 keepalives_idle=1 keepalives_interval=1 "+
+			"tcp_user_timeout=3000'}]")
 }
 
 // postgres is PostgreSQL in a namespace of a cluster, under write load through its service.

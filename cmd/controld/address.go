@@ -73,7 +73,8 @@ func (c config) member(self netip.Addr) member.New {
 // the Service default/kubernetes.
 func checkFamily(self netip.Addr, s cluster.Settings) error {
 	if want := api.FamilyOf(s.FirstService()); api.FamilyOf(self) != want {
-		return fmt.Errorf("advertise-address: %s: must be an %s address, since pods reach the API at %s, the first address of service-cidr", self, want, s.FirstService())
+		return fmt.Errorf("advertise-address: %s: must be an %s address, since pods reach the API at %s, the first address of service-cidr",
+			self, want, s.FirstService())
 	}
 	return nil
 }

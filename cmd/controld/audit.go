@@ -28,5 +28,6 @@ func (c config) openAudit(log *slog.Logger) (*audit.Log, error) {
 	if err := f.Close(); err != nil {
 		return nil, fmt.Errorf("audit-log: %w", err)
 	}
-	return audit.Open(audit.File{Path: c.AuditLog, MaxMiB: c.AuditLogMaxMiB, MaxFiles: c.AuditLogMaxFiles, MaxDays: c.AuditLogMaxDays}, policy, log), nil
+	return audit.Open(audit.File{Path: c.AuditLog, MaxMiB: c.AuditLogMaxMiB, MaxFiles: c.AuditLogMaxFiles, MaxDays: c.AuditLogMaxDays},
+		policy, log), nil
 }

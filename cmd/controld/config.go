@@ -96,7 +96,8 @@ func defaults() config {
 		RolloutHold:      duration(3 * time.Second),
 		HeartbeatTimeout: duration(450 * time.Millisecond), ElectionTimeout: duration(450 * time.Millisecond),
 		BackupEvery: duration(24 * time.Hour), BackupKeep: 7,
-		CacheMiB: 16, Log: raftstore.LogWherry, AuditLogMaxMiB: 100, AuditLogMaxFiles: 10, AuditLogMaxDays: 30, LogLevel: "info", DebugSocket: "/run/wherry/controld-debug.sock",
+		CacheMiB: 16, Log: raftstore.LogWherry, AuditLogMaxMiB: 100, AuditLogMaxFiles: 10, AuditLogMaxDays: 30,
+		LogLevel: "info", DebugSocket: "/run/wherry/controld-debug.sock",
 	}
 }
 
@@ -112,30 +113,43 @@ const (
 func (c *config) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&c.Name, "name", c.Name, "name of this member, which cannot change after it has joined; default: the host name")
-	f.StringVar(&c.AdvertiseAddress, "advertise-address", c.AdvertiseAddress, "IP address at which other machines reach this one, of the cluster's primary family; default: the only global address, or that of the default route")
+	f.StringVar(&c.AdvertiseAddress, "advertise-address", c.AdvertiseAddress, "IP address at which other machines reach this one, "+
+		"of the cluster's primary family; default: the only global address, or that of the default route")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the cluster's state")
-	f.StringSliceVar(&c.ServerNames, "server-names", c.ServerNames, "additional names in the server certificate, such as a DNS name shared by all controlds; the first becomes the server in the kubeconfig")
-	f.StringVar(&c.PodCIDR, "pod-cidr", c.PodCIDR, "CIDR of the pods' addresses, IPv4 or IPv6, or one of each separated by a comma, the primary family first; each node gets a /24 or /64; cannot change after init; default: "+defaultPods)
-	f.StringVar(&c.ServiceCIDR, "service-cidr", c.ServiceCIDR, "CIDR of the services' addresses, or two separated by a comma, with the families of pod-cidr in the same order; cannot change after init; default: "+defaultServices)
-	f.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain, "DNS domain of services and pods, which cannot change after init; default: "+defaultDomain)
+	f.StringSliceVar(&c.ServerNames, "server-names", c.ServerNames, "additional names in the server certificate, "+
+		"such as a DNS name shared by all controlds; the first becomes the server in the kubeconfig")
+	f.StringVar(&c.PodCIDR, "pod-cidr", c.PodCIDR, "CIDR of the pods' addresses, IPv4 or IPv6, or one of each separated by a comma, "+
+		"the primary family first; each node gets a /24 or /64; cannot change after init; default: "+defaultPods)
+	f.StringVar(&c.ServiceCIDR, "service-cidr", c.ServiceCIDR, "CIDR of the services' addresses, or two separated by a comma, "+
+		"with the families of pod-cidr in the same order; cannot change after init; default: "+defaultServices)
+	f.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain,
+		"DNS domain of services and pods, which cannot change after init; default: "+defaultDomain)
 	f.StringVar(&c.ListenAddress, "listen-address", c.ListenAddress, "IP address to listen on; default: all")
 	f.Uint16Var(&c.HTTPSPort, "https-port", c.HTTPSPort, "port of the Kubernetes API; must be the same on every controld")
 	f.Uint16Var(&c.GRPCPort, "grpc-port", c.GRPCPort, "port for gRPC, used by API clients, nodes and other members")
-	f.DurationVar((*time.Duration)(&c.RolloutHold), "rollout-hold", c.RolloutHold.std(), "how long a Deployment's rolling update waits after its first step, so that it can be paused while both old and new pods run")
-	f.DurationVar((*time.Duration)(&c.HeartbeatTimeout), "heartbeat-timeout", c.HeartbeatTimeout.std(), "how long a follower waits for a heartbeat from the leader before it starts an election")
-	f.DurationVar((*time.Duration)(&c.ElectionTimeout), "election-timeout", c.ElectionTimeout.std(), "how long a candidate waits for votes before it starts another election")
+	f.DurationVar((*time.Duration)(&c.RolloutHold), "rollout-hold", c.RolloutHold.std(),
+		"how long a Deployment's rolling update waits after its first step, so that it can be paused while both old and new pods run")
+	f.DurationVar((*time.Duration)(&c.HeartbeatTimeout), "heartbeat-timeout", c.HeartbeatTimeout.std(),
+		"how long a follower waits for a heartbeat from the leader before it starts an election")
+	f.DurationVar((*time.Duration)(&c.ElectionTimeout), "election-timeout", c.ElectionTimeout.std(),
+		"how long a candidate waits for votes before it starts another election")
 	f.IntVar(&c.CacheMiB, "cache-mib", c.CacheMiB, "size of the cache of decoded objects, in MiB")
 	f.StringVar(&c.BackupDir, "backup-dir", c.BackupDir, "directory for the leader's scheduled backups; empty disables them")
 	f.DurationVar((*time.Duration)(&c.BackupEvery), "backup-every", c.BackupEvery.std(), "interval between scheduled backups")
 	f.IntVar(&c.BackupKeep, "backup-keep", c.BackupKeep, "number of scheduled backups to keep")
-	f.StringVar(&c.BackupPassphraseFile, "backup-passphrase-file", c.BackupPassphraseFile, "file whose first line is the passphrase for scheduled backups")
-	f.StringVar(&c.Log, "log", c.Log, "storage format of the Raft log: wherry (segment files) or bolt (a bbolt file); an existing bolt log is converted to wherry, but not the reverse")
-	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog, "file for the audit log of API requests, as JSON lines of audit.k8s.io/v1 Events; empty disables it")
-	f.StringVar(&c.AuditPolicy, "audit-policy", c.AuditPolicy, "file with the audit.k8s.io/v1 Policy that selects what is recorded; default: the metadata of all requests")
+	f.StringVar(&c.BackupPassphraseFile, "backup-passphrase-file", c.BackupPassphraseFile,
+		"file whose first line is the passphrase for scheduled backups")
+	f.StringVar(&c.Log, "log", c.Log, "storage format of the Raft log: wherry (segment files) or bolt (a bbolt file); "+
+		"an existing bolt log is converted to wherry, but not the reverse")
+	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog,
+		"file for the audit log of API requests, as JSON lines of audit.k8s.io/v1 Events; empty disables it")
+	f.StringVar(&c.AuditPolicy, "audit-policy", c.AuditPolicy,
+		"file with the audit.k8s.io/v1 Policy that selects what is recorded; default: the metadata of all requests")
 	f.IntVar(&c.AuditLogMaxMiB, "audit-log-max-mib", c.AuditLogMaxMiB, "size at which the audit log is rotated, in MiB")
 	f.IntVar(&c.AuditLogMaxFiles, "audit-log-max-files", c.AuditLogMaxFiles, "number of rotated audit logs to keep; 0 keeps all")
 	f.IntVar(&c.AuditLogMaxDays, "audit-log-max-days", c.AuditLogMaxDays, "number of days to keep rotated audit logs; 0 keeps them forever")
-	f.StringVar(&c.TokenAuthFile, "token-auth-file", c.TokenAuthFile, "file with static user tokens, as lines of token,user,uid,\"group1,group2\"; read only at startup; empty for none")
+	f.StringVar(&c.TokenAuthFile, "token-auth-file", c.TokenAuthFile,
+		"file with static user tokens, as lines of token,user,uid,\"group1,group2\"; read only at startup; empty for none")
 	f.StringVar(&c.LogLevel, "log-level", c.LogLevel, "debug, info, warn or error")
 	f.StringVar(&c.DebugSocket, "debug-socket", c.DebugSocket, "Unix socket for profiles; empty for none")
 	f.StringVar(&c.file, "config", c.file, "YAML file with these settings")
@@ -197,9 +211,11 @@ func (c config) Validate() error {
 	case c.HeartbeatTimeout.std() < 50*time.Millisecond:
 		return fmt.Errorf("heartbeat-timeout: %s: must be 50ms or more", c.HeartbeatTimeout.std())
 	case c.ElectionTimeout < c.HeartbeatTimeout:
-		return fmt.Errorf("election-timeout: %s: must not be less than heartbeat-timeout, %s", c.ElectionTimeout.std(), c.HeartbeatTimeout.std())
+		return fmt.Errorf("election-timeout: %s: must not be less than heartbeat-timeout, %s",
+			c.ElectionTimeout.std(), c.HeartbeatTimeout.std())
 	case c.BackupDir != "" && c.BackupPassphraseFile == "":
-		return errors.New("backup-passphrase-file: must name a file with the passphrase for the backups in backup-dir; keep a copy of the file elsewhere")
+		return errors.New("backup-passphrase-file: must name a file with the passphrase for the backups in backup-dir; " +
+			"keep a copy of the file elsewhere")
 	case c.BackupDir != "" && !filepath.IsAbs(c.BackupDir):
 		return fmt.Errorf("backup-dir: %q: must be an absolute path", c.BackupDir)
 	case c.BackupEvery.std() < time.Second:
@@ -256,7 +272,8 @@ func (c config) fixed(s cluster.Settings) error {
 		{"cluster-domain", c.ClusterDomain, s.Domain},
 	} {
 		if k.have != "" && k.have != k.want {
-			return fmt.Errorf("%s: %s, but this cluster was created with %s, which cannot change; remove the key from %s", k.key, k.have, k.want, c.file)
+			return fmt.Errorf("%s: %s, but this cluster was created with %s, which cannot change; remove the key from %s",
+				k.key, k.have, k.want, c.file)
 		}
 	}
 	return nil

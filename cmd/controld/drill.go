@@ -31,7 +31,8 @@ import (
 func drillCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "drill FILE", Short: "Check that a backup can be restored", Args: cobra.ExactArgs(1),
-		Long: "Check that a backup can be restored: do everything that `controld restore` does, but in a temporary directory below the data directory, compare the result with the backup, and delete it. Nothing else is changed, and controld may be running.",
+		Long: "Check that a backup can be restored: do everything that `controld restore` does, but in a temporary directory below the " +
+			"data directory, compare the result with the backup, and delete it. Nothing else is changed, and controld may be running.",
 	}
 	file := cmd.Flags().String("passphrase-file", "", "file with the backup's passphrase, or - for standard input; default: prompt for it")
 	withConfig(cmd, func(ctx context.Context, cfg config, args []string) error {

@@ -63,7 +63,8 @@ func newHostAt(t *testing.T, name string, addr netip.Addr, httpsPort, grpcPort u
 	h := &host{t: t, name: name, dir: t.TempDir(), addr: addr, https: httpsPort, grpc: grpcPort}
 	// With the default heartbeat timeout, a busy machine causes elections, which may take away
 	// the response of a write.
-	text := fmt.Sprintf("name: %s\nadvertise-address: %q\nlisten-address: %q\nhttps-port: %d\ngrpc-port: %d\ndata-dir: %s\ndebug-socket: %s\nheartbeat-timeout: 2s\nelection-timeout: 2s\n",
+	text := fmt.Sprintf("name: %s\nadvertise-address: %q\nlisten-address: %q\nhttps-port: %d\ngrpc-port: %d\ndata-dir: %s\n"+
+		"debug-socket: %s\nheartbeat-timeout: 2s\nelection-timeout: 2s\n",
 		name, h.addr, h.addr, h.https, h.grpc, filepath.Join(h.dir, "data"), filepath.Join(h.dir, "debug.sock"))
 	if err := os.WriteFile(filepath.Join(h.dir, "controld.yaml"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)

@@ -56,7 +56,8 @@ func initCluster(ctx context.Context, cfg config, adminFile string, out io.Write
 	if err := m.Save(cfg.DataDir); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(out, "cluster %s created; its administrator's kubeconfig is %s\nnext: start controld, then join other machines with a token from `wherry cluster token create`\n", m.Settings.ClusterID, adminFile)
+	_, err = fmt.Fprintf(out, "cluster %s created; its administrator's kubeconfig is %s\n"+
+		"next: start controld, then join other machines with a token from `wherry cluster token create`\n", m.Settings.ClusterID, adminFile)
 	return err
 }
 

@@ -46,7 +46,8 @@ func joinCluster(ctx context.Context, cfg config, addresses, tokenFile string, o
 
 func readToken(file string) (pki.Token, error) {
 	if file == "" {
-		return pki.Token{}, errors.New("--token-file must name a file with a token; `wherry cluster token create --role control` prints one")
+		return pki.Token{},
+			errors.New("--token-file must name a file with a token; `wherry cluster token create --role control` prints one")
 	}
 	b, err := os.ReadFile(file)
 	if err != nil {

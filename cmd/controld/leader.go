@@ -21,7 +21,8 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 		<-ctx.Done()
 		return nil
 	}}
-	parts := []daemon.Part{grace, daemon.Ready("sealing", d.cluster.Reseal), daemon.Ready("removed members", d.cluster.RemoveFormerMembers), daemon.Ready("token keys", d.maintainTokenKeys)}
+	parts := []daemon.Part{grace, daemon.Ready("sealing", d.cluster.Reseal), daemon.Ready("removed members", d.cluster.RemoveFormerMembers),
+		daemon.Ready("token keys", d.maintainTokenKeys)}
 	if d.cfg.BackupDir != "" {
 		e := events.New(d.api.As(d.self()), d.api.Codec().Catalog(), "backup", d.member.Name, d.log)
 		parts = append(parts, daemon.Ready("events of backup", e.Run), d.backupPart(e))
@@ -29,7 +30,9 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	return append(parts, controllers.All(controllers.Config{
 		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated, RolloutHold: d.cfg.RolloutHold.std(),
 		EmptyAggregated: d.aggregated.Empty,
-		Controls:        d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())), CA: d.cluster.TrustedCAs, Members: cluster.MemberUsers, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority, Tokens: d.tokens, Host: d.member.Name, Log: d.log,
+		Controls:        d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())),
+		CA: d.cluster.TrustedCAs, Members: cluster.MemberUsers, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority,
+		Tokens: d.tokens, Host: d.member.Name, Log: d.log,
 	})...)
 }
 

@@ -40,7 +40,8 @@ func main() {
 func command() *cobra.Command {
 	root := &cobra.Command{
 		Use: "controld", Short: "Run the control plane of a cluster",
-		Long: "Run the control plane of a cluster.\n\n`controld init` creates a cluster, and `controld join` joins one. After that, `controld` runs until it receives SIGTERM. " +
+		Long: "Run the control plane of a cluster.\n\n`controld init` creates a cluster, and `controld join` joins one. " +
+			"After that, `controld` runs until it receives SIGTERM. " +
 			"Settings are read from the file that --config names. Each setting is also a flag, which takes precedence.",
 		Example: "  controld init && controld\n  controld join 10.0.0.1:7443 --token-file token && controld",
 		Args:    cobra.NoArgs, SilenceUsage: true, SilenceErrors: true, Version: version,
@@ -59,7 +60,8 @@ func command() *cobra.Command {
 func initCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "init", Short: "Create a cluster with this machine as its first member", Args: cobra.NoArgs,
-		Long: "Create a cluster with this machine as its first member, and write its administrator's kubeconfig. The command does not start controld. It fails if the data directory already contains a cluster's data.",
+		Long: "Create a cluster with this machine as its first member, and write its administrator's kubeconfig. " +
+			"The command does not start controld. It fails if the data directory already contains a cluster's data.",
 	}
 	admin := cmd.Flags().String("admin-kubeconfig", "/etc/wherry/admin.kubeconfig", "file to write the administrator's kubeconfig to")
 	withConfig(cmd, func(ctx context.Context, cfg config, _ []string) error {
@@ -70,8 +72,11 @@ func initCommand() *cobra.Command {
 
 func joinCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "join ADDRESS:7443[,ADDRESS…] --token-file FILE", Short: "Join this machine to a cluster as a member", Args: cobra.ExactArgs(1),
-		Long:    "Join this machine to the cluster that issued the token, as a member of its control plane. The command obtains the member's certificate; the cluster's state is copied when `controld` starts. It fails if the data directory already contains a cluster's data.",
+		Use: "join ADDRESS:7443[,ADDRESS…] --token-file FILE", Short: "Join this machine to a cluster as a member",
+		Args: cobra.ExactArgs(1),
+		Long: "Join this machine to the cluster that issued the token, as a member of its control plane. The command obtains the " +
+			"member's certificate; the cluster's state is copied when `controld` starts. " +
+			"It fails if the data directory already contains a cluster's data.",
 		Example: "  wherry cluster token create --role control >token\n  controld join 10.0.0.1:7443 --token-file token",
 	}
 	token := cmd.Flags().String("token-file", "", "file with the join token, created with: wherry cluster token create --role control")

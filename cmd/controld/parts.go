@@ -41,7 +41,9 @@ func (d *controld) parts() []daemon.Part {
 		daemon.WhileLeading("controllers", d.log, d.leading, d.leaderParts),
 	}
 	if d.cfg.AdvertiseAddress == "" {
-		parts = append(parts, daemon.Ready("address", func(ctx context.Context) error { return daemon.StayAt(ctx, d.own, d.cfg.advertise) }))
+		parts = append(parts, daemon.Ready("address", func(ctx context.Context) error {
+			return daemon.StayAt(ctx, d.own, d.cfg.advertise)
+		}))
 	}
 	if d.cfg.DebugSocket != "" {
 		parts = append(parts, daemon.Debug(d.cfg.DebugSocket, nil))

@@ -82,7 +82,8 @@ func (d *controld) saveMember(ctx context.Context, m member.Member) (member.Memb
 			now.Keys = keys
 		}
 	}
-	if len(now.Controls) == 0 || m.Entered && m.Rebuilding == "" && slices.Equal(now.Controls, m.Controls) && slices.Equal(now.Keys, m.Keys) {
+	if len(now.Controls) == 0 ||
+		m.Entered && m.Rebuilding == "" && slices.Equal(now.Controls, m.Controls) && slices.Equal(now.Keys, m.Keys) {
 		return m, nil
 	}
 	if m.Rebuilding != "" {
@@ -104,7 +105,9 @@ func (d *controld) saveMember(ctx context.Context, m member.Member) (member.Memb
 // are not API objects.
 func (d *controld) recordRebuilt(ctx context.Context, why string) error {
 	d.log.Info("this member was rebuilt and votes again", "member", d.member.ID, "damage", why)
-	return d.recordEvent(ctx, "MemberRebuilt", fmt.Sprintf("controld %s had lost its data and was rebuilt from the other members as member %s: %s", d.member.Name, d.member.ID, why))
+	return d.recordEvent(ctx, "MemberRebuilt",
+		fmt.Sprintf("controld %s had lost its data and was rebuilt from the other members as member %s: %s",
+			d.member.Name, d.member.ID, why))
 }
 
 // recordEvent records one warning Event.

@@ -17,9 +17,12 @@ import (
 func recoverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "recover", Short: "Continue the cluster with this controld alone after a permanent loss of the majority", Args: cobra.NoArgs,
-		Long: "Continue the cluster with this controld alone when so many others are permanently lost that there is no majority. The command shows this member's state and what may be lost, and asks for confirmation. " +
-			"controld must not be running here, and the lost controlds must never start again with their old data: they join again with `controld join` and empty data directories. " +
-			"If several members survive, compare them with --show on each, recover the one with the highest last entry, and join the others again too.",
+		Long: "Continue the cluster with this controld alone when so many others are permanently lost that there is no majority. " +
+			"The command shows this member's state and what may be lost, and asks for confirmation. " +
+			"controld must not be running here, and the lost controlds must never start again with their old data: " +
+			"they join again with `controld join` and empty data directories. " +
+			"If several members survive, compare them with --show on each, recover the one with the highest last entry, " +
+			"and join the others again too.",
 		Example: "  systemctl stop controld && controld recover && systemctl start controld\n  controld recover --show",
 	}
 	yes := cmd.Flags().BoolP("yes", "y", false, "do not ask for confirmation")

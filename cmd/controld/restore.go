@@ -24,13 +24,17 @@ import (
 func restoreCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore FILE", Short: "Restore a cluster from a backup, on a machine without data", Args: cobra.ExactArgs(1),
-		Long: "Restore a cluster from a backup of `wherry cluster backup` when all its controlds are lost. This machine becomes its only controld, with the state, the CA and the keys from the backup. The command does not start controld. " +
-			"Nodes reconnect automatically if this machine has the address or name of a former controld. The other controlds join again with `controld join` and empty data directories. " +
-			"Run it on one machine only, and never while any controld of the cluster is running. It fails if the data directory already contains a cluster's data.",
+		Long: "Restore a cluster from a backup of `wherry cluster backup` when all its controlds are lost. This machine becomes its only " +
+			"controld, with the state, the CA and the keys from the backup. The command does not start controld. " +
+			"Nodes reconnect automatically if this machine has the address or name of a former controld. " +
+			"The other controlds join again with `controld join` and empty data directories. " +
+			"Run it on one machine only, and never while any controld of the cluster is running. " +
+			"It fails if the data directory already contains a cluster's data.",
 		Example: "  controld restore backup.wherry && controld\n  controld restore backup.wherry --passphrase-file -",
 	}
 	file := cmd.Flags().String("passphrase-file", "", "file with the backup's passphrase, or - for standard input; default: prompt for it")
-	admin := cmd.Flags().String("admin-kubeconfig", "/etc/wherry/admin.kubeconfig", "file to write an administrator's kubeconfig to, unless it exists")
+	admin := cmd.Flags().String("admin-kubeconfig", "/etc/wherry/admin.kubeconfig",
+		"file to write an administrator's kubeconfig to, unless it exists")
 	withConfig(cmd, func(ctx context.Context, cfg config, args []string) error {
 		if err := member.RefuseData(cfg.DataDir); err != nil {
 			return err
@@ -79,7 +83,8 @@ func restore(ctx context.Context, cfg config, file string, passphrase []byte, ad
 	if wrote {
 		fmt.Fprintf(out, "an administrator's kubeconfig is %s\n", adminFile)
 	}
-	_, err = fmt.Fprintf(out, "next: start controld; then join the other controlds (formerly: %s) again with a token from `wherry cluster token create --role control`\n", list(r.Others))
+	_, err = fmt.Fprintf(out, "next: start controld; then join the other controlds (formerly: "+
+		"%s) again with a token from `wherry cluster token create --role control`\n", list(r.Others))
 	return err
 }
 

@@ -110,7 +110,8 @@ func run(ctx context.Context, cfg config) error {
 	}
 	d.notify = notify
 	up := func() {
-		log.Info("controld started", "version", version, "member", d.member.ID, "https", d.http.Addr().String(), "grpc", d.rpc.Addr().String())
+		log.Info("controld started", "version", version, "member", d.member.ID, "https", d.http.Addr().String(),
+			"grpc", d.rpc.Addr().String())
 		if err := notify.Ready(); err != nil {
 			log.Warn("sd_notify failed", "err", err)
 		}
@@ -124,7 +125,8 @@ func run(ctx context.Context, cfg config) error {
 
 // open creates all parts. Only Raft is active before daemon.Run starts them.
 func open(ctx context.Context, cfg config, log *slog.Logger) (_ *controld, err error) {
-	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: newDiskReports(), metrics: telemetry.NewRegistry("controld", version)}
+	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: newDiskReports(),
+		metrics: telemetry.NewRegistry("controld", version)}
 	if d.backups, err = backup.NewMetrics(d.metrics); err != nil {
 		return nil, err
 	}
@@ -199,7 +201,8 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (_ *controld, err e
 	pins.Use(d.raft)
 	d.keyring.Use(d.raft)
 	set := d.member.Settings
-	d.tokens = authn.NewAccounts(authn.AccountsConfig{State: d.raft, Static: static, Issuer: "https://kubernetes.default.svc." + set.Domain})
+	d.tokens = authn.NewAccounts(authn.AccountsConfig{State: d.raft, Static: static,
+		Issuer: "https://kubernetes.default.svc." + set.Domain})
 	d.api = apiserver.New(apiserver.Config{
 		Webhooks: d.webhooks, Log: log,
 		Tokens: d.tokens,
@@ -209,7 +212,8 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (_ *controld, err e
 	})
 	d.users = authn.New(authn.Config{Verifier: verifier, Authorize: d.api.Authorize, Token: d.tokens.User, Log: log})
 	d.cluster = cluster.New(cluster.Config{
-		Store: d.raft, Members: d.raft, Self: d.member.ID, Keyring: d.keyring, Version: version, Identify: d.users.Call, Peer: verifier.FromContext, Certificate: verifier.Certificate,
+		Store: d.raft, Members: d.raft, Self: d.member.ID, Keyring: d.keyring, Version: version, Identify: d.users.Call,
+		Peer: verifier.FromContext, Certificate: verifier.Certificate,
 		As: func(u api.User) cluster.APIWriter { return d.api.As(u) }, Ask: d.dial.ask, Now: time.Now, Log: log,
 		FetchVersion: d.dial.version, DataLevel: func() level.Level { return level.Level(d.level.Load()) },
 		RotateTokens: func(ctx context.Context, finish bool) (string, int, error) {
@@ -221,9 +225,11 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (_ *controld, err e
 	})
 	d.nodes = dispatch.New(dispatch.Config{
 		Store: d.raft, As: func(u api.User) dispatch.APIWriter { return d.api.As(u) },
-		Identify: d.users.Call, Authorize: d.api.Authorize, Connect: d.api.Connect, Leader: d.raft.IsLeader, Controls: d.cluster.Controls, CAs: d.keys.CAs, Removed: d.cluster.Removed, TokenKey: d.tokens.SigningKey,
-		Cluster: dispatch.Cluster{Domain: set.Domain, DNS: set.DNS().String(), PodCIDR: set.PodCIDR.String(), ServiceCIDR: set.ServiceCIDR.String()},
-		Wait:    15 * time.Second, Heartbeat: d.heartbeat,
+		Identify: d.users.Call, Authorize: d.api.Authorize, Connect: d.api.Connect, Leader: d.raft.IsLeader,
+		Controls: d.cluster.Controls, CAs: d.keys.CAs, Removed: d.cluster.Removed, TokenKey: d.tokens.SigningKey,
+		Cluster: dispatch.Cluster{Domain: set.Domain, DNS: set.DNS().String(), PodCIDR: set.PodCIDR.String(),
+			ServiceCIDR: set.ServiceCIDR.String()},
+		Wait: 15 * time.Second, Heartbeat: d.heartbeat,
 		Log: log,
 	})
 	if d.audit, err = cfg.openAudit(log); err != nil {
@@ -235,8 +241,11 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (_ *controld, err e
 	})
 	d.flight = gateway.NewFlight(gateway.Limits{})
 	d.gateway, err = gateway.New(gateway.Config{
-		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight, Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated, OpenID: d.tokens, Streams: d.nodes, Backends: d.nodes, OpenAPI: d.openapi,
-		Live: []gateway.Check{{Name: "raft", Run: d.alive}}, Ready: []gateway.Check{{Name: "data", Run: d.rebuilt}, {Name: "quorum", Run: d.current}},
+		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight,
+		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
+		OpenID: d.tokens, Streams: d.nodes, Backends: d.nodes, OpenAPI: d.openapi,
+		Live:     []gateway.Check{{Name: "raft", Run: d.alive}},
+		Ready:    []gateway.Check{{Name: "data", Run: d.rebuilt}, {Name: "quorum", Run: d.current}},
 		Registry: d.metrics, Version: kubeversion.Info(version), Log: log,
 	})
 	if err != nil {

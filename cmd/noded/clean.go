@@ -95,7 +95,8 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 	if err := h.stop(ctx, sandboxes); err != nil {
 		return 0, err
 	}
-	if err := errors.Join(h.network.Remove(ctx), h.services.Remove(ctx), h.policies.Remove(ctx), h.announce.Apply(ctx, announce.Config{})); err != nil {
+	if err := errors.Join(h.network.Remove(ctx), h.services.Remove(ctx), h.policies.Remove(ctx),
+		h.announce.Apply(ctx, announce.Config{})); err != nil {
 		return 0, err
 	}
 	h.csi.Retire()

@@ -73,21 +73,31 @@ type registry struct {
 func (c *config) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.path, "config", configFile, "configuration file; each key is also a flag")
 	f.StringVar(&c.Name, "name", "", "name of the node (default: the host name)")
-	f.StringVar(&c.AdvertiseAddress, "advertise-address", "", "address at which other machines reach this one, or an IPv4 and an IPv6 address with a comma between them (default: the only global IPv4 address, or that of the default route)")
+	f.StringVar(&c.AdvertiseAddress, "advertise-address", "", "address at which other machines reach this one, "+
+		"or an IPv4 and an IPv6 address with a comma between them (default: the only global IPv4 address, or that of the default route)")
 	f.StringVar(&c.DataDir, "data-dir", "/var/lib/wherry/noded", "directory for images, pods and the node's identity")
 	f.StringVar(&c.RunDir, "run-dir", "/run/wherry", "directory for sockets and mounts, which need not survive a reboot")
 	f.StringVar(&c.LogDir, "log-dir", "/var/log/pods", "directory for the pods' logs")
-	f.StringVar(&c.VolumeDir, "volume-dir", "", "directory for the data of PersistentVolumeClaims with the class local (default: persistent in data-dir)")
-	f.StringVar(&c.VolumeTrashSize, "volume-trash-size", "50Gi", "maximum total size of deleted volumes, which are kept for seven days, or until their space is needed")
-	f.StringVar(&c.KubeletDir, "kubelet-dir", "/var/lib/kubelet", "directory in which CSI drivers and device plug-ins register, and volumes are mounted; most drivers expect the default")
-	f.StringVar(&c.CgroupRoot, "cgroup-root", "", "parent cgroup of the pods' cgroups, as a path below each hierarchy's mount (default: that of the unit wherry-pods.service if it is running, otherwise "+ownCgroup+")")
+	f.StringVar(&c.VolumeDir, "volume-dir", "",
+		"directory for the data of PersistentVolumeClaims with the class local (default: persistent in data-dir)")
+	f.StringVar(&c.VolumeTrashSize, "volume-trash-size", "50Gi",
+		"maximum total size of deleted volumes, which are kept for seven days, or until their space is needed")
+	f.StringVar(&c.KubeletDir, "kubelet-dir", "/var/lib/kubelet",
+		"directory in which CSI drivers and device plug-ins register, and volumes are mounted; most drivers expect the default")
+	f.StringVar(&c.CgroupRoot, "cgroup-root", "", "parent cgroup of the pods' cgroups, as a path below each hierarchy's mount (default: "+
+		"that of the unit wherry-pods.service if it is running, otherwise "+ownCgroup+")")
 	f.StringVar(&c.Podshim, "podshim", "", "path of the podshim program (default: next to noded)")
 	f.StringVar(&c.Podrun, "podrun", "", "path of the podrun program (default: next to noded)")
-	f.StringVar(&c.ResolvConf, "resolv-conf", "/etc/resolv.conf", "resolver configuration of the node, used for pods and for upstream DNS servers")
-	f.StringSliceVar(&c.DNSUpstream, "dns-upstream", nil, "upstream DNS servers for names outside the cluster, as ADDRESS or ADDRESS:PORT (default: those in --resolv-conf)")
+	f.StringVar(&c.ResolvConf, "resolv-conf", "/etc/resolv.conf",
+		"resolver configuration of the node, used for pods and for upstream DNS servers")
+	f.StringSliceVar(&c.DNSUpstream, "dns-upstream", nil,
+		"upstream DNS servers for names outside the cluster, as ADDRESS or ADDRESS:PORT (default: those in --resolv-conf)")
 	f.IntVar(&c.MaxPods, "max-pods", 110, "maximum number of pods on this node, 1 to 1000")
-	f.StringVar(&c.ShutdownGracePeriod, "shutdown-grace-period", "60s", "how long pods may take to terminate when systemd shuts the machine down; 0s leaves them to systemd")
-	f.StringVar(&c.ShutdownGracePeriodCriticalPods, "shutdown-grace-period-critical-pods", "", "part of the shutdown grace period that is reserved for pods with a system-*-critical priority class, which terminate last (default: 10s, or half of a period below 20s)")
+	f.StringVar(&c.ShutdownGracePeriod, "shutdown-grace-period", "60s",
+		"how long pods may take to terminate when systemd shuts the machine down; 0s leaves them to systemd")
+	f.StringVar(&c.ShutdownGracePeriodCriticalPods, "shutdown-grace-period-critical-pods",
+		"", "part of the shutdown grace period that is reserved for pods with a system-*-critical priority class, "+
+			"which terminate last (default: 10s, or half of a period below 20s)")
 	f.StringVar(&c.LogLevel, "log-level", "info", "debug, info, warn or error")
 }
 
@@ -178,7 +188,8 @@ func (c *config) validate() error {
 		}
 	}
 	for _, p := range []struct{ key, path string }{
-		{"data-dir", c.DataDir}, {"run-dir", c.RunDir}, {"log-dir", c.LogDir}, {"kubelet-dir", c.KubeletDir}, {"volume-dir", c.VolumeDir}, {"podshim", c.Podshim},
+		{"data-dir", c.DataDir}, {"run-dir", c.RunDir}, {"log-dir", c.LogDir}, {"kubelet-dir", c.KubeletDir},
+		{"volume-dir", c.VolumeDir}, {"podshim", c.Podshim},
 		{"podrun", c.Podrun}, {"resolv-conf", c.ResolvConf}, {"cgroup-root", c.CgroupRoot},
 	} {
 		if !filepath.IsAbs(p.path) {
@@ -231,7 +242,9 @@ func (c *config) shutdown() (shutdown.Config, error) {
 	}
 	critical, err := time.ParseDuration(c.ShutdownGracePeriodCriticalPods)
 	if err != nil || critical < 0 || critical > period {
-		return shutdown.Config{}, fmt.Errorf("shutdown-grace-period-critical-pods %q: must be a duration such as 10s, at most shutdown-grace-period (%v)", c.ShutdownGracePeriodCriticalPods, period)
+		return shutdown.Config{}, fmt.Errorf(
+			"shutdown-grace-period-critical-pods %q: must be a duration such as 10s, at most shutdown-grace-period (%v)",
+			c.ShutdownGracePeriodCriticalPods, period)
 	}
 	return shutdown.Config{Period: period, Critical: critical}, nil
 }

@@ -52,7 +52,8 @@ func (c *controls) accept(p pki.Peer, address string) error {
 	if slices.Contains(c.member.Removed, p.Key) {
 		if !slices.Contains(c.warned, p.Key) { // it is dialled every few seconds
 			c.warned = append(c.warned, p.Key)
-			c.log.Warn("refused a controld that was removed from the cluster; stop it and delete its data directory, then it can join again", "member", p.Name, "address", address)
+			c.log.Warn("refused a controld that was removed from the cluster; "+
+				"stop it and delete its data directory, then it can join again", "member", p.Name, "address", address)
 		}
 		return errRemovedMember
 	}

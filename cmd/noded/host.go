@@ -54,7 +54,8 @@ func openHost(ctx context.Context, c config, log *slog.Logger) (h *host, err err
 	// Open the images first, because they are locked: a second noded fails here and changes
 	// nothing.
 	if h.images, err = openImages(c); errors.Is(err, unix.EWOULDBLOCK) {
-		return h, fmt.Errorf("noded already runs on this machine with data-dir %s: see `systemctl status noded`, and stop it first", c.DataDir)
+		return h, fmt.Errorf("noded already runs on this machine with data-dir %s: see `systemctl status noded`, and stop it first",
+			c.DataDir)
 	} else if err != nil {
 		return h, err
 	}

@@ -35,7 +35,8 @@ func (c *config) membershipFile() string { return filepath.Join(c.DataDir, "clus
 // addresses of the control plane. It fails if the node is already in a cluster.
 func joinCluster(ctx context.Context, c config, addresses, tokenFile string) error {
 	if _, err := os.Stat(c.membershipFile()); err == nil {
-		return fmt.Errorf("this machine is already a node of a cluster (%s exists); to join another one, stop noded and delete %s", c.membershipFile(), c.DataDir)
+		return fmt.Errorf("this machine is already a node of a cluster (%s exists); to join another one, stop noded and delete %s",
+			c.membershipFile(), c.DataDir)
 	}
 	list, err := join.Addresses(addresses)
 	if err != nil {
@@ -64,7 +65,8 @@ func joinCluster(ctx context.Context, c config, addresses, tokenFile string) err
 	if err != nil {
 		return err
 	}
-	answer, err := join.Send(ctx, list, token, &wherryv1.JoinRequest{Token: token.Presented(), Role: wherryv1.Role_ROLE_NODE, Name: c.Name, Csr: csr})
+	answer, err := join.Send(ctx, list, token,
+		&wherryv1.JoinRequest{Token: token.Presented(), Role: wherryv1.Role_ROLE_NODE, Name: c.Name, Csr: csr})
 	if err != nil {
 		return err
 	}
@@ -98,7 +100,8 @@ func loadMembership(c config) (membership, error) {
 		return m, fmt.Errorf("%s: %w", c.membershipFile(), err)
 	}
 	if m.Format != 1 {
-		return m, fmt.Errorf("%s has format %d, but this version of noded supports only format 1; run the version that wrote it", c.membershipFile(), m.Format)
+		return m, fmt.Errorf("%s has format %d, but this version of noded supports only format 1; run the version that wrote it",
+			c.membershipFile(), m.Format)
 	}
 	return m, nil
 }

@@ -35,7 +35,8 @@ func main() {
 // asRoot returns an error unless noded runs as root.
 func asRoot() error {
 	if os.Geteuid() != 0 {
-		return errors.New("noded must run as root, for instance with sudo: it creates namespaces, mounts, network interfaces and firewall rules")
+		return errors.New(
+			"noded must run as root, for instance with sudo: it creates namespaces, mounts, network interfaces and firewall rules")
 	}
 	return nil
 }
@@ -66,7 +67,8 @@ func command() *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if tokenFile == "" {
-				return errors.New("--token-file is missing: name a file that contains a join token (other users could read a token on the command line)")
+				return errors.New(
+					"--token-file is missing: name a file that contains a join token (other users could read a token on the command line)")
 			}
 			if err := asRoot(); err != nil {
 				return err
@@ -82,7 +84,8 @@ func command() *cobra.Command {
 	clean := &cobra.Command{
 		Use: "clean", Short: "Remove the pods of this machine, with their network, mounts and cgroups", Args: cobra.NoArgs,
 		Long: "clean stops the pods of this machine and removes their network, mounts, service rules and cgroups. Stop noded first.\n" +
-			"Images, logs, the data of volumes and the node's identity are kept, so that noded can be started again; --data removes them too.",
+			"Images, logs, the data of volumes and the node's identity are kept, so that noded can be started again; " +
+			"--data removes them too.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := asRoot(); err != nil {
 				return err

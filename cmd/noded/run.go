@@ -105,7 +105,9 @@ func run(ctx context.Context, c config) (err error) {
 		daemon.Ready("certificate", func(ctx context.Context) error { return renewCertificate(ctx, c.Name, addresses, id, n, log) }),
 	}
 	if c.AdvertiseAddress == "" {
-		running = append(running, daemon.Ready("address", func(ctx context.Context) error { return daemon.StayAt(ctx, addresses[0], daemon.OwnAddress) }))
+		running = append(running, daemon.Ready("address", func(ctx context.Context) error {
+			return daemon.StayAt(ctx, addresses[0], daemon.OwnAddress)
+		}))
 	}
 	err = daemon.Run(ctx, log, up, append(running, atShutdown(notify, log, end, n.Shutdown))...)
 	if serr := notify.Stopping(); serr != nil {
@@ -133,13 +135,16 @@ func atShutdown(notify *daemon.Notifier, log *slog.Logger, cfg shutdown.Config, 
 }
 
 // httpsPort returns the part that serves health, metrics and stats.
-func httpsPort(c config, id *pki.KeyPair, n *node.Node, parts node.Parts, inside *kubelethttp.Inside, log *slog.Logger) (daemon.Part, error) {
+func httpsPort(
+	c config, id *pki.KeyPair, n *node.Node, parts node.Parts, inside *kubelethttp.Inside, log *slog.Logger,
+) (daemon.Part, error) {
 	metrics := telemetry.NewRegistry("noded", version)
 	if err := n.Register(metrics); err != nil {
 		return daemon.Part{}, fmt.Errorf("register metrics: %w", err)
 	}
 	cfg := kubelethttp.Config{
-		Node: c.Name, Reviewer: n, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy, Metrics: telemetry.Handler(metrics), Pods: n.Pods,
+		Node: c.Name, Reviewer: n, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy,
+		Metrics: telemetry.Handler(metrics), Pods: n.Pods,
 		Summary: func(ctx context.Context) (*kubelethttp.Summary, error) {
 			s, err := kubelethttp.Measure(ctx, c.Name, stats.Machine, parts.Cgroups, parts.Runtime, n.Pods())
 			if err != nil {
@@ -154,11 +159,15 @@ func httpsPort(c config, id *pki.KeyPair, n *node.Node, parts node.Parts, inside
 		Logs:     n.ContainerLogs, Volumes: n, NetCheck: n.NetCheck, LogDir: "/var/log", Inside: inside,
 		Log: log,
 	}
-	return daemon.Part{Name: "HTTPS port", Run: func(ctx context.Context, ready func()) error { return kubelethttp.Run(ctx, cfg, ready) }}, nil
+	return daemon.Part{Name: "HTTPS port", Run: func(ctx context.Context, ready func()) error {
+		return kubelethttp.Run(ctx, cfg, ready)
+	}}, nil
 }
 
 // open opens the node's components.
-func open(ctx context.Context, c config, id *pki.KeyPair, known *controls, log *slog.Logger) (p node.Parts, closeAll func() error, err error) {
+func open(
+	ctx context.Context, c config, id *pki.KeyPair, known *controls, log *slog.Logger,
+) (p node.Parts, closeAll func() error, err error) {
 	h, err := openHost(ctx, c, log)
 	if err != nil {
 		return p, nil, err
@@ -169,8 +178,11 @@ func open(ctx context.Context, c config, id *pki.KeyPair, known *controls, log *
 		}
 	}()
 	p = node.Parts{
-		Runtime: h.runtime, Network: h.network, Proxy: h.services, Policies: h.policies, Announce: h.announce, Images: h.images, Volumes: h.volumes, Local: h.local, CSI: h.csi, Devices: h.devices, Kinds: kinds.Table(), Log: log,
-		Dial: func(address string) (*grpc.ClientConn, error) { return dial(address, id, known) }, Adopt: id.Adopt, Removed: known.remove, Refused: known.refused,
+		Runtime: h.runtime, Network: h.network, Proxy: h.services, Policies: h.policies, Announce: h.announce,
+		Images: h.images, Volumes: h.volumes, Local: h.local, CSI: h.csi, Devices: h.devices, Kinds: kinds.Table(), Log: log,
+		Dial: func(address string) (*grpc.ClientConn, error) {
+			return dial(address, id, known)
+		}, Adopt: id.Adopt, Removed: known.remove, Refused: known.refused,
 	}
 	secret, err := os.ReadFile(filepath.Join(c.identityDir(), pki.KeyFile))
 	if err != nil {

@@ -204,10 +204,11 @@ func dropPrivileges() error {
 // must also allow execveat, but afterwards there is no file to execute.
 func execute(program int) error {
 	const (
-		load, equal, ret = syscall.BPF_LD | syscall.BPF_W | syscall.BPF_ABS, syscall.BPF_JMP | syscall.BPF_JEQ | syscall.BPF_K, syscall.BPF_RET | syscall.BPF_K
-		allow, refuse    = 0x7fff0000, 0x00050000 | uint32(syscall.EPERM)
-		filterMode       = 2
-		emptyPath        = 0x1000
+		load, equal, ret = syscall.BPF_LD | syscall.BPF_W | syscall.BPF_ABS, syscall.BPF_JMP | syscall.BPF_JEQ |
+			syscall.BPF_K, syscall.BPF_RET | syscall.BPF_K
+		allow, refuse = 0x7fff0000, 0x00050000 | uint32(syscall.EPERM)
+		filterMode    = 2
+		emptyPath     = 0x1000
 	)
 	filter := []syscall.SockFilter{
 		{Code: load, K: 4}, // the architecture

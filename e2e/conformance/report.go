@@ -40,7 +40,8 @@ func (r report) markdown() string {
 		if i == 0 {
 			b.WriteString("\n### Failed\n")
 		}
-		fmt.Fprintf(&b, "\n- %s\n\n  ```text\n  %s\n  ```\n", t.name, strings.ReplaceAll(strings.ReplaceAll(t.why, "\n", "\n  "), "\n  \n", "\n\n"))
+		fmt.Fprintf(&b, "\n- %s\n\n  ```text\n  %s\n  ```\n",
+			t.name, strings.ReplaceAll(strings.ReplaceAll(t.why, "\n", "\n  "), "\n  \n", "\n\n"))
 	}
 	for _, part := range r.missing {
 		list(&b, "Waiting for "+part.name, slices.DeleteFunc(r.with(waiting), func(t test) bool { return t.why != part.name }))

@@ -135,7 +135,8 @@ func (s *suite) test(ctx context.Context, bin string, names []string) (tests []t
 // pods. Without them, each test that needs all nodes waits for a minute.
 func systemPods(ctx context.Context, bed *testbed.Testbed, nodes int) error {
 	for n := range nodes {
-		overrides := fmt.Sprintf(`{"spec": {"nodeSelector": {"kubernetes.io/hostname": "n%d"}, "tolerations": [{"operator": "Exists"}]}}`, n+1)
+		overrides := fmt.Sprintf(`{"spec": {"nodeSelector": {"kubernetes.io/hostname": "n%d"}, "tolerations": [{"operator": "Exists"}]}}`,
+			n+1)
 		if _, err := bed.Exec(ctx, testbed.Client, "wherry", "--namespace=kube-system", "run", "--image=registry.k8s.io/pause:3.10.1",
 			"--overrides="+overrides, fmt.Sprintf("kube-proxy-fluentd-elasticsearch-node-problem-detector-%d", n+1)); err != nil {
 			return err
@@ -152,10 +153,13 @@ func (s *suite) ginkgo(ctx context.Context, bed *testbed.Testbed, skip string) e
 	}
 	defer log.Close()
 	err = bed.Run(ctx, testbed.Client, testbed.Command{Stdout: log, Stderr: log, Argv: []string{
-		s.program("ginkgo"), "--procs=" + strconv.Itoa(s.parallel), "--timeout=" + (limit * 9 / 10).String(), "-v", "--no-color", "--silence-skips",
+		s.program("ginkgo"), "--procs=" + strconv.Itoa(s.parallel), "--timeout=" + (limit * 9 / 10).String(),
+		"-v", "--no-color", "--silence-skips",
 		"--label-filter=" + s.labels, "--focus=" + s.focusOrAll(), "--skip=" + skip, s.program("e2e.test"), "--",
-		"--kubeconfig=/root/.kube/config", "--kubectl-path=" + s.program("kubectl"), "--provider=skeleton", "--report-dir=" + s.program("report"),
-		"--num-nodes=" + strconv.Itoa(s.nodes), "--disable-log-dump", "--minStartupPods=-1", "--system-pods-startup-timeout=10s", "--node-schedulable-timeout=20s",
+		"--kubeconfig=/root/.kube/config",
+		"--kubectl-path=" + s.program("kubectl"), "--provider=skeleton", "--report-dir=" + s.program("report"),
+		"--num-nodes=" + strconv.Itoa(s.nodes), "--disable-log-dump", "--minStartupPods=-1", "--system-pods-startup-timeout=10s",
+		"--node-schedulable-timeout=20s",
 	}})
 	if ctx.Err() != nil {
 		return fmt.Errorf("the suite has not finished: %w", ctx.Err())

@@ -134,7 +134,9 @@ func (d *demo) play(ctx context.Context) error {
 			d.up = err == nil
 			return "all nodes Ready", err
 		}},
-		{"load the image onto the nodes", func() (string, error) { return "", d.stream(ctx, "testbed", "load", "--name", d.name, archive) }},
+		{"load the image onto the nodes", func() (string, error) {
+			return "", d.stream(ctx, "testbed", "load", "--name", d.name, archive)
+		}},
 		{"apply examples/hello.yaml", func() (string, error) { return "", d.client(ctx, "apply", "-f", "examples/hello.yaml") }},
 		{"wait until Ready", func() (string, error) { return d.ready(ctx, 3) }},
 		{"ask for " + service, func() (string, error) { return d.ask(ctx, "lookup", service) }},

@@ -43,7 +43,9 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	if err := ctrl.NewControllerManagedBy(mgr).For(&Greeting{}).Owns(&corev1.ConfigMap{}).Complete(&controller{mgr.GetClient()}); err != nil {
+	if err := ctrl.NewControllerManagedBy(mgr).For(&Greeting{}).Owns(&corev1.ConfigMap{}).Complete(&controller{
+		mgr.GetClient(),
+	}); err != nil {
 		return err
 	}
 	if err := ctrl.NewWebhookManagedBy(mgr, &Greeting{}).WithDefaulter(defaulter{}).WithValidator(validator{}).Complete(); err != nil {

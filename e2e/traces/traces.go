@@ -42,7 +42,8 @@ func (t *Traces) Look() error {
 		return err
 	}
 	for _, p := range pids {
-		if argv := strings.Split(read(p+"/cmdline"), "\x00"); len(argv) > 2 && argv[0] == "wherry-testbed-host" && strings.HasPrefix(argv[1], t.name+"/") {
+		if argv := strings.Split(read(p+"/cmdline"), "\x00"); len(argv) > 2 && argv[0] == "wherry-testbed-host" &&
+			strings.HasPrefix(argv[1], t.name+"/") {
 			if in := directory(read(p + "/cgroup")); strings.HasPrefix(in, t.name+"-") {
 				t.cgroup = in
 			}
@@ -84,7 +85,8 @@ func (t *Traces) Look() error {
 
 // String returns the numbers of resources that Look found.
 func (t *Traces) String() string {
-	return fmt.Sprintf("%d processes, %d network namespaces, %d cgroups, %d mounts", len(t.processes), len(t.namespaces), t.cgroups, len(t.mounts))
+	return fmt.Sprintf("%d processes, %d network namespaces, %d cgroups, %d mounts",
+		len(t.processes), len(t.namespaces), t.cgroups, len(t.mounts))
 }
 
 // AwaitGone waits up to three minutes for the kernel to release the testbed's resources.

@@ -37,7 +37,8 @@ func TestMachineBootsBeforeItsRouter(t *testing.T) {
 	m.apply(servesYAML)
 	m.is("Running", "wherry get pod serves")
 	// A start timeout that is shorter than the router's boot.
-	m.run(`for u in controld noded; do mkdir -p /etc/systemd/system/$u.service.d; printf '[Service]\nTimeoutStartSec=20\n' >/etc/systemd/system/$u.service.d/test.conf; done; sync`)
+	m.run(`for u in controld noded; do mkdir -p /etc/systemd/system/$u.service.d; printf '[Service]\nTimeoutStartSec=20\n` +
+		`' >/etc/systemd/system/$u.service.d/test.conf; done; sync`)
 	m.cutPower()
 	l.routerOff()
 	m.powerOn()

@@ -35,7 +35,8 @@ func TestUninstall(t *testing.T) {
 	if after := m.run(traces); after != before {
 		t.Errorf("before the cluster:\n%s\nafter make uninstall:\n%s", before, after)
 	}
-	m.run("test -e /var/lib/wherry/noded -a -e /var/lib/wherry/controld -a ! -e /usr/local/bin/noded -a ! -e /usr/local/lib/systemd/system/noded.service")
+	m.run("test -e /var/lib/wherry/noded -a -e /var/lib/wherry/controld -a ! -e /usr/local/bin/noded -a ! -e " +
+		"/usr/local/lib/systemd/system/noded.service")
 	m.run("PURGE=1 wherry/scripts/install.sh uninstall && test ! -e /var/lib/wherry -a ! -e /etc/wherry")
 }
 

@@ -148,7 +148,8 @@ func (m *machine) lastWords() {
 	}
 	m.t.Logf("%s's console:\n%s", m.name, console[max(0, len(console)-2000):])
 	out,
-		err := m.try("systemctl status controld noded wherry-pods --no-pager -n 0; journalctl -u controld -u noded -u wherry-pods --no-pager -n 60")
+		err := m.try(
+		"systemctl status controld noded wherry-pods --no-pager -n 0; journalctl -u controld -u noded -u wherry-pods --no-pager -n 60")
 	m.t.Logf("%s: %v\n%s", m.name, err, out)
 }
 

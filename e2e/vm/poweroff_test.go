@@ -12,7 +12,8 @@ import (
 // /root/ends and records whether the router is still reachable.
 func ending(name, namespace, more, hook string) string {
 	say := func(what string) string {
-		return fmt.Sprintf(`echo $(cut -d" " -f1 /proc/uptime) %s %s $(ping -c 1 -w 5 %s >/dev/null && echo online || echo offline) >>/ends/log`,
+		return fmt.Sprintf(
+			`echo $(cut -d" " -f1 /proc/uptime) %s %s $(ping -c 1 -w 5 %s >/dev/null && echo online || echo offline) >>/ends/log`,
 			name, what, routerAddr)
 	}
 	lifecycle := ""
@@ -71,7 +72,8 @@ func TestPowerOff(t *testing.T) {
 		node.is("up", logOf(pod, 1))
 	}
 	ends := node.run("cat /root/ends/log")
-	match := regexp.MustCompile(`(?s)^\S+ plain preStop online\n\S+ plain SIGTERM online\n(\S+) critical SIGTERM online$`).FindStringSubmatch(ends)
+	match := regexp.MustCompile(
+		`(?s)^\S+ plain preStop online\n\S+ plain SIGTERM online\n(\S+) critical SIGTERM online$`).FindStringSubmatch(ends)
 	if match == nil {
 		t.Fatalf("the pods ended like this:\n%s", ends)
 	}
@@ -108,7 +110,8 @@ func slowdown(m *machine) float64 {
 func TestPowerOffIsBounded(t *testing.T) {
 	l := newLAN(t)
 	m := l.machines(1)[0]
-	m.run("mkdir -p /etc/wherry && echo 'shutdown-grace-period: 20s' >/etc/wherry/noded.yaml && echo 'shutdown-grace-period-critical-pods: 5s' >>/etc/wherry/noded.yaml")
+	m.run("mkdir -p /etc/wherry && echo 'shutdown-grace-period: 20s' >/etc/wherry/noded.yaml && echo " +
+		"'shutdown-grace-period-critical-pods: 5s' >>/etc/wherry/noded.yaml")
 	cluster(m, m)
 	m.apply(`
 apiVersion: v1
@@ -122,7 +125,8 @@ spec:
 	m.powerOn()
 	m.up()
 	// Measured by the journal's timestamps, from the signal to the end.
-	took := m.run(`journalctl -b -1 -u noded -o short-unix --no-pager | grep -e 'machine is shutting down' -e 'pods have terminated' | cut -d. -f1 | tr '\n' ' '`)
+	took := m.run(`journalctl -b -1 -u noded -o short-unix --no-pager | grep -e 'machine is shutting down' -e 'pods have terminated' | ` +
+		`cut -d. -f1 | tr '\n' ' '`)
 	t.Log(took)
 	var from, to int
 	if _, err := fmt.Sscan(took, &from, &to); err != nil || to-from > 25 || to-from < 10 {

@@ -80,7 +80,8 @@ func DecodeYAML(body []byte, want schema.GroupVersionKind, into runtime.Object, 
 func DecodeProtobuf(body []byte, want schema.GroupVersionKind, into runtime.Object) error {
 	m, ok := into.(message)
 	if _, dynamic := into.(*Dynamic); dynamic || !ok {
-		return apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s, %s", MediaJSON, MediaYAML)
+		return apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s, %s",
+			MediaJSON, MediaYAML)
 	}
 	got, raw, err := unwrapProtobuf(body)
 	if err != nil {
@@ -106,7 +107,8 @@ func Decode(mediaType string, body []byte, want schema.GroupVersionKind, into ru
 	case MediaProtobuf:
 		return nil, DecodeProtobuf(body, want, into)
 	}
-	return nil, apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s, %s, %s", MediaJSON, MediaYAML, MediaProtobuf)
+	return nil, apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s, %s, %s",
+		MediaJSON, MediaYAML, MediaProtobuf)
 }
 
 // decodeText decodes JSON. original is the YAML from which it was converted, or nil.
@@ -191,7 +193,8 @@ func SameKind(got, want schema.GroupVersionKind) error {
 	case got == want, got.Kind == want.Kind && want.Kind == "DeleteOptions":
 		return nil
 	case got.GroupVersion() != want.GroupVersion():
-		return apierr.BadRequest("the API version in the data (%s) does not match the expected API version (%s)", got.GroupVersion(), want.GroupVersion())
+		return apierr.BadRequest("the API version in the data (%s) does not match the expected API version (%s)",
+			got.GroupVersion(), want.GroupVersion())
 	}
 	return apierr.BadRequest("%s in version %q cannot be handled as a %s: no conversion from %s to %s",
 		got.Kind, got.Version, want.Kind, got.Kind, want.Kind)

@@ -43,7 +43,8 @@ func TestDecodeGivesBackWhatWasEncoded(t *testing.T) {
 func TestDecodeRefuses(t *testing.T) {
 	tests := []struct{ name, media, body, validation, text string }{
 		{"nothing", api.MediaJSON, "", "",
-			"the object provided is unrecognized (must be of type Pod): couldn't get version/kind; json parse error: unexpected end of JSON input (<empty>)"},
+			"the object provided is unrecognized (must be of type Pod): couldn't get version/kind; " +
+				"json parse error: unexpected end of JSON input (<empty>)"},
 		{"no JSON", api.MediaJSON, "{", "", "the object provided is unrecognized"},
 		{"no object", api.MediaJSON, "[]", "", "the object provided is unrecognized"},
 		{"no YAML", api.MediaYAML, "a: [", "", "the object provided is unrecognized"},

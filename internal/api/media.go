@@ -92,7 +92,8 @@ func ProtobufEnvelope(gvk schema.GroupVersionKind, length int) (head, tail []byt
 // unwrapProtobuf returns the kind and message contained in a Kubernetes protobuf document.
 func unwrapProtobuf(doc []byte) (schema.GroupVersionKind, []byte, error) {
 	if !bytes.HasPrefix(doc, []byte(protobufMagic)) {
-		return schema.GroupVersionKind{}, nil, fmt.Errorf("provided data does not appear to be a protobuf message, expected prefix %v", []byte(protobufMagic))
+		return schema.GroupVersionKind{}, nil, fmt.Errorf("provided data does not appear to be a protobuf message, expected prefix %v",
+			[]byte(protobufMagic))
 	}
 	var u runtime.Unknown
 	if err := u.Unmarshal(doc[len(protobufMagic):]); err != nil {

@@ -25,7 +25,8 @@ func ValidateMeta(k *Kind, obj Object) field.ErrorList {
 	}
 	for i, f := range obj.GetFinalizers() {
 		if !StandardFinalizer(f) && !strings.Contains(f, "/") {
-			errs = append(errs, field.Invalid(field.NewPath("metadata", "finalizers").Index(i), f, "name is neither a standard finalizer name nor is it fully qualified"))
+			errs = append(errs, field.Invalid(field.NewPath("metadata", "finalizers").Index(i), f,
+				"name is neither a standard finalizer name nor is it fully qualified"))
 		}
 	}
 	return errs

@@ -66,7 +66,8 @@ func volumeIsFor(snap *store.Snapshot, pod *corev1.Pod, v corev1.Volume, audienc
 // requests a token for the audience. If the claim or the volume does not exist,
 // no token is needed.
 func claimIsFor(snap *store.Snapshot, namespace, name, audience string) (bool, error) {
-	claim, err := store.Get[*corev1.PersistentVolumeClaim](snap, api.Key{Resource: "persistentvolumeclaims", Namespace: namespace, Name: name})
+	claim, err := store.Get[*corev1.PersistentVolumeClaim](snap,
+		api.Key{Resource: "persistentvolumeclaims", Namespace: namespace, Name: name})
 	if err != nil || claim.Spec.VolumeName == "" {
 		return false, apierr.IgnoreNotFound(err)
 	}

@@ -19,15 +19,18 @@ func TestAudiencesOfNodes(t *testing.T) {
 		`{metadata: {name: inline.example}, spec: {volumeLifecycleModes: [Ephemeral], tokenRequests: [{audience: inline}]}}`))
 	c.must(c.create("csidrivers.storage.k8s.io", "", `{metadata: {name: disk.example}, spec: {tokenRequests: [{audience: disk}]}}`))
 	c.must(c.create("persistentvolumes", "",
-		`{metadata: {name: v}, spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], csi: {driver: disk.example, volumeHandle: h}}}`))
+		`{metadata: {name: v}, spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], csi: {driver: `+
+			`disk.example, volumeHandle: h}}}`))
 	for _, claim := range []string{"data", "all-scratch"} {
 		c.must(c.create("persistentvolumeclaims", "demo",
 			`{metadata: {name: `+claim+`}, spec: {volumeName: v, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`))
 	}
 	const spec = `nodeName: n1, serviceAccountName: app, containers: [{name: c, image: i}]`
 	for name, volumes := range map[string]string{
-		"all": `{name: t, projected: {sources: [{serviceAccountToken: {path: t, audience: vault}}]}}, {name: i, csi: {driver: inline.example}},` +
-			` {name: scratch, ephemeral: {volumeClaimTemplate: {spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}}}`,
+		"all": `{name: t, projected: {sources: [{serviceAccountToken: {path: t, audience: vault}}]}}, {name: i, csi: {driver: ` +
+			`inline.example}},` +
+			` {name: scratch, ephemeral: {volumeClaimTemplate: {spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: ` +
+			`1Gi}}}}}}`,
 		"claims": `{name: d, persistentVolumeClaim: {claimName: data}}`,
 		"lost":   `{name: d, persistentVolumeClaim: {claimName: none}}, {name: i, csi: {driver: none.example}}`,
 	} {
@@ -35,9 +38,11 @@ func TestAudiencesOfNodes(t *testing.T) {
 			volumes+`]}}`))
 	}
 	c.must(c.create("clusterroles.rbac.authorization.k8s.io", "",
-		`{metadata: {name: granted}, rules: [{apiGroups: [""], verbs: [request-serviceaccounts-token-audience], resources: [granted], resourceNames: [app]}]}`))
+		`{metadata: {name: granted}, rules: [{apiGroups: [""], verbs: [request-serviceaccounts-token-audience], resources: `+
+			`[granted], resourceNames: [app]}]}`))
 	c.must(c.create("clusterrolebindings.rbac.authorization.k8s.io", "",
-		`{metadata: {name: granted}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: granted}, subjects: [{kind: Group, apiGroup: rbac.authorization.k8s.io, name: "system:nodes"}]}`))
+		`{metadata: {name: granted}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: granted}, subjects: [{kind: `+
+			`Group, apiGroup: rbac.authorization.k8s.io, name: "system:nodes"}]}`))
 	for _, tt := range []struct {
 		pod, audiences string
 		ok             bool
@@ -60,7 +65,8 @@ func TestAudiencesOfNodes(t *testing.T) {
 		_, err := tokenOf(c, node("n1"), "app",
 			fmt.Sprintf(`spec: {audiences: [%s], boundObjectRef: {kind: Pod, apiVersion: v1, name: %s, uid: %s}}`, tt.audiences,
 				tt.pod, pod.UID))
-		want := fmt.Sprintf(`serviceaccounts "app" is forbidden: audience %q not found in pod spec volume, system:node:n1 is not authorized to request tokens for this audience`, tt.audiences)
+		want := fmt.Sprintf(`serviceaccounts "app" is forbidden: audience %q not found in pod spec volume, `+
+			`system:node:n1 is not authorized to request tokens for this audience`, tt.audiences)
 		if strings.Contains(tt.audiences, ",") {
 			want = `serviceaccounts "app" is forbidden: node may only request 0 or 1 audiences`
 		}

@@ -18,7 +18,9 @@ import (
 type post func(ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions) (api.Value, error)
 
 // bindPod assigns a pod to a node.
-func (s *Server) bindPod(ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions) (api.Value, error) {
+func (s *Server) bindPod(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions,
+) (api.Value, error) {
 	binding, ok := obj.(*corev1.Binding)
 	if !ok {
 		return api.Value{}, errBody(obj, corev1.SchemeGroupVersion.WithKind("Binding"))
@@ -63,7 +65,8 @@ func (s *Server) bind(ctx context.Context, u api.User, t api.Target, obj api.Obj
 
 // errStream tells callers that a subresource is a stream, and where to open it.
 func errStream(k *api.Kind, t api.Target) error {
-	return apierr.BadRequest("%s/%s is a stream, not an object: open it at its own path, or through the gRPC service wherry.v1.Pods", k.Resource, t.Subresource)
+	return apierr.BadRequest("%s/%s is a stream, not an object: open it at its own path, or through the gRPC service wherry.v1.Pods",
+		k.Resource, t.Subresource)
 }
 
 func checkBinding(b *corev1.Binding, t api.Target) error {
@@ -97,7 +100,8 @@ func bound(old api.Object, b *corev1.Binding) (*corev1.Pod, error) {
 	case b.UID != "" && b.UID != pod.UID:
 		return refuse("Precondition failed: UID in precondition: %v, UID in object meta: %v", b.UID, pod.UID)
 	case b.ResourceVersion != "" && b.ResourceVersion != pod.ResourceVersion:
-		return refuse("Precondition failed: ResourceVersion in precondition: %v, ResourceVersion in object meta: %v", b.ResourceVersion, pod.ResourceVersion)
+		return refuse("Precondition failed: ResourceVersion in precondition: %v, ResourceVersion in object meta: %v",
+			b.ResourceVersion, pod.ResourceVersion)
 	case pod.DeletionTimestamp != nil:
 		return refuse("pod %s is being deleted, cannot be assigned to a host", pod.Name)
 	case pod.Spec.NodeName != "":

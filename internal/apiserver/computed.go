@@ -40,7 +40,9 @@ func (s *Server) computedOf(k *api.Kind) (Computed, error) {
 }
 
 // createComputed handles the creation of a kind that is not stored.
-func (s *Server) createComputed(ctx context.Context, u api.User, k *api.Kind, t api.Target, obj api.Object, o api.WriteOptions) (api.Value, error) {
+func (s *Server) createComputed(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj api.Object, o api.WriteOptions,
+) (api.Value, error) {
 	v, err := s.computedOf(k)
 	if err != nil {
 		return api.Value{}, err

@@ -72,7 +72,9 @@ func (s *Server) Create(ctx context.Context, u api.User, t api.Target, obj runti
 // kind in the request version. An applied object already has its managed fields.
 // insert sets the metadata of given once, so that every attempt is about the same
 // object, until a generated name is taken.
-func (s *Server) insert(ctx context.Context, u api.User, requested *api.Kind, given api.Object, o api.WriteOptions, applied bool) (v api.Value, err error) {
+func (s *Server) insert(
+	ctx context.Context, u api.User, requested *api.Kind, given api.Object, o api.WriteOptions, applied bool,
+) (v api.Value, err error) {
 	k := requested.Stored()
 	s.freshMeta(k, given)
 	names, generated := 0, given.GetName() == ""
@@ -207,7 +209,9 @@ func (s *Server) request(u api.User, requested *api.Kind, op, sub string, o api.
 // field. As in Kubernetes, it runs after defaulting and before the server and
 // admission add fields: otherwise a manager would own those too, and server-side
 // apply would remove them later.
-func (s *Server) prepare(ctx context.Context, r *admission.Request, restore func(api.Object), track func(api.Object) error) ([]store.Change, error) {
+func (s *Server) prepare(
+	ctx context.Context, r *admission.Request, restore func(api.Object), track func(api.Object) error,
+) ([]store.Change, error) {
 	k, obj := r.Kind, r.Object
 	if restore != nil {
 		restore(obj)
@@ -273,7 +277,9 @@ func manager(u api.User, o api.WriteOptions) string {
 
 // commit commits the changes, unless this is a dry run, and returns the object
 // as stored.
-func (s *Server) commit(ctx context.Context, k *api.Kind, obj api.Object, r *api.Record, changes []store.Change, o api.WriteOptions) (api.Value, error) {
+func (s *Server) commit(
+	ctx context.Context, k *api.Kind, obj api.Object, r *api.Record, changes []store.Change, o api.WriteOptions,
+) (api.Value, error) {
 	obj.GetObjectKind().SetGroupVersionKind(k.GVK())
 	if o.DryRun {
 		return api.Value{Object: obj}, nil

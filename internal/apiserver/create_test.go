@@ -33,7 +33,8 @@ func TestCreate(t *testing.T) {
 				body: c.read("configmaps", `metadata: {name: c}`)},
 			{name: "what the server sets cannot be set", target: c.at("configmaps", "demo", "", ""),
 				body: c.read("configmaps",
-					`metadata: {name: d, uid: mine, generation: 9, selfLink: /x, creationTimestamp: "2001-01-01T00:00:00Z", deletionTimestamp: "2001-01-01T00:00:00Z", deletionGracePeriodSeconds: 3}`)},
+					`metadata: {name: d, uid: mine, generation: 9, selfLink: /x, creationTimestamp: `+
+						`"2001-01-01T00:00:00Z", deletionTimestamp: "2001-01-01T00:00:00Z", deletionGracePeriodSeconds: 3}`)},
 			{name: "generated name", target: c.at("configmaps", "demo", "", ""),
 				body: c.read("configmaps", `metadata: {generateName: gen-}`), generated: "gen-"},
 			{name: "generated name of a long prefix", target: c.at("configmaps", "demo", "", ""),
@@ -90,7 +91,8 @@ func TestCreate(t *testing.T) {
 				text: `CreateOptions.meta.k8s.io "" is invalid: fieldManager: Too long`},
 			{name: "odd validation", target: c.at("configmaps", "demo", "", ""), body: c.read("configmaps", `metadata: {name: x}`),
 				o: api.WriteOptions{FieldValidation: "Maybe"}, kind: apierr.ErrInvalid,
-				text: `CreateOptions.meta.k8s.io "" is invalid: fieldValidation: Unsupported value: "Maybe": supported values: "", "Ignore", "Strict", "Warn"`},
+				text: `CreateOptions.meta.k8s.io "" is invalid: fieldValidation: Unsupported value: "Maybe": supported values: ` +
+					`"", "Ignore", "Strict", "Warn"`},
 			{name: "too large", target: c.at("configmaps", "demo", "", ""),
 				body: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "x", ManagedFields: huge()}}, kind: apierr.ErrTooLarge,
 				text: `Request entity too large`},

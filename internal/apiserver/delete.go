@@ -46,7 +46,9 @@ func deleteWarnings(k *api.Kind, o metav1.DeleteOptions) []string {
 }
 
 // delete deletes an object. requested is the kind in the request version.
-func (s *Server) delete(ctx context.Context, u api.User, requested *api.Kind, t api.Target, o metav1.DeleteOptions) (d api.Deletion, err error) {
+func (s *Server) delete(
+	ctx context.Context, u api.User, requested *api.Kind, t api.Target, o metav1.DeleteOptions,
+) (d api.Deletion, err error) {
 	k := requested.Stored()
 	w := api.WriteOptions{DryRun: slices.Contains(o.DryRun, metav1.DryRunAll)}
 	asked := s.request(u, requested, admission.Delete, "", w)
@@ -103,9 +105,11 @@ func deletable(k *api.Kind, r *api.Record, o metav1.DeleteOptions) error {
 	case p == nil:
 		return nil
 	case p.UID != nil && string(*p.UID) != r.UID:
-		return apierr.Conflict(k.KeyResource(), r.Name, fmt.Errorf("the UID in the precondition (%s) does not match the UID in record (%s). The object might have been deleted and then recreated", *p.UID, r.UID))
+		return apierr.Conflict(k.KeyResource(), r.Name, fmt.Errorf("the UID in the precondition (%s) does not match the UID in record "+
+			"(%s). The object might have been deleted and then recreated", *p.UID, r.UID))
 	case p.ResourceVersion != nil && *p.ResourceVersion != r.ResourceVersion():
-		return apierr.Conflict(k.KeyResource(), r.Name, fmt.Errorf("the ResourceVersion in the precondition (%s) does not match the ResourceVersion in record (%s). The object might have been modified", *p.ResourceVersion, r.ResourceVersion()))
+		return apierr.Conflict(k.KeyResource(), r.Name, fmt.Errorf("the ResourceVersion in the precondition (%s) does not match the "+
+			"ResourceVersion in record (%s). The object might have been modified", *p.ResourceVersion, r.ResourceVersion()))
 	}
 	return nil
 }
@@ -212,7 +216,9 @@ func releasable(k *api.Kind, obj api.Object) bool {
 // remove deletes asked.Old, whose record is was, from the store, and releases what
 // admission reserved for it. obj is its last state, which is returned and not
 // stored, so nothing is reserved for that.
-func (s *Server) remove(ctx context.Context, asked *admission.Request, obj api.Object, last, was *api.Record, o api.WriteOptions) (api.Value, error) {
+func (s *Server) remove(
+	ctx context.Context, asked *admission.Request, obj api.Object, last, was *api.Record, o api.WriteOptions,
+) (api.Value, error) {
 	changes, err := s.admit.Release(asked)
 	if err != nil {
 		return api.Value{}, err
@@ -227,13 +233,17 @@ const atOnce = 16
 
 // DeleteCollection implements api.Resources. After an error, some of the objects
 // may have been deleted.
-func (s *Server) DeleteCollection(ctx context.Context, u api.User, t api.Target, l api.ListOptions, o metav1.DeleteOptions) (*api.Page, error) {
+func (s *Server) DeleteCollection(
+	ctx context.Context, u api.User, t api.Target, l api.ListOptions, o metav1.DeleteOptions,
+) (*api.Page, error) {
 	return s.deleteCollectionWithin(ctx, u, t, l, o, 0)
 }
 
 // deleteCollectionWithin deletes the objects of one list page, which is limited
 // to a number of bytes.
-func (s *Server) deleteCollectionWithin(ctx context.Context, u api.User, t api.Target, l api.ListOptions, o metav1.DeleteOptions, limit int) (*api.Page, error) {
+func (s *Server) deleteCollectionWithin(
+	ctx context.Context, u api.User, t api.Target, l api.ListOptions, o metav1.DeleteOptions, limit int,
+) (*api.Page, error) {
 	k, err := s.authorizedKind(u, t, "deletecollection")
 	if err != nil {
 		return nil, err
@@ -272,7 +282,9 @@ func (s *Server) deleteCollectionWithin(ctx context.Context, u api.User, t api.T
 
 // deleteListed deletes an object of a list and reports whether it did. It skips
 // an object that was deleted, or deleted and recreated, since the list was read.
-func (s *Server) deleteListed(ctx context.Context, u api.User, k *api.Kind, t api.Target, r *api.Record, o metav1.DeleteOptions) (bool, error) {
+func (s *Server) deleteListed(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, r *api.Record, o metav1.DeleteOptions,
+) (bool, error) {
 	t.Namespace, t.Name = r.Namespace, r.Name
 	ours := o.Preconditions == nil
 	if ours {

@@ -54,7 +54,8 @@ func TestDelete(t *testing.T) {
 				one := "1"
 				o.Preconditions = &metav1.Preconditions{ResourceVersion: &one}
 			}, kind: apierr.ErrConflict,
-				text: `Operation cannot be fulfilled on configmaps "a": the ResourceVersion in the precondition (1) does not match the ResourceVersion in record (`},
+				text: `Operation cannot be fulfilled on configmaps "a": the ResourceVersion in the precondition (1) does not match the ` +
+					`ResourceVersion in record (`},
 			{name: "finalizer", object: `metadata: {name: a, finalizers: [example.com/f]}`, stays: true, left: []string{"example.com/f"}},
 			{name: "foreground", object: `metadata: {name: a}`, o: set(metav1.DeletePropagationForeground), stays: true,
 				left: []string{foreground}},
@@ -75,7 +76,8 @@ func TestDelete(t *testing.T) {
 				yes, p := true, metav1.DeletePropagationOrphan
 				o.OrphanDependents, o.PropagationPolicy = &yes, &p
 			}, kind: apierr.ErrInvalid,
-				text: `DeleteOptions.meta.k8s.io "" is invalid: propagationPolicy: Invalid value: "Orphan": orphanDependents and deletionPropagation cannot be both set`},
+				text: `DeleteOptions.meta.k8s.io "" is invalid: propagationPolicy: Invalid value: "Orphan": ` +
+					`orphanDependents and deletionPropagation cannot be both set`},
 			{name: "odd policy", object: `metadata: {name: a}`, o: set("Sideways"), kind: apierr.ErrInvalid,
 				text: `DeleteOptions.meta.k8s.io "" is invalid: propagationPolicy: Unsupported value: "Sideways"`},
 			{name: "not there", object: `metadata: {name: a}`, to: "none", kind: apierr.ErrNotFound, text: `configmaps "none" not found`},
@@ -446,7 +448,8 @@ func TestDeleteFreesWhatWasAllocated(t *testing.T) {
 		}
 		_, err := c.create("services", "demo", `{metadata: {name: s2}, spec: {clusterIP: 10.96.7.7, ports: [{port: 80}]}}`)
 		wants(t, err, apierr.ErrInvalid,
-			`Service "s2" is invalid: spec.clusterIPs: Invalid value: ["10.96.7.7"]: failed to allocate IP 10.96.7.7: provided IP is already allocated`)
+			`Service "s2" is invalid: spec.clusterIPs: Invalid value: ["10.96.7.7"]: failed to allocate IP 10.96.7.7: `+
+				`provided IP is already allocated`)
 		_, err = c.create("services", "demo", `{metadata: {name: s2}, spec: {type: NodePort, ports: [{port: 80, nodePort: 30333}]}}`)
 		wants(t, err, apierr.ErrInvalid,
 			`Service "s2" is invalid: spec.ports[0].nodePort: Invalid value: 30333: provided port is already allocated`)

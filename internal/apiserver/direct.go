@@ -35,7 +35,8 @@ func (d *Direct) target(obj api.Object, sub string) (api.Target, error) {
 	if !ok {
 		return api.Target{}, fmt.Errorf("%T is not a served kind", obj)
 	}
-	return api.Target{Group: k.Group, Version: k.Version, Resource: k.Resource, Namespace: obj.GetNamespace(), Name: obj.GetName(), Subresource: sub}, nil
+	return api.Target{Group: k.Group, Version: k.Version, Resource: k.Resource, Namespace: obj.GetNamespace(),
+		Name: obj.GetName(), Subresource: sub}, nil
 }
 
 func (d *Direct) object(v api.Value, err error) (api.Object, error) {
@@ -64,7 +65,9 @@ func (d *Direct) Update(ctx context.Context, obj api.Object) (api.Object, error)
 
 // modify updates an object or a subresource and keeps its managed fields. owned means that the changed
 // fields keep their owners. adjust may change the new object.
-func (d *Direct) modify(ctx context.Context, obj api.Object, sub string, owned bool, adjust func(next, old api.Object)) (api.Object, error) {
+func (d *Direct) modify(
+	ctx context.Context, obj api.Object, sub string, owned bool, adjust func(next, old api.Object),
+) (api.Object, error) {
 	t, err := d.target(obj, sub)
 	if err != nil {
 		return nil, err

@@ -36,7 +36,9 @@ const (
 )
 
 // evict deletes a pod unless a disruption budget forbids it.
-func (s *Server) evict(ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions) (api.Value, error) {
+func (s *Server) evict(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions,
+) (api.Value, error) {
 	e, ok := obj.(*policyv1.Eviction)
 	if !ok {
 		return api.Value{}, errBody(obj, policyv1.SchemeGroupVersion.WithKind("Eviction"))
@@ -54,7 +56,8 @@ func (s *Server) evict(ctx context.Context, u api.User, k *api.Kind, t api.Targe
 			return api.Value{Object: created()}, nil
 		}
 		if try == evictTries {
-			return api.Value{}, apierr.Timeout(fmt.Sprintf("couldn't evict pod %q: it changed during every attempt", t.Name), 10*time.Second)
+			return api.Value{}, apierr.Timeout(fmt.Sprintf("couldn't evict pod %q: it changed during every attempt", t.Name),
+				10*time.Second)
 		}
 		if err := pause(ctx, try); err != nil {
 			return api.Value{}, err
@@ -127,7 +130,9 @@ func (s *Server) evictNow(ctx context.Context, u api.User, k *api.Kind, t api.Ta
 // allowEviction decides whether a pod may be evicted and, if a budget allows it, counts
 // the disruption. If same is true, the decision holds only while the pod is
 // unchanged.
-func (s *Server) allowEviction(ctx context.Context, u api.User, snap *store.Snapshot, pod *corev1.Pod, dryRun bool) (name string, same bool, err error) {
+func (s *Server) allowEviction(
+	ctx context.Context, u api.User, snap *store.Snapshot, pod *corev1.Pod, dryRun bool,
+) (name string, same bool, err error) {
 	switch {
 	case pod.DeletionTimestamp != nil, podstate.Done(pod):
 		return "", false, nil
@@ -180,7 +185,8 @@ func (s *Server) spend(ctx context.Context, u api.User, pdb *policyv1.PodDisrupt
 		return apierr.Unavailable("%s are not served by this server", budgets)
 	}
 	w := write{
-		target:  api.Target{Group: k.Group, Version: k.Version, Resource: k.Resource, Namespace: pdb.Namespace, Name: pdb.Name, Subresource: "status"},
+		target: api.Target{Group: k.Group, Version: k.Version, Resource: k.Resource, Namespace: pdb.Namespace,
+			Name: pdb.Name, Subresource: "status"},
 		options: api.WriteOptions{DryRun: dryRun},
 		change: func(old api.Object) (api.Object, []string, error) {
 			now, ok := old.DeepCopyObject().(*policyv1.PodDisruptionBudget)
@@ -207,7 +213,8 @@ func grant(pdb *policyv1.PodDisruptionBudget, pod string, now metav1.Time) error
 	case st.DisruptionsAllowed < 0:
 		return apierr.Forbidden("poddisruptionbudgets.policy", pdb.Name, errors.New("pdb disruptions allowed is negative"))
 	case len(st.DisruptedPods) > maxDisrupted:
-		return apierr.Forbidden("poddisruptionbudgets.policy", pdb.Name, errors.New("DisruptedPods map too big - too many evictions not confirmed by PDB controller"))
+		return apierr.Forbidden("poddisruptionbudgets.policy",
+			pdb.Name, errors.New("DisruptedPods map too big - too many evictions not confirmed by PDB controller"))
 	case st.DisruptionsAllowed == 0:
 		return exhausted(pdb)
 	}
@@ -222,9 +229,12 @@ func grant(pdb *policyv1.PodDisruptionBudget, pod string, now metav1.Time) error
 // exhausted returns the error for a budget that allows no disruptions.
 func exhausted(pdb *policyv1.PodDisruptionBudget) error {
 	st := pdb.Status
-	text := fmt.Sprintf("The disruption budget %s needs %d healthy pods and has %d currently", pdb.Name, st.DesiredHealthy, st.CurrentHealthy)
-	if c := meta.FindStatusCondition(st.Conditions, policyv1.DisruptionAllowedCondition); c != nil && c.Status == metav1.ConditionFalse && c.Reason == policyv1.SyncFailedReason {
-		text = fmt.Sprintf("The disruption budget %s does not allow evicting pods currently because it failed sync: %v", pdb.Name, c.Message)
+	text := fmt.Sprintf("The disruption budget %s needs %d healthy pods and has %d currently",
+		pdb.Name, st.DesiredHealthy, st.CurrentHealthy)
+	if c := meta.FindStatusCondition(st.Conditions, policyv1.DisruptionAllowedCondition); c != nil &&
+		c.Status == metav1.ConditionFalse && c.Reason == policyv1.SyncFailedReason {
+		text = fmt.Sprintf("The disruption budget %s does not allow evicting pods currently because it failed sync: %v",
+			pdb.Name, c.Message)
 	}
 	return disruption(text, 0)
 }
@@ -242,7 +252,9 @@ func disruption(cause string, after time.Duration) error {
 }
 
 // disrupt sets the pod's DisruptionTarget condition and deletes the pod.
-func (s *Server) disrupt(ctx context.Context, u api.User, k *api.Kind, t api.Target, r *api.Record, d metav1.DeleteOptions, same bool) error {
+func (s *Server) disrupt(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, r *api.Record, d metav1.DeleteOptions, same bool,
+) error {
 	if same && d.Preconditions == nil {
 		d.Preconditions = &metav1.Preconditions{}
 	}

@@ -39,7 +39,8 @@ func NewService(s *Server, user func(context.Context) (api.User, error)) *Servic
 }
 
 func target(t *wherryv1.Target) api.Target {
-	return api.Target{Group: t.GetGroup(), Version: t.GetVersion(), Resource: t.GetResource(), Namespace: t.GetNamespace(), Name: t.GetName(), Subresource: t.GetSubresource()}
+	return api.Target{Group: t.GetGroup(), Version: t.GetVersion(), Resource: t.GetResource(), Namespace: t.GetNamespace(),
+		Name: t.GetName(), Subresource: t.GetSubresource()}
 }
 
 // call returns the user and the target of a call. If the target's kind is unknown, it waits for the
@@ -71,7 +72,8 @@ func selectionOf(sel *wherryv1.Selection) (out api.Selection, err error) {
 }
 
 func writeOptions(o *wherryv1.WriteOptions) api.WriteOptions {
-	return api.WriteOptions{DryRun: o.GetDryRun(), FieldManager: o.GetFieldManager(), FieldValidation: o.GetFieldValidation(), Force: o.GetForce()}
+	return api.WriteOptions{DryRun: o.GetDryRun(), FieldManager: o.GetFieldManager(), FieldValidation: o.GetFieldValidation(),
+		Force: o.GetForce()}
 }
 
 func deleteOptions(o *wherryv1.DeleteOptions) metav1.DeleteOptions {
@@ -107,7 +109,8 @@ func (g *Service) Kinds(context.Context, *wherryv1.KindsRequest) (*wherryv1.Kind
 			Namespaced: k.Namespaced, Verbs: k.Verbs, ShortNames: k.ShortNames, Categories: k.Categories,
 		}
 		for _, sub := range k.Subresources {
-			kind.Subresources = append(kind.Subresources, &wherryv1.Subresource{Name: sub.Name, Group: sub.Group, Version: sub.Version, Kind: sub.Kind, Verbs: sub.Verbs})
+			kind.Subresources = append(kind.Subresources,
+				&wherryv1.Subresource{Name: sub.Name, Group: sub.Group, Version: sub.Version, Kind: sub.Kind, Verbs: sub.Verbs})
 		}
 		out.Kinds = append(out.Kinds, kind)
 	}
@@ -150,7 +153,8 @@ func (g *Service) List(ctx context.Context, r *wherryv1.ListRequest) (*wherryv1.
 	}
 	all, err := items(p)
 	return &wherryv1.ListResponse{
-		ResourceVersion: strconv.FormatUint(p.Revision, 10), ContinueToken: p.Continue, RemainingItems: p.Remaining, Items: all, Warnings: p.Warnings,
+		ResourceVersion: strconv.FormatUint(p.Revision, 10), ContinueToken: p.Continue, RemainingItems: p.Remaining,
+		Items: all, Warnings: p.Warnings,
 	}, err
 }
 
@@ -212,7 +216,9 @@ func (g *Service) errUnread() error {
 
 // sendEvents sends the events of a watch until the watch ends. It closes unread
 // if the client takes too long to read.
-func (g *Service) sendEvents(ctx context.Context, st api.Stream, k *api.Kind, out grpc.ServerStreamingServer[wherryv1.WatchResponse], unread chan<- struct{}) error {
+func (g *Service) sendEvents(
+	ctx context.Context, st api.Stream, k *api.Kind, out grpc.ServerStreamingServer[wherryv1.WatchResponse], unread chan<- struct{},
+) error {
 	late := time.AfterFunc(g.Unread, func() { close(unread) })
 	for late.Stop() {
 		events, err := st.Next(ctx)
@@ -404,7 +410,8 @@ func (g *Service) Delete(ctx context.Context, r *wherryv1.DeleteRequest) (*wherr
 		return out, err
 	}
 	out.Object, err = api.ToAny(&metav1.Status{
-		Status: metav1.StatusSuccess, Details: &metav1.StatusDetails{Name: r.GetTarget().GetName(), Group: d.Kind.Group, Kind: d.Kind.Resource, UID: d.UID},
+		Status:  metav1.StatusSuccess,
+		Details: &metav1.StatusDetails{Name: r.GetTarget().GetName(), Group: d.Kind.Group, Kind: d.Kind.Resource, UID: d.UID},
 	})
 	return out, err
 }

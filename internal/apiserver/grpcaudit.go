@@ -162,7 +162,8 @@ func (a Auditor) asks(method string, first any) (*api.Target, string) {
 		if start.GetPort() != "" { // as in a URL path
 			name += ":" + start.GetPort()
 		}
-		return &api.Target{Version: "v1", Resource: start.GetResource(), Subresource: "proxy", Namespace: start.GetNamespace(), Name: name}, "create"
+		return &api.Target{Version: "v1", Resource: start.GetResource(), Subresource: "proxy",
+			Namespace: start.GetNamespace(), Name: name}, "create"
 	}
 	switch method {
 	case wherryv1.Pods_Logs_FullMethodName:

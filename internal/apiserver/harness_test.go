@@ -234,9 +234,11 @@ func wants(t testing.TB, err error, kind error, text string) {
 }
 
 const (
-	aPod = `{metadata: {name: p}, spec: {terminationGracePeriodSeconds: 30, containers: [{name: a, image: a:1, resources: {limits: {memory: 64Mi}}}]}}`
+	aPod = `{metadata: {name: p}, spec: {terminationGracePeriodSeconds: 30, containers: [{name: a, image: a:1, resources: {limits: ` +
+		`{memory: 64Mi}}}]}}`
 
-	aDeployment = `{metadata: {name: web}, spec: {replicas: 2, selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: a:1}]}}}}`
+	aDeployment = `{metadata: {name: web}, spec: {replicas: 2, selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: ` +
+		`web}}, spec: {containers: [{name: a, image: a:1}]}}}}`
 )
 
 // boundPod creates a pod that is bound to a node.

@@ -42,17 +42,21 @@ func TestListMatrix(t *testing.T) {
 	ok, ofMid := answer{revision: newest}, answer{revision: exactly}
 	refused := func(kind error, text string) answer { return answer{kind: kind, text: text} }
 	alone := refused(apierr.ErrInvalid,
-		`ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden unless resourceVersion is provided`)
+		`ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: `+
+			`resourceVersionMatch is forbidden unless resourceVersion is provided`)
 	odd := refused(apierr.ErrInvalid, `ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Unsupported value: "Near"`)
 	old := refused(apierr.ErrExpired, "too old resource version: 1")
 	future := refused(apierr.ErrTimeout, "Timeout: Too large resource version: ")
 	notAny := refused(apierr.ErrInvalid,
-		`ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: resourceVersionMatch "exact" is forbidden for resourceVersion "0"`)
+		`ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: `+
+			`resourceVersionMatch "exact" is forbidden for resourceVersion "0"`)
 	with := refused(apierr.ErrBadRequest, "specifying resource version is not allowed when using continue")
 	matched := refused(apierr.ErrInvalid,
-		`ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden when continue is provided`)
+		`ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: `+
+			`resourceVersionMatch is forbidden when continue is provided`)
 	both := refused(apierr.ErrInvalid,
-		`ListOptions.meta.k8s.io "" is invalid: [resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden when continue is provided, `)
+		`ListOptions.meta.k8s.io "" is invalid: [resourceVersionMatch: Forbidden: `+
+			`resourceVersionMatch is forbidden when continue is provided, `)
 	rvs := map[string]string{"unset": "", "0": "0", "mid": strconv.FormatUint(mid, 10), "old": "1",
 		"future": strconv.FormatUint(now+1000, 10)}
 	tests := []struct {

@@ -39,7 +39,8 @@ func checkList(o api.ListOptions) error {
 
 func checkWatch(o api.WatchOptions) error {
 	return invalidOptions("ListOptions", listvalidation.ValidateListOptions(&internalversion.ListOptions{
-		Watch: true, ResourceVersion: o.ResourceVersion, ResourceVersionMatch: o.ResourceVersionMatch, SendInitialEvents: o.SendInitialEvents,
+		Watch: true, ResourceVersion: o.ResourceVersion, ResourceVersionMatch: o.ResourceVersionMatch,
+		SendInitialEvents: o.SendInitialEvents,
 	}, true))
 }
 

@@ -37,7 +37,8 @@ func fieldsOf(obj api.Object, manager string) string {
 // admission and the server add, so a later server-side apply keeps it.
 func TestOwnersFromTheCreation(t *testing.T) {
 	const pod = `{apiVersion: v1, kind: Pod, metadata: {name: p, labels: {a: b}}, spec: {containers: [{name: a, image: "a:1"}]}}`
-	const deployment = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: "a:1"}]}}}}`
+	const deployment = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: ` +
+		`web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: "a:1"}]}}}}`
 	const service = `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80}]}}`
 	tests := []struct {
 		resource, name, text string

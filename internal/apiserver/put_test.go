@@ -81,7 +81,8 @@ func TestUpdateMakes(t *testing.T) {
 	c.must(c.create("roles.rbac.authorization.k8s.io", "demo",
 		`{metadata: {name: holder}, rules: [{apiGroups: [coordination.k8s.io], resources: [leases], verbs: [update]}]}`))
 	c.must(c.create("rolebindings.rbac.authorization.k8s.io", "demo",
-		`{metadata: {name: jane}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: holder}, subjects: [{kind: User, apiGroup: rbac.authorization.k8s.io, name: jane}]}`))
+		`{metadata: {name: jane}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: holder}, subjects: [{kind: `+
+			`User, apiGroup: rbac.authorization.k8s.io, name: jane}]}`))
 	k, _ := c.codec.Kinds().Resource("coordination.k8s.io", "v1", "leases")
 	lease := func(meta string) (api.Target, api.Object) {
 		d := document{"apiVersion": "coordination.k8s.io/v1",
@@ -117,5 +118,6 @@ func TestUpdateMakes(t *testing.T) {
 	at, obj = lease("not-mine")
 	_, err = c.api.Update(t.Context(), jane, at, obj, api.WriteOptions{})
 	wants(t, err, apierr.ErrForbidden,
-		`leases.coordination.k8s.io "not-mine" is forbidden: User "jane" cannot create resource "leases" in API group "coordination.k8s.io" in the namespace "demo"`)
+		`leases.coordination.k8s.io "not-mine" is forbidden: User "jane" cannot create resource "leases" in API group `+
+			`"coordination.k8s.io" in the namespace "demo"`)
 }

@@ -103,8 +103,10 @@ func (s *Server) snapshot(ctx context.Context, at store.At) (*store.Snapshot, er
 		if err != nil {
 			return nil, err
 		}
-		st := apierr.StatusOf(apierr.Timeout(fmt.Sprintf("Too large resource version: %d, current: %d", at.Revision, now.Revision()), time.Second))
-		st.Details.Causes = append(st.Details.Causes, metav1.StatusCause{Type: metav1.CauseTypeResourceVersionTooLarge, Message: "Too large resource version"})
+		st := apierr.StatusOf(apierr.Timeout(fmt.Sprintf("Too large resource version: %d, current: %d", at.Revision, now.Revision()),
+			time.Second))
+		st.Details.Causes = append(st.Details.Causes,
+			metav1.StatusCause{Type: metav1.CauseTypeResourceVersionTooLarge, Message: "Too large resource version"})
 		return nil, apierr.FromStatus(st)
 	}
 	return snap, err

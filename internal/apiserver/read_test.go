@@ -151,7 +151,8 @@ func TestList(t *testing.T) {
 				kind: apierr.ErrBadRequest, text: `invalid resource version "x"`},
 			{name: "match without revision", at: c.at("configmaps", "demo", "", ""), o: api.ListOptions{ResourceVersionMatch: "Exact"},
 				kind: apierr.ErrInvalid,
-				text: `ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden unless resourceVersion is provided`},
+				text: `ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: ` +
+					`resourceVersionMatch is forbidden unless resourceVersion is provided`},
 			{name: "exactly any", at: c.at("configmaps", "demo", "", ""),
 				o: api.ListOptions{ResourceVersion: "0", ResourceVersionMatch: "Exact"}, kind: apierr.ErrInvalid},
 			{name: "odd match", at: c.at("configmaps", "demo", "", ""),

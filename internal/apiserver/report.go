@@ -186,7 +186,8 @@ func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, sta
 	_, err = d.s.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
 		pod := old.DeepCopyObject().(*corev1.Pod)
 		if string(pod.UID) != uid {
-			return nil, nil, apierr.Conflict("pods", name, fmt.Errorf("Precondition failed: UID in precondition: %v, UID in object meta: %v", uid, pod.UID))
+			return nil, nil, apierr.Conflict("pods", name,
+				fmt.Errorf("Precondition failed: UID in precondition: %v, UID in object meta: %v", uid, pod.UID))
 		}
 		if podstate.Done(pod) && status.Phase != pod.Status.Phase {
 			return nil, nil, apierr.Conflict("pods", name, fmt.Errorf("phase %s is final", pod.Status.Phase))

@@ -30,14 +30,17 @@ func (s *Server) Connect(ctx context.Context, u api.User, t api.Target, options 
 	reviewed.GetObjectKind().SetGroupVersionKind(options.GetObjectKind().GroupVersionKind())
 	if !equality.Semantic.DeepEqual(reviewed, options) {
 		return apierr.Forbidden(t.Resource, t.Name,
-			errors.New("a mutating webhook or policy has changed the options of the connection, which is not supported: remove CONNECT from its operations"))
+			errors.New("a mutating webhook or policy has changed the options of the connection, which is not supported: "+
+				"remove CONNECT from its operations"))
 	}
 	return nil
 }
 
 // review asks the webhooks and policies about a request whose body is not stored. They may change the
 // body. review returns their warnings.
-func (s *Server) review(ctx context.Context, u api.User, k *api.Kind, t api.Target, op string, body runtime.Object, o api.WriteOptions) ([]string, error) {
+func (s *Server) review(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, op string, body runtime.Object, o api.WriteOptions,
+) ([]string, error) {
 	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
 		return nil, err
@@ -62,11 +65,13 @@ func optionsType(kind string) metav1.TypeMeta {
 }
 
 func createOptions(o api.WriteOptions) *metav1.CreateOptions {
-	return &metav1.CreateOptions{TypeMeta: optionsType("CreateOptions"), DryRun: dryRun(o), FieldManager: o.FieldManager, FieldValidation: o.FieldValidation}
+	return &metav1.CreateOptions{TypeMeta: optionsType("CreateOptions"), DryRun: dryRun(o), FieldManager: o.FieldManager,
+		FieldValidation: o.FieldValidation}
 }
 
 func updateOptions(o api.WriteOptions) *metav1.UpdateOptions {
-	return &metav1.UpdateOptions{TypeMeta: optionsType("UpdateOptions"), DryRun: dryRun(o), FieldManager: o.FieldManager, FieldValidation: o.FieldValidation}
+	return &metav1.UpdateOptions{TypeMeta: optionsType("UpdateOptions"), DryRun: dryRun(o), FieldManager: o.FieldManager,
+		FieldValidation: o.FieldValidation}
 }
 
 func dryRun(o api.WriteOptions) []string {

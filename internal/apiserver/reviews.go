@@ -25,7 +25,9 @@ import (
 // without storing them.
 func (s *Server) reviews() map[string]Computed {
 	ask := func(f func(ctx context.Context, u api.User, obj api.Object) (api.Object, error)) Computed {
-		return Computed{Create: func(ctx context.Context, u api.User, _ api.Target, obj api.Object, _ api.WriteOptions) (api.Object, error) {
+		return Computed{Create: func(ctx context.Context, u api.User, _ api.Target, obj api.Object,
+			_ api.WriteOptions,
+		) (api.Object, error) {
 			return f(ctx, u, obj)
 		}}
 	}
@@ -97,7 +99,8 @@ func (s *Server) accessReview(_ context.Context, u api.User, obj api.Object) (ap
 	a := authz.Attributes{User: api.User{Name: spec.User, UID: spec.UID, Groups: spec.Groups}}
 	if on := spec.ResourceAttributes; on != nil {
 		a.Verb = on.Verb
-		a.Target = api.Target{Group: on.Group, Version: on.Version, Resource: on.Resource, Subresource: on.Subresource, Namespace: on.Namespace, Name: on.Name}
+		a.Target = api.Target{Group: on.Group, Version: on.Version, Resource: on.Resource, Subresource: on.Subresource,
+			Namespace: on.Namespace, Name: on.Name}
 	} else {
 		a.Verb, a.Path = spec.NonResourceAttributes.Verb, spec.NonResourceAttributes.Path
 		if a.Path == "" {
@@ -140,12 +143,15 @@ func addRule(to *authorizationv1.SubjectRulesReviewStatus, r rbacv1.PolicyRule) 
 		})
 	}
 	if len(r.NonResourceURLs) > 0 {
-		to.NonResourceRules = append(to.NonResourceRules, authorizationv1.NonResourceRule{Verbs: r.Verbs, NonResourceURLs: r.NonResourceURLs})
+		to.NonResourceRules = append(to.NonResourceRules,
+			authorizationv1.NonResourceRule{Verbs: r.Verbs, NonResourceURLs: r.NonResourceURLs})
 	}
 }
 
 // requestToken serves serviceaccounts/NAME/token.
-func (s *Server) requestToken(ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions) (api.Value, error) {
+func (s *Server) requestToken(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions,
+) (api.Value, error) {
 	r, ok := obj.(*authenticationv1.TokenRequest)
 	if !ok {
 		sub, _ := k.Subresource(t.Subresource)
@@ -210,7 +216,8 @@ func (s *Server) ownPod(snap *store.Snapshot, u api.User, t api.Target, r *authe
 	case !ok:
 		return apierr.NotFound("pods", ref.Name)
 	case bound.UID != string(ref.UID):
-		return refuse("the UID in the bound object reference (%s) does not match the UID in record. The object might have been deleted and then recreated", ref.UID)
+		return refuse("the UID in the bound object reference (%s) does not match the UID in record. "+
+			"The object might have been deleted and then recreated", ref.UID)
 	case bound.Index.Fields["spec.nodeName"] != node:
 		return refuse("node requested token bound to a pod scheduled on a different node")
 	}

@@ -235,7 +235,8 @@ func TestBadTokenRequests(t *testing.T) {
 			`cannot bind token for serviceaccount to object of type ConfigMap`},
 		{admin, "other", `spec: {boundObjectRef: {kind: Pod, name: mine}}`, apierr.ErrBadRequest, `different serviceaccount name`},
 		{jane, "app", `{}`, apierr.ErrForbidden,
-			`serviceaccounts "app" is forbidden: User "jane" cannot create resource "serviceaccounts/token" in API group "" in the namespace "demo"`},
+			`serviceaccounts "app" is forbidden: User "jane" cannot create resource "serviceaccounts/token" in API group "" in the ` +
+				`namespace "demo"`},
 		{node("n1"), "app", `{}`, apierr.ErrForbidden, `node requested token not bound to a pod`},
 		{node("n1"), "app", `spec: {boundObjectRef: {kind: Pod, name: mine}}`, apierr.ErrForbidden, `without a uid`},
 		{node("n1"), "app", `spec: {boundObjectRef: {kind: Pod, name: mine, uid: other}}`, apierr.ErrForbidden, `does not match the UID`},
@@ -288,7 +289,8 @@ func TestAccessReviews(t *testing.T) {
 	c.must(c.create("clusterroles.rbac.authorization.k8s.io", "",
 		`{metadata: {name: r}, rules: [{apiGroups: [""], resources: [pods], verbs: [get]}, {nonResourceURLs: [/logs/*], verbs: [get]}]}`))
 	c.must(c.create("clusterrolebindings.rbac.authorization.k8s.io", "",
-		`{metadata: {name: b}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: r}, subjects: [{kind: Group, apiGroup: rbac.authorization.k8s.io, name: g}]}`))
+		`{metadata: {name: b}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: r}, subjects: [{kind: `+
+			`Group, apiGroup: rbac.authorization.k8s.io, name: g}]}`))
 	u := api.User{Name: "ugo", Groups: []string{"g", "system:authenticated"}}
 	for i, q := range []struct {
 		resource, namespace, text string
@@ -353,22 +355,26 @@ func TestBadAccessReviews(t *testing.T) {
 	c, _, _ := withTokens(t)
 	const good = `resourceAttributes: {verb: get, resource: pods, namespace: demo}`
 	specs := map[string]string{
-		`spec: {user: u}`: `spec.resourceAttributes: Invalid value: null: exactly one of nonResourceAttributes or resourceAttributes must be specified`,
+		`spec: {user: u}`: `spec.resourceAttributes: Invalid value: null: exactly one of nonResourceAttributes or resourceAttributes ` +
+			`must be specified`,
 		`spec: {user: u, ` + good +
-			`, nonResourceAttributes: {path: /}}`: `spec.nonResourceAttributes: Invalid value: {"path":"/"}: cannot be specified in combination with resourceAttributes`,
+			`, nonResourceAttributes: {path: /}}`: `spec.nonResourceAttributes: Invalid value: {"path":"/"}: ` +
+			`cannot be specified in combination with resourceAttributes`,
 		`spec: {` + good +
 			`}`: `spec.user: Invalid value: "": at least one of user or group must be specified`,
 		`{metadata: {name: x}, spec: {user: u, ` + good +
 			`}}`: `metadata: Invalid value: `,
 		`{metadata: {labels: {a: b}}, spec: {user: u, ` + good +
 			`}}`: `must be empty`,
-		`spec: {user: u, resourceAttributes: {namespace: demo, fieldSelector: {}}}`:                                                             `spec.resourceAttributes.fieldSelector.requirements: Required value`,
-		`spec: {user: u, resourceAttributes: {namespace: demo, labelSelector: {}}}`:                                                             `spec.resourceAttributes.labelSelector.requirements: Required value`,
-		`spec: {user: u, resourceAttributes: {namespace: demo, fieldSelector: {rawSelector: a=b, requirements: [{key: a, operator: Exists}]}}}`: `spec.resourceAttributes.fieldSelector.rawSelector: Invalid value: "a=b": may not specified at the same time as requirements`,
-		`spec: {user: u, resourceAttributes: {namespace: demo, labelSelector: {requirements: [{operator: Exists}]}}}`:                           `spec.resourceAttributes.labelSelector.requirements[0].key: Required value: must be specified`,
-		`spec: {user: u, resourceAttributes: {namespace: demo, labelSelector: {requirements: [{key: a, operator: In}]}}}`:                       `requirements[0].values: Required value`,
-		`spec: {user: u, resourceAttributes: {namespace: demo, fieldSelector: {requirements: [{key: a, operator: Exists, values: [x]}]}}}`:      `requirements[0].values: Forbidden`,
-		`spec: {user: u, resourceAttributes: {namespace: demo, fieldSelector: {requirements: [{key: a, operator: Has}]}}}`:                      `requirements[0].operator: Unsupported value: "Has"`,
+		`spec: {user: u, resourceAttributes: {namespace: demo, fieldSelector: {}}}`: `spec.resourceAttributes.fieldSelector.requirements: Required value`,
+		`spec: {user: u, resourceAttributes: {namespace: demo, labelSelector: {}}}`: `spec.resourceAttributes.labelSelector.requirements: Required value`,
+		`spec: {user: u, resourceAttributes: {namespace: demo, fieldSelector: {rawSelector: a=b, requirements: [{key: a, operator: ` +
+			`Exists}]}}}`: `spec.resourceAttributes.fieldSelector.rawSelector: Invalid value: "a=b": ` +
+			`may not specified at the same time as requirements`,
+		`spec: {user: u, resourceAttributes: {namespace: demo, labelSelector: {requirements: [{operator: Exists}]}}}`:                      `spec.resourceAttributes.labelSelector.requirements[0].key: Required value: must be specified`,
+		`spec: {user: u, resourceAttributes: {namespace: demo, labelSelector: {requirements: [{key: a, operator: In}]}}}`:                  `requirements[0].values: Required value`,
+		`spec: {user: u, resourceAttributes: {namespace: demo, fieldSelector: {requirements: [{key: a, operator: Exists, values: [x]}]}}}`: `requirements[0].values: Forbidden`,
+		`spec: {user: u, resourceAttributes: {namespace: demo, fieldSelector: {requirements: [{key: a, operator: Has}]}}}`:                 `requirements[0].operator: Unsupported value: "Has"`,
 	}
 	check := func(text, want string, err error) {
 		t.Helper()
@@ -418,7 +424,8 @@ func TestBadAccessReviews(t *testing.T) {
 func TestEscalation(t *testing.T) {
 	c, _, _ := withTokens(t)
 	c.must(c.create("clusterrolebindings.rbac.authorization.k8s.io", "",
-		`{metadata: {name: b}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: admin}, subjects: [{kind: User, apiGroup: rbac.authorization.k8s.io, name: jane}]}`))
+		`{metadata: {name: b}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: admin}, subjects: [{kind: `+
+			`User, apiGroup: rbac.authorization.k8s.io, name: jane}]}`))
 	jane := api.User{Name: "jane", Groups: []string{"system:authenticated"}}
 	at := api.Target{Group: rbacv1.GroupName, Version: "v1", Resource: "roles", Namespace: "demo"}
 	make := func(text string) error {
@@ -456,7 +463,8 @@ func TestListOfOneName(t *testing.T) {
 	c.must(c.create("roles.rbac.authorization.k8s.io", "demo",
 		`{metadata: {name: one}, rules: [{apiGroups: [""], resources: [configmaps], resourceNames: [m], verbs: [list, watch]}]}`))
 	c.must(c.create("rolebindings.rbac.authorization.k8s.io", "demo",
-		`{metadata: {name: one}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: one}, subjects: [{kind: User, apiGroup: rbac.authorization.k8s.io, name: jane}]}`))
+		`{metadata: {name: one}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: one}, subjects: [{kind: `+
+			`User, apiGroup: rbac.authorization.k8s.io, name: jane}]}`))
 	at := api.Target{Version: "v1", Resource: "configmaps", Namespace: "demo"}
 	for text, ok := range map[string]bool{"metadata.name=m": true, "metadata.name=n": false, "metadata.name!=m": false, "": false} {
 		sel := api.Selection{Fields: fields.ParseSelectorOrDie(text)}

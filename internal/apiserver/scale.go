@@ -13,7 +13,9 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-func (s *Server) updateScale(ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions) (api.Value, error) {
+func (s *Server) updateScale(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions,
+) (api.Value, error) {
 	scale, ok := obj.(*autoscalingv1.Scale)
 	if !ok {
 		return api.Value{}, errBody(obj, autoscalingv1.SchemeGroupVersion.WithKind("Scale"))
@@ -27,7 +29,9 @@ func (s *Server) updateScale(ctx context.Context, u api.User, k *api.Kind, t api
 	return s.rescale(ctx, u, k, t, o, func(*autoscalingv1.Scale) (*autoscalingv1.Scale, []string, error) { return scale, nil, nil })
 }
 
-func (s *Server) patchScale(ctx context.Context, u api.User, k *api.Kind, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions) (api.Value, error) {
+func (s *Server) patchScale(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions,
+) (api.Value, error) {
 	if pt == types.ApplyPatchType {
 		return s.applyScale(ctx, u, k, t, body, o)
 	}
@@ -37,22 +41,25 @@ func (s *Server) patchScale(ctx context.Context, u api.User, k *api.Kind, t api.
 }
 
 // applyScale handles server-side apply of a Scale.
-func (s *Server) applyScale(ctx context.Context, u api.User, k *api.Kind, t api.Target, body []byte, o api.WriteOptions) (api.Value, error) {
+func (s *Server) applyScale(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, body []byte, o api.WriteOptions,
+) (api.Value, error) {
 	parent := t
 	parent.Subresource = ""
-	v, err := s.modify(ctx, u, k, write{target: parent, options: o, scale: true, applied: true, change: func(old api.Object) (api.Object, []string, error) {
-		obj, err := s.merge.ApplyScale(k, old, body, o.FieldManager, o.Force)
-		if err == nil {
-			obj, err = k.FromStored(ctx, obj)
-		}
-		if err == nil {
-			err = checkReplicas(k, obj, t)
-		}
-		if err == nil {
-			obj, err = stored(ctx, k, obj, old)
-		}
-		return obj, nil, err
-	}})
+	v, err := s.modify(ctx, u, k,
+		write{target: parent, options: o, scale: true, applied: true, change: func(old api.Object) (api.Object, []string, error) {
+			obj, err := s.merge.ApplyScale(k, old, body, o.FieldManager, o.Force)
+			if err == nil {
+				obj, err = k.FromStored(ctx, obj)
+			}
+			if err == nil {
+				err = checkReplicas(k, obj, t)
+			}
+			if err == nil {
+				obj, err = stored(ctx, k, obj, old)
+			}
+			return obj, nil, err
+		}})
 	return s.scaleValue(ctx, k, v, err)
 }
 
@@ -82,40 +89,43 @@ func (s *Server) scaleValue(ctx context.Context, k *api.Kind, v api.Value, err e
 }
 
 // rescale updates the desired number of replicas through a Scale. A patch must set it if the object lacks it.
-func (s *Server) rescale(ctx context.Context, u api.User, k *api.Kind, t api.Target, o api.WriteOptions, change func(*autoscalingv1.Scale) (*autoscalingv1.Scale, []string, error)) (api.Value, error) {
+func (s *Server) rescale(ctx context.Context, u api.User, k *api.Kind, t api.Target, o api.WriteOptions,
+	change func(*autoscalingv1.Scale) (*autoscalingv1.Scale, []string, error),
+) (api.Value, error) {
 	parent := t
 	parent.Subresource = ""
-	v, err := s.modify(ctx, u, k, write{target: parent, options: o, scale: true, manages: "scale", change: func(old api.Object) (api.Object, []string, error) {
-		const unset = math.MinInt32
-		obj, err := k.FromStored(ctx, old)
-		if err != nil {
-			return nil, nil, err
-		}
-		was := k.ScaleOf(obj)
-		lacks := k.CheckReplicas(obj)
-		if lacks != nil {
-			was.Spec.Replicas = unset
-		}
-		scale, warnings, err := change(was)
-		if err != nil {
-			return nil, nil, err
-		}
-		if lacks != nil && scale.Spec.Replicas == unset {
-			return nil, nil, apierr.BadRequest("spec.replicas must be set: %w", lacks)
-		}
-		obj = obj.DeepCopyObject().(api.Object)
-		k.Scale.Set(obj, scale.Spec.Replicas)
-		if err := checkReplicas(k, obj, t); err != nil {
-			return nil, nil, err
-		}
-		if obj, err = stored(ctx, k, obj, old); err != nil {
-			return nil, nil, err
-		}
-		obj.SetResourceVersion(scale.ResourceVersion)
-		if scale.UID != "" {
-			obj.SetUID(scale.UID)
-		}
-		return obj, warnings, nil
-	}})
+	v, err := s.modify(ctx, u, k,
+		write{target: parent, options: o, scale: true, manages: "scale", change: func(old api.Object) (api.Object, []string, error) {
+			const unset = math.MinInt32
+			obj, err := k.FromStored(ctx, old)
+			if err != nil {
+				return nil, nil, err
+			}
+			was := k.ScaleOf(obj)
+			lacks := k.CheckReplicas(obj)
+			if lacks != nil {
+				was.Spec.Replicas = unset
+			}
+			scale, warnings, err := change(was)
+			if err != nil {
+				return nil, nil, err
+			}
+			if lacks != nil && scale.Spec.Replicas == unset {
+				return nil, nil, apierr.BadRequest("spec.replicas must be set: %w", lacks)
+			}
+			obj = obj.DeepCopyObject().(api.Object)
+			k.Scale.Set(obj, scale.Spec.Replicas)
+			if err := checkReplicas(k, obj, t); err != nil {
+				return nil, nil, err
+			}
+			if obj, err = stored(ctx, k, obj, old); err != nil {
+				return nil, nil, err
+			}
+			obj.SetResourceVersion(scale.ResourceVersion)
+			if scale.UID != "" {
+				obj.SetUID(scale.UID)
+			}
+			return obj, warnings, nil
+		}})
 	return s.scaleValue(ctx, k, v, err)
 }

@@ -36,7 +36,9 @@ func (s *Server) selection(ctx context.Context, k *api.Kind, t api.Target, sel a
 		}
 	}
 	if k.Schema != nil && len(k.FieldNames) > 0 {
-		m.custom = &customFields{read: func(records []*api.Record) (map[*api.Record]fields.Set, error) { return s.fieldsOf(ctx, k, records) }}
+		m.custom = &customFields{read: func(records []*api.Record) (map[*api.Record]fields.Set, error) {
+			return s.fieldsOf(ctx, k, records)
+		}}
 		return m, nil
 	}
 	var err error

@@ -145,7 +145,8 @@ func shaped(k *api.Kind, t api.Target, verb string) error {
 	case one && t.Name == "":
 		return apierr.BadRequest("resource name may not be empty")
 	case one && k.Namespaced && t.Namespace == "":
-		return apierr.New(apierr.ErrNotFound, "the server could not find the requested resource: %s are in namespaces, and none is named", k.KeyResource())
+		return apierr.New(apierr.ErrNotFound, "the server could not find the requested resource: %s are in namespaces, and none is named",
+			k.KeyResource())
 	case verb == "deletecollection" && k.Namespaced && t.Namespace == "":
 		return errMethod() // collections can only be deleted in one namespace
 	}

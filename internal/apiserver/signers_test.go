@@ -33,7 +33,8 @@ func TestSignersAreAskedFor(t *testing.T) {
 		`{metadata: {name: decides}, rules: [{apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests/approval, certificatesigningrequests/status], verbs: [update, patch]},
 		{apiGroups: [certificates.k8s.io], resources: [signers], resourceNames: [example.com/mine, "example.org/*"], verbs: [approve, sign]}]}`))
 	c.must(c.create("clusterrolebindings.rbac.authorization.k8s.io", "",
-		`{metadata: {name: b}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: decides}, subjects: [{kind: User, apiGroup: rbac.authorization.k8s.io, name: jane}]}`))
+		`{metadata: {name: b}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: decides}, subjects: [{kind: `+
+			`User, apiGroup: rbac.authorization.k8s.io, name: jane}]}`))
 	write := func(name, sub string, cond certificatesv1.RequestConditionType) error {
 		old, err := c.get(csrs, "", name)
 		if err != nil {

@@ -112,7 +112,8 @@ func writeMeta(t *testing.T, c *cluster, at api.Target, patched bool, kept strin
 func TestStatusWriteReleases(t *testing.T) {
 	c := local(t)
 	c.must(c.create("deployments.apps", "demo",
-		`{metadata: {name: web, finalizers: [example.com/last]}, spec: {selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: a:1}]}}}}`))
+		`{metadata: {name: web, finalizers: [example.com/last]}, spec: {selector: {matchLabels: {app: web}}, template: {metadata: `+
+			`{labels: {app: web}}, spec: {containers: [{name: a, image: a:1}]}}}}`))
 	if _, err := c.delete("deployments.apps", "demo", "web", policy(metav1.DeletePropagationBackground)); err != nil {
 		t.Fatal(err)
 	}

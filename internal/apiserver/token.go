@@ -71,7 +71,10 @@ func (s *Server) expired(ctx context.Context, err error, o api.ListOptions, afte
 	if serr != nil {
 		return err
 	}
-	st := apierr.StatusOf(apierr.Expired("The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the time the first chunk was returned and now may show up in the list."))
+	st := apierr.StatusOf(apierr.Expired("The provided continue parameter is too old to display a consistent list result. You can start " +
+		"a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. " +
+		"Continuing with the provided token results in an inconsistent list - objects that were created, modified, " +
+		"or deleted between the time the first chunk was returned and now may show up in the list."))
 	st.ListMeta.Continue = tokenAfter(now.Revision(), &api.Record{Key: after}, s.now()).encode()
 	return apierr.FromStatus(st)
 }

@@ -84,7 +84,8 @@ func (s *Server) put(ctx context.Context, u api.User, k *api.Kind, t api.Target,
 		return nil, err
 	}
 	if uid := object.GetUID(); uid != "" {
-		return nil, apierr.Conflict(k.KeyResource(), t.Name, fmt.Errorf("Precondition failed: UID in precondition: %v, UID in object meta: ", uid))
+		return nil, apierr.Conflict(k.KeyResource(), t.Name,
+			fmt.Errorf("Precondition failed: UID in precondition: %v, UID in object meta: ", uid))
 	}
 	obj := object.DeepCopyObject().(api.Object)
 	obj.SetResourceVersion("")
@@ -92,7 +93,9 @@ func (s *Server) put(ctx context.Context, u api.User, k *api.Kind, t api.Target,
 }
 
 // Patch implements api.Resources.
-func (s *Server) Patch(ctx context.Context, u api.User, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions) (api.Value, error) {
+func (s *Server) Patch(
+	ctx context.Context, u api.User, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions,
+) (api.Value, error) {
 	k, err := s.authorizedKind(u, t, "patch")
 	if err != nil {
 		return api.Value{}, err
@@ -111,7 +114,9 @@ func (s *Server) Patch(ctx context.Context, u api.User, t api.Target, pt types.P
 	return v, err
 }
 
-func (s *Server) patch(ctx context.Context, u api.User, k *api.Kind, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions) (api.Value, error) {
+func (s *Server) patch(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions,
+) (api.Value, error) {
 	if t.Subresource == "scale" {
 		return s.patchScale(ctx, u, k, t, pt, body, o)
 	}
@@ -152,7 +157,9 @@ func sameName(t api.Target, obj api.Object) error {
 // patched applies a patch to old. If the patch does not set a resourceVersion,
 // the result keeps the current one, so that the server can retry after a
 // conflict.
-func (s *Server) patched(ctx context.Context, k *api.Kind, old api.Object, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions) (obj api.Object, warnings []string, err error) {
+func (s *Server) patched(
+	ctx context.Context, k *api.Kind, old api.Object, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions,
+) (obj api.Object, warnings []string, err error) {
 	if pt == types.ApplyPatchType {
 		if obj, err = s.merge.Apply(k, old, body, o.FieldManager, t.Subresource, o.Force); err == nil {
 			obj, err = checked(ctx, k, obj, old)
@@ -229,7 +236,9 @@ func (s *Server) modify(ctx context.Context, u api.User, requested *api.Kind, w 
 }
 
 // replace replaces asked.Old, whose record is r, with asked.Object.
-func (s *Server) replace(ctx context.Context, asked *admission.Request, requested *api.Kind, r *api.Record, w write) (api.Value, bool, error) {
+func (s *Server) replace(
+	ctx context.Context, asked *admission.Request, requested *api.Kind, r *api.Record, w write,
+) (api.Value, bool, error) {
 	k, obj, old := asked.Kind, asked.Object, asked.Old
 	sub, o := w.target.Subresource, w.options
 	way, _ := k.Subresource(sub)
@@ -315,7 +324,8 @@ func preconditions(k *api.Kind, r *api.Record, old, obj api.Object, sub string) 
 		return apierr.Conflict(k.KeyResource(), r.Name, nil)
 	}
 	if uid := obj.GetUID(); uid != "" && uid != old.GetUID() {
-		return apierr.Conflict(k.KeyResource(), r.Name, fmt.Errorf("Precondition failed: UID in precondition: %v, UID in object meta: %v", uid, old.GetUID()))
+		return apierr.Conflict(k.KeyResource(), r.Name, fmt.Errorf("Precondition failed: UID in precondition: %v, UID in object meta: %v",
+			uid, old.GetUID()))
 	}
 	return nil
 }

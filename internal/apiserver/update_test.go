@@ -53,7 +53,8 @@ func TestUpdate(t *testing.T) {
 			{name: "no revision at all", change: func(m *corev1.ConfigMap) { m.ResourceVersion = "x" }, kind: apierr.ErrInvalid,
 				text: `ConfigMap "a" is invalid: metadata.resourceVersion: Invalid value: "x"`},
 			{name: "another uid", change: func(m *corev1.ConfigMap) { m.UID = "other" }, kind: apierr.ErrConflict,
-				text: `Operation cannot be fulfilled on configmaps "a": Precondition failed: UID in precondition: other, UID in object meta: `},
+				text: `Operation cannot be fulfilled on configmaps "a": Precondition failed: UID in precondition: ` +
+					`other, UID in object meta: `},
 			{name: "another name", change: func(m *corev1.ConfigMap) { m.Name = "b" }, kind: apierr.ErrBadRequest,
 				text: `the name of the object (b) does not match the name on the URL (a)`},
 			{name: "no name", change: func(m *corev1.ConfigMap) { m.Name = "" }, kind: apierr.ErrBadRequest, text: `name must be provided`},
@@ -342,7 +343,8 @@ func TestScale(t *testing.T) {
 func TestScaleIsManaged(t *testing.T) {
 	c := local(t)
 	ctx := t.Context()
-	apply := []byte("apiVersion: apps/v1\nkind: Deployment\nspec: {replicas: 1, selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: b}]}}}")
+	apply := []byte("apiVersion: apps/v1\nkind: Deployment\nspec: {replicas: 1, selector: {matchLabels: {app: web}}, template: " +
+		"{metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: b}]}}}")
 	at := c.at("deployments.apps", "demo", "web", "")
 	me := api.WriteOptions{FieldManager: "me"}
 	c.must(c.api.Patch(ctx, admin, at, types.ApplyPatchType, apply, me))
@@ -512,9 +514,11 @@ func TestLeaseNeedsARevision(t *testing.T) {
 func TestReplacePodByItsManifest(t *testing.T) {
 	c := local(t)
 	was := c.must(c.create("pods", "demo",
-		`{metadata: {name: p}, spec: {serviceAccountName: default, automountServiceAccountToken: false, priorityClassName: system-node-critical, containers: [{name: a, image: a:1}]}}`))
+		`{metadata: {name: p}, spec: {serviceAccountName: default, automountServiceAccountToken: false, priorityClassName: `+
+			`system-node-critical, containers: [{name: a, image: a:1}]}}`))
 	next := c.read("pods",
-		`{metadata: {name: p, namespace: demo}, spec: {serviceAccountName: default, automountServiceAccountToken: false, priorityClassName: system-node-critical, containers: [{name: a, image: a:2}]}}`)
+		`{metadata: {name: p, namespace: demo}, spec: {serviceAccountName: default, automountServiceAccountToken: `+
+			`false, priorityClassName: system-node-critical, containers: [{name: a, image: a:2}]}}`)
 	got := c.must(c.update("pods", next, "")).(*corev1.Pod)
 	if got.Spec.Containers[0].Image != "a:2" || got.UID != was.GetUID() || *got.Spec.Priority != 2000001000 || got.Generation != 2 {
 		t.Errorf("pod %+v", got)

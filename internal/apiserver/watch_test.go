@@ -228,9 +228,11 @@ func TestWatchBegins(t *testing.T) {
 			{"bad field", at, admin, api.WatchOptions{Selection: selects("", "spec.x=y")}, apierr.ErrBadRequest,
 				`"spec.x" is not a known field selector`},
 			{"match", at, admin, api.WatchOptions{ResourceVersionMatch: notOlder}, apierr.ErrInvalid,
-				`ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided`},
+				`ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: ` +
+					`resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided`},
 			{"initial without match", at, admin, api.WatchOptions{SendInitialEvents: &yes}, apierr.ErrInvalid,
-				`ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: sendInitialEvents requires setting resourceVersionMatch to NotOlderThan`},
+				`ListOptions.meta.k8s.io "" is invalid: resourceVersionMatch: Forbidden: ` +
+					`sendInitialEvents requires setting resourceVersionMatch to NotOlderThan`},
 			{"unknown", c.at("nothings", "", "", ""), admin, api.WatchOptions{}, apierr.ErrNotFound, ""},
 		} {
 			_, err := c.api.Watch(t.Context(), tt.user, tt.at, tt.o)

@@ -259,7 +259,8 @@ func TestCommands(t *testing.T) {
 		{args: "cluster members remove c9", err: `no controld is named "c9"; there are c1, c2`},
 		{args: "cluster members remove c2",
 			out: "controld c2 removed; stop it if it runs, and delete its data directory before it joins again\n" +
-				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, run `wherry cluster rotate-ca` and `wherry cluster rotate-token-key`, both also with --finish, and change the Secrets\n"},
+				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, run `wherry cluster rotate-ca` and " +
+				"`wherry cluster rotate-token-key`, both also with --finish, and change the Secrets\n"},
 		{args: "cluster members remove a1", err: "is the only member that votes"},
 		{args: "cluster members transfer-leadership", out: "leadership transferred to another controld\n"},
 		{args: "cluster members transfer-leadership c2", out: "leadership transferred to c2\n"},

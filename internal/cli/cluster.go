@@ -15,12 +15,16 @@ func (c *command) cluster() *cobra.Command {
 	var address string
 	root := &cobra.Command{
 		Use: "cluster", Short: "Manage the cluster's members, nodes, keys and backups",
-		Long: "Manage the cluster's members, nodes, keys and backups.\n\nThese commands connect to a controld over gRPC, by default on port 7443 of the kubeconfig's server, as the kubeconfig's user.",
+		Long: "Manage the cluster's members, nodes, keys and backups.\n\nThese commands connect to a controld over gRPC, " +
+			"by default on port 7443 of the kubeconfig's server, as the kubeconfig's user.",
 	}
-	root.PersistentFlags().StringVar(&address, "grpc-address", "", "HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
+	root.PersistentFlags().StringVar(&address, "grpc-address", "",
+		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
 	token := &cobra.Command{Use: "token", Short: "Manage join tokens"}
 	token.AddCommand(c.tokenCreate(&address), c.tokenList(&address), c.tokenDelete(&address))
-	root.AddCommand(token, c.members(&address), c.nodes(&address), c.kubeconfig(&address), c.backup(&address), c.restore(), c.restoreVolumes(), c.recover(), c.rotateSealingKey(&address), c.rotateTokenKey(&address), c.rotateCA(&address), c.upgrade(&address))
+	root.AddCommand(token, c.members(&address), c.nodes(&address), c.kubeconfig(&address), c.backup(&address),
+		c.restore(), c.restoreVolumes(), c.recover(), c.rotateSealingKey(&address), c.rotateTokenKey(&address),
+		c.rotateCA(&address), c.upgrade(&address))
 	return root
 }
 
@@ -29,7 +33,9 @@ func (c *command) tokenCreate(address *string) *cobra.Command {
 	var ttl time.Duration
 	cmd := &cobra.Command{
 		Use: "create --role node|control", Short: "Create a join token and print it", Args: cobra.NoArgs,
-		Long: "Create a token with which machines of one role can join until it expires. It contains the hash of the cluster's CA, so that a joining machine can verify that it is connected to the right cluster. Keep it secret: anyone who has it can join machines.",
+		Long: "Create a token with which machines of one role can join until it expires. It contains the hash of the cluster's CA, so " +
+			"that a joining machine can verify that it is connected to the right cluster. " +
+			"Keep it secret: anyone who has it can join machines.",
 		Example: "  # Join a machine as a node\n  wherry cluster token create --role node >token\n" +
 			"  noded join CONTROL:7443 --token-file token",
 		RunE: run(func(ctx context.Context, _ []string) error {
@@ -46,7 +52,8 @@ func (c *command) tokenCreate(address *string) *cobra.Command {
 				return err
 			}
 			defer conn.Close()
-			t, err := wherryv1.NewClusterClient(conn).CreateToken(ctx, &wherryv1.CreateTokenRequest{Role: r, TtlSeconds: int64(ttl / time.Second)})
+			t, err := wherryv1.NewClusterClient(conn).CreateToken(ctx,
+				&wherryv1.CreateTokenRequest{Role: r, TtlSeconds: int64(ttl / time.Second)})
 			if err != nil {
 				return err
 			}
@@ -91,7 +98,8 @@ func (c *command) tokenList(address *string) *cobra.Command {
 func (c *command) tokenDelete(address *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "delete ID", Short: "Delete a join token before it expires", Args: cobra.ExactArgs(1),
-		Long:    "Delete a join token before it expires, so that no other machine can join with it. Machines that have already joined are not affected.",
+		Long: "Delete a join token before it expires, so that no other machine can join with it. " +
+			"Machines that have already joined are not affected.",
 		Example: "  wherry cluster token list\n  wherry cluster token delete abcdefgh",
 		RunE: run(func(ctx context.Context, args []string) error {
 			conn, err := c.connect(*address)

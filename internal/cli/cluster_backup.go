@@ -21,11 +21,15 @@ func (c *command) backup(address *string) *cobra.Command {
 	var force, withVolumes bool
 	cmd := &cobra.Command{
 		Use: "backup FILE", Short: "Back up the cluster to an encrypted file", Args: cobra.ExactArgs(1),
-		Long: "Write the cluster's state, its CA and its keys to one file, encrypted with a passphrase. Anyone who has both has full access to the cluster, so store the file and the passphrase separately, and not on the cluster's machines. " +
+		Long: "Write the cluster's state, its CA and its keys to one file, encrypted with a passphrase. Anyone who has both has full " +
+			"access to the cluster, so store the file and the passphrase separately, and not on the cluster's machines. " +
 			"`controld restore` restores the cluster from the file, and `controld drill` checks that this is possible.\n\n" +
-			"With --volumes, the data of all claims on the nodes' disks are backed up too, to one file each in the directory FILE.volumes. `wherry cluster restore-volumes` restores them.\n\n" +
-			"The command prompts for the passphrase, or reads it from a file or from standard input. The passphrase never leaves this machine.",
-		Example: "  wherry cluster backup cluster.wherry\n  pass show cluster | wherry cluster backup cluster.wherry --passphrase-file -\n  wherry cluster backup cluster.wherry --volumes",
+			"With --volumes, the data of all claims on the nodes' disks are backed up too, " +
+			"to one file each in the directory FILE.volumes. `wherry cluster restore-volumes` restores them.\n\n" +
+			"The command prompts for the passphrase, or reads it from a file or from standard input. " +
+			"The passphrase never leaves this machine.",
+		Example: "  wherry cluster backup cluster.wherry\n  pass show cluster | wherry cluster backup cluster.wherry --passphrase-file " +
+			"-\n  wherry cluster backup cluster.wherry --volumes",
 	}
 	file, pause := passphraseFlag(cmd.Flags()), pauseFlag(cmd.Flags())
 	cmd.Flags().BoolVar(&force, "force", false, "replace the file if it exists")
@@ -50,7 +54,8 @@ func (c *command) backup(address *string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(c.Out, "%s: %d objects of cluster %s at revision %d, as of %s\n", args[0], m.Objects, m.Cluster, m.Revision, m.Created.Format(time.RFC3339))
+		fmt.Fprintf(c.Out, "%s: %d objects of cluster %s at revision %d, as of %s\n",
+			args[0], m.Objects, m.Cluster, m.Revision, m.Created.Format(time.RFC3339))
 		if !withVolumes {
 			return nil
 		}
@@ -68,7 +73,8 @@ func (c *command) backup(address *string) *cobra.Command {
 func (c *command) local(name, use, short, long string) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, DisableFlagParsing: true,
-		Long: long + fmt.Sprintf("\n\nThe command works without an API server, on the data of this machine: it runs `controld %s` with the same arguments. `controld %s --help` lists the flags.", name, name),
+		Long: long + fmt.Sprintf("\n\nThe command works without an API server, on the data of this machine: "+
+			"it runs `controld %s` with the same arguments. `controld %s --help` lists the flags.", name, name),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 && (args[0] == "-h" || args[0] == "--help") {
 				return cmd.Help()
@@ -104,13 +110,15 @@ func (c *command) restore() *cobra.Command {
 
 func (c *command) recover() *cobra.Command {
 	return c.local("recover", "recover", "Continue with one controld after a permanent loss of the majority",
-		"Continue the cluster with this machine's controld alone when so many others are permanently lost that there is no majority. The command shows what may be lost, and asks for confirmation.")
+		"Continue the cluster with this machine's controld alone when so many others are permanently lost that there is no majority. "+
+			"The command shows what may be lost, and asks for confirmation.")
 }
 
 func (c *command) rotateSealingKey(address *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "rotate-sealing-key", Short: "Replace the key that encrypts Secrets at rest", Args: cobra.NoArgs,
-		Long: "Create a new key that encrypts Secrets and the CA's key at rest: in the log, in snapshots and in their copies. The leader then re-encrypts what was encrypted with an older key. Removing a controld replaces the key automatically.",
+		Long: "Create a new key that encrypts Secrets and the CA's key at rest: in the log, in snapshots and in their copies. " +
+			"The leader then re-encrypts what was encrypted with an older key. Removing a controld replaces the key automatically.",
 		RunE: run(func(ctx context.Context, _ []string) error {
 			conn, err := c.connect(*address)
 			if err != nil {

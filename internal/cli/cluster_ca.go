@@ -18,10 +18,14 @@ func (c *command) rotateCA(address *string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rotate-ca [--finish]", Short: "Replace the cluster's CA, in two steps", Args: cobra.NoArgs,
 		Long: "Replace the cluster's CA, so that its key is useless to anyone who has the disk of a removed controld.\n\n" +
-			"The first step creates a new CA, which signs users' certificates from then on, and writes a new certificate to this kubeconfig. Both CAs are trusted until the second step. " +
-			"In the meantime, replace other copies of this kubeconfig, issue new certificates to other users, and restart programs in pods that read ca.crt only at startup.\n\n" +
-			"The second step, --finish, ends the trust in the old CA: user certificates that it signed are rejected. Join tokens are deleted, because they refer to the old CA. " +
-			"Controlds and nodes get new certificates automatically; those that are off get theirs when they return. In an emergency, run both steps in direct succession.",
+			"The first step creates a new CA, which signs users' certificates from then on, " +
+			"and writes a new certificate to this kubeconfig. Both CAs are trusted until the second step. " +
+			"In the meantime, replace other copies of this kubeconfig, issue new certificates to other users, " +
+			"and restart programs in pods that read ca.crt only at startup.\n\n" +
+			"The second step, --finish, ends the trust in the old CA: user certificates that it signed are rejected. " +
+			"Join tokens are deleted, because they refer to the old CA. " +
+			"Controlds and nodes get new certificates automatically; those that are off get theirs when they return. " +
+			"In an emergency, run both steps in direct succession.",
 		Example: "  wherry cluster rotate-ca\n  wherry cluster rotate-ca --finish",
 		RunE: run(func(ctx context.Context, _ []string) error {
 			conn, err := c.connect(*address)
@@ -42,7 +46,8 @@ func (c *command) rotateCA(address *string) *cobra.Command {
 				return nil
 			}
 			fmt.Fprintf(c.Out, "a new CA signs users' certificates from now on; %s is up to date\n"+
-				"next: replace other copies of it and the certificates of other users, restart programs that read ca.crt only at startup, and run `wherry cluster rotate-ca --finish`\n", file)
+				"next: replace other copies of it and the certificates of other users, "+
+				"restart programs that read ca.crt only at startup, and run `wherry cluster rotate-ca --finish`\n", file)
 			return nil
 		}),
 	}

@@ -12,7 +12,8 @@ import (
 func (c *command) nodes(address *string) *cobra.Command {
 	root := &cobra.Command{
 		Use: "nodes", Short: "Remove nodes from the cluster",
-		Long:    "Remove nodes from the cluster. `wherry get nodes` lists them, and new ones join with a token from `wherry cluster token create --role node`.",
+		Long: "Remove nodes from the cluster. `wherry get nodes` lists them, " +
+			"and new ones join with a token from `wherry cluster token create --role node`.",
 		Example: "  wherry cluster nodes remove n3",
 	}
 	root.AddCommand(c.nodesRemove(address))
@@ -22,10 +23,12 @@ func (c *command) nodes(address *string) *cobra.Command {
 func (c *command) nodesRemove(address *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "remove NAME", Short: "Remove a node from the cluster permanently", Args: cobra.ExactArgs(1),
-		Long: "Remove a node from the cluster permanently: its certificate is no longer accepted, its connection is closed, and its Node object and its pods are deleted. " +
+		Long: "Remove a node from the cluster permanently: its certificate is no longer accepted, its connection is closed, " +
+			"and its Node object and its pods are deleted. " +
 			"Drain it first if it still works.\n\n" +
 			"`wherry delete node` deletes only the Node object: the machine is still trusted, and registers again as soon as it can.",
-		Example: "  # Decommission n3\n  wherry drain n3 --ignore-daemonsets\n  wherry cluster nodes remove n3\n\n  # n4 was stolen\n  wherry cluster nodes remove n4",
+		Example: "  # Decommission n3\n  wherry drain n3 --ignore-daemonsets\n  wherry cluster nodes remove n3\n\n  # n4 was stolen\n" +
+			"  wherry cluster nodes remove n4",
 		RunE: run(func(ctx context.Context, args []string) error {
 			conn, err := c.connect(*address)
 			if err != nil {
@@ -35,7 +38,8 @@ func (c *command) nodesRemove(address *string) *cobra.Command {
 			if _, err := wherryv1.NewClusterClient(conn).RemoveNode(ctx, &wherryv1.RemoveNodeRequest{Name: args[0]}); err != nil {
 				return err
 			}
-			fmt.Fprintf(c.Out, "node %s removed; stop noded there if it runs, and delete its data directory before it joins again\n", args[0])
+			fmt.Fprintf(c.Out, "node %s removed; stop noded there if it runs, and delete its data directory before it joins again\n",
+				args[0])
 			return nil
 		}),
 	}
@@ -45,9 +49,13 @@ func (c *command) rotateTokenKey(address *string) *cobra.Command {
 	var finish bool
 	cmd := &cobra.Command{
 		Use: "rotate-token-key [--finish]", Short: "Replace the key that signs service account tokens", Args: cobra.NoArgs,
-		Long: "Create a new key that signs service account tokens from now on. Tokens signed with an older key remain valid until they expire, so nothing needs a restart. A later rotation deletes the older key when all its tokens must have expired, a year after it was replaced.\n\n" +
-			"With --finish, no new key is created, and the older ones are deleted immediately: use it when someone may have them, for example after removing a controld whose disk was not wiped. " +
-			"Wait two minutes after the first step: within one, pods receive tokens signed with the new key, and within another, programs read them. Tokens from `wherry create token` must be created again.",
+		Long: "Create a new key that signs service account tokens from now on. Tokens signed with an older key remain valid until they " +
+			"expire, so nothing needs a restart. A later rotation deletes the older key when all its tokens must have expired, " +
+			"a year after it was replaced.\n\n" +
+			"With --finish, no new key is created, and the older ones are deleted immediately: " +
+			"use it when someone may have them, for example after removing a controld whose disk was not wiped. " +
+			"Wait two minutes after the first step: within one, pods receive tokens signed with the new key, and within another, " +
+			"programs read them. Tokens from `wherry create token` must be created again.",
 		Example: "  wherry cluster rotate-token-key\n  wherry cluster rotate-token-key --finish",
 		RunE: run(func(ctx context.Context, _ []string) error {
 			conn, err := c.connect(*address)

@@ -19,8 +19,10 @@ func (c *command) upgrade(address *string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "upgrade [--finish]", Short: "Show the versions of all controlds and nodes, and finish an upgrade", Args: cobra.NoArgs,
 		Long: "Show the versions of all controlds and nodes, and the cluster's level.\n\n" +
-			"Nothing newer than the level is written, so until an upgrade is finished you can go back to the former version, machine by machine. " +
-			"With --finish, the level rises to the newest one that the controlds understand. Older versions can no longer be used after that. " +
+			"Nothing newer than the level is written, so until an upgrade is finished you can go back to the former version, " +
+			"machine by machine. " +
+			"With --finish, the level rises to the newest one that the controlds understand. " +
+			"Older versions can no longer be used after that. " +
 			"The command fails while a controld or node is too old, or a controld does not respond.",
 		Example: "  wherry cluster upgrade\n  wherry cluster upgrade --finish",
 		RunE: run(func(ctx context.Context, _ []string) error {
@@ -34,7 +36,8 @@ func (c *command) upgrade(address *string) *cobra.Command {
 			defer conn.Close()
 			r, err := wherryv1.NewClusterClient(conn).Upgrade(ctx, &wherryv1.UpgradeRequest{Finish: finish})
 			if errors.Is(err, apierr.ErrMethodNotAllowed) {
-				return fmt.Errorf("the controld that responded is too old for this command; upgrade it, or choose another with --grpc-address: %w", err)
+				return fmt.Errorf(
+					"the controld that responded is too old for this command; upgrade it, or choose another with --grpc-address: %w", err)
 			} else if err != nil {
 				return err
 			}

@@ -29,7 +29,8 @@ func noOrphans(file string) error {
 	if found, err := filepath.Glob(filepath.Join(volumesDir(file), "*.wherry")); err != nil || len(found) == 0 {
 		return err
 	}
-	return fmt.Errorf("%s has backups of volumes, but the backup of their cluster, %s, is missing: choose another name, or remove the directory if nobody needs them", volumesDir(file), file)
+	return fmt.Errorf("%s has backups of volumes, but the backup of their cluster, %s, is missing: "+
+		"choose another name, or remove the directory if nobody needs them", volumesDir(file), file)
 }
 
 // backupAll backs up all claims with data on the nodes' disks to a directory. A failure does not keep it from the others. Files of
@@ -72,7 +73,9 @@ func (v *volumes) backupAll(ctx context.Context, dir string, passphrase []byte, 
 }
 
 // backupOne backs up a claim if it has data on the disk of a node. Otherwise it returns "".
-func (v *volumes) backupOne(ctx context.Context, claim *corev1.PersistentVolumeClaim, file string, passphrase []byte, pause time.Duration) (string, error) {
+func (v *volumes) backupOne(
+	ctx context.Context, claim *corev1.PersistentVolumeClaim, file string, passphrase []byte, pause time.Duration,
+) (string, error) {
 	if !claims.Bound(claim) || forPod(claim) {
 		return "", nil
 	}
@@ -90,8 +93,10 @@ func (v *volumes) backupOne(ctx context.Context, claim *corev1.PersistentVolumeC
 func (c *command) restoreVolumes() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore-volumes FILE", Short: "Restore the data of claims from a backup with --volumes", Args: cobra.ExactArgs(1),
-		Long: "Restore the data of claims after `wherry cluster restore FILE`, when the nodes have joined the cluster again. FILE is a backup of `wherry cluster backup --volumes`.\n\n" +
-			"Claims whose data are still on their nodes are left alone, so the command can be repeated. Data of a node that no longer exists go to another one: remove the node first (`wherry cluster nodes remove`).",
+		Long: "Restore the data of claims after `wherry cluster restore FILE`, when the nodes have joined the cluster again. " +
+			"FILE is a backup of `wherry cluster backup --volumes`.\n\n" +
+			"Claims whose data are still on their nodes are left alone, so the command can be repeated. " +
+			"Data of a node that no longer exists go to another one: remove the node first (`wherry cluster nodes remove`).",
 		Example: "  wherry cluster restore-volumes cluster.wherry",
 	}
 	file := passphraseFlag(cmd.Flags())

@@ -31,7 +31,8 @@ func (c *command) image() *cobra.Command {
 		Use: "image", Short: "Manage container images on the nodes",
 		Long: "Manage container images on the nodes, on all of them or on those given by --node.",
 	}
-	root.PersistentFlags().StringVar(&f.address, "grpc-address", "", "HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
+	root.PersistentFlags().StringVar(&f.address, "grpc-address", "",
+		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
 	root.PersistentFlags().StringSliceVar(&f.nodes, "node", nil, "only these nodes; default: all")
 	root.AddCommand(c.imageList(f), c.imageImport(f), c.imageExport(f), c.imageRemove(f), c.imagePull(f))
 	return root
@@ -113,7 +114,8 @@ func size(n int64) string {
 func (c *command) imageImport(f *imageFlags) *cobra.Command {
 	return &cobra.Command{
 		Use: "import FILE…", Short: "Load images from archives onto the nodes", Args: cobra.MinimumNArgs(1),
-		Long:    "Load images from archives (an OCI layout in a tar file, or what `docker save` writes; all tags in it) onto the nodes. The file - is standard input.",
+		Long: "Load images from archives (an OCI layout in a tar file, or what `docker save` writes; all tags in it) onto the nodes. " +
+			"The file - is standard input.",
 		Example: "  docker save web:1 | wherry image import -\n  wherry image import web.tar --node n1,n2",
 		RunE: run(func(ctx context.Context, files []string) error {
 			return c.images(f, func(api wherryv1.ImagesClient) error {
@@ -160,7 +162,9 @@ func (c *command) importFile(ctx context.Context, api wherryv1.ImagesClient, nod
 
 // send streams an archive. If the server ends the stream early, CloseAndRecv returns
 // the reason.
-func send(stream grpc.ClientStreamingClient[wherryv1.ImportImagesRequest, wherryv1.ImportImagesResponse], nodes []string, in io.Reader) error {
+func send(
+	stream grpc.ClientStreamingClient[wherryv1.ImportImagesRequest, wherryv1.ImportImagesResponse], nodes []string, in io.Reader,
+) error {
 	err := stream.Send(&wherryv1.ImportImagesRequest{Nodes: nodes})
 	b := make([]byte, chunk)
 	for err == nil {

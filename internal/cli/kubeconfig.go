@@ -22,7 +22,8 @@ const memberTLSName = "kubernetes"
 func (c *command) kubeconfig(address *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "kubeconfig", Short: "Print a kubeconfig for other machines", Args: cobra.NoArgs,
-		Long: "Print a kubeconfig for other machines, with this one's user. It has a cluster and a context for each controld: wherry selects one that is reachable, kubectl uses the current context or that of --context.",
+		Long: "Print a kubeconfig for other machines, with this one's user. It has a cluster and a context for each controld: " +
+			"wherry selects one that is reachable, kubectl uses the current context or that of --context.",
 		Example: "  # Use the cluster from here\n  ssh root@c1 wherry cluster kubeconfig >~/.kube/config\n" +
 			"  # c1 is down\n  kubectl --context wherry-c2 get nodes",
 		RunE: run(func(ctx context.Context, _ []string) error {
@@ -60,7 +61,8 @@ func kubeconfigFor(config *rest.Config, members []*wherryv1.Member) ([]byte, err
 		return nil, fmt.Errorf("the kubeconfig's server: %w", err)
 	}
 	out := clientcmdapi.NewConfig()
-	out.AuthInfos["admin"] = &clientcmdapi.AuthInfo{ClientCertificateData: config.CertData, ClientKeyData: config.KeyData, Token: config.BearerToken}
+	out.AuthInfos["admin"] = &clientcmdapi.AuthInfo{ClientCertificateData: config.CertData, ClientKeyData: config.KeyData,
+		Token: config.BearerToken}
 	for _, m := range members {
 		host, _, err := net.SplitHostPort(m.GetAddress())
 		if err != nil {
@@ -68,7 +70,8 @@ func kubeconfigFor(config *rest.Config, members []*wherryv1.Member) ([]byte, err
 		}
 		name := "wherry-" + m.GetName()
 		out.Clusters[name] = &clientcmdapi.Cluster{
-			Server: "https://" + net.JoinHostPort(host, cmp.Or(u.Port(), "443")), TLSServerName: memberTLSName, CertificateAuthorityData: config.CAData,
+			Server: "https://" + net.JoinHostPort(host, cmp.Or(u.Port(), "443")), TLSServerName: memberTLSName,
+			CertificateAuthorityData: config.CAData,
 		}
 		out.Contexts[name] = &clientcmdapi.Context{Cluster: name, AuthInfo: "admin"}
 		if m.GetReachable() && (out.CurrentContext == "" || m.GetLeader()) {

@@ -14,7 +14,8 @@ import (
 func (c *command) members(address *string) *cobra.Command {
 	// Without a subcommand it lists the members too.
 	root := c.membersList(address, "members", "List the controlds, remove one, or transfer the leadership")
-	root.Example = "  wherry cluster members\n  wherry cluster members -o json\n  wherry cluster members remove c3\n  wherry cluster members transfer-leadership c2"
+	root.Example = "  wherry cluster members\n  wherry cluster members -o json\n  wherry cluster members remove c3\n" +
+		"  wherry cluster members transfer-leadership c2"
 	list := c.membersList(address, "list", "List the controlds and their roles")
 	list.Example = "  wherry cluster members list\n  wherry cluster members list -o json"
 	root.AddCommand(list, c.membersRemove(address), c.membersTransfer(address))
@@ -45,7 +46,8 @@ func (c *command) membersList(address *string, use, short string) *cobra.Command
 			w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
 			fmt.Fprintln(w, "NAME\tSTATUS\tROLE\tADDRESS\tID")
 			for _, one := range m.GetMembers() {
-				fmt.Fprintln(w, strings.Join([]string{one.GetName(), memberStatus(one), memberRole(one), one.GetAddress(), one.GetId()}, "\t"))
+				fmt.Fprintln(w,
+					strings.Join([]string{one.GetName(), memberStatus(one), memberRole(one), one.GetAddress(), one.GetId()}, "\t"))
 			}
 			return w.Flush()
 		}),
@@ -90,7 +92,8 @@ func memberID(ctx context.Context, client wherryv1.ClusterClient, name string) (
 func (c *command) membersRemove(address *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "remove NAME", Short: "Remove a controld from the cluster", Args: cobra.ExactArgs(1),
-		Long: "Remove a controld from the cluster. Its certificate is no longer accepted, and it no longer has a vote. If it is the leader, another controld takes over first. " +
+		Long: "Remove a controld from the cluster. Its certificate is no longer accepted, and it no longer has a vote. " +
+			"If it is the leader, another controld takes over first. " +
 			"The command fails if the remaining controlds would have no majority.\n\n" +
 			"A machine whose disk was lost need not be removed: `controld join` with the same name replaces it.",
 		Example: "  # c3 is permanently lost\n  wherry cluster members remove c3",
@@ -109,7 +112,8 @@ func (c *command) membersRemove(address *string) *cobra.Command {
 				return err
 			}
 			fmt.Fprintf(c.Out, "controld %s removed; stop it if it runs, and delete its data directory before it joins again\n"+
-				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, run `wherry cluster rotate-ca` and `wherry cluster rotate-token-key`, both also with --finish, and change the Secrets\n", args[0])
+				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, run `wherry cluster rotate-ca` and "+
+				"`wherry cluster rotate-token-key`, both also with --finish, and change the Secrets\n", args[0])
 			return nil
 		}),
 	}
@@ -118,7 +122,8 @@ func (c *command) membersRemove(address *string) *cobra.Command {
 func (c *command) membersTransfer(address *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "transfer-leadership [NAME]", Short: "Transfer the leadership to another controld", Args: cobra.MaximumNArgs(1),
-		Long: "Transfer the leadership to the named controld, or to any other. A controld that is shut down cleanly does this automatically.",
+		Long: "Transfer the leadership to the named controld, or to any other. " +
+			"A controld that is shut down cleanly does this automatically.",
 		Example: "  # Before maintenance of the leader\n  wherry cluster members transfer-leadership\n" +
 			"\n  # To a specific controld\n  wherry cluster members transfer-leadership c2",
 		RunE: run(func(ctx context.Context, args []string) error {

@@ -29,7 +29,8 @@ func (c *command) netServices() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "services", Short: "List the addresses and ports of services, with the endpoints behind them", Args: cobra.NoArgs,
 		Long: "List each address and port that the nodes translate, with the endpoints behind it.\n\n" +
-			"The list comes from the rules in the kernels of the nodes, so it shows where connections go, not where they should go. Connections to an address without endpoints are refused.",
+			"The list comes from the rules in the kernels of the nodes, so it shows where connections go, not where they should go. " +
+			"Connections to an address without endpoints are refused.",
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: run(func(ctx context.Context, _ []string) error {
 			config, err := c.flags.ToRESTConfig()
@@ -62,7 +63,8 @@ func (c *command) netServices() *cobra.Command {
 					if len(endpoints) == 0 {
 						endpoints = []string{"<none>"}
 					}
-					fmt.Fprintf(w, "%s\t%v\t%d/%s\t%s\t%s\n", name, r.Address.Addr(), r.Address.Port(), strings.ToUpper(r.Protocol), r.Owner, strings.Join(endpoints, ","))
+					fmt.Fprintf(w, "%s\t%v\t%d/%s\t%s\t%s\n", name, r.Address.Addr(), r.Address.Port(),
+						strings.ToUpper(r.Protocol), r.Owner, strings.Join(endpoints, ","))
 				}
 			}
 			return errors.Join(failed, w.Flush())

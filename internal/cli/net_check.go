@@ -56,7 +56,8 @@ func (c *command) netCheck() *cobra.Command {
 			return printChecks(c.Out, checks)
 		}),
 	}
-	cmd.Flags().StringVar(&plan.Outside, "outside", "", "HOST:PORT of a TCP server outside the cluster; by default the nodes' resolvers are probed")
+	cmd.Flags().StringVar(&plan.Outside, "outside", "",
+		"HOST:PORT of a TCP server outside the cluster; by default the nodes' resolvers are probed")
 	cmd.Flags().DurationVar(&plan.Timeout, "timeout", 3*time.Second, "how long each probe waits for an answer")
 	return cmd
 }
@@ -67,7 +68,8 @@ func apiService(ctx context.Context, kube kubernetes.Interface) (addresses, endp
 	if err != nil {
 		return nil, nil, err
 	}
-	list, err := kube.DiscoveryV1().EndpointSlices(s.Namespace).List(ctx, metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + s.Name})
+	list, err := kube.DiscoveryV1().EndpointSlices(s.Namespace).List(ctx,
+		metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + s.Name})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -175,7 +177,8 @@ func printChecks(out io.Writer, checks []nodeCheck) error {
 	total, failed := 0, 0
 	for _, c := range checks {
 		if c.err != nil {
-			c.results = []netcheck.Result{{Hop: "API to node", To: c.target.Node, Verdict: netcheck.Verdict{Status: netcheck.Failed, Cause: c.err.Error()}}}
+			c.results = []netcheck.Result{{Hop: "API to node", To: c.target.Node,
+				Verdict: netcheck.Verdict{Status: netcheck.Failed, Cause: c.err.Error()}}}
 		}
 		for _, r := range c.results {
 			text := string(r.Status)

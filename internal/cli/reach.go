@@ -94,7 +94,8 @@ func (p places) whyNone(getenv func(string) string) error {
 	remedy := "copy " + p.admin + " from a controld to ~/.kube/config here"
 	if at := controls(p.node); len(at) > 0 {
 		host, _, _ := net.SplitHostPort(at[0])
-		remedy = fmt.Sprintf("this machine is only a node: run wherry on %s, or copy %s from there to ~/.kube/config here", cmp.Or(host, at[0]), p.admin)
+		remedy = fmt.Sprintf("this machine is only a node: run wherry on %s, or copy %s from there to ~/.kube/config here",
+			cmp.Or(host, at[0]), p.admin)
 	} else if _, err := os.ReadFile(p.admin); errors.Is(err, fs.ErrPermission) {
 		looked, remedy = "only root can read "+p.admin, "use sudo, or have root copy it to your ~/.kube/config"
 	}

@@ -105,7 +105,8 @@ func (c *command) testbedUp(f *testbedFlags) *cobra.Command {
 			t, err := testbed.Up(ctx, o)
 			if err != nil {
 				if t != nil {
-					return fmt.Errorf("%w\nThe incomplete testbed is kept for inspection; `wherry testbed down --name %s` removes it", err, f.name)
+					return fmt.Errorf("%w\nThe incomplete testbed is kept for inspection; `wherry testbed down --name %s` removes it",
+						err, f.name)
 				}
 				return err
 			}
@@ -115,7 +116,8 @@ func (c *command) testbedUp(f *testbedFlags) *cobra.Command {
 	}
 	cmd.Flags().IntVar(&o.Controls, "controls", 3, "number of hosts that run controld")
 	cmd.Flags().IntVar(&o.Nodes, "nodes", 2, "number of hosts that run noded")
-	cmd.Flags().StringVar((*string)(&o.Families), "families", string(testbed.IPv4), "address families of hosts, pods and services: ipv4, ipv6 or dual")
+	cmd.Flags().StringVar((*string)(&o.Families), "families", string(testbed.IPv4),
+		"address families of hosts, pods and services: ipv4, ipv6 or dual")
 	cmd.Flags().StringVar(&o.Bin, "bin", "", "directory of controld, noded, podshim, podrun and wherry; default: that of this program")
 	cmd.Flags().DurationVar(&o.ReadyTimeout, "timeout", 90*time.Second, "how long to wait for each daemon and for the nodes")
 	cmd.Flags().BoolVar(&o.HostsOnly, "hosts-only", false, "create the hosts, but no cluster on them")
@@ -230,7 +232,8 @@ func daemonState(h testbed.HostStatus) string {
 func (c *command) testbedExec(f *testbedFlags) *cobra.Command {
 	return &cobra.Command{
 		Use: "exec HOST -- COMMAND…", Short: "Run a command on a host", Args: cobra.MinimumNArgs(2),
-		Long:    "Run a command on a host, in the current directory if it exists there. Input, output, terminal and exit code are passed through; the environment is the host's.",
+		Long: "Run a command on a host, in the current directory if it exists there. " +
+			"Input, output, terminal and exit code are passed through; the environment is the host's.",
 		Example: "  wherry testbed exec client -- wherry apply -f web.yaml\n  wherry testbed exec n1 -- bash",
 		RunE: func(_ *cobra.Command, args []string) error {
 			t, err := c.open(f)
@@ -287,7 +290,9 @@ func (c *command) testbedLogs(f *testbedFlags) *cobra.Command {
 	}
 }
 
-func (c *command) onDaemon(f *testbedFlags, verb, short string, do func(*testbed.Testbed, context.Context, string, string) error) *cobra.Command {
+func (c *command) onDaemon(
+	f *testbedFlags, verb, short string, do func(*testbed.Testbed, context.Context, string, string) error,
+) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " HOST [controld|noded]", Short: short, Args: cobra.RangeArgs(1, 2),
 		RunE: run(func(ctx context.Context, args []string) error {

@@ -26,7 +26,8 @@ func (c *command) volume() *cobra.Command {
 	root := &cobra.Command{
 		Use: "volume", Short: "Back up, restore, move and undelete the data of claims",
 		Long: "Back up, restore, move and undelete the data of PersistentVolumeClaims.\n\n" +
-			"These commands are for claims of the default class, local, whose data are on the disk of one node. They need the rights of an administrator. Other storage has tools of its own.",
+			"These commands are for claims of the default class, local, whose data are on the disk of one node. " +
+			"They need the rights of an administrator. Other storage has tools of its own.",
 		Example: "  wherry volume list\n  wherry volume backup data data.wherry\n  wherry volume move data n2",
 	}
 	root.AddCommand(c.volumeList(), c.volumeBackup(), c.volumeRestore(), c.volumeMove(), c.volumeUndelete(), c.volumePurge())
@@ -99,7 +100,9 @@ func (v *volumes) local(ctx context.Context, namespace, name string) (*corev1.Pe
 		return claim, nil, err
 	}
 	if claims.LocalNode(pv) == "" || pv.Spec.CSI.VolumeHandle != pv.Name {
-		return claim, nil, fmt.Errorf("claim %s is not on the disk of a node, but on other storage (class %q): use the tools of that storage", name, claims.ClassOf(claim))
+		return claim, nil, fmt.Errorf(
+			"claim %s is not on the disk of a node, but on other storage (class %q): use the tools of that storage",
+			name, claims.ClassOf(claim))
 	}
 	return claim, pv, nil
 }

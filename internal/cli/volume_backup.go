@@ -28,7 +28,8 @@ func passphraseFlag(f *pflag.FlagSet) *string {
 
 // pauseFlag adds the flag --max-pause.
 func pauseFlag(f *pflag.FlagSet) *time.Duration {
-	return f.Duration("max-pause", time.Minute, "how long pods that use a volume may wait when they write, while it is copied on the disk of its node")
+	return f.Duration("max-pause", time.Minute,
+		"how long pods that use a volume may wait when they write, while it is copied on the disk of its node")
 }
 
 // passphrase reads the passphrase from the file of the flag, or asks for it; twice if it is for a new file.
@@ -52,10 +53,14 @@ func (c *command) volumeBackup() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use: "backup CLAIM FILE", Short: "Back up the data of a claim to an encrypted file", Args: cobra.ExactArgs(2),
-		Long: "Write the data of a claim to a file on this machine, encrypted with a passphrase. `wherry volume restore` restores them.\n\n" +
-			"The backup shows the volume at one moment, also while pods use it. If the node keeps its volumes on xfs or btrfs, that is a snapshot. Otherwise the node copies the volume on its disk first, and pods that write wait meanwhile, for at most --max-pause. " +
+		Long: "Write the data of a claim to a file on this machine, encrypted with a passphrase. " +
+			"`wherry volume restore` restores them.\n\n" +
+			"The backup shows the volume at one moment, also while pods use it. If the node keeps its volumes on xfs or btrfs, that is a " +
+			"snapshot. Otherwise the node copies the volume on its disk first, and pods that write wait meanwhile, " +
+			"for at most --max-pause. " +
 			"If that is too short, or if the disk has no room for the copy, stop the pods first. The command says which way it went.",
-		Example:           "  wherry volume backup data data.wherry\n  wherry volume backup data data.wherry --passphrase-file /root/passphrase --max-pause 5m",
+		Example: "  wherry volume backup data data.wherry\n  wherry volume backup data data.wherry --passphrase-file " +
+			"/root/passphrase --max-pause 5m",
 		ValidArgsFunction: c.complete(claimsResource, ""),
 	}
 	file, pause := passphraseFlag(cmd.Flags()), pauseFlag(cmd.Flags())
@@ -90,7 +95,9 @@ func (c *command) volumeBackup() *cobra.Command {
 }
 
 // backup writes the data of a claim to a file, and returns how they were kept from changing meanwhile.
-func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, file string, passphrase []byte, pause time.Duration) (string, error) {
+func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume,
+	file string, passphrase []byte, pause time.Duration,
+) (string, error) {
 	data, how, err := v.node(claims.Home(pv)).Read(ctx, pv.Name, pause)
 	if apierrors.IsNotFound(err) {
 		return "", fmt.Errorf("claim %s has no data: no pod has used it yet, or they are lost: %w", claim.Name, err)
@@ -105,7 +112,8 @@ func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClai
 		Node: claims.Home(pv), Size: pv.Spec.Capacity.Storage().Value(), Created: time.Now().UTC().Truncate(time.Second),
 	}
 	said := map[string]string{
-		"unused": "which no pod used", "snapshot": "from a snapshot while it was in use", "frozen": "frozen while it was copied: pods that wrote had to wait",
+		"unused": "which no pod used", "snapshot": "from a snapshot while it was in use",
+		"frozen": "frozen while it was copied: pods that wrote had to wait",
 	}[how]
 	return said, backup.WriteClaim(file, passphrase, about, data)
 }
@@ -114,13 +122,16 @@ func (c *command) volumeRestore() *cobra.Command {
 	var node string
 	cmd := &cobra.Command{
 		Use: "restore FILE CLAIM", Short: "Restore the data of a claim from a backup", Args: cobra.ExactArgs(2),
-		Long: "Restore a backup into a claim. If the claim does not exist, the command creates it, with the size and the class that the backup says. If it exists, its data must be lost, for example with the disk of its node. Pods that use the claim start when the data have arrived.\n\n" +
+		Long: "Restore a backup into a claim. If the claim does not exist, the command creates it, with the size and the class that the " +
+			"backup says. If it exists, its data must be lost, for example with the disk of its node. " +
+			"Pods that use the claim start when the data have arrived.\n\n" +
 			"To replace data that exist, stop the pods and delete the claim first: the deleted data can be restored for seven days.",
 		Example:           "  # Look at old data beside the current ones\n  wherry volume restore data.wherry old-data",
 		ValidArgsFunction: c.complete("", claimsResource),
 	}
 	file := passphraseFlag(cmd.Flags())
-	cmd.Flags().StringVar(&node, "node", "", "node for the data; default: the one that they come from if it has room, otherwise the one with the most free space")
+	cmd.Flags().StringVar(&node, "node", "",
+		"node for the data; default: the one that they come from if it has room, otherwise the one with the most free space")
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
 		v, err := c.volumes()
 		if err != nil {
@@ -184,7 +195,8 @@ func (v *volumes) refill(ctx context.Context, b *backup.ClaimFile, pv *corev1.Pe
 	if at, err := v.holder(ctx, pv.Name); err != nil {
 		return "", err
 	} else if at != "" {
-		return "", fmt.Errorf("node %s has data of the volume, perhaps newer than the backup: `wherry volume move %s %[1]s` uses them; to use the backup instead, delete the claim first", at, pv.Spec.ClaimRef.Name)
+		return "", fmt.Errorf("node %s has data of the volume, perhaps newer than the backup: `wherry volume move %s %[1]s` uses them; "+
+			"to use the backup instead, delete the claim first", at, pv.Spec.ClaimRef.Name)
 	}
 	if node, err = v.place(ctx, node, b.Node, size); err != nil {
 		return "", err
@@ -258,7 +270,9 @@ func (v *volumes) update(ctx context.Context, name string, change func(*corev1.P
 
 // bind creates a claim, and the volume that it names, on a node. Pods that use the claim wait until fill has provided its
 // data. If that fails, claim and volume are deleted again.
-func (v *volumes) bind(ctx context.Context, claim *corev1.PersistentVolumeClaim, node string, fill func(*corev1.PersistentVolume) error) error {
+func (v *volumes) bind(
+	ctx context.Context, claim *corev1.PersistentVolumeClaim, node string, fill func(*corev1.PersistentVolume) error,
+) error {
 	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: claims.ClassOf(claim)}}
 	if got, err := v.kube.StorageV1().StorageClasses().Get(ctx, class.Name, metav1.GetOptions{}); err == nil {
 		class = got
@@ -278,9 +292,11 @@ func (v *volumes) bind(ctx context.Context, claim *corev1.PersistentVolumeClaim,
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second) // the command may have been interrupted
 	defer cancel()
-	undo := v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name, *metav1.NewPreconditionDeleteOptions(string(claim.UID)))
+	undo := v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name,
+		*metav1.NewPreconditionDeleteOptions(string(claim.UID)))
 	if pv.UID != "" {
-		undo = errors.Join(undo, v.kube.CoreV1().PersistentVolumes().Delete(ctx, pv.Name, *metav1.NewPreconditionDeleteOptions(string(pv.UID))))
+		undo = errors.Join(undo,
+			v.kube.CoreV1().PersistentVolumes().Delete(ctx, pv.Name, *metav1.NewPreconditionDeleteOptions(string(pv.UID))))
 	}
 	if undo != nil {
 		return fmt.Errorf("%w (and then: delete claim %s again: %w)", err, claim.Name, undo)

@@ -59,7 +59,9 @@ func (v *volumes) deleted(ctx context.Context, namespace string) ([]deleted, err
 func (c *command) volumeUndelete() *cobra.Command {
 	return &cobra.Command{
 		Use: "undelete CLAIM", Short: "Bring back a deleted claim with its data", Args: cobra.ExactArgs(1),
-		Long: "Create a deleted claim again, with the data that it had. The node keeps the data of a deleted claim for seven days, unless their space is needed before. `wherry volume list` shows what can be brought back. Of several claims with the same name, the one that was deleted last comes back.",
+		Long: "Create a deleted claim again, with the data that it had. The node keeps the data of a deleted claim for seven days, " +
+			"unless their space is needed before. `wherry volume list` shows what can be brought back. " +
+			"Of several claims with the same name, the one that was deleted last comes back.",
 		RunE: run(func(ctx context.Context, args []string) error {
 			v, err := c.volumes()
 			if err != nil {
@@ -76,7 +78,8 @@ func (c *command) volumeUndelete() *cobra.Command {
 				}
 			}
 			if last == nil {
-				return fmt.Errorf("no node has data of a deleted claim %s/%s: `wherry volume list` shows what can be brought back", v.namespace, args[0])
+				return fmt.Errorf("no node has data of a deleted claim %s/%s: `wherry volume list` shows what can be brought back",
+					v.namespace, args[0])
 			}
 			claim := &corev1.PersistentVolumeClaim{
 				ObjectMeta: metav1.ObjectMeta{Namespace: v.namespace, Name: args[0]},
@@ -101,7 +104,8 @@ func (c *command) volumePurge() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use: "purge [CLAIM…]", Short: "Remove the data of deleted claims for good",
-		Long: "Remove the data of deleted claims now, instead of seven days after their deletion: those of the given claims, or of all deleted claims of the namespace. The data cannot be brought back afterwards.",
+		Long: "Remove the data of deleted claims now, instead of seven days after their deletion: " +
+			"those of the given claims, or of all deleted claims of the namespace. The data cannot be brought back afterwards.",
 		RunE: run(func(ctx context.Context, args []string) error {
 			if all && len(args) > 0 {
 				return errors.New("claims cannot be given by name with --all-namespaces")

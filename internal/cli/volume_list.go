@@ -18,7 +18,8 @@ import (
 func (c *command) volumeList() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
-		Use: "list", Aliases: []string{"ls"}, Short: "List claims, where their data are, and deleted ones that can be restored", Args: cobra.NoArgs,
+		Use: "list", Aliases: []string{"ls"}, Short: "List claims, where their data are, and deleted ones that can be restored",
+		Args:              cobra.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: run(func(ctx context.Context, _ []string) error {
 			v, err := c.volumes()

@@ -23,10 +23,13 @@ func (c *command) volumeMove() *cobra.Command {
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use: "move CLAIM NODE", Short: "Move the data of a claim to another node", Args: cobra.ExactArgs(2),
-		Long: "Move the data of a claim to another node. From then on, pods that use the claim are placed there. They wait until the data have arrived.\n\n" +
-			"No pod may use the claim during the move: stop its pods, or let --evict replace them. The former node keeps its copy until the new one is complete, so a failure of a node or of the control plane only delays the move. " +
+		Long: "Move the data of a claim to another node. From then on, pods that use the claim are placed there. " +
+			"They wait until the data have arrived.\n\n" +
+			"No pod may use the claim during the move: stop its pods, or let --evict replace them. The former node keeps its copy until " +
+			"the new one is complete, so a failure of a node or of the control plane only delays the move. " +
 			"The move continues when the command is interrupted; moving the claim back to its former node cancels it.",
-		Example:           "  wherry volume move data n2\n\n  # The StatefulSet db starts the pod again on n2\n  wherry volume move data-db-0 n2 --evict",
+		Example: "  wherry volume move data n2\n\n  # The StatefulSet db starts the pod again on n2\n" +
+			"  wherry volume move data-db-0 n2 --evict",
 		ValidArgsFunction: c.complete(claimsResource, nodesResource),
 		RunE: run(func(ctx context.Context, args []string) error {
 			if timeout <= 0 {
@@ -43,7 +46,8 @@ func (c *command) volumeMove() *cobra.Command {
 			return err
 		}),
 	}
-	cmd.Flags().BoolVar(&evict, "evict", false, "evict the pods that use the claim, so that their controllers start them again on the new node")
+	cmd.Flags().BoolVar(&evict, "evict", false,
+		"evict the pods that use the claim, so that their controllers start them again on the new node")
 	cmd.Flags().DurationVar(&timeout, "timeout", 24*time.Hour, "how long the command waits for the end of the move")
 	return cmd
 }
@@ -76,10 +80,13 @@ func (v *volumes) move(ctx context.Context, name, to string, evict bool, timeout
 			return err
 		}
 		if metav1.HasAnnotation(pv.ObjectMeta, claims.HasData) && (lost || apierrors.IsNotFound(v.look(ctx, home, pv.Name))) {
-			fmt.Fprintf(v.errOut, "node %s does not have the data of claim %s: the move uses those that node %s has, which may be older\n", home, name, to)
+			fmt.Fprintf(v.errOut, "node %s does not have the data of claim %s: the move uses those that node %s has, which may be older\n",
+				home, name, to)
 		}
 	}
-	if err := v.update(ctx, pv.Name, func(pv *corev1.PersistentVolume) *corev1.PersistentVolume { return claims.Moved(pv, to) }); err != nil {
+	if err := v.update(ctx, pv.Name, func(pv *corev1.PersistentVolume) *corev1.PersistentVolume {
+		return claims.Moved(pv, to)
+	}); err != nil {
 		return err
 	}
 	began := metav1.Now()
@@ -96,7 +103,8 @@ func (v *volumes) move(ctx context.Context, name, to string, evict bool, timeout
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the move of claim %s continues without this command: `wherry volume list` shows it, and `wherry volume move %[1]s %s` cancels it: %w",
+			return fmt.Errorf("the move of claim %s continues without this command: "+
+				"`wherry volume list` shows it, and `wherry volume move %[1]s %s` cancels it: %w",
 				name, claims.Home(pv), context.Cause(ctx))
 		case <-time.After(lookEvery):
 		}
@@ -104,7 +112,9 @@ func (v *volumes) move(ctx context.Context, name, to string, evict bool, timeout
 }
 
 // moved reports whether a volume has moved to a node, or what delays it. If evict is set, it first evicts pods from other nodes.
-func (v *volumes) moved(ctx context.Context, claim, volume, to string, evict bool, began metav1.Time) (done bool, problem string, err error) {
+func (v *volumes) moved(
+	ctx context.Context, claim, volume, to string, evict bool, began metav1.Time,
+) (done bool, problem string, err error) {
 	if evict {
 		if err := v.evictFrom(ctx, claim, to); err != nil {
 			return false, err.Error(), nil
@@ -130,11 +140,13 @@ func movable(claim string, pods []corev1.Pod, evict bool) error {
 	for i := range pods {
 		names = append(names, pods[i].Name)
 		if evict && metav1.GetControllerOf(&pods[i]) == nil {
-			return fmt.Errorf("pod %s uses claim %s, and has no controller that would start it again: delete it yourself", pods[i].Name, claim)
+			return fmt.Errorf("pod %s uses claim %s, and has no controller that would start it again: delete it yourself",
+				pods[i].Name, claim)
 		}
 	}
 	if len(names) > 0 && !evict {
-		return fmt.Errorf("claim %s is in use by %s: stop the pods first, or use --evict if their controllers may start them again on the new node", claim, strings.Join(names, ", "))
+		return fmt.Errorf("claim %s is in use by %s: stop the pods first, or use --evict if their controllers may start them again on "+
+			"the new node", claim, strings.Join(names, ", "))
 	}
 	return nil
 }
@@ -151,7 +163,8 @@ func (v *volumes) evictFrom(ctx context.Context, claim, to string) error {
 			continue
 		}
 		err := v.kube.PolicyV1().Evictions(p.Namespace).Evict(ctx, &policyv1.Eviction{
-			ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name}, DeleteOptions: metav1.NewPreconditionDeleteOptions(string(p.UID)),
+			ObjectMeta:    metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name},
+			DeleteOptions: metav1.NewPreconditionDeleteOptions(string(p.UID)),
 		})
 		if err == nil {
 			fmt.Fprintf(v.errOut, "pod %s evicted\n", p.Name)
@@ -164,7 +177,8 @@ func (v *volumes) evictFrom(ctx context.Context, claim, to string) error {
 
 // problem returns the latest reason why a volume could not be copied since a time, or "".
 func (v *volumes) problem(ctx context.Context, pv *corev1.PersistentVolume, since metav1.Time) string {
-	events, err := v.kube.CoreV1().Events("").List(ctx, metav1.ListOptions{FieldSelector: "reason=VolumeMoveFailed,involvedObject.uid=" + string(pv.UID)})
+	events, err := v.kube.CoreV1().Events("").List(ctx,
+		metav1.ListOptions{FieldSelector: "reason=VolumeMoveFailed,involvedObject.uid=" + string(pv.UID)})
 	if err != nil {
 		return ""
 	}

@@ -60,7 +60,8 @@ func (s *Server) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*w
 			return nil, apierr.New(apierr.ErrConflict, "no rotation of the CA is in progress; start one with `wherry cluster rotate-ca`")
 		}
 		if caller.Role == pki.User && caller.Certificate.CheckSignatureFrom(users.Certificate()) != nil {
-			return nil, apierr.New(apierr.ErrConflict, "the certificate in this kubeconfig was signed by the old CA, so finishing would lock you out; run `wherry cluster rotate-ca` again to replace it")
+			return nil, apierr.New(apierr.ErrConflict, "the certificate in this kubeconfig was signed by the old CA, "+
+				"so finishing would lock you out; run `wherry cluster rotate-ca` again to replace it")
 		}
 		// Join tokens contain the hash of the old CA.
 		for t := range snap.Scan(joinTokens, "", api.Key{}) {
@@ -87,7 +88,8 @@ func (s *Server) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*w
 			rec.Next = &next
 		}
 		if err == nil && caller.Role == pki.User {
-			resp.Certificate, err = users.Sign(caller.Certificate.PublicKey, pki.Request{User: caller.User, Groups: caller.Groups, Life: pki.UserLife}, s.cfg.Now())
+			resp.Certificate, err = users.Sign(caller.Certificate.PublicKey,
+				pki.Request{User: caller.User, Groups: caller.Groups, Life: pki.UserLife}, s.cfg.Now())
 		}
 	}
 	if err != nil {

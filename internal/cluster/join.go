@@ -85,7 +85,9 @@ func checkAddress(address string) error {
 }
 
 // join makes one attempt: it reads one snapshot and commits one command.
-func (s *Server) join(ctx context.Context, role pki.Role, r *wherryv1.JoinRequest, token pki.Token, csr pki.CSR) (*wherryv1.JoinResponse, error) {
+func (s *Server) join(
+	ctx context.Context, role pki.Role, r *wherryv1.JoinRequest, token pki.Token, csr pki.CSR,
+) (*wherryv1.JoinResponse, error) {
 	name := r.GetName()
 	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
@@ -144,7 +146,8 @@ func (s *Server) pin(ctx context.Context, snap *store.Snapshot, role pki.Role, n
 		return pinning{}, now, err
 	}
 	if _, gone := snap.Get(removedKey(csr.Key)); gone {
-		return pinning{}, now, apierr.New(apierr.ErrForbidden, "the key of this machine was permanently removed from the cluster: delete the data directory and join again, with a new key")
+		return pinning{}, now, apierr.New(apierr.ErrForbidden,
+			"the key of this machine was permanently removed from the cluster: delete the data directory and join again, with a new key")
 	}
 	p := pinning{also: []store.Change{{Op: store.Check, If: store.Cond{Absent: true}, Key: removedKey(csr.Key)}}}
 	fresh := identity{Role: role, Name: name, Key: csr.Key}
@@ -155,14 +158,16 @@ func (s *Server) pin(ctx context.Context, snap *store.Snapshot, role pki.Role, n
 		p.cond, fresh.Member, fresh.Replaces = store.Cond{Revision: revision}, now.Member, now.Replaces
 	case role == pki.Member:
 		if at, answers := s.answers(ctx, now.Member); answers {
-			return p, now, apierr.New(apierr.ErrConflict, "the name %q is in use by member %s, which is running at %s: choose another --name, or stop that controld first if this machine is to replace it", name, now.Member, at)
+			return p, now, apierr.New(apierr.ErrConflict, "the name %q is in use by member %s, which is running at %s: "+
+				"choose another --name, or stop that controld first if this machine is to replace it", name, now.Member, at)
 		}
 		p.cond = store.Cond{Revision: revision}
 		fresh.Replaces = append(slices.Clone(now.Replaces), now.Member)
 	default:
 		node := api.Key{Resource: "nodes", Name: name}
 		if _, there := snap.Get(node); there {
-			return p, now, apierr.New(apierr.ErrConflict, "the name %q is in use by another node with another key: choose another --name, or run `kubectl delete node %s` first if that machine is gone", name, name)
+			return p, now, apierr.New(apierr.ErrConflict, "the name %q is in use by another node with another key: "+
+				"choose another --name, or run `kubectl delete node %s` first if that machine is gone", name, name)
 		}
 		p.cond = store.Cond{Revision: revision}
 		p.also = append(p.also, store.Change{Op: store.Check, If: store.Cond{Absent: true}, Key: node})
@@ -276,7 +281,8 @@ func (s *Server) Renew(ctx context.Context, r *wherryv1.RenewRequest) (*wherryv1
 // returns it with the CA certificates.
 func (s *Server) RenewFor(ctx context.Context, p pki.Peer, request []byte) (cert, ca []byte, err error) {
 	if p.Role != pki.Member && p.Role != pki.Node {
-		return nil, nil, apierr.Forbidden("", "", errors.New("only certificates of members and nodes can be renewed; request a new certificate for a user"))
+		return nil, nil, apierr.Forbidden("", "",
+			errors.New("only certificates of members and nodes can be renewed; request a new certificate for a user"))
 	}
 	csr, err := pki.ParseCSR(request)
 	if err != nil {
@@ -322,7 +328,8 @@ func (s *Server) renew(ctx context.Context, p pki.Peer, csr pki.CSR) (cert, ca [
 	if err != nil {
 		return nil, nil, err
 	}
-	if !changed && bytes.Equal(before.Public, id.Public) && slices.Equal(before.Names, id.Names) && slices.Equal(before.Addresses, id.Addresses) {
+	if !changed && bytes.Equal(before.Public, id.Public) && slices.Equal(before.Names, id.Names) &&
+		slices.Equal(before.Addresses, id.Addresses) {
 		return cert, ca, nil
 	}
 	write, err := put(identityKey(p.Role, p.Name), id, store.Cond{Revision: revision})

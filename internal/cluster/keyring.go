@@ -77,9 +77,11 @@ func (k *Keyring) Seal(r *api.Record) ([]byte, error) {
 	k.mu.Unlock()
 	switch {
 	case last == 0:
-		return nil, apierr.Unavailable("%s cannot be encrypted: this controld has not received the cluster's state yet; try again, or use another controld", r.Key)
+		return nil, apierr.Unavailable(
+			"%s cannot be encrypted: this controld has not received the cluster's state yet; try again, or use another controld", r.Key)
 	case !ok:
-		return nil, apierr.Unavailable("%s cannot be encrypted: this controld has not received the cluster's data key yet; try again, or use another controld", r.Key)
+		return nil, apierr.Unavailable(
+			"%s cannot be encrypted: this controld has not received the cluster's data key yet; try again, or use another controld", r.Key)
 	}
 	return key.Seal(sealName(r.Key), r.Bytes)
 }
@@ -201,7 +203,9 @@ func (k *Keyring) found(cond store.Cond, holders map[string]*ecdh.PublicKey) (st
 
 // putKeys returns the change that stores keys wrapped for the holders. It reuses
 // existing wraps.
-func putKeys(keys []seal.Key, holders map[string]*ecdh.PublicKey, before map[uint32]map[string][]byte, cond store.Cond) (store.Change, error) {
+func putKeys(
+	keys []seal.Key, holders map[string]*ecdh.PublicKey, before map[uint32]map[string][]byte, cond store.Cond,
+) (store.Change, error) {
 	var all dataKeys
 	for _, key := range keys {
 		d := dataKey{ID: key.ID(), Wraps: map[string][]byte{}}

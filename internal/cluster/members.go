@@ -110,7 +110,8 @@ func (s *Server) Members(ctx context.Context, _ *wherryv1.MembersRequest) (*wher
 	resp := &wherryv1.MembersResponse{Revision: s.cfg.Members.Revision()}
 	var asked sync.WaitGroup
 	for _, m := range s.cfg.Members.Members() {
-		one := &wherryv1.Member{Id: m.ID, Name: names[m.ID].Name, Address: m.Address, Leader: m.Leader, Voter: m.Voter, Replaces: strings.Join(names[m.ID].Replaces, ",")}
+		one := &wherryv1.Member{Id: m.ID, Name: names[m.ID].Name, Address: m.Address, Leader: m.Leader,
+			Voter: m.Voter, Replaces: strings.Join(names[m.ID].Replaces, ",")}
 		resp.Members = append(resp.Members, one)
 		asked.Go(func() { one.Reachable = s.reachable(ctx, askTimeout, m.ID, m.Address) })
 	}
@@ -251,7 +252,8 @@ func (s *Server) removable(ctx context.Context, id string) error {
 	case rest == 0:
 		return apierr.BadRequest("%s is the only member that votes: join another controld before you remove it", id)
 	case votes && answer <= rest/2:
-		return apierr.New(apierr.ErrConflict, "without %s, only %d of %d members would be reachable, which is not a majority, and the cluster would stop accepting writes: repair or remove %s first", id, answer, rest, strings.Join(missing, ", "))
+		return apierr.New(apierr.ErrConflict, "without %s, only %d of %d members would be reachable, which is not a majority, "+
+			"and the cluster would stop accepting writes: repair or remove %s first", id, answer, rest, strings.Join(missing, ", "))
 	case there && leads:
 		return s.cfg.Members.TransferLeadership(ctx, "")
 	}
@@ -345,7 +347,9 @@ func (s *Server) unknown(id string) error {
 }
 
 // TransferLeadership implements wherryv1.ClusterServer.
-func (s *Server) TransferLeadership(ctx context.Context, r *wherryv1.TransferLeadershipRequest) (*wherryv1.TransferLeadershipResponse, error) {
+func (s *Server) TransferLeadership(
+	ctx context.Context, r *wherryv1.TransferLeadershipRequest,
+) (*wherryv1.TransferLeadershipResponse, error) {
 	if _, err := s.master(ctx, "transfer leadership"); err != nil {
 		return nil, err
 	}

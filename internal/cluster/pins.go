@@ -77,7 +77,8 @@ func (p *Pins) CheckRaft(peer pki.Peer) error {
 		return err
 	}
 	if peer.Former && !slices.Contains(p.before, peer.Key) { // the key of a replaced CA may be compromised
-		return fmt.Errorf("%w: member %q is unknown, and its certificate was signed by a CA that has been replaced", pki.ErrPinned, peer.Name)
+		return fmt.Errorf("%w: member %q is unknown, and its certificate was signed by a CA that has been replaced",
+			pki.ErrPinned, peer.Name)
 	}
 	return nil
 }

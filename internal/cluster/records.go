@@ -122,7 +122,8 @@ func decode[T any](r *api.Record) (T, error) {
 		return s.Value, apierr.Internal(fmt.Errorf("record %s cannot be read: %w", r.Key, err))
 	}
 	if s.Format != recordFormat {
-		return s.Value, apierr.Internal(fmt.Errorf("record %s has format %d, but this version supports only %d: upgrade this controld", r.Key, s.Format, recordFormat))
+		return s.Value, apierr.Internal(fmt.Errorf("record %s has format %d, but this version supports only %d: upgrade this controld",
+			r.Key, s.Format, recordFormat))
 	}
 	return s.Value, nil
 }

@@ -135,7 +135,8 @@ func reported(s backup.Status, before string) (map[string]string, error) {
 }
 
 func condition(all []metav1.Condition, kind string, o backup.Outcome) []metav1.Condition {
-	c := metav1.Condition{Type: kind, Status: metav1.ConditionUnknown, Reason: "NotDoneYet", LastTransitionTime: metav1.Time{Time: o.Done}, Message: o.Message}
+	c := metav1.Condition{Type: kind, Status: metav1.ConditionUnknown, Reason: "NotDoneYet",
+		LastTransitionTime: metav1.Time{Time: o.Done}, Message: o.Message}
 	if !o.Done.IsZero() {
 		c.Status, c.Reason = metav1.ConditionFalse, "Failed"
 		if o.OK {

@@ -48,7 +48,8 @@ func (s *Server) Version(ctx context.Context, _ *wherryv1.VersionRequest) (*wher
 }
 
 func (s *Server) version() *wherryv1.VersionResponse {
-	return &wherryv1.VersionResponse{Version: version.String(s.cfg.Version), Level: uint32(level.Newest), DataLevel: uint32(s.cfg.DataLevel())}
+	return &wherryv1.VersionResponse{Version: version.String(s.cfg.Version), Level: uint32(level.Newest),
+		DataLevel: uint32(s.cfg.DataLevel())}
 }
 
 // Upgrade implements wherryv1.ClusterServer.
@@ -73,7 +74,9 @@ func (s *Server) Upgrade(ctx context.Context, r *wherryv1.UpgradeRequest) (*wher
 		return resp, nil
 	}
 	if len(old) > 0 {
-		return nil, apierr.New(apierr.ErrConflict, "the upgrade to level %d cannot be finished: %s; upgrade them, or remove them from the cluster", newest, strings.Join(old, ", "))
+		return nil, apierr.New(apierr.ErrConflict,
+			"the upgrade to level %d cannot be finished: %s; upgrade them, or remove them from the cluster",
+			newest, strings.Join(old, ", "))
 	}
 	if newest > snap.Level() {
 		_, err := s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{snap.RaiseLevel(newest)}})
@@ -189,7 +192,8 @@ func (s *Server) marked(ctx context.Context, l level.Level) error {
 		}
 		select {
 		case <-ctx.Done():
-			return apierr.New(apierr.ErrTimeout, "the cluster has level %d now, but not all controlds have marked their data with it; run the command again", l)
+			return apierr.New(apierr.ErrTimeout,
+				"the cluster has level %d now, but not all controlds have marked their data with it; run the command again", l)
 		case <-time.After(markInterval):
 		}
 	}

@@ -97,7 +97,8 @@ type Config struct {
 func All(cfg Config) []daemon.Part {
 	l := &list{cfg: cfg}
 	l.add(replicaset.New(l.as(replicaset.Name), l.recorder(replicaset.Name)))
-	l.add(replicationcontroller.New(l.as(replicationcontroller.Name), l.events("replication-controller", authz.Controller(replicationcontroller.Name))))
+	l.add(replicationcontroller.New(l.as(replicationcontroller.Name),
+		l.events("replication-controller", authz.Controller(replicationcontroller.Name))))
 	l.add(deployment.New(l.as(deployment.Name), l.as(deployment.Name).KeepOwners(), l.recorder(deployment.Name), cfg.RolloutHold))
 	l.add(daemonset.New(l.as(daemonset.Name), l.events("daemonset-controller", authz.Controller(daemonset.Name))))
 	l.add(cronjob.New(l.as(cronjob.Name), l.recorder(cronjob.Name)))

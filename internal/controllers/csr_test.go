@@ -176,7 +176,8 @@ func TestReservedSubjects(t *testing.T) {
 		r, _ := asked(t, name, certificatesv1.KubeAPIServerClientSignerName,
 			pkix.Name{CommonName: "jane", Organization: []string{"a", group}}, 0,
 			certificatesv1.UsageClientAuth)
-		want := fmt.Sprintf(`certificatesigningrequests.certificates.k8s.io %q is forbidden: use of kubernetes.io/kube-apiserver-client signer with %s group is not allowed`, name, group)
+		want := fmt.Sprintf(`certificatesigningrequests.certificates.k8s.io %q is forbidden: `+
+			`use of kubernetes.io/kube-apiserver-client signer with %s group is not allowed`, name, group)
 		if _, err := c.admin.Create(t.Context(), r.DeepCopy()); err == nil || err.Error() != want {
 			t.Errorf("answered %v, want %s", err, want)
 		}

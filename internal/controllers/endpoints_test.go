@@ -56,7 +56,8 @@ func TestEndpointsObjects(t *testing.T) {
 	c := newCluster(t, nil)
 	c.node("n1")
 	c.make(&corev1.Service{},
-		`{metadata: {name: web, namespace: default, labels: {team: a}}, spec: {selector: {app: web}, ports: [{name: http, port: 80, targetPort: 8080}]}}`)
+		`{metadata: {name: web, namespace: default, labels: {team: a}}, spec: {selector: {app: web}, ports: [{name: http, port: `+
+			`80, targetPort: 8080}]}}`)
 	want := func(name, text string) {
 		t.Helper()
 		testkit.Eventually(t, patience, func() error {

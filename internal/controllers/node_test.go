@@ -145,7 +145,8 @@ func TestEndpointSlices(t *testing.T) {
 	c.node("n1")
 	c.node("n2")
 	c.make(&corev1.Service{},
-		`{metadata: {name: web, namespace: default, labels: {team: x}}, spec: {clusterIP: None, selector: {app: web}, ports: [{port: 80, targetPort: http}]}}`)
+		`{metadata: {name: web, namespace: default, labels: {team: x}}, spec: {clusterIP: None, selector: {app: web}, ports: [{port: `+
+			`80, targetPort: http}]}}`)
 	c.make(&corev1.Service{}, `{metadata: {name: by-hand, namespace: default}, spec: {ports: [{port: 80}]}}`)
 	c.make(&appsv1.Deployment{}, `{metadata: {name: web, namespace: default}, spec: {replicas: 130, selector: {matchLabels: {app: web}},
 	  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: "web:1", ports: [{name: http, containerPort: 8080}]}]}}}}`)

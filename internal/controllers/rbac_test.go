@@ -89,7 +89,8 @@ func TestAggregation(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, nil)
 	c.make(&rbacv1.ClusterRole{},
-		`{metadata: {name: more, labels: {rbac.authorization.k8s.io/aggregate-to-view: "true"}}, rules: [{apiGroups: [example.com], resources: [paintings], verbs: [get]}]}`)
+		`{metadata: {name: more, labels: {rbac.authorization.k8s.io/aggregate-to-view: "true"}}, rules: [{apiGroups: `+
+			`[example.com], resources: [paintings], verbs: [get]}]}`)
 	in := func(want bool) {
 		t.Helper()
 		testkit.Eventually(t, patience, func() error {

@@ -54,7 +54,8 @@ func testSchedulerReportsAndRetries(t *testing.T, c *cluster) {
 	c.make(&corev1.Pod{},
 		`{metadata: {name: choosy, namespace: default}, spec: {nodeSelector: {disk: ssd}, containers: [{name: c, image: i}]}}`)
 	c.make(&corev1.Pod{},
-		`{metadata: {name: gated, namespace: default}, spec: {schedulingGates: [{name: example.com/wait}], containers: [{name: c, image: i}]}}`)
+		`{metadata: {name: gated, namespace: default}, spec: {schedulingGates: [{name: example.com/wait}], containers: [{name: `+
+			`c, image: i}]}}`)
 	c.make(&corev1.Pod{},
 		`{metadata: {name: foreign, namespace: default}, spec: {schedulerName: other, containers: [{name: c, image: i}]}}`)
 	says := func(name, reason, message string) {
@@ -135,7 +136,8 @@ func testSchedulerPreempts(t *testing.T, c *cluster) {
 	}
 	make := func(name, class string, cpu int) {
 		t.Helper()
-		text := `{metadata: {name: %s, namespace: default}, spec: {priorityClassName: %s, containers: [{name: c, image: i, resources: {requests: {cpu: %d}}}]}}`
+		text := `{metadata: {name: %s, namespace: default}, spec: {priorityClassName: %s, containers: [{name: c, image: i, resources: ` +
+			`{requests: {cpu: %d}}}]}}`
 		c.make(&corev1.Pod{}, fmt.Sprintf(text, name, class, cpu))
 	}
 	eventually := func(name string, check func(p *corev1.Pod) bool) {
@@ -186,6 +188,7 @@ func testSchedulerPreempts(t *testing.T, c *cluster) {
 	})
 	eventually("late", func(p *corev1.Pod) bool {
 		return strings.HasPrefix(podstate.Condition(p, corev1.PodScheduled).Message,
-			"0/1 nodes are available: 1 Insufficient cpu. preemption: 0/1 nodes are available: 1 No preemption victims found for incoming pod.")
+			"0/1 nodes are available: 1 Insufficient cpu. preemption: 0/1 nodes are available: "+
+				"1 No preemption victims found for incoming pod.")
 	})
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-const tokenSecret = `{metadata: {name: %s, namespace: default, annotations: {kubernetes.io/service-account.name: %s}}, type: kubernetes.io/service-account-token}`
+const tokenSecret = `{metadata: {name: %s, namespace: default, annotations: {kubernetes.io/service-account.name: %s}}, type: ` +
+	`kubernetes.io/service-account-token}`
 
 // filled waits until a Secret has a token, and returns it.
 func filled(c *cluster, name string) string {

@@ -132,7 +132,8 @@ func (s *Server) serviceBackend(snap *store.Snapshot, namespace, name, port stri
 	if chosen.Node == "" { // not one of our pods: any node may be able to reach it
 		nodes := s.Nodes()
 		if len(nodes) == 0 {
-			return api.Backend{}, apierr.Unavailable("no node has a session with this control plane member, so it cannot reach service %q", name)
+			return api.Backend{}, apierr.Unavailable("no node has a session with this control plane member, so it cannot reach service %q",
+				name)
 		}
 		chosen.Node = nodes[rand.IntN(len(nodes))]
 	}

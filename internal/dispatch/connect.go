@@ -48,7 +48,8 @@ func (p *Pods) Connect(stream grpc.BidiStreamingServer[wherryv1.ConnectRequest, 
 	if err != nil {
 		return err
 	}
-	t := api.Target{Version: "v1", Resource: start.GetResource(), Namespace: start.GetNamespace(), Name: start.GetName(), Subresource: "proxy"}
+	t := api.Target{Version: "v1", Resource: start.GetResource(), Namespace: start.GetNamespace(), Name: start.GetName(),
+		Subresource: "proxy"}
 	switch t.Resource {
 	case "pods", "services", "nodes":
 	default:
@@ -87,7 +88,8 @@ func (p *Pods) Connect(stream grpc.BidiStreamingServer[wherryv1.ConnectRequest, 
 	}
 	send := func(b []byte) error { return stream.Send(&wherryv1.ConnectResponse{Data: b}) }
 	if every != nil {
-		r := requests{in: &received{next: next}, out: writerFunc(send), conn: conn, may: may, dial: func(ctx context.Context) (net.Conn, error) { return p.s.DialBackend(ctx, b) }}
+		r := requests{in: &received{next: next}, out: writerFunc(send), conn: conn, may: may,
+			dial: func(ctx context.Context) (net.Conn, error) { return p.s.DialBackend(ctx, b) }}
 		return r.serve(ctx)
 	}
 	go copyToConn(conn, next) // ends with the stream, which ends when the handler returns

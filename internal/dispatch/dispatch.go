@@ -105,8 +105,9 @@ func New(cfg Config) *Server {
 		cfg.Heartbeat = func() time.Duration { return 4 * time.Second }
 	}
 	s := &Server{
-		cfg: cfg, sessions: map[string]*session{}, entered: make(chan struct{}), seen: map[string]time.Time{}, waiting: map[string]chan *tunnel{},
-		rules: map[string]*rules{},
+		cfg: cfg, sessions: map[string]*session{}, entered: make(chan struct{}), seen: map[string]time.Time{},
+		waiting: map[string]chan *tunnel{},
+		rules:   map[string]*rules{},
 	}
 	s.router = &router{store: cfg.Store, encoder: &s.encoder}
 	return s
@@ -163,7 +164,8 @@ func (s *Server) session(node string) (*session, error) {
 }
 
 func noSession(node string) error {
-	return apierr.Unavailable("node %q has no session with this control plane member; is noded running there and can it reach this machine?", node)
+	return apierr.Unavailable(
+		"node %q has no session with this control plane member; is noded running there and can it reach this machine?", node)
 }
 
 // await returns the session of a node, waiting up to Config.Wait for it.

@@ -92,7 +92,9 @@ func (s *Server) call(ctx context.Context, node string, request, answer proto.Me
 		delete(se.calls, id)
 		se.mu.Unlock()
 	}()
-	if err := se.push(ctx, &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_ImagesCall{ImagesCall: &wherryv1.ImagesCall{Id: id, Request: a}}}); err != nil {
+	if err := se.push(ctx, &wherryv1.SessionResponse{
+		Message: &wherryv1.SessionResponse_ImagesCall{ImagesCall: &wherryv1.ImagesCall{Id: id, Request: a}},
+	}); err != nil {
 		return err
 	}
 	select {
@@ -130,7 +132,9 @@ func (g *Images) ListImages(ctx context.Context, r *wherryv1.ListImagesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	answers, err := ask(ctx, g, nodes, &wherryv1.ListImagesRequest{}, func() *wherryv1.ListImagesResponse { return &wherryv1.ListImagesResponse{} })
+	answers, err := ask(ctx, g, nodes, &wherryv1.ListImagesRequest{}, func() *wherryv1.ListImagesResponse {
+		return &wherryv1.ListImagesResponse{}
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +163,9 @@ func (g *Images) PullImage(ctx context.Context, r *wherryv1.PullImageRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	answers, err := ask(ctx, g, nodes, &wherryv1.PullImageRequest{Reference: r.GetReference()}, func() *wherryv1.PullImageResponse { return &wherryv1.PullImageResponse{} })
+	answers, err := ask(ctx, g, nodes, &wherryv1.PullImageRequest{Reference: r.GetReference()}, func() *wherryv1.PullImageResponse {
+		return &wherryv1.PullImageResponse{}
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +187,9 @@ func (g *Images) RemoveImage(ctx context.Context, r *wherryv1.RemoveImageRequest
 	if err != nil {
 		return nil, err
 	}
-	answers, err := ask(ctx, g, nodes, &wherryv1.RemoveImageRequest{Reference: r.GetReference()}, func() *wherryv1.RemoveImageResponse { return &wherryv1.RemoveImageResponse{} })
+	answers, err := ask(ctx, g, nodes, &wherryv1.RemoveImageRequest{Reference: r.GetReference()}, func() *wherryv1.RemoveImageResponse {
+		return &wherryv1.RemoveImageResponse{}
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -246,7 +254,9 @@ func (g *Images) ImportImages(in grpc.ClientStreamingServer[wherryv1.ImportImage
 
 // spread forwards the archive to the nodes. A node that refuses the archive discards the rest of it;
 // ImportImages then reads the reason from that node.
-func spread(in grpc.ClientStreamingServer[wherryv1.ImportImagesRequest, wherryv1.ImportImagesResponse], m *wherryv1.ImportImagesRequest, to []*tunnel) error {
+func spread(in grpc.ClientStreamingServer[wherryv1.ImportImagesRequest, wherryv1.ImportImagesResponse],
+	m *wherryv1.ImportImagesRequest, to []*tunnel,
+) error {
 	for {
 		for _, c := range to {
 			if len(m.GetData()) > 0 {
@@ -278,7 +288,8 @@ func (g *Images) ExportImage(r *wherryv1.ExportImageRequest, out grpc.ServerStre
 	if r.GetNode() == "" || r.GetReference() == "" {
 		return apierr.BadRequest("node and reference are required")
 	}
-	c, err := g.s.open(out.Context(), r.GetNode(), &wherryv1.OpenStream{Open: &wherryv1.OpenStream_Images{Images: &wherryv1.ImagesOpen{ExportReference: r.GetReference()}}})
+	c, err := g.s.open(out.Context(), r.GetNode(),
+		&wherryv1.OpenStream{Open: &wherryv1.OpenStream_Images{Images: &wherryv1.ImagesOpen{ExportReference: r.GetReference()}}})
 	if err != nil {
 		return err
 	}

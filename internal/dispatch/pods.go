@@ -119,7 +119,8 @@ func (p *Pods) Exec(stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherry
 	})
 	if len(start.GetCommand()) == 0 {
 		sub, options = "attach", &corev1.PodAttachOptions{
-			Stdin: start.GetStdin(), Stdout: start.GetStdout(), Stderr: start.GetStderr(), TTY: start.GetTty(), Container: start.GetContainer(),
+			Stdin: start.GetStdin(), Stdout: start.GetStdout(), Stderr: start.GetStderr(), TTY: start.GetTty(),
+			Container: start.GetContainer(),
 		}
 	}
 	ctx, cancel := context.WithCancel(stream.Context())
@@ -164,7 +165,9 @@ func (p *Pods) Exec(stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherry
 
 // forwardInput forwards what the client of an exec sends. After the end of input it continues with terminal
 // sizes.
-func forwardInput(ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherryv1.ExecResponse], start *wherryv1.ExecStart, input *io.PipeWriter, sizes chan<- api.TerminalSize) error {
+func forwardInput(ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherryv1.ExecResponse],
+	start *wherryv1.ExecStart, input *io.PipeWriter, sizes chan<- api.TerminalSize,
+) error {
 	for {
 		m, err := stream.Recv()
 		if err != nil {
@@ -219,7 +222,8 @@ func (p *Pods) PortForward(stream grpc.BidiStreamingServer[wherryv1.PortForwardR
 		return apierr.BadRequest("port: %d: must be 1 to 65535", start.GetPort())
 	}
 	ctx := stream.Context()
-	u, err := p.connects(ctx, start.GetNamespace(), start.GetPod(), "portforward", &corev1.PodPortForwardOptions{Ports: []int32{int32(start.GetPort())}})
+	u, err := p.connects(ctx, start.GetNamespace(), start.GetPod(), "portforward",
+		&corev1.PodPortForwardOptions{Ports: []int32{int32(start.GetPort())}})
 	if err != nil {
 		return err
 	}

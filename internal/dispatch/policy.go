@@ -28,7 +28,9 @@ func (t *tracker) updatePolicies(snap *store.Snapshot, events []store.Event, d *
 		t.selectPolicies(snap, d)
 	}
 	for key, p := range t.policies {
-		if p.sent != nil && !slices.ContainsFunc(events, func(e store.Event) bool { return isPeer(e) && concernsPolicy(snap, p.object, e) }) {
+		if p.sent != nil && !slices.ContainsFunc(events, func(e store.Event) bool {
+			return isPeer(e) && concernsPolicy(snap, p.object, e)
+		}) {
 			continue
 		}
 		resolved := resolvePeers(snap, p.object)

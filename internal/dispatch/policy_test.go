@@ -34,8 +34,9 @@ func TestPolicies(t *testing.T) {
 		return object(&networkingv1.NetworkPolicy{}, fmt.Sprintf(`{metadata: {namespace: a, name: %s}, spec: %s}`, name, spec))
 	}
 	const (
-		fromWeb = `{podSelector: {matchLabels: {app: db}}, policyTypes: [Ingress], ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}]}`
-		toHTTP  = `{podSelector: {}, policyTypes: [Egress], egress: [{to: [{namespaceSelector: {matchLabels: {team: b}}}], ` +
+		fromWeb = `{podSelector: {matchLabels: {app: db}}, policyTypes: [Ingress], ingress: [{from: [{podSelector: {matchLabels: {app: ` +
+			`web}}}]}]}`
+		toHTTP = `{podSelector: {}, policyTypes: [Egress], egress: [{to: [{namespaceSelector: {matchLabels: {team: b}}}], ` +
 			`ports: [{port: http}, {port: 53}]}]}`
 	)
 	drop := func(resource, namespace, name string) func() diff {

@@ -17,7 +17,8 @@ func (s *Server) Relay(ctx context.Context, r *wherryv1.RelayRequest) (*wherryv1
 		return nil, err
 	}
 	if !u.Has(authz.Controls) {
-		return nil, apierr.Forbidden("nodes", "", fmt.Errorf("only members of the control plane relay heartbeats, and %q is not a member", u.Name))
+		return nil, apierr.Forbidden("nodes", "", fmt.Errorf("only members of the control plane relay heartbeats, and %q is not a member",
+			u.Name))
 	}
 	now := time.Now()
 	s.mu.Lock()

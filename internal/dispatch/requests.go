@@ -137,7 +137,8 @@ func (r *requests) refuse(why error) error {
 		return err
 	}
 	code := int(st.Code)
-	head := "HTTP/1.1 " + strconv.Itoa(code) + " " + http.StatusText(code) + "\r\nContent-Type: application/json\r\nConnection: close\r\nContent-Length: " + strconv.Itoa(len(b)) + "\r\n\r\n"
+	head := "HTTP/1.1 " + strconv.Itoa(code) + " " + http.StatusText(code) +
+		"\r\nContent-Type: application/json\r\nConnection: close\r\nContent-Length: " + strconv.Itoa(len(b)) + "\r\n\r\n"
 	_, err = r.out.Write(append([]byte(head), b...))
 	return err
 }

@@ -102,7 +102,9 @@ func checkHello(h *wherryv1.Hello, node string) error {
 }
 
 // receive waits for a message or the end of ctx. Recv alone returns only when the stream ends.
-func receive(ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]) (*wherryv1.SessionRequest, error) {
+func receive(
+	ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse],
+) (*wherryv1.SessionRequest, error) {
 	type result struct {
 		m   *wherryv1.SessionRequest
 		err error
@@ -327,7 +329,8 @@ func (se *session) handle(ctx context.Context, m *wherryv1.SessionRequest) error
 		se.s.recordHeartbeat(se.node)
 		se.rules.update(func() { se.rules.heard = time.Now() })
 		return se.push(ctx, &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_HeartbeatAck{HeartbeatAck: &wherryv1.HeartbeatAck{
-			Ca: se.changedCAs(), RemovedMembers: se.changedRemoved(), TokenKey: se.tokenKey(), Sequence: m.Heartbeat.GetSequence(), Leader: se.s.cfg.Leader(), Controls: se.s.cfg.Controls(),
+			Ca: se.changedCAs(), RemovedMembers: se.changedRemoved(), TokenKey: se.tokenKey(),
+			Sequence: m.Heartbeat.GetSequence(), Leader: se.s.cfg.Leader(), Controls: se.s.cfg.Controls(),
 			HeartbeatMillis: se.s.cfg.Heartbeat().Milliseconds(),
 		}}})
 	case *wherryv1.SessionRequest_PodStatus:

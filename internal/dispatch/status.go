@@ -52,7 +52,8 @@ const maxEvents = 1000
 
 func newReports(se *session) *reports {
 	return &reports{
-		se: se, slots: make(chan struct{}, atOnce), newest: map[string]*wherryv1.PodStatus{}, busy: map[string]bool{}, writing: map[string]bool{},
+		se: se, slots: make(chan struct{}, atOnce), newest: map[string]*wherryv1.PodStatus{}, busy: map[string]bool{},
+		writing: map[string]bool{},
 	}
 }
 

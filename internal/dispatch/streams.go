@@ -61,7 +61,8 @@ func container(p *corev1.Pod, name string) (string, error) {
 		if d := p.Annotations["kubectl.kubernetes.io/default-container"]; d != "" {
 			name = d
 		} else {
-			return "", apierr.BadRequest("a container name must be specified for pod %s, choose one of: [%s]", p.Name, strings.Join(all, " "))
+			return "", apierr.BadRequest("a container name must be specified for pod %s, choose one of: [%s]",
+				p.Name, strings.Join(all, " "))
 		}
 	}
 	for _, c := range all {
@@ -108,7 +109,8 @@ func (s *Server) Logs(ctx context.Context, _ api.User, namespace, pod string, o 
 	if o.SinceTime != nil {
 		r.SinceTime = o.SinceTime.UTC().Format(time.RFC3339)
 	}
-	c, err := s.open(ctx, p.Spec.NodeName, &wherryv1.OpenStream{Open: &wherryv1.OpenStream_Logs{Logs: &wherryv1.LogsOpen{PodUid: string(p.UID), Request: r}}})
+	c, err := s.open(ctx, p.Spec.NodeName,
+		&wherryv1.OpenStream{Open: &wherryv1.OpenStream_Logs{Logs: &wherryv1.LogsOpen{PodUid: string(p.UID), Request: r}}})
 	if err != nil {
 		return nil, err
 	}
@@ -217,7 +219,8 @@ func (s *Server) Exec(ctx context.Context, _ api.User, r api.ExecRequest) (int, 
 		Namespace: r.Namespace, Pod: r.Pod, Container: name, Command: r.Command,
 		Stdin: r.Stdin != nil, Stdout: r.Stdout != nil, Stderr: r.Stderr != nil, Tty: r.TTY,
 	}
-	c, err := s.open(ctx, p.Spec.NodeName, &wherryv1.OpenStream{Open: &wherryv1.OpenStream_Exec{Exec: &wherryv1.ExecOpen{PodUid: string(p.UID), Start: start}}})
+	c, err := s.open(ctx, p.Spec.NodeName,
+		&wherryv1.OpenStream{Open: &wherryv1.OpenStream_Exec{Exec: &wherryv1.ExecOpen{PodUid: string(p.UID), Start: start}}})
 	if err != nil {
 		return 0, err
 	}
@@ -266,7 +269,8 @@ func resize(ctx context.Context, c *tunnel, sizes <-chan api.TerminalSize) {
 			if !ok {
 				return
 			}
-			m := &wherryv1.ExecRequest{Request: &wherryv1.ExecRequest_Resize{Resize: &wherryv1.TerminalSize{Width: uint32(size.Width), Height: uint32(size.Height)}}}
+			m := &wherryv1.ExecRequest{Request: &wherryv1.ExecRequest_Resize{Resize: &wherryv1.TerminalSize{Width: uint32(size.Width),
+				Height: uint32(size.Height)}}}
 			if c.write(execMessage(m)) != nil {
 				return
 			}

@@ -197,7 +197,9 @@ func (c *conn) Write(p []byte) (int, error) {
 	n := 0
 	for len(p) > 0 {
 		k := min(len(p), maxChunk)
-		if err := c.c.write(&wherryv1.StreamResponse{Data: &wherryv1.StreamResponse_Bytes{Bytes: append([]byte(nil), p[:k]...)}}); err != nil {
+		if err := c.c.write(&wherryv1.StreamResponse{
+			Data: &wherryv1.StreamResponse_Bytes{Bytes: append([]byte(nil), p[:k]...)},
+		}); err != nil {
 			return n, err
 		}
 		n += k

@@ -167,7 +167,8 @@ func metricsOf(r *api.Record, p *wherryv1.PodUsage) *metricsv1beta1.PodMetrics {
 }
 
 func meta(r *api.Record) metav1.ObjectMeta {
-	return metav1.ObjectMeta{Namespace: r.Namespace, Name: r.Name, Labels: r.Index.Labels, CreationTimestamp: metav1.Time{Time: time.Now().Truncate(time.Second)}}
+	return metav1.ObjectMeta{Namespace: r.Namespace, Name: r.Name, Labels: r.Index.Labels,
+		CreationTimestamp: metav1.Time{Time: time.Now().Truncate(time.Second)}}
 }
 
 func span(u *wherryv1.Usage) (metav1.Time, metav1.Duration) {
@@ -177,7 +178,9 @@ func span(u *wherryv1.Usage) (metav1.Time, metav1.Duration) {
 
 func amounts(u *wherryv1.Usage) corev1.ResourceList {
 	return corev1.ResourceList{
-		corev1.ResourceCPU:    *resource.NewScaledQuantity(int64(u.GetCpuNanoCores()), resource.Nano),        //nolint:gosec // no machine has that many
-		corev1.ResourceMemory: *resource.NewQuantity(int64(u.GetMemoryWorkingSetBytes()), resource.BinarySI), //nolint:gosec // nor that much
+		//nolint:gosec // no machine has that many
+		corev1.ResourceCPU: *resource.NewScaledQuantity(int64(u.GetCpuNanoCores()), resource.Nano),
+		//nolint:gosec // nor that much
+		corev1.ResourceMemory: *resource.NewQuantity(int64(u.GetMemoryWorkingSetBytes()), resource.BinarySI),
 	}
 }

@@ -155,7 +155,8 @@ var table = []struct {
 	{"_sctp.web.default.svc" + z, dns.TypeA, "NXDOMAIN SOA"},
 	{"http.tcp.web.default.svc" + z, dns.TypeSRV, "NXDOMAIN SOA"},
 	{"web.default.svc" + z, dns.TypeSRV,
-		"NOERROR: 5 IN SRV 0 33 53 web.default.svc.cluster.local., 5 IN SRV 0 33 80 web.default.svc.cluster.local., 5 IN SRV 0 33 99 web.default.svc.cluster.local."},
+		"NOERROR: 5 IN SRV 0 33 53 web.default.svc.cluster.local., 5 IN SRV 0 33 80 web.default.svc.cluster.local., " +
+			"5 IN SRV 0 33 99 web.default.svc.cluster.local."},
 	{"v4.default.svc" + z, dns.TypeSRV, "NOERROR SOA"},
 	{"10-244-1-5.web.default.svc" + z, dns.TypeA, "NOERROR: 5 IN A 10.244.1.5"},
 	{"10-244-1-6.web.default.svc" + z, dns.TypeA, "NXDOMAIN SOA"}, // not ready
@@ -176,7 +177,8 @@ var table = []struct {
 	{"10-244-1-10.db.default.svc" + z, dns.TypeA, "NXDOMAIN SOA"}, // has a host name instead
 	{"fd01--0.db.default.svc" + z, dns.TypeAAAA, "NOERROR: 5 IN AAAA fd01::"},
 	{"_http._tcp.db.default.svc" + z, dns.TypeSRV,
-		"NOERROR: 5 IN SRV 0 25 8080 10-244-1-13.db.default.svc.cluster.local., 5 IN SRV 0 25 8080 db-0.db.default.svc.cluster.local., 5 IN SRV 0 25 8080 db-1.db.default.svc.cluster.local., 5 IN SRV 0 25 8080 fd01--0.db.default.svc.cluster.local."},
+		"NOERROR: 5 IN SRV 0 25 8080 10-244-1-13.db.default.svc.cluster.local., 5 IN SRV 0 25 8080 db-0.db.default.svc.cluster.local., " +
+			"5 IN SRV 0 25 8080 db-1.db.default.svc.cluster.local., 5 IN SRV 0 25 8080 fd01--0.db.default.svc.cluster.local."},
 	{"bare.default.svc" + z, dns.TypeA, "NOERROR: 5 IN A 10.244.1.10"},
 	{"bare.default.svc" + z, dns.TypeSRV, "NOERROR SOA"},
 	{"six.default.svc" + z, dns.TypeA, "NOERROR SOA"},

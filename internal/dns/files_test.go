@@ -36,7 +36,8 @@ func TestForPod(t *testing.T) {
 			p.Nameservers, p.Searches, p.Options = []string{"10.96.0.10", "198.51.100.1"}, []string{"test", "x_y.test"},
 				[]Option{{"ndots", new("2")}, {"edns0", nil}}
 		},
-			"nameserver 10.96.0.10\nnameserver 198.51.100.1\nsearch shop.svc.cluster.local svc.cluster.local cluster.local corp.test test x_y.test\noptions ndots:2 edns0\n"},
+			"nameserver 10.96.0.10\nnameserver 198.51.100.1\nsearch shop.svc.cluster.local svc.cluster.local cluster.local corp.test " +
+				"test x_y.test\noptions ndots:2 edns0\n"},
 	} {
 		p := base
 		c.change(&p)
@@ -57,7 +58,8 @@ func TestForPodLimits(t *testing.T) {
 	}
 	c, said := ForPod(p, ResolvConf{})
 	if len(c.Nameservers) != 3 || len(c.Searches) != 32 || len(said) != 2 ||
-		said[0] != "Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: 1.1.1.1 2.2.2.2 3.3.3.3" ||
+		said[0] != "Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: "+
+			"1.1.1.1 2.2.2.2 3.3.3.3" ||
 		!strings.HasPrefix(said[1],
 			"Search Line limits were exceeded, some search paths have been omitted, the applied search line is: s0.test s1.test") {
 		t.Errorf("%v\n%q", c, said)
@@ -139,7 +141,8 @@ func TestNodeResolvConf(t *testing.T) {
 }
 
 func TestHosts(t *testing.T) {
-	const head = "# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n"
+	const head = "# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n" +
+		"fe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n"
 	aliases := []HostAlias{{"192.0.2.1", []string{"a.test", "b.test"}}, {"192.0.2.2", []string{"c.test"}}}
 	const added = "\n# Entries added by HostAliases.\n192.0.2.1\ta.test\tb.test\n192.0.2.2\tc.test\n"
 	for name, c := range map[string]struct {

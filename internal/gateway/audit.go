@@ -25,7 +25,8 @@ func (c *call) record(began time.Time) {
 		return
 	}
 	in := audit.Call{
-		ID: c.w.Header().Get("Audit-Id"), URI: c.r.URL.RequestURI(), Verb: strings.ToLower(c.r.Method), User: c.user, Received: began, Path: c.r.URL.Path,
+		ID: c.w.Header().Get("Audit-Id"), URI: c.r.URL.RequestURI(), Verb: strings.ToLower(c.r.Method),
+		User: c.user, Received: began, Path: c.r.URL.Path,
 	}
 	if c.path.resource {
 		in.Target = &c.path.Target

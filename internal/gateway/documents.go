@@ -153,7 +153,8 @@ func (c *call) json(v any) error {
 
 // root lists the served paths.
 func (c *call) root() error {
-	paths := []string{openIDPath, jwksPath, "/api", "/apis", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/version"}
+	paths := []string{openIDPath, jwksPath, "/api", "/apis", "/healthz", "/livez", "/metrics", "/openapi/v2",
+		"/openapi/v3", "/readyz", "/version"}
 	docs := c.g.docs.Now()
 	for _, v := range docs.Versions().Versions {
 		paths = append(paths, "/api/"+v)

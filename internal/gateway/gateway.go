@@ -374,7 +374,8 @@ func (g *Gateway) panicked(c *call, p any) {
 		panic(p)
 	}
 	c.entry.Panicked("the request could not be handled")
-	g.cfg.Log.Error("request handler panicked", "method", c.r.Method, "path", c.r.URL.Path, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+	g.cfg.Log.Error("request handler panicked",
+		"method", c.r.Method, "path", c.r.URL.Path, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 	if c.w.status != 0 {
 		panic(http.ErrAbortHandler) // the response has started: abort it
 	}

@@ -82,7 +82,9 @@ func TestAnswers(t *testing.T) {
 		{name: "no such subresource", path: maps + "/a/nothing", code: 404},
 		{name: "too deep", path: maps + "/a/b/c", code: 404},
 		{name: "not acceptable", path: maps + "/a", headers: []string{"Accept: text/html"}, code: 406,
-			contains: []string{"only the following media types are accepted: application/json, application/yaml, application/vnd.kubernetes.protobuf"}},
+			contains: []string{
+				"only the following media types are accepted: application/json, application/yaml, application/vnd.kubernetes.protobuf",
+			}},
 		{name: "bad timeout", path: maps + "?timeout=x", code: 400, contains: []string{"invalid timeout specified in the request URL"}},
 		{name: "post to an object", method: "POST", path: maps + "/a", body: "{}", code: 405},
 		{name: "put to a collection", method: "PUT", path: maps, body: "{}", code: 405},
@@ -116,7 +118,8 @@ func TestAnswers(t *testing.T) {
 		{name: "create another version", method: "POST", path: maps, body: `{"kind":"ConfigMap","apiVersion":"v2"}`, code: 400,
 			contains: []string{"the API version in the data (v2) does not match the expected API version (v1)"}},
 		{name: "create wrong type", method: "POST", path: maps, body: `{"kind":"ConfigMap","apiVersion":"v1","data":{"a":1}}`, code: 400,
-			contains: []string{"ConfigMap in version \\\"v1\\\" cannot be handled as a ConfigMap: json: cannot unmarshal number into Go struct field ConfigMap.data of type string"}},
+			contains: []string{"ConfigMap in version \\\"v1\\\" cannot be handled as a ConfigMap: json: " +
+				"cannot unmarshal number into Go struct field ConfigMap.data of type string"}},
 		{name: "create no JSON", method: "POST", path: maps, body: `{`, code: 400,
 			contains: []string{"the object provided is unrecognized (must be of type ConfigMap)"}},
 		{name: "create nothing", method: "POST", path: maps, body: ``, code: 400},
@@ -261,7 +264,8 @@ func TestHealth(t *testing.T) {
 		{"/readyz", 500, "[+]ping ok\n[+]store ok\n[-]raft failed: reason withheld\nreadyz check failed\n"},
 		{"/readyz?exclude=raft", 200, "ok"},
 		{"/readyz?exclude=raft&exclude=sleep&verbose", 200,
-			"[+]ping ok\n[+]store ok\n[+]raft excluded: ok\nwarn: some health checks cannot be excluded: no matches for \"sleep\"\nreadyz check passed\n"},
+			"[+]ping ok\n[+]store ok\n[+]raft excluded: ok\nwarn: some health checks cannot be excluded: no matches for \"sleep\"\n" +
+				"readyz check passed\n"},
 		{"/readyz/sleep", 404, "404 page not found\n"},
 		{"/readyz/store", 200, "ok"},
 		{"/readyz/raft", 500, "internal server error: raft check failed\n"},

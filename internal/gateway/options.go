@@ -39,7 +39,8 @@ func (c *call) form(k *api.Kind, can ...render.As) (render.Form, error) {
 		f.Include = q.Get("includeObject")
 		known := []string{"", string(metav1.IncludeNone), string(metav1.IncludeMetadata), string(metav1.IncludeObject)}
 		if !slices.Contains(known, f.Include) {
-			return f, invalidOptions("TableOptions", field.ErrorList{field.Invalid(field.NewPath("includeObject"), f.Include, "must be 'Metadata', 'Object', 'None', or empty")})
+			return f, invalidOptions("TableOptions",
+				field.ErrorList{field.Invalid(field.NewPath("includeObject"), f.Include, "must be 'Metadata', 'Object', 'None', or empty")})
 		}
 	}
 	return f, nil
@@ -103,10 +104,12 @@ func (c *call) writeOptions(pt types.PatchType) (api.WriteOptions, error) {
 	switch c.path.verb {
 	case "create":
 		kind = "CreateOptions"
-		errs = metavalidation.ValidateCreateOptions(&metav1.CreateOptions{DryRun: o.DryRun, FieldManager: o.FieldManager, FieldValidation: o.FieldValidation})
+		errs = metavalidation.ValidateCreateOptions(&metav1.CreateOptions{DryRun: o.DryRun, FieldManager: o.FieldManager,
+			FieldValidation: o.FieldValidation})
 	case "update":
 		kind = "UpdateOptions"
-		errs = metavalidation.ValidateUpdateOptions(&metav1.UpdateOptions{DryRun: o.DryRun, FieldManager: o.FieldManager, FieldValidation: o.FieldValidation})
+		errs = metavalidation.ValidateUpdateOptions(&metav1.UpdateOptions{DryRun: o.DryRun, FieldManager: o.FieldManager,
+			FieldValidation: o.FieldValidation})
 	default:
 		errs = metavalidation.ValidatePatchOptions(&o, pt)
 	}

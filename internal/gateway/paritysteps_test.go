@@ -33,8 +33,10 @@ func paritySteps() []step {
 	cm := func(meta, rest string) string {
 		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {" + meta + "}\n" + rest
 	}
-	const pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec: {containers: [{name: a, image: b, resources: {limits: {cpu: 1500m, memory: 1Gi}}}]}"
-	const web = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {replicas: 2, selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: b}]}}}"
+	const pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec: {containers: [{name: a, image: b, resources: {limits: {cpu: " +
+		"1500m, memory: 1Gi}}}]}"
+	const web = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {replicas: 2, selector: {matchLabels: {app: " +
+		"web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: b}]}}}"
 	const applied = "apiVersion: v1\nkind: ConfigMap\n"
 	zero, minus, one, uid := int64(0), int64(-1), "1", types.UID("x")
 	back, fore, side := metav1.DeletePropagationBackground, metav1.DeletePropagationForeground, metav1.DeletionPropagation("Sideways")
@@ -50,7 +52,8 @@ func paritySteps() []step {
 		{name: "create without a name", verb: "create", at: cms, object: cm("", ""), reason: invalid},
 		{name: "create with a bad name", verb: "create", at: cms, object: cm("name: A_b", ""), reason: invalid},
 		{name: "create with much that is bad", verb: "create", at: poded,
-			object: "apiVersion: v1\nkind: Pod\nmetadata: {name: p, labels: {a b: c}}\nspec: {restartPolicy: Sometimes, containers: [{name: A, imagePullPolicy: X}]}", reason: invalid},
+			object: "apiVersion: v1\nkind: Pod\nmetadata: {name: p, labels: {a b: c}}\n" +
+				"spec: {restartPolicy: Sometimes, containers: [{name: A, imagePullPolicy: X}]}", reason: invalid},
 		{name: "create with a revision", verb: "create", at: cms, object: cm(`name: x, resourceVersion: "3"`, ""), reason: bad},
 		{name: "create elsewhere", verb: "create", at: cms, object: cm("name: x, namespace: default", ""), reason: bad},
 		{name: "create nowhere", verb: "create", at: "/v1/configmaps/gone", object: cm("name: x", ""), reason: notFound},
@@ -74,7 +77,8 @@ func paritySteps() []step {
 		{name: "create a node", verb: "create", at: "/v1/nodes",
 			object: "apiVersion: v1\nkind: Node\nmetadata: {name: n1}\nstatus: {capacity: {cpu: 4, memory: 8Gi}}"},
 		{name: "create a lease", verb: "create", at: "coordination.k8s.io/v1/leases/demo",
-			object: "apiVersion: coordination.k8s.io/v1\nkind: Lease\nmetadata: {name: l}\nspec: {holderIdentity: me, renewTime: \"2030-01-02T03:04:05.000006Z\"}"},
+			object: "apiVersion: coordination.k8s.io/v1\nkind: Lease\nmetadata: {name: l}\n" +
+				"spec: {holderIdentity: me, renewTime: \"2030-01-02T03:04:05.000006Z\"}"},
 		{name: "create an event", verb: "create", at: "/v1/events/demo",
 			object: "apiVersion: v1\nkind: Event\nmetadata: {name: e}\ninvolvedObject: {kind: Pod, name: p, namespace: demo}\nreason: R"},
 		{name: "create what is not served", verb: "create", at: "/v1/nothings/demo", object: cm("name: x", ""), reason: notFound},

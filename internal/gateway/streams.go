@@ -97,7 +97,8 @@ func (c *call) exec() error {
 		return apierr.Invalid("PodExecOptions", t.Name, field.ErrorList{field.Required(field.NewPath("command"), "")})
 	}
 	in := q.Get("container")
-	options := runtime.Object(&corev1.PodExecOptions{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr, TTY: o.TTY, Container: in, Command: command})
+	options := runtime.Object(&corev1.PodExecOptions{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr,
+		TTY: o.TTY, Container: in, Command: command})
 	if t.Subresource == "attach" {
 		options = &corev1.PodAttachOptions{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr, TTY: o.TTY, Container: in}
 	}

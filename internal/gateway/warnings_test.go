@@ -31,7 +31,8 @@ func TestWarningsReachClients(t *testing.T) {
 			spec + `}}}}`
 	}
 	const slices1 = `{apiVersion: v1, kind: Endpoints, metadata: {name: e}, subsets: [{addresses: [{ip: 01.2.3.4}], ports: [{port: 1}]}]}`
-	old := `subsets[0].addresses[0].ip: non-standard IP address "01.2.3.4" will be considered invalid in a future Kubernetes release: use "1.2.3.4"`
+	old := `subsets[0].addresses[0].ip: non-standard IP address "01.2.3.4" will be considered invalid in a future Kubernetes release: ` +
+		`use "1.2.3.4"`
 	me := api.WriteOptions{FieldManager: "me"}
 	steps := []struct {
 		step
@@ -51,7 +52,8 @@ func TestWarningsReachClients(t *testing.T) {
 		{step{verb: "patch", at: deployments + "/a", patch: types.StrategicMergePatchType,
 			body: `{"spec":{"template":{"spec":{"terminationGracePeriodSeconds":-2}}}}`, write: api.WriteOptions{DryRun: true}},
 			[]string{grace}},
-		{step{verb: "patch", at: deployments + "/a/scale", patch: types.MergePatchType, body: `{"spec":{"replicas":3}}`}, []string{grace}}, // scaling updates the whole object
+		// scaling updates the whole object
+		{step{verb: "patch", at: deployments + "/a/scale", patch: types.MergePatchType, body: `{"spec":{"replicas":3}}`}, []string{grace}},
 		{step{verb: "patch", at: deployments + "/b", patch: types.ApplyPatchType,
 			body: deployment("b", "terminationGracePeriodSeconds: -1"), write: me}, []string{grace}},
 		{step{verb: "patch", at: deployments + "/b", patch: types.ApplyPatchType,

@@ -73,20 +73,21 @@ type out struct {
 // disconnects.
 func (c *call) events(ctx context.Context, stream api.Stream, f render.Form, k *api.Kind) error {
 	if streaming.IsWebSocket(c.r) {
-		return c.upgraded(streaming.Events(ctx, c.w, c.r, c.g.cfg.Limits.Unread, func(ctx context.Context, send func([]byte, bool) error) error {
-			return c.frames(ctx, stream, f, k, out{func(frames [][]byte) error {
-				for _, b := range frames {
-					binary := f.Media == api.MediaProtobuf
-					if binary {
-						b = b[4:] // a message has its own length, so drop the prefix
+		return c.upgraded(streaming.Events(ctx, c.w, c.r, c.g.cfg.Limits.Unread,
+			func(ctx context.Context, send func([]byte, bool) error) error {
+				return c.frames(ctx, stream, f, k, out{func(frames [][]byte) error {
+					for _, b := range frames {
+						binary := f.Media == api.MediaProtobuf
+						if binary {
+							b = b[4:] // a message has its own length, so drop the prefix
+						}
+						if err := send(b, binary); err != nil {
+							return err
+						}
 					}
-					if err := send(b, binary); err != nil {
-						return err
-					}
-				}
-				return nil
-			}})
-		}))
+					return nil
+				}})
+			}))
 	}
 	rc := http.NewResponseController(c.w)
 	c.w.Header().Set("Content-Type", f.StreamType())

@@ -138,5 +138,6 @@ func patchType(r *http.Request) (types.PatchType, error) {
 		}
 		names = append(names, string(pt))
 	}
-	return "", apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s", strings.Join(names, ", "))
+	return "", apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s",
+		strings.Join(names, ", "))
 }

@@ -38,7 +38,8 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 		return err
 	}
 	if len(w.unreachable) > 0 && n.opts.Log != nil {
-		n.opts.Log.Warn("pods of other nodes cannot be reached: give either all nodes an IPv4 advertise-address, or none", "nodes", w.unreachable)
+		n.opts.Log.Warn("pods of other nodes cannot be reached: give either all nodes an IPv4 advertise-address, or none",
+			"nodes", w.unreachable)
 	}
 	// Commit the rules first: no pod may send a packet before they are in force.
 	if w.firewall, err = n.passFirewalls(ctx, w.uses); err != nil {

@@ -64,7 +64,8 @@ func render(family nft.Family, cfg Config, w wanted) *nft.Table {
 	}
 	if cfg.Masquerade {
 		for _, p := range cfg.PodCIDRs {
-			post.Rules = append(post.Rules, nft.Rule{nft.Within(nft.SourceAddr, p), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "leaving"})})
+			post.Rules = append(post.Rules,
+				nft.Rule{nft.Within(nft.SourceAddr, p), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "leaving"})})
 		}
 		t.Chains = append(t.Chains, leaving(family, cfg))
 	}

@@ -112,7 +112,8 @@ func TestPlan(t *testing.T) {
 			"node n200 at 10.0.0.200 is not on a segment of this node, and encapsulation is off: put them on one segment or allow VXLAN",
 			0},
 		"not ours": {func(c *Config) { c.Addresses = []netip.Addr{addr("10.0.0.3")} },
-			"address 10.0.0.3 of this node is not assigned to any of its network interfaces; assign it to one, or set another advertise-address", 0},
+			"address 10.0.0.3 of this node is not assigned to any of its network interfaces; " +
+				"assign it to one, or set another advertise-address", 0},
 		"no range yet": {func(c *Config) { c.PodCIDRs = nil }, "", 1450},
 	} {
 		cfg := config(1, 2, 200)

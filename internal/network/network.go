@@ -49,7 +49,8 @@ func Open(ctx context.Context, opts Options) (*Network, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open pod network: %w", err), links.Close())
 	}
-	n := &Network{opts: opts, links: links, rules: rules, tables: nft.Own(tableName), pods: make(map[string]Pod), busy: make(map[string]bool)}
+	n := &Network{opts: opts, links: links, rules: rules, tables: nft.Own(tableName), pods: make(map[string]Pod),
+		busy: make(map[string]bool)}
 	if err := n.adopt(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("open pod network: %w", err), n.Close())
 	}

@@ -180,7 +180,8 @@ func (n *Node) load() (*nodelink.Update, error) {
 			delete(objects, removedKey(gone))
 		}
 	}
-	n.cluster = nodelink.Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(), PodCIDR: w.GetPodCidr(), ServiceCIDR: w.GetServiceCidr()}
+	n.cluster = nodelink.Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(),
+		PodCIDR: w.GetPodCidr(), ServiceCIDR: w.GetServiceCidr()}
 	n.joined = true
 	if len(w.GetControls()) > 0 {
 		n.controls = w.GetControls()

@@ -68,7 +68,8 @@ func (n *Node) volumesInUse() []corev1.UniqueVolumeName {
 	}
 	var out []corev1.UniqueVolumeName
 	for _, v := range list {
-		if p, ok := n.driverPolicy(v.Driver); !v.Inline && !slices.Contains([]string{local.Name, local.PathsName, nfs.Name}, v.Driver) && (!ok || p.Attach) {
+		if p, ok := n.driverPolicy(v.Driver); !v.Inline && !slices.Contains([]string{local.Name, local.PathsName, nfs.Name}, v.Driver) &&
+			(!ok || p.Attach) {
 			out = append(out, inUseName(v))
 		}
 	}
@@ -95,7 +96,8 @@ func (n *Node) attachment(v volumes.Persistent) (map[string]string, error) {
 			return nil, fmt.Errorf("attaching the volume %s to node %s failed: %s", v.Name, n.cfg.Name, a.Status.AttachError.Message)
 		}
 	}
-	return nil, fmt.Errorf("%w for the attacher of CSI driver %s to attach the volume %s to node %s", volumes.ErrWaiting, v.Driver, v.Name, n.cfg.Name)
+	return nil, fmt.Errorf("%w for the attacher of CSI driver %s to attach the volume %s to node %s",
+		volumes.ErrWaiting, v.Driver, v.Name, n.cfg.Name)
 }
 
 // waitsFor returns the volumes whose pods may wait for a change of an object: of a VolumeAttachment, or of the own Node.
@@ -110,7 +112,8 @@ func (n *Node) waitsFor(obj api.Object) []api.Key {
 		}
 		for key, obj := range n.objects {
 			v, ok := obj.(*corev1.PersistentVolume)
-			if ok && v.Spec.CSI != nil && slices.Contains(o.Status.VolumesInUse, inUseName(volumes.Persistent{Driver: v.Spec.CSI.Driver, Handle: v.Spec.CSI.VolumeHandle})) {
+			if ok && v.Spec.CSI != nil && slices.Contains(o.Status.VolumesInUse,
+				inUseName(volumes.Persistent{Driver: v.Spec.CSI.Driver, Handle: v.Spec.CSI.VolumeHandle})) {
 				keys = append(keys, key)
 			}
 		}
@@ -246,8 +249,9 @@ func describeDrivers(node *corev1.Node, drivers []csi.Info) driversOf {
 	for _, one := range drivers {
 		keys := slices.Sorted(maps.Keys(one.Topology))
 		if i := slices.IndexFunc(keys, func(k string) bool { has, ok := labels[k]; return ok && has != one.Topology[k] }); i >= 0 {
-			d.problems = append(d.problems, fmt.Sprintf("detected topology value collision: driver %s reported %q:%q but existing label is %q:%q",
-				one.Name, keys[i], one.Topology[keys[i]], keys[i], labels[keys[i]]))
+			d.problems = append(d.problems,
+				fmt.Sprintf("detected topology value collision: driver %s reported %q:%q but existing label is %q:%q",
+					one.Name, keys[i], one.Topology[keys[i]], keys[i], labels[keys[i]]))
 			continue
 		}
 		for _, k := range keys {
@@ -257,12 +261,14 @@ func describeDrivers(node *corev1.Node, drivers []csi.Info) driversOf {
 		}
 		entry := storagev1.CSINodeDriver{Name: one.Name, NodeID: one.NodeID, TopologyKeys: keys}
 		if one.MaxVolumes > 0 {
-			entry.Allocatable = &storagev1.VolumeNodeResources{Count: ptr.To(int32(min(one.MaxVolumes, math.MaxInt32)))} //nolint:gosec // limited
+			//nolint:gosec // limited
+			entry.Allocatable = &storagev1.VolumeNodeResources{Count: ptr.To(int32(min(one.MaxVolumes, math.MaxInt32)))}
 		}
 		d.object.Spec.Drivers = append(d.object.Spec.Drivers, entry)
 		ids[one.Name] = one.NodeID
 	}
-	if b, err := json.Marshal(ids); err == nil && node.Annotations[nodeIDs] != string(b) && (len(ids) > 0 || node.Annotations[nodeIDs] != "") {
+	if b, err := json.Marshal(ids); err == nil && node.Annotations[nodeIDs] != string(b) &&
+		(len(ids) > 0 || node.Annotations[nodeIDs] != "") {
 		d.node.Annotations[nodeIDs] = string(b)
 	}
 	return d

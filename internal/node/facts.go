@@ -103,7 +103,8 @@ func (f clusterFacts) ResolvConf(pod *corev1.Pod) (string, []string) {
 	f.n.mu.Lock()
 	cluster := f.n.cluster
 	f.n.mu.Unlock()
-	cfg := dns.PodConfig{Policy: dns.Policy(pod.Spec.DNSPolicy), HostNetwork: pod.Spec.HostNetwork, Namespace: pod.Namespace, Domain: cluster.Domain}
+	cfg := dns.PodConfig{Policy: dns.Policy(pod.Spec.DNSPolicy), HostNetwork: pod.Spec.HostNetwork,
+		Namespace: pod.Namespace, Domain: cluster.Domain}
 	if a, err := netip.ParseAddr(cluster.DNS); err == nil {
 		cfg.Servers = []netip.Addr{a}
 	}

@@ -202,15 +202,18 @@ type Node struct {
 func New(cfg Config, parts Parts) *Node {
 	n := &Node{
 		cfg: cfg, parts: parts, log: parts.Log, view: netview.New(cfg.Name),
-		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, objects: assignment.Objects{}, workers: map[string]*worker{},
-		found: map[string]*runtime.Sandbox{}, controls: cfg.Controls, pressed: map[corev1.NodeConditionType]time.Time{},
-		netChanged: make(chan struct{}, 1), proxyChanged: make(chan struct{}, 1), saveChanged: make(chan struct{}, 1), nodeChanged: make(chan struct{}, 1),
+		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, objects: assignment.Objects{},
+		workers: map[string]*worker{},
+		found:   map[string]*runtime.Sandbox{}, controls: cfg.Controls, pressed: map[corev1.NodeConditionType]time.Time{},
+		netChanged: make(chan struct{}, 1), proxyChanged: make(chan struct{}, 1), saveChanged: make(chan struct{}, 1),
+		nodeChanged:     make(chan struct{}, 1),
 		policiesChanged: make(chan struct{}, 1), addresses: map[string][]netip.Addr{},
 		sweepNow: make(chan struct{}, 1), podsEnded: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1),
 		driversChanged: make(chan struct{}, 1),
 	}
 	n.link = nodelink.New(nodelink.Config{
-		Node: cfg.Name, BootID: bootID(), Controls: cfg.Controls, Seeds: cfg.Seeds, Dial: parts.Dial, Adopt: parts.Adopt, Removed: parts.Removed, Refused: parts.Refused, Describe: n.describe, Handler: n, Log: parts.Log,
+		Node: cfg.Name, BootID: bootID(), Controls: cfg.Controls, Seeds: cfg.Seeds, Dial: parts.Dial,
+		Adopt: parts.Adopt, Removed: parts.Removed, Refused: parts.Refused, Describe: n.describe, Handler: n, Log: parts.Log,
 		TokenKey: func(id string) { n.tokens.signedBy(id) },
 	})
 	n.events = events.New(n.link, parts.Kinds, "kubelet", cfg.Name, parts.Log)
@@ -219,12 +222,15 @@ func New(cfg Config, parts Parts) *Node {
 		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir,
 		Runtime: parts.Runtime, Network: guardedNetwork{parts.Network, n}, Images: parts.Images, Volumes: parts.Volumes,
 		Devices: parts.Devices,
-		Slots:   make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending, Fits: n.fits, Cluster: clusterFacts{n}, Log: parts.Log,
+		Slots:   make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending, Fits: n.fits,
+		Cluster: clusterFacts{n}, Log: parts.Log,
 		Token: n.tokens.get, LeaveServices: n.leaveServices,
 		Event: func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
 	}
 	if parts.CSI != nil {
-		parts.CSI.Use(csi.Config{Node: cfg.Name, Policy: n.driverPolicy, Attached: n.attachment, Changed: func() { signal(n.driversChanged) }})
+		parts.CSI.Use(csi.Config{Node: cfg.Name, Policy: n.driverPolicy, Attached: n.attachment, Changed: func() {
+			signal(n.driversChanged)
+		}})
 	}
 	return n
 }

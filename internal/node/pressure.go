@@ -96,7 +96,8 @@ func pressures(m measured, since map[corev1.NodeConditionType]time.Time, now tim
 	return []corev1.NodeCondition{
 		one(corev1.NodeMemoryPressure, m.memory < minFreeMemory, m.memoryErr, "KubeletHasInsufficientMemory", "KubeletHasSufficientMemory",
 			"kubelet has insufficient memory available", "kubelet has sufficient memory available"),
-		one(corev1.NodeDiskPressure, m.disk < MinFreeDisk || m.inodes < minFreeInodes, m.diskErr, "KubeletHasDiskPressure", "KubeletHasNoDiskPressure",
+		one(corev1.NodeDiskPressure, m.disk < MinFreeDisk ||
+			m.inodes < minFreeInodes, m.diskErr, "KubeletHasDiskPressure", "KubeletHasNoDiskPressure",
 			"kubelet has disk pressure", "kubelet has no disk pressure"),
 		one(corev1.NodePIDPressure, m.pids < minFreePIDs, m.pidsErr, "KubeletHasInsufficientPID", "KubeletHasSufficientPID",
 			"kubelet has insufficient PID available", "kubelet has sufficient PID available"),

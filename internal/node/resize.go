@@ -38,7 +38,8 @@ func room(pod *corev1.Pod, others []*corev1.Pod, whole corev1.ResourceList) (rea
 			continue
 		}
 		if need.Cmp(all) > 0 {
-			return corev1.PodReasonInfeasible, fmt.Sprintf("Node didn't have enough capacity: %s, requested: %d, capacity: %d", name, amount(name, need), amount(name, all))
+			return corev1.PodReasonInfeasible, fmt.Sprintf("Node didn't have enough capacity: %s, requested: %d, capacity: %d",
+				name, amount(name, need), amount(name, all))
 		}
 		sum := need.DeepCopy()
 		for _, p := range others {

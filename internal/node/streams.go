@@ -72,13 +72,17 @@ func (n *Node) Logs(ctx context.Context, uid string, r *wherryv1.LogsRequest, ou
 	}
 	err = logs.Logs(ctx, podworker.LogPath(n.cfg.LogDir, info.Pod, r.GetContainer(), run), ended, o, out)
 	if errors.Is(err, os.ErrNotExist) {
-		return apierr.New(apierr.ErrNotFound, "the log of container %q in pod %q does not exist: the container never started, or its logs were removed", r.GetContainer(), r.GetPod())
+		return apierr.New(apierr.ErrNotFound,
+			"the log of container %q in pod %q does not exist: the container never started, or its logs were removed",
+			r.GetContainer(), r.GetPod())
 	}
 	return err
 }
 
 // Exec implements nodelink.Streams.
-func (n *Node) Exec(ctx context.Context, uid string, start *wherryv1.ExecStart, next func() (*wherryv1.ExecRequest, error), send func(*wherryv1.ExecResponse) error) (int32, error) {
+func (n *Node) Exec(ctx context.Context, uid string, start *wherryv1.ExecStart, next func() (*wherryv1.ExecRequest, error),
+	send func(*wherryv1.ExecResponse) error,
+) (int32, error) {
 	info, err := n.info(ctx, uid, start.GetContainer())
 	if err != nil {
 		return 0, err
@@ -134,7 +138,9 @@ func streamError(err error) error {
 }
 
 // pump forwards the client's messages to the program.
-func pump(ctx context.Context, gone context.CancelFunc, next func() (*wherryv1.ExecRequest, error), in *io.PipeWriter, sizes chan<- runtime.Size) {
+func pump(ctx context.Context, gone context.CancelFunc, next func() (*wherryv1.ExecRequest, error), in *io.PipeWriter,
+	sizes chan<- runtime.Size,
+) {
 	defer in.Close()
 	defer gone()
 	for {
@@ -151,7 +157,8 @@ func pump(ctx context.Context, gone context.CancelFunc, next func() (*wherryv1.E
 			in.Close()
 		case *wherryv1.ExecRequest_Resize:
 			select {
-			case sizes <- runtime.Size{Width: uint16(r.Resize.GetWidth()), Height: uint16(r.Resize.GetHeight())}: //nolint:gosec // sizes of terminals fit
+			//nolint:gosec // sizes of terminals fit
+			case sizes <- runtime.Size{Width: uint16(r.Resize.GetWidth()), Height: uint16(r.Resize.GetHeight())}:
 			case <-ctx.Done():
 			default: // a newer one follows
 			}

@@ -57,7 +57,8 @@ type tokens struct {
 	save  chan struct{}
 }
 
-func newTokens(ask func(ctx context.Context, namespace, account string, want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error), file *checkpoint.Store) *tokens {
+func newTokens(ask func(ctx context.Context, namespace, account string,
+	want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error), file *checkpoint.Store) *tokens {
 	return &tokens{ask: ask, file: file, now: time.Now, held: map[tokenName]heldToken{}, save: make(chan struct{}, 1)}
 }
 

@@ -169,7 +169,8 @@ func (n *Node) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 	if err != nil {
 		return nil, err
 	}
-	list := &corev1.PersistentVolumeList{TypeMeta: metav1.TypeMeta{Kind: "PersistentVolumeList", APIVersion: "v1"}, Items: []corev1.PersistentVolume{}}
+	list := &corev1.PersistentVolumeList{TypeMeta: metav1.TypeMeta{Kind: "PersistentVolumeList", APIVersion: "v1"},
+		Items: []corev1.PersistentVolume{}}
 	for _, t := range trash {
 		v := corev1.PersistentVolume{}
 		if err := json.Unmarshal(t.About, &v); err != nil {
@@ -194,7 +195,8 @@ func (n *Node) markUsed(ctx context.Context) error {
 	n.mu.Lock()
 	var fresh []*corev1.PersistentVolume
 	for _, obj := range n.objects {
-		if v, ok := obj.(*corev1.PersistentVolume); ok && v.DeletionTimestamp == nil && claims.Home(v) == n.cfg.Name && !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
+		if v, ok := obj.(*corev1.PersistentVolume); ok && v.DeletionTimestamp == nil && claims.Home(v) == n.cfg.Name &&
+			!metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
 			fresh = append(fresh, v)
 		}
 	}
@@ -205,7 +207,8 @@ func (n *Node) markUsed(ctx context.Context) error {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
-		err := n.link.Patch(ctx, &wherryv1.Target{Version: "v1", Resource: "persistentvolumes", Name: v.Name}, wherryv1.PatchType_PATCH_TYPE_MERGE,
+		err := n.link.Patch(ctx, &wherryv1.Target{Version: "v1", Resource: "persistentvolumes", Name: v.Name},
+			wherryv1.PatchType_PATCH_TYPE_MERGE,
 			map[string]any{"metadata": map[string]any{"uid": v.UID, "annotations": map[string]string{claims.HasData: "true"}}})
 		failed = errors.Join(failed, apierr.IgnoreNotFound(err))
 		cancel()

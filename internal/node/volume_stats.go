@@ -75,7 +75,9 @@ var volumeGauges = []struct {
 	value func(*kubelethttp.VolumeStats) *int64
 }{
 	{volumeDesc("capacity_bytes", "Capacity in bytes of the volume"), func(s *kubelethttp.VolumeStats) *int64 { return &s.CapacityBytes }},
-	{volumeDesc("available_bytes", "Number of available bytes in the volume"), func(s *kubelethttp.VolumeStats) *int64 { return s.AvailableBytes }},
+	{volumeDesc("available_bytes", "Number of available bytes in the volume"), func(s *kubelethttp.VolumeStats) *int64 {
+		return s.AvailableBytes
+	}},
 	{volumeDesc("used_bytes", "Number of used bytes in the volume"), func(s *kubelethttp.VolumeStats) *int64 { return s.UsedBytes }},
 	{volumeDesc("inodes", "Maximum number of inodes in the volume"), func(s *kubelethttp.VolumeStats) *int64 { return s.Inodes }},
 	{volumeDesc("inodes_free", "Number of free inodes in the volume"), func(s *kubelethttp.VolumeStats) *int64 { return s.InodesFree }},

@@ -47,7 +47,8 @@ func (n *Node) maintainVolumes(ctx context.Context) {
 			delete(failed, g.volume.Name)
 			if err := n.growVolume(ctx, g); err != nil && !errors.Is(err, apierr.ErrConflict) { // the changed claim will arrive
 				failed[g.volume.Name] = time.Now()
-				n.events.Event(g.claim, corev1.EventTypeWarning, "VolumeResizeFailed", fmt.Sprintf("NodeExpandVolume failed for volume %q: %v", g.volume.Name, err))
+				n.events.Event(g.claim, corev1.EventTypeWarning, "VolumeResizeFailed",
+					fmt.Sprintf("NodeExpandVolume failed for volume %q: %v", g.volume.Name, err))
 			}
 		}
 		for _, v := range deleted {
@@ -116,10 +117,12 @@ func (n *Node) growVolume(ctx context.Context, g growth) error {
 	left := slices.DeleteFunc(slices.Clone(g.claim.Status.Conditions), func(c corev1.PersistentVolumeClaimCondition) bool {
 		return c.Type == corev1.PersistentVolumeClaimFileSystemResizePending || c.Type == corev1.PersistentVolumeClaimResizing
 	})
-	t := &wherryv1.Target{Version: "v1", Resource: "persistentvolumeclaims", Namespace: g.claim.Namespace, Name: g.claim.Name, Subresource: "status"}
+	t := &wherryv1.Target{Version: "v1", Resource: "persistentvolumeclaims", Namespace: g.claim.Namespace,
+		Name: g.claim.Name, Subresource: "status"}
 	return n.link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_MERGE, map[string]any{
 		"metadata": map[string]any{"uid": g.claim.UID, "resourceVersion": g.claim.ResourceVersion},
-		"status":   map[string]any{"capacity": corev1.ResourceList{corev1.ResourceStorage: capacity}, "conditions": left, "allocatedResourceStatuses": nil},
+		"status": map[string]any{"capacity": corev1.ResourceList{corev1.ResourceStorage: capacity},
+			"conditions": left, "allocatedResourceStatuses": nil},
 	})
 }
 
@@ -146,7 +149,8 @@ func (n *Node) removeVolume(ctx context.Context, v *corev1.PersistentVolume) err
 	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
 	defer cancel()
 	left := slices.DeleteFunc(slices.Clone(v.Finalizers), func(f string) bool { return f == claims.DataFinalizer })
-	return n.link.Patch(ctx, &wherryv1.Target{Version: "v1", Resource: "persistentvolumes", Name: v.Name}, wherryv1.PatchType_PATCH_TYPE_MERGE,
+	return n.link.Patch(ctx, &wherryv1.Target{Version: "v1", Resource: "persistentvolumes", Name: v.Name},
+		wherryv1.PatchType_PATCH_TYPE_MERGE,
 		map[string]any{"metadata": map[string]any{"uid": v.UID, "resourceVersion": v.ResourceVersion, "finalizers": left}})
 }
 

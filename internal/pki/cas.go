@@ -70,7 +70,8 @@ func (c *CAs) check(leaf *x509.Certificate, shown []*x509.Certificate, usage x50
 			return false, nil
 		}
 		for _, s := range shown {
-			if !slices.ContainsFunc(trusted, func(t *x509.Certificate) bool { return Hash(t) == Hash(s) }) && s.IsCA && s.CheckSignatureFrom(trusted[i]) == nil {
+			if !slices.ContainsFunc(trusted, func(t *x509.Certificate) bool { return Hash(t) == Hash(s) }) &&
+				s.IsCA && s.CheckSignatureFrom(trusted[i]) == nil {
 				trusted = append(trusted, s)
 			}
 		}

@@ -115,11 +115,13 @@ func repeatable(c store.Command, now uint64) bool {
 }
 
 func notDone(err error) error {
-	return apierr.New(apierr.ErrTimeout, "nothing was written: no leader with a majority of the members accepted the write in time: %w", err)
+	return apierr.New(apierr.ErrTimeout, "nothing was written: no leader with a majority of the members accepted the write in time: %w",
+		err)
 }
 
 func unknown(err error) error {
-	return apierr.New(apierr.ErrTimeout, "the write may or may not have been done: no majority of the members confirmed it in time: %w", err)
+	return apierr.New(apierr.ErrTimeout, "the write may or may not have been done: no majority of the members confirmed it in time: %w",
+		err)
 }
 
 func (s *Store) expect(number uint64, p *proposal) {
@@ -264,7 +266,8 @@ func (s *Store) refuse(batch []*proposal) {
 }
 
 func diskFull(member, where string) error {
-	return apierr.Unavailable("insufficient storage: the disk of the leader, member %s (%s), is full; nothing was written; free some space there", member, where)
+	return apierr.Unavailable(
+		"insufficient storage: the disk of the leader, member %s (%s), is full; nothing was written; free some space there", member, where)
 }
 
 // answerForeign answers the proposals of other members and returns those of this one.

@@ -167,7 +167,8 @@ func (d *diskState) look(at time.Time, took time.Duration, full bool) (report Di
 	case full:
 		d.now.Message = fmt.Sprintf("the disk of %s is full: writes are rejected until there is free space", d.path)
 	case slow:
-		d.now.Message = fmt.Sprintf("the disk of %s is slow: a sync takes %s, and so does every write; reads are not affected", d.path, took.Round(100*time.Millisecond))
+		d.now.Message = fmt.Sprintf("the disk of %s is slow: a sync takes %s, and so does every write; reads are not affected",
+			d.path, took.Round(100*time.Millisecond))
 	default:
 		d.now.Message = fmt.Sprintf("the disk of %s has recovered", d.path)
 	}

@@ -41,7 +41,8 @@ func readEntry(b []byte, f func(origin, number uint64, command []byte) error) er
 		return errEntry
 	}
 	if b[0] != entryFormat {
-		return fmt.Errorf("log entry has format %d, but this version supports only %d: it was written by a newer version", b[0], entryFormat)
+		return fmt.Errorf("log entry has format %d, but this version supports only %d: it was written by a newer version",
+			b[0], entryFormat)
 	}
 	for b = b[1:]; len(b) > 0; {
 		size, n := binary.Uvarint(b)

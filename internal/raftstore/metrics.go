@@ -32,7 +32,8 @@ func newMetrics(s *Store, registry *prometheus.Registry) (*metrics, error) {
 		Name: "wherry_store_disk_seconds", Help: "Duration of a write or sync of the log.",
 		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 18),
 	})
-	m.slow = prometheus.NewGauge(prometheus.GaugeOpts{Name: "wherry_store_disk_slow", Help: "1 while writes or syncs of the log take a second or more."})
+	m.slow = prometheus.NewGauge(prometheus.GaugeOpts{Name: "wherry_store_disk_slow",
+		Help: "1 while writes or syncs of the log take a second or more."})
 	m.full = prometheus.NewGauge(prometheus.GaugeOpts{Name: "wherry_store_disk_full", Help: "1 while there is no disk space for the log."})
 	gauge := func(name, help string, f func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "wherry_store_" + name, Help: help}, f)

@@ -79,7 +79,8 @@ func (s *Store) readRevision(ctx context.Context) (uint64, error) {
 		}
 		if !s.pause(ctx, changed, try) {
 			if ctx.Err() != nil {
-				return 0, apierr.New(apierr.ErrTimeout, "no leader with a majority of the members confirmed the latest revision in time: %v: %w", err, ctx.Err())
+				return 0, apierr.New(apierr.ErrTimeout,
+					"no leader with a majority of the members confirmed the latest revision in time: %v: %w", err, ctx.Err())
 			}
 			return 0, err
 		}

@@ -156,7 +156,9 @@ func (f *Fake) Signal(_ context.Context, sandboxID, containerID string, sig sysc
 }
 
 // StopContainer implements Runtime.
-func (f *Fake) StopContainer(ctx context.Context, sandboxID, containerID string, sig syscall.Signal, grace time.Duration) (Container, error) {
+func (f *Fake) StopContainer(
+	ctx context.Context, sandboxID, containerID string, sig syscall.Signal, grace time.Duration,
+) (Container, error) {
 	c, now, err := f.m.find(sandboxID, containerID)
 	if err != nil || now.State != Running {
 		return now, err

@@ -203,7 +203,8 @@ func (a *attempt) count(n *nodeState, p *placed, sign int64) {
 
 // filter returns the reasons of the first filter that rejects a node.
 func (a *attempt) filter(n *nodeState) (reasons []string, solvable bool) {
-	if !n.open && n.node.Spec.Unschedulable && !placement.Tolerated(a.tolerations, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}) {
+	if !n.open && n.node.Spec.Unschedulable &&
+		!placement.Tolerated(a.tolerations, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}) {
 		return []string{reasonUnschedulable}, false
 	}
 	if !n.open && placement.Untolerated(n.node, a.tolerations) != nil {

@@ -13,7 +13,8 @@ import (
 func node(t testing.TB, name, more string) *corev1.Node {
 	t.Helper()
 	n := &corev1.Node{}
-	text := fmt.Sprintf(`{metadata: {name: %s, labels: {kubernetes.io/hostname: %s}}, status: {allocatable: {cpu: 4, memory: 8Gi, pods: 110}}}`, name, name)
+	text := fmt.Sprintf(
+		`{metadata: {name: %s, labels: {kubernetes.io/hostname: %s}}, status: {allocatable: {cpu: 4, memory: 8Gi, pods: 110}}}`, name, name)
 	if err := yaml.Unmarshal([]byte(text), n); err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +71,8 @@ func TestDecide(t *testing.T) {
 		return pod(t, name, fmt.Sprintf(`{metadata: {labels: {app: web}}, spec: {nodeName: %s}}`, at))
 	}
 	zones := []*corev1.Node{labelled("a", "x"), labelled("b", "x"), labelled("c", "y")}
-	const spread = `{metadata: {labels: {app: web}}, spec: {topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: web}}}]}}`
+	const spread = `{metadata: {labels: {app: web}}, spec: {topologySpreadConstraints: [{maxSkew: 1, topologyKey: ` +
+		`zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: web}}}]}}`
 	for _, tt := range []struct {
 		name  string
 		nodes []*corev1.Node
@@ -98,16 +100,19 @@ func TestDecide(t *testing.T) {
 			"0/1 nodes are available: 1 node(s) didn't match Pod's node affinity/selector."},
 		{
 			"node affinity by field", []*corev1.Node{node(t, "a", `{}`), node(t, "b", `{}`)}, nil,
-			`{spec: {affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [b]}]}]}}}}}`, "b",
+			`{spec: {affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchFields: [{key: ` +
+				`metadata.name, operator: In, values: [b]}]}]}}}}}`, "b",
 		},
 		{
 			"node affinity, more than", []*corev1.Node{node(t, "a", `{metadata: {labels: {n: "3"}}}`),
 				node(t, "b", `{metadata: {labels: {n: "5"}}}`)}, nil,
-			`{spec: {affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: n, operator: Gt, values: ["4"]}]}]}}}}}`, "b",
+			`{spec: {affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: ` +
+				`[{key: n, operator: Gt, values: ["4"]}]}]}}}}}`, "b",
 		},
 		{
 			"preferred node", []*corev1.Node{node(t, "a", `{}`), node(t, "b", `{metadata: {labels: {disk: ssd}}}`)}, nil,
-			`{spec: {affinity: {nodeAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, preference: {matchExpressions: [{key: disk, operator: Exists}]}}]}}}}`, "b",
+			`{spec: {affinity: {nodeAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, preference: ` +
+				`{matchExpressions: [{key: disk, operator: Exists}]}}]}}}}`, "b",
 		},
 		{"full of pods", []*corev1.Node{node(t, "a", `{status: {allocatable: {cpu: 4, memory: 1Gi, pods: 1}}}`)},
 			[]*corev1.Pod{web("w", "a")}, `{}`, "0/1 nodes are available: 1 Too many pods."},
@@ -121,7 +126,8 @@ func TestDecide(t *testing.T) {
 		{
 			"host port", []*corev1.Node{node(t, "a", `{}`)},
 			[]*corev1.Pod{pod(t, "p",
-				`{spec: {nodeName: a, containers: [{name: c, image: i, ports: [{containerPort: 80, hostPort: 80, protocol: TCP, hostIP: 10.0.0.1}]}]}}`)},
+				`{spec: {nodeName: a, containers: [{name: c, image: i, ports: [{containerPort: 80, hostPort: 80, protocol: TCP, hostIP: `+
+					`10.0.0.1}]}]}}`)},
 			`{spec: {containers: [{name: c, image: i, ports: [{containerPort: 80, hostPort: 80, protocol: TCP}]}]}}`,
 			"0/1 nodes are available: 1 node(s) didn't have free ports for the requested pod ports.",
 		},
@@ -137,37 +143,45 @@ func TestDecide(t *testing.T) {
 		{"spread, the empty zone", zones, []*corev1.Pod{web("w1", "a"), web("w2", "b")}, spread, "c"},
 		{"spread, none left", []*corev1.Node{labelled("a", "x"), node(t, "b", `{}`)}, []*corev1.Pod{web("w1", "a")},
 			strings.Replace(spread, "maxSkew: 1", "maxSkew: 1, minDomains: 2", 1),
-			"0/2 nodes are available: 1 node(s) didn't match pod topology spread constraints, 1 node(s) didn't match pod topology spread constraints (missing required label)."},
+			"0/2 nodes are available: 1 node(s) didn't match pod topology spread constraints, " +
+				"1 node(s) didn't match pod topology spread constraints (missing required label)."},
 		{"spread softly", zones[1:], []*corev1.Pod{web("w1", "b")}, strings.Replace(spread, "DoNotSchedule", "ScheduleAnyway", 1), "c"},
 		{
 			"beside", zones, []*corev1.Pod{web("w1", "c")},
-			`{spec: {affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {app: web}}}]}}}}`, "c",
+			`{spec: {affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: ` +
+				`{matchLabels: {app: web}}}]}}}}`, "c",
 		},
 		{
 			"beside nobody", zones, nil,
-			`{spec: {affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {app: web}}}]}}}}`, "0/3 nodes are available: 3 node(s) didn't match pod affinity rules.",
+			`{spec: {affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: ` +
+				`{matchLabels: {app: web}}}]}}}}`, "0/3 nodes are available: 3 node(s) didn't match pod affinity rules.",
 		},
 		{
 			"beside itself, the first", zones[2:], nil,
-			`{metadata: {labels: {app: web}}, spec: {affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {app: web}}}]}}}}`, "c",
+			`{metadata: {labels: {app: web}}, spec: {affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: ` +
+				`[{topologyKey: zone, labelSelector: {matchLabels: {app: web}}}]}}}}`, "c",
 		},
 		{
 			"apart", zones, []*corev1.Pod{web("w1", "a")},
-			`{spec: {affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {app: web}}}]}}}}`, "c",
+			`{spec: {affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: ` +
+				`{matchLabels: {app: web}}}]}}}}`, "c",
 		},
 		{
 			"apart, none left", zones, []*corev1.Pod{web("w1", "a"), web("w2", "c")},
-			`{spec: {affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {app: web}}}]}}}}`, "0/3 nodes are available: 3 node(s) didn't match pod anti-affinity rules.",
+			`{spec: {affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: ` +
+				`{matchLabels: {app: web}}}]}}}}`, "0/3 nodes are available: 3 node(s) didn't match pod anti-affinity rules.",
 		},
 		{
 			"others want to be alone", zones[:2],
 			[]*corev1.Pod{pod(t, "alone",
-				`{spec: {nodeName: a, affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {app: web}}}]}}}}`)},
+				`{spec: {nodeName: a, affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: `+
+					`zone, labelSelector: {matchLabels: {app: web}}}]}}}}`)},
 			`{metadata: {labels: {app: web}}}`, "0/2 nodes are available: 2 node(s) didn't satisfy existing pods anti-affinity rules.",
 		},
 		{
 			"would rather be beside", zones, []*corev1.Pod{web("w1", "c")},
-			`{spec: {affinity: {podAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 50, podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: web}}}}]}}}}`, "c",
+			`{spec: {affinity: {podAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 50, podAffinityTerm: ` +
+				`{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: web}}}}]}}}}`, "c",
 		},
 		{"volume claim", zones, nil, `{spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}}`,
 			`0/3 nodes are available: persistentvolumeclaim "data" not found`},
@@ -210,16 +224,20 @@ func BenchmarkDecide(b *testing.B) {
 	for i := range 1000 {
 		v.putNode(node(b, fmt.Sprintf("n%04d", i), fmt.Sprintf(`{metadata: {labels: {kubernetes.io/hostname: n%04d, zone: z%d}}}`, i, i%5)))
 	}
-	const owned = `{metadata: {labels: {app: web}, ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: r, uid: r%d, controller: true}]}, spec: {nodeName: n%04d, containers: [{name: c, image: "i:1", resources: {requests: {cpu: 100m, memory: 64Mi}}}]%s}}`
+	const owned = `{metadata: {labels: {app: web}, ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: r, uid: r%d, ` +
+		`controller: true}]}, spec: {nodeName: n%04d, containers: [{name: c, image: "i:1", resources: {requests: {cpu: 100m, memory: ` +
+		`64Mi}}}]%s}}`
 	for i := range 10000 {
 		v.place(placedOf(pod(b, fmt.Sprintf("p%d", i), fmt.Sprintf(owned, i%100, i%1000, ""))))
 	}
 	for _, bb := range []struct{ name, more string }{
 		{"plain", ""},
 		{"spread",
-			", topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: web}}}]"},
+			", topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: " +
+				"{matchLabels: {app: web}}}]"},
 		{"apart",
-			", affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: db}}}]}}"},
+			", affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: " +
+				"kubernetes.io/hostname, labelSelector: {matchLabels: {app: db}}}]}}"},
 	} {
 		p := pod(b, "new", fmt.Sprintf(owned, 1, 0, bb.more))
 		p.Spec.NodeName = ""

@@ -86,7 +86,8 @@ func (s *Scheduler) evict(ctx context.Context, victim *placed, by *corev1.Pod, n
 
 // preempted sets the pod's DisruptionTarget condition.
 func (s *Scheduler) preempted(ctx context.Context, pod *corev1.Pod) error {
-	if !podstate.SetDisrupted(pod, corev1.PodReasonPreemptionByScheduler, Name+": preempting to accommodate a higher priority pod", time.Now()) {
+	if !podstate.SetDisrupted(pod, corev1.PodReasonPreemptionByScheduler, Name+": preempting to accommodate a higher priority pod",
+		time.Now()) {
 		return nil
 	}
 	_, err := s.writer.UpdateStatus(ctx, pod)

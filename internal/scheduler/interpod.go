@@ -88,7 +88,8 @@ func withKeys(s labels.Selector, own map[string]string, keys []string, op select
 
 // matches reports whether a term applies to the pods of a group.
 func (t *term) matches(v *View, g *group) bool {
-	if !slices.Contains(t.namespaces, g.namespace) && (t.inNamespaces == nil || !t.inNamespaces.Matches(labels.Set(v.namespaces[g.namespace]))) {
+	if !slices.Contains(t.namespaces, g.namespace) &&
+		(t.inNamespaces == nil || !t.inNamespaces.Matches(labels.Set(v.namespaces[g.namespace]))) {
 		return false
 	}
 	return t.pods.Matches(labels.Set(g.labels))

@@ -132,7 +132,8 @@ func (v *View) violating(pods []*placed) (violating, others []*placed) {
 	for _, p := range pods {
 		violates := false
 		for key, b := range v.budgets {
-			if _, granted := b.granted[p.name]; granted || p.leaving() || key.Namespace != p.namespace || len(p.labels) == 0 || !b.pods.Matches(labels.Set(p.labels)) {
+			if _, granted := b.granted[p.name]; granted || p.leaving() || key.Namespace != p.namespace ||
+				len(p.labels) == 0 || !b.pods.Matches(labels.Set(p.labels)) {
 				continue
 			}
 			spent[key]++

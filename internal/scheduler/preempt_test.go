@@ -16,7 +16,8 @@ import (
 
 // on returns a pod with a priority that runs on a node.
 func on(t testing.TB, at, name string, priority, cpu int, more string) *corev1.Pod {
-	text := `{metadata: {labels: {app: %s}}, spec: {nodeName: %s, priority: %d, containers: [{name: c, image: i, resources: {requests: {cpu: %d}}}]}}`
+	text := `{metadata: {labels: {app: %s}}, spec: {nodeName: %s, priority: %d, containers: [{name: c, image: i, resources: {requests: ` +
+		`{cpu: %d}}}]}}`
 	p := pod(t, name, fmt.Sprintf(text, name, at, priority, cpu))
 	if more != "" {
 		q := pod(t, name, more)
@@ -35,12 +36,14 @@ func TestPreempt(t *testing.T) {
 	const (
 		wants   = `{spec: {priority: 10, containers: [{name: c, image: i, resources: {requests: {cpu: %d}}}]}}`
 		ending  = `{metadata: {deletionTimestamp: "2030-01-01T00:00:00Z"}}`
-		evicted = `{metadata: {deletionTimestamp: "2030-01-01T00:00:00Z"}, status: {conditions: [{type: DisruptionTarget, status: "True", reason: PreemptionByScheduler}]}}`
+		evicted = `{metadata: {deletionTimestamp: "2030-01-01T00:00:00Z"}, status: {conditions: [{type: DisruptionTarget, status: ` +
+			`"True", reason: PreemptionByScheduler}]}}`
 		started = `{status: {startTime: "2030-01-01T00:00:0%dZ"}}`
 		port    = `{spec: {priority: %d, containers: [{name: c, image: i, ports: [{containerPort: 80, hostPort: 80, protocol: TCP}]}]}}`
-		apart   = `affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {app: web}}}]}}`
-		web     = `{metadata: {labels: {app: web}}}`
-		none    = "0/1 nodes are available: 1 Insufficient cpu. preemption: "
+		apart   = `affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: ` +
+			`{matchLabels: {app: web}}}]}}`
+		web  = `{metadata: {labels: {app: web}}}`
+		none = "0/1 nodes are available: 1 Insufficient cpu. preemption: "
 	)
 	at := func(node, name string, priority, cpu int, more ...string) *corev1.Pod {
 		return on(t, node, name, priority, cpu, strings.Join(more, ""))
@@ -118,7 +121,9 @@ func TestPreempt(t *testing.T) {
 				at("a", "high", 20, 4, web), at("b", "low1", 1, 1, web),
 				at("b", "low2", 1, 1, web), at("b", "low3", 1, 1, web),
 			},
-			text: `{metadata: {labels: {app: web}}, spec: {priority: 10, containers: [{name: c, image: i, resources: {requests: {cpu: 2}}}], topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: web}}}]}}`,
+			text: `{metadata: {labels: {app: web}}, spec: {priority: 10, containers: [{name: c, image: i, resources: {requests: {cpu: ` +
+				`2}}}], topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: ` +
+				`{matchLabels: {app: web}}}]}}`,
 			want: "b: low2 low3",
 		},
 		{name: "a pod that is ending anyway", nodes: two, pods: []*corev1.Pod{at("a", "low", 1, 4), at("b", "ending", 5, 4, ending)},
@@ -175,7 +180,9 @@ func TestPreempt(t *testing.T) {
 // rules prevent only the preemption.
 func TestPreemptionWaitsForNeighbours(t *testing.T) {
 	v := viewOf([]*corev1.Node{node(t, "a", "")}, on(t, "a", "low", 1, 3, ""), on(t, "a", "web", 20, 1, ""))
-	text := `{spec: {priority: 10, containers: [{name: c, image: i, resources: {requests: {cpu: 2}}}], affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: web}}}]}}}}`
+	text := `{spec: {priority: 10, containers: [{name: c, image: i, resources: {requests: {cpu: 2}}}], affinity: {podAntiAffinity: ` +
+		`{requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: ` +
+		`web}}}]}}}}`
 	if d := Decide(v, pod(t, "new", text)); d.Nominated != "" || d.helpedBy != helpsNeighbours {
 		t.Errorf("%+v", d)
 	}
@@ -194,8 +201,10 @@ func TestPreemptionWalk(t *testing.T) {
 	v.budgets[api.Key{Namespace: "default", Name: "b"}] = disruptions{pods: labels.SelectorFromSet(labels.Set{"app": "b"}), allowed: 1}
 	pending := map[string]*corev1.Pod{}
 	rules := []string{"", "", "",
-		`, affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {app: a}}}]}}`,
-		`, topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: b}}}]`}
+		`, affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: ` +
+			`{matchLabels: {app: a}}}]}}`,
+		`, topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: ` +
+			`{app: b}}}]`}
 	bound, evicted := 0, 0
 	for step := range 4000 {
 		for _, uid := range slices.Sorted(maps.Keys(v.pods)) { // victims end, and so do some others
@@ -204,7 +213,8 @@ func TestPreemptionWalk(t *testing.T) {
 			}
 		}
 		name := fmt.Sprintf("p%d", step)
-		text := `{metadata: {labels: {app: %c}}, spec: {priority: %d, containers: [{name: c, image: i, resources: {requests: {cpu: %dm}}}]%s}}`
+		text := `{metadata: {labels: {app: %c}}, spec: {priority: %d, containers: [{name: c, image: i, resources: {requests: {cpu: ` +
+			`%dm}}}]%s}}`
 		pending[name] = pod(t, name, fmt.Sprintf(text, 'a'+r.IntN(4), r.IntN(5), 100+r.IntN(2000), rules[r.IntN(len(rules))]))
 		for _, name := range slices.Sorted(maps.Keys(pending)) {
 			p := placedOf(pending[name])

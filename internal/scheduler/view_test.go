@@ -70,9 +70,12 @@ func randomChange(t *testing.T, st *store.Local, all *api.Kinds, r *rand.Rand) {
 			fmt.Sprintf(`{metadata: {uid: %s, labels: {zone: z%d}}, status: {allocatable: {cpu: %d, pods: 10}}}`, name, r.IntN(2),
 				1+r.IntN(8)))
 	} else {
-		text := fmt.Sprintf(`{metadata: {labels: {v: "%d"}, ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: r, uid: r%d, controller: true}]}, spec: {containers: [{name: c, image: i, resources: {requests: {cpu: %dm, example.com/x: 1}}}]}}`, r.IntN(2), r.IntN(2), r.IntN(1000))
+		text := fmt.Sprintf(`{metadata: {labels: {v: "%d"}, ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: r, uid: `+
+			`r%d, controller: true}]}, spec: {containers: [{name: c, image: i, resources: {requests: {cpu: %dm, example.com/x: 1}}}]}}`,
+			r.IntN(2), r.IntN(2), r.IntN(1000))
 		if r.IntN(4) == 0 {
-			text = `{spec: {affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {v: "1"}}}]}}}}`
+			text = `{spec: {affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: ` +
+				`zone, labelSelector: {matchLabels: {v: "1"}}}]}}}}`
 		}
 		p := pod(t, fmt.Sprintf("p%d", r.IntN(12)), text)
 		if r.IntN(5) > 0 {

@@ -35,7 +35,8 @@ type LimitError struct {
 
 // Error implements error.
 func (e *LimitError) Error() string {
-	return fmt.Sprintf("counter %s of %s would exceed its limit: requested %d, used %d, limited %d", e.Counter, e.Key, e.Requested, e.Used, e.Limited)
+	return fmt.Sprintf("counter %s of %s would exceed its limit: requested %d, used %d, limited %d",
+		e.Counter, e.Key, e.Requested, e.Used, e.Limited)
 }
 
 // Unwrap returns a *CompareError: like a condition that does not hold, the limit can be checked again on

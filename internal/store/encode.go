@@ -153,7 +153,8 @@ func appendString(b []byte, s string) []byte {
 func (m *Mem) DecodeCommand(b []byte) (Command, error) {
 	d := decoder{rest: b, words: m.words}
 	if format := d.byte(); !d.bad && (format < commandFormat || format > countingFormat) {
-		return Command{}, fmt.Errorf("store command has format %d, but this version supports only up to %d: it was written by a newer version", format, countingFormat)
+		return Command{}, fmt.Errorf("store command has format %d, but this version supports only up to %d: "+
+			"it was written by a newer version", format, countingFormat)
 	}
 	n := d.uvarint()
 	if n > uint64(len(b)) {

@@ -71,7 +71,8 @@ func NewMem(codec *api.Codec, limits Limits) *Mem {
 }
 
 // Apply executes a command atomically and returns its revision, or a *CompareError if a condition
-// does not hold, or a *LimitError if a counter would exceed its limit. A command that only checks conditions creates no revision and returns the current
+// does not hold, or a *LimitError if a counter would exceed its limit. A command that only checks conditions
+// creates no revision and returns the current
 // one. The command's records must not be modified afterwards.
 func (m *Mem) Apply(c Command) (revision uint64, err error) {
 	if err := c.valid(); err != nil {

@@ -203,7 +203,8 @@ func (m *Mem) read(from io.Reader) (state, recent, error) {
 		return fail(errors.New("it is not a store snapshot"))
 	}
 	if format := head[len(snapshotMagic)]; format != snapshotFormat {
-		return fail(fmt.Errorf("it has format %d, but this version supports only %d: it was written by a newer version, or by one that is too old", format, snapshotFormat))
+		return fail(fmt.Errorf("it has format %d, but this version supports only %d: "+
+			"it was written by a newer version, or by one that is too old", format, snapshotFormat))
 	}
 	st := newState()
 	var count uint64

@@ -28,7 +28,8 @@ func (t *Testbed) loadOne(ctx context.Context, file string) error {
 	}
 	defer f.Close()
 	if info, err := f.Stat(); err != nil || info.IsDir() {
-		return errors.Join(errors.New("an image must be an archive file, not a directory (`tar -cf IMAGE.tar -C DIRECTORY .` creates one)"), err)
+		return errors.Join(errors.New("an image must be an archive file, not a directory (`tar -cf IMAGE.tar -C DIRECTORY .` creates one)"),
+			err)
 	}
 	t.progress("load " + file + " onto every node")
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)

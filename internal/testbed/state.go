@@ -68,7 +68,8 @@ func (t *Testbed) readState() (*state, error) {
 		return nil, fmt.Errorf("%w; `wherry testbed down --name %s` removes it", err, t.name)
 	}
 	if s.Format != stateFormat {
-		return nil, fmt.Errorf("testbed %q was created by another version (format %d, not %d): remove it with `wherry testbed down --name %s`", t.name, s.Format, stateFormat, t.name)
+		return nil, fmt.Errorf("testbed %q was created by another version (format %d, not %d): "+
+			"remove it with `wherry testbed down --name %s`", t.name, s.Format, stateFormat, t.name)
 	}
 	return s, nil
 }

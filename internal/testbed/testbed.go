@@ -128,7 +128,8 @@ func (o Options) withDefaults() (Options, error) {
 
 func (o Options) validate() error {
 	if !validName.MatchString(o.Name) {
-		return fmt.Errorf("invalid testbed name %q: use at most 32 lowercase letters, digits and hyphens, without a hyphen at either end", o.Name)
+		return fmt.Errorf("invalid testbed name %q: use at most 32 lowercase letters, digits and hyphens, without a hyphen at either end",
+			o.Name)
 	}
 	if o.Controls < 0 || o.Controls > maxOfRole || o.Nodes < 0 || o.Nodes > maxOfRole {
 		return fmt.Errorf("a testbed can have 0 to %d controls and 0 to %d nodes, not %d and %d", maxOfRole, maxOfRole, o.Controls, o.Nodes)

@@ -335,7 +335,8 @@ func TestPowerAndCable(t *testing.T) {
 	testkit.Eventually(t, time.Minute, func() error { _, err := greet(t, bed, "c1", 300*time.Millisecond); return err })
 
 	must(t, bed, "c1", "sh", "-c",
-		"echo kept >/etc/wherry/kept; echo lost >/run/lost; mount -t tmpfs x /mnt; touch /mnt/mark; setsid sleep 1000 >/dev/null 2>&1 & sleep 0")
+		"echo kept >/etc/wherry/kept; echo lost >/run/lost; mount -t tmpfs x /mnt; touch /mnt/mark; "+
+			"setsid sleep 1000 >/dev/null 2>&1 & sleep 0")
 	boot := must(t, bed, "c1", "cat", "/proc/sys/kernel/random/boot_id")
 	if err := bed.PowerOff(ctx, "c1"); err != nil {
 		t.Fatal(err)

@@ -28,7 +28,8 @@ func Up(ctx context.Context, o Options) (*Testbed, error) {
 	}
 	defer unlock()
 	if _, err := os.Lstat(t.dir); !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("testbed %q exists: use it, remove it with `wherry testbed down --name %s`, or choose another --name", t.name, t.name)
+		return nil, fmt.Errorf("testbed %q exists: use it, remove it with `wherry testbed down --name %s`, or choose another --name",
+			t.name, t.name)
 	}
 	s := &state{
 		Format: stateFormat, Name: o.Name, Bin: o.Bin, Init: o.Init, ReadyTimeout: o.ReadyTimeout,

@@ -65,7 +65,8 @@ func run(ctx context.Context, programs, module, out string) error {
 	}
 	defer os.RemoveAll(scratch)
 	b := &builder{programs: programs, module: module, scratch: scratch, images: map[string]*testimage.Image{}}
-	for _, step := range []func(context.Context) error{b.debian, b.busybox, b.pause, b.tools, b.agnhost, b.privileges, b.sampleAPI, b.webServers} {
+	for _, step := range []func(context.Context) error{b.debian, b.busybox, b.pause, b.tools, b.agnhost,
+		b.privileges, b.sampleAPI, b.webServers} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -156,7 +157,8 @@ func (b *builder) pause(ctx context.Context) error {
 
 // tools are the images whose programs are all Debian's.
 func (b *builder) tools(context.Context) error {
-	if err := b.add(testimage.Spec{Base: b.base, Cmd: []string{"bash"}}, registry+"jessie-dnsutils:1.7", registry+"ipc-utils:1.3"); err != nil {
+	if err := b.add(testimage.Spec{Base: b.base, Cmd: []string{"bash"}}, registry+"jessie-dnsutils:1.7",
+		registry+"ipc-utils:1.3"); err != nil {
 		return err
 	}
 	return b.add(testimage.Spec{Base: b.base, Cmd: []string{"bash"}, User: "1234"}, registry+"nonroot:1.4")
@@ -185,7 +187,8 @@ func (b *builder) agnhost(context.Context) error {
 	agnhost := b.images[registry+"agnhost:2.56"]
 	for _, pet := range []string{"nautilus", "kitten"} {
 		page := testimage.Layer{{Name: "data.json", Body: []byte(`{"image": "` + pet + `.jpg"}`)}, {Name: pet + ".jpg", Body: []byte(pet)}}
-		s := testimage.Spec{Base: agnhost, Layers: []testimage.Layer{page}, Entrypoint: []string{"/agnhost"}, Cmd: []string{"test-webserver"}}
+		s := testimage.Spec{Base: agnhost, Layers: []testimage.Layer{page}, Entrypoint: []string{"/agnhost"},
+			Cmd: []string{"test-webserver"}}
 		if err := b.add(s, registry+pet+":1.7"); err != nil {
 			return err
 		}
@@ -199,7 +202,8 @@ func (b *builder) privileges(context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := b.add(testimage.Spec{Base: b.base, Layers: []testimage.Layer{{nnp}}, Cmd: []string{"nnp"}}, registry+"nonewprivs:1.3"); err != nil {
+	if err := b.add(testimage.Spec{Base: b.base, Layers: []testimage.Layer{{nnp}}, Cmd: []string{"nnp"}},
+		registry+"nonewprivs:1.3"); err != nil {
 		return err
 	}
 	const regression = "regression-issue-74839"
@@ -207,7 +211,8 @@ func (b *builder) privileges(context.Context) error {
 	if err != nil {
 		return err
 	}
-	return b.add(testimage.Spec{Base: b.base, Layers: []testimage.Layer{{server}}, Entrypoint: []string{"/" + regression}}, registry+regression+":1.2")
+	return b.add(testimage.Spec{Base: b.base, Layers: []testimage.Layer{{server}}, Entrypoint: []string{"/" + regression}},
+		registry+regression+":1.2")
 }
 
 // sampleAPI is the API server that the aggregator's test installs, and its store.

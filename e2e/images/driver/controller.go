@@ -60,7 +60,8 @@ func (c *controller) provision(ctx context.Context) error {
 	}
 	for i := range list.Items {
 		p := &list.Items[i]
-		if p.Annotations["volume.kubernetes.io/storage-provisioner"] != csitest.Name || p.Annotations["volume.kubernetes.io/selected-node"] != c.node {
+		if p.Annotations["volume.kubernetes.io/storage-provisioner"] != csitest.Name ||
+			p.Annotations["volume.kubernetes.io/selected-node"] != c.node {
 			continue
 		}
 		if p.Spec.VolumeName == "" {
@@ -83,17 +84,21 @@ func (c *controller) create(ctx context.Context, p *corev1.PersistentVolumeClaim
 	}
 	_, err = c.kube.CoreV1().PersistentVolumes().Create(ctx, &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{
-			Name: name, Annotations: map[string]string{"pv.kubernetes.io/provisioned-by": csitest.Name}, Finalizers: []string{provisionerFinalizer},
+			Name: name, Annotations: map[string]string{"pv.kubernetes.io/provisioned-by": csitest.Name},
+			Finalizers: []string{provisionerFinalizer},
 		},
 		Spec: corev1.PersistentVolumeSpec{
-			Capacity: corev1.ResourceList{corev1.ResourceStorage: size}, AccessModes: p.Spec.AccessModes, StorageClassName: *p.Spec.StorageClassName,
+			Capacity: corev1.ResourceList{corev1.ResourceStorage: size}, AccessModes: p.Spec.AccessModes,
+			StorageClassName:              *p.Spec.StorageClassName,
 			PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimDelete,
-			ClaimRef:                      &corev1.ObjectReference{Kind: "PersistentVolumeClaim", APIVersion: "v1", Namespace: p.Namespace, Name: p.Name, UID: p.UID},
+			ClaimRef: &corev1.ObjectReference{Kind: "PersistentVolumeClaim", APIVersion: "v1",
+				Namespace: p.Namespace, Name: p.Name, UID: p.UID},
 			PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{
 				Driver: csitest.Name, VolumeHandle: v.GetVolume().GetVolumeId(),
 			}},
 			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
-				MatchExpressions: []corev1.NodeSelectorRequirement{{Key: topologyKey, Operator: corev1.NodeSelectorOpIn, Values: []string{c.node}}},
+				MatchExpressions: []corev1.NodeSelectorRequirement{{Key: topologyKey, Operator: corev1.NodeSelectorOpIn,
+					Values: []string{c.node}}},
 			}}}},
 		},
 	}, metav1.CreateOptions{})
@@ -109,7 +114,8 @@ func (c *controller) grow(ctx context.Context, p *corev1.PersistentVolumeClaim) 
 	if _, err := c.kube.CoreV1().PersistentVolumes().Update(ctx, v, metav1.UpdateOptions{}); err != nil {
 		return err
 	}
-	p.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: corev1.PersistentVolumeClaimFileSystemResizePending, Status: corev1.ConditionTrue}}
+	p.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: corev1.PersistentVolumeClaimFileSystemResizePending,
+		Status: corev1.ConditionTrue}}
 	_, err = c.kube.CoreV1().PersistentVolumeClaims(p.Namespace).UpdateStatus(ctx, p, metav1.UpdateOptions{})
 	return err
 }

@@ -65,7 +65,8 @@ var table = newIndex(
 		"metadata.name", "metadata.uid", "spec.podCIDR", "spec.podCIDRs", "status.addresses",
 	}},
 	Kind{Resource: "services", New: empty[corev1.Service], Fields: []string{
-		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp", "metadata.labels", "spec", "status.loadBalancer",
+		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp",
+		"metadata.labels", "spec", "status.loadBalancer",
 	}},
 	Kind{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.labels", "addressType", "ports",
@@ -80,8 +81,10 @@ var table = newIndex(
 	Kind{Resource: "configmaps", To: Users, New: empty[corev1.ConfigMap]},
 	Kind{Resource: "secrets", To: Users, New: empty[corev1.Secret]},
 	Kind{Resource: "serviceaccounts", To: Users, New: empty[corev1.ServiceAccount], Since: level.Checked},
-	Kind{Resource: "persistentvolumeclaims", To: Users, New: empty[corev1.PersistentVolumeClaim], Names: names(claimNames), Since: level.Checked},
-	Kind{Resource: "persistentvolumes", To: Users, New: empty[corev1.PersistentVolume], Names: names(volumeNames), On: volumeOn, Since: level.Checked},
+	Kind{Resource: "persistentvolumeclaims", To: Users, New: empty[corev1.PersistentVolumeClaim],
+		Names: names(claimNames), Since: level.Checked},
+	Kind{Resource: "persistentvolumes", To: Users, New: empty[corev1.PersistentVolume], Names: names(volumeNames),
+		On: volumeOn, Since: level.Checked},
 	Kind{Resource: "networkpolicies.networking.k8s.io", To: Selected, New: empty[networkingv1.NetworkPolicy], Since: level.Checked},
 	Kind{Resource: "volumeattachments.storage.k8s.io", To: Host, New: empty[storagev1.VolumeAttachment], Since: level.Checked},
 	Kind{Resource: "pods", To: Host, New: empty[corev1.Pod], Names: names(PodNames)},

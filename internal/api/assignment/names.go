@@ -60,7 +60,8 @@ func volumeNames(v *corev1.PersistentVolume) []api.Key {
 		return nil
 	}
 	var keys []api.Key
-	for _, s := range []*corev1.SecretReference{v.Spec.CSI.NodeStageSecretRef, v.Spec.CSI.NodePublishSecretRef, v.Spec.CSI.NodeExpandSecretRef} {
+	for _, s := range []*corev1.SecretReference{v.Spec.CSI.NodeStageSecretRef, v.Spec.CSI.NodePublishSecretRef,
+		v.Spec.CSI.NodeExpandSecretRef} {
 		if s != nil {
 			keys = append(keys, api.Key{Resource: "secrets", Namespace: s.Namespace, Name: s.Name})
 		}

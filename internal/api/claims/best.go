@@ -11,7 +11,9 @@ import (
 // Best returns the volume to bind to a claim, or nil. Only volumes that allow accepts are considered. If
 // one is reserved for the claim, it is the only candidate. Of the others, those with the fewest access
 // modes come first, because they fit the claim most closely, and then the smallest.
-func Best(c *corev1.PersistentVolumeClaim, volumes []*corev1.PersistentVolume, allow func(*corev1.PersistentVolume) bool) *corev1.PersistentVolume {
+func Best(
+	c *corev1.PersistentVolumeClaim, volumes []*corev1.PersistentVolume, allow func(*corev1.PersistentVolume) bool,
+) *corev1.PersistentVolume {
 	selector := labels.Everything()
 	if c.Spec.Selector != nil {
 		var err error
@@ -27,7 +29,8 @@ func Best(c *corev1.PersistentVolumeClaim, volumes []*corev1.PersistentVolume, a
 				return v
 			}
 			return nil
-		case v.Spec.ClaimRef != nil, v.Status.Phase != corev1.VolumeAvailable, Mismatch(v, c) != "", !selector.Matches(labels.Set(v.Labels)), !allow(v):
+		case v.Spec.ClaimRef != nil, v.Status.Phase != corev1.VolumeAvailable, Mismatch(v, c) != "",
+			!selector.Matches(labels.Set(v.Labels)), !allow(v):
 		case best == nil || compare(v, best) < 0:
 			best = v
 		}

@@ -70,7 +70,8 @@ func Claimed(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *corev
 	}
 	next := v.DeepCopy()
 	next.Spec.ClaimRef = &corev1.ObjectReference{
-		APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: c.Namespace, Name: c.Name, UID: c.UID, ResourceVersion: c.ResourceVersion,
+		APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: c.Namespace, Name: c.Name, UID: c.UID,
+		ResourceVersion: c.ResourceVersion,
 	}
 	if !reserved {
 		metav1.SetMetaDataAnnotation(&next.ObjectMeta, BoundByController, "yes")

@@ -61,7 +61,8 @@ func LocalRoom(n *corev1.Node, used int64) (int64, bool) {
 func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim) string {
 	for _, m := range []corev1.PersistentVolumeAccessMode{corev1.ReadWriteMany, corev1.ReadOnlyMany} {
 		if slices.Contains(c.Spec.AccessModes, m) {
-			return fmt.Sprintf("class %q does not support access mode %s, since its volumes are on one node: use ReadWriteOnce or a class of network storage", class.Name, m)
+			return fmt.Sprintf("class %q does not support access mode %s, since its volumes are on one node: "+
+				"use ReadWriteOnce or a class of network storage", class.Name, m)
 		}
 	}
 	switch {
@@ -89,8 +90,9 @@ func LocalVolume(name string, c *corev1.PersistentVolumeClaim, class *storagev1.
 		Spec: corev1.PersistentVolumeSpec{
 			Capacity:    corev1.ResourceList{corev1.ResourceStorage: *c.Spec.Resources.Requests.Storage()},
 			AccessModes: c.Spec.AccessModes, StorageClassName: class.Name, VolumeMode: c.Spec.VolumeMode, MountOptions: class.MountOptions,
-			PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{Driver: LocalDriver, VolumeHandle: name}},
-			NodeAffinity:           OnHost(node),
+			PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{Driver: LocalDriver,
+				VolumeHandle: name}},
+			NodeAffinity: OnHost(node),
 		},
 	}
 	if class.ReclaimPolicy != nil {

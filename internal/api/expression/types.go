@@ -112,7 +112,9 @@ func typedEnvironment(hasParams bool, object, params *apiservercel.DeclType) (*e
 type typeChecker struct{ env *cel.CompositedCompiler }
 
 // CompileCELExpression implements cel.Compiler.
-func (c typeChecker) CompileCELExpression(e cel.ExpressionAccessor, _ cel.OptionalVariableDeclarations, mode environment.Type) cel.CompilationResult {
+func (c typeChecker) CompileCELExpression(
+	e cel.ExpressionAccessor, _ cel.OptionalVariableDeclarations, mode environment.Type,
+) cel.CompilationResult {
 	env, err := c.env.Env(mode)
 	if err != nil {
 		return cel.CompilationResult{Error: &apiservercel.Error{Type: apiservercel.ErrorTypeInternal, Detail: err.Error()}}

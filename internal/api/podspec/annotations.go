@@ -76,7 +76,8 @@ func services(value, namespace string) ([]types.NamespacedName, error) {
 			in = namespace
 		}
 		if len(validation.IsDNS1123Label(name)) > 0 || other && len(validation.IsDNS1123Label(in)) > 0 {
-			return nil, fmt.Errorf(`%q is not a Service; list Services as NAME or NAME.NAMESPACE, separated by commas, such as "db,cache.shared"`, item)
+			return nil, fmt.Errorf(
+				`%q is not a Service; list Services as NAME or NAME.NAMESPACE, separated by commas, such as "db,cache.shared"`, item)
 		}
 		out = append(out, types.NamespacedName{Namespace: in, Name: name})
 	}

@@ -33,7 +33,8 @@ func TestDefault(t *testing.T) {
 		},
 		{
 			"account in its old field", `{serviceAccount: me, containers: []}`,
-			`{serviceAccount: me, serviceAccountName: me, containers: [], restartPolicy: Always, terminationGracePeriodSeconds: 30, dnsPolicy: ClusterFirst, schedulerName: default-scheduler, securityContext: {}}`,
+			`{serviceAccount: me, serviceAccountName: me, containers: [], restartPolicy: Always, terminationGracePeriodSeconds: ` +
+				`30, dnsPolicy: ClusterFirst, schedulerName: default-scheduler, securityContext: {}}`,
 			`{enableServiceLinks: true}`,
 		},
 		{
@@ -147,18 +148,23 @@ func TestRequestsAndQOS(t *testing.T) {
 		{"sum", `containers: [{name: a, resources: {requests: {cpu: 100m}}}, {name: b, resources: {requests: {cpu: 200m}}}]`, "300m", "0",
 			"Burstable"},
 		{"init",
-			`{containers: [{name: a, resources: {requests: {cpu: 100m}}}], initContainers: [{name: i, resources: {requests: {cpu: "1", memory: 1Mi}}}]}`, "1", "1Mi", "Burstable"},
+			`{containers: [{name: a, resources: {requests: {cpu: 100m}}}], initContainers: [{name: i, resources: {requests: {cpu: ` +
+				`"1", memory: 1Mi}}}]}`, "1", "1Mi", "Burstable"},
 		{"sidecar before init",
-			`{containers: [{name: a, resources: {requests: {cpu: 100m}}}], initContainers: [{name: s, restartPolicy: Always, resources: {requests: {cpu: 500m}}}, {name: i, resources: {requests: {cpu: "1"}}}]}`, "1500m", "0", "Burstable"},
+			`{containers: [{name: a, resources: {requests: {cpu: 100m}}}], initContainers: [{name: s, restartPolicy: Always, resources: ` +
+				`{requests: {cpu: 500m}}}, {name: i, resources: {requests: {cpu: "1"}}}]}`, "1500m", "0", "Burstable"},
 		{"sidecar after init",
-			`{containers: [{name: a, resources: {requests: {cpu: 600m}}}], initContainers: [{name: i, resources: {requests: {cpu: "1"}}}, {name: s, restartPolicy: Always, resources: {requests: {cpu: 500m}}}]}`, "1100m", "0", "Burstable"},
+			`{containers: [{name: a, resources: {requests: {cpu: 600m}}}], initContainers: [{name: i, resources: {requests: {cpu: ` +
+				`"1"}}}, {name: s, restartPolicy: Always, resources: {requests: {cpu: 500m}}}]}`, "1100m", "0", "Burstable"},
 		{"guaranteed", `containers: [{name: a, resources: {limits: {cpu: "1", memory: 1Gi}, requests: {cpu: "1", memory: 1Gi}}}]`, "1",
 			"1Gi", "Guaranteed"},
 		{"guaranteed but init",
-			`{containers: [{name: a, resources: {limits: {cpu: "1", memory: 1Gi}, requests: {cpu: "1", memory: 1Gi}}}], initContainers: [{name: i}]}`, "1", "1Gi", "Burstable"},
+			`{containers: [{name: a, resources: {limits: {cpu: "1", memory: 1Gi}, requests: {cpu: "1", memory: 1Gi}}}], initContainers: ` +
+				`[{name: i}]}`, "1", "1Gi", "Burstable"},
 		{"overhead", `{overhead: {cpu: 10m}, containers: [{name: a, resources: {requests: {cpu: 100m}}}]}`, "110m", "0", "Burstable"},
 		{"pod level",
-			`{resources: {limits: {cpu: "2", memory: 1Gi}, requests: {cpu: "2", memory: 1Gi}}, containers: [{name: a, resources: {requests: {cpu: 100m}}}]}`, "2", "1Gi", "Guaranteed"},
+			`{resources: {limits: {cpu: "2", memory: 1Gi}, requests: {cpu: "2", memory: 1Gi}}, containers: [{name: a, resources: ` +
+				`{requests: {cpu: 100m}}}]}`, "2", "1Gi", "Guaranteed"},
 	} {
 		s := read(t, tt.in)
 		r := podspec.Requests(s)

@@ -43,8 +43,10 @@ func Validate(s *corev1.PodSpec, in Where, path *field.Path) field.ErrorList {
 	v.ephemeralContainers(path.Child("ephemeralContainers"))
 	v.podResources(path.Child("resources"))
 	v.hostNetwork(path)
-	v.oneOf(path.Child("restartPolicy"), s.RestartPolicy, corev1.RestartPolicyAlways, corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever)
-	v.oneOf(path.Child("dnsPolicy"), s.DNSPolicy, corev1.DNSClusterFirstWithHostNet, corev1.DNSClusterFirst, corev1.DNSDefault, corev1.DNSNone)
+	v.oneOf(path.Child("restartPolicy"), s.RestartPolicy, corev1.RestartPolicyAlways, corev1.RestartPolicyOnFailure,
+		corev1.RestartPolicyNever)
+	v.oneOf(path.Child("dnsPolicy"), s.DNSPolicy, corev1.DNSClusterFirstWithHostNet, corev1.DNSClusterFirst,
+		corev1.DNSDefault, corev1.DNSNone)
 	v.add(metavalidation.ValidateLabels(s.NodeSelector, path.Child("nodeSelector"))...)
 	v.podSecurity(path)
 	v.affinity(path.Child("affinity"))
@@ -114,7 +116,8 @@ func oneOfPtr[T ~string](v *checker, path *field.Path, value *T, allowed ...T) {
 func (v *checker) names(path *field.Path) {
 	s := v.spec
 	if s.ServiceAccountName != "" {
-		v.msgs(path.Child("serviceAccountName"), s.ServiceAccountName, apivalidation.ValidateServiceAccountName(s.ServiceAccountName, false))
+		v.msgs(path.Child("serviceAccountName"), s.ServiceAccountName,
+			apivalidation.ValidateServiceAccountName(s.ServiceAccountName, false))
 	}
 	if s.NodeName != "" {
 		v.msgs(path.Child("nodeName"), s.NodeName, apivalidation.NameIsDNSSubdomain(s.NodeName, false))
@@ -144,7 +147,8 @@ func (v *checker) names(path *field.Path) {
 
 func (v *checker) gates(path *field.Path) {
 	for i, g := range v.spec.ReadinessGates {
-		v.msgs(path.Child("readinessGates").Index(i).Child("conditionType"), string(g.ConditionType), validation.IsQualifiedName(string(g.ConditionType)))
+		v.msgs(path.Child("readinessGates").Index(i).Child("conditionType"), string(g.ConditionType),
+			validation.IsQualifiedName(string(g.ConditionType)))
 	}
 	seen := map[string]bool{}
 	for i, g := range v.spec.SchedulingGates {

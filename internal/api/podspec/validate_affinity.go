@@ -17,10 +17,12 @@ func (v *checker) affinity(path *field.Path) {
 		v.nodeAffinity(n, path.Child("nodeAffinity"))
 	}
 	if p := a.PodAffinity; p != nil {
-		v.podTerms(p.RequiredDuringSchedulingIgnoredDuringExecution, p.PreferredDuringSchedulingIgnoredDuringExecution, path.Child("podAffinity"))
+		v.podTerms(p.RequiredDuringSchedulingIgnoredDuringExecution, p.PreferredDuringSchedulingIgnoredDuringExecution,
+			path.Child("podAffinity"))
 	}
 	if p := a.PodAntiAffinity; p != nil {
-		v.podTerms(p.RequiredDuringSchedulingIgnoredDuringExecution, p.PreferredDuringSchedulingIgnoredDuringExecution, path.Child("podAntiAffinity"))
+		v.podTerms(p.RequiredDuringSchedulingIgnoredDuringExecution, p.PreferredDuringSchedulingIgnoredDuringExecution,
+			path.Child("podAntiAffinity"))
 	}
 }
 
@@ -153,7 +155,8 @@ func (v *checker) spread(path *field.Path) {
 		}
 		v.topologyKey(c.TopologyKey, at.Child("topologyKey"))
 		if c.WhenUnsatisfiable != corev1.DoNotSchedule && c.WhenUnsatisfiable != corev1.ScheduleAnyway {
-			v.add(field.NotSupported(at.Child("whenUnsatisfiable"), c.WhenUnsatisfiable, []corev1.UnsatisfiableConstraintAction{corev1.DoNotSchedule, corev1.ScheduleAnyway}))
+			v.add(field.NotSupported(at.Child("whenUnsatisfiable"), c.WhenUnsatisfiable,
+				[]corev1.UnsatisfiableConstraintAction{corev1.DoNotSchedule, corev1.ScheduleAnyway}))
 		}
 		p := pair{c.TopologyKey, c.WhenUnsatisfiable}
 		if seen[p] {
@@ -164,7 +167,8 @@ func (v *checker) spread(path *field.Path) {
 			if *m <= 0 {
 				v.invalid(at.Child("minDomains"), *m, "must be greater than zero")
 			} else if c.WhenUnsatisfiable != corev1.DoNotSchedule {
-				v.invalid(at.Child("minDomains"), *m, "can only use minDomains if whenUnsatisfiable=DoNotSchedule, not %s", c.WhenUnsatisfiable)
+				v.invalid(at.Child("minDomains"), *m, "can only use minDomains if whenUnsatisfiable=DoNotSchedule, not %s",
+					c.WhenUnsatisfiable)
 			}
 		}
 		oneOfPtr(v, at.Child("nodeAffinityPolicy"), c.NodeAffinityPolicy, corev1.NodeInclusionPolicyIgnore, corev1.NodeInclusionPolicyHonor)

@@ -124,7 +124,8 @@ func (v *checker) container(c *corev1.Container, path *field.Path) {
 	} else if v.in == InPod && strings.TrimSpace(c.Image) != c.Image {
 		v.invalid(path.Child("image"), c.Image, "must not have leading or trailing whitespace")
 	}
-	v.oneOf(path.Child("terminationMessagePolicy"), c.TerminationMessagePolicy, corev1.TerminationMessageReadFile, corev1.TerminationMessageFallbackToLogsOnError)
+	v.oneOf(path.Child("terminationMessagePolicy"), c.TerminationMessagePolicy, corev1.TerminationMessageReadFile,
+		corev1.TerminationMessageFallbackToLogsOnError)
 	v.ports(c.Ports, path.Child("ports"))
 	v.env(c.Env, path.Child("env"))
 	v.envFrom(c.EnvFrom, path.Child("envFrom"))
@@ -138,7 +139,8 @@ func (v *checker) container(c *corev1.Container, path *field.Path) {
 
 func (v *checker) restart(c *corev1.Container, path *field.Path) {
 	if c.RestartPolicy != nil {
-		v.oneOf(path.Child("restartPolicy"), *c.RestartPolicy, corev1.ContainerRestartPolicyAlways, corev1.ContainerRestartPolicyOnFailure, corev1.ContainerRestartPolicyNever)
+		v.oneOf(path.Child("restartPolicy"), *c.RestartPolicy, corev1.ContainerRestartPolicyAlways,
+			corev1.ContainerRestartPolicyOnFailure, corev1.ContainerRestartPolicyNever)
 	}
 	rules := path.Child("restartPolicyRules")
 	if len(c.RestartPolicyRules) > 0 && c.RestartPolicy == nil {
@@ -149,12 +151,14 @@ func (v *checker) restart(c *corev1.Container, path *field.Path) {
 	}
 	for i, r := range c.RestartPolicyRules {
 		at := rules.Index(i)
-		v.oneOf(at.Child("action"), r.Action, corev1.ContainerRestartRuleActionRestart, corev1.ContainerRestartRuleActionRestartAllContainers)
+		v.oneOf(at.Child("action"), r.Action, corev1.ContainerRestartRuleActionRestart,
+			corev1.ContainerRestartRuleActionRestartAllContainers)
 		if r.ExitCodes == nil {
 			v.add(field.Required(at.Child("exitCodes"), "must be specified"))
 			continue
 		}
-		v.oneOf(at.Child("exitCodes", "operator"), r.ExitCodes.Operator, corev1.ContainerRestartRuleOnExitCodesOpIn, corev1.ContainerRestartRuleOnExitCodesOpNotIn)
+		v.oneOf(at.Child("exitCodes", "operator"), r.ExitCodes.Operator, corev1.ContainerRestartRuleOnExitCodesOpIn,
+			corev1.ContainerRestartRuleOnExitCodesOpNotIn)
 		if n := len(r.ExitCodes.Values); n > 255 {
 			v.add(field.TooMany(at.Child("exitCodes", "values"), n, 255))
 		}
@@ -213,7 +217,8 @@ func (v *checker) hostNetwork(path *field.Path) {
 		for i := range list.of {
 			for j, p := range list.of[i].Ports {
 				if (v.in == InPod || p.HostPort != 0) && p.HostPort != p.ContainerPort {
-					v.invalid(path.Child(list.name).Index(i).Child("ports").Index(j).Child("hostPort"), p.HostPort, "must match `containerPort` when `hostNetwork` is true")
+					v.invalid(path.Child(list.name).Index(i).Child("ports").Index(j).Child("hostPort"), p.HostPort,
+						"must match `containerPort` when `hostNetwork` is true")
 				}
 			}
 		}

@@ -11,7 +11,8 @@ import (
 
 // The pod fields that environment variables and files may refer to.
 const (
-	envPaths  = "metadata.name metadata.namespace metadata.uid spec.nodeName spec.serviceAccountName status.hostIP status.hostIPs status.podIP status.podIPs"
+	envPaths = "metadata.name metadata.namespace metadata.uid spec.nodeName spec.serviceAccountName status.hostIP status.hostIPs " +
+		"status.podIP status.podIPs"
 	filePaths = "metadata.annotations metadata.labels metadata.name metadata.namespace metadata.uid"
 	podPaths  = envPaths + " metadata.annotations metadata.labels spec.restartPolicy spec.schedulerName status.phase"
 	amounts   = "limits.cpu limits.ephemeral-storage limits.memory requests.cpu requests.ephemeral-storage requests.memory"
@@ -157,7 +158,8 @@ func (v *checker) resourceRef(r *corev1.ResourceFieldSelector, inFile bool, path
 	if !v.required(path.Child("resource"), r.Resource) {
 		return
 	}
-	huge := strings.HasPrefix(r.Resource, "limits."+corev1.ResourceHugePagesPrefix) || strings.HasPrefix(r.Resource, "requests."+corev1.ResourceHugePagesPrefix)
+	huge := strings.HasPrefix(r.Resource, "limits."+corev1.ResourceHugePagesPrefix) ||
+		strings.HasPrefix(r.Resource, "requests."+corev1.ResourceHugePagesPrefix)
 	if !huge && !contains(amounts, r.Resource) {
 		v.add(field.NotSupported(path.Child("resource"), r.Resource, strings.Fields(amounts)))
 	}
@@ -178,7 +180,8 @@ func (v *checker) resourceRef(r *corev1.ResourceFieldSelector, inFile bool, path
 	if huge {
 		what = "hugepages"
 	}
-	v.invalid(path.Child("divisor"), d, "%s", fmt.Sprintf("only divisor's values %s are supported with the %s resource", allowed, divisorName(what)))
+	v.invalid(path.Child("divisor"), d, "%s", fmt.Sprintf("only divisor's values %s are supported with the %s resource",
+		allowed, divisorName(what)))
 }
 
 func divisorName(what string) string {

@@ -42,7 +42,8 @@ func (v *checker) podResources(path *field.Path) {
 	v.amounts(r, path, func(name corev1.ResourceName, path *field.Path) field.ErrorList {
 		errs := ValidateResourceName(name, path)
 		if len(errs) == 0 && !podLevelResource(name) {
-			errs = append(errs, field.NotSupported(path, name, []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceHugePagesPrefix}))
+			errs = append(errs, field.NotSupported(path, name,
+				[]corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceHugePagesPrefix}))
 		}
 		return errs
 	})
@@ -57,12 +58,15 @@ func (v *checker) podOverContainers(r *corev1.ResourceRequirements, path *field.
 	for _, name := range ResourceNames(r.Requests) {
 		pod, sum := r.Requests[name], containers[name]
 		if sum.Cmp(pod) > 0 {
-			v.invalid(path.Child("requests").Key(string(name)), pod.String(), "must be greater than or equal to aggregate container requests of %s", sum.String())
+			v.invalid(path.Child("requests").Key(string(name)), pod.String(),
+				"must be greater than or equal to aggregate container requests of %s", sum.String())
 		}
 	}
 }
 
-func (v *checker) amounts(r *corev1.ResourceRequirements, path *field.Path, validName func(corev1.ResourceName, *field.Path) field.ErrorList) {
+func (v *checker) amounts(
+	r *corev1.ResourceRequirements, path *field.Path, validName func(corev1.ResourceName, *field.Path) field.ErrorList,
+) {
 	limits, requests := path.Child("limits"), path.Child("requests")
 	huge, base := false, false
 	note := func(name corev1.ResourceName) {

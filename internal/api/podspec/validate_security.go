@@ -59,7 +59,8 @@ func (v *checker) podSecurity(path *field.Path) {
 	}
 	v.sysctls(sc.Sysctls, at.Child("sysctls"))
 	oneOfPtr(v, at.Child("fsGroupChangePolicy"), sc.FSGroupChangePolicy, corev1.FSGroupChangeAlways, corev1.FSGroupChangeOnRootMismatch)
-	oneOfPtr(v, at.Child("supplementalGroupsPolicy"), sc.SupplementalGroupsPolicy, corev1.SupplementalGroupsPolicyMerge, corev1.SupplementalGroupsPolicyStrict)
+	oneOfPtr(v, at.Child("supplementalGroupsPolicy"), sc.SupplementalGroupsPolicy, corev1.SupplementalGroupsPolicyMerge,
+		corev1.SupplementalGroupsPolicyStrict)
 	v.seccomp(sc.SeccompProfile, at.Child("seccompProfile"))
 	v.appArmor(sc.AppArmorProfile, at.Child("appArmorProfile"))
 }

@@ -92,7 +92,9 @@ func TestValidate(t *testing.T) {
 		{"blank image", func(s *spec) { s.Containers[0].Image = " x" },
 			[]string{`spec.containers[0].image: Invalid value: " x": must not have leading or trailing whitespace`}},
 		{"pull policy", func(s *spec) { s.Containers[0].ImagePullPolicy = "Sometimes" },
-			[]string{`spec.containers[0].imagePullPolicy: Unsupported value: "Sometimes": supported values: "Always", "IfNotPresent", "Never"`}},
+			[]string{
+				`spec.containers[0].imagePullPolicy: Unsupported value: "Sometimes": supported values: "Always", "IfNotPresent", "Never"`,
+			}},
 		{"termination message policy", func(s *spec) { s.Containers[0].TerminationMessagePolicy = "" },
 			[]string{"spec.containers[0].terminationMessagePolicy: Required value"}},
 		{"restart policy", func(s *spec) { s.RestartPolicy = "Often" },
@@ -131,9 +133,11 @@ func TestValidate(t *testing.T) {
 		{"env source empty", func(s *spec) { s.Containers[0].Env[1].ValueFrom = &corev1.EnvVarSource{} },
 			[]string{`spec.containers[0].env[1].valueFrom: Invalid value: "": must specify one of:`}},
 		{"env field", func(s *spec) { s.Containers[0].Env[1].ValueFrom.FieldRef.FieldPath = "status.phase" },
-			[]string{`spec.containers[0].env[1].valueFrom.fieldRef.fieldPath: Unsupported value: "status.phase": supported values: "metadata.name",`}},
+			[]string{`spec.containers[0].env[1].valueFrom.fieldRef.fieldPath: Unsupported value: "status.phase": supported values: ` +
+				`"metadata.name",`}},
 		{"env field unknown", func(s *spec) { s.Containers[0].Env[1].ValueFrom.FieldRef.FieldPath = "spec.x" },
-			[]string{`spec.containers[0].env[1].valueFrom.fieldRef.fieldPath: Invalid value: "spec.x": error converting fieldPath: field label not supported: spec.x`}},
+			[]string{`spec.containers[0].env[1].valueFrom.fieldRef.fieldPath: Invalid value: "spec.x": error converting fieldPath: ` +
+				`field label not supported: spec.x`}},
 		{"env key ref", func(s *spec) {
 			s.Containers[0].Env[1].ValueFrom = &corev1.EnvVarSource{SecretKeyRef: &corev1.SecretKeySelector{}}
 		}, []string{"spec.containers[0].env[1].valueFrom.secretKeyRef.name: Required value",
@@ -145,7 +149,8 @@ func TestValidate(t *testing.T) {
 			s.Containers[0].Env[1].ValueFrom = &corev1.EnvVarSource{ResourceFieldRef: &corev1.ResourceFieldSelector{Resource: "limits.cpu",
 				Divisor: resource.MustParse("1k")}}
 		},
-			[]string{`spec.containers[0].env[1].valueFrom.resourceFieldRef.divisor: Invalid value: "1k": only divisor's values 1m and 1 are supported with the cpu resource`}},
+			[]string{`spec.containers[0].env[1].valueFrom.resourceFieldRef.divisor: Invalid value: "1k": ` +
+				`only divisor's values 1m and 1 are supported with the cpu resource`}},
 		{"env from nothing", func(s *spec) { s.Containers[0].EnvFrom = []corev1.EnvFromSource{{}} },
 			[]string{"spec.containers[0].envFrom: Invalid value: \"\": must specify one of: `configMapRef` or `secretRef`"}},
 		{"mount of no volume", func(s *spec) { s.Containers[0].VolumeMounts[0].Name = "none" },
@@ -161,7 +166,8 @@ func TestValidate(t *testing.T) {
 		{"propagation", func(s *spec) {
 			s.Containers[0].VolumeMounts[0].MountPropagation = new(corev1.MountPropagationBidirectional)
 		},
-			[]string{"spec.containers[0].volumeMounts.mountPropagation: Forbidden: Bidirectional mount propagation is available only to privileged containers"}},
+			[]string{"spec.containers[0].volumeMounts.mountPropagation: Forbidden: " +
+				"Bidirectional mount propagation is available only to privileged containers"}},
 		{"volume twice", func(s *spec) { s.Volumes[1].Name = "scratch"; s.Containers[0].VolumeMounts = nil },
 			[]string{`spec.volumes[1].name: Duplicate value: "scratch"`}},
 		{"volume with two sources", func(s *spec) { s.Volumes[1].EmptyDir = &corev1.EmptyDirVolumeSource{} },
@@ -169,7 +175,9 @@ func TestValidate(t *testing.T) {
 		{"volume without source", func(s *spec) { s.Volumes[0].VolumeSource = corev1.VolumeSource{} },
 			[]string{"spec.volumes[0]: Required value: must specify a volume type"}},
 		{"volume mode", func(s *spec) { s.Volumes[1].ConfigMap.DefaultMode = new(int32(0o1000)) },
-			[]string{"spec.volumes[1].configMap.defaultMode: Invalid value: 512: must be a number between 0 and 0777 (octal), both inclusive"}},
+			[]string{
+				"spec.volumes[1].configMap.defaultMode: Invalid value: 512: must be a number between 0 and 0777 (octal), both inclusive",
+			}},
 		{"host path", func(s *spec) {
 			s.Volumes[0].VolumeSource = corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/a/../b",
 				Type: new(corev1.HostPathType("Hole"))}}
@@ -178,7 +186,8 @@ func TestValidate(t *testing.T) {
 		{"token expiry", func(s *spec) {
 			s.Volumes[2].Projected.Sources[0].ServiceAccountToken.ExpirationSeconds = new(int64(60))
 		},
-			[]string{"spec.volumes[2].projected.sources[0].serviceAccountToken.expirationSeconds: Invalid value: 60: may not specify a duration less than 10 minutes"}},
+			[]string{"spec.volumes[2].projected.sources[0].serviceAccountToken.expirationSeconds: Invalid value: 60: " +
+				"may not specify a duration less than 10 minutes"}},
 		{"projected paths", func(s *spec) { s.Volumes[2].Projected.Sources[1].DownwardAPI.Items[0].Path = "token" },
 			[]string{`spec.volumes[2].projected.sources[1].downwardAPI.path: Invalid value: "token": conflicting duplicate paths`}},
 		{"request above limit", func(s *spec) { s.Containers[0].Resources.Requests = list("cpu", "2") },
@@ -219,11 +228,14 @@ func TestValidate(t *testing.T) {
 			p.TerminationGracePeriodSeconds = new(int64(5))
 			s.Containers[0].ReadinessProbe = &p
 		},
-			[]string{"spec.containers[0].readinessProbe.terminationGracePeriodSeconds: Invalid value: 5: must not be set for readinessProbes"}},
+			[]string{
+				"spec.containers[0].readinessProbe.terminationGracePeriodSeconds: Invalid value: 5: must not be set for readinessProbes",
+			}},
 		{"probe of an init container", func(s *spec) { s.InitContainers[0].LivenessProbe = s.Containers[0].LivenessProbe },
 			[]string{"spec.initContainers[0].livenessProbe: Forbidden: may not be set for init containers without restartPolicy=Always"}},
 		{"hook", func(s *spec) { s.Containers[0].Lifecycle.PreStop.Sleep.Seconds = 31 },
-			[]string{"spec.containers[0].lifecycle.preStop.sleep: Invalid value: 31: must be non-negative and less than terminationGracePeriodSeconds (30)"}},
+			[]string{"spec.containers[0].lifecycle.preStop.sleep: Invalid value: 31: " +
+				"must be non-negative and less than terminationGracePeriodSeconds (30)"}},
 		{"user id", func(s *spec) { s.SecurityContext.RunAsUser = new(int64(-1)) },
 			[]string{"spec.securityContext.runAsUser: Invalid value: -1: must be between 0 and 2147483647, inclusive"}},
 		{"sysctl", func(s *spec) { s.SecurityContext.Sysctls = []corev1.Sysctl{{Name: "A"}} },
@@ -234,7 +246,8 @@ func TestValidate(t *testing.T) {
 			s.Containers[0].SecurityContext = &corev1.SecurityContext{Privileged: new(true), AllowPrivilegeEscalation: new(false)}
 		}, []string{"spec.containers[0].securityContext: Invalid value: "}},
 		{"shared processes of the host", func(s *spec) { s.HostPID = true; s.ShareProcessNamespace = new(true) },
-			[]string{"spec.securityContext.shareProcessNamespace: Invalid value: true: ShareProcessNamespace and HostPID cannot both be enabled"}},
+			[]string{"spec.securityContext.shareProcessNamespace: Invalid value: true: " +
+				"ShareProcessNamespace and HostPID cannot both be enabled"}},
 		{"toleration without key", func(s *spec) { s.Tolerations[0] = corev1.Toleration{} },
 			[]string{`spec.tolerations[0].operator: Invalid value: "": operator must be Exists when`}},
 		{"toleration seconds", func(s *spec) { s.Tolerations[0].TolerationSeconds = new(int64(1)) },
@@ -248,7 +261,8 @@ func TestValidate(t *testing.T) {
 				NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{}},
 			}
 		},
-			[]string{"spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms: Required value: must have at least one node selector term"}},
+			[]string{"spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms: Required value: " +
+				"must have at least one node selector term"}},
 		{"affinity weight", func(s *spec) {
 			s.Affinity = &corev1.Affinity{
 				PodAntiAffinity: &corev1.PodAntiAffinity{PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{
@@ -256,23 +270,27 @@ func TestValidate(t *testing.T) {
 				}},
 			}
 		},
-			[]string{"spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight: Invalid value: 101: must be in the range 1-100"}},
+			[]string{"spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight: Invalid value: 101: " +
+				"must be in the range 1-100"}},
 		{"topology key", func(s *spec) {
 			s.Affinity = &corev1.Affinity{
 				PodAffinity: &corev1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{}}},
 			}
 		},
-			[]string{"spec.affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey: Required value: can not be empty"}},
+			[]string{"spec.affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey: Required value: " +
+				"can not be empty"}},
 		{"spread", func(s *spec) {
 			s.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{TopologyKey: "a", WhenUnsatisfiable: "Panic"}}
 		}, []string{"spec.topologySpreadConstraints[0].maxSkew: Invalid value: 0: must be greater than zero",
-			`spec.topologySpreadConstraints[0].whenUnsatisfiable: Unsupported value: "Panic": supported values: "DoNotSchedule", "ScheduleAnyway"`}},
+			`spec.topologySpreadConstraints[0].whenUnsatisfiable: Unsupported value: "Panic": supported values: ` +
+				`"DoNotSchedule", "ScheduleAnyway"`}},
 		{"spread selector", func(s *spec) {
 			s.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{MaxSkew: 1, TopologyKey: "a",
 				WhenUnsatisfiable: "ScheduleAnyway",
 				LabelSelector:     &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{{Key: "a", Operator: "In"}}}}}
 		},
-			[]string{"spec.topologySpreadConstraints[0].labelSelector.matchExpressions[0].values: Required value: must be specified when `operator` is 'In' or 'NotIn'"}},
+			[]string{"spec.topologySpreadConstraints[0].labelSelector.matchExpressions[0].values: Required value: " +
+				"must be specified when `operator` is 'In' or 'NotIn'"}},
 		{"deadline", func(s *spec) { s.ActiveDeadlineSeconds = new(int64(0)) },
 			[]string{"spec.activeDeadlineSeconds: Invalid value: 0: must be between 1 and 2147483647, inclusive"}},
 		{"hostname", func(s *spec) { s.Hostname = "a.b" }, []string{`spec.hostname: Invalid value: "a.b": must not contain dots`}},
@@ -290,7 +308,8 @@ func TestValidate(t *testing.T) {
 			[]string{`spec.preemptionPolicy: Unsupported value: "x"`}},
 		{"os", func(s *spec) { s.OS = &corev1.PodOS{Name: "plan9"} }, []string{`spec.os.name: Unsupported value: "plan9"`}},
 		{"pod-level below containers", func(s *spec) { s.Resources = &corev1.ResourceRequirements{Requests: list("cpu", "1m")} },
-			[]string{`spec.resources.requests[cpu]: Invalid value: "1m": must be greater than or equal to aggregate container requests of 100m`}},
+			[]string{`spec.resources.requests[cpu]: Invalid value: "1m": must be greater than or equal to aggregate container requests ` +
+				`of 100m`}},
 		{"restart rules", func(s *spec) {
 			s.Containers[0].RestartPolicyRules = []corev1.ContainerRestartRule{{Action: "Restart",
 				ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: "In", Values: []int32{1}}}}

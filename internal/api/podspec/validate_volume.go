@@ -261,16 +261,19 @@ func (v *checker) subPath(m *corev1.VolumeMount, p, at *field.Path) {
 
 func (v *checker) mountModes(m *corev1.VolumeMount, c *corev1.Container, p, at *field.Path) {
 	if m.MountPropagation != nil {
-		oneOfPtr(v, p.Child("mountPropagation"), m.MountPropagation, corev1.MountPropagationBidirectional, corev1.MountPropagationHostToContainer, corev1.MountPropagationNone)
+		oneOfPtr(v, p.Child("mountPropagation"), m.MountPropagation, corev1.MountPropagationBidirectional,
+			corev1.MountPropagationHostToContainer, corev1.MountPropagationNone)
 		if *m.MountPropagation == corev1.MountPropagationBidirectional && !privileged(c.SecurityContext) {
-			v.add(field.Forbidden(p.Child("mountPropagation"), "Bidirectional mount propagation is available only to privileged containers"))
+			v.add(field.Forbidden(p.Child("mountPropagation"),
+				"Bidirectional mount propagation is available only to privileged containers"))
 		}
 	}
 	r := m.RecursiveReadOnly
 	if r == nil {
 		return
 	}
-	oneOfPtr(v, at.Child("recursiveReadOnly"), r, corev1.RecursiveReadOnlyDisabled, corev1.RecursiveReadOnlyIfPossible, corev1.RecursiveReadOnlyEnabled)
+	oneOfPtr(v, at.Child("recursiveReadOnly"), r, corev1.RecursiveReadOnlyDisabled, corev1.RecursiveReadOnlyIfPossible,
+		corev1.RecursiveReadOnlyEnabled)
 	if *r == corev1.RecursiveReadOnlyDisabled {
 		return
 	}

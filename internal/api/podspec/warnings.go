@@ -106,7 +106,8 @@ func TermWarnings(term corev1.NodeSelectorTerm, values bool, at func() *field.Pa
 		}
 		for j, value := range e.Values {
 			for _, text := range validation.IsValidLabelValue(value) {
-				out = append(out, fmt.Sprintf("%s: %s is invalid, %s", at().Child("matchExpressions").Index(i).Child("values").Index(j), value, text))
+				out = append(out,
+					fmt.Sprintf("%s: %s is invalid, %s", at().Child("matchExpressions").Index(i).Child("values").Index(j), value, text))
 			}
 		}
 	}
@@ -121,7 +122,8 @@ func (w *warner) placement(s *corev1.PodSpec) {
 		if n.RequiredDuringSchedulingIgnoredDuringExecution != nil {
 			for i, term := range n.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
 				w.out = append(w.out, TermWarnings(term, false, func() *field.Path {
-					return w.spec("affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution", "nodeSelectorTerms").Index(i)
+					return w.spec("affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution",
+						"nodeSelectorTerms").Index(i)
 				})...)
 			}
 		}
@@ -159,7 +161,8 @@ func (w *warner) podAffinity(a *corev1.Affinity) {
 	preferred := func(kind string, terms []corev1.WeightedPodAffinityTerm) {
 		for i, t := range terms {
 			if t.PodAffinityTerm.LabelSelector == nil {
-				w.add(w.spec("affinity", kind, "preferredDuringSchedulingIgnoredDuringExecution").Index(i).Child("podAffinityTerm", "labelSelector"), noPod)
+				w.add(w.spec("affinity", kind, "preferredDuringSchedulingIgnoredDuringExecution").Index(i).Child("podAffinityTerm",
+					"labelSelector"), noPod)
 			}
 		}
 	}
@@ -234,5 +237,6 @@ func NameWarnings(name string) []string {
 	if len(bad) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("metadata.name: this is used in Pod names and hostnames, which can result in surprising behavior; a DNS label is recommended: %v", bad)}
+	return []string{fmt.Sprintf("metadata.name: this is used in Pod names and hostnames, which can result in surprising behavior; "+
+		"a DNS label is recommended: %v", bad)}
 }

@@ -128,7 +128,8 @@ func (w *warner) ports(s *corev1.PodSpec) {
 	for i, p := range all {
 		for _, o := range all[:i] {
 			if p.Name != "" && p.Name == o.Name {
-				w.add(p.at(), "duplicate port name %q with %[2]s, services and probes that select ports by name will use %[2]s", p.Name, o.at())
+				w.add(p.at(), "duplicate port name %q with %[2]s, services and probes that select ports by name will use %[2]s",
+					p.Name, o.at())
 				break
 			}
 		}

@@ -26,26 +26,37 @@ func TestWarnings(t *testing.T) {
  topologySpreadConstraints: [{topologyKey: failure-domain.beta.kubernetes.io/region}]}}`, []string{
 			`spec.nodeSelector[beta.kubernetes.io/arch]: deprecated since v1.14; use "kubernetes.io/arch" instead`,
 			`spec.nodeSelector[beta.kubernetes.io/os]: deprecated since v1.14; use "kubernetes.io/os" instead`,
-			`spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0].matchExpressions[1].key: failure-domain.beta.kubernetes.io/zone is deprecated since v1.17; use "topology.kubernetes.io/zone" instead`,
-			`spec.affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].preference.matchExpressions[0].key: node-role.kubernetes.io/master is use "node-role.kubernetes.io/control-plane" instead`,
-			`spec.affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].preference.matchExpressions[0].values[1]: -b is invalid, a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')`,
-			`spec.topologySpreadConstraints[0].topologyKey: failure-domain.beta.kubernetes.io/region is deprecated since v1.17; use "topology.kubernetes.io/region" instead`,
+			`spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0].matchExpressions[1].key: ` +
+				`failure-domain.beta.kubernetes.io/zone is deprecated since v1.17; use "topology.kubernetes.io/zone" instead`,
+			`spec.affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].preference.matchExpressions[0].key: ` +
+				`node-role.kubernetes.io/master is use "node-role.kubernetes.io/control-plane" instead`,
+			`spec.affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].preference.matchExpressions[0].values[1]: -b ` +
+				`is invalid, a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must ` +
+				`start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', ` +
+				`regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')`,
+			`spec.topologySpreadConstraints[0].topologyKey: failure-domain.beta.kubernetes.io/region is deprecated since v1.17; ` +
+				`use "topology.kubernetes.io/region" instead`,
 			`spec.topologySpreadConstraints[0].labelSelector: a null labelSelector results in matching no pod`,
 		}},
 		"annotations": {`{metadata: {annotations: {scheduler.alpha.kubernetes.io/critical-pod: "", security.alpha.kubernetes.io/sysctls: "", security.alpha.kubernetes.io/unsafe-sysctls: "",
  seccomp.security.alpha.kubernetes.io/pod: x, container.seccomp.security.alpha.kubernetes.io/a: x, container.seccomp.security.alpha.kubernetes.io/b: x,
  container.apparmor.security.beta.kubernetes.io/a: x, container.apparmor.security.beta.kubernetes.io/b: x}},
  spec: {initContainers: [{name: a}], containers: [{name: b, securityContext: {seccompProfile: {type: RuntimeDefault}, appArmorProfile: {type: Unconfined}}}]}}`, []string{
-			`metadata.annotations[scheduler.alpha.kubernetes.io/critical-pod]: non-functional in v1.16+; use the "priorityClassName" field instead`,
+			`metadata.annotations[scheduler.alpha.kubernetes.io/critical-pod]: non-functional in v1.16+; ` +
+				`use the "priorityClassName" field instead`,
 			`metadata.annotations[security.alpha.kubernetes.io/sysctls]: non-functional in v1.11+; use the "sysctls" field instead`,
 			`metadata.annotations[security.alpha.kubernetes.io/unsafe-sysctls]: non-functional in v1.11+; use the "sysctls" field instead`,
-			`metadata.annotations[seccomp.security.alpha.kubernetes.io/pod]: non-functional in v1.27+; use the "seccompProfile" field instead`,
-			`metadata.annotations[container.seccomp.security.alpha.kubernetes.io/a]: non-functional in v1.27+; use the "seccompProfile" field instead`,
-			`metadata.annotations[container.apparmor.security.beta.kubernetes.io/a]: deprecated since v1.30; use the "appArmorProfile" field instead`,
+			`metadata.annotations[seccomp.security.alpha.kubernetes.io/pod]: non-functional in v1.27+; ` +
+				`use the "seccompProfile" field instead`,
+			`metadata.annotations[container.seccomp.security.alpha.kubernetes.io/a]: non-functional in v1.27+; ` +
+				`use the "seccompProfile" field instead`,
+			`metadata.annotations[container.apparmor.security.beta.kubernetes.io/a]: deprecated since v1.30; ` +
+				`use the "appArmorProfile" field instead`,
 		}},
 		"annotations with fields": {`{metadata: {annotations: {seccomp.security.alpha.kubernetes.io/pod: x, container.apparmor.security.beta.kubernetes.io/a: x}},
  spec: {securityContext: {seccompProfile: {type: RuntimeDefault}, appArmorProfile: {type: Unconfined}}, containers: [{name: a}]}}`, nil},
-		"variables": {`{spec: {containers: [{name: a, env: [{name: A, value: a}, {name: A, value: $(A)}, {name: A, value: $(A)b}, {name: A, value: c}, {name: A, valueFrom: {fieldRef: {fieldPath: metadata.name}}}, {name: B}]}]}}`, []string{
+		"variables": {`{spec: {containers: [{name: a, env: [{name: A, value: a}, {name: A, value: $(A)}, {name: A, value: $(A)b}, {name: ` +
+			`A, value: c}, {name: A, valueFrom: {fieldRef: {fieldPath: metadata.name}}}, {name: B}]}]}}`, []string{
 			`spec.containers[0].env[1]: hides previous definition of "A", which may be dropped when using apply`,
 			`spec.containers[0].env[3]: hides previous definition of "A", which may be dropped when using apply`,
 			`spec.containers[0].env[4]: hides previous definition of "A", which may be dropped when using apply`,
@@ -59,31 +70,39 @@ func TestWarnings(t *testing.T) {
 			`spec.containers[0].ports[2]: overlapping port definition with spec.containers[0].ports[0]`,
 			`spec.containers[0].ports[2]: dangerously ambiguous port definition with spec.containers[0].ports[1]`,
 			`spec.containers[0].ports[3]: hostIP set without hostPort: {Name: HostPort:0 ContainerPort:81 Protocol:TCP HostIP:1.2.3.4}`,
-			`spec.containers[0].ports[0]: duplicate port name "web" with spec.initContainers[0].ports[0], services and probes that select ports by name will use spec.initContainers[0].ports[0]`,
+			`spec.containers[0].ports[0]: duplicate port name "web" with spec.initContainers[0].ports[0], ` +
+				`services and probes that select ports by name will use spec.initContainers[0].ports[0]`,
 		}},
 		"bytes": {`{spec: {overhead: {memory: 1500m}, containers: [{name: a, resources: {limits: {memory: 1.5, ephemeral-storage: 100m}, requests: {memory: 64Mi, cpu: 100m}}}],
  volumes: [{name: e, ephemeral: {volumeClaimTemplate: {spec: {resources: {requests: {storage: 200m}, limits: {storage: 1.1}}}}}}]}}`,
 			[]string{
-				`spec.volumes[0].ephemeral.volumeClaimTemplate.spec.resources.requests[storage]: fractional byte value "200m" is invalid, must be an integer`,
-				`spec.volumes[0].ephemeral.volumeClaimTemplate.spec.resources.limits[storage]: fractional byte value "1100m" is invalid, must be an integer`,
+				`spec.volumes[0].ephemeral.volumeClaimTemplate.spec.resources.requests[storage]: ` +
+					`fractional byte value "200m" is invalid, must be an integer`,
+				`spec.volumes[0].ephemeral.volumeClaimTemplate.spec.resources.limits[storage]: ` +
+					`fractional byte value "1100m" is invalid, must be an integer`,
 				`spec.overhead[memory]: fractional byte value "1500m" is invalid, must be an integer`,
 				`spec.containers[0].resources.limits[memory]: fractional byte value "1500m" is invalid, must be an integer`,
 				`spec.containers[0].resources.limits[ephemeral-storage]: fractional byte value "100m" is invalid, must be an integer`,
 			}},
-		"twice": {`{spec: {hostAliases: [{ip: 1.1.1.1}, {ip: 01.1.1.1}, {ip: 1.1.1.1}], imagePullSecrets: [{name: a}, {name: a}, {}], dnsConfig: {nameservers: [1.1.1.1, "FD00::1"]}, terminationGracePeriodSeconds: -1}}`, []string{
+		"twice": {`{spec: {hostAliases: [{ip: 1.1.1.1}, {ip: 01.1.1.1}, {ip: 1.1.1.1}], imagePullSecrets: [{name: a}, {name: ` +
+			`a}, {}], dnsConfig: {nameservers: [1.1.1.1, "FD00::1"]}, terminationGracePeriodSeconds: -1}}`, []string{
 			`spec.hostAliases[2].ip: duplicate ip "1.1.1.1"`,
 			`spec.imagePullSecrets[1].name: duplicate name "a"`,
 			`spec.imagePullSecrets[2].name: invalid empty name ""`,
 			`spec.terminationGracePeriodSeconds: must be >= 0; negative values are invalid and will be treated as 1`,
 			`spec.dnsConfig.nameservers[1]: IPv6 address "FD00::1" should be in RFC 5952 canonical format ("fd00::1")`,
-			`spec.hostAliases[1].ip: non-standard IP address "01.1.1.1" will be considered invalid in a future Kubernetes release: use "1.1.1.1"`,
+			`spec.hostAliases[1].ip: non-standard IP address "01.1.1.1" will be considered invalid in a future Kubernetes release: ` +
+				`use "1.1.1.1"`,
 		}},
 		"affinity": {`{spec: {affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{labelSelector: {}, topologyKey: a}, {topologyKey: a}]},
  podAntiAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, podAffinityTerm: {topologyKey: a}}]}}}}`, []string{
-			`spec.affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[1].labelSelector: a null labelSelector results in matching no pod`,
-			`spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].podAffinityTerm.labelSelector: a null labelSelector results in matching no pod`,
+			`spec.affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[1].labelSelector: ` +
+				`a null labelSelector results in matching no pod`,
+			`spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].podAffinityTerm.labelSelector: ` +
+				`a null labelSelector results in matching no pod`,
 		}},
-		"volumes": {`{spec: {volumes: [{name: a, gitRepo: {repository: x}}, {name: b, rbd: {}}, {name: c, glusterfs: {}}, {name: d, flocker: {}}, {name: e, scaleIO: {}}, {name: f, photonPersistentDisk: {}}]}}`, []string{
+		"volumes": {`{spec: {volumes: [{name: a, gitRepo: {repository: x}}, {name: b, rbd: {}}, {name: c, glusterfs: {}}, {name: ` +
+			`d, flocker: {}}, {name: e, scaleIO: {}}, {name: f, photonPersistentDisk: {}}]}}`, []string{
 			`spec.volumes[0].gitRepo: deprecated in v1.11`,
 			`spec.volumes[1].rbd: deprecated in v1.28, non-functional in v1.31+`,
 			`spec.volumes[2].glusterfs: deprecated in v1.25, non-functional in v1.26+`,

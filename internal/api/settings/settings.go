@@ -50,10 +50,13 @@ var table = []setting{
 		value(integer, func(s *Settings) *int64 { return &s.DefaultUnreachableTolerationSeconds })},
 	{"default-not-ready-toleration-seconds", "300", "0 to 86400", "The same for a node that responds but reports that it is not ready.",
 		value(integer, func(s *Settings) *int64 { return &s.DefaultNotReadyTolerationSeconds })},
-	{"load-balancer", "nodes", "nodes or " + LoadBalancerNone, "Where Services of type LoadBalancer are reached: at the nodes' own addresses, or wherever another load balancer such as MetalLB says.",
+	{"load-balancer", "nodes", "nodes or " + LoadBalancerNone, "Where Services of type LoadBalancer are reached: " +
+		"at the nodes' own addresses, or wherever another load balancer such as MetalLB says.",
 		choice(func(s *Settings) *string { return &s.LoadBalancer })},
-	{"load-balancer-addresses", "", "up to 4096 addresses such as 192.168.1.240-192.168.1.250, 192.168.1.64/28 or fd00:1::100/120, separated by commas",
-		"Free addresses of the nodes' local network. Each Service of type LoadBalancer gets one per address family for itself, instead of those of the nodes.",
+	{"load-balancer-addresses", "",
+		"up to 4096 addresses such as 192.168.1.240-192.168.1.250, 192.168.1.64/28 or fd00:1::100/120, separated by commas",
+		"Free addresses of the nodes' local network. Each Service of type LoadBalancer gets one per address family for itself, " +
+			"instead of those of the nodes.",
 		func(to *Settings, _ setting, text string) bool {
 			if text == "" {
 				return true
@@ -149,7 +152,8 @@ func names() string {
 // or unreachable.
 func (s Settings) Tolerations() []corev1.Toleration {
 	stay := func(taint string, seconds int64) corev1.Toleration {
-		return corev1.Toleration{Key: taint, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: &seconds}
+		return corev1.Toleration{Key: taint, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute,
+			TolerationSeconds: &seconds}
 	}
 	return []corev1.Toleration{
 		stay(corev1.TaintNodeNotReady, s.DefaultNotReadyTolerationSeconds),

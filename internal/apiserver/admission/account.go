@@ -44,7 +44,8 @@ func serviceAccount(r *Request) error {
 			return err
 		}
 	} else if name != defaultAccount {
-		return apierr.Forbidden("pods", pod.Name, fmt.Errorf("error looking up service account %s/%s: serviceaccount %q not found", pod.Namespace, name, name))
+		return apierr.Forbidden("pods", pod.Name, fmt.Errorf("error looking up service account %s/%s: serviceaccount %q not found",
+			pod.Namespace, name, name))
 	}
 	if len(pod.Spec.ImagePullSecrets) == 0 {
 		pod.Spec.ImagePullSecrets = append(pod.Spec.ImagePullSecrets, account.ImagePullSecrets...)

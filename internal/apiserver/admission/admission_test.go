@@ -77,8 +77,9 @@ func TestPlugins(t *testing.T) {
 	snap := snapshot(t, table)
 	const (
 		pod       = `metadata: {name: p, namespace: live}`
-		bothTaint = `{key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 300}, {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 300}`
-		ready     = `, spec: {preemptionPolicy: PreemptLowerPriority, priority: 0, tolerations: [` + bothTaint + `]}}`
+		bothTaint = `{key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 300}, {key: ` +
+			`node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 300}`
+		ready = `, spec: {preemptionPolicy: PreemptLowerPriority, priority: 0, tolerations: [` + bothTaint + `]}}`
 	)
 	tests := []struct {
 		name     string
@@ -118,31 +119,41 @@ func TestPlugins(t *testing.T) {
 
 		{name: "a plain pod", resource: "pods", op: admission.Create, object: pod, want: `{metadata: {name: p, namespace: live}` + ready},
 		{name: "a pod that tolerates one", resource: "pods", op: admission.Create,
-			object: `{metadata: {name: p, namespace: live}, spec: {tolerations: [{key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 5}]}}`,
-			want:   `{metadata: {name: p, namespace: live}, spec: {preemptionPolicy: PreemptLowerPriority, priority: 0, tolerations: [{key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 5}, {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 300}]}}`},
+			object: `{metadata: {name: p, namespace: live}, spec: {tolerations: [{key: node.kubernetes.io/not-ready, operator: ` +
+				`Exists, effect: NoExecute, tolerationSeconds: 5}]}}`,
+			want: `{metadata: {name: p, namespace: live}, spec: {preemptionPolicy: PreemptLowerPriority, priority: 0, tolerations: ` +
+				`[{key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 5}, {key: ` +
+				`node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 300}]}}`},
 		{name: "a pod that tolerates all", resource: "pods", op: admission.Create,
 			object: `{metadata: {name: p, namespace: live}, spec: {tolerations: [{operator: Exists}]}}`,
-			want:   `{metadata: {name: p, namespace: live}, spec: {preemptionPolicy: PreemptLowerPriority, priority: 0, tolerations: [{operator: Exists}]}}`},
+			want: `{metadata: {name: p, namespace: live}, spec: {preemptionPolicy: PreemptLowerPriority, priority: 0, tolerations: ` +
+				`[{operator: Exists}]}}`},
 		{name: "a pod that tolerates another effect", resource: "pods", op: admission.Create,
 			object: `{metadata: {name: p, namespace: live}, spec: {tolerations: [{operator: Exists, effect: NoSchedule}]}}`,
-			want:   `{metadata: {name: p, namespace: live}, spec: {preemptionPolicy: PreemptLowerPriority, priority: 0, tolerations: [{operator: Exists, effect: NoSchedule}, ` + bothTaint + `]}}`},
+			want: `{metadata: {name: p, namespace: live}, spec: {preemptionPolicy: PreemptLowerPriority, priority: 0, tolerations: ` +
+				`[{operator: Exists, effect: NoSchedule}, ` + bothTaint + `]}}`},
 		{name: "a status has no tolerations", resource: "pods", op: admission.Update, sub: "status", object: pod, old: pod},
 		{name: "a replaced pod tolerates again", resource: "pods", op: admission.Update, object: pod,
 			old:  `{metadata: {name: p, namespace: live}` + ready,
 			want: `{metadata: {name: p, namespace: live}` + ready},
 		{name: "a critical pod", resource: "pods", op: admission.Create,
-			object: `{metadata: {name: p, namespace: live}, spec: {priorityClassName: system-node-critical, tolerations: [{operator: Exists}]}}`,
-			want:   `{metadata: {name: p, namespace: live}, spec: {priorityClassName: system-node-critical, preemptionPolicy: PreemptLowerPriority, priority: 2000001000, tolerations: [{operator: Exists}]}}`},
+			object: `{metadata: {name: p, namespace: live}, spec: {priorityClassName: system-node-critical, tolerations: [{operator: ` +
+				`Exists}]}}`,
+			want: `{metadata: {name: p, namespace: live}, spec: {priorityClassName: system-node-critical, preemptionPolicy: ` +
+				`PreemptLowerPriority, priority: 2000001000, tolerations: [{operator: Exists}]}}`},
 		{name: "a cluster's critical pod", resource: "pods", op: admission.Create,
-			object: `{metadata: {name: p, namespace: live}, spec: {priorityClassName: system-cluster-critical, tolerations: [{operator: Exists}]}}`,
-			want:   `{metadata: {name: p, namespace: live}, spec: {priorityClassName: system-cluster-critical, preemptionPolicy: PreemptLowerPriority, priority: 2000000000, tolerations: [{operator: Exists}]}}`},
+			object: `{metadata: {name: p, namespace: live}, spec: {priorityClassName: system-cluster-critical, tolerations: [{operator: ` +
+				`Exists}]}}`,
+			want: `{metadata: {name: p, namespace: live}, spec: {priorityClassName: system-cluster-critical, preemptionPolicy: ` +
+				`PreemptLowerPriority, priority: 2000000000, tolerations: [{operator: Exists}]}}`},
 		{name: "an unknown class", resource: "pods", op: admission.Create,
 			object: `{metadata: {name: p, namespace: live}, spec: {priorityClassName: high}}`,
 			kind:   apierr.ErrForbidden, text: `pods "p" is forbidden: no PriorityClass with name high was found`},
 		{name: "a number of one's own", resource: "pods", op: admission.Create,
 			object: `{metadata: {name: p, namespace: live}, spec: {priority: 7}}`,
 			kind:   apierr.ErrForbidden,
-			text:   `pods "p" is forbidden: the integer value of priority (7) must not be provided in pod spec; priority admission controller computed 0 from the given PriorityClass name`},
+			text: `pods "p" is forbidden: the integer value of priority (7) must not be provided in pod spec; ` +
+				`priority admission controller computed 0 from the given PriorityClass name`},
 
 		{name: "a new node", resource: "nodes", op: admission.Create, object: `metadata: {name: n1}`,
 			want: `{metadata: {name: n1}, spec: {taints: [{key: node.kubernetes.io/not-ready, effect: NoSchedule}]}}`},
@@ -151,14 +162,18 @@ func TestPlugins(t *testing.T) {
 		{name: "a node that is there", resource: "nodes", op: admission.Update, object: `metadata: {name: n1}`,
 			old: `metadata: {name: n1}`},
 		{name: "a node registers", resource: "nodes", op: admission.Create, node: "n1",
-			object: `metadata: {name: n1, labels: {kubernetes.io/hostname: n1, topology.kubernetes.io/zone: a, node.kubernetes.io/x: y, rack: "7", example.com/a: b}}`,
-			want:   `{metadata: {name: n1, labels: {kubernetes.io/hostname: n1, topology.kubernetes.io/zone: a, node.kubernetes.io/x: y, rack: "7", example.com/a: b}}, spec: {taints: [{key: node.kubernetes.io/not-ready, effect: NoSchedule}]}}`},
+			object: `metadata: {name: n1, labels: {kubernetes.io/hostname: n1, topology.kubernetes.io/zone: a, node.kubernetes.io/x: ` +
+				`y, rack: "7", example.com/a: b}}`,
+			want: `{metadata: {name: n1, labels: {kubernetes.io/hostname: n1, topology.kubernetes.io/zone: a, node.kubernetes.io/x: ` +
+				`y, rack: "7", example.com/a: b}}, spec: {taints: [{key: node.kubernetes.io/not-ready, effect: NoSchedule}]}}`},
 		{name: "a node registers another", resource: "nodes", op: admission.Create, node: "n2", object: `metadata: {name: n1}`,
 			kind: apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n2" is not allowed to modify node "n1"`},
 		{name: "a node calls itself trusted", resource: "nodes", op: admission.Create, node: "n1",
-			object: `metadata: {name: n1, labels: {node-restriction.kubernetes.io/secure: "yes", a.node-restriction.kubernetes.io/b: c, node-role.kubernetes.io/control-plane: ""}}`,
-			kind:   apierr.ErrForbidden,
-			text:   `nodes "n1" is forbidden: node "n1" is not allowed to set the following labels: a.node-restriction.kubernetes.io/b, node-restriction.kubernetes.io/secure, node-role.kubernetes.io/control-plane`},
+			object: `metadata: {name: n1, labels: {node-restriction.kubernetes.io/secure: "yes", a.node-restriction.kubernetes.io/b: ` +
+				`c, node-role.kubernetes.io/control-plane: ""}}`,
+			kind: apierr.ErrForbidden,
+			text: `nodes "n1" is forbidden: node "n1" is not allowed to set the following labels: ` +
+				`a.node-restriction.kubernetes.io/b, node-restriction.kubernetes.io/secure, node-role.kubernetes.io/control-plane`},
 		{name: "a node drops a label", resource: "nodes", op: admission.Update, node: "n1", object: `metadata: {name: n1}`,
 			old:  `metadata: {name: n1, labels: {x.k8s.io/a: b}}`,
 			kind: apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to set the following labels: x.k8s.io/a`},

@@ -34,7 +34,8 @@ func signer(r *Request) error {
 	if !ok || !ok2 || r.Operation != Update || r.Subresource != "status" {
 		return nil
 	}
-	if bytes.Equal(old.Status.Certificate, csr.Status.Certificate) && equality.Semantic.DeepEqual(old.Status.Conditions, csr.Status.Conditions) {
+	if bytes.Equal(old.Status.Certificate, csr.Status.Certificate) &&
+		equality.Semantic.DeepEqual(old.Status.Conditions, csr.Status.Conditions) {
 		return nil
 	}
 	return r.maySign("sign", old)

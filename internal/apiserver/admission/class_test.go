@@ -73,9 +73,11 @@ func TestClassesOfPods(t *testing.T) {
 		"another than the default": {withDefault, `priorityClassName: low`,
 			`priorityClassName: low, priority: -5, preemptionPolicy: PreemptLowerPriority`, ""},
 		"the default's name on a number": {withDefault, `priority: 0`, ``,
-			`pods "p" is forbidden: the integer value of priority (0) must not be provided in pod spec; priority admission controller computed 7 from the given PriorityClass name`},
+			`pods "p" is forbidden: the integer value of priority (0) must not be provided in pod spec; ` +
+				`priority admission controller computed 7 from the given PriorityClass name`},
 		"a policy of one's own": {named, `priorityClassName: high, preemptionPolicy: PreemptLowerPriority`, ``,
-			`pods "p" is forbidden: the string value of PreemptionPolicy (PreemptLowerPriority) must not be provided in pod spec; priority admission controller computed Never from the given PriorityClass name`},
+			`pods "p" is forbidden: the string value of PreemptionPolicy (PreemptLowerPriority) must not be provided in pod spec; ` +
+				`priority admission controller computed Never from the given PriorityClass name`},
 		"no class": {named, `priorityClassName: hi`, ``, `pods "p" is forbidden: no PriorityClass with name hi was found`},
 
 		"a runtime": {named, `runtimeClassName: plain`, `runtimeClassName: plain, priority: 0, preemptionPolicy: PreemptLowerPriority`, ""},
@@ -83,7 +85,8 @@ func TestClassesOfPods(t *testing.T) {
 			`runtimeClassName: heavy, nodeSelector: {disk: ssd, kata: "yes"}, overhead: {cpu: 250m, memory: 120Mi}, priority: 0, preemptionPolicy: PreemptLowerPriority,
  tolerations: [{operator: Exists, effect: NoExecute}, {key: kata, operator: Exists, effect: NoSchedule}, {key: a, operator: Equal, value: b}]`, ""},
 		"the same overhead": {named, `runtimeClassName: heavy, overhead: {cpu: 0.25, memory: 120Mi}, tolerations: [{operator: Exists}]`,
-			`runtimeClassName: heavy, nodeSelector: {kata: "yes"}, overhead: {cpu: 250m, memory: 120Mi}, priority: 0, preemptionPolicy: PreemptLowerPriority, tolerations: [{operator: Exists}]`, ""},
+			`runtimeClassName: heavy, nodeSelector: {kata: "yes"}, overhead: {cpu: 250m, memory: 120Mi}, priority: 0, preemptionPolicy: ` +
+				`PreemptLowerPriority, tolerations: [{operator: Exists}]`, ""},
 		"another overhead": {named, `runtimeClassName: heavy, overhead: {cpu: 1}`, ``,
 			`pods "p" is forbidden: pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead`},
 		"overhead without a runtime": {named, `overhead: {cpu: 1}`, ``,
@@ -128,7 +131,8 @@ func TestOneDefaultPriority(t *testing.T) {
 	k, _ := table.ByKey(priorities)
 	snap := with(t, table, [2]string{priorities, `{metadata: {name: usual}, value: 7, globalDefault: true}`},
 		[2]string{priorities, `{metadata: {name: other}, value: 8}`})
-	const refused = `priorityclasses.scheduling.k8s.io "other" is forbidden: PriorityClass usual is already marked as default. Only one default can exist`
+	const refused = `priorityclasses.scheduling.k8s.io "other" is forbidden: PriorityClass usual is already marked as default. ` +
+		`Only one default can exist`
 	for _, tt := range []struct{ op, object, want string }{
 		{admission.Create, `{metadata: {name: other}, value: 1, globalDefault: true}`, refused},
 		{admission.Update, `{metadata: {name: other}, value: 8, globalDefault: true}`, refused},

@@ -42,14 +42,16 @@ func priority(r *Request) error {
 	}
 	pod.Spec.PriorityClassName = class.Name
 	if p := pod.Spec.Priority; p != nil && *p != class.Value {
-		return refuse("the integer value of priority (%d) must not be provided in pod spec; priority admission controller computed %d from the given PriorityClass name", *p, class.Value)
+		return refuse("the integer value of priority (%d) must not be provided in pod spec; "+
+			"priority admission controller computed %d from the given PriorityClass name", *p, class.Value)
 	}
 	value, policy := class.Value, corev1.PreemptLowerPriority
 	if class.PreemptionPolicy != nil {
 		policy = *class.PreemptionPolicy
 	}
 	if p := pod.Spec.PreemptionPolicy; p != nil && *p != policy {
-		return refuse("the string value of PreemptionPolicy (%s) must not be provided in pod spec; priority admission controller computed %s from the given PriorityClass name", *p, policy)
+		return refuse("the string value of PreemptionPolicy (%s) must not be provided in pod spec; "+
+			"priority admission controller computed %s from the given PriorityClass name", *p, policy)
 	}
 	pod.Spec.Priority, pod.Spec.PreemptionPolicy = &value, &policy
 	return nil
@@ -120,5 +122,6 @@ func oneDefault(r *Request, class *schedulingv1.PriorityClass) error {
 	if err != nil || there == nil || r.Operation == Update && there.Name == class.Name {
 		return err
 	}
-	return apierr.Forbidden(priorityClasses, class.Name, fmt.Errorf("PriorityClass %v is already marked as default. Only one default can exist", there.Name))
+	return apierr.Forbidden(priorityClasses, class.Name,
+		fmt.Errorf("PriorityClass %v is already marked as default. Only one default can exist", there.Name))
 }

@@ -167,7 +167,8 @@ func recount(r *Request, q *corev1.ResourceQuota) ([]store.Change, error) {
 		q.Status.Hard = q.Spec.Hard.DeepCopy()
 	}
 	q.Status.Used = usedOf(q, total)
-	change := store.Change{Op: store.Put, If: store.Cond{Absent: true}, Key: usageKey(q), Record: store.NewCounters(usageKey(q), string(q.UID), total)}
+	change := store.Change{Op: store.Put, If: store.Cond{Absent: true}, Key: usageKey(q),
+		Record: store.NewCounters(usageKey(q), string(q.UID), total)}
 	if usage, ok := r.Snapshot.Get(change.Key); ok {
 		if used, err := store.Counters(usage); err == nil && usage.UID == string(q.UID) && maps.Equal(used, total) {
 			return nil, nil

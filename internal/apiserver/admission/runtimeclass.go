@@ -91,6 +91,7 @@ func covers(wide, t corev1.Toleration) bool {
 		(t.TolerationSeconds == nil || *t.TolerationSeconds > *wide.TolerationSeconds) {
 		return false
 	}
-	same := wide.Operator == t.Operator || wide.Operator == "" && t.Operator == corev1.TolerationOpEqual || t.Operator == "" && wide.Operator == corev1.TolerationOpEqual
+	same := wide.Operator == t.Operator || wide.Operator == "" && t.Operator == corev1.TolerationOpEqual ||
+		t.Operator == "" && wide.Operator == corev1.TolerationOpEqual
 	return exists || same && wide.Value == t.Value && t.Operator != corev1.TolerationOpExists
 }

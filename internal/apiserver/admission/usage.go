@@ -31,7 +31,8 @@ func countedResource(name corev1.ResourceName) string {
 	switch name {
 	case corev1.ResourceServices, corev1.ResourceServicesNodePorts, corev1.ResourceServicesLoadBalancers:
 		return "services"
-	case corev1.ResourceConfigMaps, corev1.ResourceSecrets, corev1.ResourceReplicationControllers, corev1.ResourceQuotas, corev1.ResourcePersistentVolumeClaims:
+	case corev1.ResourceConfigMaps, corev1.ResourceSecrets, corev1.ResourceReplicationControllers, corev1.ResourceQuotas,
+		corev1.ResourcePersistentVolumeClaims:
 		return text
 	case corev1.ResourceRequestsStorage:
 		return claimsObject
@@ -226,10 +227,12 @@ func crossesNamespaces(a *corev1.Affinity) bool {
 	var terms []corev1.PodAffinityTerm
 	var weighted []corev1.WeightedPodAffinityTerm
 	if p := a.PodAffinity; p != nil {
-		terms, weighted = append(terms, p.RequiredDuringSchedulingIgnoredDuringExecution...), append(weighted, p.PreferredDuringSchedulingIgnoredDuringExecution...)
+		terms, weighted = append(terms, p.RequiredDuringSchedulingIgnoredDuringExecution...), append(weighted,
+			p.PreferredDuringSchedulingIgnoredDuringExecution...)
 	}
 	if p := a.PodAntiAffinity; p != nil {
-		terms, weighted = append(terms, p.RequiredDuringSchedulingIgnoredDuringExecution...), append(weighted, p.PreferredDuringSchedulingIgnoredDuringExecution...)
+		terms, weighted = append(terms, p.RequiredDuringSchedulingIgnoredDuringExecution...), append(weighted,
+			p.PreferredDuringSchedulingIgnoredDuringExecution...)
 	}
 	for _, w := range weighted {
 		terms = append(terms, w.PodAffinityTerm)

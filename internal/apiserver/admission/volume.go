@@ -32,7 +32,8 @@ func protectVolumes(r *Request) error {
 	case Delete:
 		if c, ok := r.Old.(*corev1.PersistentVolumeClaim); ok && slices.Contains(c.Finalizers, claims.Finalizer) {
 			if pods := UsersOf(r.Snapshot, c); len(pods) > 0 {
-				r.Warnings = append(r.Warnings, fmt.Sprintf("claim %q is in use: it is removed when these pods are gone: %s", c.Name, strings.Join(pods, ", ")))
+				r.Warnings = append(r.Warnings, fmt.Sprintf("claim %q is in use: it is removed when these pods are gone: %s",
+					c.Name, strings.Join(pods, ", ")))
 			}
 		}
 	}

@@ -36,7 +36,8 @@ func (a *APIs) ask(ctx context.Context, snap *store.Snapshot, s *apiregv1.APISer
 	}
 	list, err := a.list(ctx, s)
 	if apierr.KindOf(err) == apierr.ErrUnavailable {
-		return Served{}, &problem{"MissingEndpoints", fmt.Sprintf("endpoints for service/%s in %q have no addresses: %v", ref.Name, ref.Namespace, err)}
+		return Served{}, &problem{"MissingEndpoints", fmt.Sprintf("endpoints for service/%s in %q have no addresses: %v",
+			ref.Name, ref.Namespace, err)}
 	}
 	if err != nil {
 		return Served{}, &problem{"FailedDiscoveryCheck", fmt.Sprintf("failing or missing response from %v", err)}
@@ -139,7 +140,8 @@ func (a *APIs) publish(states []*state) {
 
 // report stores the condition Available of an APIService if it has changed.
 func (a *APIs) report(ctx context.Context, s *state) error {
-	now := apiregv1.APIServiceCondition{Type: apiregv1.Available, Status: apiregv1.ConditionTrue, Reason: "Passed", Message: "all checks passed"}
+	now := apiregv1.APIServiceCondition{Type: apiregv1.Available, Status: apiregv1.ConditionTrue, Reason: "Passed",
+		Message: "all checks passed"}
 	switch {
 	case s.service.Spec.Service == nil:
 		now.Reason, now.Message = "Local", "Local APIServices are always available"

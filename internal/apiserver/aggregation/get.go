@@ -22,12 +22,16 @@ const maxAnswer = 16 << 20
 
 // Get reads a JSON object as a user from the API server of a group version, which authorizes the user. path begins
 // after the version. found is false if no other API server serves the group version.
-func (a *APIs) Get(ctx context.Context, u api.User, gv schema.GroupVersion, path string, query url.Values, into any) (found bool, err error) {
+func (a *APIs) Get(
+	ctx context.Context, u api.User, gv schema.GroupVersion, path string, query url.Values, into any,
+) (found bool, err error) {
 	return a.call(ctx, u, http.MethodGet, gv, path, query, into)
 }
 
 // call is like Get, with any method that needs no body.
-func (a *APIs) call(ctx context.Context, u api.User, method string, gv schema.GroupVersion, path string, query url.Values, into any) (found bool, err error) {
+func (a *APIs) call(
+	ctx context.Context, u api.User, method string, gv schema.GroupVersion, path string, query url.Values, into any,
+) (found bool, err error) {
 	to, err := a.Find(ctx, gv.Group, gv.Version)
 	if err != nil || to == nil {
 		return false, err

@@ -23,7 +23,8 @@ func (a *Allocator) clusterIPs(r *reservation, svc *corev1.Service) field.ErrorL
 		if i >= len(spec.ClusterIPs) {
 			ip, ok := a.freeAddress(r, pools)
 			if !ok {
-				return field.ErrorList{field.InternalError(path, fmt.Errorf("failed to allocate IP: range %s is full; add a ServiceCIDR", describe(pools)))}
+				return field.ErrorList{field.InternalError(path, fmt.Errorf("failed to allocate IP: range %s is full; add a ServiceCIDR",
+					describe(pools)))}
 			}
 			spec.ClusterIPs = append(spec.ClusterIPs, ip.String())
 		} else if problem := givenAddress(r, pools, spec.ClusterIPs[i]); problem != "" {
@@ -45,7 +46,8 @@ func givenAddress(r *reservation, pools []pool, text string) string {
 	}
 	i := slices.IndexFunc(pools, func(p pool) bool { return p.offers(ip) })
 	if i < 0 {
-		return fmt.Sprintf("failed to allocate IP %s: the provided IP (%s) is not in the valid range. The range of valid IPs is %s", ip, ip, describe(pools))
+		return fmt.Sprintf("failed to allocate IP %s: the provided IP (%s) is not in the valid range. The range of valid IPs is %s",
+			ip, ip, describe(pools))
 	}
 	if !pools[i].acquire(r, ip) {
 		return fmt.Sprintf("failed to allocate IP %s: provided IP is already allocated", ip)
@@ -101,7 +103,8 @@ func (a *Allocator) outside(s *store.Snapshot, path *field.Path, text string) fi
 	}
 	for _, p := range a.pools(s) {
 		if p.Contains(ip.Unmap()) {
-			return field.ErrorList{field.Invalid(path, text, fmt.Sprintf("may not be in the service range %s: a cluster IP belongs to its own service", p.Prefix))}
+			return field.ErrorList{field.Invalid(path, text,
+				fmt.Sprintf("may not be in the service range %s: a cluster IP belongs to its own service", p.Prefix))}
 		}
 	}
 	for _, p := range a.cfg.Pods {

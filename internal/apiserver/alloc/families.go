@@ -37,7 +37,8 @@ func (a *Allocator) Families(svc *corev1.Service) field.ErrorList {
 	for i := len(spec.IPFamilies); i < len(spec.ClusterIPs) && spec.ClusterIP != corev1.ClusterIPNone; i++ {
 		f := api.FamilyOfText(spec.ClusterIPs[i])
 		if !slices.Contains(available, f) {
-			errs = append(errs, field.Invalid(path.Child("clusterIPs").Index(i), spec.ClusterIPs, fmt.Sprintf("%s is not configured on this cluster", f)))
+			errs = append(errs,
+				field.Invalid(path.Child("clusterIPs").Index(i), spec.ClusterIPs, fmt.Sprintf("%s is not configured on this cluster", f)))
 		}
 		spec.IPFamilies = append(spec.IPFamilies, f)
 	}

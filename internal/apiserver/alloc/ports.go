@@ -57,7 +57,8 @@ func (a *Allocator) nodePorts(r *reservation, svc, old *corev1.Service) field.Er
 
 func (a *Allocator) givenPort(r *reservation, protocol corev1.Protocol, n int32, path *field.Path) field.ErrorList {
 	if n < a.cfg.FirstPort || n > a.cfg.LastPort {
-		return field.ErrorList{field.Invalid(path, n, fmt.Sprintf("provided port is not in the valid range. The range of valid ports is %d-%d", a.cfg.FirstPort, a.cfg.LastPort))}
+		return field.ErrorList{field.Invalid(path, n,
+			fmt.Sprintf("provided port is not in the valid range. The range of valid ports is %d-%d", a.cfg.FirstPort, a.cfg.LastPort))}
 	}
 	if !r.acquire(portKey(protocol, n)) {
 		return field.ErrorList{field.Invalid(path, n, "provided port is already allocated")}

@@ -23,7 +23,8 @@ func ParseRanges(text string) (Ranges, error) {
 	for part := range strings.SplitSeq(text, ",") {
 		p, err := netip.ParsePrefix(strings.TrimSpace(part))
 		if err != nil || p != p.Masked() || p.Addr().Is4In6() {
-			return nil, errors.New("must be a CIDR such as 10.96.0.0/16 or fd00:10:96::/112, with no host bits set, or two separated by a comma")
+			return nil,
+				errors.New("must be a CIDR such as 10.96.0.0/16 or fd00:10:96::/112, with no host bits set, or two separated by a comma")
 		}
 		if f := api.FamilyOf(p.Addr()); slices.Contains(r.Families(), f) {
 			return nil, fmt.Errorf("must have at most one %s range", f)

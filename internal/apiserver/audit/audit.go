@@ -299,7 +299,8 @@ func withoutText(st metav1.Status) metav1.Status {
 // Panicked records that the handler of the request panicked.
 func (e *Entry) Panicked(what string) {
 	if e != nil {
-		e.event.ResponseStatus = &metav1.Status{Status: metav1.StatusFailure, Reason: metav1.StatusReasonInternalError, Code: 500, Message: what}
+		e.event.ResponseStatus = &metav1.Status{Status: metav1.StatusFailure, Reason: metav1.StatusReasonInternalError,
+			Code: 500, Message: what}
 		e.write(Panic)
 	}
 }

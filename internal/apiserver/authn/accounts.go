@@ -139,7 +139,8 @@ func (a *Accounts) RotateKeys(ctx context.Context, w store.Writer) (id string, a
 	}
 	now := a.cfg.Now()
 	if kept := keys.Kept(now, keepKeys).Keys(); len(kept) >= maxKeys {
-		return "", 0, apierr.New(apierr.ErrConflict, "tokens signed with %d keys are already accepted, which is the maximum; the oldest key is deleted on %s, so rotate again after that",
+		return "", 0, apierr.New(apierr.ErrConflict, "tokens signed with %d keys are already accepted, which is the maximum; "+
+			"the oldest key is deleted on %s, so rotate again after that",
 			len(kept), kept[len(kept)-2].Created.Add(keepKeys).Format(time.DateOnly))
 	}
 	if keys, err = keys.Rotated(now, keepKeys); err != nil {
@@ -204,7 +205,8 @@ func (a *Accounts) keysOf(snap *store.Snapshot) (*satoken.KeySet, error) {
 		return nil, apierr.Unavailable("the cluster has no key for service account tokens yet")
 	}
 	if seal.Is(r.Bytes) {
-		return nil, apierr.Unavailable("the keys for service account tokens are encrypted, and this controld has not received the data key yet; try again, or use another controld")
+		return nil, apierr.Unavailable("the keys for service account tokens are encrypted, " +
+			"and this controld has not received the data key yet; try again, or use another controld")
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -380,7 +382,8 @@ func (a *Accounts) Issue(snap *store.Snapshot, account *corev1.ServiceAccount, r
 	if err != nil {
 		return apierr.Internal(err)
 	}
-	r.Status = authenticationv1.TokenRequestStatus{Token: token, ExpirationTimestamp: metav1.Time{Time: now.Add(lasts).Truncate(time.Second)}}
+	r.Status = authenticationv1.TokenRequestStatus{Token: token,
+		ExpirationTimestamp: metav1.Time{Time: now.Add(lasts).Truncate(time.Second)}}
 	return nil
 }
 
@@ -405,7 +408,8 @@ func bind(snap *store.Snapshot, account *corev1.ServiceAccount, on *authenticati
 		return apierr.NotFound(key.Resource, on.Name)
 	}
 	if on.UID != "" && string(on.UID) != r.UID {
-		return apierr.Conflict(key.Resource, on.Name, fmt.Errorf("the UID in the bound object reference (%s) does not match the UID in record. The object might have been deleted and then recreated", on.UID))
+		return apierr.Conflict(key.Resource, on.Name, fmt.Errorf("the UID in the bound object reference (%s) does not match the UID in "+
+			"record. The object might have been deleted and then recreated", on.UID))
 	}
 	ref := &satoken.Ref{Name: on.Name, UID: r.UID}
 	switch on.Kind {
@@ -420,7 +424,8 @@ func bind(snap *store.Snapshot, account *corev1.ServiceAccount, on *authenticati
 			return err
 		}
 		if pod.Spec.ServiceAccountName != account.Name {
-			return apierr.BadRequest("cannot bind token for serviceaccount %q to pod running with different serviceaccount name.", account.Name)
+			return apierr.BadRequest("cannot bind token for serviceaccount %q to pod running with different serviceaccount name.",
+				account.Name)
 		}
 		if node, ok := snap.Get(api.Key{Resource: "nodes", Name: pod.Spec.NodeName}); ok && pod.Spec.NodeName != "" {
 			b.Node = &satoken.Ref{Name: pod.Spec.NodeName, UID: node.UID}

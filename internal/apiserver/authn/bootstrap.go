@@ -77,7 +77,8 @@ func (a *Accounts) bootstrapper(snap *store.Snapshot, id, secret string) (api.Us
 		switch {
 		case g == "":
 		case !bootstrapGroups.MatchString(g):
-			return api.User{}, fmt.Errorf("the Secret %s names the group %q in auth-extra-groups; it must match %s", name, g, bootstrapGroups)
+			return api.User{}, fmt.Errorf("the Secret %s names the group %q in auth-extra-groups; it must match %s",
+				name, g, bootstrapGroups)
 		default:
 			u.Groups = append(u.Groups, g)
 		}

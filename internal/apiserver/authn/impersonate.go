@@ -51,7 +51,8 @@ func (a *Authenticator) may(u api.User, t api.Target) error {
 	if a.cfg.Authorize != nil {
 		return a.cfg.Authorize(u, t, "impersonate")
 	}
-	return apierr.Forbidden(t.Resource, t.Name, fmt.Errorf("User %q cannot impersonate resource %q in API group %q at the cluster scope", u.Name, t.Resource, t.Group))
+	return apierr.Forbidden(t.Resource, t.Name, fmt.Errorf("User %q cannot impersonate resource %q in API group %q at the cluster scope",
+		u.Name, t.Resource, t.Group))
 }
 
 // targets returns the objects that the user must be allowed to impersonate.

@@ -24,7 +24,8 @@ func (a *Accounts) ForSecret(snap *store.Snapshot, account *corev1.ServiceAccoun
 	if err != nil {
 		return "", err
 	}
-	return keys.SignLegacy(satoken.Legacy{Namespace: account.Namespace, Secret: secret, Account: account.Name, AccountUID: string(account.UID)})
+	return keys.SignLegacy(satoken.Legacy{Namespace: account.Namespace, Secret: secret, Account: account.Name,
+		AccountUID: string(account.UID)})
 }
 
 // Forgotten reports whether a Secret's token was signed with a key that is no longer accepted.
@@ -38,7 +39,9 @@ func (a *Accounts) Forgotten(snap *store.Snapshot, token string) (bool, error) {
 
 // legacy returns the user of a token that is stored in a Secret. Such a token is valid for the API
 // itself, for as long as the Secret contains it.
-func (a *Accounts) legacy(ctx context.Context, snap *store.Snapshot, keys *satoken.KeySet, token string, audiences []string) (api.User, []string, error) {
+func (a *Accounts) legacy(
+	ctx context.Context, snap *store.Snapshot, keys *satoken.KeySet, token string, audiences []string,
+) (api.User, []string, error) {
 	l, err := keys.VerifyLegacy(token)
 	if err != nil {
 		return api.User{}, nil, err

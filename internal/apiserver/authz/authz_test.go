@@ -523,9 +523,11 @@ func TestDefaultRoles(t *testing.T) {
 		},
 		"system:aggregate-to-view": {
 			{"",
-				"configmaps endpoints persistentvolumeclaims persistentvolumeclaims/status pods replicationcontrollers replicationcontrollers/scale serviceaccounts services services/status", reads},
+				"configmaps endpoints persistentvolumeclaims persistentvolumeclaims/status pods replicationcontrollers " +
+					"replicationcontrollers/scale serviceaccounts services services/status", reads},
 			{"",
-				"bindings events limitranges namespaces namespaces/status pods/log pods/status replicationcontrollers/status resourcequotas resourcequotas/status", reads},
+				"bindings events limitranges namespaces namespaces/status pods/log pods/status replicationcontrollers/status " +
+					"resourcequotas resourcequotas/status", reads},
 			{"discovery.k8s.io", "endpointslices", reads},
 			{"apps", workloads + states + "controllerrevisions statefulsets statefulsets/scale statefulsets/status", reads},
 			{"autoscaling", "horizontalpodautoscalers horizontalpodautoscalers/status", reads},

@@ -103,7 +103,8 @@ func (z *Authorizer) holds(u api.User, t api.Target, rules []rbacv1.PolicyRule) 
 		lines = append(lines, compact(r))
 	}
 	slices.Sort(lines)
-	text := fmt.Sprintf("user %q (groups=%q) is attempting to grant RBAC permissions not currently held:\n%s", u.Name, u.Groups, strings.Join(lines, "\n"))
+	text := fmt.Sprintf("user %q (groups=%q) is attempting to grant RBAC permissions not currently held:\n%s",
+		u.Name, u.Groups, strings.Join(lines, "\n"))
 	if unresolved != nil {
 		text += fmt.Sprintf("; resolution errors: [%s]", strings.ReplaceAll(unresolved.Error(), "\n", ", "))
 	}

@@ -130,7 +130,8 @@ func (p *Policy) users() {
 		write("apps", apps+rollbacks),
 		write("autoscaling", "horizontalpodautoscalers"),
 		write("batch", "cronjobs jobs"),
-		write("extensions", "daemonsets deployments deployments/rollback deployments/scale ingresses networkpolicies replicasets replicasets/scale replicationcontrollers/scale"),
+		write("extensions", "daemonsets deployments deployments/rollback deployments/scale ingresses networkpolicies replicasets "+
+			"replicasets/scale replicationcontrollers/scale"),
 		write("policy", "poddisruptionbudgets"),
 		write("networking.k8s.io", network),
 		rule("coordination.k8s.io", "leases", "create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"),
@@ -143,7 +144,8 @@ func (p *Policy) users() {
 		read("apps", apps+" controllerrevisions daemonsets/status deployments/status replicasets/status statefulsets/status"),
 		read("autoscaling", "horizontalpodautoscalers horizontalpodautoscalers/status"),
 		read("batch", "cronjobs cronjobs/status jobs jobs/status"),
-		read("extensions", "daemonsets daemonsets/status deployments deployments/scale deployments/status ingresses ingresses/status networkpolicies replicasets replicasets/scale replicasets/status replicationcontrollers/scale"),
+		read("extensions", "daemonsets daemonsets/status deployments deployments/scale deployments/status ingresses ingresses/status "+
+			"networkpolicies replicasets replicasets/scale replicasets/status replicationcontrollers/scale"),
 		read("policy", "poddisruptionbudgets poddisruptionbudgets/status"),
 		read("networking.k8s.io", network+" ingresses/status"),
 		read("resource.k8s.io", "resourceclaims resourceclaims/status resourceclaimtemplates"))
@@ -158,13 +160,16 @@ func (p *Policy) discovery() {
 		rule("authorization.k8s.io", "selfsubjectaccessreviews selfsubjectrulesreviews", "create"),
 		rule("authentication.k8s.io", "selfsubjectreviews", "create"))
 	p.clusterBinding("system:basic-user", "system:basic-user", group(authenticated))
-	p.clusterRole("system:discovery", paths("/api", "/api/*", "/apis", "/apis/*", "/healthz", "/livez", "/openapi", "/openapi/*", "/readyz", "/version", "/version/"))
+	p.clusterRole("system:discovery",
+		paths("/api", "/api/*", "/apis", "/apis/*", "/healthz", "/livez", "/openapi", "/openapi/*", "/readyz", "/version", "/version/"))
 	p.clusterBinding("system:discovery", "system:discovery", group(authenticated))
 	p.clusterRole("system:public-info-viewer", paths("/healthz", "/livez", "/readyz", "/version", "/version/"))
 	p.clusterBinding("system:public-info-viewer", "system:public-info-viewer", group(authenticated), group(nobody))
-	p.clusterRole("system:service-account-issuer-discovery", paths("/.well-known/openid-configuration", "/.well-known/openid-configuration/", "/openid/v1/jwks", "/openid/v1/jwks/"))
+	p.clusterRole("system:service-account-issuer-discovery",
+		paths("/.well-known/openid-configuration", "/.well-known/openid-configuration/", "/openid/v1/jwks", "/openid/v1/jwks/"))
 	p.clusterBinding("system:service-account-issuer-discovery", "system:service-account-issuer-discovery", group("system:serviceaccounts"))
-	p.clusterRole("system:monitoring", paths("/healthz", "/healthz/*", "/livez", "/livez/*", "/metrics", "/metrics/slis", "/readyz", "/readyz/*"))
+	p.clusterRole("system:monitoring",
+		paths("/healthz", "/healthz/*", "/livez", "/livez/*", "/metrics", "/metrics/slis", "/readyz", "/readyz/*"))
 	p.clusterBinding("system:monitoring", "system:monitoring", group("system:monitoring"))
 }
 
@@ -185,10 +190,13 @@ func (p *Policy) daemons() {
 	p.clusterRole("system:persistent-volume-provisioner", rule("", "persistentvolumes", "create", "delete", "get", "list", "watch"),
 		rule("", "persistentvolumeclaims", "get", "list", "update", "watch"), read("storage.k8s.io", "storageclasses"),
 		rule("", "events", "watch", "create", "update", "patch"))
-	p.clusterRole("system:certificates.k8s.io:certificatesigningrequests:nodeclient", rule("certificates.k8s.io", "certificatesigningrequests/nodeclient", "create"))
-	p.clusterRole("system:certificates.k8s.io:certificatesigningrequests:selfnodeclient", rule("certificates.k8s.io", "certificatesigningrequests/selfnodeclient", "create"))
+	p.clusterRole("system:certificates.k8s.io:certificatesigningrequests:nodeclient",
+		rule("certificates.k8s.io", "certificatesigningrequests/nodeclient", "create"))
+	p.clusterRole("system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
+		rule("certificates.k8s.io", "certificatesigningrequests/selfnodeclient", "create"))
 	for _, signer := range []struct{ role, name string }{
-		{"kube-apiserver-client", "kubernetes.io/kube-apiserver-client"}, {"kube-apiserver-client-kubelet", "kubernetes.io/kube-apiserver-client-kubelet"},
+		{"kube-apiserver-client", "kubernetes.io/kube-apiserver-client"}, {"kube-apiserver-client-kubelet",
+			"kubernetes.io/kube-apiserver-client-kubelet"},
 		{"kubelet-serving", "kubernetes.io/kubelet-serving"}, {"legacy-unknown", "kubernetes.io/legacy-unknown"},
 	} {
 		r := rule("certificates.k8s.io", "signers", "approve")

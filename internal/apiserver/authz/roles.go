@@ -73,7 +73,8 @@ func roles() map[string][]rbacv1.PolicyRule {
 			rule("policy", "poddisruptionbudgets/status", "update"), rule("", "pods/status", "update"), events,
 		},
 		Autoscaler: {
-			rule("autoscaling", "horizontalpodautoscalers/status", "update"), rule("*", "*/scale", "update"), rule("metrics.k8s.io", "pods", "list"),
+			rule("autoscaling", "horizontalpodautoscalers/status", "update"), rule("*", "*/scale", "update"),
+			rule("metrics.k8s.io", "pods", "list"),
 			rule("custom.metrics.k8s.io", "*", "get"), rule("external.metrics.k8s.io", "*", "list"), events,
 		},
 		Controller("endpointslice"): {
@@ -115,7 +116,8 @@ func roles() map[string][]rbacv1.PolicyRule {
 		Controller("certificate"): {
 			rule("certificates.k8s.io", "certificatesigningrequests", "delete"),
 			rule("certificates.k8s.io", "certificatesigningrequests/status", "update"),
-			{APIGroups: []string{"certificates.k8s.io"}, Resources: []string{"signers"}, ResourceNames: []string{"kubernetes.io/kube-apiserver-client"}, Verbs: []string{"sign"}},
+			{APIGroups: []string{"certificates.k8s.io"}, Resources: []string{"signers"},
+				ResourceNames: []string{"kubernetes.io/kube-apiserver-client"}, Verbs: []string{"sign"}},
 		},
 		Controller("resourcequota"): {
 			rule("", "resourcequotas/status", "update"),

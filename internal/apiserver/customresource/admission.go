@@ -94,7 +94,8 @@ func rulesOf(crd *apiextensions.CustomResourceDefinition) (n int) {
 // internal returns a definition as the type that the rules are written for.
 func internal(crd *apiextensionsv1.CustomResourceDefinition) (*apiextensions.CustomResourceDefinition, error) {
 	out := &apiextensions.CustomResourceDefinition{}
-	if err := apiextensionsv1.Convert_v1_CustomResourceDefinition_To_apiextensions_CustomResourceDefinition(crd.DeepCopy(), out, nil); err != nil {
+	if err := apiextensionsv1.Convert_v1_CustomResourceDefinition_To_apiextensions_CustomResourceDefinition(crd.DeepCopy(),
+		out, nil); err != nil {
 		return nil, fmt.Errorf("convert the definition: %w", err)
 	}
 	return out, nil

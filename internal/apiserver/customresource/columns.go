@@ -28,7 +28,8 @@ func columns(v *apiextensionsv1.CustomResourceDefinitionVersion) []metav1.TableC
 		if text == "" {
 			text = "Custom resource definition column (in JSONPath format): " + c.JSONPath
 		}
-		out = append(out, metav1.TableColumnDefinition{Name: c.Name, Type: c.Type, Format: c.Format, Description: text, Priority: c.Priority})
+		out = append(out,
+			metav1.TableColumnDefinition{Name: c.Name, Type: c.Type, Format: c.Format, Description: text, Priority: c.Priority})
 	}
 	return out
 }

@@ -59,7 +59,8 @@ type definition struct {
 // Follow returns the Definitions of a store. From then on, the catalog's Sync includes them. hooks calls
 // the webhooks that convert objects.
 func Follow(source Source, c *catalog.Catalog, hooks *webhook.Client) *Definitions {
-	d := &Definitions{source: source, catalog: c, hooks: hooks, schemas: &schemas{byVersion: map[*version]*list.Element{}}, known: map[string]*definition{}}
+	d := &Definitions{source: source, catalog: c, hooks: hooks, schemas: &schemas{byVersion: map[*version]*list.Element{}},
+		known: map[string]*definition{}}
 	c.Follow(d.sync)
 	return d
 }
@@ -194,7 +195,8 @@ func (d *Definitions) read(r *api.Record, was *definition) (*definition, error) 
 // established reports whether the kinds of a definition are served: also during its deletion, whatever
 // its conditions are, or its objects could not be deleted.
 func established(crd *apiextensionsv1.CustomResourceDefinition) bool {
-	return apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established) || crd.DeletionTimestamp != nil && crd.Status.AcceptedNames.Kind != ""
+	return apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established) ||
+		crd.DeletionTimestamp != nil && crd.Status.AcceptedNames.Kind != ""
 }
 
 // same reports whether two states of a definition describe the same kinds.

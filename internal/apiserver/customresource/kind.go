@@ -31,7 +31,9 @@ type version struct {
 
 // kindsOf returns the kinds of a definition whose names were accepted: the served versions and the one
 // in which objects are stored.
-func kindsOf(crd *apiextensionsv1.CustomResourceDefinition, record *atomic.Pointer[api.Record], all *schemas, hooks *webhook.Client) (out []*version) {
+func kindsOf(
+	crd *apiextensionsv1.CustomResourceDefinition, record *atomic.Pointer[api.Record], all *schemas, hooks *webhook.Client,
+) (out []*version) {
 	var stored *version
 	for i := range crd.Spec.Versions {
 		if v := &crd.Spec.Versions[i]; v.Storage || v.Served {
@@ -66,7 +68,9 @@ func kindsOf(crd *apiextensionsv1.CustomResourceDefinition, record *atomic.Point
 	return out
 }
 
-func newVersion(crd *apiextensionsv1.CustomResourceDefinition, v *apiextensionsv1.CustomResourceDefinitionVersion, record *atomic.Pointer[api.Record], all *schemas) *version {
+func newVersion(crd *apiextensionsv1.CustomResourceDefinition, v *apiextensionsv1.CustomResourceDefinitionVersion,
+	record *atomic.Pointer[api.Record], all *schemas,
+) *version {
 	names := crd.Status.AcceptedNames
 	out := &version{name: v.Name, definition: record, schemas: all}
 	k := &api.Kind{
@@ -100,7 +104,8 @@ func newVersion(crd *apiextensionsv1.CustomResourceDefinition, v *apiextensionsv
 	if s := v.Subresources; s != nil && s.Status != nil {
 		k.Subresources = append(k.Subresources, api.StatusOnly()...)
 		k.StatusKeepsMeta = true
-		k.OnCreate, k.OnUpdate, k.OnStatus, k.SpecOf, k.ValidateStatus = clearStatus, keepStatus, onlyStatus, withoutStatus, out.updateStatus
+		k.OnCreate, k.OnUpdate, k.OnStatus, k.SpecOf, k.ValidateStatus = clearStatus, keepStatus, onlyStatus,
+			withoutStatus, out.updateStatus
 	}
 	if s := v.Subresources; s != nil && s.Scale != nil {
 		out.scale = s.Scale
@@ -194,7 +199,8 @@ func finalizerWarnings(obj, old api.Object) []string {
 		}
 		advice := "prefer a domain-qualified finalizer name to avoid accidental conflicts with other finalizer writers"
 		if strings.Contains(f, ".") {
-			advice = "prefer a domain-qualified finalizer name including a path (/) to avoid accidental conflicts with other finalizer writers"
+			advice = "prefer a domain-qualified finalizer name including a path (/) to avoid accidental conflicts with other finalizer " +
+				"writers"
 		}
 		out = append(out, fmt.Sprintf("metadata.finalizers: %q: %s", f, advice))
 	}

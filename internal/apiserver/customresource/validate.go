@@ -64,13 +64,15 @@ func (v *version) validate(obj, old api.Object, status bool) field.ErrorList {
 	if !status {
 		errs = validation.ValidateCustomResourceUpdate(nil, is, was, c.object, validation.WithRatcheting(both))
 	} else if value, ok := is["status"]; ok && c.status != nil {
-		errs = validation.ValidateCustomResourceUpdate(field.NewPath("status"), value, was["status"], c.status, validation.WithRatcheting(both.Key("status")))
+		errs = validation.ValidateCustomResourceUpdate(field.NewPath("status"), value, was["status"], c.status,
+			validation.WithRatcheting(both.Key("status")))
 	}
 	errs = append(errs, v.validateScale(is, status)...)
 	if !status {
 		errs = append(errs, objectmeta.Validate(context.Background(), nil, is, s.structural, false)...)
 	}
-	if lists := listtype.ValidateListSetsAndMaps(nil, s.structural, is); len(lists) > 0 && len(listtype.ValidateListSetsAndMaps(nil, s.structural, was)) == 0 {
+	if lists := listtype.ValidateListSetsAndMaps(nil, s.structural, is); len(lists) > 0 &&
+		len(listtype.ValidateListSetsAndMaps(nil, s.structural, was)) == 0 {
 		errs = append(errs, lists...)
 	}
 	return append(errs, c.follow(s, is, was, errs, cel.WithRatcheting(both))...)
@@ -84,8 +86,10 @@ func (c *checks) follow(s *schema, is, was map[string]any, found field.ErrorList
 	}
 	for _, e := range found {
 		switch e.Type {
-		case field.ErrorTypeNotSupported, field.ErrorTypeRequired, field.ErrorTypeTooLong, field.ErrorTypeTooMany, field.ErrorTypeTypeInvalid:
-			return field.ErrorList{field.Invalid(nil, nil, "some validation rules were not checked because the object was invalid; correct the existing errors to complete validation")}
+		case field.ErrorTypeNotSupported, field.ErrorTypeRequired, field.ErrorTypeTooLong, field.ErrorTypeTooMany,
+			field.ErrorTypeTypeInvalid:
+			return field.ErrorList{field.Invalid(nil, nil, "some validation rules were not checked because the object was invalid; "+
+				"correct the existing errors to complete validation")}
 		}
 	}
 	var old any

@@ -64,7 +64,8 @@ func (f *Fields) New(k *api.Kind, namespace, name string, patch []byte, o api.Wr
 		return nil, err
 	}
 	if obj.GetUID() != "" {
-		return nil, apierr.Conflict(k.KeyResource(), name, fmt.Errorf("uid mismatch: the provided object specified uid %s, and no existing object was found", obj.GetUID()))
+		return nil, apierr.Conflict(k.KeyResource(), name,
+			fmt.Errorf("uid mismatch: the provided object specified uid %s, and no existing object was found", obj.GetUID()))
 	}
 	if obj.GetName() == "" {
 		obj.SetName(name)
@@ -88,7 +89,8 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 		wanted.Object = map[string]any{}
 	}
 	if len(patch) > wideFrom && wide(reflect.ValueOf(wanted.Object)) || tooWide(live) {
-		return nil, apierr.TooLarge("fields of maps and lists with more than %d entries cannot be applied; create or update the object instead", maxWidth)
+		return nil, apierr.TooLarge(
+			"fields of maps and lists with more than %d entries cannot be applied; create or update the object instead", maxWidth)
 	}
 	fm, err := f.manager(k, subresource)
 	if err != nil {

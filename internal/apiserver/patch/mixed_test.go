@@ -17,7 +17,8 @@ func TestKindWithoutSchema(t *testing.T) {
 		New: func() api.Object { return &apiregistrationv1.APIService{} },
 	}
 	f := patch.NewFields(api.NewKinds(k))
-	text := "apiVersion: apiregistration.k8s.io/v1\nkind: APIService\nmetadata: {name: v1.a.b}\nspec: {group: a.b, version: v1, groupPriorityMinimum: 5, versionPriority: 5}\n"
+	text := "apiVersion: apiregistration.k8s.io/v1\nkind: APIService\nmetadata: {name: v1.a.b}\n" +
+		"spec: {group: a.b, version: v1, groupPriorityMinimum: 5, versionPriority: 5}\n"
 	obj, err := f.New(k, "", "v1.a.b", []byte(text), api.WriteOptions{FieldManager: "me"})
 	if err != nil || len(obj.GetManagedFields()) != 1 {
 		t.Fatalf("applied: %+v, %v", obj, err)

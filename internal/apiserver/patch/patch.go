@@ -38,8 +38,9 @@ var boundCopies = sync.OnceFunc(func() { jsonpatch.AccumulatedCopySizeLimit = ma
 // version. validation is one of the api.Validate constants.
 func (f *Fields) Patch(k *api.Kind, current api.Object, pt types.PatchType, patch []byte, validation string) (api.Object, []string, error) {
 	if k.Schema != nil && pt == types.StrategicMergePatchType { // it needs the tags of a Go type
-		return nil, nil, apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s, %s, %s",
-			types.JSONPatchType, types.MergePatchType, types.ApplyPatchType)
+		return nil, nil,
+			apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s, %s, %s",
+				types.JSONPatchType, types.MergePatchType, types.ApplyPatchType)
 	}
 	obj := k.New()
 	warnings, err := patchInto(obj, current, pt, patch, validation)
@@ -67,8 +68,9 @@ func patchInto(obj, current runtime.Object, pt types.PatchType, patch []byte, va
 		return strategic(obj, current, patch, validation)
 	case types.JSONPatchType, types.MergePatchType:
 	default:
-		return nil, apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s, %s, %s, %s",
-			types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType, types.ApplyPatchType)
+		return nil,
+			apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s, %s, %s, %s",
+				types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType, types.ApplyPatchType)
 	}
 	before, err := json.Marshal(current)
 	if err != nil {

@@ -144,7 +144,8 @@ func FuzzPatch(f *testing.F) {
 	f.Add(0, []byte(`[{"op":"copy","from":"/spec","path":"/spec/template"}]`))
 	f.Add(1, []byte(`{"spec":{"template":null,"$patch":"replace"}}`))
 	f.Add(2,
-		[]byte(`{"spec":{"template":{"spec":{"containers":[{"name":"a","$patch":"delete"}],"$setElementOrder/containers":[{"name":"b"}]}}}}`))
+		[]byte(
+			`{"spec":{"template":{"spec":{"containers":[{"name":"a","$patch":"delete"}],"$setElementOrder/containers":[{"name":"b"}]}}}}`))
 	f.Add(2, []byte(`{"spec":{"$retainKeys":["x"],"template":{"spec":{"volumes":[{"name":1}]}}}}`))
 	f.Fuzz(func(t *testing.T, n int, body []byte) {
 		obj, _, err := fields.Patch(k, deployment(), all[uint(n)%3], body, api.ValidateStrict)

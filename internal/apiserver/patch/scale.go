@@ -17,14 +17,17 @@ import (
 
 // PatchScale returns a copy of current with a JSON, merge or strategic merge
 // patch applied.
-func (f *Fields) PatchScale(current *autoscalingv1.Scale, pt types.PatchType, patch []byte, validation string) (*autoscalingv1.Scale, []string, error) {
+func (f *Fields) PatchScale(
+	current *autoscalingv1.Scale, pt types.PatchType, patch []byte, validation string,
+) (*autoscalingv1.Scale, []string, error) {
 	scale := &autoscalingv1.Scale{}
 	warnings, err := patchInto(scale, current, pt, patch, validation)
 	if err != nil {
 		return nil, nil, err
 	}
 	if got, want := scale.GroupVersionKind(), current.GroupVersionKind(); got != want {
-		return nil, nil, apierr.BadRequest("the API version in the data (%s) does not match the expected API version (%s)", got.GroupVersion(), want.GroupVersion())
+		return nil, nil, apierr.BadRequest("the API version in the data (%s) does not match the expected API version (%s)",
+			got.GroupVersion(), want.GroupVersion())
 	}
 	return scale, warnings, nil
 }
@@ -37,7 +40,8 @@ func (f *Fields) ApplyScale(k *api.Kind, obj api.Object, patch []byte, manager s
 		return nil, badYAML(err)
 	}
 	if got, want := scale.GroupVersionKind(), scaleKind(); got != want {
-		return nil, apierr.BadRequest("the API version in the data (%s, %s) does not match the expected API version (%s, %s)", got.GroupVersion(), got.Kind, want.GroupVersion(), want.Kind)
+		return nil, apierr.BadRequest("the API version in the data (%s, %s) does not match the expected API version (%s, %s)",
+			got.GroupVersion(), got.Kind, want.GroupVersion(), want.Kind)
 	}
 	if scale.ManagedFields != nil {
 		return nil, apierr.BadRequest("metadata.managedFields must be nil")

@@ -91,5 +91,6 @@ func (t mixedTypes) ObjectToTyped(obj runtime.Object, opts ...typed.ValidationOp
 	if err != nil {
 		return nil, err
 	}
-	return typed.AsTypedUnvalidated(v, known.Schema, known.TypeRef), nil //nolint:staticcheck // deprecated since checks are cheap, which they are not here
+	//nolint:staticcheck // deprecated since checks are cheap, which they are not here
+	return typed.AsTypedUnvalidated(v, known.Schema, known.TypeRef), nil
 }

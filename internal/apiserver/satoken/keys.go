@@ -113,7 +113,8 @@ func Decode(b []byte) (*KeySet, error) {
 		return nil, fmt.Errorf("read the keys of tokens: %w", err)
 	}
 	if d.Format != format {
-		return nil, fmt.Errorf("read the keys for tokens: they have format %d, but this version supports only %d: upgrade this controld", d.Format, format)
+		return nil, fmt.Errorf("read the keys for tokens: they have format %d, but this version supports only %d: upgrade this controld",
+			d.Format, format)
 	}
 	s := &KeySet{}
 	for _, k := range d.Keys {

@@ -43,11 +43,13 @@ func failures() []failure {
 		{"name taken", apierr.NameTaken("pods", "x-"), apierr.ErrAlreadyExists, 409, codes.AlreadyExists,
 			`pods "x-" already exists, the server was not able to generate a unique name for the object`},
 		{"stale", apierr.Conflict("deployments.apps", "x", nil), apierr.ErrConflict, 409, codes.Aborted,
-			`Operation cannot be fulfilled on deployments.apps "x": the object has been modified; please apply your changes to the latest version and try again`},
+			`Operation cannot be fulfilled on deployments.apps "x": the object has been modified; ` +
+				`please apply your changes to the latest version and try again`},
 		{"precondition", apierr.Conflict("pods", "x", why), apierr.ErrConflict, 409, codes.Aborted,
 			`Operation cannot be fulfilled on pods "x": because`},
 		{"invalid", invalid, apierr.ErrInvalid, 422, codes.InvalidArgument,
-			`Deployment.apps "web" is invalid: [spec.replicas: Invalid value: -1: must be greater than or equal to 0, spec.selector: Required value]`},
+			`Deployment.apps "web" is invalid: [spec.replicas: Invalid value: -1: must be greater than or equal to 0, spec.selector: ` +
+				`Required value]`},
 		{"bad request", apierr.BadRequest("bad %d", 7), apierr.ErrBadRequest, 400, codes.InvalidArgument, `bad 7`},
 		{"forbidden", apierr.Forbidden("pods", "",
 			errors.New(`User "u" cannot list resource "pods" in API group "" in the namespace "default"`)), apierr.ErrForbidden, 403,

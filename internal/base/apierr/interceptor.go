@@ -19,12 +19,16 @@ func ServerStream(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, next g
 }
 
 // ClientUnary converts the errors of unary calls to errors of this package; see [FromGRPC].
-func ClientUnary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func ClientUnary(
+	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption,
+) error {
 	return FromGRPC(next(ctx, method, req, reply, cc, opts...))
 }
 
 // ClientStream converts the errors of streaming calls to errors of this package; see [FromGRPC].
-func ClientStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func ClientStream(
+	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	s, err := next(ctx, desc, cc, method, opts...)
 	if err != nil {
 		return nil, FromGRPC(err)

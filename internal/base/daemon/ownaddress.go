@@ -27,7 +27,8 @@ func OwnAddress() (netip.Addr, error) {
 			return ap.Addr(), nil
 		}
 	}
-	return netip.Addr{}, fmt.Errorf("this machine has %d addresses and no default route; set advertise-address to the one by which other machines reach it", len(found))
+	return netip.Addr{}, fmt.Errorf(
+		"this machine has %d addresses and no default route; set advertise-address to the one by which other machines reach it", len(found))
 }
 
 // global returns the IPv4 addresses at which other machines might reach this one. sys is the

@@ -53,5 +53,6 @@ func (l Level) Check(cluster Level) error {
 	if l >= cluster {
 		return nil
 	}
-	return fmt.Errorf("this version is too old: it understands level %d, and the cluster has level %d; install the version that the cluster's other machines run", l, cluster)
+	return fmt.Errorf("this version is too old: it understands level %d, and the cluster has level %d; "+
+		"install the version that the cluster's other machines run", l, cluster)
 }

@@ -130,7 +130,8 @@ func KeyOf(sealed []byte) (uint32, error) {
 	case !Is(sealed), len(sealed) < Overhead:
 		return 0, ErrDamaged
 	case sealed[1] != recordFormat:
-		return 0, fmt.Errorf("encrypted data has format %d, but this version supports only %d: it was written by a newer version", sealed[1], recordFormat)
+		return 0, fmt.Errorf("encrypted data has format %d, but this version supports only %d: it was written by a newer version",
+			sealed[1], recordFormat)
 	}
 	return binary.BigEndian.Uint32(sealed[2:]), nil
 }

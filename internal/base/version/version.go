@@ -36,7 +36,8 @@ func String(build string) string {
 // Kubernetes.
 func Info(build string) apiversion.Info {
 	info := apiversion.Info{
-		Major: major, Minor: minor, GitVersion: String(build), GitCommit: "unknown", GitTreeState: "clean", BuildDate: "1970-01-01T00:00:00Z",
+		Major: major, Minor: minor, GitVersion: String(build), GitCommit: "unknown", GitTreeState: "clean",
+		BuildDate: "1970-01-01T00:00:00Z",
 		GoVersion: runtime.Version(), Compiler: runtime.Compiler, Platform: runtime.GOOS + "/" + runtime.GOARCH,
 	}
 	if b, ok := debug.ReadBuildInfo(); ok {

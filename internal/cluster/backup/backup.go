@@ -262,7 +262,8 @@ func archiveError(err error) error {
 func (b *Backup) check(bytes int64, sum string) error {
 	s := b.State.Snapshot()
 	if bytes != b.Bytes || sum != b.SHA256 || s.Revision() != b.Revision || count(s) != b.Objects {
-		return fmt.Errorf("its state (%d objects at revision %d, %d bytes) differs from what was backed up (%d objects at revision %d, %d bytes); use another copy",
+		return fmt.Errorf("its state (%d objects at revision %d, %d bytes) differs from what was backed up (%d objects at revision %d, "+
+			"%d bytes); use another copy",
 			count(s), s.Revision(), bytes, b.Objects, b.Revision, b.Bytes)
 	}
 	return nil

@@ -28,7 +28,8 @@ func Passphrase(file string, in *os.File, prompt io.Writer, fresh bool) ([]byte,
 		defer f.Close()
 		return line(f, file)
 	case !term.IsTerminal(int(in.Fd())):
-		return nil, errors.New("a passphrase is required, but there is no terminal to prompt for it: use --passphrase-file FILE, or --passphrase-file - to read it from standard input")
+		return nil, errors.New("a passphrase is required, but there is no terminal to prompt for it: " +
+			"use --passphrase-file FILE, or --passphrase-file - to read it from standard input")
 	}
 	one, err := ask(in, prompt, "Passphrase: ")
 	if err != nil || !fresh {

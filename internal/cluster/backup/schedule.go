@@ -218,7 +218,8 @@ func listFiles(dir, cluster string) ([]string, error) {
 	for _, e := range entries {
 		rest, ours := strings.CutPrefix(e.Name(), cluster+"-")
 		stamp, rest, whole := strings.Cut(rest, "-r")
-		if _, err := time.Parse("20060102T150405Z", stamp); !ours || !whole || err != nil || !strings.HasSuffix(rest, suffix) || !e.Type().IsRegular() {
+		if _, err := time.Parse("20060102T150405Z", stamp); !ours || !whole || err != nil || !strings.HasSuffix(rest, suffix) ||
+			!e.Type().IsRegular() {
 			continue
 		}
 		out = append(out, filepath.Join(dir, e.Name()))
@@ -242,9 +243,11 @@ func NewMetrics(r *prometheus.Registry) (*Metrics, error) {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
 	m := &Metrics{
-		last:     gauge("wherry_backup_last_success_timestamp_seconds", "Unix time of this controld's last successful scheduled backup; 0 if there was none since it started."),
-		size:     gauge("wherry_backup_last_objects", "Objects in the last scheduled backup of this controld."),
-		drilled:  gauge("wherry_restore_drill_last_success_timestamp_seconds", "Unix time of the last successful trial restore of this controld's backups; 0 if there was none since it started."),
+		last: gauge("wherry_backup_last_success_timestamp_seconds",
+			"Unix time of this controld's last successful scheduled backup; 0 if there was none since it started."),
+		size: gauge("wherry_backup_last_objects", "Objects in the last scheduled backup of this controld."),
+		drilled: gauge("wherry_restore_drill_last_success_timestamp_seconds",
+			"Unix time of the last successful trial restore of this controld's backups; 0 if there was none since it started."),
 		failures: counter("wherry_backup_failures_total", "Scheduled backups of this controld that failed."),
 		bad:      counter("wherry_restore_drill_failures_total", "Scheduled backups of this controld that could not be restored on trial."),
 	}

@@ -24,7 +24,9 @@ import (
 // Found creates the first member of a new cluster, with the cluster's CA and the
 // objects that every cluster has. The cluster's ID in set is ignored; it gets a new
 // one.
-func (n New) Found(ctx context.Context, dataDir string, set cluster.Settings, objects bootstrap.Config) (m Member, ca *pki.Authority, err error) {
+func (n New) Found(
+	ctx context.Context, dataDir string, set cluster.Settings, objects bootstrap.Config,
+) (m Member, ca *pki.Authority, err error) {
 	m = Member{Name: n.Name, Settings: set, Level: level.Newest}
 	if m.Settings.ClusterID, err = newClusterID(); err != nil {
 		return m, nil, err
@@ -70,9 +72,12 @@ func newClusterID() (string, error) {
 
 // firstState writes the initial state of a cluster to a Raft group with one
 // member.
-func (n New) firstState(ctx context.Context, m Member, dir string, keyring *cluster.Keyring, objects bootstrap.Config, records []store.Change) (err error) {
+func (n New) firstState(
+	ctx context.Context, m Member, dir string, keyring *cluster.Keyring, objects bootstrap.Config, records []store.Change,
+) (err error) {
 	raft, err := raftstore.Open(raftstore.Config{
-		ID: m.ID, Address: n.Address, Dir: dir, Codec: api.NewCodec(objects.Kinds, 0), Sealer: keyring, Logger: slog.New(slog.DiscardHandler),
+		ID: m.ID, Address: n.Address, Dir: dir, Codec: api.NewCodec(objects.Kinds, 0), Sealer: keyring,
+		Logger: slog.New(slog.DiscardHandler),
 		Dial: func(context.Context, string) (grpc.ClientConnInterface, error) {
 			return nil, errors.New("a new cluster has no other members")
 		},

@@ -66,7 +66,9 @@ func RefuseData(dataDir string) error {
 	if err != nil {
 		return fmt.Errorf("%s already contains a member's data, but it cannot be read: %w", Dir(dataDir), err)
 	}
-	return fmt.Errorf("%s already contains the data of member %s of cluster %s; nothing was changed: start that member with `controld`, or delete the directory first if it is no longer needed", Dir(dataDir), m.ID, m.Settings.ClusterID)
+	return fmt.Errorf("%s already contains the data of member %s of cluster %s; "+
+		"nothing was changed: start that member with `controld`, or delete the directory first if it is no longer needed",
+		Dir(dataDir), m.ID, m.Settings.ClusterID)
 }
 
 // Save writes member.json and renames the prepared directory to its final name.
@@ -112,7 +114,8 @@ func Open(dataDir string) (Member, *pki.KeyPair, error) {
 	var m Member
 	b, err := os.ReadFile(filepath.Join(Dir(dataDir), "member.json"))
 	if errors.Is(err, fs.ErrNotExist) {
-		return m, nil, fmt.Errorf("%s contains no member's data: create a cluster with `controld init`, or join one with `controld join`", dataDir)
+		return m, nil, fmt.Errorf("%s contains no member's data: create a cluster with `controld init`, or join one with `controld join`",
+			dataDir)
 	} else if err != nil {
 		return m, nil, err
 	}

@@ -30,7 +30,8 @@ func (m *Member) OpenRaft(dataDir string, c raftstore.Config) (*raftstore.Store,
 		}
 	}
 	if len(m.Others(c.Address)) == 0 {
-		return nil, fmt.Errorf("%w; this member knows no other member that has the data: restore a backup with `wherry cluster restore`", err)
+		return nil, fmt.Errorf("%w; this member knows no other member that has the data: restore a backup with `wherry cluster restore`",
+			err)
 	}
 	was := m.ID
 	if *m, err = m.withNewID(dataDir, err); err != nil {

@@ -37,7 +37,8 @@ func (m Member) Recover(dataDir string, keys *pki.KeyPair, address string, ask f
 		return err
 	}
 	if !known {
-		return fmt.Errorf("the state on this machine does not list member %s: it was removed, or had not finished joining; recover another surviving member, or restore a backup; nothing was changed", m.ID)
+		return fmt.Errorf("the state on this machine does not list member %s: it was removed, or had not finished joining; "+
+			"recover another surviving member, or restore a backup; nothing was changed", m.ID)
 	}
 	survivor.Member, survivor.Public = m.ID, keys.PublicDER()
 	alone, _, err := cluster.Alone(snap, keyring, survivor)
@@ -62,7 +63,9 @@ func (m Member) Recover(dataDir string, keys *pki.KeyPair, address string, ask f
 	if err := o.StandAlone(m.ID, address); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(out, "done: member %s is now the only member of the cluster; revisions continue from %d\nnext: start controld here; then delete the other controlds' data directories and join them again with a token from `wherry cluster token create --role control`\n", m.ID, revision)
+	_, err = fmt.Fprintf(out, "done: member %s is now the only member of the cluster; revisions continue from %d\nnext: start controld "+
+		"here; then delete the other controlds' data directories and join them again with a token from `wherry cluster token create "+
+		"--role control`\n", m.ID, revision)
 	return err
 }
 
@@ -82,15 +85,18 @@ func printState(out io.Writer, o *raftstore.Offline, m Member, revision uint64) 
 		}
 	}
 	if len(dropped) == 0 {
-		return fmt.Errorf("member %s is already the only one of its cluster: there is nothing to recover, start controld; nothing was changed", m.ID)
+		return fmt.Errorf(
+			"member %s is already the only one of its cluster: there is nothing to recover, start controld; nothing was changed", m.ID)
 	}
 	index, term := o.Last()
-	fmt.Fprintf(out, "cluster:        %s\nthis member:    %s\nlast entry:     %d of term %d, revision %d\nwill be dropped: %s\n", m.Settings.ClusterID, m.ID, index, term, revision, strings.Join(dropped, ", "))
+	fmt.Fprintf(out, "cluster:        %s\nthis member:    %s\nlast entry:     %d of term %d, revision %d\nwill be dropped: %s\n",
+		m.Settings.ClusterID, m.ID, index, term, revision, strings.Join(dropped, ", "))
 	if !votes {
 		fmt.Fprintln(out, "this member was still a learner without a vote: it may be far behind the lost members")
 	}
 	if majority := voters/2 + 1; majority > 1 {
-		fmt.Fprintf(out, "may be lost:    writes that %d of the %d voters acknowledged after that entry, without this one\n", majority, voters)
+		fmt.Fprintf(out, "may be lost:    writes that %d of the %d voters acknowledged after that entry, without this one\n",
+			majority, voters)
 	}
 	return nil
 }

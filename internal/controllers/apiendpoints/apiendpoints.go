@@ -33,8 +33,9 @@ const service = "kubernetes"
 // members that currently respond.
 func New(w reconcile.Writer, controls func(ctx context.Context) []netip.AddrPort) reconcile.Controller {
 	return reconcile.Controller{
-		Name:   Name,
-		Inputs: []reconcile.Input{{Resource: "services", Keys: own}, {Resource: "endpoints", Keys: own}, {Resource: "endpointslices.discovery.k8s.io", Keys: own}},
+		Name: Name,
+		Inputs: []reconcile.Input{{Resource: "services", Keys: own}, {Resource: "endpoints", Keys: own},
+			{Resource: "endpointslices.discovery.k8s.io", Keys: own}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 			svc, err := store.Get[*corev1.Service](s, api.Key{Resource: "services", Namespace: key.Namespace, Name: key.Name})
 			if err != nil {
@@ -69,8 +70,11 @@ func own(e store.Event, _ *store.Snapshot) []reconcile.Key {
 // because this controller also writes its EndpointSlice.
 func object(list []netip.AddrPort) *corev1.Endpoints {
 	out := &corev1.Endpoints{
-		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: service, Labels: map[string]string{discoveryv1.LabelSkipMirror: "true"}},
-		Subsets:    []corev1.EndpointSubset{{Ports: []corev1.EndpointPort{{Name: "https", Protocol: corev1.ProtocolTCP, Port: int32(list[0].Port())}}}},
+		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: service,
+			Labels: map[string]string{discoveryv1.LabelSkipMirror: "true"}},
+		Subsets: []corev1.EndpointSubset{
+			{Ports: []corev1.EndpointPort{{Name: "https", Protocol: corev1.ProtocolTCP, Port: int32(list[0].Port())}}},
+		},
 	}
 	for _, a := range list {
 		out.Subsets[0].Addresses = append(out.Subsets[0].Addresses, corev1.EndpointAddress{IP: a.Addr().String()})
@@ -97,18 +101,21 @@ func writeObject(ctx context.Context, w reconcile.Writer, s *store.Snapshot, wan
 func slice(list []netip.AddrPort) *discoveryv1.EndpointSlice {
 	yes, name, tcp, port := true, "https", corev1.ProtocolTCP, int32(list[0].Port())
 	out := &discoveryv1.EndpointSlice{
-		ObjectMeta:  metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: service, Labels: map[string]string{discoveryv1.LabelServiceName: service}},
+		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: service,
+			Labels: map[string]string{discoveryv1.LabelServiceName: service}},
 		AddressType: discoveryv1.AddressType(api.FamilyOf(list[0].Addr())),
 		Ports:       []discoveryv1.EndpointPort{{Name: &name, Protocol: &tcp, Port: &port}},
 	}
 	for _, a := range list {
-		out.Endpoints = append(out.Endpoints, discoveryv1.Endpoint{Addresses: []string{a.Addr().String()}, Conditions: discoveryv1.EndpointConditions{Ready: &yes}})
+		out.Endpoints = append(out.Endpoints,
+			discoveryv1.Endpoint{Addresses: []string{a.Addr().String()}, Conditions: discoveryv1.EndpointConditions{Ready: &yes}})
 	}
 	return out
 }
 
 func writeSlice(ctx context.Context, w reconcile.Writer, s *store.Snapshot, want *discoveryv1.EndpointSlice) error {
-	old, err := store.Get[*discoveryv1.EndpointSlice](s, api.Key{Resource: "endpointslices.discovery.k8s.io", Namespace: want.Namespace, Name: want.Name})
+	old, err := store.Get[*discoveryv1.EndpointSlice](s,
+		api.Key{Resource: "endpointslices.discovery.k8s.io", Namespace: want.Namespace, Name: want.Name})
 	if errors.Is(err, apierr.ErrNotFound) {
 		_, err = w.Create(ctx, want)
 		return err

@@ -91,7 +91,9 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 }
 
 // attach creates the missing attachments of a volume.
-func (c *controller) attach(ctx context.Context, v *corev1.PersistentVolume, have []*storagev1.VolumeAttachment, users map[string][]*corev1.Pod) error {
+func (c *controller) attach(
+	ctx context.Context, v *corev1.PersistentVolume, have []*storagev1.VolumeAttachment, users map[string][]*corev1.Pod,
+) error {
 	nodes := map[string]bool{}
 	for _, a := range have {
 		nodes[a.Spec.NodeName] = true
@@ -125,7 +127,8 @@ func nameOf(s *corev1.CSIPersistentVolumeSource, node string) string {
 
 // exclusive reports whether a volume may be attached to only one node at a time.
 func exclusive(v *corev1.PersistentVolume) bool {
-	return len(v.Spec.AccessModes) > 0 && !slices.Contains(v.Spec.AccessModes, corev1.ReadWriteMany) && !slices.Contains(v.Spec.AccessModes, corev1.ReadOnlyMany)
+	return len(v.Spec.AccessModes) > 0 && !slices.Contains(v.Spec.AccessModes, corev1.ReadWriteMany) &&
+		!slices.Contains(v.Spec.AccessModes, corev1.ReadOnlyMany)
 }
 
 // multiAttach says why a volume that is attached elsewhere cannot be attached to a node.
@@ -139,7 +142,8 @@ func multiAttach(v *corev1.PersistentVolume, node string, users map[string][]*co
 		}
 	}
 	if len(others) == 0 {
-		return fmt.Sprintf("Multi-Attach error for volume %q Volume is already exclusively attached to one node and can't be attached to another", v.Name)
+		return fmt.Sprintf(
+			"Multi-Attach error for volume %q Volume is already exclusively attached to one node and can't be attached to another", v.Name)
 	}
 	slices.Sort(others)
 	return fmt.Sprintf("Multi-Attach error for volume %q Volume is already used by pod(s) %s", v.Name, strings.Join(others, ", "))
@@ -153,7 +157,8 @@ func (c *controller) report(a *storagev1.VolumeAttachment, pods []*corev1.Pod) {
 	}
 	for _, p := range pods {
 		if a.Status.Attached && p.Status.Phase == corev1.PodPending {
-			c.events.Event(p, corev1.EventTypeNormal, "SuccessfulAttachVolume", fmt.Sprintf("AttachVolume.Attach succeeded for volume %q", volume))
+			c.events.Event(p, corev1.EventTypeNormal, "SuccessfulAttachVolume",
+				fmt.Sprintf("AttachVolume.Attach succeeded for volume %q", volume))
 		}
 	}
 }
@@ -166,7 +171,9 @@ func (c *controller) warn(pods []*corev1.Pod, message string) {
 
 // detach deletes an attachment that no pod needs, once its node has unmounted the volume. It returns when to try
 // again, or 0 if a change will be the reason.
-func (c *controller) detach(ctx context.Context, s *store.Snapshot, a *storagev1.VolumeAttachment, v *corev1.CSIPersistentVolumeSource) (time.Duration, error) {
+func (c *controller) detach(
+	ctx context.Context, s *store.Snapshot, a *storagev1.VolumeAttachment, v *corev1.CSIPersistentVolumeSource,
+) (time.Duration, error) {
 	node, err := store.Get[*corev1.Node](s, api.Key{Resource: "nodes", Name: a.Spec.NodeName})
 	switch {
 	case errors.Is(err, apierr.ErrNotFound):

@@ -104,13 +104,19 @@ func defaults(ctx context.Context, w reconcile.Writer, s *store.Snapshot) error 
 		}))
 	}
 	for _, b := range p.ClusterRoleBindings {
-		failed = append(failed, ensure(ctx, w, s, bindings, b, func(have *rbacv1.ClusterRoleBinding) { have.Subjects = union(have.Subjects, b.Subjects) }))
+		failed = append(failed, ensure(ctx, w, s, bindings, b, func(have *rbacv1.ClusterRoleBinding) {
+			have.Subjects = union(have.Subjects, b.Subjects)
+		}))
 	}
 	for _, r := range p.Roles {
-		failed = append(failed, ensure(ctx, w, s, "roles.rbac.authorization.k8s.io", r, func(have *rbacv1.Role) { have.Rules = union(have.Rules, r.Rules) }))
+		failed = append(failed, ensure(ctx, w, s, "roles.rbac.authorization.k8s.io", r, func(have *rbacv1.Role) {
+			have.Rules = union(have.Rules, r.Rules)
+		}))
 	}
 	for _, b := range p.RoleBindings {
-		failed = append(failed, ensure(ctx, w, s, "rolebindings.rbac.authorization.k8s.io", b, func(have *rbacv1.RoleBinding) { have.Subjects = union(have.Subjects, b.Subjects) }))
+		failed = append(failed, ensure(ctx, w, s, "rolebindings.rbac.authorization.k8s.io", b, func(have *rbacv1.RoleBinding) {
+			have.Subjects = union(have.Subjects, b.Subjects)
+		}))
 	}
 	return errors.Join(failed...)
 }

@@ -51,7 +51,8 @@ func New(w reconcile.Writer, events reconcile.Recorder, settle time.Duration) []
 		c := &controller{k, w, events, paces{settle, map[reconcile.Key]pace{}}}
 		out = append(out, reconcile.Controller{
 			Name: Name + " of " + k.resource, Reconcile: c.reconcile,
-			Inputs: []reconcile.Input{{Resource: k.resource}, {Resource: "configmaps", Keys: c.users}, {Resource: "secrets", Keys: c.users}},
+			Inputs: []reconcile.Input{{Resource: k.resource}, {Resource: "configmaps", Keys: c.users},
+				{Resource: "secrets", Keys: c.users}},
 		})
 	}
 	return out
@@ -66,7 +67,9 @@ func (c *controller) users(e store.Event, s *store.Snapshot) []reconcile.Key {
 		if err != nil || !podspec.Enabled(o, podspec.RolloutOnConfig) {
 			continue
 		}
-		if slices.ContainsFunc(podspec.ConfigSources(&c.template(o).Spec), func(r podspec.ConfigSource) bool { return r.Resource == changed.Resource && r.Name == changed.Name }) {
+		if slices.ContainsFunc(podspec.ConfigSources(&c.template(o).Spec), func(r podspec.ConfigSource) bool {
+			return r.Resource == changed.Resource && r.Name == changed.Name
+		}) {
 			keys = append(keys, reconcile.KeyOf(r))
 		}
 	}
@@ -110,7 +113,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	if restart {
 		c.paces.restarted(key, time.Now())
-		c.events.Event(o, corev1.EventTypeNormal, "ConfigChanged", "Restarting the pods: a ConfigMap or Secret of their template has changed")
+		c.events.Event(o, corev1.EventTypeNormal, "ConfigChanged",
+			"Restarting the pods: a ConfigMap or Secret of their template has changed")
 	}
 	return 0, nil
 }

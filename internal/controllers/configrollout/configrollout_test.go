@@ -80,7 +80,8 @@ func TestRolloutOnConfig(t *testing.T) {
 		resource := c.Inputs[0].Resource
 		t.Run(resource, func(t *testing.T) {
 			for name, of := range map[string]string{"conf": "configmaps", "extra": "configmaps", "key": "secrets"} {
-				_ = admin.Delete(t.Context(), api.Key{Resource: of, Namespace: "default", Name: name}, metav1.DeleteOptions{}) // of the kind before
+				// of the kind before
+				_ = admin.Delete(t.Context(), api.Key{Resource: of, Namespace: "default", Name: name}, metav1.DeleteOptions{})
 			}
 			put(workload(), `{metadata: {name: web, annotations: {wherry.dev/rollout-on-config: "true"}}, spec: `+spec+`}`)
 			put(workload(), `{metadata: {name: plain}, spec: `+strings.ReplaceAll(spec, "app: web", "app: plain")+`}`)

@@ -62,7 +62,8 @@ func plan(s state) actions {
 	p.do.status = *s.cron.Status.DeepCopy()
 	p.observe()
 	p.do.expired = slices.Concat(
-		p.oldest(batchv1.JobComplete, s.cron.Spec.SuccessfulJobsHistoryLimit), p.oldest(batchv1.JobFailed, s.cron.Spec.FailedJobsHistoryLimit))
+		p.oldest(batchv1.JobComplete, s.cron.Spec.SuccessfulJobsHistoryLimit),
+		p.oldest(batchv1.JobFailed, s.cron.Spec.FailedJobsHistoryLimit))
 	if s.cron.DeletionTimestamp == nil && !ptr.Deref(s.cron.Spec.Suspend, false) {
 		if schedule, ok := p.schedule(); ok {
 			p.start(schedule)

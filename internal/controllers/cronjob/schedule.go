@@ -22,7 +22,8 @@ func (p *planner) schedule() (cron.Schedule, bool) {
 	spec := &p.cron.Spec
 	text := spec.Schedule
 	if zone := ptr.Deref(spec.TimeZone, ""); strings.Contains(text, "TZ") {
-		p.event(corev1.EventTypeWarning, "UnsupportedSchedule", fmt.Sprintf("CRON_TZ or TZ used in schedule %q is not officially supported, see https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more details", text))
+		p.event(corev1.EventTypeWarning, "UnsupportedSchedule", fmt.Sprintf("CRON_TZ or TZ used in schedule %q is not officially "+
+			"supported, see https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more details", text))
 	} else if zone != "" {
 		if _, err := time.LoadLocation(zone); err != nil {
 			p.event(corev1.EventTypeWarning, "UnknownTimeZone", fmt.Sprintf("invalid timeZone: %q: %s", zone, err))

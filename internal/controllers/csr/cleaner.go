@@ -37,7 +37,8 @@ func Cleaner(w reconcile.Writer) reconcile.Controller {
 			if left := time.Until(until(r)); left > 0 {
 				return left, nil
 			}
-			err = w.Delete(ctx, api.Key{Resource: resource, Name: r.Name}, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(r.UID))})
+			err = w.Delete(ctx, api.Key{Resource: resource, Name: r.Name},
+				metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(r.UID))})
 			if errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrConflict) {
 				return 0, nil // deleted or replaced in the meantime
 			}

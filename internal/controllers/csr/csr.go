@@ -70,11 +70,14 @@ func get(s *store.Snapshot, key reconcile.Key) (*certificatesv1.CertificateSigni
 // it.
 func waiting(r *certificatesv1.CertificateSigningRequest) bool {
 	return r.Spec.SignerName == Signer && len(r.Status.Certificate) == 0 && r.DeletionTimestamp == nil &&
-		has(r, certificatesv1.CertificateApproved) != nil && has(r, certificatesv1.CertificateDenied) == nil && has(r, certificatesv1.CertificateFailed) == nil
+		has(r, certificatesv1.CertificateApproved) != nil && has(r, certificatesv1.CertificateDenied) == nil &&
+		has(r, certificatesv1.CertificateFailed) == nil
 }
 
 // has returns a condition if it is true, and otherwise nil.
-func has(r *certificatesv1.CertificateSigningRequest, t certificatesv1.RequestConditionType) *certificatesv1.CertificateSigningRequestCondition {
+func has(
+	r *certificatesv1.CertificateSigningRequest, t certificatesv1.RequestConditionType,
+) *certificatesv1.CertificateSigningRequestCondition {
 	for i, c := range r.Status.Conditions {
 		if c.Type == t && (c.Status == corev1.ConditionTrue || c.Status == "") {
 			return &r.Status.Conditions[i]

@@ -83,9 +83,11 @@ func (c *controller) reportEnded(set *appsv1.DaemonSet, p *corev1.Pod) {
 	switch node := nodeOf(p); p.Status.Phase {
 	case corev1.PodFailed:
 		c.failures.add(place{set.UID, node}, time.Now())
-		c.events.Event(set, corev1.EventTypeWarning, "FailedDaemonPod", fmt.Sprintf("Found failed daemon pod %s/%s on node %s, will try to kill it", p.Namespace, p.Name, node))
+		c.events.Event(set, corev1.EventTypeWarning, "FailedDaemonPod",
+			fmt.Sprintf("Found failed daemon pod %s/%s on node %s, will try to kill it", p.Namespace, p.Name, node))
 	case corev1.PodSucceeded:
-		c.events.Event(set, corev1.EventTypeNormal, "SucceededDaemonPod", fmt.Sprintf("Found succeeded daemon pod %s/%s on node %s, will try to delete it", p.Namespace, p.Name, node))
+		c.events.Event(set, corev1.EventTypeNormal, "SucceededDaemonPod",
+			fmt.Sprintf("Found succeeded daemon pod %s/%s on node %s, will try to delete it", p.Namespace, p.Name, node))
 	}
 }
 

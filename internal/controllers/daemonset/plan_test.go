@@ -205,7 +205,8 @@ func TestPod(t *testing.T) {
 		{key: node.kubernetes.io/memory-pressure, operator: Exists, effect: NoSchedule},
 		{key: node.kubernetes.io/pid-pressure, operator: Exists, effect: NoSchedule},
 		{key: node.kubernetes.io/unschedulable, operator: Exists, effect: NoSchedule}`
-	const on = `{requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [n1]}]}]}`
+	const on = `{requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: ` +
+		`In, values: [n1]}]}]}`
 	for _, tt := range []struct{ name, template, want string }{
 		{"plain", `{}`, `{tolerations: ` + forever + `], affinity: {nodeAffinity: ` + on + `}}}`},
 		{"on the host's network", `{hostNetwork: true}`,

@@ -95,9 +95,10 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	if err != nil {
 		return 0, err
 	}
-	do, err := plan(state{deployment: d, sets: mine, now: time.Now(), hold: c.hold, pods: func(rs *appsv1.ReplicaSet) ([]*corev1.Pod, error) {
-		return store.Owned[*corev1.Pod](s, string(rs.UID), "pods")
-	}})
+	do, err := plan(state{deployment: d, sets: mine, now: time.Now(), hold: c.hold,
+		pods: func(rs *appsv1.ReplicaSet) ([]*corev1.Pod, error) {
+			return store.Owned[*corev1.Pod](s, string(rs.UID), "pods")
+		}})
 	if err != nil {
 		return 0, err
 	}
@@ -121,11 +122,13 @@ func (c *controller) do(ctx context.Context, s *store.Snapshot, d *appsv1.Deploy
 		if one.to < one.from {
 			way = "down"
 		}
-		c.events.Event(d, corev1.EventTypeNormal, "ScalingReplicaSet", fmt.Sprintf("Scaled %s replica set %s from %d to %d", way, one.set, one.from, one.to))
+		c.events.Event(d, corev1.EventTypeNormal, "ScalingReplicaSet", fmt.Sprintf("Scaled %s replica set %s from %d to %d",
+			way, one.set, one.from, one.to))
 	}
 	for _, rs := range do.remove {
 		o := metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(rs.UID))}
-		if err := c.write.Delete(ctx, api.Key{Resource: sets, Namespace: rs.Namespace, Name: rs.Name}, o); err != nil && !errors.Is(err, apierr.ErrNotFound) {
+		if err := c.write.Delete(ctx, api.Key{Resource: sets, Namespace: rs.Namespace, Name: rs.Name}, o); err != nil &&
+			!errors.Is(err, apierr.ErrNotFound) {
 			return fmt.Errorf("delete old ReplicaSet %s: %w", rs.Name, err)
 		}
 	}

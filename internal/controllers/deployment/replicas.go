@@ -92,7 +92,8 @@ func revision(o metav1.Object) int64 {
 // ReplicaSets.
 func copied(key string) bool {
 	switch key {
-	case corev1.LastAppliedConfigAnnotation, revisionKey, historyKey, desiredKey, maxKey, appsv1.DeprecatedRollbackTo, rolledBackKey, podspec.ConfigHash:
+	case corev1.LastAppliedConfigAnnotation, revisionKey, historyKey, desiredKey, maxKey, appsv1.DeprecatedRollbackTo,
+		rolledBackKey, podspec.ConfigHash:
 		return false
 	}
 	return true

@@ -66,7 +66,8 @@ func (p *planner) rollBack() {
 	if p.do.annotations == nil {
 		p.do.annotations = maps.Clone(p.d.Annotations)
 	}
-	why := fmt.Sprintf("%s has exceeded the progress deadline with %d of %d pods available", failed, p.new.Status.AvailableReplicas, number(p.d.Spec.Replicas))
+	why := fmt.Sprintf("%s has exceeded the progress deadline with %d of %d pods available",
+		failed, p.new.Status.AvailableReplicas, number(p.d.Spec.Replicas))
 	to := p.lastComplete()
 	if to == nil {
 		p.do.annotations[rolledBackKey] = p.new.Name

@@ -59,9 +59,12 @@ func set(s *appsv1.DeploymentStatus, c appsv1.DeploymentCondition) {
 	s.Conditions = append(s.Conditions, c)
 }
 
-func (p *planner) condition(t appsv1.DeploymentConditionType, status corev1.ConditionStatus, reason, message string) appsv1.DeploymentCondition {
+func (p *planner) condition(
+	t appsv1.DeploymentConditionType, status corev1.ConditionStatus, reason, message string,
+) appsv1.DeploymentCondition {
 	now := metav1.Time{Time: p.now.Truncate(time.Second)}
-	return appsv1.DeploymentCondition{Type: t, Status: status, Reason: reason, Message: message, LastUpdateTime: now, LastTransitionTime: now}
+	return appsv1.DeploymentCondition{Type: t, Status: status, Reason: reason, Message: message, LastUpdateTime: now,
+		LastTransitionTime: now}
 }
 
 func (p *planner) progress(status corev1.ConditionStatus, reason, message string) {

@@ -71,7 +71,9 @@ func count(b *policyv1.PodDisruptionBudget, pods []*corev1.Pod, scaleOf func(*co
 
 // expected returns how many pods there should be, and how many of them must be healthy. Percentages are
 // rounded up.
-func expected(s *policyv1.PodDisruptionBudgetSpec, pods []*corev1.Pod, scaleOf func(*corev1.Pod) (*scale, error)) (all, healthy int32, unmanaged bool, err error) {
+func expected(
+	s *policyv1.PodDisruptionBudgetSpec, pods []*corev1.Pod, scaleOf func(*corev1.Pod) (*scale, error),
+) (all, healthy int32, unmanaged bool, err error) {
 	bound := cmp.Or(s.MaxUnavailable, s.MinAvailable)
 	switch {
 	case bound == nil:

@@ -76,16 +76,20 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	found, err := count(b, pods, func(p *corev1.Pod) (*scale, error) { return scaleOf(ctx, s, p) }, time.Now())
 	if err != nil {
-		c.events.Event(b, corev1.EventTypeWarning, "CalculateExpectedPodCountFailed", fmt.Sprintf("Failed to calculate the number of expected pods: %v", err))
+		c.events.Event(b, corev1.EventTypeWarning, "CalculateExpectedPodCountFailed",
+			fmt.Sprintf("Failed to calculate the number of expected pods: %v", err))
 		return 0, c.report(ctx, b, unknown(b.Status, err, time.Now()))
 	}
 	if found.unmanaged {
-		c.events.Event(b, corev1.EventTypeWarning, "UnmanagedPods", fmt.Sprintf("Pods selected by this PodDisruptionBudget (selector: %v) were found "+
-			"to be unmanaged. As a result, the status of the PDB cannot be calculated correctly, which may result in undefined behavior. "+
-			"To account for these pods please set \".spec.minAvailable\" field of the PDB to an integer value.", b.Spec.Selector))
+		c.events.Event(b, corev1.EventTypeWarning, "UnmanagedPods",
+			fmt.Sprintf("Pods selected by this PodDisruptionBudget (selector: %v) were found "+
+				"to be unmanaged. As a result, the status of the PDB cannot be calculated correctly, "+
+				"which may result in undefined behavior. "+
+				"To account for these pods please set \".spec.minAvailable\" field of the PDB to an integer value.", b.Spec.Selector))
 	}
 	for _, p := range found.overdue {
-		c.events.Event(p, corev1.EventTypeWarning, "NotDeleted", fmt.Sprintf("Pod was expected by PDB %s/%s to be deleted but it wasn't", b.Namespace, b.Name))
+		c.events.Event(p, corev1.EventTypeWarning, "NotDeleted", fmt.Sprintf("Pod was expected by PDB %s/%s to be deleted but it wasn't",
+			b.Namespace, b.Name))
 	}
 	return found.again, c.report(ctx, b, found.status)
 }

@@ -45,7 +45,8 @@ func New(w reconcile.Writer) reconcile.Controller {
 	return reconcile.Controller{
 		Name: Name, Workers: workers, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{
-			{Resource: "services"}, {Resource: "pods", Keys: ofPod}, {Resource: "nodes", Keys: ofNode}, {Resource: resource, Keys: ofSlice(managedBy)},
+			{Resource: "services"}, {Resource: "pods", Keys: ofPod}, {Resource: "nodes", Keys: ofNode},
+			{Resource: resource, Keys: ofSlice(managedBy)},
 		},
 	}
 }
@@ -87,7 +88,8 @@ func ofSlice(manager string) func(store.Event, *store.Snapshot) []reconcile.Key 
 			if r == nil || r.Index.Labels[discoveryv1.LabelManagedBy] != manager {
 				continue
 			}
-			if k := (reconcile.Key{Namespace: r.Namespace, Name: r.Index.Labels[discoveryv1.LabelServiceName]}); len(keys) == 0 || keys[0] != k {
+			if k := (reconcile.Key{Namespace: r.Namespace, Name: r.Index.Labels[discoveryv1.LabelServiceName]}); len(keys) == 0 ||
+				keys[0] != k {
 				keys = append(keys, k)
 			}
 		}
@@ -169,7 +171,9 @@ func zones(s *store.Snapshot, pods []*corev1.Pod) map[string]string {
 // write executes a plan for the slices that are owned by of, an object of the
 // given kind with the Service's name. It creates new slices first, so that no
 // endpoint is missing in between.
-func write(ctx context.Context, w reconcile.Writer, of api.Object, kind schema.GroupVersionKind, labels map[string]string, p actions) error {
+func write(
+	ctx context.Context, w reconcile.Writer, of api.Object, kind schema.GroupVersionKind, labels map[string]string, p actions,
+) error {
 	var failed error
 	for _, s := range p.create {
 		s.ObjectMeta = metav1.ObjectMeta{

@@ -44,7 +44,8 @@ func Mirror(w reconcile.Writer) reconcile.Controller {
 			labels := map[string]string{}
 			maps.Copy(labels, of.Labels)
 			labels[discoveryv1.LabelServiceName], labels[discoveryv1.LabelManagedBy] = of.Name, mirroredBy
-			return 0, write(ctx, w, of, corev1.SchemeGroupVersion.WithKind("Endpoints"), labels, distribute(copied(of.DeepCopy().Subsets), labels, have))
+			return 0, write(ctx, w, of, corev1.SchemeGroupVersion.WithKind("Endpoints"), labels,
+				distribute(copied(of.DeepCopy().Subsets), labels, have))
 		},
 	}
 }
@@ -73,7 +74,8 @@ func copied(subsets []corev1.EndpointSubset) []group {
 					at, out = len(out), append(out, group{family: family, ports: ports})
 				}
 				e := discoveryv1.Endpoint{
-					Addresses: []string{a.IP}, Conditions: discoveryv1.EndpointConditions{Ready: &ready}, NodeName: a.NodeName, TargetRef: a.TargetRef,
+					Addresses: []string{a.IP}, Conditions: discoveryv1.EndpointConditions{Ready: &ready},
+					NodeName: a.NodeName, TargetRef: a.TargetRef,
 				}
 				if a.Hostname != "" {
 					e.Hostname = &a.Hostname

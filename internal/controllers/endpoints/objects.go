@@ -51,7 +51,8 @@ func Objects(w reconcile.Writer) reconcile.Controller {
 	o := &objects{w: w, next: map[reconcile.Key]time.Time{}}
 	return reconcile.Controller{
 		Name: ObjectsName, Reconcile: o.reconcile,
-		Inputs: []reconcile.Input{{Resource: "services"}, {Resource: resource, Keys: ofLivingSlice}, {Resource: objectsResource, Keys: ofManagedObject}},
+		Inputs: []reconcile.Input{{Resource: "services"}, {Resource: resource, Keys: ofLivingSlice},
+			{Resource: objectsResource, Keys: ofManagedObject}},
 	}
 }
 
@@ -145,7 +146,9 @@ func object(svc *corev1.Service, parts []*discoveryv1.EndpointSlice) *corev1.End
 	})
 	out.Subsets = subsets(parts, len(svc.Spec.Ports) == 0)
 	if truncate(out.Subsets) {
-		out.Subsets = slices.DeleteFunc(out.Subsets, func(s corev1.EndpointSubset) bool { return len(s.Addresses)+len(s.NotReadyAddresses) == 0 })
+		out.Subsets = slices.DeleteFunc(out.Subsets, func(s corev1.EndpointSubset) bool {
+			return len(s.Addresses)+len(s.NotReadyAddresses) == 0
+		})
 		out.Annotations = map[string]string{corev1.EndpointsOverCapacity: truncated}
 	}
 	return out

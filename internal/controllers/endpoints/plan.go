@@ -181,7 +181,8 @@ func distribute(groups []group, labels map[string]string, have []*discoveryv1.En
 	for _, g := range groups {
 		var mine []*discoveryv1.EndpointSlice
 		for _, s := range have {
-			if !used[s.Name] && s.DeletionTimestamp == nil && s.AddressType == discoveryv1.AddressType(g.family) && samePorts(s.Ports, g.ports) {
+			if !used[s.Name] && s.DeletionTimestamp == nil && s.AddressType == discoveryv1.AddressType(g.family) &&
+				samePorts(s.Ports, g.ports) {
 				used[s.Name] = true
 				mine = append(mine, s)
 			}

@@ -303,7 +303,9 @@ func (c *controller) disown(ctx context.Context, s *store.Snapshot, r *api.Recor
 		return err
 	}
 	next := obj.DeepCopyObject().(api.Object)
-	next.SetOwnerReferences(slices.DeleteFunc(next.GetOwnerReferences(), func(ref metav1.OwnerReference) bool { return string(ref.UID) == owner }))
+	next.SetOwnerReferences(slices.DeleteFunc(next.GetOwnerReferences(), func(ref metav1.OwnerReference) bool {
+		return string(ref.UID) == owner
+	}))
 	_, err = c.write.Update(ctx, next)
 	return err
 }

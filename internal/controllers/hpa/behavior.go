@@ -88,11 +88,13 @@ func (p *planner) limit(want int32) int32 {
 		p.condition(autoscalingv2.AbleToScale, true, "ScaleDownStabilized",
 			"recent recommendations were higher than current one, applying the highest recent recommendation")
 	}
-	most, mostReason, mostMessage := p.hpa.Spec.MaxReplicas, "TooManyReplicas", "the desired replica count is more than the maximum replica count"
+	most, mostReason, mostMessage := p.hpa.Spec.MaxReplicas, "TooManyReplicas",
+		"the desired replica count is more than the maximum replica count"
 	if n := max(p.current, p.extreme(b.ScaleUp, 1)); n < most {
 		most, mostReason, mostMessage = n, "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate"
 	}
-	least, leastReason, leastMessage := ptr.Deref(p.hpa.Spec.MinReplicas, 1), "TooFewReplicas", "the desired replica count is less than the minimum replica count"
+	least, leastReason, leastMessage := ptr.Deref(p.hpa.Spec.MinReplicas, 1), "TooFewReplicas",
+		"the desired replica count is less than the minimum replica count"
 	if n := min(p.current, p.extreme(b.ScaleDown, -1)); n > least {
 		least, leastReason, leastMessage = n, "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate"
 	}

@@ -39,7 +39,8 @@ func metricOf(name corev1.ResourceName, container string, t *autoscalingv2.Metri
 	if t.AverageValue != nil {
 		return metric{resource: name, container: container, target: t.AverageValue.MilliValue()}
 	}
-	return metric{resource: name, container: container, target: int64(*t.AverageUtilization), percent: true} // one of them is set, by validation
+	// one of them is set, by validation
+	return metric{resource: name, container: container, target: int64(*t.AverageUtilization), percent: true}
 }
 
 // String returns the name of the metric in conditions and Events.
@@ -54,7 +55,9 @@ func (m metric) String() string {
 }
 
 // evaluate returns the number of replicas that a metric calls for, and the metric's name.
-func (p *planner) evaluate(s *autoscalingv2.MetricSpec, from reading, status *autoscalingv2.MetricStatus) (n int32, name string, failed *failure) {
+func (p *planner) evaluate(
+	s *autoscalingv2.MetricSpec, from reading, status *autoscalingv2.MetricStatus,
+) (n int32, name string, failed *failure) {
 	status.Type = s.Type
 	var now autoscalingv2.MetricValueStatus
 	err := from.err
@@ -69,7 +72,8 @@ func (p *planner) evaluate(s *autoscalingv2.MetricSpec, from reading, status *au
 	case autoscalingv2.ContainerResourceMetricSourceType:
 		m := metricOf(s.ContainerResource.Name, s.ContainerResource.Container, &s.ContainerResource.Target)
 		if n, now, err = p.replicasForUsage(m); err != nil {
-			return 0, "", &failure{"FailedGetContainerResourceMetric", fmt.Sprintf("failed to get %s container metric value", m.container), err}
+			return 0, "", &failure{"FailedGetContainerResourceMetric",
+				fmt.Sprintf("failed to get %s container metric value", m.container), err}
 		}
 		status.ContainerResource = &autoscalingv2.ContainerResourceMetricStatus{Name: m.resource, Container: m.container, Current: now}
 		return n, m.String(), nil
@@ -96,7 +100,8 @@ func (p *planner) evaluate(s *autoscalingv2.MetricSpec, from reading, status *au
 			n, now, err = p.replicasForTotal(from.total, &s.External.Target)
 		}
 		if err != nil {
-			return 0, "", &failure{"FailedGetExternalMetric", fmt.Sprintf("failed to get %s external metric value", s.External.Metric.Name), err}
+			return 0, "", &failure{"FailedGetExternalMetric", fmt.Sprintf("failed to get %s external metric value",
+				s.External.Metric.Name), err}
 		}
 		status.External = &autoscalingv2.ExternalMetricStatus{Metric: s.External.Metric, Current: now}
 		return n, fmt.Sprintf("external metric %s(%+v)", s.External.Metric.Name, s.External.Metric.Selector), nil

@@ -69,7 +69,8 @@ func plan(s state) decision {
 	spec := &s.hpa.Spec
 	switch least := ptr.Deref(spec.MinReplicas, 1); {
 	case p.current == 0:
-		p.condition(autoscalingv2.ScalingActive, false, "ScalingDisabled", "scaling is disabled since the replica count of the target is zero")
+		p.condition(autoscalingv2.ScalingActive, false, "ScalingDisabled",
+			"scaling is disabled since the replica count of the target is zero")
 	case p.current > spec.MaxReplicas:
 		p.replicas, p.reason = spec.MaxReplicas, "Current number of replicas above Spec.MaxReplicas"
 	case p.current < least:
@@ -113,11 +114,13 @@ func (p *planner) measure() error {
 		err = fmt.Errorf("invalid metrics (%d invalid out of %d), first error is: %s: %w", failed, len(specs), first.what, first.cause)
 	}
 	if by == "" || first != nil && p.proposal < p.current {
-		p.condition(autoscalingv2.ScalingActive, false, first.reason, fmt.Sprintf("the HPA was unable to compute the replica count: %v", first.cause))
+		p.condition(autoscalingv2.ScalingActive, false, first.reason,
+			fmt.Sprintf("the HPA was unable to compute the replica count: %v", first.cause))
 		return err
 	}
 	p.measured = true
-	p.condition(autoscalingv2.ScalingActive, true, "ValidMetricFound", "the HPA was able to successfully calculate a replica count from "+by)
+	p.condition(autoscalingv2.ScalingActive, true, "ValidMetricFound",
+		"the HPA was able to successfully calculate a replica count from "+by)
 	p.reason = by + " above target"
 	if p.proposal < p.current {
 		p.reason = "All metrics below target"
@@ -155,7 +158,9 @@ func (p *planner) condition(t autoscalingv2.HorizontalPodAutoscalerConditionType
 }
 
 // setCondition sets a condition. Its transition time is that of the last change of the status.
-func setCondition(s *autoscalingv2.HorizontalPodAutoscalerStatus, now time.Time, t autoscalingv2.HorizontalPodAutoscalerConditionType, status corev1.ConditionStatus, reason, message string) {
+func setCondition(s *autoscalingv2.HorizontalPodAutoscalerStatus, now time.Time, t autoscalingv2.HorizontalPodAutoscalerConditionType,
+	status corev1.ConditionStatus, reason, message string,
+) {
 	i := slices.IndexFunc(s.Conditions, func(c autoscalingv2.HorizontalPodAutoscalerCondition) bool { return c.Type == t })
 	if i < 0 {
 		i = len(s.Conditions)

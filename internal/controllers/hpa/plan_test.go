@@ -205,7 +205,8 @@ func TestStatus(t *testing.T) {
 		{func(s *state) { s.usageErr = errors.New("no metrics returned from resource metrics API") },
 			"the HPA was unable to compute the replica count: failed to get cpu utilization: " +
 				"unable to get metrics for resource cpu: no metrics returned from resource metrics API",
-			"invalid metrics (1 invalid out of 1), first error is: failed to get cpu resource metric value: failed to get cpu utilization: " +
+			"invalid metrics (1 invalid out of 1), first error is: failed to get cpu resource metric value: " +
+				"failed to get cpu utilization: " +
 				"unable to get metrics for resource cpu: no metrics returned from resource metrics API"},
 		{func(s *state) { s.target.selectorErr = errNoSelector }, "the HPA target's scale is missing a selector", "selector is required"},
 		{func(s *state) { s.others = []string{"default/g"} }, "pods by selector  are controlled by multiple HPAs: [default/g default/h]",

@@ -57,7 +57,9 @@ func (c *controller) readings(ctx context.Context, s *store.Snapshot, h *autosca
 }
 
 // podsMetric returns the values of a metric of the target's pods.
-func (c *controller) podsMetric(ctx context.Context, namespace string, m *autoscalingv2.MetricIdentifier, t *target) (map[string]int64, error) {
+func (c *controller) podsMetric(
+	ctx context.Context, namespace string, m *autoscalingv2.MetricIdentifier, t *target,
+) (map[string]int64, error) {
 	list, err := c.customMetrics(ctx, "namespaces/"+namespace+"/pods/*/"+m.Name, m, url.Values{"labelSelector": {t.selector.String()}})
 	if err != nil {
 		return nil, fmt.Errorf("unable to get metric %s: %w", m.Name, err)
@@ -70,7 +72,9 @@ func (c *controller) podsMetric(ctx context.Context, namespace string, m *autosc
 }
 
 // objectMetric returns the value of a metric of one object.
-func (c *controller) objectMetric(ctx context.Context, s *store.Snapshot, namespace string, m *autoscalingv2.ObjectMetricSource) (int64, error) {
+func (c *controller) objectMetric(
+	ctx context.Context, s *store.Snapshot, namespace string, m *autoscalingv2.ObjectMetricSource,
+) (int64, error) {
 	ref := m.DescribedObject
 	path, err := pathOf(s, namespace, ref)
 	if err == nil {
@@ -107,7 +111,9 @@ func (c *controller) get(ctx context.Context, gv schema.GroupVersion, path strin
 }
 
 // customMetrics returns the values at a path of the API of custom metrics: at least one.
-func (c *controller) customMetrics(ctx context.Context, path string, m *autoscalingv2.MetricIdentifier, query url.Values) ([]custommetrics.MetricValue, error) {
+func (c *controller) customMetrics(
+	ctx context.Context, path string, m *autoscalingv2.MetricIdentifier, query url.Values,
+) ([]custommetrics.MetricValue, error) {
 	if err := selectMetric(query, "metricLabelSelector", m.Selector); err != nil {
 		return nil, err
 	}

@@ -54,7 +54,8 @@ func TestOtherMetrics(t *testing.T) {
 		two    = `{"items": [{"describedObject": {"name": "p0"}, "value": "30"}, {"describedObject": {"name": "p1"}, "value": "10"}]}`
 		one    = `{"items": [{"value": "400"}]}`
 		sum    = `{"items": [{"value": "400"}, {"value": "200500m"}]}`
-		pods   = "{type: Pods, pods: {metric: {name: rps, selector: {matchLabels: {a: b}}}, target: {type: AverageValue, averageValue: 10}}}"
+		pods   = "{type: Pods, pods: {metric: {name: rps, selector: {matchLabels: {a: b}}}, target: {type: " +
+			"AverageValue, averageValue: 10}}}"
 		object = "{type: Object, object: {metric: {name: rps}, describedObject: {apiVersion: v1, kind: Service, name: web}, target: "
 		queue  = "{type: External, external: {metric: {name: rps, selector: {matchLabels: {a: b}}}, target: "
 		none   = "the HPA was unable to compute the replica count: "

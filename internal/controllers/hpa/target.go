@@ -68,7 +68,9 @@ func targetOf(ctx context.Context, s *store.Snapshot, h *autoscalingv2.Horizonta
 }
 
 // podsOf returns the pods of a target, and the other autoscalers whose targets select some of them.
-func podsOf(ctx context.Context, s *store.Snapshot, h *autoscalingv2.HorizontalPodAutoscaler, t *target) (pods []*corev1.Pod, others []string, err error) {
+func podsOf(
+	ctx context.Context, s *store.Snapshot, h *autoscalingv2.HorizontalPodAutoscaler, t *target,
+) (pods []*corev1.Pod, others []string, err error) {
 	if t.selectorErr != nil {
 		return nil, nil, nil
 	}
@@ -106,7 +108,9 @@ func podsOf(ctx context.Context, s *store.Snapshot, h *autoscalingv2.HorizontalP
 
 // usage returns the measured resource usage of the target's pods by name. An installed server for the API of
 // resource metrics takes precedence over this one.
-func (c *controller) usage(ctx context.Context, h *autoscalingv2.HorizontalPodAutoscaler, t *target) (map[string]*metricsv1beta1.PodMetrics, error) {
+func (c *controller) usage(
+	ctx context.Context, h *autoscalingv2.HorizontalPodAutoscaler, t *target,
+) (map[string]*metricsv1beta1.PodMetrics, error) {
 	if t.selectorErr != nil || t.spec.Replicas == 0 {
 		return map[string]*metricsv1beta1.PodMetrics{}, nil
 	}
@@ -115,7 +119,8 @@ func (c *controller) usage(ctx context.Context, h *autoscalingv2.HorizontalPodAu
 	found, err := c.get(ctx, gv, "namespaces/"+h.Namespace+"/pods", url.Values{"labelSelector": {t.selector.String()}}, &list)
 	if err == nil && !found {
 		var own []api.Object
-		own, err = c.api.List(ctx, api.Target{Group: gv.Group, Version: gv.Version, Resource: "pods", Namespace: h.Namespace}, api.Selection{Labels: t.selector})
+		own, err = c.api.List(ctx, api.Target{Group: gv.Group, Version: gv.Version, Resource: "pods", Namespace: h.Namespace},
+			api.Selection{Labels: t.selector})
 		for _, obj := range own {
 			list.Items = append(list.Items, *obj.(*metricsv1beta1.PodMetrics))
 		}

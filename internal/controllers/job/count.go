@@ -122,7 +122,8 @@ func (p *planner) failIndexes() {
 		}
 		action, _ := handle(p.spec.PodFailurePolicy, pod)
 		if action == batchv1.PodFailurePolicyActionFailIndex ||
-			action != batchv1.PodFailurePolicyActionIgnore && annotation(pod, batchv1.JobIndexFailureCountAnnotation) >= int(*p.spec.BackoffLimitPerIndex) {
+			action != batchv1.PodFailurePolicyActionIgnore &&
+				annotation(pod, batchv1.JobIndexFailureCountAnnotation) >= int(*p.spec.BackoffLimitPerIndex) {
 			lost = append(lost, i)
 		}
 		if retry[i] == nil || attempts(retry[i]) < attempts(pod) {

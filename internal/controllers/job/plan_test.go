@@ -148,7 +148,8 @@ func TestPlan(t *testing.T) {
 		indexes = "completionMode: Indexed, "
 		ignore  = "podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}, " +
 			"{action: FailJob, onExitCodes: {operator: In, values: [42]}}, " +
-			"{action: FailIndex, onExitCodes: {operator: NotIn, values: [1, 2, 3]}}, {action: Count, onExitCodes: {operator: In, values: [1]}}]}"
+			"{action: FailIndex, onExitCodes: {operator: NotIn, values: [1, 2, 3]}}, {action: Count, onExitCodes: {operator: In, values: " +
+			"[1]}}]}"
 	)
 	for _, tt := range []struct{ name, spec, status, pods, want string }{
 		{"one pod by default", "{}", "{}", "", "create 1"},
@@ -252,7 +253,8 @@ func TestPlan(t *testing.T) {
 		{"success: listed indexes",
 			"{" + indexes + "completions: 4, parallelism: 4, successPolicy: {rules: [{succeededIndexes: '0,2-3'}]}}",
 			"{}", "a Succeeded #0; b Running #1; c Succeeded #2; d Succeeded #3",
-			"discard b; count a c d; 3 succeeded, 0 failed; completed 0,2,3; SuccessCriteriaMet=True SuccessPolicy: Matched rules at index 0"},
+			"discard b; count a c d; 3 succeeded, 0 failed; completed 0,2,3; SuccessCriteriaMet=True SuccessPolicy: " +
+				"Matched rules at index 0"},
 		{"success: not all of them",
 			"{" + indexes + "completions: 4, parallelism: 2, successPolicy: {rules: [{succeededIndexes: '0,2-3'}]}}",
 			"{}", "a Succeeded #0; b Running #1; c Succeeded #2",

@@ -66,7 +66,8 @@ func (n newPod) complete(job *batchv1.Job, p *corev1.Pod) {
 	}
 	failed, ignored := 0, 0
 	if n.last != nil {
-		failed, ignored = annotation(n.last, batchv1.JobIndexFailureCountAnnotation), annotation(n.last, batchv1.JobIndexIgnoredFailureCountAnnotation)
+		failed, ignored = annotation(n.last, batchv1.JobIndexFailureCountAnnotation), annotation(n.last,
+			batchv1.JobIndexIgnoredFailureCountAnnotation)
 		if action, _ := handle(job.Spec.PodFailurePolicy, n.last); action == batchv1.PodFailurePolicyActionIgnore {
 			ignored++
 		} else {

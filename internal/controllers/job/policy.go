@@ -19,7 +19,8 @@ func handle(policy *batchv1.PodFailurePolicy, p *corev1.Pod) (batchv1.PodFailure
 		what := ""
 		if r.OnExitCodes != nil {
 			if c := exited(p, r.OnExitCodes); c != nil {
-				what = fmt.Sprintf("Container %s for pod %s/%s failed with exit code %d", c.Name, p.Namespace, p.Name, c.State.Terminated.ExitCode)
+				what = fmt.Sprintf("Container %s for pod %s/%s failed with exit code %d",
+					c.Name, p.Namespace, p.Name, c.State.Terminated.ExitCode)
 			}
 		} else if c := matching(p, r.OnPodConditions); c != nil {
 			what = fmt.Sprintf("Pod %s/%s has condition %s", p.Namespace, p.Name, c.Type)

@@ -143,7 +143,8 @@ func (p *planner) event(kind, reason, message string) {
 
 func (p *planner) condition(t batchv1.JobConditionType, reason, message string) *batchv1.JobCondition {
 	return &batchv1.JobCondition{
-		Type: t, Status: corev1.ConditionTrue, LastProbeTime: *p.timestamp(), LastTransitionTime: *p.timestamp(), Reason: reason, Message: message,
+		Type: t, Status: corev1.ConditionTrue, LastProbeTime: *p.timestamp(), LastTransitionTime: *p.timestamp(),
+		Reason: reason, Message: message,
 	}
 }
 

@@ -68,7 +68,8 @@ func serviceChanged(e store.Event, s *store.Snapshot) bool {
 
 // relevant reports whether a service has ports on nodes or the finalizer.
 func relevant(s *corev1.Service) bool {
-	return s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort || slices.Contains(s.Finalizers, finalizer)
+	return s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort ||
+		slices.Contains(s.Finalizers, finalizer)
 }
 
 func nodeChanged(e store.Event, s *store.Snapshot) bool {
@@ -91,7 +92,8 @@ func sliceChanged(e store.Event, s *store.Snapshot) bool {
 	if r == nil {
 		r = e.Old
 	}
-	svc, ok := s.Lookup(api.Key{Resource: "services", Namespace: r.Namespace, Name: r.Index.Labels[discoveryv1.LabelServiceName]}).(*corev1.Service)
+	svc, ok := s.Lookup(api.Key{Resource: "services", Namespace: r.Namespace,
+		Name: r.Index.Labels[discoveryv1.LabelServiceName]}).(*corev1.Service)
 	return ok && managed(svc) && svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
@@ -139,7 +141,8 @@ func (c *controller) update(ctx context.Context, svc *corev1.Service, r result) 
 		next := svc.DeepCopy()
 		next.Status.LoadBalancer.Ingress = nil
 		for _, a := range r.addresses {
-			next.Status.LoadBalancer.Ingress = append(next.Status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)})
+			next.Status.LoadBalancer.Ingress = append(next.Status.LoadBalancer.Ingress,
+				corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)})
 		}
 		if _, err := c.write.UpdateStatus(ctx, next); err != nil {
 			return err

@@ -97,7 +97,8 @@ func (p *pool) request(s *corev1.Service, r *result) {
 	switch ip := requested(s); {
 	case s.Spec.LoadBalancerIP == "", slices.Contains(r.addresses, ip.String()):
 	case !p.addresses.Contains(ip):
-		r.problems = []string{fmt.Sprintf("spec.loadBalancerIP %s is not in the cluster's setting load-balancer-addresses (%s)", s.Spec.LoadBalancerIP, p.addresses)}
+		r.problems = []string{fmt.Sprintf("spec.loadBalancerIP %s is not in the cluster's setting load-balancer-addresses (%s)",
+			s.Spec.LoadBalancerIP, p.addresses)}
 	case !needs(s, r, api.FamilyOf(ip)):
 		r.problems = []string{fmt.Sprintf("spec.loadBalancerIP %s does not match spec.ipFamilies", ip)}
 	case p.owners[ip] != "":
@@ -116,7 +117,8 @@ func (p *pool) fill(s *corev1.Service, r *result) {
 		i := slices.IndexFunc(p.rest[f], func(ip netip.Addr) bool { return p.owners[ip] == "" })
 		if i < 0 {
 			p.rest[f] = nil
-			r.problems = append(r.problems, fmt.Sprintf("the cluster's setting load-balancer-addresses (%s) has no free %s address: add more", p.addresses, f))
+			r.problems = append(r.problems,
+				fmt.Sprintf("the cluster's setting load-balancer-addresses (%s) has no free %s address: add more", p.addresses, f))
 			continue
 		}
 		p.give(s, r, p.rest[f][i])

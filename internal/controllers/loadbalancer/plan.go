@@ -70,7 +70,8 @@ func assign(s *corev1.Service, nodes []node, owners map[familyPort]*corev1.Servi
 	for _, p := range s.Spec.Ports {
 		for _, f := range s.Spec.IPFamilies {
 			if owner := owners[familyPort{f, portName(p.Protocol, p.Port)}]; owner != nil {
-				return result{problems: []string{fmt.Sprintf("port %s belongs to service %s/%s, which is older: use another port", portName(p.Protocol, p.Port), owner.Namespace, owner.Name)}}
+				return result{problems: []string{fmt.Sprintf("port %s belongs to service %s/%s, which is older: use another port",
+					portName(p.Protocol, p.Port), owner.Namespace, owner.Name)}}
 			}
 		}
 	}
@@ -78,7 +79,9 @@ func assign(s *corev1.Service, nodes []node, owners map[familyPort]*corev1.Servi
 	used := map[string][]string{} // nodes by the port that is in use there
 	local := s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	for _, n := range nodes {
-		i := slices.IndexFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return slices.Contains(n.used, portName(p.Protocol, p.Port)) })
+		i := slices.IndexFunc(s.Spec.Ports, func(p corev1.ServicePort) bool {
+			return slices.Contains(n.used, portName(p.Protocol, p.Port))
+		})
 		switch {
 		case s.Spec.LoadBalancerIP != "" && !slices.Contains(n.addresses, requested(s).String()), local && !serves(s, n.name):
 		case i >= 0:
@@ -89,7 +92,8 @@ func assign(s *corev1.Service, nodes []node, owners map[familyPort]*corev1.Servi
 		}
 	}
 	for _, port := range slices.Sorted(maps.Keys(used)) {
-		r.problems = append(r.problems, fmt.Sprintf("port %s is used by a program or a host port on %s", port, strings.Join(used[port], ", ")))
+		r.problems = append(r.problems, fmt.Sprintf("port %s is used by a program or a host port on %s",
+			port, strings.Join(used[port], ", ")))
 	}
 	if len(r.addresses) == 0 && len(r.problems) == 0 {
 		switch {

@@ -38,7 +38,8 @@ func TestPlan(t *testing.T) {
 		"older service": {nodes, `{ports: [{port: 80}]}; {ports: [{port: 81}, {port: 80}]}; {ports: [{port: 81}]}`,
 			"0: 10.0.0.1 10.0.0.2; 1: ! port 80/TCP belongs to service default/0, which is older: use another port; 2: 10.0.0.1 10.0.0.2"},
 		"pending service": {nodes, `{ports: [{port: 22}]}; {ports: [{port: 22}], loadBalancerIP: 10.0.0.9}`,
-			"0: ! port 22/TCP is used by a program or a host port on a, b; 1: ! spec.loadBalancerIP 10.0.0.9 is not the address of a ready node"},
+			"0: ! port 22/TCP is used by a program or a host port on a, b; 1: " +
+				"! spec.loadBalancerIP 10.0.0.9 is not the address of a ready node"},
 		"node port": {nodes, `{type: NodePort, ports: [{port: 80, nodePort: 30080}]}; {ports: [{port: 30080}]}`,
 			"1: ! port 30080/TCP belongs to service default/0, which is older: use another port"},
 		"own node port": {nodes, `{ports: [{port: 30080, nodePort: 30080}]}`, "0: 10.0.0.1 10.0.0.2"},
@@ -108,7 +109,8 @@ func TestPlanOwn(t *testing.T) {
 		"those of nodes before":   {"{} = 10.0.0.1", "0: 10.0.0.2"},
 		"outside the setting":     {"{} = 10.0.0.4", "0: 10.0.0.2"},
 		"used up": {"{}; {}; {}",
-			"0: 10.0.0.2; 1: 10.0.0.3; 2: ! the cluster's setting load-balancer-addresses (10.0.0.1-10.0.0.3) has no free IPv4 address: add more"},
+			"0: 10.0.0.2; 1: 10.0.0.3; 2: ! the cluster's setting load-balancer-addresses (10.0.0.1-10.0.0.3) has no free IPv4 address: " +
+				"add more"},
 		"a requested one":            {"{}; {loadBalancerIP: 10.0.0.3} = 10.0.0.2", "0: 10.0.0.2; 1: 10.0.0.3"},
 		"requested by the newer one": {"{}; {loadBalancerIP: 10.0.0.2}", "0: 10.0.0.3; 1: 10.0.0.2"},
 		"requested twice": {"{loadBalancerIP: 10.0.0.3}; {loadBalancerIP: 10.0.0.3}",

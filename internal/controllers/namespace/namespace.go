@@ -85,7 +85,9 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	if len(left)+len(remote) == 0 && failed == nil {
 		free := ns.DeepCopy()
-		free.Spec.Finalizers = slices.DeleteFunc(free.Spec.Finalizers, func(f corev1.FinalizerName) bool { return f == corev1.FinalizerKubernetes })
+		free.Spec.Finalizers = slices.DeleteFunc(free.Spec.Finalizers, func(f corev1.FinalizerName) bool {
+			return f == corev1.FinalizerKubernetes
+		})
 		_, err := c.write.UpdateSubresource(ctx, free, "finalize")
 		return 0, ignore(err)
 	}
@@ -137,7 +139,9 @@ func next(left map[string][]*api.Record) []*api.Record {
 
 // report updates the namespace conditions that show what the deletion is waiting
 // for.
-func (c *controller) report(ctx context.Context, codec *api.Codec, ns *corev1.Namespace, left map[string][]*api.Record, remote map[string]int, failed, unavailable error) error {
+func (c *controller) report(ctx context.Context, codec *api.Codec, ns *corev1.Namespace, left map[string][]*api.Record,
+	remote map[string]int, failed, unavailable error,
+) error {
 	var remaining []string
 	for resource, list := range left {
 		remaining = append(remaining, fmt.Sprintf("%s has %d resource instances", resource, len(list)))
@@ -149,24 +153,28 @@ func (c *controller) report(ctx context.Context, codec *api.Codec, ns *corev1.Na
 	waits := held(codec, left)
 	want := ns.DeepCopy()
 	if unavailable != nil {
-		set(want, corev1.NamespaceDeletionDiscoveryFailure, true, "DiscoveryFailed", "Discovery failed for some groups: "+unavailable.Error())
+		set(want, corev1.NamespaceDeletionDiscoveryFailure, true, "DiscoveryFailed",
+			"Discovery failed for some groups: "+unavailable.Error())
 	} else {
 		set(want, corev1.NamespaceDeletionDiscoveryFailure, false, "ResourcesDiscovered", "All resources successfully discovered")
 	}
 	if len(remaining) > 0 {
-		set(want, corev1.NamespaceContentRemaining, true, "SomeResourcesRemain", "Some resources are remaining: "+strings.Join(remaining, ", "))
+		set(want, corev1.NamespaceContentRemaining, true, "SomeResourcesRemain",
+			"Some resources are remaining: "+strings.Join(remaining, ", "))
 	} else {
 		set(want, corev1.NamespaceContentRemaining, false, "ContentRemoved", "All content successfully removed")
 	}
 	if len(waits) > 0 {
-		set(want, corev1.NamespaceFinalizersRemaining, true, "SomeFinalizersRemain", "Some content in the namespace has finalizers remaining: "+strings.Join(waits, ", "))
+		set(want, corev1.NamespaceFinalizersRemaining, true, "SomeFinalizersRemain",
+			"Some content in the namespace has finalizers remaining: "+strings.Join(waits, ", "))
 	} else {
 		set(want, corev1.NamespaceFinalizersRemaining, false, "ContentHasNoFinalizers", "All content-preserving finalizers finished")
 	}
 	if failed != nil {
 		set(want, corev1.NamespaceDeletionContentFailure, true, "ContentDeletionFailed", failed.Error())
 	} else {
-		set(want, corev1.NamespaceDeletionContentFailure, false, "ContentDeleted", "All content successfully deleted, may be waiting on finalization")
+		set(want, corev1.NamespaceDeletionContentFailure, false, "ContentDeleted",
+			"All content successfully deleted, may be waiting on finalization")
 	}
 	if equality.Semantic.DeepEqual(want.Status, ns.Status) {
 		return nil
@@ -205,7 +213,8 @@ func set(ns *corev1.Namespace, t corev1.NamespaceConditionType, ok bool, reason,
 	if ok {
 		status = corev1.ConditionTrue
 	}
-	c := corev1.NamespaceCondition{Type: t, Status: status, Reason: reason, Message: message, LastTransitionTime: metav1.Time{Time: time.Now().Truncate(time.Second)}}
+	c := corev1.NamespaceCondition{Type: t, Status: status, Reason: reason, Message: message,
+		LastTransitionTime: metav1.Time{Time: time.Now().Truncate(time.Second)}}
 	for i, old := range ns.Status.Conditions {
 		if old.Type == t {
 			if old.Status == status {

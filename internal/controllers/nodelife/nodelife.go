@@ -44,22 +44,24 @@ func New(w reconcile.Writer, events reconcile.Recorder, lastSeen func(node strin
 	c := &controller{write: w, events: events, seen: lastSeen, zones: zones{seen: lastSeen}}
 	return reconcile.Controller{
 		Name: Name, Workers: 4, Reconcile: c.reconcile,
-		Inputs: []reconcile.Input{{Resource: "nodes"}, {Resource: settings.Key.Resource, Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
-			if e.Key() != settings.Key {
-				return nil
-			}
-			var all []reconcile.Key
-			for r := range s.Scan("nodes", "", api.Key{}) {
-				all = append(all, reconcile.KeyOf(r))
-			}
-			return all
-		}}, {Resource: "pods", Keys: func(e store.Event, _ *store.Snapshot) []reconcile.Key {
-			// Only pods that are newly bound to a node matter.
-			if e.New == nil || e.Old != nil && e.Old.Index.Fields["spec.nodeName"] == e.New.Index.Fields["spec.nodeName"] || e.New.Index.Fields["spec.nodeName"] == "" {
-				return nil
-			}
-			return []reconcile.Key{{Name: e.New.Index.Fields["spec.nodeName"]}}
-		}}},
+		Inputs: []reconcile.Input{{Resource: "nodes"},
+			{Resource: settings.Key.Resource, Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
+				if e.Key() != settings.Key {
+					return nil
+				}
+				var all []reconcile.Key
+				for r := range s.Scan("nodes", "", api.Key{}) {
+					all = append(all, reconcile.KeyOf(r))
+				}
+				return all
+			}}, {Resource: "pods", Keys: func(e store.Event, _ *store.Snapshot) []reconcile.Key {
+				// Only pods that are newly bound to a node matter.
+				if e.New == nil || e.Old != nil && e.Old.Index.Fields["spec.nodeName"] == e.New.Index.Fields["spec.nodeName"] ||
+					e.New.Index.Fields["spec.nodeName"] == "" {
+					return nil
+				}
+				return []reconcile.Key{{Name: e.New.Index.Fields["spec.nodeName"]}}
+			}}},
 	}
 }
 
@@ -128,7 +130,8 @@ func condition(n *corev1.Node, t corev1.NodeConditionType) *corev1.NodeCondition
 // whether that changed anything.
 func forget(n *corev1.Node, now time.Time) bool {
 	changed := false
-	for _, t := range []corev1.NodeConditionType{corev1.NodeReady, corev1.NodeMemoryPressure, corev1.NodeDiskPressure, corev1.NodePIDPressure} {
+	for _, t := range []corev1.NodeConditionType{corev1.NodeReady, corev1.NodeMemoryPressure, corev1.NodeDiskPressure,
+		corev1.NodePIDPressure} {
 		c := condition(n, t)
 		reason, message := "NodeStatusUnknown", "Kubelet stopped posting node status."
 		if c == nil {
@@ -154,7 +157,8 @@ func taints(n *corev1.Node, now time.Time, evict bool) []corev1.Taint {
 	var want []corev1.Taint
 	ours := map[string]bool{
 		corev1.TaintNodeNotReady: true, corev1.TaintNodeUnreachable: true, corev1.TaintNodeUnschedulable: true,
-		corev1.TaintNodeMemoryPressure: true, corev1.TaintNodeDiskPressure: true, corev1.TaintNodePIDPressure: true, corev1.TaintNodeNetworkUnavailable: true,
+		corev1.TaintNodeMemoryPressure: true, corev1.TaintNodeDiskPressure: true, corev1.TaintNodePIDPressure: true,
+		corev1.TaintNodeNetworkUnavailable: true,
 	}
 	for _, t := range n.Spec.Taints {
 		if ours[t.Key] {
@@ -261,7 +265,9 @@ func (c *controller) unready(ctx context.Context, s *store.Snapshot, node string
 
 // evict deletes the pods that no longer tolerate the node's NoExecute taints,
 // and returns the time until the next eviction.
-func (c *controller) evict(ctx context.Context, s *store.Snapshot, n *corev1.Node, set settings.Settings, now time.Time) (next time.Duration, failed error) {
+func (c *controller) evict(
+	ctx context.Context, s *store.Snapshot, n *corev1.Node, set settings.Settings, now time.Time,
+) (next time.Duration, failed error) {
 	var taints []corev1.Taint
 	for _, t := range n.Spec.Taints {
 		if t.Effect == corev1.TaintEffectNoExecute {
@@ -343,6 +349,8 @@ func (c *controller) deletePod(ctx context.Context, shared *corev1.Pod) error {
 	if _, err := c.write.UpdateStatus(ctx, pod); err != nil {
 		return apierr.IgnoreNotFound(err)
 	}
-	c.events.Event(pod, corev1.EventTypeNormal, "TaintManagerEviction", fmt.Sprintf("Marking for deletion Pod %s/%s", pod.Namespace, pod.Name))
-	return apierr.IgnoreNotFound(c.write.Delete(ctx, api.Key{Resource: "pods", Namespace: pod.Namespace, Name: pod.Name}, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(pod.UID))}))
+	c.events.Event(pod, corev1.EventTypeNormal, "TaintManagerEviction", fmt.Sprintf("Marking for deletion Pod %s/%s",
+		pod.Namespace, pod.Name))
+	return apierr.IgnoreNotFound(c.write.Delete(ctx, api.Key{Resource: "pods", Namespace: pod.Namespace, Name: pod.Name},
+		metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(pod.UID))}))
 }

@@ -44,7 +44,8 @@ type turn struct {
 
 func healthOf(n *corev1.Node) health {
 	r := condition(n, corev1.NodeReady)
-	return health{n.Labels[corev1.LabelTopologyRegion] + "/" + n.Labels[corev1.LabelTopologyZone], r != nil && r.Status == corev1.ConditionTrue}
+	return health{n.Labels[corev1.LabelTopologyRegion] + "/" + n.Labels[corev1.LabelTopologyZone], r != nil &&
+		r.Status == corev1.ConditionTrue}
 }
 
 // update records the state of a node, or that it was removed if n is nil. The first

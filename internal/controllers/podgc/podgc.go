@@ -56,23 +56,24 @@ func New(w reconcile.Writer) reconcile.Controller {
 	}
 	return reconcile.Controller{
 		Name: Name, Reconcile: c.reconcile,
-		Inputs: []reconcile.Input{{Resource: "namespaces", Keys: gone}, {Resource: "nodes", Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
-			if e.New != nil && e.Old != nil && outOfService(s, e.New) && !outOfService(s, e.Old) {
-				return []reconcile.Key{{}}
-			}
-			return gone(e, s)
-		}}, {Resource: "pods", Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
-			if e.New == nil || !e.New.Index.Deleting {
-				return nil
-			}
-			// Of the deleted pods, only those that no node ends are urgent.
-			if name := e.New.Index.Fields["spec.nodeName"]; name != "" {
-				if node, there := s.Get(api.Key{Resource: "nodes", Name: name}); !there || !outOfService(s, node) {
+		Inputs: []reconcile.Input{{Resource: "namespaces", Keys: gone},
+			{Resource: "nodes", Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
+				if e.New != nil && e.Old != nil && outOfService(s, e.New) && !outOfService(s, e.Old) {
+					return []reconcile.Key{{}}
+				}
+				return gone(e, s)
+			}}, {Resource: "pods", Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
+				if e.New == nil || !e.New.Index.Deleting {
 					return nil
 				}
-			}
-			return whole(e, s)
-		}}},
+				// Of the deleted pods, only those that no node ends are urgent.
+				if name := e.New.Index.Fields["spec.nodeName"]; name != "" {
+					if node, there := s.Get(api.Key{Resource: "nodes", Name: name}); !there || !outOfService(s, node) {
+						return nil
+					}
+				}
+				return whole(e, s)
+			}}},
 	}
 }
 

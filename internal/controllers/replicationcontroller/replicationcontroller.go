@@ -48,7 +48,8 @@ func toReplicaSet(s corev1.ReplicationControllerStatus) appsv1.ReplicaSetStatus 
 	var out appsv1.ReplicaSetStatus
 	for _, c := range s.Conditions {
 		out.Conditions = append(out.Conditions, appsv1.ReplicaSetCondition{
-			Type: appsv1.ReplicaSetConditionType(c.Type), Status: c.Status, LastTransitionTime: c.LastTransitionTime, Reason: c.Reason, Message: c.Message,
+			Type: appsv1.ReplicaSetConditionType(c.Type), Status: c.Status, LastTransitionTime: c.LastTransitionTime,
+			Reason: c.Reason, Message: c.Message,
 		})
 	}
 	return out // the counts are calculated again
@@ -61,7 +62,8 @@ func fromReplicaSet(s appsv1.ReplicaSetStatus) corev1.ReplicationControllerStatu
 	}
 	for _, c := range s.Conditions {
 		out.Conditions = append(out.Conditions, corev1.ReplicationControllerCondition{
-			Type: corev1.ReplicationControllerConditionType(c.Type), Status: c.Status, LastTransitionTime: c.LastTransitionTime, Reason: c.Reason, Message: c.Message,
+			Type: corev1.ReplicationControllerConditionType(c.Type), Status: c.Status, LastTransitionTime: c.LastTransitionTime,
+			Reason: c.Reason, Message: c.Message,
 		})
 	}
 	return out

@@ -82,7 +82,8 @@ func only(want api.Key) func(store.Event, *store.Snapshot) []reconcile.Key {
 func publish(ctx context.Context, w reconcile.Writer, s *store.Snapshot, data map[string]string) error {
 	have, err := store.Get[*corev1.ConfigMap](s, api.Key{Resource: "configmaps", Namespace: metav1.NamespaceSystem, Name: extension})
 	if errors.Is(err, apierr.ErrNotFound) {
-		_, err = w.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: extension}, Data: data})
+		_, err = w.Create(ctx,
+			&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: extension}, Data: data})
 		return err
 	}
 	if err != nil || have.DeletionTimestamp != nil {

@@ -71,7 +71,9 @@ func identified(set *appsv1.StatefulSet, p *corev1.Pod) *corev1.Pod {
 			at, p.Spec.Volumes = len(p.Spec.Volumes), append(p.Spec.Volumes, corev1.Volume{Name: t.Name})
 		}
 		if v := &p.Spec.Volumes[at]; v.PersistentVolumeClaim == nil || v.PersistentVolumeClaim.ClaimName != claimName(t, p.Name) {
-			v.VolumeSource = corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claimName(t, p.Name)}}
+			v.VolumeSource = corev1.VolumeSource{
+				PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claimName(t, p.Name)},
+			}
 		}
 	}
 	return p

@@ -90,7 +90,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	case secret.Type != corev1.SecretTypeServiceAccountToken || secret.DeletionTimestamp != nil:
 		return 0, nil
 	}
-	account, err := store.Get[*corev1.ServiceAccount](s, api.Key{Resource: accounts, Namespace: key.Namespace, Name: secret.Annotations[corev1.ServiceAccountNameKey]})
+	account, err := store.Get[*corev1.ServiceAccount](s,
+		api.Key{Resource: accounts, Namespace: key.Namespace, Name: secret.Annotations[corev1.ServiceAccountNameKey]})
 	uid := secret.Annotations[corev1.ServiceAccountUIDKey]
 	switch {
 	case errors.Is(err, apierr.ErrNotFound), err == nil && uid != "" && uid != string(account.UID):
@@ -150,7 +151,8 @@ func (c *controller) fill(ctx context.Context, s *store.Snapshot, secret *corev1
 
 // same reports whether a Secret needs no update.
 func same(next, secret *corev1.Secret) bool {
-	if len(next.Data) != len(secret.Data) || next.Annotations[corev1.ServiceAccountUIDKey] != secret.Annotations[corev1.ServiceAccountUIDKey] {
+	if len(next.Data) != len(secret.Data) ||
+		next.Annotations[corev1.ServiceAccountUIDKey] != secret.Annotations[corev1.ServiceAccountUIDKey] {
 		return false
 	}
 	for key, value := range next.Data {

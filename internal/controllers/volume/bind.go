@@ -19,7 +19,9 @@ import (
 // annotations with which a claim asks an external provisioner for a volume. Old provisioners read the second.
 var askAnnotations = [...]string{"volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"}
 
-func (c *controller) doClaim(ctx context.Context, s *store.Snapshot, claim *corev1.PersistentVolumeClaim, p *claimPlan) (time.Duration, error) {
+func (c *controller) doClaim(
+	ctx context.Context, s *store.Snapshot, claim *corev1.PersistentVolumeClaim, p *claimPlan,
+) (time.Duration, error) {
 	var err error
 	switch {
 	case p.bind != nil:
@@ -98,7 +100,9 @@ func (c *controller) claimStatus(ctx context.Context, old, next *corev1.Persiste
 }
 
 // annotate changes a claim's annotations, unless they are right already.
-func (c *controller) annotate(ctx context.Context, claim *corev1.PersistentVolumeClaim, change func(map[string]string)) (*corev1.PersistentVolumeClaim, error) {
+func (c *controller) annotate(
+	ctx context.Context, claim *corev1.PersistentVolumeClaim, change func(map[string]string),
+) (*corev1.PersistentVolumeClaim, error) {
 	next := claim.DeepCopy()
 	if next.Annotations == nil {
 		next.Annotations = map[string]string{}
@@ -114,7 +118,9 @@ func (c *controller) annotate(ctx context.Context, claim *corev1.PersistentVolum
 }
 
 // create creates a volume of the built-in driver for a claim and binds the two.
-func (c *controller) create(ctx context.Context, s *store.Snapshot, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) error {
+func (c *controller) create(
+	ctx context.Context, s *store.Snapshot, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass,
+) error {
 	node, err := find[corev1.Node](s, api.Key{Resource: "nodes", Name: claim.Annotations[claims.SelectedNode]})
 	if err != nil {
 		return err

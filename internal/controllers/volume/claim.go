@@ -86,7 +86,8 @@ func planNamed(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *cla
 		return &claimPlan{bind: v}
 	case claims.Reserved(v, c):
 		if claims.ModeOf(v.Spec.VolumeMode) != claims.ModeOf(c.Spec.VolumeMode) {
-			return pending(warning(volumeMismatch, "Cannot bind PersistentVolume %q to requested PersistentVolumeClaim due to incompatible volumeMode.", v.Name))
+			return pending(warning(volumeMismatch,
+				"Cannot bind PersistentVolume %q to requested PersistentVolumeClaim due to incompatible volumeMode.", v.Name))
 		}
 		return &claimPlan{bind: v}
 	}
@@ -173,7 +174,8 @@ func noRoom(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*corev
 	if on == "" {
 		return nil, nil
 	}
-	return warning(provisioningFailed, "no node has %s of free space for volumes: the most is %s, on %s", want, resource.NewQuantity(most, resource.BinarySI), on), nil
+	return warning(provisioningFailed, "no node has %s of free space for volumes: the most is %s, on %s",
+		want, resource.NewQuantity(most, resource.BinarySI), on), nil
 }
 
 // firstConsumer says for what a claim waits whose volume is selected together with a node.

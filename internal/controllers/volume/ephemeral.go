@@ -35,7 +35,8 @@ func Ephemeral(w reconcile.Writer, events reconcile.Recorder) reconcile.Controll
 					continue
 				}
 				if err := createFor(ctx, w, s, pod, v); err != nil {
-					events.Event(pod, corev1.EventTypeWarning, "FailedCreate", fmt.Sprintf("create the claim of the ephemeral volume %q: %v", v.Name, err))
+					events.Event(pod, corev1.EventTypeWarning, "FailedCreate",
+						fmt.Sprintf("create the claim of the ephemeral volume %q: %v", v.Name, err))
 					return 0, err
 				}
 			}

@@ -14,7 +14,9 @@ import (
 // grow gives a volume of the built-in driver the size that its claim requests. The node then grows the file system and
 // writes the new size to the claim's status; a condition in status asks for that. If the request was lowered again, because
 // the node has no room, the volume keeps its size.
-func (c *controller) grow(ctx context.Context, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, status *corev1.PersistentVolumeClaimStatus) error {
+func (c *controller) grow(
+	ctx context.Context, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, status *corev1.PersistentVolumeClaimStatus,
+) error {
 	size, has := *claim.Spec.Resources.Requests.Storage(), claim.Status.Capacity.Storage()
 	grows := size.Cmp(*has) > 0
 	if !grows {

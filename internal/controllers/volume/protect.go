@@ -20,7 +20,8 @@ func (c *controller) unprotect(ctx context.Context, s *store.Snapshot, claim *co
 		return false, nil
 	}
 	if pods := admission.UsersOf(s, claim); len(pods) > 0 {
-		c.events.Event(claim, corev1.EventTypeNormal, "ClaimInUse", "the claim is removed when these pods are gone: "+strings.Join(pods, ", "))
+		c.events.Event(claim, corev1.EventTypeNormal, "ClaimInUse",
+			"the claim is removed when these pods are gone: "+strings.Join(pods, ", "))
 		return false, nil
 	}
 	return true, c.dropFinalizer(ctx, claim.DeepCopy(), claims.Finalizer)

@@ -87,7 +87,8 @@ func (c *controller) release(ctx context.Context, v *corev1.PersistentVolume) er
 		return c.volumePhase(ctx, v, corev1.VolumeFailed, warning("VolumeFailedRecycle", "No recycler plugin found for the volume!"))
 	case corev1.PersistentVolumeReclaimDelete:
 		if v.Spec.CSI != nil && v.Spec.CSI.Driver == claims.LocalDriver {
-			return apierr.IgnoreNotFound(c.write.Delete(ctx, volumeKey(v.Name), metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(v.UID))}))
+			return apierr.IgnoreNotFound(c.write.Delete(ctx, volumeKey(v.Name),
+				metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(v.UID))}))
 		}
 		if by == "" { // otherwise, the provisioner deletes it
 			return c.volumePhase(ctx, v, corev1.VolumeFailed, warning("VolumeFailedDelete",

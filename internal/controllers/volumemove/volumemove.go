@@ -102,7 +102,9 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 }
 
 // move copies a volume's data to its new node.
-func (c *controller) move(ctx context.Context, s *store.Snapshot, v *corev1.PersistentVolume, from string) (*corev1.PersistentVolume, error) {
+func (c *controller) move(
+	ctx context.Context, s *store.Snapshot, v *corev1.PersistentVolume, from string,
+) (*corev1.PersistentVolume, error) {
 	// Pods that the scheduler has bound since the move began are refused by the former node. Those from before
 	// may not have started yet, so the node alone cannot tell whether the volume is in use.
 	if pod := user(s, v, from); pod != "" {
@@ -119,7 +121,8 @@ func (c *controller) move(ctx context.Context, s *store.Snapshot, v *corev1.Pers
 		err = nil // no pod has used it yet
 	case c.has(ctx, v, claims.LocalNode(v)):
 		c.events.Event(v, corev1.EventTypeWarning, "VolumeDataFound",
-			fmt.Sprintf("node %s does not have the volume's data: using those that node %s has already, which may be older", from, claims.LocalNode(v)))
+			fmt.Sprintf("node %s does not have the volume's data: using those that node %s has already, which may be older",
+				from, claims.LocalNode(v)))
 		err = nil
 	}
 	if err != nil {
@@ -198,7 +201,8 @@ func (c *controller) follow(ctx context.Context, v *corev1.PersistentVolume, can
 			continue
 		}
 		now, err := get(s, v.Name)
-		if err != nil || now.DeletionTimestamp != nil || claims.Home(now) != claims.Home(v) || claims.LocalNode(now) != claims.LocalNode(v) {
+		if err != nil || now.DeletionTimestamp != nil || claims.Home(now) != claims.Home(v) ||
+			claims.LocalNode(now) != claims.LocalNode(v) {
 			cancel(apierr.Conflict("persistentvolumes", v.Name, nil))
 			return
 		}

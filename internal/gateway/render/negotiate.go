@@ -58,7 +58,8 @@ func Negotiate(accept string, can ...As) (Form, error) {
 			return f, nil
 		}
 	}
-	return Form{}, apierr.NotAcceptable("only the following media types are accepted: %s, %s, %s", api.MediaJSON, api.MediaYAML, api.MediaProtobuf)
+	return Form{}, apierr.NotAcceptable("only the following media types are accepted: %s, %s, %s",
+		api.MediaJSON, api.MediaYAML, api.MediaProtobuf)
 }
 
 // NegotiateText is Negotiate for objects without a protobuf message, such as
@@ -147,7 +148,8 @@ func Discovery(accept string) (version, contentType string, ok bool) {
 			if v := c.params["v"]; v == "v2" || v == "v2beta1" {
 				return v, api.MediaJSON + ";g=apidiscovery.k8s.io;v=" + v + ";as=APIGroupDiscoveryList", true
 			}
-		case c.params["as"] == "" && (c.media == api.MediaJSON || c.media == api.MediaYAML || c.media == api.MediaProtobuf || c.media == "*/*" || c.media == "application/*"):
+		case c.params["as"] == "" && (c.media == api.MediaJSON || c.media == api.MediaYAML || c.media == api.MediaProtobuf ||
+			c.media == "*/*" || c.media == "application/*"):
 			return "", "", false
 		}
 	}

@@ -17,7 +17,9 @@ func IsWebSocket(r *http.Request) bool { return isWebSocket(r) }
 // the client must read within unread. Messages from the client are discarded. run's context ends
 // when the client closes the connection or ctx ends. If run fails, the connection is closed without
 // a reason.
-func Events(ctx context.Context, w http.ResponseWriter, r *http.Request, unread time.Duration, run func(ctx context.Context, send func(msg []byte, binary bool) error) error) error {
+func Events(ctx context.Context, w http.ResponseWriter, r *http.Request, unread time.Duration,
+	run func(ctx context.Context, send func(msg []byte, binary bool) error) error,
+) error {
 	var protocols []string
 	if asked := offered(r); len(asked) > 0 {
 		protocols = asked[:1] // browsers require one of the protocols that they offered

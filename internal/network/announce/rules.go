@@ -40,7 +40,8 @@ func render(node netip.Addr, uplink string, addresses []Address) *nft.Table {
 		{Name: "refuse", Rules: []nft.Rule{{nft.RejectTCP()}, {nft.IsNot(nft.L4Proto, f.ICMP()), nft.RejectICMP()}}},
 		hook(nft.Input, nft.PriorityFilter, nft.Rule{to, refuse}),
 		// Packets that the holder has passed on must not be routed back to it.
-		hook(nft.Forward, nft.PriorityFilter, nft.Rule{to, arrived, nft.Opening(), refuse}, nft.Rule{to, arrived, nft.Do(nft.Verdict{Action: nft.Drop})}),
+		hook(nft.Forward, nft.PriorityFilter, nft.Rule{to, arrived, nft.Opening(), refuse},
+			nft.Rule{to, arrived, nft.Do(nft.Verdict{Action: nft.Drop})}),
 	}}
 	if slices.ContainsFunc(addresses, func(a Address) bool { return a.Shared }) {
 		spread := nft.Rule{to, arrived, nft.ToLocal(), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "spread"})}

@@ -93,7 +93,8 @@ func (h *Handle) listenARP(index int, ndp bool) (*ARPConn, error) {
 		if value, err := h.Sysctl(name); err != nil {
 			return nil, err
 		} else if value != "0" && !ndp {
-			return nil, fmt.Errorf("the kernel does not answer ARP requests for addresses of other links, since %s is %s: set it to 0", name, value)
+			return nil, fmt.Errorf("the kernel does not answer ARP requests for addresses of other links, since %s is %s: set it to 0",
+				name, value)
 		}
 	}
 	c := &ARPConn{Link: index, ndp: ndp}

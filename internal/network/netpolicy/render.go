@@ -29,11 +29,14 @@ var (
 // table is the table as it is built.
 type table struct{ nft.Table }
 
-// render returns the table for cfg, or nil if nothing is restricted. Each direction has a chain with a hook, because an accept ends only the
+// render returns the table for cfg, or nil if nothing is restricted. Each direction has a chain with a hook,
+// because an accept ends only the
 // chain of its hook: a connection between two pods must pass both.
 func render(family nft.Family, cfg Config) *nft.Table {
 	cfg.Pods = slices.DeleteFunc(slices.Clone(cfg.Pods), func(p Pod) bool { return !family.Has(p.Address) })
-	cfg.Balancers = slices.DeleteFunc(slices.Clone(cfg.Balancers), func(b Balancer) bool { return !slices.ContainsFunc(b.Addresses, family.Has) })
+	cfg.Balancers = slices.DeleteFunc(slices.Clone(cfg.Balancers), func(b Balancer) bool {
+		return !slices.ContainsFunc(b.Addresses, family.Has)
+	})
 	if len(cfg.Pods)+len(cfg.Balancers) == 0 {
 		return nil
 	}
@@ -62,7 +65,8 @@ func render(family nft.Family, cfg Config) *nft.Table {
 			}
 			chain.Rules = append(chain.Rules, nft.Rule{nft.Do(nft.Verdict{Action: nft.Drop})})
 			t.Chains = append(t.Chains, chain)
-			pods.Elements = append(pods.Elements, nft.Element{Key: nft.Addr(p.Address), Verdict: nft.Verdict{Action: nft.Jump, Chain: chain.Name}})
+			pods.Elements = append(pods.Elements,
+				nft.Element{Key: nft.Addr(p.Address), Verdict: nft.Verdict{Action: nft.Jump, Chain: chain.Name}})
 		}
 		for _, p := range cfg.Policies {
 			if used[p.Name] {

@@ -51,7 +51,9 @@ func (c *Conn) DeleteInserted(ctx context.Context, at ForeignChain, comment stri
 }
 
 // edit calls change with the rules of a chain that have the comment, and commits what it does.
-func (c *Conn) edit(ctx context.Context, at ForeignChain, comment string, change func(*nftables.Chain, []*nftables.Rule)) (exists bool, err error) {
+func (c *Conn) edit(
+	ctx context.Context, at ForeignChain, comment string, change func(*nftables.Chain, []*nftables.Rule),
+) (exists bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.deadline(ctx); err != nil {

@@ -257,7 +257,8 @@ func (s translateTo) compile(p *program) {
 	p.load(0, s.ops...)
 	p.add(
 		&expr.Lookup{SourceRegister: register(0), SetName: s.set, DestRegister: register(0), IsDestRegSet: true},
-		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(p.family), RegAddrMin: register(0), RegProtoMin: register(p.family.AddrType().padded() / 4)},
+		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(p.family), RegAddrMin: register(0),
+			RegProtoMin: register(p.family.AddrType().padded() / 4)},
 	)
 }
 

@@ -58,9 +58,11 @@ func frame(in *input) *nft.Table {
 	}
 	t.Chains = []nft.Chain{
 		{Name: "prerouting", Hook: &nft.Hook{Type: "nat", At: nft.Prerouting, Priority: nft.PriorityDNAT}, Rules: append(fromPods, jump)},
-		{Name: "output", Hook: &nft.Hook{Type: "nat", At: nft.Output, Priority: nft.PriorityDNAT}, Rules: append(own(cfg), nft.Rule{inside}, jump)},
+		{Name: "output", Hook: &nft.Hook{Type: "nat", At: nft.Output, Priority: nft.PriorityDNAT},
+			Rules: append(own(cfg), nft.Rule{inside}, jump)},
 		{Name: "postrouting", Hook: &nft.Hook{Type: "nat", At: nft.Postrouting, Priority: nft.PrioritySNAT}, Rules: masquerade(f)},
-		{Name: "stray-prerouting", Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityFilter}, Rules: dropUntranslated(cfg)},
+		{Name: "stray-prerouting", Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityFilter},
+			Rules: dropUntranslated(cfg)},
 		{Name: "stray-output", Hook: &nft.Hook{Type: "filter", At: nft.Output, Priority: nft.PriorityFilter}, Rules: dropUntranslated(cfg)},
 		{Name: chainRefuse, Rules: []nft.Rule{{nft.RejectTCP()}, {nft.RejectICMP()}}},
 		{Name: "services", Rules: entry(cfg)},
@@ -110,9 +112,11 @@ func masquerade(f nft.Family) []nft.Rule {
 	// The mark would stay on the VXLAN packet that contains this one.
 	rules := []nft.Rule{{nft.HasMark(masqueradeMark), nft.ClearMark(masqueradeMark), nft.Masquerade()}}
 	if f == nft.IPv4 { // a program of the node connects to a host port at 127.0.0.1
-		rules = append(rules, nft.Rule{nft.Translated(), nft.Within(nft.SourceAddr, netip.MustParsePrefix("127.0.0.0/8")), nft.Masquerade()})
+		rules = append(rules,
+			nft.Rule{nft.Translated(), nft.Within(nft.SourceAddr, netip.MustParsePrefix("127.0.0.0/8")), nft.Masquerade()})
 	}
-	return append(rules, nft.Rule{nft.Translated(), nft.In(setHairpin, nft.Fields(nft.SourceAddr, nft.DestinationAddr)...), nft.Masquerade()})
+	return append(rules,
+		nft.Rule{nft.Translated(), nft.In(setHairpin, nft.Fields(nft.SourceAddr, nft.DestinationAddr)...), nft.Masquerade()})
 }
 
 // choice is a way to choose one of n endpoints. All services with the same choice share its

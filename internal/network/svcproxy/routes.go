@@ -52,7 +52,8 @@ func (p *Proxy) routes(ctx context.Context, s *state) ([]Route, error) {
 		if of, ok := s.owners[f]; ok {
 			owner = of.String()
 		}
-		found[f] = &Route{Address: netip.AddrPortFrom(f.addr, f.port), Protocol: f.proto.String(), Owner: owner, Endpoints: []netip.AddrPort{}}
+		found[f] = &Route{Address: netip.AddrPortFrom(f.addr, f.port), Protocol: f.proto.String(), Owner: owner,
+			Endpoints: []netip.AddrPort{}}
 	}
 	for g := range s.maps {
 		if g.inside {

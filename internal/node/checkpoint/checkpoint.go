@@ -65,12 +65,14 @@ func (s *Store) Load() ([]byte, error) {
 		return nil, fmt.Errorf("checkpoint %s is damaged; delete it, and noded fetches its assignment from the control plane", s.path)
 	}
 	if f := b[len(magic)]; f != Format {
-		return nil, fmt.Errorf("checkpoint %s has format %d, but this version of noded supports only %d; run the version that wrote it, or delete the file", s.path, f, Format)
+		return nil, fmt.Errorf("checkpoint %s has format %d, but this version of noded supports only %d; "+
+			"run the version that wrote it, or delete the file", s.path, f, Format)
 	}
 	nonce := b[head : head+s.seal.NonceSize()]
 	plain, err := s.seal.Open(nil, nonce, b[head+len(nonce):], b[:head])
 	if err != nil {
-		return nil, fmt.Errorf("checkpoint %s is damaged or belongs to another node; delete it, and noded fetches its assignment from the control plane: %w", s.path, err)
+		return nil, fmt.Errorf("checkpoint %s is damaged or belongs to another node; "+
+			"delete it, and noded fetches its assignment from the control plane: %w", s.path, err)
 	}
 	s.id = slices.Clone(nonce)
 	return plain, nil

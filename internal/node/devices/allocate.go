@@ -47,7 +47,9 @@ func (m *Manager) Allocate(ctx context.Context, podID string, containers []Conta
 }
 
 // allocate assigns devices of one resource to a container. It returns their IDs, and whether they are new.
-func (m *Manager) allocate(ctx context.Context, podID string, c Container, name string, reusable []string) (ids []string, isNew bool, err error) {
+func (m *Manager) allocate(
+	ctx context.Context, podID string, c Container, name string, reusable []string,
+) (ids []string, isNew bool, err error) {
 	count := int(c.Requests[name])
 	m.mu.Lock()
 	r, had := m.resources[name], m.pods[podID][c.Name][name]
@@ -92,7 +94,9 @@ func (m *Manager) set(podID, container, resource string, g grant) {
 }
 
 // reserve chooses devices for a container. Pods that request the same resource wait for each other.
-func (m *Manager) reserve(ctx context.Context, r *resource, podID, container string, count int, reusable []string) ([]string, *plugin, error) {
+func (m *Manager) reserve(
+	ctx context.Context, r *resource, podID, container string, count int, reusable []string,
+) ([]string, *plugin, error) {
 	select {
 	case r.turn <- struct{}{}:
 		defer func() { <-r.turn }()
@@ -110,7 +114,8 @@ func (m *Manager) reserve(ctx context.Context, r *resource, podID, container str
 	case p == nil || len(healthy) == 0:
 		return nil, nil, fmt.Errorf("no healthy devices present; cannot allocate unhealthy devices %s", r.name)
 	case len(free)+len(reusable) < count:
-		return nil, nil, fmt.Errorf("requested number of devices unavailable for %s. Requested: %d, Available: %d", r.name, count, len(free)+len(reusable))
+		return nil, nil, fmt.Errorf("requested number of devices unavailable for %s. Requested: %d, Available: %d",
+			r.name, count, len(free)+len(reusable))
 	}
 	ids := reusable[:min(count, len(reusable))]
 	if len(ids) < count {
@@ -141,11 +146,15 @@ func (p *plugin) choose(ctx context.Context, free, must []string, count int) []s
 	if p.options.GetGetPreferredAllocationAvailable() {
 		ctx, cancel := timed(ctx)
 		defer cancel()
-		resp, err := p.GetPreferredAllocation(ctx, &deviceapi.PreferredAllocationRequest{ContainerRequests: []*deviceapi.ContainerPreferredAllocationRequest{{
-			AvailableDeviceIDs: slices.Concat(must, free), MustIncludeDeviceIDs: must, AllocationSize: int32(count), //nolint:gosec // at most the number of devices
-		}}})
+		resp, err := p.GetPreferredAllocation(ctx,
+			&deviceapi.PreferredAllocationRequest{ContainerRequests: []*deviceapi.ContainerPreferredAllocationRequest{{
+				//nolint:gosec // at most the number of devices
+				AvailableDeviceIDs: slices.Concat(must, free), MustIncludeDeviceIDs: must, AllocationSize: int32(count),
+			}}})
 		if err == nil && len(resp.GetContainerResponses()) == 1 { // it is only a recommendation
-			first = slices.DeleteFunc(resp.GetContainerResponses()[0].GetDeviceIDs(), func(id string) bool { return !slices.Contains(free, id) })
+			first = slices.DeleteFunc(resp.GetContainerResponses()[0].GetDeviceIDs(), func(id string) bool {
+				return !slices.Contains(free, id)
+			})
 			slices.Sort(first)
 			first = slices.Compact(first)
 		}
@@ -157,7 +166,8 @@ func (p *plugin) choose(ctx context.Context, free, must []string, count int) []s
 // optionsOf translates a plug-in's response.
 func optionsOf(r *deviceapi.ContainerAllocateResponse) (Options, error) {
 	if len(r.GetCdiDevices()) > 0 {
-		return Options{}, errors.New("this node does not support CDI devices; configure the plug-in to pass device nodes, mounts or environment variables")
+		return Options{}, errors.New(
+			"this node does not support CDI devices; configure the plug-in to pass device nodes, mounts or environment variables")
 	}
 	o := Options{Env: r.GetEnvs()}
 	for _, x := range r.GetMounts() {

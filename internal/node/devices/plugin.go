@@ -112,7 +112,8 @@ func (m *Manager) Deregister(name, endpoint string) {
 // Register makes a plug-in the one of its resource. It implements plugins.Handler.
 func (m *Manager) Register(ctx context.Context, name, endpoint string, versions []string) error {
 	if !slices.Contains(versions, deviceapi.Version) {
-		return fmt.Errorf("this node supports version %s of device plug-ins, and the plug-in %s", deviceapi.Version, strings.Join(versions, ", "))
+		return fmt.Errorf("this node supports version %s of device plug-ins, and the plug-in %s",
+			deviceapi.Version, strings.Join(versions, ", "))
 	}
 	if domain, kind, ok := strings.Cut(name, "/"); !ok || domain == "" || kind == "" || strings.HasSuffix(domain, "kubernetes.io") {
 		return fmt.Errorf("the ResourceName %q is invalid: it must be a name such as example.com/device", name)

@@ -198,7 +198,9 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		guarded("GET /logs/", func(w http.ResponseWriter, r *http.Request) { logFiles(cfg.LogDir, w, r) })
 	}
 	guarded("/", func(w http.ResponseWriter, r *http.Request) {
-		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /metrics/resource, /pods, /stats/summary, /services, /netcheck/, /containerLogs/, /logs/, /volumes/ and /deletedvolumes, and controld the rest", r.URL.Path))
+		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /metrics/resource, /pods, "+
+			"/stats/summary, /services, /netcheck/, /containerLogs/, /logs/, /volumes/ and /deletedvolumes, and controld the rest",
+			r.URL.Path))
 	})
 	return mux
 }
@@ -207,7 +209,8 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 // ctx ends.
 func containerLogs(ctx context.Context, cfg Config, w http.ResponseWriter, r *http.Request) {
 	rc := http.NewResponseController(w)
-	if err := errors.Join(rc.SetWriteDeadline(time.Time{}), rc.SetReadDeadline(time.Time{})); err != nil && !errors.Is(err, http.ErrNotSupported) {
+	if err := errors.Join(rc.SetWriteDeadline(time.Time{}), rc.SetReadDeadline(time.Time{})); err != nil &&
+		!errors.Is(err, http.ErrNotSupported) {
 		refuse(w, apierr.Internal(err))
 		return
 	}

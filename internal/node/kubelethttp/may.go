@@ -111,7 +111,8 @@ func (g *guard) allowed(cfg Config, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	verb, sub := map[string]string{http.MethodGet: "get", http.MethodHead: "get", http.MethodPost: "create", http.MethodPut: "update", http.MethodPatch: "patch", http.MethodDelete: "delete"}[r.Method], subresource(r.URL.Path)
+	verb, sub := map[string]string{http.MethodGet: "get", http.MethodHead: "get", http.MethodPost: "create",
+		http.MethodPut: "update", http.MethodPatch: "patch", http.MethodDelete: "delete"}[r.Method], subresource(r.URL.Path)
 	refused := apierr.New(apierr.ErrForbidden, "Forbidden (user=%s, verb=%s, resource=nodes, subresource=%s)", user.Username, verb, sub)
 	if verb == "" {
 		return refused
@@ -120,7 +121,8 @@ func (g *guard) allowed(cfg Config, r *http.Request) error {
 	_, err = g.answers.once(key, func() (none authenticationv1.UserInfo, err error) {
 		spec := authorizationv1.SubjectAccessReviewSpec{
 			User: user.Username, UID: user.UID, Groups: user.Groups,
-			ResourceAttributes: &authorizationv1.ResourceAttributes{Verb: verb, Version: "v1", Resource: "nodes", Subresource: sub, Name: cfg.Node},
+			ResourceAttributes: &authorizationv1.ResourceAttributes{Verb: verb, Version: "v1", Resource: "nodes",
+				Subresource: sub, Name: cfg.Node},
 		}
 		answer, err := cfg.Reviewer.ReviewAccess(r.Context(), &authorizationv1.SubjectAccessReview{Spec: spec})
 		if err != nil {
@@ -141,7 +143,8 @@ func (g *guard) user(cfg Config, r *http.Request) (authenticationv1.UserInfo, er
 		return g.holder(cfg, r, strings.TrimSpace(token))
 	}
 	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
-		return authenticationv1.UserInfo{}, apierr.Unauthorized("Unauthorized: show a client certificate of the cluster, or a service account's token")
+		return authenticationv1.UserInfo{},
+			apierr.Unauthorized("Unauthorized: show a client certificate of the cluster, or a service account's token")
 	}
 	user, err := cfg.Reviewer.Identify(r.Context(), r.TLS.PeerCertificates[0].Raw)
 	if err != nil && !errors.Is(err, apierr.ErrUnauthorized) {
@@ -154,7 +157,8 @@ func (g *guard) user(cfg Config, r *http.Request) (authenticationv1.UserInfo, er
 // holder returns the user that a token belongs to.
 func (g *guard) holder(cfg Config, r *http.Request, token string) (authenticationv1.UserInfo, error) {
 	return g.answers.once(fmt.Sprintf("token %x", sha256.Sum256([]byte(token))), func() (none authenticationv1.UserInfo, err error) {
-		answer, err := cfg.Reviewer.ReviewToken(r.Context(), &authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: token}})
+		answer, err := cfg.Reviewer.ReviewToken(r.Context(),
+			&authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: token}})
 		if err != nil {
 			return none, apierr.Unavailable("cannot verify the token: the API is unavailable: %v", err)
 		}

@@ -97,7 +97,9 @@ type Cgroups interface {
 }
 
 // Measure returns the resource usage of a node and of the pods that run on it.
-func Measure(ctx context.Context, node string, machine func() (stats.Usage, error), cgroups Cgroups, rt Sandboxes, pods []*corev1.Pod) (*Summary, error) {
+func Measure(
+	ctx context.Context, node string, machine func() (stats.Usage, error), cgroups Cgroups, rt Sandboxes, pods []*corev1.Pod,
+) (*Summary, error) {
 	all, err := machine()
 	if err != nil {
 		return nil, err
@@ -136,7 +138,8 @@ func measurePod(cgroups Cgroups, sb runtime.Sandbox, p *corev1.Pod) (*PodStats, 
 		return nil, err
 	}
 	out := &PodStats{
-		PodRef: PodRef{Name: p.Name, Namespace: p.Namespace, UID: sb.ID}, StartTime: metav1.Time{Time: sb.StartedAt}, Containers: []ContainerStats{},
+		PodRef: PodRef{Name: p.Name, Namespace: p.Namespace, UID: sb.ID}, StartTime: metav1.Time{Time: sb.StartedAt},
+		Containers: []ContainerStats{},
 	}
 	out.CPU, out.Memory = of(u)
 	for _, c := range sb.Containers {

@@ -120,7 +120,8 @@ func serviceVars(s *corev1.Service) []corev1.EnvVar {
 	out := []corev1.EnvVar{{Name: prefix + "_SERVICE_HOST", Value: ip}, {Name: prefix + "_SERVICE_PORT", Value: firstPort}}
 	for _, p := range s.Spec.Ports {
 		if p.Name != "" {
-			out = append(out, corev1.EnvVar{Name: prefix + "_SERVICE_PORT_" + strings.ToUpper(strings.ReplaceAll(p.Name, "-", "_")), Value: strconv.Itoa(int(p.Port))})
+			out = append(out, corev1.EnvVar{Name: prefix + "_SERVICE_PORT_" + strings.ToUpper(strings.ReplaceAll(p.Name, "-", "_")),
+				Value: strconv.Itoa(int(p.Port))})
 		}
 	}
 	for i, p := range s.Spec.Ports {

@@ -82,7 +82,8 @@ func balancer(s *corev1.Service) netpolicy.Balancer {
 		b.Sources = append(b.Sources, parsePrefixes([]string{strings.TrimSpace(r)})...)
 	}
 	for _, p := range s.Spec.Ports {
-		b.Ports = append(b.Ports, netpolicy.Port{Protocol: uint8(protocol(p.Protocol)), First: uint16(p.Port), Last: uint16(p.Port)}) //nolint:gosec // validated to 1-65535
+		//nolint:gosec // validated to 1-65535
+		b.Ports = append(b.Ports, netpolicy.Port{Protocol: uint8(protocol(p.Protocol)), First: uint16(p.Port), Last: uint16(p.Port)})
 	}
 	return b
 }

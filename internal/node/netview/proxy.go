@@ -54,7 +54,8 @@ const labelProxyName = "service.kubernetes.io/service-proxy-name"
 func proxied(s *corev1.Service) bool {
 	_, other := s.Labels[labelProxyName]
 	_, headless := s.Labels[corev1.IsHeadlessService]
-	return !other && !headless && s.Spec.Type != corev1.ServiceTypeExternalName && s.Spec.ClusterIP != corev1.ClusterIPNone && s.Spec.ClusterIP != ""
+	return !other && !headless && s.Spec.Type != corev1.ServiceTypeExternalName && s.Spec.ClusterIP != corev1.ClusterIPNone &&
+		s.Spec.ClusterIP != ""
 }
 
 // healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.
@@ -72,7 +73,8 @@ func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
 				}
 			}
 		}
-		out = append(out, svcproxy.HealthCheck{Service: s.Name, Port: uint16(port), Endpoints: len(local)}) //nolint:gosec // validated to 1-65535
+		//nolint:gosec // validated to 1-65535
+		out = append(out, svcproxy.HealthCheck{Service: s.Name, Port: uint16(port), Endpoints: len(local)})
 	}
 	return out
 }
@@ -113,7 +115,8 @@ func compare(a, b Name) int { return strings.Compare(a.String(), b.String()) }
 
 func (v *View) service(s *corev1.Service) svcproxy.Service {
 	out := svcproxy.Service{
-		Name: s.Namespace + "/" + s.Name, Created: s.CreationTimestamp.Unix(), ClusterIPs: addresses(s.Spec.ClusterIPs), ExternalIPs: addresses(s.Spec.ExternalIPs),
+		Name: s.Namespace + "/" + s.Name, Created: s.CreationTimestamp.Unix(), ClusterIPs: addresses(s.Spec.ClusterIPs),
+		ExternalIPs:   addresses(s.Spec.ExternalIPs),
 		InternalLocal: s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
 		ExternalLocal: s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 	}
@@ -230,7 +233,9 @@ func (v *View) hostPorts() []svcproxy.HostPort {
 					continue
 				}
 				h := svcproxy.HostPort{
-					Name: n.Namespace + "/" + n.Name, Created: p.CreationTimestamp.Unix(), Protocol: protocol(port.Protocol), Port: uint16(port.HostPort), //nolint:gosec // validated
+					//nolint:gosec // validated
+					Name: n.Namespace + "/" + n.Name, Created: p.CreationTimestamp.Unix(), Protocol: protocol(port.Protocol),
+					Port: uint16(port.HostPort),
 				}
 				targets := own
 				if a, err := netip.ParseAddr(port.HostIP); err == nil {

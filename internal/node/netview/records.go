@@ -56,7 +56,8 @@ func (v *View) record(s *corev1.Service) dns.Service {
 		return out
 	}
 	for _, p := range s.Spec.Ports {
-		out.Ports = append(out.Ports, dns.Port{Name: p.Name, Protocol: string(p.Protocol), Port: uint16(p.Port)}) //nolint:gosec // validated
+		//nolint:gosec // validated
+		out.Ports = append(out.Ports, dns.Port{Name: p.Name, Protocol: string(p.Protocol), Port: uint16(p.Port)})
 	}
 	for _, slice := range v.sortedSlices(Name{s.Namespace, s.Name}) {
 		out.Endpoints = append(out.Endpoints, endpoints(slice)...)

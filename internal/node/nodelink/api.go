@@ -20,7 +20,9 @@ import (
 )
 
 // RequestToken requests a token for a service account.
-func (l *Link) RequestToken(ctx context.Context, namespace, account string, want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
+func (l *Link) RequestToken(
+	ctx context.Context, namespace, account string, want *authenticationv1.TokenRequest,
+) (*authenticationv1.TokenRequest, error) {
 	out := &authenticationv1.TokenRequest{}
 	t := &wherryv1.Target{Version: "v1", Resource: "serviceaccounts", Namespace: namespace, Name: account, Subresource: "token"}
 	return out, l.create(ctx, t, want, out)
@@ -68,7 +70,8 @@ func (l *Link) LeaveServices(ctx context.Context, pod *corev1.Pod) error {
 		if err != nil {
 			return err
 		}
-		_, err = wherryv1.NewNodesClient(conn).LeaveServices(ctx, &wherryv1.LeaveServicesRequest{PodNamespace: pod.Namespace, PodUid: string(pod.UID)})
+		_, err = wherryv1.NewNodesClient(conn).LeaveServices(ctx,
+			&wherryv1.LeaveServicesRequest{PodNamespace: pod.Namespace, PodUid: string(pod.UID)})
 		if err == nil || ctx.Err() != nil || status.Code(err) == codes.Unimplemented { // an older member
 			return err
 		}

@@ -61,7 +61,8 @@ type Streams interface {
 	Logs(ctx context.Context, podUID string, r *wherryv1.LogsRequest, out io.Writer) error
 	// Exec runs a command until it ends. next returns the input, and io.EOF when the client has gone;
 	// send sends the output.
-	Exec(ctx context.Context, podUID string, start *wherryv1.ExecStart, next func() (*wherryv1.ExecRequest, error), send func(*wherryv1.ExecResponse) error) (int32, error)
+	Exec(ctx context.Context, podUID string, start *wherryv1.ExecStart, next func() (*wherryv1.ExecRequest, error),
+		send func(*wherryv1.ExecResponse) error) (int32, error)
 	Dial(ctx context.Context, podUID, address string) (net.Conn, error)
 	// DialNoded connects to noded's HTTP server.
 	DialNoded(ctx context.Context) (net.Conn, error)

@@ -132,7 +132,8 @@ func (se *session) hello() error {
 		return err
 	}
 	l.order.Lock()
-	h := &wherryv1.Hello{Format: Format, Node: l.cfg.Node, BootId: l.cfg.BootID, Revision: l.revision, Registration: reg, Level: uint32(level.Newest), ReportsRules: true}
+	h := &wherryv1.Hello{Format: Format, Node: l.cfg.Node, BootId: l.cfg.BootID, Revision: l.revision,
+		Registration: reg, Level: uint32(level.Newest), ReportsRules: true}
 	l.order.Unlock()
 	return se.push(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Hello{Hello: h}})
 }
@@ -162,7 +163,8 @@ func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionRespo
 		se.every.Store(w.GetHeartbeatMillis())
 		se.l.adopt(w.GetCa())
 		se.l.remove(w.GetRemovedMembers())
-		se.l.cfg.Handler.Joined(Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(), PodCIDR: w.GetPodCidr(), ServiceCIDR: w.GetServiceCidr()})
+		se.l.cfg.Handler.Joined(Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(),
+			PodCIDR: w.GetPodCidr(), ServiceCIDR: w.GetServiceCidr()})
 		if se.l.enter(se, w.GetLeader()) {
 			se.l.update(linkCtx, w.GetControls(), w.GetLeader())
 			se.l.signs(w.GetTokenKey())
@@ -326,7 +328,9 @@ func (l *Link) nextBatch(se *session, sent map[string]sending, node **wherryv1.N
 	var out []*wherryv1.SessionRequest
 	if se.rules != l.rules {
 		se.rules = l.rules
-		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_RulesApplied{RulesApplied: &wherryv1.RulesApplied{Revision: l.rules}}})
+		out = append(out, &wherryv1.SessionRequest{
+			Message: &wherryv1.SessionRequest_RulesApplied{RulesApplied: &wherryv1.RulesApplied{Revision: l.rules}},
+		})
 	}
 	if l.primary != se {
 		clear(sent)

@@ -197,7 +197,8 @@ func (w *Worker) attach(ctx context.Context) error {
 		return nil
 	}
 	if err != nil {
-		return w.setUp(noSandbox, fmt.Errorf("Failed to create pod sandbox: attach the pod to the network: %w", err)) //nolint:staticcheck // the event's text
+		//nolint:staticcheck // the event's text
+		return w.setUp(noSandbox, fmt.Errorf("Failed to create pod sandbox: attach the pod to the network: %w", err))
 	}
 	w.state.attached, w.state.addresses, w.state.netns, w.state.problem = true, p.Addresses, p.NetNS, nil
 	return nil

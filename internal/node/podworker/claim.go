@@ -35,14 +35,18 @@ func ClaimOf(pod *corev1.Pod, v *corev1.Volume) string {
 func (w *Worker) claimed(v *corev1.Volume) (volumes.Volume, error) {
 	pv, err := w.bound(v)
 	if err != nil {
-		return volumes.Volume{}, fmt.Errorf("Unable to attach or mount volumes: unmounted volumes=[%s], unattached volumes=[], failed to process volumes=[%[1]s]: %w", v.Name, err) //nolint:staticcheck // the event's text
+		//nolint:staticcheck // the event's text
+		return volumes.Volume{}, fmt.Errorf(
+			"Unable to attach or mount volumes: unmounted volumes=[%s], unattached volumes=[], failed to process volumes=[%[1]s]: %w",
+			v.Name, err)
 	}
 	self := w.node.Cluster.Self()
 	if self == nil {
 		return volumes.Volume{}, errors.New("this node does not know its own labels yet")
 	}
 	if rules := placement.RulesOfVolume(pv); !rules.Allow(self) {
-		return volumes.Volume{}, fmt.Errorf("MountVolume.NodeAffinity check failed for volume %q : no matching NodeSelectorTerms", pv.Name) //nolint:staticcheck // as above
+		//nolint:staticcheck // as above
+		return volumes.Volume{}, fmt.Errorf("MountVolume.NodeAffinity check failed for volume %q : no matching NodeSelectorTerms", pv.Name)
 	}
 	if from := pv.Annotations[claims.MovedFrom]; from != "" {
 		return volumes.Volume{}, fmt.Errorf("volume %q is being moved here from node %q", pv.Name, from)
@@ -71,16 +75,21 @@ func (w *Worker) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {
 	pv, ok := w.node.Cluster.PersistentVolume(claim.Spec.VolumeName)
 	switch {
 	case !ok:
-		return nil, fail("failed to fetch PV %s from API server: persistentvolumes %q not found", claim.Spec.VolumeName, claim.Spec.VolumeName)
+		return nil, fail("failed to fetch PV %s from API server: persistentvolumes %q not found",
+			claim.Spec.VolumeName, claim.Spec.VolumeName)
 	case pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID:
 		return nil, fail("found PV object %s but its pv.Spec.ClaimRef does not point to the claim", pv.Name)
 	}
 	mode := cmp.Or(pv.Spec.VolumeMode, &defaultMode)
 	for _, c := range everyContainer(w.pod) {
 		switch {
-		case *mode != corev1.PersistentVolumeFilesystem && slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name }):
+		case *mode != corev1.PersistentVolumeFilesystem && slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool {
+			return m.Name == v.Name
+		}):
 			return nil, fmt.Errorf("volume %s has volumeMode %s, but is specified in volumeMounts", v.Name, *mode)
-		case *mode != corev1.PersistentVolumeBlock && slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool { return d.Name == v.Name }):
+		case *mode != corev1.PersistentVolumeBlock && slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool {
+			return d.Name == v.Name
+		}):
 			return nil, fmt.Errorf("volume %s has volumeMode %s, but is specified in volumeDevices", v.Name, *mode)
 		}
 	}
@@ -150,7 +159,8 @@ func Persistent(pv *corev1.PersistentVolume) (*volumes.Persistent, error) {
 		s := pv.Spec.CSI
 		p.Driver, p.Handle, p.Attributes, p.FSType, p.ReadOnly = s.Driver, s.VolumeHandle, s.VolumeAttributes, s.FSType, s.ReadOnly
 	default:
-		return nil, fmt.Errorf("volume %s has a type for which Kubernetes has CSI drivers: install the driver and create the volume with spec.csi", pv.Name)
+		return nil, fmt.Errorf(
+			"volume %s has a type for which Kubernetes has CSI drivers: install the driver and create the volume with spec.csi", pv.Name)
 	}
 	return p, nil
 }

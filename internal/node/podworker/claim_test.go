@@ -18,8 +18,9 @@ func TestClaims(t *testing.T) {
 		}
 	}
 	const (
-		claim  = `{metadata: {namespace: demo, name: data, uid: u}, spec: {volumeName: pv}, status: {phase: Bound}}`
-		csi    = `{metadata: {name: pv}, spec: {capacity: {storage: 5}, accessModes: [ReadWriteOnce], claimRef: {uid: u}, csi: {driver: d, volumeHandle: h}}}`
+		claim = `{metadata: {namespace: demo, name: data, uid: u}, spec: {volumeName: pv}, status: {phase: Bound}}`
+		csi   = `{metadata: {name: pv}, spec: {capacity: {storage: 5}, accessModes: [ReadWriteOnce], claimRef: {uid: u}, csi: {driver: ` +
+			`d, volumeHandle: h}}}`
 		device = `{metadata: {name: pv}, spec: {volumeMode: Block, claimRef: {uid: u}, local: {path: /dev/x}}}`
 		own    = `spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}], containers: [{name: c, %s}]}`
 		mounts = `volumeMounts: [{name: v, mountPath: /v}]`

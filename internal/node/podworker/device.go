@@ -54,7 +54,8 @@ func (w *Worker) allocateDevices(ctx context.Context) error {
 	}
 	if err != nil && !errors.Is(err, devices.ErrWaiting) && !w.state.sandbox && !w.state.ran() {
 		w.state.refused = &problem{
-			reason: "UnexpectedAdmissionError", message: fmt.Sprintf("Pod was rejected: Allocate failed due to %v, which is unexpected", err),
+			reason: "UnexpectedAdmissionError", message: fmt.Sprintf("Pod was rejected: Allocate failed due to %v, which is unexpected",
+				err),
 		}
 		return nil
 	}

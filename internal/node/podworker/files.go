@@ -77,7 +77,8 @@ func (w *Worker) lastStatus() (*corev1.PodStatus, error) {
 		return nil, fmt.Errorf("read the pod's status: %w", err)
 	}
 	if len(b) == 0 || b[0] != statusFormat {
-		return nil, fmt.Errorf("read the pod's status: it has format %v, but this version supports only %d", b[:min(len(b), 1)], statusFormat)
+		return nil, fmt.Errorf("read the pod's status: it has format %v, but this version supports only %d",
+			b[:min(len(b), 1)], statusFormat)
 	}
 	st := &corev1.PodStatus{}
 	if err := st.Unmarshal(b[1:]); err != nil {
@@ -118,7 +119,8 @@ func (w *Worker) writeFiles() error {
 	}
 	files := map[string]string{"resolv.conf": resolv, "hosts": w.node.Cluster.Hosts(w.pod, w.state.addresses), "hostname": host + "\n"}
 	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil { //nolint:gosec // every program in the pod reads them
+		//nolint:gosec // every program in the pod reads them
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
 			return fmt.Errorf("write the pod's %s: %w", name, err)
 		}
 	}
@@ -168,7 +170,8 @@ func (w *Worker) hostname() (string, error) {
 	}
 	fqdn := dns.FQDN(host, w.pod.Spec.Subdomain, w.pod.Namespace, w.node.Cluster.Domain())
 	if len(fqdn) > maxFQDN {
-		return "", fmt.Errorf("failed to construct FQDN from pod hostname and cluster domain, FQDN %s is too long (%d characters is the max, %d characters requested)", fqdn, maxFQDN, len(fqdn))
+		return "", fmt.Errorf("failed to construct FQDN from pod hostname and cluster domain, "+
+			"FQDN %s is too long (%d characters is the max, %d characters requested)", fqdn, maxFQDN, len(fqdn))
 	}
 	return fqdn, nil
 }

@@ -60,7 +60,8 @@ func (w *Worker) pulled(c *container, ref string, took time.Duration, img images
 	if err == nil {
 		c.image, c.pullFail, c.unreached = &img, nil, nil
 		took = took.Round(time.Millisecond)
-		w.event(corev1.EventTypeNormal, "Pulled", fmt.Sprintf("Successfully pulled image %q in %s (%s including waiting). Image size: %d bytes.", ref, took, took, img.Size))
+		w.event(corev1.EventTypeNormal, "Pulled",
+			fmt.Sprintf("Successfully pulled image %q in %s (%s including waiting). Image size: %d bytes.", ref, took, took, img.Size))
 		return
 	}
 	c.unreached = nil
@@ -87,7 +88,8 @@ func (w *Worker) useImported(c *container, ref string) bool {
 	if !ok {
 		return false
 	}
-	w.event(corev1.EventTypeNormal, "Pulled", fmt.Sprintf("Container image %q, imported on this machine, is used because its registry cannot be reached: %v", ref, c.unreached))
+	w.event(corev1.EventTypeNormal, "Pulled",
+		fmt.Sprintf("Container image %q, imported on this machine, is used because its registry cannot be reached: %v", ref, c.unreached))
 	c.image, c.pullFail, c.unreached = &img, nil, nil
 	return true
 }
@@ -163,7 +165,8 @@ func (w *Worker) pullSecrets(image string) []images.Auth {
 		}
 		s, ok := w.node.Cluster.Secret(w.pod.Namespace, ref.Name)
 		if !ok {
-			w.event(corev1.EventTypeWarning, "FailedToRetrieveImagePullSecret", fmt.Sprintf("Unable to retrieve some image pull secrets (%s); attempting to pull the image may not succeed.", ref.Name))
+			w.event(corev1.EventTypeWarning, "FailedToRetrieveImagePullSecret",
+				fmt.Sprintf("Unable to retrieve some image pull secrets (%s); attempting to pull the image may not succeed.", ref.Name))
 			continue
 		}
 		config, ok := s.Data[corev1.DockerConfigJsonKey]

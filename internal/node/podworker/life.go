@@ -179,7 +179,8 @@ func (w *Worker) ended(c *container) {
 	c.fails = min(c.fails+1, maxFails)
 	restart := again(w.pod, w.spec(c.name), c) && !ending(w.pod, &w.state)
 	if restart && delay > 0 {
-		w.event(corev1.EventTypeWarning, "BackOff", fmt.Sprintf("Back-off restarting failed container %s in pod %s_%s(%s)", c.name, w.pod.Name, w.pod.Namespace, w.pod.UID))
+		w.event(corev1.EventTypeWarning, "BackOff", fmt.Sprintf("Back-off restarting failed container %s in pod %s_%s(%s)",
+			c.name, w.pod.Name, w.pod.Namespace, w.pod.UID))
 	}
 	if restart && delay == 0 {
 		w.report() // the next run would replace this status

@@ -343,7 +343,8 @@ func TestStatus(t *testing.T) {
 			p.Status.Conditions = []corev1.PodCondition{{Type: "x", Status: corev1.ConditionTrue},
 				{Type: "y", Status: corev1.ConditionFalse}}
 		}, "Running | s Running ready | i Completed/0 ready | a Running ready | b Running ready", "True",
-			`ReadinessGatesNotReady the status of pod readiness gate "y" is not "True", but False, corresponding condition of pod readiness gate "z" does not exist.`},
+			`ReadinessGatesNotReady the status of pod readiness gate "y" is not "True", but False, ` +
+				`corresponding condition of pod readiness gate "z" does not exist.`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -131,8 +131,9 @@ const inboxSize = 64
 // New returns a worker for a pod. Found is the pod's existing sandbox, or nil.
 func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 	w := &Worker{
-		node: node, inbox: make(chan func(*Worker), inboxSize), done: make(chan struct{}), updated: make(chan struct{}, 1), halted: make(chan struct{}),
-		pod: pod, exits: map[string]runtime.Event{},
+		node: node, inbox: make(chan func(*Worker), inboxSize), done: make(chan struct{}), updated: make(chan struct{}, 1),
+		halted: make(chan struct{}),
+		pod:    pod, exits: map[string]runtime.Event{},
 	}
 	known, err := w.lastStatus()
 	if err != nil {

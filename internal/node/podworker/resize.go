@@ -99,7 +99,8 @@ func (w *Worker) resize(ctx context.Context, c *container) error {
 		err = w.node.Runtime.UpdateSandbox(ctx, pod, whole)
 	}
 	if err != nil {
-		w.state.resize = worse(w.state.resize, corev1.PodReasonError, fmt.Sprintf("resize container %s: %v", c.name, err), firstResize, lastResize)
+		w.state.resize = worse(w.state.resize, corev1.PodReasonError, fmt.Sprintf("resize container %s: %v", c.name, err),
+			firstResize, lastResize)
 		w.event(corev1.EventTypeWarning, "ResizeError", w.state.resize.message)
 		return err
 	}
@@ -120,9 +121,11 @@ func resizeConditions(pod *corev1.Pod, s *state) []corev1.PodCondition {
 	case !due:
 		return nil
 	case s.resize != nil && s.resize.reason != corev1.PodReasonError:
-		return []corev1.PodCondition{{Type: corev1.PodResizePending, Status: corev1.ConditionTrue, Reason: s.resize.reason, Message: s.resize.message}}
+		return []corev1.PodCondition{{Type: corev1.PodResizePending, Status: corev1.ConditionTrue,
+			Reason: s.resize.reason, Message: s.resize.message}}
 	case s.resize != nil:
-		return []corev1.PodCondition{{Type: corev1.PodResizeInProgress, Status: corev1.ConditionTrue, Reason: s.resize.reason, Message: s.resize.message}}
+		return []corev1.PodCondition{{Type: corev1.PodResizeInProgress, Status: corev1.ConditionTrue,
+			Reason: s.resize.reason, Message: s.resize.message}}
 	}
 	return []corev1.PodCondition{{Type: corev1.PodResizeInProgress, Status: corev1.ConditionTrue}}
 }

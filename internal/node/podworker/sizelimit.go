@@ -34,7 +34,8 @@ func (w *Worker) sizeLimits() (out []sizeLimit) {
 			dirs := []string{w.state.volumes[v.Name]}
 			if all = append(all, dirs...); e.SizeLimit != nil && e.SizeLimit.Sign() > 0 {
 				limit := e.SizeLimit.DeepCopy()
-				out = append(out, sizeLimit{dirs, limit.Value(), fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q. ", v.Name, &limit)})
+				out = append(out,
+					sizeLimit{dirs, limit.Value(), fmt.Sprintf("Usage of EmptyDir volume %q exceeds the limit %q. ", v.Name, &limit)})
 			}
 		}
 	}
@@ -45,12 +46,14 @@ func (w *Worker) sizeLimits() (out []sizeLimit) {
 		}
 		all = append(all, dirs...)
 		if limit := spec.Resources.Limits.StorageEphemeral(); limit.Sign() > 0 {
-			out = append(out, sizeLimit{dirs, limit.Value(), fmt.Sprintf("Container %s exceeded its local ephemeral storage limit %q. ", spec.Name, limit)})
+			out = append(out, sizeLimit{dirs, limit.Value(), fmt.Sprintf("Container %s exceeded its local ephemeral storage limit %q. ",
+				spec.Name, limit)})
 		}
 	}
 	limits := podspec.Limits(&w.pod.Spec)
 	if limit := limits.StorageEphemeral(); limit.Sign() > 0 {
-		out = append(out, sizeLimit{all, limit.Value(), fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. ", limit)})
+		out = append(out, sizeLimit{all, limit.Value(),
+			fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. ", limit)})
 	}
 	return out
 }

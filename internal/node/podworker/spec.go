@@ -352,11 +352,13 @@ func (w *Worker) mount(ctx context.Context, spec *corev1.Container, id string, e
 		}
 		if sub != "" {
 			var err error
-			if source, err = w.node.Volumes.SubPath(ctx, string(w.pod.UID), fmt.Sprintf("%s-%d", spec.Name, i), source, sub, w.readOnly(vm.Name)); err != nil {
+			if source, err = w.node.Volumes.SubPath(ctx, string(w.pod.UID), fmt.Sprintf("%s-%d", spec.Name, i),
+				source, sub, w.readOnly(vm.Name)); err != nil {
 				return fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w", vm.Name, spec.Name, err)
 			}
 		}
-		m := runtime.Mount{Source: source, Target: path.Clean(vm.MountPath), ReadOnly: vm.ReadOnly || w.readOnly(vm.Name) || w.claimReadOnly(vm.Name)}
+		m := runtime.Mount{Source: source, Target: path.Clean(vm.MountPath), ReadOnly: vm.ReadOnly ||
+			w.readOnly(vm.Name) || w.claimReadOnly(vm.Name)}
 		if rr := vm.RecursiveReadOnly; rr != nil && vm.ReadOnly {
 			m.RecursiveReadOnly = *rr == corev1.RecursiveReadOnlyEnabled || *rr == corev1.RecursiveReadOnlyIfPossible
 		}
@@ -439,13 +441,16 @@ func refusal(pod *corev1.Pod) *problem {
 	for _, s := range pod.Spec.SecurityContext.Sysctls {
 		name := sysctlName(s.Name)
 		if !safeSysctl(name) {
-			return &problem{reason: "SysctlForbidden", message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowlisted", s.Name)}
+			return &problem{reason: "SysctlForbidden", message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowlisted",
+				s.Name)}
 		}
 		if pod.Spec.HostNetwork && strings.HasPrefix(name, "net.") {
-			return &problem{reason: "SysctlForbidden", message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowed with host net enabled", s.Name)}
+			return &problem{reason: "SysctlForbidden",
+				message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowed with host net enabled", s.Name)}
 		}
 		if pod.Spec.HostIPC && strings.HasPrefix(name, "kernel.") {
-			return &problem{reason: "SysctlForbidden", message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowed with host ipc enabled", s.Name)}
+			return &problem{reason: "SysctlForbidden",
+				message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowed with host ipc enabled", s.Name)}
 		}
 	}
 	return nil
@@ -459,7 +464,8 @@ func safeSysctl(name string) bool {
 	switch name {
 	case "kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net.ipv4.tcp_syncookies", "net.ipv4.ping_group_range",
 		"net.ipv4.ip_unprivileged_port_start", "net.ipv4.ip_local_reserved_ports", "net.ipv4.tcp_keepalive_time",
-		"net.ipv4.tcp_fin_timeout", "net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes", "net.ipv4.tcp_rmem", "net.ipv4.tcp_wmem":
+		"net.ipv4.tcp_fin_timeout", "net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes",
+		"net.ipv4.tcp_rmem", "net.ipv4.tcp_wmem":
 		return true
 	}
 	return false

@@ -178,7 +178,8 @@ func TestNonRoot(t *testing.T) {
 		{&yes, nil, "", `container has runAsNonRoot and image will run as root (pod: "p_demo(uid-1)", container: a)`},
 		{&yes, nil, "0", `container has runAsNonRoot and image will run as root (pod: "p_demo(uid-1)", container: a)`},
 		{&yes, nil, "web",
-			`container has runAsNonRoot and image has non-numeric user (web), cannot verify user is non-root (pod: "p_demo(uid-1)", container: a)`},
+			`container has runAsNonRoot and image has non-numeric user (web), cannot verify user is non-root (pod: ` +
+				`"p_demo(uid-1)", container: a)`},
 	} {
 		err := nonRoot(tt.must, tt.user, images.Image{Config: images.ContainerConfig{User: tt.img}}, "a", p)
 		if err == nil {
@@ -196,8 +197,12 @@ func TestPullSecretsGoToTheirRegistryOnly(t *testing.T) {
 	w, cl := lone(t, p)
 	var events []string
 	w.node.Event = func(_ *corev1.Pod, _, reason, message string) { events = append(events, reason+": "+message) }
-	cl.secrets["demo/new"] = &corev1.Secret{Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte(`{"auths":{"one.test":{"auth":"dTpw"},"two.test":{"username":"x","password":"y"}}}`)}}
-	cl.secrets["demo/old"] = &corev1.Secret{Data: map[string][]byte{corev1.DockerConfigKey: []byte(`{"https://one.test/v2/":{"username":"o","password":"p"}}`)}}
+	cl.secrets["demo/new"] = &corev1.Secret{Data: map[string][]byte{
+		corev1.DockerConfigJsonKey: []byte(`{"auths":{"one.test":{"auth":"dTpw"},"two.test":{"username":"x","password":"y"}}}`),
+	}}
+	cl.secrets["demo/old"] = &corev1.Secret{
+		Data: map[string][]byte{corev1.DockerConfigKey: []byte(`{"https://one.test/v2/":{"username":"o","password":"p"}}`)},
+	}
 	cl.secrets["demo/bad"] = &corev1.Secret{Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte(`{`)}}
 	got := w.pullSecrets("one.test/app:1")
 	if len(got) != 2 || got[0].Username != "u" || got[0].Password != "p" || got[1].Username != "o" {

@@ -160,7 +160,8 @@ const lostMessage = "The container could not be located when the pod was termina
 // newState returns the state of a pod that is new on the node or that an earlier noded managed:
 // it starts from the newest known status and then applies what the runtime found.
 func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, now time.Time) state {
-	s := state{containers: map[string]*container{}, startedAt: now, conditions: known.Conditions, refused: refusal(pod), devicesDone: !wantsDevices(pod)}
+	s := state{containers: map[string]*container{}, startedAt: now, conditions: known.Conditions, refused: refusal(pod),
+		devicesDone: !wantsDevices(pod)}
 	if known.StartTime != nil {
 		s.startedAt = known.StartTime.Time
 	}

@@ -70,7 +70,8 @@ func status(pod *corev1.Pod, s *state, node []netip.Addr, now time.Time) *corev1
 
 // containerStatus returns the status of one container.
 func containerStatus(pod *corev1.Pod, s *state, spec *corev1.Container, c *container, now time.Time) corev1.ContainerStatus {
-	st := corev1.ContainerStatus{Name: c.name, Image: spec.Image, RestartCount: int32(max(c.starts-1, 0))} //nolint:gosec // counts of restarts fit
+	//nolint:gosec // counts of restarts fit
+	st := corev1.ContainerStatus{Name: c.name, Image: spec.Image, RestartCount: int32(max(c.starts-1, 0))}
 	if img := cmp.Or(c.current, c.last); img != nil {
 		st.ImageID, st.ContainerID = img.imageID, containerID(pod, img)
 		if img.image != "" {
@@ -114,7 +115,8 @@ func pause(pod *corev1.Pod, s *state, spec *corev1.Container, c *container, now 
 		return nil
 	case now.Before(c.again):
 		return &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff", Message: fmt.Sprintf(
-			"back-off %s restarting failed container=%s pod=%s_%s(%s)", backOff(max(c.fails-1, 0)), c.name, pod.Name, pod.Namespace, pod.UID)}
+			"back-off %s restarting failed container=%s pod=%s_%s(%s)",
+			backOff(max(c.fails-1, 0)), c.name, pod.Name, pod.Namespace, pod.UID)}
 	}
 	if w := waiting(c, pod); c.config != nil || c.pullFail != nil {
 		return w
@@ -221,8 +223,10 @@ func conditions(pod *corev1.Pod, s *state, st *corev1.PodStatus, initialized boo
 			unready = append(unready, pod.Spec.Containers[i].Name)
 		}
 	}
-	ready := condition(corev1.ContainersReady, len(unready) == 0, "ContainersNotReady", "containers with unready status: ["+strings.Join(unready, " ")+"]")
-	init := condition(corev1.PodInitialized, initialized, "ContainersNotInitialized", "containers with incomplete status: ["+strings.Join(uninitialized, " ")+"]")
+	ready := condition(corev1.ContainersReady, len(unready) == 0, "ContainersNotReady",
+		"containers with unready status: ["+strings.Join(unready, " ")+"]")
+	init := condition(corev1.PodInitialized, initialized, "ContainersNotInitialized",
+		"containers with incomplete status: ["+strings.Join(uninitialized, " ")+"]")
 	if len(s.awaits) > 0 {
 		init = condition(corev1.PodInitialized, false, waitingForServices, awaited(s.awaits))
 	}
@@ -261,7 +265,8 @@ func gates(pod *corev1.Pod) []string {
 		case i < 0:
 			bad = append(bad, fmt.Sprintf("corresponding condition of pod readiness gate %q does not exist.", g.ConditionType))
 		case pod.Status.Conditions[i].Status != corev1.ConditionTrue:
-			bad = append(bad, fmt.Sprintf("the status of pod readiness gate %q is not \"True\", but %v", g.ConditionType, pod.Status.Conditions[i].Status))
+			bad = append(bad, fmt.Sprintf("the status of pod readiness gate %q is not \"True\", but %v",
+				g.ConditionType, pod.Status.Conditions[i].Status))
 		}
 	}
 	return bad

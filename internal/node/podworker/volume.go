@@ -67,7 +67,8 @@ func (w *Worker) makeVolumes(ctx context.Context) error {
 			continue
 		}
 		if err != nil {
-			failed = errors.Join(failed, fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", name, err)) //nolint:staticcheck // the event's text
+			//nolint:staticcheck // the event's text
+			failed = errors.Join(failed, fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", name, err))
 			continue
 		}
 		cfg.Volumes = append(cfg.Volumes, v)
@@ -151,7 +152,8 @@ func (w *Worker) volume(ctx context.Context, v *corev1.Volume) (volumes.Volume, 
 	case v.Image != nil, v.GitRepo != nil:
 		return out, errors.New("volumes of this type are not supported")
 	default:
-		return out, errors.New("Kubernetes has CSI drivers for volumes of this type: install the driver and use a claim") //nolint:staticcheck // a name
+		//nolint:staticcheck // a name
+		return out, errors.New("Kubernetes has CSI drivers for volumes of this type: install the driver and use a claim")
 	}
 	return out, err
 }

@@ -34,7 +34,8 @@ func TestImageArrives(t *testing.T) {
 			"already present on machine"},
 		"never pulled": {corev1.PullNever, nil, 0, false, 0, "Running Ready | a Running ready", "already present on machine"},
 		"imported, to be pulled always": {corev1.PullAlways, unreachable, 0, true, 0, "Running Ready | a Running ready",
-			`Normal Pulled: Container image "no/such", imported on this machine, is used because its registry cannot be reached: pull no/such: dial tcp: no route to host`},
+			`Normal Pulled: Container image "no/such", imported on this machine, is used because its registry cannot be reached: ` +
+				`pull no/such: dial tcp: no route to host`},
 		"a login of another pod is not for all": {corev1.PullAlways, unreachable, 0, false, 0, "Pending | a ErrImagePull",
 			"Warning Failed: Error: ErrImagePull"},
 		"a registry that refuses is obeyed": {corev1.PullAlways, apierr.New(apierr.ErrUnauthorized, "denied"), 0, true, 0,
@@ -157,7 +158,8 @@ func TestRuntimeThatIsNotThere(t *testing.T) {
 		w := b.run(p)
 		time.Sleep(time.Minute)
 		b.is(p, "Pending | a ContainerCreating")
-		if want := `Warning FailedCreatePodSandBox: Failed to create pod sandbox: failed to get sandbox runtime: no runtime for "gvisor" is configured`; !b.had(want) {
+		if want := `Warning FailedCreatePodSandBox: Failed to create pod sandbox: failed to get sandbox runtime: ` +
+			`no runtime for "gvisor" is configured`; !b.had(want) {
 			t.Errorf("events\n%s\nwant %s", strings.Join(b.events, "\n"), want)
 		}
 		b.cl.mu.Lock()

@@ -118,8 +118,9 @@ func TestEndIsKeptBeforeTheRuntimeForgetsIt(t *testing.T) {
 
 func TestReboot(t *testing.T) {
 	for policy, want := range map[corev1.RestartPolicy]string{
-		corev1.RestartPolicyAlways: "Running Ready | i Completed/0 last Completed/0 #1 ready | a Running last ContainerStatusUnknown/137 #1 ready",
-		corev1.RestartPolicyNever:  "Failed | i Completed/0 ready | a ContainerStatusUnknown/137",
+		corev1.RestartPolicyAlways: "Running Ready | i Completed/0 last Completed/0 #1 ready | a Running last ContainerStatusUnknown/137 " +
+			"#1 ready",
+		corev1.RestartPolicyNever: "Failed | i Completed/0 ready | a ContainerStatusUnknown/137",
 	} {
 		inBubble(t, func(b *bed) {
 			p := podOf(policy, con("a", "serve"))

@@ -25,7 +25,8 @@ func GRPC(address, service, agent string) Check {
 		switch status.Code(err) {
 		case codes.OK:
 		case codes.Unimplemented:
-			return Failure, fmt.Sprintf("error: this server does not implement the grpc health protocol (grpc.health.v1.Health): %s", status.Convert(err).Message())
+			return Failure, fmt.Sprintf("error: this server does not implement the grpc health protocol (grpc.health.v1.Health): %s",
+				status.Convert(err).Message())
 		case codes.DeadlineExceeded:
 			return Failure, "timeout: health rpc did not complete in time"
 		case codes.Unavailable:

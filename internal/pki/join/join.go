@@ -82,7 +82,8 @@ func send(ctx context.Context, address string, token pki.Token, r *wherryv1.Join
 func request(ctx context.Context, cluster wherryv1.ClusterClient, r *wherryv1.JoinRequest) (*wherryv1.JoinResponse, error) {
 	for {
 		answer, err := cluster.Join(ctx, r)
-		leaderless := errors.Is(err, apierr.ErrTimeout) || errors.Is(err, apierr.ErrUnavailable) && !strings.Contains(err.Error(), "connection error: ")
+		leaderless := errors.Is(err, apierr.ErrTimeout) ||
+			errors.Is(err, apierr.ErrUnavailable) && !strings.Contains(err.Error(), "connection error: ")
 		if !leaderless {
 			return answer, err
 		}
@@ -100,7 +101,8 @@ func explain(err error) error {
 	if err == nil || !strings.Contains(err.Error(), "unexpected content-type") {
 		return err
 	}
-	return errors.New("the server there does not speak gRPC: 6443 is the port of the Kubernetes API, and machines join at 7443, or at the configured grpc-port")
+	return errors.New("the server there does not speak gRPC: 6443 is the port of the Kubernetes API, and machines join at 7443, " +
+		"or at the configured grpc-port")
 }
 
 // reach tries to connect, to get an error that says what to check.
@@ -115,9 +117,11 @@ func reach(ctx context.Context, address string) error {
 	var unknown *net.DNSError
 	switch {
 	case errors.As(err, &unknown):
-		return apierr.Unavailable("this machine cannot resolve the host name %q: use the controld's IP address, or add the name to DNS or /etc/hosts", host)
+		return apierr.Unavailable(
+			"this machine cannot resolve the host name %q: use the controld's IP address, or add the name to DNS or /etc/hosts", host)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return apierr.Unavailable("the machine is reachable, but nothing listens on port %s: is controld running there? See `systemctl status controld`", port)
+		return apierr.Unavailable(
+			"the machine is reachable, but nothing listens on port %s: is controld running there? See `systemctl status controld`", port)
 	}
 	return apierr.Unavailable("no connection: check the address, and that no firewall blocks port %s (%w)", port, err)
 }

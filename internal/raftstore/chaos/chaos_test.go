@@ -100,7 +100,8 @@ func run(t *testing.T, seed int64, rounds, members int) {
 	cs.end()
 	err := ws.check(cs.acked)
 	ws.end()
-	t.Logf("%d rounds, %d operations (%d left open), %d writes acknowledged, %d events watched, %d moves of watchers; the slowest recovery took %v",
+	t.Logf("%d rounds, %d operations (%d left open), %d writes acknowledged, %d events watched, %d moves of watchers; "+
+		"the slowest recovery took %v",
 		rounds, cs.done, cs.open, len(cs.acked), len(ws.events), ws.moves, slowest.Round(time.Millisecond))
 	if err != nil {
 		t.Errorf("events of the watchers: %v", err)

@@ -24,7 +24,8 @@ type Disk struct {
 // ErrDamaged means that a replica's data is damaged or incomplete. Acknowledged entries and granted
 // votes may be missing, so the replica must not continue as the same member. It can join again as a
 // new member with an empty directory, and receives all data from the others.
-var ErrDamaged = errors.New("this replica cannot continue with its data; as a new member with an empty directory, it can copy everything from the others")
+var ErrDamaged = errors.New(
+	"this replica cannot continue with its data; as a new member with an empty directory, it can copy everything from the others")
 
 // The kinds of log.
 const (

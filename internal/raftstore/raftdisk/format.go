@@ -58,11 +58,13 @@ func readFormat(fs raftlog.FS, dir, member, cluster string) (directory, error) {
 	}
 	switch {
 	case d.Format > formatWherry:
-		return d, fmt.Errorf("raft data: %s has format %d, but this version supports only up to %d: start the newer version that wrote it", dir, d.Format, formatWherry)
+		return d, fmt.Errorf("raft data: %s has format %d, but this version supports only up to %d: start the newer version that wrote it",
+			dir, d.Format, formatWherry)
 	case d.Member != member:
 		return d, fmt.Errorf("raft data: %s belongs to member %s, this is %s: use the directory of this member", dir, d.Member, member)
 	case d.Cluster != "" && cluster != "" && d.Cluster != cluster:
-		return d, fmt.Errorf("raft data: %s belongs to cluster %s, but this member to cluster %s: use the directory of this cluster", dir, d.Cluster, cluster)
+		return d, fmt.Errorf("raft data: %s belongs to cluster %s, but this member to cluster %s: use the directory of this cluster",
+			dir, d.Cluster, cluster)
 	}
 	return d, nil
 }

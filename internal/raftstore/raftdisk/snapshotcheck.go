@@ -70,7 +70,8 @@ func (s *Snapshots) check(first, last uint64) error {
 // empty.
 func (s *Snapshots) startFrom(name string, index, first, last uint64, damaged []string, why error) error {
 	if first > index+1 {
-		return errors.Join(why, fmt.Errorf("the log begins at entry %d, but the newest intact snapshot ends at %d%w", first, index, errSnapshotDamaged))
+		return errors.Join(why, fmt.Errorf("the log begins at entry %d, but the newest intact snapshot ends at %d%w",
+			first, index, errSnapshotDamaged))
 	}
 	for _, d := range damaged {
 		var term, end uint64

@@ -93,7 +93,8 @@ func (s *Snapshots) open(name string) (_ *snapshotFile, err error) {
 		return nil, damagedSnapshot(name, fmt.Sprintf("its header names entry %d of term %d (%v)", h.Index, h.Term, err))
 	}
 	if h.Cluster != "" && s.cluster != "" && h.Cluster != s.cluster {
-		return nil, fmt.Errorf("snapshot %s belongs to cluster %s, but this member to cluster %s: %w", name, h.Cluster, s.cluster, errForeign)
+		return nil, fmt.Errorf("snapshot %s belongs to cluster %s, but this member to cluster %s: %w",
+			name, h.Cluster, s.cluster, errForeign)
 	}
 	begin := int64(len(b))
 	r := &snapshotFile{f: f, name: name, SectionReader: io.NewSectionReader(f, begin, size-begin-sumBytes)}

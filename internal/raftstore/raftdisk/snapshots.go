@@ -95,7 +95,9 @@ func (s *Snapshots) names() ([]string, error) {
 func (s *Snapshots) Newest() int64 { return s.newest.Load() }
 
 // Create implements raft.SnapshotStore.
-func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, configurationIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s *Snapshots) Create(
+	version raft.SnapshotVersion, index, term uint64, c raft.Configuration, configurationIndex uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
 	head, err := json.Marshal(snapshotHead{int(version), index, term, raft.EncodeConfiguration(c), configurationIndex, s.cluster})
 	if err != nil {
 		return nil, err

@@ -155,7 +155,8 @@ func (s *segment) scan(scratch *[]byte, limit int64, f func(at int64, r record) 
 	rest := b[min(at, int64(len(b))):]
 	if limit >= 0 {
 		if s.end != limit {
-			return false, fmt.Errorf("%s: %w: the record at byte %d is incomplete, but %d bytes were synced", s.name, ErrDamaged, s.end, limit)
+			return false, fmt.Errorf("%s: %w: the record at byte %d is incomplete, but %d bytes were synced",
+				s.name, ErrDamaged, s.end, limit)
 		}
 		return false, nil
 	}

@@ -68,7 +68,8 @@ func (t *Transport) CheckMove(ctx context.Context, id, listed, claimed string) e
 	if !t.stays(ctx, id, listed, claimed) {
 		return nil
 	}
-	return apierr.New(apierr.ErrConflict, "member %s is running at %s, but another controld also claims to be %s, at %s: %s", id, listed, id, claimed, twice)
+	return apierr.New(apierr.ErrConflict, "member %s is running at %s, but another controld also claims to be %s, at %s: %s",
+		id, listed, id, claimed, twice)
 }
 
 func (t *Transport) stays(ctx context.Context, id, listed, claimed string) bool {

@@ -53,7 +53,8 @@ func (p *Peer) forwardStream() (*forwardStream, error) {
 		cancel()
 		return nil, p.failed(err)
 	}
-	f := &forwardStream{peer: p, stream: stream, cancel: cancel, dead: make(chan struct{}), open: map[uint64]chan []wherryv1.ForwardOutcome{}}
+	f := &forwardStream{peer: p, stream: stream, cancel: cancel, dead: make(chan struct{}),
+		open: map[uint64]chan []wherryv1.ForwardOutcome{}}
 	p.t.wg.Go(f.receive)
 	p.forwards = f
 	return f, nil

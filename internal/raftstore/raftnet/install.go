@@ -18,7 +18,9 @@ import (
 // InstallSnapshot implements wherryv1.RaftServer. The library reads the data on its main goroutine,
 // so this replica grants no votes while the read blocks. Therefore it must not wait for a leader
 // that has gone silent.
-func (v *service) InstallSnapshot(stream grpc.ClientStreamingServer[wherryv1.InstallSnapshotRequest, wherryv1.InstallSnapshotResponse]) error {
+func (v *service) InstallSnapshot(
+	stream grpc.ClientStreamingServer[wherryv1.InstallSnapshotRequest, wherryv1.InstallSnapshotResponse],
+) error {
 	if err := v.authorize(stream.Context()); err != nil {
 		return err
 	}
@@ -49,7 +51,9 @@ type incoming struct {
 }
 
 // receive passes the data on until it ends or the reader has closed the pipe.
-func (in *incoming) receive(stream grpc.ClientStreamingServer[wherryv1.InstallSnapshotRequest, wherryv1.InstallSnapshotResponse], to *io.PipeWriter) {
+func (in *incoming) receive(
+	stream grpc.ClientStreamingServer[wherryv1.InstallSnapshotRequest, wherryv1.InstallSnapshotResponse], to *io.PipeWriter,
+) {
 	for {
 		now := time.Now()
 		in.since.Store(&now)
@@ -87,7 +91,8 @@ func (v *service) watch(in *incoming, until <-chan struct{}, data *io.PipeReader
 		}
 		wait := in.waits()
 		if wait > bulkTimeout || wait > v.t.cfg.CallTimeout && time.Since(v.t.replica.Raft().LastContact()) > v.t.cfg.CallTimeout {
-			_ = data.CloseWithError(fmt.Errorf("receive snapshot: no data for %s: %w", wait.Round(time.Millisecond), errSilent)) // never fails
+			// never fails
+			_ = data.CloseWithError(fmt.Errorf("receive snapshot: no data for %s: %w", wait.Round(time.Millisecond), errSilent))
 			return
 		}
 	}
@@ -98,11 +103,15 @@ const snapshotChunk = 256 << 10
 
 // InstallSnapshot implements raft.Transport. It has no overall timeout: it continues as long as
 // data flows.
-func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *Transport) InstallSnapshot(
+	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	return t.replicate(id, target, func() error { return t.installSnapshot(id, target, req, resp, data) })
 }
 
-func (t *Transport) installSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *Transport) installSnapshot(
+	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	if err := t.awaitBack(id, target, req.Term); err != nil {
 		return err
 	}
@@ -122,7 +131,9 @@ func (t *Transport) installSnapshot(id raft.ServerID, target raft.ServerAddress,
 	return nil
 }
 
-func sendSnapshot(ctx context.Context, to recipient, c wherryv1.RaftClient, req *raft.InstallSnapshotRequest, data io.Reader, alive func()) (*wherryv1.InstallSnapshotResponse, error) {
+func sendSnapshot(
+	ctx context.Context, to recipient, c wherryv1.RaftClient, req *raft.InstallSnapshotRequest, data io.Reader, alive func(),
+) (*wherryv1.InstallSnapshotResponse, error) {
 	stream, err := c.InstallSnapshot(ctx)
 	if err != nil {
 		return nil, err

@@ -43,7 +43,9 @@ func (v *service) addressed(h *wherryv1.RaftHeader) error {
 	own := v.t.cfg
 	switch {
 	case h.GetCluster() != "" && own.Cluster != "" && h.GetCluster() != own.Cluster:
-		return apierr.New(apierr.ErrConflict, "member %s belongs to cluster %s, but this is member %s of cluster %s: correct the address under which it is listed", h.GetId(), h.GetCluster(), own.ID, own.Cluster)
+		return apierr.New(apierr.ErrConflict,
+			"member %s belongs to cluster %s, but this is member %s of cluster %s: correct the address under which it is listed",
+			h.GetId(), h.GetCluster(), own.ID, own.Cluster)
 	case h.GetTo() != "" && h.GetTo() != own.ID:
 		return apierr.New(apierr.ErrConflict, "this is member %s, not %s", own.ID, h.GetTo())
 	case h.GetId() == own.ID:
@@ -126,7 +128,9 @@ type appended struct {
 	last   uint64
 }
 
-func (v *service) receive(ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.AppendRequest, wherryv1.AppendResponse], answers chan<- appended) error {
+func (v *service) receive(
+	ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.AppendRequest, wherryv1.AppendResponse], answers chan<- appended,
+) error {
 	var from func()
 	defer func() {
 		if from != nil {
@@ -166,7 +170,9 @@ func (v *service) receive(ctx context.Context, stream grpc.BidiStreamingServer[w
 	}
 }
 
-func (v *service) answer(ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.AppendRequest, wherryv1.AppendResponse], answers <-chan appended) error {
+func (v *service) answer(
+	ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.AppendRequest, wherryv1.AppendResponse], answers <-chan appended,
+) error {
 	for a := range answers {
 		if err := v.t.cfg.Log.Wait(ctx.Done(), a.last); err != nil {
 			a.answer.Error, a.answer.Success = err.Error(), false

@@ -102,7 +102,9 @@ func (t *Transport) DecodePeer(b []byte) raft.ServerAddress {
 func (t *Transport) SetHeartbeatHandler(f func(raft.RPC)) { t.heartbeat.Store(&f) }
 
 // AppendEntries implements raft.Transport.
-func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *Transport) AppendEntries(
+	id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if isHeartbeat(req) {
 		err := t.append(id, target, (*Peer).heartbeatStream, req, resp, false)
 		t.recordHeartbeat(string(id), err)
@@ -120,7 +122,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	return err
 }
 
-func (t *Transport) append(id raft.ServerID, target raft.ServerAddress, open func(*Peer) (*appendStream, error), req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, wait bool) error {
+func (t *Transport) append(id raft.ServerID, target raft.ServerAddress, open func(*Peer) (*appendStream, error),
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, wait bool,
+) error {
 	p, err := t.Peer(string(id), string(target))
 	if err != nil {
 		return err
@@ -129,7 +133,9 @@ func (t *Transport) append(id raft.ServerID, target raft.ServerAddress, open fun
 }
 
 // RequestVote implements raft.Transport.
-func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *Transport) RequestVote(
+	id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	start := time.Now()
 	err := t.sendVoteRequest(id, target, 2*req.Term+1, func(ctx context.Context, to recipient, c wherryv1.RaftClient) error {
 		m, err := c.Vote(ctx, &wherryv1.VoteRequest{
@@ -146,7 +152,9 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *Transport) RequestPreVote(
+	id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	return t.sendVoteRequest(id, target, 2*req.Term, func(ctx context.Context, to recipient, c wherryv1.RaftClient) error {
 		m, err := c.PreVote(ctx, &wherryv1.PreVoteRequest{
 			Header: to.headerOut(req.RPCHeader), Term: req.Term,
@@ -158,7 +166,9 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 }
 
 // TimeoutNow implements raft.Transport.
-func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (t *Transport) TimeoutNow(
+	id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
+) error {
 	ctx, cancel := context.WithTimeout(t.ctx, bulkTimeout)
 	defer cancel()
 	return t.ask(ctx, id, target, func(ctx context.Context, to recipient, c wherryv1.RaftClient) error {

@@ -52,7 +52,8 @@ func (s *Sync[T]) History(ctx context.Context, collisions *int32) ([]*appsv1.Con
 		return nil, collisions, err
 	}
 	slices.SortFunc(history, func(a, b *appsv1.ControllerRevision) int {
-		return cmp.Or(cmp.Compare(a.Revision, b.Revision), a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(a.Revision, b.Revision), a.CreationTimestamp.Compare(b.CreationTimestamp.Time),
+			cmp.Compare(a.Name, b.Name))
 	})
 	next := int64(1)
 	if len(history) > 0 {
@@ -98,7 +99,8 @@ func (s *Sync[T]) record(ctx context.Context, number int64, collisions *int32) (
 		labels[appsv1.ControllerRevisionHashLabelKey] = hash
 		r := &appsv1.ControllerRevision{
 			ObjectMeta: metav1.ObjectMeta{
-				Namespace: s.Object.GetNamespace(), Name: s.Object.GetName() + "-" + hash, Labels: labels, Annotations: maps.Clone(s.Object.GetAnnotations()),
+				Namespace: s.Object.GetNamespace(), Name: s.Object.GetName() + "-" + hash, Labels: labels,
+				Annotations:     maps.Clone(s.Object.GetAnnotations()),
 				OwnerReferences: []metav1.OwnerReference{owner.Ref(s.Object, s.kind.GroupVersionKind)},
 			},
 			Data: runtime.RawExtension{Raw: data}, Revision: number,
@@ -160,7 +162,8 @@ func (s *Sync[T]) Truncate(ctx context.Context, history []*appsv1.ControllerRevi
 	}
 	for _, r := range unused[:max(len(unused)-int(limit), 0)] {
 		o := metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(r.UID))}
-		if err := s.write.Delete(ctx, api.Key{Resource: revisions, Namespace: r.Namespace, Name: r.Name}, o); err != nil && !errors.Is(err, apierr.ErrNotFound) {
+		if err := s.write.Delete(ctx, api.Key{Resource: revisions, Namespace: r.Namespace, Name: r.Name}, o); err != nil &&
+			!errors.Is(err, apierr.ErrNotFound) {
 			return fmt.Errorf("delete old revision %s: %w", r.Name, err)
 		}
 	}

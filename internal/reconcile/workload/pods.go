@@ -72,7 +72,9 @@ func (k Kind[T]) Pod(obj T, t *corev1.PodTemplateSpec) *corev1.Pod {
 // invalid template causes few attempts. It stops after the first batch with an error, which is a
 // *Failure. One call creates at most 500 pods; the next reconciliation, which they trigger, creates
 // more. before is called for each pod before it is created; an error counts as the refusal of the pod.
-func (s *Sync[T]) Create(ctx context.Context, n int, pod func(i int) *corev1.Pod, before ...func(context.Context, *corev1.Pod) error) error {
+func (s *Sync[T]) Create(
+	ctx context.Context, n int, pod func(i int) *corev1.Pod, before ...func(context.Context, *corev1.Pod) error,
+) error {
 	n = min(n, Burst)
 	var mu sync.Mutex
 	var err error
@@ -124,7 +126,8 @@ func (s *Sync[T]) Delete(ctx context.Context, pods []*corev1.Pod) error {
 	var refused string
 	each(len(pods), func(i int) {
 		p := pods[i]
-		one := s.write.Delete(ctx, api.Key{Resource: "pods", Namespace: p.Namespace, Name: p.Name}, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(p.UID))})
+		one := s.write.Delete(ctx, api.Key{Resource: "pods", Namespace: p.Namespace, Name: p.Name},
+			metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(p.UID))})
 		mu.Lock()
 		defer mu.Unlock()
 		switch {

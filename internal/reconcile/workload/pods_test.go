@@ -208,7 +208,8 @@ func TestDelete(t *testing.T) {
 	}
 	slices.Sort(w.events)
 	if got, want := strings.Join(w.events, "\n"),
-		"Normal SuccessfulDelete Deleted pod: bound\nNormal SuccessfulDelete Deleted pod: waiting\nWarning FailedDelete Error deleting: denied"; got != want {
+		"Normal SuccessfulDelete Deleted pod: bound\nNormal SuccessfulDelete Deleted pod: waiting\n"+
+			"Warning FailedDelete Error deleting: denied"; got != want {
 		t.Errorf("events:\n%s", got)
 	}
 }

@@ -142,7 +142,9 @@ func restarts(p *corev1.Pod) int32 {
 // ReplicaStatus returns the new status of a ReplicaSet or ReplicationController, and the time until
 // it changes without an event: when the next pod has been ready for minReadySeconds (0 means never).
 // failure is the error of Scale; a *Failure sets the condition ReplicaFailure, and nil removes it.
-func (s *Sync[T]) ReplicaStatus(old appsv1.ReplicaSetStatus, minReadySeconds int32, failure error) (appsv1.ReplicaSetStatus, time.Duration) {
+func (s *Sync[T]) ReplicaStatus(
+	old appsv1.ReplicaSetStatus, minReadySeconds int32, failure error,
+) (appsv1.ReplicaSetStatus, time.Duration) {
 	now := time.Now()
 	out, again := *old.DeepCopy(), time.Duration(0)
 	out.ObservedGeneration = s.Object.GetGeneration()

@@ -74,7 +74,9 @@ type Sync[T api.Object] struct {
 
 // Controller returns a controller that calls sync for each object of the kind that changes, or whose
 // pods change. If sync returns a delay above 0, it is called again after that.
-func (k Kind[T]) Controller(name string, w reconcile.Writer, events reconcile.Recorder, sync func(context.Context, *Sync[T]) (time.Duration, error)) reconcile.Controller {
+func (k Kind[T]) Controller(
+	name string, w reconcile.Writer, events reconcile.Recorder, sync func(context.Context, *Sync[T]) (time.Duration, error),
+) reconcile.Controller {
 	return reconcile.Controller{
 		Name: name, Workers: workers,
 		Inputs: append([]reconcile.Input{{Resource: k.Resource}, k.Children("pods")}, k.references()...),

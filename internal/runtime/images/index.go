@@ -88,7 +88,8 @@ func readIndex(path string) (index, error) {
 		return x, fmt.Errorf("%s is damaged: %w; remove it to start without images", path, err)
 	}
 	for id, r := range x.Images {
-		if r == nil || !validDigest(id) || r.ID != id || slices.ContainsFunc(r.Layers, func(l layer) bool { return !validDigest(l.Chain) }) {
+		if r == nil || !validDigest(id) || r.ID != id ||
+			slices.ContainsFunc(r.Layers, func(l layer) bool { return !validDigest(l.Chain) }) {
 			return x, fmt.Errorf("%s is damaged at image %q; remove it to start without images", path, id)
 		}
 	}

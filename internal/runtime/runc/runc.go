@@ -62,7 +62,8 @@ func (c Config) Validate() error {
 	}
 	const uid = 36
 	if n := len(socketPath(c.RunDir, strings.Repeat("u", uid))); n > maxSocket {
-		return fmt.Errorf("run directory %s is too long: a shim's socket path would have %d bytes; the maximum is %d", c.RunDir, n, maxSocket)
+		return fmt.Errorf("run directory %s is too long: a shim's socket path would have %d bytes; the maximum is %d",
+			c.RunDir, n, maxSocket)
 	}
 	for _, p := range []string{c.Podshim, c.Podrun} {
 		if info, err := os.Stat(p); err != nil {
@@ -227,7 +228,9 @@ func (r *Runtime) Signal(ctx context.Context, sandboxID, containerID string, sig
 }
 
 // StopContainer implements runtime.Runtime.
-func (r *Runtime) StopContainer(ctx context.Context, sandboxID, containerID string, sig syscall.Signal, grace time.Duration) (runtime.Container, error) {
+func (r *Runtime) StopContainer(
+	ctx context.Context, sandboxID, containerID string, sig syscall.Signal, grace time.Duration,
+) (runtime.Container, error) {
 	s, c, err := r.find(sandboxID, containerID)
 	if err != nil {
 		return runtime.Container{}, err

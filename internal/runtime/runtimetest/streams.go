@@ -56,19 +56,22 @@ func exec(e *env) {
 		}
 		code, err := e.rt.Exec(e.ctx, "p", "c", runtime.ExecConfig{Args: append([]string{Path}, test.args...)}, st)
 		if err != nil || code != test.code || out.String() != test.out || errOut.String() != test.err {
-			e.Errorf("%v: code %d, err %v, %d bytes out (want %d), stderr %q", test.args, code, err, out.Len(), len(test.out), errOut.String())
+			e.Errorf("%v: code %d, err %v, %d bytes out (want %d), stderr %q",
+				test.args, code, err, out.Len(), len(test.out), errOut.String())
 		}
 	}
 	// An input that never ends does not block Exec.
 	never, w := io.Pipe()
 	defer w.Close()
-	if code, err := e.rt.Exec(e.ctx, "p", "c", runtime.ExecConfig{Args: []string{Path, "exit", "6"}}, runtime.Streams{Stdin: never}); err != nil || code != 6 {
+	if code, err := e.rt.Exec(e.ctx, "p", "c", runtime.ExecConfig{Args: []string{Path, "exit", "6"}},
+		runtime.Streams{Stdin: never}); err != nil || code != 6 {
 		e.Errorf("with an endless input: %d, %v", code, err)
 	}
 	if _, err := e.rt.StopContainer(e.ctx, "p", "c", 0, 0); err != nil {
 		e.Fatal(err)
 	}
-	if _, err := e.rt.Exec(e.ctx, "p", "c", runtime.ExecConfig{Args: []string{Path, "exit", "0"}}, runtime.Streams{}); !errors.Is(err, runtime.ErrNotRunning) {
+	if _, err := e.rt.Exec(e.ctx, "p", "c", runtime.ExecConfig{Args: []string{Path, "exit", "0"}},
+		runtime.Streams{}); !errors.Is(err, runtime.ErrNotRunning) {
 		e.Errorf("exec after the end: %v", err)
 	}
 }
@@ -150,7 +153,8 @@ func attach(e *env) {
 }
 
 func rotateBySize(e *env) {
-	if _, err := e.rt.StartSandbox(e.ctx, runtime.SandboxConfig{ID: "p", LogDir: e.logs, LogMaxSize: 64 << 10, LogMaxFiles: 100}); err != nil {
+	if _, err := e.rt.StartSandbox(e.ctx,
+		runtime.SandboxConfig{ID: "p", LogDir: e.logs, LogMaxSize: 64 << 10, LogMaxFiles: 100}); err != nil {
 		e.Fatal(err)
 	}
 	e.start("p", "c", "count", "5000", "100")
@@ -167,7 +171,8 @@ func rotateBySize(e *env) {
 	if got := e.log("c", shim.Stdout); got != counted(5000, 100) {
 		e.Errorf("%d bytes of %d in the logs", len(got), len(counted(5000, 100)))
 	}
-	if _, err := e.rt.StartSandbox(e.ctx, runtime.SandboxConfig{ID: "q", LogDir: e.logs, LogMaxSize: 64 << 10, LogMaxFiles: 3}); err != nil {
+	if _, err := e.rt.StartSandbox(e.ctx,
+		runtime.SandboxConfig{ID: "q", LogDir: e.logs, LogMaxSize: 64 << 10, LogMaxFiles: 3}); err != nil {
 		e.Fatal(err)
 	}
 	e.start("q", "d", "count", "5000", "100")

@@ -218,7 +218,8 @@ func sandboxTwice(e *env) {
 		e.Errorf("a second start made another sandbox: %+v, %+v", first, second)
 	}
 	all, err := e.rt.List(e.ctx)
-	if err != nil || len(all) != 1 || all[0].ID != "one" || all[0].Name != "ns/one" || all[0].Labels["k"] != "one" || all[0].StartedAt.IsZero() {
+	if err != nil || len(all) != 1 || all[0].ID != "one" || all[0].Name != "ns/one" || all[0].Labels["k"] != "one" ||
+		all[0].StartedAt.IsZero() {
 		e.Errorf("List: %+v, %v", all, err)
 	}
 }
@@ -236,7 +237,8 @@ func exitCode(e *env) {
 		if ended.ExitCode != code || ended.State != runtime.Exited || ended.Signal != 0 || ended.OOMKilled {
 			e.Errorf("exit %d: %+v", code, ended)
 		}
-		if ended.StartedAt.Before(began.Add(-time.Second)) || ended.FinishedAt.Before(ended.StartedAt) || ended.FinishedAt.After(time.Now().Add(time.Second)) {
+		if ended.StartedAt.Before(began.Add(-time.Second)) || ended.FinishedAt.Before(ended.StartedAt) ||
+			ended.FinishedAt.After(time.Now().Add(time.Second)) {
 			e.Errorf("times: %v, %v", ended.StartedAt, ended.FinishedAt)
 		}
 	}
@@ -412,7 +414,8 @@ func reopen(e *env) {
 		e.Fatalf("%+v, %v", all, err)
 	}
 	c, ok := all[0].Container("c")
-	if !ok || c.State != runtime.Running || c.PID != running.PID || !c.StartedAt.Equal(running.StartedAt) || c.Name != running.Name || c.LogPath != running.LogPath {
+	if !ok || c.State != runtime.Running || c.PID != running.PID || !c.StartedAt.Equal(running.StartedAt) ||
+		c.Name != running.Name || c.LogPath != running.LogPath {
 		e.Errorf("found %+v, started %+v", c, running)
 	}
 	if c, _ := all[0].Container("early"); c.ExitCode != 12 || c.State != runtime.Exited || !c.FinishedAt.Equal(early.FinishedAt) {
@@ -444,7 +447,8 @@ func unknown(e *env) {
 			e.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, err := e.rt.Exec(e.ctx, "p", "x", runtime.ExecConfig{Args: []string{"x"}}, runtime.Streams{}); !errors.Is(err, runtime.ErrNotFound) {
+	if _, err := e.rt.Exec(e.ctx, "p", "x", runtime.ExecConfig{Args: []string{"x"}}, runtime.Streams{}); !errors.Is(err,
+		runtime.ErrNotFound) {
 		e.Errorf("Exec: %v", err)
 	}
 	if _, err := e.rt.StopContainer(e.ctx, "p", "x", 0, 0); !errors.Is(err, runtime.ErrNotFound) {
@@ -554,7 +558,8 @@ func environment(e *env) {
 	}
 	for name, want := range map[string]string{"SIZE": "big\n", "MORE": "yes\n"} {
 		var out bytes.Buffer
-		if _, err := e.rt.Exec(e.ctx, "p", "x", runtime.ExecConfig{Args: []string{Path, "env", name}, Env: []string{"MORE=yes"}}, runtime.Streams{Stdout: &out}); err != nil || out.String() != want {
+		if _, err := e.rt.Exec(e.ctx, "p", "x", runtime.ExecConfig{Args: []string{Path, "env", name}, Env: []string{"MORE=yes"}},
+			runtime.Streams{Stdout: &out}); err != nil || out.String() != want {
 			e.Errorf("exec has %s=%q, %v", name, out.String(), err)
 		}
 	}

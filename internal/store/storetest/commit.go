@@ -116,10 +116,12 @@ func testRefusals(t *testing.T, open Open) {
 		command store.Command
 		kind    error
 	}{
-		"empty":         {store.Command{}, apierr.ErrBadRequest},
-		"key twice":     {store.Command{Changes: []store.Change{{Op: store.Check, Key: a}, {Op: store.Delete, Key: a}}}, apierr.ErrBadRequest},
-		"no record":     {store.Command{Changes: []store.Change{{Op: store.Put, Key: a}}}, apierr.ErrBadRequest},
-		"another's":     {store.Command{Changes: []store.Change{{Op: store.Put, Key: a, Record: Record(Key("b"), "")}}}, apierr.ErrBadRequest},
+		"empty": {store.Command{}, apierr.ErrBadRequest},
+		"key twice": {store.Command{Changes: []store.Change{{Op: store.Check, Key: a}, {Op: store.Delete, Key: a}}},
+			apierr.ErrBadRequest},
+		"no record": {store.Command{Changes: []store.Change{{Op: store.Put, Key: a}}}, apierr.ErrBadRequest},
+		"another's": {store.Command{Changes: []store.Change{{Op: store.Put, Key: a, Record: Record(Key("b"), "")}}},
+			apierr.ErrBadRequest},
 		"no operation":  {store.Command{Changes: []store.Change{{Key: a}}}, apierr.ErrBadRequest},
 		"no name":       {Set(api.Key{Resource: "pods"}, "1", store.Cond{}), apierr.ErrBadRequest},
 		"a large value": {Set(a, strings.Repeat("x", 65<<10), store.Cond{}), apierr.ErrTooLarge},
@@ -200,7 +202,8 @@ func testAdditions(t *testing.T, open Open) {
 	if _, err := all[0].Commit(timeout(t), add(1)); !errors.As(err, &compare) || compare.Key != key {
 		t.Errorf("an addition to nothing: %v, want a CompareError", err)
 	}
-	first := commit(t, all[0], store.Command{Changes: []store.Change{{Op: store.Put, Key: key, Record: store.NewCounters(key, "", map[string]int64{"pods": 0})}}})
+	first := commit(t, all[0],
+		store.Command{Changes: []store.Change{{Op: store.Put, Key: key, Record: store.NewCounters(key, "", map[string]int64{"pods": 0})}}})
 	var done, refused atomic.Int64
 	var wg sync.WaitGroup
 	for worker := range workers {

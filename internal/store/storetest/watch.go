@@ -46,7 +46,8 @@ func testWatchFromAny(t *testing.T, open Open) {
 		value[put], at[put] = strconv.Itoa(i), revision
 		want, revisions = append(want, line), append(revisions, revision)
 		if len(c.Changes) == 2 {
-			want, revisions = append(want, fmt.Sprintf("%d delete %s %s@%d", revision, del, value[del], at[del])), append(revisions, revision)
+			want, revisions = append(want, fmt.Sprintf("%d delete %s %s@%d", revision, del, value[del], at[del])),
+				append(revisions, revision)
 			at[del] = 0
 		}
 	}

@@ -73,7 +73,9 @@ func (d *Driver) GetPluginInfo(context.Context, *csiapi.GetPluginInfoRequest) (*
 }
 
 // GetPluginCapabilities implements the CSI service.
-func (d *Driver) GetPluginCapabilities(context.Context, *csiapi.GetPluginCapabilitiesRequest) (*csiapi.GetPluginCapabilitiesResponse, error) {
+func (d *Driver) GetPluginCapabilities(
+	context.Context, *csiapi.GetPluginCapabilitiesRequest,
+) (*csiapi.GetPluginCapabilitiesResponse, error) {
 	return &csiapi.GetPluginCapabilitiesResponse{Capabilities: []*csiapi.PluginCapability{{Type: &csiapi.PluginCapability_Service_{
 		Service: &csiapi.PluginCapability_Service{Type: csiapi.PluginCapability_Service_CONTROLLER_SERVICE},
 	}}}}, nil
@@ -85,10 +87,14 @@ func (d *Driver) Probe(context.Context, *csiapi.ProbeRequest) (*csiapi.ProbeResp
 }
 
 // ControllerGetCapabilities implements the CSI service.
-func (d *Driver) ControllerGetCapabilities(context.Context, *csiapi.ControllerGetCapabilitiesRequest) (*csiapi.ControllerGetCapabilitiesResponse, error) {
-	return &csiapi.ControllerGetCapabilitiesResponse{Capabilities: []*csiapi.ControllerServiceCapability{{Type: &csiapi.ControllerServiceCapability_Rpc{
-		Rpc: &csiapi.ControllerServiceCapability_RPC{Type: csiapi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME},
-	}}}}, nil
+func (d *Driver) ControllerGetCapabilities(
+	context.Context, *csiapi.ControllerGetCapabilitiesRequest,
+) (*csiapi.ControllerGetCapabilitiesResponse, error) {
+	return &csiapi.ControllerGetCapabilitiesResponse{Capabilities: []*csiapi.ControllerServiceCapability{{
+		Type: &csiapi.ControllerServiceCapability_Rpc{
+			Rpc: &csiapi.ControllerServiceCapability_RPC{Type: csiapi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME},
+		},
+	}}}, nil
 }
 
 // sizeFile is the extended name of the file with a volume's size, beside its directory.
@@ -125,7 +131,9 @@ func (d *Driver) DeleteVolume(_ context.Context, r *csiapi.DeleteVolumeRequest) 
 }
 
 // ValidateVolumeCapabilities implements the CSI service.
-func (d *Driver) ValidateVolumeCapabilities(_ context.Context, r *csiapi.ValidateVolumeCapabilitiesRequest) (*csiapi.ValidateVolumeCapabilitiesResponse, error) {
+func (d *Driver) ValidateVolumeCapabilities(
+	_ context.Context, r *csiapi.ValidateVolumeCapabilitiesRequest,
+) (*csiapi.ValidateVolumeCapabilitiesResponse, error) {
 	if r.GetVolumeId() != "" && len(r.GetVolumeCapabilities()) == 0 {
 		return nil, status.Error(codes.InvalidArgument, "no volume capabilities")
 	}

@@ -31,7 +31,9 @@ func (d *Driver) NodeGetInfo(ctx context.Context, r *csiapi.NodeGetInfoRequest) 
 }
 
 // NodeGetCapabilities implements the CSI service.
-func (d *Driver) NodeGetCapabilities(ctx context.Context, r *csiapi.NodeGetCapabilitiesRequest) (*csiapi.NodeGetCapabilitiesResponse, error) {
+func (d *Driver) NodeGetCapabilities(
+	ctx context.Context, r *csiapi.NodeGetCapabilitiesRequest,
+) (*csiapi.NodeGetCapabilitiesResponse, error) {
 	resp := &csiapi.NodeGetCapabilitiesResponse{}
 	for _, c := range []csiapi.NodeServiceCapability_RPC_Type{
 		csiapi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME, csiapi.NodeServiceCapability_RPC_GET_VOLUME_STATS,
@@ -112,7 +114,9 @@ func (d *Driver) NodePublishVolume(ctx context.Context, r *csiapi.NodePublishVol
 }
 
 // NodeUnpublishVolume implements the CSI service.
-func (d *Driver) NodeUnpublishVolume(ctx context.Context, r *csiapi.NodeUnpublishVolumeRequest) (*csiapi.NodeUnpublishVolumeResponse, error) {
+func (d *Driver) NodeUnpublishVolume(
+	ctx context.Context, r *csiapi.NodeUnpublishVolumeRequest,
+) (*csiapi.NodeUnpublishVolumeResponse, error) {
 	if err := d.before(ctx, r); err != nil {
 		return nil, err
 	}

@@ -112,7 +112,9 @@ func (p *Plugin) ListAndWatch(_ *deviceapi.Empty, s grpc.ServerStreamingServer[d
 }
 
 // GetPreferredAllocation implements the service.
-func (p *Plugin) GetPreferredAllocation(ctx context.Context, r *deviceapi.PreferredAllocationRequest) (*deviceapi.PreferredAllocationResponse, error) {
+func (p *Plugin) GetPreferredAllocation(
+	ctx context.Context, r *deviceapi.PreferredAllocationRequest,
+) (*deviceapi.PreferredAllocationResponse, error) {
 	resp := &deviceapi.PreferredAllocationResponse{}
 	for _, c := range r.GetContainerRequests() {
 		ids := slices.Clone(c.GetMustIncludeDeviceIDs())
@@ -140,6 +142,8 @@ func (p *Plugin) Allocate(ctx context.Context, r *deviceapi.AllocateRequest) (*d
 }
 
 // PreStartContainer implements the service.
-func (p *Plugin) PreStartContainer(ctx context.Context, r *deviceapi.PreStartContainerRequest) (*deviceapi.PreStartContainerResponse, error) {
+func (p *Plugin) PreStartContainer(
+	ctx context.Context, r *deviceapi.PreStartContainerRequest,
+) (*deviceapi.PreStartContainerResponse, error) {
 	return &deviceapi.PreStartContainerResponse{}, p.before(ctx, r)
 }

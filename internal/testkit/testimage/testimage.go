@@ -202,7 +202,8 @@ func base() Layer {
 	return Layer{
 		{Name: "etc", Dir: true},
 		{Name: "etc/passwd",
-			Body: []byte("root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\nweb:x:1000:1000:web:/home/web:/bin/sh\n")},
+			Body: []byte(
+				"root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\nweb:x:1000:1000:web:/home/web:/bin/sh\n")},
 		{Name: "etc/group", Body: []byte("root:x:0:\nnogroup:x:65534:\nweb:x:1000:\nlogs:x:1001:web\n")},
 		{Name: "root", Dir: true, Mode: 0o700},
 		{Name: "tmp", Dir: true, Mode: 0o1777},

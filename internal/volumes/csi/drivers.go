@@ -98,7 +98,8 @@ type driver struct {
 
 // reconnect makes the volumes of a restarted driver available within seconds.
 var reconnect = grpc.ConnectParams{
-	Backoff: backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 3 * time.Second}, MinConnectTimeout: 5 * time.Second,
+	Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 3 * time.Second},
+	MinConnectTimeout: 5 * time.Second,
 }
 
 // New returns a Drivers without drivers. Use must be called before the other methods.
@@ -123,7 +124,8 @@ func (d *Drivers) Register(ctx context.Context, name, endpoint string, versions 
 	if !slices.ContainsFunc(versions, func(v string) bool { return strings.HasPrefix(strings.TrimPrefix(v, "v"), "1.") }) {
 		return fmt.Errorf("this node supports version 1 of CSI, and the driver versions %s", strings.Join(versions, ", "))
 	}
-	conn, err := grpc.NewClient("unix:"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithConnectParams(reconnect))
+	conn, err := grpc.NewClient("unix:"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithConnectParams(reconnect))
 	if err != nil {
 		return err
 	}
@@ -136,7 +138,8 @@ func (d *Drivers) Register(ctx context.Context, name, endpoint string, versions 
 	if err != nil {
 		return errors.Join(fmt.Errorf("ask the driver for its node information: %w", err), conn.Close())
 	}
-	one.Info = Info{Name: name, NodeID: info.GetNodeId(), Topology: info.GetAccessibleTopology().GetSegments(), MaxVolumes: info.GetMaxVolumesPerNode()}
+	one.Info = Info{Name: name, NodeID: info.GetNodeId(), Topology: info.GetAccessibleTopology().GetSegments(),
+		MaxVolumes: info.GetMaxVolumesPerNode()}
 	d.mu.Lock()
 	former := d.byName[name]
 	d.byName[name] = one

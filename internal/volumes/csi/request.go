@@ -68,7 +68,8 @@ func describeUser(ctx context.Context, r *csiapi.NodePublishVolumeRequest, v vol
 	}
 	if p.PodInfo {
 		maps.Copy(r.VolumeContext, map[string]string{
-			podName: u.Pod, podNamespace: u.Namespace, podUID: u.PodID, serviceAccount: u.ServiceAccount, ephemeral: strconv.FormatBool(v.Inline),
+			podName: u.Pod, podNamespace: u.Namespace, podUID: u.PodID, serviceAccount: u.ServiceAccount,
+			ephemeral: strconv.FormatBool(v.Inline),
 		})
 	}
 	if len(p.Tokens) == 0 {

@@ -107,9 +107,11 @@ func supports(v volumes.Persistent, p Policy, known bool) error {
 	case v.Inline && !known:
 		return fmt.Errorf("driver %s has no CSIDriver object, which inline volumes require", v.Driver)
 	case v.Inline && !p.Inline:
-		return fmt.Errorf("volume mode %q not supported by driver %s (its CSIDriver object has no such volumeLifecycleMode)", "Ephemeral", v.Driver)
+		return fmt.Errorf("volume mode %q not supported by driver %s (its CSIDriver object has no such volumeLifecycleMode)",
+			"Ephemeral", v.Driver)
 	case !v.Inline && known && !p.Persistent:
-		return fmt.Errorf("volume mode %q not supported by driver %s (its CSIDriver object has no such volumeLifecycleMode)", "Persistent", v.Driver)
+		return fmt.Errorf("volume mode %q not supported by driver %s (its CSIDriver object has no such volumeLifecycleMode)",
+			"Persistent", v.Driver)
 	}
 	return nil
 }

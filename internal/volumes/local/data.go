@@ -80,12 +80,14 @@ func (d *Driver) copy(ctx context.Context, to, from *os.File, pause time.Duratio
 	if free, err := d.unused(); err != nil {
 		return err
 	} else if free < need {
-		return fmt.Errorf("the copy needs %d bytes, but only %d are free for volumes in %s: %s: %w", need, max(free, 0), d.o.Dir, remedy, unix.ENOSPC)
+		return fmt.Errorf("the copy needs %d bytes, but only %d are free for volumes in %s: %s: %w",
+			need, max(free, 0), d.o.Dir, remedy, unix.ENOSPC)
 	}
 	ctx, cancel := context.WithTimeout(ctx, pause)
 	defer cancel()
 	if err := sparse.Copy(ctx, to, from); errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("copying the volume takes longer than %v, for which its pods may be paused: allow a longer pause, or %s: %w", pause, remedy, err)
+		return fmt.Errorf("copying the volume takes longer than %v, for which its pods may be paused: allow a longer pause, or %s: %w",
+			pause, remedy, err)
 	} else if err != nil {
 		return err
 	}

@@ -93,7 +93,8 @@ func resizeMounted(dir string, size int64) error {
 	case 0:
 		return nil
 	case unix.EPERM:
-		return fmt.Errorf("noded lacks the capability CAP_SYS_RESOURCE, so the volume grows only while no pod uses it: restart its pods: %w", e)
+		return fmt.Errorf(
+			"noded lacks the capability CAP_SYS_RESOURCE, so the volume grows only while no pod uses it: restart its pods: %w", e)
 	default:
 		return fmt.Errorf("grow the file system at %s: %w", dir, e)
 	}

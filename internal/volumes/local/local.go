@@ -83,7 +83,8 @@ func (d *Driver) Stage(ctx context.Context, v volumes.Persistent, dir string, _ 
 	}
 	_, err := os.Stat(d.image(v.Handle))
 	if errors.Is(err, fs.ErrNotExist) && v.HasData {
-		return errors.New("the volume's data are missing on this node: restore a backup (wherry volume restore), move the claim to the node that has them (wherry volume move), or delete the claim")
+		return errors.New("the volume's data are missing on this node: restore a backup (wherry volume restore), " +
+			"move the claim to the node that has them (wherry volume move), or delete the claim")
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return d.create(ctx, v, dir)

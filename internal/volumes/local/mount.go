@@ -19,7 +19,8 @@ var flagOf = map[string]struct {
 }{
 	"defaults": {}, "rw": {unix.MS_RDONLY, true}, "ro": {unix.MS_RDONLY, false},
 	"suid": {unix.MS_NOSUID, true}, "nosuid": {unix.MS_NOSUID, false}, "dev": {unix.MS_NODEV, true}, "nodev": {unix.MS_NODEV, false},
-	"exec": {unix.MS_NOEXEC, true}, "noexec": {unix.MS_NOEXEC, false}, "sync": {unix.MS_SYNCHRONOUS, false}, "async": {unix.MS_SYNCHRONOUS, true},
+	"exec": {unix.MS_NOEXEC, true}, "noexec": {unix.MS_NOEXEC, false}, "sync": {unix.MS_SYNCHRONOUS, false},
+	"async":   {unix.MS_SYNCHRONOUS, true},
 	"dirsync": {unix.MS_DIRSYNC, false}, "atime": {unix.MS_NOATIME, true}, "noatime": {unix.MS_NOATIME, false},
 	"diratime": {unix.MS_NODIRATIME, true}, "nodiratime": {unix.MS_NODIRATIME, false}, "relatime": {unix.MS_RELATIME, false},
 	"norelatime": {unix.MS_RELATIME, true}, "strictatime": {unix.MS_STRICTATIME, false}, "lazytime": {unix.MS_LAZYTIME, false},

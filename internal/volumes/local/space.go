@@ -90,7 +90,8 @@ func (d *Driver) makeRoom(need int64) error {
 			free += t.Size
 		}
 		if len(trash) == 0 || free < need { // then purging all of it would not help
-			return fmt.Errorf("the volume needs %d more bytes, but only %d are free for volumes in %s: %w", need, max(free, 0), d.o.Dir, unix.ENOSPC)
+			return fmt.Errorf("the volume needs %d more bytes, but only %d are free for volumes in %s: %w",
+				need, max(free, 0), d.o.Dir, unix.ENOSPC)
 		}
 		if err := os.RemoveAll(d.dir(trashDir, trash[0].Handle)); err != nil {
 			return err

@@ -72,7 +72,8 @@ func (d *Driver) Publish(ctx context.Context, v volumes.Persistent, _, target st
 		}
 	}
 	if _, err := exec.LookPath("mount.nfs"); err != nil {
-		return errors.New("the program mount.nfs is missing on this node: install the package nfs-common (Debian, Ubuntu) or nfs-utils (other distributions)")
+		return errors.New("the program mount.nfs is missing on this node: install the package nfs-common (Debian, " +
+			"Ubuntu) or nfs-utils (other distributions)")
 	}
 	if err := os.MkdirAll(target, 0o750); err != nil {
 		return err

@@ -22,18 +22,20 @@ func MutatingAdmissionPolicyBeta() *api.Kind {
 
 // MutatingAdmissionPolicyBindingBeta returns the definition of the kind in version v1beta1.
 func MutatingAdmissionPolicyBindingBeta() *api.Kind {
-	return beta(MutatingAdmissionPolicyBinding(), api.Converts(schema.GroupKind{Group: admissionv1.GroupName, Kind: "MutatingAdmissionPolicyBinding"},
-		func(b *v1beta1.MutatingAdmissionPolicyBinding) *admissionv1.MutatingAdmissionPolicyBinding {
-			return recoded(b, &admissionv1.MutatingAdmissionPolicyBinding{})
-		},
-		func(b *admissionv1.MutatingAdmissionPolicyBinding) *v1beta1.MutatingAdmissionPolicyBinding {
-			return recoded(b, &v1beta1.MutatingAdmissionPolicyBinding{})
-		}), func() api.Object { return &v1beta1.MutatingAdmissionPolicyBinding{} })
+	return beta(MutatingAdmissionPolicyBinding(),
+		api.Converts(schema.GroupKind{Group: admissionv1.GroupName, Kind: "MutatingAdmissionPolicyBinding"},
+			func(b *v1beta1.MutatingAdmissionPolicyBinding) *admissionv1.MutatingAdmissionPolicyBinding {
+				return recoded(b, &admissionv1.MutatingAdmissionPolicyBinding{})
+			},
+			func(b *admissionv1.MutatingAdmissionPolicyBinding) *v1beta1.MutatingAdmissionPolicyBinding {
+				return recoded(b, &v1beta1.MutatingAdmissionPolicyBinding{})
+			}), func() api.Object { return &v1beta1.MutatingAdmissionPolicyBinding{} })
 }
 
 // beta returns a kind in version v1beta1.
 func beta(k *api.Kind, as *api.Conversion, empty func() api.Object) *api.Kind {
-	return &api.Kind{Group: k.Group, Version: "v1beta1", Kind: k.Kind, Resource: k.Resource, Singular: k.Singular, Verbs: k.Verbs, As: as, New: empty}
+	return &api.Kind{Group: k.Group, Version: "v1beta1", Kind: k.Kind, Resource: k.Resource, Singular: k.Singular,
+		Verbs: k.Verbs, As: as, New: empty}
 }
 
 // recoded copies an object into another version, whose protobuf message has the same fields.

@@ -46,7 +46,9 @@ func webhookExpressions(conditions []admissionv1.MatchCondition, at *field.Path)
 
 // policyExpressions returns a check for the expressions of a policy, after its variables and match
 // conditions.
-func policyExpressions(params *admissionv1.ParamKind, variables []admissionv1.Variable, conditions []admissionv1.MatchCondition, at *field.Path) *expressions {
+func policyExpressions(
+	params *admissionv1.ParamKind, variables []admissionv1.Variable, conditions []admissionv1.MatchCondition, at *field.Path,
+) *expressions {
 	x := &expressions{variables: cel.OptionalVariableDeclarations{HasParams: params != nil, HasAuthorizer: true}}
 	c, err := expression.OfPolicy()
 	if err != nil {
@@ -71,7 +73,8 @@ func validatingExpressions(s *admissionv1.ValidatingAdmissionPolicySpec, at *fie
 	for i, v := range s.Validations {
 		one := at.Child("validations").Index(i)
 		x.check(expression.Check(v.Expression), x.variables, one.Child("expression"))
-		x.check(expression.Message(v.MessageExpression), cel.OptionalVariableDeclarations{HasParams: s.ParamKind != nil}, one.Child("messageExpression"))
+		x.check(expression.Message(v.MessageExpression), cel.OptionalVariableDeclarations{HasParams: s.ParamKind != nil},
+			one.Child("messageExpression"))
 	}
 	for i, a := range s.AuditAnnotations {
 		x.check(expression.Annotation(a.ValueExpression), x.variables, at.Child("auditAnnotations").Index(i).Child("valueExpression"))

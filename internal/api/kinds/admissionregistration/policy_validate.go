@@ -42,7 +42,9 @@ func validateFailure(p *admissionv1.FailurePolicyType, at *field.Path) field.Err
 }
 
 // validateScope checks the fields that both kinds of policies have.
-func validateScope(k *admissionv1.ParamKind, m *admissionv1.MatchResources, conditions []admissionv1.MatchCondition, variables []admissionv1.Variable, at *field.Path) field.ErrorList {
+func validateScope(k *admissionv1.ParamKind, m *admissionv1.MatchResources, conditions []admissionv1.MatchCondition,
+	variables []admissionv1.Variable, at *field.Path,
+) field.ErrorList {
 	var errs field.ErrorList
 	if k != nil {
 		errs = validateParamKind(k, at.Child("paramKind"))
@@ -87,7 +89,8 @@ func validateParamKind(k *admissionv1.ParamKind, at *field.Path) field.ErrorList
 	if k.Kind == "" {
 		errs = append(errs, field.Required(at.Child("kind"), ""))
 	} else if bad := utilvalidation.IsDNS1035Label(strings.ToLower(k.Kind)); len(bad) > 0 {
-		errs = append(errs, field.Invalid(at.Child("kind"), k.Kind, "may have mixed case, but should otherwise match: "+strings.Join(bad, ",")))
+		errs = append(errs,
+			field.Invalid(at.Child("kind"), k.Kind, "may have mixed case, but should otherwise match: "+strings.Join(bad, ",")))
 	}
 	return errs
 }
@@ -141,7 +144,8 @@ func validateValidation(v *admissionv1.Validation, at *field.Path) field.ErrorLi
 	}
 	if v.Reason != nil {
 		errs = append(errs, oneOf(at.Child("reason"), *v.Reason, []metav1.StatusReason{
-			metav1.StatusReasonForbidden, metav1.StatusReasonInvalid, metav1.StatusReasonRequestEntityTooLarge, metav1.StatusReasonUnauthorized,
+			metav1.StatusReasonForbidden, metav1.StatusReasonInvalid, metav1.StatusReasonRequestEntityTooLarge,
+			metav1.StatusReasonUnauthorized,
 		})...)
 	}
 	return errs
@@ -206,7 +210,9 @@ func validateMutation(m *admissionv1.Mutation, at *field.Path) field.ErrorList {
 }
 
 // validateChange checks that only the field for the patch type is set.
-func validateChange(t admissionv1.PatchType, at *field.Path, name string, set bool, expression, other string, otherSet bool) field.ErrorList {
+func validateChange(
+	t admissionv1.PatchType, at *field.Path, name string, set bool, expression, other string, otherSet bool,
+) field.ErrorList {
 	var errs field.ErrorList
 	if !set {
 		errs = append(errs, field.Required(at.Child(name), fmt.Sprintf("must be specified when patchType is %s", t)))
@@ -227,13 +233,15 @@ func validateBinding(b *admissionv1.ValidatingAdmissionPolicyBinding) field.Erro
 		return append(errs, field.Required(actions, "at least one validation action is required"))
 	}
 	for i, a := range b.Spec.ValidationActions {
-		errs = append(errs, oneOf(actions.Index(i), a, []admissionv1.ValidationAction{admissionv1.Audit, admissionv1.Deny, admissionv1.Warn})...)
+		errs = append(errs,
+			oneOf(actions.Index(i), a, []admissionv1.ValidationAction{admissionv1.Audit, admissionv1.Deny, admissionv1.Warn})...)
 		if slices.Contains(b.Spec.ValidationActions[:i], a) {
 			errs = append(errs, field.Duplicate(actions.Index(i), a))
 		}
 	}
 	if slices.Contains(b.Spec.ValidationActions, admissionv1.Deny) && slices.Contains(b.Spec.ValidationActions, admissionv1.Warn) {
-		errs = append(errs, field.Invalid(actions, b.Spec.ValidationActions, "must not contain both Deny and Warn (repeating the same validation failure information in the API response and headers serves no purpose)"))
+		errs = append(errs, field.Invalid(actions, b.Spec.ValidationActions, "must not contain both Deny and Warn (repeating the same "+
+			"validation failure information in the API response and headers serves no purpose)"))
 	}
 	return errs
 }
@@ -280,5 +288,6 @@ func validateParamRef(r *admissionv1.ParamRef, at *field.Path) field.ErrorList {
 	if r.ParameterNotFoundAction == nil || *r.ParameterNotFoundAction == "" {
 		return append(errs, field.Required(action, ""))
 	}
-	return append(errs, oneOf(action, *r.ParameterNotFoundAction, []admissionv1.ParameterNotFoundActionType{admissionv1.AllowAction, admissionv1.DenyAction})...)
+	return append(errs, oneOf(action, *r.ParameterNotFoundAction,
+		[]admissionv1.ParameterNotFoundActionType{admissionv1.AllowAction, admissionv1.DenyAction})...)
 }

@@ -53,8 +53,10 @@ func MutatingWebhookConfiguration() *api.Kind {
 				h := &c.Webhooks[i]
 				plain := withoutMutation(h)
 				defaultWebhook(&plain)
-				h.ClientConfig, h.Rules, h.FailurePolicy, h.MatchPolicy = plain.ClientConfig, plain.Rules, plain.FailurePolicy, plain.MatchPolicy
-				h.NamespaceSelector, h.ObjectSelector, h.TimeoutSeconds = plain.NamespaceSelector, plain.ObjectSelector, plain.TimeoutSeconds
+				h.ClientConfig, h.Rules, h.FailurePolicy, h.MatchPolicy = plain.ClientConfig, plain.Rules,
+					plain.FailurePolicy, plain.MatchPolicy
+				h.NamespaceSelector, h.ObjectSelector, h.TimeoutSeconds = plain.NamespaceSelector, plain.ObjectSelector,
+					plain.TimeoutSeconds
 				api.SetDefault(&h.ReinvocationPolicy, admissionv1.NeverReinvocationPolicy)
 			}
 		}),

@@ -82,7 +82,8 @@ func APIService() *api.Kind {
 func Local(groupName, version string, groupPriority, versionPriority int32) *apiregv1.APIService {
 	return &apiregv1.APIService{
 		ObjectMeta: metav1.ObjectMeta{Name: version + "." + groupName, Labels: map[string]string{managedLabel: "onstart"}},
-		Spec:       apiregv1.APIServiceSpec{Group: groupName, Version: version, GroupPriorityMinimum: groupPriority, VersionPriority: versionPriority},
+		Spec: apiregv1.APIServiceSpec{Group: groupName, Version: version, GroupPriorityMinimum: groupPriority,
+			VersionPriority: versionPriority},
 	}
 }
 
@@ -90,7 +91,8 @@ func validateService(s *apiregv1.APIService) field.ErrorList {
 	var errs field.ErrorList
 	at := field.NewPath("spec")
 	if want := s.Spec.Version + "." + s.Spec.Group; s.Name != want {
-		errs = append(errs, field.Invalid(field.NewPath("metadata", "name"), s.Name, fmt.Sprintf("must be `spec.version+\".\"+spec.group`: %q", want)))
+		errs = append(errs,
+			field.Invalid(field.NewPath("metadata", "name"), s.Name, fmt.Sprintf("must be `spec.version+\".\"+spec.group`: %q", want)))
 	}
 	if s.Spec.Group == "" && s.Spec.Version != "v1" {
 		errs = append(errs, field.Required(at.Child("group"), "only v1 may have an empty group and it better be legacy kube"))
@@ -112,10 +114,12 @@ func validateService(s *apiregv1.APIService) field.ErrorList {
 	ref := s.Spec.Service
 	if ref == nil {
 		if n := len(s.Spec.CABundle); n > 0 {
-			errs = append(errs, field.Invalid(at.Child("caBundle"), fmt.Sprintf("%d bytes", n), "local APIServices may not have a caBundle"))
+			errs = append(errs,
+				field.Invalid(at.Child("caBundle"), fmt.Sprintf("%d bytes", n), "local APIServices may not have a caBundle"))
 		}
 		if s.Spec.InsecureSkipTLSVerify {
-			errs = append(errs, field.Invalid(at.Child("insecureSkipTLSVerify"), true, "local APIServices may not have insecureSkipTLSVerify"))
+			errs = append(errs,
+				field.Invalid(at.Child("insecureSkipTLSVerify"), true, "local APIServices may not have insecureSkipTLSVerify"))
 		}
 		return errs
 	}

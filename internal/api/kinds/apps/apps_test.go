@@ -119,16 +119,22 @@ func TestInvalid(t *testing.T) {
 		{"min ready", object(`minReadySeconds: -1`),
 			[]string{"spec.minReadySeconds: Invalid value: -1: must be greater than or equal to 0"}},
 		{"restart policy",
-			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}`, []string{`spec.template.spec.restartPolicy: Unsupported value: "Never": supported values: "Always"`}},
+			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {restartPolicy: ` +
+				`Never, containers: [{name: c, image: i}]}}}}`,
+			[]string{`spec.template.spec.restartPolicy: Unsupported value: "Never": supported values: "Always"`}},
 		{"deadline",
-			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {activeDeadlineSeconds: 5, containers: [{name: c, image: i}]}}}}`, []string{"spec.template.spec.activeDeadlineSeconds: Forbidden: activeDeadlineSeconds in ReplicaSet is not Supported"}},
+			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: ` +
+				`{activeDeadlineSeconds: 5, containers: [{name: c, image: i}]}}}}`,
+			[]string{"spec.template.spec.activeDeadlineSeconds: Forbidden: activeDeadlineSeconds in ReplicaSet is not Supported"}},
 		{"container",
-			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c_, image: i}]}}}}`, []string{`spec.template.spec.containers[0].name: Invalid value: "c_"`}},
+			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: ` +
+				`[{name: c_, image: i}]}}}}`, []string{`spec.template.spec.containers[0].name: Invalid value: "c_"`}},
 		{"no containers",
 			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {}}}}`,
 			[]string{"spec.template.spec.containers: Required value"}},
 		{"template label",
-			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b, c: "d e"}}, spec: {containers: [{name: c, image: i}]}}}}`, []string{`spec.template.labels: Invalid value: "d e"`}},
+			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b, c: "d e"}}, spec: ` +
+				`{containers: [{name: c, image: i}]}}}}`, []string{`spec.template.labels: Invalid value: "d e"`}},
 	}
 	for _, k := range []*api.Kind{apps.Deployment(), apps.ReplicaSet()} {
 		for _, tt := range both {
@@ -147,7 +153,8 @@ func TestInvalid(t *testing.T) {
 		{"too much", `strategy: {rollingUpdate: {maxUnavailable: 101%}}`,
 			`spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "101%": must not be greater than 100%`},
 		{"not a part", `strategy: {rollingUpdate: {maxSurge: half}}`,
-			`spec.strategy.rollingUpdate.maxSurge: Invalid value: "half": a valid percent string must be a numeric string followed by an ending '%'`},
+			`spec.strategy.rollingUpdate.maxSurge: Invalid value: "half": a valid percent string must be a numeric string followed by an ` +
+				`ending '%'`},
 		{"negative", `strategy: {rollingUpdate: {maxSurge: -1}}`,
 			"spec.strategy.rollingUpdate.maxSurge: Invalid value: -1: must be greater than or equal to 0"},
 		{"history", `revisionHistoryLimit: -1`, "spec.revisionHistoryLimit: Invalid value: -1: must be greater than or equal to 0"},
@@ -161,7 +168,8 @@ func TestUpdate(t *testing.T) {
 	for _, k := range []*api.Kind{apps.Deployment(), apps.ReplicaSet()} {
 		old := made(t, k, object(`replicas: 2`))
 		obj := made(t, k,
-			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: c}}, template: {metadata: {labels: {a: c}}, spec: {containers: [{name: c, image: i}]}}}}`)
+			`{metadata: {name: x}, spec: {selector: {matchLabels: {a: c}}, template: {metadata: {labels: {a: c}}, spec: {containers: `+
+				`[{name: c, image: i}]}}}}`)
 		match(t, k.ValidateUpdate(obj, old), `spec.selector: Invalid value: {"matchLabels":{"a":"c"}}: field is immutable`)
 		match(t, k.ValidateUpdate(old, old))
 	}

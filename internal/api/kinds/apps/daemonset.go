@@ -54,7 +54,8 @@ func DaemonSet() *api.Kind {
 			s, st := &d.Spec.Template.Spec, &d.Status
 			return []any{
 				d.Name, int64(st.DesiredNumberScheduled), int64(st.CurrentNumberScheduled), int64(st.NumberReady),
-				int64(st.UpdatedNumberScheduled), int64(st.NumberAvailable), labels.FormatLabels(s.NodeSelector), api.Age(d.CreationTimestamp, now),
+				int64(st.UpdatedNumberScheduled), int64(st.NumberAvailable), labels.FormatLabels(s.NodeSelector),
+				api.Age(d.CreationTimestamp, now),
 				podspec.ContainerNames(s), podspec.Images(s), metav1.FormatLabelSelector(d.Spec.Selector),
 			}
 		}),
@@ -92,7 +93,8 @@ func validateDaemonSet(d *appsv1.DaemonSet) field.ErrorList {
 	}
 	errs = append(errs, podspec.ValidateTemplate(&s.Template, at)...)
 	errs = append(errs, keptRunning(&s.Template, "DaemonSet", at)...)
-	errs = append(errs, notNegative(path, named{"minReadySeconds", int64(s.MinReadySeconds)}, named{"revisionHistoryLimit", int64(ptr.Deref(s.RevisionHistoryLimit, 0))})...)
+	errs = append(errs, notNegative(path, named{"minReadySeconds", int64(s.MinReadySeconds)},
+		named{"revisionHistoryLimit", int64(ptr.Deref(s.RevisionHistoryLimit, 0))})...)
 	return append(errs, validateDaemonStrategy(&s.UpdateStrategy, path.Child("updateStrategy"))...)
 }
 

@@ -54,7 +54,8 @@ func ReplicaSet() *api.Kind {
 			s := &r.Spec.Template.Spec
 			return []any{
 				r.Name, int64(ptr.Deref(r.Spec.Replicas, 0)), int64(r.Status.Replicas), int64(r.Status.ReadyReplicas),
-				api.Age(r.CreationTimestamp, now), podspec.ContainerNames(s), podspec.Images(s), metav1.FormatLabelSelector(r.Spec.Selector),
+				api.Age(r.CreationTimestamp, now), podspec.ContainerNames(s), podspec.Images(s),
+				metav1.FormatLabelSelector(r.Spec.Selector),
 			}
 		}),
 		FieldNames: []string{"status.replicas"},

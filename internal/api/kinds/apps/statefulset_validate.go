@@ -147,14 +147,16 @@ func validateSetTemplate(s *appsv1.StatefulSetSpec, selector labels.Selector, pa
 
 func validateStatefulSetUpdate(s, old *appsv1.StatefulSet) field.ErrorList {
 	is := s.Spec
-	is.Replicas, is.Template, is.UpdateStrategy, is.MinReadySeconds = old.Spec.Replicas, old.Spec.Template, old.Spec.UpdateStrategy, old.Spec.MinReadySeconds
+	is.Replicas, is.Template, is.UpdateStrategy, is.MinReadySeconds = old.Spec.Replicas, old.Spec.Template,
+		old.Spec.UpdateStrategy, old.Spec.MinReadySeconds
 	is.Ordinals, is.RevisionHistoryLimit = old.Spec.Ordinals, old.Spec.RevisionHistoryLimit
 	is.PersistentVolumeClaimRetentionPolicy = old.Spec.PersistentVolumeClaimRetentionPolicy
 	if equality.Semantic.DeepEqual(is, old.Spec) {
 		return nil
 	}
-	return field.ErrorList{field.Forbidden(field.NewPath("spec"), "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', "+
-		"'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden")}
+	return field.ErrorList{field.Forbidden(field.NewPath("spec"),
+		"updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', "+
+			"'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden")}
 }
 
 func validateStatefulSetStatus(set, old *appsv1.StatefulSet) field.ErrorList {
@@ -164,7 +166,8 @@ func validateStatefulSetStatus(set, old *appsv1.StatefulSet) field.ErrorList {
 		{"updatedReplicas", int64(s.UpdatedReplicas)}, {"availableReplicas", int64(s.AvailableReplicas)},
 	}
 	errs := notNegative(path, append([]named{
-		{"replicas", int64(s.Replicas)}, {"observedGeneration", s.ObservedGeneration}, {"collisionCount", int64(ptr.Deref(s.CollisionCount, 0))},
+		{"replicas", int64(s.Replicas)}, {"observedGeneration", s.ObservedGeneration},
+		{"collisionCount", int64(ptr.Deref(s.CollisionCount, 0))},
 	}, parts...)...)
 	for _, n := range parts {
 		if n.value > int64(s.Replicas) {
@@ -172,7 +175,8 @@ func validateStatefulSetStatus(set, old *appsv1.StatefulSet) field.ErrorList {
 		}
 	}
 	if s.AvailableReplicas > s.ReadyReplicas {
-		errs = append(errs, field.Invalid(path.Child("availableReplicas"), s.AvailableReplicas, "cannot be greater than status.readyReplicas"))
+		errs = append(errs,
+			field.Invalid(path.Child("availableReplicas"), s.AvailableReplicas, "cannot be greater than status.readyReplicas"))
 	}
 	return append(errs, validateCollisions(s.CollisionCount, old.Status.CollisionCount, path.Child("collisionCount"))...)
 }

@@ -19,7 +19,8 @@ func warnTemplate(meta, old *metav1.ObjectMeta, t *corev1.PodTemplateSpec) []str
 	}
 	out := podspec.Warnings(field.NewPath("spec", "template"), &t.ObjectMeta, &t.Spec)
 	if _, ok := meta.Annotations[podspec.StartAfter]; ok {
-		out = append(out, fmt.Sprintf("metadata.annotations[%s]: has no effect here; set it in spec.template.metadata.annotations", podspec.StartAfter))
+		out = append(out, fmt.Sprintf("metadata.annotations[%s]: has no effect here; set it in spec.template.metadata.annotations",
+			podspec.StartAfter))
 	}
 	return out
 }

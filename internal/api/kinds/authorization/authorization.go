@@ -64,7 +64,8 @@ func validateLocal(r *authorizationv1.LocalSubjectAccessReview) field.ErrorList 
 		errs = append(errs, field.Invalid(spec.Child("resourceAttributes", "namespace"), a.Namespace, "must match metadata.namespace"))
 	}
 	if r.Spec.NonResourceAttributes != nil {
-		errs = append(errs, field.Invalid(spec.Child("nonResourceAttributes"), r.Spec.NonResourceAttributes, "disallowed on this kind of request"))
+		errs = append(errs,
+			field.Invalid(spec.Child("nonResourceAttributes"), r.Spec.NonResourceAttributes, "disallowed on this kind of request"))
 	}
 	return errs
 }
@@ -94,9 +95,11 @@ func validateAttributes(r *authorizationv1.ResourceAttributes, n *authorizationv
 	spec := field.NewPath("spec")
 	switch {
 	case r != nil && n != nil:
-		return field.ErrorList{field.Invalid(spec.Child("nonResourceAttributes"), n, "cannot be specified in combination with resourceAttributes")}
+		return field.ErrorList{field.Invalid(spec.Child("nonResourceAttributes"), n,
+			"cannot be specified in combination with resourceAttributes")}
 	case r == nil && n == nil:
-		return field.ErrorList{field.Invalid(spec.Child("resourceAttributes"), n, "exactly one of nonResourceAttributes or resourceAttributes must be specified")}
+		return field.ErrorList{field.Invalid(spec.Child("resourceAttributes"), n,
+			"exactly one of nonResourceAttributes or resourceAttributes must be specified")}
 	case r == nil:
 		return nil
 	}
@@ -124,7 +127,8 @@ func oneForm(path *field.Path, raw string, requirements int) field.ErrorList {
 	case raw != "" && requirements > 0:
 		return field.ErrorList{field.Invalid(path.Child("rawSelector"), raw, "may not specified at the same time as requirements")}
 	case raw == "" && requirements == 0:
-		return field.ErrorList{field.Required(path.Child("requirements"), "when "+path.String()+" is specified, requirements or rawSelector is required")}
+		return field.ErrorList{field.Required(path.Child("requirements"),
+			"when "+path.String()+" is specified, requirements or rawSelector is required")}
 	}
 	return nil
 }

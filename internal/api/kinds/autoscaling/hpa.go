@@ -71,7 +71,8 @@ func setDefaults(h *autoscalingv2.HorizontalPodAutoscaler) {
 	if len(s.Metrics) == 0 {
 		percent := int32(defaultUtilization)
 		s.Metrics = []autoscalingv2.MetricSpec{{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricSource{
-			Name: corev1.ResourceCPU, Target: autoscalingv2.MetricTarget{Type: autoscalingv2.UtilizationMetricType, AverageUtilization: &percent},
+			Name:   corev1.ResourceCPU,
+			Target: autoscalingv2.MetricTarget{Type: autoscalingv2.UtilizationMetricType, AverageUtilization: &percent},
 		}}}
 	}
 	if s.Behavior != nil {
@@ -82,7 +83,8 @@ func setDefaults(h *autoscalingv2.HorizontalPodAutoscaler) {
 // DefaultBehavior sets the defaults of an autoscaler's behavior. They also apply if it has none. The
 // default stabilization window for scaling down is left to the controller.
 func DefaultBehavior(b *autoscalingv2.HorizontalPodAutoscalerBehavior) {
-	fast := []autoscalingv2.HPAScalingPolicy{{Type: autoscalingv2.PodsScalingPolicy, Value: 4, PeriodSeconds: 15}, {Type: autoscalingv2.PercentScalingPolicy, Value: 100, PeriodSeconds: 15}}
+	fast := []autoscalingv2.HPAScalingPolicy{{Type: autoscalingv2.PodsScalingPolicy, Value: 4, PeriodSeconds: 15},
+		{Type: autoscalingv2.PercentScalingPolicy, Value: 100, PeriodSeconds: 15}}
 	b.ScaleUp = withRules(b.ScaleUp, fast)
 	api.SetDefault(&b.ScaleUp.StabilizationWindowSeconds, 0)
 	b.ScaleDown = withRules(b.ScaleDown, fast[1:])

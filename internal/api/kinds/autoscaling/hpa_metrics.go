@@ -9,7 +9,8 @@ import (
 // targetOf returns the v2 form of a target. Its type depends on which value is
 // set.
 func targetOf(value, average *resource.Quantity, percent *int32) autoscalingv2.MetricTarget {
-	t := autoscalingv2.MetricTarget{Type: autoscalingv2.AverageValueMetricType, Value: value, AverageValue: average, AverageUtilization: percent}
+	t := autoscalingv2.MetricTarget{Type: autoscalingv2.AverageValueMetricType, Value: value, AverageValue: average,
+		AverageUtilization: percent}
 	switch {
 	case average != nil:
 	case percent != nil:
@@ -47,11 +48,13 @@ func metricToV2(m *autoscalingv1.MetricSpec) autoscalingv2.MetricSpec {
 	}
 	if p := m.Pods; p != nil {
 		out.Pods = &autoscalingv2.PodsMetricSource{
-			Metric: autoscalingv2.MetricIdentifier{Name: p.MetricName, Selector: p.Selector}, Target: targetOf(nil, &p.TargetAverageValue, nil),
+			Metric: autoscalingv2.MetricIdentifier{Name: p.MetricName, Selector: p.Selector},
+			Target: targetOf(nil, &p.TargetAverageValue, nil),
 		}
 	}
 	if r := m.Resource; r != nil {
-		out.Resource = &autoscalingv2.ResourceMetricSource{Name: r.Name, Target: targetOf(nil, r.TargetAverageValue, r.TargetAverageUtilization)}
+		out.Resource = &autoscalingv2.ResourceMetricSource{Name: r.Name,
+			Target: targetOf(nil, r.TargetAverageValue, r.TargetAverageUtilization)}
 	}
 	if r := m.ContainerResource; r != nil {
 		out.ContainerResource = &autoscalingv2.ContainerResourceMetricSource{
@@ -60,7 +63,8 @@ func metricToV2(m *autoscalingv1.MetricSpec) autoscalingv2.MetricSpec {
 	}
 	if e := m.External; e != nil {
 		out.External = &autoscalingv2.ExternalMetricSource{
-			Metric: autoscalingv2.MetricIdentifier{Name: e.MetricName, Selector: e.MetricSelector}, Target: targetOf(e.TargetValue, e.TargetAverageValue, nil),
+			Metric: autoscalingv2.MetricIdentifier{Name: e.MetricName, Selector: e.MetricSelector},
+			Target: targetOf(e.TargetValue, e.TargetAverageValue, nil),
 		}
 	}
 	return out
@@ -75,19 +79,23 @@ func metricToV1(m *autoscalingv2.MetricSpec) autoscalingv1.MetricSpec {
 		}
 	}
 	if p := m.Pods; p != nil {
-		out.Pods = &autoscalingv1.PodsMetricSource{MetricName: p.Metric.Name, Selector: p.Metric.Selector, TargetAverageValue: orZero(p.Target.AverageValue)}
+		out.Pods = &autoscalingv1.PodsMetricSource{MetricName: p.Metric.Name, Selector: p.Metric.Selector,
+			TargetAverageValue: orZero(p.Target.AverageValue)}
 	}
 	if r := m.Resource; r != nil {
-		out.Resource = &autoscalingv1.ResourceMetricSource{Name: r.Name, TargetAverageUtilization: r.Target.AverageUtilization, TargetAverageValue: r.Target.AverageValue}
+		out.Resource = &autoscalingv1.ResourceMetricSource{Name: r.Name, TargetAverageUtilization: r.Target.AverageUtilization,
+			TargetAverageValue: r.Target.AverageValue}
 	}
 	if r := m.ContainerResource; r != nil {
 		out.ContainerResource = &autoscalingv1.ContainerResourceMetricSource{
-			Name: r.Name, Container: r.Container, TargetAverageUtilization: r.Target.AverageUtilization, TargetAverageValue: r.Target.AverageValue,
+			Name: r.Name, Container: r.Container, TargetAverageUtilization: r.Target.AverageUtilization,
+			TargetAverageValue: r.Target.AverageValue,
 		}
 	}
 	if e := m.External; e != nil {
 		out.External = &autoscalingv1.ExternalMetricSource{
-			MetricName: e.Metric.Name, MetricSelector: e.Metric.Selector, TargetValue: e.Target.Value, TargetAverageValue: e.Target.AverageValue,
+			MetricName: e.Metric.Name, MetricSelector: e.Metric.Selector, TargetValue: e.Target.Value,
+			TargetAverageValue: e.Target.AverageValue,
 		}
 	}
 	return out
@@ -110,7 +118,8 @@ func currentToV2(m *autoscalingv1.MetricStatus) autoscalingv2.MetricStatus {
 	}
 	if r := m.Resource; r != nil {
 		out.Resource = &autoscalingv2.ResourceMetricStatus{
-			Name: r.Name, Current: autoscalingv2.MetricValueStatus{AverageUtilization: r.CurrentAverageUtilization, AverageValue: &r.CurrentAverageValue},
+			Name: r.Name, Current: autoscalingv2.MetricValueStatus{AverageUtilization: r.CurrentAverageUtilization,
+				AverageValue: &r.CurrentAverageValue},
 		}
 	}
 	if r := m.ContainerResource; r != nil {
@@ -137,7 +146,8 @@ func currentToV1(m *autoscalingv2.MetricStatus) autoscalingv1.MetricStatus {
 		}
 	}
 	if p := m.Pods; p != nil {
-		out.Pods = &autoscalingv1.PodsMetricStatus{MetricName: p.Metric.Name, Selector: p.Metric.Selector, CurrentAverageValue: orZero(p.Current.AverageValue)}
+		out.Pods = &autoscalingv1.PodsMetricStatus{MetricName: p.Metric.Name, Selector: p.Metric.Selector,
+			CurrentAverageValue: orZero(p.Current.AverageValue)}
 	}
 	if r := m.Resource; r != nil {
 		out.Resource = &autoscalingv1.ResourceMetricStatus{
@@ -146,12 +156,14 @@ func currentToV1(m *autoscalingv2.MetricStatus) autoscalingv1.MetricStatus {
 	}
 	if r := m.ContainerResource; r != nil {
 		out.ContainerResource = &autoscalingv1.ContainerResourceMetricStatus{
-			Name: r.Name, Container: r.Container, CurrentAverageUtilization: r.Current.AverageUtilization, CurrentAverageValue: orZero(r.Current.AverageValue),
+			Name: r.Name, Container: r.Container, CurrentAverageUtilization: r.Current.AverageUtilization,
+			CurrentAverageValue: orZero(r.Current.AverageValue),
 		}
 	}
 	if e := m.External; e != nil {
 		out.External = &autoscalingv1.ExternalMetricStatus{
-			MetricName: e.Metric.Name, MetricSelector: e.Metric.Selector, CurrentValue: orZero(e.Current.Value), CurrentAverageValue: e.Current.AverageValue,
+			MetricName: e.Metric.Name, MetricSelector: e.Metric.Selector, CurrentValue: orZero(e.Current.Value),
+			CurrentAverageValue: e.Current.AverageValue,
 		}
 	}
 	return out

@@ -82,7 +82,8 @@ func fromAnnotations(meta *metav1.ObjectMeta) annotated {
 // toAnnotations writes the fields to annotations.
 func (h *annotated) toAnnotations(meta *metav1.ObjectMeta) {
 	say := map[string]bool{
-		metricsAnnotation: len(h.metrics) > 0, currentAnnotation: len(h.current) > 0, conditionsAnnotation: len(h.conditions) > 0, behaviorAnnotation: h.behavior != nil,
+		metricsAnnotation: len(h.metrics) > 0, currentAnnotation: len(h.current) > 0, conditionsAnnotation: len(h.conditions) > 0,
+		behaviorAnnotation: h.behavior != nil,
 	}
 	meta.Annotations = maps.Clone(meta.Annotations)
 	for name, of := range h.parts() {
@@ -102,18 +103,22 @@ func toV2(v1 *autoscalingv1.HorizontalPodAutoscaler) *autoscalingv2.HorizontalPo
 	h := fromAnnotations(&out.ObjectMeta)
 	s, st := &v1.Spec, &v1.Status
 	out.Spec = autoscalingv2.HorizontalPodAutoscalerSpec{
-		ScaleTargetRef: autoscalingv2.CrossVersionObjectReference(s.ScaleTargetRef), MinReplicas: s.MinReplicas, MaxReplicas: s.MaxReplicas, Behavior: h.behavior,
+		ScaleTargetRef: autoscalingv2.CrossVersionObjectReference(s.ScaleTargetRef), MinReplicas: s.MinReplicas,
+		MaxReplicas: s.MaxReplicas, Behavior: h.behavior,
 	}
 	for i := range h.metrics {
 		out.Spec.Metrics = append(out.Spec.Metrics, metricToV2(&h.metrics[i]))
 	}
 	if n := s.TargetCPUUtilizationPercentage; n != nil {
-		out.Spec.Metrics = append(out.Spec.Metrics, autoscalingv2.MetricSpec{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricSource{
-			Name: corev1.ResourceCPU, Target: autoscalingv2.MetricTarget{Type: autoscalingv2.UtilizationMetricType, AverageUtilization: n},
-		}})
+		out.Spec.Metrics = append(out.Spec.Metrics,
+			autoscalingv2.MetricSpec{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricSource{
+				Name:   corev1.ResourceCPU,
+				Target: autoscalingv2.MetricTarget{Type: autoscalingv2.UtilizationMetricType, AverageUtilization: n},
+			}})
 	}
 	out.Status = autoscalingv2.HorizontalPodAutoscalerStatus{
-		ObservedGeneration: st.ObservedGeneration, LastScaleTime: st.LastScaleTime, CurrentReplicas: st.CurrentReplicas, DesiredReplicas: st.DesiredReplicas,
+		ObservedGeneration: st.ObservedGeneration, LastScaleTime: st.LastScaleTime, CurrentReplicas: st.CurrentReplicas,
+		DesiredReplicas: st.DesiredReplicas,
 	}
 	for _, c := range h.conditions {
 		out.Status.Conditions = append(out.Status.Conditions, autoscalingv2.HorizontalPodAutoscalerCondition{
@@ -130,9 +135,10 @@ func toV2(v1 *autoscalingv1.HorizontalPodAutoscaler) *autoscalingv2.HorizontalPo
 			found = found || cpuNow(&out.Status.CurrentMetrics[i])
 		}
 		if !found {
-			out.Status.CurrentMetrics = append(out.Status.CurrentMetrics, autoscalingv2.MetricStatus{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricStatus{
-				Name: corev1.ResourceCPU, Current: autoscalingv2.MetricValueStatus{AverageUtilization: n},
-			}})
+			out.Status.CurrentMetrics = append(out.Status.CurrentMetrics,
+				autoscalingv2.MetricStatus{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricStatus{
+					Name: corev1.ResourceCPU, Current: autoscalingv2.MetricValueStatus{AverageUtilization: n},
+				}})
 		}
 	}
 	return out
@@ -141,14 +147,16 @@ func toV2(v1 *autoscalingv1.HorizontalPodAutoscaler) *autoscalingv2.HorizontalPo
 // cpuUse reports whether a metric is CPU utilization, for which v1 has a field.
 func cpuUse(m *autoscalingv2.MetricSpec) bool {
 	r := m.Resource
-	return m.Type == autoscalingv2.ResourceMetricSourceType && r != nil && r.Name == corev1.ResourceCPU && r.Target.AverageUtilization != nil && r.Target.AverageValue == nil
+	return m.Type == autoscalingv2.ResourceMetricSourceType && r != nil && r.Name == corev1.ResourceCPU &&
+		r.Target.AverageUtilization != nil && r.Target.AverageValue == nil
 }
 
 // cpuNow reports whether a status is that of CPU utilization, for which v1 has a
 // field.
 func cpuNow(m *autoscalingv2.MetricStatus) bool {
 	r := m.Resource
-	return m.Type == autoscalingv2.ResourceMetricSourceType && r != nil && r.Name == corev1.ResourceCPU && r.Current.AverageUtilization != nil
+	return m.Type == autoscalingv2.ResourceMetricSourceType && r != nil && r.Name == corev1.ResourceCPU &&
+		r.Current.AverageUtilization != nil
 }
 
 func fromV2(v2 *autoscalingv2.HorizontalPodAutoscaler) *autoscalingv1.HorizontalPodAutoscaler {
@@ -166,7 +174,8 @@ func fromV2(v2 *autoscalingv2.HorizontalPodAutoscaler) *autoscalingv1.Horizontal
 		}
 	}
 	out.Status = autoscalingv1.HorizontalPodAutoscalerStatus{
-		ObservedGeneration: st.ObservedGeneration, LastScaleTime: st.LastScaleTime, CurrentReplicas: st.CurrentReplicas, DesiredReplicas: st.DesiredReplicas,
+		ObservedGeneration: st.ObservedGeneration, LastScaleTime: st.LastScaleTime, CurrentReplicas: st.CurrentReplicas,
+		DesiredReplicas: st.DesiredReplicas,
 	}
 	for i := range st.CurrentMetrics {
 		m := &st.CurrentMetrics[i]

@@ -77,9 +77,11 @@ func validateRules(r *autoscalingv2.HPAScalingRules, at *field.Path) field.Error
 	if w := r.StabilizationWindowSeconds; w != nil && *w < 0 {
 		errs = append(errs, field.Invalid(at.Child("stabilizationWindowSeconds"), *w, "must be greater than or equal to zero"))
 	} else if w != nil && *w > maxWindow {
-		errs = append(errs, field.Invalid(at.Child("stabilizationWindowSeconds"), *w, fmt.Sprintf("must be less than or equal to %d", maxWindow)))
+		errs = append(errs,
+			field.Invalid(at.Child("stabilizationWindowSeconds"), *w, fmt.Sprintf("must be less than or equal to %d", maxWindow)))
 	}
-	selects := []autoscalingv2.ScalingPolicySelect{autoscalingv2.DisabledPolicySelect, autoscalingv2.MaxChangePolicySelect, autoscalingv2.MinChangePolicySelect}
+	selects := []autoscalingv2.ScalingPolicySelect{autoscalingv2.DisabledPolicySelect, autoscalingv2.MaxChangePolicySelect,
+		autoscalingv2.MinChangePolicySelect}
 	if p := r.SelectPolicy; p != nil && !slices.Contains(selects, *p) {
 		errs = append(errs, field.NotSupported(at.Child("selectPolicy"), *p, selects))
 	}
@@ -101,7 +103,8 @@ func validateRules(r *autoscalingv2.HPAScalingRules, at *field.Path) field.Error
 		if p.PeriodSeconds <= 0 {
 			errs = append(errs, field.Invalid(at.Index(i).Child("periodSeconds"), p.PeriodSeconds, "must be greater than zero"))
 		} else if p.PeriodSeconds > maxPeriod {
-			errs = append(errs, field.Invalid(at.Index(i).Child("periodSeconds"), p.PeriodSeconds, fmt.Sprintf("must be less than or equal to %d", maxPeriod)))
+			errs = append(errs, field.Invalid(at.Index(i).Child("periodSeconds"), p.PeriodSeconds,
+				fmt.Sprintf("must be less than or equal to %d", maxPeriod)))
 		}
 	}
 	return errs

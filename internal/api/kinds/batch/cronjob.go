@@ -46,7 +46,8 @@ func CronJob() *api.Kind {
 		ValidateCreate: api.Check(func(c *batchv1.CronJob) field.ErrorList {
 			var errs field.ErrorList
 			if len(c.Name) > maxCronName {
-				errs = append(errs, field.Invalid(field.NewPath("metadata", "name"), c.Name, fmt.Sprintf("must be no more than %d characters", maxCronName)))
+				errs = append(errs, field.Invalid(field.NewPath("metadata", "name"), c.Name,
+					fmt.Sprintf("must be no more than %d characters", maxCronName)))
 			}
 			return append(errs, validateZones(&c.Spec, nil)...)
 		}),
@@ -123,7 +124,8 @@ func validateCronJob(c *batchv1.CronJob) field.ErrorList {
 	if t.ManualSelector != nil && *t.ManualSelector {
 		errs = append(errs, field.NotSupported(at.Child("manualSelector"), *t.ManualSelector, []string{"nil", "false"}))
 	}
-	return append(errs, notNegative(path, named{"successfulJobsHistoryLimit", number(s.SuccessfulJobsHistoryLimit)}, named{"failedJobsHistoryLimit", number(s.FailedJobsHistoryLimit)})...)
+	return append(errs, notNegative(path, named{"successfulJobsHistoryLimit", number(s.SuccessfulJobsHistoryLimit)},
+		named{"failedJobsHistoryLimit", number(s.FailedJobsHistoryLimit)})...)
 }
 
 // ParseSchedule parses a schedule. The library panics on some invalid schedules.
@@ -144,9 +146,11 @@ func validateZones(s, old *batchv1.CronJobSpec) field.ErrorList {
 	had := old != nil && strings.Contains(old.Schedule, "TZ")
 	switch has := strings.Contains(s.Schedule, "TZ"); {
 	case has && had && s.TimeZone != nil:
-		errs = append(errs, field.Invalid(path.Child("schedule"), s.Schedule, "cannot use both timeZone field and TZ or CRON_TZ in schedule"))
+		errs = append(errs,
+			field.Invalid(path.Child("schedule"), s.Schedule, "cannot use both timeZone field and TZ or CRON_TZ in schedule"))
 	case has && !had:
-		errs = append(errs, field.Invalid(path.Child("schedule"), s.Schedule, "cannot use TZ or CRON_TZ in schedule, use timeZone field instead"))
+		errs = append(errs,
+			field.Invalid(path.Child("schedule"), s.Schedule, "cannot use TZ or CRON_TZ in schedule, use timeZone field instead"))
 	}
 	if s.TimeZone == nil || old != nil && old.TimeZone != nil && *old.TimeZone == *s.TimeZone {
 		return errs
@@ -167,7 +171,8 @@ func validateZone(zone string, path *field.Path) field.ErrorList {
 	}
 	var errs field.ErrorList
 	if strings.EqualFold(zone, "Local") {
-		errs = append(errs, field.Invalid(path, zone, "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones"))
+		errs = append(errs,
+			field.Invalid(path, zone, "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones"))
 	}
 	if _, err := time.LoadLocation(zone); err != nil {
 		errs = append(errs, field.Invalid(path, zone, err.Error()))

@@ -66,8 +66,9 @@ func Job() *api.Kind {
 		Fields: api.Of(func(j *batchv1.Job) map[string]string {
 			return map[string]string{"status.successful": strconv.Itoa(int(j.Status.Succeeded))}
 		}),
-		DeleteOrphans:  true,
-		OrphansWarning: "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this warning",
+		DeleteOrphans: true,
+		OrphansWarning: "child pods are preserved by default when jobs are deleted; " +
+			"set propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this warning",
 	}
 }
 

@@ -39,7 +39,8 @@ func validateFailurePolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 
 func validateFailureRule(s *batchv1.JobSpec, r *batchv1.PodFailurePolicyRule, path *field.Path, names map[string]bool) field.ErrorList {
 	actions := []batchv1.PodFailurePolicyAction{
-		batchv1.PodFailurePolicyActionCount, batchv1.PodFailurePolicyActionFailIndex, batchv1.PodFailurePolicyActionFailJob, batchv1.PodFailurePolicyActionIgnore,
+		batchv1.PodFailurePolicyActionCount, batchv1.PodFailurePolicyActionFailIndex, batchv1.PodFailurePolicyActionFailJob,
+		batchv1.PodFailurePolicyActionIgnore,
 	}
 	var errs field.ErrorList
 	switch at := path.Child("action"); {
@@ -84,7 +85,8 @@ func validatePatterns(patterns []batchv1.PodFailurePolicyOnPodConditionsPattern,
 }
 
 func validateExitCodes(c *batchv1.PodFailurePolicyOnExitCodesRequirement, path *field.Path, names map[string]bool) field.ErrorList {
-	operators := []batchv1.PodFailurePolicyOnExitCodesOperator{batchv1.PodFailurePolicyOnExitCodesOpIn, batchv1.PodFailurePolicyOnExitCodesOpNotIn}
+	operators := []batchv1.PodFailurePolicyOnExitCodesOperator{batchv1.PodFailurePolicyOnExitCodesOpIn,
+		batchv1.PodFailurePolicyOnExitCodesOpNotIn}
 	var errs field.ErrorList
 	if c.Operator == "" {
 		errs = append(errs, field.Required(path.Child("operator"), fmt.Sprintf("valid values: %q", operators)))
@@ -92,7 +94,8 @@ func validateExitCodes(c *batchv1.PodFailurePolicyOnExitCodesRequirement, path *
 		errs = append(errs, field.NotSupported(path.Child("operator"), c.Operator, operators))
 	}
 	if c.ContainerName != nil && !names[*c.ContainerName] {
-		errs = append(errs, field.Invalid(path.Child("containerName"), *c.ContainerName, "must be one of the container or initContainer names in the pod template"))
+		errs = append(errs, field.Invalid(path.Child("containerName"), *c.ContainerName,
+			"must be one of the container or initContainer names in the pod template"))
 	}
 	at := path.Child("values")
 	if n := len(c.Values); n == 0 {
@@ -145,10 +148,12 @@ func validateSuccessPolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 		n, count := *r.SucceededCount, at.Child("succeededCount")
 		errs = append(errs, notNegative(at, named{"succeededCount", int64(n)})...)
 		if n > all {
-			errs = append(errs, field.Invalid(count, n, fmt.Sprintf("must be less than or equal to %d (the number of specified completions)", all)))
+			errs = append(errs,
+				field.Invalid(count, n, fmt.Sprintf("must be less than or equal to %d (the number of specified completions)", all)))
 		}
 		if r.SucceededIndexes != nil && n > total {
-			errs = append(errs, field.Invalid(count, n, fmt.Sprintf("must be less than or equal to %d (the number of indexes in the specified succeededIndexes field)", total)))
+			errs = append(errs, field.Invalid(count, n,
+				fmt.Sprintf("must be less than or equal to %d (the number of indexes in the specified succeededIndexes field)", total)))
 		}
 	}
 	return errs
@@ -177,7 +182,8 @@ func countIndexes(text string, all int32) (int32, error) {
 func readInterval(text string, all int32) (from, to int32, err error) {
 	limits := strings.Split(text, "-")
 	if len(limits) > 2 {
-		return 0, 0, fmt.Errorf("the fragment %q violates the requirement that an index interval can have at most two parts separated by '-'", text)
+		return 0, 0,
+			fmt.Errorf("the fragment %q violates the requirement that an index interval can have at most two parts separated by '-'", text)
 	}
 	numbers := make([]int32, len(limits))
 	for i, l := range limits {

@@ -49,7 +49,8 @@ func validateCompletions(s, was *batchv1.JobSpec, path *field.Path) field.ErrorL
 	if equality.Semantic.DeepEqual(s.Completions, was.Completions) || number(s.Completions) == number(s.Parallelism) {
 		return nil
 	}
-	return field.ErrorList{field.Invalid(path, *s.Completions, fmt.Sprintf("can only be modified in tandem with %s", path.Root().Child("parallelism")))}
+	return field.ErrorList{field.Invalid(path, *s.Completions, fmt.Sprintf("can only be modified in tandem with %s",
+		path.Root().Child("parallelism")))}
 }
 
 // withDirectives returns t with the scheduling directives of another template.
@@ -69,7 +70,8 @@ func withDirectives(t, from *corev1.PodTemplateSpec) *corev1.PodTemplateSpec {
 	case from.Spec.Affinity != nil:
 		out.Spec.Affinity = &corev1.Affinity{NodeAffinity: nodes}
 	}
-	out.Spec.NodeSelector, out.Spec.Tolerations, out.Spec.SchedulingGates = from.Spec.NodeSelector, from.Spec.Tolerations, from.Spec.SchedulingGates
+	out.Spec.NodeSelector, out.Spec.Tolerations, out.Spec.SchedulingGates = from.Spec.NodeSelector,
+		from.Spec.Tolerations, from.Spec.SchedulingGates
 	out.Annotations, out.Labels = from.Annotations, from.Labels
 	return out
 }
@@ -89,7 +91,8 @@ func validateJobStatus(j, old *batchv1.Job) field.ErrorList {
 		errs = append(errs, field.Invalid(path.Child("terminating"), *s.Terminating, "terminating>0 is invalid for finished job"))
 	}
 	if u := s.UncountedTerminatedPods; finished && u != nil && len(u.Failed)+len(u.Succeeded) > 0 {
-		errs = append(errs, field.Invalid(path.Child("uncountedTerminatedPods"), u, "uncountedTerminatedPods needs to be empty for finished job"))
+		errs = append(errs,
+			field.Invalid(path.Child("uncountedTerminatedPods"), u, "uncountedTerminatedPods needs to be empty for finished job"))
 	}
 	if s.Ready != nil && *s.Ready > s.Active {
 		errs = append(errs, field.Invalid(path.Child("ready"), *s.Ready, "cannot set more ready pods than active"))
@@ -131,7 +134,8 @@ func validateUncounted(u *batchv1.UncountedTerminatedPods, path *field.Path) fie
 // validateConditions checks that a finished job stays finished, with one result.
 func validateConditions(j, old *batchv1.Job, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
-	complete, failed, target, met := is(j, batchv1.JobComplete), is(j, batchv1.JobFailed), is(j, batchv1.JobFailureTarget), is(j, batchv1.JobSuccessCriteriaMet)
+	complete, failed, target, met := is(j, batchv1.JobComplete), is(j, batchv1.JobFailed), is(j, batchv1.JobFailureTarget),
+		is(j, batchv1.JobSuccessCriteriaMet)
 	for _, c := range []struct {
 		wrong bool
 		msg   string

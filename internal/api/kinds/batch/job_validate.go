@@ -34,15 +34,18 @@ func validateJob(j *batchv1.Job) field.ErrorList {
 	if s.Selector == nil {
 		errs = append(errs, field.Required(path.Child("selector"), ""))
 	} else {
-		errs = append(errs, metavalidation.ValidateLabelSelector(s.Selector, metavalidation.LabelSelectorValidationOptions{}, path.Child("selector"))...)
+		errs = append(errs,
+			metavalidation.ValidateLabelSelector(s.Selector, metavalidation.LabelSelectorValidationOptions{}, path.Child("selector"))...)
 	}
 	if selector, err := metav1.LabelSelectorAsSelector(s.Selector); err == nil && !selector.Matches(labels.Set(s.Template.Labels)) {
-		errs = append(errs, field.Invalid(path.Child("template", "metadata", "labels"), s.Template.Labels, "`selector` does not match template `labels`"))
+		errs = append(errs,
+			field.Invalid(path.Child("template", "metadata", "labels"), s.Template.Labels, "`selector` does not match template `labels`"))
 	}
 	if indexed(s) && s.Completions != nil && *s.Completions > 0 {
 		last := fmt.Sprintf("%s-%d", j.Name, *s.Completions-1)
 		if len(utilvalidation.IsDNS1123Label(last)) > 0 {
-			errs = append(errs, field.Invalid(field.NewPath("metadata", "name"), j.Name, "will not able to create pod with invalid DNS label: "+last))
+			errs = append(errs,
+				field.Invalid(field.NewPath("metadata", "name"), j.Name, "will not able to create pod with invalid DNS label: "+last))
 		}
 	}
 	return errs
@@ -111,11 +114,14 @@ func validateJobSpec(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 func validateRestart(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 	switch p := s.Template.Spec.RestartPolicy; {
 	case p == corev1.RestartPolicyAlways || p == "": // the default of pods
-		return field.ErrorList{field.Required(path, fmt.Sprintf("valid values: %q, %q", corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever))}
+		return field.ErrorList{field.Required(path,
+			fmt.Sprintf("valid values: %q, %q", corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever))}
 	case p != corev1.RestartPolicyOnFailure && p != corev1.RestartPolicyNever:
-		return field.ErrorList{field.NotSupported(path, p, []corev1.RestartPolicy{corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever})}
+		return field.ErrorList{field.NotSupported(path, p,
+			[]corev1.RestartPolicy{corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever})}
 	case s.PodFailurePolicy != nil && p != corev1.RestartPolicyNever:
-		return field.ErrorList{field.Invalid(path, p, fmt.Sprintf("only %q is supported when podFailurePolicy is specified", corev1.RestartPolicyNever))}
+		return field.ErrorList{field.Invalid(path, p, fmt.Sprintf("only %q is supported when podFailurePolicy is specified",
+			corev1.RestartPolicyNever))}
 	}
 	return nil
 }
@@ -136,7 +142,8 @@ func validateReplacement(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 func validateMode(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	if m := s.CompletionMode; m != nil && *m != batchv1.NonIndexedCompletion && *m != batchv1.IndexedCompletion {
-		return field.ErrorList{field.NotSupported(path.Child("completionMode"), *m, []batchv1.CompletionMode{batchv1.NonIndexedCompletion, batchv1.IndexedCompletion})}
+		return field.ErrorList{field.NotSupported(path.Child("completionMode"), *m,
+			[]batchv1.CompletionMode{batchv1.NonIndexedCompletion, batchv1.IndexedCompletion})}
 	}
 	if !indexed(s) {
 		if n := s.BackoffLimitPerIndex; n != nil {
@@ -159,13 +166,15 @@ func validateMode(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 		errs = append(errs, field.Invalid(path.Child("maxFailedIndexes"), failed, "must be less than or equal to completions"))
 	}
 	if failed > maxFailed {
-		errs = append(errs, field.Invalid(path.Child("maxFailedIndexes"), failed, fmt.Sprintf("must be less than or equal to %d", maxFailed)))
+		errs = append(errs,
+			field.Invalid(path.Child("maxFailedIndexes"), failed, fmt.Sprintf("must be less than or equal to %d", maxFailed)))
 	}
 	if all == nil || *all <= manyCompletions || s.BackoffLimitPerIndex == nil {
 		return errs
 	}
 	if s.MaxFailedIndexes == nil {
-		errs = append(errs, field.Required(path.Child("maxFailedIndexes"), fmt.Sprintf("must be specified when completions is above %d", manyCompletions)))
+		errs = append(errs,
+			field.Required(path.Child("maxFailedIndexes"), fmt.Sprintf("must be specified when completions is above %d", manyCompletions)))
 	}
 	const of = "must be less than or equal to %d when completions are above %d and used with backoff limit per index"
 	if parallel > parallelismOfMany {

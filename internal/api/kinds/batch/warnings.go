@@ -29,7 +29,8 @@ func warnCronJob(c, old *batchv1.CronJob) []string {
 		out = warnJobSpec(at, &c.Spec.JobTemplate.Spec)
 	}
 	if strings.Contains(c.Spec.Schedule, "TZ") {
-		out = append(out, "cannot use TZ or CRON_TZ in spec.spec.schedule, use timeZone instead, see https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more details")
+		out = append(out, "cannot use TZ or CRON_TZ in spec.spec.schedule, use timeZone instead, "+
+			"see https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more details")
 	}
 	return out
 }
@@ -43,7 +44,8 @@ func warnJobSpec(at *field.Path, s *batchv1.JobSpec) []string {
 	var out []string
 	if s.CompletionMode != nil && *s.CompletionMode == batchv1.IndexedCompletion &&
 		s.Completions != nil && *s.Completions > hugeCompletions && s.Parallelism != nil && *s.Parallelism > hugeAtOnce {
-		out = append(out, at.String()+": In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, Kubernetes might not be able to track completedIndexes when a big number of indexes fail")
+		out = append(out, at.String()+": In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than "+
+			"10^4, Kubernetes might not be able to track completedIndexes when a big number of indexes fail")
 	}
 	return append(out, podspec.Warnings(at.Child("template"), &s.Template.ObjectMeta, &s.Template.Spec)...)
 }

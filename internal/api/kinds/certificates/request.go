@@ -99,7 +99,9 @@ func stamp(r, old *certificatesv1.CertificateSigningRequest) {
 	now := metav1.Time{Time: time.Now().Truncate(time.Second)}
 	for i := range r.Status.Conditions {
 		c := &r.Status.Conditions[i]
-		n := slices.IndexFunc(old.Status.Conditions, func(o certificatesv1.CertificateSigningRequestCondition) bool { return o.Type == c.Type })
+		n := slices.IndexFunc(old.Status.Conditions, func(o certificatesv1.CertificateSigningRequestCondition) bool {
+			return o.Type == c.Type
+		})
 		if c.LastUpdateTime.IsZero() {
 			c.LastUpdateTime = now
 		}

@@ -53,12 +53,14 @@ func validateRequest(r *certificatesv1.CertificateSigningRequest) field.ErrorLis
 		}
 	}
 	if r.Spec.SignerName == legacyUnknown {
-		errs = append(errs, field.Invalid(at.Child("signerName"), r.Spec.SignerName, "the legacy signerName is not allowed via this API version"))
+		errs = append(errs,
+			field.Invalid(at.Child("signerName"), r.Spec.SignerName, "the legacy signerName is not allowed via this API version"))
 	} else {
 		errs = append(errs, validateSigner(r.Spec.SignerName, at.Child("signerName"))...)
 	}
 	if s := r.Spec.ExpirationSeconds; s != nil && *s < minSeconds {
-		errs = append(errs, field.Invalid(at.Child("expirationSeconds"), *s, "may not specify a duration less than 600 seconds (10 minutes)"))
+		errs = append(errs,
+			field.Invalid(at.Child("expirationSeconds"), *s, "may not specify a duration less than 600 seconds (10 minutes)"))
 	}
 	return append(errs, validateConditions(r.Status.Conditions)...)
 }
@@ -122,7 +124,8 @@ func validateStatus(r, _ *certificatesv1.CertificateSigningRequest) field.ErrorL
 			break
 		}
 		if b.Type != "CERTIFICATE" {
-			return append(errs, field.Invalid(at, "<certificate data>", fmt.Sprintf("only CERTIFICATE PEM blocks are allowed, found %q", b.Type)))
+			return append(errs,
+				field.Invalid(at, "<certificate data>", fmt.Sprintf("only CERTIFICATE PEM blocks are allowed, found %q", b.Type)))
 		}
 		if _, err := x509.ParseCertificate(b.Bytes); err != nil {
 			return append(errs, field.Invalid(at, "<certificate data>", err.Error()))
@@ -153,7 +156,8 @@ func validateConditions(all []certificatesv1.CertificateSigningRequestCondition)
 		case !slices.Contains(states, c.Status):
 			errs = append(errs, field.NotSupported(one.Child("status"), c.Status, states))
 		}
-		if seen[certificatesv1.CertificateApproved] && c.Type == certificatesv1.CertificateDenied || seen[certificatesv1.CertificateDenied] && c.Type == certificatesv1.CertificateApproved {
+		if seen[certificatesv1.CertificateApproved] && c.Type == certificatesv1.CertificateDenied ||
+			seen[certificatesv1.CertificateDenied] && c.Type == certificatesv1.CertificateApproved {
 			errs = append(errs, field.Invalid(one.Child("type"), c.Type, "Approved and Denied conditions are mutually exclusive"))
 		}
 		if seen[c.Type] {
@@ -171,8 +175,11 @@ func validateApproval(r, old *certificatesv1.CertificateSigningRequest) field.Er
 		if !decision(was.Type) && was.Type != certificatesv1.CertificateFailed {
 			continue
 		}
-		if !slices.ContainsFunc(r.Status.Conditions, func(c certificatesv1.CertificateSigningRequestCondition) bool { return c.Type == was.Type }) {
-			errs = append(errs, field.Forbidden(field.NewPath("status", "conditions"), fmt.Sprintf("updates may not remove a condition of type %q", was.Type)))
+		if !slices.ContainsFunc(r.Status.Conditions, func(c certificatesv1.CertificateSigningRequestCondition) bool {
+			return c.Type == was.Type
+		}) {
+			errs = append(errs, field.Forbidden(field.NewPath("status", "conditions"),
+				fmt.Sprintf("updates may not remove a condition of type %q", was.Type)))
 		}
 	}
 	return errs

@@ -48,7 +48,8 @@ func validateLease(l *coordinationv1.Lease) field.ErrorList {
 	strategic := s.Strategy != nil && *s.Strategy != ""
 	switch {
 	case strategic && *s.Strategy != coordinationv1.OldestEmulationVersion:
-		errs = append(errs, field.NotSupported(path.Child("strategy"), *s.Strategy, []coordinationv1.CoordinatedLeaseStrategy{coordinationv1.OldestEmulationVersion}))
+		errs = append(errs, field.NotSupported(path.Child("strategy"), *s.Strategy,
+			[]coordinationv1.CoordinatedLeaseStrategy{coordinationv1.OldestEmulationVersion}))
 	case s.PreferredHolder != nil && *s.PreferredHolder != "" && !strategic:
 		errs = append(errs, field.Forbidden(path.Child("preferredHolder"), "may only be specified if `strategy` is defined"))
 	}

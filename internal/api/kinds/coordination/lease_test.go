@@ -18,7 +18,8 @@ func TestLease(t *testing.T) {
 	}
 	for _, tt := range []struct{ name, text, want string }{
 		{"good",
-			`{metadata: {name: a}, spec: {holderIdentity: me, leaseDurationSeconds: 15, leaseTransitions: 0, renewTime: "2026-01-02T03:04:05.000006Z"}}`, ""},
+			`{metadata: {name: a}, spec: {holderIdentity: me, leaseDurationSeconds: 15, leaseTransitions: 0, renewTime: ` +
+				`"2026-01-02T03:04:05.000006Z"}}`, ""},
 		{"least", `{metadata: {name: a}}`, ""},
 		{"no name", `{}`, "metadata.name: Required value"},
 		{"name", `metadata: {name: A}`, `metadata.name: Invalid value: "A"`},

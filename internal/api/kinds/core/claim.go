@@ -104,7 +104,8 @@ func validateClaimUpdate(c, old *corev1.PersistentVolumeClaim) field.ErrorList {
 		is.VolumeName = ""
 	}
 	_, annotated := old.Annotations[corev1.BetaStorageClassAnnotation]
-	if was.StorageClassName == nil && is.StorageClassName != nil && (!annotated || *is.StorageClassName == old.Annotations[corev1.BetaStorageClassAnnotation]) {
+	if was.StorageClassName == nil && is.StorageClassName != nil &&
+		(!annotated || *is.StorageClassName == old.Annotations[corev1.BetaStorageClassAnnotation]) {
 		is.StorageClassName = nil
 	}
 	size, had := is.Resources.Requests[corev1.ResourceStorage], was.Resources.Requests[corev1.ResourceStorage]
@@ -116,7 +117,8 @@ func validateClaimUpdate(c, old *corev1.PersistentVolumeClaim) field.ErrorList {
 	}
 	if !equality.Semantic.DeepEqual(*is, *was) {
 		errs = append(errs, field.Forbidden(spec,
-			fmt.Sprintf("spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims\n%v", diff.Diff(*was, *is))))
+			fmt.Sprintf("spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims\n%v",
+				diff.Diff(*was, *is))))
 	}
 	if has := old.Status.Capacity[corev1.ResourceStorage]; size.Cmp(had) < 0 && size.Cmp(has) <= 0 {
 		errs = append(errs, field.Forbidden(spec.Child("resources", "requests", "storage"), "field can not be less than status.capacity"))

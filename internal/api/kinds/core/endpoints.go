@@ -90,7 +90,8 @@ func validateEndpoints(e *corev1.Endpoints) field.ErrorList {
 		return nil
 	}
 	if _, err := time.Parse(time.RFC3339Nano, at); err != nil {
-		return field.ErrorList{field.Invalid(field.NewPath("metadata", "annotations").Key(corev1.EndpointsLastChangeTriggerTime), at, err.Error())}
+		return field.ErrorList{field.Invalid(field.NewPath("metadata", "annotations").Key(corev1.EndpointsLastChangeTriggerTime),
+			at, err.Error())}
 	}
 	return nil
 }

@@ -73,7 +73,8 @@ func validateLimitRange(r *corev1.LimitRange) field.ErrorList {
 			_, least := l.Min[corev1.ResourceStorage]
 			_, most := l.Max[corev1.ResourceStorage]
 			if !least && !most {
-				errs = append(errs, field.Required(path.Child("limits"), "either minimum or maximum storage value is required, but neither was provided"))
+				errs = append(errs,
+					field.Required(path.Child("limits"), "either minimum or maximum storage value is required, but neither was provided"))
 			}
 		}
 		errs = append(errs, validateLimitOrder(l, path)...)
@@ -103,7 +104,8 @@ func validateLimitNames(l *corev1.LimitRangeItem, path *field.Path) field.ErrorL
 		name string
 		of   corev1.ResourceList
 	}{
-		{"max", l.Max}, {"min", l.Min}, {"default", l.Default}, {"defaultRequest", l.DefaultRequest}, {"maxLimitRequestRatio", l.MaxLimitRequestRatio},
+		{"max", l.Max}, {"min", l.Min}, {"default", l.Default}, {"defaultRequest", l.DefaultRequest},
+		{"maxLimitRequestRatio", l.MaxLimitRequestRatio},
 	} {
 		if l.Type == corev1.LimitTypePod && len(part.of) > 0 && strings.HasPrefix(part.name, "default") {
 			errs = append(errs, field.Forbidden(path.Child(part.name), "may not be specified when `type` is 'Pod'"))
@@ -175,7 +177,8 @@ func validateRatio(l *corev1.LimitRangeItem, name corev1.ResourceName, path *fie
 	most, ok2 := l.Max[name]
 	if ok && ok2 && !least.IsZero() {
 		if highest := most.AsApproximateFloat64() / least.AsApproximateFloat64(); ratio.AsApproximateFloat64() > highest {
-			errs = append(errs, field.Invalid(at, ratio.String(), fmt.Sprintf("ratio %s is greater than max/min = %f", ratio.String(), highest)))
+			errs = append(errs,
+				field.Invalid(at, ratio.String(), fmt.Sprintf("ratio %s is greater than max/min = %f", ratio.String(), highest)))
 		}
 	}
 	return errs

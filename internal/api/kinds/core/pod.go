@@ -26,14 +26,20 @@ func Pod() *api.Kind {
 		Verbs:      allVerbs(),
 		Subresources: []api.Subresource{
 			{Name: "attach", Kind: "PodAttachOptions", Verbs: []string{"create", "get"}},
-			{Name: "binding", Kind: "Binding", New: func() runtime.Object { return &corev1.Binding{} }, Verbs: []string{"create"}, ByServer: true},
-			{Name: "ephemeralcontainers", Verbs: statusVerbs(), OnUpdate: api.OnPair(KeepForEphemeral), ValidateUpdate: api.CheckPair(ValidateEphemeralUpdate)},
-			{Name: "eviction", Group: "policy", Version: "v1", Kind: "Eviction", New: func() runtime.Object { return &policyv1.Eviction{} }, Verbs: []string{"create"}},
+			{Name: "binding", Kind: "Binding", New: func() runtime.Object {
+				return &corev1.Binding{}
+			}, Verbs: []string{"create"}, ByServer: true},
+			{Name: "ephemeralcontainers", Verbs: statusVerbs(), OnUpdate: api.OnPair(KeepForEphemeral),
+				ValidateUpdate: api.CheckPair(ValidateEphemeralUpdate)},
+			{Name: "eviction", Group: "policy", Version: "v1", Kind: "Eviction", New: func() runtime.Object {
+				return &policyv1.Eviction{}
+			}, Verbs: []string{"create"}},
 			{Name: "exec", Kind: "PodExecOptions", Verbs: []string{"create", "get"}},
 			{Name: "log", Verbs: []string{"get"}},
 			{Name: "portforward", Kind: "PodPortForwardOptions", Verbs: []string{"create", "get"}},
 			{Name: "proxy", Kind: "PodProxyOptions", Verbs: proxyVerbs()},
-			{Name: "resize", Verbs: statusVerbs(), OnUpdate: api.OnPair(KeepForResize), ValidateUpdate: api.CheckPair(ValidateResizeUpdate)},
+			{Name: "resize", Verbs: statusVerbs(), OnUpdate: api.OnPair(KeepForResize),
+				ValidateUpdate: api.CheckPair(ValidateResizeUpdate)},
 			{Name: "status", Verbs: statusVerbs()},
 		},
 		New: func() api.Object { return &corev1.Pod{} },

@@ -69,7 +69,8 @@ func completed(p *corev1.Pod) []metav1.TableRowCondition {
 	default:
 		return nil
 	}
-	return []metav1.TableRowCondition{{Type: metav1.RowCompleted, Status: metav1.ConditionTrue, Reason: string(p.Status.Phase), Message: message}}
+	return []metav1.TableRowCondition{{Type: metav1.RowCompleted, Status: metav1.ConditionTrue,
+		Reason: string(p.Status.Phase), Message: message}}
 }
 
 func readinessGates(p *corev1.Pod) string {

@@ -61,7 +61,8 @@ func ValidateResizeUpdate(p, old *corev1.Pod) field.ErrorList {
 		}
 	}
 	if !equality.Semantic.DeepEqual(*munged, old.Spec) {
-		errs = append(errs, field.Forbidden(path, fmt.Sprintf("only cpu and memory resources are mutable\n%v", diff.Diff(*munged, old.Spec))))
+		errs = append(errs,
+			field.Forbidden(path, fmt.Sprintf("only cpu and memory resources are mutable\n%v", diff.Diff(*munged, old.Spec))))
 	}
 	return errs
 }

@@ -113,7 +113,8 @@ func trim(s string) string {
 func TestVolumePhaseHasATime(t *testing.T) {
 	k := core.PersistentVolume()
 	old := made(t, k,
-		`{metadata: {name: v, creationTimestamp: "2026-01-02T03:04:05Z"}, spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /a}}, status: {phase: Bound}}`).(*corev1.PersistentVolume)
+		`{metadata: {name: v, creationTimestamp: "2026-01-02T03:04:05Z"}, spec: {capacity: {storage: 1Gi}, accessModes: `+
+			`[ReadWriteOnce], hostPath: {path: /a}}, status: {phase: Bound}}`).(*corev1.PersistentVolume)
 	if old.Status.Phase != corev1.VolumePending || !old.Status.LastPhaseTransitionTime.Equal(&old.CreationTimestamp) {
 		t.Errorf("a new volume's status is %+v", old.Status)
 	}
@@ -136,7 +137,8 @@ func TestClaimUpdate(t *testing.T) {
 		return `{metadata: {name: c}, spec: {accessModes: [ReadWriteOnce], ` + spec + `}}`
 	}
 	const one, two = `resources: {requests: {storage: 1Gi}}`, `resources: {requests: {storage: 2Gi}}`
-	const fixed = "spec: Forbidden: spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims"
+	const fixed = "spec: Forbidden: spec is immutable after creation except resources.requests and volumeAttributesClassName for " +
+		"bound claims"
 	updates{
 		{"same", claim(one), claim(one), nil},
 		{"bind", claim(one), claim(one + `, volumeName: v`), nil},

@@ -15,7 +15,8 @@ func pod(spec string) string { return `{metadata: {name: a}, spec: {` + spec + `
 
 func TestPodOnCreate(t *testing.T) {
 	p := made(t, core.Pod(),
-		`{metadata: {name: a}, spec: {containers: [{name: c, image: i, resources: {limits: {cpu: 1, memory: 1Gi}}}]}, status: {phase: Running, podIP: 1.2.3.4}}`).(*corev1.Pod)
+		`{metadata: {name: a}, spec: {containers: [{name: c, image: i, resources: {limits: {cpu: 1, memory: 1Gi}}}]}, status: {phase: `+
+			`Running, podIP: 1.2.3.4}}`).(*corev1.Pod)
 	if p.Status.Phase != "Pending" || p.Status.QOSClass != "Guaranteed" || p.Status.PodIP != "" {
 		t.Errorf("a new pod's status is %+v", p.Status)
 	}
@@ -33,7 +34,10 @@ func TestPodInvalid(t *testing.T) {
 		{"gated and bound", pod(`containers: [{name: c, image: i}], nodeName: n, schedulingGates: [{name: g}]`),
 			[]string{"spec.nodeName: Forbidden: cannot be set until all schedulingGates have been cleared"}},
 		{"deletion cost",
-			`{metadata: {name: a, annotations: {controller.kubernetes.io/pod-deletion-cost: high}}, spec: {containers: [{name: c, image: i}]}}`, []string{`metadata.annotations[controller.kubernetes.io/pod-deletion-cost]: Invalid value: "high": must be a 32bit integer`}},
+			`{metadata: {name: a, annotations: {controller.kubernetes.io/pod-deletion-cost: high}}, spec: {containers: [{name: ` +
+				`c, image: i}]}}`, []string{
+				`metadata.annotations[controller.kubernetes.io/pod-deletion-cost]: Invalid value: "high": must be a 32bit integer`,
+			}},
 		{"image", pod(`containers: [{name: c}]`), []string{"spec.containers[0].image: Required value"}},
 		{"mount", pod(`containers: [{name: c, image: i, volumeMounts: [{name: v, mountPath: /v}]}]`),
 			[]string{`spec.containers[0].volumeMounts[0].name: Not found: "v"`}},
@@ -45,7 +49,8 @@ func TestPodInvalid(t *testing.T) {
 }
 
 func TestPodUpdate(t *testing.T) {
-	const had = `containers: [{name: c, image: i}], activeDeadlineSeconds: 100, tolerations: [{key: a, operator: Exists, effect: NoExecute}]`
+	const had = `containers: [{name: c, image: i}], activeDeadlineSeconds: 100, tolerations: [{key: a, operator: Exists, effect: ` +
+		`NoExecute}]`
 	const gated = `containers: [{name: c, image: i}], schedulingGates: [{name: g}], nodeSelector: {a: b}`
 	const no = "spec: Forbidden: pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`," +
 		"`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds`"
@@ -55,7 +60,8 @@ func TestPodUpdate(t *testing.T) {
 		{"image and its default policy", pod(`containers: [{name: c, image: "i:1"}]`), pod(`containers: [{name: c, image: j}]`),
 			[]string{no}},
 		{"command", pod(had),
-			pod(`containers: [{name: c, image: i, command: [x]}], activeDeadlineSeconds: 100, tolerations: [{key: a, operator: Exists, effect: NoExecute}]`), []string{no}},
+			pod(`containers: [{name: c, image: i, command: [x]}], activeDeadlineSeconds: 100, tolerations: [{key: a, operator: ` +
+				`Exists, effect: NoExecute}]`), []string{no}},
 		{"container", pod(had), pod(`containers: [{name: c, image: i}, {name: d, image: i}], activeDeadlineSeconds: 100`),
 			[]string{"spec.containers: Forbidden: pod updates may not add or remove containers"}},
 		{"deadline later", pod(`containers: [{name: c, image: i}], activeDeadlineSeconds: 100`),
@@ -145,16 +151,20 @@ func TestPodCells(t *testing.T) {
 			"ContainerCreating", "0"},
 		{"running",
 			`{` + two +
-				`, status: {phase: Running, conditions: [{type: Ready, status: "True"}], containerStatuses: [{name: a, ready: true, state: {running: {}}}, {name: b, ready: true, state: {running: {}}}]}}`, "2/2", "Running", "0"},
+				`, status: {phase: Running, conditions: [{type: Ready, status: "True"}], containerStatuses: [{name: a, ready: ` +
+				`true, state: {running: {}}}, {name: b, ready: true, state: {running: {}}}]}}`, "2/2", "Running", "0"},
 		{"restarted",
 			`{` + two +
-				`, status: {phase: Running, containerStatuses: [{name: a, ready: true, restartCount: 2, state: {running: {}}, lastState: {terminated: {finishedAt: "2026-01-02T03:01:05Z"}}}, {name: b, restartCount: 1, state: {running: {}}}]}}`, "1/2", "Running", "3 (3m ago)"},
+				`, status: {phase: Running, containerStatuses: [{name: a, ready: true, restartCount: 2, state: {running: {}}, lastState: ` +
+				`{terminated: {finishedAt: "2026-01-02T03:01:05Z"}}}, {name: b, restartCount: 1, state: {running: {}}}]}}`,
+			"1/2", "Running", "3 (3m ago)"},
 		{"restarts without time",
 			`{` + two + `, status: {phase: Running, containerStatuses: [{name: a, restartCount: 2, state: {running: {}}}]}}`, "0/2",
 			"Running", "2"},
 		{"crash loop",
 			`{` + two +
-				`, status: {phase: Running, containerStatuses: [{name: a, state: {waiting: {reason: CrashLoopBackOff}}}, {name: b, state: {terminated: {reason: Error}}}]}}`, "0/2", "CrashLoopBackOff", "0"},
+				`, status: {phase: Running, containerStatuses: [{name: a, state: {waiting: {reason: CrashLoopBackOff}}}, {name: ` +
+				`b, state: {terminated: {reason: Error}}}]}}`, "0/2", "CrashLoopBackOff", "0"},
 		{"exit code", `{` + two + `, status: {phase: Failed, containerStatuses: [{name: a, state: {terminated: {exitCode: 3}}}]}}`, "0/2",
 			"ExitCode:3", "0"},
 		{"signal",
@@ -162,10 +172,12 @@ func TestPodCells(t *testing.T) {
 			"0/2", "Signal:9", "0"},
 		{"half done but ready",
 			`{` + two +
-				`, status: {phase: Running, conditions: [{type: Ready, status: "True"}], containerStatuses: [{name: a, state: {terminated: {reason: Completed}}}, {name: b, ready: true, state: {running: {}}}]}}`, "1/2", "Running", "0"},
+				`, status: {phase: Running, conditions: [{type: Ready, status: "True"}], containerStatuses: [{name: a, state: ` +
+				`{terminated: {reason: Completed}}}, {name: b, ready: true, state: {running: {}}}]}}`, "1/2", "Running", "0"},
 		{"half done",
 			`{` + two +
-				`, status: {phase: Running, containerStatuses: [{name: a, state: {terminated: {reason: Completed}}}, {name: b, ready: true, state: {running: {}}}]}}`, "1/2", "NotReady", "0"},
+				`, status: {phase: Running, containerStatuses: [{name: a, state: {terminated: {reason: Completed}}}, {name: b, ready: ` +
+				`true, state: {running: {}}}]}}`, "1/2", "NotReady", "0"},
 		{"terminating", `{metadata: {deletionTimestamp: "2026-01-02T03:04:05Z"}, ` + two + `, status: {phase: Running}}`, "0/2",
 			"Terminating", "0"},
 		{"done and being deleted", `{metadata: {deletionTimestamp: "2026-01-02T03:04:05Z"}, ` + two +
@@ -180,10 +192,12 @@ func TestPodCells(t *testing.T) {
 			"Init:0/2", "0"},
 		{"init second",
 			`{` + init +
-				`, status: {phase: Pending, initContainerStatuses: [{name: i, state: {terminated: {exitCode: 0}}}, {name: s, state: {running: {}}}]}}`, "0/2", "Init:1/2", "0"},
+				`, status: {phase: Pending, initContainerStatuses: [{name: i, state: {terminated: {exitCode: 0}}}, {name: s, state: ` +
+				`{running: {}}}]}}`, "0/2", "Init:1/2", "0"},
 		{"init error",
 			`{` + init +
-				`, status: {phase: Pending, initContainerStatuses: [{name: i, restartCount: 2, state: {terminated: {exitCode: 1, reason: Error}}}]}}`, "0/2", "Init:Error", "2"},
+				`, status: {phase: Pending, initContainerStatuses: [{name: i, restartCount: 2, state: {terminated: {exitCode: 1, reason: ` +
+				`Error}}}]}}`, "0/2", "Init:Error", "2"},
 		{"init exit code",
 			`{` + init + `, status: {phase: Pending, initContainerStatuses: [{name: i, state: {terminated: {exitCode: 4}}}]}}`, "0/2",
 			"Init:ExitCode:4", "0"},
@@ -195,7 +209,9 @@ func TestPodCells(t *testing.T) {
 			"0/2", "Init:CrashLoopBackOff", "0"},
 		{"sidecar",
 			`{` + init +
-				`, status: {phase: Running, conditions: [{type: Ready, status: "True"}], initContainerStatuses: [{name: i, restartCount: 5, state: {terminated: {exitCode: 0}}}, {name: s, restartCount: 1, started: true, ready: true, state: {running: {}}}], containerStatuses: [{name: a, ready: true, state: {running: {}}}]}}`, "2/2", "Running", "1"},
+				`, status: {phase: Running, conditions: [{type: Ready, status: "True"}], initContainerStatuses: [{name: i, restartCount: ` +
+				`5, state: {terminated: {exitCode: 0}}}, {name: s, restartCount: 1, started: true, ready: true, state: {running: ` +
+				`{}}}], containerStatuses: [{name: a, ready: true, state: {running: {}}}]}}`, "2/2", "Running", "1"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := &corev1.Pod{}

@@ -24,7 +24,8 @@ func validatePod(p *corev1.Pod) field.ErrorList {
 	errs = append(errs, podspec.ValidateStartAfter(&p.ObjectMeta, field.NewPath("metadata"))...)
 	if cost, ok := p.Annotations[corev1.PodDeletionCost]; ok {
 		if _, err := strconv.ParseInt(cost, 10, 32); err != nil {
-			errs = append(errs, field.Invalid(field.NewPath("metadata", "annotations").Key(corev1.PodDeletionCost), cost, "must be a 32bit integer"))
+			errs = append(errs,
+				field.Invalid(field.NewPath("metadata", "annotations").Key(corev1.PodDeletionCost), cost, "must be a 32bit integer"))
 		}
 	}
 	return errs
@@ -50,7 +51,8 @@ func validatePodUpdate(p, old *corev1.Pod) field.ErrorList {
 	if errs := validateContainerNumber(p, old, path); len(errs) > 0 {
 		return errs
 	}
-	if errs := validateDeadline(p.Spec.ActiveDeadlineSeconds, old.Spec.ActiveDeadlineSeconds, path.Child("activeDeadlineSeconds")); len(errs) > 0 {
+	if errs := validateDeadline(p.Spec.ActiveDeadlineSeconds, old.Spec.ActiveDeadlineSeconds,
+		path.Child("activeDeadlineSeconds")); len(errs) > 0 {
 		return errs
 	}
 	errs := validateAddedTolerations(p.Spec.Tolerations, old.Spec.Tolerations, path.Child("tolerations"))
@@ -110,7 +112,8 @@ func validateOpenedGates(is, was []corev1.PodSchedulingGate, path *field.Path) f
 	var errs field.ErrorList
 	for i, g := range is {
 		if !had[g.Name] {
-			errs = append(errs, field.Forbidden(path.Index(i).Child("name"), fmt.Sprintf("only deletion is allowed, but found new scheduling gate '%s'", g.Name)))
+			errs = append(errs, field.Forbidden(path.Index(i).Child("name"),
+				fmt.Sprintf("only deletion is allowed, but found new scheduling gate '%s'", g.Name)))
 		}
 	}
 	return errs
@@ -150,7 +153,8 @@ func tightened(s, old *corev1.PodSpec) bool {
 	if was == nil {
 		return is == nil || (is.PodAffinity == nil && is.PodAntiAffinity == nil)
 	}
-	if is == nil || !equality.Semantic.DeepEqual(is.PodAffinity, was.PodAffinity) || !equality.Semantic.DeepEqual(is.PodAntiAffinity, was.PodAntiAffinity) {
+	if is == nil || !equality.Semantic.DeepEqual(is.PodAffinity, was.PodAffinity) ||
+		!equality.Semantic.DeepEqual(is.PodAntiAffinity, was.PodAntiAffinity) {
 		return false
 	}
 	if was.NodeAffinity == nil || was.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil {
@@ -202,13 +206,17 @@ func validatePodStatus(p, old *corev1.Pod) field.ErrorList {
 	if len(p.Status.PodIPs) > 2 {
 		errs = append(errs, field.Invalid(path.Child("podIPs"), p.Status.PodIPs, "may specify no more than one IP for each IP family"))
 	}
-	errs = append(errs, validateTransitions(p.Status.ContainerStatuses, old.Status.ContainerStatuses, &old.Spec, old.Spec.Containers, path.Child("containerStatuses"))...)
-	return append(errs, validateTransitions(p.Status.InitContainerStatuses, old.Status.InitContainerStatuses, &old.Spec, old.Spec.InitContainers, path.Child("initContainerStatuses"))...)
+	errs = append(errs, validateTransitions(p.Status.ContainerStatuses, old.Status.ContainerStatuses, &old.Spec,
+		old.Spec.Containers, path.Child("containerStatuses"))...)
+	return append(errs, validateTransitions(p.Status.InitContainerStatuses, old.Status.InitContainerStatuses,
+		&old.Spec, old.Spec.InitContainers, path.Child("initContainerStatuses"))...)
 }
 
 // validateTransitions checks that a terminated container stays terminated if the
 // pod's restart policy does not restart it.
-func validateTransitions(is, was []corev1.ContainerStatus, spec *corev1.PodSpec, containers []corev1.Container, path *field.Path) field.ErrorList {
+func validateTransitions(
+	is, was []corev1.ContainerStatus, spec *corev1.PodSpec, containers []corev1.Container, path *field.Path,
+) field.ErrorList {
 	if spec.RestartPolicy == corev1.RestartPolicyAlways {
 		return nil
 	}

@@ -60,7 +60,8 @@ func ReplicationController() *api.Kind {
 				s = &r.Spec.Template.Spec
 			}
 			return []any{
-				r.Name, int64(ptr.Deref(r.Spec.Replicas, 0)), int64(r.Status.Replicas), int64(r.Status.ReadyReplicas), api.Age(r.CreationTimestamp, now),
+				r.Name, int64(ptr.Deref(r.Spec.Replicas, 0)), int64(r.Status.Replicas), int64(r.Status.ReadyReplicas),
+				api.Age(r.CreationTimestamp, now),
 				podspec.ContainerNames(s), podspec.Images(s), labels.FormatLabels(r.Spec.Selector),
 			}
 		}),
@@ -115,7 +116,8 @@ func validateReplication(r *corev1.ReplicationController) field.ErrorList {
 		errs = append(errs, field.NotSupported(at.Child("spec", "restartPolicy"), p, []corev1.RestartPolicy{corev1.RestartPolicyAlways}))
 	}
 	if t.Spec.ActiveDeadlineSeconds != nil {
-		errs = append(errs, field.Forbidden(at.Child("spec", "activeDeadlineSeconds"), "activeDeadlineSeconds in ReplicationController is not Supported"))
+		errs = append(errs,
+			field.Forbidden(at.Child("spec", "activeDeadlineSeconds"), "activeDeadlineSeconds in ReplicationController is not Supported"))
 	}
 	return errs
 }
@@ -137,7 +139,8 @@ func notNegative(path *field.Path, numbers []counted) field.ErrorList {
 
 func validateReplicationStatus(r, _ *corev1.ReplicationController) field.ErrorList {
 	s, path := &r.Status, field.NewPath("status")
-	parts := []counted{{"fullyLabeledReplicas", s.FullyLabeledReplicas}, {"readyReplicas", s.ReadyReplicas}, {"availableReplicas", s.AvailableReplicas}}
+	parts := []counted{{"fullyLabeledReplicas", s.FullyLabeledReplicas}, {"readyReplicas", s.ReadyReplicas},
+		{"availableReplicas", s.AvailableReplicas}}
 	errs := notNegative(path, append([]counted{{"replicas", s.Replicas}}, parts...))
 	if s.ObservedGeneration < 0 {
 		errs = append(errs, field.Invalid(path.Child("observedGeneration"), s.ObservedGeneration, "must be greater than or equal to 0"))

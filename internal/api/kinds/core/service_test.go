@@ -16,24 +16,29 @@ func TestServiceDefaults(t *testing.T) {
 	for _, tt := range []struct{ name, in, want string }{
 		{
 			"cluster", `selector: {a: b}, ports: [{port: 80}]`,
-			`{selector: {a: b}, type: ClusterIP, sessionAffinity: None, internalTrafficPolicy: Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
+			`{selector: {a: b}, type: ClusterIP, sessionAffinity: None, internalTrafficPolicy: Cluster, ports: [{port: 80, protocol: ` +
+				`TCP, targetPort: 80}]}`,
 		},
 		{
 			"node port", `type: NodePort, ports: [{port: 80, protocol: UDP, targetPort: dns}]`,
-			`{type: NodePort, sessionAffinity: None, internalTrafficPolicy: Cluster, externalTrafficPolicy: Cluster, ports: [{port: 80, protocol: UDP, targetPort: dns}]}`,
+			`{type: NodePort, sessionAffinity: None, internalTrafficPolicy: Cluster, externalTrafficPolicy: Cluster, ports: [{port: ` +
+				`80, protocol: UDP, targetPort: dns}]}`,
 		},
 		{
 			"balancer", `type: LoadBalancer, ports: [{port: 80}]`,
-			`{type: LoadBalancer, allocateLoadBalancerNodePorts: true, sessionAffinity: None, internalTrafficPolicy: Cluster, externalTrafficPolicy: Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
+			`{type: LoadBalancer, allocateLoadBalancerNodePorts: true, sessionAffinity: None, internalTrafficPolicy: ` +
+				`Cluster, externalTrafficPolicy: Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
 		},
 		{
 			"affinity", `sessionAffinity: ClientIP, ports: [{port: 80}]`,
-			`{type: ClusterIP, sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 10800}}, internalTrafficPolicy: Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
+			`{type: ClusterIP, sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: ` +
+				`10800}}, internalTrafficPolicy: Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
 		},
 		{"name", `type: ExternalName, externalName: a.b`, `{type: ExternalName, externalName: a.b, sessionAffinity: None}`},
 		{
 			"headless", `clusterIP: None, selector: {a: b}`,
-			`{type: ClusterIP, clusterIP: None, clusterIPs: [None], selector: {a: b}, sessionAffinity: None, internalTrafficPolicy: Cluster}`,
+			`{type: ClusterIP, clusterIP: None, clusterIPs: [None], selector: {a: b}, sessionAffinity: None, internalTrafficPolicy: ` +
+				`Cluster}`,
 		},
 		{
 			"headless without selector", `clusterIP: None`,
@@ -41,7 +46,8 @@ func TestServiceDefaults(t *testing.T) {
 		},
 		{
 			"own address", `clusterIP: "10.96.0.9", ports: [{port: 80}]`,
-			`{type: ClusterIP, clusterIP: "10.96.0.9", clusterIPs: ["10.96.0.9"], sessionAffinity: None, internalTrafficPolicy: Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
+			`{type: ClusterIP, clusterIP: "10.96.0.9", clusterIPs: ["10.96.0.9"], sessionAffinity: None, internalTrafficPolicy: ` +
+				`Cluster, ports: [{port: 80, protocol: TCP, targetPort: 80}]}`,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -82,7 +88,9 @@ func TestServiceInvalid(t *testing.T) {
 			[]string{`spec.sessionAffinity: Unsupported value: "Cookie": supported values: "ClientIP", "None"`}},
 		{"affinity timeout",
 			service(`sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 86401}}, ports: [{port: 1}]`),
-			[]string{"spec.sessionAffinityConfig.clientIP.timeoutSeconds: Invalid value: 86401: must be greater than 0 and less than 86400"}},
+			[]string{
+				"spec.sessionAffinityConfig.clientIP.timeoutSeconds: Invalid value: 86401: must be greater than 0 and less than 86400",
+			}},
 		{"external name", service(`type: ExternalName`), []string{"spec.externalName: Required value"}},
 		{"external name text", service(`type: ExternalName, externalName: a_b`), []string{`spec.externalName: Invalid value: "a_b"`}},
 		{"external name with address", service(`type: ExternalName, externalName: a, clusterIP: 10.96.0.9`),
@@ -125,7 +133,8 @@ func TestServiceUpdate(t *testing.T) {
 		{"to headless", had, service(`clusterIP: None, ports: [{port: 1}]`), []string{"spec.clusterIPs[0]: Invalid value"}},
 		{"to a name", had, service(`type: ExternalName, externalName: a.b`), nil},
 		{"to a name with everything kept", had,
-			service(`type: ExternalName, externalName: a.b, clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], ipFamilies: [IPv4], ipFamilyPolicy: SingleStack, internalTrafficPolicy: Cluster, ports: [{port: 1}]`), nil},
+			service(`type: ExternalName, externalName: a.b, clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], ipFamilies: ` +
+				`[IPv4], ipFamilyPolicy: SingleStack, internalTrafficPolicy: Cluster, ports: [{port: 1}]`), nil},
 		{"from a name", service(`type: ExternalName, externalName: a.b`), had, nil},
 		{"to cluster with node ports kept", service(`type: NodePort, ports: [{port: 1, nodePort: 30001}]`),
 			service(`type: ClusterIP, externalTrafficPolicy: Cluster, ports: [{port: 1, nodePort: 30001}]`), nil},

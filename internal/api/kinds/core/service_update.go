@@ -69,7 +69,8 @@ func validateServiceStatus(s, _ *corev1.Service) field.ErrorList {
 				errs = append(errs, field.Forbidden(at.Child("ipMode"), "may not be specified when `ip` is not set"))
 			}
 			if *in.IPMode != corev1.LoadBalancerIPModeVIP && *in.IPMode != corev1.LoadBalancerIPModeProxy {
-				errs = append(errs, field.NotSupported(at.Child("ipMode"), *in.IPMode, []corev1.LoadBalancerIPMode{corev1.LoadBalancerIPModeProxy, corev1.LoadBalancerIPModeVIP}))
+				errs = append(errs, field.NotSupported(at.Child("ipMode"), *in.IPMode,
+					[]corev1.LoadBalancerIPMode{corev1.LoadBalancerIPModeProxy, corev1.LoadBalancerIPModeVIP}))
 			}
 		}
 		if in.Hostname != "" {

@@ -179,7 +179,8 @@ func (v *serviceCheck) affinity() {
 	case "":
 		v.add(field.Required(path, ""))
 	default:
-		v.add(field.NotSupported(path, spec.SessionAffinity, []corev1.ServiceAffinity{corev1.ServiceAffinityClientIP, corev1.ServiceAffinityNone}))
+		v.add(field.NotSupported(path, spec.SessionAffinity,
+			[]corev1.ServiceAffinity{corev1.ServiceAffinityClientIP, corev1.ServiceAffinityNone}))
 	}
 }
 
@@ -225,7 +226,8 @@ func (v *serviceCheck) families() {
 		return
 	}
 	if p := spec.IPFamilyPolicy; p != nil {
-		all := []corev1.IPFamilyPolicy{corev1.IPFamilyPolicyPreferDualStack, corev1.IPFamilyPolicyRequireDualStack, corev1.IPFamilyPolicySingleStack}
+		all := []corev1.IPFamilyPolicy{corev1.IPFamilyPolicyPreferDualStack, corev1.IPFamilyPolicyRequireDualStack,
+			corev1.IPFamilyPolicySingleStack}
 		if !slices.Contains(all, *p) {
 			v.add(field.NotSupported(v.path.Child("ipFamilyPolicy"), *p, all))
 		}
@@ -300,7 +302,8 @@ func (v *serviceCheck) traffic() {
 		v.add(field.Required(v.path.Child("internalTrafficPolicy"), ""))
 	}
 	if d := spec.TrafficDistribution; d != nil {
-		all := []string{corev1.ServiceTrafficDistributionPreferClose, corev1.ServiceTrafficDistributionPreferSameZone, corev1.ServiceTrafficDistributionPreferSameNode}
+		all := []string{corev1.ServiceTrafficDistributionPreferClose, corev1.ServiceTrafficDistributionPreferSameZone,
+			corev1.ServiceTrafficDistributionPreferSameNode}
 		if !slices.Contains(all, *d) {
 			v.add(field.NotSupported(v.path.Child("trafficDistribution"), *d, all))
 		}

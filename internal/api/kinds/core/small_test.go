@@ -24,7 +24,8 @@ func TestNamespace(t *testing.T) {
 		{"dots", `metadata: {name: a.b}`, []string{`metadata.name: Invalid value: "a.b": must not contain dots`}},
 		{"capitals", `metadata: {name: A}`, []string{`metadata.name: Invalid value: "A": a lowercase RFC 1123 label`}},
 		{"long", `metadata: {name: a123456789012345678901234567890123456789012345678901234567890123}`,
-			[]string{`metadata.name: Invalid value: "a123456789012345678901234567890123456789012345678901234567890123": must be no more than 63`, "metadata.labels: Invalid value"}},
+			[]string{`metadata.name: Invalid value: "a123456789012345678901234567890123456789012345678901234567890123": ` +
+				`must be no more than 63`, "metadata.labels: Invalid value"}},
 		{"finalizer", `{metadata: {name: a}, spec: {finalizers: [mine]}}`,
 			[]string{`spec.finalizers[0]: Invalid value: "mine": name is neither a standard finalizer name nor is it fully qualified`}},
 		{"finalizer text", `{metadata: {name: a}, spec: {finalizers: ["a/b c"]}}`, []string{`spec.finalizers[0]: Invalid value: "a/b c"`}},
@@ -34,7 +35,8 @@ func TestNamespace(t *testing.T) {
 		{"owner", `metadata: {name: a, ownerReferences: [{apiVersion: v1, kind: Pod, name: p}]}`,
 			[]string{`metadata.ownerReferences[0].uid: Required value: must not be empty`}},
 		{"two controllers",
-			`metadata: {name: a, ownerReferences: [{apiVersion: v1, kind: Pod, name: p, uid: "1", controller: true}, {apiVersion: v1, kind: Pod, name: q, uid: "2", controller: true}]}`, []string{"metadata.ownerReferences: Invalid value"}},
+			`metadata: {name: a, ownerReferences: [{apiVersion: v1, kind: Pod, name: p, uid: "1", controller: true}, {apiVersion: ` +
+				`v1, kind: Pod, name: q, uid: "2", controller: true}]}`, []string{"metadata.ownerReferences: Invalid value"}},
 		{"own finalizer", `metadata: {name: a, finalizers: ["x y"]}`,
 			[]string{`metadata.finalizers: Invalid value: "x y"`, `metadata.finalizers[0]: Invalid value: "x y": name is neither`}},
 	}.run(t, k)

@@ -29,7 +29,8 @@ func validateVolume(v *corev1.PersistentVolume) field.ErrorList {
 	}
 	c.add(podspec.ValidateAccessModes(s.AccessModes, at.Child("accessModes"))...)
 	c.add(validateCapacity(s.Capacity, at.Child("capacity"))...)
-	policies := []corev1.PersistentVolumeReclaimPolicy{corev1.PersistentVolumeReclaimDelete, corev1.PersistentVolumeReclaimRecycle, corev1.PersistentVolumeReclaimRetain}
+	policies := []corev1.PersistentVolumeReclaimPolicy{corev1.PersistentVolumeReclaimDelete,
+		corev1.PersistentVolumeReclaimRecycle, corev1.PersistentVolumeReclaimRetain}
 	if p := s.PersistentVolumeReclaimPolicy; p != "" && !slices.Contains(policies, p) {
 		c.add(field.NotSupported(at.Child("persistentVolumeReclaimPolicy"), p, policies))
 	}
@@ -46,7 +47,8 @@ func validateVolume(v *corev1.PersistentVolume) field.ErrorList {
 	}
 	c.subdomain(s.StorageClassName, at.Child("storageClassName"))
 	if m := s.VolumeMode; m != nil && *m != corev1.PersistentVolumeBlock && *m != corev1.PersistentVolumeFilesystem {
-		c.add(field.NotSupported(at.Child("volumeMode"), *m, []corev1.PersistentVolumeMode{corev1.PersistentVolumeBlock, corev1.PersistentVolumeFilesystem}))
+		c.add(field.NotSupported(at.Child("volumeMode"), *m,
+			[]corev1.PersistentVolumeMode{corev1.PersistentVolumeBlock, corev1.PersistentVolumeFilesystem}))
 	}
 	if n := s.VolumeAttributesClassName; n != nil {
 		if *n == "" {
@@ -186,7 +188,8 @@ func validateVolumeUpdate(v, old *corev1.PersistentVolume) field.ErrorList {
 	// A volume of the built-in driver may be moved, but its annotations must still say where the data are.
 	moves := claims.LocalNode(v) != "" && claims.Home(v) == claims.Home(old)
 	if old.Spec.NodeAffinity != nil && !moves && !equality.Semantic.DeepEqual(v.Spec.NodeAffinity, old.Spec.NodeAffinity) {
-		errs = append(errs, field.Invalid(field.NewPath("nodeAffinity"), v.Spec.NodeAffinity, "field is immutable, except for updating from beta label to GA"))
+		errs = append(errs, field.Invalid(field.NewPath("nodeAffinity"), v.Spec.NodeAffinity,
+			"field is immutable, except for updating from beta label to GA"))
 	}
 	return errs
 }

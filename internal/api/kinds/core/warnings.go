@@ -20,7 +20,9 @@ func warnPod(p, old *corev1.Pod) []string {
 	}
 	out := podspec.Warnings(nil, &p.ObjectMeta, &p.Spec)
 	if bad := validation.IsDNS1123Label(p.Name); len(bad) > 0 {
-		out = append([]string{fmt.Sprintf("metadata.name: this is used in the Pod's hostname, which can result in surprising behavior; a DNS label is recommended: %v", bad)}, out...)
+		out = append([]string{fmt.Sprintf(
+			"metadata.name: this is used in the Pod's hostname, which can result in surprising behavior; a DNS label is recommended: %v",
+			bad)}, out...)
 	}
 	return out
 }
@@ -43,7 +45,8 @@ func warnReplication(c, old *corev1.ReplicationController) []string {
 func warnService(s, _ *corev1.Service) []string {
 	var out []string
 	if _, old := s.Annotations[corev1.DeprecatedAnnotationTopologyAwareHints]; old {
-		out = append(out, fmt.Sprintf("annotation %s is deprecated, please use %s instead", corev1.DeprecatedAnnotationTopologyAwareHints, corev1.AnnotationTopologyMode))
+		out = append(out, fmt.Sprintf("annotation %s is deprecated, please use %s instead",
+			corev1.DeprecatedAnnotationTopologyAwareHints, corev1.AnnotationTopologyMode))
 	}
 	at := field.NewPath("spec")
 	external := s.Spec.Type == corev1.ServiceTypeExternalName
@@ -134,7 +137,8 @@ func warnServiceAccount(a, old *corev1.ServiceAccount) []string {
 			return nil
 		}
 	}
-	return []string{"metadata.annotations[" + key + "]: deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets"}
+	return []string{"metadata.annotations[" + key +
+		"]: deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets"}
 }
 
 const storageClassOld = `deprecated since v1.8; use "storageClassName" attribute instead`
@@ -145,7 +149,8 @@ func warnVolume(v, _ *corev1.PersistentVolume) []string {
 		out = append(out, field.NewPath("metadata", "annotations").Key(corev1.BetaStorageClassAnnotation).String()+": "+storageClassOld)
 	}
 	if v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRecycle {
-		out = append(out, "spec.persistentVolumeReclaimPolicy: The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning.")
+		out = append(out, "spec.persistentVolumeReclaimPolicy: The Recycle reclaim policy is deprecated. "+
+			"Instead, the recommended approach is to use dynamic provisioning.")
 	}
 	if a := v.Spec.NodeAffinity; a != nil && a.Required != nil {
 		for i, term := range a.Required.NodeSelectorTerms {
@@ -170,7 +175,8 @@ func warnQuota(q, old *corev1.ResourceQuota) []string {
 		return nil
 	}
 	var out []string
-	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceStorage, corev1.ResourceEphemeralStorage} {
+	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceStorage,
+		corev1.ResourceEphemeralStorage} {
 		of, bare := "requests."+name, name == corev1.ResourceCPU || name == corev1.ResourceMemory
 		request, ok := q.Spec.Hard[of]
 		if !ok && bare {
@@ -179,7 +185,8 @@ func warnQuota(q, old *corev1.ResourceQuota) []string {
 		}
 		limit, limited := q.Spec.Hard["limits."+name]
 		if ok && limited && request.Cmp(limit) > 0 {
-			out = append(out, fmt.Sprintf("ResourceQuota %s (%s) should be less than %s (%s)", of, request.String(), "limits."+name, limit.String()))
+			out = append(out, fmt.Sprintf("ResourceQuota %s (%s) should be less than %s (%s)",
+				of, request.String(), "limits."+name, limit.String()))
 		}
 	}
 	return out

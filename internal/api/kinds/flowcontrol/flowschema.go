@@ -120,7 +120,8 @@ func validateRules(r *flowv1.PolicyRulesWithSubjects, at *field.Path) field.Erro
 	for i, n := range r.NonResourceRules {
 		one := at.Child("nonResourceRules").Index(i)
 		errs = append(errs, validateVerbs(n.Verbs, one.Child("verbs"))...)
-		errs = append(errs, validateSet(n.NonResourceURLs, one.Child("nonResourceURLs"), "nonResourceURLs must contain at least one value", "non-resource URLs")...)
+		errs = append(errs, validateSet(n.NonResourceURLs, one.Child("nonResourceURLs"), "nonResourceURLs must contain at least one value",
+			"non-resource URLs")...)
 	}
 	return errs
 }
@@ -141,12 +142,14 @@ func validateSubject(s *flowv1.Subject, at *field.Path) field.ErrorList {
 		case s.Kind == k.kind && !k.set:
 			errs = append(errs, field.Required(at.Child(k.name), fmt.Sprintf("%s is required when subject kind is '%s'", k.name, k.kind)))
 		case s.Kind != k.kind && k.set:
-			errs = append(errs, field.Forbidden(at.Child(k.name), fmt.Sprintf("%s is forbidden when subject kind is not '%s'", k.name, k.kind)))
+			errs = append(errs,
+				field.Forbidden(at.Child(k.name), fmt.Sprintf("%s is forbidden when subject kind is not '%s'", k.name, k.kind)))
 		}
 		known = known || s.Kind == k.kind
 	}
 	if !known {
-		return append(errs, field.NotSupported(at.Child("kind"), s.Kind, []flowv1.SubjectKind{flowv1.SubjectKindGroup, flowv1.SubjectKindServiceAccount, flowv1.SubjectKindUser}))
+		return append(errs, field.NotSupported(at.Child("kind"), s.Kind,
+			[]flowv1.SubjectKind{flowv1.SubjectKindGroup, flowv1.SubjectKindServiceAccount, flowv1.SubjectKindUser}))
 	}
 	if s.Kind == flowv1.SubjectKindUser && s.User != nil && s.User.Name == "" {
 		errs = append(errs, field.Required(at.Child("user", "name"), ""))
@@ -158,12 +161,14 @@ func validateSubject(s *flowv1.Subject, at *field.Path) field.ErrorList {
 		if a.Name == "" {
 			errs = append(errs, field.Required(at.Child("serviceAccount", "name"), ""))
 		} else if a.Name != wildcard {
-			errs = append(errs, invalid(at.Child("serviceAccount", "name"), a.Name, validation.ValidateServiceAccountName(a.Name, false))...)
+			errs = append(errs,
+				invalid(at.Child("serviceAccount", "name"), a.Name, validation.ValidateServiceAccountName(a.Name, false))...)
 		}
 		if a.Namespace == "" {
 			errs = append(errs, field.Required(at.Child("serviceAccount", "namespace"), "must specify namespace for service account"))
 		} else {
-			errs = append(errs, invalid(at.Child("serviceAccount", "namespace"), a.Namespace, validation.ValidateNamespaceName(a.Namespace, false))...)
+			errs = append(errs,
+				invalid(at.Child("serviceAccount", "namespace"), a.Namespace, validation.ValidateNamespaceName(a.Namespace, false))...)
 		}
 	}
 	return errs
@@ -171,7 +176,8 @@ func validateSubject(s *flowv1.Subject, at *field.Path) field.ErrorList {
 
 func validateVerbs(verbs []string, at *field.Path) field.ErrorList {
 	errs := validateSet(verbs, at, "verbs must contain at least one value", "verbs")
-	known := []string{"connect", "create", "delete", "deletecollection", "get", "head", "list", "options", "patch", "post", "proxy", "put", "update", "watch"}
+	known := []string{"connect", "create", "delete", "deletecollection", "get", "head", "list", "options",
+		"patch", "post", "proxy", "put", "update", "watch"}
 	for _, v := range verbs {
 		if v != wildcard && !slices.Contains(known, strings.ToLower(v)) {
 			errs = append(errs, field.NotSupported(at, v, known))
@@ -194,7 +200,8 @@ func validateSet(values []string, at *field.Path, need, what string) field.Error
 
 func validateResourceRule(r *flowv1.ResourcePolicyRule, at *field.Path) field.ErrorList {
 	errs := validateVerbs(r.Verbs, at.Child("verbs"))
-	errs = append(errs, validateSet(r.APIGroups, at.Child("apiGroups"), "resource rules must supply at least one api group", "api groups")...)
+	errs = append(errs, validateSet(r.APIGroups, at.Child("apiGroups"), "resource rules must supply at least one api group",
+		"api groups")...)
 	errs = append(errs, validateSet(r.Resources, at.Child("resources"), "resource rules must supply at least one resource", "resources")...)
 	namespaces := at.Child("namespaces")
 	if len(r.Namespaces) == 0 {

@@ -132,7 +132,8 @@ func validateResponse(r *flowv1.LimitResponse, at *field.Path) field.ErrorList {
 	case r.Type == flowv1.LimitResponseTypeReject:
 		return nil
 	case r.Type != flowv1.LimitResponseTypeQueue:
-		return field.ErrorList{field.NotSupported(at.Child("type"), r.Type, []flowv1.LimitResponseType{flowv1.LimitResponseTypeQueue, flowv1.LimitResponseTypeReject})}
+		return field.ErrorList{field.NotSupported(at.Child("type"), r.Type,
+			[]flowv1.LimitResponseType{flowv1.LimitResponseTypeQueue, flowv1.LimitResponseTypeReject})}
 	case q == nil:
 		return field.ErrorList{field.Required(at.Child("queuing"), "must not be empty if limited.limitResponse.type is Limited")}
 	}
@@ -150,7 +151,8 @@ func validateResponse(r *flowv1.LimitResponse, at *field.Path) field.ErrorList {
 		errs = append(errs, field.Invalid(at.Child("queues"), q.Queues, fmt.Sprintf("must not be greater than %d", maxQueues)))
 	}
 	if q.HandSize > q.Queues {
-		errs = append(errs, field.Invalid(at.Child("handSize"), q.HandSize, fmt.Sprintf("should not be greater than queues (%d)", q.Queues)))
+		errs = append(errs,
+			field.Invalid(at.Child("handSize"), q.HandSize, fmt.Sprintf("should not be greater than queues (%d)", q.Queues)))
 	}
 	return errs
 }

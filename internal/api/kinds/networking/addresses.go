@@ -145,7 +145,8 @@ func validateServiceCIDR(c *networkingv1.ServiceCIDR) field.ErrorList {
 		}
 	}
 	if len(errs) == 0 && len(families) != len(cidrs) {
-		errs = append(errs, field.Invalid(at, c.Spec, "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/96"))
+		errs = append(errs,
+			field.Invalid(at, c.Spec, "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/96"))
 	}
 	return errs
 }

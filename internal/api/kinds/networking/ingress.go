@@ -45,7 +45,8 @@ func Ingress() *api.Kind {
 			if len(i.Spec.TLS) > 0 {
 				ports = "80, 443"
 			}
-			return []any{i.Name, class, hosts(i.Spec.Rules), addresses(i.Status.LoadBalancer.Ingress), ports, api.Age(i.CreationTimestamp, now)}
+			return []any{i.Name, class, hosts(i.Spec.Rules), addresses(i.Status.LoadBalancer.Ingress), ports,
+				api.Age(i.CreationTimestamp, now)}
 		}),
 	}, func(i *networkingv1.Ingress) *networkingv1.IngressSpec { return &i.Spec },
 		func(i *networkingv1.Ingress) *networkingv1.IngressStatus { return &i.Status })

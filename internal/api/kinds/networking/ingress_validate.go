@@ -41,7 +41,8 @@ func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 	var errs field.ErrorList
 	const classKey = "kubernetes.io/ingress.class"
 	if class, ok := i.Annotations[classKey]; ok && i.Spec.IngressClassName != nil && class != *i.Spec.IngressClassName {
-		errs = append(errs, field.Invalid(field.NewPath("annotations").Child(classKey), class, "must match `ingressClassName` when both are specified"))
+		errs = append(errs,
+			field.Invalid(field.NewPath("annotations").Child(classKey), class, "must match `ingressClassName` when both are specified"))
 	}
 	s, at := &i.Spec, field.NewPath("spec")
 	if len(s.Rules) == 0 && s.DefaultBackend == nil {
@@ -57,7 +58,8 @@ func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 		errs = append(errs, validateTLS(&s.TLS[n], at.Child("tls").Index(n))...)
 	}
 	if s.IngressClassName != nil {
-		errs = append(errs, invalid(at.Child("ingressClassName"), *s.IngressClassName, validation.NameIsDNSSubdomain(*s.IngressClassName, false))...)
+		errs = append(errs,
+			invalid(at.Child("ingressClassName"), *s.IngressClassName, validation.NameIsDNSSubdomain(*s.IngressClassName, false))...)
 	}
 	return errs
 }
@@ -209,7 +211,8 @@ func validateIngressClass(c *networkingv1.IngressClass) field.ErrorList {
 	}
 	at = field.NewPath("spec", "parameters")
 	errs = append(errs, validateLocalRef(&corev1.TypedLocalObjectReference{APIGroup: p.APIGroup, Kind: p.Kind, Name: p.Name}, at)...)
-	cluster, namespace := networkingv1.IngressClassParametersReferenceScopeCluster, networkingv1.IngressClassParametersReferenceScopeNamespace
+	cluster, namespace := networkingv1.IngressClassParametersReferenceScopeCluster,
+		networkingv1.IngressClassParametersReferenceScopeNamespace
 	switch {
 	case p.Scope == nil:
 		errs = append(errs, field.Required(at.Child("scope"), ""))

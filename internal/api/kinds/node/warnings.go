@@ -15,7 +15,9 @@ const handler = "runc"
 func warnClass(c, old *nodev1.RuntimeClass) []string {
 	var out []string
 	if c.Scheduling != nil {
-		out = podspec.LabelKeyWarnings(c.Scheduling.NodeSelector, func(string) *field.Path { return field.NewPath("scheduling", "nodeSelector") })
+		out = podspec.LabelKeyWarnings(c.Scheduling.NodeSelector, func(string) *field.Path {
+			return field.NewPath("scheduling", "nodeSelector")
+		})
 	}
 	if old == nil && c.Handler != handler {
 		out = append(out, fmt.Sprintf("handler: nodes have no handler but %q: pods of this class will not start", handler))

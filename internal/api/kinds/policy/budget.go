@@ -41,7 +41,8 @@ func PodDisruptionBudget() *api.Kind {
 			api.AgeColumn(),
 		},
 		Cells: api.Row(func(b *policyv1.PodDisruptionBudget, now time.Time) []any {
-			return []any{b.Name, bound(b.Spec.MinAvailable), bound(b.Spec.MaxUnavailable), int64(b.Status.DisruptionsAllowed), api.Age(b.CreationTimestamp, now)}
+			return []any{b.Name, bound(b.Spec.MinAvailable), bound(b.Spec.MaxUnavailable), int64(b.Status.DisruptionsAllowed),
+				api.Age(b.CreationTimestamp, now)}
 		}),
 		NeedsRevision: true,
 	}
@@ -62,7 +63,8 @@ func validate(b *policyv1.PodDisruptionBudget) field.ErrorList {
 	}
 	errs = append(errs, validateBound(s.MinAvailable, path.Child("minAvailable"))...)
 	errs = append(errs, validateBound(s.MaxUnavailable, path.Child("maxUnavailable"))...)
-	errs = append(errs, metavalidation.ValidateLabelSelector(s.Selector, metavalidation.LabelSelectorValidationOptions{}, path.Child("selector"))...)
+	errs = append(errs,
+		metavalidation.ValidateLabelSelector(s.Selector, metavalidation.LabelSelectorValidationOptions{}, path.Child("selector"))...)
 	if p := s.UnhealthyPodEvictionPolicy; p != nil && *p != policyv1.AlwaysAllow && *p != policyv1.IfHealthyBudget {
 		errs = append(errs, field.NotSupported(path.Child("unhealthyPodEvictionPolicy"), *p,
 			[]policyv1.UnhealthyPodEvictionPolicyType{policyv1.AlwaysAllow, policyv1.IfHealthyBudget}))

@@ -65,7 +65,8 @@ func validateRule(r *rbacv1.PolicyRule, namespaced bool, at *field.Path) field.E
 			errs = append(errs, field.Invalid(urls, r.NonResourceURLs, "namespaced rules cannot apply to non-resource URLs"))
 		}
 		if len(r.APIGroups) > 0 || len(r.Resources) > 0 || len(r.ResourceNames) > 0 {
-			errs = append(errs, field.Invalid(urls, r.NonResourceURLs, "rules cannot apply to both regular resources and non-resource URLs"))
+			errs = append(errs,
+				field.Invalid(urls, r.NonResourceURLs, "rules cannot apply to both regular resources and non-resource URLs"))
 		}
 		return errs
 	}
@@ -88,7 +89,8 @@ func validateAggregation(a *rbacv1.AggregationRule) field.ErrorList {
 	}
 	var errs field.ErrorList
 	for i := range a.ClusterRoleSelectors {
-		errs = append(errs, metavalidation.ValidateLabelSelector(&a.ClusterRoleSelectors[i], metavalidation.LabelSelectorValidationOptions{}, at.Index(i))...)
+		errs = append(errs, metavalidation.ValidateLabelSelector(&a.ClusterRoleSelectors[i],
+			metavalidation.LabelSelectorValidationOptions{}, at.Index(i))...)
 	}
 	return errs
 }

@@ -124,7 +124,8 @@ func validateNamed(names []string, known map[string]bool, at *field.Path) field.
 	var errs field.ErrorList
 	for i, n := range names {
 		if !known[n] {
-			errs = append(errs, field.Invalid(at.Index(i), n, "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'"))
+			errs = append(errs, field.Invalid(at.Index(i), n,
+				"must be the name of a request in the claim or the name of a request and a subrequest separated by '/'"))
 		}
 		if slices.Contains(names[:i], n) {
 			errs = append(errs, field.Duplicate(at.Index(i), n))
@@ -138,7 +139,8 @@ func validateRequest(r *resourcev1.DeviceRequest, at *field.Path) field.ErrorLis
 	case r.Exactly == nil && len(r.FirstAvailable) == 0:
 		return field.ErrorList{field.Required(at, "exactly one of `exactly` or `firstAvailable` is required")}
 	case r.Exactly != nil && len(r.FirstAvailable) > 0:
-		return field.ErrorList{field.Invalid(at, nil, "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set")}
+		return field.ErrorList{field.Invalid(at, nil,
+			"exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set")}
 	case r.Exactly != nil:
 		e := r.Exactly
 		return validateDeviceRequest(e.DeviceClassName, e.Selectors, e.AllocationMode, e.Count, at.Child("exactly"))
@@ -162,7 +164,9 @@ func validateRequest(r *resourcev1.DeviceRequest, at *field.Path) field.ErrorLis
 
 // validateDeviceRequest checks the device selectors and the number of devices in a
 // request.
-func validateDeviceRequest(class string, selectors []resourcev1.DeviceSelector, mode resourcev1.DeviceAllocationMode, count int64, at *field.Path) field.ErrorList {
+func validateDeviceRequest(
+	class string, selectors []resourcev1.DeviceSelector, mode resourcev1.DeviceAllocationMode, count int64, at *field.Path,
+) field.ErrorList {
 	var errs field.ErrorList
 	if class == "" {
 		errs = append(errs, field.Required(at.Child("deviceClassName"), ""))
@@ -230,7 +234,8 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 		errs = append(errs, field.Invalid(pool.Child("generation"), p.Pool.Generation, "must be greater than or equal to zero"))
 	}
 	places := 0
-	for _, set := range []bool{p.NodeName != nil, p.NodeSelector != nil, p.AllNodes != nil && *p.AllNodes, p.PerDeviceNodeSelection != nil && *p.PerDeviceNodeSelection} {
+	for _, set := range []bool{p.NodeName != nil, p.NodeSelector != nil, p.AllNodes != nil &&
+		*p.AllNodes, p.PerDeviceNodeSelection != nil && *p.PerDeviceNodeSelection} {
 		if set {
 			places++
 		}
@@ -262,7 +267,8 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 
 func validateTaints(all []resourcev1.DeviceTaint, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
-	effects := []resourcev1.DeviceTaintEffect{resourcev1.DeviceTaintEffectNoExecute, resourcev1.DeviceTaintEffectNoSchedule, resourcev1.DeviceTaintEffectNone}
+	effects := []resourcev1.DeviceTaintEffect{resourcev1.DeviceTaintEffectNoExecute, resourcev1.DeviceTaintEffectNoSchedule,
+		resourcev1.DeviceTaintEffectNone}
 	for i, t := range all {
 		one := at.Index(i)
 		errs = append(errs, metavalidation.ValidateLabelName(t.Key, one.Child("key"))...)

@@ -77,10 +77,12 @@ func validateClass(c *schedulingv1.PriorityClass) field.ErrorList {
 	if strings.HasPrefix(c.Name, SystemPrefix) {
 		if !isBuiltIn(c) {
 			errs = append(errs, field.Forbidden(field.NewPath("metadata", "name"), fmt.Sprintf(
-				"priority class names with '%s' prefix are reserved for system use only. error: %s is not a known system priority class", SystemPrefix, c.Name)))
+				"priority class names with '%s' prefix are reserved for system use only. error: %s is not a known system priority class",
+				SystemPrefix, c.Name)))
 		}
 	} else if c.Value > HighestUserPriority {
-		errs = append(errs, field.Forbidden(field.NewPath("value"), fmt.Sprintf("maximum allowed value of a user defined priority is %v", HighestUserPriority)))
+		errs = append(errs, field.Forbidden(field.NewPath("value"),
+			fmt.Sprintf("maximum allowed value of a user defined priority is %v", HighestUserPriority)))
 	}
 	policies := []corev1.PreemptionPolicy{corev1.PreemptLowerPriority, corev1.PreemptNever}
 	switch p := c.PreemptionPolicy; {

@@ -34,7 +34,8 @@ func VolumeAttachment() *api.Kind {
 		New:             func() api.Object { return &storagev1.VolumeAttachment{} },
 		FieldNames:      []string{"spec.nodeName", "spec.source.persistentVolumeName"}, // to find those of a node or a volume
 		Fields: api.Of(func(a *storagev1.VolumeAttachment) map[string]string {
-			return map[string]string{"spec.nodeName": a.Spec.NodeName, "spec.source.persistentVolumeName": ptr.Deref(a.Spec.Source.PersistentVolumeName, "")}
+			return map[string]string{"spec.nodeName": a.Spec.NodeName,
+				"spec.source.persistentVolumeName": ptr.Deref(a.Spec.Source.PersistentVolumeName, "")}
 		}),
 		Validate: api.Check(validateAttachment),
 		ValidateUpdate: api.CheckPair(func(a, old *storagev1.VolumeAttachment) field.ErrorList {
@@ -127,7 +128,8 @@ func CSIStorageCapacity() *api.Kind {
 		Validate:      api.Check(validateCapacity),
 		ValidateUpdate: api.CheckPair(func(c, old *storagev1.CSIStorageCapacity) field.ErrorList {
 			errs := validation.ValidateImmutableField(c.NodeTopology, old.NodeTopology, field.NewPath("nodeTopology"))
-			return append(errs, validation.ValidateImmutableField(c.StorageClassName, old.StorageClassName, field.NewPath("storageClassName"))...)
+			return append(errs,
+				validation.ValidateImmutableField(c.StorageClassName, old.StorageClassName, field.NewPath("storageClassName"))...)
 		}),
 		Columns: []metav1.TableColumnDefinition{
 			api.NameColumn(),
@@ -147,12 +149,14 @@ func CSIStorageCapacity() *api.Kind {
 func validateCapacity(c *storagev1.CSIStorageCapacity) field.ErrorList {
 	var errs field.ErrorList
 	if c.NodeTopology != nil {
-		errs = metavalidation.ValidateLabelSelector(c.NodeTopology, metavalidation.LabelSelectorValidationOptions{}, field.NewPath("nodeTopology"))
+		errs = metavalidation.ValidateLabelSelector(c.NodeTopology, metavalidation.LabelSelectorValidationOptions{},
+			field.NewPath("nodeTopology"))
 	}
 	if c.StorageClassName == "" {
 		errs = append(errs, field.Required(field.NewPath("storageClassName"), ""))
 	} else {
-		errs = append(errs, invalid(field.NewPath("storageClassName"), c.StorageClassName, utilvalidation.IsDNS1123Subdomain(c.StorageClassName))...)
+		errs = append(errs,
+			invalid(field.NewPath("storageClassName"), c.StorageClassName, utilvalidation.IsDNS1123Subdomain(c.StorageClassName))...)
 	}
 	for _, f := range []struct {
 		name string

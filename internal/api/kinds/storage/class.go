@@ -160,7 +160,8 @@ func validateClassUpdate(c, old *storagev1.StorageClass) field.ErrorList {
 	if !equality.Semantic.DeepEqual(c.ReclaimPolicy, old.ReclaimPolicy) {
 		errs = append(errs, field.Forbidden(field.NewPath("reclaimPolicy"), "updates to reclaimPolicy are forbidden."))
 	}
-	return append(errs, validation.ValidateImmutableField(c.VolumeBindingMode, old.VolumeBindingMode, field.NewPath("volumeBindingMode"))...)
+	return append(errs,
+		validation.ValidateImmutableField(c.VolumeBindingMode, old.VolumeBindingMode, field.NewPath("volumeBindingMode"))...)
 }
 
 // VolumeAttributesClass returns the definition of the VolumeAttributesClass kind.

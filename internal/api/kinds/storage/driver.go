@@ -122,7 +122,8 @@ func validateDriver(s *storagev1.CSIDriverSpec, at *field.Path) field.ErrorList 
 			errs = append(errs, field.Required(at.Child(f.name), ""))
 		}
 	}
-	policies := []storagev1.FSGroupPolicy{storagev1.FileFSGroupPolicy, storagev1.NoneFSGroupPolicy, storagev1.ReadWriteOnceWithFSTypeFSGroupPolicy}
+	policies := []storagev1.FSGroupPolicy{storagev1.FileFSGroupPolicy, storagev1.NoneFSGroupPolicy,
+		storagev1.ReadWriteOnceWithFSTypeFSGroupPolicy}
 	if s.FSGroupPolicy != nil && !slices.Contains(policies, *s.FSGroupPolicy) {
 		errs = append(errs, field.NotSupported(at.Child("fsGroupPolicy"), *s.FSGroupPolicy, policies))
 	}
@@ -137,10 +138,12 @@ func validateDriver(s *storagev1.CSIDriverSpec, at *field.Path) field.ErrorList 
 			continue
 		}
 		if *t.ExpirationSeconds < minTokenSeconds {
-			errs = append(errs, field.Invalid(token.Child("expirationSeconds"), *t.ExpirationSeconds, "may not specify a duration less than 10 minutes"))
+			errs = append(errs,
+				field.Invalid(token.Child("expirationSeconds"), *t.ExpirationSeconds, "may not specify a duration less than 10 minutes"))
 		}
 		if *t.ExpirationSeconds > maxTokenSeconds {
-			errs = append(errs, field.Invalid(token.Child("expirationSeconds"), *t.ExpirationSeconds, "may not specify a duration larger than 2^32 seconds"))
+			errs = append(errs, field.Invalid(token.Child("expirationSeconds"), *t.ExpirationSeconds,
+				"may not specify a duration larger than 2^32 seconds"))
 		}
 	}
 	modes := []storagev1.VolumeLifecycleMode{storagev1.VolumeLifecycleEphemeral, storagev1.VolumeLifecyclePersistent}
@@ -150,7 +153,8 @@ func validateDriver(s *storagev1.CSIDriverSpec, at *field.Path) field.ErrorList 
 		}
 	}
 	if n := s.NodeAllocatableUpdatePeriodSeconds; n != nil && *n < minUpdateSeconds {
-		errs = append(errs, field.Invalid(at.Child("nodeAllocatableUpdatePeriodSeconds"), *n, "must be greater than or equal to 10 seconds"))
+		errs = append(errs,
+			field.Invalid(at.Child("nodeAllocatableUpdatePeriodSeconds"), *n, "must be greater than or equal to 10 seconds"))
 	}
 	return errs
 }
@@ -158,7 +162,8 @@ func validateDriver(s *storagev1.CSIDriverSpec, at *field.Path) field.ErrorList 
 func validateDriverUpdate(d, old *storagev1.CSIDriver) field.ErrorList {
 	at := field.NewPath("spec")
 	errs := validation.ValidateImmutableField(d.Spec.AttachRequired, old.Spec.AttachRequired, at.Child("attachedRequired"))
-	return append(errs, validation.ValidateImmutableField(d.Spec.VolumeLifecycleModes, old.Spec.VolumeLifecycleModes, at.Child("volumeLifecycleModes"))...)
+	return append(errs,
+		validation.ValidateImmutableField(d.Spec.VolumeLifecycleModes, old.Spec.VolumeLifecycleModes, at.Child("volumeLifecycleModes"))...)
 }
 
 // CSINode returns the definition of the kind for the CSI drivers on a node.

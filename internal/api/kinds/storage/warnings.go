@@ -14,7 +14,8 @@ func warnClass(c, _ *storagev1.StorageClass) []string {
 	for i, term := range c.AllowedTopologies {
 		for j, e := range term.MatchLabelExpressions {
 			if text, old := podspec.LabelWarning(e.Key); old {
-				out = append(out, fmt.Sprintf("%s: %s", field.NewPath("allowedTopologies").Index(i).Child("matchLabelExpressions").Index(j).Child("key"), text))
+				out = append(out, fmt.Sprintf("%s: %s",
+					field.NewPath("allowedTopologies").Index(i).Child("matchLabelExpressions").Index(j).Child("key"), text))
 			}
 		}
 	}
@@ -32,5 +33,7 @@ func warnCapacity(c, _ *storagev1.CSIStorageCapacity) []string {
 			out = append(out, fmt.Sprintf("%s: %s is %s", at.Child("matchExpressions").Index(i).Child("key"), e.Key, text))
 		}
 	}
-	return append(out, podspec.LabelKeyWarnings(c.NodeTopology.MatchLabels, func(key string) *field.Path { return at.Child("matchLabels").Child(key) })...)
+	return append(out, podspec.LabelKeyWarnings(c.NodeTopology.MatchLabels, func(key string) *field.Path {
+		return at.Child("matchLabels").Child(key)
+	})...)
 }

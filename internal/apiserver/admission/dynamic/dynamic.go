@@ -45,7 +45,8 @@ func (p *Plugins) Mutating() admission.Plugin {
 
 // Validating returns the plug-in that lets policies and webhooks refuse requests.
 func (p *Plugins) Validating() admission.Plugin {
-	return admission.Plugin{Name: "DynamicValidation", Call: p.validate, Wanted: p.wanted(validatingHooks, validatingPolicies, validatingBindings)}
+	return admission.Plugin{Name: "DynamicValidation", Call: p.validate,
+		Wanted: p.wanted(validatingHooks, validatingPolicies, validatingBindings)}
 }
 
 // wanted returns a function that reports whether a request may concern a webhook or policy. Most requests

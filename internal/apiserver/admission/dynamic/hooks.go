@@ -80,7 +80,8 @@ func newHook(configuration string, i int, operation string, h admissionv1.Valida
 			break
 		}
 	}
-	match := admissionv1.MatchResources{MatchPolicy: h.MatchPolicy, NamespaceSelector: h.NamespaceSelector, ObjectSelector: h.ObjectSelector}
+	match := admissionv1.MatchResources{MatchPolicy: h.MatchPolicy, NamespaceSelector: h.NamespaceSelector,
+		ObjectSelector: h.ObjectSelector}
 	for _, r := range h.Rules {
 		match.ResourceRules = append(match.ResourceRules, admissionv1.NamedRuleWithOperations{RuleWithOperations: r})
 	}
@@ -175,14 +176,16 @@ func reviewOf(ctx context.Context, h *hook, r *request, v view) (*admission.Admi
 	}
 	asked := viewOf(r.Request, r.Requested)
 	kind, resource := metav1.GroupVersionKind(asked.kind), metav1.GroupVersionResource(asked.resource)
-	u := authenticationv1.UserInfo{Username: r.User.Name, UID: r.User.UID, Groups: r.User.Groups, Extra: map[string]authenticationv1.ExtraValue{}}
+	u := authenticationv1.UserInfo{Username: r.User.Name, UID: r.User.UID, Groups: r.User.Groups,
+		Extra: map[string]authenticationv1.ExtraValue{}}
 	for key, values := range r.User.Extra {
 		u.Extra[key] = values
 	}
 	return &admission.AdmissionReview{
 		TypeMeta: metav1.TypeMeta{APIVersion: "admission.k8s.io/" + h.version, Kind: "AdmissionReview"},
 		Request: &admission.AdmissionRequest{
-			UID: uuid.NewUUID(), Kind: metav1.GroupVersionKind(v.kind), Resource: metav1.GroupVersionResource(v.resource), SubResource: r.attributes.GetSubresource(),
+			UID: uuid.NewUUID(), Kind: metav1.GroupVersionKind(v.kind), Resource: metav1.GroupVersionResource(v.resource),
+			SubResource: r.attributes.GetSubresource(),
 			RequestKind: &kind, RequestResource: &resource, RequestSubResource: r.attributes.GetSubresource(),
 			Name: r.attributes.GetName(), Namespace: r.attributes.GetNamespace(), Operation: admission.Operation(r.Operation), UserInfo: u,
 			Object: runtime.RawExtension{Object: obj}, OldObject: runtime.RawExtension{Object: old},

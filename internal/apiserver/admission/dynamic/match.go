@@ -24,7 +24,8 @@ type matcher struct {
 }
 
 func newMatcher(m admissionv1.MatchResources) (*matcher, error) {
-	out := &matcher{rules: m.ResourceRules, except: m.ExcludeResourceRules, equivalent: m.MatchPolicy != nil && *m.MatchPolicy == admissionv1.Equivalent}
+	out := &matcher{rules: m.ResourceRules, except: m.ExcludeResourceRules, equivalent: m.MatchPolicy != nil &&
+		*m.MatchPolicy == admissionv1.Equivalent}
 	var err error
 	if out.namespaces, err = selector(m.NamespaceSelector); err != nil {
 		return nil, err

@@ -150,7 +150,8 @@ func (p *Plugins) mutateHook(ctx context.Context, h *hook, r *request, v view) (
 		return false, nil
 	}
 	if r.subject() == nil {
-		return false, apierr.Internal(fmt.Errorf("admission webhook %q attempted to modify the object, which is not supported for this operation", h.name))
+		return false, apierr.Internal(
+			fmt.Errorf("admission webhook %q attempted to modify the object, which is not supported for this operation", h.name))
 	}
 	return r.change(ctx, v, func(current, next runtime.Object) error {
 		if err := patch.Operations(next, current, answer.Patch); err != nil {

@@ -93,7 +93,9 @@ func (p *Plugins) validatePolicies(ctx context.Context, r *request) error {
 				case admissionv1.Audit:
 					audited = append(audited, d)
 				case admissionv1.Warn:
-					r.Warnings = append(r.Warnings, fmt.Sprintf("Validation failed for ValidatingAdmissionPolicy '%s' with binding '%s': %s", d.policy, d.binding, d.message))
+					r.Warnings = append(r.Warnings,
+						fmt.Sprintf("Validation failed for ValidatingAdmissionPolicy '%s' with binding '%s': %s",
+							d.policy, d.binding, d.message))
 				}
 			}
 		}

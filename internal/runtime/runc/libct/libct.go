@@ -73,7 +73,8 @@ func run() (*shim.Launched, error) {
 		return nil, shim.Errorf(shim.KindInternal, "podrun must be started by podshim: %v", err)
 	}
 	if l.Format != shim.Format {
-		return nil, shim.Errorf(shim.KindInternal, "podshim uses format %d, but podrun supports %d: they are from different releases", l.Format, shim.Format)
+		return nil, shim.Errorf(shim.KindInternal, "podshim uses format %d, but podrun supports %d: they are from different releases",
+			l.Format, shim.Format)
 	}
 	switch l.Op {
 	case shim.OpCreate:

@@ -126,7 +126,8 @@ func checkSeccomp(p *libcontainer.Process, config *configs.Seccomp) error {
 			return nil
 		}
 	}
-	return errors.New("the container's system call filter was not loaded: podrun is incompatible with the libcontainer that it was built with")
+	return errors.New(
+		"the container's system call filter was not loaded: podrun is incompatible with the libcontainer that it was built with")
 }
 
 // seccompInInit sets up the log hook in a process that will become an init.
