@@ -89,7 +89,7 @@ test-chaos: ## 200 rounds of faults under checked clients; ROUNDS= SEED=
 	@WHERRY_CHAOS_ROUNDS=$${ROUNDS:-200} WHERRY_CHAOS_SEED=$${SEED:-$$RANDOM} $(GO) test -count=1 -v -timeout 60m -tags wallclock \
 		-overlay .cache/wallclock/overlay.json ./internal/raftstore/chaos
 
-test-faults: deps-test build ## 100 rounds of faults on a testbed of 3 controls and 2 nodes, under clients that count their writes; ROUNDS= SEED=
+test-faults: deps-test build ## 100 rounds of faults on a testbed of 3 members and 2 nodes, under clients that count their writes; ROUNDS= SEED=
 	$(call step,faults on a testbed)
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_FAULT_ROUNDS=$${ROUNDS:-100} WHERRY_FAULT_SEED=$${SEED:-} \
 		$(GO) test -count=1 -v -timeout 120m -run TestFaults ./e2e/
@@ -170,7 +170,7 @@ bench-custom: deps-bench build ## only the part of bench-api about custom resour
 	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only custom -baseline "$$(scripts/older.sh $(BASELINE))" \
 		-write $(CURDIR)/docs/performance.md -target bench-custom $(BENCH)
 
-bench-idle: deps-bench build ## what an idle cluster of 3 controls and 2 nodes with 30 pods writes, scaled to a day; BENCH="-idle-for …"
+bench-idle: deps-bench build ## what an idle cluster of 3 members and 2 nodes with 30 pods writes, scaled to a day; BENCH="-idle-for …"
 	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only idle $(BENCH)
 
 bench-scale: deps-bench build ## simulated nodes and their pods, and a plot of what they cost controld, into docs/; BENCH="-nodes 100,300,1000"

@@ -26,7 +26,7 @@ func (d *bed) connectLeader(ctx context.Context, clients int) ([]*grpc.ClientCon
 		return nil, nil, err
 	}
 	var leader testbed.Machine
-	for _, m := range d.controls {
+	for _, m := range d.members {
 		if m.Name == name {
 			leader = m
 		}

@@ -26,20 +26,20 @@ type bed struct {
 	*testbed.Testbed
 	name, dir string
 	kube      *kubernetes.Clientset
-	controls  []testbed.Machine
+	members   []testbed.Machine
 	conns     map[string]*grpc.ClientConn // by control
 }
 
 // bed returns the cluster with these numbers of hosts, and creates it at the first
 // call.
-func (b *bench) bed(ctx context.Context, controls, nodes int) (*bed, error) {
-	key := [2]int{controls, nodes}
+func (b *bench) bed(ctx context.Context, members, nodes int) (*bed, error) {
+	key := [2]int{members, nodes}
 	if d := b.beds[key]; d != nil {
 		return d, nil
 	}
-	d, err := b.newBed(ctx, controls, nodes, b.bin)
+	d, err := b.newBed(ctx, members, nodes, b.bin)
 	if err != nil {
-		return nil, fmt.Errorf("cluster of %d controls and %d nodes: %w", controls, nodes, err)
+		return nil, fmt.Errorf("cluster of %d members and %d nodes: %w", members, nodes, err)
 	}
 	b.beds[key] = d
 	return d, nil
@@ -57,8 +57,8 @@ func (b *bench) closeBeds(ctx context.Context) error {
 
 // newBed creates a cluster with these numbers of hosts from the programs in a
 // directory.
-func (b *bench) newBed(ctx context.Context, controls, nodes int, bin string) (*bed, error) {
-	d, err := b.newBedWith(ctx, testbed.Options{Bin: bin, Controls: controls, Nodes: nodes, NodeConfig: "max-pods: 250\n"})
+func (b *bench) newBed(ctx context.Context, members, nodes int, bin string) (*bed, error) {
+	d, err := b.newBedWith(ctx, testbed.Options{Bin: bin, Members: members, Nodes: nodes, NodeConfig: "max-pods: 250\n"})
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (b *bench) newBed(ctx context.Context, controls, nodes int, bin string) (*b
 
 // newBedWith creates a cluster in a testbed of its own. It sets the name and directory.
 func (b *bench) newBedWith(ctx context.Context, o testbed.Options) (_ *bed, err error) {
-	d := &bed{name: fmt.Sprintf("bench%d%d", o.Controls, o.Nodes), conns: map[string]*grpc.ClientConn{}}
+	d := &bed{name: fmt.Sprintf("bench%d%d", o.Members, o.Nodes), conns: map[string]*grpc.ClientConn{}}
 	if d.dir, err = os.MkdirTemp(b.dir, "bed-"); err != nil {
 		return nil, err
 	}
@@ -88,10 +88,10 @@ func (b *bench) newBedWith(ctx context.Context, o testbed.Options) (_ *bed, err 
 		return nil, err
 	}
 	for _, m := range machines {
-		if m.Role != testbed.RoleControl {
+		if m.Role != testbed.RoleMember {
 			continue
 		}
-		d.controls = append(d.controls, m)
+		d.members = append(d.members, m)
 		if d.conns[m.Name], err = d.dial(m); err != nil {
 			return nil, err
 		}

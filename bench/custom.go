@@ -77,7 +77,7 @@ func (b *bench) idleBed(ctx context.Context, bin string) (d *bed, memory int64, 
 	if bin, err = copyPrograms(bin, b.dir); err != nil {
 		return nil, 0, err
 	}
-	if d, err = b.newBedWith(ctx, testbed.Options{Bin: bin, Controls: 1, Nodes: 1}); err != nil {
+	if d, err = b.newBedWith(ctx, testbed.Options{Bin: bin, Members: 1, Nodes: 1}); err != nil {
 		return nil, 0, err
 	}
 	if memory, err = d.settledMemory(ctx); err != nil {

@@ -19,7 +19,7 @@ func (b *bench) failover(ctx context.Context) error {
 			b.rounds, tryEvery),
 		head: []string{"", "p50", "max", "goal"},
 	}
-	took, err := b.controlFailover(ctx)
+	took, err := b.memberFailover(ctx)
 	if err == nil {
 		t.add("controld, a ConfigMap through the API", took.p50(), took.max(),
 			goal(took.at(50) <= 500*time.Millisecond, "p50 ≤ 500 ms")+", "+goal(took.at(100) <= time.Second, "max ≤ 1 s"))
@@ -32,7 +32,7 @@ func (b *bench) failover(ctx context.Context) error {
 	return errors.Join(err, e)
 }
 
-func (b *bench) controlFailover(ctx context.Context) (took samples, err error) {
+func (b *bench) memberFailover(ctx context.Context) (took samples, err error) {
 	d, err := b.bed(ctx, 3, 2)
 	if err != nil {
 		return nil, err

@@ -63,7 +63,7 @@ func (b *bench) idle(ctx context.Context) (err error) {
 			idlePods, calm, b.idleFor),
 		head: []string{"", "since its start", "written", "a day", "goal"},
 	}
-	for _, m := range d.controls {
+	for _, m := range d.members {
 		n := after[m.Name] - before[m.Name]
 		day := float64(n) * (24 * time.Hour).Seconds() / took.Seconds()
 		t.add("controld on "+m.Name, mebi(before[m.Name]), fmt.Sprintf("%.1f KiB", float64(n)/1024),
@@ -90,7 +90,7 @@ func (d *bed) runPods(ctx context.Context, n int) error {
 // written returns the number of bytes that each controld has written.
 func (d *bed) written(ctx context.Context) (map[string]int64, error) {
 	out := map[string]int64{}
-	for _, m := range d.controls {
+	for _, m := range d.members {
 		host, err := d.Pid(ctx, m.Name)
 		if err != nil {
 			return nil, err

@@ -29,7 +29,7 @@ var fanRow = fmt.Sprintf("fan-out to %d watchers", apiWatchers)
 // control and for three.
 var kubeRows = []struct {
 	name  string
-	goals func(c cell, controls int) string
+	goals func(c cell, members int) string
 }{
 	{"create", func(c cell, n int) string {
 		if n == 3 {
@@ -63,7 +63,7 @@ func (b *bench) kubeAPI(ctx context.Context) error {
 			"Floor: the same clients at a server of net/http that looks nothing up. "+
 			"Fan-out: %d watches over ten connections, %d writes, from before the write until each watch has delivered it.",
 			apiClients, b.cell, apiObjects, apiWatchers, apiEvents),
-		head: []string{"", "1 control", "3 controls", "goal"},
+		head: []string{"", "1 control", "3 members", "goal"},
 	}
 	rows := make([][]string, len(kubeRows))
 	goals := make([]string, len(kubeRows))
@@ -108,7 +108,7 @@ func joinGoals(a, b string) string {
 	return a + "; " + b
 }
 
-// kubeClients holds clients of both types, distributed over a cluster's controls.
+// kubeClients holds clients of both types, distributed over a cluster's members.
 type kubeClients struct {
 	full  []*kubernetes.Clientset
 	plain []*plainConn
@@ -122,7 +122,7 @@ func (d *bed) kubeClients(ctx context.Context, n int) (k *kubeClients, err error
 		}
 	}()
 	for i := range n {
-		control := d.controls[i%len(d.controls)].Name
+		control := d.members[i%len(d.members)].Name
 		config, err := d.RESTConfig(control, control)
 		if err != nil {
 			return k, err
@@ -150,8 +150,8 @@ func (k *kubeClients) close() (err error) {
 
 const mapsPath = "/api/v1/namespaces/" + apiSpace + "/configmaps"
 
-func (b *bench) kubeCells(ctx context.Context, controls int) (cells []cell, err error) {
-	d, err := b.newBed(ctx, controls, 1, b.bin)
+func (b *bench) kubeCells(ctx context.Context, members int) (cells []cell, err error) {
+	d, err := b.newBed(ctx, members, 1, b.bin)
 	if err != nil {
 		return nil, err
 	}

@@ -28,7 +28,7 @@ type bench struct {
 	rounds   int
 	procs    *spawner
 	out      *report
-	beds     map[[2]int]*bed // by the numbers of controls and nodes
+	beds     map[[2]int]*bed // by the numbers of members and nodes
 	// The parameters of the store benchmarks.
 	sizes, clients, members []int
 	what                    []string

@@ -71,7 +71,7 @@ func (b *bench) memory(ctx context.Context) (err error) {
 	t.add("both daemons", mebi(both), mebi(full.controld+full.noded), "", goal(both <= 80<<20, "≤ 80 MiB idle"))
 	t.add("a pod on its node: noded's growth and the shim", "", "", per(0, ours), goal(ours/memoryPods <= 2<<20, "≤ 2 MiB"))
 	t.add("beside it: one etcd of three, empty", mebi(peer), "", "", "")
-	t.note("Meanwhile, idle, controld took %.2f %% of a core and noded %.2f %%.", 100*cpu[testbed.RoleControl], 100*cpu[testbed.RoleNode])
+	t.note("Meanwhile, idle, controld took %.2f %% of a core and noded %.2f %%.", 100*cpu[testbed.RoleMember], 100*cpu[testbed.RoleNode])
 	b.out.show(t)
 	return nil
 }

@@ -232,7 +232,7 @@ func (d *serviceBed) awaitIdle(ctx context.Context) error {
 	var before time.Duration
 	return until(ctx, func() (bool, error) {
 		now, err := d.cpuTime(ctx)
-		used := now[testbed.RoleControl] - before
+		used := now[testbed.RoleMember] - before
 		before += used
 		return used < 40*time.Millisecond, errors.Join(err, pause(ctx, time.Second))
 	})

@@ -50,7 +50,7 @@ func (b *bench) pods(ctx context.Context) error {
 		one, all := running(r.single), running(r.many)
 		rate := float64(atOnce) / r.wall.Seconds()
 		t.add(name, one.p50(), one.p99(), perSecond(rate), all.p50(), all.p99(),
-			fmt.Sprintf("%s + %s of controld", millis(r.cpu[testbed.RoleNode]/atOnce), millis(r.cpu[testbed.RoleControl]/atOnce)),
+			fmt.Sprintf("%s + %s of controld", millis(r.cpu[testbed.RoleNode]/atOnce), millis(r.cpu[testbed.RoleMember]/atOnce)),
 			goal(one.at(50) <= 60*time.Millisecond, "p50 ≤ 60 ms")+", "+goal(one.at(99) <= 200*time.Millisecond,
 				"p99 ≤ 200 ms")+", "+goal(rate >= 40, "≥ 40 pods/s"))
 		var created, bound samples

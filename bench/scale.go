@@ -86,7 +86,7 @@ func (b *bench) scale(ctx context.Context) error {
 func (b *bench) scaleTo(ctx context.Context, n int) (s scaled, err error) {
 	ctx, cancel := context.WithTimeout(ctx, longest)
 	defer cancel()
-	d, err := b.newBedWith(ctx, testbed.Options{Controls: 1, Bin: b.bin, ControlConfig: "pod-cidr: " + podRange + "\n"})
+	d, err := b.newBedWith(ctx, testbed.Options{Members: 1, Bin: b.bin, MemberConfig: "pod-cidr: " + podRange + "\n"})
 	if err != nil {
 		return s, err
 	}
@@ -271,7 +271,7 @@ func (d *bed) settled(ctx context.Context, s *scaled) error {
 	if err != nil {
 		return err
 	}
-	s.cpu = idle[testbed.RoleControl]
+	s.cpu = idle[testbed.RoleMember]
 	pid, err := d.Pid(ctx, "c1")
 	if err != nil {
 		return err

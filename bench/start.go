@@ -10,9 +10,9 @@ import (
 
 // startCase is one row; host is the argument of startTimes.
 type startCase struct {
-	controls, nodes int
-	host, name      string
-	goal            time.Duration
+	members, nodes int
+	host, name     string
+	goal           time.Duration
 }
 
 // start measures how long the daemons take until they serve.
@@ -42,7 +42,7 @@ func (b *bench) start(ctx context.Context) error {
 			"controld, a follower of three, after all the writes above", 500 * time.Millisecond})
 	}
 	for _, c := range cases {
-		d, err := b.bed(ctx, c.controls, c.nodes)
+		d, err := b.bed(ctx, c.members, c.nodes)
 		if err != nil {
 			return err
 		}
@@ -80,7 +80,7 @@ func (b *bench) startTimes(ctx context.Context, d *bed, host string) (samples, e
 			if err != nil {
 				return nil, err
 			}
-			for _, m := range d.controls {
+			for _, m := range d.members {
 				if (m.Name == leader) == (host == "") {
 					chosen = m.Name
 				}

@@ -99,16 +99,16 @@ func TestNewAddress(t *testing.T) {
 	d.soon(testbed.Client, other, "sh", "-c", "umask 077; cat >/run/other; wherry --kubeconfig /run/other get nodes")
 }
 
-// TestMostControlsGetNewAddresses gives the controlds new addresses at the same moment,
+// TestMostMembersGetNewAddresses gives the controlds new addresses at the same moment,
 // as a new router with another range does: first all of them, then two of three. No
 // member is reached where the Raft configuration lists it, so they must find each other
 // by name, elect a leader, and correct the configuration.
-func TestMostControlsGetNewAddresses(t *testing.T) {
+func TestMostMembersGetNewAddresses(t *testing.T) {
 	bed := ownBed(t, "moves", 3, 1, "")
-	for _, c := range controls {
+	for _, c := range members {
 		(&disaster{T: t, bed: bed}).automatic(c, "controld")
 	}
-	for _, moving := range [][]string{controls, controls[1:]} {
+	for _, moving := range [][]string{members, members[1:]} {
 		name := fmt.Sprint(len(moving))
 		t.Run(name, func(t *testing.T) {
 			d := &disaster{T: t, bed: bed}
@@ -151,7 +151,7 @@ func (d *disaster) listed() {
 			return err
 		}
 		for _, m := range machines {
-			if m.Role == testbed.RoleControl && !strings.Contains(out, m.Address.String()+":7443") {
+			if m.Role == testbed.RoleMember && !strings.Contains(out, m.Address.String()+":7443") {
 				return fmt.Errorf("%s is at %s, and the members are\n%s", m.Name, m.Address, out)
 			}
 		}

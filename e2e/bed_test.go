@@ -30,17 +30,17 @@ const (
 	nodeGrace    = 10 * time.Second         // after which an unresponsive node is NotReady
 )
 
-// controlConfig is the controlds' configuration. On a very busy machine, heartbeats of the
+// memberConfig is the controlds' configuration. On a very busy machine, heartbeats of the
 // leader can be late by more than the default of 450 ms, and each election may take away
 // the response of a write.
-const controlConfig = "heartbeat-timeout: 3s\nelection-timeout: 3s\n"
+const memberConfig = "heartbeat-timeout: 3s\nelection-timeout: 3s\n"
 
 // nodeConfig allows the nodes to pull from the registry on the client host.
 const nodeConfig = "registries:\n  " + registryHost + ":\n    plain-http: true\n"
 
-var controls, nodes = []string{"c1", "c2", "c3"}, []string{"n1", "n2"}
+var members, nodes = []string{"c1", "c2", "c3"}, []string{"n1", "n2"}
 
-// suite holds what all tests share: one cluster of three controls and two nodes.
+// suite holds what all tests share: one cluster of three members and two nodes.
 var suite struct {
 	*testbed.Testbed
 	registry *testimage.Registry
@@ -80,10 +80,10 @@ func runSuite(ctx context.Context, m *testing.M) (code int, err error) {
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	begun := time.Now()
 	bed, err := testbed.Up(ctx, testbed.Options{
-		Name: "e2e", Dir: dir, Bin: bin, Controls: 3, Nodes: 2, ReadyTimeout: patience,
-		ControlConfig: controlConfig,
-		NodeConfig:    nodeConfig + "dns-upstream: [" + upstream + "]\n",
-		Progress:      func(step string) { fmt.Printf("%6.2fs  %s\n", time.Since(begun).Seconds(), step) },
+		Name: "e2e", Dir: dir, Bin: bin, Members: 3, Nodes: 2, ReadyTimeout: patience,
+		MemberConfig: memberConfig,
+		NodeConfig:   nodeConfig + "dns-upstream: [" + upstream + "]\n",
+		Progress:     func(step string) { fmt.Printf("%6.2fs  %s\n", time.Since(begun).Seconds(), step) },
 	})
 	defer func() {
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)

@@ -370,7 +370,7 @@ func forget(t *testing.T, k *kubernetes.Clientset, ns string, seen func(revision
 func discarded(t *testing.T, ns, revision string) bool {
 	t.Helper()
 	at := metav1.ListOptions{ResourceVersion: revision, ResourceVersionMatch: metav1.ResourceVersionMatchExact, Limit: 1}
-	for _, control := range controls {
+	for _, control := range members {
 		if _, err := kube(t, control).CoreV1().ConfigMaps(ns).List(t.Context(), at); !apierrors.IsResourceExpired(err) {
 			return false
 		}

@@ -74,7 +74,7 @@ func repair(ctx context.Context) error {
 // whole returns an error if a control is missing or has no vote, or if there is no
 // leader.
 func whole(ctx context.Context) error {
-	all, err := members(ctx)
+	all, err := listMembers(ctx)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func whole(ctx context.Context) error {
 			leads++
 		}
 	}
-	if ok != len(controls) || leads != 1 {
+	if ok != len(members) || leads != 1 {
 		return fmt.Errorf("not all members are reachable voters, or there is not exactly one leader: %+v", all)
 	}
 	return nil
@@ -98,7 +98,7 @@ func whole(ctx context.Context) error {
 func connected(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, attempt)
 	defer cancel()
-	for _, control := range controls {
+	for _, control := range members {
 		config, err := suite.RESTConfig(testbed.Client, control)
 		if err != nil {
 			return err

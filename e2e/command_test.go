@@ -254,7 +254,7 @@ type member struct {
 	Leader, Voter, Reachable bool
 }
 
-func members(ctx context.Context) ([]member, error) {
+func listMembers(ctx context.Context) ([]member, error) {
 	ctx, cancel := context.WithTimeout(ctx, attempt)
 	defer cancel()
 	out, err := on(ctx, testbed.Client, "", "wherry", "cluster", "members", "-o", "json")
@@ -269,7 +269,7 @@ func members(ctx context.Context) ([]member, error) {
 func leader(t testing.TB) (name string) {
 	t.Helper()
 	eventually(t, func() error {
-		all, err := members(t.Context())
+		all, err := listMembers(t.Context())
 		for _, m := range all {
 			if m.Leader && m.Name != "" {
 				name = m.Name
@@ -281,7 +281,7 @@ func leader(t testing.TB) (name string) {
 	return name
 }
 
-// replaced waits until another control than was leads. The controls learn of their new
+// replaced waits until another control than was leads. The members learn of their new
 // leader one after the other.
 func replaced(t testing.TB, was string) {
 	t.Helper()
@@ -297,7 +297,7 @@ func replaced(t testing.TB, was string) {
 func follower(t testing.TB) string {
 	t.Helper()
 	l := leader(t)
-	for _, c := range controls {
+	for _, c := range members {
 		if c != l {
 			return c
 		}

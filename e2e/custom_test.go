@@ -32,7 +32,7 @@ func TestCustomResources(t *testing.T) {
 	apply(t, "", backups)
 	t.Cleanup(func() { cleanUp(t, backups, "delete", "-f", "-") })
 	wherry(t, "wait", "--for=condition=Established", "crd/backups.e2e.example.com")
-	for _, control := range controls { // without waiting: each catches up before it responds
+	for _, control := range members { // without waiting: each catches up before it responds
 		for _, path := range []string{"/apis/e2e.example.com/v1", "/openapi/v2", "/openapi/v3/apis/e2e.example.com/v1"} {
 			out, err := kube(t, control).RESTClient().Get().AbsPath(path).DoRaw(t.Context())
 			if err != nil || !strings.Contains(string(out), `"kind":"Backup"`) {
@@ -53,7 +53,7 @@ func TestCustomResources(t *testing.T) {
 	}
 	served := func(when string) {
 		t.Helper()
-		for _, control := range controls {
+		for _, control := range members {
 			eventually(t, func() error {
 				ctx, cancel := context.WithTimeout(t.Context(), attempt)
 				defer cancel()

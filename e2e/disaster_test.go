@@ -135,7 +135,7 @@ func (d *disaster) says(host, want string, argv ...string) {
 	})
 }
 
-// lose kills controls and deletes their disks.
+// lose kills members and deletes their disks.
 func (d *disaster) lose(hosts ...string) {
 	d.Helper()
 	for _, h := range hosts {
@@ -153,7 +153,7 @@ func (d *disaster) start(host string) {
 	}
 }
 
-// rejoin makes lost controls join again.
+// rejoin makes lost members join again.
 func (d *disaster) rejoin(at string, hosts ...string) {
 	d.Helper()
 	token := d.soon(testbed.Client, "", "wherry", "cluster", "token", "create", "--role", "control")
@@ -167,8 +167,8 @@ func (d *disaster) rejoin(at string, hosts ...string) {
 		if err != nil {
 			return err
 		}
-		if n := strings.Count(out, "Ready") - strings.Count(out, "NotReady"); n != len(controls) {
-			return fmt.Errorf("%d of %d members are Ready:\n%s", n, len(controls), out)
+		if n := strings.Count(out, "Ready") - strings.Count(out, "NotReady"); n != len(members) {
+			return fmt.Errorf("%d of %d members are Ready:\n%s", n, len(members), out)
 		}
 		return nil
 	})
@@ -226,10 +226,10 @@ func (d *disaster) words(pod string) {
 	})
 }
 
-// hidden checks that the secret is not in plaintext on the controls' disks.
+// hidden checks that the secret is not in plaintext on the members' disks.
 func (d *disaster) hidden() {
 	d.Helper()
-	for _, c := range controls {
+	for _, c := range members {
 		if out := d.on(c, "", "sh", "-c", "grep -rlaF -e hidden-word-of-the-pods /var/lib/wherry || true"); out != "" {
 			d.Errorf("on %s the secret is in %s", c, out)
 		}
@@ -279,12 +279,12 @@ func (d *disaster) backedUp() {
 	})
 }
 
-// TestDisaster loses two of three controls permanently and continues with the third.
+// TestDisaster loses two of three members permanently and continues with the third.
 // Then it loses all three with their disks and restores the cluster from a backup. The
 // pods must keep running in both cases.
 func TestDisaster(t *testing.T) {
 	d := newDisaster(t)
-	for _, c := range controls {
+	for _, c := range members {
 		d.on(c, "a passphrase\n", "sh", "-c", "umask 077; cat >/etc/wherry/passphrase")
 	}
 	d.soon(testbed.Client, secretPods, "wherry", "apply", "-f", "-")
@@ -330,7 +330,7 @@ func TestDisaster(t *testing.T) {
 		t.Error("the secret is in the backup")
 	}
 	d.ahead()
-	d.lose(controls...)
+	d.lose(members...)
 	if err := d.bed.WriteFile("c1", "/etc/wherry/backup", b, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -29,7 +29,7 @@ func TestDiskLost(t *testing.T) {
 	// until then.
 	eventually(t, func() error {
 		out, err := tryWherry(t, "", "cluster", "members", "remove", lost)
-		all, listErr := members(t.Context())
+		all, listErr := listMembers(t.Context())
 		if listErr == nil && len(all) != 2 {
 			listErr = fmt.Errorf("members after the removal: %+v; it said %s, %w", all, out, err)
 		}
@@ -54,7 +54,7 @@ func joinAnew(t *testing.T, lost string) {
 		t.Fatal(err)
 	}
 	var others []string
-	for _, c := range controls {
+	for _, c := range members {
 		if c != lost {
 			others = append(others, c+":7443")
 		}

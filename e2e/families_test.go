@@ -88,7 +88,7 @@ func TestIPv6Only(t *testing.T) {
 // familiesBed creates a cluster with the pods a and client on n1, and b on n2.
 func familiesBed(t *testing.T, f testbed.Families) *disaster {
 	t.Parallel()
-	d := &disaster{T: t, bed: newBedWith(t, testbed.Options{Name: string(f), Controls: 1, Nodes: 2, Families: f})}
+	d := &disaster{T: t, bed: newBedWith(t, testbed.Options{Name: string(f), Members: 1, Nodes: 2, Families: f})}
 	file := filepath.Join(t.TempDir(), "images.tar")
 	if err := errors.Join(testimage.WriteFile(file, testimage.WriteOCI, map[string]*testimage.Image{helloImage: suite.hello}),
 		d.bed.Load(t.Context(), file)); err != nil {

@@ -148,10 +148,10 @@ func checkService(t *testing.T, ns string, replicas int) int {
 	return 4
 }
 
-// breakSome injects faults on a random set of hosts, and on all controls at once in one
+// breakSome injects faults on a random set of hosts, and on all members at once in one
 // round of five. It returns a description of the faults.
 func breakSome(ctx context.Context, r *rand.Rand) (faults []string) {
-	hosts := slices.Clone(controls)
+	hosts := slices.Clone(members)
 	if r.IntN(5) > 0 {
 		hosts = append(hosts, nodes...)
 		r.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })

@@ -79,7 +79,7 @@ func unwrap(t testing.TB, a *anypb.Any, message string, into interface{ Unmarsha
 
 // TestGRPC does over gRPC what kubectl does over HTTPS, against each control.
 func TestGRPC(t *testing.T) {
-	for _, control := range controls {
+	for _, control := range members {
 		t.Run(control, func(t *testing.T) {
 			ns := namespace(t)
 			conn := dialGRPC(t, control)
@@ -388,7 +388,7 @@ func TestGrpcurl(t *testing.T) {
 		}
 		return out
 	}
-	for _, control := range controls {
+	for _, control := range members {
 		t.Run(control, func(t *testing.T) {
 			at := control + ":7443"
 			services := strings.Fields(grpcurl(t, at, "list"))

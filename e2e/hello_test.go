@@ -32,9 +32,9 @@ func TestHello(t *testing.T) {
 		t.Fatal(err)
 	}
 	begun := time.Now()
-	survivor := controls[0]
+	survivor := members[0]
 	if survivor == was {
-		survivor = controls[1]
+		survivor = members[1]
 	}
 	says(t, "scaled", "--server", "https://"+survivor+":6443", "-n", "demo", "scale", "deployment", "hello", "--replicas=5")
 	t.Logf("scaled through %s %v after %s was killed", survivor, time.Since(begun).Round(time.Millisecond), was)

@@ -37,7 +37,7 @@ func TestKubectlCommands(t *testing.T) {
 			if program == "kubectl" && (!g.both || !stock) {
 				continue
 			}
-			control := controls[n%len(controls)]
+			control := members[n%len(members)]
 			n++
 			t.Run(g.name+"-"+program, func(t *testing.T) {
 				t.Parallel()

@@ -43,7 +43,7 @@ data: {colour: red}
 // TestKubectl runs kubectl's commands against each control in turn.
 func TestKubectl(t *testing.T) {
 	t.Parallel()
-	for _, control := range controls {
+	for _, control := range members {
 		t.Run(control, func(t *testing.T) {
 			ns := namespace(t)
 			k := kubectl{t: t, to: []string{"--server", "https://" + control + ":6443", "-n", ns}}

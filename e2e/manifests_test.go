@@ -33,7 +33,7 @@ func TestManifests(t *testing.T) {
 			t.Run(strings.TrimSuffix(filepath.Base(file), ".yaml")+"-"+way, func(t *testing.T) {
 				t.Parallel()
 				ns := namespace(t)
-				k := &typist{t: t, ns: ns, dir: "/run/" + ns, program: "wherry", control: controls[len(way)%len(controls)]}
+				k := &typist{t: t, ns: ns, dir: "/run/" + ns, program: "wherry", control: members[len(way)%len(members)]}
 				// Give cluster-scoped objects unique names.
 				k.has("all.yaml", strings.ReplaceAll(string(text), "e2e-", ns+"-"))
 				k.manifests(way == "server")

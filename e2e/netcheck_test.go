@@ -43,7 +43,7 @@ func TestNetCheck(t *testing.T) {
 			awaitNetCheck(t, 1, c.rows)
 		})
 	}
-	for _, host := range append([]string{"n1"}, controls...) {
+	for _, host := range append([]string{"n1"}, members...) {
 		sh(t, host, "ip neighbour flush to "+n2)
 	}
 	awaitNetCheck(t, 0, []string{`n1 +pod to pod +n2 \S+ +ok`, `n2 +service .* ok`, `n2 +DNS .* ok`, `n2 +outside +resolver .* ok`})

@@ -375,7 +375,7 @@ func TestColdStart(t *testing.T) {
 	awaitReady(t, ns, "one", "two", "client")
 	before := wherry(t, "-n", ns, "get", "pods,services,configmaps,deployments", "-o",
 		`jsonpath={range .items[*]}{.metadata.uid} {.kind}/{.metadata.name}{"\n"}{end}`)
-	all := append(append([]string{}, nodes...), controls...)
+	all := append(append([]string{}, nodes...), members...)
 	for _, h := range all {
 		if err := suite.PowerOff(t.Context(), h); err != nil {
 			t.Fatal(err)
@@ -403,9 +403,9 @@ func TestColdStart(t *testing.T) {
 	}
 }
 
-// TestWithoutControls stops the whole control plane and power-cycles a node: pods, DNS
+// TestWithoutMembers stops the whole control plane and power-cycles a node: pods, DNS
 // names and Services must keep working.
-func TestWithoutControls(t *testing.T) {
+func TestWithoutMembers(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)
 	apply(t, ns, pairYAML+pairPod("one", "n1")+pairPod("two", "n2")+
@@ -423,8 +423,8 @@ func TestWithoutControls(t *testing.T) {
 			return nil
 		})
 	}
-	asked(0) // n1 learns of the endpoints from the controls
-	for _, c := range controls {
+	asked(0) // n1 learns of the endpoints from the members
+	for _, c := range members {
 		if err := suite.PowerOff(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}

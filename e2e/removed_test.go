@@ -23,22 +23,22 @@ import (
 
 // ownBed creates a separate cluster for one test, which runs in parallel with others;
 // config is added to the controlds' configuration.
-func ownBed(t *testing.T, name string, controls, nodes int, config string) *testbed.Testbed {
+func ownBed(t *testing.T, name string, members, nodes int, config string) *testbed.Testbed {
 	t.Helper()
 	t.Parallel()
-	return newBed(t, name, controls, nodes, config)
+	return newBed(t, name, members, nodes, config)
 }
 
 // newBed creates a testbed for a part of a test.
-func newBed(t *testing.T, name string, controls, nodes int, config string) *testbed.Testbed {
+func newBed(t *testing.T, name string, members, nodes int, config string) *testbed.Testbed {
 	t.Helper()
-	return newBedWith(t, testbed.Options{Name: name, Controls: controls, Nodes: nodes, ControlConfig: config})
+	return newBedWith(t, testbed.Options{Name: name, Members: members, Nodes: nodes, MemberConfig: config})
 }
 
 func newBedWith(t *testing.T, o testbed.Options) *testbed.Testbed {
 	t.Helper()
 	o.Dir, o.Bin, o.ReadyTimeout = suite.Dir(), os.Getenv("WHERRY_BIN"), patience
-	o.ControlConfig, o.NodeConfig = controlConfig+o.ControlConfig, nodeConfig
+	o.MemberConfig, o.NodeConfig = memberConfig+o.MemberConfig, nodeConfig
 	var bed *testbed.Testbed
 	t.Cleanup(func() {
 		if t.Failed() && bed != nil {
@@ -93,7 +93,7 @@ func TestNodeRemoved(t *testing.T) {
 			return err
 		})
 	}
-	for _, c := range controls { // a node is Ready as soon as it has one session
+	for _, c := range members { // a node is Ready as soon as it has one session
 		logged(c, "controld", `msg="node connected" node=n1`)
 	}
 	file := func(name string) []byte {
@@ -106,7 +106,7 @@ func TestNodeRemoved(t *testing.T) {
 	cert, key := file("tls.crt"), file("tls.key")
 	asNode := map[string]*kubernetes.Clientset{}
 	ended := map[string]<-chan struct{}{}
-	for _, c := range controls {
+	for _, c := range members {
 		k := with(t, bed, c, func(r *rest.Config) { r.CertData, r.KeyData = cert, key })
 		asNode[c] = k
 		eventually(t, func() error {
@@ -138,7 +138,7 @@ func TestNodeRemoved(t *testing.T) {
 	if out := run(testbed.Client, "", "wherry", "cluster", "nodes", "remove", "n1"); !strings.HasPrefix(out, "node n1 removed; ") {
 		t.Errorf("the output is %q", out)
 	}
-	for _, c := range controls {
+	for _, c := range members {
 		eventually(t, func() error {
 			_, err := asNode[c].CoreV1().Nodes().Get(t.Context(), "n1", metav1.GetOptions{})
 			if !apierrors.IsUnauthorized(err) {
@@ -153,7 +153,7 @@ func TestNodeRemoved(t *testing.T) {
 		}
 	}
 	admin := with(t, bed, "", func(*rest.Config) {})
-	for _, c := range controls {
+	for _, c := range members {
 		logged(c, "controld", `msg="node disconnected" node=n1`)
 	}
 	logged("n1", "noded", "it was removed from the cluster")
@@ -206,7 +206,7 @@ func tokenKeys(t *testing.T, bed *testbed.Testbed, run func(host, stdin string, 
 		}
 		return nil
 	})
-	for _, c := range controls {
+	for _, c := range members {
 		for _, token := range []string{before, after} {
 			k := with(t, bed, c, func(r *rest.Config) { r.CertData, r.KeyData, r.BearerToken = nil, nil, token })
 			eventually(t, func() error {
@@ -227,7 +227,7 @@ func tokenKeys(t *testing.T, bed *testbed.Testbed, run func(host, stdin string, 
 func forgotten(t *testing.T, bed *testbed.Testbed, run func(host, stdin string, argv ...string) string, token string) {
 	t.Helper()
 	run(testbed.Client, "", "wherry", "cluster", "rotate-token-key", "--finish")
-	for _, c := range controls {
+	for _, c := range members {
 		k := with(t, bed, c, func(r *rest.Config) { r.CertData, r.KeyData, r.BearerToken = nil, nil, token })
 		eventually(t, func() error {
 			_, err := k.AuthenticationV1().SelfSubjectReviews().Create(t.Context(), &authenticationv1.SelfSubjectReview{},

@@ -34,7 +34,7 @@ func ready(t *testing.T, k *kubernetes.Clientset, node string) (corev1.Condition
 
 // TestMemberRemoved removes a control while it is off, and then starts it again as a
 // cluster of its own, with the data and the valid certificate that it still has. All
-// other controls are off. The node must refuse it, and work for the others when they
+// other members are off. The node must refuse it, and work for the others when they
 // return.
 func TestMemberRemoved(t *testing.T) {
 	d := &disaster{T: t, bed: ownBed(t, "former", 3, 1, "")}

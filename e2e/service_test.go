@@ -237,8 +237,8 @@ func TestServiceAtThePortsOfDaemons(t *testing.T) {
 	var machines []string
 	eventually(t, func() error { // a control that was down may not be listed again yet
 		out, err := tryWherry(t, "", "-n", "default", "get", "endpointslices", "-o", "jsonpath={.items[*].endpoints[*].addresses[*]}")
-		if machines = strings.Fields(out); err == nil && len(machines) != len(controls) {
-			err = fmt.Errorf("addresses of controls: %v", machines)
+		if machines = strings.Fields(out); err == nil && len(machines) != len(members) {
+			err = fmt.Errorf("addresses of members: %v", machines)
 		}
 		return err
 	})

@@ -23,7 +23,7 @@ func TestTestbedCommand(t *testing.T) {
 	b := bedCommand{t: t, dir: dir}
 	for range 2 {
 		before := b.before()
-		b.run("up", "--timeout=4m", "--controls", "1", "--nodes", "1")
+		b.run("up", "--timeout=4m", "--members", "1", "--nodes", "1")
 		eventually(t, func() error {
 			out, err := b.try("exec", "client", "--", "wherry", "get", "nodes")
 			if err == nil && !strings.Contains(out, "n1     Ready") {
@@ -49,7 +49,7 @@ func TestTestbedCommand(t *testing.T) {
 	// `down` also cleans up after a killed `up` or a killed init process of a host, and
 	// `up` says so.
 	before := b.before()
-	cmd := b.command("up", "--timeout=4m", "--controls", "1", "--nodes", "1")
+	cmd := b.command("up", "--timeout=4m", "--members", "1", "--nodes", "1")
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -71,14 +71,14 @@ func TestTestbedCommand(t *testing.T) {
 func (b bedCommand) grows() {
 	b.t.Helper()
 	before := b.before()
-	b.run("up", "--timeout=4m", "--controls", "1", "--nodes", "0")
-	for _, role := range []string{"node", "control", "control", "node"} {
+	b.run("up", "--timeout=4m", "--members", "1", "--nodes", "0")
+	for _, role := range []string{"node", "member", "member", "node"} {
 		b.run("add", role)
 	}
 	eventually(b.t, func() error {
 		members, err := b.try("exec", "client", "--", "wherry", "cluster", "members")
 		if err != nil || strings.Count(members, " Ready ") != 3 || strings.Count(members, "follower") != 2 {
-			return fmt.Errorf("grown by two controls, the members are %w\n%s", err, members)
+			return fmt.Errorf("grown by two members, the members are %w\n%s", err, members)
 		}
 		out, err := b.try("exec", "client", "--", "wherry", "get", "nodes")
 		if err != nil || strings.Count(out, " Ready ") != 2 {

@@ -39,7 +39,7 @@ func withUpstream(t *testing.T) serverPair {
 	server := startProgram(t, program, "--etcd-servers=http://127.0.0.1:2379", "--bind-address=127.0.0.1", "--secure-port=8443",
 		"--cert-dir="+dir, "--watch-cache=false", "--enable-priority-and-fairness=false", "--request-timeout=5m",
 		"--"+kubeconfig, "--authentication-"+kubeconfig, "--authorization-"+kubeconfig)
-	config, err := suite.RESTConfig(testbed.Client, controls[0])
+	config, err := suite.RESTConfig(testbed.Client, members[0])
 	if err != nil {
 		t.Fatal(err)
 	}

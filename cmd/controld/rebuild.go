@@ -73,8 +73,8 @@ func (d *controld) saveMember(ctx context.Context, m member.Member) (member.Memb
 		return m, nil // the addresses may not include its own yet
 	}
 	now := m
-	now.Controls, now.Entered, now.Rebuilding = d.cluster.Controls(), true, ""
-	slices.Sort(now.Controls)
+	now.Members, now.Entered, now.Rebuilding = d.cluster.Addresses(), true, ""
+	slices.Sort(now.Members)
 	if lead, _ := d.raft.Leadership(); lead.ID != "" {
 		asking, cancel := context.WithTimeout(ctx, saveMemberEvery)
 		defer cancel()
@@ -82,8 +82,8 @@ func (d *controld) saveMember(ctx context.Context, m member.Member) (member.Memb
 			now.Keys = keys
 		}
 	}
-	if len(now.Controls) == 0 ||
-		m.Entered && m.Rebuilding == "" && slices.Equal(now.Controls, m.Controls) && slices.Equal(now.Keys, m.Keys) {
+	if len(now.Members) == 0 ||
+		m.Entered && m.Rebuilding == "" && slices.Equal(now.Members, m.Members) && slices.Equal(now.Keys, m.Keys) {
 		return m, nil
 	}
 	if m.Rebuilding != "" {

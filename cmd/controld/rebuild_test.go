@@ -111,7 +111,7 @@ func (h *host) remembers(t *testing.T) member.Member {
 	t.Helper()
 	var m member.Member
 	testkit.Eventually(t, patience, func() (err error) {
-		if m, err = h.memberJSON(); err == nil && (!m.Entered || len(m.Controls) < 3 || m.Rebuilding != "") {
+		if m, err = h.memberJSON(); err == nil && (!m.Entered || len(m.Members) < 3 || m.Rebuilding != "") {
 			err = fmt.Errorf("member.json contains %+v", m)
 		}
 		return err
@@ -251,7 +251,7 @@ func TestOnlyMemberDamaged(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	before.Entered, before.Controls = true, []string{netip.AddrPortFrom(testkit.Loopback(), h.grpc).String()}
+	before.Entered, before.Members = true, []string{netip.AddrPortFrom(testkit.Loopback(), h.grpc).String()}
 	if err := before.Rewrite(h.dataDir()); err != nil {
 		t.Fatal(err)
 	}

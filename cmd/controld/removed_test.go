@@ -69,7 +69,7 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 	d := &controld{keys: c1, address: "127.0.0.1:1", log: slog.New(slog.DiscardHandler)}
 	d.dial = dialer{c1.ClientConfig(d.pins.CheckRaft)}
 	d.pins.Use(state)
-	m := member.Member{Controls: []string{d.address, l.Addr().String()}}
+	m := member.Member{Members: []string{d.address, l.Addr().String()}}
 	if err := d.requestAdmissionAt(t.Context(), l.Addr().String()); !cluster.Removed(err) {
 		t.Errorf("the response of a member was ignored: %v", err)
 	}

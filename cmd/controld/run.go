@@ -226,7 +226,7 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (_ *controld, err e
 	d.nodes = dispatch.New(dispatch.Config{
 		Store: d.raft, As: func(u api.User) dispatch.APIWriter { return d.api.As(u) },
 		Identify: d.users.Call, Authorize: d.api.Authorize, Connect: d.api.Connect, Leader: d.raft.IsLeader,
-		Controls: d.cluster.Controls, CAs: d.keys.CAs, Removed: d.cluster.Removed, TokenKey: d.tokens.SigningKey,
+		Members: d.cluster.Addresses, CAs: d.keys.CAs, Removed: d.cluster.Removed, TokenKey: d.tokens.SigningKey,
 		Cluster: dispatch.Cluster{Domain: set.Domain, DNS: set.DNS().String(), PodCIDR: set.PodCIDR.String(),
 			ServiceCIDR: set.ServiceCIDR.String()},
 		Wait: 15 * time.Second, Heartbeat: d.heartbeat,

@@ -48,21 +48,21 @@ const within = time.Minute // timeout on a busy machine
 // cluster is a control plane of several members with one store, and a node with a simulated
 // runtime. Sessions and streams use real gRPC over loopback.
 type cluster struct {
-	t        *testing.T
-	store    store.Store
-	api      *apiserver.Server
-	codec    *api.Codec
-	controls []*control
-	dir      string
-	m        *runtime.Machine
-	net      *fakeNetwork
-	proxy    *fakeProxy
-	dns      netip.Addr
-	port     uint16   // of the node's DNS
-	seeds    []string // further addresses at which the node looks for members
-	node     *node.Node
-	stop     func()      // the node, if it runs
-	removed  atomic.Bool // the node was removed from the cluster
+	t       *testing.T
+	store   store.Store
+	api     *apiserver.Server
+	codec   *api.Codec
+	members []*control
+	dir     string
+	m       *runtime.Machine
+	net     *fakeNetwork
+	proxy   *fakeProxy
+	dns     netip.Addr
+	port    uint16   // of the node's DNS
+	seeds   []string // further addresses at which the node looks for members
+	node    *node.Node
+	stop    func()      // the node, if it runs
+	removed atomic.Bool // the node was removed from the cluster
 
 	mu      sync.Mutex
 	refuse  error // the error of status updates
@@ -127,10 +127,10 @@ func newCluster(t *testing.T, members int) *cluster {
 	for range members {
 		a := testkit.Loopback()
 		m := &control{c: c, addr: netip.AddrPortFrom(a, testkit.FreePort(t, a)).String()}
-		c.controls = append(c.controls, m)
+		c.members = append(c.members, m)
 	}
-	c.controls[0].leader.Store(true)
-	for _, m := range c.controls {
+	c.members[0].leader.Store(true)
+	for _, m := range c.members {
 		m.start()
 		t.Cleanup(m.kill)
 	}
@@ -205,11 +205,11 @@ func (m *control) start() {
 			return api.User{Name: authz.NodePrefix + "n1", Groups: []string{authz.Nodes}}, nil
 		},
 		Authorize: func(api.User, api.Target, string) error { return nil }, Leader: m.leader.Load,
-		Controls: func() []string {
+		Members: func() []string {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			var all []string
-			for _, o := range c.controls {
+			for _, o := range c.members {
 				all = append(all, o.addr)
 			}
 			return all
@@ -243,10 +243,10 @@ func (m *control) kill() {
 }
 
 func (c *cluster) lead(n int) {
-	for i, m := range c.controls {
+	for i, m := range c.members {
 		m.leader.Store(i == n)
 	}
-	c.controls[n].nodes.Lead()
+	c.members[n].nodes.Lead()
 }
 
 // start starts the node. end stops it like SIGKILL: the machine keeps running.
@@ -277,11 +277,11 @@ func (c *cluster) start() {
 	}
 	rt := c.m.Open()
 	var addrs []string
-	for _, m := range c.controls {
+	for _, m := range c.members {
 		addrs = append(addrs, m.addr)
 	}
 	n := node.New(node.Config{
-		Name: "n1", Version: "v1.34.0", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Controls: addrs[:1],
+		Name: "n1", Version: "v1.34.0", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Members: addrs[:1],
 		Seeds: func() []string { return c.seeds }, DataDir: c.dir, LogDir: filepath.Join(c.dir, "logs"),
 		KubeletDir: filepath.Join(c.dir, "kubelet"),
 		ResolvConf: "/dev/null", Hosts: "/dev/null", MaxPods: 110, Parallel: 4, DNSPort: c.port,

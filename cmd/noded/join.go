@@ -16,9 +16,9 @@ import (
 // membership is what a node stores about its cluster.
 type membership struct {
 	// Format is 1; other values are rejected.
-	Format   int      `json:"format"`
-	Cluster  string   `json:"cluster"`
-	Controls []string `json:"controls"`
+	Format  int      `json:"format"`
+	Cluster string   `json:"cluster"`
+	Members []string `json:"members"`
 	// Joined has the addresses as they were given to join; names are resolved again each time.
 	Joined []string `json:"joined,omitempty"`
 	// Names are the members' own names, with ports.
@@ -76,7 +76,7 @@ func joinCluster(ctx context.Context, c config, addresses, tokenFile string) err
 	if err := c.writeIfMissing(); err != nil {
 		return err
 	}
-	m := membership{Format: 1, Cluster: answer.GetClusterId(), Controls: answer.GetControls(), Joined: list}
+	m := membership{Format: 1, Cluster: answer.GetClusterId(), Members: answer.GetMembers(), Joined: list}
 	if err := m.save(c.membershipFile()); err != nil {
 		return err
 	}

@@ -24,13 +24,13 @@ type fakeMember struct {
 	wherryv1.UnimplementedNodesServer
 	id       *pki.KeyPair
 	addr     string
-	controls func() []string
+	members  func() []string
 	removed  atomic.Pointer[[]string]
 	sessions atomic.Int32
 }
 
-func startMember(t *testing.T, id *pki.KeyPair, controls func() []string) *fakeMember {
-	m := &fakeMember{id: id, controls: controls}
+func startMember(t *testing.T, id *pki.KeyPair, members func() []string) *fakeMember {
+	m := &fakeMember{id: id, members: members}
 	m.removed.Store(new([]string))
 	m.addr = testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterNodesServer(srv, m) },
 		grpc.Creds(credentials.NewTLS(id.ServerConfig()))).Target()
@@ -46,11 +46,11 @@ func (m *fakeMember) Session(s grpc.BidiStreamingServer[wherryv1.SessionRequest,
 			return err
 		}
 		answer := &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_HeartbeatAck{
-			HeartbeatAck: &wherryv1.HeartbeatAck{Controls: m.controls(), RemovedMembers: *m.removed.Load()},
+			HeartbeatAck: &wherryv1.HeartbeatAck{Members: m.members(), RemovedMembers: *m.removed.Load()},
 		}}
 		if r.GetHello() != nil {
 			answer.Message = &wherryv1.SessionResponse_Welcome{Welcome: &wherryv1.Welcome{
-				Format: nodelink.Format, Controls: m.controls(), HeartbeatMillis: 10, RemovedMembers: *m.removed.Load(),
+				Format: nodelink.Format, Members: m.members(), HeartbeatMillis: 10, RemovedMembers: *m.removed.Load(),
 			}}
 		}
 		if err := s.Send(answer); err != nil {
@@ -65,7 +65,7 @@ type idle struct{ nodelink.Streams }
 func (idle) Joined(nodelink.Cluster) {}
 func (idle) Apply(nodelink.Update)   {}
 func (idle) Removed()                {}
-func (idle) Controls([]string)       {}
+func (idle) Members([]string)        {}
 
 // TestRemovedMember removes a member that continues to run at its address. Its session with the node
 // must end, and the node must not connect to it again, also after a restart and when no other member
@@ -81,9 +81,9 @@ func TestRemovedMember(t *testing.T) {
 
 	c := config{DataDir: t.TempDir()}
 	var log strings.Builder
-	known := &controls{file: c.membershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: membership{Format: 1}}
+	known := &members{file: c.membershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: membership{Format: 1}}
 	link := nodelink.New(nodelink.Config{
-		Node: "n1", Controls: both(), Dial: func(address string) (*grpc.ClientConn, error) { return dial(address, id, known) },
+		Node: "n1", Members: both(), Dial: func(address string) (*grpc.ClientConn, error) { return dial(address, id, known) },
 		Describe: func() *corev1.Node { return &corev1.Node{} }, Handler: idle{}, Removed: known.remove, Refused: known.refused,
 		Log: slog.New(slog.DiscardHandler),
 	})
@@ -110,7 +110,7 @@ func TestRemovedMember(t *testing.T) {
 	have(1, 0)
 
 	// connects returns the error of a new connection.
-	connects := func(known *controls, m *fakeMember) error {
+	connects := func(known *members, m *fakeMember) error {
 		t.Helper()
 		conn, err := dial(m.addr, id, known)
 		if err != nil {
@@ -128,7 +128,7 @@ func TestRemovedMember(t *testing.T) {
 		}
 		return err
 	}
-	refused := func(known *controls) {
+	refused := func(known *members) {
 		t.Helper()
 		if err := connects(known, c2); err == nil || !strings.Contains(err.Error(), errRemovedMember.Error()) {
 			t.Errorf("the connection to a removed member ends with %v", err)
@@ -141,7 +141,7 @@ func TestRemovedMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again := &controls{file: c.membershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: member}
+	again := &members{file: c.membershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: member}
 	refused(again)
 	refused(again)
 	if n := strings.Count(log.String(), "refused a controld that was removed from the cluster"); n != 2 ||

@@ -77,7 +77,7 @@ func TestRestartWithoutCheckpoint(t *testing.T) {
 		c.is(name, corev1.PodRunning, true)
 	}
 	c.stop()
-	c.controls[0].kill()
+	c.members[0].kill()
 	zero := int64(0)
 	if err := c.api.As(testcluster.Admin).Delete(t.Context(), api.Key{Resource: "pods", Namespace: "demo", Name: "goes"},
 		metav1.DeleteOptions{GracePeriodSeconds: &zero}); err != nil {
@@ -113,7 +113,7 @@ func TestRestartWithoutCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.eventually(func() error { return running(2) })
-	c.controls[0].start()
+	c.members[0].start()
 	c.eventually(func() error {
 		p, err := c.get("ends")
 		if err == nil && (p.Status.ContainerStatuses[0].RestartCount != 1 ||
@@ -143,8 +143,8 @@ func TestRemovedNode(t *testing.T) {
 	c.bound(p)
 	c.is("p", corev1.PodRunning, true)
 	c.removed.Store(true)
-	c.controls[0].kill()
-	c.controls[0].start()
+	c.members[0].kill()
+	c.members[0].start()
 	gone := func() error {
 		rt := c.m.Open()
 		defer rt.Close()
@@ -188,7 +188,7 @@ func TestColdStartAlone(t *testing.T) {
 	c.is("p", corev1.PodRunning, true)
 	c.serves(svc, true)
 	c.stop()
-	c.controls[0].kill()
+	c.members[0].kill()
 	c.clear() // a power failure
 	c.net.mu.Lock()
 	c.net.pods, c.net.applied = nil, 0
@@ -207,7 +207,7 @@ func TestColdStartAlone(t *testing.T) {
 		return nil
 	})
 	c.serves(svc, true)
-	c.controls[0].start()
+	c.members[0].start()
 	c.eventually(func() error {
 		p, err := c.get("p")
 		if err == nil &&

@@ -61,7 +61,7 @@ func run(ctx context.Context, c config) (err error) {
 	if !ok {
 		return nil
 	}
-	known := &controls{file: c.membershipFile(), log: log, member: member}
+	known := &members{file: c.membershipFile(), log: log, member: member}
 	parts, closeParts, err := open(ctx, c, id, known, log)
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func run(ctx context.Context, c config) (err error) {
 	inside := kubelethttp.NewInside()
 	parts.Machine, parts.Inside = stats.Machine, inside.Dial
 	n := node.New(node.Config{
-		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Controls: member.Controls, Seeds: known.seeds,
+		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Members: member.Members, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
 		MaxPods: c.MaxPods, Parallel: parallel(),
 	}, parts)
@@ -166,7 +166,7 @@ func httpsPort(
 
 // open opens the node's components.
 func open(
-	ctx context.Context, c config, id *pki.KeyPair, known *controls, log *slog.Logger,
+	ctx context.Context, c config, id *pki.KeyPair, known *members, log *slog.Logger,
 ) (p node.Parts, closeAll func() error, err error) {
 	h, err := openHost(ctx, c, log)
 	if err != nil {
@@ -219,7 +219,7 @@ func openImages(c config) (*images.Store, error) {
 }
 
 // dial returns a connection to a control plane member that uses the node's identity.
-func dial(address string, id *pki.KeyPair, known *controls) (*grpc.ClientConn, error) {
+func dial(address string, id *pki.KeyPair, known *members) (*grpc.ClientConn, error) {
 	accept := func(p pki.Peer) error {
 		if p.Former { // the old CA's key may have leaked
 			return fmt.Errorf("%w: that CA was replaced", pki.ErrNotOurs)

@@ -159,7 +159,7 @@ func TestLeaderChangesAndLosses(t *testing.T) {
 	c.pod("one", "serve")
 	c.is("one", corev1.PodRunning, true)
 	c.eventually(func() error { // the node has learned the addresses of all members
-		for i, m := range c.controls {
+		for i, m := range c.members {
 			if len(m.nodes.Nodes()) != 1 {
 				return fmt.Errorf("member %d has no session", i)
 			}
@@ -167,19 +167,19 @@ func TestLeaderChangesAndLosses(t *testing.T) {
 		return nil
 	})
 	c.lead(1)
-	c.controls[0].kill()
+	c.members[0].kill()
 	c.pod("two", "serve")
 	c.is("two", corev1.PodRunning, true)
 	led := time.Now()
 	c.eventually(func() error {
-		if seen := c.controls[1].nodes.LastSeen("n1"); seen.Before(led) {
+		if seen := c.members[1].nodes.LastSeen("n1"); seen.Before(led) {
 			return fmt.Errorf("no heartbeat at the new leader since %v", seen)
 		}
 		return nil
 	})
 	// The control plane is unavailable for a while. The node keeps working, and afterwards
 	// reports what happened meanwhile.
-	for _, m := range c.controls[1:] {
+	for _, m := range c.members[1:] {
 		m.kill()
 	}
 	rt := c.m.Open()
@@ -191,7 +191,7 @@ func TestLeaderChangesAndLosses(t *testing.T) {
 		t.Error(err)
 	}
 	rt.Close()
-	for _, m := range c.controls {
+	for _, m := range c.members {
 		m.start()
 	}
 	c.eventually(func() error {
@@ -217,7 +217,7 @@ func TestControlPlaneMoves(t *testing.T) {
 	c.start()
 	c.ready()
 	c.load()
-	m := c.controls[0]
+	m := c.members[0]
 	m.kill()
 	c.mu.Lock()
 	m.addr = next

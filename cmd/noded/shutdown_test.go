@@ -49,7 +49,7 @@ func TestPodsOutliveShutdown(t *testing.T) {
 		return fmt.Errorf("node is %+v", n.Status.Conditions)
 	})
 	c.stop()
-	c.controls[0].kill()
+	c.members[0].kill()
 	rt := c.m.Open()
 	defer rt.Close()
 	list, err := rt.List(t.Context())
@@ -73,7 +73,7 @@ func TestPodsOutliveShutdown(t *testing.T) {
 		}
 		return fmt.Errorf("after the boot there is %+v", list)
 	})
-	c.controls[0].start()
+	c.members[0].start()
 	c.is("p", corev1.PodRunning, true)
 }
 

@@ -145,7 +145,7 @@ func (c *cluster) load() {
 
 func (c *cluster) client(n int) *grpc.ClientConn {
 	c.t.Helper()
-	conn, err := grpc.NewClient(c.controls[n].addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	conn, err := grpc.NewClient(c.members[n].addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(apierr.ClientUnary), grpc.WithStreamInterceptor(apierr.ClientStream))
 	if err != nil {
 		c.t.Fatal(err)

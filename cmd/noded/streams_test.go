@@ -24,7 +24,7 @@ func TestStreams(t *testing.T) {
 	c := up(t, 2)
 	c.pod("p", "serve")
 	c.is("p", corev1.PodRunning, true)
-	for n, m := range c.controls { // through each member, including those that are not the leader
+	for n, m := range c.members { // through each member, including those that are not the leader
 		c.eventually(func() error { // a running program may not have written anything yet
 			log, err := m.nodes.Logs(t.Context(), testcluster.Admin, "demo", "p", &corev1.PodLogOptions{})
 			if err != nil {
@@ -57,7 +57,7 @@ func TestStreams(t *testing.T) {
 		dials(t, c, m)
 	}
 	// A followed log ends with the container.
-	log, err := c.controls[0].nodes.Logs(t.Context(), testcluster.Admin, "demo", "p", &corev1.PodLogOptions{Follow: true})
+	log, err := c.members[0].nodes.Logs(t.Context(), testcluster.Admin, "demo", "p", &corev1.PodLogOptions{Follow: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestStreams(t *testing.T) {
 	if b, err := io.ReadAll(log); err != nil || string(b) != "down\n" {
 		t.Errorf("the followed log continued with %q, %v", b, err)
 	}
-	if _, err := c.controls[0].nodes.Logs(t.Context(), testcluster.Admin, "demo", "none",
+	if _, err := c.members[0].nodes.Logs(t.Context(), testcluster.Admin, "demo", "none",
 		&corev1.PodLogOptions{}); !errors.Is(err, apierr.ErrNotFound) {
 		t.Errorf("log of a missing pod: %v", err)
 	}

@@ -101,7 +101,7 @@ func (s *suite) test(ctx context.Context, bin string, names []string) (tests []t
 	}()
 	begun := time.Now()
 	say := func(step string) { fmt.Printf("%8.1fs  %s\n", time.Since(begun).Seconds(), step) }
-	bed, err := testbed.Up(ctx, testbed.Options{Name: name, Bin: bin, Controls: 1, Nodes: s.nodes, Families: s.families, Progress: say})
+	bed, err := testbed.Up(ctx, testbed.Options{Name: name, Bin: bin, Members: 1, Nodes: s.nodes, Families: s.families, Progress: say})
 	if err != nil {
 		return nil, err
 	}

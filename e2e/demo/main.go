@@ -1,5 +1,5 @@
 // Demo demonstrates Wherry on this machine with the built programs and the commands
-// that a user would type. It creates a cluster of three controls and two nodes, applies
+// that a user would type. It creates a cluster of three members and two nodes, applies
 // a manifest, fetches a page by name from another node, kills the Raft leader, scales
 // the Deployment through another control, and fetches the page again. It prints each
 // step with its duration and removes everything at the end.
@@ -129,8 +129,8 @@ func (d *demo) play(ctx context.Context) error {
 		do   func() (string, error)
 	}{
 		{"build the image " + image, func() (string, error) { return "", buildImage(ctx, archive) }},
-		{"bring up three controls and two nodes", func() (string, error) {
-			err := d.stream(ctx, "testbed", "up", "--name", d.name, "--controls", "3", "--nodes", "2")
+		{"bring up three members and two nodes", func() (string, error) {
+			err := d.stream(ctx, "testbed", "up", "--name", d.name, "--members", "3", "--nodes", "2")
 			d.up = err == nil
 			return "all nodes Ready", err
 		}},

@@ -31,7 +31,7 @@ const (
 	image    = "example.test/busybox:1"
 )
 
-var controls, nodes = []string{"c1", "c2", "c3"}, []string{"n1", "n2"}
+var members, nodes = []string{"c1", "c2", "c3"}, []string{"n1", "n2"}
 
 // bed is a cluster that began with the older version.
 type bed struct {
@@ -47,14 +47,14 @@ func TestUpgrade(t *testing.T) {
 	b := newBed(t)
 	b.pods("stays")
 
-	b.install(b.new, controls...)
+	b.install(b.new, members...)
 	b.install(b.new, nodes...)
 	t.Log("upgraded")
 	b.pods("late") // with the new podshim, which the older noded has to work with
 	b.install(b.old, nodes...)
-	b.install(b.old, controls...)
+	b.install(b.old, members...)
 	t.Log("went back")
-	b.install(b.new, controls...)
+	b.install(b.new, members...)
 	b.install(b.new, nodes...)
 	t.Log("upgraded again")
 
@@ -90,7 +90,7 @@ func newBed(t *testing.T) *bed {
 		}
 	})
 	b.Testbed, err = testbed.Up(t.Context(), testbed.Options{
-		Name: "upgrade", Dir: dir, Bin: b.old, Init: filepath.Join(b.new, "wherry"), Controls: len(controls), Nodes: len(nodes),
+		Name: "upgrade", Dir: dir, Bin: b.old, Init: filepath.Join(b.new, "wherry"), Members: len(members), Nodes: len(nodes),
 		ReadyTimeout: patience,
 	})
 	if err != nil {
@@ -255,7 +255,7 @@ func (b *bed) refuses(host string, messages ...string) {
 
 // logs prints the last lines of each daemon's log.
 func (b *bed) logs() {
-	for _, host := range append(append([]string{}, controls...), nodes...) {
+	for _, host := range append(append([]string{}, members...), nodes...) {
 		var text strings.Builder
 		if err := b.Logs(host, &text); err != nil {
 			b.t.Log(err)
@@ -307,7 +307,7 @@ func (w *writer) run(ctx context.Context) {
 func (w *writer) check(b *bed) {
 	b.t.Helper()
 	w.end()
-	for _, control := range controls {
+	for _, control := range members {
 		config, err := b.RESTConfig(testbed.Client, control)
 		if err != nil {
 			b.t.Fatal(err)

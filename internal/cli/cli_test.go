@@ -337,7 +337,7 @@ func TestInheritedFlags(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	for args, want := range map[string][]string{
 		"testbed kill -h":         {"--name=", "--testbed-dir="},
-		"testbed up -h":           {"--name=", "--testbed-dir=", "--controls="},
+		"testbed up -h":           {"--name=", "--testbed-dir=", "--members="},
 		"cluster members list -h": {"--grpc-address="},
 		"cluster token create -h": {"--grpc-address=", "--role="},
 		"image list -h":           {"--grpc-address=", "--node="},

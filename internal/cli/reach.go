@@ -37,14 +37,14 @@ func defaultPlaces() places {
 	return places{admin: AdminKubeconfig, member: "/var/lib/wherry/controld/member/member.json", node: "/var/lib/wherry/noded/cluster.json"}
 }
 
-// controls returns the controlds' gRPC addresses that a daemon's file contains.
-func controls(file string) []string {
-	var known struct{ Joined, Controls []string }
+// members returns the controlds' gRPC addresses that a daemon's file contains.
+func members(file string) []string {
+	var known struct{ Joined, Members []string }
 	b, err := os.ReadFile(file)
 	if err != nil || json.Unmarshal(b, &known) != nil {
 		return nil // missing, or not readable by this user
 	}
-	return append(known.Joined, known.Controls...)
+	return append(known.Joined, known.Members...)
 }
 
 // reach adjusts the configuration of every client. Without a kubeconfig, connections
@@ -92,7 +92,7 @@ func (p places) whyNone(getenv func(string) string) error {
 		looked = "$KUBECONFIG names " + named + ", which describes no cluster"
 	}
 	remedy := "copy " + p.admin + " from a controld to ~/.kube/config here"
-	if at := controls(p.node); len(at) > 0 {
+	if at := members(p.node); len(at) > 0 {
 		host, _, _ := net.SplitHostPort(at[0])
 		remedy = fmt.Sprintf("this machine is only a node: run wherry on %s, or copy %s from there to ~/.kube/config here",
 			cmp.Or(host, at[0]), p.admin)
@@ -121,7 +121,7 @@ func (p places) servers(host string, raw clientcmdapi.Config) []string {
 		if err != nil || own.LocationOfOrigin != p.admin {
 			break
 		}
-		for _, at := range controls(p.member) {
+		for _, at := range members(p.member) {
 			if member, _, err := net.SplitHostPort(at); err == nil {
 				out = append(out, "https://"+net.JoinHostPort(member, u.Port()))
 			}

@@ -31,7 +31,7 @@ func TestNoKubeconfig(t *testing.T) {
 	if _, _, err := execute("", "cluster", "members"); err == nil || !strings.Contains(err.Error(), "no kubeconfig found: ") {
 		t.Errorf("the error is %v", err)
 	}
-	node := write(t, filepath.Join(dir, "cluster.json"), `{"format":1,"controls":["10.0.0.1:7443"],"joined":["c1:7443"]}`)
+	node := write(t, filepath.Join(dir, "cluster.json"), `{"format":1,"members":["10.0.0.1:7443"],"joined":["c1:7443"]}`)
 	for _, tt := range []struct {
 		name, named string
 		p           places
@@ -54,7 +54,7 @@ func TestNoKubeconfig(t *testing.T) {
 // one.
 func TestServers(t *testing.T) {
 	dir := t.TempDir()
-	p := places{admin: "/etc/admin", member: write(t, filepath.Join(dir, "member.json"), `{"controls":["10.0.0.1:7443","10.0.0.2:7443"]}`)}
+	p := places{admin: "/etc/admin", member: write(t, filepath.Join(dir, "member.json"), `{"members":["10.0.0.1:7443","10.0.0.2:7443"]}`)}
 	raw := clientcmdapi.Config{Clusters: map[string]*clientcmdapi.Cluster{
 		"wherry": {Server: "https://127.0.0.1:6443", TLSServerName: "kubernetes", CertificateAuthorityData: []byte("a"),
 			LocationOfOrigin: p.admin},

@@ -35,7 +35,7 @@ A host is a set of namespaces with its own /run, /etc, /var and /root/.kube, and
 link to a virtual switch that is isolated from all other networks. Hosts c1, c2 … run
 controld, n1, n2 … run noded, and client has the administrator's kubeconfig. The testbed
 does not touch this machine's network, and down removes all of it. Needs root.`,
-		Example: `  # Three controls, two nodes, ready to use
+		Example: `  # Three members, two nodes, ready to use
   wherry testbed up
 
   # Use it
@@ -94,7 +94,7 @@ func (c *command) testbedUp(f *testbedFlags) *cobra.Command {
 	o := testbed.Options{}
 	cmd := &cobra.Command{
 		Use: "up", Short: "Create a testbed and wait until all its nodes are Ready", Args: cobra.NoArgs,
-		Example: "  wherry testbed up\n  wherry testbed up --name small --controls 1 --nodes 1",
+		Example: "  wherry testbed up\n  wherry testbed up --name small --members 1 --nodes 1",
 		RunE: run(func(ctx context.Context, _ []string) error {
 			o.Name, o.Dir, o.Progress = f.name, f.dir, c.steps(f)
 			self, err := os.Executable()
@@ -114,7 +114,7 @@ func (c *command) testbedUp(f *testbedFlags) *cobra.Command {
 			return nil
 		}),
 	}
-	cmd.Flags().IntVar(&o.Controls, "controls", 3, "number of hosts that run controld")
+	cmd.Flags().IntVar(&o.Members, "members", 3, "number of hosts that run controld")
 	cmd.Flags().IntVar(&o.Nodes, "nodes", 2, "number of hosts that run noded")
 	cmd.Flags().StringVar((*string)(&o.Families), "families", string(testbed.IPv4),
 		"address families of hosts, pods and services: ipv4, ipv6 or dual")
@@ -325,12 +325,12 @@ func (c *command) onHost(f *testbedFlags, verb, short string, do func(*testbed.T
 
 func (c *command) testbedAdd(f *testbedFlags) *cobra.Command {
 	return &cobra.Command{
-		Use: "add control|node", Short: "Create another host and join it to the cluster", Args: cobra.ExactArgs(1),
-		ValidArgs: []string{string(testbed.RoleControl), string(testbed.RoleNode)},
+		Use: "add member|node", Short: "Create another host and join it to the cluster", Args: cobra.ExactArgs(1),
+		ValidArgs: []string{string(testbed.RoleMember), string(testbed.RoleNode)},
 		RunE: run(func(ctx context.Context, args []string) error {
 			role := testbed.Role(args[0])
 			if role.Daemon() == "" {
-				return fmt.Errorf("a host's role must be control or node, not %q", args[0])
+				return fmt.Errorf("a host's role must be member or node, not %q", args[0])
 			}
 			t, err := c.open(f)
 			if err != nil {

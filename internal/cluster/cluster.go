@@ -91,8 +91,8 @@ type Server struct {
 // New returns a Server.
 func New(cfg Config) *Server { return &Server{cfg: cfg} }
 
-// Controls returns the host:port of every member.
-func (s *Server) Controls() []string {
+// Addresses returns the host:port of every member.
+func (s *Server) Addresses() []string {
 	var out []string
 	for _, m := range s.cfg.Members.Members() {
 		out = append(out, m.Address)

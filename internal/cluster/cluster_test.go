@@ -24,7 +24,7 @@ import (
 
 func TestJoinIsRefused(t *testing.T) {
 	b := newBed(t)
-	nodes, controls := b.token(node, 0), b.token(control, 0)
+	nodes, members := b.token(node, 0), b.token(control, 0)
 	if _, err := b.join(nodes, newJoiner(nodes, node, "n1")); err != nil {
 		t.Fatal(err)
 	}
@@ -53,16 +53,16 @@ func TestJoinIsRefused(t *testing.T) {
 		{"unknown token", unknown, nil, node, "n2", "does not exist", apierr.ErrUnauthorized},
 		{"wrong secret", wrong, nil, node, "n2", "wrong secret", apierr.ErrUnauthorized},
 		{"a node's token for a control", nodes, nil, control, "c2", "for joining as node, not as control", apierr.ErrUnauthorized},
-		{"a control's token for a node", controls, nil, node, "n2", "for joining as control, not as node", apierr.ErrUnauthorized},
+		{"a control's token for a node", members, nil, node, "n2", "for joining as control, not as node", apierr.ErrUnauthorized},
 		{"no role", nodes, nil, 0, "n2", "role: must be", apierr.ErrBadRequest},
 		{"a name that cannot be", nodes, nil, node, "N_2", `name "N_2"`, apierr.ErrBadRequest},
 		{"a node's name is taken", nodes, nil, node, "n1", "kubectl delete node n1", apierr.ErrConflict},
-		{"a control's name is taken", controls, nil, control, "c1", "in use by member c1-0, which is running", apierr.ErrConflict},
+		{"a control's name is taken", members, nil, control, "c1", "in use by member c1-0, which is running", apierr.ErrConflict},
 		{"no request for a certificate", nodes, func(r *wherryv1.JoinRequest) { r.Csr = []byte("x") }, node, "n2", "certificate request",
 			apierr.ErrBadRequest},
-		{"a control without address", controls, func(r *wherryv1.JoinRequest) { r.Address = "x" }, control, "c2", "must be the HOST:PORT",
+		{"a control without address", members, func(r *wherryv1.JoinRequest) { r.Address = "x" }, control, "c2", "must be the HOST:PORT",
 			apierr.ErrBadRequest},
-		{"a control that is nowhere", controls, func(r *wherryv1.JoinRequest) { r.Address = "0.0.0.0:7443" }, control, "c2",
+		{"a control that is nowhere", members, func(r *wherryv1.JoinRequest) { r.Address = "0.0.0.0:7443" }, control, "c2",
 			"advertise-address", apierr.ErrBadRequest},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -188,7 +188,7 @@ func TestNodeJoins(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r.GetMemberId() != "" || r.GetPodCidr() != "10.244.0.0/16" || r.GetClusterDomain() != "cluster.local" ||
-		!slices.Equal(r.GetControls(), []string{"127.0.0.1:1"}) {
+		!slices.Equal(r.GetMembers(), []string{"127.0.0.1:1"}) {
 		t.Errorf("answer: %v", r)
 	}
 	keys := must(pki.SaveKeyPair(t.TempDir(), j.key, r.GetCertificate(), r.GetCa()))

@@ -127,7 +127,7 @@ func (s *Server) join(
 		return nil, err
 	}
 	return &wherryv1.JoinResponse{
-		Certificate: cert, Ca: ca, Controls: s.Controls(), MemberId: id.Member,
+		Certificate: cert, Ca: ca, Members: s.Addresses(), MemberId: id.Member,
 		ClusterId: cluster.ClusterID, ClusterDomain: cluster.Domain,
 		PodCidr: cluster.PodCIDR.String(), ServiceCidr: cluster.ServiceCIDR.String(), Level: uint32(snap.Level()),
 	}, nil

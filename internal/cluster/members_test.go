@@ -19,7 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-func TestControlJoinsEntersAndIsRemoved(t *testing.T) {
+func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 	b := newBed(t)
 	b.keepsPins()
 	b.machine(b.token(node, 0), "n1")

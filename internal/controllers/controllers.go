@@ -69,10 +69,10 @@ type Config struct {
 	// RolloutHold is how long a rolling update of a Deployment pauses after its
 	// first step.
 	RolloutHold time.Duration
-	// Controls returns the HTTPS addresses of the members that currently respond.
+	// Serving returns the HTTPS addresses of the members that currently respond.
 	// They become the endpoints of default/kubernetes. It is called every few
 	// seconds.
-	Controls func(ctx context.Context) []netip.AddrPort
+	Serving func(ctx context.Context) []netip.AddrPort
 	// Fixtures holds the objects that every cluster has: bootstrap.Fixtures.
 	Fixtures []api.Object
 	// CA returns the certificates (PEM) with which clients verify the API server.
@@ -143,7 +143,7 @@ func All(cfg Config) []daemon.Part {
 	l.add(csr.Cleaner(l.as(csr.Name)))
 	l.add(ttl.New(l.as(ttl.Name)))
 	l.add(quota.New(l.as(quota.Name)))
-	l.add(apiendpoints.New(l.as(apiendpoints.Name), cfg.Controls))
+	l.add(apiendpoints.New(l.as(apiendpoints.Name), cfg.Serving))
 	return l.parts
 }
 

@@ -171,7 +171,7 @@ func issued(c *cluster, name string) *x509.Certificate {
 func TestReservedSubjects(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, nil)
-	for _, group := range []string{authz.Masters, authz.Nodes, authz.Controls} {
+	for _, group := range []string{authz.Masters, authz.Nodes, authz.Members} {
 		name := "old-" + strings.ReplaceAll(group, ":", "-")
 		r, _ := asked(t, name, certificatesv1.KubeAPIServerClientSignerName,
 			pkix.Name{CommonName: "jane", Organization: []string{"a", group}}, 0,

@@ -95,7 +95,7 @@ func newCluster(t testing.TB, more func(*controllers.Config)) *cluster {
 		Members:   func(*store.Snapshot) []string { return []string{"a", "b"} },
 		Authority: func(*store.Snapshot) (*pki.Authority, error) { return c.ca, nil }, Host: "test", Log: slog.New(slog.DiscardHandler),
 		Fixtures: bootstrap.Fixtures(testcluster.Bootstrap(codec.Kinds())),
-		Controls: func(context.Context) []netip.AddrPort {
+		Serving: func(context.Context) []netip.AddrPort {
 			return []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:6443")}
 		},
 	}

@@ -159,7 +159,7 @@ func TestConnectWithSomeVerbs(t *testing.T) {
 	m := &member{t: t, codec: codec, store: store.NewLocal(codec)}
 	m.nodes = dispatch.New(dispatch.Config{
 		Store: m.store, As: func(api.User) dispatch.APIWriter { return noAPIWriter{} }, Log: slog.New(slog.DiscardHandler),
-		Leader: func() bool { return true }, Controls: func() []string { return nil },
+		Leader: func() bool { return true }, Members: func() []string { return nil },
 		Identify: func(context.Context) (api.User, error) { return n1(), nil },
 		Authorize: func(_ api.User, at api.Target, verb string) error {
 			if at.Name == "web:8080" && verb == "get" {

@@ -61,10 +61,10 @@ type Config struct {
 	// Connect asks the webhooks and policies whether the user may open a stream. If it is nil, streams are
 	// not reviewed.
 	Connect func(ctx context.Context, u api.User, t api.Target, options runtime.Object) error
-	// Leader reports whether this member leads. Controls returns host:port of all members.
-	Leader   func() bool
-	Controls func() []string
-	Cluster  Cluster
+	// Leader reports whether this member leads. Members returns host:port of all members.
+	Leader  func() bool
+	Members func() []string
+	Cluster Cluster
 	// CAs returns the cluster's CAs as this member knows them; nodes adopt them.
 	CAs func() []byte
 	// Removed returns the keys of members that were removed from the cluster; nodes refuse them.

@@ -16,7 +16,7 @@ func (s *Server) Relay(ctx context.Context, r *wherryv1.RelayRequest) (*wherryv1
 	if err != nil {
 		return nil, err
 	}
-	if !u.Has(authz.Controls) {
+	if !u.Has(authz.Members) {
 		return nil, apierr.Forbidden("nodes", "", fmt.Errorf("only members of the control plane relay heartbeats, and %q is not a member",
 			u.Name))
 	}

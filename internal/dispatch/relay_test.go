@@ -24,7 +24,7 @@ func relayServer(leads bool, u api.User) *Server {
 
 func TestNodesThatReachOnlyAFollowerAreHeardOf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		leader := relayServer(true, api.User{Name: "system:wherry:control:c2", Groups: []string{authz.Controls}})
+		leader := relayServer(true, api.User{Name: "system:wherry:control:c2", Groups: []string{authz.Members}})
 		follower := relayServer(false, api.User{})
 		leader.Lead()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -88,7 +88,7 @@ func TestOnlyMembersRelay(t *testing.T) {
 }
 
 func TestARelayNeverSetsBack(t *testing.T) {
-	s := relayServer(true, api.User{Groups: []string{authz.Controls}})
+	s := relayServer(true, api.User{Groups: []string{authz.Members}})
 	s.Lead()
 	s.recordHeartbeat("n1")
 	now := s.LastSeen("n1")

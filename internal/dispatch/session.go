@@ -176,7 +176,7 @@ func (se *session) welcome(n *corev1.Node) *wherryv1.Welcome {
 	c := se.s.cfg.Cluster
 	return &wherryv1.Welcome{
 		Ca: se.changedCAs(), RemovedMembers: se.changedRemoved(),
-		Format: Format, NodeUid: string(n.UID), Leader: se.s.cfg.Leader(), Controls: se.s.cfg.Controls(),
+		Format: Format, NodeUid: string(n.UID), Leader: se.s.cfg.Leader(), Members: se.s.cfg.Members(),
 		ClusterDomain: c.Domain, ClusterDns: c.DNS, PodCidr: c.PodCIDR, ServiceCidr: c.ServiceCIDR,
 		HeartbeatMillis: se.s.cfg.Heartbeat().Milliseconds(),
 	}
@@ -330,7 +330,7 @@ func (se *session) handle(ctx context.Context, m *wherryv1.SessionRequest) error
 		se.rules.update(func() { se.rules.heard = time.Now() })
 		return se.push(ctx, &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_HeartbeatAck{HeartbeatAck: &wherryv1.HeartbeatAck{
 			Ca: se.changedCAs(), RemovedMembers: se.changedRemoved(), TokenKey: se.tokenKey(),
-			Sequence: m.Heartbeat.GetSequence(), Leader: se.s.cfg.Leader(), Controls: se.s.cfg.Controls(),
+			Sequence: m.Heartbeat.GetSequence(), Leader: se.s.cfg.Leader(), Members: se.s.cfg.Members(),
 			HeartbeatMillis: se.s.cfg.Heartbeat().Milliseconds(),
 		}}})
 	case *wherryv1.SessionRequest_PodStatus:

@@ -81,7 +81,7 @@ func newMemberWith(t *testing.T, user api.User, slow time.Duration) *member {
 	m.nodes = dispatch.New(dispatch.Config{
 		Store: m.store, As: func(api.User) dispatch.APIWriter { return noAPIWriter{} },
 		Identify: func(context.Context) (api.User, error) { return user, nil },
-		Leader:   func() bool { return true }, Controls: func() []string { return []string{"c1:7443"} },
+		Leader:   func() bool { return true }, Members: func() []string { return []string{"c1:7443"} },
 		Removed: func() []string { return *m.removed.Load() },
 		Cluster: dispatch.Cluster{Domain: "cluster.local"}, Slow: slow, Log: slog.New(slog.NewTextHandler(m.log, nil)),
 	})
@@ -472,7 +472,7 @@ func TestHeartbeats(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := m.next(s).GetHeartbeatAck(); r.GetSequence() != 7 || r.GetHeartbeatMillis() != 4000 ||
-		!r.GetLeader() || len(r.GetControls()) != 1 {
+		!r.GetLeader() || len(r.GetMembers()) != 1 {
 		t.Errorf("answered %v", r)
 	}
 	if seen := m.nodes.LastSeen("n1"); seen.Before(at) {

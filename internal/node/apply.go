@@ -39,11 +39,11 @@ func (n *Node) Removed() {
 	signal(n.saveChanged)
 }
 
-// Controls implements nodelink.Handler.
-func (n *Node) Controls(addresses []string) {
+// Members implements nodelink.Handler.
+func (n *Node) Members(addresses []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.controls = addresses
+	n.members = addresses
 	signal(n.proxyChanged)
 	signal(n.saveChanged)
 }

@@ -115,7 +115,7 @@ func (n *Node) saveAll() error {
 // welcomeLocked returns what the node knows about the cluster.
 func (n *Node) welcomeLocked() *wherryv1.Welcome {
 	return &wherryv1.Welcome{
-		Format: nodelink.Format, NodeUid: n.cluster.NodeUID, Controls: n.controls, ClusterDomain: n.cluster.Domain,
+		Format: nodelink.Format, NodeUid: n.cluster.NodeUID, Members: n.members, ClusterDomain: n.cluster.Domain,
 		ClusterDns: n.cluster.DNS, PodCidr: n.cluster.PodCIDR, ServiceCidr: n.cluster.ServiceCIDR,
 	}
 }
@@ -183,10 +183,10 @@ func (n *Node) load() (*nodelink.Update, error) {
 	n.cluster = nodelink.Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(),
 		PodCIDR: w.GetPodCidr(), ServiceCIDR: w.GetServiceCidr()}
 	n.joined = true
-	if len(w.GetControls()) > 0 {
-		n.controls = w.GetControls()
+	if len(w.GetMembers()) > 0 {
+		n.members = w.GetMembers()
 	}
-	n.link.Know(w.GetControls(), u.Revision)
+	n.link.Know(w.GetMembers(), u.Revision)
 	return &nodelink.Update{Revision: u.Revision, Full: true, Put: slices.Collect(maps.Values(objects))}, nil
 }
 

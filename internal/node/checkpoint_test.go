@@ -82,12 +82,12 @@ func TestSavedChanges(t *testing.T) {
 		if r.IntN(2) == 0 {
 			u.Remove = []*wherryv1.ObjectName{{Resource: "services", Namespace: "demo", Name: fmt.Sprint("s", r.IntN(100))}}
 		}
-		n.Controls([]string{fmt.Sprintf("c%d:7443", step)})
+		n.Members([]string{fmt.Sprintf("c%d:7443", step)})
 		if applyAndSave(t, n, path, u) {
 			replaced++
 		}
 		next := savingNode(t, path)
-		if !reflect.DeepEqual(next.objects, n.objects) || next.revision != n.revision || next.controls[0] != n.controls[0] {
+		if !reflect.DeepEqual(next.objects, n.objects) || next.revision != n.revision || next.members[0] != n.members[0] {
 			t.Fatalf("step %d: a restart finds another state, at revision %d", step, next.revision)
 		}
 	}

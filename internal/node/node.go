@@ -46,8 +46,8 @@ type Config struct {
 	Version string
 	// Addresses are the node's own, at which other machines reach it: one, or one of each family.
 	Addresses []netip.Addr
-	// Controls are host:port of the control plane members known at start.
-	Controls []string
+	// Members are host:port of the control plane members known at start.
+	Members []string
 	// Seeds returns further addresses to look for members, see nodelink.Config.
 	Seeds func() []string
 	// DataDir holds the pods' directories and the checkpoint; LogDir holds the pods' logs.
@@ -166,7 +166,7 @@ type Node struct {
 	cluster  nodelink.Cluster
 	joined   bool
 	removed  bool // the node was removed from the cluster
-	controls []string
+	members  []string
 	view     *netview.View
 	revision uint64
 	pods     map[string]*corev1.Pod       // those of objects, by UID
@@ -204,7 +204,7 @@ func New(cfg Config, parts Parts) *Node {
 		cfg: cfg, parts: parts, log: parts.Log, view: netview.New(cfg.Name),
 		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, objects: assignment.Objects{},
 		workers: map[string]*worker{},
-		found:   map[string]*runtime.Sandbox{}, controls: cfg.Controls, pressed: map[corev1.NodeConditionType]time.Time{},
+		found:   map[string]*runtime.Sandbox{}, members: cfg.Members, pressed: map[corev1.NodeConditionType]time.Time{},
 		netChanged: make(chan struct{}, 1), proxyChanged: make(chan struct{}, 1), saveChanged: make(chan struct{}, 1),
 		nodeChanged:     make(chan struct{}, 1),
 		policiesChanged: make(chan struct{}, 1), addresses: map[string][]netip.Addr{},
@@ -212,7 +212,7 @@ func New(cfg Config, parts Parts) *Node {
 		driversChanged: make(chan struct{}, 1),
 	}
 	n.link = nodelink.New(nodelink.Config{
-		Node: cfg.Name, BootID: bootID(), Controls: cfg.Controls, Seeds: cfg.Seeds, Dial: parts.Dial,
+		Node: cfg.Name, BootID: bootID(), Members: cfg.Members, Seeds: cfg.Seeds, Dial: parts.Dial,
 		Adopt: parts.Adopt, Removed: parts.Removed, Refused: parts.Refused, Describe: n.describe, Handler: n, Log: parts.Log,
 		TokenKey: func(id string) { n.tokens.signedBy(id) },
 	})

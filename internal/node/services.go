@@ -90,7 +90,7 @@ func (n *Node) networkBase() network.Config {
 }
 
 func (n *Node) serviceRangesLocked() []netip.Prefix {
-	return n.view.ServiceRanges(prefixes(n.cluster.ServiceCIDR), addressPorts(n.controls))
+	return n.view.ServiceRanges(prefixes(n.cluster.ServiceCIDR), addressPorts(n.members))
 }
 
 // prefixes parses ranges that are separated by commas.
@@ -113,7 +113,7 @@ func (n *Node) syncProxy(ctx context.Context) {
 		n.mu.Lock()
 		local := svcproxy.Config{
 			ServiceCIDRs: n.serviceRangesLocked(), PodCIDRs: prefixes(n.cluster.PodCIDR),
-			NodeAddresses: n.cfg.Addresses, ControlPlane: addressPorts(n.controls), LocalPodCIDRs: n.view.PodRanges(),
+			NodeAddresses: n.cfg.Addresses, ControlPlane: addressPorts(n.members), LocalPodCIDRs: n.view.PodRanges(),
 		}
 		if a, err := netip.ParseAddr(n.cluster.DNS); err == nil {
 			local.Untranslated = []netip.Addr{a}

@@ -155,7 +155,7 @@ func TestLastTokensAreSaved(t *testing.T) {
 			t.Fatal(err)
 		}
 		rt := runtime.NewMachine(nil).Open()
-		n := New(Config{Name: "n1", Controls: []string{"c1:7443"}, DataDir: dir}, Parts{
+		n := New(Config{Name: "n1", Members: []string{"c1:7443"}, DataDir: dir}, Parts{
 			Local: own, Runtime: rt, Network: quietNetwork{}, Proxy: quietProxy{},
 			Policies: quietPolicies{}, Announce: idleAnnouncer{}, Images: imgs,
 			Devices:    devicesAt(t, dir),

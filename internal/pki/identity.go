@@ -15,7 +15,7 @@ import (
 
 // The users and groups that Wherry's own programs act as.
 const (
-	MembersGroup = "system:wherry:controls"
+	MembersGroup = "system:wherry:members"
 	NodesGroup   = "system:nodes"
 	MastersGroup = "system:masters"
 	AdminUser    = "kubernetes-admin"

@@ -169,10 +169,10 @@ func joinThread(all []hierarchy, rel string) (*os.File, error) {
 	return v2, nil
 }
 
-// members returns the processes in rel and below it whose PID namespace is not ours. (While a
+// cgroupProcesses returns the processes in rel and below it whose PID namespace is not ours. (While a
 // command enters a host, one of its threads is in the host's cgroup too, but the process does not
 // belong to the host.)
-func members(all []hierarchy, rel string) []int {
+func cgroupProcesses(all []hierarchy, rel string) []int {
 	mine, _ := os.Readlink("/proc/self/ns/pid")
 	found := map[int]bool{}
 	for _, h := range all {
@@ -199,12 +199,12 @@ func members(all []hierarchy, rel string) []int {
 	return out
 }
 
-// killMembers kills all processes of rel and waits until they have ended.
-func killMembers(ctx context.Context, all []hierarchy, rel string) error {
+// killProcesses kills all processes of rel and waits until they have ended.
+func killProcesses(ctx context.Context, all []hierarchy, rel string) error {
 	thaw(all, rel)
 	retry := backoff.Backoff{First: time.Millisecond, Last: 50 * time.Millisecond}
 	for {
-		pids := members(all, rel)
+		pids := cgroupProcesses(all, rel)
 		if len(pids) == 0 {
 			return nil
 		}

@@ -22,8 +22,8 @@ const (
 // makeCluster creates a cluster on running hosts with the same commands that a user would run on
 // real machines.
 func (t *Testbed) makeCluster(ctx context.Context, s *state) error {
-	controls := s.ofRole(RoleControl)
-	first := controls[0]
+	members := s.ofRole(RoleMember)
+	first := members[0]
 	if err := t.configure(s, first); err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (t *Testbed) makeCluster(ctx context.Context, s *state) error {
 		return err
 	}
 	var others []Machine
-	for _, h := range append(controls[1:], s.ofRole(RoleNode)...) {
+	for _, h := range append(members[1:], s.ofRole(RoleNode)...) {
 		others = append(others, h.Machine)
 	}
 	if err := t.joinAll(ctx, s, others...); err != nil {
@@ -51,7 +51,7 @@ func (t *Testbed) makeCluster(ctx context.Context, s *state) error {
 	return t.writeState(s)
 }
 
-// joinAll joins hosts to the cluster: controls one after another, because each changes the Raft
+// joinAll joins hosts to the cluster: members one after another, because each changes the Raft
 // quorum, then all nodes concurrently.
 func (t *Testbed) joinAll(ctx context.Context, s *state, hosts ...Machine) error {
 	tokens := map[Role]string{}
@@ -69,7 +69,7 @@ func (t *Testbed) joinAll(ctx context.Context, s *state, hosts ...Machine) error
 	var nodes []string
 	g, nctx := errgroup.WithContext(ctx)
 	for _, h := range hosts {
-		if h.Role == RoleControl {
+		if h.Role == RoleMember {
 			if err := t.join(ctx, s, h.Name, tokens[h.Role]); err != nil {
 				return errors.Join(err, g.Wait())
 			}
@@ -134,7 +134,7 @@ func (t *Testbed) joiner(s *state, host string) (h hostState, to []string, err e
 	if h, err = s.host(host); err != nil {
 		return h, nil, err
 	}
-	for _, c := range s.ofRole(RoleControl) {
+	for _, c := range s.ofRole(RoleMember) {
 		if c.Joined && (h.Role == RoleNode || len(to) == 0) {
 			to = append(to, net.JoinHostPort(c.Address.String(), grpcPort))
 		}
@@ -163,9 +163,9 @@ func (t *Testbed) configure(s *state, h hostState) error {
 	}
 	c := fmt.Sprintf("name: %s\nadvertise-address: %s\n", h.Name, own)
 	more := s.NodeConfig
-	if h.Role == RoleControl {
+	if h.Role == RoleMember {
 		c += fmt.Sprintf("server-names: [%s]\n", ServerName) + s.Families.ranges()
-		more = s.ControlConfig
+		more = s.MemberConfig
 	}
 	if more != "" {
 		c += strings.TrimRight(more, "\n") + "\n"

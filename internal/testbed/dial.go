@@ -87,7 +87,7 @@ func (t *Testbed) network(host string) (*state, string, error) {
 func (s *state) lookup(name string) []string {
 	if name == ServerName {
 		var all []string
-		for _, h := range s.ofRole(RoleControl) {
+		for _, h := range s.ofRole(RoleMember) {
 			all = append(all, h.Address.String())
 		}
 		return all

@@ -63,7 +63,7 @@ func (t *Testbed) remove(ctx context.Context) error {
 			_ = unix.Kill(p.Pid, unix.SIGKILL)
 		}
 	}
-	if err := killMembers(ctx, trees, t.cgroupBase()); err != nil {
+	if err := killProcesses(ctx, trees, t.cgroupBase()); err != nil {
 		return err
 	}
 	if err := removeCgroup(ctx, trees, t.cgroupBase()); err != nil {

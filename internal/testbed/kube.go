@@ -17,7 +17,7 @@ import (
 )
 
 // giveKubeconfig copies the admin's kubeconfig from the first control to the client and sets its
-// server to the name that all controls share.
+// server to the name that all members share.
 func (t *Testbed) giveKubeconfig(from string) error {
 	b, err := t.ReadFile(from, adminKubeconfig)
 	if err != nil {

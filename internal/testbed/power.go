@@ -210,7 +210,7 @@ func (t *Testbed) halt(ctx context.Context, host string) error {
 	if err != nil {
 		return err
 	}
-	if err := killMembers(ctx, trees, t.hostCgroup(host)); err != nil {
+	if err := killProcesses(ctx, trees, t.hostCgroup(host)); err != nil {
 		return fmt.Errorf("power off %s: %w", host, err)
 	}
 	if err := removeCgroup(ctx, trees, t.hostCgroup(host)); err != nil {

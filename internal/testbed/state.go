@@ -22,16 +22,16 @@ const (
 // state is the contents of testbed.json: the parts of the testbed. It changes only under the
 // exclusive lock, and is written before the parts that it lists are created.
 type state struct {
-	Format        int           `json:"format"`
-	Name          string        `json:"name"`
-	Bin           string        `json:"bin"`
-	Init          string        `json:"init"`
-	Families      Families      `json:"families,omitempty"`
-	ControlConfig string        `json:"controlConfig,omitempty"`
-	NodeConfig    string        `json:"nodeConfig,omitempty"`
-	ReadyTimeout  time.Duration `json:"readyTimeout"`
-	Cluster       bool          `json:"cluster"` // the cluster is complete
-	Hosts         []hostState   `json:"hosts"`
+	Format       int           `json:"format"`
+	Name         string        `json:"name"`
+	Bin          string        `json:"bin"`
+	Init         string        `json:"init"`
+	Families     Families      `json:"families,omitempty"`
+	MemberConfig string        `json:"memberConfig,omitempty"`
+	NodeConfig   string        `json:"nodeConfig,omitempty"`
+	ReadyTimeout time.Duration `json:"readyTimeout"`
+	Cluster      bool          `json:"cluster"` // the cluster is complete
+	Hosts        []hostState   `json:"hosts"`
 }
 
 // hostState is the part of a host's state that survives power-off.
@@ -122,14 +122,14 @@ func (s *state) add(r Role) (hostState, error) {
 	}
 	h := hostState{Machine: Machine{Role: r}}
 	switch r {
-	case RoleControl:
+	case RoleMember:
 		h.Name, h.Address = fmt.Sprintf("c%d", n), netip.AddrFrom4([4]byte{10, 99, 1, byte(n)})
 	case RoleNode:
 		h.Name, h.Address = fmt.Sprintf("n%d", n), netip.AddrFrom4([4]byte{10, 99, 2, byte(n)})
 	case RoleClient:
 		h.Name, h.Address = Client, netip.AddrFrom4([4]byte{10, 98, 0, 2})
 	default:
-		return hostState{}, fmt.Errorf("a host's role must be control or node, not %q", r)
+		return hostState{}, fmt.Errorf("a host's role must be member or node, not %q", r)
 	}
 	if s.Families == IPv6 {
 		h.Address = Address6(h.Address)
@@ -143,14 +143,14 @@ func (s *state) add(r Role) (hostState, error) {
 	return h, nil
 }
 
-// hostsFile renders /etc/hosts with every host and the name that all controls share.
+// hostsFile renders /etc/hosts with every host and the name that all members share.
 func (s *state) hostsFile() string {
 	var b strings.Builder
 	b.WriteString("127.0.0.1 localhost\n::1 localhost ip6-localhost\n")
 	for _, h := range s.Hosts {
 		fmt.Fprintf(&b, "%s %s\n", h.Address, h.Name)
 	}
-	for _, h := range s.ofRole(RoleControl) {
+	for _, h := range s.ofRole(RoleMember) {
 		fmt.Fprintf(&b, "%s %s\n", h.Address, ServerName)
 	}
 	return b.String()

@@ -58,7 +58,7 @@ func (t *Testbed) hostStatus(ctx context.Context, h hostState) (HostStatus, erro
 	if err != nil {
 		return st, err
 	}
-	pids := members(trees, t.hostCgroup(h.Name))
+	pids := cgroupProcesses(trees, t.hostCgroup(h.Name))
 	st.Processes = len(pids)
 	for _, d := range st.Daemons {
 		for _, pid := range pids {

@@ -36,15 +36,15 @@ type Role string
 
 // The roles of hosts.
 const (
-	RoleControl Role = "control" // runs controld: c1, c2 …
-	RoleNode    Role = "node"    // runs noded: n1, n2 …
-	RoleClient  Role = "client"  // runs nothing
+	RoleMember Role = "member" // runs controld: c1, c2 …
+	RoleNode   Role = "node"   // runs noded: n1, n2 …
+	RoleClient Role = "client" // runs nothing
 )
 
 // Daemon returns the daemon that a host of the role runs, or "".
 func (r Role) Daemon() string {
 	switch r {
-	case RoleControl:
+	case RoleMember:
 		return Controld
 	case RoleNode:
 		return Noded
@@ -69,15 +69,15 @@ type Options struct {
 	Bin string
 	// Init is the program whose main function calls Host; default Bin/wherry.
 	Init string
-	// Controls and Nodes are the numbers of hosts that run controld and noded.
-	Controls, Nodes int
+	// Members and Nodes are the numbers of hosts that run controld and noded.
+	Members, Nodes int
 	// Families are those of the hosts, pods and services.
 	Families Families
 	// HostsOnly makes the hosts but no cluster.
 	HostsOnly bool
-	// ControlConfig and NodeConfig are lines of YAML added to controld.yaml and noded.yaml on every
+	// MemberConfig and NodeConfig are lines of YAML added to controld.yaml and noded.yaml on every
 	// host.
-	ControlConfig, NodeConfig string
+	MemberConfig, NodeConfig string
 	// Progress is called at the beginning of each step. It may be nil.
 	Progress func(step string)
 	// ReadyTimeout bounds the wait for each daemon and for the nodes.
@@ -131,13 +131,13 @@ func (o Options) validate() error {
 		return fmt.Errorf("invalid testbed name %q: use at most 32 lowercase letters, digits and hyphens, without a hyphen at either end",
 			o.Name)
 	}
-	if o.Controls < 0 || o.Controls > maxOfRole || o.Nodes < 0 || o.Nodes > maxOfRole {
-		return fmt.Errorf("a testbed can have 0 to %d controls and 0 to %d nodes, not %d and %d", maxOfRole, maxOfRole, o.Controls, o.Nodes)
+	if o.Members < 0 || o.Members > maxOfRole || o.Nodes < 0 || o.Nodes > maxOfRole {
+		return fmt.Errorf("a testbed can have 0 to %d members and 0 to %d nodes, not %d and %d", maxOfRole, maxOfRole, o.Members, o.Nodes)
 	}
 	if !slices.Contains([]Families{"", IPv4, IPv6, DualStack}, o.Families) {
 		return fmt.Errorf("invalid address families %q: use %s, %s or %s", o.Families, IPv4, IPv6, DualStack)
 	}
-	if !o.HostsOnly && o.Controls == 0 {
+	if !o.HostsOnly && o.Members == 0 {
 		return fmt.Errorf("a cluster needs at least one control (three to tolerate the loss of one)")
 	}
 	if os.Geteuid() != 0 {
@@ -238,7 +238,7 @@ func (t *Testbed) WithProgress(f func(step string)) *Testbed {
 	return &Testbed{dir: t.dir, name: t.name, progress: f, stateMu: t.stateMu}
 }
 
-// Machines returns the hosts: client, controls, nodes.
+// Machines returns the hosts: client, members, nodes.
 func (t *Testbed) Machines() ([]Machine, error) {
 	s, err := t.readState()
 	if err != nil {

@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 	case Controld, Noded:
 		os.Exit(fakeDaemon())
 	case "up":
-		_, err := Up(context.Background(), Options{Name: "t", Dir: os.Args[1], Init: "/proc/self/exe", Controls: 1, Nodes: 1,
+		_, err := Up(context.Background(), Options{Name: "t", Dir: os.Args[1], Init: "/proc/self/exe", Members: 1, Nodes: 1,
 			HostsOnly: true})
 		fmt.Println(err)
 		os.Exit(0)
@@ -84,7 +84,7 @@ func fakeDaemon() int {
 }
 
 // newBed makes hosts with fake daemons, marked as joined.
-func newBed(t *testing.T, controls, nodes int) *Testbed {
+func newBed(t *testing.T, members, nodes int) *Testbed {
 	t.Helper()
 	testkit.NeedsRoot(t)
 	self, err := os.Executable()
@@ -97,7 +97,7 @@ func newBed(t *testing.T, controls, nodes int) *Testbed {
 			t.Fatal(err)
 		}
 	}
-	o := Options{Name: "t", Dir: t.TempDir(), Bin: bin, Init: self, Controls: controls, Nodes: nodes, HostsOnly: true,
+	o := Options{Name: "t", Dir: t.TempDir(), Bin: bin, Init: self, Members: members, Nodes: nodes, HostsOnly: true,
 		ReadyTimeout: time.Minute, Progress: func(s string) { t.Log(s) }}
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

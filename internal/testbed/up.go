@@ -33,7 +33,7 @@ func Up(ctx context.Context, o Options) (*Testbed, error) {
 	}
 	s := &state{
 		Format: stateFormat, Name: o.Name, Bin: o.Bin, Init: o.Init, ReadyTimeout: o.ReadyTimeout,
-		ControlConfig: o.ControlConfig, NodeConfig: o.NodeConfig, Families: o.Families,
+		MemberConfig: o.MemberConfig, NodeConfig: o.NodeConfig, Families: o.Families,
 	}
 	if err := t.makeHosts(ctx, s, o); err != nil {
 		return t, err
@@ -47,11 +47,11 @@ func Up(ctx context.Context, o Options) (*Testbed, error) {
 }
 
 func (t *Testbed) makeHosts(ctx context.Context, s *state, o Options) error {
-	t.progress(fmt.Sprintf("create %d hosts and a switch", 1+o.Controls+o.Nodes))
+	t.progress(fmt.Sprintf("create %d hosts and a switch", 1+o.Members+o.Nodes))
 	var roles []Role
 	roles = append(roles, RoleClient)
-	for range o.Controls {
-		roles = append(roles, RoleControl)
+	for range o.Members {
+		roles = append(roles, RoleMember)
 	}
 	for range o.Nodes {
 		roles = append(roles, RoleNode)
@@ -78,7 +78,7 @@ func (t *Testbed) makeHosts(ctx context.Context, s *state, o Options) error {
 	return g.Wait()
 }
 
-// Add makes another control or node and joins it to the cluster. It returns when the new host's
+// Add makes another member or node and joins it to the cluster. It returns when the new host's
 // daemon is ready.
 func (t *Testbed) Add(ctx context.Context, r Role) (Machine, error) {
 	unlock, err := t.lockAll(ctx)

@@ -165,7 +165,7 @@ type JoinResponse struct {
 	// DER: the CA's certificate, followed by those that connect it with former CAs.
 	Ca []byte `protobuf:"bytes,2,opt,name=ca,proto3" json:"ca,omitempty"`
 	// host:7443 of every controld.
-	Controls      []string `protobuf:"bytes,3,rep,name=controls,proto3" json:"controls,omitempty"`
+	Members       []string `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
 	ClusterId     string   `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	ClusterDomain string   `protobuf:"bytes,5,opt,name=cluster_domain,json=clusterDomain,proto3" json:"cluster_domain,omitempty"`
 	PodCidr       string   `protobuf:"bytes,6,opt,name=pod_cidr,json=podCidr,proto3" json:"pod_cidr,omitempty"`
@@ -222,9 +222,9 @@ func (x *JoinResponse) GetCa() []byte {
 	return nil
 }
 
-func (x *JoinResponse) GetControls() []string {
+func (x *JoinResponse) GetMembers() []string {
 	if x != nil {
-		return x.Controls
+		return x.Members
 	}
 	return nil
 }
@@ -2076,11 +2076,11 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x10\n" +
 	"\x03csr\x18\x04 \x01(\fR\x03csr\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05level\x18\x06 \x01(\rR\x05level\"\x93\x02\n" +
+	"\x05level\x18\x06 \x01(\rR\x05level\"\x91\x02\n" +
 	"\fJoinResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
-	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x1a\n" +
-	"\bcontrols\x18\x03 \x03(\tR\bcontrols\x12\x1d\n" +
+	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x18\n" +
+	"\amembers\x18\x03 \x03(\tR\amembers\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12%\n" +
 	"\x0ecluster_domain\x18\x05 \x01(\tR\rclusterDomain\x12\x19\n" +

@@ -947,7 +947,7 @@ type Welcome struct {
 	// This controld is the leader, so the node sends heartbeats and status to it.
 	Leader bool `protobuf:"varint,3,opt,name=leader,proto3" json:"leader,omitempty"`
 	// The addresses of all controlds, as host:7443.
-	Controls      []string `protobuf:"bytes,4,rep,name=controls,proto3" json:"controls,omitempty"`
+	Members       []string `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
 	ClusterDomain string   `protobuf:"bytes,5,opt,name=cluster_domain,json=clusterDomain,proto3" json:"cluster_domain,omitempty"`
 	ClusterDns    string   `protobuf:"bytes,6,opt,name=cluster_dns,json=clusterDns,proto3" json:"cluster_dns,omitempty"`
 	PodCidr       string   `protobuf:"bytes,7,opt,name=pod_cidr,json=podCidr,proto3" json:"pod_cidr,omitempty"`
@@ -1018,9 +1018,9 @@ func (x *Welcome) GetLeader() bool {
 	return false
 }
 
-func (x *Welcome) GetControls() []string {
+func (x *Welcome) GetMembers() []string {
 	if x != nil {
-		return x.Controls
+		return x.Members
 	}
 	return nil
 }
@@ -1085,8 +1085,8 @@ type HeartbeatAck struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// This controld is the leader now.
-	Leader   bool     `protobuf:"varint,2,opt,name=leader,proto3" json:"leader,omitempty"`
-	Controls []string `protobuf:"bytes,3,rep,name=controls,proto3" json:"controls,omitempty"`
+	Leader  bool     `protobuf:"varint,2,opt,name=leader,proto3" json:"leader,omitempty"`
+	Members []string `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
 	// The cluster's CAs, if they have changed since the last message with them.
 	Ca       []byte `protobuf:"bytes,4,opt,name=ca,proto3" json:"ca,omitempty"`
 	TokenKey string `protobuf:"bytes,5,opt,name=token_key,json=tokenKey,proto3" json:"token_key,omitempty"`
@@ -1142,9 +1142,9 @@ func (x *HeartbeatAck) GetLeader() bool {
 	return false
 }
 
-func (x *HeartbeatAck) GetControls() []string {
+func (x *HeartbeatAck) GetMembers() []string {
 	if x != nil {
-		return x.Controls
+		return x.Members
 	}
 	return nil
 }
@@ -2471,12 +2471,12 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\rheartbeat_ack\x18\x05 \x01(\v2\x17.wherry.v1.HeartbeatAckH\x00R\fheartbeatAck\x128\n" +
 	"\vimages_call\x18\x06 \x01(\v2\x15.wherry.v1.ImagesCallH\x00R\n" +
 	"imagesCallB\t\n" +
-	"\amessage\"\xf7\x02\n" +
+	"\amessage\"\xf5\x02\n" +
 	"\aWelcome\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\bnode_uid\x18\x02 \x01(\tR\anodeUid\x12\x16\n" +
-	"\x06leader\x18\x03 \x01(\bR\x06leader\x12\x1a\n" +
-	"\bcontrols\x18\x04 \x03(\tR\bcontrols\x12%\n" +
+	"\x06leader\x18\x03 \x01(\bR\x06leader\x12\x18\n" +
+	"\amembers\x18\x04 \x03(\tR\amembers\x12%\n" +
 	"\x0ecluster_domain\x18\x05 \x01(\tR\rclusterDomain\x12\x1f\n" +
 	"\vcluster_dns\x18\x06 \x01(\tR\n" +
 	"clusterDns\x12\x19\n" +
@@ -2486,11 +2486,11 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\x02ca\x18\n" +
 	" \x01(\fR\x02ca\x12\x1b\n" +
 	"\ttoken_key\x18\v \x01(\tR\btokenKey\x12'\n" +
-	"\x0fremoved_members\x18\f \x03(\tR\x0eremovedMembers\"\xdf\x01\n" +
+	"\x0fremoved_members\x18\f \x03(\tR\x0eremovedMembers\"\xdd\x01\n" +
 	"\fHeartbeatAck\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x16\n" +
-	"\x06leader\x18\x02 \x01(\bR\x06leader\x12\x1a\n" +
-	"\bcontrols\x18\x03 \x03(\tR\bcontrols\x12\x0e\n" +
+	"\x06leader\x18\x02 \x01(\bR\x06leader\x12\x18\n" +
+	"\amembers\x18\x03 \x03(\tR\amembers\x12\x0e\n" +
 	"\x02ca\x18\x04 \x01(\fR\x02ca\x12\x1b\n" +
 	"\ttoken_key\x18\x05 \x01(\tR\btokenKey\x12'\n" +
 	"\x0fremoved_members\x18\x06 \x03(\tR\x0eremovedMembers\x12)\n" +

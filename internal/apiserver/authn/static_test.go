@@ -56,16 +56,16 @@ func TestStaticTokens(t *testing.T) {
 
 func TestBadStaticTokens(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                  "no token",
-		"abc,jane":                          "line 1: must be token,user,uid",
-		"x,y,z\n,jane,7":                    "line 2: the token is empty",
-		"abc,,7":                            "line 1: the user is empty",
-		"abc,jane,7\nabc,joe,8":             "line 2: same token as in line 1",
-		"abc,jane,7,\"unfinished":           "line 1",
-		"abc,jane,7,g,h":                    "line 1: several groups",
-		strings.Repeat("a", 20<<20):         "too large",
-		"abc,jane,7,\"dev,system:nodes\"":   "system:nodes",
-		"abc,jane,7,system:wherry:controls": "system:wherry:controls",
+		"":                                 "no token",
+		"abc,jane":                         "line 1: must be token,user,uid",
+		"x,y,z\n,jane,7":                   "line 2: the token is empty",
+		"abc,,7":                           "line 1: the user is empty",
+		"abc,jane,7\nabc,joe,8":            "line 2: same token as in line 1",
+		"abc,jane,7,\"unfinished":          "line 1",
+		"abc,jane,7,g,h":                   "line 1: several groups",
+		strings.Repeat("a", 20<<20):        "too large",
+		"abc,jane,7,\"dev,system:nodes\"":  "system:nodes",
+		"abc,jane,7,system:wherry:members": "system:wherry:members",
 	} {
 		if _, err := authn.ReadTokens(tokenFile(t, text)); err == nil || !strings.Contains(err.Error(), want) ||
 			strings.Contains(err.Error(), "abc") {

@@ -22,7 +22,7 @@ import (
 const (
 	Masters    = "system:masters"
 	Nodes      = "system:nodes"
-	Controls   = "system:wherry:controls"
+	Members    = "system:wherry:members"
 	NodePrefix = "system:node:"
 	Scheduler  = "system:kube-scheduler"
 	// ControllerPrefix is the prefix of the controllers' user names.
@@ -77,7 +77,7 @@ func (z *Authorizer) Authorize(a Attributes) error {
 // Decide is like Authorize, but also returns the reason: the grant that allows
 // the request or, if known, why it is refused.
 func (z *Authorizer) Decide(a Attributes) (allowed bool, reason string) {
-	if a.User.Has(Masters) || a.User.Has(Controls) {
+	if a.User.Has(Masters) || a.User.Has(Members) {
 		return true, ""
 	}
 	if a.Path != "" && a.Verb == "get" && healthy(a.Path) {

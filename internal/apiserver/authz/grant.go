@@ -22,7 +22,7 @@ const Group = rbacv1.GroupName
 // always allowed. Changes of labels are checked too, because aggregated roles
 // select their rules by label. Objects that are not of RBAC pass.
 func (z *Authorizer) MayGrant(u api.User, obj, old api.Object) error {
-	if u.Has(Masters) || u.Has(Controls) || old != nil && onlyCollected(obj, old) {
+	if u.Has(Masters) || u.Has(Members) || old != nil && onlyCollected(obj, old) {
 		return nil
 	}
 	switch o := obj.(type) {

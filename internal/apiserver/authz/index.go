@@ -216,7 +216,7 @@ func (ix *index) allows(a Attributes) (reason string, ok bool) {
 // the returned rules are valid even then.
 func (z *Authorizer) Rules(u api.User, namespace string) ([]rbacv1.PolicyRule, error) {
 	out := append([]rbacv1.PolicyRule(nil), z.roles[u.Name]...)
-	if u.Has(Masters) || u.Has(Controls) {
+	if u.Has(Masters) || u.Has(Members) {
 		out = append(out, everything()...)
 	}
 	if _, ok := NodeName(u); ok {

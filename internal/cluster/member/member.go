@@ -28,9 +28,9 @@ type Member struct {
 	ID       string           `json:"id"`
 	Name     string           `json:"name"`
 	Settings cluster.Settings `json:"settings"`
-	// Controls holds the addresses of the known members, which this one asks to
+	// Members holds the addresses of the known members, which this one asks to
 	// let it join the Raft group.
-	Controls []string `json:"controls,omitempty"`
+	Members []string `json:"members,omitempty"`
 	// Joined holds the addresses as they were given to `controld join`. Names are
 	// resolved again each time.
 	Joined []string `json:"joined,omitempty"`

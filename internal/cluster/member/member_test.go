@@ -46,7 +46,7 @@ func TestSaveAndOpen(t *testing.T) {
 	if err := member.RefuseData(t.TempDir()); err != nil {
 		t.Errorf("an empty directory is refused: %v", err)
 	}
-	want := member.Member{Level: level.Newest, ID: "c1-0", Name: "c1", Controls: []string{own, other}, Entered: true}
+	want := member.Member{Level: level.Newest, ID: "c1-0", Name: "c1", Members: []string{own, other}, Entered: true}
 	dataDir := save(t, want)
 	got, keys, err := member.Open(dataDir)
 	if err != nil || !reflect.DeepEqual(got, want) || keys.Leaf().VerifyHostname("c1") != nil {
@@ -97,7 +97,7 @@ func raftConfig() raftstore.Config {
 // TestLostRaftData opens a member that has voted and whose Raft data is gone: it must start again
 // with a new id, and the former directories must be deleted when it is complete.
 func TestLostRaftData(t *testing.T) {
-	was := member.Member{Level: level.Newest, ID: "c1-0", Name: "c1", Controls: []string{own, other}, Entered: true}
+	was := member.Member{Level: level.Newest, ID: "c1-0", Name: "c1", Members: []string{own, other}, Entered: true}
 	dataDir := save(t, was)
 	for _, former := range []string{"raft", "raft-c1-1"} {
 		if err := os.Mkdir(filepath.Join(member.Dir(dataDir), former), 0o700); err != nil {
@@ -139,7 +139,7 @@ func TestLostRaftData(t *testing.T) {
 // TestLostRaftDataOfOnlyMember checks that a member that knows no others stops and keeps its id,
 // also if its address has changed.
 func TestLostRaftDataOfOnlyMember(t *testing.T) {
-	was := member.Member{Level: level.Newest, ID: "c1-0", Name: "c1", Controls: []string{other}, Entered: true}
+	was := member.Member{Level: level.Newest, ID: "c1-0", Name: "c1", Members: []string{other}, Entered: true}
 	dataDir := save(t, was)
 	m := was
 	if _, err := m.OpenRaft(dataDir, raftConfig()); !errors.Is(err, raftstore.ErrDamaged) ||

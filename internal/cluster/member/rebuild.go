@@ -68,7 +68,7 @@ func (m Member) withNewID(dataDir string, why error) (Member, error) {
 // Others returns the addresses of the other known members. address is this
 // member's own.
 func (m Member) Others(address string) []string {
-	if m.Entered && len(m.Controls) == 1 {
+	if m.Entered && len(m.Members) == 1 {
 		return nil // it is this member's own, even if that has changed since
 	}
 	return m.Except(address)
@@ -76,7 +76,7 @@ func (m Member) Others(address string) []string {
 
 // Except returns the addresses of the known members except the given one.
 func (m Member) Except(address string) []string {
-	return slices.DeleteFunc(slices.Clone(m.Controls), func(a string) bool { return a == address })
+	return slices.DeleteFunc(slices.Clone(m.Members), func(a string) bool { return a == address })
 }
 
 // RemoveFormer deletes the directories of the member's former ids.

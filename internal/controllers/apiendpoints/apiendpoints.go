@@ -29,9 +29,9 @@ const every = 5 * time.Second
 
 const service = "kubernetes"
 
-// New returns the controller. controls returns the HTTPS addresses of the
+// New returns the controller. members returns the HTTPS addresses of the
 // members that currently respond.
-func New(w reconcile.Writer, controls func(ctx context.Context) []netip.AddrPort) reconcile.Controller {
+func New(w reconcile.Writer, members func(ctx context.Context) []netip.AddrPort) reconcile.Controller {
 	return reconcile.Controller{
 		Name: Name,
 		Inputs: []reconcile.Input{{Resource: "services", Keys: own}, {Resource: "endpoints", Keys: own},
@@ -42,7 +42,7 @@ func New(w reconcile.Writer, controls func(ctx context.Context) []netip.AddrPort
 				return 0, apierr.IgnoreNotFound(err)
 			}
 			asked, cancel := context.WithTimeout(ctx, every)
-			list := controls(asked)
+			list := members(asked)
 			cancel()
 			if len(list) == 0 {
 				return every, nil // this member always responds, so an empty list means that the check failed

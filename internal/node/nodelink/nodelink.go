@@ -51,8 +51,8 @@ type Handler interface {
 	// Removed is called, possibly more than once, when a member reports that the node was removed
 	// from the cluster. The node's key is never accepted again.
 	Removed()
-	// Controls is called when the list of members has changed.
-	Controls(addresses []string)
+	// Members is called when the list of members has changed.
+	Members(addresses []string)
 	Streams
 }
 
@@ -80,8 +80,8 @@ type Streams interface {
 type Config struct {
 	Node   string
 	BootID string
-	// Controls lists host:port of the members known at start.
-	Controls []string
+	// Members lists host:port of the members known at start.
+	Members []string
 	// Seeds returns further addresses to try when no member answers at its own.
 	// Names are resolved each time. It may be nil.
 	Seeds func() []string
@@ -113,7 +113,7 @@ type Link struct {
 	whole    bool       // a full set was applied
 
 	mu       sync.Mutex
-	controls map[string]context.CancelFunc // running sessions' loops
+	members  map[string]context.CancelFunc // running sessions' loops
 	live     map[string]*session
 	primary  *session
 	led      bool                           // primary is the leader's session
@@ -133,7 +133,7 @@ const maxEvents = 512
 // New makes a link.
 func New(cfg Config) *Link {
 	return &Link{
-		cfg: cfg, controls: map[string]context.CancelFunc{}, live: map[string]*session{},
+		cfg: cfg, members: map[string]context.CancelFunc{}, live: map[string]*session{},
 		statuses: map[string]*wherryv1.PodStatus{}, sequence: map[string]uint64{}, wake: make(chan struct{}),
 	}
 }
@@ -143,8 +143,8 @@ func New(cfg Config) *Link {
 // partitioned for a long time may send one. Call Know before Run.
 func (l *Link) Know(addresses []string, revision uint64) {
 	for _, a := range addresses {
-		if !slices.Contains(l.cfg.Controls, a) {
-			l.cfg.Controls = append(l.cfg.Controls, a)
+		if !slices.Contains(l.cfg.Members, a) {
+			l.cfg.Members = append(l.cfg.Members, a)
 		}
 	}
 	l.revision, l.held = revision, revision > 0
@@ -152,7 +152,7 @@ func (l *Link) Know(addresses []string, revision uint64) {
 
 // Run maintains a session with every member until ctx ends.
 func (l *Link) Run(ctx context.Context) error {
-	l.update(ctx, l.cfg.Controls, true)
+	l.update(ctx, l.cfg.Members, true)
 	if l.cfg.Seeds != nil {
 		l.search(ctx)
 	}
@@ -170,26 +170,26 @@ func (l *Link) update(ctx context.Context, addresses []string, all bool) {
 		return
 	}
 	changed := false
-	for addr, cancel := range l.controls {
+	for addr, cancel := range l.members {
 		if all && !slices.Contains(addresses, addr) {
 			cancel()
-			delete(l.controls, addr)
+			delete(l.members, addr)
 			changed = true
 		}
 	}
 	for _, addr := range addresses {
-		if l.controls[addr] != nil {
+		if l.members[addr] != nil {
 			continue
 		}
 		one, cancel := context.WithCancel(ctx)
-		l.controls[addr] = cancel
+		l.members[addr] = cancel
 		changed = true
 		l.group.Go(func() { l.runSessions(one, ctx, addr) })
 	}
-	known := slices.Sorted(maps.Keys(l.controls))
+	known := slices.Sorted(maps.Keys(l.members))
 	l.mu.Unlock()
 	if changed {
-		l.cfg.Handler.Controls(known)
+		l.cfg.Handler.Members(known)
 	}
 }
 

@@ -25,9 +25,9 @@ type diary struct {
 	lines []string
 }
 
-func (d *diary) Joined(Cluster)          {}
-func (d *diary) Removed()                { d.lines = append(d.lines, "removed") }
-func (d *diary) Controls(addrs []string) { d.lines = append(d.lines, strings.Join(addrs, ",")) }
+func (d *diary) Joined(Cluster)         {}
+func (d *diary) Removed()               { d.lines = append(d.lines, "removed") }
+func (d *diary) Members(addrs []string) { d.lines = append(d.lines, strings.Join(addrs, ",")) }
 func (d *diary) Apply(u Update) {
 	kind := "delta"
 	if u.Full {

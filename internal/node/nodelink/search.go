@@ -35,7 +35,7 @@ func (l *Link) search(ctx context.Context) {
 func (l *Link) dials(addr string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.controls[addr] != nil
+	return l.members[addr] != nil
 }
 
 // follow keeps a session at addr until a member responds at its own address.

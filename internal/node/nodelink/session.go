@@ -73,7 +73,7 @@ func (l *Link) runSessions(ctx, linkCtx context.Context, addr string) {
 			severity = slog.LevelWarn
 		}
 		pause := retry.Next()
-		l.cfg.Log.Log(ctx, severity, "session to a control plane member ended", "control", addr, "retry", pause, "err", err)
+		l.cfg.Log.Log(ctx, severity, "session to a control plane member ended", "member", addr, "retry", pause, "err", err)
 		severity = slog.LevelDebug
 		t := time.NewTimer(pause/2 + rand.N(pause))
 		select {
@@ -148,7 +148,7 @@ func (se *session) push(m *wherryv1.SessionRequest) error {
 func (se *session) ignore(what string) {
 	if what != "" && !se.ignored[what] {
 		se.ignored[what] = true
-		se.l.cfg.Log.Info("ignored an unknown field of a message", "control", se.addr, "what", what)
+		se.l.cfg.Log.Info("ignored an unknown field of a message", "member", se.addr, "what", what)
 	}
 }
 
@@ -166,7 +166,7 @@ func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionRespo
 		se.l.cfg.Handler.Joined(Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(),
 			PodCIDR: w.GetPodCidr(), ServiceCIDR: w.GetServiceCidr()})
 		if se.l.enter(se, w.GetLeader()) {
-			se.l.update(linkCtx, w.GetControls(), w.GetLeader())
+			se.l.update(linkCtx, w.GetMembers(), w.GetLeader())
 			se.l.signs(w.GetTokenKey())
 		}
 	case *wherryv1.SessionResponse_HeartbeatAck:
@@ -176,7 +176,7 @@ func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionRespo
 		se.l.adopt(m.HeartbeatAck.GetCa())
 		se.l.remove(m.HeartbeatAck.GetRemovedMembers())
 		if se.l.lead(se, m.HeartbeatAck.GetLeader()) {
-			se.l.update(linkCtx, m.HeartbeatAck.GetControls(), m.HeartbeatAck.GetLeader())
+			se.l.update(linkCtx, m.HeartbeatAck.GetMembers(), m.HeartbeatAck.GetLeader())
 			se.l.signs(m.HeartbeatAck.GetTokenKey())
 		}
 	case *wherryv1.SessionResponse_Delta:
@@ -225,7 +225,7 @@ func (se *session) serve(ctx context.Context, do func(context.Context)) {
 	select {
 	case se.slots <- struct{}{}:
 	default:
-		se.l.cfg.Log.Warn("too many streams at once", "control", se.addr, "limit", maxStreams)
+		se.l.cfg.Log.Warn("too many streams at once", "member", se.addr, "limit", maxStreams)
 		return
 	}
 	se.l.group.Go(func() { // the next session does not wait for it

@@ -107,14 +107,14 @@ func (se *session) open(ctx context.Context, o *wherryv1.OpenStream) {
 		err = stream.Send(&wherryv1.StreamRequest{Id: o.GetId()})
 	}
 	if err != nil {
-		se.l.cfg.Log.Warn("open stream failed", "control", se.addr, "err", err)
+		se.l.cfg.Log.Warn("open stream failed", "member", se.addr, "err", err)
 		return
 	}
 	c := &memberStream{stream: stream, down: make(chan *wherryv1.StreamResponse)}
 	se.l.group.Go(func() { c.pump(ctx) })
 	err = se.run(ctx, cancel, c, o)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, io.EOF) {
-		se.l.cfg.Log.Debug("stream ended", "control", se.addr, "err", err)
+		se.l.cfg.Log.Debug("stream ended", "member", se.addr, "err", err)
 	}
 	// Let the member read the last message before the stream is closed: the member ends the stream
 	// when it has finished.

@@ -22,8 +22,8 @@ import (
 // which members answered, also after a restart.
 func TestSeeds(t *testing.T) {
 	c := config{DataDir: t.TempDir()}
-	known := &controls{file: c.membershipFile(), log: slog.New(slog.DiscardHandler), member: membership{
-		Format: 1, Controls: []string{"10.0.0.1:7443", "10.0.0.2:7443"}, Joined: []string{"wherry.example:7443", "10.0.0.1:7443"},
+	known := &members{file: c.membershipFile(), log: slog.New(slog.DiscardHandler), member: membership{
+		Format: 1, Members: []string{"10.0.0.1:7443", "10.0.0.2:7443"}, Joined: []string{"wherry.example:7443", "10.0.0.1:7443"},
 	}}
 	for _, n := range []string{"1", "1", "2"} {
 		if err := known.accept(pki.Peer{Name: "c" + n}, "10.0.0."+n+":7443"); err != nil {
@@ -38,7 +38,7 @@ func TestSeeds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := (&controls{member: again}).seeds(); !slices.Equal(got, want) {
+	if got := (&members{member: again}).seeds(); !slices.Equal(got, want) {
 		t.Errorf("after a restart the seeds are %s, want %s", got, want)
 	}
 }
@@ -47,7 +47,7 @@ func TestSeeds(t *testing.T) {
 // removed ones. It writes the file as soon as it can.
 func TestFailingDisk(t *testing.T) {
 	c := config{DataDir: filepath.Join(t.TempDir(), "missing")}
-	known := &controls{file: c.membershipFile(), log: slog.New(slog.DiscardHandler), member: membership{Format: 1}}
+	known := &members{file: c.membershipFile(), log: slog.New(slog.DiscardHandler), member: membership{Format: 1}}
 	known.remove([]string{"removed"})
 	check := func() {
 		t.Helper()
@@ -110,7 +110,7 @@ func TestReplacedCA(t *testing.T) {
 		server := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterClusterServer(srv, wherryv1.UnimplementedClusterServer{}) },
 			grpc.Creds(credentials.NewTLS(member.ServerConfig())))
 		conn, err := dial(server.Target(), node,
-			&controls{file: filepath.Join(t.TempDir(), "cluster.json"), log: slog.New(slog.DiscardHandler)})
+			&members{file: filepath.Join(t.TempDir(), "cluster.json"), log: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}

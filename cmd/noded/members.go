@@ -27,14 +27,14 @@ const (
 // cluster's CA is replaced.
 var errRemovedMember = errors.New("this member was removed from the cluster")
 
-// controls helps a node to find the control plane again after its members' addresses have
+// members helps a node to find the control plane again after its members' addresses have
 // changed. It provides the addresses that were given to join, the members' own names, and this
 // machine.
 //
-// Any machine may answer there, so a member is identified by its key: controls refuses the keys of
+// Any machine may answer there, so a member is identified by its key: members refuses the keys of
 // members that were removed from the cluster. Their names and addresses are still tried, because
 // the machine may have joined again with a new key, or another one may have taken its place.
-type controls struct {
+type members struct {
 	file string
 	log  *slog.Logger
 
@@ -46,7 +46,7 @@ type controls struct {
 
 // accept refuses a member that was removed from the cluster. It records the name of any other, by
 // default its hostname, so that DNS may resolve it.
-func (c *controls) accept(p pki.Peer, address string) error {
+func (c *members) accept(p pki.Peer, address string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if slices.Contains(c.member.Removed, p.Key) {
@@ -73,7 +73,7 @@ func (c *controls) accept(p pki.Peer, address string) error {
 
 // remove records the keys of members that were removed from the cluster. A key stays recorded even
 // if a later list lacks it, because the member that sent the list may lag behind.
-func (c *controls) remove(keys []string) {
+func (c *members) remove(keys []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := c.member
@@ -89,7 +89,7 @@ func (c *controls) remove(keys []string) {
 
 // refused returns an error if the member at the other end of a stream was removed since it was
 // accepted.
-func (c *controls) refused(stream context.Context) error {
+func (c *members) refused(stream context.Context) error {
 	p, ok := peer.FromContext(stream)
 	if !ok {
 		return nil // the connection is lost
@@ -109,7 +109,7 @@ func (c *controls) refused(stream context.Context) error {
 
 // storeLocked replaces the membership and writes the file if it is out of date. After an error the
 // next call tries again.
-func (c *controls) storeLocked(m membership) {
+func (c *members) storeLocked(m membership) {
 	c.member = m
 	if !c.unsaved {
 		return
@@ -121,11 +121,11 @@ func (c *controls) storeLocked(m membership) {
 }
 
 // seeds returns all addresses to try when no member answers at its known address.
-func (c *controls) seeds() []string {
+func (c *members) seeds() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ports := map[string]bool{}
-	for _, a := range slices.Concat(c.member.Controls, c.member.Joined) {
+	for _, a := range slices.Concat(c.member.Members, c.member.Joined) {
 		if _, port, err := net.SplitHostPort(a); err == nil {
 			ports[port] = true
 		}

@@ -71,7 +71,7 @@ func (w *writer) run(ctx context.Context) {
 // check verifies through each control that every acknowledged write is present.
 func (w *writer) check(t *testing.T) {
 	t.Helper()
-	for _, control := range controls {
+	for _, control := range members {
 		var list *corev1.ConfigMapList
 		eventually(t, func() (err error) {
 			ctx, cancel := context.WithTimeout(t.Context(), attempt)
@@ -146,7 +146,7 @@ func TestFollowersKilled(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)
 	w := startWriter(t, ns, "w")
-	for _, c := range controls {
+	for _, c := range members {
 		if c == leader(t) {
 			continue
 		}
@@ -165,11 +165,11 @@ func TestFollowersKilled(t *testing.T) {
 
 // TestFollowerCutOff and TestLeaderCutOff disconnect a control from the network. It
 // must reject writes and must not return stale data for consistent reads.
-func TestFollowerCutOff(t *testing.T) { cutControl(t, follower(t)) }
+func TestFollowerCutOff(t *testing.T) { cutMember(t, follower(t)) }
 
-func TestLeaderCutOff(t *testing.T) { cutControl(t, leader(t)) }
+func TestLeaderCutOff(t *testing.T) { cutMember(t, leader(t)) }
 
-func cutControl(t *testing.T, cut string) {
+func cutMember(t *testing.T, cut string) {
 	breaks(t)
 	ns := namespace(t)
 	created(t, "", "-n", ns, "create", "configmap", "x", "--from-literal=v=old")
@@ -181,7 +181,7 @@ func cutControl(t *testing.T, cut string) {
 		return c.Data["v"], err
 	}
 	var other string
-	for _, c := range controls {
+	for _, c := range members {
 		if c != cut {
 			other = c
 		}
@@ -267,12 +267,12 @@ func unavailable(err error) bool {
 	return apierrors.IsServiceUnavailable(err) || apierrors.IsTimeout(err) || apierrors.IsServerTimeout(err)
 }
 
-// TestNoMajority stops two of three controls. The remaining one must reject writes, and
+// TestNoMajority stops two of three members. The remaining one must reject writes, and
 // accept them when another is back.
 func TestNoMajority(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)
-	for _, c := range controls[1:] {
+	for _, c := range members[1:] {
 		if err := suite.Kill(t.Context(), c, ""); err != nil {
 			t.Fatal(err)
 		}
@@ -292,15 +292,15 @@ func TestNoMajority(t *testing.T) {
 		t.Logf("after %v: %s", time.Since(begun).Round(time.Millisecond), strings.TrimSpace(exit.Stderr))
 		return nil
 	})
-	if err := suite.Start(t.Context(), controls[1], ""); err != nil {
+	if err := suite.Start(t.Context(), members[1], ""); err != nil {
 		t.Fatal(err)
 	}
 	created(t, "", "--server", "https://c1:6443", "-n", ns, "create", "configmap", "y")
 }
 
-// TestControlStopped stops a control with SIGTERM, as an upgrade does: another one must
+// TestMemberStopped stops a control with SIGTERM, as an upgrade does: another one must
 // become leader at once.
-func TestControlStopped(t *testing.T) {
+func TestMemberStopped(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)
 	w := startWriter(t, ns, "w")
