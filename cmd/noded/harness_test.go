@@ -289,7 +289,7 @@ func (c *cluster) start() {
 		Runtime: rt, Network: c.net, Proxy: c.proxy,
 		Policies: fakePolicies{}, Announce: fakeAnnouncer{}, Images: imgs, Volumes: vols, Local: own,
 		Devices: devs, CSI: drivers,
-		Checkpoint: check, Tokens: kept, Kinds: kinds.Table(),
+		Checkpoint: check, Tokens: kept,
 		Dial: func(address string) (*grpc.ClientConn, error) {
 			return grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 				grpc.WithUnaryInterceptor(apierr.ClientUnary),

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/daemon"
@@ -179,7 +178,7 @@ func open(
 	}()
 	p = node.Parts{
 		Runtime: h.runtime, Network: h.network, Proxy: h.services, Policies: h.policies, Announce: h.announce,
-		Images: h.images, Volumes: h.volumes, Local: h.local, CSI: h.csi, Devices: h.devices, Kinds: kinds.Table(), Log: log,
+		Images: h.images, Volumes: h.volumes, Local: h.local, CSI: h.csi, Devices: h.devices, Log: log,
 		Dial: func(address string) (*grpc.ClientConn, error) {
 			return dial(address, id, known)
 		}, Adopt: id.Adopt, Removed: known.remove, Refused: known.refused,

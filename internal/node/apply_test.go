@@ -14,7 +14,6 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -24,7 +23,7 @@ import (
 // TestRecreatedPodIsGone checks that a pod ends although only the deletion of its successor was sent:
 // an update has just the newest change of each name.
 func TestRecreatedPodIsGone(t *testing.T) {
-	n := New(Config{Name: "n1"}, Parts{Kinds: kinds.Table(), Log: slog.New(slog.DiscardHandler)})
+	n := New(Config{Name: "n1"}, Parts{Log: slog.New(slog.DiscardHandler)})
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "web", UID: "first"}}
 	n.Apply(nodelink.Update{Revision: 1, Put: []api.Object{pod}})
 	if n.pods["first"] == nil {
@@ -56,7 +55,7 @@ func TestDeletedPodMakesRoom(t *testing.T) {
 		}
 		rt := runtime.NewMachine(nil).Open()
 		n := New(Config{Name: "n1", DataDir: dir, LogDir: filepath.Join(dir, "logs")}, Parts{
-			Runtime: rt, Images: imgs, Devices: devicesAt(t, dir), Kinds: kinds.Table(), Log: slog.New(slog.DiscardHandler),
+			Runtime: rt, Images: imgs, Devices: devicesAt(t, dir), Log: slog.New(slog.DiscardHandler),
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		n.running = ctx

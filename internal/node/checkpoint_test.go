@@ -14,7 +14,6 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 )
@@ -26,7 +25,7 @@ func savingNode(t *testing.T, path string) *Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := New(Config{Name: "n1"}, Parts{Kinds: kinds.Table(), Log: slog.New(slog.DiscardHandler), Checkpoint: file})
+	n := New(Config{Name: "n1"}, Parts{Log: slog.New(slog.DiscardHandler), Checkpoint: file})
 	n.tokens = newTokens(nil, nil)
 	u, err := n.load()
 	if err != nil {

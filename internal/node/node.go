@@ -122,8 +122,6 @@ type Parts struct {
 	Checkpoint *checkpoint.Store
 	// Tokens stores the pods' tokens; nil keeps them in memory only.
 	Tokens *checkpoint.Store
-	// Kinds provides the kinds of the objects that Events refer to.
-	Kinds *api.Kinds
 	// Cgroups and Machine measure the resource usage of containers and of the machine.
 	Cgroups Cgroups
 	Machine func() (stats.Usage, error)
@@ -216,7 +214,7 @@ func New(cfg Config, parts Parts) *Node {
 		Adopt: parts.Adopt, Removed: parts.Removed, Refused: parts.Refused, Describe: n.describe, Handler: n, Log: parts.Log,
 		TokenKey: func(id string) { n.tokens.signedBy(id) },
 	})
-	n.events = events.New(n.link, parts.Kinds, "kubelet", cfg.Name, parts.Log)
+	n.events = events.New(n.link, nil, "kubelet", cfg.Name, parts.Log)
 	n.tokens = newTokens(n.link.RequestToken, parts.Tokens)
 	n.shared = &podworker.Node{
 		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir,

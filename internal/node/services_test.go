@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -32,7 +31,7 @@ func TestResolversFollowResolvConf(t *testing.T) {
 		}
 	}
 	write("")
-	n := New(Config{ResolvConf: conf, DNSPort: testkit.FreePort(t, own)}, Parts{Kinds: kinds.Table(), Log: slog.New(slog.DiscardHandler)})
+	n := New(Config{ResolvConf: conf, DNSPort: testkit.FreePort(t, own)}, Parts{Log: slog.New(slog.DiscardHandler)})
 	n.cluster.DNS, n.cluster.Domain = own.String(), "cluster.local"
 	ctx, cancel := context.WithCancel(t.Context())
 	defer n.group.Wait()

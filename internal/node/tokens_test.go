@@ -16,7 +16,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
@@ -109,7 +108,7 @@ func TestTokensAreReplacedInTime(t *testing.T) {
 // After a boot, pods wait for the pod network before they get a worker. They keep their previous
 // tokens.
 func TestTokensOfWaitingPodsAreKept(t *testing.T) {
-	n := New(Config{}, Parts{Kinds: kinds.Table(), Log: slog.New(slog.DiscardHandler)})
+	n := New(Config{}, Parts{Log: slog.New(slog.DiscardHandler)})
 	waits, gone := tokenName{Pod: "waits"}, tokenName{Pod: "gone"}
 	later := time.Now().Add(time.Hour)
 	n.tokens.held[waits], n.tokens.held[gone] = heldToken{waits, "a", later}, heldToken{gone, "b", later}
@@ -160,7 +159,7 @@ func TestLastTokensAreSaved(t *testing.T) {
 			Policies: quietPolicies{}, Announce: idleAnnouncer{}, Images: imgs,
 			Devices:    devicesAt(t, dir),
 			Checkpoint: tokenFileAt(t, filepath.Join(dir, "checkpoint")), Tokens: tokenFileAt(t, filepath.Join(dir, "tokens")),
-			Kinds: kinds.Table(), Log: slog.New(slog.DiscardHandler),
+			Log: slog.New(slog.DiscardHandler),
 			Dial: func(string) (*grpc.ClientConn, error) { return nil, errors.New("no network") },
 		})
 		n.tokens.ask = ask

@@ -8,7 +8,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/wherry-project/wherry/internal/api/kinds"
 )
 
 // TestPortsTaken checks which pods keep a new pod from its host port: those that are on the node and have
@@ -32,7 +31,7 @@ func TestPortsTaken(t *testing.T) {
 		{"a pod that has ended", corev1.ContainerPort{HostPort: 80, Protocol: "TCP"}, "Failed", true, false},
 		{"a pod that came later", corev1.ContainerPort{HostPort: 80, Protocol: "TCP"}, "Pending", false, false},
 	} {
-		n := New(Config{Name: "n1"}, Parts{Kinds: kinds.Table(), Log: slog.New(slog.DiscardHandler)})
+		n := New(Config{Name: "n1"}, Parts{Log: slog.New(slog.DiscardHandler)})
 		n.pods["other"] = pod("other", tt.has)
 		n.statuses["other"] = &corev1.PodStatus{Phase: tt.phase}
 		if tt.works {

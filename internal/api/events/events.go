@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"log/slog"
+	"reflect"
 	"strings"
 	"sync"
 	"time"
@@ -55,7 +56,8 @@ type bucket struct {
 	since time.Time
 }
 
-// New returns a Recorder. Events are stored only while Run is running.
+// New returns a Recorder. Events are stored only while Run is running. If all objects are of core/v1, catalog may be
+// nil: noded thus does not link the table of kinds.
 func New(sink Sink, catalog api.Catalog, component, host string, log *slog.Logger) *Recorder {
 	return &Recorder{
 		batch: newBatch(sink, log), catalog: catalog, component: component, host: host,
@@ -68,7 +70,7 @@ func (r *Recorder) Run(ctx context.Context) error { return r.batch.run(ctx) }
 
 // Event records an event about an object. It never blocks.
 func (r *Recorder) Event(about api.Object, eventType, reason, message string) {
-	ref := reference(r.catalog.Kinds(), about)
+	ref := r.reference(about)
 	now := time.Now()
 	h := fnv.New64a()
 	fmt.Fprintf(h, "%s\x00%s\x00%s\x00%s\x00%s\x00%s\x00%s", ref.Kind, ref.Namespace, ref.Name, ref.UID, eventType, reason, message)
@@ -132,9 +134,11 @@ func (r *Recorder) fresh(ref corev1.ObjectReference, eventType, reason, message 
 	}
 }
 
-func reference(kinds *api.Kinds, o api.Object) corev1.ObjectReference {
+func (r *Recorder) reference(o api.Object) corev1.ObjectReference {
 	ref := corev1.ObjectReference{Namespace: o.GetNamespace(), Name: o.GetName(), UID: o.GetUID(), ResourceVersion: o.GetResourceVersion()}
-	if k, ok := kinds.Of(o); ok {
+	if r.catalog == nil {
+		ref.APIVersion, ref.Kind = "v1", reflect.TypeOf(o).Elem().Name()
+	} else if k, ok := r.catalog.Kinds().Of(o); ok {
 		ref.APIVersion, ref.Kind = k.APIVersion(), k.Kind
 	}
 	return ref

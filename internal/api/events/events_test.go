@@ -343,3 +343,17 @@ func BenchmarkEvent(b *testing.B) {
 		r.Event(p, corev1.EventTypeNormal, "Pulled", "image a")
 	}
 }
+
+func TestCoreObjectsNeedNoCatalog(t *testing.T) {
+	s := &sink{}
+	r := events.New(s, nil, "kubelet", "n1", slog.New(slog.DiscardHandler))
+	r.Event(&corev1.PersistentVolumeClaim{}, corev1.EventTypeWarning, "VolumeResizeFailed", "no space")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := r.Run(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if got := s.batches[0][0].InvolvedObject; got.APIVersion != "v1" || got.Kind != "PersistentVolumeClaim" {
+		t.Errorf("the event is about %+v", got)
+	}
+}
