@@ -66,14 +66,14 @@ func (r *Record) Full() []byte {
 	return r.AppendTo(make([]byte, 0, r.Len()))
 }
 
-// Whole returns a record without shared parts, whose Bytes are the complete message.
-func (r *Record) Whole() *Record {
+// Unshared returns a record without shared parts, whose Bytes are the complete message.
+func (r *Record) Unshared() *Record {
 	if len(r.pieces) == 0 {
 		return r
 	}
-	whole := *r
-	whole.Bytes, whole.pieces = r.Full(), nil
-	return &whole
+	full := *r
+	full.Bytes, full.pieces = r.Full(), nil
+	return &full
 }
 
 // Len returns the length of the record's complete message.

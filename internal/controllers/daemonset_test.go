@@ -142,18 +142,18 @@ func testDaemonSetRollback(t *testing.T, c *cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kept := 0
+	stayed := 0
 	for node, p := range daemonsRun(c, "agent", "agent:1", "n1", "n2", "n3") {
 		if p.UID == before[node].UID {
-			kept++
+			stayed++
 		}
 		const hash = "controller-revision-hash"
 		if p.Labels[hash] != history[0].Labels[hash] || history[0].Name != "agent-"+p.Labels[hash] {
 			t.Errorf("%s has the labels %v", p.Name, p.Labels)
 		}
 	}
-	if kept != 2 {
-		t.Errorf("%d of 3 pods stayed, want 2", kept)
+	if stayed != 2 {
+		t.Errorf("%d of 3 pods stayed, want 2", stayed)
 	}
 	if r := must(get[*appsv1.ControllerRevision](c, revisions, "default", history[0].Name)); r.Revision != 3 {
 		t.Errorf("the revision is %d after the rollback, want 3", r.Revision)

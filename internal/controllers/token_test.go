@@ -76,11 +76,11 @@ func TestTokenSecrets(t *testing.T) {
 	})
 	// A token is invalid once the Secret no longer contains it.
 	change(c, "secrets", "default", "robot", func(s *corev1.Secret) { delete(s.Data, "token") })
-	again := filled(c, "robot")
-	if _, err := c.tokens.User(t.Context(), token); err == nil || again == token {
+	renewed := filled(c, "robot")
+	if _, err := c.tokens.User(t.Context(), token); err == nil || renewed == token {
 		t.Errorf("the replaced token was accepted: %v", err)
 	}
-	if _, err := c.tokens.User(t.Context(), again); err != nil {
+	if _, err := c.tokens.User(t.Context(), renewed); err != nil {
 		t.Error(err)
 	}
 	// The same holds once the Secret is deleted. The account no longer lists it
@@ -93,7 +93,7 @@ func TestTokenSecrets(t *testing.T) {
 		}
 	}
 	remove("secrets", "robot")
-	if _, err := c.tokens.User(t.Context(), again); err == nil {
+	if _, err := c.tokens.User(t.Context(), renewed); err == nil {
 		t.Error("the token of a deleted Secret was accepted")
 	}
 	testkit.Eventually(t, patience, func() error {

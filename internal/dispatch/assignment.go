@@ -86,14 +86,14 @@ func (t *tracker) full(snap *store.Snapshot) diff {
 func (t *tracker) delta(snap *store.Snapshot, events []store.Event) diff {
 	var d diff
 	var own []*api.Record
-	done, kept := map[api.Key]bool{}, map[api.Key]bool{}
+	done, visited := map[api.Key]bool{}, map[api.Key]bool{}
 	var changed bool                        // the node's objects name others than before
 	for i := len(events) - 1; i >= 0; i-- { // newest first: only the latest event of an object counts
 		e := events[i]
 		key := e.Key()
 		k := assignment.KindOf(key.Resource)
-		if k != nil && k.On != nil && !kept[key] {
-			kept[key] = true
+		if k != nil && k.On != nil && !visited[key] {
+			visited[key] = true
 			changed = t.keep(k, snap, key, e.New) || changed
 		}
 		if k == nil || done[key] || !t.concerns(k, e) {

@@ -81,7 +81,7 @@ func (c *call) auditPage(p *api.Page) {
 		return
 	}
 	var b bytes.Buffer
-	if c.g.render.Page(&b, render.Form{Media: api.MediaJSON, As: render.Whole}, p) == nil {
+	if c.g.render.Page(&b, render.Form{Media: api.MediaJSON, As: render.Unconverted}, p) == nil {
 		c.entry.Response(json.RawMessage(b.Bytes()))
 	}
 }

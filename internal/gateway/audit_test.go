@@ -20,22 +20,22 @@ import (
 )
 
 // kept is an in-memory audit log.
-type kept struct {
+type auditLog struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (k *kept) Write(p []byte) (int, error) {
+func (k *auditLog) Write(p []byte) (int, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.b.Write(p)
 }
 
-func (k *kept) Close() error { return nil }
+func (k *auditLog) Close() error { return nil }
 
 // has waits for an event that contains all the texts: the client may get its
 // response before the event is written.
-func (k *kept) has(t *testing.T, texts ...string) {
+func (k *auditLog) has(t *testing.T, texts ...string) {
 	t.Helper()
 	testkit.Eventually(t, time.Minute, func() error {
 		k.mu.Lock()
@@ -69,7 +69,7 @@ func (m *missing) Error() string {
 // TestAudit checks that every request, also a refused one, is recorded with its
 // user, its object and its result.
 func TestAudit(t *testing.T) {
-	log := &kept{}
+	log := &auditLog{}
 	rules := []audit.Rule{
 		{Level: audit.None, Verbs: []string{"delete"}},
 		{Level: audit.RequestResponse, Resources: []audit.Resources{{Resources: []string{"configmaps"}}}},

@@ -82,7 +82,7 @@ func auditedGRPC(t *testing.T, c *cluster, log *audit.Log) *grpc.ClientConn {
 
 // lines returns the recorded requests that have ended, each with its level, verb
 // and object.
-func (k *kept) lines(t *testing.T) []string {
+func (k *auditLog) lines(t *testing.T) []string {
 	t.Helper()
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -129,7 +129,7 @@ func TestAuditOfStreams(t *testing.T) {
 		"RequestResponse create /v1 demo/pods.attach/p",
 		"RequestResponse create /v1 demo/pods.exec/p",
 	}
-	same := func(t *testing.T, log *kept, want []string) {
+	same := func(t *testing.T, log *auditLog, want []string) {
 		t.Helper()
 		testkit.Eventually(t, time.Minute, func() error {
 			if got := log.lines(t); !slices.Equal(got, want) {
@@ -139,7 +139,7 @@ func TestAuditOfStreams(t *testing.T) {
 		})
 	}
 	t.Run("HTTPS", func(t *testing.T) {
-		log := &kept{}
+		log := &auditLog{}
 		c := start(t, options{streams: node{}, config: func(cfg *gateway.Config) {
 			cfg.Audit = audit.New(log, policy, slog.New(slog.DiscardHandler))
 		}})
@@ -168,7 +168,7 @@ func TestAuditOfStreams(t *testing.T) {
 		same(t, log, want)
 	})
 	t.Run("gRPC", func(t *testing.T) {
-		log := &kept{}
+		log := &auditLog{}
 		conn := auditedGRPC(t, start(t, options{}), audit.New(log, policy, slog.New(slog.DiscardHandler)))
 		ctx := t.Context()
 		pods := wherryv1.NewPodsClient(conn)
@@ -227,7 +227,7 @@ func TestAuditOfStreams(t *testing.T) {
 		same(t, log, want)
 	})
 	t.Run("gRPC, refused before it said anything", func(t *testing.T) {
-		log := &kept{}
+		log := &auditLog{}
 		conn := auditedGRPC(t, start(t, options{}), audit.New(log, audit.AllMetadata(), slog.New(slog.DiscardHandler)))
 		s, err := wherryv1.NewImagesClient(conn).ExportImage(t.Context(), &wherryv1.ExportImageRequest{})
 		if err == nil {
@@ -272,7 +272,7 @@ func TestAuditOfRefusedSecret(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	refused := func(t *testing.T, log *kept, err error) {
+	refused := func(t *testing.T, log *auditLog, err error) {
 		t.Helper()
 		if st := apierr.StatusOf(err); st.Code != http.StatusUnprocessableEntity && st.Code != http.StatusBadRequest ||
 			!strings.Contains(st.Message, encoded) && !strings.Contains(st.Message, hidden) {
@@ -286,7 +286,7 @@ func TestAuditOfRefusedSecret(t *testing.T) {
 		}
 	}
 	t.Run("HTTPS", func(t *testing.T) {
-		log := &kept{}
+		log := &auditLog{}
 		c := start(t, options{config: func(cfg *gateway.Config) {
 			cfg.Audit = audit.New(log, audit.AllMetadata(), slog.New(slog.DiscardHandler))
 		}})
@@ -295,7 +295,7 @@ func TestAuditOfRefusedSecret(t *testing.T) {
 		refused(t, log, err)
 	})
 	t.Run("gRPC", func(t *testing.T) {
-		log := &kept{}
+		log := &auditLog{}
 		c := start(t, options{})
 		secret(t, c)
 		_,

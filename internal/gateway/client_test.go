@@ -219,11 +219,11 @@ func TestDynamicAndDiscovery(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := deploys.Apply(ctx, "web", obj, metav1.ApplyOptions{FieldManager: "dyn"})
-	if err != nil || again.GetResourceVersion() != got.GetResourceVersion() {
-		t.Errorf("an apply that changes nothing wrote: %s, %s, %v", got.GetResourceVersion(), again.GetResourceVersion(), err)
+	second, err := deploys.Apply(ctx, "web", obj, metav1.ApplyOptions{FieldManager: "dyn"})
+	if err != nil || second.GetResourceVersion() != got.GetResourceVersion() {
+		t.Errorf("an apply that changes nothing wrote: %s, %s, %v", got.GetResourceVersion(), second.GetResourceVersion(), err)
 	}
-	if m := again.GetManagedFields(); len(m) != 1 || m[0].Manager != "dyn" {
+	if m := second.GetManagedFields(); len(m) != 1 || m[0].Manager != "dyn" {
 		t.Errorf("managed fields %+v", m)
 	}
 	list, err := deploys.List(ctx, metav1.ListOptions{})

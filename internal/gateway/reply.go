@@ -160,7 +160,7 @@ func (c *call) object(status int, obj runtime.Object) error {
 	if err != nil {
 		return err
 	}
-	f.As = render.Whole
+	f.As = render.Unconverted
 	return c.answer(status, f.ContentType(), func(w *body) error { return render.Object(w, f, obj) })
 }
 

@@ -169,7 +169,7 @@ var errUnread = errors.New("the client does not read")
 // last sends the error that ended a watch.
 func (o out) last(f render.Form, why error) error {
 	st := apierr.StatusOf(why)
-	f.As = render.Whole
+	f.As = render.Unconverted
 	b, err := render.ErrorFrame(f, &st)
 	if err != nil {
 		return err

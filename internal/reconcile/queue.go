@@ -20,7 +20,7 @@ type queue struct {
 	order  []Key
 	queued map[Key]bool
 	busy   map[Key]bool
-	again  map[Key]bool // changed while busy
+	dirty  map[Key]bool // changed while busy
 	fails  map[Key]int
 	timers map[Key]*time.Timer
 	due    map[Key]time.Time
@@ -29,7 +29,7 @@ type queue struct {
 
 func newQueue() *queue {
 	q := &queue{
-		queued: map[Key]bool{}, busy: map[Key]bool{}, again: map[Key]bool{},
+		queued: map[Key]bool{}, busy: map[Key]bool{}, dirty: map[Key]bool{},
 		fails: map[Key]int{}, timers: map[Key]*time.Timer{}, due: map[Key]time.Time{},
 	}
 	q.ready = sync.NewCond(&q.mu)
@@ -48,7 +48,7 @@ func (q *queue) addLocked(k Key) {
 	switch {
 	case q.closed || q.queued[k]:
 	case q.busy[k]:
-		q.again[k] = true
+		q.dirty[k] = true
 	default:
 		q.queued[k] = true
 		q.order = append(q.order, k)
@@ -75,16 +75,16 @@ func (q *queue) take() (Key, bool) {
 
 // done ends the work on a key. The key is queued again immediately if it changed in the meantime,
 // and after the given delay if that is above 0.
-func (q *queue) done(k Key, again time.Duration) {
+func (q *queue) done(k Key, requeueAfter time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	delete(q.busy, k)
-	if q.again[k] {
-		delete(q.again, k)
+	if q.dirty[k] {
+		delete(q.dirty, k)
 		q.addLocked(k)
 	}
-	if again > 0 && !q.closed {
-		q.laterLocked(k, again)
+	if requeueAfter > 0 && !q.closed {
+		q.laterLocked(k, requeueAfter)
 	}
 }
 

@@ -69,7 +69,7 @@ type Controller struct {
 	Timeout time.Duration
 	// Reconcile brings one key to its desired state. If it returns a delay above 0, it is called
 	// again after that; an error makes that sooner, never later.
-	Reconcile func(ctx context.Context, s *store.Snapshot, key Key) (again time.Duration, err error)
+	Reconcile func(ctx context.Context, s *store.Snapshot, key Key) (requeueAfter time.Duration, err error)
 }
 
 // Source is the part of the store that controllers read.
@@ -204,18 +204,18 @@ func (c Controller) work(ctx context.Context, src Source, q *queue, log *slog.Lo
 		if !ok {
 			return
 		}
-		again, err := c.once(ctx, src, key)
+		requeueAfter, err := c.once(ctx, src, key)
 		switch {
 		case ctx.Err() != nil:
 			q.done(key, 0)
 			return
 		case err == nil:
 			q.forget(key)
-			q.done(key, again)
+			q.done(key, requeueAfter)
 		default:
 			pause := q.failed(key)
-			if again > 0 {
-				pause = min(pause, again)
+			if requeueAfter > 0 {
+				pause = min(pause, requeueAfter)
 			}
 			if !errors.Is(err, apierr.ErrConflict) {
 				log.Warn("controller retries", "controller", c.Name, "namespace", key.Namespace, "name", key.Name, "in", pause, "err", err)
@@ -225,7 +225,7 @@ func (c Controller) work(ctx context.Context, src Source, q *queue, log *slog.Lo
 	}
 }
 
-func (c Controller) once(ctx context.Context, src Source, key Key) (again time.Duration, err error) {
+func (c Controller) once(ctx context.Context, src Source, key Key) (requeueAfter time.Duration, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)

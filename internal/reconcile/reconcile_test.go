@@ -113,7 +113,7 @@ func TestOneKeyIsNeverWorkedOnTwiceAtOnce(t *testing.T) {
 	}
 }
 
-func TestFailuresAreTriedAgainLaterAndLater(t *testing.T) {
+func TestFailuresAreRetriedWithBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		st := newStore()
 		put(t, st, "things", "x")
@@ -185,19 +185,19 @@ func TestFailureKeepsDeadline(t *testing.T) {
 func TestPanicIsAFailure(t *testing.T) {
 	st := newStore()
 	put(t, st, "things", "x")
-	again := make(chan struct{})
+	retried := make(chan struct{})
 	n := 0
 	stop := run(t, Controller{Name: "t", Inputs: []Input{{Resource: "things"}},
 		Reconcile: func(context.Context, *store.Snapshot, Key) (time.Duration, error) {
 			if n++; n == 1 {
 				panic("bug")
 			}
-			close(again)
+			close(retried)
 			return 0, nil
 		}}, st)
 	defer stop()
 	select {
-	case <-again:
+	case <-retried:
 	case <-time.After(time.Minute):
 		t.Fatal("a controller that panicked once never tried again")
 	}

@@ -55,7 +55,7 @@ func NewCounters(key api.Key, uid string, values map[string]int64) *api.Record {
 // Counters returns the counters in a record.
 func Counters(r *api.Record) (map[string]int64, error) {
 	values := map[string]int64{}
-	for d := (decoder{rest: r.Whole().Bytes}); len(d.rest) > 0; {
+	for d := (decoder{rest: r.Unshared().Bytes}); len(d.rest) > 0; {
 		name := string(d.bytes())
 		values[name] = d.varint()
 		if d.bad {

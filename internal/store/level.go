@@ -9,7 +9,7 @@ import (
 // of older versions have none.
 var levelKey = api.Key{Resource: "level.internal.wherry", Name: "cluster"}
 
-func levelOf(r *api.Record) level.Level { return level.Parse(string(r.Whole().Bytes)) }
+func levelOf(r *api.Record) level.Level { return level.Parse(string(r.Unshared().Bytes)) }
 
 // Level returns the cluster's level. Nothing newer may be written.
 func (s *Snapshot) Level() level.Level { return s.state.level }

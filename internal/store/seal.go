@@ -28,7 +28,7 @@ func (c Command) Sealed(s Sealer) (Command, error) {
 		if change.Op != Put || change.Record == nil || seal.Is(change.Record.Bytes) {
 			continue
 		}
-		b, err := s.Seal(change.Record.Whole())
+		b, err := s.Seal(change.Record.Unshared())
 		if err != nil {
 			return Command{}, err
 		}
@@ -38,7 +38,7 @@ func (c Command) Sealed(s Sealer) (Command, error) {
 		if !copied {
 			c.Changes, copied = append([]Change(nil), c.Changes...), true
 		}
-		r := *change.Record.Whole()
+		r := *change.Record.Unshared()
 		r.Bytes = b
 		c.Changes[i].Record = &r
 	}

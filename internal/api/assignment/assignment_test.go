@@ -76,9 +76,9 @@ func TestFieldsThatAreSent(t *testing.T) {
 	same(t, received(t, other), want)
 
 	own := node("n1")
-	whole := own.DeepCopy()
-	whole.ManagedFields = nil
-	same(t, received(t, own), whole)
+	full := own.DeepCopy()
+	full.ManagedFields = nil
+	same(t, received(t, own), full)
 
 	ready, host, zone, port := true, "db-0", "z", int32(8080)
 	slice := &discoveryv1.EndpointSlice{ObjectMeta: meta("web-x"), AddressType: discoveryv1.AddressTypeIPv4,

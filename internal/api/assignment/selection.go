@@ -108,17 +108,17 @@ func (s selection) appendTo(out, message []byte) ([]byte, bool) {
 		if value < 0 {
 			return nil, false
 		}
-		whole := message[:tag+value]
+		encoded := message[:tag+value]
 		message = message[tag+value:]
 		inner, ok := s[number]
 		if !ok {
 			continue
 		}
 		if inner == nil || kind != protowire.BytesType {
-			out = append(out, whole...)
+			out = append(out, encoded...)
 			continue
 		}
-		content, _ := protowire.ConsumeBytes(whole[tag:])
+		content, _ := protowire.ConsumeBytes(encoded[tag:])
 		start := len(out)
 		if out, ok = inner.appendTo(out, content); !ok {
 			return nil, false

@@ -113,10 +113,10 @@ func (b *batch) flush(ctx context.Context, failing bool) bool {
 	within, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	err := b.sink.PutEvents(within, events)
-	switch again := passing(err); {
+	switch retry := passing(err); {
 	case err == nil:
 		return false
-	case again:
+	case retry:
 		b.putBack(events)
 		if !failing && ctx.Err() == nil {
 			b.log.Warn("store events failed; retrying", "count", len(events), "err", err)

@@ -144,11 +144,11 @@ func TestSameThingsCountUp(t *testing.T) {
 		if got, want := s.summary(), "Pulled×1 | Pulled×4 Pulled×1 Pulled×1"; got != want {
 			t.Errorf("stored %s, want %s", got, want)
 		}
-		first, again := s.batches[0][0], s.batches[1][0]
-		if first.Name != again.Name || first.UID != again.UID || first == again {
-			t.Errorf("%s %s counts up as %s %s", first.Name, first.UID, again.Name, again.UID)
+		first, second := s.batches[0][0], s.batches[1][0]
+		if first.Name != second.Name || first.UID != second.UID || first == second {
+			t.Errorf("%s %s counts up as %s %s", first.Name, first.UID, second.Name, second.UID)
 		}
-		if other := s.batches[1][1]; other.Name == again.Name {
+		if other := s.batches[1][1]; other.Name == second.Name {
 			t.Errorf("another message has the same name %s", other.Name)
 		}
 		time.Sleep(2 * time.Hour) // the stored event has expired by now
@@ -214,11 +214,11 @@ func TestPendingIsBounded(t *testing.T) {
 	})
 }
 
-func TestWhatFailsIsTriedAgain(t *testing.T) {
+func TestFailedWritesAreRetried(t *testing.T) {
 	for _, tt := range []struct {
-		name  string
-		fail  error
-		again bool
+		name    string
+		fail    error
+		retried bool
 	}{
 		{"no leader", apierr.Unavailable("no leader"), true},
 		{"too late", apierr.New(apierr.ErrTimeout, "late"), true},
@@ -239,7 +239,7 @@ func TestWhatFailsIsTriedAgain(t *testing.T) {
 				time.Sleep(2 * time.Second)
 				synctest.Wait()
 				want := ""
-				if tt.again {
+				if tt.retried {
 					want = "A×2 B×1 C×1"
 				}
 				if got := s.summary(); got != want {

@@ -174,11 +174,11 @@ func TestExamplesAreValidAndKeepTheirBytes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		again := k.New()
-		if err := json.Unmarshal(j, again); err != nil {
+		decoded := k.New()
+		if err := json.Unmarshal(j, decoded); err != nil {
 			t.Fatal(err)
 		}
-		if !equality.Semantic.DeepEqual(obj, again) {
+		if !equality.Semantic.DeepEqual(obj, decoded) {
 			t.Errorf("%s changes in JSON", k.Kind)
 		}
 	}
@@ -198,8 +198,8 @@ func TestQuantitiesAreCanonical(t *testing.T) {
 	}
 }
 
-// TestKindsAreWhole checks that the definition of each kind is consistent.
-func TestKindsAreWhole(t *testing.T) {
+// TestKindsAreComplete checks that the definition of each kind is consistent.
+func TestKindsAreComplete(t *testing.T) {
 	for _, k := range kinds.Table().All() {
 		if !slices.IsSorted(k.Verbs) {
 			t.Errorf("%s: verbs are not in order", k.Kind)
@@ -243,15 +243,15 @@ func TestRandomObjects(t *testing.T) {
 				}
 			}
 			if k.As != nil {
-				again, err := k.ToStored(t.Context(), obj)
+				decoded, err := k.ToStored(t.Context(), obj)
 				if err == nil {
-					again, err = k.FromStored(t.Context(), again)
+					decoded, err = k.FromStored(t.Context(), decoded)
 				}
 				if err != nil {
 					t.Fatal(err)
 				}
-				again.GetObjectKind().SetGroupVersionKind(obj.GetObjectKind().GroupVersionKind())
-				if !equality.Semantic.DeepEqual(obj, again) {
+				decoded.GetObjectKind().SetGroupVersionKind(obj.GetObjectKind().GroupVersionKind())
+				if !equality.Semantic.DeepEqual(obj, decoded) {
 					t.Errorf("%s changes when it is stored and read again", k.GVK())
 				}
 			}

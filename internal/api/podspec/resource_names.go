@@ -92,8 +92,8 @@ func ValidateQuantity(name corev1.ResourceName, q resource.Quantity, path *field
 	if q.Sign() < 0 {
 		errs = append(errs, field.Invalid(path, q.String(), "must be greater than or equal to 0"))
 	}
-	whole := extended(name) || (StandardResource(name) && countable(name))
-	if whole && q.MilliValue()%1000 != 0 {
+	integer := extended(name) || (StandardResource(name) && countable(name))
+	if integer && q.MilliValue()%1000 != 0 {
 		errs = append(errs, field.Invalid(path, q.String(), "must be an integer"))
 	}
 	return errs

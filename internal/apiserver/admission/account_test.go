@@ -105,9 +105,10 @@ func TestServiceAccountAndRuntimeClass(t *testing.T) {
 			t.Errorf("%s: volumes %v", name, pod.Spec.Volumes)
 		}
 		// Admission is idempotent and leaves no field to be defaulted.
-		again := pod.DeepCopy()
-		if err := serviceAccount(&Request{Operation: Create, Object: again, Snapshot: snap}); err != nil || again.String() != pod.String() {
-			t.Errorf("%s: again %v, %v", name, again, err)
+		second := pod.DeepCopy()
+		if err := serviceAccount(&Request{Operation: Create, Object: second, Snapshot: snap}); err != nil ||
+			second.String() != pod.String() {
+			t.Errorf("%s: again %v, %v", name, second, err)
 		}
 		defaulted := pod.DeepCopy()
 		podspec.Default(&defaulted.Spec)

@@ -215,8 +215,8 @@ func TestTypeChangesTakeAndFree(t *testing.T) {
 		t.Errorf("a released port cannot be allocated again: %v", err)
 	}
 	b.commit(b.a.Release(b.snapshot(), closed))
-	again := service("again", func(o *corev1.Service) { o.Spec.ClusterIP = closed.Spec.ClusterIP })
-	if err := b.service(again, nil); err != nil {
+	reuse := service("again", func(o *corev1.Service) { o.Spec.ClusterIP = closed.Spec.ClusterIP })
+	if err := b.service(reuse, nil); err != nil {
 		t.Errorf("a released address cannot be allocated again: %v", err)
 	}
 }

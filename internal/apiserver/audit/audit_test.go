@@ -181,9 +181,9 @@ func TestTextOfSecrets(t *testing.T) {
 		Name: "s", Kind: "Secret", Causes: []metav1.StatusCause{{Message: "hush"}},
 	}}
 	for _, c := range []struct {
-		at    api.Target
-		level Level
-		kept  bool
+		at     api.Target
+		level  Level
+		logged bool
 	}{
 		{api.Target{Resource: "secrets"}, Metadata, false},
 		{api.Target{Resource: "secrets"}, Request, true},
@@ -196,7 +196,7 @@ func TestTextOfSecrets(t *testing.T) {
 		s := &sink{}
 		New(s, &Policy{Rules: []Rule{{Level: c.level}}, OmitStages: []string{RequestReceived}},
 			nil).Begin(Call{Target: &c.at}).Complete(said)
-		if got := strings.Contains(s.String(), "hush"); got != c.kept || !strings.Contains(s.String(), `"reason":"Invalid"`) {
+		if got := strings.Contains(s.String(), "hush"); got != c.logged || !strings.Contains(s.String(), `"reason":"Invalid"`) {
 			t.Errorf("%+v at %s: %s", c.at, c.level, s)
 		}
 	}

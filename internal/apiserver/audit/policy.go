@@ -199,11 +199,11 @@ func (g Resources) has(t *api.Target) bool {
 	if len(g.ResourceNames) > 0 && !slices.Contains(g.ResourceNames, t.Name) {
 		return false
 	}
-	whole := t.Resource
+	full := t.Resource
 	if t.Subresource != "" {
-		whole += "/" + t.Subresource
+		full += "/" + t.Subresource
 	}
 	return len(g.Resources) == 0 || slices.ContainsFunc(g.Resources, func(name string) bool {
-		return name == "*" || name == whole || t.Subresource != "" && (name == t.Resource+"/*" || name == "*/"+t.Subresource)
+		return name == "*" || name == full || t.Subresource != "" && (name == t.Resource+"/*" || name == "*/"+t.Subresource)
 	})
 }

@@ -115,11 +115,11 @@ func (a *Accounts) MaintainKeys(ctx context.Context, w store.Writer) error {
 	if err != nil {
 		return err
 	}
-	kept := keys.Kept(a.cfg.Now(), keepKeys)
-	if len(kept.Keys()) == len(keys.Keys()) {
+	retained := keys.Pruned(a.cfg.Now(), keepKeys)
+	if len(retained.Keys()) == len(keys.Keys()) {
 		return nil
 	}
-	c, err := putKeys(kept, store.Cond{Revision: r.Revision})
+	c, err := putKeys(retained, store.Cond{Revision: r.Revision})
 	if err != nil {
 		return err
 	}
@@ -138,10 +138,10 @@ func (a *Accounts) RotateKeys(ctx context.Context, w store.Writer) (id string, a
 		return "", 0, err
 	}
 	now := a.cfg.Now()
-	if kept := keys.Kept(now, keepKeys).Keys(); len(kept) >= maxKeys {
+	if retained := keys.Pruned(now, keepKeys).Keys(); len(retained) >= maxKeys {
 		return "", 0, apierr.New(apierr.ErrConflict, "tokens signed with %d keys are already accepted, which is the maximum; "+
 			"the oldest key is deleted on %s, so rotate again after that",
-			len(kept), kept[len(kept)-2].Created.Add(keepKeys).Format(time.DateOnly))
+			len(retained), retained[len(retained)-2].Created.Add(keepKeys).Format(time.DateOnly))
 	}
 	if keys, err = keys.Rotated(now, keepKeys); err != nil {
 		return "", 0, err

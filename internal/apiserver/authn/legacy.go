@@ -49,13 +49,13 @@ func (a *Accounts) legacy(
 	if len(audiences) > 0 && !slices.Contains(audiences, a.cfg.Issuer) {
 		return api.User{}, nil, fmt.Errorf("token audiences %q is invalid for the target audiences %q", []string{a.cfg.Issuer}, audiences)
 	}
-	if err := kept(snap, l, token); err != nil {
+	if err := checkSecret(snap, l, token); err != nil {
 		// This member may lag behind: another one may just have filled the Secret.
 		fresh, ferr := a.cfg.State.Snapshot(ctx, store.At{Level: store.Linearizable})
 		if ferr != nil || fresh.Revision() == snap.Revision() {
 			return api.User{}, nil, err
 		}
-		if err := kept(fresh, l, token); err != nil {
+		if err := checkSecret(fresh, l, token); err != nil {
 			return api.User{}, nil, err
 		}
 	}
@@ -66,7 +66,7 @@ func (a *Accounts) legacy(
 }
 
 // kept checks that a token's Secret still contains it and that its account still exists.
-func kept(snap *store.Snapshot, l satoken.Legacy, token string) error {
+func checkSecret(snap *store.Snapshot, l satoken.Legacy, token string) error {
 	s, err := store.Get[*corev1.Secret](snap, api.Key{Resource: "secrets", Namespace: l.Namespace, Name: l.Secret})
 	switch {
 	case errors.Is(err, apierr.ErrNotFound), err == nil && s.DeletionTimestamp != nil:

@@ -399,10 +399,10 @@ func TestGrants(t *testing.T) {
 	if err := z.MayGrant(ann, labeled, everythingRole("c")); err == nil {
 		t.Error("a user added permissions to an aggregated role that the user does not have")
 	}
-	kept := everythingRole("c")
-	kept.ResourceVersion, kept.Finalizers = "7", []string{"x/y"}
-	kept.OwnerReferences, kept.ManagedFields = []metav1.OwnerReference{{Name: "o"}}, []metav1.ManagedFieldsEntry{{Manager: "m"}}
-	if err := z.MayGrant(ann, kept, everythingRole("c")); err != nil {
+	sameRules := everythingRole("c")
+	sameRules.ResourceVersion, sameRules.Finalizers = "7", []string{"x/y"}
+	sameRules.OwnerReferences, sameRules.ManagedFields = []metav1.OwnerReference{{Name: "o"}}, []metav1.ManagedFieldsEntry{{Manager: "m"}}
+	if err := z.MayGrant(ann, sameRules, everythingRole("c")); err != nil {
 		t.Errorf("a write of the garbage collector was refused: %v", err)
 	}
 	// Aggregated rules would become the role's own rules.
@@ -485,9 +485,9 @@ func TestDefaults(t *testing.T) {
 			t.Errorf("%d: %s %s %+v %s: %v %s", i, c.who.Name, c.verb, c.what, c.path, ok, why)
 		}
 	}
-	again := Defaults()
-	if err := again.Aggregate(); err != nil || len(again.ClusterRoles) != len(p.ClusterRoles) {
-		t.Errorf("%v, %d roles", err, len(again.ClusterRoles))
+	second := Defaults()
+	if err := second.Aggregate(); err != nil || len(second.ClusterRoles) != len(p.ClusterRoles) {
+		t.Errorf("%v, %d roles", err, len(second.ClusterRoles))
 	}
 }
 

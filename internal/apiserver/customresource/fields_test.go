@@ -78,11 +78,11 @@ func TestNarrowSchemas(t *testing.T) {
 		if got := outline(c.rules.Properties["spec"].Schema); got != want {
 			t.Errorf("%s: the fields are %q, want %q", rule, got, want)
 		}
-		whole := cel.NewValidator(s.structural, true, celconfig.PerCallLimit)
+		full := cel.NewValidator(s.structural, true, celconfig.PerCallLimit)
 		for _, is := range objects {
 			for _, was := range append(objects, nil) {
 				got := fmt.Sprint(c.rules.Validate(t.Context(), nil, s.structural, is, was, celconfig.RuntimeCELCostBudget))
-				want := fmt.Sprint(whole.Validate(t.Context(), nil, s.structural, is, was, celconfig.RuntimeCELCostBudget))
+				want := fmt.Sprint(full.Validate(t.Context(), nil, s.structural, is, was, celconfig.RuntimeCELCostBudget))
 				if got != want {
 					t.Errorf("%s, from %v to %v: got %s, want %s", rule, was, is, got, want)
 				}

@@ -83,9 +83,9 @@ func TestApplyCreatesAndOwns(t *testing.T) {
 		t.Errorf("made %+v", obj)
 	}
 
-	again, err := f.Apply(k, obj, []byte(web), "me", "", false)
-	if err != nil || !reflect.DeepEqual(again, obj) {
-		t.Errorf("a second apply changed something: %v\n%+v\n%+v", err, again, obj)
+	second, err := f.Apply(k, obj, []byte(web), "me", "", false)
+	if err != nil || !reflect.DeepEqual(second, obj) {
+		t.Errorf("a second apply changed something: %v\n%+v\n%+v", err, second, obj)
 	}
 
 	// A status update is recorded for the subresource, with only the fields that

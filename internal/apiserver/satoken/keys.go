@@ -43,11 +43,11 @@ func (s *KeySet) Rotated(now time.Time, keep time.Duration) (*KeySet, error) {
 	if err != nil {
 		return nil, err
 	}
-	return (&KeySet{keys: append([]Key{fresh}, s.keys...)}).Kept(now, keep), nil
+	return (&KeySet{keys: append([]Key{fresh}, s.keys...)}).Pruned(now, keep), nil
 }
 
-// Kept returns the set without keys that were replaced more than keep ago.
-func (s *KeySet) Kept(now time.Time, keep time.Duration) *KeySet {
+// Pruned returns the set without keys that were replaced more than keep ago.
+func (s *KeySet) Pruned(now time.Time, keep time.Duration) *KeySet {
 	out := &KeySet{}
 	for i, k := range s.keys {
 		if i == 0 || now.Sub(s.keys[i-1].Created) <= keep {

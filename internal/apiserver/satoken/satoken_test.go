@@ -50,8 +50,8 @@ func TestTokens(t *testing.T) {
 		c.ID == "" || !c.Bound.WarnAfter.Time().Equal(now.Add(time.Minute)) || !c.Audience.Contains("a") {
 		t.Errorf("claims %+v", c)
 	}
-	again, err := s.Verify(sign(t, s, r), issuer, now)
-	if err != nil || again.ID == c.ID {
+	other, err := s.Verify(sign(t, s, r), issuer, now)
+	if err != nil || other.ID == c.ID {
 		t.Errorf("two tokens of one id, or %v", err)
 	}
 	var header map[string]string
@@ -129,7 +129,7 @@ func TestRotation(t *testing.T) {
 		t.Errorf("keys %v", got)
 	}
 	for after, want := range map[time.Duration]int{time.Hour: 2, 2 * time.Hour: 1} {
-		if got := second.Kept(now.Add(time.Minute+after), time.Hour).Keys(); len(got) != want || got[0].ID != second.Keys()[0].ID {
+		if got := second.Pruned(now.Add(time.Minute+after), time.Hour).Keys(); len(got) != want || got[0].ID != second.Keys()[0].ID {
 			t.Errorf("%v after the rotation: keys %v, want %d", after, got, want)
 		}
 	}

@@ -67,7 +67,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	if err != nil {
 		return 0, err
 	}
-	var again time.Duration
+	var requeueAfter time.Duration
 	for _, a := range have {
 		if pods := users[a.Spec.NodeName]; len(pods) > 0 {
 			c.report(a, pods)
@@ -80,14 +80,14 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		if err != nil {
 			return 0, err
 		}
-		if wait > 0 && (again == 0 || wait < again) {
-			again = wait
+		if wait > 0 && (requeueAfter == 0 || wait < requeueAfter) {
+			requeueAfter = wait
 		}
 	}
 	if len(users) > 0 && attaches(s, v.Spec.CSI.Driver) {
 		err = c.attach(ctx, v, have, users)
 	}
-	return again, err
+	return requeueAfter, err
 }
 
 // attach creates the missing attachments of a volume.

@@ -21,9 +21,9 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// lookAgain is the time between two checks of a definition that waits for a name, or for its objects to
+// recheckInterval is the time between two checks of a definition that waits for a name, or for its objects to
 // be removed.
-const lookAgain = 5 * time.Second
+const recheckInterval = 5 * time.Second
 
 type controller struct {
 	write reconcile.Writer
@@ -76,15 +76,15 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, k reconci
 		return 0, err
 	}
 	accept(next, taken)
-	again := time.Duration(0)
+	requeueAfter := time.Duration(0)
 	if !apihelpers.IsCRDConditionTrue(next, apiextensionsv1.NamesAccepted) {
-		again = lookAgain
+		requeueAfter = recheckInterval
 	}
 	if equality.Semantic.DeepEqual(next.Status, crd.Status) {
-		return again, nil
+		return requeueAfter, nil
 	}
 	_, err = c.write.UpdateStatus(ctx, next)
-	return again, apierr.IgnoreNotFound(err)
+	return requeueAfter, apierr.IgnoreNotFound(err)
 }
 
 // taken returns the names that other definitions of the group have.
@@ -217,5 +217,5 @@ func (c *controller) clean(ctx context.Context, s *store.Snapshot, crd *apiexten
 			return 0, apierr.IgnoreNotFound(err)
 		}
 	}
-	return lookAgain, reconcile.DeleteAll(ctx, c.write, left)
+	return recheckInterval, reconcile.DeleteAll(ctx, c.write, left)
 }

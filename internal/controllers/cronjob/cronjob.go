@@ -66,7 +66,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		}
 	}
 	do := plan(state{cron: cj, jobs: mine, now: time.Now()})
-	return do.again, c.do(ctx, cj, do)
+	return do.requeueAfter, c.do(ctx, cj, do)
 }
 
 // do executes a plan. The status comes first: a finished job may only be deleted

@@ -42,7 +42,7 @@ type actions struct {
 	// expired holds finished jobs above the history limits.
 	expired []*batchv1.Job
 	// again is when to plan again without a change, or 0.
-	again time.Duration
+	requeueAfter time.Duration
 }
 
 // event is an Event about the cron job.
@@ -126,7 +126,7 @@ func (p *planner) start(schedule cron.Schedule) {
 	if missed > 0 {
 		from = at
 	}
-	p.do.again = schedule.Next(from).Sub(p.now) + margin
+	p.do.requeueAfter = schedule.Next(from).Sub(p.now) + margin
 	if s := spec.StartingDeadlineSeconds; s != nil && missed > 0 {
 		window := workload.Seconds(*s)
 		if at.Add(window).Before(p.now) {

@@ -94,8 +94,8 @@ func say(do actions) string {
 	for _, e := range do.events {
 		add("%s", e.reason)
 	}
-	if do.again > 0 {
-		add("again in %v", do.again-margin)
+	if do.requeueAfter > 0 {
+		add("again in %v", do.requeueAfter-margin)
 	}
 	return strings.Join(out, "; ")
 }

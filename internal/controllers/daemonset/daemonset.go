@@ -75,7 +75,7 @@ func (c *controller) sync(ctx context.Context, s *workload.Sync[*appsv1.DaemonSe
 	next := s.Object.DeepCopy()
 	next.Status = status(now)
 	next.Status.CollisionCount = collisions
-	return do.again, errors.Join(failed, s.Report(ctx, next))
+	return do.requeueAfter, errors.Join(failed, s.Report(ctx, next))
 }
 
 // reportEnded records an Event about a pod that is replaced because it has ended.

@@ -72,12 +72,12 @@ type actions struct {
 	// ended are the pods to remove because they have failed or succeeded.
 	ended []*corev1.Pod
 	// again is the time until a new plan is needed without any change; 0 means never.
-	again time.Duration
+	requeueAfter time.Duration
 }
 
 func (a *actions) within(d time.Duration) {
-	if d > 0 && (a.again == 0 || d < a.again) {
-		a.again = d
+	if d > 0 && (a.requeueAfter == 0 || d < a.requeueAfter) {
+		a.requeueAfter = d
 	}
 }
 

@@ -177,8 +177,8 @@ func TestPlan(t *testing.T) {
 		for _, p := range do.ended {
 			got = append(got, "!"+p.Name)
 		}
-		if do.again > 0 {
-			got = append(got, "in "+do.again.String())
+		if do.requeueAfter > 0 {
+			got = append(got, "in "+do.requeueAfter.String())
 		}
 		if strings.Join(got, " ") != tt.want {
 			t.Errorf("%s: %s, want %s", tt.name, strings.Join(got, " "), tt.want)

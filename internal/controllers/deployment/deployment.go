@@ -102,7 +102,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	if err != nil {
 		return 0, err
 	}
-	return do.again, c.do(ctx, s, d, do)
+	return do.requeueAfter, c.do(ctx, s, d, do)
 }
 
 // do executes a plan: first the changes of ReplicaSets, then the status.

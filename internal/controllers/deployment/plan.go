@@ -38,10 +38,10 @@ type actions struct {
 	remove []*appsv1.ReplicaSet
 	scaled []scaling
 	// annotations holds the deployment's new annotations, if they must change.
-	annotations map[string]string
-	rollback    *rollback // nil if there is none
-	status      appsv1.DeploymentStatus
-	again       time.Duration
+	annotations  map[string]string
+	rollback     *rollback // nil if there is none
+	status       appsv1.DeploymentStatus
+	requeueAfter time.Duration
 }
 
 // planner computes a plan. It modifies copies, so that later steps see earlier
@@ -293,9 +293,9 @@ func (p *planner) held() (time.Duration, error) {
 	}
 	// Timestamps have a resolution of one second. More than the full time remains
 	// only if the clock was set back.
-	whole := p.hold + time.Second
-	left := began.Add(whole).Sub(p.now)
-	if left > whole {
+	full := p.hold + time.Second
+	left := began.Add(full).Sub(p.now)
+	if left > full {
 		return 0, nil
 	}
 	return max(left, 0), nil

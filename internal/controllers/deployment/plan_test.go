@@ -211,8 +211,8 @@ func TestPauseWindow(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := say(do); got != tt.want || tt.rest != (do.again > 0 && do.again <= hold+time.Second) {
-			t.Errorf("%s: %q, again after %v; want %q, rests: %v", tt.name, got, do.again, tt.want, tt.rest)
+		if got := say(do); got != tt.want || tt.rest != (do.requeueAfter > 0 && do.requeueAfter <= hold+time.Second) {
+			t.Errorf("%s: %q, again after %v; want %q, rests: %v", tt.name, got, do.requeueAfter, tt.want, tt.rest)
 		}
 	}
 }
@@ -266,8 +266,8 @@ func TestProgress(t *testing.T) {
 	see(d, "True NewReplicaSetCreated", "False MinimumReplicasUnavailable")
 	do := run(d, epoch.Add(time.Minute), made(t, d, "a", 1, 3, 1))
 	see(d, "True ReplicaSetUpdated", "False MinimumReplicasUnavailable")
-	if do.again != 601*time.Second {
-		t.Errorf("looks again after %v", do.again)
+	if do.requeueAfter != 601*time.Second {
+		t.Errorf("looks again after %v", do.requeueAfter)
 	}
 	run(d, epoch.Add(12*time.Minute), made(t, d, "a", 1, 3, 1))
 	see(d, "False ProgressDeadlineExceeded", "False MinimumReplicasUnavailable")

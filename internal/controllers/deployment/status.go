@@ -140,9 +140,9 @@ func (p *planner) status(rollout bool) {
 	if rollout {
 		p.updateProgressing(&s)
 		p.failure(&s)
-		p.do.again = p.deadline(&s)
-		if p.rest > 0 && (p.do.again == 0 || p.rest < p.do.again) {
-			p.do.again = p.rest
+		p.do.requeueAfter = p.deadline(&s)
+		if p.rest > 0 && (p.do.requeueAfter == 0 || p.rest < p.do.requeueAfter) {
+			p.do.requeueAfter = p.rest
 		}
 	}
 	p.do.status = s

@@ -205,7 +205,7 @@ func (w *world) finish() {
 		w.reconcile()
 		for i := range w.sets {
 			c := w.pods[w.sets[i].UID]
-			for again := true; again; again = c.busy {
+			for busy := true; busy; busy = c.busy {
 				w.live(i)
 				w.work(i)
 			}

@@ -32,7 +32,7 @@ type result struct {
 	// overdue are the pods that were not deleted after their eviction had been granted.
 	overdue []*corev1.Pod
 	// again is the time until another pod is overdue; 0 means never.
-	again time.Duration
+	requeueAfter time.Duration
 }
 
 // count returns the new status of a budget that selects the pods. scaleOf returns the scale of a pod's
@@ -52,7 +52,7 @@ func count(b *policyv1.PodDisruptionBudget, pods []*corev1.Pod, scaleOf func(*co
 		if granted, ok := b.Status.DisruptedPods[p.Name]; ok {
 			if left := granted.Add(evictedWithin).Sub(now); left > 0 {
 				s.DisruptedPods[p.Name] = granted
-				out.again = min(left, cmp.Or(out.again, left))
+				out.requeueAfter = min(left, cmp.Or(out.requeueAfter, left))
 				continue
 			}
 			out.overdue = append(out.overdue, p)

@@ -101,8 +101,8 @@ func TestCount(t *testing.T) {
 		for _, p := range out.overdue {
 			got += ", " + p.Name + " is overdue"
 		}
-		if out.again > 0 {
-			got += ", again in " + out.again.String()
+		if out.requeueAfter > 0 {
+			got += ", again in " + out.requeueAfter.String()
 		}
 		if got != tt.want {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)

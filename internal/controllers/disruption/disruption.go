@@ -91,7 +91,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		c.events.Event(p, corev1.EventTypeWarning, "NotDeleted", fmt.Sprintf("Pod was expected by PDB %s/%s to be deleted but it wasn't",
 			b.Namespace, b.Name))
 	}
-	return found.again, c.report(ctx, b, found.status)
+	return found.requeueAfter, c.report(ctx, b, found.status)
 }
 
 // report writes a changed status. It fails if the budget has changed since it was read, because each

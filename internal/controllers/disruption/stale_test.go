@@ -29,13 +29,13 @@ func TestStale(t *testing.T) {
 		}
 		c := Stale(w.Direct)
 		for _, want := range []struct {
-			again                time.Duration
+			requeueAfter         time.Duration
 			evicted, ended, keys int
 		}{{2 * time.Minute, 1, 1, 1}, {0, 0, 1, 0}} {
 			snap := w.st.Mem().Snapshot()
-			again, err := c.Reconcile(t.Context(), snap, reconcile.Key{Namespace: "default", Name: "p1"})
-			if err != nil || again != want.again {
-				t.Errorf("again after %v, %v; want %v", again, err, want.again)
+			requeueAfter, err := c.Reconcile(t.Context(), snap, reconcile.Key{Namespace: "default", Name: "p1"})
+			if err != nil || requeueAfter != want.requeueAfter {
+				t.Errorf("again after %v, %v; want %v", requeueAfter, err, want.requeueAfter)
 			}
 			keys, targets := 0, [2]int{}
 			for i, p := range w.list() {
@@ -48,7 +48,7 @@ func TestStale(t *testing.T) {
 			if targets != [2]int{want.evicted, want.ended} || keys != want.keys {
 				t.Errorf("the conditions are %v, %d pods are watched", targets, keys)
 			}
-			time.Sleep(want.again)
+			time.Sleep(want.requeueAfter)
 		}
 	})
 }

@@ -207,11 +207,11 @@ func (a *actions) fill(g group, labels map[string]string, mine []*discoveryv1.En
 	for _, e := range g.endpoints {
 		want[identity(&e)] = e
 	}
-	kept := make([][]discoveryv1.Endpoint, len(mine))
+	assigned := make([][]discoveryv1.Endpoint, len(mine))
 	for i, s := range mine {
 		for _, e := range s.Endpoints {
 			if w, ok := want[identity(&e)]; ok {
-				kept[i] = append(kept[i], w)
+				assigned[i] = append(assigned[i], w)
 				delete(want, identity(&e))
 			}
 		}
@@ -223,8 +223,8 @@ func (a *actions) fill(g group, labels map[string]string, mine []*discoveryv1.En
 		}
 	}
 	for i := range mine {
-		n := min(len(rest), perSlice-len(kept[i]))
-		kept[i] = append(kept[i], rest[:max(n, 0)]...)
+		n := min(len(rest), perSlice-len(assigned[i]))
+		assigned[i] = append(assigned[i], rest[:max(n, 0)]...)
 		rest = rest[max(n, 0):]
 	}
 	for len(rest) > 0 {
@@ -238,11 +238,11 @@ func (a *actions) fill(g group, labels map[string]string, mine []*discoveryv1.En
 	empty := len(g.endpoints) == 0
 	for i, s := range mine {
 		switch {
-		case len(kept[i]) == 0 && (!empty || i > 0):
+		case len(assigned[i]) == 0 && (!empty || i > 0):
 			a.remove = append(a.remove, s)
-		case !sameEndpoints(kept[i], s.Endpoints) || !equality.Semantic.DeepEqual(labels, s.Labels):
+		case !sameEndpoints(assigned[i], s.Endpoints) || !equality.Semantic.DeepEqual(labels, s.Labels):
 			next := s.DeepCopy()
-			next.Endpoints, next.Labels = kept[i], labels
+			next.Endpoints, next.Labels = assigned[i], labels
 			a.update = append(a.update, next)
 		}
 	}

@@ -151,9 +151,9 @@ func TestPlan(t *testing.T) {
 		if fmt.Sprint(sizes(have)) != fmt.Sprint(want) {
 			t.Errorf("%s: slices of %v, want %v", name, sizes(have), want)
 		}
-		again := plan(svc, grouped(svc, pods, nil), have)
-		if len(again.create)+len(again.update)+len(again.remove) != 0 {
-			t.Errorf("%s: the same plan writes again: %+v", name, again)
+		second := plan(svc, grouped(svc, pods, nil), have)
+		if len(second.create)+len(second.update)+len(second.remove) != 0 {
+			t.Errorf("%s: the same plan writes again: %+v", name, second)
 		}
 	}
 	var pods []*corev1.Pod

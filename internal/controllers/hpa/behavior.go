@@ -90,12 +90,12 @@ func (p *planner) limit(want int32) int32 {
 	}
 	most, mostReason, mostMessage := p.hpa.Spec.MaxReplicas, "TooManyReplicas",
 		"the desired replica count is more than the maximum replica count"
-	if n := max(p.current, p.extreme(b.ScaleUp, 1)); n < most {
+	if n := max(p.current, p.policyLimit(b.ScaleUp, 1)); n < most {
 		most, mostReason, mostMessage = n, "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate"
 	}
 	least, leastReason, leastMessage := ptr.Deref(p.hpa.Spec.MinReplicas, 1), "TooFewReplicas",
 		"the desired replica count is less than the minimum replica count"
-	if n := min(p.current, p.extreme(b.ScaleDown, -1)); n > least {
+	if n := min(p.current, p.policyLimit(b.ScaleDown, -1)); n > least {
 		least, leastReason, leastMessage = n, "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate"
 	}
 	switch {
@@ -124,7 +124,7 @@ func (p *planner) stabilize(want int32, b *autoscalingv2.HorizontalPodAutoscaler
 }
 
 // extreme returns the number of replicas that the policies of a direction allow: up (1) or down (-1).
-func (p *planner) extreme(r *autoscalingv2.HPAScalingRules, direction int64) int32 {
+func (p *planner) policyLimit(r *autoscalingv2.HPAScalingRules, direction int64) int32 {
 	if *r.SelectPolicy == autoscalingv2.DisabledPolicySelect {
 		return p.current
 	}

@@ -157,13 +157,13 @@ func (w *world) run() {
 func (w *world) reconcile() {
 	w.t.Helper()
 	before := *w.deployment().Spec.Replicas
-	again, err := w.hpa.Reconcile(w.t.Context(), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "h"})
+	requeueAfter, err := w.hpa.Reconcile(w.t.Context(), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "h"})
 	if err != nil && !errors.Is(err, testcluster.ErrInjected) && !errors.Is(err, apierr.ErrConflict) {
 		w.t.Fatal(err)
 	}
 	after := *w.deployment().Spec.Replicas
-	if again <= 0 || again > interval {
-		w.t.Fatalf("the next decision is in %v", again)
+	if requeueAfter <= 0 || requeueAfter > interval {
+		w.t.Fatalf("the next decision is in %v", requeueAfter)
 	}
 	w.check(before, after)
 	w.log = append(w.log, entry{time.Now(), after})

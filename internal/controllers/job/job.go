@@ -94,14 +94,14 @@ func (c *controller) sync(ctx context.Context, s *workload.Sync[*batchv1.Job]) (
 		// The resourceVersion is kept: a write that is based on an older status would
 		// lose pods.
 		if _, refused := c.write.UpdateStatus(ctx, next); refused != nil {
-			return do.again, errors.Join(err, fmt.Errorf("write the status: %w", refused))
+			return do.requeueAfter, errors.Join(err, fmt.Errorf("write the status: %w", refused))
 		}
 	}
 	c.history.Store(key, past{j.UID, do.failures})
 	for _, e := range do.events {
 		c.events.Event(j, e.kind, e.reason, e.message)
 	}
-	return do.again, errors.Join(err, s.Untrack(ctx, do.counted))
+	return do.requeueAfter, errors.Join(err, s.Untrack(ctx, do.counted))
 }
 
 // failures returns the job's failures that are already counted.

@@ -45,7 +45,7 @@ type actions struct {
 	// counted holds the pods that the status includes, so that they may go.
 	counted []*corev1.Pod
 	// again is when to plan again without a change, or 0.
-	again time.Duration
+	requeueAfter time.Duration
 }
 
 // event is an Event about the job.
@@ -122,8 +122,8 @@ func (p *planner) timestamp() *metav1.Time { return &metav1.Time{Time: p.now.Tru
 
 // look asks for another plan after d.
 func (p *planner) look(d time.Duration) {
-	if d > 0 && (p.do.again == 0 || d < p.do.again) {
-		p.do.again = d
+	if d > 0 && (p.do.requeueAfter == 0 || d < p.do.requeueAfter) {
+		p.do.requeueAfter = d
 	}
 }
 

@@ -133,8 +133,8 @@ func say(j *batchv1.Job, do actions) string {
 	for _, e := range do.events {
 		add("event %s %s", e.kind, e.reason)
 	}
-	if do.again > 0 {
-		add("again in %v", do.again)
+	if do.requeueAfter > 0 {
+		add("again in %v", do.requeueAfter)
 	}
 	return strings.Join(out, "; ")
 }

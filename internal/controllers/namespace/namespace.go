@@ -24,9 +24,9 @@ import (
 // Name is the controller's name. authz.Controller derives its user name from it.
 const Name = "namespace"
 
-// lookAgain is the longest time between two checks of a namespace that waits
+// recheckInterval is the longest time between two checks of a namespace that waits
 // for its contents to be removed.
-const lookAgain = 15 * time.Second
+const recheckInterval = 15 * time.Second
 
 // Aggregated deletes the objects that the API servers of extensions store in a
 // namespace, and returns how many it has found of each resource.
@@ -91,7 +91,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		_, err := c.write.UpdateSubresource(ctx, free, "finalize")
 		return 0, ignore(err)
 	}
-	return lookAgain, errors.Join(failed, c.report(ctx, s.Codec(), ns, left, remote, failed, unavailable))
+	return recheckInterval, errors.Join(failed, c.report(ctx, s.Codec(), ns, left, remote, failed, unavailable))
 }
 
 // ignore drops errors that mean that the object was deleted or changed

@@ -79,9 +79,9 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	node := shared.DeepCopy()
 	silent := now.Sub(c.seen(node.Name))
-	again := grace - silent
+	requeueAfter := grace - silent
 	if silent >= grace {
-		again = grace
+		requeueAfter = grace
 		if forget(node, now) {
 			if _, err := c.write.UpdateStatus(ctx, node); err != nil {
 				return 0, err
@@ -101,7 +101,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		return time.Millisecond, nil
 	}
 	if bad && !evicting(node) {
-		again = min(again, evictEvery) // the node may be next for eviction
+		requeueAfter = min(requeueAfter, evictEvery) // the node may be next for eviction
 	}
 	if bad && ready.Status == corev1.ConditionUnknown {
 		// A node that sends heartbeats, even if it is not ready, reports the
@@ -112,9 +112,9 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	due, err := c.evict(ctx, s, node, set, now)
 	if due > 0 {
-		again = min(again, due)
+		requeueAfter = min(requeueAfter, due)
 	}
-	return again, err
+	return requeueAfter, err
 }
 
 func condition(n *corev1.Node, t corev1.NodeConditionType) *corev1.NodeCondition {

@@ -69,8 +69,8 @@ func TestTaints(t *testing.T) {
 			t.Errorf("%s: %s; want %s", name, text(got), c.want)
 		}
 		c.node.Spec.Taints = got
-		if again := taints(c.node, at(10), c.evict); text(again) != c.want {
-			t.Errorf("%s: the second call returned %s", name, text(again))
+		if second := taints(c.node, at(10), c.evict); text(second) != c.want {
+			t.Errorf("%s: the second call returned %s", name, text(second))
 		}
 	}
 }

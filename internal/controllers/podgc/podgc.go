@@ -42,7 +42,7 @@ type controller struct {
 // New returns the controller.
 func New(w reconcile.Writer) reconcile.Controller {
 	c := &controller{w, map[string]time.Time{}}
-	whole := func(e store.Event, _ *store.Snapshot) []reconcile.Key {
+	wakeAll := func(e store.Event, _ *store.Snapshot) []reconcile.Key {
 		if e.New != nil && e.Old != nil && (e.New.Index.Deleting == e.Old.Index.Deleting) {
 			return nil
 		}
@@ -72,7 +72,7 @@ func New(w reconcile.Writer) reconcile.Controller {
 						return nil
 					}
 				}
-				return whole(e, s)
+				return wakeAll(e, s)
 			}}},
 	}
 }

@@ -50,9 +50,10 @@ func TestStatusFollowsUsage(t *testing.T) {
 		c := quota.New(server.As(api.User{Name: authz.Controller(quota.Name)}))
 		expect := func(what, want string) {
 			t.Helper()
-			again, err := c.Reconcile(context.WithoutCancel(t.Context()), st.Mem().Snapshot(), reconcile.Key{Namespace: "demo", Name: "q"})
-			if err != nil || again <= 0 || again > quota.Recount {
-				t.Errorf("%s: again in %v, %v", what, again, err)
+			requeueAfter, err := c.Reconcile(context.WithoutCancel(t.Context()), st.Mem().Snapshot(),
+				reconcile.Key{Namespace: "demo", Name: "q"})
+			if err != nil || requeueAfter <= 0 || requeueAfter > quota.Recount {
+				t.Errorf("%s: again in %v, %v", what, requeueAfter, err)
 			}
 			q, err := store.Get[*corev1.ResourceQuota](st.Mem().Snapshot(),
 				api.Key{Resource: "resourcequotas", Namespace: "demo", Name: "q"})

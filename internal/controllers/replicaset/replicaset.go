@@ -31,9 +31,9 @@ func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	return kind.Controller(Name, w, events, sync)
 }
 
-func sync(ctx context.Context, s *workload.Sync[*appsv1.ReplicaSet]) (again time.Duration, err error) {
+func sync(ctx context.Context, s *workload.Sync[*appsv1.ReplicaSet]) (requeueAfter time.Duration, err error) {
 	rs := s.Object.DeepCopy()
 	failure := s.Scale(ctx, int(*rs.Spec.Replicas))
-	rs.Status, again = s.ReplicaStatus(rs.Status, rs.Spec.MinReadySeconds, failure)
-	return again, errors.Join(failure, s.Report(ctx, rs))
+	rs.Status, requeueAfter = s.ReplicaStatus(rs.Status, rs.Spec.MinReadySeconds, failure)
+	return requeueAfter, errors.Join(failure, s.Report(ctx, rs))
 }

@@ -37,9 +37,9 @@ func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 func sync(ctx context.Context, s *workload.Sync[*corev1.ReplicationController]) (time.Duration, error) {
 	rc := s.Object.DeepCopy()
 	failure := s.Scale(ctx, int(*rc.Spec.Replicas))
-	status, again := s.ReplicaStatus(toReplicaSet(rc.Status), rc.Spec.MinReadySeconds, failure)
+	status, requeueAfter := s.ReplicaStatus(toReplicaSet(rc.Status), rc.Spec.MinReadySeconds, failure)
 	rc.Status = fromReplicaSet(status)
-	return again, errors.Join(failure, s.Report(ctx, rc))
+	return requeueAfter, errors.Join(failure, s.Report(ctx, rc))
 }
 
 // toReplicaSet returns a status as that of a ReplicaSet, which has the same

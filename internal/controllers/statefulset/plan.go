@@ -37,7 +37,7 @@ type actions struct {
 	remove  []*corev1.Pod
 	create  []*corev1.Pod
 	// again is the time until a pod that failed is deleted; 0 means that there is none.
-	again time.Duration
+	requeueAfter time.Duration
 }
 
 // shortestLife is the minimum time between the creation and the replacement of a pod. It slows down the
@@ -127,7 +127,7 @@ func (p *planner) fill() bool {
 			p.add(i)
 		case podstate.Done(pod) && pod.DeletionTimestamp == nil:
 			if age := p.now.Sub(pod.CreationTimestamp.Time); age >= 0 && age < shortestLife {
-				p.do.again = shortestLife - age
+				p.do.requeueAfter = shortestLife - age
 			} else {
 				p.do.remove = append(p.do.remove, pod)
 			}

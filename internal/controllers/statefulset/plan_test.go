@@ -144,8 +144,8 @@ func say(do actions) string {
 	for _, p := range do.create {
 		out = append(out, "+"+strings.TrimPrefix(p.Name, "web-")+p.Spec.Containers[0].Image)
 	}
-	if do.again > 0 {
-		out = append(out, "after "+do.again.String())
+	if do.requeueAfter > 0 {
+		out = append(out, "after "+do.requeueAfter.String())
 	}
 	return strings.Join(out, " ")
 }
@@ -286,8 +286,8 @@ func TestClaims(t *testing.T) {
 			if text := strings.Join(got, ", "); text != tt.want {
 				t.Errorf("whenDeleted %s, whenScaled %s: %s, want %s", tt.whenDeleted, tt.whenScaled, text, tt.want)
 			}
-			if again := plan(situation(set, "0b 1b", claims...)).claims; len(again) > 0 {
-				t.Errorf("whenDeleted %s, whenScaled %s: changed again: %v", tt.whenDeleted, tt.whenScaled, again)
+			if second := plan(situation(set, "0b 1b", claims...)).claims; len(second) > 0 {
+				t.Errorf("whenDeleted %s, whenScaled %s: changed again: %v", tt.whenDeleted, tt.whenScaled, second)
 			}
 		}
 	}
@@ -306,10 +306,10 @@ func TestClaims(t *testing.T) {
 // TestStatus checks the numbers, and when an update is complete.
 func TestStatus(t *testing.T) {
 	for _, tt := range []struct {
-		set   *appsv1.StatefulSet
-		pods  string
-		want  string
-		again time.Duration
+		set          *appsv1.StatefulSet
+		pods         string
+		want         string
+		requeueAfter time.Duration
 	}{
 		{web(3), "", "0 pods, 0 ready, 0 available, 0 of a, 0 of b", 0},
 		{web(3), "0a 1a 2b?", "3 pods, 2 ready, 2 available, 2 of a, 1 of b", 0},
@@ -321,11 +321,11 @@ func TestStatus(t *testing.T) {
 		{web(2, onDelete), "0b 1b", "2 pods, 2 ready, 2 available, 0 of a, 2 of b", 0},
 	} {
 		s := situation(tt.set, tt.pods)
-		got, again := s.status()
+		got, requeueAfter := s.status()
 		text := fmt.Sprintf("%d pods, %d ready, %d available, %d of %s, %d of %s", got.Replicas, got.ReadyReplicas, got.AvailableReplicas,
 			got.CurrentReplicas, got.CurrentRevision, got.UpdatedReplicas, got.UpdateRevision)
-		if text != tt.want || again != tt.again || got.ObservedGeneration != 7 || *got.CollisionCount != 0 {
-			t.Errorf("%s: %s after %v, want %s after %v", tt.pods, text, again, tt.want, tt.again)
+		if text != tt.want || requeueAfter != tt.requeueAfter || got.ObservedGeneration != 7 || *got.CollisionCount != 0 {
+			t.Errorf("%s: %s after %v, want %s after %v", tt.pods, text, requeueAfter, tt.want, tt.requeueAfter)
 		}
 	}
 }

@@ -93,12 +93,12 @@ func (c *controller) sync(ctx context.Context, s *sync) (time.Duration, error) {
 	err = c.do(ctx, s, next)
 	now.pods, now.now = s.Pods, time.Now()
 	set := s.Object.DeepCopy()
-	status, again := now.status()
+	status, requeueAfter := now.status()
 	set.Status = status
-	if next.again > 0 && (again == 0 || next.again < again) {
-		again = next.again
+	if next.requeueAfter > 0 && (requeueAfter == 0 || next.requeueAfter < requeueAfter) {
+		requeueAfter = next.requeueAfter
 	}
-	return again, errors.Join(err, s.Report(ctx, set), s.Truncate(ctx, history, *set.Spec.RevisionHistoryLimit, now.current.name))
+	return requeueAfter, errors.Join(err, s.Report(ctx, set), s.Truncate(ctx, history, *set.Spec.RevisionHistoryLimit, now.current.name))
 }
 
 // read returns the state for a plan, and the history of the template. The history of an object that is

@@ -14,7 +14,7 @@ import (
 // pod has been ready for minReadySeconds (0 means never). Pods that are terminating count until they
 // are gone, but have no revision.
 func (s *state) status() (appsv1.StatefulSetStatus, time.Duration) {
-	again := time.Duration(0)
+	requeueAfter := time.Duration(0)
 	out := appsv1.StatefulSetStatus{
 		ObservedGeneration: s.set.Generation, CurrentRevision: s.current.name, UpdateRevision: s.update.name, CollisionCount: &s.collisions,
 		Conditions: slices.Clone(s.set.Status.Conditions),
@@ -36,8 +36,8 @@ func (s *state) status() (appsv1.StatefulSetStatus, time.Duration) {
 			continue
 		case left == 0:
 			out.AvailableReplicas++
-		case again == 0 || left < again:
-			again = left
+		case requeueAfter == 0 || left < requeueAfter:
+			requeueAfter = left
 		}
 		out.ReadyReplicas++
 	}
@@ -46,5 +46,5 @@ func (s *state) status() (appsv1.StatefulSetStatus, time.Duration) {
 		out.Replicas == want && out.UpdatedReplicas == want && out.ReadyReplicas == want {
 		out.CurrentRevision, out.CurrentReplicas = out.UpdateRevision, out.UpdatedReplicas // the update is complete
 	}
-	return out, again
+	return out, requeueAfter
 }

@@ -321,14 +321,14 @@ func (w *world) reconcile() error {
 
 // checkOrder checks that an update began with the highest ordinals.
 func (w *world) checkOrder(before, after view) {
-	kept := false // an available pod that waits for its update
+	waiting := false // an available pod that waits for its update
 	for n := before.to - 1; n >= before.from; n-- {
 		if p := before.pods[n]; !before.up(n) || image(&p.Spec) == image(&before.set.Spec.Template.Spec) || !before.updated(n) {
 			continue
 		}
 		if after.up(n) {
-			kept = true
-		} else if kept {
+			waiting = true
+		} else if waiting {
 			w.fail("web-%d is updated before a higher one", n)
 		}
 	}

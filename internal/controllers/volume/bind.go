@@ -45,13 +45,13 @@ func (c *controller) doClaim(
 	if p.event != nil && (p.phase != corev1.ClaimLost || claim.Status.Phase != corev1.ClaimLost) {
 		c.events.Event(claim, p.event.kind, p.event.reason, p.event.message)
 	}
-	again := remind
+	requeueAfter := remind
 	if p.event == nil || p.phase == corev1.ClaimLost {
-		again = 0
+		requeueAfter = 0
 	}
 	next := claim.DeepCopy()
 	next.Status.Phase, next.Status.AccessModes, next.Status.Capacity = p.phase, nil, nil
-	return again, c.claimStatus(ctx, claim, next)
+	return requeueAfter, c.claimStatus(ctx, claim, next)
 }
 
 // bind completes the binding of a claim and a volume: first the volume's side, so that no other claim gets it. It

@@ -134,8 +134,8 @@ func (c *controller) move(
 	next := v.DeepCopy()
 	delete(next.Annotations, claims.MovedFrom)
 	if !exists { // if the node comes back, its data may be newer, so they are kept
-		kept := slices.DeleteFunc(claims.CopiesOf(v), func(node string) bool { return node == from })
-		next.Annotations[claims.Copies] = strings.Join(kept, ",")
+		copies := slices.DeleteFunc(claims.CopiesOf(v), func(node string) bool { return node == from })
+		next.Annotations[claims.Copies] = strings.Join(copies, ",")
 	}
 	return next, nil
 }

@@ -73,15 +73,15 @@ func TestResources(t *testing.T) {
 	if b.String() != string(want) {
 		t.Errorf("the resources differ from the golden file; got\n%s", b.String())
 	}
-	var again bytes.Buffer
+	var aggregated bytes.Buffer
 	for _, core := range []bool{true, false} {
 		for _, g := range d.Aggregated(core).Items {
 			for _, v := range g.Versions {
-				again.WriteString(strings.TrimPrefix(g.Name+"/"+v.Version, "/") + "\n")
+				aggregated.WriteString(strings.TrimPrefix(g.Name+"/"+v.Version, "/") + "\n")
 				for _, r := range v.Resources {
-					again.WriteString(r.Resource + "\n")
+					aggregated.WriteString(r.Resource + "\n")
 					for _, s := range r.Subresources {
-						again.WriteString(r.Resource + "/" + s.Subresource + "\n")
+						aggregated.WriteString(r.Resource + "/" + s.Subresource + "\n")
 					}
 				}
 			}
@@ -91,7 +91,7 @@ func TestResources(t *testing.T) {
 	for line := range strings.Lines(b.String()) {
 		plain.WriteString(strings.Fields(line)[0] + "\n")
 	}
-	if again.String() != plain.String() {
-		t.Errorf("the aggregated document lists other resources:\n%s", again.String())
+	if aggregated.String() != plain.String() {
+		t.Errorf("the aggregated document lists other resources:\n%s", aggregated.String())
 	}
 }

@@ -52,12 +52,12 @@ func TestIndexListsGroups(t *testing.T) {
 			t.Errorf("hash of %s is %q", path, index[path])
 		}
 	}
-	again, err := documents(t).Index()
+	second, err := documents(t).Index()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for path, hash := range index {
-		if again[path] != hash {
+		if second[path] != hash {
 			t.Errorf("hash of %s changes from one build to the next", path)
 		}
 	}
@@ -200,7 +200,7 @@ func TestProtobufIsWhatGnosticMakes(t *testing.T) {
 			t.Fatal(err)
 		}
 		same(t, path, got, want)
-		if again, err := d.V3Proto(path); err != nil || string(again) != string(b) {
+		if second, err := d.V3Proto(path); err != nil || string(second) != string(b) {
 			t.Errorf("%s: the second answer differs (%v)", path, err)
 		}
 	}

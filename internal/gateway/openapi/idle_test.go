@@ -25,20 +25,20 @@ func TestIdleDocumentsAreDropped(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		kept := func() int {
+		cached := func() int {
 			d.mu.Lock()
 			defer d.mu.Unlock()
 			return len(d.packed)
 		}
-		if kept() == 0 {
+		if cached() == 0 {
 			t.Error("the documents were not cached")
 		}
 		time.Sleep(idleAfter)
 		synctest.Wait()
-		if left := kept(); left != 0 {
+		if left := cached(); left != 0 {
 			t.Errorf("%d unused documents are still cached", left)
 		}
-		again, err := d.V3Proto("apis/apps/v1")
+		second, err := d.V3Proto("apis/apps/v1")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,7 +46,7 @@ func TestIdleDocumentsAreDropped(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !bytes.Equal(first, again) || hashOf(text) != index["apis/apps/v1"] {
+		if !bytes.Equal(first, second) || hashOf(text) != index["apis/apps/v1"] {
 			t.Error("a rebuilt document differs")
 		}
 		time.Sleep(idleAfter)

@@ -17,9 +17,9 @@ import (
 // As is the kind into which objects are converted.
 type As string
 
-// The conversions of an object. Whole is the object itself.
+// The conversions of an object. Unconverted is the object itself.
 const (
-	Whole       As = ""
+	Unconverted As = ""
 	Table       As = "Table"
 	Partial     As = "PartialObjectMetadata"
 	PartialList As = "PartialObjectMetadataList"
@@ -51,7 +51,7 @@ type clause struct {
 }
 
 // Negotiate returns the preferred form of an Accept header that is available:
-// Whole or one of can. Errors are of kind apierr NotAcceptable.
+// Unconverted or one of can. Errors are of kind apierr NotAcceptable.
 func Negotiate(accept string, can ...As) (Form, error) {
 	for _, c := range clauses(accept) {
 		if f, ok := c.form(can); ok {
@@ -66,7 +66,7 @@ func Negotiate(accept string, can ...As) (Form, error) {
 // custom resources. Their metadata alone can still be sent as protobuf.
 func NegotiateText(accept string, can ...As) (Form, error) {
 	for _, c := range clauses(accept) {
-		if f, ok := c.form(can); ok && (f.Media != api.MediaProtobuf || f.As != Whole) {
+		if f, ok := c.form(can); ok && (f.Media != api.MediaProtobuf || f.As != Unconverted) {
 			return f, nil
 		}
 	}
@@ -119,7 +119,7 @@ func (c clause) form(can []As) (Form, bool) {
 		f.Pretty = p == "1"
 	}
 	as := As(c.params["as"])
-	if as == Whole {
+	if as == Unconverted {
 		return f, true
 	}
 	f.As, f.Version = as, c.params["v"]

@@ -203,8 +203,8 @@ func TestFrame(t *testing.T) {
 		!strings.HasSuffix(string(b), "}}\n") {
 		t.Errorf("frame %s, %v", b, err)
 	}
-	again, err := r.Frame(render.Form{Media: api.MediaJSON}, k, api.WatchEvent{Type: api.Added, Record: rec, Revision: 42})
-	if err != nil || &again[0] != &b[0] {
+	second, err := r.Frame(render.Form{Media: api.MediaJSON}, k, api.WatchEvent{Type: api.Added, Record: rec, Revision: 42})
+	if err != nil || &second[0] != &b[0] {
 		t.Error("the second watcher's frame was encoded again")
 	}
 

@@ -51,7 +51,7 @@ func (r *Renderer) bookmark(f Form, k *api.Kind, e api.WatchEvent) ([]byte, erro
 		}
 		t.Rows = append(t.Rows, row)
 		obj = t
-	case Whole:
+	case Unconverted:
 		o := k.New()
 		o.SetResourceVersion(meta.ResourceVersion)
 		o.SetAnnotations(meta.Annotations)

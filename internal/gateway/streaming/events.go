@@ -29,13 +29,13 @@ func Events(ctx context.Context, w http.ResponseWriter, r *http.Request, unread 
 		return err
 	}
 	// Read with a separate context: when a reader's context ends, the library closes the connection.
-	whole, release := context.WithCancel(context.WithoutCancel(ctx))
+	readCtx, release := context.WithCancel(context.WithoutCancel(ctx))
 	ctx, cancel := context.WithCancel(ctx)
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		defer cancel()
 		for {
-			_, msg, err := conn.Reader(whole)
+			_, msg, err := conn.Reader(readCtx)
 			if err == nil {
 				_, err = io.Copy(io.Discard, msg)
 			}

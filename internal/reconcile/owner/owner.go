@@ -47,15 +47,15 @@ func Ref(controller metav1.Object, kind schema.GroupVersionKind) metav1.OwnerRef
 // Drop removes the references to uid, and reports whether there were any.
 func Drop(o metav1.Object, uid types.UID) bool {
 	refs := o.GetOwnerReferences()
-	kept := make([]metav1.OwnerReference, 0, len(refs))
+	remaining := make([]metav1.OwnerReference, 0, len(refs))
 	for _, r := range refs {
 		if r.UID != uid {
-			kept = append(kept, r)
+			remaining = append(remaining, r)
 		}
 	}
-	if len(kept) == len(refs) {
+	if len(remaining) == len(refs) {
 		return false
 	}
-	o.SetOwnerReferences(kept)
+	o.SetOwnerReferences(remaining)
 	return true
 }

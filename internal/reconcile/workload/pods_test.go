@@ -186,8 +186,8 @@ func TestPodEvents(t *testing.T) {
 
 // TestDelete checks what remains of the pods after they were deleted.
 func TestDelete(t *testing.T) {
-	bound, waiting, gone, kept := pod("bound"), pod("waiting", unbound), pod("gone"), pod("kept")
-	s, w := syncOf(set(1, 0), bound, waiting, gone, kept)
+	bound, waiting, gone, spared := pod("bound"), pod("waiting", unbound), pod("gone"), pod("kept")
+	s, w := syncOf(set(1, 0), bound, waiting, gone, spared)
 	w.refuse = func(_, name string) error {
 		switch name {
 		case "gone":
@@ -202,7 +202,7 @@ func TestDelete(t *testing.T) {
 	if !errors.As(err, &f) || f.Reason != "FailedDelete" || f.Message() != "denied" {
 		t.Errorf("error %v", err)
 	}
-	if len(s.Pods) != 2 || s.Pods[0].Name != "bound" || s.Pods[0].DeletionTimestamp == nil || s.Pods[1] != kept ||
+	if len(s.Pods) != 2 || s.Pods[0].Name != "bound" || s.Pods[0].DeletionTimestamp == nil || s.Pods[1] != spared ||
 		bound.DeletionTimestamp != nil {
 		t.Errorf("left are %v", s.Pods)
 	}

@@ -146,7 +146,7 @@ func (s *Sync[T]) ReplicaStatus(
 	old appsv1.ReplicaSetStatus, minReadySeconds int32, failure error,
 ) (appsv1.ReplicaSetStatus, time.Duration) {
 	now := time.Now()
-	out, again := *old.DeepCopy(), time.Duration(0)
+	out, requeueAfter := *old.DeepCopy(), time.Duration(0)
 	out.ObservedGeneration = s.Object.GetGeneration()
 	active, rest := split(s.Pods, podstate.Active)
 	terminating, _ := split(rest, podstate.Terminating)
@@ -164,13 +164,13 @@ func (s *Sync[T]) ReplicaStatus(
 			continue
 		case left == 0:
 			out.AvailableReplicas++
-		case again == 0 || left < again:
-			again = left
+		case requeueAfter == 0 || left < requeueAfter:
+			requeueAfter = left
 		}
 		out.ReadyReplicas++
 	}
 	out.Conditions = withFailure(old.Conditions, failure, now)
-	return out, again
+	return out, requeueAfter
 }
 
 // withFailure sets or removes the condition ReplicaFailure. It keeps a condition with the same

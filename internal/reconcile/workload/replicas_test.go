@@ -151,13 +151,13 @@ func TestReplicaStatus(t *testing.T) {
 		ending, done := pod("ending"), pod("done")
 		ending.DeletionTimestamp, done.Status.Phase = &metav1.Time{Time: now}, corev1.PodSucceeded
 		s, _ := syncOf(set(5, 10), pod("a"), pod("b", unready), other, pod("d", ready(7*time.Second)), ending, done)
-		got, again := s.ReplicaStatus(appsv1.ReplicaSetStatus{}, 10, nil)
+		got, requeueAfter := s.ReplicaStatus(appsv1.ReplicaSetStatus{}, 10, nil)
 		if got.Replicas != 4 || got.FullyLabeledReplicas != 3 || got.ReadyReplicas != 3 || got.AvailableReplicas != 1 ||
 			*got.TerminatingReplicas != 1 || got.ObservedGeneration != 3 {
 			t.Errorf("%+v", got)
 		}
-		if again != 3*time.Second {
-			t.Errorf("changes after %v", again)
+		if requeueAfter != 3*time.Second {
+			t.Errorf("changes after %v", requeueAfter)
 		}
 		refused := func(text string) error { return errors.Join(&Failure{Reason: "FailedCreate", Err: errors.New(text)}) }
 		first, _ := s.ReplicaStatus(got, 10, refused("no"))
@@ -165,8 +165,8 @@ func TestReplicaStatus(t *testing.T) {
 			t.Fatalf("%+v", first.Conditions)
 		}
 		time.Sleep(time.Hour)
-		if again, _ := s.ReplicaStatus(first, 10, refused("still no")); !equality.Semantic.DeepEqual(again.Conditions, first.Conditions) {
-			t.Errorf("the same failure changed the condition to %+v", again.Conditions)
+		if second, _ := s.ReplicaStatus(first, 10, refused("still no")); !equality.Semantic.DeepEqual(second.Conditions, first.Conditions) {
+			t.Errorf("the same failure changed the condition to %+v", second.Conditions)
 		}
 		if after, _ := s.ReplicaStatus(first, 10, nil); len(after.Conditions) != 0 {
 			t.Error("the condition was not removed after the failure")

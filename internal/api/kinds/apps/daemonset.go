@@ -92,7 +92,7 @@ func validateDaemonSet(d *appsv1.DaemonSet) field.ErrorList {
 		errs = append(errs, field.Invalid(path.Child("selector"), s.Selector, "empty selector is invalid for daemonset"))
 	}
 	errs = append(errs, podspec.ValidateTemplate(&s.Template, at)...)
-	errs = append(errs, keptRunning(&s.Template, "DaemonSet", at)...)
+	errs = append(errs, validateLongRunning(&s.Template, "DaemonSet", at)...)
 	errs = append(errs, notNegative(path, named{"minReadySeconds", int64(s.MinReadySeconds)},
 		named{"revisionHistoryLimit", int64(ptr.Deref(s.RevisionHistoryLimit, 0))})...)
 	return append(errs, validateDaemonStrategy(&s.UpdateStrategy, path.Child("updateStrategy"))...)

@@ -142,7 +142,7 @@ func validateSetTemplate(s *appsv1.StatefulSetSpec, selector labels.Selector, pa
 		}})
 	}
 	errs = append(errs, podspec.ValidateTemplate(&t, path)...)
-	return append(errs, keptRunning(&t, "StatefulSet", path)...)
+	return append(errs, validateLongRunning(&t, "StatefulSet", path)...)
 }
 
 func validateStatefulSetUpdate(s, old *appsv1.StatefulSet) field.ErrorList {

@@ -19,9 +19,9 @@ import (
 // The defaults for the history of a cron job, and the maximum length of its
 // name: the names of its jobs are eleven characters longer.
 const (
-	keptSuccessful = 3
-	keptFailed     = 1
-	maxCronName    = 52
+	defaultSuccessfulHistory = 3
+	defaultFailedHistory     = 1
+	maxCronName              = 52
 )
 
 // CronJob returns the definition of the CronJob kind.
@@ -92,8 +92,8 @@ func defaultCronJob(c *batchv1.CronJob) {
 		s.ConcurrencyPolicy = batchv1.AllowConcurrent
 	}
 	api.SetDefault(&s.Suspend, false)
-	api.SetDefault(&s.SuccessfulJobsHistoryLimit, keptSuccessful)
-	api.SetDefault(&s.FailedJobsHistoryLimit, keptFailed)
+	api.SetDefault(&s.SuccessfulJobsHistoryLimit, defaultSuccessfulHistory)
+	api.SetDefault(&s.FailedJobsHistoryLimit, defaultFailedHistory)
 	defaultPattern(&s.JobTemplate.Spec)
 	podspec.DefaultTemplate(&s.JobTemplate.Spec.Template)
 }

@@ -12,7 +12,7 @@ func validateServiceUpdate(s, old *corev1.Service) field.ErrorList {
 	var errs field.ErrorList
 	path := field.NewPath("spec")
 	if s.Spec.Type != corev1.ServiceTypeExternalName && old.Spec.Type != corev1.ServiceTypeExternalName {
-		errs = validateKeptAddresses(s, old, path)
+		errs = validateUnchangedAddresses(s, old, path)
 	}
 	if healthChecked(s) && healthChecked(old) && s.Spec.HealthCheckNodePort != old.Spec.HealthCheckNodePort {
 		errs = append(errs, field.Forbidden(path.Child("healthCheckNodePort"), "field is immutable"))
@@ -25,8 +25,8 @@ func validateServiceUpdate(s, old *corev1.Service) field.ErrorList {
 	return errs
 }
 
-// validateKeptAddresses allows only the second address to be added or removed.
-func validateKeptAddresses(s, old *corev1.Service, path *field.Path) field.ErrorList {
+// validateUnchangedAddresses allows only the second address to be added or removed.
+func validateUnchangedAddresses(s, old *corev1.Service, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	is, was := s.Spec.ClusterIPs, old.Spec.ClusterIPs
 	at := path.Child("clusterIPs")

@@ -155,7 +155,7 @@ func validateBlock(b *networkingv1.IPBlock, at *field.Path) field.ErrorList {
 		return field.ErrorList{field.Required(cidr, "")}
 	}
 	errs := utilvalidation.IsValidCIDRForLegacyField(cidr, b.CIDR, false, nil)
-	whole, err := netip.ParsePrefix(b.CIDR)
+	block, err := netip.ParsePrefix(b.CIDR)
 	if err != nil {
 		return errs
 	}
@@ -166,7 +166,7 @@ func validateBlock(b *networkingv1.IPBlock, at *field.Path) field.ErrorList {
 		if err != nil {
 			continue
 		}
-		if !whole.Contains(part.Addr()) || whole.Bits() >= part.Bits() {
+		if !block.Contains(part.Addr()) || block.Bits() >= part.Bits() {
 			errs = append(errs, field.Invalid(except, text, fmt.Sprintf("must be a strict subset of `cidr`: %q", b.CIDR)))
 		}
 	}

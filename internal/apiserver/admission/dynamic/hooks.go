@@ -36,7 +36,7 @@ type hook struct {
 	server       webhook.Server
 	timeout      time.Duration
 	ignore       bool // failures
-	again        bool // after others changed the object
+	reinvoke     bool // after others changed the object
 	version      string
 	matcher      *matcher
 	conditions   matchconditions.Matcher
@@ -54,7 +54,7 @@ func hooksOf(obj api.Object) []*hook {
 				NamespaceSelector: h.NamespaceSelector, ObjectSelector: h.ObjectSelector, TimeoutSeconds: h.TimeoutSeconds,
 				AdmissionReviewVersions: h.AdmissionReviewVersions, MatchConditions: h.MatchConditions,
 			})
-			one.again = h.ReinvocationPolicy != nil && *h.ReinvocationPolicy == admissionv1.IfNeededReinvocationPolicy
+			one.reinvoke = h.ReinvocationPolicy != nil && *h.ReinvocationPolicy == admissionv1.IfNeededReinvocationPolicy
 			out = append(out, one)
 		}
 	case *admissionv1.ValidatingWebhookConfiguration:

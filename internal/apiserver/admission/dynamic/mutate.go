@@ -24,14 +24,14 @@ type rounds struct {
 	// output is the object after the last round.
 	output runtime.Object
 	// seen holds those that have been called since the last change, again those to be called again.
-	seen, again map[string]bool
+	seen, reinvoke map[string]bool
 }
 
 // begin starts a round with an object that the built-in plug-ins may have changed.
 func (s *rounds) begin(number int, obj runtime.Object) {
 	s.number = number
 	if number == 0 {
-		s.seen, s.again = map[string]bool{}, map[string]bool{}
+		s.seen, s.reinvoke = map[string]bool{}, map[string]bool{}
 	} else if !equality.Semantic.DeepEqual(s.output, obj) {
 		s.changed()
 	}
@@ -40,13 +40,13 @@ func (s *rounds) begin(number int, obj runtime.Object) {
 // changed means that everyone who was called before wants to see the object again.
 func (s *rounds) changed() {
 	for id := range s.seen {
-		s.again[id] = true
+		s.reinvoke[id] = true
 	}
 	clear(s.seen)
 }
 
 // skips reports whether the current round leaves one out.
-func (s *rounds) skips(id string) bool { return s.number > 0 && !s.again[id] }
+func (s *rounds) skips(id string) bool { return s.number > 0 && !s.reinvoke[id] }
 
 // mutate lets policies and webhooks change the object of a request.
 func (p *Plugins) mutate(ctx context.Context, r *own.Request) error {
@@ -104,7 +104,7 @@ func (p *Plugins) mutateHooks(ctx context.Context, r *request, s *rounds) (chang
 			s.changed()
 			changed = true
 		}
-		if h.again {
+		if h.reinvoke {
 			s.seen[h.id] = true
 		}
 	}

@@ -25,7 +25,7 @@ func mutatingPolicy(obj *admissionv1.MutatingAdmissionPolicy) *policy {
 	if p.broken != nil {
 		return p
 	}
-	p.again = s.ReinvocationPolicy == admissionv1.IfNeededReinvocationPolicy
+	p.reinvoke = s.ReinvocationPolicy == admissionv1.IfNeededReinvocationPolicy
 	d := p.variables()
 	d.HasPatchTypes = true
 	for _, m := range s.Mutations {
@@ -60,7 +60,7 @@ func (p *Plugins) mutatePolicies(ctx context.Context, r *request, s *rounds) (ch
 			s.changed()
 			changed = true
 		}
-		if u.policy.again {
+		if u.policy.reinvoke {
 			s.seen[id] = true
 		}
 	}

@@ -42,8 +42,8 @@ type policy struct {
 	annotations              []admissionv1.AuditAnnotation
 	checks, messages, values cel.ConditionEvaluator
 	// Of a mutating policy: its patches, and whether it sees objects again that others changed after it.
-	patches []mutations.Patcher
-	again   bool
+	patches  []mutations.Patcher
+	reinvoke bool
 }
 
 func policyOf(obj api.Object) *policy {
