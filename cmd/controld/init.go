@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/member"
@@ -47,7 +48,7 @@ func initCluster(ctx context.Context, cfg config, adminFile string, out io.Write
 	if err := os.MkdirAll(filepath.Dir(adminFile), 0o755); err != nil {
 		return err
 	}
-	if err := pki.WriteFile(adminFile, kubeconfig, 0o600); err != nil {
+	if err := atomicfile.Write(adminFile, kubeconfig, 0o600); err != nil {
 		return err
 	}
 	if err := cfg.writeIfMissing(); err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/member"
@@ -107,5 +108,5 @@ func writeAdmin(file string, ca *pki.Authority, servers []bootstrap.Server, now 
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return false, err
 	}
-	return true, pki.WriteFile(file, kubeconfig, 0o600)
+	return true, atomicfile.Write(file, kubeconfig, 0o600)
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -148,5 +149,5 @@ func (m membership) save(file string) error {
 	if err != nil {
 		return err
 	}
-	return pki.WriteFile(file, b, 0o600)
+	return atomicfile.Write(file, b, 0o600)
 }

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // Traces records the resources of one testbed, and the machine's own network
@@ -58,8 +60,8 @@ func (t *Traces) Look() error {
 	}
 	others := map[string]bool{} // namespaces that other testbeds have mounted on the machine
 	for _, m := range mounts("/proc/self") {
-		if !strings.HasPrefix(m.at, t.dir+"/") {
-			others[m.root] = true
+		if !strings.HasPrefix(m.Mountpoint, t.dir+"/") {
+			others[m.Root] = true
 		}
 	}
 	t.processes, t.namespaces = map[string]string{}, map[string]bool{}
@@ -72,8 +74,8 @@ func (t *Traces) Look() error {
 			t.namespaces[ns] = true
 		}
 		for _, m := range mounts(p) {
-			if strings.HasPrefix(m.root, "net:[") && m.root != own && !others[m.root] {
-				t.namespaces[m.root] = true
+			if strings.HasPrefix(m.Root, "net:[") && m.Root != own && !others[m.Root] {
+				t.namespaces[m.Root] = true
 			}
 		}
 	}
@@ -126,8 +128,8 @@ func (t *Traces) Left() (left []string, err error) {
 		}
 	}
 	for _, m := range mounts("/proc/self") {
-		if t.namespaces[m.root] {
-			left = append(left, "network namespace "+m.root+" at "+m.at)
+		if t.namespaces[m.Root] {
+			left = append(left, "network namespace "+m.Root+" at "+m.Mountpoint)
 		}
 	}
 	for _, m := range below(t.dir) {
@@ -182,22 +184,17 @@ func directory(cgroups string) string {
 	return rest[:max(end, 0)]
 }
 
-type mount struct{ root, at string }
-
-func mounts(process string) (all []mount) {
-	for line := range strings.Lines(read(process + "/mountinfo")) {
-		if f := strings.Fields(line); len(f) > 4 {
-			all = append(all, mount{f[3], f[4]})
-		}
-	}
+// mounts lists the mounts of the process whose directory in /proc is given; none if it has ended.
+func mounts(process string) []*mountinfo.Info {
+	all, _ := mountinfo.GetMountsFromReader(strings.NewReader(read(process+"/mountinfo")), nil)
 	return all
 }
 
 // below lists the machine's mounts at or below dir.
 func below(dir string) (at []string) {
 	for _, m := range mounts("/proc/self") {
-		if strings.HasPrefix(m.at+"/", dir+"/") {
-			at = append(at, m.at)
+		if strings.HasPrefix(m.Mountpoint+"/", dir+"/") {
+			at = append(at, m.Mountpoint)
 		}
 	}
 	return at

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 const chunk = 256 << 10 // bytes of an archive per message
@@ -229,19 +230,7 @@ func receive(stream grpc.ServerStreamingClient[wherryv1.ExportImageResponse], ou
 // receiveFile writes the received archive to path atomically: after an error there is
 // no partial file.
 func receiveFile(stream grpc.ServerStreamingClient[wherryv1.ExportImageResponse], path string) error {
-	f, err := os.CreateTemp(filepath.Dir(path), ".export-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	if err := receive(stream, f); err != nil {
-		f.Close()
-		return err
-	}
-	if err := errors.Join(f.Chmod(0o644), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return atomicfile.Options{TempDir: filepath.Dir(path)}.Stream(path, 0o644, func(w io.Writer) error { return receive(stream, w) })
 }
 
 func (c *command) imageRemove(f *imageFlags) *cobra.Command {

@@ -10,13 +10,14 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 const (
@@ -78,7 +79,7 @@ func SaveKeyPair(dir string, key crypto.Signer, cert, cas []byte) (*KeyPair, err
 		name string
 		pem  []byte
 	}{{KeyFile, keyPEM}, {caFile, known.pem()}, {certFile, EncodeCertificate(cert)}} {
-		if err := WriteFile(filepath.Join(dir, f.name), f.pem, 0o600); err != nil {
+		if err := atomicfile.Write(filepath.Join(dir, f.name), f.pem, 0o600); err != nil {
 			return nil, err
 		}
 	}
@@ -148,7 +149,7 @@ func (k *KeyPair) Replace(cert []byte) error {
 		k.cert.Store(before)
 		return errors.New("renewed certificate: it is not of this cluster's CA")
 	}
-	if err := WriteFile(filepath.Join(k.dir, certFile), EncodeCertificate(cert), 0o600); err != nil {
+	if err := atomicfile.Write(filepath.Join(k.dir, certFile), EncodeCertificate(cert), 0o600); err != nil {
 		k.cert.Store(before)
 		return err
 	}
@@ -175,7 +176,7 @@ func (k *KeyPair) Adopt(cas []byte) error {
 	if !now.followedBy(next) {
 		return fmt.Errorf("%w: the trusted CA has not endorsed its successor", ErrNotOurs)
 	}
-	if err := WriteFile(filepath.Join(k.dir, caFile), next.pem(), 0o600); err != nil {
+	if err := atomicfile.Write(filepath.Join(k.dir, caFile), next.pem(), 0o600); err != nil {
 		return err
 	}
 	k.cas.Store(next)
@@ -327,36 +328,4 @@ func readPEM(path, kind string) ([]byte, error) {
 		return nil, fmt.Errorf("%s: no PEM block %q", path, kind)
 	}
 	return block.Bytes, nil
-}
-
-// WriteFile replaces a file atomically and durably: after a power failure it has either
-// the old or the new content, and the new content once WriteFile has returned.
-func WriteFile(path string, data []byte, perm fs.FileMode) (err error) {
-	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+".*")
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err != nil {
-			_ = os.Remove(f.Name())
-		}
-	}()
-	_, err = f.Write(data)
-	err = errors.Join(err, f.Chmod(perm), f.Sync(), f.Close())
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	return syncDir(dir)
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // pendingFile holds the key of a join in progress.
@@ -40,7 +42,7 @@ func PendingKey(dir string) (crypto.Signer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	return key, WriteFile(file, text, 0o600)
+	return key, atomicfile.Write(file, text, 0o600)
 }
 
 // DropPendingKey deletes the key of a finished join, and the directory if it is empty.

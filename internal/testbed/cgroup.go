@@ -1,7 +1,6 @@
 package testbed
 
 import (
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -13,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
@@ -40,31 +40,27 @@ func (h hierarchy) cpuset() bool {
 }
 
 func hierarchies() ([]hierarchy, error) {
-	f, err := os.Open("/proc/self/mountinfo")
+	all, err := mountinfo.GetMounts(mountinfo.FSTypeFilter("cgroup", "cgroup2"))
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
 	var out []hierarchy
-	seen := map[string]bool{} // by device: a tree that is mounted twice counts once
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		head, tail, ok := strings.Cut(lines.Text(), " - ")
-		where, what := strings.Fields(head), strings.Fields(tail)
-		if !ok || len(where) < 5 || len(what) < 3 || (what[0] != "cgroup" && what[0] != "cgroup2") || seen[where[2]] {
+	seen := map[[2]int]bool{} // by device: a tree that is mounted twice counts once
+	for _, m := range all {
+		if seen[[2]int{m.Major, m.Minor}] {
 			continue
 		}
-		seen[where[2]] = true
-		h := hierarchy{Mount: where[4], V2: what[0] == "cgroup2", Delegating: strings.Contains(what[2], "nsdelegate")}
+		seen[[2]int{m.Major, m.Minor}] = true
+		h := hierarchy{Mount: m.Mountpoint, V2: m.FSType == "cgroup2", Delegating: strings.Contains(m.VFSOptions, "nsdelegate")}
 		if !h.V2 {
-			h.Options = v1Options(what[2])
+			h.Options = v1Options(m.VFSOptions)
 		}
 		out = append(out, h)
 	}
-	if len(out) == 0 && lines.Err() == nil {
+	if len(out) == 0 {
 		return nil, errors.New("no cgroup hierarchy is mounted below /sys/fs/cgroup")
 	}
-	return out, lines.Err()
+	return out, nil
 }
 
 // v1Options selects the mount options that identify the hierarchy.

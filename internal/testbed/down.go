@@ -7,10 +7,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/mounts"
 	"github.com/wherry-project/wherry/internal/netns"
 )
 
@@ -75,35 +75,8 @@ func (t *Testbed) remove(ctx context.Context) error {
 	if err := netns.Delete(t.switchPin()); err != nil {
 		return err
 	}
-	if err := unmountBelow(t.dir); err != nil {
+	if err := mounts.Detach(t.dir); err != nil {
 		return err
 	}
 	return os.RemoveAll(t.dir)
-}
-
-// unmountBelow unmounts everything below dir, so that removing dir cannot delete files of another
-// mount.
-func unmountBelow(dir string) error {
-	b, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return err
-	}
-	var at []string
-	for line := range strings.Lines(string(b)) {
-		f := strings.Fields(line)
-		if len(f) > 4 && strings.HasPrefix(unescape(f[4]), dir+"/") {
-			at = append(at, unescape(f[4]))
-		}
-	}
-	for i := len(at) - 1; i >= 0; i-- {
-		if err := unix.Unmount(at[i], unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
-			return fmt.Errorf("unmount %s: %w", at[i], err)
-		}
-	}
-	return nil
-}
-
-// unescape decodes mountinfo's octal escapes.
-func unescape(s string) string {
-	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(s)
 }

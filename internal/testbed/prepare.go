@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -129,15 +130,13 @@ func ownCgroup(s hostSpec) error {
 // those of this testbed's switch, which would otherwise live as long as the host, and those of
 // other testbeds.
 func unmountNamespacePins() error {
-	b, err := os.ReadFile("/proc/self/mountinfo")
+	pins, err := mountinfo.GetMounts(mountinfo.FSTypeFilter("nsfs"))
 	if err != nil {
 		return err
 	}
-	for line := range strings.Lines(string(b)) {
-		if f := strings.Fields(line); strings.Contains(line, " - nsfs ") && len(f) > 4 {
-			if err := detach(unescape(f[4])); err != nil {
-				return err
-			}
+	for _, m := range pins {
+		if err := detach(m.Mountpoint); err != nil {
+			return err
 		}
 	}
 	return nil

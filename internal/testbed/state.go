@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 const (
@@ -177,12 +179,5 @@ func writeJSON(path string, v any) error {
 
 // writeFile atomically replaces a file.
 func writeFile(path string, b []byte, mode os.FileMode) error {
-	tmp := path + ".new"
-	if err := os.WriteFile(tmp, b, mode); err != nil {
-		return err
-	}
-	if err := os.Chmod(tmp, mode); err != nil {
-		return err
-	}
-	return os.Rename(tmp, path)
+	return atomicfile.Options{NoSync: true}.Write(path, b, mode)
 }

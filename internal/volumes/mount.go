@@ -1,17 +1,16 @@
 package volumes
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
 // subPaths is the directory of a pod in which subPaths of its volumes are mounted.
@@ -108,7 +107,7 @@ func makeBelow(root *os.Root, sub string, mode os.FileMode) error {
 
 // clearAt removes what is mounted at target, and target itself.
 func clearAt(target string) error {
-	if err := unmountBelow(target); err != nil {
+	if err := mounts.Detach(target); err != nil {
 		return err
 	}
 	return os.RemoveAll(target)
@@ -132,65 +131,4 @@ func pinAt(f *os.File, target string) error {
 		return fmt.Errorf("mount at %s: %w", target, err)
 	}
 	return nil
-}
-
-// unmountBelow unmounts everything at dir and below it, deepest first.
-func unmountBelow(dir string) error {
-	points, err := mountsBelow(dir)
-	if err != nil {
-		return err
-	}
-	for _, p := range points {
-		err := unix.Unmount(p, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
-		if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
-			return fmt.Errorf("unmount %s: %w", p, err)
-		}
-	}
-	if points, err = mountsBelow(dir); err == nil && len(points) > 0 {
-		err = fmt.Errorf("%s is still mounted", points[0])
-	}
-	return err
-}
-
-// mountsBelow lists the mount points at dir and below it, newest first.
-func mountsBelow(dir string) ([]string, error) {
-	f, err := os.Open("/proc/self/mountinfo")
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	// The kernel lists resolved paths.
-	if real, err := filepath.EvalSymlinks(filepath.Dir(dir)); err == nil {
-		dir = filepath.Join(real, filepath.Base(dir))
-	}
-	var out []string
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		fields := strings.Fields(lines.Text())
-		if len(fields) < 5 {
-			continue
-		}
-		p := unescape(fields[4])
-		if p == dir || strings.HasPrefix(p, dir+"/") {
-			out = append(out, p)
-		}
-	}
-	slices.Reverse(out)
-	return out, lines.Err()
-}
-
-// unescape decodes the kernel's octal escapes, such as \040.
-func unescape(s string) string {
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+3 < len(s) {
-			if n, err := strconv.ParseUint(s[i+1:i+4], 8, 8); err == nil {
-				b.WriteByte(byte(n))
-				i += 3
-				continue
-			}
-		}
-		b.WriteByte(s[i])
-	}
-	return b.String()
 }

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // onePod is the access mode of volumes that only one pod may use at a time.
@@ -112,18 +114,7 @@ func (s *Store) write(r *record) error {
 	if err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(s.opts.RunDir, ".new-")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(f.Name(), at)
-	}
-	if err != nil {
-		err = errors.Join(err, os.Remove(f.Name()))
-	}
-	return err
+	return atomicfile.Options{NoSync: true, TempDir: s.opts.RunDir}.Write(at, b, 0o600)
 }
 
 // records returns the volumes that are in use on the node.

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/mounts"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -70,7 +71,7 @@ func TestSubPath(t *testing.T) {
 			t.Errorf("%s leads to %s", sub, got)
 		}
 	}
-	if points, err := mountsBelow(s.pod("pod-1")); err != nil || len(points) != 1 {
+	if points, err := mounts.Below(s.pod("pod-1")); err != nil || len(points) != 1 {
 		t.Errorf("mounts %v, %v; want one for the one mount", points, err)
 	}
 }

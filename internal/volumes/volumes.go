@@ -15,6 +15,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
 // Config is the complete configuration of one pod's volumes.
@@ -134,7 +136,7 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 	}
 	dir := s.pod(podID)
 	if _, err := os.Lstat(dir); err == nil { // first, since subPaths keep persistent volumes busy
-		if err := unmountBelow(dir); err != nil {
+		if err := mounts.Detach(dir); err != nil {
 			return fmt.Errorf("remove volumes: %w", err)
 		}
 		if err := os.RemoveAll(dir); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/mounts"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -344,7 +345,7 @@ func TestMemoryAndGroups(t *testing.T) {
 		if err != nil || info.Sys().(*syscall.Stat_t).Gid != 4711 || info.Mode().Perm() != 0o640 {
 			t.Errorf("token: %+v, %v", info, err)
 		}
-		points, err := mountsBelow(s.pod("pod-1"))
+		points, err := mounts.Below(s.pod("pod-1"))
 		if err != nil || len(points) != 2 {
 			t.Errorf("mounts %v, %v", points, err)
 		}
@@ -423,13 +424,5 @@ func TestSameFilesAreNotTouched(t *testing.T) {
 	apply(t, s, Volume{Name: "v", Files: files("a", "2")})
 	if n, err := unix.Read(fd, make([]byte, 4096)); err != nil || n == 0 {
 		t.Errorf("no event of a change: %v", err)
-	}
-}
-
-func TestUnescape(t *testing.T) {
-	for in, want := range map[string]string{`/a\040b`: "/a b", `/a\134b`: `/a\b`, `/a\04`: `/a\04`, `/a\9xx`: `/a\9xx`, `/a`: "/a"} {
-		if got := unescape(in); got != want {
-			t.Errorf("%s: %q, want %q", in, got, want)
-		}
 	}
 }

@@ -71,11 +71,7 @@ func run(ctx context.Context, programs, module, out string) error {
 			return err
 		}
 	}
-	// Rename a complete file, so that an interrupted run leaves none.
-	if err := testimage.WriteFile(out+".part", testimage.WriteOCI, b.images); err != nil {
-		return err
-	}
-	return os.Rename(out+".part", out)
+	return testimage.WriteFile(out, testimage.WriteOCI, b.images)
 }
 
 // builder collects the images. Most of them are a Debian with a small layer on it.

@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/pflag"
 	"sigs.k8s.io/yaml"
 
-	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // Load decodes a YAML file into config, a pointer to the struct that the flags set. Flags given on
@@ -84,7 +84,7 @@ func Create(file string, config, defaults any) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil { //nolint:gosec // its files say who may read them
 		return fmt.Errorf("create the configuration's directory: %w", err)
 	}
-	return pki.WriteFile(file, append([]byte("# Each key is also a flag; --help describes them.\n"), text...), 0o644)
+	return atomicfile.Write(file, append([]byte("# Each key is also a flag; --help describes them.\n"), text...), 0o644)
 }
 
 func toMap(config any) (map[string]any, error) {

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -128,21 +129,12 @@ func WriteFile(path string, passphrase []byte, m Manifest, contents func(io.Writ
 	return writeFile(path, passphrase, seal.ProperCost(), m, contents)
 }
 
-func writeFile(path string, passphrase []byte, cost seal.Cost, manifest any, contents func(io.Writer) error) (err error) {
+func writeFile(path string, passphrase []byte, cost seal.Cost, manifest any, contents func(io.Writer) error) error {
 	about, err := json.Marshal(manifest)
 	if err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // 0600
-	if err != nil {
-		return fmt.Errorf("write backup: %w", err)
-	}
-	defer func() {
-		if err != nil {
-			_ = os.Remove(f.Name()) // err is more important
-		}
-	}()
-	write := func() error {
+	err = atomicfile.Options{TempDir: filepath.Dir(path)}.Stream(path, 0o600, func(f io.Writer) error {
 		w, err := seal.NewWriter(f, passphrase, about, cost)
 		if err != nil {
 			return err
@@ -151,25 +143,11 @@ func writeFile(path string, passphrase []byte, cost seal.Cost, manifest any, con
 			return err
 		}
 		return w.Close()
-	}
-	if err = write(); err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
+	})
+	if err != nil {
 		return fmt.Errorf("write backup %s: %w", path, err)
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return fmt.Errorf("write backup: %w", err)
-	}
-	return syncDir(filepath.Dir(path))
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return nil
 }
 
 // Backup is a backup read from a file.

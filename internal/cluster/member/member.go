@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -82,11 +83,7 @@ func (m Member) Save(dataDir string) error {
 	if err := os.Rename(PrepareDir(dataDir), Dir(dataDir)); err != nil {
 		return err
 	}
-	d, err := os.Open(dataDir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return atomicfile.Sync(dataDir)
 }
 
 // Rewrite replaces member.json atomically.
@@ -98,7 +95,7 @@ func (m Member) write(dir string) error {
 	if err != nil {
 		return err
 	}
-	return pki.WriteFile(filepath.Join(dir, "member.json"), append(b, '\n'), 0o600)
+	return atomicfile.Write(filepath.Join(dir, "member.json"), append(b, '\n'), 0o600)
 }
 
 // RaftDir returns the directory of the member's Raft data, which is different

@@ -13,8 +13,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // Format is the version at the start of every file. Other versions are rejected.
@@ -87,15 +88,7 @@ func (s *Store) Save(data []byte) error {
 	}
 	out := append([]byte(magic), Format)
 	out = s.seal.Seal(append(out, nonce...), nonce, data, out[:len(magic)+1])
-	next := s.path + ".new"
-	err := writeSynced(next, os.O_CREATE|os.O_TRUNC, out)
-	if err == nil {
-		err = os.Rename(next, s.path)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("write checkpoint: %w", err), removeIfExists(next))
-	}
-	if err := s.syncDirectory(); err != nil {
+	if err := atomicfile.Write(s.path, out, 0o600); err != nil {
 		return fmt.Errorf("write checkpoint: %w", err)
 	}
 	if err := removeIfExists(s.journalPath()); err != nil {
@@ -114,14 +107,6 @@ func writeSynced(path string, flags int, data []byte) error {
 		return errors.Join(err, f.Close())
 	}
 	return errors.Join(f.Sync(), f.Close())
-}
-
-func (s *Store) syncDirectory() error {
-	dir, err := os.Open(filepath.Dir(s.path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 func removeIfExists(path string) error {

@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // ErrJournalFull means that the next write must be a Save: the journal would be larger than the checkpoint,
@@ -40,7 +43,7 @@ func (s *Store) Append(data []byte) error {
 	if s.written > 0 {
 		err = writeSynced(s.journalPath(), os.O_APPEND, entry)
 	} else if err = writeSynced(s.journalPath(), os.O_CREATE|os.O_TRUNC, entry); err == nil {
-		err = s.syncDirectory()
+		err = atomicfile.Sync(filepath.Dir(s.path))
 	}
 	s.written += len(entry)
 	if err != nil {

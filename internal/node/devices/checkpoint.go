@@ -8,6 +8,8 @@ import (
 	"maps"
 	"os"
 	"slices"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // checkpoint is the content of the file.
@@ -51,18 +53,7 @@ func (m *Manager) save() error {
 	if err != nil {
 		return err
 	}
-	fresh := m.cfg.File + ".new"
-	f, err := os.OpenFile(fresh, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return fmt.Errorf("save the assignments of devices: %w", err)
-	}
-	if _, err = f.Write(b); err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(fresh, m.cfg.File)
-	}
-	if err != nil {
+	if err := atomicfile.Write(m.cfg.File, b, 0o600); err != nil {
 		return fmt.Errorf("save the assignments of devices: %w", err)
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -39,33 +40,11 @@ func (w *Worker) saveStatus(st *corev1.PodStatus, durable bool) (err error) {
 	if err := os.MkdirAll(w.dir(), 0o755); err != nil { //nolint:gosec // its etc is the pod's
 		return fmt.Errorf("save the pod's status: %w", err)
 	}
-	name := filepath.Join(w.dir(), statusFile)
-	f, err := os.OpenFile(name+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return fmt.Errorf("save the pod's status: %w", err)
-	}
-	_, err = f.Write(append([]byte{statusFormat}, b...))
-	if err == nil && durable {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(name+".new", name)
-	}
-	if err == nil && durable {
-		err = syncDir(w.dir())
-	}
+	err = atomicfile.Options{NoSync: !durable}.Write(filepath.Join(w.dir(), statusFile), append([]byte{statusFormat}, b...), 0o600)
 	if err != nil {
 		return fmt.Errorf("save the pod's status: %w", err)
 	}
 	return nil
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // lastStatus reads the file that saveStatus writes. It returns nil if the file does not exist.

@@ -9,6 +9,8 @@ import (
 	"io"
 	"os"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // errDamaged is wrapped by errors about content that does not match its digest.
@@ -56,23 +58,10 @@ func (s *Store) transfer(ctx context.Context, src source, d descriptor, path str
 		return withCause(ctx, err)
 	}
 	defer body.Close()
-	tmp, err := os.CreateTemp(s.path("tmp"), "blob-")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(tmp.Name())
 	moving := readerFunc(func(p []byte) (int, error) { stall.Reset(s.cfg.Stall); return body.Read(p) })
-	err = copyVerified(tmp, moving, d)
-	if err == nil {
-		err = tmp.Sync()
-	}
-	if err = errors.Join(withCause(ctx, err), tmp.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(tmp.Name(), path); err != nil {
-		return err
-	}
-	return syncDir(s.path("blobs"))
+	return atomicfile.Options{TempDir: s.path("tmp")}.Stream(path, 0o600, func(w io.Writer) error {
+		return withCause(ctx, copyVerified(w, moving, d))
+	})
 }
 
 // withCause adds the cause of ctx's cancellation to err, if there is one.
@@ -112,22 +101,7 @@ func (s *Store) storeDocument(doc []byte) error {
 	if fi, err := os.Stat(path); err == nil && fi.Size() == int64(len(doc)) {
 		return nil
 	}
-	tmp, err := os.CreateTemp(s.path("tmp"), "doc-")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(tmp.Name())
-	_, err = tmp.Write(doc)
-	if err == nil {
-		err = tmp.Sync()
-	}
-	if err = errors.Join(err, tmp.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(tmp.Name(), path); err != nil {
-		return err
-	}
-	return syncDir(s.path("blobs"))
+	return atomicfile.Options{TempDir: s.path("tmp")}.Write(path, doc, 0o600)
 }
 
 type readerFunc func([]byte) (int, error)

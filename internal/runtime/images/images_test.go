@@ -458,7 +458,7 @@ func TestCrashLeavesNothingHalf(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, body := range map[string]string{
-		"tmp/layer-1/fs/file": "half a layer", "tmp/blob-2": "half a blob", "index.json.new": "{half an ind",
+		"tmp/layer-1/fs/file": "half a layer", "tmp/blob-2": "half a blob", ".index.json.new": "{half an ind",
 	} {
 		p := filepath.Join(b.dir, path)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(p), 0o755), os.WriteFile(p, []byte(body), 0o600)); err != nil {

@@ -17,6 +17,8 @@ import (
 	"github.com/containerd/containerd/v2/pkg/archive"
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // readLayer returns the unpacked layer with a chain ID, or nil.
@@ -59,7 +61,7 @@ func (s *Store) publishLayer(tmp string, l layer) error {
 	if err := os.Rename(tmp, s.layerDir(l.Chain)); err != nil {
 		return err
 	}
-	return syncDir(s.path("layers"))
+	return atomicfile.Sync(s.path("layers"))
 }
 
 // unpackFile unpacks the blob at path, whose uncompressed digest must be diff, into the new

@@ -15,6 +15,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // Store contains the images of one node. Its methods are safe for concurrent use.
@@ -109,7 +111,7 @@ func (s *Store) openDir() (err error) {
 			return err
 		}
 	}
-	if err := syncDir(s.cfg.Dir); err != nil {
+	if err := atomicfile.Sync(s.cfg.Dir); err != nil {
 		return err
 	}
 	return s.load()

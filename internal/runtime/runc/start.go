@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/mounts"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -257,7 +258,7 @@ func (s *sandbox) removeRest(clean bool) error {
 		return err
 	}
 	if !clean {
-		if err := unmountBelow(s.runDir, s.dir); err != nil {
+		if err := mounts.Detach(s.runDir, s.dir); err != nil {
 			return err
 		}
 	}
@@ -290,33 +291,4 @@ func (s *sandbox) killShim() error {
 		}
 	}
 	return nil
-}
-
-// unmountBelow detaches the mounts in the directories, so that deleting the directories does not
-// delete files in the mounts.
-func unmountBelow(dirs ...string) error {
-	b, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return err
-	}
-	for line := range strings.Lines(string(b)) {
-		fields := strings.Fields(line)
-		if len(fields) < 5 {
-			continue
-		}
-		at := unescapeMount(fields[4])
-		for _, dir := range dirs {
-			if at == dir || strings.HasPrefix(at, dir+"/") {
-				if err := syscall.Unmount(at, 2 /* detach */); err != nil && err != syscall.EINVAL && err != syscall.ENOENT {
-					return fmt.Errorf("unmount %s: %w", at, err)
-				}
-			}
-		}
-	}
-	return nil
-}
-
-// unescapeMount decodes the octal escapes in mountinfo.
-func unescapeMount(s string) string {
-	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(s)
 }

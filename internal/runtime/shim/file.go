@@ -17,14 +17,14 @@ const (
 // which is needed after a restart of noded but not after a reboot.
 func WriteRecord(dir string, r Record) error {
 	r.Format = Format
-	return writeFile(filepath.Join(dir, recordFile), r, false)
+	return WriteFile(filepath.Join(dir, recordFile), r, false)
 }
 
 // ReadRecord returns the Record in a container's directory; fs.ErrNotExist
 // if the container never started.
 func ReadRecord(dir string) (Record, error) {
 	var r Record
-	if err := readFile(filepath.Join(dir, recordFile), &r); err != nil {
+	if err := ReadFile(filepath.Join(dir, recordFile), &r); err != nil {
 		return Record{}, err
 	}
 	return r, checkFormat(filepath.Join(dir, recordFile), r.Format)
@@ -33,25 +33,20 @@ func ReadRecord(dir string) (Record, error) {
 // WriteExit atomically writes how a container ended. The file is on disk when WriteExit returns.
 func WriteExit(dir string, e Exit) error {
 	e.Format = Format
-	return writeFile(filepath.Join(dir, exitFile), e, true)
+	return WriteFile(filepath.Join(dir, exitFile), e, true)
 }
 
 // ReadExit returns how a container ended, or fs.ErrNotExist if that is not known.
 func ReadExit(dir string) (Exit, error) {
 	var e Exit
-	if err := readFile(filepath.Join(dir, exitFile), &e); err != nil {
+	if err := ReadFile(filepath.Join(dir, exitFile), &e); err != nil {
 		return Exit{}, err
 	}
 	return e, checkFormat(filepath.Join(dir, exitFile), e.Format)
 }
 
 // WriteFile atomically writes v as JSON. With sync, the file is on disk when WriteFile returns.
-func WriteFile(path string, v any, sync bool) error { return writeFile(path, v, sync) }
-
-// ReadFile reads a file written by WriteFile.
-func ReadFile(path string, v any) error { return readFile(path, v) }
-
-func writeFile(path string, v any, sync bool) (err error) {
+func WriteFile(path string, v any, sync bool) (err error) {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return err
@@ -86,7 +81,8 @@ func writeFile(path string, v any, sync bool) (err error) {
 	return dir.Sync()
 }
 
-func readFile(path string, v any) error {
+// ReadFile reads a file written by WriteFile.
+func ReadFile(path string, v any) error {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return err

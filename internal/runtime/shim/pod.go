@@ -33,7 +33,7 @@ type Pod struct {
 // ReadPod reads the Pod from the pod's directory dir.
 func ReadPod(dir string) (Pod, error) {
 	var p Pod
-	if err := readFile(PodFile(dir), &p); err != nil {
+	if err := ReadFile(PodFile(dir), &p); err != nil {
 		return Pod{}, err
 	}
 	return p, checkFormat(PodFile(dir), p.Format)

@@ -108,6 +108,35 @@ func (b *body) doublesDelay(loop ast.Node) {
 	})
 }
 
+// ownFileCode checks rule 8: a function that writes a file and renames it must use atomicfile, and the
+// mount table is read through the module mountinfo. The shim has to keep to the standard library.
+func (b *body) ownFileCode() {
+	if lists("base/atomicfile runtime/shim", b.source.dir) {
+		return
+	}
+	written := map[string]bool{}
+	ast.Inspect(b.file, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.FuncDecl:
+			clear(written)
+		case *ast.BasicLit:
+			if strings.HasPrefix(n.Value, `"/proc/`) && strings.HasSuffix(n.Value, `/mountinfo"`) {
+				b.report(b.source, b.line(n), "reads the mount table: use base/mounts or moby/sys/mountinfo")
+			}
+		case *ast.CallExpr:
+			switch types.ExprString(n.Fun) {
+			case "os.Create", "os.OpenFile", "os.WriteFile":
+				written[types.ExprString(n.Args[0])] = true
+			case "os.Rename":
+				if from := types.ExprString(n.Args[0]); written[from] || strings.HasSuffix(from, ".Name()") {
+					b.report(b.source, b.line(n), "writes a file and renames it: use base/atomicfile")
+				}
+			}
+		}
+		return true
+	})
+}
+
 // Functions and packages for time and randomness, which a replicated state machine must not use.
 var (
 	clocks = []string{"Now", "Since", "Until", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick", "Sleep"}

@@ -233,6 +233,7 @@ func (c *checker) body(f source) error {
 		b.deterministic()
 		b.hidden()
 		b.ownBackoff()
+		b.ownFileCode()
 	}
 	return c.longLines(f)
 }

@@ -67,7 +67,7 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
 		Layers: []string{
-			`base/atomicfile`,
+			`base/atomicfile base/mounts`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki
 			apiserver/descriptors apiserver/satoken

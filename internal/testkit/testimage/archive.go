@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -14,6 +13,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // WriteOCI writes named images as a tar archive with an OCI layout.
@@ -55,13 +56,5 @@ func WriteDocker(w io.Writer, images map[string]*Image) error {
 
 // WriteFile writes images to a new file, with WriteOCI or WriteDocker.
 func WriteFile(path string, write func(io.Writer, map[string]*Image) error, images map[string]*Image) error {
-	f, err := os.Create(filepath.Clean(path))
-	if err != nil {
-		return err
-	}
-	if err := write(f, images); err != nil {
-		f.Close()
-		return err
-	}
-	return f.Close()
+	return atomicfile.Options{NoSync: true}.Stream(path, 0o644, func(w io.Writer) error { return write(w, images) })
 }

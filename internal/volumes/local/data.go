@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
@@ -160,7 +161,7 @@ func (d *Driver) Write(handle string, size int64, data io.Reader, about any) (er
 	if err := sparse.Receive(data, f); err != nil {
 		return err
 	}
-	if err := syncPath(fresh); err != nil {
+	if err := atomicfile.Sync(fresh); err != nil {
 		return err
 	}
 	if err := d.discard(handle, handle+"-"+strconv.FormatInt(time.Now().UnixNano(), 36), about); err != nil {
@@ -219,7 +220,7 @@ func (d *Driver) rename(from, to, handle string) error {
 	if err := os.Rename(d.dir(from, handle), d.dir(to, handle)); err != nil {
 		return err
 	}
-	return errors.Join(syncPath(filepath.Join(d.o.Dir, to)), syncPath(filepath.Join(d.o.Dir, from)))
+	return errors.Join(atomicfile.Sync(filepath.Join(d.o.Dir, to)), atomicfile.Sync(filepath.Join(d.o.Dir, from)))
 }
 
 func isName(handle string) bool {

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -156,7 +157,7 @@ func (d *Driver) create(ctx context.Context, v volumes.Persistent, dir string) e
 		err = os.Rename(fresh, d.dir(liveDir, v.Handle))
 	}
 	if err == nil {
-		err = syncPath(filepath.Join(d.o.Dir, liveDir))
+		err = atomicfile.Sync(filepath.Join(d.o.Dir, liveDir))
 	}
 	if err != nil {
 		if isMount(dir) {
@@ -298,14 +299,6 @@ func (d *Driver) Stats(_ context.Context, v volumes.Persistent, target string) (
 
 // round returns the size of the file for a volume of a size.
 func round(size int64) int64 { return (max(size, minSize) + blockSize - 1) / blockSize * blockSize }
-
-func syncPath(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}
 
 func syncFS(dir string) error {
 	f, err := os.Open(dir)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // Options configure a Driver.
@@ -169,7 +171,7 @@ func (d *Driver) discard(handle, name string, about any) error {
 	if err := os.WriteFile(filepath.Join(from, aboutFile), b, 0o600); err != nil {
 		return err
 	}
-	if err := syncPath(filepath.Join(from, aboutFile)); err != nil { // without it, nobody finds the volume in the trash
+	if err := atomicfile.Sync(filepath.Join(from, aboutFile)); err != nil { // without it, nobody finds the volume in the trash
 		return err
 	}
 	if err := os.RemoveAll(to); err != nil { // a namesake from before
@@ -178,7 +180,7 @@ func (d *Driver) discard(handle, name string, about any) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	return syncPath(filepath.Dir(from))
+	return atomicfile.Sync(filepath.Dir(from))
 }
 
 // Trash returns the deleted volumes, the oldest first.

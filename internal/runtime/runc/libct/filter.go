@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -19,6 +18,7 @@ import (
 	libseccomp "github.com/seccomp/libseccomp-golang"
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -53,19 +53,7 @@ func cachedFilter(cache, profile string, caps []string, full func() (*configs.Se
 		return nil, fmt.Errorf("build the system call filter: %w", err)
 	}
 	// Several processes may build the same filter at once; the rename makes each write atomic.
-	tmp, err := os.CreateTemp(cache, ".seccomp-*")
-	if err != nil {
-		return nil, err
-	}
-	_, err = tmp.Write(filter)
-	err = errors.Join(err, tmp.Close())
-	if err == nil {
-		err = os.Rename(tmp.Name(), path)
-	}
-	if err != nil {
-		os.Remove(tmp.Name())
-	}
-	return filter, err
+	return filter, atomicfile.Options{NoSync: true, TempDir: cache}.Write(path, filter, 0o600)
 }
 
 // buildFilter builds a profile's filter in the same way as libcontainer: with libseccomp,
