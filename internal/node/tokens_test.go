@@ -159,7 +159,7 @@ func TestLastTokensAreSaved(t *testing.T) {
 			Policies: quietPolicies{}, Announce: idleAnnouncer{}, Images: imgs,
 			Devices:    devicesAt(t, dir),
 			Checkpoint: tokenFileAt(t, filepath.Join(dir, "checkpoint")), Tokens: tokenFileAt(t, filepath.Join(dir, "tokens")),
-			Log: slog.New(slog.DiscardHandler),
+			Log:  slog.New(slog.DiscardHandler),
 			Dial: func(string) (*grpc.ClientConn, error) { return nil, errors.New("no network") },
 		})
 		n.tokens.ask = ask
