@@ -90,10 +90,11 @@ func (t *Testbed) joinAll(ctx context.Context, s *state, hosts ...Machine) error
 // token creates a join token. It repeats the request, because the cluster may elect a leader after
 // another member was added.
 func (t *Testbed) token(ctx context.Context, s *state, r Role) (string, error) {
+	role := map[Role]string{RoleMember: "control", RoleNode: "node"}[r]
 	ctx, cancel := context.WithTimeout(ctx, s.ReadyTimeout)
 	defer cancel()
 	for {
-		out, err := t.Exec(ctx, Client, "wherry", "cluster", "token", "create", "--role", string(r))
+		out, err := t.Exec(ctx, Client, "wherry", "cluster", "token", "create", "--role", role)
 		if err == nil {
 			return strings.TrimSpace(out), nil
 		}
