@@ -14,9 +14,9 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
-// TestAutoRollback applies templates whose pods never become ready. The first one must be rolled back,
-// but not again when a tool applies it again. The next template must need no force, and must not get what
-// only the restored one has.
+// TestAutoRollback applies templates whose pods never become ready. The first template must be rolled
+// back, but only once, even if a tool reapplies it. The next template must apply without force, and must
+// not inherit fields of the restored template.
 func TestAutoRollback(t *testing.T) { inFakeTime(t, autoRollback) } // in real time, a good rollout may miss the deadline
 
 func autoRollback(t *testing.T, c *cluster) {

@@ -58,13 +58,14 @@ type Config struct {
 	Source reconcile.Source
 	API    *apiserver.Server
 	// LastSeen returns when this leader last received a heartbeat from a node or,
-	// if it has not yet, when it became leader: dispatch.Server.LastSeen.
+	// before the first heartbeat, when it became leader: dispatch.Server.LastSeen.
 	LastSeen func(node string) time.Time
 	// Nodes connects to the nodes: dispatch.Server.
 	Nodes volumemove.Nodes
 	// Metrics reads metrics from the API servers of extensions: aggregation.APIs.
 	Metrics hpa.Metrics
-	// EmptyAggregated deletes the objects that these servers store in a namespace: aggregation.APIs.Empty.
+	// EmptyAggregated deletes the objects that aggregated API servers store in a namespace:
+	// aggregation.APIs.Empty.
 	EmptyAggregated func(ctx context.Context, u api.User, namespace string) (map[string]int, error)
 	// RolloutHold is how long a rolling update of a Deployment pauses after its
 	// first step.
@@ -77,7 +78,7 @@ type Config struct {
 	Fixtures []api.Object
 	// CA returns the certificates (PEM) with which clients verify the API server.
 	CA func(*store.Snapshot) (string, error)
-	// Members returns the users as whom the cluster's members authenticate.
+	// Members returns the user names of the cluster's members.
 	Members func(*store.Snapshot) []string
 	// Schemas returns an OpenAPI v3 document by its path, such as apis/apps/v1.
 	Schemas func(path string) ([]byte, error)

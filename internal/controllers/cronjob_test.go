@@ -11,8 +11,8 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-// TestCronJob checks that a cron job starts jobs, reports them, and that they end
-// with it.
+// TestCronJob checks that a cron job starts jobs, reports them, and that the jobs
+// are deleted with the cron job.
 func TestCronJob(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, nil)

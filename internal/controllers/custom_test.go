@@ -35,8 +35,7 @@ func (c *cluster) serve(v1 string) {
 }
 
 // TestObjectsOfNewKindsAreCollected checks that objects of a kind that appears
-// while the controllers run are deleted if they have no owner any longer, and with
-// their namespace.
+// while the controllers run are deleted with their owner and with their namespace.
 func TestObjectsOfNewKindsAreCollected(t *testing.T) {
 	c := newCluster(t, nil)
 	c.make(&corev1.Namespace{}, `metadata: {name: demo}`)
@@ -82,7 +81,7 @@ func TestObjectsOfNewKindsAreCollected(t *testing.T) {
 	}
 	widget("owned", metav1.OwnerReference{APIVersion: "v1", Kind: "ConfigMap", Name: "owner", UID: owner.GetUID()})
 	widget("free")
-	// Only the object's own creation tells that it is garbage.
+	// Only the object's own creation event reveals that it is garbage.
 	widget("orphan", metav1.OwnerReference{APIVersion: "v1", Kind: "ConfigMap", Name: "never", UID: "never"})
 	gone("widgets.example.com", "demo", "orphan")
 	if err := c.admin.Delete(t.Context(), api.Key{Resource: "configmaps", Namespace: "demo", Name: "owner"},
@@ -99,7 +98,7 @@ func TestObjectsOfNewKindsAreCollected(t *testing.T) {
 	gone("namespaces", "", "demo")
 	gone("widgets.example.com", "demo", "free")
 
-	// A deleted definition takes its objects with it, and frees its names.
+	// Deleting a definition deletes its objects and frees its names.
 	c.make(&corev1.Namespace{}, `metadata: {name: demo}`)
 	widget("last")
 	if err := c.admin.Delete(t.Context(), api.Key{Resource: customresource.Resource, Name: "widgets.example.com"},

@@ -69,7 +69,7 @@ func testDaemonSet(t *testing.T, c *cluster) {
 	  template: {metadata: {labels: {app: agent}}, spec: {containers: [{name: c, image: "agent:1"}]}}}}`)
 	pods := daemonsRun(c, "agent", "agent:1", "n1", "n2")
 
-	// A deleted pod and a failed one are replaced.
+	// Deleted and failed pods are replaced.
 	key := api.Key{Resource: "pods", Namespace: "default", Name: pods["n1"].Name}
 	if err := c.admin.Delete(t.Context(), key, metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)

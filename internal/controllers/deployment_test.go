@@ -85,8 +85,8 @@ func TestDeployment(t *testing.T) {
 }
 
 // TestDeploymentStopsAtSickPods checks that a rollout whose pods never become
-// ready stops before it violates the availability bound, reports this, and
-// continues once the template is fixed.
+// ready stops within the availability bound, reports the stall, and continues
+// once the template is fixed.
 func TestDeploymentStopsAtSickPods(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, nil)
@@ -112,7 +112,7 @@ func TestDeploymentStopsAtSickPods(t *testing.T) {
 }
 
 // TestCanaryByPause checks that a pause right after an image change stops the
-// rollout with one new pod beside all old ones.
+// rollout with one new pod beside all old pods.
 func TestCanaryByPause(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, func(cfg *controllers.Config) { cfg.RolloutHold = time.Hour }) // so that the pause always comes in time

@@ -19,7 +19,8 @@ import (
 )
 
 // TestBudgetOfCustomResource checks that no pod may be evicted while the custom resource that controls it does not
-// say how many there should be. The pod names its owner in another version than the stored one, and is kept.
+// report its desired replicas. The pod's owner reference uses a version other than the storage version, and the
+// pod must not be collected.
 func TestBudgetOfCustomResource(t *testing.T) {
 	c := newCluster(t, nil)
 	const version = `subresources: {scale: {specReplicasPath: .spec.size, statusReplicasPath: .status.size}},

@@ -50,7 +50,7 @@ func (c *cluster) delete(resource, namespace, name string) {
 
 // TestEndpointsObjects checks that a Service with a selector has an Endpoints
 // object that follows its pods and is deleted with the Service.
-// default/kubernetes has one too.
+// default/kubernetes has an Endpoints object too.
 func TestEndpointsObjects(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, nil)
@@ -108,7 +108,7 @@ func TestEndpointsObjects(t *testing.T) {
 
 // TestMirroredEndpoints checks that manually written Endpoints of a Service
 // without a selector are copied to EndpointSlices, because nodes read only
-// those.
+// slices.
 func TestMirroredEndpoints(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, nil)

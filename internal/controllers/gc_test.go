@@ -31,7 +31,7 @@ func names(c *cluster, namespace string) string {
 	return strings.Join(out, " ")
 }
 
-// own creates a ConfigMap that is owned by the others.
+// own creates a ConfigMap that is owned by the named ConfigMaps.
 func own(c *cluster, name string, owners ...string) {
 	c.t.Helper()
 	yes := true

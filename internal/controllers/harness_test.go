@@ -49,7 +49,7 @@ type cluster struct {
 	ca    *pki.Authority
 	// tokens has its signing keys from the start.
 	tokens *authn.Accounts
-	// resign stops the control loops. lead starts new ones, as a new leader does.
+	// resign stops the control loops. lead restarts them, as a new leader does.
 	lead, resign func()
 
 	mu   sync.Mutex

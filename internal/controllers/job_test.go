@@ -72,7 +72,7 @@ func (c *cluster) wantEvents(name string, want ...string) {
 	})
 }
 
-// TestJob checks how an indexed job runs to its end and what its pods know.
+// TestJob checks how an indexed job runs to its end and how its pods learn their index.
 func TestJob(t *testing.T) { inFakeTime(t, testJob) }
 
 func testJob(t *testing.T, c *cluster) {
@@ -120,8 +120,8 @@ func testJobFails(t *testing.T, c *cluster) {
 		" failed with exit code 42 matching FailJob rule at index 0")
 }
 
-// TestJobSuspended checks that a suspended job has no pods, that these do not count
-// as failed, and that it can be resumed.
+// TestJobSuspended checks that a suspended job has no pods, that its deleted pods
+// do not count as failed, and that the job can be resumed.
 func TestJobSuspended(t *testing.T) { inFakeTime(t, testJobSuspended) }
 
 func testJobSuspended(t *testing.T, c *cluster) {
@@ -210,7 +210,7 @@ func TestDeletedJob(t *testing.T) {
 }
 
 // TestJobExpires checks that a finished job and its pods are deleted after
-// ttlSecondsAfterFinished, and others are kept.
+// ttlSecondsAfterFinished, and that other jobs are kept.
 func TestJobExpires(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, nil)

@@ -52,7 +52,7 @@ func TestSilentNode(t *testing.T) {
 	}
 	endpoints(4)
 	c.stop("n2", time.Minute)
-	c.make(&corev1.ConfigMap{}, // which also makes the controller look now
+	c.make(&corev1.ConfigMap{}, // this change also triggers the controller
 		`{metadata: {name: wherry, namespace: kube-system}, data: {node-monitor-grace-period: 10s}}`)
 	endpoints(2)
 	n := must(get[*corev1.Node](c, "nodes", "", "n2"))

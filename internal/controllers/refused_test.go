@@ -28,7 +28,7 @@ func batchOf(name, more string) string {
 		template: {spec: {restartPolicy: Never, containers: [{name: c, image: %[1]s}]}}, %s}}`, name, more)
 }
 
-// allowCounters raises the level of the cluster to that which quotas need.
+// allowCounters raises the level of the cluster to the level that quotas need.
 func (c *cluster) allowCounters() {
 	must(c.store.Commit(c.t.Context(), store.Command{Changes: []store.Change{c.store.Mem().Snapshot().RaiseLevel(level.Counters)}}))
 }

@@ -98,7 +98,8 @@ func testSchedulerReportsAndRetries(t *testing.T, c *cluster) {
 	}
 }
 
-// TestSchedulerFollowsNeighbours checks that a pod with affinity to a later one is scheduled right after it.
+// TestSchedulerFollowsNeighbours checks that a pod with affinity to a pod created later is scheduled right
+// after that pod.
 func TestSchedulerFollowsNeighbours(t *testing.T) { inFakeTime(t, testSchedulerFollowsNeighbours) }
 
 func testSchedulerFollowsNeighbours(t *testing.T, c *cluster) {
@@ -124,8 +125,8 @@ affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topol
 	bound("near", corev1.ConditionTrue)
 }
 
-// TestSchedulerPreempts checks that a pod gets the room of one with a lower priority, that the room is
-// reserved for it while the victim terminates, and that the victim says why it was deleted.
+// TestSchedulerPreempts checks that a pod preempts a pod of lower priority, that the room stays
+// reserved while the victim terminates, and that the victim's status gives the reason.
 func TestSchedulerPreempts(t *testing.T) { inFakeTime(t, testSchedulerPreempts) }
 
 func testSchedulerPreempts(t *testing.T, c *cluster) {

@@ -113,8 +113,8 @@ func TestStatefulSet(t *testing.T) {
 	})
 }
 
-// TestStatefulSetClaims checks that pods get their claims, that these outlive pods as the policy says, and
-// that a later pod with the same name continues with the same claim.
+// TestStatefulSetClaims checks that pods get their claims, that the claims outlive pods as the policy
+// says, and that a later pod with the same name continues with the same claim.
 func TestStatefulSetClaims(t *testing.T) { inFakeTime(t, testStatefulSetClaims) }
 
 func testStatefulSetClaims(t *testing.T, c *cluster) {
@@ -141,7 +141,7 @@ func testStatefulSetClaims(t *testing.T, c *cluster) {
 	claims("db-0 db-1 db-2 data-db-0 data-db-1 data-db-2")
 	old := must(get[*corev1.PersistentVolumeClaim](c, "persistentvolumeclaims", "default", "data-db-0"))
 	c.delete("pods", "default", "db-0")
-	c.delete("persistentvolumeclaims", "default", "data-db-1") // the waiting pod gets another one
+	c.delete("persistentvolumeclaims", "default", "data-db-1") // the waiting pod gets a new claim
 	pass(time.Second)
 	testkit.Eventually(t, patience, func() error {
 		_, pod := get[*corev1.Pod](c, "pods", "default", "db-0")
@@ -159,8 +159,8 @@ func testStatefulSetClaims(t *testing.T, c *cluster) {
 	claims("data-db-0 data-db-1")
 }
 
-// TestStatefulSetAdopts checks that a StatefulSet continues with the pods of a predecessor that was
-// deleted without them, and waits for the pods of one that was deleted with them.
+// TestStatefulSetAdopts checks that a StatefulSet adopts the orphaned pods of a predecessor, and
+// waits for the predecessor's pods if they are being deleted.
 func TestStatefulSetAdopts(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, nil)

@@ -103,8 +103,8 @@ func TestTokenSecrets(t *testing.T) {
 		}
 		return nil
 	})
-	// The Secrets are deleted with their account. Secrets for a missing account,
-	// or for another one with the same name, are deleted too.
+	// The Secrets are deleted with their account. Secrets for a missing account, or
+	// for another account with the same name, are deleted too.
 	c.make(&corev1.Secret{}, fmt.Sprintf(tokenSecret, "second", "app"))
 	second := filled(c, "second")
 	c.make(&corev1.Secret{}, fmt.Sprintf(tokenSecret, "nobody", "absent"))

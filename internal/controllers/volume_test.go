@@ -125,8 +125,8 @@ func TestLocalVolume(t *testing.T) {
 	c.gone(pvs, "", name)
 }
 
-// TestClaimsInUse checks that a deleted claim stays while a pod uses it, and a deleted volume while it is bound, and that a
-// delete says for whom it waits.
+// TestClaimsInUse checks that a deleted claim stays while a pod uses it, and a deleted volume while it is bound,
+// and that the deletion reports what it waits for.
 func TestClaimsInUse(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, nil)
@@ -285,7 +285,7 @@ func TestStaticVolumes(t *testing.T) {
 		}
 		pass(time.Second)
 		c.phase(pvs, "four", "Released")
-		c.phase(pvcs, "e", "Pending") // it must not get the data of another claim
+		c.phase(pvcs, "e", "Pending") // the claim must not get the data of another claim
 		c.phase(pvs, "two", "Bound")
 		change(c, pvs, "", "two", func(v *corev1.PersistentVolume) { v.Finalizers = nil })
 		c.phase(pvcs, "b", "Lost")

@@ -91,7 +91,8 @@ func (d *disks) String() string {
 	return strings.Join(slices.Sorted(maps.Keys(d.data)), " ")
 }
 
-// TestVolumeMove moves a volume. The former node has its data until the new one has them, whatever happens.
+// TestVolumeMove moves a volume. The former node must keep the data until the new node has a complete copy,
+// whatever fails.
 func TestVolumeMove(t *testing.T) {
 	testkit.Leaks(t)
 	d := &disks{data: map[string]string{}}
@@ -136,7 +137,7 @@ func TestVolumeMove(t *testing.T) {
 	d.set(true)
 	c.delete("pods", "default", "db")
 	c.event(name, "VolumeMoveFailed", "node "+to)
-	move(from) // cancels it
+	move(from) // cancels the move
 	settled(from, old)
 	testkit.Eventually(t, patience, func() error {
 		n := must(get[*corev1.Node](c, "nodes", "", from)).DeepCopy()
@@ -153,7 +154,7 @@ func TestVolumeMove(t *testing.T) {
 	c.phase("pods", "late", "Running")
 	c.delete("pods", "default", "late")
 
-	// A control plane that was restored from a backup takes the only copy for an obsolete one.
+	// A control plane that was restored from a backup considers the only copy obsolete.
 	put := func(at string) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -172,14 +173,14 @@ func TestVolumeMove(t *testing.T) {
 	}
 	put(fresh)
 	settled(to, fresh)
-	// If it takes another node for the one with the data, the volume can be moved to where they are.
+	// If the control plane records the wrong node, the volume can be moved to the node with the data.
 	put(old)
 	move(from)
 	c.event(name, "VolumeDataFound", "node "+to)
 	settled(from, old)
 	move(to)
 	settled(to, fresh)
-	// That node may have been removed.
+	// The recorded node may have been removed.
 	put(old)
 	d.mu.Lock()
 	d.gone = to
@@ -194,7 +195,7 @@ func TestVolumeMove(t *testing.T) {
 	move(to)
 	settled(to, fresh)
 
-	// A volume that is deleted during a move is where it was, and its node removes the data.
+	// A volume that is deleted during a move stays on its former node, and its node removes the data.
 	d.set(true)
 	move(from)
 	c.delete(pvcs, "default", "data")

@@ -24,7 +24,7 @@ import (
 )
 
 // faulty is the store of the control loops. Their writes fail at random, before or after they have taken
-// effect, and the leader may lose its office after any of them.
+// effect, and the leader may be deposed after any write.
 type faulty struct {
 	*store.Local
 
@@ -59,7 +59,7 @@ func (f *faulty) locked(do func()) {
 	do()
 }
 
-// elect starts a new leader if the last one was deposed.
+// elect starts a new leader if the last leader was deposed.
 func (f *faulty) elect(c *cluster) {
 	var deposed bool
 	if f.locked(func() { deposed = f.deposed }); deposed {
@@ -111,7 +111,7 @@ func violation(s *store.Snapshot) error {
 }
 
 // TestWalk rolls a Deployment and a StatefulSet beside a Forbid CronJob under one quota, with all control
-// loops. The invariants must hold after each of their writes, and all work must end once the faults do.
+// loops. The invariants must hold after each of their writes, and all work must end once the faults stop.
 func TestWalk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &faulty{rand: rand.New(rand.NewPCG(1, 1))}

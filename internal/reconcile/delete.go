@@ -15,8 +15,8 @@ import (
 const atOnce = 64
 
 // DeleteAll deletes objects concurrently, so that the deletions are batched into shared Raft log
-// entries. It skips objects whose deletion has begun, and those that were deleted or changed since
-// they were read.
+// entries. It skips objects whose deletion has begun, and objects that were deleted or changed
+// since they were read.
 func DeleteAll(ctx context.Context, w Writer, list []*api.Record) error {
 	slots := make(chan struct{}, atOnce)
 	errs := make([]error, len(list))

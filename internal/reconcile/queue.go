@@ -74,7 +74,7 @@ func (q *queue) take() (Key, bool) {
 }
 
 // done ends the work on a key. The key is queued again immediately if it changed in the meantime,
-// and after the given delay if that is above 0.
+// and after requeueAfter if that is positive.
 func (q *queue) done(k Key, requeueAfter time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -27,8 +27,8 @@ type Key struct {
 // KeyOf returns the key of a record.
 func KeyOf(r *api.Record) Key { return Key{r.Namespace, r.Name} }
 
-// Writer is the interface through which controllers write. apiserver provides one per identity. The
-// writer may modify the objects passed to it, so they must not be shared.
+// Writer is the interface through which controllers write. apiserver provides a Writer per
+// identity. The writer may modify the objects passed to it, so they must not be shared.
 type Writer interface {
 	Create(ctx context.Context, obj api.Object) (api.Object, error)
 	// Update replaces an object; its resourceVersion must be current.
@@ -51,10 +51,10 @@ type Recorder interface {
 // Input selects the changes that trigger a controller.
 type Input struct {
 	// Resource is the resource as in api.Key. If it is empty, the input consists of all stored kinds,
-	// including those that are served only later.
+	// including kinds that are added later.
 	Resource string
-	// Keys returns the keys to reconcile after a change; if nil, that is the object's own key. At
-	// the start, it is called for every existing record, with an event without Old.
+	// Keys returns the keys to reconcile after a change; nil means the object's own key. At the
+	// start, Keys is called for every existing record, with an event without Old.
 	Keys func(e store.Event, s *store.Snapshot) []Key
 }
 
@@ -67,8 +67,9 @@ type Controller struct {
 	Workers int
 	// Timeout limits one call of Reconcile; 0 means a minute.
 	Timeout time.Duration
-	// Reconcile brings one key to its desired state. If it returns a delay above 0, it is called
-	// again after that; an error makes that sooner, never later.
+	// Reconcile brings one key to its desired state. A positive requeueAfter schedules another
+	// call. After an error, the retry comes after the back-off or requeueAfter, whichever is
+	// shorter.
 	Reconcile func(ctx context.Context, s *store.Snapshot, key Key) (requeueAfter time.Duration, err error)
 }
 
@@ -100,7 +101,7 @@ func (c Controller) Run(ctx context.Context, src Source, log *slog.Logger) error
 	return err
 }
 
-// feed queues the keys of all changes until ctx ends. It restarts follow when that fails.
+// feed queues the keys of all changes until ctx ends. It restarts follow after each failure.
 func (c Controller) feed(ctx context.Context, src Source, q *queue, log *slog.Logger) error {
 	for pause := time.Duration(0); ; pause = min(pause*2+50*time.Millisecond, 5*time.Second) {
 		if !wait(ctx, pause) {
@@ -111,14 +112,14 @@ func (c Controller) feed(ctx context.Context, src Source, q *queue, log *slog.Lo
 			return nil
 		}
 		if !errors.Is(err, apierr.ErrExpired) {
-			log.Warn("controller restarts after losing its watch", "controller", c.Name, "err", err)
+			log.Warn("controller watch failed; restarting", "controller", c.Name, "err", err)
 		} else {
 			pause = 0
 		}
 	}
 }
 
-// follow lists all inputs once and then watches them until that fails.
+// follow lists all inputs once and then watches them until the watch fails.
 func (c Controller) follow(ctx context.Context, src Source, q *queue) error {
 	snap, err := src.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
@@ -173,8 +174,7 @@ func (c Controller) follow(ctx context.Context, src Source, q *queue) error {
 	}
 }
 
-// next waits for events. If kinds is not nil, it also returns when these are no longer the served
-// kinds.
+// next waits for events. If kinds is not nil, it also returns when the served kinds change.
 func next(ctx context.Context, w *store.Watch, catalog api.Catalog, kinds *api.Kinds) ([]store.Event, error) {
 	if kinds == nil {
 		events, _, err := w.Next(ctx)
@@ -218,7 +218,7 @@ func (c Controller) work(ctx context.Context, src Source, q *queue, log *slog.Lo
 				pause = min(pause, requeueAfter)
 			}
 			if !errors.Is(err, apierr.ErrConflict) {
-				log.Warn("controller retries", "controller", c.Name, "namespace", key.Namespace, "name", key.Name, "in", pause, "err", err)
+				log.Warn("reconcile failed; retrying", "controller", c.Name, "namespace", key.Namespace, "name", key.Name, "in", pause, "err", err)
 			}
 			q.done(key, pause)
 		}

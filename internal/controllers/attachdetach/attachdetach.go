@@ -1,5 +1,5 @@
-// Package attachdetach keeps a VolumeAttachment for each volume of a CSI driver that a pod of a node uses. The
-// driver's attacher attaches and detaches the volumes accordingly.
+// Package attachdetach maintains a VolumeAttachment for each CSI volume and each node whose pods use the
+// volume. The driver's external attacher acts on these objects.
 package attachdetach
 
 import (
@@ -74,7 +74,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 			continue
 		}
 		if a.DeletionTimestamp != nil || a.Name != nameOf(v.Spec.CSI, a.Spec.NodeName) {
-			continue // somebody else has created it
+			continue // already being deleted, or not created by this controller
 		}
 		wait, err := c.detach(ctx, s, a, v.Spec.CSI)
 		if err != nil {
@@ -100,7 +100,7 @@ func (c *controller) attach(
 	}
 	for _, node := range slices.Sorted(maps.Keys(users)) {
 		switch {
-		case nodes[node]: // if it is being deleted, its removal continues here
+		case nodes[node]: // if the attachment is being deleted, its removal triggers another round
 			continue
 		case exclusive(v) && len(nodes) > 0:
 			c.warn(users[node], multiAttach(v, node, users))
@@ -169,8 +169,8 @@ func (c *controller) warn(pods []*corev1.Pod, message string) {
 	}
 }
 
-// detach deletes an attachment that no pod needs, once its node has unmounted the volume. It returns when to try
-// again, or 0 if a change will be the reason.
+// detach deletes an attachment that no pod needs, once its node has unmounted the volume. It returns the delay
+// before a retry, or 0 to wait for a change.
 func (c *controller) detach(
 	ctx context.Context, s *store.Snapshot, a *storagev1.VolumeAttachment, v *corev1.CSIPersistentVolumeSource,
 ) (time.Duration, error) {
@@ -188,13 +188,13 @@ func (c *controller) detach(
 		metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(a.UID))}))
 }
 
-// mounted reports whether a node says that it uses a volume.
+// mounted reports whether a volume is in a node's status.volumesInUse.
 func mounted(node *corev1.Node, s *corev1.CSIPersistentVolumeSource) bool {
 	return slices.Contains(node.Status.VolumesInUse, corev1.UniqueVolumeName("kubernetes.io/csi/"+s.Driver+"^"+s.VolumeHandle))
 }
 
-// untilLost returns how long to wait before a node counts as lost, with the volumes that it has mounted: 0 if it does,
-// and less than 0 if it is healthy.
+// untilLost returns the time until a node counts as lost and its volumes may be force-detached. The result is 0 if
+// the node is lost, and negative if it is healthy.
 func untilLost(node *corev1.Node) time.Duration {
 	if slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeOutOfService }) {
 		return 0

@@ -59,7 +59,7 @@ func attaches(s *store.Snapshot, driver string) bool {
 	return driver != claims.LocalDriver && (err != nil || ptr.Deref(d.Spec.AttachRequired, true))
 }
 
-// podChanged returns the volumes of a pod that got its node or has ended.
+// podChanged returns the volumes of a pod that was bound to a node or has ended.
 func podChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	if e.Old != nil && e.New != nil && e.Old.Index.Fields["spec.nodeName"] == e.New.Index.Fields["spec.nodeName"] &&
 		e.Old.Index.Fields["status.phase"] == e.New.Index.Fields["status.phase"] {

@@ -69,8 +69,8 @@ func New(w reconcile.Writer) reconcile.Controller {
 
 // Defaults returns the controller of Wherry's default roles and bindings. Once
 // per leadership, it creates missing objects and adds missing rules and
-// subjects. It keeps what others added, and skips objects whose annotation
-// autoupdate is "false". It writes as an administrator.
+// subjects. It keeps rules and subjects that users added, and skips objects
+// whose annotation autoupdate is "false". It writes as an administrator.
 func Defaults(w reconcile.Writer) reconcile.Controller {
 	var done atomic.Bool
 	return reconcile.Controller{

@@ -19,8 +19,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// sources returns the ConfigMaps and Secrets of a template, sorted. One that is both optional and
-// required is required.
+// sources returns the ConfigMaps and Secrets of a template, sorted. A source that is both
+// optional and required is required.
 func sources(s *corev1.PodSpec) []podspec.ConfigSource {
 	out := podspec.ConfigSources(s)
 	slices.SortFunc(out, func(a, b podspec.ConfigSource) int {
@@ -45,8 +45,8 @@ type config struct {
 // String returns the value of the annotation.
 func (c config) String() string { return c.names + "-" + c.contents }
 
-// changedSince reports whether objects have changed since the annotation was written. It is false if the
-// template names other objects than before: that change of the template restarts the pods itself.
+// changedSince reports whether the contents have changed since the annotation was written. It is false
+// if the template now names different objects, because that template change restarts the pods anyway.
 func (c config) changedSince(value string) bool {
 	names, contents, _ := strings.Cut(value, "-")
 	return names == c.names && contents != c.contents
@@ -76,7 +76,7 @@ func configOf(s *store.Snapshot, namespace string, list []podspec.ConfigSource) 
 	return config{names: short(names), contents: short(contents)}, nil
 }
 
-// write adds the entries in the order of their keys.
+// write hashes the entries in key order.
 func write[T string | []byte](h hash.Hash, data map[string]T) {
 	fmt.Fprintf(h, "%d\n", len(data))
 	for _, k := range slices.Sorted(maps.Keys(data)) {

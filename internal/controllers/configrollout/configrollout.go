@@ -43,8 +43,9 @@ type controller struct {
 	paces  paces // used by the single worker only
 }
 
-// New returns a controller for each kind of workload. w must not make its user the owner of the fields
-// that it changes: others apply the same templates. A restart waits for settle, which is usually Settle.
+// New returns a controller for each kind of workload. w must not take ownership of the fields that it
+// changes, because users apply the same templates. A restart is delayed by settle, which is usually
+// Settle.
 func New(w reconcile.Writer, events reconcile.Recorder, settle time.Duration) []reconcile.Controller {
 	var out []reconcile.Controller
 	for _, k := range kinds() {
@@ -88,7 +89,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	now, err := configOf(s, key.Namespace, sources(&c.template(o).Spec))
 	if err != nil || now.missing {
-		return 0, err // pods that need a missing object start when it comes, and read it then
+		return 0, err // pods that wait for the object read it when they start
 	}
 	was := o.GetAnnotations()[podspec.ConfigHash]
 	if was == now.String() {

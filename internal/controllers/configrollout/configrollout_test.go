@@ -27,7 +27,6 @@ const spec = `{selector: {matchLabels: {app: web}}, template: {metadata: {labels
   volumes: [{name: v, projected: {sources: [{secret: {name: key}}]}}, {name: o, configMap: {name: extra, optional: true}}],
   containers: [{name: c, image: web, envFrom: [{configMapRef: {name: conf}}]}]}}}`
 
-// events counts Events.
 type events int
 
 func (e *events) Event(api.Object, string, string, string) { *e++ }
@@ -80,7 +79,7 @@ func TestRolloutOnConfig(t *testing.T) {
 		resource := c.Inputs[0].Resource
 		t.Run(resource, func(t *testing.T) {
 			for name, of := range map[string]string{"conf": "configmaps", "extra": "configmaps", "key": "secrets"} {
-				// of the kind before
+				// the workload of the previous kind
 				_ = admin.Delete(t.Context(), api.Key{Resource: of, Namespace: "default", Name: name}, metav1.DeleteOptions{})
 			}
 			put(workload(), `{metadata: {name: web, annotations: {wherry.dev/rollout-on-config: "true"}}, spec: `+spec+`}`)

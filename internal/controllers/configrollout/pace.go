@@ -22,7 +22,7 @@ type paces struct {
 	of     map[reconcile.Key]pace
 }
 
-// pace says when a workload may be restarted next, and how long it had to wait for that.
+// pace holds the earliest time of a workload's next restart, and the current back-off.
 type pace struct {
 	due  time.Time
 	wait time.Duration
@@ -30,7 +30,7 @@ type pace struct {
 
 // left returns how long the restart of a workload has to wait.
 func (p *paces) left(key reconcile.Key, now time.Time) time.Duration {
-	maps.DeleteFunc(p.of, func(_ reconcile.Key, one pace) bool { return now.Sub(one.due) > 2*one.wait }) // it has settled
+	maps.DeleteFunc(p.of, func(_ reconcile.Key, one pace) bool { return now.Sub(one.due) > 2*one.wait }) // the configuration has settled
 	if _, ok := p.of[key]; !ok {
 		p.of[key] = pace{now.Add(p.settle), p.settle}
 	}

@@ -27,7 +27,7 @@ const recheckInterval = 5 * time.Second
 
 type controller struct {
 	write reconcile.Writer
-	// names holds the accepted names of the definitions that were read, by name of the definition.
+	// names caches the accepted names of each definition, by the definition's name.
 	names map[string]accepted
 }
 
@@ -36,7 +36,8 @@ type accepted struct {
 	names    apiextensionsv1.CustomResourceDefinitionNames
 }
 
-// New returns the controller. It has one worker, because names are accepted one after another.
+// New returns the controller. It has one worker, so that two definitions cannot be granted the
+// same name.
 func New(w reconcile.Writer) reconcile.Controller {
 	c := &controller{write: w, names: map[string]accepted{}}
 	return reconcile.Controller{
@@ -45,7 +46,7 @@ func New(w reconcile.Writer) reconcile.Controller {
 	}
 }
 
-// gone returns the definition of a deleted object if that is terminating.
+// gone returns the definition of a deleted object if the definition is terminating.
 func gone(e store.Event, s *store.Snapshot) []reconcile.Key {
 	if e.New != nil || !strings.Contains(e.Old.Resource, ".") {
 		return nil
@@ -164,7 +165,7 @@ func accept(crd *apiextensionsv1.CustomResourceDefinition, taken map[string]bool
 	approve(crd)
 }
 
-// approve reports whether a definition in one of Kubernetes' own groups is approved.
+// approve sets the approval condition of a definition in one of Kubernetes' protected groups.
 func approve(crd *apiextensionsv1.CustomResourceDefinition) {
 	if !apihelpers.IsProtectedCommunityGroup(crd.Spec.Group) {
 		return
@@ -186,14 +187,14 @@ func approve(crd *apiextensionsv1.CustomResourceDefinition) {
 	set(crd, c)
 }
 
-// set sets a condition, unless it says the same already.
+// set sets a condition, unless an equivalent condition is present.
 func set(crd *apiextensionsv1.CustomResourceDefinition, c apiextensionsv1.CustomResourceDefinitionCondition) {
 	if !apihelpers.IsCRDConditionEquivalent(&c, apihelpers.FindCRDCondition(crd, c.Type)) {
 		apihelpers.SetCRDCondition(crd, c)
 	}
 }
 
-// clean deletes the objects of a deleted definition, and then lets it go.
+// clean deletes the objects of a deleted definition, and then removes its finalizer.
 func (c *controller) clean(ctx context.Context, s *store.Snapshot, crd *apiextensionsv1.CustomResourceDefinition) (time.Duration, error) {
 	if !apihelpers.CRDHasFinalizer(crd, apiextensionsv1.CustomResourceCleanupFinalizer) {
 		return 0, nil

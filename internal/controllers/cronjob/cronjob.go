@@ -69,8 +69,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	return do.requeueAfter, c.do(ctx, cj, do)
 }
 
-// do executes a plan. The status comes first: a finished job may only be deleted
-// when the status knows its scheduled time.
+// do executes a plan. It writes the status first: a finished job may be deleted
+// only after the status records its scheduled time.
 func (c *controller) do(ctx context.Context, cj *batchv1.CronJob, do actions) error {
 	next := cj.DeepCopy()
 	next.Status = do.status
@@ -106,7 +106,7 @@ func (c *controller) create(ctx context.Context, cj *batchv1.CronJob, j *batchv1
 		c.events.Event(cj, corev1.EventTypeNormal, "SuccessfulCreate", "Created job "+name)
 		return nil
 	case errors.Is(err, apierr.ErrAlreadyExists), workload.TerminatingNamespace(err):
-		return nil // another job has the name, or no run is needed
+		return nil // the name is taken, or no run is needed
 	}
 	c.events.Event(cj, corev1.EventTypeWarning, "FailedCreate", fmt.Sprintf("Error creating job: %v", err))
 	return fmt.Errorf("create job %s: %w", name, err)

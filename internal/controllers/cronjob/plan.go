@@ -19,11 +19,10 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
-// margin is how long after a scheduled time the next plan is made, so that small
-// corrections of the clock do not matter.
+// margin delays the next plan past the scheduled time, to tolerate small clock corrections.
 const margin = 100 * time.Millisecond
 
-// state is what a plan is based on.
+// state is the input of a plan.
 type state struct {
 	cron *batchv1.CronJob
 	// jobs holds the jobs that the cron job controls.
@@ -41,14 +40,13 @@ type actions struct {
 	create *batchv1.Job
 	// expired holds finished jobs above the history limits.
 	expired []*batchv1.Job
-	// again is when to plan again without a change, or 0.
+	// requeueAfter is the delay before the next plan if nothing changes; 0 means never.
 	requeueAfter time.Duration
 }
 
 // event is an Event about the cron job.
 type event struct{ kind, reason, message string }
 
-// planner works on one plan.
 type planner struct {
 	state
 	do actions
@@ -83,7 +81,7 @@ func (p *planner) event(kind, reason, message string) {
 }
 
 // observe updates the status from the jobs. A run that was started but is not in
-// the status yet is added here, so none is forgotten or repeated.
+// the status yet is added here, so no run is forgotten or repeated.
 func (p *planner) observe() {
 	s := &p.do.status
 	listed, exists := map[types.UID]bool{}, map[types.UID]bool{}
@@ -116,7 +114,7 @@ func (p *planner) observe() {
 	}
 }
 
-// start plans the latest run that is due, if any. Older ones are dropped.
+// start plans the latest run that is due, if any. Older runs are dropped.
 func (p *planner) start(schedule cron.Schedule) {
 	spec, from := &p.cron.Spec, p.cron.CreationTimestamp.Time
 	if t := p.do.status.LastScheduleTime; t != nil {
@@ -175,7 +173,7 @@ func jobFor(c *batchv1.CronJob, at time.Time) *batchv1.Job {
 	}
 }
 
-// oldest returns the oldest jobs with a result above the limit.
+// oldest returns the oldest jobs with the given result that exceed the history limit.
 func (p *planner) oldest(result batchv1.JobConditionType, limit *int32) []*batchv1.Job {
 	if limit == nil {
 		return nil

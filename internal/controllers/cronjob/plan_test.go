@@ -151,8 +151,8 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// TestTimeZone checks that the schedule follows the clocks of its zone, also when
-// these change, and that an unknown zone starts nothing.
+// TestTimeZone checks that the schedule follows its time zone, including daylight
+// saving changes, and that an unknown zone starts nothing.
 func TestTimeZone(t *testing.T) {
 	c := cronOf(t, "schedule: '30 2 * * *'")
 	zone := "Europe/Berlin"

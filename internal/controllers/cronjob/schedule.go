@@ -16,8 +16,8 @@ import (
 // manyMissed is the number of missed runs above which something is probably wrong.
 const manyMissed = 100
 
-// schedule returns the schedule in its time zone. It returns false and records an
-// Event if it is invalid.
+// schedule returns the schedule in its time zone. If the schedule is invalid, it
+// records an Event and returns false.
 func (p *planner) schedule() (cron.Schedule, bool) {
 	spec := &p.cron.Spec
 	text := spec.Schedule
@@ -44,8 +44,8 @@ func (p *planner) schedule() (cron.Schedule, bool) {
 	return s, true
 }
 
-// latest returns the last scheduled time after from and until now, and how many
-// there are. It counts no further than manyMissed+1.
+// latest returns the last scheduled time in (from, now] and the number of such
+// times, capped at manyMissed+1.
 func latest(s cron.Schedule, from, now time.Time) (at time.Time, n int) {
 	for t := s.Next(from); n <= manyMissed && !t.After(now); t = s.Next(t) {
 		at, n = t, n+1
@@ -68,14 +68,14 @@ func latest(s cron.Schedule, from, now time.Time) (at time.Time, n int) {
 	return at, n
 }
 
-// nameOf returns the name of the job for a scheduled time. It is always the same,
-// so a run cannot be started twice.
+// nameOf returns the name of the job for a scheduled time. The name is
+// deterministic, so a run cannot be started twice.
 func nameOf(c *batchv1.CronJob, at time.Time) string {
 	return fmt.Sprintf("%s-%d", c.Name, at.Unix()/60)
 }
 
-// runOf returns the scheduled time of a job that this controller created, and false
-// for others, such as those that kubectl create job --from creates.
+// runOf returns the scheduled time of a job that this controller created. It
+// returns false for any other job, such as a job from `kubectl create job --from`.
 func runOf(c *batchv1.CronJob, j *batchv1.Job) (time.Time, bool) {
 	at, err := time.Parse(time.RFC3339, j.Annotations[batchv1.CronJobScheduledTimestampAnnotation])
 	return at, err == nil && j.Name == nameOf(c, at)

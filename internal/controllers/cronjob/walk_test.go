@@ -157,8 +157,7 @@ func (w *world) step() {
 	time.Sleep(time.Duration(w.rand.IntN(60)) * time.Second)
 }
 
-// finish checks that the next run starts once nothing is in its way, and that the
-// history is limited.
+// finish checks that the next run starts once nothing blocks it, and that the history is limited.
 func (w *world) finish() {
 	w.write.Percent = 0
 	c := w.get().DeepCopy()

@@ -74,7 +74,7 @@ func waiting(r *certificatesv1.CertificateSigningRequest) bool {
 		has(r, certificatesv1.CertificateFailed) == nil
 }
 
-// has returns a condition if it is true, and otherwise nil.
+// has returns the condition of type t if its status is true, and otherwise nil.
 func has(
 	r *certificatesv1.CertificateSigningRequest, t certificatesv1.RequestConditionType,
 ) *certificatesv1.CertificateSigningRequestCondition {

@@ -1,5 +1,5 @@
-// Package daemonset runs one pod of each DaemonSet on every node that the pod accepts, and replaces
-// the pods after a change of their template as the update strategy says.
+// Package daemonset runs one pod of each DaemonSet on every eligible node. When the template
+// changes, it replaces the pods according to the update strategy.
 package daemonset
 
 import (
@@ -91,7 +91,8 @@ func (c *controller) reportEnded(set *appsv1.DaemonSet, p *corev1.Pod) {
 	}
 }
 
-// status returns the status that follows from the pods. If a node has several, the one to keep counts.
+// status returns the status that follows from the pods. If a node has several pods, only the pod that
+// stays counts.
 func status(s state) appsv1.DaemonSetStatus {
 	out := appsv1.DaemonSetStatus{ObservedGeneration: s.set.Generation}
 	rules, pods := rulesOf(&s.set.Spec.Template.Spec), s.byNode()

@@ -10,7 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/backoff"
 )
 
-// The delays between the replacements of pods that fail.
+// The first and the longest back-off before a failed pod is replaced.
 const (
 	firstDelay = time.Second
 	lastDelay  = 15 * time.Minute
@@ -22,7 +22,7 @@ type place struct {
 	node string
 }
 
-// failures delays the replacement of pods that fail again and again, for example because their node
+// failures delays the replacement of pods that fail repeatedly, for example because their node
 // rejects them.
 type failures struct {
 	mu   sync.Mutex
@@ -45,7 +45,7 @@ func (f *failures) wait(at place, now time.Time) time.Duration {
 	return 0
 }
 
-// add counts a failed pod that is replaced now. It forgets places without a failure for a long time.
+// add records the replacement of a failed pod. It drops entries without a recent failure.
 func (f *failures) add(at place, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -20,7 +20,7 @@ type nodeRules struct {
 	tolerations []corev1.Toleration
 }
 
-// access is what a node permits: that a pod starts there, and that a running pod stays.
+// access says whether a pod may start on a node, and whether a running pod may stay there.
 type access struct{ starts, stays bool }
 
 func rulesOf(template *corev1.PodSpec) *nodeRules {
@@ -35,8 +35,8 @@ func (r *nodeRules) on(n *corev1.Node) access {
 	return access{placement.Untolerated(n, r.tolerations) == nil, placement.Evicting(n, r.tolerations) == nil}
 }
 
-// tolerations returns those of the template, and those for the taints of a node in trouble, which its
-// daemons must survive.
+// tolerations returns the template's tolerations, plus tolerations for the node condition taints,
+// which daemons must survive.
 func tolerations(template *corev1.PodSpec) []corev1.Toleration {
 	add := []corev1.Toleration{
 		{Key: corev1.TaintNodeNotReady, Effect: corev1.TaintEffectNoExecute},
@@ -53,7 +53,7 @@ func tolerations(template *corev1.PodSpec) []corev1.Toleration {
 	for _, t := range add {
 		t.Operator = corev1.TolerationOpExists
 		if i := slices.IndexFunc(out, func(has corev1.Toleration) bool { return has.MatchToleration(&t) }); i >= 0 {
-			out[i] = t // without a limit of time
+			out[i] = t // no time limit
 		} else {
 			out = append(out, t)
 		}
@@ -71,7 +71,7 @@ func podFor(p *corev1.Pod, hash, node string) *corev1.Pod {
 	if p.Spec.Affinity.NodeAffinity == nil {
 		p.Spec.Affinity.NodeAffinity = &corev1.NodeAffinity{}
 	}
-	// The node matches the required terms of the template, so that this one can replace them.
+	// The node matches the template's required terms, so a term with its name can replace them.
 	byName := corev1.NodeSelectorRequirement{Key: metav1.ObjectNameField, Operator: corev1.NodeSelectorOpIn, Values: []string{node}}
 	p.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution = &corev1.NodeSelector{
 		NodeSelectorTerms: []corev1.NodeSelectorTerm{{MatchFields: []corev1.NodeSelectorRequirement{byName}}},
@@ -98,7 +98,7 @@ func nodeOf(p *corev1.Pod) string {
 	return ""
 }
 
-// ofNode returns the DaemonSets for which a change of a node starts or ends a pod.
+// ofNode returns the DaemonSets that must create or delete a pod after a node change.
 func ofNode(e store.Event, s *store.Snapshot) []reconcile.Key {
 	var old, now *corev1.Node
 	var err, err2 error

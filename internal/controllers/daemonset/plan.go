@@ -16,7 +16,7 @@ import (
 type state struct {
 	set   *appsv1.DaemonSet
 	nodes []*corev1.Node
-	// pods are those that the DaemonSet controls.
+	// pods holds the pods that the DaemonSet controls.
 	pods []*corev1.Pod
 	// hash identifies the current revision of the template.
 	hash string
@@ -31,8 +31,8 @@ func (s *state) available(p *corev1.Pod) bool {
 	return ready && left == 0
 }
 
-// byNode groups the pods by their node, without those that have ended and are being deleted. The first
-// pod of a node is the one to keep.
+// byNode groups the pods by node, omitting finished pods that are being deleted. Each node's first pod
+// is the preferred pod to keep.
 func (s *state) byNode() map[string][]*corev1.Pod {
 	out := map[string][]*corev1.Pod{}
 	for _, p := range s.pods {
@@ -71,7 +71,7 @@ type actions struct {
 	remove []*corev1.Pod
 	// ended are the pods to remove because they have failed or succeeded.
 	ended []*corev1.Pod
-	// again is the time until a new plan is needed without any change; 0 means never.
+	// requeueAfter is the delay before the next plan if nothing changes; 0 means never.
 	requeueAfter time.Duration
 }
 
@@ -81,15 +81,15 @@ func (a *actions) within(d time.Duration) {
 	}
 }
 
-// site is a node with the pods that stay there: at most one of the current revision and one of an
-// older revision. Only an update by surge has both.
+// site is a node and the pods that stay on it: at most one current and one old pod. A node has
+// both only during a surge update.
 type site struct {
 	node         string
 	starts       bool
 	old, current *corev1.Pod
-	// blocked means that another pod must be gone before the next one can start.
+	// blocked means that another pod must be gone before a new pod can start.
 	blocked bool
-	// running counts the pods that run now, including those to remove.
+	// running counts the pods that run now, including pods that the plan removes.
 	running int
 }
 
@@ -101,8 +101,8 @@ type planner struct {
 	sites   []*site
 }
 
-// plan returns the next changes of a DaemonSet. First, each node gets its pod or loses those that do not
-// belong there. Then an update replaces pods of older revisions within its bounds.
+// plan returns the next changes of a DaemonSet. It first creates missing pods and removes misplaced
+// pods. Then an update replaces pods of older revisions within its bounds.
 func plan(s state) actions {
 	p := &planner{state: s}
 	rules, pods, exists := rulesOf(&s.set.Spec.Template.Spec), s.byNode(), map[string]bool{}
@@ -153,7 +153,7 @@ func limits(set *appsv1.DaemonSet, desired int) (unavailable, surge int) {
 	return max(scaled(u.MaxUnavailable), 1), 0
 }
 
-// surges reports whether an update starts the new pod beside the old one.
+// surges reports whether an update starts the new pod before it removes the old pod.
 func (p *planner) surges() bool {
 	if p.set.Spec.UpdateStrategy.Type != appsv1.RollingUpdateDaemonSetStrategyType {
 		return false
@@ -182,7 +182,7 @@ func (p *planner) settle(node string, permits access, pods []*corev1.Pod) {
 			at.blocked = true
 			p.replace(pod)
 		case *slot != nil, !surges && (at.old != nil || at.current != nil):
-			p.remove = append(p.remove, pod) // the first one stays
+			p.remove = append(p.remove, pod) // the first pod stays
 		default:
 			*slot = pod
 		}
@@ -201,7 +201,7 @@ func (p *planner) settle(node string, permits access, pods []*corev1.Pod) {
 	}
 }
 
-// replace removes a pod that has ended. One that failed stays for a while if others failed before it.
+// replace removes a pod that has ended. Failed pods are deleted with a per-node back-off.
 func (p *planner) replace(pod *corev1.Pod) {
 	if pod.Status.Phase == corev1.PodFailed {
 		if left := p.wait(nodeOf(pod)); left > 0 {
@@ -212,8 +212,8 @@ func (p *planner) replace(pod *corev1.Pod) {
 	p.ended = append(p.ended, pod)
 }
 
-// roll removes old pods, whose nodes get new ones when they are gone. It removes an available pod only
-// while fewer than most nodes are without one.
+// roll deletes old pods, which later plans replace. It deletes an available pod only while the number
+// of nodes without an available pod is below most.
 func (p *planner) roll(most int) {
 	down := 0
 	for _, at := range p.sites {
@@ -238,9 +238,10 @@ func (p *planner) serves(at *site) bool {
 	return at.old != nil && p.available(at.old) || at.current != nil && p.available(at.current)
 }
 
-// surge starts new pods beside old ones, which settle removes when the new ones are available. Beside
-// available pods, it starts one only while fewer than most nodes have two. Where no new pod may start,
-// an available pod stays until enough others are available.
+// surge starts new pods next to old pods; settle removes each old pod once its replacement is
+// available. An available pod gets a replacement only while the number of nodes with two pods is below
+// most. On a node where no new pod may start, an available pod stays until enough other pods are
+// available.
 func (p *planner) surge(most int) {
 	double, serving := 0, 0
 	for _, at := range p.sites {

@@ -67,7 +67,7 @@ func nodesOf(names string) []*corev1.Node {
 	return out
 }
 
-// podsOf returns pods from descriptions like "a/new ready, b/old failed". Earlier ones are older.
+// podsOf returns pods from descriptions like "a/new ready, b/old failed". Earlier pods are older.
 func podsOf(t *testing.T, text string) []*corev1.Pod {
 	var out []*corev1.Pod
 	for i, one := range strings.Split(text, ", ") {

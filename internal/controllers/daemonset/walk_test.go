@@ -85,7 +85,7 @@ func (w *world) set() *appsv1.DaemonSet { return list[*appsv1.DaemonSet](w, "dae
 
 func (w *world) maxSurge() int { return w.set().Spec.UpdateStrategy.RollingUpdate.MaxSurge.IntValue() }
 
-// flaky performs a write. Some writes fail, and some of those have an effect all the same.
+// flaky performs a write. Some writes fail, with or without taking effect.
 func (w *world) flaky(write func() (api.Object, error)) (api.Object, error) {
 	fails, lost := w.rand.IntN(100) < w.fails, w.rand.IntN(2) == 0
 	if fails && !lost {
@@ -168,7 +168,7 @@ func available(p *corev1.Pod) bool {
 	return ready && left == 0
 }
 
-// down counts the nodes that should have an available pod and have none.
+// down counts the nodes that should have an available pod but do not.
 func (w *world) down() int {
 	up := map[string]bool{}
 	for _, p := range list[*corev1.Pod](w, "pods") {

@@ -1,6 +1,6 @@
 // Package deployment rolls out Deployments. It creates a ReplicaSet for each
-// template, moves replicas from the old ReplicaSets to the new one within the
-// bounds of the strategy, and reports the progress in the status.
+// template, moves replicas from the old ReplicaSets to the new ReplicaSet
+// within the bounds of the strategy, and reports the progress in the status.
 package deployment
 
 import (
@@ -166,7 +166,7 @@ func (c *controller) create(ctx context.Context, s *store.Snapshot, d *appsv1.De
 	case errors.Is(err, apierr.ErrAlreadyExists):
 		has, get := store.Get[*appsv1.ReplicaSet](s, api.Key{Resource: sets, Namespace: d.Namespace, Name: do.create.Name})
 		if get != nil || metav1.IsControlledBy(has, d) && sameTemplate(&has.Spec.Template, &d.Spec.Template) {
-			return true, err // created concurrently: look again
+			return true, err // created concurrently: retry
 		}
 		status := *d.Status.DeepCopy()
 		n := int32(1)

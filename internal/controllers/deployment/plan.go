@@ -225,9 +225,10 @@ func population(rs *appsv1.ReplicaSet) int32 {
 	return max(number(rs.Spec.Replicas), rs.Status.Replicas)
 }
 
-// lasting returns how many available pods a ReplicaSet will certainly keep. It
-// is 0 while the controller has not observed the current size: it may still be
-// deleting pods that the new size would keep.
+// lasting returns how many available pods a ReplicaSet will certainly keep. The
+// result is 0 until the ReplicaSet controller has observed the current size,
+// because that controller may still be deleting pods that the new size would
+// keep.
 func lasting(rs *appsv1.ReplicaSet) int32 {
 	if !settled(rs) {
 		return 0
@@ -237,7 +238,8 @@ func lasting(rs *appsv1.ReplicaSet) int32 {
 
 // room returns by how many pods one ReplicaSet may grow. Pods that a ReplicaSet
 // has to delete count until they are gone, and no ReplicaSet grows while the
-// size of another has not been observed. So the surge limit holds at all times.
+// size of another ReplicaSet has not been observed. So the surge limit holds at
+// all times.
 func (p *planner) room(grows *appsv1.ReplicaSet) int32 {
 	surge, _ := limits(p.d)
 	total := int32(0)
@@ -252,8 +254,8 @@ func (p *planner) room(grows *appsv1.ReplicaSet) int32 {
 }
 
 // roll plans the next step of a rolling update: it scales the new ReplicaSet up
-// as far as the surge allows, and the old ones down as far as the availability
-// allows.
+// as far as the surge allows, and the old ReplicaSets down as far as the
+// availability allows.
 func (p *planner) roll() (err error) {
 	if p.rest, err = p.held(); err != nil || p.rest > 0 {
 		return err
@@ -262,7 +264,7 @@ func (p *planner) roll() (err error) {
 	switch room := p.room(p.new); {
 	case size > want:
 		p.resize(p.new, want)
-	case room > 0 || p.made: // create it with its annotations, even if it is empty
+	case room > 0 || p.made: // create the ReplicaSet with its annotations, even if it is empty
 		p.resize(p.new, size+room)
 	}
 	p.shrinkOld()
@@ -335,7 +337,7 @@ func (p *planner) shrinkOld() {
 }
 
 // recreate scales the old ReplicaSets to 0, waits until none of their pods is
-// running, and then scales up the new one.
+// running, and then scales up the new ReplicaSet.
 func (p *planner) recreate() error {
 	p.keepRevision()
 	if old := active(p.old); len(old) > 0 {
@@ -422,9 +424,9 @@ func (p *planner) quiet() bool {
 	return true
 }
 
-// only returns the ReplicaSet that gets the deployment's full size: the only
-// active one or, if none is active, the new one or else the newest. It returns
-// nil if several are active.
+// only returns the ReplicaSet that gets the deployment's full size, or nil if
+// several are active. It prefers the active ReplicaSet, then the ReplicaSet of
+// the current template, then the newest.
 func (p *planner) only() *appsv1.ReplicaSet {
 	switch now := active(p.all); {
 	case len(now) == 1:

@@ -170,7 +170,8 @@ func TestPlan(t *testing.T) {
 }
 
 // TestPauseWindow checks that a rollout takes its first step at once and the
-// next one at least three seconds later, so that a user can pause it in between.
+// second step at least three seconds later, so that a user can pause it in
+// between.
 func TestPauseWindow(t *testing.T) {
 	const hold = 3 * time.Second
 	now := epoch.Add(time.Hour)

@@ -120,8 +120,7 @@ func annotate(rs *appsv1.ReplicaSet, d *appsv1.Deployment, newest int64) {
 	rs.Annotations = out
 }
 
-// history appends a former revision and drops the oldest ones if the list is too
-// long.
+// history appends a former revision and drops the oldest entries if the list is too long.
 func history(list string, had int64) string {
 	all := strings.Split(list, ",")
 	if list == "" {
@@ -183,9 +182,9 @@ func with(labels map[string]string, hash string) map[string]string {
 	return out
 }
 
-// proportions distributes more additional replicas (fewer if negative) over the
-// ReplicaSets in proportion to their sizes. The rounding remainder goes to the
-// largest.
+// proportions distributes a change of more replicas, which may be negative,
+// over the ReplicaSets in proportion to their sizes. The rounding remainder
+// goes to the largest ReplicaSet.
 func proportions(d *appsv1.Deployment, active []*appsv1.ReplicaSet, more int32) map[string]int32 {
 	out := map[string]int32{}
 	if len(active) == 0 {

@@ -18,8 +18,8 @@ const (
 	// completeKey marks the ReplicaSets whose rollout was completed, in Deployments that roll back
 	// automatically.
 	completeKey = "wherry.dev/complete"
-	// rolledBackKey names, in a Deployment, the ReplicaSet that was rolled back automatically and the one
-	// that replaced it. Neither is rolled back again, so a rollback never causes another one.
+	// rolledBackKey is a Deployment annotation that names the two ReplicaSets of the last automatic
+	// rollback. Neither is rolled back again, so rollbacks cannot loop.
 	rolledBackKey = "wherry.dev/rolled-back"
 	// causeKey is the description of a revision in `kubectl rollout history`.
 	causeKey = "kubernetes.io/change-cause"
@@ -33,8 +33,8 @@ type rollback struct {
 
 func timedOut(what string) string { return what + " has timed out progressing." }
 
-// markComplete marks the ReplicaSet of the revision whose rollout the status shows as completed. If it
-// had no part in the last rollback, that one is forgotten.
+// markComplete marks the ReplicaSet whose rollout is complete according to the status. If that
+// ReplicaSet was not involved in the last rollback, the rolledBackKey annotation is removed.
 func (p *planner) markComplete() {
 	c := progressing(&p.deployment.Status)
 	if c == nil || c.Reason != reasonDone {
@@ -91,8 +91,8 @@ func (p *planner) rollBack() {
 	}
 }
 
-// appliedAs returns the annotation of `kubectl apply` as if it had applied the template. Otherwise the next
-// apply would keep the fields that only this template has.
+// appliedAs rewrites the last-applied annotation as if `kubectl apply` had applied template. Otherwise the
+// next apply would keep the fields that only template has.
 func appliedAs(last string, template *corev1.PodTemplateSpec) string {
 	var all map[string]any
 	if err := json.Unmarshal([]byte(last), &all); err != nil {
@@ -103,7 +103,7 @@ func appliedAs(last string, template *corev1.PodTemplateSpec) string {
 		return last
 	}
 	template = template.DeepCopy()
-	delete(template.Annotations, podspec.ConfigHash) // nobody applies it
+	delete(template.Annotations, podspec.ConfigHash) // set by a controller, never applied
 	spec["template"] = template
 	out, err := json.Marshal(all)
 	if err != nil {
@@ -112,8 +112,9 @@ func appliedAs(last string, template *corev1.PodTemplateSpec) string {
 	return string(out) + "\n" // as kubectl writes it
 }
 
-// lastComplete returns the ReplicaSet of the last revision whose rollout was completed. If none is
-// marked, because the annotation is new, it returns the one with the most available pods.
+// lastComplete returns the ReplicaSet of the last revision whose rollout was completed. If no
+// ReplicaSet is marked, because automatic rollback was enabled only recently, it returns the
+// ReplicaSet with the most available pods.
 func (p *planner) lastComplete() *appsv1.ReplicaSet {
 	marked := slices.DeleteFunc(slices.Clone(p.old), func(rs *appsv1.ReplicaSet) bool { return rs.Annotations[completeKey] == "" })
 	if len(marked) > 0 {

@@ -156,7 +156,7 @@ func (p *planner) updateProgressing(s *appsv1.DeploymentStatus) {
 	}
 	was := progressing(&p.d.Status)
 	if s.Replicas == s.UpdatedReplicas && was != nil && was.Reason == reasonDone {
-		return // the rollout is complete; later pod failures do not count as one
+		return // the rollout is complete; later pod failures do not restart it
 	}
 	what := fmt.Sprintf("Deployment %q", p.d.Name)
 	if p.new != nil {

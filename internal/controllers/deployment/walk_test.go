@@ -15,7 +15,7 @@ import (
 
 // world simulates a deployment and a ReplicaSet controller that works in small
 // steps, as the real one does: it reads a ReplicaSet, creates or deletes pods
-// one by one, and then writes the status for what it read.
+// one by one, and then writes the status for the version that it read.
 type world struct {
 	t    *testing.T
 	rand *rand.Rand
@@ -30,8 +30,8 @@ type world struct {
 
 // podsOf holds the pods of one ReplicaSet and the state of its worker.
 type podsOf struct {
-	// fresh pods became available after the controller last observed a size. Plans
-	// did not know of them, and the worker deletes the youngest pods first.
+	// fresh pods became available after the controller last observed a size. No
+	// plan has counted them, and the worker deletes the youngest pods first.
 	waiting, fresh, available, terminating int
 	busy                                   bool
 	target                                 int

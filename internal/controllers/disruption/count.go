@@ -15,7 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
-// evictedWithin is how long after a granted eviction the deletion of the pod must have begun.
+// evictedWithin is the time after a granted eviction within which the pod's deletion must begin.
 const evictedWithin = 2 * time.Minute
 
 // scale is the desired number of pods of an object that controls pods.
@@ -24,19 +24,19 @@ type scale struct {
 	replicas int32
 }
 
-// result is what count found.
+// result is the result of count.
 type result struct {
 	status policyv1.PodDisruptionBudgetStatus
 	// unmanaged is set if the number of expected pods does not include pods without a controller.
 	unmanaged bool
 	// overdue are the pods that were not deleted after their eviction had been granted.
 	overdue []*corev1.Pod
-	// again is the time until another pod is overdue; 0 means never.
+	// requeueAfter is the time until the next pod is overdue; 0 means never.
 	requeueAfter time.Duration
 }
 
 // count returns the new status of a budget that selects the pods. scaleOf returns the scale of a pod's
-// controller, or nil if it has none.
+// controller, or nil if the pod has no controller.
 func count(b *policyv1.PodDisruptionBudget, pods []*corev1.Pod, scaleOf func(*corev1.Pod) (*scale, error), now time.Time) (result, error) {
 	out := result{status: *b.Status.DeepCopy()}
 	s := &out.status

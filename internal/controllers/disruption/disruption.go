@@ -1,5 +1,5 @@
-// Package disruption calculates how many pods each PodDisruptionBudget allows to evict. It also clears
-// the condition DisruptionTarget of pods that were not deleted after all.
+// Package disruption computes how many evictions each PodDisruptionBudget allows. It also clears the
+// condition DisruptionTarget of pods that were not deleted after all.
 package disruption
 
 import (
@@ -119,8 +119,8 @@ func unknown(s policyv1.PodDisruptionBudgetStatus, why error, now time.Time) pol
 	return out
 }
 
-// scaleOf returns the scale of the object that controls a pod, or nil if there is none. For the pods of
-// a Deployment, that is the Deployment.
+// scaleOf returns the scale of a pod's controller, or nil if there is no scale. Pods of a Deployment
+// use the scale of the Deployment, not of the ReplicaSet.
 func scaleOf(ctx context.Context, s *store.Snapshot, p *corev1.Pod) (*scale, error) {
 	var found *scale
 	for ref := metav1.GetControllerOf(p); ref != nil; {

@@ -14,7 +14,7 @@ import (
 )
 
 // TestStale checks that a pod loses the condition DisruptionTarget after two minutes, unless its node
-// has set it.
+// set the condition.
 func TestStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 0, 0)

@@ -2,7 +2,7 @@
 // a Service with a selector, it writes EndpointSlices with the addresses, ports
 // and conditions of the pods, and derives the older Endpoints object from them.
 // For a Service without a selector, it copies the manually written Endpoints
-// object to EndpointSlices, because nodes read only those.
+// object to EndpointSlices, because nodes read only slices.
 //
 // https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/
 package endpoints
@@ -168,7 +168,7 @@ func zones(s *store.Snapshot, pods []*corev1.Pod) map[string]string {
 	return out
 }
 
-// write executes a plan for the slices that are owned by of, an object of the
+// write executes a plan for the slices owned by of, which is an object of the
 // given kind with the Service's name. It creates new slices first, so that no
 // endpoint is missing in between.
 func write(
@@ -197,8 +197,8 @@ func write(
 	return failed
 }
 
-// labelsOf returns the labels for a Service's slices: those of the Service and
-// those that identify the slices.
+// labelsOf returns the labels for a Service's slices: the Service's labels plus
+// the identifying labels.
 func labelsOf(svc *corev1.Service) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, svc.Labels)

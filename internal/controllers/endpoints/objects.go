@@ -117,8 +117,8 @@ func (o *objects) reconcile(ctx context.Context, s *store.Snapshot, key reconcil
 }
 
 // remove deletes the Endpoints object of a deleted Service, even if a user wrote
-// it. It keeps objects that old programs use for leader election, which have no
-// Service.
+// the object. It keeps objects that old programs use for leader election, which
+// have no Service.
 func (o *objects) remove(ctx context.Context, old *corev1.Endpoints) error {
 	if old == nil || old.Annotations[leaderAnnotation] != "" {
 		return nil
@@ -224,8 +224,8 @@ func uid(a corev1.EndpointAddress) string {
 	return string(a.TargetRef.UID)
 }
 
-// truncate keeps at most maxAddresses addresses, ready ones first, and reports
-// whether there were more.
+// truncate keeps at most maxAddresses addresses, preferring ready addresses,
+// and reports whether it dropped any.
 func truncate(all []corev1.EndpointSubset) bool {
 	left := maxAddresses
 	cut := func(list *[]corev1.EndpointAddress) (more bool) {

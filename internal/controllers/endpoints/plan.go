@@ -18,8 +18,8 @@ import (
 // perSlice is the maximum number of endpoints in a slice.
 const perSlice = 100
 
-// group holds the endpoints that can share slices: those with the same address
-// family and ports.
+// group holds the endpoints that can share slices because they have the same
+// address family and ports.
 type group struct {
 	family    corev1.IPFamily
 	ports     []discoveryv1.EndpointPort
@@ -89,8 +89,8 @@ func portKeys(ports []discoveryv1.EndpointPort) []string {
 	return out
 }
 
-// portsOf returns the Service's ports with the pod's port numbers, without those
-// that the pod lacks.
+// portsOf returns the Service's ports with the pod's port numbers, omitting
+// ports that the pod lacks.
 func portsOf(svc *corev1.Service, p *corev1.Pod) []discoveryv1.EndpointPort {
 	var out []discoveryv1.EndpointPort
 	for i := range svc.Spec.Ports {
@@ -145,8 +145,8 @@ func endpoint(svc *corev1.Service, p *corev1.Pod, ip, zone string) discoveryv1.E
 	return e
 }
 
-// hints returns the clients that should prefer an endpoint. PreferSameNode falls
-// back to the zone, so every distribution has a hint for it.
+// hints returns the topology hints of an endpoint. PreferSameNode falls back to
+// the zone, so every distribution gets a zone hint.
 func hints(distribution, node, zone string) *discoveryv1.EndpointHints {
 	var h discoveryv1.EndpointHints
 	if zone != "" {
@@ -161,8 +161,8 @@ func hints(distribution, node, zone string) *discoveryv1.EndpointHints {
 	return &h
 }
 
-// plan distributes the endpoints over the Service's slices. If a Service has a
-// selector but no endpoints of a family, it gets one empty slice for it.
+// plan distributes the endpoints over the Service's slices. A Service with a
+// selector gets an empty slice for each IP family without endpoints.
 func plan(svc *corev1.Service, groups []group, have []*discoveryv1.EndpointSlice) actions {
 	for _, family := range svc.Spec.IPFamilies {
 		if len(svc.Spec.Selector) > 0 && !slices.ContainsFunc(groups, func(g group) bool { return g.family == family }) {
@@ -173,8 +173,8 @@ func plan(svc *corev1.Service, groups []group, have []*discoveryv1.EndpointSlice
 }
 
 // distribute assigns endpoints to slices with the given labels. Existing
-// endpoints stay in their slices, new ones fill free places, and empty slices
-// are deleted.
+// endpoints stay in their slices, new endpoints fill free places, and empty
+// slices are deleted.
 func distribute(groups []group, labels map[string]string, have []*discoveryv1.EndpointSlice) actions {
 	var a actions
 	used := map[string]bool{}
@@ -252,7 +252,7 @@ func (a *actions) fill(g group, labels map[string]string, mine []*discoveryv1.En
 // have the same address.
 func identity(e *discoveryv1.Endpoint) string {
 	if len(e.Addresses) == 0 {
-		return "" // another client wrote it
+		return "" // written by another client
 	}
 	if e.TargetRef == nil {
 		return e.Addresses[0]

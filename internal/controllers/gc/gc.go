@@ -53,7 +53,7 @@ func unkey(k reconcile.Key) api.Key {
 }
 
 // concerned returns the objects that a change may have turned into garbage, and
-// those whose deletion it may allow to continue.
+// the objects whose deletion the change may unblock.
 func concerned(e store.Event, s *store.Snapshot) []reconcile.Key {
 	if e.Key().Resource == "events" { // Events have neither owners nor dependents
 		return nil
@@ -116,8 +116,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, k reconci
 	return 0, apierr.IgnoreNotFound(c.collect(ctx, s, r, shared))
 }
 
-// verdict classifies the owners of an object. The owners in wrong are in another
-// namespace; they are also in absent.
+// verdict classifies the owners of an object. wrong is the subset of absent that
+// exists in another namespace.
 type verdict struct {
 	solid, absent, waiting, wrong []metav1.OwnerReference
 	// impossible means that the object is cluster-scoped but has a namespaced
@@ -152,8 +152,7 @@ func checkOwners(s *store.Snapshot, obj api.Object) verdict {
 	return v
 }
 
-// misplaced reports whether the object is cluster-scoped although the given
-// resource, its owner's, is namespaced.
+// misplaced reports whether obj is cluster-scoped although its owner's resource is namespaced.
 func misplaced(s *store.Snapshot, resource string, obj api.Object) bool {
 	k, ok := s.Codec().Kinds().ByKey(resource)
 	return ok && k.Namespaced && obj.GetNamespace() == ""
@@ -189,8 +188,8 @@ func foreground(s *store.Snapshot, r *api.Record) bool {
 	return err == nil && slices.Contains(obj.GetFinalizers(), metav1.FinalizerDeleteDependents)
 }
 
-// collect deletes an object if none of its owners exists any longer, and
-// otherwise removes the references to deleted owners.
+// collect deletes an object if all its owners are gone, and otherwise removes
+// the references to deleted owners.
 func (c *controller) collect(ctx context.Context, s *store.Snapshot, r *api.Record, obj api.Object) error {
 	v := checkOwners(s, obj)
 	c.recordInvalidOwners(obj, v.wrong)
@@ -266,7 +265,7 @@ func (c *controller) finish(ctx context.Context, s *store.Snapshot, r *api.Recor
 	case slices.Contains(f, metav1.FinalizerDeleteDependents):
 		held, err := c.dependents(ctx, s, r)
 		if held || err != nil {
-			return err // their deletion triggers another round
+			return err // the dependents' deletion triggers another round
 		}
 		return c.release(ctx, obj, metav1.FinalizerDeleteDependents)
 	}
@@ -282,7 +281,7 @@ func (c *controller) dependents(ctx context.Context, s *store.Snapshot, owner *a
 			return false, err
 		}
 		if misplaced(s, owner.Resource, obj) {
-			continue // it is never collected, so the owner must not wait for it
+			continue // never collected, so the owner must not wait
 		}
 		for _, ref := range obj.GetOwnerReferences() {
 			held = held || string(ref.UID) == owner.UID && ref.BlockOwnerDeletion != nil && *ref.BlockOwnerDeletion

@@ -19,7 +19,7 @@ const (
 	longest = time.Hour
 )
 
-// history holds the past decisions about an autoscaler, from which its windows and policies follow.
+// history holds an autoscaler's past decisions, for its stabilization windows and scaling policies.
 type history struct {
 	// proposals are the numbers of replicas that the metrics called for.
 	proposals []entry
@@ -44,7 +44,7 @@ func (h *history) propose(now time.Time, n int32) { h.proposals = add(h.proposal
 
 func (h *history) changed(now time.Time, by int32) { h.changes = add(h.changes, entry{now, by}) }
 
-// add adds an entry, and removes those that are too old to matter.
+// add adds an entry, and drops expired entries.
 func add(all []entry, e entry) []entry {
 	all = slices.DeleteFunc(all, func(old entry) bool { return e.at.Sub(old.at) > longest })
 	return append(all, e)
@@ -73,8 +73,7 @@ func behaviorOf(h *autoscalingv2.HorizontalPodAutoscaler) *autoscalingv2.Horizon
 	return b
 }
 
-// limit returns the number of replicas nearest to the wanted one that the stabilization windows, the
-// policies, and the minimum and maximum allow.
+// limit clamps want by the stabilization windows, the scaling policies, minReplicas and maxReplicas.
 func (p *planner) limit(want int32) int32 {
 	b := behaviorOf(p.hpa)
 	n := p.stabilize(want, b)
@@ -110,8 +109,8 @@ func (p *planner) limit(want int32) int32 {
 	return n
 }
 
-// stabilize returns the number of replicas nearest to the current one between the lowest proposal of
-// the window for scaling up and the highest of the window for scaling down.
+// stabilize clamps the current replicas between the lowest proposal in the scale-up window and the
+// highest proposal in the scale-down window.
 func (p *planner) stabilize(want int32, b *autoscalingv2.HorizontalPodAutoscalerBehavior) int32 {
 	least, most := want, want
 	for _, e := range within(p.history.proposals, p.now, *b.ScaleUp.StabilizationWindowSeconds) {
@@ -123,7 +122,8 @@ func (p *planner) stabilize(want int32, b *autoscalingv2.HorizontalPodAutoscaler
 	return min(max(p.current, least), most)
 }
 
-// extreme returns the number of replicas that the policies of a direction allow: up (1) or down (-1).
+// policyLimit returns the furthest replica count that the policies allow in a direction: up (1) or
+// down (-1).
 func (p *planner) policyLimit(r *autoscalingv2.HPAScalingRules, direction int64) int32 {
 	if *r.SelectPolicy == autoscalingv2.DisabledPolicySelect {
 		return p.current

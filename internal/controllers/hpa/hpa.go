@@ -48,8 +48,8 @@ type controller struct {
 	memory map[reconcile.Key]*memory
 }
 
-// memory is what the controller remembers about an autoscaler. A new leader starts without it. Only the
-// worker that has the autoscaler's key uses it.
+// memory is the in-memory state of an autoscaler, which a leader change resets. Only the worker that
+// holds the autoscaler's key accesses it.
 type memory struct {
 	next time.Time
 	history
@@ -86,7 +86,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	m := c.remember(key)
 	if left := time.Until(m.next); left > 0 {
-		return left, nil // a change, such as the last status, does not make the decision earlier
+		return left, nil // a change, such as a status write, does not advance the next decision
 	}
 	if err := c.decide(ctx, s, h, &m.history); err != nil {
 		return interval, err

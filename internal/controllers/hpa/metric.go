@@ -16,15 +16,15 @@ const tolerance = 0.1
 
 // failure is why a metric does not yield a number of replicas.
 type failure struct {
-	// reason is that of the Event and the condition; what says which value is missing.
+	// reason is used in the Event and the condition; what names the missing value.
 	reason, what string
 	cause        error
 }
 
 // metric is a metric that each pod has.
 type metric struct {
-	// resource is the resource whose usage is measured. For other metrics it is empty, and values holds the values by
-	// pod.
+	// resource is the resource whose usage is measured. For other metrics resource is empty, and values holds the
+	// values by pod.
 	resource corev1.ResourceName
 	values   map[string]int64
 	// container is the only container that counts, or empty.
@@ -39,7 +39,7 @@ func metricOf(name corev1.ResourceName, container string, t *autoscalingv2.Metri
 	if t.AverageValue != nil {
 		return metric{resource: name, container: container, target: t.AverageValue.MilliValue()}
 	}
-	// one of them is set, by validation
+	// validation ensures that one target is set
 	return metric{resource: name, container: container, target: int64(*t.AverageUtilization), percent: true}
 }
 
@@ -126,10 +126,9 @@ func (p *planner) replicasForUsage(m metric) (n int32, now autoscalingv2.MetricV
 	return n, now, nil
 }
 
-// replicasFor returns the number of replicas for which the pods' average usage would be that of the
-// target, and the current average. Pods that are not ready are expected to take over load, but not to
-// have less: they count as idle if the others use too much, and are ignored otherwise. Pods without
-// measurements count as idle or as fully used, whichever changes less.
+// replicasFor returns the number of replicas at which the pods' average usage would meet the target,
+// and the current average. Unready pods count as idle when scaling up, and are ignored otherwise.
+// Pods without measurements count as idle or as fully used, whichever scales less.
 func (p *planner) replicasFor(m metric) (int32, autoscalingv2.MetricValueStatus, error) {
 	var now autoscalingv2.MetricValueStatus
 	g, err := p.group(m)
@@ -157,7 +156,7 @@ func (p *planner) replicasFor(m metric) (int32, autoscalingv2.MetricValueStatus,
 	n := replicas(float64(level) * float64(len(all)) / float64(m.target))
 	switch ratio := float64(level) / float64(m.target); {
 	case p.tolerated(ratio), first > m.target != (level > m.target):
-		return p.current, now, nil // the pods that were added must not reverse the direction
+		return p.current, now, nil // the assumed values must not reverse the direction
 	case ratio > 1:
 		return max(n, p.current), now, nil
 	}
@@ -212,7 +211,8 @@ func idle(l loads) loads {
 	return out
 }
 
-// full returns pods that use as much as the target or, if that is more, all of their requests.
+// full returns l with each pod's usage set to the target or to the pod's requests, whichever
+// is higher.
 func (m metric) full(l loads) loads {
 	out := make(loads, len(l))
 	for i := range l {

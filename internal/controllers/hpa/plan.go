@@ -16,7 +16,7 @@ import (
 
 var errNoSelector = errors.New("selector is required")
 
-// state is what a plan is based on.
+// state is the input of a plan.
 type state struct {
 	hpa    *autoscalingv2.HorizontalPodAutoscaler
 	target *target
@@ -27,7 +27,7 @@ type state struct {
 	// usage holds the measured resource usage by pod. If it could not be read, usageErr is the error.
 	usage    map[string]*metricsv1beta1.PodMetrics
 	usageErr error
-	// readings holds what other API servers report, in the order of the autoscaler's metrics.
+	// readings holds the values from the metrics API servers, in the order of the autoscaler's metrics.
 	readings []reading
 	history  *history
 	now      time.Time
@@ -35,7 +35,7 @@ type state struct {
 
 // decision is the result of a plan.
 type decision struct {
-	// replicas is the number of replicas that the target gets. If that is a change, reason explains it.
+	// replicas is the number of replicas that the target gets. reason explains a change.
 	replicas int32
 	reason   string
 	// proposal is the number of replicas that the metrics call for, if measured.
@@ -52,7 +52,6 @@ func (d *decision) event(kind, reason, message string) {
 	d.events = append(d.events, event{kind, reason, message})
 }
 
-// planner works on one plan.
 type planner struct {
 	state
 	decision
@@ -86,8 +85,8 @@ func plan(s state) decision {
 	return p.decision
 }
 
-// measure sets the proposal to the largest number of replicas that a metric calls for. If some
-// metrics are unknown, the others cannot reduce the replicas.
+// measure sets the proposal to the largest number of replicas that a metric calls for. While
+// any metric is unknown, the target is not scaled down.
 func (p *planner) measure() error {
 	if err := p.checkSelector(); err != nil {
 		return err
@@ -157,7 +156,7 @@ func (p *planner) condition(t autoscalingv2.HorizontalPodAutoscalerConditionType
 	setCondition(&p.status, p.now, t, status, reason, message)
 }
 
-// setCondition sets a condition. Its transition time is that of the last change of the status.
+// setCondition sets a condition. The transition time changes only with the condition's status.
 func setCondition(s *autoscalingv2.HorizontalPodAutoscalerStatus, now time.Time, t autoscalingv2.HorizontalPodAutoscalerConditionType,
 	status corev1.ConditionStatus, reason, message string,
 ) {

@@ -111,7 +111,7 @@ func say(d decision) string {
 	return strings.Join(out, " ")
 }
 
-// The reasons after a decision that nothing limits, and after one that was not possible.
+// The reasons after an unrestricted decision, and after a failed decision.
 const (
 	fine   = " ReadyForNewScale ValidMetricFound !DesiredWithinRange"
 	failed = " SucceededGetScale !FailedGetResourceMetric FailedGetResourceMetric FailedComputeMetricsReplicas"

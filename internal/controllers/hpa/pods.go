@@ -13,10 +13,11 @@ import (
 )
 
 const (
-	// startup is how long after its start a pod's CPU usage counts only while it is ready.
+	// startup is the CPU initialization period, during which a pod's CPU usage counts only
+	// while the pod is ready.
 	startup = 5 * time.Minute
-	// firstReady is how long after its start a pod may first become unready. A later change means that
-	// it was ready before.
+	// firstReady is the initial readiness delay. A pod that becomes unready later must have been ready
+	// before.
 	firstReady = 30 * time.Second
 )
 
@@ -67,7 +68,7 @@ func (p *planner) group(m metric) (groups, error) {
 	return g, nil
 }
 
-// starting reports whether a pod's CPU usage is that of its start, which says nothing about its load.
+// starting reports whether a pod's CPU usage is caused by its startup rather than by load.
 func starting(pod *corev1.Pod, used *metricsv1beta1.PodMetrics, now time.Time) bool {
 	ready, began := podstate.Condition(pod, corev1.PodReady), pod.Status.StartTime
 	if ready == nil || began == nil {
@@ -97,7 +98,8 @@ func (m metric) usage(pod *metricsv1beta1.PodMetrics) (sum int64, ok bool) {
 	return sum, ok
 }
 
-// request returns what a pod requests. Its containers' requests count if it has none of its own.
+// request returns the pod-level request or, if that is not set, the sum of the containers'
+// requests.
 func (m metric) request(pod *corev1.Pod) (int64, error) {
 	if r := pod.Spec.Resources; m.container == "" && r != nil && len(r.Requests) > 0 {
 		q, ok := podspec.Requests(&pod.Spec)[m.resource]

@@ -24,19 +24,18 @@ type Metrics interface {
 	Get(ctx context.Context, u api.User, gv schema.GroupVersion, path string, query url.Values, into any) (found bool, err error)
 }
 
-// self is the user as whom the controller reads metrics.
+// self is the identity with which the controller reads metrics.
 var self = api.User{Name: authz.Autoscaler, Groups: []string{"system:authenticated"}}
 
-// reading is what other API servers report about one metric, in thousandths of its unit. Metrics of pods have a
-// value for each pod, by name; others have a total.
+// reading is the value of a custom or external metric, in thousandths of its unit. A Pods metric has a value
+// for each pod, by name; the other types have a total.
 type reading struct {
 	pods  map[string]int64
 	total int64
 	err   error
 }
 
-// readings returns one reading for each metric of an autoscaler. Those of metrics of the pods' resource usage
-// are empty.
+// readings returns one reading for each metric of an autoscaler. The readings of resource metrics are empty.
 func (c *controller) readings(ctx context.Context, s *store.Snapshot, h *autoscalingv2.HorizontalPodAutoscaler, t *target) []reading {
 	out := make([]reading, len(h.Spec.Metrics))
 	if t.selectorErr != nil || t.spec.Replicas == 0 {
@@ -93,7 +92,7 @@ func pathOf(s *store.Snapshot, namespace string, ref autoscalingv2.CrossVersionO
 		return "", err
 	}
 	if gv.Group == "" && ref.Kind == "Namespace" {
-		return "namespaces/" + namespace + "/metrics", nil // users must not read those of others, whatever the name is
+		return "namespaces/" + namespace + "/metrics", nil // ignore ref.Name: users must not read other namespaces' metrics
 	}
 	for _, k := range s.Codec().Kinds().Stored() {
 		if k.Group == gv.Group && k.Kind == ref.Kind {
@@ -103,21 +102,22 @@ func pathOf(s *store.Snapshot, namespace string, ref autoscalingv2.CrossVersionO
 	return "", fmt.Errorf("no matches for kind %q in group %q", ref.Kind, gv.Group)
 }
 
-// get reads from another API server. If it does not answer, there is time left for the other metrics.
+// get reads from a metrics API server, with a timeout that leaves time for the other metrics.
 func (c *controller) get(ctx context.Context, gv schema.GroupVersion, path string, query url.Values, into any) (found bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, interval/5)
 	defer cancel()
 	return c.metrics.Get(ctx, self, gv, path, query, into)
 }
 
-// customMetrics returns the values at a path of the API of custom metrics: at least one.
+// customMetrics returns the values at a path of the custom metrics API. An empty result
+// is an error.
 func (c *controller) customMetrics(
 	ctx context.Context, path string, m *autoscalingv2.MetricIdentifier, query url.Values,
 ) ([]custommetrics.MetricValue, error) {
 	if err := selectMetric(query, "metricLabelSelector", m.Selector); err != nil {
 		return nil, err
 	}
-	for _, version := range []string{"v1beta2", "v1beta1"} { // they differ only in the metric's name, which is known
+	for _, version := range []string{"v1beta2", "v1beta1"} { // the versions differ only in the metric's name, which is known
 		var list custommetrics.MetricValueList
 		found, err := c.get(ctx, schema.GroupVersion{Group: custommetrics.GroupName, Version: version}, path, query, &list)
 		switch {

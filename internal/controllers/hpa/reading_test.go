@@ -137,7 +137,8 @@ func (m hanging) Get(ctx context.Context, u api.User, gv schema.GroupVersion, pa
 	return true, ctx.Err()
 }
 
-// TestHangingMetrics checks that metrics without an answer do not use up the time of the next one.
+// TestHangingMetrics checks that metrics without an answer do not use up the time of the next
+// metric.
 func TestHangingMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const metric = "{type: External, external: {metric: {name: %s}, target: {type: Value, value: 1}}}"

@@ -94,7 +94,7 @@ func podsOf(
 		}
 		o, err := targetOf(ctx, s, other)
 		if err != nil || o.selectorErr != nil {
-			continue // it scales nothing
+			continue // that autoscaler scales nothing
 		}
 		for _, p := range pods {
 			if o.selector.Matches(labels.Set(p.Labels)) {
@@ -106,8 +106,8 @@ func podsOf(
 	return pods, others, nil
 }
 
-// usage returns the measured resource usage of the target's pods by name. An installed server for the API of
-// resource metrics takes precedence over this one.
+// usage returns the measured resource usage of the target's pods by name. An installed resource metrics
+// server takes precedence over the built-in metrics.
 func (c *controller) usage(
 	ctx context.Context, h *autoscalingv2.HorizontalPodAutoscaler, t *target,
 ) (map[string]*metricsv1beta1.PodMetrics, error) {

@@ -32,8 +32,8 @@ spec:
 status: {acceptedNames: *names, conditions: [{type: Established, status: "True", reason: Test, message: test}]}
 `
 
-// TestScaleOfAnotherVersion checks that a custom resource can be scaled if only a version in which it is not stored
-// has a scale.
+// TestScaleOfAnotherVersion checks that a custom resource can be scaled if only a version other than the storage
+// version has a scale subresource.
 func TestScaleOfAnotherVersion(t *testing.T) {
 	all := catalog.New(kinds.Table())
 	codec := api.NewCodec(all, 1<<20)

@@ -12,8 +12,8 @@ import (
 )
 
 // replicasForTotal returns the number of replicas for a metric that has one value for all pods, and its current
-// value. A target of the type Value is one for that value; a target of the type AverageValue is one for each pod's
-// part of it. The type decides if the target has both.
+// value. A Value target is compared with the total, an AverageValue target with the total per pod. If both are
+// set, the target's type decides.
 func (p *planner) replicasForTotal(total int64, t *autoscalingv2.MetricTarget) (int32, autoscalingv2.MetricValueStatus, error) {
 	var now autoscalingv2.MetricValueStatus
 	if t.AverageValue != nil && (t.Value == nil || t.Type != autoscalingv2.ValueMetricType) {
@@ -25,7 +25,7 @@ func (p *planner) replicasForTotal(total int64, t *autoscalingv2.MetricTarget) (
 		return replicas(float64(total) / wanted), now, nil
 	}
 	now.Value = milli(float64(total))
-	ratio := float64(total) / float64(t.Value.MilliValue()) // one of them is set, by validation
+	ratio := float64(total) / float64(t.Value.MilliValue()) // validation ensures that one target is set
 	if p.tolerated(ratio) {
 		return p.current, now, nil
 	}

@@ -93,7 +93,7 @@ func (w *world) Rescale(ctx context.Context, obj api.Object, replicas int32) err
 	return w.Direct.Rescale(ctx, obj, replicas)
 }
 
-// measure returns the usage of the pods: all have the same.
+// measure returns the same usage for each pod.
 func (w *world) measure(context.Context, api.User, api.Target, api.Selection) (out []api.Object, err error) {
 	pods := w.pods()
 	for _, p := range pods {

@@ -16,7 +16,7 @@ const (
 	lastPause  = 10 * time.Minute
 )
 
-// failures are the failures since the last success, and the time of the last one.
+// failures counts the failures since the last success, and holds the time of the last failure.
 type failures struct {
 	n    int
 	last time.Time
@@ -31,7 +31,7 @@ func (f failures) pause(now time.Time) time.Duration {
 	return max(0, f.last.Add(pause).Sub(now))
 }
 
-// after returns the failures after more pods have ended.
+// after returns f updated with more pods that have ended.
 func (f failures) after(ended []*corev1.Pod) failures {
 	var success time.Time
 	for _, p := range ended {

@@ -10,8 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
-// settle moves pods whose finalizers are gone from the list of uncounted pods to
-// the numbers.
+// settle moves pods whose finalizers are gone from the list of uncounted pods to the counters.
 func (p *planner) settle() {
 	old := p.do.status.UncountedTerminatedPods
 	next := &batchv1.UncountedTerminatedPods{}
@@ -65,8 +64,8 @@ func (p *planner) outcome(pod *corev1.Pod) outcome {
 	return failed
 }
 
-// hasFailed reports whether a pod counts as failed. A terminating pod does, unless
-// only failed pods are replaced.
+// hasFailed reports whether a pod counts as failed. A terminating pod counts as
+// failed unless only failed pods are replaced.
 func (p *planner) hasFailed(pod *corev1.Pod) bool {
 	return pod.Status.Phase == corev1.PodFailed || podstate.Terminating(pod) && !p.replacesOnlyFailed()
 }
@@ -110,8 +109,8 @@ func (p *planner) count() {
 	}
 }
 
-// failIndexes finds the indexes that have failed for good, and the last failed pod
-// of those to try again.
+// failIndexes finds the indexes that have failed permanently, and the last failed
+// pod of each index to retry.
 func (p *planner) failIndexes() {
 	var lost []int
 	retry := map[int]*corev1.Pod{}
@@ -152,7 +151,7 @@ func (p *planner) record(result *batchv1.JobCondition) {
 		}
 		is := p.outcome(pod)
 		if is == running && result != nil && result.Type == batchv1.JobFailureTarget && podstate.Terminating(pod) {
-			is = failed // it was deleted because the job has failed
+			is = failed // deleted because the job has failed
 		}
 		if !deleted && (is == running || result == nil && p.last[indexOf(pod)] == pod) {
 			continue

@@ -3,7 +3,7 @@
 //
 // Each pod has a finalizer, so that it cannot disappear before it is counted. The
 // status first lists a pod that has ended as uncounted; then the finalizer is
-// removed; after that the pod moves from the list to the numbers. So each pod is
+// removed; after that the pod moves from the list to the counters. So each pod is
 // counted exactly once, wherever the controller stops.
 package job
 
@@ -49,8 +49,8 @@ type controller struct {
 	history sync.Map
 }
 
-// past is what the controller remembers of a job, because pods can be deleted
-// after they have failed. A new leader derives it from the pods that still exist.
+// past is the in-memory failure history of a job, which is needed because failed
+// pods can be deleted. A new leader rebuilds the history from the remaining pods.
 type past struct {
 	uid      types.UID
 	failures failures

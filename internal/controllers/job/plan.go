@@ -13,14 +13,13 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
-// atOnce bounds the pods that one plan counts. Their UIDs are in the status until
-// they are counted.
+// atOnce limits the pods that one plan counts, because the status has to list their UIDs.
 const atOnce = 500
 
-// state is what a plan is based on.
+// state is the input of a plan.
 type state struct {
 	job *batchv1.Job
-	// pods holds the job's pods, including those that are done or terminating.
+	// pods holds the job's pods, including finished and terminating pods.
 	pods []*corev1.Pod
 	// before holds the failures that earlier plans have counted.
 	before failures
@@ -42,31 +41,29 @@ type actions struct {
 	events []event
 	// failures replaces state.before once the status is written.
 	failures failures
-	// counted holds the pods that the status includes, so that they may go.
+	// counted holds the pods that the status includes, whose finalizers can be removed.
 	counted []*corev1.Pod
-	// again is when to plan again without a change, or 0.
+	// requeueAfter is the delay before the next plan if nothing changes; 0 means never.
 	requeueAfter time.Duration
 }
 
 // event is an Event about the job.
 type event struct{ kind, reason, message string }
 
-// planner works on one plan.
 type planner struct {
 	state
 	spec *batchv1.JobSpec
 	do   actions
 	// active holds the pods that are neither done nor terminating; tracked holds
-	// those that have the finalizer.
+	// the pods that have the finalizer.
 	active, tracked []*corev1.Pod
 	// recorded holds the pods in status.uncountedTerminatedPods.
 	recorded map[types.UID]bool
 	// The numbers and indexes include pods that the status does not include yet.
 	succeeded, failed        int
 	completed, failedIndexes indexes
-	// last holds, by index, the last failed pod of each index that is to be tried
-	// again. It stays until it is replaced, because it knows how often its index
-	// has failed.
+	// last holds the last failed pod of each index to retry. That pod stays until
+	// it is replaced, because its annotations hold the index's failure count.
 	last map[int]*corev1.Pod
 }
 
@@ -120,7 +117,7 @@ func indexed(s *batchv1.JobSpec) bool {
 
 func (p *planner) timestamp() *metav1.Time { return &metav1.Time{Time: p.now.Truncate(time.Second)} }
 
-// look asks for another plan after d.
+// look requeues the job after d at the latest.
 func (p *planner) look(d time.Duration) {
 	if d > 0 && (p.do.requeueAfter == 0 || d < p.do.requeueAfter) {
 		p.do.requeueAfter = d

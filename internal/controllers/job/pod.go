@@ -20,12 +20,12 @@ const (
 type newPod struct {
 	// index is the completion index, for indexed jobs.
 	index int
-	// last is the failed pod of the index that this one replaces, or nil. It is set
-	// only if the job has a back-off limit per index.
+	// last is the failed pod of the index that the new pod replaces, or nil. It is
+	// set only if the job has a back-off limit per index.
 	last *corev1.Pod
 }
 
-// indexOf returns a pod's completion index, or -1 if it has no valid one.
+// indexOf returns a pod's completion index, or -1 if the index is missing or invalid.
 func indexOf(p *corev1.Pod) int {
 	if i, err := strconv.Atoi(p.Annotations[batchv1.JobCompletionIndexAnnotation]); err == nil && i >= 0 {
 		return i
@@ -47,8 +47,7 @@ func attempts(p *corev1.Pod) int {
 	return annotation(p, batchv1.JobIndexFailureCountAnnotation) + annotation(p, batchv1.JobIndexIgnoredFailureCountAnnotation)
 }
 
-// complete adds what distinguishes the pod of an index to a pod that was made from
-// the job's template.
+// complete adds the index-specific fields to a pod made from the job's template.
 func (n newPod) complete(job *batchv1.Job, p *corev1.Pod) {
 	index := strconv.Itoa(n.index)
 	end := "-" + index + "-"

@@ -36,8 +36,8 @@ func TestIndexes(t *testing.T) {
 	}
 }
 
-// TestReplacementKnowsFailures checks how a pod of an index continues the numbers of
-// the one that it replaces.
+// TestReplacementKnowsFailures checks that a replacement pod continues the failure
+// counts of its index.
 func TestReplacementKnowsFailures(t *testing.T) {
 	j := jobOf(t, "{completionMode: Indexed, completions: 2, backoffLimitPerIndex: 3, "+
 		"podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]}}", "{}")

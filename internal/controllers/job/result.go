@@ -51,8 +51,8 @@ func (p *planner) result() *batchv1.JobCondition {
 	return nil
 }
 
-// complete reports whether enough pods have succeeded. Without a number, one is
-// enough, and the others may end.
+// complete reports whether enough pods have succeeded. Without
+// spec.completions, one success is enough once no pod is active.
 func (p *planner) complete() bool {
 	if p.spec.Completions == nil {
 		return p.succeeded > 0 && len(p.active) == 0
@@ -60,8 +60,7 @@ func (p *planner) complete() bool {
 	return p.succeeded >= int(*p.spec.Completions)
 }
 
-// restartsExceeded reports whether containers were restarted in place as often as
-// pods may fail.
+// restartsExceeded reports whether the container restarts have reached the back-off limit.
 func (p *planner) restartsExceeded() bool {
 	if p.spec.Template.Spec.RestartPolicy != corev1.RestartPolicyOnFailure {
 		return false
@@ -102,7 +101,7 @@ func (p *planner) finish(result batchv1.JobCondition) {
 	if len(p.active)+len(p.tracked)+len(u.Succeeded)+len(u.Failed) > 0 || slices.ContainsFunc(p.pods, podstate.Terminating) {
 		return
 	}
-	if s.StartTime == nil { // it was suspended from the start
+	if s.StartTime == nil { // the job was created suspended
 		s.StartTime = p.timestamp()
 	}
 	if result.Type == batchv1.JobFailureTarget {
@@ -118,8 +117,8 @@ func (p *planner) finish(result batchv1.JobCondition) {
 	p.event(corev1.EventTypeNormal, "Completed", "Job completed")
 }
 
-// suspend sets the condition Suspended and reports whether that changed it. A job
-// that was never suspended does not get the condition.
+// suspend sets the condition Suspended and reports whether the condition changed.
+// A job that was never suspended does not get the condition.
 func (p *planner) suspend(status corev1.ConditionStatus, reason, event, message string) bool {
 	s := &p.do.status
 	old := condition(s, batchv1.JobSuspended)

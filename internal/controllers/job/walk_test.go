@@ -36,8 +36,7 @@ type world struct {
 	write *testcluster.Flaky
 	job   reconcile.Controller
 	clean reconcile.Controller
-	// ended holds the pods that had to be counted; successes counts those of each
-	// index that succeeded.
+	// ended holds the pods that had to be counted; successes counts the succeeded pods of each index.
 	ended     map[types.UID]bool
 	successes map[int]int
 	active    int

@@ -11,12 +11,11 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// counted counts Events.
 type counted int
 
 func (c *counted) Event(api.Object, string, string, string) { *c++ }
 
-// TestEvents checks that a Service gets one Event about its problem, and a later one of the same name its own.
+// TestEvents checks that a Service gets one Event per problem, and that a recreated Service gets a new Event.
 func TestEvents(t *testing.T) {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
 	st, events := store.NewLocal(codec), new(counted)

@@ -12,7 +12,7 @@ import (
 // finalizer marks the services that have a load balancer. There is nothing to clean up, but clients expect it.
 const finalizer = "service.kubernetes.io/load-balancer-cleanup"
 
-// finalize adds or removes the finalizer, and returns the service as it is then. enabled is false if the cluster's
+// finalize adds or removes the finalizer, and returns the updated service. enabled is false if the cluster's
 // services are left to another load balancer, which may use the same finalizer.
 func (c *controller) finalize(ctx context.Context, svc *corev1.Service, enabled bool) (*corev1.Service, error) {
 	i, want := slices.Index(svc.Finalizers, finalizer), enabled && managed(svc)

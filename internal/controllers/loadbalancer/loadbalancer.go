@@ -1,5 +1,5 @@
-// Package loadbalancer gives Services of type LoadBalancer the addresses of the nodes, or addresses of their own if
-// the cluster's settings have some.
+// Package loadbalancer assigns addresses to Services of type LoadBalancer: the nodes' addresses or, if the cluster
+// setting load-balancer-addresses is set, a dedicated address from that pool.
 package loadbalancer
 
 import (
@@ -29,7 +29,7 @@ const Name = "service"
 type controller struct {
 	write  reconcile.Writer
 	events reconcile.Recorder
-	// reported has the problems for which a service has had its Event.
+	// reported holds each service's problems that an Event has already reported.
 	reported map[api.Key]string
 }
 
@@ -86,7 +86,8 @@ func nodeChanged(e store.Event, s *store.Snapshot) bool {
 	return !reflect.DeepEqual(of(e.Old), of(e.New))
 }
 
-// sliceChanged reports whether the endpoints are those of a service that is reached only at their nodes.
+// sliceChanged reports whether a slice belongs to a service that is reachable only at the nodes of its
+// endpoints.
 func sliceChanged(e store.Event, s *store.Snapshot) bool {
 	r := e.New
 	if r == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/settings"
 )
 
-// ownersOf returns the nodes by their addresses.
+// ownersOf maps node addresses to node names.
 func ownersOf(nodes []*corev1.Node) map[netip.Addr]string {
 	owners := map[netip.Addr]string{}
 	for _, n := range nodes {
@@ -24,7 +24,8 @@ func ownersOf(nodes []*corev1.Node) map[netip.Addr]string {
 	return owners
 }
 
-// planNone takes the addresses of nodes from the services that still have some. All others come from another load balancer.
+// planNone removes node addresses from the status of services. Any other address there belongs to another load
+// balancer.
 func planNone(services []*corev1.Service, nodes []*corev1.Node) map[api.Key]result {
 	owners, results := ownersOf(nodes), map[api.Key]result{}
 	for _, s := range services {
@@ -38,9 +39,9 @@ func planNone(services []*corev1.Service, nodes []*corev1.Node) map[api.Key]resu
 	return results
 }
 
-// planOwn gives each service of type LoadBalancer an address of each of its families for itself. A service keeps those
-// that it has, and requested addresses come before those that any service can get. The nodes decide which of them holds
-// an address.
+// planOwn gives each service of type LoadBalancer a dedicated address per IP family. Existing addresses are kept,
+// then spec.loadBalancerIP requests are granted, then free addresses are assigned. The nodes decide which node
+// holds an address.
 func planOwn(services []*corev1.Service, nodes []*corev1.Node, addresses settings.Addresses) map[api.Key]result {
 	services = slices.SortedFunc(slices.Values(services), older)
 	services = slices.DeleteFunc(services, func(s *corev1.Service) bool { return !managed(s) })
@@ -81,7 +82,7 @@ func acceptsAny(s *corev1.Service, f corev1.IPFamily) bool {
 	return s.Spec.LoadBalancerIP == "" || len(s.Spec.IPFamilies) > 1 && api.FamilyOf(requested(s)) != f
 }
 
-// keep gives a service the addresses in its status.
+// keep reserves the addresses that a service already has in its status.
 func (p *pool) keep(s *corev1.Service, r *result) {
 	for _, in := range s.Status.LoadBalancer.Ingress {
 		ip, err := netip.ParseAddr(in.IP)

@@ -19,15 +19,15 @@ import (
 type node struct {
 	name      string
 	addresses []string
-	// used contains the ports of the addresses that do not lead to services, such as 80/TCP.
+	// used lists the node's ports that are in use by something other than a service, such as 80/TCP.
 	used []string
 }
 
-// result is what a service gets.
+// result is the plan for one service.
 type result struct {
-	// addresses are those at which the service can be reached, sorted, those of its primary family first.
+	// addresses holds the service's addresses, sorted, with its primary family first.
 	addresses []string
-	// problems says why it gets no address, or not those of all nodes.
+	// problems explains why the service gets no address, or only some nodes' addresses.
 	problems []string
 }
 
@@ -37,8 +37,8 @@ type familyPort struct {
 	port   string
 }
 
-// plan returns what each service of type LoadBalancer gets. Of two services that request the same port, the older one
-// gets it. serves reports whether a node has ready endpoints of a service.
+// plan returns the result for each service of type LoadBalancer. If two services request the same port, the older
+// service wins. serves reports whether a node has ready endpoints of a service.
 func plan(services []*corev1.Service, nodes []node, serves func(s *corev1.Service, node string) bool) map[api.Key]result {
 	services = slices.SortedFunc(slices.Values(services), older)
 	owners := map[familyPort]*corev1.Service{}
@@ -124,7 +124,7 @@ func hasFamily(addresses []string, f corev1.IPFamily) bool {
 	return slices.ContainsFunc(addresses, func(a string) bool { return api.FamilyOfText(a) == f })
 }
 
-// ordered sorts addresses by the service's families, and removes those of other families.
+// ordered sorts addresses by the service's families, and drops addresses of other families.
 func ordered(s *corev1.Service, addresses []string) []string {
 	rank := func(a string) int { return slices.Index(s.Spec.IPFamilies, api.FamilyOfText(a)) }
 	slices.SortFunc(addresses, func(a, b string) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a, b)) })

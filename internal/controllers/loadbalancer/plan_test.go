@@ -57,8 +57,8 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// parse returns services whose specs are separated by semicolons, the newest one first. Their names are 0, 1 and so on.
-// An address after an equals sign is the one that a service has.
+// parse returns services whose specs are separated by semicolons, newest first. Their names are 0, 1 and so on. An
+// address after an equals sign is in the service's status.
 func parse(t *testing.T, text string) (services []*corev1.Service) {
 	t.Helper()
 	for i, text := range strings.Split(text, "; ") {
@@ -97,7 +97,7 @@ func describe(services []*corev1.Service, results map[api.Key]result) string {
 	return strings.Join(out, "; ")
 }
 
-// TestPlanOwn checks the addresses of services when each gets its own.
+// TestPlanOwn checks the addresses of services when each service gets a dedicated address.
 func TestPlanOwn(t *testing.T) {
 	node := &corev1.Node{}
 	node.Name = "a"

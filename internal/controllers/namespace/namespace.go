@@ -28,8 +28,8 @@ const Name = "namespace"
 // for its contents to be removed.
 const recheckInterval = 15 * time.Second
 
-// Aggregated deletes the objects that the API servers of extensions store in a
-// namespace, and returns how many it has found of each resource.
+// Aggregated deletes the objects that aggregated API servers store in a
+// namespace, and returns the number of objects found per resource.
 type Aggregated func(ctx context.Context, namespace string) (map[string]int, error)
 
 type controller struct {

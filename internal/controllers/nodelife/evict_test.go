@@ -244,7 +244,7 @@ func TestEvictionRates(t *testing.T) {
 			w.powerOff("n1", "n5")
 			time.Sleep(time.Second)
 			w.powerOff("n2", "n6")
-			// All of b's nodes are lost, which does not stop the evictions while others are ready.
+			// All of b's nodes are lost, which does not stop the evictions while other zones have ready nodes.
 			w.expect(60, "n1 lost 10; n5 lost 10; n1 deleted 10; n5 deleted 10; n2 lost 11; n6 lost 11; n2 deleted 21; n6 deleted 21; ")
 		})
 	})

@@ -39,7 +39,7 @@ type controller struct {
 }
 
 // New returns the controller. lastSeen returns when this leader last received a
-// heartbeat from a node or, if it has not yet, when it became leader.
+// heartbeat from a node or, before the first heartbeat, when it became leader.
 func New(w reconcile.Writer, events reconcile.Recorder, lastSeen func(node string) time.Time) reconcile.Controller {
 	c := &controller{write: w, events: events, seen: lastSeen, zones: zones{seen: lastSeen}}
 	return reconcile.Controller{
@@ -149,9 +149,9 @@ func forget(n *corev1.Node, now time.Time) bool {
 	return changed
 }
 
-// taints returns the taints that the node should have: this controller's
-// according to the node's conditions, and all others unchanged. A node that is not
-// ready has a NoExecute taint if evict is true.
+// taints returns the taints that the node should have: the taints for its
+// conditions, plus all foreign taints unchanged. A node that is not ready has a
+// NoExecute taint if evict is true.
 func taints(n *corev1.Node, now time.Time, evict bool) []corev1.Taint {
 	stamp := metav1.Time{Time: now.Truncate(time.Second)}
 	var want []corev1.Taint
@@ -216,7 +216,7 @@ func evicting(n *corev1.Node) bool {
 	})
 }
 
-// inOrder keeps the existing taints in their order and appends new ones, to
+// inOrder keeps the existing taints in their order and appends new taints, to
 // avoid needless updates.
 func inOrder(was, want []corev1.Taint) []corev1.Taint {
 	var out, fresh []corev1.Taint
@@ -300,8 +300,8 @@ func (c *controller) evict(
 }
 
 // until returns when a pod stops tolerating the taints; limited is false if it
-// tolerates them forever. A taint without a matching toleration ends it at once.
-// Among tolerations with a duration, the shortest one counts.
+// tolerates them forever. An untolerated taint evicts the pod at once. Otherwise
+// the shortest tolerationSeconds applies.
 func until(pod *corev1.Pod, taints []corev1.Taint, set settings.Settings, now time.Time) (at time.Time, limited bool) {
 	for i := range taints {
 		added := now
@@ -330,9 +330,8 @@ func until(pod *corev1.Pod, taints []corev1.Taint, set settings.Settings, now ti
 	return at, limited
 }
 
-// current returns the toleration that applies instead of t. If t is what pods get by
-// default in Kubernetes, that is the one of the cluster's settings. So the settings also
-// apply to pods that are older.
+// current replaces a default toleration with the corresponding toleration from the
+// cluster's settings, so that changed settings also apply to existing pods.
 func current(t corev1.Toleration, set settings.Settings) corev1.Toleration {
 	for i, usual := range settings.Default().Tolerations() {
 		if equality.Semantic.DeepEqual(t, usual) {

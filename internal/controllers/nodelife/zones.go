@@ -35,8 +35,8 @@ type health struct {
 	ready bool
 }
 
-// turn is the node of a zone from which evictions started last. Those from the next one
-// may start at the time next.
+// turn records the node of a zone whose eviction started last, and the earliest start
+// for the next node.
 type turn struct {
 	node string
 	next time.Time
@@ -88,9 +88,9 @@ func (z *zones) anyUpLocked(now time.Time, grace time.Duration) bool {
 	return false
 }
 
-// mayEvict reports whether the pods of a node that is not ready may be evicted. If no
-// node is up, even evictions that have started end. For a grace period after that, none
-// start, so that all nodes can return.
+// mayEvict reports whether the pods of a node that is not ready may be evicted. While
+// no node is up, even running evictions stop. After such an outage, evictions stay off
+// for one grace period, so that all nodes can return.
 func (z *zones) mayEvict(n *corev1.Node, now time.Time, grace time.Duration) bool {
 	z.mu.Lock()
 	defer z.mu.Unlock()
@@ -122,8 +122,8 @@ func (z *zones) mayEvict(n *corev1.Node, now time.Time, grace time.Duration) boo
 	return every > 0
 }
 
-// pause returns the time between the evictions of two nodes of a zone, or 0 if there are
-// none.
+// pause returns the time between the evictions of two nodes of a zone, or 0 if evictions
+// are stopped.
 func pause(total, down int) time.Duration {
 	switch {
 	case down == total || down < 3 || down*100 < total*55:

@@ -34,8 +34,8 @@ const (
 
 type controller struct {
 	write reconcile.Writer
-	// missing maps each missing node to the time at which this leader first
-	// noticed that. Only the single worker accesses it.
+	// missing maps each missing node to the time at which this leader first noticed
+	// its absence. Only the single worker accesses it.
 	missing map[string]time.Time
 }
 
@@ -66,7 +66,7 @@ func New(w reconcile.Writer) reconcile.Controller {
 				if e.New == nil || !e.New.Index.Deleting {
 					return nil
 				}
-				// Of the deleted pods, only those that no node ends are urgent.
+				// A deleted pod is urgent only if no node will terminate it.
 				if name := e.New.Index.Fields["spec.nodeName"]; name != "" {
 					if node, there := s.Get(api.Key{Resource: "nodes", Name: name}); !there || !outOfService(s, node) {
 						return nil
@@ -136,8 +136,8 @@ func oldest(list []*corev1.Pod) []*corev1.Pod {
 }
 
 // remove deletes a pod without a grace period. It first marks an unfinished pod
-// as failed, with the reason why if that is not empty. A job that counts the pod
-// waits for that.
+// as failed, because a job that counts the pod waits for a terminal phase. why,
+// if not empty, is the reason.
 func (c *controller) remove(ctx context.Context, s *store.Snapshot, r *api.Record, why string) error {
 	p, err := store.Decode[*corev1.Pod](s, r)
 	if err != nil {

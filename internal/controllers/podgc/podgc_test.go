@@ -91,8 +91,8 @@ func TestReconcile(t *testing.T) {
 	})
 }
 
-// TestOutOfService checks that deleted pods are removed from a node that is not ready and has the taint out-of-service, as soon as
-// both hold.
+// TestOutOfService checks that deleted pods are removed from a node that is not ready and has the taint
+// out-of-service, as soon as both conditions hold.
 func TestOutOfService(t *testing.T) {
 	all := kinds.Table()
 	st := store.NewLocal(api.NewCodec(all, 1<<20))

@@ -41,7 +41,7 @@ func New(w reconcile.Writer, served api.Catalog, document func(path string) ([]b
 			if err != nil || p.Status.ObservedGeneration >= p.Generation {
 				return 0, apierr.IgnoreNotFound(err)
 			}
-			if err := served.Sync(ctx); err != nil { // the policy may select a kind that is as new
+			if err := served.Sync(ctx); err != nil { // the policy may select a kind that was just created
 				return 0, err
 			}
 			warnings, skipped := check(served.Kinds(), p, &schemas{document: document, read: map[string]map[string]*spec.Schema{}})
@@ -49,7 +49,7 @@ func New(w reconcile.Writer, served api.Catalog, document func(path string) ([]b
 			next.Status.ObservedGeneration = p.Generation
 			next.Status.TypeChecking = &admissionv1.TypeChecking{ExpressionWarnings: warnings}
 			_, err = w.UpdateStatus(ctx, next)
-			return 0, errors.Join(apierr.IgnoreNotFound(err), skipped) // the next attempt finds the policy checked
+			return 0, errors.Join(apierr.IgnoreNotFound(err), skipped) // the retry finds the policy already checked
 		},
 	}
 }
@@ -156,8 +156,8 @@ func (s *schemas) of(path string) (map[string]*spec.Schema, error) {
 	return doc.Components.Schemas, nil
 }
 
-// describes reports whether a schema is that of a kind. Those that belong to several kinds, such as
-// DeleteOptions, are not.
+// describes reports whether s is the schema of exactly this kind. Shared schemas, such as
+// DeleteOptions, do not match.
 func describes(s *spec.Schema, gvk schema.GroupVersionKind) bool {
 	var of []schema.GroupVersionKind
 	err := s.Extensions.GetObject("x-kubernetes-group-version-kind", &of)

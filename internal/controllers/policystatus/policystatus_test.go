@@ -16,7 +16,7 @@ import (
 )
 
 // TestInvalidSchema checks that a kind whose schema cannot be resolved is reported once, and does not prevent
-// warnings about the others.
+// warnings about other kinds.
 func TestInvalidSchema(t *testing.T) {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
 	st := store.NewLocal(codec)

@@ -22,11 +22,11 @@ import (
 // Name is the controller's name. authz.Controller derives its user name from it.
 const Name = "resourcequota"
 
-// Recount is how often the usage of a quota is counted again.
+// Recount is the interval at which a quota's usage is recounted.
 const Recount = 5 * time.Minute
 
 // New returns the controller. It copies the usage that admission counts to the quota's status. It also
-// has the usage counted again, at the start and regularly: an object that was admitted while the quota
+// triggers a recount at startup and periodically, because an object that was admitted while the quota
 // was being created may be missing.
 func New(w reconcile.Writer) reconcile.Controller {
 	c := &controller{writer: w, counted: map[types.UID]time.Time{}}
@@ -57,7 +57,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	used, ok := admission.Used(s, q)
 	wait := c.due(q.UID)
 	if !ok || wait <= 0 {
-		used = nil // the server counts what a status does not contain
+		used = nil // the API server recounts resources that the status omits
 	}
 	next.Status = corev1.ResourceQuotaStatus{Hard: q.Spec.Hard, Used: used}
 	if equality.Semantic.DeepEqual(q.Status, next.Status) {
@@ -73,7 +73,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	return wait, nil
 }
 
-// due returns the time until a quota has to be counted again.
+// due returns the time until a quota must be recounted.
 func (c *controller) due(uid types.UID) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -42,8 +42,7 @@ func sync(ctx context.Context, s *workload.Sync[*corev1.ReplicationController]) 
 	return requeueAfter, errors.Join(failure, s.Report(ctx, rc))
 }
 
-// toReplicaSet returns a status as that of a ReplicaSet, which has the same
-// fields and more.
+// toReplicaSet converts a status to a ReplicaSet status, which has a superset of the fields.
 func toReplicaSet(s corev1.ReplicationControllerStatus) appsv1.ReplicaSetStatus {
 	var out appsv1.ReplicaSetStatus
 	for _, c := range s.Conditions {
@@ -52,7 +51,7 @@ func toReplicaSet(s corev1.ReplicationControllerStatus) appsv1.ReplicaSetStatus 
 			Reason: c.Reason, Message: c.Message,
 		})
 	}
-	return out // the counts are calculated again
+	return out // the counts are recomputed
 }
 
 func fromReplicaSet(s appsv1.ReplicaSetStatus) corev1.ReplicationControllerStatus {

@@ -25,8 +25,8 @@ const (
 
 // Extension returns the controller that maintains the ConfigMap
 // kube-system/extension-apiserver-authentication: the CA of user certificates, and
-// whom extension API servers believe which user makes a request. These are the
-// cluster's members. The controller keeps other keys.
+// the front proxies (the cluster's members) whose user headers extension API
+// servers trust. The controller preserves other keys.
 func Extension(w reconcile.Writer, ca func(*store.Snapshot) (string, error), members func(*store.Snapshot) []string) reconcile.Controller {
 	mine := func(store.Event, *store.Snapshot) []reconcile.Key {
 		return []reconcile.Key{{Namespace: metav1.NamespaceSystem, Name: extension}}
@@ -46,7 +46,7 @@ func Extension(w reconcile.Writer, ca func(*store.Snapshot) (string, error), mem
 			}
 			known := members(s)
 			if len(known) == 0 {
-				return 0, nil // with an empty list, extension API servers would believe every user
+				return 0, nil // with an empty list, extension API servers would trust every client as a proxy
 			}
 			names, err := json.Marshal(known)
 			if err != nil {

@@ -46,7 +46,7 @@ func New(w reconcile.Writer) reconcile.Controller {
 	}
 }
 
-// all returns all ServiceCIDRs if one of them has changed or an address was released.
+// all returns all ServiceCIDRs if a ServiceCIDR has changed or an address was released.
 func all(e store.Event, s *store.Snapshot) []reconcile.Key {
 	if e.New != nil && e.New.Resource == alloc.Addresses {
 		return nil

@@ -93,9 +93,9 @@ func newClaim(set *appsv1.StatefulSet, t *corev1.PersistentVolumeClaim, p *corev
 	return c
 }
 
-// owners returns a claim's owner references as the retention policy demands: the claim is deleted with
-// its pod once the set is too small for the pod, with the set, or not at all. A claim that something
-// else controls is left to that.
+// owners returns a claim's owner references under the retention policy: the pod if the claim is
+// deleted on scale-down, the set if it is deleted with the set, or neither. A claim with another
+// controller gets neither.
 func owners(set *appsv1.StatefulSet, p *corev1.Pod, refs []metav1.OwnerReference) []metav1.OwnerReference {
 	out := slices.DeleteFunc(slices.Clone(refs), func(r metav1.OwnerReference) bool { return r.UID == set.UID || r.UID == p.UID })
 	if slices.ContainsFunc(out, func(r metav1.OwnerReference) bool { return r.Controller != nil && *r.Controller }) {

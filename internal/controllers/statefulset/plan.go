@@ -16,8 +16,8 @@ import (
 // state is the input of a plan. It is shared and must not be modified.
 type state struct {
 	set *appsv1.StatefulSet
-	// update is the revision of the current template. current is that of the last complete update:
-	// pods below the partition have it.
+	// update is the revision of the current template. current is the revision of the last complete
+	// update, which pods below the partition keep.
 	current, update revision
 	collisions      int32
 	pods            []*corev1.Pod
@@ -28,7 +28,7 @@ type state struct {
 
 // actions holds the changes of one reconciliation step.
 type actions struct {
-	// claims have new owners.
+	// claims holds the claims whose owners change.
 	claims []*corev1.PersistentVolumeClaim
 	// waiting are pods that cannot start before their missing claims are created.
 	waiting []*corev1.Pod
@@ -36,7 +36,7 @@ type actions struct {
 	correct []*corev1.Pod
 	remove  []*corev1.Pod
 	create  []*corev1.Pod
-	// again is the time until a pod that failed is deleted; 0 means that there is none.
+	// requeueAfter is the time until a failed pod is deleted; 0 means never.
 	requeueAfter time.Duration
 }
 
@@ -44,14 +44,13 @@ type actions struct {
 // replacement of a pod that fails at once, for example because its node rejects it.
 const shortestLife = 5 * time.Second
 
-// planner computes a plan.
 type planner struct {
 	state
-	// ordered is true with the policy OrderedReady: a pod is created or deleted only while all others
-	// are available.
+	// ordered is true with the policy OrderedReady: a pod is created or deleted only while all other
+	// pods are available.
 	ordered bool
-	// members are the desired pods by ordinal; nil means that the pod is missing. If more are missing
-	// than one step creates, the highest ordinals are left for later steps.
+	// members are the desired pods by ordinal; nil means that the pod is missing. If more pods are
+	// missing than one step creates, the highest ordinals are left for later steps.
 	members []*corev1.Pod
 	// surplus are the pods outside the desired range, highest ordinal first.
 	surplus []*corev1.Pod
@@ -95,7 +94,7 @@ func (p *planner) claims(pod *corev1.Pod) []*corev1.PersistentVolumeClaim {
 	return out
 }
 
-// conform corrects what belongs to a pod's identity, and the owners of its claims.
+// conform corrects a pod's identity and the owners of its claims.
 func (p *planner) conform(pod *corev1.Pod) {
 	for _, c := range p.claims(pod) {
 		if refs := owners(p.set, pod, c.OwnerReferences); !equality.Semantic.DeepEqual(refs, c.OwnerReferences) {
@@ -118,8 +117,8 @@ func (s *state) available(pod *corev1.Pod) bool {
 	return ready && left == 0
 }
 
-// fill creates missing pods and deletes those that have ended, which are replaced once they are gone.
-// It reports whether other pods may be deleted.
+// fill creates missing pods and deletes finished pods, which are replaced once they are gone. It
+// reports whether other pods may be deleted.
 func (p *planner) fill() bool {
 	for i, pod := range p.members {
 		switch {
@@ -143,7 +142,7 @@ func (p *planner) fill() bool {
 	return true
 }
 
-// add creates the member with an index, unless one of its claims is about to be deleted.
+// add creates the pod for an index of members, unless one of its claims is about to be deleted.
 func (p *planner) add(index int) {
 	r := p.update
 	if p.set.Spec.UpdateStrategy.Type == appsv1.RollingUpdateStatefulSetStrategyType && index < p.partition() {
@@ -168,8 +167,9 @@ func (p *planner) shrink() bool {
 	if len(p.surplus) == 0 {
 		return true
 	}
-	// A pod that is down waits for lower ones that are down too. So scaling to 0 halts while several
-	// pods are down, but the last one does not prevent it. Pods that have ended cannot recover.
+	// An unavailable pod is not deleted while a lower surplus pod is unavailable too. So scaling to
+	// 0 stops while several pods are down, but not for a single pod. Finished pods cannot recover,
+	// so they never block.
 	down := func(pod *corev1.Pod) bool { return !p.available(pod) && !podstate.Done(pod) }
 	last := p.surplus[0]
 	if last.DeletionTimestamp == nil && !(down(last) && slices.ContainsFunc(p.surplus[1:], down)) {
@@ -179,7 +179,8 @@ func (p *planner) shrink() bool {
 }
 
 // roll deletes pods of other revisions, highest ordinal first, so that they are replaced. Pods that
-// are unavailable anyway are deleted at once; with the policy OrderedReady, there are none by now.
+// are unavailable anyway are deleted at once; with the policy OrderedReady, all pods are available
+// at this point.
 func (p *planner) roll() {
 	if p.set.Spec.UpdateStrategy.Type != appsv1.RollingUpdateStatefulSetStrategyType {
 		return
@@ -205,7 +206,7 @@ func (p *planner) roll() {
 	}
 }
 
-// partition returns the index of the first member that is updated.
+// partition returns the index of the first pod that is updated.
 func (p *planner) partition() int {
 	if r := p.set.Spec.UpdateStrategy.RollingUpdate; r != nil && r.Partition != nil {
 		return int(*r.Partition)
@@ -213,7 +214,7 @@ func (p *planner) partition() int {
 	return 0
 }
 
-// maxUnavailable returns how many members may be unavailable because of an update. A percentage is
+// maxUnavailable returns how many pods may be unavailable because of an update. A percentage is
 // rounded down, but not to 0.
 func (p *planner) maxUnavailable() int {
 	r := p.set.Spec.UpdateStrategy.RollingUpdate

@@ -81,10 +81,10 @@ const (
 	remove = appsv1.DeletePersistentVolumeClaimRetentionPolicyType
 )
 
-// members returns pods of a set from a text such as "0a 1b!": pod 0 of revision a is available, pod 1
-// of revision b is not. After the revision stands ! for an unready pod, + for one that became ready 5 s
-// ago, ? for a pending, ~ for a terminating, x for a failed and o for a succeeded one, and xx for one that failed
-// within 2 s.
+// members returns pods of a set from a text such as "0a 1b!": pod 0 of revision a is available, pod 1 of revision
+// b is not. After the revision stands ! for an unready pod, + for a pod that became ready 5 s ago, ? for a
+// pending, ~ for a terminating, x for a failed and o for a succeeded pod, and xx for a pod that failed within 2
+// s.
 func members(set *appsv1.StatefulSet, text string) []*corev1.Pod {
 	var out []*corev1.Pod
 	for _, word := range strings.Fields(text) {
@@ -245,8 +245,8 @@ func TestIdentity(t *testing.T) {
 	}
 }
 
-// TestClaims checks who owns the claims of pods 0 and 1 of a set that is scaled to 1, for each
-// retention policy.
+// TestClaims checks the owners of the claims of pods 0 and 1 of a set that is scaled to 1, for
+// each retention policy.
 func TestClaims(t *testing.T) {
 	other := metav1.OwnerReference{Kind: "Backup", Name: "b", UID: "b"}
 	boss := other

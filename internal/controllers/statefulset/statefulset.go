@@ -65,7 +65,8 @@ func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	return out
 }
 
-// ofClaim returns the StatefulSets whose claim was changed or deleted: a pod may wait for that.
+// ofClaim returns the StatefulSets whose claim was changed or deleted, because a pod may be
+// waiting for the claim.
 func ofClaim(e store.Event, s *store.Snapshot) []reconcile.Key {
 	if e.Old == nil {
 		return nil
@@ -135,8 +136,8 @@ func read(ctx context.Context, s *sync) (state, []*appsv1.ControllerRevision, er
 	return out, history, nil
 }
 
-// do executes a plan. The owners of claims are changed before pods are deleted, because the claims of
-// a deleted pod may have to follow it.
+// do executes a plan. The owners of claims are changed before pods are deleted, because a pod's
+// claims may have to be deleted with the pod.
 func (c *controller) do(ctx context.Context, s *sync, do actions) error {
 	for _, claim := range do.claims {
 		if _, err := c.write.Update(ctx, claim); err != nil && !errors.Is(err, apierr.ErrNotFound) {
@@ -179,7 +180,7 @@ func (c *controller) provide(ctx context.Context, s *sync, p *corev1.Pod) error 
 	return errors.Join(errs...)
 }
 
-// correct writes a pod whose labels or volumes were not those of its identity.
+// correct writes a pod whose labels or volumes did not match its identity.
 func (c *controller) correct(ctx context.Context, set *appsv1.StatefulSet, p *corev1.Pod) error {
 	_, err := c.write.Update(ctx, p)
 	switch {

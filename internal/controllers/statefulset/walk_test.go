@@ -43,7 +43,8 @@ type world struct {
 	controller reconcile.Controller
 
 	mu gosync.Mutex
-	// faults is how many of 100 writes fail. Half of those are executed, as if only the answer was lost.
+	// faults is how many of 100 writes fail. Half of the failed writes take effect, as if only the
+	// response was lost.
 	faults int
 	log    []string
 	broken bool
@@ -281,7 +282,8 @@ func (w *world) checkDelete(name string) {
 	}
 }
 
-// checkClaims checks that the claims of a surplus pod follow it, if the policy says so.
+// checkClaims checks that the claims of a surplus pod are deleted with the pod, if the
+// policy says so.
 func (w *world) checkClaims(v view, p *corev1.Pod) {
 	for _, c := range list[*corev1.PersistentVolumeClaim](w, claims) {
 		follows := v.set.Spec.PersistentVolumeClaimRetentionPolicy.WhenScaled == remove
@@ -376,8 +378,8 @@ func (w *world) remove(resource, name string, grace int64) {
 	}
 }
 
-// collect deletes the claims of former pods, as the garbage collector does, and lets go of deleted ones that no pod
-// uses, as the volume controller does.
+// collect deletes the claims of former pods, as the garbage collector does, and removes the finalizer of deleted
+// claims that no pod uses, as the volume controller does.
 func (w *world) collect() {
 	v := w.view()
 	for _, c := range list[*corev1.PersistentVolumeClaim](w, claims) {
@@ -415,7 +417,7 @@ func (w *world) change(how func(*appsv1.StatefulSet)) {
 func (w *world) step() {
 	switch n := w.rand.IntN(100); {
 	case n < 45:
-		_ = w.reconcile() // an injected error, after which it is called again
+		_ = w.reconcile() // an injected error; the controller is called again
 	case n < 85:
 		w.live(false)
 	case n < 88:

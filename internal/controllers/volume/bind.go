@@ -16,7 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// annotations with which a claim asks an external provisioner for a volume. Old provisioners read the second.
+// askAnnotations ask an external provisioner for a volume. Old provisioners read the beta annotation.
 var askAnnotations = [...]string{"volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"}
 
 func (c *controller) doClaim(
@@ -54,8 +54,8 @@ func (c *controller) doClaim(
 	return requeueAfter, c.claimStatus(ctx, claim, next)
 }
 
-// bind completes the binding of a claim and a volume: first the volume's side, so that no other claim gets it. It
-// continues where an earlier attempt has stopped.
+// bind binds a claim and a volume. It writes the volume first, so that no other claim can take it, and resumes an
+// interrupted attempt.
 func (c *controller) bind(ctx context.Context, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
 	if next := claims.Claimed(v, claim); next != v {
 		obj, err := c.write.Update(ctx, next)
@@ -82,7 +82,7 @@ func (c *controller) bind(ctx context.Context, v *corev1.PersistentVolume, claim
 	}
 	next := claim.DeepCopy()
 	next.Status.Phase, next.Status.AccessModes = corev1.ClaimBound, v.Spec.AccessModes
-	if claim.Status.Phase != corev1.ClaimBound { // later, it is the size of the file system
+	if claim.Status.Phase != corev1.ClaimBound { // once bound, the capacity is the size of the file system
 		next.Status.Capacity = v.Spec.Capacity
 		next.Status.CurrentVolumeAttributesClassName = v.Spec.VolumeAttributesClassName
 	} else if err := c.grow(ctx, v, claim, &next.Status); err != nil {
@@ -99,7 +99,7 @@ func (c *controller) claimStatus(ctx context.Context, old, next *corev1.Persiste
 	return apierr.IgnoreNotFound(err)
 }
 
-// annotate changes a claim's annotations, unless they are right already.
+// annotate applies change to a claim's annotations, and writes the claim if they changed.
 func (c *controller) annotate(
 	ctx context.Context, claim *corev1.PersistentVolumeClaim, change func(map[string]string),
 ) (*corev1.PersistentVolumeClaim, error) {
@@ -125,7 +125,7 @@ func (c *controller) create(
 	if err != nil {
 		return err
 	}
-	if node == nil { // the scheduler selects another
+	if node == nil { // the scheduler selects another node
 		_, err := c.annotate(ctx, claim, func(a map[string]string) { delete(a, claims.SelectedNode) })
 		return err
 	}

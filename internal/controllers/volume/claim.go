@@ -17,13 +17,13 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// claimPlan is what has to be done for a claim: one of the first four, or just a phase.
+// claimPlan is the next step for a claim: one of bind, create, ask and class, or only a phase.
 type claimPlan struct {
-	// bind is the volume to which the claim is to be bound.
+	// bind is the volume to bind the claim to.
 	bind *corev1.PersistentVolume
-	// create is the class of the volume that the built-in driver is to provide.
+	// create is the class of the volume that the built-in driver must provision.
 	create *storagev1.StorageClass
-	// ask is the external provisioner that is to create the volume.
+	// ask is the external provisioner that must provision the volume.
 	ask string
 	// class is the default class, which the claim gets now.
 	class string
@@ -64,7 +64,7 @@ func planClaim(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan, 
 	return planNamed(c, v), nil
 }
 
-// planNamed decides about a claim that names a volume, or did so when it was bound. v is nil if the volume does not
+// planNamed plans for a claim that has spec.volumeName set or was bound before. v is nil if the volume does not
 // exist.
 func planNamed(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *claimPlan {
 	done := metav1.HasAnnotation(c.ObjectMeta, claims.BindCompleted)
@@ -94,7 +94,7 @@ func planNamed(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *cla
 	return pending(warning(failedBinding, "volume %q already bound to a different claim.", v.Name))
 }
 
-// planSearch decides about a claim that names no volume.
+// planSearch plans for a claim without spec.volumeName.
 func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan, error) {
 	var class *storagev1.StorageClass
 	name := claims.ClassOf(c)
@@ -108,7 +108,7 @@ func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan,
 	if err != nil {
 		return nil, err
 	}
-	// If the class waits for a pod, the scheduler selects the volume together with the node.
+	// With WaitForFirstConsumer, the scheduler selects the volume together with the node.
 	wait := class != nil && ptr.Deref(class.VolumeBindingMode, "") == storagev1.VolumeBindingWaitForFirstConsumer
 	if v := claims.Best(c, volumes, func(v *corev1.PersistentVolume) bool { return !wait || claims.Reserved(v, c) }); v != nil {
 		return &claimPlan{bind: v}, nil
@@ -140,12 +140,12 @@ func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan,
 	return planProvision(class), nil
 }
 
-// planProvision returns who is to create a volume.
+// planProvision selects the provisioner for a class.
 func planProvision(class *storagev1.StorageClass) *claimPlan {
 	switch name := class.Provisioner; {
 	case name == claims.LocalDriver:
 		return &claimPlan{create: class}
-	case strings.HasPrefix(name, "kubernetes.io/"): // drivers that were part of Kubernetes, or no provisioner
+	case strings.HasPrefix(name, "kubernetes.io/"): // former in-tree drivers, or no-provisioner
 		return pending(warning(provisioningFailed, "no volume plugin matched name: %s", name))
 	default:
 		return &claimPlan{ask: name, phase: corev1.ClaimPending, event: normal("ExternalProvisioning",
@@ -178,7 +178,7 @@ func noRoom(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*corev
 		want, resource.NewQuantity(most, resource.BinarySI), on), nil
 }
 
-// firstConsumer says for what a claim waits whose volume is selected together with a node.
+// firstConsumer returns the Event that explains what a WaitForFirstConsumer claim is waiting for.
 func firstConsumer(s *store.Snapshot, c *corev1.PersistentVolumeClaim) *event {
 	var pods []string
 	for r := range s.ByField("pods", "spec.nodeName", "") {

@@ -11,9 +11,9 @@ import (
 	"github.com/wherry-project/wherry/internal/api/claims"
 )
 
-// grow gives a volume of the built-in driver the size that its claim requests. The node then grows the file system and
-// writes the new size to the claim's status; a condition in status asks for that. If the request was lowered again, because
-// the node has no room, the volume keeps its size.
+// grow gives a volume of the built-in driver the size that its claim requests. The node then grows the file system
+// and writes the new size to the claim's status; a condition in status requests this step. If the request was
+// lowered again, because the node has no room, the volume keeps its size.
 func (c *controller) grow(
 	ctx context.Context, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, status *corev1.PersistentVolumeClaimStatus,
 ) error {

@@ -14,7 +14,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// unprotect lets go of a deleted claim once no pod uses it, and reports whether it did.
+// unprotect removes the protection finalizer from a deleted claim once no pod uses the
+// claim, and reports whether it did.
 func (c *controller) unprotect(ctx context.Context, s *store.Snapshot, claim *corev1.PersistentVolumeClaim) (bool, error) {
 	if claim.DeletionTimestamp == nil || !slices.Contains(claim.Finalizers, claims.Finalizer) {
 		return false, nil
@@ -27,7 +28,7 @@ func (c *controller) unprotect(ctx context.Context, s *store.Snapshot, claim *co
 	return true, c.dropFinalizer(ctx, claim.DeepCopy(), claims.Finalizer)
 }
 
-// dropFinalizer removes a finalizer from an object, which it modifies.
+// dropFinalizer removes a finalizer from obj, in place, and writes obj.
 func (c *controller) dropFinalizer(ctx context.Context, obj api.Object, name string) error {
 	obj.SetFinalizers(slices.DeleteFunc(obj.GetFinalizers(), func(f string) bool { return f == name }))
 	_, err := c.write.Update(ctx, obj)

@@ -34,16 +34,17 @@ func (c *controller) volume(ctx context.Context, s *store.Snapshot, v *corev1.Pe
 	case claim == nil || claim.UID != ref.UID:
 		return c.release(ctx, v)
 	case claim.Spec.VolumeName == "":
-		return nil // the claim's turn
+		return nil // the claim's reconciliation completes the binding
 	case claim.Spec.VolumeName == v.Name:
 		return c.volumePhase(ctx, v, corev1.VolumeBound, nil)
 	case v.Annotations[claims.ProvisionedBy] != "" && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete:
-		return c.release(ctx, v) // it was created for this claim, which got another
+		return c.release(ctx, v) // provisioned for this claim, which was bound to another volume
 	}
 	return c.unbind(ctx, v)
 }
 
-// abandoned reports whether a deleted volume waits for a node that no longer exists to remove its data.
+// abandoned reports whether a deleted volume waits for the removal of its data by a node that no longer
+// exists.
 func abandoned(s *store.Snapshot, v *corev1.PersistentVolume) bool {
 	if v.DeletionTimestamp == nil || !slices.Contains(v.Finalizers, claims.DataFinalizer) {
 		return false
@@ -76,7 +77,7 @@ func (c *controller) unbind(ctx context.Context, v *corev1.PersistentVolume) err
 // release marks a volume whose claim is gone as released, and applies its reclaim policy.
 func (c *controller) release(ctx context.Context, v *corev1.PersistentVolume) error {
 	if v.Status.Phase != corev1.VolumeReleased && v.Status.Phase != corev1.VolumeFailed {
-		return c.volumePhase(ctx, v, corev1.VolumeReleased, nil) // the change continues here
+		return c.volumePhase(ctx, v, corev1.VolumeReleased, nil) // the update triggers another round
 	}
 	if v.DeletionTimestamp != nil {
 		return nil
@@ -90,7 +91,7 @@ func (c *controller) release(ctx context.Context, v *corev1.PersistentVolume) er
 			return apierr.IgnoreNotFound(c.write.Delete(ctx, volumeKey(v.Name),
 				metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(v.UID))}))
 		}
-		if by == "" { // otherwise, the provisioner deletes it
+		if by == "" { // otherwise, the provisioner deletes the volume
 			return c.volumePhase(ctx, v, corev1.VolumeFailed, warning("VolumeFailedDelete",
 				"error getting deleter volume plugin for volume %q: no deletable volume plugin matched", v.Name))
 		}
@@ -98,7 +99,7 @@ func (c *controller) release(ctx context.Context, v *corev1.PersistentVolume) er
 	return nil
 }
 
-// volumePhase sets the phase of a volume. If that is a change, e is recorded.
+// volumePhase sets the phase of a volume, and records e if the phase changed.
 func (c *controller) volumePhase(ctx context.Context, v *corev1.PersistentVolume, phase corev1.PersistentVolumePhase, e *event) error {
 	if v.Status.Phase == phase {
 		return nil

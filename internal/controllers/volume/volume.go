@@ -25,8 +25,8 @@ const (
 	classesResource = "storageclasses.storage.k8s.io"
 )
 
-// remind is how often a claim without a volume gets the Event that says why, so that the reason does not
-// expire before the claim is bound.
+// remind is the interval at which a pending claim's Event is repeated, so that the Event does not expire
+// before the claim is bound.
 const remind = 10 * time.Minute
 
 type controller struct {
@@ -83,7 +83,7 @@ func find[T any, P interface {
 	return obj, err
 }
 
-// claimChanged returns the claim and the volumes that name it or that it names.
+// claimChanged returns the claim and the volumes that reference it or that it references.
 func claimChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	keys := []reconcile.Key{{Namespace: e.Key().Namespace, Name: e.Key().Name}}
 	for _, r := range []*api.Record{e.Old, e.New} {
@@ -103,8 +103,8 @@ func claimChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	})...)
 }
 
-// volumeChanged returns the volume, the claim that it names and, if it has become available, those that wait for
-// a volume.
+// volumeChanged returns the volume, the claim in its claimRef and, if the volume has become available, the
+// unbound claims.
 func volumeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	keys := []reconcile.Key{{Name: e.Key().Name}}
 	for _, r := range []*api.Record{e.Old, e.New} {
@@ -137,8 +137,8 @@ func classChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	})
 }
 
-// nodeChanged returns what waits for a node that was deleted: claims whose volume would be there, and deleted
-// volumes whose data it would remove.
+// nodeChanged returns the objects that wait for a deleted node: the claims that selected the node, and
+// deleted volumes, whose data may have been on the node.
 func nodeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	if e.New != nil {
 		return nil
@@ -168,7 +168,7 @@ func podChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// waiting returns the selected claims that are not bound.
+// waiting returns the unbound claims that want accepts.
 func waiting(s *store.Snapshot, want func(*corev1.PersistentVolumeClaim) bool) []reconcile.Key {
 	var keys []reconcile.Key
 	for r := range s.Scan(claimsResource, "", api.Key{}) {

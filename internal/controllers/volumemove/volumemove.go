@@ -1,9 +1,9 @@
 // Package volumemove copies the data of local volumes to another node.
 //
 // A move begins with claims.Moved: the PersistentVolume gets the node affinity of the new node, and an
-// annotation that names the one with the data. From then on, pods are placed on the new node, where they
+// annotation that names the node with the data. From then on, pods are placed on the new node, where they
 // wait. When the new node has written and checked its copy, the annotation is removed, and then the copy on
-// the former node. The volume's annotations have everything that another leader needs to continue.
+// the former node. The volume's annotations have everything that a new leader needs to resume the move.
 package volumemove
 
 import (
@@ -38,7 +38,7 @@ const (
 	copyTimeout = 24 * time.Hour
 	// lookEvery is how often a running copy checks whether the volume is still to be moved.
 	lookEvery = 2 * time.Second
-	// inUse is the delay before a volume is tried again that pods still use.
+	// inUse is the retry delay for a volume that pods still use.
 	inUse = 500 * time.Millisecond
 )
 
@@ -97,7 +97,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	} else if err != nil {
 		return 0, err
 	}
-	_, err = c.write.Update(ctx, next) // this fails if the volume has changed, for example because it is to be moved elsewhere
+	_, err = c.write.Update(ctx, next) // fails if the volume has changed, for example by another move
 	return 0, apierr.IgnoreNotFound(err)
 }
 
@@ -105,8 +105,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 func (c *controller) move(
 	ctx context.Context, s *store.Snapshot, v *corev1.PersistentVolume, from string,
 ) (*corev1.PersistentVolume, error) {
-	// Pods that the scheduler has bound since the move began are refused by the former node. Those from before
-	// may not have started yet, so the node alone cannot tell whether the volume is in use.
+	// The former node refuses pods that were bound after the move began. Pods that were bound earlier may not
+	// have started yet, so the node alone cannot tell whether the volume is in use.
 	if pod := user(s, v, from); pod != "" {
 		return nil, apierr.Conflict("persistentvolumes", v.Name, fmt.Errorf("pod %s still uses it", pod))
 	}
@@ -118,7 +118,7 @@ func (c *controller) move(
 	switch {
 	case !errors.Is(err, apierr.ErrNotFound):
 	case !metav1.HasAnnotation(v.ObjectMeta, claims.HasData):
-		err = nil // no pod has used it yet
+		err = nil // no pod has used the volume yet
 	case c.has(ctx, v, claims.LocalNode(v)):
 		c.events.Event(v, corev1.EventTypeWarning, "VolumeDataFound",
 			fmt.Sprintf("node %s does not have the volume's data: using those that node %s has already, which may be older",
@@ -133,15 +133,15 @@ func (c *controller) move(
 	}
 	next := v.DeepCopy()
 	delete(next.Annotations, claims.MovedFrom)
-	if !exists { // if the node comes back, its data may be newer, so they are kept
+	if !exists { // if the node comes back, its copy may be newer, so keep the copy
 		copies := slices.DeleteFunc(claims.CopiesOf(v), func(node string) bool { return node == from })
 		next.Annotations[claims.Copies] = strings.Join(copies, ",")
 	}
 	return next, nil
 }
 
-// has reports whether a node has data of a volume that is to move there. If the control plane was restored from a backup, the
-// volume may have moved there since.
+// has reports whether the target node already has the volume's data. This happens if the control plane was restored
+// from a backup taken before the move.
 func (c *controller) has(ctx context.Context, v *corev1.PersistentVolume, node string) bool {
 	data, _, err := c.node(node).Read(ctx, v.Name, 0)
 	return err == nil && data.Close() == nil
@@ -165,7 +165,7 @@ func user(s *store.Snapshot, v *corev1.PersistentVolume, node string) string {
 	return ""
 }
 
-// copy copies the data as long as the volume does not change.
+// copy copies the data, and aborts if the volume changes.
 func (c *controller) copy(ctx context.Context, v *corev1.PersistentVolume, from, to string) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var following sync.WaitGroup
@@ -186,7 +186,7 @@ func (c *controller) copy(ctx context.Context, v *corev1.PersistentVolume, from,
 	return err
 }
 
-// follow ends a copy when the volume has changed.
+// follow cancels a copy when the volume changes.
 func (c *controller) follow(ctx context.Context, v *corev1.PersistentVolume, cancel context.CancelCauseFunc) {
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
@@ -228,8 +228,8 @@ func (c *controller) clean(ctx context.Context, s *store.Snapshot, v *corev1.Per
 	return next, nil
 }
 
-// checkHome returns an error if the data of a volume are missing on its node. If the control plane was restored from a
-// backup, the volume may have moved since, and a copy that seems obsolete is the only one.
+// checkHome returns an error if the data of a volume are missing on its node. If the control plane was restored
+// from a backup, the volume may have moved since, and a copy that seems obsolete may be the only copy.
 func (c *controller) checkHome(ctx context.Context, v *corev1.PersistentVolume) error {
 	if v.DeletionTimestamp != nil || !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
 		return nil
@@ -238,7 +238,7 @@ func (c *controller) checkHome(ctx context.Context, v *corev1.PersistentVolume) 
 	switch {
 	case err == nil:
 		return data.Close()
-	case errors.Is(err, apierr.ErrConflict): // pods use them
+	case errors.Is(err, apierr.ErrConflict): // pods are using the data
 		return nil
 	case errors.Is(err, apierr.ErrNotFound):
 		c.events.Event(v, corev1.EventTypeWarning, "VolumeDataMissing",

@@ -10,11 +10,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Claim groups candidates by what a controller has to do with them.
+// Claim groups candidates by the action that a controller must take.
 type Claim[T metav1.Object] struct {
 	// Mine are the objects that the controller owns and selects.
 	Mine []T
-	// Adopt are orphans that it selects; Release are objects that it owns but no longer selects.
+	// Adopt holds the orphans that the controller selects. Release holds the objects that it
+	// owns but no longer selects.
 	Adopt, Release []T
 }
 

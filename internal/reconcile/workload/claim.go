@@ -18,8 +18,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Claim returns those candidates that the controller, an object of kind k, controls and selects. It
-// adopts orphans that the controller selects, and releases objects that it no longer selects.
+// Claim returns the candidates that controller, an object of kind k, owns and selects. It adopts
+// matching orphans, and releases owned objects that no longer match.
 func Claim[T, C api.Object](ctx context.Context, w reconcile.Writer, k Kind[T], controller T, candidates []C) ([]C, error) {
 	selector, err := metav1.LabelSelectorAsSelector(k.Selector(controller))
 	if err != nil {
@@ -62,8 +62,8 @@ func (k Kind[T]) untrack(o api.Object) {
 	o.SetFinalizers(slices.DeleteFunc(o.GetFinalizers(), func(f string) bool { return f == k.Finalizer }))
 }
 
-// Children returns an input for the objects of a resource that objects of the kind control. A change
-// triggers the former and the new controller or, for an orphan, the objects that select it.
+// Children returns an input for the dependents of the kind in one resource. A change triggers the
+// dependent's former and new controller or, for an orphan, the objects that select the orphan.
 func (k Kind[T]) Children(resource string) reconcile.Input {
 	return reconcile.Input{Resource: resource, Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
 		var keys []reconcile.Key
@@ -114,8 +114,8 @@ const (
 	runtimes   = "runtimeclasses.node.k8s.io"
 )
 
-// references returns the inputs for the objects that a template names. When one is created, the
-// objects whose pods were refused without it do not wait for their next retry.
+// references returns the inputs for the objects that a template names. Creating such an object
+// immediately retries the workloads whose pods were refused without it.
 func (k Kind[T]) references() []reconcile.Input {
 	keys := func(e store.Event, s *store.Snapshot) []reconcile.Key {
 		if e.New == nil || e.Old != nil {

@@ -28,7 +28,7 @@ import (
 const revisions = "controllerrevisions.apps"
 
 // Hash returns a suffix for the name of an object that is made from data. collisions is the
-// collisionCount in the status of its controller: it changes the name if another object has it.
+// controller's status.collisionCount, which changes the suffix after a name collision.
 func Hash(data []byte, collisions *int32) string {
 	h := fnv.New32a()
 	h.Write(data)
@@ -38,10 +38,10 @@ func Hash(data []byte, collisions *int32) string {
 	return rand.SafeEncodeString(strconv.FormatUint(uint64(h.Sum32()), 10))
 }
 
-// History returns the object's ControllerRevisions, oldest first; the last one holds its current
-// template. If a former revision has that template, it becomes the newest again, as after `kubectl
-// rollout undo`. Otherwise a revision is created. collisions is status.collisionCount, and the second
-// result is its new value.
+// History returns the object's ControllerRevisions, oldest first; the last revision holds its current
+// template. If a former revision has that template, that revision becomes the newest again, as after
+// `kubectl rollout undo`. Otherwise a revision is created. collisions is status.collisionCount, and
+// the second result is its new value.
 func (s *Sync[T]) History(ctx context.Context, collisions *int32) ([]*appsv1.ControllerRevision, *int32, error) {
 	all, err := store.List[*appsv1.ControllerRevision](s.Snapshot, revisions, s.Object.GetNamespace())
 	if err != nil {
@@ -82,8 +82,8 @@ func (s *Sync[T]) History(ctx context.Context, collisions *int32) ([]*appsv1.Con
 	return append(history, made), collisions, nil
 }
 
-// record creates a revision that holds the current template. If another object has its name, it
-// counts a collision and tries the next name.
+// record creates a revision that holds the current template. If the name is taken, it counts a
+// collision and tries the next name.
 func (s *Sync[T]) record(ctx context.Context, number int64, collisions *int32) (*appsv1.ControllerRevision, *int32, error) {
 	template := s.kind.Template(s.Object)
 	data, err := patchOf(template)
@@ -111,7 +111,7 @@ func (s *Sync[T]) record(ctx context.Context, number int64, collisions *int32) (
 		}
 		_, known := s.Snapshot.Get(api.Key{Resource: revisions, Namespace: r.Namespace, Name: r.Name})
 		if !errors.Is(err, apierr.ErrAlreadyExists) || !known {
-			return nil, collisions, err // one that the snapshot does not have yet may hold this template
+			return nil, collisions, err // a revision that the snapshot lacks may hold this template
 		}
 		n := int32(1)
 		if collisions != nil {
@@ -143,9 +143,9 @@ func Template(r *appsv1.ControllerRevision) (*corev1.PodTemplateSpec, error) {
 	return &patch.Spec.Template, nil
 }
 
-// Truncate deletes the oldest of the revisions that are not in use, until limit of them remain. The
-// newest revision, those that a pod names in its label controller-revision-hash, by name or by hash,
-// and those in current are in use.
+// Truncate deletes the oldest unused revisions until limit unused revisions remain. A revision is in
+// use if it is the newest, is listed in current, or is named (by name or hash) in a pod's
+// controller-revision-hash label.
 func (s *Sync[T]) Truncate(ctx context.Context, history []*appsv1.ControllerRevision, limit int32, current ...string) error {
 	used := map[string]bool{}
 	for _, name := range current {

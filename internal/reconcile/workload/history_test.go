@@ -131,8 +131,7 @@ func TestHistoryAdopts(t *testing.T) {
 	}
 }
 
-// TestHistoryCollision checks that a revision gets another name if an object of
-// somebody else has its name.
+// TestHistoryCollision checks that a revision gets another name if a foreign object has its name.
 func TestHistoryCollision(t *testing.T) {
 	a := newArchive(t)
 	for range 2 {

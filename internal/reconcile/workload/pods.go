@@ -188,8 +188,8 @@ func (s *Sync[T]) Untrack(ctx context.Context, pods []*corev1.Pod) error {
 	return err
 }
 
-// terminating returns a deleted pod as it is until its node has ended it, or nil if it has neither a
-// node nor finalizers and so is gone at once.
+// terminating returns a copy of a deleted pod with its deletion timestamp set. It returns nil if the
+// pod has neither a node nor finalizers, and so is removed at once.
 func terminating(p *corev1.Pod) *corev1.Pod {
 	if p.Spec.NodeName == "" && len(p.Finalizers) == 0 {
 		return nil
@@ -199,7 +199,7 @@ func terminating(p *corev1.Pod) *corev1.Pod {
 	return p
 }
 
-// action is what the Events about a pod say of it.
+// action holds the Event texts for creating or deleting a pod.
 type action struct{ name, done, failed string }
 
 var (
@@ -207,7 +207,7 @@ var (
 	deletion = action{"Delete", "Deleted pod: ", "Error deleting: "}
 )
 
-// failed returns the *Failure of an action. pod is the first one that was refused.
+// failed returns the *Failure of an action. pod is the first pod that was refused.
 func (s *Sync[T]) failed(a action, pod string, err error) error {
 	s.event(a, pod, first(err))
 	return &Failure{Reason: "Failed" + a.name, Err: err}

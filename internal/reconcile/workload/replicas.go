@@ -18,9 +18,9 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Scale creates or deletes interchangeable pods, so that n are active. It deletes first the pods that
-// are missed least. An object that is being deleted keeps its pods, which the garbage collector
-// deletes or orphans.
+// Scale creates or deletes interchangeable pods, so that n are active. It deletes pods in the order
+// of Victims. An object that is being deleted keeps its pods, which the garbage collector deletes or
+// orphans.
 func (s *Sync[T]) Scale(ctx context.Context, n int) error {
 	if s.Object.GetDeletionTimestamp() != nil {
 		return nil
@@ -37,7 +37,7 @@ func (s *Sync[T]) Scale(ctx context.Context, n int) error {
 }
 
 // related returns the active pods of all objects of the kind with the same owner, such as the
-// ReplicaSets of a Deployment. They show how many run on each node.
+// ReplicaSets of a Deployment. Victims uses them to spread pods over the nodes.
 func (s *Sync[T]) related(own []*corev1.Pod) ([]*corev1.Pod, error) {
 	ref := metav1.GetControllerOfNoCopy(s.Object)
 	if ref == nil {
@@ -58,8 +58,8 @@ func (s *Sync[T]) related(own []*corev1.Pod) ([]*corev1.Pod, error) {
 	return all, nil
 }
 
-// Victims sorts pods so that the first one, which is missed least, is deleted
-// first. related holds all pods that count for their spread over the nodes.
+// Victims sorts pods in order of deletion, least valuable first. related holds
+// all pods that count for the spread over the nodes.
 func Victims(pods, related []*corev1.Pod, now time.Time) []*corev1.Pod {
 	podsOnNode := map[string]int{}
 	for _, p := range related {

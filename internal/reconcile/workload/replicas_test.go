@@ -68,8 +68,7 @@ func created(ago time.Duration) change {
 	return func(p *corev1.Pod) { p.CreationTimestamp = metav1.Time{Time: now.Add(-ago)} }
 }
 
-// TestVictims checks the order of deletion: each pod must come before the next
-// one.
+// TestVictims checks the order of deletion: each pod must come before the next pod in the list.
 func TestVictims(t *testing.T) {
 	other := pod("other", on("full"))
 	want := []*corev1.Pod{

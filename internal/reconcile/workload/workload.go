@@ -63,8 +63,8 @@ type Sync[T api.Object] struct {
 	// Object is shared and read-only.
 	Object   T
 	Snapshot *store.Snapshot
-	// Pods holds the pods that Object controls and selects, including those that are done or
-	// terminating. They are read-only. Create and Delete update the list.
+	// Pods holds the pods that Object controls and selects, including finished and
+	// terminating pods. They are read-only. Create and Delete update the list.
 	Pods []*corev1.Pod
 
 	kind   Kind[T]
@@ -73,7 +73,7 @@ type Sync[T api.Object] struct {
 }
 
 // Controller returns a controller that calls sync for each object of the kind that changes, or whose
-// pods change. If sync returns a delay above 0, it is called again after that.
+// pods change. A positive delay from sync schedules another call.
 func (k Kind[T]) Controller(
 	name string, w reconcile.Writer, events reconcile.Recorder, sync func(context.Context, *Sync[T]) (time.Duration, error),
 ) reconcile.Controller {
