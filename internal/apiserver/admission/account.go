@@ -21,8 +21,8 @@ const (
 )
 
 // serviceAccount completes a new pod's service account settings. The account defaults to "default",
-// and the pull secrets to those of the account. Unless the pod or the account disables it, every
-// container gets a volume with token, CA and namespace. A pod whose account does not exist is
+// and the pull secrets to the account's pull secrets. Unless the pod or the account disables it,
+// every container gets a volume with token, CA and namespace. A pod whose account does not exist is
 // refused, except for the default account, which may not have been created yet in a new namespace.
 func serviceAccount(r *Request) error {
 	pod, ok := r.Object.(*corev1.Pod)
@@ -77,7 +77,7 @@ func mountAccess(pod *corev1.Pod) {
 		}
 	}
 	if !there {
-		// The name is the same for each attempt to store the pod, so that the pod is, too.
+		// Derive the name from the UID, so that every attempt to store the pod produces the same object.
 		name = accessVolume + string(pod.UID)[:min(5, len(pod.UID))]
 	}
 	mounted := false

@@ -22,39 +22,38 @@ const (
 )
 
 // Request is a write that has not been stored yet. The server uses one Request for all its attempts to
-// store the write, and sets Object, Old and Snapshot for each.
+// store the write, and sets Object, Old and Snapshot for each attempt.
 type Request struct {
 	User api.User
-	// Node is the name of the node if User is one.
+	// Node is the node's name if User is a node.
 	Node string
-	// Kind is the kind as which the object is stored, and Requested the version of it that the client
-	// uses.
+	// Kind is the object's kind in the storage version, and Requested in the request version.
 	Kind, Requested *api.Kind
 	Operation       string
 	Subresource     string
 	DryRun          bool
-	// Options are those of the request.
+	// Options holds the request's options, such as CreateOptions.
 	Options runtime.Object
 	// Scale means that the client writes the object as a Scale.
 	Scale bool
-	// Body is what the client sent if that is not stored: a binding, or the options of a connection. The
-	// request is then for the object with this Namespace and Name.
+	// Body is a request body that is not stored, such as a Binding or the options of a connection.
+	// Namespace and Name then identify the target object.
 	Body            runtime.Object
 	Namespace, Name string
 	// Object may be modified. It is nil for a delete.
 	Object api.Object
-	// Old is the current object. It is shared, so it must not be modified, and nil for a create.
+	// Old is the current object, or nil for a create. It is shared and must not be modified.
 	Old api.Object
-	// Settle sets defaults and restores what the request must not change. Plug-ins that replace Object call
-	// it; nil means that there is nothing to do.
+	// Settle sets defaults and restores the fields that the request must not change. Plug-ins that replace
+	// Object call it unless it is nil.
 	Settle func(obj api.Object)
 	// Snapshot is the state on which the write is based.
 	Snapshot *store.Snapshot
 	// Authorize checks whether User may also perform verb on t. If it is nil, everything is allowed.
 	Authorize func(t api.Target, verb string) error
-	// Warnings tell the client something about a write that succeeds.
+	// Warnings are returned to the client if the write succeeds.
 	Warnings []string
-	// Annotations are added to the request's entry in the audit log, also if the write is refused.
+	// Annotations are added to the request's entry in the audit log, even if the write is refused.
 	Annotations map[string]string
 
 	calls map[string]call // the last call of each plug-in that has Call, by name
@@ -67,13 +66,13 @@ type Plugin struct {
 	// called again for each attempt to store the write, so it must be fast and depend only on the
 	// request.
 	Admit func(r *Request) ([]store.Change, error)
-	// Release returns the changes that free what Admit reserved for r.Old. It is called when that object
-	// is removed from the store, which may be long after its deletion was requested.
+	// Release returns the changes that free the resources that Admit reserved for r.Old. It is called
+	// when that object is removed from the store, which may be long after its deletion was requested.
 	Release func(r *Request) ([]store.Change, error)
 	// Call is for plug-ins that ask other servers. It may block until ctx ends. Further attempts reuse
 	// its result as long as the request is the same; see Request.call.
 	Call func(ctx context.Context, r *Request) error
-	// Wanted reports whether Call has anything to do. It must be fast. If it is nil, Call always has.
+	// Wanted reports whether Call is needed for a request. It must be fast. nil means always.
 	Wanted func(r *Request) bool
 }
 
@@ -111,7 +110,7 @@ func Only(admit func(r *Request) error) func(r *Request) ([]store.Change, error)
 // Admit runs the chain. It returns the changes that must be committed in the same command as the
 // object.
 func (c Chain) Admit(ctx context.Context, r *Request) ([]store.Change, error) {
-	r.Warnings, r.Annotations = nil, nil // those of the last attempt
+	r.Warnings, r.Annotations = nil, nil // discard the results of the previous attempt
 	var all []store.Change
 	for _, p := range c {
 		if p.Call != nil {
@@ -129,8 +128,8 @@ func (c Chain) Admit(ctx context.Context, r *Request) ([]store.Change, error) {
 	return all, nil
 }
 
-// Repeat runs the plug-ins again after others have changed the object. They must have no further changes to
-// commit.
+// Repeat runs the plug-ins again after a webhook or policy has mutated the object. The plug-ins must not
+// return changes to commit.
 func (c Chain) Repeat(r *Request) error {
 	for _, p := range c {
 		if _, err := p.Admit(r); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 )
 
-// call is what a plug-in that asks other servers was given and what it returned.
+// call caches the input and the result of a Plugin.Call.
 type call struct {
 	object, old api.Object
 	result      api.Object
@@ -20,9 +20,9 @@ type call struct {
 
 // call runs p.Call, or repeats its last result if p would get the same request as in the last attempt.
 //
-// The server makes further attempts on its own: after a conflict, and to confirm on current data what
-// it concluded from a replica that may be behind. Like Kubernetes, it calls other servers again only
-// if the stored object has changed in the meantime, because their answer may depend on it. If only
+// The server makes further attempts on its own: after a conflict, and to confirm a result from a
+// possibly stale replica against current data. Like Kubernetes, it calls other servers again only if
+// the stored object has changed in the meantime, because their answer may depend on it. If only
 // something else changed, such as the namespace or the address of a Service, a client's request leads
 // to one call.
 func (r *Request) call(ctx context.Context, p Plugin) error {

@@ -16,8 +16,8 @@ import (
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
-// approver allows only users who may approve for the signer of a certificate request to approve or
-// deny it.
+// approver requires the approve verb on the request's signer for approving or denying a
+// certificate request.
 func approver(r *Request) error {
 	old, ok := r.Old.(*certificatesv1.CertificateSigningRequest)
 	if !ok || r.Operation != Update || r.Subresource != "approval" {
@@ -26,8 +26,8 @@ func approver(r *Request) error {
 	return r.maySign("approve", old)
 }
 
-// signer allows only users who may sign for the signer of a certificate request to write its
-// certificate and conditions.
+// signer requires the sign verb on the request's signer for writing the certificate and
+// conditions of a certificate request.
 func signer(r *Request) error {
 	old, ok := r.Old.(*certificatesv1.CertificateSigningRequest)
 	csr, ok2 := r.Object.(*certificatesv1.CertificateSigningRequest)

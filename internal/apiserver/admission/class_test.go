@@ -27,7 +27,7 @@ func with(t *testing.T, table *api.Kinds, objects ...[2]string) *store.Snapshot 
 	return holding(t, table, ks, made...)
 }
 
-// readLast is read for manifests with duplicate keys, in which the last one counts.
+// readLast is read for manifests with duplicate keys, in which the last key wins.
 func readLast(t *testing.T, k *api.Kind, text string) api.Object {
 	t.Helper()
 	obj := k.New()

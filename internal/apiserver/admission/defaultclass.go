@@ -52,7 +52,7 @@ func defaultIngressClass(r *Request) error {
 }
 
 // newestDefault returns the name of the newest class that one of the annotations marks as the
-// default, or nil. Of several that were created in the same second, the first name counts.
+// default, or nil. Ties go to the first name in sort order.
 func newestDefault[T api.Object](snap *store.Snapshot, resource string, annotations ...string) (*string, error) {
 	classes, err := store.List[T](snap, resource, "") // by name
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// limitRangerAnnotation is the annotation of a pod that lists the defaults which it got.
+// limitRangerAnnotation lists the defaults that were applied to a pod.
 const limitRangerAnnotation = "kubernetes.io/limit-ranger"
 
 // LimitRanger returns the plug-in that enforces LimitRanges. It runs on valid objects. Containers get
@@ -35,8 +35,8 @@ func limitRanges(r *Request) ([]*corev1.LimitRange, error) {
 	return all, nil
 }
 
-// defaultResources gives the containers of a new pod the default requests and limits of the
-// namespace's LimitRanges, where they have none.
+// defaultResources fills in the missing requests and limits of a new pod's containers from
+// the namespace's LimitRanges.
 func defaultResources(r *Request) error {
 	pod, ok := r.Object.(*corev1.Pod)
 	if !ok || r.Operation != Create || r.Subresource != "" {
@@ -69,7 +69,8 @@ func defaultResources(r *Request) error {
 	return nil
 }
 
-// addResources adds the missing defaults to a container, and returns a text about them.
+// addResources adds the missing defaults to a container, and returns their description
+// for the annotation.
 func addResources(c *corev1.Container, item *corev1.LimitRangeItem, what string) (set []string) {
 	add := func(to *corev1.ResourceList, defaults corev1.ResourceList, kind string) {
 		var names []string
@@ -170,7 +171,7 @@ func checkUsage(item *corev1.LimitRangeItem, requests, limits corev1.ResourceLis
 	return errs
 }
 
-// The texts below are those of Kubernetes.
+// The error messages below are copied from Kubernetes.
 
 func atLeast(item *corev1.LimitRangeItem, name corev1.ResourceName, requests, limits corev1.ResourceList) error {
 	least := item.Min[name]

@@ -68,8 +68,8 @@ func restricted(is, was map[string]string) []string {
 	return slices.Sorted(maps.Keys(changed))
 }
 
-// ownLabel reports whether a node may set a label on itself: those outside of Kubernetes' domains,
-// and those within that describe the machine.
+// ownLabel reports whether a node may set a label on itself. It may set labels outside Kubernetes'
+// domains, and the Kubernetes labels that describe the machine.
 func ownLabel(key string) bool {
 	domain, _, ok := strings.Cut(key, "/")
 	in := func(parent string) bool { return domain == parent || strings.HasSuffix(domain, "."+parent) }

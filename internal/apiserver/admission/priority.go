@@ -20,7 +20,7 @@ const (
 
 // priority sets a pod's priority value and preemption policy from its priority class. The pod keeps
 // them even if the class changes or is deleted later. A pod without a class gets the default class,
-// if there is one. An update that omits the values keeps the existing ones.
+// if there is one. An update that omits the values keeps the existing values.
 func priority(r *Request) error {
 	if class, ok := r.Object.(*schedulingv1.PriorityClass); ok {
 		return oneDefault(r, class)
@@ -98,8 +98,8 @@ func classOf(snap *store.Snapshot, pod *corev1.Pod) (*schedulingv1.PriorityClass
 
 const priorityClasses = "priorityclasses.scheduling.k8s.io"
 
-// defaultClass returns the class that is marked as the default, or nil if there is none. Concurrent
-// writes can create several; then the one with the lowest value counts.
+// defaultClass returns the class that is marked as the default, or nil. Concurrent writes can
+// create several defaults; then the lowest value wins.
 func defaultClass(snap *store.Snapshot) (found *schedulingv1.PriorityClass, err error) {
 	for r := range snap.Scan(priorityClasses, "", api.Key{}) {
 		class, err := store.Decode[*schedulingv1.PriorityClass](snap, r)

@@ -15,10 +15,10 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// The usage of a ResourceQuota is held in a record of counters. Each write of an object adds what it
-// uses, in the same command, and the store refuses an addition above the limit. So concurrent creates in
-// one namespace do not conflict, and none can exceed the quota. The quota controller copies the counters
-// to the status.
+// The usage of a ResourceQuota is held in a record of counters. Each write of an object adds the
+// object's usage, in the same command, and the store refuses an addition above the limit. So concurrent
+// creates in one namespace do not conflict, and cannot exceed the quota. The quota controller copies the
+// counters to the status.
 
 const (
 	quotas = "resourcequotas"
@@ -67,8 +67,8 @@ func refundQuotas(r *Request) ([]store.Change, error) {
 	return changes, err
 }
 
-// changeUsage returns the additions to the counters of all quotas in a namespace for replacing r.Old,
-// which may be nil, by r.Object, which may be nil.
+// changeUsage returns the counter changes of all quotas in a namespace when r.Object replaces r.Old.
+// Either object may be nil.
 func changeUsage(r *Request, namespace string) ([]store.Change, error) {
 	var changes []store.Change
 	for record := range r.Snapshot.Scan(quotas, namespace, api.Key{}) {
@@ -82,7 +82,7 @@ func changeUsage(r *Request, namespace string) ([]store.Change, error) {
 		}
 		now, before := uses(q, r.Kind.KeyResource(), r.Object), uses(q, r.Kind.KeyResource(), r.Old)
 		if r.Old != nil && maps.Equal(now, before) {
-			continue // like most updates
+			continue // most updates change no usage
 		}
 		used, err := store.Counters(usage)
 		if err != nil {
@@ -99,8 +99,8 @@ func changeUsage(r *Request, namespace string) ([]store.Change, error) {
 	return changes, nil
 }
 
-// charge returns what the write of r adds to the counters of a quota, or why the quota refuses it. now
-// and before are the usages of the new and the old object.
+// charge returns the amounts that r adds to a quota's counters, or an error if the quota refuses the
+// write. now and before are the usages of the new and the old object.
 func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, before map[corev1.ResourceName]int64) ([]store.Amount, error) {
 	if pod, ok := r.Object.(*corev1.Pod); ok && r.Old == nil && inScope(q, pod) {
 		if missing := unspecified(q, pod); missing != "" {

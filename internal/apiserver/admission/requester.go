@@ -4,8 +4,8 @@ import (
 	certificatesv1 "k8s.io/api/certificates/v1"
 )
 
-// requester records the authenticated user in a new certificate request and overwrites what the
-// request itself claims.
+// requester records the authenticated user in a new certificate request and overwrites any user
+// that the request names.
 func requester(r *Request) error {
 	csr, ok := r.Object.(*certificatesv1.CertificateSigningRequest)
 	if !ok || r.Operation != Create {

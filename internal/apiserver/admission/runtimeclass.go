@@ -61,8 +61,8 @@ func runtimeClass(r *Request) error {
 	return nil
 }
 
-// mergeTolerations merges two lists and omits tolerations that another one covers. Of equal ones,
-// it keeps the first.
+// mergeTolerations merges two lists and omits tolerations that are covered by a wider toleration
+// or equal to an earlier toleration.
 func mergeTolerations(a, b []corev1.Toleration) []corev1.Toleration {
 	all := slices.Concat(a, b)
 	var out []corev1.Toleration

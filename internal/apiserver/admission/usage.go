@@ -22,7 +22,7 @@ const (
 	eventsObject = "events"
 )
 
-// countedResource returns the resource whose objects use a resource of a quota.
+// countedResource returns the API resource whose objects are charged to a quota resource.
 func countedResource(name corev1.ResourceName) string {
 	text := string(name)
 	if of, ok := strings.CutPrefix(text, countPrefix); ok {
@@ -43,7 +43,7 @@ func countedResource(name corev1.ResourceName) string {
 	return "pods"
 }
 
-// uses returns what an object uses of the resources that a quota limits, as amounts. obj may be nil.
+// uses returns an object's usage of the resources that a quota limits. obj may be nil.
 func uses(q *corev1.ResourceQuota, of string, obj api.Object) map[corev1.ResourceName]int64 {
 	if obj == nil || of == eventsObject || !inScope(q, obj) {
 		return nil
@@ -72,7 +72,7 @@ func uses(q *corev1.ResourceQuota, of string, obj api.Object) map[corev1.Resourc
 	return used
 }
 
-// podUsage returns the usage of a pod. A pod that has ended uses nothing but its place in the store.
+// podUsage returns the usage of a pod. A pod that has ended counts only toward the object count.
 func podUsage(p *corev1.Pod) corev1.ResourceList {
 	used := corev1.ResourceList{}
 	if podstate.Done(p) {
@@ -91,7 +91,7 @@ func podUsage(p *corev1.Pod) corev1.ResourceList {
 	return used
 }
 
-// serviceUsage counts a node port for each port that gets one.
+// serviceUsage returns the usage of a Service, including its node ports.
 func serviceUsage(s *corev1.Service) corev1.ResourceList {
 	used := corev1.ResourceList{corev1.ResourceServices: number(1)}
 	ports := len(s.Spec.Ports)
@@ -128,8 +128,8 @@ func claimUsage(c *corev1.PersistentVolumeClaim) corev1.ResourceList {
 	return used
 }
 
-// unspecified lists the requests and limits for cpu and memory that a quota limits and containers of a
-// new pod do not set.
+// unspecified lists the cpu and memory requests and limits that a quota requires but a new pod's
+// containers do not set.
 func unspecified(q *corev1.ResourceQuota, p *corev1.Pod) string {
 	if r := p.Spec.Resources; r != nil && len(r.Requests)+len(r.Limits) > 0 {
 		return ""

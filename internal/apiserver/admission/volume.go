@@ -46,7 +46,7 @@ func addFinalizer(obj api.Object, name string) {
 	}
 }
 
-// UsersOf returns the names of the pods that have a claim in use.
+// UsersOf returns the names of the pods that use a claim.
 func UsersOf(s *store.Snapshot, c *corev1.PersistentVolumeClaim) []string {
 	var names []string
 	for r := range s.Scan("pods", c.Namespace, api.Key{}) {
@@ -57,7 +57,8 @@ func UsersOf(s *store.Snapshot, c *corev1.PersistentVolumeClaim) []string {
 	return names
 }
 
-// growClaim lets a claim grow only if its class allows it. Its validation refuses to shrink it.
+// growClaim rejects the expansion of a claim unless its class allows expansion. Validation
+// rejects shrinking.
 func growClaim(r *Request) error {
 	c, ok := r.Object.(*corev1.PersistentVolumeClaim)
 	if !ok || r.Operation != Update || r.Subresource != "" {

@@ -1,6 +1,5 @@
-// Package aggregation connects the API servers that serve further groups of the API. An APIService names the
-// Service behind which such a server is. The package finds the server for a request, reads what the servers
-// serve, and reports whether they are available.
+// Package aggregation connects aggregated API servers, which APIServices register. It finds the server for a
+// request, reads the servers' discovery documents, and reports their availability.
 package aggregation
 
 import (
@@ -25,12 +24,12 @@ import (
 
 const (
 	resource = "apiservices.apiregistration.k8s.io"
-	// every is how often available servers are checked, soon how often others are. Changes of APIServices
-	// lead to one check per pause, because checks make such changes themselves.
+	// every is the check interval for available servers, and soon for unavailable servers. APIService
+	// changes trigger at most one check per pause, because checks themselves update APIServices.
 	every, soon, pause = 30 * time.Second, 2 * time.Second, time.Second
-	// patience is how long a server may take to say what it serves.
+	// patience is the timeout of a discovery request.
 	patience = 5 * time.Second
-	// parallel bounds the number of servers that are asked at the same time.
+	// parallel limits the number of concurrent discovery requests.
 	parallel = 16
 )
 
@@ -45,13 +44,13 @@ type Config struct {
 	Log    *slog.Logger
 }
 
-// APIs knows the API servers of a cluster. It is safe for concurrent use.
+// APIs tracks the aggregated API servers of a cluster. It is safe for concurrent use.
 type APIs struct {
 	cfg    Config
 	served atomic.Pointer[[]Served]
 }
 
-// Served is a group version that another API server serves.
+// Served is a group version that an aggregated API server serves.
 type Served struct {
 	Group                          string
 	GroupPriority, VersionPriority int32
@@ -61,11 +60,12 @@ type Served struct {
 // New returns the APIs of a cluster. Run must be running for Served to be up to date.
 func New(cfg Config) *APIs { return &APIs{cfg: cfg} }
 
-// Served returns what the other API servers serve. The result must not be modified; it is the same pointer
-// until something changes.
+// Served returns the group versions of the aggregated API servers. The result must not be modified; it is
+// the same pointer until something changes.
 func (a *APIs) Served() *[]Served { return a.served.Load() }
 
-// Listed reports whether discovery lists what the API server of a group version serves: from its first answer on.
+// Listed reports whether discovery lists a group version, which it does once the server has responded for the
+// first time.
 func (a *APIs) Listed(group, version string) bool {
 	all := a.served.Load()
 	return all != nil && slices.ContainsFunc(*all, func(s Served) bool {
@@ -73,8 +73,8 @@ func (a *APIs) Listed(group, version string) bool {
 	})
 }
 
-// Find returns the API server for a group version, or nil if this server serves it itself. It always serves the
-// APIServices, so that mistakes in them can be corrected.
+// Find returns the aggregated API server for a group version, or nil if the group version is served locally.
+// APIServices are always served locally, so that a broken APIService can be corrected.
 func (a *APIs) Find(ctx context.Context, group, version string) (*webhook.Server, error) {
 	if group == apiregv1.GroupName {
 		return nil, nil
@@ -90,7 +90,7 @@ func (a *APIs) Find(ctx context.Context, group, version string) (*webhook.Server
 	return serverOf(s), nil
 }
 
-// Transport returns the connections to an API server.
+// Transport returns the HTTP transport for an API server.
 func (a *APIs) Transport(s webhook.Server) (http.RoundTripper, error) {
 	return a.cfg.Client.Transport(s)
 }
@@ -111,7 +111,7 @@ func (a *APIs) Run(ctx context.Context) error {
 	for {
 		checked, wait, err := a.check(ctx)
 		if err != nil && ctx.Err() == nil {
-			a.cfg.Log.Warn("check the API servers of extensions failed", "err", err)
+			a.cfg.Log.Warn("check aggregated API servers failed", "err", err)
 		}
 		if err := a.rest(ctx, checked, wait); err != nil {
 			return nil
@@ -119,8 +119,7 @@ func (a *APIs) Run(ctx context.Context) error {
 	}
 }
 
-// rest returns when an APIService has changed after the revision that was checked, but at the latest after
-// wait.
+// rest blocks until an APIService changes after revision checked, or until wait has passed.
 func (a *APIs) rest(ctx context.Context, checked uint64, wait time.Duration) error {
 	short, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -130,7 +129,7 @@ func (a *APIs) rest(ctx context.Context, checked uint64, wait time.Duration) err
 		return ctx.Err()
 	}
 	defer w.Stop()
-	_, _, _ = w.Next(short) // the next check reads the present state, whatever this returns
+	_, _, _ = w.Next(short) // the next check reads the current state, whatever the result
 	select {
 	case <-short.Done():
 	case <-time.After(pause):
@@ -138,15 +137,15 @@ func (a *APIs) rest(ctx context.Context, checked uint64, wait time.Duration) err
 	return ctx.Err()
 }
 
-// state is what a check found out about an API server. While the server has not answered, served is empty.
+// state is the result of checking an API server. served is empty until the server has responded.
 type state struct {
 	service *apiregv1.APIService
 	served  Served
 	problem *problem
 }
 
-// check asks all API servers what they serve. It returns the revision of the APIServices that it has read,
-// and when to ask again.
+// check reads the discovery documents of all API servers. It returns the revision of the APIServices that
+// it read, and the delay until the next check.
 func (a *APIs) check(ctx context.Context) (revision uint64, wait time.Duration, err error) {
 	snap, err := a.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
@@ -160,10 +159,10 @@ func (a *APIs) check(ctx context.Context) (revision uint64, wait time.Duration, 
 	for _, s := range all {
 		states = append(states, &state{service: s})
 	}
-	a.publish(states) // others may have been removed
+	a.publish(states) // some APIServices may have been removed
 	var group errgroup.Group
 	group.SetLimit(parallel)
-	var mu sync.Mutex // for states
+	var mu sync.Mutex // guards states
 	for _, s := range states {
 		if s.service.Spec.Service == nil {
 			continue

@@ -44,7 +44,7 @@ func TestChecksArePaced(t *testing.T) {
 		add(t, st, apiregistration.Local("example.com", "v1", 1000, 1))
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		var checks atomic.Int32 // of one APIService each
+		var checks atomic.Int32 // counts the checks of single APIServices
 		apis := New(Config{Store: st, Log: slog.New(slog.DiscardHandler), Leader: func() bool {
 			if checks.Add(1) > 100 {
 				cancel()
@@ -83,7 +83,8 @@ func (p pipes) Close() error {
 	return p.Listener.Close()
 }
 
-// TestSlowServer checks that an API server that does not answer does not delay the groups of others.
+// TestSlowServer checks that an API server that does not answer does not delay the discovery of
+// other servers.
 func TestSlowServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

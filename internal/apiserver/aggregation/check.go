@@ -21,13 +21,13 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// checker is the user as whom the servers are asked, as in Kubernetes.
+// checker is the identity for discovery requests, as in Kubernetes.
 var checker = api.User{Name: "system:kube-aggregator", Groups: []string{"system:masters"}}
 
-// problem is why a group version is not available.
+// problem explains why a group version is unavailable.
 type problem struct{ reason, message string }
 
-// ask reads what a server serves.
+// ask reads a server's discovery document.
 func (a *APIs) ask(ctx context.Context, snap *store.Snapshot, s *apiregv1.APIService) (Served, *problem) {
 	spec := s.Spec
 	ref := spec.Service
@@ -107,8 +107,8 @@ func versionOf(gv schema.GroupVersion, list *metav1.APIResourceList) apidiscover
 	return out
 }
 
-// publish makes the results of a check available. Until a server answers, its last known resources remain. If it
-// does not, they are marked as stale.
+// publish stores the results of a check. While a server's check is pending, its last known resources remain. If
+// the check fails, they are marked as stale.
 func (a *APIs) publish(states []*state) {
 	var last []Served
 	if p := a.served.Load(); p != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// maxAnswer bounds the answers that this server reads itself, in bytes.
+// maxAnswer limits the size in bytes of responses that are decoded here rather than proxied.
 const maxAnswer = 16 << 20
 
 // Get reads a JSON object as a user from the API server of a group version, which authorizes the user. path begins
@@ -84,8 +84,8 @@ func (a *APIs) send(ctx context.Context, method string, to webhook.Server, u api
 	return resp.StatusCode, body, nil
 }
 
-// Identify sets the headers that tell an API server who made a request. It believes them because of the
-// certificate of the connection. Headers of the client with these names are removed.
+// Identify sets the X-Remote-* headers that name the user of a request, and removes any that the client
+// sent. The aggregated server trusts them because of this member's client certificate.
 func Identify(h http.Header, u api.User) {
 	for name := range h {
 		if strings.HasPrefix(name, "X-Remote-") {
@@ -106,7 +106,7 @@ func Identify(h http.Header, u api.User) {
 	}
 }
 
-// escape encodes the bytes of a key that a header's name cannot have.
+// escape percent-encodes the bytes of a key that are invalid in a header name.
 func escape(key string) string {
 	var out strings.Builder
 	for _, c := range []byte(key) {

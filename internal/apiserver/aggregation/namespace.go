@@ -16,9 +16,9 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// Empty deletes, as a user, objects that the API servers store in a namespace. It returns how many it has found
-// of each resource; the caller repeats it until it finds nothing. It asks only the servers that are known to
-// store objects in namespaces, so an unavailable server of metrics is no error.
+// Empty deletes, as user u, the objects that aggregated API servers store in a namespace. It returns the number
+// found per resource; the caller repeats the call until nothing is found. It skips servers that are not known
+// to store namespaced objects, so an unavailable metrics server is not an error.
 func (a *APIs) Empty(ctx context.Context, u api.User, namespace string) (found map[string]int, failed error) {
 	found = map[string]int{}
 	all := a.served.Load()
@@ -43,7 +43,7 @@ func (a *APIs) Empty(ctx context.Context, u api.User, namespace string) (found m
 	return found, failed
 }
 
-// deletePage deletes the first objects of a resource and returns their number.
+// deletePage deletes the first page of objects of a resource and returns their number.
 func (a *APIs) deletePage(ctx context.Context, u api.User, gv schema.GroupVersion, namespace, resource string) (int, error) {
 	to, err := a.Find(ctx, gv.Group, gv.Version)
 	if err != nil || to == nil || to.Service.Namespace == namespace { // the server is deleted with its namespace
@@ -57,7 +57,7 @@ func (a *APIs) deletePage(ctx context.Context, u api.User, gv schema.GroupVersio
 	}
 	var list metav1.PartialObjectMetadataList
 	if err := do(http.MethodGet, "", url.Values{"limit": {"500"}}, &list); err != nil {
-		return 0, apierr.Unavailable("%w", err) // it is not known what the server has
+		return 0, apierr.Unavailable("%w", err) // the server's contents are unknown
 	}
 	for _, obj := range list.Items {
 		if obj.DeletionTimestamp != nil {

@@ -35,7 +35,7 @@ func (a *Allocator) clusterIPs(r *reservation, svc *corev1.Service) field.ErrorL
 	return nil
 }
 
-// givenAddress acquires an address that a service specifies, or returns why it cannot.
+// givenAddress acquires an address that a service specifies, or returns the reason for the failure.
 func givenAddress(r *reservation, pools []pool, text string) string {
 	ip, err := netip.ParseAddr(text)
 	if err != nil {

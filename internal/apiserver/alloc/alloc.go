@@ -75,8 +75,9 @@ func (a *Allocator) ServiceRanges() Ranges { return a.cfg.Services }
 // First returns the service address of default/kubernetes.
 func (a *Allocator) First() netip.Addr { return a.cfg.Services.Nth(1) }
 
-// Reserve allocates what obj lacks and checks what it specifies itself. It returns the changes that
-// allocate the new values and release those that only old had. old is nil for a new object.
+// Reserve allocates the values that obj lacks and checks the values that it specifies. It returns
+// the changes that allocate new values and release the values that only old used. old is nil for a
+// new object.
 func (a *Allocator) Reserve(s *store.Snapshot, obj, old api.Object, subresource string) ([]store.Change, field.ErrorList) {
 	switch o := obj.(type) {
 	case *corev1.Service:
@@ -99,7 +100,7 @@ func (a *Allocator) Reserve(s *store.Snapshot, obj, old api.Object, subresource 
 }
 
 // Service sets the families, addresses and node ports that svc lacks. It returns the changes that
-// allocate the new values and release those that only old had.
+// allocate the new values and release the values that only old used.
 func (a *Allocator) Service(s *store.Snapshot, svc, old *corev1.Service) ([]store.Change, field.ErrorList) {
 	if errs := append(a.Families(svc), a.external(s, svc, old)...); len(errs) > 0 {
 		return nil, errs
@@ -154,7 +155,8 @@ func (r *reservation) owns(key api.Key) bool {
 	return ok && string(record.Bytes) == r.owner
 }
 
-// acquire reports whether it could allocate or keep a value. It succeeds only once for each.
+// acquire allocates or keeps a value, and reports whether it succeeded. A second call for
+// the same value fails.
 func (r *reservation) acquire(key api.Key) bool {
 	switch record, taken := r.snap.Get(key); {
 	case r.seen[key], taken && string(record.Bytes) != r.owner:
@@ -193,8 +195,8 @@ func (r *reservation) release(old api.Object) {
 	}
 }
 
-// candidates returns all numbers below size, from a random start. Those below static come last:
-// they are for users who choose a value themselves.
+// candidates returns all numbers below size, from a random start. Numbers below static come
+// last, to keep them free for explicit requests.
 func candidates[T int32 | uint64](size, static T) iter.Seq[T] {
 	static = min(static, size)
 	return func(yield func(T) bool) {

@@ -12,7 +12,7 @@ import (
 )
 
 // Families completes ipFamilyPolicy and ipFamilies of a valid service from the cluster's families,
-// and rejects those that the cluster lacks.
+// and rejects families that the cluster lacks.
 func (a *Allocator) Families(svc *corev1.Service) field.ErrorList {
 	spec, path := &svc.Spec, field.NewPath("spec")
 	if spec.Type == corev1.ServiceTypeExternalName {

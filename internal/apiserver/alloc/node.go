@@ -21,7 +21,7 @@ func nodeBits(pods netip.Prefix) int {
 	return 64
 }
 
-// Node allocates a pod range of each family: the one that the node specifies, or a free one.
+// Node allocates a pod range per IP family: the range in the node's spec, or else a free range.
 func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, field.ErrorList) {
 	r, path := reserve(s, n), field.NewPath("spec", "podCIDR")
 	own := make(Ranges, len(a.cfg.Pods))

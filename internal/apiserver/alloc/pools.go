@@ -35,7 +35,7 @@ type pool struct {
 	source *api.Record // its ServiceCIDR; nil for Config.Services
 }
 
-// pools returns the ranges of the configuration, followed by those of ServiceCIDRs.
+// pools returns the configured ranges, followed by the ranges of ServiceCIDRs.
 func (a *Allocator) pools(s *store.Snapshot) []pool {
 	var out []pool
 	for _, p := range a.cfg.Services {
@@ -87,7 +87,8 @@ func describe(pools []pool) string {
 	return strings.Join(out, ", ")
 }
 
-// InUse reports whether a ServiceCIDR that is being deleted has a cluster IP that no ready one has.
+// InUse reports whether a ServiceCIDR that is being deleted contains a cluster IP that no ready
+// ServiceCIDR contains.
 func InUse(s *store.Snapshot, name string) bool {
 	if name == DefaultServiceCIDR {
 		return false

@@ -11,7 +11,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 )
 
-// nodePorts acquires the node ports that a service specifies, and then free ones for the rest.
+// nodePorts acquires the node ports that a service specifies, and then free node ports for its
+// remaining ports.
 func (a *Allocator) nodePorts(r *reservation, svc, old *corev1.Service) field.ErrorList {
 	spec := &svc.Spec
 	balanced := spec.Type == corev1.ServiceTypeLoadBalancer

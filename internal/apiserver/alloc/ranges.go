@@ -75,7 +75,7 @@ func (r Ranges) Nth(n uint64) netip.Addr {
 	return nth(r[0], r[0].Addr().BitLen(), n)
 }
 
-// count returns how many subnets with the given prefix length p has, but at most 2^32.
+// count returns the number of subnets of p with the given prefix length, capped at 2^32.
 func count(p netip.Prefix, bits int) uint64 { return 1 << min(bits-p.Bits(), 32) }
 
 // nth returns the first address of the n-th subnet of p with the given prefix length.

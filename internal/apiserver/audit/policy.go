@@ -15,7 +15,7 @@ import (
 // Level is how much of a request is recorded.
 type Level string
 
-// The levels. Each includes everything in the one before it.
+// The levels. Each level includes the previous level.
 const (
 	None            Level = "None"
 	Metadata        Level = "Metadata"

@@ -32,12 +32,13 @@ const (
 	// stillValid is how long a token remains valid after the deletionTimestamp of an object that it
 	// is bound to, so that a terminating pod can still use the API.
 	stillValid = time.Minute
-	// keepKeys is how long a key is accepted after it was replaced. No token has a longer lifetime.
+	// keepKeys is how long a key is accepted after it was replaced. It exceeds the lifetime of any
+	// token.
 	keepKeys = longest + 24*time.Hour
 	// maxKeys bounds the number of keys accepted at a time.
 	maxKeys = 32
 	// longest is the maximum lifetime of a token. Requests with the default lifetime of the token
-	// volume also get it, because old programs read their token only once.
+	// volume also get this lifetime, because old programs read their token only once.
 	longest = 365 * 24 * time.Hour
 	// asMounted is the token lifetime that the volume of every pod requests.
 	asMounted = 3607 * time.Second
@@ -62,7 +63,7 @@ type AccountsConfig struct {
 type Accounts struct {
 	cfg AccountsConfig
 
-	mu       sync.Mutex // guards the keys as they were last read
+	mu       sync.Mutex // guards the cached keys
 	keys     *satoken.KeySet
 	keysFrom uint64
 }
@@ -96,8 +97,8 @@ func putKeys(s *satoken.KeySet, cond store.Cond) (store.Change, error) {
 	return store.Change{Op: store.Put, If: cond, Key: key, Record: &api.Record{Key: key, Bytes: b}}, nil
 }
 
-// MaintainKeys creates the first key if the cluster has none, and removes keys whose tokens must all have
-// expired.
+// MaintainKeys creates the first key if the cluster has no key, and removes keys whose tokens must all
+// have expired.
 func (a *Accounts) MaintainKeys(ctx context.Context, w store.Writer) error {
 	snap, err := a.cfg.State.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
@@ -293,11 +294,11 @@ func (a *Accounts) Review(ctx context.Context, token string, audiences []string)
 		return api.User{}, nil, fmt.Errorf("token audiences %q is invalid for the target audiences %q", []string(c.Audience), audiences)
 	}
 	if err := bound(snap, c.Bound, now); err != nil {
-		// This member may lag behind: another one may just have created the account.
+		// This member may lag behind the member that just created the account.
 		fresh, ferr := a.cfg.State.Snapshot(ctx, store.At{Level: store.Linearizable})
 		switch {
 		case ferr != nil:
-			return api.User{}, nil, ferr // without current state, the token cannot be called invalid
+			return api.User{}, nil, ferr // without current state, the token must not be reported as invalid
 		case fresh.Revision() == snap.Revision():
 			return api.User{}, nil, err
 		}

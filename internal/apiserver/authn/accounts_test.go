@@ -71,7 +71,7 @@ func TestTokenKeysLife(t *testing.T) {
 	}
 }
 
-// alone is a replica that cannot reach the others.
+// alone is a replica that cannot reach the other members.
 type alone struct{ *store.Local }
 
 func (a alone) Snapshot(ctx context.Context, at store.At) (*store.Snapshot, error) {
@@ -81,8 +81,8 @@ func (a alone) Snapshot(ctx context.Context, at store.At) (*store.Snapshot, erro
 	return a.Local.Snapshot(ctx, at)
 }
 
-// TestTokenOfAnAccountThatMayBeThere checks that a replica that lags behind and cannot reach the
-// others does not call a token invalid.
+// TestTokenOfAnAccountThatMayBeThere checks that a lagging, isolated replica does not report a
+// token as invalid.
 func TestTokenOfAnAccountThatMayBeThere(t *testing.T) {
 	s := store.NewLocal(api.NewCodec(api.NewKinds(), 0))
 	cfg := authn.AccountsConfig{State: s, Issuer: "https://issuer"}

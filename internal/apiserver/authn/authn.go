@@ -24,8 +24,8 @@ const (
 	Authenticated   = "system:authenticated"
 )
 
-// Verifier accepts or rejects a client certificate; *pki.Verifier is one. For a connection without
-// a certificate it returns pki.NoRole.
+// Verifier accepts or rejects a client certificate; *pki.Verifier implements it. For a connection
+// without a certificate it returns pki.NoRole.
 type Verifier interface {
 	Peer(s *tls.ConnectionState) (pki.Peer, error)
 }
@@ -52,8 +52,8 @@ type Authenticator struct {
 // New returns an Authenticator.
 func New(cfg Config) *Authenticator { return &Authenticator{cfg: cfg} }
 
-// Request returns the user of an HTTP request, which is the impersonated one if the headers ask for
-// it. Errors have the apierr kind Unauthorized, Forbidden or BadRequest.
+// Request returns the user of an HTTP request, after applying any impersonation headers. Errors
+// have the apierr kind Unauthorized, Forbidden or BadRequest.
 func (a *Authenticator) Request(r *http.Request) (api.User, error) {
 	u, err := a.User(r.Context(), r.TLS, r.Header.Get("Authorization"))
 	if err != nil {
@@ -94,8 +94,8 @@ func (a *Authenticator) token(ctx context.Context, token string) (api.User, erro
 }
 
 // refuse returns the error for a user who could not be authenticated. The client does not learn the
-// reason, which is only logged. If authentication was impossible for the moment, the error says so,
-// because clients discard credentials that were called invalid.
+// reason, which is only logged. Temporary failures are returned unchanged, because clients discard
+// credentials that are reported as invalid.
 func (a *Authenticator) refuse(why error) error {
 	switch apierr.KindOf(why) {
 	case apierr.ErrUnavailable, apierr.ErrTimeout, apierr.ErrServerTimeout:
@@ -107,7 +107,7 @@ func (a *Authenticator) refuse(why error) error {
 	return &refusal{apierr.Unauthorized(""), why}
 }
 
-// refusal is an error for the client with a reason that only the log gets.
+// refusal pairs the client's error with a reason that is only logged.
 type refusal struct{ answer, why error }
 
 // Error includes the reason, for logs.

@@ -42,7 +42,7 @@ func (a *Accounts) bootstrap(ctx context.Context, id, secret string) (api.User, 
 	if err == nil {
 		return u, nil
 	}
-	// This member may lag behind: another one may just have created or changed the Secret.
+	// This member may lag behind the member that just created or changed the Secret.
 	fresh, ferr := a.cfg.State.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if ferr != nil {
 		return api.User{}, ferr
@@ -58,7 +58,7 @@ func (a *Accounts) bootstrapper(snap *store.Snapshot, id, secret string) (api.Us
 	}
 	if err != nil || s.DeletionTimestamp != nil || s.Type != bootstrapType ||
 		string(s.Data["token-id"]) != id || subtle.ConstantTimeCompare(s.Data["token-secret"], []byte(secret)) != 1 {
-		return api.User{}, fmt.Errorf("bootstrap token %s does not exist, or has another secret", id)
+		return api.User{}, fmt.Errorf("bootstrap token %s does not exist, or its secret does not match", id)
 	}
 	if text := string(s.Data["expiration"]); text != "" {
 		end, err := time.Parse(time.RFC3339, text)

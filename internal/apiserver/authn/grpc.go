@@ -60,8 +60,8 @@ func (a *Authenticator) requireUser(ctx context.Context, method string, open []s
 	return err
 }
 
-// ServerUnary rejects anonymous calls, except to those in open: full method names, or service names
-// that end in a slash.
+// ServerUnary rejects anonymous calls, except to the entries of open: full method names, or service
+// names that end in a slash.
 func (a *Authenticator) ServerUnary(open ...string) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 		if err := a.requireUser(ctx, info.FullMethod, open); err != nil {

@@ -64,7 +64,7 @@ func (a *Authenticator) Recheck() {
 	}
 }
 
-// Revoked returns the reason why a held request ended if its key was revoked, and nil otherwise.
+// Revoked returns the cause if a held request ended because its key was revoked, and otherwise nil.
 func Revoked(ctx context.Context) error {
 	if err := context.Cause(ctx); refused(err) {
 		return err

@@ -50,7 +50,7 @@ func (a *Accounts) legacy(
 		return api.User{}, nil, fmt.Errorf("token audiences %q is invalid for the target audiences %q", []string{a.cfg.Issuer}, audiences)
 	}
 	if err := checkSecret(snap, l, token); err != nil {
-		// This member may lag behind: another one may just have filled the Secret.
+		// This member may lag behind the member that just filled the Secret.
 		fresh, ferr := a.cfg.State.Snapshot(ctx, store.At{Level: store.Linearizable})
 		if ferr != nil || fresh.Revision() == snap.Revision() {
 			return api.User{}, nil, err
@@ -65,7 +65,8 @@ func (a *Accounts) legacy(
 	}, []string{a.cfg.Issuer}, nil
 }
 
-// kept checks that a token's Secret still contains it and that its account still exists.
+// checkSecret checks that a token's Secret still contains the token and that its account
+// still exists.
 func checkSecret(snap *store.Snapshot, l satoken.Legacy, token string) error {
 	s, err := store.Get[*corev1.Secret](snap, api.Key{Resource: "secrets", Namespace: l.Namespace, Name: l.Secret})
 	switch {

@@ -75,7 +75,7 @@ func (z *Authorizer) Authorize(a Attributes) error {
 }
 
 // Decide is like Authorize, but also returns the reason: the grant that allows
-// the request or, if known, why it is refused.
+// the request or, if known, the cause of the refusal.
 func (z *Authorizer) Decide(a Attributes) (allowed bool, reason string) {
 	if a.User.Has(Masters) || a.User.Has(Members) {
 		return true, ""
@@ -104,8 +104,8 @@ func (z *Authorizer) Decide(a Attributes) (allowed bool, reason string) {
 	return false, reason
 }
 
-// healthy reports whether a path is a health check. These are allowed even on a
-// member that has no state yet.
+// healthy reports whether a path is a health check. Health checks are allowed
+// even on a member that has no state yet.
 func healthy(path string) bool {
 	root, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	return root == "healthz" || root == "livez" || root == "readyz"

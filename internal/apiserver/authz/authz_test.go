@@ -223,7 +223,7 @@ func binding(namespace, name, kind, role string, subjects ...rbacv1.Subject) api
 	return &rbacv1.RoleBinding{ObjectMeta: named(namespace, name), RoleRef: ref, Subjects: subjects}
 }
 
-// TestRBAC compares decisions with those of Kubernetes' RBAC authorizer.
+// TestRBAC compares decisions with Kubernetes' RBAC authorizer.
 func TestRBAC(t *testing.T) {
 	only := rule("", "configmaps", "get", "update")
 	only.ResourceNames = []string{"one", "two"}

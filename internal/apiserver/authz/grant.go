@@ -17,10 +17,11 @@ const Group = rbacv1.GroupName
 
 // MayGrant refuses a write of an RBAC object that would grant permissions which
 // the user does not have (privilege escalation). A user with the verb "escalate"
-// on a role, or "bind" on the role of a binding, may grant all of it. old is nil
-// for a create. Writes that change only what the garbage collector changes are
-// always allowed. Changes of labels are checked too, because aggregated roles
-// select their rules by label. Objects that are not of RBAC pass.
+// on a role, or "bind" on the role of a binding, may grant all of the role's
+// permissions. old is nil for a create. Writes that change only owner references
+// and finalizers are always allowed. Changes of labels are checked too, because
+// aggregated roles select their rules by label. Objects of other API groups are
+// always allowed.
 func (z *Authorizer) MayGrant(u api.User, obj, old api.Object) error {
 	if u.Has(Masters) || u.Has(Members) || old != nil && onlyCollected(obj, old) {
 		return nil

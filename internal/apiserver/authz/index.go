@@ -28,8 +28,7 @@ type index struct {
 	// roles holds the rules by namespace and name; cluster roles have no
 	// namespace.
 	roles map[name][]rbacv1.PolicyRule
-	// grants holds the grants by namespace, which is empty for cluster-wide ones,
-	// and subject.
+	// grants holds the grants by namespace and subject. Cluster-wide grants have an empty namespace.
 	grants map[string]map[string][]grant
 }
 
@@ -197,7 +196,7 @@ func (ix *index) visit(u api.User, namespace string, f func(g grant, rules []rba
 	}
 }
 
-// allows reports whether a grant allows a request, and which one.
+// allows reports whether a grant allows a request, and names the grant.
 func (ix *index) allows(a Attributes) (reason string, ok bool) {
 	ix.visit(a.User, a.Target.Namespace, func(g grant, rules []rbacv1.PolicyRule, _ bool) bool {
 		for _, r := range rules {

@@ -13,8 +13,8 @@ import (
 )
 
 // nodeRules returns the permissions of a node that do not depend on its pods:
-// what it writes, and reading everything that is sent to all nodes. nodeMay
-// decides about the others.
+// its writes, and reads of the objects that are sent to all nodes. nodeMay
+// decides all other requests.
 func nodeRules() []rbacv1.PolicyRule {
 	rules := []rbacv1.PolicyRule{
 		rule("authentication.k8s.io", "tokenreviews", "create"),
@@ -82,7 +82,7 @@ func (z *Authorizer) nodeMay(a Attributes, node string) string {
 		return ""
 	case t.Name != "" && t.Subresource == "" && (read || write) && z.keeps(node, key):
 		return ""
-	case key.Resource == "persistentvolumeclaims" && t.Subresource == "status" && write: // after it has grown a volume
+	case key.Resource == "persistentvolumeclaims" && t.Subresource == "status" && write: // after the node has expanded a volume
 		read = true
 	}
 	switch {
@@ -113,7 +113,7 @@ func (z *Authorizer) nodeMayPod(a Attributes, node string) string {
 	return fmt.Sprintf("node %q may only touch pods bound to itself", node)
 }
 
-// isOf reports whether the node is the one in an object's spec.nodeName, or the object is missing.
+// isOf reports whether an object's spec.nodeName is node, or the object is missing.
 func (z *Authorizer) isOf(node string, key api.Key) bool {
 	snap, err := z.snapshot()
 	if err != nil {
@@ -123,7 +123,8 @@ func (z *Authorizer) isOf(node string, key api.Key) bool {
 	return !ok || r.Index.Fields["spec.nodeName"] == node
 }
 
-// keeps reports whether an object is one of the node itself, such as a volume with data on it.
+// keeps reports whether an object belongs to the node itself, such as a volume whose data is
+// on the node.
 func (z *Authorizer) keeps(node string, key api.Key) bool {
 	on := assignment.KindOf(key.Resource).On
 	if on == nil {

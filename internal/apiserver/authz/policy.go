@@ -92,7 +92,7 @@ func write(group, resources string) rbacv1.PolicyRule {
 }
 
 // users adds the roles for users. view, edit and admin are aggregated, so that
-// others can extend them with labeled roles.
+// add-ons can extend them with labeled roles.
 func (p *Policy) users() {
 	p.clusterRole("cluster-admin", everything()...)
 	p.clusterBinding("cluster-admin", "cluster-admin", group(Masters))

@@ -43,19 +43,20 @@ func defined(r *admission.Request) ([]store.Change, error) {
 	return []store.Change{{Op: store.Check, If: store.Cond{Revision: crd.Revision}, Key: key}}, nil
 }
 
-// validateDefinition applies Kubernetes' rules. Those for the cost of CEL rules take most of the time.
+// validateDefinition applies Kubernetes' rules. Most of its time goes into estimating the cost of CEL
+// rules.
 func validateDefinition(r *admission.Request, crd *apiextensionsv1.CustomResourceDefinition) error {
 	is, err := internal(crd)
 	if err != nil {
 		return err
 	}
-	ctx := context.Background() // nothing waits
+	ctx := context.Background() // validation never blocks
 	var was *apiextensions.CustomResourceDefinition
 	if r.Old != nil {
 		if was, err = internal(r.Old.(*apiextensionsv1.CustomResourceDefinition)); err != nil {
 			return err
 		}
-		is.ResourceVersion = was.ResourceVersion // which has been compared
+		is.ResourceVersion = was.ResourceVersion // the server has already compared them
 	}
 	var errs field.ErrorList
 	switch n := rulesOf(is); {
@@ -80,7 +81,7 @@ func rulesOf(crd *apiextensions.CustomResourceDefinition) (n int) {
 	if crd == nil {
 		return 0
 	}
-	if v := crd.Spec.Validation; v != nil { // the versions share it
+	if v := crd.Spec.Validation; v != nil { // all versions share this schema
 		n = countRules(v.OpenAPIV3Schema)
 	}
 	for _, v := range crd.Spec.Versions {
@@ -91,7 +92,7 @@ func rulesOf(crd *apiextensions.CustomResourceDefinition) (n int) {
 	return n
 }
 
-// internal returns a definition as the type that the rules are written for.
+// internal returns a definition as the internal type that Kubernetes' validation takes.
 func internal(crd *apiextensionsv1.CustomResourceDefinition) (*apiextensions.CustomResourceDefinition, error) {
 	out := &apiextensions.CustomResourceDefinition{}
 	if err := apiextensionsv1.Convert_v1_CustomResourceDefinition_To_apiextensions_CustomResourceDefinition(crd.DeepCopy(),

@@ -34,11 +34,11 @@ func columns(v *apiextensionsv1.CustomResourceDefinitionVersion) []metav1.TableC
 	return out
 }
 
-// paths evaluates JSON paths. They are parsed when they are used first.
+// paths evaluates JSON paths. They are parsed on first use.
 type paths struct {
 	texts []string
 
-	mu     sync.Mutex // evaluating a path changes it
+	mu     sync.Mutex // evaluation modifies a parsed path
 	parsed []*jsonpath.JSONPath
 }
 
@@ -57,7 +57,7 @@ func (p *paths) parseLocked() error {
 	return nil
 }
 
-// values returns the first value at each path, or nil where there is none.
+// values returns the first value at each path, or nil for a path without a match.
 func (p *paths) values(content map[string]any) ([]any, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -51,7 +51,7 @@ func (c *converter) convert(ctx context.Context, objects []api.Object, to *versi
 	return out, nil
 }
 
-// call replaces the labels, the annotations and the content of objects by what the webhook returns.
+// call replaces the labels, the annotations and the content of objects with the webhook's results.
 func (c *converter) call(ctx context.Context, objects []api.Object, to *version) error {
 	review := &apiextensionsv1.ConversionReview{Request: &apiextensionsv1.ConversionRequest{
 		UID: uuid.NewUUID(), DesiredAPIVersion: to.kind.APIVersion(),
@@ -75,7 +75,7 @@ func (c *converter) call(ctx context.Context, objects []api.Object, to *version)
 	case r.Result.Status != metav1.StatusSuccess:
 		return fmt.Errorf("response.result.status was '%s', not 'Success'", r.Result.Status)
 	case len(r.ConvertedObjects) != len(objects):
-		return fmt.Errorf("it returned %d objects, expected %d", len(r.ConvertedObjects), len(objects))
+		return fmt.Errorf("returned %d objects, expected %d", len(r.ConvertedObjects), len(objects))
 	}
 	for i, raw := range r.ConvertedObjects {
 		if err := replace(objects[i].(*api.Dynamic), raw.Raw, to.kind); err != nil {
@@ -85,7 +85,7 @@ func (c *converter) call(ctx context.Context, objects []api.Object, to *version)
 	return nil
 }
 
-// replace takes over what a webhook may change of an object.
+// replace copies the fields that a webhook may change from converted to obj.
 func replace(obj *api.Dynamic, converted []byte, k *api.Kind) error {
 	next := &api.Dynamic{}
 	if _, err := api.DecodeJSON(converted, k.GVK(), next, api.ValidateIgnore); err != nil {
@@ -98,7 +98,7 @@ func replace(obj *api.Dynamic, converted []byte, k *api.Kind) error {
 	return nil
 }
 
-// reviewVersion returns the first supported version of the messages.
+// reviewVersion returns the first supported version of ConversionReview.
 func (c *converter) reviewVersion() string {
 	for _, v := range c.by.ConversionReviewVersions {
 		if v == "v1" || v == "v1beta1" {

@@ -37,7 +37,7 @@ type Source interface {
 	store.Watcher
 }
 
-// Definitions extends a catalog by the kinds of the stored definitions.
+// Definitions extends a catalog with the kinds of the stored definitions.
 type Definitions struct {
 	source  Source
 	catalog *catalog.Catalog
@@ -49,10 +49,10 @@ type Definitions struct {
 	known    map[string]*definition
 }
 
-// definition is what was derived from one definition.
+// definition holds the state derived from one CustomResourceDefinition.
 type definition struct {
 	record   atomic.Pointer[api.Record]
-	of       *apiextensionsv1.CustomResourceDefinition // only what same compares
+	of       *apiextensionsv1.CustomResourceDefinition // only the fields that same compares
 	versions []*version
 }
 
@@ -82,7 +82,7 @@ func (d *Definitions) Run(ctx context.Context, log *slog.Logger) error {
 	}
 }
 
-// follow updates the catalog after each change of a definition, until that fails.
+// follow updates the catalog after each change of a definition, until the watch or an update fails.
 func (d *Definitions) follow(ctx context.Context) error {
 	snap, err := d.source.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
@@ -115,7 +115,7 @@ func (d *Definitions) sync(ctx context.Context) error {
 	return d.apply(snap)
 }
 
-// apply makes the catalog reflect a snapshot, unless it reflects a later one.
+// apply updates the catalog from a snapshot, unless the catalog already reflects a later revision.
 func (d *Definitions) apply(snap *store.Snapshot) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -154,8 +154,8 @@ func (d *Definitions) apply(snap *store.Snapshot) error {
 	return nil
 }
 
-// extendLocked puts the kinds of all definitions into the catalog, except those that are served already: by
-// Wherry itself, or for another definition, which the controller prevents unless somebody changes a status.
+// extendLocked adds the kinds of all definitions to the catalog. It skips kinds that are built in or belong
+// to another definition; the latter happens only if a user edits a definition's status.
 func (d *Definitions) extendLocked() error {
 	var all []*api.Kind
 	served := map[apischema.GroupKind]bool{}
@@ -172,7 +172,7 @@ func (d *Definitions) extendLocked() error {
 	return d.catalog.Extend(all...)
 }
 
-// read returns what follows from a record. If that has not changed, it returns was.
+// read derives a definition from a record. It returns was if the served kinds have not changed.
 func (d *Definitions) read(r *api.Record, was *definition) (*definition, error) {
 	crd := &apiextensionsv1.CustomResourceDefinition{}
 	if err := crd.Unmarshal(r.Full()); err != nil {
@@ -192,8 +192,8 @@ func (d *Definitions) read(r *api.Record, was *definition) (*definition, error) 
 	return next, nil
 }
 
-// established reports whether the kinds of a definition are served: also during its deletion, whatever
-// its conditions are, or its objects could not be deleted.
+// established reports whether the kinds of a definition are served. A terminating definition is served
+// regardless of its conditions, so that its objects can be deleted.
 func established(crd *apiextensionsv1.CustomResourceDefinition) bool {
 	return apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established) ||
 		crd.DeletionTimestamp != nil && crd.Status.AcceptedNames.Kind != ""

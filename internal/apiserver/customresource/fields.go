@@ -13,7 +13,7 @@ import (
 )
 
 // narrowSchemas removes from a compiled validator's schemas the fields that its rules never read. Kubernetes'
-// library copies the schemas of all fields of an object each time that a rule reads one of them.
+// library copies the schemas of all fields of an object each time that a rule reads a single field.
 func narrowSchemas(v *cel.Validator) {
 	if v == nil {
 		return
@@ -40,8 +40,8 @@ type fieldSet struct {
 	fields map[string]*fieldSet
 }
 
-// addExpression adds what an expression reads. It follows selections such as self.a.?b; any other use of a
-// value, such as a comparison, may read all of it.
+// addExpression adds the fields that an expression reads. It follows selections such as self.a.?b; any
+// other use of a value, such as a comparison, may read the entire value.
 func (f *fieldSet) addExpression(text string) {
 	if text == "" {
 		return
@@ -63,7 +63,7 @@ func (f *fieldSet) addExpression(text string) {
 	}
 }
 
-// addUse adds what the expression around e reads of e's value.
+// addUse adds the parts of e's value that the enclosing expression reads.
 func (f *fieldSet) addUse(e ast.NavigableExpr) {
 	parent, ok := e.Parent()
 	if !ok {
@@ -84,7 +84,7 @@ func (f *fieldSet) addUse(e ast.NavigableExpr) {
 	f.fields[name].addUse(parent)
 }
 
-// selectedField returns b for the expressions a.b and a.?b, and "" for all others.
+// selectedField returns b for the expressions a.b and a.?b, and "" for any other expression.
 func selectedField(e ast.Expr) (name string) {
 	switch {
 	case e.Kind() == ast.SelectKind:
@@ -103,7 +103,7 @@ func (f *fieldSet) narrow(s *structuralschema.Structural) *structuralschema.Stru
 	out := *s
 	out.Properties = map[string]structuralschema.Structural{}
 	for name, field := range s.Properties {
-		if name == "apiVersion" || name == "kind" || name == "metadata" { // the library looks at them together
+		if name == "apiVersion" || name == "kind" || name == "metadata" { // the library reads these three together
 			out.Properties[name] = field
 		} else if read := f.fields[name]; read != nil {
 			out.Properties[name] = *read.narrow(&field)

@@ -29,8 +29,8 @@ type version struct {
 	selectable paths
 }
 
-// kindsOf returns the kinds of a definition whose names were accepted: the served versions and the one
-// in which objects are stored.
+// kindsOf returns the kinds of a definition whose names were accepted: the served versions and the
+// storage version.
 func kindsOf(
 	crd *apiextensionsv1.CustomResourceDefinition, record *atomic.Pointer[api.Record], all *schemas, hooks *webhook.Client,
 ) (out []*version) {
@@ -142,14 +142,14 @@ func (v *version) openAPI() map[string]any {
 			err = json.Unmarshal(b, &out)
 		}
 	}
-	if err != nil { // the definition has just been replaced by one without this version
+	if err != nil { // an update of the definition has just removed this version
 		return map[string]any{"type": "object", "x-kubernetes-preserve-unknown-fields": true}
 	}
 	describeEmbedded(out)
 	return out
 }
 
-// describeEmbedded adds the fields that every embedded object has to its schema.
+// describeEmbedded adds apiVersion, kind and metadata to the schemas of embedded objects.
 func describeEmbedded(schema map[string]any) {
 	properties, _ := schema["properties"].(map[string]any)
 	for _, p := range properties {
@@ -190,7 +190,7 @@ func deprecation(crd *apiextensionsv1.CustomResourceDefinition, v *apiextensions
 	return fmt.Sprintf("%s; use %s/%s %s", text, crd.Spec.Group, newest, crd.Spec.Names.Kind)
 }
 
-// finalizerWarnings warns about new finalizers that others may also use.
+// finalizerWarnings warns about new finalizers without a domain prefix, which may collide.
 func finalizerWarnings(obj, old api.Object) []string {
 	var out []string
 	for _, f := range obj.GetFinalizers() {

@@ -44,7 +44,7 @@ func roomAfterDefaults(room int, value any, s *structuralschema.Structural) int 
 		}
 	case map[string]any:
 		var name string
-		var field structuralschema.Structural // declared here, it stays on the stack
+		var field structuralschema.Structural // declared here to avoid a heap allocation
 		for name, field = range s.Properties {
 			if v, ok := value[name]; ok {
 				room = roomAfterDefaults(room, v, &field)
@@ -79,8 +79,8 @@ func sizeOf(value any) int {
 	return n
 }
 
-// limited validates like Kubernetes, but stops after maxMessages bytes of errors, and does not begin what
-// would exceed maxWork.
+// limited validates like Kubernetes, but stops after maxMessages bytes of errors, and refuses validations
+// that would exceed maxWork.
 type limited struct {
 	ratcheting validation.SchemaValidator
 	schema     *spec.Schema
@@ -123,10 +123,10 @@ func (l limited) run(value any) (result *validate.Result, stopped bool) {
 // messages is the length of the errors that one validation has found so far.
 type messages int
 
-// field returns a validator that adds to m, as do those of the values inside.
+// field returns a validator that adds its errors to m, recursively.
 func (m *messages) field(_ string, s *spec.Schema, root any, path string, f strfmt.Registry, _ ...validate.Option) validate.ValueValidator {
 	if *m > maxMessages {
-		return (*validate.SchemaValidator)(nil) // it checks nothing
+		return (*validate.SchemaValidator)(nil) // a nil validator checks nothing
 	}
 	return counted{validate.NewSchemaValidator(s, root, path, f, func(o *validate.SchemaValidatorOptions) {
 		o.NewValidatorForField, o.NewValidatorForIndex = m.field, m.item

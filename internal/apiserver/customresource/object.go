@@ -23,7 +23,7 @@ func (v *version) Prune(content map[string]any) (removed []string, err error) {
 }
 
 // prune removes unknown fields, and null values that the schema does not allow. In embedded objects,
-// invalid metadata is an error unless it is to be dropped.
+// invalid metadata is an error unless drop is set.
 func (s *schema) prune(content map[string]any, drop bool) (removed []string, err error) {
 	removed = pruning.PruneWithOptions(content, s.structural, true, structuralschema.UnknownFieldPathOptions{TrackUnknownFieldPaths: !drop})
 	defaulting.PruneNonNullableNullsWithoutDefaults(content, s.structural)
@@ -41,7 +41,7 @@ func (v *version) setDefaults(obj api.Object) {
 	d := obj.(*api.Dynamic)
 	s, err := v.schemas.of(v)
 	if err != nil || !s.defaultsFit(d.Content) {
-		return // validation, which follows, reports it
+		return // validation reports the error later
 	}
 	if d.Content == nil {
 		d.Content = map[string]any{}
@@ -102,7 +102,7 @@ func valueAt[T any](content map[string]any, path []string) (value T, err error) 
 	for _, name := range path {
 		inside, ok := at.(map[string]any)
 		if !ok && at != nil {
-			return value, fmt.Errorf("the parent of %s is no object", name)
+			return value, fmt.Errorf("the parent of %s is not an object", name)
 		}
 		at = inside[name]
 	}
@@ -111,7 +111,7 @@ func valueAt[T any](content map[string]any, path []string) (value T, err error) 
 	}
 	value, ok := at.(T)
 	if !ok {
-		return value, fmt.Errorf("it is a %T instead of a %T", at, value)
+		return value, fmt.Errorf("value is a %T, not a %T", at, value)
 	}
 	return value, nil
 }

@@ -64,8 +64,8 @@ func serve(t *testing.T, file string) *api.Kind {
 }
 
 // TestRealDefinitions serves definitions of well-known projects, without their
-// descriptions. It checks which fields of an object are unknown, what is left of it
-// after defaulting, and which errors it has. The results are those of Kubernetes.
+// descriptions. It checks which fields of an object are unknown, the object after
+// defaulting, and its validation errors. The expected results are from Kubernetes.
 func TestRealDefinitions(t *testing.T) {
 	for _, tt := range []struct{ file, object, unknown, content, errs string }{
 		{"cert-manager.json", `spec: {secretName: web, issuerRef: {name: ca, size: 3}, privateKey: {algorithm: DSA}}`,

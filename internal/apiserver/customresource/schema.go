@@ -19,7 +19,7 @@ import (
 type schema struct {
 	structural *structuralschema.Structural
 	rules      int
-	defaults   bool // whether any field has one
+	defaults   bool // whether any field has a default
 	// checks is built for the first write, because it needs much more memory.
 	checks func() (*checks, error)
 }
@@ -40,7 +40,7 @@ func compile(props *apiextensionsv1.JSONSchemaProps) (*schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	s = s.DeepCopy() // it shares the defaults with its source
+	s = s.DeepCopy() // s shares its defaults with the source
 	if err := defaulting.PruneDefaults(s); err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ const (
 	schemaBytes  = 48 << 20
 	schemaFactor = 12
 	ruleBytes    = 72 << 10
-	// maxRules bounds the rules of a definition. Compiling one takes about a millisecond.
+	// maxRules bounds the rules of a definition. Compiling a rule takes about a millisecond.
 	maxRules = 2000
 )
 

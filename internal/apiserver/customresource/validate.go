@@ -30,8 +30,8 @@ func (v *version) updateStatus(obj, old api.Object) field.ErrorList {
 	return v.validate(obj, old, true)
 }
 
-// validate makes the checks of Kubernetes in its order. On an update, it accepts what is invalid but
-// unchanged.
+// validate runs Kubernetes' checks in Kubernetes' order. On an update, it accepts invalid values
+// that are unchanged (ratcheting).
 func (v *version) validate(obj, old api.Object, status bool) field.ErrorList {
 	s, err := v.schemas.of(v)
 	if err != nil {
@@ -78,8 +78,8 @@ func (v *version) validate(obj, old api.Object, status bool) field.ErrorList {
 	return append(errs, c.follow(s, is, was, errs, cel.WithRatcheting(both))...)
 }
 
-// follow evaluates the CEL rules, unless the object has errors for which they are not made. Their cost
-// limit bounds the time.
+// follow evaluates the CEL rules, unless the object has schema errors that block rule evaluation. The
+// CEL cost limit bounds the time.
 func (c *checks) follow(s *schema, is, was map[string]any, found field.ErrorList, o ...cel.Option) field.ErrorList {
 	if c.rules == nil {
 		return nil

@@ -19,7 +19,7 @@ const (
 // work estimates the cost of validations with one schema.
 type work struct{ patterns sync.Map }
 
-// left subtracts from budget what the validation of a value takes. It stops as soon as the result is negative.
+// left subtracts from budget the cost of validating a value. It stops as soon as the result is negative.
 func (w *work) left(budget int64, value any, s *spec.Schema) int64 {
 	if s == nil || budget < 0 {
 		return budget
@@ -38,7 +38,7 @@ func (w *work) left(budget int64, value any, s *spec.Schema) int64 {
 			budget = w.left(budget, value[i], s.Items.Schema)
 		}
 	case map[string]any:
-		var field spec.Schema // declared here, it stays on the stack
+		var field spec.Schema // declared here to avoid a heap allocation
 		for name, v := range value {
 			var known bool
 			budget -= entryWork
@@ -52,7 +52,7 @@ func (w *work) left(budget int64, value any, s *spec.Schema) int64 {
 	return w.left(budget, value, s.Not)
 }
 
-// instructions returns the size of a compiled pattern; 1 if there is no valid one.
+// instructions returns the size of a compiled pattern; 1 for an empty or invalid pattern.
 func (w *work) instructions(pattern string) int64 {
 	if pattern == "" {
 		return 1

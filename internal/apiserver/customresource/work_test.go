@@ -9,7 +9,8 @@ import (
 	"k8s.io/apiextensions-apiserver/pkg/apis/apiextensions"
 )
 
-// TestWorkIsBounded refuses large values whose validation would take minutes, and accepts small ones.
+// TestWorkIsBounded refuses large values whose validation would take minutes, and accepts small
+// values.
 func TestWorkIsBounded(t *testing.T) {
 	type props = apiextensions.JSONSchemaProps
 	items := &apiextensions.JSONSchemaPropsOrArray{Schema: &props{AllOf: make([]props, 1000)}}

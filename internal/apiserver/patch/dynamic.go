@@ -88,8 +88,8 @@ func (t dynamicTypes) ObjectToTyped(obj runtime.Object, opts ...typed.Validation
 	return typ.FromUnstructured(content, opts...)
 }
 
-// dynamicOf converts decoded JSON to an object of a dynamic kind. Encoding it once
-// more makes integers of all whole numbers, as when a client sends them.
+// dynamicOf converts decoded JSON to an object of a dynamic kind. Encoding it
+// again turns all whole numbers into integers, as when a client sends them.
 func dynamicOf(k *api.Kind, u *unstructured.Unstructured) (api.Object, error) {
 	b, err := json.Marshal(u.Object)
 	if err != nil {

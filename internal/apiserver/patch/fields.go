@@ -22,8 +22,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// Fields patches objects and maintains metadata.managedFields, which records who
-// set each field. It is safe for concurrent use.
+// Fields patches objects and maintains metadata.managedFields, which records the
+// manager of each field. It is safe for concurrent use.
 //
 // An object is tracked from its creation, unless it is very wide. If a client
 // clears an object's managedFields, tracking resumes with the next server-side
@@ -33,7 +33,7 @@ type Fields struct {
 	types   func() (builtInTypes, error)
 
 	mu sync.Mutex
-	// managers are those of kinds, without the ones that were not needed yet.
+	// managers caches the field managers for the current kinds. They are created on demand.
 	kinds    *api.Kinds
 	managers map[managerKey]*managedfields.FieldManager
 	// dynamic holds the structure of kinds without a Go type.
@@ -279,9 +279,9 @@ func notOwned(k *api.Kind, subresource string) map[fieldpath.APIVersion]fieldpat
 	return fieldpath.NewExcludeFilterSetMap(map[fieldpath.APIVersion]*fieldpath.Set{fieldpath.APIVersion(k.APIVersion()): set})
 }
 
-// Restore records in obj, which will replace live, who owns the fields of a pod template's spec that nobody
-// owns in live: whoever applied others there. So the next apply removes them if the applied object lacks
-// them. All other fields keep their owners.
+// Restore records field ownership in obj, which will replace live. Fields of the pod template's spec that
+// are unowned in live go to the managers that applied other fields of that spec, so the next apply removes
+// them if it omits them. All other fields keep their owners.
 func (f *Fields) Restore(k *api.Kind, live, obj api.Object) error {
 	const writer = "restore"
 	owners := slices.Clone(live.GetManagedFields())

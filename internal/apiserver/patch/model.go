@@ -62,7 +62,7 @@ func (m model) typed(in runtime.Object) (api.Object, error) {
 	if !ok {
 		obj, ok := in.(api.Object)
 		if !ok {
-			return nil, fmt.Errorf("convert %T: it is no stored object", in)
+			return nil, fmt.Errorf("convert %T: not a stored object", in)
 		}
 		return obj, nil
 	}
@@ -81,7 +81,7 @@ func (m model) typed(in runtime.Object) (api.Object, error) {
 
 // Convert implements runtime.ObjectConvertor; the managers do not call it.
 func (m model) Convert(in, out, _ any) error {
-	return fmt.Errorf("convert %T to %T: not by this way", in, out)
+	return fmt.Errorf("convert %T to %T: not supported", in, out)
 }
 
 // ConvertFieldLabel implements runtime.ObjectConvertor; the managers do not

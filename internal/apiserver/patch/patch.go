@@ -37,7 +37,7 @@ var boundCopies = sync.OnceFunc(func() { jsonpatch.AccumulatedCopySizeLimit = ma
 // applied. Both objects have the version of k, even if it is not the storage
 // version. validation is one of the api.Validate constants.
 func (f *Fields) Patch(k *api.Kind, current api.Object, pt types.PatchType, patch []byte, validation string) (api.Object, []string, error) {
-	if k.Schema != nil && pt == types.StrategicMergePatchType { // it needs the tags of a Go type
+	if k.Schema != nil && pt == types.StrategicMergePatchType { // a strategic merge needs the struct tags of a Go type
 		return nil, nil,
 			apierr.UnsupportedMediaType("the body of the request was in an unknown format - accepted media types include: %s, %s, %s",
 				types.JSONPatchType, types.MergePatchType, types.ApplyPatchType)

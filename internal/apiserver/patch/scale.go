@@ -69,7 +69,7 @@ func (f *Fields) ApplyScale(k *api.Kind, obj api.Object, patch []byte, manager s
 	if apierr.KindOf(err) != apierr.ErrConflict {
 		return out, err
 	}
-	// The error must name the version of Scale for all managers, also for those
+	// The error must name the version of Scale for all managers, including managers
 	// that wrote the object itself.
 	st := apierr.StatusOf(err)
 	as := func(text string) string {

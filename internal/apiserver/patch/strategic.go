@@ -18,7 +18,7 @@ import (
 func strategic(obj, current runtime.Object, patch []byte, validation string) (warnings []string, err error) {
 	before, err := runtime.DefaultUnstructuredConverter.ToUnstructured(current)
 	if err != nil {
-		return nil, fmt.Errorf("take the object to patch apart: %w", err)
+		return nil, fmt.Errorf("convert the object to patch: %w", err)
 	}
 	changes := map[string]any{}
 	found, err := kjson.UnmarshalStrict(patch, &changes)

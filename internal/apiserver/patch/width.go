@@ -8,7 +8,7 @@ import (
 
 const (
 	// maxWidth is the maximum number of entries in a map or list of a tracked
-	// object: the library's running time grows with the square.
+	// object: the library's running time is quadratic in that number.
 	maxWidth = 10_000
 	// wideFrom is the minimum encoded size of an object that can have more entries
 	// than maxWidth.

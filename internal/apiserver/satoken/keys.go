@@ -121,7 +121,7 @@ func Decode(b []byte) (*KeySet, error) {
 		parsed, err := x509.ParsePKCS8PrivateKey(k.Private)
 		private, ok := parsed.(*ecdsa.PrivateKey)
 		if err == nil && !ok {
-			err = fmt.Errorf("it is a %T", parsed)
+			err = fmt.Errorf("unexpected key type %T", parsed)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read a key of tokens: %w", err)
@@ -133,7 +133,7 @@ func Decode(b []byte) (*KeySet, error) {
 		s.keys = append(s.keys, key)
 	}
 	if len(s.keys) == 0 {
-		return nil, errors.New("read the keys of tokens: there is none")
+		return nil, errors.New("read the keys of tokens: the key set is empty")
 	}
 	return s, nil
 }

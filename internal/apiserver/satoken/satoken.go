@@ -30,7 +30,7 @@ type Ref struct {
 }
 
 // Bound is the Kubernetes part of a token's claims: its account, and the objects to which it is
-// bound. If one of these is deleted, the token becomes invalid.
+// bound. If any of these objects is deleted, the token becomes invalid.
 type Bound struct {
 	Namespace      string           `json:"namespace"`
 	ServiceAccount Ref              `json:"serviceaccount"`

@@ -43,7 +43,7 @@ type Service struct {
 	Path            string // with an optional query; the leading slash may be missing
 }
 
-// Server is what a configuration says about how to reach a server. Either URL or Service is set.
+// Server describes how to reach a server. Either URL or Service is set.
 type Server struct {
 	URL     string
 	Service *Service
@@ -51,7 +51,8 @@ type Server struct {
 	CABundle []byte
 	// Insecure accepts any certificate.
 	Insecure bool
-	// Identify presents the certificate of this member, so that the server believes who made a request.
+	// Identify presents this member's client certificate, so that the server trusts the X-Remote-*
+	// headers.
 	Identify bool
 }
 
@@ -90,9 +91,9 @@ func (c *Client) closeLocked() {
 	clear(c.transports)
 }
 
-// Call posts request as JSON to a server and decodes its answer into response. The server has the given
-// time to answer, and learns of it in the query parameter timeout. Call never repeats a request that the
-// server may have received, and follows no redirects.
+// Call posts request as JSON to a server and decodes its answer into response. The timeout is also sent
+// to the server as a query parameter. Call never repeats a request that the server may have received,
+// and follows no redirects.
 func (c *Client) Call(ctx context.Context, s Server, timeout time.Duration, request, response any) error {
 	at, err := s.Address()
 	if err != nil {
@@ -171,7 +172,7 @@ func (s Server) Address() (*url.URL, error) {
 	return at, nil
 }
 
-// Transport returns the connections to a server. They are kept for further requests.
+// Transport returns the cached HTTP transport for a server.
 func (c *Client) Transport(s Server) (http.RoundTripper, error) {
 	key := pool{s.Service != nil, s.Insecure, s.Identify, sha256.Sum256(s.CABundle)}
 	c.mu.Lock()
@@ -192,7 +193,7 @@ func (c *Client) Transport(s Server) (http.RoundTripper, error) {
 
 func (c *Client) newTransport(s Server) (*http.Transport, error) {
 	t := &http.Transport{
-		// HTTP/2 would send all calls to the pod that received the first one.
+		// HTTP/2 would send all calls to the pod that received the first call.
 		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}},
 		IdleConnTimeout: idle, MaxIdleConnsPerHost: 16, MaxResponseHeaderBytes: 1 << 20,
 		Proxy: http.ProxyFromEnvironment,

@@ -11,7 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// permissions answers expressions that ask whether a user may do something.
+// permissions implements the authorizer variable of CEL expressions.
 type permissions struct{ authz *authz.Authorizer }
 
 // Authorize implements authorizer.UnconditionalAuthorizer.

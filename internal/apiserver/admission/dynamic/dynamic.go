@@ -1,5 +1,5 @@
-// Package dynamic contains the admission plug-ins whose rules the users define: webhooks, and policies
-// with expressions.
+// Package dynamic implements user-defined admission: mutating and validating webhooks, and admission
+// policies with CEL expressions.
 package dynamic
 
 import (
@@ -14,8 +14,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Plugins holds what the plug-ins derive from the configured webhooks and policies. It is safe for
-// concurrent use.
+// Plugins runs the configured webhooks and policies, and caches their compiled form. It is safe
+// for concurrent use.
 type Plugins struct {
 	client *webhook.Client
 	authz  *authz.Authorizer
@@ -23,7 +23,8 @@ type Plugins struct {
 	log    *slog.Logger
 
 	mu sync.Mutex
-	// ready holds what was derived from objects, so that it is compiled once per change.
+	// ready caches the compiled form of each configuration object, so that each revision
+	// is compiled once.
 	ready map[api.Key]derived
 }
 
@@ -33,24 +34,25 @@ type derived struct {
 	value    any
 }
 
-// New returns the plug-ins, which call webhooks with client. fields knows the structure of all kinds.
+// New returns the plug-ins, which call webhooks with client. fields provides the schemas for
+// ApplyConfiguration mutations.
 func New(client *webhook.Client, a *authz.Authorizer, fields *patch.Fields, log *slog.Logger) *Plugins {
 	return &Plugins{client: client, authz: a, fields: fields, log: log, ready: map[api.Key]derived{}}
 }
 
-// Mutating returns the plug-in that lets policies and webhooks change objects.
+// Mutating returns the plug-in that runs mutating policies and webhooks.
 func (p *Plugins) Mutating() admission.Plugin {
 	return admission.Plugin{Name: "DynamicMutation", Call: p.mutate, Wanted: p.wanted(mutatingHooks, mutatingPolicies, mutatingBindings)}
 }
 
-// Validating returns the plug-in that lets policies and webhooks refuse requests.
+// Validating returns the plug-in that runs validating policies and webhooks.
 func (p *Plugins) Validating() admission.Plugin {
 	return admission.Plugin{Name: "DynamicValidation", Call: p.validate,
 		Wanted: p.wanted(validatingHooks, validatingPolicies, validatingBindings)}
 }
 
-// wanted returns a function that reports whether a request may concern a webhook or policy. Most requests
-// do not, and must not pay for those that do.
+// wanted returns a fast check of whether any webhook or policy may match a request, so that unmatched
+// requests skip the plug-in.
 func (p *Plugins) wanted(hooks, policies, bindings string) func(r *admission.Request) bool {
 	return func(r *admission.Request) bool {
 		if r.Snapshot.Count(hooks, "") == 0 && r.Snapshot.Count(bindings, "") == 0 || exempt(r.Kind) {
@@ -69,7 +71,7 @@ func (p *Plugins) wanted(hooks, policies, bindings string) func(r *admission.Req
 	}
 }
 
-// hooks returns the configured webhooks in the order of the names of their configurations.
+// hooks returns the configured webhooks, sorted by the name of their configuration.
 func (p *Plugins) hooks(snap *store.Snapshot, resource string) []*hook {
 	var out []*hook
 	for r := range snap.Scan(resource, "", api.Key{}) {
@@ -78,8 +80,7 @@ func (p *Plugins) hooks(snap *store.Snapshot, resource string) []*hook {
 	return out
 }
 
-// derive returns what a function makes of the object of a record. The function is called once for each
-// state of the object.
+// derive returns from(obj) for the object in r. The result is cached per UID and revision.
 func derive[T any](p *Plugins, snap *store.Snapshot, r *api.Record, from func(obj api.Object) T) T {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -99,7 +100,8 @@ func derive[T any](p *Plugins, snap *store.Snapshot, r *api.Record, from func(ob
 	return value
 }
 
-// maxReady bounds the objects of which the derived state is remembered. Most of them are deleted.
+// maxReady limits the size of the cache, which would otherwise accumulate the entries of deleted
+// objects.
 const maxReady = 4096
 
 // Reviews returns the chain for requests whose body is not stored, such as an eviction.

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apiserver/pkg/admission/plugin/cel"
 )
 
-// evaluation is what the expressions of a policy are evaluated on.
+// evaluation holds the inputs of a policy's expressions.
 type evaluation struct {
 	object    *admission.VersionedAttributes
 	request   *admissionv1.AdmissionRequest
@@ -18,8 +18,8 @@ type evaluation struct {
 	bindings  cel.OptionalVariableBindings
 }
 
-// evaluate returns the variables of a policy's expressions; ok is false if its conditions exclude the
-// request.
+// evaluate returns the inputs of a policy's expressions. ok is false if the policy's matchConditions
+// exclude the request.
 func (p *Plugins) evaluate(ctx context.Context, r *request, u use) (e *evaluation, ok bool, err error) {
 	e = &evaluation{bindings: cel.OptionalVariableBindings{VersionedParams: u.params, Authorizer: permissions{p.authz}}}
 	if e.object, err = r.versioned(ctx, u.view); err != nil {

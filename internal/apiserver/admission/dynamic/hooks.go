@@ -28,15 +28,15 @@ const (
 	defaultTimeout = 10 * time.Second
 )
 
-// hook is a webhook of a configuration.
+// hook is one webhook of a webhook configuration.
 type hook struct {
 	name, configuration string
-	// id is unique among all webhooks of a kind.
+	// id is unique among the mutating webhooks, or among the validating webhooks.
 	id           string
 	server       webhook.Server
 	timeout      time.Duration
-	ignore       bool // failures
-	reinvoke     bool // after others changed the object
+	ignore       bool // failurePolicy: Ignore
+	reinvoke     bool // reinvocationPolicy: IfNeeded
 	version      string
 	matcher      *matcher
 	conditions   matchconditions.Matcher
@@ -109,7 +109,8 @@ func serverOf(c admissionv1.WebhookClientConfig) webhook.Server {
 	return out
 }
 
-// wants returns the version in which the webhook reviews a request; ok is false if it does not.
+// wants returns the version in which the webhook must see a request. ok is false if the webhook
+// does not match the request.
 func (p *Plugins) wants(ctx context.Context, h *hook, r *request) (v view, ok bool, err error) {
 	if h.unconfigured != nil {
 		return v, false, apierr.Internal(h.unconfigured)
@@ -134,7 +135,7 @@ func (p *Plugins) wants(ctx context.Context, h *hook, r *request) (v view, ok bo
 	return v, result.Matches, nil
 }
 
-// failure is an error of a webhook that did not decide.
+// failure is a failed webhook call, as opposed to a denial. failurePolicy applies to it.
 type failure struct {
 	name  string
 	cause error
@@ -145,8 +146,8 @@ func (f *failure) Error() string {
 }
 func (f *failure) Unwrap() error { return f.cause }
 
-// ask lets a webhook review a request. A refusal is an error, and a *failure means that it has not
-// decided.
+// ask sends an AdmissionReview to a webhook. It returns a *failure if the call failed, and an API
+// error if the webhook denied the request.
 func (p *Plugins) ask(ctx context.Context, h *hook, r *request, v view, mutating bool) (*admission.AdmissionResponse, error) {
 	review, err := reviewOf(ctx, h, r, v)
 	if err != nil {
@@ -194,7 +195,7 @@ func reviewOf(ctx context.Context, h *hook, r *request, v view) (*admission.Admi
 	}, nil
 }
 
-// verify checks an answer. The first version of the protocol did not require all of it.
+// verify validates a webhook's response. The checks are looser for v1beta1.
 func verify(sent, got *admission.AdmissionReview, mutating bool) error {
 	answer := got.Response
 	if answer == nil {
@@ -225,7 +226,7 @@ func verify(sent, got *admission.AdmissionReview, mutating bool) error {
 	return nil
 }
 
-// refusal returns the error with which a webhook refuses a request.
+// refusal converts a webhook's denial to an API error.
 func refusal(name string, st *metav1.Status) error {
 	if st == nil {
 		st = &metav1.Status{}

@@ -18,7 +18,7 @@ const namespaces = "namespaces"
 // matcher selects the requests that a webhook, a policy or a binding applies to.
 type matcher struct {
 	rules, except []admissionv1.NamedRuleWithOperations
-	// equivalent means that a rule also selects requests for other versions of its resources.
+	// equivalent is matchPolicy: Equivalent. A rule then also matches other versions of its resources.
 	equivalent         bool
 	namespaces, object labels.Selector
 }
@@ -34,7 +34,7 @@ func newMatcher(m admissionv1.MatchResources) (*matcher, error) {
 	return out, err
 }
 
-// selector returns a selector that selects everything if s is nil.
+// selector converts a label selector; nil matches everything.
 func selector(s *metav1.LabelSelector) (labels.Selector, error) {
 	if s == nil {
 		return labels.Everything(), nil
@@ -42,8 +42,8 @@ func selector(s *metav1.LabelSelector) (labels.Selector, error) {
 	return metav1.LabelSelectorAsSelector(s)
 }
 
-// match returns the version in which the request is to be reviewed; ok is false if the request is not
-// selected.
+// match returns the version in which the request must be reviewed. ok is false if the request does
+// not match.
 func (m *matcher) match(r *request) (v view, ok bool, err error) {
 	if v, ok = m.ruled(r); !ok {
 		return v, false, nil
@@ -59,8 +59,8 @@ func selects(s labels.Selector, obj api.Object) bool {
 	return obj != nil && s.Matches(labels.Set(obj.GetLabels()))
 }
 
-// inNamespace reports whether the namespace of the request is selected. The selector does not concern
-// cluster-scoped objects, except that a Namespace has its own labels.
+// inNamespace evaluates the namespaceSelector. A Namespace is matched by its own labels; other
+// cluster-scoped objects always match.
 func (m *matcher) inNamespace(r *request) (bool, error) {
 	if m.namespaces.Empty() {
 		return true, nil
@@ -78,7 +78,7 @@ func (m *matcher) inNamespace(r *request) (bool, error) {
 	return m.namespaces.Matches(labels.Set(ns.Labels)), nil
 }
 
-// ruled applies the rules without the selectors.
+// ruled is like match, but ignores the label selectors.
 func (m *matcher) ruled(r *request) (view, bool) {
 	if _, excluded := m.first(m.except, r); excluded {
 		return view{}, false
@@ -89,7 +89,8 @@ func (m *matcher) ruled(r *request) (view, bool) {
 	return m.first(m.rules, r)
 }
 
-// first returns the version of the first rule that selects the request.
+// first returns the version named by the first rule that matches the request.
+// Exact matches take precedence over equivalent versions.
 func (m *matcher) first(all []admissionv1.NamedRuleWithOperations, r *request) (view, bool) {
 	v := viewOf(r.Request, r.Requested)
 	for _, rule := range all {
@@ -115,7 +116,7 @@ func applies(rule admissionv1.NamedRuleWithOperations, r *request, v view) bool 
 	return m.Matches() && (len(rule.ResourceNames) == 0 || slices.Contains(rule.ResourceNames, r.attributes.GetName()))
 }
 
-// inVersion replaces the resource of a request by another version of it.
+// inVersion overrides the version of a request's resource.
 type inVersion struct {
 	admission.Attributes
 	resource schema.GroupVersionResource
@@ -123,8 +124,8 @@ type inVersion struct {
 
 func (a inVersion) GetResource() schema.GroupVersionResource { return a.resource }
 
-// exempt reports whether no webhook or policy concerns a request, so that mistakes in them can always
-// be corrected, and nobody is locked out.
+// exempt reports whether a kind bypasses all webhooks and policies, so that a broken configuration
+// can always be repaired and cannot lock users out.
 func exempt(k *api.Kind) bool {
 	return k.Group == admissionv1.GroupName || k.Group == "authentication.k8s.io" || k.Group == "authorization.k8s.io"
 }

@@ -17,17 +17,19 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// rounds determines which webhooks or policies see an object again that others have changed after them.
-// Like in Kubernetes, there is one more round, and only for those that have asked for it.
+// rounds tracks reinvocation (reinvocationPolicy: IfNeeded) of webhooks or of policies. As in
+// Kubernetes, there is at most one extra round.
 type rounds struct {
 	number int
 	// output is the object after the last round.
 	output runtime.Object
-	// seen holds those that have been called since the last change, again those to be called again.
+	// seen holds the ids of the IfNeeded webhooks or policies that were called since the last
+	// change. reinvoke holds the ids to call in the extra round.
 	seen, reinvoke map[string]bool
 }
 
-// begin starts a round with an object that the built-in plug-ins may have changed.
+// begin starts a round. If other plug-ins modified obj since the last round, that
+// counts as a change.
 func (s *rounds) begin(number int, obj runtime.Object) {
 	s.number = number
 	if number == 0 {
@@ -37,7 +39,7 @@ func (s *rounds) begin(number int, obj runtime.Object) {
 	}
 }
 
-// changed means that everyone who was called before wants to see the object again.
+// changed marks every id in seen for reinvocation.
 func (s *rounds) changed() {
 	for id := range s.seen {
 		s.reinvoke[id] = true
@@ -45,10 +47,10 @@ func (s *rounds) changed() {
 	clear(s.seen)
 }
 
-// skips reports whether the current round leaves one out.
+// skips reports whether the current round skips a webhook or policy.
 func (s *rounds) skips(id string) bool { return s.number > 0 && !s.reinvoke[id] }
 
-// mutate lets policies and webhooks change the object of a request.
+// mutate runs the mutating policies and then the mutating webhooks, with reinvocation.
 func (p *Plugins) mutate(ctx context.Context, r *own.Request) error {
 	asked := reviewed(r)
 	var policies, hooks rounds
@@ -72,7 +74,7 @@ func (p *Plugins) mutate(ctx context.Context, r *own.Request) error {
 			return nil
 		}
 		if r.Object == nil {
-			continue // the built-in plug-ins change only objects
+			continue // the built-in plug-ins do not mutate bodies
 		}
 		if err := own.BuiltIn().Repeat(r); err != nil {
 			return err
@@ -111,28 +113,28 @@ func (p *Plugins) mutateHooks(ctx context.Context, r *request, s *rounds) (chang
 	return changed, nil
 }
 
-// mutation returns the audit annotation about a webhook's call.
+// mutation returns the audit annotation for a webhook call.
 func mutation(h *hook, changed bool) string {
 	b, err := json.Marshal(struct {
 		Configuration string `json:"configuration"`
 		Webhook       string `json:"webhook"`
 		Mutated       bool   `json:"mutated"`
 	}{h.configuration, h.name, changed})
-	if err != nil { // impossible: the fields are text
+	if err != nil { // impossible for strings and a bool
 		return err.Error()
 	}
 	return string(b)
 }
 
-// failed returns the error for a webhook that did not decide; nil if the request may continue.
+// failed applies the failurePolicy to a failed call. It returns nil if the request may continue.
 func (p *Plugins) failed(ctx context.Context, h *hook, f *failure) error {
-	if ctx.Err() != nil { // the client no longer waits
+	if ctx.Err() != nil { // the request timed out or was canceled
 		return apierr.Timeout("request did not complete within requested timeout", 0)
 	}
 	if !h.ignore {
 		return apierr.Internal(f)
 	}
-	p.log.Warn("calling a webhook failed, its failurePolicy ignores that", "webhook", h.name, "err", f.cause)
+	p.log.Warn("call webhook failed; failurePolicy is Ignore", "webhook", h.name, "err", f.cause)
 	return nil
 }
 
@@ -161,8 +163,8 @@ func (p *Plugins) mutateHook(ctx context.Context, h *hook, r *request, v view) (
 	})
 }
 
-// subject returns what policies and webhooks may change: the body, such as an Eviction, or the object. It is nil
-// for a deletion.
+// subject returns the target of mutations: the body, such as an Eviction, or else the object. It is nil for a
+// deletion.
 func (r *request) subject() runtime.Object {
 	if r.Body != nil || r.Object == nil {
 		return r.Body
@@ -170,8 +172,8 @@ func (r *request) subject() runtime.Object {
 	return r.Object
 }
 
-// change replaces the object or body by what do makes of it in a version, and reports whether it is
-// different.
+// change mutates the object or body in version v, and reports whether it changed. do must write the
+// mutated form of current to next.
 func (r *request) change(ctx context.Context, v view, do func(current, next runtime.Object) error) (changed bool, err error) {
 	if r.Body != nil {
 		next := reflect.New(reflect.TypeOf(r.Body).Elem()).Interface().(runtime.Object)

@@ -41,7 +41,7 @@ func mutatingPolicy(obj *admissionv1.MutatingAdmissionPolicy) *policy {
 	return p
 }
 
-// mutatePolicies applies the policies that change objects.
+// mutatePolicies applies the mutating policies.
 func (p *Plugins) mutatePolicies(ctx context.Context, r *request, s *rounds) (changed bool, err error) {
 	if r.subject() == nil {
 		return false, nil
@@ -82,7 +82,7 @@ func nameOf(params runtime.Object) string {
 	return ""
 }
 
-// denied returns the error for a request that a policy should have changed but could not.
+// denied returns the error for a mutating policy that failed.
 func (r *request) denied(f problem) error {
 	text := fmt.Sprintf("policy %q denied request: %v", f.policy.name, f.cause)
 	if f.binding != nil {
@@ -93,7 +93,7 @@ func (r *request) denied(f problem) error {
 	return apierr.FromStatus(st)
 }
 
-// mutateBy applies the patches of a policy, or none of them if one fails.
+// mutateBy applies a policy's patches atomically: if a patch fails, the object is unchanged.
 func (p *Plugins) mutateBy(ctx context.Context, r *request, u use) (changed bool, err error) {
 	e, ok, err := p.evaluate(ctx, r, u)
 	if err != nil || !ok {
@@ -109,7 +109,7 @@ func (p *Plugins) mutateBy(ctx context.Context, r *request, u use) (changed bool
 			ObjectInterfaces: admission.NewObjectInterfacesFromScheme(runtime.NewScheme()),
 		}
 		if u.view.as == nil {
-			ask.TypeConverter = managedfields.NewDeducedTypeConverter() // such bodies have no lists with keys
+			ask.TypeConverter = managedfields.NewDeducedTypeConverter() // request bodies have no keyed lists
 		} else if ask.TypeConverter, err = p.fields.Types(u.view.as); err != nil {
 			return err
 		}

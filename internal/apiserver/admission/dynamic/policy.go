@@ -30,18 +30,18 @@ const (
 type policy struct {
 	name       string
 	matcher    *matcher
-	ignore     bool // errors
+	ignore     bool // failurePolicy: Ignore
 	params     *admissionv1.ParamKind
 	conditions matchconditions.Matcher
-	// broken is why the policy cannot be evaluated.
+	// broken is the error that prevents the policy's evaluation.
 	broken error
 
 	compiler *cel.CompositedCompiler
-	// Of a validating policy: its validations and audit annotations, and their compiled expressions.
+	// Validating policies only: the validations and audit annotations, and their compiled expressions.
 	validations              []admissionv1.Validation
 	annotations              []admissionv1.AuditAnnotation
 	checks, messages, values cel.ConditionEvaluator
-	// Of a mutating policy: its patches, and whether it sees objects again that others changed after it.
+	// Mutating policies only: the patches, and whether reinvocationPolicy is IfNeeded.
 	patches  []mutations.Patcher
 	reinvoke bool
 }
@@ -56,7 +56,7 @@ func policyOf(obj api.Object) *policy {
 	return &policy{broken: fmt.Errorf("a %T is not a policy", obj)}
 }
 
-// newPolicy compiles what both kinds of policies have.
+// newPolicy compiles the fields that mutating and validating policies share.
 func newPolicy(name string, match *admissionv1.MatchResources, params *admissionv1.ParamKind, failure *admissionv1.FailurePolicyType,
 	conditions []admissionv1.MatchCondition, variables []admissionv1.Variable) *policy {
 	p := &policy{name: name, params: params, ignore: failure != nil && *failure == admissionv1.Ignore}
@@ -70,7 +70,7 @@ func newPolicy(name string, match *admissionv1.MatchResources, params *admission
 		return p
 	}
 	for _, v := range variables {
-		expression.Define(p.compiler, v, p.variables()) // an expression that uses an invalid variable fails
+		expression.Define(p.compiler, v, p.variables()) // errors surface in the expressions that use the variable
 	}
 	if len(conditions) > 0 {
 		all := make([]cel.ExpressionAccessor, len(conditions))
@@ -90,7 +90,7 @@ func (p *policy) compile(all []cel.ExpressionAccessor, d cel.OptionalVariableDec
 	return p.compiler.CompileCondition(all, d, environment.StoredExpressions)
 }
 
-// binding puts a policy into effect.
+// binding is a compiled policy binding.
 type binding struct {
 	name, policy string
 	matcher      *matcher
@@ -115,7 +115,7 @@ func bindingOf(obj api.Object) *binding {
 	return b
 }
 
-// bindings returns the bindings of each policy.
+// bindings returns the bindings by policy name.
 func (p *Plugins) bindings(snap *store.Snapshot, resource string) map[string][]*binding {
 	out := map[string][]*binding{}
 	for r := range snap.Scan(resource, "", api.Key{}) {
@@ -125,7 +125,7 @@ func (p *Plugins) bindings(snap *store.Snapshot, resource string) map[string][]*
 	return out
 }
 
-// bound reports whether the rules of a policy with a binding select a request.
+// bound reports whether the rules of any bound policy match a request.
 func (p *Plugins) bound(r *request, policies, bindings string) bool {
 	all := p.bindings(r.Snapshot, bindings)
 	if len(all) == 0 {
@@ -135,18 +135,18 @@ func (p *Plugins) bound(r *request, policies, bindings string) bool {
 		if len(all[record.Name]) == 0 {
 			continue
 		}
-		one := derive(p, r.Snapshot, record, policyOf)
-		if one.matcher == nil {
+		pol := derive(p, r.Snapshot, record, policyOf)
+		if pol.matcher == nil {
 			return true
 		}
-		if _, ok := one.matcher.ruled(r); ok {
+		if _, ok := pol.matcher.ruled(r); ok {
 			return true
 		}
 	}
 	return false
 }
 
-// use is a policy that applies to a request, with one of the parameters of a binding.
+// use is one evaluation of a matching policy, with one binding and one parameter object.
 type use struct {
 	policy  *policy
 	binding *binding
@@ -154,50 +154,50 @@ type use struct {
 	params  runtime.Object
 }
 
-// problem is a reason why a policy could not be evaluated.
+// problem is an error in configuring or evaluating a policy. failurePolicy applies to it.
 type problem struct {
 	policy  *policy
 	binding *binding
 	cause   error
 }
 
-// uses returns the policies to evaluate, in the order of their names and those of their bindings.
+// uses returns the evaluations for a request, sorted by policy name and binding name.
 func (p *Plugins) uses(ctx context.Context, r *request, policies, bindings string) (out []use, problems []problem) {
 	all := p.bindings(r.Snapshot, bindings)
 	for record := range r.Snapshot.Scan(policies, "", api.Key{}) {
 		if len(all[record.Name]) == 0 {
 			continue
 		}
-		one := derive(p, r.Snapshot, record, policyOf)
-		if one.matcher == nil {
-			problems = append(problems, problem{one, nil, fmt.Errorf("failed to configure policy: %w", one.broken)})
+		pol := derive(p, r.Snapshot, record, policyOf)
+		if pol.matcher == nil {
+			problems = append(problems, problem{pol, nil, fmt.Errorf("failed to configure policy: %w", pol.broken)})
 			continue
 		}
-		v, ok, err := one.matcher.match(r)
+		v, ok, err := pol.matcher.match(r)
 		if ok && err == nil {
-			err = one.broken
+			err = pol.broken
 		}
 		if err != nil {
-			problems = append(problems, problem{one, nil, fmt.Errorf("failed to configure policy: %w", err)})
+			problems = append(problems, problem{pol, nil, fmt.Errorf("failed to configure policy: %w", err)})
 		}
 		if err != nil || !ok {
 			continue
 		}
 		for _, b := range all[record.Name] {
-			params, err := b.find(ctx, r, one)
+			params, err := b.find(ctx, r, pol)
 			if err != nil {
-				problems = append(problems, problem{one, b, fmt.Errorf("failed to configure binding: %w", err)})
+				problems = append(problems, problem{pol, b, fmt.Errorf("failed to configure binding: %w", err)})
 			}
 			for _, param := range params {
-				out = append(out, use{one, b, v, param})
+				out = append(out, use{pol, b, v, param})
 			}
 		}
 	}
 	return out, problems
 }
 
-// find returns the parameters with which the binding applies a policy to a request. A policy without
-// parameters is applied once, with nil.
+// find returns the binding's parameter objects for a request, or nothing if the binding does not
+// match. A policy without parameters gets a single nil.
 func (b *binding) find(ctx context.Context, r *request, p *policy) ([]runtime.Object, error) {
 	if b.broken != nil {
 		return nil, b.broken

@@ -16,12 +16,12 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// request is an admission request in the terms of Kubernetes' libraries.
+// request adapts an admission request to Kubernetes' admission libraries.
 type request struct {
 	*own.Request
-	// attributes describe the request in the version that the client used. They have no objects.
+	// attributes describes the request in the request version, without its objects.
 	attributes admission.Attributes
-	// equivalent holds the other versions in which the object can be read.
+	// equivalent holds the other served versions of the object's kind.
 	equivalent []*api.Kind
 }
 
@@ -29,12 +29,12 @@ type request struct {
 type view struct {
 	resource schema.GroupVersionResource
 	kind     schema.GroupVersionKind
-	// as is the version of the object; nil if the body is not such an object.
+	// as is the kind to convert the object to; nil if the request has a Body instead.
 	as *api.Kind
 }
 
-// reviewed returns the request for policies and webhooks. Webhooks read the object at the same time, so its
-// apiVersion and kind are set here.
+// reviewed wraps r for policies and webhooks. It sets the object's apiVersion and kind up front, because
+// validating webhooks read the object concurrently.
 func reviewed(r *own.Request) *request {
 	if r.Object != nil {
 		r.Object.GetObjectKind().SetGroupVersionKind(r.Kind.GVK())
@@ -73,7 +73,7 @@ func newRequest(r *own.Request) *request {
 	return out
 }
 
-// viewOf returns the resource and the kind of the body for a version of the object.
+// viewOf returns the view of a request in version k.
 func viewOf(r *own.Request, k *api.Kind) view {
 	v := view{resource: schema.GroupVersionResource{Group: k.Group, Version: k.Version, Resource: k.Resource}, kind: k.GVK(), as: k}
 	switch {
@@ -85,7 +85,7 @@ func viewOf(r *own.Request, k *api.Kind) view {
 	return v
 }
 
-// old returns the present object in a version; nil if there is none.
+// old returns the existing object in version v, or nil.
 func (r *request) old(ctx context.Context, v view) (runtime.Object, error) {
 	switch {
 	case r.Old == nil || v.as == nil:
@@ -96,7 +96,7 @@ func (r *request) old(ctx context.Context, v view) (runtime.Object, error) {
 	return encodable(v.as.FromStored(ctx, r.Old))
 }
 
-// object returns the written object or the body in a version; nil if there is none.
+// object returns the new object or the body in version v, or nil.
 func (r *request) object(ctx context.Context, v view) (runtime.Object, error) {
 	switch {
 	case v.as == nil:
@@ -109,7 +109,8 @@ func (r *request) object(ctx context.Context, v view) (runtime.Object, error) {
 	return encodable(v.as.FromStored(ctx, r.Object))
 }
 
-// scale returns the Scale of a stored object. Only the version that the client named is sure to have one.
+// scale returns the Scale of a stored object. It uses the request version, because other versions may
+// lack the scale subresource.
 func (r *request) scale(ctx context.Context, obj api.Object) (*autoscalingv1.Scale, error) {
 	shown, err := r.Requested.FromStored(ctx, obj)
 	if err != nil {
@@ -134,7 +135,8 @@ func encodable(obj api.Object, err error) (runtime.Object, error) {
 	return &unstructured.Unstructured{Object: all}, nil
 }
 
-// versioned returns what expressions are evaluated on.
+// versioned returns the request's attributes with both objects in version v, as
+// input for expressions.
 func (r *request) versioned(ctx context.Context, v view) (*admission.VersionedAttributes, error) {
 	out := &admission.VersionedAttributes{Attributes: r.attributes, VersionedKind: v.kind}
 	old, err := r.old(ctx, v)
@@ -154,7 +156,7 @@ func (r *request) versioned(ctx context.Context, v view) (*admission.VersionedAt
 	return out, nil
 }
 
-// namespace returns the namespace of the object; nil for cluster-scoped ones.
+// namespace returns the object's Namespace, or nil for a cluster-scoped object.
 func (r *request) namespace() (*corev1.Namespace, error) {
 	name := r.attributes.GetNamespace()
 	if name == "" || r.attributes.GetResource().Resource == namespaces {

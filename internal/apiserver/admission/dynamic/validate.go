@@ -12,7 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// validate lets policies and then webhooks refuse a request.
+// validate runs the validating policies and then the validating webhooks.
 func (p *Plugins) validate(ctx context.Context, r *own.Request) error {
 	asked := reviewed(r)
 	if err := p.validatePolicies(ctx, asked); err != nil {
@@ -21,8 +21,8 @@ func (p *Plugins) validate(ctx context.Context, r *own.Request) error {
 	return p.validateHooks(ctx, asked)
 }
 
-// validateHooks calls the webhooks at the same time. If several refuse the request, the client gets the
-// error of the first one.
+// validateHooks calls the validating webhooks concurrently. If several deny the request, the client
+// gets the error of the first webhook in configuration order.
 func (p *Plugins) validateHooks(ctx context.Context, r *request) error {
 	type call struct {
 		hook   *hook

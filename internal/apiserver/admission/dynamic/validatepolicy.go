@@ -50,7 +50,7 @@ func validatingPolicy(obj *admissionv1.ValidatingAdmissionPolicy) *policy {
 // denial is the result of a validation that failed or could not be evaluated.
 type denial struct {
 	policy, binding string
-	index           int // of the validation
+	index           int // index of the validation
 	message         string
 	reason          metav1.StatusReason
 }
@@ -64,8 +64,8 @@ func (d *denial) Error() string {
 	return by + " denied request: " + d.message
 }
 
-// validatePolicies evaluates the policies that can refuse a request. It evaluates all of them, because
-// some only warn or write to the audit log.
+// validatePolicies evaluates the validating policies. It continues after a denial, because some
+// policies only warn or write to the audit log.
 func (p *Plugins) validatePolicies(ctx context.Context, r *request) error {
 	uses, problems := p.uses(ctx, r, validatingPolicies, validatingBindings)
 	var refused, audited []*denial
@@ -114,7 +114,7 @@ func (p *Plugins) validatePolicies(ctx context.Context, r *request) error {
 	return r.forbidden(refused[0])
 }
 
-// audit records failed validations.
+// audit adds failed validations to the audit annotations.
 func (r *request) audit(failed []*denial, actions map[*denial][]admissionv1.ValidationAction) error {
 	type failure struct {
 		Message           string                         `json:"message"`
@@ -134,7 +134,7 @@ func (r *request) audit(failed []*denial, actions map[*denial][]admissionv1.Vali
 	return err
 }
 
-// forbidden returns the client's error.
+// forbidden converts a denial to an API error.
 func (r *request) forbidden(d *denial) error {
 	st := apierr.StatusOf(apierr.Forbidden(r.Requested.KeyResource(), r.attributes.GetName(), d))
 	st.Reason = d.reason
@@ -152,8 +152,8 @@ func (r *request) forbidden(d *denial) error {
 	return apierr.FromStatus(st)
 }
 
-// validateOne evaluates a policy and adds its audit annotations to notes. failed contains what the actions
-// of the binding apply to, broken what refuses the request in any case.
+// validateOne evaluates a policy and adds its audit annotations to notes. The binding's validationActions
+// apply to the denials in failed. The denials in broken always reject the request.
 func (p *Plugins) validateOne(ctx context.Context, r *request, u use, notes map[string][]string) (failed, broken []*denial) {
 	deny := func(message string) *denial {
 		return &denial{policy: u.policy.name, binding: u.binding.name, message: message}
