@@ -23,7 +23,7 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	// Restore lost rules first, whatever else fails: without them pods could reach more than they may.
+	// Restore lost rules first, whatever else fails: without the rules, pods are not restricted.
 	for _, t := range n.tables {
 		if err := t.Restore(ctx, n.rules); err != nil {
 			return fmt.Errorf("restore network rules: %w", err)
@@ -51,7 +51,7 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 		}
 	}
 	if err := n.forward(f, w.settings.ipv6()); err != nil {
-		return fmt.Errorf("switch forwarding on: %w", err)
+		return fmt.Errorf("enable IP forwarding: %w", err)
 	}
 	if err := n.reconcile(w); err != nil {
 		return err
@@ -78,8 +78,8 @@ func (n *Network) look() (f facts, err error) {
 	return f, err
 }
 
-// reconcile sets links, addresses, neighbours and routes according to w. It adds new objects
-// before those that use them, and deletes old ones afterwards.
+// reconcile sets links, addresses, neighbours and routes according to w. An object is added before
+// the objects that depend on it, and deleted after them.
 func (n *Network) reconcile(w wanted) error {
 	f, err := n.look()
 	if err != nil {
@@ -101,7 +101,7 @@ func (n *Network) reconcile(w wanted) error {
 	if err := n.applyRoutes(w); err != nil {
 		return err
 	}
-	// A change to all links, for example by sysctl --system, has also changed these.
+	// A sysctl for all links, set for example by sysctl --system, also overwrites the settings of pod links.
 	for _, l := range f.links {
 		if strings.HasPrefix(l.Name, podLinkPrefix) {
 			if err := harden(n.links, l.Name, w.settings.ipv6()); err != nil {

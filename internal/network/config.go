@@ -50,8 +50,8 @@ type Config struct {
 	// ServiceCIDRs contain the cluster IPs. The node gets a route for each range, so that it can
 	// connect to services even without a default route.
 	ServiceCIDRs []netip.Prefix
-	// Addresses are the node's own, at which the other nodes reach it: one, or one of each family.
-	// VXLAN uses the IPv4 address if there is one, and carries the families that a node lacks.
+	// Addresses are the node's advertised addresses, at most one per IP family. VXLAN prefers the
+	// IPv4 address, and also carries the pod traffic of a family in which a node has no address.
 	Addresses []netip.Addr
 	// Peers are the other nodes.
 	Peers []Peer
@@ -62,8 +62,8 @@ type Config struct {
 	Masquerade bool
 	// Encapsulation defaults to EncapAuto.
 	Encapsulation Encapsulation
-	// MTU is that of the pods' links. 0 means the MTU of the node's link, minus 50 for
-	// VXLAN (70 over IPv6) unless Encapsulation is EncapNever.
+	// MTU is the MTU of the pods' links. 0 means the MTU of the node's link, minus 50 for VXLAN (70
+	// over IPv6) unless Encapsulation is EncapNever.
 	MTU int
 	// VXLANPort defaults to 8472, VNI to 4096.
 	VXLANPort uint16
@@ -85,10 +85,10 @@ type PodConfig struct {
 	// NetNS is the path of an existing namespace to use. If it is empty, Attach creates one,
 	// pinned in the run directory, and Detach deletes it.
 	NetNS string
-	// HostPorts is set if the pod has host ports. The node's programs reach them at 127.0.0.1, too.
+	// HostPorts is set if the pod has host ports, which programs of the node can also reach at 127.0.0.1.
 	HostPorts bool
-	// Addresses are those that the pod must get. In the other families, it gets the next free one of
-	// the node's range.
+	// Addresses are the pod's required addresses. In a family without one, the pod gets the next
+	// free address of the node's range.
 	Addresses []netip.Addr
 }
 
@@ -96,8 +96,8 @@ type PodConfig struct {
 type Pod struct {
 	ID    string
 	NetNS string // path of the namespace; empty if the caller provided it and the process has restarted
-	// Addresses are in the order of the node's ranges. There are none if List found an incompletely
-	// attached pod: Attach completes it, Detach removes it.
+	// Addresses are in the order of the node's ranges. The list is empty if List found an
+	// incompletely attached pod: Attach completes it, Detach removes it.
 	Addresses []netip.Addr
 	// Link is the node's end of the veth pair.
 	Link string

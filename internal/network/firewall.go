@@ -15,8 +15,8 @@ import (
 
 // A packet has to pass the filter chains of all programs, and a firewall such as ufw drops forwarded
 // packets by default. Therefore the packets of the pod network get a mark, and a rule at the beginning
-// of the firewall's chains accepts packets with the mark. Rules that an administrator puts before it
-// still apply to pods.
+// of the firewall's chains accepts packets with the mark. Rules that an administrator puts before this
+// rule still apply to pods.
 
 // firewalls are the chains of known firewalls: iptables, and with it ufw and Docker; firewalld; ip6tables.
 var firewalls = []nft.ForeignChain{
@@ -37,7 +37,7 @@ const (
 	priorityPass = nft.PriorityFilter - 1
 )
 
-// passFirewalls makes all firewalls accept packets with the mark, and reports whether there are any.
+// passFirewalls makes all firewalls accept packets with the mark, and reports whether it found a firewall.
 func (n *Network) passFirewalls(ctx context.Context, used func(nft.Family) bool) (found bool, err error) {
 	var problem string
 	for _, at := range firewalls {

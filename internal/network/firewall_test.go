@@ -46,8 +46,8 @@ func blocked(ns, address string) (no bool, err error) {
 	return no, err
 }
 
-// TestFirewall switches a firewall on that drops what it does not know, as ufw does. The pod network
-// must go on working, and nothing else may become reachable.
+// TestFirewall enables a default-deny firewall, like ufw. The pod network must keep working, and
+// nothing else may become reachable.
 func TestFirewall(t *testing.T) {
 	for i, encap := range []Encapsulation{EncapNever, EncapAlways} {
 		forward, input := firewalls[2*i], firewalls[2*i+1]

@@ -30,8 +30,8 @@ func (l *lab) dualStack() (ns string, cfg Config) {
 	return ns, cfg
 }
 
-// TestDualStackRestart: the next process recognizes all that the first one has made, and can remove it. It
-// also lets pods pass a firewall for IPv6.
+// TestDualStackRestart: a restarted process adopts everything that its predecessor created, and can remove
+// it. Pods also pass an IPv6 firewall.
 func TestDualStackRestart(t *testing.T) {
 	l := newLab(t)
 	ns, cfg := l.dualStack()
@@ -77,7 +77,8 @@ func icmp6(from, to string, kind byte) []byte {
 	return slices.Concat([]byte{0x60, 0, 0, 0, 0, byte(len(body)), 58, 255}, addresses, body)
 }
 
-// TestRouterAdvertisements: with IPv6, a pod accepts none, and can send neither these nor packets of other addresses.
+// TestRouterAdvertisements: an IPv6 pod accepts no router advertisements, and can send neither advertisements nor
+// spoofed packets.
 func TestRouterAdvertisements(t *testing.T) {
 	l := newLab(t)
 	ns, cfg := l.dualStack()

@@ -76,7 +76,7 @@ func render(family nft.Family, cfg Config, w wanted) *nft.Table {
 // uses reports whether packets of a family need rules. IPv4 cannot be disabled on a link.
 func (w *wanted) uses(f nft.Family) bool { return f != nft.IPv6 || w.settings.ipv6() || w.tunnel.Is6() }
 
-// prefixes returns those of a family.
+// prefixes parses texts and returns the prefixes of the family.
 func prefixes(family nft.Family, texts ...string) (out []netip.Prefix) {
 	for _, text := range texts {
 		out = append(out, netip.MustParsePrefix(text))
@@ -87,7 +87,7 @@ func prefixes(family nft.Family, texts ...string) (out []netip.Prefix) {
 // fromPods drops the packets that no pod may send.
 func fromPods(family nft.Family) nft.Chain {
 	forbidden := []nft.Statement{nft.SourceElsewhere()}
-	// That check admits the sources with which machines configure themselves.
+	// SourceElsewhere lets unspecified and link-local source addresses pass, so drop them explicitly.
 	for _, p := range prefixes(family, "0.0.0.0/8", "::/128", "fe80::/10") {
 		forbidden = append(forbidden, nft.Within(nft.SourceAddr, p))
 	}
@@ -132,7 +132,7 @@ func podRanges(cfg Config) []netip.Prefix {
 	return merge(list)
 }
 
-// merge sorts the prefixes and drops those that lie within others.
+// merge sorts the prefixes and drops each prefix that another one contains.
 func merge(list []netip.Prefix) []netip.Prefix {
 	slices.SortFunc(list, func(a, b netip.Prefix) int {
 		if a.Bits() != b.Bits() {

@@ -102,7 +102,7 @@ func TestRender(t *testing.T) {
 func TestPlan(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*Config)
-		want   string // of the error; empty is none
+		want   string // of the error; empty means success
 		mtu    int
 	}{
 		"auto":      {func(c *Config) {}, "", 1450},

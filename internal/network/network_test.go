@@ -220,7 +220,7 @@ func (c *counting) Commit(ctx context.Context, changes nft.Changes) error {
 	return c.ruleset.Commit(ctx, changes)
 }
 
-// TestTakesOver abandons a Network without closing it; the next one finds its pods, their
+// TestTakesOver abandons a Network without closing it; the next Network finds its pods, their
 // addresses and incomplete pods.
 func TestTakesOver(t *testing.T) {
 	l := newLab(t)
@@ -270,8 +270,8 @@ func TestTakesOver(t *testing.T) {
 		return i
 	}
 	before := index()
-	if again := l.attach(n, "a"); !reflect.DeepEqual(again, a) || index() != before {
-		t.Errorf("pod a became %+v, link %d, was %+v, link %d", again, index(), a, before)
+	if second := l.attach(n, "a"); !reflect.DeepEqual(second, a) || index() != before {
+		t.Errorf("pod a became %+v, link %d, was %+v, link %d", second, index(), a, before)
 	}
 	b, half := l.attach(n, "b"), l.attach(n, "half")
 	if b.Addresses[0] == a.Addresses[0] || half.Addresses[0] == a.Addresses[0] {

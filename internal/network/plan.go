@@ -104,7 +104,7 @@ func (w *wanted) addFamily(cfg Config, f facts, own netip.Prefix) error {
 	if own.Addr().Is6() && w.settings.mtu < minMTU6 {
 		return fmt.Errorf("the pods' MTU is %d, but IPv6 needs %d: raise the MTU of the node's network", w.settings.mtu, minMTU6)
 	}
-	// A node without an address of the family uses the first one of its range, on the VXLAN device.
+	// A node without an address of the family uses the first address of its pod range, on the VXLAN device.
 	source, via := own.Addr(), viaVXLAN
 	if a := sameFamily(cfg.Addresses, source); a.IsValid() {
 		uplink, err := f.holder(a)
@@ -160,7 +160,7 @@ func (w *wanted) addPeer(cfg Config, f facts, own netip.Prefix, p Peer) error {
 	mac := nodeMAC(end)
 	w.forwards = append(w.forwards, link.Forward{Link: viaVXLAN, MAC: mac, Host: end})
 	for _, r := range p.PodCIDRs {
-		// No link has the gateway's address. For IPv6, the kernel accepts that only of link-local ones.
+		// No link has the gateway's address. For IPv6, the kernel allows such a gateway only if it is link-local.
 		if gateway = r.Addr(); gateway.Is6() {
 			gateway = netip.AddrFrom16([16]byte(append([]byte{0xfe, 0x80, 9: 0}, mac...)))
 		}

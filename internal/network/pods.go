@@ -69,8 +69,8 @@ func (n *Network) Attach(ctx context.Context, cfg PodConfig) (Pod, error) {
 	return p, nil
 }
 
-// begin reserves an address and marks the link as busy. there reports whether the pod is already
-// attached.
+// begin reserves an address and marks the link as busy. The result there reports whether the pod is
+// already attached.
 func (n *Network) begin(cfg PodConfig) (p Pod, set settings, there bool, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -24,8 +24,8 @@ func (p *pool) setRange(cidr netip.Prefix) {
 	}
 }
 
-// take assigns an address to a pod: want if it is valid, else the one that the pod has, else the
-// next free one.
+// take assigns an address to a pod: want if it is valid, else the pod's current address, else the
+// next free address.
 func (p *pool) take(id string, want netip.Addr) (netip.Addr, error) {
 	if p.byAddr == nil {
 		p.byAddr, p.byID = make(map[netip.Addr]string), make(map[string]netip.Addr)
@@ -90,7 +90,7 @@ func (p *pools) of(a netip.Addr) *pool {
 	return &p.four
 }
 
-// take assigns an address of each range to a pod, or none at all.
+// take assigns a pod one address from each range. On error, the pod gets no address.
 func (p *pools) take(id string, ranges []netip.Prefix, want []netip.Addr) (out []netip.Addr, err error) {
 	if len(ranges) == 0 {
 		return nil, apierr.Unavailable("this node has no pod range yet")

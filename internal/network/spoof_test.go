@@ -17,7 +17,7 @@ import (
 )
 
 // Each test here sends packets that must be dropped, followed by a valid one. Links preserve the
-// order, so the first packet to arrive shows whether the others were dropped.
+// order, so the first packet to arrive shows whether the invalid packets were dropped.
 
 // receive opens a UDP port in a namespace.
 func (l *lab) receive(ns, address string) net.PacketConn {

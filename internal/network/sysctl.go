@@ -48,10 +48,10 @@ func (n *Network) isSet(s link.Sysctl) bool {
 	return err == nil && value == s.Value
 }
 
-// harden makes a link between node and pods, or between nodes, learn nothing from its other end. All
-// neighbours on these links are permanent, so ARP requests are ignored and no link-local address is needed.
-// With a router advertisement, a pod could become the node's router. In a cluster without IPv6, no rule
-// filters it, so it is disabled.
+// harden stops a pod link or the VXLAN device from learning anything from its other end. All neighbours on
+// these links are permanent, so ARP requests are ignored and no link-local address is needed. Router
+// advertisements are ignored, since a pod could use them to become the node's router. In a cluster without
+// IPv6, no rules filter IPv6, so it is disabled.
 func harden(links *link.Handle, name string, ipv6 bool) error {
 	list := []link.Sysctl{noRedirects(name), conf4(name, "arp_ignore", "8")} // all requests
 	if ipv6 {

@@ -1,11 +1,10 @@
-// Package announce assigns each service address on the local network to one node at a time. The nodes that may
-// hold an address ask its holder for it by ARP or NDP, several times a second, and one of them takes it over when there
-// is no answer. This needs no control plane.
+// Package announce assigns each service address on the local network to one node at a time, the holder. The other
+// candidate nodes probe the address by ARP or NDP several times a second, and one candidate takes the address over when
+// the probes go unanswered. The control plane is not involved.
 //
-// A held address is on a link, so the kernel answers requests for it, also while noded restarts. If noded stays
-// away, the kernel removes the address after its lifetime, since the service rules are no longer updated. These
-// rules translate connections to the service's ports; all others are refused, so no program of the host can be
-// reached at the address.
+// The holder adds the address to a link, so the kernel answers probes even while noded restarts. If noded stays down,
+// the service rules go stale, so the address expires after its lifetime. The service rules translate connections to the
+// service's ports. All other connections are refused, so no program of the host is reachable at the address.
 package announce
 
 import (
@@ -23,33 +22,33 @@ import (
 
 const (
 	tableName = "wherry-addresses"
-	// reopen is the pause after an error of the link.
+	// reopen is the delay before the ARP socket is reopened after an error.
 	reopen = time.Second
-	// lifetime is how long an address outlives noded. Each announcement extends it.
+	// lifetime is how long an address outlives noded. Each announcement renews the lifetime.
 	lifetime = 2 * time.Minute
 )
 
-// Config has the addresses that the node may hold.
+// Config lists the addresses that the node may hold.
 type Config struct {
-	// Node has the node's own addresses. Each of the others is announced on the link that has the one of its
-	// family, if there is one.
+	// Node lists the node's own addresses. A service address is announced on the link that has the node's
+	// address of the same IP family, and is ignored if the node has no address of that family.
 	Node      []netip.Addr
 	Addresses []Address
 }
 
-// Address is an address that one of several nodes holds.
+// Address is a service address, which one of several candidate nodes holds.
 type Address struct {
 	IP netip.Addr
-	// Rank is the place of this node among the cluster's nodes, from 0, in an order that differs between
-	// addresses. Of the nodes that may hold an address, the first one takes it.
+	// Rank is this node's position, from 0, in a per-address order of the cluster's nodes. The candidate
+	// with the lowest rank acquires a free address first.
 	Rank int
-	// Standby means that this node may not take the address now. If it holds it and there are Others, it keeps it
-	// and passes all new connections on, so that existing ones continue.
+	// A Standby node does not acquire the address. If it already holds the address and Others is not empty, it forwards
+	// all new connections to Others, so that existing connections survive. Otherwise it releases the address.
 	Standby bool
-	// Shared means that the address has Others, or may have had some.
+	// Shared enables the rules that spread connections over nodes. It is set if Others is, or may have been, non-empty.
 	Shared bool
-	// Others are addresses of further nodes. The holder passes each of them a share of the connections,
-	// unchanged, and they answer the clients directly.
+	// Others lists the addresses of the other nodes that serve IP. The holder forwards a part of the
+	// connections to each node, unchanged, and that node answers the clients directly.
 	Others []netip.Addr
 }
 
@@ -78,11 +77,11 @@ func Open(netNS string, log *slog.Logger) (*Announcer, error) {
 	return a, nil
 }
 
-// Close leaves the addresses as they are.
+// Close closes the netlink connections. Held addresses stay on their links.
 func (a *Announcer) Close() error { return errors.Join(a.rules.Close(), a.links.Close()) }
 
-// Apply replaces the addresses that the node may hold. It gives up the others at once, and restores what
-// another program has removed.
+// Apply sets the addresses that the node may hold. It immediately releases the addresses that are not in
+// cfg, and restores addresses and rules that another program has removed.
 func (a *Announcer) Apply(ctx context.Context, cfg Config) (err error) {
 	for _, s := range a.speakers {
 		err = errors.Join(err, s.apply(ctx, cfg))
@@ -105,7 +104,7 @@ func (a *Announcer) Held() (out []netip.Addr) {
 	return out
 }
 
-// Run takes, announces and gives up addresses until ctx ends. It leaves those that it holds.
+// Run acquires, announces and releases addresses until ctx ends. Held addresses stay on their links when Run returns.
 func (a *Announcer) Run(ctx context.Context) {
 	var group sync.WaitGroup
 	for _, s := range a.speakers {

@@ -34,7 +34,7 @@ func TestTakeover(t *testing.T) {
 	}
 }
 
-// TestClaims checks which of two claims counts.
+// TestClaims checks which of two conflicting claims wins.
 func TestClaims(t *testing.T) {
 	low, high := link.MAC{1}, link.MAC{2}
 	for name, tt := range map[string]struct {
@@ -53,8 +53,8 @@ func TestClaims(t *testing.T) {
 	}
 }
 
-// TestRelease checks that a node takes an address over at once when its holder asks for it itself, and that it waits
-// after its link was down.
+// TestRelease checks that a node acquires an address at once when the holder itself probes for it, and that a node
+// waits after its link was down.
 func TestRelease(t *testing.T) {
 	holder, own := link.MAC{1}, link.MAC{2}
 	c := claim{}
@@ -64,7 +64,7 @@ func TestRelease(t *testing.T) {
 		t.Error("took the address over because another node asked for it")
 	}
 	c.asked(holder)
-	if c.step() != take {
+	if c.step() != acquire {
 		t.Error("did not take over an address that was given up")
 	}
 	if !c.disconnected() || c.held {
@@ -119,8 +119,8 @@ func (l lan) host(t *testing.T, n int) testkit.NetNS {
 	return ns
 }
 
-// TestAnnouncer runs two nodes that may hold an address. When the holder's link fails, the other one takes over; when
-// it works again, one of them gives the address up. No port of the host can be reached at the address.
+// TestAnnouncer runs two candidates for an address. When the holder's link fails, the other node takes over; when the
+// link recovers, one node releases the address. No port of the host is reachable at the address.
 func TestAnnouncer(t *testing.T) {
 	for name, format := range map[string]string{"ARP": "10.0.0.%d", "NDP": "fd00::%d"} {
 		t.Run(name, func(t *testing.T) {
@@ -164,7 +164,7 @@ func testAnnouncer(t *testing.T, l lan) {
 		}
 		nodes[fmt.Sprint("port", n)] = a
 	}
-	// holder waits until exactly one node holds the address, apart from one whose link is down.
+	// holder waits until exactly one node holds the address, ignoring the node at the port down.
 	holder := func(down string) (port string) {
 		t.Helper()
 		testkit.Eventually(t, time.Minute, func() error {

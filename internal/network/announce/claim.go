@@ -10,17 +10,17 @@ import (
 const (
 	// interval is the time between two steps of a claim.
 	interval = 300 * time.Millisecond
-	// patience is how many probes in a row remain unanswered before a node takes an address over. The kernel
-	// of the holder answers them, so a busy machine or a stopped noded loses no address.
+	// patience is the number of consecutive unanswered probes after which a node acquires an address. The
+	// holder's kernel answers the probes, so a busy machine or a stopped noded does not lose its addresses.
 	patience = 3
-	// maxRank limits how many steps a node waits for those before it. With patience it keeps a takeover
-	// below three seconds.
+	// maxRank limits the extra steps that a node waits for nodes of lower rank. Together with patience,
+	// it keeps a takeover below three seconds.
 	maxRank = 3
 	// settle is how many steps a node waits after its link has come up. A switch with the spanning tree protocol
-	// forwards nothing for up to 30 seconds, in which the node could not hear a holder.
+	// forwards nothing for up to 30 seconds, during which the holder's answers cannot arrive.
 	settle = 110
-	// repeat is the number of steps after which a holder announces its address again. It ends the state in
-	// which two nodes hold an address, because they could not reach each other for a while.
+	// repeat is the number of steps between a holder's periodic announcements. They resolve the conflict
+	// if two nodes hold an address after a network partition.
 	repeat = 33
 )
 
@@ -28,8 +28,8 @@ const (
 type claim struct {
 	rank int
 	held bool
-	// steps is the number of steps since the node has held the address or, on other nodes, since another
-	// machine has last answered for it.
+	// steps counts the steps since this node acquired the address or, if the node is not the holder,
+	// since another machine last answered for the address.
 	steps int
 	// holder is the last machine that answered.
 	holder link.MAC
@@ -40,7 +40,7 @@ type action int
 const (
 	wait action = iota
 	probe
-	take
+	acquire
 	announce
 )
 
@@ -50,7 +50,7 @@ func (c *claim) step() action {
 	switch {
 	case !c.held && c.steps > patience+min(c.rank, maxRank):
 		c.held, c.steps = true, 0
-		return take
+		return acquire
 	case !c.held:
 		return probe
 	case c.steps == 1, c.steps == 4, c.steps%repeat == 0: // the first announcements can get lost
@@ -59,8 +59,8 @@ func (c *claim) step() action {
 	return wait
 }
 
-// answered notes that another machine has claimed the address, and reports whether this node must give it up. The
-// latest claim counts. If two nodes take over at once, the one with the lower MAC address keeps the address.
+// answered records that another machine has claimed the address, and reports whether this node must release the
+// address. The latest claim wins, except that the lower MAC address wins if two nodes acquire the address at once.
 func (c *claim) answered(by, own link.MAC) (lost bool) {
 	if c.held && c.steps < 2 && bytes.Compare(own[:], by[:]) < 0 {
 		return false
@@ -70,14 +70,15 @@ func (c *claim) answered(by, own link.MAC) (lost bool) {
 	return lost
 }
 
-// asked notes that another machine looks for a holder. If it was the holder itself, it has given the address up.
+// asked records a probe from another machine. A probe from the holder means that the holder has released the address,
+// so this node stops waiting for its answer.
 func (c *claim) asked(by link.MAC) {
 	if !c.held && by == c.holder {
 		c.steps = max(c.steps, patience)
 	}
 }
 
-// disconnected notes that the link is down, and reports whether this node must give the address up.
+// disconnected records that the link is down, and reports whether this node must release the address.
 func (c *claim) disconnected() (lost bool) {
 	lost = c.held
 	c.held, c.steps, c.holder = false, -settle, link.MAC{}

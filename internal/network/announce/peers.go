@@ -6,11 +6,11 @@ import (
 	"github.com/wherry-project/wherry/internal/network/link"
 )
 
-// peers has the nodes to which this one passes connections. A node gets them only while it answers probes, which
-// also shows that it is on the same segment.
+// peers tracks the nodes to which this node forwards connections. A peer receives connections only while it
+// answers probes, which also proves that it is on the same segment.
 type peers struct {
 	all map[netip.Addr]*peer
-	// changed is set when a node starts or stops to answer.
+	// changed is set when a peer starts or stops answering.
 	changed bool
 }
 
@@ -19,7 +19,7 @@ type peer struct {
 	silent int // steps since its last answer
 }
 
-// set replaces the nodes. alive says whether new ones count as answering before they have been asked.
+// set replaces the peers. If alive is set, new peers count as alive before their first answer.
 func (ps *peers) set(nodes []netip.Addr, alive bool) {
 	former := ps.all
 	ps.all = make(map[netip.Addr]*peer, len(nodes))
@@ -37,7 +37,7 @@ func (ps *peers) set(nodes []netip.Addr, alive bool) {
 
 func (ps *peers) alive(a netip.Addr) bool { return ps.all[a] != nil && ps.all[a].silent <= patience }
 
-// step calls probe for the nodes that must be asked now. Those that stay silent are asked rarely.
+// step calls probe for each peer that is due. A peer that has long been silent is probed only every repeat steps.
 func (ps *peers) step(probe func(netip.Addr, link.MAC)) {
 	for a, p := range ps.all {
 		if p.silent++; p.silent == patience+1 {

@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// buckets is the number of parts into which the connections to an address are divided.
+	// buckets is the number of hash buckets over which the connections to an address are spread.
 	buckets = 128
-	// idle is how long a TCP connection without packets keeps its node. Afterwards it goes to the node of its
-	// bucket, which is the same unless nodes were added or removed.
+	// idle is how long an idle TCP connection stays pinned to its node. Afterwards its packets go to the
+	// owner of its bucket, which is the same node unless nodes were added or removed.
 	idle = 10 * time.Minute
 )
 
-// render returns the rules of a node for addresses of its family, or nil if there are none. The node refuses
-// connections that the service rules have not translated.
+// render returns a node's table for the addresses of one family, or nil if addresses is empty. The table
+// refuses connections that the service rules have not translated.
 func render(node netip.Addr, uplink string, addresses []Address) *nft.Table {
 	if len(addresses) == 0 {
 		return nil
@@ -39,7 +39,7 @@ func render(node netip.Addr, uplink string, addresses []Address) *nft.Table {
 	t := &nft.Table{Family: f, Name: tableName, Sets: []nft.Set{f.AddrSet("addresses", all)}, Chains: []nft.Chain{
 		{Name: "refuse", Rules: []nft.Rule{{nft.RejectTCP()}, {nft.IsNot(nft.L4Proto, f.ICMP()), nft.RejectICMP()}}},
 		hook(nft.Input, nft.PriorityFilter, nft.Rule{to, refuse}),
-		// Packets that the holder has passed on must not be routed back to it.
+		// Packets that the holder has forwarded to this node must not be routed back to the holder.
 		hook(nft.Forward, nft.PriorityFilter, nft.Rule{to, arrived, nft.Opening(), refuse},
 			nft.Rule{to, arrived, nft.Do(nft.Verdict{Action: nft.Drop})}),
 	}}
@@ -51,7 +51,7 @@ func render(node netip.Addr, uplink string, addresses []Address) *nft.Table {
 	return t
 }
 
-// addSpread adds the chain in which a holder passes connections to other nodes. The node's own buckets have no entry.
+// addSpread adds the chain in which a holder forwards connections to other nodes. The node's own buckets have no entry.
 func addSpread(t *nft.Table, node netip.Addr, addresses []Address) {
 	addr := t.Family.AddrType()
 	nodes := nft.Set{Name: "nodes", Key: []nft.Type{addr, nft.TypeMark}, Value: []nft.Type{addr}}
@@ -64,7 +64,7 @@ func addSpread(t *nft.Table, node netip.Addr, addresses []Address) {
 	}
 	for _, a := range addresses {
 		others := slices.Clip(a.Others)
-		for _, o := range others { // a router's report of a lower MTU may concern any of them
+		for _, o := range others { // an ICMP "packet too big" may concern any node's connection
 			rules = append(rules, nft.Rule{tooBig, nft.Is(nft.DestinationAddr, nft.Addr(a.IP)), nft.CopyTo(o)})
 		}
 		if !a.Standby && len(others) > 0 {

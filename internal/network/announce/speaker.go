@@ -24,26 +24,26 @@ type speaker struct {
 	table     *nft.Owned
 	applied   bool
 	node      netip.Addr
-	uplink    link.Link // the link that has node
+	uplink    link.Link // the link with the node's address
 	addresses []Address
 	claims    map[netip.Addr]*claim
 	peers     peers
-	conn      *link.ARPConn // nil while the link is not open
+	conn      *link.ARPConn // nil while the socket is closed
 	changed   chan struct{}
-	// rendered is the table for input. It is kept because every change of any service leads to an apply.
+	// rendered caches the table for input, because every change of any service causes an apply.
 	input    ruleInput
 	rendered *nft.Table
 }
 
-// ruleInput is what the rules depend on. The Others of its addresses are those that are alive.
+// ruleInput is the input of render. In its addresses, Others lists only the peers that are alive.
 type ruleInput struct {
 	node      netip.Addr
 	uplink    string
 	addresses []Address
 }
 
-// onLink returns a held address as the kernel has it. With IPv6, the kernel answers only for addresses
-// of the link on which it is asked.
+// onLink returns the link address for a held IP. IPv4 addresses go on lo. IPv6 addresses go on the
+// uplink, because the kernel answers NDP only for addresses of the link on which the request arrives.
 func (a *speaker) onLink(ip netip.Addr) link.Address {
 	at := link.Loopback
 	if ip.Is6() {
@@ -94,7 +94,7 @@ func (a *speaker) apply(ctx context.Context, cfg Config) error {
 	return a.converge(present)
 }
 
-// look finds the node's link, and returns the addresses of services that the kernel has.
+// look finds the uplink, and returns the service addresses that are on the node's links.
 func (a *speaker) look() (map[netip.Addr]link.Address, error) {
 	list, err := a.links.Addresses()
 	if err != nil {
@@ -114,12 +114,12 @@ func (a *speaker) look() (map[netip.Addr]link.Address, error) {
 	return present, nil
 }
 
-// converge gives the kernel exactly the addresses that the node holds.
+// converge adds the held addresses to their links, and deletes all other service addresses.
 func (a *speaker) converge(present map[netip.Addr]link.Address) (err error) {
 	for ip, x := range present {
 		if c := a.claims[ip]; c == nil || !c.held {
 			err = errors.Join(err, a.links.DeleteAddress(x))
-			if a.conn != nil { // another node can take it over at once
+			if a.conn != nil { // the probe lets another node take over at once
 				err = errors.Join(err, a.conn.Send(a.request(ip), link.Broadcast))
 			}
 		}
@@ -132,7 +132,7 @@ func (a *speaker) converge(present map[netip.Addr]link.Address) (err error) {
 	return err
 }
 
-// targets returns the other nodes that get connections to the addresses that this node holds.
+// targets returns the peers that receive connections to the addresses that this node holds.
 func (a *speaker) targets(claims map[netip.Addr]*claim) (out []netip.Addr) {
 	for _, x := range a.addresses {
 		if c := claims[x.IP]; c != nil && c.held {
@@ -155,12 +155,12 @@ func (a *speaker) commit(ctx context.Context) error {
 	return err
 }
 
-// request returns the packet that asks who has an address.
+// request returns a probe for ip.
 func (a *speaker) request(ip netip.Addr) link.ARP {
 	return link.ARP{Sender: netip.IPv4Unspecified(), SenderMAC: a.conn.MAC, Target: ip}
 }
 
-// run takes, announces and gives up addresses until ctx ends. It leaves those that it holds.
+// run implements Announcer.Run for one family.
 func (a *speaker) run(ctx context.Context) {
 	problem := ""
 	for {
@@ -176,7 +176,7 @@ func (a *speaker) run(ctx context.Context) {
 			}
 			if text := err.Error(); text != problem {
 				problem = text
-				a.log.Warn("this node cannot hold addresses of services; trying again", "err", err)
+				a.log.Warn("announce service addresses failed; retrying", "err", err)
 			}
 			select {
 			case <-ctx.Done():
@@ -186,7 +186,7 @@ func (a *speaker) run(ctx context.Context) {
 	}
 }
 
-// open opens the link. It returns nil if there are no addresses.
+// open opens the ARP or NDP socket. It returns nil if there are no claims.
 func (a *speaker) open() (*link.ARPConn, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -201,7 +201,7 @@ func (a *speaker) open() (*link.ARPConn, error) {
 	return conn, nil
 }
 
-// shut closes the link. If it has failed, the node gives all addresses up.
+// shut closes the socket. If failed is set, it also releases all addresses.
 func (a *speaker) shut(failed bool) (err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -213,7 +213,7 @@ func (a *speaker) shut(failed bool) (err error) {
 	return errors.Join(err, conn.Close())
 }
 
-// serve returns nil when ctx ends or no addresses are left.
+// serve runs the protocol on one socket until an error occurs. It returns nil when ctx ends or no claims are left.
 func (a *speaker) serve(ctx context.Context) error {
 	conn, err := a.open()
 	if conn == nil {
@@ -250,7 +250,7 @@ func (a *speaker) serve(ctx context.Context) error {
 	}
 }
 
-// step does what is due for each address, and reports whether there are any.
+// step advances each claim and probes the peers. It reports whether any claims are left.
 func (a *speaker) step(ctx context.Context) (left bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -263,11 +263,11 @@ func (a *speaker) step(ctx context.Context) (left bool, err error) {
 		case probe:
 			to := c.holder
 			if c.steps != 1 || to == (link.MAC{}) {
-				to = link.Broadcast // the holder has not answered, so it may be another one by now
+				to = link.Broadcast // the holder is unknown or silent, and may have changed
 			}
 			err = errors.Join(err, a.conn.Send(a.request(ip), to))
-		case take:
-			a.log.Info("this node takes over the address of a service", "address", ip)
+		case acquire:
+			a.log.Info("acquiring service address", "address", ip)
 			err = errors.Join(err, a.announce(ip))
 		case announce:
 			err = errors.Join(err, a.announce(ip))
@@ -283,7 +283,7 @@ func (a *speaker) step(ctx context.Context) (left bool, err error) {
 	return len(a.claims) > 0, err
 }
 
-// announce adds or keeps an address, and tells all machines that it is here.
+// announce adds an address to its link or renews its lifetime, and broadcasts an announcement.
 func (a *speaker) announce(ip netip.Addr) error {
 	if err := a.links.AddAddress(a.onLink(ip)); err != nil {
 		*a.claims[ip] = claim{rank: a.claims[ip].rank}
@@ -292,11 +292,11 @@ func (a *speaker) announce(ip netip.Addr) error {
 	return a.conn.Send(link.ARP{Sender: ip, SenderMAC: a.conn.MAC, Target: ip}, link.Broadcast)
 }
 
-// disconnected gives all addresses up.
+// disconnected releases all addresses.
 func (a *speaker) disconnected() (err error) {
 	for ip, c := range a.claims {
 		if c.disconnected() {
-			a.log.Info("this node gives up the address of a service, since its link is down", "address", ip)
+			a.log.Info("releasing service address: link is down", "address", ip)
 			err = errors.Join(err, a.links.DeleteAddress(a.onLink(ip)))
 		}
 	}
@@ -321,11 +321,11 @@ func (a *speaker) receive(p link.ARP, own link.MAC) {
 	before := c.holder
 	lost := c.answered(p.SenderMAC, own)
 	if c.holder != before {
-		a.log.Info("another machine has the address of a service", "address", p.Sender, "mac", p.SenderMAC)
+		a.log.Info("another machine holds service address", "address", p.Sender, "mac", p.SenderMAC)
 	}
 	if lost {
 		if err := a.links.DeleteAddress(a.onLink(p.Sender)); err != nil {
-			a.log.Error("give up the address of a service failed", "err", err)
+			a.log.Error("release service address failed", "err", err)
 		}
 	}
 }

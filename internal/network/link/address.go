@@ -23,7 +23,7 @@ const (
 const Loopback = 1
 
 // IPv6 addresses have neither labels nor a scope that can be chosen. A deprecated address is not chosen as a
-// source either, and this unusual combination of flags identifies those with a label.
+// source either, and this unusual combination of flags stands in for the label.
 const labelFlags = unix.IFA_F_DEPRECATED | unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE
 
 // Address is an address of a link.
@@ -36,7 +36,7 @@ type Address struct {
 	// Label identifies the owner of the address. It begins with the link's name and a colon and
 	// has at most 15 bytes. IPv6 addresses can have only ClusterLabel and ServiceLabel, with HostScope.
 	Label string
-	// Lifetime is after how long the kernel removes the address; 0 means never. It is rounded up to seconds.
+	// Lifetime is the time after which the kernel removes the address; 0 means never. It is rounded up to seconds.
 	Lifetime time.Duration
 }
 
@@ -67,8 +67,8 @@ func addrFrom(m netlink.Addr) Address {
 	return a
 }
 
-// AddAddress adds an address to a link. If the link has it already, its lifetime begins anew. IPv6 addresses
-// can be used at once, without duplicate address detection.
+// AddAddress adds an address to a link. Adding an existing address renews its lifetime. IPv6 addresses can
+// be used at once, without duplicate address detection.
 func (h *Handle) AddAddress(a Address) error {
 	if err := h.nl.AddrReplace(at(a.Link), addrMessage(a)); err != nil && !exists(err) {
 		return fmt.Errorf("add address %v: %w", a.Prefix, err)

@@ -130,7 +130,7 @@ func (c *ARPConn) to(mac MAC) *unix.SockaddrLinklayer {
 	return a
 }
 
-// Close ends Receive with an error.
+// Close closes the socket. A blocked Receive returns an error.
 func (c *ARPConn) Close() error {
 	if c.file == nil {
 		return nil

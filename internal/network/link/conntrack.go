@@ -51,8 +51,8 @@ func (h *Handle) ForgetConnections(drop func(Connection) bool) error {
 	return nil
 }
 
-// flowFilter only looks at the connections. The library deletes those that match by client and original
-// destination. These may belong to a new connection by then, if the client has used its port again.
+// flowFilter visits connections but matches none. The library would delete a match by client and
+// original destination, which may identify a new connection by then, if the client has reused its port.
 type flowFilter func(*netlink.ConntrackFlow)
 
 // MatchConntrackFlow implements netlink.CustomConntrackFilter.

@@ -73,7 +73,7 @@ func (h *Handle) within(fn func() error) error {
 	return <-done
 }
 
-// listings is how often complete reads a listing at most.
+// listings is the maximum number of times that complete reads a listing.
 const listings = 100
 
 // complete calls list again while the kernel reports that objects changed during the listing. In

@@ -89,7 +89,8 @@ func (h *Handle) Running(index int) (bool, error) {
 	return state == netlink.OperUp, err
 }
 
-// Connected reports whether a link has a carrier, as far as its driver knows. Some drivers never do.
+// Connected reports whether a link has a carrier, as far as its driver knows. An unknown state counts as connected,
+// since some drivers report none.
 func (h *Handle) Connected(index int) (bool, error) {
 	state, err := h.state(index)
 	return state == netlink.OperUp || state == netlink.OperUnknown, err
@@ -98,7 +99,7 @@ func (h *Handle) Connected(index int) (bool, error) {
 func (h *Handle) state(index int) (netlink.LinkOperState, error) {
 	n, err := h.nl.LinkByIndex(index)
 	if err != nil {
-		return netlink.OperNotPresent, fmt.Errorf("look at link %d: %w", index, err)
+		return netlink.OperNotPresent, fmt.Errorf("get state of link %d: %w", index, err)
 	}
 	return n.Attrs().OperState, nil
 }
@@ -194,7 +195,7 @@ func (h *Handle) SetMaster(name, bridge string) error {
 	if err != nil {
 		return fmt.Errorf("find bridge %s: %w", bridge, err)
 	}
-	return h.set("put on a bridge", name, func(l netlink.Link) error { return h.nl.LinkSetMaster(l, b) })
+	return h.set("set master of", name, func(l netlink.Link) error { return h.nl.LinkSetMaster(l, b) })
 }
 
 // SetAliasIndex sets the alias of the link with an index, a text of up to 255 bytes.

@@ -32,8 +32,8 @@ func (c *ARPConn) openNDP(name string) error {
 		unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVHOPLIMIT, 1))
 }
 
-// group returns the multicast group of all machines for Broadcast, and otherwise that of the machines
-// that may have the target.
+// group returns the all-nodes multicast group for Broadcast, and otherwise the target's
+// solicited-node group.
 func (c *ARPConn) group(target netip.Addr, to MAC) *unix.SockaddrInet6 {
 	a := &unix.SockaddrInet6{Addr: netip.IPv6LinkLocalAllNodes().As16(), ZoneId: uint32(c.Link)}
 	if t := target.As16(); to != Broadcast {
@@ -52,7 +52,7 @@ func (p ARP) ndpBytes() []byte {
 }
 
 // parseNDP returns a solicitation as a probe and an advertisement as a reply. It ignores packets without the
-// sender's Ethernet address, and those from other networks.
+// sender's Ethernet address, and packets from other networks.
 func parseNDP(b, control []byte) (p ARP, ok bool) {
 	hops, err := unix.ParseSocketControlMessage(control)
 	if err != nil || len(hops) != 1 || len(hops[0].Data) < 4 || binary.NativeEndian.Uint32(hops[0].Data) != onLink {

@@ -47,8 +47,8 @@ func (h *Handle) Routes(protocol uint8) ([]Route, error) {
 	return out, nil
 }
 
-// IsLocal reports whether packets to an address, which must have a route, are delivered to this host. The kernel
-// begins that in the background after an IPv6 address was added.
+// IsLocal reports whether packets to an address, which must have a route, are delivered to this host. For a new
+// IPv6 address, the kernel sets up local delivery asynchronously.
 func (h *Handle) IsLocal(a netip.Addr) (bool, error) {
 	found, err := h.nl.RouteGet(ipOf(a))
 	if err != nil {
@@ -57,7 +57,7 @@ func (h *Handle) IsLocal(a netip.Addr) (bool, error) {
 	return len(found) > 0 && found[0].Type == unix.RTN_LOCAL, nil
 }
 
-// AddRoute adds a route; one to the same destination and metric is replaced.
+// AddRoute adds a route, replacing any route with the same destination and metric.
 func (h *Handle) AddRoute(r Route) error {
 	if err := h.nl.RouteReplace(routeMessage(r)); err != nil {
 		return fmt.Errorf("add route to %v: %w", r.Destination, err)

@@ -34,7 +34,7 @@ type Target struct {
 // Plan lists what a node probes.
 type Plan struct {
 	Targets []Target
-	// Service and Endpoints are those of default/kubernetes.
+	// Service and Endpoints are the addresses of the Service default/kubernetes and of its endpoints.
 	Service, Endpoints []netip.AddrPort
 	// Outside is HOST:PORT of a TCP server outside the cluster. If it is empty, the node's resolvers
 	// are used.

@@ -24,7 +24,7 @@ type Node struct {
 	Name      string
 	Addresses []netip.Addr
 	Network   podNetwork
-	// Domain and DNS are those of the cluster; Upstreams resolve all other names.
+	// Domain and DNS are the cluster's domain and DNS servers; Upstreams resolve all other names.
 	Domain         string
 	DNS, Upstreams []netip.AddrPort
 }
@@ -67,7 +67,7 @@ func (n Node) Run(ctx context.Context, plan Plan) (results []Result, err error) 
 	return results, err
 }
 
-// withPod calls f with a new probe pod. If noded is killed meanwhile, the next one removes the pod as an orphan.
+// withPod calls f with a new probe pod. If noded is killed meanwhile, the next noded removes the pod as an orphan.
 func (n Node) withPod(ctx context.Context, f func(origin) error) (err error) {
 	id := "netcheck-" + rand.Text()
 	defer func() { err = errors.Join(err, n.Network.Detach(context.WithoutCancel(ctx), id)) }()

@@ -115,7 +115,7 @@ func (w *walk) toPod(ctx context.Context, t Target, a netip.AddrPort) Verdict {
 		"and the pod range or VXLAN (UDP 8472) between them", t.Node, err)
 }
 
-// fullSize checks that the largest packets reach an address that answers small ones.
+// fullSize checks that the largest packets reach an address that answers small packets.
 func fullSize(ctx context.Context, o origin, a netip.Addr) Verdict {
 	mtu, err := o.mtu(ctx, a)
 	if err != nil {

@@ -7,7 +7,7 @@ import "net/netip"
 
 // Config is everything that the rules depend on.
 type Config struct {
-	// Pods are the node's pods that policies select. All others are unrestricted.
+	// Pods are the node's pods that policies select. All other pods are unrestricted.
 	Pods []Pod
 	// Policies have unique names.
 	Policies []Policy
@@ -28,12 +28,12 @@ type Balancer struct {
 // Pod is an address of a pod and the names of the policies that apply to it.
 type Pod struct {
 	Address netip.Addr
-	// To restricts connections to the pod, and From those that it opens. Each is nil if no policy restricts
+	// To names the policies for ingress, From the policies for egress. Each is nil if no policy restricts
 	// that direction.
 	To, From []string
 }
 
-// Policy allows connections: to the pods that it selects, and from them.
+// Policy allows connections to (To) and from (From) the pods that it selects.
 type Policy struct {
 	Name     string
 	To, From []Rule
@@ -41,15 +41,15 @@ type Policy struct {
 
 // Rule allows connections between selected pods and Peers at Ports.
 type Rule struct {
-	// AnyPeer and AnyPort allow all. Otherwise, only connections with one of the Peers or Blocks and to one
-	// of the Ports are allowed.
+	// AnyPeer allows every peer, and AnyPort every port. Otherwise, only connections with one of the Peers
+	// or Blocks and to one of the Ports are allowed.
 	AnyPeer, AnyPort bool
 	Peers            []netip.Addr
 	Blocks           []Block
 	Ports            []Port
 }
 
-// Block is a range of addresses without some parts.
+// Block is an address range with exceptions, like an ipBlock.
 type Block struct {
 	Range  netip.Prefix
 	Except []netip.Prefix
@@ -61,7 +61,7 @@ type Port struct {
 	Protocol uint8
 	// First and Last are the ends of the range. Both are 0 if all ports are allowed.
 	First, Last uint16
-	// Named replaces the range, unless it is nil: it has the address and port of each selected pod that has a port
-	// with the name in the policy.
+	// Named, if not nil, replaces the range for a named port. It lists the address and port number of each
+	// selected pod that has a port of that name.
 	Named []netip.AddrPort
 }

@@ -24,8 +24,8 @@ type Rules struct {
 	tables []*nft.Owned
 }
 
-// Open returns the rules in a network namespace, whose path is netNS; "" is the caller's own. Those of an earlier process
-// stay in force until the first Apply.
+// Open returns the rules in a network namespace, whose path is netNS; "" is the caller's own. The rules of an earlier
+// process stay in force until the first Apply.
 func Open(netNS string) (*Rules, error) {
 	conn, err := nft.Open(netNS)
 	if err != nil {

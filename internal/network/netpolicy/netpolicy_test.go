@@ -106,8 +106,8 @@ func (n *node) send(ns string, to net.PacketConn, pod int, text string) {
 	}
 }
 
-// reached sends a packet from one pod to another, then one from the node, which always arrives. It reports whether the
-// first one arrived; if it is expected, it waits for it.
+// reached sends a packet from one pod to another, then a packet from the node, which always arrives. It reports
+// whether the pod's packet arrived, and waits for that packet if expected is set.
 func (n *node) reached(from, to int, c net.PacketConn, expected bool) bool {
 	n.t.Helper()
 	n.send(n.pods[from].NetNS, c, to, "pod")
@@ -229,7 +229,7 @@ func testSources(t *testing.T, n *node) {
 	if !n.reached(0, 2, at, true) || n.reached(1, 2, at, false) || !n.reached(1, 2, other, true) {
 		t.Errorf("%v is allowed, %v is not, except at other ports", a, b)
 	}
-	// Answers to what the address itself has sent from the port arrive.
+	// Answers arrive if the load balancer's address has opened the connection from that port.
 	client, buf := n.listen(1, 7002), make([]byte, 100)
 	_, err = at.WriteTo([]byte("question"), net.UDPAddrFromAddrPort(netip.AddrPortFrom(b, 7002)))
 	for _, c := range []net.PacketConn{client, at} {
@@ -247,7 +247,7 @@ func testSources(t *testing.T, n *node) {
 	if err != nil {
 		t.Error(err)
 	}
-	// The rules for pods and those for load balancers come and go independently.
+	// The rules for pods and the rules for load balancers are added and removed independently.
 	for _, next := range []Config{{Pods: []Pod{{Address: b, To: []string{}}}}, cfg} {
 		if err := rules.Apply(t.Context(), next); err != nil {
 			t.Error(err)
@@ -255,8 +255,8 @@ func testSources(t *testing.T, n *node) {
 	}
 }
 
-// TestRestored checks that Apply restores rules that another program has deleted, and replaces those of an earlier
-// process, even if no policy is left.
+// TestRestored checks that Apply restores rules that another program has deleted, and replaces the rules of an
+// earlier process, even if no policy is left.
 func TestRestored(t *testing.T) {
 	var kernel nft.Fake
 	cfg := Config{Pods: []Pod{{Address: netip.MustParseAddr("10.0.0.1"), To: []string{"a/b"}}}, Policies: []Policy{{Name: "a/b"}}}

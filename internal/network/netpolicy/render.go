@@ -17,7 +17,7 @@ const tableName = "wherry-policies"
 // direction says in which direction of a connection a rule compares addresses.
 type direction struct {
 	name string
-	// pod is the field with the pod's address, peer the one with the other address.
+	// pod is the field with the pod's address, and peer the field with the peer's address.
 	pod, peer nft.Field
 }
 
@@ -26,7 +26,7 @@ var (
 	from = direction{"from", nft.SourceAddr, nft.DestinationAddr}
 )
 
-// table is the table as it is built.
+// table is a table under construction.
 type table struct{ nft.Table }
 
 // render returns the table for cfg, or nil if nothing is restricted. Each direction has a chain with a hook,
@@ -85,8 +85,8 @@ func render(family nft.Family, cfg Config) *nft.Table {
 	return &t.Table
 }
 
-// addBalancers adds the chain that drops packets to load balancers from other clients than theirs. It comes before the
-// address of a Service is replaced by that of a pod.
+// addBalancers adds the chain that drops packets to a load balancer from outside its source ranges. The chain runs
+// before DNAT.
 func (t *table) addBalancers(list []Balancer) {
 	if len(list) == 0 {
 		return
@@ -115,7 +115,7 @@ func (t *table) addBalancers(list []Balancer) {
 	t.Chains = append(t.Chains, nft.Chain{
 		Name: "prerouting", Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityMangle},
 		Rules: []nft.Rule{
-			// Among them are answers to connections that a program of the node has opened from the same port.
+			// Accept answers to connections that a program of the node has opened from a load balancer's port.
 			{nft.Established(), nft.Do(nft.Verdict{Action: nft.Accept})},
 			{nft.VerdictMap(set.Name, nft.Fields(nft.DestinationAddr, nft.L4Proto, nft.DestinationPort)...)},
 		},
@@ -134,7 +134,8 @@ func (t *table) addPolicy(d direction, p Policy) {
 		peers, ports := t.peers(d, name, r), t.ports(d, name, r)
 		verdict := nft.Verdict{Action: nft.Accept}
 		if len(peers) > 1 && len(ports) > 1 {
-			// A rule for each pair could make millions out of one policy.
+			// Jump to a chain for the ports: a rule for each pair of peer and port could turn one policy into millions
+			// of rules.
 			both := nft.Chain{Name: fmt.Sprintf("%s/%d", chain.Name, i)}
 			for _, port := range ports {
 				both.Rules = append(both.Rules, slices.Concat(port, nft.Rule{nft.Do(verdict)}))

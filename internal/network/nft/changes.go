@@ -76,7 +76,7 @@ func (c *Changes) diffSets(from, to *Table) {
 		}
 	}
 	for i := range from.Sets {
-		// Chains are deleted before sets, which the kernel refuses as long as an element leads to them.
+		// Chains are deleted before sets, but the kernel refuses to delete a chain while a map element jumps to it.
 		if s := &from.Sets[i]; old[s.Name] != nil && s.Verdicts && len(s.Elements) > 0 {
 			c.DelElements = append(c.DelElements, Elements{Set: s, List: s.Elements})
 		}

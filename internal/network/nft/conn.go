@@ -164,8 +164,8 @@ func (c *Conn) DropElements(ctx context.Context, family Family, table string, se
 		if !drop(e) {
 			continue
 		}
-		// Delete them one by one: if an element has timed out meanwhile, the others must still be
-		// deleted.
+		// Delete the elements one by one: an element that has timed out meanwhile would fail the
+		// whole transaction.
 		if err := c.conn.SetDeleteElements(b.set(set), []nftables.SetElement{{Key: []byte(e.Key)}}); err == nil {
 			err = c.conn.Flush()
 			if err != nil && !errors.Is(err, unix.ENOENT) {

@@ -62,8 +62,7 @@ func (f *Fake) Intact(_ context.Context, family Family, table string) (bool, err
 	return t != nil && len(t.Sets)+len(t.Chains) > 0, nil
 }
 
-// Watch only waits until ctx ends: apart from Commit only Lose changes a table, which Intact
-// detects.
+// Watch only waits until ctx ends: only Lose simulates another program, and Intact detects that.
 func (f *Fake) Watch(ctx context.Context, _ func(), _ ...TableID) error {
 	<-ctx.Done()
 	return nil

@@ -11,8 +11,8 @@ type Committer interface {
 // Owned is a table that only this process may change. It is not safe for concurrent use.
 type Owned struct {
 	TableID
-	last  *Table // the last one that was committed; nil if there is no table
-	known bool   // the kernel has last
+	last  *Table // the last committed table; nil if there is no table
+	known bool   // the kernel's table equals last
 }
 
 // Apply commits the difference to want, or removes the table if want is nil. It replaces the whole table the

@@ -226,7 +226,7 @@ func (s addMark) compile(p *program) { p.changeMark(s.bits, s.bits) }
 
 func (s clearMark) compile(p *program) { p.changeMark(s.bits, 0) }
 
-// changeMark clears bits in the packet's mark and then sets some of them.
+// changeMark clears the bits of clear in the packet's mark, and then sets the bits of set.
 func (p *program) changeMark(clear, set uint32) {
 	p.load(0, Operand{Field: PacketMark})
 	p.add(

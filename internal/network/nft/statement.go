@@ -185,7 +185,7 @@ func Remember(set string, ops []Operand, timeout time.Duration, choices string, 
 	return remember{set, ops, timeout, choices, choiceOps}
 }
 
-// Masquerade changes the source address to one of the outgoing link.
+// Masquerade changes the source address to an address of the outgoing link.
 func Masquerade() Statement { return masquerade{} }
 
 // RejectTCP answers a TCP packet with a reset.

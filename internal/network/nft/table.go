@@ -75,7 +75,7 @@ func (f Family) ICMP() Data {
 	return Proto(unix.IPPROTO_ICMP)
 }
 
-// AddrSet returns a set of those addresses that are of this family.
+// AddrSet returns a set of the addresses in list that belong to this family.
 func (f Family) AddrSet(name string, list []netip.Addr) Set {
 	s := Set{Name: name, Key: []Type{f.AddrType()}}
 	list = f.Addrs(list)

@@ -37,11 +37,11 @@ type watched struct {
 func (w *watched) addPort(sock *netlink.Conn) error {
 	raw, err := sock.SyscallConn()
 	if err != nil {
-		return fmt.Errorf("look at netlink socket: %w", err)
+		return fmt.Errorf("get netlink socket address: %w", err)
 	}
 	var at unix.Sockaddr
 	if cerr := raw.Control(func(fd uintptr) { at, err = unix.Getsockname(int(fd)) }); cerr != nil || err != nil {
-		return fmt.Errorf("look at netlink socket: %w", errors.Join(cerr, err))
+		return fmt.Errorf("get netlink socket address: %w", errors.Join(cerr, err))
 	}
 	nl, ok := at.(*unix.SockaddrNetlink)
 	if !ok {
@@ -65,7 +65,7 @@ func (w *watched) isModified(family Family, table string) bool {
 	return w.modified[TableID{family, table}]
 }
 
-// see records a change if another program made it and it concerns one of the tables.
+// see records a change that another program has made to one of the tables.
 func (w *watched) see(m netlink.Message, tables []TableID) bool {
 	id := changedTable(m)
 	if !slices.Contains(tables, id) {

@@ -9,7 +9,7 @@ import (
 const (
 	// maxElements limits how many elements one object adds to the table. Its ports, external
 	// addresses and endpoints multiply: without a limit, an object of a few kilobytes could delay
-	// the rules of all others.
+	// the rules of all other objects.
 	maxElements = 1 << 15
 	// maxTotal limits the table's size, and so the node's memory and the single message to the
 	// kernel that creates the table.

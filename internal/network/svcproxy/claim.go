@@ -86,7 +86,7 @@ func (s *input) taken(f frontend) bool {
 	})
 }
 
-// older orders objects that request the same frontend: the first one gets it.
+// older orders objects that request the same frontend. The first object gets the frontend.
 func older(a, b *Service) int {
 	return cmp.Or(cmp.Compare(a.Created, b.Created), strings.Compare(a.Name, b.Name), compareBool(a.pod, b.pod))
 }

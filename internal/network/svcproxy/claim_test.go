@@ -37,8 +37,8 @@ func ways(fake *nft.Fake) []string {
 	return out
 }
 
-// TestOlderWins: the older object gets an address and port, whatever its name is and whichever
-// object arrives first, on every node and after a restart.
+// TestOlderWins: the older object gets an address and port, regardless of names and order of
+// arrival, on every node and after a restart.
 func TestOlderWins(t *testing.T) {
 	old, young := external("demo/z", 1, 80, 1, "192.0.2.1"), external("demo/a", 2, 80, 2, "192.0.2.1")
 	node := external("demo/node", 3, 1, 3)
@@ -67,7 +67,7 @@ func TestOlderWins(t *testing.T) {
 			"demo/node 10.0.0.1:30080/tcp is not served: it belongs to pod demo/pod"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			// Apply each object first and then the others, and also all at once.
+			// Apply each object before the remaining objects, and also all objects at once.
 			for first := range len(tt.services) + len(tt.ports) + 1 {
 				var fake nft.Fake
 				p := newProxy(&fake, &noConnections{}, machine())
@@ -100,7 +100,7 @@ func TestOlderWins(t *testing.T) {
 }
 
 // TestPortsInUse checks that ports of the host's programs and host ports of pods are reported, but neither
-// those of services nor those that the kernel assigns to clients.
+// service ports nor ephemeral ports.
 func TestPortsInUse(t *testing.T) {
 	var fake nft.Fake
 	p := newProxy(&fake, &noConnections{}, machine(

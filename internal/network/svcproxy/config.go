@@ -35,7 +35,7 @@ func (p Protocol) String() string {
 // Config is everything that the service rules depend on. Apply retains it: the caller must not
 // modify its slices afterwards.
 type Config struct {
-	// Services are applied fastest if they are derived from those of the previous Config.
+	// Services are applied fastest if they are derived from the Services of the previous Config.
 	Services Services
 	// HostPorts are ports of this node that lead to its pods.
 	HostPorts []HostPort
@@ -52,15 +52,14 @@ type Config struct {
 	LocalPodCIDRs []netip.Prefix
 	// NodeAddresses are the addresses of this node that serve node ports.
 	NodeAddresses []netip.Addr
-	// Peers are the addresses of the cluster's other nodes. Connections to them
-	// are translated by the node that has the address, since it alone knows
-	// which of its ports are in use.
+	// Peers are the addresses of the cluster's other nodes. Connections to them are translated by
+	// the node that has the address, since only that node knows which of its ports are in use.
 	Peers []netip.Addr
 	// ControlPlane has the addresses and ports of the control plane members. No service or host
 	// port can use them, even while a member is down.
 	ControlPlane []netip.AddrPort
-	// Untranslated addresses are never translated, even if a service has one. They include the
-	// address of the cluster DNS, which is on the node's loopback interface.
+	// Untranslated addresses are never translated, even if a service requests them. They include
+	// the address of the cluster DNS, which is on the node's loopback interface.
 	Untranslated []netip.Addr
 }
 
@@ -68,7 +67,7 @@ type Config struct {
 type Service struct {
 	Name string // NAMESPACE/NAME
 	// Created is the creation time in Unix seconds: of two services or pods that request the same
-	// address and port, the older one gets it.
+	// address and port, the older one wins.
 	Created int64
 	// ClusterIPs is empty for a headless service, which needs no rules.
 	ClusterIPs []netip.Addr
@@ -92,12 +91,13 @@ type Port struct {
 	Protocol Protocol
 	Port     uint16
 	NodePort uint16 // 0 means none
-	// Endpoints are the ready ones on all nodes, of both address families.
+	// Endpoints lists the ready endpoints on all nodes, of both address families.
 	Endpoints []netip.AddrPort
-	// Preferred are those of Endpoints that this node uses, unless there are none or a policy is Local.
+	// Preferred is the subset of Endpoints that this node uses. It is ignored if it is empty or a traffic policy is
+	// Local.
 	Preferred []netip.AddrPort
-	// Terminating endpoints still serve, and are used if no ready one can be. Without any endpoints,
-	// connections are rejected.
+	// Terminating endpoints still serve, and are used if no ready endpoint is eligible. Without any
+	// endpoints, connections are rejected.
 	Terminating []netip.AddrPort
 	// hostIP is the only address of a host port; an invalid one means all addresses.
 	hostIP netip.Addr

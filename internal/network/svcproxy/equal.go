@@ -18,8 +18,8 @@ func equalPorts(a, b Port) bool {
 		slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Preferred, b.Preferred) && slices.Equal(a.Terminating, b.Terminating)
 }
 
-// sameFrame reports whether the parts of a Config are equal from which the table without its
-// elements is built, and which affect the elements of all objects.
+// sameFrame reports whether a and b agree in the fields that frame uses and that affect the
+// elements of all objects.
 func sameFrame(a, b *Config) bool {
 	return slices.Equal(a.LocalPodCIDRs, b.LocalPodCIDRs) && slices.Equal(a.Untranslated, b.Untranslated)
 }

@@ -131,7 +131,7 @@ func TestTooLarge(t *testing.T) {
 // TestFlushedRules: Watch reports at once when another program removes or empties the table, and
 // Apply restores it.
 func TestFlushedRules(t *testing.T) {
-	// Each case has its own node: a late report of the previous change would be taken for the next one's.
+	// Each case has its own node: a late report of the previous change would be attributed to the next case.
 	for name, change := range map[string]nft.Changes{
 		"table removed":           {Family: nft.IPv4, Table: tableName, Remove: true},
 		"rules removed":           {Family: nft.IPv4, Table: tableName, SetRules: []nft.Chain{{Name: "services"}}},

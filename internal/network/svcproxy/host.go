@@ -93,7 +93,7 @@ func newObserver(ns string, links *link.Handle) (*observer, error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("open socket diagnosis: %w", err)
+		return nil, fmt.Errorf("open sock_diag socket: %w", err)
 	}
 	return o, nil
 }
@@ -181,8 +181,8 @@ func socketFrontend(proto Protocol, address []byte, port uint16) (frontend, bool
 	return frontend{addr: a, proto: proto, port: port}, ok
 }
 
-// readSockets does the same as sockets with /proc/net of the thread's network namespace. It is
-// slower, because the kernel walks all connections of the machine.
+// readSockets is the fallback for sockets that reads /proc/net of the thread's network namespace.
+// It is slower, because the kernel walks all connections of the machine.
 func readSockets(yield func(frontend)) error {
 	for _, file := range []string{"tcp", "tcp6", "udp", "udp6"} {
 		f, err := os.Open("/proc/thread-self/net/" + file)

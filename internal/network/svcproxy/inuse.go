@@ -19,8 +19,8 @@ func (p PortInUse) String() string {
 	return fmt.Sprintf("%d/%s", p.Port, strings.ToUpper(p.Protocol.String()))
 }
 
-// ephemeral is the first port of the range from which Linux assigns ports to clients. They change all the
-// time, so they are not reported.
+// ephemeral is the first port of Linux' ephemeral range. Ephemeral ports change all the time, so they are
+// not reported.
 const ephemeral = 32768
 
 // PortsInUse returns the ports of the node's addresses that no load balancer can use, sorted, as of the last

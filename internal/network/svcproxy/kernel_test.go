@@ -318,7 +318,7 @@ func TestChanges(t *testing.T) {
 }
 
 // TestTakesOver starts a second Proxy after the first was killed: it keeps the desired rules and
-// removes the others, and it drops UDP connections to endpoints that were removed meanwhile.
+// removes the rest, and it drops UDP connections to endpoints that were removed meanwhile.
 func TestTakesOver(t *testing.T) {
 	r := newRack(t, network.EncapAuto)
 	a, b := r.pod(0, "a"), r.pod(1, "b")
@@ -398,26 +398,26 @@ func TestAffinity(t *testing.T) {
 		return first
 	}
 	r.apply(0, sticky("a", "b", "c"))
-	kept := same(client.NetNS, "10.96.1.1:80")
-	keptOutside := same(r.outside, "10.0.0.1:30080")
+	chosen := same(client.NetNS, "10.96.1.1:80")
+	chosenOutside := same(r.outside, "10.0.0.1:30080")
 	var others []string
 	for n := range pods {
-		if n != kept {
+		if n != chosen {
 			others = append(others, n)
 		}
 	}
-	r.apply(0, sticky(kept, others[0])) // fewer endpoints, but the client's is still there
-	if got := same(client.NetNS, "10.96.1.1:80"); got != kept {
-		t.Errorf("moved from %s to %s", kept, got)
+	r.apply(0, sticky(chosen, others[0])) // fewer endpoints, but the client's is still there
+	if got := same(client.NetNS, "10.96.1.1:80"); got != chosen {
+		t.Errorf("moved from %s to %s", chosen, got)
 	}
 	r.apply(0, sticky(others...)) // the client's endpoint is removed
-	if got := same(client.NetNS, "10.96.1.1:80"); got == kept {
-		t.Errorf("still at %s", kept)
+	if got := same(client.NetNS, "10.96.1.1:80"); got == chosen {
+		t.Errorf("still at %s", chosen)
 	}
 	r.apply(0, sticky("a", "b", "c"))
-	if keptOutside != kept && keptOutside == others[0] {
-		if got := same(r.outside, "10.0.0.1:30080"); got != keptOutside {
-			t.Errorf("outside client moved from %s to %s", keptOutside, got)
+	if chosenOutside != chosen && chosenOutside == others[0] {
+		if got := same(r.outside, "10.0.0.1:30080"); got != chosenOutside {
+			t.Errorf("outside client moved from %s to %s", chosenOutside, got)
 		}
 	}
 	r.apply(0, sticky())

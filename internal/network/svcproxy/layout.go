@@ -109,7 +109,7 @@ func dropUntranslated(cfg *Config) []nft.Rule {
 
 // masquerade returns the rules for connections whose answers would otherwise not return through this node.
 func masquerade(f nft.Family) []nft.Rule {
-	// The mark would stay on the VXLAN packet that contains this one.
+	// Clear the mark, which the enclosing VXLAN packet would otherwise inherit.
 	rules := []nft.Rule{{nft.HasMark(masqueradeMark), nft.ClearMark(masqueradeMark), nft.Masquerade()}}
 	if f == nft.IPv4 { // a program of the node connects to a host port at 127.0.0.1
 		rules = append(rules,

@@ -122,8 +122,8 @@ func (p *Proxy) active() (out []*state) {
 	return out
 }
 
-// ForgetPods deletes the tracked TCP connections to pods that have ended. Otherwise the kernel would send
-// a client that uses the port of such a connection again to the same address.
+// ForgetPods deletes the tracked TCP connections to pods that have ended. Otherwise, if a client reused
+// the source port of such a connection, the kernel would send it to the ended pod.
 func (p *Proxy) ForgetPods(ended []netip.Addr) error {
 	err := p.conns.ForgetConnections(func(c link.Connection) bool {
 		return c.Protocol == uint8(TCP) && slices.Contains(ended, c.Server.Addr())
@@ -164,13 +164,13 @@ func (p *Proxy) Watch(ctx context.Context, changed func()) error {
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- p.rules.Watch(ctx, changed, nft.BothFamilies(tableName)...) }()
-	again := time.NewTicker(checkInterval)
-	defer again.Stop()
+	ticker := time.NewTicker(checkInterval)
+	defer ticker.Stop()
 	for {
 		select {
 		case err := <-ended:
 			return err
-		case <-again.C:
+		case <-ticker.C:
 			if differs, err := p.differs(); err != nil {
 				cancel()
 				return errors.Join(err, <-ended)

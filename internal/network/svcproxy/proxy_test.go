@@ -134,8 +134,8 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestWalk makes random changes and compares the table, after each one, with that of a new Proxy
-// to which the same Config was applied.
+// TestWalk makes random changes. After each change, it compares the table with the table of a new
+// Proxy that has the same Config.
 func TestWalk(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	var fake nft.Fake
@@ -151,12 +151,12 @@ func TestWalk(t *testing.T) {
 			t.Fatalf("step %d: %v", step, err)
 		}
 		before := fake.Commits
-		again := cfg
-		again.Services = Services{}
+		second := cfg
+		second.Services = Services{}
 		for s := range cfg.Services.All() {
-			again.Services = again.Services.With(*s)
+			second.Services = second.Services.With(*s)
 		}
-		if err := p.Apply(t.Context(), again); err != nil {
+		if err := p.Apply(t.Context(), second); err != nil {
 			t.Fatalf("step %d again: %v", step, err)
 		}
 		if fake.Commits != before {
@@ -297,13 +297,13 @@ func TestStale(t *testing.T) {
 			t.Errorf("drops %s answered by %s: %v", c.to, c.server, got)
 		}
 	}
-	kept := func(ep string) nft.Element {
+	affinity := func(ep string) nft.Element {
 		return nft.Element{
 			Key:   nft.Addr(addr("10.244.1.7")) + frontend{addr("10.96.1.1"), UDP, 53}.key(),
 			Value: nft.Endpoint(endpoint(ep)),
 		}
 	}
-	if !s.forgets(kept("10.244.2.1:53")) || s.forgets(kept("10.244.1.1:53")) {
+	if !s.forgets(affinity("10.244.2.1:53")) || s.forgets(affinity("10.244.1.1:53")) {
 		t.Error("wrong clients forgotten")
 	}
 	p.tables[0].state.Services = ServicesOf(svc("10.244.1.1:53"))

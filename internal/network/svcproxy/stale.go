@@ -14,19 +14,19 @@ type route struct {
 	endpoint netip.AddrPort
 }
 
-// stale has the outdated translations that the kernel still remembers. The kernel keeps sending a
-// UDP client, whose connection never ends, to an endpoint that was removed, or past a service
-// that is new; and a client with session affinity to its previous endpoint.
+// stale lists the outdated translations that the kernel still remembers. A UDP flow never ends, so
+// the kernel keeps sending it to a removed endpoint, or keeps bypassing a new service. Session
+// affinity likewise keeps a client on a removed endpoint.
 type stale struct {
 	gone   map[route]bool    // UDP
 	opened map[frontend]bool // UDP, now served
-	kept   map[route]bool    // session affinity
+	sticky map[route]bool    // session affinity
 	// all is set after a restart, when the previous rules are not known.
 	all bool
 }
 
 func newStale() stale {
-	return stale{gone: make(map[route]bool), opened: make(map[frontend]bool), kept: make(map[route]bool)}
+	return stale{gone: make(map[route]bool), opened: make(map[frontend]bool), sticky: make(map[route]bool)}
 }
 
 func (s *stale) compare(old, now []target) {
@@ -54,7 +54,7 @@ func (s *stale) compare(old, now []target) {
 	}
 }
 
-// removed notes the endpoints of a target that it no longer has.
+// removed records the endpoints that are in before but not in after.
 func (s *stale) removed(t target, before, after []netip.AddrPort) {
 	still := make(map[netip.AddrPort]bool, len(after))
 	for _, ep := range after {
@@ -65,12 +65,12 @@ func (s *stale) removed(t target, before, after []netip.AddrPort) {
 			s.gone[route{t.frontend, ep}] = true
 		}
 		if !still[ep] && t.sticky > 0 {
-			s.kept[route{t.frontend, ep}] = true
+			s.sticky[route{t.frontend, ep}] = true
 		}
 	}
 }
 
-// merge adds what an earlier Apply could not clear.
+// merge adds the entries that an earlier Apply could not clear.
 func (s *stale) merge(o stale) {
 	s.all = s.all || o.all
 	for k := range o.gone {
@@ -79,8 +79,8 @@ func (s *stale) merge(o stale) {
 	for k := range o.opened {
 		s.opened[k] = true
 	}
-	for k := range o.kept {
-		s.kept[k] = true
+	for k := range o.sticky {
+		s.sticky[k] = true
 	}
 }
 
@@ -129,7 +129,7 @@ func (s *stale) forgets(e nft.Element) bool {
 	if size < 4 || len(e.Key) != 2*size+8 {
 		return false
 	}
-	return s.kept[route{frontendFrom(e.Key[size:]), endpointFrom(e.Value)}]
+	return s.sticky[route{frontendFrom(e.Key[size:]), endpointFrom(e.Value)}]
 }
 
 func addrFrom(d nft.Data) netip.Addr {

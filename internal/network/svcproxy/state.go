@@ -18,8 +18,8 @@ type state struct {
 	chains map[choice]int
 	maps   map[group]int
 	local  map[netip.Addr]int
-	// problems are by service or pod. Every Apply checks these objects again, because the cause
-	// of a problem may have gone.
+	// problems is keyed by service or pod. Every Apply checks these objects again, because the
+	// cause of a problem may have gone.
 	problems map[id][]string
 }
 
@@ -69,7 +69,7 @@ func (s *state) advance(next *input) (nft.Changes, stale) {
 // pair is a service or pod before and after; either may be missing.
 type pair struct {
 	was, is  *Service
-	old      []target // the targets that it had
+	old      []target // the previous targets
 	want     []target
 	problems []string
 }
@@ -81,9 +81,9 @@ func (p *pair) id() id {
 	return p.was.id()
 }
 
-// changed returns the objects that may get or lose frontends: those that differ, those that did
-// not get all requested frontends, and those that have a frontend that an older object or a
-// program of the host now requests.
+// changed returns the objects that may gain or lose frontends: changed objects, objects that did
+// not get all requested frontends, and owners of a frontend that an older object or a program of
+// the host now requests.
 func (s *step) changed() []pair {
 	pairs := make([]pair, 0, max(s.next.Services.Len()-s.Services.Len(), 1))
 	for _, sets := range [][2]Services{{s.Services, s.next.Services}, {s.pods, s.next.pods}} {
@@ -170,8 +170,8 @@ func (s *step) release(pairs []pair) {
 	}
 }
 
-// claim assigns an object its frontends, except those that are not available. It must be called
-// for older objects first.
+// claim assigns an object the requested frontends that are available. It must be called for older
+// objects first.
 func (s *step) claim(p *pair) []target {
 	me := p.id()
 	got := slices.DeleteFunc(p.want, func(t target) bool {
@@ -208,7 +208,7 @@ func grow(list []nft.Element, e nft.Element) []nft.Element {
 	return append(list, e)
 }
 
-// replace replaces the elements of a service's previous targets by those of its new ones.
+// replace replaces the elements of a service's old targets with the elements of its new targets.
 func (s *step) replace(old, now []target) {
 	var former map[entryKey]nft.Element
 	if len(old) > 0 {
@@ -236,7 +236,7 @@ func (s *step) replace(old, now []target) {
 	s.stale.compare(old, now)
 }
 
-// use updates the reference counts of what a target shares with others.
+// use updates the reference counts of the chain, map and hairpin elements that a target shares with other targets.
 func (s *step) use(t target, by int) {
 	if len(t.fromInside) > 0 {
 		s.use(t.insideTarget(), by)

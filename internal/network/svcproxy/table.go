@@ -16,8 +16,8 @@ type table struct {
 	family nft.Family
 	rules  ruleset
 	conns  connections
-	// state is that of the last commit of this process. It is nil before the first commit and
-	// after a failed one; the next Apply then recreates the table.
+	// state reflects the last commit of this process. It is nil before the first commit and after a
+	// failed one; the next Apply then recreates the table.
 	state   *state
 	pending stale
 	removed bool // the kernel does not have the table
@@ -92,8 +92,8 @@ func (t *table) commit(ctx context.Context, next *input) error {
 // A map that starts with at least largeMap elements has room for headroom times as many.
 const largeMap, headroom = 4096, 4
 
-// presize gives the large maps of a new table a fixed size. Without one, the kernel starts with a small hash table and
-// resizes it again and again, which takes longer than everything else. The size is also a limit.
+// presize gives the large maps of a new table a fixed size. Without a size, the kernel starts with a small hash table
+// and resizes it again and again, which takes longer than everything else. The size is also a limit.
 func presize(c *nft.Changes) {
 	for _, e := range c.AddElements {
 		for i := range c.AddSets {
@@ -118,12 +118,12 @@ func (t *table) clear(ctx context.Context) error {
 		clear(t.pending.gone)
 		clear(t.pending.opened)
 	}
-	if len(t.pending.kept) > 0 {
+	if len(t.pending.sticky) > 0 {
 		set := fixedSet(t.family, setAffinity)
 		if err := t.rules.DropElements(ctx, t.family, tableName, &set, t.pending.forgets); err != nil {
 			return fmt.Errorf("clear session affinity to former endpoints: %w", err)
 		}
-		clear(t.pending.kept)
+		clear(t.pending.sticky)
 	}
 	return nil
 }

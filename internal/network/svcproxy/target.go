@@ -9,7 +9,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
-// frontend is a frontend: an address and port that clients connect to.
+// frontend is an address, protocol and port that clients connect to.
 type frontend struct {
 	addr  netip.Addr
 	proto Protocol
@@ -133,7 +133,7 @@ func (l *targetList) add(t target, at []netip.Addr) {
 }
 
 // ways returns the targets of a service port, without an address yet: inside for clients that use a
-// cluster IP, outside for all others.
+// cluster IP, outside for all other clients.
 func (s *input) ways(o *Service, p *Port, problem func(string)) (inside, outside target) {
 	ready, terminating := s.usable(p.Endpoints, problem), s.usable(p.Terminating, problem)
 	inside = target{
@@ -216,10 +216,10 @@ func (s *input) podTargets(o *Service, problem func(string)) []target {
 }
 
 // loopback4 reports whether a is a loopback address whose connections can be translated. Linux does not
-// route those of IPv6.
+// route IPv6 loopback traffic.
 func loopback4(a netip.Addr) bool { return a.Is4() && a.IsLoopback() }
 
-// only returns the entries for which keep returns true; if that is all of them, the list itself.
+// only returns the entries for which keep returns true. It returns list itself if all entries match.
 func only[T any](list []T, keep func(T) bool) []T {
 	drop := func(x T) bool { return !keep(x) }
 	i := slices.IndexFunc(list, drop)

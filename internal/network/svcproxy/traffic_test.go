@@ -70,7 +70,7 @@ func (x *traffic) text(s string) string {
 	})
 }
 
-// gets checks who answers TCP and UDP, and which source they see.
+// gets checks which endpoint answers TCP and UDP, and which source address the endpoint sees.
 func (x *traffic) gets(ns, to string, want ...string) {
 	x.t.Helper()
 	for i := range want {
@@ -116,7 +116,7 @@ func (x *traffic) put(s Service, p Port) {
 	}
 	for node, ns := range x.nodes {
 		x.apply(node, []Service{s})
-		// A client may by chance get the port of an earlier one, and would get its translation too.
+		// A client may by chance reuse the port of an earlier client, and would inherit its translation.
 		x.in(ns, func(h *link.Handle) error {
 			return h.ForgetConnections(func(c link.Connection) bool { return c.Source.Port() != fixedPort })
 		})
@@ -238,7 +238,7 @@ func (x *traffic) fallback() {
 	x.gets(x.outside, nodePort, "a "+ipOutside)
 }
 
-// affinity: a client keeps its endpoint when another one is added, and loses it when it may no longer use it.
+// affinity: a client keeps its endpoint when an endpoint is added, and moves when its endpoint is no longer eligible.
 func (x *traffic) affinity() {
 	sticky := Service{Affinity: time.Hour}
 	for _, endpoints := range [][]netip.AddrPort{all(x.b), all(x.a, x.b)} {
