@@ -5,11 +5,10 @@ import (
 	"errors"
 )
 
-// Persistent is a volume that a Driver provides: one that outlives pods, or an inline volume of a
-// pod.
+// Persistent is a volume that a Driver provides: a PersistentVolume or an inline CSI volume.
 type Persistent struct {
-	// Name identifies the volume on the node and is a file name: the PersistentVolume's name, or
-	// one that is derived from pod and volume for inline volumes.
+	// Name identifies the volume on the node and is a valid file name. It is the PersistentVolume's
+	// name or, for an inline volume, is derived from the names of pod and volume.
 	Name string
 	// Driver is the name of the driver, and Handle the driver's name for the volume.
 	Driver, Handle string
@@ -26,7 +25,8 @@ type Persistent struct {
 	Access string
 	// Size is the size that the volume should have, in bytes; 0 if it is unknown.
 	Size int64
-	// HasData means that the volume has been used before, so that a driver must not create it anew.
+	// HasData means that the volume has been used before, so that a driver must not create an empty volume in its
+	// place.
 	HasData bool
 	// Secrets are never written to disk, so they are missing in Unpublish and Unstage.
 	Secrets Secrets `json:"-"`
@@ -54,28 +54,28 @@ type User struct {
 	Tokens func(ctx context.Context, audience string, seconds *int64) (string, error)
 }
 
-// Stats is the usage of a volume. Bytes are those of the file system, or of the device. Inodes are
-// 0 for block devices and for file systems without a fixed number of them.
+// Stats is the usage of a volume. The byte counts refer to the file system or the device. The inode
+// counts are 0 for block devices and for file systems that allocate inodes dynamically.
 type Stats struct {
 	Capacity, Available, Used      int64
 	Inodes, InodesFree, InodesUsed int64
-	// Abnormal is the driver's description of a fault of the volume; "" means that it has none.
+	// Abnormal is the driver's description of a fault; "" means that the volume is healthy.
 	Abnormal string
 }
 
-// ErrWaiting is part of the error of a driver that cannot provide a volume until another component has done its part.
+// ErrWaiting is wrapped by the error of a driver that has to wait for another component before it can provide a volume.
 var ErrWaiting = errors.New("waiting")
 
 // Refresher is implemented by drivers that update the contents of some published volumes when Publish is called
 // again.
 type Refresher interface {
-	// Refreshes reports whether this driver does so. The Store then publishes the volume at every Apply.
+	// Refreshes reports whether the named driver updates its volumes. The Store then republishes them at every Apply.
 	Refreshes(driver string) bool
 }
 
-// Driver makes volumes available on this node. The Store makes the calls for one volume one after
-// the other, and repeats them after errors: each must succeed if its work is already done. Every
-// ctx has a deadline, which the driver must observe, also if a server does not answer.
+// Driver makes volumes available on this node. The Store serializes the calls for a volume and
+// retries them after errors, so every method must be idempotent. Every ctx has a deadline, which
+// the driver must observe even if a server does not answer.
 type Driver interface {
 	// Stage prepares a volume once per node. dir exists, is empty before the first call, and belongs
 	// to the driver until Unstage, which the Store calls after the last user has gone. u is the first
@@ -87,8 +87,8 @@ type Driver interface {
 	// removes target.
 	Publish(ctx context.Context, v Persistent, dir, target string, u User) error
 	Unpublish(ctx context.Context, v Persistent, target string) error
-	// Expand grows the volume to v.Size while it is in use, as far as that is the node's part, and
-	// returns its new size in bytes. target is where one of its pods has it.
+	// Expand does the node's part of growing a volume in use to v.Size, and returns the new size in
+	// bytes. target is a path at which the volume is published.
 	Expand(ctx context.Context, v Persistent, dir, target string) (int64, error)
 	// Stats measures a published volume.
 	Stats(ctx context.Context, v Persistent, target string) (Stats, error)

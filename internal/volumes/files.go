@@ -96,8 +96,8 @@ func (f *Files) replace(dir string, group *int64) (string, error) {
 	return name, os.Rename(temp, filepath.Join(dir, dataLink))
 }
 
-// clearOld removes old sets of files, including those that a killed noded left incomplete. It
-// keeps a set if a subPath mount still refers to one of its directories.
+// clearOld removes old sets of files, including sets that a killed noded left incomplete. It keeps
+// a set if a subPath mount still refers to one of its directories.
 func clearOld(dir, current string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -253,15 +253,15 @@ func elements(rel string) []string {
 	return strings.FieldsFunc(rel, func(r rune) bool { return r == filepath.Separator })
 }
 
-// missing reports whether err means that the data has no file, or one of another type, at the path
-// of a mount point.
+// missing reports whether err means that a mount point's path is absent from the data, or has a
+// different file type there.
 func missing(err error) bool {
 	return errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.EISDIR)
 }
 
-// copyFile copies the contents of from to to, or empties to if from does not exist. It writes to
-// the existing file, because replacing the file would remove a mount on it. It does not write to a
-// file that is already up to date, because programs may watch it.
+// copyFile copies the file from to the file to, or truncates to if from does not exist. It writes
+// in place, because replacing the file would remove a mount on it. An up-to-date file is not
+// written, because programs may watch it.
 func copyFile(from, to string) error {
 	want, err := os.ReadFile(from)
 	source := unix.Stat_t{Mode: 0o644} // readable by any user in the pod
@@ -291,9 +291,9 @@ func copyFile(from, to string) error {
 	return nil
 }
 
-// Mountpoint creates a mount point in a volume of Files, or in a SubPath of one, for source, which
-// is a directory or file of the node; "" means a directory. The container runtime cannot create
-// it, because these volumes are mounted read-only. The mount point survives updates of the files.
+// Mountpoint creates a mount point in a volume of Files, or in a SubPath of such a volume. source is what
+// will be mounted: a directory or file of the node; "" means a directory. The container runtime cannot
+// create it, because these volumes are mounted read-only. The mount point survives updates of the files.
 func (s *Store) Mountpoint(volume, path, source string) error {
 	if !filepath.IsLocal(path) || strings.HasPrefix(path, "..") {
 		return fmt.Errorf("nothing can be mounted at %q in this volume: the name begins with ..", path)

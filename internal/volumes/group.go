@@ -9,16 +9,16 @@ import (
 	"syscall"
 )
 
-// Permissions that a volume's group gets, besides those that its files have.
+// Permissions that the volume's group gets in addition to a file's existing permissions.
 const (
 	groupFile = 0o660
 	groupDir  = 0o770 | fs.ModeSetgid // new files inherit the group
 )
 
-// SetGroup gives a mounted volume to a group: all its files become readable and writable by it. Unless
-// always is set, nothing is changed if the volume's root already belongs to the group.
+// SetGroup applies an fsGroup to a mounted volume: the group gets ownership of all files, with read and write
+// permission. Unless always is set, nothing is changed if the volume's root already belongs to the group.
 func SetGroup(ctx context.Context, dir string, group int64, always bool) error {
-	root, err := os.OpenRoot(dir) // pods that use the volume cannot lead it elsewhere with links
+	root, err := os.OpenRoot(dir) // symbolic links that pods create cannot escape the volume
 	if err != nil {
 		return err
 	}
@@ -28,7 +28,7 @@ func SetGroup(ctx context.Context, dir string, group int64, always bool) error {
 	} else if !always && has(top, group) {
 		return nil
 	}
-	// The root comes last: if this is interrupted, the next call continues.
+	// Change the root last, so that the next call resumes an interrupted walk.
 	set := func(path string) error {
 		st, err := root.Lstat(path)
 		if err == nil && !has(st, group) {
@@ -54,7 +54,7 @@ func SetGroup(ctx context.Context, dir string, group int64, always bool) error {
 		err = set(".")
 	}
 	if err != nil {
-		return fmt.Errorf("give the volume's files to group %d: %w", group, err)
+		return fmt.Errorf("apply fsGroup %d: %w", group, err)
 	}
 	return nil
 }

@@ -10,9 +10,9 @@ import (
 // holdTimeout limits how long Hold waits for other operations on the volume.
 const holdTimeout = 10 * time.Second
 
-// Held is a persistent volume that pods neither begin nor cease to use until Release is called.
+// Held is a locked persistent volume: no pod can mount or unmount it until Release is called.
 type Held struct {
-	// Pods has the PodIDs of the pods that use the volume. Dir is where it is staged if there are any.
+	// Pods lists the PodIDs of the volume's users. Dir is the staging directory, if the volume has users.
 	Pods []string
 	Dir  string
 	// Block means that the pods use a block device.
@@ -20,7 +20,7 @@ type Held struct {
 	Release func()
 }
 
-// Hold keeps the use of a persistent volume as it is.
+// Hold locks a persistent volume, so that its set of users cannot change.
 func (s *Store) Hold(ctx context.Context, name string) (*Held, error) {
 	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
 	defer cancel()

@@ -27,7 +27,7 @@ func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string, fil
 		return "", fmt.Errorf("mount %q of pod %q is not a file name", mount, podID)
 	}
 	if filepath.IsAbs(sub) || !filepath.IsLocal(sub) {
-		return "", fmt.Errorf("subPath %q has .. in it or is not relative", sub)
+		return "", fmt.Errorf("subPath %q must be relative and must not contain ..", sub)
 	}
 	target := filepath.Join(s.pod(podID), subPaths, mount)
 	err := clearAt(target)
@@ -56,7 +56,7 @@ func showAt(target, volume, sub string, files bool) error {
 	return pinAt(f, target)
 }
 
-// openBelow opens a directory or file of a volume without ever leaving the volume. If it does not
+// openBelow opens a directory or file of a volume without ever leaving the volume. If sub does not
 // exist and mayMake is set, openBelow creates a directory.
 func openBelow(volume, sub string, mayMake bool) (*os.File, error) {
 	root, err := os.OpenRoot(volume)

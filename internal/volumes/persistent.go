@@ -21,8 +21,8 @@ const onePod = "ReadWriteOncePod"
 // callTimeout is the deadline of one call to a driver.
 const callTimeout = 2 * time.Minute
 
-// record is what the Store keeps about a persistent volume that is staged on the node. It lies in a
-// directory that is empty after a reboot, like the mounts that it describes.
+// record is the Store's state for a persistent volume that is staged on the node. Records are
+// stored in RunDir, so a reboot removes them together with the mounts that they describe.
 type record struct {
 	Volume Persistent
 	// Dir is the staging directory; Staged means that Stage has succeeded.
@@ -78,7 +78,7 @@ func (s *Store) lock(ctx context.Context, name string) (unlock func(), err error
 	}
 }
 
-// lock is held by the caller that works on a volume; users counts it and those that wait.
+// lock serializes the operations on a volume. users counts the holder and the waiters.
 type lock struct {
 	held  chan struct{}
 	users int
@@ -149,8 +149,8 @@ func (s *Store) InUse() ([]Persistent, error) {
 	return out, err
 }
 
-// publish makes a persistent volume available to a pod, and returns its path. Each intention is on
-// disk before the driver is called, so that unpublish also undoes a call that a killed noded made.
+// publish makes a persistent volume available to a pod, and returns its path. The record is written
+// before each driver call, so that unpublish can undo the call even if noded is killed during it.
 func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, error) {
 	if !filepath.IsLocal(v.Name) || v.Name[0] == '.' || v.Name != filepath.Base(v.Name) {
 		return "", fmt.Errorf("persistent volume %q: the name is not a file name", v.Name)
@@ -212,7 +212,7 @@ func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, erro
 }
 
 // unpublishAll ends a pod's use of its persistent volumes. Volumes that only this pod used are
-// unstaged. A volume that fails does not prevent the others from being released.
+// unstaged. An error for one volume does not stop the release of the remaining volumes.
 func (s *Store) unpublishAll(ctx context.Context, podID string) error {
 	list, err := s.records()
 	if err != nil {
@@ -248,7 +248,7 @@ func (s *Store) unpublish(ctx context.Context, name, podID string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	// Until everything has succeeded, the pod stays in the record: it is how the retry finds it.
+	// The pod stays in the record until every step has succeeded, so that a retry finds it.
 	r.Uses[podID] = use{Target: mine.Target}
 	r.Staged = r.Staged && len(r.Uses) > 1
 	if err := s.write(r); err != nil {
@@ -296,8 +296,8 @@ func (s *Store) Expand(ctx context.Context, v Persistent) (int64, error) {
 	return 0, nil
 }
 
-// Stats measures a pod's persistent volumes and returns the results by Persistent.Name. Volumes whose
-// measurement fails are missing, and part of the error.
+// Stats measures a pod's persistent volumes and returns the results by Persistent.Name. A volume that
+// cannot be measured is omitted, and reported in the error.
 func (s *Store) Stats(ctx context.Context, podID string) (map[string]Stats, error) {
 	list, err := s.records()
 	if err != nil {
@@ -341,8 +341,8 @@ func (s *Store) target(v Persistent, podID string) string {
 	return filepath.Join(s.mounts(podID), "volumes/kubernetes.io~csi", v.Name, "mount")
 }
 
-// removeMountpoints removes directories without files, and what else may be a mount point of a
-// device: empty files and device files. It never removes data.
+// removeMountpoints removes leftover mount points: empty directories, empty files and device files.
+// It never removes data.
 func removeMountpoints(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -18,7 +18,7 @@ func Share(dir string) error {
 	}
 	own, err := isMount(dir)
 	if err == nil && !own {
-		// It must leave the surrounding mount's group, where the volumes would be mounted too.
+		// Leave the parent mount's peer group, to which the volume mounts would otherwise propagate.
 		err = errors.Join(unix.Mount(dir, dir, "", unix.MS_BIND|unix.MS_REC, ""), unix.Mount("", dir, "", unix.MS_PRIVATE, ""))
 	}
 	if err == nil {
@@ -45,7 +45,7 @@ func Unshare(dir string) error {
 	return nil
 }
 
-// isShared reports whether a directory is mounted at itself, as Share does it.
+// isShared reports whether dir is bind-mounted onto itself, as Share leaves it.
 func isShared(dir string) (bool, error) {
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {

@@ -271,7 +271,7 @@ func TestMountsInFilesOutliveUpdates(t *testing.T) {
 	if got := shows(t, vol); got != "a=1 d/b=1" {
 		t.Errorf("after that the volume shows %q", got)
 	}
-	// A subPath is an empty directory until its key comes, and again when it goes.
+	// A subPath is an empty directory before its key is added, and after the key is removed.
 	for _, source := range []string{inner, file, inner} {
 		if err := s.Mountpoint(vol, "d/key", source); err != nil {
 			t.Fatal(err)

@@ -30,7 +30,7 @@ func DiskUsage(ctx context.Context, dir string) (bytes int64, err error) {
 	return bytes, err
 }
 
-// directories opens only directories: a named pipe in the place of one would block.
+// directories is an fs.FS that opens only directories. Opening a named pipe that has replaced a directory would block.
 type directories struct{ root *os.Root }
 
 // Open implements fs.FS.

@@ -56,8 +56,8 @@ type Options struct {
 	Mounts string
 	// RunDir holds the records of mounted volumes. It must be empty after a reboot.
 	RunDir string
-	// Driver returns a driver by name, or an error that says why there is none. Nil means that
-	// there are no drivers.
+	// Driver returns a driver by name, or an error that says why it is unavailable. If Driver is
+	// nil, there are no drivers.
 	Driver func(name string) (Driver, error)
 }
 
@@ -124,12 +124,12 @@ func (s *Store) one(ctx context.Context, cfg Config, v Volume) (string, error) {
 		}
 		return path, err
 	}
-	return "", errors.New("it has no type")
+	return "", errors.New("no volume source is set")
 }
 
-// Remove removes a pod's volumes, and releases its persistent ones. It is no error if there are none.
-// It first unmounts everything that is mounted in them, so that only the volumes' own files are
-// deleted.
+// Remove removes a pod's volumes and releases its persistent volumes. A pod without volumes is not an
+// error. Everything that is mounted inside the volumes is unmounted first, so that only the volumes'
+// own files are deleted.
 func (s *Store) Remove(ctx context.Context, podID string) error {
 	if !filepath.IsLocal(podID) {
 		return fmt.Errorf("pod id %q is not a file name", podID)

@@ -119,8 +119,8 @@ func TestFiles(t *testing.T) {
 		}
 		// Applying again changes nothing.
 		apply(t, s, Volume{Name: "v", Files: st.files})
-		if again, err := os.Readlink(filepath.Join(dir, "..data")); err != nil || again != link {
-			t.Errorf("%s: applied again, ..data is %q, %v; was %q", st.name, again, err, link)
+		if second, err := os.Readlink(filepath.Join(dir, "..data")); err != nil || second != link {
+			t.Errorf("%s: applied again, ..data is %q, %v; was %q", st.name, second, err, link)
 		}
 		if mode(t, dir) != 0o755 {
 			t.Errorf("mode %v", mode(t, dir))
@@ -187,7 +187,7 @@ func TestFilesAfterACrash(t *testing.T) {
 	if hidden, err := filepath.Glob(filepath.Join(dir, "..*")); err != nil || len(hidden) != 2 {
 		t.Errorf("left %q, %v", hidden, err)
 	}
-	// It was killed when the new set was in place, and nothing led to its names.
+	// noded was killed after it installed the new set, but before it created the links.
 	set := filepath.Join(dir, "..2020_01_01_00_00_00.2")
 	if err := os.Mkdir(set, 0o755); err != nil {
 		t.Fatal(err)
@@ -242,7 +242,7 @@ func TestEmpty(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "kept")); err != nil {
 		t.Error("another Apply deleted the volume's content")
 	}
-	// A database keeps others out of its directory.
+	// A database makes its directory private.
 	if err := os.Chmod(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -384,7 +384,7 @@ func TestRemoveStopsAtMounts(t *testing.T) {
 	}
 }
 
-// TestOneVolumeFails updates the files of a pod of which another volume cannot be made any more.
+// TestOneVolumeFails updates a pod's files while another volume of the pod fails.
 func TestOneVolumeFails(t *testing.T) {
 	s := open(t)
 	dir := apply(t, s, Volume{Name: "v", Files: files("a", "1")})["v"]

@@ -208,7 +208,7 @@ func (b *bed) got(r proto.Message, want string) {
 	}
 }
 
-// TestInlineVolume mounts a volume that is part of a pod, with what the driver wants to know about the pod.
+// TestInlineVolume mounts a volume that is part of a pod, with the pod information that the driver requests.
 func TestInlineVolume(t *testing.T) {
 	b := newBed(t)
 	token := "x." + base64.RawURLEncoding.EncodeToString([]byte(`{"exp":1700000000}`)) + ".x"
@@ -259,7 +259,7 @@ func TestInlineVolume(t *testing.T) {
 	v.Inline = true
 }
 
-// TestGroups gives the volume's files to the pod's fsGroup as the driver's policy says, or lets the driver do it.
+// TestGroups applies the pod's fsGroup according to the driver's policy, or delegates it to the driver.
 func TestGroups(t *testing.T) {
 	const group = 4711
 	b := newBed(t, canSetGroup)
@@ -320,7 +320,7 @@ func TestRegistration(t *testing.T) {
 		t.Errorf("registered: %+v", got)
 	}
 	if err := b.drivers.Register(t.Context(), "old", b.socket(), []string{"0.3.0"}); err == nil ||
-		!strings.Contains(err.Error(), "supports version 1") {
+		!strings.Contains(err.Error(), "supports CSI version 1") {
 		t.Errorf("a driver of an old version: %v", err)
 	}
 	b.drivers.Deregister(csitest.Name, "/another.sock")

@@ -20,11 +20,11 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
-// Config says what the cluster knows about drivers and volumes.
+// Config gives access to the cluster's information about drivers and volumes.
 type Config struct {
 	// Node is the name of this node.
 	Node string
-	// Policy returns what the driver's CSIDriver object says; false if there is none.
+	// Policy returns the settings of the driver's CSIDriver object, and whether that object exists.
 	Policy func(driver string) (Policy, bool)
 	// Attached returns the metadata of a volume that the driver has attached to this node, or an error
 	// that says why it is not attached. It is called only for drivers with Policy.Attach.
@@ -33,7 +33,7 @@ type Config struct {
 	Changed func()
 }
 
-// Policy is what the cluster's administrator says about a driver, in a CSIDriver object.
+// Policy holds the settings of a CSIDriver object.
 type Policy struct {
 	// Attach means that a volume has to be attached to the node before it is staged.
 	Attach bool
@@ -62,9 +62,9 @@ type TokenRequest struct {
 type GroupPolicy int
 
 const (
-	// GroupIfDisk changes the files of volumes with a file system type that only one node mounts.
+	// GroupIfDisk applies the fsGroup to volumes that have a file system type and that only one node mounts.
 	GroupIfDisk GroupPolicy = iota
-	// GroupAlways changes them in all volumes, and GroupNever in none.
+	// GroupAlways applies the fsGroup to all volumes. GroupNever never applies it.
 	GroupAlways
 	GroupNever
 )
@@ -73,7 +73,7 @@ const (
 type Info struct {
 	// Name is the driver's name, and NodeID its name for this node.
 	Name, NodeID string
-	// Topology is where the node is, as labels: volumes can be accessible only from a part of the cluster.
+	// Topology holds the node's topology labels, for volumes that are accessible only from a part of the cluster.
 	Topology map[string]string
 	// MaxVolumes is how many volumes the node can have; 0 means that the driver sets no limit.
 	MaxVolumes int64
@@ -122,7 +122,7 @@ func (d *Drivers) List() []Info {
 // Register connects to a driver. It implements plugins.Handler.
 func (d *Drivers) Register(ctx context.Context, name, endpoint string, versions []string) error {
 	if !slices.ContainsFunc(versions, func(v string) bool { return strings.HasPrefix(strings.TrimPrefix(v, "v"), "1.") }) {
-		return fmt.Errorf("this node supports version 1 of CSI, and the driver versions %s", strings.Join(versions, ", "))
+		return fmt.Errorf("this node supports CSI version 1, but the driver supports %s", strings.Join(versions, ", "))
 	}
 	conn, err := grpc.NewClient("unix:"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(reconnect))
@@ -183,8 +183,8 @@ func (d *Drivers) Refreshes(driver string) bool {
 	return ok && p.Republish
 }
 
-// Retire makes Unpublish and Unstage only unmount volumes, without their drivers. It is for a node that ends for good,
-// whose drivers have ended with its other pods.
+// Retire makes Unpublish and Unstage only unmount volumes, without their drivers. It is for a node that is being
+// removed, whose driver pods have already stopped.
 func (d *Drivers) Retire() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -197,7 +197,7 @@ func (d *Drivers) isRetired() bool {
 	return d.retired
 }
 
-// find returns a driver by name, and what it can do.
+// find returns a driver and its capabilities.
 func (d *Drivers) find(ctx context.Context, name string) (*driver, abilities, error) {
 	d.mu.Lock()
 	one := d.byName[name]
@@ -205,7 +205,7 @@ func (d *Drivers) find(ctx context.Context, name string) (*driver, abilities, er
 	if one == nil {
 		return nil, nil, fmt.Errorf("driver name %s not found in the list of registered CSI drivers", name)
 	}
-	// It may have been replaced by another version since it was registered.
+	// Ask every time: the driver may have been upgraded since it was registered.
 	ctx, cancel := context.WithTimeout(ctx, abilitiesTimeout)
 	defer cancel()
 	resp, err := one.NodeGetCapabilities(ctx, &csiapi.NodeGetCapabilitiesRequest{})
@@ -219,8 +219,8 @@ func (d *Drivers) find(ctx context.Context, name string) (*driver, abilities, er
 	return one, can, nil
 }
 
-// abilitiesTimeout limits the call that every other call begins with. A driver that does not answer it
-// is not running.
+// abilitiesTimeout limits NodeGetCapabilities, which precedes every other call. A driver that does not
+// answer in time is considered down.
 const abilitiesTimeout = 15 * time.Second
 
 // abilities are the optional parts of CSI that a driver implements.

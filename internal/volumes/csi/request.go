@@ -44,8 +44,8 @@ func capability(v volumes.Persistent, u volumes.User, can abilities) *csiapi.Vol
 	return c
 }
 
-// accessMode translates Kubernetes' access mode. Only some drivers know whether one or more pods of a node
-// may write.
+// accessMode translates Kubernetes' access mode. manyPods means that the driver supports
+// SINGLE_NODE_MULTI_WRITER.
 func accessMode(v volumes.Persistent, manyPods bool) csiapi.VolumeCapability_AccessMode_Mode {
 	switch {
 	case v.Access == "ReadOnlyMany":
@@ -60,7 +60,7 @@ func accessMode(v volumes.Persistent, manyPods bool) csiapi.VolumeCapability_Acc
 	return csiapi.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER
 }
 
-// describeUser adds the volume context to a request, with what the driver wants to know about the pod.
+// describeUser sets the volume context of a request, including the pod information and tokens that the policy requests.
 func describeUser(ctx context.Context, r *csiapi.NodePublishVolumeRequest, v volumes.Persistent, u volumes.User, p Policy) error {
 	r.VolumeContext = maps.Clone(v.Attributes)
 	if r.VolumeContext == nil {

@@ -55,7 +55,7 @@ func (d *Drivers) Unstage(ctx context.Context, v volumes.Persistent, dir string)
 	return removeData(dir)
 }
 
-// attached returns the metadata of an attached volume; nil if the driver attaches none.
+// attached returns the metadata of an attached volume, or nil if the volume needs no attachment.
 func (d *Drivers) attached(v volumes.Persistent) (map[string]string, error) {
 	if p, ok := d.cfg.Policy(v.Driver); v.Inline || ok && !p.Attach {
 		return nil, nil
@@ -141,12 +141,12 @@ func (d *Drivers) Unpublish(ctx context.Context, v volumes.Persistent, target st
 	return removeData(target)
 }
 
-// unmount unmounts a volume, also if its server does not answer.
+// unmount unmounts a volume, even if its server does not answer.
 func unmount(target string) error {
 	for {
 		switch err := unix.Unmount(target, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); {
 		case errors.Is(err, unix.EINVAL), errors.Is(err, unix.ENOENT):
-			return nil // nothing is mounted there any more
+			return nil // not mounted
 		case err != nil:
 			return fmt.Errorf("unmount %s: %w", target, err)
 		}
@@ -159,7 +159,7 @@ func (d *Drivers) Expand(ctx context.Context, v volumes.Persistent, dir, target 
 	if err != nil {
 		return 0, err
 	}
-	if !can[canExpand] { // then its controller side has done everything
+	if !can[canExpand] { // the driver's controller has done the whole expansion
 		return v.Size, nil
 	}
 	r := &csiapi.NodeExpandVolumeRequest{
@@ -184,7 +184,7 @@ func (d *Drivers) Stats(ctx context.Context, v volumes.Persistent, target string
 		return st, err
 	}
 	if !can[canMeasure] {
-		return st, fmt.Errorf("CSI driver %s measures no volumes: %w", v.Driver, errors.ErrUnsupported)
+		return st, fmt.Errorf("CSI driver %s does not report volume statistics: %w", v.Driver, errors.ErrUnsupported)
 	}
 	resp, err := one.NodeGetVolumeStats(ctx, &csiapi.NodeGetVolumeStatsRequest{VolumeId: v.Handle, VolumePath: target})
 	if err != nil {

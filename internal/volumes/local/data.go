@@ -17,11 +17,11 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
-// How a volume's data are kept from changing while they are copied.
+// The ways in which Read gets a consistent copy of a volume.
 const (
 	// Unused means that no pod uses the volume until the copy is complete.
 	Unused = "unused"
-	// Snapshot means that the disk's file system took a snapshot, for which the volume was frozen for moments.
+	// Snapshot means that the disk's file system took a snapshot, for which the volume was frozen briefly.
 	Snapshot = "snapshot"
 	// Frozen means that the volume was frozen during a copy on the same disk.
 	Frozen = "frozen"
@@ -35,9 +35,9 @@ const (
 	fiThaw   = 0xc0045878 // FITHAW
 )
 
-// Read returns a volume's data as a file that does not change, and how that is achieved. mount is where the
-// volume is mounted; "" if no pod uses it, which must then remain so until the file is closed. A volume that is in
-// use is frozen for up to pause: its pods wait when they write.
+// Read returns a consistent image of a volume, and how it was obtained (Unused, Snapshot or Frozen). mount is the
+// volume's mount point, or "" if no pod uses the volume; in that case the caller must keep pods away until the
+// file is closed. A volume in use is frozen for up to pause, which blocks its pods' writes.
 func (d *Driver) Read(ctx context.Context, handle, mount string, pause time.Duration) (f *os.File, how string, err error) {
 	if !isName(handle) {
 		return nil, "", fs.ErrNotExist
@@ -48,9 +48,9 @@ func (d *Driver) Read(ctx context.Context, handle, mount string, pause time.Dura
 	}
 	defer from.Close()
 	if !isMount(mount) { // freezing it would freeze the node's own disk
-		return nil, "", errors.New("the volume is not mounted yet, although pods are to use it: look at their Events")
+		return nil, "", errors.New("the volume is assigned to pods but not mounted yet: see their Events")
 	}
-	to, err := os.OpenFile(filepath.Join(d.o.Dir, newDir), unix.O_TMPFILE|os.O_RDWR, 0o600) // without a name: it ends with noded
+	to, err := os.OpenFile(filepath.Join(d.o.Dir, newDir), unix.O_TMPFILE|os.O_RDWR, 0o600) // unnamed, so it cannot outlive noded
 	if err != nil {
 		return nil, "", fmt.Errorf("create a file for the copy: %w", err)
 	}
@@ -106,7 +106,7 @@ func (d *Driver) freeze(mount string) error {
 	return nil
 }
 
-// thaw ends what freeze began, also if that was done by a noded that was killed since.
+// thaw undoes freeze, even a freeze by an earlier noded that was killed.
 func (d *Driver) thaw() error {
 	at := filepath.Join(d.o.Dir, frozenFile)
 	mount, err := os.ReadFile(at)
@@ -131,9 +131,9 @@ func ioctl(path string, request uint) error {
 	return unix.IoctlSetInt(int(f.Fd()), request, 0)
 }
 
-// Write creates a volume of at least size bytes from the data that sparse.Send has written. Once everything has arrived and is on
-// the disk, other data of the volume move to the trash, under a name of their own and with the description about. No pod
-// may use the volume meanwhile.
+// Write creates a volume of at least size bytes from a stream of sparse.Send. Once the new data are synced, any
+// previous data of the volume move to the trash, under a new name and with about as their description. No pod may use
+// the volume meanwhile.
 func (d *Driver) Write(handle string, size int64, data io.Reader, about any) (err error) {
 	if !isName(handle) {
 		return fmt.Errorf("volumeHandle %q is not a file name", handle)
@@ -215,7 +215,7 @@ func (d *Driver) deleted(handle string) error {
 	return err
 }
 
-// rename moves a volume's directory, whose new place must be free, and makes that permanent.
+// rename durably moves a volume's directory. The destination must not exist.
 func (d *Driver) rename(from, to, handle string) error {
 	if err := os.Rename(d.dir(from, handle), d.dir(to, handle)); err != nil {
 		return err

@@ -17,7 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
-// stream returns a volume's data and how they were kept from changing.
+// stream returns a volume's data and the way in which Read made them consistent.
 func (b *bed) stream(handle, mount string) ([]byte, string) {
 	b.Helper()
 	f, how, err := b.d.Read(b.Context(), handle, mount, time.Minute)
@@ -82,7 +82,7 @@ func TestData(t *testing.T) {
 	if left, err := os.ReadDir(filepath.Join(other.d.o.Dir, newDir)); err != nil || len(left) != 0 {
 		t.Errorf("%v is left, %v", left, err)
 	}
-	// Replaced data can be brought back beside the new ones.
+	// Replaced data can be restored beside the new data.
 	other.no(other.d.Write("used", 48*mib, bytes.NewReader(unused), "about"))
 	trash, err := other.d.Trash()
 	if err != nil || len(trash) != 1 || trash[0].Handle == "used" || string(trash[0].About) != `"about"` {

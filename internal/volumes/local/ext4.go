@@ -18,10 +18,10 @@ import (
 // blockSize is the size of the file systems' blocks, in bytes.
 const blockSize = 4096
 
-// programDirs is where the programs for file systems are if they are not in the PATH.
+// programDirs are searched for file system tools that are not in the PATH.
 var programDirs = []string{"/usr/sbin", "/sbin", "/usr/bin", "/bin"}
 
-// run runs a program of a package, and returns its exit code and output.
+// run runs a program and returns its exit code and output. of names the package to install if the program is missing.
 func run(ctx context.Context, of, name string, args ...string) (int, string, error) {
 	path, err := exec.LookPath(name)
 	for _, dir := range programDirs {
@@ -45,7 +45,7 @@ func run(ctx context.Context, of, name string, args ...string) (int, string, err
 }
 
 // format creates the file system in a new image, which contains only zeros. It writes little, and
-// leaves no space to root alone.
+// reserves no blocks for root.
 func format(ctx context.Context, image string) error {
 	code, out, err := run(ctx, "e2fsprogs", "mke2fs", "-q", "-F", "-t", "ext4", "-b", "4096", "-i", "16384", "-m", "0",
 		"-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", image)
@@ -55,8 +55,8 @@ func format(ctx context.Context, image string) error {
 	return err
 }
 
-// repair checks the file system of a device that is not mounted. That takes only moments, unless the
-// kernel has found an error in it.
+// repair checks the file system of an unmounted device. The check is fast unless the kernel has
+// recorded an error.
 func repair(ctx context.Context, device string, options ...string) error {
 	code, out, err := run(ctx, "e2fsprogs", "e2fsck", append(options, "-p", device)...)
 	if err == nil && code > 1 { // 1: repaired

@@ -23,8 +23,8 @@ import (
 // Name is the name of the driver in PersistentVolumes.
 const Name = "local.wherry.dev"
 
-// Names below the driver's directory: one directory per volume, which contains its image. New volumes
-// and deleted ones are elsewhere, so that a rename creates or deletes a volume.
+// Names below the driver's directory: one directory per volume, which contains its image. Incomplete
+// and deleted volumes have separate directories, so that a rename creates or deletes a volume.
 const (
 	liveDir   = "volumes"
 	newDir    = "new"
@@ -77,7 +77,7 @@ func check(v volumes.Persistent) error {
 	return nil
 }
 
-// Stage implements volumes.Driver. It creates the volume's data if there are none.
+// Stage implements volumes.Driver. It creates the volume on first use.
 func (d *Driver) Stage(ctx context.Context, v volumes.Persistent, dir string, _ volumes.User) error {
 	if err := check(v); err != nil {
 		return err
@@ -123,7 +123,7 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 	if err := mountDevice(dev.Name(), dir, "ext4", v.Options); err != nil {
 		return err
 	}
-	// e2fsck creates lost+found again. Rmdir keeps it if it holds recovered files.
+	// e2fsck recreates lost+found. Rmdir fails, as intended, if the directory holds recovered files.
 	defer func() { _ = unix.Rmdir(filepath.Join(dir, "lost+found")) }()
 	err = d.resize(v, dev, dir, size)
 	if !errors.Is(err, unix.EPERM) || found {
@@ -213,7 +213,8 @@ func (d *Driver) Unstage(_ context.Context, v volumes.Persistent, dir string) er
 	if !isMount(dir) {
 		return nil
 	}
-	// The last unmount would write everything to the image, but a container that sees the node's files may still have it mounted.
+	// Sync explicitly: only the last unmount would sync, and a container that sees the node's mounts may still have the
+	// volume mounted.
 	return errors.Join(syncFS(dir), unmount(dir))
 }
 

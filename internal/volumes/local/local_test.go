@@ -140,8 +140,8 @@ func TestVolume(t *testing.T) {
 	b.hasLoops(0)
 }
 
-// hasLoops waits until a number of loop devices is left: the kernel removes one when the last program has closed it, and
-// others such as udev open every new one.
+// hasLoops waits until want loop devices are left. The kernel removes a device only after its last close, and programs
+// such as udev open every new device.
 func (b *bed) hasLoops(want int) {
 	b.Helper()
 	testkit.Eventually(b.T, time.Minute, func() error {

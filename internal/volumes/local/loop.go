@@ -10,12 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// attempts limits how often a free loop device is searched: another program may take it first.
+// attempts limits the search for a free loop device, which another program may take first.
 const attempts = 64
 
-// attach returns the loop device of an image, open, and whether it existed before. There is never
-// more than one: two would be two file systems that overwrite each other. With release, the kernel
-// detaches the device when nobody uses it any more, also after noded was killed.
+// attach opens the loop device of an image, creating it if necessary, and reports whether the device
+// already existed. An image never gets a second device, since two mounts would corrupt the file system.
+// If release is set, the kernel detaches the device after its last use, even if noded was killed.
 func attach(image string, release bool) (dev *os.File, found bool, err error) {
 	f, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err != nil {
@@ -57,7 +57,7 @@ func attach(image string, release bool) (dev *os.File, found bool, err error) {
 			return nil, false, fmt.Errorf("attach %s to a loop device: %w", image, err)
 		}
 	}
-	return nil, false, errors.New("other programs take every free loop device")
+	return nil, false, errors.New("find a free loop device: other programs keep taking them first")
 }
 
 // keepSpace disables discards, with which fstrim would release the image's reserved space.
@@ -65,7 +65,7 @@ func keepSpace(dev *os.File) error {
 	return os.WriteFile(filepath.Join("/sys/block", filepath.Base(dev.Name()), "queue/discard_max_bytes"), []byte("0"), 0)
 }
 
-// attached returns the loop device of an open image; nil if there is none.
+// attached returns the loop device of an open image, or nil if the image is not attached.
 func attached(image *os.File) (*os.File, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(image.Fd()), &st); err != nil {
@@ -84,7 +84,7 @@ func attached(image *os.File) (*os.File, error) {
 		if err != nil {
 			continue
 		}
-		// From here on, the device keeps its file until it is closed.
+		// While the device is open, its backing file cannot change.
 		info, err := unix.IoctlLoopGetStatus64(int(dev.Fd()))
 		if err == nil && info.Device == st.Dev && info.Inode == st.Ino {
 			return dev, nil
@@ -96,7 +96,7 @@ func attached(image *os.File) (*os.File, error) {
 	return nil, nil
 }
 
-// detach detaches the loop device of an image. It is no error if there is none.
+// detach detaches the loop device of an image, if the image is attached.
 func detach(image string) error {
 	f, err := os.Open(image)
 	if errors.Is(err, os.ErrNotExist) {

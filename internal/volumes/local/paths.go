@@ -39,7 +39,7 @@ func (Paths) Stage(ctx context.Context, v volumes.Persistent, dir string, _ volu
 	case err != nil:
 		return err
 	case has == "" && v.ReadOnly:
-		return fmt.Errorf("%s has no file system, and a read-only volume gets none", v.Handle)
+		return fmt.Errorf("%s has no file system, and a read-only volume cannot be formatted", v.Handle)
 	case has == "":
 		if err := formatAs(ctx, v.Handle, kind); err != nil {
 			return err
@@ -87,8 +87,8 @@ func formatAs(ctx context.Context, device, kind string) error {
 // Unstage implements volumes.Driver.
 func (Paths) Unstage(_ context.Context, _ volumes.Persistent, dir string) error { return unmount(dir) }
 
-// Publish implements volumes.Driver. The first pod's group owns the files: another one would take them
-// away from it.
+// Publish implements volumes.Driver. Only the first pod's fsGroup is applied: a second group would
+// take the files from the first pod.
 func (Paths) Publish(ctx context.Context, v volumes.Persistent, dir, target string, u volumes.User) error {
 	if v.Block {
 		return copyDevice(v.Handle, target)

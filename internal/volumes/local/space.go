@@ -26,13 +26,13 @@ type Options struct {
 	FreePercent int64
 }
 
-// aboutFile describes a deleted volume. Its time of change is when the volume was deleted.
+// aboutFile describes a deleted volume. Its mtime is when the volume was deleted.
 const aboutFile = "about.json"
 
-// clockFile is an empty file. Its time of change is when Sweep last read the clock while there was trash.
+// clockFile is an empty file. Its mtime is when Sweep last read the clock while there was trash.
 const clockFile = "clock"
 
-// maxStep is the largest difference between two readings of the clock that counts as time that has passed.
+// maxStep is the largest difference between two clock readings that counts as elapsed time and not as a clock jump.
 const maxStep = time.Hour
 
 // Deleted is a volume in the trash.
@@ -42,7 +42,7 @@ type Deleted struct {
 	At time.Time
 	// Size is the reserved space, in bytes.
 	Size int64
-	// About is what Delete was given.
+	// About is the description that was passed to Delete.
 	About json.RawMessage
 }
 
@@ -66,7 +66,7 @@ func (d *Driver) reserve(image string, size int64) error {
 		}
 	}
 	if err = unix.Fallocate(int(f.Fd()), 0, 0, size); err != nil {
-		err = errors.Join(err, f.Truncate(st.Size)) // it may have grown in part
+		err = errors.Join(err, f.Truncate(st.Size)) // the file may have grown partially
 	}
 	switch {
 	case errors.Is(err, unix.EOPNOTSUPP):
@@ -77,7 +77,8 @@ func (d *Driver) reserve(image string, size int64) error {
 	return nil
 }
 
-// makeRoom purges volumes from the trash until need bytes are free, the oldest first. It purges none if that is not enough.
+// makeRoom purges volumes from the trash until need bytes are free, the oldest first. It purges nothing if the whole
+// trash would not free enough.
 func (d *Driver) makeRoom(need int64) error {
 	for {
 		free, err := d.unused()
@@ -91,7 +92,7 @@ func (d *Driver) makeRoom(need int64) error {
 		for _, t := range trash {
 			free += t.Size
 		}
-		if len(trash) == 0 || free < need { // then purging all of it would not help
+		if len(trash) == 0 || free < need { // purging the whole trash would not help
 			return fmt.Errorf("the volume needs %d more bytes, but only %d are free for volumes in %s: %w",
 				need, max(free, 0), d.o.Dir, unix.ENOSPC)
 		}
@@ -110,8 +111,8 @@ func (d *Driver) unused() (int64, error) {
 	return int64(st.Bavail)*st.Bsize - int64(st.Blocks)*st.Bsize/100*d.o.FreePercent, nil //nolint:gosec // sizes of disks fit
 }
 
-// Capacity returns how many bytes volumes can have in total: the existing ones, and what is free for more.
-// Space of the trash counts as free, since it is released when it is needed.
+// Capacity returns the total bytes available to volumes: the size of the existing volumes plus the free
+// space. The trash counts as free, since it is purged on demand.
 func (d *Driver) Capacity() (int64, error) {
 	d.space.Lock()
 	defer d.space.Unlock()
@@ -156,7 +157,7 @@ func (d *Driver) Has(handle string) bool {
 // if the node has no such volume.
 func (d *Driver) Delete(handle string, about any) error { return d.discard(handle, handle, about) }
 
-// discard moves a volume to the trash, where it gets a name.
+// discard moves a volume to the trash, under the given name.
 func (d *Driver) discard(handle, name string, about any) error {
 	if !isName(handle) || !d.Has(handle) {
 		return nil
@@ -174,7 +175,7 @@ func (d *Driver) discard(handle, name string, about any) error {
 	if err := atomicfile.Sync(filepath.Join(from, aboutFile)); err != nil { // without it, nobody finds the volume in the trash
 		return err
 	}
-	if err := os.RemoveAll(to); err != nil { // a namesake from before
+	if err := os.RemoveAll(to); err != nil { // an older volume of the same name
 		return err
 	}
 	if err := os.Rename(from, to); err != nil {
@@ -208,8 +209,8 @@ func (d *Driver) Trash() ([]Deleted, error) {
 	return out, nil
 }
 
-// Sweep purges the volumes that have been in the trash for too long, those above its size limit, and
-// those whose space the node itself needs.
+// Sweep purges volumes from the trash if they have expired, if the trash exceeds its size limit, or
+// if the node itself needs the space.
 func (d *Driver) Sweep(now time.Time) error {
 	d.space.Lock()
 	defer d.space.Unlock()
@@ -240,8 +241,9 @@ func (d *Driver) Sweep(now time.Time) error {
 	return nil
 }
 
-// adjust changes the times in the trash if the clock has jumped since the last Sweep, or if noded has not run: volumes do not
-// get older by that. If the clock went back, volumes from before count as deleted now; those deleted since have the right time.
+// adjust shifts the deletion times if the clock has jumped or noded has been down since the last Sweep, so that neither
+// ages the trash. If the clock went back, volumes deleted before the jump count as deleted now; later deletions keep
+// their times.
 func (d *Driver) adjust(trash []Deleted, now time.Time) error {
 	file := filepath.Join(d.o.Dir, clockFile)
 	var step time.Duration
@@ -267,7 +269,7 @@ func (d *Driver) adjust(trash []Deleted, now time.Time) error {
 		if at.After(now) {
 			at = now
 		}
-		if at.Equal(t.At) || t.At.IsZero() { // it has no description
+		if at.Equal(t.At) || t.At.IsZero() { // the volume has no description
 			continue
 		}
 		t.At = at

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// perServer is the maximum number of processes that wait for one server. Other servers have their
-	// own, so a server that hangs does not delay the volumes of others.
+	// perServer is the maximum number of processes that wait for one server. The limit is per server,
+	// so a hung server does not delay the volumes of other servers.
 	perServer = 8
 	// exitTimeout is how long a killed process may take to exit before the call returns without it.
 	// The kernel delays the exit of a process while it writes data back to a server that hangs.
@@ -25,8 +25,8 @@ var errNoAnswer = errors.New("no response in time")
 
 // helpers runs programs that may hang until a server responds.
 type helpers struct {
-	// run runs a program and returns its output. It kills it when ctx ends, and returns after its
-	// exit.
+	// run runs a program and returns its output. It kills the program when ctx ends, and waits for
+	// the exit.
 	run     func(ctx context.Context, program string, args ...string) ([]byte, error)
 	mu      sync.Mutex
 	servers map[string]*server
@@ -99,7 +99,7 @@ func (h *helpers) leave(name string, s *server) {
 	}
 }
 
-// run runs a program in a process group of its own, because mount starts others.
+// run runs a program in a process group of its own, because mount starts child processes.
 func run(ctx context.Context, program string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

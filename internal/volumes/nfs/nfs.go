@@ -1,8 +1,8 @@
 // Package nfs mounts the exports of NFS servers.
 //
-// A program that touches an NFS file system can hang in the kernel until the server answers. So
-// noded never touches one itself: short-lived programs of the machine (mount, stat and umount) do,
-// and are killed at the deadline of each call.
+// A program that touches an NFS file system can hang in the kernel until the server answers.
+// Therefore noded leaves all access to short-lived programs of the machine (mount, stat and
+// umount), and kills them at the deadline of each call.
 package nfs
 
 import (
@@ -168,7 +168,7 @@ func mounted(target string) (bool, error) {
 	return len(found) > 0, err
 }
 
-// kernelHasNFS reports whether the kernel supports NFS. It loads the module at the first mount.
+// kernelHasNFS reports whether the kernel supports NFS. The kernel loads the module at the first mount.
 func kernelHasNFS() bool {
 	list, err := os.ReadFile("/proc/filesystems")
 	return err != nil || bytes.Contains(list, []byte("\tnfs"))

@@ -30,8 +30,8 @@ const gap = 1 << 20
 // extent is a part of a file that has data.
 type extent struct{ from, to int64 }
 
-// extents returns all extents of a file. That must be done before any of them is read: reserved space that is in the
-// page cache, because the kernel reads ahead, counts as data.
+// extents returns all extents of a file. Call it before reading the file: reserved space that is in the page cache,
+// because the kernel reads ahead, counts as data.
 func extents(f *os.File) ([]extent, error) {
 	fd := int(f.Fd())
 	if err := unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED); err != nil {
@@ -66,7 +66,7 @@ func Size(f *os.File) (int64, error) {
 	return n, err
 }
 
-// Copy copies a file into an empty one, unless ctx ends before that.
+// Copy copies a file into an empty file. It stops when ctx ends.
 func Copy(ctx context.Context, to, from *os.File) error {
 	st, err := from.Stat()
 	if err != nil {
@@ -144,7 +144,7 @@ func Receive(r io.Reader, f *os.File) error {
 		return err
 	}
 	if size > st.Size() {
-		return fmt.Errorf("the data need a volume of %d bytes, and this one has %d", size, st.Size())
+		return fmt.Errorf("the data need a volume of %d bytes, but the volume has %d", size, st.Size())
 	}
 	for {
 		var from, n int64

@@ -92,14 +92,14 @@ func TestBroken(t *testing.T) {
 	if err := sparse.Send(&stream, image(t, false)); err != nil {
 		t.Fatal(err)
 	}
-	whole := stream.Bytes()
-	for _, n := range []int{0, 7, 8, 20, 4000, len(whole) - 33, len(whole) - 1} {
-		if err := sparse.Receive(bytes.NewReader(whole[:n]), create(t)); !errors.Is(err, sparse.ErrBroken) {
-			t.Errorf("%d of %d bytes: %v", n, len(whole), err)
+	complete := stream.Bytes()
+	for _, n := range []int{0, 7, 8, 20, 4000, len(complete) - 33, len(complete) - 1} {
+		if err := sparse.Receive(bytes.NewReader(complete[:n]), create(t)); !errors.Is(err, sparse.ErrBroken) {
+			t.Errorf("%d of %d bytes: %v", n, len(complete), err)
 		}
 	}
-	for _, at := range []int{0, 8, 16, 100, len(whole) - 1} {
-		bad := bytes.Clone(whole)
+	for _, at := range []int{0, 8, 16, 100, len(complete) - 1} {
+		bad := bytes.Clone(complete)
 		bad[at] ^= 0x80
 		if err := sparse.Receive(bytes.NewReader(bad), create(t)); !errors.Is(err, sparse.ErrBroken) {
 			t.Errorf("changed byte %d: %v", at, err)
