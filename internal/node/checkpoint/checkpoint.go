@@ -1,7 +1,7 @@
-// Package checkpoint stores on disk what noded needs after a restart: its assignment, so that a
-// machine that starts without a connection to the control plane can run its pods. The file contains
-// Secrets and is therefore encrypted with the node's own key. It is replaced atomically: after a
-// power failure, it is either the old or the new one. Small changes go to a journal beside it.
+// Package checkpoint stores on disk what noded needs after a restart: its assignment, so that a machine
+// that starts without a connection to the control plane can run its pods. The file contains Secrets and
+// is therefore encrypted with the node's own key. It is replaced atomically: after a power failure, it
+// holds either the old or the new checkpoint. Small changes go to a journal beside it.
 package checkpoint
 
 import (
@@ -27,7 +27,7 @@ const magic = "WHCP"
 type Store struct {
 	path string
 	seal cipher.AEAD
-	// id identifies the checkpoint that was loaded or saved last: it is its nonce.
+	// id is the nonce of the checkpoint that was last loaded or saved, and identifies that checkpoint.
 	id []byte
 	// written is the size of the journal in bytes, and limit the size that it may reach.
 	written, limit int
@@ -51,8 +51,8 @@ func Open(path string, secret []byte) (*Store, error) {
 	return &Store{path: path, seal: seal}, nil
 }
 
-// Load returns the data saved last, or nil if there is none. If the file has another format version
-// or cannot be decrypted, Load returns an error and leaves the file unchanged.
+// Load returns the data saved last, or nil if no checkpoint exists. If the file has another format
+// version or cannot be decrypted, Load returns an error and leaves the file unchanged.
 func (s *Store) Load() ([]byte, error) {
 	s.id, s.limit = nil, 0
 	b, err := os.ReadFile(s.path)

@@ -13,12 +13,12 @@ import (
 )
 
 // ErrJournalFull means that the next write must be a Save: the journal would be larger than the checkpoint,
-// or this Store has not saved one since it was opened or since a write failed.
+// or this Store has not saved a checkpoint since it was opened or since a write failed.
 var ErrJournalFull = errors.New("the checkpoint's journal is full")
 
 // An entry of the journal is its length, a nonce and the encrypted data. The encryption also authenticates the
-// checkpoint's id and the entry's offset, so entries count only in their order and only for their own checkpoint,
-// whose Format is also theirs.
+// checkpoint's id and the entry's offset, so an entry is valid only at its position and for its own checkpoint.
+// The checkpoint's Format also applies to the journal.
 const lengthSize = 4
 
 func (s *Store) journalPath() string { return s.path + ".journal" }

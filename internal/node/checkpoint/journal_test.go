@@ -43,9 +43,9 @@ func reopened(t *testing.T, s *Store) string {
 
 func TestDamagedJournal(t *testing.T) {
 	s := withJournal(t, "secret-1", "secret-2", "secret-3")
-	whole, err := os.ReadFile(s.journalPath())
-	if err != nil || bytes.Contains(whole, []byte("secret")) {
-		t.Fatalf("the journal is %q, %v", whole, err)
+	complete, err := os.ReadFile(s.journalPath())
+	if err != nil || bytes.Contains(complete, []byte("secret")) {
+		t.Fatalf("the journal is %q, %v", complete, err)
 	}
 	check := func(what string, content []byte, entries int) {
 		t.Helper()
@@ -56,20 +56,20 @@ func TestDamagedJournal(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", what, got, want)
 		}
 	}
-	size := len(whole) / 3
-	check("intact", whole, 3)
-	check("second entry missing", append(bytes.Clone(whole[:size]), whole[2*size:]...), 1)
-	for i := range whole {
-		changed := bytes.Clone(whole)
+	size := len(complete) / 3
+	check("intact", complete, 3)
+	check("second entry missing", append(bytes.Clone(complete[:size]), complete[2*size:]...), 1)
+	for i := range complete {
+		changed := bytes.Clone(complete)
 		changed[i] ^= 0x80
 		check("a changed bit", changed, i/size)
-		check("cut off", whole[:i], i/size)
-		check("zeros at the end", append(bytes.Clone(whole[:i/size*size]), make([]byte, i)...), i/size)
+		check("cut off", complete[:i], i/size)
+		check("zeros at the end", append(bytes.Clone(complete[:i/size*size]), make([]byte, i)...), i/size)
 	}
 	if err := s.Save(nil); err != nil || s.HasJournal() || reopened(t, s) != "" {
 		t.Errorf("Save does not discard the journal: %v", err)
 	}
-	check("left from the previous checkpoint", whole, 0)
+	check("left from the previous checkpoint", complete, 0)
 }
 
 func TestJournalIsBounded(t *testing.T) {

@@ -15,14 +15,14 @@ import (
 // Container is a container that may request devices.
 type Container struct {
 	Name string
-	// Ends means that the container ends before the next one starts, which can then have its devices.
+	// Ends is set for a container that ends before the next container starts, so that its devices can be reused.
 	Ends bool
 	// Requests are numbers of devices by resource. Resources that no plug-in has provided are ignored.
 	Requests map[string]int64
 }
 
-// Allocate assigns devices to the containers of a pod, which are in the order of their start. Containers keep the
-// devices that they have. If Allocate fails, the pod has none.
+// Allocate assigns devices to a pod's containers, given in start order. Existing assignments are kept. If
+// Allocate fails, all devices of the pod are released.
 func (m *Manager) Allocate(ctx context.Context, podID string, containers []Container) error {
 	reusable := map[string][]string{} // by resource: devices of containers that have ended by then
 	changed := false
@@ -139,8 +139,8 @@ func (m *Manager) usedLocked(resource string) func(id string) bool {
 	return func(id string) bool { return used[id] }
 }
 
-// choose returns the devices that a container gets besides those that it must have. It prefers those that the plug-in
-// recommends, if any.
+// choose picks the devices that a container gets in addition to must. It prefers the plug-in's recommendation, if
+// any.
 func (p *plugin) choose(ctx context.Context, free, must []string, count int) []string {
 	var first []string
 	if p.options.GetGetPreferredAllocationAvailable() {
@@ -179,11 +179,11 @@ func optionsOf(r *deviceapi.ContainerAllocateResponse) (Options, error) {
 	return o, nil
 }
 
-// ErrWaiting is the error while a plug-in has not returned after a restart of noded or of the machine. Callers should
-// try again.
+// ErrWaiting means that a plug-in has not registered again since noded or the machine restarted. Callers should
+// retry.
 var ErrWaiting = errors.New("waiting for the device plug-in")
 
-// returnWithin is how long pods wait for a plug-in to return.
+// returnWithin is how long pods wait for a plug-in to register again.
 const returnWithin = 5 * time.Minute
 
 func (m *Manager) waitsLocked(r *resource) bool {

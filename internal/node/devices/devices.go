@@ -1,5 +1,5 @@
-// Package devices assigns the devices of a node to containers. Device plug-ins, which need no changes, say which
-// devices there are, and how a container gets them.
+// Package devices assigns a node's devices to containers. It implements the kubelet's side of the device plug-in
+// API: unmodified plug-ins report the devices, and tell how to pass them to a container.
 package devices
 
 import (
@@ -15,10 +15,10 @@ import (
 
 // Config configures a Manager.
 type Config struct {
-	// Dir is where device plug-ins find the node's socket and have their own: the kubelet's
-	// device-plugins directory.
+	// Dir is the kubelet's device-plugins directory, which holds the sockets of the node and of the
+	// plug-ins.
 	Dir string
-	// File holds the assignments, so that a restart of noded or of the machine keeps them.
+	// File stores the assignments across restarts of noded and of the machine.
 	File string
 	Log  *slog.Logger
 }
@@ -40,17 +40,17 @@ type Manager struct {
 // resource is a kind of device.
 type resource struct {
 	name    string
-	plugin  *plugin         // nil if none provides it now
+	plugin  *plugin         // nil while no plug-in provides the resource
 	devices map[string]bool // by ID; true if healthy
 	ended   time.Time       // when the last plug-in ended
-	seen    bool            // a plug-in has provided it since noded was started
+	seen    bool            // a plug-in has registered since noded started
 	turn    chan struct{}   // held while devices are chosen
 }
 
 // pod has a pod's devices, by container and resource.
 type pod map[string]map[string]grant
 
-// grant is what a container has of one resource.
+// grant is a container's allocation of one resource.
 type grant struct {
 	IDs []string `json:"ids"`
 	// Options is nil until the plug-in has provided the devices.
@@ -71,7 +71,7 @@ type Mount struct {
 	ReadOnly bool   `json:"readOnly,omitempty"`
 }
 
-// Device is a device node. Access is of r, w and m.
+// Device is a device node. Access is a combination of r, w and m.
 type Device struct {
 	Source string `json:"source"`
 	Target string `json:"target"`
@@ -90,11 +90,11 @@ func Open(cfg Config) (*Manager, error) {
 // Changed returns a channel that receives a value after the numbers of devices have changed.
 func (m *Manager) Changed() <-chan struct{} { return m.changed }
 
-// Count is a number of devices: all of them, and those that containers can have.
+// Count holds the number of a resource's devices (Capacity) and of its healthy devices (Allocatable).
 type Count struct{ Capacity, Allocatable int64 }
 
-// removedAfter is how long the devices of a plug-in that has ended count as the node's capacity. A plug-in that is
-// updated returns within this time.
+// removedAfter is how long the devices of a plug-in that has ended count as the node's capacity. An upgraded
+// plug-in registers again within this time.
 const removedAfter = 5 * time.Minute
 
 // Counts returns the number of devices by resource. It is 0 for resources whose plug-in has ended for good.
@@ -134,7 +134,7 @@ func (m *Manager) resourceLocked(name string) *resource {
 	return r
 }
 
-// setDevices replaces the devices of a plug-in, unless another one has taken its place.
+// setDevices replaces the devices of a plug-in, unless the plug-in has been replaced.
 func (m *Manager) setDevices(p *plugin, list []*deviceapi.Device) {
 	m.mu.Lock()
 	r := m.resourceLocked(p.resource)
@@ -165,7 +165,7 @@ func (m *Manager) Pods() []string {
 	return slices.Collect(maps.Keys(m.pods))
 }
 
-// Free takes all devices from a pod that has ended.
+// Free releases all devices of a pod that has ended.
 func (m *Manager) Free(podID string) error {
 	m.mu.Lock()
 	_, ok := m.pods[podID]

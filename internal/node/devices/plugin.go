@@ -18,7 +18,8 @@ import (
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 )
 
-// socketName is the name of the node's socket, on which plug-ins register. They register again when it is replaced.
+// socketName is the name of the node's socket, on which plug-ins register. Plug-ins register again when the socket is
+// recreated.
 const socketName = "kubelet.sock"
 
 // plugin is the connection to a device plug-in.
@@ -28,7 +29,7 @@ type plugin struct {
 	resource string
 	endpoint string
 	options  *deviceapi.DevicePluginOptions
-	end      context.CancelFunc // set once the plug-in is the one of its resource
+	end      context.CancelFunc // set once the plug-in serves its resource
 }
 
 // Run serves the socket for device plug-ins, and follows their devices, until ctx ends.
@@ -109,10 +110,10 @@ func (m *Manager) Deregister(name, endpoint string) {
 	}
 }
 
-// Register makes a plug-in the one of its resource. It implements plugins.Handler.
+// Register makes a plug-in the provider of its resource. It implements plugins.Handler.
 func (m *Manager) Register(ctx context.Context, name, endpoint string, versions []string) error {
 	if !slices.Contains(versions, deviceapi.Version) {
-		return fmt.Errorf("this node supports version %s of device plug-ins, and the plug-in %s",
+		return fmt.Errorf("this node supports version %s of device plug-ins, but the plug-in supports %s",
 			deviceapi.Version, strings.Join(versions, ", "))
 	}
 	if domain, kind, ok := strings.Cut(name, "/"); !ok || domain == "" || kind == "" || strings.HasSuffix(domain, "kubernetes.io") {
@@ -138,7 +139,7 @@ func (m *Manager) follow(ctx context.Context, p *plugin) {
 	var err error
 	// The plug-in may start to serve its socket only after it has registered.
 	if p.options, err = p.GetDevicePluginOptions(call, &deviceapi.Empty{}, grpc.WaitForReady(true)); err != nil {
-		m.cfg.Log.Warn("ask the device plug-in for its options failed", "resource", p.resource, "err", err)
+		m.cfg.Log.Warn("get device plug-in options failed", "resource", p.resource, "err", err)
 		return
 	}
 	watching, end := context.WithCancel(ctx)
@@ -156,7 +157,7 @@ func (m *Manager) follow(ctx context.Context, p *plugin) {
 	m.cfg.Log.Info("device plug-in registered", "resource", p.resource, "endpoint", p.endpoint)
 	err = m.watch(watching, p)
 	if ctx.Err() != nil {
-		return // noded ends; the next one continues with the plug-in
+		return // noded is stopping; the plug-in registers with the next noded
 	}
 	m.cfg.Log.Warn("device plug-in ended", "resource", p.resource, "err", err)
 	m.left(p)
@@ -183,7 +184,7 @@ func (m *Manager) left(p *plugin) {
 	defer m.mu.Unlock()
 	r := m.resources[p.resource]
 	if r.plugin != p {
-		return // another one has taken its place
+		return // the plug-in has been replaced
 	}
 	r.plugin, r.ended = nil, time.Now()
 	for id := range r.devices {

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// Inside gives access to the port's handlers without the port, for connections from the node's
-// sessions. The control plane has already authorized their users. It uses plain HTTP.
+// Inside is an in-memory listener that serves the port's handlers over plain HTTP to connections from
+// the node's sessions. The control plane has already authorized the users of these connections.
 type Inside struct {
 	conns chan net.Conn
 	once  sync.Once

@@ -58,7 +58,7 @@ type Config struct {
 	NetCheck func() netcheck.Node
 	// Logs writes a container's log with the options in the query.
 	Logs func(ctx context.Context, namespace, pod, container string, q url.Values, out io.Writer) error
-	// Volumes gives access to the volumes' data. If it is nil, these are not served.
+	// Volumes gives access to the volumes' data. If it is nil, the volume endpoints are not served.
 	Volumes Volumes
 	// LogDir is the directory served at /logs/. If it is empty, /logs/ is not served.
 	LogDir string

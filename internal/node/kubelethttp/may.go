@@ -28,8 +28,8 @@ const (
 	// How long positive and negative answers of the API are cached.
 	yesFor = time.Minute
 	noFor  = 10 * time.Second
-	// askAgain is the interval at which a long-running request is authorized again.
-	askAgain = 10 * time.Second
+	// reauthorizeEvery is the interval at which a long-running request is authorized again.
+	reauthorizeEvery = 10 * time.Second
 	// maxAnswers bounds the number of cached answers.
 	maxAnswers = 1024
 )
@@ -80,13 +80,13 @@ func whileAllowed(ctx context.Context, may func() error) (_ context.Context, end
 	ctx, cancel := context.WithCancel(ctx)
 	var asking sync.WaitGroup
 	asking.Go(func() {
-		again := time.NewTicker(askAgain)
-		defer again.Stop()
+		ticker := time.NewTicker(reauthorizeEvery)
+		defer ticker.Stop()
 		for {
 			select {
 			case <-ctx.Done():
 				return
-			case <-again.C:
+			case <-ticker.C:
 			}
 			if err := may(); errors.Is(err, apierr.ErrUnauthorized) || errors.Is(err, apierr.ErrForbidden) {
 				cancel()

@@ -122,7 +122,7 @@ func TestReviews(t *testing.T) {
 			t.Errorf("%s with %q as %+v: %q, want %q", c.path, c.token, c.as, got, c.want)
 		}
 	}
-	// Cached answers about a token remain valid; unknown ones are not guessed.
+	// Cached answers about a token remain valid; an uncached token is not accepted.
 	api.asked, api.down = 0, true
 	if got := ask("/metrics", "prom", nil); got != "" || api.asked != 0 {
 		t.Errorf("asked again %d times: %q", api.asked, got)
@@ -141,7 +141,7 @@ func TestReviews(t *testing.T) {
 // continues while the control plane cannot be asked.
 func TestFollowingEndsWithTheRight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		removed := time.Now().Add(2*askAgain + time.Second)
+		removed := time.Now().Add(2*reauthorizeEvery + time.Second)
 		ctx, end := whileAllowed(t.Context(), func() error {
 			if time.Now().Before(removed) {
 				return errors.New("no member responds")
@@ -154,7 +154,7 @@ func TestFollowingEndsWithTheRight(t *testing.T) {
 		if ctx.Err() != nil {
 			t.Error("the request ended although the control plane was unavailable")
 		}
-		time.Sleep(askAgain)
+		time.Sleep(reauthorizeEvery)
 		synctest.Wait()
 		if ctx.Err() == nil {
 			t.Error("the request of a removed member did not end")

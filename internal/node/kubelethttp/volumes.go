@@ -32,7 +32,8 @@ type Volumes interface {
 	WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error
 	// DiscardVolume removes an obsolete copy of a volume that has moved to another node.
 	DiscardVolume(ctx context.Context, name string) error
-	// DeletedVolumes returns the volumes whose data can be restored. UndeleteVolume does that, PurgeVolume removes them.
+	// DeletedVolumes lists the volumes in the trash. UndeleteVolume restores a volume, and PurgeVolume removes it for
+	// good.
 	DeletedVolumes() (*corev1.PersistentVolumeList, error)
 	UndeleteVolume(name string) error
 	PurgeVolume(name string) error

@@ -177,7 +177,7 @@ type copier struct {
 	mid  bool            // the last line was partial, so its continuation gets no timestamp
 
 	// State of the file being followed: the number of whole lines in the log before it (negative if
-	// unknown), the number of lines read from it, and the time of the last one.
+	// unknown), the number of lines read from it, and the time of the last line.
 	first, read int64
 	last        time.Time
 }
@@ -204,7 +204,7 @@ func (c *copier) lines(ctx context.Context, r *bufio.Reader, rest []byte) ([]byt
 		}
 		b, err := r.ReadSlice('\n')
 		if len(rest) > 0 || err != nil {
-			if len(rest)+len(b) <= maxLine { // the shim writes no longer lines
+			if len(rest)+len(b) <= maxLine { // the shim never writes longer lines
 				rest = append(rest, b...)
 			}
 		}
@@ -278,9 +278,9 @@ func (c *copier) write(b []byte) error {
 	return err
 }
 
-// follows continues with the last of names, which are the log's files up to that one. If there is
-// only one name, the file that was read has been deleted, possibly with some of its successors;
-// follows then reports the number of missing lines in the output.
+// follows switches to the last file in names, which lists the log's files up to that file. If names
+// has only one entry, the file that was read has been deleted, possibly with some of its
+// successors; follows then reports the number of missing lines in the output.
 func (c *copier) follows(names []string) error {
 	was, known := c.first+c.read, c.first >= 0
 	c.first, c.read = before(names), 0
@@ -353,7 +353,7 @@ func (c *copier) grow(ctx context.Context, f *os.File, path string, w *watch, en
 
 // successor opens the file that follows f. It returns nil if f is the newest, or if the next file
 // does not exist yet; the watch reports when it does. If f has been deleted, successor opens the
-// oldest remaining file. upTo contains the names of the log's files up to the opened one.
+// oldest remaining file. upTo contains the names of the log's files up to next.
 func successor(f *os.File, path string) (next *os.File, upTo []string, err error) {
 	was, err := f.Stat()
 	if err != nil {

@@ -14,15 +14,15 @@ import (
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 )
 
-// balancing is what follows from the services of type LoadBalancer, the nodes and the settings.
+// balancing is the state derived from the LoadBalancer services, the nodes and the settings.
 type balancing struct {
 	checks    []svcproxy.HealthCheck
 	addresses []announce.Address
 }
 
-// Addresses returns the addresses of load balancers that are from the cluster's settings. With
-// externalTrafficPolicy Local, only nodes with an endpoint of the service may take them. Call Proxy first,
-// and do not change the view in between.
+// Addresses returns the load balancer addresses that come from the pool in the cluster's settings. With
+// externalTrafficPolicy Local, only nodes with an endpoint of the service may acquire them. Call Proxy
+// first, and do not change the view in between.
 func (v *View) Addresses() []announce.Address { return v.balancing.addresses }
 
 func (v *View) poolAddresses() []announce.Address {
@@ -70,7 +70,7 @@ func (v *View) others(s *svcproxy.Service, ip netip.Addr) (out []netip.Addr) {
 }
 
 // servedPorts counts the ports of a service that have an endpoint on a node. Terminating endpoints count only
-// if no node has a ready one.
+// if no node has a ready endpoint.
 func servedPorts(n *corev1.Node, s *svcproxy.Service) (count int) {
 	node := svcproxy.Config{NodeAddresses: internalIPs(n), LocalPodCIDRs: prefixes(n)}
 	for _, p := range s.Ports {
@@ -81,8 +81,8 @@ func servedPorts(n *corev1.Node, s *svcproxy.Service) (count int) {
 	return count
 }
 
-// rank returns the place of this node in an order of all nodes that is the same on every node, but differs
-// between addresses, so that the addresses are spread over the nodes.
+// rank returns this node's position in a per-address order of all nodes. Every node computes the same
+// order, and the order differs between addresses, so that the addresses are spread over the nodes.
 func (v *View) rank(ip netip.Addr) int {
 	score := func(node string) uint64 {
 		h := fnv.New64a()

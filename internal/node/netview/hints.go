@@ -8,7 +8,7 @@ import (
 )
 
 // hints collects the ready endpoints that are meant for a node or its zone. As in kube-proxy, a kind of
-// hint counts only if every endpoint has one.
+// hint is used only if every endpoint has a hint of that kind.
 type hints struct {
 	node, zone       string
 	forNode, forZone []netip.AddrPort

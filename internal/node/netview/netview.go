@@ -163,7 +163,7 @@ func (v *View) Delete(key api.Key) Change {
 	return Change{}
 }
 
-// putService adds or replaces a service and reports whether that affects who may use load balancers.
+// putService adds or replaces a service and reports whether that affects the source ranges of load balancers.
 func (v *View) putService(s *corev1.Service) bool {
 	n := Name{s.Namespace, s.Name}
 	v.touch(n)
@@ -189,7 +189,7 @@ func (v *View) deleteService(namespace, name string) bool {
 	return was
 }
 
-// touch marks everything as outdated that follows from a service.
+// touch marks everything that is derived from a service as outdated.
 func (v *View) touch(n Name) {
 	v.outdated[n], v.stale[n] = true, true
 	if v.balancers[n] != nil {
@@ -242,7 +242,7 @@ func (v *View) countEndpoints(s *discoveryv1.EndpointSlice, by int) {
 	}
 }
 
-// releaseEndpoints takes the endpoints of a slice that is about to change out of the count, and records the terminating ones.
+// releaseEndpoints uncounts the endpoints of a slice that is about to change, and records the terminating endpoints.
 func (v *View) releaseEndpoints(s *discoveryv1.EndpointSlice) {
 	if s == nil {
 		return
@@ -257,7 +257,7 @@ func (v *View) releaseEndpoints(s *discoveryv1.EndpointSlice) {
 	}
 }
 
-// Ended returns the addresses of terminated pods that were endpoints and are no longer, since the last
+// Ended returns the addresses of the terminated pods that have left all endpoint slices since the last
 // call.
 func (v *View) Ended() []netip.Addr {
 	maps.DeleteFunc(v.ended, func(a string, _ bool) bool { return v.endpoints[a] > 0 })
@@ -267,8 +267,7 @@ func (v *View) Ended() []netip.Addr {
 }
 
 // ServiceReady reports whether a service has a ready endpoint. Pods that are not ready do not count, even
-// if the service publishes their addresses. One that is only another name for a host outside the cluster
-// counts as ready.
+// if the service publishes their addresses. An ExternalName service counts as ready.
 func (v *View) ServiceReady(namespace, name string) bool {
 	n := Name{namespace, name}
 	s := v.services[n]

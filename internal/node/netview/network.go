@@ -36,7 +36,7 @@ func (v *View) Network(base network.Config) (network.Config, bool) {
 	return cfg, len(cfg.PodCIDRs) > 0
 }
 
-// PodRanges returns the pod ranges of this node, or nil until it has some.
+// PodRanges returns the pod ranges of this node, or nil until ranges are assigned.
 func (v *View) PodRanges() []netip.Prefix {
 	if self := v.Self(); self != nil {
 		return prefixes(self)
@@ -44,8 +44,8 @@ func (v *View) PodRanges() []netip.Prefix {
 	return nil
 }
 
-// ServiceRanges returns the cluster's first service ranges, and those of further ServiceCIDRs with the same
-// families. It leaves out ranges with an address of a node or a member, which could no longer be reached.
+// ServiceRanges returns the cluster's initial service ranges, plus the ranges of further ServiceCIDRs in the same
+// families. It omits a range that contains the address of a node or member, which would become unreachable.
 func (v *View) ServiceRanges(first []netip.Prefix, members []netip.AddrPort) []netip.Prefix {
 	out := slices.Clone(first)
 	for _, name := range slices.Sorted(maps.Keys(v.ranges)) {

@@ -23,8 +23,8 @@ type selected struct {
 	address netip.Addr
 }
 
-// Policies returns the configuration of network policies. addresses has those of the attached pods, by UID. In the
-// policies that a node gets, all peers are blocks of addresses.
+// Policies returns the configuration of network policies. addresses maps the UIDs of attached pods to their
+// addresses. In the policies that a node gets, all peers are blocks of addresses.
 func (v *View) Policies(addresses map[string][]netip.Addr) netpolicy.Config {
 	var cfg netpolicy.Config
 	pods := map[netip.Addr]*netpolicy.Pod{}
@@ -88,7 +88,7 @@ func balancer(s *corev1.Service) netpolicy.Balancer {
 	return b
 }
 
-// policyRule translates a rule. Ports that are given by name are those of the pods to which the policy applies.
+// policyRule translates a rule. Named ports are resolved against the pods to which the policy applies.
 func policyRule(peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort, applies []selected) netpolicy.Rule {
 	r := netpolicy.Rule{AnyPeer: len(peers) == 0, AnyPort: len(ports) == 0}
 	for _, peer := range peers {

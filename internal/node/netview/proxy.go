@@ -91,8 +91,8 @@ func (v *View) peerAddresses() []netip.Addr {
 	return out
 }
 
-// controlPlane returns the known addresses of the control plane members and those in the
-// endpoints of default/kubernetes.
+// controlPlane returns the known addresses of the control plane members and the endpoints of
+// default/kubernetes.
 func (v *View) controlPlane(known []netip.AddrPort) []netip.AddrPort {
 	out := slices.Clone(known)
 	for _, s := range v.slices[Name{"default", "kubernetes"}] {
@@ -196,7 +196,7 @@ func (v *View) port(parts []*discoveryv1.EndpointSlice, p corev1.ServicePort) sv
 	}
 }
 
-// unique sorts endpoints. One that moves between slices is in both for a moment.
+// unique sorts endpoints and removes duplicates. An endpoint that moves between slices is briefly in both.
 func unique(list []netip.AddrPort) []netip.AddrPort {
 	slices.SortFunc(list, netip.AddrPort.Compare)
 	return slices.Compact(list)

@@ -47,7 +47,8 @@ func TestHints(t *testing.T) {
 	}
 }
 
-// TestLocalBalancer checks the health check's count, whether the node stands by, and which others get connections.
+// TestLocalBalancer checks the health check's count, the standby state, and the nodes to which connections are
+// forwarded.
 func TestLocalBalancer(t *testing.T) {
 	for endpoints, want := range map[string]string{
 		"10.244.1.1 10.244.1.2 10.244.2.1 ~10.244.3.1": "2 false [10.0.0.2]",

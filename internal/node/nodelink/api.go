@@ -62,8 +62,8 @@ func (l *Link) Renew(ctx context.Context, csr []byte) ([]byte, error) {
 	return r.GetCertificate(), apierr.FromGRPC(err)
 }
 
-// LeaveServices waits until no node sends new connections for a Service to a pod that ends, or until
-// ctx ends. It returns an error if no control plane member can tell.
+// LeaveServices waits until no node sends new connections for a Service to a terminating pod, or
+// until ctx ends. It returns an error if no control plane member can answer.
 func (l *Link) LeaveServices(ctx context.Context, pod *corev1.Pod) error {
 	for {
 		conn, err := l.member()

@@ -82,8 +82,8 @@ type Config struct {
 	BootID string
 	// Members lists host:port of the members known at start.
 	Members []string
-	// Seeds returns further addresses to try when no member answers at its own.
-	// Names are resolved each time. It may be nil.
+	// Seeds returns further addresses to try when no member answers at its known address. Names are
+	// resolved each time. It may be nil.
 	Seeds func() []string
 	// Dial returns a connection to a member. It must not block.
 	Dial func(address string) (*grpc.ClientConn, error)
@@ -110,7 +110,7 @@ type Link struct {
 	order    sync.Mutex // held while an update is applied
 	revision uint64     // newest state applied, or known from before the start; guarded by order
 	held     bool       // there is a state to which differences apply
-	whole    bool       // a full set was applied
+	synced   bool       // a full set was applied
 
 	mu       sync.Mutex
 	members  map[string]context.CancelFunc // running sessions' loops
@@ -289,17 +289,17 @@ func (l *Link) acknowledged(a *wherryv1.StatusAck) {
 	}
 }
 
-// apply passes an update on if it is newer than the applied state. Each member sends its
-// differences without gaps, so one that ends after the applied revision starts at or before it.
+// apply passes an update on if it is newer than the applied state. Each member sends its differences
+// without gaps, so a difference that ends after the applied revision starts at or before that revision.
 func (l *Link) apply(u Update) {
 	l.order.Lock()
 	defer l.order.Unlock()
 	switch {
-	case u.Revision < l.revision, u.Revision == l.revision && (!u.Full || l.whole):
+	case u.Revision < l.revision, u.Revision == l.revision && (!u.Full || l.synced):
 		return
 	case !u.Full && !l.held:
 		return // a difference from a state that this node never had
 	}
-	l.revision, l.held, l.whole = u.Revision, true, l.whole || u.Full
+	l.revision, l.held, l.synced = u.Revision, true, l.synced || u.Full
 	l.cfg.Handler.Apply(u)
 }

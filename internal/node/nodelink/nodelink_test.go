@@ -216,7 +216,7 @@ func TestHeartbeatInterval(t *testing.T) {
 	})
 }
 
-// TestRemovalWakesSessions checks that every session looks at once whether its member was removed.
+// TestRemovalWakesSessions checks that every session checks at once whether its member was removed.
 func TestRemovalWakesSessions(t *testing.T) {
 	l, d := newLink()
 	l.cfg.Removed = func(keys []string) { d.lines = append(d.lines, keys...) }
@@ -255,12 +255,12 @@ func TestEventsWaitInOrder(t *testing.T) {
 		t.Fatalf("%d events wait, want the newest %d", len(batch), maxEvents)
 	}
 	l.unsent(batch[5:])
-	again, _ := l.nextBatch(se, map[string]sending{}, &node)
-	if len(again) != maxEvents-5 {
-		t.Fatalf("%d events of the interrupted batch are queued again", len(again))
+	second, _ := l.nextBatch(se, map[string]sending{}, &node)
+	if len(second) != maxEvents-5 {
+		t.Fatalf("%d events of the interrupted batch are queued again", len(second))
 	}
 	e := &corev1.Event{}
-	if err := api.FromAny(again[0].GetEvent().GetEvent(), e); err != nil || e.Name != "e0015" {
+	if err := api.FromAny(second[0].GetEvent().GetEvent(), e); err != nil || e.Name != "e0015" {
 		t.Errorf("first is %s, %v", e.Name, err)
 	}
 }

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// searchEvery is the interval at which search checks for a session, and how
-// long there must be none before it tries other addresses.
+// searchEvery is the interval at which search checks for a session, and how long the node must be
+// disconnected before search tries other addresses.
 const searchEvery = 5 * time.Second
 
-// search tries other addresses while no member responds at its known address,
-// because all members may have new ones.
+// search tries other addresses while no member responds at its known address, because all members
+// may have moved.
 func (l *Link) search(ctx context.Context) {
 	look := time.NewTicker(searchEvery)
 	defer look.Stop()
@@ -31,7 +31,7 @@ func (l *Link) search(ctx context.Context) {
 	}
 }
 
-// dials reports whether an address is a member's, which has its own loop.
+// dials reports whether a session loop already dials addr.
 func (l *Link) dials(addr string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -43,9 +43,9 @@ type session struct {
 	stream grpc.BidiStreamingClient[wherryv1.SessionRequest, wherryv1.SessionResponse]
 	send   sync.Mutex
 	// whole collects the messages of one delta.
-	whole *Update
-	slots chan struct{} // bounds the streams of one session
-	// ignored has what a newer member sends and this node skips; each is logged once.
+	partial *Update
+	slots   chan struct{} // bounds the streams of one session
+	// ignored records the unknown parts of a newer member's messages, so that each is logged once.
 	ignored map[string]bool
 	every   atomic.Int64 // heartbeat interval in milliseconds that the member asked for, or 0
 	rules   uint64       // the revision of the service rules that the member knows; guarded by the link
@@ -144,7 +144,7 @@ func (se *session) push(m *wherryv1.SessionRequest) error {
 	return se.stream.Send(m)
 }
 
-// ignore logs what this node skips because only newer versions know it, once per session.
+// ignore logs, once per session, that this node has skipped something that only newer versions know.
 func (se *session) ignore(what string) {
 	if what != "" && !se.ignored[what] {
 		se.ignored[what] = true
@@ -259,17 +259,17 @@ func (se *session) delta(d *wherryv1.Delta) error {
 	for _, kind := range part.Unknown {
 		se.ignore(kind)
 	}
-	if se.whole == nil {
-		se.whole = part
+	if se.partial == nil {
+		se.partial = part
 	} else {
-		se.whole.Put = append(se.whole.Put, part.Put...)
-		se.whole.Remove = append(se.whole.Remove, part.Remove...)
+		se.partial.Put = append(se.partial.Put, part.Put...)
+		se.partial.Remove = append(se.partial.Remove, part.Remove...)
 	}
 	if d.GetMore() {
 		return nil
 	}
-	u := *se.whole
-	se.whole = nil
+	u := *se.partial
+	se.partial = nil
 	se.l.apply(u)
 	return nil
 }
@@ -365,7 +365,7 @@ func (l *Link) nextBatch(se *session, sent map[string]sending, node **wherryv1.N
 	return out, l.wake
 }
 
-// unsent queues again the events of a batch that could not be sent.
+// unsent requeues the events of a batch that could not be sent.
 func (l *Link) unsent(batch []*wherryv1.SessionRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

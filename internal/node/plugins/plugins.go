@@ -59,8 +59,8 @@ type plugin struct {
 // errRemoved ends the goroutine of a plug-in whose socket was removed or replaced.
 var errRemoved = errors.New("the plug-in's socket was removed")
 
-// Watch registers the plug-ins in dir until ctx ends, those that are already there and those that
-// come later. Handlers has one handler for each type of plug-in. Plug-ins do not wait for each other.
+// Watch registers the existing and future plug-ins in dir until ctx ends. handlers has one handler
+// for each type of plug-in. Plug-ins do not wait for each other.
 func Watch(ctx context.Context, dir string, handlers map[string]Handler, log *slog.Logger) error {
 	events, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -118,7 +118,7 @@ func (w *watcher) scan(events *fsnotify.Watcher) (map[string]string, error) {
 	return found, err
 }
 
-// identity returns a text that differs if another socket has taken the place of one.
+// identity returns a string that changes when a socket is recreated at the same path.
 func identity(st fs.FileInfo) string {
 	var inode uint64
 	if sys, ok := st.Sys().(*syscall.Stat_t); ok {
@@ -127,7 +127,7 @@ func identity(st fs.FileInfo) string {
 	return fmt.Sprintf("%d %d", inode, st.ModTime().UnixNano())
 }
 
-// apply starts the plug-ins that were found, and ends those that were removed or replaced.
+// apply starts the plug-ins that were found, and stops the plug-ins that were removed or replaced.
 func (w *watcher) apply(ctx context.Context, found map[string]string) {
 	ended := map[string]<-chan struct{}{}
 	for path, p := range w.running {
@@ -189,8 +189,8 @@ func (w *watcher) serve(ctx context.Context, socket string) {
 	}
 }
 
-// register asks a plug-in who it is, passes it to its handler, and reports the result to it. The
-// returned function deregisters it.
+// register queries a plug-in's information, passes the plug-in to its handler, and reports the
+// result to the plug-in. The returned function deregisters the plug-in.
 func (w *watcher) register(ctx context.Context, socket string) (leave func(), err error) {
 	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {

@@ -98,7 +98,8 @@ func (w *Worker) setUp(reason string, err error) error {
 	return err
 }
 
-// quietTries is how often a pod waits for another component without an Event. Together they take half a minute.
+// quietTries is the number of attempts, half a minute in total, during which a pod waits for another component without
+// an Event.
 const quietTries = 6
 
 // worse returns the problem after one more failure: the back-off doubles from first up to last.
@@ -108,7 +109,7 @@ func worse(p *problem, reason, message string, first, last time.Duration) *probl
 		n = p.times
 	}
 	now := time.Now()
-	return &problem{reason: reason, message: message, times: n + 1, at: now, again: now.Add(backoff.Delay(first, last, n))}
+	return &problem{reason: reason, message: message, times: n + 1, at: now, retryAt: now.Add(backoff.Delay(first, last, n))}
 }
 
 func (w *Worker) event(kind, reason, message string) {
@@ -127,8 +128,8 @@ func (w *Worker) slot(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// ask lists what the runtime has after it reported a lost sandbox: the event may be older than a
-// sandbox that was created since.
+// ask queries the runtime after a SandboxLost event, because the event may refer to an older
+// sandbox.
 func (w *Worker) ask(ctx context.Context) error {
 	list, err := w.node.Runtime.List(ctx)
 	if err != nil {
@@ -144,8 +145,8 @@ func (w *Worker) ask(ctx context.Context) error {
 	return nil
 }
 
-// awaitServices updates for which Services the pod waits, according to its annotation. A pod that has
-// started does not wait again, so that it restarts without them.
+// awaitServices updates the list of Services that the pod's annotation makes it wait for. A pod that
+// has started never waits again, so it can restart while these Services are down.
 func (w *Worker) awaitServices() {
 	var missing []string
 	if w.state.refused == nil && !ending(w.pod, &w.state) && !w.state.ran() {

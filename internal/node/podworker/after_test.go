@@ -50,7 +50,7 @@ func TestStartAfter(t *testing.T) {
 					w.ServicesChanged()
 				}
 				b.is(p, "Running Ready | i Completed/0 ready | a Running ready")
-				b.cl.setReady() // the pod has started: it goes on without them
+				b.cl.setReady() // a started pod no longer depends on the Services
 				w.ServicesChanged()
 				b.is(p, "Running Ready | i Completed/0 ready | a Running ready")
 			})

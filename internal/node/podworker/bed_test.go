@@ -451,7 +451,7 @@ type fakeNetwork struct {
 	mu    sync.Mutex
 	pods  map[string]bool
 	fail  error
-	next  string // the address of the next pod that requests none
+	next  string // the address of the next pod without a requested address
 	taken string // an address that no pod gets
 }
 

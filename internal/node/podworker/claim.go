@@ -175,7 +175,7 @@ func (w *Worker) blockDevices(spec *corev1.Container) ([]runtime.Device, error) 
 	for _, d := range spec.VolumeDevices {
 		source, ok := w.state.volumes[d.Name]
 		if !ok {
-			return nil, fmt.Errorf("volumeDevices %q: volume is not there", d.Name)
+			return nil, fmt.Errorf("volumeDevices %q: volume not found", d.Name)
 		}
 		access := "rwm"
 		if w.claimReadOnly(d.Name) {

@@ -17,11 +17,11 @@ import (
 
 // Devices assigns the node's devices to containers.
 type Devices interface {
-	// Allocate assigns devices to the containers of a pod. Containers keep those that they have.
+	// Allocate assigns devices to the containers of a pod. Existing assignments are kept.
 	Allocate(ctx context.Context, podID string, containers []devices.Container) error
 	// Prepare returns what a container needs to use its devices. It is called before each start.
 	Prepare(ctx context.Context, podID, container string) (devices.Options, error)
-	// Free takes all devices from a pod.
+	// Free releases all devices of a pod.
 	Free(podID string) error
 }
 
@@ -37,8 +37,8 @@ func wantsDevices(pod *corev1.Pod) bool {
 	})
 }
 
-// allocateDevices assigns the devices that the pod requests. A new pod that cannot have them fails, as on
-// Kubernetes. One that has started before keeps trying.
+// allocateDevices assigns the devices that the pod requests. If they are unavailable, a new pod fails, as
+// in Kubernetes, while a pod that has started before keeps retrying.
 func (w *Worker) allocateDevices(ctx context.Context) error {
 	var list []devices.Container
 	for _, c := range allContainers(w.pod) {
@@ -63,8 +63,8 @@ func (w *Worker) allocateDevices(ctx context.Context) error {
 	return w.setUp("FailedAllocateDevices", err)
 }
 
-// freeDevices takes the devices from a pod that has ended. It is called before the end is reported, because the
-// scheduler then gives them to another pod.
+// freeDevices releases the devices of a pod that has ended. It is called before the terminal phase is reported,
+// because the scheduler then counts the devices as free.
 func (w *Worker) freeDevices(phase corev1.PodPhase) {
 	if w.node.Devices == nil || !podstate.TerminalPhase(phase) {
 		return
@@ -74,7 +74,7 @@ func (w *Worker) freeDevices(phase corev1.PodPhase) {
 	}
 }
 
-// addDevices gives a container its devices. Variables and mounts of the pod's spec replace those of the plug-in.
+// addDevices gives a container its devices. Variables and mounts of the pod's spec override the plug-in's.
 func (w *Worker) addDevices(ctx context.Context, spec *corev1.Container, cfg *runtime.ContainerConfig) error {
 	if w.node.Devices == nil || len(spec.Resources.Limits) == 0 {
 		return nil

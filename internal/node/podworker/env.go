@@ -31,7 +31,7 @@ func newEnvironment() *environment {
 	return &environment{values: map[string]string{}, named: map[string]string{}}
 }
 
-// grow adds the size of a variable or an argument, which its error names.
+// grow adds n bytes to the total size. what names the variable or argument in the error.
 func (e *environment) grow(what string, n int) error {
 	if e.size += n; e.size > maxArguments {
 		return tooLong(what)
@@ -67,7 +67,7 @@ func (e *environment) list() []string {
 }
 
 // expand replaces $(NAME) by its value and $$ by $; references to unknown variables stay as they
-// are. If the result is too long, the error names the text by what.
+// are. If the result is too long, the error refers to the text as what.
 func (e *environment) expand(what, s string) (string, error) {
 	var b strings.Builder
 	last := strings.LastIndexByte(s, ')')
@@ -232,7 +232,7 @@ func (w *Worker) variable(spec *corev1.Container, v corev1.EnvVar, known *enviro
 		}
 		return string(value), true, nil
 	}
-	return "", false, fmt.Errorf("env %q: valueFrom names a source that is not built", v.Name)
+	return "", false, fmt.Errorf("env %q: unsupported valueFrom source", v.Name)
 }
 
 func unless(optional *bool, err error) error {
@@ -315,7 +315,7 @@ func (w *Worker) resource(spec *corev1.Container, ref *corev1.ResourceFieldSelec
 	}
 	q, ok := from[corev1.ResourceName(name)]
 	if !ok && list == "limits" {
-		q = w.wholeNode(name)
+		q = w.nodeCapacity(name)
 	}
 	divisor := ref.Divisor
 	if divisor.IsZero() {

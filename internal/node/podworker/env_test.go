@@ -224,8 +224,8 @@ func TestEnvironment(t *testing.T) {
 		{"from no Secret", nil,
 			[]corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}}}},
 			`! secret "none" not found`},
-		{"a source that is not built", []corev1.EnvVar{{Name: "A", ValueFrom: &corev1.EnvVarSource{}}}, nil,
-			`! env "A": valueFrom names a source that is not built`},
+		{"an unsupported source", []corev1.EnvVar{{Name: "A", ValueFrom: &corev1.EnvVarSource{}}}, nil,
+			`! env "A": unsupported valueFrom source`},
 	}
 	p := podOf(corev1.RestartPolicyAlways, c)
 	p.Labels, p.Annotations = map[string]string{"app.kubernetes.io/x": "l"}, map[string]string{"y": "n"}
@@ -393,7 +393,7 @@ func TestVolumeTranslation(t *testing.T) {
 		{"projected of an unknown kind",
 			corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
 				Sources: []corev1.VolumeProjection{{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{}}},
-			}}, "is not built; configMap, secret, downwardAPI and serviceAccountToken are"},
+			}}, "unsupported projected volume source; supported: configMap, secret, downwardAPI, serviceAccountToken"},
 		{"nfs", corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "nas", Path: "/srv"}}, ""},
 		{"iscsi", corev1.VolumeSource{ISCSI: &corev1.ISCSIVolumeSource{}}, "install the driver and use a claim"},
 	}

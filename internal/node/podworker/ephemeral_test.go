@@ -21,7 +21,7 @@ func with(p *corev1.Pod, c corev1.Container, target string) *corev1.Pod {
 	return p
 }
 
-// TestEphemeral adds containers to a running pod: they run once, beside the others.
+// TestEphemeral adds containers to a running pod: they run once, beside the app containers.
 func TestEphemeral(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
@@ -52,7 +52,7 @@ func TestEphemeral(t *testing.T) {
 		if len(st) != 2 || st[0].State.Terminated == nil || st[1].State.Running == nil {
 			t.Fatalf("after a restart %+v", st)
 		}
-		// It is stopped with the pod.
+		// The ephemeral container is stopped with the pod.
 		w = b.workers["uid-1"]
 		b.forget()
 		w.Want(deleted(b.stored(p), 30))

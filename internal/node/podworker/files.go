@@ -30,14 +30,14 @@ const (
 	statusFormat = 1
 )
 
-// saveStatus writes a status to disk for the next noded; a durable one must survive a power
+// saveStatus writes a status to disk for the next noded; if durable is set, it survives a power
 // failure.
 func (w *Worker) saveStatus(st *corev1.PodStatus, durable bool) (err error) {
 	b, err := st.Marshal()
 	if err != nil {
 		return fmt.Errorf("save the pod's status: %w", err)
 	}
-	if err := os.MkdirAll(w.dir(), 0o755); err != nil { //nolint:gosec // its etc is the pod's
+	if err := os.MkdirAll(w.dir(), 0o755); err != nil { //nolint:gosec // contains the pod's /etc files
 		return fmt.Errorf("save the pod's status: %w", err)
 	}
 	err = atomicfile.Options{NoSync: !durable}.Write(filepath.Join(w.dir(), statusFile), append([]byte{statusFormat}, b...), 0o600)
@@ -106,7 +106,7 @@ func (w *Worker) writeFiles() error {
 	return nil
 }
 
-// fileMounts returns the mounts of those files, except where the container mounts its own.
+// fileMounts returns the mounts of resolv.conf, hosts and hostname, except where the container mounts its own.
 func (w *Worker) fileMounts(spec *corev1.Container) []runtime.Mount {
 	var out []runtime.Mount
 	for _, name := range []string{"resolv.conf", "hosts", "hostname"} {

@@ -59,8 +59,8 @@ func (w *Worker) preStop(c *container) func(ctx context.Context, grace time.Dura
 		return nil
 	}
 	run, ended := w.hook(spec.Lifecycle.PreStop, spec, c.current.ID), c.current.end()
-	return func(whole context.Context, grace time.Duration) {
-		ctx, cancel := context.WithTimeout(whole, grace)
+	return func(parent context.Context, grace time.Duration) {
+		ctx, cancel := context.WithTimeout(parent, grace)
 		defer cancel()
 		gone := make(chan struct{})
 		defer close(gone)
@@ -75,7 +75,7 @@ func (w *Worker) preStop(c *container) func(ctx context.Context, grace time.Dura
 		if err == nil || errors.Is(err, runtime.ErrNotRunning) || errors.Is(err, context.Canceled) {
 			return
 		}
-		w.send(whole, func(w *Worker) {
+		w.send(parent, func(w *Worker) {
 			w.event(corev1.EventTypeWarning, "FailedPreStopHook", fmt.Sprintf("PreStopHook failed: %v", err))
 		})
 	}
@@ -115,7 +115,7 @@ func (w *Worker) hook(h *corev1.LifecycleHandler, spec *corev1.Container, id str
 		}
 	}
 	return func(context.Context) error {
-		return errors.New("a hook of this kind cannot be run; exec, httpGet and sleep can")
+		return errors.New("unsupported hook handler; supported: exec, httpGet, sleep")
 	}
 }
 

@@ -55,7 +55,7 @@ func (w *Worker) pulled(c *container, ref string, took time.Duration, img images
 	c.pulling = false
 	c.endPull()
 	if ref != w.spec(c.name).Image {
-		return // the spec names another image by now
+		return // the spec's image has changed meanwhile
 	}
 	if err == nil {
 		c.image, c.pullFail, c.unreached = &img, nil, nil
@@ -81,8 +81,7 @@ func (w *Worker) pulled(c *container, ref string, took time.Duration, img images
 	w.event(corev1.EventTypeWarning, "Failed", "Error: "+reason)
 }
 
-// useImported uses the image that an administrator imported under the same name, in place of the
-// one in a registry that does not answer.
+// useImported falls back to an imported image of the same name when the registry does not answer.
 func (w *Worker) useImported(c *container, ref string) bool {
 	img, ok := w.node.Images.Imported(ref)
 	if !ok {
@@ -94,8 +93,8 @@ func (w *Worker) useImported(c *container, ref string) bool {
 	return true
 }
 
-// pullEnds is how long a pull may continue after its image appeared on the node: in most cases
-// that pull itself brought the image.
+// pullEnds is how long a pull may continue after its image has appeared on the node. Usually that
+// same pull has fetched the image.
 const pullEnds = time.Second
 
 // lookForImages ends the wait of containers whose image has appeared on the node, through another
@@ -108,7 +107,7 @@ func (w *Worker) lookForImages() {
 		}
 		_, came := w.node.Images.Lookup(spec.Image)
 		came = came && !c.present
-		if !came && c.unreached != nil { // it may have been there, but not for all
+		if !came && c.unreached != nil { // a private image may since have been imported for all pods
 			_, came = w.node.Images.Imported(spec.Image)
 		}
 		if !came {
@@ -126,7 +125,7 @@ func (w *Worker) lookForImages() {
 			c.pulling = false
 		}
 		if c.pullFail != nil {
-			c.pullFail.again = time.Time{}
+			c.pullFail.retryAt = time.Time{}
 		}
 	}
 }
@@ -150,7 +149,7 @@ func (w *Worker) newLogins() {
 	now := w.loginVersions()
 	for _, c := range w.state.containers {
 		if c.pullFail != nil && !c.pulling && c.logins != now {
-			c.pullFail.again = time.Time{}
+			c.pullFail.retryAt = time.Time{}
 		}
 	}
 }

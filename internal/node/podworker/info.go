@@ -15,15 +15,15 @@ type Info struct {
 	// ID is the runtime's ID of the newest run; empty if the container never ran.
 	ID      string
 	Running bool
-	// Newest and Previous are the numbers of the runs whose logs the API calls the current and
-	// the previous ones; negative if there is none.
+	// Newest and Previous are the run numbers of the current log and of the previous log (kubectl
+	// logs --previous). They are negative if there is no such run.
 	Newest, Previous int
 	// Ended is closed when the newest run has ended; nil if there is no run.
 	Ended <-chan struct{}
 	NetNS string
 }
 
-// Info returns the state of a container; with an empty name, only that of the pod.
+// Info returns the state of a container; if the name is empty, only the pod's fields are set.
 func (w *Worker) Info(ctx context.Context, container string) (Info, error) {
 	got := make(chan *Info, 1)
 	w.send(ctx, func(w *Worker) { got <- w.info(container) })
@@ -57,7 +57,7 @@ func (w *Worker) info(container string) *Info {
 		return info
 	}
 	info.ID, info.Running, info.Ended = c.current.ID, c.current.running(), c.current.end()
-	if c.current.ended() && again(w.pod, w.spec(container), c) && !ending(w.pod, &w.state) {
+	if c.current.ended() && willRestart(w.pod, w.spec(container), c) && !ending(w.pod, &w.state) {
 		info.Previous = c.starts - 1 // a restart is due: the logs of this run are the previous ones
 	}
 	return info

@@ -50,7 +50,7 @@ func (w *Worker) start(ctx context.Context, c *container) error {
 		w.notStarted(c, cfg, began, failed)
 		return nil
 	case ctx.Err() != nil:
-		return nil // noded stops; the next one lists what runs
+		return nil // noded is stopping; the next noded lists the running containers
 	case errors.Is(err, runtime.ErrLost), errors.Is(err, runtime.ErrNotFound):
 		w.state.unsure = true
 		c.config = worse(c.config, "CreateContainerError", err.Error(), 200*time.Millisecond, 30*time.Second)
@@ -86,7 +86,7 @@ func (w *Worker) running(c *container, r *run) {
 	for i := range w.pod.Spec.EphemeralContainers {
 		e := &w.pod.Spec.EphemeralContainers[i]
 		if waits := w.state.containers[e.Name]; e.TargetContainerName == c.name && waits.config != nil {
-			waits.config.again = time.Time{} // it waited for this container
+			waits.config.retryAt = time.Time{} // the ephemeral container was waiting for this target
 		}
 	}
 }
@@ -175,9 +175,9 @@ func (w *Worker) ended(c *container) {
 		c.fails = 0
 	}
 	delay := backOff(c.fails)
-	c.again = r.FinishedAt.Add(delay)
+	c.retryAt = r.FinishedAt.Add(delay)
 	c.fails = min(c.fails+1, maxFails)
-	restart := again(w.pod, w.spec(c.name), c) && !ending(w.pod, &w.state)
+	restart := willRestart(w.pod, w.spec(c.name), c) && !ending(w.pod, &w.state)
 	if restart && delay > 0 {
 		w.event(corev1.EventTypeWarning, "BackOff", fmt.Sprintf("Back-off restarting failed container %s in pod %s_%s(%s)",
 			c.name, w.pod.Name, w.pod.Namespace, w.pod.UID))
@@ -187,24 +187,24 @@ func (w *Worker) ended(c *container) {
 	}
 }
 
-// stop stops a container in the background: it runs the preStop hook and sends the signal, both
-// within the grace period, and then kills the container. If the pod ends, the signal is sent after the
-// pod has left its services, so that no request reaches a program that has stopped accepting. Another call with a shorter grace period
-// shortens the one of the stop in progress.
+// stop stops a container in the background: it runs the preStop hook and sends the signal, both within the grace
+// period, and then kills the container. If the pod ends, the signal is sent after the pod has left its services, so
+// that no request reaches a program that has stopped accepting. A second call can shorten the grace period of a stop in
+// progress.
 func (w *Worker) stop(ctx context.Context, c *container) {
 	spec, pod, id := w.spec(c.name), string(w.pod.UID), c.current.ID
-	whole, message := grace(w.pod, &w.state), "Stopping container "+spec.Name
-	left := whole
+	period, message := grace(w.pod, &w.state), "Stopping container "+spec.Name
+	left := period
 	c.halted = w.state.halt != nil && !ending(w.pod, &w.state)
 	switch end := ending(w.pod, &w.state) || over(w.pod, &w.state) || c.halted; {
 	case end && (w.state.ending.IsZero() || c.stopping != nil):
 		w.state.ending = time.Now()
 	case end:
-		left = max(whole-time.Since(w.state.ending), min(whole, shortGrace))
+		left = max(period-time.Since(w.state.ending), min(period, shortGrace))
 	case c.kill != nil:
 		message = c.kill.message
 		if c.kill.grace != nil {
-			whole, left = *c.kill.grace, *c.kill.grace
+			period, left = *c.kill.grace, *c.kill.grace
 		}
 	default:
 		message = fmt.Sprintf("Container %s definition changed, will be restarted", c.name)
@@ -221,7 +221,7 @@ func (w *Worker) stop(ctx context.Context, c *container) {
 		w.event(corev1.EventTypeNormal, "Killing", message)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	this := &stopping{grace: whole, cancel: cancel}
+	this := &stopping{grace: period, cancel: cancel}
 	c.stopping = this
 	w.background(ctx, func(ctx context.Context) func(*Worker) {
 		began := time.Now()
@@ -247,7 +247,7 @@ func (w *Worker) stop(ctx context.Context, c *container) {
 }
 
 // leaveServices makes the pod leave its services, while the preStop hooks run. The returned channel is
-// closed when it has left them, and at the latest after half of the grace period.
+// closed when the pod has left, and at the latest after half of the grace period.
 func (w *Worker) leaveServices(ctx context.Context, grace time.Duration) <-chan struct{} {
 	if w.node.LeaveServices == nil {
 		return nil
@@ -277,7 +277,7 @@ func (w *Worker) stopped(c *container, id string, rc runtime.Container, err erro
 		w.state.unsure = true
 	default:
 		if err == nil {
-			err = errors.New("the container still runs")
+			err = errors.New("the container is still running")
 		}
 		// The next plan stops it again; the back-off prevents a busy loop.
 		w.state.problem = worse(w.state.problem, killFailed, err.Error(), time.Second, 30*time.Second)

@@ -68,7 +68,7 @@ func logsOf(root, uid string) ([]string, error) {
 	return dirs, nil
 }
 
-// CleanLogs removes the logs of all pods that have a directory in pods. The logs of others, such as those of a kubelet, stay.
+// CleanLogs removes the logs of all pods that have a directory in pods. Other logs, such as a kubelet's, stay.
 func CleanLogs(root, pods string) error {
 	entries, err := os.ReadDir(pods)
 	if err != nil {
@@ -86,7 +86,7 @@ func CleanLogs(root, pods string) error {
 		return err
 	}
 	for _, dir := range []string{root, logLinks(root)} {
-		_ = syscall.Rmdir(dir) // it fails if others have files there
+		_ = syscall.Rmdir(dir) // fails if other programs have files there
 	}
 	return nil
 }

@@ -46,8 +46,8 @@ const (
 	lastBackOff  = 5 * time.Minute
 	// goodRun is the length of a run after which the back-off starts over.
 	goodRun = 10 * time.Minute
-	// lostRun is the same for a run that was lost with its sandbox, mostly in a power failure. A
-	// shorter run may itself have caused the loss.
+	// lostRun replaces goodRun for a run that was lost with its sandbox, mostly in a power failure.
+	// A shorter run may itself have caused the loss.
 	lostRun  = time.Second
 	maxFails = 7 // the back-off has reached its maximum by then
 	// pullErrorShown is how long the status shows the error of a pull before it shows the
@@ -55,10 +55,10 @@ const (
 	pullErrorShown = time.Second
 	// killFailed is the reason of a failed stop or teardown, which is retried.
 	killFailed = "FailedKillPod"
-	// shortGrace is the minimum grace period of a container, and the one of a pod that was
+	// shortGrace is the minimum grace period of a container, and the grace period of a pod that was
 	// deleted from the API.
 	shortGrace = 2 * time.Second
-	// leaveWithin is how long a pod that ends may take to leave its services.
+	// leaveWithin is how long a terminating pod may take to leave its services.
 	leaveWithin = 5 * time.Second
 )
 
@@ -73,8 +73,8 @@ func plan(pod *corev1.Pod, s *state, now time.Time) step {
 		}
 	}
 	if s.unsure {
-		if p := s.problem; p != nil && now.Before(p.again) {
-			return step{kind: waitFor, delay: p.again.Sub(now)}
+		if p := s.problem; p != nil && now.Before(p.retryAt) {
+			return step{kind: waitFor, delay: p.retryAt.Sub(now)}
 		}
 		return step{kind: ask}
 	}
@@ -111,8 +111,8 @@ func deadline(pod *corev1.Pod, s *state) time.Time {
 
 // live returns the next step of a pod that should run.
 func live(pod *corev1.Pod, s *state, now time.Time) step {
-	if p := s.problem; p != nil && now.Before(p.again) {
-		return step{kind: waitFor, delay: p.again.Sub(now)}
+	if p := s.problem; p != nil && now.Before(p.retryAt) {
+		return step{kind: waitFor, delay: p.retryAt.Sub(now)}
 	}
 	switch {
 	case !s.devicesDone:
@@ -130,14 +130,14 @@ func live(pod *corev1.Pod, s *state, now time.Time) step {
 	if next.kind != waitFor || !s.stale {
 		return next
 	}
-	if f := s.staleFail; f != nil && now.Before(f.again) {
-		return sooner(next, step{delay: f.again.Sub(now)})
+	if f := s.staleFail; f != nil && now.Before(f.retryAt) {
+		return sooner(next, step{delay: f.retryAt.Sub(now)})
 	}
 	return step{kind: refreshFiles}
 }
 
-// advance starts what is due: the init containers in order, then the others, each after the
-// postStart hook of the previous one.
+// advance returns the next due step of a container: the init containers in order, then the app
+// containers, each after the postStart hook of its predecessor.
 func advance(pod *corev1.Pod, s *state, now time.Time) step {
 	wait := step{kind: waitFor}
 	for _, spec := range ephemeral(pod) {
@@ -197,26 +197,26 @@ func oneContainer(pod *corev1.Pod, spec *corev1.Container, s *state, now time.Ti
 		}
 		return idle
 	}
-	if c.current.ended() && !again(pod, spec, c) {
+	if c.current.ended() && !willRestart(pod, spec, c) {
 		return idle
 	}
-	if now.Before(c.again) {
-		return until(c.again)
+	if now.Before(c.retryAt) {
+		return until(c.retryAt)
 	}
 	if c.image == nil {
 		f := c.pullFail
 		switch {
-		case f == nil || !now.Before(f.again):
+		case f == nil || !now.Before(f.retryAt):
 			return step{kind: pull, container: c.name}
 		case f.reason == errImagePull && !f.reported && now.Before(f.at.Add(pullErrorShown)):
 			return until(f.at.Add(pullErrorShown))
 		case f.reason == errImagePull && !f.reported:
 			return step{kind: pullLater, container: c.name}
 		}
-		return until(f.again)
+		return until(f.retryAt)
 	}
-	if c.config != nil && now.Before(c.config.again) {
-		return until(c.config.again)
+	if c.config != nil && now.Before(c.config.retryAt) {
+		return until(c.config.retryAt)
 	}
 	return step{kind: start, container: c.name}
 }
@@ -225,8 +225,8 @@ func oneContainer(pod *corev1.Pod, spec *corev1.Container, s *state, now time.Ti
 // in a row restart it once.
 const imageSettles = time.Second
 
-// replace returns the next step of a running container that has to use another image. The pull ends
-// before the container does, so that it is down only briefly.
+// replace returns the next step of a running container that has to use another image. The image is
+// pulled before the container is stopped, to keep the downtime short.
 func replace(c *container, now time.Time) step {
 	switch due := c.imageChanged.Add(imageSettles); {
 	case now.Before(due):
@@ -237,13 +237,13 @@ func replace(c *container, now time.Time) step {
 	return step{kind: stop, container: c.name}
 }
 
-// outdated reports whether a running container uses another image than its spec now names.
+// outdated reports whether a running container uses a different image than its spec.
 func outdated(spec *corev1.Container, c *container) bool {
 	return c.current.image != "" && c.current.image != spec.Image
 }
 
-// again reports whether an ended container is restarted.
-func again(pod *corev1.Pod, spec *corev1.Container, c *container) bool {
+// willRestart reports whether an ended container is restarted.
+func willRestart(pod *corev1.Pod, spec *corev1.Container, c *container) bool {
 	switch restartPolicy(pod, spec) {
 	case corev1.RestartPolicyNever:
 		return false
@@ -268,8 +268,8 @@ func isInit(pod *corev1.Pod, name string) bool {
 	return slices.ContainsFunc(pod.Spec.InitContainers, func(c corev1.Container) bool { return c.Name == name })
 }
 
-// started reports whether the containers after this one may start: it runs, its postStart hook
-// has ended and its startup probe has succeeded.
+// started reports whether the following containers may start: c runs, its postStart hook has ended
+// and its startup probe has succeeded.
 func started(spec *corev1.Container, c *container) bool {
 	return c.current.running() && !c.hooking && (spec.StartupProbe == nil || c.probeStarted)
 }
@@ -292,7 +292,7 @@ func over(pod *corev1.Pod, s *state) bool {
 	for i := range pod.Spec.Containers {
 		spec := &pod.Spec.Containers[i]
 		c := s.containers[spec.Name]
-		if !c.current.ended() || again(pod, spec, c) {
+		if !c.current.ended() || willRestart(pod, spec, c) {
 			return false
 		}
 	}
@@ -304,7 +304,7 @@ func initFailed(pod *corev1.Pod, s *state) bool {
 	for i := range pod.Spec.InitContainers {
 		spec := &pod.Spec.InitContainers[i]
 		c := s.containers[spec.Name]
-		if !sidecar(spec) && !s.begun && c.current.ended() && c.current.failed() && !again(pod, spec, c) {
+		if !sidecar(spec) && !s.begun && c.current.ended() && c.current.failed() && !willRestart(pod, spec, c) {
 			return true
 		}
 	}
@@ -314,8 +314,8 @@ func initFailed(pod *corev1.Pod, s *state) bool {
 // end stops the running containers, the sidecars last and in reverse order, and then tears the
 // pod down.
 func end(pod *corev1.Pod, s *state, now time.Time) step {
-	if p := s.problem; p != nil && p.reason == killFailed && now.Before(p.again) {
-		return step{kind: waitFor, delay: p.again.Sub(now)}
+	if p := s.problem; p != nil && p.reason == killFailed && now.Before(p.retryAt) {
+		return step{kind: waitFor, delay: p.retryAt.Sub(now)}
 	}
 	hurry := grace(pod, s)
 	busy := false
@@ -362,13 +362,13 @@ func mustStop(c *container, grace time.Duration) bool {
 	return c.current.running()
 }
 
-// grace returns the grace period for the containers of a pod that ends.
+// grace returns the grace period for the containers of a terminating pod.
 func grace(pod *corev1.Pod, s *state) time.Duration {
-	whole := podGrace(pod, s)
+	period := podGrace(pod, s)
 	if s.halt != nil {
-		return min(whole, *s.halt)
+		return min(period, *s.halt)
 	}
-	return whole
+	return period
 }
 
 func podGrace(pod *corev1.Pod, s *state) time.Duration {

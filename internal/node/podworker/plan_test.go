@@ -67,11 +67,11 @@ func TestPlan(t *testing.T) {
 		{"volumes first", func(_ *corev1.Pod, s *state) { s.volumesDone, s.attached, s.sandbox = false, false, false }, "volumes"},
 		{"then the network", func(_ *corev1.Pod, s *state) { s.attached, s.sandbox = false, false }, "attach"},
 		{"then the sandbox", func(_ *corev1.Pod, s *state) { s.sandbox = false }, "sandbox"},
-		{"a problem waits", func(_ *corev1.Pod, s *state) { s.sandbox, s.problem = false, &problem{again: later(7)} }, "wait 7s"},
-		{"and is tried again", func(_ *corev1.Pod, s *state) { s.sandbox, s.problem = false, &problem{again: now} }, "sandbox"},
+		{"a problem waits", func(_ *corev1.Pod, s *state) { s.sandbox, s.problem = false, &problem{retryAt: later(7)} }, "wait 7s"},
+		{"and is tried again", func(_ *corev1.Pod, s *state) { s.sandbox, s.problem = false, &problem{retryAt: now} }, "sandbox"},
 		{"an unknown state asks", func(_ *corev1.Pod, s *state) { allUp(s); s.unsure = true }, "ask"},
 		{"an unknown state waits after a problem",
-			func(_ *corev1.Pod, s *state) { s.unsure, s.problem = true, &problem{again: later(2)} }, "wait 2s"},
+			func(_ *corev1.Pod, s *state) { s.unsure, s.problem = true, &problem{retryAt: later(2)} }, "wait 2s"},
 		{"the sidecar starts first", func(*corev1.Pod, *state) {}, "start s"},
 		{"the next waits for its startup probe", func(p *corev1.Pod, s *state) {
 			p.Spec.InitContainers[0].StartupProbe = &corev1.Probe{}
@@ -83,7 +83,7 @@ func TestPlan(t *testing.T) {
 		{"a failed one waits its back-off", func(_ *corev1.Pod, s *state) {
 			up(s.containers["s"])
 			down(s.containers["i"], 1)
-			s.containers["i"].again = later(9)
+			s.containers["i"].retryAt = later(9)
 		}, "wait 9s"},
 		{"and starts again", func(_ *corev1.Pod, s *state) { up(s.containers["s"]); down(s.containers["i"], 1) }, "start i"},
 		{"a sidecar that ended starts again before it", func(_ *corev1.Pod, s *state) { down(s.containers["s"], 1) }, "start s"},
@@ -103,35 +103,35 @@ func TestPlan(t *testing.T) {
 			allUp(s)
 			for n, name := range []string{"a", "b", "s"} {
 				down(s.containers[name], 1)
-				s.containers[name].again = later(30 - n)
+				s.containers[name].retryAt = later(30 - n)
 			}
 		}, "wait 28s"},
 		{"a sidecar in back-off holds up nobody", func(_ *corev1.Pod, s *state) {
 			allUp(s)
 			down(s.containers["s"], 1)
-			s.containers["s"].again = later(5)
+			s.containers["s"].retryAt = later(5)
 			down(s.containers["b"], 1)
 		}, "start b"},
 		{"image", func(_ *corev1.Pod, s *state) { s.containers["s"].image = nil }, "pull s"},
 		{"pulling", func(_ *corev1.Pod, s *state) { s.containers["s"].image, s.containers["s"].pulling = nil, true }, "wait"},
 		{"a failed pull shows its error", func(_ *corev1.Pod, s *state) {
-			s.containers["s"].image, s.containers["s"].pullFail = nil, &problem{reason: errImagePull, at: now, again: later(10)}
+			s.containers["s"].image, s.containers["s"].pullFail = nil, &problem{reason: errImagePull, at: now, retryAt: later(10)}
 		}, "wait 1s"},
 		{"then its back-off", func(_ *corev1.Pod, s *state) {
-			s.containers["s"].image, s.containers["s"].pullFail = nil, &problem{reason: errImagePull, at: later(-1), again: later(9)}
+			s.containers["s"].image, s.containers["s"].pullFail = nil, &problem{reason: errImagePull, at: later(-1), retryAt: later(9)}
 		}, "pull later s"},
 		{"and waits", func(_ *corev1.Pod, s *state) {
 			s.containers["s"].image, s.containers["s"].pullFail = nil,
-				&problem{reason: errImagePull, at: later(-2), again: later(8), reported: true}
+				&problem{reason: errImagePull, at: later(-2), retryAt: later(8), reported: true}
 		}, "wait 8s"},
 		{"and is tried again", func(_ *corev1.Pod, s *state) {
 			s.containers["s"].image, s.containers["s"].pullFail = nil,
-				&problem{reason: errImagePull, at: later(-10), again: now, reported: true}
+				&problem{reason: errImagePull, at: later(-10), retryAt: now, reported: true}
 		}, "pull s"},
 		{"a bad name only waits", func(_ *corev1.Pod, s *state) {
-			s.containers["s"].image, s.containers["s"].pullFail = nil, &problem{reason: "InvalidImageName", at: now, again: later(10)}
+			s.containers["s"].image, s.containers["s"].pullFail = nil, &problem{reason: "InvalidImageName", at: now, retryAt: later(10)}
 		}, "wait 10s"},
-		{"a bad configuration waits", func(_ *corev1.Pod, s *state) { s.containers["s"].config = &problem{again: later(3)} }, "wait 3s"},
+		{"a bad configuration waits", func(_ *corev1.Pod, s *state) { s.containers["s"].config = &problem{retryAt: later(3)} }, "wait 3s"},
 		{"kill", func(_ *corev1.Pod, s *state) { allUp(s); s.containers["b"].kill = &kill{} }, "stop b"},
 		{"killing", func(_ *corev1.Pod, s *state) {
 			allUp(s)
@@ -154,7 +154,7 @@ func TestPlan(t *testing.T) {
 		{"stale files after a problem", func(_ *corev1.Pod, s *state) {
 			allUp(s)
 			s.stale, s.staleFail = true,
-				&problem{again: later(4)}
+				&problem{retryAt: later(4)}
 		}, "wait 4s"},
 		{"starts before stale files", func(_ *corev1.Pod, s *state) { s.stale = true }, "start s"},
 		{"time is not up", func(p *corev1.Pod, s *state) { allUp(s); deadline(p, 60) }, "wait 1m0s"},
@@ -197,12 +197,12 @@ func TestPlan(t *testing.T) {
 		{"end: a kill that failed", func(p *corev1.Pod, s *state) {
 			allUp(s)
 			remove(p, 30)
-			s.problem = &problem{reason: killFailed, again: later(1)}
+			s.problem = &problem{reason: killFailed, retryAt: later(1)}
 		}, "wait 1s"},
 		{"end: another problem does not count", func(p *corev1.Pod, s *state) {
 			allUp(s)
 			remove(p, 30)
-			s.problem = &problem{reason: failedMount, again: later(1)}
+			s.problem = &problem{reason: failedMount, retryAt: later(1)}
 		}, "stop a"},
 		{"end: then everything else", func(p *corev1.Pod, _ *state) { remove(p, 30) }, "tear down"},
 		{"end: the object stays", func(p *corev1.Pod, s *state) { remove(p, 30); s.cleaned = true }, "wait"},
@@ -309,7 +309,7 @@ func TestStatus(t *testing.T) {
 		{"back-off", func(_ *corev1.Pod, s *state) {
 			allUp(s)
 			down(s.containers["b"], 1)
-			s.containers["b"].fails, s.containers["b"].again, s.containers["b"].starts = 2, later(10), 2
+			s.containers["b"].fails, s.containers["b"].retryAt, s.containers["b"].starts = 2, later(10), 2
 		}, "Running | s Running ready | i Completed/0 ready | a Running ready | b CrashLoopBackOff last Error/1 #1", "True",
 			"ContainersNotReady containers with unready status: [b]"},
 		{"ended just now", func(_ *corev1.Pod, s *state) { allUp(s); down(s.containers["b"], 1) },
@@ -410,7 +410,7 @@ func TestRemember(t *testing.T) {
 	}}
 	s := newState(p, known, nil, now)
 	a, b := s.containers["a"], s.containers["b"]
-	if a.starts != 5 || a.current.ExitCode != 3 || a.current.ID != "a-4" || !a.again.Equal(later(-5).Add(80*time.Second)) {
+	if a.starts != 5 || a.current.ExitCode != 3 || a.current.ID != "a-4" || !a.retryAt.Equal(later(-5).Add(80*time.Second)) {
 		t.Errorf("a: %+v %+v", a, a.current)
 	}
 	if b.starts != 1 || b.current.State != runtime.Lost || b.current.reason != "" {

@@ -1,10 +1,10 @@
 // Package podworker manages the life of one pod on a node. A worker compares the desired with the
-// actual state, takes the next step, and reports the status. Both the next step and the status
-// are pure functions of the two states; a status never goes back to an earlier phase.
+// actual state, takes the next step, and reports the status. Both the next step and the status are
+// pure functions of the two states; a status never goes back to an earlier phase.
 //
-// A worker may die with noded at any point. The next one finds the sandbox and the containers in
-// the runtime's list. What the runtime does not know (restart counts, how runs ended whose
-// sandbox is gone) it reads from the status that the worker saves in the pod's directory.
+// A worker may die with noded at any point. The next worker finds the sandbox and the containers in
+// the runtime's list. It reads the rest (restart counts, and the results of runs whose sandbox is
+// gone) from the status file in the pod's directory.
 package podworker
 
 import (
@@ -48,7 +48,7 @@ type Node struct {
 	Network     Network
 	Images      Images
 	Volumes     Volumes
-	Devices     Devices // nil if the node has none
+	Devices     Devices // nil if the node has no device manager
 	// Slots limits how many containers and sandboxes start at the same time.
 	Slots chan struct{}
 	// Report sends the newest status to the API. Terminated means that only the object is left,
@@ -57,16 +57,16 @@ type Node struct {
 	// Pending reports whether a status of the pod is still on its way to the API. Nil means
 	// never.
 	Pending func(pod *corev1.Pod) bool
-	// Fits returns why the node cannot give a pod the resources that it requests (Deferred or
-	// Infeasible, and a message), or nothing. Nil means that it always can.
+	// Fits returns a reason (Deferred or Infeasible) and a message if the node lacks the resources
+	// that a pod requests, and empty strings otherwise. If Fits is nil, every pod fits.
 	Fits func(pod *corev1.Pod) (reason, message string)
 	// Event records an event of a pod.
 	Event func(pod *corev1.Pod, eventType, reason, message string)
-	// Token returns a token of the pod's service account, the same one until it is due for
-	// renewal. Nil means that the node has no tokens.
+	// Token returns a token of the pod's service account, cached until it is due for renewal. Nil
+	// means that the node has no tokens.
 	Token func(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceAccountTokenProjection) (string, error)
-	// LeaveServices waits until no node sends new connections for a Service to a pod that ends, or until
-	// ctx ends. Nil means that no Service has pods of this node.
+	// LeaveServices waits until no node sends new connections for a Service to a terminating pod, or
+	// until ctx ends. Nil means that no Service has pods of this node.
 	LeaveServices func(ctx context.Context, pod *corev1.Pod)
 	// Cluster provides the cluster's objects and settings.
 	Cluster Cluster
@@ -86,8 +86,8 @@ type Cluster interface {
 	// ConfigMap and Secret return an object that the pod refers to; false if it is missing.
 	ConfigMap(namespace, name string) (*corev1.ConfigMap, bool)
 	Secret(namespace, name string) (*corev1.Secret, bool)
-	// Claim returns a claim that the pod uses, and PersistentVolume the volume to which one is bound;
-	// false if it is missing.
+	// Claim returns a claim that the pod uses, and PersistentVolume a bound volume; false if the
+	// object is missing.
 	Claim(namespace, name string) (*corev1.PersistentVolumeClaim, bool)
 	PersistentVolume(name string) (*corev1.PersistentVolume, bool)
 	// Self returns the node's own object; nil if it is not known yet.
@@ -109,7 +109,7 @@ type Worker struct {
 	desired      *corev1.Pod
 	desiredIsNew bool
 	refresh      bool
-	images       bool                     // some arrived; not handled yet
+	images       bool                     // images have arrived; not handled yet
 	exits        map[string]runtime.Event // by container; not handled yet
 	lost         bool                     // the sandbox may be lost; not handled yet
 	halt         *time.Duration
@@ -192,10 +192,10 @@ func (w *Worker) Event(e runtime.Event) {
 	w.wake()
 }
 
-// Halt stops the pod's containers because the machine shuts down. Their preStop hooks run, and
-// the grace period is the pod's or the given one, whichever is shorter. The pod stays on the
-// node, and after the reboot its containers start again unless its restart policy is Never.
-// Another call with a shorter grace period shortens the current one. Halt never blocks.
+// Halt stops the pod's containers because the machine shuts down. Their preStop hooks run, and the
+// pod's grace period is capped at grace. The pod stays on the node, and after the reboot its
+// containers start again unless its restart policy is Never. A second call can shorten the grace
+// period. Halt never blocks.
 func (w *Worker) Halt(grace time.Duration) {
 	w.mu.Lock()
 	w.halt = &grace

@@ -26,8 +26,8 @@ const (
 // maxProbeOutput limits how much of a probe's output is kept.
 const maxProbeOutput = 10 << 10
 
-// watchProbes starts the probes that should run and stops the others. Until the startup probe has
-// succeeded it is the only one, and a pod that ends has only readiness probes.
+// watchProbes starts the probes that should run and stops the rest. The startup probe runs alone
+// until it has succeeded, and a terminating pod has only readiness probes.
 func (w *Worker) watchProbes(ctx context.Context) {
 	for _, spec := range allContainers(w.pod) {
 		c := w.state.containers[spec.Name]

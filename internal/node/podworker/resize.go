@@ -61,8 +61,8 @@ func resizeStep(spec *corev1.Container, c *container, s *state, now time.Time) (
 	if !resized(spec, c) || c.stopping != nil {
 		return step{}, false
 	}
-	if s.resize != nil && now.Before(s.resize.again) {
-		return step{kind: waitFor, delay: s.resize.again.Sub(now)}, true
+	if s.resize != nil && now.Before(s.resize.retryAt) {
+		return step{kind: waitFor, delay: s.resize.retryAt.Sub(now)}, true
 	}
 	return step{kind: resize, container: c.name}, true
 }
@@ -81,10 +81,10 @@ func (w *Worker) resize(ctx context.Context, c *container) error {
 		c.kill = &kill{message: fmt.Sprintf("Container %s resize requires restart", c.name)}
 		return nil
 	}
-	pod, whole, part := string(w.pod.UID), podLimits(w.pod), limits(spec.Resources)
+	pod, total, part := string(w.pod.UID), podLimits(w.pod), limits(spec.Resources)
 	// Raise the pod's limits first and lower them last. While one container grows and another
 	// shrinks, the larger limit applies.
-	first, old := whole, limitsOf(w.pod, &w.state)
+	first, old := total, limitsOf(w.pod, &w.state)
 	if old.Memory > first.Memory && first.Memory > 0 {
 		first.Memory = 0
 	}
@@ -95,8 +95,8 @@ func (w *Worker) resize(ctx context.Context, c *container) error {
 	if err == nil {
 		err = w.node.Runtime.UpdateContainer(ctx, pod, c.current.ID, part)
 	}
-	if err == nil && (first.Memory != whole.Memory || first.CPUQuota != whole.CPUQuota) {
-		err = w.node.Runtime.UpdateSandbox(ctx, pod, whole)
+	if err == nil && (first.Memory != total.Memory || first.CPUQuota != total.CPUQuota) {
+		err = w.node.Runtime.UpdateSandbox(ctx, pod, total)
 	}
 	if err != nil {
 		w.state.resize = worse(w.state.resize, corev1.PodReasonError, fmt.Sprintf("resize container %s: %v", c.name, err),

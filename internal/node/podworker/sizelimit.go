@@ -22,7 +22,7 @@ const measureEvery = time.Minute
 type sizeLimit struct {
 	dirs    []string
 	bytes   int64
-	message string // the kubelet's
+	message string // the kubelet's eviction message
 }
 
 // sizeLimits returns the limits of the pod's emptyDirs on disk, and its limits of ephemeral-storage. A container's limit
@@ -78,7 +78,7 @@ func (w *Worker) enforceSizeLimits(ctx context.Context) {
 	}
 }
 
-// diskUsage returns the total size of those directories that exist.
+// diskUsage returns the total size of dirs, skipping missing directories.
 func (n *Node) diskUsage(ctx context.Context, dirs []string) (total int64) {
 	for _, dir := range dirs {
 		bytes, err := volumes.DiskUsage(ctx, dir)

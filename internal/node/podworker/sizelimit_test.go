@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// TestSizeLimit evicts a pod when the files in its emptyDir take too much space. Links and holes take none.
+// TestSizeLimit evicts a pod when the files in its emptyDir take too much space. Links and holes do not count.
 func TestSizeLimit(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		p, limit := podOf(corev1.RestartPolicyAlways, con("a", "serve")), resource.MustParse("1Mi")

@@ -181,7 +181,7 @@ func stopSignal(name string) (syscall.Signal, error) {
 	return s, nil
 }
 
-// limits converts requests and limits to those of a cgroup.
+// limits converts requests and limits to cgroup settings.
 func limits(r corev1.ResourceRequirements) runtime.Resources {
 	var out runtime.Resources
 	request, ok := r.Requests[corev1.ResourceCPU]
@@ -341,7 +341,7 @@ func (w *Worker) mount(ctx context.Context, spec *corev1.Container, id string, e
 	for i, vm := range spec.VolumeMounts {
 		source, ok := w.state.volumes[vm.Name]
 		if !ok {
-			return fmt.Errorf("volumeMounts %q: volume is not there", vm.Name)
+			return fmt.Errorf("volumeMounts %q: volume not found", vm.Name)
 		}
 		sub := vm.SubPath
 		if vm.SubPathExpr != "" {

@@ -22,8 +22,8 @@ type state struct {
 	addresses []netip.Addr
 	netns     string
 	// former has the pod's previous addresses. After a power failure of the machine the pod gets them
-	// again if possible, because services refer to them and may be unable to learn others
-	// while there is no control plane.
+	// again if possible, because endpoints refer to these addresses and cannot be updated while the
+	// control plane is down.
 	former []netip.Addr
 	// devicesDone means that the containers have the devices that they request.
 	devicesDone bool
@@ -41,15 +41,14 @@ type state struct {
 	begun     bool
 	tearing   bool // sandbox, network and volumes are being removed
 	cleaned   bool // only the directory and the logs are left
-	swept     bool // these are removed too
+	swept     bool // the directory and the logs are removed too
 	startedAt time.Time
 	// ending is when the pod's containers were first stopped.
 	ending time.Time
-	// left is closed when the pod has left its services, or when the containers wait no longer for that;
-	// nil before the pod ends.
+	// left is closed when the pod has left its services or that wait has timed out. It is nil until the
+	// pod terminates.
 	left chan struct{}
-	// halt is set when the machine shuts down: the containers must end within it, and none
-	// starts.
+	// halt is the grace period of a machine shutdown, or nil. While it is set, no container starts.
 	halt *time.Duration
 	// problem is why the set-up failed; it is retried.
 	problem    *problem
@@ -66,7 +65,7 @@ type state struct {
 
 type problem struct {
 	reason, message string
-	at, again       time.Time
+	at, retryAt     time.Time
 	times           int
 	reported        bool // the status has reported that it is retried later
 }
@@ -75,13 +74,13 @@ type problem struct {
 type container struct {
 	name string
 	// image is the image to start; nil until it is found or pulled. imageChanged is when the spec last
-	// named another one.
+	// changed the image.
 	image        *images.Image
 	imageChanged time.Time
 	pulling      bool
 	pullFail     *problem
 	// endPull cancels the pull in progress. present means that the image was on the node when the
-	// pull began or failed; came is when it was first seen there since.
+	// pull began or failed; came is when the image first appeared afterwards.
 	endPull context.CancelFunc
 	present bool
 	came    time.Time
@@ -95,10 +94,10 @@ type container struct {
 	last    *run
 	// starts counts the runs.
 	starts int
-	// fails counts consecutive failures, for the back-off; again is the earliest time of the next
+	// fails counts consecutive failures, for the back-off; retryAt is the earliest time of the next
 	// start.
-	fails int
-	again time.Time
+	fails   int
+	retryAt time.Time
 	// has holds the resources of the newest run; nil before the first one.
 	has *corev1.ResourceRequirements
 	// config is why the container cannot be created.
@@ -120,7 +119,7 @@ type container struct {
 
 type kill struct {
 	message string
-	grace   *time.Duration // nil: the pod's
+	grace   *time.Duration // nil means the pod's grace period
 }
 
 type stopping struct {
@@ -275,7 +274,7 @@ func (c *container) resume() {
 	}
 	if c.current != nil && c.current.reason != nodeShutdown {
 		c.fails = min(c.starts, maxFails)
-		c.again = c.current.FinishedAt.Add(backOff(c.fails - 1))
+		c.retryAt = c.current.FinishedAt.Add(backOff(c.fails - 1))
 	}
 }
 
@@ -287,7 +286,7 @@ func (s *state) observe(e runtime.Event) {
 	}
 }
 
-// seen applies the runtime's view of the sandbox; nil means that it has none.
+// seen applies the runtime's view of the sandbox; nil means that the sandbox does not exist.
 func (s *state) seen(sb *runtime.Sandbox, now time.Time) {
 	s.unsure, s.sandbox = false, sb != nil && sb.State == runtime.SandboxReady
 	for _, c := range s.containers {
@@ -309,15 +308,15 @@ func (r *run) lose(now time.Time) {
 	r.State, r.ExitCode, r.FinishedAt = runtime.Lost, runtime.ExitLost, now
 }
 
-// refresh retries at once what failed because a ConfigMap, Secret or RuntimeClass was missing.
+// refresh ends the back-off of steps that failed because a ConfigMap, Secret or RuntimeClass was missing.
 func (s *state) refresh() {
 	s.stale, s.staleFail = true, nil
 	if s.problem != nil && slices.Contains([]string{failedMount, failedMap, noSandbox}, s.problem.reason) {
-		s.problem.again = time.Time{}
+		s.problem.retryAt = time.Time{}
 	}
 	for _, c := range s.containers {
 		if c.config != nil {
-			c.config.again = time.Time{}
+			c.config.retryAt = time.Time{}
 		}
 	}
 }
@@ -334,7 +333,7 @@ func (s *state) changed(old, pod *corev1.Pod, now time.Time) {
 		if c == nil {
 			s.containers[spec.Name] = &container{name: spec.Name}
 		} else if was[spec.Name] != spec.Image {
-			c.image, c.pullFail, c.unreached, c.config, c.again, c.fails = nil, nil, nil, nil, time.Time{}, 0
+			c.image, c.pullFail, c.unreached, c.config, c.retryAt, c.fails = nil, nil, nil, nil, time.Time{}, 0
 			c.imageChanged = now
 		}
 	}
@@ -362,7 +361,7 @@ func (s *state) rerun(pod *corev1.Pod) {
 	for i := range pod.Spec.InitContainers {
 		spec := &pod.Spec.InitContainers[i]
 		if c := s.containers[spec.Name]; !sidecar(spec) && c.current.ended() {
-			c.last, c.current, c.again = c.current, nil, time.Time{}
+			c.last, c.current, c.retryAt = c.current, nil, time.Time{}
 		}
 	}
 }

@@ -111,9 +111,9 @@ func containerStatus(pod *corev1.Pod, s *state, spec *corev1.Container, c *conta
 // pause returns why an ended container has not been restarted yet, or nil.
 func pause(pod *corev1.Pod, s *state, spec *corev1.Container, c *container, now time.Time) *corev1.ContainerStateWaiting {
 	switch {
-	case !again(pod, spec, c) || ending(pod, s) || over(pod, s):
+	case !willRestart(pod, spec, c) || ending(pod, s) || over(pod, s):
 		return nil
-	case now.Before(c.again):
+	case now.Before(c.retryAt):
 		return &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff", Message: fmt.Sprintf(
 			"back-off %s restarting failed container=%s pod=%s_%s(%s)",
 			backOff(max(c.fails-1, 0)), c.name, pod.Name, pod.Namespace, pod.UID)}
@@ -177,7 +177,7 @@ func cut(s string, limit int) string {
 	return strings.ToValidUTF8(s[:limit], "")
 }
 
-// phase derives the pod's phase from its containers. A final phase never changes, and none is
+// phase derives the pod's phase from its containers. A terminal phase never changes, and is not
 // reported while a container runs.
 func phase(pod *corev1.Pod, s *state, initialized bool) corev1.PodPhase {
 	if podstate.Done(pod) {
@@ -189,7 +189,7 @@ func phase(pod *corev1.Pod, s *state, initialized bool) corev1.PodPhase {
 		spec := &pod.Spec.Containers[i]
 		c := s.containers[spec.Name]
 		switch {
-		case c.current.ended() && c.current.failed() && (dead || !again(pod, spec, c)):
+		case c.current.ended() && c.current.failed() && (dead || !willRestart(pod, spec, c)):
 			bad++
 		case c.current == nil && c.last == nil, c.hooking && c.last == nil:
 			never++
@@ -237,15 +237,15 @@ func conditions(pod *corev1.Pod, s *state, st *corev1.PodStatus, initialized boo
 		ready = condition(corev1.ContainersReady, false, "PodCompleted", "")
 		init = corev1.PodCondition{Type: corev1.PodInitialized, Status: corev1.ConditionTrue, Reason: "PodCompleted"}
 	}
-	whole := ready
-	whole.Type = corev1.PodReady
+	podReady := ready
+	podReady.Type = corev1.PodReady
 	if bad := gates(pod); ready.Status == corev1.ConditionTrue && len(bad) > 0 {
-		whole = condition(corev1.PodReady, false, "ReadinessGatesNotReady", strings.Join(bad, ", "))
+		podReady = condition(corev1.PodReady, false, "ReadinessGatesNotReady", strings.Join(bad, ", "))
 	}
-	if s.halt != nil && whole.Status == corev1.ConditionTrue { // remove it from services before it ends
-		whole = condition(corev1.PodReady, false, nodeShutdown, shutdownMessage)
+	if s.halt != nil && podReady.Status == corev1.ConditionTrue { // remove it from services before it ends
+		podReady = condition(corev1.PodReady, false, nodeShutdown, shutdownMessage)
 	}
-	list := []corev1.PodCondition{condition(corev1.PodReadyToStartContainers, s.sandbox, "", ""), init, whole, ready}
+	list := []corev1.PodCondition{condition(corev1.PodReadyToStartContainers, s.sandbox, "", ""), init, podReady, ready}
 	// A pod that was created for this node never went through a scheduler.
 	list = append(list, condition(corev1.PodScheduled, true, "", ""))
 	list = append(list, resizeConditions(pod, s)...)
@@ -279,8 +279,8 @@ func condition(t corev1.PodConditionType, ok bool, reason, message string) corev
 	return corev1.PodCondition{Type: t, Status: corev1.ConditionFalse, Reason: reason, Message: message}
 }
 
-// since returns when a condition took its status: the time last reported, else the one in the
-// API, else now.
+// since returns a condition's lastTransitionTime: the time last reported, else the time in the API,
+// else now.
 func since(pod *corev1.Pod, s *state, c corev1.PodCondition, now time.Time) metav1.Time {
 	for _, old := range slices.Concat(s.conditions, pod.Status.Conditions) {
 		if old.Type == c.Type && old.Status == c.Status {

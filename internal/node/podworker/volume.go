@@ -54,7 +54,7 @@ func (w *Worker) makeVolumes(ctx context.Context) error {
 	}
 	cfg.Tokens = w.volumeToken
 	files := 0
-	var failed error // the other volumes are updated all the same: one may hold a token that ends soon
+	var failed error // keep updating the other volumes: a token in them may expire soon
 	for i := range w.pod.Spec.Volumes {
 		name := w.pod.Spec.Volumes[i].Name
 		v, err := w.volume(ctx, &w.pod.Spec.Volumes[i])
@@ -241,7 +241,7 @@ func (w *Worker) projected(ctx context.Context, p *corev1.ProjectedVolumeSource)
 		case s.ServiceAccountToken != nil:
 			err = w.tokenFile(ctx, f, s.ServiceAccountToken, p.DefaultMode)
 		default:
-			err = fmt.Errorf("a projected source of this kind is not built; configMap, secret, downwardAPI and serviceAccountToken are")
+			err = fmt.Errorf("unsupported projected volume source; supported: configMap, secret, downwardAPI, serviceAccountToken")
 		}
 		if err == nil {
 			err = checkSize(f.Size())
@@ -298,8 +298,8 @@ func onlyUser(p *corev1.Pod) (int64, bool) {
 	return *user, true
 }
 
-// wholeNode returns the node's capacity, the default for a container without a limit.
-func (w *Worker) wholeNode(name string) resource.Quantity {
+// nodeCapacity returns the node's capacity, the default for a container without a limit.
+func (w *Worker) nodeCapacity(name string) resource.Quantity {
 	switch {
 	case name == "cpu":
 		return *resource.NewQuantity(int64(runtime.NumCPU()), resource.DecimalSI)

@@ -72,8 +72,8 @@ func TestImageArrives(t *testing.T) {
 		b.run(p)
 		b.is(p, "Running Ready | a Running ready")
 	})
-	// One that was pulled before, with a login perhaps, is for all once it is
-	// imported.
+	// An image that was pulled before, perhaps with credentials, is available to all pods once it
+	// is imported.
 	inBubble(t, func(b *bed) {
 		b.imgs.fail = unreachable
 		b.imgs.put("no/such", false)

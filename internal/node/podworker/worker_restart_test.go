@@ -92,15 +92,15 @@ func (r blind) RemoveSandbox(ctx context.Context, id string) error {
 	return r.Runtime.RemoveSandbox(ctx, id)
 }
 
-func TestEndIsKeptBeforeTheRuntimeForgetsIt(t *testing.T) {
+func TestEndIsSavedBeforeTheRuntimeForgetsIt(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		b.kill()
-		kept := ""
+		saved := ""
 		b.hook = func(r runtime.Runtime) runtime.Runtime {
 			return blind{r, func() {
 				w := &Worker{node: b.node, pod: podOf(corev1.RestartPolicyAlways)}
 				if st, err := w.lastStatus(); err == nil && st != nil {
-					kept = words(st)
+					saved = words(st)
 				}
 			}}
 		}
@@ -110,8 +110,8 @@ func TestEndIsKeptBeforeTheRuntimeForgetsIt(t *testing.T) {
 		synctest.Wait()
 		w.Want(deleted(b.stored(p), 30))
 		synctest.Wait()
-		if want := "Succeeded | a Completed/0"; kept != want {
-			t.Errorf("when the sandbox was removed, the saved status was %q, want %q", kept, want)
+		if want := "Succeeded | a Completed/0"; saved != want {
+			t.Errorf("when the sandbox was removed, the saved status was %q, want %q", saved, want)
 		}
 	})
 }

@@ -79,7 +79,7 @@ func TestConfigProblems(t *testing.T) {
 	})
 	inBubble(t, func(b *bed) {
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-		p.Annotations = map[string]string{"wherry.dev/start-after": "db"} // it does not wait for that
+		p.Annotations = map[string]string{"wherry.dev/start-after": "db"} // a pod that has started does not wait for the Service
 		w := New(b.node, p, nil)
 		w.Refuse("NodePorts", "no")
 		b.group.Go(func() { w.Run(b.ctx) })
@@ -87,7 +87,7 @@ func TestConfigProblems(t *testing.T) {
 	})
 }
 
-func TestOverwrittenStatusIsSaidAgain(t *testing.T) {
+func TestOverwrittenStatusIsResent(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
 		w := b.run(p)
@@ -110,7 +110,8 @@ func TestOverwrittenStatusIsSaidAgain(t *testing.T) {
 	})
 }
 
-// TestImageChange gives a running container another image. It must run until that image is there.
+// TestImageChange changes the image of a running container. The container must keep running until the new image is
+// pulled.
 func TestImageChange(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		b.imgs.takes = 20 * time.Second

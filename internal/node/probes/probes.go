@@ -56,7 +56,7 @@ type Outcome struct {
 	Settled bool
 }
 
-// Run checks until ctx ends. started is the start time of the program. Run calls tell after each
+// Run checks until ctx ends. started is the start time of the program. Run calls report after each
 // check, before the next one begins.
 func Run(ctx context.Context, cfg Config, started time.Time, check Check, report func(Outcome)) {
 	wait := time.Until(started.Add(cfg.Delay))

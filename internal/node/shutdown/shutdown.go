@@ -17,7 +17,7 @@ type Config struct {
 
 // Pod is a pod that runs on the node.
 type Pod struct {
-	// Critical means that other pods may need this one until they have ended.
+	// Critical pods are stopped last, because other pods may depend on them.
 	Critical bool
 	// Stop stops the pod's containers within the grace period. Another call with a shorter grace
 	// period speeds this up.

@@ -9,9 +9,9 @@ import (
 // a rate, measured from its start.
 const FirstWindow = 5 * time.Second
 
-// Reading is the resource usage of one thing at one moment.
+// Reading is the resource usage of a node or container at one moment.
 type Reading struct {
-	// ID identifies the thing. It must change whenever the thing's CPU time restarts.
+	// ID identifies what was measured. It must change whenever the CPU counter restarts.
 	ID string
 	// Since is when its CPU time was 0, or the zero time if that is unknown.
 	Since time.Time
@@ -33,7 +33,7 @@ type Sampler struct {
 	rates map[string]Rate
 }
 
-// Take records the readings of all existing things and forgets those that are not in the list.
+// Take records the readings, and forgets every ID that is not among them.
 func (s *Sampler) Take(all []Reading) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,7 +56,7 @@ func (s *Sampler) Take(all []Reading) {
 	s.last, s.rates = last, rates
 }
 
-// Rate returns the latest rate of a thing. ok is false if there are not enough readings yet.
+// Rate returns the latest rate for an ID. ok is false if there are not enough readings yet.
 func (s *Sampler) Rate(id string) (Rate, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

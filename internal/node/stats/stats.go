@@ -60,7 +60,7 @@ func newReader(all shim.Cgroups) (*Reader, error) {
 		}
 	}
 	if r.cpu.mount == "" || r.memory.mount == "" {
-		return nil, errors.New("find cgroups: no hierarchy counts processor time and memory")
+		return nil, errors.New("find cgroups: no CPU accounting or memory controller is mounted")
 	}
 	return r, nil
 }
