@@ -27,7 +27,7 @@ type container struct {
 	stdin   *os.File // the write end of its input, or nil
 
 	done    chan struct{} // closed when exit is set
-	cleaned chan struct{} // closed when the kernel has no resources of it left
+	cleaned chan struct{} // closed when its kernel resources are released
 
 	// Guarded by the server's lock.
 	pid    int // 0 while it is being started
@@ -132,7 +132,7 @@ func (s *server) await(c *container, ended <-chan syscall.WaitStatus) {
 	exit := exitOf(ws)
 	if !c.ownPIDs {
 		// In a shared process namespace the kernel does not kill the container's other processes
-		// when the first one ends, so kill its cgroup.
+		// when its main process ends, so kill its cgroup.
 		_ = s.pod.Cgroups.Kill(c.cgroup, stopTimeout)
 	}
 	if exit.Code != 0 && s.pod.Cgroups.OOMKills(c.cgroup) > 0 {

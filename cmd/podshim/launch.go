@@ -14,7 +14,7 @@ import (
 type launched struct {
 	launched       shim.Launched
 	ended          <-chan syscall.WaitStatus
-	console        *os.File // instead of the other three
+	console        *os.File // replaces stdin, stdout and stderr
 	stdin          *os.File // nil if it was not requested
 	stdout, stderr *os.File
 }
@@ -142,7 +142,7 @@ func endText(ws syscall.WaitStatus) string {
 // receiveFile receives the terminal's file descriptor from a socket.
 func receiveFile(socket *os.File) (*os.File, error) {
 	buf, oob := make([]byte, 4096), make([]byte, syscall.CmsgSpace(4))
-	// podrun sends it before it starts the program, so it has already arrived.
+	// podrun sends the descriptor before it starts the program, so the message has already arrived.
 	_, n, _, _, err := syscall.Recvmsg(int(socket.Fd()), buf, oob, syscall.MSG_CMSG_CLOEXEC)
 	if err != nil {
 		return nil, os.NewSyscallError("recvmsg", err)

@@ -13,8 +13,8 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
-// prepare creates what the pod's containers share, except the UTS and IPC namespaces: noded
-// started this process in new ones.
+// prepare creates what the pod's containers share, except the UTS and IPC namespaces: noded started
+// this process in new namespaces of these types.
 func (s *server) prepare() error {
 	if _, _, errno := syscall.RawSyscall(syscall.SYS_PRCTL, prSetChildSubreaper, 1, 0); errno != 0 {
 		return fmt.Errorf("become child subreaper: %w", errno)
@@ -75,8 +75,8 @@ func (s *server) setSysctls() error {
 	return <-done
 }
 
-// enterNetNS moves the calling thread into the network namespace at path; with an empty path it
-// stays in its own.
+// enterNetNS moves the calling thread into the network namespace at path. It does nothing if path
+// is empty.
 func enterNetNS(path string) error {
 	if path == "" {
 		return nil

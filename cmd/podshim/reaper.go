@@ -21,7 +21,7 @@ type reaper struct {
 
 func newReaper() *reaper {
 	r := &reaper{running: map[int]chan syscall.WaitStatus{}, early: map[int]syscall.WaitStatus{}}
-	// Several signals may be merged into one, so each one reaps all ended children.
+	// Signals may be coalesced, so reap all exited children after each signal.
 	child := make(chan os.Signal, 1)
 	signal.Notify(child, syscall.SIGCHLD)
 	go func() {

@@ -208,7 +208,7 @@ func (c *container) input(f *os.File, conn *shim.Conn) {
 			in := c.stdin
 			c.stdinMu.Unlock()
 			if len(data) == 0 {
-				// Keep the input open for other clients, unless it is limited to one (StdinOnce).
+				// Keep the input open for other clients, unless StdinOnce is set.
 				continue
 			}
 			if in != nil && !write(in, data, f) {

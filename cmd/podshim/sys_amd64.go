@@ -13,5 +13,5 @@ const (
 	// sleep calls pause in a loop.
 	sleep = "\xb8\x22\x00\x00\x00" + // mov eax, 34
 		"\x0f\x05" + // syscall
-		"\xeb\xf7" // jmp to the first
+		"\xeb\xf7" // jmp to the start
 )

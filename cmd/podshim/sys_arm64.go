@@ -17,5 +17,5 @@ const (
 		"\x03\x00\x80\xd2" + // mov x3, 0
 		"\x28\x09\x80\xd2" + // mov x8, 73
 		"\x01\x00\x00\xd4" + // svc 0
-		"\xfa\xff\xff\x17" // b to the first
+		"\xfa\xff\xff\x17" // b to the start
 )

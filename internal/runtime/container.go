@@ -27,9 +27,9 @@ type ContainerConfig struct {
 	Layers []string `json:"layers"`
 	// ReadOnlyRoot makes the root file system read-only for the program.
 	ReadOnlyRoot bool `json:"readOnlyRoot,omitempty"`
-	// Mounts are added to the default ones (/proc, /dev, /dev/shm, /sys, …). A mount with the
-	// same target as a default one replaces it. Their order does not matter: a mount below
-	// another one is always created after it.
+	// Mounts are added to the default mounts (/proc, /dev, /dev/shm, /sys, …), and replace a
+	// default mount with the same target. Their order does not matter: a parent is always mounted
+	// before the mounts below it.
 	Mounts []Mount `json:"mounts,omitempty"`
 	// Volumes are directories that stay writable below a read-only root. They start with the
 	// content of the image layers, are created if missing, and are deleted with the container. A
@@ -38,7 +38,7 @@ type ContainerConfig struct {
 
 	// Args is the program and its arguments. The program is looked up in the container's PATH.
 	Args []string `json:"args"`
-	// Env is the complete environment as KEY=value; a default PATH is added if it has none.
+	// Env is the complete environment as KEY=value. A default PATH is added if PATH is missing.
 	Env []string `json:"env,omitempty"`
 	// Cwd is the working directory, created if missing; the default is /.
 	Cwd string `json:"cwd,omitempty"`
@@ -51,16 +51,16 @@ type ContainerConfig struct {
 	Stdin     bool `json:"stdin,omitempty"`
 	StdinOnce bool `json:"stdinOnce,omitempty"`
 
-	// PIDOf is a running container of the sandbox whose process namespace this one joins. If it
-	// is empty, the container has its own or the sandbox's shared one.
+	// PIDOf names a running container of the sandbox whose PID namespace this container joins. If
+	// PIDOf is empty, the container has its own PID namespace or, with SharePID, the sandbox's.
 	PIDOf string `json:"pidOf,omitempty"`
 
 	Resources Resources `json:"resources,omitzero"`
 	// OOMScoreAdj is the OOM score adjustment, from -1000 to 1000. If the machine does not permit
-	// such a low value, the nearest one is used, with a warning.
+	// such a low value, the lowest permitted value is used, with a warning.
 	OOMScoreAdj *int `json:"oomScoreAdj,omitempty"`
-	// Rlimits are identified by name ("nofile"). If the machine does not permit such a high
-	// limit, the nearest one is used, with a warning.
+	// Rlimits are identified by name ("nofile"). If the machine does not permit such a high limit,
+	// the highest permitted limit is used, with a warning.
 	Rlimits []Rlimit `json:"rlimits,omitempty"`
 
 	// CapAdd and CapDrop change the default set of 14 capabilities. The prefix CAP_ is optional,
@@ -97,13 +97,13 @@ type User struct {
 	// Name has the format of image configurations: "", uid, name, uid:gid or name:group. Names
 	// are looked up in the container's /etc/passwd and /etc/group.
 	Name string `json:"name,omitempty"`
-	// Groups are additional groups, besides those of the user in the container's /etc/group.
+	// Groups are supplementary groups, in addition to the user's groups in the container's /etc/group.
 	Groups []int `json:"groups,omitempty"`
 	// OnlyGroups ignores the user's groups in /etc/group.
 	OnlyGroups bool `json:"onlyGroups,omitempty"`
 }
 
-// Propagation selects which later mounts are visible on the other side.
+// Propagation selects whether later mounts propagate between the host and the container.
 type Propagation string
 
 // The kinds of mount propagation.
@@ -136,7 +136,7 @@ type Mount struct {
 type Device struct {
 	Source string `json:"source"`
 	Target string `json:"target,omitempty"` // empty: same as Source
-	Access string `json:"access,omitempty"` // of r, w, m; empty: all
+	Access string `json:"access,omitempty"` // a combination of r, w and m; empty: all
 }
 
 // Rlimit is a process limit, with its name in lower case ("nofile").
@@ -157,8 +157,8 @@ const (
 	Lost ContainerState = "Lost"
 )
 
-// ExitStartError is the exit code for a program that could not be started, ExitLost that of a
-// lost container.
+// ExitStartError is the exit code for a program that could not be started, and ExitLost the exit
+// code of a lost container.
 const (
 	ExitStartError = 128
 	ExitLost       = 137
@@ -196,7 +196,7 @@ type Container struct {
 // ExecConfig defines the program that Exec runs.
 type ExecConfig struct {
 	Args []string `json:"args"`
-	// Env is added to the container's.
+	// Env is added to the container's environment.
 	Env []string `json:"env,omitempty"`
 	// Cwd is the working directory; the default is the container's.
 	Cwd string `json:"cwd,omitempty"`

@@ -29,7 +29,7 @@ type Fake struct {
 
 var _ Runtime = (*Fake)(nil)
 
-// Open returns a Fake on the machine, with the sandboxes that earlier ones left there.
+// Open returns a Fake on the machine, with the sandboxes that earlier Fakes left there.
 func (m *Machine) Open() *Fake {
 	ctx, cancel := context.WithCancel(context.Background()) // lives until Close
 	f := &Fake{

@@ -136,7 +136,7 @@ func (p *fakeProc) signal(sig syscall.Signal) {
 	}
 	select {
 	case p.signals <- sig:
-	default: // as a signal that is already pending is not queued again
+	default: // like the kernel, drop a signal that is already pending
 	}
 }
 

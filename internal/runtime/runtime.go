@@ -25,9 +25,9 @@ import (
 // Runtime starts, watches and stops sandboxes and containers. All methods are safe for concurrent
 // use.
 type Runtime interface {
-	// StartSandbox creates a sandbox and returns when containers can be started in it. An
-	// existing sandbox with the same ID is returned unchanged if it is ready; a lost one is
-	// recreated without its old containers.
+	// StartSandbox creates a sandbox and returns when containers can be started in it. An existing
+	// sandbox with the same ID is returned unchanged if it is ready; a lost sandbox is recreated
+	// without its old containers.
 	StartSandbox(ctx context.Context, cfg SandboxConfig) (Sandbox, error)
 
 	// StartContainer creates a container and starts its program in one step, and returns once the
@@ -75,7 +75,7 @@ type Runtime interface {
 	RemoveSandbox(ctx context.Context, id string) error
 
 	// List returns the current state of all sandboxes and their containers, ordered by ID. Lost
-	// ones are included until they are removed.
+	// sandboxes are included until they are removed.
 	List(ctx context.Context) ([]Sandbox, error)
 
 	// Events returns the channel of container exits and sandbox losses since Open. There is only

@@ -47,13 +47,13 @@ type Resources struct {
 	// CPUShares is the CPU weight in the scale of cgroup v1, 1024 for one core; it is converted
 	// for cgroup v2.
 	CPUShares uint64 `json:"cpuShares,omitempty"`
-	// CPUQuota is the CPU time in microseconds per CPUPeriod (0 means 100000); a negative one
+	// CPUQuota is the CPU time in microseconds per CPUPeriod (0 means 100000); a negative value
 	// means no limit.
 	CPUQuota  int64  `json:"cpuQuota,omitempty"`
 	CPUPeriod uint64 `json:"cpuPeriod,omitempty"`
-	// Memory is the limit in bytes; a negative one means no limit.
+	// Memory is the limit in bytes; a negative value means no limit.
 	Memory int64 `json:"memory,omitempty"`
-	// Pids limits the number of processes and threads; a negative one means no limit.
+	// Pids limits the number of processes and threads; a negative value means no limit.
 	Pids int64 `json:"pids,omitempty"`
 	// CPUs and Mems restrict the container to processors and memory nodes ("0-3,8").
 	CPUs string `json:"cpus,omitempty"`

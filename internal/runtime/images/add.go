@@ -142,8 +142,8 @@ func (s *Store) addLayers(ctx context.Context, src source, b *bundle, chains []s
 }
 
 // lowers returns the directories of layers, topmost first; chains lists the layers bottom first. It
-// omits the layers below one whose root is opaque, because overlayfs merges the roots of all layers
-// that it is given.
+// omits the layers below a layer whose root is opaque, because overlayfs merges the roots of all
+// layers that it is given.
 func (s *Store) lowers(chains []string) []string {
 	var out []string
 	for _, c := range slices.Backward(chains) {
@@ -166,7 +166,7 @@ func (s *Store) addLayer(ctx context.Context, src source, want layer, below func
 	defer unlock()
 	if have, err := s.readLayer(want.Chain); err != nil || have != nil {
 		if have != nil {
-			// It may come from a different blob than ours, which must be kept too.
+			// The layer may have been unpacked from a different blob, which must be kept too.
 			want = *have
 		}
 		return want, err

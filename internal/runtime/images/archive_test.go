@@ -64,11 +64,11 @@ func TestExportImportRoundTrip(t *testing.T) {
 		got[0].PinnedName() != b.host+"/app@"+must(pushed.Digest())(t) {
 		t.Errorf("imported as %+v", got)
 	}
-	var again bytes.Buffer
-	if err := c.Export(t.Context(), &again, name); err != nil {
+	var second bytes.Buffer
+	if err := c.Export(t.Context(), &second, name); err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Equal(file.Bytes(), again.Bytes()) {
+	if !bytes.Equal(file.Bytes(), second.Bytes()) {
 		t.Error("a second export differs")
 	}
 	if err := b.Export(t.Context(), io.Discard, "nothing"); err == nil {

@@ -24,7 +24,7 @@ const tries = 3
 // fetch makes the blob d present and reports whether it had to be transferred. A blob gets its
 // final name only after its size and digest have been verified and it is on disk.
 func (s *Store) fetch(ctx context.Context, src source, d descriptor) (fresh bool, err error) {
-	// the prefix keeps it apart from an uncompressed first layer, whose chain ID is the same digest
+	// The prefix separates this lock from the lock of an uncompressed first layer, whose chain ID is the same digest.
 	unlock, err := s.locks.lock(ctx, "blob "+d.Digest)
 	if err != nil {
 		return false, err

@@ -12,8 +12,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// Export writes the named images as a tar archive that is an OCI layout and that docker load can
-// read. An image given by name is exported with that name only, one given by ID with all its names.
+// Export writes the named images as a tar archive that is an OCI layout and that docker load can read.
+// An image given by name is exported with that name only, an image given by ID with all its names.
 func (s *Store) Export(ctx context.Context, w io.Writer, refs ...string) error {
 	e := exporter{s: s, tw: tar.NewWriter(w), done: map[string]bool{}, entries: map[string]int{}}
 	for _, ref := range refs {

@@ -25,9 +25,9 @@ var ErrInvalidName = errors.New("invalid image name")
 // Config configures a Store. Every field except Dir has a useful zero value.
 type Config struct {
 	Dir        string              // created if missing; one Store at a time
-	Registries map[string]Registry // by host[:port]; others are reached by verified HTTPS
+	Registries map[string]Registry // by host[:port]; unlisted registries use verified HTTPS
 	OS         string              // wanted platform; default linux
-	Arch       string              // default that of the program
+	Arch       string              // default runtime.GOARCH
 	Parallel   int                 // blobs fetched and unpacked concurrently; default 4
 	Timeout    time.Duration       // maximum duration of a pull; default 30 minutes
 	Stall      time.Duration       // a transfer that receives no data for this long fails; default 1 minute
@@ -88,8 +88,8 @@ func (i Image) Names() []string { return slices.Concat(i.RepoDigests, i.RepoTags
 // Collection configures one round of garbage collection.
 type Collection struct {
 	InUse  func(Image) bool // reports whether an image must be kept
-	High   int              // per cent of the file system in use that starts it; 0: always
-	Low    int              // per cent at which it stops; 0: when nothing unused is left
+	High   int              // disk usage in percent at which collection starts; 0: always
+	Low    int              // disk usage at which collection stops; 0: remove all unused images
 	MinAge time.Duration    // images used more recently are kept
 }
 

@@ -279,7 +279,7 @@ func TestCorruptedBlobIsRefused(t *testing.T) {
 }
 
 // TestRottenBlobIsFetchedAnew checks that a blob that was damaged on disk after a failed pull is
-// fetched again by the next one.
+// fetched again by the next pull.
 func TestRottenBlobIsFetchedAnew(t *testing.T) {
 	b := newBench(t)
 	img := b.push(t, "app:1", two())
@@ -546,7 +546,7 @@ func TestCallersShareOnePull(t *testing.T) {
 			}
 		})
 	}
-	// A caller that gives up does not end the pull for the others.
+	// A caller that gives up does not end the pull for the other callers.
 	ctx, cancel := context.WithCancel(t.Context())
 	gaveUp := make(chan error, 1)
 	go func() { _, err := b.Pull(ctx, b.host+"/app:1"); gaveUp <- err }()

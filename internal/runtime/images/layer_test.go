@@ -68,7 +68,7 @@ func tree(t *testing.T, root string) []string {
 
 func TestWhiteouts(t *testing.T) {
 	file := func(name string) testimage.File { return testimage.File{Name: name, Body: []byte("1")} }
-	again := func(name string) testimage.File { return testimage.File{Name: name, Body: []byte("2")} }
+	newer := func(name string) testimage.File { return testimage.File{Name: name, Body: []byte("2")} }
 	dir := func(name string) testimage.File { return testimage.File{Name: name, Dir: true} }
 	below := testimage.Layer{
 		dir("gone"), file("gone/a"), dir("opaque"), file("opaque/a"), file("opaque/b"), dir("part"), file("part/a"), file("part/b"),
@@ -77,13 +77,13 @@ func TestWhiteouts(t *testing.T) {
 	}
 	above := testimage.Layer{
 		file(".wh.gone"), file(".wh.one"), file("part/.wh.a"),
-		dir("opaque"), file("opaque/.wh..wh..opq"), again("opaque/c"),
-		file(".wh.anew"), dir("anew"), again("anew/b"), // deleted, then created again
-		dir("late"), again("late/b"), file(".wh.late"), // created, then deleted
-		file(".wh.turned"), again("turned"), // a file replaces a directory
-		file(".wh.file"), dir("file"), again("file/x"), file(".wh..wh.plnk"),
-		file(".wh.bare"), again("bare/b"), // created again without its own entry
-		file("linked/.wh.sub"), {Name: "linked", Symlink: "other"}, again("other/sub/b"), // the whiteout must not affect other
+		dir("opaque"), file("opaque/.wh..wh..opq"), newer("opaque/c"),
+		file(".wh.anew"), dir("anew"), newer("anew/b"), // deleted, then created again
+		dir("late"), newer("late/b"), file(".wh.late"), // created, then deleted
+		file(".wh.turned"), newer("turned"), // a file replaces a directory
+		file(".wh.file"), dir("file"), newer("file/x"), file(".wh..wh.plnk"),
+		file(".wh.bare"), newer("bare/b"), // created again without its own entry
+		file("linked/.wh.sub"), {Name: "linked", Symlink: "other"}, newer("other/sub/b"), // the whiteout must not affect other
 	}
 	b := newBench(t)
 	b.push(t, "w:1", testimage.Spec{Layers: []testimage.Layer{below, above}})

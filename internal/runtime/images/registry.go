@@ -22,8 +22,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/outbound"
 )
 
-// transports has an HTTP transport for each registry with its own settings, by host[:port], and one
-// for all others, under "".
+// transports has an HTTP transport for each registry with its own settings, by host[:port], and the
+// default transport under "".
 type transports struct {
 	byHost map[string]*http.Transport
 	plain  map[string]bool // registries for which HTTP is allowed
@@ -130,7 +130,7 @@ func (r *transports) repository(name Reference, auth Auth, cfg Config) (*reposit
 }
 
 // resolve asks the registry for the image for our platform, and for the digest of name, which may
-// be that of an index.
+// refer to an index.
 func (r *repository) resolve(ctx context.Context, name Reference, cfg Config) (*bundle, string, error) {
 	var ref gcrname.Reference = r.name.Tag(name.Tag)
 	if name.Digest != "" {

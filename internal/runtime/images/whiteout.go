@@ -23,7 +23,7 @@ const (
 	opaqueXattr    = "trusted.overlay.opaque"
 )
 
-// unpacker observes how a layer is unpacked into root. It converts whiteouts to those of overlayfs
+// unpacker observes how a layer is unpacked into root. It converts whiteouts to overlayfs' format
 // and records which directories have no entry in the layer.
 type unpacker struct {
 	root   string
@@ -56,7 +56,7 @@ func (u *unpacker) filter(h *tar.Header) (bool, error) {
 }
 
 // whiteout marks opaque directories and records other whiteouts for finish. It reports whether the
-// entry is an ordinary one. The path p has just been resolved beneath root.
+// entry is an ordinary file. The path p has just been resolved beneath root.
 func (u *unpacker) whiteout(_ *tar.Header, p string) (bool, error) {
 	dir, base := filepath.Dir(p), filepath.Base(p)
 	switch {

@@ -331,7 +331,7 @@ func TestSharedProcessNamespace(t *testing.T) {
 }
 
 // TestProcessOneOfThePodIsEmpty inspects process 1 of a shared process namespace from a container
-// that is allowed to trace others.
+// that is allowed to trace other processes.
 func TestProcessOneOfThePodIsEmpty(t *testing.T) {
 	ns := testkit.ScratchNetNS(t)
 	p := newPod(t, runtime.SandboxConfig{SharePID: true, NetNS: ns.Path})
@@ -372,7 +372,7 @@ func TestProcessOneOfThePodIsEmpty(t *testing.T) {
 			t.Errorf("process 1 has the %s namespace %s, the containers %s", kind, one, own)
 		}
 	}
-	// Without the capability the container can see nothing of it.
+	// Without the capability, the container cannot inspect process 1.
 	if got, _ := p.run(nil, "link", "/proc/1/root"); !strings.Contains(got, "permission denied") {
 		t.Errorf("/proc/1/root without CAP_SYS_PTRACE: %s", got)
 	}

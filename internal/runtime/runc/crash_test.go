@@ -260,9 +260,9 @@ func TestKilledShimIsALoss(t *testing.T) {
 		t.Error(err)
 	}
 	// A new start recreates the sandbox.
-	if again, err := r.StartSandbox(t.Context(), runtime.SandboxConfig{ID: "p"}); err != nil || again.State != runtime.SandboxReady ||
-		len(again.Containers) != 0 {
-		t.Errorf("%+v, %v", again, err)
+	if second, err := r.StartSandbox(t.Context(), runtime.SandboxConfig{ID: "p"}); err != nil || second.State != runtime.SandboxReady ||
+		len(second.Containers) != 0 {
+		t.Errorf("%+v, %v", second, err)
 	}
 }
 

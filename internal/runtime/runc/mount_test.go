@@ -126,7 +126,7 @@ func TestImageVolumes(t *testing.T) {
 	}
 }
 
-// An image's /etc/passwd may be a device node, and opening one acts on the host's device.
+// An image's /etc/passwd may be a device node, and opening such a node acts on the host's device.
 func TestUserFilesThatAreDevices(t *testing.T) {
 	p := newPod(t, runtime.SandboxConfig{})
 	layer := t.TempDir()

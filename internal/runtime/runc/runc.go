@@ -1,12 +1,12 @@
-// Package runc implements runtime.Runtime with libcontainer. One shim process per pod
-// (cmd/podshim) is the parent of the pod's containers, and a short-lived helper (cmd/podrun)
-// creates them. This package starts the shims, communicates with them over their sockets, and
-// cleans up after those that were killed.
+// Package runc implements runtime.Runtime with libcontainer. One shim process per pod (cmd/podshim)
+// is the parent of the pod's containers, and a short-lived helper (cmd/podrun) creates them. This
+// package starts the shims, communicates with them over their sockets, and cleans up after killed
+// shims.
 //
-// On disk, StateDir/ID is the first part of a sandbox to be created and the last to be removed,
-// so the rest of an interrupted start can always be found. RunDir/ID contains the socket,
-// /dev/shm and libcontainer's state. Processes are found by cgroup: those of the pods below
-// CgroupRoot, and all shims in CgroupRoot/shims, so that a pod's limits cannot kill its shim.
+// On disk, StateDir/ID is the first part of a sandbox to be created and the last to be removed, so
+// the rest of an interrupted start can always be found. RunDir/ID contains the socket, /dev/shm and
+// libcontainer's state. Processes are found by cgroup: the pods' processes are below CgroupRoot,
+// and all shims in CgroupRoot/shims, so that a pod's limits cannot kill its shim.
 package runc
 
 import (
@@ -100,7 +100,7 @@ type Runtime struct {
 
 var _ runtime.Runtime = (*Runtime)(nil)
 
-// Open returns a Runtime that takes over the sandboxes of an earlier one with the same
+// Open returns a Runtime that takes over the sandboxes of an earlier Runtime with the same
 // directories.
 func Open(ctx context.Context, cfg Config) (*Runtime, error) {
 	if err := cfg.Validate(); err != nil {
@@ -379,7 +379,7 @@ func limits(r runtime.Resources) shim.Limits {
 	}
 }
 
-// translate converts a shim's error to one of package runtime.
+// translate converts a shim's error to the matching error of package runtime.
 func translate(err error) error {
 	var e *shim.Error
 	switch {

@@ -69,7 +69,7 @@ func (s *sandbox) load(pod shim.Pod) {
 	for _, e := range entries {
 		c, err := s.loadContainer(e.Name())
 		if err != nil {
-			// It was never started, or its start was not recorded.
+			// The container was never started, or its start was not recorded.
 			continue
 		}
 		s.containers[c.ID] = c
@@ -146,7 +146,7 @@ func (s *sandbox) connect(ctx context.Context) error {
 	}
 	for id, c := range s.containers {
 		if c.State == runtime.Running && !known[id] {
-			// The shim removed it, but noded died before it had removed the rest.
+			// The shim removed the container, but noded died before it had deleted the container's files.
 			delete(s.containers, id)
 			close(c.done)
 		}
@@ -186,8 +186,8 @@ func (s *sandbox) follow(conn *shim.Conn, nc net.Conn) {
 func (s *sandbox) progressLocked(p shim.Progress, notify bool) {
 	c := s.containers[p.ID]
 	if c == nil {
-		// An earlier noded started it, or the response to our own start request has not arrived
-		// yet.
+		// An earlier noded started the container, or the response to this noded's start request has
+		// not arrived yet.
 		var err error
 		if c, err = s.loadContainer(p.ID); err != nil {
 			s.r.log.Warn("read container state failed", "sandbox", s.id, "container", p.ID, "err", err)
@@ -367,8 +367,8 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 	return c.Container, nil
 }
 
-// traces reports whether a container may read and control the processes of others. Privileged
-// containers do not count, because they control the whole machine anyway.
+// traces reports whether a container may read and control the processes of other containers.
+// Privileged containers do not count, because they control the whole machine anyway.
 func traces(cfg runtime.ContainerConfig) bool {
 	return !cfg.Privileged && slices.ContainsFunc(cfg.CapAdd, func(name string) bool {
 		name = strings.TrimPrefix(strings.ToUpper(name), "CAP_")

@@ -40,7 +40,7 @@ func (r *Runtime) StartSandbox(ctx context.Context, cfg runtime.SandboxConfig) (
 	r.wake()
 	s := r.newSandbox(cfg.ID)
 	if err := s.start(ctx, cfg); err != nil {
-		// Register it as lost, so that remove can find it.
+		// Register the sandbox as lost, so that remove can find it.
 		s.lose()
 		r.mu.Lock()
 		r.sandboxes[cfg.ID] = s
@@ -203,7 +203,7 @@ func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 	return r.remove(ctx, id)
 }
 
-// remove reverses start, however far that or an earlier remove got.
+// remove undoes start. It also works after an interrupted start or remove.
 func (r *Runtime) remove(ctx context.Context, id string) error {
 	s, err := r.sandbox(id)
 	if errors.Is(err, runtime.ErrNotFound) {
@@ -231,7 +231,7 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 	}
 	s.disconnect()
 	if err := s.removeRest(clean); err != nil {
-		s.lose() // the rest can no longer be used as a sandbox
+		s.lose() // a partly removed sandbox cannot be used
 		return fmt.Errorf("remove sandbox %s: %w", id, err)
 	}
 	s.lose()

@@ -284,9 +284,9 @@ func stopGracefully(e *env) {
 	if got := e.log("c", shim.Stdout); got != "waiting\ngot 15\n" {
 		e.Errorf("log %q", got)
 	}
-	again, err := e.rt.StopContainer(e.ctx, "p", "c", 0, patience)
-	if err != nil || again.ExitCode != 7 {
-		e.Errorf("stopping twice: %+v, %v", again, err)
+	second, err := e.rt.StopContainer(e.ctx, "p", "c", 0, patience)
+	if err != nil || second.ExitCode != 7 {
+		e.Errorf("stopping twice: %+v, %v", second, err)
 	}
 	cfg := e.config("d", "wait", "8")
 	cfg.StopSignal = syscall.SIGUSR1

@@ -25,7 +25,7 @@ type Cgroups struct {
 type Hierarchy struct {
 	Mount string `json:"mount"`
 	V2    bool   `json:"v2,omitempty"`
-	// Controllers lists the controllers of a v1 hierarchy, or those at the root of a v2 one.
+	// Controllers lists the controllers of a v1 hierarchy, or the controllers at the root of a v2 hierarchy.
 	Controllers []string `json:"controllers,omitempty"`
 }
 
@@ -92,8 +92,8 @@ func (g Cgroups) Create(path string) error {
 		at := h.Mount
 		for _, name := range strings.Split(strings.Trim(path, "/"), "/") {
 			for _, c := range h.Controllers {
-				// Enable them one by one, so that a controller that cannot be enabled does not affect the
-				// others. Set reports missing ones.
+				// Enable the controllers one by one, so that a failure affects only one controller. Set
+				// reports missing controllers.
 				_ = writeCgroup(at, "cgroup.subtree_control", "+"+c)
 			}
 			at = filepath.Join(at, name)
@@ -105,7 +105,7 @@ func (g Cgroups) Create(path string) error {
 	return nil
 }
 
-// Limits are the limits that Set writes. Zero fields are left unchanged; negative ones remove the
+// Limits are the limits that Set writes. Zero fields are left unchanged; negative values remove the
 // limit.
 type Limits struct {
 	CPUShares uint64
@@ -241,9 +241,9 @@ func writeCgroup(dir, file, value string) error {
 }
 
 // Home returns the directory of the cgroup at path in the hierarchy that identifies services: v2,
-// or v1's systemd hierarchy if there is no v2. Processes without limits join only this one, because
-// each move between cgroups costs an RCU grace period of the kernel. In a v2 hierarchy, a process
-// can be started in its cgroup instead.
+// or v1's systemd hierarchy if there is no v2. Processes without limits join only this hierarchy,
+// because each move between cgroups costs an RCU grace period of the kernel. In a v2 hierarchy, a
+// process can be started in its cgroup instead.
 func (g Cgroups) Home(path string) (dir string, v2 bool) {
 	for _, h := range g.Hierarchies {
 		if h.V2 {
@@ -357,7 +357,7 @@ const (
 	// freezeTimeout bounds the wait for system calls that the held processes were in when they were
 	// frozen. Such a call may still read files of other processes.
 	freezeTimeout = 10 * time.Second
-	// killTimeout is the same for processes that are killed.
+	// killTimeout bounds the same wait when the processes are frozen in order to be killed.
 	killTimeout = time.Second
 )
 
@@ -404,8 +404,8 @@ func moveAll(from, to string) error {
 	var last string
 	for {
 		b, err := os.ReadFile(filepath.Join(from, "cgroup.procs"))
-		// Read again in case a process was forking. A process that is listed twice has no running
-		// thread.
+		// Read again in case a process was forking. A process that is still listed after its move
+		// has no running thread.
 		if err != nil || string(b) == last {
 			return err
 		}
@@ -428,8 +428,8 @@ func (g Cgroups) Kill(path string, within time.Duration) error {
 			return err
 		}
 		if dir, err := g.freezer(path); err == nil {
-			// The processes get the signal while they are frozen, so none of them can run or fork
-			// while others are killed. Some may be held because of what they could do.
+			// Signal the processes while they are frozen, so that no process runs or forks while
+			// the rest are killed. This matters for processes that Hold has frozen for security.
 			_ = stop(dir, killTimeout)
 			if all, err := g.Pids(path); err == nil {
 				pids = all
@@ -452,7 +452,7 @@ func (g Cgroups) Kill(path string, within time.Duration) error {
 }
 
 // killAndWait kills one process of the cgroup at path and waits for it to end. The pidfd pins the
-// process: if it is in the cgroup after the open, it is the process that was found there.
+// process: a check after the open proves that the pid was not reused.
 func killAndWait(pid int, path string, within time.Duration) error {
 	fd, err := pidfdOpen(pid)
 	if errors.Is(err, syscall.ESRCH) {

@@ -90,7 +90,7 @@ type Log struct {
 	maxFiles int
 	f        *os.File
 	size     int64
-	// first is the number of whole lines written before this file, and lines the number in it.
+	// first is the number of complete lines written before this file, and lines the number in this file.
 	first, lines int64
 	now          func() time.Time
 	// lost is the number of bytes that could not be written since the last successful write.
@@ -140,14 +140,14 @@ func (l *Log) openLocked() error {
 	l.f, l.size, l.lines = f, info.Size(), 0
 	if l.size > 0 { // written by an earlier shim, or before an error
 		if b, err := os.ReadFile(l.path); err == nil {
-			l.lines = wholeLines(b)
+			l.lines = completeLines(b)
 		}
 	}
 	return nil
 }
 
-// wholeLines returns the number of lines in b that are not partial.
-func wholeLines(b []byte) int64 {
+// completeLines returns the number of lines in b that are not partial.
+func completeLines(b []byte) int64 {
 	n := int64(0)
 	for len(b) > 0 {
 		line, rest, _ := bytes.Cut(b, []byte{'\n'})
@@ -186,10 +186,10 @@ func (l *Log) Write(lines []byte) (int, error) {
 	}
 	n, err := l.f.Write(lines)
 	l.size += int64(n)
-	l.lines += wholeLines(lines[:n])
+	l.lines += completeLines(lines[:n])
 	if err != nil {
 		l.lost += int64(len(lines) - n)
-		// Remove a partially written line, so that the next one does not continue it.
+		// Remove a partially written line, so that the next line is not appended to it.
 		if n > 0 && lines[n-1] != '\n' && l.f.Truncate(l.size-int64(tail(lines[:n]))) == nil {
 			l.size -= int64(tail(lines[:n]))
 		}
@@ -266,9 +266,8 @@ func RotatedLogs(path string) ([]string, error) {
 	return files, nil
 }
 
-// RotatedLines returns which whole lines of a log a rotated file contains: those from first
-// (counted from 0) up to but excluding end. ok is false for other names, such as that of the
-// current file.
+// RotatedLines returns the range [first, end) of the complete lines that a rotated file contains,
+// counted from 0 over the whole log. ok is false for other names, such as the current file's.
 func RotatedLines(name string) (first, end int64, ok bool) {
 	from, to, _ := strings.Cut(name[strings.LastIndexByte(name, '.')+1:], "-")
 	first, err1 := strconv.ParseInt(from, 10, 64)
@@ -296,16 +295,16 @@ func (l *Lines) Append(out []byte, at time.Time) []byte {
 	}
 	for len(out) > 0 {
 		i := bytes.IndexByte(out, '\n')
-		text, whole := out, false
+		text, complete := out, false
 		if i >= 0 {
-			text, whole = out[:i], true
+			text, complete = out[:i], true
 		}
 		if room := MaxLine - len(l.held); len(text) > room {
 			l.line(text[:room], at, true)
 			out = out[room:]
 			continue
 		}
-		if !whole {
+		if !complete {
 			l.held = append(l.held, text...)
 			break
 		}

@@ -24,15 +24,15 @@ const Format = 1
 type Op string
 
 // The operations of a shim. Exec, Attach and Watch take over the connection, which then carries
-// further frames for that request. After all others, the next request may follow.
+// further frames for that request. After any other operation, the next request may follow.
 const (
 	OpHello  Op = "hello"  // identify the shim
 	OpCreate Op = "create" // create and start a container
 	OpSignal Op = "signal" // send a signal to a container; SIGKILL goes to all its processes
 	OpRemove Op = "remove" // kill a container if it runs, and forget it
-	OpRotate Op = "rotate" // rotate its log
-	OpExec   Op = "exec"   // run another program in it
-	OpAttach Op = "attach" // connect to the streams of its program
+	OpRotate Op = "rotate" // rotate a container's log
+	OpExec   Op = "exec"   // run another program in a container
+	OpAttach Op = "attach" // connect to the streams of a container's program
 	OpWatch  Op = "watch"  // report all containers, then each start and end
 	OpStop   Op = "stop"   // kill and forget all containers, then exit
 )
@@ -91,7 +91,7 @@ type Launch struct {
 	RunDir string `json:"runDir"`
 	// Cgroup is the container's cgroup, relative to each hierarchy's mount.
 	Cgroup string `json:"cgroup"`
-	// NetNS and PIDNS are the namespaces to join. All others are inherited from the shim.
+	// NetNS and PIDNS are the namespaces to join. All other namespaces are inherited from the shim.
 	NetNS   string `json:"netns,omitempty"`
 	PIDNS   string `json:"pidns,omitempty"`
 	HostPID bool   `json:"hostPID,omitempty"`
@@ -104,7 +104,7 @@ type Launch struct {
 	// The remaining fields are for OpExec.
 	Exec   json.RawMessage `json:"exec,omitempty"` // a runtime.ExecConfig
 	Size   *Size           `json:"size,omitempty"`
-	Result *Launched       `json:"result,omitempty"` // the container's
+	Result *Launched       `json:"result,omitempty"` // the result of the container's launch
 }
 
 // Launched is podrun's answer, on file descriptor 4.
@@ -164,7 +164,7 @@ type Response struct {
 	Format     int        `json:"format"`
 	Error      *Error     `json:"error,omitempty"`
 	PID        int        `json:"pid,omitempty"`   // of the shim, in Hello
-	PIDNS      string     `json:"pidns,omitempty"` // the shared one, in Hello
+	PIDNS      string     `json:"pidns,omitempty"` // the shared PID namespace, in Hello
 	Container  *Record    `json:"container,omitempty"`
 	Containers []Progress `json:"containers,omitempty"`
 }
@@ -199,12 +199,12 @@ type FrameKind byte
 // The kinds of frame. All but FrameMessage are used by Exec and Attach only.
 const (
 	FrameMessage FrameKind = 'm' // a Request or Response
-	FrameStdin   FrameKind = 'i' // empty: the end of it
+	FrameStdin   FrameKind = 'i' // an empty payload closes stdin
 	FrameStdout  FrameKind = 'o'
 	FrameStderr  FrameKind = 'e'
 	FrameResize  FrameKind = 'r' // a Size
 	FrameExit    FrameKind = 'x' // an Exit, the last frame of Exec and Attach
-	FrameError   FrameKind = '!' // an Error, likewise
+	FrameError   FrameKind = '!' // an Error, sent in place of FrameExit
 )
 
 // MaxFrame is the maximum size of a frame's payload, in bytes. Frames of streams contain at most

@@ -12,12 +12,12 @@ type Pod struct {
 	Format    int       `json:"format"`
 	ID        string    `json:"id"`
 	StartedAt time.Time `json:"startedAt"`
-	// Dir is the pod's directory for data that must survive a reboot, RunDir the one for all other
-	// data.
+	// Dir is the pod's directory for data that must survive a reboot, and RunDir its directory for
+	// all other data.
 	Dir    string `json:"dir"`
 	RunDir string `json:"runDir"`
 	Podrun string `json:"podrun"`
-	// Hostname is set in the shim's own UTS namespace. If it is empty, the shim has none.
+	// Hostname is set in the shim's own UTS namespace. If Hostname is empty, the shim uses the host's UTS namespace.
 	Hostname string            `json:"hostname,omitempty"`
 	NetNS    string            `json:"netns,omitempty"`
 	Sysctls  map[string]string `json:"sysctls,omitempty"`

@@ -37,7 +37,7 @@ func BootID() (string, error) {
 }
 
 // Kill kills the process and waits for it to end, for at most the given time. It is no error if the
-// process has already ended, even if another one has its pid now.
+// process has already ended, even if its pid has been reused.
 func (p Process) Kill(within time.Duration) error {
 	if boot, err := BootID(); err != nil || boot != p.BootID || p.PID <= 0 {
 		return err
@@ -49,7 +49,7 @@ func (p Process) Kill(within time.Duration) error {
 		return err
 	}
 	defer syscall.Close(fd)
-	// The pidfd pins the process, so if the start time matches now, it is the right one.
+	// The pidfd pins the process, so a matching start time proves that the pid was not reused.
 	if start, err := startTime(p.PID); err != nil || start != p.Start {
 		return nil
 	}

@@ -216,8 +216,8 @@ func TestLogRotates(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if again, _ := RotatedLogs(path); len(again) != 2 || again[1] == files[1] {
-		t.Errorf("%v after %v", again, files)
+	if later, _ := RotatedLogs(path); len(later) != 2 || later[1] == files[1] {
+		t.Errorf("%v after %v", later, files)
 	}
 	l.Close()
 }

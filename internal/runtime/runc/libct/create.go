@@ -129,7 +129,7 @@ func mountRoot(dir string, cfg runtime.ContainerConfig) (string, error) {
 
 // isolate hides the mounts in this namespace from the host. Later mounts of the host still
 // propagate to this namespace, for containers that request them. If a container requests that its
-// mounts propagate to the host, the host's mounts stay shared, except the one that contains the
+// mounts propagate to the host, the host's mounts stay shared, except the mount that contains the
 // root file system.
 func isolate(rootfs string, mounts []runtime.Mount) error {
 	for _, m := range mounts {
@@ -173,7 +173,7 @@ func mountOf(path string) (string, error) {
 	return path, nil
 }
 
-// mountOverlay mounts the layers, topmost first, below a writable one. The writable layer is not
+// mountOverlay mounts the layers, topmost first, below a writable layer. The writable layer is not
 // needed after a power failure, so it is mounted without syncing.
 func mountOverlay(target, upper, work string, layers []string) error {
 	for _, l := range layers {

@@ -59,8 +59,8 @@ func addDevices(spec *specs.Spec, cfg runtime.ContainerConfig) error {
 	return nil
 }
 
-// hostDevices lists the device nodes in /dev, except terminals and those that every container has
-// itself.
+// hostDevices lists the device nodes in /dev, except terminals and the devices that every container
+// already has.
 func hostDevices() ([]runtime.Device, error) {
 	var found []runtime.Device
 	err := filepath.WalkDir("/dev", func(path string, d fs.DirEntry, err error) error {

@@ -38,7 +38,7 @@ func Main() int {
 		seccompInInit()
 		libcontainer.Init()
 	}
-	// Namespaces belong to threads, so everything must run on this one.
+	// Namespaces belong to threads, so everything must run on this thread.
 	runtime.LockOSThread()
 	unix.CloseOnExec(requestFD)
 	unix.CloseOnExec(resultFD)

@@ -114,8 +114,8 @@ func checkSeccomp(p *libcontainer.Process, config *configs.Seccomp) error {
 	if err != nil {
 		return err
 	}
-	// Filters belong to threads. The thread that will execute the program may not be the first
-	// one, because Init runs in main and not in an init function.
+	// Filters belong to threads. The thread that will execute the program may not be the main
+	// thread, because Init runs in main and not in an init function.
 	threads, err := os.ReadDir("/proc/" + strconv.Itoa(pid) + "/task")
 	if err != nil {
 		return fmt.Errorf("the container's init exited before it executed its program: %w", err)

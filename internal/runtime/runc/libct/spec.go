@@ -98,8 +98,8 @@ func unifiedCgroups() bool {
 	return unix.Statfs("/sys/fs/cgroup", &fs) == nil && fs.Type == unix.CGROUP2_SUPER_MAGIC
 }
 
-// mounts returns the default mounts, the image's volumes and the container's mounts, which
-// replace others with the same target. They are sorted so that no mount hides another.
+// mounts returns the default mounts, the image's volumes and the container's mounts, which take
+// precedence at the same target. The result is sorted so that no mount hides another.
 func mounts(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string) ([]specs.Mount, error) {
 	all := usualMounts(l, cfg.Privileged)
 	volumes := slices.DeleteFunc(slices.Clone(cfg.Volumes), func(v string) bool {

@@ -117,7 +117,7 @@ func real(what string, args []string) (code int, ok bool) {
 		fmt.Println(os.Getuid(), os.Getgid(), groups)
 	case "pid":
 		fmt.Println(os.Getpid(), os.Getppid())
-	case "status": // status FIELD: of the thread, since one of Go's blocks signals
+	case "status": // status FIELD: of this thread, since some threads of Go's runtime block signals
 		b, _ := os.ReadFile("/proc/thread-self/status")
 		for line := range strings.Lines(string(b)) {
 			if v, ok := strings.CutPrefix(line, args[0]+":"); ok {
