@@ -109,7 +109,7 @@ func TestBroken(t *testing.T) {
 	if err := small.Truncate(1 << 20); err != nil {
 		t.Fatal(err)
 	}
-	if err := sparse.Receive(&stream, small); err == nil || !strings.Contains(err.Error(), "this one has 1048576") {
+	if err := sparse.Receive(&stream, small); err == nil || !strings.Contains(err.Error(), "the volume has 1048576") {
 		t.Errorf("too large: %v", err)
 	}
 }
