@@ -14,12 +14,12 @@ import (
 // tracker computes a node's assignment in one session, and its changes.
 type tracker struct {
 	node    string
-	level   level.Level // what the node understands
+	level   level.Level // the level that the node supports
 	encoder *assignment.Encoder
-	// own holds the objects of the node itself, such as its pods, with the objects that each names.
+	// own maps the node's own objects, such as its pods, to the objects that each references.
 	own map[api.Key][]api.Key
-	// named holds all objects that the node's own ones name, directly or through others, and the cluster's
-	// settings. The node has those that exist.
+	// named holds the keys that the node's own objects reference, directly or indirectly, and the key of
+	// the cluster's settings. The node receives each of these objects if it exists.
 	named map[api.Key]bool
 	// policies holds the NetworkPolicies that select pods of the node.
 	policies map[api.Key]*policy
@@ -78,7 +78,7 @@ func (t *tracker) full(snap *store.Snapshot) diff {
 	t.follow(snap, &d)
 	t.policies = map[api.Key]*policy{}
 	t.updatePolicies(snap, nil, &d)
-	d.put = append(d.put, own...) // after the objects that they name
+	d.put = append(d.put, own...) // after the objects that they reference
 	return d
 }
 
@@ -87,7 +87,7 @@ func (t *tracker) delta(snap *store.Snapshot, events []store.Event) diff {
 	var d diff
 	var own []*api.Record
 	done, visited := map[api.Key]bool{}, map[api.Key]bool{}
-	var changed bool                        // the node's objects name others than before
+	var changed bool                        // the references of the node's objects have changed
 	for i := len(events) - 1; i >= 0; i-- { // newest first: only the latest event of an object counts
 		e := events[i]
 		key := e.Key()
@@ -125,8 +125,8 @@ func (t *tracker) delta(snap *store.Snapshot, events []store.Event) diff {
 	return d
 }
 
-// keep updates whether an object is one of the node itself, according to Kind.On, and reports whether that
-// has changed. r is nil if the object was deleted.
+// keep records whether an object belongs to the node according to Kind.On, and reports whether that has
+// changed. r is nil if the object was deleted.
 func (t *tracker) keep(k *assignment.Kind, snap *store.Snapshot, key api.Key, r *api.Record) bool {
 	on := false
 	if r != nil {
@@ -144,7 +144,7 @@ func (t *tracker) keep(k *assignment.Kind, snap *store.Snapshot, key api.Key, r 
 	return true
 }
 
-// concerns reports whether an event changes what the node has.
+// concerns reports whether an event changes the node's assignment.
 func (t *tracker) concerns(k *assignment.Kind, e store.Event) bool {
 	switch {
 	case k.To == assignment.Host:
@@ -157,8 +157,8 @@ func (t *tracker) concerns(k *assignment.Kind, e store.Event) bool {
 
 func (t *tracker) isAssigned(r *api.Record) bool { return hostOf(r) == t.node }
 
-// namesOf returns the objects that a record names. A record that cannot be decoded names none; the
-// node reports the error.
+// namesOf returns the objects that a record references, or nothing if the record cannot be
+// decoded. The node reports that error.
 func namesOf(snap *store.Snapshot, r *api.Record) []api.Key {
 	names := assignment.KindOf(r.Resource).Names
 	if names == nil {
@@ -171,9 +171,9 @@ func namesOf(snap *store.Snapshot, r *api.Record) []api.Key {
 	return names(obj)
 }
 
-// follow adds newly named objects to a diff and removes those that are no longer named, so that a
-// node keeps no Secret that none of its pods needs. It also removes named objects that do not exist,
-// in case the node has an older version.
+// follow adds newly referenced objects to a diff and removes unreferenced objects, so that a node
+// stores only the Secrets that its pods need. It also removes referenced objects that do not exist,
+// in case the node holds a stale copy.
 func (t *tracker) follow(snap *store.Snapshot, d *diff) {
 	now := map[api.Key]bool{settings.Key: true}
 	for _, keys := range t.own {
@@ -181,7 +181,7 @@ func (t *tracker) follow(snap *store.Snapshot, d *diff) {
 	}
 	for key := range now {
 		if assignment.KindOf(key.Resource).To != assignment.Users {
-			delete(now, key) // the node has it anyway
+			delete(now, key) // the node receives this object anyway
 			continue
 		}
 		if t.named[key] {
@@ -204,7 +204,8 @@ func (t *tracker) follow(snap *store.Snapshot, d *diff) {
 // maxDelta is the size in bytes at which a delta continues in a further message.
 const maxDelta = 1 << 20
 
-// messages splits a diff into deltas that fit gRPC messages. All but the last one have more set.
+// messages splits a diff into deltas that fit gRPC messages. More is set in every delta but the
+// last.
 func (t *tracker) messages(revision uint64, full bool, d diff) []*wherryv1.Delta {
 	cur := &wherryv1.Delta{Revision: revision, Full: full}
 	out := []*wherryv1.Delta{cur}

@@ -129,7 +129,7 @@ func (s *Server) serviceBackend(snap *store.Snapshot, namespace, name, port stri
 			break
 		}
 	}
-	if chosen.Node == "" { // not one of our pods: any node may be able to reach it
+	if chosen.Node == "" { // not a pod of this cluster: any node may be able to reach the address
 		nodes := s.Nodes()
 		if len(nodes) == 0 {
 			return api.Backend{}, apierr.Unavailable("no node has a session with this control plane member, so it cannot reach service %q",

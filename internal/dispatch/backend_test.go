@@ -234,7 +234,7 @@ func TestConnectWithSomeVerbs(t *testing.T) {
 	}
 }
 
-// carryTo plays a node that is asked for a connection.
+// carryTo simulates a node that is asked to open a connection.
 func carryTo(t *testing.T, node wherryv1.NodesClient, id, address string) {
 	s, err := node.Stream(t.Context())
 	if err == nil {

@@ -32,8 +32,8 @@ func proxyVerb(method string) string {
 }
 
 // Connect implements wherryv1.PodsServer. A raw byte stream can carry any HTTP method, so only
-// users allowed every verb on the proxy subresource may open one. Others send HTTP requests, which
-// are authorized one by one.
+// users allowed every verb on the proxy subresource may open a stream. Other users send HTTP
+// requests, which are authorized one by one.
 func (p *Pods) Connect(stream grpc.BidiStreamingServer[wherryv1.ConnectRequest, wherryv1.ConnectResponse]) error {
 	first, err := stream.Recv()
 	if err != nil {
@@ -96,8 +96,8 @@ func (p *Pods) Connect(stream grpc.BidiStreamingServer[wherryv1.ConnectRequest, 
 	return sendAll(conn, send)
 }
 
-// mayProxy checks every method. some is nil if at least one method is allowed, all is nil if all
-// are.
+// mayProxy authorizes every method. some is nil if at least one method is allowed, and all is
+// nil if every method is allowed.
 func mayProxy(may func(method string) error) (some, all error) {
 	allowed := false
 	for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete} {

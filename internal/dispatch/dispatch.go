@@ -2,9 +2,9 @@
 // assignment, receives heartbeats and status, and runs pod streams (logs, exec, port-forward, image
 // archives) over connections that the node dialled.
 //
-// Invariants: a node always receives the state at one revision, either in full or as a difference
-// from what the same session sent before. A status is acknowledged after its commit, or when it can
-// never be stored.
+// Invariants: a node always receives the state at one revision, either in full or as a delta from
+// the previous revision of the same session. A status is acknowledged after its commit, or when it
+// can never be stored.
 package dispatch
 
 import (
@@ -25,8 +25,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// missed is the number of consecutive heartbeats that a new leader may have missed of a node and still
-// know when it was last heard. It must be less than a grace period has.
+// missed is the number of heartbeat intervals for which a new leader trusts its own record of a node's
+// last heartbeat. Together they must be shorter than the grace period.
 const missed = 5
 
 // Format is the version of the session format that this package speaks.
@@ -58,8 +58,7 @@ type Config struct {
 	Identify func(ctx context.Context) (api.User, error)
 	// Authorize returns an error unless the user may perform verb on the target.
 	Authorize func(u api.User, t api.Target, verb string) error
-	// Connect asks the webhooks and policies whether the user may open a stream. If it is nil, streams are
-	// not reviewed.
+	// Connect runs admission webhooks and policies for a stream. If it is nil, streams are not reviewed.
 	Connect func(ctx context.Context, u api.User, t api.Target, options runtime.Object) error
 	// Leader reports whether this member leads. Members returns host:port of all members.
 	Leader  func() bool
@@ -94,7 +93,7 @@ type Server struct {
 	sessions map[string]*session
 	entered  chan struct{} // closed and replaced when a session starts
 	seen     map[string]time.Time
-	since    time.Time // when this controld began to lead
+	since    time.Time // when this member became the leader
 	waiting  map[string]chan *tunnel
 	rules    map[string]*rules // by node
 }
@@ -113,8 +112,8 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// Lead tells the server that this member leads from now on. The grace period starts again for nodes
-// whose last heartbeats it has not received, because other members may have.
+// Lead tells the server that this member has become the leader. The grace period restarts for nodes
+// without a recent heartbeat here, because their heartbeats may have reached other members.
 func (s *Server) Lead() {
 	recent := missed * s.cfg.Heartbeat()
 	s.mu.Lock()
@@ -123,8 +122,8 @@ func (s *Server) Lead() {
 	maps.DeleteFunc(s.seen, func(_ string, at time.Time) bool { return s.since.Sub(at) > recent })
 }
 
-// LastSeen returns the time of a node's last heartbeat or, if this member has not received any lately,
-// the time at which it became the leader.
+// LastSeen returns the time of a node's last heartbeat or, without a recent heartbeat, the time at
+// which this member became the leader.
 func (s *Server) LastSeen(node string) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,8 +137,8 @@ func (s *Server) lastSeenLocked(node string) time.Time {
 	return s.since
 }
 
-// LastHeartbeat returns when this member last heard from a node, whether or not it leads: nodes send
-// heartbeats to every member. ok is false if the node has not been heard.
+// LastHeartbeat returns the time of a node's last heartbeat to this member, which need not be the
+// leader: nodes send heartbeats to every member. ok is false if no heartbeat has arrived.
 func (s *Server) LastHeartbeat(node string) (at time.Time, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

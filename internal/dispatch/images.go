@@ -252,8 +252,8 @@ func (g *Images) ImportImages(in grpc.ClientStreamingServer[wherryv1.ImportImage
 	return in.SendAndClose(out)
 }
 
-// spread forwards the archive to the nodes. A node that refuses the archive discards the rest of it;
-// ImportImages then reads the reason from that node.
+// spread forwards the archive to the nodes. A node that refuses the archive discards the remaining
+// data; ImportImages then reads the reason from that node.
 func spread(in grpc.ClientStreamingServer[wherryv1.ImportImagesRequest, wherryv1.ImportImagesResponse],
 	m *wherryv1.ImportImagesRequest, to []*tunnel,
 ) error {

@@ -23,8 +23,8 @@ import (
 // policyResource is the resource of NetworkPolicies, as in api.Key.
 const policyResource = "networkpolicies.networking.k8s.io"
 
-// resolvePeers returns the policy with addresses instead of the selectors of its peers, and with port numbers in its egress
-// rules. A rule whose selectors match no pod is left out, since it allows nothing.
+// resolvePeers returns a copy of the policy in which peer selectors are replaced by addresses, and named egress
+// ports by numbers. A rule whose selectors match no pod is omitted, since it allows nothing.
 func resolvePeers(s *store.Snapshot, p *networkingv1.NetworkPolicy) *networkingv1.NetworkPolicy {
 	out := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID}}
 	out.Spec = networkingv1.NetworkPolicySpec{PodSelector: p.Spec.PodSelector, PolicyTypes: p.Spec.PolicyTypes}
@@ -39,7 +39,8 @@ func resolvePeers(s *store.Snapshot, p *networkingv1.NetworkPolicy) *networkingv
 	return out
 }
 
-// peerAddresses returns the peers as blocks of addresses, and whether there are any. No peers in a rule mean all.
+// peerAddresses resolves peers to IP blocks, and reports whether the rule matches any address. An empty list of
+// peers matches everything.
 func peerAddresses(s *store.Snapshot, namespace string, peers []networkingv1.NetworkPolicyPeer) ([]networkingv1.NetworkPolicyPeer, bool) {
 	if len(peers) == 0 {
 		return nil, true
@@ -82,8 +83,8 @@ func blocks(addresses map[string]bool) []networkingv1.NetworkPolicyPeer {
 	return out
 }
 
-// egress returns the rules that a rule becomes: ports that are given by name differ between pods, so each number gets a
-// rule of its own, with the pods that have it.
+// egress resolves an egress rule. A named port can have a different number in each pod, so each number gets its own
+// rule, with the pods that use that number.
 func egress(s *store.Snapshot, namespace string, r networkingv1.NetworkPolicyEgressRule) []networkingv1.NetworkPolicyEgressRule {
 	var out []networkingv1.NetworkPolicyEgressRule
 	var numbered, named []networkingv1.NetworkPolicyPort
@@ -132,7 +133,8 @@ func egress(s *store.Snapshot, namespace string, r networkingv1.NetworkPolicyEgr
 	return out
 }
 
-// peerPods returns the pods that a peer with selectors selects. Those on the host's network have no address of their own.
+// peerPods returns the pods that a peer's selectors match. It skips host-network pods, which have no address of
+// their own.
 func peerPods(s *store.Snapshot, namespace string, peer networkingv1.NetworkPolicyPeer) iter.Seq[*api.Record] {
 	return func(yield func(*api.Record) bool) {
 		for _, ns := range peerNamespaces(s, namespace, peer) {

@@ -41,8 +41,8 @@ func (p *Pods) allowed(ctx context.Context, verb, namespace, pod, sub string) (a
 	return u, p.s.cfg.Authorize(u, api.Target{Version: "v1", Resource: "pods", Namespace: namespace, Name: pod, Subresource: sub}, verb)
 }
 
-// connects authenticates the caller and checks that it may open a stream to a pod, about which webhooks and
-// policies decide, too.
+// connects authenticates and authorizes the caller for a stream to a pod, and runs admission for the
+// stream.
 func (p *Pods) connects(ctx context.Context, namespace, pod, sub string, options runtime.Object) (api.User, error) {
 	u, err := p.allowed(ctx, "create", namespace, pod, sub)
 	if err != nil {
@@ -84,7 +84,7 @@ func (p *Pods) Logs(r *wherryv1.LogsRequest, out grpc.ServerStreamingServer[wher
 	return sendAll(log, func(b []byte) error { return out.Send(&wherryv1.LogsResponse{Data: b}) })
 }
 
-// sendAll sends everything it reads until EOF. It allocates a buffer per message, because the
+// sendAll sends the data of from until EOF. It allocates a buffer per message, because the
 // transport may retain sent bytes.
 func sendAll(from io.Reader, send func([]byte) error) error {
 	for {
@@ -163,7 +163,7 @@ func (p *Pods) Exec(stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherry
 	return stream.Send(&wherryv1.ExecResponse{Response: &wherryv1.ExecResponse_Exit{Exit: &wherryv1.ExecExit{Code: int32(code)}}})
 }
 
-// forwardInput forwards what the client of an exec sends. After the end of input it continues with terminal
+// forwardInput forwards the input of an exec client. After the end of input it continues with terminal
 // sizes.
 func forwardInput(ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherryv1.ExecResponse],
 	start *wherryv1.ExecStart, input *io.PipeWriter, sizes chan<- api.TerminalSize,
@@ -239,7 +239,7 @@ func (p *Pods) PortForward(stream grpc.BidiStreamingServer[wherryv1.PortForwardR
 	return sendAll(conn, func(b []byte) error { return stream.Send(&wherryv1.PortForwardResponse{Data: b}) })
 }
 
-// copyToConn writes what a client sends to conn until the client's end of stream.
+// copyToConn copies a client's messages to conn until the client's stream ends.
 func copyToConn(conn net.Conn, next func() ([]byte, error)) {
 	for {
 		b, err := next()

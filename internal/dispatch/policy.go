@@ -14,12 +14,12 @@ import (
 type policy struct {
 	revision uint64
 	object   *networkingv1.NetworkPolicy
-	// sent is the message that the node got.
+	// sent is the encoded policy as last sent to the node.
 	sent []byte
 }
 
-// updatePolicies adds the changes of the node's NetworkPolicies to a diff. events are those since the last call; nil
-// means that the node has no policies yet.
+// updatePolicies adds the changes of the node's NetworkPolicies to a diff. events holds the events since the last
+// call; nil means that the node has no policies yet.
 func (t *tracker) updatePolicies(snap *store.Snapshot, events []store.Event, d *diff) {
 	if len(t.policies) == 0 && snap.Count(policyResource, "") == 0 {
 		return
@@ -52,11 +52,11 @@ func (t *tracker) changesSelection(e store.Event) bool {
 	return e.Key().Resource == policyResource || e.Key().Resource == "pods" && (t.isAssigned(e.Old) || t.isAssigned(e.New))
 }
 
-// selectPolicies updates the list of policies. New and changed ones have not been sent yet.
+// selectPolicies updates the list of policies. New and changed policies are marked as not sent.
 func (t *tracker) selectPolicies(snap *store.Snapshot, d *diff) {
 	now := map[api.Key]*policy{}
-	// The snapshot can be newer than the events. A pod that is missing from it keeps its policies until the node
-	// learns of its deletion.
+	// The snapshot can be newer than the events. A pod that is missing from the snapshot keeps its policies
+	// until the node learns of its deletion.
 	deleted := map[string]bool{} // namespaces
 	for key := range t.own {
 		pod, ok := snap.Get(key)

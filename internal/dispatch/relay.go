@@ -32,9 +32,9 @@ func (s *Server) Relay(ctx context.Context, r *wherryv1.RelayRequest) (*wherryv1
 	return &wherryv1.RelayResponse{}, nil
 }
 
-// RelayHeartbeats reports to the leader, while another member leads, which nodes this member has heard
-// from since its last report. It runs until ctx ends. send reaches the leader; a failed report is
-// repeated at the next interval.
+// RelayHeartbeats periodically forwards the heartbeats that this member has received to the leader,
+// unless this member leads. It runs until ctx ends. send calls the leader; a failed report is repeated
+// at the next interval.
 func (s *Server) RelayHeartbeats(ctx context.Context, send func(context.Context, *wherryv1.RelayRequest) error) error {
 	t := time.NewTimer(s.cfg.Heartbeat())
 	defer t.Stop()
@@ -63,7 +63,7 @@ func (s *Server) RelayHeartbeats(ctx context.Context, send func(context.Context,
 	}
 }
 
-// seenSince lists the nodes heard from after reported.
+// seenSince lists the nodes with a heartbeat after reported.
 func (s *Server) seenSince(reported, now time.Time) []*wherryv1.Heard {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -22,7 +22,7 @@ const maxHead = 1 << 20
 type requests struct {
 	in  io.Reader
 	out io.Writer
-	// conn is an established connection; dial opens further ones.
+	// conn is an established connection; dial opens further connections.
 	conn net.Conn
 	dial func(context.Context) (net.Conn, error)
 	may  func(method string) error
@@ -40,7 +40,7 @@ func (r *requests) serve(ctx context.Context) error {
 			}
 			conn, err := r.dial(ctx)
 			if err == nil {
-				context.AfterFunc(ctx, func() { _ = conn.Close() }) // its users get an error
+				context.AfterFunc(ctx, func() { _ = conn.Close() }) // pending reads and writes then fail
 			}
 			return conn, err
 		},
@@ -85,7 +85,7 @@ func (r *requests) pass(ctx context.Context, transport *http.Transport, req *htt
 	to.URL.Scheme, to.URL.Host = "http", "backend" // a placeholder: the transport dials the backend itself
 	to.RequestURI = ""
 	if _, ok := to.Header["User-Agent"]; !ok {
-		to.Header.Set("User-Agent", "") // keep net/http from adding its own
+		to.Header.Set("User-Agent", "") // keep net/http from adding its default
 	}
 	resp, err := transport.RoundTrip(to)
 	if err != nil {
@@ -111,7 +111,7 @@ func (r *requests) pass(ctx context.Context, transport *http.Transport, req *htt
 func (r *requests) upgraded(resp *http.Response, out *bufio.Writer, in io.Reader) error {
 	conn, ok := resp.Body.(io.ReadWriteCloser)
 	if !ok {
-		return errors.New("a connection that was upgraded cannot be written to")
+		return errors.New("the upgraded connection is not writable")
 	}
 	resp.Body, resp.ContentLength = http.NoBody, 0
 	if err := errors.Join(resp.Write(out), out.Flush()); err != nil {

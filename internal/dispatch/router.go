@@ -15,8 +15,8 @@ import (
 // maxBatches bounds the batches that wait for one session. A session that is further behind starts over.
 const maxBatches = 4096
 
-// router watches the store for all sessions, and wakes only those that an event may concern. With a watch
-// for each session, the cost of every write would grow with the number of nodes.
+// router watches the store for all sessions, and wakes only the sessions that an event may concern. With
+// a watch for each session, the cost of every write would grow with the number of nodes.
 type router struct {
 	store   store.Store
 	encoder *assignment.Encoder
@@ -86,14 +86,14 @@ func (r *router) startLocked(ctx context.Context) error {
 		return err
 	}
 	var running sync.WaitGroup
-	inboxes := map[string][]*inbox{} // of this watch only: the previous one may still be ending
+	inboxes := map[string][]*inbox{} // for this watch only: the previous watch may still be ending
 	r.inboxes, r.stop = inboxes, func() { w.Stop(); running.Wait() }
 	running.Go(func() {
 		defer w.Stop()
 		err := r.follow(ctx, w, inboxes)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if len(inboxes) > 0 { // the watch has failed; the next subscriber starts another
+		if len(inboxes) > 0 { // the watch has failed; the next subscriber starts a new watch
 			r.stop = nil
 		}
 		for _, list := range inboxes {
@@ -129,7 +129,8 @@ func (r *router) follow(ctx context.Context, w *store.Watch, inboxes map[string]
 	}
 }
 
-// route sorts events by their receivers. It may name too many: each tracker decides what its node gets.
+// route groups events by node. It may route an event too widely: each tracker decides what its node
+// receives.
 func (r *router) route(snap *store.Snapshot, events []store.Event, upTo uint64) *batch {
 	b := &batch{upTo: upTo, byNode: map[string][]store.Event{}}
 	policies := snap.Count(policyResource, "") > 0 // then any pod may be a peer of a node's pods

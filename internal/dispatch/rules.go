@@ -20,8 +20,8 @@ import (
 
 const (
 	slicesResource = "endpointslices.discovery.k8s.io"
-	// absentAfter is how long after a node's last message its rules still matter. A noded that restarts
-	// is back by then.
+	// absentAfter is the time after a node's last message for which LeaveServices still waits for the
+	// node. It is long enough for a restart of noded.
 	absentAfter = 10 * time.Second
 	// leaveTimeout bounds a call of LeaveServices. Nodes wait for a shorter time.
 	leaveTimeout = 30 * time.Second
@@ -31,11 +31,11 @@ const (
 // rules stay in place while noded restarts.
 type rules struct {
 	mu sync.Mutex
-	// reports means that the node's version reports applied revisions.
+	// reports means that the node reports the revisions that it has applied.
 	reports bool
 	heard   time.Time // when the node's last message arrived
-	// seen is the revision up to which the node was sent its assignment, sent the revision of the newest
-	// endpoint slice in it.
+	// seen is the revision up to which the node's assignment was sent. sent is the revision of the
+	// newest endpoint slice in that assignment.
 	seen, sent uint64
 	applied    uint64
 	changed    chan struct{} // closed at the next change; nil if nothing waits for it
@@ -110,7 +110,7 @@ func (s *Server) LeaveServices(ctx context.Context, r *wherryv1.LeaveServicesReq
 		return nil, err
 	}
 	if _, ok := authz.NodeName(u); !ok {
-		return nil, apierr.Forbidden("nodes", "", fmt.Errorf("only nodes wait for service rules; %q is none", u.Name))
+		return nil, apierr.Forbidden("nodes", "", fmt.Errorf("only nodes wait for service rules, and %q is not a node", u.Name))
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
@@ -133,8 +133,8 @@ func (s *Server) LeaveServices(ctx context.Context, r *wherryv1.LeaveServicesReq
 }
 
 // notOffered waits until no endpoint slice offers a pod for new connections. It returns the revision
-// of the newest slice in the namespace, because one that no longer has the pod may be the last to
-// have offered it.
+// of the newest slice in the namespace, because any slice there may be the slice from which the pod
+// was just removed.
 func (s *Server) notOffered(ctx context.Context, namespace string, pod types.UID) (uint64, error) {
 	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // TestLeaveServices checks that a pod may end when the slices no longer offer it and the nodes that
-// report their rules have applied that.
+// report their rules have applied these slices.
 func TestLeaveServices(t *testing.T) {
 	yes, no := true, false
 	slice := func(name string, ready, terminating *bool) *discoveryv1.EndpointSlice {

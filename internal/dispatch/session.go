@@ -25,14 +25,14 @@ import (
 
 const (
 	// helloTimeout bounds the time until the first message of a connection, silentFor the time between
-	// later ones.
+	// later messages.
 	helloTimeout = 10 * time.Second
 	silentFor    = time.Minute
 	// downQueue bounds the messages that wait for a slow node. If the queue stays full, the session
 	// ends and the node starts over with a full set.
 	downQueue = 256
 	// pausePerNode, times the number of nodes, is the pause after a delta about other nodes. Nodes that join
-	// meanwhile share the next delta, so all sessions together send at most 5,000 of these per second.
+	// meanwhile share the next delta, so all sessions together send at most 5,000 such deltas per second.
 	pausePerNode = 200 * time.Microsecond
 )
 
@@ -40,7 +40,7 @@ const (
 type session struct {
 	s      *Server
 	node   string
-	level  level.Level // what the node understands
+	level  level.Level // the level that the node supports
 	user   api.User
 	writer APIWriter
 	stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]
@@ -48,8 +48,8 @@ type session struct {
 	down   chan *wherryv1.SessionResponse
 	status *reports
 	rules  *rules
-	// ignored has what a newer node sends and this member skips; each is logged once. The reader
-	// uses it.
+	// ignored holds the unknown fields from a newer node that were already logged. Only the
+	// reader goroutine uses it.
 	ignored map[string]bool
 	cas     []byte   // the cluster's CAs as last sent to the node; used by the reader only
 	gone    []string // the keys of removed members, likewise
@@ -138,7 +138,7 @@ func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	// Both may block in the stream. The stream ends when the handler returns, which also ends them.
+	// Both goroutines may block in the stream. They end with the stream, when the handler returns.
 	go func() { cancel(se.send(ctx)) }()
 	go func() { cancel(se.readMessages(ctx, silent)) }()
 	cancel(se.sendAssignment(ctx))

@@ -138,7 +138,7 @@ func (m *member) next(s stream) *wherryv1.SessionResponse {
 	return r
 }
 
-// write stores objects; those with a deletion timestamp are deleted.
+// write stores objects; objects with a deletion timestamp are deleted.
 func (m *member) write(list ...api.Object) {
 	m.t.Helper()
 	var c store.Command
@@ -263,8 +263,8 @@ func TestAssignment(t *testing.T) {
 	}
 }
 
-// TestStatusOfOthersIsNotSent checks that a node hears of other nodes only what it uses, so that the
-// traffic of status updates does not grow with the square of the number of nodes.
+// TestStatusOfOthersIsNotSent checks that a node receives only the fields of other nodes that it
+// uses, so that the traffic of status updates does not grow with the square of the number of nodes.
 func TestStatusOfOthersIsNotSent(t *testing.T) {
 	m := newMember(t, n1())
 	node := func(name, address string, update int) *corev1.Node {
@@ -392,7 +392,7 @@ func TestOlderNode(t *testing.T) {
 	}
 }
 
-// TestNewerNode checks that a session skips what only newer versions know, and logs it once.
+// TestNewerNode checks that a session skips unknown fields and messages, and logs each once.
 func TestNewerNode(t *testing.T) {
 	m := newMember(t, n1())
 	m.raise()
@@ -422,10 +422,10 @@ func TestNewerNode(t *testing.T) {
 }
 
 // TestSlowNodeIsCutOff checks that a node that reads nothing loses its session without affecting
-// others.
+// other nodes.
 func TestSlowNodeIsCutOff(t *testing.T) {
 	m := newMemberWith(t, n1(), 500*time.Millisecond)
-	m.welcomed() // and then it reads no more
+	m.welcomed() // the node reads nothing after this
 	big := strings.Repeat("x", 200_000)
 	began := time.Now()
 	testkit.Eventually(t, time.Minute, func() error {
@@ -437,7 +437,7 @@ func TestSlowNodeIsCutOff(t *testing.T) {
 	})
 }
 
-// TestNewerSessionWins checks that a node's new session replaces the old one.
+// TestNewerSessionWins checks that a node's new session replaces its old session.
 func TestNewerSessionWins(t *testing.T) {
 	m := newMember(t, n1())
 	first := m.welcomed()

@@ -29,9 +29,10 @@ const (
 	lastPause  = 3200 * time.Millisecond
 )
 
-// reports stores what a node reports: the statuses of many pods concurrently, those of one pod in
-// order and only the newest that waits; the newest node status; and Events in batches. It never
-// blocks the session's reader, so heartbeats are answered even while the store accepts no writes.
+// reports stores a node's reports. The statuses of different pods are written concurrently; for
+// each pod, and for the node, only the newest pending status is written. Events are written in
+// batches. reports never blocks the session's reader, so heartbeats are answered even while the
+// store accepts no writes.
 type reports struct {
 	se    *session
 	slots chan struct{}
@@ -39,10 +40,10 @@ type reports struct {
 
 	mu      sync.Mutex
 	closed  bool
-	newest  map[string]*wherryv1.PodStatus // by uid, waiting
+	newest  map[string]*wherryv1.PodStatus // pending, by uid
 	busy    map[string]bool
-	node    *corev1.Node    // its status and annotations, waiting
-	events  []*corev1.Event // waiting
+	node    *corev1.Node    // pending status and annotations
+	events  []*corev1.Event // pending
 	dropped int
 	writing map[string]bool // whether node and events have a writer
 }
@@ -89,7 +90,7 @@ func (r *reports) putEvent(ctx context.Context, e *corev1.Event) {
 	r.writeLocked(ctx, "events", r.storeEvents)
 }
 
-// writeLocked runs store in the background until nothing waits, unless it is already running.
+// writeLocked runs store in the background until nothing is pending, unless it is already running.
 func (r *reports) writeLocked(ctx context.Context, what string, store func(context.Context) (more bool)) {
 	if r.closed || r.writing[what] {
 		return
@@ -148,8 +149,8 @@ func (r *reports) wait() {
 	r.group.Wait()
 }
 
-// work stores the statuses that wait for one pod until there are none. It retries temporary
-// failures for a while and then gives up, because the node repeats the status.
+// work stores one pod's pending statuses until the queue is empty. It retries temporary
+// failures a few times and then gives up, because the node resends the status.
 func (r *reports) work(ctx context.Context, uid string) {
 	retry, failures := backoff.Backoff{First: firstPause, Last: lastPause}, 0
 	for {

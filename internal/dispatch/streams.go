@@ -42,7 +42,7 @@ func (s *Server) pod(ctx context.Context, namespace, name string) (*corev1.Pod, 
 	return p, nil
 }
 
-// container checks the name of a container, or selects the default one if name is empty.
+// container checks the name of a container, or selects the default container if name is empty.
 func container(p *corev1.Pod, name string) (string, error) {
 	var all []string
 	for _, c := range p.Spec.InitContainers {

@@ -59,8 +59,8 @@ func (c *tracked) commit(change store.Change) diff {
 	return c.tracker.delta(c.snapshot(), []store.Event{{Old: old, New: now}})
 }
 
-// TestNamedThroughAnotherObject checks that a node uses the volume of a claim that its pod names as
-// soon as, and as long as, the claim is bound.
+// TestNamedThroughAnotherObject checks that a node receives the volume of its pod's claim exactly
+// while the claim is bound.
 func TestNamedThroughAnotherObject(t *testing.T) {
 	c := newTracked(t)
 	volume := api.Key{Resource: "persistentvolumes", Name: "pv1"}

@@ -58,7 +58,7 @@ func (s *Server) Stream(stream grpc.BidiStreamingServer[wherryv1.StreamRequest, 
 	}
 }
 
-// deliver gives a stream to the caller that waits for it and reports whether there was one. open
+// deliver hands a stream to its waiting caller, and reports whether a caller was waiting. open
 // stops waiting under the same lock, so no stream is lost in between.
 func (s *Server) deliver(key string, c *tunnel) bool {
 	s.mu.Lock()
@@ -135,7 +135,7 @@ func (c *tunnel) read() (*wherryv1.StreamRequest, error) {
 func remoteError(a *anypb.Any) error {
 	st := metav1.Status{}
 	if err := api.FromAny(a, &st); err != nil {
-		return apierr.Internal(fmt.Errorf("a node's error cannot be read: %w", err))
+		return apierr.Internal(fmt.Errorf("decode the node's error: %w", err))
 	}
 	return apierr.FromStatus(st)
 }
@@ -222,7 +222,7 @@ func (tunnelAddr) Network() string { return "wherry" }
 func (a tunnelAddr) String() string { return string(a) }
 
 // LocalAddr implements net.Conn.
-func (c *conn) LocalAddr() net.Addr { return tunnelAddr("control") }
+func (c *conn) LocalAddr() net.Addr { return tunnelAddr("member") }
 
 // RemoteAddr implements net.Conn.
 func (c *conn) RemoteAddr() net.Addr { return tunnelAddr(c.name) }

@@ -153,7 +153,7 @@ func nodeMetrics(r *api.Record, u *wherryv1.Usage) *metricsv1beta1.NodeMetrics {
 	return &metricsv1beta1.NodeMetrics{ObjectMeta: meta(r), Timestamp: at, Window: window, Usage: amounts(u)}
 }
 
-// metricsOf converts a pod's usage. Its timestamp is that of the container measured first.
+// metricsOf converts a pod's usage. The timestamp is the earliest of the containers' timestamps.
 func metricsOf(r *api.Record, p *wherryv1.PodUsage) *metricsv1beta1.PodMetrics {
 	m := &metricsv1beta1.PodMetrics{ObjectMeta: meta(r)}
 	for _, c := range p.GetContainers() {

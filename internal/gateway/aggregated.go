@@ -12,7 +12,8 @@ import (
 	"github.com/wherry-project/wherry/internal/gateway/streaming"
 )
 
-// aggregated returns the API server that serves a path below /apis, or nil if that is this server.
+// aggregated returns the aggregated API server for a path below /apis, or nil if the path is
+// served locally.
 func (c *call) aggregated() (*webhook.Server, error) {
 	parts := strings.SplitN(c.r.URL.Path, "/", 5) // "", apis, GROUP, VERSION, …
 	if c.g.cfg.Aggregated == nil || len(parts) < 4 || parts[1] != "apis" || parts[3] == "" {
@@ -37,10 +38,10 @@ func (c *call) longRunning() bool {
 	return err == nil && to != nil
 }
 
-// serveAggregated authorizes a request and passes it on to another API server.
+// serveAggregated authorizes a request and forwards it to an aggregated API server.
 func (c *call) serveAggregated(to webhook.Server) error {
 	if strings.Contains(c.r.URL.Path, "//") {
-		return errNoPage // servers could disagree about what it means
+		return errNoPage // servers could interpret the path differently
 	}
 	c.path = c.subresource()
 	var err error
@@ -66,8 +67,8 @@ func (c *call) serveAggregated(to webhook.Server) error {
 	return c.forward(to)
 }
 
-// subresource returns the request's path without what follows a subresource. As in Kubernetes, that needs the
-// same permission as the subresource.
+// subresource returns the request's path, cut off after the subresource. As in Kubernetes, longer paths need
+// the same permission as the subresource.
 func (c *call) subresource() path {
 	p, at := c.path, *c.r.URL
 	const longest = 10 // "", apis, GROUP, VERSION, watch, namespaces, NS, RESOURCE, NAME, SUBRESOURCE
@@ -79,7 +80,7 @@ func (c *call) subresource() path {
 	return p
 }
 
-// forward passes the request on to another API server, which learns who the user is.
+// forward proxies the request to an aggregated API server, with headers that identify the user.
 func (c *call) forward(to webhook.Server) error {
 	at, err := to.Address()
 	if err != nil {
@@ -103,7 +104,7 @@ func (c *call) forward(to webhook.Server) error {
 	return nil
 }
 
-// served returns what other API servers serve.
+// served returns the group versions of the aggregated API servers.
 func (g *Gateway) served() []aggregation.Served {
 	if g.cfg.Aggregated == nil || g.cfg.Aggregated.Served() == nil {
 		return nil

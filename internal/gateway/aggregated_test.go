@@ -29,8 +29,8 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-// TestAggregatedAPIs checks that the group of another API server is served like the own ones, and that a
-// server that cannot be reached concerns only its own group.
+// TestAggregatedAPIs checks that an aggregated group is served like a built-in group, and that an
+// unreachable server affects only its own group.
 func TestAggregatedAPIs(t *testing.T) {
 	ca, key, err := cert.GenerateSelfSignedCertKey("wardle.demo.svc", nil, nil)
 	if err != nil {
@@ -167,7 +167,7 @@ func TestAggregatedAPIs(t *testing.T) {
 	if got := c.doAs(t, c.http(t), "GET", flunder, ""); got.StatusCode != http.StatusForbidden {
 		t.Errorf("an anonymous user: %d %s", got.StatusCode, got.text)
 	}
-	// Everybody may read paths below /apis that are no resources.
+	// Everybody may read non-resource paths below /apis.
 	user := c.http(t, c.certificate(t, pki.Request{User: "jane", Life: time.Hour}))
 	for path, code := range map[string]int{"": 200, "/flunders/a/port/80/tcp": 403, "//flunders": 404} {
 		if got := c.doAs(t, user, "GET", "/apis/wardle.example.com/v1"+path, ""); got.StatusCode != code {
@@ -195,7 +195,7 @@ func stream(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(out, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n")
 	}
 	fmt.Fprint(out, "early, ")
-	_ = flush() // the client misses what is not sent
+	_ = flush() // a failure shows up as missing data at the client
 	time.Sleep(5 * timeout)
 	fmt.Fprint(out, "late")
 	_ = flush()

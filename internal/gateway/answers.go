@@ -51,8 +51,7 @@ func (f *Flight) Answers(user func(context.Context) (api.User, error)) grpc.Unar
 	}
 }
 
-// Codec encodes the responses that Answers has counted and leaves all others to
-// next.
+// Codec encodes the responses that Answers has counted and passes all other messages to next.
 func Codec(next encoding.CodecV2) encoding.CodecV2 { return codec{next} }
 
 type codec struct{ encoding.CodecV2 }

@@ -16,7 +16,7 @@ import (
 // slowMessages is the number of unary calls that may wait for a slow message at
 // a time. gRPC reads the message before any interceptor runs, so the caller is
 // not authenticated yet, and each of a thousand calls on one connection may hold
-// 4 MiB. Most messages arrive together with their headers. The others compete
+// 4 MiB. Most messages arrive together with their headers. Slow messages compete
 // for these places, which are shared fairly between client addresses.
 const slowMessages = 64
 
@@ -63,7 +63,7 @@ func ArrivedUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next gr
 	return next(ctx, req)
 }
 
-// ArrivedStream is like ArrivedUnary, for streams. These are authenticated
+// ArrivedStream is like ArrivedUnary, for streams. Streams are authenticated
 // before their first message is read.
 func ArrivedStream(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	arrived(s.Context())

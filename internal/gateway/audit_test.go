@@ -19,7 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-// kept is an in-memory audit log.
+// auditLog is an in-memory audit log.
 type auditLog struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -66,7 +66,7 @@ func (m *missing) Error() string {
 	return "no event with " + strings.Join(m.texts, " ") + " in\n" + m.all
 }
 
-// TestAudit checks that every request, also a refused one, is recorded with its
+// TestAudit checks that every request, even if refused, is recorded with its
 // user, its object and its result.
 func TestAudit(t *testing.T) {
 	log := &auditLog{}

@@ -39,7 +39,7 @@ spec:
 type converter struct {
 	calls atomic.Int32
 	fail  atomic.Bool
-	// empty is set when an object without a host was to be converted: there is none.
+	// empty is set if the webhook receives an object without a host, which must not happen.
 	empty atomic.Bool
 	hang  atomic.Bool
 }
@@ -123,7 +123,7 @@ func TestConversionWebhook(t *testing.T) {
 	}
 	before = hook.calls.Load()
 	do(200, `"name":"b","port":"2"}]`, "GET", two+"?fieldSelector=name%3Db", "")
-	if n := hook.calls.Load() - before; n != 2 { // for the fields of all, and for the result
+	if n := hook.calls.Load() - before; n != 2 { // once for the managed fields, once for the result
 		t.Errorf("%d calls for a list by field, want 2", n)
 	}
 	do(200, `"port":"3"`, "PATCH", two+"/r1", `{"port":"3"}`, merge)
@@ -143,7 +143,7 @@ func TestConversionWebhook(t *testing.T) {
 		"Content-Type: application/json-patch+json")
 	do(200, `"name":"a","port":"4"`, "GET", two+"/r1", "")
 	do(200, `"host":"b:2"`, "GET", one+"/r2", "")
-	do(200, "", "GET", "/apis", "") // waits until the new storage version counts
+	do(200, "", "GET", "/apis", "") // waits until the new storage version is in effect
 	if hook.empty.Load() {
 		t.Error("an object without content was converted")
 	}

@@ -67,12 +67,12 @@ func (c *call) servePath() error {
 const refreshWait = 3 * time.Second
 
 // refresh makes the documents describe every kind that was defined before the request. Without a
-// majority of the members, they describe those that this member knows.
+// quorum, they describe the kinds that this member knows.
 func (c *call) refresh() {
 	ctx, cancel := context.WithTimeout(c.r.Context(), refreshWait)
 	defer cancel()
 	if err := c.g.cfg.API.Codec().Catalog().Sync(ctx); err != nil {
-		c.g.cfg.Log.Warn("the API's documents may be outdated", "err", err)
+		c.g.cfg.Log.Warn("sync kinds failed; discovery may be stale", "err", err)
 	}
 }
 

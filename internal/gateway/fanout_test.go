@@ -13,7 +13,7 @@ import (
 
 // BenchmarkFanOut measures the time from a write until all of 1,000 watchers, on
 // ten connections, have read its event. Writes run one at a time. About half of
-// the CPU time is that of the test's own readers.
+// the CPU time is spent in the test's own readers.
 func BenchmarkFanOut(b *testing.B) {
 	const connections, each = 10, 100
 	c := start(b, options{})

@@ -45,32 +45,30 @@ type Config struct {
 	// API authorizes access to objects. If it is nil, only system:masters may open
 	// streams.
 	Authorize func(u api.User, t api.Target, verb string) error
-	// Connect asks the webhooks and policies whether u may open a stream (apiserver.Server.Connect). If it is
-	// nil, streams are not reviewed.
+	// Connect runs admission webhooks and policies for a stream (apiserver.Server.Connect). If it is nil,
+	// streams are not reviewed.
 	Connect func(ctx context.Context, u api.User, t api.Target, options runtime.Object) error
 	// AuthorizePath authorizes access to non-resource paths. If it is nil,
 	// everybody may read health and version, authenticated users may read
 	// discovery and OpenAPI, and system:masters and system:monitoring may read the
 	// metrics.
 	AuthorizePath func(u api.User, verb, path string) error
-	// Streams serves logs, exec, attach and port-forward. If it is nil, these are
-	// answered with 503.
+	// Streams serves logs, exec, attach and port-forward. If it is nil, these requests get 503.
 	Streams api.PodStreams
 	// Backends connects the proxy subresources to their backends. If it is nil,
 	// these are answered with 503.
 	Backends api.Backends
-	// Aggregated knows the API servers that serve further groups. It may be nil.
+	// Aggregated provides the aggregated API servers. It may be nil.
 	Aggregated *aggregation.APIs
 	// OpenAPI provides the schema documents. If it is nil, they are answered with
 	// 404.
 	OpenAPI OpenAPI
 	// Audit records every request. If it is nil, nothing is recorded.
 	Audit *audit.Log
-	// OpenID provides the documents with which others verify service account
-	// tokens. If it is nil, they are answered with 404.
+	// OpenID provides the documents with which external systems verify service
+	// account tokens. If it is nil, they are answered with 404.
 	OpenID OpenID
-	// Live holds the checks for /livez and /healthz, Ready the additional ones for
-	// /readyz.
+	// Live holds the checks for /livez and /healthz, Ready the additional checks for /readyz.
 	Live, Ready []Check
 	// Registry is served on /metrics. New registers the gateway's own metrics in
 	// it.
@@ -214,9 +212,8 @@ func (c *call) serve() error {
 	return c.servePath()
 }
 
-// enter acquires a place among the running requests. A write is authorized and
-// its body read completely before that, so that a slow client does not occupy a
-// place.
+// enter acquires a concurrency slot. It first authorizes a write and reads its
+// body, so that a slow client does not occupy a slot.
 func (c *call) enter() (leave func(), err error) {
 	if !c.path.mutating() {
 		return c.g.flight.enter(c.user, c.r.RemoteAddr, false)
@@ -254,7 +251,7 @@ func (c *call) serveResource() error {
 	return err
 }
 
-// allowed makes the checks that the API makes before it looks at options and
+// allowed runs the checks that the API server runs before it parses options and
 // bodies: whether the user is authorized, and whether the resource supports the
 // verb.
 func (c *call) allowed() error {
@@ -307,8 +304,8 @@ func errMethod() error {
 }
 
 // deadline returns the request's context. The context of a long-running request
-// ends when the server stops; all others end after the time limit or the timeout
-// that the client requests.
+// ends when the server stops; all other contexts end after the time limit or the
+// timeout that the client requests.
 func (c *call) deadline() (context.Context, context.CancelFunc, error) {
 	ctx := c.r.Context()
 	if c.long {
@@ -383,7 +380,7 @@ func (g *Gateway) panicked(c *call, p any) {
 }
 
 // auditID returns the ID of the request in logs: the client's Audit-Id header,
-// if it is valid, or a new one.
+// if it is valid, or a new UUID.
 func auditID(r *http.Request) string {
 	if id := r.Header.Get("Audit-Id"); id != "" && len(id) <= 64 && printable(id) {
 		return id

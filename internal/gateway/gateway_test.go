@@ -305,7 +305,7 @@ func TestLimits(t *testing.T) {
 	select {
 	case <-s.inside:
 		a = <-ended
-	case a = <-ended: // on a busy machine, the time may be over before that
+	case a = <-ended: // on a busy machine, the timeout may expire first
 	}
 	if a.StatusCode != 504 {
 		t.Errorf("the client's own time: %d %s", a.StatusCode, a.text)

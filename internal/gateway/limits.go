@@ -78,8 +78,7 @@ func NewFlight(l Limits) *Flight {
 	}
 }
 
-// enter acquires a place for a request and returns the function that releases
-// it.
+// enter acquires a concurrency slot for a request and returns the function that releases it.
 func (f *Flight) enter(u api.User, address string, mutating bool) (leave func(), err error) {
 	places := f.reads
 	if mutating {
@@ -92,8 +91,8 @@ func (f *Flight) enter(u api.User, address string, mutating bool) (leave func(),
 	return place.leave, nil
 }
 
-// bodyCost is what a request with a body takes of Limits.Bodies in addition to
-// the bytes received: buffers, and the goroutine that reads.
+// bodyCost is the overhead that each request with a body counts against
+// Limits.Bodies, for its buffers and its reading goroutine.
 const bodyCost = 16 << 10
 
 // receive reads the request body. Its bytes count against the user's part of

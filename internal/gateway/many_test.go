@@ -31,7 +31,7 @@ func (c *cluster) define(t *testing.T) {
 	}
 }
 
-// TestManyCustomResources lists objects in pages, in another version than the stored one.
+// TestManyCustomResources lists objects in pages, in a version other than the storage version.
 func TestManyCustomResources(t *testing.T) {
 	c := start(t, options{})
 	c.define(t)
@@ -133,7 +133,8 @@ func TestWarningsAboutCustomResources(t *testing.T) {
 	check(c.do(t, "PATCH", path+"/a", `{"spec": {"size": 8}}`, merge), http.StatusUnprocessableEntity, "")
 }
 
-// TestQuotaOfCustomResources checks a quota that is older than the definition, and one that is newer than its objects.
+// TestQuotaOfCustomResources checks a quota that is older than the definition, and a quota that is newer than its
+// objects.
 func TestQuotaOfCustomResources(t *testing.T) {
 	c := start(t, options{})
 	snap, err := c.store.Snapshot(t.Context(), store.At{})

@@ -26,7 +26,7 @@ const openAPITypes = "application/com.github.proto-openapi.spec."
 
 // wantsProto reports whether the client prefers protobuf for a version of
 // OpenAPI, and returns the content type. Clients send the type with an @, which
-// is not valid in a media type, so the header is not parsed as one.
+// is not valid in a media type, so the header is matched as text.
 func wantsProto(accept, version string) (string, bool) {
 	answer := openAPITypes + version + ".v1.0+protobuf"
 	for part := range strings.SplitSeq(accept, ",") {

@@ -5,7 +5,7 @@ import (
 	"net/http"
 )
 
-// OpenID provides the documents with which others verify service account tokens.
+// OpenID provides the documents with which external systems verify service account tokens.
 type OpenID interface {
 	// Discovery returns the issuer's discovery document, JWKS its public keys.
 	Discovery(ctx context.Context) ([]byte, error)

@@ -41,7 +41,7 @@ func samples(t *testing.T, kinds *api.Kinds) map[schema.GroupVersionKind]*unstru
 			u.SetNamespace("demo")
 		}
 		if k.Kind == "Namespace" {
-			u.SetName("walked") // nothing else is in it
+			u.SetName("walked") // no other objects are in this namespace
 		}
 		out[k.GVK()] = u
 	}
@@ -196,7 +196,7 @@ func (l *life) status(sample *unstructured.Unstructured) {
 	l.must("get the status", step{verb: "get", at: at})
 	l.must("merge the status",
 		step{verb: "patch", at: at, patch: types.MergePatchType, body: `{"metadata":{"labels":{"walk":"unheard"}},"status":{}}`})
-	l.last = was // stale by now, or the same
+	l.last = was // now stale, unless the write changed nothing
 	l.do("update the status again", step{verb: "update", at: at, object: l.changed("again")})
 	l.must("get with its status", step{verb: "get"})
 }

@@ -15,8 +15,8 @@ type path struct {
 	resource bool
 	verb     string
 	api.Target
-	// rest is the path after "proxy", from its slash on, decoded; rawRest is the
-	// same as it was sent. Both are empty if there is none.
+	// rest is the decoded path after "proxy", including the leading slash; rawRest
+	// is the path as it was sent. Both may be empty.
 	rest, rawRest string
 }
 
@@ -26,7 +26,7 @@ type path struct {
 //	/apis/GROUP/VERSION…
 //	/api/VERSION[/namespaces/NS]/RESOURCE/NAME/proxy[/ANYTHING]
 //
-// All others are non-resource paths.
+// All other paths are non-resource paths.
 func parsePath(method string, u *url.URL) path {
 	full := u.Path
 	var p path

@@ -12,9 +12,8 @@ import (
 )
 
 // pool is a bounded number of requests or bytes that is divided between users.
-// No user may hold more than is left for the others: a single user gets at most
-// half of the pool, two get a third each. So there is always room for another
-// user.
+// No user may hold more than remains free: a single user gets at most half of
+// the pool, two get a third each. So there is always room for another user.
 type pool struct {
 	mu    sync.Mutex
 	free  int64
@@ -76,7 +75,8 @@ func (r *reservation) leave() { r.of.give(r.who, r.held) }
 
 // quotaUser returns the name under which a request's use is counted. All
 // service accounts of a namespace count as one user, because a user who can
-// create one can create many. Anonymous requests are counted by client address.
+// create one account can create many. Anonymous requests are counted by client
+// address.
 func quotaUser(u api.User, address string) string {
 	if rest, ok := strings.CutPrefix(u.Name, "system:serviceaccount:"); ok {
 		namespace, _, _ := strings.Cut(rest, ":")

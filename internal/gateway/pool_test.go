@@ -71,8 +71,8 @@ func (c *cluster) begin(t *testing.T, request string, certs ...tls.Certificate) 
 }
 
 // TestSlowBodies sends requests whose bodies never arrive. Without credentials
-// they are refused at once; those of an authenticated user do not block the
-// writes of others.
+// they are refused at once; an authenticated user's requests do not block other
+// users' writes.
 func TestSlowBodies(t *testing.T) {
 	c := start(t, options{config: func(cfg *gateway.Config) { cfg.Limits = gateway.Limits{Reads: 2, Writes: 2} }})
 	c.editors(t, "jane", "ann")
@@ -147,9 +147,8 @@ func fill(t *testing.T, f *gateway.Flight, name func(i int) string) int {
 	return 100
 }
 
-// TestShares checks that each user gets as many places as are left for the
-// others, and that all service accounts of a namespace together count as one
-// user.
+// TestShares checks that each user gets at most as many slots as remain free,
+// and that all service accounts of a namespace together count as one user.
 func TestShares(t *testing.T) {
 	user := func(name string) func(int) string { return func(int) string { return name } }
 	accounts := func(namespace string) func(int) string {
@@ -206,7 +205,7 @@ func TestSlowMessages(t *testing.T) {
 }
 
 // TestUnreadAnswers checks that a user who does not read large gRPC responses
-// gets no more of them.
+// is refused further large responses.
 func TestUnreadAnswers(t *testing.T) {
 	f := gateway.NewFlight(gateway.Limits{Answers: 8 << 20})
 	user := func(context.Context) (api.User, error) { return api.User{Name: "jane"}, nil }
@@ -259,7 +258,7 @@ func TestUnreadAnswers(t *testing.T) {
 }
 
 // TestAnonymousShares checks that anonymous requests are limited by client
-// address, so that one host cannot block the health checks of others.
+// address, so that one host cannot block the health checks of other hosts.
 func TestAnonymousShares(t *testing.T) {
 	inside := make(chan struct{})
 	c := start(t, options{config: func(cfg *gateway.Config) {

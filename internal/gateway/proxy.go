@@ -169,10 +169,10 @@ type responder func(error)
 func (f responder) Error(_ http.ResponseWriter, _ *http.Request, err error) { f(err) }
 
 // shortPages limits the rewriting of links to short pages: it hides the content
-// type of longer ones from the rewriting transport.
+// type of longer pages from the rewriting transport.
 type shortPages struct{ next http.RoundTripper }
 
-// pageType is the header that holds the type of a long page in the meantime.
+// pageType is the header that temporarily holds the content type of a long page.
 const pageType = "X-Wherry-Page-Type"
 
 // RoundTrip implements http.RoundTripper.

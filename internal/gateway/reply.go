@@ -65,8 +65,8 @@ func (w *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return http.NewResponseController(w.ResponseWriter).Hijack()
 }
 
-// body writes a response. It sends a short one at once, with its length, and
-// streams a long one, compressed if the client accepts that.
+// body writes a response. A short response is sent at once, with its length. A
+// long response is streamed, and compressed if the client accepts gzip.
 type body struct {
 	c      *call
 	status int
@@ -170,7 +170,7 @@ func (c *call) fail(err error) {
 		return
 	}
 	if errors.Is(err, errNoPage) {
-		_ = c.text(http.StatusNotFound, err.Error()+"\n") // as below
+		_ = c.text(http.StatusNotFound, err.Error()+"\n") // an error only means that the client is gone
 		return
 	}
 	st := apierr.StatusOf(err)

@@ -21,7 +21,7 @@ const (
 )
 
 // stopKey is the context key of the context that ends when the server stops.
-// Long-running requests end with it; others may finish.
+// Long-running requests end with it; other requests may finish.
 type stopKey struct{}
 
 // Run serves HTTPS (HTTP/1.1 and 2) on ln until ctx ends, waits for running

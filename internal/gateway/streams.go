@@ -66,7 +66,7 @@ func (c *call) mayStream(verb string) error {
 	return apierr.Forbidden("pods", c.path.Name, errors.New("streams are for "+masters+" only"))
 }
 
-// reviewed lets webhooks and policies decide about a stream that the user may open.
+// reviewed runs admission webhooks and policies for an authorized stream.
 func (c *call) reviewed(options runtime.Object) error {
 	if c.g.cfg.Connect == nil {
 		return nil

@@ -145,8 +145,8 @@ func (c *call) frames(ctx context.Context, stream api.Stream, f render.Form, k *
 const pieceBytes = 32 << 10
 
 // send writes a part of a long response, which the client must read in time. It
-// sets the write deadline only after the time has passed. To set it before each
-// part, and to clear it afterwards so that it does not end an idle stream, would
+// sets the write deadline only once the timeout has expired. Setting the
+// deadline before each part, and clearing it afterwards for idle streams, would
 // double the cost of a small part over HTTP/2.
 func (c *call) send(write func() error) error {
 	late := make(chan struct{})

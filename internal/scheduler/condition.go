@@ -9,8 +9,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
-// refused returns a copy of the pod with the condition that it is not scheduled and the node for which
-// it is nominated, and reports whether that has changed.
+// refused returns a copy of the pod with PodScheduled=False and its nominated node, and reports
+// whether the status changed.
 func refused(pod *corev1.Pod, reason, message, node string, now time.Time) (*corev1.Pod, bool) {
 	out := pod.DeepCopy()
 	changed := podstate.SetCondition(out, corev1.PodCondition{

@@ -1,5 +1,5 @@
 // Package scheduler assigns pods to nodes. Decide is a pure function of a View of the cluster and
-// the pod. The loop around it follows the store, binds pods, and retries unschedulable ones when a
+// the pod. The loop around it follows the store, binds pods, and retries unschedulable pods when a
 // change may have made room for them.
 package scheduler
 
@@ -14,19 +14,20 @@ import (
 	"github.com/wherry-project/wherry/internal/api/placement"
 )
 
-// Decision is the selected node, or the reason why there is none.
+// Decision is the selected node, or the reason why no node fits.
 type Decision struct {
 	Node string
 	// Message explains why there is no node, in the same words as Kubernetes.
 	Message string
-	// Nominated is the node that a pod without a node may get once other pods have left it.
+	// Nominated is the node that an unschedulable pod may get after preemption.
 	Nominated string
-	// victims are the pods to evict from it.
+	// victims holds the pods to evict from the nominated node.
 	victims []*placed
-	// bind and provision say how the pod's open claims get their volumes.
+	// bind and provision say how the pod's unbound claims get their volumes.
 	bind      []match
 	provision []*corev1.PersistentVolumeClaim
-	// helpedBy holds the changes, besides those for all pods, that may make the pod schedulable.
+	// helpedBy holds the kinds of change that may make the pod schedulable, in addition to
+	// changes that help all pods.
 	helpedBy hint
 }
 
@@ -116,15 +117,14 @@ func (a *attempt) on(n *nodeState) Decision {
 	return d
 }
 
-// enough is the number of suitable nodes among which the best is selected, as in Kubernetes. In a larger
-// cluster, the search ends there.
+// enough is the number of suitable nodes at which the search stops, as in Kubernetes.
 const enough = 100
 
-// from returns all nodes, in an order that depends on a number. It mixes the names, since nodes with
-// similar names are often in one zone.
+// from returns all nodes in a pseudo-random order seeded by number, because nodes with similar names
+// are often in the same zone.
 func (v *View) from(number int) iter.Seq[*nodeState] {
 	return func(yield func(*nodeState) bool) {
-		all, step := len(v.order), 7919 // a prime, so that it meets every node
+		all, step := len(v.order), 7919 // a prime, so that the walk visits every node
 		if all%step == 0 {
 			step = 1
 		}
@@ -136,7 +136,7 @@ func (v *View) from(number int) iter.Seq[*nodeState] {
 	}
 }
 
-// explain returns the message for the number of nodes that are unsuitable for each reason.
+// explain formats the number of unsuitable nodes per reason.
 func (v *View) explain(reasons map[string]int) string {
 	var parts []string
 	for r, n := range reasons {
@@ -153,15 +153,15 @@ type attempt struct {
 	hard  []tally
 	near  *neighbours
 	needs *needs
-	// reserved holds, by node, the nominated pods to which this one must leave their room.
+	// reserved holds, by node, the nominated pods whose room this pod must not take.
 	reserved map[string][]*placed
-	// helpedBy is that of the decision.
+	// helpedBy becomes Decision.helpedBy.
 	helpedBy hint
 }
 
 // refuse returns the reasons why a node is unsuitable, or nothing, and reports whether removing pods
-// from the node may help. The pod must fit both with and without the pods that are nominated for
-// the node, since those may end up elsewhere.
+// from the node may help. The pod must fit both with and without the pods that are nominated for the
+// node, because nominated pods may end up elsewhere.
 func (a *attempt) refuse(n *nodeState) (reasons []string, solvable bool) {
 	if len(a.reserved) > 0 && len(a.reserved[n.name]) > 0 {
 		nominated := a.reserved[n.name]

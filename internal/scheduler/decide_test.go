@@ -49,7 +49,7 @@ func viewOf(nodes []*corev1.Node, pods ...*corev1.Pod) *View {
 	return v
 }
 
-// TestInfeasibleResize checks that a resize that the node can never carry out takes no room.
+// TestInfeasibleResize checks that a resize that the node can never apply takes no room.
 func TestInfeasibleResize(t *testing.T) {
 	p := on(t, "a", "greedy", 0, 100, `{status: {containerStatuses: [{name: c, allocatedResources: {cpu: 1}}],
   conditions: [{type: PodResizePending, status: "True", reason: Infeasible}]}}`)
@@ -196,7 +196,7 @@ func TestDecide(t *testing.T) {
 }
 
 // TestDecideSpreadsByOwner checks that pods of one controller go to the nodes with the fewest of
-// them.
+// its pods.
 func TestDecideSpreadsByOwner(t *testing.T) {
 	var nodes []*corev1.Node
 	for i := range 5 {
@@ -252,8 +252,8 @@ func BenchmarkDecide(b *testing.B) {
 	}
 }
 
-// TestSearchOrder checks that the search meets every node once, also if their number is a multiple of
-// its step.
+// TestSearchOrder checks that the search visits every node once, even if the number of nodes is a
+// multiple of the step.
 func TestSearchOrder(t *testing.T) {
 	for _, n := range []int{1, 2, 5000, 7919, 2 * 7919} {
 		v, seen := NewView(), map[*nodeState]bool{}

@@ -24,7 +24,8 @@ func (l *loop) makeRoom(ctx context.Context, pod *corev1.Pod, p *placed, d Decis
 	}
 	for uid, other := range l.view.nominated {
 		if other.node == d.Nominated && other.priority < p.priority {
-			// It may no longer fit there. Its next attempt finds another node, or clears its status.
+			// This lower-priority pod may no longer fit. Its next attempt finds another node or
+			// clears its nomination.
 			l.view.release(uid, "")
 			l.queue.move(l.queue.pods[uid], ready, now)
 		}
@@ -35,7 +36,7 @@ func (l *loop) makeRoom(ctx context.Context, pod *corev1.Pod, p *placed, d Decis
 			if err == nil {
 				return
 			}
-			l.log.Warn("scheduler cannot evict a pod", "pod", victim.namespace+"/"+victim.name, "err", err)
+			l.log.Warn("evict pod failed", "pod", victim.namespace+"/"+victim.name, "err", err)
 			if v := l.view.pods[victim.uid]; v != nil && !v.deleting {
 				v.preempted = false
 			}
@@ -73,7 +74,7 @@ func (s *Scheduler) evict(ctx context.Context, victim *placed, by *corev1.Pod, n
 			err = s.writer.Delete(ctx, key, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(victim.uid)})
 		}
 		if errors.Is(err, apierr.ErrConflict) || errors.Is(err, apierr.ErrNotFound) {
-			conflict = err // it has changed in the meantime
+			conflict = err // the pod changed in the meantime
 			continue
 		}
 		if err == nil {

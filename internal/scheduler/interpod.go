@@ -15,12 +15,12 @@ const hardWeight = 1
 // term is a compiled affinity or anti-affinity term.
 type term struct {
 	namespaces []string
-	// inNamespaces selects namespaces by label; nil selects none.
+	// inNamespaces selects namespaces by label; nil selects no namespace.
 	inNamespaces labels.Selector
 	pods         labels.Selector
 	key          string
-	// anti marks an anti-affinity term. A required term filters nodes, others only affect the
-	// score.
+	// anti marks an anti-affinity term. A required term filters nodes, a preferred term only
+	// affects the score.
 	anti, required bool
 	weight         int64
 }
@@ -129,21 +129,20 @@ func (d domains) of(node *corev1.Node) int64 {
 	return sum
 }
 
-// neighbours holds the effects of the placed pods on a new one. It is computed once per decision
+// neighbours holds the effects of the placed pods on a new pod. It is computed once per decision
 // and used for each node.
 type neighbours struct {
 	want []term // required affinity terms of the new pod
 	near []domains
-	// self is set if the new pod matches its own required affinity. If no placed pod does, it is the
-	// first of its group and may go anywhere.
+	// self is set if the new pod matches its own required affinity. If no placed pod matches, the
+	// new pod is the first of its group and may go anywhere.
 	self  bool
 	avoid domains // excluded by its own anti-affinity
 	bar   domains // excluded by the anti-affinity of placed pods
 	score domains
 }
 
-// neighbours evaluates the placed pods. Most clusters have few affinity rules; without any, it
-// looks at no pod.
+// neighbours evaluates the placed pods. It does no per-pod work unless there are affinity rules.
 func (v *View) neighbours(w *podInfo) *neighbours {
 	n := &neighbours{avoid: domains{}, bar: domains{}, score: domains{}, self: true}
 	for _, t := range w.terms {
@@ -163,7 +162,7 @@ func (v *View) neighbours(w *podInfo) *neighbours {
 	return n
 }
 
-// add counts pods of a group by node, or takes them away if their number is negative.
+// add counts a group's pods by node. A negative number removes pods.
 func (n *neighbours) add(v *View, w *podInfo, g *group, on map[*nodeState]int64) {
 	i := 0
 	for j := range w.terms { // the new pod's terms

@@ -4,8 +4,8 @@ import "github.com/wherry-project/wherry/internal/api"
 
 const reasonLimit = "node(s) exceed max volume count"
 
-// exceedsLimit reports whether a node would have more volumes of a CSI driver than the driver allows if a pod with the given
-// claims ran there too. Pods that share a volume count once.
+// exceedsLimit reports whether adding a pod with the given claims would exceed a CSI driver's volume limit on a
+// node. A shared volume counts once.
 func (s *storage) exceedsLimit(on *nodeState, namespace string, names []string) bool {
 	node := s.limits[api.Key{Resource: limitsResource, Name: on.name}]
 	if node == nil {
@@ -27,7 +27,7 @@ func (s *storage) exceedsLimit(on *nodeState, namespace string, names []string) 
 	return false
 }
 
-// addVolumes adds the volumes that claims have from a driver, or will have.
+// addVolumes adds the driver's existing and future volumes of the named claims.
 func (s *storage) addVolumes(to map[string]bool, driver, namespace string, names []string) {
 	for _, name := range names {
 		c := s.claims[api.Key{Resource: claimsResource, Namespace: namespace, Name: name}]

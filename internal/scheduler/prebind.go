@@ -31,10 +31,11 @@ type preparing struct {
 // openClaim is a claim for which the scheduler has selected a volume or a node.
 type openClaim struct {
 	key api.Key
-	// volume is the selected volume; nil if one is to be provisioned.
+	// volume is the selected volume; nil if a volume must be provisioned.
 	volume *corev1.PersistentVolume
 	claim  *corev1.PersistentVolumeClaim
-	// revision is that of the claim with the selected node. An older one says nothing about provisioning.
+	// revision is the claim's revision after the selected node was written. Older revisions say nothing
+	// about provisioning.
 	revision uint64
 }
 
@@ -112,7 +113,8 @@ func (l *loop) prepared(ctx context.Context, p *preparing) {
 	l.bind(ctx, p.pod, p.node)
 }
 
-// ready reports whether a claim is bound to a volume that the node reaches. It returns an error if that will not happen.
+// ready reports whether a claim is bound to a volume that is accessible from the node. It returns an error if the
+// binding cannot succeed.
 func (v *View) ready(o *openClaim, node string) (bool, error) {
 	c := v.claims[o.key]
 	if c == nil || c.UID != o.claim.UID || c.DeletionTimestamp != nil {
@@ -135,7 +137,7 @@ func (v *View) ready(o *openClaim, node string) (bool, error) {
 }
 
 func revisionOf(obj api.Object) uint64 {
-	n, _ := strconv.ParseUint(obj.GetResourceVersion(), 10, 64) // the server made it
+	n, _ := strconv.ParseUint(obj.GetResourceVersion(), 10, 64) // set by the API server, so always a number
 	return n
 }
 
@@ -148,14 +150,14 @@ func (l *loop) unprepared(ctx context.Context, p *preparing, err error) {
 		l.queue.wake(w, now)
 	}
 	if gone(err) {
-		return // a claim or volume has changed, so the next attempt decides anew
+		return // a claim or volume has changed; the next attempt decides again
 	}
 	message := fmt.Sprintf("running PreBind plugin %q: binding volumes: %v", "VolumeBinding", err)
 	l.events.Event(p.pod, corev1.EventTypeWarning, "FailedScheduling", message)
 	l.refuse(ctx, p.pod, corev1.PodReasonSchedulerError, message)
 }
 
-// forget gives up the volumes that were selected for a pod.
+// forget releases the volumes that were selected for a pod.
 func (l *loop) forget(uid string) {
 	p := l.preparing[uid]
 	if p == nil {
@@ -181,8 +183,8 @@ func (l *loop) prepareAll(ctx context.Context) {
 
 var errVolumeTimeout = errors.New("timed out waiting for the volumes")
 
-// expire ends the waiting of pods whose volumes have not appeared in time. It returns when the next one's time
-// expires, or the zero time.
+// expire fails the pods whose volumes have not appeared in time. It returns the next deadline, or the zero
+// time.
 func (l *loop) expire(ctx context.Context, now time.Time) time.Time {
 	var next time.Time
 	for _, p := range l.preparing {

@@ -17,9 +17,9 @@ const (
 	reasonNoHelp    = "Preemption is not helpful for scheduling"
 )
 
-// preempt decides for a pod that fits nowhere on which node pods of lower priority are evicted for
-// it. solvable holds the nodes on which removing pods may help. The message is empty if there is a
-// node.
+// preempt selects the node on which to evict lower-priority pods for an unschedulable pod.
+// solvable holds the nodes on which removing pods may help. The message is empty if a node was
+// found.
 func (a *attempt) preempt(solvable []*nodeState) Decision {
 	now := ""
 	if p := a.v.nominated[a.uid]; p != nil {
@@ -66,8 +66,8 @@ func (a *attempt) candidates(solvable []*nodeState) (found []candidate, reasons 
 	return found, reasons
 }
 
-// victims selects the pods to evict from a node: as few as possible, and the least important ones. If
-// no eviction helps, it returns the reasons.
+// victims selects the pods to evict from a node: as few as possible, least important first. If no
+// eviction helps, it returns the reasons.
 func (a *attempt) victims(at *nodeState) (candidate, []string) {
 	n, c := at.clone(), candidate{node: at.name}
 	var out []*placed
@@ -77,7 +77,7 @@ func (a *attempt) victims(at *nodeState) (candidate, []string) {
 			a.take(n, p)
 		}
 	}
-	defer func() { // the counts also serve the other nodes
+	defer func() { // restore the counts, which other nodes share
 		for _, p := range out {
 			a.count(n, p, 1)
 		}
@@ -94,7 +94,7 @@ func (a *attempt) victims(at *nodeState) (candidate, []string) {
 	for i, p := range slices.Concat(violating, others) {
 		a.put(n, p)
 		if reasons, _ := a.refuse(n); len(reasons) == 0 {
-			continue // it can stay
+			continue // this pod can stay
 		}
 		a.take(n, p)
 		out = append(out, p)
@@ -114,7 +114,7 @@ func (a *attempt) victims(at *nodeState) (candidate, []string) {
 // leaving reports whether a pod frees its room without a further eviction.
 func (p *placed) leaving() bool { return p.deleting || p.preempted }
 
-// byImportance sorts the pods first that should rather stay: of higher priority, and older.
+// byImportance sorts the most important pods first: higher priority, then older.
 func byImportance(a, b *placed) int {
 	switch {
 	case a.leaving() != b.leaving() && a.leaving():
@@ -148,7 +148,7 @@ func (v *View) violating(pods []*placed) (violating, others []*placed) {
 	return violating, others
 }
 
-// candidate is a node with the pods to evict from it, the most important one first.
+// candidate is a node with the pods to evict from it, most important first.
 type candidate struct {
 	node       string
 	victims    []*placed
@@ -156,8 +156,8 @@ type candidate struct {
 }
 
 // compare orders candidates like Kubernetes: by violated budgets, the highest priority of a victim,
-// the sum of the priorities, the number of victims, and the latest start of the most important one.
-// A node that needs no eviction, since enough pods are leaving it, comes first.
+// the sum of the priorities, the number of victims, and the latest start of the most important
+// victim. A node that needs no eviction, since enough pods are leaving it, comes first.
 func (a candidate) compare(b candidate) int {
 	if len(a.victims) == 0 || len(b.victims) == 0 {
 		return cmp.Compare(len(a.victims), len(b.victims))

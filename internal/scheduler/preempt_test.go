@@ -207,7 +207,7 @@ func TestPreemptionWalk(t *testing.T) {
 			`{app: b}}}]`}
 	bound, evicted := 0, 0
 	for step := range 4000 {
-		for _, uid := range slices.Sorted(maps.Keys(v.pods)) { // victims end, and so do some others
+		for _, uid := range slices.Sorted(maps.Keys(v.pods)) { // victims end, and so do some other pods
 			if v.pods[uid].preempted && r.IntN(3) == 0 || r.IntN(300) == 0 {
 				v.remove(uid)
 			}

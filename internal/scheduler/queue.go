@@ -38,12 +38,13 @@ type waiting struct {
 	state   waitState
 	tries   int
 	triedAt time.Time
-	// helpedBy holds the changes, besides those for all pods, that may make an unschedulable pod schedulable.
+	// helpedBy holds the kinds of change that may make the pod schedulable, in addition to changes that help
+	// all pods.
 	helpedBy hint
 }
 
-// queue orders the pending pods: higher priority first, then those that have waited longest. Its
-// size is limited by the number of pods.
+// queue orders the pending pods: higher priority first, then longest wait. Its size is limited
+// by the number of pods.
 type queue struct {
 	pods map[string]*waiting // by uid
 	heap byUrgency
@@ -180,8 +181,7 @@ func (q *queue) helped(h hint, now time.Time) {
 	}
 }
 
-// due makes the pods ready whose waiting time has expired, and returns when the next one's expires,
-// or the zero time.
+// due wakes the pods whose waiting time has expired. It returns the next expiry, or the zero time.
 func (q *queue) due(now time.Time) time.Time {
 	if len(q.idle) == 0 {
 		return time.Time{}

@@ -16,14 +16,14 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
-// The assumed requests of a container without any, used only to compare nodes, so that such pods
-// are spread as well.
+// The requests assumed for a container that has no requests. They are used only for scoring, so
+// that such pods are spread as well.
 const (
 	defaultCPU    = 100
 	defaultMemory = 200 << 20
 )
 
-// amounts are resource quantities: cpu in millicores, the others in units.
+// amounts are resource quantities: cpu in millicores, all other resources in whole units.
 type amounts struct {
 	cpu, memory, storage int64
 	other                map[corev1.ResourceName]int64
@@ -82,8 +82,9 @@ func (a *amounts) lacking(used, want *amounts) []string {
 	return out
 }
 
-// group is what affinity, anti-affinity and spread rules know of a pod. Pods with the same data, such
-// as those of one ReplicaSet, share a group, so that each rule is applied to all of them at once.
+// group holds the pod data that affinity, anti-affinity and spread rules read. Pods with the same
+// data, such as the pods of one ReplicaSet, share a group, so that each rule is evaluated once per
+// group.
 type group struct {
 	key       string
 	namespace string
@@ -119,11 +120,11 @@ type placed struct {
 	request     amounts
 	weigh       amounts // request with default values, for comparing nodes
 	ports       []podspec.HostPort
-	claims      []string // the names of those that the pod uses
+	claims      []string // the names of the pod's claims
 	priority    int32
-	start       int64 // in seconds; the latest time until the node has started it
+	start       int64 // in seconds; the maximum value until the node starts the pod
 	assumed     bool
-	// preempted is set if the pod is being deleted to make room for another.
+	// preempted is set if the pod is being deleted to make room for another pod.
 	preempted bool
 }
 

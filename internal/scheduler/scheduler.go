@@ -60,7 +60,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 		case errors.Is(err, apierr.ErrExpired):
 			pause = 0
 		default:
-			s.log.Warn("scheduler restarts", "err", err)
+			s.log.Warn("scheduler failed; restarting", "err", err)
 			pause = min(pause*2+50*time.Millisecond, 5*time.Second)
 		}
 	}
@@ -168,7 +168,7 @@ func (l *loop) run(ctx context.Context, snap *store.Snapshot) error {
 	}
 }
 
-// earlier returns the earlier of two times. The zero time means none.
+// earlier returns the earlier of two times. The zero time means never.
 func earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
@@ -222,7 +222,7 @@ func (l *loop) take(ctx context.Context, events []store.Event) {
 func (l *loop) change(e store.Event) hint {
 	h, err := l.view.Apply(l.codec, e)
 	if err != nil {
-		l.log.Error("scheduler cannot read an object", "key", e.Key().String(), "err", err)
+		l.log.Error("decode object for scheduling failed", "key", e.Key().String(), "err", err)
 		return helpsNone
 	}
 	if e.Key().Resource == "pods" {
@@ -235,7 +235,7 @@ func (l *loop) change(e store.Event) hint {
 func (l *loop) pod(e store.Event, now time.Time) {
 	if e.Old != nil && (e.New == nil || e.New.UID != e.Old.UID) {
 		l.drop(e.Old.UID, "", now)
-		if p := l.view.pods[e.Old.UID]; p != nil { // it was assumed to be on a node
+		if p := l.view.pods[e.Old.UID]; p != nil { // the pod was assumed to be on a node
 			l.queue.helped(l.view.remove(e.Old.UID), now)
 		}
 	}
@@ -266,7 +266,7 @@ func (l *loop) pod(e store.Event, now time.Time) {
 	l.queue.put(r, priority, known != nil && l.changed(known.record, r), now)
 }
 
-// drop forgets a pending pod that has got a node, or never will.
+// drop forgets a pending pod that was bound or will never be.
 func (l *loop) drop(uid, node string, now time.Time) {
 	if l.preparing[uid] != nil {
 		l.forget(uid)
@@ -286,7 +286,7 @@ func (l *loop) changed(old, now *api.Record) bool {
 func (l *loop) decode(r *api.Record) (*corev1.Pod, bool) {
 	obj, err := l.codec.Decode(r)
 	if err != nil {
-		l.log.Error("scheduler cannot read an object", "key", r.Key.String(), "err", err)
+		l.log.Error("decode object for scheduling failed", "key", r.Key.String(), "err", err)
 		return nil, false
 	}
 	return obj.(*corev1.Pod), true
@@ -328,7 +328,7 @@ func (l *loop) bind(ctx context.Context, pod *corev1.Pod, node string) {
 	l.write(func() error { return l.writer.Bind(ctx, pod, node) }, func(err error) { l.bound(pod, node, err) })
 }
 
-// write performs a write in the background. Then process gets its result.
+// write runs do in the background, and then calls process with the result on the loop's goroutine.
 func (l *loop) write(do func() error, process func(error)) {
 	l.inFlight++
 	go func() {
@@ -337,7 +337,7 @@ func (l *loop) write(do func() error, process func(error)) {
 	}()
 }
 
-// refuse writes why a pod has no node, and for which one it waits.
+// refuse writes the reason why a pod is unschedulable, and its nominated node, to the pod's status.
 func (l *loop) refuse(ctx context.Context, pod *corev1.Pod, reason, message string) {
 	node := ""
 	if p := l.view.nominated[string(pod.UID)]; p != nil {
@@ -352,7 +352,7 @@ func (l *loop) refuse(ctx context.Context, pod *corev1.Pod, reason, message stri
 		return err
 	}, func(err error) {
 		if err != nil && !gone(err) {
-			l.log.Warn("scheduler cannot write a pod's condition", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+			l.log.Warn("write PodScheduled condition failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 		}
 		if err != nil {
 			l.retry(string(pod.UID))
@@ -371,7 +371,7 @@ func (l *loop) bound(pod *corev1.Pod, node string, err error) {
 		l.unassume(uid, now)
 	} else {
 		// The write may have succeeded, so the room stays taken until the next attempt.
-		l.log.Warn("scheduler cannot bind a pod", "pod", name, "node", node, "err", err)
+		l.log.Warn("bind pod failed", "pod", name, "node", node, "err", err)
 		l.events.Event(pod, corev1.EventTypeWarning, "FailedScheduling", "binding rejected: "+err.Error())
 	}
 	if w := l.queue.pods[uid]; w != nil && w.state == binding {

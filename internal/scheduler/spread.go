@@ -51,19 +51,19 @@ func constraintsOf(pod *corev1.Pod, owned bool) []constraint {
 type tally struct {
 	constraint
 	count map[string]int64
-	// domains holds how many domains have a number of pods, and least is the lowest such number.
+	// domains maps a pod count to the number of domains with that count; least is the lowest count.
 	domains map[int64]int
 	least   int64
 	self    int64
 	// on holds the pods by node instead, for a constraint with perNode.
 	on map[*nodeState]int64
-	// inZone holds them by zone, for the other constraint with byOwner.
+	// inZone holds the pods by zone, for the zone constraint with byOwner.
 	inZone map[zone]int64
-	// weight makes many small domains matter as much as a few large ones.
+	// weight makes many small domains matter as much as a few large domains.
 	weight float64
 }
 
-// tallies counts the pods for the hard constraints or for the soft ones.
+// tallies counts the pods for either the hard or the soft constraints.
 func (v *View) tallies(w *podInfo, hard bool) []tally {
 	var out []tally
 	for _, c := range w.spread {
@@ -121,7 +121,7 @@ func (t *tally) fill(v *View, w *podInfo) {
 	}
 }
 
-// add counts a pod on a node or, with the sign -1, takes it away.
+// add counts a pod on a node or, with the sign -1, removes it.
 func (t *tally) add(w *podInfo, node *corev1.Node, p *placed, sign int64) {
 	value := node.Labels[t.key]
 	n, ok := t.count[value]

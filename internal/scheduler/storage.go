@@ -10,7 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// storage is what a View knows of persistent volumes.
+// storage is the part of a View that concerns persistent volumes.
 type storage struct {
 	claims     map[api.Key]*corev1.PersistentVolumeClaim
 	volumes    map[api.Key]*corev1.PersistentVolume
@@ -19,8 +19,8 @@ type storage struct {
 	capacities map[api.Key]*storagev1.CSIStorageCapacity
 	// limits holds the numbers of volumes that the drivers of a node can attach.
 	limits map[api.Key]*storagev1.CSINode
-	// promised holds the volumes that decisions have assigned to claims, until the store shows it. The values
-	// are the claims' keys.
+	// promised holds the volumes that decisions have assigned to claims, until the store shows the binding.
+	// The values are the claims' keys.
 	promised map[string]api.Key
 	// selected holds the nodes for which decisions have requested volumes, by claim, until the pods are bound.
 	selected map[api.Key]string
@@ -55,7 +55,7 @@ func (s *storage) apply(codec *api.Codec, e store.Event) (hint, error) {
 	case volumesResource:
 		if e.New == nil {
 			delete(s.volumes, key)
-			return helpsVolumes, nil // there is room for others
+			return helpsVolumes, nil // frees room for other claims
 		}
 		return follow(s.volumes, codec, e, func(v, old *corev1.PersistentVolume) bool {
 			return v.Status.Phase != old.Status.Phase || !equality.Semantic.DeepEqual(v.Spec.NodeAffinity, old.Spec.NodeAffinity)

@@ -19,14 +19,14 @@ import (
 )
 
 // View is the input of a decision: the nodes and the resources in use on them. It is updated
-// incrementally. The result is the same as that of building a View from a snapshot.
+// incrementally. The result equals a View built from a snapshot.
 type View struct {
 	nodes map[string]*nodeState
 	// order holds the existing nodes, sorted by name.
 	order []*nodeState
 	pods  map[string]*placed
-	// groups holds the placed pods by what rules know of them, and ruled the groups that have affinity
-	// rules themselves.
+	// groups holds the groups of the placed pods by key. ruled holds the subset with affinity rules of
+	// their own.
 	groups, ruled map[string]*group
 	// owners holds the number of pods by controller and node. Pods that are being deleted do not count.
 	owners map[string]map[*nodeState]int64
@@ -41,7 +41,7 @@ type View struct {
 	nominated map[string]*placed
 }
 
-// disruptions is what a decision needs of a PodDisruptionBudget.
+// disruptions holds the fields of a PodDisruptionBudget that preemption needs.
 type disruptions struct {
 	pods    labels.Selector
 	allowed int32
@@ -58,8 +58,8 @@ type nodeState struct {
 	used, weigh amounts
 	pods        []*placed
 	images      map[string]int64
-	// zone is the node's zone, and open is set if the node is schedulable and has no taints. Reading them
-	// here is faster than in node: a decision compares many nodes.
+	// zone is the node's zone, and open is set if the node is schedulable and has no taints. Both are
+	// cached from node, because a decision compares many nodes.
 	zone zone
 	open bool
 }
@@ -74,7 +74,7 @@ func zoneOf(node *corev1.Node) zone {
 	return zone{}
 }
 
-// add adds a pod to what the filters check.
+// add accounts for a pod in the node's state.
 func (n *nodeState) add(p *placed) {
 	n.used.add(p.request, 1)
 	n.pods = append(n.pods, p)
@@ -125,7 +125,7 @@ func ViewOf(s *store.Snapshot) (*View, error) {
 	return v, nil
 }
 
-// hint is a set that says which pending pods a change may have made schedulable.
+// hint is a bit set of the classes of pending pods that a change may have made schedulable.
 type hint int
 
 const (
@@ -305,7 +305,7 @@ func (v *View) putPod(codec *api.Codec, e store.Event) (hint, error) {
 		return out | helpsNeighbours, nil
 	case had.deleting != p.deleting || !sameLabels(had.labels, p.labels):
 		return helpsNeighbours, nil
-	case len(p.request.lacking(&amounts{}, &had.request)) > 0: // its requests are lower
+	case len(p.request.lacking(&amounts{}, &had.request)) > 0: // the pod's requests have shrunk
 		return helpsAll, nil
 	}
 	return out, nil
@@ -370,7 +370,8 @@ func (v *View) remove(uid string) hint {
 	return helpsAll
 }
 
-// nominate reserves room on a node for a pending pod or, if node is "", gives up its reservation.
+// nominate reserves room on a node for a pending pod or, if node is "", releases the pod's
+// reservation.
 func (v *View) nominate(p *placed, node string) hint {
 	h := v.release(p.uid, node)
 	if node != "" {
@@ -380,7 +381,8 @@ func (v *View) nominate(p *placed, node string) hint {
 	return h
 }
 
-// release gives up the reservation of a pod, which helps others unless the pod goes to that node.
+// release drops a pod's reservation. This helps other pods, unless the pod is bound to the
+// reserved node.
 func (v *View) release(uid, node string) hint {
 	p := v.nominated[uid]
 	delete(v.nominated, uid)

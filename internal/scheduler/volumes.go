@@ -27,17 +27,16 @@ const (
 
 // needs are the persistent volumes that a pending pod uses, preprocessed for comparison with many nodes.
 type needs struct {
-	// bound holds the nodes to which existing volumes restrict the pod.
+	// bound holds the node affinities of the pod's bound volumes.
 	bound []placement.Rules
-	// open holds the claims that get their volume when a node is selected, and available the volumes that they may
-	// get.
+	// open holds the unbound WaitForFirstConsumer claims, and available the volumes that they may get.
 	open      []*corev1.PersistentVolumeClaim
 	available []*corev1.PersistentVolume
 	reach     map[*corev1.PersistentVolume]placement.Rules
-	// local holds the total size of the built-in driver's volumes by node, also of those that are being created. It is
-	// nil if the pod needs no new ones.
+	// local holds the total size of the built-in driver's volumes by node, including volumes that are being
+	// provisioned. It is nil if the pod needs no new local volume.
 	local map[string]int64
-	// alone holds the names of the claims that only one pod may use, and taken the nodes of their current users.
+	// alone holds the names of the ReadWriteOncePod claims, and taken the nodes of their current users.
 	alone []string
 	taken map[string]bool
 }
@@ -68,7 +67,7 @@ func (p *placed) usesAny(namespace string, names []string) bool {
 	return p.namespace == namespace && slices.ContainsFunc(p.claims, func(name string) bool { return slices.Contains(names, name) })
 }
 
-// oneUser returns why a pod cannot use its claims on a node because another pod uses one that allows only one pod, and whether
+// oneUser returns the reason if another pod uses one of the pod's ReadWriteOncePod claims, and reports whether
 // removing pods from the node helps.
 func (n *needs) oneUser(namespace string, on *nodeState) (reason string, solvable bool) {
 	for node := range n.taken {
@@ -82,7 +81,7 @@ func (n *needs) oneUser(namespace string, on *nodeState) (reason string, solvabl
 	return "", false
 }
 
-// needsOf returns what the storage determines of a pod's needs.
+// needsOf returns the part of a pod's needs that does not depend on other pods.
 func (s *storage) needsOf(pod *corev1.Pod) (*needs, string) {
 	uses := claims.OfPod(pod)
 	if len(uses) == 0 {
@@ -129,7 +128,7 @@ func (s *storage) classOf(c *corev1.PersistentVolumeClaim) *storagev1.StorageCla
 	return s.classes[api.Key{Resource: classesResource, Name: claims.ClassOf(c)}]
 }
 
-// waits reports whether a claim gets its volume only when a pod that uses it has a node.
+// waits reports whether a claim's class has volumeBindingMode WaitForFirstConsumer.
 func (s *storage) waits(c *corev1.PersistentVolumeClaim) bool {
 	class := s.classOf(c)
 	return class != nil && ptr.Deref(class.VolumeBindingMode, "") == storagev1.VolumeBindingWaitForFirstConsumer
@@ -162,7 +161,8 @@ func (s *storage) isLocal(c *corev1.PersistentVolumeClaim) bool {
 	return class != nil && class.Provisioner == claims.LocalDriver
 }
 
-// localUsage returns the total size of the built-in driver's volumes by node, also of those that are being created.
+// localUsage returns the total size of the built-in driver's volumes by node, including volumes that are being
+// provisioned.
 func (s *storage) localUsage() map[string]int64 {
 	used, has := claims.LocalUsage(maps.Values(s.volumes)), map[types.UID]bool{}
 	for _, v := range s.volumes {
@@ -182,8 +182,8 @@ func (s *storage) localUsage() map[string]int64 {
 	return used
 }
 
-// fit returns how the pod's open claims get their volumes on a node: from existing ones, or newly provisioned ones.
-// If that is impossible, it returns the reason.
+// fit returns the existing volumes to bind and the claims to provision for the pod on a node, or the reason why the
+// node does not fit.
 func (s *storage) fit(n *needs, node *corev1.Node) (bind []match, provision []*corev1.PersistentVolumeClaim, reason string) {
 	for i := range n.bound {
 		if !n.bound[i].Allow(node) {
@@ -247,7 +247,8 @@ func inTopology(terms []corev1.TopologySelectorTerm, node *corev1.Node) bool {
 	})
 }
 
-// hasRoom reports whether the storage that a node reaches has room for a claim, as far as the driver reports it.
+// hasRoom reports whether the storage that is accessible from a node has room for a claim, as far as the driver
+// reports it.
 func (s *storage) hasRoom(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim, node *corev1.Node) bool {
 	driver := s.drivers[api.Key{Resource: driversResource, Name: class.Provisioner}]
 	if driver == nil || !ptr.Deref(driver.Spec.StorageCapacity, false) {

@@ -114,7 +114,8 @@ func TestPodsWithClaims(t *testing.T) {
 	}
 }
 
-// TestPromisedStorage checks that a volume takes its room from the decision on.
+// TestPromisedStorage checks that a volume counts against the node's capacity
+// as soon as the decision is made.
 func TestPromisedStorage(t *testing.T) {
 	v := storageView(t)
 	const wants = `{spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: big}}]}}`

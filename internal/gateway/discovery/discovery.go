@@ -26,7 +26,7 @@ import (
 // documents.
 type Documents struct {
 	of *api.Kinds
-	// aggregated is what other servers serve.
+	// aggregated holds the group versions of aggregated API servers.
 	aggregated *[]aggregation.Served
 	groups     []group
 
@@ -53,8 +53,8 @@ type Current struct {
 	last       atomic.Pointer[Documents]
 }
 
-// Follow returns the Current documents of a catalog and of what other API servers
-// serve, which may be nil.
+// Follow returns the Current documents for a catalog and for the group versions
+// that aggregated returns, which may be nil.
 func Follow(catalog api.Catalog, aggregated func() *[]aggregation.Served) *Current {
 	return &Current{catalog: catalog, aggregated: aggregated}
 }
@@ -75,7 +75,7 @@ func (c *Current) Now() *Documents {
 	return d
 }
 
-// group is an API group with its versions, the preferred one first.
+// group is an API group with its versions, preferred version first.
 type group struct {
 	name     string
 	versions []version
@@ -218,7 +218,7 @@ func (d *Documents) Resources(groupName, versionName string) (*metav1.APIResourc
 		return nil, false
 	}
 	for _, v := range g.versions {
-		if v.name != versionName || v.aggregated != nil { // its server answers
+		if v.name != versionName || v.aggregated != nil { // the aggregated server serves this document
 			continue
 		}
 		out := &metav1.APIResourceList{

@@ -36,7 +36,7 @@ type Documents struct {
 	mu     sync.Mutex
 	kinds  *api.Kinds             // the kinds that the fields below describe
 	groups map[string][]*api.Kind // by path, such as apis/apps/v1
-	hashes map[string]string      // of the JSON, by path; without those not built yet
+	hashes map[string]string      // of the JSON, by path; only for documents that were built
 	packed map[packedKey][]byte
 	idle   *time.Timer
 }

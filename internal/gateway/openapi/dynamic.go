@@ -48,8 +48,8 @@ func (s *shaper) dynamic(k *api.Kind, model string) {
 	s.out[model] = n
 }
 
-// schemaV2 returns a schema without what OpenAPI v2 or its clients cannot handle, as in Kubernetes. A
-// value that would have been described there is accepted with any type.
+// schemaV2 removes the parts of a schema that OpenAPI v2 or its clients cannot handle, as Kubernetes
+// does. The affected values accept any type.
 func schemaV2(n node) node {
 	out := maps.Clone(n)
 	for _, name := range []string{"anyOf", "oneOf", "allOf", "not", "nullable"} {

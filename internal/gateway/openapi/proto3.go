@@ -113,7 +113,7 @@ func schema3(n node) []byte {
 	return w
 }
 
-// fallback writes a default value. The format has none for lists and objects.
+// fallback writes a default value. The format cannot express defaults for lists and objects.
 func (w *wire) fallback(num protowire.Number, v any) {
 	var m wire
 	switch v.(type) {

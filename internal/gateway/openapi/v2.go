@@ -18,10 +18,10 @@ import (
 // rebuilds only its own part.
 type documentV2 struct {
 	mu    sync.Mutex
-	parts map[string]*part // by path; the built-in kinds have the empty one
+	parts map[string]*part // by path; the built-in kinds use the empty path
 }
 
-// part holds what describes some kinds, compressed.
+// part holds the compressed description of some kinds.
 type part struct {
 	kinds []*api.Kind
 	// paths and definitions are members of JSON objects, without the braces.

@@ -33,8 +33,7 @@ type Form struct {
 	// Version of meta.k8s.io for As, v1 or v1beta1.
 	Version string
 	Pretty  bool
-	// Include is what the rows of a table contain: None, Metadata (the default) or
-	// Object.
+	// Include selects the object in each table row: None, Metadata (the default) or Object.
 	Include string
 	// NoHeaders omits the column definitions of a table.
 	NoHeaders bool

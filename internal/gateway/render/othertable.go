@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 )
 
-// scaleTable returns the table of a Scale, and false if obj is not one.
+// scaleTable returns the table of a Scale, or false if obj is not a Scale.
 func scaleTable(f Form, obj runtime.Object, now time.Time) (*metav1.Table, bool) {
 	s, ok := obj.(*autoscalingv1.Scale)
 	if !ok {

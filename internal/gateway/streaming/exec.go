@@ -13,7 +13,7 @@ type Options struct {
 	Stdin, Stdout, Stderr, TTY bool
 }
 
-// Streams are the client's streams. Those that were not requested are nil.
+// Streams are the client's streams. Streams that were not requested are nil.
 type Streams struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer

@@ -18,8 +18,8 @@ const (
 	maxControl = 16 << 10
 )
 
-// framed splits the data frames of a SPDY connection into small ones, so that a client cannot
-// control how much memory a frame takes or how much data is queued.
+// framed splits the data frames of a SPDY connection into small frames, so that a client
+// cannot control how much memory a frame takes or how much data is queued.
 type framed struct {
 	net.Conn
 	from io.Reader
@@ -46,7 +46,7 @@ func (f *framed) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// next prepares the header of the next frame, or of the next part of a split one.
+// next prepares the header of the next frame, or of the next part of a split frame.
 func (f *framed) next() error {
 	if f.rest > 0 {
 		f.cut()

@@ -10,16 +10,16 @@ import (
 	"github.com/coder/websocket"
 )
 
-// The subprotocols of a log. If a client offers none, the first is used.
+// The subprotocols of a log. plainLog is the default.
 const (
 	plainLog  = "binary.k8s.io"
 	base64Log = "base64.binary.k8s.io"
 	logChunk  = 32 << 10
 )
 
-// Log upgrades the connection to WebSocket and sends everything that it reads from from, as it
-// arrives, until EOF or until the client disconnects. The caller must make reads fail when the
-// request ends. If Log returns an error that is not [Answered], no response has been sent yet.
+// Log upgrades the connection to WebSocket and sends the data of from as it arrives, until EOF
+// or until the client disconnects. The caller must make reads fail when the request ends. If
+// Log returns an error that is not [Answered], no response has been sent yet.
 func Log(w http.ResponseWriter, r *http.Request, from io.Reader) error {
 	if !isWebSocket(r) {
 		return errNoUpgrade(r)

@@ -83,7 +83,7 @@ func TestLogOverWebSocket(t *testing.T) {
 }
 
 // TestLogEndsWithItsClient checks that following a silent log ends when the client disconnects, and
-// that a failed log does not end like a complete one.
+// that a failed log does not end like a complete log.
 func TestLogEndsWithItsClient(t *testing.T) {
 	r, w := io.Pipe()
 	url, done := logServer(t, func() io.ReadCloser { return r })

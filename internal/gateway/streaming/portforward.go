@@ -151,8 +151,8 @@ func fail(p *pair, why error) {
 	drop(p)
 }
 
-// drop ends one connection without affecting the others: it closes the error stream without a
-// message and resets the data stream.
+// drop ends one connection without affecting other connections: it closes the error stream
+// without a message and resets the data stream.
 func drop(p *pair) {
 	if p.err != nil {
 		p.err.Close()

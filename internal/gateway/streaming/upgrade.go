@@ -40,7 +40,7 @@ func isSPDY(r *http.Request) bool {
 }
 
 // errNoUpgrade returns the error for a request that uses none of the supported protocols; kubectl
-// then tries the other one.
+// then tries its fallback protocol.
 func errNoUpgrade(r *http.Request) error {
 	if !Requested(r) {
 		return apierr.BadRequest("Upgrade request required")
@@ -85,7 +85,7 @@ func writeOutcome(w io.Writer, s metav1.Status, asJSON bool) error {
 	return err
 }
 
-// sizes passes on the latest size of a terminal. A newer size replaces one that has not been read.
+// sizes passes on the latest size of a terminal. A newer size replaces an unread size.
 type sizes chan api.TerminalSize
 
 func newSizes() sizes { return make(sizes, 1) }

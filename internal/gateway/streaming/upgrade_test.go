@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 		goleak.IgnoreAnyFunction("k8s.io/client-go/tools/remotecommand.(*stream).Read"),
 		goleak.IgnoreAnyFunction("k8s.io/client-go/tools/remotecommand.(*streamProtocolV4).stream"),
 		goleak.IgnoreAnyFunction("k8s.io/client-go/tools/remotecommand.(*heartbeat).start"),
-		// Client-go leaks this one when the second stream is refused before it has read the first.
+		// Client-go leaks this goroutine when the second stream is refused before it has read the first.
 		goleak.IgnoreAnyFunction("k8s.io/client-go/tools/portforward.(*PortForwarder).handleConnection.func1"),
 	))
 }
@@ -313,7 +313,7 @@ func TestPortForward(t *testing.T) {
 				t.Fatal(err)
 			}
 			data := strings.Repeat("ping", 1<<18)
-			for range 3 { // a refused connection does not end the others
+			for range 3 { // a refused connection does not end other connections
 				if got := roundTrip(t, ports[1].Local, ""); got != "" {
 					t.Errorf("a closed port answered %q", got)
 				}

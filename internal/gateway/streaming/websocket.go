@@ -25,7 +25,7 @@ const (
 	closeSignal = 255
 )
 
-// The subprotocols in order of preference. A client may also offer none.
+// The subprotocols in order of preference. A client need not offer a subprotocol.
 const (
 	v5          = "v5.channel.k8s.io"
 	v4          = "v4.channel.k8s.io"
@@ -165,7 +165,7 @@ func (c *channels) ready(o Options) error {
 	return err
 }
 
-// closeStdin releases the reader that waits for a consumer of the input.
+// closeStdin unblocks the reader goroutine if it is waiting for the command to consume input.
 func (c *channels) closeStdin() {
 	if c.unread != nil {
 		c.unread.Close()
