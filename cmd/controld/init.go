@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -64,7 +65,9 @@ func initCluster(ctx context.Context, cfg config, adminFile string, out io.Write
 
 // bootstrap returns the configuration for the objects that every cluster has.
 func (c config) bootstrap(s cluster.Settings, table *api.Kinds) bootstrap.Config {
-	return bootstrap.Config{Kinds: table, Alloc: alloc.New(ranges(s)), DNS: s.DNS(), APIPort: int32(c.HTTPSPort), Now: time.Now()}
+	return bootstrap.Config{
+		Kinds: table, Alloc: alloc.New(ranges(s)), Roles: controllers.Roles(), DNS: s.DNS(), APIPort: int32(c.HTTPSPort), Now: time.Now(),
+	}
 }
 
 func adminKubeconfig(ca *pki.Authority, servers []bootstrap.Server, now time.Time) ([]byte, error) {

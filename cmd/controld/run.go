@@ -34,6 +34,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/gateway"
 	"github.com/wherry-project/wherry/internal/gateway/openapi"
@@ -205,8 +206,8 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (_ *controld, err e
 		Issuer: "https://kubernetes.default.svc." + set.Domain})
 	d.api = apiserver.New(apiserver.Config{
 		Webhooks: d.webhooks, Log: log,
-		Tokens: d.tokens,
-		Store:  d.raft, Codec: codec, Alloc: alloc.New(ranges(set)),
+		Tokens: d.tokens, Roles: controllers.Roles(),
+		Store: d.raft, Codec: codec, Alloc: alloc.New(ranges(set)),
 		LiveNode: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
 		Computed: d.computed(),
 	})

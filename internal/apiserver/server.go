@@ -40,6 +40,8 @@ type Config struct {
 	Store store.Store
 	Codec *api.Codec
 	Alloc *alloc.Allocator
+	// Roles holds the built-in roles: controllers.Roles.
+	Roles authz.Roles
 	// Now is the clock for creation and deletion timestamps. If it is nil,
 	// time.Now is used.
 	Now func() time.Time
@@ -98,7 +100,7 @@ func New(cfg Config) *Server {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	s.authz = authz.New(cfg.Store)
+	s.authz = authz.New(cfg.Store, cfg.Roles)
 	s.dynamic = dynamic.New(cfg.Webhooks, s.authz, s.merge, cfg.Log)
 	s.admit = s.chain(true)
 	s.tokens, s.computed = cfg.Tokens, s.reviews()

@@ -96,88 +96,93 @@ type Config struct {
 // them only after this replica has applied everything that was committed before
 // it became leader.
 func All(cfg Config) []daemon.Part {
-	l := &list{cfg: cfg}
-	l.add(replicaset.New(l.as(replicaset.Name), l.recorder(replicaset.Name)))
-	l.add(replicationcontroller.New(l.as(replicationcontroller.Name),
-		l.events("replication-controller", authz.Controller(replicationcontroller.Name))))
-	l.add(deployment.New(l.as(deployment.Name), l.as(deployment.Name).KeepOwners(), l.recorder(deployment.Name), cfg.RolloutHold))
-	l.add(daemonset.New(l.as(daemonset.Name), l.events("daemonset-controller", authz.Controller(daemonset.Name))))
-	l.add(cronjob.New(l.as(cronjob.Name), l.recorder(cronjob.Name)))
-	l.add(job.New(l.as(job.Name), l.recorder(job.Name)))
-	l.add(job.Orphans(l.as(job.Name)))
-	l.add(job.Cleaner(l.as(job.CleanerName)))
-	l.add(statefulset.New(l.as(statefulset.Name), l.recorder(statefulset.Name)))
-	l.add(hpa.New(cfg.API.As(api.User{Name: authz.Autoscaler}), cfg.Metrics, l.events(hpa.Name, authz.Autoscaler)))
-	for _, c := range configrollout.New(l.as(configrollout.Name).KeepOwners(), l.recorder(configrollout.Name), configrollout.Settle) {
-		l.add(c)
+	var parts []daemon.Part
+	recorder := func(id reconcile.Identity) reconcile.Recorder {
+		if id.EventSource == "" {
+			return nil
+		}
+		r := events.New(cfg.API.As(id.User), cfg.API.Codec().Catalog(), id.EventSource, cfg.Host, cfg.Log)
+		parts = append(parts, daemon.Ready("events of "+id.EventSource, r.Run)) // starts before the loop and stops after it
+		return r
 	}
-	l.schedule()
-	l.add(volume.New(l.as(volume.Name), l.events("persistentvolume-controller", authz.Controller(volume.Name))))
-	l.add(volume.Ephemeral(l.as(volume.EphemeralName), l.recorder(volume.EphemeralName)))
-	l.add(attachdetach.New(l.as(attachdetach.Name), l.events("attachdetach-controller", authz.Controller(attachdetach.Name))))
-	l.add(volumemove.New(cfg.Source, l.as(volumemove.Name), l.recorder(volumemove.Name), cfg.Nodes))
-	l.add(endpoints.New(l.as(endpoints.Name)))
-	l.add(endpoints.Objects(l.as(endpoints.ObjectsName)))
-	l.add(endpoints.Mirror(l.as(endpoints.MirrorName)))
-	l.add(loadbalancer.New(l.as(loadbalancer.Name), l.events("service-controller", authz.Controller(loadbalancer.Name))))
-	l.add(servicecidr.New(l.as(servicecidr.Name)))
-	l.add(servicecidr.Addresses(l.as(servicecidr.Name)))
-	l.add(namespace.New(l.as(namespace.Name), func(ctx context.Context, name string) (map[string]int, error) {
-		return cfg.EmptyAggregated(ctx, api.User{Name: authz.Controller(namespace.Name)}, name)
-	}))
-	l.add(gc.New(l.as(gc.Name), l.events("garbage-collector-controller", authz.Controller(gc.Name))))
-	l.add(nodelife.New(l.as(nodelife.Name), l.events("node-controller", authz.Controller(nodelife.Name)), cfg.LastSeen))
-	l.add(podgc.New(l.as(podgc.Name)))
-	l.add(disruption.New(l.as(disruption.Name), l.events("controllermanager", authz.Controller(disruption.Name))))
-	l.add(disruption.Stale(l.as(disruption.Name)))
-	l.add(serviceaccount.New(l.as(serviceaccount.Name)))
-	l.add(token.New(l.as(token.Name), cfg.Tokens, cfg.CA))
-	l.add(rootca.New(l.as(rootca.Name), cfg.CA))
-	l.add(rootca.Extension(l.as(rootca.Name), cfg.CA, cfg.Members))
-	l.add(clusterroles.New(l.as(clusterroles.Name)))
-	self := cfg.API.As(api.User{Name: "system:apiserver", Groups: []string{authz.Masters}})
-	l.add(clusterroles.Defaults(self))
-	l.add(crd.New(self))
-	l.add(policystatus.New(self, cfg.API.Codec().Catalog(), cfg.Schemas))
-	l.add(fixtures.New(self, cfg.API.Kinds(), cfg.Fixtures))
-	l.add(csr.New(l.as(csr.Name), cfg.Authority))
-	l.add(csr.Cleaner(l.as(csr.Name)))
-	l.add(ttl.New(l.as(ttl.Name)))
-	l.add(quota.New(l.as(quota.Name)))
-	l.add(apiendpoints.New(l.as(apiendpoints.Name), cfg.Serving))
-	return l.parts
+	for _, c := range build(cfg, recorder) {
+		parts = append(parts, daemon.Ready(c.Name, func(ctx context.Context) error { return c.Run(ctx, cfg.Source, cfg.Log) }))
+	}
+	s := scheduler.New(cfg.Source, cfg.API.As(scheduler.Identity.User), recorder(scheduler.Identity), cfg.Log)
+	return append(parts, daemon.Ready(scheduler.Identity.Name, s.Run))
 }
 
-func (l *list) schedule() {
-	writer := l.cfg.API.As(api.User{Name: authz.Scheduler})
-	s := scheduler.New(l.cfg.Source, writer, l.events(scheduler.Name, authz.Scheduler), l.cfg.Log)
-	l.parts = append(l.parts, daemon.Ready("scheduler", s.Run))
+// Roles returns the built-in roles of the controllers and the scheduler.
+func Roles() authz.Roles {
+	all := []reconcile.Identity{scheduler.Identity}
+	for _, e := range table(Config{}, nil) {
+		all = append(all, e.identity)
+	}
+	return reconcile.Roles(all...)
 }
 
-// list collects the parts. An event recorder comes before the loop that uses it.
-type list struct {
-	cfg   Config
-	parts []daemon.Part
+// build returns new controllers, each with the writer and the recorder of its identity.
+func build(cfg Config, recorder func(reconcile.Identity) reconcile.Recorder) (all []reconcile.Controller) {
+	for _, e := range table(cfg, func(c ...reconcile.Controller) { all = append(all, c...) }) {
+		e.build(cfg.API.As(e.identity.User), recorder(e.identity))
+	}
+	return all
 }
 
-// as returns the API with a controller's identity.
-func (l *list) as(name string) *apiserver.Direct {
-	return l.cfg.API.As(api.User{Name: authz.Controller(name)})
+type (
+	writer   = *apiserver.Direct
+	recorder = reconcile.Recorder
+)
+
+// entry holds an identity and a function that builds the controllers with that identity.
+type entry struct {
+	identity reconcile.Identity
+	build    func(writer, recorder)
 }
 
-// recorder returns a controller's event recorder and adds it to the parts.
-func (l *list) recorder(name string) reconcile.Recorder {
-	return l.events(name+"-controller", authz.Controller(name))
-}
-
-func (l *list) events(component, user string) reconcile.Recorder {
-	r := events.New(l.cfg.API.As(api.User{Name: user}), l.cfg.API.Codec().Catalog(), component, l.cfg.Host, l.cfg.Log)
-	l.parts = append(l.parts, daemon.Ready("events of "+component, r.Run))
-	return r
-}
-
-func (l *list) add(c reconcile.Controller) {
-	l.parts = append(l.parts, daemon.Ready(c.Name, func(ctx context.Context) error {
-		return c.Run(ctx, l.cfg.Source, l.cfg.Log)
-	}))
+// table lists all controllers. The build functions pass their controllers to add.
+func table(cfg Config, add func(...reconcile.Controller)) []entry {
+	self := reconcile.Identity{User: api.User{Name: "system:apiserver", Groups: []string{authz.Masters}}}
+	return []entry{
+		{replicaset.Identity, func(w writer, r recorder) { add(replicaset.New(w, r)) }},
+		{replicationcontroller.Identity, func(w writer, r recorder) { add(replicationcontroller.New(w, r)) }},
+		{deployment.Identity, func(w writer, r recorder) { add(deployment.New(w, w.KeepOwners(), r, cfg.RolloutHold)) }},
+		{daemonset.Identity, func(w writer, r recorder) { add(daemonset.New(w, r)) }},
+		{cronjob.Identity, func(w writer, r recorder) { add(cronjob.New(w, r)) }},
+		{job.Identity, func(w writer, r recorder) { add(job.New(w, r), job.Orphans(w)) }},
+		{job.CleanerIdentity, func(w writer, _ recorder) { add(job.Cleaner(w)) }},
+		{statefulset.Identity, func(w writer, r recorder) { add(statefulset.New(w, r)) }},
+		{hpa.Identity, func(w writer, r recorder) { add(hpa.New(w, cfg.Metrics, r)) }},
+		{configrollout.Identity, func(w writer, r recorder) { add(configrollout.New(w.KeepOwners(), r, configrollout.Settle)...) }},
+		{volume.Identity, func(w writer, r recorder) { add(volume.New(w, r)) }},
+		{volume.EphemeralIdentity, func(w writer, r recorder) { add(volume.Ephemeral(w, r)) }},
+		{attachdetach.Identity, func(w writer, r recorder) { add(attachdetach.New(w, r)) }},
+		{volumemove.Identity, func(w writer, r recorder) { add(volumemove.New(cfg.Source, w, r, cfg.Nodes)) }},
+		{endpoints.Identity, func(w writer, _ recorder) { add(endpoints.New(w)) }},
+		{endpoints.ObjectsIdentity, func(w writer, _ recorder) { add(endpoints.Objects(w)) }},
+		{endpoints.MirrorIdentity, func(w writer, _ recorder) { add(endpoints.Mirror(w)) }},
+		{loadbalancer.Identity, func(w writer, r recorder) { add(loadbalancer.New(w, r)) }},
+		{servicecidr.Identity, func(w writer, _ recorder) { add(servicecidr.New(w), servicecidr.Addresses(w)) }},
+		{namespace.Identity, func(w writer, _ recorder) {
+			add(namespace.New(w, func(ctx context.Context, name string) (map[string]int, error) {
+				return cfg.EmptyAggregated(ctx, namespace.Identity.User, name)
+			}))
+		}},
+		{gc.Identity, func(w writer, r recorder) { add(gc.New(w, r)) }},
+		{nodelife.Identity, func(w writer, r recorder) { add(nodelife.New(w, r, cfg.LastSeen)) }},
+		{podgc.Identity, func(w writer, _ recorder) { add(podgc.New(w)) }},
+		{disruption.Identity, func(w writer, r recorder) { add(disruption.New(w, r), disruption.Stale(w)) }},
+		{serviceaccount.Identity, func(w writer, _ recorder) { add(serviceaccount.New(w)) }},
+		{token.Identity, func(w writer, _ recorder) { add(token.New(w, cfg.Tokens, cfg.CA)) }},
+		{rootca.Identity, func(w writer, _ recorder) { add(rootca.New(w, cfg.CA), rootca.Extension(w, cfg.CA, cfg.Members)) }},
+		{clusterroles.Identity, func(w writer, _ recorder) { add(clusterroles.New(w)) }},
+		{self, func(w writer, _ recorder) {
+			add(clusterroles.Defaults(w, Roles()), crd.New(w))
+			add(policystatus.New(w, cfg.API.Codec().Catalog(), cfg.Schemas), fixtures.New(w, cfg.API.Kinds(), cfg.Fixtures))
+		}},
+		{csr.Identity, func(w writer, _ recorder) { add(csr.New(w, cfg.Authority), csr.Cleaner(w)) }},
+		{ttl.Identity, func(w writer, _ recorder) { add(ttl.New(w)) }},
+		{quota.Identity, func(w writer, _ recorder) { add(quota.New(w)) }},
+		{apiendpoints.Identity, func(w writer, _ recorder) { add(apiendpoints.New(w, cfg.Serving)) }},
+	}
 }

@@ -74,7 +74,7 @@ func newCluster(t testing.TB, more func(*controllers.Config)) *cluster {
 		codes: map[string]int32{}}
 	c.tokens = authn.NewAccounts(authn.AccountsConfig{State: st, Issuer: "https://test"})
 	definitions := customresource.Follow(st, served, webhook.New(nil))
-	c.api = testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Tokens: c.tokens})
+	c.api = testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Tokens: c.tokens, Roles: controllers.Roles()})
 	c.admin = c.api.As(testcluster.Admin)
 	var err error
 	if c.ca, err = pki.NewAuthority("test", time.Now()); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
+	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/controllers/clusterroles"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -124,7 +125,7 @@ func TestDefaultRoles(t *testing.T) {
 	change(c, roles, "", "system:node-proxier", func(r *rbacv1.ClusterRole) {
 		r.Rules, r.Annotations[authz.AutoUpdate] = []rbacv1.PolicyRule{extra}, "false"
 	})
-	defaults := clusterroles.Defaults(c.admin)
+	defaults := clusterroles.Defaults(c.admin, controllers.Roles())
 	testkit.Eventually(t, patience, func() error { // the cluster's own controller may still be writing, and win
 		snap, err := c.store.Snapshot(t.Context(), store.At{Level: store.Any})
 		if err == nil {

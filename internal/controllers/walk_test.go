@@ -117,7 +117,8 @@ func TestWalk(t *testing.T) {
 		f := &faulty{rand: rand.New(rand.NewPCG(1, 1))}
 		c := newCluster(t, func(cfg *controllers.Config) {
 			f.Local = cfg.Source.(*store.Local)
-			cfg.API = apiserver.New(apiserver.Config{Store: f, Codec: cfg.API.Codec(), Alloc: testcluster.Alloc()})
+			cfg.API = apiserver.New(apiserver.Config{Store: f, Codec: cfg.API.Codec(), Alloc: testcluster.Alloc(),
+				Roles: controllers.Roles()})
 		})
 		c.sick["web:0"] = true
 		c.node("n1")

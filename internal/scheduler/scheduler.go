@@ -18,8 +18,16 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the schedulerName of the pods that this scheduler handles, and the source of its Events.
+// Name is the schedulerName of the pods that this scheduler handles.
 const Name = corev1.DefaultSchedulerName
+
+// Identity declares the scheduler's name, user, Event source and rights.
+var Identity = reconcile.Identity{Name: "scheduler", User: api.User{Name: "system:kube-scheduler"}}.
+	Allow("create", "", "pods/binding").
+	Allow("update patch", "", "pods/status").
+	Allow("delete", "", "pods").
+	Allow("update", "", "persistentvolumes persistentvolumeclaims").
+	Events(Name)
 
 // binds limits the writes in progress. Concurrent writes share a log entry.
 const binds = 128

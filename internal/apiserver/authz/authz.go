@@ -25,9 +25,6 @@ const (
 	Members    = "system:wherry:members"
 	NodePrefix = "system:node:"
 	Scheduler  = "system:kube-scheduler"
-	// ControllerPrefix is the prefix of the controllers' user names.
-	ControllerPrefix = "system:serviceaccount:kube-system:"
-	Autoscaler       = ControllerPrefix + "horizontal-pod-autoscaler"
 )
 
 // Attributes describes a request for authorization. If Path is set, the request
@@ -38,6 +35,9 @@ type Attributes struct {
 	Target api.Target
 	Path   string
 }
+
+// Roles maps the user names of the cluster's own components to their built-in rules, which apply without RBAC objects.
+type Roles map[string][]rbacv1.PolicyRule
 
 // Source provides the state that an Authorizer reads.
 type Source interface {
@@ -50,7 +50,7 @@ type Source interface {
 // replica, so a grant takes effect there as soon as it is replicated.
 type Authorizer struct {
 	src   Source
-	roles map[string][]rbacv1.PolicyRule
+	roles Roles
 	node  []rbacv1.PolicyRule
 
 	index atomic.Pointer[index]
@@ -59,7 +59,9 @@ type Authorizer struct {
 }
 
 // New returns an Authorizer that reads src.
-func New(src Source) *Authorizer { return &Authorizer{src: src, roles: roles(), node: nodeRules()} }
+func New(src Source, builtin Roles) *Authorizer {
+	return &Authorizer{src: src, roles: builtin, node: nodeRules()}
+}
 
 // Authorize returns nil if the request is allowed, and otherwise an apierr
 // Forbidden error with Kubernetes' text.

@@ -97,7 +97,7 @@ func core(resource, sub, namespace, name string) api.Target {
 }
 
 func TestNodesAndControllers(t *testing.T) {
-	z := New(newState(t, pod("mine", "n1", func(p *corev1.Pod) {
+	z := authorizer(newState(t, pod("mine", "n1", func(p *corev1.Pod) {
 		p.Spec.ServiceAccountName = "app"
 		p.Spec.Volumes = []corev1.Volume{
 			{Name: "s", VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: "mounted"}}},
@@ -122,7 +122,7 @@ func TestNodesAndControllers(t *testing.T) {
 	admin := api.User{Name: "kubernetes-admin", Groups: []string{Masters}}
 	node := api.User{Name: NodePrefix + "n1", Groups: []string{Nodes}}
 	fake := api.User{Name: NodePrefix + "n1"} // without the group
-	replicas := api.User{Name: Controller("replicaset")}
+	replicas := api.User{Name: replicaSetUser}
 	at := func(resource, name, sub string) api.Target { return core(resource, sub, "default", name) }
 	lease := func(name string) api.Target {
 		return api.Target{Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: "kube-node-lease", Name: name}
@@ -200,7 +200,7 @@ func TestNodesAndControllers(t *testing.T) {
 }
 
 func TestRefusalText(t *testing.T) {
-	z := New(newState(t))
+	z := authorizer(newState(t))
 	for want, a := range map[string]Attributes{
 		`pods is forbidden: User "u" cannot list resource "pods" in API group "" in the namespace "default"`: {Verb: "list",
 			Target: core("pods", "", "default", "")},
@@ -227,7 +227,7 @@ func binding(namespace, name, kind, role string, subjects ...rbacv1.Subject) api
 func TestRBAC(t *testing.T) {
 	only := rule("", "configmaps", "get", "update")
 	only.ResourceNames = []string{"one", "two"}
-	z := New(newState(t,
+	z := authorizer(newState(t,
 		&rbacv1.ClusterRole{ObjectMeta: named("", "reader"), Rules: []rbacv1.PolicyRule{rule("", "pods pods/log", "get", "list")}},
 		&rbacv1.ClusterRole{ObjectMeta: named("", "scaler"), Rules: []rbacv1.PolicyRule{rule("*", "*/scale", "update")}},
 		&rbacv1.ClusterRole{ObjectMeta: named("", "all-of-apps"), Rules: []rbacv1.PolicyRule{rule("apps", "*", "*")}},
@@ -308,7 +308,7 @@ func TestRBAC(t *testing.T) {
 // index.
 func TestIndexFollows(t *testing.T) {
 	s := newState(t)
-	z := New(s)
+	z := authorizer(s)
 	may := func() bool {
 		ok, _ := z.Decide(Attributes{User: api.User{Name: "u"}, Verb: "get", Target: core("pods", "", "default", "p")})
 		return ok
@@ -347,7 +347,7 @@ func TestGrants(t *testing.T) {
 	write.Verbs = []string{"create", "update"}
 	escalate, bind := rule(Group, "roles", "escalate"), rule(Group, "clusterroles", "bind")
 	bind.ResourceNames = []string{"big"}
-	z := New(newState(t,
+	z := authorizer(newState(t,
 		&rbacv1.ClusterRole{ObjectMeta: named("", "own"), Rules: append(own, write)},
 		&rbacv1.ClusterRole{ObjectMeta: named("", "escalate"), Rules: []rbacv1.PolicyRule{escalate, bind}},
 		&rbacv1.ClusterRole{ObjectMeta: named("", "big"), Rules: everything()},
@@ -429,7 +429,7 @@ func everythingRole(name string) *rbacv1.ClusterRole {
 // TestDefaults checks that the well-known roles exist and grant what their names
 // promise.
 func TestDefaults(t *testing.T) {
-	p := Defaults()
+	p := Defaults(builtin)
 	if err := p.Aggregate(); err != nil {
 		t.Fatal(err)
 	}
@@ -443,7 +443,7 @@ func TestDefaults(t *testing.T) {
 	for _, kind := range []string{"admin", "edit", "view"} {
 		s.put(binding("team", kind, "ClusterRole", kind, user(kind)))
 	}
-	z := New(s)
+	z := authorizer(s)
 	someone := func(name string) api.User { return api.User{Name: name, Groups: []string{"system:authenticated"}} }
 	nobody := api.User{Name: "system:anonymous", Groups: []string{"system:unauthenticated"}}
 	bindings := api.Target{Group: Group, Resource: "rolebindings", Namespace: "team"}
@@ -485,7 +485,7 @@ func TestDefaults(t *testing.T) {
 			t.Errorf("%d: %s %s %+v %s: %v %s", i, c.who.Name, c.verb, c.what, c.path, ok, why)
 		}
 	}
-	second := Defaults()
+	second := Defaults(builtin)
 	if err := second.Aggregate(); err != nil || len(second.ClusterRoles) != len(p.ClusterRoles) {
 		t.Errorf("%v, %d roles", err, len(second.ClusterRoles))
 	}
@@ -547,7 +547,7 @@ func TestDefaultRoles(t *testing.T) {
 			}
 		}
 	}
-	for _, role := range Defaults().ClusterRoles {
+	for _, role := range Defaults(builtin).ClusterRoles {
 		grants, ok := want[role.Name]
 		if !ok {
 			continue
@@ -578,7 +578,7 @@ func TestDefaultRoles(t *testing.T) {
 
 func BenchmarkAuthorize(b *testing.B) {
 	s := newState(b)
-	p := Defaults()
+	p := Defaults(builtin)
 	for _, r := range p.ClusterRoles {
 		s.put(r)
 	}
@@ -586,9 +586,15 @@ func BenchmarkAuthorize(b *testing.B) {
 		s.put(o)
 	}
 	s.put(binding("team", "b", "ClusterRole", "view", user("u")))
-	z := New(s)
+	z := authorizer(s)
 	a := Attributes{User: api.User{Name: "u", Groups: []string{"system:authenticated"}}, Verb: "get", Target: core("pods", "", "team", "p")}
 	for b.Loop() {
 		z.Decide(a)
 	}
 }
+
+const replicaSetUser = "system:serviceaccount:kube-system:replicaset-controller"
+
+var builtin = Roles{Scheduler: {rule("", "pods/binding", "create")}, replicaSetUser: {rule("", "pods", "create", "update", "delete")}}
+
+func authorizer(src Source) *Authorizer { return New(src, builtin) }

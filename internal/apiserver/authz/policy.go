@@ -30,13 +30,13 @@ type Policy struct {
 	RoleBindings        []*rbacv1.RoleBinding
 }
 
-// Defaults returns the policy of this version.
-func Defaults() *Policy {
+// Defaults returns the default policy, including a ClusterRole and a binding for each built-in role.
+func Defaults(builtin Roles) *Policy {
 	p := &Policy{}
 	p.users()
 	p.discovery()
 	p.daemons()
-	p.own()
+	p.own(builtin)
 	p.namespaced()
 	return p
 }
@@ -72,6 +72,10 @@ func user(name string) rbacv1.Subject {
 
 func account(name string) rbacv1.Subject {
 	return rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: metav1.NamespaceSystem, Name: name}
+}
+
+func rule(group, resources string, verbs ...string) rbacv1.PolicyRule {
+	return rbacv1.PolicyRule{APIGroups: []string{group}, Resources: strings.Fields(resources), Verbs: verbs}
 }
 
 func paths(list ...string) rbacv1.PolicyRule {
@@ -213,10 +217,9 @@ func (p *Policy) daemons() {
 // own adds the roles of the cluster's own components. The built-in copies apply
 // even if these objects are changed or deleted, so that the controllers always
 // work.
-func (p *Policy) own() {
-	all := roles()
+func (p *Policy) own(all Roles) {
 	for _, who := range slices.Sorted(maps.Keys(all)) {
-		controller := strings.TrimPrefix(who, ControllerPrefix)
+		controller := strings.TrimPrefix(who, "system:serviceaccount:kube-system:")
 		name, to := "system:controller:"+controller, account(controller)
 		if controller == who {
 			name, to = who, user(who)

@@ -30,6 +30,8 @@ var namespaces = [...]string{metav1.NamespaceDefault, metav1.NamespaceSystem, me
 type Config struct {
 	Kinds *api.Kinds
 	Alloc *alloc.Allocator
+	// Roles holds the built-in roles: controllers.Roles.
+	Roles authz.Roles
 	// DNS is the address of the cluster's DNS server. APIPort is the port on which
 	// every member serves HTTPS.
 	DNS     netip.Addr
@@ -65,7 +67,7 @@ func taken() error {
 
 // objects returns the changes that create the first objects.
 func objects(cfg Config, snap *store.Snapshot) ([]store.Change, error) {
-	policy, err := policy()
+	policy, err := policy(cfg.Roles)
 	if err != nil {
 		return nil, err
 	}
@@ -81,8 +83,8 @@ func objects(cfg Config, snap *store.Snapshot) ([]store.Change, error) {
 }
 
 // policy returns the roles and bindings that every cluster has.
-func policy() ([]api.Object, error) {
-	p := authz.Defaults()
+func policy(builtin authz.Roles) ([]api.Object, error) {
+	p := authz.Defaults(builtin)
 	if err := p.Aggregate(); err != nil {
 		return nil, fmt.Errorf("create the default roles: %w", err)
 	}

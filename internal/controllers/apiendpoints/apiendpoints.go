@@ -21,8 +21,10 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "apiendpoints"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("apiendpoints").
+	Allow("create update", "discovery.k8s.io", "endpointslices").
+	Allow("create update", "", "endpoints")
 
 // every is the interval at which the members are checked.
 const every = 5 * time.Second
@@ -33,7 +35,7 @@ const service = "kubernetes"
 // members that currently respond.
 func New(w reconcile.Writer, members func(ctx context.Context) []netip.AddrPort) reconcile.Controller {
 	return reconcile.Controller{
-		Name: Name,
+		Name: Identity.Name,
 		Inputs: []reconcile.Input{{Resource: "services", Keys: own}, {Resource: "endpoints", Keys: own},
 			{Resource: "endpointslices.discovery.k8s.io", Keys: own}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {

@@ -23,8 +23,10 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "attachdetach-controller"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("attachdetach-controller").
+	Allow("create delete", "storage.k8s.io", "volumeattachments").
+	Events("attachdetach-controller")
 
 const (
 	claimsResource      = "persistentvolumeclaims"
@@ -45,7 +47,7 @@ type controller struct {
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	c := &controller{w, events}
 	return reconcile.Controller{
-		Name: Name, Reconcile: c.reconcile, Workers: 4,
+		Name: Identity.Name, Reconcile: c.reconcile, Workers: 4,
 		Inputs: []reconcile.Input{
 			{Resource: "pods", Keys: podChanged}, {Resource: claimsResource, Keys: claimChanged}, {Resource: volumesResource},
 			{Resource: attachmentsResource, Keys: attachmentChanged}, {Resource: "nodes", Keys: nodeChanged},

@@ -19,8 +19,9 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "clusterrole-aggregation"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("clusterrole-aggregation").
+	Allow("escalate update", "rbac.authorization.k8s.io", "clusterroles")
 
 const (
 	roles    = "clusterroles.rbac.authorization.k8s.io"
@@ -30,7 +31,7 @@ const (
 // New returns the controller of aggregated cluster roles.
 func New(w reconcile.Writer) reconcile.Controller {
 	return reconcile.Controller{
-		Name: Name,
+		Name: Identity.Name,
 		Inputs: []reconcile.Input{{Resource: roles, Keys: func(_ store.Event, s *store.Snapshot) []reconcile.Key {
 			var keys []reconcile.Key
 			all, err := store.List[*rbacv1.ClusterRole](s, roles, "")
@@ -71,7 +72,7 @@ func New(w reconcile.Writer) reconcile.Controller {
 // per leadership, it creates missing objects and adds missing rules and
 // subjects. It keeps rules and subjects that users added, and skips objects
 // whose annotation autoupdate is "false". It writes as an administrator.
-func Defaults(w reconcile.Writer) reconcile.Controller {
+func Defaults(w reconcile.Writer, builtin authz.Roles) reconcile.Controller {
 	var done atomic.Bool
 	return reconcile.Controller{
 		Name: "default roles",
@@ -85,15 +86,14 @@ func Defaults(w reconcile.Writer) reconcile.Controller {
 			if done.Load() {
 				return 0, nil
 			}
-			err := defaults(ctx, w, s)
+			err := defaults(ctx, w, s, authz.Defaults(builtin))
 			done.Store(err == nil)
 			return 0, err
 		},
 	}
 }
 
-func defaults(ctx context.Context, w reconcile.Writer, s *store.Snapshot) error {
-	p := authz.Defaults()
+func defaults(ctx context.Context, w reconcile.Writer, s *store.Snapshot, p *authz.Policy) error {
 	var failed []error
 	for _, r := range p.ClusterRoles {
 		failed = append(failed, ensure(ctx, w, s, roles, r, func(have *rbacv1.ClusterRole) {

@@ -19,8 +19,10 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the name of the controllers' user.
-const Name = "config-rollout"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("config-rollout").
+	Allow("update", "apps", "deployments statefulsets daemonsets").
+	Events("config-rollout-controller")
 
 // kind is a kind of workload.
 type kind struct {
@@ -51,7 +53,7 @@ func New(w reconcile.Writer, events reconcile.Recorder, settle time.Duration) []
 	for _, k := range kinds() {
 		c := &controller{k, w, events, paces{settle, map[reconcile.Key]pace{}}}
 		out = append(out, reconcile.Controller{
-			Name: Name + " of " + k.resource, Reconcile: c.reconcile,
+			Name: Identity.Name + " of " + k.resource, Reconcile: c.reconcile,
 			Inputs: []reconcile.Input{{Resource: k.resource}, {Resource: "configmaps", Keys: c.users},
 				{Resource: "secrets", Keys: c.users}},
 		})

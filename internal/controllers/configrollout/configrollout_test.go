@@ -15,7 +15,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/catalog"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/controllers/configrollout"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -46,7 +45,7 @@ func template(o api.Object) *corev1.PodTemplateSpec {
 func TestRolloutOnConfig(t *testing.T) {
 	codec := api.NewCodec(catalog.New(kinds.Table()), 1<<20)
 	st := store.NewLocal(codec)
-	server := testcluster.New(t, apiserver.Config{Store: st, Codec: codec})
+	server := testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Roles: reconcile.Roles(configrollout.Identity)})
 	admin := server.As(testcluster.Admin)
 	put := func(obj api.Object, text string) {
 		t.Helper()
@@ -67,7 +66,7 @@ func TestRolloutOnConfig(t *testing.T) {
 	conf := func(text string) func() { return func() { put(&corev1.ConfigMap{}, text) } }
 	secret := func(text string) func() { return func() { put(&corev1.Secret{}, text) } }
 	var reported events
-	user := api.User{Name: authz.Controller(configrollout.Name)}
+	user := configrollout.Identity.User
 	controllers := configrollout.New(server.As(user).KeepOwners(), &reported, 0)
 	workloads := []func() api.Object{
 		func() api.Object { return &appsv1.Deployment{} },

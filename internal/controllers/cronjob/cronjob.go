@@ -19,8 +19,11 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "cronjob"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("cronjob").
+	Allow("update", "batch", "cronjobs/status").
+	Allow("create delete", "batch", "jobs").
+	Events("cronjob-controller")
 
 const (
 	resource = "cronjobs.batch"
@@ -43,7 +46,7 @@ type controller struct {
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	c := &controller{w, events}
 	return reconcile.Controller{
-		Name: Name, Workers: workers, Reconcile: c.reconcile,
+		Name: Identity.Name, Workers: workers, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{{Resource: resource}, kind.Children(jobs)},
 	}
 }

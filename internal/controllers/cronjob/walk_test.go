@@ -17,7 +17,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/kinds/batch"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -40,10 +39,10 @@ type world struct {
 func newWorld(t *testing.T, seed uint64, policy batchv1.ConcurrencyPolicy) *world {
 	codec := api.NewCodec(kinds.Table(), 8<<20)
 	st := store.NewLocal(codec)
-	srv := testcluster.New(t, apiserver.Config{Store: st, Codec: codec})
+	srv := testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Roles: reconcile.Roles(Identity)})
 	r := rand.New(rand.NewPCG(seed, 2))
 	w := &world{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin), runs: map[string]types.UID{}}
-	w.write = &testcluster.Flaky{Writer: srv.As(api.User{Name: authz.Controller(Name)}), Rand: r}
+	w.write = &testcluster.Flaky{Writer: srv.As(Identity.User), Rand: r}
 	w.cron = New(w.write, w.write)
 	c := cronOf(t, "schedule: '* * * * *'")
 	c.UID, c.CreationTimestamp, c.Spec.ConcurrencyPolicy = "", metav1.Time{}, policy

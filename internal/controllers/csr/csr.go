@@ -22,8 +22,11 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "certificate"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("certificate").
+	Allow("delete", "certificates.k8s.io", "certificatesigningrequests").
+	Allow("update", "certificates.k8s.io", "certificatesigningrequests/status").
+	Allow("sign", "certificates.k8s.io", "signers", "kubernetes.io/kube-apiserver-client")
 
 // Signer is the name of the signer that this package implements.
 const Signer = certificatesv1.KubeAPIServerClientSignerName
@@ -41,7 +44,7 @@ const (
 // cluster's CA.
 func New(w reconcile.Writer, authority func(*store.Snapshot) (*pki.Authority, error)) reconcile.Controller {
 	return reconcile.Controller{
-		Name:   Name,
+		Name:   Identity.Name,
 		Inputs: []reconcile.Input{{Resource: resource}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 			r, err := get(s, key)

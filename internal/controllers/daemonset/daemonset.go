@@ -19,8 +19,12 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "daemon-set"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("daemon-set").
+	Allow("update", "apps", "daemonsets/status").
+	Allow("create update delete", "apps", "controllerrevisions").
+	Allow("create update delete", "", "pods").
+	Events("daemonset-controller")
 
 // hashLabel holds the revision of a pod's template.
 const hashLabel = appsv1.ControllerRevisionHashLabelKey
@@ -39,7 +43,7 @@ type controller struct {
 // New returns the controller.
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	c := &controller{events: events, failures: failures{last: map[place]*failure{}}}
-	out := kind.Controller(Name, w, events, c.sync)
+	out := kind.Controller(Identity.Name, w, events, c.sync)
 	out.Inputs = append(out.Inputs, reconcile.Input{Resource: "nodes", Keys: ofNode})
 	return out
 }

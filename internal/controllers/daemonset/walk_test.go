@@ -20,7 +20,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
@@ -47,8 +46,8 @@ var errInjected = errors.New("the connection was lost")
 func newWorld(t *testing.T, strategy string, seed uint64) *world {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
 	w := &world{t: t, st: store.NewLocal(codec), rand: rand.New(rand.NewPCG(seed, 1))}
-	server := testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec})
-	w.Direct, w.admin = server.As(api.User{Name: authz.Controller(Name)}), server.As(testcluster.Admin)
+	server := testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec, Roles: reconcile.Roles(Identity)})
+	w.Direct, w.admin = server.As(Identity.User), server.As(testcluster.Admin)
 	w.ctrl = New(w, w)
 	for i := range 5 {
 		w.node(fmt.Sprint("n", i))

@@ -21,8 +21,12 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "deployment"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("deployment").
+	Allow("update", "apps", "deployments/status").
+	Allow("update", "apps", "deployments").
+	Allow("create update delete", "apps", "replicasets").
+	Events("deployment-controller")
 
 const (
 	resource = "deployments.apps"
@@ -48,7 +52,7 @@ type controller struct {
 func New(w, restore reconcile.Writer, events reconcile.Recorder, hold time.Duration) reconcile.Controller {
 	c := &controller{w, restore, events, hold}
 	return reconcile.Controller{
-		Name: Name, Workers: workers, Reconcile: c.reconcile,
+		Name: Identity.Name, Workers: workers, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{{Resource: resource}, kind.Children(sets), {Resource: "pods", Keys: ofPod}},
 	}
 }

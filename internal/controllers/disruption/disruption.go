@@ -22,8 +22,11 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "disruption"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("disruption").
+	Allow("update", "policy", "poddisruptionbudgets/status").
+	Allow("update", "", "pods/status").
+	Events("controllermanager")
 
 const resource = "poddisruptionbudgets.policy"
 
@@ -36,7 +39,7 @@ type controller struct {
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	c := &controller{w, events}
 	return reconcile.Controller{
-		Name: Name, Reconcile: c.reconcile,
+		Name: Identity.Name, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{{Resource: resource}, {Resource: "pods", Keys: ofPod}},
 	}
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -67,8 +66,8 @@ func (w *world) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, e
 func newWorld(t *testing.T, seed uint64, fails int) *world {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
 	w := &world{t: t, st: store.NewLocal(codec), rand: rand.New(rand.NewPCG(seed, 1)), fails: fails}
-	w.server = testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec})
-	w.Direct, w.admin = w.server.As(api.User{Name: authz.Controller(Name)}), w.server.As(testcluster.Admin)
+	w.server = testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec, Roles: reconcile.Roles(Identity)})
+	w.Direct, w.admin = w.server.As(Identity.User), w.server.As(testcluster.Admin)
 	w.ctrl = New(w, w)
 	b := &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}}
 	b.Spec.MinAvailable = ptr.To(intstr.FromInt32(needed))

@@ -27,8 +27,10 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "endpointslice"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("endpointslice").
+	Allow("create update delete", "discovery.k8s.io", "endpointslices").
+	Allow("create update patch", "", "events")
 
 const (
 	resource = "endpointslices.discovery.k8s.io"
@@ -43,7 +45,7 @@ type controller struct{ w reconcile.Writer }
 func New(w reconcile.Writer) reconcile.Controller {
 	c := &controller{w}
 	return reconcile.Controller{
-		Name: Name, Workers: workers, Reconcile: c.reconcile,
+		Name: Identity.Name, Workers: workers, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{
 			{Resource: "services"}, {Resource: "pods", Keys: ofPod}, {Resource: "nodes", Keys: ofNode},
 			{Resource: resource, Keys: ofSlice(managedBy)},

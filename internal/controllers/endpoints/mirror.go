@@ -16,9 +16,9 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// MirrorName is the name of the controller that copies Endpoints to
-// EndpointSlices.
-const MirrorName = "endpointslicemirroring"
+// MirrorIdentity declares the controller that Mirror returns.
+var MirrorIdentity = reconcile.NewIdentity("endpointslicemirroring").
+	Allow("create update delete", "discovery.k8s.io", "endpointslices")
 
 // mirroredBy is the label value of mirrored slices.
 const mirroredBy = "endpointslicemirroring-controller.k8s.io"
@@ -27,7 +27,7 @@ const mirroredBy = "endpointslicemirroring-controller.k8s.io"
 // Services without a selector to EndpointSlices.
 func Mirror(w reconcile.Writer) reconcile.Controller {
 	return reconcile.Controller{
-		Name:   MirrorName,
+		Name:   MirrorIdentity.Name,
 		Inputs: []reconcile.Input{{Resource: "services"}, {Resource: objectsResource}, {Resource: resource, Keys: ofSlice(mirroredBy)}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 			have, err := slicesOf(s, key, mirroredBy)

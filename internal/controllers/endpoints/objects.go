@@ -19,8 +19,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// ObjectsName is the name of the controller of Endpoints objects.
-const ObjectsName = "endpoint"
+// ObjectsIdentity declares the controller that Objects returns.
+var ObjectsIdentity = reconcile.NewIdentity("endpoint").Allow("create update delete", "", "endpoints")
 
 const (
 	objectsResource = "endpoints"
@@ -50,7 +50,7 @@ type objects struct {
 func Objects(w reconcile.Writer) reconcile.Controller {
 	o := &objects{w: w, next: map[reconcile.Key]time.Time{}}
 	return reconcile.Controller{
-		Name: ObjectsName, Reconcile: o.reconcile,
+		Name: ObjectsIdentity.Name, Reconcile: o.reconcile,
 		Inputs: []reconcile.Input{{Resource: "services"}, {Resource: resource, Keys: ofLivingSlice},
 			{Resource: objectsResource, Keys: ofManagedObject}},
 	}

@@ -26,8 +26,10 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "generic-garbage-collector"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("generic-garbage-collector").
+	Allow("update delete", "*", "*").
+	Events("garbage-collector-controller")
 
 const workers = 8
 
@@ -39,7 +41,7 @@ type controller struct {
 // New returns the controller.
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	c := &controller{w, events}
-	return reconcile.Controller{Name: Name, Workers: workers, Inputs: []reconcile.Input{{Keys: concerned}}, Reconcile: c.reconcile}
+	return reconcile.Controller{Name: Identity.Name, Workers: workers, Inputs: []reconcile.Input{{Keys: concerned}}, Reconcile: c.reconcile}
 }
 
 // key converts the key of an object of any kind to a reconcile.Key.

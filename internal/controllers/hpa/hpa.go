@@ -19,8 +19,14 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name, also in Events.
-const Name = "horizontal-pod-autoscaler"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("horizontal-pod-autoscaler").Account("horizontal-pod-autoscaler").
+	Allow("update", "autoscaling", "horizontalpodautoscalers/status").
+	Allow("update", "*", "*/scale").
+	Allow("list", "metrics.k8s.io", "pods").
+	Allow("get", "custom.metrics.k8s.io", "*").
+	Allow("list", "external.metrics.k8s.io", "*").
+	Events("horizontal-pod-autoscaler")
 
 const (
 	resource = "horizontalpodautoscalers.autoscaling"
@@ -58,7 +64,8 @@ type memory struct {
 // New returns the controller.
 func New(a API, m Metrics, events reconcile.Recorder) reconcile.Controller {
 	c := &controller{api: a, metrics: m, events: events, memory: map[reconcile.Key]*memory{}}
-	return reconcile.Controller{Name: Name, Workers: workers, Reconcile: c.reconcile, Inputs: []reconcile.Input{{Resource: resource}}}
+	return reconcile.Controller{Name: Identity.Name, Workers: workers, Reconcile: c.reconcile,
+		Inputs: []reconcile.Input{{Resource: resource}}}
 }
 
 func (c *controller) remember(key reconcile.Key) *memory {

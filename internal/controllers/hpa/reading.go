@@ -13,7 +13,6 @@ import (
 	externalmetrics "k8s.io/metrics/pkg/apis/external_metrics/v1beta1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -25,7 +24,7 @@ type Metrics interface {
 }
 
 // self is the identity with which the controller reads metrics.
-var self = api.User{Name: authz.Autoscaler, Groups: []string{"system:authenticated"}}
+var self = api.User{Name: Identity.User.Name, Groups: []string{"system:authenticated"}}
 
 // reading is the value of a custom or external metric, in thousandths of its unit. A Pods metric has a value
 // for each pod, by name; the other types have a total.

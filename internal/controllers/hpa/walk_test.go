@@ -20,7 +20,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -57,9 +56,9 @@ func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{t: t, rand: rand.New(rand.NewPCG(seed, 5)), load: 240}
 	codec := api.NewCodec(kinds.Table(), 8<<20)
 	w.store = store.NewLocal(codec)
-	srv := testcluster.New(t, apiserver.Config{Store: w.store, Codec: codec,
+	srv := testcluster.New(t, apiserver.Config{Store: w.store, Codec: codec, Roles: reconcile.Roles(Identity),
 		Computed: map[string]apiserver.Computed{"pods.metrics.k8s.io": {List: w.measure}}})
-	w.admin, w.Direct = srv.As(testcluster.Admin), srv.As(api.User{Name: authz.Autoscaler})
+	w.admin, w.Direct = srv.As(testcluster.Admin), srv.As(Identity.User)
 	w.write = &testcluster.Flaky{Writer: w.Direct, Rand: w.rand}
 	w.hpa = New(w, installed{}, w.write)
 	d := &appsv1.Deployment{}

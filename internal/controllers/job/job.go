@@ -30,8 +30,11 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "job"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("job").
+	Allow("update", "batch", "jobs/status").
+	Allow("create update delete", "", "pods").
+	Events("job-controller")
 
 const resource = "jobs.batch"
 
@@ -59,7 +62,7 @@ type past struct {
 // New returns the controller.
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	c := &controller{write: w, events: events}
-	out := kind.Controller(Name, w, events, c.sync)
+	out := kind.Controller(Identity.Name, w, events, c.sync)
 	run := out.Reconcile
 	out.Reconcile = func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 		j, err := store.Get[*batchv1.Job](s, api.Key{Resource: resource, Namespace: key.Namespace, Name: key.Name})

@@ -15,14 +15,14 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// CleanerName is the name of the controller that Cleaner returns.
-const CleanerName = "ttl-after-finished"
+// CleanerIdentity declares the controller that Cleaner returns.
+var CleanerIdentity = reconcile.NewIdentity("ttl-after-finished").Allow("delete", "batch", "jobs")
 
 // Cleaner returns the controller that deletes finished jobs, with their pods,
 // after ttlSecondsAfterFinished.
 func Cleaner(w reconcile.Writer) reconcile.Controller {
 	return reconcile.Controller{
-		Name: CleanerName, Inputs: []reconcile.Input{{Resource: resource}},
+		Name: CleanerIdentity.Name, Inputs: []reconcile.Input{{Resource: resource}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, k reconcile.Key) (time.Duration, error) {
 			key := api.Key{Resource: resource, Namespace: k.Namespace, Name: k.Name}
 			j, err := store.Get[*batchv1.Job](s, key)

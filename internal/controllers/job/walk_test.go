@@ -19,7 +19,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -49,11 +48,11 @@ type world struct {
 func newWorld(t *testing.T, seed uint64, spec string) *world {
 	codec := api.NewCodec(kinds.Table(), 8<<20)
 	st := store.NewLocal(codec)
-	srv := testcluster.New(t, apiserver.Config{Store: st, Codec: codec})
+	srv := testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Roles: reconcile.Roles(Identity)})
 	r := rand.New(rand.NewPCG(seed, 1))
 	w := &world{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin), ended: map[types.UID]bool{}, successes: map[int]int{}}
 	w.needed = map[types.UID]bool{}
-	w.write = &testcluster.Flaky{Writer: srv.As(api.User{Name: authz.Controller(Name)}), Rand: r}
+	w.write = &testcluster.Flaky{Writer: srv.As(Identity.User), Rand: r}
 	w.lead()
 	j := &batchv1.Job{}
 	if err := yaml.UnmarshalStrict([]byte(fmt.Sprintf(`{metadata: {namespace: default, name: work}, spec: %s}`, spec)), j); err != nil {
@@ -96,7 +95,7 @@ func (w *world) reconcile(c reconcile.Controller, name string) {
 	if err != nil && !errors.Is(err, testcluster.ErrInjected) && !errors.Is(err, apierr.ErrConflict) {
 		w.t.Fatalf("%s: %v", c.Name, err)
 	}
-	if c.Name == Name {
+	if c.Name == Identity.Name {
 		w.interrupted = err != nil
 	}
 }

@@ -23,8 +23,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "service"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("service").Allow("update", "", "services services/status").Events("service-controller")
 
 type controller struct {
 	write  reconcile.Writer
@@ -45,7 +45,7 @@ func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 		}
 	}
 	return reconcile.Controller{
-		Name: Name, Reconcile: c.reconcile,
+		Name: Identity.Name, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{
 			{Resource: "services", Keys: when(serviceChanged)},
 			{Resource: "nodes", Keys: when(nodeChanged)},

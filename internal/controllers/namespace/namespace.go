@@ -21,8 +21,10 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "namespace"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("namespace").
+	Allow("list delete deletecollection", "*", "*").
+	Allow("update", "", "namespaces/status namespaces/finalize")
 
 // recheckInterval is the longest time between two checks of a namespace that waits
 // for its contents to be removed.
@@ -46,7 +48,7 @@ func New(w reconcile.Writer, aggregated Aggregated) reconcile.Controller {
 		}
 		return []reconcile.Key{{Name: e.New.Name}}
 	}}, {Keys: gone}}
-	return reconcile.Controller{Name: Name, Workers: 4, Inputs: in, Reconcile: c.reconcile}
+	return reconcile.Controller{Name: Identity.Name, Workers: 4, Inputs: in, Reconcile: c.reconcile}
 }
 
 // gone returns the namespace of a deleted object if that namespace is

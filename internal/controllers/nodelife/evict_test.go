@@ -16,7 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/apiserver"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
+	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
@@ -49,11 +49,11 @@ func inWorld(t *testing.T, zones []string, test func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		codec := api.NewCodec(kinds.Table(), 1<<20)
 		w := &world{t: t, st: store.NewLocal(codec), off: map[string]time.Time{}}
-		server := testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec})
+		server := testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec, Roles: reconcile.Roles(Identity)})
 		w.admin = server.As(testcluster.Admin)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
-		c := New(server.As(api.User{Name: authz.Controller(Name)}), w, w.lastSeen)
+		c := New(server.As(Identity.User), w, w.lastSeen)
 		go func() { done <- c.Run(ctx, w.st, slog.New(slog.DiscardHandler)) }()
 		for i, zone := range zones {
 			name := fmt.Sprint("n", i)

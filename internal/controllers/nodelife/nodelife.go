@@ -28,8 +28,12 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "node"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("node").
+	Allow("update", "", "nodes nodes/status").
+	Allow("delete", "", "pods").
+	Allow("update", "", "pods/status").
+	Events("node-controller")
 
 type controller struct {
 	write  reconcile.Writer
@@ -43,7 +47,7 @@ type controller struct {
 func New(w reconcile.Writer, events reconcile.Recorder, lastSeen func(node string) time.Time) reconcile.Controller {
 	c := &controller{write: w, events: events, seen: lastSeen, zones: zones{seen: lastSeen}}
 	return reconcile.Controller{
-		Name: Name, Workers: 4, Reconcile: c.reconcile,
+		Name: Identity.Name, Workers: 4, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{{Resource: "nodes"},
 			{Resource: settings.Key.Resource, Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
 				if e.Key() != settings.Key {

@@ -21,8 +21,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "pod-garbage-collector"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("pod-garbage-collector").Allow("delete", "", "pods").Allow("update", "", "pods/status")
 
 const (
 	// quarantine is how long a node must be missing before its pods are deleted.
@@ -55,7 +55,7 @@ func New(w reconcile.Writer) reconcile.Controller {
 		return []reconcile.Key{{}}
 	}
 	return reconcile.Controller{
-		Name: Name, Reconcile: c.reconcile,
+		Name: Identity.Name, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{{Resource: "namespaces", Keys: gone},
 			{Resource: "nodes", Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
 				if e.New != nil && e.Old != nil && outOfService(s, e.New) && !outOfService(s, e.Old) {

@@ -19,8 +19,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "resourcequota"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("resourcequota").Allow("update", "", "resourcequotas/status")
 
 // Recount is the interval at which a quota's usage is recounted.
 const Recount = 5 * time.Minute
@@ -31,7 +31,7 @@ const Recount = 5 * time.Minute
 func New(w reconcile.Writer) reconcile.Controller {
 	c := &controller{writer: w, counted: map[types.UID]time.Time{}}
 	return reconcile.Controller{
-		Name:      Name,
+		Name:      Identity.Name,
 		Inputs:    []reconcile.Input{{Resource: "resourcequotas"}, {Resource: admission.QuotaUsage}},
 		Reconcile: c.reconcile,
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/controllers/quota"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -28,7 +27,7 @@ func TestStatusFollowsUsage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		codec := api.NewCodec(kinds.Table(), 1<<20)
 		st := store.NewLocal(codec)
-		server := testcluster.New(t, apiserver.Config{Store: st, Codec: codec})
+		server := testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Roles: reconcile.Roles(quota.Identity)})
 		admin := server.As(testcluster.Admin)
 		commit := func(c store.Change) {
 			t.Helper()
@@ -47,7 +46,7 @@ func TestStatusFollowsUsage(t *testing.T) {
 		create(&corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q", Namespace: "demo"}, Spec: corev1.ResourceQuotaSpec{
 			Hard: corev1.ResourceList{corev1.ResourceSecrets: resource.MustParse("9")},
 		}})
-		c := quota.New(server.As(api.User{Name: authz.Controller(quota.Name)}))
+		c := quota.New(server.As(quota.Identity.User))
 		expect := func(what, want string) {
 			t.Helper()
 			requeueAfter, err := c.Reconcile(context.WithoutCancel(t.Context()), st.Mem().Snapshot(),

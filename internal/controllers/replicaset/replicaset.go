@@ -16,8 +16,11 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "replicaset"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("replicaset").
+	Allow("update", "apps", "replicasets/status").
+	Allow("create update delete", "", "pods").
+	Events("replicaset-controller")
 
 var kind = workload.Kind[*appsv1.ReplicaSet]{
 	GroupVersionKind: appsv1.SchemeGroupVersion.WithKind("ReplicaSet"), Resource: "replicasets.apps",
@@ -28,7 +31,7 @@ var kind = workload.Kind[*appsv1.ReplicaSet]{
 
 // New returns the controller.
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
-	return kind.Controller(Name, w, events, sync)
+	return kind.Controller(Identity.Name, w, events, sync)
 }
 
 func sync(ctx context.Context, s *workload.Sync[*appsv1.ReplicaSet]) (requeueAfter time.Duration, err error) {

@@ -17,8 +17,11 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "replication-controller"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("replication-controller").
+	Allow("update", "", "replicationcontrollers/status").
+	Allow("create update delete", "", "pods").
+	Events("replication-controller")
 
 var kind = workload.Kind[*corev1.ReplicationController]{
 	GroupVersionKind: corev1.SchemeGroupVersion.WithKind("ReplicationController"), Resource: "replicationcontrollers",
@@ -31,7 +34,7 @@ var kind = workload.Kind[*corev1.ReplicationController]{
 
 // New returns the controller.
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
-	return kind.Controller(Name, w, events, sync)
+	return kind.Controller(Identity.Name, w, events, sync)
 }
 
 func sync(ctx context.Context, s *workload.Sync[*corev1.ReplicationController]) (time.Duration, error) {

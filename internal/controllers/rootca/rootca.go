@@ -19,8 +19,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "root-ca-cert-publisher"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("root-ca-cert-publisher").Allow("create update", "", "configmaps")
 
 const (
 	configMap = "kube-root-ca.crt"
@@ -34,7 +34,7 @@ const (
 // New returns the controller. ca returns the CA certificates in PEM.
 func New(w reconcile.Writer, ca func(*store.Snapshot) (string, error)) reconcile.Controller {
 	return reconcile.Controller{
-		Name: Name,
+		Name: Identity.Name,
 		Inputs: []reconcile.Input{
 			{Resource: "namespaces"},
 			{Resource: "configmaps", Keys: func(e store.Event, _ *store.Snapshot) []reconcile.Key {

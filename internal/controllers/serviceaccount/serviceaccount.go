@@ -16,15 +16,15 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "service-account"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("service-account").Allow("create", "", "serviceaccounts")
 
 const account = "default"
 
 // New returns the controller.
 func New(w reconcile.Writer) reconcile.Controller {
 	return reconcile.Controller{
-		Name: Name,
+		Name: Identity.Name,
 		Inputs: []reconcile.Input{
 			{Resource: "namespaces"},
 			{Resource: "serviceaccounts", Keys: func(e store.Event, _ *store.Snapshot) []reconcile.Key {

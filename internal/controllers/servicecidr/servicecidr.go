@@ -20,14 +20,16 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "service-cidrs"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("service-cidrs").
+	Allow("update", "networking.k8s.io", "servicecidrs").
+	Allow("create delete", "networking.k8s.io", "ipaddresses")
 
 // New returns the controller that removes the finalizer of a deleted ServiceCIDR
 // when no service depends on it.
 func New(w reconcile.Writer) reconcile.Controller {
 	return reconcile.Controller{
-		Name:   Name,
+		Name:   Identity.Name,
 		Inputs: []reconcile.Input{{Resource: alloc.ServiceCIDRs, Keys: all}, {Resource: alloc.Addresses, Keys: all}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 			c, err := store.Get[*networkingv1.ServiceCIDR](s, api.Key{Resource: alloc.ServiceCIDRs, Name: key.Name})

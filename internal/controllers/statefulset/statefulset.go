@@ -23,8 +23,13 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "statefulset"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("statefulset").
+	Allow("update", "apps", "statefulsets/status").
+	Allow("create update delete", "apps", "controllerrevisions").
+	Allow("create update delete", "", "pods").
+	Allow("create update", "", "persistentvolumeclaims").
+	Events("statefulset-controller")
 
 const (
 	sets   = "statefulsets.apps"
@@ -60,7 +65,7 @@ type controller struct {
 // New returns the controller.
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	c := &controller{w, events}
-	out := kind.Controller(Name, w, events, c.sync)
+	out := kind.Controller(Identity.Name, w, events, c.sync)
 	out.Inputs = append(out.Inputs, reconcile.Input{Resource: claims, Keys: ofClaim})
 	return out
 }

@@ -22,7 +22,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
-	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -55,9 +54,9 @@ func (w *world) Event(api.Object, string, string, string) {}
 func newWorld(t *testing.T, seed uint64, set *appsv1.StatefulSet) *world {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
 	st := store.NewLocal(codec)
-	srv := testcluster.New(t, apiserver.Config{Store: st, Codec: codec})
+	srv := testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Roles: reconcile.Roles(Identity)})
 	w := &world{t: t, rand: rand.New(rand.NewPCG(seed, 1)), store: st, admin: srv.As(testcluster.Admin),
-		Direct: srv.As(api.User{Name: authz.Controller(Name)})}
+		Direct: srv.As(Identity.User)}
 	w.controller = New(w, w)
 	w.create(&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "default"}})
 	w.create(set)

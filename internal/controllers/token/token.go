@@ -23,8 +23,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "token"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("token").Allow("update delete", "", "secrets").Allow("update", "", "serviceaccounts")
 
 const (
 	secrets  = "secrets"
@@ -41,7 +41,7 @@ type controller struct {
 func New(w reconcile.Writer, tokens *authn.Accounts, ca func(*store.Snapshot) (string, error)) reconcile.Controller {
 	c := &controller{w, tokens, ca}
 	return reconcile.Controller{
-		Name: Name,
+		Name: Identity.Name,
 		Inputs: []reconcile.Input{
 			{Resource: secrets, Keys: func(e store.Event, _ *store.Snapshot) []reconcile.Key {
 				if !holder(e.New) && !holder(e.Old) {

@@ -12,8 +12,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "ttl"
+// Identity declares the controller's name, user and rights.
+var Identity = reconcile.NewIdentity("ttl").Allow("delete", "", "events")
 
 const (
 	// Life is how long an Event is kept after its last occurrence.
@@ -25,7 +25,7 @@ const (
 // New returns the controller.
 func New(w reconcile.Writer) reconcile.Controller {
 	return reconcile.Controller{
-		Name: Name,
+		Name: Identity.Name,
 		// The controller uses a single key. It is queued at the start, because a
 		// cluster always has a namespace.
 		Inputs: []reconcile.Input{{Resource: "namespaces", Keys: func(e store.Event, _ *store.Snapshot) []reconcile.Key {

@@ -15,14 +15,16 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// EphemeralName is the name of the controller for ephemeral volumes.
-const EphemeralName = "ephemeral-volume"
+// EphemeralIdentity declares the controller that Ephemeral returns.
+var EphemeralIdentity = reconcile.NewIdentity("ephemeral-volume").
+	Allow("create", "", "persistentvolumeclaims").
+	Events("ephemeral-volume-controller")
 
 // Ephemeral returns the controller that creates the claims of pods' ephemeral volumes. They are deleted with their pods,
 // which own them.
 func Ephemeral(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	return reconcile.Controller{
-		Name: EphemeralName, Workers: 4,
+		Name: EphemeralIdentity.Name, Workers: 4,
 		Inputs: []reconcile.Input{{Resource: "pods", Keys: newPod}, {Resource: claimsResource, Keys: ownerOfDeleted}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 			pod, err := store.Get[*corev1.Pod](s, api.Key{Resource: "pods", Namespace: key.Namespace, Name: key.Name})

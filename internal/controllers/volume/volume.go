@@ -16,8 +16,12 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "persistent-volume-binder"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("persistent-volume-binder").
+	Allow("create update delete", "", "persistentvolumes").
+	Allow("update", "", "persistentvolumeclaims").
+	Allow("update", "", "persistentvolumes/status persistentvolumeclaims/status").
+	Events("persistentvolume-controller")
 
 const (
 	claimsResource  = "persistentvolumeclaims"
@@ -38,7 +42,7 @@ type controller struct {
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	c := &controller{w, events}
 	return reconcile.Controller{
-		Name: Name, Reconcile: c.reconcile, Workers: 4,
+		Name: Identity.Name, Reconcile: c.reconcile, Workers: 4,
 		Inputs: []reconcile.Input{
 			{Resource: claimsResource, Keys: claimChanged}, {Resource: volumesResource, Keys: volumeChanged},
 			{Resource: classesResource, Keys: classChanged}, {Resource: "nodes", Keys: nodeChanged}, {Resource: "pods", Keys: podChanged},

@@ -30,8 +30,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Name is the controller's name. authz.Controller derives its user name from it.
-const Name = "volume-mover"
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("volume-mover").Allow("update", "", "persistentvolumes").Events("volume-mover-controller")
 
 const (
 	// copyTimeout limits one attempt to copy a volume.
@@ -58,7 +58,7 @@ type controller struct {
 func New(source store.Reader, w reconcile.Writer, events reconcile.Recorder, nodes Nodes) reconcile.Controller {
 	c := &controller{source, w, events, nodes}
 	return reconcile.Controller{
-		Name: Name, Reconcile: c.reconcile, Workers: 2, Timeout: copyTimeout,
+		Name: Identity.Name, Reconcile: c.reconcile, Workers: 2, Timeout: copyTimeout,
 		Inputs: []reconcile.Input{{Resource: "persistentvolumes", Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
 			if e.New == nil {
 				return nil

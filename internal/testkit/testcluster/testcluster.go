@@ -36,6 +36,7 @@ func Bootstrap(kinds *api.Kinds) bootstrap.Config {
 func New(t testing.TB, cfg apiserver.Config, also ...store.Change) *apiserver.Server {
 	t.Helper()
 	first := Bootstrap(cfg.Codec.Kinds())
+	first.Roles = cfg.Roles
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := bootstrap.Write(ctx, cfg.Store, first, also...); err != nil {
