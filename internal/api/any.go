@@ -23,7 +23,7 @@ func MessageName(obj any) string {
 	return strings.ReplaceAll(strings.ReplaceAll(t.PkgPath(), "/", "."), "-", "_") + "." + t.Name()
 }
 
-// protoMarshaler is implemented by all Kubernetes types, including those that are not objects.
+// protoMarshaler is implemented by all Kubernetes types, including types that are not objects.
 type protoMarshaler interface{ Marshal() ([]byte, error) }
 
 // ToAny wraps a Kubernetes message in an Any.

@@ -31,8 +31,7 @@ type cacheEntry struct {
 	// contents: if an object no longer matches a watcher's selector, the watcher receives the
 	// previous state with the new revision.
 	record *Record
-	// kind is the kind as which it was decoded. A changed definition of a custom resource makes a new
-	// one.
+	// kind is the Kind that decoded obj. Changing a CustomResourceDefinition creates a new Kind.
 	kind *Kind
 	obj  Object
 	// cost is the estimated memory of obj and its cache entry. The record itself belongs to the
@@ -73,8 +72,8 @@ func (c *Codec) Decode(r *Record) (Object, error) {
 	}
 	if r.Revision != 0 {
 		obj.SetResourceVersion(r.ResourceVersion())
-		// Size makes each Quantity cache its text in itself. That must happen before the object is
-		// shared.
+		// Size makes each Quantity cache its string form. That write must happen before the object
+		// is shared.
 		_ = obj.Size()
 		c.addToCache(&cacheEntry{ck, r, k, obj, k.size + 512 + 5*r.Len()})
 	}

@@ -185,8 +185,8 @@ func named(got, want schema.GroupVersionKind) schema.GroupVersionKind {
 	return got
 }
 
-// SameKind checks that the kind specified in a body, if any, is the expected one. DeleteOptions may
-// have any group.
+// SameKind checks that the kind specified in a body, if any, is want. DeleteOptions may have any
+// group.
 func SameKind(got, want schema.GroupVersionKind) error {
 	got = named(got, want)
 	switch {

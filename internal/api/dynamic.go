@@ -15,7 +15,7 @@ import (
 // Dynamic is an object of a kind without a Go type, such as a custom resource.
 //
 // Its stored message has the metadata in field 1, like that of every other kind, the JSON of Content
-// in field 2, and the version of the kind in field 3. So whatever only needs the metadata of a record
+// in field 2, and the version of the kind in field 3. So code that needs only a record's metadata
 // works for all kinds, and objects that were stored in a former storage version can be recognized.
 type Dynamic struct {
 	metav1.TypeMeta
@@ -115,8 +115,8 @@ func (d *Dynamic) Map() (map[string]any, error) {
 	return out, nil
 }
 
-// SetMap sets the object from decoded JSON, of which it keeps parts. It returns the unknown fields
-// that were dropped.
+// SetMap sets the object from decoded JSON, and retains references into all. It returns the
+// unknown fields that were dropped.
 func (d *Dynamic) SetMap(all map[string]any) (unknown []error, err error) {
 	head := map[string]any{}
 	content := map[string]any{}

@@ -16,8 +16,8 @@ const (
 	largeFrame = 32 << 10
 )
 
-// Frames caches the most recently encoded events, limited by size, and also finds large ones that a
-// watcher still references. ID must identify everything that the encoding depends on. The zero
+// Frames caches the most recently encoded events, limited by size, and also finds large frames that
+// a watcher still references. ID must identify everything that the encoding depends on. The zero
 // value is ready to use, and safe for concurrent use.
 type Frames[ID comparable] struct {
 	mu    sync.Mutex
@@ -54,8 +54,7 @@ func (c *Frames[ID]) getLocked(id ID) []byte {
 	return c.large[id].bytes()
 }
 
-// Put adds a frame and returns the one to use, which is another one if a different watcher was
-// faster.
+// Put adds a frame and returns the frame to use: b, or the frame that another watcher added first.
 func (c *Frames[ID]) Put(id ID, b []byte) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -22,7 +22,7 @@ import (
 // function means that there is nothing to do.
 type Kind struct {
 	Group, Version, Kind string
-	// Resource is the plural name in URLs and kubectl, Singular the singular one.
+	// Resource is the plural name in URLs and kubectl, Singular the singular name.
 	Resource, Singular string
 	// ListKind is the kind of lists; empty means Kind with the suffix List.
 	ListKind               string
@@ -43,7 +43,7 @@ type Kind struct {
 	// Schema returns the OpenAPI v3 schema, as decoded JSON, of a kind whose objects are Dynamic. The
 	// caller must not modify it. Schema is nil for kinds with a Go type, which describes their fields.
 	Schema func() map[string]any
-	// Unserved marks a version of a custom resource in which objects are stored, but not served.
+	// Unserved marks a custom resource's storage version that is not served.
 	Unserved bool
 	// Default sets default values. It must be idempotent, so that applying an object again changes
 	// nothing.
@@ -54,14 +54,14 @@ type Kind struct {
 	// Upgrade converts an object that was stored in a former version, which its TypeMeta names. It is nil
 	// if the versions differ only in their schemas.
 	Upgrade func(obj Object) (Object, error)
-	// OnCreate sets what only the server may set (initial status, phase) and
-	// clears what the user may not set on create.
+	// OnCreate sets the server-owned fields (initial status, phase) and clears the
+	// fields that users may not set on create.
 	OnCreate func(obj Object)
-	// OnUpdate restores from old what an update of the main resource must not change, such as the
-	// status if there is a /status subresource.
+	// OnUpdate restores from old the fields that an update of the main resource must not change,
+	// such as the status if there is a /status subresource.
 	OnUpdate func(obj, old Object)
-	// OnStatus restores what an update of /status must not change: the spec. It is nil if there is
-	// no /status.
+	// OnStatus restores the fields that an update of /status must not change: the spec. It is nil
+	// if there is no /status.
 	OnStatus func(obj, old Object)
 	// StatusKeepsMeta means that an update of /status cannot change metadata. This is an exception:
 	// for most kinds, Kubernetes lets such an update change labels, annotations, finalizers and
@@ -87,15 +87,15 @@ type Kind struct {
 	Cells   func(obj Object, now time.Time) ([]any, []metav1.TableRowCondition)
 
 	// FieldNames lists the supported field selectors besides metadata.name and metadata.namespace;
-	// Fields returns their values. Those of a Dynamic are not in the index of its record, because the
+	// Fields returns their values. The fields of a Dynamic are not in its record's index, because the
 	// definition of its kind may change.
 	FieldNames []string
 	Fields     func(obj Object) map[string]string
 
 	// Scale implements the /scale subresource; nil if there is none.
 	Scale *Scale
-	// Grace returns the grace period of a deletion in seconds, given the requested one. 0 means
-	// immediate deletion, as does a nil Grace. Only pods have a grace period.
+	// Grace returns the grace period of a deletion in seconds, given the requested period. 0
+	// means immediate deletion, as does a nil Grace. Only pods have a grace period.
 	Grace func(obj Object, asked *int64) int64
 	// DeleteAnswersObject means that the response to a completed DELETE is the object instead of a
 	// Status.
@@ -106,7 +106,7 @@ type Kind struct {
 	// metadata.
 	HasFinalizers func(obj Object) bool
 	// DeleteOrphans means that a DELETE without a propagation policy orphans the dependents.
-	// OrphansWarning is the warning about that, if there is one.
+	// OrphansWarning, if set, warns the client about this.
 	DeleteOrphans  bool
 	OrphansWarning string
 	// NeedsRevision means that an update of the object or its status must specify a
@@ -116,10 +116,10 @@ type Kind struct {
 	CreateOnUpdate bool
 	// Deprecated is a warning sent with every response about this kind.
 	Deprecated string
-	// Unused is set if objects of this kind are stored but have no effect yet. It is the warning,
-	// sent on creation, that says what does not work.
+	// Unused is set if objects of this kind are stored but have no effect yet. Its value is the
+	// warning that a create returns.
 	Unused string
-	// Warn returns warnings for the user who writes an object; old is nil for a new one. It is
+	// Warn returns warnings for the user who writes an object; old is nil for a create. It is
 	// called after all checks, but not for subresources. It must be fast if there is nothing to
 	// warn about.
 	Warn func(obj, old Object) []string
@@ -130,22 +130,22 @@ type Kind struct {
 	size int
 	// shape is set for kinds whose messages can be nested to any depth.
 	shape *shape
-	// stored is the kind as which objects are stored; nil if that is this kind.
+	// stored is the kind in the storage version; nil if this kind is the storage version.
 	stored *Kind
 }
 
 // Subresource is a path below an object.
 type Subresource struct {
 	Name string
-	// Group, Version and Kind identify the type of the body; empty parts are those of the parent.
+	// Group, Version and Kind identify the type of the body; empty parts default to the parent's.
 	Group, Version, Kind string
 	Verbs                []string
 	// New returns an empty body. It is nil if the body is of the parent's kind or a stream.
 	New func() runtime.Object
-	// OnUpdate restores what an update of the subresource must not change. It applies if the body
-	// is of the parent's kind and the subresource is neither status nor scale. ValidateUpdate
-	// checks such an update instead of the kind's own ValidateUpdate; the kind's Validate runs as
-	// well.
+	// OnUpdate restores the fields that an update of the subresource must not change. It applies
+	// if the body is of the parent's kind and the subresource is neither status nor scale.
+	// ValidateUpdate checks such an update instead of the kind's own ValidateUpdate; the kind's
+	// Validate runs as well.
 	OnUpdate       func(obj, old Object)
 	ValidateUpdate func(obj, old Object) field.ErrorList
 	// ByServer means that clients do not send the object: the server changes it for them. Such a
@@ -159,9 +159,10 @@ type Scale struct {
 	Get func(obj Object) (autoscalingv1.ScaleSpec, autoscalingv1.ScaleStatus)
 	// Set sets the desired number of replicas.
 	Set func(obj Object, replicas int32)
-	// Path is the path of that field; empty means spec.replicas.
+	// Path is the path of the replicas field; empty means spec.replicas.
 	Path []string
-	// Lacks reports whether an object lacks that field. It is nil if every object has it.
+	// Lacks reports whether an object lacks the replicas field. It is nil if every object
+	// has the field.
 	Lacks func(obj Object) bool
 }
 
@@ -173,8 +174,8 @@ func (k *Kind) CheckReplicas(obj Object) error {
 	return apierr.Internal(fmt.Errorf("the spec replicas field %q does not exist", "."+strings.Join(k.Scale.Path, ".")))
 }
 
-// ScaleOf returns the Scale of an object of a kind that has one. It has 0 desired replicas if the object
-// lacks the field.
+// ScaleOf returns an object's Scale; the kind must have the scale subresource. The desired replicas are
+// 0 if the object lacks the field.
 func (k *Kind) ScaleOf(obj Object) *autoscalingv1.Scale {
 	spec, status := k.Scale.Get(obj)
 	return &autoscalingv1.Scale{
@@ -197,8 +198,8 @@ func (k *Kind) GroupResource() schema.GroupResource {
 	return schema.GroupResource{Group: k.Group, Resource: k.Resource}
 }
 
-// KeyResource returns the value of Key.Resource for this kind. A kind that is stored as another one
-// has its own value, which never occurs in a store.
+// KeyResource returns the value of Key.Resource for this kind. A kind that is stored as another
+// kind has its own value, which never occurs in a store.
 func (k *Kind) KeyResource() string {
 	if k.key != "" {
 		return k.key
@@ -230,7 +231,7 @@ func (k *Kind) APIVersion() string {
 // ErrorTypeWarning marks a result of validation that does not refuse the object. The user gets its Detail as a warning.
 const ErrorTypeWarning field.ErrorType = "Warning"
 
-// Warnings returns the warnings for the user who writes an object; old is nil for a new one.
+// Warnings returns the warnings for the user who writes an object; old is nil for a create.
 func (k *Kind) Warnings(obj, old Object) []string {
 	var out []string
 	if k.Unused != "" && old == nil {
@@ -315,8 +316,8 @@ func NewKinds(all ...*Kind) *Kinds {
 	return t
 }
 
-// With returns a table that has more kinds, of which it takes ownership. It fails if two kinds have
-// the same name. A kind may be in several tables.
+// With returns a copy of the table with more kinds, and takes ownership of them. It fails if two
+// kinds have the same name. A kind may be in several tables.
 func (t *Kinds) With(more ...*Kind) (*Kinds, error) {
 	out := &Kinds{
 		all:        slices.Clone(t.all),
@@ -356,7 +357,7 @@ func (t *Kinds) add(k *Kind, shapes nesting) error {
 	if t.byResource[gvr] != nil || t.byGVK[k.GVK()] != nil {
 		return fmt.Errorf("kind registered twice: %s", gvr)
 	}
-	if k.key == "" { // otherwise it is in another table, whose readers must not see it change
+	if k.key == "" { // otherwise k is in another table, whose readers must not see it change
 		k.prepare(shapes)
 	}
 	if k.As == nil && !k.Computed {
@@ -434,7 +435,7 @@ func (t *Kinds) Versions(k *Kind) []*Kind {
 }
 
 // Resource returns the kind for the parts of a URL, which may be Unserved. An empty version selects the
-// first one served.
+// first served version.
 func (t *Kinds) Resource(group, version, resource string) (*Kind, bool) {
 	if version == "" {
 		k, ok := t.byGroup[schema.GroupResource{Group: group, Resource: resource}]

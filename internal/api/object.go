@@ -40,7 +40,7 @@ type User struct {
 	UID    string
 	Groups []string
 	Extra  map[string][]string
-	// By is the user who impersonates this one; nil without impersonation.
+	// By is the impersonating user; nil without impersonation.
 	By *User
 }
 

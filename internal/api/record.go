@@ -51,7 +51,7 @@ func (r *Record) Readable() error {
 func (r *Record) ResourceVersion() string { return strconv.FormatUint(r.Revision, 10) }
 
 // Message returns the object's protobuf message with its resourceVersion. If the revision is 0, as
-// for objects that are not stored, it sets none.
+// for objects that are not stored, the resourceVersion stays empty.
 func (r *Record) Message() []byte {
 	return r.AppendMessage(make([]byte, 0, r.Len()+revisionRoom))
 }
@@ -64,7 +64,7 @@ func (r *Record) AppendMessage(b []byte) []byte {
 
 // MessageLen returns the length of the result of Message.
 func (r *Record) MessageLen() int {
-	head, from := appendHead(make([]byte, 0, 256), r.Bytes, r.Revision) // most need no allocation
+	head, from := appendHead(make([]byte, 0, 256), r.Bytes, r.Revision) // large enough for most objects
 	return len(head) + r.Len() - from
 }
 

@@ -20,8 +20,8 @@ const minPiece = 48
 
 // SetBytes sets a record's message; the caller may reuse msg afterwards. The field sets in
 // managedFields, which make up most of a small object, are not copied but shared with all records
-// in the process that have the same ones. Objects created from one template do, except for the
-// addresses of pods, which are therefore excluded. Full returns the complete message.
+// in the process that have the same field sets, such as objects created from one template. The
+// parts that contain pod addresses differ, and are not shared. Full returns the complete message.
 func (r *Record) SetBytes(msg []byte) {
 	r.Bytes, r.pieces = nil, nil
 	cuts := fieldSets(msg)
@@ -103,7 +103,8 @@ const (
 // status.
 const address = `k:{\"ip\":`
 
-// fieldSets returns the parts of a message that are worth sharing, or none if it is malformed.
+// fieldSets returns the parts of a message that are worth sharing, or nil if the message is
+// malformed.
 func fieldSets(msg []byte) (cuts [][2]int) {
 	if len(msg) == 0 || msg[0] != metadataField<<3|byte(protowire.BytesType) {
 		return nil

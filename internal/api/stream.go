@@ -14,7 +14,7 @@ import (
 type PodStreams interface {
 	// Logs opens a container's log. It returns only when the first bytes or the end have arrived,
 	// so that a log that cannot be read leads to an error here. With o.Follow, the log ends when
-	// the container or ctx does.
+	// the container exits or ctx ends.
 	Logs(ctx context.Context, u User, namespace, pod string, o *corev1.PodLogOptions) (io.ReadCloser, error)
 	// Ready returns an error if a stream to the pod cannot be opened. It is called before a
 	// connection is upgraded. container is nil if the stream concerns no container.

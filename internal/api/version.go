@@ -12,13 +12,13 @@ import (
 // a kind has only the rules that are specific to its version: on a write, its Validate and
 // ValidateUpdate check the object as the client sent it. Then the object is converted, and the
 // stored kind's defaulting, admission and validation follow. Default, OnCreate, OnUpdate, OnStatus,
-// SpecOf, Grace and Fields are nil. Without Columns, the kind uses those of the stored kind.
+// SpecOf, Grace and Fields are nil. Without Columns, the kind uses the stored kind's columns.
 type Conversion struct {
 	// Of is the stored kind. It is in the same table, and its As is nil.
 	Of schema.GroupKind
-	// ToStored and FromStored convert objects to the other version. They preserve all their data and do
-	// not modify their arguments, but the results may share parts with them. The caller sets TypeMeta. They may ask
-	// another server, until ctx ends.
+	// ToStored and FromStored convert objects to the other version. They preserve all their data and do not modify
+	// their arguments, but the results may share parts with them. The caller sets TypeMeta. They may call a
+	// conversion webhook.
 	ToStored, FromStored func(ctx context.Context, objs []Object) ([]Object, error)
 	// Labels maps each of FieldNames to the stored kind's name for it.
 	Labels map[string]string
@@ -39,8 +39,7 @@ func eachOf[A, B Object](convert func(A) B) func(context.Context, []Object) ([]O
 	}
 }
 
-// Stored returns the kind as which objects of this kind are stored: the kind itself unless As is
-// set.
+// Stored returns the kind in the storage version: k itself unless As is set.
 func (k *Kind) Stored() *Kind {
 	if k.stored != nil {
 		return k.stored
@@ -114,7 +113,7 @@ func (c *Codec) View(ctx context.Context, k *Kind, records ...*Record) ([]*Recor
 			return nil, err
 		}
 		for i, r := range some {
-			shown[i].SetResourceVersion("") // safe: the object is never the shared one itself
+			shown[i].SetResourceVersion("") // safe: this is never the shared object itself
 			b, err := shown[i].Marshal()
 			if err != nil {
 				return nil, fmt.Errorf("encode %s as %s: %w", r.Key, k.GVK(), err)

@@ -1,10 +1,9 @@
-// Package assignment defines which objects are sent to nodes: one table of kinds that says which
-// nodes get an object, which fields of it, and how it is decoded. The control plane sends
-// assignments by this table, lets nodes read the same objects through the API, and noded decodes by
-// it.
+// Package assignment defines which objects are sent to nodes. A table says, per kind, which nodes
+// receive an object, which fields are sent, and how the object is decoded. The control plane uses
+// the table to build assignments and to authorize nodes' reads; noded uses it to decode.
 //
-// To send one more field, add it to Fields. To send one more kind, add a row and, if pods name its
-// objects, the reference to Names.
+// To send another field, add it to Fields. To send another kind, add a row and, if pods reference
+// its objects, add the reference to Names.
 package assignment
 
 import (
@@ -28,8 +27,8 @@ const (
 	Users
 	// Host means the node in the object's spec.nodeName.
 	Host
-	// Selected means the nodes with a pod that the object selects. They get it in another form, and may
-	// not read the object itself.
+	// Selected means the nodes with a pod that the object selects. These nodes receive a derived form,
+	// and may not read the original object.
 	Selected
 )
 
@@ -39,7 +38,7 @@ type Kind struct {
 	Resource string
 	To       Audience
 	// New returns an empty object. It is nil for kinds that nodes may read, as in Kubernetes, but
-	// that noded does not use yet: they are not sent.
+	// that noded does not use yet: such kinds are not sent.
 	New func() api.Object
 	// Since is the lowest level of nodes that know the kind. Nodes of level.Base end their session when
 	// they get an unknown one; later versions skip it, so new kinds need no level.
@@ -51,8 +50,8 @@ type Kind struct {
 	// Names returns the keys of the objects to which obj refers, such as a pod's ConfigMaps. It is nil
 	// for kinds without references.
 	Names func(obj api.Object) []api.Key
-	// On returns the name of a node that has the object in addition to those that To says, and may change
-	// it: the one with a volume's data. It is nil for kinds without such objects.
+	// On returns the name of an additional node, besides the audience To, that receives the object and
+	// may change it, such as the node with a volume's data. It is nil if the kind has no such node.
 	On func(obj api.Object) string
 
 	typeURL   string
@@ -93,7 +92,8 @@ var table = newIndex(
 // Kinds returns the rows of the table.
 func Kinds() []*Kind { return table.kinds }
 
-// KindOf returns the row of a resource, as in api.Key; nil if nodes neither get nor read it.
+// KindOf returns the row of a resource, as in api.Key; nil if nodes neither receive nor read
+// the resource.
 func KindOf(resource string) *Kind { return table.byResource[resource] }
 
 // Sent reports whether nodes get objects of this kind.

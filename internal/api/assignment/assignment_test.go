@@ -27,7 +27,7 @@ func record(t testing.TB, obj api.Object) *api.Record {
 	return r
 }
 
-// received returns what node n1 gets of an object.
+// received returns an object as node n1 receives it.
 func received[T api.Object](t testing.TB, obj T) T {
 	t.Helper()
 	r := record(t, obj)
@@ -108,7 +108,7 @@ func TestChangesOfFieldsThatAreNotSent(t *testing.T) {
 	now.Status.Addresses[1].Address = "10.0.0.3"
 	moved := record(t, now)
 	moved.Revision += 2
-	var e Encoder // it remembers what it encoded for other nodes
+	var e Encoder // caches its encodings for other nodes
 	for _, tt := range []struct {
 		name string
 		now  *api.Record
@@ -202,7 +202,8 @@ func TestPodNames(t *testing.T) {
 	}
 }
 
-// BenchmarkStatusOfOther measures the cost of a status update, for each node that does not hear of it.
+// BenchmarkStatusOfOther measures the cost of a status update, for each node that does not receive the
+// update.
 func BenchmarkStatusOfOther(b *testing.B) {
 	n := node("n2")
 	for i := range 50 {

@@ -11,8 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 )
 
-// ErrUnknownKind is the error for an object of a kind that is not sent according to the table of
-// this version.
+// ErrUnknownKind is the error for a kind that this version's table does not list as sent.
 var ErrUnknownKind = errors.New("this node does not support objects of this kind")
 
 // index finds the rows of the table.
@@ -44,8 +43,8 @@ func newIndex(rows ...Kind) index {
 	return x
 }
 
-// Encoder encodes what nodes get of records. Parts that many nodes get are selected once for all of
-// them. The zero value is ready to use, and safe for concurrent use.
+// Encoder encodes records for nodes. It filters the fields of a record once for all nodes. The zero
+// value is ready to use, and safe for concurrent use.
 type Encoder struct{ parts api.Frames[version] }
 
 // version identifies a version of an object.
@@ -67,7 +66,7 @@ func (e *Encoder) fields(r *api.Record, node string) []byte {
 	return e.parts.Put(v, k.some.of(r))
 }
 
-// Encode returns what a node gets of a record.
+// Encode returns the fields of a record that a node receives.
 func (e *Encoder) Encode(r *api.Record, node string) *anypb.Any {
 	sent := api.Record{Bytes: e.fields(r, node), Revision: r.Revision}
 	return &anypb.Any{TypeUrl: KindOf(r.Resource).typeURL, Value: sent.Message()}

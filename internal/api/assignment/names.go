@@ -19,8 +19,8 @@ func names[T api.Object](f func(T) []api.Key) func(api.Object) []api.Key {
 	}
 }
 
-// Reach adds keys to seen, and the objects that these objects name in turn. get returns an object,
-// or nil if it does not exist.
+// Reach adds keys to seen, together with the keys that their objects reference, transitively. get
+// returns an object, or nil if it does not exist.
 func Reach(seen map[api.Key]bool, keys []api.Key, get func(api.Key) api.Object) {
 	for _, key := range keys {
 		if seen[key] {
@@ -37,8 +37,8 @@ func Reach(seen map[api.Key]bool, keys []api.Key, get func(api.Key) api.Object) 
 	}
 }
 
-// claimNames returns the volume of a claim. A user may write any volume into the spec, so it counts
-// only when the control plane has bound the two.
+// claimNames returns the volume of a claim. A user may write any volume into the spec, so the
+// volume counts only once the control plane has bound the claim.
 func claimNames(c *corev1.PersistentVolumeClaim) []api.Key {
 	if c.Status.Phase != corev1.ClaimBound || c.Spec.VolumeName == "" {
 		return nil

@@ -1,5 +1,5 @@
 package assignment
 
-// PortsInUse is the annotation in which a node lists the ports of its addresses that its host's programs and
-// the host ports of its pods use, such as 22/TCP,53/UDP. Load balancers leave them alone.
+// PortsInUse is the Node annotation that lists the ports used by host programs and by pods' host ports, such
+// as 22/TCP,53/UDP. Load balancers do not use these ports.
 const PortsInUse = "wherry.dev/ports-in-use"

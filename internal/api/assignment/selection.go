@@ -87,7 +87,7 @@ func numberOf(f reflect.StructField) (protowire.Number, bool) {
 }
 
 // of returns the selected parts of a record's message, or the whole message if it is malformed: the
-// node reports that it cannot be decoded.
+// node then reports the decoding error.
 func (s selection) of(r *api.Record) []byte {
 	message := r.Full()
 	if out, ok := s.appendTo(nil, message); ok {

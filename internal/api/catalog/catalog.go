@@ -1,5 +1,5 @@
-// Package catalog holds the kinds that a cluster serves now: the built-in ones, and those that
-// definitions of custom resources add while it runs.
+// Package catalog holds the kinds that a cluster serves now: the built-in kinds, and the kinds
+// that CustomResourceDefinitions add at run time.
 package catalog
 
 import (
@@ -12,11 +12,11 @@ import (
 )
 
 // Catalog implements api.Catalog. Reading is an atomic load; a change replaces the whole table, so
-// each reader sees a consistent one.
+// each reader sees a consistent table.
 type Catalog struct {
 	builtIn *api.Kinds
 	now     atomic.Pointer[api.Kinds]
-	// sync is what Follow was given.
+	// sync is the function passed to Follow.
 	sync func(context.Context) error
 
 	mu sync.Mutex
@@ -67,9 +67,8 @@ func (c *Catalog) While(ctx context.Context, t *api.Kinds) (context.Context, con
 	}
 }
 
-// Extend replaces the kinds that are served in addition to the built-in ones. Pass a kind that has
-// not changed as the same pointer, so that what was derived from it remains valid. On error, the
-// served kinds remain as they were.
+// Extend replaces the custom kinds. Pass an unchanged kind as the same pointer, so that caches
+// keyed by that pointer stay valid. On error, the served kinds do not change.
 func (c *Catalog) Extend(custom ...*api.Kind) error {
 	next, err := c.builtIn.With(custom...)
 	if err != nil {

@@ -54,8 +54,8 @@ func TestExtend(t *testing.T) {
 	}
 }
 
-// TestCodecForgetsChangedKinds checks that a cached object is not returned as one
-// of the former definition of its kind.
+// TestCodecForgetsChangedKinds checks that an object cached under a former
+// definition of its kind is decoded again.
 func TestCodecForgetsChangedKinds(t *testing.T) {
 	first, second := widgets(), widgets()
 	second.Version = "v2"

@@ -8,9 +8,9 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// Best returns the volume to bind to a claim, or nil. Only volumes that allow accepts are considered. If
-// one is reserved for the claim, it is the only candidate. Of the others, those with the fewest access
-// modes come first, because they fit the claim most closely, and then the smallest.
+// Best returns the volume to bind to a claim, or nil. It considers only volumes that allow accepts. A
+// volume that is reserved for the claim is the only candidate. Otherwise Best prefers the volume with
+// the fewest access modes, and then the smallest.
 func Best(
 	c *corev1.PersistentVolumeClaim, volumes []*corev1.PersistentVolume, allow func(*corev1.PersistentVolume) bool,
 ) *corev1.PersistentVolume {
@@ -18,7 +18,7 @@ func Best(
 	if c.Spec.Selector != nil {
 		var err error
 		if selector, err = metav1.LabelSelectorAsSelector(c.Spec.Selector); err != nil {
-			return nil // validation prevents it
+			return nil // validation rejects invalid selectors
 		}
 	}
 	var best *corev1.PersistentVolume
@@ -38,8 +38,8 @@ func Best(
 	return best
 }
 
-// usable reports whether a claim can be bound to a volume that is reserved for it. The reservation makes up
-// for another class or other access modes.
+// usable reports whether a claim can be bound to a volume that is reserved for the claim. A reservation
+// overrides a mismatch of class or access modes.
 func usable(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
 	return v.DeletionTimestamp == nil && !smaller(v, c) && ModeOf(v.Spec.VolumeMode) == ModeOf(c.Spec.VolumeMode)
 }

@@ -14,19 +14,21 @@ import (
 
 // Annotations and finalizers of claims and volumes.
 const (
-	// BindCompleted marks a claim whose binding is complete. If its volume disappears, its data is lost.
+	// BindCompleted marks a claim whose binding is complete. If the volume then disappears, the claim
+	// becomes Lost.
 	BindCompleted = "pv.kubernetes.io/bind-completed"
-	// BoundByController marks a claim or a volume whose reference to the other was not set by a user.
+	// BoundByController marks a claim's volumeName or a volume's claimRef as set by the control plane
+	// rather than by a user.
 	BoundByController = "pv.kubernetes.io/bound-by-controller"
-	// SelectedNode names the node for which a claim's volume is to be provisioned. The scheduler sets
-	// it; a provisioner that cannot provide the volume there removes it.
+	// SelectedNode names the node on which a claim's volume must be provisioned. The scheduler sets
+	// the annotation; a provisioner that cannot provision on that node removes it.
 	SelectedNode = "volume.kubernetes.io/selected-node"
 	// ProvisionedBy names the provisioner that created a volume.
 	ProvisionedBy = "pv.kubernetes.io/provisioned-by"
 
-	// Finalizer keeps a claim while pods use it.
+	// Finalizer blocks the deletion of a claim while pods use the claim.
 	Finalizer = "kubernetes.io/pvc-protection"
-	// VolumeFinalizer keeps a volume while it is bound to a claim.
+	// VolumeFinalizer blocks the deletion of a bound volume.
 	VolumeFinalizer = "kubernetes.io/pv-protection"
 )
 
@@ -54,15 +56,14 @@ func Bound(c *corev1.PersistentVolumeClaim) bool {
 	return c.Spec.VolumeName != "" && metav1.HasAnnotation(c.ObjectMeta, BindCompleted)
 }
 
-// Reserved reports whether a volume names a claim: with its UID, or by name only, as a user does who
-// reserves the volume.
+// Reserved reports whether v's claimRef points to c. A claimRef without a UID, as users write it to
+// pre-bind a volume, matches by name.
 func Reserved(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
 	r := v.Spec.ClaimRef
 	return r != nil && r.Namespace == c.Namespace && r.Name == c.Name && (r.UID == "" || r.UID == c.UID)
 }
 
-// Claimed returns a copy of a volume that names a claim as the one to which it is bound. It returns v itself if
-// that does already.
+// Claimed returns a copy of v with claimRef set to c, or v if it is set already.
 func Claimed(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
 	reserved := Reserved(v, c)
 	if reserved && v.Spec.ClaimRef.UID == c.UID {
@@ -79,7 +80,7 @@ func Claimed(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *corev
 	return next
 }
 
-// Mismatch returns why a volume does not meet the requirements of a claim that names it, or "".
+// Mismatch returns the reason why v does not satisfy c, or "".
 func Mismatch(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) string {
 	switch {
 	case v.DeletionTimestamp != nil:

@@ -9,23 +9,26 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// KeepDeleted is how long the data of a deleted volume can be restored, unless their space is needed before.
+// KeepDeleted is how long the data of a deleted volume can be restored, unless the node needs the space
+// earlier.
 const KeepDeleted = 7 * 24 * time.Hour
 
-// Annotations and finalizers about the data of the built-in driver's volumes.
+// Annotations and finalizers that track the data of local volumes.
 const (
-	// HasData marks a volume that has been used. A node without its data must not create it anew.
+	// HasData marks a volume that has been used. If the data is missing, the node must not create
+	// an empty volume instead.
 	HasData = LocalDriver + "/has-data"
-	// MovedFrom names the node that still has the data of a volume that is being moved to the node of its
-	// node affinity. Pods there wait until it is gone.
+	// MovedFrom names the source node of a volume that is being moved; the volume's node affinity names
+	// the target. Pods on the target wait until the annotation is removed.
 	MovedFrom = LocalDriver + "/moved-from"
-	// Copies names the nodes, separated by commas, that may have copies of the data because of a move.
-	// Those on other nodes than Home are obsolete. CopiesFinalizer keeps the volume until they are removed.
+	// Copies lists, comma-separated, the nodes that may hold a copy of the data after a move. Every copy
+	// outside Home is obsolete. CopiesFinalizer blocks the volume's deletion until the obsolete copies are
+	// removed.
 	Copies          = LocalDriver + "/copies"
 	CopiesFinalizer = LocalDriver + "/copies"
 )
 
-// Home returns the node that has the data of a volume of the built-in driver, or "".
+// Home returns the node that holds the data of a local volume, or "" for other volumes.
 func Home(v *corev1.PersistentVolume) string {
 	if from := v.Annotations[MovedFrom]; from != "" {
 		return from
@@ -33,7 +36,7 @@ func Home(v *corev1.PersistentVolume) string {
 	return LocalNode(v)
 }
 
-// OnHost returns the node affinity of a volume whose data are on one node.
+// OnHost returns a volume node affinity that matches only the given node.
 func OnHost(node string) *corev1.VolumeNodeAffinity {
 	host := corev1.NodeSelectorRequirement{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{node}}
 	return &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{
@@ -41,8 +44,8 @@ func OnHost(node string) *corev1.VolumeNodeAffinity {
 	}}
 }
 
-// Moved returns a copy of a volume whose move to a node has begun. A move back to the node with the data ends an
-// earlier one that is not complete.
+// Moved returns a copy of v that starts a move to the node to. Moving a volume to its Home cancels an unfinished
+// move.
 func Moved(v *corev1.PersistentVolume, to string) *corev1.PersistentVolume {
 	next := v.DeepCopy()
 	home := Home(v)

@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	// LocalDriver is the built-in driver, which keeps volumes on the disk of one node. It is also the
-	// provisioner of their class.
+	// LocalDriver is the name of the built-in driver and of its provisioner. Its volumes, called
+	// local volumes, are on the disk of one node.
 	LocalDriver = "local.wherry.dev"
-	// DataFinalizer keeps such a volume until its node has removed the data.
+	// DataFinalizer blocks the deletion of a local volume until its node has removed the data.
 	DataFinalizer = "local.wherry.dev/data"
-	// LocalCapacity is the annotation of a Node with the space on its disk for all volumes of the driver, in
-	// bytes: the existing ones and new ones.
+	// LocalCapacity is the Node annotation with the total disk space for local volumes, in bytes, including
+	// the space that existing volumes use.
 	LocalCapacity = "local.wherry.dev/capacity"
 )
 
-// LocalNode returns the name of the node of a volume of the built-in driver, or "" for other volumes. During a move, the data
-// are still elsewhere: see Home.
+// LocalNode returns the node in a local volume's node affinity, or "" for other volumes. During a move, the data is
+// still on another node: see Home.
 func LocalNode(v *corev1.PersistentVolume) string {
 	if v.Spec.CSI == nil || v.Spec.CSI.Driver != LocalDriver || v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil {
 		return ""
@@ -50,8 +50,8 @@ func LocalUsage(volumes iter.Seq[*corev1.PersistentVolume]) map[string]int64 {
 	return used
 }
 
-// LocalRoom returns how many bytes a node has for volumes of the built-in driver, without those that exist. It returns
-// false if the node has not reported its disk.
+// LocalRoom returns the bytes that a node has left for local volumes if used bytes are taken. It returns false if
+// the node has not reported its capacity.
 func LocalRoom(n *corev1.Node, used int64) (int64, bool) {
 	size, err := strconv.ParseInt(n.Annotations[LocalCapacity], 10, 64)
 	return size - used, err == nil
@@ -80,8 +80,8 @@ func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim
 	return ""
 }
 
-// LocalVolume returns a volume of the built-in driver for a claim, on the disk of a node. The node creates its data
-// when a pod uses it first.
+// LocalVolume returns a local volume on node, bound to c. The node creates the data when a pod first uses the
+// volume.
 func LocalVolume(name string, c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, node string) *corev1.PersistentVolume {
 	v := &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{

@@ -8,15 +8,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Use is a pod's volume that is a claim.
+// Use is a pod volume that is backed by a claim.
 type Use struct {
-	// Volume is the name of the volume in the pod, Claim that of the claim.
+	// Volume is the name of the pod's volume, and Claim the name of the claim.
 	Volume, Claim string
-	// Ephemeral is set if the claim is made for the pod, and deleted with it.
+	// Ephemeral is set for a generic ephemeral volume, whose claim is created and deleted with the pod.
 	Ephemeral bool
 }
 
-// Ephemeral returns the name of the claim that is made for an ephemeral volume of a pod.
+// Ephemeral returns the name of the claim of a pod's ephemeral volume.
 func Ephemeral(p *corev1.Pod, v *corev1.Volume) string { return p.Name + "-" + v.Name }
 
 // OfPod returns the claims that a pod uses. Each claim occurs once.
@@ -40,7 +40,7 @@ func OfPod(p *corev1.Pod) []Use {
 	return out
 }
 
-// CheckOwner returns an error if a claim with the name of an ephemeral volume's was not made for the pod.
+// CheckOwner returns an error unless p controls c, as it must for the claim of an ephemeral volume.
 func CheckOwner(c *corev1.PersistentVolumeClaim, p *corev1.Pod) error {
 	if !metav1.IsControlledBy(c, p) {
 		return fmt.Errorf("PVC %s/%s was not created for pod %s/%s (pod is not owner)", c.Namespace, c.Name, p.Namespace, p.Name)
@@ -48,15 +48,15 @@ func CheckOwner(c *corev1.PersistentVolumeClaim, p *corev1.Pod) error {
 	return nil
 }
 
-// InUse reports whether a pod has the data of a claim in use. A pod without a node has not: it does not start once the
-// claim is being deleted. A pod that has ended still has its claims, but not those that were made for it.
+// InUse reports whether p blocks the deletion of c. An unscheduled pod does not, because it cannot start once the
+// claim is being deleted. A terminated pod still blocks its claims, except its ephemeral claims.
 func InUse(c *corev1.PersistentVolumeClaim, p *corev1.Pod) bool {
 	return p.Namespace == c.Namespace && p.Spec.NodeName != "" && slices.ContainsFunc(OfPod(p), func(u Use) bool {
 		return u.Claim == c.Name && (!u.Ephemeral || !ended(p) && metav1.IsControlledBy(c, p))
 	})
 }
 
-// ended reports whether a deleted pod has ended on its node.
+// ended reports whether a deleted pod has terminated on its node.
 func ended(p *corev1.Pod) bool {
 	return p.DeletionTimestamp != nil && p.DeletionGracePeriodSeconds != nil && *p.DeletionGracePeriodSeconds == 0
 }

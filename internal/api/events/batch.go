@@ -19,8 +19,7 @@ const (
 	// maxPending bounds the events that wait for the next batch. Further events
 	// are dropped and counted.
 	maxPending = 1000
-	// storeTimeout is the timeout for storing a batch; lastTimeout is that for the
-	// last one.
+	// storeTimeout is the timeout for storing a batch; lastTimeout applies to the final batch.
 	storeTimeout = 10 * time.Second
 	lastTimeout  = 2 * time.Second
 )
@@ -72,7 +71,7 @@ func (b *batch) addLocked(e *corev1.Event) {
 	b.pending[key] = e
 }
 
-// run stores batches until ctx ends, and then stores the last one.
+// run stores batches until ctx ends, and then stores a final batch.
 func (b *batch) run(ctx context.Context) error {
 	failing := false
 	for {

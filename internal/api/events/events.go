@@ -1,7 +1,7 @@
 // Package events records what happens to objects as Kubernetes Events. Repeated
-// events are merged into one with a count, the rate is limited per object, and
-// events are written in batches, so that a crash loop puts little load on the
-// disk and the Raft log.
+// events are merged into one Event with a count, the rate is limited per
+// object, and events are written in batches, so that a crash loop puts little
+// load on the disk and the Raft log.
 package events
 
 import (
@@ -24,7 +24,7 @@ import (
 
 const (
 	// maxKnown bounds the events that can still be merged, and the objects whose
-	// rate is tracked. When it is exceeded, all of them are forgotten.
+	// rate is tracked. When the limit is exceeded, the cache is cleared.
 	maxKnown = 4096
 	// keepFor is how long after its last occurrence an event can be merged. After
 	// that, the stored event has expired too.
@@ -65,7 +65,7 @@ func New(sink Sink, catalog api.Catalog, component, host string, log *slog.Logge
 	}
 }
 
-// Run writes batches until ctx ends, and then writes the last one.
+// Run writes batches until ctx ends, and then writes a final batch.
 func (r *Recorder) Run(ctx context.Context) error { return r.batch.run(ctx) }
 
 // Event records an event about an object. It never blocks.

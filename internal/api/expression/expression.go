@@ -53,12 +53,12 @@ func Apply(text string) cel.ExpressionAccessor {
 	return &patch.ApplyConfigurationCondition{Expression: text}
 }
 
-// Condition returns an expression that decides whether a webhook or policy concerns a request.
+// Condition returns an expression that decides whether a webhook or policy matches a request.
 func Condition(c *admissionv1.MatchCondition) cel.ExpressionAccessor {
 	return (*matchconditions.MatchCondition)(c)
 }
 
-// Problem returns why an expression with the given optional variables cannot be compiled; "" if it can.
+// Problem returns the compilation error of an expression with the given optional variables, or "".
 func Problem(c cel.Compiler, e cel.ExpressionAccessor, d cel.OptionalVariableDeclarations) string {
 	if r := c.CompileCELExpression(e, d, environment.NewExpressions); r.Error != nil {
 		return r.Error.Detail
@@ -66,8 +66,7 @@ func Problem(c cel.Compiler, e cel.ExpressionAccessor, d cel.OptionalVariableDec
 	return ""
 }
 
-// compiler compiles the expressions of webhooks. It takes some memory, so it exists only if there are
-// such expressions.
+// compiler compiles the expressions of webhooks. It is created on first use, to save memory.
 var compiler = sync.OnceValue(func() cel.Compiler { return cel.NewCompiler(environments()) })
 
 func environments() *environment.EnvSet {
@@ -80,8 +79,7 @@ func OfWebhooks() cel.Compiler { return compiler() }
 // OfPolicy returns a compiler for one policy, whose expressions share variables.
 func OfPolicy() (*cel.CompositedCompiler, error) { return cel.NewCompositedCompiler(environments()) }
 
-// Define adds a variable of a policy to its compiler. It returns why the variable cannot be compiled; "" if
-// it can.
+// Define adds a variable of a policy to its compiler. It returns the compilation error, or "".
 func Define(c *cel.CompositedCompiler, v admissionv1.Variable, d cel.OptionalVariableDeclarations) string {
 	e := &Expression{v.Name, v.Expression, []*celgo.Type{celgo.AnyType, celgo.DynType}}
 	if r := c.CompileAndStoreVariable(e, d, environment.StoredExpressions); r.Error != nil {

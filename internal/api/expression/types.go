@@ -26,8 +26,8 @@ type Kind struct {
 	Schema *spec.Schema
 }
 
-// declared returns the type of the kind's objects, or nil if they may have any fields. The name must not be
-// that of a variable: with a type named object, object.spec would be a type, too.
+// declared returns the type of the kind's objects, or nil if they may have any fields. name must differ
+// from all variable names: with a type named object, object.spec would resolve to a type.
 func (k Kind) declared(name string) *apiservercel.DeclType {
 	if k.Schema == nil {
 		return nil
@@ -39,9 +39,9 @@ func (k Kind) declared(name string) *apiservercel.DeclType {
 	return t.MaybeAssignTypeName(name)
 }
 
-// CheckTypes returns warnings about the validations of a policy that do not match the fields of the kinds
-// that it selects. params is the kind of its parameters, if it has some. Kinds whose types cannot be declared are
-// skipped, which the error reports.
+// CheckTypes returns warnings about the validations of a policy that do not match the fields of the kinds that it
+// selects. params is the kind of its parameters, if any. Kinds whose types cannot be declared are skipped, which
+// the error reports.
 func CheckTypes(p *admissionv1.ValidatingAdmissionPolicy, kinds []Kind, params Kind) ([]admissionv1.ExpressionWarning, error) {
 	d := cel.OptionalVariableDeclarations{HasParams: p.Spec.ParamKind != nil, HasAuthorizer: true}
 	var compilers []*cel.CompositedCompiler
@@ -59,7 +59,7 @@ func CheckTypes(p *admissionv1.ValidatingAdmissionPolicy, kinds []Kind, params K
 		}
 		c.Compiler = typeChecker{c}
 		for _, v := range p.Spec.Variables {
-			Define(c, v, d) // a variable that does not match has any type
+			Define(c, v, d) // a variable with a type error gets the dynamic type
 		}
 		compilers, checked = append(compilers, c), append(checked, k)
 	}

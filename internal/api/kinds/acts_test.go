@@ -35,7 +35,7 @@ var acting = map[string]string{
 }
 
 // TestEveryKindActsOrWarns checks that every kind that can be created either has
-// an effect, or returns a warning that it has none yet.
+// an effect, or returns a warning that it has no effect yet.
 func TestEveryKindActsOrWarns(t *testing.T) {
 	for _, k := range kinds.Table().Stored() {
 		if k.Computed || !slices.Contains(k.Verbs, "create") {

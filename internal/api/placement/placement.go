@@ -50,13 +50,12 @@ func Tolerates(t *corev1.Toleration, taint *corev1.Taint) bool {
 	return false
 }
 
-// Untolerated returns the first taint of a node that keeps a pod with the tolerations from starting
-// there, or nil.
+// Untolerated returns the node's first untolerated NoSchedule or NoExecute taint, or nil.
 func Untolerated(node *corev1.Node, list []corev1.Toleration) *corev1.Taint {
 	return excluding(node, list, corev1.TaintEffectNoSchedule, corev1.TaintEffectNoExecute)
 }
 
-// Evicting returns the first taint of a node that ends a running pod with the tolerations, or nil.
+// Evicting returns the node's first untolerated NoExecute taint, or nil.
 func Evicting(node *corev1.Node, list []corev1.Toleration) *corev1.Taint {
 	return excluding(node, list, corev1.TaintEffectNoExecute)
 }
@@ -95,7 +94,7 @@ func termOf(t *corev1.NodeSelectorTerm, weight int64) term {
 	return term{l, f, weight}
 }
 
-// operatorOf converts the operator of a node selector to that of package labels.
+// operatorOf converts the operator of a node selector to an operator of package labels.
 func operatorOf(o corev1.NodeSelectorOperator) selection.Operator {
 	switch o {
 	case corev1.NodeSelectorOpIn:

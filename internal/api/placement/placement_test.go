@@ -8,13 +8,14 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// TestPlacement checks each rule by itself. Package scheduler tests them together with its own.
+// TestPlacement checks each rule by itself. Package scheduler tests them together with its own
+// rules.
 func TestPlacement(t *testing.T) {
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: map[string]string{"disk": "ssd", "size": "7"}}}
 	const affinity = "{affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: "
 	for _, tt := range []struct {
 		name, taint, pod string
-		// allowed is the result of Rules, start and stay are those of the taints.
+		// allowed is the result of Rules; start and stay are the results for the taints.
 		allowed, start, stay bool
 	}{
 		{"no rules", "", "{}", true, true, true},

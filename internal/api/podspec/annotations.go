@@ -16,10 +16,11 @@ const (
 	AutoRollback = "wherry.dev/auto-rollback"
 	// RolloutOnConfig restarts the pods of a workload when a ConfigMap or Secret of its template changes.
 	RolloutOnConfig = "wherry.dev/rollout-on-config"
-	// ConfigHash is set by that controller to the hash of the configuration. The workload has the current
-	// one. Its template gets one only after a change, so that the first one restarts no pods.
+	// ConfigHash holds the hash of a workload's configuration; package configrollout sets it. The
+	// workload always has the current hash. The template gets the hash only after a change, so that
+	// enabling RolloutOnConfig restarts no pods.
 	ConfigHash = "wherry.dev/config-hash"
-	// StartAfter lists Services. A pod's containers start when these have ready endpoints.
+	// StartAfter lists Services. A pod's containers start when these Services have ready endpoints.
 	StartAfter = "wherry.dev/start-after"
 )
 

@@ -8,12 +8,12 @@ import (
 // ConfigSource is a ConfigMap or Secret whose contents the containers of a pod get.
 type ConfigSource struct {
 	Resource, Name string
-	// Optional means that the containers start without it, too.
+	// Optional means that the containers start even if the object is missing.
 	Optional bool
 }
 
 // ConfigSources returns the ConfigMaps and Secrets in the volumes and environment variables of a pod.
-// Pull secrets are not among them, since containers do not see them.
+// It omits pull secrets, which containers do not see.
 func ConfigSources(s *corev1.PodSpec) []ConfigSource {
 	var out []ConfigSource
 	add := func(resource, name string, optional *bool) {

@@ -7,8 +7,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// DefaultTemplate sets the defaults of a pod template: those of Default, but not those that only
-// pods get, so that templates stay as written.
+// DefaultTemplate sets the defaults of a pod template. It omits the defaults of DefaultPod, so
+// that templates stay as written.
 func DefaultTemplate(t *corev1.PodTemplateSpec) { Default(&t.Spec) }
 
 // Default sets the defaults that both pods and templates get. It is idempotent.
@@ -74,7 +74,7 @@ func requestsFromLimits(requests, limits corev1.ResourceList) corev1.ResourceLis
 }
 
 // defaultPodRequests adds the missing pod-level requests if there are pod-level limits. They are
-// set to the containers' total requests or, without those, to the limits.
+// set to the containers' total requests or, if the containers have no requests, to the limits.
 func defaultPodRequests(s *corev1.PodSpec) {
 	if s.Resources == nil || len(s.Resources.Limits) == 0 {
 		return

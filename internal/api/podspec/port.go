@@ -6,8 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// PortNumbers returns the numbers of the ports with a name that a pod's containers, including sidecars, have for a
-// protocol.
+// PortNumbers returns the numbers of the ports with the given name and protocol in a pod's containers and
+// sidecars.
 func PortNumbers(spec *corev1.PodSpec, name string, protocol corev1.Protocol) []int32 {
 	var out []int32
 	for _, c := range LongRunning(spec) {

@@ -23,8 +23,8 @@ func Requests(s *corev1.PodSpec) corev1.ResourceList {
 	return total
 }
 
-// Reserved returns what a node reserves for one of its pods: the requests, except those of a resize
-// that exceeds the node's capacity.
+// Reserved returns what a node reserves for one of its pods: the pod's requests, ignoring an
+// infeasible resize.
 func Reserved(p *corev1.Pod) corev1.ResourceList {
 	if !slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodResizePending && c.Reason == corev1.PodReasonInfeasible
@@ -112,7 +112,7 @@ func raise(to, least corev1.ResourceList) {
 
 // QOS returns the pod's quality of service class: Guaranteed if every container has CPU and memory
 // limits equal to its requests, BestEffort if no container has either, and Burstable otherwise.
-// Pod-level resources replace those of the containers.
+// Pod-level resources take precedence over the containers' resources.
 func QOS(s *corev1.PodSpec) corev1.PodQOSClass {
 	var all []*corev1.ResourceRequirements
 	if s.Resources != nil && len(s.Resources.Requests)+len(s.Resources.Limits) > 0 {

@@ -75,7 +75,7 @@ func (v *checker) invalid(path *field.Path, value any, format string, args ...an
 	v.add(field.Invalid(path, value, fmt.Sprintf(format, args...)))
 }
 
-// msgs reports the error messages of an apimachinery check. It returns true if there are none.
+// msgs reports the error messages of an apimachinery check. It returns true if msgs is empty.
 func (v *checker) msgs(path *field.Path, value any, msgs []string) bool {
 	for _, m := range msgs {
 		v.add(field.Invalid(path, value, m))

@@ -13,9 +13,9 @@ import (
 )
 
 // warner collects warnings. It builds field paths only when there is a warning, so that specs
-// without any are cheap to check.
+// without warnings are cheap to check.
 type warner struct {
-	at  *field.Path // of what holds metadata and spec; nil for a pod
+	at  *field.Path // the path of the template; nil for a pod
 	out []string
 }
 

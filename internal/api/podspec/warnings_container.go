@@ -26,8 +26,8 @@ func (w *warner) each(s *corev1.PodSpec, f func(c *corev1.Container, at func() *
 	}
 }
 
-// annotations warns about annotations that Kubernetes no longer supports. Those that refer to
-// containers are checked with the containers.
+// annotations warns about annotations that Kubernetes no longer supports. Annotations that
+// refer to containers are checked with the containers.
 func (w *warner) annotations(meta *metav1.ObjectMeta, s *corev1.PodSpec) {
 	if len(meta.Annotations) == 0 {
 		return
@@ -73,7 +73,8 @@ func (w *warner) containers(meta *metav1.ObjectMeta, s *corev1.PodSpec) {
 	})
 }
 
-// env warns about variables that replace an earlier one with the same name instead of extending it.
+// env warns about variables that replace an earlier variable with the same name instead of
+// extending it.
 func (w *warner) env(list []corev1.EnvVar, at func() *field.Path) {
 	if len(list) < 2 {
 		return

@@ -80,10 +80,10 @@ func AvailableIn(p *corev1.Pod, minReadySeconds int32, now time.Time) (left time
 	return max(0, since.Add(time.Duration(minReadySeconds)*time.Second).Sub(now)), true
 }
 
-// Done reports whether the pod has ended for good.
+// Done reports whether the pod has succeeded or failed.
 func Done(p *corev1.Pod) bool { return TerminalPhase(p.Status.Phase) }
 
-// TerminalPhase reports whether a pod in this phase has ended for good.
+// TerminalPhase reports whether a phase is Succeeded or Failed.
 func TerminalPhase(p corev1.PodPhase) bool { return p == corev1.PodSucceeded || p == corev1.PodFailed }
 
 // Active reports whether the pod is neither done nor being deleted.

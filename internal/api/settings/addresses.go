@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// Addresses is a list of IP addresses, as users write it: single ones, ranges such as
-// 192.168.1.240-192.168.1.250 and networks such as fd00:1::100/120, separated by commas.
+// Addresses is a list of IP addresses, as users write it: single addresses, ranges such
+// as 192.168.1.240-192.168.1.250 and networks such as fd00:1::100/120, separated by
+// commas.
 type Addresses string
 
 // maxAddresses limits how many addresses a list has.
@@ -88,7 +89,8 @@ func (l Addresses) All() iter.Seq[netip.Addr] {
 	}
 }
 
-// special reports whether some devices take an address for that of a network, its routers or all its machines.
+// special reports whether some devices treat an address as a network, broadcast or subnet-router anycast
+// address.
 func special(a netip.Addr) bool {
 	if a.Is6() {
 		return netip.PrefixFrom(a, 64).Masked().Addr() == a

@@ -148,8 +148,7 @@ func names() string {
 	return strings.Join(out, ", ")
 }
 
-// Tolerations returns what pods get that do not say how long they stay on a node that is not ready
-// or unreachable.
+// Tolerations returns the default tolerations for the not-ready and unreachable taints.
 func (s Settings) Tolerations() []corev1.Toleration {
 	stay := func(taint string, seconds int64) corev1.Toleration {
 		return corev1.Toleration{Key: taint, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute,

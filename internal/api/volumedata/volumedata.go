@@ -24,7 +24,8 @@ const (
 	DeletedPath = "deletedvolumes"
 )
 
-// CopiedHeader says how a volume's data were kept from changing while they were copied.
+// CopiedHeader is the response header that says how a volume's data was kept consistent
+// during a copy.
 const CopiedHeader = "X-Wherry-Copied"
 
 // maxAnswer limits the responses that are kept in memory, in bytes.
@@ -37,8 +38,9 @@ type Node struct {
 	Transport http.RoundTripper
 }
 
-// Read returns a volume's data, and how they are kept from changing. If pods use the volume, they may be paused for
-// up to pause; if that is 0, Read returns an error of kind Conflict. Only io.EOF means that the data are complete.
+// Read returns a volume's data and the value of CopiedHeader. Pods that use the volume may be paused for up to
+// pause; if pods use it and pause is 0, Read returns an error of kind Conflict. Only io.EOF means that the data are
+// complete.
 func (n Node) Read(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, string, error) {
 	query := url.Values{}
 	if pause > 0 {
@@ -51,8 +53,8 @@ func (n Node) Read(ctx context.Context, volume string, pause time.Duration) (io.
 	return resp.Body, resp.Header.Get(CopiedHeader), nil
 }
 
-// Write creates a volume of a size from data that Read has returned. Existing data are replaced only if the volume belongs to
-// another node; they move to the trash.
+// Write creates a volume of the given size from data that Read returned. Existing data is replaced, and moved to
+// the trash, only if the volume belongs to another node.
 func (n Node) Write(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error {
 	about, err := json.Marshal(corev1.PersistentVolume{Spec: v.Spec})
 	if err != nil {
@@ -80,7 +82,7 @@ func (n Node) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
 	return list.Items, nil
 }
 
-// Undelete brings the data of a deleted volume back.
+// Undelete restores the data of a deleted volume.
 func (n Node) Undelete(ctx context.Context, volume string) error {
 	return n.do(ctx, http.MethodPost, nil, nil, DeletedPath, volume)
 }

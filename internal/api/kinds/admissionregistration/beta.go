@@ -8,8 +8,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 )
 
-// MutatingAdmissionPolicyBeta returns the definition of the kind in version v1beta1, the one that Kubernetes
-// 1.34 has.
+// MutatingAdmissionPolicyBeta returns the definition of the kind in version v1beta1, which Kubernetes 1.34
+// serves.
 func MutatingAdmissionPolicyBeta() *api.Kind {
 	return beta(MutatingAdmissionPolicy(), api.Converts(schema.GroupKind{Group: admissionv1.GroupName, Kind: "MutatingAdmissionPolicy"},
 		func(p *v1beta1.MutatingAdmissionPolicy) *admissionv1.MutatingAdmissionPolicy {

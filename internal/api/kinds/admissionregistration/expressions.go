@@ -17,7 +17,7 @@ type expressions struct {
 	errs      field.ErrorList
 }
 
-// check checks one expression. Other rules report those that are missing.
+// check checks one expression. It skips empty expressions, which other rules report.
 func (x *expressions) check(e cel.ExpressionAccessor, variables cel.OptionalVariableDeclarations, at *field.Path) {
 	text := strings.TrimSpace(e.GetExpression())
 	if text == "" {
@@ -44,8 +44,8 @@ func webhookExpressions(conditions []admissionv1.MatchCondition, at *field.Path)
 	return x.errs
 }
 
-// policyExpressions returns a check for the expressions of a policy, after its variables and match
-// conditions.
+// policyExpressions checks a policy's variables and match conditions, and returns the checker for
+// its remaining expressions.
 func policyExpressions(
 	params *admissionv1.ParamKind, variables []admissionv1.Variable, conditions []admissionv1.MatchCondition, at *field.Path,
 ) *expressions {

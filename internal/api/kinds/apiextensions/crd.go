@@ -13,7 +13,7 @@ import (
 const defaultPort = 443
 
 // CustomResourceDefinition returns the definition of the kind. Package customresource validates the
-// objects, because the libraries for that would enlarge the node's daemon, too.
+// objects, so that this package does not import the large validation libraries.
 func CustomResourceDefinition() *api.Kind {
 	k := api.WithStatus(&api.Kind{
 		Group: apiextensionsv1.GroupName, Version: "v1", Kind: "CustomResourceDefinition",
@@ -69,7 +69,7 @@ func firstStatus(d *apiextensionsv1.CustomResourceDefinition) {
 	recordStored(d)
 }
 
-// recordStored adds the version in which objects are stored from now on to the status.
+// recordStored adds the current storage version to status.storedVersions.
 func recordStored(d *apiextensionsv1.CustomResourceDefinition) {
 	for _, v := range d.Spec.Versions {
 		if v.Storage && !slices.Contains(d.Status.StoredVersions, v.Name) {
@@ -78,7 +78,7 @@ func recordStored(d *apiextensionsv1.CustomResourceDefinition) {
 	}
 }
 
-// terminate lets the controller delete the objects of a definition first.
+// terminate adds the finalizer that lets the controller delete a definition's objects first.
 func terminate(d *apiextensionsv1.CustomResourceDefinition) {
 	if !slices.Contains(d.Finalizers, apiextensionsv1.CustomResourceCleanupFinalizer) {
 		d.Finalizers = append(d.Finalizers, apiextensionsv1.CustomResourceCleanupFinalizer)

@@ -80,8 +80,9 @@ func setDefaults(h *autoscalingv2.HorizontalPodAutoscaler) {
 	}
 }
 
-// DefaultBehavior sets the defaults of an autoscaler's behavior. They also apply if it has none. The
-// default stabilization window for scaling down is left to the controller.
+// DefaultBehavior sets the defaults of an autoscaler's behavior. The defaults also apply to an
+// autoscaler without a behavior. The default stabilization window for scaling down is left to the
+// controller.
 func DefaultBehavior(b *autoscalingv2.HorizontalPodAutoscalerBehavior) {
 	fast := []autoscalingv2.HPAScalingPolicy{{Type: autoscalingv2.PodsScalingPolicy, Value: 4, PeriodSeconds: 15},
 		{Type: autoscalingv2.PercentScalingPolicy, Value: 100, PeriodSeconds: 15}}

@@ -151,8 +151,7 @@ func cpuUse(m *autoscalingv2.MetricSpec) bool {
 		r.Target.AverageUtilization != nil && r.Target.AverageValue == nil
 }
 
-// cpuNow reports whether a status is that of CPU utilization, for which v1 has a
-// field.
+// cpuNow reports whether a metric status is CPU utilization, for which v1 has a field.
 func cpuNow(m *autoscalingv2.MetricStatus) bool {
 	r := m.Resource
 	return m.Type == autoscalingv2.ResourceMetricSourceType && r != nil && r.Name == corev1.ResourceCPU &&
@@ -181,7 +180,7 @@ func fromV2(v2 *autoscalingv2.HorizontalPodAutoscaler) *autoscalingv1.Horizontal
 		m := &st.CurrentMetrics[i]
 		if cpuNow(m) && out.Status.CurrentCPUUtilizationPercentage == nil {
 			if out.Status.CurrentCPUUtilizationPercentage = m.Resource.Current.AverageUtilization; m.Resource.Current.AverageValue == nil {
-				continue // the v1 field holds all of it
+				continue // the v1 field holds the entire status
 			}
 		}
 		h.current = append(h.current, currentToV1(m))

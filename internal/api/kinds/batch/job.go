@@ -131,7 +131,7 @@ func defaultPattern(s *batchv1.JobSpec) {
 }
 
 // generateSelector makes the job select exactly its own pods, by its uid. It
-// keeps what the user set; validation reports conflicts.
+// keeps values that the user set; validation reports conflicts.
 func generateSelector(j *batchv1.Job) {
 	s := &j.Spec
 	if s.ManualSelector != nil && *s.ManualSelector {
@@ -200,8 +200,7 @@ func jobStatus(j *batchv1.Job) string {
 	return "Running"
 }
 
-// Finished returns the condition that says how a job has ended, Complete or
-// Failed, or nil if it has not.
+// Finished returns a job's Complete or Failed condition, or nil if the job has not finished.
 func Finished(j *batchv1.Job) *batchv1.JobCondition {
 	for i := range j.Status.Conditions {
 		c := &j.Status.Conditions[i]

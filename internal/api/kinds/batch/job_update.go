@@ -54,7 +54,7 @@ func validateCompletions(s, was *batchv1.JobSpec, path *field.Path) field.ErrorL
 }
 
 // withDirectives returns t with the scheduling directives of another template.
-// These may change as long as the job has never run.
+// The directives may change as long as the job has never run.
 func withDirectives(t, from *corev1.PodTemplateSpec) *corev1.PodTemplateSpec {
 	out := t.DeepCopy()
 	var nodes *corev1.NodeAffinity

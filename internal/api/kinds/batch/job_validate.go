@@ -55,8 +55,8 @@ func indexed(s *batchv1.JobSpec) bool {
 	return s.CompletionMode != nil && *s.CompletionMode == batchv1.IndexedCompletion
 }
 
-// validateGenerated checks that the selector and labels are those that the
-// server generates, unless the user manages them.
+// validateGenerated checks that the selector and labels match the generated
+// values, unless the user manages them.
 func validateGenerated(j *batchv1.Job) field.ErrorList {
 	s := &j.Spec
 	if s.Selector == nil || s.ManualSelector != nil && *s.ManualSelector {

@@ -59,7 +59,7 @@ func PersistentVolumeClaim() *api.Kind {
 }
 
 // agreeDataSources makes the fields dataSource and dataSourceRef agree, and
-// clears the older one if it has an unsupported kind.
+// clears dataSource if it has an unsupported kind.
 func agreeDataSources(s *corev1.PersistentVolumeClaimSpec) {
 	if d := s.DataSource; d != nil && s.DataSourceRef == nil {
 		snapshot := d.Kind == "VolumeSnapshot" && d.APIGroup != nil && *d.APIGroup == "snapshot.storage.k8s.io"

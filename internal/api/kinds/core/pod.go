@@ -66,9 +66,9 @@ func Pod() *api.Kind {
 	}
 }
 
-// keepOfPod restores what a write of /status must not change: the spec, the
-// owners, and the QoS class, which is computed once. It also makes the singular
-// and plural address fields agree.
+// keepOfPod restores the fields that a write of /status must not change: the
+// spec, the owners, and the QoS class, which is computed once. It also makes
+// the singular and plural address fields agree.
 func keepOfPod(p, old *corev1.Pod) {
 	p.OwnerReferences = slices.Clone(old.OwnerReferences)
 	p.Spec = *old.Spec.DeepCopy()
@@ -85,8 +85,8 @@ func keepOfPod(p, old *corev1.Pod) {
 	}
 }
 
-// podGrace returns the requested grace period or, without a request, that of the
-// pod. It is 0 for a pod that has no running containers.
+// podGrace returns the requested grace period or, without a request, the pod's
+// own grace period. It is 0 for a pod that has no running containers.
 func podGrace(obj api.Object, asked *int64) int64 {
 	p := obj.(*corev1.Pod)
 	if p.Spec.NodeName == "" || podstate.Done(p) {

@@ -147,8 +147,8 @@ func (s *summary) count(c *corev1.ContainerStatus) {
 	}
 }
 
-// addInit adds the init containers up to the first unfinished one, and reports
-// whether all are finished.
+// addInit adds the init containers up to the first unfinished container, and
+// reports whether all are finished.
 func (s *summary) addInit(p *corev1.Pod, sidecars map[string]bool) bool {
 	for i := range p.Status.InitContainerStatuses {
 		c := &p.Status.InitContainerStatuses[i]

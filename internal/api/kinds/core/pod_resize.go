@@ -13,8 +13,8 @@ import (
 )
 
 // KeepForResize restricts a write of /resize: obj becomes old with the resources
-// and resize policies of obj's containers. If the containers differ from those
-// of old, obj keeps its spec, and ValidateResizeUpdate refuses it.
+// and resize policies of obj's containers. If the containers differ from old's
+// containers, obj keeps its spec, and ValidateResizeUpdate refuses it.
 func KeepForResize(obj, old *corev1.Pod) {
 	api.KeepMeta(obj, old)
 	obj.Status = *old.Status.DeepCopy()

@@ -67,7 +67,7 @@ func (all invalid) run(t *testing.T, k *api.Kind) {
 	}
 }
 
-// updates is a table of manifests that replace others.
+// updates is a table of old and new manifests.
 type updates []struct {
 	name, old, text string
 	want            []string

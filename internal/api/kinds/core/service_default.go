@@ -42,7 +42,7 @@ func defaultService(s *corev1.Service) {
 		yes := true
 		spec.AllocateLoadBalancerNodePorts = &yes
 	}
-	// The address families depend on the cluster's, so package alloc sets them.
+	// The address families depend on the cluster's families, so package alloc sets them.
 	if spec.ClusterIP != "" && len(spec.ClusterIPs) == 0 && spec.Type != corev1.ServiceTypeExternalName {
 		spec.ClusterIPs = []string{spec.ClusterIP}
 	}
@@ -157,7 +157,7 @@ func healthChecked(s *corev1.Service) bool {
 }
 
 // dropByType clears fields that the new type does not use, unless they changed
-// together with the type; validation reports those.
+// together with the type; validation rejects such changes.
 func dropByType(s, old *corev1.Service) {
 	is, was := &s.Spec, &old.Spec
 	if is.Type == corev1.ServiceTypeExternalName && was.Type != corev1.ServiceTypeExternalName {

@@ -178,7 +178,7 @@ func validateVolumeUpdate(v, old *corev1.PersistentVolume) field.ErrorList {
 	var errs field.ErrorList
 	is := v.Spec.PersistentVolumeSource.DeepCopy()
 	if c, had := is.CSI, old.Spec.CSI; c != nil && had != nil && had.ControllerExpandSecretRef == nil {
-		c.ControllerExpandSecretRef = nil // it may be added later
+		c.ControllerExpandSecretRef = nil // the reference may be added later
 	}
 	if !equality.Semantic.DeepEqual(*is, old.Spec.PersistentVolumeSource) {
 		errs = append(errs, field.Forbidden(field.NewPath("spec", "persistentvolumesource"),

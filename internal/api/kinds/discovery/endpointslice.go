@@ -90,7 +90,7 @@ func endpointsCell(endpoints []discoveryv1.Endpoint) string {
 	return firstOf(out)
 }
 
-// firstOf returns the first few elements and the number of the others.
+// firstOf lists the first few elements and counts the rest.
 func firstOf(all []string) string {
 	if len(all) <= shown {
 		return strings.Join(all, ",")

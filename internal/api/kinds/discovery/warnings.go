@@ -8,7 +8,7 @@ import (
 )
 
 // warnSlice does not check the addresses in slices that a controller writes,
-// because these are always valid.
+// because such addresses are always valid.
 func warnSlice(s, old *discoveryv1.EndpointSlice) []string {
 	var out []string
 	if old == nil && s.AddressType == discoveryv1.AddressTypeFQDN {

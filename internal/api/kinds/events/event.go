@@ -37,7 +37,7 @@ func Event() *api.Kind {
 	}
 }
 
-// labels maps the field names to those of the stored events.
+// labels maps the field names to the field names of core events.
 func labels() map[string]string {
 	return map[string]string{
 		"regarding.kind":            "involvedObject.kind",

@@ -95,7 +95,7 @@ func validateClass(c *schedulingv1.PriorityClass) field.ErrorList {
 	return errs
 }
 
-// isBuiltIn reports whether a class is identical to a built-in one.
+// isBuiltIn reports whether a class is identical to a built-in class.
 func isBuiltIn(c *schedulingv1.PriorityClass) bool {
 	for _, b := range BuiltIn() {
 		if c.Name == b.Name {

@@ -32,7 +32,7 @@ func VolumeAttachment() *api.Kind {
 		NeedsRevision:   true,
 		Verbs:           api.AllVerbs(),
 		New:             func() api.Object { return &storagev1.VolumeAttachment{} },
-		FieldNames:      []string{"spec.nodeName", "spec.source.persistentVolumeName"}, // to find those of a node or a volume
+		FieldNames:      []string{"spec.nodeName", "spec.source.persistentVolumeName"}, // to find the attachments of a node or a volume
 		Fields: api.Of(func(a *storagev1.VolumeAttachment) map[string]string {
 			return map[string]string{"spec.nodeName": a.Spec.NodeName,
 				"spec.source.persistentVolumeName": ptr.Deref(a.Spec.Source.PersistentVolumeName, "")}
