@@ -14,7 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-// names returns the names of a namespace's ConfigMaps. Those being deleted are
+// names returns the names of a namespace's ConfigMaps. Terminating ConfigMaps are
 // marked with *.
 func names(c *cluster, namespace string) string {
 	var out []string

@@ -25,7 +25,7 @@ const (
 	usageAtOnce  = 32
 )
 
-// usage asks nodes for their resource usage and omits those that cannot be reached.
+// usage asks nodes for their resource usage and omits unreachable nodes.
 func (s *Server) usage(ctx context.Context, nodes []string) map[string]*wherryv1.UsageResponse {
 	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
 	defer cancel()

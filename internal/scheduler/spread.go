@@ -19,7 +19,7 @@ type constraint struct {
 	pods        labels.Selector
 	honorRules  bool // count only nodes that match the pod's node selector and affinity
 	honorTaints bool // count only nodes whose taints the pod tolerates
-	// byOwner counts the pods of the same controller instead of those matching a selector.
+	// byOwner counts the pods of the same controller instead of the pods matching a selector.
 	byOwner bool
 }
 

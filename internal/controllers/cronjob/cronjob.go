@@ -1,5 +1,5 @@
 // Package cronjob creates Jobs on a repeating schedule, and deletes the oldest
-// finished ones.
+// finished Jobs.
 package cronjob
 
 import (

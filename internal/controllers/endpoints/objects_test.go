@@ -9,7 +9,7 @@ import (
 )
 
 // TestObjectOfManyPods checks that an Endpoints object has at most a thousand
-// addresses, ready ones first, and is marked if there are more.
+// addresses, prefers ready addresses, and is marked if there are more.
 func TestObjectOfManyPods(t *testing.T) {
 	svc := service(http(intstr.FromInt32(8080)))
 	var pods []*corev1.Pod

@@ -215,7 +215,7 @@ func TestDelete(t *testing.T) {
 }
 
 // TestUntrack checks that a finalizer is added to new and adopted pods, and is
-// removed from released ones and by Untrack, which keeps other finalizers.
+// removed from released pods and by Untrack, which keeps other finalizers.
 func TestUntrack(t *testing.T) {
 	rs := set(1, 0)
 	rs.Spec.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}
