@@ -142,20 +142,18 @@ func httpsPort(
 		return daemon.Part{}, fmt.Errorf("register metrics: %w", err)
 	}
 	cfg := kubelethttp.Config{
-		Node: c.Name, Reviewer: n, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy,
+		Node: c.Name, Reviewer: n.Link, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy,
 		Metrics: telemetry.Handler(metrics), Pods: n.Pods,
 		Summary: func(ctx context.Context) (*kubelethttp.Summary, error) {
 			s, err := kubelethttp.Measure(ctx, c.Name, stats.Machine, parts.Cgroups, parts.Runtime, n.Pods())
 			if err != nil {
 				return nil, err
 			}
-			for i := range s.Pods {
-				s.Pods[i].Volumes = n.PodVolumes(ctx, s.Pods[i].PodRef.UID)
-			}
+			n.Storage.AddStats(ctx, s)
 			return s, nil
 		},
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
-		Logs:     n.ContainerLogs, Volumes: n, NetCheck: n.NetCheck, LogDir: "/var/log", Inside: inside,
+		Logs:     n.ContainerLogs, Volumes: n.Storage, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
 		Log: log,
 	}
 	return daemon.Part{Name: "HTTPS port", Run: func(ctx context.Context, ready func()) error {
@@ -265,5 +263,5 @@ func renew(ctx context.Context, name string, addresses []netip.Addr, id *pki.Key
 	}
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
-	return n.Renew(ctx, csr)
+	return n.Link.Renew(ctx, csr)
 }

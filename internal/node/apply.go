@@ -3,11 +3,9 @@ package node
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/node/netview"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 )
 
@@ -19,9 +17,8 @@ func (n *Node) Joined(c nodelink.Cluster) {
 		return
 	}
 	n.cluster, n.joined = c, true
-	signal(n.netChanged)
-	signal(n.proxyChanged)
-	signal(n.saveChanged)
+	n.Net.SetCluster(c)
+	n.saveChanged.Send()
 }
 
 // Removed implements nodelink.Handler. The API no longer has the node's pods, so they are
@@ -34,9 +31,10 @@ func (n *Node) Removed() {
 	}
 	n.removed = true
 	n.log.Warn("node was removed from the cluster: stopping its pods and removing its service rules", "node", n.cfg.Name)
+	n.Net.Removed()
 	n.applyLocked(nodelink.Update{Full: true, Revision: n.revision})
 	n.removeOrphansLocked()
-	signal(n.saveChanged)
+	n.saveChanged.Send()
 }
 
 // Members implements nodelink.Handler.
@@ -44,66 +42,43 @@ func (n *Node) Members(addresses []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.members = addresses
-	signal(n.proxyChanged)
-	signal(n.saveChanged)
+	n.Net.SetMembers(addresses)
+	n.saveChanged.Send()
 }
 
 // Apply implements nodelink.Handler.
 func (n *Node) Apply(u nodelink.Update) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	first := u.Full && !n.synced
+	n.synced = n.synced || first
 	n.applyLocked(u)
-	if u.Full && !n.whole {
-		n.whole = true
+	if first {
 		n.removeOrphansLocked()
-		signal(n.sweepNow)
+		n.sweepNow.Send()
 	}
-	signal(n.saveChanged)
+	n.saveChanged.Send()
 }
 
-// applyLocked applies an update and passes on what follows from it: to the pod network, the service
-// rules and DNS, and to the workers of the pods that name a changed object.
+// applyLocked passes an update to the network, the storage and the workers, in that order. A worker that the update
+// starts or wakes therefore finds all of the update in place, including its pod's network policies.
 func (n *Node) applyLocked(u nodelink.Update) {
-	var c netview.Change
+	servicesChanged := n.Net.Apply(u, n.localLocked)
 	changed := map[api.Key]bool{}
+	for _, key := range n.Storage.Apply(u, n.synced) {
+		changed[key] = true
+	}
 	n.revision = u.Revision
 	if u.Full {
 		n.resetLocked(u)
-		c = netview.Change{Network: true, Proxy: true, Records: true, Policies: true}
 	}
-	remove := func(pods bool) {
-		for _, gone := range u.Remove {
-			if key := removedKey(gone); (key.Resource == "pods") == pods {
-				c.Add(n.removeLocked(gone))
-				changed[key] = true
-			}
-		}
+	for key, obj := range u.Changes() {
+		n.setLocked(key, obj)
+		changed[key] = true
 	}
-	remove(true) // first, since a new pod may need their resources
-	for _, obj := range u.Put {
-		for _, key := range n.waitsFor(obj) {
-			changed[key] = true
-		}
-		c.Add(n.putLocked(obj))
-		changed[assignment.KeyOf(obj)] = true
-	}
-	remove(false)
 	n.noteUnsavedLocked(changed)
-	if c.Network {
-		signal(n.netChanged)
-	}
-	if c.Proxy {
-		signal(n.proxyChanged)
-		signal(n.podsEnded)
-	}
-	if c.Policies {
-		signal(n.policiesChanged)
-	}
-	if c.Records && n.dns != nil {
-		n.dns.SetRecords(n.view.Records())
-	}
 	for _, w := range n.workers {
-		if c.Proxy && w.pod.Annotations[podspec.StartAfter] != "" {
+		if servicesChanged && w.pod.Annotations[podspec.StartAfter] != "" {
 			w.ServicesChanged()
 		}
 		if w.names(changed) {
@@ -115,7 +90,6 @@ func (n *Node) applyLocked(u nodelink.Update) {
 
 // resetLocked drops all objects that are missing from a full update.
 func (n *Node) resetLocked(u nodelink.Update) {
-	n.view.Reset()
 	keep := map[string]bool{}
 	for _, obj := range u.Put {
 		if p, ok := obj.(*corev1.Pod); ok {
@@ -131,40 +105,38 @@ func (n *Node) resetLocked(u nodelink.Update) {
 	n.unsaved = nil
 }
 
-func (n *Node) putLocked(obj api.Object) netview.Change {
-	key := assignment.KeyOf(obj)
-	switch o := obj.(type) {
-	case *corev1.Pod:
-		if old, ok := n.objects[key]; ok && old.GetUID() != o.UID {
-			n.podGoneLocked(string(old.GetUID())) // it was recreated under the same name
-		}
-		n.objects[key], n.pods[string(o.UID)] = o, o
-		change := n.view.Put(n.localLocked(o))
-		n.workLocked(o)
-		return change
-	case *corev1.Node:
-		if o.Name == n.cfg.Name {
-			signal(n.nodeChanged)
-			signal(n.driversChanged)
-		}
+// setLocked stores an object, or removes the object at key if obj is nil.
+func (n *Node) setLocked(key api.Key, obj api.Object) {
+	// Pods are compared by name: an update has only the newest change of each name, so it omits the deletion of a pod
+	// that has been recreated since.
+	if old, ok := n.objects[key].(*corev1.Pod); ok && (obj == nil || obj.GetUID() != old.UID) {
+		n.podGoneLocked(string(old.UID))
 	}
-	if concernsVolumes(obj) {
-		signal(n.volumesChanged)
+	if obj == nil {
+		delete(n.objects, key)
+		return
 	}
 	n.objects[key] = obj
-	return n.view.Put(obj)
-}
-
-func (n *Node) removeLocked(gone *wherryv1.ObjectName) netview.Change {
-	key := removedKey(gone)
-	if pod, ok := n.objects[key].(*corev1.Pod); ok {
-		// gone has another UID if the pod was deleted, recreated and deleted again between two updates.
-		n.podGoneLocked(string(pod.UID))
+	switch o := obj.(type) {
+	case *corev1.Pod:
+		n.pods[string(o.UID)] = o
+		n.workLocked(o)
+	case *corev1.Node:
+		if o.Name == n.cfg.Name {
+			n.nodeChanged.Send()
+		}
 	}
-	delete(n.objects, key)
-	return n.view.Delete(key)
 }
 
-func removedKey(o *wherryv1.ObjectName) api.Key {
-	return api.Key{Resource: o.GetResource(), Namespace: o.GetNamespace(), Name: o.GetName()}
+// object returns an object of the assignment, or nil.
+func (n *Node) object(key api.Key) api.Object {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.objects[key]
+}
+
+// selfLocked returns the node's own Node object, or nil if it has not arrived yet.
+func (n *Node) selfLocked() *corev1.Node {
+	self, _ := assignment.Get[*corev1.Node](n.objects, "", n.cfg.Name)
+	return self
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/node/wake"
 )
 
 // saveEvery is the minimum interval between two checkpoints.
@@ -24,12 +25,12 @@ const saveEvery = time.Second
 // saveCheckpoints saves the state after it has changed. Changes that arrive within saveEvery are
 // saved together.
 func (n *Node) saveCheckpoints(ctx context.Context) {
-	for n.changed(ctx, n.saveChanged, nil) {
+	for wake.Wait(ctx, n.saveChanged, nil) {
 		if err := n.save(); err != nil {
 			n.log.Error("save checkpoint failed", "err", err)
-			signal(n.saveChanged)
+			n.saveChanged.Send()
 		}
-		n.changed(ctx, nil, time.After(saveEvery))
+		wake.Wait(ctx, nil, time.After(saveEvery))
 	}
 }
 
@@ -173,11 +174,10 @@ func (n *Node) load() (*nodelink.Update, error) {
 		if w, u, err = decodeState(data); err != nil {
 			return nil, err
 		}
-		for _, obj := range u.Put {
-			objects[assignment.KeyOf(obj)] = obj
-		}
-		for _, gone := range u.Remove {
-			delete(objects, removedKey(gone))
+		for key, obj := range u.Changes() {
+			if objects[key] = obj; obj == nil {
+				delete(objects, key)
+			}
 		}
 	}
 	n.cluster = nodelink.Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(),
@@ -186,7 +186,9 @@ func (n *Node) load() (*nodelink.Update, error) {
 	if len(w.GetMembers()) > 0 {
 		n.members = w.GetMembers()
 	}
-	n.link.Know(w.GetMembers(), u.Revision)
+	n.Net.SetCluster(n.cluster)
+	n.Net.SetMembers(n.members)
+	n.Link.Know(w.GetMembers(), u.Revision)
 	return &nodelink.Update{Revision: u.Revision, Full: true, Put: slices.Collect(maps.Values(objects))}, nil
 }
 

@@ -111,7 +111,7 @@ func TestWhatReplacesTheCheckpoint(t *testing.T) {
 	if next := savingNode(t, path); next.parts.Checkpoint.HasJournal() || next.revision != 3 {
 		t.Error("a node that has stopped leaves a journal")
 	}
-	n.whole = true // there are no orphans to look for
+	n.synced = true // there are no orphans to look for
 	applyAndSave(t, n, path, nodelink.Update{Revision: 4, Full: true})
 	if left := savingNode(t, path).objects; len(left) > 0 {
 		t.Errorf("%d objects outlive a full update", len(left))

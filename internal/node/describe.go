@@ -82,7 +82,7 @@ func (n *Node) status() *corev1.NodeStatus {
 	}
 	st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: n.cfg.Name})
 	if n.parts.CSI != nil {
-		st.VolumesInUse = n.volumesInUse()
+		st.VolumesInUse = n.Storage.VolumesInUse()
 	}
 	for i, img := range n.parts.Images.List() {
 		if i == maxImages {
@@ -101,10 +101,10 @@ func (n *Node) annotations() map[string]string {
 		ports = append(ports, p.String())
 	}
 	out := map[string]string{assignment.PortsInUse: strings.Join(ports, ",")}
-	if size, err := n.parts.Local.Capacity(); err != nil {
+	if size, err := n.Storage.Capacity(); err != nil {
 		n.log.Warn("measure the space for volumes failed", "err", err)
 	} else {
-		out[claims.LocalCapacity] = strconv.FormatInt(coarse(size), 10)
+		out[claims.LocalCapacity] = strconv.FormatInt(size, 10)
 	}
 	return out
 }
@@ -112,7 +112,7 @@ func (n *Node) annotations() map[string]string {
 func (n *Node) conditions() []corev1.NodeCondition {
 	now := metav1.Time{Time: time.Now().Truncate(time.Second)}
 	n.mu.Lock()
-	up, halting := n.ready, n.halting
+	up, halting := n.ready, n.shuttingDown
 	n.mu.Unlock()
 	ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady",
 		Message: "kubelet is posting ready status"}
@@ -124,7 +124,7 @@ func (n *Node) conditions() []corev1.NodeCondition {
 	}
 	m := measure(n.cfg.DataDir)
 	n.mu.Lock()
-	list := append(pressures(m, n.pressed, now.Time), ready)
+	list := append(pressures(m, n.lastPressure, now.Time), ready)
 	n.mu.Unlock()
 	for i := range list {
 		list[i].LastHeartbeatTime, list[i].LastTransitionTime = now, now
@@ -139,7 +139,7 @@ func (n *Node) reportStatus(ctx context.Context) {
 	for last := ""; ; {
 		st, notes := n.status(), n.annotations()
 		if sum := summary(st) + fmt.Sprint(notes); sum != last || n.overwritten(st) {
-			if err := n.link.ReportNode(st, notes); err != nil {
+			if err := n.Link.ReportNode(st, notes); err != nil {
 				n.log.Error("report node status failed", "err", err)
 			} else {
 				last = sum
@@ -160,7 +160,7 @@ func (n *Node) reportStatus(ctx context.Context) {
 func (n *Node) overwritten(st *corev1.NodeStatus) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	self := n.view.Self()
+	self := n.selfLocked()
 	return self != nil && readiness(self.Status.Conditions) != readiness(st.Conditions)
 }
 

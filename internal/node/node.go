@@ -1,6 +1,9 @@
-// Package node combines the parts of a node: the session to the control plane, a worker per pod,
-// the pod network, service rules and DNS, and the checkpoint from which the node can start
-// without the control plane.
+// Package node combines the parts of a node: the session to the control plane, a worker per pod, the network
+// (netsync), the persistent volumes (storage), and the checkpoint from which the node can start without the control
+// plane.
+//
+// Node, netsync.Syncer and storage.Storage each have a lock. Node calls the other two while it holds its lock; they
+// call Node only while they hold no lock.
 package node
 
 import (
@@ -20,22 +23,17 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/events"
-	"github.com/wherry-project/wherry/internal/dns"
-	"github.com/wherry-project/wherry/internal/network"
-	"github.com/wherry-project/wherry/internal/network/announce"
-	"github.com/wherry-project/wherry/internal/network/netpolicy"
-	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/devices"
-	"github.com/wherry-project/wherry/internal/node/netview"
+	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/stats"
+	"github.com/wherry-project/wherry/internal/node/storage"
+	"github.com/wherry-project/wherry/internal/node/wake"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
-	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/csi"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
@@ -66,52 +64,20 @@ type Config struct {
 	DNSPort uint16
 }
 
-// Network is the pod network.
-type Network interface {
-	podworker.Network
-	Apply(ctx context.Context, cfg network.Config) error
-	Watch(ctx context.Context, changed func()) error
-	List(ctx context.Context) ([]network.Pod, error)
-}
-
-// Proxy manages the service rules.
-type Proxy interface {
-	Apply(ctx context.Context, cfg svcproxy.Config) error
-	Watch(ctx context.Context, changed func()) error
-	Remove(ctx context.Context) error
-	Problems() []svcproxy.Problem
-	PortsInUse() []svcproxy.PortInUse
-	Routes(ctx context.Context) ([]svcproxy.Route, error)
-	ForgetPods(ended []netip.Addr) error
-}
-
-// Announcer holds the addresses of load balancers on the local network.
-type Announcer interface {
-	Apply(ctx context.Context, cfg announce.Config) error
-	Run(ctx context.Context)
-}
-
 // Volumes manages the pods' volumes.
 type Volumes interface {
 	podworker.Volumes
+	storage.Volumes
 	List() ([]string, error)
-	// Expand grows a persistent volume that a pod uses, and returns its new size in bytes; 0 if no pod uses it.
-	Expand(ctx context.Context, v volumes.Persistent) (int64, error)
-	// Hold keeps the use of a persistent volume as it is.
-	Hold(ctx context.Context, name string) (*volumes.Held, error)
-	// Stats measures a pod's persistent volumes, by their names.
-	Stats(ctx context.Context, podID string) (map[string]volumes.Stats, error)
-	// InUse returns the persistent volumes that pods use, or are about to.
-	InUse() ([]volumes.Persistent, error)
 }
 
 // Parts are the components that a Node uses. The caller opens and closes them.
 type Parts struct {
 	Runtime  runtime.Runtime
-	Network  Network
-	Proxy    Proxy
-	Policies Policies
-	Announce Announcer
+	Network  netsync.Network
+	Proxy    netsync.Proxy
+	Policies netsync.Policies
+	Announce netsync.Announcer
 	Images   *images.Store
 	Volumes  Volumes
 	// Local has the data of the volumes of the built-in driver.
@@ -138,110 +104,81 @@ type Parts struct {
 	Log     *slog.Logger
 }
 
-// repairEvery is how often the pod network and the service rules are checked and repaired, in
-// case something else has changed them.
-const repairEvery = 30 * time.Second
-
 // Node runs one node of the cluster.
 type Node struct {
-	cfg    Config
-	parts  Parts
-	log    *slog.Logger
-	link   *nodelink.Link
-	events *events.Recorder
-	shared *podworker.Node
-	dns    *dns.Server
-	tokens *tokens
-	// sampler has the resource usage of the machine and of containers.
-	sampler stats.Sampler
+	// Link is the session to the control plane.
+	Link *nodelink.Link
+	// Net maintains the pod network, service rules, network policies and DNS.
+	Net *netsync.Syncer
+	// Storage maintains the persistent volumes.
+	Storage *storage.Storage
 
-	// applying is held while network policies are applied.
-	applying sync.Mutex
-	// restricted has the pods of the last policies that were applied. applying guards it.
-	restricted []netpolicy.Pod
+	cfg     Config
+	parts   Parts
+	log     *slog.Logger
+	events  *events.Recorder
+	shared  *podworker.Node
+	tokens  *tokens
+	sampler stats.Sampler // resource usage of the machine and of containers
 
-	mu       sync.Mutex
-	cluster  nodelink.Cluster
-	joined   bool
-	removed  bool // the node was removed from the cluster
-	members  []string
-	view     *netview.View
-	revision uint64
-	pods     map[string]*corev1.Pod       // those of objects, by UID
-	statuses map[string]*corev1.PodStatus // the newest ones, from the workers
-	// addresses has those of the attached pods, by UID.
-	addresses map[string][]netip.Addr
-	objects   assignment.Objects
-	unsaved   map[api.Key]bool // the objects that changed since the last checkpoint; nil means all
-	workers   map[string]*worker
-	found     map[string]*runtime.Sandbox            // left by an earlier noded; no worker yet
-	whole     bool                                   // a full update has arrived
-	sampled   []runtime.Sandbox                      // what ran at the last measurement
-	ready     bool                                   // the pod network is ready
-	halting   bool                                   // the machine is shutting down: no pod is started
-	pressed   map[corev1.NodeConditionType]time.Time // when each pressure was last seen
-	running   context.Context                        //nolint:containedctx // ends the workers, which are started as pods are assigned
+	mu           sync.Mutex
+	cluster      nodelink.Cluster
+	joined       bool // cluster is set
+	removed      bool // the node was removed from the cluster
+	members      []string
+	revision     uint64
+	objects      assignment.Objects
+	pods         map[string]*corev1.Pod       // the pods in objects, by UID
+	statuses     map[string]*corev1.PodStatus // the workers' latest reports, by UID
+	unsaved      map[api.Key]bool             // the objects that changed since the last checkpoint; nil means all
+	workers      map[string]*worker
+	found        map[string]*runtime.Sandbox            // left by an earlier noded; no worker yet
+	synced       bool                                   // the control plane has sent a full update
+	sampled      []runtime.Sandbox                      // the sandboxes at the last measurement
+	ready        bool                                   // the pod network is ready
+	shuttingDown bool                                   // the machine is shutting down: no pod is started
+	lastPressure map[corev1.NodeConditionType]time.Time // when each pressure was last seen
+	running      context.Context                        //nolint:containedctx // ends the workers, which are started as pods are assigned
 
-	netChanged      chan struct{}
-	proxyChanged    chan struct{}
-	policiesChanged chan struct{}
-	podsEnded       chan struct{}
-	saveChanged     chan struct{}
-	nodeChanged     chan struct{}
-	// volumesChanged receives a value when claims or persistent volumes have changed.
-	volumesChanged chan struct{}
-	// driversChanged receives a value when CSI drivers or the own Node have changed.
-	driversChanged chan struct{}
-	sweepNow       chan struct{}
-	group          sync.WaitGroup
+	saveChanged wake.Signal
+	nodeChanged wake.Signal
+	sweepNow    wake.Signal
+	group       sync.WaitGroup
 }
 
 // New returns a node that is not running yet.
 func New(cfg Config, parts Parts) *Node {
 	n := &Node{
-		cfg: cfg, parts: parts, log: parts.Log, view: netview.New(cfg.Name),
-		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, objects: assignment.Objects{},
-		workers: map[string]*worker{},
-		found:   map[string]*runtime.Sandbox{}, members: cfg.Members, pressed: map[corev1.NodeConditionType]time.Time{},
-		netChanged: make(chan struct{}, 1), proxyChanged: make(chan struct{}, 1), saveChanged: make(chan struct{}, 1),
-		nodeChanged:     make(chan struct{}, 1),
-		policiesChanged: make(chan struct{}, 1), addresses: map[string][]netip.Addr{},
-		sweepNow: make(chan struct{}, 1), podsEnded: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1),
-		driversChanged: make(chan struct{}, 1),
+		cfg: cfg, parts: parts, log: parts.Log, members: cfg.Members, objects: assignment.Objects{},
+		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, workers: map[string]*worker{},
+		found: map[string]*runtime.Sandbox{}, lastPressure: map[corev1.NodeConditionType]time.Time{},
+		saveChanged: wake.New(), nodeChanged: wake.New(), sweepNow: wake.New(),
 	}
-	n.link = nodelink.New(nodelink.Config{
+	n.Link = nodelink.New(nodelink.Config{
 		Node: cfg.Name, BootID: bootID(), Members: cfg.Members, Seeds: cfg.Seeds, Dial: parts.Dial,
 		Adopt: parts.Adopt, Removed: parts.Removed, Refused: parts.Refused, Describe: n.describe, Handler: n, Log: parts.Log,
 		TokenKey: func(id string) { n.tokens.signedBy(id) },
 	})
-	n.events = events.New(n.link, nil, "kubelet", cfg.Name, parts.Log)
-	n.tokens = newTokens(n.link.RequestToken, parts.Tokens)
+	n.events = events.New(n.Link, nil, "kubelet", cfg.Name, parts.Log)
+	n.tokens = newTokens(n.Link.RequestToken, parts.Tokens)
+	n.Net = netsync.New(netsync.Config{
+		Node: cfg.Name, Addresses: cfg.Addresses, Members: cfg.Members,
+		ResolvConf: cfg.ResolvConf, Upstreams: cfg.Upstreams, DNSPort: cfg.DNSPort,
+		Network: parts.Network, Proxy: parts.Proxy, Policies: parts.Policies, Announce: parts.Announce,
+		Link: n.Link, Events: n.events, Object: n.object, Ready: n.networkReady, StatusChanged: n.nodeChanged, Log: parts.Log,
+	})
+	n.Storage = storage.New(storage.Config{
+		Node: cfg.Name, Volumes: parts.Volumes, Local: parts.Local, CSI: parts.CSI,
+		Link: n.Link, Events: n.events, Refresh: n.refresh, StatusChanged: n.nodeChanged, Log: parts.Log,
+	})
 	n.shared = &podworker.Node{
 		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir,
-		Runtime: parts.Runtime, Network: guardedNetwork{parts.Network, n}, Images: parts.Images, Volumes: parts.Volumes,
-		Devices: parts.Devices,
-		Slots:   make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending, Fits: n.fits,
-		Cluster: clusterFacts{n}, Log: parts.Log,
-		Token: n.tokens.get, LeaveServices: n.leaveServices,
+		Runtime: parts.Runtime, Network: n.Net, Images: parts.Images, Volumes: parts.Volumes, Devices: parts.Devices,
+		Slots: make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending, Fits: n.fits,
+		Cluster: clusterFacts{n.Net, n}, Token: n.tokens.get, LeaveServices: n.leaveServices, Log: parts.Log,
 		Event: func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
 	}
-	if parts.CSI != nil {
-		parts.CSI.Use(csi.Config{Node: cfg.Name, Policy: n.driverPolicy, Attached: n.attachment, Changed: func() {
-			signal(n.driversChanged)
-		}})
-	}
 	return n
-}
-
-// Renew asks the control plane for a new certificate of this node.
-func (n *Node) Renew(ctx context.Context, csr []byte) ([]byte, error) { return n.link.Renew(ctx, csr) }
-
-// signal sends on c unless a signal is already pending.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Run runs the node until ctx ends; the containers keep running after that. Ready is called when
@@ -255,25 +192,18 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 		return err
 	}
 	n.group.Go(func() { n.follow(ctx) })
-	n.group.Go(func() { n.syncNetwork(ctx) })
-	n.group.Go(func() { n.syncProxy(ctx) })
-	n.group.Go(func() { n.syncPolicies(ctx) })
-	n.group.Go(func() { n.watchRules(ctx, "pod network", n.parts.Network.Watch, n.netChanged) })
-	n.group.Go(func() { n.watchRules(ctx, "service rules", n.parts.Proxy.Watch, n.proxyChanged) })
-	n.group.Go(func() { n.watchRules(ctx, "network policies", n.parts.Policies.Watch, n.policiesChanged) })
-	n.group.Go(func() { n.parts.Announce.Run(ctx) })
-	n.group.Go(func() { n.forgetPods(ctx) })
+	n.group.Go(func() { n.Net.Run(ctx) })
+	n.group.Go(func() { n.Storage.Run(ctx) })
 	n.group.Go(func() { n.saveCheckpoints(ctx) })
 	n.group.Go(func() { n.reportStatus(ctx) })
 	n.group.Go(func() { n.removeLeftovers(ctx) })
 	n.group.Go(func() { n.maintainTokens(ctx) })
 	n.group.Go(func() { n.followImages(ctx) })
-	n.group.Go(func() { n.maintainVolumes(ctx) })
 	if n.parts.Cgroups != nil {
 		n.group.Go(func() { n.measureUsage(ctx) })
 	}
 	errs := make(chan error, 2)
-	n.group.Go(func() { errs <- n.link.Run(ctx) })
+	n.group.Go(func() { errs <- n.Link.Run(ctx) })
 	n.group.Go(func() { errs <- n.events.Run(ctx) })
 	ready()
 	var err error
@@ -298,12 +228,8 @@ func (n *Node) recover(ctx context.Context) error {
 	for i := range list {
 		n.found[list[i].ID] = &list[i]
 	}
-	attached, err := n.parts.Network.List(ctx)
-	if err != nil {
-		return fmt.Errorf("list attached pods: %w", err)
-	}
-	for _, p := range attached {
-		n.addresses[p.ID] = p.Addresses
+	if err := n.Net.Recover(ctx); err != nil {
+		return err
 	}
 	if err := n.tokens.load(); err != nil {
 		n.log.Warn("load service account tokens failed; pods get new ones", "err", err)
@@ -345,7 +271,7 @@ func (n *Node) follow(ctx context.Context) {
 
 // followImages notifies the pods' workers when images have been added.
 func (n *Node) followImages(ctx context.Context) {
-	for n.changed(ctx, n.parts.Images.Added(), nil) {
+	for wake.Wait(ctx, n.parts.Images.Added(), nil) {
 		n.mu.Lock()
 		for _, w := range n.workers {
 			w.ImagesCame()
@@ -376,23 +302,23 @@ func (n *Node) report(pod *corev1.Pod, status *corev1.PodStatus, terminated bool
 	n.mu.Lock()
 	if uid := string(pod.UID); n.pods[uid] != nil {
 		n.statuses[uid] = status
-		if n.view.Put(n.localLocked(n.pods[uid])).Proxy {
-			signal(n.proxyChanged)
-		}
-		if len(claims.OfPod(pod)) > 0 {
-			signal(n.volumesChanged) // a volume that has just been mounted can grow
-		}
+		n.Net.PodChanged(n.localLocked(n.pods[uid])) // under the lock, or it could undo the pod's deletion
 	}
 	n.mu.Unlock()
-	if terminated && len(claims.OfPod(pod)) > 0 {
-		signal(n.nodeChanged) // its volumes are no longer in use
-	}
-	if err := n.link.Report(pod, status, terminated); err != nil {
+	n.Storage.PodChanged(pod, terminated)
+	if err := n.Link.Report(pod, status, terminated); err != nil {
 		n.log.Error("report pod status failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
 }
 
-func (n *Node) pending(pod *corev1.Pod) bool { return n.link.Pending(string(pod.UID)) }
+func (n *Node) pending(pod *corev1.Pod) bool { return n.Link.Pending(string(pod.UID)) }
+
+func (n *Node) leaveServices(ctx context.Context, pod *corev1.Pod) {
+	n.mu.Lock()
+	pod = n.localLocked(pod)
+	n.mu.Unlock()
+	n.Net.LeaveServices(ctx, pod)
+}
 
 // localLocked returns a pod with the status that the node sees.
 func (n *Node) localLocked(pod *corev1.Pod) *corev1.Pod {
@@ -421,10 +347,10 @@ func (n *Node) Register(r prometheus.Registerer) error {
 		return r.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
 	}
 	return errors.Join(
-		r.Register(volumeMetrics{n}),
+		r.Register(n.Storage),
 		gauge("wherry_node_pods", "Pods that are assigned to this node.", func() float64 { return float64(len(n.Pods())) }),
 		gauge("wherry_node_connected", "1 while a control plane member can be reached.", func() float64 {
-			if n.link.Connected() {
+			if n.Link.Connected() {
 				return 1
 			}
 			return 0

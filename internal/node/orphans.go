@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/node/wake"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -46,11 +47,11 @@ func (n *Node) removeOrphanLocked(uid string, sb *runtime.Sandbox) {
 // removeLeftovers removes what earlier nodeds left of deleted pods: directories, volumes,
 // devices and addresses. It starts after the first full update from the control plane.
 func (n *Node) removeLeftovers(ctx context.Context) {
-	for n.changed(ctx, n.sweepNow, nil) {
+	for wake.Wait(ctx, n.sweepNow, nil) {
 		left, err := n.leftovers(ctx)
 		if err != nil {
 			n.log.Error("list the remains of deleted pods failed", "err", err)
-			n.again(ctx, n.sweepNow)
+			n.sweepNow.Retry()
 		}
 		n.mu.Lock()
 		for uid := range left {

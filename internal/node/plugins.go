@@ -16,8 +16,7 @@ import (
 func (n *Node) ServePlugins(ctx context.Context, ready func()) error {
 	ready()
 	var group sync.WaitGroup
-	group.Go(func() { n.publishDrivers(ctx) })
-	group.Go(func() { n.republish(ctx) })
+	group.Go(func() { n.Storage.RunDrivers(ctx) })
 	group.Go(func() { n.repeat(ctx, "register plug-ins", n.registerPlugins) })
 	group.Go(func() { n.repeat(ctx, "serve device plug-ins", n.parts.Devices.Run) })
 	group.Wait()

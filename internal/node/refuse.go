@@ -25,7 +25,7 @@ func (n *Node) refusalLocked(pod *corev1.Pod) *refusal {
 			}
 		}
 	}
-	if self := n.view.Self(); self != nil {
+	if self := n.selfLocked(); self != nil {
 		if r := refusedBy(self, pod, others); r != nil {
 			return r
 		}

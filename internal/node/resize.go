@@ -15,7 +15,7 @@ import (
 func (n *Node) fits(pod *corev1.Pod) (reason, message string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	self := n.view.Self()
+	self := n.selfLocked()
 	if self == nil {
 		return "", ""
 	}

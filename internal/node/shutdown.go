@@ -22,13 +22,13 @@ const (
 // be running. The pods stay assigned to the node, which starts them again after the reboot.
 func (n *Node) Shutdown(ctx context.Context, cfg shutdown.Config) {
 	n.mu.Lock()
-	n.halting = true
+	n.shuttingDown = true
 	pods := make([]shutdown.Pod, 0, len(n.workers))
 	for _, w := range n.workers {
 		pods = append(pods, shutdown.Pod{Critical: critical(w.pod), Stop: w.Halt, Stopped: w.Halted()})
 	}
 	n.mu.Unlock()
-	signal(n.nodeChanged)
+	n.nodeChanged.Send()
 	n.log.Info("the machine is shutting down; terminating the pods", "pods", len(pods), "within", cfg.Period)
 	if shutdown.Run(ctx, cfg, pods) {
 		n.log.Info("the pods have terminated")
@@ -37,7 +37,7 @@ func (n *Node) Shutdown(ctx context.Context, cfg shutdown.Config) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastReports)
 	defer cancel()
-	for again := time.NewTicker(20 * time.Millisecond); n.link.Connected() && n.reporting(); {
+	for again := time.NewTicker(20 * time.Millisecond); n.Link.Connected() && n.reporting(); {
 		select {
 		case <-ctx.Done():
 			return

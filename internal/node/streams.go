@@ -227,7 +227,7 @@ func (n *Node) PullImage(ctx context.Context, reference string) ([]*wherryv1.Nod
 	if err != nil {
 		return nil, fmt.Errorf("node %s: %w", n.cfg.Name, err)
 	}
-	signal(n.nodeChanged)
+	n.nodeChanged.Send()
 	return []*wherryv1.NodeImage{nodeImage(img)}, nil
 }
 
@@ -243,7 +243,7 @@ func (n *Node) RemoveImage(ctx context.Context, reference string) (bool, error) 
 	if err := n.parts.Images.Remove(ctx, reference); err != nil {
 		return false, err
 	}
-	signal(n.nodeChanged)
+	n.nodeChanged.Send()
 	return true, nil
 }
 
@@ -274,7 +274,7 @@ func (n *Node) ImportImages(ctx context.Context, archive io.Reader) ([]*wherryv1
 	for _, img := range list {
 		out = append(out, nodeImage(img))
 	}
-	signal(n.nodeChanged)
+	n.nodeChanged.Send()
 	return out, nil
 }
 

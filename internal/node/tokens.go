@@ -11,10 +11,10 @@ import (
 	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
-	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
+	"github.com/wherry-project/wherry/internal/node/wake"
 )
 
 const (
@@ -54,12 +54,12 @@ type tokens struct {
 	held  map[tokenName]heldToken
 	key   string // ID of the current signing key; tokens of other keys are replaced
 	dirty bool
-	save  chan struct{}
+	save  wake.Signal
 }
 
 func newTokens(ask func(ctx context.Context, namespace, account string,
 	want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error), file *checkpoint.Store) *tokens {
-	return &tokens{ask: ask, file: file, now: time.Now, held: map[tokenName]heldToken{}, save: make(chan struct{}, 1)}
+	return &tokens{ask: ask, file: file, now: time.Now, held: map[tokenName]heldToken{}, save: wake.New()}
 }
 
 // get returns a pod's token: the existing one until it is due for replacement.
@@ -99,7 +99,7 @@ func (t *tokens) get(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceA
 	t.held[name] = have
 	t.dirty = t.dirty || err == nil
 	t.mu.Unlock()
-	signal(t.save)
+	t.save.Send()
 	return have.Token, nil
 }
 
@@ -236,25 +236,10 @@ func (n *Node) freshTokens() {
 	defer n.mu.Unlock()
 	// A pod may not have a worker until the pod network is ready, and may be unknown until the
 	// first full update from the control plane.
-	here := func(uid string) bool { return !n.whole || n.pods[uid] != nil || n.workers[uid] != nil }
+	here := func(uid string) bool { return !n.synced || n.pods[uid] != nil || n.workers[uid] != nil }
 	for _, uid := range n.tokens.due(here) {
 		if w := n.workers[uid]; w != nil {
 			w.Refresh()
 		}
 	}
-}
-
-// ReviewToken asks the API to authenticate a token.
-func (n *Node) ReviewToken(ctx context.Context, r *authenticationv1.TokenReview) (*authenticationv1.TokenReview, error) {
-	return n.link.ReviewToken(ctx, r)
-}
-
-// Identify asks the control plane to authenticate a client certificate.
-func (n *Node) Identify(ctx context.Context, certificate []byte) (authenticationv1.UserInfo, error) {
-	return n.link.Identify(ctx, certificate)
-}
-
-// ReviewAccess asks the API whether a user is authorized.
-func (n *Node) ReviewAccess(ctx context.Context, r *authorizationv1.SubjectAccessReview) (*authorizationv1.SubjectAccessReview, error) {
-	return n.link.ReviewAccess(ctx, r)
 }

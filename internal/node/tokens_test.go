@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
+	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/volumes/local"
@@ -116,7 +117,7 @@ func TestTokensOfWaitingPodsAreKept(t *testing.T) {
 	if len(n.tokens.held) != 2 {
 		t.Errorf("before the control plane has said which pods there are: %d tokens, want 2", len(n.tokens.held))
 	}
-	n.pods["waits"], n.whole = &corev1.Pod{}, true
+	n.pods["waits"], n.synced = &corev1.Pod{}, true
 	n.freshTokens()
 	if _, ok := n.tokens.held[waits]; !ok || len(n.tokens.held) != 1 {
 		t.Errorf("held %v, want the token of the pod that waits", n.tokens.held)
@@ -125,10 +126,10 @@ func TestTokensOfWaitingPodsAreKept(t *testing.T) {
 
 // quietNetwork, quietProxy and quietPolicies never report a change.
 type (
-	quietNetwork  struct{ Network }
-	quietProxy    struct{ Proxy }
-	quietPolicies struct{ Policies }
-	idleAnnouncer struct{ Announcer }
+	quietNetwork  struct{ netsync.Network }
+	quietProxy    struct{ netsync.Proxy }
+	quietPolicies struct{ netsync.Policies }
+	idleAnnouncer struct{ netsync.Announcer }
 )
 
 func (quietNetwork) Watch(ctx context.Context, _ func()) error   { <-ctx.Done(); return nil }

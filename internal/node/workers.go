@@ -40,7 +40,7 @@ func (n *Node) namedLocked(pod *corev1.Pod) map[api.Key]bool {
 func (n *Node) podGoneLocked(uid string) {
 	delete(n.pods, uid)
 	delete(n.statuses, uid)
-	n.link.Forget(uid)
+	n.Link.Forget(uid)
 	if w := n.workers[uid]; w != nil {
 		w.Want(nil)
 	}
@@ -57,7 +57,7 @@ func (n *Node) workLocked(pod *corev1.Pod) {
 	}
 	found := n.found[uid]
 	runs := found != nil && found.State == runtime.SandboxReady
-	if n.running == nil || n.halting || !n.ready && !runs && !pod.Spec.HostNetwork {
+	if n.running == nil || n.shuttingDown || !n.ready && !runs && !pod.Spec.HostNetwork {
 		return
 	}
 	delete(n.found, uid)
@@ -66,6 +66,26 @@ func (n *Node) workLocked(pod *corev1.Pod) {
 		pw.Refuse(r.reason, r.message)
 	}
 	n.startLocked(pod, pw)
+}
+
+// networkReady starts the pods that have waited for the pod network.
+func (n *Node) networkReady() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.ready = true
+	for _, p := range n.pods {
+		n.workLocked(p)
+	}
+	n.nodeChanged.Send()
+}
+
+// refresh makes a pod's worker set up the pod's volumes again.
+func (n *Node) refresh(uid string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if w := n.workers[uid]; w != nil {
+		w.Refresh()
+	}
 }
 
 func (n *Node) startLocked(pod *corev1.Pod, pw *podworker.Worker) {

@@ -19,21 +19,24 @@ type Use struct {
 // Ephemeral returns the name of the claim of a pod's ephemeral volume.
 func Ephemeral(p *corev1.Pod, v *corev1.Volume) string { return p.Name + "-" + v.Name }
 
+// Of returns the name of the claim that a pod's volume uses, or "".
+func Of(p *corev1.Pod, v *corev1.Volume) string {
+	switch {
+	case v.PersistentVolumeClaim != nil:
+		return v.PersistentVolumeClaim.ClaimName
+	case v.Ephemeral != nil:
+		return Ephemeral(p, v)
+	}
+	return ""
+}
+
 // OfPod returns the claims that a pod uses. Each claim occurs once.
 func OfPod(p *corev1.Pod) []Use {
 	var out []Use
 	for i := range p.Spec.Volumes {
 		v := &p.Spec.Volumes[i]
-		u := Use{Volume: v.Name}
-		switch {
-		case v.PersistentVolumeClaim != nil:
-			u.Claim = v.PersistentVolumeClaim.ClaimName
-		case v.Ephemeral != nil:
-			u.Claim, u.Ephemeral = Ephemeral(p, v), true
-		default:
-			continue
-		}
-		if !slices.ContainsFunc(out, func(o Use) bool { return o.Claim == u.Claim }) {
+		u := Use{Volume: v.Name, Claim: Of(p, v), Ephemeral: v.Ephemeral != nil}
+		if u.Claim != "" && !slices.ContainsFunc(out, func(o Use) bool { return o.Claim == u.Claim }) {
 			out = append(out, u)
 		}
 	}

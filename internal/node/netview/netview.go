@@ -5,6 +5,7 @@
 package netview
 
 import (
+	"iter"
 	"maps"
 	"net/netip"
 	"slices"
@@ -319,6 +320,9 @@ func (v *View) putNode(n *corev1.Node) bool {
 
 // Self returns the node's own object, or nil if it is not known.
 func (v *View) Self() *corev1.Node { return v.nodes[v.node] }
+
+// Pods yields the node's own pods.
+func (v *View) Pods() iter.Seq[*corev1.Pod] { return maps.Values(v.pods) }
 
 // putNamespace adds a namespace.
 func (v *View) putNamespace(name string) {

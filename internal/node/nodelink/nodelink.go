@@ -10,6 +10,7 @@ package nodelink
 import (
 	"context"
 	"io"
+	"iter"
 	"log/slog"
 	"maps"
 	"net"
@@ -21,6 +22,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/assignment"
 )
 
 // Format is the version of the session format that this package speaks.
@@ -35,6 +37,31 @@ type Update struct {
 	Remove []*wherryv1.ObjectName
 	// Unknown has the types of objects that this version does not know; they are left out.
 	Unknown []string
+}
+
+// Changes yields the changes in the order in which a node applies them, with a nil object for a removal. Removed pods
+// come first, because a new pod may need their resources.
+func (u Update) Changes() iter.Seq2[api.Key, api.Object] {
+	return func(yield func(api.Key, api.Object) bool) {
+		var last []api.Key
+		for _, o := range u.Remove {
+			if key := (api.Key{Resource: o.GetResource(), Namespace: o.GetNamespace(), Name: o.GetName()}); key.Resource != "pods" {
+				last = append(last, key)
+			} else if !yield(key, nil) {
+				return
+			}
+		}
+		for _, obj := range u.Put {
+			if !yield(assignment.KeyOf(obj), obj) {
+				return
+			}
+		}
+		for _, key := range last {
+			if !yield(key, nil) {
+				return
+			}
+		}
+	}
 }
 
 // Cluster is the cluster configuration that a member sent.

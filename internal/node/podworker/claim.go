@@ -1,7 +1,6 @@
 package podworker
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,25 +10,13 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/volumes"
-	"github.com/wherry-project/wherry/internal/volumes/local"
-	"github.com/wherry-project/wherry/internal/volumes/nfs"
 )
 
 // failedMap is the reason of Events about block devices.
 const failedMap = "FailedMapVolume"
-
-// ClaimOf returns the name of the claim that a volume of a pod uses, or "".
-func ClaimOf(pod *corev1.Pod, v *corev1.Volume) string {
-	switch {
-	case v.PersistentVolumeClaim != nil:
-		return v.PersistentVolumeClaim.ClaimName
-	case v.Ephemeral != nil:
-		return claims.Ephemeral(pod, v)
-	}
-	return ""
-}
 
 // claimed returns the volume to which a pod's claim is bound. Errors have the kubelet's texts.
 func (w *Worker) claimed(v *corev1.Volume) (volumes.Volume, error) {
@@ -57,7 +44,7 @@ func (w *Worker) claimed(v *corev1.Volume) (volumes.Volume, error) {
 }
 
 func (w *Worker) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {
-	name := ClaimOf(w.pod, v)
+	name := claims.Of(w.pod, v)
 	fail := func(format string, args ...any) error {
 		return fmt.Errorf("error processing PVC %s/%s: "+format, append([]any{w.pod.Namespace, name}, args...)...)
 	}
@@ -80,17 +67,17 @@ func (w *Worker) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {
 	case pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID:
 		return nil, fail("found PV object %s but its pv.Spec.ClaimRef does not point to the claim", pv.Name)
 	}
-	mode := cmp.Or(pv.Spec.VolumeMode, &defaultMode)
+	mode := claims.ModeOf(pv.Spec.VolumeMode)
 	for _, c := range everyContainer(w.pod) {
 		switch {
-		case *mode != corev1.PersistentVolumeFilesystem && slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool {
+		case mode != corev1.PersistentVolumeFilesystem && slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool {
 			return m.Name == v.Name
 		}):
-			return nil, fmt.Errorf("volume %s has volumeMode %s, but is specified in volumeMounts", v.Name, *mode)
-		case *mode != corev1.PersistentVolumeBlock && slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool {
+			return nil, fmt.Errorf("volume %s has volumeMode %s, but is specified in volumeMounts", v.Name, mode)
+		case mode != corev1.PersistentVolumeBlock && slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool {
 			return d.Name == v.Name
 		}):
-			return nil, fmt.Errorf("volume %s has volumeMode %s, but is specified in volumeDevices", v.Name, *mode)
+			return nil, fmt.Errorf("volume %s has volumeMode %s, but is specified in volumeDevices", v.Name, mode)
 		}
 	}
 	return pv, nil
@@ -105,68 +92,18 @@ func (w *Worker) source(pv *corev1.PersistentVolume, readOnly bool) (volumes.Vol
 		}
 		return volumes.Volume{Host: host}, nil
 	}
-	p, err := Persistent(pv)
+	p, err := storage.Persistent(pv)
 	if err != nil {
 		return volumes.Volume{}, err
 	}
 	p.ReadOnly = p.ReadOnly || readOnly
 	if s := pv.Spec.CSI; s != nil {
-		p.Secrets.Stage, err = w.node.SecretData(s.NodeStageSecretRef)
+		p.Secrets.Stage, err = storage.SecretData(w.node.Cluster.Secret, s.NodeStageSecretRef)
 		if err == nil {
-			p.Secrets.Publish, err = w.node.SecretData(s.NodePublishSecretRef)
+			p.Secrets.Publish, err = storage.SecretData(w.node.Cluster.Secret, s.NodePublishSecretRef)
 		}
 	}
 	return volumes.Volume{Persistent: p}, err
-}
-
-// SecretData returns the content of the Secret that a volume names for its driver; nil if it names none.
-func (n *Node) SecretData(ref *corev1.SecretReference) (map[string]string, error) {
-	if ref == nil {
-		return nil, nil
-	}
-	s, ok := n.Cluster.Secret(ref.Namespace, ref.Name)
-	if !ok {
-		return nil, fmt.Errorf("secret \"%s/%s\" not found", ref.Namespace, ref.Name)
-	}
-	out := map[string]string{}
-	for k, v := range s.Data {
-		out[k] = string(v)
-	}
-	return out, nil
-}
-
-// defaultMode is the mode of volumes that have none.
-var defaultMode = corev1.PersistentVolumeFilesystem
-
-// Persistent translates a PersistentVolume for its driver, without Secrets.
-func Persistent(pv *corev1.PersistentVolume) (*volumes.Persistent, error) {
-	p := &volumes.Persistent{
-		Name: pv.Name, Options: pv.Spec.MountOptions, Block: *cmp.Or(pv.Spec.VolumeMode, &defaultMode) == corev1.PersistentVolumeBlock,
-		Size: pv.Spec.Capacity.Storage().Value(), HasData: metav1.HasAnnotation(pv.ObjectMeta, claims.HasData),
-	}
-	if len(pv.Spec.AccessModes) > 0 {
-		p.Access = string(pv.Spec.AccessModes[0])
-	}
-	switch {
-	case pv.Spec.Local != nil:
-		p.Driver, p.Handle = local.PathsName, pv.Spec.Local.Path
-		if kind := pv.Spec.Local.FSType; kind != nil {
-			p.FSType = *kind
-		}
-	case pv.Spec.NFS != nil:
-		p.Driver, p.Attributes, p.ReadOnly = nfs.Name, nfsAttributes(pv.Spec.NFS), pv.Spec.NFS.ReadOnly
-	case pv.Spec.CSI != nil:
-		s := pv.Spec.CSI
-		p.Driver, p.Handle, p.Attributes, p.FSType, p.ReadOnly = s.Driver, s.VolumeHandle, s.VolumeAttributes, s.FSType, s.ReadOnly
-	default:
-		return nil, fmt.Errorf(
-			"volume %s has a type for which Kubernetes has CSI drivers: install the driver and create the volume with spec.csi", pv.Name)
-	}
-	return p, nil
-}
-
-func nfsAttributes(s *corev1.NFSVolumeSource) map[string]string {
-	return map[string]string{nfs.Server: s.Server, nfs.Path: s.Path}
 }
 
 // blockDevices returns the block volumes that a container uses.

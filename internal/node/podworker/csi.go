@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -30,7 +31,8 @@ func (w *Worker) inlineVolume(v *corev1.Volume) (*volumes.Persistent, error) {
 		return out, nil
 	}
 	var err error
-	out.Secrets.Publish, err = w.node.SecretData(&corev1.SecretReference{Namespace: w.pod.Namespace, Name: s.NodePublishSecretRef.Name})
+	out.Secrets.Publish, err = storage.SecretData(w.node.Cluster.Secret,
+		&corev1.SecretReference{Namespace: w.pod.Namespace, Name: s.NodePublishSecretRef.Name})
 	return out, err
 }
 

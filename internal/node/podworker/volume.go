@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/nfs"
 )
@@ -62,7 +64,7 @@ func (w *Worker) makeVolumes(ctx context.Context) error {
 			files += v.Files.Size()
 			err = checkSize(files)
 		}
-		if ClaimOf(w.pod, &w.pod.Spec.Volumes[i]) != "" && err != nil {
+		if claims.Of(w.pod, &w.pod.Spec.Volumes[i]) != "" && err != nil {
 			failed = errors.Join(failed, err)
 			continue
 		}
@@ -141,13 +143,13 @@ func (w *Worker) volume(ctx context.Context, v *corev1.Volume) (volumes.Volume, 
 		out.Files = f
 	case v.Projected != nil:
 		out.Files, err = w.projected(ctx, v.Projected)
-	case ClaimOf(w.pod, v) != "":
+	case claims.Of(w.pod, v) != "":
 		return w.claimed(v)
 	case v.CSI != nil:
 		out.Persistent, err = w.inlineVolume(v)
 	case v.NFS != nil:
 		out.Persistent = &volumes.Persistent{
-			Name: w.inlineName(v), Driver: nfs.Name, Attributes: nfsAttributes(v.NFS), ReadOnly: v.NFS.ReadOnly, Inline: true,
+			Name: w.inlineName(v), Driver: nfs.Name, Attributes: storage.NFSAttributes(v.NFS), ReadOnly: v.NFS.ReadOnly, Inline: true,
 		}
 	case v.Image != nil, v.GitRepo != nil:
 		return out, errors.New("volumes of this type are not supported")

@@ -80,7 +80,7 @@ func Wherry() Rules {
 			`api/assignment api/catalog api/kinds/* api/settings
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy
-			node/checkpoint node/logs node/probes node/shutdown node/stats
+			node/checkpoint node/logs node/probes node/shutdown node/stats node/wake
 			runtime runtime/images volumes volumes/sparse`,
 			// Engines.
 			`api/events api/kinds
@@ -94,8 +94,11 @@ func Wherry() Rules {
 			// Components.
 			`apiserver cluster cluster/bootstrap controllers/* dispatch scheduler
 			gateway/discovery gateway/openapi gateway/render gateway/streaming
-			node/kubelethttp node/netview node/nodelink node/podworker
+			node/kubelethttp node/netview node/nodelink
 			testbed`,
+			// Parts of the node.
+			`node/netsync node/storage`,
+			`node/podworker`,
 			// Assemblies.
 			`cli cluster/member controllers gateway
 			node`,

@@ -1,4 +1,4 @@
-package node
+package storage
 
 import (
 	"context"
@@ -8,42 +8,36 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/node/kubelethttp"
-	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
 // statsTimeout limits the measurement of all volumes for one request.
 const statsTimeout = 5 * time.Second
 
-// PodVolumes measures the claims that a pod uses. Volumes that cannot be measured are missing.
-func (n *Node) PodVolumes(ctx context.Context, uid string) []kubelethttp.VolumeStats {
-	n.mu.Lock()
-	pod := n.pods[uid]
-	names := map[string]string{} // of persistent volumes, by name in the pod
-	if pod != nil {
-		for i := range pod.Spec.Volumes {
-			v := &pod.Spec.Volumes[i]
-			if c, ok := assignment.Get[*corev1.PersistentVolumeClaim](n.objects, pod.Namespace, podworker.ClaimOf(pod, v)); ok {
-				names[v.Name] = c.Spec.VolumeName
-			}
+// AddStats adds the usage of each pod's claims to a summary.
+func (s *Storage) AddStats(ctx context.Context, summary *kubelethttp.Summary) {
+	for i, p := range summary.Pods {
+		if pod, ok := get[*corev1.Pod](s, p.PodRef.Namespace, p.PodRef.Name); ok && string(pod.UID) == p.PodRef.UID {
+			summary.Pods[i].Volumes = s.podStats(ctx, pod)
 		}
 	}
-	n.mu.Unlock()
-	if len(names) == 0 {
+}
+
+// podStats measures the claims that a pod uses. It omits volumes that cannot be measured.
+func (s *Storage) podStats(ctx context.Context, pod *corev1.Pod) (out []kubelethttp.VolumeStats) {
+	if len(claims.OfPod(pod)) == 0 {
 		return nil
 	}
-	found, err := n.parts.Volumes.Stats(ctx, uid)
+	found, err := s.cfg.Volumes.Stats(ctx, string(pod.UID))
 	if err != nil {
-		n.log.Debug("measure volumes failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+		s.cfg.Log.Debug("measure volumes failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
 	now := metav1.Now()
-	var out []kubelethttp.VolumeStats
-	for i := range pod.Spec.Volumes {
-		v := &pod.Spec.Volumes[i]
-		if s, ok := found[names[v.Name]]; ok {
-			out = append(out, volumeStats(now, v.Name, kubelethttp.PVCRef{Name: podworker.ClaimOf(pod, v), Namespace: pod.Namespace}, s))
+	for _, v := range pod.Spec.Volumes {
+		if st, ok := found[s.volumeName(pod, &v)]; ok {
+			out = append(out, volumeStats(now, v.Name, kubelethttp.PVCRef{Name: claims.Of(pod, &v), Namespace: pod.Namespace}, st))
 		}
 	}
 	return out
@@ -60,16 +54,13 @@ func volumeStats(now metav1.Time, name string, claim kubelethttp.PVCRef, s volum
 	return out
 }
 
-// volumeMetrics exports the usage of claims under the kubelet's names.
-type volumeMetrics struct{ n *Node }
-
 var volumeLabels = []string{"namespace", "persistentvolumeclaim"}
 
 func volumeDesc(name, help string) *prometheus.Desc {
 	return prometheus.NewDesc("kubelet_volume_stats_"+name, help, volumeLabels, nil)
 }
 
-// volumeGauges has the metrics, with the value of each.
+// volumeGauges lists the metrics of claims, under the kubelet's names.
 var volumeGauges = []struct {
 	desc  *prometheus.Desc
 	value func(*kubelethttp.VolumeStats) *int64
@@ -85,26 +76,26 @@ var volumeGauges = []struct {
 }
 
 // Describe implements prometheus.Collector.
-func (volumeMetrics) Describe(out chan<- *prometheus.Desc) {
+func (*Storage) Describe(out chan<- *prometheus.Desc) {
 	for _, g := range volumeGauges {
 		out <- g.desc
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (m volumeMetrics) Collect(out chan<- prometheus.Metric) {
+func (s *Storage) Collect(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), statsTimeout)
 	defer cancel()
 	seen := map[kubelethttp.PVCRef]bool{} // several pods may use one claim
-	for _, p := range m.n.Pods() {
-		for _, s := range m.n.PodVolumes(ctx, string(p.UID)) {
-			if seen[s.PVCRef] {
+	for _, p := range list[*corev1.Pod](s) {
+		for _, st := range s.podStats(ctx, p) {
+			if seen[st.PVCRef] {
 				continue
 			}
-			seen[s.PVCRef] = true
+			seen[st.PVCRef] = true
 			for _, g := range volumeGauges {
-				if v := g.value(&s); v != nil {
-					out <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, float64(*v), s.PVCRef.Namespace, s.PVCRef.Name)
+				if v := g.value(&st); v != nil {
+					out <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, float64(*v), st.PVCRef.Namespace, st.PVCRef.Name)
 				}
 			}
 		}

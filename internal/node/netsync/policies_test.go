@@ -1,4 +1,4 @@
-package node
+package netsync
 
 import (
 	"context"
@@ -11,9 +11,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/netpolicy"
-	"github.com/wherry-project/wherry/internal/node/netview"
+	"github.com/wherry-project/wherry/internal/node/nodelink"
 )
 
 // oneAddress gives every pod the same address.
@@ -36,23 +37,23 @@ func (a *applied) Apply(_ context.Context, cfg netpolicy.Config) error {
 	return nil
 }
 
-// TestPoliciesOfPods checks that a pod does not inherit the policies of the pod that had its address before, and that a
-// node without an assignment leaves the rules of an earlier noded in force.
+func unchanged(p *corev1.Pod) *corev1.Pod { return p }
+
+// TestPoliciesOfPods checks that a pod's policies are in force when Attach returns, that a pod does not inherit the
+// policies of its address's previous pod, and that a node without an assignment keeps the rules of an earlier noded.
 func TestPoliciesOfPods(t *testing.T) {
 	rules := &applied{}
-	n := &Node{view: netview.New("n1"), addresses: map[string][]netip.Addr{}, parts: Parts{Policies: rules}}
-	if err := n.applyPolicies(t.Context()); err != nil || len(rules.all) != 0 {
+	s := New(Config{Node: "n1", Network: oneAddress{}, Policies: rules})
+	if err := s.applyPolicies(t.Context()); err != nil || len(rules.all) != 0 {
 		t.Errorf("without an assignment: %+v, %v", rules.all, err)
 	}
-	n.revision, n.pods = 1, map[string]*corev1.Pod{"former": {}, "new": {}}
-	guarded := guardedNetwork{oneAddress{}, n}
-	for _, name := range []string{"former", "new"} {
+	for i, name := range []string{"former", "new"} {
 		of := map[string]string{"app": name}
-		n.view.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: name, UID: types.UID(name), Labels: of}})
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: name, UID: types.UID(name), Labels: of}}
 		policy := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: name}}
 		policy.Spec.PodSelector.MatchLabels, policy.Spec.PolicyTypes = of, []networkingv1.PolicyType{networkingv1.PolicyTypeIngress}
-		n.view.Put(policy)
-		if _, err := guarded.Attach(t.Context(), network.PodConfig{ID: name}); err != nil {
+		s.Apply(nodelink.Update{Revision: uint64(1 + i), Put: []api.Object{pod, policy}}, unchanged)
+		if _, err := s.Attach(t.Context(), network.PodConfig{ID: name}); err != nil {
 			t.Fatal(err)
 		}
 		want := []netpolicy.Pod{{Address: only, To: []string{"demo/" + name}}}
@@ -61,9 +62,8 @@ func TestPoliciesOfPods(t *testing.T) {
 		}
 	}
 	// A pod that is deleted by force stays isolated until it is detached.
-	clear(n.pods)
-	n.view.Reset()
-	err := n.applyPolicies(t.Context())
+	s.Apply(nodelink.Update{Revision: 3, Full: true}, unchanged)
+	err := s.applyPolicies(t.Context())
 	if got := rules.all[len(rules.all)-1].Pods; err != nil || !reflect.DeepEqual(got, []netpolicy.Pod{{Address: only, To: []string{}}}) {
 		t.Errorf("after the deletion, the restricted pods are %+v, %v", got, err)
 	}

@@ -1,4 +1,4 @@
-package node
+package netsync
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -31,21 +32,21 @@ func TestResolversFollowResolvConf(t *testing.T) {
 		}
 	}
 	write("")
-	n := New(Config{ResolvConf: conf, DNSPort: testkit.FreePort(t, own)}, Parts{Log: slog.New(slog.DiscardHandler)})
-	n.cluster.DNS, n.cluster.Domain = own.String(), "cluster.local"
+	s := New(Config{ResolvConf: conf, DNSPort: testkit.FreePort(t, own), Log: slog.New(slog.DiscardHandler)})
+	s.SetCluster(nodelink.Cluster{DNS: own.String(), Domain: "cluster.local"})
 	ctx, cancel := context.WithCancel(t.Context())
-	defer n.group.Wait()
+	defer s.group.Wait()
 	defer cancel()
-	n.startDNS(ctx)
+	s.startDNS(ctx)
 	write("nameserver " + outside.String() + "\n")
-	n.startDNS(ctx) // as each check of the pod network does
+	s.startDNS(ctx) // as each check of the pod network does
 
 	asks := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, netip.AddrPortFrom(own, n.cfg.DNSPort).String())
+		return new(net.Dialer).DialContext(ctx, network, netip.AddrPortFrom(own, s.cfg.DNSPort).String())
 	}}
 	asked, stop := context.WithTimeout(ctx, time.Minute)
 	defer stop()
-	n.group.Go(func() {
+	s.group.Go(func() {
 		if _, err := asks.LookupHost(asked, "outside.example."); err == nil {
 			t.Error("the lookup succeeded without an upstream")
 		}

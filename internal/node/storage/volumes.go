@@ -1,4 +1,4 @@
-package node
+package storage
 
 import (
 	"context"
@@ -12,59 +12,56 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/node/wake"
 )
 
 const (
-	// volumesEvery is how often the trash is checked, and failed changes of volumes are tried again.
+	// volumesEvery is how often the trash is swept and failed operations are retried.
 	volumesEvery = 20 * time.Second
-	// growAgain is the delay before a volume that could not be grown is tried again.
-	growAgain = time.Minute
+	// growRetryDelay is the delay after a failed expansion.
+	growRetryDelay = time.Minute
 	// volumeTimeout limits the API requests about one volume.
 	volumeTimeout = 30 * time.Second
 )
 
-// maintainVolumes grows volumes whose claims have grown, and removes the data of deleted ones.
-func (n *Node) maintainVolumes(ctx context.Context) {
-	tick := time.NewTicker(volumesEvery)
-	defer tick.Stop()
+// Run grows the volumes of expanded claims and removes the data of deleted volumes, until ctx ends.
+func (s *Storage) Run(ctx context.Context) {
 	failed := map[string]time.Time{} // volumes that could not be grown
-	for n.changed(ctx, n.volumesChanged, tick.C) {
-		n.mu.Lock()
-		grown, deleted := grownClaims(n.objects), deletedVolumes(n.objects, n.cfg.Name)
-		if !n.whole { // the checkpoint may be from before a volume was brought back
+	for tick := time.Tick(volumesEvery); wake.Wait(ctx, s.volumesChanged, tick); {
+		s.mu.Lock()
+		grown, deleted := grownClaims(s.objects), deletedVolumes(s.objects, s.cfg.Node)
+		if !s.synced { // a volume may have been restored since the checkpoint was written
 			deleted = nil
 		}
-		n.mu.Unlock()
+		s.mu.Unlock()
 		for _, g := range grown {
-			if time.Since(failed[g.volume.Name]) < growAgain {
+			if time.Since(failed[g.volume.Name]) < growRetryDelay {
 				continue
 			}
 			delete(failed, g.volume.Name)
-			if err := n.growVolume(ctx, g); err != nil && !errors.Is(err, apierr.ErrConflict) { // the changed claim will arrive
+			if err := s.growVolume(ctx, g); err != nil && !errors.Is(err, apierr.ErrConflict) { // retried when the newer claim arrives
 				failed[g.volume.Name] = time.Now()
-				n.events.Event(g.claim, corev1.EventTypeWarning, "VolumeResizeFailed",
+				s.cfg.Events.Event(g.claim, corev1.EventTypeWarning, "VolumeResizeFailed",
 					fmt.Sprintf("NodeExpandVolume failed for volume %q: %v", g.volume.Name, err))
 			}
 		}
 		for _, v := range deleted {
-			n.logVolume(ctx, "remove volume failed", v.Name, n.removeVolume(ctx, v))
+			s.logVolume(ctx, "remove volume failed", v.Name, s.removeVolume(ctx, v))
 		}
-		n.logVolume(ctx, "mark volumes with data failed", "", n.markUsed(ctx))
-		n.logVolume(ctx, "purge deleted volumes failed", "", n.parts.Local.Sweep(time.Now()))
+		s.logVolume(ctx, "mark volumes with data failed", "", s.markUsed(ctx))
+		s.logVolume(ctx, "purge deleted volumes failed", "", s.cfg.Local.Sweep(time.Now()))
 		if len(deleted) > 0 {
-			signal(n.nodeChanged)
+			s.cfg.StatusChanged.Send()
 		}
 	}
 }
 
-func (n *Node) logVolume(ctx context.Context, what, volume string, err error) {
+func (s *Storage) logVolume(ctx context.Context, what, volume string, err error) {
 	if err != nil && ctx.Err() == nil && !errors.Is(err, apierr.ErrUnavailable) {
-		n.log.Warn(what, "volume", volume, "err", err)
+		s.cfg.Log.Warn(what, "volume", volume, "err", err)
 	}
 }
 
@@ -76,13 +73,9 @@ type growth struct {
 
 func grownClaims(objects assignment.Objects) []growth {
 	var out []growth
-	for _, obj := range objects {
-		c, ok := obj.(*corev1.PersistentVolumeClaim)
-		if !ok || c.Status.Phase != corev1.ClaimBound {
-			continue
-		}
+	for _, c := range all[*corev1.PersistentVolumeClaim](objects) {
 		v, ok := assignment.Get[*corev1.PersistentVolume](objects, "", c.Spec.VolumeName)
-		if ok && hasCondition(c, corev1.PersistentVolumeClaimFileSystemResizePending) {
+		if ok && c.Status.Phase == corev1.ClaimBound && hasCondition(c, corev1.PersistentVolumeClaimFileSystemResizePending) {
 			out = append(out, growth{c, v})
 		}
 	}
@@ -94,17 +87,18 @@ func hasCondition(c *corev1.PersistentVolumeClaim, t corev1.PersistentVolumeClai
 }
 
 // growVolume grows a volume that a pod uses, and reports its new size.
-func (n *Node) growVolume(ctx context.Context, g growth) error {
-	p, err := podworker.Persistent(g.volume)
+func (s *Storage) growVolume(ctx context.Context, g growth) error {
+	p, err := Persistent(g.volume)
 	if err != nil {
 		return err
 	}
-	if s := g.volume.Spec.CSI; s != nil && s.NodeExpandSecretRef != nil {
-		if p.Secrets.Expand, err = n.shared.SecretData(s.NodeExpandSecretRef); err != nil {
+	if src := g.volume.Spec.CSI; src != nil {
+		secret := func(namespace, name string) (*corev1.Secret, bool) { return get[*corev1.Secret](s, namespace, name) }
+		if p.Secrets.Expand, err = SecretData(secret, src.NodeExpandSecretRef); err != nil {
 			return err
 		}
 	}
-	size, err := n.parts.Volumes.Expand(ctx, *p)
+	size, err := s.cfg.Volumes.Expand(ctx, *p)
 	if err != nil || size == 0 {
 		return err
 	}
@@ -119,55 +113,45 @@ func (n *Node) growVolume(ctx context.Context, g growth) error {
 	})
 	t := &wherryv1.Target{Version: "v1", Resource: "persistentvolumeclaims", Namespace: g.claim.Namespace,
 		Name: g.claim.Name, Subresource: "status"}
-	return n.link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_MERGE, map[string]any{
+	return s.cfg.Link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_MERGE, map[string]any{
 		"metadata": map[string]any{"uid": g.claim.UID, "resourceVersion": g.claim.ResourceVersion},
 		"status": map[string]any{"capacity": corev1.ResourceList{corev1.ResourceStorage: capacity},
 			"conditions": left, "allocatedResourceStatuses": nil},
 	})
 }
 
-// deletedVolumes returns the volumes whose data the node has to remove. A deleted volume keeps its data, and pods may use them,
+// deletedVolumes returns the volumes whose data the node has to remove. A deleted volume keeps its data, and stays usable,
 // as long as a claim is bound to it.
 func deletedVolumes(objects assignment.Objects, node string) []*corev1.PersistentVolume {
-	on := assignment.KindOf("persistentvolumes").On
 	var out []*corev1.PersistentVolume
-	for _, obj := range objects {
-		v, ok := obj.(*corev1.PersistentVolume)
-		if ok && v.DeletionTimestamp != nil && slices.Contains(v.Finalizers, claims.DataFinalizer) &&
-			!slices.Contains(v.Finalizers, claims.VolumeFinalizer) && on(v) == node {
+	for _, v := range all[*corev1.PersistentVolume](objects) {
+		if v.DeletionTimestamp != nil && slices.Contains(v.Finalizers, claims.DataFinalizer) &&
+			!slices.Contains(v.Finalizers, claims.VolumeFinalizer) && claims.Home(v) == node {
 			out = append(out, v)
 		}
 	}
 	return out
 }
 
-// removeVolume moves a volume's data to the trash, and lets the API remove the object.
-func (n *Node) removeVolume(ctx context.Context, v *corev1.PersistentVolume) error {
-	if err := n.parts.Local.Delete(v.Spec.CSI.VolumeHandle, v); err != nil {
+// removeVolume moves a volume's data to the trash, and removes the finalizer that protects the data.
+func (s *Storage) removeVolume(ctx context.Context, v *corev1.PersistentVolume) error {
+	if err := s.cfg.Local.Delete(v.Spec.CSI.VolumeHandle, v); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
 	defer cancel()
 	left := slices.DeleteFunc(slices.Clone(v.Finalizers), func(f string) bool { return f == claims.DataFinalizer })
-	return n.link.Patch(ctx, &wherryv1.Target{Version: "v1", Resource: "persistentvolumes", Name: v.Name},
+	return s.cfg.Link.Patch(ctx, &wherryv1.Target{Version: "v1", Resource: "persistentvolumes", Name: v.Name},
 		wherryv1.PatchType_PATCH_TYPE_MERGE,
 		map[string]any{"metadata": map[string]any{"uid": v.UID, "resourceVersion": v.ResourceVersion, "finalizers": left}})
 }
 
-// coarse rounds a size down to 6 significant bits, so that it changes rarely.
-func coarse(size int64) int64 {
-	if size <= 0 {
-		return 0
+// Capacity returns the space for local volumes in bytes, rounded down to 6 significant bits so that it rarely changes.
+func (s *Storage) Capacity() (int64, error) {
+	size, err := s.cfg.Local.Capacity()
+	if err != nil || size <= 0 {
+		return 0, err
 	}
 	low := max(bits.Len64(uint64(size))-6, 0)
-	return size >> low << low
-}
-
-// concernsVolumes reports whether a change of an object is work for maintainVolumes.
-func concernsVolumes(obj api.Object) bool {
-	switch obj.(type) {
-	case *corev1.PersistentVolume, *corev1.PersistentVolumeClaim:
-		return true
-	}
-	return false
+	return size >> low << low, nil
 }

@@ -1,0 +1,107 @@
+package netsync
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"os"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/dns"
+)
+
+// startDNS starts the node's DNS server once its address is known. If the server runs, startDNS updates its upstreams.
+func (s *Syncer) startDNS(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.dns != nil {
+		s.dns.SetUpstreams(s.upstreams()) // DHCP may have changed the node's resolvers
+		return
+	}
+	listen := s.dnsListenLocked()
+	if listen == nil {
+		return
+	}
+	server, err := dns.Open(dns.Config{Domain: s.cluster.Domain, Listen: listen})
+	if err != nil {
+		s.cfg.Log.Error("start DNS server failed", "err", err)
+		s.netChanged.Retry()
+		return
+	}
+	if own := server.SetUpstreams(s.upstreams()); len(own) > 0 {
+		s.cfg.Log.Warn("ignoring upstream resolvers that point to this DNS server", "resolvers", own)
+	}
+	server.SetRecords(s.view.Records())
+	s.dns = server
+	s.group.Go(func() {
+		if err := server.Run(ctx); err != nil {
+			s.cfg.Log.Error("DNS server stopped", "err", err)
+			s.mu.Lock()
+			s.dns = nil
+			s.mu.Unlock()
+			s.netChanged.Retry()
+		}
+	})
+}
+
+// dnsAddressesLocked returns the address of the cluster's DNS server, or nil until it is known.
+func (s *Syncer) dnsAddressesLocked() []netip.Addr {
+	if a, err := netip.ParseAddr(s.cluster.DNS); err == nil {
+		return []netip.Addr{a}
+	}
+	return nil
+}
+
+func (s *Syncer) dnsListenLocked() (out []netip.AddrPort) {
+	for _, a := range s.dnsAddressesLocked() {
+		out = append(out, netip.AddrPortFrom(a, cmp.Or(s.cfg.DNSPort, 53)))
+	}
+	return out
+}
+
+// nodeResolvConf reads the node's own resolv.conf; the result is empty if it cannot be read.
+func (s *Syncer) nodeResolvConf() dns.ResolvConf {
+	f, err := os.Open(s.cfg.ResolvConf)
+	if err != nil {
+		s.cfg.Log.Warn("read the node's resolv.conf failed", "err", err)
+		return dns.ResolvConf{}
+	}
+	defer f.Close()
+	c, err := dns.ParseResolvConf(f)
+	if err != nil {
+		s.cfg.Log.Warn("read the node's resolv.conf failed", "err", err)
+	}
+	return c
+}
+
+// upstreams returns the resolvers for names outside the cluster.
+func (s *Syncer) upstreams() []netip.AddrPort {
+	if len(s.cfg.Upstreams) > 0 {
+		return s.cfg.Upstreams
+	}
+	return s.nodeResolvConf().Resolvers()
+}
+
+// ResolvConf returns a pod's resolv.conf, and warnings about entries that were dropped.
+func (s *Syncer) ResolvConf(pod *corev1.Pod) (string, []string) {
+	s.mu.Lock()
+	cfg := dns.PodConfig{Policy: dns.Policy(pod.Spec.DNSPolicy), HostNetwork: pod.Spec.HostNetwork,
+		Namespace: pod.Namespace, Domain: s.cluster.Domain, Servers: s.dnsAddressesLocked()}
+	s.mu.Unlock()
+	if c := pod.Spec.DNSConfig; c != nil {
+		cfg.Nameservers, cfg.Searches = c.Nameservers, c.Searches
+		for _, o := range c.Options {
+			cfg.Options = append(cfg.Options, dns.Option{Name: o.Name, Value: o.Value})
+		}
+	}
+	conf, warnings := dns.ForPod(cfg, s.nodeResolvConf())
+	return conf.String(), warnings
+}
+
+// Domain returns the cluster domain.
+func (s *Syncer) Domain() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cluster.Domain
+}

@@ -1,0 +1,74 @@
+package netsync
+
+import (
+	"context"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/network/netcheck"
+	"github.com/wherry-project/wherry/internal/node/wake"
+)
+
+// syncNetwork applies the pod network of the view, and retries after errors.
+func (s *Syncer) syncNetwork(ctx context.Context) {
+	ready := false
+	for tick := time.Tick(repairEvery); wake.Wait(ctx, s.netChanged, tick); {
+		s.mu.Lock()
+		cfg, ok := s.view.Network(network.Config{
+			Addresses: s.cfg.Addresses, Masquerade: true, ClusterCIDRs: prefixes(s.cluster.PodCIDR),
+			ServiceCIDRs: s.serviceRangesLocked(), LocalAddresses: s.dnsAddressesLocked(),
+		})
+		s.mu.Unlock()
+		if !ok {
+			continue
+		}
+		if err := s.cfg.Network.Apply(ctx, cfg); err != nil {
+			s.cfg.Log.Error("apply pod network failed", "err", err)
+			s.netChanged.Retry()
+			continue
+		}
+		s.startDNS(ctx)
+		if !ready {
+			ready = true
+			s.cfg.Ready()
+			s.cfg.Log.Info("pod network configured", "range", cfg.PodCIDRs, "peers", len(cfg.Peers))
+		}
+	}
+}
+
+func (s *Syncer) serviceRangesLocked() []netip.Prefix {
+	return s.view.ServiceRanges(prefixes(s.cluster.ServiceCIDR), addressPorts(s.members))
+}
+
+// prefixes parses a comma-separated list of CIDRs.
+func prefixes(list string) (out []netip.Prefix) {
+	for text := range strings.SplitSeq(list, ",") {
+		if p, err := netip.ParsePrefix(text); err == nil {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// addressPorts parses a list of IP:port, and skips entries with host names.
+func addressPorts(list []string) []netip.AddrPort {
+	var out []netip.AddrPort
+	for _, s := range list {
+		if ap, err := netip.ParseAddrPort(s); err == nil {
+			out = append(out, ap)
+		}
+	}
+	return out
+}
+
+// NetCheck returns what a network check needs to know about this node.
+func (s *Syncer) NetCheck() netcheck.Node {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return netcheck.Node{
+		Name: s.cfg.Node, Addresses: s.cfg.Addresses, Network: s, Domain: s.cluster.Domain, Upstreams: s.upstreams(),
+		DNS: s.dnsListenLocked(),
+	}
+}

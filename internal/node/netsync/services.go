@@ -1,0 +1,148 @@
+package netsync
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/network/announce"
+	"github.com/wherry-project/wherry/internal/network/svcproxy"
+	"github.com/wherry-project/wherry/internal/node/wake"
+)
+
+// syncProxy applies the service rules, and then reports the revision from which they were rendered.
+func (s *Syncer) syncProxy(ctx context.Context) {
+	reported := map[svcproxy.Problem]bool{}
+	var inUse []svcproxy.PortInUse
+	for tick := time.Tick(repairEvery); wake.Wait(ctx, s.proxyChanged, tick); {
+		s.mu.Lock()
+		local := svcproxy.Config{
+			ServiceCIDRs: s.serviceRangesLocked(), PodCIDRs: prefixes(s.cluster.PodCIDR),
+			NodeAddresses: s.cfg.Addresses, ControlPlane: addressPorts(s.members), LocalPodCIDRs: s.view.PodRanges(),
+			Untranslated: s.dnsAddressesLocked(),
+		}
+		cfg := s.view.Proxy(local)
+		held := announce.Config{Node: s.cfg.Addresses, Addresses: s.view.Addresses()}
+		known, removed, revision := s.joined, s.removed, s.revision
+		s.mu.Unlock()
+		if !known {
+			continue
+		}
+		var err error
+		if removed {
+			held.Addresses = nil
+			err = s.cfg.Proxy.Remove(ctx)
+		} else {
+			err = s.cfg.Proxy.Apply(ctx, cfg)
+		}
+		if err != nil {
+			s.cfg.Log.Error("apply service rules failed", "err", err)
+			s.proxyChanged.Retry()
+			continue
+		}
+		s.cfg.Link.ReportRules(revision)
+		if err := s.cfg.Announce.Apply(ctx, held); err != nil { // only once the rules for these addresses exist
+			s.cfg.Log.Error("announce load balancer addresses failed", "err", err)
+			s.proxyChanged.Retry()
+		}
+		reported = s.reportProblems(reported)
+		if now := s.cfg.Proxy.PortsInUse(); !slices.Equal(now, inUse) {
+			inUse = now
+			s.cfg.StatusChanged.Send()
+		}
+	}
+}
+
+// settle is how long a pod keeps running after it has left its services, so that clients that have just connected can send
+// their requests. Go's HTTP server drops requests that arrive after its shutdown has begun.
+const settle = time.Second
+
+// LeaveServices waits until no node sends new Service connections to a terminating pod. It asks the control plane only if
+// the pod is an endpoint. pod must have the status that the node sees.
+func (s *Syncer) LeaveServices(ctx context.Context, pod *corev1.Pod) {
+	s.mu.Lock()
+	has := s.view.HasEndpoint(pod)
+	s.mu.Unlock()
+	if !has {
+		return
+	}
+	if err := s.cfg.Link.LeaveServices(ctx, pod); err == nil {
+		select {
+		case <-time.After(settle):
+		case <-ctx.Done():
+		}
+	} else if !errors.Is(ctx.Err(), context.Canceled) {
+		s.cfg.Log.Info("stopping a pod that other nodes may still use as an endpoint", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+	}
+}
+
+// forgetPause is the minimum pause between two scans of the conntrack table, as a multiple of the last scan's duration.
+// With a million connections, a scan takes a second.
+const forgetPause = 20
+
+// forgetPods deletes the conntrack entries of endpoints whose pods have terminated.
+func (s *Syncer) forgetPods(ctx context.Context) {
+	for wake.Wait(ctx, s.podsEnded, nil) {
+		s.mu.Lock()
+		ended, pods := s.view.Ended(), prefixes(s.cluster.PodCIDR)
+		s.mu.Unlock()
+		// Skip hostNetwork pods: their address is the node's.
+		ended = slices.DeleteFunc(ended, func(a netip.Addr) bool {
+			return !slices.ContainsFunc(pods, func(p netip.Prefix) bool { return p.Contains(a) })
+		})
+		if len(ended) == 0 {
+			continue
+		}
+		begun := time.Now()
+		if err := s.cfg.Proxy.ForgetPods(ended); err != nil {
+			s.cfg.Log.Warn("delete conntrack entries of terminated pods failed", "err", err)
+		}
+		wake.Wait(ctx, nil, time.After(forgetPause*time.Since(begun)))
+	}
+}
+
+// reportProblems logs each problem of the service rules once, and records one Event as soon as the problem's service or
+// pod is known. reported is the previous result, which maps each logged problem to whether its Event was recorded.
+func (s *Syncer) reportProblems(reported map[svcproxy.Problem]bool) map[svcproxy.Problem]bool {
+	now := map[svcproxy.Problem]bool{}
+	for _, p := range s.cfg.Proxy.Problems() {
+		done, logged := reported[p]
+		if now[p] = done; done {
+			continue
+		}
+		if !logged {
+			s.cfg.Log.Warn("service rules incomplete", "service", p.Service, "pod", p.Pod, "what", p.What)
+		}
+		ns, name, _ := strings.Cut(cmp.Or(p.Service, p.Pod), "/")
+		key, reason := api.Key{Resource: "services", Namespace: ns, Name: name}, "ServiceRulesIncomplete"
+		if p.Pod != "" {
+			key.Resource, reason = "pods", "HostPortNotServed"
+		}
+		if obj := s.cfg.Object(key); obj != nil {
+			s.cfg.Events.Event(obj, corev1.EventTypeWarning, reason, p.What)
+			now[p] = true
+		}
+	}
+	return now
+}
+
+// ServiceReady reports whether a Service has a ready endpoint.
+func (s *Syncer) ServiceReady(namespace, name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.view.ServiceReady(namespace, name)
+}
+
+// ServiceEnv returns the environment variables for the Services that are visible to a pod.
+func (s *Syncer) ServiceEnv(pod *corev1.Pod) []corev1.EnvVar {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.view.ServiceEnv(pod.Namespace, pod.Spec.EnableServiceLinks == nil || *pod.Spec.EnableServiceLinks)
+}

@@ -1,0 +1,189 @@
+package storage
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumes/sparse"
+)
+
+// hold waits until no pod is mounting or unmounting a volume, and keeps pods from doing so until Release.
+func (s *Storage) hold(ctx context.Context, name string) (*volumes.Held, error) {
+	h, err := s.cfg.Volumes.Hold(ctx, name)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil, apierr.Conflict("persistentvolumes", name, err)
+	}
+	return h, err
+}
+
+// used returns the error for a volume that pods use.
+func (s *Storage) used(name string, uids []string) error {
+	for _, p := range list[*corev1.Pod](s) {
+		if slices.Contains(uids, string(p.UID)) {
+			return apierr.Conflict("persistentvolumes", name, fmt.Errorf("pod %s uses it on node %s", p.Name, s.cfg.Node))
+		}
+	}
+	return apierr.Conflict("persistentvolumes", name, fmt.Errorf("a deleted pod still uses it on node %s", s.cfg.Node))
+}
+
+// image is a volume's data.
+type image struct{ *os.File }
+
+// WriteTo implements io.WriterTo.
+func (i image) WriteTo(w io.Writer) (int64, error) { return 0, sparse.Send(w, i.File) }
+
+// OpenVolume implements kubelethttp.Volumes.
+func (s *Storage) OpenVolume(ctx context.Context, name string, pause time.Duration) (io.WriterTo, string, func() error, error) {
+	h, err := s.hold(ctx, name)
+	if err != nil {
+		return nil, "", nil, err
+	}
+	mount := ""
+	if len(h.Pods) > 0 && !s.cfg.Local.Has(name) { // the pods are waiting for missing data
+		h.Release()
+		return nil, "", nil, apierr.NotFound("persistentvolumes", name)
+	}
+	if len(h.Pods) > 0 {
+		if pause == 0 || h.Block { // writes to a block device cannot be paused
+			h.Release()
+			return nil, "", nil, s.used(name, h.Pods)
+		}
+		mount = h.Dir
+	}
+	f, how, err := s.cfg.Local.Read(ctx, name, mount, pause)
+	if err != nil {
+		h.Release()
+		return nil, "", nil, dataError(name, err)
+	}
+	if mount != "" { // the copy is complete
+		h.Release()
+		return image{f}, how, f.Close, nil
+	}
+	return image{f}, how, func() error {
+		defer h.Release()
+		return f.Close()
+	}, nil
+}
+
+// dataError gives an error about a volume's data its API error kind.
+func dataError(name string, err error) error {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return apierr.NotFound("persistentvolumes", name)
+	case errors.Is(err, unix.ENOSPC), errors.Is(err, context.DeadlineExceeded), errors.Is(err, sparse.ErrBroken):
+		return apierr.New(apierr.ErrInvalid, "%w", err)
+	case err != nil:
+		return apierr.Unavailable("%w", err)
+	}
+	return nil
+}
+
+// WriteVolume implements kubelethttp.Volumes. It never replaces the data of a volume that belongs to this node. Any other
+// existing data moves to the trash: it may be the newer copy if the control plane was restored from a backup.
+func (s *Storage) WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error {
+	name := v.Name
+	old := v.DeepCopy()
+	if old.Spec.ClaimRef != nil {
+		old.Spec.ClaimRef.Name += "-replaced"
+	}
+	h, err := s.hold(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer h.Release()
+	switch has := s.cfg.Local.Has(name); {
+	case has && s.home(name):
+		return apierr.AlreadyExists("persistentvolumes", name)
+	case has && len(h.Pods) > 0: // pods that wait for missing data are no obstacle
+		return s.used(name, h.Pods)
+	}
+	if err := s.cfg.Local.Write(name, size, data, old); err != nil {
+		return dataError(name, err)
+	}
+	s.refreshPods(func(p *corev1.Pod, v *corev1.Volume) bool { return s.volumeName(p, v) == name }) // they may wait for the data
+	return nil
+}
+
+// home reports whether a volume's data belongs to this node. Until the first full update, it assumes so for every volume.
+func (s *Storage) home(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v, ok := assignment.Get[*corev1.PersistentVolume](s.objects, "", name)
+	return !s.synced || ok && claims.Home(v) == s.cfg.Node
+}
+
+// DiscardVolume implements kubelethttp.Volumes.
+func (s *Storage) DiscardVolume(ctx context.Context, name string) error {
+	h, err := s.hold(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer h.Release()
+	if len(h.Pods) > 0 {
+		return s.used(name, h.Pods)
+	}
+	if s.home(name) {
+		return apierr.Conflict("persistentvolumes", name, fmt.Errorf("node %s has its data", s.cfg.Node))
+	}
+	return s.cfg.Local.Discard(name)
+}
+
+// DeletedVolumes implements kubelethttp.Volumes.
+func (s *Storage) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
+	trash, err := s.cfg.Local.Trash()
+	if err != nil {
+		return nil, err
+	}
+	out := &corev1.PersistentVolumeList{TypeMeta: metav1.TypeMeta{Kind: "PersistentVolumeList", APIVersion: "v1"},
+		Items: []corev1.PersistentVolume{}}
+	for _, t := range trash {
+		v := corev1.PersistentVolume{}
+		if err := json.Unmarshal(t.About, &v); err != nil {
+			s.cfg.Log.Warn("read the description of a deleted volume failed", "volume", t.Handle, "err", err)
+		}
+		v.Name, v.DeletionTimestamp = t.Handle, &metav1.Time{Time: t.At}
+		out.Items = append(out.Items, v)
+	}
+	return out, nil
+}
+
+// UndeleteVolume implements kubelethttp.Volumes.
+func (s *Storage) UndeleteVolume(name string) error {
+	return dataError(name, s.cfg.Local.Undelete(name))
+}
+
+// PurgeVolume implements kubelethttp.Volumes.
+func (s *Storage) PurgeVolume(name string) error { return dataError(name, s.cfg.Local.Purge(name)) }
+
+// markUsed annotates the volumes that now have data, so that lost data is never replaced by an empty volume.
+func (s *Storage) markUsed(ctx context.Context) (failed error) {
+	for _, v := range list[*corev1.PersistentVolume](s) {
+		if v.DeletionTimestamp != nil || claims.Home(v) != s.cfg.Node || metav1.HasAnnotation(v.ObjectMeta, claims.HasData) ||
+			!s.cfg.Local.Has(v.Name) {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+		err := s.cfg.Link.Patch(ctx, &wherryv1.Target{Version: "v1", Resource: "persistentvolumes", Name: v.Name},
+			wherryv1.PatchType_PATCH_TYPE_MERGE,
+			map[string]any{"metadata": map[string]any{"uid": v.UID, "annotations": map[string]string{claims.HasData: "true"}}})
+		failed = errors.Join(failed, apierr.IgnoreNotFound(err))
+		cancel()
+	}
+	return failed
+}

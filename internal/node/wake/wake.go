@@ -1,0 +1,35 @@
+// Package wake provides the signals that drive the loops of a node.
+package wake
+
+import (
+	"context"
+	"time"
+)
+
+// A Signal tells one loop that there is work. Signals that are sent while the loop is busy are merged.
+type Signal chan struct{}
+
+// New returns a Signal that is not pending.
+func New() Signal { return make(Signal, 1) }
+
+// Send makes the signal pending. It never blocks.
+func (s Signal) Send() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// Retry sends the signal after a second.
+func (s Signal) Retry() { time.AfterFunc(time.Second, s.Send) }
+
+// Wait waits for signal or due, either of which may be nil. It returns false if ctx ends first.
+func Wait(ctx context.Context, signal <-chan struct{}, due <-chan time.Time) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-signal:
+	case <-due:
+	}
+	return true
+}
