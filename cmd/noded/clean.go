@@ -71,10 +71,10 @@ func cleanHost(ctx context.Context, c config, data bool, out io.Writer) error {
 	return nil
 }
 
-// cleanKubeletDir removes what noded has made in the kubelet's directory: a socket, and directories if they are empty. A
-// kubelet may have run on this machine before, or again.
+// cleanKubeletDir removes noded's socket and all empty directories from the kubelet's directory. Other files stay, because
+// they may belong to a kubelet on this machine.
 func cleanKubeletDir(ctx context.Context, dir string) {
-	_ = devices.RemoveSocket(ctx, filepath.Join(dir, "device-plugins")) // otherwise it is the kubelet's
+	_ = devices.RemoveSocket(ctx, filepath.Join(dir, "device-plugins")) // fails if a kubelet is listening
 	for _, pattern := range []string{
 		"plugins/kubernetes.io/csi/*/*", "plugins/kubernetes.io/csi/*", "plugins/kubernetes.io/csi", "plugins/kubernetes.io", "plugins",
 		"plugins_registry", "device-plugins", "pods", ".",
@@ -164,8 +164,8 @@ func removeCgroups(groups shim.Cgroups, root string) error {
 				}
 			}
 		}
-		// With cgroup v1 the unit's process is in only one hierarchy. Rmdir fails there and removes
-		// the empty directories of the others.
+		// With cgroup v1 the unit's process is in only one hierarchy. Rmdir fails in that hierarchy, and removes the empty
+		// directories in the rest.
 		for dir := root; dir != "/"; dir = path.Dir(dir) {
 			_ = unix.Rmdir(filepath.Join(h.Mount, dir))
 		}

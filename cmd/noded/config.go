@@ -157,7 +157,7 @@ func (c *config) complete() error {
 	return nil
 }
 
-// addresses returns those at which other machines reach this one: one, or one of each family.
+// addresses returns the advertised addresses, at most one per IP family.
 func (c *config) addresses() (out []netip.Addr, err error) {
 	if c.AdvertiseAddress == "" {
 		a, err := daemon.OwnAddress()
@@ -266,6 +266,5 @@ func (c *config) upstreams() ([]netip.AddrPort, error) {
 	return out, nil
 }
 
-// parallel returns how many containers may start at once; more of them would only compete for the
-// CPUs.
+// parallel returns how many containers may start at once. More would only compete for the CPUs.
 func parallel() int { return max(4, runtime.NumCPU()) }

@@ -32,10 +32,10 @@ func TestJoinKeepsItsFlags(t *testing.T) {
 	if err := c.writeIfMissing(); err != nil {
 		t.Fatal(err)
 	}
-	again, err := parse(t, false, "--config", file)
-	if err != nil || again.Name != "n7" || again.AdvertiseAddress != "192.0.2.7" || again.MaxPods != 12 ||
-		strings.Join(again.DNSUpstream, " ") != "192.0.2.1 192.0.2.2:5353" {
-		t.Errorf("%v: %+v", err, again)
+	reloaded, err := parse(t, false, "--config", file)
+	if err != nil || reloaded.Name != "n7" || reloaded.AdvertiseAddress != "192.0.2.7" || reloaded.MaxPods != 12 ||
+		strings.Join(reloaded.DNSUpstream, " ") != "192.0.2.1 192.0.2.2:5353" {
+		t.Errorf("%v: %+v", err, reloaded)
 	}
 	before, err := os.ReadFile(file)
 	if err != nil {
@@ -90,8 +90,7 @@ func TestBadConfig(t *testing.T) {
 	}
 }
 
-// The default cgroup depends on the units that run, so the one that was given is written even if it
-// is the default for now.
+// The default cgroup depends on which units run, so an explicit --cgroup-root is saved even if it equals the current default.
 func TestCgroupOfTheMoment(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "noded.yaml")
 	plain, err := parse(t, true, "--config", file, "--name=n7")

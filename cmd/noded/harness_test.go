@@ -52,7 +52,7 @@ type cluster struct {
 	store   store.Store
 	api     *apiserver.Server
 	codec   *api.Codec
-	members []*control
+	members []*testMember
 	dir     string
 	m       *runtime.Machine
 	net     *fakeNetwork
@@ -69,8 +69,8 @@ type cluster struct {
 	refused int
 }
 
-// control is one member: its own dispatch and gRPC server.
-type control struct {
+// testMember is one member: its own dispatch and gRPC server.
+type testMember struct {
 	c      *cluster
 	addr   string
 	leader atomic.Bool
@@ -126,7 +126,7 @@ func newCluster(t *testing.T, members int) *cluster {
 	})
 	for range members {
 		a := testkit.Loopback()
-		m := &control{c: c, addr: netip.AddrPortFrom(a, testkit.FreePort(t, a)).String()}
+		m := &testMember{c: c, addr: netip.AddrPortFrom(a, testkit.FreePort(t, a)).String()}
 		c.members = append(c.members, m)
 	}
 	c.members[0].leader.Store(true)
@@ -194,7 +194,7 @@ func (d faultyWriter) ReportPod(ctx context.Context, ns, name, uid string, st *c
 	return d.Direct.ReportPod(ctx, ns, name, uid, st)
 }
 
-func (m *control) start() {
+func (m *testMember) start() {
 	c := m.c
 	m.nodes = dispatch.New(dispatch.Config{
 		Store: c.store, As: func(u api.User) dispatch.APIWriter { return faultyWriter{c.api.As(u), c} },
@@ -237,7 +237,7 @@ func (m *control) start() {
 }
 
 // kill stops a member immediately.
-func (m *control) kill() {
+func (m *testMember) kill() {
 	m.grpc.Stop()
 	<-m.done
 }
@@ -249,7 +249,7 @@ func (c *cluster) lead(n int) {
 	c.members[n].nodes.Lead()
 }
 
-// start starts the node. end stops it like SIGKILL: the machine keeps running.
+// start starts the node. c.stop stops it; the machine's containers keep running.
 func (c *cluster) start() {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -271,7 +271,7 @@ func (c *cluster) start() {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	kept, err := checkpoint.Open(filepath.Join(c.dir, "tokens"), []byte("secret"))
+	tokens, err := checkpoint.Open(filepath.Join(c.dir, "tokens"), []byte("secret"))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -289,7 +289,7 @@ func (c *cluster) start() {
 		Runtime: rt, Network: c.net, Proxy: c.proxy,
 		Policies: fakePolicies{}, Announce: fakeAnnouncer{}, Images: imgs, Volumes: vols, Local: own,
 		Devices: devs, CSI: drivers,
-		Checkpoint: check, Tokens: kept,
+		Checkpoint: check, Tokens: tokens,
 		Dial: func(address string) (*grpc.ClientConn, error) {
 			return grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 				grpc.WithUnaryInterceptor(apierr.ClientUnary),

@@ -51,8 +51,7 @@ func openHost(ctx context.Context, c config, log *slog.Logger) (h *host, err err
 			return h, fmt.Errorf("create %s: %w", dir, err)
 		}
 	}
-	// Open the images first, because they are locked: a second noded fails here and changes
-	// nothing.
+	// Open the image store first: its lock makes a second noded fail before it changes anything.
 	if h.images, err = openImages(c); errors.Is(err, unix.EWOULDBLOCK) {
 		return h, fmt.Errorf("noded already runs on this machine with data-dir %s: see `systemctl status noded`, and stop it first",
 			c.DataDir)
@@ -97,7 +96,7 @@ func openHost(ctx context.Context, c config, log *slog.Logger) (h *host, err err
 	return h, err
 }
 
-func volumeOptions(c config, own *local.Driver, others *csi.Drivers) volumes.Options {
+func volumeOptions(c config, own *local.Driver, drivers *csi.Drivers) volumes.Options {
 	exports := nfs.New()
 	return volumes.Options{
 		Dir: filepath.Join(c.DataDir, "volumes"), Mounts: c.KubeletDir, RunDir: filepath.Join(c.RunDir, "volumes"),
@@ -110,7 +109,7 @@ func volumeOptions(c config, own *local.Driver, others *csi.Drivers) volumes.Opt
 			case nfs.Name:
 				return exports, nil
 			}
-			return others, nil
+			return drivers, nil
 		},
 	}
 }

@@ -19,9 +19,9 @@ type membership struct {
 	Format  int      `json:"format"`
 	Cluster string   `json:"cluster"`
 	Members []string `json:"members"`
-	// Joined has the addresses as they were given to join; names are resolved again each time.
+	// Joined has the addresses that were given to `noded join`; host names are resolved at each use.
 	Joined []string `json:"joined,omitempty"`
-	// Names are the members' own names, with ports.
+	// Names has the members' names, as name:port.
 	Names []string `json:"names,omitempty"`
 	// Removed has the keys of members that were removed from the cluster.
 	Removed []string `json:"removed,omitempty"`

@@ -28,13 +28,12 @@ const (
 // cluster's CA is replaced.
 var errRemovedMember = errors.New("this member was removed from the cluster")
 
-// members helps a node to find the control plane again after its members' addresses have
-// changed. It provides the addresses that were given to join, the members' own names, and this
-// machine.
+// members helps a node to find the control plane after the members' addresses have changed. It provides the addresses that
+// were given to join, the members' names, and localhost.
 //
-// Any machine may answer there, so a member is identified by its key: members refuses the keys of
-// members that were removed from the cluster. Their names and addresses are still tried, because
-// the machine may have joined again with a new key, or another one may have taken its place.
+// Any machine may answer at such an address, so members are identified by key, and the keys of removed members are
+// refused. Their names and addresses are still tried, because the machine may have joined again with a new key, or may
+// have been replaced.
 type members struct {
 	file string
 	log  *slog.Logger
@@ -45,13 +44,13 @@ type members struct {
 	warned  []string // keys whose refusal was logged
 }
 
-// accept refuses a member that was removed from the cluster. It records the name of any other, by
-// default its hostname, so that DNS may resolve it.
+// accept refuses a member that was removed from the cluster. For any other member it records the name as a seed: the name
+// defaults to the host name, which DNS may resolve.
 func (c *members) accept(p pki.Peer, address string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if slices.Contains(c.member.Removed, p.Key) {
-		if !slices.Contains(c.warned, p.Key) { // it is dialled every few seconds
+		if !slices.Contains(c.warned, p.Key) { // warn once: the member is dialled every few seconds
 			c.warned = append(c.warned, p.Key)
 			c.log.Warn("refused a controld that was removed from the cluster; "+
 				"stop it and delete its data directory, then it can join again", "member", p.Name, "address", address)

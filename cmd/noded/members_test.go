@@ -34,11 +34,11 @@ func TestSeeds(t *testing.T) {
 	if got := known.seeds(); !slices.Equal(got, want) {
 		t.Errorf("the seeds are %s, want %s", got, want)
 	}
-	again, err := loadMembership(c)
+	reloaded, err := loadMembership(c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := (&members{member: again}).seeds(); !slices.Equal(got, want) {
+	if got := (&members{member: reloaded}).seeds(); !slices.Equal(got, want) {
 		t.Errorf("after a restart the seeds are %s, want %s", got, want)
 	}
 }
@@ -115,7 +115,8 @@ func TestReplacedCA(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		_, err = wherryv1.NewClusterClient(conn).Members(t.Context(), &wherryv1.MembersRequest{}) // which the server does not have
+		// the server does not implement this method
+		_, err = wherryv1.NewClusterClient(conn).Members(t.Context(), &wherryv1.MembersRequest{})
 		if err == nil || strings.Contains(err.Error(), pki.ErrNotOurs.Error()) != (who == "an impostor") {
 			t.Errorf("%s is answered with %v", who, err)
 		}

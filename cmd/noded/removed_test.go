@@ -19,7 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-// fakeMember is a member that has sessions with nodes and names removed members to them.
+// fakeMember is a member that sends nodes a list of removed members.
 type fakeMember struct {
 	wherryv1.UnimplementedNodesServer
 	id       *pki.KeyPair
@@ -141,15 +141,15 @@ func TestRemovedMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again := &members{file: c.membershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: member}
-	refused(again)
-	refused(again)
+	restarted := &members{file: c.membershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: member}
+	refused(restarted)
+	refused(restarted)
 	if n := strings.Count(log.String(), "refused a controld that was removed from the cluster"); n != 2 ||
 		!strings.Contains(log.String(), "member=c2 address="+c2.addr) {
 		t.Errorf("two runs of noded logged\n%s", log.String())
 	}
 	back := startMember(t, identity(t, ca, pki.MemberRequest("c2", []string{"c2"}, nil)), both)
-	if err := errors.Join(connects(again, c1), connects(again, back)); err != nil {
+	if err := errors.Join(connects(restarted, c1), connects(restarted, back)); err != nil {
 		t.Errorf("members of the cluster are refused: %v", err)
 	}
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
-// After a restart, running pods continue, ended ones are reported, and pods that were deleted
+// After a restart, running pods continue, terminated pods are reported, and pods that were deleted
 // meanwhile are removed completely.
 func TestNodeRestart(t *testing.T) {
 	c := up(t, 1)

@@ -38,7 +38,7 @@ const maxMessage = 8 << 20
 // run runs the daemon until ctx ends, and then closes everything in reverse order. Pods keep
 // running.
 func run(ctx context.Context, c config) (err error) {
-	debug.SetGCPercent(40) // low memory usage is more important than CPU time for the collector
+	debug.SetGCPercent(40) // trade CPU time for a smaller heap
 	notify, err := daemon.NewNotifier()
 	if err != nil {
 		return err
@@ -96,8 +96,8 @@ func run(ctx context.Context, c config) (err error) {
 	}
 	running := []daemon.Part{
 		daemon.Debug(filepath.Join(c.RunDir, "noded-debug.sock"), nil),
-		// The node completes the removal of a pod that is in progress: the kernel may need 10 s
-		// each to end the pod's processes and its shim.
+		// The grace period lets the node finish removing a pod: the kernel may need 10 s to kill the pod's processes, and
+		// 10 s more for its shim.
 		{Name: "node", Run: n.Run, Grace: 25 * time.Second},
 		{Name: "plug-ins", Run: n.ServePlugins},
 		port,
@@ -116,7 +116,7 @@ func run(ctx context.Context, c config) (err error) {
 }
 
 // atShutdown stops the pods when the machine shuts down. It is the last part and therefore the
-// first to be stopped, while all others still work.
+// first to be stopped, while the other parts still run.
 func atShutdown(notify *daemon.Notifier, log *slog.Logger, cfg shutdown.Config, end func(context.Context, shutdown.Config)) daemon.Part {
 	return daemon.Part{Name: "pods' end", Grace: cfg.Period + 2*daemon.Grace, Run: func(ctx context.Context, ready func()) error {
 		ready()

@@ -78,7 +78,7 @@ func TestStreams(t *testing.T) {
 
 // dials connects to a port of the pod, which is on loopback here, and checks that the client can
 // close its sending direction and still receive the answer.
-func dials(t *testing.T, c *cluster, m *control) {
+func dials(t *testing.T, c *cluster, m *testMember) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

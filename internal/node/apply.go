@@ -22,7 +22,7 @@ func (n *Node) Joined(c nodelink.Cluster) {
 }
 
 // Removed implements nodelink.Handler. The API no longer has the node's pods, so they are
-// stopped, and the rules that lead to services are removed.
+// stopped, and the service rules are removed.
 func (n *Node) Removed() {
 	n.mu.Lock()
 	defer n.mu.Unlock()

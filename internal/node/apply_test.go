@@ -20,8 +20,8 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
-// TestRecreatedPodIsGone checks that a pod ends although only the deletion of its successor was sent:
-// an update has just the newest change of each name.
+// TestRecreatedPodIsGone checks that a pod is removed when only the deletion of its successor is sent: an update has just
+// the newest change of each name.
 func TestRecreatedPodIsGone(t *testing.T) {
 	n := New(Config{Name: "n1"}, Parts{Log: slog.New(slog.DiscardHandler)})
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "web", UID: "first"}}
@@ -44,8 +44,7 @@ func devicesAt(t *testing.T, dir string) *devices.Manager {
 	return m
 }
 
-// TestDeletedPodMakesRoom checks that a node accepts a pod that needs the host port of another one, if the
-// same update says that the other one was deleted.
+// TestDeletedPodMakesRoom checks that a new pod gets the host port of a pod that the same update deletes.
 func TestDeletedPodMakesRoom(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

@@ -113,7 +113,7 @@ func (n *Node) saveAll() error {
 	return err
 }
 
-// welcomeLocked returns what the node knows about the cluster.
+// welcomeLocked returns the cluster's settings and members, in the form in which they are saved.
 func (n *Node) welcomeLocked() *wherryv1.Welcome {
 	return &wherryv1.Welcome{
 		Format: nodelink.Format, NodeUid: n.cluster.NodeUID, Members: n.members, ClusterDomain: n.cluster.Domain,
@@ -157,7 +157,7 @@ func decodeState(data []byte) (*wherryv1.Welcome, *nodelink.Update, error) {
 	return &w, u, err
 }
 
-// load returns the state in the checkpoint and its journal as one full update, or nil if there is none.
+// load returns the state in the checkpoint and its journal as one full update, or nil if there is no checkpoint.
 func (n *Node) load() (*nodelink.Update, error) {
 	first, err := n.parts.Checkpoint.Load()
 	if err != nil || first == nil {

@@ -93,8 +93,7 @@ func (n *Node) status() *corev1.NodeStatus {
 	return st
 }
 
-// annotations returns the annotations of its Node that this node keeps up to date. An empty value removes
-// one.
+// annotations returns the Node annotations that noded maintains. An empty value removes the annotation.
 func (n *Node) annotations() map[string]string {
 	var ports []string
 	for _, p := range n.parts.Proxy.PortsInUse() {
@@ -112,14 +111,14 @@ func (n *Node) annotations() map[string]string {
 func (n *Node) conditions() []corev1.NodeCondition {
 	now := metav1.Time{Time: time.Now().Truncate(time.Second)}
 	n.mu.Lock()
-	up, halting := n.ready, n.shuttingDown
+	up, shuttingDown := n.ready, n.shuttingDown
 	n.mu.Unlock()
 	ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady",
 		Message: "kubelet is posting ready status"}
 	if !up {
 		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", "the pod network is not set up yet"
 	}
-	if halting {
+	if shuttingDown {
 		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", "node is shutting down"
 	}
 	m := measure(n.cfg.DataDir)
@@ -155,8 +154,8 @@ func (n *Node) reportStatus(ctx context.Context) {
 	}
 }
 
-// overwritten reports whether the API shows another readiness than the node's own, because the
-// control plane considered the node lost for a while.
+// overwritten reports whether the Ready condition in the API differs from st. The control plane overwrites the condition
+// when it considers the node lost.
 func (n *Node) overwritten(st *corev1.NodeStatus) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -173,7 +172,7 @@ func readiness(list []corev1.NodeCondition) corev1.ConditionStatus {
 	return ""
 }
 
-// summary formats a status without its timestamps, to compare it.
+// summary formats a status without its timestamps, for comparison.
 func summary(st *corev1.NodeStatus) string {
 	c := st.DeepCopy()
 	for i := range c.Conditions {

@@ -42,20 +42,19 @@ import (
 type Config struct {
 	Name    string
 	Version string
-	// Addresses are the node's own, at which other machines reach it: one, or one of each family.
+	// Addresses are the advertised addresses, at most one per IP family.
 	Addresses []netip.Addr
-	// Members are host:port of the control plane members known at start.
+	// Members lists the control plane members that are known at start, as host:port.
 	Members []string
-	// Seeds returns further addresses to look for members, see nodelink.Config.
+	// Seeds returns further addresses at which to look for members, see nodelink.Config.
 	Seeds func() []string
 	// DataDir holds the pods' directories and the checkpoint; LogDir holds the pods' logs.
 	DataDir, LogDir string
 	// KubeletDir is where plug-ins register: the kubelet's /var/lib/kubelet.
 	KubeletDir string
-	// ResolvConf and Hosts are the node's own files.
+	// ResolvConf and Hosts are the paths of the machine's resolv.conf and hosts file.
 	ResolvConf, Hosts string
-	// Upstreams are the resolvers for names outside the cluster; the default is those in
-	// ResolvConf.
+	// Upstreams are the resolvers for names outside the cluster. The default is the name servers in ResolvConf.
 	Upstreams []netip.AddrPort
 	MaxPods   int
 	// Parallel limits how many containers start at the same time.
@@ -80,9 +79,9 @@ type Parts struct {
 	Announce netsync.Announcer
 	Images   *images.Store
 	Volumes  Volumes
-	// Local has the data of the volumes of the built-in driver.
+	// Local is the built-in volume driver.
 	Local *local.Driver
-	// CSI has the CSI drivers; nil if the node supports none.
+	// CSI holds the registered CSI drivers; nil disables CSI.
 	CSI        *csi.Drivers
 	Devices    *devices.Manager
 	Checkpoint *checkpoint.Store
@@ -91,7 +90,7 @@ type Parts struct {
 	// Cgroups and Machine measure the resource usage of containers and of the machine.
 	Cgroups Cgroups
 	Machine func() (stats.Usage, error)
-	// Inside connects to noded's own HTTP server; nil if there is none.
+	// Inside connects to noded's own HTTP server; it may be nil.
 	Inside func(ctx context.Context) (net.Conn, error)
 	// Dial connects to a control plane member with the node's identity.
 	Dial func(address string) (*grpc.ClientConn, error)
@@ -181,9 +180,8 @@ func New(cfg Config, parts Parts) *Node {
 	return n
 }
 
-// Run runs the node until ctx ends; the containers keep running after that. Ready is called when
-// the node is operational: it has listed what an earlier noded left and started the pods in the
-// checkpoint.
+// Run runs the node until ctx ends; the containers keep running after that. Run calls ready once it has taken over what an
+// earlier noded left and has started the pods in the checkpoint.
 func (n *Node) Run(ctx context.Context, ready func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -191,7 +189,7 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	if err := n.recover(ctx); err != nil {
 		return err
 	}
-	n.group.Go(func() { n.follow(ctx) })
+	n.group.Go(func() { n.followRuntime(ctx) })
 	n.group.Go(func() { n.Net.Run(ctx) })
 	n.group.Go(func() { n.Storage.Run(ctx) })
 	n.group.Go(func() { n.saveCheckpoints(ctx) })
@@ -232,7 +230,7 @@ func (n *Node) recover(ctx context.Context) error {
 		return err
 	}
 	if err := n.tokens.load(); err != nil {
-		n.log.Warn("load service account tokens failed; pods get new ones", "err", err)
+		n.log.Warn("load service account tokens failed; requesting new tokens", "err", err)
 	}
 	u, err := n.load()
 	if err != nil {
@@ -247,9 +245,9 @@ func (n *Node) recover(ctx context.Context) error {
 	return nil
 }
 
-// follow passes the runtime's events to the pods' workers. For a pod without a worker it updates
+// followRuntime passes the runtime's events to the pods' workers. For a pod without a worker it updates
 // the sandbox in found.
-func (n *Node) follow(ctx context.Context) {
+func (n *Node) followRuntime(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -262,7 +260,7 @@ func (n *Node) follow(ctx context.Context) {
 			if w := n.workers[e.SandboxID]; w != nil {
 				w.Event(e)
 			} else if sb := n.found[e.SandboxID]; sb != nil {
-				note(sb, e)
+				applyEvent(sb, e)
 			}
 			n.mu.Unlock()
 		}
@@ -280,8 +278,8 @@ func (n *Node) followImages(ctx context.Context) {
 	}
 }
 
-// note applies an event to a sandbox that has no worker yet.
-func note(sb *runtime.Sandbox, e runtime.Event) {
+// applyEvent applies an event to a sandbox that has no worker yet.
+func applyEvent(sb *runtime.Sandbox, e runtime.Event) {
 	if e.Kind == runtime.SandboxLost {
 		sb.State = runtime.SandboxGone
 	}
@@ -296,8 +294,7 @@ func note(sb *runtime.Sandbox, e runtime.Event) {
 	}
 }
 
-// report sends a pod's status to the control plane. Host ports are derived from the node's own
-// view, so they work without the control plane.
+// report passes a pod's status to the network, the storage and the control plane.
 func (n *Node) report(pod *corev1.Pod, status *corev1.PodStatus, terminated bool) {
 	n.mu.Lock()
 	if uid := string(pod.UID); n.pods[uid] != nil {
@@ -331,7 +328,7 @@ func (n *Node) localLocked(pod *corev1.Pod) *corev1.Pod {
 	return &local
 }
 
-// Healthy returns what prevents the node from running pods, or nil.
+// Healthy returns an error if the node cannot run pods yet.
 func (n *Node) Healthy() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

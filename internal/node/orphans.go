@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,26 +16,24 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
-// removeOrphansLocked removes the sandboxes of pods that the control plane does not have. It
-// requires that a full update has arrived.
+// removeOrphansLocked removes the sandboxes of pods that are not assigned to the node. Call it only after a full update.
 func (n *Node) removeOrphansLocked() {
 	for uid, sb := range n.found {
 		if n.pods[uid] == nil {
-			n.log.Info("removing a pod that the cluster does not have", "pod", sb.Name, "uid", uid)
+			n.log.Info("removing orphaned pod", "pod", sb.Name, "uid", uid)
 			n.removeOrphanLocked(uid, sb)
 		}
 	}
 }
 
-// removeOrphanLocked stops a pod that the cluster does not have and removes everything that is left
-// of it.
+// removeOrphanLocked starts a worker that tears down an orphaned pod. sb is nil if the pod has no sandbox.
 func (n *Node) removeOrphanLocked(uid string, sb *runtime.Sandbox) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: types.UID(uid)}}
 	if sb != nil {
 		delete(n.found, uid)
 		pod.Namespace, pod.Name = sb.Labels["namespace"], sb.Labels["name"]
 		for _, c := range sb.Containers {
-			if !hasContainer(pod, c.Name) {
+			if !slices.ContainsFunc(pod.Spec.Containers, func(o corev1.Container) bool { return o.Name == c.Name }) {
 				pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: c.Name})
 			}
 		}
@@ -92,13 +91,4 @@ func (n *Node) leftovers(ctx context.Context) (map[string]bool, error) {
 		out[p.ID] = true
 	}
 	return out, nil
-}
-
-func hasContainer(p *corev1.Pod, name string) bool {
-	for _, c := range p.Spec.Containers {
-		if c.Name == name {
-			return true
-		}
-	}
-	return false
 }

@@ -30,7 +30,7 @@ func (n *Node) registerPlugins(ctx context.Context) error {
 	}, n.log)
 }
 
-// repeat calls run again after it has failed, until ctx ends.
+// repeat restarts run with exponential back-off until ctx ends.
 func (n *Node) repeat(ctx context.Context, what string, run func(context.Context) error) {
 	retry := backoff.Backoff{First: time.Second, Last: time.Minute}
 	for {

@@ -18,12 +18,11 @@ const (
 	minFreeMemory = 100 << 20
 	minFreeInodes = 5  // per cent
 	minFreePIDs   = 10 // per cent
-	// pressedFor is how long a condition stays true after the pressure has ended.
-	pressedFor = 5 * time.Minute
+	// pressureHold is how long a condition stays true after the pressure has ended.
+	pressureHold = 5 * time.Minute
 )
 
-// MinFreeDisk is the part of its disk that must be free on a node, in per cent. With less, it is under disk
-// pressure.
+// MinFreeDisk is the percentage of free disk space below which a node is under disk pressure.
 const MinFreeDisk = 10
 
 // measured holds the free resources of the node.
@@ -49,12 +48,12 @@ func measure(dir string) measured {
 	return m
 }
 
-// percent returns the share of part; 100 for a file system that reports no total.
-func percent(part, whole uint64) int {
-	if whole == 0 {
+// percent returns part as a percentage of total, or 100 for a file system that reports no total.
+func percent(part, total uint64) int {
+	if total == 0 {
 		return 100
 	}
-	return int(part * 100 / whole) //nolint:gosec // at most 100
+	return int(part * 100 / total) //nolint:gosec // at most 100
 }
 
 // freePIDs returns the percentage of free process IDs. /proc/loadavg counts threads, see proc(5).
@@ -79,27 +78,27 @@ func freePIDs() (int, error) {
 	return 100 - percent(min(threads, limit), limit), nil
 }
 
-// pressures derives the node's conditions. Since records when each pressure was last seen.
-func pressures(m measured, since map[corev1.NodeConditionType]time.Time, now time.Time) []corev1.NodeCondition {
-	one := func(t corev1.NodeConditionType, pressed bool, err error, bad, good, badText, goodText string) corev1.NodeCondition {
+// pressures derives the node's conditions. It records in lastSeen when each pressure was last seen.
+func pressures(m measured, lastSeen map[corev1.NodeConditionType]time.Time, now time.Time) []corev1.NodeCondition {
+	condition := func(t corev1.NodeConditionType, low bool, err error, bad, good, badText, goodText string) corev1.NodeCondition {
 		switch {
 		case err != nil:
 			return corev1.NodeCondition{Type: t, Status: corev1.ConditionUnknown, Reason: "NodeStatusUnknown", Message: err.Error()}
-		case pressed:
-			since[t] = now
+		case low:
+			lastSeen[t] = now
 		}
-		if last, ok := since[t]; ok && now.Sub(last) < pressedFor {
+		if last, ok := lastSeen[t]; ok && now.Sub(last) < pressureHold {
 			return corev1.NodeCondition{Type: t, Status: corev1.ConditionTrue, Reason: bad, Message: badText}
 		}
 		return corev1.NodeCondition{Type: t, Status: corev1.ConditionFalse, Reason: good, Message: goodText}
 	}
 	return []corev1.NodeCondition{
-		one(corev1.NodeMemoryPressure, m.memory < minFreeMemory, m.memoryErr, "KubeletHasInsufficientMemory", "KubeletHasSufficientMemory",
+		condition(corev1.NodeMemoryPressure, m.memory < minFreeMemory, m.memoryErr,
+			"KubeletHasInsufficientMemory", "KubeletHasSufficientMemory",
 			"kubelet has insufficient memory available", "kubelet has sufficient memory available"),
-		one(corev1.NodeDiskPressure, m.disk < MinFreeDisk ||
-			m.inodes < minFreeInodes, m.diskErr, "KubeletHasDiskPressure", "KubeletHasNoDiskPressure",
-			"kubelet has disk pressure", "kubelet has no disk pressure"),
-		one(corev1.NodePIDPressure, m.pids < minFreePIDs, m.pidsErr, "KubeletHasInsufficientPID", "KubeletHasSufficientPID",
+		condition(corev1.NodeDiskPressure, m.disk < MinFreeDisk || m.inodes < minFreeInodes, m.diskErr,
+			"KubeletHasDiskPressure", "KubeletHasNoDiskPressure", "kubelet has disk pressure", "kubelet has no disk pressure"),
+		condition(corev1.NodePIDPressure, m.pids < minFreePIDs, m.pidsErr, "KubeletHasInsufficientPID", "KubeletHasSufficientPID",
 			"kubelet has insufficient PID available", "kubelet has sufficient PID available"),
 	}
 }

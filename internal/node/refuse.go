@@ -11,11 +11,11 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
-// refusal is the reason why a node rejects a pod, as the pod's status has it.
+// refusal is the reason and message in the status of a rejected pod.
 type refusal struct{ reason, message string }
 
 // refusalLocked returns why the node rejects a new pod, or nil. The scheduler checks the same
-// rules, but a pod can be created with the name of its node.
+// rules, but a pod that is created with spec.nodeName bypasses the scheduler.
 func (n *Node) refusalLocked(pod *corev1.Pod) *refusal {
 	var others []*corev1.Pod
 	for uid := range n.workers {
@@ -40,8 +40,7 @@ func predicate(name, why string) *refusal {
 	return &refusal{name, fmt.Sprintf("Predicate %s failed: %s", name, why)}
 }
 
-// refusedBy returns why a node that runs the other pods rejects a pod, or nil. The texts are
-// those of the kubelet.
+// refusedBy returns why a node that already runs others rejects pod, or nil. The messages match the kubelet's.
 func refusedBy(node *corev1.Node, pod *corev1.Pod, others []*corev1.Pod) *refusal {
 	lacks := func(name corev1.ResourceName, want, used, has int64) *refusal {
 		return &refusal{"OutOf" + string(name),

@@ -7,8 +7,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// TestRefusal checks what happens to pods that are created with the name of a node that cannot run
-// them, with the reasons and messages of the kubelet.
+// TestRefusal checks that a node rejects pods that it cannot run, with the kubelet's reasons and messages.
 func TestRefusal(t *testing.T) {
 	var node corev1.Node
 	var other corev1.Pod

@@ -29,10 +29,10 @@ func (n *Node) fits(pod *corev1.Pod) (reason, message string) {
 }
 
 // room implements fits as a pure function.
-func room(pod *corev1.Pod, others []*corev1.Pod, whole corev1.ResourceList) (reason, message string) {
+func room(pod *corev1.Pod, others []*corev1.Pod, allocatable corev1.ResourceList) (reason, message string) {
 	want := podspec.Requests(&pod.Spec)
 	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
-		all, ok := whole[name]
+		all, ok := allocatable[name]
 		need := want[name]
 		if !ok || need.IsZero() {
 			continue
@@ -53,7 +53,7 @@ func room(pod *corev1.Pod, others []*corev1.Pod, whole corev1.ResourceList) (rea
 	return "", ""
 }
 
-// amount returns a quantity as messages show it: processors in millicores.
+// amount returns a quantity in the unit that messages use: millicores for CPU, otherwise bytes.
 func amount(name corev1.ResourceName, q resource.Quantity) int64 {
 	if name == corev1.ResourceCPU {
 		return q.MilliValue()

@@ -2,19 +2,20 @@ package node
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/node/shutdown"
+	"github.com/wherry-project/wherry/internal/node/wake"
 )
 
 const (
 	// systemCritical is the lowest priority of the classes system-cluster-critical
 	// and system-node-critical.
 	systemCritical = 2_000_000_000
-	// lastReports limits how long Shutdown waits until the control plane has acknowledged how the
-	// pods ended.
+	// lastReports limits how long Shutdown waits for the control plane to acknowledge the pods' final statuses.
 	lastReports = 2 * time.Second
 )
 
@@ -37,26 +38,13 @@ func (n *Node) Shutdown(ctx context.Context, cfg shutdown.Config) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastReports)
 	defer cancel()
-	for again := time.NewTicker(20 * time.Millisecond); n.Link.Connected() && n.reporting(); {
-		select {
-		case <-ctx.Done():
+	for poll := time.Tick(20 * time.Millisecond); n.Link.Connected() && slices.ContainsFunc(n.Pods(), n.pending); {
+		if !wake.Wait(ctx, nil, poll) {
 			return
-		case <-again.C:
 		}
 	}
 }
 
 func critical(pod *corev1.Pod) bool {
 	return pod.Spec.Priority != nil && *pod.Spec.Priority >= systemCritical
-}
-
-// reporting reports whether the control plane has not yet acknowledged the newest
-// status of a pod.
-func (n *Node) reporting() bool {
-	for _, p := range n.Pods() {
-		if n.pending(p) {
-			return true
-		}
-	}
-	return false
 }

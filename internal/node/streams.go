@@ -94,10 +94,10 @@ func (n *Node) Exec(ctx context.Context, uid string, start *wherryv1.ExecStart, 
 	defer cancel()
 	in, feed := io.Pipe()
 	if !start.GetStdin() {
-		in.Close() // nothing reads what arrives
+		in.Close() // discard any input
 	}
 	sizes := make(chan runtime.Size, 4)
-	go pump(ctx, cancel, next, feed, sizes) // ends with the stream, which the caller ends
+	go pump(ctx, cancel, next, feed, sizes) // returns when the caller closes the stream
 	defer in.Close()
 	s := runtime.Streams{}
 	if start.GetStdin() {
@@ -160,13 +160,13 @@ func pump(ctx context.Context, gone context.CancelFunc, next func() (*wherryv1.E
 			//nolint:gosec // sizes of terminals fit
 			case sizes <- runtime.Size{Width: uint16(r.Resize.GetWidth()), Height: uint16(r.Resize.GetHeight())}:
 			case <-ctx.Done():
-			default: // a newer one follows
+			default: // the queue is full: drop this size
 			}
 		}
 	}
 }
 
-// sender is a Writer that passes on copies of the data.
+// sender is a Writer that calls the function with a copy of each write.
 type sender func([]byte) error
 
 // Write implements io.Writer.
@@ -193,7 +193,7 @@ func (n *Node) Dial(ctx context.Context, uid, address string) (net.Conn, error) 
 	var conn net.Conn
 	dial := func() (err error) {
 		d := net.Dialer{Timeout: 10 * time.Second, FallbackDelay: -1}
-		conn, err = d.DialContext(ctx, "tcp", address) // an address, so no goroutine looks a name up
+		conn, err = d.DialContext(ctx, "tcp", address) // an IP address: no resolver goroutine leaves the namespace
 		if port, loopback := strings.CutPrefix(address, "127.0.0.1:"); loopback && err != nil {
 			if conn, _ = d.DialContext(ctx, "tcp", "[::1]:"+port); conn != nil { // a program may listen only with IPv6
 				return nil

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// A token is replaced after this part of its lifetime, but after a day at the latest.
+	// A token is replaced after this fraction of its lifetime, but after a day at the latest.
 	refreshFraction = 0.8
 	refreshMost     = 24 * time.Hour
 	// tokenRetryDelay is the delay after a failed replacement; the old token stays in use.
@@ -47,12 +47,12 @@ type heldToken struct {
 // node that boots without the control plane can start its pods with their previous tokens.
 type tokens struct {
 	ask  func(ctx context.Context, namespace, account string, want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
-	file *checkpoint.Store // nil stores none
+	file *checkpoint.Store // nil keeps tokens in memory only
 	now  func() time.Time
 
 	mu    sync.Mutex
 	held  map[tokenName]heldToken
-	key   string // ID of the current signing key; tokens of other keys are replaced
+	key   string // ID of the current signing key; tokens signed by other keys are replaced
 	dirty bool
 	save  wake.Signal
 }
@@ -62,7 +62,7 @@ func newTokens(ask func(ctx context.Context, namespace, account string,
 	return &tokens{ask: ask, file: file, now: time.Now, held: map[tokenName]heldToken{}, save: wake.New()}
 }
 
-// get returns a pod's token: the existing one until it is due for replacement.
+// get returns a pod's token. It requests a new token if the cached token is missing or due for replacement.
 func (t *tokens) get(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceAccountTokenProjection) (string, error) {
 	name := tokenName{Pod: string(pod.UID), Audience: want.Audience, Seconds: 3600}
 	if want.ExpirationSeconds != nil {
@@ -90,7 +90,7 @@ func (t *tokens) get(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceA
 	switch {
 	case err != nil && !ok:
 		return "", err
-	case err != nil: // an old token is better than none
+	case err != nil: // keep using the old token
 		have.Refresh = now.Add(tokenRetryDelay)
 	default:
 		have = heldToken{name, got.Status.Token, refreshAt(now, got.Status.ExpirationTimestamp.Time)}
@@ -213,7 +213,7 @@ func (t *tokens) store() error {
 	return err
 }
 
-// maintainTokens has the pods' tokens replaced in time, and stores them.
+// maintainTokens triggers the replacement of due tokens, and saves the tokens after each change.
 func (n *Node) maintainTokens(ctx context.Context) {
 	tick := time.NewTicker(tokenCheckInterval)
 	defer tick.Stop()
@@ -221,7 +221,7 @@ func (n *Node) maintainTokens(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
-			n.freshTokens()
+			n.refreshDueTokens()
 		case <-n.tokens.save:
 		}
 		if err := n.tokens.store(); err != nil {
@@ -230,8 +230,8 @@ func (n *Node) maintainTokens(ctx context.Context) {
 	}
 }
 
-// freshTokens notifies the workers whose tokens are due for replacement.
-func (n *Node) freshTokens() {
+// refreshDueTokens notifies the workers whose tokens are due for replacement.
+func (n *Node) refreshDueTokens() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	// A pod may not have a worker until the pod network is ready, and may be unknown until the

@@ -81,7 +81,7 @@ func TestTokensAreReplacedInTime(t *testing.T) {
 	now = now.Add(48*time.Minute + time.Second) // 80 % of an hour
 	due(1)
 	down = true
-	want(s, hour, "", "[]#1") // an old token is better than none
+	want(s, hour, "", "[]#1") // the old token stays in use
 	due(0)
 	now = now.Add(tokenRetryDelay)
 	down = false
@@ -108,17 +108,17 @@ func TestTokensAreReplacedInTime(t *testing.T) {
 
 // After a boot, pods wait for the pod network before they get a worker. They keep their previous
 // tokens.
-func TestTokensOfWaitingPodsAreKept(t *testing.T) {
+func TestWaitingPodsKeepTheirTokens(t *testing.T) {
 	n := New(Config{}, Parts{Log: slog.New(slog.DiscardHandler)})
 	waits, gone := tokenName{Pod: "waits"}, tokenName{Pod: "gone"}
 	later := time.Now().Add(time.Hour)
 	n.tokens.held[waits], n.tokens.held[gone] = heldToken{waits, "a", later}, heldToken{gone, "b", later}
-	n.freshTokens()
+	n.refreshDueTokens()
 	if len(n.tokens.held) != 2 {
 		t.Errorf("before the control plane has said which pods there are: %d tokens, want 2", len(n.tokens.held))
 	}
 	n.pods["waits"], n.synced = &corev1.Pod{}, true
-	n.freshTokens()
+	n.refreshDueTokens()
 	if _, ok := n.tokens.held[waits]; !ok || len(n.tokens.held) != 1 {
 		t.Errorf("held %v, want the token of the pod that waits", n.tokens.held)
 	}

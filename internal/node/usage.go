@@ -13,6 +13,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/node/stats"
+	"github.com/wherry-project/wherry/internal/node/wake"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -29,16 +30,12 @@ const machineID = "machine"
 
 // measureUsage measures the usage of the node and its containers until ctx ends.
 func (n *Node) measureUsage(ctx context.Context) {
-	t := time.NewTicker(measureEvery)
-	defer t.Stop()
-	for {
+	for tick := time.Tick(measureEvery); ; {
 		if err := n.measure(ctx); err != nil && ctx.Err() == nil {
 			n.log.Warn("measure resource usage failed", "err", err)
 		}
-		select {
-		case <-ctx.Done():
+		if !wake.Wait(ctx, nil, tick) {
 			return
-		case <-t.C:
 		}
 	}
 }
@@ -76,14 +73,14 @@ func (n *Node) measure(ctx context.Context) error {
 }
 
 // Usage implements nodelink.Streams. It omits a pod if one of its running containers has not been
-// measured over a whole window yet.
+// measured over a full window yet.
 func (n *Node) Usage(context.Context) (*wherryv1.UsageResponse, error) {
 	out := &wherryv1.UsageResponse{}
-	whole, ok := n.sampler.Rate(machineID)
+	machine, ok := n.sampler.Rate(machineID)
 	if !ok {
 		return nil, apierr.Unavailable("node %s has not measured anything yet", n.cfg.Name)
 	}
-	out.Node = usage(whole)
+	out.Node = usage(machine)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, sb := range n.sampled {
@@ -97,7 +94,7 @@ func (n *Node) Usage(context.Context) (*wherryv1.UsageResponse, error) {
 }
 
 // containerUsage returns the usage of a sandbox's running containers, or nil if one of them has
-// not been measured over a whole window yet.
+// not been measured over a full window yet.
 func (n *Node) containerUsage(sb runtime.Sandbox) []*wherryv1.ContainerUsage {
 	var out []*wherryv1.ContainerUsage
 	for _, c := range sb.Containers {
@@ -128,8 +125,7 @@ func (n *Node) DialNoded(ctx context.Context) (net.Conn, error) {
 	return n.parts.Inside(ctx)
 }
 
-// ContainerLogs writes the log of a container, which it finds by name, with the options in the
-// query parameters q.
+// ContainerLogs writes a container's log to out. q holds the options of the kubelet's /containerLogs endpoint.
 func (n *Node) ContainerLogs(ctx context.Context, namespace, pod, container string, q url.Values, out io.Writer) error {
 	r := &wherryv1.LogsRequest{
 		Namespace: namespace, Pod: pod, Container: container, Follow: q.Get("follow") == "true", Previous: q.Get("previous") == "true",

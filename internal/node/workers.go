@@ -15,11 +15,11 @@ import (
 type worker struct {
 	*podworker.Worker
 	pod    *corev1.Pod
-	named  map[api.Key]bool // the objects that the pod names, directly or through others
+	named  map[api.Key]bool // see namedLocked
 	cancel context.CancelFunc
 }
 
-// names reports whether the pod names one of the objects.
+// names reports whether the pod refers to any of the objects.
 func (w *worker) names(objects map[api.Key]bool) bool {
 	for key := range w.named {
 		if objects[key] {
@@ -29,7 +29,7 @@ func (w *worker) names(objects map[api.Key]bool) bool {
 	return false
 }
 
-// namedLocked returns the objects that a pod names, directly or through others.
+// namedLocked returns the objects that a pod refers to, directly or indirectly, such as its claims and their volumes.
 func (n *Node) namedLocked(pod *corev1.Pod) map[api.Key]bool {
 	named := map[api.Key]bool{}
 	assignment.Reach(named, assignment.PodNames(pod), func(key api.Key) api.Object { return n.objects[key] })
@@ -47,7 +47,7 @@ func (n *Node) podGoneLocked(uid string) {
 }
 
 // workLocked passes a pod to its worker, which it starts if necessary. Until the pod network is
-// ready, only pods that already run get a worker.
+// ready, only hostNetwork pods and pods that already run get a worker.
 func (n *Node) workLocked(pod *corev1.Pod) {
 	uid := string(pod.UID)
 	if w := n.workers[uid]; w != nil {

@@ -9,8 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// TestPortsTaken checks which pods keep a new pod from its host port: those that are on the node and have
-// not ended.
+// TestPortsTaken checks that a host port is taken only by pods that have a worker and have not terminated.
 func TestPortsTaken(t *testing.T) {
 	pod := func(uid string, port corev1.ContainerPort) *corev1.Pod {
 		return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: uid, UID: types.UID(uid)},

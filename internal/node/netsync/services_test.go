@@ -30,8 +30,8 @@ type noAnnouncer struct{ Announcer }
 
 func (noAnnouncer) Apply(context.Context, announce.Config) error { return nil }
 
-// TestReportedRevision checks that a revision is reported only once its rules are in the kernel: pods on other nodes
-// stop on the strength of that report.
+// TestReportedRevision checks that a revision is reported only once its rules are in the kernel. Terminating pods on other
+// nodes rely on the report.
 func TestReportedRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &slowProxy{result: make(chan error)}

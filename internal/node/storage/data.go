@@ -110,13 +110,13 @@ func (s *Storage) WriteVolume(ctx context.Context, v *corev1.PersistentVolume, s
 	switch has := s.cfg.Local.Has(name); {
 	case has && s.home(name):
 		return apierr.AlreadyExists("persistentvolumes", name)
-	case has && len(h.Pods) > 0: // pods that wait for missing data are no obstacle
+	case has && len(h.Pods) > 0: // without data, pods are only waiting
 		return s.used(name, h.Pods)
 	}
 	if err := s.cfg.Local.Write(name, size, data, old); err != nil {
 		return dataError(name, err)
 	}
-	s.refreshPods(func(p *corev1.Pod, v *corev1.Volume) bool { return s.volumeName(p, v) == name }) // they may wait for the data
+	s.refreshPods(func(p *corev1.Pod, v *corev1.Volume) bool { return s.volumeName(p, v) == name }) // pods may be waiting for the data
 	return nil
 }
 

@@ -19,7 +19,7 @@ func TestDeletedVolumes(t *testing.T) {
 	deleted := func(node string) bool { return len(deletedVolumes(objects, node)) > 0 }
 	v.Finalizers = append(v.Finalizers, claims.VolumeFinalizer)
 	if deleted("n1") {
-		t.Error("the data of a volume are removed that is not deleted")
+		t.Error("the data of a volume that is not deleted is removed")
 	}
 	v.DeletionTimestamp = &metav1.Time{}
 	if deleted("n1") {
