@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/placement"
@@ -49,11 +48,15 @@ func (w *Worker) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {
 		return fmt.Errorf("error processing PVC %s/%s: "+format, append([]any{w.pod.Namespace, name}, args...)...)
 	}
 	claim, ok := w.node.Cluster.Claim(w.pod.Namespace, name)
-	switch {
-	case !ok:
+	if !ok {
 		return nil, fail("failed to fetch PVC from API server: persistentvolumeclaims %q not found", name)
-	case v.Ephemeral != nil && !metav1.IsControlledBy(claim, w.pod):
-		return nil, fmt.Errorf("PVC %s/%s was not created for pod %[1]s/%s (pod is not owner)", claim.Namespace, name, w.pod.Name)
+	}
+	if v.Ephemeral != nil {
+		if err := claims.CheckOwner(claim, w.pod); err != nil {
+			return nil, err
+		}
+	}
+	switch {
 	case claim.DeletionTimestamp != nil && !slices.Contains(claim.Finalizers, claims.Finalizer):
 		return nil, fail("PVC is being deleted")
 	case claim.Status.Phase != corev1.ClaimBound || claim.Spec.VolumeName == "":

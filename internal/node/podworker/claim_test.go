@@ -63,3 +63,16 @@ func TestClaims(t *testing.T) {
 		})
 	}
 }
+
+// TestForeignEphemeralClaim checks that a pod cannot mount a claim that only has the name of its ephemeral volume's claim.
+func TestForeignEphemeralClaim(t *testing.T) {
+	p, c := &corev1.Pod{}, &corev1.PersistentVolumeClaim{}
+	p.Namespace, p.Name, c.Namespace, c.Name = "demo", "web", "demo", "web-v"
+	w, cl := lone(t, p)
+	cl.claims = map[string]*corev1.PersistentVolumeClaim{"demo/web-v": c}
+	_, err := w.volume(t.Context(),
+		&corev1.Volume{Name: "v", VolumeSource: corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{}}})
+	if want := "PVC demo/web-v was not created for pod demo/web (pod is not owner)"; !strings.HasSuffix(fmt.Sprint(err), want) {
+		t.Errorf("error %v, want %s", err, want)
+	}
+}
