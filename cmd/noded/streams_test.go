@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +16,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
@@ -54,7 +54,7 @@ func TestStreams(t *testing.T) {
 			t.Errorf("member %d: a command that hangs returned no error", n)
 		}
 		cancel()
-		dials(t, c, m)
+		t.Run("dial", func(t *testing.T) { dials(t, c, m) })
 	}
 	// A followed log ends with the container.
 	log, err := c.members[0].nodes.Logs(t.Context(), testcluster.Admin, "demo", "p", &corev1.PodLogOptions{Follow: true})
@@ -79,7 +79,7 @@ func TestStreams(t *testing.T) {
 // dials connects to a port of the pod, which is on loopback here, and checks that the client can
 // close its sending direction and still receive the answer.
 func dials(t *testing.T, c *cluster, m *testMember) {
-	t.Helper()
+	testkit.NeedsRoot(t) // to enter the pod's namespace
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -99,14 +99,6 @@ func dials(t *testing.T, c *cluster, m *testMember) {
 		served <- err
 	}()
 	conn, err := m.nodes.Dial(t.Context(), testcluster.Admin, "demo", "p", port)
-	if testkitNeedsRoot(err) {
-		t.Log("not root: no connection into a namespace")
-		l.Close()
-		if err := <-served; err == nil {
-			t.Error("the connection was accepted")
-		}
-		return
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,8 +120,6 @@ func dials(t *testing.T, c *cluster, m *testMember) {
 		t.Errorf("dial a closed port: %v", err)
 	}
 }
-
-func testkitNeedsRoot(err error) bool { return err != nil && os.Geteuid() != 0 }
 
 func TestImages(t *testing.T) {
 	c := up(t, 1)

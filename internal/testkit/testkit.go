@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
 )
 
 // pause is the interval at which Eventually calls its condition.
@@ -31,6 +32,17 @@ func Needs(t testing.TB, has bool, reason string) {
 	default:
 		t.Skip(reason)
 	}
+}
+
+// Capable reports whether the process has a capability, such as unix.CAP_SYS_RESOURCE, which even root lacks in many
+// containers. It is for tests that check one behaviour with the capability and another without.
+func Capable(t testing.TB, capability uint) bool {
+	t.Helper()
+	var sets [2]unix.CapUserData
+	if err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0]); err != nil {
+		t.Fatal(err)
+	}
+	return sets[capability/32].Effective&(1<<(capability%32)) != 0
 }
 
 // endTimeout bounds the wait for goroutines that were asked to end. It is long because they may be

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/runtimetest"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -562,16 +564,21 @@ func limitFiles(r *Runtime, want map[string]string) map[[2]string]string {
 func TestLackOfPrivilegeIsAWarning(t *testing.T) {
 	p := newPod(t, runtime.SandboxConfig{})
 	low, high := -500, 700
-	_, c := p.run(func(c *runtime.ContainerConfig) { c.OOMScoreAdj = &low }, "exit", "0")
-	t.Log(c.Warnings)
+	capable := testkit.Capable(t, unix.CAP_SYS_RESOURCE)
+	t.Log("CAP_SYS_RESOURCE:", capable)
+	got, c := p.run(func(c *runtime.ContainerConfig) { c.OOMScoreAdj = &low }, "read", "/proc/self/oom_score_adj")
+	if warned := strings.Contains(fmt.Sprint(c.Warnings), "oom_score_adj"); warned == (got == "-500") || warned && capable {
+		t.Errorf("lowered oom_score_adj: %q, warnings %q", got, c.Warnings)
+	}
 	if got, _ := p.run(func(c *runtime.ContainerConfig) { c.OOMScoreAdj = &high }, "read", "/proc/self/oom_score_adj"); got != "700" {
 		t.Errorf("raised oom_score_adj: %q", got)
 	}
 	_, c = p.run(func(c *runtime.ContainerConfig) {
 		c.Rlimits = []runtime.Rlimit{{Name: "nofile", Soft: 1 << 30, Hard: 1 << 30}}
 	}, "exit", "0")
-	if c.ExitCode != 0 {
-		t.Errorf("%+v", c)
+	var own unix.Rlimit
+	must(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &own))
+	if warned := strings.Contains(fmt.Sprint(c.Warnings), "limit nofile"); c.ExitCode != 0 || warned != (!capable && own.Max < 1<<30) {
+		t.Errorf("raised nofile above %d: %+v", own.Max, c)
 	}
-	t.Log(c.Warnings)
 }

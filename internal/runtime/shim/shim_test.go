@@ -304,9 +304,7 @@ func TestWeight(t *testing.T) {
 }
 
 func TestCgroup(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root: makes cgroups")
-	}
+	testkit.NeedsRoot(t)
 	g, err := FindCgroups()
 	if err != nil {
 		t.Fatal(err)

@@ -104,7 +104,11 @@ func TestVolume(t *testing.T) {
 
 	v.Size = 128 * mib
 	size, err := b.d.Expand(t.Context(), v, b.dir, b.target)
-	if errors.Is(err, unix.EPERM) { // this machine has no CAP_SYS_RESOURCE
+	if !testkit.Capable(t, unix.CAP_SYS_RESOURCE) {
+		t.Log("no CAP_SYS_RESOURCE: online expansion is NOT tested, only its refusal and the expansion at the next mount")
+		if !errors.Is(err, unix.EPERM) || !strings.Contains(err.Error(), "CAP_SYS_RESOURCE") {
+			t.Fatalf("online expansion returned %v, want an error that names the missing capability", err)
+		}
 		b.release(v)
 		b.use(v, volumes.User{})
 	} else if err != nil || size != v.Size {
