@@ -1,6 +1,6 @@
 //go:build cgo && seccomp
 
-// Command podrun creates one container, or runs one program in an existing one, and exits.
+// Command podrun creates one container, or runs a program in an existing container, and exits.
 // podshim starts it and becomes the parent of the program. podrun is the only program that links
 // libcontainer, and the only one that needs cgo:
 //

@@ -1,6 +1,6 @@
-// Package cli implements the command wherry: all kubectl commands, from k8s.io/kubectl,
-// and those for managing the cluster. All of them follow kubectl's conventions for
-// finding the kubeconfig, reporting errors and exit codes.
+// Package cli implements the command wherry: all kubectl commands, from k8s.io/kubectl, and the
+// commands for managing the cluster. All of them follow kubectl's conventions for finding the
+// kubeconfig, reporting errors and exit codes.
 package cli
 
 import (
@@ -27,8 +27,8 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 )
 
-// AdminKubeconfig is the kubeconfig that `controld init` writes. It is used if no other
-// one is configured or found.
+// AdminKubeconfig is the kubeconfig that `controld init` writes. It is used if no other kubeconfig
+// is configured or found.
 const AdminKubeconfig = "/etc/wherry/admin.kubeconfig"
 
 // Main runs the command line and does not return: kubectl's commands exit the process
@@ -118,8 +118,8 @@ type command struct {
 	server  string // the reachable server, set by reached
 }
 
-// run returns a cobra RunE function whose ctx is cancelled by an interrupt. main does
-// not do this for all commands, because kubectl's rely on the signal's default action.
+// run returns a cobra RunE function whose ctx is cancelled by an interrupt. main does not do this
+// for all commands, because kubectl's commands rely on the signal's default action.
 func run(f func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
 	return func(_ *cobra.Command, args []string) error {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

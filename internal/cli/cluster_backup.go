@@ -88,7 +88,7 @@ func (c *command) local(name, use, short, long string) *cobra.Command {
 	}
 }
 
-// controld returns the path of the controld program: next to this one, or in $PATH.
+// controld returns the path of the controld program: next to this program, or in $PATH.
 func controld() (string, error) {
 	if self, err := os.Executable(); err == nil {
 		beside := filepath.Join(filepath.Dir(self), "controld")

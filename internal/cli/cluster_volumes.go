@@ -18,10 +18,11 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/backup"
 )
 
-// volumesDir returns the directory beside a backup of the cluster that has those of its volumes.
+// volumesDir returns the directory of the volume backups that belong to a cluster backup.
 func volumesDir(file string) string { return file + ".volumes" }
 
-// noOrphans returns an error if there are backups of volumes without the backup of their cluster, which could be another one.
+// noOrphans returns an error if volume backups exist without their cluster backup, because they could belong to another
+// cluster.
 func noOrphans(file string) error {
 	if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -33,8 +34,8 @@ func noOrphans(file string) error {
 		"choose another name, or remove the directory if nobody needs them", volumesDir(file), file)
 }
 
-// backupAll backs up all claims with data on the nodes' disks to a directory. A failure does not keep it from the others. Files of
-// claims that no longer exist are removed when all others are up to date.
+// backupAll backs up all claims with data on the nodes' disks to a directory. It continues after a failure. The files
+// of deleted claims are removed only if every backup has succeeded.
 func (v *volumes) backupAll(ctx context.Context, dir string, passphrase []byte, pause time.Duration) error {
 	list, err := v.kube.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -125,7 +126,7 @@ func (c *command) restoreVolumes() *cobra.Command {
 	return cmd
 }
 
-// restoreFile restores a backup to the claim from which it was made, unless that has data.
+// restoreFile restores a backup to the claim from which it was made, unless the claim has data.
 func (v *volumes) restoreFile(ctx context.Context, file string, passphrase []byte) error {
 	b, err := backup.OpenClaim(file, passphrase)
 	if err != nil {

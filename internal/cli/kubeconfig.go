@@ -50,8 +50,8 @@ func (c *command) kubeconfig(address *string) *cobra.Command {
 	}
 }
 
-// kubeconfigFor returns a kubeconfig for the user of config. It has a context for every
-// member; the current context is one whose member is reachable.
+// kubeconfigFor returns a kubeconfig for the user of config. It has a context for every member; the
+// current context is a reachable member's.
 func kubeconfigFor(config *rest.Config, members []*wherryv1.Member) ([]byte, error) {
 	if err := rest.LoadTLSFiles(config); err != nil {
 		return nil, fmt.Errorf("read the files that the kubeconfig refers to: %w", err)

@@ -99,7 +99,7 @@ func atPort(addresses []string, port *int32) (out []netip.AddrPort) {
 type nodeCheck struct {
 	target  netcheck.Target
 	results []netcheck.Result
-	err     error // why the node could not run it
+	err     error // why the node could not run the check
 }
 
 // checkNodes runs the plan on all nodes. Each probes itself and the nodes that follow it by name.
@@ -138,7 +138,7 @@ func checkNodes(ctx context.Context, kube kubernetes.Interface, plan netcheck.Pl
 	return checks, ctx.Err()
 }
 
-// targetOf returns what the others can probe of a node even if it does not respond.
+// targetOf returns the part of a node's Target that is known even if the node does not respond.
 func targetOf(n *corev1.Node) netcheck.Target {
 	t := netcheck.Target{Node: n.Name}
 	for _, address := range n.Status.Addresses {

@@ -21,8 +21,8 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 )
 
-// answerTimeout is the time limit for a server to accept a connection before the next
-// one is tried.
+// answerTimeout is the time limit for a server to accept a connection before the next server is
+// tried.
 const answerTimeout = time.Second
 
 // places holds the paths of files that show which cluster this machine belongs to.
@@ -102,9 +102,8 @@ func (p places) whyNone(getenv func(string) string) error {
 	return fmt.Errorf("no kubeconfig found: %s; %s", looked, remedy)
 }
 
-// servers returns the URLs under which the cluster of host can be reached: those of
-// equivalent clusters in the kubeconfig and, for a controld's own kubeconfig, those of
-// the members that it knows.
+// servers returns the URLs under which the cluster of host can be reached: the URLs of equivalent
+// clusters in the kubeconfig and, for a controld's own kubeconfig, the URLs of the known members.
 func (p places) servers(host string, raw clientcmdapi.Config) []string {
 	out := []string{host}
 	for _, own := range raw.Clusters {
@@ -140,8 +139,8 @@ func proxied(r *rest.Config) bool {
 	return r.Proxy != nil || os.Getenv("HTTPS_PROXY")+os.Getenv("https_proxy") != ""
 }
 
-// answering returns the first server that accepts a connection. If none does, it
-// returns the first one, so that the user sees the error for that one.
+// answering returns the first server that accepts a connection. If no server does, it returns
+// servers[0], so that the user sees that server's error.
 func answering(servers []string) string {
 	for _, s := range servers {
 		u, err := url.Parse(s)

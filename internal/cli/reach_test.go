@@ -50,8 +50,7 @@ func TestNoKubeconfig(t *testing.T) {
 	}
 }
 
-// TestServers checks that all URLs of the same cluster are found, and none of another
-// one.
+// TestServers checks that all URLs of the same cluster are found, and no URL of another cluster.
 func TestServers(t *testing.T) {
 	dir := t.TempDir()
 	p := places{admin: "/etc/admin", member: write(t, filepath.Join(dir, "member.json"), `{"members":["10.0.0.1:7443","10.0.0.2:7443"]}`)}

@@ -53,7 +53,7 @@ const (
 	nodesResource  = "nodes"
 )
 
-// volumes gives access to claims and their data. Claims without a namespace are in the one of the kubeconfig.
+// volumes gives access to claims and their data. The default namespace is the kubeconfig's.
 type volumes struct {
 	kube        kubernetes.Interface
 	namespace   string
@@ -107,7 +107,7 @@ func (v *volumes) local(ctx context.Context, namespace, name string) (*corev1.Pe
 	return claim, pv, nil
 }
 
-// forPod reports whether a claim was made for a pod, with which it ends.
+// forPod reports whether a claim is owned by a pod, as the claim of an ephemeral volume is.
 func forPod(claim *corev1.PersistentVolumeClaim) bool {
 	owner := metav1.GetControllerOf(claim)
 	return owner != nil && owner.Kind == "Pod"
@@ -126,8 +126,8 @@ func uses(p *corev1.Pod, claim string) bool {
 	return !podstate.Done(p) && slices.ContainsFunc(claims.OfPod(p), func(u claims.Use) bool { return u.Claim == claim })
 }
 
-// place returns the node for a new volume of a size: the given one, otherwise the preferred one if it has room, otherwise the
-// one with the most free space.
+// place returns the node for a new volume: given if it is set, else preferred if that node has room, else the node with
+// the most free space.
 func (v *volumes) place(ctx context.Context, given, preferred string, bytes int64) (string, error) {
 	pvs, err := v.kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -170,7 +170,7 @@ func (v *volumes) place(ctx context.Context, given, preferred string, bytes int6
 	return best, nil
 }
 
-// fits returns why a node with free bytes cannot take a volume that needs some, or nil.
+// fits returns an error if a node is not ready or has less than need bytes free.
 func fits(n *corev1.Node, free, need int64) error {
 	if !slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue

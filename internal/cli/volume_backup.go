@@ -94,7 +94,7 @@ func (c *command) volumeBackup() *cobra.Command {
 	return cmd
 }
 
-// backup writes the data of a claim to a file, and returns how they were kept from changing meanwhile.
+// backup writes the data of a claim to a file, and returns how the copy was kept consistent.
 func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume,
 	file string, passphrase []byte, pause time.Duration,
 ) (string, error) {
@@ -179,7 +179,7 @@ func (v *volumes) restore(ctx context.Context, b *backup.ClaimFile, namespace, n
 	return node, v.bind(ctx, claim, node, func(pv *corev1.PersistentVolume) error { return v.node(node).Write(ctx, pv, b.Size, b) })
 }
 
-// refill writes the data of a volume whose data are lost.
+// refill restores a backup into an existing volume that has lost its data.
 func (v *volumes) refill(ctx context.Context, b *backup.ClaimFile, pv *corev1.PersistentVolume, node string) (string, error) {
 	size := max(b.Size, pv.Spec.Capacity.Storage().Value())
 	lost, err := v.lost(ctx, claims.Home(pv))
@@ -202,7 +202,7 @@ func (v *volumes) refill(ctx context.Context, b *backup.ClaimFile, pv *corev1.Pe
 		return "", err
 	}
 	if err := v.update(ctx, pv.Name, func(pv *corev1.PersistentVolume) *corev1.PersistentVolume {
-		metav1.SetMetaDataAnnotation(&pv.ObjectMeta, claims.HasData, "true") // pods wait for them
+		metav1.SetMetaDataAnnotation(&pv.ObjectMeta, claims.HasData, "true") // pods wait for the data
 		return claims.Moved(pv, node)
 	}); err != nil {
 		return "", err
@@ -246,7 +246,7 @@ func (v *volumes) holder(ctx context.Context, volume string) (string, error) {
 	return "", nil
 }
 
-// look returns an error if a node does not have data of a volume, or if pods use them.
+// look returns an error if a node has no data of a volume, or if pods use the volume.
 func (v *volumes) look(ctx context.Context, node, volume string) error {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
@@ -257,7 +257,7 @@ func (v *volumes) look(ctx context.Context, node, volume string) error {
 	return data.Close()
 }
 
-// update changes a volume, again if something else has changed it meanwhile.
+// update changes a volume, retrying on conflict.
 func (v *volumes) update(ctx context.Context, name string, change func(*corev1.PersistentVolume) *corev1.PersistentVolume) error {
 	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		pv, err := v.kube.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})

@@ -28,8 +28,8 @@ func (d *deleted) claim() (namespace, name string) {
 	return d.Spec.ClaimRef.Namespace, d.Spec.ClaimRef.Name
 }
 
-// deleted returns the deleted volumes of a namespace, or of all if it is empty, the oldest of each node first. Nodes that do
-// not answer are reported and left out.
+// deleted returns the deleted volumes of a namespace, or of all namespaces if namespace is empty, the oldest of each
+// node first. Nodes that do not answer are reported and left out.
 func (v *volumes) deleted(ctx context.Context, namespace string) ([]deleted, error) {
 	nodes, err := v.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -124,7 +124,7 @@ func (c *command) volumePurge() *cobra.Command {
 	return cmd
 }
 
-// purge removes the data of deleted claims, of all if names is empty.
+// purge removes the data of the named deleted claims, or of all deleted claims if names is empty.
 func (v *volumes) purge(ctx context.Context, names []string) error {
 	all, err := v.deleted(ctx, v.namespace)
 	if err != nil {

@@ -92,7 +92,7 @@ func (v *volumes) list(ctx context.Context) ([][5]string, error) {
 	return rows, nil
 }
 
-// useOf says by which pods a claim is used.
+// useOf describes which pods use a claim.
 func useOf(claim *corev1.PersistentVolumeClaim, pods []corev1.Pod) string {
 	var names []string
 	for i := range pods {

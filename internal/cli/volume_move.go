@@ -15,7 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/claims"
 )
 
-// lookEvery is how often a command looks whether a volume has moved.
+// lookEvery is the interval at which a command checks whether a volume has moved.
 const lookEvery = time.Second
 
 func (c *command) volumeMove() *cobra.Command {
@@ -52,7 +52,7 @@ func (c *command) volumeMove() *cobra.Command {
 	return cmd
 }
 
-// move moves a claim of the own namespace to a node and waits for its data, for up to timeout.
+// move moves a claim in the current namespace to a node, and waits up to timeout for the data to arrive.
 func (v *volumes) move(ctx context.Context, name, to string, evict bool, timeout time.Duration) error {
 	claim, pv, err := v.local(ctx, v.namespace, name)
 	if err != nil {
@@ -71,7 +71,7 @@ func (v *volumes) move(ctx context.Context, name, to string, evict bool, timeout
 	if err := movable(name, pods, evict); err != nil {
 		return err
 	}
-	if home := claims.Home(pv); home != to { // otherwise the data are there, and an earlier move ends
+	if home := claims.Home(pv); home != to { // otherwise the data are already there, and this cancels an earlier move
 		if _, err := v.place(ctx, to, "", pv.Spec.Capacity.Storage().Value()); err != nil {
 			return err
 		}
@@ -151,7 +151,7 @@ func movable(claim string, pods []corev1.Pod, evict bool) error {
 	return nil
 }
 
-// evictFrom evicts the pods that use a claim on other nodes than the one to which it moves.
+// evictFrom evicts the pods that use a claim, except on the destination node.
 func (v *volumes) evictFrom(ctx context.Context, claim, to string) error {
 	pods, err := v.users(ctx, v.namespace, claim)
 	if err != nil {

@@ -111,7 +111,7 @@ func (z *zone) servers() []netip.Addr {
 	return slices.Compact(out)
 }
 
-// ns returns NS records for the services in front of this server, or for ns.dns if there are none.
+// ns returns NS records for the services in front of this server, or for ns.dns if no service leads here.
 func (z *zone) ns() result {
 	var out result
 	for _, below := range z.ownServices() {

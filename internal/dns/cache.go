@@ -11,7 +11,7 @@ import (
 const (
 	maxCacheTTL  = 30 * time.Second
 	maxCacheSize = 4096 // bytes of one answer
-	evictLook    = 16   // entries examined to find one to evict
+	evictLook    = 16   // entries examined per eviction
 )
 
 // cache holds upstream answers for a short time. It never contains names of the cluster.
@@ -67,8 +67,8 @@ func (c *cache) put(key question, m *dns.Msg, now time.Time) {
 	c.m[key] = cached{msg: m, since: now, expire: now.Add(ttl)}
 }
 
-// evictLocked examines a few entries and drops the expired ones, or else the one that expires
-// first.
+// evictLocked examines a few entries and drops the expired entries or, if none has expired, the
+// entry that expires first.
 func (c *cache) evictLocked(now time.Time) {
 	var oldest question
 	var at time.Time

@@ -60,7 +60,7 @@ import (
 // Config configures a Server.
 type Config struct {
 	Domain    string           // cluster domain; default cluster.local
-	Listen    []netip.AddrPort // UDP and TCP each; port 0 picks one for both
+	Listen    []netip.AddrPort // UDP and TCP each; port 0 picks the same free port for both
 	Upstreams []netip.AddrPort // asked in order; see Server.SetUpstreams
 	TTL       time.Duration    // of the cluster's records; default 5 s, at most 1 h
 	Pods      PodNames         // whether a-b-c-d.N.pod names are answered; default Insecure
@@ -76,7 +76,7 @@ type PodNames int
 // The ways to answer pod names.
 const (
 	Insecure PodNames = iota // with a.b.c.d, if the namespace exists
-	Verified                 // with a.b.c.d, if a pod of the namespace has it
+	Verified                 // with a.b.c.d, if a pod of the namespace has that address
 	Disabled                 // not at all
 )
 

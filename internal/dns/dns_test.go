@@ -247,7 +247,7 @@ func TestSOA(t *testing.T) {
 	}
 }
 
-func TestCaseOfTheQuestionIsKept(t *testing.T) {
+func TestCaseOfTheQuestionIsPreserved(t *testing.T) {
 	s := serve(t, Config{}, cluster())
 	m := ask(t, s, "_HTTP._tcp.Web.default.svc.Cluster.Local.", dns.TypeSRV)
 	srv := m.Answer[0].(*dns.SRV)

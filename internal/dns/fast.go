@@ -20,8 +20,8 @@ const (
 	flagDO                 = 1 << 15 // in the OPT record
 )
 
-// fastConn answers the common queries itself. Its only reader, the library's server, gets the
-// others.
+// fastConn answers the common queries itself. Its only reader, the library's server, gets all other
+// queries.
 type fastConn struct {
 	*net.UDPConn
 	server *Server
@@ -54,7 +54,7 @@ type query struct {
 	limit            int // on the size of the reply
 }
 
-// parse reports whether msg is such a query, with nothing unusual in it.
+// parse reports whether msg is a plain A or AAAA query that the fast path can answer.
 func (q *query) parse(msg []byte) bool {
 	if len(msg) < headerSize {
 		return false

@@ -95,8 +95,8 @@ nameserver
 	if r := got.Resolvers(); len(r) != 2 || r[1] != netip.MustParseAddrPort("[2001:db8::1]:53") {
 		t.Errorf("resolvers %v", r)
 	}
-	if again, _ := ParseResolvConf(strings.NewReader(got.String())); !reflect.DeepEqual(again, want) {
-		t.Errorf("the formatted file parses as %+v", again)
+	if reparsed, _ := ParseResolvConf(strings.NewReader(got.String())); !reflect.DeepEqual(reparsed, want) {
+		t.Errorf("the formatted file parses as %+v", reparsed)
 	}
 	if _, err := ParseResolvConf(strings.NewReader(strings.Repeat("#", maxResolvConf+1))); err == nil {
 		t.Error("a file above the size limit was accepted")

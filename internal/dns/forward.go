@@ -66,7 +66,7 @@ func newForwarder(cfg Config) *forwarder {
 	}
 }
 
-// set replaces the upstreams. Those that remain keep their state.
+// set replaces the upstreams. An upstream that remains keeps its state.
 func (f *forwarder) set(addrs []netip.AddrPort) {
 	known := map[netip.AddrPort]*upstream{}
 	if old := f.upstreams.Load(); old != nil {
@@ -137,7 +137,7 @@ func (f *forwarder) ask(ctx context.Context, req *dns.Msg, q dns.Question, from 
 	return fl.msg.Copy(), nil
 }
 
-// join returns the flight for key and reports whether the caller is its first.
+// join returns the flight for key and reports whether the caller has started it.
 func (f *forwarder) join(key question) (*flight, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -159,9 +159,9 @@ func (f *forwarder) isUpstream(a netip.Addr) bool {
 	return false
 }
 
-// resolve asks the upstreams in order, recently failed ones last, for at most two rounds, until one
-// answers or ctx ends. A failure answer such as SERVFAIL is used only if no upstream has a better
-// one.
+// resolve asks the upstreams in order, recently failed upstreams last, for at most two rounds,
+// until one answers or ctx ends. A failure answer such as SERVFAIL is used only if no upstream has
+// a better answer.
 func (f *forwarder) resolve(ctx context.Context, key question, q dns.Question) (*dns.Msg, error) {
 	var poor *dns.Msg
 	var errs []error
@@ -226,8 +226,8 @@ func (f *forwarder) exchange(ctx context.Context, u *upstream, key question, q d
 	if err != nil || !got.Truncated {
 		return got, err
 	}
-	if whole, err := once(ctx, "tcp", u, m); err == nil {
-		return whole, nil
+	if full, err := once(ctx, "tcp", u, m); err == nil {
+		return full, nil
 	}
 	return got, nil
 }

@@ -224,7 +224,7 @@ func TestCache(t *testing.T) {
 	const soa = "test. 100 IN SOA ns.test. h.test. 1 1 1 1 20"
 	for name, c := range map[string]struct {
 		answer func(*dns.Msg, bool) *dns.Msg
-		kept   bool
+		cached bool
 	}{
 		"positive":            {says("a.test. 300 IN A 192.0.2.1"), true},
 		"no time to live":     {says("a.test. 0 IN A 192.0.2.1"), false},
@@ -243,8 +243,8 @@ func TestCache(t *testing.T) {
 		if second := words(ask(t, s, "A.TEST.", dns.TypeA)); second != first {
 			t.Errorf("%s: first %s, then %s", name, first, second)
 		}
-		if kept := up.asked.Load() == before; kept != c.kept {
-			t.Errorf("%s: kept %v", name, kept)
+		if cached := up.asked.Load() == before; cached != c.cached {
+			t.Errorf("%s: cached %v", name, cached)
 		}
 	}
 }

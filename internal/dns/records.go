@@ -120,7 +120,7 @@ func (e *Edit) DeletePod(namespace, name string) {
 // Records returns the changed records. The Edit can still be used afterwards.
 func (e *Edit) Records() *Records { return e.r.clone() }
 
-// compile converts names to lower case, drops unpublished endpoints and groups the others by name.
+// compile converts names to lower case, drops unpublished endpoints and groups the rest by name.
 func compile(s Service) *service {
 	c := &service{key: objectKey(s.Namespace, s.Name), externalName: s.ExternalName}
 	if s.ExternalName != "" {
@@ -205,8 +205,8 @@ func (r *Records) service(namespace, name string) *service {
 	return s
 }
 
-// names returns the names of an address below the domain: those of the services with that address
-// or, if there are none, those of the endpoints.
+// names returns the names, below the domain, of the services with an address or, if no service has
+// it, of the endpoints with that address.
 func (r *Records) names(a netip.Addr) []string {
 	if services := slices.Collect(r.reverse.below(addressKey(a) + "s")); len(services) > 0 {
 		return services

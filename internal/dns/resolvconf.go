@@ -116,7 +116,7 @@ func (c ResolvConf) limited() (ResolvConf, []string) {
 	return c, said
 }
 
-// mergeOptions adds the pod's options and replaces existing ones with the same name.
+// mergeOptions adds the pod's options, which override existing options of the same name.
 func mergeOptions(have []string, pod []Option) []string {
 	for _, o := range pod {
 		text := o.Name

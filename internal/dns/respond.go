@@ -133,8 +133,8 @@ func adopt(m, got *dns.Msg) {
 	m.Extra = append(m.Extra, own...)
 }
 
-// zone returns a zone that answers a question from the current records, or nil if there are none
-// yet.
+// zone returns a zone that answers a question from the current records, or nil before the first
+// SetRecords.
 func (s *Server) zone(name, spelt string, qtype uint16) *zone {
 	c := s.current.Load()
 	if c == nil {

@@ -75,8 +75,8 @@ func (z *zone) host(s *service, name string) result {
 	return result{answer: z.addresses(z.name, h.unpack())}
 }
 
-// srv answers with the ports of s that want accepts; for a headless service, those of each
-// endpoint. If there are none, the name does not exist.
+// srv answers with the ports of s that want accepts; for a headless service, with the ports of each
+// endpoint. If no port matches, the name does not exist.
 func (z *zone) srv(s *service, want func(Port) bool) result {
 	if !s.has(want) {
 		return nxdomain()

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// threadNS is the network namespace of the calling thread; /proc/self would be that of the
-// process's main thread.
+// threadNS is the network namespace of the calling thread; /proc/self would refer to the main
+// thread's namespace.
 const threadNS = "/proc/thread-self/ns/net"
 
 // Make creates a new, empty network namespace and pins it at path, whose directory it creates if

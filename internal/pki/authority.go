@@ -127,8 +127,8 @@ type Request struct {
 	// User and Groups become the common name and the organizations.
 	User   string
 	Groups []string
-	// Names and Addresses are those that the certificate is valid for as a TLS server.
-	// If both are empty, it is a client certificate only.
+	// Names and Addresses are the subject alternative names for use as a TLS server. If both are
+	// empty, the certificate is only a client certificate.
 	Names     []string
 	Addresses []netip.Addr
 	// Life is the certificate's lifetime; zero means HostLife.

@@ -84,8 +84,8 @@ func (c *CAs) check(leaf *x509.Certificate, shown []*x509.Certificate, usage x50
 	return false, err
 }
 
-// followedBy reports whether next has the same current CA as c, or one that
-// endorsements lead to from c's.
+// followedBy reports whether the current CA of next is the current CA of c, or a successor that a
+// chain of endorsements leads to.
 func (c *CAs) followedBy(next *CAs) bool {
 	at := c.current
 	for range maxFormer + 1 {

@@ -155,9 +155,9 @@ func TestAdoptedCARenews(t *testing.T) {
 	if err := killed.Adopt(last.CAs()); err != nil {
 		t.Fatal(err)
 	}
-	again, err := OpenKeyPair(killed.dir)
+	reopened, err := OpenKeyPair(killed.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	renewed(again, func() {})
+	renewed(reopened, func() {})
 }

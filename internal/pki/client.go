@@ -31,7 +31,7 @@ func (a *Authority) SignClient(r *x509.CertificateRequest, usage x509.KeyUsage, 
 			return nil, errors.New("sign certificate: membership in the group " + group + " cannot be requested")
 		}
 	}
-	// API servers of extensions believe such a user who it acts for.
+	// Extension API servers trust a member's user as a front proxy, which may assert any identity.
 	if strings.HasPrefix(r.Subject.CommonName, memberPrefix) {
 		return nil, errors.New("sign certificate: the user " + r.Subject.CommonName + " is reserved for members of the cluster")
 	}

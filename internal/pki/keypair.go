@@ -159,9 +159,9 @@ func (k *KeyPair) Replace(cert []byte) error {
 // current reports whether the certificate in use is signed by the current CA.
 func (k *KeyPair) current() bool { return k.Leaf().CheckSignatureFrom(k.CA()) == nil }
 
-// Adopt switches to a new CA if the current one has endorsed it, and makes
-// [KeyPair.RenewCertificate] renew the certificate. cas is the result of [Authority.CAs].
-// Adopting the same CAs again, or older ones, has no effect.
+// Adopt switches to a new CA that the current CA has endorsed, and makes [KeyPair.RenewCertificate]
+// renew the certificate. cas is the result of [Authority.CAs]. Adopting the same CAs again, or
+// older CAs, has no effect.
 func (k *KeyPair) Adopt(cas []byte) error {
 	next, err := ParseCAs(cas)
 	if err != nil {
@@ -213,7 +213,7 @@ func (k *KeyPair) PublicDER() []byte { return k.Leaf().RawSubjectPublicKeyInfo }
 func (k *KeyPair) Agree() (*ecdh.PrivateKey, error) {
 	key, ok := k.key.(*ecdsa.PrivateKey)
 	if !ok {
-		return nil, fmt.Errorf("a %T cannot be wrapped to; only ECDSA on P-256 can", k.key)
+		return nil, fmt.Errorf("unsupported key type %T: key wrapping needs ECDSA on P-256", k.key)
 	}
 	return key.ECDH()
 }
@@ -239,9 +239,9 @@ func (k *KeyPair) RenewAt() time.Time {
 const (
 	renewFirst = 5 * time.Second
 	renewLast  = 10 * time.Minute
-	// lookAgain is the longest sleep, so that clock jumps and suspended machines are
+	// maxSleep is the longest sleep, so that clock jumps and suspended machines are
 	// noticed.
-	lookAgain = time.Hour
+	maxSleep = time.Hour
 )
 
 // RenewCertificate renews the certificate whenever RenewAt is reached, until ctx ends. renew
@@ -251,7 +251,7 @@ const (
 func (k *KeyPair) RenewCertificate(ctx context.Context, renew func(ctx context.Context) ([]byte, error), failed func(error)) error {
 	retry := renewFirst
 	for ctx.Err() == nil {
-		wait := min(time.Until(k.RenewAt()), lookAgain)
+		wait := min(time.Until(k.RenewAt()), maxSleep)
 		if wait <= 0 {
 			err := k.renew(ctx, renew)
 			if err == nil {

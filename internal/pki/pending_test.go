@@ -22,8 +22,8 @@ func TestPendingKey(t *testing.T) {
 		return h
 	}
 	first := hash()
-	if again := hash(); again != first {
-		t.Errorf("asked again with %s after %s", again, first)
+	if second := hash(); second != first {
+		t.Errorf("asked again with %s after %s", second, first)
 	}
 	if err := DropPendingKey(dir); err != nil {
 		t.Fatal(err)

@@ -255,9 +255,8 @@ func TestHandshakes(t *testing.T) {
 	}
 }
 
-// TestJoinTrustsOnlyTheChain checks that a server's certificate must be signed by the
-// CA that the token names: presenting that CA beside a certificate of another one is
-// not enough.
+// TestJoinTrustsOnlyTheChain checks that a server's certificate must be signed by the CA that the
+// token names: presenting that CA beside a certificate of another CA is not enough.
 func TestJoinTrustsOnlyTheChain(t *testing.T) {
 	a, thief := authority(t), authority(t)
 	token, err := NewToken(a.Hash())
@@ -311,11 +310,11 @@ func TestRenewal(t *testing.T) {
 	if seen.SerialNumber.Cmp(before) == 0 {
 		t.Error("a new connection still shows the old certificate")
 	}
-	again, err := OpenKeyPair(k.dir)
+	reopened, err := OpenKeyPair(k.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if again.Leaf().SerialNumber.Cmp(seen.SerialNumber) != 0 || again.Self().Key != k.Self().Key {
+	if reopened.Leaf().SerialNumber.Cmp(seen.SerialNumber) != 0 || reopened.Self().Key != k.Self().Key {
 		t.Error("the renewed certificate is not on disk")
 	}
 	if at := k.RenewAt().Sub(k.Leaf().NotBefore); at < 19*24*time.Hour || at > 21*24*time.Hour {

@@ -31,11 +31,11 @@ const maxVerified = 4096
 // once per connection, so that removed members and nodes and users with expired
 // certificates are rejected at once. Only the result of the signature check is cached.
 type Verifier struct {
-	// CAs returns the current CAs, as the same pointer until they change. With fresh it
-	// takes the time to ask the other members. Set it before the Verifier is used; the
-	// default returns the CA passed to NewVerifier.
+	// CAs returns the current CAs, as the same pointer until they change. If fresh is set, it first
+	// catches up with the other members. Set CAs before the Verifier is used; the default returns
+	// the CA passed to NewVerifier.
 	CAs func(fresh bool) *CAs
-	// pinned returns an error for a member or node whose key is not the pinned one.
+	// pinned returns an error for a member or node whose key differs from its pinned key.
 	pinned func(Peer) error
 	now    func() time.Time
 
@@ -44,10 +44,9 @@ type Verifier struct {
 	ours map[[sha256.Size]byte]bool // whether the certificate is of a former CA
 }
 
-// NewVerifier returns a Verifier for the cluster of ca. It calls pinned for every
-// member and node whose certificate is signed by the CA; to reject one, pinned should
-// return an error that wraps [ErrPinned]. now is the clock for checking users'
-// certificates.
+// NewVerifier returns a Verifier for the cluster of ca. It calls pinned for every member and node
+// whose certificate is signed by the CA; to reject a peer, pinned should return an error that wraps
+// [ErrPinned]. now is the clock for checking users' certificates.
 func NewVerifier(ca *x509.Certificate, pinned func(Peer) error, now func() time.Time) *Verifier {
 	cas := &CAs{current: ca}
 	return &Verifier{CAs: func(bool) *CAs { return cas }, pinned: pinned, now: now}
@@ -201,7 +200,7 @@ func clientConfig(verify func(tls.ConnectionState) error) *tls.Config {
 // server verifies the certificate that a server presented.
 func server(s tls.ConnectionState, cas *CAs, accept func(Peer) error) error {
 	if len(s.PeerCertificates) == 0 {
-		return fmt.Errorf("%w: the server shows none", ErrNotOurs)
+		return fmt.Errorf("%w: the server presented no certificate", ErrNotOurs)
 	}
 	c := s.PeerCertificates[0]
 	p := peerOf(c)

@@ -114,8 +114,8 @@ func makeCgroup(all []hierarchy, base, rel string, handDown bool) error {
 	return nil
 }
 
-// delegate enables every controller of the cgroup for its children. It skips those that cannot be
-// enabled: a host then has no limits of that kind.
+// delegate enables every controller of the cgroup for its children. It skips controllers that
+// cannot be enabled: a host then has no limits of that kind.
 func delegate(dir string) {
 	have, _ := os.ReadFile(filepath.Join(dir, "cgroup.controllers"))
 	for c := range strings.FieldsSeq(string(have)) {

@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// giveKubeconfig copies the admin's kubeconfig from the first control to the client and sets its
+// giveKubeconfig copies the admin's kubeconfig from the first member to the client and sets its
 // server to the name that all members share.
 func (t *Testbed) giveKubeconfig(from string) error {
 	b, err := t.ReadFile(from, adminKubeconfig)

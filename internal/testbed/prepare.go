@@ -126,9 +126,8 @@ func ownCgroup(s hostSpec) error {
 	return nil
 }
 
-// unmountNamespacePins unmounts the pins of network namespaces in this host's mount namespace:
-// those of this testbed's switch, which would otherwise live as long as the host, and those of
-// other testbeds.
+// unmountNamespacePins unmounts the pins of network namespaces in this host's mount namespace.
+// Otherwise the switches of this and other testbeds would live as long as the host.
 func unmountNamespacePins() error {
 	pins, err := mountinfo.GetMounts(mountinfo.FSTypeFilter("nsfs"))
 	if err != nil {
@@ -146,7 +145,7 @@ func unmountNamespacePins() error {
 func detach(path string) error {
 	for {
 		err := unix.Unmount(path, unix.MNT_DETACH)
-		if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) { // not a mount, or no longer one
+		if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) { // not a mount point
 			return nil
 		} else if err != nil {
 			return fmt.Errorf("unmount %s: %w", path, err)
@@ -170,7 +169,7 @@ func mount(source, target, kind string, flags uintptr, options string) error {
 func kernelMounts(s hostSpec) error {
 	const safe = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 	// Remove the machine's mounts first: a covered mount would still be listed in mountinfo, where
-	// programs that look for cgroups would find the wrong one.
+	// programs that look for cgroups would find the wrong mount.
 	for _, old := range []string{"/sys", "/dev/shm", "/proc", "/run"} {
 		if err := detach(old); err != nil {
 			return err

@@ -38,7 +38,7 @@ func (t *Testbed) Renumber(ctx context.Context, host string) error {
 		return errors.New("only hosts of a testbed without IPv6 can be renumbered")
 	}
 	a := h.Address.As4()
-	a[2] ^= 16 // no role has it
+	a[2] ^= 16 // a subnet that no role uses
 	next := netip.AddrFrom4(a)
 	t.progress(fmt.Sprintf("change the address of %s from %s to %s", host, h.Address, next))
 	if err := move(filepath.Join("/proc", fmt.Sprint(p.Pid), "ns/net"), h.Address, next); err != nil {
@@ -55,7 +55,7 @@ func (t *Testbed) Renumber(ctx context.Context, host string) error {
 	return t.writeHostsFiles(s)
 }
 
-// move replaces an address of a host's cable.
+// move replaces an address of a host's eth0.
 func move(ns string, old, next netip.Addr) error {
 	l, err := link.Open(ns)
 	if err != nil {
@@ -64,7 +64,7 @@ func move(ns string, old, next netip.Addr) error {
 	defer l.Close()
 	eth0, ok, err := l.Find("eth0")
 	if err != nil || !ok {
-		return errors.Join(errors.New("it has no eth0"), err)
+		return errors.Join(errors.New("the host has no eth0"), err)
 	}
 	// Delete the old address first: the kernel would delete both if they were in
 	// the same network, because the newer one would be secondary.

@@ -153,7 +153,7 @@ func (h *hostInit) launch(r request) error {
 	defer h.mu.Unlock()
 	if d := h.daemons[r.Daemon]; d != nil && d.Running {
 		if r.Wait {
-			return nil // already running: only wait for it
+			return nil // already running: the caller only waits for readiness
 		}
 		return fmt.Errorf("%s is already running on %s", r.Daemon, h.spec.Name)
 	}
@@ -196,7 +196,7 @@ func (h *hostInit) watchReadiness(d *daemonProcess) {
 	for {
 		n, err := d.notify.Read(b)
 		if err != nil {
-			return // it has ended
+			return // the daemon has ended
 		}
 		if slices.Contains(strings.Split(string(b[:n]), "\n"), "READY=1") {
 			h.mu.Lock()

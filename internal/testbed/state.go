@@ -114,9 +114,8 @@ func (s *state) ofRole(r Role) []hostState {
 	return out
 }
 
-// add appends the next host of a role. Addresses are 10.99.ROLE.NUMBER and are valid only behind
-// the testbed's own switch. The client has 10.98.0.2, since Kubernetes' tests take every address in the nodes' /16
-// for that of a node.
+// add appends the next host of a role. Addresses are 10.99.ROLE.NUMBER and are valid only behind the testbed's own
+// switch. The client has 10.98.0.2, since Kubernetes' tests treat every address in the nodes' /16 as a node's.
 func (s *state) add(r Role) (hostState, error) {
 	n := len(s.ofRole(r)) + 1
 	if n > maxOfRole {

@@ -71,7 +71,7 @@ type Options struct {
 	Init string
 	// Members and Nodes are the numbers of hosts that run controld and noded.
 	Members, Nodes int
-	// Families are those of the hosts, pods and services.
+	// Families are the address families of the hosts, pods and services.
 	Families Families
 	// HostsOnly makes the hosts but no cluster.
 	HostsOnly bool
@@ -87,7 +87,7 @@ type Options struct {
 // Testbed is an existing testbed. Its methods are safe for concurrent use by goroutines and
 // processes; conflicting operations wait for each other.
 type Testbed struct {
-	dir      string // the testbed's own
+	dir      string // the testbed's directory
 	name     string
 	progress func(string)
 	stateMu  *sync.Mutex // guards a state that several goroutines change
@@ -138,7 +138,7 @@ func (o Options) validate() error {
 		return fmt.Errorf("invalid address families %q: use %s, %s or %s", o.Families, IPv4, IPv6, DualStack)
 	}
 	if !o.HostsOnly && o.Members == 0 {
-		return fmt.Errorf("a cluster needs at least one control (three to tolerate the loss of one)")
+		return fmt.Errorf("a cluster needs at least one member (three to tolerate the loss of one)")
 	}
 	if os.Geteuid() != 0 {
 		return fmt.Errorf("a testbed needs namespaces, mounts and cgroups: run the command as root")

@@ -362,7 +362,7 @@ func TestPowerAndCable(t *testing.T) {
 		"cat /etc/wherry/kept /run/lost 2>/dev/null; grep -c started /var/lib/wherry/starts; ls /mnt/mark 2>/dev/null; hostname"); got != "kept\n2\nc1" {
 		t.Errorf("after power-on: %q", got)
 	}
-	if again := must(t, bed, "c1", "cat", "/proc/sys/kernel/random/boot_id"); again == boot {
+	if second := must(t, bed, "c1", "cat", "/proc/sys/kernel/random/boot_id"); second == boot {
 		t.Error("the boot id is the old one")
 	}
 }
@@ -372,7 +372,7 @@ func execErr(t *testing.T, bed *Testbed, host string) error {
 	return err
 }
 
-// greet connects from the client to a control's daemon and returns the name that it sends.
+// greet connects from the client to a member's daemon and returns the name that it sends.
 func greet(t *testing.T, bed *Testbed, host string, within time.Duration) (string, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), within)
 	defer cancel()
@@ -454,7 +454,7 @@ func TestDownAfterCrash(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(after) // the moment is the point
+		time.Sleep(after) // varies the moment of the kill
 		cmd.Process.Kill()
 		cmd.Wait()
 	}

@@ -16,9 +16,9 @@ func onThread(fn func() error) error {
 	run = func() {
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			again := make(chan struct{})
-			go func() { run(); close(again) }() // blocks this thread, so the next attempt gets another one
-			<-again
+			retried := make(chan struct{})
+			go func() { run(); close(retried) }() // blocks this thread, so the next attempt gets another thread
+			<-retried
 			runtime.UnlockOSThread()
 			return
 		}

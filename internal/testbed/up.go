@@ -113,8 +113,8 @@ func (t *Testbed) Add(ctx context.Context, r Role) (Machine, error) {
 	return h.Machine, t.joinAll(ctx, s, h.Machine)
 }
 
-// writeHostsFiles updates /etc/hosts on every running host. The others get it when they are
-// powered on.
+// writeHostsFiles updates /etc/hosts on every running host. A host that is off gets the file when
+// it is powered on.
 func (t *Testbed) writeHostsFiles(s *state) error {
 	for _, h := range s.Hosts {
 		if !t.isOn(h.Name) {

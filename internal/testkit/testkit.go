@@ -1,5 +1,5 @@
-// Package testkit contains helpers that tests share: a goroutine leak check, waiting with a
-// deadline, and conditions such as root. Only tests import it; it is outside the layers.
+// Package testkit contains helpers that tests share: a goroutine leak check, waiting with a deadline, skipping without
+// root, scratch network namespaces, loopback addresses, gRPC servers and random API objects. Only tests import it.
 package testkit
 
 import (

@@ -165,8 +165,8 @@ func IgnoreNotFound(err error) error {
 }
 
 // StatusOf returns the Status that a Kubernetes client receives for err, including kind and
-// apiVersion. If err wraps an [Error], the Status is that of the Error, without the text of the
-// wrappers. StatusOf(nil) is success.
+// apiVersion. If err wraps an [Error], StatusOf returns that Error's Status, without the text of
+// the wrappers. StatusOf(nil) is success.
 func StatusOf(err error) metav1.Status {
 	meta := metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
 	if err == nil {

@@ -44,8 +44,8 @@ func ToGRPC(err error) error {
 }
 
 // FromGRPC converts the error of a gRPC call. If the server sent an error of this package, it
-// returns that error, otherwise one of the kind that corresponds to the gRPC code. It returns other
-// errors and io.EOF unchanged.
+// returns that error, otherwise an error of the kind that corresponds to the gRPC code. It returns
+// other errors and io.EOF unchanged.
 func FromGRPC(err error) error {
 	var mine *Error
 	if err == nil || err == io.EOF || errors.As(err, &mine) {

@@ -1,5 +1,4 @@
-// Package backoff provides exponential back-off: each delay between the attempts of something that
-// fails is twice as long as the previous one, up to a limit.
+// Package backoff provides exponential back-off: the delay between attempts doubles, up to a limit.
 package backoff
 
 import (
@@ -22,8 +21,8 @@ func (b *Backoff) Next() time.Duration {
 	return d
 }
 
-// Delay returns the delay after n earlier ones, for callers that count the attempts themselves: first for 0,
-// then twice as much each time, up to last.
+// Delay returns the delay that follows n earlier delays, for callers that count the attempts themselves:
+// first for 0, then twice as much each time, up to last.
 func Delay(first, last time.Duration, n int) time.Duration {
 	for ; n > 0 && first > 0 && first < last; n-- {
 		first *= 2

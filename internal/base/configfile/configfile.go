@@ -36,7 +36,7 @@ func Load(file string, required bool, config any, flags *pflag.FlagSet) error {
 	return restore()
 }
 
-// given returns a function that sets the flags of the command line to their present values again.
+// given returns a function that restores the current values of the flags set on the command line.
 func given(flags *pflag.FlagSet) (restore func() error) {
 	var all []func() error
 	flags.Visit(func(f *pflag.Flag) {
@@ -81,7 +81,7 @@ func Create(file string, config, defaults any) error {
 	if err != nil {
 		return fmt.Errorf("encode the configuration: %w", err)
 	}
-	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil { //nolint:gosec // its files say who may read them
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil { //nolint:gosec // each file has its own permissions
 		return fmt.Errorf("create the configuration's directory: %w", err)
 	}
 	return atomicfile.Write(file, append([]byte("# Each key is also a flag; --help describes them.\n"), text...), 0o644)

@@ -18,7 +18,7 @@ func TestStayAt(t *testing.T) {
 	own, next := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.7")
 	for _, tt := range []struct {
 		name  string
-		looks string // the addresses at each check: o the old one, n a new one, b both, - none
+		looks string // the addresses at each check: o old, n new, b both, - none
 		ends  bool
 	}{
 		{"nothing changes", "oooo", false},

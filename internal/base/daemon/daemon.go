@@ -1,7 +1,7 @@
-// Package daemon runs a program that consists of parts. It starts them in order, each
-// when the previous one is ready, and stops them in reverse order, each with a time
-// limit. It also notifies the service manager, and can run a group of parts only while
-// this member is the leader.
+// Package daemon runs a program that consists of parts. It starts them in order, each when its predecessor is ready,
+// and stops them in reverse order, each with a time limit. It also notifies the service manager, and can run a group of
+// parts only while this member is the leader. It provides the signal handling, the debug listener, the heap tuning and
+// the address detection that both daemons share.
 package daemon
 
 import (

@@ -195,7 +195,7 @@ func TestWhileLeading(t *testing.T) {
 	})
 }
 
-func TestLeadersGroupIsStartedAgain(t *testing.T) {
+func TestLeadersGroupIsRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var tries []time.Duration
 		c := &crown{changed: make(chan struct{}), leads: true, term: 1}

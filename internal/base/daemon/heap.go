@@ -10,9 +10,9 @@ import (
 
 // HeapConfig configures TuneHeap. All fields must be positive.
 type HeapConfig struct {
-	// Percent is the minimum room in percent of the live heap, as in GOGC.
+	// Percent is the minimum heap growth between collections, in percent of the live heap, as in GOGC.
 	Percent int
-	// Headroom is the minimum room in bytes.
+	// Headroom is the minimum heap growth between collections, in bytes.
 	Headroom uint64
 	// Every is how often TuneHeap checks whether the program is idle. It is idle if it has allocated
 	// less than Rest bytes since the last check.
@@ -20,7 +20,7 @@ type HeapConfig struct {
 	Rest  uint64
 }
 
-// maxPercent limits the room of a nearly empty heap.
+// maxPercent limits GOGC for a nearly empty heap.
 const maxPercent = 1000
 
 // TuneHeap tunes the garbage collector until ctx ends. While the daemon works, its heap may grow, so
@@ -54,7 +54,7 @@ func TuneHeap(ctx context.Context, c HeapConfig) {
 
 // afterGC signals collected after the next collection, once.
 func afterGC(collected chan<- struct{}) {
-	unreachable := &struct{ self *int }{new(int)} // a pointer field keeps it in a memory block of its own
+	unreachable := &struct{ self *int }{new(int)} // a pointer field keeps the object out of the tiny allocator's shared blocks
 	runtime.AddCleanup(unreachable, func(c chan<- struct{}) {
 		select {
 		case c <- struct{}{}:
@@ -77,7 +77,7 @@ func readHeap() heapSample {
 
 type tuner struct {
 	HeapConfig
-	percent int    // the current setting; 0 before the first one
+	percent int    // the current setting; 0 until tune has set it
 	seen    uint64 // allocated at the last check
 	freed   uint64 // allocated when memory was last returned to the machine
 }
@@ -86,7 +86,7 @@ type tuner struct {
 func (k *tuner) tune(s heapSample) {
 	p := k.percentFor(s.live)
 	if d := p - k.percent; d*10 < k.percent && -d*10 < k.percent {
-		return // changing it stops the program for a moment
+		return // SetGCPercent stops the world briefly
 	}
 	k.percent = p
 	debug.SetGCPercent(p)

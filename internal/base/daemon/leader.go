@@ -9,21 +9,20 @@ import (
 
 // Back-off for restarting a group that failed.
 const (
-	againFirst = time.Second
-	againLast  = 30 * time.Second
+	restartFirst = time.Second
+	restartLast  = 30 * time.Second
 )
 
 // Leading reports whether this member is the leader and ready to act, and in which
 // term. The returned channel is closed when that changes.
 type Leading func() (term uint64, leads bool, changed <-chan struct{})
 
-// WhileLeading returns a part that runs a group of parts only while this member is the
-// leader. It starts them when the member becomes leader and stops them, in reverse
-// order, when it loses leadership, also between two consecutive terms. parts returns
-// new parts for each term. If one fails, the group is stopped and, while the term
-// lasts, restarted with exponential back-off; the daemon keeps running. If a group does
-// not stop in time, the returned part fails, so that the groups of two terms never run
-// at the same time.
+// WhileLeading returns a part that runs a group of parts only while this member is the leader. It
+// starts them when the member becomes leader and stops them, in reverse order, when it loses
+// leadership, also between two consecutive terms. parts returns new parts for each term. If a part
+// fails, the group is stopped and, while the term lasts, restarted with exponential back-off; the
+// daemon keeps running. If a group does not stop in time, the returned part fails, so that the
+// groups of two terms never run at the same time.
 func WhileLeading(name string, log *slog.Logger, leading Leading, parts func(term uint64) []Part) Part {
 	return Part{Name: name, Grace: 3 * Grace, Run: func(ctx context.Context, ready func()) error {
 		ready()
@@ -56,15 +55,15 @@ func serveTerm(ctx context.Context, log *slog.Logger, leading Leading, term uint
 	}()
 	log.Info("leading")
 	defer log.Info("no longer leading")
-	for again := againFirst; ctx.Err() == nil; again = min(2*again, againLast) {
+	for delay := restartFirst; ctx.Err() == nil; delay = min(2*delay, restartLast) {
 		err := Run(ctx, log, nil, parts(term)...)
 		var late *LateError
 		if errors.As(err, &late) {
 			return err
 		}
 		if err != nil && ctx.Err() == nil {
-			log.Error("group failed", "err", err, "again", again)
-			wait(ctx, nil, again)
+			log.Error("group failed", "err", err, "retryAfter", delay)
+			wait(ctx, nil, delay)
 		}
 	}
 	return nil

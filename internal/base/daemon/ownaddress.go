@@ -31,7 +31,7 @@ func OwnAddress() (netip.Addr, error) {
 		"this machine has %d addresses and no default route; set advertise-address to the one by which other machines reach it", len(found))
 }
 
-// global returns the IPv4 addresses at which other machines might reach this one. sys is the
+// global returns this machine's global IPv4 addresses, except on internal bridges. sys is the
 // kernel's directory of network interfaces.
 func global(sys string) ([]netip.Addr, error) {
 	links, err := net.Interfaces()

@@ -68,7 +68,7 @@ func (k kdf) append(b []byte) []byte {
 	return append(b, k.threads)
 }
 
-// ciphers derives the cipher that verifies the passphrase and the one that encrypts the chunks.
+// ciphers derives the cipher that verifies the passphrase and the cipher that encrypts the chunks.
 func (k kdf) ciphers(passphrase, head []byte) (check, chunks cipher.AEAD, err error) {
 	secret := argon2.IDKey(passphrase, k.salt, k.cost.Passes, k.cost.Memory, k.threads, keyBytes)
 	sum := sha256.Sum256(head)
@@ -112,7 +112,7 @@ func NewWriter(to io.Writer, passphrase, about []byte, cost Cost) (*Writer, erro
 		return nil, errors.New("the passphrase is empty")
 	}
 	if len(about) > maxAbout {
-		return nil, fmt.Errorf("archive: %d bytes about it are too many", len(about))
+		return nil, fmt.Errorf("archive: description of %d bytes is too long", len(about))
 	}
 	k := kdf{salt: make([]byte, saltBytes), cost: cost, threads: kdfThreads}
 	if _, err := rand.Read(k.salt); err != nil {

@@ -85,7 +85,7 @@ func (k Key) ID() uint32 { return k.id }
 // Bytes returns the secret key itself, to be wrapped or stored in an archive.
 func (k Key) Bytes() []byte { return append([]byte(nil), k.raw...) }
 
-// Seal encrypts plain. The name is authenticated but not stored; Open needs the same one.
+// Seal encrypts plain. The name is authenticated but not stored; Open needs the same name.
 func (k Key) Seal(name string, plain []byte) ([]byte, error) {
 	if k.aead == nil {
 		return nil, ErrNoKey

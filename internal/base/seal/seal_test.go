@@ -39,8 +39,8 @@ func TestSealOpen(t *testing.T) {
 		if id, err := seal.KeyOf(sealed); id != 7 || err != nil {
 			t.Errorf("key %d, %v", id, err)
 		}
-		again, err := k.Seal("secrets/a/b", plain)
-		if err != nil || bytes.Equal(again, sealed) {
+		second, err := k.Seal("secrets/a/b", plain)
+		if err != nil || bytes.Equal(second, sealed) {
 			t.Errorf("the same twice: %v", err)
 		}
 		got, err := k.Open("secrets/a/b", sealed)

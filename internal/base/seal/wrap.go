@@ -31,11 +31,11 @@ func PublicKey(der []byte) (*ecdh.PublicKey, error) {
 	}
 	pub, ok := k.(*ecdsa.PublicKey)
 	if !ok {
-		return nil, fmt.Errorf("member's public key: it is a %T; only ECDSA on P-256 can be wrapped to", k)
+		return nil, fmt.Errorf("member's public key: unsupported type %T: key wrapping needs ECDSA on P-256", k)
 	}
 	e, err := pub.ECDH()
 	if err != nil || e.Curve() != ecdh.P256() {
-		return nil, errors.New("member's public key: only ECDSA on P-256 can be wrapped to")
+		return nil, errors.New("member's public key: key wrapping needs ECDSA on P-256")
 	}
 	return e, nil
 }

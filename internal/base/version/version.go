@@ -20,8 +20,8 @@ const (
 // Set by the linker; the defaults are the values that the Go tool embeds in the program.
 var commit, date string
 
-// String returns the version of Kubernetes, with that of Wherry's build as build metadata.
-// Invalid characters in it are replaced by '-'.
+// String returns the Kubernetes version, with Wherry's build as build metadata. Invalid characters
+// in build are replaced by '-'.
 func String(build string) string {
 	clean := strings.Map(func(r rune) rune {
 		if r == '-' || r == '.' || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' {

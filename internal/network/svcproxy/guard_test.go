@@ -87,12 +87,12 @@ func TestHostKeepsItsPorts(t *testing.T) {
 func TestOwnConnections(t *testing.T) {
 	r := newRack(t, network.EncapAuto)
 	a := r.pod(0, "a")
-	r.serve(r.outside, "", "control")
+	r.serve(r.outside, "", "member")
 	thief := service("demo/thief", "10.96.1.1", Port{Protocol: TCP, Port: 80, NodePort: 30080, Endpoints: []netip.AddrPort{at(a)}})
 	thief.ExternalIPs = []netip.Addr{addr("10.0.0.9")}
 	r.apply(0, []Service{thief})
 	r.answers(r.nodes[0], "tcp4", "10.0.0.9:80", "a 10.0.0.1")
-	for to, want := range map[string]string{"10.0.0.9:80": "control 10.0.0.1", "10.96.1.1:80": "a 10.0.0.1",
+	for to, want := range map[string]string{"10.0.0.9:80": "member 10.0.0.1", "10.96.1.1:80": "a 10.0.0.1",
 		"10.0.0.1:30080": "a 10.0.0.1"} {
 		var c net.Conn
 		err := netns.Do(r.nodes[0], func() (err error) {

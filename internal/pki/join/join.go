@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	// connectTimeout is the time limit for connecting to one address, answerTimeout the
-	// one for a join request.
+	// connectTimeout is the time limit for connecting to one address, and answerTimeout the limit
+	// for a join request.
 	connectTimeout = 5 * time.Second
 	answerTimeout  = time.Minute
-	// askAgain is the pause between two requests to a cluster that has no leader.
-	askAgain = 500 * time.Millisecond
+	// retryAfter is the pause between two requests to a cluster that has no leader.
+	retryAfter = 500 * time.Millisecond
 )
 
 // Addresses parses a list in the form that users write, HOST:PORT[,HOST:PORT…].
@@ -41,8 +41,8 @@ func Addresses(list string) ([]string, error) {
 	return all, nil
 }
 
-// Send sends the request to the first address that responds. If that member rejects the
-// request, Send does not try the others, because they would reject it too.
+// Send sends the request to the first address that responds. If that member rejects the request,
+// Send does not try the other addresses, because they would reject it too.
 func Send(ctx context.Context, addresses []string, token pki.Token, r *wherryv1.JoinRequest) (*wherryv1.JoinResponse, error) {
 	var all error
 	r.Level = uint32(level.Newest)
@@ -90,7 +90,7 @@ func request(ctx context.Context, cluster wherryv1.ClusterClient, r *wherryv1.Jo
 		select {
 		case <-ctx.Done():
 			return nil, err
-		case <-time.After(askAgain):
+		case <-time.After(retryAfter):
 		}
 	}
 }

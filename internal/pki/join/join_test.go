@@ -55,11 +55,11 @@ func TestJoinDuringElection(t *testing.T) {
 		{"no leader", []error{none, lost, none}, 4},
 		{"refused", []error{apierr.New(apierr.ErrForbidden, "unknown join token")}, 1},
 		{"no connection", []error{apierr.Unavailable(`connection error: desc = "transport: authentication handshake failed"`)}, 1},
-		{"no leader for long", slices.Repeat([]error{none}, 1000), int(answerTimeout / askAgain)},
+		{"no leader for long", slices.Repeat([]error{none}, 1000), int(answerTimeout / retryAfter)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				ctx, cancel := context.WithTimeout(t.Context(), answerTimeout-askAgain/2)
+				ctx, cancel := context.WithTimeout(t.Context(), answerTimeout-retryAfter/2)
 				defer cancel()
 				cluster := &electing{errs: tt.errs}
 				answer, err := request(ctx, cluster, nil)

@@ -97,7 +97,7 @@ func (d *Driver) ControllerGetCapabilities(
 	}}}, nil
 }
 
-// sizeFile is the extended name of the file with a volume's size, beside its directory.
+// sizeFile is the suffix of the file, beside a volume's directory, that holds the volume's size.
 const sizeFile = ".size"
 
 // CreateVolume implements the CSI service. The ID of a volume is its name.
@@ -149,7 +149,7 @@ func (d *Driver) ValidateVolumeCapabilities(
 func remove(mount string) error {
 	for {
 		if err := unix.Unmount(mount, unix.UMOUNT_NOFOLLOW); errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) {
-			break // nothing is mounted there any more
+			break // not mounted
 		} else if err != nil {
 			return err
 		}

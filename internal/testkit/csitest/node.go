@@ -80,7 +80,7 @@ func (d *Driver) NodeUnstageVolume(ctx context.Context, r *csiapi.NodeUnstageVol
 	return &csiapi.NodeUnstageVolumeResponse{}, nil
 }
 
-// NodePublishVolume implements the CSI service. It creates the volumes that are part of a pod.
+// NodePublishVolume implements the CSI service. It creates inline volumes.
 func (d *Driver) NodePublishVolume(ctx context.Context, r *csiapi.NodePublishVolumeRequest) (*csiapi.NodePublishVolumeResponse, error) {
 	if err := d.before(ctx, r); err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (d *Driver) NodeUnpublishVolume(
 		return nil, err
 	}
 	dir, err := d.volume(r.GetVolumeId())
-	if _, missing := os.Stat(dir + sizeFile); err == nil && missing != nil { // it was part of a pod
+	if _, missing := os.Stat(dir + sizeFile); err == nil && missing != nil { // an inline volume
 		return &csiapi.NodeUnpublishVolumeResponse{}, os.RemoveAll(dir)
 	}
 	return &csiapi.NodeUnpublishVolumeResponse{}, nil

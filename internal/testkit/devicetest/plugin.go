@@ -15,14 +15,14 @@ import (
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 )
 
-// Plugin is a device plug-in. A container that gets devices has the variable DEVICES with their IDs, and the node's
-// file Node of each at /dev/ID.
+// Plugin is a device plug-in. A container gets the IDs of its devices in the variable DEVICES, and the node's file
+// Node at /dev/ID for each device.
 type Plugin struct {
 	deviceapi.UnimplementedDevicePluginServer
 	Resource string
 	Node     string
 	Options  *deviceapi.DevicePluginOptions
-	// Preferred are recommended first.
+	// Preferred lists the devices that the plug-in recommends first.
 	Preferred []string
 	// Before, if set, is called before each call; its error is returned.
 	Before func(ctx context.Context, request any) error

@@ -20,7 +20,7 @@ var ErrInjected = errors.New("injected")
 type Flaky struct {
 	reconcile.Writer
 	Rand *rand.Rand
-	// Percent is how many of 100 writes fail.
+	// Percent is the percentage of writes that fail.
 	Percent int
 
 	mu sync.Mutex

@@ -2,7 +2,7 @@
 // this repository and Debian's busybox-static, works in-process, and needs no network except the
 // test's own listener.
 //
-// Like testkit, it is outside the layers and never linked into a program.
+// Only tests import it.
 package testimage
 
 import (
@@ -33,7 +33,7 @@ type Image struct{ img v1.Image }
 
 // Spec describes an image to build.
 type Spec struct {
-	Base       *Image  // optional; the image's layers are above its layers
+	Base       *Image  // optional; Layers go on top of the base's layers
 	Layers     []Layer // bottom first
 	Entrypoint []string
 	Cmd        []string
@@ -43,7 +43,7 @@ type Spec struct {
 	StopSignal string
 	Volumes    []string
 	Labels     map[string]string
-	Arch       string // default: that of the test
+	Arch       string // default runtime.GOARCH
 	Plain      bool   // uncompressed layers
 }
 
