@@ -24,7 +24,7 @@ func (c *command) rotateCA(address *string) *cobra.Command {
 			"and restart programs in pods that read ca.crt only at startup.\n\n" +
 			"The second step, --finish, ends the trust in the old CA: user certificates that it signed are rejected. " +
 			"Join tokens are deleted, because they refer to the old CA. " +
-			"Controlds and nodes get new certificates automatically; those that are off get theirs when they return. " +
+			"Controlds and nodes get new certificates automatically; a machine that is off gets its certificate when it returns. " +
 			"In an emergency, run both steps in direct succession.",
 		Example: "  wherry cluster rotate-ca\n  wherry cluster rotate-ca --finish",
 		RunE: run(func(ctx context.Context, _ []string) error {

@@ -97,7 +97,7 @@ func (c *command) restoreVolumes() *cobra.Command {
 		Long: "Restore the data of claims after `wherry cluster restore FILE`, when the nodes have joined the cluster again. " +
 			"FILE is a backup of `wherry cluster backup --volumes`.\n\n" +
 			"Claims whose data are still on their nodes are left alone, so the command can be repeated. " +
-			"Data of a node that no longer exists go to another one: remove the node first (`wherry cluster nodes remove`).",
+			"Data of a node that no longer exists go to another node: remove the node first (`wherry cluster nodes remove`).",
 		Example: "  wherry cluster restore-volumes cluster.wherry",
 	}
 	file := passphraseFlag(cmd.Flags())

@@ -22,7 +22,7 @@ const memberTLSName = "kubernetes"
 func (c *command) kubeconfig(address *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "kubeconfig", Short: "Print a kubeconfig for other machines", Args: cobra.NoArgs,
-		Long: "Print a kubeconfig for other machines, with this one's user. It has a cluster and a context for each controld: " +
+		Long: "Print a kubeconfig for other machines, with the current user. It has a cluster and a context for each controld: " +
 			"wherry selects one that is reachable, kubectl uses the current context or that of --context.",
 		Example: "  # Use the cluster from here\n  ssh root@c1 wherry cluster kubeconfig >~/.kube/config\n" +
 			"  # c1 is down\n  kubectl --context wherry-c2 get nodes",

@@ -126,12 +126,12 @@ func (c *command) volumeRestore() *cobra.Command {
 			"backup says. If it exists, its data must be lost, for example with the disk of its node. " +
 			"Pods that use the claim start when the data have arrived.\n\n" +
 			"To replace data that exist, stop the pods and delete the claim first: the deleted data can be restored for seven days.",
-		Example:           "  # Look at old data beside the current ones\n  wherry volume restore data.wherry old-data",
+		Example:           "  # Look at old data beside the current data\n  wherry volume restore data.wherry old-data",
 		ValidArgsFunction: c.complete("", claimsResource),
 	}
 	file := passphraseFlag(cmd.Flags())
 	cmd.Flags().StringVar(&node, "node", "",
-		"node for the data; default: the one that they come from if it has room, otherwise the one with the most free space")
+		"node for the data; default: the original node if it has room, otherwise the node with the most free space")
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
 		v, err := c.volumes()
 		if err != nil {

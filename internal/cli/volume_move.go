@@ -80,7 +80,7 @@ func (v *volumes) move(ctx context.Context, name, to string, evict bool, timeout
 			return err
 		}
 		if metav1.HasAnnotation(pv.ObjectMeta, claims.HasData) && (lost || apierrors.IsNotFound(v.look(ctx, home, pv.Name))) {
-			fmt.Fprintf(v.errOut, "node %s does not have the data of claim %s: the move uses those that node %s has, which may be older\n",
+			fmt.Fprintf(v.errOut, "node %s does not have the data of claim %s: the move uses the copy on node %s, which may be older\n",
 				home, name, to)
 		}
 	}

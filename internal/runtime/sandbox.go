@@ -110,7 +110,7 @@ func (c SandboxConfig) Validate() error {
 		return fmt.Errorf("network namespace %q is not an absolute path: %w", c.NetNS, ErrInvalid)
 	}
 	if c.HostPID && c.SharePID {
-		return fmt.Errorf("the host's PID namespace and one shared by the containers are mutually exclusive: %w", ErrInvalid)
+		return fmt.Errorf("HostPID and SharePID are mutually exclusive: %w", ErrInvalid)
 	}
 	if c.LogDir != "" && !filepath.IsAbs(c.LogDir) {
 		return fmt.Errorf("log directory %q is not an absolute path: %w", c.LogDir, ErrInvalid)

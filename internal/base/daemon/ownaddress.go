@@ -28,7 +28,7 @@ func OwnAddress() (netip.Addr, error) {
 		}
 	}
 	return netip.Addr{}, fmt.Errorf(
-		"this machine has %d addresses and no default route; set advertise-address to the one by which other machines reach it", len(found))
+		"this machine has %d addresses and no default route; set advertise-address to the address that other machines use", len(found))
 }
 
 // global returns this machine's global IPv4 addresses, except on internal bridges. sys is the
