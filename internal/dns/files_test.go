@@ -3,8 +3,6 @@ package dns
 import (
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -100,43 +98,6 @@ nameserver
 	}
 	if _, err := ParseResolvConf(strings.NewReader(strings.Repeat("#", maxResolvConf+1))); err == nil {
 		t.Error("a file above the size limit was accepted")
-	}
-}
-
-func TestNodeResolvConf(t *testing.T) {
-	root := t.TempDir()
-	write := func(name, text string) {
-		t.Helper()
-		p := filepath.Join(root, name)
-		if err := os.MkdirAll(filepath.Dir(p), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(p, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	first := func() string {
-		t.Helper()
-		c, err := NodeResolvConf(root)
-		if err != nil || len(c.Nameservers) == 0 {
-			t.Fatalf("%+v, %v", c, err)
-		}
-		return c.Nameservers[0]
-	}
-	if _, err := NodeResolvConf(root); err == nil {
-		t.Error("no file, no error")
-	}
-	write("etc/resolv.conf", "nameserver 127.0.0.53\n")
-	if got := first(); got != "127.0.0.53" {
-		t.Errorf("a stub alone: %s", got)
-	}
-	write("run/systemd/resolve/resolv.conf", "nameserver 192.0.2.1\n")
-	if got := first(); got != "192.0.2.1" {
-		t.Errorf("behind the stub: %s", got)
-	}
-	write("etc/resolv.conf", "nameserver 192.0.2.2\n")
-	if got := first(); got != "192.0.2.2" {
-		t.Errorf("no stub: %s", got)
 	}
 }
 

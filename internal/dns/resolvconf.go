@@ -1,13 +1,9 @@
 package dns
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -211,42 +207,4 @@ func unique[T comparable](in []T) []T {
 		}
 	}
 	return out
-}
-
-// NodeResolvConf reads the node's configuration below root ("/"). If resolv.conf names only a local
-// stub resolver, which pods cannot reach, it reads the file with the upstream servers that
-// systemd-resolved maintains.
-func NodeResolvConf(root string) (ResolvConf, error) {
-	c, err := readResolvConf(filepath.Join(root, "etc/resolv.conf"))
-	if err != nil || !c.isStub() {
-		return c, err
-	}
-	behind, err := readResolvConf(filepath.Join(root, "run/systemd/resolve/resolv.conf"))
-	if errors.Is(err, fs.ErrNotExist) || (err == nil && len(behind.Nameservers) == 0) {
-		return c, nil
-	}
-	return behind, err
-}
-
-func readResolvConf(path string) (ResolvConf, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return ResolvConf{}, err
-	}
-	defer f.Close()
-	c, err := ParseResolvConf(f)
-	if err != nil {
-		return c, fmt.Errorf("%s: %w", path, err)
-	}
-	return c, nil
-}
-
-// isStub reports whether all nameservers are loopback addresses.
-func (c ResolvConf) isStub() bool {
-	for _, n := range c.Nameservers {
-		if a, err := netip.ParseAddr(n); err != nil || !a.IsLoopback() {
-			return false
-		}
-	}
-	return len(c.Nameservers) > 0
 }

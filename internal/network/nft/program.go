@@ -153,7 +153,7 @@ func (s between) compile(p *program) {
 
 func (s linkLike) compile(p *program) {
 	p.load(0, Operand{Field: s.field})
-	p.add(&expr.Cmp{Op: op(s.not), Register: register(0), Data: []byte(s.prefix)})
+	p.add(&expr.Cmp{Op: expr.CmpOpEq, Register: register(0), Data: []byte(s.prefix)})
 }
 
 func (s member) compile(p *program) {

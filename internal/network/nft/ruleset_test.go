@@ -57,7 +57,7 @@ func example() *Table {
 				{TranslateTo("kept", Fields(SourceAddr, DestinationAddr, L4Proto, DestinationPort)...)},
 			}},
 			{Name: "post", Hook: &Hook{Type: "nat", At: Postrouting, Priority: PrioritySNAT}, Rules: []Rule{
-				{HasMark(0x10), Masquerade()}, {Translated(), LinkUnlike(OutputLink, "eth"), Masquerade()},
+				{HasMark(0x10), Masquerade()}, {Translated(), LinkLike(OutputLink, "eth"), Masquerade()},
 			}},
 			{Name: "in", Hook: &Hook{Type: "filter", At: Prerouting, Priority: PriorityFilter}, Rules: []Rule{
 				{Is(L4Proto, Proto(17)), IsNot(DestinationPort, Port(9)), Within(SourceAddr, netip.MustParsePrefix("10.0.0.0/8")),
@@ -222,7 +222,7 @@ func TestText(t *testing.T) {
 	chain post {
 		type nat hook postrouting priority 100; policy accept;
 		meta mark & 0x10 != 0 masquerade fully-random
-		ct status dnat oifname != "eth*" masquerade fully-random
+		ct status dnat oifname "eth*" masquerade fully-random
 	}
 	chain in {
 		type filter hook prerouting priority 0; policy accept;

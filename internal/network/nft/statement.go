@@ -122,11 +122,7 @@ func Outside(f Field, p netip.Prefix) Statement { return within{f, p, true} }
 func Between(f Field, first, last uint16) Statement { return between{f, first, last} }
 
 // LinkLike matches packets whose link has a name that begins with prefix.
-func LinkLike(f Field, prefix string) Statement { return linkLike{f, prefix, false} }
-
-// LinkUnlike matches packets whose link has a name that does not begin with prefix, and packets
-// without such a link.
-func LinkUnlike(f Field, prefix string) Statement { return linkLike{f, prefix, true} }
+func LinkLike(f Field, prefix string) Statement { return linkLike{f, prefix} }
 
 // In matches packets whose concatenated operands are in a set.
 func In(set string, ops ...Operand) Statement { return member{set, ops, false} }
@@ -212,7 +208,6 @@ type (
 	linkLike struct {
 		field  Field
 		prefix string
-		not    bool
 	}
 	member struct {
 		set string
@@ -274,7 +269,7 @@ func (s between) text() string {
 }
 
 func (s linkLike) text() string {
-	return Operand{Field: s.field}.text() + not(s.not) + " " + strconv.Quote(s.prefix+"*")
+	return Operand{Field: s.field}.text() + " " + strconv.Quote(s.prefix+"*")
 }
 
 func (s member) text() string          { return operandsText(s.ops) + not(s.not) + " @" + s.set }
