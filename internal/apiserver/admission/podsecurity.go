@@ -1,16 +1,18 @@
 package admission
 
 import (
-	"context"
 	"fmt"
+	"reflect"
+	"slices"
+	"time"
 
-	admissionv1 "k8s.io/api/admission/v1"
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/pod-security-admission/admission"
-	config "k8s.io/pod-security-admission/admission/api"
-	podsecurity "k8s.io/pod-security-admission/api"
-	"k8s.io/pod-security-admission/metrics"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+	standards "k8s.io/pod-security-admission/api"
 	"k8s.io/pod-security-admission/policy"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -18,83 +20,219 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// podSecurityPrefix is the prefix of the plug-in's annotations in the audit log.
-const podSecurityPrefix = "pod-security.kubernetes.io/"
+const (
+	// podSecurityPrefix is the prefix of the plug-in's annotations in the audit log.
+	podSecurityPrefix = "pod-security.kubernetes.io/"
+	// maxExistingPods and existingPodsTimeout limit the check of a namespace's pods against a new level, as in Kubernetes.
+	maxExistingPods     = 3000
+	existingPodsTimeout = time.Second
+)
 
 // PodSecurity returns the plug-in that enforces the Pod Security Standards, as the labels of a
 // namespace demand. Namespaces without these labels allow everything. It runs on valid objects.
+//
+// It answers like k8s.io/pod-security-admission/admission, which would link all of client-go's API versions.
 func PodSecurity() Plugin {
 	checks, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
 	if err != nil {
 		panic(fmt.Sprintf("the library's own checks are invalid: %v", err))
 	}
-	const level, version = string(podsecurity.LevelPrivileged), podsecurity.VersionLatest
-	base := admission.Admission{
-		Evaluator: checks, Metrics: noMetrics{},
-		Configuration: &config.PodSecurityConfiguration{Defaults: config.PodSecurityDefaults{
-			Enforce: level, EnforceVersion: version, Audit: level, AuditVersion: version, Warn: level, WarnVersion: version,
-		}},
-	}
-	if err := base.CompleteConfiguration(); err != nil {
-		panic(fmt.Sprintf("the default policy is invalid: %v", err))
-	}
-	return Plugin{Name: "PodSecurity", Admit: Only(func(r *Request) error { return checkPodSecurity(base, r) })}
+	return Plugin{Name: "PodSecurity", Admit: Only(podSecurity{checks}.admit)}
 }
 
-func checkPodSecurity(a admission.Admission, r *Request) error {
-	resource := schema.GroupResource{Group: r.Kind.Group, Resource: r.Kind.Resource}
-	namespaces := schema.GroupResource{Resource: "namespaces"}
-	if r.Object == nil || resource != namespaces && !a.PodSpecExtractor.HasPodSpec(resource) {
+type podSecurity struct{ checks policy.Evaluator }
+
+func (p podSecurity) admit(r *Request) error {
+	if pod, ok := r.Object.(*corev1.Pod); ok && r.Subresource != "status" && r.Subresource != "binding" && r.Subresource != "eviction" {
+		return p.admitPod(r, pod)
+	}
+	if r.Subresource != "" {
 		return nil
 	}
-	view := namespaceView{r.Snapshot}
-	a.NamespaceGetter, a.PodLister = view, view
-	attributes := &podsecurity.AttributesRecord{
-		Name: r.Object.GetName(), Namespace: r.Object.GetNamespace(), Username: r.User.Name,
-		Kind: r.Kind.GVK(), Resource: resource.WithVersion(r.Kind.Version), Subresource: r.Subresource,
-		Operation: admissionv1.Operation(r.Operation), Object: r.Object,
+	if ns, ok := r.Object.(*corev1.Namespace); ok {
+		return p.admitNamespace(r, ns)
 	}
-	if resource == namespaces {
-		attributes.Namespace = attributes.Name
+	if t := podTemplate(r.Object); t != nil {
+		p.reviewTemplate(r, t)
 	}
-	if r.Old != nil {
-		attributes.OldObject = r.Old
-	}
-	result := a.Validate(context.Background(), attributes) // reads only the snapshot
-	for key, value := range result.AuditAnnotations {
-		r.Annotate(podSecurityPrefix+key, value)
-	}
-	if !result.Allowed {
-		return apierr.FromStatus(*result.Result)
-	}
-	r.Warnings = append(r.Warnings, result.Warnings...)
 	return nil
 }
 
-// namespaceView reads a namespace and its pods from a snapshot.
-type namespaceView struct{ snapshot *store.Snapshot }
-
-// GetNamespace implements admission.NamespaceGetter.
-func (v namespaceView) GetNamespace(_ context.Context, name string) (*corev1.Namespace, error) {
-	return store.Get[*corev1.Namespace](v.snapshot, api.Key{Resource: "namespaces", Name: name})
+func podTemplate(obj api.Object) *corev1.PodTemplateSpec {
+	switch o := obj.(type) {
+	case *corev1.PodTemplate:
+		return &o.Template
+	case *corev1.ReplicationController:
+		return o.Spec.Template
+	case *appsv1.ReplicaSet:
+		return &o.Spec.Template
+	case *appsv1.Deployment:
+		return &o.Spec.Template
+	case *appsv1.DaemonSet:
+		return &o.Spec.Template
+	case *appsv1.StatefulSet:
+		return &o.Spec.Template
+	case *batchv1.Job:
+		return &o.Spec.Template
+	case *batchv1.CronJob:
+		return &o.Spec.JobTemplate.Spec.Template
+	}
+	return nil
 }
 
-// ListPods implements admission.PodLister.
-func (v namespaceView) ListPods(_ context.Context, namespace string) ([]*corev1.Pod, error) {
-	var pods []*corev1.Pod
-	for record := range v.snapshot.Scan("pods", namespace, api.Key{}) {
-		pod, err := store.Decode[*corev1.Pod](v.snapshot, record)
+// levelsOf returns the levels that the labels of a namespace set, and the errors in these labels.
+func levelsOf(ns metav1.Object) (standards.Policy, field.ErrorList) {
+	open := standards.LevelVersion{Level: standards.LevelPrivileged, Version: standards.LatestVersion()}
+	return standards.PolicyToEvaluate(ns.GetLabels(), standards.Policy{Enforce: open, Audit: open, Warn: open})
+}
+
+func namespaceOf(r *Request) (*corev1.Namespace, error) {
+	return store.Get[*corev1.Namespace](r.Snapshot, api.Key{Resource: "namespaces", Name: r.Object.GetNamespace()})
+}
+
+func (p podSecurity) admitPod(r *Request, pod *corev1.Pod) error {
+	const enforced = podSecurityPrefix + standards.EnforcedPolicyAnnotationKey
+	ns, err := namespaceOf(r)
+	if err != nil {
+		refusal := apierr.Internal(fmt.Errorf("failed to lookup namespace %q", pod.Namespace))
+		r.Annotate(podSecurityPrefix+"error", fmt.Sprintf("%v: %v", refusal, err))
+		return refusal
+	}
+	levels, invalid := levelsOf(ns)
+	if len(invalid) == 0 && levels.FullyPrivileged() {
+		r.Annotate(enforced, "privileged:latest")
+		return nil
+	}
+	if old, ok := r.Old.(*corev1.Pod); ok && !changesImages(&pod.Spec, &old.Spec) {
+		return nil
+	}
+	r.Annotate(enforced, levels.Enforce.String())
+	t := &corev1.PodTemplateSpec{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec}
+	p.audit(r, levels.Audit, invalid, t)
+	if v := p.violation(levels.Enforce, t); v != "" {
+		return apierr.Forbidden("pods", pod.Name, fmt.Errorf("violates %s", v))
+	}
+	p.warn(r, levels.Warn, t)
+	return nil
+}
+
+// changesImages reports whether an update adds a container or changes an image. Other updates are not checked.
+func changesImages(spec, old *corev1.PodSpec) bool {
+	same := func(a, b corev1.Container) bool { return a.Image == b.Image }
+	return !slices.EqualFunc(spec.Containers, old.Containers, same) || !slices.EqualFunc(spec.InitContainers, old.InitContainers, same) ||
+		slices.ContainsFunc(spec.EphemeralContainers, func(c corev1.EphemeralContainer) bool {
+			return !slices.ContainsFunc(old.EphemeralContainers, func(o corev1.EphemeralContainer) bool {
+				return o.Name == c.Name && o.Image == c.Image
+			})
+		})
+}
+
+// reviewTemplate audits and warns. Only the pods that are created from a template can be refused.
+func (p podSecurity) reviewTemplate(r *Request, t *corev1.PodTemplateSpec) {
+	ns, err := namespaceOf(r)
+	if err != nil {
+		r.Annotate(podSecurityPrefix+"error", fmt.Sprintf("failed to lookup namespace %q: %v", r.Object.GetNamespace(), err))
+		return
+	}
+	levels, invalid := levelsOf(ns)
+	p.audit(r, levels.Audit, invalid, t)
+	p.warn(r, levels.Warn, t)
+}
+
+func (p podSecurity) audit(r *Request, level standards.LevelVersion, invalid field.ErrorList, t *corev1.PodTemplateSpec) {
+	if len(invalid) > 0 {
+		r.Annotate(podSecurityPrefix+"error", fmt.Sprintf("Failed to parse policy: %v", invalid.ToAggregate()))
+	}
+	if v := p.violation(level, t); v != "" {
+		r.Annotate(podSecurityPrefix+standards.AuditViolationsAnnotationKey, "would violate "+v)
+	}
+}
+
+func (p podSecurity) warn(r *Request, level standards.LevelVersion, t *corev1.PodTemplateSpec) {
+	if v := p.violation(level, t); v != "" {
+		r.Warnings = append(r.Warnings, "would violate "+v)
+	}
+}
+
+// violation describes how a pod violates a level. It returns "" if the pod complies.
+func (p podSecurity) violation(level standards.LevelVersion, t *corev1.PodTemplateSpec) string {
+	result := policy.AggregateCheckResults(p.checks.EvaluatePod(level, &t.ObjectMeta, &t.Spec))
+	if result.Allowed {
+		return ""
+	}
+	return fmt.Sprintf("PodSecurity %q: %s", level.String(), result.ForbiddenDetail())
+}
+
+// admitNamespace refuses newly invalid labels, and warns about the pods that violate a stricter level.
+func (p podSecurity) admitNamespace(r *Request, ns *corev1.Namespace) error {
+	levels, invalid := levelsOf(ns)
+	before, invalidBefore := levels, field.ErrorList(nil)
+	if r.Old != nil {
+		before, invalidBefore = levelsOf(r.Old)
+	}
+	if len(invalid) > 0 && !reflect.DeepEqual(invalid, invalidBefore) {
+		return apierr.Invalid("Namespace", ns.Name, invalid)
+	}
+	now, was := levels.Enforce, before.Enforce
+	if now.Level != standards.LevelPrivileged && (now.Version != was.Version || standards.CompareLevels(now.Level, was.Level) > 0) {
+		r.Warnings = append(r.Warnings, p.reviewPods(r.Snapshot, ns.Name, now)...)
+	}
+	return nil
+}
+
+// reviewPods returns warnings about the pods of a namespace that violate a level. Pods with the same violations share a warning.
+func (p podSecurity) reviewPods(s *store.Snapshot, namespace string, level standards.LevelVersion) (warnings []string) {
+	deadline := time.Now().Add(existingPodsTimeout)
+	pods, err := distinctPodsFirst(s, namespace)
+	if err != nil {
+		return []string{"failed to list pods while checking new PodSecurity enforce level"}
+	}
+	names := map[string][]string{} // by violation
+	for i, pod := range pods {
+		if i == maxExistingPods || i > 0 && time.Now().After(deadline) {
+			warnings = append(warnings,
+				fmt.Sprintf("new PodSecurity enforce level only checked against the first %d of %d existing pods", i, len(pods)))
+			break
+		}
+		if result := policy.AggregateCheckResults(p.checks.EvaluatePod(level, &pod.ObjectMeta, &pod.Spec)); !result.Allowed {
+			names[result.ForbiddenReason()] = append(names[result.ForbiddenReason()], pod.Name)
+		}
+	}
+	if len(names) == 0 {
+		return warnings
+	}
+	var lines []string
+	for reason, list := range names {
+		others := ""
+		if len(list) == 2 {
+			others = " (and 1 other pod)"
+		} else if len(list) > 2 {
+			others = fmt.Sprintf(" (and %d other pods)", len(list)-1)
+		}
+		lines = append(lines, slices.Min(list)+others+": "+reason)
+	}
+	slices.Sort(lines)
+	heading := fmt.Sprintf("existing pods in namespace %q violate the new PodSecurity enforce level %q", namespace, level.String())
+	return slices.Concat(warnings, []string{heading}, lines)
+}
+
+// distinctPodsFirst returns the pods of a namespace, with the further replicas of each controller at the end.
+func distinctPodsFirst(s *store.Snapshot, namespace string) ([]*corev1.Pod, error) {
+	var distinct, replicas []*corev1.Pod
+	seen := map[types.UID]bool{}
+	for record := range s.Scan("pods", namespace, api.Key{}) {
+		pod, err := store.Decode[*corev1.Pod](s, record)
 		if err != nil {
 			return nil, err
 		}
-		pods = append(pods, pod)
+		if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
+			if seen[owner.UID] {
+				replicas = append(replicas, pod)
+				continue
+			}
+			seen[owner.UID] = true
+		}
+		distinct = append(distinct, pod)
 	}
-	return pods, nil
+	return append(distinct, replicas...), nil
 }
-
-type noMetrics struct{}
-
-func (noMetrics) RecordEvaluation(metrics.Decision, podsecurity.LevelVersion, metrics.Mode, podsecurity.Attributes) {
-}
-func (noMetrics) RecordExemption(podsecurity.Attributes)   {}
-func (noMetrics) RecordError(bool, podsecurity.Attributes) {}

@@ -8,13 +8,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apiserver/pkg/cel/openapi/resolver"
 	"k8s.io/kube-openapi/pkg/validation/spec"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -124,16 +124,47 @@ func (s *schemas) kind(gvk schema.GroupVersionKind) (expression.Kind, error) {
 		if !describes(candidate, gvk) {
 			continue
 		}
-		out.Schema, err = resolver.PopulateRefs(func(ref string) (*spec.Schema, bool) {
-			s, ok := all[strings.TrimPrefix(ref, refs)]
-			return s, ok
-		}, refs+name)
+		out.Schema, err = resolve(all, *candidate, []string{name})
 		if err != nil {
 			return out, fmt.Errorf("resolve the schema of %v: %w", gvk, err)
 		}
 		return out, nil
 	}
 	return out, nil
+}
+
+// resolve returns a copy of s in which each reference is replaced by its schema in all. A reference to one of the
+// enclosing schemas becomes an object without fields. The resolver of k8s.io/apiserver does the same, but links all of
+// client-go's API versions.
+func resolve(all map[string]*spec.Schema, s spec.Schema, enclosing []string) (_ *spec.Schema, err error) {
+	for _, wrapped := range append([]spec.Schema{s}, s.AllOf...) { // allOf gives a reference a description
+		name := strings.TrimPrefix(wrapped.Ref.String(), refs)
+		switch {
+		case name == "":
+			continue
+		case slices.Contains(enclosing, name):
+			return &spec.Schema{SchemaProps: spec.SchemaProps{Type: []string{"object"}}}, nil
+		case all[name] == nil:
+			return nil, fmt.Errorf("schema %q not found", name)
+		}
+		return resolve(all, *all[name], append(enclosing, name))
+	}
+	child := func(c *spec.Schema) *spec.Schema {
+		resolved, failure := resolve(all, *c, enclosing)
+		err = cmp.Or(err, failure)
+		return cmp.Or(resolved, c)
+	}
+	s.Properties = maps.Clone(s.Properties)
+	for name, p := range s.Properties {
+		s.Properties[name] = *child(&p)
+	}
+	if more := s.AdditionalProperties; more != nil && more.Schema != nil {
+		s.AdditionalProperties = &spec.SchemaOrBool{Allows: more.Allows, Schema: child(more.Schema)}
+	}
+	if s.Items != nil && s.Items.Schema != nil {
+		s.Items = &spec.SchemaOrArray{Schema: child(s.Items.Schema)}
+	}
+	return &s, err
 }
 
 func (s *schemas) of(path string) (map[string]*spec.Schema, error) {

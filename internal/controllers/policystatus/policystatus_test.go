@@ -1,15 +1,19 @@
 package policystatus
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
+	"k8s.io/apiserver/pkg/cel/openapi/resolver"
+	"k8s.io/kube-openapi/pkg/validation/spec"
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
+	"github.com/wherry-project/wherry/internal/gateway/openapi"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
@@ -58,5 +62,29 @@ func TestInvalidSchema(t *testing.T) {
 	if s := p.Status; s.ObservedGeneration != p.Generation || len(s.TypeChecking.ExpressionWarnings) != 1 ||
 		!strings.HasPrefix(s.TypeChecking.ExpressionWarnings[0].Warning, "/v1, Kind=Secret: ERROR") {
 		t.Errorf("%+v", s)
+	}
+}
+
+// TestResolveMatchesKubernetes uses the documents of pod templates, and of JSONSchemaProps, which refers to itself.
+func TestResolveMatchesKubernetes(t *testing.T) {
+	documents, err := openapi.New(kinds.Table())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &schemas{document: documents.V3, read: map[string]map[string]*spec.Schema{}}
+	for _, path := range []string{"apis/batch/v1", "apis/apiextensions.k8s.io/v1"} {
+		all, err := s.of(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, root := range all {
+			got, err := resolve(all, *root, []string{name})
+			want, _ := resolver.PopulateRefs(func(ref string) (*spec.Schema, bool) {
+				return all[strings.TrimPrefix(ref, refs)], true
+			}, refs+name)
+			if err != nil || !reflect.DeepEqual(got, want) {
+				t.Errorf("%s differs; error: %v", name, err)
+			}
+		}
 	}
 }
