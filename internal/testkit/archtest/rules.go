@@ -18,7 +18,13 @@ type Rules struct {
 	Mechanisms string
 	// Sole maps a module, or one of our packages, to the only packages that may import it.
 	Sole map[string]string
+	// Programs maps each folder of cmd/ to the packages that the program must not link, even indirectly.
+	Programs map[string]Links
 }
+
+// Links has lists of regular expressions, separated by spaces. An expression matches an import path and the paths below
+// it. The standard library is always allowed.
+type Links struct{ Forbidden, Except string }
 
 // Folder is a top-level folder of internal/.
 type Folder struct {
@@ -39,6 +45,11 @@ const (
 
 // Wherry returns the rules of this repository.
 func Wherry() Rules {
+	const (
+		kubectl  = "k8s.io/kubectl k8s.io/cli-runtime "
+		runc     = "github.com/opencontainers/runc "
+		nodeOnly = "github.com/google/nftables github.com/google/go-containerregistry github.com/containerd/containerd "
+	)
 	return Rules{
 		Folders: map[string]Folder{
 			"base": {Shared, ""},
@@ -118,6 +129,24 @@ func Wherry() Rules {
 			"gopkg.in/natefinch/lumberjack.v2":       "apiserver/audit",
 			Module + "/internal/raftstore/raftdisk":  "raftstore",
 			Module + "/internal/raftstore/raftnet":   "raftstore",
+		},
+		Programs: map[string]Links{
+			"controld": {
+				Forbidden: `.*/v\d+(alpha|beta)\d+ k8s.io/client-go/(kubernetes|informers|listers|discovery|applyconfigurations) ` +
+					kubectl + runc + nodeOnly,
+				// Served, or read by the autoscaler.
+				Except: `k8s.io/api/admissionregistration/v1beta1 k8s.io/metrics/pkg/apis ` +
+					// Imported by batch/v1, CEL, client-go/rest and k8s.io/apiserver's core.
+					`k8s.io/api/scheduling/v1alpha3 google.golang.org/genproto/googleapis/api/expr/v1alpha1
+					k8s.io/client-go/pkg/apis/clientauthentication/v1beta1 k8s.io/apimachinery/pkg/apis/meta/v1beta1 ` +
+					// Imported by Kubernetes' validation of CustomResourceDefinitions.
+					`k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1beta1 k8s.io/apiserver/pkg/apis/apiserver`,
+			},
+			"noded": {Forbidden: `github.com/google/cel-go cel.dev k8s.io/apiserver k8s.io/client-go go.opentelemetry.io
+				github.com/hashicorp/raft ` + kubectl + runc},
+			"wherry":  {Forbidden: `k8s.io/pod-security-admission github.com/containerd/containerd ` + runc},
+			"podrun":  {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc github.com/prometheus go.opentelemetry.io`},
+			"podshim": {Forbidden: `.*`, Except: Module + `/(cmd/podshim|internal/runtime/shim)`},
 		},
 	}
 }
