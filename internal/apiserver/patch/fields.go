@@ -30,7 +30,7 @@ import (
 // apply, and the existing fields then belong to "before-first-apply".
 type Fields struct {
 	catalog api.Catalog
-	types   func() (builtInTypes, error)
+	types   func() builtInTypes
 
 	mu sync.Mutex
 	// managers caches the field managers for the current kinds. They are created on demand.
@@ -49,7 +49,7 @@ type managerKey struct {
 func NewFields(catalog api.Catalog) *Fields {
 	return &Fields{
 		catalog:  catalog,
-		types:    sync.OnceValues(func() (builtInTypes, error) { return loadTypes(catalog.Kinds()) }),
+		types:    sync.OnceValue(func() builtInTypes { return loadTypes(catalog.Kinds()) }),
 		managers: map[managerKey]*managedfields.FieldManager{}, dynamic: map[*api.Kind]managedfields.TypeConverter{},
 	}
 }
@@ -236,9 +236,9 @@ func (f *Fields) Types(k *api.Kind) (managedfields.TypeConverter, error) {
 }
 
 func (f *Fields) typesLocked(k *api.Kind) (managedfields.TypeConverter, error) {
-	builtIn, err := f.types()
-	if err != nil || k.Schema == nil {
-		return builtIn, err
+	builtIn := f.types()
+	if k.Schema == nil {
+		return builtIn, nil
 	}
 	if t := f.dynamic[k]; t != nil {
 		return t, nil

@@ -27,13 +27,49 @@ import (
 var applySchema string
 
 // parseSchema parses applySchema on its first call. The result is shared and read-only.
-var parseSchema = sync.OnceValues(func() (*typed.Parser, error) {
+var parseSchema = sync.OnceValue(func() *typed.Parser {
 	defer debug.FreeOSMemory() // parsing produces much garbage
-	return typed.NewParser(typed.YAMLObject(applySchema))
+	parser, err := typed.NewParser(typed.YAMLObject(applySchema))
+	if err != nil {
+		panic(fmt.Sprintf("the embedded schema is invalid: %v", err))
+	}
+	return parser
 })
 
+// Topology describes how server-side apply merges a list or map.
+type Topology struct {
+	List      string   // atomic, set or map; empty for other values
+	Keys      []string // the keys of a list of type map; shared and read-only
+	AtomicMap bool
+}
+
+// TopologyOf returns the topology of a field of a built-in type, such as io.k8s.api.core.v1.PodSpec, or of the type itself
+// if field is empty. The result is zero for unknown types and fields.
+func TopologyOf(model, field string) Topology {
+	def, ok := parseSchema().Schema.FindNamedType(model)
+	if !ok || def.Map == nil {
+		return Topology{}
+	}
+	if field == "" {
+		return Topology{AtomicMap: def.Map.ElementRelationship == smdschema.Atomic && len(def.Map.Fields) > 0}
+	}
+	i := slices.IndexFunc(def.Map.Fields, func(f smdschema.StructField) bool { return f.Name == field }) // FindField retains an index
+	if i < 0 {
+		return Topology{}
+	}
+	switch t := def.Map.Fields[i].Type.Inlined; {
+	case t.List == nil:
+		return Topology{AtomicMap: t.Map != nil && t.Map.ElementRelationship == smdschema.Atomic}
+	case t.List.ElementRelationship == smdschema.Atomic:
+		return Topology{List: "atomic"}
+	case len(t.List.Keys) > 0:
+		return Topology{List: "map", Keys: t.List.Keys}
+	}
+	return Topology{List: "set"}
+}
+
 // loadTypes finds the built-in kinds in the schema.
-func loadTypes(kinds *api.Kinds) (builtInTypes, error) {
+func loadTypes(kinds *api.Kinds) builtInTypes {
 	scheme := runtime.NewScheme()
 	for _, k := range kinds.All() {
 		if k.Schema != nil {
@@ -41,10 +77,7 @@ func loadTypes(kinds *api.Kinds) (builtInTypes, error) {
 		}
 		scheme.AddKnownTypeWithName(k.GVK(), k.New())
 	}
-	parser, err := parseSchema()
-	if err != nil {
-		return nil, fmt.Errorf("read the schema of server-side apply: %w", err)
-	}
+	parser := parseSchema()
 	types := mixedTypes{
 		all:           &parser.Schema,
 		TypeConverter: managedfields.NewSchemeTypeConverter(scheme, parser),
@@ -55,7 +88,7 @@ func loadTypes(kinds *api.Kinds) (builtInTypes, error) {
 			types.known[k.GVK()] = parser.Type(name)
 		}
 	}
-	return types, nil
+	return types
 }
 
 // builtInTypes are the types of the kinds with a Go type.

@@ -36,10 +36,10 @@ func TestSchemaIsClientGos(t *testing.T) {
 		c.from[def.Name] = def
 	}
 	for _, k := range kinds.Table().All() {
-		if k.Computed {
-			continue // never stored
-		}
 		if m, ok := k.New().(interface{ OpenAPIModelName() string }); ok {
+			if _, known := c.from[m.OpenAPIModelName()]; k.Computed && !known {
+				continue // never stored, so only the OpenAPI documents would use the schema
+			}
 			c.typ(m.OpenAPIModelName())
 		} else {
 			t.Errorf("kind %s has no OpenAPIModelName", k.Kind)

@@ -28,13 +28,7 @@ func (c checking) ObjectToTyped(obj runtime.Object, opts ...typed.ValidationOpti
 func TestUncheckedTypesOwnTheSame(t *testing.T) {
 	table := kinds.Table()
 	plain, checked := NewFields(table), NewFields(table)
-	checked.types = func() (builtInTypes, error) {
-		types, err := plain.types()
-		if err != nil {
-			return nil, err
-		}
-		return checking{types.(mixedTypes)}, nil
-	}
+	checked.types = func() builtInTypes { return checking{plain.types().(mixedTypes)} }
 	fill := testkit.Objects(3)
 	owned := func(f *Fields, k *api.Kind, live, next api.Object) string {
 		live, next = live.DeepCopyObject().(api.Object), next.DeepCopyObject().(api.Object)

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/patch"
 )
 
 // These are the OpenAPI extensions that Kubernetes clients use.
@@ -155,7 +156,7 @@ func (s *shaper) model(t reflect.Type) {
 		return
 	}
 	n["type"] = "object"
-	if listTypes[name]["."].atomicMap {
+	if patch.TopologyOf(name, "").AtomicMap {
 		n[extMapType] = "atomic"
 	}
 	if t.Kind() != reflect.Struct || opaque(t) {
@@ -234,7 +235,7 @@ func (s *shaper) fields(t reflect.Type, model string, properties node, required 
 			continue
 		}
 		p := s.described(s.typ(f.Type), docs[name])
-		s.extend(p, f, listTypes[model][name])
+		s.extend(p, f, patch.TopologyOf(model, name))
 		properties[name] = p
 		if !strings.Contains(options, "omitempty") && !optional[model+"."+name] {
 			*required = append(*required, name)
@@ -243,21 +244,21 @@ func (s *shaper) fields(t reflect.Type, model string, properties node, required 
 }
 
 // extend adds the extensions that describe how a list or map is merged.
-func (s *shaper) extend(p node, f reflect.StructField, l listType) {
+func (s *shaper) extend(p node, f reflect.StructField, l patch.Topology) {
 	if v := f.Tag.Get("patchStrategy"); v != "" {
 		p[extStrategy] = v
 	}
 	if v := f.Tag.Get("patchMergeKey"); v != "" {
 		p[extMergeKey] = v
 	}
-	if l.atomicMap {
+	if l.AtomicMap {
 		p[extMapType] = "atomic"
 	}
-	if l.list != "" {
-		p[extListType] = l.list
+	if l.List != "" {
+		p[extListType] = l.List
 	}
-	if len(l.keys) > 0 {
-		p[extListKeys] = l.keys
+	if len(l.Keys) > 0 {
+		p[extListKeys] = l.Keys
 	}
 }
 
