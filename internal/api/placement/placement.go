@@ -7,9 +7,7 @@ import (
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/selection"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 )
 
 // NodeReady reports whether the node's condition Ready is true.
@@ -69,124 +67,56 @@ func excluding(node *corev1.Node, list []corev1.Toleration, effects ...corev1.Ta
 	return nil
 }
 
-// term is a compiled corev1.NodeSelectorTerm.
-type term struct {
-	labels labels.Selector
-	fields labels.Selector
-	weight int64
-}
-
-func (t term) matches(n *corev1.Node) bool {
-	return t.labels.Matches(labels.Set(n.Labels)) && t.fields.Matches(labels.Set{metav1.ObjectNameField: n.Name})
-}
-
-// termOf compiles a term. An empty or malformed term matches nothing.
-func termOf(t *corev1.NodeSelectorTerm, weight int64) term {
-	none := term{labels.Nothing(), labels.Nothing(), weight}
-	if len(t.MatchExpressions) == 0 && len(t.MatchFields) == 0 {
-		return none
-	}
-	l, ok := selectorOf(t.MatchExpressions)
-	f, ok2 := selectorOf(t.MatchFields)
-	if !ok || !ok2 {
-		return none
-	}
-	return term{l, f, weight}
-}
-
-// operatorOf converts the operator of a node selector to an operator of package labels.
-func operatorOf(o corev1.NodeSelectorOperator) selection.Operator {
-	switch o {
-	case corev1.NodeSelectorOpIn:
-		return selection.In
-	case corev1.NodeSelectorOpNotIn:
-		return selection.NotIn
-	case corev1.NodeSelectorOpExists:
-		return selection.Exists
-	case corev1.NodeSelectorOpDoesNotExist:
-		return selection.DoesNotExist
-	case corev1.NodeSelectorOpGt:
-		return selection.GreaterThan
-	case corev1.NodeSelectorOpLt:
-		return selection.LessThan
-	}
-	return "" // NewRequirement rejects it
-}
-
-func selectorOf(list []corev1.NodeSelectorRequirement) (labels.Selector, bool) {
-	s := labels.NewSelector()
-	for _, e := range list {
-		r, err := labels.NewRequirement(e.Key, operatorOf(e.Operator), e.Values)
-		if err != nil {
-			return nil, false
-		}
-		s = s.Add(*r)
-	}
-	return s, true
-}
-
-func termsOf(s *corev1.NodeSelector) []term {
-	out := []term{}
-	for i := range s.NodeSelectorTerms {
-		out = append(out, termOf(&s.NodeSelectorTerms[i], 0))
-	}
-	return out
-}
-
-// Rules are a pod's node selector and node affinity, or the node affinity of a volume.
+// Rules are a pod's node selector and node affinity, or the node affinity of a volume. An empty or malformed term
+// matches no node.
 type Rules struct {
-	selector  labels.Selector
-	required  []term // at least one must match; nil means no rule
-	preferred []term
+	required  nodeaffinity.RequiredNodeAffinity
+	restrict  bool
+	preferred []*nodeaffinity.PreferredSchedulingTerms
 }
 
 // RulesOf compiles the rules of a pod.
 func RulesOf(s *corev1.PodSpec) Rules {
-	r := Rules{selector: labels.SelectorFromSet(s.NodeSelector)}
+	r := Rules{required: nodeaffinity.NewRequiredNodeAffinity(s.NodeSelector, s.Affinity), restrict: len(s.NodeSelector) > 0}
 	if s.Affinity == nil || s.Affinity.NodeAffinity == nil {
 		return r
 	}
 	a := s.Affinity.NodeAffinity
-	if must := a.RequiredDuringSchedulingIgnoredDuringExecution; must != nil {
-		r.required = termsOf(must)
-	}
-	for i := range a.PreferredDuringSchedulingIgnoredDuringExecution {
-		p := &a.PreferredDuringSchedulingIgnoredDuringExecution[i]
-		r.preferred = append(r.preferred, termOf(&p.Preference, int64(p.Weight)))
+	r.restrict = r.restrict || a.RequiredDuringSchedulingIgnoredDuringExecution != nil
+	// The terms are compiled separately, so that a malformed term does not disable the others.
+	for term := range slices.Chunk(a.PreferredDuringSchedulingIgnoredDuringExecution, 1) {
+		if compiled, err := nodeaffinity.NewPreferredSchedulingTerms(term); err == nil {
+			r.preferred = append(r.preferred, compiled)
+		}
 	}
 	return r
 }
 
 // RulesOfVolume compiles the node affinity of a volume. Pods that use it can run on the nodes that Allow accepts.
 func RulesOfVolume(v *corev1.PersistentVolume) Rules {
-	r := Rules{selector: labels.Everything()}
-	if v.Spec.NodeAffinity != nil && v.Spec.NodeAffinity.Required != nil {
-		r.required = termsOf(v.Spec.NodeAffinity.Required)
+	if v.Spec.NodeAffinity == nil {
+		return Rules{}
 	}
-	return r
+	a := &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: v.Spec.NodeAffinity.Required}
+	return RulesOf(&corev1.PodSpec{Affinity: &corev1.Affinity{NodeAffinity: a}})
 }
 
 // Allow reports whether the pod may run on a node, apart from taints.
 func (r *Rules) Allow(n *corev1.Node) bool {
-	if !r.selector.Matches(labels.Set(n.Labels)) {
-		return false
-	}
-	return r.required == nil || slices.ContainsFunc(r.required, func(t term) bool { return t.matches(n) })
+	ok, _ := r.required.Match(n) // the error only names malformed terms
+	return ok
 }
 
 // Restrict reports whether Allow may refuse a node.
-func (r *Rules) Restrict() bool { return r.required != nil || !r.selector.Empty() }
+func (r *Rules) Restrict() bool { return r.restrict }
 
 // Prefers reports whether the pod prefers some nodes to others.
 func (r *Rules) Prefers() bool { return len(r.preferred) > 0 }
 
 // Preference returns the total weight of the preferred terms that a node matches.
-func (r *Rules) Preference(n *corev1.Node) int64 {
-	sum := int64(0)
-	for _, t := range r.preferred {
-		if t.matches(n) {
-			sum += t.weight
-		}
+func (r *Rules) Preference(n *corev1.Node) (sum int64) {
+	for _, term := range r.preferred {
+		sum += term.Score(n)
 	}
 	return sum
 }

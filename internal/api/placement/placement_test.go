@@ -55,3 +55,15 @@ func TestPlacement(t *testing.T) {
 		}
 	}
 }
+
+func TestMalformedPreferenceIsSkipped(t *testing.T) {
+	var spec corev1.PodSpec
+	if err := yaml.UnmarshalStrict([]byte(`affinity: {nodeAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [
+		{weight: 1, preference: {matchExpressions: [{key: size, operator: Gt, values: [x]}]}},
+		{weight: 2, preference: {matchExpressions: [{key: gpu, operator: DoesNotExist}]}}]}}`), &spec); err != nil {
+		t.Fatal(err)
+	}
+	if rules := RulesOf(&spec); rules.Preference(&corev1.Node{}) != 2 {
+		t.Errorf("weight %d, want 2", rules.Preference(&corev1.Node{}))
+	}
+}

@@ -179,3 +179,11 @@ func TestRequestsAndQOS(t *testing.T) {
 		}
 	}
 }
+
+func TestOverheadLeavesThePodUnchanged(t *testing.T) {
+	const text = `{overhead: {memory: 1Mi}, resources: {requests: {memory: 1.5Gi}, limits: {memory: 1.5Gi}}}`
+	s := read(t, text)
+	podspec.Requests(s)
+	podspec.Limits(s)
+	equal(t, s, read(t, text))
+}

@@ -5,30 +5,20 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	helpers "k8s.io/component-helpers/resource"
 )
 
 // Requests returns a pod's effective requests. They are the larger of the total of all containers
 // that run concurrently (containers and sidecars) and the need of each init container with the
 // sidecars started before it. Pod-level requests replace these values, and the overhead is added.
 func Requests(s *corev1.PodSpec) corev1.ResourceList {
-	total := effective(s, func(r *corev1.ResourceRequirements) corev1.ResourceList { return r.Requests })
-	if s.Resources != nil {
-		for name, q := range s.Resources.Requests {
-			if podLevelResource(name) {
-				total[name] = q.DeepCopy()
-			}
-		}
-	}
-	add(total, s.Overhead)
-	return total
+	return helpers.PodRequests(podOf(s), helpers.PodResourcesOptions{})
 }
 
 // Reserved returns what a node reserves for one of its pods: the pod's requests, ignoring an
 // infeasible resize.
 func Reserved(p *corev1.Pod) corev1.ResourceList {
-	if !slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodResizePending && c.Reason == corev1.PodReasonInfeasible
-	}) {
+	if !helpers.IsPodResizeInfeasible(p) {
 		return Requests(&p.Spec)
 	}
 	spec := p.Spec.DeepCopy()
@@ -45,69 +35,22 @@ func Reserved(p *corev1.Pod) corev1.ResourceList {
 }
 
 // Limits returns a pod's effective limits, by the same rule as Requests. Overhead is added only to
-// resources that have a limit.
+// resources whose limit is not zero.
 func Limits(s *corev1.PodSpec) corev1.ResourceList {
-	total := effective(s, func(r *corev1.ResourceRequirements) corev1.ResourceList { return r.Limits })
-	if s.Resources != nil {
-		for name, q := range s.Resources.Limits {
-			if podLevelResource(name) {
-				total[name] = q.DeepCopy()
-			}
-		}
-	}
-	for name, q := range s.Overhead {
-		if have, ok := total[name]; ok {
-			have.Add(q)
-			total[name] = have
-		}
-	}
-	return total
+	return helpers.PodLimits(podOf(s), helpers.PodResourcesOptions{})
 }
 
-func effective(s *corev1.PodSpec, of func(*corev1.ResourceRequirements) corev1.ResourceList) corev1.ResourceList {
-	total, sidecars, peak := corev1.ResourceList{}, corev1.ResourceList{}, corev1.ResourceList{}
-	for i := range s.Containers {
-		add(total, of(&s.Containers[i].Resources))
-	}
-	for i := range s.InitContainers {
-		c := &s.InitContainers[i]
-		if Sidecar(c) {
-			add(total, of(&c.Resources))
-			add(sidecars, of(&c.Resources))
-			raise(peak, sidecars)
-			continue
-		}
-		one := sidecars.DeepCopy()
-		add(one, of(&c.Resources))
-		raise(peak, one)
-	}
-	raise(total, peak)
-	return total
+// podOf wraps a spec for the helpers. It copies the pod-level resources, because the helpers add the overhead in place
+// to quantities such as 1.5Gi, which are held by pointer.
+func podOf(s *corev1.PodSpec) *corev1.Pod {
+	p := &corev1.Pod{Spec: *s}
+	p.Spec.Resources = s.Resources.DeepCopy()
+	return p
 }
 
 // Sidecar reports whether an init container keeps running alongside the app containers.
 func Sidecar(c *corev1.Container) bool {
 	return c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways
-}
-
-func add(to, more corev1.ResourceList) {
-	for name, q := range more {
-		have, ok := to[name]
-		if !ok {
-			to[name] = q.DeepCopy()
-			continue
-		}
-		have.Add(q)
-		to[name] = have
-	}
-}
-
-func raise(to, least corev1.ResourceList) {
-	for name, q := range least {
-		if have, ok := to[name]; !ok || have.Cmp(q) < 0 {
-			to[name] = q.DeepCopy()
-		}
-	}
 }
 
 // QOS returns the pod's quality of service class: Guaranteed if every container has CPU and memory

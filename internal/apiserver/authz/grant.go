@@ -7,6 +7,7 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/component-helpers/auth/rbac/validation"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -92,11 +93,8 @@ func (z *Authorizer) mayBind(u api.User, resource, namespace, binding string, re
 // holds returns an error unless the user has all permissions in the rules.
 func (z *Authorizer) holds(u api.User, t api.Target, rules []rbacv1.PolicyRule) error {
 	own, unresolved := z.Rules(u, t.Namespace)
-	var missing []rbacv1.PolicyRule
-	for _, r := range rules {
-		missing = append(missing, covers(own, r)...)
-	}
-	if len(missing) == 0 {
+	covered, missing := validation.Covers(own, rules)
+	if covered {
 		return nil
 	}
 	var lines []string
