@@ -189,10 +189,6 @@ func (s *Server) authorizedKindOfList(u api.User, t api.Target, sel api.Selectio
 	return s.resolve(t, verb)
 }
 
-// Authorizer returns the server's authorizer, which evaluates the stored RBAC
-// objects.
-func (s *Server) Authorizer() *authz.Authorizer { return s.authz }
-
 // AuthorizePath checks whether u may perform verb on a non-resource path.
 func (s *Server) AuthorizePath(u api.User, verb, path string) error {
 	return s.authz.Authorize(authz.Attributes{User: u, Verb: verb, Path: path})

@@ -113,30 +113,6 @@ func Delete(path string) error {
 	return nil
 }
 
-// Same reports whether two paths refer to the same network namespace; an empty path means the
-// caller's own.
-func Same(a, b string) (bool, error) {
-	sa, err := identify(a)
-	if err != nil {
-		return false, err
-	}
-	sb, err := identify(b)
-	return sa == sb, err
-}
-
-type identity struct{ dev, ino uint64 }
-
-func identify(path string) (identity, error) {
-	if path == "" {
-		path = threadNS
-	}
-	var st unix.Stat_t
-	if err := unix.Stat(path, &st); err != nil {
-		return identity{}, fmt.Errorf("identify network namespace %s: %w", path, err)
-	}
-	return identity{st.Dev, st.Ino}, nil
-}
-
 // onThread runs fn, which may change the thread's network namespace, on a locked thread and
 // restores the namespace afterwards. If that fails, the thread is not returned to the Go
 // scheduler: it ends with its goroutine.

@@ -21,7 +21,7 @@ func TestLife(t *testing.T) {
 			t.Fatalf("Make %d: %v, %v", i, made, err)
 		}
 	}
-	if ok, err := Same(path, ""); ok || err != nil {
+	if ok, err := isCurrent(path); ok || err != nil {
 		t.Errorf("the new namespace is the own one (%v)", err)
 	}
 	err := Do(path, func() error {
@@ -29,7 +29,7 @@ func TestLife(t *testing.T) {
 		if len(links) == 0 || links[0].Name != "lo" || links[0].Flags&net.FlagUp != 0 {
 			t.Errorf("links of a new namespace: %v", links)
 		}
-		if ok, err := Same(path, ""); !ok || err != nil {
+		if ok, err := isCurrent(path); !ok || err != nil {
 			t.Errorf("the function did not run in the new namespace (%v)", err)
 		}
 		return err
@@ -37,7 +37,7 @@ func TestLife(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-	if ok, err := Same(path, ""); ok || err != nil {
+	if ok, err := isCurrent(path); ok || err != nil {
 		t.Errorf("the thread did not return to its own namespace (%v)", err)
 	}
 	for range 2 {
@@ -116,7 +116,17 @@ func TestParallel(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if ok, err := Same("/proc/self/ns/net", ""); !ok || err != nil {
+	if ok, err := isCurrent("/proc/self/ns/net"); !ok || err != nil {
 		t.Errorf("this thread is elsewhere (%v)", err)
 	}
+}
+
+// isCurrent reports whether path refers to the network namespace of the calling thread.
+func isCurrent(path string) (bool, error) {
+	a, err := os.Stat(path)
+	if err != nil {
+		return false, err
+	}
+	b, err := os.Stat(threadNS)
+	return os.SameFile(a, b), err
 }

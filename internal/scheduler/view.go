@@ -112,19 +112,6 @@ func resources() []string {
 	}
 }
 
-// ViewOf returns the view of a snapshot.
-func ViewOf(s *store.Snapshot) (*View, error) {
-	v := NewView()
-	for _, resource := range resources() {
-		for r := range s.Scan(resource, "", api.Key{}) {
-			if _, err := v.Apply(s.Codec(), store.Event{New: r}); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return v, nil
-}
-
 // hint is a bit set of the classes of pending pods that a change may have made schedulable.
 type hint int
 

@@ -51,7 +51,7 @@ func TestViewFollows(t *testing.T) {
 		if step%50 != 0 {
 			continue
 		}
-		fresh, err := ViewOf(st.Mem().Snapshot())
+		fresh, err := viewOfSnapshot(st.Mem().Snapshot())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -229,4 +229,17 @@ func TestQueue(t *testing.T) {
 	if len(q.pods) != 2 || len(q.idle) != 0 {
 		t.Errorf("%d pods, %d idle", len(q.pods), len(q.idle))
 	}
+}
+
+// viewOfSnapshot returns the view of a snapshot.
+func viewOfSnapshot(s *store.Snapshot) (*View, error) {
+	v := NewView()
+	for _, resource := range resources() {
+		for r := range s.Scan(resource, "", api.Key{}) {
+			if _, err := v.Apply(s.Codec(), store.Event{New: r}); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return v, nil
 }

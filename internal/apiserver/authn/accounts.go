@@ -76,9 +76,6 @@ func NewAccounts(cfg AccountsConfig) *Accounts {
 	return &Accounts{cfg: cfg}
 }
 
-// Issuer returns the issuer URL of tokens.
-func (a *Accounts) Issuer() string { return a.cfg.Issuer }
-
 // FoundKeys returns the change that stores a new cluster's first key.
 func FoundKeys(now time.Time) (store.Change, error) {
 	s, err := satoken.New(now)

@@ -211,16 +211,6 @@ func (h *Handle) Rename(name, to string) error {
 	return h.set("rename", name, func(l netlink.Link) error { return h.nl.LinkSetName(l, to) })
 }
 
-// Move moves a link into the namespace at path.
-func (h *Handle) Move(name, path string) error {
-	ns, err := os.OpenFile(path, os.O_RDONLY, 0)
-	if err != nil {
-		return fmt.Errorf("open network namespace for %s: %w", name, err)
-	}
-	defer ns.Close()
-	return h.set("move", name, func(l netlink.Link) error { return h.nl.LinkSetNsFd(l, int(ns.Fd())) })
-}
-
 // set looks the link up by name and changes it.
 func (h *Handle) set(what, name string, change func(netlink.Link) error) error {
 	l, err := h.nl.LinkByName(name)

@@ -42,7 +42,7 @@ func find(t *testing.T, h *Handle, name string) Link {
 
 func TestLinks(t *testing.T) {
 	h, _ := open(t)
-	inner, ns := open(t)
+	inner, _ := open(t)
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 7}
 	index, err := h.AddVeth(Veth{Name: "outer", Peer: "eth0", MAC: mac, PeerMAC: net.HardwareAddr{2, 0, 0, 0, 0, 8}, MTU: 1400,
 		PeerNetNSHandle: inner, Up: true})
@@ -62,14 +62,14 @@ func TestLinks(t *testing.T) {
 		}
 		return nil
 	})
-	ok(t, h.SetDown("outer"), h.SetMTU("outer", 1300), h.Rename("outer", "other"), h.Move("other", ns.Path))
-	if _, there, err := h.Find("other"); there || err != nil {
-		t.Errorf("moved link is still here (%v)", err)
+	ok(t, h.SetDown("outer"), h.SetMTU("outer", 1300), h.Rename("outer", "other"))
+	if _, there, err := h.Find("outer"); there || err != nil {
+		t.Errorf("the old name still exists (%v)", err)
 	}
-	if l := find(t, inner, "other"); l.MTU != 1300 || l.Up {
-		t.Errorf("moved link is %+v", l)
+	if l := find(t, h, "other"); l.MTU != 1300 || l.Up {
+		t.Errorf("renamed link is %+v", l)
 	}
-	ok(t, inner.Delete("other"), inner.Delete("other"))
+	ok(t, h.Delete("other"), h.Delete("other"))
 	if list, err := inner.Links(); err != nil || slices.ContainsFunc(list, func(l Link) bool { return l.Name == "eth0" }) {
 		t.Errorf("eth0 still exists without its peer (%v)", err)
 	}

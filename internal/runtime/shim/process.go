@@ -63,16 +63,6 @@ func (p Process) Kill(within time.Duration) error {
 	return err
 }
 
-// Alive reports whether the process exists and has not ended.
-func (p Process) Alive() bool {
-	boot, err := BootID()
-	if err != nil || boot != p.BootID {
-		return false
-	}
-	start, err := startTime(p.PID)
-	return err == nil && start == p.Start
-}
-
 // startTime returns field 22 of /proc/PID/stat. It returns an error for a zombie.
 func startTime(pid int) (uint64, error) {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")

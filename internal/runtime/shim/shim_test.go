@@ -256,8 +256,9 @@ func TestProcessIsNotItsPid(t *testing.T) {
 	}
 	waited := make(chan error, 1)
 	go func() { waited <- cmd.Wait() }()
+	alive := func(p Process) bool { now, err := FindProcess(p.PID); return err == nil && now == p }
 	p, err := FindProcess(cmd.Process.Pid)
-	if err != nil || !p.Alive() {
+	if err != nil || !alive(p) {
 		t.Fatalf("%+v, %v", p, err)
 	}
 	for name, other := range map[string]Process{
@@ -265,21 +266,21 @@ func TestProcessIsNotItsPid(t *testing.T) {
 		"earlier boot":    {PID: p.PID, Start: p.Start, BootID: "x"},
 		"no process":      {},
 	} {
-		if other.Alive() {
+		if alive(other) {
 			t.Errorf("%s is alive", name)
 		}
 		if err := other.Kill(time.Second); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if !p.Alive() {
+	if !alive(p) {
 		t.Error("killed a process that reused the PID")
 	}
 	if err := p.Kill(20 * time.Second); err != nil {
 		t.Error(err)
 	}
 	<-waited
-	if p.Alive() {
+	if alive(p) {
 		t.Error("still alive")
 	}
 	if err := p.Kill(time.Second); err != nil {
