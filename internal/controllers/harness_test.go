@@ -67,6 +67,15 @@ type cluster struct {
 // loops.
 func newCluster(t testing.TB, more func(*controllers.Config)) *cluster {
 	t.Helper()
+	c := stoppedCluster(t, nil, more)
+	c.lead()
+	return c
+}
+
+// stoppedCluster returns a cluster whose control loops have not started. If wrap is not nil, the API server uses the
+// store that wrap returns.
+func stoppedCluster(t testing.TB, wrap func(store.Store) store.Store, more func(*controllers.Config)) *cluster {
+	t.Helper()
 	served := catalog.New(kinds.Table())
 	codec := api.NewCodec(served, 64<<20)
 	st := store.NewLocal(codec)
@@ -74,7 +83,11 @@ func newCluster(t testing.TB, more func(*controllers.Config)) *cluster {
 		codes: map[string]int32{}}
 	c.tokens = authn.NewAccounts(authn.AccountsConfig{State: st, Issuer: "https://test"})
 	definitions := customresource.Follow(st, served, webhook.New(nil))
-	c.api = testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Tokens: c.tokens, Roles: controllers.Roles()})
+	var written store.Store = st
+	if wrap != nil {
+		written = wrap(st)
+	}
+	c.api = testcluster.New(t, apiserver.Config{Store: written, Codec: codec, Tokens: c.tokens, Roles: controllers.Roles()})
 	c.admin = c.api.As(testcluster.Admin)
 	var err error
 	if c.ca, err = pki.NewAuthority("test", time.Now()); err != nil {
@@ -119,7 +132,7 @@ func newCluster(t testing.TB, more func(*controllers.Config)) *cluster {
 			}
 		}
 	}
-	c.lead()
+	c.resign = func() {}
 	t.Cleanup(func() { c.resign() })
 	return c
 }
@@ -162,12 +175,7 @@ func (c *cluster) start(node string) {
 // and removes them when they are deleted.
 func (c *cluster) node(name string) {
 	c.t.Helper()
-	as := c.api.As(api.User{Name: authz.NodePrefix + name, Groups: []string{authz.Nodes}})
-	want := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}}}
-	if _, err := as.RegisterNode(c.t.Context(), want); err != nil {
-		c.t.Fatal(err)
-	}
-	c.report(name)
+	as := c.register(name)
 	testkit.Eventually(c.t, patience, func() error { // the scheduler ignores the node while it is tainted
 		n, err := get[*corev1.Node](c, "nodes", "", name)
 		if err == nil && len(n.Spec.Taints) > 0 {
@@ -179,6 +187,18 @@ func (c *cluster) node(name string) {
 	var all sync.WaitGroup
 	all.Go(func() { c.run(ctx, as, name) })
 	c.t.Cleanup(func() { cancel(); all.Wait() })
+}
+
+// register adds a Node that is ready, and returns the API as that node.
+func (c *cluster) register(name string) *apiserver.Direct {
+	c.t.Helper()
+	as := c.api.As(api.User{Name: authz.NodePrefix + name, Groups: []string{authz.Nodes}})
+	want := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}}}
+	if _, err := as.RegisterNode(c.t.Context(), want); err != nil {
+		c.t.Fatal(err)
+	}
+	c.report(name)
+	return as
 }
 
 // report reports a node as ready.
@@ -209,20 +229,25 @@ func (c *cluster) run(ctx context.Context, as *apiserver.Direct, name string) {
 			}
 			defer w.Stop()
 		}
-		for r := range snap.ByField("pods", "spec.nodeName", name) {
-			p, err := store.Decode[*corev1.Pod](snap, r)
-			if err == nil {
-				err = c.work(ctx, as, p)
-			}
-			if err != nil && !errors.Is(err, apierr.ErrNotFound) && !errors.Is(err, apierr.ErrConflict) && ctx.Err() == nil {
-				c.t.Error(err)
-			}
-		}
+		c.workOnce(ctx, as, name, snap)
 		switch _, _, err := w.Next(ctx); {
 		case errors.Is(err, apierr.ErrExpired): // the watch fell too far behind
 			w = nil
 		case err != nil:
 			return
+		}
+	}
+}
+
+// workOnce advances each pod of a node by one step.
+func (c *cluster) workOnce(ctx context.Context, as *apiserver.Direct, name string, snap *store.Snapshot) {
+	for r := range snap.ByField("pods", "spec.nodeName", name) {
+		p, err := store.Decode[*corev1.Pod](snap, r)
+		if err == nil {
+			err = c.work(ctx, as, p)
+		}
+		if err != nil && !errors.Is(err, apierr.ErrNotFound) && !errors.Is(err, apierr.ErrConflict) && ctx.Err() == nil {
+			c.t.Error(err)
 		}
 	}
 }

@@ -1,12 +1,8 @@
 package controllers_test
 
 import (
-	"context"
 	"fmt"
-	"math/rand/v2"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -17,57 +13,11 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
-	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
-
-// faulty is the store of the control loops. Their writes fail at random, before or after they have taken
-// effect, and the leader may be deposed after any write.
-type faulty struct {
-	*store.Local
-
-	mu      sync.Mutex
-	rand    *rand.Rand
-	percent int
-	deposed bool // all writes fail until the next leader starts
-	check   func(*store.Snapshot)
-}
-
-func (f *faulty) Commit(ctx context.Context, c store.Command) (uint64, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	fails := f.rand.IntN(100) < f.percent
-	if f.deposed || fails && f.rand.IntN(2) == 0 {
-		return 0, apierr.Unavailable("injected")
-	}
-	revision, err := f.Local.Commit(ctx, c)
-	if f.check != nil {
-		f.check(f.Mem().Snapshot())
-	}
-	f.deposed = f.rand.IntN(500) < f.percent
-	if fails {
-		return 0, apierr.Unavailable("injected")
-	}
-	return revision, err
-}
-
-func (f *faulty) locked(do func()) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	do()
-}
-
-// elect starts a new leader if the last leader was deposed.
-func (f *faulty) elect(c *cluster) {
-	var deposed bool
-	if f.locked(func() { deposed = f.deposed }); deposed {
-		c.resign()
-		f.locked(func() { f.deposed = false })
-		c.lead()
-	}
-}
 
 // walkQuota leaves room for one pod more than the Deployment and the StatefulSet have. The surge and the
 // CronJob compete for it.
@@ -113,30 +63,38 @@ func violation(s *store.Snapshot) error {
 // TestWalk rolls a Deployment and a StatefulSet beside a Forbid CronJob under one quota, with all control
 // loops. The invariants must hold after each of their writes, and all work must end once the faults stop.
 func TestWalk(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := &faulty{rand: rand.New(rand.NewPCG(1, 1))}
-		c := newCluster(t, func(cfg *controllers.Config) {
-			f.Local = cfg.Source.(*store.Local)
-			cfg.API = apiserver.New(apiserver.Config{Store: f, Codec: cfg.API.Codec(), Alloc: testcluster.Alloc(),
+	walk.Plan{Seeds: 1, Replay: true}.Run(t, func(t *testing.T, r *walk.Walk) {
+		d := &driver{walk: r, check: func() {}}
+		c := stoppedCluster(t, r.Store, func(cfg *controllers.Config) {
+			d.Store = r.Store(cfg.Source.(*store.Local))
+			cfg.API = apiserver.New(apiserver.Config{Store: d, Codec: cfg.API.Codec(), Alloc: testcluster.Alloc(),
 				Roles: controllers.Roles()})
+			d.cfg = *cfg
 		})
 		c.sick["web:0"] = true
-		c.node("n1")
+		node := c.register("n1")
+		d.c, d.node = c, func() { c.workOnce(t.Context(), node, "n1", c.store.Mem().Snapshot()) }
+		elect := func() {
+			if d.deposed {
+				c.resign()
+				d.lead()
+			}
+		}
+		d.lead()
+		d.pass(0)
 		c.quota(walkQuota)
 		c.make(&appsv1.Deployment{}, workloadOf("web", "replicas: 4, minReadySeconds: 1"))
 		c.make(&appsv1.StatefulSet{}, workloadOf("db", "replicas: 3, minReadySeconds: 1"))
 		c.make(&batchv1.CronJob{}, `{metadata: {name: tick, namespace: default}, spec: {schedule: "* * * * *", concurrencyPolicy: Forbid,
 			jobTemplate: {spec: {activeDeadlineSeconds: 70, template: {metadata: {labels: {app: tick}},
 			spec: {restartPolicy: Never, containers: [{name: c, image: tick}]}}}}}}`)
-		pass(30 * time.Second)
-		f.locked(func() {
-			f.percent, f.check = 10, func(s *store.Snapshot) {
-				if err := violation(s); err != nil && !t.Failed() {
-					t.Errorf("revision %d: %v", s.Revision(), err)
-				}
+		d.pass(30 * time.Second)
+		d.percent, d.check = 10, func() {
+			s := c.store.Mem().Snapshot()
+			if err := violation(s); err != nil && !t.Failed() {
+				t.Errorf("revision %d: %v", s.Revision(), err)
 			}
-		})
-		r := rand.New(rand.NewPCG(1, 2))
+		}
 		for range 150 {
 			switch r.IntN(20) {
 			case 0, 1, 2:
@@ -147,14 +105,14 @@ func TestWalk(t *testing.T) {
 					s.Spec.Template.Spec.Containers[0].Image = image
 				})
 			}
-			pass(time.Duration(r.IntN(3)) * time.Second)
-			f.elect(c)
+			d.pass(time.Duration(r.IntN(3)) * time.Second)
+			elect()
 		}
-		f.locked(func() { f.percent = 0 })
-		f.elect(c)
+		d.percent = 0
+		elect()
 		setImage(c, "web", "web:1")
 		change(c, "cronjobs.batch", "default", "tick", func(j *batchv1.CronJob) { j.Spec.Suspend = new(true) })
-		pass(10 * time.Minute)
+		d.pass(10 * time.Minute)
 		web := must(get[*appsv1.Deployment](c, "deployments.apps", "default", "web")).Status
 		db := must(get[*appsv1.StatefulSet](c, "statefulsets.apps", "default", "db")).Status
 		tick := must(get[*batchv1.CronJob](c, "cronjobs.batch", "default", "tick")).Status

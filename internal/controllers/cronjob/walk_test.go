@@ -3,9 +3,7 @@ package cronjob
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -21,13 +19,14 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
 // world is a cron job in a real API server, whose controller may fail at every
 // write. Its jobs end at random.
 type world struct {
 	t     *testing.T
-	rand  *rand.Rand
+	rand  *walk.Walk
 	store *store.Local
 	admin *apiserver.Direct
 	write *testcluster.Flaky
@@ -36,13 +35,12 @@ type world struct {
 	runs map[string]types.UID
 }
 
-func newWorld(t *testing.T, seed uint64, policy batchv1.ConcurrencyPolicy) *world {
+func newWorld(t *testing.T, r *walk.Walk, policy batchv1.ConcurrencyPolicy) *world {
 	codec := api.NewCodec(kinds.Table(), 8<<20)
 	st := store.NewLocal(codec)
-	srv := testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Roles: reconcile.Roles(Identity)})
-	r := rand.New(rand.NewPCG(seed, 2))
+	srv := testcluster.New(t, apiserver.Config{Store: r.Store(st), Codec: codec, Roles: reconcile.Roles(Identity)})
 	w := &world{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin), runs: map[string]types.UID{}}
-	w.write = &testcluster.Flaky{Writer: srv.As(Identity.User), Rand: r}
+	w.write = &testcluster.Flaky{Writer: srv.As(Identity.User), Rand: r.Rand}
 	w.cron = New(w.write, w.write)
 	c := cronOf(t, "schedule: '* * * * *'")
 	c.UID, c.CreationTimestamp, c.Spec.ConcurrencyPolicy = "", metav1.Time{}, policy
@@ -75,7 +73,7 @@ func (w *world) jobs() []*batchv1.Job {
 
 func (w *world) reconcile() {
 	w.t.Helper()
-	_, err := w.cron.Reconcile(w.t.Context(), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "tick"})
+	_, err := w.cron.Reconcile(w.rand.Context(w.t.Context()), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "tick"})
 	if err != nil && !errors.Is(err, testcluster.ErrInjected) && !errors.Is(err, apierr.ErrConflict) {
 		w.t.Fatal(err)
 	}
@@ -186,16 +184,14 @@ func TestWalk(t *testing.T) {
 	for _, policy := range []batchv1.ConcurrencyPolicy{batchv1.AllowConcurrent, batchv1.ForbidConcurrent, batchv1.ReplaceConcurrent} {
 		for _, rate := range []int{0, 20} {
 			t.Run(fmt.Sprintf("%s with %d%% errors", policy, rate), func(t *testing.T) {
-				for seed := range uint64(2) {
-					synctest.Test(t, func(t *testing.T) {
-						w := newWorld(t, seed, policy)
-						w.write.Percent = rate
-						for range 400 {
-							w.step()
-						}
-						w.finish()
-					})
-				}
+				walk.Plan{Seeds: 2, Replay: rate > 0 && policy == batchv1.ReplaceConcurrent}.Run(t, func(t *testing.T, r *walk.Walk) {
+					w := newWorld(t, r, policy)
+					w.write.Percent = rate
+					for range 400 {
+						w.step()
+					}
+					w.finish()
+				})
 			})
 		}
 	}

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -23,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
 // world is an API server whose nodes and scheduler work in small random steps. It is also the writer of
@@ -35,7 +34,7 @@ type world struct {
 	ctrl              reconcile.Controller
 
 	mu    sync.Mutex
-	rand  *rand.Rand
+	rand  *walk.Walk
 	fails int // of 100 writes
 	// most is the largest number of nodes that the current update may leave without an available pod.
 	most int
@@ -43,10 +42,10 @@ type world struct {
 
 var errInjected = errors.New("the connection was lost")
 
-func newWorld(t *testing.T, strategy string, seed uint64) *world {
+func newWorld(t *testing.T, strategy string, r *walk.Walk) *world {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
-	w := &world{t: t, st: store.NewLocal(codec), rand: rand.New(rand.NewPCG(seed, 1))}
-	server := testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec, Roles: reconcile.Roles(Identity)})
+	w := &world{t: t, st: store.NewLocal(codec), rand: r}
+	server := testcluster.New(t, apiserver.Config{Store: r.Store(w.st), Codec: codec, Roles: reconcile.Roles(Identity)})
 	w.Direct, w.admin = server.As(Identity.User), server.As(testcluster.Admin)
 	w.ctrl = New(w, w)
 	for i := range 5 {
@@ -213,7 +212,7 @@ func (w *world) String() string {
 }
 
 func (w *world) reconcile() error {
-	_, err := w.ctrl.Reconcile(w.t.Context(), w.st.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "agent"})
+	_, err := w.ctrl.Reconcile(w.rand.Context(w.t.Context()), w.st.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "agent"})
 	return err
 }
 
@@ -350,20 +349,18 @@ func TestWalk(t *testing.T) {
 	}{{"1/0", 1}, {"2/0", 2}, {"0/1", 0}, {"0/2", 0}} {
 		for _, fails := range []int{0, 15} {
 			t.Run(fmt.Sprintf("%s with %d%% errors", tt.strategy, fails), func(t *testing.T) {
-				for seed := range uint64(2) {
-					synctest.Test(t, func(t *testing.T) {
-						w := newWorld(t, tt.strategy, seed)
-						w.most = tt.most
-						change(w, w.set(), func(d *appsv1.DaemonSet) { *d.Spec.RevisionHistoryLimit = 1 })
-						for range 2 {
-							w.fails = fails
-							for range 200 {
-								w.step()
-							}
-							w.finish()
+				walk.Plan{Seeds: 2, Replay: fails > 0 && tt.most == 2}.Run(t, func(t *testing.T, r *walk.Walk) {
+					w := newWorld(t, tt.strategy, r)
+					w.most = tt.most
+					change(w, w.set(), func(d *appsv1.DaemonSet) { *d.Spec.RevisionHistoryLimit = 1 })
+					for range 2 {
+						w.fails = fails
+						for range 200 {
+							w.step()
 						}
-					})
-				}
+						w.finish()
+					}
+				})
 			})
 		}
 	}

@@ -2,15 +2,15 @@ package deployment
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
 // world simulates a deployment and a ReplicaSet controller that works in small
@@ -18,7 +18,7 @@ import (
 // one by one, and then writes the status for the version that it read.
 type world struct {
 	t    *testing.T
-	rand *rand.Rand
+	rand *walk.Walk
 	d    *appsv1.Deployment
 	sets []*appsv1.ReplicaSet
 	pods map[types.UID]*podsOf
@@ -100,6 +100,7 @@ func (w *world) reconcile() {
 		w.d.Annotations = do.annotations
 	}
 	w.d.Status = do.status
+	w.rand.Record(w)
 }
 
 // work performs one step of a ReplicaSet's worker.
@@ -237,16 +238,14 @@ func TestWalk(t *testing.T) {
 		{7, "1", "50%", true},
 	} {
 		t.Run(fmt.Sprintf("%d pods, %s, %s, %v", tt.replicas, tt.surge, tt.unavailable, tt.scales), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				for seed := range uint64(8) {
-					w := &world{t: t, hold: time.Duration(seed%2) * 3 * time.Second, rand: rand.New(rand.NewPCG(seed, 1)),
-						d: deploy(tt.replicas, tt.surge, tt.unavailable, "v0"), pods: map[types.UID]*podsOf{}}
-					for range 3 {
-						for range 400 {
-							w.step(tt.scales)
-						}
-						w.finish()
+			walk.Plan{Seeds: 8, Replay: tt.replicas == 7}.Run(t, func(t *testing.T, r *walk.Walk) {
+				w := &world{t: t, hold: time.Duration(r.Seed%2) * 3 * time.Second, rand: r,
+					d: deploy(tt.replicas, tt.surge, tt.unavailable, "v0"), pods: map[types.UID]*podsOf{}}
+				for range 3 {
+					for range 400 {
+						w.step(tt.scales)
 					}
+					w.finish()
 				}
 			})
 		})

@@ -11,13 +11,14 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
 // TestStale checks that a pod loses the condition DisruptionTarget after two minutes, unless its node
 // set the condition.
 func TestStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 0, 0)
+		w := newWorld(t, walk.New(t, 0), 0)
 		for _, reason := range []string{"EvictionByEvictionAPI", corev1.PodReasonTerminationByKubelet} {
 			w.start()
 			p := w.list()[w.pods-1].DeepCopy()

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
 // needed is the number of pods that the budget of a world keeps.
@@ -37,7 +36,7 @@ type world struct {
 	server            *apiserver.Server
 	admin             *apiserver.Direct
 	ctrl              reconcile.Controller
-	rand              *rand.Rand
+	rand              *walk.Walk
 	// seen is the snapshot that the controller uses, which may be old.
 	seen    *store.Snapshot
 	fails   int // of 100 writes
@@ -63,10 +62,10 @@ func (w *world) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, e
 	return out, err
 }
 
-func newWorld(t *testing.T, seed uint64, fails int) *world {
+func newWorld(t *testing.T, r *walk.Walk, fails int) *world {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
-	w := &world{t: t, st: store.NewLocal(codec), rand: rand.New(rand.NewPCG(seed, 1)), fails: fails}
-	w.server = testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec, Roles: reconcile.Roles(Identity)})
+	w := &world{t: t, st: store.NewLocal(codec), rand: r, fails: fails}
+	w.server = testcluster.New(t, apiserver.Config{Store: r.Store(w.st), Codec: codec, Roles: reconcile.Roles(Identity)})
 	w.Direct, w.admin = w.server.As(Identity.User), w.server.As(testcluster.Admin)
 	w.ctrl = New(w, w)
 	b := &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}}
@@ -98,7 +97,7 @@ func (w *world) healthy() int {
 }
 
 func (w *world) reconcile() {
-	_, err := w.ctrl.Reconcile(w.t.Context(), w.seen, reconcile.Key{Namespace: "default", Name: "web"})
+	_, err := w.ctrl.Reconcile(w.rand.Context(w.t.Context()), w.seen, reconcile.Key{Namespace: "default", Name: "web"})
 	if err != nil && !errors.Is(err, errInjected) && !errors.Is(err, apierr.ErrConflict) {
 		w.t.Fatal(err)
 	}
@@ -175,24 +174,22 @@ func (w *world) step() {
 // fail. The budget must hold after every eviction.
 func TestWalk(t *testing.T) {
 	for _, fails := range []int{0, 30} {
-		for seed := range uint64(5) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, seed, fails)
-				for range 400 {
-					w.step()
-				}
-				if w.granted < 10 {
-					t.Errorf("%d evictions were granted", w.granted)
-				}
-				w.fails, w.seen = 0, w.st.Mem().Snapshot()
-				w.reconcile()
-				key := api.Key{Resource: resource, Namespace: "default", Name: "web"}
-				b, err := store.Get[*policyv1.PodDisruptionBudget](w.st.Mem().Snapshot(), key)
-				n := int32(w.healthy())
-				if err != nil || b.Status.CurrentHealthy != n || b.Status.DisruptionsAllowed != max(0, n-needed) {
-					t.Errorf("%d healthy pods, status %+v, %v", n, b.Status, err)
-				}
-			})
-		}
+		walk.Plan{Seeds: 5, Replay: fails > 0}.Run(t, func(t *testing.T, r *walk.Walk) {
+			w := newWorld(t, r, fails)
+			for range 400 {
+				w.step()
+			}
+			if w.granted < 10 {
+				t.Errorf("%d evictions were granted", w.granted)
+			}
+			w.fails, w.seen = 0, w.st.Mem().Snapshot()
+			w.reconcile()
+			key := api.Key{Resource: resource, Namespace: "default", Name: "web"}
+			b, err := store.Get[*policyv1.PodDisruptionBudget](w.st.Mem().Snapshot(), key)
+			n := int32(w.healthy())
+			if err != nil || b.Status.CurrentHealthy != n || b.Status.DisruptionsAllowed != max(0, n-needed) {
+				t.Errorf("%d healthy pods, status %+v, %v", n, b.Status, err)
+			}
+		})
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,13 +23,14 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
 // world is a Deployment in a real API server, whose pods share a load, and its autoscaler. Writes may
 // fail.
 type world struct {
 	t     *testing.T
-	rand  *rand.Rand
+	rand  *walk.Walk
 	store *store.Local
 	admin *apiserver.Direct
 	write *testcluster.Flaky
@@ -52,14 +52,14 @@ const (
 	window                      = 120
 )
 
-func newWorld(t *testing.T, seed uint64) *world {
-	w := &world{t: t, rand: rand.New(rand.NewPCG(seed, 5)), load: 240}
+func newWorld(t *testing.T, r *walk.Walk) *world {
+	w := &world{t: t, rand: r, load: 240}
 	codec := api.NewCodec(kinds.Table(), 8<<20)
 	w.store = store.NewLocal(codec)
-	srv := testcluster.New(t, apiserver.Config{Store: w.store, Codec: codec, Roles: reconcile.Roles(Identity),
+	srv := testcluster.New(t, apiserver.Config{Store: r.Store(w.store), Codec: codec, Roles: reconcile.Roles(Identity),
 		Computed: map[string]apiserver.Computed{"pods.metrics.k8s.io": {List: w.measure}}})
 	w.admin, w.Direct = srv.As(testcluster.Admin), srv.As(Identity.User)
-	w.write = &testcluster.Flaky{Writer: w.Direct, Rand: w.rand}
+	w.write = &testcluster.Flaky{Writer: w.Direct, Rand: r.Rand}
 	w.hpa = New(w, installed{}, w.write)
 	d := &appsv1.Deployment{}
 	if err := yaml.UnmarshalStrict([]byte(web), d); err != nil {
@@ -156,7 +156,8 @@ func (w *world) run() {
 func (w *world) reconcile() {
 	w.t.Helper()
 	before := *w.deployment().Spec.Replicas
-	requeueAfter, err := w.hpa.Reconcile(w.t.Context(), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "h"})
+	requeueAfter, err := w.hpa.Reconcile(w.rand.Context(w.t.Context()), w.store.Mem().Snapshot(),
+		reconcile.Key{Namespace: "default", Name: "h"})
 	if err != nil && !errors.Is(err, testcluster.ErrInjected) && !errors.Is(err, apierr.ErrConflict) {
 		w.t.Fatal(err)
 	}
@@ -214,29 +215,27 @@ func (w *world) status() autoscalingv2.HorizontalPodAutoscalerStatus {
 func TestWalk(t *testing.T) {
 	for _, percent := range []int{0, 20} {
 		t.Run(fmt.Sprintf("%d%% errors", percent), func(t *testing.T) {
-			for seed := range uint64(2) {
-				synctest.Test(t, func(t *testing.T) {
-					w := newWorld(t, seed)
-					w.write.Percent = percent
-					for range 150 {
-						if w.rand.IntN(6) == 0 {
-							w.load = int64(w.rand.IntN(2000))
-						}
-						w.reconcile()
-						time.Sleep(time.Duration(1+w.rand.IntN(20)) * time.Second)
+			walk.Plan{Seeds: 2, Replay: percent > 0}.Run(t, func(t *testing.T, r *walk.Walk) {
+				w := newWorld(t, r)
+				w.write.Percent = percent
+				for range 150 {
+					if w.rand.IntN(6) == 0 {
+						w.load = int64(w.rand.IntN(2000))
 					}
-					w.write.Percent, w.load = 0, 800 // 10 pods
-					for range 40 {
-						w.reconcile()
-						time.Sleep(interval)
-					}
-					st := w.status()
-					n := *w.deployment().Spec.Replicas
-					if n < 9 || n > 11 || st.CurrentReplicas != n || st.DesiredReplicas != n || st.LastScaleTime == nil {
-						t.Fatalf("%d replicas, status %+v", n, st)
-					}
-				})
-			}
+					w.reconcile()
+					time.Sleep(time.Duration(1+w.rand.IntN(20)) * time.Second)
+				}
+				w.write.Percent, w.load = 0, 800 // 10 pods
+				for range 40 {
+					w.reconcile()
+					time.Sleep(interval)
+				}
+				st := w.status()
+				n := *w.deployment().Spec.Replicas
+				if n < 9 || n > 11 || st.CurrentReplicas != n || st.DesiredReplicas != n || st.LastScaleTime == nil {
+					t.Fatalf("%d replicas, status %+v", n, st)
+				}
+			})
 		})
 	}
 }
@@ -245,7 +244,7 @@ func TestWalk(t *testing.T) {
 // after the pods were counted.
 func TestScaledMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
+		w := newWorld(t, walk.New(t, 1))
 		w.load = 900
 		key := reconcile.Key{Namespace: "default", Name: "h"}
 		if _, err := w.hpa.Reconcile(t.Context(), w.store.Mem().Snapshot(), key); err != nil {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,13 +23,14 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
 // world is a job in a real API server, with a controller that may fail at every
 // write and be replaced at any time, and a node that runs its pods.
 type world struct {
 	t     *testing.T
-	rand  *rand.Rand
+	rand  *walk.Walk
 	store *store.Local
 	admin *apiserver.Direct
 	write *testcluster.Flaky
@@ -45,14 +46,13 @@ type world struct {
 	needed map[types.UID]bool
 }
 
-func newWorld(t *testing.T, seed uint64, spec string) *world {
+func newWorld(t *testing.T, r *walk.Walk, spec string) *world {
 	codec := api.NewCodec(kinds.Table(), 8<<20)
 	st := store.NewLocal(codec)
-	srv := testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Roles: reconcile.Roles(Identity)})
-	r := rand.New(rand.NewPCG(seed, 1))
+	srv := testcluster.New(t, apiserver.Config{Store: r.Store(st), Codec: codec, Roles: reconcile.Roles(Identity)})
 	w := &world{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin), ended: map[types.UID]bool{}, successes: map[int]int{}}
 	w.needed = map[types.UID]bool{}
-	w.write = &testcluster.Flaky{Writer: srv.As(Identity.User), Rand: r}
+	w.write = &testcluster.Flaky{Writer: srv.As(Identity.User), Rand: r.Rand}
 	w.lead()
 	j := &batchv1.Job{}
 	if err := yaml.UnmarshalStrict([]byte(fmt.Sprintf(`{metadata: {namespace: default, name: work}, spec: %s}`, spec)), j); err != nil {
@@ -91,7 +91,7 @@ func (w *world) pods() []*corev1.Pod {
 // reconcile runs a controller once. Only injected errors are allowed.
 func (w *world) reconcile(c reconcile.Controller, name string) {
 	w.t.Helper()
-	_, err := c.Reconcile(w.t.Context(), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: name})
+	_, err := c.Reconcile(w.rand.Context(w.t.Context()), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: name})
 	if err != nil && !errors.Is(err, testcluster.ErrInjected) && !errors.Is(err, apierr.ErrConflict) {
 		w.t.Fatalf("%s: %v", c.Name, err)
 	}
@@ -298,16 +298,14 @@ func TestWalk(t *testing.T) {
 	} {
 		for _, rate := range []int{0, 15} {
 			t.Run(fmt.Sprintf("%s with %d%% errors", spec, rate), func(t *testing.T) {
-				for seed := range uint64(2) {
-					synctest.Test(t, func(t *testing.T) {
-						w := newWorld(t, seed, spec)
-						w.write.Percent = rate
-						for range 400 {
-							w.step()
-						}
-						w.finish()
-					})
-				}
+				walk.Plan{Seeds: 2, Replay: rate > 0 && strings.Contains(spec, "PerIndex")}.Run(t, func(t *testing.T, r *walk.Walk) {
+					w := newWorld(t, r, spec)
+					w.write.Percent = rate
+					for range 400 {
+						w.step()
+					}
+					w.finish()
+				})
 			})
 		}
 	}
@@ -324,7 +322,7 @@ func (noDeletes) Delete(context.Context, api.Key, metav1.DeleteOptions) error {
 // The replacement runs until the controller has managed to delete it.
 func TestDeletedPodSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 0, "{completions: 2, parallelism: 1, backoffLimitPerIndex: 2, completionMode: Indexed}")
+		w := newWorld(t, walk.New(t, 0), "{completions: 2, parallelism: 1, backoffLimitPerIndex: 2, completionMode: Indexed}")
 		expect := func(completed string, active int) {
 			t.Helper()
 			w.reconcile(w.job, "work")

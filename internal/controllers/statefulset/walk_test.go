@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	gosync "sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -26,6 +24,7 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
 var errInjected = errors.New("injected")
@@ -36,7 +35,7 @@ var errInjected = errors.New("injected")
 type world struct {
 	*apiserver.Direct
 	t          *testing.T
-	rand       *rand.Rand
+	rand       *walk.Walk
 	store      *store.Local
 	admin      *apiserver.Direct
 	controller reconcile.Controller
@@ -51,11 +50,11 @@ type world struct {
 
 func (w *world) Event(api.Object, string, string, string) {}
 
-func newWorld(t *testing.T, seed uint64, set *appsv1.StatefulSet) *world {
+func newWorld(t *testing.T, r *walk.Walk, set *appsv1.StatefulSet) *world {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
 	st := store.NewLocal(codec)
-	srv := testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Roles: reconcile.Roles(Identity)})
-	w := &world{t: t, rand: rand.New(rand.NewPCG(seed, 1)), store: st, admin: srv.As(testcluster.Admin),
+	srv := testcluster.New(t, apiserver.Config{Store: r.Store(st), Codec: codec, Roles: reconcile.Roles(Identity)})
+	w := &world{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin),
 		Direct: srv.As(Identity.User)}
 	w.controller = New(w, w)
 	w.create(&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "default"}})
@@ -310,7 +309,8 @@ func (w *world) String() string {
 func (w *world) reconcile() error {
 	before := w.view()
 	w.log = append(w.log, "reconcile")
-	_, err := w.controller.Reconcile(w.t.Context(), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "web"})
+	_, err := w.controller.Reconcile(w.rand.Context(w.t.Context()), w.store.Mem().Snapshot(),
+		reconcile.Key{Namespace: "default", Name: "web"})
 	if err != nil && !errors.Is(err, errInjected) {
 		w.fail("reconcile: %v", err)
 	}
@@ -502,24 +502,22 @@ func TestWalk(t *testing.T) {
 		"updated only by its user":      {onDelete, claimed(retain, retain)},
 		"parallel, updated by its user": {parallel, onDelete},
 	} {
-		for seed := range uint64(2) {
-			t.Run(fmt.Sprint(name, " ", seed), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					set := web(3, options...)
-					set.UID = ""
-					for i := range set.Spec.VolumeClaimTemplates {
-						set.Spec.VolumeClaimTemplates[i].Spec.Resources.Requests = corev1.ResourceList{"storage": resource.MustParse("1Gi")}
+		t.Run(name, func(t *testing.T) {
+			walk.Plan{Seeds: 2, Replay: name == "parallel"}.Run(t, func(t *testing.T, r *walk.Walk) {
+				set := web(3, options...)
+				set.UID = ""
+				for i := range set.Spec.VolumeClaimTemplates {
+					set.Spec.VolumeClaimTemplates[i].Spec.Resources.Requests = corev1.ResourceList{"storage": resource.MustParse("1Gi")}
+				}
+				w := newWorld(t, r, set)
+				w.faults = int(r.Seed%2) * 10
+				for range 3 {
+					for range 150 {
+						w.step()
 					}
-					w := newWorld(t, seed, set)
-					w.faults = int(seed%2) * 10
-					for range 3 {
-						for range 150 {
-							w.step()
-						}
-						w.finish()
-					}
-				})
+					w.finish()
+				}
 			})
-		}
+		})
 	}
 }

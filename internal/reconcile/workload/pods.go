@@ -16,16 +16,12 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/reconcile/owner"
 )
 
-const (
-	// Burst bounds the pods that one call creates or deletes.
-	Burst = 500
-	// atOnce bounds the pods that are created or deleted concurrently. Concurrent writes are batched
-	// into shared Raft log entries.
-	atOnce = 64
-)
+// Burst bounds the pods that one call creates or deletes.
+const Burst = 500
 
 // Failure is the error of Create and Delete if a pod was refused. An Event has reported it.
 type Failure struct {
@@ -81,7 +77,7 @@ func (s *Sync[T]) Create(
 	var refused string
 	for next, size := 0, 1; next < n && err == nil; size *= 2 {
 		batch := min(size, n-next)
-		each(batch, func(i int) {
+		reconcile.Each(ctx, batch, func(i int) {
 			p := pod(next + i)
 			obj, one := s.create(ctx, p, before)
 			mu.Lock()
@@ -124,7 +120,7 @@ func (s *Sync[T]) Delete(ctx context.Context, pods []*corev1.Pod) error {
 	var err error
 	deleted, gone := map[types.UID]bool{}, map[types.UID]bool{}
 	var refused string
-	each(len(pods), func(i int) {
+	reconcile.Each(ctx, len(pods), func(i int) {
 		p := pods[i]
 		one := s.write.Delete(ctx, api.Key{Resource: "pods", Namespace: p.Namespace, Name: p.Name},
 			metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(p.UID))})
@@ -165,7 +161,7 @@ func (s *Sync[T]) Untrack(ctx context.Context, pods []*corev1.Pod) error {
 	var mu sync.Mutex
 	var err error
 	after := map[types.UID]*corev1.Pod{}
-	each(len(pods), func(i int) {
+	reconcile.Each(ctx, len(pods), func(i int) {
 		p := pods[i].DeepCopy()
 		s.kind.untrack(p)
 		if len(p.Finalizers) == len(pods[i].Finalizers) {
@@ -225,18 +221,4 @@ func (s *Sync[T]) event(a action, pod string, err error) {
 	if text != "" {
 		s.events.Event(s.Object, kind, reason, text)
 	}
-}
-
-// each calls do for 0 to n-1, up to atOnce at a time, and waits for all calls.
-func each(n int, do func(i int)) {
-	var all sync.WaitGroup
-	slots := make(chan struct{}, atOnce)
-	for i := range n {
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
-			do(i)
-		})
-	}
-	all.Wait()
 }

@@ -1,0 +1,4 @@
+package controllers
+
+// Build returns the controllers without running them.
+var Build = build
