@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/descriptors"
+	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/outbound"
@@ -46,25 +46,25 @@ const maxStreams = 1000
 
 // grpcServer returns the gRPC server with all its services.
 func (d *controld) grpcServer() *grpc.Server {
-	auditor := apiserver.Auditor{Log: d.audit, Catalog: d.api.Codec().Catalog(), User: d.users.Call}
+	auditor := grpcapi.Auditor{Log: d.audit, Catalog: d.api.Codec().Catalog(), User: d.users.Call}
 	s := grpc.NewServer(
 		grpc.Creds(credentials.NewTLS(d.keys.ServerConfig())),
-		grpc.ForceServerCodecV2(gateway.Codec(apiserver.Codec())),
+		grpc.ForceServerCodecV2(gateway.Codec(grpcapi.Codec())),
 		grpc.InTapHandle(d.flight.Tap),
 		grpc.ChainUnaryInterceptor(gateway.ArrivedUnary, apierr.ServerUnary, d.flight.Answers(d.users.Call),
-			auditor.Unary, apiserver.AnswerInTime, d.users.ServerUnary(openMethods()...), d.flight.Unary(d.users.Call)),
+			auditor.Unary, grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), d.flight.Unary(d.users.Call)),
 		grpc.ChainStreamInterceptor(gateway.ArrivedStream, apierr.ServerStream, auditor.Stream, d.users.ServerStream(openMethods()...)),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: 10 * time.Second}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 	)
 	d.raft.Register(s)
-	wherryv1.RegisterResourcesServer(s, apiserver.NewService(d.api, d.users.Call))
+	wherryv1.RegisterResourcesServer(s, grpcapi.NewService(d.api, d.users.Call))
 	wherryv1.RegisterPodsServer(s, d.nodes.Pods())
 	wherryv1.RegisterNodesServer(s, d.nodes)
 	wherryv1.RegisterImagesServer(s, d.nodes.Images())
 	wherryv1.RegisterClusterServer(s, d.cluster)
-	d.health = apiserver.NewHealth(d.current, d.alive)
+	d.health = grpcapi.NewHealth(d.current, d.alive)
 	healthv1.RegisterHealthServer(s, d.health)
 	descriptors.Register(s)
 	return s

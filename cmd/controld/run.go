@@ -25,6 +25,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
+	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/daemon"
@@ -79,7 +80,7 @@ type controld struct {
 	gateway     *gateway.Gateway
 	flight      *gateway.Flight // limits shared by HTTPS and gRPC
 	grpc        *grpc.Server
-	health      *apiserver.Health
+	health      *grpcapi.Health
 	http, rpc   net.Listener
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
+	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/node"
@@ -224,7 +225,7 @@ func (m *testMember) start() {
 	})
 	m.grpc = grpc.NewServer(grpc.StreamInterceptor(apierr.ServerStream), grpc.UnaryInterceptor(apierr.ServerUnary))
 	wherryv1.RegisterNodesServer(m.grpc, m.nodes)
-	wherryv1.RegisterResourcesServer(m.grpc, apiserver.NewService(c.api, func(context.Context) (api.User, error) {
+	wherryv1.RegisterResourcesServer(m.grpc, grpcapi.NewService(c.api, func(context.Context) (api.User, error) {
 		return api.User{Name: authz.NodePrefix + "n1", Groups: []string{authz.Nodes}}, nil
 	}))
 	wherryv1.RegisterPodsServer(m.grpc, m.nodes.Pods())

@@ -15,9 +15,9 @@ import (
 )
 
 // chain returns the steps that every write passes: the plug-ins that may modify
-// the object, its validation, and those that reserve something for the valid
-// object. Webhooks and policies review what clients ask for, not what the server
-// then does for them: without reviewed, they are left out.
+// the object, validation, and the plug-ins that reserve quota or addresses. If
+// reviewed is false, the chain omits webhooks and policies: they review a client's
+// request, not the writes with which the server carries the request out.
 func (s *Server) chain(reviewed bool) admission.Chain {
 	c := admission.BuiltIn()
 	if reviewed {
@@ -66,7 +66,7 @@ func valid(r *admission.Request) error {
 	return invalid(r, validate(r.Kind, r.Object, r.Old, r.Subresource))
 }
 
-// invalid returns the error for the results of a validation, or nil. It adds the warnings among them to the request.
+// invalid returns the error for the results of a validation, or nil. Results that are warnings go to r.Warnings.
 func invalid(r *admission.Request, results field.ErrorList) error {
 	var errs field.ErrorList
 	for _, e := range results {

@@ -16,9 +16,9 @@ import (
 const componentWait = 3 * time.Second
 
 // components serves componentstatuses, under Kubernetes' names for the control
-// plane components. All of them run in controld, controllers and scheduler on
-// the leader, so they are healthy if the leader can confirm its leadership with
-// a majority.
+// plane components. The components are parts of controld, and the controllers and
+// the scheduler run on the leader. So all count as healthy if a majority confirms
+// the leader.
 func (s *Server) components() Computed {
 	names := []string{"controller-manager", "etcd-0", "scheduler"}
 	return Computed{

@@ -164,8 +164,8 @@ func (s *Server) shorten(obj api.Object, asked *int64) bool {
 }
 
 // propagate sets the finalizer for the requested propagation policy and removes
-// the one that contradicts it. Without a policy, an existing finalizer decides,
-// and otherwise the kind's default.
+// the opposite finalizer. Without a policy, an existing finalizer decides, or else
+// the kind's default.
 func propagate(k *api.Kind, obj api.Object, o metav1.DeleteOptions) bool {
 	before := obj.GetFinalizers()
 	orphan, foreground := false, false
@@ -213,9 +213,9 @@ func releasable(k *api.Kind, obj api.Object) bool {
 	return k.HasFinalizers == nil || !k.HasFinalizers(obj)
 }
 
-// remove deletes asked.Old, whose record is was, from the store, and releases what
-// admission reserved for it. obj is its last state, which is returned and not
-// stored, so nothing is reserved for that.
+// remove deletes the record was, which holds asked.Old, and releases the quota and
+// addresses of the stored object. obj is the final state for the response; obj is
+// not stored and reserves nothing.
 func (s *Server) remove(
 	ctx context.Context, asked *admission.Request, obj api.Object, last, was *api.Record, o api.WriteOptions,
 ) (api.Value, error) {
@@ -236,12 +236,12 @@ const atOnce = 16
 func (s *Server) DeleteCollection(
 	ctx context.Context, u api.User, t api.Target, l api.ListOptions, o metav1.DeleteOptions,
 ) (*api.Page, error) {
-	return s.deleteCollectionWithin(ctx, u, t, l, o, 0)
+	return s.DeleteCollectionWithin(ctx, u, t, l, o, 0)
 }
 
-// deleteCollectionWithin deletes the objects of one list page, which is limited
-// to a number of bytes.
-func (s *Server) deleteCollectionWithin(
+// DeleteCollectionWithin deletes the objects of one list page. limit bounds the
+// page as in ListWithin.
+func (s *Server) DeleteCollectionWithin(
 	ctx context.Context, u api.User, t api.Target, l api.ListOptions, o metav1.DeleteOptions, limit int,
 ) (*api.Page, error) {
 	k, err := s.authorizedKind(u, t, "deletecollection")
@@ -270,13 +270,13 @@ func (s *Server) deleteCollectionWithin(
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	kept := p.Records[:0]
+	gone := p.Records[:0]
 	for i, r := range p.Records {
 		if deleted[i] {
-			kept = append(kept, r)
+			gone = append(gone, r)
 		}
 	}
-	p.Records, p.Warnings = kept, deleteWarnings(k, o)
+	p.Records, p.Warnings = gone, deleteWarnings(k, o)
 	return s.shownPage(ctx, k, p)
 }
 

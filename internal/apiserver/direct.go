@@ -25,9 +25,9 @@ type Direct struct {
 // As returns the in-process API for a user.
 func (s *Server) As(u api.User) *Direct { return &Direct{s: s, user: u} }
 
-// KeepOwners returns the API for updates that leave the ownership of all fields as
-// it is. So whoever applied the changed fields can apply them again without a conflict.
-// Fields of a pod template's spec that had no owner belong to whoever applied others there.
+// KeepOwners returns an API whose updates do not change the managers of fields, so
+// that a later server-side apply of the changed fields has no conflict. Unowned fields
+// in a pod template's spec go to the manager that applied the rest of that spec.
 func (d *Direct) KeepOwners() *Direct { return &Direct{s: d.s, user: d.user, keepOwners: true} }
 
 func (d *Direct) target(obj api.Object, sub string) (api.Target, error) {
@@ -91,7 +91,7 @@ func (d *Direct) modify(
 }
 
 // UpdateStatus implements reconcile.Writer. It writes the status alone: a
-// controller's copy of the metadata may be older than what others have written.
+// controller's copy of the metadata may be stale.
 func (d *Direct) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, error) {
 	return d.modify(ctx, obj, "status", false, api.KeepMeta)
 }

@@ -20,7 +20,7 @@ const eventBytes = 256 << 10
 // cost its own Raft entry. It takes ownership of the objects. An event that
 // cannot be stored (its namespace is missing or terminating, it is invalid, or
 // its name belongs to another object's event) is dropped and reported in the
-// error; the others are stored.
+// error; the remaining events are stored.
 func (d *Direct) PutEvents(ctx context.Context, events []*corev1.Event) error {
 	s := d.s
 	k, err := s.resolve(api.Target{Version: "v1", Resource: "events"}, "create")

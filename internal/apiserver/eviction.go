@@ -112,12 +112,12 @@ func (s *Server) evictNow(ctx context.Context, u api.User, k *api.Kind, t api.Ta
 	if err := deletable(k, r, d); err != nil {
 		return err
 	}
-	pdb, same, err := s.allowEviction(ctx, u, snap, pod, len(d.DryRun) > 0)
+	pdb, pinned, err := s.allowEviction(ctx, u, snap, pod, len(d.DryRun) > 0)
 	if err != nil {
 		return err
 	}
-	ours := same && (d.Preconditions == nil || d.Preconditions.ResourceVersion == nil)
-	err = s.disrupt(ctx, u, k, t, r, d, same)
+	ours := pinned && (d.Preconditions == nil || d.Preconditions.ResourceVersion == nil)
+	err = s.disrupt(ctx, u, k, t, r, d, pinned)
 	if errors.Is(err, apierr.ErrConflict) && ours {
 		if pdb != "" {
 			return unprocessed(pdb)
@@ -127,12 +127,12 @@ func (s *Server) evictNow(ctx context.Context, u api.User, k *api.Kind, t api.Ta
 	return err
 }
 
-// allowEviction decides whether a pod may be evicted and, if a budget allows it, counts
-// the disruption. If same is true, the decision holds only while the pod is
-// unchanged.
+// allowEviction decides whether a pod may be evicted, and counts the disruption in
+// the pod's budget. It returns the budget's name. pinned means that the decision
+// holds only while the pod is unchanged.
 func (s *Server) allowEviction(
 	ctx context.Context, u api.User, snap *store.Snapshot, pod *corev1.Pod, dryRun bool,
-) (name string, same bool, err error) {
+) (name string, pinned bool, err error) {
 	switch {
 	case pod.DeletionTimestamp != nil, podstate.Done(pod):
 		return "", false, nil
@@ -253,12 +253,12 @@ func disruption(cause string, after time.Duration) error {
 
 // disrupt sets the pod's DisruptionTarget condition and deletes the pod.
 func (s *Server) disrupt(
-	ctx context.Context, u api.User, k *api.Kind, t api.Target, r *api.Record, d metav1.DeleteOptions, same bool,
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, r *api.Record, d metav1.DeleteOptions, pinned bool,
 ) error {
-	if same && d.Preconditions == nil {
+	if pinned && d.Preconditions == nil {
 		d.Preconditions = &metav1.Preconditions{}
 	}
-	if same {
+	if pinned {
 		rv := r.ResourceVersion()
 		d.Preconditions.ResourceVersion = cmp.Or(d.Preconditions.ResourceVersion, &rv)
 	}

@@ -366,7 +366,7 @@ func TestClientSideApplyTwice(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 			continue
 		}
-		if string(patch) != "{}" && !slices.Contains(wholeLists, k.Kind+"/"+d.meta("name")) {
+		if string(patch) != "{}" && !slices.Contains(atomicLists, k.Kind+"/"+d.meta("name")) {
 			t.Errorf("%s: a second apply sends %s", what, patch)
 		}
 		before := c.snapshot().Revision()
@@ -381,10 +381,10 @@ func TestClientSideApplyTwice(t *testing.T) {
 	}
 }
 
-// wholeLists names the examples that have a write-only field, or a list that is
+// atomicLists names the examples that have a write-only field, or a list that is
 // replaced as a whole and contains defaults. For these, kubectl always prints
 // "configured", with Kubernetes too.
-var wholeLists = []string{
+var atomicLists = []string{
 	"Endpoints/web", "LimitRange/sane", "StatefulSet/db", "Job/each", "PodDisruptionBudget/web", "PodDisruptionBudget/all", "Secret/key",
 	"EndpointSlice/web-x1", "NetworkPolicy/web", "RoleBinding/readers", "ClusterRoleBinding/example:all", "RuntimeClass/sandboxed",
 	"ResourceClaim/mine", "ResourceClaimTemplate/each", "ValidatingWebhookConfiguration/guard", "MutatingWebhookConfiguration/guard",

@@ -22,8 +22,8 @@ import (
 // go without a heartbeat.
 const leaseSeconds = 40
 
-// withHeartbeat returns a record with the latest heartbeat filled in, if it is a node or
-// a node's lease.
+// withHeartbeat fills the latest heartbeat into the record of a Node or a node's
+// Lease. It returns other records unchanged.
 func (s *Server) withHeartbeat(r *api.Record) *api.Record {
 	nodes := r.Resource == "nodes"
 	if s.lastHeartbeat == nil || !nodes && (r.Resource != "leases.coordination.k8s.io" || r.Namespace != corev1.NamespaceNodeLease) {
@@ -67,8 +67,8 @@ func setHeartbeatTimes(st *corev1.NodeStatus, at metav1.Time) {
 }
 
 // keepLease creates the lease of a node. If the lease exists and belongs to a
-// deleted node of the same name, it makes the current node the owner. Without
-// the namespace for node leases it does nothing.
+// deleted node of the same name, the current node becomes the owner. keepLease
+// does nothing if the namespace for node leases is missing.
 func (d *Direct) keepLease(ctx context.Context, node *corev1.Node) error {
 	t := api.Target{Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: corev1.NamespaceNodeLease, Name: node.Name}
 	snap, err := d.s.store.Snapshot(ctx, store.At{Level: store.Any})

@@ -12,9 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// invalidOptions returns the error for invalid request options. HTTP and gRPC
-// both use it, so that they report the same errors.
-
+// invalidOptions returns the error for invalid request options, or nil.
 func invalidOptions(kind string, errs field.ErrorList) error {
 	if len(errs) == 0 {
 		return nil
@@ -62,4 +60,26 @@ func checkPatch(o api.WriteOptions, pt types.PatchType) error {
 
 func checkDelete(o metav1.DeleteOptions) error {
 	return invalidOptions("DeleteOptions", metavalidation.ValidateDeleteOptions(&o))
+}
+
+// optionsType returns the type of a request's options.
+func optionsType(kind string) metav1.TypeMeta {
+	return metav1.TypeMeta{APIVersion: "meta.k8s.io/v1", Kind: kind}
+}
+
+func createOptions(o api.WriteOptions) *metav1.CreateOptions {
+	return &metav1.CreateOptions{TypeMeta: optionsType("CreateOptions"), DryRun: dryRun(o), FieldManager: o.FieldManager,
+		FieldValidation: o.FieldValidation}
+}
+
+func updateOptions(o api.WriteOptions) *metav1.UpdateOptions {
+	return &metav1.UpdateOptions{TypeMeta: optionsType("UpdateOptions"), DryRun: dryRun(o), FieldManager: o.FieldManager,
+		FieldValidation: o.FieldValidation}
+}
+
+func dryRun(o api.WriteOptions) []string {
+	if o.DryRun {
+		return []string{metav1.DryRunAll}
+	}
+	return nil
 }

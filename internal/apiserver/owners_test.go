@@ -83,10 +83,10 @@ func TestOwnersFromTheCreation(t *testing.T) {
 				if got := owners(last); !slices.Equal(got, []string{"kubectl Apply"}) {
 					t.Errorf("managers after the migration %q", got)
 				}
-				again := c.must(c.api.Patch(t.Context(), admin, at, types.ApplyPatchType, []byte(tt.text),
+				second := c.must(c.api.Patch(t.Context(), admin, at, types.ApplyPatchType, []byte(tt.text),
 					api.WriteOptions{FieldManager: "kubectl"}))
-				if again.GetResourceVersion() != last.GetResourceVersion() {
-					t.Errorf("the same applied again wrote: %s, then %s", last.GetResourceVersion(), again.GetResourceVersion())
+				if second.GetResourceVersion() != last.GetResourceVersion() {
+					t.Errorf("the same applied again wrote: %s, then %s", last.GetResourceVersion(), second.GetResourceVersion())
 				}
 			})
 		}

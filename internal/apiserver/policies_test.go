@@ -102,12 +102,12 @@ spec:
 	wants(t, err, apierr.ErrInvalid, `deployments.apps "denied" is forbidden: `+by+"failed to configure binding: no params found")
 }
 
-// TestMutatingPolicies checks both kinds of patches, and that policies see what others changed if they want
-// to.
+// TestMutatingPolicies checks both kinds of patches, and that policies are reinvoked after
+// later changes if reinvocationPolicy says so.
 func TestMutatingPolicies(t *testing.T) {
 	c := local(t)
-	mutate := func(name, again, mutation string) {
-		c.must(c.create(mapk, "", `{metadata: {name: `+name+`}, spec: {reinvocationPolicy: `+again+`, matchConstraints: {resourceRules: [
+	mutate := func(name, reinvocation, mutation string) {
+		c.must(c.create(mapk, "", `{metadata: {name: `+name+`}, spec: {reinvocationPolicy: `+reinvocation+`, matchConstraints: {resourceRules: [
 			{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]}, mutations: [`+mutation+`]}}`))
 		c.must(c.create(mapb, "", `{metadata: {name: `+name+`}, spec: {policyName: `+name+`}}`))
 	}
@@ -148,7 +148,7 @@ func TestPoliciesChangeBodies(t *testing.T) {
 	}
 }
 
-// TestChangedConnectionIsRefused checks that a command does not run after another one was validated in its place.
+// TestChangedConnectionIsRefused checks that a command does not run if a policy changed it before validation.
 func TestChangedConnectionIsRefused(t *testing.T) {
 	c := local(t)
 	c.must(c.create(mapk, "", `{metadata: {name: a}, spec: {reinvocationPolicy: Never, matchConstraints: {resourceRules: [

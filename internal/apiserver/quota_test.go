@@ -27,8 +27,8 @@ func (c *cluster) raise() {
 	}
 }
 
-// used returns the counted usage of a quota, with the resources in order. The status has the same after
-// the controller has run, or after touch, which lets the server count again.
+// used returns the counted usage of a quota, with the resources in order. The status shows this usage
+// after the controller has run, or after touch has made the server recount.
 func (c *cluster) used(name string, touch bool) string {
 	c.t.Helper()
 	obj, err := c.get("resourcequotas", "demo", name)
@@ -192,7 +192,7 @@ func TestQuotaUnderLoad(t *testing.T) {
 	})
 }
 
-// TestQuotaChanges checks that new limits apply at once, to what is there already.
+// TestQuotaChanges checks that new limits apply at once, to existing objects.
 func TestQuotaChanges(t *testing.T) {
 	c := local(t)
 	c.must(c.create("secrets", "demo", `metadata: {name: a}`))

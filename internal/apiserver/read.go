@@ -114,12 +114,12 @@ func (s *Server) snapshot(ctx context.Context, at store.At) (*store.Snapshot, er
 
 // List implements api.Resources.
 func (s *Server) List(ctx context.Context, u api.User, t api.Target, o api.ListOptions) (*api.Page, error) {
-	return s.listWithin(ctx, u, t, o, 0)
+	return s.ListWithin(ctx, u, t, o, 0)
 }
 
-// listWithin lists objects. If limit is not 0, it ends a page before its records
-// exceed that many bytes, but a page has at least one record.
-func (s *Server) listWithin(ctx context.Context, u api.User, t api.Target, o api.ListOptions, limit int) (*api.Page, error) {
+// ListWithin lists objects. If limit is not 0, a page has at most limit bytes, but
+// at least one record.
+func (s *Server) ListWithin(ctx context.Context, u api.User, t api.Target, o api.ListOptions, limit int) (*api.Page, error) {
 	k, err := s.authorizedKindOfList(u, t, o.Selection, "list")
 	if err != nil {
 		return nil, err
@@ -162,14 +162,14 @@ func (s *Server) list(ctx context.Context, k *api.Kind, t api.Target, o api.List
 	var after api.Key
 	began := s.now()
 	if o.Continue != "" {
-		c, err := decodeToken(o.Continue)
+		c, err := decodeContinue(o.Continue)
 		if err != nil {
 			return nil, err
 		}
 		at = store.At{Level: store.Exactly, Revision: c.Revision}
 		after = c.after(k)
-		if began = time.Unix(c.Began, 0); s.now().Sub(began) > tokenLife {
-			return nil, s.expired(ctx, apierr.Expired("the list began more than %s ago", tokenLife), o, after)
+		if began = time.Unix(c.Began, 0); s.now().Sub(began) > continueLife {
+			return nil, s.expired(ctx, apierr.Expired("the list began more than %s ago", continueLife), o, after)
 		}
 	}
 	snap, err := s.snapshot(ctx, at)
@@ -193,7 +193,7 @@ func page(k *api.Kind, sel matcher, snap *store.Snapshot, after api.Key, began t
 		seen := int64(len(p.Records))
 		size += r.Len() + recordOverhead
 		if limit > 0 && seen == limit || maxBytes > 0 && seen > 0 && size > maxBytes {
-			p.Continue = tokenAfter(p.Revision, p.Records[seen-1], began).encode()
+			p.Continue = continueAfter(p.Revision, p.Records[seen-1], began).encode()
 			if sel.everything() {
 				left := int64(snap.Count(k.KeyResource(), sel.namespace)-before(k, sel, snap, after)) - seen
 				p.Remaining = &left

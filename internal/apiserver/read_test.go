@@ -230,7 +230,7 @@ func TestPages(t *testing.T) {
 				fmt.Sprintf(`{metadata: {name: p%d}, spec: {nodeName: n%d, containers: [{name: a, image: b}]}}`, i, i/3)))
 		}
 		for i, tt := range tests {
-			whole, err := c.api.List(t.Context(), admin, tt.at, api.ListOptions{Selection: tt.sel})
+			full, err := c.api.List(t.Context(), admin, tt.at, api.ListOptions{Selection: tt.sel})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -242,10 +242,10 @@ func TestPages(t *testing.T) {
 					t.Fatal(err)
 				}
 				got = append(got, names(p)...)
-				if p.Revision != whole.Revision || int64(len(p.Records)) > tt.limit {
-					t.Errorf("%s: page at %d of %d records, want %d", tt.name, p.Revision, len(p.Records), whole.Revision)
+				if p.Revision != full.Revision || int64(len(p.Records)) > tt.limit {
+					t.Errorf("%s: page at %d of %d records, want %d", tt.name, p.Revision, len(p.Records), full.Revision)
 				}
-				if left := int64(len(whole.Records) - len(got)); p.Continue == "" {
+				if left := int64(len(full.Records) - len(got)); p.Continue == "" {
 					if left != 0 || p.Remaining != nil {
 						t.Errorf("%s: the list ended with %d objects left, remainingItemCount %v", tt.name, left, p.Remaining)
 					}
@@ -257,8 +257,8 @@ func TestPages(t *testing.T) {
 				// Write between the pages.
 				c.must(c.create("configmaps", "kube-system", fmt.Sprintf(`metadata: {name: x%d-%d}`, i, n)))
 			}
-			if !slices.Equal(got, names(whole)) {
-				t.Errorf("%s: pages %q, whole %q", tt.name, got, names(whole))
+			if !slices.Equal(got, names(full)) {
+				t.Errorf("%s: pages %q, full list %q", tt.name, got, names(full))
 			}
 		}
 		// A continue token may be used with another namespace.

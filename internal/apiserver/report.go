@@ -18,11 +18,10 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// RegisterNode creates the Node that a node describes, and its lease. If the
-// Node exists, it updates labels and annotations and keeps those that users added. It does
-// not write the status: the node registers in the session with every member, but
-// reports only in the primary one, so that an older status never overwrites a
-// newer one.
+// RegisterNode creates a Node and its Lease. If the Node exists, RegisterNode merges
+// the labels and annotations of want into it. The status is left to ReportNode: a
+// node registers with every member but reports to only one member, so that an old
+// status never overwrites a newer status.
 func (d *Direct) RegisterNode(ctx context.Context, want *corev1.Node) (api.Object, error) {
 	t := api.Target{Version: "v1", Resource: "nodes", Name: want.Name}
 	if err := d.s.Authorize(d.user, t, "create"); err != nil {
@@ -64,9 +63,9 @@ func (d *Direct) RegisterNode(ctx context.Context, want *corev1.Node) (api.Objec
 	return node, d.keepLease(ctx, node)
 }
 
-// registered returns the user's own Node if it already is as wanted; otherwise nil. Without a write, no webhook
-// reviews the registration. So the nodes return after a failure of the whole cluster even if a webhook that
-// runs on them reviews nodes.
+// registered returns the user's own Node if it needs no update, and otherwise nil. Skipping the write also
+// skips the webhooks. So nodes can register after an outage of the cluster even if a webhook for Nodes runs
+// in a pod and is still down.
 func (d *Direct) registered(ctx context.Context, want *corev1.Node) (api.Object, error) {
 	if nodeOf(d.user) != want.Name {
 		return nil, nil
@@ -87,10 +86,9 @@ func (d *Direct) registered(ctx context.Context, want *corev1.Node) (api.Object,
 }
 
 // ReportNode stores the status and the annotations that a node reports. It keeps
-// what others have added: conditions of types that the node does not report,
-// and extended resources that it does not know. It also keeps the times of
-// conditions that did not change, so an idle node causes no writes. An annotation
-// without a value is removed; others are kept.
+// the conditions, extended resources and annotations that the report does not
+// mention; an annotation with an empty value is removed. Unchanged conditions keep
+// their times, so an idle node causes no writes.
 func (d *Direct) ReportNode(ctx context.Context, report *corev1.Node) error {
 	t := api.Target{Version: "v1", Resource: "nodes", Name: report.Name, Subresource: "status"}
 	k, err := d.s.authorizedKind(d.user, t, "update")
@@ -176,7 +174,7 @@ func ownedByNode(t corev1.PodConditionType) bool {
 }
 
 // ReportPod stores the pod status that a node reports. It keeps the parts that
-// others write: scheduling, disruption and readiness gates.
+// other components write: scheduling, disruption and readiness gates.
 func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus) error {
 	t := api.Target{Version: "v1", Resource: "pods", Namespace: namespace, Name: name, Subresource: "status"}
 	k, err := d.s.authorizedKind(d.user, t, "update")

@@ -458,8 +458,8 @@ func TestDirect(t *testing.T) {
 	})
 }
 
-// TestStatusOfAnOldCopy: a controller that writes a status into the copy that it
-// began with takes back nothing that others have written since.
+// TestStatusOfAnOldCopy checks that a status write from a stale copy does not undo
+// later changes by other writers.
 func TestStatusOfAnOldCopy(t *testing.T) {
 	c := local(t)
 	d := c.must(c.create("deployments.apps", "demo", aDeployment)).DeepCopyObject().(*appsv1.Deployment)

@@ -88,7 +88,7 @@ func (s *Server) scaleValue(ctx context.Context, k *api.Kind, v api.Value, err e
 	return api.Value{Object: k.ScaleOf(obj), Warnings: v.Warnings}, nil
 }
 
-// rescale updates the desired number of replicas through a Scale. A patch must set it if the object lacks it.
+// rescale updates the desired number of replicas through a Scale. If the object has no replicas field, a patch must set the number.
 func (s *Server) rescale(ctx context.Context, u api.User, k *api.Kind, t api.Target, o api.WriteOptions,
 	change func(*autoscalingv1.Scale) (*autoscalingv1.Scale, []string, error),
 ) (api.Value, error) {

@@ -15,7 +15,7 @@ import (
 type matcher struct {
 	labels labels.Selector
 	fields fields.Selector
-	// name and namespace are those of the target, if set.
+	// name and namespace come from the target and may be empty.
 	name, namespace string
 	// custom reads the fields of custom resources, which are not in the records' index. It is nil for other kinds.
 	custom *customFields
@@ -54,7 +54,7 @@ type customFields struct {
 	err error
 }
 
-// load reads the fields of records together, because a webhook may have to convert the objects.
+// load reads the fields of many records at once, so that a conversion webhook is called once per batch.
 func (c *customFields) load(records []*api.Record) {
 	if c.err == nil && len(records) > 0 {
 		c.known, c.err = c.read(records)
@@ -124,7 +124,7 @@ func (m matcher) matchesMeta(r *api.Record) bool {
 		(m.labels == nil || m.labels.Matches(labels.Set(r.Index.Labels)))
 }
 
-// among yields the matching ones of some records.
+// among yields the records that match.
 func (m matcher) among(records iter.Seq[*api.Record]) iter.Seq[*api.Record] {
 	return func(yield func(*api.Record) bool) {
 		if m.custom == nil {
@@ -136,7 +136,7 @@ func (m matcher) among(records iter.Seq[*api.Record]) iter.Seq[*api.Record] {
 			return
 		}
 		var some []*api.Record
-		most := 64 // little is lost if only the first records are needed
+		most := 64 // a small first batch, since the caller may need only a few records
 		flush := func() bool {
 			m.custom.load(some)
 			for _, r := range some {

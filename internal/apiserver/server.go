@@ -1,16 +1,14 @@
 // Package apiserver is the single entry point to the cluster's state. It
 // authorizes, defaults, admits and validates every write, whether by a user, a
 // node or a controller, under the writer's identity, and then commits it as one
-// compare-and-swap command of the store. This package serves gRPC; package
-// gateway translates the Kubernetes REST API into calls of the same methods.
+// compare-and-swap command of the store. Two transports call its methods:
+// package gateway for Kubernetes' REST API, and package grpcapi for gRPC.
 package apiserver
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
-	"math/rand/v2"
 	"net"
 	"slices"
 	"time"
@@ -27,13 +25,8 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/patch"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/store"
 )
-
-// maxTries bounds how often a write is retried after a conflict. It is high
-// enough for hundreds of concurrent writers of one object.
-const maxTries = 300
 
 // Config holds the dependencies of a Server.
 type Config struct {
@@ -46,19 +39,18 @@ type Config struct {
 	// time.Now is used.
 	Now func() time.Time
 	// LiveNode returns the time of the last heartbeat that this replica received
-	// from a node, and whether there was one. The server shows it to readers of
-	// the node and its lease, but does not store it. If LiveNode is nil, readers
-	// see what is stored.
+	// from a node, and whether there was one. Readers of the Node and its Lease see
+	// this time, which is never stored. If LiveNode is nil, they see the stored time.
 	LiveNode func(node string) (at time.Time, ok bool)
 	// Computed holds the handlers of kinds that are not stored, by resource and
-	// group, such as "pods.metrics.k8s.io". New adds the server's own.
+	// group, such as "pods.metrics.k8s.io". New adds the built-in handlers.
 	Computed map[string]Computed
 	// Tokens issues and reviews service account tokens. If it is nil, such
 	// requests are refused.
 	Tokens *authn.Accounts
-	// Webhooks calls admission webhooks. If it is nil, those behind Services cannot be reached.
+	// Webhooks calls admission webhooks. If it is nil, webhooks behind Services are unreachable.
 	Webhooks *webhook.Client
-	// Log reports webhooks that fail without consequences for the request. If it is nil, nothing is logged.
+	// Log receives webhook failures that failurePolicy ignores. If it is nil, nothing is logged.
 	Log *slog.Logger
 }
 
@@ -103,9 +95,9 @@ func New(cfg Config) *Server {
 	s.authz = authz.New(cfg.Store, cfg.Roles)
 	s.dynamic = dynamic.New(cfg.Webhooks, s.authz, s.merge, cfg.Log)
 	s.admit = s.chain(true)
-	s.tokens, s.computed = cfg.Tokens, s.reviews()
+	s.tokens, s.computed = cfg.Tokens, s.authReviews()
 	s.computed["componentstatuses"] = s.components()
-	inner := *s // for what the server does for a client whose request was reviewed
+	inner := *s // makes the writes of bindings and evictions, whose bodies webhooks have already seen
 	inner.admit = inner.chain(false)
 	s.computed["bindings"] = Computed{Create: inner.bind, AnswersStatus: true}
 	maps.Copy(s.computed, cfg.Computed)
@@ -124,13 +116,13 @@ func (s *Server) Codec() *api.Codec { return s.codec }
 func (s *Server) resolve(t api.Target, verb string) (*api.Kind, error) {
 	k, ok := s.Kinds().Resource(t.Group, t.Version, t.Resource)
 	if !ok || t.Namespace != "" && !k.Namespaced {
-		return nil, errNoResource()
+		return nil, NoResource()
 	}
 	verbs := k.Verbs
 	if t.Subresource != "" {
 		sub, ok := k.Subresource(t.Subresource)
 		if !ok {
-			return nil, errNoResource()
+			return nil, NoResource()
 		}
 		verbs = sub.Verbs
 	}
@@ -160,7 +152,8 @@ func errMethod() error {
 	return apierr.New(apierr.ErrMethodNotAllowed, "the server does not allow this method on the requested resource")
 }
 
-func errNoResource() error {
+// NoResource returns the error for a resource that is not served.
+func NoResource() error {
 	return apierr.New(apierr.ErrNotFound, "the server could not find the requested resource")
 }
 
@@ -195,65 +188,9 @@ func (s *Server) AuthorizePath(u api.User, verb, path string) error {
 }
 
 // Authorize checks whether u may perform verb on t. The gateway uses it for
-// verbs of its own, such as impersonate.
+// verbs that only HTTP has, such as impersonate.
 func (s *Server) Authorize(u api.User, t api.Target, verb string) error {
 	return s.authz.Authorize(authz.Attributes{User: u, Verb: verb, Target: t})
-}
-
-// attempt runs do on this replica's possibly stale state. A successful write is
-// final, because the store compared revisions. A result that depends only on the
-// state that was read (an error, or a write that would change nothing) is
-// checked again on a linearizable snapshot. After a conflict, attempt retries on
-// the new state.
-func (s *Server) attempt(ctx context.Context, do func(snap *store.Snapshot) (settled bool, err error)) error {
-	at := store.At{Level: store.Any}
-	for try := range maxTries {
-		if err := pause(ctx, try); err != nil {
-			return err
-		}
-		snap, err := s.store.Snapshot(ctx, at)
-		if unanswered(err) { // the same error as for a write that the store refuses
-			return apierr.New(apierr.ErrTimeout, "nothing was written: %w", err)
-		}
-		if err != nil {
-			return err
-		}
-		settled, err := do(snap)
-		var lost *store.CompareError
-		switch {
-		case errors.As(err, &lost) && lost.Current > snap.Revision():
-			at = store.At{Level: store.AtLeast, Revision: lost.Current}
-		case errors.As(err, &lost):
-			at = store.At{Level: store.Linearizable}
-		case settled || at.Level == store.Linearizable || unanswered(err):
-			return err
-		default:
-			at = store.At{Level: store.Linearizable}
-		}
-	}
-	return apierr.ServerTimeout("objects", "update", time.Second)
-}
-
-// pause waits between retries for a random time that grows with each try, so
-// that many writers of one object do not all retry after each success.
-func pause(ctx context.Context, try int) error {
-	if try < 3 {
-		return nil
-	}
-	t := time.NewTimer(rand.N(backoff.Delay(time.Millisecond, 32*time.Millisecond, try-2)))
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// unanswered reports whether an error leaves the outcome open: the write may
-// have been committed, and a retry could find its own result.
-func unanswered(err error) bool {
-	return errors.Is(err, apierr.ErrTimeout) || errors.Is(err, apierr.ErrUnavailable)
 }
 
 func (s *Server) timestamp() metav1.Time { return metav1.Time{Time: s.now().Truncate(time.Second)} }

@@ -12,9 +12,9 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// keptMeta lists the subresources whose writes do not change metadata, as in
+// protectedMeta lists the subresources whose writes do not change metadata, as in
 // Kubernetes: either all of it, or only the owners.
-var keptMeta = map[string]string{
+var protectedMeta = map[string]string{
 	"pods/status":              "owners",
 	"pods/ephemeralcontainers": "all",
 	"pods/resize":              "all",
@@ -45,7 +45,8 @@ func TestSubresourcesChangeMetadata(t *testing.T) {
 			name := k.KeyResource() + "/" + sub.Name
 			seen := false
 			for r := range c.snapshot().Scan(k.KeyResource(), "", api.Key{}) {
-				writeMeta(t, c, c.at(k.KeyResource(), r.Namespace, r.Name, sub.Name), slices.Contains(sub.Verbs, "patch"), keptMeta[name])
+				writeMeta(t, c, c.at(k.KeyResource(), r.Namespace, r.Name, sub.Name), slices.Contains(sub.Verbs, "patch"),
+					protectedMeta[name])
 				seen = true
 				break
 			}
@@ -57,7 +58,7 @@ func TestSubresourcesChangeMetadata(t *testing.T) {
 }
 
 // writeMeta updates and patches the metadata of an object through a subresource.
-func writeMeta(t *testing.T, c *cluster, at api.Target, patched bool, kept string) {
+func writeMeta(t *testing.T, c *cluster, at api.Target, patched bool, protected string) {
 	t.Helper()
 	name := at.Resource + "/" + at.Subresource
 	object := at
@@ -84,10 +85,10 @@ func writeMeta(t *testing.T, c *cluster, at api.Target, patched bool, kept strin
 	}
 	got := c.object(v)
 	meta, owners := obj, obj
-	if kept == "all" {
+	if protected == "all" {
 		meta = was
 	}
-	if kept != "" {
+	if protected != "" {
 		owners = was
 	}
 	is := fmt.Sprint(got.GetLabels(), got.GetAnnotations(), got.GetFinalizers(), got.GetOwnerReferences())
@@ -102,7 +103,7 @@ func writeMeta(t *testing.T, c *cluster, at api.Target, patched bool, kept strin
 		api.WriteOptions{})
 	if err != nil {
 		t.Errorf("%s: patch: %v", name, err)
-	} else if is := c.object(v).GetLabels()["patched"] == at.Subresource; is != (kept != "all") {
+	} else if is := c.object(v).GetLabels()["patched"] == at.Subresource; is != (protected != "all") {
 		t.Errorf("%s: a patch changed the labels: %t", name, is)
 	}
 }

@@ -25,13 +25,12 @@ import (
 type write struct {
 	target  api.Target
 	options api.WriteOptions
-	// change returns the new object for the current one, which is shared and must
-	// not be modified. If the result has a resourceVersion or uid, it must match
-	// the current one.
+	// change computes the new object from old, which is shared and must not be
+	// modified. A resourceVersion or uid in the result must match that of old.
 	change func(old api.Object) (api.Object, []string, error)
-	// applied means that change records the managed fields itself. Otherwise they
-	// are recorded for the subresource in manages or, if that is empty, for the
-	// target's.
+	// applied means that change records the managed fields itself. Otherwise the
+	// server records them for the subresource manages or, if manages is empty, for
+	// the target's subresource.
 	applied bool
 	manages string
 	// scale means that the client writes the object as a Scale.
@@ -155,7 +154,7 @@ func sameName(t api.Target, obj api.Object) error {
 }
 
 // patched applies a patch to old. If the patch does not set a resourceVersion,
-// the result keeps the current one, so that the server can retry after a
+// the result keeps that of old, so that the server can retry after a
 // conflict.
 func (s *Server) patched(
 	ctx context.Context, k *api.Kind, old api.Object, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions,
@@ -175,8 +174,8 @@ func (s *Server) patched(
 	return obj, warnings, sameName(t, obj)
 }
 
-// checked validates an applied object, which has the storage version, in the
-// version in which it was applied.
+// checked validates the result of a server-side apply by the rules of the request
+// version. obj has the storage version.
 func checked(ctx context.Context, k *api.Kind, obj, old api.Object) (api.Object, error) {
 	if k.As == nil {
 		return obj, nil
@@ -297,7 +296,7 @@ func (s *Server) replace(
 	return v, err == nil, err
 }
 
-// warnings returns the warnings about an object and its kind for the writer.
+// warnings returns the warnings that a writer gets about an object and its kind.
 func warnings(requested *api.Kind, obj, old api.Object, sub string) []string {
 	var out []string
 	if requested.Deprecated != "" {

@@ -11,7 +11,7 @@ import (
 )
 
 // A request may use another version of a kind than the storage version
-// (api.Kind.As). It is authorized for the group that it names. Inside the
+// (api.Kind.As). The request is authorized for the group that it names. Inside the
 // server, all objects have the storage version, and only managedFields record
 // the request version. The functions in this file convert objects at the
 // boundary.
@@ -97,8 +97,8 @@ func (s shownStream) Next(ctx context.Context) ([]api.WatchEvent, error) {
 	return events, nil
 }
 
-// storedSelection translates the field names of a validated selector to those of
-// the storage version.
+// storedSelection translates the field names of a validated selector to the
+// storage version.
 func storedSelection(k *api.Kind, sel fields.Selector) (fields.Selector, error) {
 	if k.As == nil || sel == nil {
 		return sel, nil

@@ -61,9 +61,9 @@ func TestEventsInTwoGroups(t *testing.T) {
 		if e := e.(*eventsv1.Event); e.Series.Count != 5 || e.Labels["a"] != "b" {
 			t.Errorf("after a JSON patch: %+v", e)
 		}
-		again := e.DeepCopyObject().(*eventsv1.Event)
-		again.Note = "red"
-		_, err = c.update(newEvents, again, "")
+		second := e.DeepCopyObject().(*eventsv1.Event)
+		second.Note = "red"
+		_, err = c.update(newEvents, second, "")
 		wants(t, err, apierr.ErrInvalid, "")
 
 		for field, want := range map[string]int{"regarding.name=web": 1, "regarding.kind=Node": 0, "reportingController=example.com/c": 1} {
@@ -165,9 +165,9 @@ spec: {maxReplicas: 5, minReplicas: 2, targetCPUUtilizationPercentage: 70, scale
 		if updated.(*autoscalingv1.HorizontalPodAutoscaler).Spec.MaxReplicas != 7 || updated.GetGeneration() != 2 {
 			t.Errorf("after an update %+v", updated)
 		}
-		again := c.must(apply(hpas, "two",
+		second := c.must(apply(hpas, "two",
 			`{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: h, labels: {a: b}}}`))
-		if again.GetResourceVersion() != updated.GetResourceVersion() {
+		if second.GetResourceVersion() != updated.GetResourceVersion() {
 			t.Error("applying the same again wrote something")
 		}
 		// The status can be written in either version.

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// bookmarkEvery is the interval of bookmarks for watchers that request them.
-	// lastBookmark is how long before the timeout of a watch the last one is sent.
+	// bookmarkEvery is the interval of bookmarks for watchers that request bookmarks.
+	// lastBookmark is how long before the timeout of a watch the last bookmark is sent.
 	bookmarkEvery = time.Minute
 	lastBookmark  = 2 * time.Second
 )
@@ -104,7 +104,7 @@ func (s customStream) Next(ctx context.Context) ([]api.WatchEvent, error) {
 type initial struct {
 	kind  *api.Kind
 	snap  *store.Snapshot
-	after api.Key // of the last object given
+	after api.Key // key of the last object sent
 	// marked means that a bookmark follows the initial events.
 	marked bool
 }
@@ -136,7 +136,7 @@ type stream struct {
 	bookmarks  bool
 	last       time.Time // of the last bookmark
 	bookmarked uint64    // revision of the last bookmark
-	final      bool      // the bookmark before the end was due
+	final      bool      // the last bookmark before the timeout has been sent
 }
 
 // Stop implements api.Stream.
@@ -232,7 +232,7 @@ func (s *stream) pull(ctx context.Context) (events []store.Event, upTo uint64, d
 }
 
 // nextBookmark returns when the next bookmark is due: a minute after the last
-// one, or shortly before the end of the watch, so that the next watch can
+// bookmark, or shortly before the end of the watch, so that the next watch can
 // continue from there.
 func (s *stream) nextBookmark(ctx context.Context) time.Time {
 	at := s.last.Add(bookmarkEvery)
@@ -249,7 +249,7 @@ func (s *stream) nextBookmark(ctx context.Context) time.Time {
 }
 
 // translate translates a change for this watcher: an object that leaves the selection
-// is reported as deleted, one that enters it as added.
+// is reported as deleted, and an object that enters the selection as added.
 func (s *stream) translate(e *store.Event) (api.WatchEvent, bool) {
 	was := e.Old != nil && s.sel.matches(e.Old)
 	is := e.New != nil && s.sel.matches(e.New)

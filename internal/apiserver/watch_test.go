@@ -126,9 +126,9 @@ func TestWatchTranslates(t *testing.T) {
 		if _, err := c.delete("configmaps", "demo", "a", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		whole := "ADDED a=1, MODIFIED a=2, MODIFIED a=3, ADDED b=1, MODIFIED a=4, DELETED a=4"
+		everything := "ADDED a=1, MODIFIED a=2, MODIFIED a=3, ADDED b=1, MODIFIED a=4, DELETED a=4"
 		for name, want := range map[string]string{
-			"all": whole, "cluster": whole,
+			"all": everything, "cluster": everything,
 			"new":     "ADDED a=3, ADDED b=1, MODIFIED a=4, DELETED a=4",
 			"old":     "ADDED a=1, MODIFIED a=2, DELETED a=2",
 			"one":     "ADDED a=1, MODIFIED a=2, MODIFIED a=3, MODIFIED a=4, DELETED a=4",
@@ -241,9 +241,9 @@ func TestWatchBegins(t *testing.T) {
 	})
 }
 
-// TestInitialEventsAreWhole starts a watch with more initial objects than fit in
+// TestInitialEventsAreComplete starts a watch with more initial objects than fit in
 // a page.
-func TestInitialEventsAreWhole(t *testing.T) {
+func TestInitialEventsAreComplete(t *testing.T) {
 	codec := api.NewCodec(kinds.Table(), 0)
 	c := open(t, codec, store.NewLocal(codec), apiserver.Config{})
 	value := strings.Repeat("x", 1<<20)

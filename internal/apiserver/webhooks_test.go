@@ -203,7 +203,7 @@ func TestWebhookRefuses(t *testing.T) {
 }
 
 // TestFailingWebhooks checks that failurePolicy decides about webhooks that cannot be reached, and that
-// they can always be removed and keep no node away.
+// such webhooks can always be removed and do not block the registration of nodes.
 func TestFailingWebhooks(t *testing.T) {
 	h := withHooks(t)
 	lost := func(kind, name, policy string) {

@@ -20,8 +20,8 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
+	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/gateway"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -66,7 +66,7 @@ func auditedGRPC(t *testing.T, c *cluster, log *audit.Log) *grpc.ClientConn {
 	user := func(context.Context) (api.User, error) {
 		return api.User{Name: "kubernetes-admin", Groups: []string{"system:masters"}}, nil
 	}
-	auditor := apiserver.Auditor{Log: log, Catalog: c.api.Codec().Catalog(), User: user}
+	auditor := grpcapi.Auditor{Log: log, Catalog: c.api.Codec().Catalog(), User: user}
 	closed := func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 		if info.FullMethod == wherryv1.Images_ExportImage_FullMethodName {
 			return apierr.Unauthorized("")
@@ -74,7 +74,7 @@ func auditedGRPC(t *testing.T, c *cluster, log *audit.Log) *grpc.ClientConn {
 		return next(srv, s)
 	}
 	return testkit.GRPC(t, func(srv *grpc.Server) {
-		wherryv1.RegisterResourcesServer(srv, apiserver.NewService(c.api, user))
+		wherryv1.RegisterResourcesServer(srv, grpcapi.NewService(c.api, user))
 		wherryv1.RegisterPodsServer(srv, noPods{})
 		wherryv1.RegisterImagesServer(srv, wherryv1.UnimplementedImagesServer{})
 	}, grpc.ChainUnaryInterceptor(auditor.Unary), grpc.ChainStreamInterceptor(auditor.Stream, closed))

@@ -29,7 +29,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apiserver"
+	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -362,7 +362,7 @@ func dialGRPC(t *testing.T, c *cluster) *overGRPC {
 		}
 		return api.User{Name: "kubernetes-admin", Groups: []string{"system:masters", "system:authenticated"}}, nil
 	}
-	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterResourcesServer(srv, apiserver.NewService(c.api, user)) })
+	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterResourcesServer(srv, grpcapi.NewService(c.api, user)) })
 	return &overGRPC{c, wherryv1.NewResourcesClient(conn)}
 }
 

@@ -20,7 +20,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apiserver"
+	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/gateway"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -210,7 +210,7 @@ func TestUnreadAnswers(t *testing.T) {
 	f := gateway.NewFlight(gateway.Limits{Answers: 8 << 20})
 	user := func(context.Context) (api.User, error) { return api.User{Name: "jane"}, nil }
 	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterResourcesServer(srv, &waits{}) },
-		grpc.ForceServerCodecV2(gateway.Codec(apiserver.Codec())), grpc.ChainUnaryInterceptor(f.Answers(user)))
+		grpc.ForceServerCodecV2(gateway.Codec(grpcapi.Codec())), grpc.ChainUnaryInterceptor(f.Answers(user)))
 	transport := &http.Transport{Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10}}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	t.Cleanup(transport.CloseIdleConnections)

@@ -111,7 +111,7 @@ func Wherry() Rules {
 			`node/netsync node/storage`,
 			`node/podworker`,
 			// Assemblies.
-			`cli cluster/member controllers gateway
+			`apiserver/grpcapi cli cluster/member controllers gateway
 			node`,
 		},
 		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault`,

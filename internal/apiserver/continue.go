@@ -12,9 +12,9 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// token is the continue token of a list. It holds everything that another
+// continueToken holds everything that another
 // replica needs to continue the list.
-type token struct {
+type continueToken struct {
 	Version  string `json:"v"`
 	Revision uint64 `json:"rv"`
 	Start    string `json:"start"`
@@ -23,24 +23,24 @@ type token struct {
 }
 
 const (
-	tokenVersion = "meta.wherry/v1"
-	// tokenLife is how long after its first page a list can be continued.
+	continueVersion = "meta.wherry/v1"
+	// continueLife is how long after its first page a list can be continued.
 	// Kubernetes discards old revisions after five minutes, and clients expect the
 	// resulting error.
-	tokenLife = 5 * time.Minute
+	continueLife = 5 * time.Minute
 )
 
-func tokenAfter(revision uint64, r *api.Record, began time.Time) token {
-	return token{tokenVersion, revision, r.Namespace + "/" + r.Name, began.Unix()}
+func continueAfter(revision uint64, r *api.Record, began time.Time) continueToken {
+	return continueToken{continueVersion, revision, r.Namespace + "/" + r.Name, began.Unix()}
 }
 
 // after returns the key after which the list continues.
-func (c token) after(k *api.Kind) api.Key {
+func (c continueToken) after(k *api.Kind) api.Key {
 	namespace, name, _ := strings.Cut(c.Start, "/")
 	return k.Key(namespace, name)
 }
 
-func (c token) encode() string {
+func (c continueToken) encode() string {
 	b, err := json.Marshal(c)
 	if err != nil { // strings and numbers always encode
 		return ""
@@ -48,20 +48,20 @@ func (c token) encode() string {
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
-func decodeToken(text string) (token, error) {
-	var c token
+func decodeContinue(text string) (continueToken, error) {
+	var c continueToken
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err == nil {
 		err = json.Unmarshal(b, &c)
 	}
 	_, name, _ := strings.Cut(c.Start, "/")
-	if err != nil || c.Version != tokenVersion || c.Revision == 0 || name == "" {
+	if err != nil || c.Version != continueVersion || c.Revision == 0 || name == "" {
 		return c, apierr.BadRequest("continue key is not valid: %s", "take the token from the list before, unchanged")
 	}
 	return c, nil
 }
 
-// expired adds a new continue token to a 410 error for a page. With it, the
+// expired adds a new continue token to the 410 error of a page. With that token, the
 // client can continue from the same key in the current state.
 func (s *Server) expired(ctx context.Context, err error, o api.ListOptions, after api.Key) error {
 	if o.Continue == "" || apierr.KindOf(err) != apierr.ErrExpired {
@@ -75,6 +75,6 @@ func (s *Server) expired(ctx context.Context, err error, o api.ListOptions, afte
 		"a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. " +
 		"Continuing with the provided token results in an inconsistent list - objects that were created, modified, " +
 		"or deleted between the time the first chunk was returned and now may show up in the list."))
-	st.ListMeta.Continue = tokenAfter(now.Revision(), &api.Record{Key: after}, s.now()).encode()
+	st.ListMeta.Continue = continueAfter(now.Revision(), &api.Record{Key: after}, s.now()).encode()
 	return apierr.FromStatus(st)
 }

@@ -1,4 +1,4 @@
-package apiserver_test
+package grpcapi_test
 
 import (
 	"context"
@@ -12,11 +12,12 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
+	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -45,18 +46,17 @@ func (p patient) Deadline() (time.Time, bool) { return p.deadline, true }
 
 func TestHealthFollowsReadiness(t *testing.T) {
 	var sick atomic.Bool
-	h := apiserver.NewHealth(func(context.Context) error {
+	h := grpcapi.NewHealth(func(context.Context) error {
 		if sick.Load() {
 			return errors.New("no majority")
 		}
 		return nil
 	}, func(context.Context) error { return nil })
-	codec := api.NewCodec(kinds.Table(), 1<<20)
-	c := open(t, codec, store.NewLocal(codec), apiserver.Config{})
-	alone := apiserver.New(apiserver.Config{Store: lonely{c.store}, Codec: codec, Alloc: testcluster.Alloc()})
-	srv := grpc.NewServer(grpc.ChainUnaryInterceptor(apierr.ServerUnary, apiserver.AnswerInTime))
+	c := local(t)
+	alone := apiserver.New(apiserver.Config{Store: lonely{c.store}, Codec: c.api.Codec(), Alloc: testcluster.Alloc()})
+	srv := grpc.NewServer(grpc.ChainUnaryInterceptor(apierr.ServerUnary, grpcapi.AnswerInTime))
 	healthv1.RegisterHealthServer(srv, h)
-	wherryv1.RegisterResourcesServer(srv, apiserver.NewService(alone, func(context.Context) (api.User, error) { return admin, nil }))
+	wherryv1.RegisterResourcesServer(srv, grpcapi.NewService(alone, asAdmin))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -114,6 +114,6 @@ func TestHealthFollowsReadiness(t *testing.T) {
 	// nothing was written.
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	_, err = alone.Create(ctx, admin, c.at("namespaces", "", "", ""), c.read("namespaces", `metadata: {name: demo}`), api.WriteOptions{})
+	_, err = alone.As(admin).Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "demo"}})
 	wants(t, err, apierr.ErrTimeout, "nothing was written: nobody leads")
 }

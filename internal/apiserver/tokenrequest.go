@@ -1,6 +1,7 @@
 package apiserver
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -8,12 +9,97 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/kinds/authentication"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
+
+// requestToken serves serviceaccounts/NAME/token.
+func (s *Server) requestToken(
+	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions,
+) (api.Value, error) {
+	r, ok := obj.(*authenticationv1.TokenRequest)
+	if !ok {
+		sub, _ := k.Subresource(t.Subresource)
+		return api.Value{}, errBody(obj, k.Body(sub))
+	}
+	if s.tokens == nil {
+		return api.Value{}, apierr.Unavailable("this server has no keys for service account tokens")
+	}
+	if r.Name != "" && r.Name != t.Name {
+		return api.Value{}, errNames(r.Name, t.Name)
+	}
+	if r.Namespace != "" && r.Namespace != t.Namespace {
+		return api.Value{}, apierr.BadRequest("the namespace of the provided object does not match the namespace sent on the request")
+	}
+	r.Name, r.Namespace = t.Name, t.Namespace
+	authentication.DefaultTokenRequest(r)
+	if errs := authentication.ValidateTokenRequest(r); len(errs) > 0 {
+		return api.Value{}, apierr.Invalid("TokenRequest.authentication.k8s.io", "", errs)
+	}
+	snap, err := s.snapshot(ctx, store.At{Level: store.Linearizable})
+	if err != nil {
+		return api.Value{}, err
+	}
+	account, err := store.Get[*corev1.ServiceAccount](snap, k.Key(t.Namespace, t.Name))
+	if err != nil {
+		return api.Value{}, err
+	}
+	if err := s.ownPod(snap, u, t, r); err != nil {
+		return api.Value{}, err
+	}
+	if err := s.tokens.Issue(snap, account, r); err != nil {
+		return api.Value{}, err
+	}
+	if o.DryRun {
+		r.Status.Token = ""
+	}
+	r.CreationTimestamp = s.timestamp()
+	sub, _ := k.Subresource(t.Subresource)
+	r.GetObjectKind().SetGroupVersionKind(k.Body(sub))
+	return api.Value{Object: r}, nil
+}
+
+// ownPod restricts a node to tokens that are bound to its own pods and to the
+// audiences that these pods use.
+func (s *Server) ownPod(snap *store.Snapshot, u api.User, t api.Target, r *authenticationv1.TokenRequest) error {
+	node := nodeOf(u)
+	if node == "" {
+		return nil
+	}
+	refuse := func(format string, args ...any) error {
+		return apierr.Forbidden("serviceaccounts", t.Name, errors.New(apierr.New(apierr.ErrForbidden, format, args...).Error()))
+	}
+	ref := r.Spec.BoundObjectRef
+	switch {
+	case ref == nil || ref.Kind != "Pod" || ref.Name == "":
+		return refuse("node requested token not bound to a pod")
+	case ref.UID == "":
+		return refuse("node requested token with a pod binding without a uid")
+	}
+	bound, ok := snap.Get(api.Key{Resource: "pods", Namespace: t.Namespace, Name: ref.Name})
+	switch {
+	case !ok:
+		return apierr.NotFound("pods", ref.Name)
+	case bound.UID != string(ref.UID):
+		return refuse("the UID in the bound object reference (%s) does not match the UID in record. "+
+			"The object might have been deleted and then recreated", ref.UID)
+	case bound.Index.Fields["spec.nodeName"] != node:
+		return refuse("node requested token bound to a pod scheduled on a different node")
+	}
+	pod, err := store.Decode[*corev1.Pod](snap, bound)
+	if err != nil {
+		return err
+	}
+	if err := s.podAudience(snap, u, t, r, pod); err != nil {
+		return apierr.Forbidden("serviceaccounts", t.Name, err)
+	}
+	return nil
+}
 
 // podAudience restricts a node to audiences for which a volume of the pod needs
 // a token. With a token for any other audience, the node could impersonate the

@@ -6,7 +6,6 @@ import (
 	"reflect"
 
 	"k8s.io/apimachinery/pkg/api/equality"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -20,13 +19,13 @@ import (
 func (s *Server) Connect(ctx context.Context, u api.User, t api.Target, options runtime.Object) error {
 	k, ok := s.Kinds().Resource(t.Group, t.Version, t.Resource)
 	if !ok {
-		return errNoResource()
+		return NoResource()
 	}
 	reviewed := options.DeepCopyObject()
-	if _, err := s.review(ctx, u, k, t, admission.Connect, reviewed, api.WriteOptions{}); err != nil {
+	if _, err := s.admitBody(ctx, u, k, t, admission.Connect, reviewed, api.WriteOptions{}); err != nil {
 		return err
 	}
-	// The stream uses the client's options, so those that were validated must be the same.
+	// The stream uses the client's options, so admission must not have changed them.
 	reviewed.GetObjectKind().SetGroupVersionKind(options.GetObjectKind().GroupVersionKind())
 	if !equality.Semantic.DeepEqual(reviewed, options) {
 		return apierr.Forbidden(t.Resource, t.Name,
@@ -36,9 +35,9 @@ func (s *Server) Connect(ctx context.Context, u api.User, t api.Target, options 
 	return nil
 }
 
-// review asks the webhooks and policies about a request whose body is not stored. They may change the
-// body. review returns their warnings.
-func (s *Server) review(
+// admitBody runs the webhooks and policies for a request whose body is not stored, such as an Eviction,
+// and returns their warnings. They may change the body.
+func (s *Server) admitBody(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, op string, body runtime.Object, o api.WriteOptions,
 ) ([]string, error) {
 	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Any})
@@ -47,7 +46,7 @@ func (s *Server) review(
 	}
 	way, _ := k.Subresource(t.Subresource)
 	if way.New != nil && reflect.TypeOf(body) != reflect.TypeOf(way.New()) {
-		return nil, nil // the handler refuses it
+		return nil, nil // the handler refuses a body of the wrong type
 	}
 	body.GetObjectKind().SetGroupVersionKind(k.Body(way))
 	r := s.request(u, k, op, t.Subresource, o)
@@ -57,26 +56,4 @@ func (s *Server) review(
 	}
 	_, err = s.admitted(ctx, s.dynamic.Reviews(), r)
 	return r.Warnings, err
-}
-
-// optionsType returns the type of a request's options.
-func optionsType(kind string) metav1.TypeMeta {
-	return metav1.TypeMeta{APIVersion: "meta.k8s.io/v1", Kind: kind}
-}
-
-func createOptions(o api.WriteOptions) *metav1.CreateOptions {
-	return &metav1.CreateOptions{TypeMeta: optionsType("CreateOptions"), DryRun: dryRun(o), FieldManager: o.FieldManager,
-		FieldValidation: o.FieldValidation}
-}
-
-func updateOptions(o api.WriteOptions) *metav1.UpdateOptions {
-	return &metav1.UpdateOptions{TypeMeta: optionsType("UpdateOptions"), DryRun: dryRun(o), FieldManager: o.FieldManager,
-		FieldValidation: o.FieldValidation}
-}
-
-func dryRun(o api.WriteOptions) []string {
-	if o.DryRun {
-		return []string{metav1.DryRunAll}
-	}
-	return nil
 }

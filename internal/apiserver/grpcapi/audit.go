@@ -1,4 +1,4 @@
-package apiserver
+package grpcapi
 
 import (
 	"context"
@@ -21,9 +21,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// unaudited reports whether calls of a method are not recorded: those of
-// services that only the cluster's own components call, and of services that are
-// open to everybody.
+// unaudited reports whether a method is left out of the audit log: it belongs to an
+// internal service (Raft, Nodes) or to a public service (health, reflection).
 func unaudited(method string) bool {
 	for _, service := range []string{"/wherry.v1.Raft/", "/wherry.v1.Nodes/", "/grpc."} {
 		if strings.HasPrefix(method, service) {
@@ -35,7 +34,7 @@ func unaudited(method string) bool {
 
 // Auditor records gRPC calls in an audit log, as the gateway does for HTTP, so
 // that one audit policy covers both. Calls of Resources and Pods are recorded
-// with the object and verb that they request; all others with the path of their
+// with the object and verb that they request; other calls with the path of their
 // method.
 type Auditor struct {
 	Log     *audit.Log
@@ -116,14 +115,14 @@ func (r *recordedStream) SendMsg(m any) error {
 	return r.ServerStream.SendMsg(m)
 }
 
-// begin starts the audit entry, once: from the first message or, if the stream
-// ended before one arrived, from the method. The caller holds the lock.
+// begin starts the audit entry unless it has started. first is the stream's first
+// message, or nil if no message has arrived. The caller holds the lock.
 func (r *recordedStream) begin(first any) {
 	if r.begun || r.over {
 		return
 	}
 	r.begun = true
-	if t, verb := r.a.asks(r.call.Path, first); t != nil {
+	if t, verb := r.a.requested(r.call.Path, first); t != nil {
 		r.call.Target, r.call.Verb = t, verb
 	}
 	r.entry = r.a.Log.Begin(r.call)
@@ -137,10 +136,10 @@ func (r *recordedStream) ended(err error) {
 	end(r.entry, err)
 }
 
-// asks returns the object and the verb that a stream's first message requests,
+// requested returns the object and the verb that a stream's first message requests,
 // or nil if the stream is not about an object. If the caller was refused before
 // the first message, only the resource is known.
-func (a Auditor) asks(method string, first any) (*api.Target, string) {
+func (a Auditor) requested(method string, first any) (*api.Target, string) {
 	pod := func(sub, namespace, name, verb string) (*api.Target, string) {
 		return &api.Target{Version: "v1", Resource: "pods", Subresource: sub, Namespace: namespace, Name: name}, verb
 	}
@@ -179,7 +178,7 @@ func (a Auditor) asks(method string, first any) (*api.Target, string) {
 }
 
 // target returns the target that a call names. An empty version is replaced by
-// the preferred one.
+// the preferred version.
 func (a Auditor) target(named *wherryv1.Target) *api.Target {
 	t := target(named)
 	if t.Version == "" {

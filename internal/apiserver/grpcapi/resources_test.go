@@ -1,4 +1,4 @@
-package apiserver_test
+package grpcapi_test
 
 import (
 	"context"
@@ -19,16 +19,56 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
+	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
+
+var admin = testcluster.Admin
+
+// cluster is an API server over an in-memory store with the namespace demo.
+type cluster struct {
+	t     *testing.T
+	api   *apiserver.Server
+	store *store.Local
+}
+
+func local(t *testing.T) *cluster {
+	codec := api.NewCodec(kinds.Table(), 16<<20)
+	c := &cluster{t: t, store: store.NewLocal(codec)}
+	c.api = testcluster.New(t, apiserver.Config{Store: c.store, Codec: codec})
+	c.create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "demo"}})
+	return c
+}
+
+// create creates a Namespace, or a ConfigMap in the namespace demo.
+func (c *cluster) create(obj api.Object) {
+	c.t.Helper()
+	if m, ok := obj.(*corev1.ConfigMap); ok {
+		m.Namespace = "demo"
+	}
+	if _, err := c.api.As(admin).Create(c.t.Context(), obj); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// wants checks an error's kind and the beginning of its text.
+func wants(t *testing.T, err, kind error, text string) {
+	t.Helper()
+	if !errors.Is(err, kind) || !strings.HasPrefix(err.Error(), text) {
+		t.Errorf("answered %q (%v), want %v, %q", fmt.Sprint(err), apierr.KindOf(err), kind, text)
+	}
+}
 
 // dial serves the cluster over gRPC on the loopback, with gRPC's own limits.
 func (c *cluster) dial(user func(context.Context) (api.User, error)) wherryv1.ResourcesClient {
 	t := c.t
 	t.Helper()
-	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterResourcesServer(srv, apiserver.NewService(c.api, user)) })
+	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterResourcesServer(srv, grpcapi.NewService(c.api, user)) })
 	return wherryv1.NewResourcesClient(conn)
 }
 
@@ -38,15 +78,15 @@ func maps(name string) *wherryv1.Target {
 	return &wherryv1.Target{Version: "v1", Resource: "configmaps", Namespace: "demo", Name: name}
 }
 
-// TestGRPCListFitsMessages lists more than fits in one message.
-func TestGRPCListFitsMessages(t *testing.T) {
+// TestListFitsMessages lists more than fits in one message.
+func TestListFitsMessages(t *testing.T) {
 	c := local(t)
 	r := c.dial(asAdmin)
 	value := strings.Repeat("x", 200<<10)
 	const n = 40 // 8 MiB
 	for i := range n {
 		m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("m%02d", i)}, Data: map[string]string{"k": value}}
-		c.must(c.api.Create(t.Context(), admin, c.at("configmaps", "demo", "", ""), m, api.WriteOptions{}))
+		c.create(m)
 	}
 	for _, limit := range []int64{0, 25} {
 		got, pages := 0, 0
@@ -73,9 +113,9 @@ func TestGRPCListFitsMessages(t *testing.T) {
 	}
 }
 
-// TestGRPCDeleteCollection deletes more objects than fit in one response: in one
+// TestDeleteCollection deletes more objects than fit in one response: in one
 // call if the objects are not returned, page by page if they are.
-func TestGRPCDeleteCollection(t *testing.T) {
+func TestDeleteCollection(t *testing.T) {
 	c := local(t)
 	r := c.dial(asAdmin)
 	value := strings.Repeat("x", 200<<10)
@@ -83,7 +123,7 @@ func TestGRPCDeleteCollection(t *testing.T) {
 	for _, give := range []bool{false, true} {
 		for i := range n {
 			m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("m%02d", i)}, Data: map[string]string{"k": value}}
-			c.must(c.api.Create(t.Context(), admin, c.at("configmaps", "demo", "", ""), m, api.WriteOptions{}))
+			c.create(m)
 		}
 		req := &wherryv1.DeleteCollectionRequest{Target: maps(""), Limit: 3, ReturnItems: give}
 		one, err := r.DeleteCollection(t.Context(), req)
@@ -101,7 +141,7 @@ func TestGRPCDeleteCollection(t *testing.T) {
 			items, calls = items+len(p.GetItems()), calls+1
 			req.ContinueToken = p.GetContinueToken()
 		}
-		if left := c.snapshot().Count("configmaps", "demo"); left != 0 {
+		if left := c.store.Mem().Snapshot().Count("configmaps", "demo"); left != 0 {
 			t.Errorf("%d left", left)
 		}
 		if !give && (items != 0 || calls != 2) || give && (items != n || calls < 3) {
@@ -110,17 +150,17 @@ func TestGRPCDeleteCollection(t *testing.T) {
 	}
 }
 
-// TestGRPCUnreadWatchesAreCheap opens 300 watches of three large objects and
+// TestUnreadWatchesAreCheap opens 300 watches of three large objects and
 // reads one event of each: the queued events must be shared between them.
-func TestGRPCUnreadWatchesAreCheap(t *testing.T) {
+func TestUnreadWatchesAreCheap(t *testing.T) {
 	const watches, most = 300, 150 << 20
 	c := local(t)
-	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterResourcesServer(srv, apiserver.NewService(c.api, asAdmin)) },
-		grpc.ForceServerCodecV2(apiserver.Codec()))
+	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterResourcesServer(srv, grpcapi.NewService(c.api, asAdmin)) },
+		grpc.ForceServerCodecV2(grpcapi.Codec()))
 	for i := range 3 {
 		m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("m%d", i)},
 			Data: map[string]string{"k": strings.Repeat("x", 900<<10)}}
-		c.must(c.api.Create(t.Context(), admin, c.at("configmaps", "demo", "", ""), m, api.WriteOptions{}))
+		c.create(m)
 	}
 	heap := func() int64 {
 		runtime.GC()
@@ -150,11 +190,11 @@ func TestGRPCUnreadWatchesAreCheap(t *testing.T) {
 	}
 }
 
-// TestGRPCUnreadWatchEnds checks that a watch ends with an error when the client
+// TestUnreadWatchEnds checks that a watch ends with an error when the client
 // does not read.
-func TestGRPCUnreadWatchEnds(t *testing.T) {
+func TestUnreadWatchEnds(t *testing.T) {
 	c := local(t)
-	service := apiserver.NewService(c.api, asAdmin)
+	service := grpcapi.NewService(c.api, asAdmin)
 	service.Unread = 300 * time.Millisecond
 	ended := make(chan error, 1)
 	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterResourcesServer(srv, service) },
@@ -166,7 +206,7 @@ func TestGRPCUnreadWatchEnds(t *testing.T) {
 	for i := range 8 {
 		m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("m%d", i)},
 			Data: map[string]string{"k": strings.Repeat("x", 900<<10)}}
-		c.must(c.api.Create(t.Context(), admin, c.at("configmaps", "demo", "", ""), m, api.WriteOptions{}))
+		c.create(m)
 	}
 	w, err := wherryv1.NewResourcesClient(conn).Watch(t.Context(), &wherryv1.WatchRequest{Target: maps("")})
 	if err != nil {
@@ -184,10 +224,11 @@ func TestGRPCUnreadWatchEnds(t *testing.T) {
 	wants(t, err, apierr.ErrTimeout, "the watch has ended: events were not read for 300ms")
 }
 
-func TestGRPCWatch(t *testing.T) {
+func TestWatch(t *testing.T) {
 	c := local(t)
 	r := c.dial(asAdmin)
-	c.put("a", "x", "1")
+	a := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "a"}}
+	c.create(a)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	open := func(seconds int64) grpc.ServerStreamingClient[wherryv1.WatchResponse] {
@@ -219,8 +260,10 @@ func TestGRPCWatch(t *testing.T) {
 		got = append(got, fmt.Sprint(e.GetType(), " ", m.Name, " ", m.Annotations[metav1.InitialEventsAnnotationKey],
 			m.ResourceVersion != ""))
 		if len(got) == 2 {
-			c.put("a", "x", "2")
-			if _, err := c.delete("configmaps", "demo", "a", metav1.DeleteOptions{}); err != nil {
+			a.Data = map[string]string{"k": "2"}
+			_, err := c.api.As(admin).Update(ctx, a)
+			key := api.Key{Resource: "configmaps", Namespace: "demo", Name: "a"}
+			if err := errors.Join(err, c.api.As(admin).Delete(ctx, key, metav1.DeleteOptions{})); err != nil {
 				t.Error(err)
 			}
 		}
@@ -231,12 +274,12 @@ func TestGRPCWatch(t *testing.T) {
 	}
 }
 
-func TestGRPCRefuses(t *testing.T) {
+func TestRefuses(t *testing.T) {
 	c := local(t)
 	r := c.dial(asAdmin)
 	nobody := c.dial(func(context.Context) (api.User, error) { return api.User{}, apierr.Unauthorized("") })
 	ctx := t.Context()
-	pod, err := api.ToAny(c.read("pods", aPod).(*corev1.Pod))
+	pod, err := api.ToAny(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "p"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -310,10 +353,10 @@ func TestGRPCRefuses(t *testing.T) {
 	}
 }
 
-func TestGRPCKinds(t *testing.T) {
+func TestKinds(t *testing.T) {
 	c := local(t)
 	k, err := c.dial(asAdmin).Kinds(t.Context(), &wherryv1.KindsRequest{})
-	if err != nil || len(k.GetKinds()) != len(c.codec.Kinds().All()) {
+	if err != nil || len(k.GetKinds()) != len(c.api.Kinds().All()) {
 		t.Fatalf("%v, %v", k, err)
 	}
 	for _, kind := range k.GetKinds() {

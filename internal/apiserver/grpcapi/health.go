@@ -1,4 +1,4 @@
-package apiserver
+package grpcapi
 
 import (
 	"context"

@@ -1,15 +1,12 @@
-package apiserver
+// Package grpcapi serves the API over gRPC, as package gateway does over HTTP: it translates the calls of
+// wherry.v1.Resources into those of an apiserver.Server, audits calls, and answers health checks.
+package grpcapi
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/encoding"
-	"google.golang.org/grpc/mem"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -18,13 +15,14 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // Service serves wherry.v1.Resources over gRPC with the methods of a Server.
 type Service struct {
 	wherryv1.UnimplementedResourcesServer
-	s *Server
+	s *apiserver.Server
 	// user returns the identity of the caller.
 	user   func(context.Context) (api.User, error)
 	frames api.Frames[eventID]
@@ -34,7 +32,7 @@ type Service struct {
 }
 
 // NewService returns a Service for s. user returns the identity of the caller.
-func NewService(s *Server, user func(context.Context) (api.User, error)) *Service {
+func NewService(s *apiserver.Server, user func(context.Context) (api.User, error)) *Service {
 	return &Service{s: s, user: user, Unread: time.Minute}
 }
 
@@ -44,15 +42,15 @@ func target(t *wherryv1.Target) api.Target {
 }
 
 // call returns the user and the target of a call. If the target's kind is unknown, it waits for the
-// definitions that were committed before the call.
+// CustomResourceDefinitions that were committed before the call.
 func (g *Service) call(ctx context.Context, named *wherryv1.Target) (u api.User, t api.Target, err error) {
 	if u, err = g.user(ctx); err != nil {
 		return u, t, err
 	}
 	t = target(named)
-	k, err := api.Find(ctx, g.s.codec.Catalog(), t)
+	k, err := api.Find(ctx, g.s.Codec().Catalog(), t)
 	if _, known := g.s.Kinds().Resource(t.Group, t.Version, t.Resource); err == nil && k == nil && known {
-		err = errNoResource() // objects are stored in this version, but it is not served
+		err = apiserver.NoResource() // objects are stored in this version, but it is not served
 	}
 	return u, t, err
 }
@@ -144,7 +142,7 @@ func (g *Service) List(ctx context.Context, r *wherryv1.ListRequest) (*wherryv1.
 	if err != nil {
 		return nil, err
 	}
-	p, err := g.s.listWithin(ctx, u, t, api.ListOptions{
+	p, err := g.s.ListWithin(ctx, u, t, api.ListOptions{
 		Selection: sel, Limit: r.GetLimit(), Continue: r.GetContinueToken(), ResourceVersion: r.GetResourceVersion(),
 		ResourceVersionMatch: metav1.ResourceVersionMatch(r.GetResourceVersionMatch()),
 	}, listBytes)
@@ -167,161 +165,6 @@ func items(p *api.Page) (_ []*anypb.Any, err error) {
 		}
 	}
 	return out, nil
-}
-
-// Watch implements wherryv1.ResourcesServer.
-func (g *Service) Watch(r *wherryv1.WatchRequest, out grpc.ServerStreamingServer[wherryv1.WatchResponse]) error {
-	ctx := out.Context()
-	u, t, err := g.call(ctx, r.GetTarget())
-	if err != nil {
-		return err
-	}
-	sel, err := selectionOf(r.GetSelection())
-	if err != nil {
-		return err
-	}
-	o := api.WatchOptions{
-		Selection: sel, ResourceVersion: r.GetResourceVersion(), Bookmarks: r.GetBookmarks(),
-		ResourceVersionMatch: metav1.ResourceVersionMatch(r.GetResourceVersionMatch()),
-	}
-	if o.SendInitialEvents = r.InitialEvents; o.SendInitialEvents == nil && r.GetSendInitialEvents() {
-		o.SendInitialEvents = &r.SendInitialEvents
-	}
-	st, err := g.s.Watch(ctx, u, t, o)
-	if err != nil {
-		return err
-	}
-	defer st.Stop()
-	if s := r.GetTimeoutSeconds(); s > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Duration(s)*time.Second)
-		defer cancel()
-	}
-	k, _ := g.s.Kinds().Resource(t.Group, t.Version, t.Resource)
-	ended, unread := make(chan error, 1), make(chan struct{})
-	// A Send to a client that does not read returns only when the call ends. So
-	// nothing waits for this goroutine here: it ends after the handler returns.
-	go func() { ended <- g.sendEvents(ctx, st, k, out, unread) }()
-	select {
-	case err := <-ended:
-		return err
-	case <-unread:
-		return g.errUnread()
-	}
-}
-
-func (g *Service) errUnread() error {
-	return apierr.New(apierr.ErrTimeout, "the watch has ended: events were not read for %s", g.Unread)
-}
-
-// sendEvents sends the events of a watch until the watch ends. It closes unread
-// if the client takes too long to read.
-func (g *Service) sendEvents(
-	ctx context.Context, st api.Stream, k *api.Kind, out grpc.ServerStreamingServer[wherryv1.WatchResponse], unread chan<- struct{},
-) error {
-	late := time.AfterFunc(g.Unread, func() { close(unread) })
-	for late.Stop() {
-		events, err := st.Next(ctx)
-		if err != nil && out.Context().Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-			return nil // the timeout that the client requested has passed
-		}
-		if err != nil {
-			return err
-		}
-		late.Reset(g.Unread)
-		for _, e := range events {
-			m, err := g.event(k, e)
-			if err == nil {
-				err = out.Send(m)
-			}
-			if err != nil {
-				late.Stop()
-				return err
-			}
-		}
-	}
-	return g.errUnread()
-}
-
-func eventType(t api.EventType) wherryv1.EventType {
-	switch t {
-	case api.Added:
-		return wherryv1.EventType_EVENT_TYPE_ADDED
-	case api.Modified:
-		return wherryv1.EventType_EVENT_TYPE_MODIFIED
-	case api.Deleted:
-		return wherryv1.EventType_EVENT_TYPE_DELETED
-	case api.Bookmark:
-		return wherryv1.EventType_EVENT_TYPE_BOOKMARK
-	}
-	return wherryv1.EventType_EVENT_TYPE_UNSPECIFIED
-}
-
-// eventID identifies an encoded event: it holds everything that the bytes depend
-// on.
-type eventID struct {
-	kind     *api.Kind
-	key      api.Key
-	revision uint64
-	typ      api.EventType
-}
-
-// event returns the message for an event, which is encoded once for all
-// watchers. The encoded bytes are stored as the message's unknown fields; see
-// Codec.
-func (g *Service) event(k *api.Kind, e api.WatchEvent) (*wherryv1.WatchResponse, error) {
-	if e.Type == api.Bookmark {
-		return watchMessage(k, e)
-	}
-	id := eventID{k, e.Record.Key, e.Revision, e.Type}
-	b := g.frames.Get(id)
-	if b == nil {
-		m, err := watchMessage(k, e)
-		if err == nil {
-			b, err = proto.Marshal(m)
-		}
-		if err != nil {
-			return nil, err
-		}
-		b = g.frames.Put(id, b)
-	}
-	m := &wherryv1.WatchResponse{}
-	m.ProtoReflect().SetUnknown(b)
-	return m, nil
-}
-
-// Codec returns gRPC's protobuf codec, except that it sends watch events as they
-// were encoded by the Service. Without it, each watcher would get its own copy
-// of the encoded event.
-func Codec() encoding.CodecV2 { return codec{encoding.GetCodecV2("proto")} }
-
-type codec struct{ encoding.CodecV2 }
-
-// Marshal implements encoding.CodecV2.
-func (c codec) Marshal(v any) (mem.BufferSlice, error) {
-	if m, ok := v.(*wherryv1.WatchResponse); ok {
-		if b := m.ProtoReflect().GetUnknown(); len(b) > 0 {
-			return mem.BufferSlice{mem.SliceBuffer(b)}, nil
-		}
-	}
-	return c.CodecV2.Marshal(v)
-}
-
-func watchMessage(k *api.Kind, e api.WatchEvent) (*wherryv1.WatchResponse, error) {
-	m := &wherryv1.WatchResponse{Type: eventType(e.Type)}
-	var err error
-	if e.Type != api.Bookmark {
-		m.Object, err = k.Any(e.Record)
-		return m, err
-	}
-	mark := k.New()
-	mark.SetResourceVersion(strconv.FormatUint(e.Revision, 10))
-	if e.InitialEnd {
-		mark.SetAnnotations(map[string]string{metav1.InitialEventsAnnotationKey: "true"})
-	}
-	mark.GetObjectKind().SetGroupVersionKind(k.GVK())
-	m.Object, err = api.ObjectAny(mark)
-	return m, err
 }
 
 // body decodes the object in a request, and returns warnings about its unknown fields.
@@ -430,7 +273,7 @@ func (g *Service) DeleteCollection(ctx context.Context, r *wherryv1.DeleteCollec
 	if r.GetReturnItems() {
 		within = listBytes
 	}
-	p, err := g.s.deleteCollectionWithin(ctx, u, t, api.ListOptions{
+	p, err := g.s.DeleteCollectionWithin(ctx, u, t, api.ListOptions{
 		Selection: sel, Limit: r.GetLimit(), Continue: r.GetContinueToken(), ResourceVersion: r.GetResourceVersion(),
 		ResourceVersionMatch: metav1.ResourceVersionMatch(r.GetResourceVersionMatch()),
 	}, deleteOptions(r.GetOptions()), within)
