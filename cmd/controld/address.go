@@ -17,7 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
-// advertise returns the address under which others reach this machine.
+// advertise returns the address at which members and nodes reach this machine.
 func (c config) advertise() (netip.Addr, error) {
 	if c.AdvertiseAddress != "" {
 		return netip.ParseAddr(c.AdvertiseAddress)
@@ -62,7 +62,7 @@ func (c config) wanted(self netip.Addr) (names []string, addrs []netip.Addr) {
 	return names, addrs
 }
 
-// member describes this machine's member, for its creation.
+// member returns the parameters for creating a member on this machine.
 func (c config) member(self netip.Addr) member.New {
 	names, addrs := c.wanted(self)
 	check := func(s cluster.Settings) error { return errors.Join(c.fixed(s), checkFamily(self, s)) }
@@ -97,10 +97,9 @@ func certified(keys *pki.KeyPair, names []string, addrs []netip.Addr, s cluster.
 	return true
 }
 
-// servers returns the servers for the administrator's kubeconfig. The first one works
-// on this machine even if its addresses change: loopback, or the name configured for
-// all controlds. The second is this machine's address, for copies of the file on other
-// machines.
+// servers returns the servers for the administrator's kubeconfig. The first server is
+// loopback or the name shared by all members, and so survives a change of address.
+// The second server is this machine's address, for copies of the file on other machines.
 func (c config) servers(self netip.Addr) []bootstrap.Server {
 	url := func(host string) string { return "https://" + net.JoinHostPort(host, strconv.Itoa(int(c.HTTPSPort))) }
 	here := "127.0.0.1"

@@ -8,7 +8,7 @@ import (
 )
 
 // computed returns the handlers for kinds that are computed from the nodes'
-// answers. They access d.nodes only when called, because the node sessions are
+// answers. The handlers access d.nodes only when called, because the node sessions are
 // created after the API server.
 func (d *controld) computed() map[string]apiserver.Computed {
 	return map[string]apiserver.Computed{

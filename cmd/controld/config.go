@@ -64,8 +64,8 @@ type config struct {
 
 	// file is the path of the configuration file.
 	file string
-	// fs is the file system for the state: nil for the real one, or one with
-	// injected faults in tests.
+	// fs is the file system for the state: nil for the real disk. Tests set it to
+	// inject faults.
 	fs raftlog.FS
 }
 
@@ -264,8 +264,8 @@ func ranges(s cluster.Settings) alloc.Config {
 	return alloc.Config{Services: s.ServiceCIDR, Pods: s.PodCIDR, FirstPort: 30000, LastPort: 32767, DNS: s.DNS()}
 }
 
-// fixed returns an error if a setting differs from the cluster's, which cannot
-// change.
+// fixed returns an error if a setting differs from the value that was fixed when
+// the cluster was created.
 func (c config) fixed(s cluster.Settings) error {
 	for _, k := range []struct{ key, have, want string }{
 		{"pod-cidr", canonical(c.PodCIDR), s.PodCIDR.String()}, {"service-cidr", canonical(c.ServiceCIDR), s.ServiceCIDR.String()},

@@ -294,11 +294,11 @@ func TestDisaster(t *testing.T) {
 	if _, err := core.ConfigMaps("default").Get(t.Context(), "after-recovery", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 		t.Errorf("get an object that was written after the backup: %v, want NotFound", err)
 	}
-	again, err := core.ConfigMaps("default").Create(t.Context(), configMap("after-restore"), metav1.CreateOptions{})
+	recreated, err := core.ConfigMaps("default").Create(t.Context(), configMap("after-restore"), metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if v := revisionOf(t, again); v <= revisionOf(t, made) {
+	if v := revisionOf(t, recreated); v <= revisionOf(t, made) {
 		t.Errorf("revision %d after the restore, %s before", v, made.ResourceVersion)
 	}
 	// The old administrator's certificate is still valid, because the CA is the

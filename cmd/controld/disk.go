@@ -19,7 +19,7 @@ const maxDiskReports = 16
 
 func newDiskReports() diskReports { return make(diskReports, maxDiskReports) }
 
-// add queues a report. The replica calls it, and it never blocks.
+// add queues a report. It never blocks the replica that calls it.
 func (q diskReports) add(r raftstore.DiskReport) {
 	select {
 	case q <- r:
@@ -28,7 +28,7 @@ func (q diskReports) add(r raftstore.DiskReport) {
 }
 
 // recordDiskEvents records the replica's disk reports as Events. If the disk is
-// full, they are stored once there is space again.
+// full, the Events are stored once there is space again.
 func (d *controld) recordDiskEvents(ctx context.Context) error {
 	e := events.New(d.api.As(d.self()), d.api.Codec().Catalog(), "controld", d.member.Name, d.log)
 	about := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}}

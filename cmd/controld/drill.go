@@ -172,8 +172,8 @@ func (d *controld) self() api.User {
 const drillStopTimeout = 10 * time.Second
 
 // drillInSubprocess runs a restore drill in a separate process, so that its memory is
-// freed afterwards. When ctx ends, it asks the process to stop, so that the
-// process can clean up.
+// freed afterwards. When ctx ends, the process is asked to stop rather than
+// killed, so that it can clean up.
 func (d *controld) drillInSubprocess(ctx context.Context, file string) (string, error) {
 	exe, err := os.Executable()
 	if err != nil {

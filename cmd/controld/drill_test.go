@@ -80,7 +80,7 @@ func TestDrillThatEndsEarly(t *testing.T) {
 }
 
 // TestDrillThatWasKilled checks that the daemon removes the files of a killed
-// drill, but not those of a running one.
+// drill, but not the files of a running drill.
 func TestDrillThatWasKilled(t *testing.T) {
 	h := initialised(t, "c1")
 	key := filepath.Join(h.dataDir(), "drill", "member", "identity", "tls.key")

@@ -10,10 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// drillDir is the directory, below the data directory, for trial restores, of
-// which only one can run. The operating system releases its lock when the
-// process ends, so the lock distinguishes a running drill from the remains of a
-// killed one.
+// drillDir is the directory, below the data directory, for trial restores. A lock
+// on the directory allows one drill at a time. The kernel releases the lock when the
+// process ends, so an unlocked directory holds the remains of a killed drill.
 type drillDir struct {
 	dir  string
 	lock *os.File
@@ -42,7 +41,7 @@ func openDrillDir(dataDir string) (*drillDir, error) {
 	return r, nil
 }
 
-// claim locks the directory. It fails if another drill is just removing it.
+// claim locks the directory. It fails if another drill holds or is removing the directory.
 func (r *drillDir) claim() error {
 	if err := unix.Flock(int(r.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
 		return errDrilling
@@ -77,8 +76,8 @@ func (r *drillDir) remove() error {
 	return errors.Join(os.RemoveAll(r.dir), r.lock.Close())
 }
 
-// clearDrills removes the files of a killed drill. A running drill removes its
-// own.
+// clearDrills removes the files of a killed drill. It leaves the files of a
+// running drill alone.
 func clearDrills(dataDir string) error {
 	if _, err := os.Stat(filepath.Join(dataDir, "drill")); errors.Is(err, fs.ErrNotExist) {
 		return nil

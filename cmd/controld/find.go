@@ -11,8 +11,8 @@ import (
 )
 
 // find returns other addresses to try if a member does not respond at its listed
-// address: those to which its name, the names shared by all controlds, and the
-// names given to `controld join` resolve now.
+// address. It resolves the member's name, the names shared by all members, and the
+// names given to `controld join`.
 func (d *controld) find(ctx context.Context, id, listed string) []string {
 	_, port, err := net.SplitHostPort(listed)
 	if err != nil {

@@ -70,9 +70,8 @@ func (d *controld) grpcServer() *grpc.Server {
 	return s
 }
 
-// serveGRPC serves until ctx ends. Sessions and streams do not end by
-// themselves, so it closes them after a short time for the other calls to
-// finish.
+// serveGRPC serves until ctx ends. Unary calls then get a short time to finish,
+// after which sessions and streams are closed, since they never end by themselves.
 func (d *controld) serveGRPC(ctx context.Context, ready func()) error {
 	served := make(chan error, 1)
 	go func() { served <- d.grpc.Serve(d.rpc) }()
@@ -155,7 +154,7 @@ func (d dialer) version(ctx context.Context, address string) (*wherryv1.VersionR
 	return v, apierr.FromGRPC(err)
 }
 
-// requestAdmission asks the known members to add this one to the cluster.
+// requestAdmission asks the known members to add this member to the cluster.
 func (d *controld) requestAdmission(ctx context.Context) error {
 	all := errors.New("no member responded")
 	for _, address := range d.member.Others(d.address) {

@@ -13,7 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers"
 )
 
-// leaderParts returns new parts that run only on the leader, for each term.
+// leaderParts returns the parts that run only on the leader. It is called once per term.
 func (d *controld) leaderParts(uint64) []daemon.Part {
 	grace := daemon.Part{Name: "nodes' grace", Run: func(ctx context.Context, ready func()) error {
 		d.nodes.Lead()

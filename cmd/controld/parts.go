@@ -16,7 +16,7 @@ const (
 	// quorumTimeout is how long a health check may wait for a quorum.
 	quorumTimeout = 2 * time.Second
 	// startupTimeout is how long the startup waits until this member has the current
-	// state. After that, it reports readiness to the service manager even without
+	// state. After that, the daemon reports readiness to the service manager even without
 	// a quorum, because the other members may be waiting to be started.
 	startupTimeout = 10 * time.Second
 )
@@ -87,7 +87,7 @@ func (d *controld) current(ctx context.Context) error {
 	return err
 }
 
-// enter joins the Raft group if this member is not part of it yet. It is ready
+// enter joins the Raft group unless this member already votes. It calls ready
 // when the member has the current state.
 func (d *controld) enter(ctx context.Context, ready func()) error {
 	retry := backoff.Backoff{First: 100 * time.Millisecond, Last: 5 * time.Second}
@@ -104,7 +104,7 @@ func (d *controld) enter(ctx context.Context, ready func()) error {
 		if retry.Wait(ctx) != nil {
 			return nil
 		}
-		d.log.Warn("not admitted to the cluster yet", "err", err)
+		d.log.Warn("request admission to the cluster failed; retrying", "err", err)
 	}
 	within, cancel := context.WithTimeout(ctx, startupTimeout)
 	_, err := d.raft.Snapshot(within, store.At{Level: store.Linearizable})

@@ -27,11 +27,11 @@ func (d *controld) rebuilt(context.Context) error {
 // saveMemberEvery is the interval at which member.json is updated.
 const saveMemberEvery = 5 * time.Second
 
-// maintainMember keeps in member.json what a member needs to know if it loses its
-// other data: the addresses of the others, and whether it has been part of the
-// cluster. It also marks the data with the cluster's level. Once a rebuilt member
-// has a vote again, maintainMember deletes the damaged directory. It stops the daemon if
-// the member was removed from the cluster.
+// maintainMember updates member.json, from which a member recovers after losing its
+// Raft data. The file holds the other members' addresses, the cluster's level, and
+// whether this member has ever been admitted. Once a rebuilt member votes again,
+// maintainMember deletes the damaged directory. If the member was removed from the
+// cluster, maintainMember stops the daemon.
 func (d *controld) maintainMember(ctx context.Context) error {
 	look := time.NewTicker(saveMemberEvery)
 	defer look.Stop()
@@ -70,7 +70,7 @@ func (d *controld) maintainMember(ctx context.Context) error {
 // saveMember updates member.json and returns its new content.
 func (d *controld) saveMember(ctx context.Context, m member.Member) (member.Member, error) {
 	if !d.votes() {
-		return m, nil // the addresses may not include its own yet
+		return m, nil // the addresses may not include this member's address yet
 	}
 	now := m
 	now.Members, now.Entered, now.Rebuilding = d.cluster.Addresses(), true, ""
@@ -78,7 +78,7 @@ func (d *controld) saveMember(ctx context.Context, m member.Member) (member.Memb
 	if lead, _ := d.raft.Leadership(); lead.ID != "" {
 		asking, cancel := context.WithTimeout(ctx, saveMemberEvery)
 		defer cancel()
-		if keys, err := d.cluster.MemberKeys(asking); err == nil { // on an error, keep the old ones
+		if keys, err := d.cluster.MemberKeys(asking); err == nil { // on an error, keep the old keys
 			now.Keys = keys
 		}
 	}

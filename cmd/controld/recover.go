@@ -51,8 +51,8 @@ func confirm(in io.Reader, out io.Writer) (bool, error) {
 	return text == "y" || text == "yes", nil
 }
 
-// recoverMember makes this member the only one of the cluster, after a
-// confirmation by ask.
+// recoverMember makes this member the cluster's only member, if ask
+// confirms.
 func recoverMember(cfg config, ask func() (bool, error), out io.Writer) error {
 	m, keys, err := member.Open(cfg.DataDir)
 	if err != nil {

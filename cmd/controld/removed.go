@@ -9,16 +9,16 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/member"
 )
 
-// A member that is removed while it is running learns this from the replicated
-// state. A member that was removed while it was down does not: the others no
-// longer send it anything, and its own state still lists it as a member. So it
-// asks them if it finds no leader.
+// A running member learns of its removal from the replicated state. A member that
+// was down during its removal receives no more log entries, and its own state still
+// lists it as a member. So a member that finds no leader asks its peers whether it
+// was removed.
 
 const (
 	// leaderlessTimeout is how long there must be no leader before the member asks
-	// the others.
+	// its peers.
 	leaderlessTimeout = 10 * time.Second
-	// checkRemovedTimeout is the timeout for asking one of them.
+	// checkRemovedTimeout is the timeout for asking one peer.
 	checkRemovedTimeout = 5 * time.Second
 )
 
@@ -33,8 +33,8 @@ func (l *leaderless) long(led bool, now time.Time) bool {
 	return now.Sub(l.since) >= leaderlessTimeout
 }
 
-// checkRemoved asks the other members to admit this one, and returns an error if
-// they respond that it was removed. All other answers are ignored.
+// checkRemoved asks the other members to admit this member, and returns an error if
+// the response is that this member was removed. Other responses are ignored.
 func (d *controld) checkRemoved(ctx context.Context, m member.Member) error {
 	for _, address := range m.Except(d.address) {
 		asking, cancel := context.WithTimeout(ctx, checkRemovedTimeout)

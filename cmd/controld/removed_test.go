@@ -31,8 +31,8 @@ func (recovered) Enter(context.Context, *wherryv1.EnterRequest) (*wherryv1.Enter
 	return nil, apierr.New(apierr.ErrUnauthorized, "%w", pki.ErrRemoved)
 }
 
-// TestAnswerOfARemovedMember checks whose answer makes a member without a leader stop
-// for good: that of another member, but not that of one that was removed itself.
+// TestAnswerOfARemovedMember checks that a member without a leader stops for good when
+// a current member says that it was removed, but not when a removed member says so.
 func TestAnswerOfARemovedMember(t *testing.T) {
 	ca, err := pki.NewAuthority("test", time.Now())
 	if err != nil {

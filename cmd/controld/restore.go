@@ -96,7 +96,7 @@ func list(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// writeAdmin writes an administrator's kubeconfig where there is none.
+// writeAdmin writes an administrator's kubeconfig unless the file exists.
 func writeAdmin(file string, ca *pki.Authority, servers []bootstrap.Server, now time.Time) (bool, error) {
 	if _, err := os.Stat(file); !errors.Is(err, fs.ErrNotExist) {
 		return false, err

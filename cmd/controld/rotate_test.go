@@ -20,7 +20,7 @@ import (
 
 // TestRotateCA checks that credentials made with the old CA's key, for example
 // from the disk of a removed member, are refused by every controld after the
-// rotation, also by one that was down in the meantime. That member must rejoin
+// rotation, also by a member that was down in the meantime. That member must rejoin
 // without help.
 func TestRotateCA(t *testing.T) {
 	hosts := []*host{newHost(t, "c1"), newHost(t, "c2"), newHost(t, "c3")}
@@ -119,9 +119,9 @@ func TestRotateCA(t *testing.T) {
 	fourth.start()
 }
 
-// TestPowerCutAfterRotation: a member whose certificate is still signed by the
-// replaced CA forms a majority with one that has restarted, which knows its own
-// state only when there is a leader.
+// TestPowerCutAfterRotation checks that a member whose certificate is still signed
+// by the replaced CA forms a majority with a restarted member. The restarted member
+// cannot read its own state until there is a leader.
 func TestPowerCutAfterRotation(t *testing.T) {
 	hosts := []*host{newHost(t, "c1"), newHost(t, "c2"), newHost(t, "c3")}
 	c1, c2, c3 := hosts[0], hosts[1], hosts[2]

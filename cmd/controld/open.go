@@ -1,0 +1,237 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"syscall"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/catalog"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/apiserver"
+	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
+	"github.com/wherry-project/wherry/internal/apiserver/alloc"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
+	"github.com/wherry-project/wherry/internal/apiserver/customresource"
+	"github.com/wherry-project/wherry/internal/apiserver/webhook"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/base/telemetry"
+	kubeversion "github.com/wherry-project/wherry/internal/base/version"
+	"github.com/wherry-project/wherry/internal/cluster"
+	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/controllers"
+	"github.com/wherry-project/wherry/internal/dispatch"
+	"github.com/wherry-project/wherry/internal/gateway"
+	"github.com/wherry-project/wherry/internal/gateway/openapi"
+	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/raftstore"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// open creates all parts. Only Raft is active before daemon.Run starts them.
+func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) {
+	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: newDiskReports(),
+		metrics: telemetry.NewRegistry("controld", version)}
+	if err := d.openMember(); err != nil {
+		return nil, err
+	}
+	if err := d.listen(ctx); err != nil {
+		return nil, err
+	}
+	served := catalog.New(kinds.Table())
+	codec := api.NewCodec(served, cfg.CacheMiB<<20)
+	if err := d.openStore(codec); err != nil {
+		return nil, errors.Join(err, d.http.Close(), d.rpc.Close())
+	}
+	d.openServices(served, codec)
+	if err := d.openTransports(); err != nil {
+		return nil, errors.Join(err, d.closeRaft(ctx), d.http.Close(), d.rpc.Close())
+	}
+	return d, nil
+}
+
+// openMember reads this member's identity from the data directory and checks the configuration against it.
+func (d *controld) openMember() (err error) {
+	if d.backups, err = backup.NewMetrics(d.metrics); err != nil {
+		return err
+	}
+	if d.member, d.keys, err = member.Open(d.cfg.DataDir); err != nil {
+		return err
+	}
+	d.level.Store(uint32(d.member.Level))
+	if err := d.cfg.fixed(d.member.Settings); err != nil {
+		return err
+	}
+	if err := clearDrills(d.cfg.DataDir); err != nil {
+		return err
+	}
+	if d.static, err = d.cfg.staticTokens(); err != nil {
+		return err
+	}
+	if d.own, err = d.cfg.advertise(); err != nil {
+		return err
+	}
+	d.address = d.cfg.grpcAddress(d.own)
+	d.wanted.names, d.wanted.addrs = d.cfg.wanted(d.own)
+	return nil
+}
+
+// openStore starts the Raft replica, with the keys that seal its records and authenticate its peers.
+func (d *controld) openStore(codec *api.Codec) error {
+	own, err := d.keys.Agree()
+	if err != nil {
+		return err
+	}
+	d.keyring = cluster.NewKeyring(own, d.keys.Self().Key)
+	pins := &d.pins
+	pins.Remember(d.member.Keys)
+	d.verifier = pki.NewVerifier(d.keys.CA(), pins.Check, time.Now)
+	members := pki.NewVerifier(d.keys.CA(), pins.CheckRaft, time.Now)
+	for _, v := range []*pki.Verifier{d.verifier, members} {
+		v.CAs = func(bool) *pki.CAs { return d.keys.Trusted() } // until the replica has the cluster's CAs
+		pins.Follow(v)
+	}
+	d.dial = dialer{tls: d.keys.ClientConfig(pins.CheckRaft)}
+	d.raft, err = d.member.OpenRaft(d.cfg.DataDir, raftstore.Config{
+		Address: d.address, Cluster: d.member.Settings.ClusterID, Codec: codec, Sealer: d.keyring,
+		Dial: d.dial.member, Find: d.find, Authorize: onlyMembers(members), Logger: d.log, Metrics: d.metrics,
+		Timeouts: raftstore.Timeouts{Heartbeat: d.cfg.HeartbeatTimeout.std(), Election: d.cfg.ElectionTimeout.std()},
+		Log:      d.cfg.Log, DiskReport: d.disk.add, FS: d.cfg.fs,
+	})
+	if err != nil {
+		return err
+	}
+	if why := d.member.Rebuilding; why != "" {
+		d.rebuilding.Store(&why)
+	}
+	pins.Use(d.raft)
+	d.keyring.Use(d.raft)
+	return nil
+}
+
+// openServices creates the API server, the authenticator, and the services for members and nodes.
+func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
+	d.webhooks = webhook.New(func(ctx context.Context, namespace, name string, port int32) (net.Conn, error) {
+		return d.nodes.DialService(ctx, namespace, name, port)
+	})
+	d.webhooks.Certificate = d.keys.ClientConfig(nil).GetClientCertificate
+	d.definitions = customresource.Follow(d.raft, served, d.webhooks)
+	set := d.member.Settings
+	d.tokens = authn.NewAccounts(authn.AccountsConfig{State: d.raft, Static: d.static,
+		Issuer: "https://kubernetes.default.svc." + set.Domain})
+	d.api = apiserver.New(apiserver.Config{
+		Webhooks: d.webhooks, Log: d.log,
+		Tokens: d.tokens, Roles: controllers.Roles(),
+		Store: d.raft, Codec: codec, Alloc: alloc.New(ranges(set)),
+		LiveNode: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
+		Computed: d.computed(),
+	})
+	d.users = authn.New(authn.Config{Verifier: d.verifier, Authorize: d.api.Authorize, Token: d.tokens.User, Log: d.log})
+	d.cluster = cluster.New(cluster.Config{
+		Store: d.raft, Members: d.raft, Self: d.member.ID, Keyring: d.keyring, Version: version, Identify: d.users.Call,
+		Peer: d.verifier.FromContext, Certificate: d.verifier.Certificate,
+		As: func(u api.User) cluster.APIWriter { return d.api.As(u) }, Ask: d.dial.ask, Now: time.Now, Log: d.log,
+		FetchVersion: d.dial.version, DataLevel: func() level.Level { return level.Level(d.level.Load()) },
+		RotateTokens: func(ctx context.Context, finish bool) (string, int, error) {
+			if finish {
+				return d.tokens.ForgetKeys(ctx, d.raft)
+			}
+			return d.tokens.RotateKeys(ctx, d.raft)
+		},
+	})
+	d.nodes = dispatch.New(dispatch.Config{
+		Store: d.raft, As: func(u api.User) dispatch.APIWriter { return d.api.As(u) },
+		Identify: d.users.Call, Authorize: d.api.Authorize, Connect: d.api.Connect, Leader: d.raft.IsLeader,
+		Members: d.cluster.Addresses, CAs: d.keys.CAs, Removed: d.cluster.Removed, TokenKey: d.tokens.SigningKey,
+		Cluster: dispatch.Cluster{Domain: set.Domain, DNS: set.DNS().String(), PodCIDR: set.PodCIDR.String(),
+			ServiceCIDR: set.ServiceCIDR.String()},
+		Wait: 15 * time.Second, Heartbeat: d.heartbeat,
+		Log: d.log,
+	})
+}
+
+// openTransports creates the HTTPS gateway and the gRPC server, which share the audit log and the request limits.
+func (d *controld) openTransports() (err error) {
+	if d.openapi, err = openapi.New(d.api.Codec().Catalog()); err != nil {
+		return err
+	}
+	if d.audit, err = d.cfg.openAudit(d.log); err != nil {
+		return err
+	}
+	d.aggregated = aggregation.New(aggregation.Config{
+		Store: d.raft, Client: d.webhooks, Leader: d.raft.IsLeader, Log: d.log,
+		Report: d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}).UpdateStatus,
+	})
+	d.flight = gateway.NewFlight(gateway.Limits{})
+	d.gateway, err = gateway.New(gateway.Config{
+		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight,
+		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
+		OpenID: d.tokens, Streams: d.nodes, Backends: d.nodes, OpenAPI: d.openapi,
+		Live:     []gateway.Check{{Name: "raft", Run: d.alive}},
+		Ready:    []gateway.Check{{Name: "data", Run: d.rebuilt}, {Name: "quorum", Run: d.current}},
+		Registry: d.metrics, Version: kubeversion.Info(version), Log: d.log,
+	})
+	if err != nil {
+		return err
+	}
+	d.grpc = d.grpcServer()
+	return nil
+}
+
+// listen opens the ports before the store, so that a port in use is reported
+// at once.
+func (d *controld) listen(ctx context.Context) error {
+	var lc net.ListenConfig
+	var err error
+	if d.http, err = lc.Listen(ctx, "tcp", d.cfg.listen(d.cfg.HTTPSPort)); err != nil {
+		return fmt.Errorf("https-port: %w", taken(err))
+	}
+	if d.rpc, err = lc.Listen(ctx, "tcp", d.cfg.listen(d.cfg.GRPCPort)); err != nil {
+		return fmt.Errorf("grpc-port: %w", errors.Join(taken(err), d.http.Close()))
+	}
+	return nil
+}
+
+// taken adds a hint to the error if the port is in use.
+func taken(err error) error {
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return fmt.Errorf("%w; another program has this port: is controld running already?", err)
+	}
+	return err
+}
+
+// onlyMembers returns the authentication check of the Raft service, which accepts only
+// members.
+func onlyMembers(v *pki.Verifier) func(context.Context) error {
+	return func(ctx context.Context) error {
+		p, err := v.FromContext(ctx)
+		if err != nil {
+			return apierr.New(apierr.ErrUnauthorized, "%w", err)
+		}
+		if p.Role == pki.NoRole {
+			return apierr.Unauthorized("Unauthorized: the Raft service needs a member's certificate")
+		}
+		if p.Role != pki.Member {
+			return apierr.Forbidden("", "", errors.New("only members of the cluster may call the Raft service"))
+		}
+		return nil
+	}
+}
+
+// heartbeat returns the interval of the nodes' heartbeats. It is short enough
+// that a node counts as lost only after several missed heartbeats.
+func (d *controld) heartbeat() time.Duration {
+	set := settings.Default()
+	if snap, err := d.raft.Snapshot(context.Background(), store.At{Level: store.Any}); err == nil { // does not wait
+		set = settings.Read(snap)
+	}
+	return min(set.NodeMonitorGracePeriod/10, 4*time.Second)
+}
