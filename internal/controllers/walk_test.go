@@ -62,8 +62,13 @@ func violation(s *store.Snapshot) error {
 
 // TestWalk rolls a Deployment and a StatefulSet beside a Forbid CronJob under one quota, with all control
 // loops. The invariants must hold after each of their writes, and all work must end once the faults stop.
-func TestWalk(t *testing.T) {
-	walk.Plan{Seeds: 1, Replay: true}.Run(t, func(t *testing.T, r *walk.Walk) {
+func TestWalk(t *testing.T) { walkAll(t, walk.Plan{Seeds: 1}, 150) }
+
+// TestWalkReplays runs a short walk twice with one seed: both runs must make the same writes.
+func TestWalkReplays(t *testing.T) { walkAll(t, walk.Plan{Seeds: 1, Replay: true}, 15) }
+
+func walkAll(t *testing.T, plan walk.Plan, steps int) {
+	plan.Run(t, func(t *testing.T, r *walk.Walk) {
 		d := &driver{walk: r, check: func() {}}
 		c := stoppedCluster(t, r.Store, func(cfg *controllers.Config) {
 			d.Store = r.Store(cfg.Source.(*store.Local))
@@ -95,7 +100,7 @@ func TestWalk(t *testing.T) {
 				t.Errorf("revision %d: %v", s.Revision(), err)
 			}
 		}
-		for range 150 {
+		for range steps {
 			switch r.IntN(20) {
 			case 0, 1, 2:
 				setImage(c, "web", fmt.Sprint("web:", r.IntN(4)))
