@@ -106,8 +106,8 @@ spec:
 // later changes if reinvocationPolicy says so.
 func TestMutatingPolicies(t *testing.T) {
 	c := local(t)
-	mutate := func(name, reinvocation, mutation string) {
-		c.must(c.create(mapk, "", `{metadata: {name: `+name+`}, spec: {reinvocationPolicy: `+reinvocation+`, matchConstraints: {resourceRules: [
+	mutate := func(name, policy, mutation string) {
+		c.must(c.create(mapk, "", `{metadata: {name: `+name+`}, spec: {reinvocationPolicy: `+policy+`, matchConstraints: {resourceRules: [
 			{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]}, mutations: [`+mutation+`]}}`))
 		c.must(c.create(mapb, "", `{metadata: {name: `+name+`}, spec: {policyName: `+name+`}}`))
 	}
