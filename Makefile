@@ -43,7 +43,7 @@ SEQUENTIAL := $(addprefix %/internal/,testkit/archtest api/kinds $(addprefix con
 PREFIX  ?= /usr/local
 DESTDIR ?=
 
-.PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-chaos test-faults test-rollout test-healing test-network test-operators test-upgrade test-crash test-vm conformance bench-failover bench-store bench-api bench-custom bench-idle bench-scale bench-scheduler bench-volumes bench-net bench-dns soak bench bench-write lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
+.PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-all test-chaos test-faults test-rollout test-healing test-network test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
 
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -81,6 +81,10 @@ test-unit: ## all unit tests, with the race detector where there are goroutines
 test-e2e: build tools $(NODE_MODULES) $(PROGRAMS) ## the end-to-end tests, on the built programs
 	$(call step,end-to-end tests)
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_TOOLS=$(TOOLS) WHERRY_PROGRAMS=$(PROGRAMS) $(GO) test -count=1 -timeout 60m ./e2e/...
+
+SUITES ?= demo fuzz test-chaos test-crash soak test-faults test-rollout test-healing test-network test-operators test-upgrade test-vm conformance
+test-all: ## every suite that is not in `make test`, which takes hours, and a table of the results; SUITES="demo soak" selects some
+	@MAKE='$(MAKE)' scripts/test-all.sh .cache/test-all $(SUITES)
 
 # The seed determines the faults: `make test-chaos SEED=… ROUNDS=…` repeats a run.
 test-chaos: ## 200 rounds of faults under checked clients; ROUNDS= SEED=
@@ -158,45 +162,6 @@ $(SUITE)/etcd: tools/sampleapi/go.mod tools/sampleapi/go.sum
 	@CGO_ENABLED=0 $(GO) -C tools/sampleapi build -ldflags '-s -w' -o $(SUITE)/ k8s.io/sample-apiserver
 	@CGO_ENABLED=0 $(GO) -C tools/sampleapi build -ldflags '-s -w' -o $@ go.etcd.io/etcd/server/v3
 
-bench-store: deps-bench build ## the store beside etcd: speed, memory, disk, start, fail-over; BENCH="-what … -sizes … -clients … -members …"
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only store,objects,failover $(BENCH)
-
-# The last version without custom resources.
-BASELINE ?= 3f9a7af
-bench-api: deps-bench build ## the Kubernetes API: rates, times, 1,000 watchers, memory of 10,000 pods, custom resources; BENCH="-write FILE …"
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only kubeapi,custom -baseline "$$(scripts/older.sh $(BASELINE))" $(BENCH)
-
-bench-custom: deps-bench build ## only the part of bench-api about custom resources, into docs/
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only custom -baseline "$$(scripts/older.sh $(BASELINE))" \
-		-write $(CURDIR)/docs/performance.md -target bench-custom $(BENCH)
-
-bench-idle: deps-bench build ## what an idle cluster of 3 members and 2 nodes with 30 pods writes, scaled to a day; BENCH="-idle-for …"
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only idle $(BENCH)
-
-bench-scale: deps-bench build ## simulated nodes and their pods, and a plot of what they cost controld, into docs/; BENCH="-nodes 100,300,1000"
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only scale -plot $(CURDIR)/docs/scale.svg \
-		-write $(CURDIR)/docs/performance.md -target bench-scale $(BENCH)
-
-bench-scheduler: deps-bench build ## pods bound per second, with the store in memory, onto 1,000 and 5,000 nodes, into docs/
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only scheduler \
-		-write $(CURDIR)/docs/performance.md -target bench-scheduler $(BENCH)
-
-bench-volumes: deps-bench build ## claims beside emptyDirs, and the speed of a volume beside a directory on the same disk, into docs/
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only volumes \
-		-write $(CURDIR)/docs/performance.md -target bench-volumes $(BENCH)
-
-bench-net: deps-bench build ## pod to service beside a bare routed path, and changes among 10,000 services, into docs/
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only net \
-		-write $(CURDIR)/docs/performance.md -target bench-net $(BENCH)
-
-bench-dns: deps-bench build ## DNS queries per second beside bare miekg/dns, and the memory of 10,000 services, into docs/
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only dns \
-		-write $(CURDIR)/docs/performance.md -target bench-dns $(BENCH)
-
-bench-failover: ## the leader killed, to the next write; ROUNDS=
-	$(call step,leader killed → next write)
-	@WHERRY_FAILOVER_ROUNDS=$${ROUNDS:-50} $(GO) test -count=1 -v -timeout 30m -run TestFailover ./internal/raftstore/chaos
-
 soak: ## full load on all processors for 20 minutes: no election may be needed; LENGTH= (seconds)
 	$(call step,elections under full load)
 	@WHERRY_SOAK=$${LENGTH:-1200} $(GO) test -count=1 -v -timeout 60m -run TestSoak ./internal/raftstore/chaos
@@ -233,11 +198,8 @@ lint: ## golangci-lint; not part of `make test`
 	@$(GO) -C tools/lint build -o $(TOOLS)/ tool
 	@$(TOOLS)/golangci-lint run
 
-bench: deps-bench build ## the figures of docs/performance.md, each beside its floor
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . $(BENCH)
-
-bench-write: ## make bench, and its figures into docs/performance.md
-	@$(MAKE) bench BENCH="-write $(CURDIR)/docs/performance.md $(BENCH)"
+bench: deps-bench build ## the figures of docs/performance.md; ONLY=pods,store selects parts, WRITE=1 updates the page, BENCH=-help lists the rest
+	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only '$(ONLY)' $(if $(WRITE),-write $(CURDIR)/docs/performance.md) $(BENCH)
 
 FUZZTIME ?= 10s
 fuzz: ## each fuzz target in turn, FUZZTIME=10s each; FUZZ=PATTERN takes some

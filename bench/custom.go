@@ -35,25 +35,20 @@ func (b *bench) custom(ctx context.Context) (err error) {
 			definitions, float64(len(definition(0)))/1024, definitionGroups, definitionFields, settle, apiClients, b.cell),
 		head: []string{"", "measured", "goal"},
 	}
-	var before int64
-	if b.baseline != "" {
-		var old *bed
-		if old, before, err = b.idleBed(ctx, b.baseline); err != nil {
-			return err
-		}
-		if err := old.close(ctx); err != nil {
-			return err
-		}
+	bin, err := copyPrograms(b.bin, b.dir)
+	if err != nil {
+		return err
 	}
-	d, idle, err := b.idleBed(ctx, b.bin)
+	d, err := b.newBedWith(ctx, testbed.Options{Bin: bin, Members: 1, Nodes: 1})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.close(ctx)) }()
-	t.add("memory without definitions", mebi(idle))
-	if before > 0 {
-		t.add("— more than the last version without custom resources", mebi(idle-before), goal(idle-before <= 8<<20, "≤ 8 MiB"))
+	idle, err := d.settledMemory(ctx)
+	if err != nil {
+		return err
 	}
+	t.add("memory without definitions", mebi(idle))
 	if err := d.define(ctx, 0, definitions); err != nil {
 		return err
 	}
@@ -70,20 +65,6 @@ func (b *bench) custom(ctx context.Context) (err error) {
 	}
 	b.out.show(t)
 	return nil
-}
-
-// idleBed creates a cluster from copies of the programs in bin, and returns controld's memory.
-func (b *bench) idleBed(ctx context.Context, bin string) (d *bed, memory int64, err error) {
-	if bin, err = copyPrograms(bin, b.dir); err != nil {
-		return nil, 0, err
-	}
-	if d, err = b.newBedWith(ctx, testbed.Options{Bin: bin, Members: 1, Nodes: 1}); err != nil {
-		return nil, 0, err
-	}
-	if memory, err = d.settledMemory(ctx); err != nil {
-		return nil, 0, errors.Join(err, d.close(ctx))
-	}
-	return d, memory, nil
 }
 
 // settledMemory returns controld's memory after it has been left alone.

@@ -5,6 +5,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -21,17 +22,15 @@ import (
 
 // bench is one run.
 type bench struct {
-	bin      string // the built programs
-	baseline string // those of the last version without custom resources; may be empty
-	dir      string // all files are written below it
-	cell     time.Duration
-	rounds   int
-	procs    *spawner
-	out      *report
-	beds     map[[2]int]*bed // by the numbers of members and nodes
+	bin    string // the built programs
+	dir    string // all files are written below it
+	cell   time.Duration
+	rounds int
+	procs  *spawner
+	out    *report
+	beds   map[[2]int]*bed // by the numbers of members and nodes
 	// The parameters of the store benchmarks.
 	sizes, clients, members []int
-	what                    []string
 	objects                 int
 	idleFor                 time.Duration
 	nodes                   []int  // numbers of simulated nodes
@@ -43,6 +42,9 @@ type part struct {
 	name, about string
 	run         func(*bench, context.Context) error
 }
+
+// defaultParts are measured if no part is selected.
+const defaultParts = "pods,store,kubeapi,objects,memory,failover,start"
 
 func parts() []part {
 	return []part{
@@ -68,7 +70,7 @@ func main() {
 	var err error
 	switch {
 	case len(os.Args) > 1 && os.Args[1] == memberCommand:
-		err = member(ctx, os.Args[2:])
+		err = runMember(ctx, os.Args[2:])
 	case len(os.Args) > 1 && os.Args[1] == httpCommand:
 		err = httpFloor(ctx, os.Args[2:])
 	case len(os.Args) == 4 && os.Args[1] == dnsCommand:
@@ -85,31 +87,21 @@ func main() {
 
 func run(ctx context.Context) (err error) {
 	b := &bench{
-		out: &report{to: os.Stdout}, beds: map[[2]int]*bed{},
-		sizes: []int{256, 1024, 8192}, clients: []int{1, 16, 100, 1000}, members: []int{1, 3}, what: []string{"etcd", "store", "api"},
+		bin: os.Getenv("WHERRY_BIN"), out: &report{to: os.Stdout}, beds: map[[2]int]*bed{},
+		sizes: []int{256, 1024, 8192}, clients: []int{1, 16, 100, 1000}, members: []int{1, 3}, nodes: []int{100, 300, 1000},
 	}
-	var only, write, target, parent string
-	flag.StringVar(&only, "only", "", "parts to measure, separated by commas; default all")
-	flag.StringVar(&b.bin, "bin", os.Getenv("WHERRY_BIN"), "directory of the built programs; default $WHERRY_BIN")
-	flag.StringVar(&b.baseline, "baseline", "",
-		"directory of programs without custom resources, with which the part custom compares idle memory")
+	var only, write, parent string
+	flag.StringVar(&only, "only", "", "parts to measure, separated by commas; default "+defaultParts)
 	flag.StringVar(&parent, "dir", "/var/tmp", "directory for all data, on the disk to be measured")
-	flag.StringVar(&write, "write", "", "Markdown file in which to replace the results")
-	flag.StringVar(&target, "target", "bench-write", "target of the Makefile whose results are replaced in that file")
+	flag.StringVar(&write, "write", "", "Markdown file in which to replace the results of these parts")
 	flag.DurationVar(&b.cell, "cell", 3*time.Second, "duration of each measurement of the store")
 	flag.IntVar(&b.rounds, "rounds", 10, "rounds of fail-over, of starts and of the part net")
 	flag.Func("sizes", "sizes of the store's values, separated by commas; default 256,1024,8192", numbers(&b.sizes))
 	flag.Func("clients", "numbers of the store's clients, separated by commas; default 1,16,100,1000", numbers(&b.clients))
 	flag.Func("members", "numbers of the store's members, separated by commas; default 1,3", numbers(&b.members))
-	flag.Func("what", "which of etcd, store and api to measure, separated by commas; default all", func(s string) error {
-		b.what = strings.Split(s, ",")
-		return nil
-	})
 	flag.IntVar(&b.objects, "objects", 100_000, "number of objects that the part objects writes")
 	flag.DurationVar(&b.idleFor, "idle-for", 10*time.Minute, "how long the part idle measures an idle cluster")
-	b.nodes = []int{100, 300, 1000}
 	flag.Func("nodes", "numbers of simulated nodes, separated by commas; default 100,300,1000", numbers(&b.nodes))
-	flag.StringVar(&b.plot, "plot", "", "SVG file for the cost of simulated nodes")
 	flag.Usage = func() {
 		fmt.Fprintln(os.Stderr, "usage: bench [flags]    (make bench builds what it needs)")
 		flag.PrintDefaults()
@@ -130,7 +122,14 @@ func run(ctx context.Context) (err error) {
 	case os.Geteuid() != 0:
 		return errors.New("the benchmarks create pods, namespaces and cgroups: run them as root")
 	case b.bin == "":
-		return errors.New("-bin must name the directory of the programs; `make bench` builds them and sets it")
+		return errors.New("$WHERRY_BIN must name the directory of the programs; `make bench` builds them and sets it")
+	}
+	if write != "" {
+		// Fail before the measurements if the file has no section for them.
+		if _, _, err := around(write, only); err != nil {
+			return err
+		}
+		b.plot = filepath.Join(filepath.Dir(write), "scale.svg")
 	}
 	if b.bin, err = filepath.Abs(b.bin); err != nil {
 		return err
@@ -155,7 +154,7 @@ func run(ctx context.Context) (err error) {
 		}
 	}
 	if err == nil && write != "" {
-		err = b.out.save(write, target)
+		err = b.out.save(write, only)
 	}
 	return err
 }
@@ -177,13 +176,8 @@ func numbers(into *[]int) func(string) error {
 
 func choose(only string) ([]part, error) {
 	all := parts()
-	if only == "" { // except those with a target of their own
-		return slices.DeleteFunc(all, func(p part) bool {
-			return slices.Contains([]string{"custom", "idle", "scale", "scheduler", "volumes", "net", "dns"}, p.name)
-		}), nil
-	}
 	var chosen []part
-	for _, name := range strings.Split(only, ",") {
+	for _, name := range strings.Split(cmp.Or(only, defaultParts), ",") {
 		i := slices.IndexFunc(all, func(p part) bool { return p.name == name })
 		if i < 0 {
 			return nil, fmt.Errorf("there is no part %q; see -help", name)

@@ -37,9 +37,9 @@ const (
 	leadMethod   = "/" + benchService + "/Lead"
 )
 
-// member runs one member of the bare store until ctx ends. It prints "ready" when it
+// runMember runs one member of the bare store until ctx ends. It prints "ready" when it
 // serves. With -found it first creates the cluster and adds the other members.
-func member(ctx context.Context, args []string) (err error) {
+func runMember(ctx context.Context, args []string) (err error) {
 	f := flag.NewFlagSet(memberCommand, flag.ContinueOnError)
 	name := f.String("id", "", "")
 	address := f.String("address", "", "")

@@ -36,26 +36,20 @@ func (b *bench) manyObjects(ctx context.Context) error {
 	show := func(name string, f filled) {
 		t.add(name, mebi(f.memory), mebi(f.started), mebi(f.disk), millis(f.start))
 	}
-	var etcd, bare filled
-	var err error
-	if b.measures("etcd") {
-		if etcd, err = b.fillTrio(ctx, b.etcd); err != nil {
-			return fmt.Errorf("etcd: %w", err)
-		}
-		show("etcd", etcd)
+	etcd, err := b.fillTrio(ctx, b.etcd)
+	if err != nil {
+		return fmt.Errorf("etcd: %w", err)
 	}
-	if b.measures("store") {
-		if bare, err = b.fillTrio(ctx, b.bareStore); err != nil {
-			return fmt.Errorf("bare store: %w", err)
-		}
-		show("bare store", bare)
-		if etcd.memory > 0 {
-			ratio := func(a, b int64) float64 { return float64(a) / float64(b) }
-			t.add("— store ÷ etcd", goal(2*bare.memory <= etcd.memory, fmt.Sprintf("%.2f× ≤ 0.5×", ratio(bare.memory, etcd.memory))),
-				fmt.Sprintf("%.2f×", ratio(bare.started, etcd.started)), fmt.Sprintf("%.2f×", ratio(bare.disk, etcd.disk)),
-				fmt.Sprintf("%.2f×", ratio(int64(bare.start), int64(etcd.start))))
-		}
+	show("etcd", etcd)
+	bare, err := b.fillTrio(ctx, b.bareStore)
+	if err != nil {
+		return fmt.Errorf("bare store: %w", err)
 	}
+	show("bare store", bare)
+	ratio := func(a, b int64) float64 { return float64(a) / float64(b) }
+	t.add("— store ÷ etcd", goal(2*bare.memory <= etcd.memory, fmt.Sprintf("%.2f× ≤ 0.5×", ratio(bare.memory, etcd.memory))),
+		fmt.Sprintf("%.2f×", ratio(bare.started, etcd.started)), fmt.Sprintf("%.2f×", ratio(bare.disk, etcd.disk)),
+		fmt.Sprintf("%.2f×", ratio(int64(bare.start), int64(etcd.start))))
 	b.out.show(t)
 	return nil
 }

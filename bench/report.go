@@ -83,21 +83,34 @@ func goal(met bool, text string) string {
 	return text + ": **missed**"
 }
 
-// endMark follows the results of one target of the Makefile in a file.
+// endMark ends a section of results in a file.
 const endMark = "<!-- end of figures -->"
 
-// save replaces the results in a file that belong to a target of the Makefile.
-func (r *report) save(file, target string) error {
-	beginMark := "<!-- figures: written by make " + target + " -->"
+// around returns a file's text before and after the results of the parts in only. The line
+// that begins their section names the command that writes it.
+func around(file, only string) (before, after string, err error) {
+	command := "make bench WRITE=1"
+	if only != "" {
+		command += " ONLY=" + only
+	}
+	beginMark := "<!-- figures: written by " + command + " -->"
 	b, err := os.ReadFile(file)
+	if err != nil {
+		return "", "", err
+	}
+	before, rest, _ := strings.Cut(string(b), beginMark)
+	_, after, ok := strings.Cut(rest, endMark)
+	if !ok {
+		return "", "", fmt.Errorf("%s lacks the lines %q and %q, between which the figures belong", file, beginMark, endMark)
+	}
+	return before + beginMark + "\n", "\n" + endMark + after, nil
+}
+
+// save replaces the results of the parts in only in a file.
+func (r *report) save(file, only string) error {
+	before, after, err := around(file, only)
 	if err != nil {
 		return err
 	}
-	before, rest, ok := strings.Cut(string(b), beginMark)
-	_, after, ok2 := strings.Cut(rest, endMark)
-	if !ok || !ok2 {
-		return fmt.Errorf("%s lacks the lines %q and %q, between which the figures belong", file, beginMark, endMark)
-	}
-	text := before + beginMark + "\n" + r.all.String() + "\n" + endMark + after
-	return os.WriteFile(file, []byte(text), 0o644)
+	return os.WriteFile(file, []byte(before+r.all.String()+after), 0o644)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -25,15 +24,8 @@ func (b *bench) store(ctx context.Context) error {
 	var err error
 	for _, n := range b.members {
 		rows := map[cellKey][]cell{}
-		if b.measures("etcd") {
-			err = errors.Join(err, b.measureTrio(ctx, n, b.etcd, "etcd", rows))
-		}
-		if b.measures("store") {
-			err = errors.Join(err, b.measureTrio(ctx, n, b.bareStore, "store", rows))
-		}
-		if b.measures("api") {
-			err = errors.Join(err, b.measureAPI(ctx, n, rows))
-		}
+		err = errors.Join(err, b.measureTrio(ctx, n, b.etcd, "etcd", rows), b.measureTrio(ctx, n, b.bareStore, "store", rows),
+			b.measureAPI(ctx, n, rows))
 		about := fmt.Sprintf("Per cell: rate (p50 / p99). Clients in one process, each with one request on its way, ten to a connection, "+
 			"all to the leader, "+
 			"mutual TLS on every connection, %d keys, %s per cell. The bare store and etcd run on loopback, controld on a testbed's "+
@@ -43,8 +35,6 @@ func (b *bench) store(ctx context.Context) error {
 	}
 	return err
 }
-
-func (b *bench) measures(what string) bool { return slices.Contains(b.what, what) }
 
 // storeTable prints the rows for writes or for reads.
 func (b *bench) storeTable(title, about string, reads bool, rows map[cellKey][]cell) {
