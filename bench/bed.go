@@ -27,7 +27,7 @@ type bed struct {
 	name, dir string
 	kube      *kubernetes.Clientset
 	members   []testbed.Machine
-	conns     map[string]*grpc.ClientConn // by control
+	conns     map[string]*grpc.ClientConn // by member
 }
 
 // bed returns the cluster with these numbers of hosts, and creates it at the first
@@ -117,7 +117,7 @@ func (d *bed) loadImage(ctx context.Context) error {
 	return errors.Join(d.Load(ctx, file), os.Remove(file))
 }
 
-// dial opens a gRPC connection to a control as the administrator, from the control's
+// dial opens a gRPC connection to a member as the administrator, from the member's
 // own host: like the clients of the other stores, it uses loopback, not the network
 // between hosts.
 func (d *bed) dial(m testbed.Machine) (*grpc.ClientConn, error) {
@@ -153,7 +153,7 @@ func (d *bed) leader(ctx context.Context) (string, error) {
 			}
 		}
 		if err := pause(ctx, 20*time.Millisecond); err != nil {
-			return "", fmt.Errorf("no control knows the leader: %w", err)
+			return "", fmt.Errorf("no member knows the leader: %w", err)
 		}
 	}
 }

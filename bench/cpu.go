@@ -38,7 +38,7 @@ func (d *bed) cpuTime(ctx context.Context) (map[testbed.Role]time.Duration, erro
 	return sum, nil
 }
 
-// idleCPU waits until the daemons are idle, and returns the share of a processor that those of each role
+// idleCPU waits until the daemons are idle, and returns the share of a processor that the daemons of each role
 // then use.
 func (d *bed) idleCPU(ctx context.Context) (map[testbed.Role]float64, error) {
 	if err := pause(ctx, settle); err != nil {

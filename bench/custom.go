@@ -18,7 +18,7 @@ const (
 	jsonMedia        = "application/json"
 )
 
-// documents lists what describes the served kinds, in the formats that kubectl asks for.
+// documents lists the discovery and OpenAPI documents, in the formats that kubectl asks for.
 var documents = []struct{ name, path, accept string }{
 	{"discovery", "/apis", jsonMedia + ";g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"},
 	{"OpenAPI v3", "/openapi/v3", jsonMedia},
@@ -29,7 +29,7 @@ var documents = []struct{ name, path, accept string }{
 func (b *bench) custom(ctx context.Context) (err error) {
 	t := &table{
 		title: "Custom resources",
-		about: fmt.Sprintf("One control. %d definitions of %.1f KiB in %d groups, each with %d fields and five CEL rules. "+
+		about: fmt.Sprintf("One member. %d definitions of %.1f KiB in %d groups, each with %d fields and five CEL rules. "+
 			"Memory is controld's PSS after %s without requests. "+
 			"The times of documents include their download. Creates: %d clients, JSON of the same length, %s each.",
 			definitions, float64(len(definition(0)))/1024, definitionGroups, definitionFields, settle, apiClients, b.cell),

@@ -26,7 +26,7 @@ const (
 var fanRow = fmt.Sprintf("fan-out to %d watchers", apiWatchers)
 
 // kubeRows lists the measurements of the Kubernetes API, with their goals for one
-// control and for three.
+// member and for three.
 var kubeRows = []struct {
 	name  string
 	goals func(c cell, members int) string
@@ -58,12 +58,12 @@ func (b *bench) kubeAPI(ctx context.Context) error {
 		title: "The Kubernetes API",
 		about: fmt.Sprintf("Over HTTPS with protobuf, %d clients in one process, ten to a connection, %s per cell; "+
 			"ConfigMaps of 256 B in a namespace of their own, %d of them for the list. "+
-			"With three controls the connections go to all in turn, to each on its own host. The clients of the first line of each pair "+
+			"With three members the connections go to all in turn, to each on its own host. The clients of the first line of each pair "+
 			"do no more than HTTP/2 and TLS, as those of other machines would seem to controld; those of the second are client-go's. "+
 			"Floor: the same clients at a server of net/http that looks nothing up. "+
 			"Fan-out: %d watches over ten connections, %d writes, from before the write until each watch has delivered it.",
 			apiClients, b.cell, apiObjects, apiWatchers, apiEvents),
-		head: []string{"", "1 control", "3 members", "goal"},
+		head: []string{"", "1 member", "3 members", "goal"},
 	}
 	rows := make([][]string, len(kubeRows))
 	goals := make([]string, len(kubeRows))
@@ -90,13 +90,13 @@ func (b *bench) kubeAPI(ctx context.Context) error {
 			t.add("— floor", c.text(), "", "")
 		}
 	}
-	kept, err := b.podsKept(ctx)
+	perPod, err := b.memoryPerPod(ctx)
 	if err != nil {
 		return err
 	}
 	t.note("A pod of 1.2 KiB with its managed fields takes %.2f KiB of controld's resident memory, "+
 		"index included (%d pods of %d Deployments, created through the API): %s.",
-		kept/1024, apiObjects, apiOwners, goal(kept <= 3<<10, "≤ 3 KiB"))
+		perPod/1024, apiObjects, apiOwners, goal(perPod <= 3<<10, "≤ 3 KiB"))
 	b.out.show(t)
 	return nil
 }
@@ -122,8 +122,8 @@ func (d *bed) kubeClients(ctx context.Context, n int) (k *kubeClients, err error
 		}
 	}()
 	for i := range n {
-		control := d.members[i%len(d.members)].Name
-		config, err := d.RESTConfig(control, control)
+		member := d.members[i%len(d.members)].Name
+		config, err := d.RESTConfig(member, member)
 		if err != nil {
 			return k, err
 		}

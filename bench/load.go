@@ -70,7 +70,7 @@ func load(ctx context.Context, clients int, d time.Duration, f func(ctx context.
 }
 
 // firstOf returns the first of several joined errors, because all clients usually fail
-// with the same one.
+// with the same error.
 func firstOf(err error) error {
 	for {
 		u, ok := err.(interface{ Unwrap() []error })
@@ -113,7 +113,7 @@ func quickBackOff() grpc.DialOption {
 
 const (
 	// tryEvery is the interval at which a client that looks for a writable server
-	// starts new attempts. It does not wait for earlier ones, because a server may
+	// starts new attempts. It does not wait for earlier attempts, because a server may
 	// delay a write while it knows no leader.
 	tryEvery = 20 * time.Millisecond
 	// tryFor is the time limit of one attempt.
@@ -132,8 +132,8 @@ func firstSuccess(ctx context.Context, n int, f func(ctx context.Context, i int)
 		err error
 	}
 	results := make(chan result, 1)
-	again := time.NewTicker(tryEvery)
-	defer again.Stop()
+	tick := time.NewTicker(tryEvery)
+	defer tick.Stop()
 	var last error
 	for i := 0; ; i++ {
 		wg.Go(func() {
@@ -152,7 +152,7 @@ func firstSuccess(ctx context.Context, n int, f func(ctx context.Context, i int)
 					return r.at, nil
 				}
 				last = r.err
-			case <-again.C:
+			case <-tick.C:
 				next = true
 			case <-ctx.Done():
 				return time.Time{}, errors.Join(ctx.Err(), last)

@@ -133,7 +133,7 @@ func (b *bench) etcdMemory(ctx context.Context) (_ int64, err error) {
 
 // resident measures the hosts c1 and n1.
 func (d *bed) resident(ctx context.Context) (r resident, err error) {
-	control, err := d.Pid(ctx, "c1")
+	pid, err := d.Pid(ctx, "c1")
 	if err != nil {
 		return r, err
 	}
@@ -141,7 +141,7 @@ func (d *bed) resident(ctx context.Context) (r resident, err error) {
 	if err != nil {
 		return r, err
 	}
-	if r.controld, err = pss(control); err != nil {
+	if r.controld, err = pss(pid); err != nil {
 		return r, err
 	}
 	if r.noded, err = pss(node); err != nil {

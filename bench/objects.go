@@ -85,7 +85,7 @@ func (b *bench) fillTrio(ctx context.Context, open func(context.Context, int) (*
 			break
 		}
 		if time.Since(start) > time.Minute {
-			return f, fmt.Errorf("started again, it does not answer: %w", err)
+			return f, fmt.Errorf("the store does not answer after its restart: %w", err)
 		}
 		if err := pause(ctx, time.Millisecond); err != nil {
 			return f, err

@@ -200,7 +200,7 @@ type podWatch struct {
 type followed struct {
 	times   podTime
 	running chan struct{}
-	ended   string // why it can no longer run
+	ended   string // why the pod can no longer run
 }
 
 // watchPods follows the pods of the namespace, which it creates if necessary.

@@ -29,7 +29,7 @@ import (
 
 const (
 	podsPerNode = 30
-	// replicas is the size of each Deployment: one of them is rolled.
+	// replicas is the size of each Deployment.
 	replicas   = 3000
 	scaleSpace = "scale"
 	// longest bounds the wait for one step of a measurement.
@@ -197,7 +197,7 @@ func (d *bed) joinNode(ctx context.Context, cluster wherryv1.ClusterClient, toke
 }
 
 // connect returns a connection from c1 to its own gRPC port. It has gRPC's default time limit: with a short
-// one, many nodes would abandon their handshakes and repeat them.
+// limit, many nodes would abandon their handshakes and repeat them.
 func (d *bed) connect(config *tls.Config) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///c1:7443", grpc.WithTransportCredentials(credentials.NewTLS(config)),
 		grpc.WithContextDialer(from(d.Testbed, "c1")), grpc.WithReadBufferSize(4<<10), grpc.WithWriteBufferSize(4<<10))

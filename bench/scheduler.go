@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// toBind is the number of pods of each run, and ofOwner how many of them belong together.
+	// toBind is the number of pods of each run, and ofOwner the number of pods with the same owner.
 	toBind, ofOwner = 30_000, 100
 	// cores is the number of processors that the scheduler and its store may use.
 	cores = 2
@@ -40,7 +40,7 @@ func (b *bench) schedule(ctx context.Context) error {
 		head: []string{"", "pods", "processor time a pod", "goal"},
 	}
 	for _, c := range []struct {
-		nodes, ruled int // one of so many owners has rules; 0 for none
+		nodes, ruled int // every nth owner has rules; 0 for no rules
 		goal         float64
 	}{{1000, 0, 20_000}, {5000, 0, 10_000}, {1000, 10, 2000}, {5000, 10, 2000}} {
 		name := fmt.Sprintf("%d nodes", c.nodes)

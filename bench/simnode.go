@@ -19,7 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 )
 
-// simNode is a node without a machine: it keeps a session with the control as noded does,
+// simNode is a node without a machine: it keeps a session with a member as noded does,
 // and reports its pods as running, but starts no containers.
 type simNode struct {
 	name    string

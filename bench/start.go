@@ -70,7 +70,7 @@ func (b *bench) versionTimes(ctx context.Context, program string) (samples, erro
 }
 
 // startTimes repeatedly stops and starts the daemon of a host; "" selects the leader,
-// and "follower" a control that is not the leader.
+// and "follower" a member that is not the leader.
 func (b *bench) startTimes(ctx context.Context, d *bed, host string) (samples, error) {
 	var s samples
 	for range b.rounds {

@@ -17,7 +17,7 @@ import (
 )
 
 // identity is a certificate for loopback that is valid for both ends of a connection,
-// and its CA. The bare store and etcd use the same one.
+// and its CA. The bare store and etcd use the same identity.
 type identity struct {
 	ca, cert, key string // files
 }

@@ -99,7 +99,7 @@ func (b *bench) bareStore(ctx context.Context, n int) (_ *trio, err error) {
 			memberCommand, "-id", fmt.Sprint("m", i), "-address", addresses[i], "-dir", filepath.Join(dir, fmt.Sprint("m", i)),
 			"-ca", id.ca, "-cert", id.cert, "-key", id.key,
 		}
-		again := args
+		restartArgs := args
 		if i == 0 {
 			args = append(args[:len(args):len(args)], "-found", "-add", strings.Join(add, ","))
 		}
@@ -107,7 +107,7 @@ func (b *bench) bareStore(ctx context.Context, n int) (_ *trio, err error) {
 		founded := false
 		t.members[i] = &trioMember{address: addresses[i], start: func() (*process, error) {
 			if founded {
-				return b.startSaying(ctx, "ready", self, again...)
+				return b.startSaying(ctx, "ready", self, restartArgs...)
 			}
 			founded = true
 			return b.startSaying(ctx, "ready", self, args...)
@@ -211,8 +211,8 @@ func (t *trio) leader(ctx context.Context) (int, error) {
 	}
 }
 
-// firstWrite attempts writes at all members in turn, except the one with index not,
-// until one succeeds. It returns the time of that success.
+// firstWrite attempts writes at all members in turn, except the member with index not,
+// until a write succeeds. It returns the time of that success.
 func (t *trio) firstWrite(ctx context.Context, not int) (time.Time, error) {
 	var conns []*grpc.ClientConn
 	for i, m := range t.members {

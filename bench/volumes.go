@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// claimed is the size of the volumes that only start, busyClaim of the one that is used.
+	// claimed is the size of the volumes that only start, busyClaim the size of the volume under load.
 	claimed, busyClaim = "64Mi", "1Gi"
 	// volumePods is the number of pods of each kind, pairs the number of runs of fio in each place.
 	volumePods, pairs = 20, 10
@@ -44,7 +44,7 @@ func (b *bench) claimTimes(ctx context.Context, d *bed) error {
 	defer w.stop()
 	var empty, local []podTime
 	var bare samples
-	for i := range volumePods + 2 { // the first ones include one-time work
+	for i := range volumePods + 2 { // the first pods include one-time work
 		e, err := w.startPod(ctx, volumePod(fmt.Sprint("empty", i), corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}), nil)
 		if err != nil {
 			return err
@@ -99,7 +99,7 @@ type speed struct {
 	format     func(float64) string
 }
 
-// fioJob is what is used of fio's JSON output. Rates are in bytes per second, latencies in ns.
+// fioJob is the relevant part of fio's JSON output. Rates are in bytes per second, latencies in ns.
 type fioJob struct {
 	Read, Write struct {
 		Rate float64 `json:"bw_bytes"`

@@ -81,7 +81,7 @@ func TestInCluster(t *testing.T) {
 	answers(pods, `"name":"inside"`)
 	answers("/api/v1/namespaces/default/pods", `is forbidden`)
 	answers("/api/v1/namespaces/"+ns+"/secrets", `is forbidden`)
-	// Each control applies a binding after a short delay.
+	// Each member applies a binding after a short delay.
 	says(t, "yes", "-n", ns, "auth", "can-i", "list", "pods", "--as="+who)
 	k("delete", "rolebinding", "read")
 	answers(pods, refusal)
@@ -154,7 +154,7 @@ func TestAuthCommands(t *testing.T) {
 			t.Errorf("%v: %v\n%s\nwant %q", args, err, out, want)
 		}
 	}
-	// never waits for a negative answer: the control may not have applied the user's
+	// never waits for a negative answer: the member may not have applied the user's
 	// permissions yet.
 	never := func(want string, args ...string) {
 		t.Helper()
@@ -181,7 +181,7 @@ func TestAuthCommands(t *testing.T) {
 	if out, err := tryWherry(t, rolesYAML, "-n", ns, "apply", "-f", "-"); err != nil {
 		t.Errorf("apply: %v\n%s", err, out)
 	}
-	// Each control applies a binding after a short delay.
+	// Each member applies a binding after a short delay.
 	soon := func(want string, args ...string) {
 		t.Helper()
 		says(t, want, append([]string{"-n", ns}, args...)...)

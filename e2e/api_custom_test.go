@@ -25,18 +25,18 @@ spec:
 `
 
 // TestCustomResources adds a kind to the API and uses it, also on a new leader and
-// on a control that was restarted.
+// on a member that was restarted.
 func TestCustomResources(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)
 	apply(t, "", backups)
 	t.Cleanup(func() { cleanUp(t, backups, "delete", "-f", "-") })
 	wherry(t, "wait", "--for=condition=Established", "crd/backups.e2e.example.com")
-	for _, control := range members { // without waiting: each catches up before it responds
+	for _, member := range members { // without waiting: each member catches up before it responds
 		for _, path := range []string{"/apis/e2e.example.com/v1", "/openapi/v2", "/openapi/v3/apis/e2e.example.com/v1"} {
-			out, err := kube(t, control).RESTClient().Get().AbsPath(path).DoRaw(t.Context())
+			out, err := kube(t, member).RESTClient().Get().AbsPath(path).DoRaw(t.Context())
 			if err != nil || !strings.Contains(string(out), `"kind":"Backup"`) {
-				t.Errorf("%s of %s lacks the new kind: %v", path, control, err)
+				t.Errorf("%s of %s lacks the new kind: %v", path, member, err)
 			}
 		}
 	}
@@ -53,17 +53,17 @@ func TestCustomResources(t *testing.T) {
 	}
 	served := func(when string) {
 		t.Helper()
-		for _, control := range members {
+		for _, member := range members {
 			eventually(t, func() error {
 				ctx, cancel := context.WithTimeout(t.Context(), attempt)
 				defer cancel()
-				get := kube(t, control).RESTClient().Get()
+				get := kube(t, member).RESTClient().Get()
 				out, err := get.AbsPath("/apis/e2e.example.com/v1/namespaces", ns, "backups/first").DoRaw(ctx)
 				if err == nil && !strings.Contains(string(out), `"schedule":"daily"`) {
-					err = fmt.Errorf("%s gives %s", control, out)
+					err = fmt.Errorf("%s gives %s", member, out)
 				}
 				if err != nil && strings.Contains(err.Error(), "could not find the requested resource") {
-					t.Fatalf("%s: %s does not know the kind: %v", when, control, err)
+					t.Fatalf("%s: %s does not know the kind: %v", when, member, err)
 				}
 				return err
 			})

@@ -195,7 +195,7 @@ func (p serverPair) lifeOfAnObject(t *testing.T) {
 	p.await(t, request{"PATCH", all + "/a?dryRun=All", merge, `{"spec": {"color": "orange"}}`}, "Too long")
 	p.compare(t, request{"PATCH", all + "/a", merge, `{"spec": {"size": 6}}`})
 
-	// The rule goes again: Kubernetes would also add its warning to an error, which Wherry does not.
+	// Remove the rule: Kubernetes would also add its warning to an error, which Wherry does not.
 	p.await(t, request{"PATCH", definitionsPath + "/gadgets.example.com", "json-patch+json", `[{"op": "replace",
 		"path": "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/color", "value": {"type": "string", "maxLength": 2}}]`},
 		"maxLength:2")

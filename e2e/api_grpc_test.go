@@ -30,11 +30,11 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-// dialGRPC connects from the client host to a control's gRPC server, as the
+// dialGRPC connects from the client host to a member's gRPC server, as the
 // administrator.
-func dialGRPC(t testing.TB, control string) *grpc.ClientConn {
+func dialGRPC(t testing.TB, member string) *grpc.ClientConn {
 	t.Helper()
-	config, err := suite.RESTConfig(testbed.Client, control)
+	config, err := suite.RESTConfig(testbed.Client, member)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func dialGRPC(t testing.TB, control string) *grpc.ClientConn {
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(config.CAData)
-	conn, err := grpc.NewClient("passthrough:///"+net.JoinHostPort(control, "7443"),
+	conn, err := grpc.NewClient("passthrough:///"+net.JoinHostPort(member, "7443"),
 		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: roots})),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			return suite.Dial(ctx, testbed.Client, "tcp", address)
@@ -77,12 +77,12 @@ func unwrap(t testing.TB, a *anypb.Any, message string, into interface{ Unmarsha
 	}
 }
 
-// TestGRPC does over gRPC what kubectl does over HTTPS, against each control.
+// TestGRPC does over gRPC what kubectl does over HTTPS, against each member.
 func TestGRPC(t *testing.T) {
-	for _, control := range members {
-		t.Run(control, func(t *testing.T) {
+	for _, member := range members {
+		t.Run(member, func(t *testing.T) {
 			ns := namespace(t)
-			conn := dialGRPC(t, control)
+			conn := dialGRPC(t, member)
 			g := grpcTest{T: t, ns: ns, resources: wherryv1.NewResourcesClient(conn), pods: wherryv1.NewPodsClient(conn)}
 			g.objects()
 			g.refusals()
@@ -388,9 +388,9 @@ func TestGrpcurl(t *testing.T) {
 		}
 		return out
 	}
-	for _, control := range members {
-		t.Run(control, func(t *testing.T) {
-			at := control + ":7443"
+	for _, member := range members {
+		t.Run(member, func(t *testing.T) {
+			at := member + ":7443"
 			services := strings.Fields(grpcurl(t, at, "list"))
 			for _, want := range []string{"wherry.v1.Resources", "wherry.v1.Pods", "wherry.v1.Nodes", "wherry.v1.Cluster",
 				"wherry.v1.Images", "wherry.v1.Raft",

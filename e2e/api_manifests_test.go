@@ -33,7 +33,7 @@ func TestManifests(t *testing.T) {
 			t.Run(strings.TrimSuffix(filepath.Base(file), ".yaml")+"-"+way, func(t *testing.T) {
 				t.Parallel()
 				ns := namespace(t)
-				k := &typist{t: t, ns: ns, dir: "/run/" + ns, program: "wherry", control: members[len(way)%len(members)]}
+				k := &shell{t: t, ns: ns, dir: "/run/" + ns, program: "wherry", member: members[len(way)%len(members)]}
 				// Give cluster-scoped objects unique names.
 				k.has("all.yaml", strings.ReplaceAll(string(text), "e2e-", ns+"-"))
 				k.manifests(way == "server")
@@ -43,11 +43,11 @@ func TestManifests(t *testing.T) {
 }
 
 // manifests applies all.yaml, twice, and deletes it.
-func (k *typist) manifests(server bool) {
+func (k *shell) manifests(server bool) {
 	k.t.Helper()
-	how, first, again := "", "created", "unchanged"
+	how, first, second := "", "created", "unchanged"
 	if server {
-		how, first, again = " --server-side", "serverside-applied", "serverside-applied"
+		how, first, second = " --server-side", "serverside-applied", "serverside-applied"
 	}
 	each := func(out, want string) {
 		k.t.Helper()
@@ -65,7 +65,7 @@ func (k *typist) manifests(server bool) {
 	each(k.does("$K apply -f all.yaml --dry-run=server"+how), first+" (server dry run)")
 	each(k.does("$K apply -f all.yaml"+how), first)
 	k.same("-f all.yaml" + how)
-	each(k.does("$K apply -f all.yaml"+how), again)
+	each(k.does("$K apply -f all.yaml"+how), second)
 	k.same("-f all.yaml" + how)
 	if !server {
 		// Objects applied client-side can then be applied server-side.
@@ -77,9 +77,9 @@ func (k *typist) manifests(server bool) {
 	k.is("$K get -f all.yaml --ignore-not-found -o name", "")
 }
 
-// same waits until diff finds no difference. One call may find some, because diff reads an
+// same waits until diff finds no difference. One call may find a difference, because diff reads an
 // object twice and the object's status can change in between.
-func (k *typist) same(flags string) {
+func (k *shell) same(flags string) {
 	k.t.Helper()
 	k.until("$K diff " + flags)
 }

@@ -23,7 +23,7 @@ func operatorFile(t *testing.T, path ...string) string {
 	return filepath.Join(dir, filepath.Join(path...))
 }
 
-// pushOperator builds an image of one of these programs and adds it to the registry. It returns the image's name.
+// pushOperator builds an image of a program from scripts/operators.sh and adds it to the registry. It returns the image's name.
 func pushOperator(t *testing.T, name string) string {
 	t.Helper()
 	body, err := os.ReadFile(operatorFile(t, name))
@@ -153,10 +153,10 @@ func TestOperator(t *testing.T) {
 		"jsonpath={.spec.text} {.status.configMap}")
 	refused(t, greeting("v1beta1", "bye", `text: "good bye, sun"`), []string{"-n", ns, "apply", "-f", "-"}, "the addressee cannot change")
 
-	// The operator sees changes of what it owns.
+	// The operator sees changes of the objects that it owns.
 	wherry(t, "-n", ns, "delete", "configmap", "hello")
 	by := says(t, "operator-", "-n", ns, "get", "configmap", "hello", "-o", "jsonpath={.data.by}")
-	// The other replica leads after the first one has ended.
+	// The other replica leads after the first replica has ended.
 	wherry(t, "-n", ns, "delete", "pod", by)
 	eventually(t, func() error {
 		now, err := tryWherry(t, "", "-n", ns, "get", "configmap", "hello", "-o", "jsonpath={.data.by}")
@@ -166,7 +166,7 @@ func TestOperator(t *testing.T) {
 		return err
 	})
 
-	// A finalizer runs before the object and what it owns are removed.
+	// A finalizer runs before the object and its dependents are removed.
 	wherry(t, "-n", ns, "delete", "greeting", "hello", "bye", "--timeout=230s")
 	wherry(t, "-n", ns, "get", "configmap", "hello-farewell")
 	wherry(t, "-n", ns, "wait", "--for=delete", "configmap/hello", "--timeout=230s")

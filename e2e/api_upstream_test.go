@@ -60,7 +60,7 @@ func withUpstream(t *testing.T) serverPair {
 // request is an HTTP request. media is the type of the body or, without a body, of the response.
 type request struct{ method, path, media, body string }
 
-// response is what two servers must agree on.
+// response holds the parts of an HTTP response on which both servers must agree.
 type response struct {
 	Code     int
 	Warnings []string

@@ -290,7 +290,7 @@ func TestClientGoInformers(t *testing.T) {
 	}
 	written := b.latest()
 	for _, s := range all {
-		eventually(t, func() error { // each must follow the changes before it is interrupted
+		eventually(t, func() error { // each informer must follow the changes before it is interrupted
 			at, err := strconv.ParseUint(s.informer.LastSyncResourceVersion(), 10, 64)
 			if !s.cut.watching() || at < written {
 				return fmt.Errorf("%s does not watch: it is at %d of %d, %w", s.name, at, written, err)
@@ -330,7 +330,7 @@ func TestClientGoInformers(t *testing.T) {
 }
 
 // forget writes until the servers have discarded all earlier revisions. It waits after
-// each write until seen returns nil, so that no watch that is to go on falls behind.
+// each write until seen returns nil, so that the watches that must continue do not fall behind.
 func forget(t *testing.T, k *kubernetes.Clientset, ns string, seen func(revision uint64) error) {
 	t.Helper()
 	big := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "big"}}
@@ -366,12 +366,12 @@ func forget(t *testing.T, k *kubernetes.Clientset, ns string, seen func(revision
 	t.Fatal("the servers have not discarded old revisions")
 }
 
-// discarded reports whether no control has a revision any more.
+// discarded reports whether every member has discarded a revision.
 func discarded(t *testing.T, ns, revision string) bool {
 	t.Helper()
 	at := metav1.ListOptions{ResourceVersion: revision, ResourceVersionMatch: metav1.ResourceVersionMatchExact, Limit: 1}
-	for _, control := range members {
-		if _, err := kube(t, control).CoreV1().ConfigMaps(ns).List(t.Context(), at); !apierrors.IsResourceExpired(err) {
+	for _, member := range members {
+		if _, err := kube(t, member).CoreV1().ConfigMaps(ns).List(t.Context(), at); !apierrors.IsResourceExpired(err) {
 			return false
 		}
 	}
@@ -548,9 +548,9 @@ func TestClientGoApply(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := c.Apply(t.Context(), want(0, "a:1"), metav1.ApplyOptions{FieldManager: "one"})
-	if err != nil || again.Generation != made.Generation {
-		t.Errorf("applied again: %+v, %v", again, err)
+	second, err := c.Apply(t.Context(), want(0, "a:1"), metav1.ApplyOptions{FieldManager: "one"})
+	if err != nil || second.Generation != made.Generation {
+		t.Errorf("applied again: %+v, %v", second, err)
 	}
 	_, err = c.Apply(t.Context(), want(0, "a:2"), metav1.ApplyOptions{FieldManager: "two"})
 	var st apierrors.APIStatus

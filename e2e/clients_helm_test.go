@@ -14,7 +14,7 @@ import (
 
 // TestHelm takes a chart with a definition and hooks through the life of a release: once undisturbed, and then
 // with the leader killed at a random moment of each command. Every command must succeed. helm is connected to
-// a control that survives, because it does not repeat a write whose connection breaks.
+// a member that survives, because it does not repeat a write whose connection breaks.
 func TestHelm(t *testing.T) {
 	program, home := operatorFile(t, "helm"), t.TempDir()
 	chart, err := filepath.Abs("testdata/chart")
@@ -24,9 +24,9 @@ func TestHelm(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)
 	t.Cleanup(func() { cleanUp(t, "", "delete", "crd", "notes.helm.example.com") })
-	helm := func(control string, args ...string) (string, error) {
+	helm := func(member string, args ...string) (string, error) {
 		return on(t.Context(), testbed.Client, "", append([]string{"env", "HOME=" + home, program, "--namespace", ns,
-			"--kubeconfig=/root/.kube/config", "--kube-apiserver=https://" + control + ":6443",
+			"--kubeconfig=/root/.kube/config", "--kube-apiserver=https://" + member + ":6443",
 			"--kube-tls-server-name=" + testbed.ServerName}, args...)...)
 	}
 	steps := []struct {
@@ -42,22 +42,22 @@ func TestHelm(t *testing.T) {
 	took := make([]time.Duration, len(steps))
 	for round := range 3 {
 		for i, s := range steps {
-			control := follower(t)
+			member := follower(t)
 			var out string
-			run := func() { out, err = helm(control, s.args...) }
+			run := func() { out, err = helm(member, s.args...) }
 			if begun := time.Now(); round == 0 {
 				run()
 				took[i] = time.Since(begun)
 			} else {
 				delay := rand.N(took[i])
 				t.Logf("%s: the leader is killed after %v of about %v", s.args[0], delay, took[i])
-				killLeaderDuring(t, control, delay, run)
+				killLeaderDuring(t, member, delay, run)
 			}
 			if err != nil || !strings.Contains(out, s.prints) {
 				t.Fatalf("%s: %v\n%s", s.args[0], err, out)
 			}
 			var history []struct{ Status string }
-			if out, err = helm(control, "history", "r", "--output=json"); err == nil {
+			if out, err = helm(member, "history", "r", "--output=json"); err == nil {
 				err = json.Unmarshal([]byte(out), &history)
 			}
 			if err != nil && !strings.Contains(err.Error(), "release: not found") || fmt.Sprint(history) != s.history {
@@ -74,7 +74,7 @@ func TestHelm(t *testing.T) {
 	}
 }
 
-// killLeaderDuring calls f and kills the leader after a delay, unless the spared control has become the leader.
+// killLeaderDuring calls f and kills the leader after a delay, unless the spared member has become the leader.
 // It starts the leader again when f has returned.
 func killLeaderDuring(t *testing.T, spared string, delay time.Duration, f func()) {
 	t.Helper()
@@ -92,5 +92,5 @@ func killLeaderDuring(t *testing.T, spared string, delay time.Duration, f func()
 	if err := suite.Start(t.Context(), victim, ""); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, func() error { return whole(t.Context()) })
+	eventually(t, func() error { return checkMembers(t.Context()) })
 }

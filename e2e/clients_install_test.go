@@ -174,7 +174,7 @@ func TestNodeCleaned(t *testing.T) {
 	}
 	ready()
 	if out, err := d.try("n1", "", "noded", "clean"); err == nil || !strings.Contains(err.Error(), "noded already runs on this machine") {
-		t.Fatalf("it cleans under a running noded: %v\n%s", err, out)
+		t.Fatalf("noded clean while noded runs: %v\n%s", err, out)
 	}
 	ready()
 	pid, err := bed.Pid(t.Context(), "n1")

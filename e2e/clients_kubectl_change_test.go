@@ -1,7 +1,7 @@
 package e2e
 
 // creates tests `kubectl create` for each kind that has a subcommand.
-func creates(k *typist) {
+func creates(k *shell) {
 	k.does("$K create configmap m --from-literal=a=b --from-literal=c=d", "configmap/m created")
 	k.has("file.txt", "text\n")
 	k.does("$K create configmap f --from-file=file.txt && $K get configmap f -o jsonpath='{.data.file\\.txt}'", "text")
@@ -39,7 +39,7 @@ func creates(k *typist) {
 const mapYAML = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: m, labels: {tier: front}}\ndata: {colour: red}\n"
 
 // changes tests every way of updating objects.
-func changes(k *typist) {
+func changes(k *shell) {
 	k.has("m.yaml", mapYAML)
 	k.has("d.yaml", deployment("d", 1))
 	k.does("$K apply -f m.yaml -f d.yaml", "configmap/m created", "deployment.apps/d created")
@@ -103,7 +103,7 @@ fi
 }
 
 // removes tests every way of deleting objects.
-func removes(k *typist) {
+func removes(k *shell) {
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
 		k.does("$K create cm "+name+" && $K label cm "+name+" kind=of", "created")
 	}
@@ -135,7 +135,7 @@ func removes(k *typist) {
 }
 
 // rollouts tests watching, pausing, restarting and undoing the rollout of a Deployment.
-func rollouts(k *typist) {
+func rollouts(k *shell) {
 	k.has("d.yaml", deployment("d", 1))
 	k.does("$K apply -f d.yaml", "created")
 	k.does("$K rollout status deploy/d --timeout=230s", `deployment "d" successfully rolled out`)
@@ -164,7 +164,7 @@ func rollouts(k *typist) {
 }
 
 // tendsNodes tests cordon, taint and drain.
-func tendsNodes(k *typist) {
+func tendsNodes(k *shell) {
 	k.does("$K cordon n2 && $K get node n2 && $K uncordon n2", "node/n2 cordoned", "SchedulingDisabled", "node/n2 uncordoned")
 	k.does("$K cordon -l kubernetes.io/hostname=n2 && $K uncordon n2", "node/n2 cordoned")
 	k.does("$K taint nodes n2 $N=x:PreferNoSchedule && $K describe node n2 && $K taint nodes n2 $N-", "node/n2 tainted",
@@ -195,7 +195,7 @@ func tendsNodes(k *typist) {
 
 // certifies requests a client certificate, approves the request, and authenticates with
 // the certificate.
-func certifies(k *typist) {
+func certifies(k *shell) {
 	k.does(`openssl req -new -newkey rsa:2048 -nodes -keyout k.pem -out r.pem -subj /O=painters/CN=jane 2>/dev/null
 cat >csr.yaml <<EOF
 apiVersion: certificates.k8s.io/v1

@@ -16,14 +16,14 @@ import (
 
 // TestKubectlCommands runs each kubectl command as a user would type it in a shell,
 // with the embedded kubectl. Commands that use special protocols also run with the
-// machine's kubectl, if it has one. The commands go to each control in turn. The groups
+// machine's kubectl, if it has one. The commands go to each member in turn. The groups
 // are independent of one another.
 func TestKubectlCommands(t *testing.T) {
 	stock := hasKubectl(t)
 	groups := []struct {
 		name string
 		both bool
-		run  func(k *typist)
+		run  func(k *shell)
 	}{
 		{"discover", true, discovers}, {"get", true, gets}, {"create", false, creates}, {"change", false, changes},
 		{"delete", false, removes}, {"rollout", false, rollouts}, {"logs", true, logs}, {"exec", true, execs}, {"copy", false, copies},
@@ -37,12 +37,12 @@ func TestKubectlCommands(t *testing.T) {
 			if program == "kubectl" && (!g.both || !stock) {
 				continue
 			}
-			control := members[n%len(members)]
+			member := members[n%len(members)]
 			n++
 			t.Run(g.name+"-"+program, func(t *testing.T) {
 				t.Parallel()
 				ns := namespace(t)
-				g.run(&typist{t: t, ns: ns, dir: "/run/" + ns, program: program, control: control})
+				g.run(&shell{t: t, ns: ns, dir: "/run/" + ns, program: program, member: member})
 			})
 		}
 	}
@@ -54,22 +54,22 @@ func hasKubectl(t *testing.T) bool {
 	return err == nil
 }
 
-// typist runs scripts in a shell on the client host, in its own directory. In the
+// shell runs bash scripts on the client host, in its own directory. In the
 // scripts, $K is the program with its server and namespace flags, and $N is the
 // namespace.
-type typist struct {
-	t                         testing.TB
-	ns, dir, program, control string
+type shell struct {
+	t                        testing.TB
+	ns, dir, program, member string
 }
 
-// types runs a script and returns its combined output and its exit code. If the script succeeds,
+// run runs a script and returns its combined output and its exit code. If the script succeeds,
 // the output does not contain kubectl's log.
-func (k *typist) types(script string) (out string, code int) {
+func (k *shell) run(script string) (out string, code int) {
 	k.t.Helper()
 	ctx, cancel := context.WithTimeout(k.t.Context(), 10*time.Minute)
 	defer cancel()
 	head := fmt.Sprintf("N=%s; K='%s --server https://%s:6443 -n '$N; mkdir -p %s && cd %s || exit 99; exec 2>&1; ", k.ns, k.program,
-		k.control, k.dir, k.dir)
+		k.member, k.dir, k.dir)
 	// timeout kills everything that the shell has started.
 	out, err := on(ctx, testbed.Client, "", "timeout", "-k", "1", "540", "bash", "-c", head+script)
 	if exit := (*testbed.ExitError)(nil); errors.As(err, &exit) {
@@ -87,21 +87,21 @@ var kubectlLog = regexp.MustCompile(`(?m)^[IWE]\d{4} \d\d:\d\d:\d\d.*\n`)
 
 // does runs a script that must succeed, and checks that its output contains each text;
 // a text that begins with ! must be absent.
-func (k *typist) does(script string, want ...string) string {
+func (k *shell) does(script string, want ...string) string {
 	k.t.Helper()
-	out, code := k.types(script)
+	out, code := k.run(script)
 	k.check(script, out, code, 0, want)
 	return out
 }
 
 // fails runs a script that must exit with the given code.
-func (k *typist) fails(code int, script string, want ...string) {
+func (k *shell) fails(code int, script string, want ...string) {
 	k.t.Helper()
-	out, got := k.types(script)
+	out, got := k.run(script)
 	k.check(script, out, got, code, want)
 }
 
-func (k *typist) check(script, out string, code, want int, texts []string) {
+func (k *shell) check(script, out string, code, want int, texts []string) {
 	k.t.Helper()
 	if code != want {
 		k.t.Errorf("%s\nended with %d, want %d:\n%s", script, code, want, out)
@@ -109,12 +109,12 @@ func (k *typist) check(script, out string, code, want int, texts []string) {
 	}
 	for _, w := range texts {
 		if !has(out, w) {
-			k.t.Errorf("%s\nprinted\n%s\nand that is not %q", script, out, w)
+			k.t.Errorf("%s\nprinted\n%s\nwant %q", script, out, w)
 		}
 	}
 }
 
-// has reports whether out contains the text or, if that begins with !, does not.
+// has reports whether out contains the text. A leading ! negates the result.
 func has(out, text string) bool {
 	no, absent := strings.CutPrefix(text, "!")
 	return strings.Contains(out, no) != absent
@@ -122,7 +122,7 @@ func has(out, text string) bool {
 
 // is runs a script that must print exactly this text, apart from surrounding white
 // space.
-func (k *typist) is(script, want string) {
+func (k *shell) is(script, want string) {
 	k.t.Helper()
 	if got := strings.TrimSpace(k.does(script)); got != want {
 		k.t.Errorf("%s\nprinted %q, want %q", script, got, want)
@@ -131,10 +131,10 @@ func (k *typist) is(script, want string) {
 
 // until repeats a script until it succeeds and prints all the texts, for delayed
 // effects of controllers and nodes.
-func (k *typist) until(script string, want ...string) {
+func (k *shell) until(script string, want ...string) {
 	k.t.Helper()
 	testkit.Eventually(k.t, 2*patience, func() error {
-		out, code := k.types(script)
+		out, code := k.run(script)
 		if code != 0 || slices.ContainsFunc(want, func(w string) bool { return !has(out, w) }) {
 			return fmt.Errorf("%s\nends with %d and prints\n%s\nwant %q", script, code, out, want)
 		}
@@ -142,11 +142,11 @@ func (k *typist) until(script string, want ...string) {
 	})
 }
 
-// has writes a file into the typist's directory.
-func (k *typist) has(name, text string) {
+// has writes a file into the shell's directory.
+func (k *shell) has(name, text string) {
 	k.t.Helper()
 	if err := suite.WriteFile(testbed.Client, k.dir+"/"+name, []byte(text), 0o644); err != nil {
-		k.types("true") // creates the directory
+		k.run("true") // creates the directory
 		if err := suite.WriteFile(testbed.Client, k.dir+"/"+name, []byte(text), 0o644); err != nil {
 			k.t.Fatal(err)
 		}

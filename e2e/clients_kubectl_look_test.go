@@ -1,7 +1,7 @@
 package e2e
 
 // discovers tests the commands that describe the API.
-func discovers(k *typist) {
+func discovers(k *shell) {
 	k.does("$K version", "Server Version: v1.34.")
 	k.does("$K version -o json", `"serverVersion"`, `"major": "1"`)
 	k.does("$K api-versions", "apps/v1\n", "metrics.k8s.io/v1beta1\n", "\nv1\n")
@@ -21,7 +21,7 @@ func discovers(k *typist) {
 }
 
 // gets tests displaying objects in every output format.
-func gets(k *typist) {
+func gets(k *shell) {
 	k.has("all.yaml", sleeper("one", "app: x, tier: front", "true")+sleeper("two", "app: x", "true")+deployment("web", 1)+
 		"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{name: http, port: 80, targetPort: "+
 		"http}]}\n")
@@ -96,7 +96,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}, stor
 }
 
 // locals tests the commands that need no server, or hardly any requests.
-func locals(k *typist) {
+func locals(k *shell) {
 	k.has("kustomization.yaml", "resources: [map.yaml]\nnamePrefix: my-\n")
 	k.has("map.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: map}\ndata: {a: b}\n")
 	k.does("$K kustomize .", "name: my-map")
@@ -116,7 +116,7 @@ func locals(k *typist) {
 }
 
 // tops tests the resource usage of nodes and pods.
-func tops(k *typist) {
+func tops(k *shell) {
 	k.has("busy.yaml", sleeper("busy", "app: busy", "i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done"))
 	k.does("$K apply -f busy.yaml", "created")
 	k.until("$K top nodes", "NAME", "CPU(cores)", "MEMORY(bytes)", "n1", "n2", "%")
@@ -135,7 +135,7 @@ func tops(k *typist) {
 }
 
 // authorizes tests the auth commands.
-func authorizes(k *typist) {
+func authorizes(k *shell) {
 	k.is("$K auth can-i create pods", "yes")
 	k.fails(1, "$K auth can-i delete nodes --as jane", "no")
 	k.does("$K auth whoami", "Username", "kubernetes-admin")

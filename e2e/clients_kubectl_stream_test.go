@@ -1,7 +1,7 @@
 package e2e
 
 // logs tests reading containers' logs.
-func logs(k *typist) {
+func logs(k *shell) {
 	k.has("p.yaml", `apiVersion: v1
 kind: Pod
 metadata: {name: two, labels: {app: two}}
@@ -55,7 +55,7 @@ spec:
 }
 
 // both runs a script with each of the two protocols that kubectl supports.
-func (k *typist) both(script string, code int, want ...string) {
+func (k *shell) both(script string, code int, want ...string) {
 	k.t.Helper()
 	for _, ws := range []string{"true", "false"} {
 		k.fails(code, "export KUBECTL_REMOTE_COMMAND_WEBSOCKETS="+ws+" KUBECTL_PORT_FORWARD_WEBSOCKETS="+ws+"; "+script, want...)
@@ -63,7 +63,7 @@ func (k *typist) both(script string, code int, want ...string) {
 }
 
 // execs tests exec and attach.
-func execs(k *typist) {
+func execs(k *shell) {
 	k.has("p.yaml", sleeper("box", "app: box", "true")+`apiVersion: v1
 kind: Pod
 metadata: {name: cat}
@@ -89,7 +89,7 @@ spec: {terminationGracePeriodSeconds: 1, containers: [{name: c, image: `+busybox
 }
 
 // copies tests copying files to and from a pod.
-func copies(k *typist) {
+func copies(k *shell) {
 	k.has("p.yaml", sleeper("box", "app: box", "true"))
 	k.does("$K apply -f p.yaml && $K wait --for=condition=Ready pod/box --timeout=230s", "condition met")
 	k.does("mkdir -p d/e; head -c 2000000 /dev/urandom > d/e/big; echo small > d/small; "+
@@ -99,7 +99,7 @@ func copies(k *typist) {
 }
 
 // forwards tests port forwarding to pods.
-func forwards(k *typist) {
+func forwards(k *shell) {
 	k.has("web.yaml",
 		deployment("web", 1)+
 			"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{name: http, port: "+
@@ -118,7 +118,7 @@ ask() { exec 3<>/dev/tcp/127.0.0.1/$1; printf 'GET /hostname HTTP/1.0\r\n\r\n' >
 }
 
 // proxies tests access to pods, services and nodes through the API server's proxy.
-func proxies(k *typist) {
+func proxies(k *shell) {
 	k.has("web.yaml",
 		deployment("web", 1)+
 			"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{name: http, port: "+
@@ -158,7 +158,7 @@ $K create cm seen; grep -m1 '"type":"ADDED"' <&3; $K label cm seen a=b; grep -m1
 }
 
 // debugs tests debug containers for pods and nodes.
-func debugs(k *typist) {
+func debugs(k *shell) {
 	k.has("p.yaml", sleeper("box", "app: box", "true"))
 	k.does("$K apply -f p.yaml && $K wait --for=condition=Ready pod/box --timeout=230s", "condition met")
 	k.does("echo 'echo I see; ps; exit' | $K debug -i box --image="+busyboxImage+" --target=main -c look", "I see", "sleep 3600")
@@ -179,7 +179,7 @@ func debugs(k *typist) {
 }
 
 // runs tests creating pods with `kubectl run`.
-func runs(k *typist) {
+func runs(k *shell) {
 	k.does("$K run one --image="+busyboxImage+" --labels=a=b --env=X=y --restart=Never --command -- sh -c 'echo $X'", "pod/one created")
 	k.until("$K logs one; $K get pod one", "Completed")
 	k.does("$K logs one", "y")
@@ -195,7 +195,7 @@ func runs(k *typist) {
 }
 
 // resizes tests changing the resources of a running container.
-func resizes(k *typist) {
+func resizes(k *shell) {
 	k.has("p.yaml", sleeper("box", "app: box", "true"))
 	k.does("$K apply -f p.yaml && $K wait --for=condition=Ready pod/box --timeout=230s", "condition met")
 	k.does(`$K patch pod box --subresource=resize -p `+

@@ -40,13 +40,13 @@ metadata: {name: web}
 data: {colour: red}
 `
 
-// TestKubectl runs kubectl's commands against each control in turn.
+// TestKubectl runs kubectl's commands against each member in turn.
 func TestKubectl(t *testing.T) {
 	t.Parallel()
-	for _, control := range members {
-		t.Run(control, func(t *testing.T) {
+	for _, member := range members {
+		t.Run(member, func(t *testing.T) {
 			ns := namespace(t)
-			k := kubectl{t: t, to: []string{"--server", "https://" + control + ":6443", "-n", ns}}
+			k := kubectl{t: t, to: []string{"--server", "https://" + member + ":6443", "-n", ns}}
 			k.applies()
 			k.shows()
 			k.scales()
@@ -57,7 +57,7 @@ func TestKubectl(t *testing.T) {
 	}
 }
 
-// kubectl runs commands against one control and one namespace.
+// kubectl runs commands against one member and one namespace.
 type kubectl struct {
 	t  *testing.T
 	to []string

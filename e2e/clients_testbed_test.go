@@ -35,7 +35,7 @@ func TestTestbedCommand(t *testing.T) {
 			t.Errorf("status: %s", out)
 		}
 		if out, err := b.try("exec",
-			"n1", "--", "sh", "-c", "exit 9"); err == nil || err.(*exec.ExitError).ExitCode() != 9 { //nolint:errorlint // it is one
+			"n1", "--", "sh", "-c", "exit 9"); err == nil || err.(*exec.ExitError).ExitCode() != 9 { //nolint:errorlint // the error is not wrapped
 			t.Errorf("exec gives %v: %s", err, out)
 		}
 		b.gone(before)
@@ -67,7 +67,7 @@ func TestTestbedCommand(t *testing.T) {
 	b.gone(before)
 }
 
-// grows starts with one control and no node, and adds hosts as a user can.
+// grows starts with one member and no node, and adds hosts as a user can.
 func (b bedCommand) grows() {
 	b.t.Helper()
 	before := b.before()
@@ -86,7 +86,7 @@ func (b bedCommand) grows() {
 		}
 		return nil
 	})
-	b.run("kill", "c1")            // the first control
+	b.run("kill", "c1")            // the first member
 	eventually(b.t, func() error { // wait for the leader election
 		out, err := b.try("exec", "client", "--", "wherry", "create", "namespace", "grown")
 		if err != nil && strings.Contains(out, "already exists") {

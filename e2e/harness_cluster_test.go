@@ -56,7 +56,7 @@ func repair(ctx context.Context) error {
 		return err
 	}
 	for {
-		err := whole(ctx)
+		err := checkMembers(ctx)
 		if err == nil {
 			err = connected(ctx)
 		}
@@ -71,9 +71,9 @@ func repair(ctx context.Context) error {
 	}
 }
 
-// whole returns an error if a control is missing or has no vote, or if there is no
+// checkMembers returns an error if a member is missing or has no vote, or if there is no
 // leader.
-func whole(ctx context.Context) error {
+func checkMembers(ctx context.Context) error {
 	all, err := listMembers(ctx)
 	if err != nil {
 		return err
@@ -93,13 +93,13 @@ func whole(ctx context.Context) error {
 	return nil
 }
 
-// connected returns an error unless each control reaches each node. A node is Ready as
-// soon as it has a session with one control.
+// connected returns an error unless each member reaches each node. A node is Ready as
+// soon as it has a session with one member.
 func connected(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, attempt)
 	defer cancel()
-	for _, control := range members {
-		config, err := suite.RESTConfig(testbed.Client, control)
+	for _, member := range members {
+		config, err := suite.RESTConfig(testbed.Client, member)
 		if err != nil {
 			return err
 		}
@@ -109,7 +109,7 @@ func connected(ctx context.Context) error {
 		}
 		for _, node := range nodes {
 			if _, err := k.CoreV1().RESTClient().Get().AbsPath("/api/v1/nodes/" + node + "/proxy/healthz").DoRaw(ctx); err != nil {
-				return fmt.Errorf("%s does not reach %s: %w", control, node, err)
+				return fmt.Errorf("%s does not reach %s: %w", member, node, err)
 			}
 		}
 	}

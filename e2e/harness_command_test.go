@@ -113,7 +113,7 @@ func created(t testing.TB, stdin string, args ...string) {
 }
 
 // cleanUp deletes objects after a test. It repeats the command until it succeeds, since
-// the test may have killed the control that responds.
+// the test may have killed the member that responds.
 func cleanUp(t testing.TB, stdin string, deletion ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
@@ -228,16 +228,16 @@ func namespace(t testing.TB) string {
 	return name
 }
 
-// kube returns a Kubernetes client that connects from the client host to one control,
-// or to the name shared by all of them.
-func kube(t testing.TB, control string) *kubernetes.Clientset {
-	return kubeFrom(t, testbed.Client, control)
+// kube returns a Kubernetes client that connects from the client host to one member,
+// or to the name that all members share.
+func kube(t testing.TB, member string) *kubernetes.Clientset {
+	return kubeFrom(t, testbed.Client, member)
 }
 
 // kubeFrom is like kube, but connects from another host.
-func kubeFrom(t testing.TB, host, control string) *kubernetes.Clientset {
+func kubeFrom(t testing.TB, host, member string) *kubernetes.Clientset {
 	t.Helper()
-	config, err := suite.RESTConfig(host, control)
+	config, err := suite.RESTConfig(host, member)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,17 +248,17 @@ func kubeFrom(t testing.TB, host, control string) *kubernetes.Clientset {
 	return k
 }
 
-// member is a line of `wherry cluster members`.
-type member struct {
+// memberStatus is a line of `wherry cluster members`.
+type memberStatus struct {
 	Name                     string
 	Leader, Voter, Reachable bool
 }
 
-func listMembers(ctx context.Context) ([]member, error) {
+func listMembers(ctx context.Context) ([]memberStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, attempt)
 	defer cancel()
 	out, err := on(ctx, testbed.Client, "", "wherry", "cluster", "members", "-o", "json")
-	var m struct{ Members []member }
+	var m struct{ Members []memberStatus }
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &m)
 	}
@@ -281,8 +281,8 @@ func leader(t testing.TB) (name string) {
 	return name
 }
 
-// replaced waits until another control than was leads. The members learn of their new
-// leader one after the other.
+// replaced waits until the member was is no longer listed as leader. The members learn of
+// their new leader one after the other.
 func replaced(t testing.TB, was string) {
 	t.Helper()
 	eventually(t, func() error {
@@ -293,7 +293,7 @@ func replaced(t testing.TB, was string) {
 	})
 }
 
-// follower returns the name of a control that is not the leader.
+// follower returns the name of a member that is not the leader.
 func follower(t testing.TB) string {
 	t.Helper()
 	l := leader(t)

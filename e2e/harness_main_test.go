@@ -1,4 +1,5 @@
-// Package e2e tests the built programs. Most tests share one testbed.
+// Package e2e tests the built programs. Most tests share one testbed. The name of a
+// file begins with its subject; the harness files have the code that all subjects use.
 package e2e
 
 import (
@@ -129,7 +130,7 @@ func suiteDir(ctx context.Context) (string, error) {
 		if _, err := os.Stat(fmt.Sprintf("/proc/%d", pid)); err == nil {
 			continue // still running, or the process ID has been reused
 		}
-		fmt.Println("e2e: remove what a suite that was killed has left in", dir)
+		fmt.Println("e2e: removing the remains of a killed run in", dir)
 		if err := errors.Join(testbed.Down(ctx, dir, "e2e"), os.RemoveAll(dir)); err != nil {
 			return "", err
 		}
@@ -187,7 +188,7 @@ func keepLogs(bed *testbed.Testbed) error {
 		case daemon == "" || readErr != nil:
 		case keep == "":
 			lines := strings.Split(strings.TrimSpace(string(b)), "\n")
-			fmt.Printf("--- the end of %s's log on %s of testbed %s (all of them: set $WHERRY_E2E_LOGS to a folder)\n%s\n",
+			fmt.Printf("--- the end of %s's log on %s of testbed %s (for the full logs, set $WHERRY_E2E_LOGS to a folder)\n%s\n",
 				daemon, m.Name, bed.Name(), strings.Join(lines[max(0, len(lines)-20):], "\n"))
 		default:
 			err = errors.Join(err, os.MkdirAll(keep, 0o755),

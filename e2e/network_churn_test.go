@@ -107,7 +107,7 @@ func (s *senders) leave(t *testing.T, pod string) (last time.Time) {
 }
 
 // TestEndpointChurn deletes and adds pods of a Service under traffic. New traffic must leave a pod that terminates, and
-// its connections must continue. `make test-network` does it for five minutes, and allows one second for each change.
+// its connections must continue. `make test-network` runs this test for five minutes, and allows one second for each change.
 func TestEndpointChurn(t *testing.T) {
 	t.Parallel()
 	ns, length := namespace(t), time.Duration(setting(t, "WHERRY_CHURN_SECONDS", 0))*time.Second
@@ -140,7 +140,7 @@ func TestEndpointChurn(t *testing.T) {
 		slowest = max(slowest, s.remove(t, ns, pods[i], ways))
 		pods = slices.Delete(pods, i, i+1)
 	}
-	t.Logf("%d pods added, %d removed, %d answers; the last one of a removed pod after %v",
+	t.Logf("%d pods added, %d removed, %d answers; the last answer of a removed pod after %v",
 		added, added-len(pods), s.answers.Load(), slowest)
 	if length > 0 && slowest > time.Second {
 		t.Error("a removed pod was reached after more than a second")

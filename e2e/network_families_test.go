@@ -67,7 +67,7 @@ func TestDualStack(t *testing.T) {
 	continues("the deletion of a pod")
 }
 
-// TestIPv6Only does the same on machines that have no IPv4 address.
+// TestIPv6Only runs pods, a load balancer and a policy on machines that have no IPv4 address.
 func TestIPv6Only(t *testing.T) {
 	d := familiesBed(t, testbed.IPv6)
 	d.hasIPv6()

@@ -65,7 +65,7 @@ func TestFlushedRules(t *testing.T) {
 	}
 }
 
-// TestFirewall enables ufw on a node. It drops forwarded packets and connections to the node, and
+// TestFirewall enables ufw on a node. ufw drops forwarded packets and connections to the node, and
 // replaces the rules of iptables again and again. Services and DNS must work all the same.
 func TestFirewall(t *testing.T) {
 	breaks(t)
@@ -235,7 +235,7 @@ func TestServiceAtThePortsOfDaemons(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)
 	var machines []string
-	eventually(t, func() error { // a control that was down may not be listed again yet
+	eventually(t, func() error { // a member that was down may not be listed again yet
 		out, err := tryWherry(t, "", "-n", "default", "get", "endpointslices", "-o", "jsonpath={.items[*].endpoints[*].addresses[*]}")
 		if machines = strings.Fields(out); err == nil && len(machines) != len(members) {
 			err = fmt.Errorf("addresses of members: %v", machines)

@@ -88,7 +88,7 @@ func TestNewAddress(t *testing.T) {
 	}
 	d.ended("c1")
 	d.start("c1")
-	if err := <-ended; err == nil { // its own address has changed too
+	if err := <-ended; err == nil { // the node's address has changed too
 		t.Error("noded ended without an error when its address changed")
 	}
 	run()
@@ -138,7 +138,7 @@ func TestMostMembersGetNewAddresses(t *testing.T) {
 	}
 }
 
-// listed waits until every control is Ready at its present address.
+// listed waits until every member is Ready at its present address.
 func (d *disaster) listed() {
 	d.Helper()
 	machines, err := d.bed.Machines()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -14,10 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/testbed"
-	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
 // secretPods is two pods that have a secret in an environment variable and in a file.
@@ -46,93 +43,10 @@ spec:
       volumes: [{name: kept, secret: {secretName: kept}}]
 `
 
-// disaster is a testbed for tests that destroy parts of the cluster.
-type disaster struct {
-	*testing.T
-	bed  *testbed.Testbed
-	kube *kubernetes.Clientset
-}
-
 func newDisaster(t *testing.T) *disaster {
 	t.Helper()
 	return withBusybox(t, ownBed(t, "disaster", 3, 2,
 		"backup-dir: /var/lib/wherry/backups\nbackup-every: 5s\nbackup-keep: 2\nbackup-passphrase-file: /etc/wherry/passphrase\n"))
-}
-
-// withBusybox loads the busybox image on all nodes of a testbed.
-func withBusybox(t *testing.T, bed *testbed.Testbed) *disaster {
-	t.Helper()
-	d := &disaster{T: t, bed: bed}
-	d.connect()
-	busybox, err := testimage.Busybox()
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := filepath.Join(t.TempDir(), "images.tar")
-	if err := testimage.WriteFile(file, testimage.WriteOCI, map[string]*testimage.Image{busyboxImage: busybox}); err != nil {
-		t.Fatal(err)
-	}
-	if err := bed.Load(t.Context(), file); err != nil {
-		t.Fatal(err)
-	}
-	return d
-}
-
-func (d *disaster) connect() {
-	d.Helper()
-	c, err := d.bed.RESTConfig(testbed.Client, "")
-	if err != nil {
-		d.Fatal(err)
-	}
-	if d.kube, err = kubernetes.NewForConfig(c); err != nil {
-		d.Fatal(err)
-	}
-}
-
-// on runs a command on a host; it must succeed.
-func (d *disaster) on(host, stdin string, argv ...string) string {
-	d.Helper()
-	out, err := d.try(host, stdin, argv...)
-	if err != nil {
-		d.Fatal(err)
-	}
-	return out
-}
-
-func (d *disaster) try(host, stdin string, argv ...string) (string, error) {
-	return d.within(d.Context(), host, stdin, argv...)
-}
-
-func (d *disaster) within(ctx context.Context, host, stdin string, argv ...string) (string, error) {
-	var out, errs strings.Builder
-	err := d.bed.Run(ctx, host, testbed.Command{Argv: argv, Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &errs})
-	if err != nil {
-		err = fmt.Errorf("%v on %s: %w\n%s%s", argv, host, err, out.String(), errs.String())
-	}
-	return out.String(), err
-}
-
-// soon repeats a command on a host until it succeeds, which may need a leader election
-// first.
-func (d *disaster) soon(host, stdin string, argv ...string) (out string) {
-	d.Helper()
-	eventually(d, func() (err error) {
-		out, err = d.try(host, stdin, argv...)
-		return err
-	})
-	return out
-}
-
-// says repeats a command on a host until it succeeds and prints the text.
-func (d *disaster) says(host, want string, argv ...string) {
-	d.Helper()
-	eventually(d, func() error {
-		out, err := d.try(host, "", argv...)
-		if err == nil && !strings.Contains(out, want) {
-			err = fmt.Errorf("%v on %s says\n%s\nwithout %q", argv, host, out, want)
-		}
-		return err
-	})
 }
 
 // lose kills members and deletes their disks.
@@ -146,19 +60,12 @@ func (d *disaster) lose(hosts ...string) {
 	}
 }
 
-func (d *disaster) start(host string) {
-	d.Helper()
-	if err := d.bed.Start(d.Context(), host, ""); err != nil {
-		d.Fatal(err)
-	}
-}
-
 // rejoin makes lost members join again.
 func (d *disaster) rejoin(at string, hosts ...string) {
 	d.Helper()
 	token := d.soon(testbed.Client, "", "wherry", "cluster", "token", "create", "--role", "control")
 	for _, h := range hosts {
-		// The leader may change while the member before this one gets its vote.
+		// The leader may change while the previous member gets its vote.
 		d.soon(h, token, "sh", "-c", "umask 077; cat >/run/token; controld join "+at+":7443 --token-file /run/token")
 		d.start(h)
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestDiskLost deletes a control's whole disk, and later removes that control from the
+// TestDiskLost deletes a member's whole disk, and later removes that member from the
 // cluster. Each time it must rejoin under its name with the same command, without
 // interrupting writes.
 func TestDiskLost(t *testing.T) {
@@ -25,13 +25,13 @@ func TestDiskLost(t *testing.T) {
 	refused(t, "", []string{"cluster", "members", "remove", "c9"}, "no controld is named", "there are c")
 	refused(t, "", []string{"cluster", "members", "transfer-leadership", "c9"}, "no controld is named")
 	says(t, "leadership transferred to", "cluster", "members", "transfer-leadership")
-	// The removed control stops when it learns of the removal, and rejects all requests
+	// The removed member stops when it learns of the removal, and rejects all requests
 	// until then.
 	eventually(t, func() error {
 		out, err := tryWherry(t, "", "cluster", "members", "remove", lost)
 		all, listErr := listMembers(t.Context())
 		if listErr == nil && len(all) != 2 {
-			listErr = fmt.Errorf("members after the removal: %+v; it said %s, %w", all, out, err)
+			listErr = fmt.Errorf("members after the removal: %+v; the command printed %s, %w", all, out, err)
 		}
 		return listErr
 	})
@@ -42,7 +42,7 @@ func TestDiskLost(t *testing.T) {
 	w.check(t)
 }
 
-// joinAnew deletes a control's data, makes it join again and starts it.
+// joinAnew deletes a member's data, makes it join again and starts it.
 func joinAnew(t *testing.T, lost string) {
 	t.Helper()
 	if _, err := on(t.Context(), lost, "", "rm", "-rf", "/var/lib/wherry/controld"); err != nil {
@@ -70,7 +70,7 @@ func joinAnew(t *testing.T, lost string) {
 		t.Fatal(err)
 	}
 	eventually(t, func() error {
-		if err := whole(t.Context()); err != nil {
+		if err := checkMembers(t.Context()); err != nil {
 			return fmt.Errorf("%s is not back: %w", lost, err)
 		}
 		return nil

@@ -48,7 +48,7 @@ spec:
 // and users scale and update a Deployment. After each round the cluster must recover
 // without help. At the end every acknowledged write must be present, and exactly the
 // expected pods must be running. By default the faults are the same in each run. `make
-// test-faults` runs 100 rounds of random ones; its ROUNDS and SEED set
+// test-faults` runs 100 rounds of random faults; its ROUNDS and SEED set
 // $WHERRY_FAULT_ROUNDS and $WHERRY_FAULT_SEED.
 func TestFaults(t *testing.T) {
 	breaks(t)

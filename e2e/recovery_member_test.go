@@ -21,7 +21,7 @@ import (
 )
 
 // writer creates ConfigMaps named NAME-1, NAME-2 … one after the other, through any
-// control that responds, and records which of them were acknowledged.
+// member that responds, and records which of them were acknowledged.
 type writer struct {
 	k     *kubernetes.Clientset
 	ns    string
@@ -68,15 +68,15 @@ func (w *writer) run(ctx context.Context) {
 	}
 }
 
-// check verifies through each control that every acknowledged write is present.
+// check verifies through each member that every acknowledged write is present.
 func (w *writer) check(t *testing.T) {
 	t.Helper()
-	for _, control := range members {
+	for _, member := range members {
 		var list *corev1.ConfigMapList
 		eventually(t, func() (err error) {
 			ctx, cancel := context.WithTimeout(t.Context(), attempt)
 			defer cancel()
-			list, err = kube(t, control).CoreV1().ConfigMaps(w.ns).List(ctx, metav1.ListOptions{})
+			list, err = kube(t, member).CoreV1().ConfigMaps(w.ns).List(ctx, metav1.ListOptions{})
 			return err
 		})
 		has := map[string]bool{}
@@ -85,7 +85,7 @@ func (w *writer) check(t *testing.T) {
 		}
 		for _, i := range w.acked {
 			if !has[w.name+"-"+strconv.Itoa(i)] {
-				t.Errorf("write %s-%d of %d was acknowledged and is not on %s", w.name, i, len(w.acked), control)
+				t.Errorf("write %s-%d of %d was acknowledged and is not on %s", w.name, i, len(w.acked), member)
 			}
 		}
 	}
@@ -106,7 +106,7 @@ func TestLeaderKilled(t *testing.T) {
 		}
 		had := w.count.Load()
 		eventually(t, func() error {
-			if w.count.Load() < had+2 { // one may have been acknowledged in the meantime
+			if w.count.Load() < had+2 { // a write may have been acknowledged in the meantime
 				return fmt.Errorf("no write after %s was killed", was)
 			}
 			return nil
@@ -116,7 +116,7 @@ func TestLeaderKilled(t *testing.T) {
 		if err := suite.Start(t.Context(), was, ""); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, func() error { return whole(t.Context()) })
+		eventually(t, func() error { return checkMembers(t.Context()) })
 	}
 	more(t, w, 20)
 	w.end()
@@ -157,13 +157,13 @@ func TestFollowersKilled(t *testing.T) {
 		if err := suite.Start(t.Context(), c, ""); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, func() error { return whole(t.Context()) })
+		eventually(t, func() error { return checkMembers(t.Context()) })
 	}
 	w.end()
 	w.check(t)
 }
 
-// TestFollowerCutOff and TestLeaderCutOff disconnect a control from the network. It
+// TestFollowerCutOff and TestLeaderCutOff disconnect a member from the network. It
 // must reject writes and must not return stale data for consistent reads.
 func TestFollowerCutOff(t *testing.T) { cutMember(t, follower(t)) }
 
@@ -204,7 +204,7 @@ func cutMember(t *testing.T, cut string) {
 		_, err := outside.Patch(ctx, "x", "application/merge-patch+json", []byte(`{"data":{"v":"new"}}`), metav1.PatchOptions{})
 		return err
 	})
-	t.Logf("the others accepted a write %v after the partition began", time.Since(begun).Round(time.Millisecond))
+	t.Logf("the other members accepted a write %v after the partition began", time.Since(begun).Round(time.Millisecond))
 	var asking sync.WaitGroup
 	var unsure sync.Map // requests with an unknown outcome: they may succeed if they were in flight at the disconnection
 	for what, verb := range map[string]*rest.Request{
@@ -216,7 +216,7 @@ func cutMember(t *testing.T, cut string) {
 			err := verb.Namespace(ns).Resource("configmaps").Param("timeout", "3s").Do(t.Context()).Error()
 			// the default timeout would be a minute
 			if took := time.Since(begun); err == nil || !unavailable(err) || took > 50*time.Second {
-				t.Errorf("a %s on the partitioned control, after %v: %v", what, took, err)
+				t.Errorf("a %s on the partitioned member, after %v: %v", what, took, err)
 			} else {
 				t.Logf("a %s is refused after %v: %v", what, took.Round(time.Millisecond), err)
 				if strings.Contains(err.Error(), "may or may not have been done") {
@@ -245,7 +245,7 @@ func cutMember(t *testing.T, cut string) {
 		return err
 	})
 	t.Logf("after the partition healed, the new value was read after %v", time.Since(begun).Round(time.Millisecond))
-	eventually(t, func() error { return whole(t.Context()) })
+	eventually(t, func() error { return checkMembers(t.Context()) })
 	eventually(t, func() error {
 		_, err := outside.Get(t.Context(), "never", metav1.GetOptions{})
 		if _, may := unsure.Load("write"); err == nil && !may {
@@ -261,14 +261,14 @@ func cutMember(t *testing.T, cut string) {
 	})
 }
 
-// unavailable reports whether an error says that the control cannot serve the request
+// unavailable reports whether an error says that the member cannot serve the request
 // now.
 func unavailable(err error) bool {
 	return apierrors.IsServiceUnavailable(err) || apierrors.IsTimeout(err) || apierrors.IsServerTimeout(err)
 }
 
-// TestNoMajority stops two of three members. The remaining one must reject writes, and
-// accept them when another is back.
+// TestNoMajority stops two of three members. The remaining member must reject writes, and
+// accept them when a second member is back.
 func TestNoMajority(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)
@@ -298,7 +298,7 @@ func TestNoMajority(t *testing.T) {
 	created(t, "", "--server", "https://c1:6443", "-n", ns, "create", "configmap", "y")
 }
 
-// TestMemberStopped stops a control with SIGTERM, as an upgrade does: another one must
+// TestMemberStopped stops a member with SIGTERM, as an upgrade does: another member must
 // become leader at once.
 func TestMemberStopped(t *testing.T) {
 	breaks(t)
@@ -316,7 +316,7 @@ func TestMemberStopped(t *testing.T) {
 		if err := suite.Start(t.Context(), was, ""); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, func() error { return whole(t.Context()) })
+		eventually(t, func() error { return checkMembers(t.Context()) })
 	}
 	w.end()
 	w.check(t)

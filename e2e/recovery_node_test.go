@@ -206,16 +206,16 @@ func TestNodeCutOff(t *testing.T) {
 	if err := suite.AwaitNodes(t.Context(), "n2"); err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("Ready %v after it was healed", time.Since(begun).Round(time.Millisecond))
+	t.Logf("Ready %v after the partition ended", time.Since(begun).Round(time.Millisecond))
 	awaitReady(t, ns, "two")
 	awaitEndpoints(t, ns, "pair", "one", "two")
 	awaitAnswers(t, ns, "one", "two")
 	if now := processes(t, "n2", "serve 8080"); !maps.Equal(before, now) {
 		t.Errorf("the container's process was %v, is %v", before, now)
 	}
-	again := awaitPod(t, ns, "two", patience, func(*corev1.Pod) error { return nil })
-	if again.UID != two.UID || status(again).RestartCount != 0 || again.Status.PodIP != two.Status.PodIP {
-		t.Errorf("pod two was %+v, is %+v", two.Status, again.Status)
+	after := awaitPod(t, ns, "two", patience, func(*corev1.Pod) error { return nil })
+	if after.UID != two.UID || status(after).RestartCount != 0 || after.Status.PodIP != two.Status.PodIP {
+		t.Errorf("pod two was %+v, is %+v", two.Status, after.Status)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 
-// ready returns the status of a node's condition Ready, as one control reports it.
+// ready returns the status of a node's condition Ready, as one member reports it.
 func ready(t *testing.T, k *kubernetes.Clientset, node string) (corev1.ConditionStatus, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), attempt)
 	defer cancel()
@@ -32,10 +32,10 @@ func ready(t *testing.T, k *kubernetes.Clientset, node string) (corev1.Condition
 	return "", errors.New("no condition Ready")
 }
 
-// TestMemberRemoved removes a control while it is off, and then starts it again as a
+// TestMemberRemoved removes a member while it is off, and then starts it again as a
 // cluster of its own, with the data and the valid certificate that it still has. All
-// other members are off. The node must refuse it, and work for the others when they
-// return.
+// other members are off. The node must refuse the removed member, and work for the other
+// members when they return.
 func TestMemberRemoved(t *testing.T) {
 	d := &disaster{T: t, bed: ownBed(t, "former", 3, 1, "")}
 	if err := d.bed.AwaitNodes(t.Context(), "n1"); err != nil {
@@ -60,12 +60,12 @@ func TestMemberRemoved(t *testing.T) {
 			return err
 		})
 	}
-	knows(`"c3:7443"`) // the name under which it looks for c3 later
+	knows(`"c3:7443"`) // the name under which the node looks for c3 later
 	stop("c3")
 	eventually(t, func() error { // an attempt may succeed although its response is lost
 		_, removed := d.try(testbed.Client, "", "wherry", "cluster", "members", "remove", "c3")
 		out, err := d.try(testbed.Client, "", "wherry", "cluster", "members")
-		if err == nil && strings.Contains(out, "c3-") { // its ID
+		if err == nil && strings.Contains(out, "c3-") { // the member's ID
 			err = errors.New("c3 is still a member")
 		}
 		if err != nil {
@@ -94,7 +94,7 @@ func TestMemberRemoved(t *testing.T) {
 		return err
 	})
 
-	if err := d.bed.Launch(t.Context(), "c1", ""); err != nil { // it is ready when c2 runs too
+	if err := d.bed.Launch(t.Context(), "c1", ""); err != nil { // c1 is ready when c2 runs too
 		t.Fatal(err)
 	}
 	d.start("c2")

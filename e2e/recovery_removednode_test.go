@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -21,49 +20,11 @@ import (
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 
-// ownBed creates a separate cluster for one test, which runs in parallel with others;
-// config is added to the controlds' configuration.
-func ownBed(t *testing.T, name string, members, nodes int, config string) *testbed.Testbed {
-	t.Helper()
-	t.Parallel()
-	return newBed(t, name, members, nodes, config)
-}
-
-// newBed creates a testbed for a part of a test.
-func newBed(t *testing.T, name string, members, nodes int, config string) *testbed.Testbed {
-	t.Helper()
-	return newBedWith(t, testbed.Options{Name: name, Members: members, Nodes: nodes, MemberConfig: config})
-}
-
-func newBedWith(t *testing.T, o testbed.Options) *testbed.Testbed {
-	t.Helper()
-	o.Dir, o.Bin, o.ReadyTimeout = suite.Dir(), os.Getenv("WHERRY_BIN"), patience
-	o.MemberConfig, o.NodeConfig = memberConfig+o.MemberConfig, nodeConfig
-	var bed *testbed.Testbed
-	t.Cleanup(func() {
-		if t.Failed() && bed != nil {
-			if err := keepLogs(bed); err != nil {
-				t.Error(err)
-			}
-		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 2*patience)
-		defer cancel()
-		if err := testbed.Down(ctx, o.Dir, o.Name); err != nil {
-			t.Error(err)
-		}
-	})
-	var err error
-	if bed, err = testbed.Up(t.Context(), o); err != nil {
-		t.Fatal(err)
-	}
-	return bed
-}
-
-// with returns a client for a control of bed, with its configuration modified by
+// with returns a client for a member of bed, with its configuration modified by
 // change.
-func with(t *testing.T, bed *testbed.Testbed, control string, change func(*rest.Config)) *kubernetes.Clientset {
+func with(t *testing.T, bed *testbed.Testbed, member string, change func(*rest.Config)) *kubernetes.Clientset {
 	t.Helper()
-	c, err := bed.RESTConfig(testbed.Client, control)
+	c, err := bed.RESTConfig(testbed.Client, member)
 	if err != nil {
 		t.Fatal(err)
 	}

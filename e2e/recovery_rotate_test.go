@@ -69,7 +69,7 @@ func TestRotateCA(t *testing.T) {
 	}
 	old := d.kube
 	if out := d.on(testbed.Client, "", "wherry", "cluster", "rotate-ca"); !strings.Contains(out, "--finish") {
-		t.Errorf("it said %q", out)
+		t.Errorf("the command printed %q", out)
 	}
 	eventually(t, func() error {
 		_, err := old.CoreV1().Nodes().List(t.Context(), metav1.ListOptions{})

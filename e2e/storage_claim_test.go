@@ -25,7 +25,7 @@ func TestClaim(t *testing.T) {
 		!strings.Contains(err.Error(), "No space left on device") || out != "" {
 		t.Errorf("65 MiB on a claim of 64 MiB: %v %s", err, out)
 	}
-	kept := func() {
+	checkData := func() {
 		t.Helper()
 		eventually(t, func() error {
 			if out, err := inPod("cat /data/file"); err != nil || out != "kept\n" {
@@ -40,11 +40,11 @@ func TestClaim(t *testing.T) {
 	if err := suite.Start(t.Context(), "n1", ""); err != nil {
 		t.Fatal(err)
 	}
-	kept()
+	checkData()
 	wherry(t, "-n", ns, "delete", "pod", "db")
 	apply(t, ns, pod)
 	awaitReady(t, ns, "db")
-	kept()
+	checkData()
 	wherry(t, "-n", ns, "delete", "pod/db", "pvc/data")
 	eventually(t, func() error {
 		out, err := tryWherry(t, "", "get", "pv", "-o", `jsonpath={.items[?(@.spec.claimRef.namespace=="`+ns+`")].metadata.name}`)

@@ -100,7 +100,7 @@ func (p *postgres) start(clientNode, acknowledged string) {
 // acknowledged prints the rows that psql has printed; it may not have completed the last line.
 const acknowledged = `{ cat /tmp/acknowledged0; for i in 1 2; do sed '$d' /tmp/acknowledged$i; done; }`
 
-// check waits for new rows, and then checks that the database is consistent and has all acknowledged ones.
+// check waits for new rows, and then checks that the database is consistent and has all acknowledged rows.
 func (p *postgres) check(after string) {
 	p.Helper()
 	eventually(p, func() error {

@@ -39,7 +39,7 @@ func (d *disaster) refuses(words string, args ...string) {
 	}
 }
 
-// has waits until a file on a claim has a content, which a pod reads.
+// has waits until a pod reads the wanted content from a file on its claim.
 func (d *disaster) has(pod, want string) {
 	d.Helper()
 	eventually(d, func() error {
@@ -52,7 +52,7 @@ func (d *disaster) has(pod, want string) {
 }
 
 // TestVolumeSafety backs up, restores, moves, deletes and undeletes the data of a claim, while machines fail. Then the
-// cluster and all volumes are lost, and restored from a backup. At last, a node is removed whose data another one has.
+// cluster and all volumes are lost, and restored from a backup. Finally, a node is removed while another node has a copy of its data.
 func TestVolumeSafety(t *testing.T) {
 	d := withBusybox(t, ownBed(t, "safety", 1, 2, ""))
 	volume := func(args ...string) string {
@@ -86,7 +86,7 @@ func TestVolumeSafety(t *testing.T) {
 		"spec.volumes: [{name: data, persistentVolumeClaim: {claimName: old}}]"), "wherry", "apply", "-f", "-")
 	d.has("old", "one")
 
-	// The new node and the control plane fail during the move. Other data of the volume that the node has are kept.
+	// The new node and the control plane fail during the move. The node's older data of the volume must be kept.
 	pv := d.on(testbed.Client, "", "wherry", "get", "pvc", "data-db-0", "-o", "jsonpath={.spec.volumeName}")
 	dir := "/var/lib/wherry/noded/persistent/volumes/" + strings.TrimSpace(pv)
 	d.on(to, "", "sh", "-c", "mkdir "+dir+"; truncate -s 64M "+dir+"/image")
@@ -148,7 +148,7 @@ func TestVolumeSafety(t *testing.T) {
 	d.soon(testbed.Client, "a passphrase\n", "wherry", "cluster", "restore-volumes", all, secret)
 	d.has("db-0", "two")
 
-	// The claim's node is removed, and the other one has a copy.
+	// The claim's node is removed, and the other node has a copy.
 	from = strings.TrimSpace(d.on(testbed.Client, "", "wherry", "get", "pod", "db-0", "-o", "jsonpath={.spec.nodeName}"))
 	to = map[string]string{"n1": "n2", "n2": "n1"}[from]
 	d.on(to, d.on(from, "", "sh", "-c", "sync; cat "+dir+"/image"), "sh", "-c", "mkdir "+dir+"; cat >"+dir+"/image")

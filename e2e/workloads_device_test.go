@@ -10,7 +10,7 @@ import (
 const driverImage = registryHost + "/driver:1" // see e2e/images/driver
 
 // TestDevices runs a device plug-in as a pod. Of three pods that request one of its two devices each, the last
-// starts after another one has ended.
+// starts after another pod has ended.
 func TestDevices(t *testing.T) {
 	t.Parallel()
 	if err := suite.registry.Push("driver:1", must(testimage.Program(t.Context(), "driver"))(t)); err != nil {

@@ -10,7 +10,7 @@ import (
 
 // TestHello runs the steps of `make demo`: it applies examples/hello.yaml, fetches the
 // page by name from a pod on another node, kills the leader, scales the Deployment
-// through another control, and fetches the page again.
+// through another member, and fetches the page again.
 func TestHello(t *testing.T) {
 	breaks(t)
 	manifests, err := os.ReadFile("../examples/hello.yaml")

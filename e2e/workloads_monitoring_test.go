@@ -54,7 +54,7 @@ func TestKubeStateMetrics(t *testing.T) {
 	}
 }
 
-// TestMetricsServer checks that metrics-server reads the nodes, and that `top` then gets its figures from it.
+// TestMetricsServer checks that metrics-server reads the nodes, and that `top` then gets its figures from metrics-server.
 func TestMetricsServer(t *testing.T) {
 	t.Parallel()
 	installAddOn(t, "metrics-server")

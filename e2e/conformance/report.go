@@ -22,7 +22,7 @@ type report struct {
 	begun           time.Time
 	took            time.Duration
 	missing         parts
-	tests           []test // all selected ones
+	tests           []test // all selected tests
 }
 
 // with returns the tests in a state.

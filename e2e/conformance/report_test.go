@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// missing is what the tests assume to be missing, whatever is built by now.
+// missing replaces the list of missing parts, so that the tests do not depend on it.
 var missing = parts{{"Disruption budgets", regexp.MustCompile(`DisruptionController`)}}
 
 const junit = `<?xml version="1.0" encoding="UTF-8"?>
@@ -105,7 +105,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// A run of everything leaves out the tests of missing parts, and what the user leaves out.
+// A run of everything leaves out the tests of missing parts, and the tests that the user skips.
 func TestSkip(t *testing.T) {
 	if got := missing.skip("Slow"); got != "Slow|DisruptionController" {
 		t.Errorf("skip is %s", got)

@@ -28,7 +28,7 @@ type suite struct {
 
 func (s *suite) program(name string) string { return filepath.Join(s.dir, name) }
 
-// focusOrAll returns a pattern. With none at all, the suite leaves out some of its tests.
+// focusOrAll returns a pattern. Without a pattern, the suite leaves out some of its tests.
 func (s *suite) focusOrAll() string { return cmp.Or(s.focus, ".") }
 
 // junit returns the path of the report; the suite chooses its name.

@@ -8,12 +8,12 @@ import (
 // part is a part of Kubernetes that Wherry does not have yet.
 type part struct {
 	name  string
-	tests *regexp.Regexp // which need it
+	tests *regexp.Regexp // the tests that need the part
 }
 
 type parts []part
 
-// unbuilt is the list of missing parts. When you build one, delete its line.
+// unbuilt is the list of missing parts. When you build a part, delete its line.
 var unbuilt = parts{}
 
 // needed returns the name of the missing part that a test needs, or "".
@@ -26,8 +26,8 @@ func (p parts) needed(test string) string {
 	return ""
 }
 
-// skip returns a pattern that matches the tests of all missing parts, and those that match
-// also.
+// skip returns a pattern that matches the tests of all missing parts, and the tests that match
+// the pattern also.
 func (p parts) skip(also string) string {
 	var all []string
 	if also != "" {

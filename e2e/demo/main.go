@@ -1,7 +1,7 @@
 // Demo demonstrates Wherry on this machine with the built programs and the commands
 // that a user would type. It creates a cluster of three members and two nodes, applies
 // a manifest, fetches a page by name from another node, kills the Raft leader, scales
-// the Deployment through another control, and fetches the page again. It prints each
+// the Deployment through another member, and fetches the page again. It prints each
 // step with its duration and removes everything at the end.
 package main
 

@@ -64,12 +64,12 @@ func TestMachineBootsBeforeItsRouter(t *testing.T) {
 func TestBootWithoutControlPlane(t *testing.T) {
 	l := newLAN(t)
 	all := l.machines(2)
-	control, node := all[0], all[1]
-	cluster(control, node)
-	control.apply(servesYAML)
-	control.is("Running", "wherry get pod serves")
+	member, node := all[0], all[1]
+	cluster(member, node)
+	member.apply(servesYAML)
+	member.is("Running", "wherry get pod serves")
 	node.is(" F ", logOf("serves", 0))
-	control.cutPower()
+	member.cutPower()
 	node.run("sync")
 	node.cutPower()
 	node.powerOn()

@@ -30,7 +30,7 @@ func TestUninstall(t *testing.T) {
 		t.Fatalf("a node leaves no traces:\n%s", running)
 	}
 	if out := m.run("wherry/scripts/install.sh uninstall"); !strings.Contains(out, "kept the data") {
-		t.Errorf("it said %s", out)
+		t.Errorf("uninstall printed %s", out)
 	}
 	if after := m.run(traces); after != before {
 		t.Errorf("before the cluster:\n%s\nafter make uninstall:\n%s", before, after)
@@ -45,8 +45,8 @@ func TestUninstall(t *testing.T) {
 func TestNewAddress(t *testing.T) {
 	l := newLAN(t)
 	all := l.machines(2)
-	control, node := all[0], all[1]
-	cluster(control, control, node)
+	member, node := all[0], all[1]
+	cluster(member, member, node)
 	l.routerOff()
 	l.lease = 30
 	l.routerOn()
@@ -54,7 +54,7 @@ func TestNewAddress(t *testing.T) {
 		m.is(fmt.Sprintf("%s%d/", network, l.lease+i+1), "ip -4 -o addr") // after its lease has expired
 	}
 	for _, m := range all {
-		control.is("ok", "wherry get --raw /api/v1/nodes/"+m.name+"/proxy/healthz")
+		member.is("ok", "wherry get --raw /api/v1/nodes/"+m.name+"/proxy/healthz")
 	}
-	control.is(fmt.Sprintf("%s%d:7443", network, l.lease+1), "wherry cluster members")
+	member.is(fmt.Sprintf("%s%d:7443", network, l.lease+1), "wherry cluster members")
 }

@@ -82,7 +82,7 @@ func mac(n int) string { return fmt.Sprintf("52:54:00:77:00:%02x", n) }
 // that started it.
 type process struct {
 	cmd  *exec.Cmd
-	done chan struct{} // closed when it has ended
+	done chan struct{} // closed when the process has ended
 }
 
 // start starts a program in the network's namespace and writes its output to NAME.log.

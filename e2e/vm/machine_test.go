@@ -153,24 +153,24 @@ func (m *machine) lastWords() {
 	m.t.Logf("%s: %v\n%s", m.name, err, out)
 }
 
-// cluster creates a cluster with the commands in the README: control runs the control
+// cluster creates a cluster with the commands in the README: member runs the control
 // plane, and nodes run pods.
-func cluster(control *machine, nodes ...*machine) {
-	control.t.Helper()
-	control.run("controld init && systemctl enable --now controld")
-	token := control.run("wherry cluster token create --role node")
+func cluster(member *machine, nodes ...*machine) {
+	member.t.Helper()
+	member.run("controld init && systemctl enable --now controld")
+	token := member.run("wherry cluster token create --role node")
 	for _, n := range nodes {
-		n.run("echo '" + token + "' >node.token && noded join " + control.name +
+		n.run("echo '" + token + "' >node.token && noded join " + member.name +
 			":7443 --token-file node.token && systemctl enable --now noded")
 	}
-	eventually(control.t, func() error {
-		out, err := control.try("wherry get nodes --no-headers")
+	eventually(member.t, func() error {
+		out, err := member.try("wherry get nodes --no-headers")
 		if ready := strings.Count(out, " Ready "); err == nil && ready != len(nodes) {
 			err = fmt.Errorf("%d nodes are Ready, want %d:\n%s", ready, len(nodes), out)
 		}
 		return err
 	})
-	control.run("wherry image import images.tar")
+	member.run("wherry image import images.tar")
 }
 
 // apply creates objects from a manifest.

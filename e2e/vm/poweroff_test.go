@@ -36,17 +36,17 @@ spec:
 }
 
 // TestPowerOff checks that at power-off the pods are terminated before the network goes
-// down: ordinary pods first, then critical ones. After the boot they must run again,
+// down: ordinary pods first, then critical pods. After the boot they must run again,
 // even without the control plane.
 func TestPowerOff(t *testing.T) {
 	l := newLAN(t)
 	all := l.machines(2)
-	control, node := all[0], all[1]
-	cluster(control, node)
-	control.apply(ending("plain", "default", "restartPolicy: OnFailure", "hook") + ending("critical", "kube-system",
+	member, node := all[0], all[1]
+	cluster(member, node)
+	member.apply(ending("plain", "default", "restartPolicy: OnFailure", "hook") + ending("critical", "kube-system",
 		"priorityClassName: system-node-critical", ""))
-	control.is("Running", "wherry get pod plain")
-	control.is("Running", "wherry -n kube-system get pod critical")
+	member.is("Running", "wherry get pod plain")
+	member.is("Running", "wherry -n kube-system get pod critical")
 
 	processes := `for p in $(pgrep -f 'echo up'); do grep -q wherry.slice/wherry-pods.service /proc/$p/cgroup && echo $p; done | sort`
 	before := node.run(processes)
@@ -64,8 +64,8 @@ func TestPowerOff(t *testing.T) {
 
 	slower := slowdown(node)
 	node.powerOff()
-	t.Log(control.run("wherry get pods -A"))
-	control.cutPower()
+	t.Log(member.run("wherry get pods -A"))
+	member.cutPower()
 	node.powerOn()
 	node.up()
 	for _, pod := range []string{"plain", "critical"} {
@@ -84,7 +84,7 @@ func TestPowerOff(t *testing.T) {
 	took := last - command
 	t.Logf("the last pod ended %.1f s after the command, on a machine that is %.1f times slower than this one", took, slower)
 	if took > 5*slower {
-		t.Errorf("that is more than 5 s: power-off at %v\n%s", command, ends)
+		t.Errorf("the pods took more than 5 s to end: power-off at %v\n%s", command, ends)
 	}
 }
 

@@ -43,7 +43,7 @@ func newController(d *csitest.Driver, node string) (*controller, error) {
 func (c *controller) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := errors.Join(c.provision(ctx), c.attach(ctx), c.reclaim(ctx)); err != nil {
-			fmt.Fprintln(os.Stderr, "driver:", err) // a conflict, for example; it tries again
+			fmt.Fprintln(os.Stderr, "driver:", err) // a conflict, for example; the next pass retries
 		}
 		select {
 		case <-ctx.Done():
@@ -52,7 +52,7 @@ func (c *controller) run(ctx context.Context) {
 	}
 }
 
-// provision creates the volumes of new claims, and grows those of others.
+// provision creates the volumes of new claims, and grows the volumes of resized claims.
 func (c *controller) provision(ctx context.Context) error {
 	list, err := c.kube.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
 	if err != nil {

@@ -26,7 +26,7 @@ import (
 )
 
 const usage = `usage: hello COMMAND
-  serve [PORT]             answer HTTP on PORT (8080): who serves, and what $PAGE says;
+  serve [PORT]             answer HTTP on PORT (8080): the host name and $PAGE;
                            on SIGTERM stop listening and finish the requests
   fetch URL [TIMEOUT]      print what URL answers; try until TIMEOUT (1m) is over
   api PATH                 print what the cluster's API answers, asked with the pod's token
@@ -34,7 +34,7 @@ const usage = `usage: hello COMMAND
   load URL DURATION [RATE] send RATE (400) requests per second to URL, half of them over
                            new connections, until DURATION is over or SIGTERM comes;
                            print "N answers, M failures"
-  end COMMAND              send SIGTERM to those who run COMMAND here
+  end COMMAND              send SIGTERM to the processes that run COMMAND here
   dial HOST:PORT           connect once, and print how that went and how long it took
   answer PORT              answer each byte, over TCP and UDP, with the host name and the
                            client's address; ignore SIGTERM
@@ -246,7 +246,7 @@ func load(ctx context.Context, url, duration, rate string) error {
 		return fmt.Errorf("rate %q is not a positive number", rate)
 	}
 	anew := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
-	kept := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: clients}, Timeout: time.Minute}
+	reusing := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: clients}, Timeout: time.Minute}
 	requests := context.WithoutCancel(ctx)
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
@@ -255,7 +255,7 @@ func load(ctx context.Context, url, duration, rate string) error {
 	for i := range clients {
 		client := anew
 		if i%2 == 0 {
-			client = kept
+			client = reusing
 		}
 		all.Go(func() {
 			next := time.NewTicker(clients * time.Second / time.Duration(perSecond))

@@ -11,8 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// podsKept returns the bytes of controld's memory per pod, for many pods.
-func (b *bench) podsKept(ctx context.Context) (per float64, err error) {
+// memoryPerPod returns the bytes of controld's memory per pod, for many pods.
+func (b *bench) memoryPerPod(ctx context.Context) (per float64, err error) {
 	bin, err := copyPrograms(b.bin, b.dir)
 	if err != nil {
 		return 0, err

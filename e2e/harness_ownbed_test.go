@@ -1,0 +1,143 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/wherry-project/wherry/internal/testbed"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
+)
+
+// ownBed creates a separate cluster for one test, which runs in parallel with others;
+// config is added to the controlds' configuration.
+func ownBed(t *testing.T, name string, members, nodes int, config string) *testbed.Testbed {
+	t.Helper()
+	t.Parallel()
+	return newBed(t, name, members, nodes, config)
+}
+
+// newBed creates a testbed for a part of a test.
+func newBed(t *testing.T, name string, members, nodes int, config string) *testbed.Testbed {
+	t.Helper()
+	return newBedWith(t, testbed.Options{Name: name, Members: members, Nodes: nodes, MemberConfig: config})
+}
+
+func newBedWith(t *testing.T, o testbed.Options) *testbed.Testbed {
+	t.Helper()
+	o.Dir, o.Bin, o.ReadyTimeout = suite.Dir(), os.Getenv("WHERRY_BIN"), patience
+	o.MemberConfig, o.NodeConfig = memberConfig+o.MemberConfig, nodeConfig
+	var bed *testbed.Testbed
+	t.Cleanup(func() {
+		if t.Failed() && bed != nil {
+			if err := keepLogs(bed); err != nil {
+				t.Error(err)
+			}
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 2*patience)
+		defer cancel()
+		if err := testbed.Down(ctx, o.Dir, o.Name); err != nil {
+			t.Error(err)
+		}
+	})
+	var err error
+	if bed, err = testbed.Up(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	return bed
+}
+
+// disaster is a testbed for tests that destroy parts of the cluster.
+type disaster struct {
+	*testing.T
+	bed  *testbed.Testbed
+	kube *kubernetes.Clientset
+}
+
+// withBusybox loads the busybox image on all nodes of a testbed.
+func withBusybox(t *testing.T, bed *testbed.Testbed) *disaster {
+	t.Helper()
+	d := &disaster{T: t, bed: bed}
+	d.connect()
+	busybox, err := testimage.Busybox()
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "images.tar")
+	if err := testimage.WriteFile(file, testimage.WriteOCI, map[string]*testimage.Image{busyboxImage: busybox}); err != nil {
+		t.Fatal(err)
+	}
+	if err := bed.Load(t.Context(), file); err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+func (d *disaster) connect() {
+	d.Helper()
+	c, err := d.bed.RESTConfig(testbed.Client, "")
+	if err != nil {
+		d.Fatal(err)
+	}
+	if d.kube, err = kubernetes.NewForConfig(c); err != nil {
+		d.Fatal(err)
+	}
+}
+
+// on runs a command on a host; it must succeed.
+func (d *disaster) on(host, stdin string, argv ...string) string {
+	d.Helper()
+	out, err := d.try(host, stdin, argv...)
+	if err != nil {
+		d.Fatal(err)
+	}
+	return out
+}
+
+func (d *disaster) try(host, stdin string, argv ...string) (string, error) {
+	return d.within(d.Context(), host, stdin, argv...)
+}
+
+func (d *disaster) within(ctx context.Context, host, stdin string, argv ...string) (string, error) {
+	var out, errs strings.Builder
+	err := d.bed.Run(ctx, host, testbed.Command{Argv: argv, Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &errs})
+	if err != nil {
+		err = fmt.Errorf("%v on %s: %w\n%s%s", argv, host, err, out.String(), errs.String())
+	}
+	return out.String(), err
+}
+
+// soon repeats a command on a host until it succeeds, which may need a leader election
+// first.
+func (d *disaster) soon(host, stdin string, argv ...string) (out string) {
+	d.Helper()
+	eventually(d, func() (err error) {
+		out, err = d.try(host, stdin, argv...)
+		return err
+	})
+	return out
+}
+
+// says repeats a command on a host until it succeeds and prints the text.
+func (d *disaster) says(host, want string, argv ...string) {
+	d.Helper()
+	eventually(d, func() error {
+		out, err := d.try(host, "", argv...)
+		if err == nil && !strings.Contains(out, want) {
+			err = fmt.Errorf("%v on %s says\n%s\nwithout %q", argv, host, out, want)
+		}
+		return err
+	})
+}
+
+func (d *disaster) start(host string) {
+	d.Helper()
+	if err := d.bed.Start(d.Context(), host, ""); err != nil {
+		d.Fatal(err)
+	}
+}
