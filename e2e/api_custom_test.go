@@ -81,5 +81,5 @@ func TestCustomResources(t *testing.T) {
 	}
 	served("after a restart")
 	wherry(t, "delete", "crd", "backups.e2e.example.com")
-	refused(t, "", []string{"get", "backups", "-n", ns}, "backups")
+	refused(t, "", []string{"get", "backups", "-n", ns}, "(NotFound)", "backups") // kubectl still has the kind in its cache
 }

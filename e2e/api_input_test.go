@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"strings"
 	"testing"
 	"time"
@@ -270,10 +271,10 @@ func TestJoinRefused(t *testing.T) {
 					"--name", "stranger", "--advertise-address", "10.98.0.2", "--data-dir", "/run/stranger", "--config",
 					"/run/stranger.yaml")
 				checkRefused(t, out, err, c.says)
-				if left, err := on(ctx, testbed.Client, "", "ls", "/run/stranger.yaml", "/run/stranger/pki",
-					"/run/stranger/member"); err == nil ||
-					left != "" {
-					t.Errorf("the rejected machine still has %s", left)
+				for _, file := range []string{"/run/stranger.yaml", "/run/stranger/pki", "/run/stranger/member"} {
+					if _, err := suite.ReadFile(testbed.Client, file); !errors.Is(err, fs.ErrNotExist) {
+						t.Errorf("%s on the rejected machine: %v, want no such file", file, err)
+					}
 				}
 			})
 		}

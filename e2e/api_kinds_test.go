@@ -123,7 +123,5 @@ func TestApprovalOfCertificates(t *testing.T) {
 		"spec.signerName=kubernetes.io/kube-apiserver-client"); !strings.Contains(out, "Approved") {
 		t.Errorf("an approved request shows as\n%s", out)
 	}
-	if out, err := tryWherry(t, "", "certificate", "deny", "ann-approval"); err == nil {
-		t.Errorf("an approved request could be denied:\n%s", out)
-	}
+	refused(t, "", []string{"certificate", "deny", "ann-approval"}, "is already Approved")
 }

@@ -33,12 +33,10 @@ func TestGRPCExamples(t *testing.T) {
 			}
 			for _, want := range []string{"created deployment grpc-example-" + name, "is Running", "serving on"} {
 				if !strings.Contains(out, want) {
-					t.Errorf("it printed no %q:\n%s", want, out)
+					t.Errorf("the example did not print %q:\n%s", want, out)
 				}
 			}
-			if left, err := on(t.Context(), testbed.Client, "", "wherry", "get", "deployment", "grpc-example-"+name); err == nil {
-				t.Errorf("it left its deployment:\n%s", left)
-			}
+			refused(t, "", []string{"get", "deployment", "grpc-example-" + name}, "(NotFound)")
 		})
 	}
 }

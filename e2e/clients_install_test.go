@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -192,8 +193,8 @@ func TestNodeCleaned(t *testing.T) {
 	}
 	defer rules.Close()
 	for _, tt := range []struct {
-		args []string
-		kept bool
+		args      []string
+		keepsData bool
 	}{{[]string{"noded", "clean"}, true}, {[]string{"noded", "clean", "--data"}, false}} {
 		if err := bed.Stop(t.Context(), "n1", ""); err != nil {
 			t.Fatal(err)
@@ -208,10 +209,10 @@ func TestNodeCleaned(t *testing.T) {
 			}
 		}
 		_, err := bed.ReadFile("n1", "/var/lib/wherry/noded/cluster.json")
-		if kept := err == nil; kept != tt.kept {
+		if tt.keepsData && err != nil || !tt.keepsData && !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%v: the node's identity: %v", tt.args, err)
 		}
-		if tt.kept {
+		if tt.keepsData {
 			d.start("n1")
 			if err := bed.AwaitNodes(t.Context(), "n1"); err != nil {
 				t.Fatal(err)

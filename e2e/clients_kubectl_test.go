@@ -192,9 +192,8 @@ func (k kubectl) scales() {
 		k.t.Errorf("scaled to 3, there are %v", rows)
 	}
 	refusal := []string{"scale", "deployment", "web", "--replicas=1", "--current-replicas=7"}
-	if out, err := k.input("", refusal...); err == nil {
-		k.t.Errorf("scaled from 7, of which there are 3: %s", out)
-	}
+	out, err := k.input("", refusal...)
+	checkRefused(k.t, out, err, "Expected replicas to be 7, was 3")
 	k.prints("scale deployment web --replicas=1", "scaled")
 	k.do("wait", "--for=jsonpath={.status.replicas}=1", "deployment", "web", "--timeout=230s")
 }

@@ -35,7 +35,8 @@ func TestTestbedCommand(t *testing.T) {
 			t.Errorf("status: %s", out)
 		}
 		if out, err := b.try("exec",
-			"n1", "--", "sh", "-c", "exit 9"); err == nil || err.(*exec.ExitError).ExitCode() != 9 { //nolint:errorlint // the error is not wrapped
+			//nolint:errorlint // the error is not wrapped
+			"n1", "--", "sh", "-c", "exit 9"); err == nil || err.(*exec.ExitError).ExitCode() != 9 {
 			t.Errorf("exec gives %v: %s", err, out)
 		}
 		b.gone(before)

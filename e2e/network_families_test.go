@@ -77,10 +77,14 @@ func TestIPv6Only(t *testing.T) {
 	eventually(t, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if c, err := d.bed.Dial(ctx, testbed.Client, "tcp", "n2:8090"); err == nil {
+		c, err := d.bed.Dial(ctx, testbed.Client, "tcp", "n2:8090")
+		if err == nil {
 			return errors.Join(errors.New("the policy admits other machines"), c.Close())
 		}
-		return nil
+		if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() { // a policy drops packets
+			return nil
+		}
+		return err
 	})
 	d.says(testbed.Client, "connected", inClient("dial", "[fd00:99::2:2]:8090")...)
 }

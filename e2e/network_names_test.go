@@ -68,7 +68,7 @@ spec: {type: ExternalName, externalName: there.example.test}
 	} {
 		want := slices.Sorted(slices.Values(c.want)) // lookup sorts too
 		eventually(t, func() error {                 // nodes apply a DNS change after a short delay
-			out, err := tryWherry(t, "", "-n", ns, "exec", "client", "--", "/hello", "lookup", c.name, c.kind)
+			out, err := lookUp(t, ns, c.name, c.kind)
 			if got := strings.Split(strings.TrimSpace(out), "\n"); err != nil || !slices.Equal(got, want) {
 				return fmt.Errorf("%s %s: %v, want %v: %w", c.kind, c.name, got, want, err)
 			}
@@ -78,18 +78,34 @@ spec: {type: ExternalName, externalName: there.example.test}
 	for _, name := range []string{"nobody", "nobody." + full, "db-1.none." + full, "named.elsewhere.svc.cluster.local"} {
 		unknown(t, ns, name)
 	}
+	eventually(t, func() error { // a name without a record of the type still exists
+		if out, err := lookUp(t, ns, "named."+full+".", "AAAA"); err == nil || isNXDOMAIN(err) ||
+			!strings.Contains(err.Error(), "no such host") {
+			return fmt.Errorf("AAAA of an IPv4 service: %s, %w; want an empty answer", out, err)
+		}
+		return nil
+	})
 }
 
+// lookUp resolves a name in the pod client.
+func lookUp(t *testing.T, ns, name, kind string) (string, error) {
+	t.Helper()
+	return tryWherry(t, "", "-n", ns, "exec", "client", "--", "/hello", "lookup", name, kind)
+}
+
+// isNXDOMAIN reports whether lookUp failed because every query was answered with NXDOMAIN.
+func isNXDOMAIN(err error) bool { return err != nil && strings.Contains(err.Error(), "NXDOMAIN") }
+
 // unknown checks that a name does not exist for the pod client. A resolver that does not
-// respond in time says nothing about that.
+// respond in time proves nothing, so the lookup is repeated.
 func unknown(t *testing.T, ns, name string) {
 	t.Helper()
 	eventually(t, func() error {
-		out, err := tryWherry(t, "", "-n", ns, "exec", "client", "--", "/hello", "lookup", name, "A")
+		out, err := lookUp(t, ns, name, "A")
 		if err == nil {
 			t.Fatalf("%s resolves to %s", name, out)
 		}
-		if !strings.Contains(err.Error(), "no such host") {
+		if !isNXDOMAIN(err) {
 			return err
 		}
 		return nil

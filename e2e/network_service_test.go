@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -177,16 +178,14 @@ subsets: [{addresses: [{ip: `+outside+`}], ports: [{port: 6443}]}]
 	eventually(t, func() error {
 		if out, err := tryWherry(t, "", "-n", ns, "exec", "client", "--", "/hello", "dial", "pair:80"); err != nil ||
 			!took.MatchString(out) {
-			return fmt.Errorf("after its pods were deleted: %s, %w", out, err)
+			return fmt.Errorf("dial a service whose pods were deleted: %s, %w", out, err)
 		}
 		return nil
 	})
 	wherry(t, "-n", ns, "delete", "service", "pair")
-	eventually(t, func() error {
-		out, err := tryWherry(t, "", "-n", ns, "exec", "client", "--", "/hello", "lookup", "pair", "A")
-		var exit *testbed.ExitError
-		if !errors.As(err, &exit) || !strings.Contains(exit.Stderr, "lookup pair") {
-			return fmt.Errorf("look up a deleted service: %s, %w", out, err)
+	eventually(t, func() error { // nodes apply a DNS change after a short delay
+		if out, err := lookUp(t, ns, "pair."+ns+".svc.cluster.local.", "A"); !isNXDOMAIN(err) {
+			return fmt.Errorf("look up a deleted service: %s, %w; want NXDOMAIN", out, err)
 		}
 		return nil
 	})
@@ -285,8 +284,8 @@ func TestHostPorts(t *testing.T) {
 	for address, want := range map[string]string{own + ":8085": "open", "127.0.0.1:8085": "open", "127.0.0.1:8086": "loopback"} {
 		awaitHostname(t, "n1", address, want)
 	}
-	if out, err := hostnameAt("n2", own+":8086"); err == nil {
-		t.Errorf("the port at 127.0.0.1 is open to other machines: %s", out)
+	if out, err := hostnameAt("n2", own+":8086"); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("another machine connects to the port at 127.0.0.1: %q, %v; want a refusal", out, err)
 	}
 }
 

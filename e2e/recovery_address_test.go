@@ -77,7 +77,7 @@ func TestNewAddress(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	run := func() {
-		go func() { ended <- d.bed.Run(ctx, "c1", testbed.Command{Argv: []string{"noded"}}) }()
+		go func() { _, err := d.within(ctx, "c1", "", "noded"); ended <- err }()
 	}
 	run()
 	defer func() { stop(); <-ended }()
@@ -88,8 +88,8 @@ func TestNewAddress(t *testing.T) {
 	}
 	d.ended("c1")
 	d.start("c1")
-	if err := <-ended; err == nil { // the node's address has changed too
-		t.Error("noded ended without an error when its address changed")
+	if err := <-ended; err == nil || !strings.Contains(err.Error(), "; the daemon must restart") { // the node's address has changed too
+		t.Errorf("noded ended with %v, want an error about its new address", err)
 	}
 	run()
 	d.reaches("here", "n1")

@@ -67,8 +67,9 @@ func TestMetricsServer(t *testing.T) {
 	// Without its server the group is unavailable, but namespaces can still be deleted.
 	wherry(t, "-n", "kube-system", "scale", "deployment/metrics-server", "--replicas=0")
 	eventually(t, func() error {
-		if out, err := tryWherry(t, "", "top", "nodes"); err == nil {
-			return fmt.Errorf("top works without metrics-server:\n%s", out)
+		unavailable := regexp.MustCompile(`Metrics API not available|\(ServiceUnavailable\)`) // by discovery, or by the request
+		if out, err := tryWherry(t, "", "top", "nodes"); err == nil || !unavailable.MatchString(err.Error()) {
+			return fmt.Errorf("top without metrics-server: %s, %w; want %s", out, err, unavailable)
 		}
 		return nil
 	})

@@ -320,12 +320,16 @@ func dial(ctx context.Context, address string) error {
 }
 
 // lookup prints the answers, sorted, one per line. The type HOST resolves names as
-// programs do, with /etc/hosts and for both address families.
+// programs do, with /etc/hosts and for both address families. The error says NXDOMAIN if every
+// query got that reply; Go's "no such host" also stands for an empty answer.
 func lookup(ctx context.Context, name, kind string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	out, err := resolve(ctx, &net.Resolver{PreferGo: true}, name, kind)
-	if err != nil {
+	var replies replyCount
+	out, err := resolve(ctx, &net.Resolver{PreferGo: true, Dial: replies.dial}, name, kind)
+	if n := replies.nxdomain.Load(); err != nil && n > 0 && n == replies.queries.Load() {
+		return fmt.Errorf("%w (NXDOMAIN)", err)
+	} else if err != nil {
 		return err
 	}
 	slices.Sort(out)
@@ -333,6 +337,32 @@ func lookup(ctx context.Context, name, kind string) error {
 		fmt.Println(s)
 	}
 	return nil
+}
+
+// replyCount counts a resolver's queries, each of which has its own connection, and the NXDOMAIN replies.
+type replyCount struct{ queries, nxdomain atomic.Int32 }
+
+func (r *replyCount) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	r.queries.Add(1)
+	conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
+	if udp, ok := conn.(*net.UDPConn); ok {
+		return countingConn{udp, r}, nil
+	}
+	return conn, err
+}
+
+type countingConn struct {
+	*net.UDPConn
+	count *replyCount
+}
+
+// Read implements io.Reader.
+func (c countingConn) Read(b []byte) (int, error) {
+	n, err := c.UDPConn.Read(b)
+	if n > 3 && b[3]&0xf == 3 { // the response code
+		c.count.nxdomain.Add(1)
+	}
+	return n, err
 }
 
 func resolve(ctx context.Context, r *net.Resolver, name, kind string) (out []string, err error) {
