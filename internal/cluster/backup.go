@@ -63,7 +63,7 @@ func (s *Server) Backup(_ *wherryv1.BackupRequest, out grpc.ServerStreamingServe
 	return nil
 }
 
-// sender streams what is written to it as messages of at most sendBytes.
+// sender is a writer that sends its data in messages of at most sendBytes.
 type sender struct {
 	out grpc.ServerStreamingServer[wherryv1.BackupResponse]
 }

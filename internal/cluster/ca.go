@@ -11,12 +11,12 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// The CA is rotated in two steps, because clients keep the CA certificate in files that
-// must be updated first. The first step creates the next CA: it signs users'
-// certificates from then on, and clients must trust both CAs. The second step replaces
-// the old CA and deletes its key: users' certificates signed by the old CA are
-// rejected, and members and nodes renew theirs at once. Machines that are offline catch
-// up later: their keys are pinned, and the old CA has endorsed the new one.
+// The CA is rotated in two steps, because clients keep the CA certificate in files that must be
+// updated first. The first step creates the next CA: it signs users' certificates from then on, and
+// clients must trust both CAs. The second step replaces the old CA and deletes its key: users'
+// certificates signed by the old CA are rejected, and members and nodes renew their certificates at
+// once. Machines that are offline catch up later: their keys are pinned, and the old CA has
+// endorsed the new one.
 
 // RotateCA implements wherryv1.ClusterServer. The first step is safe to repeat: it
 // issues the caller another certificate.
@@ -104,8 +104,8 @@ func (s *Server) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*w
 	return resp, err
 }
 
-// openAuthorities returns the CA that signs for members and nodes, and the one that
-// signs for users. They differ only during a rotation.
+// openAuthorities returns the CA that signs for members and nodes, and the CA that signs for users.
+// The two differ only during a rotation.
 func openAuthorities(snap *store.Snapshot) (signs, users *pki.Authority, revision uint64, err error) {
 	v, revision, err := read[authority](snap, authorityKey())
 	if err != nil {

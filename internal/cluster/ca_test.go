@@ -88,7 +88,7 @@ func TestRotateCA(t *testing.T) {
 	if _, err := b.join(token, newJoiner(token, node, "n2")); !errors.Is(err, apierr.ErrUnauthorized) {
 		t.Errorf("a token that names the old CA: %v", err)
 	}
-	// The node's session stays open, and its certificate still opens another one.
+	// The node's session stays open, and its certificate still opens another session.
 	if err := ask(n.session); err != nil {
 		t.Errorf("the session of a node ended: %v", err)
 	}
@@ -133,8 +133,8 @@ func TestOldCAEndsWatches(t *testing.T) {
 	}
 }
 
-// TestTrustedCAs checks that clients are given both CAs during a rotation, and that the
-// next one signs for users.
+// TestTrustedCAs checks that clients are given both CAs during a rotation, and that the next CA
+// signs for users.
 func TestTrustedCAs(t *testing.T) {
 	b := newBed(t)
 	look := func() (string, *pki.Authority) {

@@ -2,9 +2,9 @@
 // (wherry.v1.Cluster): machines join with a token, members and nodes renew their
 // certificates, and members are added to and removed from the Raft cluster.
 //
-// Invariants: the certificate of a member or node is issued only after its public key
-// is pinned, by a command that also checks what authorized the join; and the key pinned
-// for a name does not change while its holder is part of the cluster.
+// Invariants: the certificate of a member or node is issued only after its public key is pinned.
+// The command that pins the key also checks that the join token still exists. The key pinned for a
+// name does not change while its holder is part of the cluster.
 package cluster
 
 import (

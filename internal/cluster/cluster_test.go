@@ -151,7 +151,7 @@ func TestTokenIsDeleted(t *testing.T) {
 	}
 }
 
-func TestTokenIsNotKept(t *testing.T) {
+func TestTokenSecretIsNotStored(t *testing.T) {
 	b := newBed(t)
 	token := b.token(node, 0)
 	snap := must(b.store.Snapshot(t.Context(), store.At{}))
@@ -204,8 +204,8 @@ func TestNodeJoins(t *testing.T) {
 			t.Errorf("serves as %s: %v, want %v", name, got, want)
 		}
 	}
-	again, err := b.join(token, j) // as after a lost response
-	if err != nil || len(again.GetCertificate()) == 0 {
+	second, err := b.join(token, j) // as after a lost response
+	if err != nil || len(second.GetCertificate()) == 0 {
 		t.Errorf("the same key again: %v", err)
 	}
 	reinstalled := newJoiner(token, node, "n1") // its Node was deleted

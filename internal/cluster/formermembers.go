@@ -11,9 +11,9 @@ import (
 // not change.
 const formerMembersEvery = 30 * time.Second
 
-// RemoveFormerMembers removes members without an identity from Raft: those that were asked to
-// remove themselves, and those whose removal was interrupted. It runs on the leader
-// until ctx ends.
+// RemoveFormerMembers removes members without an identity from Raft. A member lacks its identity if
+// it was asked to remove itself, or if its removal was interrupted. RemoveFormerMembers runs on the
+// leader until ctx ends.
 func (s *Server) RemoveFormerMembers(ctx context.Context) error {
 	for ctx.Err() == nil {
 		from, err := s.removeFormerMembers(ctx)
@@ -25,9 +25,9 @@ func (s *Server) RemoveFormerMembers(ctx context.Context) error {
 	return nil
 }
 
-// removeFormerMembers makes one pass and returns the revision of the identities that it read.
-// It lists the members before it reads the identities: a member has an identity before
-// it enters, so a new member is never mistaken for a former one.
+// removeFormerMembers makes one pass and returns the revision of the identities that it read. It
+// lists the members before it reads the identities: a member has an identity before it enters, so a
+// new member is never mistaken for a former member.
 func (s *Server) removeFormerMembers(ctx context.Context) (uint64, error) {
 	members := s.cfg.Members.Members()
 	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})

@@ -203,9 +203,9 @@ func NewMemberID(name string) (string, error) {
 // MemberName returns the name from which NewMemberID made an ID.
 func MemberName(id string) string { return id[:max(0, strings.LastIndexByte(id, '-'))] }
 
-// sign issues the certificate of an identity and records in the identity the names and
-// addresses that the certificate is valid for. A member gets those that it asks for. A
-// node gets none that would let it impersonate a member to clients.
+// sign issues the certificate of an identity and records in the identity the names and addresses
+// that the certificate is valid for. A member gets the names and addresses that it requests. A node
+// never gets a member's name or address, with which it could impersonate that member.
 func (s *Server) sign(snap *store.Snapshot, c Settings, id *identity, csr pki.CSR) (cert, ca []byte, err error) {
 	a, err := s.authority(snap)
 	if err != nil {
@@ -230,9 +230,9 @@ func (s *Server) sign(snap *store.Snapshot, c Settings, id *identity, csr pki.CS
 	return cert, a.CAs(), nil
 }
 
-// nodeNames returns the names and addresses for a node's certificate, without any that
-// a member uses. The first name is always present, so that the certificate is valid for
-// a server.
+// nodeNames returns the names and addresses for a node's certificate, except for names and
+// addresses of members. The first name is always present, so that the certificate is valid for a
+// server.
 func nodeNames(snap *store.Snapshot, name string, asked []netip.Addr) ([]string, []netip.Addr, error) {
 	taken := map[string]bool{"localhost": true}
 	held := map[netip.Addr]bool{}

@@ -16,10 +16,9 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// The data keys are stored in one record of the state, each wrapped for every member.
-// The last key seals; the earlier ones can only open. Every command that changes who
-// may read (join, removal, rotation) also updates this record, on condition of its
-// revision, so two such changes cannot overlook each other.
+// The data keys are stored in one record of the state, each wrapped for every member. The last key
+// seals; the earlier keys only open. Every join, removal and rotation updates this record on
+// condition of its revision, so concurrent changes conflict and are retried.
 
 // dataKeys is the record that holds the data keys.
 type dataKeys struct {
@@ -250,8 +249,7 @@ func (k *Keyring) keysAt(snap *store.Snapshot) (keys []seal.Key, wraps map[uint3
 	return keys, wraps, revision, nil
 }
 
-// holders returns the public keys of the members that may have the data keys, by the
-// hashes of those keys. A public key is nil if the state does not contain it.
+// holders returns the public keys for which data keys are wrapped, by their pinned hashes.
 func holders(snap *store.Snapshot) (map[string]*ecdh.PublicKey, error) {
 	members, err := memberNames(snap)
 	if err != nil {
@@ -301,8 +299,8 @@ func (k *Keyring) wrapKeysFor(snap *store.Snapshot, id identity) (c store.Change
 	if all[id.Key], err = id.publicKey(); err != nil {
 		return c, false, err
 	}
-	// The identity that it replaces loses access, and never gets the key that is used
-	// from now on.
+	// If the member replaces an identity, the replaced key loses its wraps and a new data key takes
+	// over.
 	before, _, err := read[identity](snap, identityKey(id.Role, id.Name))
 	if err != nil {
 		return c, false, err

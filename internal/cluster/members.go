@@ -19,9 +19,9 @@ import (
 const (
 	// askTimeout is the time limit for a member to answer a reachability check.
 	askTimeout = time.Second
-	// decideTimeout is the time limit for checks that must not mistake a busy member
-	// for a lost one: otherwise another machine could take over its name, or the
-	// majority would be considered lost.
+	// decideTimeout is the time limit for checks that must not mistake a busy member for a lost
+	// member: otherwise another machine could take over its name, or the majority would be
+	// considered lost.
 	decideTimeout = 5 * time.Second
 	// enterTimeout is how long one call waits for a new member to catch up; the member
 	// then calls again.
@@ -174,7 +174,7 @@ func (s *Server) MemberKeys(ctx context.Context) ([]string, error) {
 	return keys, nil
 }
 
-// MemberUsers returns the users as whom the members authenticate, in order.
+// MemberUsers returns the sorted user names of the members.
 func MemberUsers(snap *store.Snapshot) []string {
 	var out []string
 	for r := range snap.Scan(identities, "", api.Key{}) {
@@ -215,7 +215,7 @@ func (s *Server) RemoveMember(ctx context.Context, r *wherryv1.RemoveMemberReque
 		return nil, err
 	}
 	if r.GetId() == s.cfg.Self {
-		// Without its pinned key this member cannot do the rest: the leader does it.
+		// The other members now reject this member's key, so the leader completes the removal.
 		s.cfg.Log.Warn("this member was removed from the cluster", "member", r.GetId())
 		return &wherryv1.RemoveMemberResponse{}, nil
 	}
@@ -301,8 +301,8 @@ func (s *Server) unpin(ctx context.Context, id string) error {
 // maxRemoved limits how many keys of removed members are sent to nodes.
 const maxRemoved = 256
 
-// Removed returns the keys of removed members, oldest removal first, for the nodes,
-// which refuse them. [Server.FollowIdentities] keeps them up to date.
+// Removed returns the keys of removed members, oldest removal first. Nodes refuse these keys.
+// [Server.FollowIdentities] keeps the list up to date.
 func (s *Server) Removed() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

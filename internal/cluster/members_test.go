@@ -36,8 +36,8 @@ func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 	if !strings.HasPrefix(id, "c2-") {
 		t.Errorf("member id %q", id)
 	}
-	if again, err := b.join(token, j); err != nil || again.GetMemberId() != id {
-		t.Errorf("again: %v, %v", again, err)
+	if repeated, err := b.join(token, j); err != nil || repeated.GetMemberId() != id {
+		t.Errorf("again: %v, %v", repeated, err)
 	}
 	c := b.with(j.key, r.GetCertificate())
 	if _, err := c.Enter(t.Context(), &wherryv1.EnterRequest{Address: "192.0.2.9:7443"}); err != nil {
@@ -152,8 +152,8 @@ func TestReplace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if again, err := b.join(token, wiped); err != nil || again.GetMemberId() != two.GetMemberId() {
-		t.Errorf("joining again: %v, %v", again, err)
+	if repeated, err := b.join(token, wiped); err != nil || repeated.GetMemberId() != two.GetMemberId() {
+		t.Errorf("joining again: %v, %v", repeated, err)
 	}
 	own := must(pki.SaveKeyPair(t.TempDir(), first.key, one.GetCertificate(), one.GetCa())).Self()
 	if err := b.pins.Check(own); !errors.Is(err, pki.ErrPinned) {

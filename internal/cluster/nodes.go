@@ -15,8 +15,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// followAgain is the delay before a failed watch is started again.
-const followAgain = time.Second
+// followRetry is the delay before a failed watch is started again.
+const followRetry = time.Second
 
 // RemoveNode implements wherryv1.ClusterServer. It removes the pinned key first, so
 // that the node cannot register again. If it fails half way, calling it again resumes
@@ -42,8 +42,8 @@ func (s *Server) RemoveNode(ctx context.Context, r *wherryv1.RemoveNodeRequest) 
 	return &wherryv1.RemoveNodeResponse{}, nil
 }
 
-// unpinNode deletes a node's pinned key and marks the key as removed. It reports
-// whether the node had one.
+// unpinNode deletes a node's pinned key and marks the key as removed. It reports whether the node
+// had a pinned key.
 func (s *Server) unpinNode(ctx context.Context, name string) (bool, error) {
 	for range joinTries {
 		snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
@@ -79,8 +79,8 @@ func (s *Server) FollowIdentities(ctx context.Context, changed func()) error {
 	})
 }
 
-// follow calls changed after every change of one of the cluster's own resources. If
-// changed or the watch fails, it starts again after followAgain.
+// follow calls changed after every change of one of the cluster's own resources. If changed or the
+// watch fails, follow retries after followRetry.
 func (s *Server) follow(ctx context.Context, resource string, changed func() error) error {
 	for ctx.Err() == nil {
 		if err := s.followOnce(ctx, resource, changed); err != nil && ctx.Err() == nil {
@@ -111,10 +111,10 @@ func (s *Server) followOnce(ctx context.Context, resource string, changed func()
 	}
 }
 
-// pause waits for followAgain, so that an unreadable state is not polled in a tight
+// pause waits for followRetry, so that an unreadable state is not polled in a tight
 // loop.
 func (s *Server) pause(ctx context.Context, err error) error {
-	t := time.NewTimer(followAgain)
+	t := time.NewTimer(followRetry)
 	defer t.Stop()
 	select {
 	case <-ctx.Done():

@@ -148,9 +148,9 @@ func TestRemovedNode(t *testing.T) {
 	}
 }
 
-// TestRemovedMemberJoinsAsNode checks that the key of a removed member is rejected for
-// good: no token of either role readmits it, and its certificate is not accepted as
-// that of a member that this replica has not heard of yet.
+// TestRemovedMemberJoinsAsNode checks that the key of a removed member is rejected for good: no
+// token of either role readmits it, and its certificate is not mistaken for the certificate of a
+// newly joined member.
 func TestRemovedMemberJoinsAsNode(t *testing.T) {
 	b := newBed(t)
 	nodes, members := b.token(node, 0), b.token(control, 0)
@@ -200,8 +200,8 @@ func TestRemovedMemberJoinsAsNode(t *testing.T) {
 	}
 }
 
-// TestIdentify checks that a node can ask whom a certificate identifies, and learns of
-// a removal at once.
+// TestIdentify checks that a node can look up the user of a certificate, and learns of a removal at
+// once.
 func TestIdentify(t *testing.T) {
 	b := newBed(t)
 	token := b.token(node, 0)

@@ -15,9 +15,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Pins checks the keys of members and nodes against those that the cluster has pinned,
-// for [pki.NewVerifier] and for connections to other members. It may be called before
-// Use.
+// Pins checks the keys of members and nodes against the cluster's pinned keys, for
+// [pki.NewVerifier] and for connections to other members. It may be called before Use.
 type Pins struct {
 	reader atomic.Pointer[store.Reader]
 	// before holds the keys of members that this replica knew when it last ran.
@@ -31,9 +30,9 @@ type Pins struct {
 // Use sets the state to read. Until it is called, no key is known to be pinned.
 func (p *Pins) Use(r store.Reader) { p.reader.Store(&r) }
 
-// Remember sets the keys of members that this replica knew when it last ran. After a
-// restart it knows its own state only when there is a leader, and a member that was off
-// while the CA was replaced may be needed to elect one. Call it before the Pins are used.
+// Remember sets the keys of members that this replica knew when it last ran. A restarted replica
+// applies its log only after a leader is elected, and the election may need a member that was
+// offline while the CA was replaced. Call Remember before the Pins are used.
 func (p *Pins) Remember(keys []string) { p.before = keys }
 
 // Removed reports whether an error from another member says that this member was
@@ -63,11 +62,10 @@ func (p *Pins) Check(peer pki.Peer) error {
 	return fmt.Errorf("%w: the cluster has no %s %q with this key; join again", pki.ErrPinned, peer.Role, peer.Name)
 }
 
-// CheckRaft is Check for Raft connections and for all connections that this member opens
-// to others. It accepts a member whose key this replica does not know: the CA signs only
-// for keys that are already pinned, so this replica must be behind, and that member may
-// be the only one that can bring it up to date. A removed or replaced member is rejected,
-// because its key is marked as removed.
+// CheckRaft is Check for Raft connections and for all connections that this member opens to others.
+// It accepts a member whose key this replica does not know: the CA signs only for keys that are
+// already pinned, so this replica must be behind, and that member may be its only source of the
+// missing entries. A removed or replaced member is rejected, because its key is marked as removed.
 func (p *Pins) CheckRaft(peer pki.Peer) error {
 	if peer.Role != pki.Member {
 		return p.Check(peer)
@@ -83,8 +81,8 @@ func (p *Pins) CheckRaft(peer pki.Peer) error {
 	return nil
 }
 
-// Follow makes a verifier use the CAs in the state, once there is one, instead of those
-// that it was created with.
+// Follow makes a verifier use the CAs in the state. Until the state is available, the verifier
+// keeps its initial CAs.
 func (p *Pins) Follow(v *pki.Verifier) {
 	first := v.CAs
 	v.CAs = func(fresh bool) *pki.CAs {
@@ -155,7 +153,7 @@ func (p *Pins) check(ctx context.Context, peer pki.Peer, at store.At) (bool, err
 	if err != nil {
 		return false, fmt.Errorf("%w: %w", pki.ErrPinned, err)
 	}
-	// If another key has this name, the peer may have joined again since: the key that it
-	// replaced is then marked as removed, but not yet here.
+	// Another key under this name is no error: the peer may have joined again, in an entry that
+	// this replica has not applied yet.
 	return revision != 0 && id.Key == peer.Key, nil
 }

@@ -44,7 +44,7 @@ func (s Settings) FirstService() netip.Addr { return s.ServiceCIDR.Nth(1) }
 type authority struct {
 	Certificate []byte `json:"certificate"` // as returned by [pki.Authority.CAs]
 	Key         []byte `json:"key"`         // PKCS #8 DER
-	// Next is the CA that will replace this one, during a rotation.
+	// Next is the CA that will replace the current CA, during a rotation.
 	Next *authority `json:"next,omitempty"`
 }
 
@@ -53,8 +53,8 @@ func newAuthority(a *pki.Authority) (authority, error) {
 	return authority{Certificate: a.CAs(), Key: key}, err
 }
 
-// identity is what the cluster stores about a member or node: its pinned key and, for a
-// member, its Raft ID and the names and addresses in its certificate.
+// identity is the record of a member or node: its pinned key and, for a member, its Raft ID and the
+// names and addresses in its certificate.
 type identity struct {
 	Role pki.Role `json:"role"`
 	Name string   `json:"name"`
@@ -62,15 +62,15 @@ type identity struct {
 	// Public is a member's public key (PKIX DER), for which data keys are wrapped.
 	Public []byte `json:"public,omitempty"`
 	Member string `json:"member,omitempty"`
-	// Replaces lists the IDs that a member had with data it has since lost. They are
-	// removed from Raft before the member enters.
+	// Replaces lists the member's former IDs, whose data was lost. These IDs are removed from Raft
+	// before the member enters.
 	Replaces  []string     `json:"replaces,omitempty"`
 	Names     []string     `json:"names,omitempty"`
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 }
 
-// removed marks a key that was removed from the cluster. Without the mark, a replica
-// could not distinguish a removed member from one that it does not know yet.
+// removed marks a key that was removed from the cluster. Without the mark, a replica could not
+// distinguish a removed member from a member that has only just joined.
 type removed struct {
 	Role pki.Role `json:"role,omitempty"`
 	Name string   `json:"name"`

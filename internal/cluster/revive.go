@@ -11,12 +11,12 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// A cluster that is restored, from a backup or from one surviving member, may have lost
-// revisions that nodes and clients have already seen. Its revisions therefore continue
-// far above the old ones: at 2^20 for every second since 1970, which is more than the
-// cluster can have used in the meantime and more than any earlier restore started at. A
-// revision thus belongs to only one incarnation of the cluster, nodes treat the
-// restored state as newer, and old watches fail because their revision is too old.
+// A cluster that is restored, from a backup or from one surviving member, may have lost revisions
+// that nodes and clients have already seen. Its revisions therefore continue at 2^20 times the Unix
+// time in seconds. No cluster uses revisions that fast, so the result exceeds every earlier
+// revision, also after an earlier restore. A revision thus belongs to only one incarnation of the
+// cluster, nodes treat the restored state as newer, and old watches fail because their revision is
+// too old.
 const revisionsASecond = 1 << 20
 
 // RevivedRevision returns the first revision of a restored cluster. It returns an error
@@ -29,9 +29,9 @@ func RevivedRevision(revision uint64, now, made time.Time) (uint64, error) {
 	return max(revision+revisionsASecond, uint64(now.Unix())*revisionsASecond), nil
 }
 
-// Alone returns the command that makes one member the only one of a restored cluster,
-// and the names of the other members. Their keys are deleted and marked as removed, so
-// that they have to join again, and a new data key takes over.
+// Alone returns the command that makes survivor the only member of a restored cluster, and the
+// names of the other members. Their keys are deleted and marked as removed, so that they have to
+// join again, and a new data key takes over.
 func Alone(snap *store.Snapshot, k *Keyring, survivor Founder) (c store.Command, others []string, err error) {
 	members, err := memberNames(snap)
 	if err != nil {
@@ -79,8 +79,8 @@ func Alone(snap *store.Snapshot, k *Keyring, survivor Founder) (c store.Command,
 	return c, others, err
 }
 
-// Known returns what the state contains about the member with a key, as the Founder
-// with which to restore the cluster.
+// Known returns the identity of the member with the given key, as the Founder of a restored
+// cluster.
 func Known(snap *store.Snapshot, key string) (Founder, bool, error) {
 	members, err := memberNames(snap)
 	if err != nil {

@@ -15,18 +15,18 @@ import (
 
 // Limits and intervals for sealing records again.
 const (
-	resealRecords = 64
-	resealBytes   = 512 << 10
-	resealAgain   = time.Hour
-	resealRetry   = 5 * time.Second
-	resealTimeout = time.Minute
+	resealRecords  = 64
+	resealBytes    = 512 << 10
+	resealInterval = time.Hour
+	resealRetry    = 5 * time.Second
+	resealTimeout  = time.Minute
 )
 
 // Reseal seals again every record that is not sealed with the newest data key, as
 // after a rotation. It runs on the leader until ctx ends.
 func (s *Server) Reseal(ctx context.Context) error {
 	for ctx.Err() == nil {
-		next := resealAgain
+		next := resealInterval
 		from, err := s.sealAll(ctx)
 		if err != nil {
 			s.cfg.Log.Warn("reseal state failed; retrying", "err", err, "retry", resealRetry)
@@ -125,8 +125,8 @@ func stale(snap *store.Snapshot, newest uint32) (out []*api.Record, more bool) {
 	return out, false
 }
 
-// reseal writes records back unchanged, which seals them with the newest key. It skips
-// those that were written in the meantime: they are sealed with it already.
+// reseal writes records back unchanged, which seals them with the newest key. It skips records that
+// were written in the meantime, because that write has used the newest key.
 func (s *Server) reseal(ctx context.Context, records []*api.Record) (n int, err error) {
 	for _, r := range records {
 		_, err := s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{
@@ -143,8 +143,8 @@ func (s *Server) reseal(ctx context.Context, records []*api.Record) (n int, err 
 	return n, nil
 }
 
-// dropOld deletes data keys that no record is sealed with. It always keeps the newest
-// key and the one before, which a member that is behind may still be using.
+// dropOld deletes data keys that no record is sealed with. It always keeps the two newest keys,
+// because a lagging member may still seal with the previous key.
 func (s *Server) dropOld(ctx context.Context, snap *store.Snapshot) error {
 	keys, wraps, revision, err := s.cfg.Keyring.keysAt(snap)
 	if err != nil || len(keys) < 3 {
@@ -162,15 +162,15 @@ func (s *Server) dropOld(ctx context.Context, snap *store.Snapshot) error {
 			}
 		}
 	}
-	kept := slices.DeleteFunc(keys, func(k seal.Key) bool { return !used[k.ID()] })
-	if len(kept) == len(wraps) {
+	needed := slices.DeleteFunc(keys, func(k seal.Key) bool { return !used[k.ID()] })
+	if len(needed) == len(wraps) {
 		return nil
 	}
 	all, err := holders(snap)
 	if err != nil {
 		return err
 	}
-	change, err := putKeys(kept, all, wraps, store.Cond{Revision: revision})
+	change, err := putKeys(needed, all, wraps, store.Cond{Revision: revision})
 	if err != nil {
 		return err
 	}

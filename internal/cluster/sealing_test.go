@@ -288,8 +288,8 @@ func TestBackupStream(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "another cluster, foreign") {
 		t.Errorf("replace the backup of another cluster: %v", err)
 	}
-	if kept, err := backup.Peek(file); err != nil || kept != foreign {
-		t.Errorf("the backup of the other cluster is %+v, %v", kept, err)
+	if manifest, err := backup.Peek(file); err != nil || manifest != foreign {
+		t.Errorf("the backup of the other cluster is %+v, %v", manifest, err)
 	}
 	foreign.Format++
 	if err := backup.WriteFile(file, []byte("word"), foreign, func(io.Writer) error { return nil }); err != nil {

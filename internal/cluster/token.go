@@ -49,8 +49,8 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	if err != nil {
 		return nil, apierr.Internal(err)
 	}
-	kept := token.Stored(role, s.cfg.Now().Add(life).Truncate(time.Second))
-	write, err := put(tokenKey(kept.ID), kept, store.Cond{Absent: true})
+	record := token.Stored(role, s.cfg.Now().Add(life).Truncate(time.Second))
+	write, err := put(tokenKey(record.ID), record, store.Cond{Absent: true})
 	if err != nil {
 		return nil, err
 	}
@@ -61,11 +61,11 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	if _, err := s.cfg.Store.Commit(ctx, store.Command{Changes: append(expired, write)}); err != nil {
 		return nil, err
 	}
-	s.cfg.Log.Info("join token created", "user", u.Name, "token", kept.ID, "role", role, "expires", kept.Expires)
-	return &wherryv1.CreateTokenResponse{Token: token.String(), Expires: kept.Expires.UTC().Format(time.RFC3339)}, nil
+	s.cfg.Log.Info("join token created", "user", u.Name, "token", record.ID, "role", role, "expires", record.Expires)
+	return &wherryv1.CreateTokenResponse{Token: token.String(), Expires: record.Expires.UTC().Format(time.RFC3339)}, nil
 }
 
-// tokens returns the valid join tokens, and the changes that delete the expired ones.
+// tokens returns the valid join tokens, and the changes that delete the expired tokens.
 func (s *Server) tokens(snap *store.Snapshot) (valid []pki.StoredToken, expired []store.Change, err error) {
 	for r := range snap.Scan(joinTokens, "", api.Key{}) {
 		t, err := decode[pki.StoredToken](r)
@@ -132,11 +132,11 @@ func (s *Server) admit(snap *store.Snapshot, token pki.Token, role pki.Role) (st
 	if err != nil {
 		return store.Change{}, err
 	}
-	var kept *pki.StoredToken
+	var record *pki.StoredToken
 	if revision != 0 {
-		kept = &t
+		record = &t
 	}
-	if err := token.Check(kept, role, s.cfg.Now()); err != nil {
+	if err := token.Check(record, role, s.cfg.Now()); err != nil {
 		return store.Change{}, apierr.New(apierr.ErrUnauthorized, "%w", err)
 	}
 	return store.Change{Op: store.Check, Key: tokenKey(token.ID), If: store.Cond{Revision: revision}}, nil

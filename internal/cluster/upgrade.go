@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// markTimeout is how long finishing an upgrade waits until all members have marked their data
-	// with the new level, and markInterval is the interval at which it asks them.
+	// markTimeout limits the wait for all members to mark their data with a new level. markInterval
+	// is the polling interval.
 	markTimeout  = 30 * time.Second
 	markInterval = time.Second
 )
@@ -92,8 +92,8 @@ func (s *Server) Upgrade(ctx context.Context, r *wherryv1.UpgradeRequest) (*wher
 	return resp, s.marked(ctx, newest)
 }
 
-// survey sets what the level can be. It returns the newest level of a member, and describes the
-// members and nodes that do not understand it.
+// survey sets r.Possible. It returns the highest level that any member supports, and describes the
+// members and nodes that do not support that level.
 func survey(r *wherryv1.UpgradeResponse) (newest level.Level, old []string) {
 	newest = level.Level(r.GetLevel())
 	for _, m := range r.GetMembers() {
@@ -120,8 +120,7 @@ func survey(r *wherryv1.UpgradeResponse) (newest level.Level, old []string) {
 	return newest, old
 }
 
-// versions asks all members for their versions, and returns the lowest level of their data
-// directories too.
+// versions returns the versions of all members, and the lowest level of their data directories.
 func (s *Server) versions(ctx context.Context, snap *store.Snapshot) (list []*wherryv1.ProgramVersion, data level.Level, err error) {
 	names, err := memberNames(snap)
 	if err != nil {

@@ -26,10 +26,10 @@ const (
 const diskSize = 64 << 20
 
 // loopDisk is a disk with a real file system whose power can be cut. It is an image on a loop
-// device. The image is a file on a second file system, in memory. Freezing that one keeps further
-// blocks from reaching the image, at whatever point a sync is; the image then holds what a disk
-// would hold after a power failure, without the data that was only in the upper file system's
-// cache.
+// device. The image is a file on a second file system, in memory. Freezing the second file system
+// keeps further blocks from reaching the image, even in the middle of a sync; the image then holds
+// what a disk would hold after a power failure, without the data that was only in the upper file
+// system's cache.
 //
 // Everything is in a mount namespace of the test's thread, and a loop device is detached when its
 // file system is unmounted. So nothing is left behind, however the process ends.

@@ -14,11 +14,11 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// The path of a write: Commit queues it; propose batches it with others into one log entry,
-// appended here or, if forwarded, by the leader; every replica applies the entry. The replica that
-// received the write recognizes its own proposal when it applies it, and only then answers the
-// caller. So an answer means that the write is durable on a majority and applied here, and it
-// arrives even if the leader fails right after the commit.
+// The path of a write: Commit queues a proposal. propose batches proposals into one log entry,
+// which the leader appends. Every replica applies the entry. The replica that received the write
+// recognizes its own proposal when it applies it, and only then answers the caller. So an answer
+// means that the write is durable on a majority and applied here, and it arrives even if the leader
+// fails right after the commit.
 
 // proposal is a command that is to be appended to the log.
 type proposal struct {
@@ -34,9 +34,9 @@ type proposal struct {
 	answer func(wherryv1.ForwardOutcome)
 }
 
-// The states of a proposal. It changes from waiting to sent, and back if it has to be retried. A
-// caller that gives up sets it to dropped: it is not sent again, and if it was waiting and never
-// repeated, it is certainly not in the log.
+// The states of a proposal. The state changes from waiting to sent, and back for a retry. A caller
+// that gives up sets the state to dropped. A dropped proposal is never sent again; if it was
+// waiting and never repeated, it is certainly not in the log.
 const (
 	waiting = iota
 	sent
@@ -237,7 +237,7 @@ func take(batch []*proposal) []*proposal {
 }
 
 // apply proposes a batch as the leader and returns the proposals that may be retried.
-func (s *Store) apply(batch []*proposal) (again []*proposal) {
+func (s *Store) apply(batch []*proposal) (retry []*proposal) {
 	if s.disk.Log.Full() {
 		s.refuse(batch)
 		return nil
@@ -247,7 +247,7 @@ func (s *Store) apply(batch []*proposal) (again []*proposal) {
 	switch {
 	case err == nil:
 		answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_COMMITTED)
-		return nil // the state machine has answered the others
+		return nil // the state machine has answered the other proposals
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout),
 		errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return refuseForeign(batch) // the batch is not in the log
@@ -270,7 +270,7 @@ func diskFull(member, where string) error {
 		"insufficient storage: the disk of the leader, member %s (%s), is full; nothing was written; free some space there", member, where)
 }
 
-// answerForeign answers the proposals of other members and returns those of this one.
+// answerForeign answers forwarded proposals and returns this member's own proposals.
 func answerForeign(batch []*proposal, o wherryv1.ForwardOutcome) (own []*proposal) {
 	for _, p := range batch {
 		if p.answer != nil {
@@ -286,22 +286,21 @@ func refuseForeign(batch []*proposal) []*proposal {
 	return answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
 }
 
-// settle handles proposals that may or may not be in the log. It returns the ones that may be
-// proposed again. The others wait until this replica has applied everything the next leader has
-// committed: by then they have been answered if they were committed; otherwise their result is
-// reported as unknown.
-func (s *Store) settle(batch []*proposal, cause error) (again []*proposal) {
+// settle handles proposals that may or may not be in the log. It returns the repeatable proposals
+// for a retry. The remaining proposals wait until this replica has caught up with the next leader.
+// A committed proposal has been answered by then; the result of any other is reported as unknown.
+func (s *Store) settle(batch []*proposal, cause error) (retry []*proposal) {
 	var open []*proposal
 	for _, p := range batch {
 		if p.repeatable {
 			p.repeated.Store(true)
-			again = append(again, p)
+			retry = append(retry, p)
 		} else {
 			open = append(open, p)
 		}
 	}
 	if len(open) == 0 {
-		return again
+		return retry
 	}
 	s.spawn(func() {
 		ctx, cancel := s.bounded(s.ctx)
@@ -313,5 +312,5 @@ func (s *Store) settle(batch []*proposal, cause error) (again []*proposal) {
 			p.end(result{err: unknown(cause)})
 		}
 	})
-	return again
+	return retry
 }

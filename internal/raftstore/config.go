@@ -32,11 +32,12 @@ type Config struct {
 	Dir string
 	// Codec decodes the records of snapshots for their readers.
 	Codec *api.Codec
-	// Sealer encrypts some records at rest; nil encrypts none.
+	// Sealer encrypts some records at rest; with nil, no record is encrypted.
 	Sealer store.Sealer
 	Dial   Dial
-	// Find returns further addresses at which a member may be, such as those that its name has in
-	// DNS now. It is called while the member is not reached at its listed address. nil finds none.
+	// Find returns further addresses at which a member may be, such as the current DNS records of
+	// its name. It is called while the member is unreachable at its listed address. Find may be
+	// nil.
 	Find func(ctx context.Context, id, listed string) []string
 	// Authorize decides whether the peer of a call is a member. nil accepts every peer; use it only
 	// in tests.
@@ -65,8 +66,8 @@ const (
 	LogBolt   = raftdisk.LogBolt
 )
 
-// ErrDamaged means that a replica's data is damaged or incomplete. It can join again as a new member
-// with an empty directory.
+// ErrDamaged means that a replica's data is damaged or incomplete. The replica can join again as a
+// new member with an empty directory.
 var ErrDamaged = raftdisk.ErrDamaged
 
 // DiskReport describes a change in the state of the disk.
@@ -83,12 +84,12 @@ type DiskReport struct {
 type Timeouts struct {
 	// Heartbeat is how long a follower waits for its leader, Election how long a candidate waits
 	// for votes, Lease how long a leader stays leader without a quorum. Defaults: 450 ms, 450 ms,
-	// 400 ms. Followers give up a leader whose connections are closed after Lease already.
+	// 400 ms. If the leader's connections are closed, followers wait only for Lease.
 	Heartbeat, Election, Lease time.Duration
 	// Request bounds a read or write whose caller has no earlier deadline: 10 s.
 	Request time.Duration
-	// Commit is the interval at which the leader repeats the commit index to followers: 250 ms. It
-	// also announces each new one immediately.
+	// Commit is the interval at which the leader repeats the commit index to followers: 250 ms. The
+	// leader also announces each new commit immediately.
 	Commit time.Duration
 	// Find is the interval at which a follower checks that the other members are at their listed
 	// addresses: 30 s.

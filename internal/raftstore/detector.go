@@ -10,11 +10,10 @@ import (
 
 // detector makes this replica's Raft notice early that its leader has failed. The library checks
 // only at random times, up to three heartbeat timeouts apart, and a follower that has not noticed
-// yet denies pre-votes to the others, so an election would wait for the slowest member of a
-// majority. Therefore detector makes each follower check at its own time, shortly after the others:
-// after the lease if the leader's connections are closed (its process was killed), otherwise once
-// the leader has been silent for longer than the heartbeat timeout. A leader that is merely slow
-// keeps its connections, and therefore stays leader.
+// yet denies pre-votes, so an election would wait for the slowest member of a majority. Therefore
+// detector gives each follower its own, staggered deadline. The deadline is the lease if the
+// leader's connections are closed (its process was killed), and otherwise the heartbeat timeout. A
+// leader that is merely slow keeps its connections, and therefore stays leader.
 type detector struct {
 	s    *Store
 	wake chan struct{}
@@ -58,7 +57,7 @@ func (a *detector) connected(id string) bool {
 const stagger = 20 * time.Millisecond
 
 // silence returns how long the leader may be silent before this follower starts an election, or 0
-// if this replica must not start one.
+// if this replica must not start an election.
 func (a *detector) silence(leader raft.ServerID) time.Duration {
 	f := a.s.raft.GetConfiguration()
 	if f.Error() != nil || leader == "" {
@@ -105,8 +104,8 @@ func (a *detector) run() {
 	}
 }
 
-// checkLeader makes the library check the leader now: it does so whenever its heartbeat timeout is
-// shortened.
+// checkLeader makes the library check the leader now: the library checks whenever its heartbeat
+// timeout is shortened.
 func (a *detector) checkLeader(leader raft.ServerID) {
 	set := func(d time.Duration) bool {
 		err := a.reload(func(r *raft.ReloadableConfig) { r.HeartbeatTimeout = d })

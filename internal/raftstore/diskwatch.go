@@ -10,7 +10,7 @@ import (
 
 const (
 	// slowAfter is how long a write or sync may take before the disk counts as slow. healthyAfter is how
-	// long all of them must stay below that before the disk counts as healthy again.
+	// long all operations must stay below slowAfter before the disk counts as healthy again.
 	slowAfter    = time.Second
 	healthyAfter = 30 * time.Second
 	// watchEvery is the interval at which watchDisk checks the disk.
@@ -89,7 +89,7 @@ func (w *diskWatch) take(now time.Time) time.Duration {
 
 // sync estimates how long a sync takes at present: the median of the last three, or the time that a
 // sync in progress has already taken if that is longer and at least slowAfter. (A single slow sync
-// does not predict the next one.)
+// does not predict the next sync.)
 func (w *diskWatch) sync(now time.Time) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -133,7 +133,7 @@ func (w *diskWatch) voteSync(now time.Time) (d time.Duration) {
 	return d
 }
 
-// old reports whether the measurement is too old to predict the next one. Slow operations are
+// old reports whether the measurement is too old to predict the next operation. Slow operations are
 // remembered for longer, because they may also happen less often.
 func (t took) old(now time.Time) bool { return now.Sub(t.at) > healthyAfter+2*electionSyncs*t.d }
 
@@ -153,8 +153,8 @@ func (d *diskState) look(at time.Time, took time.Duration, full bool) (report Di
 	case at.Sub(d.bad) >= healthyAfter:
 		slow = false
 	}
-	// A disk that becomes much slower is reported too: the first report comes before anyone knows
-	// how long the operation will take.
+	// Report again when the delay grows a lot: the first report is sent before the slow operation
+	// has ended.
 	worse := took >= slowAfter && took >= 2*d.now.Delay
 	if slow && d.now.Slow {
 		took = max(took, d.now.Delay) // an improvement is not reported while the disk is slow

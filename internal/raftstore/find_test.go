@@ -78,8 +78,8 @@ func TestAllMove(t *testing.T) {
 	}
 }
 
-// TestFollowerFindsMember moves all members, and starts the last one when the others have a leader
-// that cannot look it up. A follower can.
+// TestFollowerFindsMember moves all members, and starts the last member after the election. Only a
+// follower can look up that member's address.
 func TestFollowerFindsMember(t *testing.T) {
 	c := newClusterWith(t, 3, Limits{}, Timeouts{Request: patience, Find: time.Second})
 	c.resolve(func(id string) bool { return id == "m1" })
@@ -102,7 +102,7 @@ func TestFollowerFindsMember(t *testing.T) {
 }
 
 // TestUnmovedMemberLearnsAddresses moves two of three members. Only the third has the newest entry
-// and can lead, and nothing but their pings tells it where they are.
+// and can lead, and it learns the new addresses only from pings.
 func TestUnmovedMemberLearnsAddresses(t *testing.T) {
 	c := newCluster(t, 3, Limits{})
 	c.set(c.leader(), "a", "1")

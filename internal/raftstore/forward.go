@@ -9,7 +9,7 @@ import (
 
 // forwardBatch sends a batch to the leader and waits for the outcomes. It returns the proposals
 // that may be retried.
-func (s *Store) forwardBatch(batch []*proposal) (again []*proposal) {
+func (s *Store) forwardBatch(batch []*proposal) (retry []*proposal) {
 	if len(batch) == 0 {
 		return nil
 	}
@@ -35,12 +35,12 @@ func (s *Store) forwardBatch(batch []*proposal) (again []*proposal) {
 		switch outcomes[i] {
 		case wherryv1.ForwardOutcome_FORWARD_OUTCOME_COMMITTED: // answered when applied here
 		case wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED:
-			again = append(again, p)
+			retry = append(retry, p)
 		case wherryv1.ForwardOutcome_FORWARD_OUTCOME_NO_ROOM:
 			p.end(result{err: diskFull(leader.ID, leader.Address)})
 		default:
 			lost = append(lost, p)
 		}
 	}
-	return append(again, s.settle(lost, errors.New("the leader lost its leadership"))...)
+	return append(retry, s.settle(lost, errors.New("the leader lost its leadership"))...)
 }

@@ -16,8 +16,8 @@ type fsm struct {
 	mem *store.Mem
 	// done receives the result of each proposal.
 	done func(origin, number, revision uint64, err error)
-	// committed waits until an entry that the library considers committed really is: the library
-	// may count this replica's copy before it is on disk.
+	// committed waits until an entry is durable on a majority. The library may count this replica's
+	// copy before the copy is on disk.
 	committed func(index uint64) error
 	// batch is called before entries are applied.
 	batch func()
@@ -66,8 +66,7 @@ func (f *fsm) apply(l *raft.Log) error {
 	})
 }
 
-// stop makes the replica apply nothing more: skipping an entry would make its state differ from the
-// others'.
+// stop ends the application of entries: a replica that skipped an entry would diverge.
 func (f *fsm) stop(err error) {
 	f.mu.Lock()
 	first := f.err == nil
@@ -97,7 +96,7 @@ func (f *fsm) reached(index uint64) {
 }
 
 // has reports whether the entry at index has been applied. If not, the channel is closed when
-// further entries have been.
+// further entries have been applied.
 func (f *fsm) has(index uint64) (bool, <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -137,7 +136,7 @@ type frozen struct{ state *store.Image }
 // Persist implements raft.FSMSnapshot.
 func (s frozen) Persist(sink raft.SnapshotSink) error {
 	if err := s.state.Persist(sink); err != nil {
-		_ = sink.Cancel() // the error that matters is err
+		_ = sink.Cancel() // err is the more useful error
 		return err
 	}
 	return sink.Close()

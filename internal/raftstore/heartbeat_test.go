@@ -23,8 +23,8 @@ func TestComesBackAtOnce(t *testing.T) {
 	t.Logf("serves after %v", time.Since(back).Round(time.Millisecond))
 }
 
-// TestAwayIsForgotten removes an unreachable member, and deposes a leader that waits for another
-// one: no request may keep waiting for them.
+// TestAwayIsForgotten removes an unreachable member, and deposes a leader that waits for a second
+// member: no request may keep waiting for either member.
 func TestAwayIsForgotten(t *testing.T) {
 	c := newCluster(t, 3, Limits{})
 	leader := c.leader()

@@ -12,7 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 )
 
-// Leadership describes who leads, as far as this replica knows.
+// Leadership describes the leader, as far as this replica knows.
 type Leadership struct {
 	// ID and Address are empty while no leader is known.
 	ID, Address string
@@ -89,8 +89,8 @@ func (s *Store) followLeadership() {
 	})
 	s.raft.RegisterObserver(observer)
 	defer s.raft.DeregisterObserver(observer)
-	again := time.NewTicker(time.Second)
-	defer again.Stop()
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
 	for {
 		s.refresh()
 		select {
@@ -101,7 +101,7 @@ func (s *Store) followLeadership() {
 				s.becomeReady()
 			}
 		case <-observations:
-		case <-again.C:
+		case <-ticker.C:
 			s.transport.ForgetFormerMembers()
 		case <-s.ctx.Done():
 			return

@@ -35,7 +35,7 @@ func newQuiet() *quiet { return &quiet{said: map[string]*repeated{}} }
 type repeated struct {
 	seen, next time.Time
 	pause      backoff.Backoff
-	held       int // suppressed since the last one logged
+	held       int // suppressed since the warning was last logged
 }
 
 const (

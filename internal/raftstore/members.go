@@ -53,16 +53,16 @@ func (s *Store) servers() ([]raft.Server, error) {
 	return f.Configuration().Servers, nil
 }
 
-// AddMember adds a replica without a vote, waits until it has caught up, and makes it a voter. If
-// it is interrupted, calling it again continues; an existing member gets the new address. It may be
-// called on any replica.
+// AddMember adds a replica without a vote, waits until it has caught up, and makes it a voter.
+// Calling AddMember again resumes an interrupted call; an existing member gets the new address. It
+// may be called on any replica.
 func (s *Store) AddMember(ctx context.Context, id, address string) error {
 	return s.ReplaceMember(ctx, "", id, address)
 }
 
-// ReplaceMember is AddMember for a replica that replaces a permanently lost one. The old member is
-// removed first: while it is listed, it counts against the quorum, and the new member may have the
-// same address.
+// ReplaceMember is AddMember for a replica that replaces a permanently lost member. The old member
+// is removed first: while it is listed, it counts against the quorum, and the new member may have
+// the same address.
 func (s *Store) ReplaceMember(ctx context.Context, old, id, address string) error {
 	if id == "" || address == "" {
 		return apierr.BadRequest("a member needs an id and an address")
@@ -95,7 +95,8 @@ func (s *Store) RemoveMember(ctx context.Context, id string) error {
 	return nil
 }
 
-// TransferLeadership transfers leadership to the given member, or to any other if id is empty.
+// TransferLeadership transfers leadership to the given member, or to any other voter if id is
+// empty.
 func (s *Store) TransferLeadership(ctx context.Context, id string) error {
 	err := s.change(ctx, &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_TransferToId{TransferToId: id}})
 	if err != nil {
@@ -203,8 +204,8 @@ func (s *Store) move(ctx context.Context, now *raft.Server, address raft.ServerA
 	case <-ctx.Done():
 		return changed(ctx.Err())
 	}
-	// The library postpones a change until the previous one is committed, for which it may need this
-	// very member.
+	// The library postpones a change until the previous change is committed, and that commit may
+	// need the moved member.
 	if err := s.await(ctx, s.raft.Apply(newEntry(nil), within(ctx))); err != nil {
 		return changed(err)
 	}
@@ -301,7 +302,7 @@ func (s *Store) transfer(ctx context.Context, to *raft.Server, id string) error 
 	return changed(s.await(ctx, s.raft.LeadershipTransferToServer(to.ID, to.Address)))
 }
 
-// changed maps errors of the library; those that may be retried become Unavailable.
+// changed converts errors of the library. Retryable errors become Unavailable.
 func changed(err error) error {
 	switch {
 	case err == nil:
@@ -338,7 +339,7 @@ func (s *Store) maintainAddress() {
 }
 
 // announce corrects this member's address in the configuration if it has changed. The other
-// members, including the leader, cannot reach it at the old address, so it asks each of them in
+// members, including the leader, cannot reach the old address, so announce contacts each member in
 // turn.
 func (s *Store) announce() {
 	members := s.Members()

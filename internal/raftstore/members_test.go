@@ -89,8 +89,8 @@ func TestBlankGivesNoVote(t *testing.T) {
 	}
 }
 
-// TestVoteIsNotInherited gives a member the address of another one that has got a vote: it must not
-// get that vote too.
+// TestVoteIsNotInherited gives a member the address of a candidate that has won a vote: the member
+// must not inherit the vote.
 func TestVoteIsNotInherited(t *testing.T) {
 	c := newClusterWith(t, 3, Limits{}, calm)
 	all := c.all()

@@ -23,10 +23,10 @@ type Offline struct {
 	term    uint64
 }
 
-// OpenOffline opens the data of a member and replays its log. No valid data is lost, but it cleans
-// up like a normal start: it removes files left unfinished by a power failure and damaged snapshots
-// that another one replaces, and it begins a new segment after a partially written end of the log.
-// It fails while a daemon uses the directory.
+// OpenOffline opens the data of a member and replays its log. No valid data is lost, but
+// OpenOffline cleans up like a normal start. It removes unfinished files and dispensable damaged
+// snapshots, and begins a new segment after a partially written record. It fails while a daemon
+// uses the directory.
 func OpenOffline(dir, member, cluster string, codec *api.Codec, log *slog.Logger) (o *Offline, err error) {
 	d, err := raftdisk.Open(raftlog.Disk{}, dir, member, cluster, raftdisk.LogAsFound, log)
 	if err != nil {
@@ -104,8 +104,8 @@ func (o *Offline) Members() []Member {
 	return out
 }
 
-// StandAlone makes this member the only one of its cluster, with the present content of State. The
-// change is atomic.
+// StandAlone makes this replica the only member of its cluster, with the present content of State.
+// The change is atomic.
 func (o *Offline) StandAlone(id, address string) error {
 	if err := writeAlone(o.disk, o.fsm, id, address, o.index, o.term); err != nil {
 		return err

@@ -99,7 +99,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s.mem.Use(cfg.Sealer)
 	// Raft's interface passes no contexts, and Raft still sends requests while the store closes. So
-	// they have their own context.
+	// these requests have their own context.
 	requests, abort := context.WithCancel(context.Background())
 	s.abort = abort
 	s.ctx, s.cancel = context.WithCancel(requests)
@@ -185,8 +185,8 @@ func (s *Store) electSelf() error {
 	return s.detector.reload(func(r *raft.ReloadableConfig) { r.HeartbeatTimeout = sooner })
 }
 
-// randomOrigin returns an ID that distinguishes this process's proposals from those of every other
-// process, including earlier ones of the same member.
+// randomOrigin returns an ID that distinguishes this process's proposals from the proposals of
+// every other process, including earlier processes of the same member.
 func randomOrigin() (uint64, error) {
 	var b [8]byte
 	if _, err := rand.Read(b[:]); err != nil {
@@ -252,8 +252,8 @@ func (s *Store) Close(ctx context.Context) error {
 	return err
 }
 
-// handOver transfers leadership. If it fails, the others still elect a leader, after the election
-// timeout.
+// handOver transfers leadership. If the transfer fails, the other members still elect a leader,
+// after the election timeout.
 func (s *Store) handOver(ctx context.Context) {
 	if ctx.Err() != nil || !s.leads() || s.voters() < 2 {
 		return

@@ -103,7 +103,8 @@ func (s *Store) pause(ctx context.Context, changed <-chan struct{}, try int) boo
 	return true
 }
 
-// reads batches requests for a read revision: all that arrive during one round share the next one.
+// reads batches requests for a read revision: all requests that arrive during a round share the
+// next round.
 type reads struct {
 	s *Store
 

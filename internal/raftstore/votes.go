@@ -26,8 +26,8 @@ func electionTimeout(configured, sync time.Duration) time.Duration {
 	return d
 }
 
-// waitForVotes adapts the election timeout to the slowest disk: this replica's, or that of a member
-// it has asked for a vote. With a shorter timeout, no election would ever succeed.
+// waitForVotes adapts the election timeout to the slowest disk: this replica's disk, or the disk of
+// a member that was asked for a vote. With a shorter timeout, no election would ever succeed.
 func (s *Store) waitForVotes(now time.Time) {
 	d := electionTimeout(s.cfg.Timeouts.Election, max(s.watch.sync(now), s.watch.voteSync(now)))
 	if s.raft.ReloadableConfig().ElectionTimeout == d {
@@ -40,9 +40,9 @@ func (s *Store) waitForVotes(now time.Time) {
 }
 
 // VotedAgainst implements raftnet.Replica. Another candidate that has this replica's vote may be about
-// to win, so this replica must not support a second one. The library would still grant the pre-vote,
-// and the two candidates could split the votes. This applies only for one election timeout, because
-// the first candidate may have failed.
+// to win, so this replica must not support a second candidate. The library would still grant the
+// pre-vote, and the two candidates could split the votes. This applies only for one election timeout,
+// because the first candidate may have failed.
 func (r replica) VotedAgainst(term uint64, candidate string) bool {
 	if time.Since(r.disk.Stable.VotedAt()) > r.raft.ReloadableConfig().ElectionTimeout {
 		return false

@@ -10,15 +10,15 @@ import (
 )
 
 // Counters are numbers that a command changes by an amount, not by comparing revisions. So writers
-// that count at the same time do not make each other retry. They are the content of an ordinary
-// record: Put writes it, Add changes it, and watches, snapshots and backups contain it.
+// that count at the same time do not make each other retry. Counters are stored in an ordinary
+// record, which Put writes, Add changes, and watches, snapshots and backups contain.
 
 // Amount is what Add adds to one counter of a record.
 type Amount struct {
 	Counter string
 	// Add may be negative. A counter never falls below 0.
 	Add int64
-	// Max is the highest result of a positive addition. A higher one fails the command with a
+	// Max is the highest result of a positive addition. A higher result fails the command with a
 	// *LimitError.
 	Max int64
 }

@@ -109,7 +109,7 @@ func TestRestoreRefusesDamagedEvents(t *testing.T) {
 }
 
 // TestWatchGoesOnAfterRestore replaces the state under two watches: once by a later state whose
-// ring reaches back to the watch, once by one whose ring does not.
+// ring reaches back to the watch, once by a state whose ring does not.
 func TestWatchGoesOnAfterRestore(t *testing.T) {
 	log := randomLog(t, 5, 300)
 	ahead, short, m := NewMem(nil, Limits{}), NewMem(nil, Limits{RingEvents: 5}), NewMem(nil, Limits{})
@@ -173,7 +173,7 @@ func TestManyWatchesShareObjects(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// All of them are waiting when the first event arrives.
+	// All watches are waiting when the first event arrives.
 	var began, ended sync.WaitGroup
 	first := make([][]Event, watches)
 	errs := make([]error, watches)

@@ -49,8 +49,8 @@ func TestLevel(t *testing.T) {
 	}
 }
 
-// TestNewerLevelIsRefused checks that a replica stops before it applies what a cluster of a newer
-// level writes.
+// TestNewerLevelIsRefused checks that a replica stops before it applies the writes of a cluster
+// with a higher level.
 func TestNewerLevelIsRefused(t *testing.T) {
 	m := NewMem(nil, Limits{})
 	if err := raise(t, m, level.Newest+1); err == nil || !strings.Contains(err.Error(), "this version is too old") {

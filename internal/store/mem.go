@@ -70,10 +70,9 @@ func NewMem(codec *api.Codec, limits Limits) *Mem {
 	}
 }
 
-// Apply executes a command atomically and returns its revision, or a *CompareError if a condition
-// does not hold, or a *LimitError if a counter would exceed its limit. A command that only checks conditions
-// creates no revision and returns the current
-// one. The command's records must not be modified afterwards.
+// Apply executes a command atomically and returns its revision, or a *CompareError if a condition does not
+// hold, or a *LimitError if a counter would exceed its limit. A command that only checks conditions creates
+// no revision and returns the current revision. The command's records must not be modified afterwards.
 func (m *Mem) Apply(c Command) (revision uint64, err error) {
 	if err := c.valid(); err != nil {
 		return 0, err
@@ -138,9 +137,9 @@ func (m *Mem) change(change Change, old *api.Record) {
 	m.parked.wake(e, m.ring.next-1)
 }
 
-// Jump advances the state to a later revision without changing any record. Watches expire. It is
-// for a restored state, whose lost revisions clients may have seen; never use it on a state that
-// other replicas have too.
+// Jump advances the state to a later revision without changing any record. Watches expire. Jump is
+// for a restored state, whose lost revisions clients may have seen. Never call it on a replicated
+// state.
 func (m *Mem) Jump(revision uint64) {
 	m.pastMu.Lock()
 	defer m.pastMu.Unlock()
@@ -234,7 +233,7 @@ func (m *Mem) reaches(revision uint64) bool {
 	return revision >= m.ring.floor
 }
 
-// between returns the events after one revision, up to and including another.
+// between returns the events after the first revision, up to and including the second.
 func (m *Mem) between(after, to uint64) ([]Event, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

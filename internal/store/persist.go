@@ -96,7 +96,7 @@ func (s *summing) record(r *api.Record) bool {
 	return s.write(s.head) && s.write(s.scratch)
 }
 
-// Whether an event created a record or replaced or deleted one.
+// The kinds of persisted events. A deletion counts as eventReplaces.
 const (
 	eventCreates = iota
 	eventReplaces
@@ -112,8 +112,8 @@ func (s *summing) event(e *Event) bool {
 	return s.write(s.head) && s.write(s.scratch)
 }
 
-// Restore replaces the state with one written by Persist. On an error, the previous state remains.
-// Watches continue if the new ring reaches back to their revision; otherwise they expire.
+// Restore replaces the state with a state written by Persist. On an error, the previous state
+// remains. Watches continue if the new ring reaches back to their revision; otherwise they expire.
 func (m *Mem) Restore(from io.Reader) error {
 	st, recent, err := m.read(from)
 	if err != nil {

@@ -10,8 +10,7 @@ import (
 // Sealer encrypts some records at rest: in the log, in snapshots and in copies of them. The state
 // holds the output of Seal and never looks inside; records are decrypted when they are read.
 type Sealer interface {
-	// Seal returns the bytes to store instead of the record's own, or those unchanged if the record
-	// needs no encryption.
+	// Seal returns the record's encrypted bytes, or r.Bytes if the record needs no encryption.
 	Seal(r *api.Record) ([]byte, error)
 	// Open decrypts a record sealed by Seal.
 	Open(r *api.Record) ([]byte, error)
@@ -45,7 +44,7 @@ func (c Command) Sealed(s Sealer) (Command, error) {
 	return c, nil
 }
 
-// Limits of the cache of opened records, through which the readers of one record share one copy.
+// Limits of the cache of decrypted records. The cache lets all readers of a record share one copy.
 const (
 	openedRecords = 512
 	openedBytes   = 2 << 20

@@ -25,7 +25,7 @@ type Level int
 const (
 	// Linearizable includes every write acknowledged before the call, on any replica.
 	Linearizable Level = iota
-	// AtLeast includes At.Revision or a later one; the call waits for it.
+	// AtLeast includes At.Revision or a later revision; the call waits for that revision.
 	AtLeast
 	// Any is the present state of this replica.
 	Any
@@ -42,7 +42,7 @@ type At struct {
 
 // Reader provides immutable snapshots.
 type Reader interface {
-	// Snapshot returns a snapshot of the requested level; it waits for it until ctx ends. A replica
+	// Snapshot returns a snapshot of the requested level, waiting at most until ctx ends. A replica
 	// that cannot reach a quorum answers a linearizable read with an error of kind apierr
 	// Unavailable or Timeout, never with old data.
 	Snapshot(ctx context.Context, at At) (*Snapshot, error)
@@ -58,8 +58,8 @@ type Writer interface {
 
 // Watcher streams changes.
 type Watcher interface {
-	// Watch returns the changes after revision from. If the ring no longer reaches back to it, the
-	// error is of kind apierr Expired.
+	// Watch returns the changes after revision from. If the ring no longer reaches back to that
+	// revision, the error is of kind apierr Expired.
 	Watch(ctx context.Context, f Filter, from uint64) (*Watch, error)
 }
 
@@ -70,7 +70,7 @@ type Filter struct {
 	Name      string
 }
 
-// Op is what a command does to one key.
+// Op is the operation of a command on one key.
 type Op int
 
 // The operations.
@@ -116,7 +116,7 @@ type Command struct {
 // CompareError means that the condition on a key did not hold.
 type CompareError struct {
 	Key api.Key
-	// Current is the revision of the current record, or 0 if there is none.
+	// Current is the revision of the current record, or 0 if the key does not exist.
 	Current uint64
 }
 
@@ -131,8 +131,8 @@ func (e *CompareError) Error() string {
 // Event is a change of one record.
 type Event struct {
 	Revision uint64
-	// New is nil if the record was deleted, Old if it was created. The revision in Old is that of
-	// its last write, also for a deletion.
+	// New is nil if the record was deleted, Old if it was created. Old has the revision of its own
+	// last write, also in a deletion.
 	New, Old *api.Record
 }
 

@@ -69,7 +69,7 @@ func (t *tree[T]) get(probe T) (T, bool) {
 	return none, false
 }
 
-// put adds an item, or replaces the one that is equal to it.
+// put adds an item, or replaces an equal item.
 func (t *tree[T]) put(item T) {
 	if t.root == nil {
 		t.root = &node[T]{owner: t.owner, size: 1, items: append(make([]T, 0, maxItems), item)}
@@ -104,7 +104,7 @@ func (t *tree[T]) delete(probe T) {
 	}
 }
 
-// from yields the items from the first one for which at is true; at must then be true for all later
+// from yields the items from the first item for which at is true; at must be true for all later
 // items. A nil at starts at the beginning.
 func (t *tree[T]) from(at func(T) bool, yield func(T) bool) {
 	if t.root != nil {
@@ -112,7 +112,7 @@ func (t *tree[T]) from(at func(T) bool, yield func(T) bool) {
 	}
 }
 
-// rank returns the number of items before the first one for which at is true.
+// rank returns the number of items before the first item for which at is true.
 func (t *tree[T]) rank(at func(T) bool) int {
 	rank := 0
 	for n := t.root; n != nil; {
@@ -224,7 +224,7 @@ func (t *tree[T]) putIn(n *node[T], item T) bool {
 	return added
 }
 
-// remove removes an existing item from an owned node: the one equal to probe, or the last one if
+// remove removes an existing item from an owned node: the item equal to probe, or the last item if
 // probe is nil.
 func (t *tree[T]) remove(n *node[T], probe *T) T {
 	i, found := len(n.items), false
@@ -254,7 +254,7 @@ func (t *tree[T]) remove(n *node[T], probe *T) T {
 	return t.remove(kid, probe)
 }
 
-// grow adds items to kid i, either one from a sibling or by merging with a sibling.
+// grow adds items to kid i, by taking an item from a sibling or by merging with a sibling.
 func (t *tree[T]) grow(n *node[T], i int) {
 	switch {
 	case i > 0 && len(n.kids[i-1].items) > minItems:

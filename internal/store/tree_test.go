@@ -20,11 +20,11 @@ func TestTreeAgainstMap(t *testing.T) {
 		r := rand.New(rand.NewSource(seed))
 		tr := newTree(cmp.Compare[int])
 		want := map[int]bool{}
-		type kept struct {
+		type version struct {
 			tree  tree[int]
 			items []int
 		}
-		var frozen []kept
+		var frozen []version
 		keys := 50 << (seed % 8)
 		for step := range 6000 {
 			k := r.Intn(keys)
@@ -37,7 +37,7 @@ func TestTreeAgainstMap(t *testing.T) {
 			}
 			if r.Intn(300) == 0 {
 				f := tr.freeze()
-				frozen = append(frozen, kept{f, items(&f)})
+				frozen = append(frozen, version{f, items(&f)})
 			}
 			if tr.len() != len(want) {
 				t.Fatalf("seed %d step %d: len %d, want %d", seed, step, tr.len(), len(want))

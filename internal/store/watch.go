@@ -30,7 +30,7 @@ type Watch struct {
 
 const (
 	batchEvents = 512       // maximum per call of Next; a revision is never split
-	batchBytes  = 128 << 10 // the same for the size of the new records, because opening sealed ones copies them
+	batchBytes  = 128 << 10 // maximum size of a batch's new records, because decryption copies them
 	scanEvents  = 4096      // maximum read while holding the lock
 )
 
@@ -94,8 +94,8 @@ func (w *Watch) Next(ctx context.Context) (events []Event, upTo uint64, err erro
 	}
 }
 
-// scan reads events until it has a full batch, has read scanEvents, or has read all. If it has read
-// all and found none, it parks the watch.
+// scan reads events until it has a full batch, has read scanEvents, or has reached the end of the
+// ring. If scan reaches the end without a match, it parks the watch.
 func (w *Watch) scan() (upTo uint64, parked bool, err error) {
 	m := w.mem
 	clear(w.batch)

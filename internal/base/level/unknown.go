@@ -8,9 +8,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Unknown describes what a newer version has put into a message and this version ignores: the first
-// unknown field of the message itself or of a message directly in it. It returns "" if there is
-// none.
+// Unknown names the first field that only a newer version knows, in a message or in its direct
+// submessages. It returns "" if all fields are known.
 func Unknown(m proto.Message) string {
 	top := m.ProtoReflect()
 	found := unknown(top)

@@ -226,8 +226,7 @@ func Read(from io.Reader, passphrase []byte, codec *api.Codec) (*Backup, error) 
 	return b, b.check(n.n, hex.EncodeToString(sum.Sum(nil)))
 }
 
-// archiveError returns the error of the archive itself, if there is one, without the text of the
-// wrapping errors.
+// archiveError unwraps an error of the archive. It returns other errors unchanged.
 func archiveError(err error) error {
 	for _, known := range []error{seal.ErrArchiveBroken, seal.ErrArchiveCut} {
 		if errors.Is(err, known) {

@@ -14,8 +14,8 @@ import (
 const maxPassphrase = 4096
 
 // Passphrase reads a passphrase: from a file, from standard input if file is "-", or from a prompt
-// on the terminal if file is empty. With fresh, the prompt asks for it twice. A passphrase is never
-// a command-line argument, because other users can see those.
+// on the terminal if file is empty. With fresh, the prompt asks twice. A passphrase is never a
+// command-line argument, because other users can see the arguments.
 func Passphrase(file string, in *os.File, prompt io.Writer, fresh bool) ([]byte, error) {
 	switch {
 	case file == "-":

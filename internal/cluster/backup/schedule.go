@@ -41,8 +41,8 @@ type StatusStore interface {
 	Save(ctx context.Context, s Status) error
 }
 
-// Schedule makes backups at regular intervals, tests after each whether it can be restored, and
-// deletes old ones.
+// Schedule makes backups at regular intervals, tests whether each backup can be restored, and
+// deletes old backups.
 type Schedule struct {
 	// Dir is the directory for the files on this host.
 	Dir   string
@@ -114,7 +114,7 @@ func (s *Schedule) due(status Status) time.Duration {
 	return s.Every - since
 }
 
-// runOnce makes one backup, tests it, and deletes old ones. leading ends with the leadership.
+// runOnce makes and tests one backup, and deletes old backups. leading ends with the leadership.
 func (s *Schedule) runOnce(leading context.Context, status Status) error {
 	ctx, cancel := context.WithTimeoutCause(leading, runTimeout, fmt.Errorf("not finished after %v", runTimeout))
 	defer cancel()
@@ -141,7 +141,7 @@ func (s *Schedule) runOnce(leading context.Context, status Status) error {
 	status.Drill = Outcome{Done: s.Now().UTC().Truncate(time.Second), OK: drilled == nil, Message: found}
 	s.Metrics.drill(s.Now(), drilled)
 	if drilled != nil {
-		// Keep this file and all older ones: one of them may be intact.
+		// Delete nothing after a failed drill: an older backup may be the only intact file.
 		status.Drill.Message = drilled.Error()
 		drilled = fmt.Errorf("restore drill with %s: %w", file, drilled)
 	} else if err := s.prune(m.Cluster); err != nil {
@@ -217,8 +217,8 @@ func listFiles(dir, cluster string) ([]string, error) {
 	var out []string
 	for _, e := range entries {
 		rest, ours := strings.CutPrefix(e.Name(), cluster+"-")
-		stamp, rest, whole := strings.Cut(rest, "-r")
-		if _, err := time.Parse("20060102T150405Z", stamp); !ours || !whole || err != nil || !strings.HasSuffix(rest, suffix) ||
+		stamp, rest, found := strings.Cut(rest, "-r")
+		if _, err := time.Parse("20060102T150405Z", stamp); !ours || !found || err != nil || !strings.HasSuffix(rest, suffix) ||
 			!e.Type().IsRegular() {
 			continue
 		}

@@ -15,10 +15,9 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
 )
 
-// Fixtures returns the objects besides the roles that every cluster has: namespaces,
-// the Services of the API and of DNS, priority classes, an APIService for each served
-// group and version, the range of Service addresses, and the StorageClass of volumes on
-// the nodes' disks.
+// Fixtures returns the objects that every cluster has, except for the roles: namespaces, the
+// Services of the API and of DNS, priority classes, an APIService for each served group and
+// version, the range of Service addresses, and the StorageClass of volumes on the nodes' disks.
 func Fixtures(cfg Config) []api.Object {
 	var all []api.Object
 	for _, name := range namespaces {

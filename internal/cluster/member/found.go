@@ -21,9 +21,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Found creates the first member of a new cluster, with the cluster's CA and the
-// objects that every cluster has. The cluster's ID in set is ignored; it gets a new
-// one.
+// Found creates the first member of a new cluster, with the cluster's CA and the objects that every
+// cluster has. Found generates the cluster's ID and ignores the ID in set.
 func (n New) Found(
 	ctx context.Context, dataDir string, set cluster.Settings, objects bootstrap.Config,
 ) (m Member, ca *pki.Authority, err error) {

@@ -35,7 +35,7 @@ func TestFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The key of an earlier attempt to join is of no use to a member that exists.
+	// Save deletes the key of an earlier attempt to join.
 	if _, err := pki.PendingKey(member.PrepareDir(dataDir)); err != nil {
 		t.Fatal(err)
 	}

@@ -29,8 +29,8 @@ type Member struct {
 	ID       string           `json:"id"`
 	Name     string           `json:"name"`
 	Settings cluster.Settings `json:"settings"`
-	// Members holds the addresses of the known members, which this one asks to
-	// let it join the Raft group.
+	// Members holds the addresses of the known members. This member asks them for admission to the
+	// Raft group.
 	Members []string `json:"members,omitempty"`
 	// Joined holds the addresses as they were given to `controld join`. Names are
 	// resolved again each time.

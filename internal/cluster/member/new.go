@@ -11,13 +11,11 @@ import (
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
-// New describes a member that is to be created: the first one of a new cluster
-// (Found) or of a restored one (Restore), or another one of an existing cluster
-// (Join). Each of them prepares the member's directory; Save completes it.
+// New describes a member to create: for a new cluster (Found), a restored cluster (Restore) or an
+// existing cluster (Join). These methods prepare the member's directory; Save completes it.
 type New struct {
 	Name string
-	// Names and Addresses are those at which others reach the member. Its
-	// certificate covers them.
+	// Names and Addresses are the host names and IP addresses in the member's certificate.
 	Names     []string
 	Addresses []netip.Addr
 	// Address is its gRPC address.

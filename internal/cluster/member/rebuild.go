@@ -12,14 +12,14 @@ import (
 	"github.com/wherry-project/wherry/internal/raftstore"
 )
 
-// A member whose data is damaged or missing may have lost entries that it had
-// acknowledged, and votes that it had cast. So it must not continue under its
-// old ID. It takes a new ID and an empty directory; the other members remove the
-// old ID, send it the current state, and give it a vote again. The damaged
-// directory is kept until then. A member that knows no others stops instead.
+// A member whose data is damaged or missing may have lost entries that it had acknowledged, and
+// votes that it had cast. So it must not continue under its old ID. The member takes a new ID and
+// an empty directory. The leader removes the old ID, sends the current state, and makes the new ID
+// a voter. The damaged directory is kept until then. A member that knows no other members stops
+// instead.
 
-// OpenRaft opens the replica with c, in which it sets the member's id and
-// directory. If the data is damaged, the member starts again with a new id.
+// OpenRaft sets the member's ID and directory in c and opens the replica. If the data is damaged,
+// the member starts again with a new id.
 func (m *Member) OpenRaft(dataDir string, c raftstore.Config) (*raftstore.Store, error) {
 	c.ID, c.Dir = m.ID, m.RaftDir(dataDir)
 	err := m.missing(dataDir)
@@ -55,7 +55,7 @@ func (m Member) missing(dataDir string) error {
 	return err
 }
 
-// withNewID returns the member with a new id and directory, after it has saved them.
+// withNewID saves and returns the member with a new ID and directory.
 func (m Member) withNewID(dataDir string, why error) (Member, error) {
 	var err error
 	if m.ID, err = cluster.NewMemberID(m.Name); err != nil {
@@ -69,7 +69,7 @@ func (m Member) withNewID(dataDir string, why error) (Member, error) {
 // member's own.
 func (m Member) Others(address string) []string {
 	if m.Entered && len(m.Members) == 1 {
-		return nil // it is this member's own, even if that has changed since
+		return nil // the only known address is this member's, possibly outdated
 	}
 	return m.Except(address)
 }

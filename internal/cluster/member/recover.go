@@ -15,9 +15,9 @@ import (
 	"github.com/wherry-project/wherry/internal/raftstore"
 )
 
-// Recover makes this member the only one of the cluster, after a confirmation by
-// ask. It writes to out what the member has and what may be lost. keys is the
-// member's identity and address its gRPC address. controld must not be running.
+// Recover makes this member the cluster's only member, after a confirmation by ask. It writes the
+// member's state and the possible losses to out. keys is the member's identity and address its gRPC
+// address. controld must not be running.
 func (m Member) Recover(dataDir string, keys *pki.KeyPair, address string, ask func() (bool, error), out io.Writer) (err error) {
 	own, err := keys.Agree()
 	if err != nil {
@@ -69,8 +69,8 @@ func (m Member) Recover(dataDir string, keys *pki.KeyPair, address string, ask f
 	return err
 }
 
-// printState prints what the surviving member has, and what may be lost. It
-// returns an error if the member does not need recovery.
+// printState prints the surviving member's state and the possible losses. It returns an error if
+// the member does not need recovery.
 func printState(out io.Writer, o *raftstore.Offline, m Member, revision uint64) error {
 	var dropped []string
 	voters, votes := 0, false

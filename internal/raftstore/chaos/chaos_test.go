@@ -93,7 +93,7 @@ func run(t *testing.T, seed int64, rounds, members int) {
 		t.Logf("%6.1fs round %d: %s", time.Since(begun).Seconds(), i, one)
 		c.carryOut(one)
 		mended := time.Now()
-		c.whole(cs.works)
+		c.awaitHealthy(cs.works)
 		slowest = max(slowest, time.Since(mended))
 		time.Sleep(calm)
 	}

@@ -256,8 +256,8 @@ func (c *cluster) leader() *slot {
 	return nil
 }
 
-// whole waits until reads and writes work on every member.
-func (c *cluster) whole(write func(*slot) bool) {
+// awaitHealthy waits until reads and writes work on every member.
+func (c *cluster) awaitHealthy(write func(*slot) bool) {
 	c.t.Helper()
 	until := time.Now().Add(patience)
 	for _, s := range c.slots {

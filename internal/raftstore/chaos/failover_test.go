@@ -20,7 +20,7 @@ func TestFailover(t *testing.T) {
 	c := newCluster(t, 3)
 	var took []time.Duration
 	for i := range rounds {
-		c.whole(func(s *slot) bool { return write(s, "before", time.Second) })
+		c.awaitHealthy(func(s *slot) bool { return write(s, "before", time.Second) })
 		leader := c.leader()
 		for leader == nil {
 			leader = c.leader()
@@ -79,7 +79,7 @@ func write(s *slot, key string, patience time.Duration) bool {
 func TestSoak(t *testing.T) {
 	length := time.Duration(number(t, "WHERRY_SOAK", 2)) * time.Second
 	c := newCluster(t, 3)
-	c.whole(func(s *slot) bool { return write(s, "before", time.Second) })
+	c.awaitHealthy(func(s *slot) bool { return write(s, "before", time.Second) })
 	began := c.state(t)
 	var stop atomic.Bool
 	var writes, failed atomic.Int64

@@ -23,7 +23,7 @@ type Disk struct {
 
 // ErrDamaged means that a replica's data is damaged or incomplete. Acknowledged entries and granted
 // votes may be missing, so the replica must not continue as the same member. It can join again as a
-// new member with an empty directory, and receives all data from the others.
+// new member with an empty directory, and receives all data from the leader.
 var ErrDamaged = errors.New(
 	"this replica cannot continue with its data; as a new member with an empty directory, it can copy everything from the others")
 
@@ -164,8 +164,8 @@ func (d *Disk) openSnapshots(fs raftlog.FS, dir, cluster string, log *slog.Logge
 	if err != nil || len(metas) == 0 || last == 0 || last >= metas[0].Index {
 		return err
 	}
-	// A snapshot from the leader was installed, but the power failed before the log that it
-	// replaces was removed.
+	// A snapshot from the leader was installed, but the power failed before the obsolete log was
+	// removed.
 	return d.Log.DeleteRange(first, last)
 }
 

@@ -171,7 +171,7 @@ func testDamage(t *testing.T, kind string, more damages) {
 func TestOldSnapshotDamaged(t *testing.T) {
 	dir := written(t, LogWherry)
 	files, err := filepath.Glob(filepath.Join(dir, "snap", "snapshot-*"))
-	if err != nil || len(files) != snapshotsKept {
+	if err != nil || len(files) != maxSnapshots {
 		t.Fatalf("snapshots %q, %v", files, err)
 	}
 	edit(t, "snap/"+filepath.Base(files[0]), func(b []byte) []byte { b[25] ^= 1; return b })(dir)

@@ -32,9 +32,9 @@ type logBelow interface {
 
 // Log is the log as Raft sees it. StoreLogs writes entries immediately and syncs them in the
 // background, many with one sync, so that Raft can send them to the followers while this disk is
-// busy. The library therefore considers an entry stored before it is durable. Every consequence has
-// to wait until it is (see Wait): applying the entry, announcing a commit to others, and confirming
-// to a leader that the entry is stored here.
+// busy. The library therefore considers an entry stored before it is durable. Three actions must
+// wait until the entry is durable (see Wait): applying the entry, announcing a commit to others,
+// and confirming to a leader that the entry is stored here.
 //
 // The newest entries stay in memory, limited by size and number.
 type Log struct {
@@ -147,8 +147,8 @@ func (s *Log) begin(sync bool) (done func()) {
 	return s.Watch(sync)
 }
 
-// fail records a disk error, also one outside the log: from now on the store accepts no entries and
-// reports none as durable.
+// fail records a disk error, which may concern another file than the log. From then on, the log
+// accepts no entries and reports no entry as durable.
 func (s *Log) fail(err error) {
 	s.waitMu.Lock()
 	first := s.broken == nil
@@ -167,16 +167,16 @@ func (s *Log) fail(err error) {
 func (s *Log) Durable() uint64 {
 	s.waitMu.Lock()
 	defer s.waitMu.Unlock()
-	from := uint64(math.MaxUint64) // lowest index not synced; a later write may replace entries of an earlier one
+	from := uint64(math.MaxUint64) // lowest index not synced; a later write may replace entries of an earlier write
 	for _, p := range s.pending {
 		from = min(from, p.first-1)
 	}
 	return from
 }
 
-// WaitCommitted waits until an entry that the library considers committed really is: until all
-// entries that it counted as stored here are synced. A follower does not have to wait, because the
-// leader did.
+// WaitCommitted waits until the entries up to an index that the library counted towards a majority
+// are synced here. A follower does not wait, because the leader has waited before it announced the
+// commit.
 func (s *Log) WaitCommitted(index uint64) error { return s.waitFor(nil, index, true) }
 
 // Wait waits until all entries up to an index survive a power failure here, or until up is closed.
@@ -213,7 +213,7 @@ func (s *Log) waitAll() error { return s.Wait(nil, math.MaxUint64) }
 // Full reports whether the disk will soon be full; Prepare checks again.
 func (s *Log) Full() bool { return s.below.full() }
 
-// Prepare checks again whether there is room, and makes it ready for the next entries.
+// Prepare checks the free space again and preallocates room for the next entries.
 func (s *Log) Prepare() { s.below.prepare() }
 
 // FirstIndex implements raft.LogStore.
@@ -229,7 +229,7 @@ func (s *Log) IsMonotonic() bool { return s.below.follows() }
 func (s *Log) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs implements raft.LogStore. It returns only after a sync if the entries include a
-// membership change, because the library acts on that immediately.
+// membership change, because the library acts on such a change immediately.
 func (s *Log) StoreLogs(logs []*raft.Log) error {
 	s.waitMu.Lock()
 	err := s.broken
@@ -308,8 +308,8 @@ func (s *Log) GetLog(index uint64, l *raft.Log) error {
 	if err == nil || errors.Is(err, raft.ErrLogNotFound) || s.Failed == nil {
 		return err
 	}
-	// The library panics if it cannot read an entry that must exist. Return an empty one instead:
-	// after fail, nothing is applied or sent, so it has no effect.
+	// The library panics if it cannot read an entry that must exist. Return an empty entry instead,
+	// which has no effect: after fail, nothing is applied or sent.
 	s.fail(fmt.Errorf("log storage failed: %w", err))
 	*l = raft.Log{Index: index, Type: raft.LogNoop}
 	return nil

@@ -51,7 +51,8 @@ func (w wherryLog) write(logs []*raft.Log) error {
 	if !errors.Is(err, raftlog.ErrGap) || logs[0].Index <= w.l.Last() {
 		return err
 	}
-	// The missing entries are covered by a snapshot; otherwise Raft would not have accepted these.
+	// The missing entries are covered by a snapshot; otherwise Raft would not have accepted the new
+	// entries.
 	if err := w.l.TruncateBack(w.l.First()); err != nil {
 		return err
 	}

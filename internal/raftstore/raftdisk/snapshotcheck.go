@@ -36,8 +36,8 @@ func refuseSnapshots(fs raftlog.FS, dir, cluster string) error {
 }
 
 // check verifies that the newest snapshot is intact and that the log continues where it ends. If
-// the snapshot is damaged, an older one suffices as long as the log has all entries since; then
-// nothing is lost, and check removes the damaged one.
+// the snapshot is damaged, an older snapshot suffices as long as the log has all later entries.
+// Then nothing is lost, and check removes the damaged snapshot.
 func (s *Snapshots) check(first, last uint64) error {
 	names, err := s.names()
 	if err != nil {
@@ -66,8 +66,8 @@ func (s *Snapshots) check(first, last uint64) error {
 	return s.startFrom("", 0, first, last, damaged, why)
 }
 
-// startFrom decides whether a replica can start from the given snapshot, or without one if name is
-// empty.
+// startFrom decides whether a replica can start from the given snapshot, or without a snapshot if
+// name is empty.
 func (s *Snapshots) startFrom(name string, index, first, last uint64, damaged []string, why error) error {
 	if first > index+1 {
 		return errors.Join(why, fmt.Errorf("the log begins at entry %d, but the newest intact snapshot ends at %d%w",
@@ -89,7 +89,7 @@ func (s *Snapshots) startFrom(name string, index, first, last uint64, damaged []
 }
 
 // checkOlder removes older snapshots with a damaged header. They are not needed, because a newer
-// one is intact, but the library's listing would fail on them.
+// snapshot is intact, but the library's listing would fail on them.
 func (s *Snapshots) checkOlder(names []string) error {
 	for _, name := range names {
 		r, err := s.open(name)

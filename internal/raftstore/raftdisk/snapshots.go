@@ -25,7 +25,7 @@ type Snapshots struct {
 	fs           raftlog.FS
 	dir, cluster string
 	log          *slog.Logger
-	newest       atomic.Int64 // the size of the newest one
+	newest       atomic.Int64 // the size of the newest snapshot
 }
 
 var _ raft.SnapshotStore = (*Snapshots)(nil)
@@ -33,7 +33,7 @@ var _ raft.SnapshotStore = (*Snapshots)(nil)
 const (
 	snapshotsMagic  = "wherrysnapfile"
 	snapshotsFormat = 1
-	snapshotsKept   = 2
+	maxSnapshots    = 2
 	snapshotPrefix  = "snapshot-"
 	snapshotMade    = ".made" // suffix of a file that is still being written
 	maxSnapshotHead = 1 << 20
@@ -189,13 +189,13 @@ func (w *snapshotSink) Cancel() error {
 }
 
 // prune removes all but the newest snapshots and syncs the directory. Otherwise a power failure
-// could restore them, and frequent power failures could fill the disk.
+// could restore the removed files, and frequent power failures could fill the disk.
 func (s *Snapshots) prune() error {
 	names, err := s.names()
 	if err != nil {
 		return err
 	}
-	old := names[min(len(names), snapshotsKept):]
+	old := names[min(len(names), maxSnapshots):]
 	if len(old) == 0 {
 		return nil
 	}

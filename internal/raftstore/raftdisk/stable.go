@@ -28,7 +28,7 @@ var errNoKey = errors.New("not found")
 // Stable is a stable store that also records when the last vote was stored.
 type Stable interface {
 	raft.StableStore
-	// VotedAt returns when that was, or the zero time.
+	// VotedAt returns when the last vote was stored, or the zero time.
 	VotedAt() time.Time
 }
 
@@ -49,12 +49,12 @@ func (c *voteClock) VotedAt() time.Time {
 }
 
 // stableStore implements raft.StableStore. The library panics if a value cannot be stored, so Set
-// hides the error from it; instead, this replica stops and sends nothing more to the others.
+// does not return the error. Instead, this replica stops sending to the other members.
 //
 // The library stores a vote in two steps, first the term and then the candidate, and reveals the
 // vote only after the second. Set therefore buffers the term until the candidate, or any other
 // value, is stored, and writes both with one sync, to keep voting fast. After a power failure in
-// between, the previous vote is still valid, because the new one was never sent.
+// between, the previous vote is still valid, because the new vote was never sent.
 type stableStore struct {
 	voteClock
 	s   *raftlog.Stable

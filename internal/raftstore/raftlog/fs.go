@@ -14,7 +14,7 @@ import (
 
 // FS is the set of file operations that this package uses, so that tests can inject faults. Names
 // are full paths. As on a real disk, data survives a power failure only after the file is synced,
-// and a name only after its directory is.
+// and a name only after its directory is synced.
 type FS interface {
 	// Open opens a file for reading and writing. os.O_CREATE creates it if needed; os.O_EXCL makes
 	// Open fail if it exists.

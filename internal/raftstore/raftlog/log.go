@@ -24,7 +24,7 @@ var (
 	ErrDamaged = errors.New("the log is damaged")
 	// ErrNewer means that a newer version wrote the log.
 	ErrNewer = errors.New("the log was written by a newer version")
-	// ErrGap means that an entry does not directly follow the last one.
+	// ErrGap means that an entry does not directly follow the last entry.
 	ErrGap = errors.New("the entry does not follow the last one")
 	// ErrClosed means that the log has been closed.
 	ErrClosed = errors.New("the log is closed")
@@ -34,15 +34,16 @@ var (
 
 // Options configure a log; zero fields have defaults.
 type Options struct {
-	// SegmentBytes is the size of a segment: 8 MiB. A batch that would not fit gets a larger one.
+	// SegmentBytes is the size of a segment: 8 MiB. A batch that would not fit gets a larger
+	// segment.
 	SegmentBytes int64
 	// Must makes Open fail if the log does not exist, so that a lost log is not mistaken for a new
-	// one.
+	// log.
 	Must bool
 }
 
-// Log is an open log. Entries may be read while others are written. An entry never moves on disk;
-// its offset takes four bytes of memory.
+// Log is an open log. Entries may be read while other entries are written. An entry never moves on
+// disk; its offset takes four bytes of memory.
 type Log struct {
 	fs      FS
 	dir     string
@@ -75,7 +76,8 @@ func DiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// full wraps an error in ErrFull if it means that the disk is full. Nothing may have been written.
+// full wraps an error in ErrFull if it means that the disk is full. The caller guarantees that
+// nothing was written.
 func full(err error) error {
 	if DiskFull(err) {
 		return fmt.Errorf("%w: %w", ErrFull, err)
@@ -87,7 +89,8 @@ func full(err error) error {
 func (l *Log) current() *segment { return l.segments[len(l.segments)-1] }
 
 // target returns the current segment and how much of it is synced, or nil if there is no segment.
-// l.writing is not enough to read them, since old segments are removed and syncs end without it.
+// l.writing is not enough to read them, because the removal of old segments and the end of a sync
+// do not take that lock.
 func (l *Log) target() (s *segment, synced int64) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -112,8 +115,8 @@ func (l *Log) Last() uint64 {
 	return l.last
 }
 
-// Full reports whether there is no room for the next segment. Entries that fit into the current one
-// can still be appended.
+// Full reports whether there is no room for the next segment. Entries that fit into the current
+// segment can still be appended.
 func (l *Log) Full() bool { return l.full.Load() }
 
 // Get reads an entry.

@@ -68,7 +68,8 @@ func (l *Log) open() (found Found, err error) {
 	if len(l.segments) == 0 {
 		return found, l.rotate(0)
 	}
-	// The same applies to its last writes, which are now part of the log.
+	// The last writes of a killed process may not be durable either, and they are now part of the
+	// log.
 	now := l.current()
 	if err = now.file.Sync(); err != nil {
 		return found, err
@@ -218,8 +219,8 @@ func (l *Log) newSegment(h head) (s *segment, err error) {
 	if err = f.Sync(); err != nil {
 		return nil, err
 	}
-	// From here on, a segment may exist that records where the current one ends, so the current one
-	// must not grow.
+	// From here on, a segment may exist that records where the current segment ends, so the current
+	// segment must not grow.
 	l.dirty = true
 	name := segmentName(h.seq)
 	if err = l.fs.Rename(from, filepath.Join(l.dir, name)); err != nil {
@@ -232,8 +233,8 @@ func (l *Log) newSegment(h head) (s *segment, err error) {
 	return &segment{head: h, name: name, file: f, end: headBytes, synced: headBytes}, nil
 }
 
-// prepareSpare preallocates the next segment, so that a full disk is detected while the current one
-// still has room.
+// prepareSpare preallocates the next segment, so that a full disk is detected while the current
+// segment still has room.
 func (l *Log) prepareSpare() (err error) {
 	if l.spare != nil {
 		return nil

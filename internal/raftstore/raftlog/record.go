@@ -27,7 +27,7 @@ const (
 	kindCut = 2
 	// kindClosed is written when the log is closed. All data before it was synced.
 	kindClosed = 3
-	// kindFront makes its index the first one of the log.
+	// kindFront makes its index the first index of the log.
 	kindFront = 4
 )
 

@@ -32,8 +32,8 @@ type head struct {
 	mark uint32
 	// follows is the required index of the first entry, or 0 if it may have any.
 	follows uint64
-	// before is the end of the previous segment, all of which was synced before this one was
-	// created.
+	// before is the end of the previous segment, which was synced completely before this segment
+	// was created.
 	before int64
 	// room is the allocated size. The file keeps it until the next segment exists.
 	room int64
@@ -166,10 +166,10 @@ func (s *segment) scan(scratch *[]byte, limit int64, f func(at int64, r record) 
 	return len(bytes.TrimLeft(rest, "\x00")) > 0, nil
 }
 
-// syncedUntil searches for complete records after an incomplete one, and returns how much of the
+// syncedUntil searches for complete records after an incomplete record, and returns how much of the
 // segment was synced when they were written. After a power failure, later records of the last
-// writes may be complete while an earlier one is not. That is not damage, because those writes were
-// never acknowledged.
+// writes may be complete while an earlier record is not. That is not damage, because those writes
+// were never acknowledged.
 func syncedUntil(b []byte, mark uint32) (until int64) {
 	for at := 0; at+recordHead <= len(b); at += recordAlign {
 		if binary.LittleEndian.Uint32(b[at+4:]) != mark {
@@ -196,7 +196,7 @@ func (s *segment) find(index uint64) (at, until int64, ok bool) {
 	return int64(s.offs[i]), until, true
 }
 
-// next returns the index after the last entry of the segment, or base if it has none.
+// next returns the index after the last entry of the segment, or base if the segment is empty.
 func (s *segment) next() uint64 { return s.base + uint64(len(s.offs)) }
 
 // add records the position of an entry.

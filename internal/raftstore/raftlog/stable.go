@@ -14,7 +14,7 @@ import (
 )
 
 // Stable stores a few small values in one file: the term and the vote. The file holds two copies,
-// and each change overwrites the older one, so that one copy is always intact after a power
+// and each change overwrites the older copy, so that one copy is always intact after a power
 // failure. Storing a value takes one sync.
 type Stable struct {
 	mu     sync.Mutex
@@ -129,7 +129,7 @@ func (s *Stable) SetAll(values map[string][]byte) error {
 }
 
 // store overwrites the older copy. After a failure, the next call overwrites the same copy, so the
-// newer one stays intact.
+// newer copy stays intact.
 func (s *Stable) store(values map[string][]byte) error {
 	number := s.number + 1
 	b, err := encodeSlot(number, values)
@@ -168,8 +168,8 @@ func encodeSlot(number uint64, values map[string][]byte) ([]byte, error) {
 }
 
 func decodeSlot(b []byte) (number uint64, values map[string][]byte, err error) {
-	whole := binary.LittleEndian.Uint32(b[slotBytes-4:]) == crc32.Checksum(b[:slotBytes-4], castagnoli)
-	if !whole || string(b[:len(stableMagic)]) != stableMagic {
+	intact := binary.LittleEndian.Uint32(b[slotBytes-4:]) == crc32.Checksum(b[:slotBytes-4], castagnoli)
+	if !intact || string(b[:len(stableMagic)]) != stableMagic {
 		return 0, nil, fmt.Errorf("%w: its checksum is wrong", ErrDamaged)
 	}
 	if f := binary.LittleEndian.Uint32(b[8:]); f > format {

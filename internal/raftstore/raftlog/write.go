@@ -5,10 +5,9 @@ import (
 	"fmt"
 )
 
-// Write appends entries. The first must follow the last one in the log, or may have any index if
-// the log is empty. They survive a power failure only after Sync. An error leaves the log
-// unchanged, but unless it is ErrFull or ErrGap, the entries may be present when the log is opened
-// again.
+// Write appends entries. The first entry must follow the log's last entry, unless the log is empty.
+// The entries survive a power failure only after Sync. An error leaves the log unchanged, but
+// unless it is ErrFull or ErrGap, the entries may be present when the log is opened again.
 func (l *Log) Write(entries []Entry) error {
 	l.writing.Lock()
 	defer l.writing.Unlock()
@@ -99,7 +98,7 @@ func (l *Log) write(entries []Entry) error {
 // maxBuffer is the largest buffer that is kept for the next batch.
 const maxBuffer = 1 << 20
 
-// put writes records to the current segment or a new one, and then calls note, under l.mu, to
+// put writes records to the current segment or a new segment, and then calls note, under l.mu, to
 // update the index.
 func (l *Log) put(need int64, encode func(*segment, uint32), note func(*segment, int64)) error {
 	s, synced := l.target()

@@ -29,8 +29,8 @@ func headerIn(h *wherryv1.RaftHeader) raft.RPCHeader {
 }
 
 // candidate returns the candidate's address as the library stores it with a vote, with the member's
-// id before it. With the address alone, a member that has taken over the address of another would
-// get the vote that the other one got in the same term.
+// id before it. With the address alone, a member that takes over an address would inherit the votes
+// for the address's previous owner in the same term.
 func candidate(h *wherryv1.RaftHeader) []byte { return []byte(h.GetId() + "@" + h.GetAddress()) }
 
 // messageBytes is the size above which an append request is split into several messages. A single
@@ -38,7 +38,7 @@ func candidate(h *wherryv1.RaftHeader) []byte { return []byte(h.GetId() + "@" + 
 const messageBytes = 1 << 20
 
 // appendOut splits a request into messages. It caps the commit index at the request's own last
-// entry: a successful answer proves only up to there that the follower's log equals the leader's.
+// entry: a successful answer proves that the two logs match only up to that entry.
 func appendOut(to recipient, r *raft.AppendEntriesRequest) []*wherryv1.AppendRequest {
 	first := &wherryv1.AppendRequest{
 		Header: to.headerOut(r.RPCHeader), Term: r.Term,

@@ -36,7 +36,7 @@ func TestAppendIsCutIntoMessages(t *testing.T) {
 				t.Errorf("%+v: entry %d is %d with %d bytes", test, i, l.Index, len(l.Data))
 			}
 		}
-		// The request proves only up to its last entry that the follower's log equals the leader's.
+		// The request proves that the two logs match only up to its last entry.
 		if want := uint64(40 + test.entries); got.LeaderCommitIndex != want {
 			t.Errorf("%+v: commit index %d, want %d", test, got.LeaderCommitIndex, want)
 		}

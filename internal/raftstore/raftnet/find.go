@@ -14,13 +14,13 @@ import (
 	"github.com/wherry-project/wherry/internal/base/backoff"
 )
 
-// Normally a member whose address has changed reports the new one to the leader, which corrects the
-// configuration. If most members get new addresses at once, there is no leader, and they cannot
-// elect one, because the configuration lists only former addresses. So a replica without a leader
-// tries other addresses for them: those that Config.Find returns, and those that the members
-// themselves reported when they looked for this replica. A leader does so for members that do not
-// answer, and a follower from time to time. It uses an address only after the member has proved its
-// identity there, and only until the configuration lists another one.
+// Normally a member whose address has changed reports the new address to the leader, which corrects
+// the configuration. If most members get new addresses at once, they cannot elect a leader, because
+// the configuration lists only outdated addresses. So a replica without a leader tries the
+// addresses that Config.Find returns and the addresses that the members reported in their pings. A
+// leader searches for members that do not answer, and a follower searches from time to time. An
+// address is used only after the member has proved its identity there, and only until the member's
+// listed address changes.
 
 const (
 	// findFirst is how long a member must be unreachable before this replica tries other addresses.
@@ -33,7 +33,7 @@ const (
 	maxFound = 16
 )
 
-// move is the address at which a member was found, instead of the one that is listed.
+// move is the address at which a member was found, instead of its listed address.
 type move struct{ listed, found string }
 
 // foundAt makes all connections to a member use the address at which it was found.
@@ -132,9 +132,9 @@ func (f *finder) run(ctx context.Context) {
 	}
 }
 
-// missing returns the members to look for: all others while there is no leader, and, on the leader,
-// those that do not answer. A follower checks the rest occasionally, because it may be the only one
-// that can look up a member's new address.
+// missing returns the members to look for. Without a leader, these are all other members; on the
+// leader, the members that do not answer. A follower checks occasionally, because it may be the
+// only member that can resolve a new address.
 func (f *finder) missing() (missing []raft.Server) {
 	r := f.t.replica.Raft()
 	_, leader := r.LeaderWithID()
@@ -161,8 +161,8 @@ func (f *finder) findAll(ctx context.Context, missing []raft.Server) {
 	wg.Wait()
 }
 
-// find pings a member at all addresses at which it may be. The listed one has precedence, so that a
-// copy of the member's data directory, started elsewhere, does not take its place.
+// find pings a member at all addresses at which it may be. The listed address has precedence, so
+// that a copy of the member's data directory, started elsewhere, does not replace the member.
 func (f *finder) find(ctx context.Context, id, listed string) {
 	addresses := f.addresses(ctx, id, listed)
 	answers := make([]error, len(addresses))
@@ -184,8 +184,8 @@ func (f *finder) find(ctx context.Context, id, listed string) {
 	f.t.foundAt(id, listed, addresses[i])
 }
 
-// addresses returns the addresses at which a member may be, beginning with the listed one, and
-// without this replica's own.
+// addresses returns the addresses at which a member may be, beginning with the listed address and
+// omitting this replica's address.
 func (f *finder) addresses(ctx context.Context, id, listed string) []string {
 	all := []string{listed}
 	f.mu.Lock()

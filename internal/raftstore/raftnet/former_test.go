@@ -55,8 +55,8 @@ func startFollower(t *testing.T, others ...raft.Server) *Transport {
 	return own
 }
 
-// TestFormerMembersAreForgotten checks that no state of a former member remains, unless a request to
-// it is still in progress, and no former address of a present member.
+// TestFormerMembersAreForgotten checks that the transport forgets former addresses, and former
+// members without requests in progress.
 func TestFormerMembersAreForgotten(t *testing.T) {
 	own := startFollower(t, raft.Server{ID: "m2", Address: "m2:1"}, raft.Server{ID: "m3", Address: "m3:2"})
 	for _, id := range []string{"m2", "m3", "gone", "busy"} {

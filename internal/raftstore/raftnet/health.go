@@ -35,10 +35,10 @@ func (t *Transport) recordHeartbeat(id string, err error) {
 	}
 }
 
-// awaitBack delays a request to a member that does not answer heartbeats until it does. The library
-// soon retries heartbeats, but it retries entries and snapshots with exponential back-off, up to
-// every ten seconds, and a returning member would be useless for that long. awaitBack gives up when
-// the member has been removed or moved, or when this replica no longer leads in the request's term.
+// awaitBack delays a request until the member answers heartbeats again. The library soon retries
+// heartbeats, but it retries entries and snapshots with exponential back-off, up to every ten
+// seconds, and a returning member would be useless for that long. awaitBack gives up when the
+// member has been removed or moved, or when this replica no longer leads in the request's term.
 func (t *Transport) awaitBack(id raft.ServerID, target raft.ServerAddress, term uint64) error {
 	back := t.waitBegins(string(id))
 	if back == nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// replication counts the library's requests that replicate the log to a member, apart from those on
-// pipelines.
+// replication counts the library's requests that replicate the log to a member, except for requests
+// on pipelines.
 type replication struct {
 	begun, running int
 	// held is the listed address that is being replaced, see Hold.
@@ -17,16 +17,16 @@ type replication struct {
 }
 
 // Hold stops the replication to a member at its listed address until release is called. While an
-// address is replaced, the library reads it without a lock after a successful append request and when
-// a pipeline fails. Heartbeats continue, so the leader keeps its majority.
+// address is replaced, the library reads that address without a lock after a successful append
+// request and when a pipeline fails. Heartbeats continue, so the leader keeps its majority.
 func (t *Transport) Hold(ctx context.Context, id, listed string) (release func(), err error) {
 	t.mu.Lock()
 	r := t.replicationTo(id)
 	r.held = listed
 	begun := r.begun
-	// A running request will fail, and the library closes a pipeline after its last look at the
-	// address. Otherwise it may still look at the address because of the last request, until it
-	// begins the next one. It never replicates to this member itself.
+	// Wait until the library has stopped reading the address. A running request will fail, and a
+	// pipeline is closed after the last read. Without either, the library may read the address
+	// until it begins its next request. The library never replicates to this member itself.
 	quiet := id == t.cfg.ID || r.running > 0 || t.hasPipeline(id)
 	t.mu.Unlock()
 	release = func() {

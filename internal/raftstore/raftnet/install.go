@@ -16,8 +16,8 @@ import (
 )
 
 // InstallSnapshot implements wherryv1.RaftServer. The library reads the data on its main goroutine,
-// so this replica grants no votes while the read blocks. Therefore it must not wait for a leader
-// that has gone silent.
+// so this replica grants no votes while the read blocks. Therefore the read must not wait for a
+// leader that has gone silent.
 func (v *service) InstallSnapshot(
 	stream grpc.ClientStreamingServer[wherryv1.InstallSnapshotRequest, wherryv1.InstallSnapshotResponse],
 ) error {

@@ -81,8 +81,8 @@ func (t *Transport) connect(id, address string) (*Peer, error) {
 	return &Peer{ID: id, Address: address, t: t, control: control, bulk: bulk}, nil
 }
 
-// drop closes and discards connections that went silent, so that the next request opens new ones
-// instead of waiting for the TCP timeout.
+// drop closes and discards connections that went silent, so that the next request opens new
+// connections instead of waiting for the TCP timeout.
 func (t *Transport) drop(p *Peer) {
 	t.mu.Lock()
 	if t.peers[p.ID] == p {
@@ -107,7 +107,7 @@ func closeConn(conn grpc.ClientConnInterface) {
 }
 
 // failed wraps an error. It also discards connections that went silent or that are in gRPC's
-// exponential back-off, so that a returning member is reached immediately. Raft limits how often it
+// exponential back-off, so that a returning member is reached immediately. Raft limits the rate of
 // retries.
 func (p *Peer) failed(err error) error {
 	if errors.Is(err, errSilent) || waits(p.control) || waits(p.bulk) {
@@ -122,8 +122,8 @@ func waits(conn grpc.ClientConnInterface) bool {
 	return ok && c.GetState() == connectivity.TransientFailure
 }
 
-// heartbeatStream returns the stream for heartbeats; entryStream returns the one for entries outside a
-// pipeline.
+// heartbeatStream returns the stream for heartbeats; entryStream returns the stream for entries
+// outside a pipeline.
 func (p *Peer) heartbeatStream() (*appendStream, error) {
 	return p.streamOn(&p.heartbeats, p.control, p.t.cfg.CallTimeout, 16)
 }

@@ -44,7 +44,8 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 		t: t, id: id, stream: s, wake: make(chan struct{}, 1), closed: make(chan struct{}),
 		ready: make(chan raft.AppendFuture, pipelineRoom),
 	}
-	// Registering the pipeline is part of the request, so that Hold notices either of them.
+	// Register the pipeline within the request, so that Hold always sees the request or the
+	// pipeline.
 	if err := t.replicate(id, target, func() error {
 		t.mu.Lock()
 		defer t.mu.Unlock()

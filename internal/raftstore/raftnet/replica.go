@@ -28,7 +28,7 @@ type Config struct {
 	FindInterval time.Duration
 }
 
-// Log is what the transport needs of the log.
+// Log is the part of the log that the transport uses.
 type Log interface {
 	// Durable returns the index up to which the log survives a power failure. Higher commit indexes
 	// are not announced to anyone.
@@ -38,11 +38,12 @@ type Log interface {
 	Wait(end <-chan struct{}, index uint64) error
 }
 
-// Replica is what the transport needs of the store.
+// Replica is the part of the store that the transport uses.
 type Replica interface {
 	// Raft returns the library's instance, or nil until it has started.
 	Raft() *raft.Raft
-	// Err returns the reason why this member must neither send nor confirm anything more, or nil.
+	// Err returns the error that has stopped this member, or nil. A stopped member must neither
+	// send nor confirm entries.
 	Err() error
 	// VotedAgainst reports whether this member has recently voted for another candidate in a term.
 	VotedAgainst(term uint64, candidate string) bool
@@ -57,6 +58,6 @@ type Replica interface {
 	// ReadIndex returns a revision that includes every write acknowledged before the call. It fails
 	// if this member does not lead.
 	ReadIndex(ctx context.Context) (uint64, error)
-	// Change makes a change to the members, requested by one of them.
+	// Change makes a membership change that another member has requested.
 	Change(ctx context.Context, change *wherryv1.ChangeRequest) error
 }

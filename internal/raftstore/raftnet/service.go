@@ -103,7 +103,8 @@ func submitAs[T any](v *service, ctx context.Context, h *wherryv1.RaftHeader, co
 const maxAnswers = 64
 
 // Append implements wherryv1.RaftServer. Raft processes the next request while the disk still syncs
-// the previous one: each answer waits, in order, until the entries that it confirms are durable.
+// the previous request: each answer waits, in order, until the entries that it confirms are
+// durable.
 func (v *service) Append(stream grpc.BidiStreamingServer[wherryv1.AppendRequest, wherryv1.AppendResponse]) error {
 	if err := v.authorize(stream.Context()); err != nil {
 		return err

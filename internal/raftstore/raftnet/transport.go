@@ -13,9 +13,9 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 )
 
-// Transport sends the Raft library's requests over gRPC, and passes on those of the other members. It
-// implements raft.Transport and raft.WithPreVote. Each peer has two connections, so that entries and
-// snapshots never delay heartbeats and votes.
+// Transport sends the Raft library's requests over gRPC, and passes the other members' requests to
+// the library. It implements raft.Transport and raft.WithPreVote. Each peer has two connections, so
+// that entries and snapshots never delay heartbeats and votes.
 type Transport struct {
 	cfg     Config
 	replica Replica
@@ -178,7 +178,7 @@ func (t *Transport) TimeoutNow(
 	})
 }
 
-// servers lists the members as this one knows them.
+// servers lists the members in this replica's configuration.
 func (t *Transport) servers() []raft.Server {
 	f := t.replica.Raft().GetConfiguration()
 	if f.Error() != nil {

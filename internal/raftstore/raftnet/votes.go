@@ -18,7 +18,7 @@ type question struct {
 
 // sendVoteRequest sends a vote or pre-vote request, whose answer may have to wait for the member's
 // disk. If the member has not answered for long, its connections may have gone silent, so the next
-// request opens new ones.
+// request opens new connections.
 func (t *Transport) sendVoteRequest(id raft.ServerID, target raft.ServerAddress, order uint64, f call) error {
 	ctx, cancel := context.WithTimeout(t.ctx, bulkTimeout)
 	defer cancel()

@@ -194,8 +194,8 @@ func testIndexes(t *testing.T, open Open) {
 	put("pods", "b", "n2")
 	commit(t, s, Del(api.Key{Resource: "jobs", Namespace: "default", Name: "c"}, store.Cond{}))
 	after := snapshot(t, s, store.At{})
-	again := snapshot(t, s, store.At{Level: store.Exactly, Revision: before.Revision()})
-	for _, snap := range []*store.Snapshot{before, again} {
+	rebuilt := snapshot(t, s, store.At{Level: store.Exactly, Revision: before.Revision()})
+	for _, snap := range []*store.Snapshot{before, rebuilt} {
 		check(snap, "o1", names(snap.OwnedBy("o1", "")), []string{"jobs c", "pods a", "pods b"})
 		check(snap, "pods of o1", names(snap.OwnedBy("o1", "pods")), []string{"pods a", "pods b"})
 		check(snap, "o2", names(snap.OwnedBy("o2", "")), []string{"pods b"})

@@ -1,5 +1,5 @@
-// Package diskfault provides disks for tests: one in memory whose power can be cut at any moment,
-// and one that makes another disk slow, full or broken.
+// Package diskfault provides disks for tests. Mem is an in-memory disk whose power can be cut at
+// any moment. Faulty makes another disk slow, full or broken.
 package diskfault
 
 import (
@@ -38,7 +38,7 @@ type Mem struct {
 	life int   // increases with each restart, which invalidates open files
 }
 
-// memDir is a directory: its present entries and the durable ones.
+// memDir is a directory: its current entries and its durable entries.
 type memDir struct {
 	names, sure map[string]*inode
 	pending     []nameChange
