@@ -120,11 +120,14 @@ test-operators: deps-bench build ## helm, operators, metrics-server and kube-sta
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_OPERATORS=$(OPERATORS) $(GO) test -count=1 -v -timeout 60m \
 		-run '$(or $(RUN),^Test(Operator|SampleController|Helm|KubeStateMetrics|MetricsServer|LikeUpstream)$$)' ./e2e/
 
-# The last version without levels: see docs/upgrade.md.
-FROM ?= fb2dc20
+# The first commit with the formats of level 1. The newer daemons get a level that exists only in tests: see docs/upgrade.md.
+FROM ?= $(shell git log --diff-filter=A --format=%h -- internal/store/testdata/level1.snapshot | tail -n 1)
+NEWER := $(CURDIR)/.cache/newer
 test-upgrade: deps-test build ## an upgrade from an older revision, machine by machine, and back, under load; FROM=
 	$(call step,upgrade from $(FROM))
-	@old=$$(scripts/older.sh $(FROM)) && WHERRY_BIN=$(CURDIR)/bin WHERRY_OLD_BIN=$$old $(GO) test -count=1 -v -timeout 30m ./e2e/upgrade
+	@rm -rf $(NEWER) && mkdir -p $(NEWER) && cp bin/{wherry,podshim,podrun} $(NEWER)
+	@CGO_ENABLED=0 $(GO) build -tags grpcnotrace -ldflags '$(LDFLAGS) -X $(dir $(INFO))level.testLevel=on' -o $(NEWER)/ ./cmd/controld ./cmd/noded
+	@old=$$(scripts/older.sh $(FROM)) && WHERRY_BIN=$(NEWER) WHERRY_OLD_BIN=$$old $(GO) test -count=1 -v -timeout 30m ./e2e/upgrade
 
 test-crash: ## 1000 power cuts under the log and under a replica, 200 under a cluster; elections on very slow disks; CUTS= CRASH_SEED=
 	$(call step,power cuts)

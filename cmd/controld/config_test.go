@@ -129,7 +129,7 @@ func TestFixedSettings(t *testing.T) {
 		t.Error(err)
 	}
 	if b, err := json.Marshal(s); err != nil || !strings.Contains(string(b), `"podCIDR":"10.244.0.0/16","serviceCIDR":"10.96.0.0/16"`) {
-		t.Errorf("older versions cannot read %s, %v", b, err)
+		t.Errorf("the settings are stored as %s, %v", b, err)
 	}
 	c.PodCIDR = "10.1.0.0/16"
 	if err := c.fixed(s); err == nil || !strings.Contains(err.Error(), "pod-cidr") || !strings.Contains(err.Error(), "10.244.0.0/16") {

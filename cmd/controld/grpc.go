@@ -11,11 +11,9 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/status"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/apiserver/descriptors"
@@ -148,9 +146,6 @@ func (d dialer) version(ctx context.Context, address string) (*wherryv1.VersionR
 	}
 	defer conn.Close()
 	v, err := wherryv1.NewClusterClient(conn).Version(ctx, &wherryv1.VersionRequest{})
-	if status.Code(err) == codes.Unimplemented { // a version that knows no levels
-		return &wherryv1.VersionResponse{Level: uint32(level.Base), DataLevel: uint32(level.Base)}, nil
-	}
 	return v, apierr.FromGRPC(err)
 }
 
@@ -181,17 +176,4 @@ func (d *controld) requestAdmissionAt(ctx context.Context, address string) error
 	}
 	_, err = wherryv1.NewClusterClient(conn).Enter(ctx, r)
 	return apierr.FromGRPC(err)
-}
-
-// renewAt renews this member's certificate at another member.
-func (d *controld) renewAt(ctx context.Context, address string, csr []byte) ([]byte, error) {
-	conn, err := d.dial.connect(address)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	r, err := wherryv1.NewClusterClient(conn).Renew(ctx, &wherryv1.RenewRequest{Csr: csr})
-	return r.GetCertificate(), apierr.FromGRPC(err)
 }

@@ -26,6 +26,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -35,6 +36,9 @@ const asControld = "WHERRY_TEST_AS_CONTROLD"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asControld) != "" {
+		if os.Getenv(withTestLevel) != "" {
+			level.Newest++
+		}
 		main()
 		return
 	}

@@ -1,16 +1,12 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/base/level"
-	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -27,21 +23,17 @@ func (h *host) setLevel(t *testing.T, l level.Level) {
 	}
 }
 
-// TestDataHasLevel checks that a member's data says which level it has, in the field that versions
-// without levels compare with 1, and that a version older than that refuses the data.
+// withTestLevel is the variable that makes controld support the level of testkit.AddLevel.
+const withTestLevel = "WHERRY_TEST_LEVEL"
+
+// TestDataHasLevel checks that a member records the cluster's level in its data, and that an older
+// version refuses the data.
 func TestDataHasLevel(t *testing.T) {
+	testkit.AddLevel(t)
+	t.Setenv(withTestLevel, "1")
 	h := initialised(t, "c1")
-	b, err := os.ReadFile(filepath.Join(member.Dir(h.dataDir()), "member.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var old struct{ Format int }
-	if err := json.Unmarshal(b, &old); err != nil || old.Format != int(level.Newest) {
-		t.Errorf("a new cluster has format %d, %v; want %d", old.Format, err, level.Newest)
-	}
-	h.setLevel(t, level.Newest+1)
-	if out, err := h.do(); err == nil || !strings.Contains(out, "this version is too old") {
-		t.Errorf("started on newer data: %v: %s", err, out)
+	if m, err := h.memberJSON(); err != nil || m.Level != level.Newest {
+		t.Errorf("a new cluster has level %d, %v; want %d", m.Level, err, level.Newest)
 	}
 	// As after a raise that this member has not recorded yet.
 	h.setLevel(t, level.Base)
@@ -55,5 +47,9 @@ func TestDataHasLevel(t *testing.T) {
 	})
 	if err := h.stop(syscall.SIGTERM); err != nil {
 		t.Error(err)
+	}
+	t.Setenv(withTestLevel, "")
+	if out, err := h.do(); err == nil || !strings.Contains(out, "this version is too old") {
+		t.Errorf("started on newer data: %v: %s", err, out)
 	}
 }

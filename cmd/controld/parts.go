@@ -34,7 +34,6 @@ func (d *controld) parts() []daemon.Part {
 		daemon.Ready("pinned keys", d.recheck),
 		daemon.Ready("CA", d.followCA),
 		daemon.Ready("member.json", d.maintainMember),
-		daemon.Ready("data key", d.fetchDataKey),
 		daemon.Ready("relay of heartbeats", d.relay),
 		daemon.Ready("events of the disk", d.recordDiskEvents),
 		daemon.Ready("aggregated APIs", d.aggregated.Run),
@@ -181,46 +180,4 @@ func (d *controld) renew(ctx context.Context) ([]byte, error) {
 	}
 	cert, _, err := d.cluster.RenewFor(ctx, d.keys.Self(), csr)
 	return cert, err
-}
-
-// dataKeyInterval is the interval at which a member checks that it has the cluster's
-// current data key.
-const dataKeyInterval = 5 * time.Second
-
-// fetchDataKey requests the data key from the other members if this one lacks it.
-// This happens once, to members from before the introduction of encryption.
-func (d *controld) fetchDataKey(ctx context.Context) error {
-	for {
-		if d.keyring.Lacks() {
-			if err := d.requestDataKey(ctx); err != nil && ctx.Err() == nil {
-				d.log.Warn("fetch data key failed; retrying", "err", err)
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(dataKeyInterval):
-		}
-	}
-}
-
-// requestDataKey renews the certificate at another member, whose response includes the
-// data key.
-func (d *controld) requestDataKey(ctx context.Context) error {
-	csr, err := d.keys.CSR(d.wanted.names, d.wanted.addrs)
-	if err != nil {
-		return err
-	}
-	all := errors.New("no other member has it")
-	for _, m := range d.raft.Members() {
-		if m.ID == d.member.ID {
-			continue
-		}
-		cert, err := d.renewAt(ctx, m.Address, csr)
-		if err == nil {
-			return d.keys.Replace(cert)
-		}
-		all = errors.Join(all, err)
-	}
-	return all
 }

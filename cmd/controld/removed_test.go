@@ -61,7 +61,13 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	found, err := cluster.Found(ca, cluster.Settings{ClusterID: "test"}, cluster.Founder{Name: "c3", Member: "c3-0", Key: c3.Self().Key})
+	own, err := c3.Agree()
+	if err != nil {
+		t.Fatal(err)
+	}
+	keyring := cluster.NewKeyring(own, c3.Self().Key)
+	found, err := cluster.Found(ca, cluster.Settings{ClusterID: "test"},
+		cluster.Founder{Name: "c3", Member: "c3-0", Key: c3.Self().Key, Public: c3.PublicDER(), Keyring: keyring})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,16 +80,11 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 		t.Errorf("the response of a member was ignored: %v", err)
 	}
 
-	own, err := c1.Agree()
-	if err != nil {
-		t.Fatal(err)
-	}
 	snap, err := state.Snapshot(t.Context(), store.At{Level: store.Any})
 	if err != nil {
 		t.Fatal(err)
 	}
-	removal, _, err := cluster.Alone(snap, cluster.NewKeyring(own, c1.Self().Key),
-		cluster.Founder{Name: "c1", Member: "c1-0", Key: c1.Self().Key})
+	removal, _, err := cluster.Alone(snap, keyring, cluster.Founder{Name: "c1", Member: "c1-0", Key: c1.Self().Key, Public: c1.PublicDER()})
 	if err != nil {
 		t.Fatal(err)
 	}

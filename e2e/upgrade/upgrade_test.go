@@ -1,7 +1,7 @@
 // Package upgrade tests two versions of Wherry beside each other: an upgrade of a cluster, machine
 // by machine, and the way back, with pods that keep running and clients that keep writing. `make
-// test-upgrade FROM=REV` builds the older programs and runs it; without $WHERRY_OLD_BIN, the
-// directory with these programs, there is nothing to do.
+// test-upgrade` builds both versions and runs the test. The newer programs support one more level
+// than a normal build, so that there is always an upgrade to finish.
 package upgrade
 
 import (
@@ -48,6 +48,13 @@ func TestUpgrade(t *testing.T) {
 	b.pods("stays")
 
 	b.install(b.new, members...)
+	b.eventually(func() error {
+		out, err := b.Exec(t.Context(), testbed.Client, filepath.Join(b.new, "wherry"), "cluster", "upgrade", "--finish")
+		if said := fmt.Sprint(out, err); err == nil || !strings.Contains(said, "node n1 supports only level") {
+			return fmt.Errorf("--finish with older nodes: %s", said)
+		}
+		return nil
+	})
 	b.install(b.new, nodes...)
 	t.Log("upgraded")
 	b.pods("late") // with the new podshim, which the older noded has to work with
@@ -63,9 +70,10 @@ func TestUpgrade(t *testing.T) {
 	b.wherry("cluster", "upgrade", "--finish")
 	after := b.wherry("cluster", "upgrade")
 	t.Logf("after it:\n%s", after)
-	if strings.Contains(before, "--finish") {
-		b.refuses("c1", "too old", "start the version that wrote it")
+	if !strings.Contains(before, "--finish") || strings.Contains(after, "--finish") {
+		t.Fatal("--finish did not raise the level")
 	}
+	b.refuses("c1")
 	b.unnoticed()
 	b.writer.check(b)
 }
@@ -232,21 +240,16 @@ func (b *bed) install(bin string, hosts ...string) {
 	}
 }
 
-// refuses starts the older controld on the data of a finished upgrade. It must stop with one of the
-// messages and leave the data as it is.
-func (b *bed) refuses(host string, messages ...string) {
+// refuses starts the older controld on the data of a finished upgrade. The program must stop and
+// leave the data unchanged.
+func (b *bed) refuses(host string) {
 	b.t.Helper()
 	ctx := b.t.Context()
 	if err := errors.Join(b.Install(ctx, host, b.old), b.Stop(ctx, host, "")); err != nil {
 		b.t.Fatal(err)
 	}
-	err := b.Start(ctx, host, "")
-	said := false
-	for _, m := range messages {
-		said = said || err != nil && strings.Contains(err.Error(), m)
-	}
-	if !said {
-		b.t.Errorf("the older controld on the data of a finished upgrade: %v, want an error with one of %q", err, messages)
+	if err := b.Start(ctx, host, ""); err == nil || !strings.Contains(err.Error(), "this version is too old") {
+		b.t.Errorf("the older controld on the data of a finished upgrade: %v", err)
 	}
 	if err := errors.Join(b.Install(ctx, host, b.new), b.Start(ctx, host, "")); err != nil {
 		b.t.Fatal(err)
@@ -303,12 +306,12 @@ func (w *writer) run(ctx context.Context) {
 	}
 }
 
-// check stops the writer and verifies through each control that every acknowledged write is there.
+// check stops the writer and verifies through each member that every acknowledged write is there.
 func (w *writer) check(b *bed) {
 	b.t.Helper()
 	w.end()
-	for _, control := range members {
-		config, err := b.RESTConfig(testbed.Client, control)
+	for _, member := range members {
+		config, err := b.RESTConfig(testbed.Client, member)
 		if err != nil {
 			b.t.Fatal(err)
 		}
@@ -329,7 +332,7 @@ func (w *writer) check(b *bed) {
 		})
 		for _, i := range w.acked {
 			if !has["w-"+strconv.Itoa(i)] {
-				b.t.Errorf("write %d of %d was acknowledged and is not on %s", i, len(w.acked), control)
+				b.t.Errorf("write %d of %d was acknowledged and is not on %s", i, len(w.acked), member)
 			}
 		}
 	}

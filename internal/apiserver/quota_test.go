@@ -14,18 +14,8 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/store"
 )
-
-// raise lets the cluster write counters.
-func (c *cluster) raise() {
-	c.t.Helper()
-	if _, err := c.store.Commit(c.t.Context(),
-		store.Command{Changes: []store.Change{c.snapshot().RaiseLevel(level.Counters)}}); err != nil {
-		c.t.Fatal(err)
-	}
-}
 
 // used returns the counted usage of a quota, with the resources in order. The status shows this usage
 // after the controller has run, or after touch has made the server recount.
@@ -67,7 +57,6 @@ func quotaPod(name, more string) string {
 
 func TestQuotaIsEnforced(t *testing.T) {
 	both(t, func(t *testing.T, c *cluster) {
-		c.raise()
 		c.must(c.create("pods", "demo", quotaPod("old", "")))
 		q := c.must(c.create("resourcequotas", "demo",
 			`{metadata: {name: q}, spec: {hard: {pods: 3, requests.cpu: 1200m, count/configmaps: 1, services.nodeports: 2}}}`)).(*corev1.ResourceQuota)
@@ -130,7 +119,6 @@ func TestQuotaIsEnforced(t *testing.T) {
 // TestStorageQuota checks that new claims and growing ones need room in the quota, also in that of their class.
 func TestStorageQuota(t *testing.T) {
 	c := local(t)
-	c.raise()
 	c.must(c.create("storageclasses.storage.k8s.io", "", `{metadata: {name: disk}, provisioner: x, allowVolumeExpansion: true}`))
 	c.must(c.create("resourcequotas", "demo", `{metadata: {name: q},
 spec: {hard: {requests.storage: 10Gi, disk.storageclass.storage.k8s.io/requests.storage: 5Gi, persistentvolumeclaims: 3}}}`))
@@ -169,7 +157,6 @@ spec: {storageClassName: %s, accessModes: [ReadWriteOnce], resources: {requests:
 // allows succeed, and the others get its error, not a conflict.
 func TestQuotaUnderLoad(t *testing.T) {
 	both(t, func(t *testing.T, c *cluster) {
-		c.raise()
 		c.must(c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {count/secrets: 7}}}`))
 		var done atomic.Int64
 		var all sync.WaitGroup
@@ -196,16 +183,9 @@ func TestQuotaUnderLoad(t *testing.T) {
 func TestQuotaChanges(t *testing.T) {
 	c := local(t)
 	c.must(c.create("secrets", "demo", `metadata: {name: a}`))
+	c.must(c.create("secrets", "demo", `metadata: {name: b}`))
 	v, err := c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {count/secrets: 0, resourcequotas: 5}}}`)
 	q := c.must(v, err).(*corev1.ResourceQuota)
-	if len(q.Status.Used) != 0 {
-		t.Errorf("an older version in the cluster could not read the counters, but the status is %v", q.Status)
-	}
-	if len(v.Warnings) != 1 || !strings.Contains(v.Warnings[0], "wherry cluster upgrade") {
-		t.Errorf("no warning that the quota is not enforced: %q", v.Warnings)
-	}
-	c.must(c.create("secrets", "demo", `metadata: {name: b}`))
-	c.raise()
 	next := q.DeepCopy()
 	next.ResourceVersion, next.Spec.Hard["count/secrets"] = "", resource.MustParse("3")
 	v, err = c.update("resourcequotas", next, "")
@@ -241,7 +221,6 @@ func TestQuotaKeys(t *testing.T) {
 		{"hugepages-2Mi", "2Mi", "pods", pod},
 	} {
 		c := local(t)
-		c.raise()
 		c.must(c.create("resourcequotas", "demo", fmt.Sprintf(`{metadata: {name: q}, spec: {hard: {%s: %s}}}`, tt.key, tt.limit)))
 		c.must(c.create(tt.resource, "demo", fmt.Sprintf(tt.text, "a")))
 		_, err := c.create(tt.resource, "demo", fmt.Sprintf(tt.text, "b"))

@@ -79,7 +79,7 @@ func (s *server) Upgrade(_ context.Context, r *wherryv1.UpgradeRequest) (*wherry
 	}
 	return &wherryv1.UpgradeResponse{
 		Level: 1, Possible: 1,
-		Members: []*wherryv1.ProgramVersion{{Name: "c1", Version: "v2", Level: 2}, {Name: "c2", Level: 1}, {Name: "c3"}},
+		Members: []*wherryv1.ProgramVersion{{Name: "c1", Version: "v2", Level: 2}, {Name: "c2", Version: "v1", Level: 1}, {Name: "c3"}},
 		Nodes:   []*wherryv1.ProgramVersion{{Name: "n1", Version: "v2", Level: 2}},
 	}, nil
 }
@@ -99,7 +99,7 @@ func (s *server) RemoveNode(_ context.Context, r *wherryv1.RemoveNodeRequest) (*
 }
 
 func (s *server) RotateTokenKey(context.Context, *wherryv1.RotateTokenKeyRequest) (*wherryv1.RotateTokenKeyResponse, error) {
-	return &wherryv1.RotateTokenKeyResponse{Key: "abc", Believed: 2}, nil
+	return &wherryv1.RotateTokenKeyResponse{Key: "abc", Accepted: 2}, nil
 }
 
 func (s *server) TransferLeadership(_ context.Context,
@@ -245,7 +245,7 @@ func TestCommands(t *testing.T) {
 		{args: "cluster members list", alsoIn: "c1     Ready          leader     10.0.0.1:7443   a1\n"},
 		{args: "cluster upgrade", out: "PROGRAM    NAME   VERSION              LEVEL\n" +
 			"controld   c1     v2                   2\n" +
-			"controld   c2     (older)              1 (too old for 2)\n" +
+			"controld   c2     v1                   1 (too old for 2)\n" +
 			"controld   c3     (does not respond)   ?\n" +
 			"noded      n1     v2                   2\n" +
 			"\nThe cluster has level 1; it can rise to 2 when all of them understand it.\n"},

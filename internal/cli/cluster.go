@@ -37,7 +37,7 @@ func (c *command) tokenCreate(address *string) *cobra.Command {
 			"that a joining machine can verify that it is connected to the right cluster. " +
 			"Keep it secret: anyone who has it can join machines.",
 		Example: "  # Join a machine as a node\n  wherry cluster token create --role node >token\n" +
-			"  noded join CONTROL:7443 --token-file token",
+			"  noded join MEMBER:7443 --token-file token",
 		RunE: run(func(ctx context.Context, _ []string) error {
 			roles := map[string]wherryv1.Role{"node": wherryv1.Role_ROLE_NODE, "control": wherryv1.Role_ROLE_CONTROL}
 			r, ok := roles[role]

@@ -71,7 +71,7 @@ func (c *command) rotateTokenKey(address *string) *cobra.Command {
 				fmt.Fprintf(c.Out, "only tokens signed with key %s are accepted\n", r.GetKey())
 				return nil
 			}
-			fmt.Fprintf(c.Out, "new tokens are signed with key %s; tokens signed with %d keys are accepted\n", r.GetKey(), r.GetBelieved())
+			fmt.Fprintf(c.Out, "new tokens are signed with key %s; tokens signed with %d keys are accepted\n", r.GetKey(), r.GetAccepted())
 			return nil
 		}),
 	}

@@ -64,7 +64,7 @@ func (c *command) printVersions(r *wherryv1.UpgradeResponse) error {
 		list    []*wherryv1.ProgramVersion
 	}{{"controld", r.GetMembers()}, {"noded", r.GetNodes()}} {
 		for _, one := range p.list {
-			version, level := cmp.Or(one.GetVersion(), "(older)"), fmt.Sprint(one.GetLevel())
+			version, level := cmp.Or(one.GetVersion(), "(unknown)"), fmt.Sprint(one.GetLevel())
 			switch {
 			case one.GetLevel() == 0:
 				version, level = "(does not respond)", "?"

@@ -24,12 +24,8 @@ func (s *Server) Source(ctx context.Context) (backup.Source, error) {
 		return backup.Source{}, err
 	}
 	src := backup.Source{Cluster: set.ClusterID, Version: s.cfg.Version, State: snap.Raw(), Now: s.cfg.Now()}
-	if s.cfg.Keyring != nil {
-		if src.Keys, _, _, err = s.cfg.Keyring.keysAt(snap); err != nil {
-			return backup.Source{}, err
-		}
-	}
-	return src, nil
+	src.Keys, _, _, err = s.cfg.Keyring.keysAt(snap)
+	return src, err
 }
 
 // Backup implements wherryv1.ClusterServer. Only cluster administrators may call it:

@@ -241,7 +241,7 @@ type joiner struct {
 func newJoiner(token pki.Token, role wherryv1.Role, name string, addrs ...netip.Addr) joiner {
 	key := must(pki.NewKey())
 	return joiner{key, &wherryv1.JoinRequest{
-		Token: token.Presented(), Role: role, Name: name, Address: "192.0.2.9:7443",
+		Token: token.Presented(), Role: role, Name: name, Address: "192.0.2.9:7443", Level: uint32(level.Base),
 		Csr: must(pki.NewCSR(key, "anything", []string{"cluster.example", name}, addrs)),
 	}}
 }

@@ -49,7 +49,7 @@ type Config struct {
 	Members Members
 	// Self is this member's id.
 	Self string
-	// Keyring is this member's keyring; if it is nil, nothing is sealed.
+	// Keyring is this member's keyring.
 	Keyring *Keyring
 	// Version is recorded in backups.
 	Version string

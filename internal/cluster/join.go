@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -321,25 +320,13 @@ func (s *Server) renew(ctx context.Context, p pki.Peer, csr pki.CSR) (cert, ca [
 	if cert, ca, err = s.sign(snap, c, &id, csr); err != nil {
 		return nil, nil, err
 	}
-	if p.Role == pki.Member {
-		id.Public = csr.PublicDER // not recorded for members that joined before sealing existed
-	}
-	wrapped, changed, err := s.cfg.Keyring.wrapKeysFor(snap, id)
-	if err != nil {
-		return nil, nil, err
-	}
-	if !changed && bytes.Equal(before.Public, id.Public) && slices.Equal(before.Names, id.Names) &&
-		slices.Equal(before.Addresses, id.Addresses) {
+	if slices.Equal(before.Names, id.Names) && slices.Equal(before.Addresses, id.Addresses) {
 		return cert, ca, nil
 	}
 	write, err := put(identityKey(p.Role, p.Name), id, store.Cond{Revision: revision})
 	if err != nil {
 		return nil, nil, err
 	}
-	changes := []store.Change{write}
-	if changed {
-		changes = append(changes, wrapped)
-	}
-	_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: changes})
+	_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{write}})
 	return cert, ca, err
 }

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"crypto/ecdh"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/seal"
+	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -42,7 +42,7 @@ type Keyring struct {
 
 	mu   sync.Mutex
 	keys map[uint32]seal.Key
-	last uint32 // the key that seals; 0 if the cluster has none
+	last uint32 // the key that seals; 0 until the state is read
 	from uint64 // the revision of the record that keys was read from
 }
 
@@ -133,16 +133,6 @@ func (k *Keyring) Keys() []seal.Key {
 	return out
 }
 
-// Lacks reports whether the cluster seals with a key that is not wrapped for this
-// member.
-func (k *Keyring) Lacks() bool {
-	k.refresh()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	_, ok := k.keys[k.last]
-	return k.last != 0 && !ok
-}
-
 // refresh reads the keys again if the state has changed them.
 func (k *Keyring) refresh() {
 	r := k.reader.Load()
@@ -213,9 +203,6 @@ func putKeys(
 				d.Wraps[hash] = w
 				continue
 			}
-			if pub == nil {
-				continue // this member requests the key when it finds that it lacks one
-			}
 			w, err := seal.Wrap(key, pub)
 			if err != nil {
 				return store.Change{}, err
@@ -227,22 +214,22 @@ func putKeys(
 	return put(dataKeysKey(), all, cond)
 }
 
-// errNoKeyHere is returned when this member has to wrap a key for another one but does
-// not have it.
-var errNoKeyHere = errors.New("this controld has not received the cluster's data key yet")
-
 // keysAt returns all data keys in a snapshot and their wraps.
 func (k *Keyring) keysAt(snap *store.Snapshot) (keys []seal.Key, wraps map[uint32]map[string][]byte, revision uint64, err error) {
 	all, revision, err := read[dataKeys](snap, dataKeysKey())
-	if err != nil || revision == 0 {
+	if err != nil {
 		return nil, nil, 0, err
+	}
+	if len(all.Keys) == 0 {
+		return nil, nil, 0, apierr.Unavailable("this controld has not received the cluster's state yet")
 	}
 	k.learn(snap)
 	wraps = map[uint32]map[string][]byte{}
 	for _, d := range all.Keys {
 		key, ok := k.key(d.ID)
 		if !ok {
-			return nil, nil, 0, apierr.Unavailable("%w; try again, or use another controld", errNoKeyHere)
+			return nil, nil, 0,
+				apierr.Unavailable("this controld has not received the cluster's data key yet; try again, or use another controld")
 		}
 		keys, wraps[d.ID] = append(keys, key), d.Wraps
 	}
@@ -257,32 +244,21 @@ func holders(snap *store.Snapshot) (map[string]*ecdh.PublicKey, error) {
 	}
 	out := map[string]*ecdh.PublicKey{}
 	for _, id := range members {
-		if out[id.Key], err = id.publicKey(); err != nil {
-			return nil, err
+		if out[id.Key], err = seal.PublicKey(id.Public); err != nil {
+			return nil, fmt.Errorf("member %s: %w", id.Member, err)
 		}
 	}
 	return out, nil
 }
 
-func (i identity) publicKey() (*ecdh.PublicKey, error) {
-	if len(i.Public) == 0 {
-		return nil, nil
-	}
-	pub, err := seal.PublicKey(i.Public)
-	if err != nil {
-		return nil, fmt.Errorf("member %s: %w", i.Member, err)
-	}
-	return pub, nil
-}
-
 // wrapKeysFor returns the change that wraps the data keys for a member; ok is false if
 // nothing has to change.
 func (k *Keyring) wrapKeysFor(snap *store.Snapshot, id identity) (c store.Change, ok bool, err error) {
-	if k == nil || len(id.Public) == 0 {
+	if id.Role != pki.Member {
 		return c, false, nil
 	}
 	keys, wraps, revision, err := k.keysAt(snap)
-	if err != nil || revision == 0 {
+	if err != nil {
 		return c, false, err
 	}
 	missing := false
@@ -296,7 +272,7 @@ func (k *Keyring) wrapKeysFor(snap *store.Snapshot, id identity) (c store.Change
 	if err != nil {
 		return c, false, err
 	}
-	if all[id.Key], err = id.publicKey(); err != nil {
+	if all[id.Key], err = seal.PublicKey(id.Public); err != nil {
 		return c, false, err
 	}
 	// If the member replaces an identity, the replaced key loses its wraps and a new data key takes
@@ -307,36 +283,34 @@ func (k *Keyring) wrapKeysFor(snap *store.Snapshot, id identity) (c store.Change
 	}
 	if before.Key != "" && before.Key != id.Key {
 		delete(all, before.Key)
-		fresh, err := seal.NewKey(keys[len(keys)-1].ID() + 1)
-		if err != nil {
+		if keys, err = withNewKey(keys); err != nil {
 			return c, false, err
 		}
-		keys = append(keys, fresh)
 	}
 	c, err = putKeys(keys, all, wraps, store.Cond{Revision: revision})
 	return c, err == nil, err
 }
 
-// rotate returns the change that introduces a new data key, wrapped for all holders
-// except the one whose key has the hash without. Older keys are kept for as long as any
-// record is sealed with them.
-func (k *Keyring) rotate(snap *store.Snapshot, without string) (c store.Change, ok bool, err error) {
-	if k == nil {
-		return c, false, nil
-	}
+// rotate returns the change that adds a new data key. The keys are wrapped for all members except the
+// member whose key has the hash exclude. Older keys stay as long as a record is sealed with them.
+func (k *Keyring) rotate(snap *store.Snapshot, exclude string) (store.Change, error) {
 	keys, wraps, revision, err := k.keysAt(snap)
-	if err != nil || revision == 0 {
-		return c, false, err
+	if err != nil {
+		return store.Change{}, err
 	}
 	all, err := holders(snap)
 	if err != nil {
-		return c, false, err
+		return store.Change{}, err
 	}
-	delete(all, without)
-	fresh, err := seal.NewKey(keys[len(keys)-1].ID() + 1)
-	if err != nil {
-		return c, false, err
+	delete(all, exclude)
+	if keys, err = withNewKey(keys); err != nil {
+		return store.Change{}, err
 	}
-	c, err = putKeys(append(keys, fresh), all, wraps, store.Cond{Revision: revision})
-	return c, err == nil, err
+	return putKeys(keys, all, wraps, store.Cond{Revision: revision})
+}
+
+// withNewKey appends a new data key to keys, which must not be empty.
+func withNewKey(keys []seal.Key) ([]seal.Key, error) {
+	key, err := seal.NewKey(keys[len(keys)-1].ID() + 1)
+	return append(keys, key), err
 }

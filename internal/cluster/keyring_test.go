@@ -14,9 +14,14 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
+// lacksKey reports whether a keyring lacks the key that the cluster seals with.
+func lacksKey(k *cluster.Keyring) bool {
+	_, err := k.Seal(&api.Record{Key: caRecord})
+	return err != nil
+}
+
 // TestNothingIsWrittenOpen checks that a keyring without a key refuses to seal rather
-// than write plaintext: before the state has arrived, it cannot know whether the
-// cluster has a key.
+// than write plaintext.
 func TestNothingIsWrittenOpen(t *testing.T) {
 	own := joiner{key: must(pki.NewKey())}
 	codec := api.NewCodec(kinds.Table(), 0)

@@ -281,14 +281,12 @@ func (s *Server) unpin(ctx context.Context, id string) error {
 		if err != nil {
 			return err
 		}
-		changes := []store.Change{{Op: store.Delete, Key: key, If: store.Cond{Revision: now.Revision}}, mark}
 		// Later writes are sealed with a key that the removed member never had.
-		keys, ok, err := s.cfg.Keyring.rotate(snap, m.Key)
+		keys, err := s.cfg.Keyring.rotate(snap, m.Key)
 		if err != nil {
 			return err
-		} else if ok {
-			changes = append(changes, keys)
 		}
+		changes := []store.Change{{Op: store.Delete, Key: key, If: store.Cond{Revision: now.Revision}}, mark, keys}
 		_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: changes})
 		var lost *store.CompareError
 		if !errors.As(err, &lost) {

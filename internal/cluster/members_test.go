@@ -40,10 +40,11 @@ func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 		t.Errorf("again: %v, %v", repeated, err)
 	}
 	c := b.with(j.key, r.GetCertificate())
-	if _, err := c.Enter(t.Context(), &wherryv1.EnterRequest{Address: "192.0.2.9:7443"}); err != nil {
+	if _, err := c.Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.admin().Enter(t.Context(), &wherryv1.EnterRequest{Address: "192.0.2.9:7443"}); !errors.Is(err, apierr.ErrForbidden) {
+	if _, err := b.admin().Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); !errors.Is(err,
+		apierr.ErrForbidden) {
 		t.Errorf("a user became a member: %v", err)
 	}
 	m, err := b.admin().Members(t.Context(), &wherryv1.MembersRequest{})
@@ -67,7 +68,7 @@ func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 	if len(b.raft.Members()) != 1 {
 		t.Errorf("members: %v", b.raft.Members())
 	}
-	if _, err := c.Enter(t.Context(), &wherryv1.EnterRequest{Address: "192.0.2.9:7443"}); err == nil ||
+	if _, err := c.Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); err == nil ||
 		!strings.Contains(err.Error(), "removed") {
 		t.Errorf("a removed member was added again: %v", err)
 	}
@@ -78,7 +79,8 @@ func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 	if r, err = b.join(token, j); err != nil {
 		t.Fatalf("joining again with a new key: %v", err)
 	}
-	if _, err := b.with(j.key, r.GetCertificate()).Enter(t.Context(), &wherryv1.EnterRequest{Address: "192.0.2.9:7443"}); err != nil {
+	if _, err := b.with(j.key, r.GetCertificate()).Enter(t.Context(),
+		&wherryv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); err != nil {
 		t.Errorf("entering again: %v", err)
 	}
 	for _, check := range []func(pki.Peer) error{b.pins.Check, b.pins.CheckRaft} {
@@ -126,7 +128,7 @@ func TestReplace(t *testing.T) {
 	enter := func(j joiner, r *wherryv1.JoinResponse, id string) {
 		t.Helper()
 		if _, err := b.with(j.key, r.GetCertificate()).Enter(t.Context(),
-			&wherryv1.EnterRequest{Address: address, MemberId: id}); err != nil {
+			&wherryv1.EnterRequest{Level: 1, Address: address, MemberId: id}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -172,7 +174,7 @@ func TestReplace(t *testing.T) {
 		t.Errorf("members %v, want %s", got, anew)
 	}
 	if _, err := b.with(wiped.key, two.GetCertificate()).Enter(t.Context(),
-		&wherryv1.EnterRequest{Address: address, MemberId: "c1-0"}); !errors.Is(err, apierr.ErrBadRequest) {
+		&wherryv1.EnterRequest{Level: 1, Address: address, MemberId: "c1-0"}); !errors.Is(err, apierr.ErrBadRequest) {
 		t.Errorf("a member entered with another member's ID: %v", err)
 	}
 }

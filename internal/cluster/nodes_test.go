@@ -195,7 +195,8 @@ func TestRemovedMemberJoinsAsNode(t *testing.T) {
 	}
 	// A certificate that the CA signed is not enough: the key must be pinned.
 	forged := b.as(pki.MemberRequest("c9", nil, nil))
-	if _, err := forged.Enter(t.Context(), &wherryv1.EnterRequest{Address: "192.0.2.66:7443"}); !errors.Is(err, apierr.ErrUnauthorized) {
+	if _, err := forged.Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: "192.0.2.66:7443"}); !errors.Is(err,
+		apierr.ErrUnauthorized) {
 		t.Errorf("a member whose key is not pinned was added: %v", err)
 	}
 }
@@ -244,7 +245,7 @@ func TestIdentify(t *testing.T) {
 func TestTokenKey(t *testing.T) {
 	b := newBed(t)
 	if r, err := b.admin().RotateTokenKey(t.Context(), &wherryv1.RotateTokenKeyRequest{}); err != nil || r.GetKey() != "k2" ||
-		r.GetBelieved() != 2 {
+		r.GetAccepted() != 2 {
 		t.Errorf("%v, %v", r, err)
 	}
 	m := b.machine(b.token(node, 0), "n1")

@@ -168,16 +168,12 @@ func Found(a *pki.Authority, s Settings, first Founder) ([]store.Change, error) 
 	if err != nil {
 		return nil, err
 	}
-	changes := []store.Change{ca, set, pin}
-	if first.Keyring == nil {
-		return changes, nil
-	}
-	pub, err := first.identity().publicKey()
+	pub, err := seal.PublicKey(first.Public)
 	if err != nil {
 		return nil, err
 	}
 	data, err := first.Keyring.found(fresh, map[string]*ecdh.PublicKey{first.Key: pub})
-	return append(changes, data), err
+	return []store.Change{ca, set, pin, data}, err
 }
 
 // ReadSettings returns the cluster's settings from its state.

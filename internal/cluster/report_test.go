@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backup"
@@ -78,56 +77,5 @@ func TestReport(t *testing.T) {
 	}
 	if len(events) != 1 || !strings.Contains(events[0], "cluster-backup Warning RestoreDrillFailed it is damaged") {
 		t.Errorf("events %q", events)
-	}
-}
-
-// TestMemberFromBeforeSealingGetsTheKey renews the certificate of a member of which the
-// cluster has stored only the key's hash.
-func TestMemberFromBeforeSealingGetsTheKey(t *testing.T) {
-	b := newBed(t)
-	token := b.token(control, 0)
-	j := newJoiner(token, control, "c2")
-	r, err := b.join(token, j)
-	if err != nil {
-		t.Fatal(err)
-	}
-	own := keyringOf(t, j)
-	own.Use(b.store)
-	// Restore the state from before sealing: neither the public key nor a wrapped data
-	// key.
-	snap := must(b.store.Snapshot(t.Context(), store.At{}))
-	for _, key := range []api.Key{{Resource: "identities.internal.wherry", Name: "member:c2"},
-		{Resource: "datakeys.internal.wherry", Name: "cluster"}} {
-		rec, ok := snap.Get(key)
-		if !ok {
-			t.Fatalf("no %s", key)
-		}
-		var v map[string]any
-		if err := json.Unmarshal(rec.Bytes, &v); err != nil {
-			t.Fatal(err)
-		}
-		value := v["value"].(map[string]any)
-		delete(value, "public")
-		if keys, ok := value["keys"].([]any); ok {
-			wraps := keys[0].(map[string]any)["wraps"].(map[string]any)
-			delete(wraps, must(pki.KeyHash(j.key.Public())))
-		}
-		_, err := b.store.Commit(t.Context(),
-			store.Command{Changes: []store.Change{{Op: store.Put, Key: key, Record: &api.Record{Key: key, Bytes: must(json.Marshal(v))}}}})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	late := keyringOf(t, j) // the daemon restarts
-	late.Use(b.store)
-	if !late.Lacks() {
-		t.Fatal("the member already has the key")
-	}
-	csr := must(pki.NewCSR(j.key, "c2", nil, nil))
-	if _, err := b.with(j.key, r.GetCertificate()).Renew(t.Context(), &wherryv1.RenewRequest{Csr: csr}); err != nil {
-		t.Fatal(err)
-	}
-	if late.Lacks() {
-		t.Error("the member still lacks the key after it requested it")
 	}
 }

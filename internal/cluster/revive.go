@@ -58,21 +58,17 @@ func Alone(snap *store.Snapshot, k *Keyring, survivor Founder) (c store.Command,
 	}
 	c.Changes = append(c.Changes, pin)
 	keys, wraps, _, err := k.keysAt(snap)
-	if err != nil || len(keys) == 0 {
-		return c, others, err
-	}
-	pub, err := survivor.identity().publicKey()
 	if err != nil {
 		return c, nil, err
 	}
-	if pub != nil {
-		// The removed members know the old keys. Later writes are sealed with a key
-		// that they never had, and existing records are sealed again soon.
-		fresh, err := seal.NewKey(keys[len(keys)-1].ID() + 1)
-		if err != nil {
-			return c, nil, err
-		}
-		keys = append(keys, fresh)
+	pub, err := seal.PublicKey(survivor.Public)
+	if err != nil {
+		return c, nil, err
+	}
+	// The removed members know the old keys. Later writes are sealed with a new key, and Reseal
+	// rewrites the existing records.
+	if keys, err = withNewKey(keys); err != nil {
+		return c, nil, err
 	}
 	data, err := putKeys(keys, map[string]*ecdh.PublicKey{survivor.Key: pub}, wraps, store.Cond{})
 	c.Changes = append(c.Changes, data)

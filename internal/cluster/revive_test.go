@@ -31,7 +31,7 @@ func TestRevivedClusterHasAnotherKey(t *testing.T) {
 	}
 	theirs := keyringOf(t, lost)
 	theirs.Use(b.store)
-	if theirs.Lacks() {
+	if lacksKey(theirs) {
 		t.Fatal("the old member lacks the old key")
 	}
 	file := filepath.Join(t.TempDir(), "backup")

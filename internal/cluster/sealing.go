@@ -65,8 +65,8 @@ func (s *Server) sealAll(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	keys, _, revision, err := s.cfg.Keyring.keysAt(snap)
-	if err != nil || revision == 0 {
+	keys, _, _, err := s.cfg.Keyring.keysAt(snap)
+	if err != nil {
 		return snap.Revision(), err
 	}
 	newest := keys[len(keys)-1].ID()
@@ -109,7 +109,7 @@ func stale(snap *store.Snapshot, newest uint32) (out []*api.Record, more bool) {
 	size := 0
 	for _, resource := range resources {
 		for r := range raw.Scan(resource, "", api.Key{}) {
-			if id, err := seal.KeyOf(r.Bytes); seal.Is(r.Bytes) && (err != nil || id == newest) {
+			if id, err := seal.KeyOf(r.Bytes); err != nil || id == newest {
 				continue // unreadable records are left alone
 			}
 			open, ok := snap.Get(r.Key)
@@ -192,7 +192,7 @@ func (s *Server) RotateTokenKey(ctx context.Context, r *wherryv1.RotateTokenKeyR
 		return nil, err
 	}
 	s.cfg.Log.Info("token key rotated", "key", id, "accepted", accepted)
-	return &wherryv1.RotateTokenKeyResponse{Key: id, Believed: int32(accepted)}, nil //nolint:gosec // a few
+	return &wherryv1.RotateTokenKeyResponse{Key: id, Accepted: int32(accepted)}, nil //nolint:gosec // a few
 }
 
 // RotateSealingKey implements wherryv1.ClusterServer.
@@ -205,11 +205,9 @@ func (s *Server) RotateSealingKey(ctx context.Context, _ *wherryv1.RotateSealing
 		if err != nil {
 			return nil, err
 		}
-		change, ok, err := s.cfg.Keyring.rotate(snap, "")
+		change, err := s.cfg.Keyring.rotate(snap, "")
 		if err != nil {
 			return nil, err
-		} else if !ok {
-			return nil, apierr.Unavailable("the cluster has no sealing key")
 		}
 		_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{change}})
 		var lost *store.CompareError

@@ -159,11 +159,8 @@ func TestJoinAndRemovalChangeWhoHasTheKeys(t *testing.T) {
 		t.Fatalf("after a join, wrapped to %v", w)
 	}
 	theirs := keyringOf(t, j)
-	if err := theirs.Lacks(); err {
-		t.Error("a keyring without a state lacks something")
-	}
 	theirs.Use(b.store)
-	if theirs.Lacks() {
+	if lacksKey(theirs) {
 		t.Error("the new member lacks the key")
 	}
 	raw, _ := must(b.store.Snapshot(t.Context(), store.At{})).Raw().Get(key)

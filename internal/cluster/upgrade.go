@@ -29,7 +29,7 @@ const (
 // checkLevel returns an error if a joining machine's program does not support the cluster's
 // level.
 func checkLevel(snap *store.Snapshot, announced uint32) error {
-	if err := level.Announced(announced).Check(snap.Level()); err != nil {
+	if err := level.Level(announced).Check(snap.Level()); err != nil {
 		return apierr.New(apierr.ErrConflict, "%w", err)
 	}
 	return nil

@@ -14,9 +14,11 @@ import (
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 func TestUpgrade(t *testing.T) {
+	testkit.AddLevel(t)
 	b := newBed(t)
 	const c2 = "192.0.2.2:7443"
 	b.raft.members = append(b.raft.members, raftstore.Member{ID: "c2-0", Address: c2, Voter: true})

@@ -46,7 +46,6 @@ func TestContract(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s := &script{bases: bases, vars: map[string]string{}, began: time.Now()}
 					s.cluster = newCluster(t, func(cfg *controllers.Config) { cfg.Metrics = s })
-					s.allowCounters()
 					s.sick["sick"], s.codes["ok"], s.codes["bad"] = true, 0, 1
 					pass(settle)
 					s.play(lines[1:])

@@ -167,12 +167,12 @@ func issued(c *cluster, name string) *x509.Certificate {
 }
 
 // TestReservedSubjects checks that certificates for privileged groups cannot be
-// requested, and that a request that an older version accepted is not signed.
+// requested, and that a request that bypassed admission is not signed.
 func TestReservedSubjects(t *testing.T) {
 	testkit.Leaks(t)
 	c := newCluster(t, nil)
 	for _, group := range []string{authz.Masters, authz.Nodes, authz.Members} {
-		name := "old-" + strings.ReplaceAll(group, ":", "-")
+		name := "reserved-" + strings.ReplaceAll(group, ":", "-")
 		r, _ := asked(t, name, certificatesv1.KubeAPIServerClientSignerName,
 			pkix.Name{CommonName: "jane", Organization: []string{"a", group}}, 0,
 			certificatesv1.UsageClientAuth)

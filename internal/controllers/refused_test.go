@@ -11,9 +11,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/wherry-project/wherry/internal/base/level"
-	"github.com/wherry-project/wherry/internal/store"
 )
 
 // workloadOf returns the manifest of a Deployment, StatefulSet or DaemonSet; more is YAML of its spec.
@@ -28,15 +25,9 @@ func batchOf(name, more string) string {
 		template: {spec: {restartPolicy: Never, containers: [{name: c, image: %[1]s}]}}, %s}}`, name, more)
 }
 
-// allowCounters raises the level of the cluster to the level that quotas need.
-func (c *cluster) allowCounters() {
-	must(c.store.Commit(c.t.Context(), store.Command{Changes: []store.Change{c.store.Mem().Snapshot().RaiseLevel(level.Counters)}}))
-}
-
 // quota limits the number of pods.
 func (c *cluster) quota(pods int) {
 	c.t.Helper()
-	c.allowCounters()
 	c.make(&corev1.ResourceQuota{}, fmt.Sprintf(`{metadata: {name: q, namespace: default}, spec: {hard: {pods: %d}}}`, pods))
 }
 

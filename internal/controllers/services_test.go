@@ -11,8 +11,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
-	"github.com/wherry-project/wherry/internal/base/level"
-	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -58,7 +56,6 @@ func TestServiceCIDR(t *testing.T) {
 
 func TestLoadBalancerFinalizer(t *testing.T) {
 	c := newCluster(t, nil)
-	must(c.store.Commit(t.Context(), store.Command{Changes: []store.Change{c.store.Mem().Snapshot().RaiseLevel(level.Finalizers)}}))
 	const set = "[service.kubernetes.io/load-balancer-cleanup]"
 	want := func(name, text string) {
 		t.Helper()

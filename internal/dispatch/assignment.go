@@ -7,14 +7,12 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/settings"
-	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
 // tracker computes a node's assignment in one session, and its changes.
 type tracker struct {
 	node    string
-	level   level.Level // the level that the node supports
 	encoder *assignment.Encoder
 	// own maps the node's own objects, such as its pods, to the objects that each references.
 	own map[api.Key][]api.Key
@@ -25,12 +23,9 @@ type tracker struct {
 	policies map[api.Key]*policy
 }
 
-func newTracker(node string, understands level.Level, encoder *assignment.Encoder) *tracker {
-	return &tracker{node: node, level: understands, encoder: encoder}
+func newTracker(node string, encoder *assignment.Encoder) *tracker {
+	return &tracker{node: node, encoder: encoder}
 }
-
-// knows reports whether the node's version knows the kind of a record.
-func (t *tracker) knows(r *api.Record) bool { return t.level >= assignment.KindOf(r.Resource).Since }
 
 // diff is a set of changes for the node.
 type diff struct {
@@ -211,9 +206,6 @@ func (t *tracker) messages(revision uint64, full bool, d diff) []*wherryv1.Delta
 	out := []*wherryv1.Delta{cur}
 	size := 0
 	for _, r := range d.put {
-		if !t.knows(r) {
-			continue
-		}
 		if size > maxDelta {
 			cur.More = true
 			cur = &wherryv1.Delta{Revision: revision, Full: full}
@@ -225,9 +217,6 @@ func (t *tracker) messages(revision uint64, full bool, d diff) []*wherryv1.Delta
 		size += len(object.GetValue()) + 128
 	}
 	for _, r := range d.remove {
-		if !t.knows(r) {
-			continue
-		}
 		cur.Remove = append(cur.Remove, &wherryv1.ObjectName{Resource: r.Resource, Namespace: r.Namespace, Name: r.Name, Uid: r.UID})
 	}
 	return out

@@ -176,7 +176,7 @@ func TestConnectWithSomeVerbs(t *testing.T) {
 	web := onNode("web", "n1")
 	web.Status.PodIP = "10.244.0.1"
 	m.write(web)
-	session := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1"})
+	session := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1", Level: 1})
 	m.next(session) // the welcome
 	m.delta(session)
 	go func() { // ends with the session

@@ -24,7 +24,7 @@ func relayServer(leads bool, u api.User) *Server {
 
 func TestNodesThatReachOnlyAFollowerAreHeardOf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		leader := relayServer(true, api.User{Name: "system:wherry:control:c2", Groups: []string{authz.Members}})
+		leader := relayServer(true, api.User{Name: "system:wherry:member:c2", Groups: []string{authz.Members}})
 		follower := relayServer(false, api.User{})
 		leader.Lead()
 		ctx, cancel := context.WithCancel(t.Context())

@@ -30,10 +30,8 @@ const (
 // rules records which endpoint slices a node has applied. It outlives the node's session, since the
 // rules stay in place while noded restarts.
 type rules struct {
-	mu sync.Mutex
-	// reports means that the node reports the revisions that it has applied.
-	reports bool
-	heard   time.Time // when the node's last message arrived
+	mu    sync.Mutex
+	heard time.Time // when the node's last message arrived
 	// seen is the revision up to which the node's assignment was sent. sent is the revision of the
 	// newest endpoint slice in that assignment.
 	seen, sent uint64
@@ -64,8 +62,8 @@ func (r *rules) update(change func()) {
 }
 
 // begin starts a new session, whose assignment is sent from the beginning.
-func (r *rules) begin(reports bool) {
-	r.update(func() { r.reports, r.heard, r.seen, r.sent, r.applied = reports, time.Now(), 0, 0, 0 })
+func (r *rules) begin() {
+	r.update(func() { r.heard, r.seen, r.sent, r.applied = time.Now(), 0, 0, 0 })
 }
 
 // wasSent records that the node was sent its assignment up to a revision, with the changes in d.
@@ -81,11 +79,11 @@ func (r *rules) wasSent(upTo uint64, d diff) {
 }
 
 // await waits until the node has applied the endpoint slices up to a revision. It does not wait for
-// nodes that are gone or do not report.
+// nodes that are gone.
 func (r *rules) await(ctx context.Context, revision uint64) error {
 	for {
 		r.mu.Lock()
-		if !r.reports || time.Since(r.heard) > absentAfter || r.seen >= revision && r.applied >= min(r.sent, revision) {
+		if time.Since(r.heard) > absentAfter || r.seen >= revision && r.applied >= min(r.sent, revision) {
 			r.mu.Unlock()
 			return nil
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/wherry-project/wherry/internal/dispatch"
 )
 
-// TestLeaveServices checks that a pod may end when the slices no longer offer it and the nodes that
-// report their rules have applied these slices.
+// TestLeaveServices checks that a pod may end when the slices no longer offer it and the nodes
+// have applied these slices.
 func TestLeaveServices(t *testing.T) {
 	yes, no := true, false
 	slice := func(name string, ready, terminating *bool) *discoveryv1.EndpointSlice {
@@ -23,21 +23,19 @@ func TestLeaveServices(t *testing.T) {
 		}}}
 	}
 	for _, c := range []struct {
-		name    string
-		reports bool
-		pod     string
-		ending  *discoveryv1.EndpointSlice // nil: the pod is in no slice that changes
+		name   string
+		pod    string
+		ending *discoveryv1.EndpointSlice // nil: the pod is in no slice that changes
 	}{
-		{"not ready", true, "pod-1", slice("web", &no, &no)},
-		{"terminating, but published", true, "pod-1", slice("web", &yes, &yes)},
-		{"removed from the slice", true, "pod-1", &discoveryv1.EndpointSlice{ObjectMeta: meta("web")}},
-		{"an older node", false, "pod-1", slice("web", &no, &yes)},
-		{"in no service", true, "pod-2", nil},
+		{"not ready", "pod-1", slice("web", &no, &no)},
+		{"terminating, but published", "pod-1", slice("web", &yes, &yes)},
+		{"removed from the slice", "pod-1", &discoveryv1.EndpointSlice{ObjectMeta: meta("web")}},
+		{"in no service", "pod-2", nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := newMember(t, n1())
 			m.write(slice("web", &yes, &no), slice("api", &no, &yes))
-			s := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1", ReportsRules: c.reports})
+			s := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1", Level: 1})
 			apply := func() {
 				t.Helper()
 				r := m.next(s)
@@ -69,8 +67,6 @@ func TestLeaveServices(t *testing.T) {
 			if c.ending != nil {
 				waits("the slice changed")
 				m.write(c.ending)
-			}
-			if c.ending != nil && c.reports {
 				waits("the node applied the slice")
 				apply()
 			}

@@ -40,7 +40,6 @@ const (
 type session struct {
 	s      *Server
 	node   string
-	level  level.Level // the level that the node supports
 	user   api.User
 	writer APIWriter
 	stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]
@@ -82,8 +81,8 @@ func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest
 	}
 	se := &session{
 		s: s, node: node, user: u, writer: s.cfg.As(u), stream: stream, cancel: cancel,
-		level: level.Announced(hello.GetLevel()), rules: s.rulesOf(node),
-		down: make(chan *wherryv1.SessionResponse, downQueue), calls: map[string]chan *wherryv1.ImagesReply{}, ignored: map[string]bool{},
+		rules: s.rulesOf(node),
+		down:  make(chan *wherryv1.SessionResponse, downQueue), calls: map[string]chan *wherryv1.ImagesReply{}, ignored: map[string]bool{},
 	}
 	se.status = newReports(se)
 	return se.run(ctx, hello, silent)
@@ -130,7 +129,7 @@ func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.
 	}
 	se.down <- &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_Welcome{Welcome: se.welcome(node)}}
 	se.s.enter(se)
-	se.rules.begin(hello.GetReportsRules())
+	se.rules.begin()
 	defer se.s.leave(se)
 	se.s.recordHeartbeat(se.node)
 	se.s.cfg.Log.Info("node connected", "node", se.node)
@@ -159,10 +158,11 @@ func (se *session) register(ctx context.Context, hello *wherryv1.Hello) (*corev1
 	if err != nil {
 		return nil, err
 	}
-	if err := se.level.Check(snap.Level()); err != nil {
+	supported := level.Level(hello.GetLevel())
+	if err := supported.Check(snap.Level()); err != nil {
 		return nil, apierr.New(apierr.ErrConflict, "%w", err)
 	}
-	metav1.SetMetaDataAnnotation(&want.ObjectMeta, level.Annotation, se.level.String())
+	metav1.SetMetaDataAnnotation(&want.ObjectMeta, level.Annotation, supported.String())
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	obj, err := se.writer.RegisterNode(ctx, want)
@@ -265,7 +265,7 @@ func (se *session) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t, from := newTracker(se.node, se.level, &se.s.encoder), first.Revision()
+	t, from := newTracker(se.node, &se.s.encoder), first.Revision()
 	all := t.full(first)
 	if err := se.deltas(ctx, t.messages(from, true, all)); err != nil {
 		return err

@@ -325,7 +325,7 @@ func TestLargeAssignment(t *testing.T) {
 }
 
 func TestHelloIsRefused(t *testing.T) {
-	good := func() *wherryv1.Hello { return &wherryv1.Hello{Format: dispatch.Format, Node: "n1"} }
+	good := func() *wherryv1.Hello { return &wherryv1.Hello{Format: dispatch.Format, Node: "n1", Level: 1} }
 	tests := []struct {
 		name string
 		user api.User
@@ -338,7 +338,10 @@ func TestHelloIsRefused(t *testing.T) {
 		{"another format", n1(), func(m *member) stream { return m.hello(&wherryv1.Hello{Format: 99, Node: "n1"}) }, apierr.ErrBadRequest,
 			"hello.format 99 is not supported, only"},
 		{"older than the cluster's level", n1(), func(m *member) stream {
-			m.raise()
+			raise := store.Command{Changes: []store.Change{m.store.Mem().Snapshot().RaiseLevel(level.Newest + 1)}}
+			if _, err := m.store.Mem().Apply(raise); err != nil {
+				m.t.Fatal(err)
+			}
 			return m.hello(good())
 		}, apierr.ErrConflict, "this version is too old"},
 		{"another node", n1(), func(m *member) stream { return m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n2"}) },
@@ -366,36 +369,9 @@ func TestHelloIsRefused(t *testing.T) {
 	}
 }
 
-// raise raises the cluster's level to the newest.
-func (m *member) raise() {
-	m.t.Helper()
-	if _, err := m.store.Commit(m.t.Context(),
-		store.Command{Changes: []store.Change{m.store.Mem().Snapshot().RaiseLevel(level.Newest)}}); err != nil {
-		m.t.Fatal(err)
-	}
-}
-
-// TestOlderNode checks that a node from before levels gets no object of a kind that it does not know:
-// it would end its session.
-func TestOlderNode(t *testing.T) {
-	m := newMember(t, n1())
-	pod := onNode("mine", "n1")
-	pod.Spec.ServiceAccountName = "web"
-	m.write(&corev1.ServiceAccount{ObjectMeta: meta("web")}, pod)
-	if got, want := m.delta(m.welcomed()), "full +ServiceAccount/web +Pod/mine"; got != want {
-		t.Errorf("a node of today gets %q, want %q", got, want)
-	}
-	s := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1"})
-	m.next(s)
-	if got, want := m.delta(s), "full +Pod/mine"; got != want {
-		t.Errorf("an older node gets %q, want %q", got, want)
-	}
-}
-
 // TestNewerNode checks that a session skips unknown fields and messages, and logs each once.
 func TestNewerNode(t *testing.T) {
 	m := newMember(t, n1())
-	m.raise()
 	s := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1", Level: uint32(level.Newest + 1)})
 	if m.next(s).GetWelcome() == nil {
 		t.Fatal("no welcome")
@@ -485,7 +461,7 @@ func TestHeartbeats(t *testing.T) {
 func TestRemovedMembers(t *testing.T) {
 	m := newMember(t, n1())
 	m.removed.Store(&[]string{"c2"})
-	s := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1"})
+	s := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1", Level: 1})
 	if got := m.next(s).GetWelcome().GetRemovedMembers(); !slices.Equal(got, []string{"c2"}) {
 		t.Errorf("the welcome has %q", got)
 	}

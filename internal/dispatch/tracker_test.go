@@ -9,7 +9,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/kinds"
-	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -24,7 +23,7 @@ type tracked struct {
 func newTracked(t *testing.T) *tracked {
 	t.Helper()
 	codec := api.NewCodec(kinds.Table(), 1<<20)
-	c := &tracked{t, codec, store.NewLocal(codec), newTracker("n1", level.Newest, &assignment.Encoder{})}
+	c := &tracked{t, codec, store.NewLocal(codec), newTracker("n1", &assignment.Encoder{})}
 	c.tracker.full(c.snapshot())
 	return c
 }

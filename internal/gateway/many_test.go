@@ -10,8 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/base/level"
-	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
@@ -137,13 +135,6 @@ func TestWarningsAboutCustomResources(t *testing.T) {
 // objects.
 func TestQuotaOfCustomResources(t *testing.T) {
 	c := start(t, options{})
-	snap, err := c.store.Snapshot(t.Context(), store.At{})
-	if err == nil {
-		_, err = c.store.Commit(t.Context(), store.Command{Changes: []store.Change{snap.RaiseLevel(level.Newest)}})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
 	const quotas, objects = "/api/v1/namespaces/demo/resourcequotas", "/apis/example.com/v1/namespaces/demo/widgets"
 	request := func(method, path, body, want string) {
 		t.Helper()

@@ -35,9 +35,9 @@ func (n *Node) saveCheckpoints(ctx context.Context) {
 }
 
 // saveLast saves what changed while the node was stopping, so that the state is complete if the
-// machine boots without a control plane. It leaves no journal, which older versions would not read.
+// machine boots without a control plane.
 func (n *Node) saveLast() {
-	if len(n.saveChanged) > 0 || n.parts.Checkpoint.HasJournal() {
+	if len(n.saveChanged) > 0 {
 		if err := n.saveAll(); err != nil {
 			n.log.Error("save checkpoint failed", "err", err)
 		}
@@ -49,7 +49,7 @@ func (n *Node) saveLast() {
 
 // noteUnsavedLocked records the objects that the next checkpoint has to include. Only objects that all nodes get,
 // such as services, go to the journal. A change of the node's own objects replaces the checkpoint: an old Secret must
-// leave the disk, and a deleted pod must not start again if the journal is lost or an older version ignores it.
+// leave the disk, and a deleted pod must not start again if the journal is lost.
 func (n *Node) noteUnsavedLocked(changed map[api.Key]bool) {
 	for key := range changed {
 		if k := assignment.KindOf(key.Resource); k == nil || k.To != assignment.Everyone {

@@ -106,13 +106,13 @@ func TestWhatReplacesTheCheckpoint(t *testing.T) {
 	if applyAndSave(t, n, path, nodelink.Update{Revision: 3, Put: []api.Object{numberedService(1, 81)}}) {
 		t.Error("one service replaces the checkpoint")
 	}
-	<-n.saveChanged
+	n.Apply(nodelink.Update{Revision: 4, Put: []api.Object{numberedService(1, 82)}})
 	n.saveLast()
-	if next := savingNode(t, path); next.parts.Checkpoint.HasJournal() || next.revision != 3 {
-		t.Error("a node that has stopped leaves a journal")
+	if next := savingNode(t, path); next.revision != 4 {
+		t.Errorf("a node that has stopped saved revision %d", next.revision)
 	}
 	n.synced = true // there are no orphans to look for
-	applyAndSave(t, n, path, nodelink.Update{Revision: 4, Full: true})
+	applyAndSave(t, n, path, nodelink.Update{Revision: 5, Full: true})
 	if left := savingNode(t, path).objects; len(left) > 0 {
 		t.Errorf("%d objects outlive a full update", len(left))
 	}

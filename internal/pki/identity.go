@@ -20,7 +20,7 @@ const (
 	MastersGroup = "system:masters"
 	AdminUser    = "kubernetes-admin"
 
-	memberPrefix = "system:wherry:control:"
+	memberPrefix = "system:wherry:member:"
 	nodePrefix   = "system:node:"
 )
 

@@ -122,7 +122,7 @@ func TestCSR(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Key != k.Self().Key || c.User != "system:wherry:control:c1" || !slices.Equal(c.Names, []string{"new.test"}) ||
+	if c.Key != k.Self().Key || c.User != "system:wherry:member:c1" || !slices.Equal(c.Names, []string{"new.test"}) ||
 		!slices.Equal(c.Addresses, []netip.Addr{addr}) {
 		t.Errorf("csr = %+v", c)
 	}

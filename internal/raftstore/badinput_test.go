@@ -125,8 +125,8 @@ func badDirectories(t *testing.T, c *cluster, m *member) {
 		say     string
 	}{
 		"a directory of a newer version":  {format(`{"format":99,"member":"m1"}`), "start the newer version"},
-		"the directory of another member": {format(`{"format":2,"member":"m7"}`), "use the directory of this member"},
-		"the directory of a cluster":      {format(`{"format":2,"member":"m1","cluster":"there"}`), "use the directory of this cluster"},
+		"the directory of another member": {format(`{"format":1,"member":"m7"}`), "use the directory of this member"},
+		"the directory of a cluster":      {format(`{"format":1,"member":"m1","cluster":"there"}`), "use the directory of this cluster"},
 		"a snapshot of another cluster":   {snapshot("there", func([]byte) {}), "wherry cluster restore"},
 		"a snapshot of a newer version":   {snapshot("here", func(b []byte) { b[len("wherrysnapfile")]++ }), "start the newer version"},
 	} {

@@ -11,13 +11,9 @@ import (
 	"github.com/wherry-project/wherry/internal/base/level"
 )
 
-// The first byte of an encoded command is its format. Each change of the encoding needs a new number,
-// and the old formats must remain readable. A command without Add has commandFormat, so that older
-// versions can read it.
-const (
-	commandFormat  = 1
-	countingFormat = 2
-)
+// commandFormat is the first byte of an encoded command. A change of the encoding needs a new number
+// and a new level, and earlier formats must remain readable.
+const commandFormat = 1
 
 // Bits of the byte that says which conditions of a change are set.
 const (
@@ -43,11 +39,7 @@ func (c Command) Encode(l Limits) ([]byte, error) {
 		return nil, tooLarge(size, limit)
 	}
 	b := make([]byte, 0, size)
-	format := byte(commandFormat)
-	if slices.ContainsFunc(c.Changes, func(change Change) bool { return change.Op == Add }) {
-		format = countingFormat
-	}
-	b = append(b, format)
+	b = append(b, commandFormat)
 	b = binary.AppendUvarint(b, uint64(len(c.Changes)))
 	for _, change := range c.Changes {
 		b = appendChange(b, change)
@@ -152,9 +144,9 @@ func appendString(b []byte, s string) []byte {
 // DecodeCommand decodes a command. The caller may reuse b afterwards.
 func (m *Mem) DecodeCommand(b []byte) (Command, error) {
 	d := decoder{rest: b, words: m.words}
-	if format := d.byte(); !d.bad && (format < commandFormat || format > countingFormat) {
-		return Command{}, fmt.Errorf("store command has format %d, but this version supports only up to %d: "+
-			"it was written by a newer version", format, countingFormat)
+	if format := d.byte(); !d.bad && format != commandFormat {
+		return Command{}, fmt.Errorf("store command has format %d, but this version supports only %d: "+
+			"it was written by a newer version", format, commandFormat)
 	}
 	n := d.uvarint()
 	if n > uint64(len(b)) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 func raise(t *testing.T, m *Mem, to level.Level) error {
@@ -25,16 +26,17 @@ func raise(t *testing.T, m *Mem, to level.Level) error {
 }
 
 func TestLevel(t *testing.T) {
+	testkit.AddLevel(t)
 	m := NewMem(nil, Limits{})
 	before := m.Snapshot()
-	if before.Level() != level.Base || before.Allows(level.Checked) {
+	if before.Level() != level.Base || before.Allows(level.Newest) {
 		t.Errorf("an empty state has level %d", before.Level())
 	}
 	replay(t, m, randomLog(t, 1, 20))
-	if err := raise(t, m, level.Checked); err != nil {
+	if err := raise(t, m, level.Newest); err != nil {
 		t.Fatal(err)
 	}
-	if s := m.Snapshot(); s.Level() != level.Checked || !s.Allows(level.Checked) || m.Level() != level.Checked {
+	if s := m.Snapshot(); s.Level() != level.Newest || !s.Allows(level.Newest) || m.Level() != level.Newest {
 		t.Errorf("after the raise: level %d", s.Level())
 	}
 	if before.Level() != level.Base {
@@ -44,7 +46,7 @@ func TestLevel(t *testing.T) {
 		t.Errorf("the state before the raise: %v, level %d", err, past.Level())
 	}
 	copied := NewMem(nil, Limits{})
-	if err := copied.Restore(bytes.NewReader(persisted(t, m))); err != nil || copied.Level() != level.Checked {
+	if err := copied.Restore(bytes.NewReader(persisted(t, m))); err != nil || copied.Level() != level.Newest {
 		t.Errorf("restored: %v, level %d", err, copied.Level())
 	}
 }
@@ -65,10 +67,8 @@ func TestNewerLevelIsRefused(t *testing.T) {
 	}
 }
 
-// TestBaseLevelFormats compares what is written at level Base with what the last version without
-// levels wrote (testdata/base.*, never to be written again). A member of that version must be able
-// to read it, and this one must read what that version wrote. A new encoding belongs behind a new
-// level: see docs/upgrade.md.
+// TestBaseLevelFormats compares the encodings of level Base with testdata/level1.*. These files must
+// never change: a new encoding needs a new level, see docs/upgrade.md.
 func TestBaseLevelFormats(t *testing.T) {
 	key := func(name string) api.Key { return api.Key{Resource: "pods", Namespace: "demo", Name: name} }
 	pod := &api.Record{Key: key("a"), UID: "u-a", Bytes: []byte("bytes of a pod")}
@@ -81,7 +81,9 @@ func TestBaseLevelFormats(t *testing.T) {
 			{Op: Put, Key: key("a"), Record: pod},
 			{Op: Delete, Key: key("b"), If: Cond{Revision: 1, UID: "u-b"}},
 			{Op: Check, Key: key("c"), If: Cond{Absent: true}},
+			{Op: Put, Key: key("n"), Record: NewCounters(key("n"), "u-n", map[string]int64{"pods": 1})},
 		}},
+		{Changes: []Change{{Op: Add, Key: key("n"), Add: []Amount{{Counter: "pods", Add: 2, Max: 5}}}}},
 	}
 	m := NewMem(nil, Limits{})
 	var log []byte
@@ -93,10 +95,10 @@ func TestBaseLevelFormats(t *testing.T) {
 		log = append(log, b...)
 		replay(t, m, [][]byte{b})
 	}
-	if m.Revision() != 2 {
-		t.Fatalf("revision %d, want 2", m.Revision())
+	if m.Revision() != 3 {
+		t.Fatalf("revision %d, want 3", m.Revision())
 	}
-	for name, got := range map[string][]byte{"base.commands": log, "base.snapshot": image(t, m)} {
+	for name, got := range map[string][]byte{"level1.commands": log, "level1.snapshot": image(t, m)} {
 		want, err := os.ReadFile(filepath.Join("testdata", name))
 		if err != nil {
 			t.Fatal(err)

@@ -176,7 +176,7 @@ func TestRestoreRefusesDamage(t *testing.T) {
 func TestDecodeRefusesGarbage(t *testing.T) {
 	m := NewMem(nil, Limits{})
 	b := randomLog(t, 1, 1)[0]
-	if _, err := m.DecodeCommand(append([]byte{countingFormat + 1}, b[1:]...)); err == nil ||
+	if _, err := m.DecodeCommand(append([]byte{commandFormat + 1}, b[1:]...)); err == nil ||
 		!strings.Contains(err.Error(), "newer version") {
 		t.Errorf("a newer format: %v", err)
 	}

@@ -19,7 +19,7 @@ import (
 // record of an event is not stored, because it can be derived from the state.
 const (
 	snapshotMagic  = "wherrysnap"
-	snapshotFormat = 2
+	snapshotFormat = 1
 )
 
 // checksum updates a CRC-32C, which processors support in hardware.
@@ -204,7 +204,7 @@ func (m *Mem) read(from io.Reader) (state, recent, error) {
 	}
 	if format := head[len(snapshotMagic)]; format != snapshotFormat {
 		return fail(fmt.Errorf("it has format %d, but this version supports only %d: "+
-			"it was written by a newer version, or by one that is too old", format, snapshotFormat))
+			"it was written by a newer version", format, snapshotFormat))
 	}
 	st := newState()
 	var count uint64

@@ -81,8 +81,7 @@ const (
 	Delete
 	// Check only tests the condition.
 	Check
-	// Add changes counters. The key must exist. It may only be written if the snapshot allows
-	// level.Counters.
+	// Add changes counters. The key must exist.
 	Add
 )
 

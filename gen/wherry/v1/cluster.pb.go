@@ -80,7 +80,7 @@ type JoinRequest struct {
 	Csr []byte `protobuf:"bytes,4,opt,name=csr,proto3" json:"csr,omitempty"`
 	// host:7443 of a joining controld.
 	Address string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
-	// The newest level that the caller understands; 0 if it knows no levels.
+	// The newest level that the caller understands.
 	Level         uint32 `protobuf:"varint,6,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1640,7 +1640,7 @@ type RotateTokenKeyResponse struct {
 	// The ID of the new key, as in /openid/v1/jwks.
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	// The number of keys whose tokens are valid, including this one.
-	Believed      int32 `protobuf:"varint,2,opt,name=believed,proto3" json:"believed,omitempty"`
+	Accepted      int32 `protobuf:"varint,2,opt,name=accepted,proto3" json:"accepted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1682,9 +1682,9 @@ func (x *RotateTokenKeyResponse) GetKey() string {
 	return ""
 }
 
-func (x *RotateTokenKeyResponse) GetBelieved() int32 {
+func (x *RotateTokenKeyResponse) GetAccepted() int32 {
 	if x != nil {
-		return x.Believed
+		return x.Accepted
 	}
 	return 0
 }
@@ -2162,7 +2162,7 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x06finish\x18\x01 \x01(\bR\x06finish\"F\n" +
 	"\x16RotateTokenKeyResponse\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
-	"\bbelieved\x18\x02 \x01(\x05R\bbelieved\")\n" +
+	"\baccepted\x18\x02 \x01(\x05R\baccepted\")\n" +
 	"\x0fRotateCARequest\x12\x16\n" +
 	"\x06finish\x18\x01 \x01(\bR\x06finish\"N\n" +
 	"\x10RotateCAResponse\x12 \n" +

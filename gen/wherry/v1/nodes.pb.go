@@ -417,10 +417,8 @@ type Hello struct {
 	Revision uint64 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The node's description of itself: a k8s.io.api.core.v1.Node.
 	Registration *anypb.Any `protobuf:"bytes,6,opt,name=registration,proto3" json:"registration,omitempty"`
-	// The newest level that the node understands; 0 if it knows no levels.
-	Level uint32 `protobuf:"varint,7,opt,name=level,proto3" json:"level,omitempty"`
-	// The node sends RulesApplied.
-	ReportsRules  bool `protobuf:"varint,8,opt,name=reports_rules,json=reportsRules,proto3" json:"reports_rules,omitempty"`
+	// The newest level that the node understands.
+	Level         uint32 `protobuf:"varint,7,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -502,13 +500,6 @@ func (x *Hello) GetLevel() uint32 {
 		return x.Level
 	}
 	return 0
-}
-
-func (x *Hello) GetReportsRules() bool {
-	if x != nil {
-		return x.ReportsRules
-	}
-	return false
 }
 
 // Heartbeat reports that the node is alive. It causes no write to the store.
@@ -2429,7 +2420,7 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\rrules_applied\x18\x05 \x01(\v2\x17.wherry.v1.RulesAppliedH\x00R\frulesApplied\x12,\n" +
 	"\x05event\x18\x06 \x01(\v2\x14.wherry.v1.NodeEventH\x00R\x05event\x12;\n" +
 	"\fimages_reply\x18\a \x01(\v2\x16.wherry.v1.ImagesReplyH\x00R\vimagesReplyB\t\n" +
-	"\amessage\"\xf8\x01\n" +
+	"\amessage\"\xd3\x01\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -2437,8 +2428,7 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\aboot_id\x18\x04 \x01(\tR\x06bootId\x12\x1a\n" +
 	"\brevision\x18\x05 \x01(\x04R\brevision\x128\n" +
 	"\fregistration\x18\x06 \x01(\v2\x14.google.protobuf.AnyR\fregistration\x12\x14\n" +
-	"\x05level\x18\a \x01(\rR\x05level\x12#\n" +
-	"\rreports_rules\x18\b \x01(\bR\freportsRules\"'\n" +
+	"\x05level\x18\a \x01(\rR\x05level\"'\n" +
 	"\tHeartbeat\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\"\xb9\x01\n" +
 	"\tPodStatus\x12\x1c\n" +

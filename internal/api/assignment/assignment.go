@@ -14,7 +14,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/base/level"
 )
 
 // Audience says which nodes get the objects of a kind, and may read them.
@@ -40,9 +39,6 @@ type Kind struct {
 	// New returns an empty object. It is nil for kinds that nodes may read, as in Kubernetes, but
 	// that noded does not use yet: such kinds are not sent.
 	New func() api.Object
-	// Since is the lowest level of nodes that know the kind. Nodes of level.Base end their session when
-	// they get an unknown one; later versions skip it, so new kinds need no level.
-	Since level.Level
 	// Fields lists the fields that are sent, by their names in YAML; nil means all. A node's own
 	// Node is always sent with all fields. managedFields are never sent. A change of other fields
 	// causes no message.
@@ -71,21 +67,21 @@ var table = newIndex(
 		"metadata.name", "metadata.namespace", "metadata.labels", "addressType", "ports",
 		"endpoints.addresses", "endpoints.conditions", "endpoints.hostname", "endpoints.nodeName", "endpoints.hints",
 	}},
-	Kind{Resource: "servicecidrs.networking.k8s.io", New: empty[networkingv1.ServiceCIDR], Since: level.Checked, Fields: []string{
-		"metadata.name", "spec", "status",
+	Kind{Resource: "servicecidrs.networking.k8s.io", New: empty[networkingv1.ServiceCIDR], Fields: []string{
+		"metadata.name", "spec",
 	}},
-	Kind{Resource: "runtimeclasses.node.k8s.io", New: empty[nodev1.RuntimeClass], Since: level.Checked},
-	Kind{Resource: "csidrivers.storage.k8s.io", New: empty[storagev1.CSIDriver], Since: level.Checked},
+	Kind{Resource: "runtimeclasses.node.k8s.io", New: empty[nodev1.RuntimeClass]},
+	Kind{Resource: "csidrivers.storage.k8s.io", New: empty[storagev1.CSIDriver]},
 	Kind{Resource: "storageclasses.storage.k8s.io"},
 	Kind{Resource: "configmaps", To: Users, New: empty[corev1.ConfigMap]},
 	Kind{Resource: "secrets", To: Users, New: empty[corev1.Secret]},
-	Kind{Resource: "serviceaccounts", To: Users, New: empty[corev1.ServiceAccount], Since: level.Checked},
+	Kind{Resource: "serviceaccounts", To: Users, New: empty[corev1.ServiceAccount]},
 	Kind{Resource: "persistentvolumeclaims", To: Users, New: empty[corev1.PersistentVolumeClaim],
-		Names: names(claimNames), Since: level.Checked},
+		Names: names(claimNames)},
 	Kind{Resource: "persistentvolumes", To: Users, New: empty[corev1.PersistentVolume], Names: names(volumeNames),
-		On: volumeOn, Since: level.Checked},
-	Kind{Resource: "networkpolicies.networking.k8s.io", To: Selected, New: empty[networkingv1.NetworkPolicy], Since: level.Checked},
-	Kind{Resource: "volumeattachments.storage.k8s.io", To: Host, New: empty[storagev1.VolumeAttachment], Since: level.Checked},
+		On: volumeOn},
+	Kind{Resource: "networkpolicies.networking.k8s.io", To: Selected, New: empty[networkingv1.NetworkPolicy]},
+	Kind{Resource: "volumeattachments.storage.k8s.io", To: Host, New: empty[storagev1.VolumeAttachment]},
 	Kind{Resource: "pods", To: Host, New: empty[corev1.Pod], Names: names(PodNames)},
 )
 

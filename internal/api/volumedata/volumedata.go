@@ -121,7 +121,7 @@ func (n Node) send(ctx context.Context, method string, query url.Values, body io
 		return nil, fmt.Errorf("node %s: %s", n.Name, resp.Status)
 	}
 	if st.Reason == metav1.StatusReasonNotFound && (st.Details == nil || st.Details.Kind != "persistentvolumes") {
-		// The node is missing, or an older noded does not know these endpoints. That says nothing about the volume.
+		// The node is missing, which says nothing about the volume.
 		return nil, fmt.Errorf("node %s: %s", n.Name, st.Message)
 	}
 	return nil, fmt.Errorf("node %s: %w", n.Name, apierr.FromStatus(st))

@@ -11,7 +11,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -25,8 +24,6 @@ const (
 	// QuotaUsage is the resource of the records of counters. They have the names of their quotas. The
 	// API does not serve them.
 	QuotaUsage = "quotausage.internal.wherry"
-
-	unenforced = "ResourceQuota is not enforced until the cluster's upgrade is finished: see `wherry cluster upgrade`"
 )
 
 // Quota returns the plug-in that enforces ResourceQuotas. It runs last, on valid objects.
@@ -37,12 +34,6 @@ func chargeQuotas(r *Request) ([]store.Change, error) {
 		return nil, nil
 	}
 	q, isQuota := r.Object.(*corev1.ResourceQuota)
-	if !r.Snapshot.Allows(level.Counters) {
-		if isQuota && r.Subresource == "" {
-			r.Warnings = append(r.Warnings, unenforced)
-		}
-		return nil, nil
-	}
 	changes, err := changeUsage(r, r.Object.GetNamespace())
 	if isQuota && err == nil {
 		var counted []store.Change

@@ -106,7 +106,7 @@ func (a *Allocator) Service(s *store.Snapshot, svc, old *corev1.Service) ([]stor
 		return nil, errs
 	}
 	r := reserve(s, svc)
-	if errs := append(a.clusterIPs(r, svc), a.nodePorts(r, svc, old)...); len(errs) > 0 {
+	if errs := append(a.clusterIPs(r, svc), a.nodePorts(r, svc)...); len(errs) > 0 {
 		return nil, errs
 	}
 	if old != nil {

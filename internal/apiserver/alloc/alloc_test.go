@@ -309,11 +309,9 @@ func TestHealthCheckNodePort(t *testing.T) {
 	if err != nil || port < 30000 || port == s.Spec.Ports[0].NodePort {
 		t.Fatalf("%+v, %v", s.Spec, err)
 	}
-	// A service of an older version can have the same port, without a record.
-	if err := b.service(local("old", port), local("old", port)); err != nil {
-		t.Error(err)
+	if err := b.service(s.DeepCopy(), s); err != nil {
+		t.Errorf("an update loses the port: %v", err)
 	}
-	b.commit(b.a.Release(b.snapshot(), local("old", port)))
 	if b.service(local("b", port), nil) == nil {
 		t.Error("the port was allocated twice")
 	}

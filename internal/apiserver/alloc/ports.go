@@ -13,7 +13,7 @@ import (
 
 // nodePorts acquires the node ports that a service specifies, and then free node ports for its
 // remaining ports.
-func (a *Allocator) nodePorts(r *reservation, svc, old *corev1.Service) field.ErrorList {
+func (a *Allocator) nodePorts(r *reservation, svc *corev1.Service) field.ErrorList {
 	spec := &svc.Spec
 	balanced := spec.Type == corev1.ServiceTypeLoadBalancer
 	if !balanced && spec.Type != corev1.ServiceTypeNodePort {
@@ -32,10 +32,7 @@ func (a *Allocator) nodePorts(r *reservation, svc, old *corev1.Service) field.Er
 		}
 	}
 	if n := spec.HealthCheckNodePort; n != 0 {
-		// Older versions accepted any number, and the field is immutable.
-		if bad := a.givenPort(r, corev1.ProtocolTCP, n, healthPath); old == nil || old.Spec.HealthCheckNodePort != n {
-			errs = append(errs, bad...)
-		}
+		errs = append(errs, a.givenPort(r, corev1.ProtocolTCP, n, healthPath)...)
 	}
 	free := func(protocol corev1.Protocol, preferred int32, at *field.Path) int32 {
 		n, ok := a.freePort(r, protocol, preferred)

@@ -1,8 +1,7 @@
-// Package level numbers what a cluster may write: to its log, its snapshots, its objects and its
+// Package level numbers the formats that a cluster may write to its log, snapshots, objects and
 // sessions. The replicated state holds the cluster's level. `wherry cluster upgrade --finish`
-// raises it when all members and nodes understand the new one, and nothing lowers it. Until then,
-// every program writes only what the older version can read, so the way back to that version
-// remains open.
+// raises the level when all members and nodes support the new one; nothing lowers it. Until then,
+// every program writes only formats that the older version can read, so a downgrade stays possible.
 package level
 
 import (
@@ -10,49 +9,48 @@ import (
 	"strconv"
 )
 
-// Level is a level of a cluster, or the newest one that a program understands.
+// Level is the level of a cluster, or the highest level that a program supports.
 type Level uint32
 
 const (
-	// Base is the level of versions that know no levels.
+	// Base has the formats of the first version.
 	Base Level = 1
-	// Checked makes programs that are older than the cluster's level refuse its data. Versions at
-	// Base check only the format number in member.json, which is the level.
-	Checked Level = 2
-	// Counters allows store commands that add to counters (store.Add), and so the enforcement of
-	// ResourceQuotas.
-	Counters Level = 2
-	// Finalizers allows the finalizer on Services of type LoadBalancer, which older versions would
-	// never remove.
-	Finalizers Level = 2
 
-	// Newest is the newest level that this version understands. New clusters start with it.
-	Newest = Counters
+	highest = Base
 )
 
-// Annotation is the annotation of a Node with the newest level that its noded understands.
+// testLevel is set by the linker for `make test-upgrade`, and empty in every other build.
+var testLevel string
+
+// Newest is the highest level that this program supports. New clusters start with it. Tests of
+// upgrades add a level without new formats; nothing else may change Newest.
+var Newest = func() Level {
+	if testLevel != "" {
+		return highest + 1
+	}
+	return highest
+}()
+
+// Annotation is the annotation of a Node with the highest level that its noded supports.
 const Annotation = "internal.wherry/level"
 
-// Parse returns the level in s, or Base if s is empty or not a level: older versions announce none.
+// Parse returns the level in s, or Base if s is not a level, as for a Node that never connected.
 func Parse(s string) Level {
 	n, err := strconv.ParseUint(s, 10, 32)
 	if err != nil {
 		return Base
 	}
-	return Announced(uint32(n))
+	return max(Base, Level(n))
 }
-
-// Announced returns the level in a message. Older versions leave the field at 0.
-func Announced(n uint32) Level { return max(Base, Level(n)) }
 
 // String returns the level as a decimal number.
 func (l Level) String() string { return strconv.FormatUint(uint64(l), 10) }
 
-// Check returns an error if a program that understands levels up to l is too old for a cluster.
+// Check returns an error if a program that supports levels up to l is too old for a cluster.
 func (l Level) Check(cluster Level) error {
 	if l >= cluster {
 		return nil
 	}
-	return fmt.Errorf("this version is too old: it understands level %d, and the cluster has level %d; "+
+	return fmt.Errorf("this version is too old: it supports level %d, and the cluster has level %d; "+
 		"install the version that the cluster's other machines run", l, cluster)
 }

@@ -32,7 +32,7 @@ func (n New) Join(ctx context.Context, dataDir string, addresses []string, token
 	if err != nil {
 		return Member{}, err
 	}
-	m := Member{ID: resp.GetMemberId(), Name: n.Name, Members: resp.GetMembers(), Level: level.Announced(resp.GetLevel()),
+	m := Member{ID: resp.GetMemberId(), Name: n.Name, Members: resp.GetMembers(), Level: level.Level(resp.GetLevel()),
 		Joined: addresses}
 	if m.Settings, err = settingsOf(resp); err != nil {
 		return m, err

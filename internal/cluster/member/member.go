@@ -23,9 +23,8 @@ import (
 // of the data directory, which is created atomically.
 type Member struct {
 	// Level is the cluster's level, see [level]. A version that does not support it refuses to open
-	// the directory. This includes versions from before levels existed, which read this field as
-	// the file's format.
-	Level    level.Level      `json:"format"`
+	// the directory.
+	Level    level.Level      `json:"level"`
 	ID       string           `json:"id"`
 	Name     string           `json:"name"`
 	Settings cluster.Settings `json:"settings"`
@@ -120,7 +119,7 @@ func Open(dataDir string) (Member, *pki.KeyPair, error) {
 		return m, nil, fmt.Errorf("member.json in %s cannot be read: %w", Dir(dataDir), err)
 	}
 	if m.Level < level.Base {
-		return m, nil, fmt.Errorf("member.json in %s has no valid format: %d", Dir(dataDir), m.Level)
+		return m, nil, fmt.Errorf("member.json in %s has no valid level: %d", Dir(dataDir), m.Level)
 	}
 	if err := level.Newest.Check(m.Level); err != nil {
 		return m, nil, fmt.Errorf("%s: %w", Dir(dataDir), err)

@@ -60,9 +60,9 @@ func TestSaveAndOpen(t *testing.T) {
 func TestOpenRefuses(t *testing.T) {
 	for _, tt := range []struct{ name, json, want string }{
 		{"not JSON", `{`, "cannot be read"},
-		{"no format", `{"id":"c1-0"}`, "no valid format"},
-		{"newer", `{"format":99}`, "this version is too old"},
-		{"no identity", `{"format":1}`, "read this member's identity"},
+		{"no level", `{"id":"c1-0"}`, "no valid level"},
+		{"newer", `{"level":99}`, "this version is too old"},
+		{"no identity", `{"level":1}`, "read this member's identity"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dataDir := t.TempDir()

@@ -40,7 +40,7 @@ func (m Member) Recover(dataDir string, keys *pki.KeyPair, address string, ask f
 		return fmt.Errorf("the state on this machine does not list member %s: it was removed, or had not finished joining; "+
 			"recover another surviving member, or restore a backup; nothing was changed", m.ID)
 	}
-	survivor.Member, survivor.Public = m.ID, keys.PublicDER()
+	survivor.Member = m.ID
 	alone, _, err := cluster.Alone(snap, keyring, survivor)
 	if err != nil {
 		return err

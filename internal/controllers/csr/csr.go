@@ -125,7 +125,7 @@ func check(r *certificatesv1.CertificateSigningRequest) (*x509.CertificateReques
 	if err != nil {
 		return nil, 0, err
 	}
-	for _, group := range request.Subject.Organization { // an older version may have accepted the request
+	for _, group := range request.Subject.Organization { // admission checks this too, but such a certificate cannot be revoked
 		if slices.Contains(pki.ReservedGroups(), group) {
 			return nil, 0, fmt.Errorf("use of %s signer with %s group is not allowed", Signer, group)
 		}

@@ -21,7 +21,7 @@ func TestEvents(t *testing.T) {
 	st, events := store.NewLocal(codec), new(counted)
 	controller := New(nil, events)
 	s := &corev1.Service{Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Ports: []corev1.ServicePort{{Port: 80}}}}
-	s.Namespace, s.Name = "demo", "web"
+	s.Namespace, s.Name, s.Finalizers = "demo", "web", []string{finalizer}
 	k, _ := codec.Kinds().Of(s)
 	r, err := k.Record(s)
 	if err != nil {

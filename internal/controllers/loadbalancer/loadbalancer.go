@@ -18,7 +18,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -121,10 +120,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	maps.DeleteFunc(c.reported, func(key api.Key, _ string) bool { _, ok := results[key]; return !ok })
 	var failed error
 	for _, svc := range services {
-		if s.Allows(level.Finalizers) {
-			svc, err = c.finalize(ctx, svc, set.LoadBalancer != settings.LoadBalancerNone)
-			failed = errors.Join(failed, apierr.IgnoreNotFound(err))
-		}
+		svc, err = c.finalize(ctx, svc, set.LoadBalancer != settings.LoadBalancerNone)
+		failed = errors.Join(failed, apierr.IgnoreNotFound(err))
 		if r, ok := results[keyOf(svc)]; ok {
 			failed = errors.Join(failed, apierr.IgnoreNotFound(c.update(ctx, svc, r)))
 		}

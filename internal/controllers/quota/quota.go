@@ -14,7 +14,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -49,7 +48,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	if errors.Is(err, apierr.ErrNotFound) {
 		return 0, nil
 	}
-	if err != nil || !s.Allows(level.Counters) {
+	if err != nil {
 		return Recount, err
 	}
 	next := q.DeepCopy()

@@ -14,7 +14,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
-	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/controllers/quota"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -41,7 +40,6 @@ func TestStatusFollowsUsage(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		commit(st.Mem().Snapshot().RaiseLevel(level.Counters))
 		create(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "demo"}})
 		create(&corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q", Namespace: "demo"}, Spec: corev1.ResourceQuotaSpec{
 			Hard: corev1.ResourceList{corev1.ResourceSecrets: resource.MustParse("9")},

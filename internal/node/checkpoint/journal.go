@@ -73,6 +73,3 @@ func (s *Store) Journal() (entries [][]byte, err error) {
 	}
 	return entries, nil
 }
-
-// HasJournal reports whether entries were appended or read since the last Save.
-func (s *Store) HasJournal() bool { return s.written > 0 }

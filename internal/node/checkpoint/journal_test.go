@@ -66,7 +66,7 @@ func TestDamagedJournal(t *testing.T) {
 		check("cut off", complete[:i], i/size)
 		check("zeros at the end", append(bytes.Clone(complete[:i/size*size]), make([]byte, i)...), i/size)
 	}
-	if err := s.Save(nil); err != nil || s.HasJournal() || reopened(t, s) != "" {
+	if err := s.Save(nil); err != nil || s.written > 0 || reopened(t, s) != "" {
 		t.Errorf("Save does not discard the journal: %v", err)
 	}
 	check("left from the previous checkpoint", complete, 0)

@@ -133,7 +133,7 @@ func TestWhoMayWhat(t *testing.T) {
 			}
 		}
 	}
-	removed["system:wherry:control:c1"] = true
+	removed["system:wherry:member:c1"] = true
 	if code, text := get("member", "/pods"); code != 401 {
 		t.Errorf("a removed member, at once: %d %s", code, text)
 	}

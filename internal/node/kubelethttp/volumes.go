@@ -1,7 +1,6 @@
 package kubelethttp
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -104,7 +103,7 @@ func receiveVolume(v Volumes, w http.ResponseWriter, r *http.Request) {
 	size, err := strconv.ParseInt(query.Get("size"), 10, 64)
 	if err != nil || size <= 0 {
 		err = apierr.BadRequest("size %q: must be a number of bytes", query.Get("size"))
-	} else if err = json.Unmarshal([]byte(cmp.Or(query.Get("volume"), "{}")), &about); err != nil { // older clients do not send it
+	} else if err = json.Unmarshal([]byte(query.Get("volume")), &about); err != nil {
 		err = apierr.BadRequest("volume: must be a PersistentVolume as JSON: %v", err)
 	} else {
 		about.Name = r.PathValue("name")

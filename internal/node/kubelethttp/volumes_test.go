@@ -123,10 +123,10 @@ func TestVolumes(t *testing.T) {
 	if _, err := read("other", 0); !errors.Is(err, apierr.ErrNotFound) {
 		t.Errorf("a missing volume: %v", err)
 	}
-	older := n
-	older.URL = &url.URL{Scheme: "http", Host: "n1", Path: "/unknown/"}
-	if _, _, err := older.Read(t.Context(), "data", 0); err == nil || errors.Is(err, apierr.ErrNotFound) {
-		t.Errorf("a noded that does not serve volumes says that one is missing: %v", err)
+	unknown := n
+	unknown.URL = &url.URL{Scheme: "http", Host: "n1", Path: "/unknown/"}
+	if _, _, err := unknown.Read(t.Context(), "data", 0); err == nil || errors.Is(err, apierr.ErrNotFound) {
+		t.Errorf("an unknown path counts as a missing volume: %v", err)
 	}
 	// The reason of a refusal arrives although the client is still sending.
 	if err := n.Write(t.Context(), volume("other"), 1, bytes.NewReader(large)); !errors.Is(err, apierr.ErrAlreadyExists) {

@@ -14,7 +14,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -119,9 +118,6 @@ func (v *View) Put(obj api.Object) Change {
 		return Change{Policies: true}
 	case *networkingv1.ServiceCIDR:
 		v.ranges[o.Name] = parsePrefixes(o.Spec.CIDRs)
-		if slices.ContainsFunc(o.Status.Conditions, func(c metav1.Condition) bool { return c.Reason == "NotUsed" }) {
-			delete(v.ranges, o.Name) // an older version has stored it without any check
-		}
 		return Change{Network: true, Proxy: true}
 	case *corev1.ConfigMap:
 		if o.Namespace == settings.Key.Namespace && o.Name == settings.Key.Name {

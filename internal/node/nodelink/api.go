@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -72,7 +70,7 @@ func (l *Link) LeaveServices(ctx context.Context, pod *corev1.Pod) error {
 		}
 		_, err = wherryv1.NewNodesClient(conn).LeaveServices(ctx,
 			&wherryv1.LeaveServicesRequest{PodNamespace: pod.Namespace, PodUid: string(pod.UID)})
-		if err == nil || ctx.Err() != nil || status.Code(err) == codes.Unimplemented { // an older member
+		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		select { // the member may be restarting; another one takes over

@@ -203,9 +203,7 @@ func TestHeartbeatInterval(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		ask(1000)
-		time.Sleep(4500 * time.Millisecond)
-		ask(0) // from an older member
-		time.Sleep(time.Second)
+		time.Sleep(5500 * time.Millisecond)
 		cancel()
 		if err := <-done; err != nil {
 			t.Error(err)

@@ -133,7 +133,7 @@ func (se *session) hello() error {
 	}
 	l.order.Lock()
 	h := &wherryv1.Hello{Format: Format, Node: l.cfg.Node, BootId: l.cfg.BootID, Revision: l.revision,
-		Registration: reg, Level: uint32(level.Newest), ReportsRules: true}
+		Registration: reg, Level: uint32(level.Newest)}
 	l.order.Unlock()
 	return se.push(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Hello{Hello: h}})
 }
@@ -170,9 +170,7 @@ func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionRespo
 			se.l.signs(w.GetTokenKey())
 		}
 	case *wherryv1.SessionResponse_HeartbeatAck:
-		if every := m.HeartbeatAck.GetHeartbeatMillis(); every > 0 {
-			se.every.Store(every)
-		}
+		se.every.Store(m.HeartbeatAck.GetHeartbeatMillis())
 		se.l.adopt(m.HeartbeatAck.GetCa())
 		se.l.remove(m.HeartbeatAck.GetRemovedMembers())
 		if se.l.lead(se, m.HeartbeatAck.GetLeader()) {

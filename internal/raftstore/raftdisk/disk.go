@@ -62,21 +62,21 @@ func Open(fs raftlog.FS, dir, member, cluster, kind string, log *slog.Logger) (_
 	if err := refuseSnapshots(fs, dir, cluster); err != nil {
 		return nil, fmt.Errorf("raft data: %s: %w", dir, err)
 	}
-	if format.Format == formatBolt && kind == LogWherry {
+	if format.Log == LogBolt && kind == LogWherry {
 		if format, err = convertLog(fs, dir, format, log); err != nil {
 			return nil, err
 		}
 	}
-	if format.Format == 0 && kind == LogBolt {
-		format.Format = formatBolt
+	if format.Log == "" && kind == LogBolt {
+		format.Log = LogBolt
 		if err := writeFormat(fs, dir, format); err != nil {
 			return nil, err
 		}
 	}
-	if format.Format == formatBolt {
+	if format.Log == LogBolt {
 		err = d.openBolt(dir)
 	} else {
-		err = d.openLog(fs, dir, format.Format != 0, log)
+		err = d.openLog(fs, dir, format.Log != "", log)
 	}
 	if err != nil {
 		return nil, err
@@ -87,11 +87,11 @@ func Open(fs raftlog.FS, dir, member, cluster, kind string, log *slog.Logger) (_
 		}
 		return nil, fmt.Errorf("raft data: %s: %w", dir, err)
 	}
-	if format.Format == 0 {
+	if format.Log == "" {
 		if last, err := d.Log.LastIndex(); err != nil || last > 0 {
 			return nil, errors.Join(fmt.Errorf("raft data: %s has a log but no %s; %w", dir, formatFile, ErrDamaged), err)
 		}
-		format.Format = formatWherry // from now on the directory belongs to a member
+		format.Log = LogWherry // from now on the directory belongs to a member
 		return d, writeFormat(fs, dir, format)
 	}
 	return d, removeBolt(fs, dir, format)

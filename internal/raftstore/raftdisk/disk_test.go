@@ -76,7 +76,7 @@ func TestDamage(t *testing.T) {
 			{"the vote", "checksum is wrong", edit(t, "stable", func(b []byte) []byte { clear(b); return b })},
 			{"the vote gone", "it is missing", func(dir string) { _ = os.Remove(filepath.Join(dir, "stable")) }},
 			{"a newer format", "newer version",
-				edit(t, "format.json", func([]byte) []byte { return []byte(`{"format":3,"member":"m1"}`) })},
+				edit(t, "format.json", func([]byte) []byte { return []byte(`{"format":2,"member":"m1"}`) })},
 		})
 	})
 	t.Run("bolt", func(t *testing.T) {
@@ -86,7 +86,7 @@ func TestDamage(t *testing.T) {
 			{"the log's head", "log.db", edit(t, "log.db", func(b []byte) []byte { clear(b[:8192]); return b })},
 			{"not a log", "log.db", edit(t, "log.db", func([]byte) []byte { return []byte("hello") })},
 			{"a newer format", "newer version",
-				edit(t, "format.json", func([]byte) []byte { return []byte(`{"format":3,"member":"m1"}`) })},
+				edit(t, "format.json", func([]byte) []byte { return []byte(`{"format":2,"member":"m1"}`) })},
 		})
 	})
 }
@@ -146,6 +146,7 @@ func testDamage(t *testing.T, kind string, more damages) {
 		{"no format", "cannot be read", edit(t, "format.json", func([]byte) []byte { return nil })},
 		{"another member", "belongs to member m9",
 			edit(t, "format.json", func([]byte) []byte { return []byte(`{"format":1,"member":"m9"}`) })},
+		{"an unknown log", "unknown log", edit(t, "format.json", func([]byte) []byte { return []byte(`{"format":1,"member":"m1"}`) })},
 		{"format file gone", "no format.json", func(dir string) { _ = os.Remove(filepath.Join(dir, "format.json")) }},
 		{"snapshots gone", "newest intact snapshot ends at 0", func(dir string) { _ = os.RemoveAll(filepath.Join(dir, "snap")) }},
 	}, more...) {

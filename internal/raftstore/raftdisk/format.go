@@ -12,15 +12,14 @@ import (
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 )
 
-// The formats of a data directory: the log is in a bolt file, or in segments.
-const (
-	formatBolt   = 1
-	formatWherry = 2
-)
+// directoryFormat is the format of a data directory.
+const directoryFormat = 1
 
 // directory is the content of the format file.
 type directory struct {
-	Format int    `json:"format"`
+	Format int `json:"format"`
+	// Log is LogWherry or LogBolt, or empty for a new directory.
+	Log    string `json:"log"`
 	Member string `json:"member"`
 	// Cluster is empty if the cluster's ID was not configured.
 	Cluster string `json:"cluster,omitempty"`
@@ -35,7 +34,7 @@ const (
 )
 
 // readFormat reads the format file and checks that the directory belongs to this member and
-// cluster. It returns format 0 for a new directory, which has no such file.
+// cluster. A new directory has no format file.
 func readFormat(fs raftlog.FS, dir, member, cluster string) (directory, error) {
 	path := filepath.Join(dir, formatFile)
 	b, err := readFile(fs, path)
@@ -47,24 +46,26 @@ func readFormat(fs raftlog.FS, dir, member, cluster string) (directory, error) {
 		if slices.Contains(names, boltFile) {
 			return directory{}, fmt.Errorf("raft data: %s has a log but no %s; %w", dir, formatFile, ErrDamaged)
 		}
-		return directory{Member: member, Cluster: cluster}, nil
+		return directory{Format: directoryFormat, Member: member, Cluster: cluster}, nil
 	}
 	if err != nil {
 		return directory{}, fmt.Errorf("raft data: %w", err)
 	}
 	var d directory
-	if err := json.Unmarshal(b, &d); err != nil || d.Format < formatBolt {
+	if err := json.Unmarshal(b, &d); err != nil || d.Format < 1 {
 		return d, fmt.Errorf("raft data: %s cannot be read (%v); %w", path, err, ErrDamaged)
 	}
 	switch {
-	case d.Format > formatWherry:
-		return d, fmt.Errorf("raft data: %s has format %d, but this version supports only up to %d: start the newer version that wrote it",
-			dir, d.Format, formatWherry)
+	case d.Format > directoryFormat:
+		return d, fmt.Errorf("raft data: %s has format %d, but this version supports only %d: start the newer version that wrote it",
+			dir, d.Format, directoryFormat)
 	case d.Member != member:
 		return d, fmt.Errorf("raft data: %s belongs to member %s, this is %s: use the directory of this member", dir, d.Member, member)
 	case d.Cluster != "" && cluster != "" && d.Cluster != cluster:
 		return d, fmt.Errorf("raft data: %s belongs to cluster %s, but this member to cluster %s: use the directory of this cluster",
 			dir, d.Cluster, cluster)
+	case d.Log != LogWherry && d.Log != LogBolt:
+		return d, fmt.Errorf("raft data: %s names the unknown log %q; %w", path, d.Log, ErrDamaged)
 	}
 	return d, nil
 }

@@ -85,7 +85,7 @@ func convertLog(fs raftlog.FS, dir string, format directory, log *slog.Logger) (
 	if err = errors.Join(err, b.Close()); err != nil {
 		return format, fmt.Errorf("raft data: convert the log: %w", err)
 	}
-	format.Format = formatWherry
+	format.Log = LogWherry
 	if err := writeFormat(fs, dir, format); err != nil {
 		return format, err
 	}
@@ -152,7 +152,7 @@ func copyLog(fs raftlog.FS, dir string, from boltLog) (err error) {
 
 // removeBolt removes the bolt file once the directory has been converted.
 func removeBolt(fs raftlog.FS, dir string, format directory) error {
-	if format.Format == formatBolt {
+	if format.Log == LogBolt {
 		return nil
 	}
 	err := fs.Remove(filepath.Join(dir, boltFile))

@@ -139,7 +139,7 @@ func ParseSchedule(schedule string) (s cron.Schedule, err error) {
 }
 
 // validateZones checks the time zone, and that the schedule does not also
-// contain one, which older versions allowed.
+// contain one, which older versions of Kubernetes allowed.
 func validateZones(s, old *batchv1.CronJobSpec) field.ErrorList {
 	path := field.NewPath("spec")
 	var errs field.ErrorList

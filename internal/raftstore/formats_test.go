@@ -18,38 +18,37 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-var writeData = flag.Bool("olddata", false, "write data directories of today's formats into testdata, for versions to come")
+var writeFixtures = flag.Bool("fixtures", false, "write the missing data directories into testdata")
 
-// oldData has the test data file for the current format of each kind of log. The number is that in the
-// directory's format file.
-var oldData = map[string]string{
+// fixtures names the data directory in the current format for each kind of log.
+var fixtures = map[string]string{
 	LogBolt:   "testdata/bolt-1.tar.gz",
-	LogWherry: "testdata/wherry-2.tar.gz",
+	LogWherry: "testdata/wherry-1.tar.gz",
 }
 
-// oldWrites is the number of writes in each: to ten keys in turn, some of them in a snapshot with the
-// ring. One key was then deleted.
-const oldWrites = 100
+// fixtureWrites is the number of writes in a fixture, to ten keys in turn. Some writes are in a
+// snapshot with the ring. One key was deleted at the end.
+const fixtureWrites = 100
 
-// TestWriteData creates those files of oldData that do not exist. Existing files are kept, because
-// they were written by an earlier version.
-func TestWriteData(t *testing.T) {
-	if !*writeData {
-		t.Skip("only with -olddata")
+// TestWriteFixtures creates the missing fixtures. Existing files must never change: later versions
+// have to read them.
+func TestWriteFixtures(t *testing.T) {
+	if !*writeFixtures {
+		t.Skip("only with -fixtures")
 	}
-	for kind, file := range oldData {
+	for kind, file := range fixtures {
 		if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
-			t.Run(kind, func(t *testing.T) { writeOldData(t, kind, file) })
+			t.Run(kind, func(t *testing.T) { writeFixture(t, kind, file) })
 		}
 	}
 }
 
-func writeOldData(t *testing.T, kind, file string) {
+func writeFixture(t *testing.T, kind, file string) {
 	c := newClusterOn(t, 1, Limits{SnapshotEntries: 64, TrailingEntries: 16}, quick, kind, nil)
 	m := c.leader()
-	for i := range oldWrites {
+	for i := range fixtureWrites {
 		c.set(m, "key"+strconv.Itoa(i%10), "value"+strconv.Itoa(i))
-		if i == oldWrites*4/5 {
+		if i == fixtureWrites*4/5 {
 			eventually(t, "a snapshot is made", func() bool { return m.disk.Snapshots.Newest() > 0 })
 		}
 	}
@@ -70,11 +69,11 @@ func writeOldData(t *testing.T, kind, file string) {
 	}
 }
 
-// checkOldWrites checks the values of the ten keys.
-func checkOldWrites(t *testing.T, value func(name string) string) {
+// checkFixture checks the values of the ten keys.
+func checkFixture(t *testing.T, value func(name string) string) {
 	t.Helper()
 	for i := range 10 {
-		want := "value" + strconv.Itoa(oldWrites-10+i)
+		want := "value" + strconv.Itoa(fixtureWrites-10+i)
 		if i == 0 {
 			want = "" // it was deleted
 		}
@@ -84,18 +83,18 @@ func checkOldWrites(t *testing.T, value func(name string) string) {
 	}
 }
 
-// TestOldData opens data directories that earlier versions wrote, and checks log, snapshot and ring.
-func TestOldData(t *testing.T) {
+// TestFixtures opens the data directories in testdata, and checks log, snapshot and ring.
+func TestFixtures(t *testing.T) {
 	all, err := filepath.Glob("testdata/*.tar.gz")
 	if err != nil || len(all) == 0 {
-		t.Fatalf("no old data: %v", err)
+		t.Fatalf("no fixtures: %v", err)
 	}
 	for _, file := range all {
-		t.Run(filepath.Base(file), func(t *testing.T) { openOldData(t, file) })
+		t.Run(filepath.Base(file), func(t *testing.T) { openFixture(t, file) })
 	}
 }
 
-func openOldData(t *testing.T, file string) {
+func openFixture(t *testing.T, file string) {
 	c := &cluster{
 		t: t, dir: t.TempDir(), ip: testkit.Loopback().String(), net: newNetwork(), timeout: quick,
 		names: map[string]string{}, members: map[string]*member{}, log: slog.New(slog.DiscardHandler),
@@ -111,7 +110,7 @@ func openOldData(t *testing.T, file string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkOldWrites(t, func(name string) string {
+	checkFixture(t, func(name string) string {
 		value, _ := storetest.Value(o.State().Snapshot(), storetest.Key(name))
 		return value
 	})
@@ -121,14 +120,14 @@ func openOldData(t *testing.T, file string) {
 	for range 2 {
 		c.start("m1", "")
 		m := c.leader()
-		checkOldWrites(t, func(name string) string { return c.get(m, name) })
+		checkFixture(t, func(name string) string { return c.get(m, name) })
 		c.set(m, "new", "value")
 		// The ring reaches back to the beginning.
 		w, err := m.Watch(c.ctx(), store.Filter{}, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for next := uint64(2); next <= oldWrites+1; {
+		for next := uint64(2); next <= fixtureWrites+1; {
 			events, _, err := w.Next(c.ctx())
 			if err != nil {
 				t.Fatal(err)
@@ -137,7 +136,7 @@ func openOldData(t *testing.T, file string) {
 				if e.Revision != next {
 					t.Fatalf("the watch gives revision %d, want %d", e.Revision, next)
 				}
-				if next++; e.Revision <= oldWrites && storetest.Text(e.New) != "value"+strconv.FormatUint(e.Revision-1, 10) {
+				if next++; e.Revision <= fixtureWrites && storetest.Text(e.New) != "value"+strconv.FormatUint(e.Revision-1, 10) {
 					t.Errorf("revision %d is %q", e.Revision, storetest.Text(e.New))
 				}
 			}
@@ -147,9 +146,9 @@ func openOldData(t *testing.T, file string) {
 	}
 }
 
-// TestOldDirectory opens an old data directory with a bolt log, with either kind of log configured,
+// TestBoltDirectory opens a data directory with a bolt log, with either kind of log configured,
 // and converts it once.
-func TestOldDirectory(t *testing.T) {
+func TestBoltDirectory(t *testing.T) {
 	for _, kind := range []string{LogWherry, LogBolt} {
 		t.Run(kind, func(t *testing.T) {
 			c := &cluster{
@@ -157,11 +156,11 @@ func TestOldDirectory(t *testing.T) {
 				names: map[string]string{}, members: map[string]*member{}, log: slog.New(slog.DiscardHandler),
 			}
 			t.Cleanup(c.close)
-			unpack(t, oldData[LogBolt], filepath.Join(c.dir, "m1"))
+			unpack(t, fixtures[LogBolt], filepath.Join(c.dir, "m1"))
 			for range 2 {
 				c.start("m1", "")
 				m := c.leader()
-				checkOldWrites(t, func(name string) string { return c.get(m, name) })
+				checkFixture(t, func(name string) string { return c.get(m, name) })
 				c.set(m, "new", "value")
 				c.stop(m, true)
 			}

@@ -14,13 +14,13 @@ import (
 	"github.com/wherry-project/wherry/internal/store/storetest"
 )
 
-var writeData = flag.Bool("olddata", false, "write a backup of today's format into testdata, for versions to come")
+var writeFixtures = flag.Bool("fixtures", false, "write a backup in the current format into testdata")
 
-// TestWriteBackup writes a test backup in the current format if there is none
+// TestWriteFixtures writes a test backup in the current format if there is none
 // yet. Its cluster is created for this purpose and then discarded.
-func TestWriteBackup(t *testing.T) {
-	if !*writeData {
-		t.Skip("only with -olddata")
+func TestWriteFixtures(t *testing.T) {
+	if !*writeFixtures {
+		t.Skip("only with -fixtures")
 	}
 	file := fmt.Sprintf("testdata/backup-%d.wherry", backup.Format)
 	if _, err := os.Stat(file); err == nil {
@@ -30,19 +30,19 @@ func TestWriteBackup(t *testing.T) {
 		m.Created = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) // earlier than any correct clock
 	}, func(m *store.Mem) {
 		for i := range 20 {
-			if _, err := m.Apply(storetest.Set(storetest.Key(fmt.Sprint("old-", i)), fmt.Sprint("value-", i), store.Cond{})); err != nil {
+			if _, err := m.Apply(storetest.Set(storetest.Key(fmt.Sprint("key-", i)), fmt.Sprint("value-", i), store.Cond{})); err != nil {
 				t.Fatal(err)
 			}
 		}
 	})
 }
 
-// TestOldBackup restores backups in all former formats, both as a drill and on a
+// TestFixtures restores the backups in testdata, both as a drill and on a
 // new host.
-func TestOldBackup(t *testing.T) {
+func TestFixtures(t *testing.T) {
 	all, err := filepath.Glob("testdata/backup-*.wherry")
 	if err != nil || len(all) == 0 {
-		t.Fatalf("no old backup: %v", err)
+		t.Fatalf("no fixtures: %v", err)
 	}
 	for _, file := range all {
 		t.Run(filepath.Base(file), func(t *testing.T) {
@@ -57,12 +57,12 @@ func TestOldBackup(t *testing.T) {
 			}
 			o, keyring := h.offline()
 			defer o.Close()
-			if keyring.Lacks() {
+			if len(keyring.Keys()) == 0 {
 				t.Error("the restored member lacks the data keys")
 			}
 			for i := range 20 {
-				if got, _ := storetest.Value(o.State().Snapshot(), storetest.Key(fmt.Sprint("old-", i))); got != fmt.Sprint("value-", i) {
-					t.Errorf("old-%d is %q", i, got)
+				if got, _ := storetest.Value(o.State().Snapshot(), storetest.Key(fmt.Sprint("key-", i))); got != fmt.Sprint("value-", i) {
+					t.Errorf("key-%d is %q", i, got)
 				}
 			}
 		})
