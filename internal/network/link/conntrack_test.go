@@ -25,7 +25,7 @@ func flow(port uint16, server string) *netlink.ConntrackFlow {
 // TestForgetConnections lets a client use its port again for another server while its old connection is being
 // forgotten. The new connection must survive.
 func TestForgetConnections(t *testing.T) {
-	h, _ := open(t)
+	h := open(t)
 	create := func(f *netlink.ConntrackFlow) {
 		t.Helper()
 		ok(t, h.nl.ConntrackCreate(netlink.ConntrackTable, unix.AF_INET, f))

@@ -13,7 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-func open(t *testing.T) (*Handle, testkit.NetNS) {
+func open(t *testing.T) *Handle {
 	t.Helper()
 	ns := testkit.ScratchNetNS(t)
 	h, err := Open(ns.Path)
@@ -21,7 +21,7 @@ func open(t *testing.T) (*Handle, testkit.NetNS) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { h.Close() })
-	return h, ns
+	return h
 }
 
 func ok(t *testing.T, errs ...error) {
@@ -41,8 +41,8 @@ func find(t *testing.T, h *Handle, name string) Link {
 }
 
 func TestLinks(t *testing.T) {
-	h, _ := open(t)
-	inner, _ := open(t)
+	h := open(t)
+	inner := open(t)
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 7}
 	index, err := h.AddVeth(Veth{Name: "outer", Peer: "eth0", MAC: mac, PeerMAC: net.HardwareAddr{2, 0, 0, 0, 0, 8}, MTU: 1400,
 		PeerNetNSHandle: inner, Up: true})
@@ -79,8 +79,8 @@ func TestLinks(t *testing.T) {
 }
 
 func TestRoutes(t *testing.T) {
-	h, _ := open(t)
-	inner, _ := open(t)
+	h := open(t)
+	inner := open(t)
 	index, err := h.AddVeth(Veth{Name: "v", Peer: "w", PeerNetNSHandle: inner, Up: true})
 	ok(t, err, inner.SetUp("w"))
 	net1 := Address{Link: index, Prefix: netip.MustParsePrefix("10.0.0.1/24")}
@@ -111,7 +111,7 @@ func TestRoutes(t *testing.T) {
 }
 
 func TestVXLAN(t *testing.T) {
-	h, _ := open(t)
+	h := open(t)
 	ok(t, h.AddAddress(Address{Link: 1, Prefix: netip.MustParsePrefix("10.0.0.1/32")}))
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
 	spec := VXLAN{VNI: 7, Port: 8472, Local: netip.MustParseAddr("10.0.0.1"), Device: 1}
@@ -140,7 +140,7 @@ func TestVXLAN(t *testing.T) {
 }
 
 func TestSysctl(t *testing.T) {
-	h, _ := open(t)
+	h := open(t)
 	own, err := Open("")
 	ok(t, err)
 	defer own.Close()
