@@ -22,7 +22,6 @@ func TestWarningsReachClients(t *testing.T) {
 		label       = `spec.template.spec.nodeSelector[beta.kubernetes.io/os]: deprecated since v1.14; use "kubernetes.io/os" instead`
 		endpoints   = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice"
 		quota       = "ResourceQuota cpu (2) should be less than limits.cpu (1)"
-		unenforced  = "ResourceQuota is not enforced until the cluster's upgrade is finished: see `wherry cluster upgrade`"
 		quotas      = "/v1/resourcequotas/demo"
 	)
 	deployment := func(name, spec string) string {
@@ -61,7 +60,8 @@ func TestWarningsReachClients(t *testing.T) {
 		{step{verb: "patch", at: deployments + "/b", patch: types.ApplyPatchType, body: deployment("b", ""), write: me}, nil},
 		{step{verb: "create", at: quotas,
 			object: `{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {cpu: 2, limits.cpu: 1}}}`},
-			[]string{quota, unenforced}},
+			[]string{quota}},
+		{step{verb: "delete", at: quotas + "/q"}, nil}, // the quota would refuse the pod below
 		{step{verb: "create", at: quotas, object: `{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {pods: -1}}}`,
 			reason: metav1.StatusReasonInvalid}, nil},
 		{step{verb: "update", at: "/v1/endpoints/demo/e", object: slices1}, []string{endpoints, old}},

@@ -55,8 +55,7 @@ func (r Ranges) Strings() []string {
 // String returns the text that ParseRanges reads.
 func (r Ranges) String() string { return strings.Join(r.Strings(), ",") }
 
-// MarshalText implements encoding.TextMarshaler. A single range is encoded like a netip.Prefix,
-// which versions without IPv6 expect.
+// MarshalText implements encoding.TextMarshaler.
 func (r Ranges) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
