@@ -12,10 +12,12 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -166,6 +168,23 @@ func TestDefinitionsOfServedKinds(t *testing.T) {
 		}
 		return err
 	})
+}
+
+// TestDefinitionsOfTheClustersRecords checks that no definition gives access to the records that no API serves.
+func TestDefinitionsOfTheClustersRecords(t *testing.T) {
+	c := newCluster(t, nil)
+	for _, name := range []string{seal.Identities, seal.Authority, "jointokens.internal.wherry", "tokenkeys" + seal.Suffix} {
+		plural, group, _ := strings.Cut(name, ".")
+		crd := &apiextensionsv1.CustomResourceDefinition{}
+		if err := yaml.UnmarshalStrict(fmt.Appendf(nil, `{metadata: {name: %s}, spec: {group: %s, scope: Cluster,
+			names: {plural: %s, kind: X%[3]s}, versions: [
+			{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]}}`, name, group, plural), crd); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.admin.Create(t.Context(), crd); !errors.Is(err, apierr.ErrInvalid) || !strings.Contains(err.Error(), "spec.group") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
 }
 
 // TestNamespaceWaitsForAggregatedAPIs checks that a namespace stays, with the reason, while another API server

@@ -229,6 +229,8 @@ func TestClaimsThatWait(t *testing.T) {
 	c.make(&corev1.PersistentVolumeClaim{}, `{metadata: {name: shared, namespace: default},
 spec: {accessModes: [ReadWriteMany], resources: {requests: {storage: 1Gi}}}}`)
 	c.event("shared", "ProvisioningFailed", `class "local" does not support access mode ReadWriteMany`)
+	c.claim("raw", "volumeMode: Block")
+	c.event("raw", "ProvisioningFailed", `class "local" does not support volumeMode Block`)
 	c.claim("big", "")
 	c.user("db", "big")
 	c.event("db", "FailedScheduling", "0/1 nodes are available: 1 node(s) did not have enough free storage.")

@@ -70,6 +70,9 @@ func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim
 		return fmt.Sprintf("class %q must have volumeBindingMode WaitForFirstConsumer, since its volumes are on one node", class.Name)
 	case len(class.Parameters) > 0:
 		return fmt.Sprintf("class %q has parameters, which provisioner %s does not support", class.Name, LocalDriver)
+	case ModeOf(c.Spec.VolumeMode) == corev1.PersistentVolumeBlock:
+		return fmt.Sprintf("class %q does not support volumeMode Block, since a pod could reach other volumes through a loop device: "+
+			"use Filesystem, or a PersistentVolume with a disk of its own", class.Name)
 	case c.Spec.Selector != nil:
 		return fmt.Sprintf("spec.selector selects existing volumes, but class %q creates new ones: remove the selector", class.Name)
 	case c.Spec.DataSourceRef != nil || c.Spec.DataSource != nil:

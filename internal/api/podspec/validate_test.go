@@ -82,6 +82,14 @@ func TestValidate(t *testing.T) {
 		want []string // prefixes of the errors, in order
 	}{
 		{"no containers", func(s *spec) { s.Containers = nil }, []string{"spec.containers: Required value"}},
+		{"path as a CSI driver", func(s *spec) {
+			s.Volumes[0].VolumeSource = corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{Driver: "../../etc/x"}}
+		}, []string{`spec.volumes[0].csi.driver: Invalid value: "../../etc/x": a lowercase RFC 1123 subdomain`}},
+		{"backsteps in a device's path", func(s *spec) {
+			s.Volumes = append(s.Volumes, corev1.Volume{Name: "raw", VolumeSource: corev1.VolumeSource{
+				PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "raw"}}})
+			s.Containers[0].VolumeDevices = []corev1.VolumeDevice{{Name: "raw", DevicePath: "/../dev/x"}}
+		}, []string{`spec.containers[0].volumeDevices[0].devicePath: Invalid value: "/../dev/x": must not contain '..'`}},
 		{"no name", func(s *spec) { s.Containers[0].Name = "" }, []string{"spec.containers[0].name: Required value"}},
 		{"bad name", func(s *spec) { s.Containers[0].Name = "A_" },
 			[]string{`spec.containers[0].name: Invalid value: "A_": a lowercase RFC 1123 label must consist of`}},

@@ -13,6 +13,7 @@ import (
 const (
 	minTokenExpiry = 10 * 60
 	maxTokenExpiry = 1 << 32
+	maxDriverName  = 63
 )
 
 func (v *checker) checkVolumes(p *field.Path) {
@@ -65,7 +66,7 @@ func (v *checker) volume(s *corev1.VolumeSource, p *field.Path) {
 	case s.PersistentVolumeClaim != nil:
 		v.required(at.Child("claimName"), s.PersistentVolumeClaim.ClaimName)
 	case s.CSI != nil:
-		v.required(at.Child("driver"), s.CSI.Driver)
+		v.add(ValidateDriverName(s.CSI.Driver, at.Child("driver"))...)
 		if r := s.CSI.NodePublishSecretRef; r != nil {
 			v.required(at.Child("nodePublishSecretRef", "name"), r.Name)
 		}
@@ -90,6 +91,18 @@ func sources(s *corev1.VolumeSource) []string {
 		}
 	}
 	return out
+}
+
+// ValidateDriverName checks the name of a CSI driver.
+func ValidateDriverName(name string, p *field.Path) field.ErrorList {
+	v := &checker{}
+	if len(name) > maxDriverName {
+		v.add(field.TooLong(p, name, maxDriverName))
+	}
+	if v.required(p, name) {
+		v.msgs(p, name, validation.IsDNS1123Subdomain(strings.ToLower(name)))
+	}
+	return v.errs
 }
 
 func (v *checker) nfs(n *corev1.NFSVolumeSource, p *field.Path) {
@@ -302,6 +315,7 @@ func (v *checker) devices(c *corev1.Container, p *field.Path) {
 			v.invalid(at.Child("devicePath"), d.DevicePath, "must be unique")
 		}
 		devicePaths[d.DevicePath] = true
+		v.noBacksteps(d.DevicePath, at.Child("devicePath"))
 	}
 }
 

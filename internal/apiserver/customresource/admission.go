@@ -3,6 +3,7 @@ package customresource
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"k8s.io/apiextensions-apiserver/pkg/apis/apiextensions"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
@@ -14,6 +15,10 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
+
+// reservedGroups ends the resource of every record that no API serves. A definition's objects are stored under the
+// definition's name, so they would be mixed with these records.
+const reservedGroups = ".wherry"
 
 // Admission returns the plug-in that validates definitions, and that lets custom resources be created
 // only while their definition exists.
@@ -60,6 +65,9 @@ func validateDefinition(r *admission.Request, crd *apiextensionsv1.CustomResourc
 	}
 	var errs field.ErrorList
 	switch n := rulesOf(is); {
+	case strings.HasSuffix(is.Spec.Group, reservedGroups):
+		errs = field.ErrorList{field.Invalid(field.NewPath("spec", "group"), is.Spec.Group,
+			"groups that end in "+reservedGroups+" are reserved for the cluster's own records: use a domain of your own")}
 	case n > maxRules && n > rulesOf(was):
 		at := field.NewPath("spec", "versions").Key("*").Child("schema", "openAPIV3Schema", "x-kubernetes-validations")
 		errs = field.ErrorList{field.TooMany(at, n, maxRules)}

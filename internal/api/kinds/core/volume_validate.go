@@ -11,15 +11,11 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/util/diff"
-	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
-
-// maxDriverName is the maximum length of a storage driver's name.
-const maxDriverName = 63
 
 func validateVolume(v *corev1.PersistentVolume) field.ErrorList {
 	s, at := &v.Spec, field.NewPath("spec")
@@ -136,7 +132,7 @@ func volumeSources(s *corev1.PersistentVolumeSource) []string {
 }
 
 func (v *serviceCheck) csi(s *corev1.CSIPersistentVolumeSource, at *field.Path) {
-	v.driver(s.Driver, at.Child("driver"))
+	v.add(podspec.ValidateDriverName(s.Driver, at.Child("driver"))...)
 	if s.VolumeHandle == "" {
 		v.add(field.Required(at.Child("volumeHandle"), ""))
 	}
@@ -156,19 +152,6 @@ func (v *serviceCheck) csi(s *corev1.CSIPersistentVolumeSource, at *field.Path) 
 		if r.of.Namespace == "" {
 			v.add(field.Required(at.Child(r.name, "namespace"), ""))
 		}
-	}
-}
-
-func (v *serviceCheck) driver(name string, at *field.Path) {
-	if name == "" {
-		v.add(field.Required(at, ""))
-		return
-	}
-	if len(name) > maxDriverName {
-		v.add(field.TooLong(at, name, maxDriverName))
-	}
-	for _, msg := range utilvalidation.IsDNS1123Subdomain(strings.ToLower(name)) {
-		v.invalid(at, name, msg)
 	}
 }
 
