@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network/link"
 )
@@ -365,7 +366,7 @@ func (n *Network) pins() (map[string]bool, error) {
 	return ids, nil
 }
 
-func (n *Network) pinPath(id string) string { return filepath.Join(n.opts.RunDir, id) }
+func (n *Network) pinPath(id string) string { return beneath.Join(n.opts.RunDir, id) }
 
 func validID(id string) error {
 	if id == "" || len(id) > maxID || id != filepath.Base(id) || id[0] == '.' || strings.ContainsAny(id, " \n\x00") {

@@ -10,7 +10,8 @@ type Persistent struct {
 	// Name identifies the volume on the node and is a valid file name. It is the PersistentVolume's
 	// name or, for an inline volume, is derived from the names of pod and volume.
 	Name string
-	// Driver is the name of the driver, and Handle the driver's name for the volume.
+	// Driver is the name of the driver, and Handle the driver's name for the volume. Built-in drivers that are not CSI
+	// drivers have a slash in their names, which the name of a CSI driver cannot have.
 	Driver, Handle string
 	Attributes     map[string]string
 	// FSType is the type of the file system; "" means the driver's default.
@@ -71,6 +72,13 @@ var ErrWaiting = errors.New("waiting")
 type Refresher interface {
 	// Refreshes reports whether the named driver updates its volumes. The Store then republishes them at every Apply.
 	Refreshes(driver string) bool
+}
+
+// Checker is implemented by drivers that can be absent from the node.
+type Checker interface {
+	// Check returns why the driver cannot provide a volume now, or nil. It changes nothing, so a pod whose volume has
+	// never passed Check can end without the driver.
+	Check(ctx context.Context, v Persistent) error
 }
 
 // Driver makes volumes available on this node. The Store serializes the calls for a volume and

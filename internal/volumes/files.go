@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
 // Link names that Kubernetes' tools expect in an atomically written volume.
@@ -64,7 +66,7 @@ func (f *Files) write(dir string, group *int64) error {
 		}
 	}
 	current, err := os.Readlink(filepath.Join(dir, dataLink))
-	if err != nil || !f.same(filepath.Join(dir, current)) {
+	if err != nil || !f.same(beneath.Join(dir, current)) {
 		if current, err = f.replace(dir, group); err != nil {
 			return err
 		}
@@ -152,27 +154,31 @@ func (f *Files) fill(dir string, group *int64) error {
 	if err := own(dir, 0o755, group); err != nil {
 		return err
 	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
 	for path, one := range f.files {
-		full := filepath.Join(dir, path)
-		if err := os.MkdirAll(filepath.Dir(full), 0o755); err != nil { //nolint:gosec // as above
+		if err := root.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}
-		if err := os.WriteFile(full, one.data, one.mode); err != nil {
+		if err := root.WriteFile(path, one.data, one.mode); err != nil {
 			return err
 		}
 		mode := one.mode
 		if one.user != nil {
-			if err := os.Chown(full, int(*one.user), -1); err != nil {
+			if err := root.Chown(path, int(*one.user), -1); err != nil {
 				return err
 			}
 		}
 		if group != nil {
 			mode |= 0o440
-			if err := os.Chown(full, -1, int(*group)); err != nil {
+			if err := root.Chown(path, -1, int(*group)); err != nil {
 				return err
 			}
 		}
-		if err := os.Chmod(full, mode); err != nil { // independent of the umask
+		if err := root.Chmod(path, mode); err != nil { // independent of the umask
 			return err
 		}
 	}
@@ -213,7 +219,7 @@ var errDiffers = errors.New("differs")
 // removes dangling links. Directories and files in dir are mount points (see Mountpoint) and stay.
 // They also show the data, for containers that have nothing mounted there.
 func link(volume, rel, dir string) error {
-	data := filepath.Join(volume, dataLink, rel)
+	data := beneath.Path(filepath.Join(volume, dataLink), rel)
 	shown := map[string]bool{}
 	entries, err := os.ReadDir(data)
 	if err != nil && !missing(err) {
@@ -222,7 +228,7 @@ func link(volume, rel, dir string) error {
 	up := strings.Repeat("../", len(elements(rel)))
 	for _, e := range entries {
 		shown[e.Name()] = true
-		err := os.Symlink(up+filepath.Join(dataLink, rel, e.Name()), filepath.Join(dir, e.Name()))
+		err := os.Symlink(up+filepath.Join(beneath.Path(dataLink, rel), e.Name()), filepath.Join(dir, e.Name()))
 		if err != nil && !errors.Is(err, os.ErrExist) {
 			return err
 		}
@@ -308,7 +314,7 @@ func (s *Store) Mountpoint(volume, path, source string) error {
 	}
 	parts := elements(filepath.Clean(path))
 	for i := range parts {
-		if err := place(volume, filepath.Join(parts[:i+1]...), dir || i < len(parts)-1); err != nil {
+		if err := place(volume, strings.Join(parts[:i+1], "/"), dir || i < len(parts)-1); err != nil {
 			return fmt.Errorf("create the mount point %q: %w", path, err)
 		}
 	}
@@ -318,7 +324,7 @@ func (s *Store) Mountpoint(volume, path, source string) error {
 // place creates a directory or file as a mount point. If a link to the data exists at its path, it
 // replaces the link atomically.
 func place(volume, rel string, dir bool) error {
-	at, flags := filepath.Join(volume, rel), uint(0)
+	at, flags := beneath.Path(volume, rel), uint(0)
 	switch fi, err := os.Lstat(at); {
 	case errors.Is(err, os.ErrNotExist):
 	case err != nil:
@@ -341,7 +347,7 @@ func place(volume, rel string, dir bool) error {
 	}
 	var err error
 	if !dir {
-		err = copyFile(filepath.Join(volume, dataLink, rel), fresh)
+		err = copyFile(beneath.Path(filepath.Join(volume, dataLink), rel), fresh)
 	} else if err = os.Mkdir(fresh, 0o755); err == nil { //nolint:gosec // readable by any user in the pod
 		err = errors.Join(os.Chmod(fresh, 0o755), link(volume, rel, fresh)) //nolint:gosec // independent of the umask
 	}

@@ -39,7 +39,7 @@ func SetGroup(ctx context.Context, dir string, group int64, always bool) error {
 		}
 		return err
 	}
-	err = fs.WalkDir(root.FS(), ".", func(path string, _ fs.DirEntry, err error) error {
+	err = fs.WalkDir(directories{root}, ".", func(path string, _ fs.DirEntry, err error) error {
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()

@@ -13,10 +13,8 @@ const holdTimeout = 10 * time.Second
 // Held is a locked persistent volume: no pod can mount or unmount it until Release is called.
 type Held struct {
 	// Pods lists the PodIDs of the volume's users. Dir is the staging directory, if the volume has users.
-	Pods []string
-	Dir  string
-	// Block means that the pods use a block device.
-	Block   bool
+	Pods    []string
+	Dir     string
 	Release func()
 }
 
@@ -35,7 +33,7 @@ func (s *Store) Hold(ctx context.Context, name string) (*Held, error) {
 	}
 	h := &Held{Release: unlock}
 	if r != nil {
-		h.Pods, h.Dir, h.Block = slices.Sorted(maps.Keys(r.Uses)), r.Dir, r.Volume.Block
+		h.Pods, h.Dir = slices.Sorted(maps.Keys(r.Uses)), r.Dir
 	}
 	return h, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
@@ -23,13 +24,13 @@ const subPaths = ".subpaths"
 // A missing directory is created with the mode of the volume's root, except in a volume of Files.
 // There, the mount shows an empty directory of its own until the next call of SubPath.
 func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string, files bool) (string, error) {
-	if !filepath.IsLocal(podID) || !filepath.IsLocal(mount) {
-		return "", fmt.Errorf("mount %q of pod %q is not a file name", mount, podID)
+	if err := errors.Join(beneath.Check(podID), beneath.Check(mount)); err != nil {
+		return "", fmt.Errorf("mount of a subPath: %w", err)
 	}
 	if filepath.IsAbs(sub) || !filepath.IsLocal(sub) {
 		return "", fmt.Errorf("subPath %q must be relative and must not contain ..", sub)
 	}
-	target := filepath.Join(s.pod(podID), subPaths, mount)
+	target := beneath.Join(s.pod(podID), subPaths, mount)
 	err := clearAt(target)
 	if err == nil {
 		err = showAt(target, volume, sub, files)
@@ -44,7 +45,7 @@ func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string, fil
 // empty directory.
 func showAt(target, volume, sub string, files bool) error {
 	if files && filepath.Clean(sub) != "." && !strings.HasPrefix(sub, "..") {
-		sub = filepath.Join(dataLink, sub) // the volume's root also contains mount points
+		sub = beneath.Path(dataLink, sub) // the volume's root also contains mount points
 	}
 	f, err := openBelow(volume, sub, !files)
 	if files && errors.Is(err, os.ErrNotExist) {
@@ -75,15 +76,39 @@ func openBelow(volume, sub string, mayMake bool) (*os.File, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	// Call Stat first, because opening a FIFO or device could block or have side effects.
-	st, err := root.Stat(sub)
+	f, err := openPath(root, sub)
 	if err != nil {
 		return nil, err
 	}
-	if m := st.Mode(); !m.IsDir() && !m.IsRegular() {
-		return nil, errors.New("it is neither a directory nor a file")
+	st, err := f.Stat()
+	if err == nil && !st.IsDir() && !st.Mode().IsRegular() {
+		err = errors.New("it is neither a directory nor a file")
 	}
-	return root.OpenFile(sub, os.O_RDONLY|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// openPath opens a path beneath root with O_PATH, which has no effect on a FIFO or device that a container has put
+// there. os.Root cannot do that: with O_PATH, it opens a final symbolic link instead of following it.
+func openPath(root *os.Root, path string) (*os.File, error) {
+	dir, err := root.Open(".")
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	how := &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS}
+	for attempt := 1; ; attempt++ {
+		fd, err := unix.Openat2(int(dir.Fd()), path, how)
+		if err == nil {
+			return os.NewFile(uintptr(fd), path), nil
+		}
+		// A rename or mount anywhere on the machine interrupts the resolution of "..".
+		if !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.EINTR) || attempt == 128 {
+			return nil, &os.PathError{Op: "open", Path: path, Err: err}
+		}
+	}
 }
 
 // makeBelow creates the missing directories of a path with the given mode, independent of the
@@ -91,7 +116,7 @@ func openBelow(volume, sub string, mayMake bool) (*os.File, error) {
 func makeBelow(root *os.Root, sub string, mode os.FileMode) error {
 	parts := strings.Split(filepath.Clean(sub), string(filepath.Separator))
 	for i := range parts {
-		dir := filepath.Join(parts[:i+1]...)
+		dir := strings.Join(parts[:i+1], "/")
 		switch err := root.Mkdir(dir, 0o700); {
 		case errors.Is(err, os.ErrExist):
 		case err != nil:

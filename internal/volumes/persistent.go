@@ -10,9 +10,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
 // onePod is the access mode of volumes that only one pod may use at a time.
@@ -84,7 +86,7 @@ type lock struct {
 	users int
 }
 
-func (s *Store) record(name string) string { return filepath.Join(s.opts.RunDir, name) }
+func (s *Store) record(name string) string { return beneath.Join(s.opts.RunDir, name) }
 
 // read returns the record of a volume; nil if it is not in use.
 func (s *Store) read(name string) (*record, error) {
@@ -152,8 +154,8 @@ func (s *Store) InUse() ([]Persistent, error) {
 // publish makes a persistent volume available to a pod, and returns its path. The record is written
 // before each driver call, so that unpublish can undo the call even if noded is killed during it.
 func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, error) {
-	if !filepath.IsLocal(v.Name) || v.Name[0] == '.' || v.Name != filepath.Base(v.Name) {
-		return "", fmt.Errorf("persistent volume %q: the name is not a file name", v.Name)
+	if err := errors.Join(beneath.Check(v.Name), beneath.Check(driverDir(v))); err != nil {
+		return "", fmt.Errorf("persistent volume %q of driver %q: %w", v.Name, v.Driver, err)
 	}
 	unlock, err := s.lock(ctx, v.Name)
 	if err != nil {
@@ -167,6 +169,9 @@ func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, erro
 	if r == nil {
 		r = &record{Volume: v, Dir: s.stageDir(v), Uses: map[string]use{}}
 	}
+	if r.Volume.Driver != v.Driver || r.Volume.Handle != v.Handle {
+		return "", fmt.Errorf("pods of this node still use another volume with the name %q", v.Name)
+	}
 	d, err := s.driver(v.Driver)
 	if err != nil {
 		return "", err
@@ -175,7 +180,12 @@ func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, erro
 	if f, ok := d.(Refresher); mine.Done && (!ok || !f.Refreshes(v.Driver)) {
 		return mine.Target, nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
 	if mine.Target == "" {
+		if err := check(ctx, d, v); err != nil {
+			return "", err
+		}
 		mine.Target = s.target(v, u.PodID)
 		r.Uses[u.PodID] = mine
 		if err := s.write(r); err != nil {
@@ -186,10 +196,8 @@ func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, erro
 	if u.Shared && v.Access == onePod {
 		return "", errors.New("volume uses the ReadWriteOncePod access mode and is already in use by another pod")
 	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
 	if !r.Staged {
-		if err := os.MkdirAll(r.Dir, 0o750); err != nil {
+		if err := beneath.MkdirAll(s.opts.Mounts, r.Dir, 0o750); err != nil {
 			return "", err
 		}
 		if err := d.Stage(ctx, v, r.Dir, u); err != nil {
@@ -200,15 +208,33 @@ func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, erro
 			return "", err
 		}
 	}
-	if err := os.MkdirAll(filepath.Dir(mine.Target), 0o750); err != nil {
+	if err := beneath.MkdirAll(s.opts.Mounts, filepath.Dir(mine.Target), 0o750); err != nil {
 		return "", err
 	}
 	if err := d.Publish(ctx, v, r.Dir, mine.Target, u); err != nil {
 		return "", err
 	}
+	if v.Block {
+		if err := checkDevice(mine.Target); err != nil {
+			return "", err
+		}
+	}
 	mine.Done = true
 	r.Uses[u.PodID] = mine
 	return mine.Target, s.write(r)
+}
+
+// check returns why a driver cannot provide a volume now, or nil.
+func check(ctx context.Context, d Driver, v Persistent) error {
+	c, ok := d.(Checker)
+	if !ok {
+		return nil
+	}
+	err := c.Check(ctx, v)
+	if err != nil && !v.Inline { // as in the kubelet's Events
+		return &StageError{err}
+	}
+	return err
 }
 
 // unpublishAll ends a pod's use of its persistent volumes. Volumes that only this pod used are
@@ -265,6 +291,7 @@ func (s *Store) unpublish(ctx context.Context, name, podID string) error {
 		if err := os.Remove(r.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
+		_ = os.Remove(filepath.Dir(r.Dir)) // fails if the driver has left files beside its mount point
 	}
 	delete(r.Uses, podID)
 	return s.write(r)
@@ -331,14 +358,16 @@ func (s *Store) driver(name string) (Driver, error) {
 // The paths are the kubelet's: other node agents look for volumes there.
 
 func (s *Store) stageDir(v Persistent) string {
-	return filepath.Join(s.opts.Mounts, "plugins/kubernetes.io/csi", v.Driver, v.Name, "globalmount")
+	return beneath.Join(s.opts.Mounts, "plugins", "kubernetes.io", "csi", driverDir(v), v.Name, "globalmount")
 }
+
+func driverDir(v Persistent) string { return strings.ReplaceAll(v.Driver, "/", "~") }
 
 func (s *Store) target(v Persistent, podID string) string {
 	if v.Block {
-		return filepath.Join(s.mounts(podID), "volumeDevices/kubernetes.io~csi", v.Name)
+		return beneath.Join(s.mounts(podID), "volumeDevices", "kubernetes.io~csi", v.Name)
 	}
-	return filepath.Join(s.mounts(podID), "volumes/kubernetes.io~csi", v.Name, "mount")
+	return beneath.Join(s.mounts(podID), "volumes", "kubernetes.io~csi", v.Name, "mount")
 }
 
 // removeMountpoints removes leftover mount points: empty directories, empty files and device files.

@@ -8,6 +8,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
 // Share creates a directory and makes it a mount whose changes propagate between the node and containers, so that the node
@@ -67,7 +69,7 @@ func isShared(dir string) (bool, error) {
 	}
 	under := byID[top.Parent]
 	below, err := filepath.Rel(under.Mountpoint, dir)
-	return top.Major == under.Major && top.Minor == under.Minor && top.Root == filepath.Join(under.Root, below), err
+	return top.Major == under.Major && top.Minor == under.Minor && top.Root == beneath.Path(under.Root, below), err
 }
 
 func isMount(dir string) (bool, error) {

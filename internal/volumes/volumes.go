@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
@@ -78,16 +79,16 @@ func Open(o Options) (*Store, error) {
 	return &Store{opts: o, locks: map[string]*lock{}}, nil
 }
 
-func (s *Store) pod(id string) string { return filepath.Join(s.opts.Dir, id) }
+func (s *Store) pod(id string) string { return beneath.Join(s.opts.Dir, id) }
 
 // mounts is the directory below which a pod's persistent volumes are mounted.
-func (s *Store) mounts(id string) string { return filepath.Join(s.opts.Mounts, "pods", id) }
+func (s *Store) mounts(id string) string { return beneath.Join(s.opts.Mounts, "pods", id) }
 
 // Apply creates or updates a pod's volumes to match cfg and returns the path of each. It changes
 // only what differs.
 func (s *Store) Apply(ctx context.Context, cfg Config) (map[string]string, error) {
-	if !filepath.IsLocal(cfg.PodID) {
-		return nil, fmt.Errorf("pod id %q is not a file name", cfg.PodID)
+	if err := beneath.Check(cfg.PodID); err != nil {
+		return nil, fmt.Errorf("pod id %w", err)
 	}
 	paths := map[string]string{}
 	var failed error
@@ -106,10 +107,10 @@ func (s *Store) Apply(ctx context.Context, cfg Config) (map[string]string, error
 }
 
 func (s *Store) one(ctx context.Context, cfg Config, v Volume) (string, error) {
-	if !filepath.IsLocal(v.Name) {
-		return "", fmt.Errorf("the name is not a file name")
+	if err := beneath.Check(v.Name); err != nil {
+		return "", err
 	}
-	dir := filepath.Join(s.pod(cfg.PodID), v.Name)
+	dir := beneath.Join(s.pod(cfg.PodID), v.Name)
 	switch {
 	case v.Host != nil:
 		return v.Host.Path, v.Host.check()
@@ -131,8 +132,8 @@ func (s *Store) one(ctx context.Context, cfg Config, v Volume) (string, error) {
 // error. Everything that is mounted inside the volumes is unmounted first, so that only the volumes'
 // own files are deleted.
 func (s *Store) Remove(ctx context.Context, podID string) error {
-	if !filepath.IsLocal(podID) {
-		return fmt.Errorf("pod id %q is not a file name", podID)
+	if err := beneath.Check(podID); err != nil {
+		return fmt.Errorf("pod id %w", err)
 	}
 	dir := s.pod(podID)
 	if _, err := os.Lstat(dir); err == nil { // first, since subPaths keep persistent volumes busy

@@ -3,8 +3,9 @@ package link
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
 // Sysctl is a setting below /proc/sys. Its name has slashes (net/ipv4/ip_forward), because link
@@ -15,7 +16,7 @@ type Sysctl struct{ Name, Value string }
 func (h *Handle) SetSysctls(settings ...Sysctl) error {
 	return h.within(func() error {
 		for _, s := range settings {
-			path := filepath.Join("/proc/sys", s.Name)
+			path := beneath.Path("/proc/sys", s.Name)
 			now, err := os.ReadFile(path)
 			if err != nil {
 				return fmt.Errorf("read setting: %w", err)
@@ -34,7 +35,7 @@ func (h *Handle) SetSysctls(settings ...Sysctl) error {
 // Sysctl returns the value of one setting.
 func (h *Handle) Sysctl(name string) (value string, err error) {
 	err = h.within(func() error {
-		b, err := os.ReadFile(filepath.Join("/proc/sys", name))
+		b, err := os.ReadFile(beneath.Path("/proc/sys", name))
 		value = strings.TrimSpace(string(b))
 		return err
 	})

@@ -16,6 +16,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
 // socketName is the name of the node's socket, on which plug-ins register. Plug-ins register again when the socket is
@@ -95,10 +97,10 @@ type registration struct {
 
 // Register implements the service.
 func (r registration) Register(ctx context.Context, q *deviceapi.RegisterRequest) (*deviceapi.Empty, error) {
-	if name := q.GetEndpoint(); name == "" || name != filepath.Base(name) {
+	if name := q.GetEndpoint(); beneath.Check(name) != nil {
 		return nil, fmt.Errorf("endpoint %q is not the name of a socket in %s", name, r.m.cfg.Dir)
 	}
-	return &deviceapi.Empty{}, r.m.Register(ctx, q.GetResourceName(), filepath.Join(r.m.cfg.Dir, q.GetEndpoint()), []string{q.GetVersion()})
+	return &deviceapi.Empty{}, r.m.Register(ctx, q.GetResourceName(), beneath.Join(r.m.cfg.Dir, q.GetEndpoint()), []string{q.GetVersion()})
 }
 
 // Deregister implements plugins.Handler.

@@ -89,6 +89,9 @@ func (w *Worker) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {
 // source translates a PersistentVolume.
 func (w *Worker) source(pv *corev1.PersistentVolume, readOnly bool) (volumes.Volume, error) {
 	if h := pv.Spec.HostPath; h != nil {
+		if claims.ModeOf(pv.Spec.VolumeMode) == corev1.PersistentVolumeBlock { // only the devices of drivers are checked
+			return volumes.Volume{}, fmt.Errorf("volume %s: hostPath does not support volumeMode Block: use the type local", pv.Name)
+		}
 		host := &volumes.Host{Path: h.Path}
 		if h.Type != nil {
 			host.Type = string(*h.Type)

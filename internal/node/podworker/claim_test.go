@@ -36,6 +36,8 @@ func TestClaims(t *testing.T) {
 		"no volume":  {claim, `{}`, mounts, `persistentvolumes "pv" not found`},
 		"another's":  {claim, with(csi, "uid: u", "uid: x"), mounts, "does not point to the claim"},
 		"wrong mode": {claim, device, mounts, "has volumeMode Block, but is specified in volumeMounts"},
+		"host device": {claim, with(device, "local:", "hostPath:"), "volumeDevices: [{name: v, devicePath: /v}]",
+			"hostPath does not support volumeMode Block"},
 		"wrong mode2": {claim, csi, "volumeDevices: [{name: v, devicePath: /v}]",
 			"has volumeMode Filesystem, but is specified in volumeDevices"},
 		"other node": {claim, with(csi, "spec: {", `spec: {nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions:

@@ -6,7 +6,9 @@ import (
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
@@ -19,6 +21,10 @@ func (w *Worker) inlineName(v *corev1.Volume) string {
 // inlineVolume returns a volume of a CSI driver that is part of the pod's spec.
 func (w *Worker) inlineVolume(v *corev1.Volume) (*volumes.Persistent, error) {
 	s := v.CSI
+	// The API checks the name too. Another name could select a built-in driver, whose volumes Pod Security may forbid.
+	if errs := podspec.ValidateDriverName(s.Driver, field.NewPath("csi", "driver")); len(errs) > 0 {
+		return nil, errs.ToAggregate()
+	}
 	id := w.inlineName(v)
 	out := &volumes.Persistent{
 		Name: id, Driver: s.Driver, Handle: id, Attributes: s.VolumeAttributes, Access: string(corev1.ReadWriteOnce),

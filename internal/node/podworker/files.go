@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -37,7 +38,7 @@ func (w *Worker) saveStatus(st *corev1.PodStatus, durable bool) (err error) {
 	if err != nil {
 		return fmt.Errorf("save the pod's status: %w", err)
 	}
-	if err := os.MkdirAll(w.dir(), 0o755); err != nil { //nolint:gosec // contains the pod's /etc files
+	if err := w.mkdir(w.dir()); err != nil {
 		return fmt.Errorf("save the pod's status: %w", err)
 	}
 	err = atomicfile.Options{NoSync: !durable}.Write(filepath.Join(w.dir(), statusFile), append([]byte{statusFormat}, b...), 0o600)
@@ -85,7 +86,7 @@ func (w *Worker) sweep() error {
 // writeFiles writes the files that all containers of the pod get.
 func (w *Worker) writeFiles() error {
 	dir := filepath.Join(w.dir(), "etc")
-	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // the pod's users read it
+	if err := w.mkdir(dir); err != nil {
 		return fmt.Errorf("create the pod's directory: %w", err)
 	}
 	resolv, warnings := w.node.Cluster.ResolvConf(w.pod)
@@ -99,7 +100,7 @@ func (w *Worker) writeFiles() error {
 	files := map[string]string{"resolv.conf": resolv, "hosts": w.node.Cluster.Hosts(w.pod, w.state.addresses), "hostname": host + "\n"}
 	for name, text := range files {
 		//nolint:gosec // every program in the pod reads them
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
+		if err := os.WriteFile(beneath.Join(dir, name), []byte(text), 0o644); err != nil {
 			return fmt.Errorf("write the pod's %s: %w", name, err)
 		}
 	}
@@ -112,7 +113,7 @@ func (w *Worker) fileMounts(spec *corev1.Container) []runtime.Mount {
 	for _, name := range []string{"resolv.conf", "hosts", "hostname"} {
 		target := "/etc/" + name
 		if !mounts(spec, target) {
-			out = append(out, runtime.Mount{Source: filepath.Join(w.dir(), "etc", name), Target: target})
+			out = append(out, runtime.Mount{Source: beneath.Join(w.dir(), "etc", name), Target: target})
 		}
 	}
 	return out
@@ -158,7 +159,7 @@ func (w *Worker) hostname() (string, error) {
 // terminationMount returns the mount of the file for a container's termination message.
 func (w *Worker) terminationMount(spec *corev1.Container, id string) (runtime.Mount, error) {
 	file := w.terminationFile(id)
-	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil { //nolint:gosec // the pod's users write in it
+	if err := w.mkdir(filepath.Dir(file)); err != nil {
 		return runtime.Mount{}, fmt.Errorf("create the directory of termination messages: %w", err)
 	}
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o666) //nolint:gosec // as above
@@ -172,7 +173,7 @@ func (w *Worker) terminationMount(spec *corev1.Container, id string) (runtime.Mo
 }
 
 func (w *Worker) terminationFile(id string) string {
-	return filepath.Join(w.dir(), terminationDir, id)
+	return beneath.Join(w.dir(), terminationDir, id)
 }
 
 // terminationMessage returns a run's termination message: the content of its file or, if the

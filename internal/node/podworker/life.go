@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -285,17 +285,21 @@ func (w *Worker) stopped(c *container, id string, rc runtime.Container, err erro
 	}
 }
 
-func (w *Worker) dir() string { return filepath.Join(w.node.Dir, string(w.pod.UID)) }
+func (w *Worker) dir() string { return beneath.Join(w.node.Dir, string(w.pod.UID)) }
+
+// mkdir creates the pod's directory, or a directory in it. Only root may enter: containers can write to the files there,
+// and turn them into set-user-ID programs.
+func (w *Worker) mkdir(dir string) error { return beneath.MkdirAll(w.node.Dir, dir, 0o700) }
 
 // logDir returns the directory where Kubernetes' tools expect a pod's logs.
 func (w *Worker) logDir() string { return LogDir(w.node.LogDir, w.pod) }
 
 // LogDir returns the directory of a pod's logs below root.
 func LogDir(root string, pod *corev1.Pod) string {
-	return filepath.Join(root, pod.Namespace+"_"+pod.Name+"_"+string(pod.UID))
+	return beneath.Join(root, fileName(pod.Namespace+"_"+pod.Name, "_"+string(pod.UID)))
 }
 
 // LogPath returns the log file of a container's run; n counts runs from 0.
 func LogPath(root string, pod *corev1.Pod, container string, n int) string {
-	return filepath.Join(LogDir(root, pod), container, fmt.Sprintf("%d.log", n))
+	return beneath.Join(LogDir(root, pod), container, fmt.Sprintf("%d.log", n))
 }

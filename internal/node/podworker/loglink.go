@@ -10,10 +10,14 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
-// maxLinkName is the longest name of a file without its extension.
-const maxLinkName = 255 - len(".log")
+// fileName joins two parts of a file's name. If the result is too long, it shortens head: tail makes the name unique.
+func fileName(head, tail string) string {
+	return head[:min(len(head), max(beneath.MaxName-len(tail), 0))] + tail
+}
 
 // logLinks is the directory in which log collectors look for the containers' logs: /var/log/containers.
 func logLinks(logs string) string { return filepath.Join(filepath.Dir(logs), "containers") }
@@ -22,8 +26,7 @@ func logLinks(logs string) string { return filepath.Join(filepath.Dir(logs), "co
 // collectors the pod, namespace and container.
 func (w *Worker) logLink(container string, n int) string {
 	id := sha256.Sum256(fmt.Appendf(nil, "%s/%s-%d", w.pod.UID, container, n))
-	name := fmt.Sprintf("%s_%s_%s-%x", w.pod.Name, w.pod.Namespace, container, id)
-	return filepath.Join(logLinks(w.node.LogDir), name[:min(len(name), maxLinkName)]+".log")
+	return beneath.Join(logLinks(w.node.LogDir), fileName(w.pod.Name, fmt.Sprintf("_%s_%s-%x.log", w.pod.Namespace, container, id)))
 }
 
 // linkLog links the log of a container's next run.
@@ -61,7 +64,7 @@ func removeLogs(root string, dirs []string) error {
 
 // logsOf returns the directories with a pod's logs in root.
 func logsOf(root, uid string) ([]string, error) {
-	dirs, err := filepath.Glob(filepath.Join(root, "*_"+uid))
+	dirs, err := filepath.Glob(beneath.Join(root, "*_"+uid))
 	if err != nil {
 		return nil, fmt.Errorf("find the pod's logs: %w", err)
 	}

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -40,7 +40,7 @@ func (w *Worker) sizeLimits() (out []sizeLimit) {
 		}
 	}
 	for _, spec := range everyContainer(w.pod) {
-		dirs := []string{filepath.Join(w.logDir(), spec.Name)}
+		dirs := []string{beneath.Join(w.logDir(), spec.Name)}
 		if c := w.state.containers[spec.Name]; c != nil && c.current.running() {
 			dirs = append(dirs, c.current.Upper)
 		}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -301,7 +301,7 @@ func (w *Worker) security(spec *corev1.Container, img images.Image, cfg *runtime
 		cfg.Seccomp = runtime.SeccompUnconfined
 	}
 	if profile != nil && profile.Type == corev1.SeccompProfileTypeLocalhost && profile.LocalhostProfile != nil {
-		cfg.Seccomp = filepath.Join("/var/lib/wherry/seccomp", filepath.Clean("/"+*profile.LocalhostProfile))
+		cfg.Seccomp = beneath.Path("/var/lib/wherry/seccomp", *profile.LocalhostProfile)
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
@@ -69,7 +70,7 @@ func newReader(all shim.Cgroups) (*Reader, error) {
 // fs.ErrNotExist.
 func (r *Reader) Cgroup(path string) (Usage, error) {
 	u := Usage{Time: time.Now()}
-	dir := filepath.Join(r.cpu.mount, path)
+	dir := beneath.Path(r.cpu.mount, path)
 	var err error
 	if r.cpu.v2 {
 		u.CPU, err = field(filepath.Join(dir, "cpu.stat"), "usage_usec")
@@ -80,12 +81,12 @@ func (r *Reader) Cgroup(path string) (Usage, error) {
 	if err != nil {
 		return u, fmt.Errorf("read cgroup %s: %w", path, err)
 	}
-	dir = filepath.Join(r.memory.mount, path)
+	dir = beneath.Path(r.memory.mount, path)
 	total, inactive := "memory.usage_in_bytes", "total_inactive_file"
 	if r.memory.v2 {
 		total, inactive = "memory.current", "inactive_file"
 	}
-	if u.Memory, err = number(filepath.Join(dir, total)); err != nil {
+	if u.Memory, err = number(beneath.Join(dir, total)); err != nil {
 		return u, fmt.Errorf("read cgroup %s: %w", path, err)
 	}
 	droppable, err := field(filepath.Join(dir, "memory.stat"), inactive)

@@ -60,7 +60,7 @@ func (s *Storage) OpenVolume(ctx context.Context, name string, pause time.Durati
 		return nil, "", nil, apierr.NotFound("persistentvolumes", name)
 	}
 	if len(h.Pods) > 0 {
-		if pause == 0 || h.Block { // writes to a block device cannot be paused
+		if pause == 0 {
 			h.Release()
 			return nil, "", nil, s.used(name, h.Pods)
 		}

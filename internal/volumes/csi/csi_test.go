@@ -15,6 +15,8 @@ import (
 
 	csiapi "github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
@@ -352,5 +354,39 @@ func TestDriverHangs(t *testing.T) {
 	if err := b.drivers.Stage(ctx, persistent(), b.stage(), user()); err == nil ||
 		!strings.Contains(err.Error(), "could not stage volume v1") {
 		t.Errorf("got %v", err)
+	}
+}
+
+// TestPodWithoutItsVolumeCanEnd: a pod whose inline volume was never mounted does not wait for the driver.
+func TestPodWithoutItsVolumeCanEnd(t *testing.T) {
+	b := newBed(t)
+	b.policy.Inline = true
+	b.fail = func(_ context.Context, r any) error {
+		switch r.(type) {
+		case *csiapi.NodePublishVolumeRequest:
+			return status.Error(codes.InvalidArgument, "unknown attribute")
+		case *csiapi.NodeUnpublishVolumeRequest:
+			return status.Error(codes.NotFound, "no such volume")
+		}
+		return nil
+	}
+	s, err := volumes.Open(volumes.Options{
+		Dir: filepath.Join(b.dir, "volumes"), Mounts: filepath.Join(b.dir, "kubelet"), RunDir: filepath.Join(b.dir, "run"),
+		Driver: func(string) (volumes.Driver, error) { return b.drivers, nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for driver, want := range map[string]string{
+		"not-installed.example.com": "not found in the list of registered CSI drivers", csitest.Name: "unknown attribute",
+	} {
+		v := &volumes.Persistent{Name: "csi-" + driver, Driver: driver, Handle: "csi-1", Inline: true}
+		cfg := volumes.Config{User: volumes.User{PodID: driver}, Volumes: []volumes.Volume{{Name: "v", Persistent: v}}}
+		if _, err := s.Apply(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", driver, err, want)
+		}
+		if err := s.Remove(t.Context(), driver); err != nil {
+			t.Errorf("%s: the pod cannot end: %v", driver, err)
+		}
 	}
 }

@@ -10,9 +10,20 @@ import (
 
 	csiapi "github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/wherry-project/wherry/internal/volumes"
 )
+
+// Check implements volumes.Checker.
+func (d *Drivers) Check(ctx context.Context, v volumes.Persistent) error {
+	if _, _, err := d.find(ctx, v.Driver); err != nil {
+		return err
+	}
+	policy, known := d.cfg.Policy(v.Driver)
+	return supports(v, policy, known)
+}
 
 // Stage implements volumes.Driver. Inline volumes are not staged.
 func (d *Drivers) Stage(ctx context.Context, v volumes.Persistent, dir string, u volumes.User) error {
@@ -127,7 +138,8 @@ func (d *Drivers) Unpublish(ctx context.Context, v volumes.Persistent, target st
 		if err != nil {
 			return err
 		}
-		if _, err := one.NodeUnpublishVolume(ctx, &csiapi.NodeUnpublishVolumeRequest{VolumeId: v.Handle, TargetPath: target}); err != nil {
+		_, err = one.NodeUnpublishVolume(ctx, &csiapi.NodeUnpublishVolumeRequest{VolumeId: v.Handle, TargetPath: target})
+		if err != nil && status.Code(err) != codes.NotFound { // a driver does not know an inline volume that it has refused
 			return failed("unmount", v, err)
 		}
 	}

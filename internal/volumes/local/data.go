@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
@@ -220,9 +221,7 @@ func (d *Driver) rename(from, to, handle string) error {
 	if err := os.Rename(d.dir(from, handle), d.dir(to, handle)); err != nil {
 		return err
 	}
-	return errors.Join(atomicfile.Sync(filepath.Join(d.o.Dir, to)), atomicfile.Sync(filepath.Join(d.o.Dir, from)))
+	return errors.Join(atomicfile.Sync(beneath.Join(d.o.Dir, to)), atomicfile.Sync(beneath.Join(d.o.Dir, from)))
 }
 
-func isName(handle string) bool {
-	return handle != "" && filepath.IsLocal(handle) && handle == filepath.Base(handle)
-}
+func isName(handle string) bool { return beneath.Check(handle) == nil }

@@ -135,7 +135,7 @@ func TestFreeze(t *testing.T) {
 
 func TestUndelete(t *testing.T) {
 	b := newBed(t)
-	v := volumes.Persistent{Name: "pv", Handle: "pv", Size: 16 * mib, Block: true}
+	v := volumes.Persistent{Name: "pv", Handle: "pv", Size: 16 * mib}
 	b.use(v, volumes.User{})
 	b.release(v)
 	for _, do := range []func(string) error{b.d.Undelete, b.d.Purge} {

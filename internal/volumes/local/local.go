@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -51,7 +52,7 @@ func Open(o Options) (*Driver, error) {
 		return nil, fmt.Errorf("remove incomplete volumes: %w", err)
 	}
 	for _, dir := range []string{liveDir, newDir, trashDir} {
-		if err := os.MkdirAll(filepath.Join(o.Dir, dir), 0o700); err != nil {
+		if err := os.MkdirAll(beneath.Join(o.Dir, dir), 0o700); err != nil {
 			return nil, fmt.Errorf("create the directories of local volumes: %w", err)
 		}
 	}
@@ -59,7 +60,7 @@ func Open(o Options) (*Driver, error) {
 	return d, d.thaw()
 }
 
-func (d *Driver) dir(kind, handle string) string { return filepath.Join(d.o.Dir, kind, handle) }
+func (d *Driver) dir(kind, handle string) string { return beneath.Join(d.o.Dir, kind, handle) }
 
 // image returns the path of a volume's file system.
 func (d *Driver) image(handle string) string { return filepath.Join(d.dir(liveDir, handle), imageFile) }
@@ -71,7 +72,9 @@ func check(v volumes.Persistent) error {
 		return fmt.Errorf("volumeHandle %q is not a file name", v.Handle)
 	case v.Inline:
 		return fmt.Errorf("driver %s has no inline volumes: use a PersistentVolumeClaim or an ephemeral volume", Name)
-	case !v.Block && v.FSType != "" && v.FSType != "ext4":
+	case v.Block: // a pod can detach a loop device, whose number the next volume then gets
+		return fmt.Errorf("driver %s does not support volumeMode Block: use Filesystem", Name)
+	case v.FSType != "" && v.FSType != "ext4":
 		return fmt.Errorf("fsType %q: driver %s provides only ext4", v.FSType, Name)
 	}
 	return nil
@@ -107,12 +110,12 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 	if err != nil {
 		return err
 	}
-	dev, found, err := attach(d.image(v.Handle), !v.Block)
+	dev, found, err := attach(d.image(v.Handle))
 	if err != nil {
 		return err
 	}
 	defer dev.Close()
-	if v.Block || isMount(dir) {
+	if isMount(dir) {
 		return nil
 	}
 	if !found { // otherwise another mount namespace still has it mounted
@@ -179,19 +182,14 @@ func (d *Driver) fill(ctx context.Context, v volumes.Persistent, image, dir stri
 	if err := d.reserve(image, round(v.Size)); err != nil {
 		return err
 	}
-	if !v.Block {
-		if err := format(ctx, image); err != nil {
-			return err
-		}
+	if err := format(ctx, image); err != nil {
+		return err
 	}
-	dev, _, err := attach(image, !v.Block)
+	dev, _, err := attach(image)
 	if err != nil {
 		return err
 	}
 	defer dev.Close()
-	if v.Block {
-		return dev.Sync()
-	}
 	if err := mountDevice(dev.Name(), dir, "ext4", v.Options); err != nil {
 		return err
 	}
@@ -206,10 +204,7 @@ func (d *Driver) fill(ctx context.Context, v volumes.Persistent, image, dir stri
 
 // Unstage implements volumes.Driver. The kernel detaches the loop device of a file system after the
 // last unmount.
-func (d *Driver) Unstage(_ context.Context, v volumes.Persistent, dir string) error {
-	if v.Block {
-		return detach(d.image(v.Handle))
-	}
+func (d *Driver) Unstage(_ context.Context, _ volumes.Persistent, dir string) error {
 	if !isMount(dir) {
 		return nil
 	}
@@ -220,14 +215,6 @@ func (d *Driver) Unstage(_ context.Context, v volumes.Persistent, dir string) er
 
 // Publish implements volumes.Driver.
 func (d *Driver) Publish(ctx context.Context, v volumes.Persistent, dir, target string, u volumes.User) error {
-	if v.Block {
-		dev, _, err := attach(d.image(v.Handle), false)
-		if err != nil {
-			return err
-		}
-		defer dev.Close()
-		return copyDevice(dev.Name(), target)
-	}
 	if err := bind(dir, target, v); err != nil {
 		return err
 	}
@@ -249,16 +236,13 @@ func (d *Driver) Expand(_ context.Context, v volumes.Persistent, dir, _ string) 
 	if err != nil {
 		return 0, err
 	}
-	dev, _, err := attach(d.image(v.Handle), !v.Block)
+	dev, _, err := attach(d.image(v.Handle))
 	if err != nil {
 		return 0, err
 	}
 	defer dev.Close()
 	if err := unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_SET_CAPACITY, 0); err != nil {
 		return 0, fmt.Errorf("set the size of %s: %w", dev.Name(), err)
-	}
-	if v.Block {
-		return size, nil
 	}
 	return size, d.resize(v, dev, dir, size)
 }
@@ -287,14 +271,7 @@ func (d *Driver) resize(v volumes.Persistent, dev *os.File, dir string, size int
 }
 
 // Stats implements volumes.Driver.
-func (d *Driver) Stats(_ context.Context, v volumes.Persistent, target string) (volumes.Stats, error) {
-	if v.Block {
-		st, err := os.Stat(d.image(v.Handle))
-		if err != nil {
-			return volumes.Stats{}, err
-		}
-		return volumes.Stats{Capacity: st.Size()}, nil
-	}
+func (d *Driver) Stats(_ context.Context, _ volumes.Persistent, target string) (volumes.Stats, error) {
 	return usage(target)
 }
 

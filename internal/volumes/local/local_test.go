@@ -170,39 +170,11 @@ func (b *bed) loops() int {
 	return n
 }
 
-func TestBlockVolume(t *testing.T) {
-	b := newBed(t)
-	v := volumes.Persistent{Name: "pv", Handle: "pv", Size: 5 * mib, Block: true}
-	for _, text := range []string{"first", "second"} {
-		b.use(v, volumes.User{})
-		f, err := os.OpenFile(b.target, os.O_RDWR|unix.O_SYNC, 0)
-		b.no(err)
-		size, err := f.Seek(0, 2)
-		if err != nil || size != v.Size {
-			t.Errorf("the device has %d bytes, %v", size, err)
-		}
-		was := make([]byte, 5)
-		_, err = f.ReadAt(was, 0)
-		b.no(err)
-		if text == "second" && string(was) != "first" {
-			t.Errorf("the device contains %q", was)
-		}
-		_, err = f.WriteAt([]byte(text), 0)
-		b.no(errors.Join(err, f.Close()))
-		v.Size += mib
-		if size, err := b.d.Expand(t.Context(), v, b.dir, b.target); err != nil || size != v.Size {
-			t.Errorf("grown to %d, %v", size, err)
-		}
-		b.release(v)
-		b.hasLoops(0)
-	}
-}
-
 // TestTrashClock checks that volumes do not leave the trash because the clock jumps.
 func TestTrashClock(t *testing.T) {
 	b := newBed(t)
 	b.d.o.TrashFor = 24 * time.Hour
-	v := volumes.Persistent{Name: "a", Handle: "a", Size: 8 * mib, Block: true}
+	v := volumes.Persistent{Name: "a", Handle: "a", Size: 8 * mib}
 	b.use(v, volumes.User{})
 	b.release(v)
 	b.no(b.d.Delete("a", nil))
@@ -241,7 +213,7 @@ func TestTrashClock(t *testing.T) {
 func TestTrash(t *testing.T) {
 	b := newBed(t)
 	create := func(name string) {
-		v := volumes.Persistent{Name: name, Handle: name, Size: 8 * mib, Block: true}
+		v := volumes.Persistent{Name: name, Handle: name, Size: 8 * mib}
 		b.use(v, volumes.User{})
 		b.release(v)
 	}
@@ -342,11 +314,7 @@ func TestRefusals(t *testing.T) {
 
 func TestPaths(t *testing.T) {
 	b := newBed(t)
-	backing := volumes.Persistent{Handle: "device", Size: 32 * mib, Block: true}
-	device := filepath.Join(t.TempDir(), "device")
-	b.no(b.d.Stage(t.Context(), backing, b.dir, volumes.User{}))
-	t.Cleanup(func() { b.no(b.d.Unstage(context.WithoutCancel(t.Context()), backing, b.dir)) })
-	b.no(b.d.Publish(t.Context(), backing, b.dir, device, volumes.User{}))
+	device := b.loop()
 	group, dir := int64(1234), t.TempDir()
 	for name, v := range map[string]volumes.Persistent{
 		"a directory": {Handle: dir}, "a file system on a device": {Handle: device}, "a device": {Handle: device, Block: true},

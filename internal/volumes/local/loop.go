@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
 // attempts limits the search for a free loop device, which another program may take first.
@@ -15,8 +17,8 @@ const attempts = 64
 
 // attach opens the loop device of an image, creating it if necessary, and reports whether the device
 // already existed. An image never gets a second device, since two mounts would corrupt the file system.
-// If release is set, the kernel detaches the device after its last use, even if noded was killed.
-func attach(image string, release bool) (dev *os.File, found bool, err error) {
+// The kernel detaches the device after its last use, even if noded was killed.
+func attach(image string) (dev *os.File, found bool, err error) {
 	f, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err != nil {
 		return nil, false, err
@@ -30,12 +32,9 @@ func attach(image string, release bool) (dev *os.File, found bool, err error) {
 		return nil, false, fmt.Errorf("this machine has no loop devices: load the kernel module loop (modprobe loop): %w", err)
 	}
 	defer control.Close()
-	cfg := unix.LoopConfig{Fd: uint32(f.Fd())} //nolint:gosec // a file descriptor
-	cfg.Info.Flags = unix.LO_FLAGS_DIRECT_IO   // the image's pages need not be cached too
-	if release {
-		cfg.Size = blockSize
-		cfg.Info.Flags |= unix.LO_FLAGS_AUTOCLEAR
-	}
+	cfg := unix.LoopConfig{Fd: uint32(f.Fd()), Size: blockSize} //nolint:gosec // a file descriptor
+	// With direct I/O, the image's pages are not cached twice.
+	cfg.Info.Flags = unix.LO_FLAGS_DIRECT_IO | unix.LO_FLAGS_AUTOCLEAR
 	copy(cfg.Info.File_name[:len(cfg.Info.File_name)-1], image)
 	for range attempts {
 		n, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
@@ -62,7 +61,7 @@ func attach(image string, release bool) (dev *os.File, found bool, err error) {
 
 // keepSpace disables discards, with which fstrim would release the image's reserved space.
 func keepSpace(dev *os.File) error {
-	return os.WriteFile(filepath.Join("/sys/block", filepath.Base(dev.Name()), "queue/discard_max_bytes"), []byte("0"), 0)
+	return os.WriteFile(beneath.Join("/sys/block", filepath.Base(dev.Name()), "queue", "discard_max_bytes"), []byte("0"), 0)
 }
 
 // attached returns the loop device of an open image, or nil if the image is not attached.
@@ -94,24 +93,4 @@ func attached(image *os.File) (*os.File, error) {
 		}
 	}
 	return nil, nil
-}
-
-// detach detaches the loop device of an image, if the image is attached.
-func detach(image string) error {
-	f, err := os.Open(image)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	defer f.Close()
-	dev, err := attached(f)
-	if dev == nil {
-		return err
-	}
-	defer dev.Close()
-	if err := unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_CLR_FD, 0); err != nil {
-		return fmt.Errorf("detach %s: %w", dev.Name(), err)
-	}
-	return nil
 }

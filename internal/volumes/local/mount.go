@@ -26,8 +26,13 @@ var flagOf = map[string]struct {
 	"norelatime": {unix.MS_RELATIME, true}, "strictatime": {unix.MS_STRICTATIME, false}, "lazytime": {unix.MS_LAZYTIME, false},
 }
 
+// restricted are the flags that a volume has unless its mount options remove them. With these flags, device files and
+// set-user-ID programs that a pod leaves in a volume give no rights to the node or to other pods.
+const restricted = unix.MS_NODEV | unix.MS_NOSUID
+
 // parse splits mount options into flags and the file system's own options.
 func parse(options []string) (flags uintptr, data string) {
+	flags = restricted
 	var own []string
 	for _, list := range options {
 		for o := range strings.SplitSeq(list, ",") {
@@ -70,28 +75,29 @@ func unmount(dir string) error {
 	return nil
 }
 
-// bind mounts a directory at a pod's target.
+// bind mounts a directory at a pod's target. The mount keeps the restrictions of its source.
 func bind(source, target string, v volumes.Persistent) error {
-	if isMount(target) {
-		return nil
+	if !isMount(target) {
+		if err := os.MkdirAll(target, 0o750); err != nil {
+			return err
+		}
+		if err := unix.Mount(source, target, "", unix.MS_BIND, ""); err != nil {
+			return fmt.Errorf("mount %s at %s: %w", source, target, err)
+		}
 	}
-	if err := os.MkdirAll(target, 0o750); err != nil {
-		return err
-	}
-	if err := unix.Mount(source, target, "", unix.MS_BIND, ""); err != nil {
-		return fmt.Errorf("mount %s at %s: %w", source, target, err)
-	}
-	if !v.ReadOnly {
-		return nil
+	flags, _ := parse(v.Options)
+	flags &= restricted
+	if v.ReadOnly {
+		flags |= unix.MS_RDONLY
 	}
 	var st unix.Statfs_t
 	err := unix.Statfs(target, &st)
 	if err == nil {
-		const same = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC | unix.MS_NOATIME | unix.MS_NODIRATIME
-		err = unix.Mount("", target, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY|uintptr(st.Flags)&same, "") //nolint:gosec // flags
+		const same = restricted | unix.MS_RDONLY | unix.MS_NOEXEC | unix.MS_NOATIME | unix.MS_NODIRATIME
+		err = unix.Mount("", target, "", unix.MS_REMOUNT|unix.MS_BIND|flags|uintptr(st.Flags)&same, "") //nolint:gosec // flags
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("make %s read-only: %w", target, err), unmount(target))
+		return errors.Join(fmt.Errorf("restrict the mount at %s: %w", target, err), unmount(target))
 	}
 	return nil
 }

@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -22,6 +24,9 @@ type Paths struct{}
 
 // Stage implements volumes.Driver.
 func (Paths) Stage(ctx context.Context, v volumes.Persistent, dir string, _ volumes.User) error {
+	if !filepath.IsAbs(v.Handle) { // programs could take it for an option
+		return fmt.Errorf("local.path %q must be absolute", v.Handle)
+	}
 	st, err := os.Stat(v.Handle)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("path %q does not exist", v.Handle)
@@ -35,6 +40,9 @@ func (Paths) Stage(ctx context.Context, v volumes.Persistent, dir string, _ volu
 		return fmt.Errorf("path %q is neither a directory nor a block device", v.Handle)
 	}
 	kind := cmp.Or(v.FSType, "ext4")
+	if beneath.Check(kind) != nil { // it is part of a program's name
+		return fmt.Errorf("fsType %q is not the name of a file system, such as ext4", kind)
+	}
 	switch has, err := contentOf(ctx, v.Handle); {
 	case err != nil:
 		return err

@@ -15,16 +15,18 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
 	"github.com/moby/sys/mountinfo"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
-// Name is the driver's name.
-const Name = "nfs"
+// Name is the driver's name. It is not a valid name of a CSI driver, so only volumes of the type nfs reach this driver.
+const Name = "kubernetes.io/nfs"
 
 // Attributes of a volume: the server's host name or address, and an absolute path that it exports.
 const (
@@ -138,13 +140,16 @@ func (d *Driver) Stats(ctx context.Context, v volumes.Persistent, target string)
 	return s, nil
 }
 
+// hostPattern matches host names and addresses, but nothing that mount could take for an option or a path.
+var hostPattern = regexp.MustCompile(`^[\w:\[][\w.:%\]-]*$`)
+
 // export returns what to mount, as SERVER:PATH.
 func export(v volumes.Persistent) (string, error) {
 	server, dir := v.Attributes[Server], v.Attributes[Path]
 	switch {
 	case v.Block:
 		return "", errors.New("an nfs volume is a file system and cannot be used with volumeMode Block")
-	case server == "" || strings.HasPrefix(server, "-"):
+	case !hostPattern.MatchString(server):
 		return "", fmt.Errorf("nfs.server %q must be a host name or an address", server)
 	case !path.IsAbs(dir):
 		return "", fmt.Errorf("nfs.path %q must be an absolute path", dir)
@@ -164,7 +169,7 @@ func mounted(target string) (bool, error) {
 	} else if err != nil {
 		return false, err
 	}
-	found, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(filepath.Join(dir, filepath.Base(target))))
+	found, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(beneath.Join(dir, filepath.Base(target))))
 	return len(found) > 0, err
 }
 

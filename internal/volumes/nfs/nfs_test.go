@@ -159,6 +159,7 @@ func TestErrors(t *testing.T) {
 	}{
 		{"no server", "", "/", "nfs.server", false, nil},
 		{"option", "-o", "/", "nfs.server", false, nil},
+		{"path in the server", "a:/other,b", "/", "nfs.server", false, nil},
 		{"relative", "a", "b", "nfs.path", false, nil},
 		{"block", "a", "/", "volumeMode Block", true, nil},
 		{"no program", "a", "/", "install the package nfs-common", false, nil},

@@ -1,0 +1,107 @@
+package local
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/volumes"
+)
+
+// loop returns the path of a loop device with an empty file, as an administrator would prepare it.
+func (b *bed) loop() string {
+	b.Helper()
+	file := filepath.Join(b.TempDir(), "disk")
+	b.no(os.WriteFile(file, nil, 0o600))
+	b.no(os.Truncate(file, 32*mib))
+	dev, _, err := attach(file)
+	b.no(err)
+	b.Cleanup(func() { dev.Close() })
+	return dev.Name()
+}
+
+// TestPodsGetNoLoopDevice: a program that can open a loop device can detach it, and the next volume gets its number.
+func TestPodsGetNoLoopDevice(t *testing.T) {
+	b := newBed(t)
+	drivers := map[string]volumes.Driver{Name: b.d, PathsName: Paths{}}
+	dir := t.TempDir()
+	s, err := volumes.Open(volumes.Options{
+		Dir: filepath.Join(dir, "volumes"), Mounts: filepath.Join(dir, "kubelet"), RunDir: filepath.Join(dir, "run"),
+		Driver: func(name string) (volumes.Driver, error) { return drivers[name], nil },
+	})
+	b.no(err)
+	use := func(driver, handle string) error {
+		defer func() { b.no(s.Remove(t.Context(), "pod")) }()
+		v := &volumes.Persistent{Name: "pv", Driver: driver, Handle: handle, Size: 8 * mib, Block: true}
+		cfg := volumes.Config{User: volumes.User{PodID: "pod"}, Volumes: []volumes.Volume{{Name: "v", Persistent: v}}}
+		_, err := s.Apply(t.Context(), cfg)
+		return err
+	}
+	if err := use(Name, "pv"); err == nil || !strings.Contains(err.Error(), "does not support volumeMode Block") || b.d.Has("pv") {
+		t.Errorf("a volume of the driver: %v", err)
+	}
+	if err := use(PathsName, b.loop()); err == nil || !strings.Contains(err.Error(), "is a loop device") {
+		t.Errorf("a loop device that an administrator has prepared: %v", err)
+	}
+	disks, err := filepath.Glob("/dev/[vs]d[a-z]") // the test opens no disk
+	b.no(err)
+	for _, disk := range disks {
+		if err := use(PathsName, disk); err != nil {
+			t.Errorf("%s: %v", disk, err)
+		}
+	}
+}
+
+// TestNoDevicesOrSetuid: files that a pod leaves in its volume give no rights, unless the mount options allow that.
+func TestNoDevicesOrSetuid(t *testing.T) {
+	b := newBed(t)
+	const both = unix.ST_NODEV | unix.ST_NOSUID
+	for _, tt := range []struct {
+		name   string
+		driver volumes.Driver
+		v      volumes.Persistent
+		want   int64
+	}{
+		{"volume", b.d, volumes.Persistent{Handle: "pv"}, both},
+		{"read-only", b.d, volumes.Persistent{Handle: "pv", ReadOnly: true}, both},
+		{"option suid", b.d, volumes.Persistent{Handle: "pv", Options: []string{"suid"}}, unix.ST_NODEV},
+		{"directory", Paths{}, volumes.Persistent{Handle: t.TempDir()}, both},
+		{"disk", Paths{}, volumes.Persistent{Handle: b.loop()}, both},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			ctx := context.WithoutCancel(t.Context())
+			b.no(tt.driver.Stage(ctx, tt.v, b.dir, volumes.User{}))
+			defer func() { b.no(tt.driver.Unstage(ctx, tt.v, b.dir)) }()
+			b.no(tt.driver.Publish(ctx, tt.v, b.dir, b.target, volumes.User{}))
+			defer func() { b.no(tt.driver.Unpublish(ctx, tt.v, b.target)) }()
+			var st unix.Statfs_t
+			if err := unix.Statfs(b.target, &st); err != nil || st.Flags&both != tt.want {
+				t.Errorf("flags %#x, %v; want %#x", st.Flags&both, err, tt.want)
+			}
+		})
+	}
+}
+
+// TestHandleIsNoDirectory: the handle "." would name the directory of all volumes, or the trash.
+func TestHandleIsNoDirectory(t *testing.T) {
+	b := newBed(t)
+	if err := b.d.Stage(t.Context(), volumes.Persistent{Handle: "."}, b.dir, volumes.User{}); err == nil ||
+		!strings.Contains(err.Error(), "not a file name") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestPathsAreNoOptions(t *testing.T) {
+	b := newBed(t)
+	for want, v := range map[string]volumes.Persistent{
+		"must be absolute": {Handle: "."}, "is not the name of a file system": {Handle: b.loop(), FSType: "/../../tmp/x"},
+	} {
+		if err := (Paths{}).Stage(t.Context(), v, b.dir, volumes.User{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: %v, want %q", v, err, want)
+		}
+	}
+}
