@@ -93,6 +93,9 @@ func (s *server) create(req *shim.Request) (*shim.Record, error) {
 
 // start runs podrun and takes over the streams of the container's program.
 func (s *server) start(c *container, cr *shim.Create) (*shim.Record, <-chan syscall.WaitStatus, error) {
+	if err := s.pinDevices(cr.Devices); err != nil {
+		return nil, nil, err
+	}
 	if cr.LogPath != "" {
 		log, err := shim.OpenLog(cr.LogPath, cr.LogMaxSize, cr.LogMaxFiles)
 		if err != nil {
@@ -156,7 +159,7 @@ func (s *server) await(c *container, ended <-chan syscall.WaitStatus) {
 func (s *server) cleanContainer(c *container) {
 	err := s.pod.Cgroups.Kill(c.cgroup, stopTimeout)
 	err = errors.Join(err, s.pod.Cgroups.Remove(c.cgroup))
-	err = errors.Join(err, os.RemoveAll(filepath.Join(shim.StateRoot(s.pod.RunDir), c.id)))
+	err = errors.Join(err, os.RemoveAll(filepath.Join(shim.StateRoot(s.pod.RunDir), shim.StateID(s.pod.ID, c.id))))
 	if err != nil { // noded retries when it removes the pod
 		os.Stderr.WriteString("podshim: clean up container " + c.id + ": " + err.Error() + "\n")
 	}

@@ -18,6 +18,7 @@ type server struct {
 	pause      int // process 1 of the shared process namespace, or 0
 	pauseEnded chan struct{}
 	stopped    chan struct{} // closed once serve may return
+	devices    sync.Map      // the open block devices, by number; see pinDevices
 
 	entering sync.RWMutex // held while a podrun is running; see enter
 	holding  bool         // whether containers are frozen meanwhile; guarded by entering

@@ -5,12 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path"
 	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
 // Fake is a Runtime on a simulated Machine. Its containers run Programs; their logs are real
@@ -125,7 +126,7 @@ func (f *Fake) StartSandbox(ctx context.Context, cfg SandboxConfig) (Sandbox, er
 	s := &fakeSandbox{cfg: cfg, containers: map[string]*fakeContainer{}}
 	s.Sandbox = Sandbox{
 		ID: cfg.ID, Name: cfg.Name, StartedAt: m.now(), PID: m.pids, NetNS: cfg.NetNS,
-		Cgroup: path.Join("/fake", cfg.CgroupParent, "pod"+cfg.ID), Labels: cfg.Labels,
+		Cgroup: beneath.Join(beneath.Path("/fake", cfg.CgroupParent), "pod"+cfg.ID), Labels: cfg.Labels,
 	}
 	m.sandboxes[cfg.ID] = s
 	return s.snapshot(), nil

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
@@ -250,7 +251,7 @@ func (m *Machine) startContainer(sandboxID string, cfg ContainerConfig) (Contain
 		State: Running, StartedAt: m.now(), LogPath: cfg.LogPath, Cgroup: s.Cgroup + "/" + cfg.ID,
 	}
 	if cfg.LogPath != "" && !filepath.IsAbs(cfg.LogPath) {
-		c.LogPath = filepath.Join(s.cfg.LogDir, cfg.LogPath)
+		c.LogPath = beneath.Path(s.cfg.LogDir, cfg.LogPath)
 	}
 	var write func(shim.Stream, []byte)
 	if c.LogPath != "" {

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -46,19 +46,19 @@ type container struct {
 func (r *Runtime) newSandbox(id string) *sandbox {
 	return &sandbox{
 		r: r, id: id,
-		dir: filepath.Join(r.cfg.StateDir, id), runDir: filepath.Join(r.cfg.RunDir, id),
+		dir: beneath.Join(r.cfg.StateDir, id), runDir: beneath.Join(r.cfg.RunDir, id),
 		containers: map[string]*container{},
 	}
 }
 
-func socketPath(runDir, id string) string { return filepath.Join(runDir, id, "sock") }
+func socketPath(runDir, id string) string { return beneath.Join(runDir, id, "sock") }
 
 // cgroupOf returns the path of a sandbox's cgroup.
 func (r *Runtime) cgroupOf(cfg runtime.SandboxConfig) string {
-	return path.Join(r.cfg.CgroupRoot, cfg.CgroupParent, "pod"+cfg.ID)
+	return beneath.Join(beneath.Path(r.cfg.CgroupRoot, cfg.CgroupParent), "pod"+cfg.ID)
 }
 
-func (r *Runtime) shimsCgroup() string { return path.Join(r.cfg.CgroupRoot, "shims") }
+func (r *Runtime) shimsCgroup() string { return filepath.Join(r.cfg.CgroupRoot, "shims") }
 
 // load reads the sandbox's state from disk. Containers without a recorded exit are assumed to be
 // running.
@@ -330,14 +330,20 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 	}
 	log := cfg.LogPath
 	if log != "" && !filepath.IsAbs(log) {
-		log = filepath.Join(sandboxCfg.LogDir, log)
+		log = beneath.Path(sandboxCfg.LogDir, log)
+	}
+	var devices []string
+	if !cfg.Privileged { // otherwise it may open every device
+		for _, d := range cfg.Devices {
+			devices = append(devices, d.Source)
+		}
 	}
 	resp, err := s.call(ctx, shim.Request{Op: shim.OpCreate, Container: cfg.ID, Create: &shim.Create{
 		TTY: cfg.TTY, Stdin: cfg.Stdin, StdinOnce: cfg.StdinOnce,
 		LogPath: log, LogMaxSize: sandboxCfg.LogMaxSize, LogMaxFiles: sandboxCfg.LogMaxFiles,
-		OwnPIDs: ownPIDs, Tracer: traces(cfg) && !sandboxCfg.HostPID,
+		OwnPIDs: ownPIDs, Tracer: traces(cfg) && !sandboxCfg.HostPID, Devices: devices,
 		Launch: shim.Launch{
-			Op: shim.OpCreate, ID: cfg.ID, Dir: dir, RunDir: s.runDir, Cgroup: path.Join(pod.Cgroup, cfg.ID),
+			Op: shim.OpCreate, ID: shim.StateID(s.id, cfg.ID), Dir: dir, RunDir: s.runDir, Cgroup: beneath.Join(pod.Cgroup, cfg.ID),
 			NetNS: sandboxCfg.NetNS, PIDNS: pidns, HostPID: sandboxCfg.HostPID, Shm: shim.ShmDir(s.runDir),
 			Cache: s.r.cfg.RunDir, Config: raw,
 		},
@@ -387,7 +393,7 @@ func (s *sandbox) removeContainer(ctx context.Context, id string) error {
 			if err := s.r.groups.Remove(c.Cgroup); err != nil {
 				return err
 			}
-			if err := os.RemoveAll(filepath.Join(shim.StateRoot(s.runDir), id)); err != nil {
+			if err := os.RemoveAll(beneath.Join(shim.StateRoot(s.runDir), shim.StateID(s.id, id))); err != nil {
 				return err
 			}
 		}

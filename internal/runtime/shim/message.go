@@ -63,6 +63,8 @@ type Create struct {
 	OwnPIDs bool `json:"ownPIDs,omitempty"`
 	// Tracer means that the container may trace processes of other containers.
 	Tracer bool `json:"tracer,omitempty"`
+	// Devices are the paths of the container's additional devices on the host.
+	Devices []string `json:"devices,omitempty"`
 }
 
 // Exec is a request to run another program in a running container.
@@ -84,7 +86,7 @@ type Size struct {
 type Launch struct {
 	Format int    `json:"format"`
 	Op     Op     `json:"op"` // OpCreate or OpExec
-	ID     string `json:"id"`
+	ID     string `json:"id"` // see StateID
 	// Dir is the container's directory below the state directory. RunDir is where libcontainer stores
 	// its state.
 	Dir    string `json:"dir"`

@@ -53,3 +53,7 @@ func ShmDir(runDir string) string { return filepath.Join(runDir, "shm") }
 
 // StateRoot returns the directory, in a pod's RunDir, where libcontainer stores its state.
 func StateRoot(runDir string) string { return filepath.Join(runDir, "ct") }
+
+// StateID returns libcontainer's ID of a container, which names a directory in StateRoot. The ID is unique on the machine,
+// because libcontainer names the container's session keyring after it, and the kernel shares keyrings of the same name.
+func StateID(pod, container string) string { return pod + "+" + container }

@@ -16,6 +16,7 @@ import (
 	"github.com/opencontainers/runc/libcontainer/specconv"
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -24,6 +25,9 @@ import (
 func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	var cfg runtime.ContainerConfig
 	if err := json.Unmarshal(l.Config, &cfg); err != nil {
+		return nil, err
+	}
+	if err := pinPIDNS(l); err != nil {
 		return nil, err
 	}
 	unix.Umask(0o022) // every user of the container needs access to the directories that are created for mounts
@@ -56,7 +60,7 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(root, l.ID)))
+			err = errors.Join(err, os.RemoveAll(beneath.Join(root, l.ID)))
 			err = startError(err)
 		}
 	}()
@@ -197,7 +201,7 @@ func mountOverlay(target, upper, work string, layers []string) error {
 		}
 		for i, l := range layers {
 			names[i] = strconv.FormatInt(int64(i), 36)
-			if err := os.Symlink(l, filepath.Join(base, names[i])); err != nil {
+			if err := os.Symlink(l, beneath.Join(base, names[i])); err != nil {
 				return err
 			}
 		}

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	goruntime "runtime"
 	"slices"
 
@@ -19,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -40,7 +40,7 @@ func cachedFilter(cache, profile string, caps []string, full func() (*configs.Se
 		}
 		key.Write(b)
 	}
-	path := filepath.Join(cache, "seccomp-"+hex.EncodeToString(key.Sum(nil)[:16]))
+	path := beneath.Join(cache, "seccomp-"+hex.EncodeToString(key.Sum(nil)[:16]))
 	if b, err := os.ReadFile(path); err == nil && len(b) > 0 {
 		return b, nil
 	}

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -170,6 +170,18 @@ func mount(m runtime.Mount) (specs.Mount, error) {
 	case m.ReadOnly:
 		out.Options = append(out.Options, "ro")
 	}
+	if out.Type == "bind" && (m.ReadOnly || m.RecursiveReadOnly) {
+		// With any flag among the options, libcontainer replaces all flags of the source.
+		var st unix.Statfs_t
+		if err := unix.Statfs(m.Source, &st); err != nil {
+			return out, startError(fmt.Errorf("mount %s: %w", m.Target, &os.PathError{Op: "statfs", Path: m.Source, Err: err}))
+		}
+		for flag, option := range map[int64]string{unix.ST_NOSUID: "nosuid", unix.ST_NODEV: "nodev", unix.ST_NOEXEC: "noexec"} {
+			if st.Flags&flag != 0 {
+				out.Options = append(out.Options, option)
+			}
+		}
+	}
 	out.Options = append(out.Options, m.Options...)
 	return out, nil
 }
@@ -191,7 +203,7 @@ func imageVolumes(dir, rootfs string, volumes []string) ([]specs.Mount, error) {
 		if err := os.MkdirAll(from, 0o755); err != nil {
 			return nil, shim.Errorf(shim.KindInvalid, "the image's volume %q: %v", v, err)
 		}
-		source := filepath.Join(dir, "volumes", strconv.Itoa(i))
+		source := beneath.Join(dir, "volumes", strconv.Itoa(i))
 		if err := os.MkdirAll(source, 0o700); err != nil {
 			return nil, err
 		}
