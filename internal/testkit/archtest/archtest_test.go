@@ -141,6 +141,10 @@ func TestRules(t *testing.T) {
 		{"8: the mount table", "internal/network/f.go", "package network\nvar f = \"/proc/self/mountinfo\"\n", "use base/mounts"},
 		{"8: a shift", "internal/network/r.go",
 			"package network\nimport \"time\"\nfunc f(n int) {\ntime.Sleep(time.Second << min(n, 5))\n}\n", "use backoff.Delay"},
+		{"10: a name in a path", "internal/network/p.go",
+			"package network\nimport \"path/filepath\"\nvar p = filepath.Join(dir, \"a\", v.Driver)\n", "v.Driver could lead out"},
+		{"10: constants and entries", "internal/network/p.go",
+			"package network\nimport \"path\"\nconst sub = \"a\"\nvar p = path.Join(dir, sub, \"b\", e.Name())\n", ""},
 		{"8: a size that doubles", "internal/network/r.go",
 			"package network\nimport \"time\"\nfunc f() {\nfor n := 1; ; n = min(2*n, 64) {\ntime.Sleep(time.Second)\n}\n}\n", ""},
 	}

@@ -27,7 +27,7 @@ func Check(root fs.FS, rules Rules) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &checker{rules: rules, root: root}
+	c := &checker{rules: rules, root: root, constantsOf: map[string]map[string]bool{}}
 	c.listedExist(files)
 	for _, f := range files {
 		c.place(f)
@@ -50,6 +50,8 @@ type checker struct {
 	rules Rules
 	root  fs.FS
 	found []string
+	// constantsOf caches the result of constants.
+	constantsOf map[string]map[string]bool
 }
 
 func (c *checker) report(f source, line int, format string, args ...any) {
@@ -234,6 +236,9 @@ func (c *checker) body(f source) error {
 		b.hidden()
 		b.ownBackoff()
 		b.ownFileCode()
+		if err := b.joinedPaths(); err != nil {
+			return err
+		}
 	}
 	return c.longLines(f)
 }

@@ -16,6 +16,8 @@ type Rules struct {
 	TestOnly string
 	// Mechanisms lists the packages that take their own Config and do not import Kubernetes' objects.
 	Mechanisms string
+	// OwnPaths lists the packages of the node that build their paths without base/beneath.
+	OwnPaths string
 	// Sole maps a module, or one of our packages, to the only packages that may import it.
 	Sole map[string]string
 	// Programs maps each folder of cmd/ to the packages that the program must not link, even indirectly.
@@ -78,7 +80,7 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
 		Layers: []string{
-			`base/atomicfile base/mounts`,
+			`base/atomicfile base/beneath base/mounts`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki
 			apiserver/descriptors apiserver/satoken
@@ -117,6 +119,9 @@ func Wherry() Rules {
 		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault`,
 		Mechanisms: `dns network network/announce network/netpolicy network/svcproxy runtime runtime/images volumes volumes/sparse
 			node/checkpoint node/logs node/probes node/shutdown node/stats`,
+		// The shim uses only the standard library, and gets IDs that package runtime has validated. Package images names
+		// its files by digests, and resolves the paths in a layer itself.
+		OwnPaths: `runtime/shim runtime/images`,
 		Sole: map[string]string{
 			"github.com/google/nftables":             "network/nft",
 			"github.com/vishvananda/netlink":         "netns network/link",
