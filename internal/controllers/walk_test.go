@@ -85,6 +85,7 @@ func walkAll(t *testing.T, plan walk.Plan, steps int) {
 				d.lead()
 			}
 		}
+		start := time.Now()
 		d.lead()
 		d.pass(0)
 		c.quota(walkQuota)
@@ -115,6 +116,7 @@ func walkAll(t *testing.T, plan walk.Plan, steps int) {
 		}
 		d.percent = 0
 		elect()
+		d.pass(time.Until(start.Add(70 * time.Second))) // a short walk ends before the CronJob's first run
 		setImage(c, "web", "web:1")
 		change(c, "cronjobs.batch", "default", "tick", func(j *batchv1.CronJob) { j.Spec.Suspend = new(true) })
 		d.pass(10 * time.Minute)
