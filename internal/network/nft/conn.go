@@ -324,6 +324,8 @@ func typeOf(types []Type) nftables.SetDatatype {
 			list[i] = nftables.TypeInetProto
 		case TypePort:
 			list[i] = nftables.TypeInetService
+		case TypeMAC:
+			list[i] = nftables.TypeEtherAddr
 		case TypeIfName:
 			list[i] = nftables.TypeIFName
 		default:

@@ -3,6 +3,7 @@ package nft
 import (
 	"encoding/binary"
 	"fmt"
+	"net"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -19,6 +20,7 @@ const (
 	TypePort                   // TCP, UDP or SCTP port
 	TypeMark                   // 32 bits in the host's byte order: marks, indices
 	TypeIfName                 // link name
+	TypeMAC                    // Ethernet address
 )
 
 // Data is one or more components in the kernel's format, each padded to whole registers of four
@@ -51,6 +53,9 @@ func IfName(name string) Data {
 	return Data(b[:])
 }
 
+// MAC returns an Ethernet address as Data.
+func MAC(a [6]byte) Data { return Data(a[:]) + "\x00\x00" }
+
 // Endpoint returns an address and a port as Data.
 func Endpoint(a netip.AddrPort) Data { return Addr(a.Addr()) + Port(a.Port()) }
 
@@ -67,6 +72,8 @@ func (t Type) size() int {
 		return 1
 	case TypePort:
 		return 2
+	case TypeMAC:
+		return 6
 	}
 	return 0
 }
@@ -87,6 +94,8 @@ func (t Type) String() string {
 		return "mark"
 	case TypeIfName:
 		return "ifname"
+	case TypeMAC:
+		return "ether_addr"
 	}
 	return fmt.Sprintf("type(%d)", uint8(t))
 }
@@ -97,6 +106,8 @@ func (t Type) text(b Data) string {
 	case TypeAddr, TypeAddr6:
 		a, _ := netip.AddrFromSlice([]byte(b[:t.size()]))
 		return a.String()
+	case TypeMAC:
+		return net.HardwareAddr(b[:t.size()]).String()
 	case TypeProto:
 		return protoText(b[0])
 	case TypePort:

@@ -296,6 +296,8 @@ func (t *Table) checkStatement(s Statement) error {
 		return t.checkVerdict(s.verdict)
 	case member:
 		sets = []string{s.set}
+	case sender:
+		sets = []string{s.set}
 	case verdictMap:
 		sets = []string{s.set}
 	case translateTo:

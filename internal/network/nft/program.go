@@ -1,6 +1,7 @@
 package nft
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"net"
@@ -262,15 +263,35 @@ func (s translateTo) compile(p *program) {
 	)
 }
 
+// compile hides the lookup from the nft program, which aborts while listing a rule if the value of an update comes from a map
+// (version 1.0.6). nft tracks only the register at which each result begins. So the registers of the value are first loaded with
+// the packet's destination, which nft then lists, and overwritten by copies that begin at other registers.
 func (s remember) compile(p *program) {
+	const value, key, found = 1, 6, 11 // a value has at most five words, and a key ten
 	// The lookup comes first: with IPv6, the registers cannot hold both keys.
 	p.load(0, s.choiceOps...)
-	p.add(&expr.Lookup{SourceRegister: register(0), SetName: s.choices, DestRegister: register(0), IsDestRegSet: true})
-	const key = 5 // after the longest value, an IPv6 address and a port
+	p.add(
+		&expr.Immediate{Register: register(found - 1), Data: make([]byte, 12)},
+		&expr.Immediate{Register: register(found + 2), Data: make([]byte, 12)},
+		&expr.Lookup{SourceRegister: register(0), SetName: s.choices, DestRegister: register(found), IsDestRegSet: true},
+	)
+	p.load(value, Fields(DestinationAddr, DestinationPort)...)
+	p.copyWords(value-1, found-1, 4)
+	if p.family == IPv6 {
+		p.copyWords(value+2, found+2, 3)
+	}
 	p.load(key, s.ops...)
 	p.add(&expr.Dynset{
-		SrcRegKey: register(key), SrcRegData: register(0), SetName: s.set,
+		SrcRegKey: register(key), SrcRegData: register(value), SetName: s.set,
 		Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.timeout,
+	})
+}
+
+// copyWords copies at most four words.
+func (p *program) copyWords(to, from, n int) {
+	p.add(&expr.Bitwise{
+		SourceRegister: register(from), DestRegister: register(to), Len: uint32(4 * n),
+		Mask: bytes.Repeat([]byte{0xff}, 4*n), Xor: make([]byte, 4*n),
 	})
 }
 
