@@ -227,9 +227,9 @@ spec:
 	}
 }
 
-// TestServiceAtThePortsOfDaemons checks that a Service with the machines' addresses as
+// TestServiceAtThePortsOfDaemons checks that a Service with the nodes' addresses as
 // external IPs and the daemons' ports does not cut off any node, and that a cluster IP
-// is rejected as an external IP.
+// and the address of another machine are rejected as external IPs.
 func TestServiceAtThePortsOfDaemons(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)
@@ -241,8 +241,7 @@ func TestServiceAtThePortsOfDaemons(t *testing.T) {
 		}
 		return err
 	})
-	machines = append(machines,
-		strings.Fields(wherry(t, "get", "nodes", "-o", `jsonpath={.items[*].status.addresses[?(@.type=="InternalIP")].address}`))...)
+	own := strings.Fields(wherry(t, "get", "nodes", "-o", `jsonpath={.items[*].status.addresses[?(@.type=="InternalIP")].address}`))
 	service := func(addresses ...string) string {
 		return `
 apiVersion: v1
@@ -258,7 +257,8 @@ spec:
 `
 	}
 	refused(t, service("10.96.0.1"), []string{"-n", ns, "apply", "-f", "-"}, "spec.externalIPs[0]", "may not be in the service range")
-	apply(t, ns, service(machines...)+"---\n"+podYAML("thief", "n2", helloImage, `args: [serve, "8080"]`))
+	refused(t, service(machines...), []string{"-n", ns, "apply", "-f", "-"}, "spec.externalIPs[0]", "setting external-ips")
+	apply(t, ns, service(own...)+"---\n"+podYAML("thief", "n2", helloImage, `args: [serve, "8080"]`))
 	awaitReady(t, ns, "thief")
 	awaitEndpoints(t, ns, "thief", "thief")
 	says(t, "a program of the node itself has this port", "-n", ns, "get", "events")

@@ -111,9 +111,11 @@ func (s *suite) test(ctx context.Context, bin string, names []string) (tests []t
 	if err := systemPods(ctx, bed, s.nodes); err != nil {
 		return nil, err
 	}
-	// Many tests create a load balancer at port 80, so each needs an address of its own.
+	// Many tests create a load balancer at port 80, so each needs an address of its own. Other tests name
+	// addresses for documentation in externalIPs.
 	if _, err := bed.Exec(ctx, testbed.Client, "wherry", "--namespace=kube-system", "create", "configmap", "wherry",
-		"--from-literal=load-balancer-addresses=10.99.200.0/24,fd00:99::200:0/120"); err != nil {
+		"--from-literal=load-balancer-addresses=10.99.200.0/24,fd00:99::200:0/120",
+		"--from-literal=external-ips=203.0.113.0/24,2001:db8::/32"); err != nil {
 		return nil, err
 	}
 	skip := s.skip

@@ -39,8 +39,8 @@ type Kind struct {
 	// New returns an empty object. It is nil for kinds that nodes may read, as in Kubernetes, but
 	// that noded does not use yet: such kinds are not sent.
 	New func() api.Object
-	// Fields lists the fields that are sent, by their names in YAML; nil means all. A node's own
-	// Node is always sent with all fields. managedFields are never sent. A change of other fields
+	// Fields lists the fields that are sent, by their names in YAML, or FIELD[KEY] for one entry of a map;
+	// nil means all. A node's own Node is always sent with all fields. managedFields are never sent. A change of other fields
 	// causes no message.
 	Fields []string
 	// Names returns the keys of the objects to which obj refers, such as a pod's ConfigMaps. It is nil
@@ -58,10 +58,12 @@ var table = newIndex(
 	Kind{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{"metadata.name"}},
 	Kind{Resource: "nodes", New: empty[corev1.Node], Fields: []string{
 		"metadata.name", "metadata.uid", "spec.podCIDR", "spec.podCIDRs", "status.addresses",
+		"metadata.annotations[" + MACAddresses + "]",
 	}},
 	Kind{Resource: "services", New: empty[corev1.Service], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp",
 		"metadata.labels", "spec", "status.loadBalancer",
+		"metadata.annotations[" + corev1.AnnotationLoadBalancerSourceRangesKey + "]",
 	}},
 	Kind{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.labels", "addressType", "ports",

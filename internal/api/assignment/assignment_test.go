@@ -74,6 +74,15 @@ func TestFieldsThatAreSent(t *testing.T) {
 	want := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "u-1"}, Spec: other.Spec,
 		Status: corev1.NodeStatus{Addresses: other.Status.Addresses}}
 	same(t, received(t, other), want)
+	other.Annotations[MACAddresses], want.Annotations = "02:00:00:00:00:01", map[string]string{MACAddresses: "02:00:00:00:00:01"}
+	same(t, received(t, other), want)
+
+	service := &corev1.Service{ObjectMeta: meta("web")}
+	service.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey] = "10.0.0.0/8"
+	sent := service.DeepCopy()
+	delete(sent.Annotations, "last-applied")
+	sent.ManagedFields = nil
+	same(t, received(t, service), sent)
 
 	own := node("n1")
 	full := own.DeepCopy()

@@ -3,3 +3,7 @@ package assignment
 // PortsInUse is the Node annotation that lists the ports used by host programs and by pods' host ports, such
 // as 22/TCP,53/UDP. Load balancers do not use these ports.
 const PortsInUse = "wherry.dev/ports-in-use"
+
+// MACAddresses is the Node annotation that lists the node's MAC addresses, separated by commas. The other nodes on its
+// segment accept packets for pods and cluster IPs only from them.
+const MACAddresses = "wherry.dev/mac-addresses"

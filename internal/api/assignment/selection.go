@@ -12,17 +12,23 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 )
 
-// selection selects fields of an encoded message, by number: the whole field if its own selection
+// selection selects fields of an encoded message: the whole field if its own selection
 // is nil, else parts of it.
-type selection map[protowire.Number]selection
+type selection map[part]selection
+
+// part is a field, or only the entry of a map that has the key.
+type part struct {
+	number protowire.Number
+	key    string
+}
 
 // everything selects all fields of a Kubernetes object except metadata.managedFields.
 func everything(object reflect.Type) selection {
 	s := fieldsOf(object)
 	number, meta := field(object, "metadata")
-	s[number] = fieldsOf(meta)
+	s[part{number: number}] = fieldsOf(meta)
 	managed, _ := field(meta, "managedFields")
-	delete(s[number], managed)
+	delete(s[part{number: number}], part{number: managed})
 	return s
 }
 
@@ -31,29 +37,31 @@ func fieldsOf(t reflect.Type) selection {
 	s := selection{}
 	for i := range t.NumField() {
 		if number, ok := numberOf(t.Field(i)); ok {
-			s[number] = nil
+			s[part{number: number}] = nil
 		}
 	}
 	return s
 }
 
-// pick selects fields by their paths, such as status.addresses. It panics if there is no such
+// pick selects fields by their paths, such as status.addresses or metadata.annotations[KEY]. It panics if there is no such
 // field.
 func pick(object reflect.Type, paths []string) selection {
 	s := selection{}
 	for _, path := range paths {
 		at, t := s, object
+		path, key, _ := strings.Cut(strings.TrimSuffix(path, "]"), "[")
 		for {
 			name, rest, more := strings.Cut(path, ".")
 			number, of := field(t, name)
 			if !more {
-				at[number] = nil
+				at[part{number, key}] = nil
 				break
 			}
-			if at[number] == nil {
-				at[number] = selection{}
+			inner := part{number: number}
+			if at[inner] == nil {
+				at[inner] = selection{}
 			}
-			at, t, path = at[number], of, rest
+			at, t, path = at[inner], of, rest
 		}
 	}
 	return s
@@ -110,8 +118,8 @@ func (s selection) appendTo(out, message []byte) ([]byte, bool) {
 		}
 		encoded := message[:tag+value]
 		message = message[tag+value:]
-		inner, ok := s[number]
-		if !ok {
+		inner, ok := s[part{number: number}]
+		if !ok && (kind != protowire.BytesType || !s.hasEntry(number, encoded[tag:])) {
 			continue
 		}
 		if inner == nil || kind != protowire.BytesType {
@@ -127,4 +135,16 @@ func (s selection) appendTo(out, message []byte) ([]byte, bool) {
 		out = slices.Insert(out, start, head...)
 	}
 	return out, true
+}
+
+// hasEntry reports whether a field's encoded value is a selected entry of a map. An entry is a message that begins with its key.
+func (s selection) hasEntry(number protowire.Number, value []byte) bool {
+	entry, _ := protowire.ConsumeBytes(value)
+	_, _, tag := protowire.ConsumeTag(entry)
+	if tag < 0 {
+		return false
+	}
+	key, _ := protowire.ConsumeBytes(entry[tag:])
+	_, ok := s[part{number, string(key)}]
+	return ok
 }

@@ -29,6 +29,8 @@ type Settings struct {
 	DefaultUnreachableTolerationSeconds int64
 	LoadBalancer                        string
 	LoadBalancerAddresses               Addresses
+	ExternalIPs                         Networks
+	PodNetworkClients                   Networks
 }
 
 // LoadBalancerNone is the value of LoadBalancer with which Wherry provides no load balancers.
@@ -65,6 +67,11 @@ var table = []setting{
 			to.LoadBalancerAddresses = list
 			return err == nil
 		}},
+	{"external-ips", "", someNetworks, "The addresses, besides those of the nodes, that Services may name in `externalIPs`. " +
+		"Anyone who may edit a Service can take over the cluster's connections to them.",
+		networks(func(s *Settings) *Networks { return &s.ExternalIPs })},
+	{"pod-network-clients", "", someNetworks, "The machines, besides the nodes, that may send packets to pods and cluster IPs.",
+		networks(func(s *Settings) *Networks { return &s.PodNetworkClients })},
 }
 
 func integer(text string) (int64, error) { return strconv.ParseInt(text, 10, 64) }

@@ -61,7 +61,7 @@ func (h held) Lookup(key api.Key) api.Object {
 }
 
 func TestRead(t *testing.T) {
-	usual := Settings{50 * time.Second, 300, 300, "nodes", ""}
+	usual := Settings{50 * time.Second, 300, 300, "nodes", "", "", ""}
 	for name, tt := range map[string]struct {
 		data map[string]string
 		want Settings
@@ -69,10 +69,11 @@ func TestRead(t *testing.T) {
 		"no ConfigMap": {nil, usual},
 		"empty":        {map[string]string{}, usual},
 		"all": {map[string]string{"node-monitor-grace-period": "10s", "default-not-ready-toleration-seconds": "60",
-			"default-unreachable-toleration-seconds": "0", "load-balancer": "none", "load-balancer-addresses": "10.0.0.9"},
-			Settings{10 * time.Second, 60, 0, "none", "10.0.0.9"}},
+			"default-unreachable-toleration-seconds": "0", "load-balancer": "none", "load-balancer-addresses": "10.0.0.9",
+			"external-ips": "10.1.0.0/16", "pod-network-clients": "10.2.0.1"},
+			Settings{10 * time.Second, 60, 0, "none", "10.0.0.9", "10.1.0.0/16", "10.2.0.1"}},
 		"from another version": {map[string]string{"node-monitor-grace-period": "1ms", "new": "x", "load-balancer-addresses": "dhcp",
-			"default-not-ready-toleration-seconds": "60"}, Settings{50 * time.Second, 60, 300, "nodes", ""}},
+			"default-not-ready-toleration-seconds": "60"}, Settings{50 * time.Second, 60, 300, "nodes", "", "", ""}},
 	} {
 		if got := Read(held{tt.data}); got != tt.want {
 			t.Errorf("%s: %+v, want %+v", name, got, tt.want)
@@ -98,6 +99,8 @@ func TestCheck(t *testing.T) {
 		"too many":     {"load-balancer-addresses: 10.0.0.0/8", "must be up to 4096 addresses"},
 		"to the end":   {"load-balancer-addresses: 255.255.255.0/24", ""},
 		"half a range": {"load-balancer-addresses: 10.0.0.1-", "must be up to 4096 addresses"},
+		"networks":     {"external-ips: '203.0.113.0/24, 2001:db8::/32,10.0.0.9'", ""},
+		"no network":   {"pod-network-clients: '10.0.0.0/8,lan'", "must be up to 64 networks"},
 		"misspelt": {"node-monitor-grace: 10s",
 			"data[node-monitor-grace]: Invalid value: \"10s\": no such setting; correct or remove it. The settings are node-monitor-"},
 	} {

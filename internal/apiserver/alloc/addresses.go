@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -72,16 +73,40 @@ func (a *Allocator) freeAddress(r *reservation, pools []pool) (netip.Addr, bool)
 
 func addressKey(ip netip.Addr) api.Key { return api.Key{Resource: Addresses, Name: ip.String()} }
 
-// external rejects external addresses within the cluster's own ranges. Existing objects may keep
-// such addresses from before this rule, because no node serves them.
+// external rejects new external IPs that are within the cluster's own ranges, or that the settings do not allow. A Service
+// may keep an address that was allowed once: the nodes check it too.
 func (a *Allocator) external(s *store.Snapshot, svc, old *corev1.Service) field.ErrorList {
 	var errs field.ErrorList
 	for i, ip := range svc.Spec.ExternalIPs {
 		if old == nil || !slices.Contains(old.Spec.ExternalIPs, ip) {
-			errs = append(errs, a.outside(s, field.NewPath("spec", "externalIPs").Index(i), ip)...)
+			path := field.NewPath("spec", "externalIPs").Index(i)
+			refused := a.outside(s, path, ip)
+			if refused == nil {
+				refused = allowedExternal(s, path, ip)
+			}
+			errs = append(errs, refused...)
 		}
 	}
 	return errs
+}
+
+// allowedExternal rejects an address that no node has, unless the settings allow it (CVE-2020-8554).
+func allowedExternal(s *store.Snapshot, path *field.Path, text string) field.ErrorList {
+	ip, _ := netip.ParseAddr(text) // no setting lists an old notation
+	why := settings.Read(s).RefusesExternalIP(ip.Unmap())
+	if why == "" {
+		return nil
+	}
+	nodes, err := store.List[*corev1.Node](s, "nodes", "")
+	if err != nil {
+		return field.ErrorList{field.InternalError(path, err)}
+	}
+	for _, n := range nodes {
+		if slices.Contains(n.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: ip.Unmap().String()}) {
+			return nil
+		}
+	}
+	return field.ErrorList{field.Invalid(path, text, why)}
 }
 
 // Ingress rejects new addresses in a service's status that are within the cluster's own ranges.

@@ -154,8 +154,26 @@ func TestExternalAddresses(t *testing.T) {
 			}
 		})
 	}
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}
+	node.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "10.0.0.1"}}
+	for _, obj := range []api.Object{node, &corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "wherry"},
+		Data:       map[string]string{"external-ips": "192.0.2.0/24", "load-balancer-addresses": "192.0.2.200"},
+	}} {
+		k, _ := kinds.Table().Of(obj)
+		r, err := k.Record(obj)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b.commit([]store.Change{{Op: store.Put, Key: r.Key, Record: r}})
+	}
 	if err := b.service(with("192.0.2.1", "10.0.0.1"), nil); err != nil {
-		t.Errorf("ordinary addresses: %v", err)
+		t.Errorf("a listed address and a node's address: %v", err)
+	}
+	for ip, want := range map[string]string{"10.0.0.2": "setting external-ips", "192.0.2.200": "setting load-balancer-addresses"} {
+		if errs := b.a.external(b.snapshot(), with(ip), nil); len(errs) != 1 || !strings.Contains(errs[0].Error(), want) {
+			t.Errorf("%s: %v, want %q", ip, errs, want)
+		}
 	}
 	for _, c := range []struct {
 		is, was *corev1.Service

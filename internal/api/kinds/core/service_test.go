@@ -121,7 +121,18 @@ func TestServiceInvalid(t *testing.T) {
 			[]string{`spec.trafficDistribution: Unsupported value: "Far"`}},
 		{"ranges", service(`loadBalancerSourceRanges: [x], type: LoadBalancer, ports: [{port: 1}]`),
 			[]string{`spec.loadBalancerSourceRanges[0]: Invalid value: "x"`}},
+		{"ranges with spaces", service(`loadBalancerSourceRanges: [" 10.0.0.3/32 "], type: LoadBalancer, ports: [{port: 1}]`), nil},
+		{"annotated ranges", withRanges("LoadBalancer", "10.0.0.3/32, fd00::/64"), nil},
+		{"annotation without ranges", withRanges("LoadBalancer", " "), nil},
+		{"annotation with an address", withRanges("LoadBalancer", "10.0.0.0/8,10.0.0.3"),
+			[]string{`load-balancer-source-ranges]: Invalid value: "10.0.0.3"`}},
+		{"annotation on another type", withRanges("NodePort", "10.0.0.0/8"), []string{"load-balancer-source-ranges]: Forbidden"}},
 	}.run(t, core.Service())
+}
+
+func withRanges(serviceType, ranges string) string {
+	return `{metadata: {name: a, annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: "` + ranges + `"}}, ` +
+		`spec: {ports: [{port: 1}], type: ` + serviceType + `}}`
 }
 
 func TestServiceUpdate(t *testing.T) {

@@ -24,6 +24,7 @@ func validateService(s *corev1.Service) field.ErrorList {
 	v.add(metavalidation.ValidateLabels(s.Spec.Selector, v.path.Child("selector"))...)
 	v.affinity()
 	v.addresses()
+	v.sourceRanges()
 	v.families()
 	v.traffic()
 	v.balancer()
@@ -193,11 +194,31 @@ func (v *serviceCheck) addresses() {
 		}
 		v.outside(ip, at)
 	}
-	for i, cidr := range v.s.Spec.LoadBalancerSourceRanges {
-		v.add(validation.IsValidCIDRForLegacyField(v.path.Child("loadBalancerSourceRanges").Index(i), cidr, false, nil)...)
+}
+
+// sourceRanges checks spec.loadBalancerSourceRanges or, without it, the older annotation. Both allow spaces around a range.
+func (v *serviceCheck) sourceRanges() {
+	check := func(at *field.Path, cidr string) {
+		v.add(validation.IsValidCIDRForLegacyField(at, strings.TrimSpace(cidr), false, nil)...)
 	}
-	if len(v.s.Spec.LoadBalancerSourceRanges) > 0 && v.s.Spec.Type != corev1.ServiceTypeLoadBalancer {
-		v.add(field.Forbidden(v.path.Child("LoadBalancerSourceRanges"), "may only be used when `type` is 'LoadBalancer'"))
+	at := v.path.Child("LoadBalancerSourceRanges")
+	switch text, annotated := v.s.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey]; {
+	case len(v.s.Spec.LoadBalancerSourceRanges) > 0:
+		for i, cidr := range v.s.Spec.LoadBalancerSourceRanges {
+			check(v.path.Child("loadBalancerSourceRanges").Index(i), cidr)
+		}
+	case annotated:
+		at = field.NewPath("metadata", "annotations").Key(corev1.AnnotationLoadBalancerSourceRangesKey)
+		if strings.TrimSpace(text) != "" {
+			for cidr := range strings.SplitSeq(text, ",") {
+				check(at, cidr)
+			}
+		}
+	default:
+		return
+	}
+	if v.s.Spec.Type != corev1.ServiceTypeLoadBalancer {
+		v.add(field.Forbidden(at, "may only be used when `type` is 'LoadBalancer'"))
 	}
 }
 
