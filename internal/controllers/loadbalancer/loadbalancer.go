@@ -129,23 +129,20 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	return 0, failed
 }
 
-// update writes a service's addresses, and reports its problems if they are new.
+// update writes a service's addresses and ports, and reports its problems if they are new.
 func (c *controller) update(ctx context.Context, svc *corev1.Service, r result) error {
-	var now []string
-	for _, in := range svc.Status.LoadBalancer.Ingress {
-		now = append(now, in.IP)
+	var ingress []corev1.LoadBalancerIngress
+	for _, a := range r.addresses {
+		ingress = append(ingress, corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP), Ports: portsOf(svc)})
 	}
-	if !slices.Equal(now, r.addresses) {
+	same := func(a, b corev1.LoadBalancerIngress) bool { return a.IP == b.IP && slices.Equal(a.Ports, b.Ports) }
+	if !slices.EqualFunc(svc.Status.LoadBalancer.Ingress, ingress, same) {
 		next := svc.DeepCopy()
-		next.Status.LoadBalancer.Ingress = nil
-		for _, a := range r.addresses {
-			next.Status.LoadBalancer.Ingress = append(next.Status.LoadBalancer.Ingress,
-				corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)})
-		}
+		next.Status.LoadBalancer.Ingress = ingress
 		if _, err := c.write.UpdateStatus(ctx, next); err != nil {
 			return err
 		}
-		if len(now) == 0 {
+		if len(svc.Status.LoadBalancer.Ingress) == 0 {
 			c.events.Event(svc, corev1.EventTypeNormal, "EnsuredLoadBalancer", "Ensured load balancer")
 		} else if len(r.addresses) > 0 {
 			c.events.Event(svc, corev1.EventTypeNormal, "UpdatedLoadBalancer", "Updated load balancer with new hosts")

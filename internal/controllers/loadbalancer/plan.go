@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -37,44 +36,78 @@ type familyPort struct {
 	port   string
 }
 
-// plan returns the result for each service of type LoadBalancer. If two services request the same port, the older
-// service wins. serves reports whether a node has ready endpoints of a service.
+// portOwners maps the ports of the nodes' addresses to their services.
+type portOwners map[familyPort]*corev1.Service
+
+func (o portOwners) claim(s *corev1.Service, protocol corev1.Protocol, port int32, families ...corev1.IPFamily) {
+	for _, f := range families {
+		if key := (familyPort{f, portName(protocol, port)}); port != 0 && o[key] == nil {
+			o[key] = s
+		}
+	}
+}
+
+// keep claims the ports that are in a service's status and still in its spec.
+func (o portOwners) keep(s *corev1.Service) {
+	wanted := map[corev1.PortStatus]bool{}
+	for _, p := range portsOf(s) {
+		wanted[p] = true
+	}
+	for _, in := range s.Status.LoadBalancer.Ingress {
+		for _, p := range in.Ports {
+			if wanted[p] {
+				o.claim(s, p.Protocol, p.Port, api.FamilyOfText(in.IP))
+			}
+		}
+	}
+}
+
+// portsOf returns a service's ports for its status. Nodes serve only the ports that are listed there.
+func portsOf(s *corev1.Service) (out []corev1.PortStatus) {
+	for _, p := range s.Spec.Ports {
+		out = append(out, corev1.PortStatus{Port: p.Port, Protocol: p.Protocol})
+	}
+	return out
+}
+
+// plan returns the result for each service of type LoadBalancer. A port stays with the service that has it, also as a
+// node port, so that no edit of an older service takes it away. A free port goes to the oldest service that requests it.
+// serves reports whether a node has ready endpoints of a service.
 func plan(services []*corev1.Service, nodes []node, serves func(s *corev1.Service, node string) bool) map[api.Key]result {
 	services = slices.SortedFunc(slices.Values(services), older)
-	owners := map[familyPort]*corev1.Service{}
-	results := map[api.Key]result{}
+	balancers := slices.DeleteFunc(slices.Clone(services), func(s *corev1.Service) bool { return !managed(s) })
+	owners := portOwners{}
+	for _, s := range balancers {
+		owners.keep(s)
+	}
 	for _, s := range services {
-		var r result
-		if managed(s) {
-			r = assign(s, nodes, owners, serves)
-			results[keyOf(s)] = r
-		}
 		for _, p := range s.Spec.Ports {
-			claim := func(port int32) {
-				for _, f := range s.Spec.IPFamilies {
-					if key := (familyPort{f, portName(p.Protocol, port)}); port != 0 && owners[key] == nil {
-						owners[key] = s
-					}
-				}
-			}
-			claim(p.NodePort)
-			if len(r.addresses) > 0 {
-				claim(p.Port)
+			owners.claim(s, p.Protocol, p.NodePort, s.Spec.IPFamilies...)
+		}
+		owners.claim(s, corev1.ProtocolTCP, s.Spec.HealthCheckNodePort, s.Spec.IPFamilies...)
+	}
+	results := map[api.Key]result{}
+	for _, s := range balancers {
+		r := assign(s, nodes, owners, serves)
+		if results[keyOf(s)] = r; len(r.addresses) > 0 {
+			for _, p := range s.Spec.Ports {
+				owners.claim(s, p.Protocol, p.Port, s.Spec.IPFamilies...)
 			}
 		}
 	}
 	return results
 }
 
-func assign(s *corev1.Service, nodes []node, owners map[familyPort]*corev1.Service, serves func(*corev1.Service, string) bool) result {
+func assign(s *corev1.Service, nodes []node, owners portOwners, serves func(*corev1.Service, string) bool) result {
 	for _, p := range s.Spec.Ports {
 		for _, f := range s.Spec.IPFamilies {
-			if owner := owners[familyPort{f, portName(p.Protocol, p.Port)}]; owner != nil {
-				return result{problems: []string{fmt.Sprintf("port %s belongs to service %s/%s, which is older: use another port",
+			if owner := owners[familyPort{f, portName(p.Protocol, p.Port)}]; owner != nil && owner != s {
+				return result{problems: []string{fmt.Sprintf("port %s belongs to service %s/%s: use another port",
 					portName(p.Protocol, p.Port), owner.Namespace, owner.Name)}}
 			}
 		}
 	}
+	want := requestOf(s)
 	var r result
 	used := map[string][]string{} // nodes by the port that is in use there
 	local := s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
@@ -83,7 +116,7 @@ func assign(s *corev1.Service, nodes []node, owners map[familyPort]*corev1.Servi
 			return slices.Contains(n.used, portName(p.Protocol, p.Port))
 		})
 		switch {
-		case s.Spec.LoadBalancerIP != "" && !slices.Contains(n.addresses, requested(s).String()), local && !serves(s, n.name):
+		case len(want.texts) > 0 && !slices.ContainsFunc(n.addresses, want.has), local && !serves(s, n.name):
 		case i >= 0:
 			port := portName(s.Spec.Ports[i].Protocol, s.Spec.Ports[i].Port)
 			used[port] = append(used[port], n.name)
@@ -97,8 +130,9 @@ func assign(s *corev1.Service, nodes []node, owners map[familyPort]*corev1.Servi
 	}
 	if len(r.addresses) == 0 && len(r.problems) == 0 {
 		switch {
-		case s.Spec.LoadBalancerIP != "":
-			r.problems = []string{fmt.Sprintf("spec.loadBalancerIP %s is not the address of a ready node", s.Spec.LoadBalancerIP)}
+		case len(want.texts) > 0:
+			r.problems = []string{fmt.Sprintf("%s %s is not the address of a ready node, and the cluster's setting "+
+				"load-balancer-addresses is empty", want.field, strings.Join(want.texts, ","))}
 		case local:
 			r.problems = []string{"no ready node has ready endpoints, which externalTrafficPolicy Local requires"}
 		default:
@@ -112,12 +146,6 @@ func assign(s *corev1.Service, nodes []node, owners map[familyPort]*corev1.Servi
 	}
 	r.addresses = ordered(s, r.addresses)
 	return r
-}
-
-// requested returns spec.loadBalancerIP, or the zero Addr if it is empty or invalid.
-func requested(s *corev1.Service) netip.Addr {
-	ip, _ := netip.ParseAddr(s.Spec.LoadBalancerIP)
-	return ip
 }
 
 func hasFamily(addresses []string, f corev1.IPFamily) bool {

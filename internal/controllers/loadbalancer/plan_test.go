@@ -2,6 +2,7 @@ package loadbalancer
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -36,12 +37,19 @@ func TestPlan(t *testing.T) {
 			"0: fd00::1; 1: 10.0.0.1 10.0.0.2"},
 		"missing family": {nodes[1:], `{ipFamilies: [IPv6], ports: [{port: 80}]}`, "0: ! no available node has an IPv6 address"},
 		"older service": {nodes, `{ports: [{port: 80}]}; {ports: [{port: 81}, {port: 80}]}; {ports: [{port: 81}]}`,
-			"0: 10.0.0.1 10.0.0.2; 1: ! port 80/TCP belongs to service default/0, which is older: use another port; 2: 10.0.0.1 10.0.0.2"},
+			"0: 10.0.0.1 10.0.0.2; 1: ! port 80/TCP belongs to service default/0: use another port; 2: 10.0.0.1 10.0.0.2"},
 		"pending service": {nodes, `{ports: [{port: 22}]}; {ports: [{port: 22}], loadBalancerIP: 10.0.0.9}`,
 			"0: ! port 22/TCP is used by a program or a host port on a, b; 1: " +
-				"! spec.loadBalancerIP 10.0.0.9 is not the address of a ready node"},
+				"! spec.loadBalancerIP 10.0.0.9 is not the address of a ready node, " +
+				"and the cluster's setting load-balancer-addresses is empty"},
 		"node port": {nodes, `{type: NodePort, ports: [{port: 80, nodePort: 30080}]}; {ports: [{port: 30080}]}`,
-			"1: ! port 30080/TCP belongs to service default/0, which is older: use another port"},
+			"1: ! port 30080/TCP belongs to service default/0: use another port"},
+		"an older service requests an assigned port": {nodes,
+			`{ports: [{port: 81}, {port: 80}]} = 10.0.0.1:81; {ports: [{port: 80}]} = 10.0.0.1:80`,
+			"0: ! port 80/TCP belongs to service default/1: use another port; 1: 10.0.0.1 10.0.0.2"},
+		"an older service requests a node port": {nodes, `{ports: [{port: 30080}]}; {type: NodePort, ports: [{port: 80, nodePort: 30080}]}`,
+			"0: ! port 30080/TCP belongs to service default/1: use another port"},
+		"annotation":    {nodes, `{ports: [{port: 80}]} @ metallb.io/loadBalancerIPs=10.0.0.2`, "0: 10.0.0.2"},
 		"own node port": {nodes, `{ports: [{port: 30080, nodePort: 30080}]}`, "0: 10.0.0.1 10.0.0.2"},
 		"local":         {nodes, `{externalTrafficPolicy: Local, ports: [{port: 80}]}`, "0: 10.0.0.2"},
 		"local, none": {nodes[:1], `{externalTrafficPolicy: Local, ports: [{port: 80}]}`,
@@ -58,15 +66,21 @@ func TestPlan(t *testing.T) {
 }
 
 // parse returns services whose specs are separated by semicolons, newest first. Their names are 0, 1 and so on. An
-// address after an equals sign is in the service's status.
+// address after an equals sign, possibly with a TCP port, is in the service's status. An annotation follows an at sign.
 func parse(t *testing.T, text string) (services []*corev1.Service) {
 	t.Helper()
 	for i, text := range strings.Split(text, "; ") {
+		text, annotation, _ := strings.Cut(text, " @ ")
+		key, value, _ := strings.Cut(annotation, "=")
 		spec, address, _ := strings.Cut(text, " = ")
 		s := &corev1.Service{}
+		s.Annotations = map[string]string{key: value}
 		s.Namespace, s.Name, s.CreationTimestamp = "default", fmt.Sprint(i), metav1.Unix(int64(i), 0)
 		s.Spec.Type, s.Spec.IPFamilies = corev1.ServiceTypeLoadBalancer, []corev1.IPFamily{"IPv4"}
-		if address != "" {
+		if at, err := netip.ParseAddrPort(address); err == nil {
+			ports := []corev1.PortStatus{{Port: int32(at.Port()), Protocol: corev1.ProtocolTCP}}
+			s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: at.Addr().String(), Ports: ports}}
+		} else if address != "" {
 			s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: address}}
 		}
 		if err := yaml.Unmarshal([]byte(spec), &s.Spec); err != nil {
@@ -113,8 +127,20 @@ func TestPlanOwn(t *testing.T) {
 				"add more"},
 		"a requested one":            {"{}; {loadBalancerIP: 10.0.0.3} = 10.0.0.2", "0: 10.0.0.2; 1: 10.0.0.3"},
 		"requested by the newer one": {"{}; {loadBalancerIP: 10.0.0.2}", "0: 10.0.0.3; 1: 10.0.0.2"},
-		"requested twice": {"{loadBalancerIP: 10.0.0.3}; {loadBalancerIP: 10.0.0.3}",
-			"0: 10.0.0.3; 1: ! spec.loadBalancerIP 10.0.0.3 belongs to service default/0: use another address"},
+		"requested twice": {"{loadBalancerIP: 10.0.0.3, ports: [{port: 53}]}; {loadBalancerIP: 10.0.0.3, ports: [{port: 53}]}",
+			"0: 10.0.0.3; 1: ! spec.loadBalancerIP 10.0.0.3 belongs to service default/0, which also has port 53/TCP: " +
+				"use another port or address"},
+		"shared": {"{loadBalancerIP: 10.0.0.3, ports: [{port: 53}]}; {loadBalancerIP: 10.0.0.3, ports: [{port: 53, protocol: UDP}]}; {}",
+			"0: 10.0.0.3; 1: 10.0.0.3; 2: 10.0.0.2"},
+		"shared with a younger holder": {"{loadBalancerIP: 10.0.0.3} = 10.0.0.3; {} = 10.0.0.3", "0: 10.0.0.3; 1: 10.0.0.3"},
+		"Local with other pods": {"{externalTrafficPolicy: Local} = 10.0.0.3; " +
+			"{externalTrafficPolicy: Local, loadBalancerIP: 10.0.0.3, selector: {a: b}}",
+			"0: 10.0.0.3; 1: ! spec.loadBalancerIP 10.0.0.3 belongs to service default/0, which selects other pods: " +
+				"use externalTrafficPolicy Cluster, or another address"},
+		"MetalLB's annotations": {"{} = 10.0.0.2 @ metallb.io/loadBalancerIPs=10.0.0.3; {} @ metallb.universe.tf/loadBalancerIPs=10.0.0.3",
+			"0: 10.0.0.3; 1: 10.0.0.3"},
+		"an annotation without an address": {"{} @ metallb.io/loadBalancerIPs=x",
+			"0: ! annotation metallb.io/loadBalancerIPs x is not in the cluster's setting load-balancer-addresses (10.0.0.1-10.0.0.3)"},
 		"requested, but not in the setting": {"{loadBalancerIP: 10.0.0.4}",
 			"0: ! spec.loadBalancerIP 10.0.0.4 is not in the cluster's setting load-balancer-addresses (10.0.0.1-10.0.0.3)"},
 		"others": {"{type: NodePort}; {loadBalancerClass: example.com/x}", ""},
@@ -130,10 +156,20 @@ func TestPlanOwn(t *testing.T) {
 	}
 }
 
+func TestNoSharingBetweenNamespaces(t *testing.T) {
+	services := parse(t, "{loadBalancerIP: 10.0.0.3, ports: [{port: 81}]}; {ports: [{port: 80}]} = 10.0.0.3")
+	services[0].Namespace = "other"
+	want := "0: ! spec.loadBalancerIP 10.0.0.3 belongs to service other/1: use another address; 1: 10.0.0.3"
+	if got := describe(services, planOwn(services, nil, "10.0.0.1-10.0.0.3")); got != want {
+		t.Errorf("got %s\nwant %s", got, want)
+	}
+}
+
 func TestPlanOwnPerFamily(t *testing.T) {
 	services := parse(t, "{ipFamilies: [IPv6, IPv4]} = 10.0.0.2; {ipFamilies: [IPv4, IPv6], loadBalancerIP: 'fd00::1'}; "+
-		"{} = fd00::3; {loadBalancerIP: 'fd00::3'}")
-	want := "0: fd00::2 10.0.0.2; 1: 10.0.0.1 fd00::1; 2: 10.0.0.3; 3: ! spec.loadBalancerIP fd00::3 does not match spec.ipFamilies"
+		"{} = fd00::3; {loadBalancerIP: 'fd00::3'}; {ipFamilies: [IPv4, IPv6]} @ metallb.io/loadBalancerIPs=fd00::3, 10.0.0.6")
+	want := "0: fd00::2 10.0.0.2; 1: 10.0.0.1 fd00::1; 2: 10.0.0.3; 3: ! spec.loadBalancerIP fd00::3 does not match spec.ipFamilies; " +
+		"4: 10.0.0.6 fd00::3"
 	if got := describe(services, planOwn(services, nil, "10.0.0.0/29,fd00::/126")); got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
