@@ -40,6 +40,7 @@ test() {
 	static /bin/busybox busybox-static "the programs inside the test images"
 	need node nodejs "runs the client in examples/grpc/node"
 	need npm npm "installs the packages that it imports"
+	need nft nftables "lists the rules of the pod network"
 	need ufw ufw "a firewall that the pod network has to pass"
 }
 

@@ -175,7 +175,7 @@ func open(
 		}
 	}()
 	p = node.Parts{
-		Runtime: h.runtime, Network: h.network, Proxy: h.services, Policies: h.policies, Announce: h.announce,
+		Runtime: h.runtime, Network: h.network, Proxy: h.services, Policies: h.policies, Announce: h.announce, MACs: h.network.MACs,
 		Images: h.images, Volumes: h.volumes, Local: h.local, CSI: h.csi, Devices: h.devices, Log: log,
 		Dial: func(address string) (*grpc.ClientConn, error) {
 			return dial(address, id, known)

@@ -16,6 +16,7 @@ import (
 	"slices"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
@@ -55,7 +56,9 @@ type Config struct {
 	Addresses []netip.Addr
 	// Peers are the other nodes.
 	Peers []Peer
-	// LocalAddresses are added to the node's lo, for the cluster DNS.
+	// Clients are the machines, besides the nodes, that may send packets to pods and cluster IPs.
+	Clients []netip.Prefix
+	// LocalAddresses are added to the node's lo, for the cluster DNS. Only port 53 can be reached there.
 	LocalAddresses []netip.Addr
 	// Masquerade replaces the source address of pods by the node's in connections to destinations
 	// outside the cluster.
@@ -75,6 +78,8 @@ type Peer struct {
 	Name      string
 	Addresses []netip.Addr
 	PodCIDRs  []netip.Prefix
+	// MACs are the result of Network.MACs on that node. A peer without MACs is recognised by its addresses alone.
+	MACs []link.MAC
 }
 
 // PodConfig describes a pod to attach.
@@ -85,8 +90,6 @@ type PodConfig struct {
 	// NetNS is the path of an existing namespace to use. If it is empty, Attach creates one,
 	// pinned in the run directory, and Detach deletes it.
 	NetNS string
-	// HostPorts is set if the pod has host ports, which programs of the node can also reach at 127.0.0.1.
-	HostPorts bool
 	// Addresses are the pod's required addresses. In a family without one, the pod gets the next
 	// free address of the node's range.
 	Addresses []netip.Addr
@@ -191,7 +194,7 @@ func validAddrs(field string, list []netip.Addr) error {
 // of returns c with only the ranges and local addresses of one family.
 func (c Config) of(f nft.Family) Config {
 	c.PodCIDRs, c.ClusterCIDRs, c.ServiceCIDRs = f.Prefixes(c.PodCIDRs), f.Prefixes(c.ClusterCIDRs), f.Prefixes(c.ServiceCIDRs)
-	c.LocalAddresses, c.Peers = f.Addrs(c.LocalAddresses), slices.Clone(c.Peers)
+	c.LocalAddresses, c.Clients, c.Peers = f.Addrs(c.LocalAddresses), f.Prefixes(c.Clients), slices.Clone(c.Peers)
 	for i := range c.Peers {
 		c.Peers[i].PodCIDRs = f.Prefixes(c.Peers[i].PodCIDRs)
 	}

@@ -81,12 +81,7 @@ func (l *lab) node(ns string) *Network {
 
 func (l *lab) attach(n *Network, id string) Pod {
 	l.t.Helper()
-	return l.attachConfig(n, PodConfig{ID: id})
-}
-
-func (l *lab) attachConfig(n *Network, cfg PodConfig) Pod {
-	l.t.Helper()
-	p, err := n.Attach(l.t.Context(), cfg)
+	p, err := n.Attach(l.t.Context(), PodConfig{ID: id})
 	if err != nil {
 		l.t.Fatal(err)
 	}

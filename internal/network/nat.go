@@ -9,8 +9,9 @@ import (
 
 // render returns the table of the network rules for a family, or nil if none is needed:
 //
-//   - A pod can send only from its own address, and not to the node's loopback
-//     addresses.
+//   - A pod can send only from its own address.
+//   - Only pods, nodes and Config.Clients can send to pods and cluster IPs, and only
+//     the node itself to its loopback addresses.
 //   - VXLAN packets are accepted only from nodes of the cluster. Connections of
 //     pods to a node behind VXLAN are masqueraded with this node's address, which
 //     that node trusts. Therefore pods cannot send to the VXLAN port of nodes,
@@ -29,6 +30,8 @@ func render(family nft.Family, cfg Config, w wanted) *nft.Table {
 	t := &nft.Table{Family: family, Name: tableName, Chains: []nft.Chain{fromPods(family)}}
 	drop := nft.Do(nft.Verdict{Action: nft.Drop})
 	tunnel := w.vxlan != nil && family.Has(w.tunnel)
+	addOutside(t, cfg, w.senders, tunnel)
+	addDNS(t, cfg)
 	if tunnel {
 		t.Sets = append(t.Sets, family.AddrSet("remote-nodes", w.remote))
 		udp, port := nft.Is(nft.L4Proto, nft.Proto(protoUDP)), nft.Is(nft.DestinationPort, nft.Port(cfg.VXLANPort))
@@ -62,6 +65,10 @@ func render(family nft.Family, cfg Config, w wanted) *nft.Table {
 		}
 		post.Rules = append(post.Rules, append(rule, nft.Masquerade()))
 	}
+	if len(cfg.Clients) > 0 {
+		post.Rules = append(post.Rules, nft.Rule{nft.Do(nft.Verdict{Action: nft.Jump, Chain: "clients"})})
+		t.Chains = append(t.Chains, masqueradeClients(cfg))
+	}
 	if cfg.Masquerade {
 		for _, p := range cfg.PodCIDRs {
 			post.Rules = append(post.Rules,
@@ -91,7 +98,7 @@ func fromPods(family nft.Family) nft.Chain {
 	for _, p := range prefixes(family, "0.0.0.0/8", "::/128", "fe80::/10") {
 		forbidden = append(forbidden, nft.Within(nft.SourceAddr, p))
 	}
-	for _, p := range prefixes(family, "127.0.0.0/8", "ff00::/8") {
+	for _, p := range prefixes(family, "ff00::/8") {
 		forbidden = append(forbidden, nft.Within(nft.DestinationAddr, p))
 	}
 	if family == nft.IPv6 {

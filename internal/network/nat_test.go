@@ -29,6 +29,18 @@ func TestRender(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := `table ip wherry-network {
+	set node-macs {
+		type ether_addr
+	}
+	set segment-nodes {
+		type ipv4_addr
+	}
+	set dns {
+		type ipv4_addr
+		elements = {
+			10.96.0.10
+		}
+	}
 	set remote-nodes {
 		type ipv4_addr
 		elements = {
@@ -45,7 +57,35 @@ func TestRender(t *testing.T) {
 		type filter hook prerouting priority -300; policy accept;
 		iifname "whp*" fib saddr . iif oif 0 drop
 		iifname "whp*" ip saddr 0.0.0.0/8 drop
-		iifname "whp*" ip daddr 127.0.0.0/8 drop
+	}
+	chain from-outside {
+		type filter hook prerouting priority -300; policy accept;
+		iifname "lo" accept
+		ip daddr 127.0.0.0/8 drop
+		ip saddr 127.0.0.0/8 drop
+		iifname "whp*" accept
+		iifname "wherry-vxlan" accept
+		ether saddr @node-macs accept
+		ip saddr 10.0.0.2/32 iifname "eth0" accept
+		ip saddr 10.244.2.0/24 iifname "eth0" accept
+		meta l4proto udp th dport 8472 ip saddr @segment-nodes drop
+		ip daddr 10.244.0.0/16 drop
+		ip saddr 10.244.0.0/16 drop
+		ip daddr 10.96.0.0/16 drop
+		ip saddr 10.96.0.0/16 drop
+	}
+	chain forged-nodes {
+		type filter hook forward priority 0; policy accept;
+		ip saddr @segment-nodes oifname "whp*" iifname != "wherry-vxlan" ether saddr != @node-macs drop
+	}
+	chain dns {
+		type filter hook input priority 1; policy accept;
+		ip daddr != @dns accept
+		ct state established,related accept
+		meta l4proto icmp accept
+		th dport 53 accept
+		meta l4proto tcp reject with tcp reset
+		reject with icmp port-unreachable
 	}
 	chain vxlan {
 		type filter hook input priority 0; policy accept;
@@ -80,6 +120,18 @@ func TestRender(t *testing.T) {
 		t.Fatal(err)
 	}
 	want = `table ip wherry-network {
+	set node-macs {
+		type ether_addr
+	}
+	set segment-nodes {
+		type ipv4_addr
+	}
+	set dns {
+		type ipv4_addr
+		elements = {
+			10.96.0.10
+		}
+	}
 	set direct-nodes {
 		type ipv4_addr
 	}
@@ -87,7 +139,32 @@ func TestRender(t *testing.T) {
 		type filter hook prerouting priority -300; policy accept;
 		iifname "whp*" fib saddr . iif oif 0 drop
 		iifname "whp*" ip saddr 0.0.0.0/8 drop
-		iifname "whp*" ip daddr 127.0.0.0/8 drop
+	}
+	chain from-outside {
+		type filter hook prerouting priority -300; policy accept;
+		iifname "lo" accept
+		ip daddr 127.0.0.0/8 drop
+		ip saddr 127.0.0.0/8 drop
+		iifname "whp*" accept
+		iifname "wherry-vxlan" accept
+		ether saddr @node-macs accept
+		ip daddr 10.244.0.0/16 drop
+		ip saddr 10.244.0.0/16 drop
+		ip daddr 10.96.0.0/16 drop
+		ip saddr 10.96.0.0/16 drop
+	}
+	chain forged-nodes {
+		type filter hook forward priority 0; policy accept;
+		ip saddr @segment-nodes oifname "whp*" iifname != "wherry-vxlan" ether saddr != @node-macs drop
+	}
+	chain dns {
+		type filter hook input priority 1; policy accept;
+		ip daddr != @dns accept
+		ct state established,related accept
+		meta l4proto icmp accept
+		th dport 53 accept
+		meta l4proto tcp reject with tcp reset
+		reject with icmp port-unreachable
 	}
 	chain postrouting {
 		type nat hook postrouting priority 100; policy accept;

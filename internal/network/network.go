@@ -107,6 +107,9 @@ func (n *Network) Remove(ctx context.Context) error {
 	n.applying.Lock()
 	defer n.applying.Unlock()
 	errs = append(errs, n.reconcile(wanted{}))
+	if err := n.links.SetSysctls(routeLoopback("0")); err != nil {
+		return errors.Join(append(errs, err)...)
+	}
 	for _, t := range n.tables {
 		errs = append(errs, t.Apply(ctx, n.rules, nil))
 	}

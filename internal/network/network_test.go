@@ -55,7 +55,8 @@ func TestTraffic(t *testing.T) {
 				l.wantSeen(ns1, at(c), "10.0.0.1")
 				l.wantSeen(a.NetNS, "10.0.0.2:80", a.Addresses[0].String())
 			}
-			l.wantSeen(a.NetNS, "10.96.0.10:80", a.Addresses[0].String()) // an address on lo
+			l.serve(ns1, ":53")
+			l.wantSeen(a.NetNS, "10.96.0.10:53", a.Addresses[0].String()) // an address on lo
 		})
 	}
 }

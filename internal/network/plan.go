@@ -58,8 +58,9 @@ type wanted struct {
 	forwards    []link.Forward
 	direct      []netip.Addr // nodes on a shared segment
 	remote      []netip.Addr // nodes behind VXLAN
-	unreachable []string     // nodes without an address of the tunnel's family
-	firewall    bool         // there is a firewall that the pods' packets have to pass
+	senders     senders
+	unreachable []string // nodes without an address of the tunnel's family
+	firewall    bool     // there is a firewall that the pods' packets have to pass
 }
 
 const viaVXLAN = -1
@@ -67,6 +68,7 @@ const viaVXLAN = -1
 // plan returns the desired state of the kernel. It is a pure function.
 func plan(cfg Config, f facts) (wanted, error) {
 	w := wanted{tunnel: slices.MinFunc(cfg.Addresses, netip.Addr.Compare)} // IPv4 sorts first
+	w.senders = sendersOf(cfg.Peers, f)
 	uplink, err := f.holder(w.tunnel)
 	if err != nil {
 		return wanted{}, err

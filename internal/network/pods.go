@@ -57,7 +57,7 @@ func (n *Network) Attach(ctx context.Context, cfg PodConfig) (Pod, error) {
 			return p, err
 		}
 	}
-	if err := n.build(ctx, p, set, cfg.HostPorts); err != nil {
+	if err := n.build(ctx, p, set); err != nil {
 		defer n.end(p, false)
 		// Keep the namespace of a running pod: only its link was lost.
 		undo := n.links.Delete(p.Link)
@@ -137,7 +137,7 @@ func (n *Network) stillThere(p Pod) (bool, error) {
 
 // build creates the pod's namespace and link. It sets the link's alias last, which marks the link
 // as complete.
-func (n *Network) build(ctx context.Context, p Pod, set settings, hostPorts bool) error {
+func (n *Network) build(ctx context.Context, p Pod, set settings) error {
 	inner, err := n.openInner(p)
 	if err != nil {
 		return err
@@ -160,12 +160,6 @@ func (n *Network) build(ctx context.Context, p Pod, set settings, hostPorts bool
 	// Do this before the pod's end is up: until then no packet can arrive.
 	if err := harden(n.links, p.Link, set.ipv6()); err != nil {
 		return err
-	}
-	if hostPorts {
-		// Otherwise the kernel drops translated packets from and to loopback addresses.
-		if err := n.links.SetSysctls(conf4(p.Link, "route_localnet", "1")); err != nil {
-			return err
-		}
 	}
 	if err := configure(inner, p.Addresses); err != nil {
 		return err

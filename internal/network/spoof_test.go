@@ -145,7 +145,7 @@ func TestSpoof(t *testing.T) {
 	wantHonest(t, server)
 
 	// Programs on the node may listen at loopback addresses without any access control.
-	reached := l.attachConfig(n, PodConfig{ID: "c", HostPorts: true})
+	reached := l.attach(n, "c")
 	server = l.receive(ns, ":90")
 	l.sendRaw(reached, unix.ETH_P_IP, udp4(reached.Addresses[0].String()+":90", "127.0.0.1:90", "loopback"))
 	l.send(reached.NetNS, "", "10.0.0.1:90", []byte("honest"))

@@ -21,11 +21,16 @@ func conf6(name, key, value string) link.Sysctl {
 // so that rejected connections would time out.
 func noRedirects(name string) link.Sysctl { return conf4(name, "send_redirects", "0") }
 
+// routeLoopback lets programs of the node reach node ports and host ports at 127.0.0.1: without the setting, the kernel drops
+// their translated packets. The setting also admits other machines' packets to 127.0.0.1 (CVE-2020-8558), so it may be on
+// only while the rules of fromOutside exist.
+func routeLoopback(value string) link.Sysctl { return conf4("all", "route_localnet", value) }
+
 // forward makes the node a router.
 func (n *Network) forward(f facts, ipv6 bool) error {
 	// A link sends redirects if its own setting or that of "all" is on: other links keep their
 	// own setting.
-	err := n.links.SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}, noRedirects("all"))
+	err := n.links.SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}, noRedirects("all"), routeLoopback("1"))
 	if err != nil || !ipv6 {
 		return err
 	}

@@ -100,6 +100,13 @@ func (n *Node) annotations() map[string]string {
 		ports = append(ports, p.String())
 	}
 	out := map[string]string{assignment.PortsInUse: strings.Join(ports, ",")}
+	if n.parts.MACs != nil {
+		if macs, err := n.parts.MACs(n.cfg.Addresses); err != nil {
+			n.log.Warn("read the node's MAC addresses failed", "err", err)
+		} else {
+			out[assignment.MACAddresses] = strings.Join(macs, ",")
+		}
+	}
 	if size, err := n.Storage.Capacity(); err != nil {
 		n.log.Warn("measure the space for volumes failed", "err", err)
 	} else {

@@ -77,8 +77,10 @@ type Parts struct {
 	Proxy    netsync.Proxy
 	Policies netsync.Policies
 	Announce netsync.Announcer
-	Images   *images.Store
-	Volumes  Volumes
+	// MACs returns the MAC addresses of the links with the node's addresses; it may be nil.
+	MACs    func([]netip.Addr) ([]string, error)
+	Images  *images.Store
+	Volumes Volumes
 	// Local is the built-in volume driver.
 	Local *local.Driver
 	// CSI holds the registered CSI drivers; nil disables CSI.

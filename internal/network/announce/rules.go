@@ -38,7 +38,8 @@ func render(node netip.Addr, uplink string, addresses []Address) *nft.Table {
 	}
 	t := &nft.Table{Family: f, Name: tableName, Sets: []nft.Set{f.AddrSet("addresses", all)}, Chains: []nft.Chain{
 		{Name: "refuse", Rules: []nft.Rule{{nft.RejectTCP()}, {nft.IsNot(nft.L4Proto, f.ICMP()), nft.RejectICMP()}}},
-		hook(nft.Input, nft.PriorityFilter, nft.Rule{to, refuse}),
+		// When the holder connects to the address, the kernel also chooses it as the source, so the answers arrive there.
+		hook(nft.Input, nft.PriorityFilter, nft.Rule{to, nft.Established(), nft.Do(nft.Verdict{Action: nft.Accept})}, nft.Rule{to, refuse}),
 		// Packets that the holder has forwarded to this node must not be routed back to the holder.
 		hook(nft.Forward, nft.PriorityFilter, nft.Rule{to, arrived, nft.Opening(), refuse},
 			nft.Rule{to, arrived, nft.Do(nft.Verdict{Action: nft.Drop})}),

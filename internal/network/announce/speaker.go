@@ -83,6 +83,10 @@ func (a *speaker) apply(ctx context.Context, cfg Config) error {
 	}
 	// After a restart, connections must continue to go to the same nodes, without waiting for their answers.
 	a.peers.set(a.targets(claims), !a.applied)
+	// An address must leave its link before its rules go: without them, programs of the host would answer there.
+	if err := a.release(present, claims); err != nil {
+		return err
+	}
 	if err := a.commit(ctx); err != nil {
 		return err
 	}
@@ -91,7 +95,7 @@ func (a *speaker) apply(ctx context.Context, cfg Config) error {
 	case a.changed <- struct{}{}:
 	default:
 	}
-	return a.converge(present)
+	return a.restore(present)
 }
 
 // look finds the uplink, and returns the service addresses that are on the node's links.
@@ -114,16 +118,22 @@ func (a *speaker) look() (map[netip.Addr]link.Address, error) {
 	return present, nil
 }
 
-// converge adds the held addresses to their links, and deletes all other service addresses.
-func (a *speaker) converge(present map[netip.Addr]link.Address) (err error) {
+// release deletes the service addresses that are not held according to claims.
+func (a *speaker) release(present map[netip.Addr]link.Address, claims map[netip.Addr]*claim) (err error) {
 	for ip, x := range present {
-		if c := a.claims[ip]; c == nil || !c.held {
+		if c := claims[ip]; c == nil || !c.held {
+			delete(a.claims, ip)
 			err = errors.Join(err, a.links.DeleteAddress(x))
 			if a.conn != nil { // the probe lets another node take over at once
 				err = errors.Join(err, a.conn.Send(a.request(ip), link.Broadcast))
 			}
 		}
 	}
+	return err
+}
+
+// restore adds the held addresses that are missing to their links.
+func (a *speaker) restore(present map[netip.Addr]link.Address) (err error) {
 	for ip, c := range a.claims {
 		if _, there := present[ip]; c.held && !there {
 			err = errors.Join(err, a.links.AddAddress(a.onLink(ip)))

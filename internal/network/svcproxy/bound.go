@@ -20,9 +20,9 @@ const (
 func (s *Service) size() int {
 	n := 0
 	for i := range s.Ports {
-		frontends := len(s.ClusterIPs) + len(s.ExternalIPs)
+		frontends := len(s.ClusterIPs) + len(s.ExternalIPs) + 2*len(s.BalancerIPs)
 		if s.Ports[i].NodePort != 0 {
-			frontends++
+			frontends += 2 // with 127.0.0.1
 		}
 		if s.ExternalLocal {
 			frontends *= 2 // for connections from inside

@@ -21,7 +21,18 @@ import (
 //     that other machines cannot connect to (unusable).
 //  3. On an address of the node, a program of the host keeps the ports on which
 //     it listens, and a control plane member keeps its own (input.taken).
-//  4. Of the remaining objects, the oldest wins (older).
+//  4. What the cluster has assigned wins over what a user has named (rank).
+//  5. Of the remaining objects, the oldest wins (older).
+
+// rank orders the requests for a frontend. The lowest rank wins.
+type rank uint8
+
+const (
+	rankCluster rank = iota
+	rankBalancer
+	rankNodePort
+	rankNamed // an external IP or a host port
+)
 
 // input holds everything that the rules of one address family depend on: the Config and the state of the host.
 type input struct {
@@ -83,6 +94,13 @@ func (s *input) taken(f frontend) bool {
 	}
 	return s.host.listens(f) || f.proto == TCP && slices.ContainsFunc(s.ControlPlane, func(member netip.AddrPort) bool {
 		return member.Port() == f.port && (member.Addr() == f.addr || f.addr.IsLoopback() && s.host.local(member.Addr()))
+	})
+}
+
+// checksHealth reports whether the node answers health checks at the frontend.
+func (s *input) checksHealth(f frontend) bool {
+	return f.proto == TCP && s.host.local(f.addr) && slices.ContainsFunc(s.HealthChecks, func(c HealthCheck) bool {
+		return c.Port == f.port
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -37,15 +38,19 @@ func ways(fake *nft.Fake) []string {
 	return out
 }
 
-// TestOlderWins: the older object gets an address and port, regardless of names and order of
+// TestOlderWins: an assigned address and port wins, and otherwise the older object, regardless of names and order of
 // arrival, on every node and after a restart.
 func TestOlderWins(t *testing.T) {
 	old, young := external("demo/z", 1, 80, 1, "192.0.2.1"), external("demo/a", 2, 80, 2, "192.0.2.1")
 	node := external("demo/node", 3, 1, 3)
 	node.Ports[0].NodePort = 30080
 	port := func(created int64) HostPort {
-		return HostPort{Name: "demo/pod", Created: created, Protocol: TCP, Port: 30080, Endpoint: endpoint("10.244.1.9:9")}
+		return HostPort{
+			Name: "demo/pod", Created: created, Protocol: TCP, Address: addr("10.0.0.1"), Port: 30080, Endpoint: endpoint("10.244.1.9:9"),
+		}
 	}
+	balanced := external("demo/balanced", 5, 80, 4)
+	balanced.BalancerIPs = old.ExternalIPs
 	for _, tt := range []struct {
 		name     string
 		services []Service
@@ -57,14 +62,15 @@ func TestOlderWins(t *testing.T) {
 			"demo/a 192.0.2.1:80/tcp is not served: it belongs to service demo/z"},
 		{"same age", []Service{external("demo/z", 1, 80, 1, "192.0.2.1"), external("demo/a", 1, 80, 2, "192.0.2.1")}, nil,
 			[]string{"192.0.2.1:80>2"}, "demo/z"},
-		{"external address and node port", []Service{external("demo/a", 2, 30080, 1, "10.0.0.1"), node}, nil, []string{"10.0.0.1:30080>1"},
-			"demo/node 10.0.0.1:30080/tcp is not served: it belongs to service demo/a"},
+		{"external address and node port", []Service{external("demo/a", 2, 30080, 1, "10.0.0.1"), node}, nil,
+			[]string{"10.0.0.1:30080>3", "127.0.0.1:30080>3"}, "demo/a 10.0.0.1:30080/tcp is not served: it belongs to service demo/node"},
+		{"external address and load balancer", []Service{old, balanced}, nil, []string{"192.0.2.1:80>4"}, "demo/z"},
 		{"node port and external address", []Service{external("demo/a", 4, 30080, 1, "10.0.0.1"), node}, nil,
-			[]string{"10.0.0.1:30080>3"}, "demo/a"},
-		{"node port and host port", []Service{node}, []HostPort{port(4)}, []string{"10.0.0.1:30080>3", "127.0.0.1:30080>9"},
+			[]string{"10.0.0.1:30080>3", "127.0.0.1:30080>3"}, "demo/a"},
+		{"node port and host port", []Service{node}, []HostPort{port(4)}, []string{"10.0.0.1:30080>3", "127.0.0.1:30080>3"},
 			"demo/pod 10.0.0.1:30080/tcp is not served: it belongs to service demo/node"},
-		{"host port and node port", []Service{node}, []HostPort{port(2)}, []string{"10.0.0.1:30080>9", "127.0.0.1:30080>9"},
-			"demo/node 10.0.0.1:30080/tcp is not served: it belongs to pod demo/pod"},
+		{"host port and node port", []Service{node}, []HostPort{port(2)}, []string{"10.0.0.1:30080>3", "127.0.0.1:30080>3"},
+			"demo/pod 10.0.0.1:30080/tcp is not served: it belongs to service demo/node"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			// Apply each object before the remaining objects, and also all objects at once.
@@ -96,6 +102,46 @@ func TestOlderWins(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestAssignedPorts checks that no external IP takes the port of a health check, that a load balancer serves no pending
+// port, and that an older pod's host port is reported while a load balancer has it.
+func TestAssignedPorts(t *testing.T) {
+	var fake nft.Fake
+	p := newProxy(&fake, &noConnections{}, machine())
+	p.health.netNS = testkit.ScratchNetNS(t).Path
+	defer p.Close()
+	balanced := external("demo/balanced", 5, 80, 4)
+	balanced.BalancerIPs, balanced.Ports = []netip.Addr{addr("10.0.0.1")}, append(balanced.Ports, external("", 0, 81, 4).Ports...)
+	balanced.Ports[1].Pending = true
+	cfg := base()
+	cfg.Services = ServicesOf(balanced, external("demo/thief", 1, 30999, 1, "10.0.0.1"))
+	cfg.HostPorts = []HostPort{
+		{Name: "demo/pod", Created: 1, Protocol: TCP, Address: addr("10.0.0.1"), Port: 80, Endpoint: endpoint("10.244.1.9:9")},
+	}
+	for range 2 {
+		if err := p.Apply(t.Context(), cfg); err != nil {
+			t.Fatal(err)
+		}
+		cfg.HealthChecks = []HealthCheck{{Service: "demo/balanced", Port: 30999}}
+	}
+	if got := fmt.Sprint(ways(&fake), p.PortsInUse()); got != "[10.0.0.1:80>4] [80/TCP]" {
+		t.Errorf("served and in use: %s", got)
+	}
+}
+
+// TestFlowsOfRemovedNodePorts checks that a restarted proxy forgets the UDP flows of a node port that was removed meanwhile.
+func TestFlowsOfRemovedNodePorts(t *testing.T) {
+	cfg := base()
+	cfg.PodCIDRs = []netip.Prefix{prefix("10.244.0.0/16")}
+	drops := newState(newInput(nft.IPv4, cfg, host{})).misdirected()
+	for way, want := range map[[2]string]bool{
+		{"10.0.0.1:30053", "10.244.2.1:53"}: true, {"10.244.2.1:53", "10.244.2.1:53"}: false, {"10.0.0.1:53", "172.17.0.2:53"}: false,
+	} {
+		if drops(link.Connection{Protocol: uint8(UDP), Destination: endpoint(way[0]), Server: endpoint(way[1])}) != want {
+			t.Errorf("a flow to %s, translated to %s: want dropped=%v", way[0], way[1], want)
+		}
 	}
 }
 

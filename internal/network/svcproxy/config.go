@@ -50,7 +50,7 @@ type Config struct {
 	// LocalPodCIDRs are this node's pod ranges. Endpoints within them, or at
 	// NodeAddresses, are on this node.
 	LocalPodCIDRs []netip.Prefix
-	// NodeAddresses are the addresses of this node that serve node ports.
+	// NodeAddresses are the addresses of this node that serve node ports. Its own programs can also use 127.0.0.1.
 	NodeAddresses []netip.Addr
 	// Peers are the addresses of the cluster's other nodes. Connections to them are translated by
 	// the node that has the address, since only that node knows which of its ports are in use.
@@ -67,13 +67,16 @@ type Config struct {
 type Service struct {
 	Name string // NAMESPACE/NAME
 	// Created is the creation time in Unix seconds: of two services or pods that request the same
-	// address and port, the older one wins.
+	// address and port with the same rank, the older one wins.
 	Created int64
 	// ClusterIPs is empty for a headless service, which needs no rules.
 	ClusterIPs []netip.Addr
-	// ExternalIPs has the externalIPs and the load balancer addresses.
+	// BalancerIPs are the addresses that a load balancer has assigned; ExternalIPs are addresses that the user has named.
+	BalancerIPs []netip.Addr
 	ExternalIPs []netip.Addr
 	Ports       []Port
+	// Omitted says what the caller has left out of the service, and why. Proxy.Problems repeats it.
+	Omitted []string
 	// pod marks the host ports of a pod, which are represented as a service.
 	pod bool
 	// Affinity is the timeout of the session affinity ClientIP; 0 disables it. Every new
@@ -91,6 +94,8 @@ type Port struct {
 	Protocol Protocol
 	Port     uint16
 	NodePort uint16 // 0 means none
+	// Pending is set until the load balancer has assigned the port. The port is not served at BalancerIPs before.
+	Pending bool
 	// Endpoints lists the ready endpoints on all nodes, of both address families.
 	Endpoints []netip.AddrPort
 	// Preferred is the subset of Endpoints that this node uses. It is ignored if it is empty or a traffic policy is

@@ -10,11 +10,11 @@ func equalServices(a, b *Service) bool {
 	return a.Name == b.Name && a.Created == b.Created && a.Affinity == b.Affinity &&
 		a.InternalLocal == b.InternalLocal && a.ExternalLocal == b.ExternalLocal &&
 		slices.Equal(a.ClusterIPs, b.ClusterIPs) && slices.Equal(a.ExternalIPs, b.ExternalIPs) &&
-		slices.EqualFunc(a.Ports, b.Ports, equalPorts)
+		slices.Equal(a.BalancerIPs, b.BalancerIPs) && slices.Equal(a.Omitted, b.Omitted) && slices.EqualFunc(a.Ports, b.Ports, equalPorts)
 }
 
 func equalPorts(a, b Port) bool {
-	return a.Protocol == b.Protocol && a.Port == b.Port && a.NodePort == b.NodePort && a.hostIP == b.hostIP &&
+	return a.Protocol == b.Protocol && a.Port == b.Port && a.NodePort == b.NodePort && a.Pending == b.Pending && a.hostIP == b.hostIP &&
 		slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Preferred, b.Preferred) && slices.Equal(a.Terminating, b.Terminating)
 }
 

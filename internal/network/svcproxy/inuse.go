@@ -46,7 +46,12 @@ func (s *state) portsInUse() (out []PortInUse) {
 	}
 	for pod := range s.pods.All() {
 		for _, port := range pod.Ports {
-			serves := func(a netip.Addr) bool { return s.owners[frontend{a, port.Protocol, port.Port}].pod }
+			// A younger load balancer can have the port if it was assigned while the pod had no address, as after a reboot.
+			// The report makes the load balancer leave this node.
+			serves := func(a netip.Addr) bool {
+				owner, ok := s.owners[frontend{a, port.Protocol, port.Port}]
+				return ok && (owner.pod || (!port.hostIP.IsValid() || port.hostIP == a) && older(pod, s.find(owner)) < 0)
+			}
 			if slices.ContainsFunc(s.NodeAddresses, serves) {
 				out = append(out, PortInUse{port.Protocol, port.Port})
 			}

@@ -19,8 +19,9 @@ const (
 
 // The sets that always exist.
 const (
-	setServices     = "services" // address, protocol, port → chain
-	setInside       = "inside"   // the same, where it differs for the node and its pods
+	setServices     = "services"  // address, protocol, port → chain
+	setInside       = "inside"    // the same, where it differs for the node and its pods
+	setBalancers    = "balancers" // the frontends of load balancers
 	setUntranslated = "untranslated"
 	setHairpin      = "hairpin"  // a local endpoint, as source and destination
 	setAffinity     = "affinity" // client, address, protocol, port → endpoint
@@ -33,6 +34,8 @@ func fixedSet(f nft.Family, name string) nft.Set {
 	switch name {
 	case setServices, setInside:
 		return nft.Set{Name: name, Key: frontend, Verdicts: true}
+	case setBalancers:
+		return nft.Set{Name: name, Key: frontend}
 	case setHairpin:
 		return nft.Set{Name: name, Key: []nft.Type{f.AddrType(), f.AddrType()}}
 	case setAffinity:
@@ -47,7 +50,7 @@ func fixedSet(f nft.Family, name string) nft.Set {
 func frame(in *input) *nft.Table {
 	cfg, f := &in.Config, in.family
 	t := &nft.Table{Family: f, Name: tableName, Sets: []nft.Set{f.AddrSet(setUntranslated, cfg.Untranslated)}}
-	for _, name := range []string{setServices, setInside, setHairpin, setAffinity} {
+	for _, name := range []string{setServices, setInside, setBalancers, setHairpin, setAffinity} {
 		t.Sets = append(t.Sets, fixedSet(f, name))
 	}
 	jump := nft.Rule{nft.Do(nft.Verdict{Action: nft.Jump, Chain: "services"})}
@@ -58,8 +61,8 @@ func frame(in *input) *nft.Table {
 	}
 	t.Chains = []nft.Chain{
 		{Name: "prerouting", Hook: &nft.Hook{Type: "nat", At: nft.Prerouting, Priority: nft.PriorityDNAT}, Rules: append(fromPods, jump)},
-		{Name: "output", Hook: &nft.Hook{Type: "nat", At: nft.Output, Priority: nft.PriorityDNAT},
-			Rules: append(own(cfg), nft.Rule{inside}, jump)},
+		{Name: "output", Hook: &nft.Hook{Type: "nat", At: nft.Output, Priority: nft.PriorityDNAT}, Rules: output(cfg)},
+		{Name: "from-node", Rules: []nft.Rule{{inside}, jump}},
 		{Name: "postrouting", Hook: &nft.Hook{Type: "nat", At: nft.Postrouting, Priority: nft.PrioritySNAT}, Rules: masquerade(f)},
 		{Name: "stray-prerouting", Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityFilter},
 			Rules: dropUntranslated(cfg)},
@@ -70,16 +73,18 @@ func frame(in *input) *nft.Table {
 	return t
 }
 
-// own exempts connections of Wherry's daemons to other machines from the services: a user's
-// external address must not divert the cluster's own traffic. Cluster IPs and the node's own
-// ports are still translated, because an image registry may be a service.
-func own(cfg *Config) []nft.Rule {
-	services := nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "services"})
-	rules := []nft.Rule{{nft.HasMark(outbound.Mark), nft.ToLocal(), services}}
-	for _, p := range cfg.ServiceCIDRs {
-		rules = append(rules, nft.Rule{nft.HasMark(outbound.Mark), nft.Within(nft.DestinationAddr, p), services})
+// output returns the rules for the node's connections. A user's external IP must not divert the connections of Wherry's
+// daemons. All other frontends are translated for them too, because an image registry or a resolver may be a service.
+func output(cfg *Config) []nft.Rule {
+	own, translate := nft.HasMark(outbound.Mark), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "from-node"})
+	rules := []nft.Rule{
+		{own, nft.ToLocal(), translate},
+		{own, nft.In(setBalancers, nft.Fields(nft.DestinationAddr, nft.L4Proto, nft.DestinationPort)...), translate},
 	}
-	return append(rules, nft.Rule{nft.HasMark(outbound.Mark), nft.Do(nft.Verdict{Action: nft.Return})})
+	for _, p := range cfg.ServiceCIDRs {
+		rules = append(rules, nft.Rule{own, nft.Within(nft.DestinationAddr, p), translate})
+	}
+	return append(rules, nft.Rule{own, nft.Do(nft.Verdict{Action: nft.Return})}, nft.Rule{translate})
 }
 
 // entry returns the rules for the first packet of every connection.

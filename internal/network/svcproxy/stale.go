@@ -117,7 +117,7 @@ func (s *state) misdirected() func(link.Connection) bool {
 		f := frontend{addr: c.Destination.Addr(), proto: UDP, port: c.Destination.Port()}
 		way, ok := ways[f]
 		if !ok {
-			return within(s.ServiceCIDRs, f.addr)
+			return within(s.ServiceCIDRs, f.addr) || c.Server != c.Destination && within(s.PodCIDRs, c.Server.Addr())
 		}
 		return !slices.Contains(way, c.Server)
 	}

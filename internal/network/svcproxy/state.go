@@ -58,9 +58,16 @@ func (s *state) advance(next *input) (nft.Changes, stale) {
 		}
 		return older(a.is, b.is)
 	})
+	for r := range rankNamed + 1 {
+		for i := range pairs {
+			st.claim(&pairs[i], r)
+		}
+	}
 	for i := range pairs {
 		p := &pairs[i]
-		st.replace(p.old, st.claim(p))
+		if st.replace(p.old, p.want); len(p.problems) > 0 {
+			s.problems[p.id()] = p.problems
+		}
 	}
 	s.input = next
 	return st.changes(), st.stale
@@ -82,7 +89,7 @@ func (p *pair) id() id {
 }
 
 // changed returns the objects that may gain or lose frontends: changed objects, objects that did
-// not get all requested frontends, and owners of a frontend that an older object or a program of
+// not get all requested frontends, and owners of a frontend that another object or a program of
 // the host now requests.
 func (s *step) changed() []pair {
 	pairs := make([]pair, 0, max(s.next.Services.Len()-s.Services.Len(), 1))
@@ -116,7 +123,14 @@ func (s *step) changed() []pair {
 	}
 	for _, p := range pairs {
 		for _, t := range p.want {
-			if owner, ok := s.owners[t.frontend]; ok && !there[owner] && older(p.is, s.next.find(owner)) < 0 {
+			if owner, ok := s.owners[t.frontend]; ok {
+				recheck(owner)
+			}
+		}
+	}
+	for _, c := range s.next.HealthChecks {
+		for _, a := range s.next.host.addresses {
+			if owner, ok := s.owners[frontend{a.Addr(), TCP, c.Port}]; ok {
 				recheck(owner)
 			}
 		}
@@ -170,12 +184,15 @@ func (s *step) release(pairs []pair) {
 	}
 }
 
-// claim assigns an object the requested frontends that are available. It must be called for older
-// objects first.
-func (s *step) claim(p *pair) []target {
+// claim assigns an object the frontends of one rank that are available, and removes the others from p.want. It must be
+// called for lower ranks first, and within a rank for older objects first.
+func (s *step) claim(p *pair, r rank) {
 	me := p.id()
-	got := slices.DeleteFunc(p.want, func(t target) bool {
-		if s.next.taken(t.frontend) {
+	p.want = slices.DeleteFunc(p.want, func(t target) bool {
+		if t.rank != r {
+			return false
+		}
+		if s.next.taken(t.frontend) || r == rankNamed && s.next.checksHealth(t.frontend) {
 			p.problem(fmt.Sprintf("%v is not served: a program of the node itself has this port", t.frontend))
 			return true
 		}
@@ -188,10 +205,6 @@ func (s *step) claim(p *pair) []target {
 		s.owners[t.frontend] = me
 		return false
 	})
-	if len(p.problems) > 0 {
-		s.problems[me] = p.problems
-	}
-	return got
 }
 
 type entryKey struct {

@@ -1,6 +1,7 @@
 package svcproxy
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -23,6 +24,7 @@ func (f frontend) key() nft.Data {
 // target is a frontend of a service, and how its connections are handled.
 type target struct {
 	frontend
+	rank       rank
 	masquerade bool
 	sticky     time.Duration
 	endpoints  []netip.AddrPort
@@ -35,6 +37,12 @@ type target struct {
 // insideTarget returns the target for connections of the node and its pods.
 func (t target) insideTarget() target {
 	return target{frontend: t.frontend, sticky: t.sticky, endpoints: t.fromInside, inside: true}
+}
+
+// loopbackTarget returns the target for the node's connections to 127.0.0.1, to which the traffic policy Local does not apply.
+func (t target) loopbackTarget() target {
+	t.endpoints, t.fromInside, t.masquerade = firstOf(t.fromInside, t.endpoints), nil, true
+	return t
 }
 
 // reachable returns the endpoints that any client may get.
@@ -66,13 +74,16 @@ func (t target) entries(yield func(set string, e nft.Element)) {
 		verdicts = setInside
 	}
 	yield(verdicts, nft.Element{Key: key, Verdict: t.verdict()})
+	if t.rank == rankBalancer {
+		yield(setBalancers, nft.Element{Key: key})
+	}
 	set := t.choice().mapName()
 	for i, ep := range t.endpoints {
 		yield(set, nft.Element{Key: key + nft.Mark(uint32(i)), Value: nft.Endpoint(ep)})
 	}
 }
 
-// targets returns the frontends that a service or pod requests, cluster IPs first. It calls
+// targets returns the frontends that a service or pod requests, ordered by rank. It calls
 // problem for each part that cannot be served.
 func (s *input) targets(o *Service, problem func(string)) []target {
 	if o.pod {
@@ -85,6 +96,9 @@ func (s *input) targets(o *Service, problem func(string)) []target {
 		problem(fmt.Sprintf("not served: the services of all namespaces make more than %d rules, and this is one of the largest", maxTotal))
 		return nil
 	}
+	for _, what := range o.Omitted {
+		problem(what)
+	}
 	l := targetList{list: make([]target, 0, len(o.Ports)*(len(o.ClusterIPs)+1))}
 	cluster := only(o.ClusterIPs, func(a netip.Addr) bool { return s.family.Has(a) && !slices.Contains(s.Untranslated, a) })
 	for i := range o.Ports {
@@ -94,22 +108,34 @@ func (s *input) targets(o *Service, problem func(string)) []target {
 			l.add(inside, cluster)
 		}
 		if p.NodePort != 0 {
-			outside.port = p.NodePort
+			outside.port, outside.rank = p.NodePort, rankNodePort
 			l.add(outside, s.NodeAddresses)
-		}
-	}
-	if external := s.externalIPs(o, problem); len(external) > 0 {
-		for i := range o.Ports {
-			if p := &o.Ports[i]; p.Port != 0 {
-				_, outside := s.ways(o, p, func(string) {})
-				l.add(outside, external)
+			if s.family == nft.IPv4 { // see loopback4
+				l.add(outside.loopbackTarget(), []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})})
 			}
 		}
 	}
+	s.addExternal(&l, o, o.BalancerIPs, rankBalancer, problem)
+	s.addExternal(&l, o, o.ExternalIPs, rankNamed, problem)
 	if l.full {
 		problem(fmt.Sprintf("only a part is served: ports, addresses and endpoints make more than %d rules", maxElements))
 	}
+	slices.SortStableFunc(l.list, func(a, b target) int { return cmp.Compare(a.rank, b.rank) })
 	return l.list
+}
+
+// addExternal adds the service's ports at the addresses that this node translates.
+func (s *input) addExternal(l *targetList, o *Service, addresses []netip.Addr, r rank, problem func(string)) {
+	if addresses = s.externalIPs(o, addresses, problem); len(addresses) == 0 {
+		return
+	}
+	for i := range o.Ports {
+		if p := &o.Ports[i]; p.Port != 0 && (r != rankBalancer || !p.Pending) {
+			_, outside := s.ways(o, p, func(string) {})
+			outside.rank = r
+			l.add(outside, addresses)
+		}
+	}
 }
 
 // targetList collects targets with at most maxElements elements.
@@ -167,9 +193,9 @@ func firstOf(lists ...[]netip.AddrPort) []netip.AddrPort {
 	return nil
 }
 
-// externalIPs returns the service's external IPs that this node translates.
-func (s *input) externalIPs(o *Service, problem func(string)) []netip.Addr {
-	return only(o.ExternalIPs, func(a netip.Addr) bool {
+// externalIPs returns the addresses in list that this node translates for the service.
+func (s *input) externalIPs(o *Service, list []netip.Addr, problem func(string)) []netip.Addr {
+	return only(list, func(a netip.Addr) bool {
 		if !s.family.Has(a) {
 			if !slices.ContainsFunc(o.ClusterIPs, nft.FamilyOf(a).Has) {
 				problem("address " + a.String() + " is not served: its family is not among the service's ipFamilies")
@@ -189,7 +215,7 @@ func (s *input) podTargets(o *Service, problem func(string)) []target {
 	var l targetList
 	for i := range o.Ports {
 		p := &o.Ports[i]
-		t := target{frontend: frontend{proto: p.Protocol, port: p.Port}, endpoints: s.usable(p.Endpoints, problem)}
+		t := target{frontend: frontend{proto: p.Protocol, port: p.Port}, rank: rankNamed, endpoints: s.usable(p.Endpoints, problem)}
 		if len(t.endpoints) == 0 {
 			continue
 		}

@@ -283,7 +283,7 @@ func (x *traffic) datagrams() {
 // others checks host ports, health checks, masquerading, and that the node itself serves the address of the DNS.
 func (x *traffic) others() {
 	dns := Service{Name: "kube-system/kube-dns", ClusterIPs: x.stack.pods.addrs("10.96.0.10")}
-	dns.Ports = []Port{{Protocol: UDP, Port: 80, Endpoints: all(x.b)}}
+	dns.Ports = []Port{{Protocol: UDP, Port: 53, Endpoints: all(x.b)}}
 	cfg := x.config(0, []Service{dns})
 	for _, e := range all(x.a) {
 		cfg.HostPorts = append(cfg.HostPorts,
@@ -303,8 +303,8 @@ func (x *traffic) others() {
 	x.gets(x.nodes[0], "10.0.0.1:8080", "a 10.0.0.1")
 	x.gets(x.c.NetNS, "10.0.0.1:8080", "a "+ipC)
 	x.gets(x.a.NetNS, ipOutside+":80", "outside 10.0.0.1")
-	x.serve(x.nodes[0], x.text("10.96.0.10"), "dns")
-	x.gets(x.a.NetNS, "10.96.0.10:80", "dns "+ipA)
+	x.serveAt(x.nodes[0], x.text("10.96.0.10:53"), "dns")
+	x.gets(x.a.NetNS, "10.96.0.10:53", "dns "+ipA)
 	x.apply(0, nil)
 	x.refused(x.outside, "tcp", x.text("10.0.0.1:30999"))
 }

@@ -31,24 +31,47 @@ func (v *View) poolAddresses() []announce.Address {
 	if pool == "" || v.settings.LoadBalancer == settings.LoadBalancerNone || self == nil {
 		return nil
 	}
-	excluded := excludedFromBalancers(self)
 	var out []announce.Address
-	seen := map[netip.Addr]bool{}
+	users := map[netip.Addr][]*svcproxy.Service{}
 	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
-		s, rendered := v.balancers[n], v.rendered.Get(n.String())
+		s := v.balancers[n]
 		for _, ip := range balancerAddresses(s) {
-			if s.Spec.LoadBalancerClass != nil || !pool.Contains(ip) || seen[ip] {
+			if s.Spec.LoadBalancerClass != nil || !pool.Contains(ip) {
 				continue
 			}
-			seen[ip] = true
-			a := announce.Address{IP: ip, Rank: v.rank(ip), Standby: excluded || rendered.ExternalLocal && servedPorts(self, rendered) == 0}
-			if a.Shared = !excluded && rendered.ExternalLocal && rendered.Affinity == 0; a.Shared {
-				a.Others = v.others(rendered, ip)
+			if users[ip] == nil {
+				out = append(out, announce.Address{IP: ip, Rank: v.rank(ip)})
 			}
-			out = append(out, a)
+			users[ip] = append(users[ip], v.rendered.Get(n.String()))
+		}
+	}
+	excluded := excludedFromBalancers(self)
+	for i := range out {
+		a, s := &out[i], combined(users[out[i].IP])
+		a.Standby = excluded || s.ExternalLocal && servedPorts(self, s) == 0
+		if a.Shared = !excluded && s.ExternalLocal && s.Affinity == 0; a.Shared {
+			a.Others = v.others(s, a.IP)
 		}
 	}
 	return out
+}
+
+// combined returns what the services that share an address need of its holder: the ports with the policy Local, and session
+// affinity. A service without endpoints must not keep the other services from being reached.
+func combined(list []*svcproxy.Service) *svcproxy.Service {
+	if len(list) == 1 {
+		return list[0]
+	}
+	var out svcproxy.Service
+	for _, s := range list {
+		out.Affinity = max(out.Affinity, s.Affinity)
+		for _, p := range s.Ports {
+			if s.ExternalLocal && len(p.Endpoints)+len(p.Terminating) > 0 {
+				out.ExternalLocal, out.Ports = true, append(out.Ports, p)
+			}
+		}
+	}
+	return &out
 }
 
 func excludedFromBalancers(n *corev1.Node) bool {

@@ -23,12 +23,13 @@ func randomObject(t *testing.T, r *rand.Rand) api.Object {
 			i, pick("", corev1.LabelNodeExcludeBalancers+": x"), r.IntN(2)))
 	case 1:
 		return parse[corev1.ConfigMap](t, `{metadata: {namespace: kube-system, name: wherry}, data: {load-balancer-addresses: `+
-			pick("10.0.0.200/30", "10.0.0.201")+`}}`)
+			pick("10.0.0.200/30", "10.0.0.201")+`, external-ips: `+pick("10.7.0.1", "10.0.0.0/24")+`}}`)
 	case 2, 3:
 		return slice(fmt.Sprint("x", i), pick("s1", "s2", "s3"), pick("10.244.1.1", "10.244.2.1", "~10.244.1.1"))
 	}
 	return parse[corev1.Service](t, fmt.Sprintf(`{metadata: {namespace: demo, name: s%d}, spec: {type: %s, clusterIP: %s, `+
-		`externalTrafficPolicy: Local, healthCheckNodePort: 3000%[1]d, ports: [{name: http, port: 80, protocol: TCP}]}, `+
+		`externalTrafficPolicy: Local, healthCheckNodePort: 3000%[1]d, externalIPs: [10.0.0.1, 10.0.1.2, 10.7.0.1], `+
+		`ports: [{name: http, port: 80, protocol: TCP}]}, `+
 		`status: {loadBalancer: {ingress: [{ip: 10.0.0.20%[1]d}]}}}`,
 		i, pick("LoadBalancer", "LoadBalancer", "ClusterIP"), pick("None", "10.96.0.1", "10.96.0.2")))
 }

@@ -121,8 +121,7 @@ func (v *View) Put(obj api.Object) Change {
 		return Change{Network: true, Proxy: true}
 	case *corev1.ConfigMap:
 		if o.Namespace == settings.Key.Namespace && o.Name == settings.Key.Name {
-			v.settings, v.balancing = settings.Of(o), nil
-			return Change{Proxy: true}
+			return v.setSettings(settings.Of(o))
 		}
 	}
 	return Change{}
@@ -153,11 +152,15 @@ func (v *View) Delete(key api.Key) Change {
 		return Change{Network: true, Proxy: true}
 	case settings.Key.Resource:
 		if key == settings.Key {
-			v.settings, v.balancing = settings.Default(), nil
-			return Change{Proxy: true}
+			return v.setSettings(settings.Default())
 		}
 	}
 	return Change{}
+}
+
+func (v *View) setSettings(s settings.Settings) Change {
+	v.settings, v.peers, v.balancing = s, nil, nil
+	return Change{Network: true, Proxy: true}
 }
 
 // putService adds or replaces a service and reports whether that affects the source ranges of load balancers.
@@ -169,7 +172,7 @@ func (v *View) putService(s *corev1.Service) bool {
 		v.balancers[n], v.balancing = s, nil
 	}
 	was := v.restricted[n] != nil
-	if delete(v.restricted, n); len(s.Spec.LoadBalancerSourceRanges) > 0 {
+	if delete(v.restricted, n); len(sourceRanges(s)) > 0 {
 		v.restricted[n] = s
 	}
 	return was || v.restricted[n] != nil
@@ -310,7 +313,7 @@ func (v *View) putNode(n *corev1.Node) bool {
 		}
 		return true
 	}
-	return old == nil || excludedFromBalancers(old) != excludedFromBalancers(n) ||
+	return old == nil || excludedFromBalancers(old) != excludedFromBalancers(n) || !slices.Equal(macs(old), macs(n)) ||
 		!slices.Equal(internalIPs(old), internalIPs(n)) || !slices.Equal(prefixes(old), prefixes(n))
 }
 

@@ -70,9 +70,8 @@ func sorted(c svcproxy.Config) []*svcproxy.Service {
 func text(c svcproxy.Config) string {
 	var b strings.Builder
 	for _, s := range sorted(c) {
-		fmt.Fprintf(&b, "service %s %v external %v affinity %v local %v/%v\n", s.Name, s.ClusterIPs, s.ExternalIPs, s.Affinity,
-			s.InternalLocal,
-			s.ExternalLocal)
+		fmt.Fprintf(&b, "service %s %v external %v affinity %v local %v/%v\n", s.Name, s.ClusterIPs,
+			slices.Concat(s.ExternalIPs, s.BalancerIPs), s.Affinity, s.InternalLocal, s.ExternalLocal)
 		for _, p := range s.Ports {
 			fmt.Fprintf(&b, "  %v %d node %d -> %v\n", p.Protocol, p.Port, p.NodePort, p.Endpoints)
 			if len(p.Terminating) > 0 {
@@ -89,6 +88,7 @@ func text(c svcproxy.Config) string {
 func TestGolden(t *testing.T) {
 	v := New("n1")
 	load(t, v, "testdata/cluster.yaml")
+	v.settings.ExternalIPs = "192.0.2.0/24"
 	got := text(v.Proxy(svcproxy.Config{}))
 	net, ok := v.Network(network.Config{Masquerade: true})
 	got += fmt.Sprintf("network %v %v masquerade %v\n", ok, net.PodCIDRs, net.Masquerade)

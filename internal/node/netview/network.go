@@ -12,7 +12,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	netutils "k8s.io/utils/net"
 
+	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/network/link"
 )
 
 // Network returns the configuration of the pod network, or false until this node has a pod range.
@@ -24,16 +26,26 @@ func (v *View) Network(base network.Config) (network.Config, bool) {
 		return cfg, false
 	}
 	cfg.PodCIDRs = prefixes(self)
-	cfg.Peers = nil
+	cfg.Peers, cfg.Clients = nil, v.settings.PodNetworkClients.Prefixes()
 	for name, n := range v.nodes {
 		own := internalIPs(n)
 		if name == v.node || len(own) == 0 || len(prefixes(n)) == 0 {
 			continue
 		}
-		cfg.Peers = append(cfg.Peers, network.Peer{Name: name, Addresses: own, PodCIDRs: prefixes(n)})
+		cfg.Peers = append(cfg.Peers, network.Peer{Name: name, Addresses: own, PodCIDRs: prefixes(n), MACs: macs(n)})
 	}
 	sort.Slice(cfg.Peers, func(i, j int) bool { return cfg.Peers[i].Name < cfg.Peers[j].Name })
 	return cfg, len(cfg.PodCIDRs) > 0
+}
+
+// macs returns the valid MAC addresses that a node has reported.
+func macs(n *corev1.Node) (out []link.MAC) {
+	for text := range strings.SplitSeq(n.Annotations[assignment.MACAddresses], ",") {
+		if mac, err := net.ParseMAC(text); err == nil && len(mac) == len(link.MAC{}) {
+			out = append(out, link.MAC(mac))
+		}
+	}
+	return out
 }
 
 // PodRanges returns the pod ranges of this node, or nil until ranges are assigned.

@@ -76,9 +76,18 @@ func (v *View) Policies(addresses map[string][]netip.Addr) netpolicy.Config {
 	return cfg
 }
 
+// sourceRanges returns spec.loadBalancerSourceRanges or, without it, the ranges in the older annotation.
+func sourceRanges(s *corev1.Service) []string {
+	text := s.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey]
+	if len(s.Spec.LoadBalancerSourceRanges) > 0 || strings.TrimSpace(text) == "" {
+		return s.Spec.LoadBalancerSourceRanges
+	}
+	return strings.Split(text, ",")
+}
+
 func balancer(s *corev1.Service) netpolicy.Balancer {
 	b := netpolicy.Balancer{Name: s.Namespace + "/" + s.Name, Addresses: balancerAddresses(s)}
-	for _, r := range s.Spec.LoadBalancerSourceRanges {
+	for _, r := range sourceRanges(s) {
 		b.Sources = append(b.Sources, parsePrefixes([]string{strings.TrimSpace(r)})...)
 	}
 	for _, p := range s.Spec.Ports {

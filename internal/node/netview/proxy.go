@@ -22,6 +22,11 @@ func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
 	cfg := local
 	if v.peers == nil {
 		v.peers = v.peerAddresses()
+		for n, s := range v.services { // the nodes and the settings decide which external IPs are allowed
+			if len(s.Spec.ExternalIPs) > 0 {
+				v.outdated[n] = true
+			}
+		}
 	}
 	cfg.Peers = v.peers
 	cfg.ControlPlane = v.controlPlane(local.ControlPlane)
@@ -116,14 +121,14 @@ func compare(a, b Name) int { return strings.Compare(a.String(), b.String()) }
 func (v *View) service(s *corev1.Service) svcproxy.Service {
 	out := svcproxy.Service{
 		Name: s.Namespace + "/" + s.Name, Created: s.CreationTimestamp.Unix(), ClusterIPs: addresses(s.Spec.ClusterIPs),
-		ExternalIPs:   addresses(s.Spec.ExternalIPs),
+		BalancerIPs:   balancerAddresses(s),
 		InternalLocal: s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
 		ExternalLocal: s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 	}
 	if len(out.ClusterIPs) == 0 {
 		out.ClusterIPs = addresses([]string{s.Spec.ClusterIP})
 	}
-	out.ExternalIPs = append(out.ExternalIPs, balancerAddresses(s)...)
+	out.ExternalIPs, out.Omitted = v.externalIPs(s)
 	if s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP {
 		seconds := corev1.DefaultClientIPServiceAffinitySeconds
 		if c := s.Spec.SessionAffinityConfig; c != nil && c.ClientIP != nil && c.ClientIP.TimeoutSeconds != nil {
@@ -132,8 +137,36 @@ func (v *View) service(s *corev1.Service) svcproxy.Service {
 		out.Affinity = time.Duration(seconds) * time.Second
 	}
 	parts := v.sortedSlices(Name{s.Namespace, s.Name})
+	assigned := assignedPorts(s)
 	for _, p := range s.Spec.Ports {
-		out.Ports = append(out.Ports, v.port(parts, p))
+		port := v.port(parts, p)
+		port.Pending = len(assigned) > 0 && !assigned[corev1.PortStatus{Port: p.Port, Protocol: p.Protocol}]
+		out.Ports = append(out.Ports, port)
+	}
+	return out
+}
+
+// externalIPs returns the external IPs that a service may use, and why it may not use the others.
+func (v *View) externalIPs(s *corev1.Service) (allowed []netip.Addr, refused []string) {
+	for _, a := range addresses(s.Spec.ExternalIPs) {
+		why := v.settings.RefusesExternalIP(a)
+		if self := v.Self(); why == "" || slices.Contains(v.peers, a) || self != nil && slices.Contains(internalIPs(self), a) {
+			allowed = append(allowed, a)
+		} else {
+			refused = append(refused, "external IP "+a.String()+" is not served: it "+why)
+		}
+	}
+	return allowed, refused
+}
+
+// assignedPorts returns the ports in the status of a service's load balancer. Some load balancers list no ports.
+func assignedPorts(s *corev1.Service) map[corev1.PortStatus]bool {
+	if len(s.Status.LoadBalancer.Ingress) == 0 {
+		return nil
+	}
+	out := map[corev1.PortStatus]bool{}
+	for _, p := range s.Status.LoadBalancer.Ingress[0].Ports {
+		out[corev1.PortStatus{Port: p.Port, Protocol: p.Protocol}] = true
 	}
 	return out
 }

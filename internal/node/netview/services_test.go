@@ -91,3 +91,31 @@ func TestExclusionTakesEffectAtOnce(t *testing.T) {
 		t.Error("the label changes nothing")
 	}
 }
+
+// TestOnlyAssignedPorts checks that a port which was added to a load balancer waits for the controller, and that the
+// settings decide about external IPs.
+func TestOnlyAssignedPorts(t *testing.T) {
+	v := balanced(t, "")
+	v.Put(parse[corev1.Service](t, `{metadata: {namespace: demo, name: web}, spec: {type: LoadBalancer, clusterIP: 10.96.0.5,
+		externalIPs: [10.0.0.1, 10.0.0.2, 10.0.0.9, 10.0.0.200], ports: [{port: 80, protocol: TCP}, {port: 443, protocol: TCP}]},
+		status: {loadBalancer: {ingress: [{ip: 10.0.0.1, ports: [{port: 80, protocol: TCP}]}]}}}`))
+	s := v.Proxy(svcproxy.Config{}).Services.Get("demo/web")
+	if s.Ports[0].Pending || !s.Ports[1].Pending || fmt.Sprint(s.ExternalIPs) != "[10.0.0.1 10.0.0.2]" || len(s.Omitted) != 2 {
+		t.Errorf("service %+v", s)
+	}
+}
+
+// TestSharedAddress checks that a service with the policy Local decides which nodes may hold a shared address, while it has endpoints.
+func TestSharedAddress(t *testing.T) {
+	v := balanced(t, "")
+	first := v.services[Name{"demo", "web"}].DeepCopy()
+	first.Name, first.Spec.ExternalTrafficPolicy = "a", corev1.ServiceExternalTrafficPolicyCluster
+	v.Put(first)
+	for _, endpoints := range [][]string{nil, {"10.244.2.1"}} {
+		v.Put(slice("s", "web", endpoints...))
+		v.Proxy(svcproxy.Config{})
+		if got := v.Addresses(); len(got) != 1 || got[0].Standby != (endpoints != nil) || len(got[0].Others) != len(endpoints) {
+			t.Errorf("with the endpoints %v: %+v", endpoints, got)
+		}
+	}
+}

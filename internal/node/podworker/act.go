@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -169,13 +168,6 @@ func awaited(services []string) string {
 	return "Waiting for ready endpoints of the Services " + strings.Join(services, ", ")
 }
 
-func hasHostPorts(s *corev1.PodSpec) bool {
-	has := func(c corev1.Container) bool {
-		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 })
-	}
-	return slices.ContainsFunc(s.Containers, has) || slices.ContainsFunc(s.InitContainers, has)
-}
-
 func (w *Worker) attach(ctx context.Context) error {
 	if w.pod.Spec.HostNetwork {
 		w.state.attached, w.state.addresses = true, w.node.Addresses
@@ -186,7 +178,7 @@ func (w *Worker) attach(ctx context.Context) error {
 		return w.setUp(noSandbox, err)
 	}
 	defer release()
-	cfg := network.PodConfig{ID: string(w.pod.UID), Addresses: w.state.former, HostPorts: hasHostPorts(&w.pod.Spec)}
+	cfg := network.PodConfig{ID: string(w.pod.UID), Addresses: w.state.former}
 	p, err := w.node.Network.Attach(ctx, cfg)
 	if errors.Is(err, apierr.ErrConflict) { // another pod has the address, or the node's range has changed
 		cfg.Addresses = nil
