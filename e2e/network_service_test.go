@@ -354,6 +354,8 @@ spec: {podSelector: {matchLabels: {app: closed}}, policyTypes: [Egress]}
 	awaitReady(t, ns, "db", "web", "other")
 	db := wherry(t, "-n", ns, "get", "pod", "db", "-o", "jsonpath={.status.podIP}") + ":8080"
 	apply(t, ns, podYAML("closed", "n2", helloImage, "args: [dial, '"+db+"']", "spec.restartPolicy: Never"))
+	// Without its MAC address, other nodes would accept the node's pods from every machine.
+	wherry(t, "wait", "node/n2", `--for=jsonpath={.metadata.annotations.wherry\.dev/mac-addresses}`, "--timeout=230s")
 	dial := func(pod, want string) {
 		t.Helper()
 		eventually(t, func() error { // other nodes learn a pod's address after a short delay

@@ -125,10 +125,12 @@ func TestServiceInvalid(t *testing.T) {
 		{"annotated ranges", withRanges("LoadBalancer", "10.0.0.3/32, fd00::/64"), nil},
 		{"annotation without ranges", withRanges("LoadBalancer", " "), nil},
 		{"annotation with an address", withRanges("LoadBalancer", "10.0.0.0/8,10.0.0.3"),
-			[]string{`load-balancer-source-ranges]: Invalid value: "10.0.0.3"`}},
-		{"annotation on another type", withRanges("NodePort", "10.0.0.0/8"), []string{"load-balancer-source-ranges]: Forbidden"}},
+			[]string{rangesPath + `: Invalid value: "10.0.0.3"`}},
+		{"annotation on another type", withRanges("NodePort", "10.0.0.0/8"), []string{rangesPath + ": Forbidden"}},
 	}.run(t, core.Service())
 }
+
+const rangesPath = "metadata.annotations[service.beta.kubernetes.io/load-balancer-source-ranges]"
 
 func withRanges(serviceType, ranges string) string {
 	return `{metadata: {name: a, annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: "` + ranges + `"}}, ` +
