@@ -218,7 +218,8 @@ func (c Controller) work(ctx context.Context, src Source, q *queue, log *slog.Lo
 				pause = min(pause, requeueAfter)
 			}
 			if !errors.Is(err, apierr.ErrConflict) {
-				log.Warn("reconcile failed; retrying", "controller", c.Name, "namespace", key.Namespace, "name", key.Name, "in", pause, "err", err)
+				log.Warn("reconcile failed; retrying",
+					"controller", c.Name, "namespace", key.Namespace, "name", key.Name, "in", pause, "err", err)
 			}
 			q.done(key, pause)
 		}
