@@ -20,6 +20,7 @@ type container struct {
 	once    bool // StdinOnce
 
 	log     *shim.Log
+	sources []*output
 	out     fanout
 	pumps   sync.WaitGroup
 	console *os.File // the terminal's other end, or nil

@@ -1,11 +1,10 @@
 package main
 
 import (
-	"errors"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -20,7 +19,7 @@ func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
 	if err != nil {
 		return
 	}
-	x := &execution{run: run, file: f, conn: conn, over: make(chan struct{})}
+	x := &execution{run: run, file: f, conn: conn}
 	if run.console != nil {
 		run.stdin = run.console
 		x.pump(run.console, shim.FrameStdout)
@@ -33,11 +32,14 @@ func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
 		s.reaper.killGroup(run.launched.PID, syscall.SIGKILL) // no effect after its end
 	}()
 	exit := exitOf(<-run.ended)
-	close(x.over)
-	for _, f := range x.sources {
-		_ = f.SetReadDeadline(time.Now().Add(drainTimeout))
+	for _, out := range x.sources {
+		out.end()
 	}
 	x.pumps.Wait()
+	if slices.ContainsFunc(x.sources, func(o *output) bool { return o.abandoned }) {
+		_ = conn.Write(shim.FrameStderr,
+			[]byte("[wherry: the command has ended; further output of its background processes is not shown]\n"))
+	}
 	_ = conn.WriteJSON(shim.FrameExit, exit)
 	x.closeInput()
 }
@@ -74,31 +76,26 @@ type execution struct {
 	run     *launched
 	file    *os.File
 	conn    *shim.Conn
-	over    chan struct{} // closed when the program ended
-	sources []*os.File
+	sources []*output
 	pumps   sync.WaitGroup
 	inMu    sync.Mutex
 }
 
 func (x *execution) pump(f *os.File, kind shim.FrameKind) {
-	x.sources = append(x.sources, f)
+	out := newOutput(f)
+	x.sources = append(x.sources, out)
 	x.pumps.Add(1)
 	go func() {
 		defer x.pumps.Done()
 		defer x.closeOutput(f)
 		buf := make([]byte, shim.MaxChunk)
 		for {
-			n, err := f.Read(buf)
+			n, err := out.Read(buf)
 			if n > 0 && x.conn.Write(kind, buf[:n]) != nil {
 				return
 			}
-			if err != nil && !(errors.Is(err, os.ErrDeadlineExceeded) && n > 0) {
+			if err != nil { // EOF, or EIO of a terminal
 				return
-			}
-			select {
-			case <-x.over:
-				_ = f.SetReadDeadline(time.Now().Add(drainTimeout))
-			default:
 			}
 		}
 	}()

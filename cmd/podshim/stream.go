@@ -15,23 +15,19 @@ import (
 
 func itoa(n int) string { return strconv.Itoa(n) }
 
-const (
-	chunk = 8 << 10
-	// drainTimeout is how long an output stays open after its program has ended, if another
-	// process still holds it open and writes nothing.
-	drainTimeout = 250 * time.Millisecond
-)
+const chunk = 8 << 10
 
 // pump copies a program's output to the log and to the attached clients until it ends.
 func (c *container) pump(f *os.File, stream shim.Stream) {
 	c.pumps.Add(1)
-	c.out.sources = append(c.out.sources, f)
+	out := newOutput(f)
+	c.sources = append(c.sources, out)
 	go func() {
 		defer c.pumps.Done()
 		lines := shim.NewLines(stream)
 		buf := make([]byte, chunk)
 		for {
-			n, err := f.Read(buf)
+			n, err := out.Read(buf)
 			if n > 0 {
 				if c.log != nil {
 					// A log that cannot be written must not block the program; the log itself
@@ -40,14 +36,8 @@ func (c *container) pump(f *os.File, stream shim.Stream) {
 				}
 				c.out.send(stream, buf[:n])
 			}
-			if errors.Is(err, os.ErrDeadlineExceeded) && n > 0 {
-				continue
-			}
-			if err != nil { // EOF, EIO of a terminal, or drained
+			if err != nil { // EOF, or EIO of a terminal
 				break
-			}
-			if c.out.draining() {
-				_ = f.SetReadDeadline(time.Now().Add(drainTimeout))
 			}
 		}
 		if c.log != nil {
@@ -61,7 +51,9 @@ func (c *container) pump(f *os.File, stream shim.Stream) {
 
 // drain waits until the ended program's complete output is in the log.
 func (c *container) drain() {
-	c.out.drain()
+	for _, out := range c.sources {
+		out.end()
+	}
 	c.pumps.Wait()
 	c.stdinMu.Lock()
 	if c.stdin != nil && c.stdin != c.console {
@@ -76,11 +68,8 @@ func (c *container) drain() {
 
 // fanout distributes a program's output to the attached clients.
 type fanout struct {
-	sources []*os.File
-
-	mu    sync.Mutex
-	ended bool
-	to    map[*attached]struct{}
+	mu sync.Mutex
+	to map[*attached]struct{}
 }
 
 // attached is a client that follows a program's output. A client that is too slow is
@@ -134,22 +123,6 @@ func (o *fanout) send(stream shim.Stream, data []byte) {
 	}
 }
 
-func (o *fanout) draining() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.ended
-}
-
-// drain ends the reading of each source after it has been silent for drainTimeout.
-func (o *fanout) drain() {
-	o.mu.Lock()
-	o.ended = true
-	o.mu.Unlock()
-	for _, f := range o.sources {
-		_ = f.SetReadDeadline(time.Now().Add(drainTimeout))
-	}
-}
-
 // attach connects a connection to a container's streams until either ends.
 func (s *server) attach(f *os.File, conn *shim.Conn, req *shim.Request) {
 	c, err := s.container(req.Container)
@@ -160,11 +133,16 @@ func (s *server) attach(f *os.File, conn *shim.Conn, req *shim.Request) {
 		default:
 		}
 	}
-	if answer(conn, shim.Response{}, err) != nil || err != nil {
+	if err != nil {
+		_ = answer(conn, shim.Response{}, err)
 		return
 	}
-	a := c.out.join()
+	a := c.out.join() // before the answer, so that the client misses nothing that follows it
 	defer c.out.leave(a)
+	if answer(conn, shim.Response{}, nil) != nil {
+		return
+	}
+	tooSlow := shim.Errorf(shim.KindInternal, "attach was too slow for the container's output")
 	left := make(chan struct{})
 	go func() {
 		defer close(left)
@@ -177,14 +155,19 @@ func (s *server) attach(f *os.File, conn *shim.Conn, req *shim.Request) {
 				return
 			}
 		case <-a.late:
-			_ = conn.WriteJSON(shim.FrameError, shim.Errorf(shim.KindInternal, "attach was too slow for the container's output"))
+			_ = conn.WriteJSON(shim.FrameError, tooSlow)
 			return
 		case <-c.done:
 			for len(a.frames) > 0 { // done is closed after the last output was queued
 				f := <-a.frames
 				_ = conn.Write(f.kind, f.data)
 			}
-			_ = conn.WriteJSON(shim.FrameExit, c.exit)
+			select {
+			case <-a.late:
+				_ = conn.WriteJSON(shim.FrameError, tooSlow)
+			default:
+				_ = conn.WriteJSON(shim.FrameExit, c.exit)
+			}
 			return
 		case <-left:
 			return
@@ -208,7 +191,9 @@ func (c *container) input(f *os.File, conn *shim.Conn) {
 			in := c.stdin
 			c.stdinMu.Unlock()
 			if len(data) == 0 {
-				// Keep the input open for other clients, unless StdinOnce is set.
+				if c.once { // otherwise the input stays open for other clients
+					c.closeStdin()
+				}
 				continue
 			}
 			if in != nil && !write(in, data, f) {

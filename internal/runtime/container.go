@@ -47,7 +47,7 @@ type ContainerConfig struct {
 	// TTY gives the program a terminal; stdout and stderr are then combined.
 	TTY bool `json:"tty,omitempty"`
 	// Stdin keeps the program's input open for Attach; without it the input is empty. StdinOnce
-	// closes the input when the first Attach ends.
+	// closes the input when the first Attach or its input ends.
 	Stdin     bool `json:"stdin,omitempty"`
 	StdinOnce bool `json:"stdinOnce,omitempty"`
 
