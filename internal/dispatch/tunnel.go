@@ -26,6 +26,7 @@ const openTimeout = 10 * time.Second
 // tunnel is a stream that a node opened at this member's request.
 type tunnel struct {
 	stream grpc.BidiStreamingServer[wherryv1.StreamRequest, wherryv1.StreamResponse]
+	node   string
 	once   sync.Once
 	closed chan struct{}
 	send   sync.Mutex
@@ -46,7 +47,7 @@ func (s *Server) Stream(stream grpc.BidiStreamingServer[wherryv1.StreamRequest, 
 	if err != nil {
 		return err
 	}
-	c := &tunnel{stream: stream, closed: make(chan struct{})}
+	c := &tunnel{stream: stream, node: node, closed: make(chan struct{})}
 	if !s.deliver(node+"/"+first.GetId(), c) {
 		return apierr.New(apierr.ErrNotFound, "no caller is waiting for stream %q", first.GetId())
 	}
@@ -123,7 +124,8 @@ func (c *tunnel) write(m *wherryv1.StreamResponse) error {
 func (c *tunnel) read() (*wherryv1.StreamRequest, error) {
 	m, err := c.stream.Recv()
 	if err != nil {
-		return nil, err
+		// Not wrapped: a complete stream ends with a message, so even io.EOF means that data is missing.
+		return nil, apierr.Unavailable("the connection to node %q was lost: %v", c.node, err)
 	}
 	if e := m.GetError(); e != nil {
 		return nil, remoteError(e)

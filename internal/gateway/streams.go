@@ -137,10 +137,11 @@ func (c *call) log() error {
 	if err := rc.Flush(); err != nil {
 		return err
 	}
-	buf := make([]byte, 32<<10)
+	buf, midLine := make([]byte, 32<<10), false
 	for {
 		n, err := r.Read(buf)
 		if n > 0 {
+			midLine = buf[n-1] != '\n'
 			serr := c.send(func() error {
 				if _, err := c.w.Write(buf[:n]); err != nil {
 					return err
@@ -148,16 +149,35 @@ func (c *call) log() error {
 				return rc.Flush()
 			})
 			if serr != nil {
-				return nil // the client disconnected
+				panic(http.ErrAbortHandler) // the client is gone or too slow, and the log is incomplete
 			}
 		}
-		if errors.Is(err, io.EOF) || c.r.Context().Err() != nil {
+		switch {
+		case err == nil:
+		case errors.Is(err, io.EOF):
 			return nil
-		}
-		if err != nil {
+		case o.Follow: // clients expect a followed log to end at any time, and show an abort as INTERNAL_ERROR
+			return c.endFollowedLog(err, midLine)
+		default:
 			panic(http.ErrAbortHandler) // abort, so that the client does not take this for the end of the log
 		}
 	}
+}
+
+// endFollowedLog ends a log with a line that says why the rest is missing.
+func (c *call) endFollowedLog(cause error, midLine bool) error {
+	if c.r.Context().Err() != nil {
+		cause = errors.New("the server ended the request")
+	}
+	note := "[wherry: the log is interrupted: " + cause.Error() + "]\n"
+	if midLine {
+		note = "\n" + note
+	}
+	_ = c.send(func() error { // fails only if the client has disconnected
+		_, err := io.WriteString(c.w, note)
+		return err
+	})
+	return nil
 }
 
 // logOptions parses the parameters of a log request.

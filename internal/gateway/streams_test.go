@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -177,4 +178,30 @@ func TestStreams(t *testing.T) {
 	}
 	close(stop)
 	<-ended
+}
+
+// lostNode is a node whose connection breaks in the middle of a log.
+type lostNode struct{ node }
+
+func (lostNode) Logs(context.Context, api.User, string, string, *corev1.PodLogOptions) (io.ReadCloser, error) {
+	return io.NopCloser(io.MultiReader(strings.NewReader("half a line"), iotest.ErrReader(errors.New("node a was lost")))), nil
+}
+
+func TestLogOfALostNode(t *testing.T) {
+	pods := start(t, options{streams: lostNode{}}).client(t, nil).CoreV1().Pods("demo")
+	read := func(follow bool) (string, error) {
+		log, err := pods.GetLogs("p", &corev1.PodLogOptions{Follow: follow}).Stream(t.Context())
+		if err != nil {
+			return "", err
+		}
+		defer log.Close()
+		b, err := io.ReadAll(log)
+		return string(b), err
+	}
+	if got, err := read(true); err != nil || got != "half a line\n[wherry: the log is interrupted: node a was lost]\n" {
+		t.Errorf("followed: %q, %v", got, err)
+	}
+	if got, err := read(false); err == nil {
+		t.Errorf("the incomplete log %q ended without an error", got)
+	}
 }

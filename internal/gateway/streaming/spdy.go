@@ -110,14 +110,37 @@ func execSPDY(w http.ResponseWriter, r *http.Request, o Options, run Session) er
 	} else {
 		close(sized)
 	}
+	if protocol == v4 {
+		// Clients take an empty error stream for success, also when the connection breaks. After this
+		// space, only a complete Status is valid JSON.
+		_, _ = io.WriteString(by[asError], " ") // if this fails, so does writeOutcome
+	}
 	exit, err := run(ctx, s)
-	err = writeOutcome(by[asError], outcome(exit, err), protocol == v4)
+	if err = writeOutcome(by[asError], outcome(exit, err), protocol == v4); err == nil {
+		awaitClose(ctx, by)
+	}
 	conn.Close()
 	<-sized
 	if err != nil {
 		return errAnswered{err}
 	}
 	return nil
+}
+
+// awaitClose ends the streams and waits until the client has read them and disconnected, which ends
+// ctx. If the server closed first, the client's next ping would reset the TCP connection and discard
+// the output that is still in transit.
+func awaitClose(ctx context.Context, by map[string]httpstream.Stream) {
+	for kind, s := range by {
+		if kind == asStdin {
+			_ = s.Reset() // unread input would block the connection
+		} else {
+			_ = s.Close() // fails only if the client has disconnected
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, closeWait)
+	defer cancel()
+	<-ctx.Done()
 }
 
 // wanted returns the streams that the client is going to open.

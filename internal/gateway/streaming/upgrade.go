@@ -22,6 +22,8 @@ import (
 const (
 	// writeWait is how long a client may take to read a message.
 	writeWait = 60 * time.Second
+	// closeWait is how long a client may take to read the rest of a command's output.
+	closeWait = 10 * time.Minute
 	// openWait is how long a client may take to open its streams.
 	openWait = 30 * time.Second
 )
