@@ -37,6 +37,8 @@ var standardTerms = map[string]string{
 	"doubt": "unknown state", "shallow": "depth limit", "virtual": "computed resource",
 	"news": "report or update", "crowd": "count or group", "hear": "receive", "tell": "report or notify", "judge": "check",
 	"stray": "orphan or former member", "hide": "convert or filter", "keeper": "store", "mend": "repair",
+	"kept": "retained or stored", "extreme": "limit", "again": "retry, requeue or second", "whole": "full or synced",
+	"pressed": "pressure", "halting": "shutting down", "typist": "shell",
 }
 
 var wordsOfName = regexp.MustCompile(`[A-Z]?[a-z]+`)
