@@ -8,6 +8,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/controllers"
@@ -51,10 +52,8 @@ func (d *controld) maintainTokenKeys(ctx context.Context) error {
 		} else {
 			retry.Reset()
 		}
-		select {
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, wait) {
 			return nil
-		case <-time.After(wait):
 		}
 		if err != nil {
 			d.log.Warn("check token signing keys failed; retrying", "err", err)

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/events"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/pki"
 )
@@ -59,9 +60,7 @@ func (d *controld) maintainMember(ctx context.Context) error {
 		if m = now; err != nil {
 			d.log.Warn("update member.json failed", "err", err)
 		}
-		select {
-		case <-look.C:
-		case <-ctx.Done():
+		if !wake.Wait(ctx, nil, look.C) {
 			return nil
 		}
 	}

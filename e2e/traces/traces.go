@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/moby/sys/mountinfo"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Traces records the resources of one testbed, and the machine's own network
@@ -104,10 +106,8 @@ func (t *Traces) AwaitGone(ctx context.Context) error {
 		if len(left) == 0 {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, 50*time.Millisecond) {
 			return errors.New("left behind:\n  " + strings.Join(left, "\n  "))
-		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }

@@ -251,6 +251,6 @@ func (b *bed) join(token pki.Token, j joiner) (*wherryv1.JoinResponse, error) {
 }
 
 const (
-	node    = wherryv1.Role_ROLE_NODE
-	control = wherryv1.Role_ROLE_CONTROL
+	node     = wherryv1.Role_ROLE_NODE
+	asMember = wherryv1.Role_ROLE_CONTROL
 )

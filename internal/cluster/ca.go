@@ -31,8 +31,7 @@ func (s *Server) RotateCA(ctx context.Context, r *wherryv1.RotateCARequest) (*wh
 	}
 	for range joinTries {
 		resp, err := s.rotateCA(ctx, caller, r.GetFinish())
-		var lost *store.CompareError
-		if errors.As(err, &lost) {
+		if _, ok := errors.AsType[*store.CompareError](err); ok {
 			continue
 		}
 		if err == nil {

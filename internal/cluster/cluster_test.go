@@ -24,7 +24,7 @@ import (
 
 func TestJoinIsRefused(t *testing.T) {
 	b := newBed(t)
-	nodes, members := b.token(node, 0), b.token(control, 0)
+	nodes, members := b.token(node, 0), b.token(asMember, 0)
 	if _, err := b.join(nodes, newJoiner(nodes, node, "n1")); err != nil {
 		t.Fatal(err)
 	}
@@ -52,17 +52,17 @@ func TestJoinIsRefused(t *testing.T) {
 			apierr.ErrBadRequest},
 		{"unknown token", unknown, nil, node, "n2", "does not exist", apierr.ErrUnauthorized},
 		{"wrong secret", wrong, nil, node, "n2", "wrong secret", apierr.ErrUnauthorized},
-		{"a node's token for a member", nodes, nil, control, "c2", "for joining as node, not as control", apierr.ErrUnauthorized},
+		{"a node's token for a member", nodes, nil, asMember, "c2", "for joining as node, not as control", apierr.ErrUnauthorized},
 		{"a member's token for a node", members, nil, node, "n2", "for joining as control, not as node", apierr.ErrUnauthorized},
 		{"no role", nodes, nil, 0, "n2", "role: must be", apierr.ErrBadRequest},
 		{"a name that cannot be", nodes, nil, node, "N_2", `name "N_2"`, apierr.ErrBadRequest},
 		{"a node's name is taken", nodes, nil, node, "n1", "kubectl delete node n1", apierr.ErrConflict},
-		{"a member's name is taken", members, nil, control, "c1", "in use by member c1-0, which is running", apierr.ErrConflict},
+		{"a member's name is taken", members, nil, asMember, "c1", "in use by member c1-0, which is running", apierr.ErrConflict},
 		{"no request for a certificate", nodes, func(r *wherryv1.JoinRequest) { r.Csr = []byte("x") }, node, "n2", "certificate request",
 			apierr.ErrBadRequest},
-		{"a member without address", members, func(r *wherryv1.JoinRequest) { r.Address = "x" }, control, "c2", "must be the HOST:PORT",
+		{"a member without address", members, func(r *wherryv1.JoinRequest) { r.Address = "x" }, asMember, "c2", "must be the HOST:PORT",
 			apierr.ErrBadRequest},
-		{"a member that is nowhere", members, func(r *wherryv1.JoinRequest) { r.Address = "0.0.0.0:7443" }, control, "c2",
+		{"a member that is nowhere", members, func(r *wherryv1.JoinRequest) { r.Address = "0.0.0.0:7443" }, asMember, "c2",
 			"advertise-address", apierr.ErrBadRequest},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -102,7 +102,7 @@ func tokenRecord(token pki.Token) api.Key {
 func TestSecretIsNoJoinToken(t *testing.T) {
 	b := newBed(t)
 	system := b.api.As(api.User{Name: "root", Groups: []string{pki.MastersGroup}})
-	for role, name := range map[wherryv1.Role]string{node: "node", control: "member"} {
+	for role, name := range map[wherryv1.Role]string{node: "node", asMember: "member"} {
 		token := must(pki.NewToken(b.ca.Hash()))
 		hash := sha256.Sum256([]byte(token.Secret))
 		_, err := system.Create(t.Context(), &corev1.Secret{
@@ -128,7 +128,7 @@ func TestSecretIsNoJoinToken(t *testing.T) {
 // work.
 func TestTokenIsDeleted(t *testing.T) {
 	b := newBed(t)
-	gone, stays := b.token(node, 0), b.token(control, 0)
+	gone, stays := b.token(node, 0), b.token(asMember, 0)
 	if _, err := b.admin().DeleteToken(t.Context(), &wherryv1.DeleteTokenRequest{Id: gone.ID}); err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +139,7 @@ func TestTokenIsDeleted(t *testing.T) {
 		t.Errorf("joined with a deleted token: %v", err)
 	}
 	l, err := b.admin().ListTokens(t.Context(), &wherryv1.ListTokensRequest{})
-	if err != nil || len(l.GetTokens()) != 1 || l.GetTokens()[0].GetId() != stays.ID || l.GetTokens()[0].GetRole() != control {
+	if err != nil || len(l.GetTokens()) != 1 || l.GetTokens()[0].GetId() != stays.ID || l.GetTokens()[0].GetRole() != asMember {
 		t.Errorf("tokens %v, %v", l, err)
 	}
 	joe := b.as(pki.Request{User: "joe", Groups: []string{"staff"}})

@@ -34,10 +34,10 @@ func (m *meanwhile) Snapshot(ctx context.Context, at store.At) (*store.Snapshot,
 // being compared with identities.
 func TestRemoveFormerMembersDuringJoin(t *testing.T) {
 	b := newBed(t)
-	token := b.token(control, 0)
+	token := b.token(asMember, 0)
 	var id string
 	entering := &meanwhile{Store: b.store, do: func() {
-		r, err := b.join(token, newJoiner(token, control, "c2"))
+		r, err := b.join(token, newJoiner(token, asMember, "c2"))
 		if err != nil {
 			t.Error(err)
 			return

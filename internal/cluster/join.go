@@ -49,8 +49,7 @@ func (s *Server) Join(ctx context.Context, r *wherryv1.JoinRequest) (*wherryv1.J
 	}
 	for range joinTries {
 		resp, err := s.join(ctx, role, r, token, csr)
-		var lost *store.CompareError
-		if errors.As(err, &lost) {
+		if _, ok := errors.AsType[*store.CompareError](err); ok {
 			continue
 		}
 		if err == nil {

@@ -51,7 +51,7 @@ func TestNothingIsWrittenOpen(t *testing.T) {
 		t.Errorf("a record that needs no encryption: %q, %v", got, err)
 	}
 	b := newBed(t)
-	b.token(control, 0) // wait until it serves
+	b.token(asMember, 0) // wait until it serves
 	unknownPeer := keyringOf(t, own)
 	unknownPeer.Use(b.store)
 	if err := sealed(unknownPeer); !errors.Is(err, apierr.ErrUnavailable) {

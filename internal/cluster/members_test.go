@@ -26,8 +26,8 @@ func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 	if _, err := b.admin().RemoveNode(t.Context(), &wherryv1.RemoveNodeRequest{Name: "n1"}); err != nil {
 		t.Fatal(err)
 	}
-	token := b.token(control, 0)
-	j := newJoiner(token, control, "c2", netip.MustParseAddr("192.0.2.9"))
+	token := b.token(asMember, 0)
+	j := newJoiner(token, asMember, "c2", netip.MustParseAddr("192.0.2.9"))
 	r, err := b.join(token, j)
 	if err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 	if _, err := b.admin().RemoveMember(t.Context(), &wherryv1.RemoveMemberRequest{Id: "c1-0"}); !errors.Is(err, apierr.ErrBadRequest) {
 		t.Errorf("the last member was removed: %v", err)
 	}
-	j = newJoiner(token, control, "c2")
+	j = newJoiner(token, asMember, "c2")
 	if r, err = b.join(token, j); err != nil {
 		t.Fatalf("joining again with a new key: %v", err)
 	}
@@ -123,7 +123,7 @@ func TestNodeCannotPassForAMember(t *testing.T) {
 // former key is rejected.
 func TestReplace(t *testing.T) {
 	b := newBed(t)
-	token := b.token(control, 0)
+	token := b.token(asMember, 0)
 	const address = "192.0.2.9:7443"
 	enter := func(j joiner, r *wherryv1.JoinResponse, id string) {
 		t.Helper()
@@ -138,14 +138,14 @@ func TestReplace(t *testing.T) {
 		}
 		return out
 	}
-	first := newJoiner(token, control, "c2")
+	first := newJoiner(token, asMember, "c2")
 	one, err := b.join(token, first)
 	if err != nil {
 		t.Fatal(err)
 	}
 	enter(first, one, "")
 	b.raft.answers(address)
-	wiped := newJoiner(token, control, "c2")
+	wiped := newJoiner(token, asMember, "c2")
 	if _, err := b.join(token, wiped); !errors.Is(err, apierr.ErrConflict) || !strings.Contains(err.Error(), "is running at "+address) {
 		t.Errorf("another machine joined with the name of a running member: %v", err)
 	}
@@ -182,13 +182,13 @@ func TestReplace(t *testing.T) {
 // TestRemoveFormerMembers checks that members without an identity are removed, and no others.
 func TestRemoveFormerMembers(t *testing.T) {
 	b := newBed(t)
-	token := b.token(control, 0)
-	j := newJoiner(token, control, "c2")
+	token := b.token(asMember, 0)
+	j := newJoiner(token, asMember, "c2")
 	r, err := b.join(token, j)
 	if err != nil {
 		t.Fatal(err)
 	}
-	wiped := newJoiner(token, control, "c2") // its former ID stays until the new one enters
+	wiped := newJoiner(token, asMember, "c2") // its former ID stays until the new one enters
 	two, err := b.join(token, wiped)
 	if err != nil {
 		t.Fatal(err)

@@ -153,8 +153,8 @@ func TestRemovedNode(t *testing.T) {
 // newly joined member.
 func TestRemovedMemberJoinsAsNode(t *testing.T) {
 	b := newBed(t)
-	nodes, members := b.token(node, 0), b.token(control, 0)
-	lost := newJoiner(members, control, "c2")
+	nodes, members := b.token(node, 0), b.token(asMember, 0)
+	lost := newJoiner(members, asMember, "c2")
 	r, err := b.join(members, lost)
 	if err != nil {
 		t.Fatal(err)
@@ -178,7 +178,7 @@ func TestRemovedMemberJoinsAsNode(t *testing.T) {
 		token pki.Token
 		role  wherryv1.Role
 		name  string
-	}{{nodes, node, "n1"}, {nodes, node, "c2"}, {members, control, "c2"}, {members, control, "c3"}} {
+	}{{nodes, node, "n1"}, {nodes, node, "c2"}, {members, asMember, "c2"}, {members, asMember, "c3"}} {
 		lost.req.Token, lost.req.Role, lost.req.Name = c.token.Presented(), c.role, c.name
 		if _, err := b.join(c.token, lost); !errors.Is(err, apierr.ErrForbidden) || !strings.Contains(err.Error(), "removed") {
 			t.Errorf("a removed key joins as %v %s: %v", c.role, c.name, err)
@@ -187,7 +187,7 @@ func TestRemovedMemberJoinsAsNode(t *testing.T) {
 			t.Errorf("the old certificate was accepted after that: %v", err)
 		}
 	}
-	if _, err := b.join(members, newJoiner(members, control, "c2")); err != nil {
+	if _, err := b.join(members, newJoiner(members, asMember, "c2")); err != nil {
 		t.Errorf("the machine joins with a new key: %v", err)
 	}
 	if err := renew(); !errors.Is(err, apierr.ErrUnauthorized) {

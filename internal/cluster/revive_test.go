@@ -24,8 +24,8 @@ import (
 func TestRevivedClusterHasAnotherKey(t *testing.T) {
 	b := newBed(t)
 	key := b.secret("a", "value-1")
-	token := b.token(control, 0)
-	lost := newJoiner(token, control, "c2")
+	token := b.token(asMember, 0)
+	lost := newJoiner(token, asMember, "c2")
 	if _, err := b.join(token, lost); err != nil {
 		t.Fatal(err)
 	}

@@ -175,8 +175,7 @@ func (s *Server) dropOld(ctx context.Context, snap *store.Snapshot) error {
 		return err
 	}
 	_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{change}})
-	var lost *store.CompareError
-	if errors.As(err, &lost) {
+	if _, ok := errors.AsType[*store.CompareError](err); ok {
 		return nil
 	}
 	return err
@@ -210,8 +209,7 @@ func (s *Server) RotateSealingKey(ctx context.Context, _ *wherryv1.RotateSealing
 			return nil, err
 		}
 		_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{change}})
-		var lost *store.CompareError
-		if errors.As(err, &lost) {
+		if _, ok := errors.AsType[*store.CompareError](err); ok {
 			continue
 		} else if err != nil {
 			return nil, err

@@ -149,8 +149,8 @@ func TestSealedFromTheBeginning(t *testing.T) {
 func TestJoinAndRemovalChangeWhoHasTheKeys(t *testing.T) {
 	b := newBed(t)
 	key := b.secret("a", "value-1")
-	token := b.token(control, 0)
-	j := newJoiner(token, control, "c2")
+	token := b.token(asMember, 0)
+	j := newJoiner(token, asMember, "c2")
 	r, err := b.join(token, j)
 	if err != nil {
 		t.Fatal(err)
@@ -196,12 +196,12 @@ func TestJoinAndRemovalChangeWhoHasTheKeys(t *testing.T) {
 
 func TestReplacedMemberLosesTheKeys(t *testing.T) {
 	b := newBed(t)
-	token := b.token(control, 0)
-	if _, err := b.join(token, newJoiner(token, control, "c2")); err != nil {
+	token := b.token(asMember, 0)
+	if _, err := b.join(token, newJoiner(token, asMember, "c2")); err != nil {
 		t.Fatal(err)
 	}
 	before := b.wraps()[1]
-	if _, err := b.join(token, newJoiner(token, control, "c2")); err != nil {
+	if _, err := b.join(token, newJoiner(token, asMember, "c2")); err != nil {
 		t.Fatal(err)
 	}
 	w := b.wraps()

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,8 +81,7 @@ func (s *Server) Upgrade(ctx context.Context, r *wherryv1.UpgradeRequest) (*wher
 	}
 	if newest > snap.Level() {
 		_, err := s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{snap.RaiseLevel(newest)}})
-		var lost *store.CompareError
-		if errors.As(err, &lost) {
+		if _, ok := errors.AsType[*store.CompareError](err); ok {
 			return nil, apierr.New(apierr.ErrConflict, "the cluster's level was changed at the same time; run the command again")
 		} else if err != nil {
 			return nil, err
@@ -136,9 +136,7 @@ func (s *Server) versions(ctx context.Context, snap *store.Snapshot) (list []*wh
 	data = level.Newest
 	for i, m := range members {
 		name := names[m.ID].Name
-		if name == "" {
-			name = m.ID
-		}
+		name = cmp.Or(name, m.ID)
 		list = append(list, &wherryv1.ProgramVersion{Name: name, Version: answers[i].GetVersion(), Level: answers[i].GetLevel()})
 		data = min(data, level.Level(answers[i].GetDataLevel()))
 	}

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -92,9 +93,7 @@ func nodeBackend(snap *store.Snapshot, name, port string) (api.Backend, error) {
 		}
 	}
 	if own := strconv.Itoa(nodedPort); port == "" || port == own {
-		if host == "" {
-			host = name
-		}
+		host = cmp.Or(host, name)
 		return api.Backend{Node: name, Address: net.JoinHostPort(host, own), Noded: true}, nil
 	}
 	if host == "" {
@@ -199,9 +198,7 @@ func endpointsOf(snap *store.Snapshot, svc *corev1.Service, port string) ([]api.
 
 // reachable returns the backend at an address and port.
 func reachable(node, host, port string) (api.Backend, error) {
-	if port == "" {
-		port = "80"
-	}
+	port = cmp.Or(port, "80")
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return api.Backend{}, apierr.BadRequest("port %q: must be a number from 1 to 65535", port)
 	}

@@ -8,6 +8,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Relay implements wherryv1.NodesServer: another member reports the heartbeats it received.
@@ -40,10 +41,8 @@ func (s *Server) RelayHeartbeats(ctx context.Context, send func(context.Context,
 	defer t.Stop()
 	var reported time.Time
 	for {
-		select {
-		case <-ctx.Done():
+		if !wake.Wait(ctx, nil, t.C) {
 			return nil
-		case <-t.C:
 		}
 		every := s.cfg.Heartbeat()
 		t.Reset(every)

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -166,9 +167,7 @@ func logReady(p *corev1.Pod, name string, previous bool) error {
 
 func waiting(w *corev1.ContainerStateWaiting, name, pod string) error {
 	reason := w.Reason
-	if reason == "" {
-		reason = "ContainerCreating"
-	}
+	reason = cmp.Or(reason, "ContainerCreating")
 	switch reason {
 	case "ErrImagePull":
 		return apierr.BadRequest("container %q in pod %q is waiting to start: image can't be pulled", name, pod)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network/link"
 )
@@ -216,10 +217,8 @@ func (n *Network) awaitLink(ctx context.Context, index int, inner *link.Handle, 
 		if err != nil || ok {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, pause) {
 			return ctx.Err()
-		case <-time.After(pause):
 		}
 	}
 	return fmt.Errorf("link %d is not ready after %v", index, tries*pause)

@@ -11,8 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/podworker"
-	"github.com/wherry-project/wherry/internal/node/wake"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 

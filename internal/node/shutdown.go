@@ -7,8 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
-	"github.com/wherry-project/wherry/internal/node/wake"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/stats"
-	"github.com/wherry-project/wherry/internal/node/wake"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 

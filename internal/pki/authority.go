@@ -10,6 +10,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -149,9 +150,7 @@ func (a *Authority) Sign(pub crypto.PublicKey, req Request, now time.Time) ([]by
 		now = first
 	}
 	life := req.Life
-	if life == 0 {
-		life = HostLife
-	}
+	life = cmp.Or(life, HostLife)
 	tmpl := &x509.Certificate{
 		SerialNumber:          serial,
 		Subject:               pkix.Name{CommonName: req.User, Organization: req.Groups},

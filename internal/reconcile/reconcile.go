@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -104,7 +105,7 @@ func (c Controller) Run(ctx context.Context, src Source, log *slog.Logger) error
 // feed queues the keys of all changes until ctx ends. It restarts follow after each failure.
 func (c Controller) feed(ctx context.Context, src Source, q *queue, log *slog.Logger) error {
 	for pause := time.Duration(0); ; pause = min(pause*2+50*time.Millisecond, 5*time.Second) {
-		if !wait(ctx, pause) {
+		if !wake.Sleep(ctx, pause) {
 			return nil
 		}
 		err := c.follow(ctx, src, q)
@@ -218,7 +219,8 @@ func (c Controller) work(ctx context.Context, src Source, q *queue, log *slog.Lo
 				pause = min(pause, requeueAfter)
 			}
 			if !errors.Is(err, apierr.ErrConflict) {
-				log.Warn("reconcile failed; retrying", "controller", c.Name, "namespace", key.Namespace, "name", key.Name, "in", pause, "err", err)
+				log.Warn("reconcile failed; retrying", "controller", c.Name, "namespace", key.Namespace, "name", key.Name,
+					"in", pause, "err", err)
 			}
 			q.done(key, pause)
 		}
@@ -238,19 +240,4 @@ func (c Controller) once(ctx context.Context, src Source, key Key) (requeueAfter
 		return 0, err
 	}
 	return c.Reconcile(ctx, snap, key)
-}
-
-// wait reports whether d passed before ctx ended.
-func wait(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
 }

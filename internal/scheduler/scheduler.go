@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -56,10 +57,8 @@ func New(src reconcile.Source, writer APIWriter, events reconcile.Recorder, log 
 // Run schedules pods until ctx ends, and then returns nil.
 func (s *Scheduler) Run(ctx context.Context) error {
 	for pause := time.Duration(0); ; {
-		select {
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, pause) {
 			return nil
-		case <-time.After(pause):
 		}
 		err := s.term(ctx)
 		switch {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 const (
@@ -98,10 +100,8 @@ func (t *Testbed) token(ctx context.Context, s *state, r Role) (string, error) {
 		if err == nil {
 			return strings.TrimSpace(out), nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, time.Second) {
 			return "", err
-		case <-time.After(time.Second):
 		}
 	}
 }

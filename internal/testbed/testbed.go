@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"os"
@@ -102,12 +103,8 @@ func (t *Testbed) Dir() string { return t.dir }
 var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$`)
 
 func (o Options) withDefaults() (Options, error) {
-	if o.Name == "" {
-		o.Name = DefaultName
-	}
-	if o.Dir == "" {
-		o.Dir = DefaultDir
-	}
+	o.Name = cmp.Or(o.Name, DefaultName)
+	o.Dir = cmp.Or(o.Dir, DefaultDir)
 	if o.Progress == nil {
 		o.Progress = func(string) {}
 	}
@@ -171,12 +168,8 @@ func Open(dir, name string) (*Testbed, error) {
 }
 
 func at(dir, name string) (*Testbed, error) {
-	if dir == "" {
-		dir = DefaultDir
-	}
-	if name == "" {
-		name = DefaultName
-	}
+	dir = cmp.Or(dir, DefaultDir)
+	name = cmp.Or(name, DefaultName)
 	if !validName.MatchString(name) {
 		return nil, fmt.Errorf("invalid testbed name %q", name)
 	}
@@ -203,9 +196,7 @@ func (e *NoTestbedError) Error() string {
 
 // Names lists the testbeds below dir, including partially made or removed ones.
 func Names(dir string) ([]string, error) {
-	if dir == "" {
-		dir = DefaultDir
-	}
+	dir = cmp.Or(dir, DefaultDir)
 	entries, err := os.ReadDir(dir)
 	if os.IsNotExist(err) {
 		return nil, nil

@@ -5,6 +5,7 @@
 package events
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/fnv"
@@ -116,9 +117,7 @@ func (r *Recorder) allowed(ref corev1.ObjectReference, now time.Time) bool {
 
 func (r *Recorder) fresh(ref corev1.ObjectReference, eventType, reason, message string, now time.Time, id uint64) *corev1.Event {
 	ns := ref.Namespace
-	if ns == "" {
-		ns = metav1.NamespaceDefault
-	}
+	ns = cmp.Or(ns, metav1.NamespaceDefault)
 	if len(message) > maxMessage {
 		message = truncate(message, maxMessage-len("...")) + "..."
 	}

@@ -168,8 +168,7 @@ func replaceKeys(ctx context.Context, w store.Writer, snap *store.Snapshot, keys
 		return "", 0, err
 	}
 	if _, err := w.Commit(ctx, store.Command{Changes: []store.Change{c}}); err != nil {
-		var lost *store.CompareError
-		if errors.As(err, &lost) {
+		if _, ok := errors.AsType[*store.CompareError](err); ok {
 			err = apierr.New(apierr.ErrConflict, "the keys were changed at the same time; check whether you still need to rotate them")
 		}
 		return "", 0, err
@@ -189,8 +188,7 @@ func (a *Accounts) SigningKey() string {
 
 func commitKeys(ctx context.Context, w store.Writer, c store.Change) error {
 	_, err := w.Commit(ctx, store.Command{Changes: []store.Change{c}})
-	var lost *store.CompareError
-	if errors.As(err, &lost) {
+	if _, ok := errors.AsType[*store.CompareError](err); ok {
 		return nil // another member was faster; use its key
 	}
 	return err

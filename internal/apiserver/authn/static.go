@@ -54,8 +54,7 @@ func parseTokens(b []byte) (Tokens, error) {
 		if errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
-			var bad *csv.ParseError
-			if errors.As(err, &bad) {
+			if bad, ok := errors.AsType[*csv.ParseError](err); ok {
 				return nil, fmt.Errorf("line %d: %w", bad.StartLine, bad.Err)
 			}
 			return nil, err

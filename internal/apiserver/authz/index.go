@@ -1,6 +1,7 @@
 package authz
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -147,9 +148,7 @@ func (ix *index) bind(binding name, ref rbacv1.RoleRef, subjects []rbacv1.Subjec
 			key, g.subject = "g:"+s.Name, fmt.Sprintf("Group %q", s.Name)
 		case rbacv1.ServiceAccountKind:
 			ns := s.Namespace
-			if ns == "" {
-				ns = binding.namespace
-			}
+			ns = cmp.Or(ns, binding.namespace)
 			key, g.subject = "u:system:serviceaccount:"+ns+":"+s.Name, fmt.Sprintf("ServiceAccount %q", s.Name+"/"+ns)
 		default:
 			continue

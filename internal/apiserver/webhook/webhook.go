@@ -4,6 +4,7 @@ package webhook
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
@@ -160,9 +161,7 @@ func (s Server) Address() (*url.URL, error) {
 		return at, err
 	}
 	port := s.Service.Port
-	if port == 0 {
-		port = 443
-	}
+	port = cmp.Or(port, 443)
 	host := net.JoinHostPort(s.Service.Name+"."+s.Service.Namespace+".svc", strconv.Itoa(int(port)))
 	path := strings.TrimPrefix(s.Service.Path, "/")
 	at, err := url.Parse("https://" + host + "/" + path)

@@ -1,6 +1,7 @@
 package apierr
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -100,9 +101,7 @@ func Forbidden(resource, name string, why error) error {
 
 // Unauthorized means that the request has no valid credentials.
 func Unauthorized(message string) error {
-	if message == "" {
-		message = "Unauthorized"
-	}
+	message = cmp.Or(message, "Unauthorized")
 	return New(ErrUnauthorized, "%s", message)
 }
 

@@ -22,7 +22,9 @@ type Options struct {
 }
 
 // Write replaces the file at path with the default options. The umask does not apply to perm.
-func Write(path string, data []byte, perm fs.FileMode) error { return Options{}.Write(path, data, perm) }
+func Write(path string, data []byte, perm fs.FileMode) error {
+	return Options{}.Write(path, data, perm)
+}
 
 // Write replaces the file at path with data.
 func (o Options) Write(path string, data []byte, perm fs.FileMode) error {

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // addressEvery is the interval at which StayAt checks the machine's addresses.
@@ -25,10 +27,8 @@ func stayAt(ctx context.Context, own netip.Addr, now func() (netip.Addr, error),
 	defer look.Stop()
 	var before netip.Addr // the new address at the previous check
 	for {
-		select {
-		case <-ctx.Done():
+		if !wake.Wait(ctx, nil, look.C) {
 			return nil
-		case <-look.C:
 		}
 		addrs, err := all()
 		if err != nil || slices.ContainsFunc(addrs, func(a net.Addr) bool { return is(a, own) }) {

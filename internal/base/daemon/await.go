@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 const (
@@ -39,10 +41,8 @@ func Await[T any](ctx context.Context, n *Notifier, log *slog.Logger, what strin
 			log.Warn("waiting", "for", what, "err", err)
 		}
 		logFailure(n.Extend(awaitExtension, "waiting for "+what+": "+shown))
-		select {
-		case <-ctx.Done():
+		if !wake.Wait(ctx, nil, pause.C) {
 			return result, false
-		case <-pause.C:
 		}
 	}
 }

@@ -5,6 +5,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -130,9 +131,7 @@ func (s *started) failure() error {
 func (s *started) stop() error {
 	s.cancel()
 	grace := s.part.Grace
-	if grace == 0 {
-		grace = Grace
-	}
+	grace = cmp.Or(grace, Grace)
 	late := time.NewTimer(grace)
 	defer late.Stop()
 	select {

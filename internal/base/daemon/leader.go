@@ -57,8 +57,7 @@ func serveTerm(ctx context.Context, log *slog.Logger, leading Leading, term uint
 	defer log.Info("no longer leading")
 	for delay := restartFirst; ctx.Err() == nil; delay = min(2*delay, restartLast) {
 		err := Run(ctx, log, nil, parts(term)...)
-		var late *LateError
-		if errors.As(err, &late) {
+		if _, ok := errors.AsType[*LateError](err); ok {
 			return err
 		}
 		if err != nil && ctx.Err() == nil {

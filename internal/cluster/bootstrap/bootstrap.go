@@ -54,8 +54,7 @@ func Write(ctx context.Context, s store.Store, cfg Config, also ...store.Change)
 		return err
 	}
 	_, err = s.Commit(ctx, store.Command{Changes: append(changes, also...)})
-	var lost *store.CompareError
-	if errors.As(err, &lost) {
+	if _, ok := errors.AsType[*store.CompareError](err); ok {
 		return taken()
 	}
 	return err

@@ -26,6 +26,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -191,10 +192,8 @@ func (c *controller) follow(ctx context.Context, v *corev1.PersistentVolume, can
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
 	for {
-		select {
-		case <-ctx.Done():
+		if !wake.Wait(ctx, nil, look.C) {
 			return
-		case <-look.C:
 		}
 		s, err := c.source.Snapshot(ctx, store.At{Level: store.Any})
 		if err != nil {

@@ -1,6 +1,7 @@
 package openapi
 
 import (
+	"cmp"
 	"maps"
 	"reflect"
 	"slices"
@@ -214,9 +215,7 @@ func docsOf(t reflect.Type) map[string]string {
 		return own
 	}
 	for name, text := range own {
-		if out[name] == "" {
-			out[name] = text
-		}
+		out[name] = cmp.Or(out[name], text)
 	}
 	return out
 }

@@ -2,6 +2,7 @@ package render
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -112,9 +113,7 @@ func (r *Renderer) valuePartial(f Form, v api.Value) (*metav1.PartialObjectMetad
 // meta returns the TypeMeta of a converted object.
 func (f Form) meta(as As) metav1.TypeMeta {
 	version := f.Version
-	if version == "" {
-		version = "v1"
-	}
+	version = cmp.Or(version, "v1")
 	return metav1.TypeMeta{APIVersion: "meta.k8s.io/" + version, Kind: string(as)}
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/network/link"
 )
 
@@ -62,10 +63,8 @@ func solicit(ctx context.Context, c *link.ARPConn, a netip.Addr, d time.Duration
 		if err := c.Send(link.ARP{Sender: unspecified, SenderMAC: c.MAC, Target: a}, link.Broadcast); err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, d/attempts) {
 			return ctx.Err()
-		case <-time.After(d / attempts):
 		}
 	}
 	return nil

@@ -12,6 +12,8 @@ import (
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // rest is how long Watch waits after a change, because a tool that changes a table usually makes
@@ -153,10 +155,8 @@ func (c *Conn) Watch(ctx context.Context, changed func(), tables ...TableID) err
 			continue
 		}
 		changed()
-		select {
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, rest) {
 			return nil
-		case <-time.After(rest):
 		}
 	}
 }

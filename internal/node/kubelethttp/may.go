@@ -14,6 +14,7 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Reviewer asks the control plane which user a token or certificate (DER) belongs to, and what a
@@ -83,10 +84,8 @@ func whileAllowed(ctx context.Context, may func() error) (_ context.Context, end
 		ticker := time.NewTicker(reauthorizeEvery)
 		defer ticker.Stop()
 		for {
-			select {
-			case <-ctx.Done():
+			if !wake.Wait(ctx, nil, ticker.C) {
 				return
-			case <-ticker.C:
 			}
 			if err := may(); errors.Is(err, apierr.ErrUnauthorized) || errors.Is(err, apierr.ErrForbidden) {
 				cancel()

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/announce"
@@ -21,7 +22,6 @@ import (
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/node/netview"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
-	"github.com/wherry-project/wherry/internal/node/wake"
 )
 
 // Network is the pod network.

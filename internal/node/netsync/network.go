@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/netcheck"
-	"github.com/wherry-project/wherry/internal/node/wake"
 )
 
 // syncNetwork applies the pod network of the view, and retries after errors.

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/netpolicy"
-	"github.com/wherry-project/wherry/internal/node/wake"
 )
 
 // Attach connects a pod to the pod network. When it succeeds, the network policies of all updates so far are in force for

@@ -12,9 +12,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
-	"github.com/wherry-project/wherry/internal/node/wake"
 )
 
 // syncProxy applies the service rules, and then reports the revision from which they were rendered.

@@ -3,6 +3,7 @@
 package plugins
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -205,9 +206,7 @@ func (w *watcher) register(ctx context.Context, socket string) (leave func(), er
 		return nil, fmt.Errorf("ask for the plug-in's name: %w", err)
 	}
 	name, endpoint := info.GetName(), info.GetEndpoint()
-	if endpoint == "" {
-		endpoint = socket
-	}
+	endpoint = cmp.Or(endpoint, socket)
 	handler := w.handlers[info.GetType()]
 	if handler == nil {
 		err = fmt.Errorf("this node does not support plug-ins of type %q", info.GetType())

@@ -104,9 +104,7 @@ func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c 
 		LogPath: LogPath(w.node.LogDir, w.pod, c.name, c.starts),
 		Cwd:     spec.WorkingDir,
 	}
-	if cfg.Cwd == "" {
-		cfg.Cwd = img.Config.WorkingDir
-	}
+	cfg.Cwd = cmp.Or(cfg.Cwd, img.Config.WorkingDir)
 	for _, v := range img.Config.Volumes {
 		if v = path.Clean("/" + v); v != "/" && !mounts(spec, v) {
 			cfg.Volumes = append(cfg.Volumes, v)
@@ -266,9 +264,7 @@ func (w *Worker) security(spec *corev1.Container, img images.Image, cfg *runtime
 	}
 	if group != nil {
 		name, _, _ := strings.Cut(cfg.User.Name, ":")
-		if name == "" {
-			name = "0"
-		}
+		name = cmp.Or(name, "0")
 		cfg.User.Name = name + ":" + strconv.FormatInt(*group, 10)
 	}
 	if err := nonRoot(cmp.Or(sc.RunAsNonRoot, psc.RunAsNonRoot), user, img, spec.Name, w.pod); err != nil {

@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -228,9 +229,7 @@ func (s *state) remember(known *corev1.PodStatus, now time.Time) {
 // ended returns a run from its terminated state in a status.
 func ended(t *corev1.ContainerStateTerminated, st *corev1.ContainerStatus) *run {
 	reason := t.Reason
-	if reason == "" {
-		reason = "Error"
-	}
+	reason = cmp.Or(reason, "Error")
 	return &run{
 		Container: runtime.Container{
 			ID: runID(t.ContainerID), Name: st.Name, State: runtime.Exited, ExitCode: int(t.ExitCode),

@@ -104,8 +104,7 @@ func mountStep(err error) string {
 
 // mountReason returns the reason of the Event about a failure of makeVolumes.
 func mountReason(err error) string {
-	var block *volumes.BlockError
-	if errors.As(err, &block) {
+	if _, ok := errors.AsType[*volumes.BlockError](err); ok {
 		return failedMap
 	}
 	return failedMount

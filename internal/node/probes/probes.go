@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"net"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Result is the result of one check.
@@ -61,7 +63,7 @@ type Outcome struct {
 func Run(ctx context.Context, cfg Config, started time.Time, check Check, report func(Outcome)) {
 	wait := time.Until(started.Add(cfg.Delay))
 	var row counter
-	for pause(ctx, wait) {
+	for wake.Sleep(ctx, wait) {
 		began := time.Now()
 		one, cancel := context.WithTimeout(ctx, cfg.Timeout)
 		result, output := check(one)
@@ -71,21 +73,6 @@ func Run(ctx context.Context, cfg Config, started time.Time, check Check, report
 		}
 		report(Outcome{Result: result, Output: output, Settled: row.settled(cfg, result)})
 		wait = cfg.Period - time.Since(began)
-	}
-}
-
-// pause waits for d. It returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/node/wake"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 const (

@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/outbound"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -87,10 +88,8 @@ func request(ctx context.Context, cluster wherryv1.ClusterClient, r *wherryv1.Jo
 		if !leaderless {
 			return answer, err
 		}
-		select {
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, retryAfter) {
 			return nil, err
-		case <-time.After(retryAfter):
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // errDamaged is wrapped by errors about content that does not match its digest.
@@ -39,9 +40,7 @@ func (s *Store) fetch(ctx context.Context, src source, d descriptor) (fresh bool
 		if err == nil || ctx.Err() != nil || isDamage(err) || !src.retryable(err) || try == tries {
 			return true, err
 		}
-		select {
-		case <-time.After(time.Duration(try) * 300 * time.Millisecond):
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, time.Duration(try)*300*time.Millisecond) {
 			return true, err
 		}
 	}

@@ -78,7 +78,7 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
 		Layers: []string{
-			`base/atomicfile base/mounts`,
+			`base/atomicfile base/mounts base/wake`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki
 			apiserver/descriptors apiserver/satoken
@@ -91,7 +91,7 @@ func Wherry() Rules {
 			`api/assignment api/catalog api/kinds/* api/settings
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy
-			node/checkpoint node/logs node/probes node/shutdown node/stats node/wake
+			node/checkpoint node/logs node/probes node/shutdown node/stats
 			runtime runtime/images volumes volumes/sparse`,
 			// Engines.
 			`api/events api/kinds

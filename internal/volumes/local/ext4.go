@@ -34,8 +34,7 @@ func run(ctx context.Context, of, name string, args ...string) (int, string, err
 	}
 	out, err := exec.CommandContext(ctx, path, args...).CombinedOutput() //nolint:gosec // the program is found above
 	text := strings.TrimSpace(string(out))
-	var failed *exec.ExitError
-	if errors.As(err, &failed) && failed.Exited() {
+	if failed, ok := errors.AsType[*exec.ExitError](err); ok && failed.Exited() {
 		return failed.ExitCode(), text, nil
 	}
 	if err != nil {

@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 const maxAuditAnnotations = 20
@@ -82,9 +84,9 @@ func validateParamKind(k *admissionv1.ParamKind, at *field.Path) field.ErrorList
 			group, version = "", k.APIVersion
 		}
 		if group != "" {
-			errs = append(errs, invalid(at.Child("apiVersion"), k.APIVersion, utilvalidation.IsDNS1123Subdomain(group))...)
+			errs = append(errs, api.Invalid(at.Child("apiVersion"), k.APIVersion, utilvalidation.IsDNS1123Subdomain(group))...)
 		}
-		errs = append(errs, invalid(at.Child("apiVersion"), k.APIVersion, utilvalidation.IsDNS1035Label(version))...)
+		errs = append(errs, api.Invalid(at.Child("apiVersion"), k.APIVersion, utilvalidation.IsDNS1035Label(version))...)
 	}
 	if k.Kind == "" {
 		errs = append(errs, field.Required(at.Child("kind"), ""))
@@ -117,7 +119,7 @@ func validateNamed(r *admissionv1.NamedRuleWithOperations, at *field.Path) field
 	var errs field.ErrorList
 	for i, name := range r.ResourceNames {
 		one := at.Child("resourceNames").Index(i)
-		errs = append(errs, invalid(one, name, path.ValidatePathSegmentName(name, false))...)
+		errs = append(errs, api.Invalid(one, name, path.ValidatePathSegmentName(name, false))...)
 		if slices.Contains(r.ResourceNames[:i], name) {
 			errs = append(errs, field.Duplicate(one, name))
 		}
@@ -159,7 +161,7 @@ func validateAudit(policy string, all []admissionv1.AuditAnnotation, at *field.P
 	seen := map[string]bool{}
 	for i, a := range all {
 		one := at.Index(i)
-		errs = append(errs, invalid(one.Child("key"), a.Key, utilvalidation.IsQualifiedName(policy+"/"+a.Key))...)
+		errs = append(errs, api.Invalid(one.Child("key"), a.Key, utilvalidation.IsQualifiedName(policy+"/"+a.Key))...)
 		if strings.TrimSpace(a.ValueExpression) == "" {
 			errs = append(errs, field.Required(one.Child("valueExpression"), "valueExpression is not specified"))
 		}
@@ -255,7 +257,7 @@ func validateBound(policy string, ref *admissionv1.ParamRef, m *admissionv1.Matc
 	if policy == "" {
 		errs = append(errs, field.Required(at.Child("policyName"), ""))
 	} else {
-		errs = append(errs, invalid(at.Child("policyName"), policy, validation.NameIsDNSSubdomain(policy, false))...)
+		errs = append(errs, api.Invalid(at.Child("policyName"), policy, validation.NameIsDNSSubdomain(policy, false))...)
 	}
 	if ref != nil {
 		errs = append(errs, validateParamRef(ref, at.Child("paramRef"))...)
@@ -270,7 +272,7 @@ func validateParamRef(r *admissionv1.ParamRef, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	const both = "name and selector are mutually exclusive"
 	if r.Name != "" {
-		errs = append(errs, invalid(at.Child("name"), r.Name, path.ValidatePathSegmentName(r.Name, false))...)
+		errs = append(errs, api.Invalid(at.Child("name"), r.Name, path.ValidatePathSegmentName(r.Name, false))...)
 		if r.Selector != nil {
 			errs = append(errs, field.Forbidden(at.Child("name"), both))
 		}

@@ -12,6 +12,8 @@ import (
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 const (
@@ -31,15 +33,6 @@ func oneOf[T ~string](at *field.Path, value T, known []T) field.ErrorList {
 	}
 	slices.SortFunc(known, cmp.Compare[T])
 	return field.ErrorList{field.NotSupported(at, value, known)}
-}
-
-// invalid returns an error for each message.
-func invalid(at *field.Path, value any, messages []string) field.ErrorList {
-	var errs field.ErrorList
-	for _, m := range messages {
-		errs = append(errs, field.Invalid(at, value, m))
-	}
-	return errs
 }
 
 func validateSelector(s *metav1.LabelSelector, at *field.Path) field.ErrorList {
@@ -113,7 +106,7 @@ func validateReviewVersions(versions []string, at *field.Path) field.ErrorList {
 			continue
 		}
 		seen[v] = true
-		errs = append(errs, invalid(at.Index(i), v, validation.IsDNS1035Label(v))...)
+		errs = append(errs, api.Invalid(at.Index(i), v, validation.IsDNS1035Label(v))...)
 	}
 	if !seen["v1"] && !seen["v1beta1"] {
 		errs = append(errs, field.Invalid(at, versions, "must include at least one of "+known))
@@ -207,7 +200,7 @@ func validateConditions(all []admissionv1.MatchCondition, at *field.Path) field.
 			errs = append(errs, field.Required(one.Child("name"), ""))
 			continue
 		}
-		errs = append(errs, invalid(one.Child("name"), c.Name, validation.IsQualifiedName(c.Name))...)
+		errs = append(errs, api.Invalid(one.Child("name"), c.Name, validation.IsQualifiedName(c.Name))...)
 		if seen[c.Name] {
 			errs = append(errs, field.Duplicate(one.Child("name"), c.Name))
 		}

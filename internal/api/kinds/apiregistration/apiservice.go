@@ -98,13 +98,9 @@ func validateService(s *apiregv1.APIService) field.ErrorList {
 		errs = append(errs, field.Required(at.Child("group"), "only v1 may have an empty group and it better be legacy kube"))
 	}
 	if s.Spec.Group != "" {
-		for _, msg := range validation.IsDNS1123Subdomain(s.Spec.Group) {
-			errs = append(errs, field.Invalid(at.Child("group"), s.Spec.Group, msg))
-		}
+		errs = append(errs, api.Invalid(at.Child("group"), s.Spec.Group, validation.IsDNS1123Subdomain(s.Spec.Group))...)
 	}
-	for _, msg := range validation.IsDNS1035Label(s.Spec.Version) {
-		errs = append(errs, field.Invalid(at.Child("version"), s.Spec.Version, msg))
-	}
+	errs = append(errs, api.Invalid(at.Child("version"), s.Spec.Version, validation.IsDNS1035Label(s.Spec.Version))...)
 	if p := s.Spec.GroupPriorityMinimum; p <= 0 || p > maxGroupPriority {
 		errs = append(errs, field.Invalid(at.Child("groupPriorityMinimum"), p, "must be positive and less than 20000"))
 	}

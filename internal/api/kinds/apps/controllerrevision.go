@@ -22,7 +22,7 @@ func ControllerRevision() *api.Kind {
 		Group: "apps", Version: "v1", Kind: "ControllerRevision",
 		Resource: "controllerrevisions", Singular: "controllerrevision",
 		Namespaced: true,
-		Verbs:      allVerbs(),
+		Verbs:      api.AllVerbs(),
 		New:        func() api.Object { return &appsv1.ControllerRevision{} },
 		Validate:   api.Check(validateRevision),
 		ValidateUpdate: api.CheckPair(func(r, old *appsv1.ControllerRevision) field.ErrorList {

@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -27,8 +28,8 @@ func DaemonSet() *api.Kind {
 		ShortNames:   []string{"ds"},
 		Categories:   []string{"all"},
 		Namespaced:   true,
-		Verbs:        allVerbs(),
-		Subresources: []api.Subresource{{Name: "status", Verbs: []string{"get", "patch", "update"}}},
+		Verbs:        api.AllVerbs(),
+		Subresources: api.StatusOnly(),
 		New:          func() api.Object { return &appsv1.DaemonSet{} },
 		Default:      api.On(defaultDaemonSet),
 		OnCreate:     api.On(func(d *appsv1.DaemonSet) { d.Status = appsv1.DaemonSetStatus{} }),
@@ -66,13 +67,9 @@ func defaultDaemonSet(d *appsv1.DaemonSet) {
 	s := &d.Spec
 	api.SetDefault(&s.RevisionHistoryLimit, defaultHistory)
 	u := &s.UpdateStrategy
-	if u.Type == "" {
-		u.Type = appsv1.RollingUpdateDaemonSetStrategyType
-	}
+	u.Type = cmp.Or(u.Type, appsv1.RollingUpdateDaemonSetStrategyType)
 	if u.Type == appsv1.RollingUpdateDaemonSetStrategyType {
-		if u.RollingUpdate == nil {
-			u.RollingUpdate = &appsv1.RollingUpdateDaemonSet{}
-		}
+		api.SetDefault(&u.RollingUpdate, appsv1.RollingUpdateDaemonSet{})
 		api.SetDefault(&u.RollingUpdate.MaxUnavailable, intstr.FromInt32(1))
 		api.SetDefault(&u.RollingUpdate.MaxSurge, intstr.FromInt32(0))
 	}

@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -31,7 +32,7 @@ func Deployment() *api.Kind {
 		ShortNames:   []string{"deploy"},
 		Categories:   []string{"all"},
 		Namespaced:   true,
-		Verbs:        allVerbs(),
+		Verbs:        api.AllVerbs(),
 		Subresources: scaled(),
 		New:          func() api.Object { return &appsv1.Deployment{} },
 		Default:      api.On(defaultDeployment),
@@ -74,13 +75,9 @@ func defaultDeployment(d *appsv1.Deployment) {
 	api.SetDefault(&s.Replicas, 1)
 	api.SetDefault(&s.RevisionHistoryLimit, defaultHistory)
 	api.SetDefault(&s.ProgressDeadlineSeconds, defaultProgress)
-	if s.Strategy.Type == "" {
-		s.Strategy.Type = appsv1.RollingUpdateDeploymentStrategyType
-	}
+	s.Strategy.Type = cmp.Or(s.Strategy.Type, appsv1.RollingUpdateDeploymentStrategyType)
 	if s.Strategy.Type == appsv1.RollingUpdateDeploymentStrategyType {
-		if s.Strategy.RollingUpdate == nil {
-			s.Strategy.RollingUpdate = &appsv1.RollingUpdateDeployment{}
-		}
+		api.SetDefault(&s.Strategy.RollingUpdate, appsv1.RollingUpdateDeployment{})
 		api.SetDefault(&s.Strategy.RollingUpdate.MaxUnavailable, intstr.FromString(defaultPart))
 		api.SetDefault(&s.Strategy.RollingUpdate.MaxSurge, intstr.FromString(defaultPart))
 	}

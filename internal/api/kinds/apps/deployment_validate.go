@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -89,9 +90,7 @@ func validatePart(v intstr.IntOrString, path *field.Path) field.ErrorList {
 		}
 		return errs
 	}
-	for _, msg := range utilvalidation.IsValidPercent(v.StrVal) {
-		errs = append(errs, field.Invalid(path, v, msg))
-	}
+	errs = append(errs, api.Invalid(path, v, utilvalidation.IsValidPercent(v.StrVal))...)
 	return errs
 }
 

@@ -25,7 +25,7 @@ func ReplicaSet() *api.Kind {
 		ShortNames:   []string{"rs"},
 		Categories:   []string{"all"},
 		Namespaced:   true,
-		Verbs:        allVerbs(),
+		Verbs:        api.AllVerbs(),
 		Subresources: scaled(),
 		New:          func() api.Object { return &appsv1.ReplicaSet{} },
 		Default: api.On(func(r *appsv1.ReplicaSet) {

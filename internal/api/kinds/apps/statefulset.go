@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -23,7 +24,7 @@ func StatefulSet() *api.Kind {
 		ShortNames:   []string{"sts"},
 		Categories:   []string{"all"},
 		Namespaced:   true,
-		Verbs:        allVerbs(),
+		Verbs:        api.AllVerbs(),
 		Subresources: scaled(),
 		// Its name is the prefix of the pods' names, which are host names.
 		ValidName:      validation.NameIsDNSLabel,
@@ -71,22 +72,14 @@ func defaultStatefulSet(s *appsv1.StatefulSet) {
 	spec := &s.Spec
 	api.SetDefault(&spec.Replicas, 1)
 	api.SetDefault(&spec.RevisionHistoryLimit, defaultHistory)
-	if spec.PodManagementPolicy == "" {
-		spec.PodManagementPolicy = appsv1.OrderedReadyPodManagement
-	}
+	spec.PodManagementPolicy = cmp.Or(spec.PodManagementPolicy, appsv1.OrderedReadyPodManagement)
 	u := &spec.UpdateStrategy
-	if u.Type == "" {
-		u.Type = appsv1.RollingUpdateStatefulSetStrategyType
-	}
+	u.Type = cmp.Or(u.Type, appsv1.RollingUpdateStatefulSetStrategyType)
 	if u.Type == appsv1.RollingUpdateStatefulSetStrategyType {
-		if u.RollingUpdate == nil {
-			u.RollingUpdate = &appsv1.RollingUpdateStatefulSetStrategy{}
-		}
+		api.SetDefault(&u.RollingUpdate, appsv1.RollingUpdateStatefulSetStrategy{})
 		api.SetDefault(&u.RollingUpdate.Partition, 0)
 	}
-	if spec.PersistentVolumeClaimRetentionPolicy == nil {
-		spec.PersistentVolumeClaimRetentionPolicy = &appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy{}
-	}
+	api.SetDefault(&spec.PersistentVolumeClaimRetentionPolicy, appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy{})
 	for _, p := range []*appsv1.PersistentVolumeClaimRetentionPolicyType{
 		&spec.PersistentVolumeClaimRetentionPolicy.WhenDeleted, &spec.PersistentVolumeClaimRetentionPolicy.WhenScaled,
 	} {

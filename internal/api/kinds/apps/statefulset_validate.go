@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -35,9 +36,7 @@ func validateStatefulSet(set *appsv1.StatefulSet) field.ErrorList {
 		errs = append(errs, notNegative(path.Child("ordinals"), named{"start", int64(o.Start)})...)
 	}
 	if s.ServiceName != "" {
-		for _, msg := range utilvalidation.IsDNS1123Subdomain(s.ServiceName) {
-			errs = append(errs, field.Invalid(path.Child("serviceName"), s.ServiceName, msg))
-		}
+		errs = append(errs, api.Invalid(path.Child("serviceName"), s.ServiceName, utilvalidation.IsDNS1123Subdomain(s.ServiceName))...)
 	}
 	errs = append(errs, validateClaimTemplates(s.VolumeClaimTemplates, path.Child("volumeClaimTemplates"))...)
 	selector, more := validateSelector(s.Selector, "statefulset", path.Child("selector"))
@@ -104,9 +103,7 @@ func validateClaimTemplates(claims []corev1.PersistentVolumeClaim, path *field.P
 		if c.Name == "" {
 			errs = append(errs, field.Required(name, ""))
 		} else {
-			for _, msg := range utilvalidation.IsDNS1123Label(c.Name) {
-				errs = append(errs, field.Invalid(name, c.Name, msg))
-			}
+			errs = append(errs, api.Invalid(name, c.Name, utilvalidation.IsDNS1123Label(c.Name))...)
 		}
 		if seen[c.Name] {
 			errs = append(errs, field.Duplicate(name, c.Name))

@@ -14,10 +14,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
-func allVerbs() []string {
-	return []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"}
-}
-
 // scaled returns the subresources of kinds with replicas.
 func scaled() []api.Subresource {
 	verbs := []string{"get", "patch", "update"}

@@ -30,8 +30,8 @@ func HorizontalPodAutoscaler() *api.Kind {
 		ShortNames:   []string{"hpa"},
 		Categories:   []string{"all"},
 		Namespaced:   true,
-		Verbs:        []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"},
-		Subresources: []api.Subresource{{Name: "status", Verbs: []string{"get", "patch", "update"}}},
+		Verbs:        api.AllVerbs(),
+		Subresources: api.StatusOnly(),
 		New:          func() api.Object { return &autoscalingv2.HorizontalPodAutoscaler{} },
 		Default:      api.On(setDefaults),
 		OnCreate: api.On(func(h *autoscalingv2.HorizontalPodAutoscaler) {
@@ -93,9 +93,7 @@ func DefaultBehavior(b *autoscalingv2.HorizontalPodAutoscalerBehavior) {
 
 // withRules sets the defaults of scaling rules.
 func withRules(r *autoscalingv2.HPAScalingRules, policies []autoscalingv2.HPAScalingPolicy) *autoscalingv2.HPAScalingRules {
-	if r == nil {
-		r = &autoscalingv2.HPAScalingRules{}
-	}
+	api.SetDefault(&r, autoscalingv2.HPAScalingRules{})
 	api.SetDefault(&r.SelectPolicy, autoscalingv2.MaxChangePolicySelect)
 	if r.Policies == nil {
 		r.Policies = policies

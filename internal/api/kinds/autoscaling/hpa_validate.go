@@ -9,6 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/validation/path"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 // The limits of scaling rules, in seconds.
@@ -59,9 +61,7 @@ func validateReference(r autoscalingv2.CrossVersionObjectReference, at *field.Pa
 		if p.value == "" {
 			errs = append(errs, field.Required(at.Child(p.name), ""))
 		}
-		for _, msg := range path.IsValidPathSegmentName(p.value) {
-			errs = append(errs, field.Invalid(at.Child(p.name), p.value, msg))
-		}
+		errs = append(errs, api.Invalid(at.Child(p.name), p.value, path.IsValidPathSegmentName(p.value))...)
 	}
 	if _, err := schema.ParseGroupVersion(r.APIVersion); err != nil {
 		errs = append(errs, field.Invalid(at.Child("apiVersion"), r.APIVersion, err.Error()))

@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
@@ -34,8 +35,8 @@ func CronJob() *api.Kind {
 		ShortNames:   []string{"cj"},
 		Categories:   []string{"all"},
 		Namespaced:   true,
-		Verbs:        allVerbs(),
-		Subresources: statusOnly(),
+		Verbs:        api.AllVerbs(),
+		Subresources: api.StatusOnly(),
 		New:          func() api.Object { return &batchv1.CronJob{} },
 		Default:      api.On(defaultCronJob),
 		OnCreate:     api.On(func(c *batchv1.CronJob) { c.Status = batchv1.CronJobStatus{} }),
@@ -88,9 +89,7 @@ func cronCells(c *batchv1.CronJob, now time.Time) []any {
 
 func defaultCronJob(c *batchv1.CronJob) {
 	s := &c.Spec
-	if s.ConcurrencyPolicy == "" {
-		s.ConcurrencyPolicy = batchv1.AllowConcurrent
-	}
+	s.ConcurrencyPolicy = cmp.Or(s.ConcurrencyPolicy, batchv1.AllowConcurrent)
 	api.SetDefault(&s.Suspend, false)
 	api.SetDefault(&s.SuccessfulJobsHistoryLimit, defaultSuccessfulHistory)
 	api.SetDefault(&s.FailedJobsHistoryLimit, defaultFailedHistory)

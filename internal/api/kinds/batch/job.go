@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -34,8 +35,8 @@ func Job() *api.Kind {
 		Warn:         api.Warn(warnJob),
 		Categories:   []string{"all"},
 		Namespaced:   true,
-		Verbs:        allVerbs(),
-		Subresources: statusOnly(),
+		Verbs:        api.AllVerbs(),
+		Subresources: api.StatusOnly(),
 		New:          func() api.Object { return &batchv1.Job{} },
 		Default:      api.On(defaultJob),
 		OnCreate: api.On(func(j *batchv1.Job) {
@@ -70,14 +71,6 @@ func Job() *api.Kind {
 		OrphansWarning: "child pods are preserved by default when jobs are deleted; " +
 			"set propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this warning",
 	}
-}
-
-func allVerbs() []string {
-	return []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"}
-}
-
-func statusOnly() []api.Subresource {
-	return []api.Subresource{{Name: "status", Verbs: []string{"get", "patch", "update"}}}
 }
 
 // templateColumns returns the additional columns, shown with kubectl get -o
@@ -123,9 +116,7 @@ func defaultPattern(s *batchv1.JobSpec) {
 	for i := range s.PodFailurePolicy.Rules {
 		patterns := s.PodFailurePolicy.Rules[i].OnPodConditions
 		for k := range patterns {
-			if patterns[k].Status == "" {
-				patterns[k].Status = corev1.ConditionTrue
-			}
+			patterns[k].Status = cmp.Or(patterns[k].Status, corev1.ConditionTrue)
 		}
 	}
 }
@@ -145,9 +136,7 @@ func generateSelector(j *batchv1.Job) {
 			s.Template.Labels[name] = value
 		}
 	}
-	if s.Selector == nil {
-		s.Selector = &metav1.LabelSelector{}
-	}
+	api.SetDefault(&s.Selector, metav1.LabelSelector{})
 	if s.Selector.MatchLabels == nil {
 		s.Selector.MatchLabels = map[string]string{}
 	}

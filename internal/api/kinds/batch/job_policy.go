@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 // The limits of a policy.
@@ -71,9 +73,7 @@ func validatePatterns(patterns []batchv1.PodFailurePolicyOnPodConditionsPattern,
 	}
 	states := []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue, corev1.ConditionUnknown}
 	for i, p := range patterns {
-		for _, msg := range utilvalidation.IsQualifiedName(string(p.Type)) {
-			errs = append(errs, field.Invalid(path.Index(i).Child("type"), string(p.Type), msg))
-		}
+		errs = append(errs, api.Invalid(path.Index(i).Child("type"), string(p.Type), utilvalidation.IsQualifiedName(string(p.Type)))...)
 		at := path.Index(i).Child("status")
 		if p.Status == "" {
 			errs = append(errs, field.Required(at, fmt.Sprintf("valid values: %q", states)))

@@ -17,7 +17,7 @@ func Lease() *api.Kind {
 		Resource: "leases", Singular: "lease",
 		CreateOnUpdate: true,
 		Namespaced:     true,
-		Verbs:          []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"},
+		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &coordinationv1.Lease{} },
 		Validate:       api.Check(validateLease),
 		Columns: []metav1.TableColumnDefinition{

@@ -24,8 +24,8 @@ func PersistentVolumeClaim() *api.Kind {
 		Warn:         api.Warn(warnClaim),
 		ShortNames:   []string{"pvc"},
 		Namespaced:   true,
-		Verbs:        allVerbs(),
-		Subresources: []api.Subresource{{Name: "status", Verbs: statusVerbs()}},
+		Verbs:        api.AllVerbs(),
+		Subresources: api.StatusOnly(),
 		New:          func() api.Object { return &corev1.PersistentVolumeClaim{} },
 		Default:      api.On(podspec.DefaultClaim),
 		OnCreate: api.On(func(c *corev1.PersistentVolumeClaim) {

@@ -23,7 +23,7 @@ func ConfigMap() *api.Kind {
 		Resource: "configmaps", Singular: "configmap",
 		ShortNames:     []string{"cm"},
 		Namespaced:     true,
-		Verbs:          allVerbs(),
+		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &corev1.ConfigMap{} },
 		Validate:       api.Check(validateConfigMap),
 		ValidateUpdate: api.CheckPair(validateConfigMapUpdate),
@@ -65,9 +65,7 @@ func validateConfigMap(m *corev1.ConfigMap) field.ErrorList {
 
 func validateKey(path *field.Path, key string) field.ErrorList {
 	var errs field.ErrorList
-	for _, msg := range validation.IsConfigMapKey(key) {
-		errs = append(errs, field.Invalid(path, key, msg))
-	}
+	errs = append(errs, api.Invalid(path, key, validation.IsConfigMapKey(key))...)
 	return errs
 }
 

@@ -31,7 +31,7 @@ func Endpoints() *api.Kind {
 		CreateOnUpdate: true,
 		ShortNames:     []string{"ep"},
 		Namespaced:     true,
-		Verbs:          allVerbs(),
+		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &corev1.Endpoints{} },
 		Default: api.On(func(e *corev1.Endpoints) {
 			for i := range e.Subsets {

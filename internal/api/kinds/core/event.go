@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -30,7 +31,7 @@ func Event() *api.Kind {
 		CreateOnUpdate: true,
 		ShortNames:     []string{"ev"},
 		Namespaced:     true,
-		Verbs:          allVerbs(),
+		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &corev1.Event{} },
 		Validate:       api.Check(validateEvent),
 		Columns: append([]metav1.TableColumnDefinition{
@@ -67,9 +68,7 @@ func eventFields() []string {
 
 func eventValues(e *corev1.Event) map[string]string {
 	source := e.Source.Component
-	if source == "" {
-		source = e.ReportingController
-	}
+	source = cmp.Or(source, e.ReportingController)
 	return map[string]string{
 		"involvedObject.kind":            e.InvolvedObject.Kind,
 		"involvedObject.namespace":       e.InvolvedObject.Namespace,
@@ -106,12 +105,8 @@ func eventCells(e *corev1.Event, now time.Time) []any {
 		target += "/" + e.InvolvedObject.Name
 	}
 	component, host := e.Source.Component, e.Source.Host
-	if component == "" {
-		component = e.ReportingController
-	}
-	if host == "" {
-		host = e.ReportingInstance
-	}
+	component = cmp.Or(component, e.ReportingController)
+	host = cmp.Or(host, e.ReportingInstance)
 	source := []string{component}
 	if host != "" {
 		source = append(source, host)
@@ -132,9 +127,8 @@ func validateEvent(e *corev1.Event) field.ErrorList {
 	if e.ReportingController == "" {
 		errs = append(errs, field.Required(field.NewPath("reportingController"), ""))
 	}
-	for _, msg := range utilvalidation.IsQualifiedName(e.ReportingController) {
-		errs = append(errs, field.Invalid(field.NewPath("reportingController"), e.ReportingController, msg))
-	}
+	errs = append(errs,
+		api.Invalid(field.NewPath("reportingController"), e.ReportingController, utilvalidation.IsQualifiedName(e.ReportingController))...)
 	for _, f := range []struct{ name, text string }{
 		{"reportingInstance", e.ReportingInstance}, {"action", e.Action}, {"reason", e.Reason},
 	} {

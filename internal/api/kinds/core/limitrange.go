@@ -23,7 +23,7 @@ func LimitRange() *api.Kind {
 		CreateOnUpdate: true,
 		ShortNames:     []string{"limits"},
 		Namespaced:     true,
-		Verbs:          allVerbs(),
+		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &corev1.LimitRange{} },
 		Default: api.On(func(r *corev1.LimitRange) {
 			for i := range r.Spec.Limits {
@@ -84,9 +84,7 @@ func validateLimitRange(r *corev1.LimitRange) field.ErrorList {
 
 func validateLimitType(t corev1.LimitType, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
-	for _, msg := range validation.IsQualifiedName(string(t)) {
-		errs = append(errs, field.Invalid(path, t, msg))
-	}
+	errs = append(errs, api.Invalid(path, t, validation.IsQualifiedName(string(t)))...)
 	known := t == corev1.LimitTypePod || t == corev1.LimitTypeContainer || t == corev1.LimitTypePersistentVolumeClaim
 	if len(errs) == 0 && !strings.Contains(string(t), "/") && !known {
 		errs = append(errs, field.Invalid(path, t, "must be a standard limit type or fully qualified"))

@@ -71,9 +71,7 @@ func validateNamespace(n *corev1.Namespace) field.ErrorList {
 	var errs field.ErrorList
 	for i, f := range n.Spec.Finalizers {
 		path := field.NewPath("spec", "finalizers").Index(i)
-		for _, msg := range utilvalidation.IsQualifiedName(string(f)) {
-			errs = append(errs, field.Invalid(path, string(f), msg))
-		}
+		errs = append(errs, api.Invalid(path, string(f), utilvalidation.IsQualifiedName(string(f)))...)
 		if !strings.Contains(string(f), "/") && f != corev1.FinalizerKubernetes {
 			errs = append(errs, field.Invalid(path, string(f), "name is neither a standard finalizer name nor is it fully qualified"))
 		}
@@ -90,10 +88,6 @@ func validateNamespaceStatus(n, _ *corev1.Namespace) field.ErrorList {
 		return field.ErrorList{field.Invalid(path, n.Status.Phase, "may only be 'Terminating' if `deletionTimestamp` is not empty")}
 	}
 	return nil
-}
-
-func allVerbs() []string {
-	return []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"}
 }
 
 func statusVerbs() []string { return []string{"get", "patch", "update"} }

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,7 +27,7 @@ func Node() *api.Kind {
 		Resource: "nodes", Singular: "node",
 		Warn:       api.Warn(warnNode),
 		ShortNames: []string{"no"},
-		Verbs:      allVerbs(),
+		Verbs:      api.AllVerbs(),
 		Subresources: []api.Subresource{
 			{Name: "proxy", Kind: "NodeProxyOptions", Verbs: proxyVerbs()},
 			{Name: "status", Verbs: statusVerbs()},
@@ -76,9 +77,7 @@ func defaultNode(n *corev1.Node) {
 
 func nodeCells(n *corev1.Node, now time.Time) []any {
 	roles := nodeRoles(n)
-	if roles == "" {
-		roles = api.CellNone
-	}
+	roles = cmp.Or(roles, api.CellNone)
 	info := n.Status.NodeInfo
 	return []any{
 		n.Name, nodeStatus(n), roles, api.Age(n.CreationTimestamp, now), info.KubeletVersion,

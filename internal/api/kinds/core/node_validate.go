@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -29,9 +30,7 @@ func validateTaints(taints []corev1.Taint, path *field.Path) field.ErrorList {
 	for i := range taints {
 		t, at := &taints[i], path.Index(i)
 		errs = append(errs, metavalidation.ValidateLabelName(t.Key, at.Child("key"))...)
-		for _, msg := range validation.IsValidLabelValue(t.Value) {
-			errs = append(errs, field.Invalid(at.Child("value"), t.Value, msg))
-		}
+		errs = append(errs, api.Invalid(at.Child("value"), t.Value, validation.IsValidLabelValue(t.Value))...)
 		errs = append(errs, podspec.ValidateTaintEffect(t.Effect, at.Child("effect"))...)
 		p := pair{t.Key, t.Effect}
 		if seen[p] {

@@ -23,7 +23,7 @@ func Pod() *api.Kind {
 		ShortNames: []string{"po"},
 		Categories: []string{"all"},
 		Namespaced: true,
-		Verbs:      allVerbs(),
+		Verbs:      api.AllVerbs(),
 		Subresources: []api.Subresource{
 			{Name: "attach", Kind: "PodAttachOptions", Verbs: []string{"create", "get"}},
 			{Name: "binding", Kind: "Binding", New: func() runtime.Object {

@@ -12,6 +12,7 @@ import (
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -185,14 +186,11 @@ func validatePodStatus(p, old *corev1.Pod) field.ErrorList {
 	var errs field.ErrorList
 	path := field.NewPath("status")
 	if n := p.Status.NominatedNodeName; n != "" {
-		for _, msg := range validation.NameIsDNSSubdomain(n, false) {
-			errs = append(errs, field.Invalid(path.Child("nominatedNodeName"), n, msg))
-		}
+		errs = append(errs, api.Invalid(path.Child("nominatedNodeName"), n, validation.NameIsDNSSubdomain(n, false))...)
 	}
 	for i, c := range p.Status.Conditions {
-		for _, msg := range utilvalidation.IsQualifiedName(string(c.Type)) {
-			errs = append(errs, field.Invalid(path.Child("conditions").Index(i).Child("type"), c.Type, msg))
-		}
+		errs = append(errs,
+			api.Invalid(path.Child("conditions").Index(i).Child("type"), c.Type, utilvalidation.IsQualifiedName(string(c.Type)))...)
 	}
 	seen := map[string]bool{}
 	for i, ip := range p.Status.PodIPs {

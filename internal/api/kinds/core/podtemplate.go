@@ -19,7 +19,7 @@ func PodTemplate() *api.Kind {
 		Resource: "podtemplates", Singular: "podtemplate",
 		Warn:       api.Warn(warnPodTemplate),
 		Namespaced: true,
-		Verbs:      allVerbs(),
+		Verbs:      api.AllVerbs(),
 		New:        func() api.Object { return &corev1.PodTemplate{} },
 		Default:    api.On(func(t *corev1.PodTemplate) { podspec.DefaultTemplate(&t.Template) }),
 		SpecOf:     api.Of(func(t *corev1.PodTemplate) any { return &t.Template }),

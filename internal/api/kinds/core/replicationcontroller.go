@@ -28,7 +28,7 @@ func ReplicationController() *api.Kind {
 		ShortNames: []string{"rc"},
 		Categories: []string{"all"},
 		Namespaced: true,
-		Verbs:      allVerbs(),
+		Verbs:      api.AllVerbs(),
 		Subresources: []api.Subresource{
 			{
 				Name: "scale", Group: "autoscaling", Version: "v1", Kind: "Scale", Verbs: statusVerbs(),

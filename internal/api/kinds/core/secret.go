@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"encoding/json"
 	"time"
 
@@ -21,13 +22,11 @@ func Secret() *api.Kind {
 		Resource: "secrets", Singular: "secret",
 		Warn:       api.Warn(warnSecret),
 		Namespaced: true,
-		Verbs:      allVerbs(),
+		Verbs:      api.AllVerbs(),
 		New:        func() api.Object { return &corev1.Secret{} },
 		Default:    api.On(defaultSecret),
 		OnUpdate: api.OnPair(func(s, old *corev1.Secret) {
-			if s.Type == "" {
-				s.Type = old.Type
-			}
+			s.Type = cmp.Or(s.Type, old.Type)
 		}),
 		Validate:       api.Check(validateSecret),
 		ValidateUpdate: api.CheckPair(validateSecretUpdate),
@@ -50,9 +49,7 @@ func Secret() *api.Kind {
 // defaultSecret sets the default type and converts the write-only stringData to
 // data.
 func defaultSecret(s *corev1.Secret) {
-	if s.Type == "" {
-		s.Type = corev1.SecretTypeOpaque
-	}
+	s.Type = cmp.Or(s.Type, corev1.SecretTypeOpaque)
 	if len(s.StringData) > 0 && s.Data == nil {
 		s.Data = map[string][]byte{}
 	}

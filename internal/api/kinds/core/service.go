@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -24,7 +25,7 @@ func Service() *api.Kind {
 		ShortNames:     []string{"svc"},
 		Categories:     []string{"all"},
 		Namespaced:     true,
-		Verbs:          allVerbs(),
+		Verbs:          api.AllVerbs(),
 		Subresources: []api.Subresource{
 			{Name: "proxy", Kind: "ServiceProxyOptions", Verbs: proxyVerbs()},
 			{Name: "status", Verbs: statusVerbs()},
@@ -73,9 +74,7 @@ func serviceCells(s *corev1.Service, now time.Time) []any {
 		ip = s.Spec.ClusterIP
 	}
 	ports := servicePorts(s.Spec.Ports)
-	if ports == "" {
-		ports = api.CellNone
-	}
+	ports = cmp.Or(ports, api.CellNone)
 	return []any{
 		s.Name, string(s.Spec.Type), ip, externalIP(s), ports, api.Age(s.CreationTimestamp, now),
 		labels.FormatLabels(s.Spec.Selector),

@@ -6,6 +6,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 func validateServiceUpdate(s, old *corev1.Service) field.ErrorList {
@@ -74,9 +76,7 @@ func validateServiceStatus(s, _ *corev1.Service) field.ErrorList {
 			}
 		}
 		if in.Hostname != "" {
-			for _, msg := range apivalidation.NameIsDNSSubdomain(in.Hostname, false) {
-				errs = append(errs, field.Invalid(at.Child("hostname"), in.Hostname, msg))
-			}
+			errs = append(errs, api.Invalid(at.Child("hostname"), in.Hostname, apivalidation.NameIsDNSSubdomain(in.Hostname, false))...)
 			if _, isIP := familyOf(in.Hostname); isIP {
 				errs = append(errs, field.Invalid(at.Child("hostname"), in.Hostname, "must be a DNS name, not an IP address"))
 			}

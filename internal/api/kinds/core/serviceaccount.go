@@ -19,7 +19,7 @@ func ServiceAccount() *api.Kind {
 		Warn:       api.Warn(warnServiceAccount),
 		ShortNames: []string{"sa"},
 		Namespaced: true,
-		Verbs:      allVerbs(),
+		Verbs:      api.AllVerbs(),
 		Subresources: []api.Subresource{{
 			Name: "token", Group: authenticationv1.GroupName, Version: "v1", Kind: "TokenRequest", Verbs: []string{"create"},
 			New: func() runtime.Object { return &authenticationv1.TokenRequest{} },

@@ -21,8 +21,8 @@ func PersistentVolume() *api.Kind {
 		Resource: "persistentvolumes", Singular: "persistentvolume",
 		Warn:         api.Warn(warnVolume),
 		ShortNames:   []string{"pv"},
-		Verbs:        allVerbs(),
-		Subresources: []api.Subresource{{Name: "status", Verbs: statusVerbs()}},
+		Verbs:        api.AllVerbs(),
+		Subresources: api.StatusOnly(),
 		New:          func() api.Object { return &corev1.PersistentVolume{} },
 		Default:      api.On(defaultVolume),
 		OnCreate: api.On(func(v *corev1.PersistentVolume) {

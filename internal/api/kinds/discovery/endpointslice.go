@@ -25,7 +25,7 @@ func EndpointSlice() *api.Kind {
 		Resource: "endpointslices", Singular: "endpointslice",
 		Warn:       api.Warn(warnSlice),
 		Namespaced: true,
-		Verbs:      []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"},
+		Verbs:      api.AllVerbs(),
 		New:        func() api.Object { return &discoveryv1.EndpointSlice{} },
 		Default:    api.On(defaultSlice),
 		SpecOf: api.Of(func(s *discoveryv1.EndpointSlice) any {

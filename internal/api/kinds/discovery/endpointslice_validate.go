@@ -11,6 +11,8 @@ import (
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 // The limits of one slice.
@@ -58,9 +60,7 @@ func validateEndpoint(e *discoveryv1.Endpoint, t discoveryv1.AddressType, path *
 		errs = append(errs, validateAddress(a, t, at.Index(i))...)
 	}
 	if e.NodeName != nil {
-		for _, msg := range validation.NameIsDNSSubdomain(*e.NodeName, false) {
-			errs = append(errs, field.Invalid(path.Child("nodeName"), *e.NodeName, msg))
-		}
+		errs = append(errs, api.Invalid(path.Child("nodeName"), *e.NodeName, validation.NameIsDNSSubdomain(*e.NodeName, false))...)
 	}
 	at = path.Child("deprecatedTopology")
 	if len(e.DeprecatedTopology) > maxTopology {
@@ -71,9 +71,7 @@ func validateEndpoint(e *discoveryv1.Endpoint, t discoveryv1.AddressType, path *
 		errs = append(errs, field.Invalid(at.Key(corev1.LabelTopologyZone), corev1.LabelTopologyZone, "deprecated"))
 	}
 	if e.Hostname != nil {
-		for _, msg := range utilvalidation.IsDNS1123Label(*e.Hostname) {
-			errs = append(errs, field.Invalid(path.Child("hostname"), *e.Hostname, msg))
-		}
+		errs = append(errs, api.Invalid(path.Child("hostname"), *e.Hostname, utilvalidation.IsDNS1123Label(*e.Hostname))...)
 	}
 	if e.Hints != nil {
 		errs = append(errs, validateHints(e.Hints, path.Child("hints"))...)
@@ -94,9 +92,7 @@ func validateHints(h *discoveryv1.EndpointHints, path *field.Path) field.ErrorLi
 			errs = append(errs, field.Duplicate(name, z.Name))
 		}
 		seen[z.Name] = true
-		for _, msg := range utilvalidation.IsValidLabelValue(z.Name) {
-			errs = append(errs, field.Invalid(name, z.Name, msg))
-		}
+		errs = append(errs, api.Invalid(name, z.Name, utilvalidation.IsValidLabelValue(z.Name))...)
 	}
 	return errs
 }
@@ -152,9 +148,7 @@ func validatePorts(ports []discoveryv1.EndpointPort, path *field.Path) field.Err
 			name = *p.Name
 		}
 		if name != "" {
-			for _, msg := range utilvalidation.IsDNS1123Label(name) {
-				errs = append(errs, field.Invalid(at.Child("name"), name, msg))
-			}
+			errs = append(errs, api.Invalid(at.Child("name"), name, utilvalidation.IsDNS1123Label(name))...)
 		}
 		if seen[name] {
 			errs = append(errs, field.Duplicate(at.Child("name"), name))
@@ -166,14 +160,10 @@ func validatePorts(ports []discoveryv1.EndpointPort, path *field.Path) field.Err
 			errs = append(errs, field.NotSupported(at.Child("protocol"), *p.Protocol, protocols))
 		}
 		if p.Port != nil {
-			for _, msg := range utilvalidation.IsValidPortNum(int(*p.Port)) {
-				errs = append(errs, field.Invalid(at.Child("port"), *p.Port, msg))
-			}
+			errs = append(errs, api.Invalid(at.Child("port"), *p.Port, utilvalidation.IsValidPortNum(int(*p.Port)))...)
 		}
 		if p.AppProtocol != nil {
-			for _, msg := range utilvalidation.IsQualifiedName(*p.AppProtocol) {
-				errs = append(errs, field.Invalid(at.Child("appProtocol"), *p.AppProtocol, msg))
-			}
+			errs = append(errs, api.Invalid(at.Child("appProtocol"), *p.AppProtocol, utilvalidation.IsQualifiedName(*p.AppProtocol))...)
 		}
 	}
 	return errs

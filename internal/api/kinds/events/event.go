@@ -25,7 +25,7 @@ func Event() *api.Kind {
 		CreateOnUpdate: true,
 		ShortNames:     []string{"ev"},
 		Namespaced:     true,
-		Verbs:          []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"},
+		Verbs:          api.AllVerbs(),
 		As:             as,
 		New:            func() api.Object { return &eventsv1.Event{} },
 		Validate:       api.Check(validate),

@@ -1,6 +1,7 @@
 package flowcontrol
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,9 +34,7 @@ func FlowSchema() *api.Kind {
 		Verbs:           api.AllVerbs(),
 		New:             func() api.Object { return &flowv1.FlowSchema{} },
 		Default: api.On(func(f *flowv1.FlowSchema) {
-			if f.Spec.MatchingPrecedence == 0 {
-				f.Spec.MatchingPrecedence = defaultPrecedence
-			}
+			f.Spec.MatchingPrecedence = cmp.Or(f.Spec.MatchingPrecedence, defaultPrecedence)
 		}),
 		Validate: api.Check(validateFlowSchema),
 		Columns: []metav1.TableColumnDefinition{
@@ -65,15 +64,6 @@ func FlowSchema() *api.Kind {
 		func(f *flowv1.FlowSchema) *flowv1.FlowSchemaStatus { return &f.Status })
 }
 
-// invalid returns an error for each message.
-func invalid(at *field.Path, value any, messages []string) field.ErrorList {
-	var errs field.ErrorList
-	for _, m := range messages {
-		errs = append(errs, field.Invalid(at, value, m))
-	}
-	return errs
-}
-
 func validateFlowSchema(f *flowv1.FlowSchema) field.ErrorList {
 	var errs field.ErrorList
 	s, at := &f.Spec, field.NewPath("spec")
@@ -95,7 +85,7 @@ func validateFlowSchema(f *flowv1.FlowSchema) field.ErrorList {
 	if name := s.PriorityLevelConfiguration.Name; name == "" {
 		errs = append(errs, field.Required(level, "must reference a priority level"))
 	} else {
-		errs = append(errs, invalid(level, name, validation.NameIsDNSSubdomain(name, false))...)
+		errs = append(errs, api.Invalid(level, name, validation.NameIsDNSSubdomain(name, false))...)
 	}
 	for i := range s.Rules {
 		errs = append(errs, validateRules(&s.Rules[i], at.Child("rules").Index(i))...)
@@ -162,13 +152,13 @@ func validateSubject(s *flowv1.Subject, at *field.Path) field.ErrorList {
 			errs = append(errs, field.Required(at.Child("serviceAccount", "name"), ""))
 		} else if a.Name != wildcard {
 			errs = append(errs,
-				invalid(at.Child("serviceAccount", "name"), a.Name, validation.ValidateServiceAccountName(a.Name, false))...)
+				api.Invalid(at.Child("serviceAccount", "name"), a.Name, validation.ValidateServiceAccountName(a.Name, false))...)
 		}
 		if a.Namespace == "" {
 			errs = append(errs, field.Required(at.Child("serviceAccount", "namespace"), "must specify namespace for service account"))
 		} else {
 			errs = append(errs,
-				invalid(at.Child("serviceAccount", "namespace"), a.Namespace, validation.ValidateNamespaceName(a.Namespace, false))...)
+				api.Invalid(at.Child("serviceAccount", "namespace"), a.Namespace, validation.ValidateNamespaceName(a.Namespace, false))...)
 		}
 	}
 	return errs
@@ -214,7 +204,7 @@ func validateResourceRule(r *flowv1.ResourcePolicyRule, at *field.Path) field.Er
 		return append(errs, validateSet(r.Namespaces, namespaces, "", "namespaces")...)
 	}
 	for i, n := range r.Namespaces {
-		errs = append(errs, invalid(namespaces.Index(i), n, validation.ValidateNamespaceName(n, false))...)
+		errs = append(errs, api.Invalid(namespaces.Index(i), n, validation.ValidateNamespaceName(n, false))...)
 	}
 	return errs
 }

@@ -69,7 +69,7 @@ func validateParent(p *networkingv1.ParentReference) field.ErrorList {
 	}
 	var errs field.ErrorList
 	if p.Group != "" { // the core group, of Services, is empty
-		errs = invalid(at.Child("group"), p.Group, utilvalidation.IsDNS1123Subdomain(p.Group))
+		errs = api.Invalid(at.Child("group"), p.Group, utilvalidation.IsDNS1123Subdomain(p.Group))
 	}
 	for _, f := range []struct {
 		name, value string
@@ -77,7 +77,7 @@ func validateParent(p *networkingv1.ParentReference) field.ErrorList {
 	}{{"resource", p.Resource, true}, {"name", p.Name, true}, {"namespace", p.Namespace, false}} {
 		switch {
 		case f.value != "":
-			errs = append(errs, invalid(at.Child(f.name), f.value, path.IsValidPathSegmentName(f.value))...)
+			errs = append(errs, api.Invalid(at.Child(f.name), f.value, path.IsValidPathSegmentName(f.value))...)
 		case f.needed:
 			errs = append(errs, field.Required(at.Child(f.name), ""))
 		}

@@ -1,6 +1,7 @@
 package networking
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -76,9 +77,7 @@ func addresses(all []networkingv1.IngressLoadBalancerIngress) string {
 	var out []string
 	for _, a := range all {
 		text := a.IP
-		if text == "" {
-			text = a.Hostname
-		}
+		text = cmp.Or(text, a.Hostname)
 		if text != "" && !slices.Contains(out, text) {
 			out = append(out, text)
 		}

@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/validation/path"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 // maxController is the maximum length of an ingress controller's name.
@@ -21,15 +23,6 @@ func itoa(n int) string { return strconv.Itoa(n) }
 
 func immutable(is, was any, at *field.Path) field.ErrorList {
 	return validation.ValidateImmutableField(is, was, at)
-}
-
-// invalid returns an error for each message.
-func invalid(at *field.Path, value any, messages []string) field.ErrorList {
-	var errs field.ErrorList
-	for _, m := range messages {
-		errs = append(errs, field.Invalid(at, value, m))
-	}
-	return errs
 }
 
 func isIP(s string) bool {
@@ -59,7 +52,7 @@ func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 	}
 	if s.IngressClassName != nil {
 		errs = append(errs,
-			invalid(at.Child("ingressClassName"), *s.IngressClassName, validation.NameIsDNSSubdomain(*s.IngressClassName, false))...)
+			api.Invalid(at.Child("ingressClassName"), *s.IngressClassName, validation.NameIsDNSSubdomain(*s.IngressClassName, false))...)
 	}
 	return errs
 }
@@ -67,9 +60,9 @@ func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 // validateHost checks a host name, which may start with a wildcard.
 func validateHost(host string, at *field.Path) field.ErrorList {
 	if strings.Contains(host, "*") {
-		return invalid(at, host, utilvalidation.IsWildcardDNS1123Subdomain(host))
+		return api.Invalid(at, host, utilvalidation.IsWildcardDNS1123Subdomain(host))
 	}
-	return invalid(at, host, utilvalidation.IsDNS1123Subdomain(host))
+	return api.Invalid(at, host, utilvalidation.IsDNS1123Subdomain(host))
 }
 
 func validateTLS(t *networkingv1.IngressTLS, at *field.Path) field.ErrorList {
@@ -78,7 +71,7 @@ func validateTLS(t *networkingv1.IngressTLS, at *field.Path) field.ErrorList {
 		errs = append(errs, validateHost(h, at.Child("hosts").Index(n))...)
 	}
 	if t.SecretName != "" {
-		errs = append(errs, invalid(at.Child("secretName"), t.SecretName, validation.NameIsDNSSubdomain(t.SecretName, false))...)
+		errs = append(errs, api.Invalid(at.Child("secretName"), t.SecretName, validation.NameIsDNSSubdomain(t.SecretName, false))...)
 	}
 	return errs
 }
@@ -151,15 +144,15 @@ func validateBackend(b *networkingv1.IngressBackend, at *field.Path) field.Error
 	if b.Service.Name == "" {
 		errs = append(errs, field.Required(service.Child("name"), ""))
 	} else {
-		errs = append(errs, invalid(service.Child("name"), b.Service.Name, validation.NameIsDNS1035Label(b.Service.Name, false))...)
+		errs = append(errs, api.Invalid(service.Child("name"), b.Service.Name, validation.NameIsDNS1035Label(b.Service.Name, false))...)
 	}
 	switch port := b.Service.Port; {
 	case port.Name != "" && port.Number != 0:
 		errs = append(errs, field.Invalid(at, "", "cannot set both port name & port number"))
 	case port.Name != "":
-		errs = append(errs, invalid(service.Child("port", "name"), port.Name, utilvalidation.IsValidPortName(port.Name))...)
+		errs = append(errs, api.Invalid(service.Child("port", "name"), port.Name, utilvalidation.IsValidPortName(port.Name))...)
 	case port.Number != 0:
-		errs = append(errs, invalid(service.Child("port", "number"), port.Number, utilvalidation.IsValidPortNum(int(port.Number)))...)
+		errs = append(errs, api.Invalid(service.Child("port", "number"), port.Number, utilvalidation.IsValidPortNum(int(port.Number)))...)
 	default:
 		errs = append(errs, field.Required(at, "port name or number is required"))
 	}
@@ -169,13 +162,13 @@ func validateBackend(b *networkingv1.IngressBackend, at *field.Path) field.Error
 func validateLocalRef(r *corev1.TypedLocalObjectReference, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	if r.APIGroup != nil {
-		errs = invalid(at.Child("apiGroup"), *r.APIGroup, utilvalidation.IsDNS1123Subdomain(*r.APIGroup))
+		errs = api.Invalid(at.Child("apiGroup"), *r.APIGroup, utilvalidation.IsDNS1123Subdomain(*r.APIGroup))
 	}
 	for _, f := range []struct{ name, value string }{{"kind", r.Kind}, {"name", r.Name}} {
 		if f.value == "" {
 			errs = append(errs, field.Required(at.Child(f.name), f.name+" is required"))
 		} else {
-			errs = append(errs, invalid(at.Child(f.name), f.value, path.IsValidPathSegmentName(f.value))...)
+			errs = append(errs, api.Invalid(at.Child(f.name), f.value, path.IsValidPathSegmentName(f.value))...)
 		}
 	}
 	return errs
@@ -189,7 +182,7 @@ func validateIngressStatus(i, _ *networkingv1.Ingress) field.ErrorList {
 			errs = append(errs, utilvalidation.IsValidIPForLegacyField(at.Child("ip"), a.IP, false, nil)...)
 		}
 		if a.Hostname != "" {
-			errs = append(errs, invalid(at.Child("hostname"), a.Hostname, utilvalidation.IsDNS1123Subdomain(a.Hostname))...)
+			errs = append(errs, api.Invalid(at.Child("hostname"), a.Hostname, utilvalidation.IsDNS1123Subdomain(a.Hostname))...)
 			if isIP(a.Hostname) {
 				errs = append(errs, field.Invalid(at.Child("hostname"), a.Hostname, "must be a DNS name, not an IP address"))
 			}
@@ -219,7 +212,7 @@ func validateIngressClass(c *networkingv1.IngressClass) field.ErrorList {
 	case *p.Scope == namespace && (p.Namespace == nil || *p.Namespace == ""):
 		errs = append(errs, field.Required(at.Child("namespace"), "`parameters.scope` is set to 'Namespace'"))
 	case *p.Scope == namespace:
-		errs = append(errs, invalid(at.Child("namespace"), *p.Namespace, validation.ValidateNamespaceName(*p.Namespace, false))...)
+		errs = append(errs, api.Invalid(at.Child("namespace"), *p.Namespace, validation.ValidateNamespaceName(*p.Namespace, false))...)
 	case *p.Scope == cluster && p.Namespace != nil:
 		errs = append(errs, field.Forbidden(at.Child("namespace"), "`parameters.scope` is set to 'Cluster'"))
 	case *p.Scope != cluster:

@@ -110,18 +110,18 @@ func validatePort(p *networkingv1.NetworkPolicyPort, at *field.Path) field.Error
 		errs = append(errs, field.Invalid(end, *p.EndPort, "may not be specified when `port` is not specified"))
 	case p.Port == nil:
 	case p.Port.Type == intstr.Int:
-		errs = append(errs, invalid(port, p.Port.IntVal, utilvalidation.IsValidPortNum(int(p.Port.IntVal)))...)
+		errs = append(errs, api.Invalid(port, p.Port.IntVal, utilvalidation.IsValidPortNum(int(p.Port.IntVal)))...)
 		if p.EndPort != nil {
 			if *p.EndPort < p.Port.IntVal {
 				errs = append(errs, field.Invalid(end, p.Port.IntVal, "must be greater than or equal to `port`"))
 			}
-			errs = append(errs, invalid(end, *p.EndPort, utilvalidation.IsValidPortNum(int(*p.EndPort)))...)
+			errs = append(errs, api.Invalid(end, *p.EndPort, utilvalidation.IsValidPortNum(int(*p.EndPort)))...)
 		}
 	default:
 		if p.EndPort != nil {
 			errs = append(errs, field.Invalid(end, *p.EndPort, "may not be specified when `port` is non-numeric"))
 		}
-		errs = append(errs, invalid(port, p.Port.StrVal, utilvalidation.IsValidPortName(p.Port.StrVal))...)
+		errs = append(errs, api.Invalid(port, p.Port.StrVal, utilvalidation.IsValidPortName(p.Port.StrVal))...)
 	}
 	return errs
 }

@@ -60,9 +60,7 @@ func defaultTolerations(c *nodev1.RuntimeClass) {
 
 func validateHandler(handler string) field.ErrorList {
 	var errs field.ErrorList
-	for _, msg := range utilvalidation.IsDNS1123Label(handler) {
-		errs = append(errs, field.Invalid(field.NewPath("handler"), handler, msg))
-	}
+	errs = append(errs, api.Invalid(field.NewPath("handler"), handler, utilvalidation.IsDNS1123Label(handler))...)
 	return errs
 }
 

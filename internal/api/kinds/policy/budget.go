@@ -24,8 +24,8 @@ func PodDisruptionBudget() *api.Kind {
 		Resource: "poddisruptionbudgets", Singular: "poddisruptionbudget",
 		ShortNames:     []string{"pdb"},
 		Namespaced:     true,
-		Verbs:          []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"},
-		Subresources:   []api.Subresource{{Name: "status", Verbs: []string{"get", "patch", "update"}}},
+		Verbs:          api.AllVerbs(),
+		Subresources:   api.StatusOnly(),
 		New:            func() api.Object { return &policyv1.PodDisruptionBudget{} },
 		OnCreate:       api.On(func(b *policyv1.PodDisruptionBudget) { b.Status = policyv1.PodDisruptionBudgetStatus{} }),
 		OnUpdate:       api.OnPair(func(b, old *policyv1.PodDisruptionBudget) { b.Status = *old.Status.DeepCopy() }),
@@ -82,9 +82,7 @@ func validateBound(v *intstr.IntOrString, path *field.Path) field.ErrorList {
 			errs = append(errs, field.Invalid(path, int64(v.IntVal), "must be greater than or equal to 0"))
 		}
 	default:
-		for _, msg := range utilvalidation.IsValidPercent(v.StrVal) {
-			errs = append(errs, field.Invalid(path, *v, msg))
-		}
+		errs = append(errs, api.Invalid(path, *v, utilvalidation.IsValidPercent(v.StrVal))...)
 		if n, err := intstr.GetScaledValueFromIntOrPercent(v, 100, false); len(errs) == 0 && err == nil && n > 100 {
 			errs = append(errs, field.Invalid(path, *v, "must not be greater than 100%"))
 		}

@@ -1,6 +1,7 @@
 package rbac
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -65,9 +66,7 @@ func ClusterRoleBinding() *api.Kind {
 }
 
 func defaultBinding(ref *rbacv1.RoleRef, subjects []rbacv1.Subject) {
-	if ref.APIGroup == "" {
-		ref.APIGroup = rbacv1.GroupName
-	}
+	ref.APIGroup = cmp.Or(ref.APIGroup, rbacv1.GroupName)
 	for i := range subjects {
 		s := &subjects[i]
 		if s.APIGroup == "" && (s.Kind == rbacv1.UserKind || s.Kind == rbacv1.GroupKind) {
@@ -92,9 +91,7 @@ func validateRef(ref *rbacv1.RoleRef, kinds []string) field.ErrorList {
 	if ref.Name == "" {
 		return append(errs, field.Required(at.Child("name"), ""))
 	}
-	for _, msg := range path.ValidatePathSegmentName(ref.Name, false) {
-		errs = append(errs, field.Invalid(at.Child("name"), ref.Name, msg))
-	}
+	errs = append(errs, api.Invalid(at.Child("name"), ref.Name, path.ValidatePathSegmentName(ref.Name, false))...)
 	return errs
 }
 
@@ -121,9 +118,7 @@ func validateSubject(s *rbacv1.Subject, namespaced bool, at *field.Path) field.E
 	switch s.Kind {
 	case rbacv1.ServiceAccountKind:
 		if s.Name != "" {
-			for _, msg := range validation.ValidateServiceAccountName(s.Name, false) {
-				errs = append(errs, field.Invalid(at.Child("name"), s.Name, msg))
-			}
+			errs = append(errs, api.Invalid(at.Child("name"), s.Name, validation.ValidateServiceAccountName(s.Name, false))...)
 		}
 		if s.APIGroup != "" {
 			errs = append(errs, field.NotSupported(at.Child("apiGroup"), s.APIGroup, []string{""}))

@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -162,9 +163,7 @@ func defaultClaim(s *resourcev1.ResourceClaimSpec) {
 	}
 	tolerations := func(all []resourcev1.DeviceToleration) {
 		for i := range all {
-			if all[i].Operator == "" {
-				all[i].Operator = resourcev1.DeviceTolerationOpEqual
-			}
+			all[i].Operator = cmp.Or(all[i].Operator, resourcev1.DeviceTolerationOpEqual)
 		}
 	}
 	for i := range s.Devices.Requests {

@@ -9,6 +9,8 @@ import (
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 // The limits of claims and slices.
@@ -21,15 +23,6 @@ const (
 	maxDriverName = 63
 )
 
-// invalid returns an error for each message.
-func invalid(at *field.Path, value any, messages []string) field.ErrorList {
-	var errs field.ErrorList
-	for _, m := range messages {
-		errs = append(errs, field.Invalid(at, value, m))
-	}
-	return errs
-}
-
 func validateClass(c *resourcev1.DeviceClass) field.ErrorList {
 	at := field.NewPath("spec")
 	errs := validateSelectors(c.Spec.Selectors, at.Child("selectors"))
@@ -37,7 +30,7 @@ func validateClass(c *resourcev1.DeviceClass) field.ErrorList {
 		errs = append(errs, validateConfiguration(&c.Spec.Config[i].DeviceConfiguration, at.Child("config").Index(i))...)
 	}
 	if n := c.Spec.ExtendedResourceName; n != nil {
-		errs = append(errs, invalid(at.Child("extendedResourceName"), *n, utilvalidation.IsQualifiedName(*n))...)
+		errs = append(errs, api.Invalid(at.Child("extendedResourceName"), *n, utilvalidation.IsQualifiedName(*n))...)
 	}
 	return errs
 }
@@ -76,14 +69,14 @@ func validateDriver(name string, at *field.Path) field.ErrorList {
 	if len(name) > maxDriverName {
 		errs = append(errs, field.TooLong(at, "", maxDriverName))
 	}
-	return append(errs, invalid(at, name, utilvalidation.IsDNS1123Subdomain(strings.ToLower(name)))...)
+	return append(errs, api.Invalid(at, name, utilvalidation.IsDNS1123Subdomain(strings.ToLower(name)))...)
 }
 
 func validateLabel(name string, at *field.Path) field.ErrorList {
 	if name == "" {
 		return field.ErrorList{field.Required(at, "")}
 	}
-	return invalid(at, name, utilvalidation.IsDNS1123Label(name))
+	return api.Invalid(at, name, utilvalidation.IsDNS1123Label(name))
 }
 
 func validateClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) field.ErrorList {
@@ -171,7 +164,7 @@ func validateDeviceRequest(
 	if class == "" {
 		errs = append(errs, field.Required(at.Child("deviceClassName"), ""))
 	} else {
-		errs = append(errs, invalid(at.Child("deviceClassName"), class, validation.NameIsDNSSubdomain(class, false))...)
+		errs = append(errs, api.Invalid(at.Child("deviceClassName"), class, validation.NameIsDNSSubdomain(class, false))...)
 	}
 	errs = append(errs, validateSelectors(selectors, at.Child("selectors"))...)
 	switch mode {
@@ -224,7 +217,7 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 		errs = append(errs, field.Required(pool.Child("name"), ""))
 	} else {
 		for _, part := range strings.Split(p.Pool.Name, "/") {
-			errs = append(errs, invalid(pool.Child("name"), part, utilvalidation.IsDNS1123Subdomain(part))...)
+			errs = append(errs, api.Invalid(pool.Child("name"), part, utilvalidation.IsDNS1123Subdomain(part))...)
 		}
 	}
 	if p.Pool.ResourceSliceCount <= 0 {
@@ -247,7 +240,7 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 		errs = append(errs, field.Invalid(at, nil, which+", but multiple fields are set"))
 	}
 	if p.NodeName != nil {
-		errs = append(errs, invalid(at.Child("nodeName"), *p.NodeName, validation.NameIsDNSSubdomain(*p.NodeName, false))...)
+		errs = append(errs, api.Invalid(at.Child("nodeName"), *p.NodeName, validation.NameIsDNSSubdomain(*p.NodeName, false))...)
 	}
 	if len(p.Devices) > maxDevices {
 		errs = append(errs, field.TooMany(at.Child("devices"), len(p.Devices), maxDevices))
@@ -272,7 +265,7 @@ func validateTaints(all []resourcev1.DeviceTaint, at *field.Path) field.ErrorLis
 	for i, t := range all {
 		one := at.Index(i)
 		errs = append(errs, metavalidation.ValidateLabelName(t.Key, one.Child("key"))...)
-		errs = append(errs, invalid(one.Child("value"), t.Value, utilvalidation.IsValidLabelValue(t.Value))...)
+		errs = append(errs, api.Invalid(one.Child("value"), t.Value, utilvalidation.IsValidLabelValue(t.Value))...)
 		if t.Effect == "" {
 			errs = append(errs, field.Required(one.Child("effect"), ""))
 		} else if !slices.Contains(effects, t.Effect) {

@@ -80,14 +80,14 @@ func validateAttachment(a *storagev1.VolumeAttachment) field.ErrorList {
 	case name != nil && *name == "":
 		errs = append(errs, field.Required(source.Child("persistentVolumeName"), "must specify non empty persistentVolumeName"))
 	case name != nil:
-		errs = append(errs, invalid(source.Child("persistentVolumeName"), *name, validation.NameIsDNSSubdomain(*name, false))...)
+		errs = append(errs, api.Invalid(source.Child("persistentVolumeName"), *name, validation.NameIsDNSSubdomain(*name, false))...)
 	case inline.CSI == nil:
 		errs = append(errs, field.Required(source.Child("inlineVolumeSpec"), "must specify a CSI volume"))
 	}
 	if a.Spec.NodeName == "" {
 		errs = append(errs, field.Required(at.Child("nodeName"), ""))
 	} else {
-		errs = append(errs, invalid(at.Child("nodeName"), a.Spec.NodeName, validation.NameIsDNSSubdomain(a.Spec.NodeName, false))...)
+		errs = append(errs, api.Invalid(at.Child("nodeName"), a.Spec.NodeName, validation.NameIsDNSSubdomain(a.Spec.NodeName, false))...)
 	}
 	return errs
 }
@@ -156,7 +156,7 @@ func validateCapacity(c *storagev1.CSIStorageCapacity) field.ErrorList {
 		errs = append(errs, field.Required(field.NewPath("storageClassName"), ""))
 	} else {
 		errs = append(errs,
-			invalid(field.NewPath("storageClassName"), c.StorageClassName, utilvalidation.IsDNS1123Subdomain(c.StorageClassName))...)
+			api.Invalid(field.NewPath("storageClassName"), c.StorageClassName, utilvalidation.IsDNS1123Subdomain(c.StorageClassName))...)
 	}
 	for _, f := range []struct {
 		name string

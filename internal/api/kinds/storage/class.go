@@ -93,7 +93,7 @@ func validateProvisioner(name string, at *field.Path) field.ErrorList {
 	if name == "" {
 		return field.ErrorList{field.Required(at, name)}
 	}
-	return invalid(at, name, utilvalidation.IsQualifiedName(strings.ToLower(name)))
+	return api.Invalid(at, name, utilvalidation.IsQualifiedName(strings.ToLower(name)))
 }
 
 func validateParameters(params map[string]string, mayBeEmpty bool, at *field.Path) field.ErrorList {

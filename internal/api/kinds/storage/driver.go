@@ -24,15 +24,6 @@ const (
 	unset            = "<unset>"
 )
 
-// invalid returns an error for each message.
-func invalid(at *field.Path, value any, messages []string) field.ErrorList {
-	var errs field.ErrorList
-	for _, m := range messages {
-		errs = append(errs, field.Invalid(at, value, m))
-	}
-	return errs
-}
-
 // CSIDriver returns the definition of the CSIDriver kind.
 func CSIDriver() *api.Kind {
 	doc := storagev1.CSIDriverSpec{}.SwaggerDoc()
@@ -109,7 +100,7 @@ func validateDriverName(name string, at *field.Path) field.ErrorList {
 	if len(name) > maxDriverName {
 		errs = append(errs, field.TooLong(at, "", maxDriverName))
 	}
-	return append(errs, invalid(at, name, utilvalidation.IsDNS1123Subdomain(strings.ToLower(name)))...)
+	return append(errs, api.Invalid(at, name, utilvalidation.IsDNS1123Subdomain(strings.ToLower(name)))...)
 }
 
 func validateDriver(s *storagev1.CSIDriverSpec, at *field.Path) field.ErrorList {
@@ -215,7 +206,7 @@ func validateNode(n *storagev1.CSINode) field.ErrorList {
 				errs = append(errs, field.Duplicate(at.Child("topologyKeys").Index(j), k))
 			}
 			keys[k] = true
-			errs = append(errs, invalid(at.Child("topologyKeys"), k, utilvalidation.IsQualifiedName(k))...)
+			errs = append(errs, api.Invalid(at.Child("topologyKeys"), k, utilvalidation.IsQualifiedName(k))...)
 		}
 	}
 	return errs

@@ -3,6 +3,7 @@
 package libct
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -29,12 +30,8 @@ func addDevices(spec *specs.Spec, cfg runtime.ContainerConfig) error {
 	}
 	for _, d := range wanted {
 		target, access := d.Target, d.Access
-		if target == "" {
-			target = d.Source
-		}
-		if access == "" {
-			access = "rwm"
-		}
+		target = cmp.Or(target, d.Source)
+		access = cmp.Or(access, "rwm")
 		var st unix.Stat_t
 		if err := unix.Stat(d.Source, &st); err != nil {
 			if cfg.Privileged && errors.Is(err, unix.ENOENT) {

@@ -88,8 +88,7 @@ func run() (*shim.Launched, error) {
 // startError returns the error of a program that could not be started, with libcontainer's
 // message.
 func startError(err error) error {
-	var known *shim.Error
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[*shim.Error](err); ok {
 		return known
 	}
 	kind := shim.KindStart

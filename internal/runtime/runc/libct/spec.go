@@ -3,6 +3,7 @@
 package libct
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -235,9 +236,7 @@ func resources(cfg runtime.ContainerConfig) *specs.LinuxResources {
 	}
 	if r.CPUQuota != 0 {
 		period := r.CPUPeriod
-		if period == 0 {
-			period = 100_000
-		}
+		period = cmp.Or(period, 100_000)
 		cpu.Quota, cpu.Period = &r.CPUQuota, &period
 	}
 	if *cpu != (specs.LinuxCPU{}) {

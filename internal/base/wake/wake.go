@@ -1,4 +1,4 @@
-// Package wake provides the signals that drive the loops of a node.
+// Package wake provides the signals and delays that drive loops.
 package wake
 
 import (
@@ -22,6 +22,9 @@ func (s Signal) Send() {
 
 // Retry sends the signal after a second.
 func (s Signal) Retry() { time.AfterFunc(time.Second, s.Send) }
+
+// Sleep waits for d. It returns false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool { return Wait(ctx, nil, time.After(d)) }
 
 // Wait waits for signal or due, either of which may be nil. It returns false if ctx ends first.
 func Wait(ctx context.Context, signal <-chan struct{}, due <-chan time.Time) bool {
