@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network/link"
 )
@@ -211,10 +212,8 @@ func (n *Network) awaitLink(ctx context.Context, index int, inner *link.Handle, 
 		if err != nil || ok {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, pause) {
 			return ctx.Err()
-		case <-time.After(pause):
 		}
 	}
 	return fmt.Errorf("link %d is not ready after %v", index, tries*pause)
