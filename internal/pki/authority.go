@@ -28,9 +28,9 @@ import (
 )
 
 // Lifetimes of certificates. Members and nodes renew theirs after two thirds of the
-// lifetime.
+// lifetime. The CA is replaced on demand, never because of its age.
 const (
-	AuthorityLife = 10 * 365 * 24 * time.Hour
+	AuthorityLife = 100 * 365 * 24 * time.Hour
 	HostLife      = 30 * 24 * time.Hour
 	UserLife      = 365 * 24 * time.Hour
 
@@ -45,7 +45,8 @@ type Authority struct {
 	rest []byte // see [CAs]
 }
 
-// NewAuthority creates the CA of a new cluster (ECDSA P-256), valid from now.
+// NewAuthority creates the CA of a new cluster (ECDSA P-256). It is valid from 1970, so that
+// its certificates work even if the clock was ahead when it was created.
 func NewAuthority(cluster string, now time.Time) (*Authority, error) {
 	key, err := NewKey()
 	if err != nil {
@@ -58,7 +59,7 @@ func NewAuthority(cluster string, now time.Time) (*Authority, error) {
 	tmpl := &x509.Certificate{
 		SerialNumber:          serial,
 		Subject:               pkix.Name{CommonName: "wherry-ca", Organization: []string{cluster}, SerialNumber: serial.Text(16)},
-		NotBefore:             now.Add(-skew),
+		NotBefore:             time.Unix(0, 0),
 		NotAfter:              now.Add(AuthorityLife),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature | x509.KeyUsageCRLSign,
 		BasicConstraintsValid: true,
@@ -136,8 +137,7 @@ type Request struct {
 	Life time.Duration
 }
 
-// Sign returns a certificate (DER) for a public key, valid from now, or from the start
-// of the CA's own validity if the clock is behind that.
+// Sign returns a certificate (DER) for a public key, valid from now.
 func (a *Authority) Sign(pub crypto.PublicKey, req Request, now time.Time) ([]byte, error) {
 	if req.User == "" {
 		return nil, errors.New("sign certificate: no user")
@@ -145,9 +145,6 @@ func (a *Authority) Sign(pub crypto.PublicKey, req Request, now time.Time) ([]by
 	serial, err := newSerial()
 	if err != nil {
 		return nil, err
-	}
-	if first := a.cert.NotBefore.Add(skew); now.Before(first) {
-		now = first
 	}
 	life := req.Life
 	life = cmp.Or(life, HostLife)

@@ -39,9 +39,6 @@ func (a *Authority) SignClient(r *x509.CertificateRequest, usage x509.KeyUsage, 
 	if err != nil {
 		return nil, err
 	}
-	if first := a.cert.NotBefore.Add(skew); now.Before(first) {
-		now = first
-	}
 	tmpl := &x509.Certificate{
 		SerialNumber: serial, Subject: r.Subject,
 		DNSNames: r.DNSNames, EmailAddresses: r.EmailAddresses, IPAddresses: r.IPAddresses, URIs: r.URIs,

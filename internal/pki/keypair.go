@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 const (
@@ -224,34 +225,31 @@ func (k *KeyPair) CSR(names []string, addrs []netip.Addr) ([]byte, error) {
 	return NewCSR(k.key, k.Leaf().Subject.CommonName, names, addrs)
 }
 
-// RenewAt returns when two thirds of the certificate's lifetime have passed. If the
-// certificate is signed by a replaced CA, RenewAt returns the start of its validity: it
-// is due at once.
-func (k *KeyPair) RenewAt() time.Time {
+// RenewIn returns the time until two thirds of the certificate's lifetime have passed. A
+// certificate is due at once if a replaced CA signed it, or if it is not valid yet because it was
+// issued while the clock was ahead.
+func (k *KeyPair) RenewIn(now time.Time) time.Duration {
 	c := k.Leaf()
-	if !k.current() {
-		return c.NotBefore
+	if !k.current() || now.Before(c.NotBefore) {
+		return 0
 	}
-	return c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 3 * 2)
+	return c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 3 * 2).Sub(now)
 }
 
 // Back-off between failed renewals.
 const (
 	renewFirst = 5 * time.Second
 	renewLast  = 10 * time.Minute
-	// maxSleep is the longest sleep, so that clock jumps and suspended machines are
-	// noticed.
-	maxSleep = time.Hour
 )
 
-// RenewCertificate renews the certificate whenever RenewAt is reached, until ctx ends. renew
+// RenewCertificate renews the certificate whenever it is due, until ctx ends. renew
 // gets a new certificate (DER) from the cluster. If it fails, RenewCertificate passes the
 // error to failed, for logging, and retries with exponential back-off of up to ten
 // minutes.
 func (k *KeyPair) RenewCertificate(ctx context.Context, renew func(ctx context.Context) ([]byte, error), failed func(error)) error {
 	retry := renewFirst
 	for ctx.Err() == nil {
-		wait := min(time.Until(k.RenewAt()), maxSleep)
+		wait := k.RenewIn(time.Now())
 		if wait <= 0 {
 			err := k.renew(ctx, renew)
 			if err == nil {
@@ -263,11 +261,7 @@ func (k *KeyPair) RenewCertificate(ctx context.Context, renew func(ctx context.C
 			}
 			wait, retry = retry, min(2*retry, renewLast)
 		}
-		select {
-		case <-ctx.Done():
-		case <-k.adopted:
-		case <-time.After(wait):
-		}
+		wallclock.Sleep(ctx, wait, k.adopted)
 	}
 	return nil
 }
@@ -281,7 +275,7 @@ func (k *KeyPair) renew(ctx context.Context, renew func(ctx context.Context) ([]
 	if err := k.Replace(cert); err != nil {
 		return err
 	}
-	if time.Until(k.RenewAt()) <= 0 {
+	if k.RenewIn(time.Now()) <= 0 {
 		return errors.New("the new certificate is due for renewal already: is the clock right?")
 	}
 	return nil

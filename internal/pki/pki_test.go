@@ -317,7 +317,7 @@ func TestRenewal(t *testing.T) {
 	if reopened.Leaf().SerialNumber.Cmp(seen.SerialNumber) != 0 || reopened.Self().Key != k.Self().Key {
 		t.Error("the renewed certificate is not on disk")
 	}
-	if at := k.RenewAt().Sub(k.Leaf().NotBefore); at < 19*24*time.Hour || at > 21*24*time.Hour {
+	if at := k.RenewIn(k.Leaf().NotBefore); at < 19*24*time.Hour || at > 21*24*time.Hour {
 		t.Errorf("renew after %v, want 20 days", at)
 	}
 	key, err := NewKey()
