@@ -31,6 +31,7 @@ type config struct {
 	AdvertiseAddress string   `json:"advertise-address"`
 	DataDir          string   `json:"data-dir"`
 	ServerNames      []string `json:"server-names"`
+	AdminKubeconfig  string   `json:"admin-kubeconfig"`
 
 	PodCIDR       string `json:"pod-cidr"`
 	ServiceCIDR   string `json:"service-cidr"`
@@ -118,6 +119,8 @@ func (c *config) flags(cmd *cobra.Command) {
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the cluster's state")
 	f.StringSliceVar(&c.ServerNames, "server-names", c.ServerNames, "additional names in the server certificate, "+
 		"such as a DNS name shared by all controlds; the first becomes the server in the kubeconfig")
+	f.StringVar(&c.AdminKubeconfig, "admin-kubeconfig", c.AdminKubeconfig,
+		"the administrator's kubeconfig, which this member writes and renews; default: admin.kubeconfig beside the --config file")
 	f.StringVar(&c.PodCIDR, "pod-cidr", c.PodCIDR, "CIDR of the pods' addresses, IPv4 or IPv6, or one of each separated by a comma, "+
 		"the primary family first; each node gets a /24 or /64; cannot change after init; default: "+defaultPods)
 	f.StringVar(&c.ServiceCIDR, "service-cidr", c.ServiceCIDR, "CIDR of the services' addresses, or two separated by a comma, "+

@@ -97,6 +97,7 @@ func TestDiskSlow(t *testing.T) {
 		t.Fatalf("init: %v\n%s", err, out)
 	}
 	cfg := defaults()
+	cfg.AdminKubeconfig = h.kubeconfig()
 	if err := configfile.Load(filepath.Join(h.dir, "controld.yaml"), true, &cfg, new(pflag.FlagSet)); err != nil {
 		t.Fatal(err)
 	}

@@ -5,13 +5,11 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
-	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/member"
@@ -20,7 +18,7 @@ import (
 )
 
 // initCluster creates a cluster with one member and writes its first objects.
-func initCluster(ctx context.Context, cfg config, adminFile string, out io.Writer) error {
+func initCluster(ctx context.Context, cfg config, out io.Writer) error {
 	if err := member.RefuseData(cfg.DataDir); err != nil {
 		return err
 	}
@@ -28,8 +26,9 @@ func initCluster(ctx context.Context, cfg config, adminFile string, out io.Write
 	if err != nil {
 		return err
 	}
-	if _, err := os.Stat(adminFile); err == nil {
-		return fmt.Errorf("%s already exists and may contain the only credentials for another cluster: move it away first", adminFile)
+	admin := cfg.admin(self)
+	if _, err := os.Stat(admin.File); err == nil {
+		return fmt.Errorf("%s already exists and may contain the only credentials for another cluster: move it away first", admin.File)
 	}
 	set, err := cfg.settings()
 	if err != nil {
@@ -42,14 +41,7 @@ func initCluster(ctx context.Context, cfg config, adminFile string, out io.Write
 	if err != nil {
 		return err
 	}
-	kubeconfig, err := adminKubeconfig(ca, cfg.servers(self), time.Now())
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(adminFile), 0o755); err != nil {
-		return err
-	}
-	if err := atomicfile.Write(adminFile, kubeconfig, 0o600); err != nil {
+	if err := admin.Write(ca, pki.EncodeCertificate(ca.Certificate().Raw), time.Now()); err != nil {
 		return err
 	}
 	if err := cfg.writeIfMissing(); err != nil {
@@ -59,7 +51,8 @@ func initCluster(ctx context.Context, cfg config, adminFile string, out io.Write
 		return err
 	}
 	_, err = fmt.Fprintf(out, "cluster %s created; its administrator's kubeconfig is %s\n"+
-		"next: start controld, then join other machines with a token from `wherry cluster token create`\n", m.Settings.ClusterID, adminFile)
+		"next: start controld, then join other machines with a token from `wherry cluster token create`\n",
+		m.Settings.ClusterID, admin.File)
 	return err
 }
 
@@ -68,20 +61,4 @@ func (c config) bootstrap(s cluster.Settings, table *api.Kinds) bootstrap.Config
 	return bootstrap.Config{
 		Kinds: table, Alloc: alloc.New(ranges(s)), Roles: controllers.Roles(), DNS: s.DNS(), APIPort: int32(c.HTTPSPort), Now: time.Now(),
 	}
-}
-
-func adminKubeconfig(ca *pki.Authority, servers []bootstrap.Server, now time.Time) ([]byte, error) {
-	key, err := pki.NewKey()
-	if err != nil {
-		return nil, err
-	}
-	cert, err := ca.Sign(key.Public(), pki.AdminRequest(), now)
-	if err != nil {
-		return nil, err
-	}
-	keyPEM, err := pki.EncodeKey(key)
-	if err != nil {
-		return nil, err
-	}
-	return bootstrap.Kubeconfig(servers, pki.AdminUser, pki.EncodeCertificate(ca.Certificate().Raw), pki.EncodeCertificate(cert), keyPEM)
 }

@@ -63,9 +63,8 @@ func initCommand() *cobra.Command {
 		Long: "Create a cluster with this machine as its first member, and write its administrator's kubeconfig. " +
 			"The command does not start controld. It fails if the data directory already contains a cluster's data.",
 	}
-	admin := cmd.Flags().String("admin-kubeconfig", "/etc/wherry/admin.kubeconfig", "file to write the administrator's kubeconfig to")
 	withConfig(cmd, func(ctx context.Context, cfg config, _ []string) error {
-		return initCluster(ctx, cfg, *admin, os.Stdout)
+		return initCluster(ctx, cfg, os.Stdout)
 	})
 	return cmd
 }

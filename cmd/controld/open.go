@@ -38,7 +38,7 @@ import (
 
 // open creates all parts. Only Raft is active before daemon.Run starts them.
 func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) {
-	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: newDiskReports(),
+	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: newDiskReports(), caChanged: make(chan struct{}, 1),
 		metrics: telemetry.NewRegistry("controld", version)}
 	if err := d.openMember(); err != nil {
 		return nil, err

@@ -33,6 +33,7 @@ func (d *controld) parts() []daemon.Part {
 		daemon.Ready("certificate", d.renewCertificate),
 		daemon.Ready("pinned keys", d.recheck),
 		daemon.Ready("CA", d.followCA),
+		daemon.Ready("administrator's kubeconfig", d.maintainAdmin),
 		daemon.Ready("member.json", d.maintainMember),
 		daemon.Ready("relay of heartbeats", d.relay),
 		daemon.Ready("events of the disk", d.recordDiskEvents),
@@ -168,6 +169,10 @@ func (d *controld) followCA(ctx context.Context) error {
 			d.log.Warn("adopt the cluster's CA failed; retrying", "err", err)
 		}
 		d.users.Recheck()
+		select {
+		case d.caChanged <- struct{}{}:
+		default: // a check is already pending
+		}
 		return err
 	})
 }

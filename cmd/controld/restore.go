@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
-	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/member"
@@ -34,8 +32,6 @@ func restoreCommand() *cobra.Command {
 		Example: "  controld restore backup.wherry && controld\n  controld restore backup.wherry --passphrase-file -",
 	}
 	file := cmd.Flags().String("passphrase-file", "", "file with the backup's passphrase, or - for standard input; default: prompt for it")
-	admin := cmd.Flags().String("admin-kubeconfig", "/etc/wherry/admin.kubeconfig",
-		"file to write an administrator's kubeconfig to, unless it exists")
 	withConfig(cmd, func(ctx context.Context, cfg config, args []string) error {
 		if err := member.RefuseData(cfg.DataDir); err != nil {
 			return err
@@ -47,13 +43,13 @@ func restoreCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return restore(ctx, cfg, args[0], passphrase, *admin, os.Stdout)
+		return restore(ctx, cfg, args[0], passphrase, os.Stdout)
 	})
 	return cmd
 }
 
 // restore creates the data of a single-member cluster from a backup.
-func restore(ctx context.Context, cfg config, file string, passphrase []byte, adminFile string, out io.Writer) error {
+func restore(ctx context.Context, cfg config, file string, passphrase []byte, out io.Writer) error {
 	if err := member.RefuseData(cfg.DataDir); err != nil {
 		return err
 	}
@@ -69,7 +65,8 @@ func restore(ctx context.Context, cfg config, file string, passphrase []byte, ad
 	if err != nil {
 		return fmt.Errorf("backup %s: %w", file, err)
 	}
-	wrote, err := writeAdmin(adminFile, r.CA, cfg.servers(self), time.Now())
+	admin := cfg.admin(self)
+	wrote, err := writeAdmin(admin, r.CA)
 	if err != nil {
 		return err
 	}
@@ -82,7 +79,7 @@ func restore(ctx context.Context, cfg config, file string, passphrase []byte, ad
 	fmt.Fprintf(out, "cluster %s restored: %d objects as of %s (revision %d); revisions continue from %d\n",
 		b.Cluster, b.Objects, b.Created.Format(time.RFC3339), b.Revision, r.Revision)
 	if wrote {
-		fmt.Fprintf(out, "an administrator's kubeconfig is %s\n", adminFile)
+		fmt.Fprintf(out, "an administrator's kubeconfig is %s\n", admin.File)
 	}
 	_, err = fmt.Fprintf(out, "next: start controld; then join the other controlds (formerly: "+
 		"%s) again with a token from `wherry cluster token create --role control`\n", list(r.Others))
@@ -97,16 +94,9 @@ func list(names []string) string {
 }
 
 // writeAdmin writes an administrator's kubeconfig unless the file exists.
-func writeAdmin(file string, ca *pki.Authority, servers []bootstrap.Server, now time.Time) (bool, error) {
-	if _, err := os.Stat(file); !errors.Is(err, fs.ErrNotExist) {
+func writeAdmin(admin bootstrap.Admin, ca *pki.Authority) (bool, error) {
+	if _, err := os.Stat(admin.File); !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
-	kubeconfig, err := adminKubeconfig(ca, servers, now)
-	if err != nil {
-		return false, err
-	}
-	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-		return false, err
-	}
-	return true, atomicfile.Write(file, kubeconfig, 0o600)
+	return true, admin.Write(ca, pki.EncodeCertificate(ca.Certificate().Raw), time.Now())
 }

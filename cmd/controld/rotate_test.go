@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/cluster/member"
@@ -99,6 +100,15 @@ func TestRotateCA(t *testing.T) {
 	testkit.Eventually(t, patience, func() error { return refused(c3, cert, key) })
 	for _, h := range hosts { // the server certificate is from the new CA
 		testkit.Eventually(t, patience, func() error { return lists(h, own, rc.KeyData, done.GetTrusted()) })
+	}
+	for _, h := range hosts { // every member has its own kubeconfig, which follows the rotation
+		testkit.Eventually(t, patience, func() error {
+			c, err := clientcmd.BuildConfigFromFlags("", h.kubeconfig())
+			if err != nil {
+				return err
+			}
+			return lists(h, c.CertData, c.KeyData, c.CAData)
+		})
 	}
 	renewed.CAData = done.GetTrusted()
 	client := clusterClient(t, renewed, c1)

@@ -52,6 +52,8 @@ type controld struct {
 	rebuilding atomic.Pointer[string] // why this member is being rebuilt, or nil
 	level      atomic.Uint32          // level in member.json
 
+	caChanged chan struct{} // wakes maintainAdmin
+
 	disk diskReports
 	raft *raftstore.Store
 	// definitions keeps the served kinds up to date.

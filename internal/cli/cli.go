@@ -27,7 +27,7 @@ import (
 	"k8s.io/kubectl/pkg/util/templates"
 )
 
-// AdminKubeconfig is the kubeconfig that `controld init` writes. It is used if no other kubeconfig
+// AdminKubeconfig is the kubeconfig that every controld writes and renews. It is used if no other kubeconfig
 // is configured or found.
 const AdminKubeconfig = "/etc/wherry/admin.kubeconfig"
 
@@ -114,6 +114,7 @@ type command struct {
 	flags  *genericclioptions.ConfigFlags
 	places places
 
+	warned  sync.Once // of the certificate's expiry
 	reached sync.Once
 	server  string // the reachable server, set by reached
 }

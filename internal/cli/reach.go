@@ -27,7 +27,7 @@ const answerTimeout = time.Second
 
 // places holds the paths of files that show which cluster this machine belongs to.
 type places struct {
-	admin string // kubeconfig that `controld init` writes
+	admin string // kubeconfig that controld writes
 	// member and node are the files in which controld and noded save the addresses of
 	// the control plane.
 	member, node string
@@ -52,6 +52,7 @@ func members(file string) []string {
 // server on localhost. If the cluster has several servers, reach selects one that is
 // reachable.
 func (c *command) reach(r *rest.Config) *rest.Config {
+	c.warnOfExpiry(r)
 	raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
 	if err != nil {
 		return r

@@ -113,6 +113,9 @@ type bed struct {
 	server  *cluster.Server
 	address string
 	clock   *clock
+
+	keys     *pki.KeyPair // of the member
+	verifier *pki.Verifier
 }
 
 type clock struct {
@@ -169,7 +172,7 @@ func newBed(t *testing.T) *bed {
 	verifier := pki.NewVerifier(b.ca.Certificate(), b.pins.Check, b.clock.Now)
 	b.pins.Follow(verifier)
 	users := authn.New(authn.Config{Verifier: verifier, Authorize: b.api.Authorize})
-	b.users = users
+	b.users, b.keys, b.verifier = users, keys, verifier
 	srv := grpc.NewServer(grpc.Creds(credentials.NewTLS(keys.ServerConfig())),
 		grpc.ChainUnaryInterceptor(apierr.ServerUnary, users.ServerUnary(wherryv1.Cluster_Join_FullMethodName)),
 		grpc.ChainStreamInterceptor(apierr.ServerStream, users.ServerStream()))

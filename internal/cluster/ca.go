@@ -144,6 +144,19 @@ func (s *Server) TrustedCAs(snap *store.Snapshot) (string, error) {
 	return string(trusted(signs, users)), nil
 }
 
+// Authorities returns the current CAs that sign for members and nodes and for users, and the result
+// of TrustedCAs.
+func (s *Server) Authorities(ctx context.Context) (hosts, users *pki.Authority, trustedPEM []byte, err error) {
+	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	if hosts, users, err = s.authorities(snap); err != nil {
+		return nil, nil, nil, err
+	}
+	return hosts, users, trusted(hosts, users), nil
+}
+
 // UserAuthority returns the CA that signs users' certificates.
 func (s *Server) UserAuthority(snap *store.Snapshot) (*pki.Authority, error) {
 	_, users, err := s.authorities(snap)
