@@ -23,6 +23,8 @@ const (
 	refreshMost     = 24 * time.Hour
 	// tokenRetryDelay is the delay after a failed replacement; the old token stays in use.
 	tokenRetryDelay = 30 * time.Second
+	// tokenSkew is the tolerated lead of a member's clock, and the refresh interval beyond that lead.
+	tokenSkew = 2 * time.Minute
 	// tokenCheckInterval is how often the tokens are checked.
 	tokenCheckInterval = 10 * time.Second
 	// tokensFormat is the format of the token file.
@@ -41,6 +43,9 @@ type heldToken struct {
 	tokenName
 	Token   string    `json:"token"`
 	Refresh time.Time `json:"refresh"`
+	// Asked is the time of the last request. Like Refresh, it has no monotonic reading, so that a
+	// token is replaced when the clock jumps.
+	Asked time.Time `json:"asked"`
 }
 
 // tokens holds the tokens of the node's pods. They are stored in an encrypted file, so that a
@@ -70,7 +75,7 @@ func (t *tokens) get(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceA
 	}
 	t.mu.Lock()
 	have, ok := t.held[name]
-	now := t.now()
+	now := t.now().Round(0)
 	due := t.dueLocked(have, now)
 	t.mu.Unlock()
 	if ok && !due {
@@ -91,9 +96,12 @@ func (t *tokens) get(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceA
 	case err != nil && !ok:
 		return "", err
 	case err != nil: // keep using the old token
-		have.Refresh = now.Add(tokenRetryDelay)
+		have.Asked, have.Refresh = now, now.Add(tokenRetryDelay)
+	case got.Status.ExpirationTimestamp.Sub(now) > time.Duration(name.Seconds)*time.Second+tokenSkew:
+		// The member's clock may be ahead. If so, the token is "not yet valid" once that clock is right.
+		have = heldToken{name, got.Status.Token, now.Add(tokenSkew), now}
 	default:
-		have = heldToken{name, got.Status.Token, refreshAt(now, got.Status.ExpirationTimestamp.Time)}
+		have = heldToken{name, got.Status.Token, refreshAt(now, got.Status.ExpirationTimestamp.Time), now}
 	}
 	t.mu.Lock()
 	t.held[name] = have
@@ -119,7 +127,7 @@ func (t *tokens) signedBy(key string) {
 
 // dueLocked reports whether a token should be replaced.
 func (t *tokens) dueLocked(have heldToken, now time.Time) bool {
-	return !now.Before(have.Refresh) || t.key != "" && keyOf(have.Token) != t.key
+	return !now.Before(have.Refresh) || now.Before(have.Asked) || t.key != "" && keyOf(have.Token) != t.key
 }
 
 // keyOf returns the ID of the key that signed a token, from the token's header.

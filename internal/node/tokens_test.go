@@ -112,7 +112,8 @@ func TestWaitingPodsKeepTheirTokens(t *testing.T) {
 	n := New(Config{}, Parts{Log: slog.New(slog.DiscardHandler)})
 	waits, gone := tokenName{Pod: "waits"}, tokenName{Pod: "gone"}
 	later := time.Now().Add(time.Hour)
-	n.tokens.held[waits], n.tokens.held[gone] = heldToken{waits, "a", later}, heldToken{gone, "b", later}
+	n.tokens.held[waits] = heldToken{tokenName: waits, Token: "a", Refresh: later}
+	n.tokens.held[gone] = heldToken{tokenName: gone, Token: "b", Refresh: later}
 	n.refreshDueTokens()
 	if len(n.tokens.held) != 2 {
 		t.Errorf("before the control plane has said which pods there are: %d tokens, want 2", len(n.tokens.held))
@@ -208,5 +209,25 @@ func TestTokensFollowTheKey(t *testing.T) {
 	}
 	if got, err := s.get(t.Context(), pod, &corev1.ServiceAccountTokenProjection{}); err != nil || got != token("k2") {
 		t.Errorf("token %q, %v", got, err)
+	}
+}
+
+func TestTokenOfAWrongClockIsReplaced(t *testing.T) {
+	right := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	ahead := right.AddDate(1, 0, 0)
+	for name, now := range map[string]time.Time{"both clocks were ahead": ahead, "the member's clock was ahead": right} {
+		s := newTokens(func(context.Context, string, string, *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
+			return &authenticationv1.TokenRequest{Status: authenticationv1.TokenRequestStatus{
+				Token: "t", ExpirationTimestamp: metav1.Time{Time: ahead.Add(time.Hour)},
+			}}, nil
+		}, nil)
+		s.now = func() time.Time { return now }
+		if _, err := s.get(t.Context(), &corev1.Pod{}, &corev1.ServiceAccountTokenProjection{}); err != nil {
+			t.Fatal(err)
+		}
+		now = right.Add(tokenSkew)
+		if len(s.due(func(string) bool { return true })) != 1 {
+			t.Errorf("%s: the token stays", name)
+		}
 	}
 }

@@ -88,7 +88,12 @@ func (q *queue) done(k Key, requeueAfter time.Duration) {
 	}
 }
 
+// maxDelay limits every timer. Controllers compute delays from dates, so a delay is wrong once the
+// clock has been corrected.
+const maxDelay = 10 * time.Minute
+
 func (q *queue) laterLocked(k Key, d time.Duration) {
+	d = min(d, maxDelay)
 	due := time.Now().Add(d)
 	if t := q.timers[k]; t != nil {
 		if q.due[k].Before(due) && q.due[k].After(time.Now()) {

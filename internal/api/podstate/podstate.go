@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // Condition returns a condition of a pod, or nil if the pod does not have it.
@@ -70,7 +72,7 @@ func AvailableIn(p *corev1.Pod, minReadySeconds int32, now time.Time) (left time
 	if !Ready(p) {
 		return 0, false
 	}
-	if minReadySeconds == 0 {
+	if minReadySeconds == 0 || wallclock.Ahead(ReadySince(p).Time, now) {
 		return 0, true
 	}
 	since := ReadySince(p)

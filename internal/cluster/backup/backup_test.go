@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -371,5 +372,37 @@ func TestPassphrase(t *testing.T) {
 			t.Errorf("without a terminal: %v", err)
 		}
 		in.Close()
+	}
+}
+
+// TestScheduleForElevenYears boots with a wrong clock now and then. Each boot makes a backup, and the
+// backups that remain are those made last, whatever their dates.
+func TestScheduleForElevenYears(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	dir := t.TempDir()
+	var mem memory
+	var made []string
+	for n, jump := range []time.Duration{0, 20 * year, 20 * year, 0, 0, -20 * year, 0, year + time.Hour*48, 0, -2 * year, 0, 0} {
+		now := time.Date(2030+n, 1, 1, 0, 0, 0, 0, time.UTC).Add(jump)
+		src := source(t, n+1, now)
+		synctest.Test(t, func(t *testing.T) {
+			s := backup.Schedule{
+				Dir: dir, Every: 24 * time.Hour, Keep: 2, StatusStore: &mem, Now: func() time.Time { return now },
+				Passphrase: func() ([]byte, error) { return []byte(word), nil },
+				Source:     func(context.Context) (backup.Source, error) { return src, nil },
+				Drill:      func(context.Context, string) (string, error) { return "good", nil },
+				Log:        slog.New(slog.DiscardHandler),
+			}
+			s.WriteWith(backup.WriteCheaply)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			if err := s.Run(ctx); err != nil {
+				t.Error(err)
+			}
+		})
+		made = append(made, filepath.Base(mem.status.File))
+		if got, want := files(t, dir), slices.Sorted(slices.Values(made[max(0, n-1):])); !slices.Equal(got, want) {
+			t.Fatalf("in year %d: files %q, want %q", n, got, want)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,12 +11,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // Outcome is the result of the last attempt.
@@ -96,10 +99,7 @@ func (s *Schedule) Run(ctx context.Context) error {
 			wait = min(s.Every, retry.Next())
 			s.Log.Warn("scheduled backup failed", "err", err, "retry", wait)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
+		wallclock.Sleep(ctx, wait, nil)
 	}
 	return nil
 }
@@ -144,7 +144,7 @@ func (s *Schedule) runOnce(leading context.Context, status Status) error {
 		// Delete nothing after a failed drill: an older backup may be the only intact file.
 		status.Drill.Message = drilled.Error()
 		drilled = fmt.Errorf("restore drill with %s: %w", file, drilled)
-	} else if err := s.prune(m.Cluster); err != nil {
+	} else if err := s.prune(m.Cluster, file); err != nil {
 		status.Backup.Message += "; old ones could not be removed: " + err.Error()
 		s.Log.Warn("remove old backups failed", "err", err)
 	}
@@ -189,24 +189,26 @@ func (s *Schedule) make(ctx context.Context) (file string, m Manifest, err error
 // suffix is the extension of backup files.
 const suffix = ".wherry"
 
-// fileName returns a name that sorts by age among the backups of one cluster.
+// fileName returns the name of a scheduled backup, which listFiles parses.
 func fileName(m Manifest) string {
 	return fmt.Sprintf("%s-%s-r%d%s", m.Cluster, m.Created.UTC().Format("20060102T150405Z"), m.Revision, suffix)
 }
 
 // prune deletes all but the newest backups of a cluster. It ignores other files in the directory.
-func (s *Schedule) prune(cluster string) error {
+func (s *Schedule) prune(cluster, newest string) error {
 	files, err := listFiles(s.Dir, cluster)
 	if err != nil {
 		return err
 	}
-	for _, f := range files[:max(0, len(files)-s.Keep)] {
+	files = slices.DeleteFunc(files, func(f string) bool { return f == newest })
+	for _, f := range files[:max(0, len(files)+1-s.Keep)] {
 		err = errors.Join(err, os.Remove(f))
 	}
 	return err
 }
 
-// listFiles returns the scheduled backups of a cluster, oldest first.
+// listFiles returns the scheduled backups of a cluster, oldest first. The revision
+// decides, because a date may come from a wrong clock.
 func listFiles(dir, cluster string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -215,6 +217,7 @@ func listFiles(dir, cluster string) ([]string, error) {
 		return nil, err
 	}
 	var out []string
+	revisions := map[string]uint64{}
 	for _, e := range entries {
 		rest, ours := strings.CutPrefix(e.Name(), cluster+"-")
 		stamp, rest, found := strings.Cut(rest, "-r")
@@ -222,9 +225,12 @@ func listFiles(dir, cluster string) ([]string, error) {
 			!e.Type().IsRegular() {
 			continue
 		}
-		out = append(out, filepath.Join(dir, e.Name()))
+		if revision, err := strconv.ParseUint(strings.TrimSuffix(rest, suffix), 10, 64); err == nil {
+			file := filepath.Join(dir, e.Name())
+			out, revisions[file] = append(out, file), revision
+		}
 	}
-	slices.Sort(out)
+	slices.SortFunc(out, func(a, b string) int { return cmp.Or(cmp.Compare(revisions[a], revisions[b]), cmp.Compare(a, b)) })
 	return out, nil
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/budget"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // evictedWithin is the time after a granted eviction within which the pod's deletion must begin.
@@ -50,7 +51,7 @@ func count(b *policyv1.PodDisruptionBudget, pods []*corev1.Pod, scaleOf func(*co
 			continue
 		}
 		if granted, ok := b.Status.DisruptedPods[p.Name]; ok {
-			if left := granted.Add(evictedWithin).Sub(now); left > 0 {
+			if left := granted.Add(evictedWithin).Sub(now); left > 0 && !wallclock.Ahead(granted.Time, now) {
 				s.DisruptedPods[p.Name] = granted
 				out.requeueAfter = min(left, cmp.Or(out.requeueAfter, left))
 				continue

@@ -7,6 +7,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // A failed pod is replaced after firstPause, which doubles with each further
@@ -24,7 +25,7 @@ type failures struct {
 
 // pause returns how long the next pod must wait.
 func (f failures) pause(now time.Time) time.Duration {
-	if f.n == 0 {
+	if f.n == 0 || wallclock.Ahead(f.last, now) {
 		return 0
 	}
 	pause := backoff.Delay(firstPause, lastPause, f.n-1)

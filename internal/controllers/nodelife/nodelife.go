@@ -23,6 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/store"
@@ -208,6 +209,11 @@ func taints(n *corev1.Node, now time.Time, evict bool) []corev1.Taint {
 	}
 	if n.Spec.Unschedulable {
 		add(corev1.TaintNodeUnschedulable, corev1.TaintEffectNoSchedule)
+	}
+	for i, t := range want {
+		if t.TimeAdded != nil && wallclock.Ahead(t.TimeAdded.Time, now) {
+			want[i].TimeAdded = &stamp
+		}
 	}
 	return inOrder(n.Spec.Taints, want)
 }

@@ -135,3 +135,10 @@ func TestUntil(t *testing.T) {
 		}
 	}
 }
+
+func TestTaintOfAWrongClockStartsOver(t *testing.T) {
+	ahead := corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute, TimeAdded: &metav1.Time{Time: at(1 << 25)}}
+	if got := taints(node(corev1.ConditionUnknown, ahead), at(0), true)[0]; !got.TimeAdded.Time.Equal(at(0)) {
+		t.Errorf("tolerations count from %v", got.TimeAdded)
+	}
+}

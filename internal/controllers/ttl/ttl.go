@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -52,7 +53,7 @@ func expired(s *store.Snapshot, now time.Time) ([]*api.Record, error) {
 		if err != nil {
 			return nil, err
 		}
-		if now.Sub(last(e)) >= Life {
+		if now.Sub(last(e)) >= Life || wallclock.Ahead(e.CreationTimestamp.Time, now) {
 			out = append(out, r)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // kind is the kind of a step.
@@ -200,7 +201,7 @@ func oneContainer(pod *corev1.Pod, spec *corev1.Container, s *state, now time.Ti
 	if c.current.ended() && !willRestart(pod, spec, c) {
 		return idle
 	}
-	if now.Before(c.retryAt) {
+	if now.Before(c.retryAt) && !wallclock.Ahead(c.retryAt, now) {
 		return until(c.retryAt)
 	}
 	if c.image == nil {

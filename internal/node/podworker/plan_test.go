@@ -85,6 +85,11 @@ func TestPlan(t *testing.T) {
 			down(s.containers["i"], 1)
 			s.containers["i"].retryAt = later(9)
 		}, "wait 9s"},
+		{"but not if it ended while the clock was ahead", func(_ *corev1.Pod, s *state) {
+			up(s.containers["s"])
+			down(s.containers["i"], 1)
+			s.containers["i"].retryAt = now.AddDate(1, 0, 0)
+		}, "start i"},
 		{"and starts again", func(_ *corev1.Pod, s *state) { up(s.containers["s"]); down(s.containers["i"], 1) }, "start i"},
 		{"a sidecar that ended starts again before it", func(_ *corev1.Pod, s *state) { down(s.containers["s"], 1) }, "start s"},
 		{"containers in order", func(_ *corev1.Pod, s *state) { up(s.containers["s"]); down(s.containers["i"], 0) }, "start a"},

@@ -61,7 +61,7 @@ type Outcome struct {
 // Run checks until ctx ends. started is the start time of the program. Run calls report after each
 // check, before the next one begins.
 func Run(ctx context.Context, cfg Config, started time.Time, check Check, report func(Outcome)) {
-	wait := time.Until(started.Add(cfg.Delay))
+	wait := min(time.Until(started.Add(cfg.Delay)), cfg.Delay) // the clock may have been ahead at the start
 	var row counter
 	for wake.Sleep(ctx, wait) {
 		began := time.Now()

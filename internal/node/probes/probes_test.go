@@ -246,3 +246,16 @@ func TestGRPC(t *testing.T) {
 		}
 	}
 }
+
+func TestStartWhileTheClockWasAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		began := time.Now()
+		Run(ctx, Config{Delay: 5 * time.Second, Period: time.Second, Timeout: time.Second}, began.AddDate(1, 0, 0),
+			func(context.Context) (Result, string) { return Success, "" }, func(Outcome) { cancel() })
+		if at := time.Since(began); at != 5*time.Second {
+			t.Errorf("first check after %v", at)
+		}
+	})
+}

@@ -262,7 +262,12 @@ func RotatedLogs(path string) ([]string, error) {
 			files = append(files, filepath.Join(filepath.Dir(path), e.Name()))
 		}
 	}
-	sort.Strings(files)
+	// Line numbers decide, because the clock may have been set back. ReadDir has sorted ties by date.
+	sort.SliceStable(files, func(i, j int) bool {
+		a, aEnd, _ := RotatedLines(files[i])
+		b, bEnd, _ := RotatedLines(files[j])
+		return a < b || a == b && aEnd < bEnd
+	})
 	return files, nil
 }
 

@@ -469,3 +469,24 @@ func TestHeldProcessesDieWithoutRunning(t *testing.T) {
 		}
 	}
 }
+
+func TestLogRotatesAfterTheClockWasSetBack(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "0.log")
+	l, err := OpenLog(path, 1<<20, 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	for _, years := range []int{1, 0} {
+		l.now = func() time.Time { return time.Now().AddDate(years, 0, 0) }
+		if _, err := l.Write(AppendLine(nil, Line{Time: l.now(), Stream: Stdout, Text: []byte("x")})); err != nil {
+			t.Fatal(err)
+		}
+		if err := l.Rotate(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if files, err := RotatedLogs(path); err != nil || len(files) != 1 || !strings.HasSuffix(files[0], ".1-2") {
+		t.Errorf("%v, %v; want the file with the second line", files, err)
+	}
+}
