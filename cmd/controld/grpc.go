@@ -42,6 +42,9 @@ func openMethods() []string {
 // maxStreams bounds the concurrent streams of one connection, as over HTTPS.
 const maxStreams = 1000
 
+// keepaliveTimeout is how long a client may take to acknowledge a ping or data.
+const keepaliveTimeout = 10 * time.Second
+
 // grpcServer returns the gRPC server with all its services.
 func (d *controld) grpcServer() *grpc.Server {
 	auditor := grpcapi.Auditor{Log: d.audit, Catalog: d.api.Codec().Catalog(), User: d.users.Call}
@@ -53,7 +56,7 @@ func (d *controld) grpcServer() *grpc.Server {
 			auditor.Unary, grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), d.flight.Unary(d.users.Call)),
 		grpc.ChainStreamInterceptor(gateway.ArrivedStream, apierr.ServerStream, auditor.Stream, d.users.ServerStream(openMethods()...)),
 		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: 10 * time.Second}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: keepaliveTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 	)
 	d.raft.Register(s)

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/catalog"
 	"github.com/wherry-project/wherry/internal/api/kinds"
@@ -20,6 +22,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
@@ -190,14 +193,29 @@ func (d *controld) openTransports() (err error) {
 // at once.
 func (d *controld) listen(ctx context.Context) error {
 	var lc net.ListenConfig
+	lc.SetMultipathTCP(false) // a multipath socket refuses TCP_USER_TIMEOUT
 	var err error
 	if d.http, err = lc.Listen(ctx, "tcp", d.cfg.listen(d.cfg.HTTPSPort)); err != nil {
 		return fmt.Errorf("https-port: %w", taken(err))
 	}
+	lc.Control = setUserTimeout
 	if d.rpc, err = lc.Listen(ctx, "tcp", d.cfg.listen(d.cfg.GRPCPort)); err != nil {
 		return fmt.Errorf("grpc-port: %w", errors.Join(taken(err), d.http.Close()))
 	}
+	d.http, d.rpc = connlimit.Listener(d.http, maxConns), connlimit.Listener(d.rpc, maxConns)
 	return nil
+}
+
+// maxConns bounds the connections to each port, and so the memory that clients without credentials can occupy.
+const maxConns = 8192
+
+// setUserTimeout makes the connections of a listener fail when their data stays unacknowledged for keepaliveTimeout. gRPC
+// sets this option only on connections that are not wrapped.
+func setUserTimeout(_, _ string, c syscall.RawConn) (err error) {
+	controlErr := c.Control(func(fd uintptr) {
+		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(keepaliveTimeout.Milliseconds()))
+	})
+	return errors.Join(controlErr, err)
 }
 
 // taken adds a hint to the error if the port is in use.

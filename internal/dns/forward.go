@@ -29,12 +29,13 @@ var (
 // of multiplying.
 type forwarder struct {
 	cfg       Config
-	slots     chan struct{}
 	cache     *cache
 	upstreams atomic.Pointer[[]*upstream]
 
 	mu      sync.Mutex
 	flights map[question]*flight
+	free    int                // how many more questions may be forwarded
+	waiting map[netip.Addr]int // the questions being forwarded, by client
 
 	forwarded, hits, failures atomic.Uint64
 }
@@ -61,7 +62,7 @@ type flight struct {
 
 func newForwarder(cfg Config) *forwarder {
 	return &forwarder{
-		cfg: cfg, slots: make(chan struct{}, max(1, cfg.Forwards)),
+		cfg: cfg, free: max(1, cfg.Forwards), waiting: map[netip.Addr]int{},
 		cache: newCache(cfg.Cache), flights: map[question]*flight{},
 	}
 }
@@ -103,13 +104,11 @@ func (f *forwarder) ask(ctx context.Context, req *dns.Msg, q dns.Question, from 
 		f.hits.Add(1)
 		return m, nil
 	}
-	select {
-	case f.slots <- struct{}{}:
-		defer func() { <-f.slots }()
-	default:
+	if !f.acquire(from) {
 		f.failures.Add(1)
 		return nil, errBusy
 	}
+	defer f.release(from)
 	ctx, cancel := context.WithTimeout(ctx, f.cfg.Timeout)
 	defer cancel()
 	fl, first := f.join(key)
@@ -135,6 +134,28 @@ func (f *forwarder) ask(ctx context.Context, req *dns.Msg, q dns.Question, from 
 		return nil, fl.err
 	}
 	return fl.msg.Copy(), nil
+}
+
+// acquire reports whether a question of a client may be forwarded. A client gets at most as many slots as remain
+// free, so one pod cannot take all slots.
+func (f *forwarder) acquire(client netip.Addr) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.waiting[client] >= f.free {
+		return false
+	}
+	f.waiting[client]++
+	f.free--
+	return true
+}
+
+func (f *forwarder) release(client netip.Addr) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.free++
+	if f.waiting[client]--; f.waiting[client] == 0 {
+		delete(f.waiting, client)
+	}
 }
 
 // join returns the flight for key and reports whether the caller has started it.

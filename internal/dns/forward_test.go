@@ -396,3 +396,15 @@ func TestNoUpstream(t *testing.T) {
 		t.Error("an unknown address is not refused by name")
 	}
 }
+
+func TestOneClientLeavesSlotsToOthers(t *testing.T) {
+	f := newForwarder(Config{Forwards: 8, Cache: 1})
+	greedy, other := netip.MustParseAddr("10.244.0.1"), netip.MustParseAddr("10.244.0.2")
+	taken := 0
+	for f.acquire(greedy) {
+		taken++
+	}
+	if taken != 4 || !f.acquire(other) {
+		t.Errorf("one client takes %d of 8 slots, and %d are free", taken, f.free)
+	}
+}

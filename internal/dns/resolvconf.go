@@ -201,9 +201,10 @@ func ParseResolvConf(r io.Reader) (ResolvConf, error) {
 // unique removes duplicates and keeps the order.
 func unique[T comparable](in []T) []T {
 	var out []T
+	seen := map[T]bool{}
 	for _, s := range in {
-		if !slices.Contains(out, s) {
-			out = append(out, s)
+		if !seen[s] {
+			out, seen[s] = append(out, s), true
 		}
 	}
 	return out

@@ -13,7 +13,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
-	"golang.org/x/net/netutil"
+
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 )
 
 // Bounds on one server.
@@ -112,7 +113,7 @@ func listen(a netip.AddrPort) (listener, error) {
 		at := udp.LocalAddr().(*net.UDPAddr).AddrPort()
 		tcp, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.AddrPortFrom(a.Addr(), at.Port())))
 		if err == nil {
-			return listener{udp, netutil.LimitListener(tcp, maxTCPConns)}, nil
+			return listener{udp, connlimit.Listener(tcp, maxTCPConns)}, nil
 		}
 		udp.Close()
 		if a.Port() != 0 || try == 10 {

@@ -9,8 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/net/netutil"
-
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/netns"
 )
 
@@ -89,7 +88,7 @@ func (h *healthPorts) listen(port uint16, answer *healthAnswer) (*healthPort, er
 	p.answer.Store(answer)
 	go func() {
 		defer close(p.done)
-		_ = p.server.Serve(netutil.LimitListener(l, maxHealthConnections)) // returns when apply closes it
+		_ = p.server.Serve(connlimit.Listener(l, maxHealthConnections)) // returns when apply closes it
 	}()
 	return p, nil
 }

@@ -25,6 +25,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/network/netcheck"
 )
 
@@ -79,7 +80,7 @@ func Run(ctx context.Context, cfg Config, ready func()) error {
 }
 
 func serve(ctx context.Context, cfg Config, l net.Listener) error {
-	outside := listening{server(ctx, cfg, new(guard).allowed), tls.NewListener(netutil.LimitListener(l, maxConns), cfg.TLS)}
+	outside := listening{server(ctx, cfg, new(guard).allowed), tls.NewListener(connlimit.Listener(l, maxConns), cfg.TLS)}
 	if cfg.Inside == nil {
 		return outside.run(ctx)
 	}

@@ -1,0 +1,58 @@
+package connlimit
+
+import (
+	"errors"
+	"net"
+	"slices"
+	"testing"
+	"time"
+)
+
+// TestQuietestConnectionOfLargestClientIsClosed checks that a full listener accepts, and at whose expense.
+func TestQuietestConnectionOfLargestClientIsClosed(t *testing.T) {
+	raw, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := Listener(raw, 4)
+	defer l.Close()
+	var accepted []net.Conn
+	connect := func(from byte) {
+		client, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, from)}}).Dial("tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		server, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { client.Close(); server.Close() })
+		accepted = append(accepted, server)
+	}
+	closed := func(want ...int) {
+		t.Helper()
+		var got []int
+		for i, c := range accepted {
+			if errors.Is(c.SetDeadline(time.Time{}), net.ErrClosed) {
+				got = append(got, i)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("closed are %v, want %v", got, want)
+		}
+	}
+	for _, from := range []byte{1, 2, 2, 2} {
+		connect(from)
+	}
+	closed()
+	if _, err := accepted[1].Write([]byte("x")); err != nil {
+		t.Fatal(err)
+	}
+	connect(3)
+	closed(2)
+	connect(2)
+	closed(2, 3)
+	accepted[0].Close()
+	connect(2)
+	closed(0, 2, 3)
+}
