@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"syscall"
 
 	"github.com/wherry-project/wherry/internal/network/link"
 )
@@ -296,7 +297,19 @@ func (n *Network) applyRoutes(w wanted) error {
 				"or choose other pod and service ranges", id, o.Link, o.Protocol)
 		}
 	}
-	return converge(have, want, routeKey, n.links.AddRoute, n.links.DeleteRoute)
+	return converge(have, want, routeKey, n.addRoute, n.links.DeleteRoute)
+}
+
+// addRoute adds a route. If the kernel refuses another node's address as a gateway, only that node's pods are affected.
+func (n *Network) addRoute(r link.Route) error {
+	err := n.links.AddRoute(r)
+	if !r.Gateway.IsValid() || !errors.Is(err, syscall.EINVAL) {
+		return err
+	}
+	if n.opts.Log != nil {
+		n.opts.Log.Warn("pods of another node cannot be reached: check its address and pod range", "range", r.Destination, "err", err)
+	}
+	return nil
 }
 
 // removeOrphans deletes pod links that an Attach left unfinished when its process was killed.

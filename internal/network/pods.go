@@ -58,7 +58,16 @@ func (n *Network) Attach(ctx context.Context, cfg PodConfig) (Pod, error) {
 			return p, err
 		}
 	}
-	if err := n.build(ctx, p, set); err != nil {
+	if !there {
+		// The previous pod's connections would reach this pod, and network policies accept tracked connections.
+		err = n.links.ForgetConnections(func(c link.Connection) bool {
+			return slices.Contains(p.Addresses, c.Source.Addr()) || slices.Contains(p.Addresses, c.Server.Addr())
+		})
+	}
+	if err == nil {
+		err = n.build(ctx, p, set)
+	}
+	if err != nil {
 		defer n.end(p, false)
 		// Keep the namespace of a running pod: only its link was lost.
 		undo := n.links.Delete(p.Link)

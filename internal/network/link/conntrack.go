@@ -25,15 +25,28 @@ type Connection struct {
 // every tracked connection, possibly more than once.
 func (h *Handle) ForgetConnections(drop func(Connection) bool) error {
 	var replies []netlink.IPTuple
-	if _, err := complete(func() (uint, error) {
-		replies = replies[:0]
-		return h.nl.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.FAMILY_ALL, flowFilter(func(f *netlink.ConntrackFlow) {
-			if drop(connection(f)) {
-				replies = append(replies, f.Reverse)
-			}
-		}))
+	others := map[netlink.InetFamily]bool{} // the families in which connections of other protocols are to be deleted
+	if err := h.deleteConnections(netlink.FAMILY_ALL, func(f *netlink.ConntrackFlow) bool {
+		if !drop(connection(f)) {
+			return false
+		}
+		if hasPorts(f) {
+			replies = append(replies, f.Reverse)
+		} else {
+			others[netlink.InetFamily(f.FamilyType)] = true
+		}
+		// The library would delete a match by client and original destination, which may identify a new
+		// connection by then, if the client has reused its port.
+		return false
 	}); err != nil {
 		return fmt.Errorf("list connections: %w", err)
+	}
+	for family := range others {
+		if err := h.deleteConnections(family, func(f *netlink.ConntrackFlow) bool {
+			return !hasPorts(f) && drop(connection(f))
+		}); err != nil {
+			return fmt.Errorf("forget connections: %w", err)
+		}
 	}
 	if len(replies) == 0 {
 		return nil
@@ -51,15 +64,20 @@ func (h *Handle) ForgetConnections(drop func(Connection) bool) error {
 	return nil
 }
 
-// flowFilter visits connections but matches none. The library would delete a match by client and
-// original destination, which may identify a new connection by then, if the client has reused its port.
-type flowFilter func(*netlink.ConntrackFlow)
+// hasPorts reports whether the library has read a connection's ports. It does not read SCTP's ports or ICMP's identifiers.
+func hasPorts(f *netlink.ConntrackFlow) bool {
+	return f.Forward.Protocol == unix.IPPROTO_TCP || f.Forward.Protocol == unix.IPPROTO_UDP
+}
+
+func (h *Handle) deleteConnections(family netlink.InetFamily, match flowFilter) error {
+	_, err := complete(func() (uint, error) { return h.nl.ConntrackDeleteFilters(netlink.ConntrackTable, family, match) })
+	return err
+}
+
+type flowFilter func(*netlink.ConntrackFlow) bool
 
 // MatchConntrackFlow implements netlink.CustomConntrackFilter.
-func (f flowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
-	f(flow)
-	return false
-}
+func (f flowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool { return f(flow) }
 
 // forget deletes the connection whose answers have these addresses and ports.
 func forget(socket *nl.NetlinkSocket, reply netlink.IPTuple) error {

@@ -3,7 +3,11 @@
 // the source ranges of load balancers.
 package netpolicy
 
-import "net/netip"
+import (
+	"net/netip"
+
+	"github.com/wherry-project/wherry/internal/network/nft"
+)
 
 // Config is everything that the rules depend on.
 type Config struct {
@@ -13,6 +17,9 @@ type Config struct {
 	Policies []Policy
 	// Balancers are the Services whose load balancers accept only some clients.
 	Balancers []Balancer
+	// Attached has the addresses of a pod that has just been connected to the network. Connections that it got before
+	// these rules were in force are ended, unless the rules allow them.
+	Attached []netip.Addr
 }
 
 // Balancer is a Service of type LoadBalancer that only clients in Sources can use. Its cluster IPs are
@@ -39,6 +46,13 @@ type Policy struct {
 	To, From []Rule
 }
 
+func (p Policy) rules(d direction) []Rule {
+	if d == from {
+		return p.From
+	}
+	return p.To
+}
+
 // Rule allows connections between selected pods and Peers at Ports.
 type Rule struct {
 	// AnyPeer allows every peer, and AnyPort every port. Otherwise, only connections with one of the Peers
@@ -50,10 +64,7 @@ type Rule struct {
 }
 
 // Block is an address range with exceptions, like an ipBlock.
-type Block struct {
-	Range  netip.Prefix
-	Except []netip.Prefix
-}
+type Block = nft.Block
 
 // Port is a range of ports of a protocol.
 type Port struct {

@@ -2,9 +2,14 @@ package netpolicy
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
 	"sync"
 
+	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
@@ -18,10 +23,17 @@ type ruleset interface {
 // Rules are the rules in the kernel.
 type Rules struct {
 	kernel ruleset
+	// forget deletes tracked connections, see link.Handle.ForgetConnections.
+	forget func(drop func(link.Connection) bool) error
 	close  func() error
 
-	mu     sync.Mutex
-	tables []*nft.Owned
+	mu      sync.Mutex
+	tables  []*nft.Owned
+	refused nft.Refused[Object]
+	closed  map[Object]string // the objects that allow nothing, with the reason
+	last    Config            // as committed
+	// lost has the former peers whose tracked connections have yet to be checked against the rules.
+	lost map[netip.Addr]bool
 }
 
 // Open returns the rules in a network namespace, whose path is netNS; "" is the caller's own. The rules of an earlier
@@ -31,23 +43,83 @@ func Open(netNS string) (*Rules, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Rules{kernel: conn, close: conn.Close, tables: nft.Own(tableName)}, nil
+	links, err := link.Open(netNS)
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	r := newRules(conn)
+	r.forget, r.close = links.ForgetConnections, func() error { return errors.Join(conn.Close(), links.Close()) }
+	return r, nil
+}
+
+func newRules(kernel ruleset) *Rules {
+	return &Rules{kernel: kernel, tables: nft.Own(tableName), refused: nft.Refused[Object]{}, lost: map[netip.Addr]bool{}}
 }
 
 // Close leaves the rules in force.
 func (r *Rules) Close() error { return r.close() }
 
 // Apply replaces the rules of each address family in one transaction. Applying the same cfg again restores rules that another program has
-// changed. On error, the former rules still hold.
+// changed. A policy or balancer that is too large, or whose rules the kernel refuses, allows nothing, see Closed. If a
+// commit fails, the former rules still hold.
 func (r *Rules) Apply(ctx context.Context, cfg Config) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	closed := cfg.excess()
+	cfg = cfg.closing(func(o Object) bool { return closed[o] != "" })
+	accepted := cfg
+	commit := func() (err error) {
+		accepted = cfg.closing(func(o Object) bool { return r.refused[o] != "" })
+		for _, t := range r.tables {
+			err = errors.Join(err, t.Apply(ctx, r.kernel, render(t.Family, accepted)))
+		}
+		return err
+	}
+	if err := r.refused.Commit(commit, cfg.objects, func(some []Object) error { return r.try(ctx, cfg, some) }); err != nil {
+		return fmt.Errorf("commit the rules of network policies: %w", err)
+	}
+	maps.Copy(closed, r.refused)
+	lostPeers(r.lost, r.last, accepted)
+	r.closed, r.last = closed, accepted
+	return r.revokeLocked()
+}
+
+// try returns an error unless the kernel accepts the rules of some of the objects.
+func (r *Rules) try(ctx context.Context, cfg Config, some []Object) error {
+	cfg = cfg.closing(func(o Object) bool { return !slices.Contains(some, o) })
 	for _, t := range r.tables {
-		if err := t.Apply(ctx, r.kernel, render(t.Family, cfg)); err != nil {
-			return fmt.Errorf("commit the rules of network policies: %w", err)
+		if want := render(t.Family, cfg); want != nil {
+			if err := nft.Try(ctx, r.kernel, nft.Diff(nil, want)); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
+}
+
+// revokeLocked ends the connections with lost peers, and to pods that have just been attached, that the rules do not allow.
+func (r *Rules) revokeLocked() error {
+	attached := r.last.Attached
+	if len(r.lost) == 0 && !slices.ContainsFunc(r.last.Pods, func(p Pod) bool { return slices.Contains(attached, p.Address) }) {
+		return nil
+	}
+	denies := r.last.denies()
+	if err := r.forget(func(c link.Connection) bool {
+		client, server := c.Source.Addr(), c.Server.Addr()
+		return (r.lost[client] || slices.Contains(attached, server)) && denies(to, c) || r.lost[server] && denies(from, c)
+	}); err != nil {
+		return fmt.Errorf("end the connections that network policies no longer allow: %w", err)
+	}
+	clear(r.lost)
+	return nil
+}
+
+// Closed returns the policies and balancers that allow nothing because the last Apply could not apply them, each with
+// the reason. The caller must not modify the result.
+func (r *Rules) Closed() map[Object]string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.closed
 }
 
 // Remove deletes all rules.

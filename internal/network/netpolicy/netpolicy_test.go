@@ -24,6 +24,7 @@ const patience = time.Minute
 type node struct {
 	t    *testing.T
 	ns   string
+	net  *network.Network
 	pods [3]network.Pod
 }
 
@@ -47,6 +48,7 @@ func newNode(t *testing.T, podRange string) *node {
 	if err != nil {
 		t.Fatal(err)
 	}
+	n.net = pods
 	t.Cleanup(func() {
 		left, _ := os.ReadDir(dir)
 		for _, p := range left {
@@ -111,6 +113,12 @@ func (n *node) send(ns string, to net.PacketConn, pod int, text string) {
 func (n *node) reached(from, to int, c net.PacketConn, expected bool) bool {
 	n.t.Helper()
 	n.send(n.pods[from].NetNS, c, to, "pod")
+	return n.arrived(to, c, expected)
+}
+
+// arrived is the part of reached after the pod has sent its packet.
+func (n *node) arrived(to int, c net.PacketConn, expected bool) bool {
+	n.t.Helper()
 	n.send(n.ns, c, to, "node")
 	seen := map[string]bool{}
 	buf := make([]byte, 100)
@@ -162,7 +170,8 @@ func testPackets(t *testing.T, n *node) {
 		{"all in", toB(all), ""},
 		{"from one pod", toB(Rule{Peers: []netip.Addr{c, c}, AnyPort: true}), "a>b:*"},
 		{"from a block", toB(Rule{
-			Blocks: []Block{{netip.PrefixFrom(a, a.BitLen()-8).Masked(), []netip.Prefix{netip.PrefixFrom(c, c.BitLen())}}}, AnyPort: true,
+			Blocks:  []Block{{Range: netip.PrefixFrom(a, a.BitLen()-8).Masked(), Except: []netip.Prefix{netip.PrefixFrom(c, c.BitLen())}}},
+			AnyPort: true,
 		}), "c>b:*"},
 		{"one port", toB(Rule{AnyPeer: true, Ports: []Port{udp(low, low), udp(low, low)}}), "a>b:high c>b:high"},
 		{"a range", toB(Rule{AnyPeer: true, Ports: []Port{udp(low+1, high)}}), "a>b:low c>b:low"},
@@ -260,7 +269,7 @@ func testSources(t *testing.T, n *node) {
 func TestRestored(t *testing.T) {
 	var kernel nft.Fake
 	cfg := Config{Pods: []Pod{{Address: netip.MustParseAddr("10.0.0.1"), To: []string{"a/b"}}}, Policies: []Policy{{Name: "a/b"}}}
-	r := &Rules{kernel: &kernel, tables: nft.Own(tableName)}
+	r := newRules(&kernel)
 	apply := func(r *Rules, cfg Config) string {
 		t.Helper()
 		if err := r.Apply(t.Context(), cfg); err != nil {
@@ -276,7 +285,7 @@ func TestRestored(t *testing.T) {
 	if got := apply(r, cfg); got != want {
 		t.Errorf("after another program deleted the rules: %s", got)
 	}
-	if got := apply(&Rules{kernel: &kernel, tables: nft.Own(tableName)}, Config{}); got != "" {
+	if got := apply(newRules(&kernel), Config{}); got != "" {
 		t.Errorf("a new process without policies keeps: %s", got)
 	}
 }

@@ -94,10 +94,12 @@ func (t *table) addBalancers(list []Balancer) {
 	set := nft.Set{Name: "balancers", Key: []nft.Type{t.Family.AddrType(), nft.TypeProto, nft.TypePort}, Verdicts: true}
 	for _, b := range list {
 		chain := nft.Chain{Name: "sources-" + short(b.Name)}
+		var blocks []Block
 		for _, p := range b.Sources {
-			if t.Family.Has(p.Addr()) {
-				chain.Rules = append(chain.Rules, nft.Rule{nft.Within(nft.SourceAddr, p), nft.Do(nft.Verdict{Action: nft.Accept})})
-			}
+			blocks = append(blocks, Block{Range: p})
+		}
+		for _, match := range t.match(t.Family.RangeSet(chain.Name, blocks), nft.SourceAddr) {
+			chain.Rules = append(chain.Rules, append(match, nft.Do(nft.Verdict{Action: nft.Accept})))
 		}
 		chain.Rules = append(chain.Rules, nft.Rule{nft.Do(nft.Verdict{Action: nft.Drop})})
 		t.Chains = append(t.Chains, chain)
@@ -124,18 +126,13 @@ func (t *table) addBalancers(list []Balancer) {
 
 // addPolicy adds the chain that accepts what a policy allows in one direction.
 func (t *table) addPolicy(d direction, p Policy) {
-	rules := p.To
-	if d == from {
-		rules = p.From
-	}
 	chain := nft.Chain{Name: chainOf(d, p.Name)}
-	for i, r := range rules {
+	for i, r := range p.rules(d) {
 		name := fmt.Sprintf("%s-%d", chain.Name, i)
 		peers, ports := t.peers(d, name, r), t.ports(d, name, r)
 		verdict := nft.Verdict{Action: nft.Accept}
 		if len(peers) > 1 && len(ports) > 1 {
-			// Jump to a chain for the ports: a rule for each pair of peer and port could turn one policy into millions
-			// of rules.
+			// Jump to a chain for the ports, instead of repeating them for each match of peers.
 			both := nft.Chain{Name: fmt.Sprintf("%s/%d", chain.Name, i)}
 			for _, port := range ports {
 				both.Rules = append(both.Rules, slices.Concat(port, nft.Rule{nft.Do(verdict)}))
@@ -157,22 +154,16 @@ func (t *table) peers(d direction, name string, r Rule) []nft.Rule {
 	if r.AnyPeer {
 		return []nft.Rule{nil}
 	}
-	var out []nft.Rule
-	if set := t.Family.AddrSet(name, r.Peers); len(set.Elements) > 0 {
-		t.Sets = append(t.Sets, set)
-		out = append(out, nft.Rule{nft.In(name, nft.Fields(d.peer)...)})
+	return append(t.match(t.Family.AddrSet(name, r.Peers), d.peer), t.match(t.Family.RangeSet(name, r.Blocks), d.peer)...)
+}
+
+// match adds a set and returns the match for its elements. For an empty set it does nothing.
+func (t *table) match(s nft.Set, fields ...nft.Field) []nft.Rule {
+	if len(s.Elements) == 0 {
+		return nil
 	}
-	for _, b := range r.Blocks {
-		if !t.Family.Has(b.Range.Addr()) {
-			continue
-		}
-		match := nft.Rule{nft.Within(d.peer, b.Range)}
-		for _, e := range t.Family.Prefixes(b.Except) {
-			match = append(match, nft.Outside(d.peer, e))
-		}
-		out = append(out, match)
-	}
-	return out
+	t.Sets = append(t.Sets, s)
+	return []nft.Rule{{nft.In(s.Name, nft.Fields(fields...)...)}}
 }
 
 // ports returns the matches for the ports of a rule, one of which must apply.
@@ -200,16 +191,8 @@ func (t *table) ports(d direction, name string, r Rule) []nft.Rule {
 			out = append(out, nft.Rule{nft.Is(nft.L4Proto, nft.Proto(p.Protocol)), nft.Between(nft.DestinationPort, p.First, p.Last)})
 		}
 	}
-	add := func(s nft.Set, fields ...nft.Field) {
-		if len(s.Elements) > 0 {
-			s.Elements = unique(s.Elements)
-			t.Sets = append(t.Sets, s)
-			out = append(out, nft.Rule{nft.In(s.Name, nft.Fields(fields...)...)})
-		}
-	}
-	add(single, nft.L4Proto, nft.DestinationPort)
-	add(named, d.pod, nft.L4Proto, nft.DestinationPort)
-	return out
+	single.Elements, named.Elements = unique(single.Elements), unique(named.Elements)
+	return slices.Concat(out, t.match(single, nft.L4Proto, nft.DestinationPort), t.match(named, d.pod, nft.L4Proto, nft.DestinationPort))
 }
 
 // unique removes repeated elements, which the kernel would refuse.

@@ -26,14 +26,14 @@ type Conn struct {
 }
 
 const (
-	// A transaction is one message to the kernel, so the socket's buffer must hold all of it. The
-	// kernel does not reserve this memory.
+	// A transaction is one message to the kernel, so the socket's buffers must hold all of it, and an
+	// acknowledgement of each part. The kernel does not reserve this memory.
 	sendBuffer    = 64 << 20
-	receiveBuffer = 16 << 20
+	receiveBuffer = 64 << 20
 	// maxWait limits a commit whose context has no deadline.
 	maxWait = 30 * time.Second
 	// chunk is how many elements are sent in one message of a transaction: the length of their
-	// list is a 16-bit number.
+	// list is a 16-bit number. It is even, so that no range is split.
 	chunk = 400
 )
 
@@ -298,7 +298,7 @@ func (b *batch) newSet(s *Set) *nftables.Set {
 func (b *batch) set(s *Set) *nftables.Set {
 	n := &nftables.Set{
 		Table: b.table, Name: s.Name, KeyType: typeOf(s.Key), Concatenation: len(s.Key) > 1,
-		Timeout: s.Timeout, HasTimeout: s.Timeout > 0 || s.Dynamic, Dynamic: s.Dynamic,
+		Timeout: s.Timeout, HasTimeout: s.Timeout > 0 || s.Dynamic, Dynamic: s.Dynamic, Interval: s.Ranges,
 	}
 	if n.Size = s.Size; s.Dynamic {
 		n.Size = s.size()
@@ -346,7 +346,7 @@ func (b *batch) elements(s *Set, list []Element, do func(*nftables.Set, []nftabl
 			if err := s.check(e); err != nil {
 				return err
 			}
-			part[i] = nftables.SetElement{Key: exact(s.Key, e.Key)}
+			part[i] = nftables.SetElement{Key: exact(s.Key, e.Key), IntervalEnd: s.Ranges && i%2 == 1}
 			switch {
 			case s.Verdicts:
 				part[i].VerdictData = verdictExpr(e.Verdict)

@@ -101,6 +101,9 @@ type Set struct {
 	Key      []Type
 	Value    []Type
 	Verdicts bool // a map to verdicts, used by VerdictMap
+	// Ranges is set if the Elements are sorted, and alternately the first address of a range and the first address
+	// after it. The Elements of such a set must not change, see RangeSet.
+	Ranges bool
 	// Timeout is the time after which elements expire. Dynamic allows rules to add elements
 	// (Remember); Diff ignores the elements of a dynamic set. Size limits the number of elements, and a
 	// commit that would exceed it fails with ENFILE. The default is 65535 for a dynamic set, and otherwise no limit.

@@ -1,9 +1,10 @@
 package svcproxy
 
 import (
-	"cmp"
 	"slices"
-	"strings"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
 const (
@@ -14,6 +15,9 @@ const (
 	// maxTotal limits the table's size, and so the node's memory and the single message to the
 	// kernel that creates the table.
 	maxTotal = 1 << 19
+	// Each timeout of session affinity needs its own chains. Unless the timeout is the default, which services
+	// share, a port counts as chainSize further elements.
+	defaultAffinity, chainSize = 3 * time.Hour, 128
 )
 
 // size returns the maximum number of elements for a service.
@@ -28,48 +32,22 @@ func (s *Service) size() int {
 			frontends *= 2 // for connections from inside
 		}
 		n += frontends * (1 + len(s.Ports[i].Endpoints) + len(s.Ports[i].Terminating))
+		if s.Affinity != 0 && s.Affinity != defaultAffinity {
+			n += chainSize
+		}
 	}
 	return min(n, maxElements)
 }
 
-// leaveOut returns the services to leave out so that the rest needs at most limit elements. It
-// repeatedly picks the largest service of the namespace with the most elements, so that no
-// namespace can crowd out another.
+// leaveOut returns the services to leave out so that the rest needs at most limit elements. Of equal services, the
+// youngest is left out first.
 func leaveOut(all Services, limit int) map[string]bool {
-	total := all.elements
-	if total <= limit {
+	if all.elements <= limit {
 		return nil
 	}
-	type space struct {
-		total    int
-		services []*Service // the largest one last
+	var parts []nft.Part
+	for _, s := range slices.SortedFunc(all.All(), older) {
+		parts = append(parts, nft.Part{Name: s.Name, Size: s.size()})
 	}
-	spaces := map[string]*space{}
-	for s := range all.All() {
-		name, _, _ := strings.Cut(s.Name, "/")
-		if spaces[name] == nil {
-			spaces[name] = &space{}
-		}
-		spaces[name].total += s.size()
-		spaces[name].services = append(spaces[name].services, s)
-	}
-	for _, s := range spaces {
-		slices.SortFunc(s.services, func(a, b *Service) int { return cmp.Or(cmp.Compare(a.size(), b.size()), older(b, a)) })
-	}
-	left := map[string]bool{}
-	for total > limit {
-		name := ""
-		for n, s := range spaces {
-			if name == "" || s.total > spaces[name].total || s.total == spaces[name].total && n < name {
-				name = n
-			}
-		}
-		s := spaces[name]
-		last := s.services[len(s.services)-1]
-		s.services = s.services[:len(s.services)-1]
-		s.total -= last.size()
-		total -= last.size()
-		left[last.Name] = true
-	}
-	return left
+	return nft.Excess(parts, limit)
 }

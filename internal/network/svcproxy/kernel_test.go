@@ -2,6 +2,7 @@ package svcproxy
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -526,4 +527,68 @@ func bench(b *testing.B) (*Proxy, Config) {
 		b.Fatal(err)
 	}
 	return p, cfg
+}
+
+// TestRefusedServiceIsIsolated checks that a service whose rules the kernel refuses does not hold up other services, and is
+// served once its rules are accepted.
+func TestRefusedServiceIsIsolated(t *testing.T) {
+	p, err := Open(t.Context(), Options{NetNS: testkit.ScratchNetNS(t).Path})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	p.tables[0].rules = &refusing{ruleset: p.rules, chain: "-3600s"}
+	port := Port{Protocol: TCP, Port: 80, Endpoints: endpoints("10.244.1.2:80")}
+	for _, affinity := range []time.Duration{time.Hour, time.Minute} {
+		bad := service("a/bad", "10.96.1.1", port)
+		bad.Affinity = affinity
+		cfg := base()
+		cfg.Services = ServicesOf(bad, service("a/good", "10.96.1.2", port), service("b/good", "10.96.1.3", port))
+		if err := p.Apply(t.Context(), cfg); err != nil {
+			t.Fatal(err)
+		}
+		routes, err := p.Routes(t.Context())
+		problems, refused := p.Problems(), 0
+		if affinity == time.Hour {
+			refused = 1
+		}
+		if err != nil || len(routes) != 3-refused || len(problems) != refused || refused == 1 && problems[0].Service != bad.Name {
+			t.Errorf("affinity %v: routes %v, problems %v, %v", affinity, routes, problems, err)
+		}
+	}
+}
+
+// refusing makes the kernel refuse every transaction that adds a chain with a certain suffix.
+type refusing struct {
+	ruleset
+	chain string
+}
+
+func (r *refusing) Commit(ctx context.Context, c nft.Changes) error {
+	if slices.ContainsFunc(c.AddChains, func(ch nft.Chain) bool { return strings.HasSuffix(ch.Name, r.chain) }) {
+		c.DelSets = append(c.DelSets, "missing")
+	}
+	return r.ruleset.Commit(ctx, c)
+}
+
+// TestAffinityEndsWithItsClient checks that the next pod with an address does not inherit a session affinity.
+func TestAffinityEndsWithItsClient(t *testing.T) {
+	r := newRack(t, network.EncapAuto)
+	ended, other := r.pod(0, "ended"), r.pod(0, "other")
+	s := service("demo/sticky", "10.96.1.1", Port{Protocol: TCP, Port: 80, Endpoints: []netip.AddrPort{at(r.pod(0, "a"))}})
+	s.Affinity = time.Hour
+	r.apply(0, []Service{s})
+	for _, client := range []network.Pod{ended, other} {
+		if _, err := ask(client.NetNS, "tcp4", "10.96.1.1:80"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := r.proxies[0].ForgetClients(t.Context(), ended.Addresses); err != nil {
+		t.Fatal(err)
+	}
+	set := fixedSet(nft.IPv4, setAffinity)
+	left, err := r.proxies[0].rules.Elements(t.Context(), nft.IPv4, tableName, &set)
+	if err != nil || len(left) != 1 || addrFrom(left[0].Key[:4]) != other.Addresses[0] {
+		t.Errorf("the affinities are %q, %v", left, err)
+	}
 }

@@ -80,8 +80,8 @@ func Open(ctx context.Context, opts Options) (*Proxy, error) {
 
 func newProxy(rules ruleset, conns connections, look func() (host, error)) *Proxy {
 	p := &Proxy{rules: rules, conns: conns, look: look, close: func() error { return nil }}
-	for _, id := range nft.BothFamilies(tableName) {
-		p.tables = append(p.tables, &table{family: id.Family, rules: rules, conns: conns, pending: newStale()})
+	for _, t := range nft.BothFamilies(tableName) {
+		p.tables = append(p.tables, &table{family: t.Family, rules: rules, conns: conns, pending: newStale(), refused: nft.Refused[id]{}})
 	}
 	return p
 }
@@ -139,15 +139,23 @@ func (p *Proxy) Problems() []Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	out := slices.Clone(p.health.problems)
+	add := func(of id, what string) {
+		one := Problem{Service: of.name, What: what}
+		if of.pod {
+			one.Service, one.Pod = "", of.name
+		}
+		out = append(out, one)
+	}
 	for _, s := range p.active() {
 		for of, list := range s.problems {
 			for _, what := range list {
-				one := Problem{Service: of.name, What: what}
-				if of.pod {
-					one.Service, one.Pod = "", of.name
-				}
-				out = append(out, one)
+				add(of, what)
 			}
+		}
+	}
+	for _, t := range p.tables {
+		for of, why := range t.refused {
+			add(of, "not served: "+why)
 		}
 	}
 	slices.SortStableFunc(out, func(a, b Problem) int {

@@ -20,6 +20,7 @@ type table struct {
 	// failed one; the next Apply then recreates the table.
 	state   *state
 	pending stale
+	refused nft.Refused[id]
 	removed bool // the kernel does not have the table
 }
 
@@ -29,7 +30,7 @@ func (t *table) apply(ctx context.Context, cfg Config, h host) error {
 		return t.remove(ctx)
 	}
 	t.removed = false
-	if err := t.commit(ctx, newInput(t.family, cfg, h)); err != nil {
+	if err := t.commitAccepted(ctx, newInput(t.family, cfg, h)); err != nil {
 		return fmt.Errorf("commit service rules: %w", err)
 	}
 	return t.clear(ctx)

@@ -1,0 +1,84 @@
+package netpolicy
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/wherry-project/wherry/internal/network/link"
+)
+
+// The rules accept every packet of a tracked connection, and the kernel tracks a connection by its addresses. If a
+// connection outlived the pod at its other end, the next pod with that address could continue it.
+
+// lostPeers adds to lost the addresses that were peers of a policy's rule in was, and are no longer in now.
+func lostPeers(lost map[netip.Addr]bool, was, now Config) {
+	next := now.byName()
+	for _, p := range was.Policies {
+		if n, ok := next[p.Name]; ok {
+			lostInRules(lost, p.To, n.To)
+			lostInRules(lost, p.From, n.From)
+		}
+	}
+}
+
+func lostInRules(lost map[netip.Addr]bool, was, now []Rule) {
+	for i, r := range was {
+		var peers []netip.Addr
+		if i < len(now) {
+			peers = now[i].Peers
+		}
+		if slices.Equal(r.Peers, peers) {
+			continue
+		}
+		stay := make(map[netip.Addr]bool, len(peers))
+		for _, a := range peers {
+			stay[a] = true
+		}
+		for _, a := range r.Peers {
+			if !stay[a] {
+				lost[a] = true
+			}
+		}
+	}
+}
+
+func (c Config) byName() map[string]Policy {
+	out := make(map[string]Policy, len(c.Policies))
+	for _, p := range c.Policies {
+		out[p.Name] = p
+	}
+	return out
+}
+
+// denies returns a function that reports whether the rules of a direction would drop a connection if it were new.
+func (c Config) denies() func(direction, link.Connection) bool {
+	policies, pods := c.byName(), map[netip.Addr]Pod{}
+	for _, p := range c.Pods {
+		pods[p.Address] = p
+	}
+	return func(d direction, conn link.Connection) bool {
+		client, server := conn.Source.Addr(), conn.Server.Addr()
+		names, peer := pods[server].To, client
+		if d == from {
+			names, peer = pods[client].From, server
+		}
+		return client != server && names != nil && !slices.ContainsFunc(names, func(name string) bool {
+			return slices.ContainsFunc(policies[name].rules(d), func(r Rule) bool { return r.hasPeer(peer) && r.hasPort(conn) })
+		})
+	}
+}
+
+func (r Rule) hasPeer(a netip.Addr) bool {
+	contains := func(p netip.Prefix) bool { return p.Contains(a) }
+	return r.AnyPeer || slices.Contains(r.Peers, a) ||
+		slices.ContainsFunc(r.Blocks, func(b Block) bool { return contains(b.Range) && !slices.ContainsFunc(b.Except, contains) })
+}
+
+func (r Rule) hasPort(c link.Connection) bool {
+	return r.AnyPort || slices.ContainsFunc(r.Ports, func(p Port) bool {
+		if p.Named != nil {
+			return p.Protocol == c.Protocol && slices.Contains(p.Named, c.Server)
+		}
+		return p.Protocol == c.Protocol && (p.First == 0 || p.First <= c.Server.Port() && c.Server.Port() <= p.Last)
+	})
+}
