@@ -70,7 +70,7 @@ func (n *simNode) run(ctx context.Context, welcomed func()) error {
 	}()
 	heartbeat := time.NewTicker(4 * time.Second)
 	defer heartbeat.Stop()
-	for sequence := uint64(1); ; {
+	for sequence, applied := uint64(1), uint64(0); ; {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -92,8 +92,10 @@ func (n *simNode) run(ctx context.Context, welcomed func()) error {
 			if err := n.apply(m.GetDelta()); err != nil {
 				return err
 			}
+			applied = max(applied, m.GetDelta().GetRevision())
 		case <-heartbeat.C:
-			m := &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: &wherryv1.Heartbeat{Sequence: sequence}}}
+			heartbeat := &wherryv1.Heartbeat{Sequence: sequence, Applied: applied}
+			m := &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: heartbeat}}
 			if err := n.stream.Send(m); err != nil {
 				return err
 			}

@@ -372,7 +372,25 @@ spec: {podSelector: {matchLabels: {app: closed}}, policyTypes: [Egress]}
 	if out := wherry(t, "-n", ns, "logs", "closed"); !strings.Contains(out, "i/o timeout after") {
 		t.Errorf("a pod that may not open connections: %s", out)
 	}
-	wherry(t, "-n", ns, "delete", "networkpolicy", "db")
+	// A policy with many exceptions is applied. A policy that is too large allows nothing, and stops nothing else.
+	var except []string
+	for i := range 42 {
+		except = append(except, fmt.Sprintf(`"10.%d.0.0/23"`, 2*i))
+	}
+	for name, rules := range map[string]string{
+		"many": `{"from":[{"ipBlock":{"cidr":"10.0.0.0/8","except":[` + strings.Join(except, ",") + `]}}],"ports":[{"port":9}]}`,
+		"wide": strings.Repeat(`,{"from":[{"namespaceSelector":{}}]}`, 40_000)[1:],
+	} {
+		created(t, `{"apiVersion":"networking.k8s.io/v1","kind":"NetworkPolicy","metadata":{"name":"`+name+
+			`"},"spec":{"podSelector":{"matchLabels":{"app":"db"}},"ingress":[`+rules+`]}}`, "-n", ns, "create", "-f", "-")
+	}
+	if out := says(t, "/wide isolates its pods", "-n", ns, "get", "events"); strings.Contains(out, "networkpolicy/many") {
+		t.Errorf("the policy with exceptions is not applied:\n%s", out)
+	}
+	apply(t, ns, podYAML("late", "n1", helloImage, "args: [sleep]"))
+	awaitReady(t, ns, "late")
+	dial("web", "connected after")
+	wherry(t, "-n", ns, "delete", "networkpolicy", "db", "many", "wide")
 	dial("other", "connected after")
 }
 

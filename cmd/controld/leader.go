@@ -30,8 +30,8 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	}
 	return append(parts, controllers.All(controllers.Config{
 		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated, RolloutHold: d.cfg.RolloutHold.std(),
-		EmptyAggregated: d.aggregated.Empty,
-		Serving:         d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())),
+		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag,
+		Serving: d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())),
 		CA: d.cluster.TrustedCAs, Members: cluster.MemberUsers, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority,
 		Tokens: d.tokens, Host: d.member.Name, Log: d.log,
 	})...)

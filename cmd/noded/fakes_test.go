@@ -95,6 +95,8 @@ func (f *fakeProxy) Watch(ctx context.Context, _ func()) error {
 
 func (f *fakeProxy) ForgetPods([]netip.Addr) error { return nil }
 
+func (f *fakeProxy) ForgetClients(context.Context, []netip.Addr) error { return nil }
+
 func (f *fakeProxy) Routes(context.Context) ([]svcproxy.Route, error) { return nil, nil }
 
 func (f *fakeProxy) PortsInUse() []svcproxy.PortInUse { return nil }
@@ -115,4 +117,5 @@ func (fakeAnnouncer) Run(ctx context.Context)                      { <-ctx.Done(
 type fakePolicies struct{}
 
 func (fakePolicies) Apply(context.Context, netpolicy.Config) error { return nil }
+func (fakePolicies) Closed() map[netpolicy.Object]string           { return nil }
 func (fakePolicies) Watch(ctx context.Context, _ func()) error     { <-ctx.Done(); return nil }

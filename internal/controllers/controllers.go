@@ -60,6 +60,8 @@ type Config struct {
 	// LastSeen returns when this leader last received a heartbeat from a node or,
 	// before the first heartbeat, when it became leader: dispatch.Server.LastSeen.
 	LastSeen func(node string) time.Time
+	// Lag returns how far a node is behind its assignment: dispatch.Server.Lag.
+	Lag nodelife.Lag
 	// Nodes connects to the nodes: dispatch.Server.
 	Nodes volumemove.Nodes
 	// Metrics reads metrics from the API servers of extensions: aggregation.APIs.
@@ -169,7 +171,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 			}))
 		}},
 		{gc.Identity, func(w writer, r recorder) { add(gc.New(w, r)) }},
-		{nodelife.Identity, func(w writer, r recorder) { add(nodelife.New(w, r, cfg.LastSeen)) }},
+		{nodelife.Identity, func(w writer, r recorder) { add(nodelife.New(w, r, cfg.LastSeen, cfg.Lag)) }},
 		{podgc.Identity, func(w writer, _ recorder) { add(podgc.New(w)) }},
 		{disruption.Identity, func(w writer, r recorder) { add(disruption.New(w, r), disruption.Stale(w)) }},
 		{serviceaccount.Identity, func(w writer, _ recorder) { add(serviceaccount.New(w)) }},

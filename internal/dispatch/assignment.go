@@ -196,27 +196,28 @@ func (t *tracker) follow(snap *store.Snapshot, d *diff) {
 	t.named = now
 }
 
-// maxDelta is the size in bytes at which a delta continues in a further message.
+// maxDelta limits the size of a delta in bytes, unless the delta has only one object.
 const maxDelta = 1 << 20
 
 // messages splits a diff into deltas that fit gRPC messages. More is set in every delta but the
 // last.
 func (t *tracker) messages(revision uint64, full bool, d diff) []*wherryv1.Delta {
-	cur := &wherryv1.Delta{Revision: revision, Full: full}
-	out := []*wherryv1.Delta{cur}
-	size := 0
-	for _, r := range d.put {
-		if size > maxDelta {
-			cur.More = true
-			cur = &wherryv1.Delta{Revision: revision, Full: full}
-			out = append(out, cur)
-			size = 0
+	out, size := []*wherryv1.Delta{{Revision: revision, Full: full}}, 0
+	withRoomFor := func(n int) *wherryv1.Delta {
+		if n += 128; size > 0 && size+n > maxDelta {
+			out[len(out)-1].More = true
+			out, size = append(out, &wherryv1.Delta{Revision: revision, Full: full}), 0
 		}
+		size += n
+		return out[len(out)-1]
+	}
+	for _, r := range d.put {
 		object := t.encoder.Encode(r, t.node)
+		cur := withRoomFor(len(object.GetValue()))
 		cur.Put = append(cur.Put, &wherryv1.NodeObject{Object: object})
-		size += len(object.GetValue()) + 128
 	}
 	for _, r := range d.remove {
+		cur := withRoomFor(len(r.Namespace) + len(r.Name))
 		cur.Remove = append(cur.Remove, &wherryv1.ObjectName{Resource: r.Resource, Namespace: r.Namespace, Name: r.Name, Uid: r.UID})
 	}
 	return out

@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"cmp"
+	"fmt"
 	"iter"
 	"maps"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/store"
@@ -23,20 +25,74 @@ import (
 // policyResource is the resource of NetworkPolicies, as in api.Key.
 const policyResource = "networkpolicies.networking.k8s.io"
 
+// A policy's rules and peers multiply with the pods that they select. These limits keep one policy from stalling a session.
+const (
+	// maxSelectors limits the searches for pods and named ports that a policy causes.
+	maxSelectors = 1000
+	// maxPolicyBytes limits the size of a resolved policy, which must fit into one message.
+	maxPolicyBytes = 4 << 20
+)
+
 // resolvePeers returns a copy of the policy in which peer selectors are replaced by addresses, and named egress
-// ports by numbers. A rule whose selectors match no pod is omitted, since it allows nothing.
+// ports by numbers. A rule whose selectors match no pod is omitted, since it allows nothing. A policy beyond the limits
+// has no rules at all: it isolates its pods and allows nothing.
 func resolvePeers(s *store.Snapshot, p *networkingv1.NetworkPolicy) *networkingv1.NetworkPolicy {
 	out := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID}}
 	out.Spec = networkingv1.NetworkPolicySpec{PodSelector: p.Spec.PodSelector, PolicyTypes: p.Spec.PolicyTypes}
+	omit := func(format string, limit int) *networkingv1.NetworkPolicy {
+		out.Spec.Ingress, out.Spec.Egress = nil, nil
+		out.Annotations = map[string]string{assignment.RulesOmitted: fmt.Sprintf(format, limit)}
+		return out
+	}
+	if selectors(p) > maxSelectors {
+		return omit("it has more than %d selectors and named ports; merge rules, or split the policy", maxSelectors)
+	}
+	const tooLarge = "with the addresses of its peers it is larger than %d MiB; merge rules that have the same peers"
+	size := 0
 	for _, r := range p.Spec.Ingress {
 		if peers, ok := peerAddresses(s, p.Namespace, r.From); ok {
-			out.Spec.Ingress = append(out.Spec.Ingress, networkingv1.NetworkPolicyIngressRule{Ports: r.Ports, From: peers})
+			resolved := networkingv1.NetworkPolicyIngressRule{Ports: r.Ports, From: peers}
+			if size += resolved.Size(); size > maxPolicyBytes {
+				return omit(tooLarge, maxPolicyBytes>>20)
+			}
+			out.Spec.Ingress = append(out.Spec.Ingress, resolved)
 		}
 	}
 	for _, r := range p.Spec.Egress {
-		out.Spec.Egress = append(out.Spec.Egress, egress(s, p.Namespace, r)...)
+		for resolved := range egress(s, p.Namespace, r) {
+			if size += resolved.Size(); size > maxPolicyBytes {
+				return omit(tooLarge, maxPolicyBytes>>20)
+			}
+			out.Spec.Egress = append(out.Spec.Egress, resolved)
+		}
 	}
 	return out
+}
+
+// selectors counts a policy's selectors and named ports. In egress rules, each named port is looked up in each peer.
+func selectors(p *networkingv1.NetworkPolicy) (n int) {
+	count := func(peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) (selecting, named int) {
+		for _, peer := range peers {
+			if peer.IPBlock == nil {
+				selecting++
+			}
+		}
+		for _, port := range ports {
+			if byName(port) {
+				named++
+			}
+		}
+		return selecting, named
+	}
+	for _, r := range p.Spec.Ingress {
+		selecting, named := count(r.From, r.Ports)
+		n += selecting + named
+	}
+	for _, r := range p.Spec.Egress {
+		selecting, named := count(r.To, r.Ports)
+		n += selecting + named*max(selecting, 1)
+	}
+	return n
 }
 
 // peerAddresses resolves peers to IP blocks, and reports whether the rule matches any address. An empty list of
@@ -85,61 +141,65 @@ func blocks(addresses map[string]bool) []networkingv1.NetworkPolicyPeer {
 
 // egress resolves an egress rule. A named port can have a different number in each pod, so each number gets its own
 // rule, with the pods that use that number.
-func egress(s *store.Snapshot, namespace string, r networkingv1.NetworkPolicyEgressRule) []networkingv1.NetworkPolicyEgressRule {
-	var out []networkingv1.NetworkPolicyEgressRule
-	var numbered, named []networkingv1.NetworkPolicyPort
-	for _, port := range r.Ports {
-		if byName(port) {
-			named = append(named, port)
-		} else {
-			numbered = append(numbered, port)
-		}
-	}
-	if len(numbered) > 0 || len(r.Ports) == 0 {
-		if peers, ok := peerAddresses(s, namespace, r.To); ok {
-			out = append(out, networkingv1.NetworkPolicyEgressRule{Ports: numbered, To: peers})
-		}
-	}
-	for _, port := range named {
-		by := map[int32]map[string]bool{}
-		to := r.To
-		if len(to) == 0 {
-			to = []networkingv1.NetworkPolicyPeer{{NamespaceSelector: &metav1.LabelSelector{}}}
-		}
-		for _, peer := range to {
-			if peer.IPBlock != nil {
-				continue // only pods have named ports
+func egress(s *store.Snapshot, namespace string, r networkingv1.NetworkPolicyEgressRule) iter.Seq[networkingv1.NetworkPolicyEgressRule] {
+	return func(yield func(networkingv1.NetworkPolicyEgressRule) bool) {
+		if numbered := slices.DeleteFunc(slices.Clone(r.Ports), byName); len(numbered) > 0 || len(r.Ports) == 0 {
+			peers, ok := peerAddresses(s, namespace, r.To)
+			if ok && !yield(networkingv1.NetworkPolicyEgressRule{Ports: numbered, To: peers}) {
+				return
 			}
-			for rec := range peerPods(s, namespace, peer) {
-				pod, err := store.Decode[*corev1.Pod](s, rec)
-				if err != nil {
-					continue
-				}
-				for _, n := range podspec.PortNumbers(&pod.Spec, port.Port.StrVal, ptr.Deref(port.Protocol, corev1.ProtocolTCP)) {
-					if by[n] == nil {
-						by[n] = map[string]bool{}
-					}
-					addAddresses(by[n], rec)
+		}
+		for _, port := range r.Ports {
+			if !byName(port) {
+				continue
+			}
+			by := addressesByNumber(s, namespace, r.To, port)
+			for _, n := range slices.Sorted(maps.Keys(by)) {
+				ports := []networkingv1.NetworkPolicyPort{{Protocol: port.Protocol, Port: ptr.To(intstr.FromInt32(n))}}
+				if !yield(networkingv1.NetworkPolicyEgressRule{Ports: ports, To: blocks(by[n])}) {
+					return
 				}
 			}
 		}
-		for _, n := range slices.Sorted(maps.Keys(by)) {
-			number := intstr.FromInt32(n)
-			out = append(out, networkingv1.NetworkPolicyEgressRule{
-				Ports: []networkingv1.NetworkPolicyPort{{Protocol: port.Protocol, Port: &number}}, To: blocks(by[n]),
-			})
+	}
+}
+
+// addressesByNumber returns the addresses of the peers that have a named port, by the port's number.
+func addressesByNumber(
+	s *store.Snapshot, namespace string, to []networkingv1.NetworkPolicyPeer, port networkingv1.NetworkPolicyPort,
+) map[int32]map[string]bool {
+	by := map[int32]map[string]bool{}
+	if len(to) == 0 {
+		to = []networkingv1.NetworkPolicyPeer{{NamespaceSelector: &metav1.LabelSelector{}}}
+	}
+	for _, peer := range to {
+		if peer.IPBlock != nil {
+			continue // only pods have named ports
+		}
+		for rec := range peerPods(s, namespace, peer) {
+			pod, err := store.Decode[*corev1.Pod](s, rec)
+			if err != nil {
+				continue
+			}
+			for _, n := range podspec.PortNumbers(&pod.Spec, port.Port.StrVal, ptr.Deref(port.Protocol, corev1.ProtocolTCP)) {
+				if by[n] == nil {
+					by[n] = map[string]bool{}
+				}
+				addAddresses(by[n], rec)
+			}
 		}
 	}
-	return out
+	return by
 }
 
 // peerPods returns the pods that a peer's selectors match. It skips host-network pods, which have no address of
 // their own.
 func peerPods(s *store.Snapshot, namespace string, peer networkingv1.NetworkPolicyPeer) iter.Seq[*api.Record] {
 	return func(yield func(*api.Record) bool) {
+		selected := matcher(peer.PodSelector)
 		for _, ns := range peerNamespaces(s, namespace, peer) {
 			for r := range s.Scan("pods", ns, api.Key{}) {
-				if hasAddress(r) && matches(peer.PodSelector, r) && !yield(r) {
+				if hasAddress(r) && selected(r) && !yield(r) {
 					return
 				}
 			}
@@ -157,30 +217,31 @@ func peerNamespaces(s *store.Snapshot, namespace string, peer networkingv1.Netwo
 		return []string{namespace}
 	}
 	var out []string
+	selected := matcher(peer.NamespaceSelector)
 	for r := range s.Scan("namespaces", "", api.Key{}) {
-		if matches(peer.NamespaceSelector, r) {
+		if selected(r) {
 			out = append(out, r.Name)
 		}
 	}
 	return out
 }
 
-// matches reports whether a selector selects a record. A missing selector selects all.
-func matches(selector *metav1.LabelSelector, r *api.Record) bool {
-	if selector == nil {
-		return true
-	}
-	parsed, err := metav1.LabelSelectorAsSelector(selector)
-	return err == nil && parsed.Matches(labels.Set(r.Index.Labels))
+// matcher returns a function that reports whether a selector selects a record. A missing selector selects all.
+func matcher(selector *metav1.LabelSelector) func(*api.Record) bool {
+	parsed, err := metav1.LabelSelectorAsSelector(cmp.Or(selector, &metav1.LabelSelector{}))
+	return func(r *api.Record) bool { return err == nil && parsed.Matches(labels.Set(r.Index.Labels)) }
 }
 
 // policySelects reports whether a policy applies to a pod.
 func policySelects(p *networkingv1.NetworkPolicy, pod *api.Record) bool {
-	return p.Namespace == pod.Namespace && pod.Index.Fields["spec.hostNetwork"] != "true" && matches(&p.Spec.PodSelector, pod)
+	return p.Namespace == pod.Namespace && pod.Index.Fields["spec.hostNetwork"] != "true" && matcher(&p.Spec.PodSelector)(pod)
 }
 
 // concernsPolicy reports whether a change of a pod or namespace can change the addresses in a policy.
 func concernsPolicy(s *store.Snapshot, p *networkingv1.NetworkPolicy, e store.Event) bool {
+	if selectors(p) > maxSelectors {
+		return false
+	}
 	if e.Key().Resource == "namespaces" {
 		return e.Old == nil || e.New == nil || !maps.Equal(e.Old.Index.Labels, e.New.Index.Labels)
 	}
@@ -191,7 +252,7 @@ func concernsPolicy(s *store.Snapshot, p *networkingv1.NetworkPolicy, e store.Ev
 	selected := func(peers []networkingv1.NetworkPolicyPeer) bool {
 		return slices.ContainsFunc(peers, func(peer networkingv1.NetworkPolicyPeer) bool {
 			return peer.IPBlock == nil && slices.Contains(peerNamespaces(s, p.Namespace, peer), e.Key().Namespace) &&
-				(e.Old != nil && matches(peer.PodSelector, e.Old) || e.New != nil && matches(peer.PodSelector, e.New))
+				(e.Old != nil && matcher(peer.PodSelector)(e.Old) || e.New != nil && matcher(peer.PodSelector)(e.New))
 		})
 	}
 	return slices.ContainsFunc(p.Spec.Ingress, func(r networkingv1.NetworkPolicyIngressRule) bool { return selected(r.From) }) ||

@@ -2,11 +2,14 @@ package dispatch
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -108,4 +111,58 @@ func peersText(p *networkingv1.NetworkPolicy) string {
 		out += fmt.Sprint(" out ", r.Ports[0].Port, " ", list(r.To))
 	}
 	return out
+}
+
+// TestLargePolicy checks that a policy that is too large for a session still isolates its pods, and says why it has no rules.
+func TestLargePolicy(t *testing.T) {
+	c := newTracked(t)
+	c.put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "a"}})
+	for i := range 300 {
+		c.put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: fmt.Sprint("p", i)},
+			Spec: corev1.PodSpec{NodeName: "n1"}, Status: corev1.PodStatus{PodIP: fmt.Sprintf("10.244.%d.%d", i/200, i%200)}})
+	}
+	all := []networkingv1.NetworkPolicyPeer{{NamespaceSelector: &metav1.LabelSelector{}}}
+	for _, tt := range []struct {
+		ingress, egress int
+		omitted         string
+	}{{40_000, 0, "1000 selectors"}, {1000, 0, "4 MiB"}, {0, 1000, "4 MiB"}, {10, 10, ""}} {
+		p := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "wide"}, Spec: networkingv1.NetworkPolicySpec{
+			PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress},
+			Ingress:     slices.Repeat([]networkingv1.NetworkPolicyIngressRule{{From: all}}, tt.ingress),
+			Egress:      slices.Repeat([]networkingv1.NetworkPolicyEgressRule{{To: all}}, tt.egress),
+		}}
+		obj, err := assignment.Decode(c.tracker.messages(1, false, c.put(p))[0].GetPut()[0].GetObject())
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := obj.(*networkingv1.NetworkPolicy)
+		why, rules := got.Annotations[assignment.RulesOmitted], len(got.Spec.Ingress)+len(got.Spec.Egress)
+		if !strings.Contains(why, tt.omitted) || (why != "") != (tt.omitted != "") || (rules == 0) != (why != "") ||
+			len(got.Spec.PolicyTypes) != 2 {
+			t.Errorf("%+v: the node gets %d rules for %v, and %q", tt, rules, got.Spec.PolicyTypes, why)
+		}
+	}
+}
+
+// TestMessagesAreBounded checks that a large object has a message of its own, and that removals are split too.
+func TestMessagesAreBounded(t *testing.T) {
+	c := newTracked(t)
+	var d diff
+	for _, size := range []int{maxDelta - 1000, maxDelta + 1000} {
+		c.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "m"},
+			Data: map[string]string{"k": strings.Repeat("x", size)}})
+		r, _ := c.snapshot().Get(api.Key{Resource: "configmaps", Namespace: "a", Name: "m"})
+		d.put = append(d.put, r)
+	}
+	d.remove = slices.Repeat([]*api.Record{{Key: api.Key{Resource: "configmaps", Name: strings.Repeat("x", 250)}}}, 10_000)
+	list, count := c.tracker.messages(1, false, d), 0
+	for i, m := range list {
+		n := len(m.GetPut()) + len(m.GetRemove())
+		if count += n; n > 1 && proto.Size(m) > maxDelta || m.GetMore() != (i < len(list)-1) {
+			t.Errorf("message %d has %d changes in %d bytes, more: %v", i, n, proto.Size(m), m.GetMore())
+		}
+	}
+	if count != len(d.put)+len(d.remove) {
+		t.Errorf("the messages have %d changes", count)
+	}
 }

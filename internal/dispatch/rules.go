@@ -30,6 +30,8 @@ const (
 // rules records which endpoint slices a node has applied. It outlives the node's session, since the
 // rules stay in place while noded restarts.
 type rules struct {
+	lag lag
+
 	mu    sync.Mutex
 	heard time.Time // when the node's last message arrived
 	// seen is the revision up to which the node's assignment was sent. sent is the revision of the
@@ -63,6 +65,7 @@ func (r *rules) update(change func()) {
 
 // begin starts a new session, whose assignment is sent from the beginning.
 func (r *rules) begin() {
+	r.lag.hello()
 	r.update(func() { r.heard, r.seen, r.sent, r.applied = time.Now(), 0, 0, 0 })
 }
 

@@ -266,7 +266,9 @@ func (se *session) follow(ctx context.Context) error {
 		return err
 	}
 	t, from := newTracker(se.node, &se.s.encoder), first.Revision()
+	se.rules.lag.compute()
 	all := t.full(first)
+	se.rules.lag.computed(from, false)
 	if err := se.deltas(ctx, t.messages(from, true, all)); err != nil {
 		return err
 	}
@@ -280,8 +282,11 @@ func (se *session) follow(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		se.rules.lag.compute()
 		d := t.delta(snap, events)
-		if len(d.put)+len(d.remove) > 0 {
+		empty := len(d.put)+len(d.remove) == 0
+		se.rules.lag.computed(upTo, empty)
+		if !empty {
 			if err := se.deltas(ctx, t.messages(upTo, false, d)); err != nil {
 				return err
 			}
@@ -327,6 +332,7 @@ func (se *session) handle(ctx context.Context, m *wherryv1.SessionRequest) error
 	switch m := m.GetMessage().(type) {
 	case *wherryv1.SessionRequest_Heartbeat:
 		se.s.recordHeartbeat(se.node)
+		se.rules.lag.heartbeat(m.Heartbeat.GetApplied(), m.Heartbeat.GetProblem())
 		se.rules.update(func() { se.rules.heard = time.Now() })
 		return se.push(ctx, &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_HeartbeatAck{HeartbeatAck: &wherryv1.HeartbeatAck{
 			Ca: se.changedCAs(), RemovedMembers: se.changedRemoved(), TokenKey: se.tokenKey(),

@@ -521,3 +521,20 @@ func TestStreamThatIsNeverOpened(t *testing.T) {
 		t.Errorf("a late stream: %v", err)
 	}
 }
+
+// TestHeartbeatsReportLag checks that a node is behind until a heartbeat confirms the revision that the session has sent.
+func TestHeartbeatsReportLag(t *testing.T) {
+	m := newMember(t, n1())
+	m.write(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "demo"}})
+	s := m.welcomed()
+	revision := m.next(s).GetDelta().GetRevision()
+	for _, h := range []*wherryv1.Heartbeat{{Problem: "refused"}, {Applied: revision}} {
+		if err := s.Send(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: h}}); err != nil {
+			t.Fatal(err)
+		}
+		m.next(s)
+		if d, cause, known := m.nodes.Lag("n1"); (d == 0) != (h.GetApplied() > 0) || cause != h.GetProblem() || known != (d == 0) {
+			t.Errorf("after %v: lag %v, %q, known: %v", h, d, cause, known)
+		}
+	}
+}

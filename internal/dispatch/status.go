@@ -194,7 +194,7 @@ func (r *reports) store(ctx context.Context, m *wherryv1.PodStatus) bool {
 	log := r.se.s.cfg.Log.With("node", r.se.node, "pod", m.GetNamespace()+"/"+m.GetName(), "err", err)
 	switch {
 	case err == nil, errors.Is(err, apierr.ErrNotFound):
-	case errors.Is(err, apierr.ErrInvalid):
+	case isRejection(err):
 		log.Warn("pod status rejected")
 	default:
 		if ctx.Err() == nil {
@@ -209,6 +209,11 @@ func (r *reports) store(ctx context.Context, m *wherryv1.PodStatus) bool {
 	return true
 }
 
+// isRejection reports whether an error says that a status can never be stored.
+func isRejection(err error) bool {
+	return errors.Is(err, apierr.ErrInvalid) || errors.Is(err, apierr.ErrTooLarge)
+}
+
 // write stores a status. If nothing of the pod is left on the node, it also deletes the object,
 // even if the status is invalid.
 func (r *reports) write(ctx context.Context, m *wherryv1.PodStatus) error {
@@ -218,7 +223,7 @@ func (r *reports) write(ctx context.Context, m *wherryv1.PodStatus) error {
 			return apierr.New(apierr.ErrInvalid, "pod_status.status: %v", err)
 		}
 		err := r.se.writer.ReportPod(ctx, m.GetNamespace(), m.GetName(), m.GetUid(), st)
-		if err != nil && (!m.GetTerminated() || !errors.Is(err, apierr.ErrInvalid)) {
+		if err != nil && (!m.GetTerminated() || !isRejection(err)) {
 			return err
 		}
 	}

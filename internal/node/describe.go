@@ -25,6 +25,8 @@ const (
 	reservedMemory = 100 << 20
 	// maxImages limits how many images the status lists.
 	maxImages = 50
+	// maxPorts limits how many ports in use the node reports. The API refuses a Node with more than 256 KiB of annotations.
+	maxPorts = 10_000
 	// statusEvery is how often the node checks its own status; it reports only changes.
 	statusEvery = 10 * time.Second
 )
@@ -99,7 +101,7 @@ func (n *Node) annotations() map[string]string {
 	for _, p := range n.parts.Proxy.PortsInUse() {
 		ports = append(ports, p.String())
 	}
-	out := map[string]string{assignment.PortsInUse: strings.Join(ports, ",")}
+	out := map[string]string{assignment.PortsInUse: strings.Join(ports[:min(len(ports), maxPorts)], ",")}
 	if n.parts.MACs != nil {
 		if macs, err := n.parts.MACs(n.cfg.Addresses); err != nil {
 			n.log.Warn("read the node's MAC addresses failed", "err", err)

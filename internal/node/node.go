@@ -159,6 +159,7 @@ func New(cfg Config, parts Parts) *Node {
 		Node: cfg.Name, BootID: bootID(), Members: cfg.Members, Seeds: cfg.Seeds, Dial: parts.Dial,
 		Adopt: parts.Adopt, Removed: parts.Removed, Refused: parts.Refused, Describe: n.describe, Handler: n, Log: parts.Log,
 		TokenKey: func(id string) { n.tokens.signedBy(id) },
+		Applied:  func() (uint64, string) { return n.Net.Applied() },
 	})
 	n.events = events.New(n.Link, nil, "kubelet", cfg.Name, parts.Log)
 	n.tokens = newTokens(n.Link.RequestToken, parts.Tokens)
@@ -305,6 +306,10 @@ func (n *Node) report(pod *corev1.Pod, status *corev1.PodStatus, terminated bool
 	}
 	n.mu.Unlock()
 	n.Storage.PodChanged(pod, terminated)
+	if status.Size() > nodelink.MaxStatus {
+		n.events.Event(pod, corev1.EventTypeWarning, "StatusTooLarge",
+			"The status of the containers is too large to be reported; use fewer containers and shorter image names")
+	}
 	if err := n.Link.Report(pod, status, terminated); err != nil {
 		n.log.Error("report pod status failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}

@@ -504,8 +504,13 @@ func (x *Hello) GetLevel() uint32 {
 
 // Heartbeat reports that the node is alive. It causes no write to the store.
 type Heartbeat struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Sequence      uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// The revision up to which the node has applied its assignment; 0 while
+	// applying fails.
+	Applied uint64 `protobuf:"varint,2,opt,name=applied,proto3" json:"applied,omitempty"`
+	// Why applying fails, if it does.
+	Problem       string `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -545,6 +550,20 @@ func (x *Heartbeat) GetSequence() uint64 {
 		return x.Sequence
 	}
 	return 0
+}
+
+func (x *Heartbeat) GetApplied() uint64 {
+	if x != nil {
+		return x.Applied
+	}
+	return 0
+}
+
+func (x *Heartbeat) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
 }
 
 // PodStatus is the newest status of one pod. The node repeats it until it is
@@ -2428,9 +2447,11 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\aboot_id\x18\x04 \x01(\tR\x06bootId\x12\x1a\n" +
 	"\brevision\x18\x05 \x01(\x04R\brevision\x128\n" +
 	"\fregistration\x18\x06 \x01(\v2\x14.google.protobuf.AnyR\fregistration\x12\x14\n" +
-	"\x05level\x18\a \x01(\rR\x05level\"'\n" +
+	"\x05level\x18\a \x01(\rR\x05level\"[\n" +
 	"\tHeartbeat\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\"\xb9\x01\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x18\n" +
+	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x18\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\"\xb9\x01\n" +
 	"\tPodStatus\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +

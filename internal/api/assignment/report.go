@@ -7,3 +7,7 @@ const PortsInUse = "wherry.dev/ports-in-use"
 // MACAddresses is the Node annotation that lists the node's MAC addresses, separated by commas. The other nodes on its
 // segment accept packets for pods and cluster IPs only from them.
 const MACAddresses = "wherry.dev/mac-addresses"
+
+// RulesOmitted is the annotation of a NetworkPolicy that is too large for an assignment. The node gets the policy without
+// rules, so that it allows nothing. The value says why.
+const RulesOmitted = "wherry.dev/rules-omitted"

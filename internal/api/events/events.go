@@ -57,8 +57,8 @@ type bucket struct {
 	since time.Time
 }
 
-// New returns a Recorder. Events are stored only while Run is running. If all objects are of core/v1, catalog may be
-// nil: noded thus does not link the table of kinds.
+// New returns a Recorder. Events are stored only while Run is running. catalog may be nil if all objects outside core/v1
+// have their apiVersion set: noded thus does not link the table of kinds.
 func New(sink Sink, catalog api.Catalog, component, host string, log *slog.Logger) *Recorder {
 	return &Recorder{
 		batch: newBatch(sink, log), catalog: catalog, component: component, host: host,
@@ -136,7 +136,8 @@ func (r *Recorder) fresh(ref corev1.ObjectReference, eventType, reason, message 
 func (r *Recorder) reference(o api.Object) corev1.ObjectReference {
 	ref := corev1.ObjectReference{Namespace: o.GetNamespace(), Name: o.GetName(), UID: o.GetUID(), ResourceVersion: o.GetResourceVersion()}
 	if r.catalog == nil {
-		ref.APIVersion, ref.Kind = "v1", reflect.TypeOf(o).Elem().Name()
+		ref.APIVersion, ref.Kind = cmp.Or(o.GetObjectKind().GroupVersionKind().GroupVersion().String(), "v1"),
+			reflect.TypeOf(o).Elem().Name()
 	} else if k, ok := r.catalog.Kinds().Of(o); ok {
 		ref.APIVersion, ref.Kind = k.APIVersion(), k.Kind
 	}

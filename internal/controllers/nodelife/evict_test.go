@@ -28,12 +28,27 @@ type world struct {
 	admin *apiserver.Direct
 	begun time.Time
 
-	mu  sync.Mutex
-	off map[string]time.Time // since when a node has been off
+	mu      sync.Mutex
+	off     map[string]time.Time // since when a node has been off
+	behind  time.Time            // since when the nodes have been behind their assignments, or zero
+	reasons []string
 }
 
-// Event ignores Events.
-func (w *world) Event(api.Object, string, string, string) {}
+// Event records the reason of an Event.
+func (w *world) Event(_ api.Object, _, reason, _ string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.reasons = append(w.reasons, reason)
+}
+
+func (w *world) lag(string) (time.Duration, string, bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.behind.IsZero() {
+		return 0, "", true
+	}
+	return time.Since(w.behind), "the kernel refuses", true
+}
 
 func (w *world) lastSeen(node string) time.Time {
 	w.mu.Lock()
@@ -53,7 +68,7 @@ func inWorld(t *testing.T, zones []string, test func(w *world)) {
 		w.admin = server.As(testcluster.Admin)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
-		c := New(server.As(Identity.User), w, w.lastSeen)
+		c := New(server.As(Identity.User), w, w.lastSeen, w.lag)
 		go func() { done <- c.Run(ctx, w.st, slog.New(slog.DiscardHandler)) }()
 		for i, zone := range zones {
 			name := fmt.Sprint("n", i)
@@ -269,4 +284,37 @@ func TestPause(t *testing.T) {
 			t.Errorf("%d of %d nodes are down: %v, want %v", tt.down, tt.total, got, tt.want)
 		}
 	}
+}
+
+// TestStaleNode checks that a node that does not keep up with its assignment gets no new pods, and keeps its running pods.
+func TestStaleNode(t *testing.T) {
+	inWorld(t, []string{"a"}, func(w *world) {
+		step := func(behind time.Time, wait time.Duration, want string) {
+			w.mu.Lock()
+			w.behind = behind
+			w.mu.Unlock()
+			time.Sleep(wait)
+			synctest.Wait()
+			n := w.node("n0")
+			pod, err := store.Get[*corev1.Pod](w.st.Mem().Snapshot(), api.Key{Resource: "pods", Namespace: "default", Name: "n0"})
+			w.do(nil, err)
+			if pod.DeletionTimestamp != nil || pod.Status.Conditions[0].Status != corev1.ConditionTrue {
+				w.t.Errorf("the pod is deleted or not ready: %v", pod)
+			}
+			var conditions []string
+			for _, c := range n.Status.Conditions {
+				conditions = append(conditions, fmt.Sprint(c.Type, "=", c.Status))
+			}
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			if got := fmt.Sprint(conditions, w.reasons, " ", text(n.Spec.Taints)); got != want {
+				w.t.Errorf("after %v: %s, want %s", time.Since(w.begun), got, want)
+			}
+		}
+		const stale = "[Ready=True AssignmentStale=True] [AssignmentStale] wherry.dev/assignment-stale:NoSchedule"
+		step(w.begun, staleAfter-time.Second, "[Ready=True] [] ")
+		step(w.begun, 2*time.Second, stale)
+		step(w.begun, time.Hour, stale)
+		step(time.Time{}, 2*recheckStale, "[Ready=True AssignmentStale=False] [AssignmentStale AssignmentApplied] ")
+	})
 }

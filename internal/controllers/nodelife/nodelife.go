@@ -1,6 +1,6 @@
 // Package nodelife monitors the health of nodes. It sets the conditions of a
-// node without heartbeats to Unknown, taints nodes that are not ready, marks the
-// pods of unreachable nodes as not ready, and evicts pods when their tolerations
+// node without heartbeats to Unknown, taints nodes that are not ready or do not keep up with their assignment,
+// marks the pods of unreachable nodes as not ready, and evicts pods when their tolerations
 // end.
 //
 // https://kubernetes.io/docs/concepts/architecture/nodes/
@@ -40,13 +40,14 @@ type controller struct {
 	write  reconcile.Writer
 	events reconcile.Recorder
 	seen   func(node string) time.Time
+	lag    Lag
 	zones  zones
 }
 
 // New returns the controller. lastSeen returns when this leader last received a
 // heartbeat from a node or, before the first heartbeat, when it became leader.
-func New(w reconcile.Writer, events reconcile.Recorder, lastSeen func(node string) time.Time) reconcile.Controller {
-	c := &controller{write: w, events: events, seen: lastSeen, zones: zones{seen: lastSeen}}
+func New(w reconcile.Writer, events reconcile.Recorder, lastSeen func(node string) time.Time, lag Lag) reconcile.Controller {
+	c := &controller{write: w, events: events, seen: lastSeen, lag: lag, zones: zones{seen: lastSeen}}
 	return reconcile.Controller{
 		Name: Identity.Name, Workers: 4, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{{Resource: "nodes"},
@@ -95,6 +96,11 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 			return time.Millisecond, nil // continue from the written state
 		}
 	}
+	written, next, err := c.updateStale(ctx, node, now)
+	if written || err != nil {
+		return time.Millisecond, err
+	}
+	requeueAfter = min(requeueAfter, next)
 	ready := condition(node, corev1.NodeReady)
 	bad := ready != nil && ready.Status != corev1.ConditionTrue
 	want := taints(node, now, bad && c.zones.mayEvict(node, now, grace))
@@ -163,7 +169,7 @@ func taints(n *corev1.Node, now time.Time, evict bool) []corev1.Taint {
 	ours := map[string]bool{
 		corev1.TaintNodeNotReady: true, corev1.TaintNodeUnreachable: true, corev1.TaintNodeUnschedulable: true,
 		corev1.TaintNodeMemoryPressure: true, corev1.TaintNodeDiskPressure: true, corev1.TaintNodePIDPressure: true,
-		corev1.TaintNodeNetworkUnavailable: true,
+		corev1.TaintNodeNetworkUnavailable: true, taintStale: true,
 	}
 	for _, t := range n.Spec.Taints {
 		if ours[t.Key] {
@@ -202,6 +208,7 @@ func taints(n *corev1.Node, now time.Time, evict bool) []corev1.Taint {
 	for t, key := range map[corev1.NodeConditionType]string{
 		corev1.NodeMemoryPressure: corev1.TaintNodeMemoryPressure, corev1.NodeDiskPressure: corev1.TaintNodeDiskPressure,
 		corev1.NodePIDPressure: corev1.TaintNodePIDPressure, corev1.NodeNetworkUnavailable: corev1.TaintNodeNetworkUnavailable,
+		conditionStale: taintStale,
 	} {
 		if c := condition(n, t); c != nil && c.Status == corev1.ConditionTrue {
 			add(key, corev1.TaintEffectNoSchedule)

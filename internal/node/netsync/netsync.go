@@ -42,6 +42,7 @@ type Proxy interface {
 	PortsInUse() []svcproxy.PortInUse
 	Routes(ctx context.Context) ([]svcproxy.Route, error)
 	ForgetPods(ended []netip.Addr) error
+	ForgetClients(ctx context.Context, addresses []netip.Addr) error
 }
 
 // Announcer holds the addresses of load balancers on the local network.
@@ -53,6 +54,7 @@ type Announcer interface {
 // Policies manages the rules of network policies.
 type Policies interface {
 	Apply(ctx context.Context, cfg netpolicy.Config) error
+	Closed() map[netpolicy.Object]string
 	Watch(ctx context.Context, changed func()) error
 }
 
@@ -98,7 +100,8 @@ const repairEvery = 30 * time.Second
 
 // Syncer maintains the network of one node. Its methods may be called concurrently, and before Run.
 type Syncer struct {
-	cfg Config
+	cfg      Config
+	progress progress
 
 	// applying is held while network policies are applied. It is acquired before mu.
 	applying   sync.Mutex
@@ -112,6 +115,7 @@ type Syncer struct {
 	removed   bool // the node was removed from the cluster
 	members   []string
 	addresses map[string][]netip.Addr // of the attached pods, by UID
+	unchecked []netip.Addr            // of the pods that were attached since the policies were last applied
 	dns       *dns.Server             // nil while it is not running
 
 	netChanged, proxyChanged, policiesChanged, podsEnded wake.Signal
@@ -209,6 +213,7 @@ func (s *Syncer) Apply(u nodelink.Update, local func(*corev1.Pod) *corev1.Pod) b
 			c.Add(s.view.Put(o))
 		}
 	}
+	s.progress.update(u.Revision, c)
 	if c.Network {
 		s.netChanged.Send()
 	}

@@ -20,11 +20,14 @@ func (s *Syncer) syncNetwork(ctx context.Context) {
 			Addresses: s.cfg.Addresses, Masquerade: true, ClusterCIDRs: prefixes(s.cluster.PodCIDR),
 			ServiceCIDRs: s.serviceRangesLocked(), LocalAddresses: s.dnsAddressesLocked(),
 		})
+		revision := s.revision
 		s.mu.Unlock()
 		if !ok {
+			s.progress.tried(&s.progress.network, revision, nil)
 			continue
 		}
-		if err := s.cfg.Network.Apply(ctx, cfg); err != nil {
+		err := s.cfg.Network.Apply(ctx, cfg)
+		if s.progress.tried(&s.progress.network, revision, err); err != nil {
 			s.cfg.Log.Error("apply pod network failed", "err", err)
 			s.netChanged.Retry()
 			continue

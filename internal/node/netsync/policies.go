@@ -13,24 +13,46 @@ import (
 )
 
 // Attach connects a pod to the pod network. When it succeeds, the network policies of all updates so far are in force for
-// the pod, so no container ever runs without its policies.
+// the pod, so no container ever runs without its policies. A pod that no policy selects does not depend on the policies.
 func (s *Syncer) Attach(ctx context.Context, cfg network.PodConfig) (network.Pod, error) {
 	p, err := s.cfg.Network.Attach(ctx, cfg)
 	if err != nil {
 		return p, err
 	}
 	s.mu.Lock()
+	if !slices.Equal(s.addresses[p.ID], p.Addresses) {
+		s.unchecked = append(s.unchecked, p.Addresses...)
+	}
 	// The address may still be listed for its previous pod, because Detach frees it before deleting the entry.
 	maps.DeleteFunc(s.addresses, func(_ string, list []netip.Addr) bool {
 		return slices.ContainsFunc(list, func(a netip.Addr) bool { return slices.Contains(p.Addresses, a) })
 	})
 	s.addresses[p.ID] = p.Addresses
 	s.mu.Unlock()
-	return p, s.applyPolicies(ctx)
+	err = s.applyPolicies(ctx)
+	if err != nil || len(s.cfg.Policies.Closed()) > 0 {
+		s.policiesChanged.Send() // to retry and report
+	}
+	if err != nil && !s.isRestricted(p.Addresses) {
+		return p, nil
+	}
+	return p, err
+}
+
+func (s *Syncer) isRestricted(addresses []netip.Addr) bool {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	return slices.ContainsFunc(s.restricted, func(p netpolicy.Pod) bool { return slices.Contains(addresses, p.Address) })
 }
 
 // Detach disconnects a pod from the pod network.
 func (s *Syncer) Detach(ctx context.Context, id string) error {
+	s.mu.Lock()
+	addresses := s.addresses[id]
+	s.mu.Unlock()
+	if err := s.cfg.Proxy.ForgetClients(ctx, addresses); err != nil {
+		s.cfg.Log.Warn("delete session affinities of a pod failed", "pod", id, "err", err)
+	}
 	if err := s.cfg.Network.Detach(ctx, id); err != nil {
 		return err
 	}
@@ -47,14 +69,22 @@ func (s *Syncer) applyPolicies(ctx context.Context) error {
 	s.applying.Lock() // an older state must not replace a newer one
 	defer s.applying.Unlock()
 	s.mu.Lock()
-	cfg, known := s.view.Policies(s.addresses), s.revision > 0
+	cfg, revision := s.view.Policies(s.addresses), s.revision
 	cfg.Pods = append(cfg.Pods, s.isolateDeletedLocked()...)
+	cfg.Attached = slices.Clone(s.unchecked)
 	s.mu.Unlock()
-	if !known {
+	if revision == 0 {
 		return nil
 	}
 	s.restricted = cfg.Pods
-	return s.cfg.Policies.Apply(ctx, cfg)
+	err := s.cfg.Policies.Apply(ctx, cfg)
+	if s.progress.tried(&s.progress.policies, revision, err); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unchecked = s.unchecked[len(cfg.Attached):]
+	return nil
 }
 
 // isolateDeletedLocked returns deny-all rules for pods that were force-deleted but are still attached. The node no longer
@@ -76,10 +106,34 @@ func (s *Syncer) isolateDeletedLocked() (out []netpolicy.Pod) {
 
 // syncPolicies applies changes of network policies, and retries after errors.
 func (s *Syncer) syncPolicies(ctx context.Context) {
+	var before reported
 	for tick := time.Tick(repairEvery); wake.Wait(ctx, s.policiesChanged, tick); {
 		if err := s.applyPolicies(ctx); err != nil {
 			s.cfg.Log.Error("apply network policies failed", "err", err)
 			s.policiesChanged.Retry()
 		}
+		before = s.report(before, s.policyProblems())
 	}
+}
+
+// policyProblems returns the policies and source ranges that allow nothing because they could not be applied.
+func (s *Syncer) policyProblems() (out []problem) {
+	policy := func(name, why string) {
+		out = append(out, problem{"networkpolicies.networking.k8s.io", name, "NetworkPolicyNotApplied",
+			"NetworkPolicy " + name + " isolates its pods but allows no connections: " + why})
+	}
+	for o, why := range s.cfg.Policies.Closed() {
+		if o.Balancer {
+			out = append(out, problem{"services", o.Name, "ServiceRulesIncomplete",
+				"the load balancer accepts no clients, because its source ranges cannot be applied: " + why})
+		} else {
+			policy(o.Name, why)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, why := range s.view.OversizedPolicies() {
+		policy(name.String(), why)
+	}
+	return out
 }

@@ -37,6 +37,8 @@ func (a *applied) Apply(_ context.Context, cfg netpolicy.Config) error {
 	return nil
 }
 
+func (a *applied) Closed() map[netpolicy.Object]string { return nil }
+
 func unchanged(p *corev1.Pod) *corev1.Pod { return p }
 
 // TestPoliciesOfPods checks that a pod's policies are in force when Attach returns, that a pod does not inherit the

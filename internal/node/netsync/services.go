@@ -1,25 +1,23 @@
 package netsync
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
+	"github.com/wherry-project/wherry/internal/node/netview"
 )
 
 // syncProxy applies the service rules, and then reports the revision from which they were rendered.
 func (s *Syncer) syncProxy(ctx context.Context) {
-	reported := map[svcproxy.Problem]bool{}
+	var before reported
 	var inUse []svcproxy.PortInUse
 	for tick := time.Tick(repairEvery); wake.Wait(ctx, s.proxyChanged, tick); {
 		s.mu.Lock()
@@ -30,6 +28,7 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 		}
 		cfg := s.view.Proxy(local)
 		held := announce.Config{Node: s.cfg.Addresses, Addresses: s.view.Addresses()}
+		oversized := s.view.OversizedServices()
 		known, removed, revision := s.joined, s.removed, s.revision
 		s.mu.Unlock()
 		if !known {
@@ -42,7 +41,7 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 		} else {
 			err = s.cfg.Proxy.Apply(ctx, cfg)
 		}
-		if err != nil {
+		if s.progress.tried(&s.progress.proxy, revision, err); err != nil {
 			s.cfg.Log.Error("apply service rules failed", "err", err)
 			s.proxyChanged.Retry()
 			continue
@@ -52,7 +51,7 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 			s.cfg.Log.Error("announce load balancer addresses failed", "err", err)
 			s.proxyChanged.Retry()
 		}
-		reported = s.reportProblems(reported)
+		before = s.report(before, s.serviceProblems(oversized))
 		if now := s.cfg.Proxy.PortsInUse(); !slices.Equal(now, inUse) {
 			inUse = now
 			s.cfg.StatusChanged.Send()
@@ -108,29 +107,19 @@ func (s *Syncer) forgetPods(ctx context.Context) {
 	}
 }
 
-// reportProblems logs each problem of the service rules once, and records one Event as soon as the problem's service or
-// pod is known. reported is the previous result, which maps each logged problem to whether its Event was recorded.
-func (s *Syncer) reportProblems(reported map[svcproxy.Problem]bool) map[svcproxy.Problem]bool {
-	now := map[svcproxy.Problem]bool{}
+// serviceProblems returns the problems of the service rules.
+func (s *Syncer) serviceProblems(oversized map[netview.Name]string) (out []problem) {
+	for name, why := range oversized {
+		out = append(out, problem{"services", name.String(), "ServiceRulesIncomplete", why})
+	}
 	for _, p := range s.cfg.Proxy.Problems() {
-		done, logged := reported[p]
-		if now[p] = done; done {
-			continue
-		}
-		if !logged {
-			s.cfg.Log.Warn("service rules incomplete", "service", p.Service, "pod", p.Pod, "what", p.What)
-		}
-		ns, name, _ := strings.Cut(cmp.Or(p.Service, p.Pod), "/")
-		key, reason := api.Key{Resource: "services", Namespace: ns, Name: name}, "ServiceRulesIncomplete"
 		if p.Pod != "" {
-			key.Resource, reason = "pods", "HostPortNotServed"
-		}
-		if obj := s.cfg.Object(key); obj != nil {
-			s.cfg.Events.Event(obj, corev1.EventTypeWarning, reason, p.What)
-			now[p] = true
+			out = append(out, problem{"pods", p.Pod, "HostPortNotServed", p.What})
+		} else {
+			out = append(out, problem{"services", p.Service, "ServiceRulesIncomplete", p.What})
 		}
 	}
-	return now
+	return out
 }
 
 // ServiceReady reports whether a Service has a ready endpoint.

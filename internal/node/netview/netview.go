@@ -50,6 +50,7 @@ type View struct {
 	// rendered has the services that have rules. It is up to date except for outdated.
 	rendered svcproxy.Services
 	outdated map[Name]bool
+	oversize map[Name]bool // the services that are rendered without their endpoints
 	// peers and balancing are computed by Proxy. They are nil while they are outdated.
 	peers     []netip.Addr
 	balancing *balancing
@@ -78,7 +79,7 @@ func (v *View) Reset() {
 	v.slices, v.nodes = map[Name]map[string]*discoveryv1.EndpointSlice{}, map[string]*corev1.Node{}
 	v.policies, v.restricted = map[Name]*networkingv1.NetworkPolicy{}, map[Name]*corev1.Service{}
 	v.pods, v.rendered, v.outdated = map[Name]*corev1.Pod{}, svcproxy.Services{}, map[Name]bool{}
-	v.peers, v.balancing = nil, nil
+	v.peers, v.balancing, v.oversize = nil, nil, map[Name]bool{}
 	v.stale, v.spaces, v.clean = map[Name]bool{}, map[string]bool{}, false
 	v.balancers, v.ranges = map[Name]*corev1.Service{}, map[string][]netip.Prefix{}
 	v.settings = settings.Default()

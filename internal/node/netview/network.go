@@ -35,6 +35,18 @@ func (v *View) Network(base network.Config) (network.Config, bool) {
 		cfg.Peers = append(cfg.Peers, network.Peer{Name: name, Addresses: own, PodCIDRs: prefixes(n), MACs: macs(n)})
 	}
 	sort.Slice(cfg.Peers, func(i, j int) bool { return cfg.Peers[i].Name < cfg.Peers[j].Name })
+	// Two nodes with the same range would stop the pod network of all nodes. This node keeps its own ranges.
+	taken := map[netip.Prefix]bool{}
+	claim := func(r netip.Prefix) (was bool) {
+		was, taken[r] = taken[r], true
+		return was
+	}
+	for _, r := range cfg.PodCIDRs {
+		claim(r)
+	}
+	for i := range cfg.Peers {
+		cfg.Peers[i].PodCIDRs = slices.DeleteFunc(cfg.Peers[i].PodCIDRs, claim)
+	}
 	return cfg, len(cfg.PodCIDRs) > 0
 }
 

@@ -71,7 +71,9 @@ func (v *View) Policies(addresses map[string][]netip.Addr) netpolicy.Config {
 		cfg.Pods = append(cfg.Pods, *pods[n])
 	}
 	for _, n := range slices.SortedFunc(maps.Keys(v.restricted), compare) {
-		cfg.Balancers = append(cfg.Balancers, balancer(v.restricted[n]))
+		if s := v.restricted[n]; balancerPairs(s) <= maxPairs { // otherwise it has no endpoints
+			cfg.Balancers = append(cfg.Balancers, balancer(s))
+		}
 	}
 	return cfg
 }

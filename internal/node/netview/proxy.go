@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
@@ -43,6 +44,9 @@ func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
 // render brings rendered up to date.
 func (v *View) render() {
 	for n := range v.outdated {
+		if delete(v.oversize, n); v.services[n] != nil && v.oversized(v.services[n]) {
+			v.oversize[n] = true
+		}
 		if s := v.services[n]; s != nil && proxied(s) {
 			v.rendered = v.rendered.With(v.service(s))
 		} else {
@@ -136,10 +140,10 @@ func (v *View) service(s *corev1.Service) svcproxy.Service {
 		}
 		out.Affinity = time.Duration(seconds) * time.Second
 	}
-	parts := v.sortedSlices(Name{s.Namespace, s.Name})
+	parts := byPort(v.usableSlices(s))
 	assigned := assignedPorts(s)
 	for _, p := range s.Spec.Ports {
-		port := v.port(parts, p)
+		port := v.port(parts[portKey{p.Name, p.Protocol}], p)
 		port.Pending = len(assigned) > 0 && !assigned[corev1.PortStatus{Port: p.Port, Protocol: p.Protocol}]
 		out.Ports = append(out.Ports, port)
 	}
@@ -193,18 +197,14 @@ func balancerAddresses(s *corev1.Service) []netip.Addr {
 }
 
 // port returns a service port with its endpoints.
-func (v *View) port(parts []*discoveryv1.EndpointSlice, p corev1.ServicePort) svcproxy.Port {
+func (v *View) port(parts []slicePort, p corev1.ServicePort) svcproxy.Port {
 	var ready, serving []netip.AddrPort
 	near := hints{node: v.node}
 	if self := v.Self(); self != nil {
 		near.zone = self.Labels[corev1.LabelTopologyZone]
 	}
 	for _, s := range parts {
-		number, ok := slicePort(s, p)
-		if !ok || s.AddressType == discoveryv1.AddressTypeFQDN {
-			continue
-		}
-		for _, e := range s.Endpoints {
+		for _, e := range s.endpoints {
 			if len(e.Addresses) == 0 {
 				continue
 			}
@@ -212,7 +212,7 @@ func (v *View) port(parts []*discoveryv1.EndpointSlice, p corev1.ServicePort) sv
 			if err != nil {
 				continue
 			}
-			ap := netip.AddrPortFrom(a, number)
+			ap := netip.AddrPortFrom(a, s.number)
 			c := e.Conditions
 			switch {
 			case c.Ready == nil || *c.Ready:
@@ -235,21 +235,30 @@ func unique(list []netip.AddrPort) []netip.AddrPort {
 	return slices.Compact(list)
 }
 
-// slicePort returns the port number in a slice for a service port.
-func slicePort(s *discoveryv1.EndpointSlice, p corev1.ServicePort) (uint16, bool) {
-	for _, sp := range s.Ports {
-		name, proto := "", corev1.ProtocolTCP
-		if sp.Name != nil {
-			name = *sp.Name
-		}
-		if sp.Protocol != nil {
-			proto = *sp.Protocol
-		}
-		if name == p.Name && proto == p.Protocol && sp.Port != nil {
-			return uint16(*sp.Port), true //nolint:gosec // validated to 1-65535
+// portKey identifies a port of a service in the service's slices.
+type portKey struct {
+	name     string
+	protocol corev1.Protocol
+}
+
+// slicePort has the endpoints of a slice, and their number for a port of the service.
+type slicePort struct {
+	endpoints []discoveryv1.Endpoint
+	number    uint16
+}
+
+// byPort returns the endpoints of each port of a service.
+func byPort(parts []*discoveryv1.EndpointSlice) map[portKey][]slicePort {
+	out := map[portKey][]slicePort{}
+	for _, s := range parts {
+		for _, p := range s.Ports {
+			if p.Port != nil && s.AddressType != discoveryv1.AddressTypeFQDN {
+				key := portKey{ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, corev1.ProtocolTCP)}
+				out[key] = append(out[key], slicePort{s.Endpoints, uint16(*p.Port)}) //nolint:gosec // validated to 1-65535
+			}
 		}
 	}
-	return 0, false
+	return out
 }
 
 // hostPorts returns the host ports of the node's own pods.

@@ -59,7 +59,7 @@ func (v *View) record(s *corev1.Service) dns.Service {
 		//nolint:gosec // validated
 		out.Ports = append(out.Ports, dns.Port{Name: p.Name, Protocol: string(p.Protocol), Port: uint16(p.Port)})
 	}
-	for _, slice := range v.sortedSlices(Name{s.Namespace, s.Name}) {
+	for _, slice := range v.usableSlices(s) {
 		out.Endpoints = append(out.Endpoints, endpoints(slice)...)
 	}
 	return out

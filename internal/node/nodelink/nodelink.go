@@ -117,6 +117,9 @@ type Config struct {
 	// Describe returns the current Node, with labels and status.
 	Describe func() *corev1.Node
 	Handler  Handler
+	// Applied returns the revision up to which the node has applied its assignment, and why applying fails, if it does.
+	// It must not block. If it is nil, heartbeats report no revision.
+	Applied func() (revision uint64, problem string)
 	// Adopt is called with the cluster's CAs when a member sends them. It may be nil.
 	Adopt func(cas []byte) error
 	// Removed is called with the keys of members that were removed from the cluster, when a member
@@ -230,6 +233,9 @@ func (l *Link) Connected() bool {
 // Report queues the newest status of a pod. terminated means that nothing of the pod is left on the
 // node, so its object may be deleted.
 func (l *Link) Report(pod *corev1.Pod, status *corev1.PodStatus, terminated bool) error {
+	if status.Size() > MaxStatus {
+		status = abridged(status)
+	}
 	a, err := anyOf(status)
 	if err != nil {
 		return err
@@ -243,6 +249,22 @@ func (l *Link) Report(pod *corev1.Pod, status *corev1.PodStatus, terminated bool
 	}
 	l.wakeLocked()
 	return nil
+}
+
+// MaxStatus limits the size of a pod's status in bytes. A message beyond the member's limit would end every session.
+const MaxStatus = 1 << 20
+
+// abridged returns a status without the parts whose size the pod's spec determines.
+func abridged(s *corev1.PodStatus) *corev1.PodStatus {
+	out := &corev1.PodStatus{
+		Phase: s.Phase, Reason: s.Reason, Message: "The status of the containers is too large to be reported.", StartTime: s.StartTime,
+		HostIP: s.HostIP, HostIPs: s.HostIPs, PodIP: s.PodIP, PodIPs: s.PodIPs, ObservedGeneration: s.ObservedGeneration,
+	}
+	for _, c := range s.Conditions {
+		c.Message = ""
+		out.Conditions = append(out.Conditions, c)
+	}
+	return out
 }
 
 // Pending reports whether a status of the pod awaits acknowledgement.

@@ -262,3 +262,20 @@ func TestEventsWaitInOrder(t *testing.T) {
 		t.Errorf("first is %s, %v", e.Name, err)
 	}
 }
+
+// TestLargeStatus checks that a pod's status never exceeds the size of a message, which would end every session.
+func TestLargeStatus(t *testing.T) {
+	l, _ := newLink()
+	long := strings.Repeat("x", 3<<19)
+	status := &corev1.PodStatus{Phase: corev1.PodPending, ContainerStatuses: []corev1.ContainerStatus{{
+		Image: long, State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Message: long + long}},
+	}}}
+	if err := l.Report(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "x"}}, status, false); err != nil {
+		t.Fatal(err)
+	}
+	var got corev1.PodStatus
+	if err := got.Unmarshal(l.statuses["x"].GetStatus().GetValue()); err != nil || got.Size() > MaxStatus ||
+		got.Phase != corev1.PodPending {
+		t.Errorf("queued %d bytes with the phase %q, %v", got.Size(), got.Phase, err)
+	}
+}

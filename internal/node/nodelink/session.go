@@ -115,10 +115,11 @@ func (l *Link) session(ctx, linkCtx context.Context, addr string) error {
 			}
 			return err
 		}
-		silent.Reset(silentFor)
+		silent.Stop() // a slow update must not end the session and its heartbeats
 		if err := se.handle(ctx, linkCtx, m); err != nil {
 			return err
 		}
+		silent.Reset(silentFor)
 		if !started {
 			writer.Go(func() { cancel(se.write(ctx)) })
 		}
@@ -299,13 +300,24 @@ func (se *session) write(ctx context.Context) error {
 		case <-wake:
 		case <-heartbeat.C:
 			heartbeat.Reset(se.heartbeatEvery())
-			m := &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: &wherryv1.Heartbeat{Sequence: n}}}
-			if err := se.push(m); err != nil {
+			if err := se.push(se.l.heartbeat(n)); err != nil {
 				return err
 			}
 			n++
 		}
 	}
+}
+
+// maxProblem limits the text of a problem in a heartbeat, in characters.
+const maxProblem = 500
+
+func (l *Link) heartbeat(sequence uint64) *wherryv1.SessionRequest {
+	h := &wherryv1.Heartbeat{Sequence: sequence}
+	if l.cfg.Applied != nil {
+		applied, problem := l.cfg.Applied()
+		h.Applied, h.Problem = applied, strings.ToValidUTF8(fmt.Sprintf("%.*s", maxProblem, problem), "?")
+	}
+	return &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: h}}
 }
 
 func (se *session) heartbeatEvery() time.Duration {

@@ -1,0 +1,91 @@
+package dispatch
+
+import (
+	"cmp"
+	"sync"
+	"time"
+)
+
+// lagValidFor is the time after a node's last sign of life for which its lag is known.
+const lagValidFor = 30 * time.Second
+
+// lag measures how far a node is behind its assignment. It outlives the node's sessions, so it also grows if each session
+// ends before the node has got its assignment.
+type lag struct {
+	mu    sync.Mutex
+	heard time.Time // the last hello or heartbeat
+	sent  uint64    // the revision of the newest delta
+	// awaited is the revision that the node has to apply next, and since is when that wait began, or zero.
+	awaited uint64
+	since   time.Time
+	// computing is when the session began to prepare a delta, or zero.
+	computing time.Time
+	confirmed bool // the node has applied an awaited revision
+	problem   string
+}
+
+// receiveLocked records a sign of life. The time for which the node was away does not count as lag.
+func (l *lag) receiveLocked() {
+	if time.Since(l.heard) > lagValidFor {
+		l.since, l.confirmed = time.Time{}, false
+	}
+	l.heard = time.Now()
+}
+
+func (l *lag) hello() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.receiveLocked()
+}
+
+// heartbeat records the revision that the node has applied.
+func (l *lag) heartbeat(applied uint64, problem string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.receiveLocked()
+	l.problem = problem
+	switch {
+	case applied >= l.sent:
+		l.since, l.confirmed = time.Time{}, true
+	case l.since.IsZero() || applied >= l.awaited:
+		l.awaited, l.since = l.sent, time.Now()
+	}
+}
+
+// compute records that the session prepares a delta.
+func (l *lag) compute() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.computing = time.Now()
+}
+
+// computed records that the delta up to a revision is ready.
+func (l *lag) computed(revision uint64, empty bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.computing = (time.Time{}); empty {
+		return
+	}
+	if l.sent = revision; l.since.IsZero() {
+		l.awaited, l.since = revision, time.Now()
+	}
+}
+
+// Lag returns for how long a change of a node's assignment has been waiting to be applied, and the cause if the node has
+// reported it. A short lag means that the node keeps up only if known is true.
+func (s *Server) Lag(node string) (d time.Duration, cause string, known bool) {
+	s.mu.Lock()
+	l := &cmp.Or(s.rules[node], &rules{}).lag
+	s.mu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.heard) > lagValidFor {
+		return 0, "", false
+	}
+	for _, t := range []time.Time{l.since, l.computing} {
+		if !t.IsZero() {
+			d = max(d, time.Since(t))
+		}
+	}
+	return d, l.problem, l.confirmed
+}
