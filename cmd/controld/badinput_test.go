@@ -147,7 +147,7 @@ func TestRestoreRefuses(t *testing.T) {
 		{"not a backup", blank, []string{write(t, filepath.Join(dir, "text"), []byte("hello")), "--passphrase-file", pass},
 			"not a Wherry backup"},
 		{"no file", blank, []string{filepath.Join(dir, "nothing"), "--passphrase-file", pass}, "no such file"},
-		{"data is there", taken, []string{good, "--passphrase-file", pass}, "delete the directory first"},
+		{"data is there", taken, []string{good, "--passphrase-file", pass}, "run `controld leave` first"},
 		{"from the future", blank, []string{future, "--passphrase-file", pass}, "set the clock first"},
 		{"other settings", blank, []string{good, "--passphrase-file", pass, "--pod-cidr", "10.99.0.0/16"}, "this cluster was created with"},
 	} {

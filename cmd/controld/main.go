@@ -53,7 +53,7 @@ func command() *cobra.Command {
 		}
 		return run(ctx, cfg)
 	})
-	root.AddCommand(initCommand(), joinCommand(), restoreCommand(), drillCommand(), recoverCommand())
+	root.AddCommand(initCommand(), joinCommand(), leaveCommand(), restoreCommand(), drillCommand(), recoverCommand())
 	return root
 }
 

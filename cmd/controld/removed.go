@@ -49,5 +49,5 @@ func (d *controld) checkRemoved(ctx context.Context, m member.Member) error {
 
 // removed adds instructions for the administrator to the error.
 func (d *controld) removed(err error) error {
-	return fmt.Errorf("%w; to use this machine again, delete %s and join again", err, d.cfg.DataDir)
+	return fmt.Errorf("%w; to use this machine again, run `controld leave` and join again", err)
 }

@@ -26,7 +26,7 @@ func restoreCommand() *cobra.Command {
 		Long: "Restore a cluster from a backup of `wherry cluster backup` when all its controlds are lost. This machine becomes its only " +
 			"controld, with the state, the CA and the keys from the backup. The command does not start controld. " +
 			"Nodes reconnect automatically if this machine has the address or name of a former controld. " +
-			"The other controlds join again with `controld join` and empty data directories. " +
+			"The other controlds join again with `controld leave` and `controld join`. " +
 			"Run it on one machine only, and never while any controld of the cluster is running. " +
 			"It fails if the data directory already contains a cluster's data.",
 		Example: "  controld restore backup.wherry && controld\n  controld restore backup.wherry --passphrase-file -",

@@ -145,7 +145,8 @@ func (s *Server) pin(ctx context.Context, snap *store.Snapshot, role pki.Role, n
 	}
 	if _, gone := snap.Get(removedKey(csr.Key)); gone {
 		return pinning{}, now, apierr.New(apierr.ErrForbidden,
-			"the key of this machine was permanently removed from the cluster: delete the data directory and join again, with a new key")
+			"the key of this machine was permanently removed from the cluster: run `noded leave` or `controld leave`, "+
+				"and join again with a new key")
 	}
 	p := pinning{also: []store.Change{{Op: store.Check, If: store.Cond{Absent: true}, Key: removedKey(csr.Key)}}}
 	fresh := identity{Role: role, Name: name, Key: csr.Key}

@@ -52,7 +52,7 @@ func (s *Server) Enter(ctx context.Context, r *wherryv1.EnterRequest) (*wherryv1
 		return nil, err
 	}
 	if revision == 0 || id.Key != p.Key {
-		return nil, apierr.New(apierr.ErrUnauthorized, "%w; delete its data directory and join again", pki.ErrRemoved)
+		return nil, apierr.New(apierr.ErrUnauthorized, "%w; run `controld leave` there and join again", pki.ErrRemoved)
 	}
 	ctx, cancel := context.WithTimeout(ctx, enterTimeout)
 	defer cancel()

@@ -67,7 +67,7 @@ func RefuseData(dataDir string) error {
 		return fmt.Errorf("%s already contains a member's data, but it cannot be read: %w", Dir(dataDir), err)
 	}
 	return fmt.Errorf("%s already contains the data of member %s of cluster %s; "+
-		"nothing was changed: start that member with `controld`, or delete the directory first if it is no longer needed",
+		"nothing was changed: start that member with `controld`, or run `controld leave` first if it is no longer needed",
 		Dir(dataDir), m.ID, m.Settings.ClusterID)
 }
 

@@ -64,7 +64,7 @@ func (m Member) Recover(dataDir string, keys *pki.KeyPair, address string, ask f
 		return err
 	}
 	_, err = fmt.Fprintf(out, "done: member %s is now the only member of the cluster; revisions continue from %d\nnext: start controld "+
-		"here; then delete the other controlds' data directories and join them again with a token from `wherry cluster token create "+
+		"here; then run `controld leave` on the other members, and join them again with a token from `wherry cluster token create "+
 		"--role control`\n", m.ID, revision)
 	return err
 }

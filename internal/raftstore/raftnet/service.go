@@ -55,7 +55,7 @@ func (v *service) addressed(h *wherryv1.RaftHeader) error {
 }
 
 // twice is the advice for the user if two members have the same identity.
-const twice = "two members have one identity: stop the one whose data directory was copied, delete that directory and join again"
+const twice = "two members have one identity: stop the one whose data directory was copied, run `controld leave` there and join again"
 
 // submit passes a request to Raft and waits for the answer.
 func (v *service) submit(ctx context.Context, command any, data io.Reader) (any, error) {
