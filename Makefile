@@ -57,7 +57,7 @@ build: deps ## all programs into bin/
 install: $(if $(shell command -v $(GO)),build) ## programs, systemd units and shell completion below PREFIX=/usr/local; DESTDIR= for packages
 	@BIN="$(or $(WHERRY_BIN),$(CURDIR)/bin)" PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" scripts/install.sh install
 
-uninstall: ## stop Wherry here, remove it and what a node has left; PURGE=1 removes the data too
+uninstall: ## stop Wherry here, remove it and what a node has left; PURGE=1 removes the data too, PURGE=all even claims
 	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" PURGE="$(PURGE)" scripts/install.sh uninstall
 
 demo: deps-test build ## a cluster on this machine: apply, reach by name, kill the leader, continue

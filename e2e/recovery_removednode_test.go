@@ -130,7 +130,7 @@ func TestNodeRemoved(t *testing.T) {
 	if err := bed.Stop(t.Context(), "n1", ""); err != nil {
 		t.Fatal(err)
 	}
-	run("n1", "", "rm", "-rf", "/var/lib/wherry/noded")
+	run("n1", "", "noded", "leave")
 	if err := bed.WriteFile("n1", "/etc/wherry/token", []byte(token), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -112,6 +112,16 @@ func TestVolumeSafety(t *testing.T) {
 	d.on(testbed.Client, database, "wherry", "apply", "-f", "-")
 	d.has("db-0", "two")
 	d.soon(testbed.Client, "", "wherry", "volume", "purge", "old")
+	d.says(testbed.Client, "removed the data of claim default/old", "wherry", "get", "events", "--field-selector=reason=VolumeDataRemoved")
+	d.says(testbed.Client, "copy from before a move", "wherry", "volume", "list")
+
+	// Retained data outlive their PersistentVolume.
+	retained := strings.TrimSpace(d.on(testbed.Client, "", "wherry", "get", "pvc/data-db-0-replaced", "-o", "jsonpath={.spec.volumeName}"))
+	d.on(testbed.Client, "", "wherry", "patch", "pv", retained, "-p", `{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}`)
+	d.on(testbed.Client, "", "wherry", "delete", "pvc/data-db-0-replaced", "pv/"+retained)
+	d.says(testbed.Client, "retained, volume "+retained, "wherry", "volume", "list")
+	volume("purge", retained)
+	volume("purge", "data-db-0-replaced")
 	if out := volume("list"); !strings.Contains(out, "used by db-0") || strings.Contains(out, "deleted") {
 		t.Errorf("the list is\n%s", out)
 	}

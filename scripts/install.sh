@@ -3,7 +3,7 @@
 # install` and `make uninstall` call it.
 #
 # usage: BIN=DIR PREFIX=DIR DESTDIR=DIR scripts/install.sh install
-#        PREFIX=DIR DESTDIR=DIR PURGE=1 scripts/install.sh uninstall
+#        PREFIX=DIR DESTDIR=DIR PURGE=1|all scripts/install.sh uninstall
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -62,8 +62,25 @@ install_all() {
 	echo "installed in $DESTDIR$PREFIX; next: controld init, controld join or noded join"
 }
 
+# claims_in DIR lists the data of claims below a directory.
+claims_in() { [[ ! -d $1 ]] || find "$1/" -type f \( -path '*/volumes/*/image' -o -path '*/trash/*/image' \) -not -path '*/noded/images/*'; }
+
 uninstall_all() {
-	local unit dir
+	local unit dir flags=()
+	case $PURGE in
+	'' | 0) PURGE= ;;
+	1) flags=(--data) ;;
+	all) flags=(--data --volumes) ;;
+	*)
+		echo "PURGE=$PURGE: must be 1, or all to remove the data of claims too" >&2
+		exit 2
+		;;
+	esac
+	if [[ $PURGE == 1 && -n $(claims_in "$DESTDIR/var/lib/wherry") ]]; then
+		echo "/var/lib/wherry has the data of claims, so nothing was changed: back them up (wherry volume backup)," \
+			"then \`make uninstall PURGE=all\` removes them for good" >&2
+		exit 1
+	fi
 	if [[ -z $DESTDIR ]]; then
 		if ((EUID != 0)); then
 			echo "make uninstall stops daemons and removes mounts and links: run it as root" >&2
@@ -75,7 +92,7 @@ uninstall_all() {
 			done
 		fi
 		# This fails if a noded that systemd did not start is still running.
-		[[ ! -x $PREFIX/bin/noded ]] || "$PREFIX/bin/noded" clean ${PURGE:+--data} >/dev/null
+		[[ ! -x $PREFIX/bin/noded ]] || "$PREFIX/bin/noded" clean "${flags[@]}" | sed -n '/data of/{/^kept \//!p}'
 		! live || systemctl stop wherry.slice
 	fi
 	rm -f "${programs[@]/#/$DESTDIR$PREFIX/bin/}" "${completion[@]/#/$DESTDIR}"
@@ -88,6 +105,7 @@ uninstall_all() {
 	elif [[ -n $PURGE ]]; then
 		for dir in /var/lib/wherry /etc/wherry /var/log/pods; do
 			[[ -d $dir ]] || continue
+			claims_in "$dir" | sed 's/^/removing the data of a claim for good: /'
 			find "$dir" -mindepth 1 -delete
 			rmdir "$dir" 2>/dev/null || true # it may be a mount point
 		done

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,9 +18,11 @@ import (
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
 const (
@@ -30,11 +33,26 @@ const (
 	killTimeout = 10 * time.Second
 )
 
+// podFiles, identityFiles and imageFiles return the names in the data directory. Anything else there, above all the volumes of
+// claims, is never removed with them. The membership is last, so that an interrupted `noded leave` is noticed.
+func podFiles() []string { return []string{"pods", "volumes", "runtime", "devices.json"} }
+func identityFiles() []string {
+	return []string{"checkpoint", "checkpoint.journal", "tokens", "tokens.journal", "joining", "pki", "cluster.json"}
+}
+func imageFiles() []string { return []string{"images"} }
+
+// cleaning says what cleanHost removes besides the pods.
+type cleaning struct {
+	// identity is the node's key and what it knows of its cluster; data includes that, images and logs.
+	identity, data bool
+	// volumes are the data of claims.
+	volumes bool
+}
+
 // cleanHost removes what a stopped noded has left on its machine: pods with their network and
 // mounts, rules and cgroups. Images, the machine's volumes and the node's identity stay, so that
-// noded can be started again; if data is set, they are removed too. cleanHost can be repeated
-// after an error.
-func cleanHost(ctx context.Context, c config, data bool, out io.Writer) error {
+// noded can be started again, unless also names them. cleanHost can be repeated after an error.
+func cleanHost(ctx context.Context, c config, also cleaning, out io.Writer) error {
 	_, err := os.Stat(c.DataDir)
 	fresh := errors.Is(err, os.ErrNotExist) // openHost creates it
 	h, err := openHost(ctx, c, slog.New(slog.DiscardHandler))
@@ -46,25 +64,56 @@ func cleanHost(ctx context.Context, c config, data bool, out io.Writer) error {
 		return fmt.Errorf("clean this machine: %w", err)
 	}
 	fmt.Fprintf(out, "removed %d pods, the pod network, service rules and cgroups\n", pods)
-	var gone []string
-	switch {
-	case data:
+	if also.data {
 		if err := podworker.CleanLogs(c.LogDir, filepath.Join(c.DataDir, "pods")); err != nil {
 			return fmt.Errorf("remove the pods' logs: %w", err)
 		}
 		cleanKubeletDir(ctx, c.KubeletDir)
-		gone = []string{c.DataDir}
-	case fresh:
-		gone = []string{c.DataDir}
-	default:
-		fmt.Fprintf(out, "kept %s and %s; `noded clean --data` removes them\n", c.DataDir, c.LogDir)
 	}
-	for _, dir := range gone {
-		err := os.RemoveAll(dir)
-		if left, readErr := os.ReadDir(dir); errors.Is(err, unix.EBUSY) && readErr == nil && len(left) == 0 {
-			err = nil // the directory is a mount point
+	also.data = also.data || fresh
+	return cleanData(c, h.local, also, out)
+}
+
+// cleanData is the part of cleanHost that concerns the data directory and the volumes.
+func cleanData(c config, own *local.Driver, also cleaning, out io.Writer) error {
+	if also.volumes {
+		own.OnRemove(func(v local.Stored, why local.Reason) { fmt.Fprintln(out, storage.Removal(v, why)) })
+		if err := own.Erase(); err != nil {
+			return fmt.Errorf("remove the data of claims: %w", err)
 		}
-		if err != nil {
+	}
+	switch {
+	case also.data:
+	case also.identity:
+		if err := removeFiles(c.DataDir, identityFiles()); err != nil {
+			return err
+		}
+		fmt.Fprintf(out, "this machine has left its cluster, and kept the data of claims in %s; next: noded join\n", c.VolumeDir)
+		return nil
+	default:
+		fmt.Fprintf(out, "kept %s and %s; `noded clean --data` removes them, except for the data of claims\n", c.DataDir, c.LogDir)
+		return nil
+	}
+	if err := removeFiles(c.DataDir, slices.Concat(podFiles(), imageFiles(), identityFiles())); err != nil {
+		return err
+	}
+	switch left, err := own.Retire(); {
+	case errors.Is(err, local.ErrNoDirectory):
+		fmt.Fprintf(out, "kept the data of claims: the disk that has %s is not mounted\n", c.VolumeDir)
+	case err != nil:
+		return err
+	case left > 0:
+		fmt.Fprintf(out, "kept the data of %d claims in %s; `noded clean --volumes` removes them for good\n", left, c.VolumeDir)
+	}
+	_ = unix.Rmdir(filepath.Join(c.DataDir, defaultVolumeDir)) // fails if it has volumes or is a mount point
+	_ = unix.Rmdir(c.DataDir)
+	return nil
+}
+
+// removeFiles removes files and directories of the data directory, and what an interrupted write has left of them.
+func removeFiles(dir string, names []string) error {
+	for _, name := range names {
+		if err := errors.Join(os.RemoveAll(filepath.Join(dir, "."+name+".new")), os.RemoveAll(filepath.Join(dir, name))); err != nil {
 			return fmt.Errorf("remove the node's data: %w", err)
 		}
 	}

@@ -57,3 +57,43 @@ func TestCleanKeepsOthersFiles(t *testing.T) {
 		t.Errorf("left are\n%s, %v; want\n%s", got, err, want)
 	}
 }
+
+// TestCleanKeepsClaims checks that only `noded clean --volumes` removes the data of claims.
+func TestCleanKeepsClaims(t *testing.T) {
+	c := config{DataDir: filepath.Join(t.TempDir(), "noded"), VolumeTrashSize: "1Gi"}
+	c.VolumeDir = filepath.Join(c.DataDir, defaultVolumeDir)
+	const identity, images, claim = "cluster.json", "images/blob", "persistent/volumes/pv/image"
+	for _, name := range []string{identity, images, claim} {
+		file := filepath.Join(c.DataDir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte("data"), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := joinCluster(t.Context(), c, "", ""); err == nil || !strings.Contains(err.Error(), "`noded leave`") {
+		t.Errorf("a second join: %v", err)
+	}
+	for _, tt := range []struct {
+		also       cleaning
+		left, says string
+	}{
+		{cleaning{identity: true}, ". " + images + " " + claim, "kept the data of claims"},
+		{cleaning{data: true}, ". " + claim, "kept the data of 1 claims"},
+		{cleaning{data: true, volumes: true}, "", "removed the data of volume pv"},
+	} {
+		own, err := c.localVolumes()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		err = cleanData(c, own, tt.also, &out)
+		var left []string
+		for _, name := range []string{".", identity, images, claim} {
+			if _, err := os.Stat(filepath.Join(c.DataDir, name)); err == nil {
+				left = append(left, name)
+			}
+		}
+		if err != nil || strings.Join(left, " ") != tt.left || !strings.Contains(out.String(), tt.says) {
+			t.Errorf("%+v left %q, and said %q, %v", tt.also, left, &out, err)
+		}
+	}
+}

@@ -31,6 +31,8 @@ const (
 	holderCgroup = "/wherry.slice/wherry-pods.service"
 	// ownCgroup is the default without systemd.
 	ownCgroup = "/wherry-pods"
+	// defaultVolumeDir is the default of volume-dir, below data-dir.
+	defaultVolumeDir = "persistent"
 )
 
 // config is the content of /etc/wherry/noded.yaml. Each key is also a flag.
@@ -81,7 +83,8 @@ func (c *config) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.VolumeDir, "volume-dir", "",
 		"directory for the data of PersistentVolumeClaims with the class local (default: persistent in data-dir)")
 	f.StringVar(&c.VolumeTrashSize, "volume-trash-size", "50Gi",
-		"maximum total size of deleted volumes, which are kept for seven days, or until their space is needed")
+		"used bytes of deleted volumes above which an Event warns; they stay for seven days, or until their space is needed; "+
+			"0 removes them at once")
 	f.StringVar(&c.KubeletDir, "kubelet-dir", "/var/lib/kubelet",
 		"directory in which CSI drivers and device plug-ins register, and volumes are mounted; most drivers expect the default")
 	f.StringVar(&c.CgroupRoot, "cgroup-root", "", "parent cgroup of the pods' cgroups, as a path below each hierarchy's mount (default: "+
@@ -134,7 +137,7 @@ func (c *config) complete() error {
 		c.Name = strings.ToLower(name)
 	}
 	if c.VolumeDir == "" {
-		c.VolumeDir = filepath.Join(c.DataDir, "persistent")
+		c.VolumeDir = filepath.Join(c.DataDir, defaultVolumeDir)
 	}
 	if c.CgroupRoot == "" {
 		groups, err := shim.FindCgroups()
@@ -196,6 +199,9 @@ func (c *config) validate() error {
 			return fmt.Errorf("%s %q: must be an absolute path", p.key, p.path)
 		}
 	}
+	if err := c.checkVolumeDir(); err != nil {
+		return err
+	}
 	if c.MaxPods < 1 || c.MaxPods > 1000 {
 		return fmt.Errorf("max-pods %d: must be 1 to 1000", c.MaxPods)
 	}
@@ -228,7 +234,38 @@ func (c *config) localVolumes() (*local.Driver, error) {
 	if err != nil {
 		return nil, err
 	}
-	return local.Open(local.Options{Dir: c.VolumeDir, TrashFor: claims.KeepDeleted, TrashSize: size, FreePercent: node.MinFreeDisk})
+	return local.Open(local.Options{
+		Dir: filepath.Clean(c.VolumeDir), Record: filepath.Join(c.DataDir, "volume-dir.json"),
+		TrashFor: claims.KeepDeleted, TrashSize: size, FreePercent: node.MinFreeDisk,
+	})
+}
+
+// checkVolumeDir returns an error if the volumes would be in a directory from which noded removes what it does not know.
+func (c *config) checkVolumeDir() error {
+	swept := []string{c.RunDir, c.LogDir, c.KubeletDir}
+	for _, name := range slices.Concat(podFiles(), identityFiles(), imageFiles()) {
+		swept = append(swept, filepath.Join(c.DataDir, name))
+	}
+	volumes := filepath.Join(resolved(c.VolumeDir), "volumes")
+	for _, dir := range swept {
+		if rel, err := filepath.Rel(resolved(dir), volumes); err == nil && filepath.IsLocal(rel) {
+			return fmt.Errorf("volume-dir %q: noded uses %s for other files, and would remove the volumes: choose a directory of its own",
+				c.VolumeDir, dir)
+		}
+	}
+	return nil
+}
+
+// resolved returns a path without symbolic links, as far as it exists.
+func resolved(path string) string {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		return target
+	}
+	path = filepath.Clean(path)
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(resolved(parent), filepath.Base(path))
+	}
+	return path
 }
 
 // shutdown returns the settings for a shutdown of the machine.

@@ -35,8 +35,8 @@ func (c *config) membershipFile() string { return filepath.Join(c.DataDir, "clus
 // addresses of the control plane. It fails if the node is already in a cluster.
 func joinCluster(ctx context.Context, c config, addresses, tokenFile string) error {
 	if _, err := os.Stat(c.membershipFile()); err == nil {
-		return fmt.Errorf("this machine is already a node of a cluster (%s exists); to join another one, stop noded and delete %s",
-			c.membershipFile(), c.DataDir)
+		return fmt.Errorf("this machine is already a node of a cluster (%s exists); to join again or to join another cluster, "+
+			"stop noded and run `noded leave`, which keeps the data of claims", c.membershipFile())
 	}
 	list, err := join.Addresses(addresses)
 	if err != nil {

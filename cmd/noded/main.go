@@ -3,6 +3,7 @@
 //	noded join ADDRESS:7443[,ADDRESS…] --token-file FILE   enter a cluster, once
 //	noded                                                  run, from then on
 //	noded clean                                            remove what it has left, once it is stopped
+//	noded leave                                            forget the cluster, but keep the data of claims
 package main
 
 import (
@@ -80,23 +81,34 @@ func command() *cobra.Command {
 		},
 	}
 	join.Flags().StringVar(&tokenFile, "token-file", "", "file with the join token")
-	var data bool
-	clean := &cobra.Command{
-		Use: "clean", Short: "Remove the pods of this machine, with their network, mounts and cgroups", Args: cobra.NoArgs,
-		Long: "clean stops the pods of this machine and removes their network, mounts, service rules and cgroups. Stop noded first.\n" +
-			"Images, logs, the data of volumes and the node's identity are kept, so that noded can be started again; " +
-			"--data removes them too.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
+	var also cleaning
+	cleanWith := func(also *cleaning) func(*cobra.Command, []string) error {
+		return func(cmd *cobra.Command, _ []string) error {
 			if err := asRoot(); err != nil {
 				return err
 			}
 			if err := c.load(cmd.Flags(), true); err != nil {
 				return err
 			}
-			return cleanHost(cmd.Context(), c, data, os.Stdout)
-		},
+			return cleanHost(cmd.Context(), c, *also, os.Stdout)
+		}
 	}
-	clean.Flags().BoolVar(&data, "data", false, "also remove images, logs, the data of volumes in data-dir, and the node's identity")
-	root.AddCommand(join, clean)
+	clean := &cobra.Command{
+		Use: "clean", Short: "Remove the pods of this machine, with their network, mounts and cgroups", Args: cobra.NoArgs,
+		Long: "clean stops the pods of this machine and removes their network, mounts, service rules and cgroups. Stop noded first.\n" +
+			"Images, logs and the node's identity are kept, so that noded can be started again; --data removes them too. " +
+			"Only --volumes removes the data of claims.",
+		RunE: cleanWith(&also),
+	}
+	clean.Flags().BoolVar(&also.data, "data", false, "also remove images, logs and the node's identity")
+	clean.Flags().BoolVar(&also.volumes, "volumes", false, "also remove the data of all claims on this machine, for good")
+	leave := &cobra.Command{
+		Use: "leave", Short: "Forget the cluster, so that this machine can join again", Args: cobra.NoArgs,
+		Long: "leave stops the pods of this machine, like clean, and removes the node's key and what it knows of its cluster. " +
+			"Stop noded first.\nThe data of claims are kept: pods find them when the machine has joined again under its name. " +
+			"`wherry cluster nodes remove` removes the node from the cluster.",
+		RunE: cleanWith(&cleaning{identity: true}),
+	}
+	root.AddCommand(join, clean, leave)
 	return root
 }

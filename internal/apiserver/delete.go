@@ -255,7 +255,7 @@ func (s *Server) DeleteCollectionWithin(
 	if err != nil {
 		return nil, err
 	}
-	deleted := make([]bool, len(p.Records))
+	deleted, warned := make([]bool, len(p.Records)), make([][]string, len(p.Records))
 	group, gctx := errgroup.WithContext(ctx)
 	group.SetLimit(atOnce)
 	for i, r := range p.Records {
@@ -263,7 +263,7 @@ func (s *Server) DeleteCollectionWithin(
 			break
 		}
 		group.Go(func() (err error) {
-			deleted[i], err = s.deleteListed(gctx, u, k.Stored(), t, r, o)
+			deleted[i], warned[i], err = s.deleteListed(gctx, u, k.Stored(), t, r, o)
 			return err
 		})
 	}
@@ -276,7 +276,7 @@ func (s *Server) DeleteCollectionWithin(
 			gone = append(gone, r)
 		}
 	}
-	p.Records, p.Warnings = gone, deleteWarnings(k, o)
+	p.Records, p.Warnings = gone, append(deleteWarnings(k, o), slices.Concat(warned...)...)
 	return s.shownPage(ctx, k, p)
 }
 
@@ -284,15 +284,15 @@ func (s *Server) DeleteCollectionWithin(
 // an object that was deleted, or deleted and recreated, since the list was read.
 func (s *Server) deleteListed(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, r *api.Record, o metav1.DeleteOptions,
-) (bool, error) {
+) (deleted bool, warned []string, err error) {
 	t.Namespace, t.Name = r.Namespace, r.Name
 	ours := o.Preconditions == nil
 	if ours {
 		o.Preconditions = metav1.NewUIDPreconditions(r.UID)
 	}
-	_, err := s.delete(ctx, u, k, t, o)
+	d, err := s.delete(ctx, u, k, t, o)
 	if errors.Is(err, apierr.ErrNotFound) || ours && errors.Is(err, apierr.ErrConflict) {
-		return false, nil
+		return false, nil, nil
 	}
-	return err == nil, err
+	return err == nil, d.Warnings, err
 }

@@ -258,7 +258,7 @@ func TestCommands(t *testing.T) {
 		{args: "cluster members remove", err: "accepts 1 arg"},
 		{args: "cluster members remove c9", err: `no controld is named "c9"; there are c1, c2`},
 		{args: "cluster members remove c2",
-			out: "controld c2 removed; stop it if it runs, and delete its data directory before it joins again\n" +
+			out: "controld c2 removed; before it joins again, stop it and run `controld leave` there\n" +
 				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, run `wherry cluster rotate-ca` and " +
 				"`wherry cluster rotate-token-key`, both also with --finish, and change the Secrets\n"},
 		{args: "cluster members remove a1", err: "is the only member that votes"},
@@ -268,7 +268,7 @@ func TestCommands(t *testing.T) {
 		{args: "cluster nodes remove", err: "accepts 1 arg"},
 		{args: "cluster nodes remove n9", err: `nodes "n9" not found`},
 		{args: "cluster nodes remove n1",
-			out: "node n1 removed; stop noded there if it runs, and delete its data directory before it joins again\n"},
+			out: "node n1 removed; before it joins again, stop noded there and run `noded leave`, which keeps the data of its claims\n"},
 		{args: "cluster rotate-token-key", out: "new tokens are signed with key abc; tokens signed with 2 keys are accepted\n"},
 		{args: "cluster backup --volumes --force " + orphans, err: "is missing: choose another name"},
 		{args: "cluster backup " + orphans, err: "is missing: choose another name"},

@@ -25,7 +25,8 @@ func (c *command) backup(address *string) *cobra.Command {
 			"access to the cluster, so store the file and the passphrase separately, and not on the cluster's machines. " +
 			"`controld restore` restores the cluster from the file, and `controld drill` checks that this is possible.\n\n" +
 			"With --volumes, the data of all claims on the nodes' disks are backed up too, " +
-			"to one file each in the directory FILE.volumes. `wherry cluster restore-volumes` restores them.\n\n" +
+			"to one file each in the directory FILE.volumes. `wherry cluster restore-volumes` restores them. " +
+			"A file is replaced only by a sound backup of the same volume, and the files of deleted claims stay.\n\n" +
 			"The command prompts for the passphrase, or reads it from a file or from standard input. " +
 			"The passphrase never leaves this machine.",
 		Example: "  wherry cluster backup cluster.wherry\n  pass show cluster | wherry cluster backup cluster.wherry --passphrase-file " +
@@ -63,7 +64,7 @@ func (c *command) backup(address *string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return v.backupAll(ctx, volumesDir(args[0]), passphrase, *pause)
+		return v.backupAll(ctx, volumesDir(args[0]), m.Revision, passphrase, *pause)
 	})
 	return cmd
 }

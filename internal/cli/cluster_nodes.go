@@ -38,8 +38,8 @@ func (c *command) nodesRemove(address *string) *cobra.Command {
 			if _, err := wherryv1.NewClusterClient(conn).RemoveNode(ctx, &wherryv1.RemoveNodeRequest{Name: args[0]}); err != nil {
 				return err
 			}
-			fmt.Fprintf(c.Out, "node %s removed; stop noded there if it runs, and delete its data directory before it joins again\n",
-				args[0])
+			fmt.Fprintf(c.Out, "node %s removed; before it joins again, stop noded there and run `noded leave`, "+
+				"which keeps the data of its claims\n", args[0])
 			return nil
 		}),
 	}

@@ -2,11 +2,15 @@ package cli
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,16 +31,30 @@ func noOrphans(file string) error {
 	if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if found, err := filepath.Glob(filepath.Join(volumesDir(file), "*.wherry")); err != nil || len(found) == 0 {
+	if found, err := backupsIn(volumesDir(file)); err != nil || len(found) == 0 {
 		return err
 	}
 	return fmt.Errorf("%s has backups of volumes, but the backup of their cluster, %s, is missing: "+
-		"choose another name, or remove the directory if nobody needs them", volumesDir(file), file)
+		"choose another name", volumesDir(file), file)
 }
 
-// backupAll backs up all claims with data on the nodes' disks to a directory. It continues after a failure. The files
-// of deleted claims are removed only if every backup has succeeded.
-func (v *volumes) backupAll(ctx context.Context, dir string, passphrase []byte, pause time.Duration) error {
+// backupsIn returns the backup files in a directory, which need not exist.
+func backupsIn(dir string) (files []string, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), ".wherry") {
+			files = append(files, filepath.Join(dir, e.Name()))
+		}
+	}
+	return files, err
+}
+
+// backupAll backs up all claims with data on the nodes' disks to a directory. A failure does not keep it from the others. It
+// removes no file. revision is that of the cluster's backup.
+func (v *volumes) backupAll(ctx context.Context, dir string, revision uint64, passphrase []byte, pause time.Duration) error {
 	list, err := v.kube.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
@@ -44,51 +62,60 @@ func (v *volumes) backupAll(ctx context.Context, dir string, passphrase []byte, 
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	old, err := filepath.Glob(filepath.Join(dir, "*.wherry"))
+	old, err := backupsIn(dir)
 	if err != nil {
 		return err
-	}
-	stale := map[string]bool{}
-	for _, file := range old {
-		stale[file] = true
 	}
 	var failed error
 	for i := range list.Items {
 		claim := &list.Items[i]
-		file := filepath.Join(dir, claim.Namespace+"."+claim.Name+".wherry")
-		delete(stale, file)
-		how, err := v.backupOne(ctx, claim, file, passphrase, pause)
+		file, how, err := v.backupOne(ctx, claim, passphrase, pause, func(about *backup.Claim) (string, error) {
+			about.Revision = revision
+			return fileFor(dir, *about)
+		})
+		old = slices.DeleteFunc(old, func(f string) bool { return f == file })
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("back up claim %s/%s: %w", claim.Namespace, claim.Name, err))
-		} else if how != "" {
+		} else if file != "" {
 			fmt.Fprintf(v.out, "%s: claim %s/%s, %s\n", file, claim.Namespace, claim.Name, how)
 		}
 	}
-	if failed != nil {
-		return failed
-	}
-	for file := range stale {
-		failed = errors.Join(failed, os.Remove(file))
+	for _, file := range old {
+		fmt.Fprintf(v.out, "%s: an earlier backup, unchanged\n", file)
 	}
 	return failed
 }
 
-// backupOne backs up a claim if it has data on the disk of a node. Otherwise it returns "".
-func (v *volumes) backupOne(
-	ctx context.Context, claim *corev1.PersistentVolumeClaim, file string, passphrase []byte, pause time.Duration,
-) (string, error) {
+// fileFor returns the file in dir for a backup. A claim that was created again, and a damaged file system, get files of
+// their own.
+func fileFor(dir string, about backup.Claim) (string, error) {
+	base := filepath.Join(dir, about.Namespace+"."+about.Name)
+	id := sha256.Sum256([]byte(about.Volume))
+	own := base + "_" + hex.EncodeToString(id[:4]) // no claim's name has an underscore
+	if about.Damaged {
+		own += "_damaged"
+	} else if _, err := os.Lstat(own + ".wherry"); err != nil && replaceable(base+".wherry", about) == nil {
+		return base + ".wherry", nil
+	}
+	return own + ".wherry", replaceable(own+".wherry", about)
+}
+
+// backupOne backs up a claim if it has data on the disk of a node. Otherwise it returns no file.
+func (v *volumes) backupOne(ctx context.Context, claim *corev1.PersistentVolumeClaim, passphrase []byte, pause time.Duration,
+	choose func(*backup.Claim) (string, error),
+) (file, how string, err error) {
 	if !claims.Bound(claim) || forPod(claim) {
-		return "", nil
+		return "", "", nil
 	}
 	pv, err := v.kube.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
 	if err != nil || claims.LocalNode(pv) == "" {
-		return "", err
+		return "", "", err
 	}
-	how, err := v.backup(ctx, claim, pv, file, passphrase, pause)
+	file, how, err = v.backup(ctx, claim, pv, passphrase, pause, choose)
 	if apierrors.IsNotFound(err) && !metav1.HasAnnotation(pv.ObjectMeta, claims.HasData) { // no pod has used it yet
-		return "", nil
+		return "", "", nil
 	}
-	return how, err
+	return file, how, err
 }
 
 func (c *command) restoreVolumes() *cobra.Command {
@@ -97,12 +124,13 @@ func (c *command) restoreVolumes() *cobra.Command {
 		Long: "Restore the data of claims after `wherry cluster restore FILE`, when the nodes have joined the cluster again. " +
 			"FILE is a backup of `wherry cluster backup --volumes`.\n\n" +
 			"Claims whose data are still on their nodes are left alone, so the command can be repeated. " +
+			"So are the files of claims that were deleted before the last backup, and of damaged file systems. " +
 			"Data of a node that no longer exists go to another node: remove the node first (`wherry cluster nodes remove`).",
 		Example: "  wherry cluster restore-volumes cluster.wherry",
 	}
 	file := passphraseFlag(cmd.Flags())
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
-		files, err := filepath.Glob(filepath.Join(volumesDir(args[0]), "*.wherry"))
+		files, err := backupsIn(volumesDir(args[0]))
 		if err != nil {
 			return err
 		}
@@ -117,22 +145,53 @@ func (c *command) restoreVolumes() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		m, err := backup.Peek(args[0])
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 		var failed error
 		for _, file := range files {
-			failed = errors.Join(failed, v.restoreFile(ctx, file, passphrase))
+			failed = errors.Join(failed, v.restoreFile(ctx, file, m.Revision, passphrase))
 		}
 		return failed
 	})
 	return cmd
 }
 
+// obsolete returns why a backup does not belong to the cluster's backup of a revision, or "". A file from an earlier night
+// does belong to it if its claim still has that volume.
+func (v *volumes) obsolete(ctx context.Context, b backup.Claim, revision uint64) (string, error) {
+	if b.Damaged {
+		return "its file system is damaged", nil
+	}
+	if b.Revision == revision {
+		return "", nil
+	}
+	claim, err := v.kube.CoreV1().PersistentVolumeClaims(b.Namespace).Get(ctx, b.Name, metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err):
+		return "its claim was deleted", nil
+	case err != nil:
+		return "", err
+	case claim.Spec.VolumeName != b.Volume:
+		return "its claim has another volume now", nil
+	}
+	return "", nil
+}
+
 // restoreFile restores a backup to the claim from which it was made, unless the claim has data.
-func (v *volumes) restoreFile(ctx context.Context, file string, passphrase []byte) error {
+func (v *volumes) restoreFile(ctx context.Context, file string, revision uint64, passphrase []byte) error {
 	b, err := backup.OpenClaim(file, passphrase)
 	if err != nil {
 		return err
 	}
 	defer b.Close()
+	if why, err := v.obsolete(ctx, b.Claim, revision); err != nil {
+		return fmt.Errorf("restore claim %s/%s: %w", b.Namespace, b.Name, err)
+	} else if why != "" {
+		fmt.Fprintf(v.out, "%s is skipped, since %s: `wherry volume restore` restores it\n", file, why)
+		return nil
+	}
 	node, err := v.restore(ctx, b, b.Namespace, b.Name, "")
 	switch {
 	case apierrors.IsAlreadyExists(err):

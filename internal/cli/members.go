@@ -111,7 +111,7 @@ func (c *command) membersRemove(address *string) *cobra.Command {
 			if _, err := client.RemoveMember(ctx, &wherryv1.RemoveMemberRequest{Id: id}); err != nil {
 				return err
 			}
-			fmt.Fprintf(c.Out, "controld %s removed; stop it if it runs, and delete its data directory before it joins again\n"+
+			fmt.Fprintf(c.Out, "controld %s removed; before it joins again, stop it and run `controld leave` there\n"+
 				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, run `wherry cluster rotate-ca` and "+
 				"`wherry cluster rotate-token-key`, both also with --finish, and change the Secrets\n", args[0])
 			return nil

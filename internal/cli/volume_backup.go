@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,6 +20,7 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/cluster/backup"
 )
 
@@ -64,7 +67,7 @@ func (c *command) volumeBackup() *cobra.Command {
 		ValidArgsFunction: c.complete(claimsResource, ""),
 	}
 	file, pause := passphraseFlag(cmd.Flags()), pauseFlag(cmd.Flags())
-	cmd.Flags().BoolVar(&force, "force", false, "replace the file if it exists")
+	cmd.Flags().BoolVar(&force, "force", false, "replace the file if it is an earlier backup of the same volume")
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
 		if err := notThere(args[1], force); err != nil {
 			return err
@@ -84,7 +87,9 @@ func (c *command) volumeBackup() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		how, err := v.backup(ctx, claim, pv, args[1], passphrase, *pause)
+		_, how, err := v.backup(ctx, claim, pv, passphrase, *pause, func(about *backup.Claim) (string, error) {
+			return args[1], replaceable(args[1], *about)
+		})
 		if err != nil {
 			return err
 		}
@@ -94,15 +99,34 @@ func (c *command) volumeBackup() *cobra.Command {
 	return cmd
 }
 
-// backup writes the data of a claim to a file, and returns how the copy was kept consistent.
+// replaceable returns an error if a file exists that the given backup must not replace.
+func replaceable(file string, about backup.Claim) error {
+	if fi, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() == 0 {
+		return nil
+	}
+	switch old, err := backup.PeekClaim(file); {
+	case err != nil:
+		return fmt.Errorf("%s may be a backup of another volume: choose another name: %w", file, err)
+	case about.Supersedes(old):
+		return nil
+	case about.Volume == old.Volume:
+		return fmt.Errorf("the file system of claim %s is damaged, so the good backup %s is not replaced: choose another name",
+			about.Name, file)
+	}
+	return fmt.Errorf("%s is not a backup of the claim's volume %s, but of other data, such as those of an earlier claim with that name: "+
+		"choose another name", file, about.Volume)
+}
+
+// backup writes the data of a claim to the file that choose returns; choose may complete the description. backup returns
+// the file, and how the data were kept from changing meanwhile. A damaged file system is an error, after it has been written.
 func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume,
-	file string, passphrase []byte, pause time.Duration,
-) (string, error) {
+	passphrase []byte, pause time.Duration, choose func(*backup.Claim) (string, error),
+) (file, said string, err error) {
 	data, how, err := v.node(claims.Home(pv)).Read(ctx, pv.Name, pause)
 	if apierrors.IsNotFound(err) {
-		return "", fmt.Errorf("claim %s has no data: no pod has used it yet, or they are lost: %w", claim.Name, err)
+		return "", "", fmt.Errorf("claim %s has no data: no pod has used it yet, or they are lost: %w", claim.Name, err)
 	} else if err != nil {
-		return "", err
+		return "", "", err
 	}
 	defer data.Close()
 	spec := claim.Spec.DeepCopy()
@@ -110,12 +134,20 @@ func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClai
 	about := backup.Claim{
 		Namespace: claim.Namespace, Name: claim.Name, Labels: claim.Labels, Spec: *spec,
 		Node: claims.Home(pv), Size: pv.Spec.Capacity.Storage().Value(), Created: time.Now().UTC().Truncate(time.Second),
+		Volume: pv.Name, Damaged: how == volumedata.Damaged,
 	}
-	said := map[string]string{
+	if file, err = choose(&about); err != nil {
+		return "", "", err
+	}
+	if err = backup.WriteClaim(file, passphrase, about, data); err == nil && about.Damaged {
+		err = fmt.Errorf("the file system of claim %s is damaged (noded's log on %s has the details): %s has it as it is, and "+
+			"earlier backups are unchanged", claim.Name, about.Node, file)
+	}
+	said = map[string]string{
 		"unused": "which no pod used", "snapshot": "from a snapshot while it was in use",
 		"frozen": "frozen while it was copied: pods that wrote had to wait",
 	}[how]
-	return said, backup.WriteClaim(file, passphrase, about, data)
+	return file, said, err
 }
 
 func (c *command) volumeRestore() *cobra.Command {
@@ -146,6 +178,7 @@ func (c *command) volumeRestore() *cobra.Command {
 			return err
 		}
 		defer b.Close()
+		v.noteNewer(args[0], b.Claim)
 		at, err := v.restore(ctx, b, v.namespace, args[1], node)
 		if apierrors.IsAlreadyExists(err) {
 			return fmt.Errorf("claim %s exists and has data: choose another name, or stop its pods and delete it first", args[1])
@@ -156,6 +189,19 @@ func (c *command) volumeRestore() *cobra.Command {
 		return err
 	})
 	return cmd
+}
+
+// noteNewer names the newer backups beside a file that belong to a later claim with the same name.
+func (v *volumes) noteNewer(file string, about backup.Claim) {
+	files, _ := backupsIn(filepath.Dir(file)) // only for the note
+	for _, other := range files {
+		c, err := backup.PeekClaim(other)
+		if err == nil && c.Namespace == about.Namespace && c.Name == about.Name && c.Volume != about.Volume &&
+			c.Created.After(about.Created) {
+			fmt.Fprintf(v.errOut, "%s is from %s; %s is a newer backup, of a later claim with that name\n",
+				file, about.Created.Format(time.RFC3339), other)
+		}
+	}
 }
 
 // restore restores a backup into a claim, and returns the node. If the claim has data, it returns an error of kind
@@ -273,11 +319,17 @@ func (v *volumes) update(ctx context.Context, name string, change func(*corev1.P
 func (v *volumes) bind(
 	ctx context.Context, claim *corev1.PersistentVolumeClaim, node string, fill func(*corev1.PersistentVolume) error,
 ) error {
-	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: claims.ClassOf(claim)}}
-	if got, err := v.kube.StorageV1().StorageClasses().Get(ctx, class.Name, metav1.GetOptions{}); err == nil {
-		class = got
+	class, err := claims.FindClass(claims.ClassOf(claim), func(name string) (*storagev1.StorageClass, error) {
+		class, err := v.kube.StorageV1().StorageClasses().Get(ctx, name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			return nil, nil
+		}
+		return class, err
+	})
+	if class == nil || err != nil { // without a class, the volume is retained
+		class = &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: claims.ClassOf(claim)}}
 	}
-	claim, err := v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Create(ctx, claim, metav1.CreateOptions{})
+	claim, err = v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Create(ctx, claim, metav1.CreateOptions{})
 	if err != nil {
 		return err
 	}

@@ -4,18 +4,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
 )
 
 // nodeTimeout is how long a node has to list its deleted volumes.
 const nodeTimeout = 15 * time.Second
 
-// deleted is the deleted volume of a claim, whose data a node still has.
+// deleted is the deleted volume of a claim, whose data a node still has: in its trash, or retained.
 type deleted struct {
 	corev1.PersistentVolume
 	node string
@@ -26,6 +29,23 @@ func (d *deleted) claim() (namespace, name string) {
 		return "", ""
 	}
 	return d.Spec.ClaimRef.Namespace, d.Spec.ClaimRef.Name
+}
+
+// retained reports whether the data are outside the trash, and so stay until they are purged by the volume's name.
+func (d *deleted) retained() bool { return d.DeletionTimestamp == nil }
+
+// lastOf returns the data of a claim that were deleted last, otherwise its retained data, otherwise nil.
+func lastOf(all []deleted, claim string) (last *deleted) {
+	for i := range all {
+		d := &all[i]
+		if _, name := d.claim(); name != claim {
+			continue
+		}
+		if last == nil || !d.retained() && (last.retained() || last.DeletionTimestamp.Before(d.DeletionTimestamp)) {
+			last = d
+		}
+	}
+	return last
 }
 
 // deleted returns the deleted volumes of a namespace, or of all namespaces if namespace is empty, the oldest of each
@@ -48,7 +68,12 @@ func (v *volumes) deleted(ctx context.Context, namespace string) ([]deleted, err
 		}
 		for _, pv := range list {
 			d := deleted{pv, name}
-			if ns, _ := d.claim(); namespace == "" || ns == namespace {
+			if ns, _ := d.claim(); namespace != "" && ns != "" && ns != namespace {
+				continue
+			}
+			if moving, err := v.moving(ctx, d); err != nil {
+				return nil, err
+			} else if !moving {
 				out = append(out, d)
 			}
 		}
@@ -56,56 +81,81 @@ func (v *volumes) deleted(ctx context.Context, namespace string) ([]deleted, err
 	return out, nil
 }
 
+// moving reports whether data are a copy that a move still works with.
+func (v *volumes) moving(ctx context.Context, d deleted) (bool, error) {
+	if !d.retained() {
+		return false, nil
+	}
+	pv, err := v.kube.CoreV1().PersistentVolumes().Get(ctx, d.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return false, nil
+	}
+	return err == nil && slices.Contains(claims.CopiesOf(pv), d.node), err
+}
+
 func (c *command) volumeUndelete() *cobra.Command {
 	return &cobra.Command{
 		Use: "undelete CLAIM", Short: "Bring back a deleted claim with its data", Args: cobra.ExactArgs(1),
 		Long: "Create a deleted claim again, with the data that it had. The node keeps the data of a deleted claim for seven days, " +
 			"unless their space is needed before. `wherry volume list` shows what can be brought back. " +
-			"Of several claims with the same name, the one that was deleted last comes back.",
+			"Of several claims with the same name, the one that was deleted last comes back. " +
+			"Retained data, whose PersistentVolume is gone, come back in the same way.",
 		RunE: run(func(ctx context.Context, args []string) error {
 			v, err := c.volumes()
 			if err != nil {
 				return err
 			}
-			all, err := v.deleted(ctx, v.namespace)
+			node, err := v.undelete(ctx, args[0])
 			if err != nil {
 				return err
 			}
-			var last *deleted
-			for i := range all {
-				if _, name := all[i].claim(); name == args[0] && (last == nil || last.DeletionTimestamp.Before(all[i].DeletionTimestamp)) {
-					last = &all[i]
-				}
-			}
-			if last == nil {
-				return fmt.Errorf("no node has data of a deleted claim %s/%s: `wherry volume list` shows what can be brought back",
-					v.namespace, args[0])
-			}
-			claim := &corev1.PersistentVolumeClaim{
-				ObjectMeta: metav1.ObjectMeta{Namespace: v.namespace, Name: args[0]},
-				Spec: corev1.PersistentVolumeClaimSpec{
-					AccessModes: last.Spec.AccessModes, StorageClassName: &last.Spec.StorageClassName, VolumeMode: last.Spec.VolumeMode,
-					VolumeName: last.Name, Resources: corev1.VolumeResourceRequirements{Requests: last.Spec.Capacity},
-				},
-			}
-			err = v.bind(ctx, claim, last.node, func(*corev1.PersistentVolume) error { return v.node(last.node).Undelete(ctx, last.Name) })
-			if apierrors.IsAlreadyExists(err) {
-				return fmt.Errorf("claim %s exists: stop its pods and delete it first, and its data can be brought back as well", args[0])
-			} else if err != nil {
-				return err
-			}
-			_, err = fmt.Fprintf(c.Out, "claim %s/%s is back on node %s\n", v.namespace, args[0], last.node)
+			_, err = fmt.Fprintf(c.Out, "claim %s/%s is back on node %s\n", v.namespace, args[0], node)
 			return err
 		}),
 	}
 }
 
+// undelete brings a claim of the own namespace back, and returns its node.
+func (v *volumes) undelete(ctx context.Context, name string) (string, error) {
+	all, err := v.deleted(ctx, v.namespace)
+	if err != nil {
+		return "", err
+	}
+	last := lastOf(all, name)
+	if last == nil {
+		return "", fmt.Errorf("no node has data of a deleted claim %s/%s: `wherry volume list` shows what can be brought back",
+			v.namespace, name)
+	}
+	fill := func(*corev1.PersistentVolume) error {
+		if last.retained() {
+			return nil
+		}
+		return v.node(last.node).Undelete(ctx, last.Name)
+	}
+	// A cluster that was restored from a backup may still have the claim.
+	if _, pv, err := v.local(ctx, v.namespace, name); err == nil && pv.Name == last.Name && claims.Home(pv) == last.node {
+		return last.node, fill(pv)
+	}
+	claim := &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: v.namespace, Name: name},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes: last.Spec.AccessModes, StorageClassName: &last.Spec.StorageClassName, VolumeMode: last.Spec.VolumeMode,
+			VolumeName: last.Name, Resources: corev1.VolumeResourceRequirements{Requests: last.Spec.Capacity},
+		},
+	}
+	if err = v.bind(ctx, claim, last.node, fill); apierrors.IsAlreadyExists(err) {
+		return "", fmt.Errorf("claim %s exists: stop its pods and delete it first, and its data can be brought back as well", name)
+	}
+	return last.node, err
+}
+
 func (c *command) volumePurge() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
-		Use: "purge [CLAIM…]", Short: "Remove the data of deleted claims for good",
+		Use: "purge [CLAIM|VOLUME…]", Short: "Remove the data of deleted claims for good",
 		Long: "Remove the data of deleted claims now, instead of seven days after their deletion: " +
-			"those of the given claims, or of all deleted claims of the namespace. The data cannot be brought back afterwards.",
+			"those of the given claims, or of all deleted claims of the namespace. The data cannot be brought back afterwards.\n\n" +
+			"Retained data are never included. The name of their volume, which `wherry volume list` shows, moves them to the trash.",
 		RunE: run(func(ctx context.Context, args []string) error {
 			if all && len(args) > 0 {
 				return errors.New("claims cannot be given by name with --all-namespaces")
@@ -137,10 +187,18 @@ func (v *volumes) purge(ctx context.Context, names []string) error {
 	var failed error
 	for _, d := range all {
 		namespace, name := d.claim()
-		if _, given := missing[name]; len(names) > 0 && !given {
+		if slices.Contains(names, d.Name) && d.retained() {
+			missing[d.Name] = false
+			err := v.node(d.node).Discard(ctx, &d.PersistentVolume)
+			if failed = errors.Join(failed, err); err == nil {
+				fmt.Fprintf(v.out, "volume %s moved to the trash of node %s\n", d.Name, d.node)
+			}
+		}
+		named := slices.Contains(names, name) || slices.Contains(names, d.Name)
+		if d.retained() || !named && (len(names) > 0 || v.namespace != "" && namespace != v.namespace) {
 			continue
 		}
-		missing[name] = false
+		missing[name], missing[d.Name] = false, false
 		if err := v.node(d.node).Purge(ctx, d.Name); err != nil {
 			failed = errors.Join(failed, err)
 			continue
@@ -149,7 +207,7 @@ func (v *volumes) purge(ctx context.Context, names []string) error {
 	}
 	for _, name := range names {
 		if missing[name] {
-			failed = errors.Join(failed, fmt.Errorf("no node has data of a deleted claim %s/%s", v.namespace, name))
+			failed = errors.Join(failed, fmt.Errorf("no node has data of a deleted claim %s/%s in its trash", v.namespace, name))
 		}
 	}
 	return failed

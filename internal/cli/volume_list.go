@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -86,10 +87,21 @@ func (v *volumes) list(ctx context.Context) ([][5]string, error) {
 	}
 	for _, d := range gone {
 		ns, name := d.claim()
-		until := d.DeletionTimestamp.Add(claims.KeepDeleted).Local().Format(time.DateTime)
-		rows = append(rows, [5]string{ns, name, d.node, d.Spec.Capacity.Storage().String(), "deleted, kept until " + until})
+		rows = append(rows, [5]string{cmp.Or(ns, "-"), cmp.Or(name, "-"), d.node, d.Spec.Capacity.Storage().String(), d.status()})
 	}
 	return rows, nil
+}
+
+// status says how long the data stay.
+func (d *deleted) status() string {
+	if d.retained() {
+		return "retained, volume " + d.Name
+	}
+	until := d.DeletionTimestamp.Add(claims.KeepDeleted).Local().Format(time.DateTime)
+	if _, name := d.claim(); strings.HasSuffix(name, claims.MovedSuffix) {
+		return "copy from before a move, kept until " + until
+	}
+	return "deleted, kept until " + until
 }
 
 // useOf describes which pods use a claim.

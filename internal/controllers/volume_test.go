@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
@@ -292,4 +293,71 @@ func TestStaticVolumes(t *testing.T) {
 		change(c, pvs, "", "two", func(v *corev1.PersistentVolume) { v.Finalizers = nil })
 		c.phase(pvcs, "b", "Lost")
 	})
+}
+
+// TestLocalPathClass checks that the default class of k3s is served like the class local, until a class has its name.
+func TestLocalPathClass(t *testing.T) {
+	testkit.Leaks(t)
+	c := newCluster(t, nil)
+	c.node("n1")
+	name := "pvc-" + string(c.claim("data", "storageClassName: local-path").UID)
+	c.user("db", "data")
+	c.phase("pods", "db", "Running")
+	c.phase(pvcs, "data", "Bound")
+	v := must(get[*corev1.PersistentVolume](c, pvs, "", name))
+	if v.Spec.StorageClassName != "local-path" || claims.LocalNode(v) != "n1" || v.Spec.PersistentVolumeReclaimPolicy != "Delete" {
+		t.Errorf("the volume is %+v", v.Spec)
+	}
+	change(c, pvcs, "default", "data", func(c *corev1.PersistentVolumeClaim) {
+		c.Spec.Resources.Requests[corev1.ResourceStorage] = qty("2Gi")
+	})
+	c.make(&storagev1.StorageClass{}, `{metadata: {name: local-path}, provisioner: rancher.io/local-path}`)
+	c.claim("later", "storageClassName: local-path")
+	c.event("later", "ExternalProvisioning", "Waiting for a volume to be created either by the external provisioner 'rancher.io")
+}
+
+// TestDeletionWarns checks that a delete warns if the data cannot be brought back, and only then.
+func TestDeletionWarns(t *testing.T) {
+	testkit.Leaks(t)
+	c := newCluster(t, nil)
+	c.node("n1")
+	name := "pvc-" + string(c.claim("data", "").UID)
+	c.user("db", "data")
+	c.phase(pvcs, "data", "Bound")
+	warns := func(want bool) {
+		t.Helper()
+		dry := metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}}
+		check := func(what string, warnings []string, err error) {
+			t.Helper()
+			if err != nil || strings.Contains(strings.Join(warnings, " "), "cannot be undone") != want {
+				t.Errorf("the delete of %s warns of %q, %v", what, warnings, err)
+			}
+		}
+		all := api.Target{Version: "v1", Resource: pvcs, Namespace: "default"}
+		page, err := c.api.DeleteCollection(t.Context(), testcluster.Admin, all, api.ListOptions{}, dry)
+		check("all claims", must(page, err).Warnings, err)
+		for _, target := range []api.Target{
+			{Version: "v1", Resource: pvcs, Namespace: "default", Name: "data"}, {Version: "v1", Resource: pvs, Name: name},
+		} {
+			d, err := c.api.Delete(t.Context(), testcluster.Admin, target, dry)
+			check(target.Resource, d.Warnings, err)
+		}
+	}
+	warns(false)
+	change(c, "nodes", "", "n1", func(n *corev1.Node) { metav1.SetMetaDataAnnotation(&n.ObjectMeta, claims.NoTrash, "its disk is full") })
+	warns(true)
+	change(c, pvs, "", name, func(v *corev1.PersistentVolume) { v.Spec.PersistentVolumeReclaimPolicy = "Retain" })
+	warns(false)
+
+	c.make(&corev1.Namespace{}, `{metadata: {name: shop}}`)
+	c.make(&corev1.PersistentVolume{}, `{metadata: {name: nas, annotations: {pv.kubernetes.io/provisioned-by: nas.example}},
+spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], persistentVolumeReclaimPolicy: Delete,
+csi: {driver: nas.example, volumeHandle: a}, claimRef: {namespace: shop, name: orders}}}`)
+	c.make(&corev1.PersistentVolumeClaim{}, `{metadata: {name: orders, namespace: shop},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}, volumeName: nas}}`)
+	d, err := c.api.Delete(t.Context(), testcluster.Admin, api.Target{Version: "v1", Resource: "namespaces", Name: "shop"},
+		metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
+	if err != nil || len(d.Warnings) != 1 || !strings.Contains(d.Warnings[0], `claim "orders" cannot be undone`) {
+		t.Errorf("the delete of a namespace warns of %q, %v", d.Warnings, err)
+	}
 }

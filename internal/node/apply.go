@@ -30,7 +30,8 @@ func (n *Node) Removed() {
 		return
 	}
 	n.removed = true
-	n.log.Warn("node was removed from the cluster: stopping its pods and removing its service rules", "node", n.cfg.Name)
+	n.log.Warn("node was removed from the cluster: stopping its pods and removing its service rules; "+
+		"to join again, stop noded and run `noded leave`", "node", n.cfg.Name)
 	n.Net.Removed()
 	n.applyLocked(nodelink.Update{Full: true, Revision: n.revision})
 	n.removeOrphansLocked()

@@ -102,6 +102,7 @@ func (n *Node) annotations() map[string]string {
 		ports = append(ports, p.String())
 	}
 	out := map[string]string{assignment.PortsInUse: strings.Join(ports[:min(len(ports), maxPorts)], ",")}
+	out[claims.NoTrash] = n.parts.Local.NoTrash()
 	if n.parts.MACs != nil {
 		if macs, err := n.parts.MACs(n.cfg.Addresses); err != nil {
 			n.log.Warn("read the node's MAC addresses failed", "err", err)

@@ -61,6 +61,10 @@ func (s *storage) apply(codec *api.Codec, e store.Event) (hint, error) {
 			return v.Status.Phase != old.Status.Phase || !equality.Semantic.DeepEqual(v.Spec.NodeAffinity, old.Spec.NodeAffinity)
 		})
 	case classesResource:
+		if e.New == nil && key.Name == claims.LocalPathClass {
+			delete(s.classes, key)
+			return helpsVolumes, nil // the class local serves its claims from now on
+		}
 		return follow(s.classes, codec, e, func(c, old *storagev1.StorageClass) bool {
 			return !equality.Semantic.DeepEqual(c.AllowedTopologies, old.AllowedTopologies)
 		})

@@ -125,7 +125,10 @@ func (s *storage) needsOf(pod *corev1.Pod) (*needs, string) {
 func volumeKey(name string) api.Key { return api.Key{Resource: volumesResource, Name: name} }
 
 func (s *storage) classOf(c *corev1.PersistentVolumeClaim) *storagev1.StorageClass {
-	return s.classes[api.Key{Resource: classesResource, Name: claims.ClassOf(c)}]
+	class, _ := claims.FindClass(claims.ClassOf(c), func(name string) (*storagev1.StorageClass, error) { // never fails
+		return s.classes[api.Key{Resource: classesResource, Name: name}], nil
+	})
+	return class
 }
 
 // waits reports whether a claim's class has volumeBindingMode WaitForFirstConsumer.

@@ -26,6 +26,8 @@ const (
 	// removed.
 	Copies          = LocalDriver + "/copies"
 	CopiesFinalizer = LocalDriver + "/copies"
+	// NoTrash is the Node annotation that says why the node would not keep the data of a deleted volume.
+	NoTrash = LocalDriver + "/no-trash"
 )
 
 // Home returns the node that holds the data of a local volume, or "" for other volumes.
@@ -34,6 +36,31 @@ func Home(v *corev1.PersistentVolume) string {
 		return from
 	}
 	return LocalNode(v)
+}
+
+// Handle returns the name under which the nodes store the data of a local volume, or "" for other volumes.
+func Handle(v *corev1.PersistentVolume) string {
+	if LocalNode(v) == "" {
+		return ""
+	}
+	return v.Spec.CSI.VolumeHandle
+}
+
+// Suffixes for the claim names of data in the trash whose volume lives on.
+const (
+	// MovedSuffix marks the copy that a move has left behind.
+	MovedSuffix = "-moved"
+	// ReplacedSuffix marks other data of the volume that the target of a move had.
+	ReplacedSuffix = "-replaced"
+)
+
+// Renamed returns a copy of v whose claim's name has a suffix.
+func Renamed(v *corev1.PersistentVolume, suffix string) *corev1.PersistentVolume {
+	next := v.DeepCopy()
+	if next.Spec.ClaimRef != nil {
+		next.Spec.ClaimRef.Name += suffix
+	}
+	return next
 }
 
 // OnHost returns a volume node affinity that matches only the given node.

@@ -23,6 +23,28 @@ const (
 	LocalCapacity = "local.wherry.dev/capacity"
 )
 
+const (
+	// LocalClass is the StorageClass that every new cluster has.
+	LocalClass = "local"
+	// LocalPathClass is the default class of k3s, which many manifests name. While it does not exist, it stands for LocalClass.
+	LocalPathClass = "local-path"
+)
+
+// FindClass returns the StorageClass that serves a class name, or nil. get returns a stored class, or nil if it does not
+// exist.
+func FindClass(name string, get func(name string) (*storagev1.StorageClass, error)) (*storagev1.StorageClass, error) {
+	class, err := get(name)
+	if class != nil || err != nil || name != LocalPathClass {
+		return class, err
+	}
+	if class, err = get(LocalClass); class == nil || err != nil {
+		return nil, err
+	}
+	alias := *class
+	alias.Name = name
+	return &alias, nil
+}
+
 // LocalNode returns the node in a local volume's node affinity, or "" for other volumes. During a move, the data is
 // still on another node: see Home.
 func LocalNode(v *corev1.PersistentVolume) string {

@@ -28,6 +28,9 @@ const (
 // during a copy.
 const CopiedHeader = "X-Wherry-Copied"
 
+// Damaged is the value of CopiedHeader if the volume's file system is damaged. Only reads with a pause check that.
+const Damaged = "damaged"
+
 // maxAnswer limits the responses that are kept in memory, in bytes.
 const maxAnswer = 32 << 20
 
@@ -63,12 +66,17 @@ func (n Node) Write(ctx context.Context, v *corev1.PersistentVolume, size int64,
 	return n.do(ctx, http.MethodPut, url.Values{"size": {strconv.FormatInt(size, 10)}, "volume": {string(about)}}, data, Path, v.Name)
 }
 
-// Discard removes an obsolete copy of a volume's data.
-func (n Node) Discard(ctx context.Context, volume string) error {
-	return n.do(ctx, http.MethodDelete, nil, nil, Path, volume)
+// Discard moves data to the trash that belong to no volume of the node. v describes them there.
+func (n Node) Discard(ctx context.Context, v *corev1.PersistentVolume) error {
+	about, err := json.Marshal(corev1.PersistentVolume{Spec: v.Spec})
+	if err != nil {
+		return err
+	}
+	return n.do(ctx, http.MethodDelete, url.Values{"volume": {string(about)}}, nil, Path, v.Name)
 }
 
-// Deleted returns the volumes whose data can be restored, the oldest first.
+// Deleted returns the volumes whose data can be restored: those in the trash, the oldest first, and then, without a
+// deletionTimestamp, data that belong to no volume of the node.
 func (n Node) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
 	resp, err := n.send(ctx, http.MethodGet, nil, nil, DeletedPath)
 	if err != nil {

@@ -6,6 +6,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -35,6 +37,17 @@ func defaultStorageClass(r *Request) error {
 // DefaultStorageClass returns the name of the default StorageClass, or nil.
 func DefaultStorageClass(s *store.Snapshot) (*string, error) {
 	return newestDefault[*storagev1.StorageClass](s, storageClasses, defaultStorage, defaultStorageBeta)
+}
+
+// StorageClassOf returns the StorageClass that serves a claim, or nil.
+func StorageClassOf(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*storagev1.StorageClass, error) {
+	return claims.FindClass(claims.ClassOf(c), func(name string) (*storagev1.StorageClass, error) {
+		class, err := store.Get[*storagev1.StorageClass](s, api.Key{Resource: storageClasses, Name: name})
+		if err != nil {
+			return nil, apierr.IgnoreNotFound(err)
+		}
+		return class, nil
+	})
 }
 
 // defaultIngressClass gives an Ingress the default IngressClass unless it names a class.

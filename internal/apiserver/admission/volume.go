@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
@@ -16,7 +15,7 @@ import (
 )
 
 // protectVolumes adds the finalizers that keep a claim while pods use it, and a volume while it is bound. A delete that
-// has to wait for pods warns about them.
+// has to wait for pods warns about them, and so does a delete that cannot be undone.
 func protectVolumes(r *Request) error {
 	if r.Subresource != "" {
 		return nil
@@ -30,6 +29,7 @@ func protectVolumes(r *Request) error {
 			addFinalizer(o, claims.VolumeFinalizer)
 		}
 	case Delete:
+		warnOfLoss(r)
 		if c, ok := r.Old.(*corev1.PersistentVolumeClaim); ok && slices.Contains(c.Finalizers, claims.Finalizer) {
 			if pods := UsersOf(r.Snapshot, c); len(pods) > 0 {
 				r.Warnings = append(r.Warnings, fmt.Sprintf("claim %q is in use: it is removed when these pods are gone: %s",
@@ -38,6 +38,51 @@ func protectVolumes(r *Request) error {
 		}
 	}
 	return nil
+}
+
+// warnOfLoss warns about the volumes whose data a delete removes for good.
+func warnOfLoss(r *Request) {
+	warn := func(claim *corev1.PersistentVolumeClaim) {
+		v, err := store.Get[*corev1.PersistentVolume](r.Snapshot, api.Key{Resource: "persistentvolumes", Name: claim.Spec.VolumeName})
+		if err != nil || !claims.Reserved(v, claim) {
+			return
+		}
+		if why := loss(r.Snapshot, v); why != "" {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("the deletion of claim %q cannot be undone: %s", claim.Name, why))
+		}
+	}
+	switch o := r.Old.(type) {
+	case *corev1.PersistentVolumeClaim:
+		warn(o)
+	case *corev1.PersistentVolume:
+		if why := loss(r.Snapshot, o); why != "" {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("the deletion of volume %q cannot be undone: %s", o.Name, why))
+		}
+	case *corev1.Namespace:
+		for record := range r.Snapshot.Scan("persistentvolumeclaims", o.Name, api.Key{}) {
+			if c, err := store.Decode[*corev1.PersistentVolumeClaim](r.Snapshot, record); err == nil {
+				warn(c)
+			}
+		}
+	}
+}
+
+// loss returns why the data of a volume cannot be brought back after its deletion, or "".
+func loss(s *store.Snapshot, v *corev1.PersistentVolume) string {
+	if v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
+		return ""
+	}
+	if claims.LocalNode(v) == "" {
+		if by := v.Annotations[claims.ProvisionedBy]; by != "" {
+			return fmt.Sprintf("its reclaim policy is Delete, so %s deletes the data", by)
+		}
+		return ""
+	}
+	node, err := store.Get[*corev1.Node](s, api.Key{Resource: "nodes", Name: claims.Home(v)})
+	if err != nil || node.Annotations[claims.NoTrash] == "" {
+		return ""
+	}
+	return fmt.Sprintf("node %s does not keep deleted data, since %.100s", node.Name, node.Annotations[claims.NoTrash])
 }
 
 func addFinalizer(obj api.Object, name string) {
@@ -72,11 +117,11 @@ func growClaim(r *Request) error {
 	if old.Status.Phase != corev1.ClaimBound {
 		return refuse("Only bound persistent volume claims can be expanded")
 	}
-	class, err := store.Get[*storagev1.StorageClass](r.Snapshot, api.Key{Resource: storageClasses, Name: claims.ClassOf(old)})
-	if apierr.IgnoreNotFound(err) != nil {
+	class, err := StorageClassOf(r.Snapshot, old)
+	if err != nil {
 		return err
 	}
-	if err != nil || class.AllowVolumeExpansion == nil || !*class.AllowVolumeExpansion {
+	if class == nil || class.AllowVolumeExpansion == nil || !*class.AllowVolumeExpansion {
 		return refuse("only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize")
 	}
 	return nil

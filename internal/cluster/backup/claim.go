@@ -27,6 +27,36 @@ type Claim struct {
 	Node    string    `json:"node"`
 	Size    int64     `json:"size"`
 	Created time.Time `json:"created"`
+	// Volume is the name of the PersistentVolume. It tells a claim from an earlier claim with the same name.
+	Volume string `json:"volume,omitempty"`
+	// Damaged says that the volume's file system was damaged.
+	Damaged bool `json:"damaged,omitempty"`
+	// Revision is that of the cluster's backup that was made with this file, or 0.
+	Revision uint64 `json:"revision,omitempty"`
+}
+
+// PeekClaim returns the unencrypted part of a claim's backup, without verifying it. For the backup of a cluster, the
+// result has no Volume.
+func PeekClaim(path string) (c Claim, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return c, err
+	}
+	defer f.Close()
+	about, err := seal.ReadAbout(f)
+	if err == nil {
+		err = json.Unmarshal(about, &c)
+	}
+	if err != nil {
+		return c, fmt.Errorf("backup %s: %w", path, err)
+	}
+	return c, nil
+}
+
+// Supersedes reports whether the backup c may replace the backup old: both are of one volume, and c is damaged only if
+// old is.
+func (c Claim) Supersedes(old Claim) bool {
+	return c.Volume == old.Volume && (!c.Damaged || old.Damaged)
 }
 
 // WriteClaim writes the backup of a claim to a file, which appears when it is complete.

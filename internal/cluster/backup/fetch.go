@@ -31,7 +31,7 @@ func Fetch(ctx context.Context, c wherryv1.ClusterClient, file string, passphras
 	switch old, err := Peek(file); {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		return m, fmt.Errorf("%s may be a backup of another cluster: choose another name, or remove the file if nobody needs it: %w",
+		return m, fmt.Errorf("%s may be a backup of another cluster: choose another name: %w",
 			file, err)
 	case old.Cluster != m.Cluster:
 		return m, fmt.Errorf("%s is a backup of another cluster, %s: choose another name", file, old.Cluster)

@@ -46,7 +46,7 @@ func Fixtures(cfg Config) []api.Object {
 func localClass() *storagev1.StorageClass {
 	return &storagev1.StorageClass{
 		ObjectMeta: metav1.ObjectMeta{
-			Name: "local", Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"},
+			Name: claims.LocalClass, Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"},
 		},
 		Provisioner: claims.LocalDriver, AllowVolumeExpansion: ptr.To(true),
 		ReclaimPolicy:     ptr.To(corev1.PersistentVolumeReclaimDelete),

@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/store"
@@ -96,13 +95,10 @@ func planNamed(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *cla
 
 // planSearch plans for a claim without spec.volumeName.
 func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan, error) {
-	var class *storagev1.StorageClass
 	name := claims.ClassOf(c)
-	if name != "" {
-		var err error
-		if class, err = find[storagev1.StorageClass](s, api.Key{Resource: classesResource, Name: name}); err != nil {
-			return nil, err
-		}
+	class, err := admission.StorageClassOf(s, c)
+	if err != nil {
+		return nil, err
 	}
 	volumes, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
 	if err != nil {

@@ -132,12 +132,9 @@ func volumeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 
 // classChanged returns the claims that wait for a volume of the class, or for a default class.
 func classChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
-	if e.New == nil {
-		return nil
-	}
 	return waiting(s, func(c *corev1.PersistentVolumeClaim) bool {
 		class := claims.ClassOf(c)
-		return class == e.New.Name || class == ""
+		return class == e.Key().Name || class == "" || class == claims.LocalPathClass
 	})
 }
 

@@ -208,7 +208,8 @@ func (c *controller) follow(ctx context.Context, v *corev1.PersistentVolume, can
 	}
 }
 
-// clean removes obsolete copies of a volume.
+// clean moves the obsolete copies of a volume to the trash of their nodes. After a restore of the control plane, or a
+// cancelled move, a copy that seems obsolete may be the newest.
 func (c *controller) clean(ctx context.Context, s *store.Snapshot, v *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
 	if err := c.checkHome(ctx, v); err != nil {
 		return nil, err
@@ -217,7 +218,7 @@ func (c *controller) clean(ctx context.Context, s *store.Snapshot, v *corev1.Per
 		if _, exists := s.Get(api.Key{Resource: "nodes", Name: node}); !exists || node == claims.Home(v) {
 			continue
 		}
-		if err := c.node(node).Discard(ctx, v.Name); err != nil {
+		if err := c.node(node).Discard(ctx, claims.Renamed(v, claims.MovedSuffix)); err != nil {
 			return nil, err
 		}
 	}

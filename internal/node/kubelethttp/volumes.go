@@ -1,6 +1,7 @@
 package kubelethttp
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -29,10 +30,10 @@ type Volumes interface {
 	OpenVolume(ctx context.Context, name string, pause time.Duration) (data io.WriterTo, how string, done func() error, err error)
 	// WriteVolume creates a volume of a size from such a copy.
 	WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error
-	// DiscardVolume removes an obsolete copy of a volume that has moved to another node.
-	DiscardVolume(ctx context.Context, name string) error
-	// DeletedVolumes lists the volumes in the trash. UndeleteVolume restores a volume, and PurgeVolume removes it for
-	// good.
+	// DiscardVolume moves data to the trash that belong to no volume of this node.
+	DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error
+	// DeletedVolumes lists the volumes in the trash, and data without a volume. UndeleteVolume restores a volume from the
+	// trash, and PurgeVolume removes it for good.
 	DeletedVolumes() (*corev1.PersistentVolumeList, error)
 	UndeleteVolume(name string) error
 	PurgeVolume(name string) error
@@ -44,7 +45,11 @@ func serveVolumes(v Volumes, handle func(pattern string, h http.HandlerFunc)) {
 	handle("GET "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) { sendVolume(v, w, r) })
 	handle("PUT "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) { receiveVolume(v, w, r) })
 	handle("DELETE "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) {
-		result(w, v.DiscardVolume(r.Context(), r.PathValue("name")))
+		about, err := described(r)
+		if err == nil {
+			err = v.DiscardVolume(r.Context(), about)
+		}
+		result(w, err)
 	})
 	handle("GET "+deleted, func(w http.ResponseWriter, _ *http.Request) {
 		list, err := v.DeletedVolumes()
@@ -91,6 +96,16 @@ func sendVolume(v Volumes, w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// described returns the volume that a request names, with the spec from its parameter volume.
+func described(r *http.Request) (*corev1.PersistentVolume, error) {
+	v := &corev1.PersistentVolume{}
+	if err := json.Unmarshal([]byte(cmp.Or(r.URL.Query().Get("volume"), "{}")), v); err != nil {
+		return nil, apierr.BadRequest("volume: must be a PersistentVolume as JSON: %v", err)
+	}
+	v.Name = r.PathValue("name")
+	return v, nil
+}
+
 // receiveVolume creates a volume from the request's body.
 func receiveVolume(v Volumes, w http.ResponseWriter, r *http.Request) {
 	rc := http.NewResponseController(w)
@@ -98,16 +113,13 @@ func receiveVolume(v Volumes, w http.ResponseWriter, r *http.Request) {
 		refuse(w, apierr.Internal(err))
 		return
 	}
-	about := corev1.PersistentVolume{}
+	var about *corev1.PersistentVolume
 	query := r.URL.Query()
 	size, err := strconv.ParseInt(query.Get("size"), 10, 64)
 	if err != nil || size <= 0 {
 		err = apierr.BadRequest("size %q: must be a number of bytes", query.Get("size"))
-	} else if err = json.Unmarshal([]byte(query.Get("volume")), &about); err != nil {
-		err = apierr.BadRequest("volume: must be a PersistentVolume as JSON: %v", err)
-	} else {
-		about.Name = r.PathValue("name")
-		err = v.WriteVolume(r.Context(), &about, size, steadyReader{r.Body, rc})
+	} else if about, err = described(r); err == nil {
+		err = v.WriteVolume(r.Context(), about, size, steadyReader{r.Body, rc})
 	}
 	result(w, err)
 	if err != nil && rc.Flush() == nil && rc.SetReadDeadline(time.Now().Add(discardFor)) == nil {

@@ -57,8 +57,8 @@ func (d *disk) WriteVolume(_ context.Context, v *corev1.PersistentVolume, size i
 	return err
 }
 
-func (d *disk) DiscardVolume(_ context.Context, name string) error {
-	return apierr.Conflict("persistentvolumes", name, errors.New("pod p uses it"))
+func (d *disk) DiscardVolume(_ context.Context, v *corev1.PersistentVolume) error {
+	return apierr.Conflict("persistentvolumes", v.Name, errors.New("pod p uses it"))
 }
 
 func (d *disk) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
@@ -135,7 +135,8 @@ func TestVolumes(t *testing.T) {
 	if err := n.Write(t.Context(), volume("data"), 0, bytes.NewReader(large)); err == nil || !strings.Contains(err.Error(), `size "0"`) {
 		t.Errorf("without a size: %v", err)
 	}
-	if err := n.Discard(t.Context(), "data"); !errors.Is(err, apierr.ErrConflict) || !strings.Contains(err.Error(), "pod p uses it") {
+	used := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "data"}}
+	if err := n.Discard(t.Context(), used); !errors.Is(err, apierr.ErrConflict) || !strings.Contains(err.Error(), "pod p uses it") {
 		t.Errorf("a volume in use: %v", err)
 	}
 	if list, err := n.Deleted(t.Context()); err != nil || len(list) != 1 || list[0].Name != "old" {

@@ -1,8 +1,8 @@
 package storage
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,10 +16,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumes/local"
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
@@ -50,6 +51,9 @@ func (i image) WriteTo(w io.Writer) (int64, error) { return 0, sparse.Send(w, i.
 
 // OpenVolume implements kubelethttp.Volumes.
 func (s *Storage) OpenVolume(ctx context.Context, name string, pause time.Duration) (io.WriterTo, string, func() error, error) {
+	if err := s.cfg.Local.Ready(); err != nil {
+		return nil, "", nil, dataError(name, err)
+	}
 	h, err := s.hold(ctx, name)
 	if err != nil {
 		return nil, "", nil, err
@@ -71,14 +75,27 @@ func (s *Storage) OpenVolume(ctx context.Context, name string, pause time.Durati
 		h.Release()
 		return nil, "", nil, dataError(name, err)
 	}
+	done := f.Close
 	if mount != "" { // the copy is complete
 		h.Release()
-		return image{f}, how, f.Close, nil
+	} else {
+		done = func() error {
+			defer h.Release()
+			return f.Close()
+		}
 	}
-	return image{f}, how, func() error {
-		defer h.Release()
-		return f.Close()
-	}, nil
+	if pause == 0 { // a move, which replaces no backup
+		return image{f}, how, done, nil
+	}
+	damage, err := local.Damage(ctx, f)
+	if err != nil {
+		return nil, "", nil, apierr.Unavailable("check the volume's file system: %v", errors.Join(err, done()))
+	}
+	if damage != "" {
+		how = volumedata.Damaged
+		s.cfg.Log.Warn("the file system of a volume is damaged", "volume", name, "damage", damage)
+	}
+	return image{f}, how, done, nil
 }
 
 // dataError gives an error about a volume's data its API error kind.
@@ -98,10 +115,6 @@ func dataError(name string, err error) error {
 // existing data moves to the trash: it may be the newer copy if the control plane was restored from a backup.
 func (s *Storage) WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error {
 	name := v.Name
-	old := v.DeepCopy()
-	if old.Spec.ClaimRef != nil {
-		old.Spec.ClaimRef.Name += "-replaced"
-	}
 	h, err := s.hold(ctx, name)
 	if err != nil {
 		return err
@@ -113,7 +126,7 @@ func (s *Storage) WriteVolume(ctx context.Context, v *corev1.PersistentVolume, s
 	case has && len(h.Pods) > 0: // without data, pods are only waiting
 		return s.used(name, h.Pods)
 	}
-	if err := s.cfg.Local.Write(name, size, data, old); err != nil {
+	if err := s.cfg.Local.Write(name, size, data, claims.Renamed(v, claims.ReplacedSuffix)); err != nil {
 		return dataError(name, err)
 	}
 	s.refreshPods(func(p *corev1.Pod, v *corev1.Volume) bool { return s.volumeName(p, v) == name }) // pods may be waiting for the data
@@ -124,12 +137,14 @@ func (s *Storage) WriteVolume(ctx context.Context, v *corev1.PersistentVolume, s
 func (s *Storage) home(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v, ok := assignment.Get[*corev1.PersistentVolume](s.objects, "", name)
-	return !s.synced || ok && claims.Home(v) == s.cfg.Node
+	return !s.synced || slices.ContainsFunc(all[*corev1.PersistentVolume](s.objects), func(v *corev1.PersistentVolume) bool {
+		return claims.Handle(v) == name && claims.Home(v) == s.cfg.Node
+	})
 }
 
 // DiscardVolume implements kubelethttp.Volumes.
-func (s *Storage) DiscardVolume(ctx context.Context, name string) error {
+func (s *Storage) DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error {
+	name := v.Name
 	h, err := s.hold(ctx, name)
 	if err != nil {
 		return err
@@ -141,41 +156,59 @@ func (s *Storage) DiscardVolume(ctx context.Context, name string) error {
 	if s.home(name) {
 		return apierr.Conflict("persistentvolumes", name, fmt.Errorf("node %s has its data", s.cfg.Node))
 	}
-	return s.cfg.Local.Discard(name)
+	return dataError(name, s.cfg.Local.Discard(name, v))
 }
 
 // DeletedVolumes implements kubelethttp.Volumes.
 func (s *Storage) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 	trash, err := s.cfg.Local.Trash()
 	if err != nil {
-		return nil, err
+		return nil, apierr.Unavailable("%w", err)
+	}
+	orphans, err := s.orphans()
+	if err != nil {
+		return nil, apierr.Unavailable("%w", err)
 	}
 	out := &corev1.PersistentVolumeList{TypeMeta: metav1.TypeMeta{Kind: "PersistentVolumeList", APIVersion: "v1"},
 		Items: []corev1.PersistentVolume{}}
 	for _, t := range trash {
-		v := corev1.PersistentVolume{}
-		if err := json.Unmarshal(t.About, &v); err != nil {
-			s.cfg.Log.Warn("read the description of a deleted volume failed", "volume", t.Handle, "err", err)
-		}
-		v.Name, v.DeletionTimestamp = t.Handle, &metav1.Time{Time: t.At}
-		out.Items = append(out.Items, v)
+		v := Described(t)
+		v.DeletionTimestamp = &metav1.Time{Time: cmp.Or(t.At, time.Now())}
+		out.Items = append(out.Items, *v)
+	}
+	for _, one := range orphans {
+		out.Items = append(out.Items, *Described(one))
 	}
 	return out, nil
 }
 
+// orphans returns the data that belong to no volume of this node: retained data, and data that the cluster has forgotten.
+func (s *Storage) orphans() ([]local.Stored, error) {
+	live, err := s.cfg.Local.Volumes()
+	return slices.DeleteFunc(live, func(v local.Stored) bool { return s.home(v.Handle) }), err
+}
+
 // UndeleteVolume implements kubelethttp.Volumes.
 func (s *Storage) UndeleteVolume(name string) error {
-	return dataError(name, s.cfg.Local.Undelete(name))
+	if err := s.cfg.Local.Undelete(name); err != nil {
+		return dataError(name, err)
+	}
+	s.refreshPods(func(p *corev1.Pod, v *corev1.Volume) bool { return s.volumeName(p, v) == name })
+	return nil
 }
 
 // PurgeVolume implements kubelethttp.Volumes.
 func (s *Storage) PurgeVolume(name string) error { return dataError(name, s.cfg.Local.Purge(name)) }
 
-// markUsed annotates the volumes that now have data, so that lost data is never replaced by an empty volume.
+// markUsed annotates the volumes that now have data, so that lost data is never replaced by an empty volume. It also
+// describes the data on the disk, in case the cluster forgets the volume.
 func (s *Storage) markUsed(ctx context.Context) (failed error) {
 	for _, v := range list[*corev1.PersistentVolume](s) {
-		if v.DeletionTimestamp != nil || claims.Home(v) != s.cfg.Node || metav1.HasAnnotation(v.ObjectMeta, claims.HasData) ||
-			!s.cfg.Local.Has(v.Name) {
+		if v.DeletionTimestamp != nil || claims.Home(v) != s.cfg.Node || !s.cfg.Local.Has(claims.Handle(v)) {
+			continue
+		}
+		failed = errors.Join(failed, s.cfg.Local.Describe(claims.Handle(v), corev1.PersistentVolume{Spec: v.Spec}))
+		if metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, volumeTimeout)

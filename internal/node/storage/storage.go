@@ -79,6 +79,9 @@ func New(cfg Config) *Storage {
 	if cfg.CSI != nil {
 		cfg.CSI.Use(csi.Config{Node: cfg.Node, Policy: s.driverPolicy, Attached: s.attachment, Changed: s.driversChanged.Send})
 	}
+	if cfg.Local != nil {
+		cfg.Local.OnRemove(s.reportRemoval)
+	}
 	return s
 }
 

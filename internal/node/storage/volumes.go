@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
 const (
@@ -30,6 +31,7 @@ const (
 // Run grows the volumes of expanded claims and removes the data of deleted volumes, until ctx ends.
 func (s *Storage) Run(ctx context.Context) {
 	failed := map[string]time.Time{} // volumes that could not be grown
+	var reminded reminder
 	for tick := time.Tick(volumesEvery); wake.Wait(ctx, s.volumesChanged, tick); {
 		s.mu.Lock()
 		grown, deleted := grownClaims(s.objects), deletedVolumes(s.objects, s.cfg.Node)
@@ -53,6 +55,7 @@ func (s *Storage) Run(ctx context.Context) {
 		}
 		s.logVolume(ctx, "mark volumes with data failed", "", s.markUsed(ctx))
 		s.logVolume(ctx, "purge deleted volumes failed", "", s.cfg.Local.Sweep(time.Now()))
+		reminded = s.remind(reminded)
 		if len(deleted) > 0 {
 			s.cfg.StatusChanged.Send()
 		}
@@ -60,7 +63,7 @@ func (s *Storage) Run(ctx context.Context) {
 }
 
 func (s *Storage) logVolume(ctx context.Context, what, volume string, err error) {
-	if err != nil && ctx.Err() == nil && !errors.Is(err, apierr.ErrUnavailable) {
+	if err != nil && ctx.Err() == nil && !errors.Is(err, apierr.ErrUnavailable) && !errors.Is(err, local.ErrNoDirectory) {
 		s.cfg.Log.Warn(what, "volume", volume, "err", err)
 	}
 }
@@ -133,9 +136,9 @@ func deletedVolumes(objects assignment.Objects, node string) []*corev1.Persisten
 	return out
 }
 
-// removeVolume moves a volume's data to the trash, and removes the finalizer that protects the data.
+// removeVolume releases a volume's data, and removes the finalizer that protects the data.
 func (s *Storage) removeVolume(ctx context.Context, v *corev1.PersistentVolume) error {
-	if err := s.cfg.Local.Delete(v.Spec.CSI.VolumeHandle, v); err != nil {
+	if err := s.release(ctx, v); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
@@ -146,12 +149,18 @@ func (s *Storage) removeVolume(ctx context.Context, v *corev1.PersistentVolume) 
 		map[string]any{"metadata": map[string]any{"uid": v.UID, "resourceVersion": v.ResourceVersion, "finalizers": left}})
 }
 
-// Capacity returns the space for local volumes in bytes, rounded down to 6 significant bits so that it rarely changes.
+// Capacity returns the space for local volumes in bytes, rounded down to 6 significant bits so that it rarely changes. Data
+// without a volume reduce the capacity, since the scheduler does not know them.
 func (s *Storage) Capacity() (int64, error) {
 	size, err := s.cfg.Local.Capacity()
 	if err != nil || size <= 0 {
 		return 0, err
 	}
+	orphans, err := s.orphans()
+	if err != nil {
+		return 0, err
+	}
+	size = max(size-local.SizeOf(orphans), 0)
 	low := max(bits.Len64(uint64(size))-6, 0)
 	return size >> low << low, nil
 }

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -42,6 +41,9 @@ const (
 func (d *Driver) Read(ctx context.Context, handle, mount string, pause time.Duration) (f *os.File, how string, err error) {
 	if !isName(handle) {
 		return nil, "", fs.ErrNotExist
+	}
+	if err := d.Ready(); err != nil {
+		return nil, "", err
 	}
 	from, err := os.Open(d.image(handle))
 	if err != nil || mount == "" {
@@ -139,16 +141,16 @@ func (d *Driver) Write(handle string, size int64, data io.Reader, about any) (er
 	if !isName(handle) {
 		return fmt.Errorf("volumeHandle %q is not a file name", handle)
 	}
-	fresh := d.dir(newDir, handle)
-	if err := os.RemoveAll(fresh); err != nil {
+	if err := d.ready(true); err != nil {
 		return err
 	}
-	if err := os.Mkdir(fresh, 0o700); err != nil {
+	fresh, err := d.begin(handle)
+	if err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, os.RemoveAll(fresh))
+			err = errors.Join(err, d.abort(handle))
 		}
 	}()
 	f, err := os.OpenFile(filepath.Join(fresh, imageFile), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
@@ -165,63 +167,18 @@ func (d *Driver) Write(handle string, size int64, data io.Reader, about any) (er
 	if err := atomicfile.Sync(fresh); err != nil {
 		return err
 	}
-	if err := d.discard(handle, handle+"-"+strconv.FormatInt(time.Now().UnixNano(), 36), about); err != nil {
+	if err := d.Discard(handle, about); err != nil {
 		return err
 	}
-	return d.rename(newDir, liveDir, handle)
+	return rename(fresh, d.dir(liveDir, handle))
 }
 
-// Discard removes a volume's data at once, without the trash.
-func (d *Driver) Discard(handle string) error {
-	if !isName(handle) || !d.Has(handle) {
-		return nil
-	}
-	d.space.Lock()
-	defer d.space.Unlock()
-	if err := d.rename(liveDir, newDir, handle); err != nil {
+// rename durably moves a volume's directory. It fails if the destination exists.
+func rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	return os.RemoveAll(d.dir(newDir, handle))
-}
-
-// Undelete brings a volume back from the trash.
-func (d *Driver) Undelete(handle string) error {
-	d.space.Lock()
-	defer d.space.Unlock()
-	if err := d.deleted(handle); err != nil {
-		return err
-	}
-	if err := d.rename(trashDir, liveDir, handle); err != nil {
-		return err
-	}
-	return os.Remove(filepath.Join(d.dir(liveDir, handle), aboutFile))
-}
-
-// Purge removes a volume from the trash.
-func (d *Driver) Purge(handle string) error {
-	d.space.Lock()
-	defer d.space.Unlock()
-	if err := d.deleted(handle); err != nil {
-		return err
-	}
-	return os.RemoveAll(d.dir(trashDir, handle))
-}
-
-// deleted returns an error if a volume is not in the trash.
-func (d *Driver) deleted(handle string) error {
-	if !isName(handle) {
-		return fs.ErrNotExist
-	}
-	_, err := os.Stat(d.dir(trashDir, handle))
-	return err
-}
-
-// rename durably moves a volume's directory. The destination must not exist.
-func (d *Driver) rename(from, to, handle string) error {
-	if err := os.Rename(d.dir(from, handle), d.dir(to, handle)); err != nil {
-		return err
-	}
-	return errors.Join(atomicfile.Sync(beneath.Join(d.o.Dir, to)), atomicfile.Sync(beneath.Join(d.o.Dir, from)))
+	return errors.Join(atomicfile.Sync(filepath.Dir(to)), atomicfile.Sync(filepath.Dir(from)))
 }
 
 func isName(handle string) bool { return beneath.Check(handle) == nil }

@@ -92,9 +92,9 @@ func TestData(t *testing.T) {
 	if !other.d.Has("used") || !other.d.Has(trash[0].Handle) {
 		t.Error("the replaced or the new data are missing")
 	}
-	other.no(other.d.Discard("used"))
-	other.no(other.d.Discard("used"))
-	if trash, err := other.d.Trash(); err != nil || len(trash) != 0 || other.d.Has("used") {
+	other.no(other.d.Discard("used", nil))
+	other.no(other.d.Discard("used", nil))
+	if trash, err := other.d.Trash(); err != nil || len(trash) != 1 || other.d.Has("used") {
 		t.Errorf("after Discard, the trash has %v, %v", trash, err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -121,4 +122,42 @@ func usage(path string) (volumes.Stats, error) {
 		Capacity: int64(st.Blocks) * st.Bsize, Available: int64(st.Bavail) * st.Bsize, Used: int64(st.Blocks-st.Bfree) * st.Bsize,
 		Inodes: int64(st.Files), InodesFree: int64(st.Ffree), InodesUsed: int64(st.Files - st.Ffree),
 	}, nil
+}
+
+// Damage checks the file system in an image that Read has returned, and returns what is wrong with it, or "". It changes
+// only what the next mount would change too.
+func Damage(ctx context.Context, image *os.File) (string, error) {
+	const (
+		superblock                     = 1024
+		magicAt, magic                 = 0x38, 0xef53
+		stateAt, hasErrors             = 0x3a, 2
+		incompatibleAt, needsRecovery  = 0x60, 4
+		readOnlyCompatibleAt, orphaned = 0x64, 0x10000
+		lastOrphanAt                   = 0xe8
+	)
+	b, le := make([]byte, 1024), binary.LittleEndian
+	if _, err := image.ReadAt(b, superblock); err != nil && !errors.Is(err, io.EOF) {
+		return "", err
+	}
+	switch {
+	case le.Uint16(b[magicAt:]) != magic:
+		return "it has no superblock", nil
+	case le.Uint16(b[stateAt:])&hasErrors != 0:
+		return "the kernel has found errors", nil
+	}
+	if used, err := isAttached(image); used || err != nil { // still mounted in a container that sees the node's mounts
+		return "", err
+	}
+	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), image.Fd()) // a copy has no name
+	// After a power cut, or with open files that were deleted, a sound file system looks damaged until it is recovered.
+	if le.Uint32(b[incompatibleAt:])&needsRecovery|le.Uint32(b[readOnlyCompatibleAt:])&orphaned|le.Uint32(b[lastOrphanAt:]) != 0 {
+		if _, _, err := run(context.WithoutCancel(ctx), "e2fsprogs", "e2fsck", "-p", "-E", "journal_only", path); err != nil {
+			return "", err
+		}
+	}
+	code, out, err := run(ctx, "e2fsprogs", "e2fsck", "-f", "-n", path)
+	if err != nil || code == 0 {
+		return "", err
+	}
+	return "e2fsck: " + out[:min(len(out), 500)], nil
 }

@@ -16,7 +16,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
@@ -41,23 +40,26 @@ const minSize = 4 << 20
 type Driver struct {
 	o Options
 	// space is held while space is reserved or the trash is changed.
-	space sync.Mutex
+	space   sync.Mutex
+	removed func(Stored, Reason)
+	// place guards what is known about Dir: whether its directories exist, and whether the remains of a killed noded are gone.
+	place            sync.Mutex
+	recorded         record
+	prepared, tidied bool
 	// freezing is held while a volume is frozen.
 	freezing sync.Mutex
 }
 
-// Open returns a driver that keeps its volumes below o.Dir.
-func Open(o Options) (*Driver, error) {
-	if err := os.RemoveAll(filepath.Join(o.Dir, newDir)); err != nil { // from a noded that was killed
-		return nil, fmt.Errorf("remove incomplete volumes: %w", err)
+// Open returns a driver that keeps its volumes below o.Dir. A missing disk is no error: see Ready.
+func Open(o Options) (d *Driver, err error) {
+	d = &Driver{o: o}
+	if d.recorded, err = readRecord(o.Record); err != nil {
+		return nil, err
 	}
-	for _, dir := range []string{liveDir, newDir, trashDir} {
-		if err := os.MkdirAll(beneath.Join(o.Dir, dir), 0o700); err != nil {
-			return nil, fmt.Errorf("create the directories of local volumes: %w", err)
-		}
+	if err := d.Ready(); err != nil && !errors.Is(err, ErrNoDirectory) {
+		return nil, err
 	}
-	d := &Driver{o: o}
-	return d, d.thaw()
+	return d, nil
 }
 
 func (d *Driver) dir(kind, handle string) string { return beneath.Join(d.o.Dir, kind, handle) }
@@ -85,10 +87,14 @@ func (d *Driver) Stage(ctx context.Context, v volumes.Persistent, dir string, _ 
 	if err := check(v); err != nil {
 		return err
 	}
+	if err := d.Ready(); err != nil {
+		return err
+	}
 	_, err := os.Stat(d.image(v.Handle))
 	if errors.Is(err, fs.ErrNotExist) && v.HasData {
-		return errors.New("the volume's data are missing on this node: restore a backup (wherry volume restore), " +
-			"move the claim to the node that has them (wherry volume move), or delete the claim")
+		return fmt.Errorf("the volume's data are missing on this node: check that the right disk is mounted for %s (volume-dir). "+
+			"`wherry volume list` shows data in the trash or on another node, which `wherry volume undelete` or "+
+			"`wherry volume move` bring back; otherwise restore a backup with `wherry volume restore`", d.o.Dir)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return d.create(ctx, v, dir)
@@ -143,30 +149,23 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 
 // create creates a volume and stages it. It becomes visible under its name when it is complete.
 func (d *Driver) create(ctx context.Context, v volumes.Persistent, dir string) error {
-	fresh := d.dir(newDir, v.Handle)
 	if isMount(dir) { // left by a killed noded
 		if err := unmount(dir); err != nil {
 			return err
 		}
 	}
-	if err := os.RemoveAll(fresh); err != nil {
+	fresh, err := d.begin(v.Handle)
+	if err != nil {
 		return err
 	}
-	if err := os.Mkdir(fresh, 0o700); err != nil {
-		return err
-	}
-	err := d.fill(ctx, v, filepath.Join(fresh, imageFile), dir)
-	if err == nil {
-		err = os.Rename(fresh, d.dir(liveDir, v.Handle))
-	}
-	if err == nil {
-		err = atomicfile.Sync(filepath.Join(d.o.Dir, liveDir))
+	if err = d.fill(ctx, v, filepath.Join(fresh, imageFile), dir); err == nil {
+		err = rename(fresh, d.dir(liveDir, v.Handle))
 	}
 	if err != nil {
 		if isMount(dir) {
 			err = errors.Join(err, unmount(dir))
 		}
-		return errors.Join(err, os.RemoveAll(fresh))
+		return errors.Join(err, d.abort(v.Handle))
 	}
 	return nil
 }

@@ -24,6 +24,8 @@ type bed struct {
 	*testing.T
 	d           *Driver
 	dir, target string
+	// removed has the removals that the driver has reported, as "handle: reason".
+	removed []string
 }
 
 func newBed(t *testing.T) *bed {
@@ -41,6 +43,7 @@ func (b *bed) reopen(o Options) {
 	b.Helper()
 	d, err := Open(o)
 	b.no(err)
+	d.OnRemove(func(v Stored, why Reason) { b.removed = append(b.removed, v.Handle+": "+string(why)) })
 	b.d = d
 }
 
@@ -243,7 +246,7 @@ func TestTrash(t *testing.T) {
 		want  string
 	}{
 		{0, 1 << 40, "a0 b1 c2"},
-		{0, 17 * mib, "b1 c2"},
+		{0, 1, "a0 b1 c2"},
 		{51*time.Minute + 30*time.Second, 1 << 40, "c2"},
 		{time.Hour, 1 << 40, ""},
 	} {
@@ -253,20 +256,12 @@ func TestTrash(t *testing.T) {
 			t.Errorf("after %v with %d bytes: %q, want %q", st.after, st.size, got, st.want)
 		}
 	}
-	// The trash makes room for new volumes, and counts as free.
 	create("d")
 	b.no(b.d.Delete("d", nil))
 	if err := b.d.makeRoom(1 << 60); !errors.Is(err, unix.ENOSPC) || left() == "" {
 		t.Errorf("room for a volume that is too large: %v; the trash has %q", err, left())
 	}
-	testkit.Eventually(t, time.Minute, func() error { // other programs use the disk as well
-		free, err := b.d.unused()
-		b.no(err)
-		if err := b.d.makeRoom(free + 4*mib); left() != "" {
-			return fmt.Errorf("the trash still has %q: %v", left(), err)
-		}
-		return nil
-	})
+	b.no(b.d.Purge("d"))
 	old := volumes.Persistent{Handle: "old", Size: 8 * mib}
 	b.use(old, volumes.User{})
 	b.release(old)
@@ -350,5 +345,10 @@ func TestPaths(t *testing.T) {
 		if err := (Paths{}).Stage(t.Context(), v, b.dir, volumes.User{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %q", v, err, want)
 		}
+	}
+	b.overwrite(device, 0, make([]byte, blockSize)) // the superblock is lost, and the files are still there
+	err := (Paths{}).Stage(t.Context(), volumes.Persistent{Handle: device}, b.dir, volumes.User{})
+	if b.no(unmount(b.dir)); err == nil || !strings.Contains(err.Error(), "is not empty") {
+		t.Errorf("a damaged file system was formatted: %v", err)
 	}
 }

@@ -1,10 +1,12 @@
 package local
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -49,6 +51,9 @@ func (Paths) Stage(ctx context.Context, v volumes.Persistent, dir string, _ volu
 	case has == "" && v.ReadOnly:
 		return fmt.Errorf("%s has no file system, and a read-only volume cannot be formatted", v.Handle)
 	case has == "":
+		if err := checkBlank(v.Handle, kind); err != nil {
+			return err
+		}
 		if err := formatAs(ctx, v.Handle, kind); err != nil {
 			return err
 		}
@@ -77,6 +82,34 @@ func contentOf(ctx context.Context, device string) (string, error) {
 		}
 	}
 	return "a partition table", nil
+}
+
+// blankSize is how many bytes at the start of a device must be zero for it to count as empty. They include the first
+// backup superblocks of ext4 and btrfs.
+const blankSize = 256 << 20
+
+// checkBlank returns an error unless a device is empty. blkid also finds nothing on a device that cannot be read, or whose
+// file system has lost its superblock.
+func checkBlank(device, kind string) error {
+	f, err := os.Open(device)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	b := make([]byte, 1<<20)
+	for range blankSize / len(b) {
+		n, err := io.ReadFull(f, b)
+		switch {
+		case bytes.Count(b[:n], []byte{0}) < n:
+			return fmt.Errorf("%s has no file system but is not empty, so it is not formatted: repair its file system with fsck, "+
+				"or run mkfs.%s on it if nobody needs its content", device, kind)
+		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+			return nil
+		case err != nil:
+			return err
+		}
+	}
+	return nil
 }
 
 func formatAs(ctx context.Context, device, kind string) error {

@@ -66,6 +66,29 @@ func Size(f *os.File) (int64, error) {
 	return n, err
 }
 
+// Trim releases the space that is reserved for a file but was never written. The file's size and content stay the same.
+// Nothing may write to the file meanwhile.
+func Trim(f *os.File) error {
+	st, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	list, err := extents(f)
+	if err != nil {
+		return err
+	}
+	at := int64(0)
+	for _, e := range append(list, extent{st.Size(), st.Size()}) {
+		if e.from > at {
+			if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, at, e.from-at); err != nil {
+				return fmt.Errorf("release the unused space of %s: %w", f.Name(), err)
+			}
+		}
+		at = e.to
+	}
+	return nil
+}
+
 // Copy copies a file into an empty file. It stops when ctx ends.
 func Copy(ctx context.Context, to, from *os.File) error {
 	st, err := from.Stat()

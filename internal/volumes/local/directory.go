@@ -1,0 +1,128 @@
+package local
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/beneath"
+)
+
+// ErrNoDirectory means that the directory of the volumes has been in use, and is missing now.
+var ErrNoDirectory = errors.New("the disk of the volumes is missing")
+
+// record is the content of Options.Record.
+type record struct {
+	Dir string `json:"dir"`
+	// Mount is the mount point of the file system that contains Dir, or "" if the record is on that file system too.
+	Mount string `json:"mount"`
+}
+
+// Ready returns ErrNoDirectory while the directory of the volumes is missing, usually because its disk is not mounted.
+// The driver then neither creates a new directory nor claims that a volume has no data. It continues as soon as the
+// directory is back.
+func (d *Driver) Ready() error { return d.ready(false) }
+
+// ready is Ready. If restore is set, it accepts a blank disk in the place of the former disk.
+func (d *Driver) ready(restore bool) error {
+	d.place.Lock()
+	defer d.place.Unlock()
+	live := filepath.Join(d.o.Dir, liveDir)
+	if d.recorded.Dir == d.o.Dir {
+		entries, err := os.ReadDir(live)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		// The mount point may cover an empty directory from the time before the disk.
+		mounted := d.recorded.Mount == "" || isMount(d.recorded.Mount)
+		if present := len(entries) > 0 || mounted && (err == nil || restore); !present {
+			d.prepared = false
+			return fmt.Errorf("%w: mount the disk that has %s (volume-dir), and noded continues by itself; if the disk is lost for good, "+
+				"mount a new disk in its place and run `mkdir -p %s`, or set another volume-dir", ErrNoDirectory, d.o.Dir, live)
+		}
+		if d.prepared = d.prepared && err == nil; d.prepared && d.recorded == d.current() {
+			return nil
+		}
+	} else if d.prepared {
+		return nil
+	}
+	if err := d.prepare(); err != nil {
+		return fmt.Errorf("prepare the directory of local volumes: %w", err)
+	}
+	return nil
+}
+
+// prepare creates the driver's directories, and records their place.
+func (d *Driver) prepare() error {
+	for _, dir := range []string{liveDir, newDir, trashDir} {
+		if err := os.MkdirAll(beneath.Join(d.o.Dir, dir), 0o700); err != nil {
+			return err
+		}
+	}
+	if !d.tidied {
+		if err := d.tidy(); err != nil {
+			return err
+		}
+	}
+	if now := d.current(); d.o.Record != "" && now != d.recorded {
+		b, err := json.Marshal(now)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(atomicfile.Sync(d.o.Dir), atomicfile.Write(d.o.Record, b, 0o600)); err != nil {
+			return err
+		}
+		d.recorded = now
+	}
+	d.prepared = true
+	return nil
+}
+
+// current returns the record that describes the directory now.
+func (d *Driver) current() record {
+	r := record{d.o.Dir, mountOf(d.o.Dir)}
+	if r.Mount == "/" || r.Mount == mountOf(filepath.Dir(d.o.Record)) {
+		r.Mount = ""
+	}
+	return r
+}
+
+// tidy undoes what a killed noded has left.
+func (d *Driver) tidy() error {
+	left, err := d.list(newDir)
+	for _, v := range left {
+		err = errors.Join(err, d.abort(v.Handle))
+	}
+	err = errors.Join(err, d.thaw())
+	d.tidied = err == nil
+	return err
+}
+
+// readRecord returns the zero record if the file does not exist.
+func readRecord(file string) (r record, err error) {
+	b, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	} else if err == nil {
+		err = json.Unmarshal(b, &r)
+	}
+	if err != nil {
+		return r, fmt.Errorf("read %s: %w", file, err)
+	}
+	return r, nil
+}
+
+// mountOf returns the mount point of the file system that contains dir.
+func mountOf(dir string) string {
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = resolved
+	}
+	for dir != filepath.Dir(dir) && !isMount(dir) {
+		dir = filepath.Dir(dir)
+	}
+	return dir
+}

@@ -1,0 +1,240 @@
+package local
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumes/sparse"
+)
+
+// smallDisk moves the driver to an empty file system of 100 MiB, of which 10 MiB stay free, and returns its mount point.
+func (b *bed) smallDisk() string {
+	b.Helper()
+	disk := b.TempDir()
+	b.no(unix.Mount("tmpfs", disk, "tmpfs", 0, "size=100m"))
+	b.Cleanup(func() { b.no(unmount(disk)) })
+	b.reopen(Options{
+		Dir: filepath.Join(disk, "data"), Record: filepath.Join(b.TempDir(), "record"),
+		TrashFor: time.Hour, TrashSize: 4 * mib, FreePercent: 10,
+	})
+	return disk
+}
+
+// write creates a volume of size MiB, of which used MiB have been written.
+func (b *bed) write(handle string, size, used int) error {
+	b.Helper()
+	f, err := os.Create(filepath.Join(b.TempDir(), "image"))
+	b.no(err)
+	defer f.Close()
+	_, err = f.Write(bytes.Repeat([]byte{1}, used*mib))
+	b.no(err)
+	var stream bytes.Buffer
+	b.no(sparse.Send(&stream, f))
+	return b.d.Write(handle, int64(size)*mib, &stream, nil)
+}
+
+func (b *bed) overwrite(file string, at int64, data []byte) {
+	b.Helper()
+	f, err := os.OpenFile(file, os.O_WRONLY|unix.O_SYNC, 0)
+	b.no(err)
+	_, err = f.WriteAt(data, at)
+	b.no(errors.Join(err, f.Close()))
+}
+
+// trashed creates a volume and deletes it.
+func (b *bed) trashed(handle string, size, used int) {
+	b.Helper()
+	b.no(b.write(handle, size, used))
+	b.no(b.d.Delete(handle, handle))
+}
+
+// wantRemoved checks the removals since the last call.
+func (b *bed) wantRemoved(want ...string) {
+	b.Helper()
+	if !slices.Equal(b.removed, want) {
+		b.Errorf("removed %q, want %q", b.removed, want)
+	}
+	b.removed = nil
+}
+
+// TestTrashYieldsOnlyToSpace checks that the size of a deleted volume removes neither the volume nor the rest of the trash.
+func TestTrashYieldsOnlyToSpace(t *testing.T) {
+	b := newBed(t)
+	disk := b.smallDisk()
+	b.trashed("notes", 8, 1)
+	b.trashed("photos", 80, 30)
+	b.trashed("films", 50, 20) // fits, since the trash takes only the written bytes
+	b.no(b.d.Sweep(time.Now()))
+	b.wantRemoved()
+	if size, over := b.d.Oversized(); size != 51*mib || !over || b.d.NoTrash() != "" {
+		t.Errorf("the trash uses %d bytes, oversized: %v, no trash: %q", size, over, b.d.NoTrash())
+	}
+	if err := b.write("huge", 95, 1); !errors.Is(err, unix.ENOSPC) {
+		t.Errorf("a volume that is larger than the disk: %v", err)
+	}
+	b.wantRemoved()
+	b.no(b.write("new", 60, 1))
+	b.wantRemoved("photos: " + string(SpaceForVolume))
+
+	// The disk fills up completely. Deleting a volume still works, and frees its unused space.
+	fill := func(name string) {
+		if err := os.WriteFile(filepath.Join(disk, name), make([]byte, 100*mib), 0o600); !errors.Is(err, unix.ENOSPC) {
+			t.Fatalf("fill the disk: %v", err)
+		}
+	}
+	fill("a")
+	if b.d.NoTrash() == "" {
+		t.Error("a full disk promises to keep deleted data")
+	}
+	b.no(b.d.Delete("new", "new"))
+	b.no(b.d.Sweep(time.Now()))
+	b.wantRemoved()
+	fill("b")
+	b.no(b.d.Sweep(time.Now()))
+	b.wantRemoved("films: " + string(SpaceForNode))
+
+	b.no(os.Remove(filepath.Join(disk, "b")))
+	b.no(b.d.Undelete("notes"))
+	if data, err := os.ReadFile(b.d.image("notes")); err != nil || len(data) != 8*mib || bytes.Count(data, []byte{1}) != mib {
+		t.Errorf("the undeleted volume has %d bytes, %v", len(data), err)
+	}
+}
+
+// TestRemovalsAreReported also checks that nothing else is removed: foreign files, or a deleted volume of the same name.
+func TestRemovalsAreReported(t *testing.T) {
+	b := newBed(t)
+	b.smallDisk()
+	var foreign []string
+	for _, kind := range []string{newDir, trashDir} {
+		foreign = append(foreign, filepath.Join(b.d.dir(kind, "letters"), "first"))
+		b.no(errors.Join(os.Mkdir(b.d.dir(kind, "letters"), 0o700), os.WriteFile(foreign[len(foreign)-1], nil, 0o600)))
+	}
+	b.reopen(b.d.o)
+	b.trashed("a", 4, 1)
+	b.trashed("a", 4, 1)
+	trash, err := b.d.Trash()
+	if err != nil || len(trash) != 2 {
+		t.Fatalf("the trash has %v, %v", trash, err)
+	}
+	b.no(b.d.Purge("a"))
+	b.wantRemoved("a: " + string(Purged))
+	b.no(b.d.Sweep(time.Now()))
+	b.no(b.d.Sweep(time.Now().Add(50 * time.Minute)))
+	b.no(b.d.Sweep(time.Now().Add(70 * time.Minute)))
+	b.wantRemoved(trash[1].Handle + ": " + string(Expired))
+	b.d.o.TrashSize = 0
+	b.trashed("b", 4, 1)
+	b.no(b.d.Sweep(time.Now()))
+	b.wantRemoved("b: " + string(TrashOff))
+	b.no(b.write("c", 4, 1))
+	b.no(b.d.Erase())
+	b.wantRemoved("c: " + string(Erased))
+	for _, file := range foreign {
+		if _, err := os.Stat(file); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// TestReasonsAreDocumented checks that docs/storage.md lists every reason for a removal.
+func TestReasonsAreDocumented(t *testing.T) {
+	source, err := os.ReadFile("remove.go")
+	page, pageErr := os.ReadFile("../../../docs/storage.md")
+	reasons := regexp.MustCompile(`Reason = "(.+)"`).FindAllSubmatch(source, -1)
+	if err != nil || pageErr != nil || len(reasons) == 0 {
+		t.Fatal(reasons, err, pageErr)
+	}
+	for _, r := range reasons {
+		if !bytes.Contains(page, r[1]) {
+			t.Errorf("docs/storage.md does not list the reason %q", r[1])
+		}
+	}
+}
+
+// TestDiskNotMounted starts noded before the disk of its volumes is mounted.
+func TestDiskNotMounted(t *testing.T) {
+	b := newBed(t)
+	disk, aside := b.smallDisk(), t.TempDir()
+	b.no(b.write("old", 4, 1))
+	b.no(unix.Mount(disk, aside, "", unix.MS_BIND, ""))
+	t.Cleanup(func() { b.no(unmount(aside)) })
+	b.no(unmount(disk))
+	missing := func() {
+		t.Helper()
+		b.reopen(b.d.o)
+		_, _, read := b.d.Read(t.Context(), "old", "", 0)
+		for i, err := range []error{
+			b.d.Stage(t.Context(), volumes.Persistent{Handle: "old", HasData: true}, b.dir, volumes.User{}),
+			b.d.Stage(t.Context(), volumes.Persistent{Handle: "new"}, b.dir, volumes.User{}),
+			read, b.d.Delete("old", nil), b.write("old", 4, 1),
+		} {
+			if !errors.Is(err, ErrNoDirectory) || errors.Is(err, fs.ErrNotExist) || strings.Contains(err.Error(), "delete") {
+				t.Errorf("operation %d: %v", i, err)
+			}
+		}
+		if size, err := b.d.Capacity(); size != 0 || err != nil {
+			t.Errorf("the capacity is %d, %v", size, err)
+		}
+	}
+	missing()
+	if left, err := os.ReadDir(disk); len(left) != 0 || err != nil {
+		t.Errorf("the mount point contains %v, %v", left, err)
+	}
+	b.no(os.MkdirAll(filepath.Join(b.d.o.Dir, liveDir), 0o700)) // from the time before the disk
+	missing()
+
+	b.no(unix.Mount(aside, disk, "", unix.MS_BIND, ""))
+	if err := b.d.Ready(); err != nil || !b.d.Has("old") {
+		t.Errorf("the disk is back: %v", err)
+	}
+	b.no(unmount(disk))
+	b.no(unix.Mount("tmpfs", disk, "tmpfs", 0, "size=100m"))
+	if err := b.d.Ready(); !errors.Is(err, ErrNoDirectory) {
+		t.Errorf("a blank disk: %v", err)
+	}
+	b.no(b.write("old", 4, 1)) // a restore
+}
+
+// TestDamage checks that a file system in use, or after a power cut, is sound, and that a damaged one is not.
+func TestDamage(t *testing.T) {
+	b := newBed(t)
+	v := volumes.Persistent{Handle: "pv", Size: 16 * mib}
+	check := func(what, handle, mount string, want bool) {
+		t.Helper()
+		f, _, err := b.d.Read(t.Context(), handle, mount, time.Minute)
+		b.no(err)
+		defer f.Close()
+		if damage, err := Damage(t.Context(), f); err != nil || (damage != "") != want {
+			t.Errorf("%s: %q, %v", what, damage, err)
+		}
+	}
+	b.use(v, volumes.User{})
+	open, err := os.Create(filepath.Join(b.target, "deleted"))
+	b.no(err)
+	_, err = open.Write(make([]byte, mib))
+	b.no(errors.Join(err, os.Remove(open.Name()), open.Sync(), syncFS(b.dir)))
+	cut, err := os.ReadFile(b.d.image("pv"))
+	b.no(err)
+	check("in use", "pv", b.dir, false)
+	b.no(open.Close())
+	b.release(v)
+	b.hasLoops(0)
+	check("unused", "pv", "", false)
+	b.no(errors.Join(os.Mkdir(b.d.dir(liveDir, "cut"), 0o700), os.WriteFile(b.d.image("cut"), cut, 0o600)))
+	check("after a power cut", "cut", "", false)
+	b.overwrite(b.d.image("pv"), 2*blockSize, make([]byte, mib))
+	check("without inodes", "pv", "", true)
+	b.overwrite(b.d.image("cut"), 0, make([]byte, blockSize))
+	check("without a superblock", "cut", "", true)
+}
