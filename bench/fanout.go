@@ -13,6 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/serializer/protobuf"
 	"k8s.io/client-go/kubernetes/scheme"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // protobufOf returns an object's encoding on the wire.
@@ -46,9 +48,7 @@ func plainFanOut(ctx context.Context, clients *kubeClients) (c cell, err error) 
 	}
 	ready := make(chan struct{})
 	go func() { open.Wait(); close(ready) }()
-	select {
-	case <-ready:
-	case <-ctx.Done():
+	if !wake.Wait(ctx, ready, nil) {
 		return c, fmt.Errorf("not all watches started: %w", ctx.Err())
 	}
 	start := time.Now()

@@ -9,6 +9,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // cell is one measurement with a number of concurrent clients, each with one request at
@@ -163,12 +165,8 @@ func firstSuccess(ctx context.Context, n int, f func(ctx context.Context, i int)
 
 // pause waits for d, or until ctx ends.
 func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
+	if !wake.Sleep(ctx, d) {
 		return ctx.Err()
 	}
+	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -108,9 +109,7 @@ func found(ctx context.Context, s *raftstore.Store, others []string) error {
 		if now.Ready {
 			break
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !wake.Wait(ctx, changed, nil) {
 			return ctx.Err()
 		}
 	}

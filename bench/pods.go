@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 
@@ -193,7 +194,7 @@ type podWatch struct {
 
 	mu   sync.Mutex
 	pods map[string]*followed
-	left chan struct{} // signalled when a pod has been deleted
+	left wake.Signal // signalled when a pod has been deleted
 	err  error
 }
 
@@ -214,7 +215,7 @@ func (d *bed) watchPods(ctx context.Context) (*podWatch, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &podWatch{d: d, events: events, done: make(chan struct{}), pods: map[string]*followed{}, left: make(chan struct{}, 1)}
+	w := &podWatch{d: d, events: events, done: make(chan struct{}), pods: map[string]*followed{}, left: wake.New()}
 	go w.follow()
 	return w, nil
 }
@@ -239,10 +240,7 @@ func (w *podWatch) follow() {
 			f.see(e.Type, pod, now)
 			if e.Type == watch.Deleted {
 				delete(w.pods, pod.Name)
-				select {
-				case w.left <- struct{}{}:
-				default:
-				}
+				w.left.Send()
 			}
 		}
 		w.mu.Unlock()

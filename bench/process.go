@@ -2,9 +2,11 @@ package main
 
 import (
 	"errors"
+	"maps"
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -65,10 +67,7 @@ func (s *spawner) start(cmd *exec.Cmd) (*process, error) {
 // close stops all processes that are still running.
 func (s *spawner) close() error {
 	s.mu.Lock()
-	var live []*process
-	for p := range s.live {
-		live = append(live, p)
-	}
+	live := slices.Collect(maps.Keys(s.live))
 	s.mu.Unlock()
 	var err error
 	for _, p := range live {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/scheduler"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -73,10 +74,7 @@ func (b *bench) bind(
 	ended := make(chan error, 1)
 	cpu, start := processorTime(), time.Now()
 	go func() { ended <- run(w, ctx) }()
-	select {
-	case <-w.done:
-	case <-ctx.Done():
-	}
+	wake.Wait(ctx, w.done, nil)
 	took, cpu := time.Since(start), processorTime()-cpu
 	cancel()
 	if err := errors.Join(<-ended, w.err); err != nil {

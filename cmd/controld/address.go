@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -89,12 +90,7 @@ func certified(keys *pki.KeyPair, names []string, addrs []netip.Addr, s cluster.
 			return false
 		}
 	}
-	for _, a := range addrs {
-		if leaf.VerifyHostname(a.String()) != nil {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return leaf.VerifyHostname(a.String()) != nil })
 }
 
 // servers returns the servers for the administrator's kubeconfig. The first server is

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -95,9 +96,7 @@ type defaulter struct{}
 
 // Default implements admission.Defaulter.
 func (defaulter) Default(_ context.Context, g *Greeting) error {
-	if g.Spec.To == "" {
-		g.Spec.To = "world"
-	}
+	g.Spec.To = cmp.Or(g.Spec.To, "world")
 	return nil
 }
 

@@ -55,3 +55,12 @@ func Age(t metav1.Time, now time.Time) string {
 func Row[T Object](f func(obj T, now time.Time) []any) func(Object, time.Time) ([]any, []metav1.TableRowCondition) {
 	return func(obj Object, now time.Time) ([]any, []metav1.TableRowCondition) { return f(obj.(T), now), nil }
 }
+
+// TemplateColumns returns the wide columns of a kind with a pod template; selector describes the last column.
+func TemplateColumns(selector string) []metav1.TableColumnDefinition {
+	return Wide(
+		TextColumn("Containers", "The names of the template's containers."),
+		TextColumn("Images", "The images of the template's containers."),
+		TextColumn("Selector", selector),
+	)
+}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 
@@ -50,9 +51,7 @@ func (k *Kind) Body(s Subresource) schema.GroupVersionKind {
 	if gvk.Version == "" {
 		gvk.Group, gvk.Version = k.Group, k.Version
 	}
-	if gvk.Kind == "" {
-		gvk.Kind = k.Kind
-	}
+	gvk.Kind = cmp.Or(gvk.Kind, k.Kind)
 	return gvk
 }
 
@@ -176,9 +175,7 @@ func (e *StrictError) Unwrap() error { return e.err }
 
 // named returns the kind of a body, with missing parts taken from want.
 func named(got, want schema.GroupVersionKind) schema.GroupVersionKind {
-	if got.Kind == "" {
-		got.Kind = want.Kind
-	}
+	got.Kind = cmp.Or(got.Kind, want.Kind)
 	if got.Version == "" {
 		got.Group, got.Version = want.Group, want.Version
 	}

@@ -92,8 +92,7 @@ func KeepMeta(obj, old Object) {
 	obj.SetDeletionTimestamp(old.GetDeletionTimestamp().DeepCopy())
 	var grace *int64
 	if g := old.GetDeletionGracePeriodSeconds(); g != nil {
-		seconds := *g
-		grace = &seconds
+		grace = new(*g)
 	}
 	obj.SetDeletionGracePeriodSeconds(grace)
 }

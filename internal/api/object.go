@@ -3,6 +3,7 @@ package api
 import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"slices"
 )
 
 // Object is a stored Kubernetes object: a pointer to a k8s.io/api type. Objects returned by a
@@ -46,10 +47,5 @@ type User struct {
 
 // Has reports whether the user is in a group.
 func (u User) Has(group string) bool {
-	for _, g := range u.Groups {
-		if g == group {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(u.Groups, group)
 }

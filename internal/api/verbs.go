@@ -1,7 +1,5 @@
 package api
 
-import "k8s.io/apimachinery/pkg/util/validation/field"
-
 // AllVerbs returns the verbs of a stored kind that supports all of them.
 func AllVerbs() []string {
 	return []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"}
@@ -52,13 +50,4 @@ func WithStatus[T Object, S, U any, PS copies[S], PU copies[U]](k *Kind, spec fu
 	})
 	k.SpecOf = Of(func(obj T) any { return spec(obj) })
 	return k
-}
-
-// Invalid returns an error about a field's value for each message.
-func Invalid(at *field.Path, value any, messages []string) field.ErrorList {
-	var errs field.ErrorList
-	for _, m := range messages {
-		errs = append(errs, field.Invalid(at, value, m))
-	}
-	return errs
 }

@@ -1,6 +1,7 @@
 package apiserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -99,9 +100,7 @@ func (s *Server) accessReview(_ context.Context, u api.User, obj api.Object) (ap
 			Namespace: on.Namespace, Name: on.Name}
 	} else {
 		a.Verb, a.Path = spec.NonResourceAttributes.Verb, spec.NonResourceAttributes.Path
-		if a.Path == "" {
-			a.Path = "/"
-		}
+		a.Path = cmp.Or(a.Path, "/")
 	}
 	*status = authorizationv1.SubjectAccessReviewStatus{}
 	status.Allowed, status.Reason = s.authz.Decide(a)

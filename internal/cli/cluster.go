@@ -71,13 +71,8 @@ func (c *command) tokenList(address *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List the valid join tokens", Args: cobra.NoArgs,
 		Long: "List the valid join tokens. Their secrets are not shown, because the cluster stores only hashes.",
-		RunE: run(func(ctx context.Context, _ []string) error {
-			conn, err := c.connect(*address)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			l, err := wherryv1.NewClusterClient(conn).ListTokens(ctx, &wherryv1.ListTokensRequest{})
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+			l, err := client.ListTokens(ctx, &wherryv1.ListTokensRequest{})
 			if err != nil {
 				return err
 			}
@@ -101,13 +96,8 @@ func (c *command) tokenDelete(address *string) *cobra.Command {
 		Long: "Delete a join token before it expires, so that no other machine can join with it. " +
 			"Machines that have already joined are not affected.",
 		Example: "  wherry cluster token list\n  wherry cluster token delete abcdefgh",
-		RunE: run(func(ctx context.Context, args []string) error {
-			conn, err := c.connect(*address)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			if _, err := wherryv1.NewClusterClient(conn).DeleteToken(ctx, &wherryv1.DeleteTokenRequest{Id: args[0]}); err != nil {
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+			if _, err := client.DeleteToken(ctx, &wherryv1.DeleteTokenRequest{Id: args[0]}); err != nil {
 				return err
 			}
 			fmt.Fprintf(c.Out, "join token %s deleted\n", args[0])

@@ -119,13 +119,8 @@ func (c *command) rotateSealingKey(address *string) *cobra.Command {
 		Use: "rotate-sealing-key", Short: "Replace the key that encrypts Secrets at rest", Args: cobra.NoArgs,
 		Long: "Create a new key that encrypts Secrets and the CA's key at rest: in the log, in snapshots and in their copies. " +
 			"The leader then re-encrypts what was encrypted with an older key. Removing a controld replaces the key automatically.",
-		RunE: run(func(ctx context.Context, _ []string) error {
-			conn, err := c.connect(*address)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			r, err := wherryv1.NewClusterClient(conn).RotateSealingKey(ctx, &wherryv1.RotateSealingKeyRequest{})
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+			r, err := client.RotateSealingKey(ctx, &wherryv1.RotateSealingKeyRequest{})
 			if err != nil {
 				return err
 			}

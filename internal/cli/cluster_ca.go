@@ -27,13 +27,8 @@ func (c *command) rotateCA(address *string) *cobra.Command {
 			"Controlds and nodes get new certificates automatically; a machine that is off gets its certificate when it returns. " +
 			"In an emergency, run both steps in direct succession.",
 		Example: "  wherry cluster rotate-ca\n  wherry cluster rotate-ca --finish",
-		RunE: run(func(ctx context.Context, _ []string) error {
-			conn, err := c.connect(*address)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			r, err := wherryv1.NewClusterClient(conn).RotateCA(ctx, &wherryv1.RotateCARequest{Finish: finish})
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+			r, err := client.RotateCA(ctx, &wherryv1.RotateCARequest{Finish: finish})
 			if err != nil {
 				return err
 			}

@@ -29,13 +29,8 @@ func (c *command) nodesRemove(address *string) *cobra.Command {
 			"`wherry delete node` deletes only the Node object: the machine is still trusted, and registers again as soon as it can.",
 		Example: "  # Decommission n3\n  wherry drain n3 --ignore-daemonsets\n  wherry cluster nodes remove n3\n\n  # n4 was stolen\n" +
 			"  wherry cluster nodes remove n4",
-		RunE: run(func(ctx context.Context, args []string) error {
-			conn, err := c.connect(*address)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			if _, err := wherryv1.NewClusterClient(conn).RemoveNode(ctx, &wherryv1.RemoveNodeRequest{Name: args[0]}); err != nil {
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+			if _, err := client.RemoveNode(ctx, &wherryv1.RemoveNodeRequest{Name: args[0]}); err != nil {
 				return err
 			}
 			fmt.Fprintf(c.Out, "node %s removed; stop noded there if it runs, and delete its data directory before it joins again\n",
@@ -57,13 +52,8 @@ func (c *command) rotateTokenKey(address *string) *cobra.Command {
 			"Wait two minutes after the first step: within one, pods receive tokens signed with the new key, and within another, " +
 			"programs read them. Tokens from `wherry create token` must be created again.",
 		Example: "  wherry cluster rotate-token-key\n  wherry cluster rotate-token-key --finish",
-		RunE: run(func(ctx context.Context, _ []string) error {
-			conn, err := c.connect(*address)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			r, err := wherryv1.NewClusterClient(conn).RotateTokenKey(ctx, &wherryv1.RotateTokenKeyRequest{Finish: finish})
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+			r, err := client.RotateTokenKey(ctx, &wherryv1.RotateTokenKeyRequest{Finish: finish})
 			if err != nil {
 				return err
 			}

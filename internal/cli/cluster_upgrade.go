@@ -3,14 +3,12 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 func (c *command) upgrade(address *string) *cobra.Command {
@@ -35,10 +33,7 @@ func (c *command) upgrade(address *string) *cobra.Command {
 			}
 			defer conn.Close()
 			r, err := wherryv1.NewClusterClient(conn).Upgrade(ctx, &wherryv1.UpgradeRequest{Finish: finish})
-			if errors.Is(err, apierr.ErrMethodNotAllowed) {
-				return fmt.Errorf(
-					"the controld that responded is too old for this command; upgrade it, or choose another with --grpc-address: %w", err)
-			} else if err != nil {
+			if err != nil {
 				return err
 			}
 			if output == "json" {

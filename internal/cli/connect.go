@@ -11,10 +11,12 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"k8s.io/client-go/rest"
 
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -93,3 +95,17 @@ func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]strin
 
 // RequireTransportSecurity returns true, so that the token is never sent unencrypted.
 func (b bearer) RequireTransportSecurity() bool { return true }
+
+// runOnCluster is run for a command that calls the Cluster service at *address.
+func (c *command) runOnCluster(
+	address *string, f func(context.Context, wherryv1.ClusterClient, []string) error,
+) func(*cobra.Command, []string) error {
+	return run(func(ctx context.Context, args []string) error {
+		conn, err := c.connect(*address)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		return f(ctx, wherryv1.NewClusterClient(conn), args)
+	})
+}

@@ -97,13 +97,7 @@ func (c *command) membersRemove(address *string) *cobra.Command {
 			"The command fails if the remaining controlds would have no majority.\n\n" +
 			"A machine whose disk was lost need not be removed: `controld join` with the same name replaces it.",
 		Example: "  # c3 is permanently lost\n  wherry cluster members remove c3",
-		RunE: run(func(ctx context.Context, args []string) error {
-			conn, err := c.connect(*address)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			client := wherryv1.NewClusterClient(conn)
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 			id, err := memberID(ctx, client, args[0])
 			if err != nil {
 				return err
@@ -126,17 +120,12 @@ func (c *command) membersTransfer(address *string) *cobra.Command {
 			"A controld that is shut down cleanly does this automatically.",
 		Example: "  # Before maintenance of the leader\n  wherry cluster members transfer-leadership\n" +
 			"\n  # To a specific controld\n  wherry cluster members transfer-leadership c2",
-		RunE: run(func(ctx context.Context, args []string) error {
-			conn, err := c.connect(*address)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			client := wherryv1.NewClusterClient(conn)
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 			r := &wherryv1.TransferLeadershipRequest{}
 			to := "another controld"
 			if len(args) == 1 {
 				to = args[0]
+				var err error
 				if r.Id, err = memberID(ctx, client, to); err != nil {
 					return err
 				}

@@ -11,6 +11,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -62,8 +63,7 @@ func (s *Server) unpinNode(ctx context.Context, name string) (bool, error) {
 		_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{
 			{Op: store.Delete, Key: key, If: store.Cond{Revision: revision}}, mark,
 		}})
-		var lost *store.CompareError
-		if !errors.As(err, &lost) {
+		if _, lost := errors.AsType[*store.CompareError](err); !lost {
 			return true, err
 		}
 	}
@@ -114,11 +114,6 @@ func (s *Server) followOnce(ctx context.Context, resource string, changed func()
 // pause waits for followRetry, so that an unreadable state is not polled in a tight
 // loop.
 func (s *Server) pause(ctx context.Context, err error) error {
-	t := time.NewTimer(followRetry)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
-	}
+	wake.Sleep(ctx, followRetry)
 	return err
 }

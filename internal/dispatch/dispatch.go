@@ -11,6 +11,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -192,11 +193,7 @@ func (s *Server) await(ctx context.Context, node string) (*session, error) {
 func (s *Server) Nodes() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := make([]string, 0, len(s.sessions))
-	for n := range s.sessions {
-		out = append(out, n)
-	}
-	return out
+	return slices.Collect(maps.Keys(s.sessions))
 }
 
 func (s *Server) enter(se *session) {

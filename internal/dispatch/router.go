@@ -9,6 +9,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -37,7 +38,7 @@ type batch struct {
 // inbox holds the batches that one session has not read yet.
 type inbox struct {
 	node string
-	wake chan struct{}
+	wake wake.Signal
 
 	mu      sync.Mutex
 	batches []*batch
@@ -54,7 +55,7 @@ func (r *router) subscribe(ctx context.Context, node string) (*inbox, error) {
 			return nil, err
 		}
 	}
-	in := &inbox{node: node, wake: make(chan struct{}, 1)}
+	in := &inbox{node: node, wake: wake.New()}
 	r.inboxes[node] = append(r.inboxes[node], in)
 	return in, nil
 }
@@ -176,10 +177,7 @@ func deliver(list []*inbox, b *batch, err error) {
 			in.batches = append(in.batches, b)
 		}
 		in.mu.Unlock()
-		select {
-		case in.wake <- struct{}{}:
-		default:
-		}
+		in.wake.Send()
 	}
 }
 
@@ -187,9 +185,7 @@ func deliver(list []*inbox, b *batch, err error) {
 // are complete.
 func (in *inbox) next(ctx context.Context, after uint64) (events []store.Event, upTo uint64, err error) {
 	for len(events) == 0 {
-		select {
-		case <-in.wake:
-		case <-ctx.Done():
+		if !wake.Wait(ctx, in.wake, nil) {
 			return nil, 0, ctx.Err()
 		}
 		in.mu.Lock()

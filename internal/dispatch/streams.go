@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -66,10 +67,8 @@ func container(p *corev1.Pod, name string) (string, error) {
 				p.Name, strings.Join(all, " "))
 		}
 	}
-	for _, c := range all {
-		if c == name {
-			return name, nil
-		}
+	if slices.Contains(all, name) {
+		return name, nil
 	}
 	return "", apierr.BadRequest("container %s is not valid for pod %s", name, p.Name)
 }

@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -113,10 +114,7 @@ func lifetime(m *dns.Msg) time.Duration {
 
 // answers reports whether m contains records of the queried type, not only aliases.
 func answers(m *dns.Msg) bool {
-	for _, rr := range m.Answer {
-		if len(m.Question) == 1 && (m.Question[0].Qtype == dns.TypeANY || rr.Header().Rrtype == m.Question[0].Qtype) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(m.Answer, func(rr dns.RR) bool {
+		return len(m.Question) == 1 && (m.Question[0].Qtype == dns.TypeANY || rr.Header().Rrtype == m.Question[0].Qtype)
+	})
 }

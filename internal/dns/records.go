@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -231,9 +232,7 @@ func podKey(namespace string, a netip.Addr) string {
 func lowerPorts(in []Port) []Port {
 	out := slices.Clone(in)
 	for i, p := range out {
-		if p.Protocol == "" {
-			p.Protocol = "tcp"
-		}
+		p.Protocol = cmp.Or(p.Protocol, "tcp")
 		out[i].Name, out[i].Protocol = strings.ToLower(p.Name), strings.ToLower(p.Protocol)
 	}
 	return out

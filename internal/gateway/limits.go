@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -35,27 +36,13 @@ type Limits struct {
 }
 
 func (l Limits) orDefault() Limits {
-	if l.Reads == 0 {
-		l.Reads = 400
-	}
-	if l.Writes == 0 {
-		l.Writes = 200
-	}
-	if l.Bodies == 0 {
-		l.Bodies = 128 << 20
-	}
-	if l.Answers == 0 {
-		l.Answers = 256 << 20
-	}
-	if l.Time == 0 {
-		l.Time = time.Minute
-	}
-	if l.Unread == 0 {
-		l.Unread = time.Minute
-	}
-	if l.Body == 0 {
-		l.Body = 3 << 20
-	}
+	l.Reads = cmp.Or(l.Reads, 400)
+	l.Writes = cmp.Or(l.Writes, 200)
+	l.Bodies = cmp.Or(l.Bodies, 128<<20)
+	l.Answers = cmp.Or(l.Answers, 256<<20)
+	l.Time = cmp.Or(l.Time, time.Minute)
+	l.Unread = cmp.Or(l.Unread, time.Minute)
+	l.Body = cmp.Or(l.Body, 3<<20)
 	return l
 }
 

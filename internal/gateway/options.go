@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"mime"
 	"net/http"
 	"net/url"
@@ -122,12 +123,8 @@ func (c *call) writeOptions(pt types.PatchType) (api.WriteOptions, error) {
 		Force:           o.Force != nil && *o.Force,
 		FieldValidation: o.FieldValidation,
 	}
-	if out.FieldManager == "" {
-		out.FieldManager = agentName(c.r.UserAgent())
-	}
-	if out.FieldValidation == "" {
-		out.FieldValidation = api.ValidateWarn
-	}
+	out.FieldManager = cmp.Or(out.FieldManager, agentName(c.r.UserAgent()))
+	out.FieldValidation = cmp.Or(out.FieldValidation, api.ValidateWarn)
 	return out, nil
 }
 

@@ -3,6 +3,7 @@ package gateway
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -55,10 +56,8 @@ func parsePath(method string, u *url.URL) path {
 	} else if parts[0] == "namespaces" && len(parts) > 2 {
 		p.Namespace, parts = parts[1], parts[2:]
 	}
-	for _, s := range parts {
-		if s == "" {
-			return path{}
-		}
+	if slices.Contains(parts, "") {
+		return path{}
 	}
 	if len(parts) > 3 {
 		return path{}

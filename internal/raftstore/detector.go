@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // detector makes this replica's Raft notice early that its leader has failed. The library checks
@@ -16,7 +18,7 @@ import (
 // leader that is merely slow keeps its connections, and therefore stays leader.
 type detector struct {
 	s    *Store
-	wake chan struct{}
+	wake wake.Signal
 
 	mu     sync.Mutex
 	opened map[string]int // append streams by the member that opened them
@@ -25,7 +27,7 @@ type detector struct {
 }
 
 func newDetector(s *Store) *detector {
-	return &detector{s: s, wake: make(chan struct{}, 1), opened: map[string]int{}}
+	return &detector{s: s, wake: wake.New(), opened: map[string]int{}}
 }
 
 // stream records that a member has opened an append stream. The caller calls ended when it closes.
@@ -40,10 +42,7 @@ func (a *detector) stream(id string) (ended func()) {
 			return
 		}
 		delete(a.opened, id)
-		select {
-		case a.wake <- struct{}{}:
-		default:
-		}
+		a.wake.Send()
 	}
 }
 
@@ -95,10 +94,7 @@ func (a *detector) run() {
 			}
 		}
 		timer.Reset(wait)
-		select {
-		case <-timer.C:
-		case <-a.wake:
-		case <-a.s.ctx.Done():
+		if !wake.Wait(a.s.ctx, a.wake, timer.C) {
 			return
 		}
 	}

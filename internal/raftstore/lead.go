@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 )
 
@@ -149,9 +150,7 @@ func (s *Store) whileLeads(ctx context.Context, id string) (context.Context, con
 	}
 	s.spawn(func() {
 		for {
-			select {
-			case <-changed:
-			case <-ctx.Done():
+			if !wake.Wait(ctx, changed, nil) {
 				return
 			}
 			if now, changed = s.Leadership(); now.ID != id {

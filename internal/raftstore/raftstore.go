@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 	"github.com/wherry-project/wherry/internal/store"
@@ -56,7 +57,7 @@ type Store struct {
 	moving   chan struct{} // held while a member's address is changed
 	lead     lead
 	elected  chan bool
-	compact  chan struct{}
+	compact  wake.Signal
 
 	// running is set to raft once NewRaft has returned, because the state machine already runs
 	// before that.
@@ -94,7 +95,7 @@ func Open(cfg Config) (*Store, error) {
 		cfg: cfg, log: cfg.Logger, disk: d,
 		mem:   store.NewMem(cfg.Codec, cfg.Limits.Mem),
 		queue: make(chan *proposal, cfg.Limits.Queue), places: make(chan struct{}, inFlight),
-		expected: map[uint64]*proposal{}, elected: make(chan bool, 16), compact: make(chan struct{}, 1),
+		expected: map[uint64]*proposal{}, elected: make(chan bool, 16), compact: wake.New(),
 		failed: make(chan struct{}),
 	}
 	s.mem.Use(cfg.Sealer)
@@ -330,10 +331,7 @@ func (s *Store) applying() {
 	s.transport.Committed(min(r.CommitIndex(), s.disk.Log.Durable()))
 	bytes, entries := s.disk.Log.SinceSnapshot()
 	if snapshotDue(bytes, entries, s.cfg.Limits.SnapshotEntries, uint64(s.disk.Snapshots.Newest())) {
-		select {
-		case s.compact <- struct{}{}:
-		default:
-		}
+		s.compact.Send()
 	}
 }
 
@@ -353,9 +351,7 @@ const snapshotRetry = 5 * time.Second
 // log before it.
 func (s *Store) compactLog() {
 	for {
-		select {
-		case <-s.compact:
-		case <-s.ctx.Done():
+		if !wake.Wait(s.ctx, s.compact, nil) {
 			return
 		}
 		bytes, entries := s.disk.Log.SinceSnapshot()
@@ -372,10 +368,7 @@ func (s *Store) compactLog() {
 			s.disk.Log.Snapshotted()
 		case !errors.Is(err, raft.ErrNothingNewToSnapshot) && s.ctx.Err() == nil:
 			s.log.Warn("create snapshot failed", "err", err, "retry", snapshotRetry)
-			select {
-			case <-time.After(snapshotRetry):
-			case <-s.ctx.Done():
-			}
+			wake.Sleep(s.ctx, snapshotRetry)
 		}
 	}
 }

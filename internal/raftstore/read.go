@@ -9,6 +9,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -200,9 +201,7 @@ func (s *Store) confirmedRevision(ctx context.Context) (uint64, error) {
 		if has {
 			return s.mem.Revision(), nil
 		}
-		select {
-		case <-moved:
-		case <-ctx.Done():
+		if !wake.Wait(ctx, moved, nil) {
 			return 0, apierr.New(apierr.ErrTimeout, "the leader has not applied its own log in time: %w", ctx.Err())
 		}
 	}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"container/heap"
 	"context"
 	"slices"
@@ -23,15 +24,9 @@ type Limits struct {
 
 // WithDefaults returns the limits with defaults for the fields that are zero.
 func (l Limits) WithDefaults() Limits {
-	if l.CommandBytes == 0 {
-		l.CommandBytes = 3 << 19
-	}
-	if l.RingEvents == 0 {
-		l.RingEvents = 32768
-	}
-	if l.RingBytes == 0 {
-		l.RingBytes = 24 << 20
-	}
+	l.CommandBytes = cmp.Or(l.CommandBytes, 3<<19)
+	l.RingEvents = cmp.Or(l.RingEvents, 32768)
+	l.RingBytes = cmp.Or(l.RingBytes, 24<<20)
 	return l
 }
 

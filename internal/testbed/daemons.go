@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -106,10 +107,7 @@ func (t *Testbed) Logs(host string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	name := h.Role.Daemon()
-	if name == "" {
-		name = "host" // the init's own log, useful when it fails
-	}
+	name := cmp.Or(h.Role.Daemon(), "host") // the init's own log, useful when it fails
 	f, err := os.Open(t.LogFile(host, name))
 	if os.IsNotExist(err) {
 		return fmt.Errorf("%s has not run on %s yet", name, host)

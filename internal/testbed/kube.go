@@ -14,6 +14,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // giveKubeconfig copies the admin's kubeconfig from the first member to the client and sets its
@@ -86,10 +88,7 @@ func (t *Testbed) AwaitNodes(ctx context.Context, names ...string) error {
 		}
 		if err != nil { // the API may be unavailable during a leader change
 			w.said["the API"] = err.Error()
-			select {
-			case <-ctx.Done():
-			case <-time.After(100 * time.Millisecond):
-			}
+			wake.Sleep(ctx, 100*time.Millisecond)
 		}
 	}
 	return nil

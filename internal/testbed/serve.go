@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // The leaves of a host's cgroup tree. Every daemon has its own, so that its usage can be measured;
@@ -124,9 +126,7 @@ func (h *hostInit) until(ctx context.Context, name string, ok func(DaemonStatus)
 		if ok(d) {
 			return d, nil
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !wake.Wait(ctx, changed, nil) {
 			return d, ctx.Err()
 		}
 	}

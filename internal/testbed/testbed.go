@@ -108,12 +108,8 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Progress == nil {
 		o.Progress = func(string) {}
 	}
-	if o.ReadyTimeout == 0 {
-		o.ReadyTimeout = 90 * time.Second
-	}
-	if o.Init == "" {
-		o.Init = filepath.Join(o.Bin, "wherry")
-	}
+	o.ReadyTimeout = cmp.Or(o.ReadyTimeout, 90*time.Second)
+	o.Init = cmp.Or(o.Init, filepath.Join(o.Bin, "wherry"))
 	var err error
 	for _, path := range []*string{&o.Dir, &o.Bin, &o.Init} {
 		if *path, err = filepath.Abs(*path); err != nil {

@@ -10,6 +10,8 @@ import (
 
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // pause is the interval at which Eventually calls its condition.
@@ -111,10 +113,8 @@ func Until(t testing.TB, timeout time.Duration, cond func() error) error {
 		if err == nil || time.Now().After(deadline) {
 			return err
 		}
-		select {
-		case <-t.Context().Done():
+		if !wake.Sleep(t.Context(), pause) {
 			return err
-		case <-time.After(pause):
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 const (
@@ -40,11 +41,11 @@ type batch struct {
 	pending map[api.Key]*corev1.Event
 	order   []api.Key
 	dropped int
-	wake    chan struct{}
+	wake    wake.Signal
 }
 
 func newBatch(sink Sink, log *slog.Logger) *batch {
-	return &batch{sink: sink, log: log, pending: map[api.Key]*corev1.Event{}, wake: make(chan struct{}, 1)}
+	return &batch{sink: sink, log: log, pending: map[api.Key]*corev1.Event{}, wake: wake.New()}
 }
 
 // add adds an event and takes ownership of it. It never blocks.
@@ -52,10 +53,7 @@ func (b *batch) add(e *corev1.Event) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.addLocked(e)
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	b.wake.Send()
 }
 
 func (b *batch) addLocked(e *corev1.Event) {
@@ -75,10 +73,8 @@ func (b *batch) addLocked(e *corev1.Event) {
 func (b *batch) run(ctx context.Context) error {
 	failing := false
 	for {
-		select {
-		case <-ctx.Done():
+		if !wake.Wait(ctx, b.wake, nil) {
 			return b.last(ctx)
-		case <-b.wake:
 		}
 		failing = b.flush(ctx, failing)
 		rest := time.NewTimer(flushEvery)
@@ -159,8 +155,5 @@ func (b *batch) putBack(events []*corev1.Event) {
 		}
 	}
 	b.order = append(b.order, newer...)
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	b.wake.Send()
 }

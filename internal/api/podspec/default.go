@@ -50,26 +50,13 @@ func DefaultPod(s *corev1.PodSpec) {
 	setPtr(&s.EnableServiceLinks, corev1.DefaultEnableServiceLinks)
 	for _, list := range [][]corev1.Container{s.InitContainers, s.Containers} {
 		for i := range list {
-			list[i].Resources.Requests = requestsFromLimits(list[i].Resources.Requests, list[i].Resources.Limits)
+			list[i].Resources.Requests = WithDefaults(list[i].Resources.Requests, list[i].Resources.Limits)
 			if s.HostNetwork {
 				defaultHostPorts(list[i].Ports)
 			}
 		}
 	}
 	defaultPodRequests(s)
-}
-
-func requestsFromLimits(requests, limits corev1.ResourceList) corev1.ResourceList {
-	for name, limit := range limits {
-		if _, ok := requests[name]; ok {
-			continue
-		}
-		if requests == nil {
-			requests = corev1.ResourceList{}
-		}
-		requests[name] = limit.DeepCopy()
-	}
-	return requests
 }
 
 // defaultPodRequests adds the missing pod-level requests if there are pod-level limits. They are
@@ -200,4 +187,18 @@ func setPtr[T any](to **T, value T) {
 	if *to == nil {
 		*to = &value
 	}
+}
+
+// WithDefaults adds to list the quantities of defaults that it lacks, and returns list.
+func WithDefaults(list, defaults corev1.ResourceList) corev1.ResourceList {
+	for name, q := range defaults {
+		if _, ok := list[name]; ok {
+			continue
+		}
+		if list == nil {
+			list = corev1.ResourceList{}
+		}
+		list[name] = q.DeepCopy()
+	}
+	return list
 }

@@ -1,7 +1,9 @@
 package admission
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -32,9 +34,7 @@ func serviceAccount(r *Request) error {
 	if _, mirror := pod.Annotations[corev1.MirrorPodAnnotationKey]; mirror {
 		return nil
 	}
-	if pod.Spec.ServiceAccountName == "" {
-		pod.Spec.ServiceAccountName = defaultAccount
-	}
+	pod.Spec.ServiceAccountName = cmp.Or(pod.Spec.ServiceAccountName, defaultAccount)
 	name := pod.Spec.ServiceAccountName
 	pod.Spec.DeprecatedServiceAccount = name
 	account := &corev1.ServiceAccount{}
@@ -95,12 +95,7 @@ func mountAccess(pod *corev1.Pod) {
 }
 
 func mountsAt(c *corev1.Container, path string) bool {
-	for _, m := range c.VolumeMounts {
-		if m.MountPath == path {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == path })
 }
 
 // accessOf returns the volume, with all defaults set.

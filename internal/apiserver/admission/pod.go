@@ -2,6 +2,7 @@ package admission
 
 import (
 	corev1 "k8s.io/api/core/v1"
+	"slices"
 
 	"github.com/wherry-project/wherry/internal/api/settings"
 )
@@ -22,10 +23,7 @@ func defaultTolerations(r *Request) error {
 }
 
 func tolerates(list []corev1.Toleration, key string) bool {
-	for _, t := range list {
-		if (t.Key == key || t.Key == "") && (t.Effect == corev1.TaintEffectNoExecute || t.Effect == "") {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(list, func(t corev1.Toleration) bool {
+		return (t.Key == key || t.Key == "") && (t.Effect == corev1.TaintEffectNoExecute || t.Effect == "")
+	})
 }

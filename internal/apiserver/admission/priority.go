@@ -59,12 +59,10 @@ func priority(r *Request) error {
 
 func keepPriority(pod, old *corev1.Pod) {
 	if pod.Spec.Priority == nil && old.Spec.Priority != nil {
-		value := *old.Spec.Priority
-		pod.Spec.Priority = &value
+		pod.Spec.Priority = new(*old.Spec.Priority)
 	}
 	if pod.Spec.PreemptionPolicy == nil && old.Spec.PreemptionPolicy != nil {
-		policy := *old.Spec.PreemptionPolicy
-		pod.Spec.PreemptionPolicy = &policy
+		pod.Spec.PreemptionPolicy = new(*old.Spec.PreemptionPolicy)
 	}
 }
 

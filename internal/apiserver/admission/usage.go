@@ -169,12 +169,9 @@ func inScope(q *corev1.ResourceQuota, obj api.Object) bool {
 	if q.Spec.ScopeSelector == nil {
 		return true
 	}
-	for _, s := range q.Spec.ScopeSelector.MatchExpressions {
-		if !matches(s, obj) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(q.Spec.ScopeSelector.MatchExpressions, func(s corev1.ScopedResourceSelectorRequirement) bool {
+		return !matches(s, obj)
+	})
 }
 
 func matches(s corev1.ScopedResourceSelectorRequirement, obj api.Object) bool {

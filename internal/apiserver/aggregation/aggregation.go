@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -130,10 +131,7 @@ func (a *APIs) rest(ctx context.Context, checked uint64, wait time.Duration) err
 	}
 	defer w.Stop()
 	_, _, _ = w.Next(short) // the next check reads the current state, whatever the result
-	select {
-	case <-short.Done():
-	case <-time.After(pause):
-	}
+	wake.Sleep(short, pause)
 	return ctx.Err()
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"gopkg.in/natefinch/lumberjack.v2"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
@@ -139,10 +140,7 @@ func (l *Log) Begin(c Call) *Entry {
 	if l == nil {
 		return nil
 	}
-	real := c.User
-	if c.User.By != nil {
-		real = *c.User.By
-	}
+	real := ptr.Deref(c.User.By, c.User)
 	d := l.policy.decide(real, c.Verb, c.Target, c.Path)
 	if d.level == None {
 		return nil
@@ -152,8 +150,7 @@ func (l *Log) Begin(c Call) *Entry {
 		User: infoOf(real), SourceIPs: c.SourceIPs, UserAgent: c.UserAgent, Received: metav1.NewMicroTime(c.Received),
 	}}
 	if c.User.By != nil {
-		as := infoOf(c.User)
-		e.event.ImpersonatedUser = &as
+		e.event.ImpersonatedUser = new(infoOf(c.User))
 	}
 	if t := c.Target; t != nil {
 		e.event.ObjectRef = &objectRef{t.Resource, t.Namespace, t.Name, t.Group, t.Version, t.Subresource}

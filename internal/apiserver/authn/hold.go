@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -52,10 +54,7 @@ func (a *Authenticator) Hold(ctx context.Context, s *tls.ConnectionState) (_ con
 // certificate was issued by a replaced CA. Call it when a pinned key or the CA has changed.
 func (a *Authenticator) Recheck() {
 	a.held.mu.Lock()
-	all := make([]*holding, 0, len(a.held.all))
-	for h := range a.held.all {
-		all = append(all, h)
-	}
+	all := slices.Collect(maps.Keys(a.held.all))
 	a.held.mu.Unlock()
 	for _, h := range all {
 		if _, err := a.cfg.Verifier.Peer(h.state); refused(err) {

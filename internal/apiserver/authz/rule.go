@@ -20,12 +20,7 @@ func Allows(r rbacv1.PolicyRule, a Attributes) bool {
 }
 
 func matches(list []string, v string) bool {
-	for _, have := range list {
-		if have == "*" || have == v {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(list, "*") || slices.Contains(list, v)
 }
 
 // matchesResource matches the forms pods, pods/log, */scale and *.

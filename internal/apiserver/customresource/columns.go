@@ -2,6 +2,7 @@ package customresource
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"reflect"
 	"strings"
@@ -24,10 +25,7 @@ func columns(v *apiextensionsv1.CustomResourceDefinitionVersion) []metav1.TableC
 		return append(out, age)
 	}
 	for _, c := range v.AdditionalPrinterColumns {
-		text := c.Description
-		if text == "" {
-			text = "Custom resource definition column (in JSONPath format): " + c.JSONPath
-		}
+		text := cmp.Or(c.Description, "Custom resource definition column (in JSONPath format): "+c.JSONPath)
 		out = append(out,
 			metav1.TableColumnDefinition{Name: c.Name, Type: c.Type, Format: c.Format, Description: text, Priority: c.Priority})
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -72,11 +73,7 @@ func Create(file string, config, defaults any) error {
 	if err != nil {
 		return err
 	}
-	for key, value := range keys {
-		if reflect.DeepEqual(value, usual[key]) {
-			delete(keys, key)
-		}
-	}
+	maps.DeleteFunc(keys, func(key string, value any) bool { return reflect.DeepEqual(value, usual[key]) })
 	text, err := yaml.Marshal(keys)
 	if err != nil {
 		return fmt.Errorf("encode the configuration: %w", err)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"log/slog"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Back-off for restarting a group that failed.
@@ -87,9 +89,5 @@ func wait(ctx context.Context, c <-chan struct{}, d time.Duration) {
 		defer t.Stop()
 		after = t.C
 	}
-	select {
-	case <-ctx.Done():
-	case <-c:
-	case <-after:
-	}
+	wake.Wait(ctx, c, after)
 }

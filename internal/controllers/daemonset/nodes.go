@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -65,12 +66,8 @@ func tolerations(template *corev1.PodSpec) []corev1.Toleration {
 func podFor(p *corev1.Pod, hash, node string) *corev1.Pod {
 	p.Labels[hashLabel] = hash
 	p.Spec.Tolerations = tolerations(&p.Spec)
-	if p.Spec.Affinity == nil {
-		p.Spec.Affinity = &corev1.Affinity{}
-	}
-	if p.Spec.Affinity.NodeAffinity == nil {
-		p.Spec.Affinity.NodeAffinity = &corev1.NodeAffinity{}
-	}
+	api.SetDefault(&p.Spec.Affinity, corev1.Affinity{})
+	api.SetDefault(&p.Spec.Affinity.NodeAffinity, corev1.NodeAffinity{})
 	// The node matches the template's required terms, so a term with its name can replace them.
 	byName := corev1.NodeSelectorRequirement{Key: metav1.ObjectNameField, Operator: corev1.NodeSelectorOpIn, Values: []string{node}}
 	p.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution = &corev1.NodeSelector{

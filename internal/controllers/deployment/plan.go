@@ -125,12 +125,10 @@ func (p *planner) step() error {
 // resized reports whether the deployment was scaled after its ReplicaSets were
 // last scaled.
 func (p *planner) resized() bool {
-	for _, rs := range active(p.all) {
-		if n, ok := annotated(rs, desiredKey); ok && n != number(p.d.Spec.Replicas) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(active(p.all), func(rs *appsv1.ReplicaSet) bool {
+		n, ok := annotated(rs, desiredKey)
+		return ok && n != number(p.d.Spec.Replicas)
+	})
 }
 
 func active(sets []*appsv1.ReplicaSet) []*appsv1.ReplicaSet {
@@ -416,12 +414,9 @@ func (p *planner) follow(only *appsv1.ReplicaSet, want int32) {
 
 // quiet reports whether every ReplicaSet has finished scaling down.
 func (p *planner) quiet() bool {
-	for _, rs := range p.all {
-		if !settled(rs) || population(rs) > number(rs.Spec.Replicas) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(p.all, func(rs *appsv1.ReplicaSet) bool {
+		return !settled(rs) || population(rs) > number(rs.Spec.Replicas)
+	})
 }
 
 // only returns the ReplicaSet that gets the deployment's full size, or nil if

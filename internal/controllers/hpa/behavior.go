@@ -8,6 +8,7 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds/autoscaling"
 )
 
@@ -67,9 +68,7 @@ func behaviorOf(h *autoscalingv2.HorizontalPodAutoscaler) *autoscalingv2.Horizon
 		b = &autoscalingv2.HorizontalPodAutoscalerBehavior{}
 	}
 	autoscaling.DefaultBehavior(b)
-	if b.ScaleDown.StabilizationWindowSeconds == nil {
-		b.ScaleDown.StabilizationWindowSeconds = new(int32(stabilization.Seconds()))
-	}
+	api.SetDefault(&b.ScaleDown.StabilizationWindowSeconds, int32(stabilization.Seconds()))
 	return b
 }
 

@@ -175,7 +175,6 @@ func (p *planner) record(result *batchv1.JobCondition) {
 	s := &p.do.status
 	s.Succeeded, s.CompletedIndexes = int32(p.succeeded), p.completed.String() //nolint:gosec // at most spec.completions
 	if p.spec.BackoffLimitPerIndex != nil {
-		text := p.failedIndexes.String()
-		s.FailedIndexes = &text
+		s.FailedIndexes = new(p.failedIndexes.String())
 	}
 }

@@ -6,6 +6,7 @@ package podgc
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sort"
 	"time"
@@ -114,11 +115,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 			finished = append(finished, p)
 		}
 	}
-	for n := range c.missing {
-		if !still[n] {
-			delete(c.missing, n)
-		}
-	}
+	maps.DeleteFunc(c.missing, func(n string, _ time.Time) bool { return !still[n] })
 	for _, p := range oldest(finished) {
 		failed = errors.Join(failed, c.delete(ctx, p))
 	}

@@ -1,6 +1,7 @@
 package openapi
 
 import (
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -94,7 +95,7 @@ func (r *router) kind(k *api.Kind) {
 	if k.Namespaced {
 		base += "namespaces/{namespace}/"
 		inNamespace = []param{{"namespace", "path", "string", "The namespace of the object."}}
-		if has(k.Verbs, "list") {
+		if slices.Contains(k.Verbs, "list") {
 			r.add(&route{path: root + k.Resource, ops: map[string]*operation{"get": r.op(k, "list", "ForAllNamespaces", "", list)}})
 		}
 	}
@@ -215,15 +216,6 @@ func title(s string) string {
 		return ""
 	}
 	return strings.ToUpper(s[:1]) + s[1:]
-}
-
-func has(list []string, s string) bool {
-	for _, v := range list {
-		if v == s {
-			return true
-		}
-	}
-	return false
 }
 
 // actionParams returns the query parameters of an action.

@@ -77,8 +77,5 @@ func writeChain(b *strings.Builder, f Family, c *Chain) {
 }
 
 func (s *Set) size() uint32 {
-	if s.Size == 0 {
-		return 65535
-	}
-	return s.Size
+	return cmp.Or(s.Size, 65535)
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Config configures a Manager.
@@ -27,7 +29,7 @@ type Config struct {
 type Manager struct {
 	cfg      Config
 	opened   time.Time
-	changed  chan struct{}
+	changed  wake.Signal
 	arrivals chan *plugin
 
 	mu sync.Mutex
@@ -81,7 +83,7 @@ type Device struct {
 // Open returns a Manager with the assignments of an earlier noded.
 func Open(cfg Config) (*Manager, error) {
 	m := &Manager{
-		cfg: cfg, opened: time.Now(), changed: make(chan struct{}, 1), arrivals: make(chan *plugin),
+		cfg: cfg, opened: time.Now(), changed: wake.New(), arrivals: make(chan *plugin),
 		resources: map[string]*resource{}, pods: map[string]pod{},
 	}
 	return m, m.load()
@@ -152,10 +154,7 @@ func (m *Manager) setDevices(p *plugin, list []*deviceapi.Device) {
 }
 
 func (m *Manager) signal() {
-	select {
-	case m.changed <- struct{}{}:
-	default:
-	}
+	m.changed.Send()
 }
 
 // Pods returns the UIDs of the pods that have devices.

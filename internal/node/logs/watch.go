@@ -9,12 +9,14 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // watch waits for changes to a file's contents or name, with inotify(7).
 type watch struct {
 	f       *os.File
-	changed chan struct{}
+	changed wake.Signal
 	group   sync.WaitGroup
 }
 
@@ -26,7 +28,7 @@ func newWatch(path string) (*watch, error) {
 	if _, err := unix.InotifyAddWatch(fd, filepath.Dir(path), unix.IN_MODIFY|unix.IN_CREATE|unix.IN_MOVED_TO); err != nil {
 		return nil, errors.Join(fmt.Errorf("watch %s: %w", filepath.Dir(path), err), unix.Close(fd))
 	}
-	w := &watch{f: os.NewFile(uintptr(fd), "inotify"), changed: make(chan struct{}, 1)}
+	w := &watch{f: os.NewFile(uintptr(fd), "inotify"), changed: wake.New()}
 	w.group.Go(w.read)
 	return w, nil
 }
@@ -38,10 +40,7 @@ func (w *watch) read() {
 		if _, err := w.f.Read(buf); err != nil {
 			return
 		}
-		select {
-		case w.changed <- struct{}{}:
-		default:
-		}
+		w.changed.Send()
 	}
 }
 

@@ -3,6 +3,8 @@ package nodelink
 import (
 	"context"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // searchEvery is the interval at which search checks for a session, and how long the node must be
@@ -15,10 +17,8 @@ func (l *Link) search(ctx context.Context) {
 	look := time.NewTicker(searchEvery)
 	defer look.Stop()
 	for cut := false; ; cut = !l.Connected() {
-		select {
-		case <-ctx.Done():
+		if !wake.Wait(ctx, nil, look.C) {
 			return
-		case <-look.C:
 		}
 		if !cut || l.Connected() {
 			continue

@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/probes"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -104,14 +106,10 @@ func (w *Worker) hook(h *corev1.LifecycleHandler, spec *corev1.Container, id str
 		}
 	case h.Sleep != nil:
 		return func(ctx context.Context) error {
-			t := time.NewTimer(time.Duration(h.Sleep.Seconds) * time.Second)
-			defer t.Stop()
-			select {
-			case <-ctx.Done():
+			if !wake.Sleep(ctx, time.Duration(h.Sleep.Seconds)*time.Second) {
 				return ctx.Err()
-			case <-t.C:
-				return nil
 			}
+			return nil
 		}
 	}
 	return func(context.Context) error {
@@ -137,9 +135,7 @@ func httpTarget(h *corev1.HTTPGetAction, spec *corev1.Container, host, agent str
 		return probes.HTTP{}, err
 	}
 	out := probes.HTTP{Scheme: "http", Host: h.Host, Port: port, Path: h.Path, Header: http.Header{}, Agent: agent}
-	if out.Host == "" {
-		out.Host = host
-	}
+	out.Host = cmp.Or(out.Host, host)
 	if h.Scheme == corev1.URISchemeHTTPS {
 		out.Scheme = "https"
 	}

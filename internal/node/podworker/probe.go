@@ -166,8 +166,7 @@ func (w *Worker) probed(c *container, k probeKind, p *corev1.Probe, o probes.Out
 		}
 		c.kill = &kill{message: message}
 		if p.TerminationGracePeriodSeconds != nil {
-			g := time.Duration(max(*p.TerminationGracePeriodSeconds, 1)) * time.Second
-			c.kill.grace = &g
+			c.kill.grace = new(time.Duration(max(*p.TerminationGracePeriodSeconds, 1)) * time.Second)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 )
 
@@ -55,7 +56,7 @@ type Log struct {
 	// written and entries count the bytes and entries since the last snapshot.
 	written, entries uint64
 
-	kick  chan struct{}
+	kick  wake.Signal
 	ended chan struct{}
 	stop  chan struct{}
 
@@ -85,7 +86,7 @@ const (
 func newLog(below logBelow, entries, bytes uint64) *Log {
 	s := &Log{
 		below: below, cache: map[uint64]*raft.Log{}, entries: entries, written: bytes,
-		kick: make(chan struct{}, 1), ended: make(chan struct{}), stop: make(chan struct{}), moved: make(chan struct{}),
+		kick: wake.New(), ended: make(chan struct{}), stop: make(chan struct{}), moved: make(chan struct{}),
 	}
 	go s.syncLoop()
 	return s
@@ -269,10 +270,7 @@ func (s *Log) toSync(logs []*raft.Log) {
 		s.pending[i].counted = s.pending[i].counted || counted // the leader counts all earlier entries as well
 	}
 	s.waitMu.Unlock()
-	select {
-	case s.kick <- struct{}{}:
-	default: // the pending sync covers this write too
-	}
+	s.kick.Send() // the pending sync covers this write too
 }
 
 func (s *Log) keepLocked(l *raft.Log) {

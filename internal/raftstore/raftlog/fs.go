@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 // FS is the set of file operations that this package uses, so that tests can inject faults. Names
@@ -85,13 +87,7 @@ func (Disk) ReadDir(name string) ([]string, error) {
 }
 
 // SyncDir implements FS.
-func (Disk) SyncDir(name string) error {
-	d, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
+func (Disk) SyncDir(name string) error { return atomicfile.Sync(name) }
 
 // Lock implements FS.
 func (Disk) Lock(name string) (io.Closer, error) {

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -21,9 +22,7 @@ type Found struct {
 // Open opens the log in a directory, and creates it if needed. It reads the whole log, so that
 // damage is found now and not when an entry is needed.
 func Open(fs FS, dir string, options Options) (*Log, Found, error) {
-	if options.SegmentBytes == 0 {
-		options.SegmentBytes = 8 << 20
-	}
+	options.SegmentBytes = cmp.Or(options.SegmentBytes, 8<<20)
 	l := &Log{fs: fs, dir: dir, options: options}
 	found, err := l.open()
 	if err != nil {

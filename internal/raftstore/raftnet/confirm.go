@@ -15,10 +15,7 @@ func (t *Transport) Committed(index uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for l := range t.pipelines {
-		select {
-		case l.wake <- struct{}{}:
-		default:
-		}
+		l.wake.Send()
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Normally a member whose address has changed reports the new address to the leader, which corrects
@@ -86,7 +87,7 @@ func (t *Transport) FindMembers(ctx context.Context) { t.finder.run(ctx) }
 // finder finds members that are not reached at their listed addresses.
 type finder struct {
 	t       *Transport
-	claimed chan struct{} // signals a new claim
+	claimed wake.Signal // signals a new claim
 
 	mu     sync.Mutex
 	claims map[string]string // by member, the address that it reported last
@@ -105,10 +106,7 @@ func (f *finder) claim(id, address string) {
 		return
 	}
 	f.claims[id] = address
-	select {
-	case f.claimed <- struct{}{}:
-	default:
-	}
+	f.claimed.Send()
 }
 
 func (f *finder) run(ctx context.Context) {

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // pipelineRoom is the maximum number of append requests in flight to one follower.
@@ -19,7 +21,7 @@ type pipeline struct {
 	id     raft.ServerID
 	stream *appendStream
 	ready  chan raft.AppendFuture
-	wake   chan struct{} // signals that the commit index may have advanced
+	wake   wake.Signal // signals that the commit index may have advanced
 	closed chan struct{}
 	once   sync.Once
 
@@ -41,7 +43,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 		return nil, p.failed(err)
 	}
 	l := &pipeline{
-		t: t, id: id, stream: s, wake: make(chan struct{}, 1), closed: make(chan struct{}),
+		t: t, id: id, stream: s, wake: wake.New(), closed: make(chan struct{}),
 		ready: make(chan raft.AppendFuture, pipelineRoom),
 	}
 	// Register the pipeline within the request, so that Hold always sees the request or the

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Transport sends the Raft library's requests over gRPC, and passes the other members' requests to
@@ -63,7 +64,7 @@ func New(ctx context.Context, cfg Config, replica Replica) *Transport {
 		replications: map[string]*replication{}, pipelines: map[*pipeline]bool{}, questions: map[string]*question{},
 		health: map[string]*peerHealth{}, acked: map[string]uint64{},
 	}
-	t.finder = &finder{t: t, claimed: make(chan struct{}, 1), claims: map[string]string{}}
+	t.finder = &finder{t: t, claimed: wake.New(), claims: map[string]string{}}
 	return t
 }
 

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // source provides the contents of blobs, from a registry or an archive. The contents are not
@@ -69,10 +71,7 @@ func (s *Store) add(ctx context.Context, src source, b *bundle, n naming) (Image
 	if err != nil {
 		return Image{}, err
 	}
-	select {
-	case s.added <- struct{}{}:
-	default: // a pending signal covers any number of images
-	}
+	s.added.Send() // a pending signal covers any number of images
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.used[r.ID] = r.Used
@@ -119,9 +118,7 @@ func (s *Store) addLayers(ctx context.Context, src source, b *bundle, chains []s
 		g.Go(func() error {
 			got, err := s.addLayer(ctx, src, want, func() ([]string, error) {
 				for _, c := range done[:i] {
-					select {
-					case <-c:
-					case <-ctx.Done():
+					if !wake.Wait(ctx, c, nil) {
 						return nil, ctx.Err()
 					}
 				}

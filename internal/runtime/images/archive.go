@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -137,10 +138,7 @@ type archived struct {
 }
 
 func (s archived) blob(_ context.Context, d descriptor) (io.ReadCloser, error) {
-	name := s.files[d.Digest]
-	if name == "" {
-		name = blobFile(d.Digest)
-	}
+	name := cmp.Or(s.files[d.Digest], blobFile(d.Digest))
 	r, err := s.a.open(name)
 	if err != nil {
 		return nil, err

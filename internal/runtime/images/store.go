@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Store contains the images of one node. Its methods are safe for concurrent use.
@@ -28,7 +30,7 @@ type Store struct {
 	locks      keyed               // one worker per blob and per layer
 	commits    sync.Mutex          // held while the index on disk changes; acquired before mu
 	pulls      sync.WaitGroup
-	added      chan struct{} // signals new images or names
+	added      wake.Signal // signals new images or names
 
 	mu      sync.Mutex
 	images  map[string]*record // by ID; replaced as a whole, records are immutable
@@ -54,7 +56,7 @@ func Open(cfg Config) (*Store, error) {
 		held:    map[string]int{},
 		used:    map[string]time.Time{},
 		flights: map[string]*flight{},
-		added:   make(chan struct{}, 1),
+		added:   wake.New(),
 	}
 	if err := s.openDir(); err != nil {
 		return nil, fmt.Errorf("open image store: %w", err)
@@ -63,12 +65,8 @@ func Open(cfg Config) (*Store, error) {
 }
 
 func (c Config) withDefaults() Config {
-	if c.OS == "" {
-		c.OS = "linux"
-	}
-	if c.Arch == "" {
-		c.Arch = runtime.GOARCH
-	}
+	c.OS = cmp.Or(c.OS, "linux")
+	c.Arch = cmp.Or(c.Arch, runtime.GOARCH)
 	if c.Parallel <= 0 {
 		c.Parallel = 4
 	}
@@ -263,11 +261,7 @@ func (s *Store) change(edit func(images map[string]*record) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.images = next
-	for id := range s.used {
-		if next[id] == nil {
-			delete(s.used, id)
-		}
-	}
+	maps.DeleteFunc(s.used, func(id string, _ time.Time) bool { return next[id] == nil })
 	return nil
 }
 

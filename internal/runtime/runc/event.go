@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -11,14 +12,14 @@ import (
 // happened: at most one per container and sandbox.
 type eventQueue struct {
 	out  chan runtime.Event
-	wake chan struct{}
+	wake wake.Signal
 
 	mu      sync.Mutex
 	waiting []runtime.Event
 }
 
 func newEventQueue() *eventQueue {
-	return &eventQueue{out: make(chan runtime.Event), wake: make(chan struct{}, 1)}
+	return &eventQueue{out: make(chan runtime.Event), wake: wake.New()}
 }
 
 // push adds an event. Each container ends once and each sandbox is lost once, so the number of
@@ -27,10 +28,7 @@ func (q *eventQueue) push(e runtime.Event) {
 	q.mu.Lock()
 	q.waiting = append(q.waiting, e)
 	q.mu.Unlock()
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	q.wake.Send()
 }
 
 // run delivers the events until ctx ends.
@@ -51,9 +49,7 @@ func (q *eventQueue) run(ctx context.Context) {
 		if len(batch) > 0 {
 			continue
 		}
-		select {
-		case <-q.wake:
-		case <-ctx.Done():
+		if !wake.Wait(ctx, q.wake, nil) {
 			return
 		}
 	}

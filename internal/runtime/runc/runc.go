@@ -16,6 +16,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -174,10 +175,7 @@ func (r *Runtime) Close() error {
 // List returns all sandboxes, ordered by id.
 func (r *Runtime) List(context.Context) ([]runtime.Sandbox, error) {
 	r.mu.Lock()
-	all := make([]*sandbox, 0, len(r.sandboxes))
-	for _, s := range r.sandboxes {
-		all = append(all, s)
-	}
+	all := slices.Collect(maps.Values(r.sandboxes))
 	r.mu.Unlock()
 	out := make([]runtime.Sandbox, 0, len(all))
 	for _, s := range all {

@@ -2,6 +2,7 @@ package runc
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -61,10 +62,7 @@ func (s *sandbox) start(ctx context.Context, cfg runtime.SandboxConfig) error {
 	if err != nil {
 		return err
 	}
-	shm := cfg.ShmSize
-	if shm == 0 {
-		shm = 64 << 20
-	}
+	shm := cmp.Or(cfg.ShmSize, 64<<20)
 	s.cfg = cfg
 	s.pod = shim.Pod{
 		Format: shim.Format, ID: s.id, StartedAt: time.Now(), Dir: s.dir, RunDir: s.runDir, Podrun: s.r.cfg.Podrun,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -324,12 +325,7 @@ func (g Cgroups) Pids(path string) ([]int, error) {
 			return nil, err
 		}
 	}
-	pids := make([]int, 0, len(found))
-	for pid := range found {
-		pids = append(pids, pid)
-	}
-	slices.Sort(pids)
-	return pids, nil
+	return slices.Sorted(maps.Keys(found)), nil
 }
 
 // Hold freezes the processes in the cgroup at path until release is called. It moves them to a

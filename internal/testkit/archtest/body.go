@@ -288,10 +288,7 @@ func (b *body) nameOf(importPath string) string {
 		if im.path != importPath {
 			continue
 		}
-		if im.as != "" {
-			return im.as
-		}
-		return path.Base(importPath)
+		return cmp.Or(im.as, path.Base(importPath))
 	}
 	return ""
 }

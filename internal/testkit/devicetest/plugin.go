@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Plugin is a device plug-in. A container gets the IDs of its devices in the variable DEVICES, and the node's file
@@ -103,9 +105,7 @@ func (p *Plugin) ListAndWatch(_ *deviceapi.Empty, s grpc.ServerStreamingServer[d
 		if err := s.Send(list); err != nil {
 			return err
 		}
-		select {
-		case <-changed:
-		case <-s.Context().Done():
+		if !wake.Wait(s.Context(), changed, nil) {
 			return nil
 		}
 	}

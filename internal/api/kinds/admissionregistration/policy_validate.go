@@ -154,10 +154,7 @@ func validateValidation(v *admissionv1.Validation, at *field.Path) field.ErrorLi
 }
 
 func validateAudit(policy string, all []admissionv1.AuditAnnotation, at *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	if len(all) > maxAuditAnnotations {
-		errs = append(errs, field.TooMany(at, len(all), maxAuditAnnotations))
-	}
+	errs := api.MaxItems(at, len(all), maxAuditAnnotations)
 	seen := map[string]bool{}
 	for i, a := range all {
 		one := at.Index(i)

@@ -186,10 +186,7 @@ func validatePath(p string, at *field.Path) field.ErrorList {
 }
 
 func validateConditions(all []admissionv1.MatchCondition, at *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	if len(all) > maxConditions {
-		errs = append(errs, field.TooMany(at, len(all), maxConditions))
-	}
+	errs := api.MaxItems(at, len(all), maxConditions)
 	seen := map[string]bool{}
 	for i, c := range all {
 		one := at.Index(i)
@@ -240,9 +237,7 @@ func validateRule(r *admissionv1.Rule, at *field.Path) field.ErrorList {
 		}
 	}
 	for i, v := range r.APIVersions {
-		if v == "" {
-			errs = append(errs, field.Required(at.Child("apiVersions").Index(i), ""))
-		}
+		errs = append(errs, api.Required(at.Child("apiVersions").Index(i), v)...)
 	}
 	errs = append(errs, validateResources(r.Resources, at.Child("resources"))...)
 	if r.Scope != nil {

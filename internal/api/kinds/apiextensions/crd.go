@@ -1,6 +1,7 @@
 package apiextensions
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -42,15 +43,11 @@ func CustomResourceDefinition() *api.Kind {
 
 func defaultDefinition(d *apiextensionsv1.CustomResourceDefinition) {
 	s := &d.Spec
-	if s.Names.Singular == "" {
-		s.Names.Singular = strings.ToLower(s.Names.Kind)
-	}
+	s.Names.Singular = cmp.Or(s.Names.Singular, strings.ToLower(s.Names.Kind))
 	if s.Names.ListKind == "" && s.Names.Kind != "" {
 		s.Names.ListKind = s.Names.Kind + "List"
 	}
-	if s.Conversion == nil {
-		s.Conversion = &apiextensionsv1.CustomResourceConversion{Strategy: apiextensionsv1.NoneConverter}
-	}
+	api.SetDefault(&s.Conversion, apiextensionsv1.CustomResourceConversion{Strategy: apiextensionsv1.NoneConverter})
 	if w := s.Conversion.Webhook; w != nil && w.ClientConfig != nil && w.ClientConfig.Service != nil {
 		api.SetDefault(&w.ClientConfig.Service.Port, defaultPort)
 	}

@@ -119,12 +119,8 @@ func validateService(s *apiregv1.APIService) field.ErrorList {
 		}
 		return errs
 	}
-	if ref.Namespace == "" {
-		errs = append(errs, field.Required(at.Child("service", "namespace"), ""))
-	}
-	if ref.Name == "" {
-		errs = append(errs, field.Required(at.Child("service", "name"), ""))
-	}
+	errs = append(errs, api.Required(at.Child("service", "namespace"), ref.Namespace)...)
+	errs = append(errs, api.Required(at.Child("service", "name"), ref.Name)...)
 	if ref.Port != nil {
 		if bad := validation.IsValidPortNum(int(*ref.Port)); bad != nil {
 			errs = append(errs, field.Invalid(at.Child("service", "port"), *ref.Port, "port is not valid: "+strings.Join(bad, ",")))

@@ -21,22 +21,17 @@ import (
 // DaemonSet returns the definition of the DaemonSet kind.
 func DaemonSet() *api.Kind {
 	spec, status := appsv1.DaemonSetSpec{}.SwaggerDoc(), appsv1.DaemonSetStatus{}.SwaggerDoc()
-	return &api.Kind{
+	return api.WithStatus(&api.Kind{
 		Group: "apps", Version: "v1", Kind: "DaemonSet",
 		Resource: "daemonsets", Singular: "daemonset",
-		Warn:         api.Warn(warnDaemonSet),
-		ShortNames:   []string{"ds"},
-		Categories:   []string{"all"},
-		Namespaced:   true,
-		Verbs:        api.AllVerbs(),
-		Subresources: api.StatusOnly(),
-		New:          func() api.Object { return &appsv1.DaemonSet{} },
-		Default:      api.On(defaultDaemonSet),
-		OnCreate:     api.On(func(d *appsv1.DaemonSet) { d.Status = appsv1.DaemonSetStatus{} }),
-		OnUpdate:     api.OnPair(func(d, old *appsv1.DaemonSet) { d.Status = *old.Status.DeepCopy() }),
-		OnStatus:     api.OnPair(func(d, old *appsv1.DaemonSet) { d.Spec = *old.Spec.DeepCopy() }),
-		SpecOf:       api.Of(func(d *appsv1.DaemonSet) any { return &d.Spec }),
-		Validate:     api.Check(validateDaemonSet),
+		Warn:       api.Warn(warnDaemonSet),
+		ShortNames: []string{"ds"},
+		Categories: []string{"all"},
+		Namespaced: true,
+		Verbs:      api.AllVerbs(),
+		New:        func() api.Object { return &appsv1.DaemonSet{} },
+		Default:    api.On(defaultDaemonSet),
+		Validate:   api.Check(validateDaemonSet),
 		ValidateUpdate: api.CheckPair(func(d, old *appsv1.DaemonSet) field.ErrorList {
 			return validation.ValidateImmutableField(d.Spec.Selector, old.Spec.Selector, field.NewPath("spec", "selector"))
 		}),
@@ -50,7 +45,7 @@ func DaemonSet() *api.Kind {
 			api.NumberColumn("Available", status["numberAvailable"]),
 			api.TextColumn("Node Selector", corev1.PodSpec{}.SwaggerDoc()["nodeSelector"]),
 			api.AgeColumn(),
-		}, templateColumns(spec["selector"])...),
+		}, api.TemplateColumns(spec["selector"])...),
 		Cells: api.Row(func(d *appsv1.DaemonSet, now time.Time) []any {
 			s, st := &d.Spec.Template.Spec, &d.Status
 			return []any{
@@ -60,7 +55,8 @@ func DaemonSet() *api.Kind {
 				podspec.ContainerNames(s), podspec.Images(s), metav1.FormatLabelSelector(d.Spec.Selector),
 			}
 		}),
-	}
+	}, func(d *appsv1.DaemonSet) *appsv1.DaemonSetSpec { return &d.Spec },
+		func(d *appsv1.DaemonSet) *appsv1.DaemonSetStatus { return &d.Status })
 }
 
 func defaultDaemonSet(d *appsv1.DaemonSet) {

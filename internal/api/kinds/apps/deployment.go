@@ -25,23 +25,17 @@ const (
 // Deployment returns the definition of the Deployment kind.
 func Deployment() *api.Kind {
 	status := appsv1.DeploymentStatus{}.SwaggerDoc()
-	return &api.Kind{
+	return api.WithStatus(&api.Kind{
 		Group: "apps", Version: "v1", Kind: "Deployment",
 		Resource: "deployments", Singular: "deployment",
-		Warn:         api.Warn(warnDeployment),
-		ShortNames:   []string{"deploy"},
-		Categories:   []string{"all"},
-		Namespaced:   true,
-		Verbs:        api.AllVerbs(),
-		Subresources: scaled(),
-		New:          func() api.Object { return &appsv1.Deployment{} },
-		Default:      api.On(defaultDeployment),
-		OnCreate:     api.On(func(d *appsv1.Deployment) { d.Status = appsv1.DeploymentStatus{} }),
-		OnUpdate: api.OnPair(func(d, old *appsv1.Deployment) {
-			d.Status = *old.Status.DeepCopy()
-		}),
-		OnStatus:       api.OnPair(func(d, old *appsv1.Deployment) { d.Spec = *old.Spec.DeepCopy() }),
-		SpecOf:         api.Of(func(d *appsv1.Deployment) any { return &d.Spec }),
+		Warn:           api.Warn(warnDeployment),
+		ShortNames:     []string{"deploy"},
+		Categories:     []string{"all"},
+		Namespaced:     true,
+		Verbs:          api.AllVerbs(),
+		Subresources:   scaleOnly(),
+		New:            func() api.Object { return &appsv1.Deployment{} },
+		Default:        api.On(defaultDeployment),
 		Validate:       api.Check(validateDeployment),
 		ValidateUpdate: api.CheckPair(validateDeploymentUpdate),
 		ValidateStatus: api.CheckPair(validateDeploymentStatus),
@@ -51,7 +45,7 @@ func Deployment() *api.Kind {
 			api.TextColumn("Up-to-date", status["updatedReplicas"]),
 			api.TextColumn("Available", status["availableReplicas"]),
 			api.AgeColumn(),
-		}, templateColumns(appsv1.DeploymentSpec{}.SwaggerDoc()["selector"])...),
+		}, api.TemplateColumns(appsv1.DeploymentSpec{}.SwaggerDoc()["selector"])...),
 		Cells: api.Row(func(d *appsv1.Deployment, now time.Time) []any {
 			s := &d.Spec.Template.Spec
 			return []any{
@@ -67,7 +61,8 @@ func Deployment() *api.Kind {
 			},
 			Set: func(obj api.Object, n int32) { obj.(*appsv1.Deployment).Spec.Replicas = &n },
 		},
-	}
+	}, func(d *appsv1.Deployment) *appsv1.DeploymentSpec { return &d.Spec },
+		func(d *appsv1.Deployment) *appsv1.DeploymentStatus { return &d.Status })
 }
 
 func defaultDeployment(d *appsv1.Deployment) {

@@ -67,10 +67,7 @@ func validateRolling(r *appsv1.RollingUpdateDeployment, path *field.Path) field.
 
 // part returns *v, or 0 if v is nil.
 func part(v *intstr.IntOrString) intstr.IntOrString {
-	if v == nil {
-		return intstr.IntOrString{}
-	}
-	return *v
+	return ptr.Deref(v, intstr.IntOrString{})
 }
 
 // notOverAll refuses percentages above 100.
@@ -85,13 +82,10 @@ func notOverAll(v intstr.IntOrString, path *field.Path) field.ErrorList {
 func validatePart(v intstr.IntOrString, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	if v.Type == intstr.Int {
-		if v.IntVal < 0 {
-			errs = append(errs, field.Invalid(path, int64(v.IntVal), "must be greater than or equal to 0"))
-		}
+		errs = append(errs, api.NotNegative(path, int64(v.IntVal))...)
 		return errs
 	}
-	errs = append(errs, api.Invalid(path, v, utilvalidation.IsValidPercent(v.StrVal))...)
-	return errs
+	return append(errs, api.Invalid(path, v, utilvalidation.IsValidPercent(v.StrVal))...)
 }
 
 // amount returns the number without its percent sign, or 0 if it is not valid.

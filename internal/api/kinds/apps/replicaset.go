@@ -18,7 +18,7 @@ import (
 // ReplicaSet returns the definition of the ReplicaSet kind.
 func ReplicaSet() *api.Kind {
 	spec, status := appsv1.ReplicaSetSpec{}.SwaggerDoc(), appsv1.ReplicaSetStatus{}.SwaggerDoc()
-	return &api.Kind{
+	return api.WithStatus(&api.Kind{
 		Group: "apps", Version: "v1", Kind: "ReplicaSet",
 		Resource: "replicasets", Singular: "replicaset",
 		Warn:         api.Warn(warnReplicaSet),
@@ -26,18 +26,12 @@ func ReplicaSet() *api.Kind {
 		Categories:   []string{"all"},
 		Namespaced:   true,
 		Verbs:        api.AllVerbs(),
-		Subresources: scaled(),
+		Subresources: scaleOnly(),
 		New:          func() api.Object { return &appsv1.ReplicaSet{} },
 		Default: api.On(func(r *appsv1.ReplicaSet) {
 			api.SetDefault(&r.Spec.Replicas, 1)
 			podspec.DefaultTemplate(&r.Spec.Template)
 		}),
-		OnCreate: api.On(func(r *appsv1.ReplicaSet) { r.Status = appsv1.ReplicaSetStatus{} }),
-		OnUpdate: api.OnPair(func(r, old *appsv1.ReplicaSet) {
-			r.Status = *old.Status.DeepCopy()
-		}),
-		OnStatus: api.OnPair(func(r, old *appsv1.ReplicaSet) { r.Spec = *old.Spec.DeepCopy() }),
-		SpecOf:   api.Of(func(r *appsv1.ReplicaSet) any { return &r.Spec }),
 		Validate: api.Check(validateReplicaSet),
 		ValidateUpdate: api.CheckPair(func(r, old *appsv1.ReplicaSet) field.ErrorList {
 			return validation.ValidateImmutableField(r.Spec.Selector, old.Spec.Selector, field.NewPath("spec", "selector"))
@@ -49,7 +43,7 @@ func ReplicaSet() *api.Kind {
 			api.NumberColumn("Current", status["replicas"]),
 			api.NumberColumn("Ready", status["readyReplicas"]),
 			api.AgeColumn(),
-		}, templateColumns(spec["selector"])...),
+		}, api.TemplateColumns(spec["selector"])...),
 		Cells: api.Row(func(r *appsv1.ReplicaSet, now time.Time) []any {
 			s := &r.Spec.Template.Spec
 			return []any{
@@ -69,7 +63,8 @@ func ReplicaSet() *api.Kind {
 			},
 			Set: func(obj api.Object, n int32) { obj.(*appsv1.ReplicaSet).Spec.Replicas = &n },
 		},
-	}
+	}, func(r *appsv1.ReplicaSet) *appsv1.ReplicaSetSpec { return &r.Spec },
+		func(r *appsv1.ReplicaSet) *appsv1.ReplicaSetStatus { return &r.Status })
 }
 
 func validateReplicaSet(r *appsv1.ReplicaSet) field.ErrorList {

@@ -17,7 +17,7 @@ import (
 
 // StatefulSet returns the definition of the StatefulSet kind.
 func StatefulSet() *api.Kind {
-	return &api.Kind{
+	return api.WithStatus(&api.Kind{
 		Group: "apps", Version: "v1", Kind: "StatefulSet",
 		Resource: "statefulsets", Singular: "statefulset",
 		Warn:         api.Warn(warnStatefulSet),
@@ -25,16 +25,12 @@ func StatefulSet() *api.Kind {
 		Categories:   []string{"all"},
 		Namespaced:   true,
 		Verbs:        api.AllVerbs(),
-		Subresources: scaled(),
+		Subresources: scaleOnly(),
 		// Its name is the prefix of the pods' names, which are host names.
 		ValidName:      validation.NameIsDNSLabel,
 		New:            func() api.Object { return &appsv1.StatefulSet{} },
 		Default:        api.On(defaultStatefulSet),
 		OnDecode:       api.On(nameClaimKind),
-		OnCreate:       api.On(func(s *appsv1.StatefulSet) { s.Status = appsv1.StatefulSetStatus{} }),
-		OnUpdate:       api.OnPair(func(s, old *appsv1.StatefulSet) { s.Status = *old.Status.DeepCopy() }),
-		OnStatus:       api.OnPair(func(s, old *appsv1.StatefulSet) { s.Spec = *old.Spec.DeepCopy() }),
-		SpecOf:         api.Of(func(s *appsv1.StatefulSet) any { return &s.Spec }),
 		Validate:       api.Check(validateStatefulSet),
 		ValidateUpdate: api.CheckPair(validateStatefulSetUpdate),
 		ValidateStatus: api.CheckPair(validateStatefulSetStatus),
@@ -42,7 +38,7 @@ func StatefulSet() *api.Kind {
 			api.NameColumn(),
 			api.TextColumn("Ready", "How many pods are ready, out of those wanted."),
 			api.AgeColumn(),
-		}, templateColumns("")[:2]...),
+		}, api.TemplateColumns("")[:2]...),
 		Cells: api.Row(func(s *appsv1.StatefulSet, now time.Time) []any {
 			t := &s.Spec.Template.Spec
 			return []any{
@@ -57,7 +53,8 @@ func StatefulSet() *api.Kind {
 			},
 			Set: func(obj api.Object, n int32) { obj.(*appsv1.StatefulSet).Spec.Replicas = &n },
 		},
-	}
+	}, func(s *appsv1.StatefulSet) *appsv1.StatefulSetSpec { return &s.Spec },
+		func(s *appsv1.StatefulSet) *appsv1.StatefulSetStatus { return &s.Status })
 }
 
 // nameClaimKind sets the type metadata of the claim templates, which is not part

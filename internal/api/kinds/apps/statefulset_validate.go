@@ -85,11 +85,8 @@ func validateRetention(p *appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy
 		name string
 		is   appsv1.PersistentVolumeClaimRetentionPolicyType
 	}{{"whenDeleted", p.WhenDeleted}, {"whenScaled", p.WhenScaled}} {
-		if w.is != appsv1.RetainPersistentVolumeClaimRetentionPolicyType && w.is != appsv1.DeletePersistentVolumeClaimRetentionPolicyType {
-			errs = append(errs, field.NotSupported(path.Child(w.name), w.is, []appsv1.PersistentVolumeClaimRetentionPolicyType{
-				appsv1.RetainPersistentVolumeClaimRetentionPolicyType, appsv1.DeletePersistentVolumeClaimRetentionPolicyType,
-			}))
-		}
+		errs = append(errs, api.OneOf(path.Child(w.name), w.is, appsv1.RetainPersistentVolumeClaimRetentionPolicyType,
+			appsv1.DeletePersistentVolumeClaimRetentionPolicyType)...)
 	}
 	return errs
 }

@@ -14,16 +14,12 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
-// scaled returns the subresources of kinds with replicas.
-func scaled() []api.Subresource {
-	verbs := []string{"get", "patch", "update"}
-	return []api.Subresource{
-		{
-			Name: "scale", Group: "autoscaling", Version: "v1", Kind: "Scale", Verbs: verbs,
-			New: func() runtime.Object { return &autoscalingv1.Scale{} },
-		},
-		{Name: "status", Verbs: verbs},
-	}
+// scaleOnly returns the /scale subresource of kinds with replicas.
+func scaleOnly() []api.Subresource {
+	return []api.Subresource{{
+		Name: "scale", Group: "autoscaling", Version: "v1", Kind: "Scale", Verbs: []string{"get", "patch", "update"},
+		New: func() runtime.Object { return &autoscalingv1.Scale{} },
+	}}
 }
 
 func scaleOf(want *int32, seen int32, selector *metav1.LabelSelector) (autoscalingv1.ScaleSpec, autoscalingv1.ScaleStatus) {
@@ -32,16 +28,6 @@ func scaleOf(want *int32, seen int32, selector *metav1.LabelSelector) (autoscali
 		text = s.String()
 	}
 	return autoscalingv1.ScaleSpec{Replicas: ptr.Deref(want, 0)}, autoscalingv1.ScaleStatus{Replicas: seen, Selector: text}
-}
-
-// templateColumns returns the additional columns, shown with kubectl get -o
-// wide, of kinds with a pod template.
-func templateColumns(selector string) []metav1.TableColumnDefinition {
-	return api.Wide(
-		api.TextColumn("Containers", "The names of the template's containers."),
-		api.TextColumn("Images", "The images of the template's containers."),
-		api.TextColumn("Selector", selector),
-	)
 }
 
 // validateSelector checks that a selector is valid and not empty.
@@ -87,9 +73,7 @@ func validateLongRunning(t *corev1.PodTemplateSpec, what string, path *field.Pat
 func notNegative(path *field.Path, numbers ...named) field.ErrorList {
 	var errs field.ErrorList
 	for _, n := range numbers {
-		if n.value < 0 {
-			errs = append(errs, field.Invalid(path.Child(n.name), n.value, "must be greater than or equal to 0"))
-		}
+		errs = append(errs, api.NotNegative(path.Child(n.name), n.value)...)
 	}
 	return errs
 }

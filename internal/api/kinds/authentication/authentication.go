@@ -39,10 +39,7 @@ const (
 
 // DefaultTokenRequest sets the defaults of a TokenRequest.
 func DefaultTokenRequest(r *authenticationv1.TokenRequest) {
-	if r.Spec.ExpirationSeconds == nil {
-		seconds := int64(defaultSeconds)
-		r.Spec.ExpirationSeconds = &seconds
-	}
+	api.SetDefault(&r.Spec.ExpirationSeconds, int64(defaultSeconds))
 }
 
 // ValidateTokenRequest validates a defaulted TokenRequest.

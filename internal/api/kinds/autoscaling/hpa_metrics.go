@@ -4,6 +4,7 @@ import (
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/utils/ptr"
 )
 
 // targetOf returns the v2 form of a target. Its type depends on which value is
@@ -31,10 +32,7 @@ func given(q resource.Quantity) *resource.Quantity {
 
 // orZero converts an optional quantity to v1, in which it is required.
 func orZero(q *resource.Quantity) resource.Quantity {
-	if q == nil {
-		return resource.Quantity{}
-	}
-	return *q
+	return ptr.Deref(q, resource.Quantity{})
 }
 
 func metricToV2(m *autoscalingv1.MetricSpec) autoscalingv2.MetricSpec {

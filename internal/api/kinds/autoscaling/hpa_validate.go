@@ -48,9 +48,7 @@ func validateStatus(h, _ *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList
 		name  string
 		value int32
 	}{{"currentReplicas", h.Status.CurrentReplicas}, {"desiredReplicas", h.Status.DesiredReplicas}} {
-		if n.value < 0 {
-			errs = append(errs, field.Invalid(field.NewPath("status", n.name), int64(n.value), "must be greater than or equal to 0"))
-		}
+		errs = append(errs, api.NotNegative(field.NewPath("status", n.name), int64(n.value))...)
 	}
 	return errs
 }
@@ -58,9 +56,7 @@ func validateStatus(h, _ *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList
 func validateReference(r autoscalingv2.CrossVersionObjectReference, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for _, p := range []struct{ name, value string }{{"kind", r.Kind}, {"name", r.Name}} {
-		if p.value == "" {
-			errs = append(errs, field.Required(at.Child(p.name), ""))
-		}
+		errs = append(errs, api.Required(at.Child(p.name), p.value)...)
 		errs = append(errs, api.Invalid(at.Child(p.name), p.value, path.IsValidPathSegmentName(p.value))...)
 	}
 	if _, err := schema.ParseGroupVersion(r.APIVersion); err != nil {
@@ -94,9 +90,7 @@ func validateRules(r *autoscalingv2.HPAScalingRules, at *field.Path) field.Error
 	}
 	types := []autoscalingv2.HPAScalingPolicyType{autoscalingv2.PercentScalingPolicy, autoscalingv2.PodsScalingPolicy}
 	for i, p := range r.Policies {
-		if !slices.Contains(types, p.Type) {
-			errs = append(errs, field.NotSupported(at.Index(i).Child("type"), p.Type, types))
-		}
+		errs = append(errs, api.OneOf(at.Index(i).Child("type"), p.Type, types...)...)
 		if p.Value <= 0 {
 			errs = append(errs, field.Invalid(at.Index(i).Child("value"), p.Value, "must be greater than zero"))
 		}

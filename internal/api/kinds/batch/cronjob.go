@@ -28,22 +28,17 @@ const (
 // CronJob returns the definition of the CronJob kind.
 func CronJob() *api.Kind {
 	spec, status := batchv1.CronJobSpec{}.SwaggerDoc(), batchv1.CronJobStatus{}.SwaggerDoc()
-	return &api.Kind{
+	return api.WithStatus(&api.Kind{
 		Group: "batch", Version: "v1", Kind: "CronJob",
 		Resource: "cronjobs", Singular: "cronjob",
-		Warn:         api.Warn(warnCronJob),
-		ShortNames:   []string{"cj"},
-		Categories:   []string{"all"},
-		Namespaced:   true,
-		Verbs:        api.AllVerbs(),
-		Subresources: api.StatusOnly(),
-		New:          func() api.Object { return &batchv1.CronJob{} },
-		Default:      api.On(defaultCronJob),
-		OnCreate:     api.On(func(c *batchv1.CronJob) { c.Status = batchv1.CronJobStatus{} }),
-		OnUpdate:     api.OnPair(func(c, old *batchv1.CronJob) { c.Status = *old.Status.DeepCopy() }),
-		OnStatus:     api.OnPair(func(c, old *batchv1.CronJob) { c.Spec = *old.Spec.DeepCopy() }),
-		SpecOf:       api.Of(func(c *batchv1.CronJob) any { return &c.Spec }),
-		Validate:     api.Check(validateCronJob),
+		Warn:       api.Warn(warnCronJob),
+		ShortNames: []string{"cj"},
+		Categories: []string{"all"},
+		Namespaced: true,
+		Verbs:      api.AllVerbs(),
+		New:        func() api.Object { return &batchv1.CronJob{} },
+		Default:    api.On(defaultCronJob),
+		Validate:   api.Check(validateCronJob),
 		ValidateCreate: api.Check(func(c *batchv1.CronJob) field.ErrorList {
 			var errs field.ErrorList
 			if len(c.Name) > maxCronName {
@@ -61,9 +56,10 @@ func CronJob() *api.Kind {
 			api.NumberColumn("Active", status["active"]),
 			api.TextColumn("Last Schedule", status["lastScheduleTime"]),
 			api.AgeColumn(),
-		}, templateColumns(batchv1.JobSpec{}.SwaggerDoc()["selector"])...),
+		}, api.TemplateColumns(batchv1.JobSpec{}.SwaggerDoc()["selector"])...),
 		Cells: api.Row(cronCells),
-	}
+	}, func(c *batchv1.CronJob) *batchv1.CronJobSpec { return &c.Spec },
+		func(c *batchv1.CronJob) *batchv1.CronJobStatus { return &c.Status })
 }
 
 func cronCells(c *batchv1.CronJob, now time.Time) []any {

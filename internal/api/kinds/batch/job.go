@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -55,7 +56,7 @@ func Job() *api.Kind {
 			api.TextColumn("Completions", batchv1.JobStatus{}.SwaggerDoc()["succeeded"]),
 			api.TextColumn("Duration", "How long the job has run, or took."),
 			api.AgeColumn(),
-		}, templateColumns(spec["selector"])...),
+		}, api.TemplateColumns(spec["selector"])...),
 		Cells: api.Row(func(j *batchv1.Job, now time.Time) []any {
 			s := &j.Spec.Template.Spec
 			return []any{
@@ -71,16 +72,6 @@ func Job() *api.Kind {
 		OrphansWarning: "child pods are preserved by default when jobs are deleted; " +
 			"set propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this warning",
 	}
-}
-
-// templateColumns returns the additional columns, shown with kubectl get -o
-// wide, of kinds with a pod template.
-func templateColumns(selector string) []metav1.TableColumnDefinition {
-	return api.Wide(
-		api.TextColumn("Containers", "The names of the template's containers."),
-		api.TextColumn("Images", "The images of the template's containers."),
-		api.TextColumn("Selector", selector),
-	)
 }
 
 func defaultJob(j *batchv1.Job) {
@@ -202,10 +193,7 @@ func Finished(j *batchv1.Job) *batchv1.JobCondition {
 
 // is reports whether a condition of a job is true.
 func is(j *batchv1.Job, t batchv1.JobConditionType) bool {
-	for _, c := range j.Status.Conditions {
-		if c.Type == t && c.Status == corev1.ConditionTrue {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(j.Status.Conditions, func(c batchv1.JobCondition) bool {
+		return c.Type == t && c.Status == corev1.ConditionTrue
+	})
 }

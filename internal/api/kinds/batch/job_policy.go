@@ -23,10 +23,7 @@ const (
 )
 
 func validateFailurePolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	if n := len(s.PodFailurePolicy.Rules); n > maxRules {
-		errs = append(errs, field.TooMany(path, n, maxRules))
-	}
+	errs := api.MaxItems(path, len(s.PodFailurePolicy.Rules), maxRules)
 	names := map[string]bool{}
 	for _, list := range [][]corev1.Container{s.Template.Spec.Containers, s.Template.Spec.InitContainers} {
 		for i := range list {
@@ -67,10 +64,7 @@ func validateFailureRule(s *batchv1.JobSpec, r *batchv1.PodFailurePolicyRule, pa
 }
 
 func validatePatterns(patterns []batchv1.PodFailurePolicyOnPodConditionsPattern, path *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	if n := len(patterns); n > maxPatterns {
-		errs = append(errs, field.TooMany(path, n, maxPatterns))
-	}
+	errs := api.MaxItems(path, len(patterns), maxPatterns)
 	states := []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue, corev1.ConditionUnknown}
 	for i, p := range patterns {
 		errs = append(errs, api.Invalid(path.Index(i).Child("type"), string(p.Type), utilvalidation.IsQualifiedName(string(p.Type)))...)

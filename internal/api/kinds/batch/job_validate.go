@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -195,9 +196,7 @@ type named struct {
 func notNegative(path *field.Path, numbers ...named) field.ErrorList {
 	var errs field.ErrorList
 	for _, n := range numbers {
-		if n.value < 0 {
-			errs = append(errs, field.Invalid(path.Child(n.name), n.value, "must be greater than or equal to 0"))
-		}
+		errs = append(errs, api.NotNegative(path.Child(n.name), n.value)...)
 	}
 	return errs
 }

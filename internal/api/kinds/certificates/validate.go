@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 const (
@@ -45,9 +47,7 @@ func validateRequest(r *certificatesv1.CertificateSigningRequest) field.ErrorLis
 	}
 	known := usages()
 	for i, u := range r.Spec.Usages {
-		if !slices.Contains(known, u) {
-			errs = append(errs, field.NotSupported(at.Child("usages").Index(i), u, known))
-		}
+		errs = append(errs, api.OneOf(at.Child("usages").Index(i), u, known...)...)
 		if slices.Contains(r.Spec.Usages[:i], u) {
 			errs = append(errs, field.Duplicate(at.Child("usages").Index(i), u))
 		}
@@ -143,9 +143,7 @@ func validateConditions(all []certificatesv1.CertificateSigningRequestCondition)
 	seen := map[certificatesv1.RequestConditionType]bool{}
 	for i, c := range all {
 		one := at.Index(i)
-		if c.Type == "" {
-			errs = append(errs, field.Required(one.Child("type"), ""))
-		}
+		errs = append(errs, api.Required(one.Child("type"), c.Type)...)
 		switch states := []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue, corev1.ConditionUnknown}; {
 		case c.Status == "":
 			errs = append(errs, field.Required(one.Child("status"), ""))

@@ -6,6 +6,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
@@ -26,10 +27,7 @@ func Lease() *api.Kind {
 			api.AgeColumn(),
 		},
 		Cells: api.Row(func(l *coordinationv1.Lease, now time.Time) []any {
-			holder := ""
-			if l.Spec.HolderIdentity != nil {
-				holder = *l.Spec.HolderIdentity
-			}
+			holder := ptr.Deref(l.Spec.HolderIdentity, "")
 			return []any{l.Name, holder, api.Age(l.CreationTimestamp, now)}
 		}),
 		NeedsRevision: true,

@@ -64,9 +64,7 @@ func validateConfigMap(m *corev1.ConfigMap) field.ErrorList {
 }
 
 func validateKey(path *field.Path, key string) field.ErrorList {
-	var errs field.ErrorList
-	errs = append(errs, api.Invalid(path, key, validation.IsConfigMapKey(key))...)
-	return errs
+	return api.Invalid(path, key, validation.IsConfigMapKey(key))
 }
 
 func validateConfigMapUpdate(m, old *corev1.ConfigMap) field.ErrorList {

@@ -124,17 +124,13 @@ func validateEvent(e *corev1.Event) field.ErrorList {
 	if e.EventTime.IsZero() {
 		return errs
 	}
-	if e.ReportingController == "" {
-		errs = append(errs, field.Required(field.NewPath("reportingController"), ""))
-	}
+	errs = append(errs, api.Required(field.NewPath("reportingController"), e.ReportingController)...)
 	errs = append(errs,
 		api.Invalid(field.NewPath("reportingController"), e.ReportingController, utilvalidation.IsQualifiedName(e.ReportingController))...)
 	for _, f := range []struct{ name, text string }{
 		{"reportingInstance", e.ReportingInstance}, {"action", e.Action}, {"reason", e.Reason},
 	} {
-		if f.text == "" {
-			errs = append(errs, field.Required(field.NewPath(f.name), ""))
-		}
+		errs = append(errs, api.Required(field.NewPath(f.name), f.text)...)
 		if len(f.text) > maxEventText {
 			errs = append(errs, field.Invalid(field.NewPath(f.name), "", fmt.Sprintf("can have at most %d characters", maxEventText)))
 		}

@@ -40,22 +40,8 @@ func defaultLimits(l *corev1.LimitRangeItem) {
 	if l.Type != corev1.LimitTypeContainer {
 		return
 	}
-	l.Default = withMore(l.Default, l.Max)
-	l.DefaultRequest = withMore(withMore(l.DefaultRequest, l.Default), l.Min)
-}
-
-// withMore adds the resources of more that l lacks, and returns l.
-func withMore(l, more corev1.ResourceList) corev1.ResourceList {
-	for name, q := range more {
-		if _, ok := l[name]; ok {
-			continue
-		}
-		if l == nil {
-			l = corev1.ResourceList{}
-		}
-		l[name] = q.DeepCopy()
-	}
-	return l
+	l.Default = podspec.WithDefaults(l.Default, l.Max)
+	l.DefaultRequest = podspec.WithDefaults(podspec.WithDefaults(l.DefaultRequest, l.Default), l.Min)
 }
 
 func validateLimitRange(r *corev1.LimitRange) field.ErrorList {
@@ -83,8 +69,7 @@ func validateLimitRange(r *corev1.LimitRange) field.ErrorList {
 }
 
 func validateLimitType(t corev1.LimitType, path *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	errs = append(errs, api.Invalid(path, t, validation.IsQualifiedName(string(t)))...)
+	errs := api.Invalid(path, t, validation.IsQualifiedName(string(t)))
 	known := t == corev1.LimitTypePod || t == corev1.LimitTypeContainer || t == corev1.LimitTypePersistentVolumeClaim
 	if len(errs) == 0 && !strings.Contains(string(t), "/") && !known {
 		errs = append(errs, field.Invalid(path, t, "must be a standard limit type or fully qualified"))

@@ -82,15 +82,9 @@ func nodeCells(n *corev1.Node, now time.Time) []any {
 	return []any{
 		n.Name, nodeStatus(n), roles, api.Age(n.CreationTimestamp, now), info.KubeletVersion,
 		nodeAddress(n, corev1.NodeInternalIP), nodeAddress(n, corev1.NodeExternalIP),
-		orUnknown(info.OSImage), orUnknown(info.KernelVersion), orUnknown(info.ContainerRuntimeVersion),
+		cmp.Or(info.OSImage, api.CellUnknown), cmp.Or(info.KernelVersion, api.CellUnknown),
+		cmp.Or(info.ContainerRuntimeVersion, api.CellUnknown),
 	}
-}
-
-func orUnknown(s string) string {
-	if s == "" {
-		return api.CellUnknown
-	}
-	return s
 }
 
 func nodeStatus(n *corev1.Node) string {

@@ -130,9 +130,7 @@ type counted struct {
 func notNegative(path *field.Path, numbers []counted) field.ErrorList {
 	var errs field.ErrorList
 	for _, n := range numbers {
-		if n.value < 0 {
-			errs = append(errs, field.Invalid(path.Child(n.name), int64(n.value), "must be greater than or equal to 0"))
-		}
+		errs = append(errs, api.NotNegative(path.Child(n.name), int64(n.value))...)
 	}
 	return errs
 }
@@ -142,9 +140,7 @@ func validateReplicationStatus(r, _ *corev1.ReplicationController) field.ErrorLi
 	parts := []counted{{"fullyLabeledReplicas", s.FullyLabeledReplicas}, {"readyReplicas", s.ReadyReplicas},
 		{"availableReplicas", s.AvailableReplicas}}
 	errs := notNegative(path, append([]counted{{"replicas", s.Replicas}}, parts...))
-	if s.ObservedGeneration < 0 {
-		errs = append(errs, field.Invalid(path.Child("observedGeneration"), s.ObservedGeneration, "must be greater than or equal to 0"))
-	}
+	errs = append(errs, api.NotNegative(path.Child("observedGeneration"), s.ObservedGeneration)...)
 	for _, n := range parts {
 		if n.value > s.Replicas {
 			errs = append(errs, field.Invalid(path.Child(n.name), n.value, "cannot be greater than status.replicas"))

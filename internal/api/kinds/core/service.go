@@ -101,10 +101,7 @@ func externalIP(s *corev1.Service) string {
 		}
 		return strings.Join(all, ",")
 	}
-	if external == "" {
-		return api.CellNone
-	}
-	return external
+	return cmp.Or(external, api.CellNone)
 }
 
 func servicePorts(ports []corev1.ServicePort) string {

@@ -35,12 +35,10 @@ func defaultService(s *corev1.Service) {
 		setText(&spec.ExternalTrafficPolicy, corev1.ServiceExternalTrafficPolicyCluster)
 	}
 	if spec.InternalTrafficPolicy == nil && spec.Type != corev1.ServiceTypeExternalName {
-		cluster := corev1.ServiceInternalTrafficPolicyCluster
-		spec.InternalTrafficPolicy = &cluster
+		spec.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyCluster)
 	}
 	if spec.Type == corev1.ServiceTypeLoadBalancer && spec.AllocateLoadBalancerNodePorts == nil {
-		yes := true
-		spec.AllocateLoadBalancerNodePorts = &yes
+		spec.AllocateLoadBalancerNodePorts = new(true)
 	}
 	// The address families depend on the cluster's families, so package alloc sets them.
 	if spec.ClusterIP != "" && len(spec.ClusterIPs) == 0 && spec.Type != corev1.ServiceTypeExternalName {
@@ -88,8 +86,7 @@ func keepOfService(s, old *corev1.Service) {
 		s.Spec.ClusterIP, s.Spec.ClusterIPs = old.Spec.ClusterIP, slices.Clone(old.Spec.ClusterIPs)
 	}
 	if s.Spec.IPFamilyPolicy == nil && old.Spec.IPFamilyPolicy != nil {
-		policy := *old.Spec.IPFamilyPolicy
-		s.Spec.IPFamilyPolicy = &policy
+		s.Spec.IPFamilyPolicy = new(*old.Spec.IPFamilyPolicy)
 	}
 	if len(s.Spec.IPFamilies) == 0 {
 		s.Spec.IPFamilies = slices.Clone(old.Spec.IPFamilies)

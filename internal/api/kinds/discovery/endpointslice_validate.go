@@ -63,9 +63,7 @@ func validateEndpoint(e *discoveryv1.Endpoint, t discoveryv1.AddressType, path *
 		errs = append(errs, api.Invalid(path.Child("nodeName"), *e.NodeName, validation.NameIsDNSSubdomain(*e.NodeName, false))...)
 	}
 	at = path.Child("deprecatedTopology")
-	if len(e.DeprecatedTopology) > maxTopology {
-		errs = append(errs, field.TooMany(at, len(e.DeprecatedTopology), maxTopology))
-	}
+	errs = append(errs, api.MaxItems(at, len(e.DeprecatedTopology), maxTopology)...)
 	errs = append(errs, metavalidation.ValidateLabels(e.DeprecatedTopology, at)...)
 	if _, ok := e.DeprecatedTopology[corev1.LabelTopologyZone]; ok {
 		errs = append(errs, field.Invalid(at.Key(corev1.LabelTopologyZone), corev1.LabelTopologyZone, "deprecated"))

@@ -79,9 +79,7 @@ func validatePolicy(p *networkingv1.NetworkPolicy) field.ErrorList {
 		return append(errs, field.Invalid(at.Child("policyTypes"), s.PolicyTypes, "may not specify more than two policyTypes"))
 	}
 	for i, t := range s.PolicyTypes {
-		if !slices.Contains(types, t) {
-			errs = append(errs, field.NotSupported(at.Child("policyTypes").Index(i), t, types))
-		}
+		errs = append(errs, api.OneOf(at.Child("policyTypes").Index(i), t, types...)...)
 	}
 	return errs
 }

@@ -59,9 +59,7 @@ func defaultTolerations(c *nodev1.RuntimeClass) {
 }
 
 func validateHandler(handler string) field.ErrorList {
-	var errs field.ErrorList
-	errs = append(errs, api.Invalid(field.NewPath("handler"), handler, utilvalidation.IsDNS1123Label(handler))...)
-	return errs
+	return api.Invalid(field.NewPath("handler"), handler, utilvalidation.IsDNS1123Label(handler))
 }
 
 func validateOverhead(o *nodev1.Overhead) field.ErrorList {

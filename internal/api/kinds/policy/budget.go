@@ -19,18 +19,13 @@ const unset = "N/A"
 // PodDisruptionBudget returns the definition of the PodDisruptionBudget kind.
 func PodDisruptionBudget() *api.Kind {
 	spec, status := policyv1.PodDisruptionBudgetSpec{}.SwaggerDoc(), policyv1.PodDisruptionBudgetStatus{}.SwaggerDoc()
-	return &api.Kind{
+	return api.WithStatus(&api.Kind{
 		Group: "policy", Version: "v1", Kind: "PodDisruptionBudget",
 		Resource: "poddisruptionbudgets", Singular: "poddisruptionbudget",
 		ShortNames:     []string{"pdb"},
 		Namespaced:     true,
 		Verbs:          api.AllVerbs(),
-		Subresources:   api.StatusOnly(),
 		New:            func() api.Object { return &policyv1.PodDisruptionBudget{} },
-		OnCreate:       api.On(func(b *policyv1.PodDisruptionBudget) { b.Status = policyv1.PodDisruptionBudgetStatus{} }),
-		OnUpdate:       api.OnPair(func(b, old *policyv1.PodDisruptionBudget) { b.Status = *old.Status.DeepCopy() }),
-		OnStatus:       api.OnPair(func(b, old *policyv1.PodDisruptionBudget) { b.Spec = *old.Spec.DeepCopy() }),
-		SpecOf:         api.Of(func(b *policyv1.PodDisruptionBudget) any { return &b.Spec }),
 		Validate:       api.Check(validate),
 		ValidateStatus: api.CheckPair(validateStatus),
 		Columns: []metav1.TableColumnDefinition{
@@ -45,7 +40,8 @@ func PodDisruptionBudget() *api.Kind {
 				api.Age(b.CreationTimestamp, now)}
 		}),
 		NeedsRevision: true,
-	}
+	}, func(b *policyv1.PodDisruptionBudget) *policyv1.PodDisruptionBudgetSpec { return &b.Spec },
+		func(b *policyv1.PodDisruptionBudget) *policyv1.PodDisruptionBudgetStatus { return &b.Status })
 }
 
 func bound(v *intstr.IntOrString) string {
@@ -78,9 +74,7 @@ func validateBound(v *intstr.IntOrString, path *field.Path) field.ErrorList {
 	switch {
 	case v == nil:
 	case v.Type == intstr.Int:
-		if v.IntVal < 0 {
-			errs = append(errs, field.Invalid(path, int64(v.IntVal), "must be greater than or equal to 0"))
-		}
+		errs = append(errs, api.NotNegative(path, int64(v.IntVal))...)
 	default:
 		errs = append(errs, api.Invalid(path, *v, utilvalidation.IsValidPercent(v.StrVal))...)
 		if n, err := intstr.GetScaledValueFromIntOrPercent(v, 100, false); len(errs) == 0 && err == nil && n > 100 {
@@ -100,9 +94,7 @@ func validateStatus(b, _ *policyv1.PodDisruptionBudget) field.ErrorList {
 		{"disruptionsAllowed", s.DisruptionsAllowed}, {"currentHealthy", s.CurrentHealthy},
 		{"desiredHealthy", s.DesiredHealthy}, {"expectedPods", s.ExpectedPods},
 	} {
-		if n.value < 0 {
-			errs = append(errs, field.Invalid(path.Child(n.name), int64(n.value), "must be greater than or equal to 0"))
-		}
+		errs = append(errs, api.NotNegative(path.Child(n.name), int64(n.value))...)
 	}
 	return errs
 }

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
@@ -146,10 +147,7 @@ func ResourceSlice() *api.Kind {
 }
 
 func nodeName(s *resourcev1.ResourceSlice) string {
-	if s.Spec.NodeName == nil {
-		return ""
-	}
-	return *s.Spec.NodeName
+	return ptr.Deref(s.Spec.NodeName, "")
 }
 
 func defaultClaim(s *resourcev1.ResourceClaimSpec) {

@@ -15,12 +15,11 @@ import (
 
 // The limits of claims and slices.
 const (
-	maxSelectors  = 32
-	maxRequests   = 32
-	maxSubs       = 8
-	maxDevices    = 128
-	maxReserved   = 256
-	maxDriverName = 63
+	maxSelectors = 32
+	maxRequests  = 32
+	maxSubs      = 8
+	maxDevices   = 128
+	maxReserved  = 256
 )
 
 func validateClass(c *resourcev1.DeviceClass) field.ErrorList {
@@ -36,10 +35,7 @@ func validateClass(c *resourcev1.DeviceClass) field.ErrorList {
 }
 
 func validateSelectors(all []resourcev1.DeviceSelector, at *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	if len(all) > maxSelectors {
-		errs = append(errs, field.TooMany(at, len(all), maxSelectors))
-	}
+	errs := api.MaxItems(at, len(all), maxSelectors)
 	for i, s := range all {
 		if s.CEL == nil {
 			errs = append(errs, field.Required(at.Index(i).Child("cel"), ""))
@@ -54,22 +50,11 @@ func validateConfiguration(c *resourcev1.DeviceConfiguration, at *field.Path) fi
 	if c.Opaque == nil {
 		return field.ErrorList{field.Required(at.Child("opaque"), "")}
 	}
-	errs := validateDriver(c.Opaque.Driver, at.Child("opaque", "driver"))
+	errs := api.ValidateDriverName(c.Opaque.Driver, at.Child("opaque", "driver"))
 	if len(c.Opaque.Parameters.Raw) == 0 {
 		errs = append(errs, field.Required(at.Child("opaque", "parameters"), ""))
 	}
 	return errs
-}
-
-func validateDriver(name string, at *field.Path) field.ErrorList {
-	if name == "" {
-		return field.ErrorList{field.Required(at, "")}
-	}
-	var errs field.ErrorList
-	if len(name) > maxDriverName {
-		errs = append(errs, field.TooLong(at, "", maxDriverName))
-	}
-	return append(errs, api.Invalid(at, name, utilvalidation.IsDNS1123Subdomain(strings.ToLower(name)))...)
 }
 
 func validateLabel(name string, at *field.Path) field.ErrorList {
@@ -82,9 +67,7 @@ func validateLabel(name string, at *field.Path) field.ErrorList {
 func validateClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	devices, seen := at.Child("devices"), map[string]bool{}
-	if len(s.Devices.Requests) > maxRequests {
-		errs = append(errs, field.TooMany(devices.Child("requests"), len(s.Devices.Requests), maxRequests))
-	}
+	errs = append(errs, api.MaxItems(devices.Child("requests"), len(s.Devices.Requests), maxRequests)...)
 	for i := range s.Devices.Requests {
 		r, one := &s.Devices.Requests[i], devices.Child("requests").Index(i)
 		errs = append(errs, validateLabel(r.Name, one.Child("name"))...)
@@ -138,10 +121,7 @@ func validateRequest(r *resourcev1.DeviceRequest, at *field.Path) field.ErrorLis
 		e := r.Exactly
 		return validateDeviceRequest(e.DeviceClassName, e.Selectors, e.AllocationMode, e.Count, at.Child("exactly"))
 	}
-	var errs field.ErrorList
-	if len(r.FirstAvailable) > maxSubs {
-		errs = append(errs, field.TooMany(at.Child("firstAvailable"), len(r.FirstAvailable), maxSubs))
-	}
+	errs := api.MaxItems(at.Child("firstAvailable"), len(r.FirstAvailable), maxSubs)
 	seen := map[string]bool{}
 	for i := range r.FirstAvailable {
 		s, one := &r.FirstAvailable[i], at.Child("firstAvailable").Index(i)
@@ -187,9 +167,7 @@ func validateDeviceRequest(
 func validateClaimStatus(c, _ *resourcev1.ResourceClaim) field.ErrorList {
 	var errs field.ErrorList
 	at := field.NewPath("status", "reservedFor")
-	if len(c.Status.ReservedFor) > maxReserved {
-		errs = append(errs, field.TooMany(at, len(c.Status.ReservedFor), maxReserved))
-	}
+	errs = append(errs, api.MaxItems(at, len(c.Status.ReservedFor), maxReserved)...)
 	if len(c.Status.ReservedFor) > 0 && c.Status.Allocation == nil {
 		errs = append(errs, field.Forbidden(at, "may not be specified when `allocated` is not set"))
 	}
@@ -197,9 +175,7 @@ func validateClaimStatus(c, _ *resourcev1.ResourceClaim) field.ErrorList {
 	for i, r := range c.Status.ReservedFor {
 		one := at.Index(i)
 		for _, f := range []struct{ name, is string }{{"resource", r.Resource}, {"name", r.Name}, {"uid", string(r.UID)}} {
-			if f.is == "" {
-				errs = append(errs, field.Required(one.Child(f.name), ""))
-			}
+			errs = append(errs, api.Required(one.Child(f.name), f.is)...)
 		}
 		if seen[string(r.UID)] {
 			errs = append(errs, field.Duplicate(one.Child("uid"), r.UID))
@@ -211,7 +187,7 @@ func validateClaimStatus(c, _ *resourcev1.ResourceClaim) field.ErrorList {
 
 func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 	p, at := &s.Spec, field.NewPath("spec")
-	errs := validateDriver(p.Driver, at.Child("driver"))
+	errs := api.ValidateDriverName(p.Driver, at.Child("driver"))
 	pool := at.Child("pool")
 	if p.Pool.Name == "" {
 		errs = append(errs, field.Required(pool.Child("name"), ""))
@@ -242,9 +218,7 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 	if p.NodeName != nil {
 		errs = append(errs, api.Invalid(at.Child("nodeName"), *p.NodeName, validation.NameIsDNSSubdomain(*p.NodeName, false))...)
 	}
-	if len(p.Devices) > maxDevices {
-		errs = append(errs, field.TooMany(at.Child("devices"), len(p.Devices), maxDevices))
-	}
+	errs = append(errs, api.MaxItems(at.Child("devices"), len(p.Devices), maxDevices)...)
 	seen := map[string]bool{}
 	for i := range p.Devices {
 		d, one := &p.Devices[i], at.Child("devices").Index(i)

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
@@ -59,10 +60,7 @@ func PriorityClass() *api.Kind {
 			api.TextColumn("PreemptionPolicy", doc["preemptionPolicy"]),
 		},
 		Cells: api.Row(func(c *schedulingv1.PriorityClass, now time.Time) []any {
-			policy := corev1.PreemptLowerPriority
-			if c.PreemptionPolicy != nil {
-				policy = *c.PreemptionPolicy
-			}
+			policy := ptr.Deref(c.PreemptionPolicy, corev1.PreemptLowerPriority)
 			return []any{c.Name, int64(c.Value), c.GlobalDefault, api.Age(c.CreationTimestamp, now), string(policy)}
 		}),
 	}

@@ -56,10 +56,7 @@ func VolumeAttachment() *api.Kind {
 			api.AgeColumn(),
 		},
 		Cells: api.Row(func(a *storagev1.VolumeAttachment, now time.Time) []any {
-			volume := ""
-			if a.Spec.Source.PersistentVolumeName != nil {
-				volume = *a.Spec.Source.PersistentVolumeName
-			}
+			volume := ptr.Deref(a.Spec.Source.PersistentVolumeName, "")
 			return []any{a.Name, a.Spec.Attacher, volume, a.Spec.NodeName, a.Status.Attached, api.Age(a.CreationTimestamp, now)}
 		}),
 	}, func(a *storagev1.VolumeAttachment) *storagev1.VolumeAttachmentSpec { return &a.Spec },
@@ -70,7 +67,7 @@ func VolumeAttachment() *api.Kind {
 
 func validateAttachment(a *storagev1.VolumeAttachment) field.ErrorList {
 	at := field.NewPath("spec")
-	errs := validateDriverName(a.Spec.Attacher, at.Child("attacher"))
+	errs := api.ValidateDriverName(a.Spec.Attacher, at.Child("attacher"))
 	source, inline, name := at.Child("source"), a.Spec.Source.InlineVolumeSpec, a.Spec.Source.PersistentVolumeName
 	switch {
 	case inline == nil && name == nil:

@@ -173,7 +173,7 @@ func VolumeAttributesClass() *api.Kind {
 		Verbs:      api.AllVerbs(),
 		New:        func() api.Object { return &storagev1.VolumeAttributesClass{} },
 		Validate: api.Check(func(c *storagev1.VolumeAttributesClass) field.ErrorList {
-			errs := validateDriverName(c.DriverName, field.NewPath("driverName"))
+			errs := api.ValidateDriverName(c.DriverName, field.NewPath("driverName"))
 			return append(errs, validateParameters(c.Parameters, false, field.NewPath("parameters"))...)
 		}),
 		ValidateUpdate: api.CheckPair(func(c, old *storagev1.VolumeAttributesClass) field.ErrorList {

@@ -17,7 +17,6 @@ import (
 )
 
 const (
-	maxDriverName    = 63
 	minTokenSeconds  = 10 * 60
 	maxTokenSeconds  = 1 << 32
 	minUpdateSeconds = 10
@@ -35,7 +34,7 @@ func CSIDriver() *api.Kind {
 		New:           func() api.Object { return &storagev1.CSIDriver{} },
 		Default:       api.On(defaultDriver),
 		Validate: api.Check(func(d *storagev1.CSIDriver) field.ErrorList {
-			return append(validateDriverName(d.Name, field.NewPath("name")), validateDriver(&d.Spec, field.NewPath("spec"))...)
+			return append(api.ValidateDriverName(d.Name, field.NewPath("name")), validateDriver(&d.Spec, field.NewPath("spec"))...)
 		}),
 		ValidateUpdate: api.CheckPair(validateDriverUpdate),
 		Columns: []metav1.TableColumnDefinition{
@@ -92,17 +91,6 @@ func defaultDriver(d *storagev1.CSIDriver) {
 	api.SetDefault(&s.SELinuxMount, false)
 }
 
-func validateDriverName(name string, at *field.Path) field.ErrorList {
-	if name == "" {
-		return field.ErrorList{field.Required(at, "")}
-	}
-	var errs field.ErrorList
-	if len(name) > maxDriverName {
-		errs = append(errs, field.TooLong(at, "", maxDriverName))
-	}
-	return append(errs, api.Invalid(at, name, utilvalidation.IsDNS1123Subdomain(strings.ToLower(name)))...)
-}
-
 func validateDriver(s *storagev1.CSIDriverSpec, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for _, f := range []struct {
@@ -139,9 +127,7 @@ func validateDriver(s *storagev1.CSIDriverSpec, at *field.Path) field.ErrorList 
 	}
 	modes := []storagev1.VolumeLifecycleMode{storagev1.VolumeLifecycleEphemeral, storagev1.VolumeLifecyclePersistent}
 	for _, m := range s.VolumeLifecycleModes {
-		if !slices.Contains(modes, m) {
-			errs = append(errs, field.NotSupported(at.Child("volumeLifecycleModes"), m, modes))
-		}
+		errs = append(errs, api.OneOf(at.Child("volumeLifecycleModes"), m, modes...)...)
 	}
 	if n := s.NodeAllocatableUpdatePeriodSeconds; n != nil && *n < minUpdateSeconds {
 		errs = append(errs,
@@ -183,7 +169,7 @@ func validateNode(n *storagev1.CSINode) field.ErrorList {
 	seen := map[string]bool{}
 	for i, d := range n.Spec.Drivers {
 		at := field.NewPath("spec", "drivers").Index(i)
-		errs = append(errs, validateDriverName(d.Name, at.Child("name"))...)
+		errs = append(errs, api.ValidateDriverName(d.Name, at.Child("name"))...)
 		if d.NodeID == "" {
 			errs = append(errs, field.Required(at.Child("nodeID"), d.NodeID))
 		}

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"sort"
 	"sync"
 	"syscall"
@@ -110,11 +112,7 @@ func (m *Mem) Restart() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.begin()
-	paths := make([]string, 0, len(m.dirs))
-	for path := range m.dirs {
-		paths = append(paths, path)
-	}
-	sort.Strings(paths) // makes the result depend only on random
+	paths := slices.Sorted(maps.Keys(m.dirs)) // makes the result depend only on random
 	seen := map[*inode]bool{}
 	for _, path := range paths {
 		d := m.dirs[path]
@@ -125,12 +123,7 @@ func (m *Mem) Restart() {
 		}
 		d.pending = nil
 		d.names = map[string]*inode{}
-		names := make([]string, 0, len(d.sure))
-		for name := range d.sure {
-			names = append(names, name)
-		}
-		sort.Strings(names)
-		for _, name := range names {
+		for _, name := range slices.Sorted(maps.Keys(d.sure)) {
 			f := d.sure[name]
 			d.names[name] = f
 			if !seen[f] {
