@@ -61,6 +61,9 @@ type cluster struct {
 	// codes maps images whose pods end at once to their exit codes.
 	codes map[string]int32
 	next  int
+	// rejects makes the nodes reject new pods, which rejected counts.
+	rejects  bool
+	rejected int
 }
 
 // newCluster starts a cluster. more changes the configuration of the control
@@ -257,6 +260,10 @@ func (c *cluster) work(ctx context.Context, as *apiserver.Direct, p *corev1.Pod)
 	c.mu.Lock()
 	stuck, sick := c.stuck[p.Spec.NodeName], c.sick[p.Spec.Containers[0].Image]
 	code, ends := c.codes[p.Spec.Containers[0].Image]
+	rejects := c.rejects && p.Status.Phase == corev1.PodPending
+	if rejects {
+		c.rejected++
+	}
 	c.next++
 	ip := fmt.Sprintf("10.244.%d.%d", c.next/250%250, c.next%250+1)
 	c.mu.Unlock()
@@ -266,6 +273,8 @@ func (c *cluster) work(ctx context.Context, as *apiserver.Direct, p *corev1.Pod)
 	switch {
 	case stuck:
 		return nil
+	case rejects:
+		return as.ReportPod(ctx, p.Namespace, p.Name, string(p.UID), &corev1.PodStatus{Phase: corev1.PodFailed, Reason: "SysctlForbidden"})
 	case ends && p.Status.Phase == corev1.PodRunning:
 		return as.ReportPod(ctx, p.Namespace, p.Name, string(p.UID), ended(p, code))
 	case p.DeletionTimestamp != nil:

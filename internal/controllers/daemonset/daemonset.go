@@ -36,13 +36,12 @@ var kind = workload.Kind[*appsv1.DaemonSet]{
 }
 
 type controller struct {
-	events   reconcile.Recorder
-	failures failures
+	events reconcile.Recorder
 }
 
 // New returns the controller.
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
-	c := &controller{events: events, failures: failures{last: map[place]*failure{}}}
+	c := &controller{events: events}
 	out := kind.Controller(Identity.Name, w, events, c.sync)
 	out.Inputs = append(out.Inputs, reconcile.Input{Resource: "nodes", Keys: ofNode})
 	return out
@@ -65,10 +64,13 @@ func (c *controller) sync(ctx context.Context, s *workload.Sync[*appsv1.DaemonSe
 	newest := history[len(history)-1]
 	now := state{
 		set: s.Object, nodes: nodes, pods: s.Pods, hash: cmp.Or(newest.Labels[hashLabel], newest.Name), now: time.Now(),
-		wait: func(node string) time.Duration { return c.failures.wait(place{s.Object.UID, node}, time.Now()) },
 	}
+	now.wait = func(node string) time.Duration { return s.ReplaceIn(now.hash + "/" + node) }
 	do := plan(now)
 	for _, p := range do.ended {
+		if p.Status.Phase == corev1.PodFailed {
+			s.Replaced(now.hash + "/" + nodeOf(p))
+		}
 		c.reportEnded(s.Object, p)
 	}
 	failed := errors.Join(
@@ -86,7 +88,6 @@ func (c *controller) sync(ctx context.Context, s *workload.Sync[*appsv1.DaemonSe
 func (c *controller) reportEnded(set *appsv1.DaemonSet, p *corev1.Pod) {
 	switch node := nodeOf(p); p.Status.Phase {
 	case corev1.PodFailed:
-		c.failures.add(place{set.UID, node}, time.Now())
 		c.events.Event(set, corev1.EventTypeWarning, "FailedDaemonPod",
 			fmt.Sprintf("Found failed daemon pod %s/%s on node %s, will try to kill it", p.Namespace, p.Name, node))
 	case corev1.PodSucceeded:

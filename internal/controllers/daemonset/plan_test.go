@@ -2,7 +2,6 @@ package daemonset
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -234,31 +233,5 @@ func TestPod(t *testing.T) {
 		if string(a) != string(b) || got.Labels["controller-revision-hash"] != "new" || nodeOf(got) != "n1" {
 			t.Errorf("%s: labels %v, node %s\n%s\nwant\n%s", tt.name, got.Labels, nodeOf(got), a, b)
 		}
-	}
-}
-
-// TestFailures checks the delays between replacements.
-func TestFailures(t *testing.T) {
-	f := failures{last: map[place]*failure{}}
-	at, now := place{"agent", "n1"}, epoch
-	var got []time.Duration
-	for range 12 {
-		wait := f.wait(at, now)
-		got = append(got, wait)
-		now = now.Add(wait)
-		f.add(at, now)
-	}
-	s := time.Second
-	want := []time.Duration{0, s, 2 * s, 4 * s, 8 * s, 16 * s, 32 * s, 64 * s, 128 * s, 256 * s, 512 * s, 900 * s}
-	if !slices.Equal(got, want) {
-		t.Errorf("delays are %v", got)
-	}
-	if wait := f.wait(place{"agent", "n2"}, now); wait != 0 {
-		t.Errorf("another node waits for %v", wait)
-	}
-	now = now.Add(time.Hour)
-	f.add(place{"agent", "n2"}, now)
-	if f.add(at, now); len(f.last) != 2 || f.wait(at, now) != s {
-		t.Errorf("after an hour, the delay is %v", f.wait(at, now))
 	}
 }

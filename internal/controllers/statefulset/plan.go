@@ -24,6 +24,8 @@ type state struct {
 	// claim returns a claim, or nil if it does not exist.
 	claim func(name string) *corev1.PersistentVolumeClaim
 	now   time.Time
+	// wait has the back-off that is left before a failed pod is replaced, by the pod's name.
+	wait map[string]time.Duration
 }
 
 // actions holds the changes of one reconciliation step.
@@ -125,11 +127,7 @@ func (p *planner) fill() bool {
 		case pod == nil:
 			p.add(i)
 		case podstate.Done(pod) && pod.DeletionTimestamp == nil:
-			if age := p.now.Sub(pod.CreationTimestamp.Time); age >= 0 && age < shortestLife {
-				p.do.requeueAfter = shortestLife - age
-			} else {
-				p.do.remove = append(p.do.remove, pod)
-			}
+			p.replace(pod)
 		case p.available(pod):
 			continue
 		case pod.Status.Phase == corev1.PodPending && len(p.claims(pod)) < len(p.set.Spec.VolumeClaimTemplates):
@@ -140,6 +138,19 @@ func (p *planner) fill() bool {
 		}
 	}
 	return true
+}
+
+// replace deletes a finished pod when its back-off is over.
+func (p *planner) replace(pod *corev1.Pod) {
+	left := p.wait[pod.Name]
+	if age := p.now.Sub(pod.CreationTimestamp.Time); age >= 0 {
+		left = max(left, shortestLife-age)
+	}
+	if left <= 0 {
+		p.do.remove = append(p.do.remove, pod)
+	} else if p.do.requeueAfter == 0 || left < p.do.requeueAfter {
+		p.do.requeueAfter = left
+	}
 }
 
 // add creates the pod for an index of members, unless one of its claims is about to be deleted.

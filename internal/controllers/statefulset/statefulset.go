@@ -95,7 +95,19 @@ func (c *controller) sync(ctx context.Context, s *sync) (time.Duration, error) {
 	} else if err != nil {
 		return 0, err
 	}
+	place := func(p *corev1.Pod) string { return now.update.name + "/" + p.Name }
+	now.wait = map[string]time.Duration{}
+	for _, p := range s.Pods {
+		if p.Status.Phase == corev1.PodFailed {
+			now.wait[p.Name] = s.ReplaceIn(place(p))
+		}
+	}
 	next := plan(now)
+	for _, p := range next.remove {
+		if p.Status.Phase == corev1.PodFailed {
+			s.Replaced(place(p))
+		}
+	}
 	err = c.do(ctx, s, next)
 	now.pods, now.now = s.Pods, time.Now()
 	set := s.Object.DeepCopy()

@@ -93,7 +93,8 @@ func (w *writer) Event(_ api.Object, kind, reason, message string) {
 
 func syncOf(rs *appsv1.ReplicaSet, pods ...*corev1.Pod) (*Sync[*appsv1.ReplicaSet], *writer) {
 	w := &writer{}
-	return &Sync[*appsv1.ReplicaSet]{Object: rs, Pods: pods, kind: sets, write: w, events: w}, w
+	return &Sync[*appsv1.ReplicaSet]{Object: rs, Pods: pods, kind: sets, write: w, events: w,
+		failures: &failures{last: map[site]*failure{}}}, w
 }
 
 func TestNewPod(t *testing.T) {

@@ -20,20 +20,51 @@ import (
 
 // Scale creates or deletes interchangeable pods, so that n are active. It deletes pods in the order
 // of Victims. An object that is being deleted keeps its pods, which the garbage collector deletes or
-// orphans.
+// orphans. Failed pods are replaced with exponential back-off, and only the newest of them stay.
 func (s *Sync[T]) Scale(ctx context.Context, n int) error {
 	if s.Object.GetDeletionTimestamp() != nil {
 		return nil
 	}
 	active := s.Active()
 	if n >= len(active) {
-		return s.Create(ctx, n-len(active), func(int) *corev1.Pod { return s.NewPod() })
+		return s.replenish(ctx, n-len(active))
 	}
 	related, err := s.related(active)
 	if err != nil {
 		return err
 	}
 	return s.Delete(ctx, Victims(active, related, time.Now())[:len(active)-n])
+}
+
+// maxFailed is how many failed pods stay, so that users can see why they failed.
+const maxFailed = 3
+
+// replenish creates the missing pods, and deletes old failed pods.
+func (s *Sync[T]) replenish(ctx context.Context, missing int) error {
+	failed, _ := split(s.Pods, func(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodFailed && p.DeletionTimestamp == nil })
+	slices.SortFunc(failed, func(a, b *corev1.Pod) int {
+		return cmp.Or(b.CreationTimestamp.Compare(a.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
+	})
+	if missing > 0 && len(failed) > 0 && s.failing(failed[0].CreationTimestamp.Time) {
+		place := strconv.FormatInt(s.Object.GetGeneration(), 10)
+		if s.resume = s.ReplaceIn(place); s.resume > 0 {
+			missing = 0
+		} else {
+			s.Replaced(place)
+		}
+	}
+	err := s.Create(ctx, missing, func(int) *corev1.Pod { return s.NewPod() })
+	if len(failed) > maxFailed {
+		err = errors.Join(err, s.Delete(ctx, failed[maxFailed:]))
+	}
+	return err
+}
+
+// failing reports whether the newest failed pod was created recently, and no later pod has started.
+func (s *Sync[T]) failing(created time.Time) bool {
+	return time.Since(created).Abs() < forgetAfter && !slices.ContainsFunc(s.Pods, func(p *corev1.Pod) bool {
+		return p.Status.Phase == corev1.PodRunning && p.CreationTimestamp.After(created)
+	})
 }
 
 // related returns the active pods of all objects of the kind with the same owner, such as the
@@ -140,13 +171,14 @@ func restarts(p *corev1.Pod) int32 {
 }
 
 // ReplicaStatus returns the new status of a ReplicaSet or ReplicationController, and the time until
-// it changes without an event: when the next pod has been ready for minReadySeconds (0 means never).
+// it changes without an event: when the next pod has been ready for minReadySeconds, or failed pods may be
+// replaced (0 means never).
 // failure is the error of Scale; a *Failure sets the condition ReplicaFailure, and nil removes it.
 func (s *Sync[T]) ReplicaStatus(
 	old appsv1.ReplicaSetStatus, minReadySeconds int32, failure error,
 ) (appsv1.ReplicaSetStatus, time.Duration) {
 	now := time.Now()
-	out, requeueAfter := *old.DeepCopy(), time.Duration(0)
+	out, requeueAfter := *old.DeepCopy(), s.resume
 	out.ObservedGeneration = s.Object.GetGeneration()
 	active, rest := split(s.Pods, podstate.Active)
 	terminating, _ := split(rest, podstate.Terminating)

@@ -67,9 +67,12 @@ type Sync[T api.Object] struct {
 	// terminating pods. They are read-only. Create and Delete update the list.
 	Pods []*corev1.Pod
 
-	kind   Kind[T]
-	write  reconcile.Writer
-	events reconcile.Recorder
+	kind     Kind[T]
+	write    reconcile.Writer
+	events   reconcile.Recorder
+	failures *failures
+	// resume is when Scale may replace failed pods; 0 means that it does not wait.
+	resume time.Duration
 }
 
 // Controller returns a controller that calls sync for each object of the kind that changes, or whose
@@ -77,6 +80,7 @@ type Sync[T api.Object] struct {
 func (k Kind[T]) Controller(
 	name string, w reconcile.Writer, events reconcile.Recorder, sync func(context.Context, *Sync[T]) (time.Duration, error),
 ) reconcile.Controller {
+	failed := &failures{last: map[site]*failure{}}
 	return reconcile.Controller{
 		Name: name, Workers: workers,
 		Inputs: append([]reconcile.Input{{Resource: k.Resource}, k.Children("pods")}, k.references()...),
@@ -87,7 +91,7 @@ func (k Kind[T]) Controller(
 			} else if err != nil {
 				return 0, err
 			}
-			s := &Sync[T]{Object: obj, Snapshot: snap, kind: k, write: w, events: events}
+			s := &Sync[T]{Object: obj, Snapshot: snap, kind: k, write: w, events: events, failures: failed}
 			if err := s.claim(ctx); err != nil {
 				return 0, err
 			}
