@@ -25,6 +25,7 @@ func (s *Server) chain(reviewed bool) admission.Chain {
 	}
 	c = append(c,
 		admission.Plugin{Name: "RoleEscalation", Admit: admission.Only(s.mayGrant)},
+		admission.SupportedFields(),
 		admission.Plugin{Name: "Validation", Admit: admission.Only(valid)},
 		admission.Plugin{Name: "ServiceFamilies", Admit: admission.Only(s.families)},
 		customresource.Admission(),

@@ -176,7 +176,8 @@ func New(cfg Config, parts Parts) *Node {
 	n.shared = &podworker.Node{
 		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir,
 		Runtime: parts.Runtime, Network: n.Net, Images: parts.Images, Volumes: parts.Volumes, Devices: parts.Devices,
-		Slots: make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending, Fits: n.fits,
+		AppArmor: hasAppArmor(),
+		Slots:    make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending, Fits: n.fits,
 		Cluster: clusterFacts{n.Net, n}, Token: n.tokens.get, LeaveServices: n.leaveServices, Log: parts.Log,
 		Event: func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
 	}

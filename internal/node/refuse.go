@@ -2,7 +2,9 @@ package node
 
 import (
 	"fmt"
+	"os"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -36,6 +38,12 @@ func (n *Node) refusalLocked(pod *corev1.Pod) *refusal {
 	return nil
 }
 
+// hasAppArmor reports whether the kernel enforces AppArmor profiles. Other kernels lack the file.
+func hasAppArmor() bool {
+	enabled, err := os.ReadFile("/sys/module/apparmor/parameters/enabled")
+	return err == nil && strings.HasPrefix(string(enabled), "Y")
+}
+
 func predicate(name, why string) *refusal {
 	return &refusal{name, fmt.Sprintf("Predicate %s failed: %s", name, why)}
 }
@@ -60,6 +68,11 @@ func refusedBy(node *corev1.Node, pod *corev1.Pod, others []*corev1.Pod) *refusa
 			if used+need > amount(name, has) {
 				return lacks(name, need, used, amount(name, has))
 			}
+		}
+	}
+	for _, name := range podspec.ResourceNames(want) {
+		if q := want[name]; strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix) && q.Sign() > 0 {
+			return lacks(name, q.Value(), 0, 0) // nodes neither offer nor limit huge pages
 		}
 	}
 	if rules := placement.RulesOf(&pod.Spec); !rules.Allow(node) {

@@ -74,8 +74,6 @@ type ContainerConfig struct {
 	// Seccomp is SeccompDefault (also if empty), SeccompUnconfined, or the
 	// path of a profile on the host.
 	Seccomp string `json:"seccomp,omitempty"`
-	// UnmaskedProc disables the masking of paths in /proc (procMount: Unmasked).
-	UnmaskedProc bool `json:"unmaskedProc,omitempty"`
 	// Devices are additional device nodes of the host.
 	Devices []Device `json:"devices,omitempty"`
 

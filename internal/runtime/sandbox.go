@@ -124,7 +124,7 @@ func (c SandboxConfig) Validate() error {
 			return fmt.Errorf("sysctl %q is not a name such as net.core.somaxconn: %w", name, ErrInvalid)
 		case strings.HasPrefix(sysctlName(name), "net.") && c.NetNS == "":
 			return fmt.Errorf("sysctl %q would change the host's network: %w", name, ErrInvalid)
-		case strings.HasPrefix(sysctlName(name), "kernel.") && c.HostIPC:
+		case !strings.HasPrefix(sysctlName(name), "net.") && c.HostIPC:
 			return fmt.Errorf("sysctl %q would change the host's IPC: %w", name, ErrInvalid)
 		}
 	}

@@ -59,9 +59,6 @@ func (v *checker) lifecycle(l *corev1.Lifecycle, path *field.Path) {
 	if h := l.PreStop; h != nil {
 		v.handler(&action{exec: h.Exec, http: h.HTTPGet, tcp: h.TCPSocket, sleep: h.Sleep}, path.Child("preStop"))
 	}
-	if l.StopSignal != nil && v.spec.OS == nil {
-		v.add(field.Forbidden(path.Child("stopSignal"), "may not be set for containers with empty `spec.os.name`"))
-	}
 }
 
 // action is the common part of probes and lifecycle hooks.

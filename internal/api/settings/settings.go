@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // Key is the key of the ConfigMap.
@@ -31,6 +32,7 @@ type Settings struct {
 	LoadBalancerAddresses               Addresses
 	ExternalIPs                         Networks
 	PodNetworkClients                   Networks
+	AllowedUnsafeSysctls                podspec.Sysctls
 }
 
 // LoadBalancerNone is the value of LoadBalancer with which Wherry provides no load balancers.
@@ -52,6 +54,14 @@ var table = []setting{
 		value(integer, func(s *Settings) *int64 { return &s.DefaultUnreachableTolerationSeconds })},
 	{"default-not-ready-toleration-seconds", "300", "0 to 86400", "The same for a node that responds but reports that it is not ready.",
 		value(integer, func(s *Settings) *int64 { return &s.DefaultNotReadyTolerationSeconds })},
+	{"allowed-unsafe-sysctls", "",
+		"sysctls of a pod's own namespaces (`net.*`, `kernel.shm*`, `kernel.msg*`, `kernel.sem`, `fs.mqueue.*`) such as " +
+			"`net.ipv4.ip_forward` or `net.ipv6.conf.*`, separated by commas",
+		"Sysctls that pods may set besides Kubernetes' safe ones, as a VPN needs. Pod Security's level baseline still forbids them.",
+		func(to *Settings, _ setting, text string) bool {
+			to.AllowedUnsafeSysctls = podspec.Sysctls(text)
+			return to.AllowedUnsafeSysctls.Namespaced()
+		}},
 	{"load-balancer", "nodes", "nodes or " + LoadBalancerNone, "Where Services of type LoadBalancer are reached: " +
 		"at the nodes' own addresses, or wherever another load balancer such as MetalLB says.",
 		choice(func(s *Settings) *string { return &s.LoadBalancer })},

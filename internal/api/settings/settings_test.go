@@ -61,7 +61,7 @@ func (h held) Lookup(key api.Key) api.Object {
 }
 
 func TestRead(t *testing.T) {
-	usual := Settings{50 * time.Second, 300, 300, "nodes", "", "", ""}
+	usual := Settings{50 * time.Second, 300, 300, "nodes", "", "", "", ""}
 	for name, tt := range map[string]struct {
 		data map[string]string
 		want Settings
@@ -71,9 +71,9 @@ func TestRead(t *testing.T) {
 		"all": {map[string]string{"node-monitor-grace-period": "10s", "default-not-ready-toleration-seconds": "60",
 			"default-unreachable-toleration-seconds": "0", "load-balancer": "none", "load-balancer-addresses": "10.0.0.9",
 			"external-ips": "10.1.0.0/16", "pod-network-clients": "10.2.0.1"},
-			Settings{10 * time.Second, 60, 0, "none", "10.0.0.9", "10.1.0.0/16", "10.2.0.1"}},
+			Settings{10 * time.Second, 60, 0, "none", "10.0.0.9", "10.1.0.0/16", "10.2.0.1", ""}},
 		"from another version": {map[string]string{"node-monitor-grace-period": "1ms", "new": "x", "load-balancer-addresses": "dhcp",
-			"default-not-ready-toleration-seconds": "60"}, Settings{50 * time.Second, 60, 300, "nodes", "", "", ""}},
+			"default-not-ready-toleration-seconds": "60"}, Settings{50 * time.Second, 60, 300, "nodes", "", "", "", ""}},
 	} {
 		if got := Read(held{tt.data}); got != tt.want {
 			t.Errorf("%s: %+v, want %+v", name, got, tt.want)
@@ -91,16 +91,18 @@ func TestCheck(t *testing.T) {
 		"another choice": {"load-balancer: metallb", `must be nodes or none, such as "nodes"`},
 		"a unit": {"default-unreachable-toleration-seconds: 10s",
 			`must be 0 to 86400, such as "300"; remove it for the default, 300`},
-		"addresses":    {"load-balancer-addresses: '10.0.0.9, 10.0.1.1 - 10.0.1.9,10.1.0.0/24'", ""},
-		"no address":   {`load-balancer-addresses: ""`, ""},
-		"IPv6":         {"load-balancer-addresses: fd00::100/120", ""},
-		"two families": {"load-balancer-addresses: 255.255.255.254-fd00::1", "must be up to 4096 addresses"},
-		"wrong order":  {"load-balancer-addresses: 10.0.0.9-10.0.0.1", "must be up to 4096 addresses"},
-		"too many":     {"load-balancer-addresses: 10.0.0.0/8", "must be up to 4096 addresses"},
-		"to the end":   {"load-balancer-addresses: 255.255.255.0/24", ""},
-		"half a range": {"load-balancer-addresses: 10.0.0.1-", "must be up to 4096 addresses"},
-		"networks":     {"external-ips: '203.0.113.0/24, 2001:db8::/32,10.0.0.9'", ""},
-		"no network":   {"pod-network-clients: '10.0.0.0/8,lan'", "must be up to 64 networks"},
+		"addresses":         {"load-balancer-addresses: '10.0.0.9, 10.0.1.1 - 10.0.1.9,10.1.0.0/24'", ""},
+		"no address":        {`load-balancer-addresses: ""`, ""},
+		"IPv6":              {"load-balancer-addresses: fd00::100/120", ""},
+		"two families":      {"load-balancer-addresses: 255.255.255.254-fd00::1", "must be up to 4096 addresses"},
+		"wrong order":       {"load-balancer-addresses: 10.0.0.9-10.0.0.1", "must be up to 4096 addresses"},
+		"too many":          {"load-balancer-addresses: 10.0.0.0/8", "must be up to 4096 addresses"},
+		"to the end":        {"load-balancer-addresses: 255.255.255.0/24", ""},
+		"half a range":      {"load-balancer-addresses: 10.0.0.1-", "must be up to 4096 addresses"},
+		"networks":          {"external-ips: '203.0.113.0/24, 2001:db8::/32,10.0.0.9'", ""},
+		"no network":        {"pod-network-clients: '10.0.0.0/8,lan'", "must be up to 64 networks"},
+		"sysctls":           {"allowed-unsafe-sysctls: 'net.ipv4.ip_forward, kernel.msg*'", ""},
+		"the node's sysctl": {"allowed-unsafe-sysctls: kernel.core_pattern", "must be sysctls of a pod's own namespaces"},
 		"misspelt": {"node-monitor-grace: 10s",
 			"data[node-monitor-grace]: Invalid value: \"10s\": no such setting; correct or remove it. The settings are node-monitor-"},
 	} {

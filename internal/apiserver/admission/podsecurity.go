@@ -154,9 +154,15 @@ func (p podSecurity) warn(r *Request, level standards.LevelVersion, t *corev1.Po
 	}
 }
 
+// evaluate ignores hostUsers: the standards allow more in a user namespace, which nodes do not create.
+func (p podSecurity) evaluate(level standards.LevelVersion, meta *metav1.ObjectMeta, spec corev1.PodSpec) policy.AggregateCheckResult {
+	spec.HostUsers = nil
+	return policy.AggregateCheckResults(p.checks.EvaluatePod(level, meta, &spec))
+}
+
 // violation describes how a pod violates a level. It returns "" if the pod complies.
 func (p podSecurity) violation(level standards.LevelVersion, t *corev1.PodTemplateSpec) string {
-	result := policy.AggregateCheckResults(p.checks.EvaluatePod(level, &t.ObjectMeta, &t.Spec))
+	result := p.evaluate(level, &t.ObjectMeta, t.Spec)
 	if result.Allowed {
 		return ""
 	}
@@ -194,7 +200,7 @@ func (p podSecurity) reviewPods(s *store.Snapshot, namespace string, level stand
 				fmt.Sprintf("new PodSecurity enforce level only checked against the first %d of %d existing pods", i, len(pods)))
 			break
 		}
-		if result := policy.AggregateCheckResults(p.checks.EvaluatePod(level, &pod.ObjectMeta, &pod.Spec)); !result.Allowed {
+		if result := p.evaluate(level, &pod.ObjectMeta, pod.Spec); !result.Allowed {
 			names[result.ForbiddenReason()] = append(names[result.ForbiddenReason()], pod.Name)
 		}
 	}

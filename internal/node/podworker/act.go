@@ -220,7 +220,7 @@ func (w *Worker) startSandbox(ctx context.Context) error {
 	if _, err := w.node.Runtime.StartSandbox(ctx, cfg); err != nil {
 		return fmt.Errorf("Failed to create pod sandbox: %w", err) //nolint:staticcheck // the event's text
 	}
-	w.state.sandbox = true
+	w.state.sandbox, w.state.limits = true, &cfg.Resources
 	w.state.rerun(w.pod)
 	return nil
 }
@@ -248,11 +248,12 @@ func (w *Worker) checkRuntime() error {
 // running.
 func (w *Worker) refreshFiles(ctx context.Context) error {
 	err := w.makeVolumes(ctx)
-	w.state.stale, w.state.staleFail = err != nil, nil
-	if err != nil {
-		w.state.staleFail = worse(w.state.staleFail, mountReason(err), err.Error(), 10*time.Second, 2*time.Minute)
-		w.event(corev1.EventTypeWarning, mountReason(err), err.Error())
+	if err == nil {
+		w.state.stale, w.state.staleFail = false, nil
+		return nil
 	}
+	w.state.staleFail = worse(w.state.staleFail, mountReason(err), err.Error(), 10*time.Second, 2*time.Minute)
+	w.event(corev1.EventTypeWarning, mountReason(err), err.Error())
 	return err
 }
 

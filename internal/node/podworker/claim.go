@@ -92,6 +92,9 @@ func (w *Worker) source(pv *corev1.PersistentVolume, readOnly bool) (volumes.Vol
 		if claims.ModeOf(pv.Spec.VolumeMode) == corev1.PersistentVolumeBlock { // only the devices of drivers are checked
 			return volumes.Volume{}, fmt.Errorf("volume %s: hostPath does not support volumeMode Block: use the type local", pv.Name)
 		}
+		if len(pv.Spec.MountOptions) > 0 {
+			return volumes.Volume{}, fmt.Errorf("volume %q: a hostPath cannot have mount options; remove spec.mountOptions", pv.Name)
+		}
 		host := &volumes.Host{Path: h.Path}
 		if h.Type != nil {
 			host.Type = string(*h.Type)
@@ -124,7 +127,7 @@ func (w *Worker) blockDevices(spec *corev1.Container) ([]runtime.Device, error) 
 		if w.claimReadOnly(d.Name) {
 			access = "r"
 		}
-		out = append(out, runtime.Device{Source: source, Target: d.DevicePath, Access: access})
+		out = append(out, runtime.Device{Source: source, Target: absolute(d.DevicePath), Access: access})
 	}
 	return out, nil
 }

@@ -27,9 +27,12 @@ func TestClaims(t *testing.T) {
 	)
 	with := func(s, old, new string) string { return strings.Replace(s, old, new, 1) }
 	for name, tt := range map[string]struct{ claim, volume, container, want string }{
-		"csi":        {claim, csi, mounts, "d h 5 ReadWriteOnce"},
-		"block":      {claim, device, "volumeDevices: [{name: v, devicePath: /v}]", "kubernetes.io/local-volume /dev/x 0 "},
-		"host path":  {claim, with(csi, "csi: {driver: d, volumeHandle: h}", "hostPath: {path: /x}"), mounts, "/x"},
+		"csi":       {claim, csi, mounts, "d h 5 ReadWriteOnce"},
+		"block":     {claim, device, "volumeDevices: [{name: v, devicePath: /v}]", "kubernetes.io/local-volume /dev/x 0 "},
+		"host path": {claim, with(csi, "csi: {driver: d, volumeHandle: h}", "hostPath: {path: /x}"), mounts, "/x"},
+		"host path with options": {claim, with(csi, "csi: {driver: d, volumeHandle: h}", "hostPath: {path: /x}, mountOptions: [ro]"),
+			mounts,
+			"remove spec.mountOptions"},
 		"no claim":   {`{}`, csi, mounts, `persistentvolumeclaims "data" not found`},
 		"deleted":    {with(claim, "uid: u", `uid: u, deletionTimestamp: "2030-01-01T00:00:00Z"`), csi, mounts, "PVC is being deleted"},
 		"not bound":  {with(claim, "Bound", "Pending"), csi, mounts, "PVC is not bound"},

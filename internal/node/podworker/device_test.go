@@ -130,7 +130,7 @@ func TestNoDevices(t *testing.T) {
 		b.is(p, "Pending | a ContainerCreating")
 		d.fail(errors.New("none is left"))
 		time.Sleep(time.Minute)
-		b.is(p, "Failed(UnexpectedAdmissionError) | a ContainerCreating")
+		b.is(p, "Failed(UnexpectedAdmissionError)")
 		if got := b.status(p).Message; got != "Pod was rejected: Allocate failed due to none is left, which is unexpected" {
 			t.Error(got)
 		}

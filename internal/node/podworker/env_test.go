@@ -121,6 +121,7 @@ func TestFilesOfVolumesAreBounded(t *testing.T) {
 	for name, list := range map[string][]corev1.Volume{"v64": many, "p": {projected}} {
 		pod := podOf(corev1.RestartPolicyAlways, con("a"))
 		pod.Spec.Volumes = list
+		mountAll(pod)
 		w, cl := lone(t, pod)
 		cl.maps["demo/big"] = &corev1.ConfigMap{Data: map[string]string{"k": strings.Repeat("x", 1<<20)}}
 		if err := w.makeVolumes(t.Context()); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q : the pod's", name)) {

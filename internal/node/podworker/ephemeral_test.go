@@ -172,5 +172,26 @@ func TestResize(t *testing.T) {
 			!b.had("Container a resize requires restart") {
 			t.Errorf("status %+v", c)
 		}
+		if got := b.rt.Resized("uid-1"); got.Memory != 32<<20 {
+			t.Errorf("after the restart, the pod has %+v", got)
+		}
+	})
+}
+
+// A container that restarts by itself does not get resources for which the node has no room.
+func TestRestartDuringDeferredResize(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		c := con("a", "run", "1m")
+		c.Resources = amounts("100m", "64Mi")
+		p := podOf(corev1.RestartPolicyAlways, c)
+		b.node.Fits = func(*corev1.Pod) (string, string) { return corev1.PodReasonDeferred, "no room" }
+		w := b.run(p)
+		b.is(p, "Running Ready | a Running ready")
+		w.Want(resizedTo(b.stored(p), amounts("100m", "1Ti")))
+		time.Sleep(90 * time.Second)
+		st := b.status(p).ContainerStatuses[0]
+		if st.RestartCount != 1 || st.Resources.Limits.Memory().String() != "64Mi" || b.rt.Resized("uid-1").Memory != 0 {
+			t.Errorf("status %+v, pod resized to %+v", st, b.rt.Resized("uid-1"))
+		}
 	})
 }

@@ -121,7 +121,7 @@ func (w *Worker) fileMounts(spec *corev1.Container) []runtime.Mount {
 
 func mounts(spec *corev1.Container, target string) bool {
 	for _, m := range spec.VolumeMounts {
-		if filepath.Clean(m.MountPath) == target {
+		if absolute(m.MountPath) == target {
 			return true
 		}
 	}
@@ -169,7 +169,7 @@ func (w *Worker) terminationMount(spec *corev1.Container, id string) (runtime.Mo
 	if err != nil {
 		return runtime.Mount{}, fmt.Errorf("create the termination message file: %w", err)
 	}
-	return runtime.Mount{Source: file, Target: filepath.Clean(spec.TerminationMessagePath)}, nil
+	return runtime.Mount{Source: file, Target: absolute(spec.TerminationMessagePath)}, nil
 }
 
 func (w *Worker) terminationFile(id string) string {

@@ -19,7 +19,11 @@ import (
 func (w *Worker) start(ctx context.Context, c *container) error {
 	one, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	spec := w.spec(c.name)
+	spec := w.allotted(c)
+	if err := w.addVolumes(one, spec); err != nil {
+		w.cannot(c, "CreateContainerConfigError", err)
+		return nil
+	}
 	cfg, err := w.containerConfig(one, spec, c)
 	if err == nil {
 		err = w.join(spec, &cfg)
@@ -41,6 +45,7 @@ func (w *Worker) start(ctx context.Context, c *container) error {
 	if err := w.linkLog(c.name, c.starts); err != nil {
 		w.node.Log.Warn("link container log failed", "pod", w.pod.Namespace+"/"+w.pod.Name, "container", c.name, "err", err)
 	}
+	w.fitSandbox(one, spec)
 	began := time.Now()
 	rc, err := w.node.Runtime.StartContainer(one, string(w.pod.UID), cfg)
 	var failed *runtime.StartError

@@ -245,6 +245,9 @@ func outdated(spec *corev1.Container, c *container) bool {
 
 // willRestart reports whether an ended container is restarted.
 func willRestart(pod *corev1.Pod, spec *corev1.Container, c *container) bool {
+	if restartRuleMatches(spec, c.current.ExitCode) && (c.current.failed() || !isInit(pod, spec.Name)) {
+		return true
+	}
 	switch restartPolicy(pod, spec) {
 	case corev1.RestartPolicyNever:
 		return false
@@ -253,6 +256,14 @@ func willRestart(pod *corev1.Pod, spec *corev1.Container, c *container) bool {
 	}
 	// The policy is Always, but an init container that succeeded is done.
 	return sidecar(spec) || !isInit(pod, spec.Name) || c.current.failed()
+}
+
+// restartRuleMatches reports whether a restart rule applies to an exit code. Restart is the only supported action.
+func restartRuleMatches(spec *corev1.Container, code int) bool {
+	return slices.ContainsFunc(spec.RestartPolicyRules, func(r corev1.ContainerRestartRule) bool {
+		on := r.ExitCodes
+		return on != nil && slices.Contains(on.Values, int32(code)) == (on.Operator == corev1.ContainerRestartRuleOnExitCodesOpIn)
+	})
 }
 
 func restartPolicy(pod *corev1.Pod, spec *corev1.Container) corev1.RestartPolicy {

@@ -8,6 +8,7 @@
 package podworker
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/netip"
@@ -49,6 +50,8 @@ type Node struct {
 	Images      Images
 	Volumes     Volumes
 	Devices     Devices // nil if the node has no device manager
+	// AppArmor means that the kernel enforces AppArmor profiles.
+	AppArmor bool
 	// Slots limits how many containers and sandboxes start at the same time.
 	Slots chan struct{}
 	// Report sends the newest status to the API. Terminated means that only the object is left,
@@ -148,7 +151,7 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 
 // Refuse makes the pod fail, unless it has started before. It must be called before Run.
 func (w *Worker) Refuse(reason, message string) {
-	w.state.refused = &problem{reason: reason, message: "Pod was rejected: " + message}
+	w.state.refused = rejected(reason, message)
 }
 
 // Want sets the desired state. A nil pod means that it was deleted from the API: its containers
@@ -290,6 +293,7 @@ func (w *Worker) Run(ctx context.Context) {
 	defer w.group.Wait()
 	defer cancel()
 	defer w.signalHalted()
+	w.state.refused = cmp.Or(w.state.refused, w.refusal())
 	if len(w.sizeLimits()) > 0 {
 		w.group.Go(func() { w.enforceSizeLimits(ctx) })
 	}

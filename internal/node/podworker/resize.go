@@ -84,13 +84,14 @@ func (w *Worker) resize(ctx context.Context, c *container) error {
 	pod, total, part := string(w.pod.UID), podLimits(w.pod), limits(spec.Resources)
 	// Raise the pod's limits first and lower them last. While one container grows and another
 	// shrinks, the larger limit applies.
-	first, old := total, limitsOf(w.pod, &w.state)
+	first, old := total, limitsOf(w.pod, &w.state, nil)
 	if old.Memory > first.Memory && first.Memory > 0 {
 		first.Memory = 0
 	}
 	if old.CPUQuota > first.CPUQuota && first.CPUQuota > 0 {
 		first.CPUQuota, first.CPUPeriod = 0, 0
 	}
+	w.state.limits = nil
 	err := w.node.Runtime.UpdateSandbox(ctx, pod, first)
 	if err == nil {
 		err = w.node.Runtime.UpdateContainer(ctx, pod, c.current.ID, part)
@@ -109,6 +110,32 @@ func (w *Worker) resize(ctx context.Context, c *container) error {
 	c.has = &has
 	w.event(corev1.EventTypeNormal, "ResizeCompleted", "Resized container "+c.name)
 	return nil
+}
+
+// allotted returns the spec of a container's next run. The run has the former resources while the node has no room for the
+// new ones.
+func (w *Worker) allotted(c *container) *corev1.Container {
+	spec := *w.spec(c.name)
+	if c.has != nil && w.node.Fits != nil && !equality.Semantic.DeepEqual(asked(spec.Resources), asked(*c.has)) {
+		if reason, _ := w.node.Fits(w.pod); reason != "" {
+			spec.Resources = *c.has
+		}
+	}
+	return &spec
+}
+
+// fitSandbox adapts the pod's limits before a container starts, because the container may have been resized while it did not
+// run. After a failure the container starts all the same, within the former limits of the pod.
+func (w *Worker) fitSandbox(ctx context.Context, starting *corev1.Container) {
+	want := limitsOf(w.pod, &w.state, starting)
+	if has := w.state.limits; has != nil && has.Memory == want.Memory && has.CPUQuota == want.CPUQuota && has.CPUShares == want.CPUShares {
+		return
+	}
+	w.state.limits = &want
+	if err := w.node.Runtime.UpdateSandbox(ctx, string(w.pod.UID), want); err != nil {
+		w.state.limits = nil
+		w.event(corev1.EventTypeWarning, "ResizeError", fmt.Sprintf("resize the pod: %v", err))
+	}
 }
 
 // resizeConditions returns the conditions for a resize that is not complete yet.
@@ -130,12 +157,15 @@ func resizeConditions(pod *corev1.Pod, s *state) []corev1.PodCondition {
 	return []corev1.PodCondition{{Type: corev1.PodResizeInProgress, Status: corev1.ConditionTrue}}
 }
 
-// limitsOf returns the limits of the whole pod, based on its containers' actual resources.
-func limitsOf(pod *corev1.Pod, s *state) runtime.Resources {
+// limitsOf returns the limits of the whole pod, based on the actual resources of the containers that run and of the
+// starting container, which may be nil.
+func limitsOf(pod *corev1.Pod, s *state, starting *corev1.Container) runtime.Resources {
 	now := pod.DeepCopy()
 	for _, spec := range allContainers(now) {
-		if c := s.containers[spec.Name]; c != nil && c.has != nil {
+		if c := s.containers[spec.Name]; c != nil && c.has != nil && c.current.running() {
 			spec.Resources = *c.has
+		} else if starting != nil && starting.Name == spec.Name {
+			spec.Resources = starting.Resources
 		}
 	}
 	return podLimits(now)

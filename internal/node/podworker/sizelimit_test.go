@@ -17,6 +17,7 @@ func TestSizeLimit(t *testing.T) {
 		p, limit := podOf(corev1.RestartPolicyAlways, con("a", "serve")), resource.MustParse("1Mi")
 		p.Spec.Volumes = []corev1.Volume{{Name: "tmp"}}
 		p.Spec.Volumes[0].EmptyDir = &corev1.EmptyDirVolumeSource{SizeLimit: &limit}
+		mountAll(p)
 		dir := filepath.Join(b.node.Volumes.(fakeVolumes).dir, "volumes", string(p.UID), "tmp", "sub")
 		data := make([]byte, 700<<10)
 		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(dir+"/a", data, 0o600), os.Truncate(dir+"/a", 1<<30),

@@ -60,7 +60,7 @@ func (w *Worker) sandboxConfig() (runtime.SandboxConfig, error) {
 			if cfg.Sysctls == nil {
 				cfg.Sysctls = map[string]string{}
 			}
-			cfg.Sysctls[sysctlName(s.Name)] = s.Value
+			cfg.Sysctls[podspec.DottedSysctl(s.Name)] = s.Value
 		}
 	}
 	return cfg, nil
@@ -91,6 +91,9 @@ func podLimits(pod *corev1.Pod) runtime.Resources {
 // containerConfig translates a container's spec. Its error says which part of the spec, or which
 // object that it refers to, prevents the container's creation.
 func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c *container) (runtime.ContainerConfig, error) {
+	if err := w.checkFields(); err != nil { // the pod may have changed, or have started under another noded
+		return runtime.ContainerConfig{}, err
+	}
 	img := c.image
 	id := fmt.Sprintf("%s-%d", c.name, c.starts)
 	env, err := w.environment(spec, img.Config.Env)
@@ -106,7 +109,7 @@ func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c 
 	}
 	cfg.Cwd = cmp.Or(cfg.Cwd, img.Config.WorkingDir)
 	for _, v := range img.Config.Volumes {
-		if v = path.Clean("/" + v); v != "/" && !mounts(spec, v) {
+		if v = absolute(v); v != "/" && !mounts(spec, v) {
 			cfg.Volumes = append(cfg.Volumes, v)
 		}
 	}
@@ -139,6 +142,9 @@ func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c 
 	}
 	return cfg, w.mountpoints(spec, *img, &cfg)
 }
+
+// absolute returns the clean form of a path in a container. A relative path starts at the root, as with the kubelet.
+func absolute(name string) string { return path.Clean("/" + name) }
 
 // arguments combines command and args of the spec and the image as Kubernetes does, with
 // variables expanded.
@@ -288,7 +294,6 @@ func (w *Worker) security(spec *corev1.Container, img images.Image, cfg *runtime
 	cfg.Privileged = ptr.Deref(sc.Privileged, false)
 	cfg.ReadOnlyRoot = ptr.Deref(sc.ReadOnlyRootFilesystem, false)
 	cfg.NoNewPrivileges = sc.AllowPrivilegeEscalation != nil && !*sc.AllowPrivilegeEscalation
-	cfg.UnmaskedProc = sc.ProcMount != nil && *sc.ProcMount == corev1.UnmaskedProcMount
 	profile := sc.SeccompProfile
 	if profile == nil {
 		profile = psc.SeccompProfile
@@ -353,7 +358,7 @@ func (w *Worker) mount(ctx context.Context, spec *corev1.Container, id string, e
 				return fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w", vm.Name, spec.Name, err)
 			}
 		}
-		m := runtime.Mount{Source: source, Target: path.Clean(vm.MountPath), ReadOnly: vm.ReadOnly ||
+		m := runtime.Mount{Source: source, Target: absolute(vm.MountPath), ReadOnly: vm.ReadOnly ||
 			w.readOnly(vm.Name) || w.claimReadOnly(vm.Name)}
 		if rr := vm.RecursiveReadOnly; rr != nil && vm.ReadOnly {
 			m.RecursiveReadOnly = *rr == corev1.RecursiveReadOnlyEnabled || *rr == corev1.RecursiveReadOnlyIfPossible
@@ -382,7 +387,7 @@ type place struct {
 func (w *Worker) mountpoints(spec *corev1.Container, img images.Image, cfg *runtime.ContainerConfig) error {
 	filled := map[string]bool{}
 	for _, vm := range spec.VolumeMounts {
-		filled[path.Clean(vm.MountPath)] = w.readOnly(vm.Name)
+		filled[absolute(vm.MountPath)] = w.readOnly(vm.Name)
 	}
 	mounts := slices.Clone(cfg.Mounts)
 	for _, v := range cfg.Volumes {
@@ -425,44 +430,6 @@ func (w *Worker) readOnly(volume string) bool {
 		if v.Name == volume {
 			return v.ConfigMap != nil || v.Secret != nil || v.DownwardAPI != nil || v.Projected != nil
 		}
-	}
-	return false
-}
-
-// refusal returns why the node rejects a pod, or nil.
-func refusal(pod *corev1.Pod) *problem {
-	if pod.Spec.SecurityContext == nil {
-		return nil
-	}
-	for _, s := range pod.Spec.SecurityContext.Sysctls {
-		name := sysctlName(s.Name)
-		if !safeSysctl(name) {
-			return &problem{reason: "SysctlForbidden", message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowlisted",
-				s.Name)}
-		}
-		if pod.Spec.HostNetwork && strings.HasPrefix(name, "net.") {
-			return &problem{reason: "SysctlForbidden",
-				message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowed with host net enabled", s.Name)}
-		}
-		if pod.Spec.HostIPC && strings.HasPrefix(name, "kernel.") {
-			return &problem{reason: "SysctlForbidden",
-				message: fmt.Sprintf("Pod was rejected: forbidden sysctl: %q not allowed with host ipc enabled", s.Name)}
-		}
-	}
-	return nil
-}
-
-// sysctlName returns a sysctl's name with dots; specs may use slashes.
-func sysctlName(name string) string { return strings.ReplaceAll(name, "/", ".") }
-
-// safeSysctl reports whether a sysctl affects only the pod.
-func safeSysctl(name string) bool {
-	switch name {
-	case "kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net.ipv4.tcp_syncookies", "net.ipv4.ping_group_range",
-		"net.ipv4.ip_unprivileged_port_start", "net.ipv4.ip_local_reserved_ports", "net.ipv4.tcp_keepalive_time",
-		"net.ipv4.tcp_fin_timeout", "net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes",
-		"net.ipv4.tcp_rmem", "net.ipv4.tcp_wmem":
-		return true
 	}
 	return false
 }

@@ -60,6 +60,8 @@ type state struct {
 	failed *problem
 	// resize is why a container's new resources cannot be applied now.
 	resize *problem
+	// limits are those of the sandbox's cgroup; nil if this noded has not set them.
+	limits *runtime.Resources
 	// conditions are the last reported ones, for their transition times.
 	conditions []corev1.PodCondition
 }
@@ -160,8 +162,7 @@ const lostMessage = "The container could not be located when the pod was termina
 // newState returns the state of a pod that is new on the node or that an earlier noded managed:
 // it starts from the newest known status and then applies what the runtime found.
 func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, now time.Time) state {
-	s := state{containers: map[string]*container{}, startedAt: now, conditions: known.Conditions, refused: refusal(pod),
-		devicesDone: !wantsDevices(pod)}
+	s := state{containers: map[string]*container{}, startedAt: now, conditions: known.Conditions, devicesDone: !wantsDevices(pod)}
 	if known.StartTime != nil {
 		s.startedAt = known.StartTime.Time
 	}

@@ -65,6 +65,10 @@ func status(pod *corev1.Pod, s *state, node []netip.Addr, now time.Time) *corev1
 		st.Reason, st.Message = pod.Status.Reason, pod.Status.Message
 	}
 	st.Conditions = conditions(pod, s, st, initialized, now)
+	if s.failed != nil && s.failed == s.refused || podstate.Done(pod) && !s.ran() && len(pod.Status.ContainerStatuses) == 0 {
+		// A rejected pod has no containers, so clients show the pod's reason.
+		st.InitContainerStatuses, st.ContainerStatuses = nil, nil
+	}
 	return st
 }
 

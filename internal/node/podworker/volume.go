@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -45,8 +46,35 @@ func checkSize(files int) error {
 	return nil
 }
 
-// makeVolumes translates the pod's volumes and applies them.
-func (w *Worker) makeVolumes(ctx context.Context) error {
+// volumeNames returns the volumes that containers use as directories or devices.
+func volumeNames(list ...*corev1.Container) map[string]bool {
+	used := map[string]bool{}
+	for _, c := range list {
+		for _, m := range c.VolumeMounts {
+			used[m.Name] = true
+		}
+		for _, d := range c.VolumeDevices {
+			used[d.Name] = true
+		}
+	}
+	return used
+}
+
+// addVolumes sets up the volumes that an ephemeral container is the first to use.
+func (w *Worker) addVolumes(ctx context.Context, spec *corev1.Container) error {
+	for name := range volumeNames(spec) {
+		if _, ok := w.state.volumes[name]; !ok {
+			return w.makeVolumes(ctx, spec)
+		}
+	}
+	return nil
+}
+
+// makeVolumes translates the volumes that containers use, and applies them. An ephemeral container counts only while it runs
+// or is starting, so that its volumes never hold back the other containers.
+func (w *Worker) makeVolumes(ctx context.Context, starting ...*corev1.Container) error {
+	running := slices.DeleteFunc(ephemeral(w.pod), func(c *corev1.Container) bool { return !w.state.containers[c.Name].current.running() })
+	used := volumeNames(slices.Concat(allContainers(w.pod), running, starting)...)
 	cfg := volumes.Config{User: volumes.User{
 		PodID: string(w.pod.UID), Pod: w.pod.Name, Namespace: w.pod.Namespace, ServiceAccount: w.pod.Spec.ServiceAccountName,
 	}}
@@ -59,6 +87,9 @@ func (w *Worker) makeVolumes(ctx context.Context) error {
 	var failed error // keep updating the other volumes: a token in them may expire soon
 	for i := range w.pod.Spec.Volumes {
 		name := w.pod.Spec.Volumes[i].Name
+		if !used[name] {
+			continue
+		}
 		v, err := w.volume(ctx, &w.pod.Spec.Volumes[i])
 		if err == nil && v.Files != nil {
 			files += v.Files.Size()

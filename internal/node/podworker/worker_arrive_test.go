@@ -124,6 +124,7 @@ func TestWhatPodsMissArrives(t *testing.T) {
 			p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
 				Sources: []corev1.VolumeProjection{{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}}},
 			}}}}
+			mountAll(p)
 			w := b.run(p)
 			time.Sleep(40 * time.Second) // the interval between retries is 30 s by then
 			b.is(p, "Pending | a ContainerCreating")
@@ -234,6 +235,7 @@ func TestTokenWithoutConfigMap(t *testing.T) {
 				Sources: []corev1.VolumeProjection{{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}}},
 			}}},
 		}
+		mountAll(p)
 		w := b.run(p)
 		b.is(p, "Running Ready | a Running ready")
 		b.cl.mu.Lock()

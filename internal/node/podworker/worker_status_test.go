@@ -51,9 +51,8 @@ func TestConfigProblems(t *testing.T) {
 		b.is(p, "Running Ready | a Running ready") // at once
 	})
 	inBubble(t, func(b *bed) {
-		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-		p.Spec.Volumes = []corev1.Volume{{Name: "v",
-			VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: "s"}}}}
+		p := withSecret()
+		mountAll(p)
 		w := b.run(p)
 		b.is(p, "Pending | a ContainerCreating")
 		if !b.had(`Warning FailedMount: MountVolume.SetUp failed for volume "v" : secret "s" not found`) {
@@ -75,7 +74,7 @@ func TestConfigProblems(t *testing.T) {
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
 		p.Spec.SecurityContext = &corev1.PodSecurityContext{Sysctls: []corev1.Sysctl{{Name: "kernel.msgmax", Value: "1"}}}
 		b.run(p)
-		b.is(p, "Failed(SysctlForbidden) | a ContainerCreating")
+		b.is(p, "Failed(SysctlForbidden)")
 	})
 	inBubble(t, func(b *bed) {
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
@@ -83,7 +82,7 @@ func TestConfigProblems(t *testing.T) {
 		w := New(b.node, p, nil)
 		w.Refuse("NodePorts", "no")
 		b.group.Go(func() { w.Run(b.ctx) })
-		b.is(p, "Failed(NodePorts) | a ContainerCreating")
+		b.is(p, "Failed(NodePorts)")
 	})
 }
 

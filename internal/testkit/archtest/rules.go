@@ -87,7 +87,7 @@ func Wherry() Rules {
 			netns network/link network/nft runtime/shim`,
 			// The model.
 			`base/configfile pki/join
-			api api/budget api/claims api/expression api/placement api/podspec api/podstate api/volumedata
+			api api/budget api/claims api/expression api/placement api/podspec api/podstate api/support api/volumedata
 			raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/kinds/* api/settings

@@ -35,6 +35,9 @@ func (Paths) Stage(ctx context.Context, v volumes.Persistent, dir string, _ volu
 	} else if err != nil {
 		return err
 	}
+	if st.IsDir() && len(v.Options) > 0 {
+		return fmt.Errorf("path %q is a directory, which cannot have mount options; remove spec.mountOptions", v.Handle)
+	}
 	if v.Block || st.IsDir() || isMount(dir) {
 		return nil
 	}

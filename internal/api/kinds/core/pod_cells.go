@@ -2,6 +2,7 @@ package core
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -130,6 +131,9 @@ func summarize(p *corev1.Pod) summary {
 		}
 		s.addApps(p)
 	}
+	if p.Status.Phase == corev1.PodFailed && p.Status.Reason != "" && !everRan(p) {
+		s.reason = p.Status.Reason // the containers wait for a start that will not come
+	}
 	switch {
 	case p.DeletionTimestamp == nil:
 	case p.Status.Reason == reasonNodeLost:
@@ -138,6 +142,14 @@ func summarize(p *corev1.Pod) summary {
 		s.reason = "Terminating"
 	}
 	return s
+}
+
+// everRan reports whether a container of the pod has left its first waiting state.
+func everRan(p *corev1.Pod) bool {
+	ran := func(c corev1.ContainerStatus) bool {
+		return c.State.Waiting == nil || c.LastTerminationState.Terminated != nil
+	}
+	return slices.ContainsFunc(p.Status.InitContainerStatuses, ran) || slices.ContainsFunc(p.Status.ContainerStatuses, ran)
 }
 
 func (s *summary) count(c *corev1.ContainerStatus) {

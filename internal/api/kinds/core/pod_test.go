@@ -144,6 +144,8 @@ func TestPodCells(t *testing.T) {
 	for _, tt := range []struct{ name, text, ready, status, restarts string }{
 		{"pending", `{` + two + `, status: {phase: Pending}}`, "0/2", "Pending", "0"},
 		{"reason", `{` + two + `, status: {phase: Failed, reason: Evicted}}`, "0/2", "Evicted", "0"},
+		{"failed before the start", `{` + two + `, status: {phase: Failed, reason: UnexpectedAdmissionError, ` +
+			`containerStatuses: [{name: a, state: {waiting: {reason: ContainerCreating}}}]}}`, "0/2", "UnexpectedAdmissionError", "0"},
 		{"gated", `{` + two + `, status: {phase: Pending, conditions: [{type: PodScheduled, status: "False", reason: SchedulingGated}]}}`,
 			"0/2", "SchedulingGated", "0"},
 		{"creating",

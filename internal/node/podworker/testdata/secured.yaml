@@ -29,7 +29,6 @@ spec:
       readOnlyRootFilesystem: true
       allowPrivilegeEscalation: false
       capabilities: {add: [NET_ADMIN], drop: [ALL]}
-      procMount: Unmasked
       seccompProfile: {type: Localhost, localhostProfile: ../x/p.json}
   - name: privileged
     image: img

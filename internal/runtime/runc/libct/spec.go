@@ -50,7 +50,7 @@ func newSpec(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, warning
 			spec.Linux.RootfsPropagation = "rshared"
 		}
 	}
-	if !cfg.Privileged && !cfg.UnmaskedProc {
+	if !cfg.Privileged {
 		spec.Linux.MaskedPaths = maskedPaths()
 		spec.Linux.ReadonlyPaths = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
 	}

@@ -1,0 +1,145 @@
+package support
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
+)
+
+var update = flag.Bool("update", false, "rewrite the tables in docs/fields.md")
+
+// uncovered returns the fields of the types that have no row for all their values, and the rows' fields that do not exist.
+func uncovered(rows []row) (out []string) {
+	rules, seen := parse(rows), map[string]bool{}
+	var visit func(t reflect.Type)
+	visit = func(t reflect.Type) {
+		if t = element(t); t.Kind() != reflect.Struct || t.PkgPath() != corePackage {
+			return
+		}
+		for f := range t.Fields() {
+			name := t.Name() + "." + jsonName(f)
+			i := slices.IndexFunc(rules[name], func(r rule) bool { return r.key == "" && !r.hasValue })
+			switch {
+			case jsonName(f) == "":
+				visit(f.Type)
+			case seen[name]:
+			case i < 0:
+				out = append(out, name+" has no row")
+			case i < len(rules[name])-1:
+				out = append(out, name+" has a row that never applies")
+			case rules[name][i].verdict == Works:
+				visit(f.Type)
+			}
+			seen[name] = true
+		}
+	}
+	for _, obj := range []any{corev1.Pod{}, corev1.PodTemplateSpec{}, corev1.Service{}, corev1.PersistentVolumeClaim{},
+		corev1.PersistentVolume{}} {
+		visit(reflect.TypeOf(obj))
+	}
+	for name := range rules {
+		if !seen[name] {
+			out = append(out, name+" is in the table, but not in the types")
+		}
+	}
+	return out
+}
+
+// TestEveryFieldHasARow fails when an update of k8s.io/api brings a new field. Give the field the verdict Works only if code
+// acts on it.
+func TestEveryFieldHasARow(t *testing.T) {
+	for _, text := range uncovered(table) {
+		t.Error(text)
+	}
+	without := slices.DeleteFunc(slices.Clone(table), func(r row) bool { return r.fields == "bindMountOptions" })
+	if got := uncovered(without); !slices.Contains(got, "VolumeMount.bindMountOptions has no row") {
+		t.Errorf("a missing row was not noticed: %q", got)
+	}
+}
+
+// TestRestrictionsAreNotOnlyWarnings checks the types whose fields confine a container.
+func TestRestrictionsAreNotOnlyWarnings(t *testing.T) {
+	confining := strings.Fields(contexts + " Capabilities SeccompProfile AppArmorProfile VolumeMount VolumeDevice")
+	for name, rules := range parse(table) {
+		of, field, _ := strings.Cut(name, ".")
+		excepted := strings.HasPrefix(field, "seLinux") || field == "windowsOptions" // restricts nothing on Linux
+		if slices.Contains(confining, of) && !excepted &&
+			slices.ContainsFunc(rules, func(r rule) bool { return r.verdict == Warns || r.verdict == Deprecated }) {
+			t.Errorf("%s must work or be refused", name)
+		}
+	}
+}
+
+func TestCheck(t *testing.T) {
+	const armor = "container.apparmor.security.beta.kubernetes.io/"
+	for text, want := range map[string]map[string]Verdict{
+		`{metadata: {annotations: {a: b}}, spec: {hostUsers: true, evictionResponders: [], volumes: [{emptyDir: {medium: Memory}}],
+		  containers: [{securityContext: {procMount: Default, appArmorProfile: {type: Unconfined}}, resources: {limits: {cpu: 1}}}]}}`: {},
+		`spec: {hostUsers: false, volumes: [{emptyDir: {}}, {emptyDir: {medium: HugePages, mode: 0}}, {iscsi: {}}]}`: {
+			"spec.hostUsers": Refused, "spec.volumes[1].emptyDir.medium": Refused, "spec.volumes[1].emptyDir.mode": Dropped,
+			"spec.volumes[2].iscsi": Warns,
+		},
+		`spec: {initContainers: [{livenessProbe: {grpc: {mode: TLS}}, resources: {limits: {hugepages-2Mi: 2Mi}}}],
+		  ephemeralContainers: [{securityContext: {procMount: Unmasked, seLinuxOptions: {}}}]}`: {
+			"spec.initContainers[0].livenessProbe.grpc.mode":             Dropped,
+			"spec.initContainers[0].resources.limits[hugepages-2Mi]":     Warns,
+			"spec.ephemeralContainers[0].securityContext.procMount":      Refused,
+			"spec.ephemeralContainers[0].securityContext.seLinuxOptions": Warns,
+		},
+		`metadata: {annotations: {` + armor + `a: localhost/x, ` + armor + `b: runtime/default, ` + armor + `c: unconfined}}`: {
+			"metadata.annotations[" + armor + "a]": Refused, "metadata.annotations[" + armor + "b]": NeedsAppArmor,
+		},
+	} {
+		pod := &corev1.Pod{}
+		if err := yaml.UnmarshalStrict([]byte(strings.ReplaceAll(text, "\t", " ")), pod); err != nil {
+			t.Fatal(err)
+		}
+		got := map[string]Verdict{}
+		for _, f := range NewChecker(pod).Check(pod) {
+			got[f.Path.String()] = f.Verdict
+		}
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("%s:\n got %v\nwant %v", text, got, want)
+		}
+	}
+}
+
+func TestDocs(t *testing.T) {
+	const file, first = "../../../docs/fields.md", "\n## Refused\n"
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want, _, _ := strings.Cut(string(text), first)
+	list := func(words string) string { return "`" + strings.Join(strings.Fields(words), "`, `") + "`" }
+	for _, section := range []struct {
+		title    string
+		verdicts []Verdict
+	}{
+		{"Refused", []Verdict{Refused}}, {"Dropped, with a Warning", []Verdict{Dropped}},
+		{"Stored, with a Warning", []Verdict{NeedsAppArmor, Warns}}, {"Deprecated, with Kubernetes' own Warning", []Verdict{Deprecated}},
+		{"Works", []Verdict{Works}},
+	} {
+		want += "\n## " + section.title + "\n\n| type | fields | note |\n| --- | --- | --- |\n"
+		for _, r := range table {
+			if slices.Contains(section.verdicts, r.verdict) {
+				want += fmt.Sprintf("| %s | %s | %s |\n", strings.ReplaceAll(r.types, " ", ", "),
+					list(strings.ReplaceAll(r.fields, "metadata[", "annotations[")), r.why)
+			}
+		}
+	}
+	if *update {
+		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if want != string(text) {
+		t.Errorf("the tables in %s are old; run this test with -update", file)
+	}
+}

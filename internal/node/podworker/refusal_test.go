@@ -1,0 +1,79 @@
+package podworker
+
+import (
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+func TestUnsupportedFields(t *testing.T) {
+	armored := func(s *corev1.PodSpec) {
+		s.SecurityContext = &corev1.PodSecurityContext{
+			AppArmorProfile: &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeRuntimeDefault},
+		}
+	}
+	for _, tt := range []struct {
+		change   func(*corev1.PodSpec)
+		appArmor bool
+		want     string
+	}{
+		{func(s *corev1.PodSpec) { s.HostUsers = new(false) }, false, "Failed(UnsupportedField)"},
+		{armored, true, "Failed(UnsupportedField)"},
+		{armored, false, "Running Ready | a Running ready"},
+	} {
+		inBubble(t, func(b *bed) {
+			b.node.AppArmor = tt.appArmor
+			p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+			tt.change(&p.Spec)
+			b.run(p)
+			b.is(p, tt.want)
+			b.restart(b.stored(p))
+			b.is(p, tt.want)
+		})
+	}
+}
+
+func TestUnsupportedEphemeralContainer(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p, debug := podOf(corev1.RestartPolicyAlways, con("a", "serve")), con("look", "serve")
+		w := b.run(p)
+		b.is(p, "Running Ready | a Running ready")
+		debug.SecurityContext = &corev1.SecurityContext{ProcMount: new(corev1.UnmaskedProcMount)}
+		w.Want(with(b.stored(p), debug, ""))
+		if !b.had("securityContext.procMount: needs a user namespace") || b.had("Started container look") {
+			t.Errorf("happened %v", b.events)
+		}
+	})
+}
+
+func TestAllowedUnsafeSysctls(t *testing.T) {
+	for allowed, want := range map[string]string{"kernel.msg*": "Failed(SysctlForbidden)",
+		"net.ipv4.*": "Running Ready | a Running ready"} {
+		inBubble(t, func(b *bed) {
+			b.cl.maps["kube-system/wherry"] = &corev1.ConfigMap{Data: map[string]string{"allowed-unsafe-sysctls": allowed}}
+			p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+			p.Spec.SecurityContext = &corev1.PodSecurityContext{Sysctls: []corev1.Sysctl{{Name: "net.ipv4.ip_forward", Value: "1"}}}
+			b.run(p)
+			b.is(p, want)
+		})
+	}
+}
+
+func TestRestartRules(t *testing.T) {
+	for operator, restarts := range map[corev1.ContainerRestartRuleOnExitCodesOperator]bool{"In": true, "NotIn": false} {
+		inBubble(t, func(b *bed) {
+			c := con("a", "false")
+			c.RestartPolicy = new(corev1.ContainerRestartPolicyNever)
+			c.RestartPolicyRules = []corev1.ContainerRestartRule{{
+				Action: "Restart", ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: operator, Values: []int32{1}},
+			}}
+			p := podOf(corev1.RestartPolicyNever, c)
+			b.run(p)
+			if restarts {
+				b.is(p, "Running | a CrashLoopBackOff last Error/1 #1")
+			} else {
+				b.is(p, "Failed | a Error/1")
+			}
+		})
+	}
+}
