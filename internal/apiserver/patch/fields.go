@@ -15,8 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/managedfields"
+	"k8s.io/apimachinery/pkg/util/yaml"
 	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
-	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -82,7 +82,7 @@ func (f *Fields) New(k *api.Kind, namespace, name string, patch []byte, o api.Wr
 // unless force is set.
 func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subresource string, force bool) (api.Object, error) {
 	wanted := &unstructured.Unstructured{Object: map[string]any{}}
-	if err := yaml.Unmarshal(patch, &wanted.Object); err != nil {
+	if err := yaml.Unmarshal(patch, &wanted.Object); err != nil { // decodes integers as int64
 		return nil, badYAML(err)
 	}
 	if wanted.Object == nil {

@@ -71,9 +71,11 @@ func defaultStatefulSet(s *appsv1.StatefulSet) {
 	api.SetDefault(&spec.RevisionHistoryLimit, defaultHistory)
 	spec.PodManagementPolicy = cmp.Or(spec.PodManagementPolicy, appsv1.OrderedReadyPodManagement)
 	u := &spec.UpdateStrategy
-	u.Type = cmp.Or(u.Type, appsv1.RollingUpdateStatefulSetStrategyType)
-	if u.Type == appsv1.RollingUpdateStatefulSetStrategyType {
+	if u.Type == "" { // with an explicit type, a default that nobody owns would block a later apply of OnDelete
+		u.Type = appsv1.RollingUpdateStatefulSetStrategyType
 		api.SetDefault(&u.RollingUpdate, appsv1.RollingUpdateStatefulSetStrategy{})
+	}
+	if u.Type == appsv1.RollingUpdateStatefulSetStrategyType && u.RollingUpdate != nil {
 		api.SetDefault(&u.RollingUpdate.Partition, 0)
 	}
 	api.SetDefault(&spec.PersistentVolumeClaimRetentionPolicy, appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy{})
