@@ -213,8 +213,9 @@ func (p *Plugins) validateOne(ctx context.Context, r *request, u use, notes map[
 		}
 		text, _ := value.EvalResult.Value().(string)
 		key := u.policy.name + "/" + u.policy.annotations[i].Key
-		if text = strings.TrimSpace(text); text != "" && !slices.Contains(notes[key], text) {
-			notes[key] = append(notes[key], text[:min(len(text), maxAnnotation)])
+		text = strings.TrimSpace(text)
+		if text = text[:min(len(text), maxAnnotation)]; text != "" && !slices.Contains(notes[key], text) {
+			notes[key] = append(notes[key], text)
 		}
 	}
 	return failed, broken
