@@ -26,6 +26,7 @@ const tick = 100 * time.Millisecond
 // interleave. It is also their store: every commit waits until the driver picks it. Commits fail at random,
 // before or after they have taken effect, and the leader may be deposed after each commit.
 type driver struct {
+	injected testcluster.Faults
 	store.Store
 	c    *cluster
 	walk *walk.Walk
@@ -71,8 +72,11 @@ func (d *driver) Commit(ctx context.Context, c store.Command) (uint64, error) {
 		return 0, ctx.Err()
 	}
 	fails := d.walk.IntN(100) < d.percent
-	if d.deposed || fails && d.walk.IntN(2) == 0 {
+	if d.deposed {
 		return 0, apierr.Unavailable("injected")
+	}
+	if fails && d.walk.IntN(2) == 0 {
+		return 0, d.injected.Next()
 	}
 	revision, err := d.Store.Commit(ctx, c)
 	d.check()

@@ -209,9 +209,10 @@ func (r *reports) store(ctx context.Context, m *wherryv1.PodStatus) bool {
 	return true
 }
 
-// isRejection reports whether an error says that a status can never be stored.
+// isRejection reports whether an error says that a status can never be stored. A denial by a webhook or policy may
+// have the same kind, but ends when the webhook or policy changes.
 func isRejection(err error) bool {
-	return errors.Is(err, apierr.ErrInvalid) || errors.Is(err, apierr.ErrTooLarge)
+	return !apierr.IsForeign(err) && (errors.Is(err, apierr.ErrInvalid) || errors.Is(err, apierr.ErrTooLarge))
 }
 
 // write stores a status. If nothing of the pod is left on the node, it also deletes the object,

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -115,7 +116,7 @@ func (c Chain) Admit(ctx context.Context, r *Request) ([]store.Change, error) {
 	for _, p := range c {
 		if p.Call != nil {
 			if err := r.call(ctx, p); err != nil {
-				return nil, err
+				return nil, apierr.Foreign(err) // a webhook or policy may answer with any code
 			}
 			continue
 		}

@@ -3,6 +3,7 @@ package aggregation
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"reflect"
@@ -165,7 +166,7 @@ func (a *APIs) report(ctx context.Context, s *state) error {
 	conditions[i] = now
 	next.Status.Conditions = conditions
 	_, err := a.cfg.Report(ctx, next)
-	if kind := apierr.KindOf(err); kind == apierr.ErrNotFound || kind == apierr.ErrConflict {
+	if errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrConflict) {
 		return nil // the next check sees the change
 	}
 	return err

@@ -25,7 +25,8 @@ const maxAnswer = 16 << 20
 func (a *APIs) Get(
 	ctx context.Context, u api.User, gv schema.GroupVersion, path string, query url.Values, into any,
 ) (found bool, err error) {
-	return a.call(ctx, u, http.MethodGet, gv, path, query, into)
+	found, err = a.call(ctx, u, http.MethodGet, gv, path, query, into)
+	return found, apierr.Foreign(err)
 }
 
 // call is like Get, with any method that needs no body.
@@ -40,7 +41,7 @@ func (a *APIs) call(
 	to.Service.Path = at.String()
 	code, body, err := a.send(ctx, method, *to, u)
 	if err != nil {
-		return true, err
+		return true, apierr.Foreign(err) // a missing Service says nothing about the server's objects
 	}
 	if !succeeded(code) {
 		refused := metav1.Status{}

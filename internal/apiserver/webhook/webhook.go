@@ -22,6 +22,8 @@ import (
 	"time"
 
 	kjson "sigs.k8s.io/json"
+
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 const (
@@ -113,6 +115,8 @@ func (c *Client) Call(ctx context.Context, s Server, timeout time.Duration, requ
 	if err != nil {
 		if ctx.Err() != nil { // clearer than the error of the connection that was closed for this reason
 			err = ctx.Err()
+		} else if errors.As(err, new(*apierr.Error)) { // a missing Service must not become the Status of the request
+			err = errors.New(err.Error())
 		}
 		return &url.Error{Op: "Post", URL: at.String(), Err: err}
 	}

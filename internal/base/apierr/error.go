@@ -36,8 +36,14 @@ func (e *Error) Is(target error) bool {
 	return ok && k == statusKind(e.status)
 }
 
-// Unwrap returns the error that e was made from, if any.
-func (e *Error) Unwrap() error { return e.cause }
+// Unwrap returns the error that e was made from, if any. The cause cannot make e an ErrNotFound,
+// ErrAlreadyExists or ErrConflict: it is about another object.
+func (e *Error) Unwrap() error {
+	if e.cause == nil {
+		return nil
+	}
+	return sealed{e.cause}
+}
 
 // New returns an error of a kind with the given message. errors.Is finds an argument formatted with
 // %w.

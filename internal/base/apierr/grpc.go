@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -21,6 +22,8 @@ import (
 const (
 	statusName = "k8s.io.apimachinery.pkg.apis.meta.v1.Status"
 	domain     = "wherry"
+	// foreignReason is the reason of an additional ErrorInfo that carries the mark of [Foreign].
+	foreignReason = "FOREIGN"
 
 	// Details are sent in a trailer, and some clients accept only 8 KiB of headers. If the Status
 	// is larger than this, details that repeat it are omitted.
@@ -61,10 +64,18 @@ func FromGRPC(err error) error {
 		}
 		var s metav1.Status
 		if s.Unmarshal(d.GetValue()) == nil && s.Status == metav1.StatusFailure {
+			if slices.ContainsFunc(st.Details(), marksForeign) {
+				return Foreign(&Error{status: s, cause: err})
+			}
 			return &Error{status: s, cause: err}
 		}
 	}
-	return foreignError(st, err)
+	return bareError(st, err)
+}
+
+func marksForeign(detail any) bool {
+	info, ok := detail.(*errdetails.ErrorInfo)
+	return ok && info.GetDomain() == domain && info.GetReason() == foreignReason
 }
 
 // encode returns err as a gRPC status with details.
@@ -80,7 +91,11 @@ func encode(err error) *status.Status {
 	if merr == nil {
 		out.Details = append(out.Details, &anypb.Any{TypeUrl: "type.googleapis.com/" + statusName, Value: raw})
 	}
-	for _, d := range details(s, len(raw)) {
+	all := details(s, len(raw))
+	if IsForeign(err) {
+		all = append(all, &errdetails.ErrorInfo{Reason: foreignReason, Domain: domain})
+	}
+	for _, d := range all {
 		if a, aerr := anypb.New(d); aerr == nil {
 			out.Details = append(out.Details, a)
 		}
@@ -115,8 +130,8 @@ func details(s metav1.Status, size int) []proto.Message {
 	return out
 }
 
-// foreignError converts the error of a server, proxy or transport that does not send a Status.
-func foreignError(st *status.Status, err error) error {
+// bareError converts the error of a server, proxy or transport that does not send a Status.
+func bareError(st *status.Status, err error) error {
 	k := grpcKind(st.Code())
 	e := &Error{cause: err, status: metav1.Status{
 		Status: metav1.StatusFailure, Code: int32(k.HTTP()), Reason: metav1.StatusReason(k), Message: st.Message(),

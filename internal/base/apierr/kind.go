@@ -76,6 +76,15 @@ func mappings() []mapping {
 	}
 }
 
+// Kinds returns all kinds.
+func Kinds() []Kind {
+	var all []Kind
+	for _, m := range mappings() {
+		all = append(all, m.kind)
+	}
+	return all
+}
+
 // Error returns the reason, as in a Kubernetes Status.
 func (k Kind) Error() string { return string(k) }
 
@@ -101,7 +110,8 @@ func (k Kind) Code() codes.Code {
 
 // KindOf returns the kind of err. It recognizes errors of this package, of a Kubernetes client and
 // of gRPC calls, also when wrapped, and canceled or expired contexts. Any other error is
-// ErrInternal. KindOf(nil) is "".
+// ErrInternal. KindOf(nil) is "". This is the kind that a client sees: to learn what happened to an
+// object, use errors.Is, which respects [Foreign].
 func KindOf(err error) Kind {
 	err = FromGRPC(err)
 	var k Kind

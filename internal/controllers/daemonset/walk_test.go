@@ -27,6 +27,7 @@ import (
 // world is an API server whose nodes and scheduler work in small random steps. It is also the writer of
 // the controller: it checks the rules at every write, and makes some writes fail.
 type world struct {
+	injected          testcluster.Faults
 	*apiserver.Direct // as the controller
 	t                 *testing.T
 	st                *store.Local
@@ -39,8 +40,6 @@ type world struct {
 	// most is the largest number of nodes that the current update may leave without an available pod.
 	most int
 }
-
-var errInjected = errors.New("the connection was lost")
 
 func newWorld(t *testing.T, strategy string, r *walk.Walk) *world {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
@@ -87,11 +86,11 @@ func (w *world) maxSurge() int { return w.set().Spec.UpdateStrategy.RollingUpdat
 func (w *world) flaky(write func() (api.Object, error)) (api.Object, error) {
 	fails, lost := w.rand.IntN(100) < w.fails, w.rand.IntN(2) == 0
 	if fails && !lost {
-		return nil, errInjected
+		return nil, w.injected.Next()
 	}
 	obj, err := write()
 	if fails {
-		return nil, errInjected
+		return nil, w.injected.Next()
 	}
 	return obj, err
 }
@@ -288,7 +287,7 @@ func (w *world) step() {
 	what, pods := "a reconciliation", list[*corev1.Pod](w, "pods")
 	switch n := w.rand.IntN(100); {
 	case n < 45:
-		if err := w.reconcile(); err != nil && !errors.Is(err, errInjected) {
+		if err := w.reconcile(); err != nil && !errors.Is(err, testcluster.ErrInjected) {
 			w.t.Fatal(err)
 		}
 	case n < 95:

@@ -30,6 +30,7 @@ const needed = 3
 // world is an API server with a budget. It is also the writer of the controller, and makes some of its
 // writes fail.
 type world struct {
+	injected          testcluster.Faults
 	*apiserver.Direct // as the controller
 	t                 *testing.T
 	st                *store.Local
@@ -44,8 +45,6 @@ type world struct {
 	granted int
 }
 
-var errInjected = errors.New("the connection was lost")
-
 // Event ignores Events.
 func (w *world) Event(api.Object, string, string, string) {}
 
@@ -53,11 +52,11 @@ func (w *world) Event(api.Object, string, string, string) {}
 func (w *world) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, error) {
 	fails, lost := w.rand.IntN(100) < w.fails, w.rand.IntN(2) == 0
 	if fails && !lost {
-		return nil, errInjected
+		return nil, w.injected.Next()
 	}
 	out, err := w.Direct.UpdateStatus(ctx, obj)
 	if fails {
-		return nil, errInjected
+		return nil, w.injected.Next()
 	}
 	return out, err
 }
@@ -98,7 +97,7 @@ func (w *world) healthy() int {
 
 func (w *world) reconcile() {
 	_, err := w.ctrl.Reconcile(w.rand.Context(w.t.Context()), w.seen, reconcile.Key{Namespace: "default", Name: "web"})
-	if err != nil && !errors.Is(err, errInjected) && !errors.Is(err, apierr.ErrConflict) {
+	if err != nil && !errors.Is(err, testcluster.ErrInjected) && !errors.Is(err, apierr.ErrConflict) {
 		w.t.Fatal(err)
 	}
 }

@@ -43,7 +43,7 @@ func New(w reconcile.Writer) reconcile.Controller {
 				return 0, nil
 			}
 			_, err := w.Create(ctx, &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: key.Name, Name: account}})
-			if errors.Is(err, apierr.ErrAlreadyExists) || errors.Is(err, apierr.ErrNotFound) {
+			if errors.Is(err, apierr.ErrAlreadyExists) {
 				return 0, nil
 			}
 			return 0, err

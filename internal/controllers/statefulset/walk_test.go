@@ -27,12 +27,11 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
-var errInjected = errors.New("injected")
-
 // world is an API server with one StatefulSet. The test performs the steps of its controller, its pods
 // and its user one by one. world is the controller's Writer: it checks each write against the state
 // before it, and makes some of them fail.
 type world struct {
+	injected testcluster.Faults
 	*apiserver.Direct
 	t          *testing.T
 	rand       *walk.Walk
@@ -90,13 +89,13 @@ func (w *world) fault(what string, write func() error) error {
 	n := w.rand.IntN(200)
 	if n < w.faults {
 		w.log = append(w.log, "refused: "+what)
-		return errInjected
+		return w.injected.Next()
 	}
 	w.log = append(w.log, what)
 	if err := write(); err != nil || n >= 2*w.faults {
 		return err
 	}
-	return errInjected
+	return w.injected.Next()
 }
 
 // Create implements reconcile.Writer.
@@ -311,7 +310,7 @@ func (w *world) reconcile() error {
 	w.log = append(w.log, "reconcile")
 	_, err := w.controller.Reconcile(w.rand.Context(w.t.Context()), w.store.Mem().Snapshot(),
 		reconcile.Key{Namespace: "default", Name: "web"})
-	if err != nil && !errors.Is(err, errInjected) {
+	if err != nil && !errors.Is(err, testcluster.ErrInjected) {
 		w.fail("reconcile: %v", err)
 	}
 	if err == nil {

@@ -2,7 +2,6 @@ package testcluster
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"sync"
 
@@ -12,9 +11,6 @@ import (
 	"github.com/wherry-project/wherry/internal/reconcile"
 )
 
-// ErrInjected is the error of the writes that Flaky lets fail.
-var ErrInjected = errors.New("injected")
-
 // Flaky is the API for a controller whose writes fail at random, before or after
 // they have taken effect. It discards Events.
 type Flaky struct {
@@ -23,7 +19,8 @@ type Flaky struct {
 	// Percent is the percentage of writes that fail.
 	Percent int
 
-	mu sync.Mutex
+	mu     sync.Mutex
+	faults Faults
 }
 
 func (f *Flaky) write(write func() (api.Object, error)) (api.Object, error) {
@@ -36,7 +33,7 @@ func (f *Flaky) write(write func() (api.Object, error)) (api.Object, error) {
 			return obj, err
 		}
 	}
-	return nil, ErrInjected
+	return nil, f.faults.Next()
 }
 
 // Create implements reconcile.Writer.
