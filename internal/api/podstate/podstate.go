@@ -66,6 +66,19 @@ func ReadySince(p *corev1.Pod) metav1.Time {
 	return metav1.Time{}
 }
 
+// NeverReady reports whether a pod has not been ready since its creation. A node dates the first condition Ready at
+// the pod's start time, so a later time means that the condition has changed.
+func NeverReady(p *corev1.Pod) bool {
+	c := Condition(p, corev1.PodReady)
+	switch {
+	case Ready(p):
+		return false
+	case c == nil || p.Status.StartTime == nil:
+		return p.Status.Phase == corev1.PodPending
+	}
+	return !c.LastTransitionTime.After(p.Status.StartTime.Time)
+}
+
 // AvailableIn returns how much longer a pod must stay ready to count as available: 0 if it is
 // available now. ok is false if the pod is not ready.
 func AvailableIn(p *corev1.Pod, minReadySeconds int32, now time.Time) (left time.Duration, ok bool) {

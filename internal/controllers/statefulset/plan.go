@@ -81,6 +81,8 @@ func plan(s state) actions {
 	slices.SortFunc(p.surplus, func(a, b *corev1.Pod) int { return ordinal(s.set, b) - ordinal(s.set, a) })
 	if p.fill() && p.shrink() {
 		p.roll()
+	} else {
+		p.unblock()
 	}
 	return p.do
 }
@@ -204,7 +206,7 @@ func (p *planner) roll() {
 	}
 	for i := len(p.members) - 1; i >= p.partition(); i-- {
 		pod := p.members[i]
-		if pod == nil || !podstate.Active(pod) || pod.Labels[appsv1.ControllerRevisionHashLabelKey] == p.update.name {
+		if !p.outdated(pod) {
 			continue
 		}
 		if p.available(pod) {
@@ -215,6 +217,24 @@ func (p *planner) roll() {
 		}
 		p.do.remove = append(p.do.remove, pod)
 	}
+}
+
+// unblock deletes outdated pods that have never been ready, such as pods with a mistyped image. With the policy
+// OrderedReady, they would hold up the update that corrects them for ever.
+func (p *planner) unblock() {
+	if p.set.Spec.UpdateStrategy.Type != appsv1.RollingUpdateStatefulSetStrategyType {
+		return
+	}
+	for i := len(p.members) - 1; i >= p.partition(); i-- {
+		if pod := p.members[i]; p.outdated(pod) && podstate.NeverReady(pod) {
+			p.do.remove = append(p.do.remove, pod)
+		}
+	}
+}
+
+// outdated reports whether a pod exists, is active, and is not at the update revision.
+func (p *planner) outdated(pod *corev1.Pod) bool {
+	return pod != nil && podstate.Active(pod) && pod.Labels[appsv1.ControllerRevisionHashLabelKey] != p.update.name
 }
 
 // partition returns the index of the first pod that is updated.

@@ -144,7 +144,7 @@ func (w *Worker) retire(c *container) {
 	r := c.current
 	switch {
 	case r.State == runtime.Lost:
-		r.reason, r.message = "ContainerStatusUnknown", lostMessage
+		r.reason, r.message = lostReason, lostMessage
 	case r.OOMKilled:
 		r.reason = "OOMKilled"
 	case c.halted:

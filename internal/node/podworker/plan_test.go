@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -435,5 +436,35 @@ func TestRemember(t *testing.T) {
 	b = newState(p, known, found, now).containers["b"]
 	if b.starts != 2 || b.current.ID != "b-1" || b.last == nil || b.probeReady {
 		t.Errorf("b: %+v", b)
+	}
+}
+
+func TestPowerCutIsADisruption(t *testing.T) {
+	for reason, want := range map[string]bool{lostReason: true, nodeShutdown: true, "Error": false, "OOMKilled": false} {
+		p, s := planned(func(p *corev1.Pod, s *state) {
+			p.Spec.RestartPolicy = corev1.RestartPolicyNever
+			allUp(s)
+			down(s.containers["s"], 0)
+			down(s.containers["a"], 0)
+			down(s.containers["b"], 137)
+			s.containers["b"].current.reason = reason
+		})
+		p.Status = *status(p, s, nil, now)
+		if got := podstate.Condition(p, corev1.DisruptionTarget) != nil; got != want || p.Status.Phase != corev1.PodFailed {
+			t.Errorf("%s: phase %s, disrupted: %v", reason, p.Status.Phase, got)
+		}
+	}
+}
+
+func TestStatusShowsWhetherThePodWasEverReady(t *testing.T) {
+	p, s := planned(func(*corev1.Pod, *state) {})
+	if p.Status = *status(p, s, nil, later(3)); !podstate.NeverReady(p) {
+		t.Error("a pod whose first status is late counts as once ready")
+	}
+	allUp(s)
+	p.Status = *status(p, s, nil, later(4))
+	down(s.containers["a"], 1)
+	if p.Status = *status(p, s, nil, later(5)); podstate.NeverReady(p) {
+		t.Error("a pod that lost its readiness counts as never ready")
 	}
 }

@@ -156,6 +156,9 @@ func (r *run) failed() bool { return r.ExitCode != 0 || r.reason == nodeShutdown
 // done reports whether an init container has completed its work.
 func (c *container) done() bool { return c.current.ended() && !c.current.failed() }
 
+// lostReason is the kubelet's reason for a container whose end was not observed.
+const lostReason = "ContainerStatusUnknown"
+
 // lostMessage is the kubelet's message for a container whose end was not observed.
 const lostMessage = "The container could not be located when the pod was terminated"
 

@@ -253,11 +253,23 @@ func conditions(pod *corev1.Pod, s *state, st *corev1.PodStatus, initialized boo
 	// A pod that was created for this node never went through a scheduler.
 	list = append(list, condition(corev1.PodScheduled, true, "", ""))
 	list = append(list, resizeConditions(pod, s)...)
+	if st.Phase == corev1.PodFailed && slices.ContainsFunc(slices.Concat(st.InitContainerStatuses, st.ContainerStatuses), interrupted) {
+		list = append(list, corev1.PodCondition{
+			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet,
+			Message: "A container ended because its node went down",
+		})
+	}
 	for i := range list {
 		list[i].ObservedGeneration = pod.Generation
 		list[i].LastTransitionTime = since(pod, s, list[i], now)
 	}
 	return list
+}
+
+// interrupted reports whether a container ended by a power cut or a shutdown, and not by its own fault.
+func interrupted(c corev1.ContainerStatus) bool {
+	t := c.State.Terminated
+	return t != nil && t.ExitCode != 0 && (t.Reason == lostReason || t.Reason == nodeShutdown)
 }
 
 // gates returns which of the pod's readiness gates are not met, and why.
@@ -284,12 +296,17 @@ func condition(t corev1.PodConditionType, ok bool, reason, message string) corev
 }
 
 // since returns a condition's lastTransitionTime: the time last reported, else the time in the API,
-// else now.
+// else now. A pod that has never been ready is unready since its start; see podstate.NeverReady.
 func since(pod *corev1.Pod, s *state, c corev1.PodCondition, now time.Time) metav1.Time {
+	first := true
 	for _, old := range slices.Concat(s.conditions, pod.Status.Conditions) {
 		if old.Type == c.Type && old.Status == c.Status {
 			return old.LastTransitionTime
 		}
+		first = first && old.Type != c.Type
+	}
+	if first && c.Type == corev1.PodReady && c.Status == corev1.ConditionFalse {
+		now = s.startedAt
 	}
 	return metav1.Time{Time: now.Truncate(time.Second)}
 }
