@@ -15,6 +15,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/kinds/batch"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile/owner"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
@@ -84,6 +85,9 @@ func (p *planner) event(kind, reason, message string) {
 // the status yet is added here, so no run is forgotten or repeated.
 func (p *planner) observe() {
 	s := &p.do.status
+	if t := s.LastSuccessfulTime; t != nil && wallclock.Ahead(t.Time, p.now) {
+		s.LastSuccessfulTime = nil
+	}
 	listed, exists := map[types.UID]bool{}, map[types.UID]bool{}
 	for _, r := range s.Active {
 		listed[r.UID] = true
@@ -91,7 +95,7 @@ func (p *planner) observe() {
 	for _, j := range p.jobs {
 		exists[j.UID] = true
 		at, own := runOf(p.cron, j)
-		if own && (s.LastScheduleTime == nil || at.After(s.LastScheduleTime.Time)) {
+		if own && !wallclock.Ahead(at, p.now) && (s.LastScheduleTime == nil || at.After(s.LastScheduleTime.Time)) {
 			s.LastScheduleTime = &metav1.Time{Time: at}
 		}
 		end := batch.Finished(j)
@@ -103,7 +107,8 @@ func (p *planner) observe() {
 		case listed[j.UID]:
 			p.event(corev1.EventTypeNormal, "SawCompletedJob", fmt.Sprintf("Saw completed job: %s, condition: %s", j.Name, end.Type))
 		}
-		if t := j.Status.CompletionTime; t != nil && (s.LastSuccessfulTime == nil || t.After(s.LastSuccessfulTime.Time)) {
+		if t := j.Status.CompletionTime; t != nil && !wallclock.Ahead(t.Time, p.now) &&
+			(s.LastSuccessfulTime == nil || t.After(s.LastSuccessfulTime.Time)) {
 			s.LastSuccessfulTime = t.DeepCopy()
 		}
 	}
@@ -119,6 +124,12 @@ func (p *planner) start(schedule cron.Schedule) {
 	spec, from := &p.cron.Spec, p.cron.CreationTimestamp.Time
 	if t := p.do.status.LastScheduleTime; t != nil {
 		from = t.Time
+	}
+	if wallclock.Ahead(from, p.now) {
+		p.event(corev1.EventTypeWarning, "ClockSetBack",
+			"The clock was set back from "+from.UTC().Format(time.RFC1123Z)+"; the schedule continues from the current time")
+		from = p.now.Truncate(time.Second)
+		p.do.status.LastScheduleTime = &metav1.Time{Time: from}
 	}
 	at, missed := latest(schedule, from, p.now)
 	if missed > 0 {
@@ -185,14 +196,17 @@ func (p *planner) oldest(result batchv1.JobConditionType, limit *int32) []*batch
 		}
 	}
 	slices.SortFunc(ended, func(a, b *batchv1.Job) int {
-		return cmp.Or(started(a).Compare(started(b)), strings.Compare(a.Name, b.Name))
+		return cmp.Or(p.started(a).Compare(p.started(b)), strings.Compare(a.Name, b.Name))
 	})
 	return ended[:max(0, len(ended)-int(*limit))]
 }
 
-func started(j *batchv1.Job) time.Time {
-	if j.Status.StartTime != nil {
-		return j.Status.StartTime.Time
+// started returns when a job started. A job from a clock that was ahead counts as the oldest, or it would displace
+// all later jobs from the history.
+func (p *planner) started(j *batchv1.Job) time.Time {
+	t := ptr.Deref(j.Status.StartTime, j.CreationTimestamp).Time
+	if wallclock.Ahead(t, p.now) {
+		return time.Time{}
 	}
-	return j.CreationTimestamp.Time
+	return t
 }

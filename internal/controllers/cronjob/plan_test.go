@@ -165,7 +165,7 @@ func TestTimeZone(t *testing.T) {
 			c.Status.LastScheduleTime = &metav1.Time{Time: now}
 		}
 	}
-	if s := strings.Join(got, " "); s != "2030-03-29T02:30:00+01:00 2030-03-30T02:30:00+01:00 2030-04-01T02:30:00+02:00" {
+	if s := strings.Join(got, " "); s != "2030-03-29T02:30:00+01:00 2030-03-30T02:30:00+01:00 2030-03-31T03:00:00+02:00" {
 		t.Error(s)
 	}
 	zone = "Mars/Base"
@@ -192,5 +192,62 @@ func TestLastSuccess(t *testing.T) {
 	s := plan(state{cron: c, jobs: jobs, now: epoch}).status
 	if !s.LastScheduleTime.Time.Equal(at("12:05:00")) || !s.LastSuccessfulTime.Time.Equal(at("12:04:01")) {
 		t.Errorf("%+v", s)
+	}
+}
+
+func TestDaylightSavingChanges(t *testing.T) {
+	const spring, autumn = "2030-03-31T00:45:00+01:00", "2030-10-27T00:45:00+02:00"
+	for _, tt := range []struct{ schedule, from, want string }{
+		{"30 2 * * *", spring, "03:00+02"},
+		{"0,30 2,3 * * *", spring, "03:00+02 03:30+02"},
+		{"30 * * * *", spring, "01:30+01 03:30+02 04:30+02"},
+		{"30 2 * * *", autumn, "02:30+02"},
+		{"0 1-3 * * *", autumn, "01:00+02 02:00+02 03:00+01"},
+		{"30 * * * *", autumn, "01:30+02 02:30+02 02:30+01 03:30+01"},
+		{"@hourly", autumn, "01:00+02 02:00+02 02:00+01 03:00+01"},
+	} {
+		c := cronOf(t, "schedule: '"+tt.schedule+"'")
+		c.Spec.TimeZone = new("Europe/Berlin")
+		from, err := time.Parse(time.RFC3339, tt.from)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.CreationTimestamp.Time = from
+		end := from.Add(4 * time.Hour)
+		if tt.from == spring {
+			end = from.Add(3 * time.Hour)
+		}
+		var got []string
+		for now := from; now.Before(end); now = now.Add(time.Minute) {
+			if do := plan(state{cron: c, now: now}); do.create != nil {
+				stamp := do.create.Annotations[batchv1.CronJobScheduledTimestampAnnotation]
+				got = append(got, stamp[11:16]+stamp[19:22])
+				c.Status.LastScheduleTime = &metav1.Time{Time: now}
+			}
+		}
+		if s := strings.Join(got, " "); s != tt.want {
+			t.Errorf("%s from %s: runs at %s, want %s", tt.schedule, tt.from, s, tt.want)
+		}
+	}
+}
+
+func TestRunsAfterTheClockWasAhead(t *testing.T) {
+	future := metav1.Time{Time: epoch.AddDate(1, 0, 0)}
+	for _, ran := range []bool{true, false} {
+		c := cronOf(t, "schedule: '* * * * *'")
+		var jobs []*batchv1.Job
+		if ran {
+			j := jobFor(c, future.Time)
+			j.Status.CompletionTime = &future
+			j.Status.Conditions = []batchv1.JobCondition{{Type: batchv1.JobComplete, Status: corev1.ConditionTrue}}
+			jobs, c.Status.LastScheduleTime, c.Status.LastSuccessfulTime = append(jobs, j), &future, &future
+		} else {
+			c.CreationTimestamp = future
+		}
+		c.Status = plan(state{cron: c, jobs: jobs, now: at("12:00:30")}).status
+		do := plan(state{cron: c, jobs: jobs, now: at("12:01:00")})
+		if got := say(do); got != "create 12:01; again in 1m0s" || do.status.LastSuccessfulTime != nil {
+			t.Errorf("ran=%v: %s; last success at %v", ran, got, do.status.LastSuccessfulTime)
+		}
 	}
 }

@@ -41,7 +41,7 @@ func (p *planner) schedule() (cron.Schedule, bool) {
 			fmt.Sprintf("invalid schedule: %s : time difference between two schedules is less than 1 second", spec.Schedule))
 		return nil, false
 	}
-	return s, true
+	return followDaylight(s, text), true
 }
 
 // latest returns the last scheduled time in (from, now] and the number of such

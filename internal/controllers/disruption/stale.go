@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -37,7 +38,8 @@ func Stale(w reconcile.Writer) reconcile.Controller {
 			} else if err != nil {
 				return 0, err
 			}
-			if left := time.Until(podstate.Condition(p, corev1.DisruptionTarget).LastTransitionTime.Add(evictedWithin)); left > 0 {
+			since := podstate.Condition(p, corev1.DisruptionTarget).LastTransitionTime.Time
+			if left := time.Until(since.Add(evictedWithin)); left > 0 && !wallclock.Ahead(since, time.Now()) {
 				return left, nil
 			}
 			p = p.DeepCopy()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 const (
@@ -74,7 +75,7 @@ func starting(pod *corev1.Pod, used *metricsv1beta1.PodMetrics, now time.Time) b
 	if ready == nil || began == nil {
 		return true
 	}
-	if began.Add(startup).After(now) {
+	if began.Add(startup).After(now) && !wallclock.Ahead(began.Time, now) {
 		return ready.Status == corev1.ConditionFalse || used.Timestamp.Time.Before(ready.LastTransitionTime.Add(used.Window.Duration))
 	}
 	return ready.Status == corev1.ConditionFalse && began.Add(firstReady).After(ready.LastTransitionTime.Time)

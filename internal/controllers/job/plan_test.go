@@ -272,3 +272,12 @@ func TestPlan(t *testing.T) {
 		})
 	}
 }
+
+func TestCompletesAfterTheClockWasSetBack(t *testing.T) {
+	j := jobOf(t, `{}`, `{startTime: "2031-01-01T00:00:00Z", succeeded: 1,
+  conditions: [{type: SuccessCriteriaMet, status: "True", reason: CompletionsReached}]}`)
+	s := plan(state{job: j, now: epoch}).status
+	if s.CompletionTime == nil || s.CompletionTime.Before(s.StartTime) {
+		t.Errorf("started at %v, completed at %v", s.StartTime, s.CompletionTime)
+	}
+}

@@ -111,6 +111,9 @@ func (p *planner) finish(result batchv1.JobCondition) {
 	}
 	s.Conditions = append(s.Conditions, *p.condition(batchv1.JobComplete, result.Reason, result.Message))
 	s.CompletionTime = p.timestamp()
+	if s.CompletionTime.Before(s.StartTime) { // the clock was set back; the API refuses an end before the start
+		s.CompletionTime = s.StartTime.DeepCopy()
+	}
 	if p.spec.Completions != nil && p.succeeded > int(*p.spec.Completions) {
 		p.event(corev1.EventTypeWarning, "TooManySucceededPods", "Too many succeeded pods running after completion count reached")
 	}
