@@ -12,7 +12,7 @@ func TestClaim(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)
 	pod := podYAML("db", "", busyboxImage, "command: [sleep, '100000']", "volumeMounts: [{name: data, mountPath: /data}]",
-		"spec.nodeSelector: {kubernetes.io/hostname: n1}",
+		"spec.nodeName: n1", // the scheduler never sees the pod
 		"spec.securityContext: {runAsUser: 1000}",
 		"spec.volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]")
 	apply(t, ns, "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data}\n"+

@@ -58,7 +58,8 @@ func (s *storage) apply(codec *api.Codec, e store.Event) (hint, error) {
 			return helpsVolumes, nil // frees room for other claims
 		}
 		return follow(s.volumes, codec, e, func(v, old *corev1.PersistentVolume) bool {
-			return v.Status.Phase != old.Status.Phase || !equality.Semantic.DeepEqual(v.Spec.NodeAffinity, old.Spec.NodeAffinity)
+			return v.Status.Phase != old.Status.Phase || v.Spec.Capacity.Storage().Cmp(*old.Spec.Capacity.Storage()) < 0 ||
+				!equality.Semantic.DeepEqual(v.Spec.NodeAffinity, old.Spec.NodeAffinity)
 		})
 	case classesResource:
 		if e.New == nil && key.Name == claims.LocalPathClass {

@@ -173,13 +173,9 @@ func (s *storage) localUsage() map[string]int64 {
 			has[v.Spec.ClaimRef.UID] = true
 		}
 	}
-	for key, c := range s.claims {
-		node := s.selected[key]
-		if node == "" {
-			node = c.Annotations[claims.SelectedNode]
-		}
-		if node != "" && !claims.Bound(c) && !has[c.UID] && s.isLocal(c) {
-			used[node] += c.Spec.Resources.Requests.Storage().Value()
+	for key, node := range s.selected { // not the claims' annotations, which users can write
+		if c := s.claims[key]; c != nil && !claims.Bound(c) && !has[c.UID] && s.isLocal(c) {
+			used[node] += claims.Bytes(c.Spec.Resources.Requests.Storage())
 		}
 	}
 	return used
@@ -217,8 +213,8 @@ func (s *storage) fit(n *needs, node *corev1.Node) (bind []match, provision []*c
 	if n.local != nil {
 		size := int64(0)
 		for _, c := range provision {
-			if c.Annotations[claims.SelectedNode] == "" && s.isLocal(c) {
-				size += c.Spec.Resources.Requests.Storage().Value()
+			if s.isLocal(c) && !s.counted(c, n, node.Name) {
+				size += claims.Bytes(c.Spec.Resources.Requests.Storage())
 			}
 		}
 		if room, ok := claims.LocalRoom(node, n.local[node.Name]); ok && size > 0 && size > room {
@@ -228,26 +224,23 @@ func (s *storage) fit(n *needs, node *corev1.Node) (bind []match, provision []*c
 	return bind, provision, ""
 }
 
+// counted reports whether the usage of a node includes the volume of an open claim.
+func (s *storage) counted(c *corev1.PersistentVolumeClaim, n *needs, node string) bool {
+	return s.selected[keyOf(c)] == node ||
+		slices.ContainsFunc(n.available, func(v *corev1.PersistentVolume) bool { return claims.Reserved(v, c) })
+}
+
 // provisionable returns why a claim's provisioner cannot create a volume for a node, or "".
 func (s *storage) provisionable(c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
 	class := s.classOf(c)
 	switch {
-	case class.Provisioner == claims.NoProvisioner, !inTopology(class.AllowedTopologies, node),
+	case class.Provisioner == claims.NoProvisioner, !claims.InTopology(class.AllowedTopologies, node),
 		class.Provisioner == claims.LocalDriver && claims.LocalRefusal(class, c) != "":
 		return reasonNoVolume
 	case !s.hasRoom(class, c, node):
 		return reasonNoSpace
 	}
 	return ""
-}
-
-func inTopology(terms []corev1.TopologySelectorTerm, node *corev1.Node) bool {
-	return len(terms) == 0 || slices.ContainsFunc(terms, func(t corev1.TopologySelectorTerm) bool {
-		return !slices.ContainsFunc(t.MatchLabelExpressions, func(e corev1.TopologySelectorLabelRequirement) bool {
-			value, ok := node.Labels[e.Key]
-			return !ok || !slices.Contains(e.Values, value)
-		})
-	})
 }
 
 // hasRoom reports whether the storage that is accessible from a node has room for a claim, as far as the driver

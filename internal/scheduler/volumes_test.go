@@ -126,6 +126,13 @@ func TestPromisedStorage(t *testing.T) {
 	v.selected[api.Key{Resource: claimsResource, Namespace: "default", Name: "small2"}] = "b"
 	v.claims[api.Key{Resource: claimsResource, Namespace: "default", Name: "huge"}].Annotations =
 		map[string]string{"volume.kubernetes.io/selected-node": "b"}
+	if d := Decide(v, pod(t, "new", wants)); d.Node != "b" {
+		t.Errorf("beside a claim whose node a user has selected: %+v", d)
+	}
+	if d := Decide(v, pod(t, "new", strings.Replace(wants, "big", "huge", 1))); d.Node != "" {
+		t.Errorf("with a claim that is too large for the node that a user has selected: %+v", d)
+	}
+	v.selected[api.Key{Resource: claimsResource, Namespace: "default", Name: "huge"}] = "b"
 	if d := Decide(v, pod(t, "new", wants)); d.Node != "" || !strings.Contains(d.Message, "2 node(s) did not have enough free storage") {
 		t.Errorf("beside a huge volume: %+v", d)
 	}

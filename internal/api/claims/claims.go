@@ -113,3 +113,13 @@ func accessible(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) boo
 		return !slices.Contains(v.Spec.AccessModes, m)
 	})
 }
+
+// InTopology reports whether the allowedTopologies of a class include a node.
+func InTopology(terms []corev1.TopologySelectorTerm, node *corev1.Node) bool {
+	return len(terms) == 0 || slices.ContainsFunc(terms, func(t corev1.TopologySelectorTerm) bool {
+		return !slices.ContainsFunc(t.MatchLabelExpressions, func(e corev1.TopologySelectorLabelRequirement) bool {
+			value, ok := node.Labels[e.Key]
+			return !ok || !slices.Contains(e.Values, value)
+		})
+	})
+}

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 )
@@ -70,6 +71,15 @@ func LocalUsage(volumes iter.Seq[*corev1.PersistentVolume]) map[string]int64 {
 		}
 	}
 	return used
+}
+
+// Bytes returns a size in bytes, but at most 4Pi, so that sums of the sizes that users request do not overflow.
+func Bytes(size *resource.Quantity) int64 {
+	const most = 1 << 52
+	if size.AsApproximateFloat64() > most {
+		return most
+	}
+	return size.Value()
 }
 
 // LocalRoom returns the bytes that a node has left for local volumes if used bytes are taken. It returns false if

@@ -25,7 +25,18 @@ func (c *controller) doClaim(
 	var err error
 	switch {
 	case p.bind != nil:
-		return 0, c.bind(ctx, p.bind, claim)
+		if err := c.bind(ctx, s, p.bind, claim); err != nil || !waitsForRoom(p.bind, claim) {
+			return 0, err
+		}
+		return retry, nil
+	case p.node != "":
+		if c.selected.recent(claim.UID) {
+			return retry, nil
+		}
+		if _, err = c.annotate(ctx, claim, func(a map[string]string) { a[claims.SelectedNode] = p.node }); err == nil {
+			c.selected.add(claim.UID)
+		}
+		return 0, err
 	case p.create != nil:
 		return 0, c.create(ctx, s, claim, p.create)
 	case p.class != "":
@@ -48,6 +59,8 @@ func (c *controller) doClaim(
 	requeueAfter := remind
 	if p.event == nil || p.phase == corev1.ClaimLost {
 		requeueAfter = 0
+	} else if p.retry {
+		requeueAfter = retry
 	}
 	next := claim.DeepCopy()
 	next.Status.Phase, next.Status.AccessModes, next.Status.Capacity = p.phase, nil, nil
@@ -56,7 +69,7 @@ func (c *controller) doClaim(
 
 // bind binds a claim and a volume. It writes the volume first, so that no other claim can take it, and resumes an
 // interrupted attempt.
-func (c *controller) bind(ctx context.Context, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
+func (c *controller) bind(ctx context.Context, s *store.Snapshot, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) error {
 	if next := claims.Claimed(v, claim); next != v {
 		obj, err := c.write.Update(ctx, next)
 		if err != nil {
@@ -85,7 +98,7 @@ func (c *controller) bind(ctx context.Context, v *corev1.PersistentVolume, claim
 	if claim.Status.Phase != corev1.ClaimBound { // once bound, the capacity is the size of the file system
 		next.Status.Capacity = v.Spec.Capacity
 		next.Status.CurrentVolumeAttributesClassName = v.Spec.VolumeAttributesClassName
-	} else if err := c.grow(ctx, v, claim, &next.Status); err != nil {
+	} else if err := c.grow(ctx, s, v, claim, &next.Status); err != nil {
 		return err
 	}
 	return c.claimStatus(ctx, claim, next)
@@ -125,14 +138,19 @@ func (c *controller) create(
 	if err != nil {
 		return err
 	}
-	if node == nil { // the scheduler selects another node
+	volumes, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
+	if err != nil {
+		return err
+	}
+	// Users can write the annotation too. Without it, the scheduler selects another node.
+	if node == nil || len(consumers(s, claim)) == 0 || localRefusal(claim, class, volumes, node) != "" {
 		_, err := c.annotate(ctx, claim, func(a map[string]string) { delete(a, claims.SelectedNode) })
 		return err
 	}
-	obj, err := c.write.Create(ctx, claims.LocalVolume("pvc-"+string(claim.UID), claim, class, node.Labels[corev1.LabelHostname]))
+	obj, err := c.write.Create(ctx, claims.LocalVolume("pvc-"+string(claim.UID), claim, class, node.Name))
 	if err != nil {
 		return fmt.Errorf("create the volume of claim %s/%s: %w", claim.Namespace, claim.Name, err)
 	}
 	c.events.Event(claim, corev1.EventTypeNormal, "ProvisioningSucceeded", "Successfully provisioned volume "+obj.GetName())
-	return c.bind(ctx, obj.(*corev1.PersistentVolume), claim)
+	return c.bind(ctx, s, obj.(*corev1.PersistentVolume), claim)
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// claimPlan is the next step for a claim: one of bind, create, ask and class, or only a phase.
+// claimPlan is the next step for a claim: one of bind, create, ask, class and node, or only a phase.
 type claimPlan struct {
 	// bind is the volume to bind the claim to.
 	bind *corev1.PersistentVolume
@@ -26,6 +26,10 @@ type claimPlan struct {
 	ask string
 	// class is the default class, which the claim gets now.
 	class string
+	// node is the node of the claim's pod, which the claim gets as its selected node.
+	node string
+	// retry means that the claim waits for a change that does not trigger the controller.
+	retry bool
 
 	phase corev1.PersistentVolumeClaimPhase
 	event *event
@@ -126,12 +130,16 @@ func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan,
 		claims.Best(c, volumes, func(*corev1.PersistentVolume) bool { return true }) == nil:
 		return pending(warning(provisioningFailed, "%s", claims.LocalRefusal(class, c))), nil
 	case wait && c.Annotations[claims.SelectedNode] == "":
+		pods := consumers(s, c)
+		if i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return p.Spec.NodeName != "" }); i >= 0 {
+			return planOnNode(s, c, class, volumes, pods[i].Spec.NodeName)
+		}
 		if class.Provisioner == claims.LocalDriver {
 			if e, err := noRoom(s, c, volumes); e != nil || err != nil {
 				return pending(e), err
 			}
 		}
-		return pending(firstConsumer(s, c)), nil
+		return pending(firstConsumer(pods)), nil
 	}
 	return planProvision(class), nil
 }
@@ -160,7 +168,7 @@ func noRoom(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*corev
 	most, on := int64(-1), ""
 	for _, n := range nodes {
 		room, ok := claims.LocalRoom(n, used[n.Name])
-		if !ok || room >= want.Value() {
+		if !ok || room >= claims.Bytes(want) {
 			return nil, nil
 		}
 		if room > most {
@@ -175,16 +183,10 @@ func noRoom(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*corev
 }
 
 // firstConsumer returns the Event that explains what a WaitForFirstConsumer claim is waiting for.
-func firstConsumer(s *store.Snapshot, c *corev1.PersistentVolumeClaim) *event {
+func firstConsumer(waiting []*corev1.Pod) *event {
 	var pods []string
-	for r := range s.ByField("pods", "spec.nodeName", "") {
-		if r.Namespace != c.Namespace {
-			continue
-		}
-		p, err := store.Decode[*corev1.Pod](s, r)
-		if err == nil && slices.ContainsFunc(claims.OfPod(p), func(u claims.Use) bool { return u.Claim == c.Name }) {
-			pods = append(pods, p.Name)
-		}
+	for _, p := range waiting {
+		pods = append(pods, p.Name)
 	}
 	switch len(pods) {
 	case 0:

@@ -6,16 +6,20 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/store"
 )
 
 // grow gives a volume of the built-in driver the size that its claim requests. The node then grows the file system
-// and writes the new size to the claim's status; a condition in status requests this step. If the request was
-// lowered again, because the node has no room, the volume keeps its size.
+// and writes the new size to the claim's status; a condition in status requests this step. While the node has no
+// room for the request, the volume keeps its size, which the scheduler counts.
 func (c *controller) grow(
-	ctx context.Context, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, status *corev1.PersistentVolumeClaimStatus,
+	ctx context.Context, s *store.Snapshot, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim,
+	status *corev1.PersistentVolumeClaimStatus,
 ) error {
 	size, has := *claim.Spec.Resources.Requests.Storage(), claim.Status.Capacity.Storage()
 	grows := size.Cmp(*has) > 0
@@ -26,6 +30,12 @@ func (c *controller) grow(
 		if grows && size.Cmp(*v.Spec.Capacity.Storage()) > 0 && len(claim.Status.Conditions) == 0 {
 			c.events.Event(claim, corev1.EventTypeNormal, "ExternalExpanding", "waiting for an external controller to expand this PVC")
 		}
+		return nil
+	}
+	if why, err := noRoomToGrow(s, v, &size); err != nil {
+		return err
+	} else if why != "" {
+		c.events.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed", why+": lower spec.resources.requests.storage, or free space")
 		return nil
 	}
 	if v.Spec.Capacity.Storage().Cmp(size) != 0 {
@@ -47,4 +57,23 @@ func (c *controller) grow(
 		status.Conditions = slices.DeleteFunc(status.Conditions, is)
 	}
 	return nil
+}
+
+// noRoomToGrow returns why a local volume cannot get a size, or "".
+func noRoomToGrow(s *store.Snapshot, v *corev1.PersistentVolume, size *resource.Quantity) (string, error) {
+	more := claims.Bytes(size) - claims.Bytes(v.Spec.Capacity.Storage())
+	if more <= 0 {
+		return "", nil
+	}
+	node, err := find[corev1.Node](s, api.Key{Resource: "nodes", Name: claims.LocalNode(v)})
+	if err != nil || node == nil {
+		return fmt.Sprintf("node %s does not exist, so it has no room", claims.LocalNode(v)), err
+	}
+	volumes, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
+	return lacksRoom(node, volumes, more), err
+}
+
+// waitsForRoom reports whether a claim requests more than its local volume has.
+func waitsForRoom(v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) bool {
+	return claims.LocalNode(v) != "" && claim.Spec.Resources.Requests.Storage().Cmp(*v.Spec.Capacity.Storage()) > 0
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
@@ -34,13 +35,14 @@ const (
 const remind = 10 * time.Minute
 
 type controller struct {
-	write  reconcile.Writer
-	events reconcile.Recorder
+	write    reconcile.Writer
+	events   reconcile.Recorder
+	selected selections
 }
 
 // New returns the controller.
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
-	c := &controller{w, events}
+	c := &controller{write: w, events: events, selected: selections{last: map[types.UID]time.Time{}}}
 	return reconcile.Controller{
 		Name: Identity.Name, Reconcile: c.reconcile, Workers: 4,
 		Inputs: []reconcile.Input{
@@ -148,13 +150,13 @@ func nodeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	return append(keys, volumesWhere(s, func(v *corev1.PersistentVolume) bool { return v.DeletionTimestamp != nil })...)
 }
 
-// podChanged returns the claims of a pod that is deleted, or that the scheduler could not place.
+// podChanged returns the claims of a pod that is deleted, that is created with spec.nodeName, or that the scheduler could not place.
 func podChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	r := e.New
 	switch {
 	case r == nil:
 		r = e.Old
-	case r.Index.Deleting, e.Old != nil && r.Index.Fields["spec.nodeName"] == "":
+	case r.Index.Deleting, (e.Old == nil) != (r.Index.Fields["spec.nodeName"] == ""):
 	default:
 		return nil
 	}

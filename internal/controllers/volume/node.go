@@ -1,0 +1,113 @@
+package volume
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// retry is the interval at which a claim that waits for a node, or for space on a node, is checked.
+const retry = 30 * time.Second
+
+// consumers returns the pods that need a claim.
+func consumers(s *store.Snapshot, c *corev1.PersistentVolumeClaim) []*corev1.Pod {
+	var pods []*corev1.Pod
+	for r := range s.Scan("pods", c.Namespace, api.Key{}) {
+		p, err := store.Decode[*corev1.Pod](s, r)
+		if err == nil && !podstate.Done(p) && p.DeletionTimestamp == nil && slices.ContainsFunc(claims.OfPod(p), func(u claims.Use) bool {
+			return u.Claim == c.Name && (!u.Ephemeral || claims.CheckOwner(c, p) == nil)
+		}) {
+			pods = append(pods, p)
+		}
+	}
+	return pods
+}
+
+// planOnNode plans for a claim whose pod has spec.nodeName, so that the scheduler never sees it.
+func planOnNode(
+	s *store.Snapshot, c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, volumes []*corev1.PersistentVolume, name string,
+) (*claimPlan, error) {
+	node, err := find[corev1.Node](s, api.Key{Resource: "nodes", Name: name})
+	if err != nil {
+		return nil, err
+	}
+	refuse := func(why string) (*claimPlan, error) {
+		p := pending(warning(provisioningFailed, "%s", why))
+		p.retry = true
+		return p, nil
+	}
+	if node == nil {
+		return refuse(fmt.Sprintf("node %s, which the claim's pod names in spec.nodeName, does not exist", name))
+	}
+	if v := claims.Best(c, volumes, func(v *corev1.PersistentVolume) bool {
+		rules := placement.RulesOfVolume(v)
+		return rules.Allow(node)
+	}); v != nil {
+		return &claimPlan{bind: v}, nil
+	}
+	if class.Provisioner == claims.NoProvisioner || !claims.InTopology(class.AllowedTopologies, node) {
+		return refuse(fmt.Sprintf("class %q has no volume for node %s, which the claim's pod names in spec.nodeName", class.Name, name))
+	}
+	if why := localRefusal(c, class, volumes, node); why != "" {
+		return refuse(why)
+	}
+	return &claimPlan{node: name}, nil
+}
+
+// localRefusal returns why the built-in driver cannot create a claim's volume on a node, or "". It returns "" for other drivers.
+func localRefusal(c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, all []*corev1.PersistentVolume, n *corev1.Node) string {
+	if class.Provisioner != claims.LocalDriver {
+		return ""
+	}
+	if why := claims.LocalRefusal(class, c); why != "" {
+		return why
+	}
+	if !claims.InTopology(class.AllowedTopologies, n) {
+		return fmt.Sprintf("node %s is not in the allowedTopologies of class %q", n.Name, class.Name)
+	}
+	return lacksRoom(n, all, claims.Bytes(c.Spec.Resources.Requests.Storage()))
+}
+
+// lacksRoom returns why a node cannot give more bytes to its volumes, or "".
+func lacksRoom(n *corev1.Node, volumes []*corev1.PersistentVolume, more int64) string {
+	room, ok := claims.LocalRoom(n, claims.LocalUsage(slices.Values(volumes))[n.Name])
+	if !ok || more <= room {
+		return ""
+	}
+	return fmt.Sprintf("node %s has only %s of free space for volumes, and %s are needed", n.Name,
+		resource.NewQuantity(max(room, 0), resource.BinarySI), resource.NewQuantity(more, resource.BinarySI))
+}
+
+// selections paces the selection of nodes: a provisioner that fails removes the selection at once.
+type selections struct {
+	mu   sync.Mutex
+	last map[types.UID]time.Time
+}
+
+// recent reports whether a node was selected for a claim within the last retry interval.
+func (s *selections) recent(claim types.UID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.last, func(_ types.UID, at time.Time) bool { return time.Since(at) >= retry })
+	_, ok := s.last[claim]
+	return ok
+}
+
+func (s *selections) add(claim types.UID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last[claim] = time.Now()
+}

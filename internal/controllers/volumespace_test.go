@@ -1,0 +1,109 @@
+package controllers_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+)
+
+// withRoom adds the node n1 with 10Gi for volumes.
+func (c *cluster) withRoom() {
+	c.t.Helper()
+	c.node("n1")
+	change(c, "nodes", "", "n1", func(n *corev1.Node) { n.Annotations = map[string]string{claims.LocalCapacity: fmt.Sprint(10 << 30)} })
+}
+
+func TestRefusedGrowthTakesNoSpace(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.withRoom()
+		name := "pvc-" + string(c.claim("typo", "").UID)
+		c.user("typo", "typo")
+		c.phase("pods", "typo", "Running")
+		for _, step := range []struct{ request, want string }{{"900Ti", "1Gi"}, {"1e30", "1Gi"}, {"2Gi", "2Gi"}, {"11Gi", "2Gi"}} {
+			change(c, pvcs, "default", "typo", func(claim *corev1.PersistentVolumeClaim) {
+				claim.Spec.Resources.Requests[corev1.ResourceStorage] = qty(step.request)
+			})
+			pass(time.Second)
+			if got := must(get[*corev1.PersistentVolume](c, pvs, "", name)).Spec.Capacity.Storage().String(); got != step.want {
+				t.Fatalf("after a request for %s, the volume has %s, want %s", step.request, got, step.want)
+			}
+		}
+		c.event("typo", "VolumeResizeFailed", "node n1 has only 9Gi of free space")
+		c.claim("next", "")
+		c.user("next", "next")
+		c.phase("pods", "next", "Running")
+		change(c, "nodes", "", "n1", func(n *corev1.Node) { n.Annotations[claims.LocalCapacity] = fmt.Sprint(20 << 30) })
+		pass(31 * time.Second)
+		if got := must(get[*corev1.PersistentVolume](c, pvs, "", name)).Spec.Capacity.Storage().String(); got != "11Gi" {
+			t.Errorf("with more space on the node, the volume has %s", got)
+		}
+	})
+}
+
+func TestHandWrittenSelectedNodeTakesNoSpace(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.withRoom()
+		for name, size := range map[string]string{"huge": "1Pi", "all": "10Gi", "used": "1Pi", "overflow": "1e30"} {
+			c.make(&corev1.PersistentVolumeClaim{}, fmt.Sprintf(`{metadata: {name: %s, namespace: default, annotations: {%s: n1}},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: %q}}}}`, name, claims.SelectedNode, size))
+		}
+		c.user("used", "used")
+		c.user("overflow", "overflow")
+		pass(time.Second)
+		if all := list[*corev1.PersistentVolume](c, pvs, ""); len(all) > 0 {
+			t.Fatalf("%d volumes were created", len(all))
+		}
+		c.claim("next", "")
+		c.user("next", "next")
+		c.phase("pods", "next", "Running")
+	})
+}
+
+func TestClaimOfPodWithNodeName(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.withRoom()
+		c.node("n2")
+		for name, provisioner := range map[string]string{"fixed": claims.NoProvisioner, "nas": "nas.example.com"} {
+			c.make(&storagev1.StorageClass{},
+				fmt.Sprintf(`{metadata: {name: %s}, provisioner: %s, volumeBindingMode: WaitForFirstConsumer}`, name, provisioner))
+		}
+		for _, node := range []string{"n1", "n2"} {
+			c.make(&corev1.PersistentVolume{}, fmt.Sprintf(`{metadata: {name: disk-%s}, spec: {storageClassName: fixed, local: {path: /d},
+capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions:
+[{key: kubernetes.io/hostname, operator: In, values: [%[1]s]}]}]}}}}`, node))
+		}
+		for _, class := range []string{"local", "fixed", "nas"} {
+			c.claim(class, "storageClassName: "+class)
+			pass(time.Second)
+			c.make(&corev1.Pod{}, fmt.Sprintf(`{metadata: {name: %s, namespace: default}, spec: {nodeName: n2,
+containers: [{name: c, image: i}], volumes: [{name: data, persistentVolumeClaim: {claimName: %[1]s}}]}}`, class))
+		}
+		pass(time.Second)
+		claim := func(name string) *corev1.PersistentVolumeClaim {
+			return must(get[*corev1.PersistentVolumeClaim](c, pvcs, "default", name))
+		}
+		if v, err := get[*corev1.PersistentVolume](c, pvs, "", claim("local").Spec.VolumeName); err != nil || claims.Home(v) != "n2" {
+			t.Fatalf("the local volume is %+v, %v", v, err)
+		}
+		if got := claim("fixed").Spec.VolumeName; got != "disk-n2" {
+			t.Errorf("the claim for an existing volume has %q", got)
+		}
+		selected := func(when, want string) {
+			t.Helper()
+			if got := claim("nas").Annotations[claims.SelectedNode]; got != want {
+				t.Errorf("%s, the driver is asked for node %q, want %q", when, got, want)
+			}
+		}
+		selected("at first", "n2")
+		change(c, pvcs, "default", "nas", func(c *corev1.PersistentVolumeClaim) { delete(c.Annotations, claims.SelectedNode) })
+		pass(time.Second)
+		selected("after its failure", "")
+		pass(31 * time.Second)
+		selected("later", "n2")
+	})
+}
