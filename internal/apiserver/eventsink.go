@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -34,12 +35,12 @@ func (d *Direct) PutEvents(ctx context.Context, events []*corev1.Event) error {
 	var batch []*api.Record
 	size := 0
 	commit := func() error {
-		failed, err := s.putEvents(ctx, batch)
+		failed, err := s.putEvents(ctx, nodeOf(d.user), batch)
 		refused, batch, size = append(refused, failed...), nil, 0
 		return err
 	}
 	for _, e := range newest(events) {
-		r, err := s.eventRecord(k, e)
+		r, err := s.eventRecord(k, nodeOf(d.user), e)
 		if err != nil {
 			refused = append(refused, err)
 			continue
@@ -76,7 +77,8 @@ func newest(events []*corev1.Event) []*corev1.Event {
 	return out
 }
 
-func (s *Server) eventRecord(k *api.Kind, e *corev1.Event) (*api.Record, error) {
+// eventRecord checks and encodes an Event. node is its sender, or "" if that is not a node.
+func (s *Server) eventRecord(k *api.Kind, node string, e *corev1.Event) (*api.Record, error) {
 	if e.UID == "" {
 		s.freshMeta(k, e)
 		generateName(e)
@@ -84,6 +86,12 @@ func (s *Server) eventRecord(k *api.Kind, e *corev1.Event) (*api.Record, error) 
 	e.ResourceVersion = ""
 	if k.Default != nil {
 		k.Default(e)
+	}
+	if node != "" {
+		e.Source.Host, e.ManagedFields = node, nil
+		if err := admission.RestrictNode(&admission.Request{Node: node, Kind: k, Operation: admission.Create, Object: e}); err != nil {
+			return nil, err
+		}
 	}
 	if errs := validate(k, e, nil, ""); len(errs) > 0 {
 		return nil, apierr.Invalid("Event", e.Name, errs)
@@ -93,7 +101,7 @@ func (s *Server) eventRecord(k *api.Kind, e *corev1.Event) (*api.Record, error) 
 
 // putEvents commits a batch and returns an error for each event that was
 // refused.
-func (s *Server) putEvents(ctx context.Context, batch []*api.Record) (refused []error, err error) {
+func (s *Server) putEvents(ctx context.Context, node string, batch []*api.Record) (refused []error, err error) {
 	if len(batch) == 0 {
 		return nil, nil
 	}
@@ -104,7 +112,7 @@ func (s *Server) putEvents(ctx context.Context, batch []*api.Record) (refused []
 		tries++
 		places := map[string]bool{}
 		for _, r := range batch {
-			change, err := putEvent(snap, r)
+			change, err := putEvent(snap, node, r)
 			switch {
 			case err != nil:
 				refused = append(refused, err)
@@ -127,7 +135,7 @@ func (s *Server) putEvents(ctx context.Context, batch []*api.Record) (refused []
 
 // putEvent returns the change that writes an event, or nil if the event is
 // already stored. It fails if the namespace does not accept new objects.
-func putEvent(snap *store.Snapshot, r *api.Record) (*store.Change, error) {
+func putEvent(snap *store.Snapshot, node string, r *api.Record) (*store.Change, error) {
 	ns, err := store.Get[*corev1.Namespace](snap, api.Key{Resource: "namespaces", Name: r.Namespace})
 	if err != nil {
 		return nil, err
@@ -139,10 +147,16 @@ func putEvent(snap *store.Snapshot, r *api.Record) (*store.Change, error) {
 	switch {
 	case !ok:
 		return &store.Change{Op: store.Put, If: store.Cond{Absent: true}, Key: r.Key, Record: r}, nil
-	case was.UID != r.UID:
+	case was.UID != r.UID, node != "" && !sentBy(snap, was, node):
 		return nil, apierr.AlreadyExists("events", r.Name)
 	case bytes.Equal(was.Full(), r.Full()):
 		return nil, nil
 	}
 	return &store.Change{Op: store.Put, If: store.Cond{UID: r.UID}, Key: r.Key, Record: r}, nil
+}
+
+// sentBy reports whether a node is the source of a stored Event.
+func sentBy(snap *store.Snapshot, r *api.Record, node string) bool {
+	e, err := store.Decode[*corev1.Event](snap, r)
+	return err == nil && e.Source.Host == node
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -88,7 +89,8 @@ func (d *Direct) registered(ctx context.Context, want *corev1.Node) (api.Object,
 // ReportNode stores the status and the annotations that a node reports. It keeps
 // the conditions, extended resources and annotations that the report does not
 // mention; an annotation with an empty value is removed. Unchanged conditions keep
-// their times, so an idle node causes no writes.
+// their times, so an idle node causes no writes. Fields that a node may not write
+// are ignored, so that a newer noded can still report.
 func (d *Direct) ReportNode(ctx context.Context, report *corev1.Node) error {
 	t := api.Target{Version: "v1", Resource: "nodes", Name: report.Name, Subresource: "status"}
 	k, err := d.s.authorizedKind(d.user, t, "update")
@@ -97,13 +99,12 @@ func (d *Direct) ReportNode(ctx context.Context, report *corev1.Node) error {
 	}
 	_, err = d.s.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
 		node := old.DeepCopyObject().(*corev1.Node)
+		was := *node
+		node.Annotations = maps.Clone(was.Annotations)
 		next := report.Status.DeepCopy()
 		next.Conditions = mergeNodeConditions(node.Status.Conditions, next.Conditions)
 		next.Capacity = keepExtended(next.Capacity, node.Status.Capacity)
 		next.Allocatable = keepExtended(next.Allocatable, node.Status.Allocatable)
-		if next.Phase == "" {
-			next.Phase = node.Status.Phase
-		}
 		if !equality.Semantic.DeepEqual(&node.Status, next) {
 			node.Status = *next
 		}
@@ -114,6 +115,7 @@ func (d *Direct) ReportNode(ctx context.Context, report *corev1.Node) error {
 				metav1.SetMetaDataAnnotation(&node.ObjectMeta, k, v)
 			}
 		}
+		admission.RestoreOthers("nodes/status", node, &was)
 		return node, nil, nil
 	}})
 	return err
@@ -190,13 +192,10 @@ func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, sta
 		if podstate.Done(pod) && status.Phase != pod.Status.Phase {
 			return nil, nil, apierr.Conflict("pods", name, fmt.Errorf("phase %s is final", pod.Status.Phase))
 		}
-		was := pod.Status
+		was := *pod
 		pod.Status = *status.DeepCopy()
-		pod.Status.Conditions = mergePodConditions(was.Conditions, status.Conditions)
-		pod.Status.NominatedNodeName = was.NominatedNodeName
-		pod.Status.QOSClass = was.QOSClass
-		pod.Status.Resize = was.Resize //nolint:staticcheck // keep the value that another client wrote
-		pod.Status.ResourceClaimStatuses = was.ResourceClaimStatuses
+		pod.Status.Conditions = mergePodConditions(was.Status.Conditions, status.Conditions)
+		admission.RestoreOthers("pods/status", pod, &was)
 		return pod, nil, nil
 	}})
 	return err

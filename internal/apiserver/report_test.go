@@ -263,9 +263,10 @@ func TestReportNode(t *testing.T) {
 				t.Errorf("step %d: %+v", i, got)
 			}
 		}
-		for _, s := range []struct{ value, want string }{{"1", "map[measured:1 user:kept]"}, {"", "map[user:kept]"}} {
+		for _, s := range []struct{ value, want string }{{"1", "map[user:kept wherry.dev/ports-in-use:1]"}, {"", "map[user:kept]"}} {
 			report := named("n1")
-			report.Annotations["measured"] = s.value
+			report.Annotations["wherry.dev/ports-in-use"] = s.value
+			report.Annotations["user"], report.Annotations["unknown"] = s.value, s.value
 			if err := n1.ReportNode(ctx, report); err != nil {
 				t.Fatal(err)
 			}

@@ -138,9 +138,10 @@ func (s *Server) podMetrics(ctx context.Context, choose func(snap *store.Snapsho
 		}
 	})
 	var out []api.Object
-	for _, u := range s.usage(ctx, nodes) {
+	for node, u := range s.usage(ctx, nodes) {
 		for _, p := range u.GetPods() {
-			if r := pods[p.GetUid()]; r != nil && len(p.GetContainers()) > 0 {
+			if r := pods[p.GetUid()]; r != nil && r.Index.Fields["spec.nodeName"] == node && len(p.GetContainers()) > 0 {
+				delete(pods, r.UID) // a pod counts once
 				out = append(out, metricsOf(r, p))
 			}
 		}

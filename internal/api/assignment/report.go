@@ -11,3 +11,6 @@ const MACAddresses = "wherry.dev/mac-addresses"
 // RulesOmitted is the annotation of a NetworkPolicy that is too large for an assignment. The node gets the policy without
 // rules, so that it allows nothing. The value says why.
 const RulesOmitted = "wherry.dev/rules-omitted"
+
+// CSINodeIDs is the Node annotation that maps each CSI driver to its ID for the node.
+const CSINodeIDs = "csi.volume.kubernetes.io/nodeid"

@@ -75,6 +75,8 @@ type Plugin struct {
 	Call func(ctx context.Context, r *Request) error
 	// Wanted reports whether Call is needed for a request. It must be fast. nil means always.
 	Wanted func(r *Request) bool
+	// Once means that the plug-in judges what the client sent, so Repeat skips it.
+	Once bool
 }
 
 // Chain runs plug-ins in order and stops at the first error.
@@ -85,7 +87,7 @@ func BuiltIn() Chain {
 	return Chain{
 		{Name: "NamespaceLifecycle", Admit: Only(namespaceLifecycle)},
 		{Name: "DefaultResources", Admit: Only(defaultResources)},
-		{Name: "NodeRestriction", Admit: Only(nodeRestriction)},
+		{Name: "NodeRestriction", Admit: Only(RestrictNode), Once: true},
 		{Name: "DefaultTolerationSeconds", Admit: Only(defaultTolerations)},
 		{Name: "ServiceAccount", Admit: Only(serviceAccount)},
 		{Name: "Priority", Admit: Only(priority)},
@@ -133,6 +135,9 @@ func (c Chain) Admit(ctx context.Context, r *Request) ([]store.Change, error) {
 // return changes to commit.
 func (c Chain) Repeat(r *Request) error {
 	for _, p := range c {
+		if p.Once {
+			continue
+		}
 		if _, err := p.Admit(r); err != nil {
 			return err
 		}

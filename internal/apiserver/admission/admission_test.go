@@ -181,28 +181,28 @@ func TestPlugins(t *testing.T) {
 			object: `metadata: {name: n1, labels: {x.k8s.io/a: b, c: d}}`, old: `metadata: {name: n1, labels: {x.k8s.io/a: b}}`},
 		{name: "a node drops a taint", resource: "nodes", op: admission.Update, node: "n1", object: `metadata: {name: n1}`,
 			old:  `{metadata: {name: n1}, spec: {taints: [{key: a, effect: NoSchedule}]}}`,
-			kind: apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to modify taints`},
+			kind: apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to modify spec`},
 		{name: "a node hangs itself on another object", resource: "nodes", op: admission.Update, node: "n1",
 			object: `metadata: {name: n1, ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: gone, uid: "1"}]}`,
 			old:    `metadata: {name: n1}`,
-			kind:   apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to modify ownerReferences`},
+			kind:   apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to modify metadata.ownerReferences`},
 		{name: "a node's status hangs it on another object", resource: "nodes", op: admission.Update, sub: "status", node: "n1",
 			object: `metadata: {name: n1, ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: gone, uid: "1"}]}`,
 			old:    `metadata: {name: n1}`,
-			kind:   apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to modify ownerReferences`},
+			kind:   apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to modify metadata.ownerReferences`},
 		{name: "a node registers with an owner", resource: "nodes", op: admission.Create, node: "n1",
 			object: `metadata: {name: n1, ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: gone, uid: "1"}]}`,
-			kind:   apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to modify ownerReferences`},
+			kind:   apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to modify metadata.ownerReferences`},
 		{name: "a node lets go of its owner", resource: "nodes", op: admission.Update, node: "n1", object: `metadata: {name: n1}`,
 			old:  `metadata: {name: n1, ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: x, uid: "1"}]}`,
-			kind: apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to modify ownerReferences`},
+			kind: apierr.ErrForbidden, text: `nodes "n1" is forbidden: node "n1" is not allowed to modify metadata.ownerReferences`},
 		{name: "a node with an owner writes its status", resource: "nodes", op: admission.Update, sub: "status", node: "n1",
 			object: `metadata: {name: n1, ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: x, uid: "1"}]}`,
 			old:    `metadata: {name: n1, ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: x, uid: "1"}]}`},
 		{name: "a node's report changes a pod's labels", resource: "pods", op: admission.Update, sub: "status", node: "n1",
 			object: `metadata: {name: p, namespace: demo, labels: {app: db}}`,
 			old:    `metadata: {name: p, namespace: demo, labels: {app: web}}`,
-			kind:   apierr.ErrForbidden, text: `pods "p" is forbidden: node "n1" cannot update labels through pod status`},
+			kind:   apierr.ErrForbidden, text: `pods "p" is forbidden: node "n1" is not allowed to modify metadata.labels`},
 		{name: "another gives a node an owner", resource: "nodes", op: admission.Update,
 			object: `metadata: {name: n1, ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: x, uid: "1"}]}`,
 			old:    `metadata: {name: n1}`},
@@ -238,10 +238,10 @@ func TestPlugins(t *testing.T) {
 			if old := read(t, k, tt.old); old != nil && !reflect.DeepEqual(r.Old, old) {
 				t.Errorf("the old object was changed: %+v", r.Old)
 			}
-			// Admission must be idempotent, because each retry of a write repeats it.
+			// Admission must be idempotent, because it is repeated after a mutating webhook.
 			if r.Object != nil {
 				before := r.Object.DeepCopyObject()
-				if _, err := admission.BuiltIn().Admit(t.Context(), r); err != nil || !reflect.DeepEqual(before, r.Object) {
+				if err := admission.BuiltIn().Repeat(r); err != nil || !reflect.DeepEqual(before, r.Object) {
 					t.Errorf("admission is not idempotent: the second call returned %+v, %v", r.Object, err)
 				}
 			}

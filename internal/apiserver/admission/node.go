@@ -1,52 +1,182 @@
 package admission
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/store"
 )
 
-// nodeRestriction limits what a node may change in the objects that it is authorized to write. A
-// node can create only its own Node. It cannot change its taints, its owners or the labels that
-// control pod placement. Its status reports cannot change the labels of pods, by which services and
-// policies select them.
-func nodeRestriction(r *Request) error {
-	if r.Node == "" {
-		return nil
-	}
-	if pod, ok := r.Object.(*corev1.Pod); ok && r.Subresource == "status" && !maps.Equal(pod.Labels, r.Old.GetLabels()) {
-		return apierr.Forbidden("pods", pod.Name, fmt.Errorf("node %q cannot update labels through pod status", r.Node))
-	}
-	node, ok := r.Object.(*corev1.Node)
-	if !ok {
-		return nil
-	}
-	refuse := func(format string, args ...any) error {
-		return apierr.Forbidden("nodes", node.Name, fmt.Errorf("node %q is not allowed to "+format, append([]any{r.Node}, args...)...))
-	}
+// The checks of NodeWrites return what the node "is not allowed to" do. They repeat the authorizer's check of the object's
+// owner, since the authorizer may have seen an older object of the same name.
+
+// maxNodeAddresses limits the addresses of a Node, which all other nodes put into their rules.
+const maxNodeAddresses = 16
+
+// ownNode protects the labels that control pod placement, and the addresses of the cluster.
+func ownNode(r *Request) error {
+	node := r.Object.(*corev1.Node)
 	if node.Name != r.Node {
-		return refuse("modify node %q", node.Name)
+		return fmt.Errorf("modify node %q", node.Name)
 	}
 	old, update := r.Old.(*corev1.Node)
 	if !update {
 		old = &corev1.Node{}
 	}
 	if labels := restricted(node.Labels, old.Labels); len(labels) > 0 {
-		return refuse("set the following labels: %s", strings.Join(labels, ", "))
+		return fmt.Errorf("set the following labels: %s", strings.Join(labels, ", "))
 	}
-	if update && !equality.Semantic.DeepEqual(node.Spec.Taints, old.Spec.Taints) {
-		return refuse("modify taints")
+	// This label attracts the volumes of the named node, with their pods and Secrets.
+	if host := node.Labels[corev1.LabelHostname]; host != old.Labels[corev1.LabelHostname] && host != r.Node {
+		return fmt.Errorf("set the label %s to anything but its name", corev1.LabelHostname)
 	}
-	// If the owner does not exist, the Node is garbage-collected. It would then register again
-	// without the taints that an administrator set.
-	if !equality.Semantic.DeepEqual(node.OwnerReferences, old.OwnerReferences) {
-		return refuse("modify ownerReferences")
+	if len(node.Status.Addresses) > maxNodeAddresses {
+		return fmt.Errorf("report more than %d status.addresses", maxNodeAddresses)
+	}
+	for _, a := range node.Status.Addresses {
+		if slices.Contains(old.Status.Addresses, a) || a == (corev1.NodeAddress{Type: corev1.NodeHostName, Address: r.Node}) {
+			continue
+		}
+		ip, err := netip.ParseAddr(a.Address)
+		usable := ip.IsGlobalUnicast() && ip.Zone() == "" || ip.Is4() && ip.IsLinkLocalUnicast()
+		if err != nil || a.Type != corev1.NodeInternalIP || !usable {
+			return fmt.Errorf("report %s %q in status.addresses: only its name and addresses that other machines can reach",
+				a.Type, a.Address)
+		}
+		// The address of another node is accepted: nodes may swap addresses, and cannot report that at the same moment.
+		if owner := rangeOwner(r.Snapshot, ip.Unmap()); owner != "" {
+			return fmt.Errorf("report %s in status.addresses: the address belongs to %s", ip, owner)
+		}
+	}
+	return nil
+}
+
+// rangeOwner names the range of pod or Service addresses that contains ip, or returns "".
+func rangeOwner(s *store.Snapshot, ip netip.Addr) string {
+	for r := range s.Scan("nodes", "", api.Key{}) {
+		if n, err := store.Decode[*corev1.Node](s, r); err == nil && inRanges(n.Spec.PodCIDRs, ip) {
+			return "the pod range of node " + n.Name
+		}
+	}
+	for r := range s.Scan("servicecidrs.networking.k8s.io", "", api.Key{}) {
+		if c, err := store.Decode[*networkingv1.ServiceCIDR](s, r); err == nil && inRanges(c.Spec.CIDRs, ip) {
+			return "the ServiceCIDR " + c.Name
+		}
+	}
+	return ""
+}
+
+func inRanges(ranges []string, ip netip.Addr) bool {
+	return slices.ContainsFunc(ranges, func(text string) bool {
+		p, err := netip.ParsePrefix(text)
+		return err == nil && p.Contains(ip)
+	})
+}
+
+// ownPod keeps a node from giving its pods the addresses of others: Services and NetworkPolicies trust them.
+func ownPod(r *Request) error {
+	old := r.Old.(*corev1.Pod)
+	if old.Spec.NodeName != r.Node {
+		return errors.New("modify pods that are not bound to it")
+	}
+	pod, ok := r.Object.(*corev1.Pod)
+	if !ok {
+		return nil
+	}
+	for _, a := range pod.Status.PodIPs {
+		if slices.Contains(old.Status.PodIPs, a) {
+			continue
+		}
+		ip, err := netip.ParseAddr(a.IP)
+		if err != nil {
+			return fmt.Errorf("report %q in status.podIPs: %w", a.IP, err)
+		}
+		if self, ok := r.Snapshot.Lookup(api.Key{Resource: "nodes", Name: r.Node}).(*corev1.Node); ok &&
+			inRanges(self.Spec.PodCIDRs, ip) {
+			continue
+		}
+		if owner := rangeOwner(r.Snapshot, ip.Unmap()); owner != "" {
+			return fmt.Errorf("report %s in status.podIPs: the address belongs to %s", ip, owner)
+		}
+	}
+	return nil
+}
+
+// ownVolume lets the node with a volume's data say that the data exist, and that it has released them.
+func ownVolume(r *Request) error {
+	v, old := r.Object.(*corev1.PersistentVolume), r.Old.(*corev1.PersistentVolume)
+	released := slices.DeleteFunc(slices.Clone(old.Finalizers), func(f string) bool { return f == claims.DataFinalizer })
+	switch {
+	case claims.Home(old) != r.Node:
+		return errors.New("modify volumes whose data it does not have")
+	case v.Annotations[claims.HasData] != "true" && !maps.Equal(v.Annotations, old.Annotations):
+		return fmt.Errorf("set the annotation %s to anything but true", claims.HasData)
+	case !slices.Equal(v.Finalizers, old.Finalizers) && (old.DeletionTimestamp == nil || !slices.Equal(v.Finalizers, released)):
+		return fmt.Errorf("modify metadata.finalizers, except to remove %s from a deleted volume", claims.DataFinalizer)
+	}
+	return nil
+}
+
+// ownClaim lets a node report that it has grown a claim's file system, at most to the size of the volume.
+func ownClaim(r *Request) error {
+	c, old := r.Object.(*corev1.PersistentVolumeClaim), r.Old.(*corev1.PersistentVolumeClaim)
+	v, ok := r.Snapshot.Lookup(api.Key{Resource: "persistentvolumes", Name: old.Spec.VolumeName}).(*corev1.PersistentVolume)
+	if !ok || old.Status.Phase != corev1.ClaimBound || !claims.Reserved(v, old) {
+		return errors.New("modify claims that are not bound")
+	}
+	if home := claims.Home(v); home != "" && home != r.Node {
+		return errors.New("modify claims whose data are on another node")
+	}
+	size := c.Status.Capacity.Storage()
+	if grown := size.Cmp(*old.Status.Capacity.Storage()); grown < 0 || grown > 0 && size.Cmp(*v.Spec.Capacity.Storage()) > 0 {
+		return errors.New("lower status.capacity, or raise it above the capacity of the volume")
+	}
+	for _, is := range c.Status.Conditions {
+		if !slices.ContainsFunc(old.Status.Conditions, func(was corev1.PersistentVolumeClaimCondition) bool {
+			return equality.Semantic.DeepEqual(is, was)
+		}) {
+			return errors.New("add to status.conditions")
+		}
+	}
+	for name, is := range c.Status.AllocatedResourceStatuses {
+		if was, ok := old.Status.AllocatedResourceStatuses[name]; !ok || is != was {
+			return errors.New("add to status.allocatedResourceStatuses")
+		}
+	}
+	return nil
+}
+
+// ownObject is for objects that have the node's name, and the Node as their owner.
+func ownObject(r *Request) error {
+	if r.Object.GetName() != r.Node {
+		return errors.New("modify the objects of other nodes")
+	}
+	for _, o := range r.Object.GetOwnerReferences() {
+		if o.APIVersion != "v1" || o.Kind != "Node" || o.Name != r.Node || ptr.Deref(o.BlockOwnerDeletion, false) {
+			return errors.New("name anything but its Node in metadata.ownerReferences, or block its deletion")
+		}
+	}
+	return nil
+}
+
+// ownEvent keeps a node from speaking for others, and from changing what they have said.
+func ownEvent(r *Request) error {
+	for _, obj := range []api.Object{r.Object, r.Old} {
+		if e, ok := obj.(*corev1.Event); ok && (e.Source.Host != r.Node || cmp.Or(e.ReportingInstance, r.Node) != r.Node) {
+			return errors.New("write Events whose source.host or reportingInstance is not its name")
+		}
 	}
 	return nil
 }

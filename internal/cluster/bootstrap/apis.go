@@ -17,7 +17,7 @@ import (
 
 // Fixtures returns the objects that every cluster has, except for the roles: namespaces, the
 // Services of the API and of DNS, priority classes, an APIService for each served group and
-// version, the range of Service addresses, and the StorageClass of volumes on the nodes' disks.
+// version except metrics, the range of Service addresses, and the StorageClass of volumes on the nodes' disks.
 func Fixtures(cfg Config) []api.Object {
 	var all []api.Object
 	for _, name := range namespaces {
@@ -29,7 +29,8 @@ func Fixtures(cfg Config) []api.Object {
 	}
 	seen := map[string]bool{}
 	for _, k := range cfg.Kinds.All() {
-		if seen[k.APIVersion()] {
+		// The chart of metrics-server brings the APIService of its group, and helm does not replace objects of others.
+		if seen[k.APIVersion()] || k.Group == "metrics.k8s.io" {
 			continue
 		}
 		seen[k.APIVersion()] = true

@@ -2,6 +2,7 @@ package endpoints
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"sort"
 
@@ -71,14 +72,20 @@ func grouped(svc *corev1.Service, pods []*corev1.Pod, zones map[string]string) [
 // addressOf returns the pod's address of a family, or "".
 func addressOf(p *corev1.Pod, family corev1.IPFamily) string {
 	for _, a := range p.Status.PodIPs {
-		if api.FamilyOfText(a.IP) == family {
+		if api.FamilyOfText(a.IP) == family && routable(a.IP) {
 			return a.IP
 		}
 	}
-	if api.FamilyOfText(p.Status.PodIP) == family {
+	if api.FamilyOfText(p.Status.PodIP) == family && routable(p.Status.PodIP) {
 		return p.Status.PodIP
 	}
 	return ""
+}
+
+// routable reports whether an address may be an endpoint. Any other address would make the slice invalid for all its pods.
+func routable(address string) bool {
+	ip, err := netip.ParseAddr(address)
+	return err == nil && ip.IsGlobalUnicast()
 }
 
 func portKeys(ports []discoveryv1.EndpointPort) []string {

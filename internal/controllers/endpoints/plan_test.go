@@ -84,6 +84,7 @@ func TestGrouped(t *testing.T) {
 		"not ready":         {service(http(intstr.FromInt32(8080))), []*corev1.Pod{pod(0, notReady)}, "http/TCP/8080: 10.244.0.1[]"},
 		"ending serves":     {service(http(intstr.FromInt32(8080))), []*corev1.Pod{pod(0, ending)}, "http/TCP/8080: 10.244.0.1[st]"},
 		"no address, done": {service(http(intstr.FromInt32(8080))), []*corev1.Pod{
+			pod(2, func(p *corev1.Pod) { p.Status.PodIP = "127.0.0.1" }),
 			pod(0, func(p *corev1.Pod) { p.Status.PodIP = "" }), pod(1, func(p *corev1.Pod) { p.Status.Phase = corev1.PodFailed })}, ""},
 		"publish": {func() *corev1.Service {
 			s := service(http(intstr.FromInt32(8080)))

@@ -206,9 +206,6 @@ type nodeMeta struct {
 
 func (m nodeMeta) empty() bool { return len(m.Labels)+len(m.Annotations) == 0 }
 
-// nodeIDs is the Node annotation that maps each driver to its ID for the node.
-const nodeIDs = "csi.volume.kubernetes.io/nodeid"
-
 // describeDrivers describes the drivers of a node. It omits drivers whose topology conflicts with the node's labels.
 func describeDrivers(node *corev1.Node, drivers []csi.Info) driverDescription {
 	d := driverDescription{object: &storagev1.CSINode{
@@ -243,9 +240,9 @@ func describeDrivers(node *corev1.Node, drivers []csi.Info) driverDescription {
 		d.object.Spec.Drivers = append(d.object.Spec.Drivers, entry)
 		ids[driver.Name] = driver.NodeID
 	}
-	if b, err := json.Marshal(ids); err == nil && node.Annotations[nodeIDs] != string(b) &&
-		(len(ids) > 0 || node.Annotations[nodeIDs] != "") {
-		d.node.Annotations[nodeIDs] = string(b)
+	if b, err := json.Marshal(ids); err == nil && node.Annotations[assignment.CSINodeIDs] != string(b) &&
+		(len(ids) > 0 || node.Annotations[assignment.CSINodeIDs] != "") {
+		d.node.Annotations[assignment.CSINodeIDs] = string(b)
 	}
 	return d
 }

@@ -1,0 +1,227 @@
+package apiserver_test
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/apiserver/admission"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// eachField calls try for each field of a type, with a function that gives the field a value.
+func eachField(t reflect.Type, path string, at func(reflect.Value) reflect.Value, try func(path string, set func(reflect.Value))) {
+	leaf := func(value any) { try(path, func(v reflect.Value) { at(v).Set(reflect.ValueOf(value).Convert(t)) }) }
+	switch {
+	case t == reflect.TypeFor[metav1.Time]():
+		leaf(metav1.Unix(1, 0))
+	case t == reflect.TypeFor[metav1.MicroTime]():
+		leaf(metav1.NewMicroTime(metav1.Unix(1, 0).Time))
+	case t == reflect.TypeFor[resource.Quantity]():
+		leaf(resource.MustParse("1"))
+	case t.Kind() == reflect.Struct:
+		for i := range t.NumField() {
+			if name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ","); t.Field(i).IsExported() {
+				eachField(t.Field(i).Type, strings.Trim(path+"."+name, "."), func(v reflect.Value) reflect.Value {
+					return at(v).Field(i)
+				}, try)
+			}
+		}
+	case t.Kind() == reflect.Pointer:
+		eachField(t.Elem(), path, func(v reflect.Value) reflect.Value {
+			p := reflect.New(t.Elem())
+			at(v).Set(p)
+			return p.Elem()
+		}, try)
+	case t.Kind() == reflect.Slice:
+		eachField(t.Elem(), path, func(v reflect.Value) reflect.Value {
+			list := reflect.MakeSlice(t, 1, 1)
+			at(v).Set(list)
+			return list.Index(0)
+		}, try)
+	case t.Kind() == reflect.Map:
+		try(path+"[x]", func(v reflect.Value) {
+			m := reflect.MakeMap(t)
+			at(v).Set(m)
+			m.SetMapIndex(reflect.ValueOf("x").Convert(t.Key()), reflect.Zero(t.Elem()))
+		})
+	case t.Kind() == reflect.String:
+		leaf("x")
+	case t.Kind() == reflect.Bool:
+		leaf(true)
+	default:
+		leaf(1)
+	}
+}
+
+// TestNodeCannotWriteOtherFields sets and clears each field that is not listed for a write, and tries each write that is not listed.
+func TestNodeCannotWriteOtherFields(t *testing.T) {
+	byServer := strings.Fields("kind apiVersion metadata.name metadata.namespace metadata.uid metadata.resourceVersion " +
+		"metadata.creationTimestamp metadata.generation metadata.managedFields")
+	snap, allowed, tried := local(t).snapshot(), map[string]bool{}, 0
+	refused := func(k *api.Kind, sub, op string, obj, old api.Object, want string) {
+		t.Helper()
+		tried++
+		err := admission.RestrictNode(&admission.Request{Node: "n1", Kind: k, Subresource: sub, Operation: op, Object: obj, Old: old,
+			Snapshot: snap})
+		_, got, _ := strings.Cut(fmt.Sprint(err), "is not allowed to ")
+		if apierr.KindOf(err) != apierr.ErrForbidden || got == "modify" || got == "" || !strings.HasPrefix(want, got) {
+			t.Errorf("%s %s/%s: %v, want a refusal to %s", op, k.KeyResource(), sub, err, want)
+		}
+	}
+	for _, w := range admission.NodeWrites() {
+		resource, sub, _ := strings.Cut(w.Resource, "/")
+		k, ok := kinds.Table().ByKey(resource)
+		if !ok {
+			t.Fatalf("%s is not served", resource)
+		}
+		var paths []string
+		for _, op := range w.Operations {
+			allowed[op+" "+resource+"/"+sub] = true
+			eachField(reflect.TypeOf(k.New()).Elem(), "", reflect.Value.Elem, func(path string, set func(reflect.Value)) {
+				paths = append(paths, path)
+				if op == admission.Delete ||
+					slices.ContainsFunc(slices.Concat(w.Fields, byServer), func(f string) bool { return within(path, f) }) {
+					return
+				}
+				obj := k.New()
+				set(reflect.ValueOf(obj))
+				if op == admission.Create {
+					refused(k, sub, op, obj, nil, "modify "+path)
+					return
+				}
+				refused(k, sub, op, obj, k.New(), "modify "+path)
+				refused(k, sub, op, k.New(), obj, "modify "+path)
+			})
+		}
+		for _, f := range w.Fields {
+			f, _, _ = strings.Cut(f, "[")
+			if !slices.ContainsFunc(paths, func(path string) bool { return within(path, f) }) {
+				t.Errorf("%s has no field %s", w.Resource, f)
+			}
+		}
+	}
+	for _, k := range kinds.Table().All() {
+		for _, sub := range append([]api.Subresource{{}}, k.Subresources...) {
+			for _, op := range []string{admission.Create, admission.Update, admission.Delete} {
+				if k := k.Stored(); !k.Computed && !allowed[op+" "+k.KeyResource()+"/"+sub.Name] {
+					refused(k, sub.Name, op, k.New(), k.New(), strings.ToLower(op)+" "+k.KeyResource()+"/"+sub.Name)
+				}
+			}
+		}
+	}
+	if tried < 2000 {
+		t.Errorf("only %d writes were tried", tried)
+	}
+}
+
+func within(path, field string) bool {
+	return path == field || strings.HasPrefix(path, field+".") || strings.HasPrefix(path, field+"[")
+}
+
+// TestNodeWrites sends the writes of noded, and those of an attacker with a node's key.
+func TestNodeWrites(t *testing.T) {
+	c, ctx := local(t), t.Context()
+	const pvs, pvcs, csiNodes = "persistentvolumes", "persistentvolumeclaims", "csinodes.storage.k8s.io"
+	patch := func(u api.User, resource, name, sub, body string) error {
+		namespace := map[bool]string{true: corev1.NamespaceNodeLease, false: "demo"}[resource == leases]
+		_, err := c.api.Patch(ctx, u, c.at(resource, namespace, name, sub), types.MergePatchType, []byte(body), api.WriteOptions{})
+		return err
+	}
+	address := map[string]string{}
+	for _, name := range []string{"n1", "n2"} {
+		obj, err := c.api.As(node(name)).RegisterNode(ctx, wanted(name, map[string]string{corev1.LabelHostname: name}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		address[name] = strings.Replace(obj.(*corev1.Node).Spec.PodCIDR, ".0/24", ".5", 1)
+	}
+	for name, host := range map[string]string{"data": "n1", "gone": "n1", "far": "n2"} {
+		c.must(c.create(pvs, "", fmt.Sprintf(`{metadata: {name: %s, finalizers: [local.wherry.dev/data]}, spec: {capacity: {storage: 2Gi},
+accessModes: [ReadWriteOnce], claimRef: {namespace: demo, name: %[1]s}, csi: {driver: local.wherry.dev, volumeHandle: %[1]s},
+nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%s]}]}]}}}}`,
+			name, host)))
+	}
+	for claim, volume := range map[string]string{"data": "data", "far": "far", "ask": "far"} {
+		c.must(c.create(pvcs, "demo", fmt.Sprintf(`{metadata: {name: %s}, spec: {volumeName: %s, accessModes: [ReadWriteOnce],
+resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
+		if claim == volume {
+			wants(t, patch(admin, pvcs, claim, "status", `{"status": {"phase": "Bound", "capacity": {"storage": "1Gi"},
+"conditions": [{"type": "FileSystemResizePending", "status": "True"}]}}`), nil, "")
+		}
+	}
+	c.boundPod(`{metadata: {name: p}, spec: {containers: [{name: a, image: a}], volumes: [{name: a, persistentVolumeClaim: {claimName: data}},
+{name: b, persistentVolumeClaim: {claimName: ask}}, {name: c, persistentVolumeClaim: {claimName: far}}]}}`, "n1")
+	c.must(c.create(csiNodes, "", `{metadata: {name: n1}, spec: {drivers: []}}`))
+	theirs := c.must(c.create("events", "demo", `{metadata: {name: e}, involvedObject: {namespace: demo}, source: {host: n2}}`))
+	wants(t, patch(admin, "nodes", "n1", "", `{"spec": {"unschedulable": true}}`), nil, "")
+	_, err := c.delete(pvs, "", "gone", metav1.DeleteOptions{})
+	wants(t, err, nil, "")
+	const owner = `{"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "ConfigMap", "name": "x", "uid": "1"}]}}`
+	internal := func(ip string) string {
+		return `{"status": {"addresses": [{"type": "InternalIP", "address": "` + ip + `"}]}}`
+	}
+	for _, tt := range []struct{ resource, name, sub, body, refusal string }{
+		{pvs, "data", "", `{"metadata": {"annotations": {"local.wherry.dev/has-data": "true"}}}`, ""},
+		{pvs, "data", "", `{"metadata": {"annotations": {"local.wherry.dev/has-data": null}}}`, "anything but true"},
+		{pvs, "data", "", `{"spec": {"claimRef": {"namespace": "shop", "name": "fresh"}, "mountOptions": ["commit=77"]}}`, "modify spec"},
+		{pvs, "data", "", `{"metadata": {"annotations": {"local.wherry.dev/moved-from": "n1"}}}`, "moved-from"},
+		{pvs, "data", "", `{"metadata": {"finalizers": ["kubernetes.io/pv-protection"]}}`, "metadata.finalizers"},
+		{pvs, "gone", "", `{"metadata": {"finalizers": []}}`, "metadata.finalizers"},
+		{pvs, "gone", "", `{"metadata": {"finalizers": ["kubernetes.io/pv-protection"]}}`, ""},
+		{pvcs, "ask", "status", `{"status": {"phase": "Bound"}}`, "modify status.phase"},
+		{pvcs, "ask", "status", `{"status": {"capacity": {"storage": "1Gi"}}}`, "not bound"},
+		{pvcs, "data", "status", owner, "metadata.ownerReferences"},
+		{pvcs, "data", "status", `{"status": {"capacity": {"storage": "900Ti"}}}`, "status.capacity"},
+		{pvcs, "far", "status", `{"status": {"capacity": {"storage": "2Gi"}}}`, "on another node"},
+		{pvcs, "data", "status", `{"status": {"capacity": {"storage": "2Gi"}, "conditions": [], "allocatedResourceStatuses": null}}`, ""},
+		{pvcs, "data", "status", `{"status": {"conditions": [{"type": "Resizing", "status": "True"}]}}`, "status.conditions"},
+		{"nodes", "n1", "", `{"metadata": {"labels": {"a.io/zone": "a"}, "annotations": {"csi.volume.kubernetes.io/nodeid": "{}"}}}`, ""},
+		{"nodes", "n1", "", `{"metadata": {"labels": {"kubernetes.io/hostname": "n2"}}}`, "anything but its name"},
+		{"nodes", "n1", "", `{"spec": {"unschedulable": false}}`, "modify spec"},
+		{"nodes", "n1", "", `{"metadata": {"finalizers": ["a.io/stay"]}}`, "metadata.finalizers"},
+		{"nodes", "n1", "status", internal("192.0.2.1"), ""},
+		{"nodes", "n1", "status", internal("127.0.0.1"), "status.addresses"},
+		{"nodes", "n1", "status", internal("example.com"), "status.addresses"},
+		{"nodes", "n1", "status", internal("10.96.0.10"), "the ServiceCIDR"},
+		{"nodes", "n1", "status", internal(address["n2"]), "the pod range of node n2"},
+		{"pods", "p", "status", `{"status": {"podIP": "` + address["n1"] + `"}}`, ""},
+		{"pods", "p", "status", `{"status": {"podIP": "` + address["n2"] + `"}}`, "the pod range of node n2"},
+		{"pods", "p", "status", `{"metadata": {"finalizers": ["a.io/stay"]}}`, "metadata.finalizers"},
+		{"pods", "p", "status", `{"metadata": {"annotations": {"a": "b"}}}`, "metadata.annotations"},
+		{leases, "n1", "", owner, "metadata.ownerReferences"},
+		{csiNodes, "n1", "", owner, "metadata.ownerReferences"},
+		{csiNodes, "n1", "", `{"spec": {"drivers": [{"name": "a.io", "nodeID": "1"}]}}`, ""},
+		{"events", "e", "", `{"message": "all is well", "source": {"host": "n1"}}`, "source.host"},
+	} {
+		err := patch(node("n1"), tt.resource, tt.name, tt.sub, tt.body)
+		if (err == nil) != (tt.refusal == "") || err != nil && !strings.Contains(err.Error(), tt.refusal) {
+			t.Errorf("%s %s %s: %v, want %q", tt.resource, tt.name, tt.body, err, tt.refusal)
+		}
+	}
+	for _, meta := range []metav1.ObjectMeta{{Name: "e", UID: theirs.GetUID()}, {Name: "f", Finalizers: []string{"a.io/stay"}}} {
+		meta.Namespace = "demo"
+		e := &corev1.Event{ObjectMeta: meta, InvolvedObject: corev1.ObjectReference{Namespace: "demo"}}
+		if err := c.api.As(node("n1")).PutEvents(ctx, []*corev1.Event{e}); err == nil {
+			t.Errorf("the session stored the Event %+v", meta)
+		}
+	}
+}
+
+// TestMetricsHaveNoAPIService checks that the name is free for the chart of metrics-server.
+func TestMetricsHaveNoAPIService(t *testing.T) {
+	c := local(t)
+	_, err := c.get("apiservices.apiregistration.k8s.io", "", "v1.apps")
+	wants(t, err, nil, "")
+	_, err = c.get("apiservices.apiregistration.k8s.io", "", "v1beta1.metrics.k8s.io")
+	wants(t, err, apierr.ErrNotFound, "")
+}
