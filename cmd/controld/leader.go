@@ -9,7 +9,6 @@ import (
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/wake"
-	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/controllers"
 )
@@ -32,7 +31,7 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated, RolloutHold: d.cfg.RolloutHold.std(),
 		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag,
 		Serving: d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())),
-		CA: d.cluster.TrustedCAs, Members: cluster.MemberUsers, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority,
+		CA: d.cluster.TrustedCAs, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority,
 		Tokens: d.tokens, Host: d.member.Name, Log: d.log,
 	})...)
 }

@@ -125,7 +125,6 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 	d.webhooks = webhook.New(func(ctx context.Context, namespace, name string, port int32) (net.Conn, error) {
 		return d.nodes.DialService(ctx, namespace, name, port)
 	})
-	d.webhooks.Certificate = d.keys.ClientConfig(nil).GetClientCertificate
 	d.definitions = customresource.Follow(d.raft, served, d.webhooks)
 	set := d.member.Settings
 	d.tokens = authn.NewAccounts(authn.AccountsConfig{State: d.raft, Static: d.static,
@@ -150,6 +149,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 			return d.tokens.RotateKeys(ctx, d.raft)
 		},
 	})
+	d.webhooks.Certificate = d.cluster.FrontProxyCertificate
 	d.nodes = dispatch.New(dispatch.Config{
 		Store: d.raft, As: func(u api.User) dispatch.APIWriter { return d.api.As(u) },
 		Identify: d.users.Call, Authorize: d.api.Authorize, Connect: d.api.Connect, Leader: d.raft.IsLeader,

@@ -45,6 +45,7 @@ func Main(version string, args []string) {
 		quietDiscovery()
 	}
 	streams := genericiooptions.IOStreams{In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr}
+	cmdutil.BehaviorOnFatal(fatal)
 	cmdutil.CheckErr(componentcli.RunNoErrOutput(New(version, streams, args)))
 	os.Exit(0)
 }
@@ -90,7 +91,8 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 	root.Use = "wherry"
 	root.Short = "wherry controls a Wherry cluster"
 	root.Long = "wherry controls a Wherry cluster: all of kubectl's commands, and the cluster's own."
-	c := &command{IOStreams: streams, flags: flags, places: defaultPlaces()}
+	text := genericiooptions.IOStreams{In: streams.In, Out: printableWriter{streams.Out}, ErrOut: printableWriter{streams.ErrOut}}
+	c := &command{IOStreams: text, raw: streams, flags: flags, places: defaultPlaces()}
 	flags.WithWrapConfigFn(c.reach)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
 		c.cluster(), c.volume(), c.net(), c.image(), c.testbed(),
@@ -111,6 +113,7 @@ func own(name string) bool {
 // command holds what Wherry's own commands share.
 type command struct {
 	genericiooptions.IOStreams
+	raw    genericiooptions.IOStreams // for data; the embedded streams replace control characters
 	flags  *genericclioptions.ConfigFlags
 	places places
 

@@ -66,7 +66,7 @@ func (c *command) printVersions(r *wherryv1.UpgradeResponse) error {
 			case one.GetLevel() < newest:
 				level += " (too old for " + fmt.Sprint(newest) + ")"
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.program, one.GetName(), version, level)
+			printRow(w, p.program, one.GetName(), version, level)
 		}
 	}
 	if err := w.Flush(); err != nil {

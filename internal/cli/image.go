@@ -89,7 +89,7 @@ func (c *command) printImages(images []*wherryv1.NodeImage) error {
 			names = []string{"<none>"}
 		}
 		for _, name := range names {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", i.GetNode(), name, shortID(i.GetId()), size(i.GetSize()))
+			printRow(w, i.GetNode(), name, shortID(i.GetId()), size(i.GetSize()))
 		}
 	}
 	return w.Flush()
@@ -203,7 +203,7 @@ func (c *command) imageExport(f *imageFlags) *cobra.Command {
 					return err
 				}
 				if output == "-" {
-					return receive(stream, c.Out)
+					return receive(stream, c.raw.Out)
 				}
 				return receiveFile(stream, output)
 			})

@@ -63,8 +63,8 @@ func (c *command) netServices() *cobra.Command {
 					if len(endpoints) == 0 {
 						endpoints = []string{"<none>"}
 					}
-					fmt.Fprintf(w, "%s\t%v\t%d/%s\t%s\t%s\n", name, r.Address.Addr(), r.Address.Port(),
-						strings.ToUpper(r.Protocol), r.Owner, strings.Join(endpoints, ","))
+					printRow(w, name, r.Address.Addr().String(), fmt.Sprintf("%d/%s", r.Address.Port(), strings.ToUpper(r.Protocol)),
+						r.Owner, strings.Join(endpoints, ","))
 				}
 			}
 			return errors.Join(failed, w.Flush())

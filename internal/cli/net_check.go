@@ -118,7 +118,11 @@ func checkNodes(ctx context.Context, kube kubernetes.Interface, plan netcheck.Pl
 	for i := range checks {
 		c := &checks[i]
 		c.target = targetOf(&nodes.Items[i])
-		all.Go(func() { c.err = postToNode(ctx, kube, c.target.Node, netcheck.TargetPath, nil, &c.target, roundTrip) })
+		all.Go(func() {
+			name := c.target.Node
+			c.err = postToNode(ctx, kube, name, netcheck.TargetPath, nil, &c.target, roundTrip)
+			c.target.Node = name // a node must not answer in the name of another node
+		})
 	}
 	all.Wait()
 	for i := range checks {
@@ -149,6 +153,9 @@ func targetOf(n *corev1.Node) netcheck.Target {
 	return t
 }
 
+// maxNodeAnswer limits a node's answer to a check, in bytes.
+const maxNodeAnswer = 8 << 20
+
 // postToNode sends in, unless it is nil, and decodes the first value of the response into out. The
 // request stays open until ctx ends.
 func postToNode(ctx context.Context, kube kubernetes.Interface, node, path string, in, out any, timeout time.Duration) error {
@@ -165,7 +172,7 @@ func postToNode(ctx context.Context, kube kubernetes.Interface, node, path strin
 	body, err := req.Stream(ctx)
 	if err == nil {
 		context.AfterFunc(ctx, func() { body.Close() })
-		err = json.NewDecoder(body).Decode(out)
+		err = json.NewDecoder(io.LimitReader(body, maxNodeAnswer)).Decode(out)
 	}
 	return cmp.Or(context.Cause(ctx), err)
 }
@@ -185,7 +192,7 @@ func printChecks(out io.Writer, checks []nodeCheck) error {
 			if r.Cause != "" {
 				text += ": " + r.Cause
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", c.target.Node, r.Hop, r.To, text)
+			printRow(w, c.target.Node, r.Hop, r.To, text)
 			if total++; r.Status == netcheck.Failed {
 				failed++
 			}

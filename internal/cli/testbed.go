@@ -252,7 +252,8 @@ func (c *command) testbedExec(f *testbedFlags) *cobra.Command {
 			if term := os.Getenv("TERM"); term != "" {
 				env = append(env, "TERM="+term)
 			}
-			err = t.Run(ctx, args[0], testbed.Command{Argv: args[1:], Env: env, Dir: dir, Stdin: c.In, Stdout: c.Out, Stderr: c.ErrOut})
+			err = t.Run(ctx, args[0],
+				testbed.Command{Argv: args[1:], Env: env, Dir: dir, Stdin: c.In, Stdout: c.raw.Out, Stderr: c.raw.ErrOut})
 			if exit := (*testbed.ExitError)(nil); errors.As(err, &exit) {
 				return exitCode(exit.Code) // the command has printed the reason
 			}
@@ -285,7 +286,7 @@ func (c *command) testbedLogs(f *testbedFlags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.Logs(args[0], c.Out)
+			return t.Logs(args[0], c.raw.Out)
 		}),
 	}
 }

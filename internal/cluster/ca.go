@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -177,4 +178,17 @@ func (s *Server) FollowCA(ctx context.Context, changed func(cas []byte) error) e
 		}
 		return changed(ca.CAs())
 	})
+}
+
+// FrontProxyCertificate returns the client certificate for extension API servers.
+func (s *Server) FrontProxyCertificate() (*tls.Certificate, error) {
+	snap, err := s.cfg.Store.Snapshot(context.Background(), store.At{Level: store.Any}) // does not wait
+	if err != nil {
+		return nil, err
+	}
+	ca, err := s.authority(snap)
+	if err != nil {
+		return nil, err
+	}
+	return s.frontProxy.Certificate(ca, s.cfg.Now())
 }

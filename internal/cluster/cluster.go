@@ -86,6 +86,8 @@ type Server struct {
 	users   *pki.Authority
 	caFrom  uint64
 	removed []string // keys of removed members
+
+	frontProxy pki.FrontProxy
 }
 
 // New returns a Server.

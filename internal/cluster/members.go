@@ -174,17 +174,6 @@ func (s *Server) MemberKeys(ctx context.Context) ([]string, error) {
 	return keys, nil
 }
 
-// MemberUsers returns the sorted user names of the members.
-func MemberUsers(snap *store.Snapshot) []string {
-	var out []string
-	for r := range snap.Scan(identities, "", api.Key{}) {
-		if name, ok := strings.CutPrefix(r.Name, string(pki.Member)+":"); ok {
-			out = append(out, pki.MemberUser(name))
-		}
-	}
-	return out
-}
-
 // memberNames returns the members' identities by member ID.
 func memberNames(snap *store.Snapshot) (map[string]identity, error) {
 	out := map[string]identity{}

@@ -80,8 +80,6 @@ type Config struct {
 	Fixtures []api.Object
 	// CA returns the certificates (PEM) with which clients verify the API server.
 	CA func(*store.Snapshot) (string, error)
-	// Members returns the user names of the cluster's members.
-	Members func(*store.Snapshot) []string
 	// Schemas returns an OpenAPI v3 document by its path, such as apis/apps/v1.
 	Schemas func(path string) ([]byte, error)
 	// Authority returns the cluster's CA, which signs approved certificate
@@ -176,7 +174,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{disruption.Identity, func(w writer, r recorder) { add(disruption.New(w, r), disruption.Stale(w)) }},
 		{serviceaccount.Identity, func(w writer, _ recorder) { add(serviceaccount.New(w)) }},
 		{token.Identity, func(w writer, _ recorder) { add(token.New(w, cfg.Tokens, cfg.CA)) }},
-		{rootca.Identity, func(w writer, _ recorder) { add(rootca.New(w, cfg.CA), rootca.Extension(w, cfg.CA, cfg.Members)) }},
+		{rootca.Identity, func(w writer, _ recorder) { add(rootca.New(w, cfg.CA), rootca.Extension(w, cfg.CA)) }},
 		{clusterroles.Identity, func(w writer, _ recorder) { add(clusterroles.New(w)) }},
 		{self, func(w writer, _ recorder) {
 			add(clusterroles.Defaults(w, Roles()), crd.New(w))

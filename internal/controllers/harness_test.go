@@ -109,7 +109,6 @@ func stoppedCluster(t testing.TB, wrap func(store.Store) store.Store, more func(
 		CA:        func(*store.Snapshot) (string, error) { return "the certificate", nil },
 		Schemas:   documents.V3,
 		Lag:       func(string) (time.Duration, string, bool) { return 0, "", true },
-		Members:   func(*store.Snapshot) []string { return []string{"a", "b"} },
 		Authority: func(*store.Snapshot) (*pki.Authority, error) { return c.ca, nil }, Host: "test", Log: slog.New(slog.DiscardHandler),
 		Fixtures: bootstrap.Fixtures(testcluster.Bootstrap(codec.Kinds())),
 		Serving: func(context.Context) []netip.AddrPort {
@@ -265,7 +264,7 @@ func (c *cluster) work(ctx context.Context, as *apiserver.Direct, p *corev1.Pod)
 		c.rejected++
 	}
 	c.next++
-	ip := fmt.Sprintf("10.244.%d.%d", c.next/250%250, c.next%250+1)
+	ip := fmt.Sprintf("10.245.%d.%d", c.next/250%250, c.next%250+1) // outside the ranges of all nodes
 	c.mu.Unlock()
 	if p.DeletionTimestamp != nil && p.Status.Phase == corev1.PodRunning {
 		code, ends = 143, true // by SIGTERM

@@ -43,7 +43,7 @@ func TestRootCA(t *testing.T) {
 }
 
 // TestExtensionAuthentication checks that extension API servers always find the
-// CA of user certificates and the members that may name a user, and that other
+// CA of user certificates and the front proxy that may name a user, and that other
 // keys of the ConfigMap are kept.
 func TestExtensionAuthentication(t *testing.T) {
 	testkit.Leaks(t)
@@ -53,7 +53,7 @@ func TestExtensionAuthentication(t *testing.T) {
 		return func() error {
 			m, err := get[*corev1.ConfigMap](c, "configmaps", "kube-system", name)
 			if err == nil && (len(m.Data) != len(want)+7 || m.Data["client-ca-file"] != "the certificate" ||
-				m.Data["requestheader-allowed-names"] != `["a","b"]`) {
+				m.Data["requestheader-allowed-names"] != `["system:wherry:front-proxy"]`) {
 				return fmt.Errorf("the object contains %v", m.Data)
 			}
 			for _, key := range want {

@@ -98,7 +98,8 @@ func (c *call) forward(to webhook.Server) error {
 			aggregation.Identify(r.Out.Header, c.user)
 		},
 		Transport: transport, FlushInterval: -1, ErrorLog: log.New(logWriter{c.g.cfg.Log}, "", 0),
-		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { c.fail(unreached(err)) },
+		ModifyResponse: refuseRedirect,
+		ErrorHandler:   func(_ http.ResponseWriter, _ *http.Request, err error) { c.fail(unreached(err)) },
 	}
 	p.ServeHTTP(c.w, c.r)
 	return nil

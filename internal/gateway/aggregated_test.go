@@ -49,6 +49,14 @@ func TestAggregatedAPIs(t *testing.T) {
 				{"name": "flunders/status", "namespaced": true, "kind": "Flunder", "verbs": ["get"]}]}`)
 			return
 		}
+		if strings.HasSuffix(r.URL.Path, "/moved") {
+			http.Redirect(w, r, "https://example.com/", http.StatusTemporaryRedirect)
+			return
+		}
+		if strings.Contains(r.URL.Path, "/namespaces/odd/") {
+			fmt.Fprint(w, `{"items": [{"metadata": {"name": "../../demo/flunders/a"}}]}`)
+			return
+		}
 		if r.URL.Query().Has("timeout") {
 			stream(w, r)
 			return
@@ -156,6 +164,12 @@ func TestAggregatedAPIs(t *testing.T) {
 	}
 	if left, err := apis.Empty(t.Context(), bob, "demo"); err != nil || len(left) > 0 {
 		t.Errorf("empty the server's own namespace: %v, %v", left, err)
+	}
+	if _, err := apis.Empty(t.Context(), bob, "odd"); err == nil || !strings.Contains(err.Error(), "invalid name") {
+		t.Errorf("empty a namespace with a path as a name: %v", err)
+	}
+	if got := c.do(t, "GET", flunder+"/moved", ""); got.StatusCode != http.StatusServiceUnavailable || got.Header.Get("Location") != "" {
+		t.Errorf("a redirect of the server: %d %v", got.StatusCode, got.Header)
 	}
 	apps := schema.GroupVersion{Group: "apps", Version: "v1"}
 	if found, err := apis.Get(t.Context(), bob, apps, "x", nil, &answer); found || err != nil {

@@ -83,7 +83,7 @@ func start(t testing.TB, o options) *cluster {
 	}
 	if o.dial != nil {
 		client := webhook.New(o.dial)
-		client.Certificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.admin, nil }
+		client.Certificate = func() (*tls.Certificate, error) { return &c.admin, nil }
 		t.Cleanup(client.Close)
 		cfg.Aggregated = aggregation.New(aggregation.Config{
 			Store: st, Client: client, Report: c.api.As(testcluster.Admin).UpdateStatus, Leader: func() bool { return true }, Log: cfg.Log,

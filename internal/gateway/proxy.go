@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -74,7 +75,7 @@ func (c *call) serveProxy() error {
 		c.w.WriteHeader(http.StatusMovedPermanently)
 		return nil
 	}
-	c.proxy(at, transport)
+	c.proxy(at, transport, b.Noded)
 	return nil
 }
 
@@ -99,7 +100,7 @@ func (c *call) transport(b api.Backend) *http.Transport {
 }
 
 // proxy forwards a request that is not an upgrade.
-func (c *call) proxy(at *url.URL, transport http.RoundTripper) {
+func (c *call) proxy(at *url.URL, transport http.RoundTripper, noded bool) {
 	rewrite := &proxy.Transport{
 		Scheme: c.r.URL.Scheme, Host: c.r.URL.Host, PathPrepend: strings.TrimSuffix(c.r.URL.Path, c.path.rest),
 		RoundTripper: shortPages{transport},
@@ -116,6 +117,11 @@ func (c *call) proxy(at *url.URL, transport http.RoundTripper) {
 		},
 		Transport: rewrite, FlushInterval: flushProxied, ErrorLog: log.New(logWriter{c.g.cfg.Log}, "", 0),
 		ModifyResponse: func(r *http.Response) error {
+			if noded || !c.staysBelow(rewrite.PathPrepend, r.Header.Get("Location")) {
+				if err := refuseRedirect(r); err != nil {
+					return err
+				}
+			}
 			longPage(r.Header)
 			for name := range r.Header { // the backend must not set the CORS policy of this origin
 				if strings.HasPrefix(name, "Access-Control-Allow-") {
@@ -127,6 +133,23 @@ func (c *call) proxy(at *url.URL, transport http.RoundTripper) {
 		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { c.fail(unreached(err)) },
 	}
 	p.ServeHTTP(c.w, c.r)
+}
+
+// refuseRedirect returns an error for a redirect. Clients follow redirects with their credentials, and repeat the method
+// and the body (CVE-2022-3172).
+func refuseRedirect(r *http.Response) error {
+	if r.StatusCode/100 != 3 || r.StatusCode == http.StatusNotModified {
+		return nil
+	}
+	return apierr.Unavailable("the backend attempted to redirect this request, which is not permitted")
+}
+
+// staysBelow reports whether a redirect of the request leads to a path of this server below prefix.
+func (c *call) staysBelow(prefix, location string) bool {
+	to, err := c.r.URL.Parse(location)
+	return err == nil && (to.Scheme == "" && to.Host == "" || to.Scheme == "https" && to.Host == c.r.Host) &&
+		strings.HasPrefix(to.Path+"/", prefix+"/") && !slices.Contains(strings.Split(to.Path, "/"), "..") &&
+		!strings.Contains(location, `\`)
 }
 
 // dropCredentials removes the user's credentials from a request, because a

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -238,5 +239,30 @@ func TestProxyUpgrade(t *testing.T) {
 		&websocket.DialOptions{HTTPClient: client})
 	if err == nil || resp == nil || resp.StatusCode != 404 {
 		t.Errorf("no pod: %v %v", resp, err)
+	}
+}
+
+// TestProxyRedirects checks that a backend can redirect a client only to the backend's own pages, and noded not at all.
+func TestProxyRedirects(t *testing.T) {
+	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Location", r.URL.Query().Get("to"))
+		w.WriteHeader(http.StatusTemporaryRedirect)
+	}))
+	defer backend.Close()
+	b := &backends{address: backend.Listener.Addr().String(), asked: make(chan string, 100)}
+	c := start(t, options{config: func(cfg *gateway.Config) { cfg.Backends = b }})
+	const pod, node = "/api/v1/namespaces/demo/pods/web/proxy/a", "/api/v1/nodes/n1/proxy/a"
+	for _, tt := range []struct {
+		path, to string
+		passes   bool
+	}{
+		{pod, "/login", true}, {pod, "login", true}, {node, "login", false}, {node, "https://example.com/", false},
+		{pod, "https://example.com/", false}, {pod, "//example.com/", false}, {pod, "../../../secrets/a", false},
+		{pod, "%2e%2e/%2e%2e/db", false}, {pod, "/../../db", false},
+	} {
+		got := c.do(t, "DELETE", tt.path+"?to="+url.QueryEscape(tt.to), "")
+		if passes := got.StatusCode == http.StatusTemporaryRedirect; passes != tt.passes || !passes && got.Header.Get("Location") != "" {
+			t.Errorf("%s to %s: %d %v", tt.path, tt.to, got.StatusCode, got.Header)
+		}
 	}
 }

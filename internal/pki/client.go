@@ -31,8 +31,8 @@ func (a *Authority) SignClient(r *x509.CertificateRequest, usage x509.KeyUsage, 
 			return nil, errors.New("sign certificate: membership in the group " + group + " cannot be requested")
 		}
 	}
-	// Extension API servers trust a member's user as a front proxy, which may assert any identity.
-	if strings.HasPrefix(r.Subject.CommonName, memberPrefix) {
+	// Extension API servers let the front proxy assert any identity.
+	if strings.HasPrefix(r.Subject.CommonName, memberPrefix) || r.Subject.CommonName == FrontProxyUser {
 		return nil, errors.New("sign certificate: the user " + r.Subject.CommonName + " is reserved for members of the cluster")
 	}
 	serial, err := newSerial()

@@ -19,6 +19,8 @@ const (
 	NodesGroup   = "system:nodes"
 	MastersGroup = "system:masters"
 	AdminUser    = "kubernetes-admin"
+	// FrontProxyUser is the name under which members call extension API servers. Wherry itself refuses it.
+	FrontProxyUser = "system:wherry:front-proxy"
 
 	memberPrefix = "system:wherry:member:"
 	nodePrefix   = "system:node:"

@@ -81,6 +81,9 @@ func (v *Verifier) Certificate(c *x509.Certificate) (Peer, error) { return v.pee
 // peer is Certificate, given also the other certificates that the client presented.
 func (v *Verifier) peer(c *x509.Certificate, shown []*x509.Certificate) (Peer, error) {
 	p := peerOf(c)
+	if p.User == FrontProxyUser {
+		return Peer{}, fmt.Errorf("%q: the certificate is only for extension API servers", p.User)
+	}
 	var err error
 	if p.Former, err = v.signed(c, shown, p.Role == User); err != nil {
 		return Peer{}, fmt.Errorf("%q: %w", p.User, err)

@@ -3,17 +3,22 @@
 package volumedata
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
+	"unicode"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
@@ -77,6 +82,7 @@ func (n Node) Discard(ctx context.Context, v *corev1.PersistentVolume) error {
 
 // Deleted returns the volumes whose data can be restored: those in the trash, the oldest first, and then, without a
 // deletionTimestamp, data that belong to no volume of the node.
+// Volumes with invalid names are left out and reported in the error.
 func (n Node) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
 	resp, err := n.send(ctx, http.MethodGet, nil, nil, DeletedPath)
 	if err != nil {
@@ -87,7 +93,21 @@ func (n Node) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(&list); err != nil {
 		return nil, fmt.Errorf("node %s: decode its deleted volumes: %w", n.Name, err)
 	}
-	return list.Items, nil
+	var invalid error
+	return slices.DeleteFunc(list.Items, func(v corev1.PersistentVolume) bool {
+		ref := ptr.Deref(v.Spec.ClaimRef, corev1.ObjectReference{})
+		bad := !validName(v.Name) || !validName(cmp.Or(ref.Namespace, v.Name)) || !validName(cmp.Or(ref.Name, v.Name))
+		if bad {
+			invalid = fmt.Errorf("node %s lists an invalid name: volume %q of claim %q", n.Name, v.Name, ref.Namespace+"/"+ref.Name)
+		}
+		return bad
+	}), invalid
+}
+
+// validName reports whether a name is safe to print, and as one segment of a URL's path.
+func validName(name string) bool {
+	return name != "" && name != "." && name != ".." &&
+		!strings.ContainsFunc(name, func(r rune) bool { return r == '/' || r == '%' || !unicode.IsPrint(r) })
 }
 
 // Undelete restores the data of a deleted volume.
@@ -110,6 +130,9 @@ func (n Node) do(ctx context.Context, method string, query url.Values, body io.R
 
 // send sends a request. Refusals become errors.
 func (n Node) send(ctx context.Context, method string, query url.Values, body io.Reader, path ...string) (*http.Response, error) {
+	if i := slices.IndexFunc(path, func(name string) bool { return !validName(name) }); i >= 0 {
+		return nil, fmt.Errorf("node %s: %q is not the name of a volume", n.Name, path[i])
+	}
 	at := n.URL.JoinPath(path...)
 	at.RawQuery = query.Encode()
 	r, err := http.NewRequestWithContext(ctx, method, at.String(), body)
@@ -120,7 +143,7 @@ func (n Node) send(ctx context.Context, method string, query url.Values, body io
 	if err != nil {
 		return nil, fmt.Errorf("node %s: %w", n.Name, err)
 	}
-	if resp.StatusCode < http.StatusBadRequest {
+	if resp.StatusCode < http.StatusMultipleChoices {
 		return resp, nil
 	}
 	defer resp.Body.Close()

@@ -10,9 +10,11 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	apidiscoveryv2 "k8s.io/api/apidiscovery/v2"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	apiregv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
@@ -80,6 +82,9 @@ func versionOf(gv schema.GroupVersion, list *metav1.APIResourceList) apidiscover
 		}
 		return &kind
 	}
+	list.APIResources = slices.DeleteFunc(list.APIResources, func(r metav1.APIResource) bool { // clients put the names into URLs
+		return slices.ContainsFunc(strings.Split(r.Name, "/"), func(part string) bool { return !pathSegment(part) })
+	})
 	at := map[string]int{}
 	for _, r := range list.APIResources {
 		if strings.Contains(r.Name, "/") {
@@ -106,6 +111,11 @@ func versionOf(gv schema.GroupVersion, list *metav1.APIResourceList) apidiscover
 		})
 	}
 	return out
+}
+
+// pathSegment reports whether a name from an API server is safe as one segment of a URL's path.
+func pathSegment(name string) bool {
+	return name != "" && len(path.IsValidPathSegmentName(name)) == 0 && !strings.ContainsFunc(name, unicode.IsControl)
 }
 
 // publish stores the results of a check. While a server's check is pending, its last known resources remain. If

@@ -86,7 +86,7 @@ func (a *APIs) send(ctx context.Context, method string, to webhook.Server, u api
 }
 
 // Identify sets the X-Remote-* headers that name the user of a request, and removes any that the client
-// sent. The aggregated server trusts them because of this member's client certificate.
+// sent. The aggregated server trusts them because of the front-proxy certificate.
 func Identify(h http.Header, u api.User) {
 	for name := range h {
 		if strings.HasPrefix(name, "X-Remote-") {

@@ -63,6 +63,9 @@ func (a *APIs) deletePage(ctx context.Context, u api.User, gv schema.GroupVersio
 		if obj.DeletionTimestamp != nil {
 			continue
 		}
+		if !pathSegment(obj.Name) {
+			return len(list.Items), fmt.Errorf("the server lists an object with the invalid name %q", obj.Name)
+		}
 		if err := do(http.MethodDelete, "/"+obj.Name, nil, &struct{}{}); err != nil {
 			return len(list.Items), err
 		}

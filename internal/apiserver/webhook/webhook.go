@@ -54,7 +54,7 @@ type Server struct {
 	CABundle []byte
 	// Insecure accepts any certificate.
 	Insecure bool
-	// Identify presents this member's client certificate, so that the server trusts the X-Remote-*
+	// Identify presents the front-proxy certificate, so that the server trusts the X-Remote-*
 	// headers.
 	Identify bool
 }
@@ -62,8 +62,9 @@ type Server struct {
 // Client calls servers. It keeps connections for further calls and is safe for concurrent use.
 type Client struct {
 	dial func(ctx context.Context, namespace, name string, port int32) (net.Conn, error)
-	// Certificate returns the certificate for servers with Identify. Set it before the first call.
-	Certificate func(*tls.CertificateRequestInfo) (*tls.Certificate, error)
+	// Certificate returns the certificate for servers with Identify, as the same pointer until it is renewed.
+	// Set it before the first call.
+	Certificate func() (*tls.Certificate, error)
 
 	mu         sync.Mutex
 	transports map[pool]*http.Transport
@@ -71,8 +72,10 @@ type Client struct {
 
 // pool identifies the servers that can share a connection pool.
 type pool struct {
-	service, insecure, identify bool
-	cas                         [sha256.Size]byte
+	service, insecure bool
+	// Servers check a certificate's dates at every request, so a renewed certificate needs new connections.
+	identity *tls.Certificate
+	cas      [sha256.Size]byte
 }
 
 // New returns a Client. dial connects to a port of a Service.
@@ -177,13 +180,19 @@ func (s Server) Address() (*url.URL, error) {
 
 // Transport returns the cached HTTP transport for a server.
 func (c *Client) Transport(s Server) (http.RoundTripper, error) {
-	key := pool{s.Service != nil, s.Insecure, s.Identify, sha256.Sum256(s.CABundle)}
+	key := pool{service: s.Service != nil, insecure: s.Insecure, cas: sha256.Sum256(s.CABundle)}
+	if s.Identify && c.Certificate != nil {
+		var err error
+		if key.identity, err = c.Certificate(); err != nil {
+			return nil, fmt.Errorf("get the front-proxy certificate: %w", err)
+		}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if t, ok := c.transports[key]; ok {
 		return t, nil
 	}
-	t, err := c.newTransport(s)
+	t, err := c.newTransport(s, key.identity)
 	if err != nil {
 		return nil, err
 	}
@@ -194,7 +203,7 @@ func (c *Client) Transport(s Server) (http.RoundTripper, error) {
 	return t, nil
 }
 
-func (c *Client) newTransport(s Server) (*http.Transport, error) {
+func (c *Client) newTransport(s Server, identity *tls.Certificate) (*http.Transport, error) {
 	t := &http.Transport{
 		// HTTP/2 would send all calls to the pod that received the first call.
 		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}},
@@ -208,8 +217,8 @@ func (c *Client) newTransport(s Server) (*http.Transport, error) {
 		}
 	}
 	t.TLSClientConfig.InsecureSkipVerify = s.Insecure
-	if s.Identify {
-		t.TLSClientConfig.GetClientCertificate = c.Certificate
+	if identity != nil {
+		t.TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return identity, nil }
 	}
 	if s.Service != nil {
 		t.Proxy, t.DialContext = nil, c.dialService

@@ -2,7 +2,6 @@ package rootca
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"maps"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/seal"
+	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -25,9 +25,9 @@ const (
 
 // Extension returns the controller that maintains the ConfigMap
 // kube-system/extension-apiserver-authentication: the CA of user certificates, and
-// the front proxies (the cluster's members) whose user headers extension API
+// the front proxy whose user headers extension API
 // servers trust. The controller preserves other keys.
-func Extension(w reconcile.Writer, ca func(*store.Snapshot) (string, error), members func(*store.Snapshot) []string) reconcile.Controller {
+func Extension(w reconcile.Writer, ca func(*store.Snapshot) (string, error)) reconcile.Controller {
 	mine := func(store.Event, *store.Snapshot) []reconcile.Key {
 		return []reconcile.Key{{Namespace: metav1.NamespaceSystem, Name: extension}}
 	}
@@ -37,25 +37,16 @@ func Extension(w reconcile.Writer, ca func(*store.Snapshot) (string, error), mem
 			{Resource: "namespaces", Keys: only(api.Key{Name: metav1.NamespaceSystem})},
 			{Resource: "configmaps", Keys: only(api.Key{Namespace: metav1.NamespaceSystem, Name: extension})},
 			{Resource: seal.Authority, Keys: mine},
-			{Resource: seal.Identities, Keys: mine},
 		},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, _ reconcile.Key) (time.Duration, error) {
 			text, err := ca(s)
 			if err != nil {
 				return 0, err
 			}
-			known := members(s)
-			if len(known) == 0 {
-				return 0, nil // with an empty list, extension API servers would trust every client as a proxy
-			}
-			names, err := json.Marshal(known)
-			if err != nil {
-				return 0, err
-			}
 			err = publish(ctx, w, s, map[string]string{
 				"client-ca-file":                     text,
 				"requestheader-client-ca-file":       text,
-				"requestheader-allowed-names":        string(names),
+				"requestheader-allowed-names":        `["` + pki.FrontProxyUser + `"]`,
 				"requestheader-username-headers":     `["X-Remote-User"]`,
 				"requestheader-uid-headers":          `["X-Remote-Uid"]`,
 				"requestheader-group-headers":        `["X-Remote-Group"]`,
