@@ -46,7 +46,7 @@ DESTDIR ?=
 .PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-all test-chaos test-faults test-rollout test-healing test-network test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
 
 help: ## this list
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
 build: deps ## all programs into bin/
 	$(call step,build $(PURE) podrun into bin/)
@@ -175,7 +175,7 @@ lint-proto: tools ## the gRPC API: style, and nothing broken since proto/wherry.
 	$(call step,buf breaking)
 	@$(TOOLS)/buf breaking --against proto/wherry.binpb
 
-drift: tools ## generated files are what their sources make
+drift: tools ## check that generated files match their sources
 	$(call step,generated files are up to date)
 	@scripts/generate.sh --check $(TOOLS)
 
@@ -211,7 +211,7 @@ fuzz: ## each fuzz target in turn, FUZZTIME=10s each; FUZZ=PATTERN takes some
 generate: tools ## Go code and descriptor set from proto/
 	@scripts/generate.sh $(TOOLS)
 
-api-image: tools ## after a meant addition to the API: what `buf breaking` compares with
+api-image: tools ## update the image that `buf breaking` compares with, after an intended addition to the API
 	@$(TOOLS)/buf build --exclude-source-info -o proto/wherry.binpb
 
 tools: $(TOOLS)/buf
@@ -253,5 +253,5 @@ deps-conformance:
 deps-vm:
 	@scripts/deps.sh build test vm
 
-clean: ## what was built
+clean: ## remove what was built
 	rm -rf bin .cache examples/grpc/node/node_modules
