@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// enter must be called before podrun starts a program in c, and leave afterwards. Until the program
-// is executed, podrun is in the process namespace with all capabilities and, for a new container,
-// with access to the host's root. A container with CAP_SYS_PTRACE could use both, so such
-// containers are frozen during that time if they see the processes of c. starts means that c itself
-// will be such a container.
+// enter freezes the tracers of c: the containers that have CAP_SYS_PTRACE and see the processes of c.
+// Call enter before podrun starts a program in c, and leave afterwards. Until the program is
+// executed, podrun is in the process namespace with all capabilities and, for a new container, with
+// access to the host's root; a tracer could use both. starts means that c is starting and will be a
+// tracer itself.
 func (s *server) enter(c *container, starts bool) (leave func(), err error) {
 	s.entering.RLock()
 	if !starts && len(s.tracersOf(c)) == 0 {

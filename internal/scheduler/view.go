@@ -116,9 +116,9 @@ func resources() []string {
 type hint int
 
 const (
-	// helpsNeighbours means the pods that were excluded by affinity or spread rules.
+	// helpsNeighbours: the change may help pods that affinity or spread rules excluded.
 	helpsNeighbours hint = 1 << iota
-	// helpsVolumes means the pods with claims.
+	// helpsVolumes: the change may help pods with claims.
 	helpsVolumes
 	helpsOthers
 

@@ -45,7 +45,7 @@ func Orphans(w reconcile.Writer) reconcile.Controller {
 	}
 }
 
-// pods returns a changed pod if it is tracked.
+// pods returns the key of a changed pod that has the job's tracking finalizer.
 func pods(e store.Event, s *store.Snapshot) []reconcile.Key {
 	if e.New == nil {
 		return nil

@@ -89,8 +89,8 @@ func full(err error) error {
 func (l *Log) current() *segment { return l.segments[len(l.segments)-1] }
 
 // target returns the current segment and how much of it is synced, or nil if there is no segment.
-// l.writing is not enough to read them, because the removal of old segments and the end of a sync
-// do not take that lock.
+// It takes l.mu, because the removal of old segments and the end of a sync change these fields
+// without holding l.writing.
 func (l *Log) target() (s *segment, synced int64) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

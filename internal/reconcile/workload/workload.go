@@ -49,8 +49,8 @@ type Kind[T api.Object] struct {
 	// Claims reports whether an object may adopt and release a pod; nil means that it may claim all
 	// pods.
 	Claims func(T, *corev1.Pod) bool
-	// Finalizer, if not empty, is a finalizer that objects get when they are created or adopted, and
-	// lose when they are released. Untrack removes it.
+	// Finalizer, if not empty, is added to each controlled object that is created or adopted, and removed when
+	// that object is released. Untrack also removes it.
 	Finalizer string
 	// Message returns the text of the Event about a pod that was created or deleted or, if err is not
 	// nil, was refused; an empty text means no Event. verb is create or delete. nil means the texts of

@@ -27,7 +27,7 @@ type record struct {
 // directory is back.
 func (d *Driver) Ready() error { return d.ready(false) }
 
-// ready is Ready. If restore is set, it accepts a blank disk in the place of the former disk.
+// ready implements Ready. If restore is set, it accepts a blank disk in the place of the former disk.
 func (d *Driver) ready(restore bool) error {
 	d.place.Lock()
 	defer d.place.Unlock()
