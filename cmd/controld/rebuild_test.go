@@ -214,7 +214,7 @@ func lostDisk(ctx context.Context, t *testing.T, client wherryv1.ClusterClient, 
 // learn this from the others and stop.
 func (h *host) endsAsRemoved(t *testing.T) {
 	t.Helper()
-	h.ends(t, "removed from the cluster", "to use this machine again, delete ")
+	h.ends(t, "removed from the cluster", "to use this machine again, run `controld leave`")
 }
 
 // ends starts the daemon, which must end by itself and say why.

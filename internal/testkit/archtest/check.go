@@ -144,8 +144,8 @@ func (c *checker) layers(f source, im imported) {
 	from, layered := c.layer(f.dir)
 	layer, known := c.layer(to)
 	if layered && known && (layer > from || layer == from && !f.test) {
-		c.report(f, im.line, "imports %s of layer %d from layer %d: only lower layers may be imported (by tests: the same too)",
-			to, layer, from)
+		c.report(f, im.line, "imports %s of layer %d from layer %d: only lower layers may be imported; see %s",
+			to, layer, from, rulesFile)
 	}
 }
 
@@ -159,7 +159,7 @@ func (c *checker) folders(f source, im imported) {
 	}
 	switch a, b := c.rules.Folders[from], c.rules.Folders[to]; {
 	case a.Side == Control && b.Side == Node, a.Side == Node && b.Side == Control:
-		c.report(f, im.line, "imports %s of the %s from the %s", dir, b.Side, a.Side)
+		c.report(f, im.line, "imports %s of the %s from the %s: move what both need to api or base", dir, b.Side, a.Side)
 	case !f.test && !slices.Contains(strings.Fields(a.Imports), to):
 		c.report(f, im.line, "imports %s: the folder %s may import only [%s]", dir, from, a.Imports)
 	}
