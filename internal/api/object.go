@@ -1,14 +1,14 @@
 package api
 
 import (
+	"slices"
+
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"slices"
 )
 
-// Object is a stored Kubernetes object: a pointer to a k8s.io/api type. Objects returned by a
-// store, a watch or the codec's cache are shared and must not be modified; use DeepCopyObject to
-// get a modifiable copy.
+// Object is a stored Kubernetes object: a pointer to a k8s.io/api type. Objects returned by a store, a watch or the
+// codec's cache are shared and must not be modified; use DeepCopyObject to get a modifiable copy.
 type Object interface {
 	runtime.Object
 	metav1.Object

@@ -1,14 +1,14 @@
 package admission
 
 import (
-	corev1 "k8s.io/api/core/v1"
 	"slices"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/settings"
 )
 
-// defaultTolerations lets a pod stay for a while on a node that is not ready or unreachable, unless
-// the pod has its own tolerations for that.
+// defaultTolerations lets a pod stay for a while on a node that is not ready or unreachable, unless the pod has its own tolerations.
 func defaultTolerations(r *Request) error {
 	pod, ok := r.Object.(*corev1.Pod)
 	if !ok || r.Subresource != "" || r.Operation == Delete {
