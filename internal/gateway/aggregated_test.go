@@ -155,8 +155,8 @@ func TestAggregatedAPIs(t *testing.T) {
 		t.Errorf("%v, %v, %+v", found, err, answer)
 	}
 	_, err = apis.Get(t.Context(), bob, wardle, "missing", nil, &answer)
-	if !errors.Is(err, apierr.ErrNotFound) || err.Error() != "no such flunder" {
-		t.Errorf("%v: want the server's error", err)
+	if apierr.KindOf(err) != apierr.ErrNotFound || errors.Is(err, apierr.ErrNotFound) || err.Error() != "no such flunder" {
+		t.Errorf("%v: want the server's error, marked as foreign", err)
 	}
 	left, err := apis.Empty(t.Context(), bob, "old")
 	if err != nil || left["flunders.wardle.example.com"] != 1 || deleted.Load() != "DELETE flunders/a" {
