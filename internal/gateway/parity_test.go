@@ -78,7 +78,7 @@ type frontend interface {
 
 // Quotes are escaped in messages that quote an object.
 var volatile = regexp.MustCompile(
-	`\\*"(uid|creationTimestamp|deletionTimestamp|time|last(?:Phase)?TransitionTime|clusterIP|nodePort)\\*":(\\*"[^"\\]*\\*"|\d+)|"clusterIPs":\["[^"]*"\]|(gen|kube-api-access)-[a-z0-9]{5}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
+	`\\*"(uid|creationTimestamp|deletionTimestamp|time|began|last(?:Phase)?TransitionTime|clusterIP|nodePort)\\*":(\\*"[^"\\]*\\*"|\d+)|"clusterIPs":\["[^"]*"\]|(gen|kube-api-access)-[a-z0-9]{5}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
 
 // settled replaces values that differ between two clusters.
 func settled(text string) string {
