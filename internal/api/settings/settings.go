@@ -33,6 +33,7 @@ type Settings struct {
 	ExternalIPs                         Networks
 	PodNetworkClients                   Networks
 	AllowedUnsafeSysctls                podspec.Sysctls
+	Ingress                             Ingress
 }
 
 // LoadBalancerNone is the value of LoadBalancer with which Wherry provides no load balancers.
@@ -82,6 +83,32 @@ var table = []setting{
 		networks(func(s *Settings) *Networks { return &s.ExternalIPs })},
 	{"pod-network-clients", "", someNetworks, "The machines, besides the nodes, that may send packets to pods and cluster IPs.",
 		networks(func(s *Settings) *Networks { return &s.PodNetworkClients })},
+	{"ingress", "true", boolean, "Whether Wherry serves Ingresses ([ingress.md](ingress.md)).",
+		flag(func(s *Settings) *bool { return &s.Ingress.Enabled })},
+	{"ingress-trusted-proxies", "", someNetworks, "The proxies in front of the ingress whose `X-Forwarded-*` headers are believed.",
+		networks(func(s *Settings) *Networks { return &s.Ingress.TrustedProxies })},
+	{"ingress-external-names", "false", boolean, "Whether an Ingress may send requests to a Service of type ExternalName. " +
+		"Anyone who may edit Ingresses can then publish any server that the ingress reaches.",
+		flag(func(s *Settings) *bool { return &s.Ingress.ExternalNames })},
+	{"ingress-dns-zone", "", "a domain such as home.arpa", "The zone for whose hosts the ingress answers DNS queries of the local network.",
+		checked(isDomain, func(s *Settings) *string { return &s.Ingress.Zone })},
+	{"ingress-certificates", "false", boolean, "Whether Ingresses without the annotation `wherry.dev/certificates` get certificates.",
+		flag(func(s *Settings) *bool { return &s.Ingress.Certificates })},
+	{"ingress-ca-domains", "home.arpa,internal,lan,local,home,test", "domains, separated by commas",
+		"The domains whose certificates come from the ingress CA. All others come from the ACME server.",
+		func(to *Settings, _ setting, text string) bool {
+			to.Ingress.CADomains = strings.Split(strings.ReplaceAll(text, " ", ""), ",")
+			return !slices.ContainsFunc(to.Ingress.CADomains, func(d string) bool { return !isDomain(d) })
+		}},
+	{"ingress-acme-server", "https://acme-v02.api.letsencrypt.org/directory", "an https URL", "The directory of the ACME server.",
+		func(to *Settings, _ setting, text string) bool {
+			to.Ingress.ACMEServer = text
+			return isHTTPS(text)
+		}},
+	{"ingress-acme-email", "", "an email address", "The contact of the ACME account.",
+		checked(isEmail, func(s *Settings) *string { return &s.Ingress.ACMEEmail })},
+	{"ingress-acme-ca", "", "certificates in PEM", "The CA of a private ACME server's own certificate.",
+		checked(isCertificate, func(s *Settings) *string { return &s.Ingress.ACMERootCAs })},
 }
 
 func integer(text string) (int64, error) { return strconv.ParseInt(text, 10, 64) }

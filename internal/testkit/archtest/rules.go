@@ -39,10 +39,11 @@ type Side string
 
 // The sides.
 const (
-	Shared  Side = "shared"
-	Control Side = "control plane"
-	Node    Side = "node"
-	Tools   Side = "tools"
+	Shared   Side = "shared"
+	Control  Side = "control plane"
+	Node     Side = "node"
+	Workload Side = "workload"
+	Tools    Side = "tools"
 )
 
 // Wherry returns the rules of this repository.
@@ -75,12 +76,14 @@ func Wherry() Rules {
 			"dns":     {Node, "base"},
 			"netns":   {Node, "base"},
 
+			"ingress": {Workload, "api base"},
+
 			"cli":     {Tools, "testbed cluster network pki api base"},
 			"testbed": {Tools, "network netns base"},
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
 		Layers: []string{
-			`base/atomicfile base/beneath base/connlimit base/mounts base/wallclock base/wake`,
+			`base/atomicfile base/beneath base/connlimit base/mounts base/wallclock base/wake api/routing`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki
 			apiserver/descriptors apiserver/satoken
@@ -92,11 +95,11 @@ func Wherry() Rules {
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/kinds/* api/settings
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
-			dns network network/announce network/netpolicy network/svcproxy
+			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/statedir
 			node/checkpoint node/logs node/probes node/shutdown node/stats
 			runtime runtime/images volumes volumes/sparse`,
 			// Engines.
-			`api/events api/kinds
+			`api/events api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/backup
 			apiserver/admission apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/patch
 			network/netcheck node/devices node/plugins
@@ -105,7 +108,7 @@ func Wherry() Rules {
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
 			reconcile/workload`,
 			// Components.
-			`apiserver cluster cluster/bootstrap controllers/* dispatch scheduler
+			`apiserver cluster cluster/bootstrap controllers/* dispatch dispatch/routefeed ingress scheduler
 			gateway/discovery gateway/openapi gateway/render gateway/streaming
 			node/kubelethttp node/netview node/nodelink
 			testbed`,
@@ -125,7 +128,8 @@ func Wherry() Rules {
 		Sole: map[string]string{
 			"github.com/google/nftables":             "network/nft",
 			"github.com/vishvananda/netlink":         "netns network/link",
-			"github.com/miekg/dns":                   "dns",
+			"github.com/miekg/dns":                   "dns ingress/certs ingress/zone",
+			"github.com/caddyserver/certmagic":       "ingress/certs",
 			"github.com/google/go-containerregistry": "runtime/images",
 			"github.com/hashicorp/raft":              "raftstore raftstore/raftdisk raftstore/raftnet",
 			"github.com/opencontainers/runc":         "runtime/runc/libct",
@@ -149,9 +153,10 @@ func Wherry() Rules {
 			},
 			"noded": {Forbidden: `github.com/google/cel-go cel.dev k8s.io/apiserver k8s.io/client-go go.opentelemetry.io
 				github.com/hashicorp/raft ` + kubectl + runc},
-			"wherry":  {Forbidden: `k8s.io/pod-security-admission github.com/containerd/containerd ` + runc},
-			"podrun":  {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc github.com/prometheus go.opentelemetry.io`},
-			"podshim": {Forbidden: `.*`, Except: Module + `/(cmd/podshim|internal/runtime/shim)`},
+			"wherry":   {Forbidden: `k8s.io/pod-security-admission github.com/containerd/containerd ` + runc},
+			"ingressd": {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc go.opentelemetry.io`},
+			"podrun":   {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc github.com/prometheus go.opentelemetry.io`},
+			"podshim":  {Forbidden: `.*`, Except: Module + `/(cmd/podshim|internal/runtime/shim)`},
 		},
 	}
 }

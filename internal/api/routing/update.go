@@ -1,0 +1,89 @@
+package routing
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"reflect"
+)
+
+// Update is the difference between two Configs. In its maps, nil removes an entry.
+type Update struct {
+	// Revision is the revision of the cluster's state that the result reflects.
+	Revision uint64 `json:"revision"`
+	// Full means that the update is the difference to an empty Config.
+	Full     bool                `json:"full,omitempty"`
+	Options  *Options            `json:"options,omitempty"`
+	Hosts    map[string]*Host    `json:"hosts,omitempty"`
+	Backends map[string]*Backend `json:"backends,omitempty"`
+	KeyPairs map[string]*KeyPair `json:"keyPairs,omitempty"`
+}
+
+// Diff returns the update that turns from into to. Its Revision and Full are not set.
+func Diff(from, to Config) Update {
+	u := Update{Hosts: diff(from.Hosts, to.Hosts), Backends: diff(from.Backends, to.Backends), KeyPairs: diff(from.KeyPairs, to.KeyPairs)}
+	if !reflect.DeepEqual(from.Options, to.Options) {
+		u.Options = &to.Options
+	}
+	return u
+}
+
+func diff[T any](from, to map[string]*T) map[string]*T {
+	changes := map[string]*T{}
+	for key, v := range to {
+		if !reflect.DeepEqual(from[key], v) {
+			changes[key] = v
+		}
+	}
+	for key := range from {
+		if to[key] == nil {
+			changes[key] = nil
+		}
+	}
+	return changes
+}
+
+// Empty reports whether the update changes nothing but the revision.
+func (u Update) Empty() bool {
+	return !u.Full && u.Options == nil && len(u.Hosts)+len(u.Backends)+len(u.KeyPairs) == 0
+}
+
+// Apply returns c with an update. Entries that the update does not name keep their pointers, so callers can use the
+// pointers as keys of caches.
+func (c Config) Apply(u Update) Config {
+	if u.Full {
+		c = Config{}
+	}
+	if u.Options != nil {
+		c.Options = *u.Options
+	}
+	c.Hosts, c.Backends, c.KeyPairs = apply(c.Hosts, u.Hosts), apply(c.Backends, u.Backends), apply(c.KeyPairs, u.KeyPairs)
+	return c
+}
+
+func apply[T any](old, changes map[string]*T) map[string]*T {
+	if len(changes) == 0 {
+		return old
+	}
+	out := make(map[string]*T, len(old))
+	maps.Copy(out, old)
+	for key, v := range changes {
+		if out[key] = v; v == nil {
+			delete(out, key)
+		}
+	}
+	return out
+}
+
+// UnmarshalJSON makes a route unavailable if it has fields of a newer version, since they might protect it.
+func (r *Route) UnmarshalJSON(data []byte) error {
+	type fields Route
+	strict := json.NewDecoder(bytes.NewReader(data))
+	strict.DisallowUnknownFields()
+	if strict.Decode((*fields)(r)) == nil {
+		return nil
+	}
+	err := json.Unmarshal(data, (*fields)(r))
+	r.Unavailable = "the route uses a feature that this node's version lacks; upgrade the node"
+	return err
+}
