@@ -2,6 +2,9 @@ package kube
 
 import (
 	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"time"
@@ -66,13 +69,19 @@ const (
 	Warning = "Warning"
 )
 
-// Event creates an Event about an object.
+// Event creates an Event about an object. Equal Events within one hour get one name, so the replicas report a fact once.
 func (c *Client) Event(ctx context.Context, about routing.Source, eventType, reason, message string) error {
-	now := time.Now().UTC().Format(time.RFC3339)
+	now := time.Now().UTC()
+	sum := sha256.Sum256(fmt.Append(nil, about, reason, message, now.Truncate(time.Hour).Unix()))
+	date := now.Format(time.RFC3339)
 	event := map[string]any{
-		"apiVersion": "v1", "kind": "Event", "metadata": map[string]string{"generateName": routing.Name + "-"},
+		"apiVersion": "v1", "kind": "Event", "metadata": Metadata{Name: fmt.Sprintf("%s.%x", routing.Name, sum[:8])},
 		"involvedObject": about, "type": eventType, "reason": reason, "message": message,
-		"source": map[string]string{"component": routing.Name}, "firstTimestamp": now, "lastTimestamp": now, "count": 1,
+		"source": map[string]string{"component": routing.Name}, "firstTimestamp": date, "lastTimestamp": date, "count": 1,
 	}
-	return c.call(ctx, http.MethodPost, "/api/v1/namespaces/"+url.PathEscape(about.Namespace)+"/events", event, &struct{}{})
+	err := c.call(ctx, http.MethodPost, "/api/v1/namespaces/"+url.PathEscape(about.Namespace)+"/events", event, &struct{}{})
+	if errors.Is(err, ErrConflict) {
+		return nil
+	}
+	return err
 }

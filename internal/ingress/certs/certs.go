@@ -1,0 +1,290 @@
+// Package certs gives ingressd the certificate for each TLS handshake: a host's own key pair, a managed certificate, or
+// a self-signed one.
+//
+// Managed certificates come from the ingress CA or from an ACME server. Every replica signs its own leaves with the CA
+// that all replicas share. ACME certificates are Secrets, and one replica at a time orders one of them. certmagic
+// registers the account and performs the order. This package decides when to order, because certmagic's own scheduler
+// takes an unreachable storage for an empty one, and stores a certificate and its key in separate writes.
+package certs
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/ingress/kube"
+	"github.com/wherry-project/wherry/internal/ingress/statedir"
+)
+
+// Config has what a Store needs. Registry may be nil.
+type Config struct {
+	API      *kube.Client
+	State    *statedir.Dir
+	Log      *slog.Logger
+	Registry prometheus.Registerer
+}
+
+// tuning has the values that tests change.
+type tuning struct {
+	settle      time.Duration // before a process's first order: its routes must be current, and its pod reachable
+	firstLoad   time.Duration // how long a handshake waits for the first read of the Secrets
+	idle        time.Duration // between passes without work
+	poll        time.Duration // between looks at a lock, or at a DNS record
+	relist      time.Duration // between lists of the certificates
+	lease       time.Duration // without a heartbeat, after which a lock is free
+	retry       time.Duration // after the first failed order
+	renewalInfo time.Duration // between questions to the ACME server about one certificate
+	propagation time.Duration // the longest wait for a DNS record
+	httpPort    int           // at which the process serves Challenges
+	resolver    *net.Resolver
+	dnsPort     string
+}
+
+// Store has the certificates. Its methods are safe for concurrent use.
+type Store struct {
+	Config
+	tuning
+	ca         *authority
+	acme       *orderer
+	challenges challenges
+	selfSigned func() (*tls.Certificate, error)
+
+	mu     sync.Mutex
+	config routing.Config
+	wanted *wanted
+	parsed map[*routing.KeyPair]*tls.Certificate // filled by handshakes
+}
+
+// wanted has the managed names, each with the object that gets its Events. It is never modified.
+type wanted struct {
+	ca, acme  map[string]routing.Source
+	caDomains []string
+	options   routing.ACME
+}
+
+// New returns a Store with the certificates that an earlier process has left in cfg.State.
+func New(cfg Config) *Store {
+	s := &Store{
+		Config: cfg,
+		tuning: tuning{
+			settle: 10 * time.Second, firstLoad: 5 * time.Second, idle: time.Minute, poll: 2 * time.Second, relist: 10 * time.Minute,
+			lease: time.Minute, retry: 30 * time.Second, renewalInfo: 6 * time.Hour, propagation: 3 * time.Minute,
+			httpPort: routing.HTTPPort, resolver: net.DefaultResolver, dnsPort: "53",
+		},
+		challenges: challenges{turn: make(chan struct{}, 1)},
+		selfSigned: sync.OnceValues(selfSigned),
+		wanted:     &wanted{},
+		parsed:     map[*routing.KeyPair]*tls.Certificate{},
+	}
+	s.ca, s.acme = newAuthority(s), newOrderer(s)
+	if cfg.Registry != nil {
+		cfg.Registry.MustRegister(expiries{s})
+	}
+	return s
+}
+
+// Apply makes cfg the configuration for all later handshakes. It does not wait for the network.
+func (s *Store) Apply(cfg routing.Config) {
+	w := wantedBy(cfg)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !maps.Equal(w.ca, s.wanted.ca) || !slices.Equal(w.caDomains, s.wanted.caDomains) {
+		s.ca.changed.Send()
+	}
+	if !maps.Equal(w.acme, s.wanted.acme) || digest(w.options) != digest(s.wanted.options) {
+		s.acme.changed.Send()
+	}
+	for key, pair := range s.config.KeyPairs {
+		if cfg.KeyPairs[key] != pair {
+			delete(s.parsed, pair)
+		}
+	}
+	s.config, s.wanted = cfg, w
+}
+
+func wantedBy(cfg routing.Config) *wanted {
+	w := &wanted{map[string]routing.Source{}, map[string]routing.Source{}, cfg.Options.CADomains, cfg.Options.ACME}
+	for _, host := range cfg.Hosts {
+		if host.Managed == "" {
+			continue
+		}
+		names := w.acme
+		if domainOf(host.Managed, w.caDomains) != "" {
+			names = w.ca
+		}
+		// All replicas must choose the same source for a name that several hosts share.
+		if other, ok := names[host.Managed]; !ok || host.CertificateSource.UID < other.UID {
+			names[host.Managed] = host.CertificateSource
+		}
+	}
+	return w
+}
+
+// domainOf returns the longest of the domains that contains name, or "".
+func domainOf(name string, domains []string) (longest string) {
+	for _, d := range domains {
+		if len(d) > len(longest) && (name == d || strings.HasSuffix(name, "."+d)) {
+			longest = d
+		}
+	}
+	return longest
+}
+
+func (s *Store) current() (routing.Config, *wanted) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.config, s.wanted
+}
+
+// Run obtains and renews the managed certificates until ctx ends.
+func (s *Store) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	wg.Go(func() { s.loop(ctx, s.ca.changed, s.ca.sync) })
+	s.loop(ctx, s.acme.changed, s.acme.sync)
+	wg.Wait()
+	return nil
+}
+
+// never is the delay of a loop that has nothing to do until the configuration changes.
+const never = time.Duration(1<<63 - 1)
+
+// loop calls pass after each change, and after the delay that pass returns.
+func (s *Store) loop(ctx context.Context, changed wake.Signal, pass func(context.Context, *wanted) (time.Duration, error)) {
+	retry := backoff.Backoff{First: s.poll, Last: s.idle}
+	for delay := time.Duration(0); wake.Wait(ctx, changed, time.After(delay)) && ctx.Err() == nil; {
+		_, w := s.current()
+		var err error
+		if delay, err = pass(ctx, w); err == nil {
+			retry.Reset()
+		} else if ctx.Err() == nil {
+			s.Log.Warn("update certificates failed", "err", err)
+			delay = retry.Next()
+		}
+	}
+}
+
+// GetCertificate is the function of that name in tls.Config. A host without a certificate gets the certificate of its
+// wildcard, or of routing.AnyHost, if the host admits the namespace that asked for that certificate.
+func (s *Store) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	cfg, w := s.current()
+	name := canonical(hello.ServerName)
+	_, parent, _ := strings.Cut(name, ".")
+	var first *routing.Host
+	for _, key := range [...]string{name, "*." + parent, routing.AnyHost} {
+		host := cfg.Hosts[key]
+		first = cmp.Or(first, host)
+		if host == nil || host != first && !admits(first, host.CertificateSource.Namespace) {
+			continue
+		}
+		if cert, err := s.certificateOf(hello.Context(), cfg, w, host); cert != nil || err != nil {
+			return cert, err
+		}
+	}
+	return s.selfSigned()
+}
+
+func canonical(name string) string { return strings.TrimSuffix(strings.ToLower(name), ".") }
+
+func admits(host *routing.Host, namespace string) bool {
+	return slices.Contains(host.Namespaces, namespace) || slices.Contains(host.Namespaces, "*")
+}
+
+// certificateOf returns nil if the host has no certificate.
+func (s *Store) certificateOf(ctx context.Context, cfg routing.Config, w *wanted, host *routing.Host) (*tls.Certificate, error) {
+	if pair := cfg.KeyPairs[host.KeyPair]; pair != nil {
+		return s.parse(host.KeyPair, pair), nil
+	}
+	if hasKey(w.ca, host.Managed) {
+		s.await(ctx, s.ca.loaded)
+		return s.ca.leaf(host.Managed, time.Now())
+	}
+	if hasKey(w.acme, host.Managed) {
+		if s.acme.certificate(host.Managed) == nil {
+			s.await(ctx, s.acme.loaded)
+		}
+		if c := s.acme.certificate(host.Managed); c != nil {
+			return &c.tls, nil
+		}
+	}
+	return nil, nil
+}
+
+// parse returns nil for an invalid key pair.
+func (s *Store) parse(key string, pair *routing.KeyPair) *tls.Certificate {
+	s.mu.Lock()
+	cert, ok := s.parsed[pair]
+	s.mu.Unlock()
+	if ok {
+		return cert
+	}
+	if c, err := tls.X509KeyPair([]byte(pair.Certificate), []byte(pair.Key)); err != nil {
+		s.Log.Warn("parse key pair failed", "secret", key, "err", err)
+	} else {
+		c.Leaf, cert = nil, &c // handshakes do not need the parsed leaf
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.config.KeyPairs[key] == pair {
+		s.parsed[pair] = cert
+	}
+	return cert
+}
+
+// A latch tells handshakes that the first attempt to read Secrets has ended.
+type latch struct {
+	opened chan struct{}
+	open   func()
+}
+
+func newLatch() latch {
+	c := make(chan struct{})
+	return latch{c, sync.OnceFunc(func() { close(c) })}
+}
+
+// await keeps a new pod from serving the self-signed certificate to its first clients.
+func (s *Store) await(ctx context.Context, l latch) {
+	select {
+	case <-l.opened:
+	default:
+		wake.Wait(cmp.Or(ctx, context.Background()), l.opened, time.After(s.firstLoad)) // only crypto/tls sets a hello's context
+	}
+}
+
+// restore reads a file that save has written, and reports whether it could.
+func (s *Store) restore(file string, into any) bool {
+	data, err := s.State.Read(file)
+	if err == nil {
+		err = json.Unmarshal(data, into)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.Log.Warn("read saved certificates failed", "file", file, "err", err)
+	}
+	return err == nil
+}
+
+// save reports whether it has written the file. A full disk must not stop renewals, so it only logs an error.
+func (s *Store) save(file string, value any) bool {
+	data, err := json.Marshal(value)
+	if err == nil {
+		err = s.State.Write(file, data)
+	}
+	if err != nil {
+		s.Log.Warn("save certificates failed", "file", file, "err", err)
+	}
+	return err == nil
+}

@@ -1,0 +1,145 @@
+package certs
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
+	"github.com/wherry-project/wherry/internal/ingress/kube"
+)
+
+const (
+	ledgerSecret, ledgerKey = "acme-orders", "state"
+	// A namespace may start maxOrders orders per hour, and no order for a new name while maxFailing of its names fail.
+	maxOrders  = 30
+	maxFailing = 50
+)
+
+var errLockLost = errors.New("another replica has taken the lock")
+
+// ledger is the content of ledgerSecret: the lock that a replica holds during an order, and the history that limits
+// orders across replicas and restarts.
+type ledger struct {
+	// Holder identifies the process with the lock. It rewrites the Secret as a heartbeat, counting Beats.
+	Holder string `json:"holder,omitempty"`
+	Beats  int    `json:"beats,omitempty"`
+	// Challenge is the HTTP-01 challenge of the holder's order.
+	Challenge challenge `json:"challenge,omitzero"`
+	// Ended counts the orders that have ended. When it changes, the replicas list the certificates.
+	Ended int `json:"ended,omitempty"`
+	// Failures is keyed by name. An order counts as failed until it succeeds, so a crashing process backs off too.
+	Failures map[string]failure `json:"failures"`
+	// Hours is keyed by namespace.
+	Hours map[string]hour `json:"hours"`
+}
+
+type failure struct {
+	Count int       `json:"count"`
+	At    time.Time `json:"at"`
+	// Input is a digest of the options and the source. A change of either ends the back-off.
+	Input string `json:"input"`
+}
+
+type hour struct {
+	Start  time.Time `json:"start"`
+	Orders int       `json:"orders"`
+}
+
+// decodeLedger takes a damaged ledger for an empty one.
+func decodeLedger(secret kube.Secret) (l ledger) {
+	if json.Unmarshal(secret.Data[ledgerKey], &l) != nil {
+		l = ledger{}
+	}
+	if l.Failures == nil || l.Hours == nil {
+		l.Failures, l.Hours = map[string]failure{}, map[string]hour{}
+	}
+	return l
+}
+
+func (l ledger) encode(into *kube.Secret) (err error) {
+	into.Data[ledgerKey], err = json.Marshal(l)
+	return err
+}
+
+// prune removes the entries that no longer apply, or that a wrong clock has written.
+func (l ledger) prune(w *wanted, now time.Time) {
+	options := digest(w.options)
+	maps.DeleteFunc(l.Failures, func(name string, f failure) bool {
+		return f.Input != digest(options, w.acme[name]) || wallclock.Ahead(f.At, now)
+	})
+	maps.DeleteFunc(l.Hours, func(_ string, h hour) bool { return now.Sub(h.Start) >= time.Hour || wallclock.Ahead(h.Start, now) })
+}
+
+// begin records an order.
+func (l *ledger) begin(holder, name string, w *wanted, now time.Time) {
+	source := w.acme[name]
+	h := l.Hours[source.Namespace]
+	if h.Orders++; h.Orders == 1 {
+		h.Start = now
+	}
+	l.Holder, l.Challenge, l.Hours[source.Namespace] = holder, challenge{}, h
+	l.Failures[name] = failure{l.Failures[name].Count + 1, now.Truncate(time.Millisecond), digest(digest(w.options), source)}
+}
+
+// retryAt returns the end of the back-off. The delay grows fourfold, since Let's Encrypt allows five failures per hour.
+func (f failure) retryAt(first time.Duration) time.Time {
+	return f.At.Add(backoff.Delay(first, day, 2*(f.Count-1)))
+}
+
+// failing counts the names of each namespace whose last order has failed.
+func (l ledger) failing(names map[string]routing.Source) map[string]int {
+	count := map[string]int{}
+	for name := range l.Failures {
+		count[names[name].Namespace]++
+	}
+	return count
+}
+
+// lockWatch finds out that the holder of the lock is dead. It compares no dates, so wrong clocks do not matter.
+type lockWatch struct {
+	version string
+	since   time.Time
+}
+
+// abandoned reports whether every look for the duration of lease has shown the same version.
+func (w *lockWatch) abandoned(version string, lease time.Duration) bool {
+	if w.version != version {
+		*w = lockWatch{version, time.Now()}
+	}
+	return time.Since(w.since) >= lease
+}
+
+// holding changes the ledger, if this process has the lock.
+func (o *orderer) holding(ctx context.Context, change func(*ledger)) error {
+	o.writing.Lock()
+	defer o.writing.Unlock()
+	return o.modify(ctx, ledgerSecret, func(secret *kube.Secret) error {
+		l := decodeLedger(*secret)
+		if l.Holder != o.id {
+			return errLockLost
+		}
+		change(&l)
+		return l.encode(secret)
+	})
+}
+
+// heartbeat keeps the lock until stop is closed. A write is never cancelled by stop, since it could still be applied
+// later, and make the release of the lock fail.
+func (o *orderer) heartbeat(ctx context.Context, stop <-chan struct{}) {
+	for wake.Wait(ctx, stop, time.After(o.lease/6)) {
+		select {
+		case <-stop:
+			return
+		default:
+		}
+		if err := o.holding(ctx, func(l *ledger) { l.Beats++ }); err != nil && ctx.Err() == nil {
+			o.Log.Warn("renew lock failed", "err", err)
+		}
+	}
+}
