@@ -1,0 +1,83 @@
+package feed
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wake"
+)
+
+const (
+	fileName   = "routes"
+	fileFormat = 1
+	// saveDelay is the time between a change and its write, which includes the changes in between.
+	saveDelay = 2 * time.Second
+)
+
+// file is the saved configuration, as the difference to an empty one.
+type file struct {
+	Format int `json:"format"`
+	routing.Update
+}
+
+// load reads the saved configuration without applying it, and reports whether there is one.
+func (f *Feed) load() bool {
+	var saved file
+	data, err := f.cfg.State.Read(fileName)
+	if err == nil {
+		err = json.Unmarshal(data, &saved)
+	}
+	if err == nil && saved.Format != fileFormat {
+		err = fmt.Errorf("the file has format %d, but this version supports only %d", saved.Format, fileFormat)
+	}
+	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			f.cfg.Log.Warn("read the saved routes failed; waiting for the control plane", "err", err)
+		}
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.config, f.revision = routing.Config{}.Apply(saved.Update), saved.Revision
+	return true
+}
+
+// keepSaved writes changes until ctx ends. The signal stays pending if a change is not on disk then.
+func (f *Feed) keepSaved(ctx context.Context) {
+	delay := backoff.Backoff{First: saveDelay, Last: 5 * time.Minute}
+	for wake.Wait(ctx, f.unsaved, nil) {
+		f.unsaved.Send()
+		if delay.Wait(ctx) != nil {
+			return
+		}
+		<-f.unsaved
+		if f.save() {
+			delay.Reset()
+		} else {
+			f.unsaved.Send()
+		}
+	}
+}
+
+// save writes the configuration, and reports whether that succeeded.
+func (f *Feed) save() bool {
+	f.mu.Lock()
+	config, revision := f.config, f.revision
+	f.mu.Unlock()
+	u := routing.Diff(routing.Config{}, config)
+	u.Revision = revision
+	data, err := json.Marshal(file{fileFormat, u})
+	if err == nil {
+		err = f.cfg.State.Write(fileName, data)
+	}
+	if err != nil {
+		f.cfg.Log.Warn("save the routes failed; a start without the control plane would not have the latest", "err", err)
+	}
+	return err == nil
+}
