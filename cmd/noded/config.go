@@ -60,6 +60,8 @@ type config struct {
 	Registries map[string]registry `json:"registries"`
 
 	path string
+	// ingressd is the path of that program, next to noded.
+	ingressd string
 	// given is the configuration before complete has filled in the machine's properties.
 	given *config
 }
@@ -152,7 +154,7 @@ func (c *config) complete() error {
 	if err != nil {
 		return fmt.Errorf("find noded's own directory (or set podshim and podrun): %w", err)
 	}
-	for name, at := range map[string]*string{"podshim": &c.Podshim, "podrun": &c.Podrun} {
+	for name, at := range map[string]*string{"podshim": &c.Podshim, "podrun": &c.Podrun, "ingressd": &c.ingressd} {
 		if *at == "" {
 			*at = filepath.Join(filepath.Dir(exe), name)
 		}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/daemon"
@@ -194,6 +195,12 @@ func open(
 
 func openImages(c config) (*images.Store, error) {
 	cfg := images.Config{Dir: filepath.Join(c.DataDir, "images"), Registries: map[string]images.Registry{}}
+	cfg.Builtin = map[string]images.Builtin{routing.Image: {
+		Program: c.ingressd, Entrypoint: "/" + routing.Name, User: "65532:65532",
+		CABundles: []string{ // of Debian, Fedora, openSUSE and Alpine
+			"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem",
+		},
+	}}
 	for host, r := range c.Registries {
 		one := images.Registry{PlainHTTP: r.PlainHTTP, SkipVerify: r.SkipVerify}
 		if r.CAFile != "" {

@@ -271,7 +271,7 @@ func (n *Node) followRuntime(ctx context.Context) {
 	}
 }
 
-// followImages notifies the pods' workers when images have been added.
+// followImages notifies the pods' workers when images have been added, and removes the images that they replace.
 func (n *Node) followImages(ctx context.Context) {
 	for wake.Wait(ctx, n.parts.Images.Added(), nil) {
 		n.mu.Lock()
@@ -279,6 +279,13 @@ func (n *Node) followImages(ctx context.Context) {
 			w.ImagesCame()
 		}
 		n.mu.Unlock()
+		err := n.parts.Images.RemoveOldBuiltins(ctx, 10*time.Minute, func(img images.Image) bool {
+			list, err := n.parts.Runtime.List(ctx)
+			return err != nil || podworker.Uses(list, img)
+		})
+		if err != nil && ctx.Err() == nil {
+			n.log.Warn("remove old images failed", "err", err)
+		}
 	}
 }
 

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
@@ -28,7 +31,7 @@ func (w *Worker) findImage(ctx context.Context, c *container) error {
 	} else if c.unreached != nil && w.useImported(c, ref) {
 		return nil
 	}
-	if spec.ImagePullPolicy == corev1.PullNever {
+	if spec.ImagePullPolicy == corev1.PullNever && ref != routing.Image { // that image is made without a registry
 		message := fmt.Sprintf("Container image %q is not present with pull policy of Never", ref)
 		c.pullFail = worse(c.pullFail, "ErrImageNeverPull", message, firstBackOff, lastBackOff)
 		w.event(corev1.EventTypeWarning, "ErrImageNeverPull", message)
@@ -91,6 +94,13 @@ func (w *Worker) useImported(c *container, ref string) bool {
 		fmt.Sprintf("Container image %q, imported on this machine, is used because its registry cannot be reached: %v", ref, c.unreached))
 	c.image, c.pullFail, c.unreached = &img, nil, nil
 	return true
+}
+
+// Uses reports whether a container of the sandboxes was created from an image.
+func Uses(sandboxes []runtime.Sandbox, img images.Image) bool {
+	return slices.ContainsFunc(sandboxes, func(sb runtime.Sandbox) bool {
+		return slices.ContainsFunc(sb.Containers, func(c runtime.Container) bool { return c.Labels[labelImageID] == img.PinnedName() })
+	})
 }
 
 // pullEnds is how long a pull may continue after its image has appeared on the node. Usually that

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
@@ -161,7 +162,8 @@ func (w *Worker) retire(c *container) {
 	if r.message == "" && r.reason == nodeShutdown {
 		r.message = shutdownMessage
 	}
-	if spec.ImagePullPolicy == corev1.PullAlways && !outdated(spec, c) { // otherwise it was pulled just now
+	mayChange := spec.ImagePullPolicy == corev1.PullAlways || spec.Image == routing.Image
+	if mayChange && !outdated(spec, c) { // otherwise it was pulled just now
 		c.image = nil
 	}
 	w.ended(c)

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,12 +26,18 @@ type source interface {
 // naming contains the names of an image.
 type naming struct {
 	tags, digests []string
-	imported      bool // the names come from an archive
+	imported      bool   // the names come from an archive
+	stamp         string // set for a built-in image
 }
 
 // add makes the image b present under the given names and returns it. Each step creates only
 // complete blobs and layers, so an interruption leaves nothing partial behind.
 func (s *Store) add(ctx context.Context, src source, b *bundle, n naming) (Image, error) {
+	for _, tag := range n.tags {
+		if _, reserved := s.cfg.Builtin[tag]; reserved && n.stamp == "" {
+			return Image{}, fmt.Errorf("the name %s is reserved for an image that the node makes itself: use another name", tag)
+		}
+	}
 	chains := b.chains()
 	release := s.hold(append(blobsOf(b), chains...)...)
 	defer release()
@@ -55,6 +62,7 @@ func (s *Store) add(ctx context.Context, src source, b *bundle, n naming) (Image
 			r = &c
 		}
 		r.Tags, r.Digests = union(r.Tags, n.tags), union(r.Digests, n.digests)
+		r.Stamp = cmp.Or(n.stamp, r.Stamp)
 		if n.imported {
 			r.Imported = union(r.Imported, n.tags)
 		}
@@ -84,7 +92,7 @@ func (s *Store) known(r *record, n naming) (Image, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.images[r.ID]
-	if old == nil || !slices.Equal(old.Layers, r.Layers) ||
+	if old == nil || !slices.Equal(old.Layers, r.Layers) || n.stamp != "" && n.stamp != old.Stamp ||
 		len(without(n.tags, old.Tags)) > 0 || len(without(n.digests, old.Digests)) > 0 ||
 		n.imported && len(without(n.tags, old.Imported)) > 0 {
 		return Image{}, false

@@ -26,6 +26,7 @@ var ErrInvalidName = errors.New("invalid image name")
 type Config struct {
 	Dir        string              // created if missing; one Store at a time
 	Registries map[string]Registry // by host[:port]; unlisted registries use verified HTTPS
+	Builtin    map[string]Builtin  // by complete name with tag; no import or registry can provide these names
 	OS         string              // wanted platform; default linux
 	Arch       string              // default runtime.GOARCH
 	Parallel   int                 // blobs fetched and unpacked concurrently; default 4

@@ -34,6 +34,7 @@ type record struct {
 	Tags      []string        `json:"tags,omitempty"`
 	Digests   []string        `json:"digests,omitempty"`
 	Imported  []string        `json:"imported,omitempty"` // tags that came from an archive
+	Stamp     string          `json:"stamp,omitempty"`    // of the files from which a built-in image was made
 	Size      int64           `json:"size"`
 	Layers    []layer         `json:"layers"` // bottom first
 	Config    ContainerConfig `json:"config"`

@@ -90,6 +90,9 @@ func (s *Store) join(ctx context.Context, name Reference, creds []Auth) (*flight
 // pull tries the credentials in order until the registry accepts one. If all fail, it reports the
 // first refusal, which concerns the most specific credentials.
 func (s *Store) pull(ctx context.Context, name Reference, creds []Auth) (Image, error) {
+	if b, ok := s.cfg.Builtin[name.tagged()]; ok {
+		return s.build(ctx, name.tagged(), b)
+	}
 	var refused error
 	for _, auth := range append(creds[:len(creds):len(creds)], Auth{}) {
 		img, err := s.pullAs(ctx, name, auth)

@@ -157,10 +157,14 @@ func (s *Store) Close() error {
 // Lookup returns the local image that ref refers to, and reports whether it exists. ref is a name,
 // a name with digest, or an ID. The look-up counts as a use of the image.
 func (s *Store) Lookup(ref string) (Image, bool) {
+	stamp := ""
+	if b, ok := s.builtin(ref); ok {
+		stamp = b.stamp()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.findLocked(ref)
-	if r == nil {
+	if r == nil || stamp != "" && stamp != r.Stamp {
 		return Image{}, false
 	}
 	s.used[r.ID] = time.Now()
