@@ -1,0 +1,139 @@
+package ingresses
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/routing"
+)
+
+// endpointSize estimates the memory of an endpoint.
+const endpointSize = 128
+
+type backendRef struct {
+	namespace string
+	networkingv1.IngressServiceBackend
+}
+
+// backend is a resolved backendRef. Unless it has a fault, key is in Config.Backends.
+type backend struct{ key, fault, remedy string }
+
+func (b *build) service(namespace, name string) *corev1.Service {
+	svc, _ := b.objects.Lookup(api.Key{Resource: "services", Namespace: namespace, Name: name}).(*corev1.Service)
+	return svc
+}
+
+func (b *build) backend(namespace string, spec *networkingv1.IngressBackend) backend {
+	if spec.Service == nil {
+		return backend{fault: "a backend of the type resource is not supported", remedy: "name a Service"}
+	}
+	ref := backendRef{namespace, *spec.Service}
+	out, ok := b.backends[ref]
+	if !ok {
+		out = b.resolve(ref)
+		b.backends[ref] = out
+	}
+	return out
+}
+
+func (b *build) resolve(ref backendRef) backend {
+	svc := b.service(ref.namespace, ref.Name)
+	port, found := servicePort(svc, ref.Port)
+	portName := ref.Port.Name
+	if port.Port != 0 {
+		portName = strconv.Itoa(int(port.Port))
+	}
+	key := ref.namespace + "/" + ref.Name + ":" + portName
+	var list []string
+	switch external := svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName; {
+	case b.config.Backends[key] != nil:
+		return backend{key: key}
+	case svc == nil:
+		return backend{key, "the Service " + ref.Name + " does not exist", "create it in the Ingress's namespace"}
+	case external && !b.settings.ExternalNames:
+		return backend{key, "the Service " + ref.Name + " is of the type ExternalName",
+			"an administrator can allow that with the cluster's setting ingress-external-names"}
+	case external && port.Port != 0:
+		number := cmp.Or(port.TargetPort.IntVal, port.Port)
+		list = []string{net.JoinHostPort(svc.Spec.ExternalName, strconv.Itoa(int(number)))}
+	case !found:
+		return backend{key, fmt.Sprintf("the Service %s has no TCP port %s", ref.Name, portName),
+			"name a port of the Service, not of its pods"}
+	default:
+		list = endpoints(svc, port.Name, b.objects.Slices(ref.namespace, ref.Name))
+	}
+	if !b.reserve(ref.namespace, len(list)*endpointSize) {
+		return backend{key, "the Service " + ref.Name + " is not used: " + tooLarge, "remove some"}
+	}
+	b.config.Backends[key] = &routing.Backend{Endpoints: list}
+	return backend{key: key}
+}
+
+// servicePort returns a TCP port of a Service, which may be nil. If the port is missing, the result has only its number.
+func servicePort(svc *corev1.Service, want networkingv1.ServiceBackendPort) (corev1.ServicePort, bool) {
+	if svc != nil {
+		for _, p := range svc.Spec.Ports {
+			tcp := cmp.Or(p.Protocol, corev1.ProtocolTCP) == corev1.ProtocolTCP
+			if tcp && (p.Port == want.Number || want.Name != "" && p.Name == want.Name) {
+				return p, true
+			}
+		}
+	}
+	return corev1.ServicePort{Port: want.Number}, false
+}
+
+// endpoints returns the endpoints of a Service's port. They are of one address family, so that each pod counts once: the
+// Service's first family, unless only the other has endpoints.
+func endpoints(svc *corev1.Service, port string, all []*discoveryv1.EndpointSlice) []string {
+	primary := discoveryv1.AddressTypeIPv4
+	if len(svc.Spec.IPFamilies) > 0 {
+		primary = discoveryv1.AddressType(svc.Spec.IPFamilies[0])
+	}
+	var ranks [4][]string // ready in the first and the other family, then terminating
+	for _, s := range all {
+		i := slices.IndexFunc(s.Ports, func(p discoveryv1.EndpointPort) bool { return p.Port != nil && valueOr(p.Name, "") == port })
+		if i < 0 || s.AddressType == discoveryv1.AddressTypeFQDN { // names would evade the setting ingress-external-names
+			continue
+		}
+		for j := range s.Endpoints {
+			e, rank := &s.Endpoints[j], 0
+			if c := e.Conditions; !valueOr(c.Ready, true) {
+				if rank = 2; !valueOr(c.Serving, true) || !valueOr(c.Terminating, false) {
+					continue
+				}
+			}
+			if s.AddressType != primary {
+				rank++
+			}
+			if len(e.Addresses) == 0 {
+				continue
+			}
+			if a, err := netip.ParseAddr(e.Addresses[0]); err == nil {
+				ranks[rank] = append(ranks[rank], netip.AddrPortFrom(a, uint16(*s.Ports[i].Port)).String())
+			}
+		}
+	}
+	for _, list := range ranks {
+		if len(list) > 0 {
+			slices.Sort(list)
+			return slices.Compact(list)
+		}
+	}
+	return nil
+}
+
+func valueOr[T any](p *T, otherwise T) T {
+	if p == nil {
+		return otherwise
+	}
+	return *p
+}

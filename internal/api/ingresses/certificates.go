@@ -1,0 +1,137 @@
+package ingresses
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+)
+
+// The ranks of certificates. The highest is served and, of equal ranks, the first.
+const (
+	managedRank = 1
+	secretRank  = 2
+	ownerRank   = 2 // added for the host's owner
+)
+
+// certificateFault is a certificate that an Ingress asks for and does not get. It becomes a Problem when all Ingresses
+// have been read, since only then is it known what the host gets instead.
+type certificateFault struct {
+	in            *ingress
+	host          *host
+	fault, remedy string
+	// optional means that the Ingress is satisfied by any other certificate.
+	optional bool
+}
+
+// FromCA reports whether the managed certificate for a name comes from the ingress CA, and not from the ACME server.
+func FromCA(o routing.Options, name string) bool {
+	return slices.ContainsFunc(o.CADomains, func(domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) })
+}
+
+// addCertificates offers the certificates of an Ingress to the hosts that it may serve, and appends to faults.
+func (b *build) addCertificates(in *ingress, faults []certificateFault) []certificateFault {
+	if len(in.secrets) == 0 {
+		return faults
+	}
+	secure := func(name string) {
+		if h := b.hosts[name]; h != nil && h.admits(in.Namespace) && !slices.Contains(h.secured, in.Namespace) {
+			h.secured = append(h.secured, in.Namespace)
+		}
+	}
+	for _, name := range in.hosts {
+		h := b.hosts[name]
+		if h == nil || !h.admits(in.Namespace) {
+			continue
+		}
+		var names []string // in spec.tls, the most specific first
+		for _, n := range [...]string{name, wildcardOf(name), routing.AnyHost} {
+			if in.secrets[n] != nil && !slices.Contains(names, n) {
+				names = append(names, n)
+			}
+		}
+		if len(names) > 0 {
+			secure(name)
+			faults = append(faults, b.offer(in, h, names)...)
+		}
+	}
+	for _, name := range in.viaTLS {
+		secure(name)
+	}
+	return faults
+}
+
+// offer offers a host the first valid Secret for names or, failing that, a managed certificate.
+func (b *build) offer(in *ingress, h *host, names []string) (faults []certificateFault) {
+	rank := 0
+	if h.owner == in.Namespace {
+		rank = ownerRank
+	}
+	managed := (in.managed || in.managedByDefault && b.settings.Certificates) && names[0] != routing.AnyHost
+	for _, name := range names {
+		for _, secret := range in.secrets[name] {
+			if secret == "" {
+				continue
+			}
+			p := b.keyPair(in.Namespace, secret, h.name)
+			if p.fault == "" {
+				return b.offerKeyPair(in, h, p, rank+secretRank)
+			}
+			if p.fault != missing || !managed {
+				faults = append(faults, certificateFault{in, h, "the Secret " + secret + " " + p.fault,
+					"store a certificate for the host and its key in the Secret", false})
+			}
+		}
+	}
+	switch name := names[0]; {
+	case !managed && len(faults) == 0:
+		return []certificateFault{{in, h, "secretName is empty", "name a Secret, or list the host in spec.tls and set " +
+			wherry + `certificates: "true"`, true}}
+	case !managed:
+	case isWildcard(name) && !FromCA(b.config.Options, name) && b.config.Options.ACME.DNS == nil:
+		return append(faults, certificateFault{in, h, "ACME issues a certificate for " + name + " only through a DNS provider",
+			"list the hosts without a wildcard, or create the Secret " + routing.Namespace + "/" + routing.DNSProviderSecret, false})
+	case rank+managedRank > h.certificate:
+		h.certificate, h.KeyPair, h.Managed, h.CertificateSource = rank+managedRank, "", name, in.route.Source
+	}
+	return faults
+}
+
+func (b *build) offerKeyPair(in *ingress, h *host, p keyPair, rank int) []certificateFault {
+	if rank <= h.certificate {
+		if h.KeyPair != "" && b.config.KeyPairs[h.KeyPair].Certificate == p.Certificate {
+			return nil
+		}
+		return []certificateFault{{in, h, "the Ingress " + h.CertificateSource.Namespace + "/" + h.CertificateSource.Name +
+			" has another certificate", "use the same Secret in both", false}}
+	}
+	if b.config.KeyPairs[p.key] == nil && !b.reserve(in.Namespace, len(p.Certificate)+len(p.Key)) {
+		return []certificateFault{{in, h, tooLarge, "remove some", false}}
+	}
+	b.config.KeyPairs[p.key] = p.KeyPair
+	h.certificate, h.KeyPair, h.Managed, h.CertificateSource = rank, p.key, "", in.route.Source
+	return nil
+}
+
+// reportCertificates turns faults into Problems, and removes the keys that no host uses.
+func (b *build) reportCertificates(faults []certificateFault) {
+	for _, f := range faults {
+		instead := "a self-signed certificate"
+		switch h := f.host; {
+		case f.optional && h.certificate > 0:
+			continue
+		case h.KeyPair != "":
+			instead = "the certificate of the Secret " + h.KeyPair
+		case h.Managed != "":
+			instead = "a managed certificate"
+		}
+		b.problem(f.in, reasonCertificate, "spec.tls: %s, so %s is served with %s; %s", f.fault, describe(f.host.name), instead, f.remedy)
+	}
+	used := make(map[string]*routing.KeyPair, len(b.config.KeyPairs))
+	for _, h := range b.hosts {
+		if h.KeyPair != "" {
+			used[h.KeyPair] = b.config.KeyPairs[h.KeyPair]
+		}
+	}
+	b.config.KeyPairs = used
+}

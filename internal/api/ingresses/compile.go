@@ -1,0 +1,243 @@
+// Package ingresses compiles Ingresses, and the Services and Secrets that they name, into the configuration of ingressd.
+// The result depends only on the objects, so all members and the command line compute the same.
+package ingresses
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/api/settings"
+)
+
+// Objects is what Compile reads. Callers may record the look-ups, to learn what the result depends on.
+type Objects interface {
+	Ingresses() []*networkingv1.Ingress
+	Classes() []*networkingv1.IngressClass
+	// Lookup returns a Service, a Secret or a ConfigMap, or nil if the object is missing.
+	Lookup(api.Key) api.Object
+	Slices(namespace, service string) []*discoveryv1.EndpointSlice
+}
+
+// Result is what Compile returns. It shares memory with other Results, and must not be modified.
+type Result struct {
+	Config routing.Config
+	// Served has the Ingresses of Wherry's classes, the oldest first. It is empty if the setting ingress is false.
+	Served []*networkingv1.Ingress
+	// Owners has the name and the data that the record must get; Config already follows it. Write it before any status:
+	// until a host is recorded, the lowest resourceVersion decides who named it first.
+	Owners *corev1.ConfigMap
+	// Problems is sorted by namespace, name, reason and message.
+	Problems []Problem
+}
+
+// Problem is a part of an Ingress that is not served as written. Message says what is served instead, and the remedy.
+type Problem struct {
+	Ingress         *networkingv1.Ingress
+	Reason, Message string
+}
+
+// The reasons of Problems.
+const (
+	reasonUnsupported = "UnsupportedAnnotation"
+	reasonInvalid     = "InvalidAnnotation"
+	reasonPath        = "InvalidPath"
+	reasonConflict    = "PathConflict"
+	reasonHost        = "HostNotOwned"
+	reasonLimit       = "LimitExceeded"
+	reasonBackend     = "InvalidBackend"
+	reasonAuth        = "InvalidAuthSecret"
+	reasonCanary      = "CanaryIgnored"
+	reasonCertificate = "CertificateNotUsed"
+)
+
+const (
+	// maxProblems limits the Problems, and so the Events and Warnings, of one Ingress.
+	maxProblems = 20
+	// maxSize limits the memory that the routes, endpoints and certificates of one namespace take in ingressd.
+	maxSize  = 16 << 20
+	tooLarge = "the namespace's routes, endpoints and certificates exceed 16 MiB"
+)
+
+// Compiler keeps the parsed Ingresses and Secrets of its last call. The zero value is ready; it is not for concurrent use.
+type Compiler struct {
+	// Unreadable, if set, reports whether Lookup has returned nil because the user may not read a Secret. Compile then
+	// assumes that the Secret is valid, and leaves its contents empty.
+	Unreadable func(api.Key) bool
+
+	ingresses          memo[*ingress]
+	keyPairs           memo[keyPair]
+	authFiles, authMap memo[passwords]
+}
+
+// build is the state of one call of Compile.
+type build struct {
+	*Compiler
+	objects  Objects
+	settings settings.Ingress
+	config   routing.Config
+	hosts    map[string]*host
+	backends map[backendRef]backend
+	sizes    map[string]int // by namespace
+	problems map[*ingress]findings
+}
+
+// Compile returns what ingressd must serve, and what is wrong with the Ingresses.
+func (c *Compiler) Compile(objects Objects) Result {
+	defer func() {
+		c.ingresses.sweep()
+		c.keyPairs.sweep()
+		c.authFiles.sweep()
+		c.authMap.sweep()
+	}()
+	b := &build{Compiler: c, objects: objects, settings: settings.Read(objects).Ingress}
+	out := Result{Owners: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: OwnersKey.Namespace, Name: OwnersKey.Name}}}
+	if record, ok := objects.Lookup(OwnersKey).(*corev1.ConfigMap); ok {
+		out.Owners.Data = record.Data
+	}
+	if !b.settings.Enabled {
+		return out // the hosts keep their owners
+	}
+	out.Served = served(objects)
+	n := len(out.Served)
+	list := make([]*ingress, n)
+	for i, ing := range out.Served {
+		list[i] = c.ingresses.get(ing, func() *ingress { return parse(ing) })
+	}
+	b.hosts, b.backends = make(map[string]*host, n), make(map[backendRef]backend, n)
+	b.sizes, b.problems = map[string]int{}, map[*ingress]findings{}
+	b.config = routing.Config{Options: b.options(), Hosts: make(map[string]*routing.Host, n),
+		Backends: make(map[string]*routing.Backend, n), KeyPairs: map[string]*routing.KeyPair{}}
+	out.Owners.Data = b.assignHosts(list, out.Owners.Data)
+	b.addRoutes(list)
+	out.Config, out.Problems = b.config, b.sortedProblems(list)
+	return out
+}
+
+// served returns the Ingresses of Wherry's classes, the oldest first.
+func served(objects Objects) []*networkingv1.Ingress {
+	classes := objects.Classes()
+	list := slices.DeleteFunc(slices.Clone(objects.Ingresses()), func(ing *networkingv1.Ingress) bool { return !Ours(ing, classes) })
+	slices.SortFunc(list, func(a, b *networkingv1.Ingress) int {
+		if order := a.CreationTimestamp.Compare(b.CreationTimestamp.Time); order != 0 {
+			return order
+		}
+		return byName(a, b)
+	})
+	return list
+}
+
+func byName(a, b *networkingv1.Ingress) int {
+	return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
+}
+
+func (b *build) options() routing.Options {
+	s := b.settings
+	o := routing.Options{TrustedProxies: s.TrustedProxies.Prefixes(), Zone: s.Zone, CADomains: s.CADomains,
+		ACME: routing.ACME{Server: s.ACMEServer, Email: s.ACMEEmail, RootCAs: s.ACMERootCAs}}
+	secret, unreadable := b.secret(routing.Namespace, routing.DNSProviderSecret)
+	if unreadable || secret != nil && len(secret.Data) > 0 {
+		o.ACME.DNS = map[string]string{}
+	}
+	if secret != nil {
+		for key, value := range secret.Data {
+			o.ACME.DNS[key] = string(value)
+		}
+	}
+	if svc := b.service(routing.Namespace, routing.Name); svc != nil {
+		for _, in := range svc.Status.LoadBalancer.Ingress {
+			if a, err := netip.ParseAddr(in.IP); err == nil {
+				o.Addresses = append(o.Addresses, a)
+			}
+		}
+		slices.SortFunc(o.Addresses, netip.Addr.Compare)
+	}
+	return o
+}
+
+// reserve counts size bytes against a namespace's limit, and reports whether they fit.
+func (b *build) reserve(namespace string, size int) bool {
+	total := b.sizes[namespace] + size
+	if total <= maxSize {
+		b.sizes[namespace] = total
+	}
+	return total <= maxSize
+}
+
+// finding is a Problem without its Ingress.
+type finding struct{ reason, message string }
+
+type findings []finding
+
+func (l *findings) add(reason, format string, args ...any) {
+	if len(*l) >= maxProblems {
+		return
+	}
+	if f := (finding{reason, fmt.Sprintf(format, args...)}); !slices.Contains(*l, f) {
+		*l = append(*l, f)
+	}
+}
+
+func (b *build) problem(in *ingress, reason, format string, args ...any) {
+	list := b.problems[in]
+	list.add(reason, format, args...)
+	b.problems[in] = list
+}
+
+func (b *build) sortedProblems(list []*ingress) (out []Problem) {
+	for _, in := range list {
+		for _, f := range slices.Concat(in.findings, b.problems[in]) {
+			out = append(out, Problem{in.Ingress, f.reason, f.message})
+		}
+	}
+	slices.SortFunc(out, func(a, b Problem) int {
+		return cmp.Or(byName(a.Ingress, b.Ingress), strings.Compare(a.Reason, b.Reason), strings.Compare(a.Message, b.Message))
+	})
+	return out
+}
+
+// memo keeps a value for each version of an object that was used since the last sweep.
+type memo[T any] struct {
+	entries map[types.UID]*memoEntry[T]
+}
+
+type memoEntry[T any] struct {
+	version string
+	used    bool
+	value   T
+}
+
+func (m *memo[T]) get(obj metav1.Object, compute func() T) T {
+	if obj.GetUID() == "" || obj.GetResourceVersion() == "" {
+		return compute()
+	}
+	e := m.entries[obj.GetUID()]
+	if e == nil || e.version != obj.GetResourceVersion() {
+		if m.entries == nil {
+			m.entries = map[types.UID]*memoEntry[T]{}
+		}
+		e = &memoEntry[T]{version: obj.GetResourceVersion(), value: compute()}
+		m.entries[obj.GetUID()] = e
+	}
+	e.used = true
+	return e.value
+}
+
+func (m *memo[T]) sweep() {
+	maps.DeleteFunc(m.entries, func(_ types.UID, e *memoEntry[T]) bool {
+		unused := !e.used
+		e.used = false
+		return unused
+	})
+}

@@ -1,0 +1,104 @@
+package ingresses
+
+import (
+	"slices"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+)
+
+const (
+	// routeSize estimates the memory of a route without its path and annotations.
+	routeSize = 1 << 10
+	// maxSecrets limits the Secrets that are tried for one entry of spec.tls[].hosts.
+	maxSecrets = 8
+)
+
+// ingress is what follows from an Ingress alone. It is not modified after parse.
+type ingress struct {
+	*networkingv1.Ingress
+	options
+	rules []rule
+	// hosts has the hosts of the rules, which may include AnyHost. The names in spec.tls follow if they are served by a
+	// wildcard, a rule without a host, or the default backend.
+	hosts []string
+	// viaTLS has the wildcards, or AnyHost, whose rules serve names in spec.tls.
+	viaTLS []string
+	// secrets maps the names in spec.tls to the names of Secrets. AnyHost is the key of entries without hosts.
+	secrets  map[string][]string
+	pathSize int // the memory of all paths
+	findings findings
+}
+
+func parse(ing *networkingv1.Ingress) *ingress {
+	in := &ingress{Ingress: ing}
+	in.readAnnotations()
+	in.route.Source = routing.Source{APIVersion: "networking.k8s.io/v1", Kind: "Ingress", Namespace: ing.Namespace, Name: ing.Name,
+		UID: string(ing.UID)}
+	named := map[string]bool{}
+	for _, r := range ing.Spec.Rules {
+		if !named[r.Host] {
+			named[r.Host], in.hosts = true, append(in.hosts, r.Host)
+		}
+		if r.HTTP != nil {
+			for i := range r.HTTP.Paths {
+				in.addRule(r.Host, &r.HTTP.Paths[i])
+			}
+		}
+	}
+	if len(ing.Spec.Rules) == 0 {
+		named[routing.AnyHost], in.hosts = true, []string{routing.AnyHost}
+	}
+	if !in.isCanary {
+		in.readTLS(named)
+	}
+	return in
+}
+
+// readTLS reads spec.tls. named has the hosts of the rules.
+func (in *ingress) readTLS(named map[string]bool) {
+	if len(in.Spec.TLS) == 0 {
+		return
+	}
+	in.secrets = map[string][]string{}
+	covering := map[string]bool{}
+	for name := range named {
+		covering[wildcardOf(name)] = true
+	}
+	for _, t := range in.Spec.TLS {
+		names := t.Hosts
+		if len(names) == 0 {
+			names = []string{routing.AnyHost}
+		}
+		for _, name := range names {
+			list := in.secrets[name]
+			if len(list) < maxSecrets && !slices.Contains(list, t.SecretName) {
+				in.secrets[name] = append(list, t.SecretName)
+			}
+			switch {
+			case len(list) > 0 || name == routing.AnyHost || named[name] || covering[name]:
+			case len(in.Spec.Rules) == 0:
+				in.hosts = append(in.hosts, name)
+			case named[wildcardOf(name)]:
+				in.hosts, in.viaTLS = append(in.hosts, name), append(in.viaTLS, wildcardOf(name))
+			case named[routing.AnyHost]:
+				in.hosts, in.viaTLS = append(in.hosts, name), append(in.viaTLS, routing.AnyHost)
+			default:
+				in.findings.add(reasonCertificate, "spec.tls: this Ingress serves no certificate for %s, since none of its rules has "+
+					"that host; add a rule, or remove the host", name)
+			}
+		}
+	}
+}
+
+// usesCertManager reports whether the Ingress asks cert-manager for its certificates.
+func (in *ingress) usesCertManager() bool {
+	for key, value := range in.Annotations {
+		if strings.HasPrefix(key, "cert-manager.io/") || key == "kubernetes.io/tls-acme" && value == "true" {
+			return true
+		}
+	}
+	return false
+}

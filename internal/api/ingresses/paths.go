@@ -1,0 +1,158 @@
+package ingresses
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"regexp/syntax"
+	"strings"
+	"unicode/utf8"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+)
+
+const (
+	// These limit the length of a regular expression, and the instructions of its program.
+	maxExpression   = 1024
+	maxInstructions = 4096
+	instructionSize = 100
+	// operators has the characters that make a path a regular expression. The dot is also common in plain paths.
+	operators = `\+*?()|[]{}^$`
+)
+
+// rule is a path of an Ingress.
+type rule struct {
+	host string
+	spec *networkingv1.HTTPIngressPath
+	// path decides priority and conflicts. pattern is what requests are matched with.
+	path, pattern string
+	match         routing.Match
+	unavailable   string
+}
+
+// compare orders rules by priority. An exact path is the longest that can match a request.
+func (r *rule) compare(other *rule) int {
+	if exact := r.match == routing.Exact; exact != (other.match == routing.Exact) {
+		if exact {
+			return -1
+		}
+		return 1
+	}
+	return cmp.Or(cmp.Compare(len(other.path), len(r.path)), strings.Compare(other.path, r.path))
+}
+
+// location names a host and a path in messages.
+func location(host, path string) string { return fmt.Sprintf("%s%.200s", host, path) }
+
+func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath) {
+	r := rule{host: host, spec: spec, path: cmp.Or(spec.Path, "/"), match: routing.Prefix}
+	specific, special := pathType(spec) == networkingv1.PathTypeImplementationSpecific, strings.ContainsAny(r.path, operators)
+	in.pathSize += len(r.path)
+	switch {
+	case in.isCanary || in.pathSize > maxSize: // the path is never matched with requests
+	case in.useRegexp && (specific || special):
+		r.match = routing.Regexp
+		size, err := checkRegexp(r.path, routing.PathRegexp)
+		in.pathSize += size
+		if err != nil {
+			in.addBroken(r, fmt.Sprintf("is not a valid regular expression (%v)", err), "correct it; the syntax is RE2")
+			return
+		}
+	case specific && special || strings.Contains(r.path, ".*") || strings.Contains(r.path, ".+"):
+		// In ingress-nginx, use-regex also applies to the other Ingresses of a host.
+		const fault, remedy = "looks like a regular expression", "if it is one, set " + nginx + `use-regex: "true"`
+		if in.protected() {
+			in.addBroken(r, fault, remedy)
+			return
+		}
+		in.findings.add(reasonPath, "path %q %s, but is matched literally; %s", location(host, r.path), fault, remedy)
+		fallthrough
+	default:
+		if pathType(spec) == networkingv1.PathTypeExact {
+			r.match = routing.Exact
+		} else {
+			r.path = path.Clean(r.path) // as the paths of requests are
+		}
+	}
+	r.pattern = r.path
+	in.rules = append(in.rules, r)
+}
+
+func pathType(spec *networkingv1.HTTPIngressPath) networkingv1.PathType {
+	if spec.PathType == nil {
+		return networkingv1.PathTypeImplementationSpecific
+	}
+	return *spec.PathType
+}
+
+// addBroken handles a rule whose requests cannot be identified. If the Ingress is protected, no route of a lower priority
+// may get any request that the rule could have meant.
+func (in *ingress) addBroken(r rule, fault, remedy string) {
+	fault = fmt.Sprintf("path %q %s", location(r.host, r.path), fault)
+	if !in.protected() {
+		in.findings.add(reasonPath, "%s, so the host's other routes get its requests; %s", fault, remedy)
+		return
+	}
+	start := literalStart(r.path)
+	r.match, r.pattern, r.unavailable = routing.Regexp, regexp.QuoteMeta(start), fault
+	in.findings.add(reasonPath, "%s and is protected, so paths that begin with %.200q answer 503; %s", fault, start, remedy)
+	in.rules = append(in.rules, r)
+}
+
+var plainGroup = regexp.MustCompile(`\([^()\\\[]*\)`)
+
+// literalStart returns a text with which every match of an expression begins. The expression need not be valid.
+func literalStart(expr string) string {
+	if len(expr) > maxExpression {
+		return "/"
+	}
+	outer := expr
+	for plainGroup.MatchString(outer) {
+		outer = plainGroup.ReplaceAllString(outer, "")
+	}
+	if strings.Contains(outer, "|") {
+		return "/"
+	}
+	end := strings.IndexAny(expr, operators+".")
+	if end < 0 {
+		return expr
+	}
+	if strings.ContainsAny(expr[end:end+1], "*?{") { // the character before is optional
+		_, n := utf8.DecodeLastRuneInString(expr[:end])
+		end -= n
+	}
+	return cmp.Or(expr[:end], "/")
+}
+
+// checkRegexp returns the memory that a compiled expression takes. It compiles only expressions within the limits.
+func checkRegexp(expr string, compile func(string) (*regexp.Regexp, error)) (int, error) {
+	if len(expr) > maxExpression {
+		return 0, fmt.Errorf("longer than %d bytes", maxExpression)
+	}
+	tree, err := syntax.Parse(expr, syntax.Perl)
+	if err != nil {
+		return 0, err
+	}
+	n := instructions(tree)
+	if n > maxInstructions {
+		return 0, errors.New("too complex")
+	}
+	_, err = compile(expr)
+	return n * instructionSize, err
+}
+
+// instructions estimates the length of an expression's program.
+func instructions(re *syntax.Regexp) int {
+	n := 1 + len(re.Rune)
+	if re.Op == syntax.OpCharClass {
+		n = 1 + len(re.Rune)/16
+	}
+	for _, sub := range re.Sub {
+		n += instructions(sub)
+	}
+	return n * max(1, re.Min, re.Max)
+}
