@@ -95,7 +95,7 @@ func Wherry() Rules {
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/kinds/* api/settings
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
-			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/statedir
+			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/logs node/probes node/shutdown node/stats
 			runtime runtime/images volumes volumes/sparse`,
 			// Engines.

@@ -1,0 +1,194 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	authTimeout = 30 * time.Second
+	// sentFrom marks our requests to authentication servers.
+	sentFrom = "wherry-ingress"
+)
+
+func (x *exchange) checkPassword() bool {
+	auth := x.route.BasicAuth
+	var reason error
+	if user, password, sent := x.in.BasicAuth(); sent {
+		ok, err := x.proxy.passwords.Check(x.in.Context(), x.client, auth.Users, user, password)
+		if err != nil {
+			return x.refuse(http.StatusTooManyRequests, err)
+		}
+		if ok {
+			return true
+		}
+		reason = errors.New("wrong user or password")
+	}
+	x.Header().Set("WWW-Authenticate", "Basic realm="+strconv.Quote(auth.Realm))
+	return x.refuse(http.StatusUnauthorized, reason)
+}
+
+func (x *exchange) askAuthServer() bool {
+	res, err := x.authResponse()
+	if err != nil {
+		return x.refuse(http.StatusInternalServerError, fmt.Errorf("external authentication: %w", err))
+	}
+	x.cookies = res.Header["Set-Cookie"]
+	switch status := res.StatusCode; {
+	case status/100 == 2:
+		x.identity = res.Header
+		return true
+	case status == http.StatusUnauthorized && x.route.ExternalAuth.SignIn != "":
+		location, err := x.signInURL()
+		if err != nil {
+			return x.refuse(http.StatusInternalServerError, err)
+		}
+		return x.redirect(http.StatusFound, location)
+	case status == http.StatusUnauthorized || status == http.StatusForbidden:
+		x.Header()["Www-Authenticate"] = res.Header["Www-Authenticate"]
+		return x.refuse(status, errors.New("refused by external authentication"))
+	default:
+		return x.refuse(http.StatusInternalServerError, fmt.Errorf("external authentication answered %d", status))
+	}
+}
+
+// authResponse returns the answer of the authentication server, with its body closed.
+func (x *exchange) authResponse() (*http.Response, error) {
+	if x.in.Header.Get("X-Sent-From") == sentFrom {
+		return nil, errors.New("the URL leads to a route that needs external authentication itself; use the URL of a Service")
+	}
+	// A client that could choose the server's host or port would choose a server that admits everybody.
+	host := x.route.host
+	if strings.HasPrefix(host, "*") {
+		host = ""
+	}
+	target, err := x.expand(x.route.ExternalAuth.URL, host)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(x.in.Context(), authTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, cmp.Or(x.route.ExternalAuth.Method, http.MethodGet), target, nil)
+	if err != nil {
+		return nil, errors.New("malformed URL or method") // err would log the client's query
+	}
+	req.Header = x.authHeader()
+	res, err := x.proxy.auth.RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	defer res.Body.Close()
+	if res.StatusCode != http.StatusSwitchingProtocols {
+		_, _ = io.CopyN(io.Discard, res.Body, 64<<10) // only so that the connection can be reused
+	}
+	return res, nil
+}
+
+// authHeader returns the client's headers, and a description of the request in the dialects of nginx and Traefik.
+func (x *exchange) authHeader() http.Header {
+	h := x.in.Header.Clone()
+	for name := range strings.SplitSeq(strings.Join(h["Connection"], ","), ",") {
+		h.Del(strings.TrimSpace(name)) // the backend will not get it either
+	}
+	for _, name := range []string{"Connection", "Upgrade", "Keep-Alive", "Te", "Expect", "Proxy-Authorization", "Proxy-Connection"} {
+		h.Del(name)
+	}
+	x.setIdentity(h)
+	x.setForwarding(h, false)
+	uri := x.requestURI()
+	h.Set("X-Original-Url", x.scheme+"://"+x.authority()+uri)
+	h.Set("X-Original-Method", x.in.Method)
+	h.Set("X-Auth-Request-Redirect", uri)
+	h.Set("X-Forwarded-Method", x.in.Method)
+	h.Set("X-Forwarded-Uri", uri)
+	h.Set("X-Sent-From", sentFrom)
+	return h
+}
+
+// signInURL returns the route's SignIn, with the parameter rd for the way back.
+func (x *exchange) signInURL() (string, error) {
+	template := x.route.ExternalAuth.SignIn
+	location, err := x.expand(template, x.authority())
+	if strings.Contains(template, "?rd=") || strings.Contains(template, "&rd=") {
+		return location, err
+	}
+	separator := "?"
+	if strings.Contains(location, "?") {
+		separator = "&"
+	}
+	return location + separator + "rd=" + url.QueryEscape(x.scheme+"://"+x.authority()+x.requestURI()), err
+}
+
+// expand replaces routing.Variables in a URL. Within the URL's own host, the variables that name a host stand for host,
+// which must not be empty then, and other values that a client chooses are errors.
+func (x *exchange) expand(template, host string) (string, error) {
+	var out strings.Builder
+	for {
+		before, rest, found := strings.Cut(template, "$")
+		if out.WriteString(before); !found {
+			return out.String(), nil
+		}
+		var name string
+		name, template = cutVariable(rest)
+		value, known := x.variable(name)
+		if !known {
+			value = "$" + rest[:len(rest)-len(template)]
+		} else if endsInAuthority(out.String()) && name != "scheme" && name != "request_uri" {
+			if !strings.HasSuffix(name, "host") || host == "" {
+				return "", fmt.Errorf("$%s would let the client choose the host of the URL; write the host out", name)
+			}
+			if name != "host" {
+				value = host
+			}
+		}
+		if name == "request_uri" && out.String() == "/" {
+			value = value[1:] // two slashes would begin a host
+		}
+		out.WriteString(value)
+	}
+}
+
+// cutVariable splits the text after a dollar sign.
+func cutVariable(text string) (name, rest string) {
+	if name, rest, ok := strings.Cut(text, "}"); ok && strings.HasPrefix(name, "{") {
+		return name[1:], rest
+	}
+	rest = strings.TrimLeftFunc(text, func(c rune) bool { return isAlphanumeric(c) || c == '_' })
+	return text[:len(text)-len(rest)], rest
+}
+
+// endsInAuthority reports whether the start of a URL has not reached its path or query yet.
+func endsInAuthority(start string) bool {
+	if i := strings.IndexAny(start, "/?#"); i >= 0 && strings.HasPrefix(start[i:], "//") {
+		start = start[i+2:]
+	}
+	return !strings.ContainsAny(start, "/?#")
+}
+
+func (x *exchange) variable(name string) (value string, known bool) {
+	switch name {
+	case "scheme":
+		return x.scheme, true
+	case "host":
+		return x.host, true
+	case "http_host", "best_http_host":
+		return x.authority(), true
+	case "request_uri":
+		return x.requestURI(), true
+	case "escaped_request_uri":
+		return url.QueryEscape(x.requestURI()), true
+	case "request_method":
+		return x.in.Method, true
+	case "remote_addr":
+		return x.client.String(), true
+	}
+	return "", false
+}

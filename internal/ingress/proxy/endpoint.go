@@ -1,0 +1,173 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+)
+
+const (
+	connectTimeout = 5 * time.Second
+	// avoidFor is the time for which an endpoint that refused or missed a connection is the last choice.
+	avoidFor = 5 * time.Second
+	// If a server closes an idle HTTP/1 connection while a POST is on its way, nobody knows whether the POST may be repeated.
+	// So we close first: the shortest common timeout is Gunicorn's 2 s. HTTP/2 announces the end of a connection.
+	idleHTTP1 = 1500 * time.Millisecond
+	idleHTTP2 = time.Minute
+)
+
+var protocols = [...]routing.Protocol{routing.HTTP, routing.HTTPS, routing.GRPC, routing.GRPCS}
+
+func isHTTP2(p routing.Protocol) bool { return p == routing.GRPC || p == routing.GRPCS }
+func isTLS(p routing.Protocol) bool   { return p == routing.HTTPS || p == routing.GRPCS }
+
+type backend struct {
+	key       string
+	spec      *routing.Backend
+	endpoints []*endpoint
+	turn      atomic.Uint64
+	tokens    atomic.Pointer[tokens]
+}
+
+func (b *backend) hasEndpoints() bool { return b != nil && len(b.endpoints) > 0 }
+
+// pick returns the preferred endpoint, which may be nil, or else the next in turn. Endpoints that were tried, and then
+// endpoints that are avoided, are the last choices.
+func (b *backend) pick(preferred *endpoint, tried []*endpoint) *endpoint {
+	if preferred != nil && !preferred.isAvoided() && !slices.Contains(tried, preferred) {
+		return preferred
+	}
+	var e, avoided *endpoint
+	n := uint64(len(b.endpoints))
+	first := b.turn.Add(1)
+	for i := range n {
+		if e = b.endpoints[(first+i)%n]; slices.Contains(tried, e) {
+			continue
+		}
+		if !e.isAvoided() {
+			b.turn.Add(i) // or e would get the turns of the skipped endpoints too
+			return e
+		}
+		avoided = cmp.Or(avoided, e)
+	}
+	return cmp.Or(avoided, e)
+}
+
+// endpoint has its own connections, so none survives it: a new pod may get the same address.
+type endpoint struct {
+	address    string
+	failed     atomic.Pointer[time.Time] // nil after a successful connection
+	transports [len(protocols)]atomic.Pointer[http.Transport]
+}
+
+func (e *endpoint) isAvoided() bool {
+	failed := e.failed.Load()
+	return failed != nil && time.Since(*failed) < avoidFor
+}
+
+// closeIdle closes the idle connections. The connections in use close when they become idle, or after their idle timeout.
+func (e *endpoint) closeIdle() {
+	for i := range e.transports {
+		if t := e.transports[i].Load(); t != nil {
+			t.CloseIdleConnections()
+		}
+	}
+}
+
+// connectTimeoutKey is the key of a route's ConnectTimeout in a request's context.
+type connectTimeoutKey struct{}
+
+// errConnect marks the errors after which no byte of a request was sent.
+var errConnect = errors.New("connect")
+
+func (p *Proxy) transport(e *endpoint, protocol routing.Protocol) *http.Transport {
+	slot := &e.transports[slices.Index(protocols[:], protocol)]
+	if slot.Load() == nil {
+		slot.CompareAndSwap(nil, newTransport(protocol, func(ctx context.Context, _, _ string) (net.Conn, error) {
+			conn, err := p.connect(ctx, e.address, protocol)
+			if err != nil {
+				e.failed.Store(new(time.Now()))
+				return nil, fmt.Errorf("%w: %w", errConnect, err)
+			}
+			e.failed.Store(nil)
+			return conn, nil
+		}))
+	}
+	return slot.Load()
+}
+
+// newTransport returns a transport whose connect also makes the TLS handshake, if the protocol has one.
+func newTransport(protocol routing.Protocol, connect func(ctx context.Context, network, address string) (net.Conn, error)) *http.Transport {
+	t := &http.Transport{
+		DialContext:            connect,
+		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // for authentication servers, as in ingress-nginx
+		TLSHandshakeTimeout:    connectTimeout,
+		Protocols:              new(http.Protocols),
+		DisableCompression:     true,
+		MaxIdleConnsPerHost:    1024,
+		IdleConnTimeout:        idleHTTP1,
+		MaxResponseHeaderBytes: 128 << 10,
+	}
+	if isTLS(protocol) {
+		t.DialTLSContext = connect
+	}
+	t.Protocols.SetHTTP1(!isHTTP2(protocol))
+	if isHTTP2(protocol) {
+		t.Protocols.SetHTTP2(isTLS(protocol))
+		t.Protocols.SetUnencryptedHTTP2(!isTLS(protocol))
+		t.IdleConnTimeout = idleHTTP2
+		t.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 256 << 10} // what a client that does not read can occupy
+	}
+	return t
+}
+
+func (p *Proxy) connect(ctx context.Context, address string, protocol routing.Protocol) (net.Conn, error) {
+	timeout, _ := ctx.Value(connectTimeoutKey{}).(time.Duration)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(timeout, connectTimeout))
+	defer cancel()
+	// The API server has validated the addresses of pods, but a name can resolve to anything.
+	_, notLiteral := netip.ParseAddrPort(address)
+	conn, err := p.dial(ctx, address, notLiteral != nil)
+	if err != nil || !isTLS(protocol) {
+		return conn, err
+	}
+	name, _, _ := net.SplitHostPort(address) // dial has parsed it
+	config := &tls.Config{InsecureSkipVerify: true, ServerName: name}
+	if isHTTP2(protocol) {
+		config.NextProtos = []string{"h2"}
+	}
+	secure := tls.Client(conn, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return secure, nil
+}
+
+// dial connects by TCP. A restricted connection reaches neither this pod's private ports nor a cloud's metadata service.
+func dial(ctx context.Context, address string, restricted bool) (net.Conn, error) {
+	var d net.Dialer
+	if restricted {
+		d.Control = func(_, resolved string, _ syscall.RawConn) error { return checkDestination(resolved) }
+	}
+	return d.DialContext(ctx, "tcp", address)
+}
+
+func checkDestination(address string) error {
+	to, err := netip.ParseAddrPort(address)
+	if err != nil || !to.Addr().Unmap().IsGlobalUnicast() || to.Port() == routing.StatusPort {
+		return fmt.Errorf("loopback and link-local addresses and port %d are not allowed", routing.StatusPort)
+	}
+	return nil
+}

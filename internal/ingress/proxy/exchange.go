@@ -1,0 +1,206 @@
+package proxy
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+)
+
+// exchange is a request and its response. Its steps report whether the request goes on; if not, they have answered.
+type exchange struct {
+	http.ResponseWriter
+	proxy *Proxy
+	table *table
+	in    *http.Request
+	start time.Time
+
+	client       netip.Addr
+	fromProxy    bool // the peer is a trusted proxy
+	forwardedFor string
+	scheme       string
+
+	host, port string // the port is empty unless the client named it
+	path       urlpath.Path
+	site       site
+	route      *route
+
+	identity http.Header // the answer of external authentication
+	cookies  []string    // for the client
+
+	toCanary bool
+	backend  *backend
+	endpoint *endpoint
+	timeouts *timeouts   // nil if the route has none
+	bodyRead atomic.Bool // to its end
+	received atomic.Int64
+
+	status int
+	length int64 // announced by the endpoint
+	sent   int64
+	err    error // for the access log
+}
+
+// Write implements http.ResponseWriter.
+func (x *exchange) Write(p []byte) (int, error) {
+	n, err := x.ResponseWriter.Write(p)
+	x.sent += int64(n)
+	return n, err
+}
+
+// Unwrap serves http.ResponseController.
+func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
+
+// beginResponse adds the headers that every response needs.
+func (x *exchange) beginResponse(status int) {
+	x.status = status
+	if len(x.cookies) > 0 {
+		x.Header()["Set-Cookie"] = x.cookies
+	}
+	if x.proxy.server.Draining() && status != http.StatusSwitchingProtocols {
+		x.Header().Set("Connection", "close")
+	}
+}
+
+// refuse answers with a status, and returns false. Only the access log gets the reason.
+func (x *exchange) refuse(status int, reason error) bool {
+	x.err = reason
+	x.beginResponse(status)
+	http.Error(x, strconv.Itoa(status)+" "+http.StatusText(status), status)
+	return false
+}
+
+func (x *exchange) redirect(status int, location string) bool {
+	x.Header().Set("Location", location)
+	return x.refuse(status, nil)
+}
+
+func (x *exchange) findRoute() bool {
+	if x.in.Method == http.MethodConnect {
+		return x.refuse(http.StatusMethodNotAllowed, nil)
+	}
+	if err := x.parseTarget(); err != nil {
+		return x.refuse(http.StatusBadRequest, err)
+	}
+	x.site = x.table.site(x.host)
+	var err error
+	if x.route, err = x.site.route(x.path); err != nil {
+		return x.refuse(http.StatusBadRequest, err)
+	}
+	return x.route != nil || x.refuse(http.StatusNotFound, nil)
+}
+
+func (x *exchange) parseTarget() (err error) {
+	u := x.in.URL
+	// HTTP/2 can carry a space in the query, which would split the request line of HTTP/1.
+	if u.Opaque != "" || strings.ContainsAny(u.RawQuery, " #") || !isWord(x.in.Method) {
+		return errors.New("malformed request line")
+	}
+	if x.host, x.port, err = parseHost(x.in.Host); err != nil {
+		return err
+	}
+	raw := u.RawPath
+	if raw == "" {
+		raw = cmp.Or(u.EscapedPath(), "/")
+	}
+	x.path, err = urlpath.Parse(raw)
+	return err
+}
+
+var errHost = errors.New("malformed host")
+
+// parseHost returns the name in lower case and without a final dot, and the port. HTTP/1.0 may send no host.
+func parseHost(authority string) (name, port string, err error) {
+	name = authority
+	if colon := strings.LastIndexByte(name, ':'); colon > strings.LastIndexByte(name, ']') {
+		name, port = name[:colon], name[colon+1:]
+		if _, err := strconv.ParseUint(cmp.Or(port, "0"), 10, 16); err != nil {
+			return "", "", errHost
+		}
+	}
+	if strings.HasPrefix(name, "[") && strings.HasSuffix(name, "]") {
+		if ip, err := netip.ParseAddr(name[1 : len(name)-1]); err != nil || !ip.Is6() || ip.Zone() != "" {
+			return "", "", errHost
+		}
+	} else if authority != "" {
+		name = strings.TrimSuffix(name, ".")
+		for label := range strings.SplitSeq(name, ".") {
+			if !isWord(label) {
+				return "", "", errHost
+			}
+		}
+	}
+	return strings.ToLower(name), port, nil
+}
+
+// isWord reports whether text consists of one or more letters, digits, hyphens and underscores.
+func isWord(text string) bool {
+	return text != "" && !strings.ContainsFunc(text, func(c rune) bool { return !isAlphanumeric(c) && c != '-' && c != '_' })
+}
+
+func isAlphanumeric(c rune) bool {
+	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
+}
+
+func (x *exchange) authority() string {
+	if x.port == "" {
+		return x.host
+	}
+	return x.host + ":" + x.port
+}
+
+// requestURI returns the normalised path and the query.
+func (x *exchange) requestURI() string {
+	if x.in.URL.RawQuery == "" {
+		return x.path.Escaped
+	}
+	return x.path.Escaped + "?" + x.in.URL.RawQuery
+}
+
+// admit applies the route's steps that precede forwarding, in the order that routing.Route gives.
+func (x *exchange) admit() bool {
+	r := x.route
+	switch {
+	case r.unavailable != "":
+		return x.refuse(http.StatusServiceUnavailable, errors.New(r.unavailable))
+	case contains(r.Deny, x.client) || len(r.Allow) > 0 && !contains(r.Allow, x.client):
+		return x.refuse(http.StatusForbidden, errors.New("the client's address is not allowed"))
+	case r.RedirectToHTTPS && x.scheme != "https" && !strings.HasPrefix(x.path.Decoded, "/.well-known/acme-challenge/"):
+		return x.redirect(http.StatusPermanentRedirect, "https://"+x.host+x.requestURI())
+	case r.BasicAuth != nil && !x.checkPassword(), r.ExternalAuth != nil && !x.askAuthServer():
+		return false
+	case r.Redirect != nil:
+		location, err := x.expand(r.Redirect.URL, x.authority())
+		if err != nil {
+			return x.refuse(http.StatusInternalServerError, err)
+		}
+		return x.redirect(r.Redirect.Code, location)
+	case r.MaxBody > 0 && x.in.ContentLength > r.MaxBody:
+		return x.refuse(http.StatusRequestEntityTooLarge, errTooLarge)
+	}
+	return true
+}
+
+func contains(networks []netip.Prefix, ip netip.Addr) bool {
+	return slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(ip) })
+}
+
+// record counts and logs the finished exchange.
+func (x *exchange) record() {
+	took := time.Since(x.start)
+	if x.route == nil {
+		x.proxy.unrouted.Add(1)
+	} else {
+		x.route.metrics.observe(x, took)
+	}
+	if x.route == nil || !x.route.NoAccessLog {
+		x.proxy.accessLog.add(x, took)
+	}
+}

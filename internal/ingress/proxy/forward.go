@@ -1,0 +1,270 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+)
+
+const (
+	maxAttempts = 3
+	// statusClientClosed is nginx' status for a client that left before the response.
+	statusClientClosed = 499
+)
+
+var (
+	errTooLarge    = errors.New("the request's body is too large")
+	errClientBody  = errors.New("the request's body is incomplete or malformed")
+	errNoEndpoints = errors.New("the backend has no endpoints")
+)
+
+// forward sends the request to an endpoint, and the response to the client.
+func (x *exchange) forward() {
+	target, err := x.targetURL()
+	if err != nil {
+		x.refuse(http.StatusBadRequest, err)
+		return
+	}
+	x.toCanary = x.choosesCanary()
+	if x.in.ContentLength != 0 {
+		// Otherwise net/http discards the rest of the body when the response begins. HTTP/2 is always full duplex.
+		_ = http.NewResponseController(x).EnableFullDuplex()
+	}
+	in := x.in
+	if r := x.route; r.ConnectTimeout > 0 || r.ReadTimeout > 0 || r.SendTimeout > 0 {
+		var ctx context.Context
+		ctx, x.timeouts = withTimeouts(in.Context(), r.Route)
+		defer x.timeouts.stop()
+		in = in.WithContext(ctx)
+	}
+	reverse := httputil.ReverseProxy{
+		Rewrite:   func(r *httputil.ProxyRequest) { x.prepare(r.Out, target) },
+		Transport: x, ModifyResponse: x.accept, ErrorHandler: x.fail, BufferPool: x, ErrorLog: x.proxy.errorLog,
+	}
+	reverse.ServeHTTP(x, in)
+}
+
+// targetURL returns the path and query for the backend.
+func (x *exchange) targetURL() (*url.URL, error) {
+	path, query := x.path, x.in.URL.RawQuery
+	if r := x.route; r.Rewrite != "" {
+		var groups []string
+		if r.regexp != nil {
+			groups = r.regexp.FindStringSubmatch(path.Decoded)
+		}
+		var added string
+		var err error
+		if path, added, err = urlpath.Rewrite(r.Rewrite, groups); err != nil {
+			return nil, err
+		}
+		if query == "" || strings.HasSuffix(r.Rewrite, "?") { // as in nginx, a final question mark drops the client's query
+			query = strings.TrimSuffix(added, "?")
+		} else if added != "" {
+			query = added + "&" + query
+		}
+	}
+	target := &url.URL{Scheme: "http", Opaque: path.Escaped, RawQuery: query, ForceQuery: x.in.URL.ForceQuery} // Opaque is sent unchanged
+	if isTLS(x.route.Protocol) {
+		target.Scheme = "https"
+	}
+	return target, nil
+}
+
+// prepare completes the outgoing request. ReverseProxy has already removed the headers that Connection names, so a client
+// cannot have ours removed.
+func (x *exchange) prepare(out *http.Request, target *url.URL) {
+	out.URL, out.Host, out.Trailer = target, x.authority(), nil
+	h := out.Header
+	delete(h, "Expect") // net/http answers it when the body is read
+	if protocol := h.Get("Upgrade"); protocol != "" && (!mayUpgrade(protocol) || isHTTP2(x.route.Protocol)) {
+		delete(h, "Upgrade")
+		delete(h, "Connection")
+	}
+	if x.route.BasicAuth != nil {
+		delete(h, "Authorization")
+	}
+	x.setForwarding(h, x.fromProxy)
+	if x.route.ExternalAuth != nil {
+		x.setIdentity(h)
+	}
+}
+
+// RoundTrip tries endpoints until one answers.
+func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
+	key := x.target().Backend
+	tried := make([]*endpoint, 0, maxAttempts)
+	var err error
+	for {
+		// Endpoints may have left since the request began. The route may have left too, with its backend.
+		if x.backend = x.proxy.table.Load().backends[key]; x.backend == nil {
+			x.backend = x.table.backends[key]
+		}
+		if !x.backend.hasEndpoints() {
+			return nil, errNoEndpoints
+		}
+		x.endpoint = x.backend.pick(x.pinnedEndpoint(x.backend), tried)
+		if errors.Is(err, errConnect) && slices.Contains(tried, x.endpoint) {
+			return nil, err
+		}
+		if err != nil {
+			x.proxy.retries.Add(1)
+		}
+		tried = append(tried, x.endpoint)
+
+		attempt, target := *out, *out.URL // a transport may still read those of a failed attempt
+		attempt.URL, target.Host = &target, x.endpoint.address
+		var body *requestBody
+		if out.Body != nil {
+			body = &requestBody{x: x, from: out.Body}
+			attempt.Body = body
+		}
+		var res *http.Response
+		if res, err = x.proxy.transport(x.endpoint, x.route.Protocol).RoundTrip(&attempt); err == nil {
+			return res, nil
+		}
+		if len(tried) == maxAttempts || out.Context().Err() != nil || !mayRepeat(out.Method, body, err) {
+			return nil, err
+		}
+	}
+}
+
+// mayRepeat reports whether a failed request was not sent, or does no harm if it arrives twice.
+func mayRepeat(method string, body *requestBody, err error) bool {
+	if body != nil {
+		return body.state.CompareAndSwap(bodyUnread, bodyWithdrawn)
+	}
+	return errors.Is(err, errConnect) || err.Error() == "http: server closed idle connection" || // net/http does not export it
+		method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
+}
+
+// The states of a requestBody.
+const (
+	bodyUnread = iota
+	bodyStarted
+	bodyWithdrawn // for the next attempt
+)
+
+// requestBody is the client's body, as one attempt sees it.
+type requestBody struct {
+	x     *exchange
+	from  io.Reader
+	state atomic.Int32
+}
+
+// Read implements io.Reader.
+func (b *requestBody) Read(p []byte) (int, error) {
+	if b.state.CompareAndSwap(bodyUnread, bodyStarted); b.state.Load() == bodyWithdrawn {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	x := b.x
+	x.timeouts.sending(false) // waiting for the client is not the endpoint's fault
+	n, err := b.from.Read(p)
+	x.timeouts.sending(true)
+	switch total := x.received.Add(int64(n)); {
+	case x.route.MaxBody > 0 && total > x.route.MaxBody:
+		return 0, errTooLarge
+	case err == io.EOF:
+		x.bodyRead.Store(true)
+	case err != nil:
+		return n, errClientBody
+	}
+	return n, err
+}
+
+// Close interrupts a Read of an HTTP/2 stream: the transport waits for that when an endpoint ends a stream before the
+// client does. Closing an HTTP/1 body would block instead.
+func (b *requestBody) Close() error {
+	if b.x.in.ProtoMajor == 2 && b.state.Load() == bodyStarted {
+		return b.x.in.Body.Close()
+	}
+	return nil
+}
+
+// accept prepares the endpoint's response for the client.
+func (x *exchange) accept(res *http.Response) error {
+	if res.StatusCode == http.StatusSwitchingProtocols {
+		// ReverseProxy checks this too, but leaves the connection open.
+		if asked := res.Request.Header.Get("Upgrade"); asked == "" || !strings.EqualFold(asked, res.Header.Get("Upgrade")) {
+			return errors.New("the endpoint switched to a protocol that was not requested")
+		}
+	} else {
+		x.closeIfBodyRemains()
+	}
+	if res.Header["Content-Type"] == nil {
+		x.Header()["Content-Type"] = nil // or net/http guesses one
+	}
+	res.Body, x.length = x.timeouts.watch(res.Body), res.ContentLength
+	x.pin()
+	x.beginResponse(res.StatusCode)
+	return nil
+}
+
+// closeIfBodyRemains ends an HTTP/1 connection after the response, if the next request's start may never be reached.
+func (x *exchange) closeIfBodyRemains() {
+	if x.in.ProtoMajor == 1 && x.in.ContentLength != 0 && !x.bodyRead.Load() {
+		x.Header().Set("Connection", "close")
+	}
+}
+
+func (x *exchange) fail(_ http.ResponseWriter, out *http.Request, err error) {
+	if x.status != 0 { // during an upgrade
+		x.err = err
+		return
+	}
+	x.closeIfBodyRemains()
+	var netErr net.Error
+	switch {
+	case errors.Is(err, errNoEndpoints):
+		x.refuse(http.StatusServiceUnavailable, err)
+	case errors.Is(err, errTooLarge):
+		x.refuse(http.StatusRequestEntityTooLarge, err)
+	case errors.Is(err, errClientBody):
+		x.refuse(http.StatusBadRequest, err)
+	case x.in.Context().Err() != nil:
+		x.refuse(statusClientClosed, nil)
+	case out.Context().Err() != nil:
+		x.refuse(http.StatusGatewayTimeout, context.Cause(out.Context()))
+	case errors.As(err, &netErr) && netErr.Timeout():
+		x.refuse(http.StatusGatewayTimeout, err)
+	default:
+		x.refuse(http.StatusBadGateway, err)
+	}
+}
+
+// Large buffers save system calls. Streams get small buffers, because they hold them for long.
+const (
+	smallBuffer = 32 << 10
+	largeBuffer = 128 << 10
+)
+
+var (
+	smallBuffers = sync.Pool{New: func() any { return new([smallBuffer]byte) }}
+	largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
+)
+
+// Get implements httputil.BufferPool.
+func (x *exchange) Get() []byte {
+	if x.length >= largeBuffer {
+		return largeBuffers.Get().(*[largeBuffer]byte)[:]
+	}
+	return smallBuffers.Get().(*[smallBuffer]byte)[:]
+}
+
+// Put implements httputil.BufferPool.
+func (x *exchange) Put(b []byte) {
+	if len(b) == largeBuffer {
+		largeBuffers.Put((*[largeBuffer]byte)(b))
+	} else {
+		smallBuffers.Put((*[smallBuffer]byte)(b))
+	}
+}

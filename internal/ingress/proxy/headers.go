@@ -1,0 +1,121 @@
+package proxy
+
+import (
+	"cmp"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// identifyClient finds the client's address and scheme. Behind trusted proxies, the client is the last address in
+// X-Forwarded-For that is not trusted: the client itself may have written the addresses before it.
+func (x *exchange) identifyClient(overTLS bool) {
+	x.client, x.scheme = parseAddress(x.in.RemoteAddr), "http"
+	if overTLS {
+		x.scheme = "https"
+	}
+	x.forwardedFor = x.client.String()
+	if x.fromProxy = contains(x.table.trusted, x.client); !x.fromProxy {
+		return
+	}
+	if scheme := strings.ToLower(x.in.Header.Get("X-Forwarded-Proto")); scheme == "http" || scheme == "https" {
+		x.scheme = scheme
+	}
+	list := strings.Join(x.in.Header["X-Forwarded-For"], ",")
+	hops := []string{x.forwardedFor}
+	for list != "" && contains(x.table.trusted, x.client) {
+		comma := strings.LastIndexByte(list, ',')
+		x.client, list = parseAddress(strings.TrimSpace(list[comma+1:])), list[:max(comma, 0)]
+		hops = append(hops, x.client.String())
+	}
+	slices.Reverse(hops)
+	x.forwardedFor = strings.Join(hops, ", ")
+}
+
+// parseAddress parses an address with or without a port. Anything else gives 0.0.0.0, which passes no allow list.
+func parseAddress(text string) netip.Addr {
+	if a, err := netip.ParseAddrPort(text); err == nil {
+		return a.Addr().Unmap().WithZone("")
+	}
+	if ip, err := netip.ParseAddr(text); err == nil {
+		return ip.Unmap().WithZone("")
+	}
+	return netip.IPv4Unspecified()
+}
+
+// hasPrefix reports whether a header's name begins with prefix in the eyes of CGI and its heirs, which ignore case and take
+// all punctuation for the same.
+func hasPrefix(name, prefix string) bool {
+	if len(name) < len(prefix) {
+		return false
+	}
+	for i := range len(prefix) {
+		a, b := rune(name[i]), rune(prefix[i])
+		if isAlphanumeric(a) != isAlphanumeric(b) || isAlphanumeric(a) && a|0x20 != b|0x20 {
+			return false
+		}
+	}
+	return true
+}
+
+func sameName(a, b string) bool { return len(a) == len(b) && hasPrefix(a, b) }
+
+// isForwarding reports whether backends take a header for a proxy's statement about the request.
+func isForwarding(name string) bool {
+	return hasPrefix(name, "X-Forwarded") || hasPrefix(name, "X-Original-") ||
+		sameName(name, "Forwarded") || sameName(name, "X-Real-Ip") || sameName(name, "X-Scheme")
+}
+
+// setForwarding replaces the forwarding headers of an outgoing request. With passOn, the peer's headers take precedence,
+// except those with the client's address and scheme, which identifyClient has evaluated.
+func (x *exchange) setForwarding(h http.Header, passOn bool) {
+	for name := range h {
+		if isForwarding(name) || name == "Proxy" { // CGI would turn Proxy into the variable HTTP_PROXY
+			delete(h, name)
+		}
+	}
+	port := "80"
+	if x.scheme == "https" {
+		port = "443"
+	}
+	client, _, _ := strings.Cut(x.forwardedFor, ",")
+	values := []string{x.authority(), cmp.Or(x.port, port), x.forwardedFor, client, x.scheme} // one allocation for all
+	h["X-Forwarded-Host"], h["X-Forwarded-Port"] = values[0:1:1], values[1:2:2]
+	if passOn {
+		for name, sent := range x.in.Header {
+			if isForwarding(name) && isWord(name) && !strings.Contains(name, "_") {
+				h[name] = sent
+			}
+		}
+	}
+	h["X-Forwarded-For"], h["X-Real-Ip"], h["X-Forwarded-Proto"] = values[2:3:3], values[3:4:4], values[4:5:5]
+}
+
+// setIdentity replaces the headers that only external authentication may set.
+func (x *exchange) setIdentity(h http.Header) {
+	for _, name := range x.route.ExternalAuth.ResponseHeaders {
+		for sent := range h {
+			if sameName(sent, name) {
+				delete(h, sent)
+			}
+		}
+	}
+	for _, name := range x.route.ExternalAuth.ResponseHeaders {
+		if values := x.identity.Values(name); len(values) > 0 {
+			h[http.CanonicalHeaderKey(name)] = values
+		}
+	}
+}
+
+// mayUpgrade reports whether a client may switch to a protocol. After a switch to another version of HTTP or to TLS, it
+// could send the backend requests that no route has checked.
+func mayUpgrade(protocol string) bool {
+	protocol = strings.ToLower(protocol)
+	for _, refused := range []string{"h2", "http", "tls", ","} {
+		if strings.Contains(protocol, refused) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,79 @@
+package server
+
+import (
+	"crypto/tls"
+	"errors"
+	"net"
+	"time"
+)
+
+type listener struct {
+	net.Listener
+	server *Server
+	tls    *tls.Config // nil for plain HTTP
+}
+
+// Accept implements net.Listener.
+func (l *listener) Accept() (net.Conn, error) {
+	socket, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	s := l.server
+	c := &conn{Conn: socket, socket: socket, server: s}
+	if l.tls != nil {
+		c.Conn = tls.Server(socket, l.tls) // the first Read makes the handshake
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conns == nil {
+		s.conns = map[*conn]bool{}
+	}
+	s.conns[c], s.accepted = true, time.Now()
+	return c, nil
+}
+
+// conn is the plain text of a client's connection.
+type conn struct {
+	net.Conn
+	socket  net.Conn // below TLS
+	server  *Server
+	framing framing
+}
+
+// errAmbiguous makes net/http answer 400 and close the connection.
+var errAmbiguous = errors.New("the length of the request is ambiguous")
+
+// Read implements net.Conn.
+func (c *conn) Read(p []byte) (int, error) {
+	if c.framing.state == refused {
+		return 0, errAmbiguous
+	}
+	if c.framing.inBody() { // net/http sets the next deadline at the end of the body
+		if err := c.SetReadDeadline(time.Now().Add(stallTimeout)); err != nil {
+			return 0, err
+		}
+	}
+	n, err := c.Conn.Read(p)
+	if n = c.framing.scan(p[:n]); n == 0 && c.framing.state == refused {
+		return 0, errAmbiguous
+	}
+	return n, err
+}
+
+// Write implements net.Conn.
+func (c *conn) Write(p []byte) (int, error) {
+	if err := c.SetWriteDeadline(time.Now().Add(stallTimeout)); err != nil {
+		return 0, err
+	}
+	return c.Conn.Write(p)
+}
+
+// Close implements net.Conn.
+func (c *conn) Close() error {
+	err := c.Conn.Close()
+	c.server.mu.Lock()
+	defer c.server.mu.Unlock()
+	delete(c.server.conns, c)
+	return err
+}

@@ -1,0 +1,181 @@
+// Package server serves HTTP/1 and HTTP/2 to untrusted clients. It bounds what they can occupy, refuses requests whose
+// length is ambiguous, and stops without losing a request.
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/base/connlimit"
+)
+
+const (
+	maxConnections = 4096 // of each listener
+	maxHeaderBytes = 32 << 10
+	headerTimeout  = 10 * time.Second // for a connection's first request, this includes the TLS handshake
+	idleTimeout    = 2 * time.Minute
+	stallTimeout   = 5 * time.Minute // for each read of an HTTP/1 body, and for each write
+
+	// The steps of a shutdown end at these times after its start, or earlier if no client is left.
+	stopAccepting = 3 * time.Second
+	closeIdle     = 5 * time.Second
+	closeAll      = 25 * time.Second
+)
+
+// Port is a listener and its handler. Requests have no TLS field, even if the port uses TLS.
+type Port struct {
+	Listener net.Listener
+	Handler  http.Handler
+	// GetCertificate is nil for plain HTTP.
+	GetCertificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+}
+
+// Server serves ports. Its zero value is ready, and serves once.
+type Server struct {
+	draining atomic.Bool
+	handlers atomic.Int64 // that are running
+	streams  streams
+
+	mu       sync.Mutex
+	conns    map[*conn]bool
+	accepted time.Time // of the newest connection
+}
+
+// Draining reports whether the server is shutting down. Handlers must then answer with "Connection: close", which HTTP/2
+// sends as GOAWAY: closing a connection unannounced could lose a request that is on its way.
+func (s *Server) Draining() bool { return s.draining.Load() }
+
+// Connections returns the number of open connections.
+func (s *Server) Connections() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.conns)
+}
+
+// Serve serves until ctx ends or a listener fails, and then shuts down within 25 s. It closes the listeners.
+func (s *Server) Serve(ctx context.Context, logger *slog.Logger, ports ...Port) error {
+	requests, abort := context.WithCancel(context.WithoutCancel(ctx))
+	defer abort()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+
+	var wg sync.WaitGroup
+	servers, errs := make([]*http.Server, len(ports)), make([]error, len(ports))
+	for i, port := range ports {
+		servers[i] = s.newHTTPServer(requests, logger, port.Handler)
+		l := &listener{Listener: connlimit.Listener(port.Listener, maxConnections), server: s}
+		if port.GetCertificate != nil {
+			l.tls = &tls.Config{GetCertificate: port.GetCertificate, NextProtos: []string{"h2", "http/1.1"}}
+		}
+		wg.Go(func() {
+			if err := servers[i].Serve(l); ctx.Err() == nil {
+				errs[i] = fmt.Errorf("serve %s: %w", l.Addr(), err)
+				stop()
+			}
+		})
+	}
+	<-ctx.Done()
+
+	start := time.Now()
+	s.draining.Store(true)
+	waitUntil(start.Add(stopAccepting), s.isDeserted)
+	for _, port := range ports {
+		_ = port.Listener.Close() // a listener that failed is closed already
+	}
+	wg.Wait()
+	// Shutdown drops requests that it has not read yet, so the last connections get time to send theirs.
+	waitUntil(start.Add(closeIdle), s.isUnused)
+	for _, srv := range servers {
+		wg.Go(func() { _ = srv.Shutdown(requests) }) // fails only after abort
+	}
+	waitUntil(start.Add(closeAll), s.isUnused) // Shutdown does not wait for WebSockets
+	abort()
+	s.closeConns()
+	wg.Wait()
+	waitUntil(time.Now().Add(time.Second), s.isUnused)
+	return errors.Join(errs...)
+}
+
+func (s *Server) newHTTPServer(ctx context.Context, logger *slog.Logger, handler http.Handler) *http.Server {
+	// TLS ends in conn, so net/http recognises HTTP/2 on every port by the client's preface.
+	var protocols http.Protocols
+	protocols.SetHTTP1(true)
+	protocols.SetUnencryptedHTTP2(true)
+	return &http.Server{
+		Handler:           s.limit(handler),
+		Protocols:         &protocols,
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: 128, MaxReadFrameSize: 16 << 10},
+		MaxHeaderBytes:    maxHeaderBytes,
+		ReadHeaderTimeout: headerTimeout,
+		IdleTimeout:       idleTimeout,
+		ErrorLog:          log.New(errorLog{logger}, "", 0),
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ConnState: func(c net.Conn, state http.ConnState) {
+			if state == http.StateHijacked {
+				c.(*conn).framing = framing{state: opaque}
+			}
+		},
+	}
+}
+
+func (s *Server) limit(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s.handlers.Add(1)
+		defer s.handlers.Add(-1)
+		if r.ProtoMajor == 2 {
+			client := clientOf(r)
+			if !s.streams.acquire(client) {
+				http.Error(w, "too many open requests", http.StatusServiceUnavailable)
+				return
+			}
+			defer s.streams.release(client)
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+func (s *Server) isUnused() bool { return s.Connections() == 0 && s.handlers.Load() == 0 }
+
+// isDeserted reports whether clients have stopped coming.
+func (s *Server) isDeserted() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.conns) == 0 && time.Since(s.accepted) > time.Second
+}
+
+func (s *Server) closeConns() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
+		_ = c.socket.Close() // the connection's goroutine sees the error
+	}
+}
+
+func waitUntil(deadline time.Time, done func() bool) {
+	for !done() && time.Now().Before(deadline) {
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+// errorLog takes net/http's messages. Any client can cause most of them, so only panics are errors.
+type errorLog struct{ log *slog.Logger }
+
+// Write logs one message.
+func (e errorLog) Write(line []byte) (int, error) {
+	if text := strings.TrimSpace(string(line)); strings.Contains(text, ": panic serving ") {
+		e.log.Error("serve request failed", "err", text)
+	} else {
+		e.log.Debug("serve connection failed", "err", text)
+	}
+	return len(line), nil
+}

@@ -1,0 +1,51 @@
+package server
+
+import (
+	"net/http"
+	"net/netip"
+	"sync"
+)
+
+// Above busyStreams, a client gets at most fairStreams. Above maxStreams, no client gets a stream.
+const (
+	busyStreams = 2048
+	fairStreams = 16
+	maxStreams  = 4096
+)
+
+// streams bounds the open HTTP/2 requests. The limit of connections bounds those of HTTP/1.
+type streams struct {
+	mu      sync.Mutex
+	total   int
+	clients map[netip.Prefix]int
+}
+
+// clientOf returns the IPv4 address or the IPv6 /64 of a request's peer.
+func clientOf(r *http.Request) netip.Prefix {
+	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // peers without an address count as one client
+	ip := peer.Addr().Unmap()
+	return netip.PrefixFrom(ip, min(ip.BitLen(), 64)).Masked()
+}
+
+func (s *streams) acquire(client netip.Prefix) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.total >= maxStreams || s.total >= busyStreams && s.clients[client] >= fairStreams {
+		return false
+	}
+	if s.clients == nil {
+		s.clients = map[netip.Prefix]int{}
+	}
+	s.total++
+	s.clients[client]++
+	return true
+}
+
+func (s *streams) release(client netip.Prefix) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.total--
+	if s.clients[client]--; s.clients[client] == 0 {
+		delete(s.clients, client)
+	}
+}

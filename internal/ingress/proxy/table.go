@@ -1,0 +1,194 @@
+package proxy
+
+import (
+	"cmp"
+	"errors"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+)
+
+// table is a routing.Config, prepared for requests. Its maps never change.
+type table struct {
+	trusted   []netip.Prefix
+	hosts     map[string]*host
+	backends  map[string]*backend
+	endpoints map[string]*endpoint // by address; backends share them
+}
+
+type host struct {
+	spec         *routing.Host
+	routes       []*route
+	defaultRoute *route
+}
+
+type route struct {
+	*routing.Route
+	host        string // the key in table.hosts
+	path        string // in the form of urlpath.Path.Decoded; without a final slash for Prefix
+	regexp      *regexp.Regexp
+	unavailable string
+	canary      *canary
+	metrics     *routeMetrics
+}
+
+// newTable reuses the parts of old whose pointers in cfg are unchanged, and the endpoints that remain.
+func newTable(cfg routing.Config, old *table) *table {
+	t := &table{
+		trusted:   cfg.Options.TrustedProxies,
+		hosts:     make(map[string]*host, len(cfg.Hosts)),
+		backends:  make(map[string]*backend, len(cfg.Backends)),
+		endpoints: make(map[string]*endpoint, len(old.endpoints)),
+	}
+	for key, spec := range cfg.Hosts {
+		h := old.hosts[key]
+		if h == nil || h.spec != spec {
+			h = newHost(key, spec, h)
+		}
+		t.hosts[key] = h
+	}
+	for key, spec := range cfg.Backends {
+		b := old.backends[key]
+		if b == nil || b.spec != spec {
+			b = &backend{key: key, spec: spec}
+			for _, address := range spec.Endpoints {
+				t.endpoints[address] = cmp.Or(t.endpoints[address], old.endpoints[address], &endpoint{address: address})
+				b.endpoints = append(b.endpoints, t.endpoints[address])
+			}
+		}
+		t.backends[key] = b
+		for _, e := range b.endpoints {
+			t.endpoints[e.address] = e
+		}
+	}
+	return t
+}
+
+// newHost continues the metrics of old, which may be nil.
+func newHost(key string, spec *routing.Host, old *host) *host {
+	metrics := map[routeLabels]*routeMetrics{}
+	if old != nil {
+		for _, r := range old.allRoutes() {
+			metrics[r.metrics.labels] = r.metrics
+		}
+	}
+	prepare := func(spec *routing.Route) *route {
+		r := newRoute(key, spec)
+		labels := routeLabels{key, spec.Path, spec.Source.Namespace, spec.Source.Name}
+		r.metrics = cmp.Or(metrics[labels], &routeMetrics{labels: labels})
+		metrics[labels] = r.metrics
+		return r
+	}
+	h := &host{spec: spec}
+	for _, r := range spec.Routes {
+		h.routes = append(h.routes, prepare(r))
+	}
+	if spec.Default != nil {
+		h.defaultRoute = prepare(spec.Default)
+	}
+	return h
+}
+
+func (h *host) allRoutes() []*route {
+	if h.defaultRoute == nil {
+		return h.routes
+	}
+	return append(slices.Clip(h.routes), h.defaultRoute)
+}
+
+func newRoute(host string, spec *routing.Route) *route {
+	r := &route{Route: spec, host: host, path: spec.Path, unavailable: spec.Unavailable, canary: newCanary(spec.Canary)}
+	if p, err := urlpath.Parse(spec.Path); err == nil {
+		r.path = p.Decoded
+	}
+	if spec.Match != routing.Exact {
+		r.path = strings.TrimSuffix(r.path, "/")
+	}
+	// A route that this version cannot serve still takes the requests below its path: it might protect them.
+	switch spec.Match {
+	case routing.Exact, routing.Prefix, "":
+	case routing.Regexp:
+		var err error
+		if r.regexp, err = routing.PathRegexp(spec.Path); err != nil {
+			r.unavailable = err.Error()
+		}
+	default:
+		r.unavailable = "unsupported match " + string(spec.Match)
+	}
+	if !slices.Contains(protocols[:], spec.Protocol) {
+		r.unavailable = "unsupported protocol " + string(spec.Protocol)
+	}
+	return r
+}
+
+func (r *route) matches(path string) bool {
+	switch {
+	case r.regexp != nil:
+		return r.regexp.MatchString(path)
+	case r.Match == routing.Exact:
+		return path == r.path
+	}
+	rest, ok := strings.CutPrefix(path, r.path)
+	return ok && (rest == "" || rest[0] == '/')
+}
+
+// site has the hosts that apply to a name: the name's own, its wildcard and AnyHost. Each may be nil.
+type site [3]*host
+
+func (t *table) site(name string) site {
+	s := site{2: t.hosts[routing.AnyHost]}
+	if name != routing.AnyHost {
+		s[0] = t.hosts[name]
+	}
+	if dot := strings.IndexByte(name, '.'); dot > 0 {
+		s[1] = t.hosts["*"+name[dot:]]
+	}
+	return s
+}
+
+// admits reports whether an object may take requests for the site.
+func (s site) admits(source routing.Source) bool {
+	owner := cmp.Or(s[0], s[1])
+	return owner == nil || slices.Contains(owner.spec.Namespaces, source.Namespace) || slices.Contains(owner.spec.Namespaces, "*")
+}
+
+var errAmbiguousPath = errors.New("backends could read the path as that of another route")
+
+// route returns the route of a path, or nil. It fails if another reading of the path has another route, since the request
+// could then reach a protected path through an unprotected route.
+func (s site) route(path urlpath.Path) (*route, error) {
+	r := s.match(path.Decoded)
+	if r == nil {
+		return nil, nil
+	}
+	namesParameter := r.regexp == nil && strings.Contains(r.path, ";")
+	for _, reading := range path.Readings {
+		if s.match(reading) != r && (!namesParameter || strings.Contains(reading, ";")) {
+			return nil, errAmbiguousPath
+		}
+	}
+	return r, nil
+}
+
+func (s site) match(path string) *route {
+	for _, h := range s {
+		if h == nil {
+			continue
+		}
+		for _, r := range h.routes {
+			if r.matches(path) && s.admits(r.Source) {
+				return r
+			}
+		}
+	}
+	for _, h := range s {
+		if h != nil && h.defaultRoute != nil && s.admits(h.defaultRoute.Source) {
+			return h.defaultRoute
+		}
+	}
+	return nil
+}
