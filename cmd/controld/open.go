@@ -32,6 +32,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/dispatch"
+	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
 	"github.com/wherry-project/wherry/internal/gateway"
 	"github.com/wherry-project/wherry/internal/gateway/openapi"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -177,7 +178,7 @@ func (d *controld) openTransports() (err error) {
 	d.gateway, err = gateway.New(gateway.Config{
 		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight,
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
-		OpenID: d.tokens, Streams: d.nodes, Backends: d.nodes, OpenAPI: d.openapi,
+		OpenID: d.tokens, Streams: d.nodes, Backends: d.nodes, OpenAPI: d.openapi, Routes: routefeed.New(d.raft).Serve,
 		Live:     []gateway.Check{{Name: "raft", Run: d.alive}},
 		Ready:    []gateway.Check{{Name: "data", Run: d.rebuilt}, {Name: "quorum", Run: d.current}},
 		Registry: d.metrics, Version: kubeversion.Info(version), Log: d.log,

@@ -40,6 +40,8 @@ func (c *call) servePath() error {
 		return c.root()
 	case parts[0] == "healthz" || parts[0] == "livez" || parts[0] == "readyz":
 		return c.health(parts)
+	case c.path.routes && c.g.cfg.Routes != nil:
+		return c.routes()
 	case p == "/version":
 		return c.json(c.g.cfg.Version)
 	case p == "/metrics":
@@ -92,7 +94,7 @@ func (c *call) mayPath(p string) error {
 		return nil
 	case root == "metrics" && c.user.Has(monitoring):
 		return nil
-	case root != "metrics" && c.user.Has(authn.Authenticated):
+	case root != "metrics" && !c.path.routes && c.user.Has(authn.Authenticated):
 		return nil
 	}
 	return apierr.New(apierr.ErrForbidden, "forbidden: User %q cannot %s path %q", c.user.Name, verb, p)

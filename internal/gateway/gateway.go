@@ -59,6 +59,8 @@ type Config struct {
 	// Backends connects the proxy subresources to their backends. If it is nil,
 	// these are answered with 503.
 	Backends api.Backends
+	// Routes passes the lines of routing.FeedPath to send (routefeed.Feed.Serve). If it is nil, that path is answered with 404.
+	Routes func(ctx context.Context, send func(line []byte) error) error
 	// Aggregated provides the aggregated API servers. It may be nil.
 	Aggregated *aggregation.APIs
 	// OpenAPI provides the schema documents. If it is nil, they are answered with

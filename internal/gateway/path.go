@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
 // path is a parsed request method and URL.
@@ -19,6 +20,8 @@ type path struct {
 	// rest is the decoded path after "proxy", including the leading slash; rawRest
 	// is the path as it was sent. Both may be empty.
 	rest, rawRest string
+	// routes means that the path is routing.FeedPath.
+	routes bool
 }
 
 // parsePath parses paths of the forms
@@ -45,7 +48,7 @@ func parsePath(method string, u *url.URL) path {
 	case len(parts) >= 4 && parts[0] == "apis":
 		p.Group, p.Version, parts = parts[1], parts[2], parts[3:]
 	default:
-		return path{}
+		return path{routes: u.Path == routing.FeedPath}
 	}
 	watch := false
 	if parts[0] == "watch" && len(parts) > 1 {
@@ -140,7 +143,7 @@ func (p path) proxied() bool {
 }
 
 // longRunning reports whether a request has no time limit.
-func (p path) longRunning() bool { return p.verb == "watch" || p.stream() || p.proxied() }
+func (p path) longRunning() bool { return p.verb == "watch" || p.stream() || p.proxied() || p.routes }
 
 // mutating reports whether a request counts as a write.
 func (p path) mutating() bool {

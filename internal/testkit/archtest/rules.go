@@ -106,7 +106,7 @@ func Wherry() Rules {
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			// Extensions of the engines.
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
-			reconcile/workload`,
+			api/ingresses/view reconcile/workload`,
 			// Components.
 			`apiserver cluster cluster/bootstrap controllers/* dispatch dispatch/routefeed ingress scheduler
 			gateway/discovery gateway/openapi gateway/render gateway/streaming

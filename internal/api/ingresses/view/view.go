@@ -1,0 +1,111 @@
+// Package view compiles the Ingresses in a snapshot of the store, and records which objects the result depends on.
+package view
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/ingresses"
+)
+
+// The resources that are not read by name.
+const (
+	Ingresses = "ingresses.networking.k8s.io"
+	Classes   = "ingressclasses.networking.k8s.io"
+	Slices    = "endpointslices.discovery.k8s.io"
+)
+
+// Snapshot is the part of store.Snapshot that Compile reads.
+type Snapshot interface {
+	Get(api.Key) (*api.Record, bool)
+	Scan(resource, namespace string, after api.Key) iter.Seq[*api.Record]
+	EndpointSlices(namespace, service string) iter.Seq[*api.Record]
+	Codec() *api.Codec
+}
+
+// Compile fails if an object cannot be decoded, such as a Secret whose key has not reached this member: the result would treat the
+// object as missing.
+func Compile(c *ingresses.Compiler, s Snapshot) (ingresses.Result, Reads, error) {
+	o := &objects{snapshot: s, reads: Reads{}}
+	result := c.Compile(o)
+	return result, o.reads, o.err
+}
+
+// Reads is the set of keys that Compile has looked up, found or not. For Slices, a key has the name of the Service.
+type Reads map[api.Key]bool
+
+// Affected reports whether the change of a record may change the result. before or after may be nil.
+func (r Reads) Affected(codec *api.Codec, before, after *api.Record) bool {
+	switch key := cmp.Or(after, before).Key; key.Resource {
+	case Classes:
+		return true
+	case Ingresses:
+		return before == nil || after == nil || !sameRules(codec, before, after)
+	case Slices:
+		return r.hasSlice(before) || r.hasSlice(after)
+	default:
+		return r[key]
+	}
+}
+
+func (r Reads) hasSlice(slice *api.Record) bool {
+	return slice != nil && r[api.Key{Resource: Slices, Namespace: slice.Namespace, Name: slice.Index.Labels[discoveryv1.LabelServiceName]}]
+}
+
+// sameRules reports whether two versions of an Ingress have the same spec and annotations.
+func sameRules(codec *api.Codec, before, after *api.Record) bool {
+	a, err1 := codec.Decode(before)
+	b, err2 := codec.Decode(after)
+	return err1 == nil && err2 == nil && before.UID == after.UID && before.Index.Deleting == after.Index.Deleting &&
+		a.GetGeneration() == b.GetGeneration() && maps.Equal(a.GetAnnotations(), b.GetAnnotations())
+}
+
+// objects implements ingresses.Objects.
+type objects struct {
+	snapshot Snapshot
+	reads    Reads
+	err      error
+}
+
+func (o *objects) Ingresses() []*networkingv1.Ingress {
+	return decodeAll[*networkingv1.Ingress](o, o.snapshot.Scan(Ingresses, "", api.Key{}))
+}
+
+func (o *objects) Classes() []*networkingv1.IngressClass {
+	return decodeAll[*networkingv1.IngressClass](o, o.snapshot.Scan(Classes, "", api.Key{}))
+}
+
+func (o *objects) Slices(namespace, service string) []*discoveryv1.EndpointSlice {
+	o.reads[api.Key{Resource: Slices, Namespace: namespace, Name: service}] = true
+	return decodeAll[*discoveryv1.EndpointSlice](o, o.snapshot.EndpointSlices(namespace, service))
+}
+
+func (o *objects) Lookup(key api.Key) api.Object {
+	o.reads[key] = true
+	if r, ok := o.snapshot.Get(key); ok {
+		return o.decode(r)
+	}
+	return nil
+}
+
+func (o *objects) decode(r *api.Record) api.Object {
+	obj, err := o.snapshot.Codec().Decode(r)
+	if err != nil {
+		o.err = err
+	}
+	return obj
+}
+
+func decodeAll[T api.Object](o *objects, records iter.Seq[*api.Record]) (out []T) {
+	for r := range records {
+		if obj, ok := o.decode(r).(T); ok {
+			out = append(out, obj)
+		}
+	}
+	return out
+}

@@ -1,0 +1,134 @@
+package routefeed
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/wherry-project/wherry/internal/api/ingresses"
+	"github.com/wherry-project/wherry/internal/api/ingresses/view"
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// state is the configuration at a revision. Successive states share the entries that are equal, so comparing them is cheap.
+type state struct {
+	config   routing.Config
+	revision uint64
+	replaced chan struct{} // closed when a newer state exists
+}
+
+// since returns the update for a client that has the state old, which may be nil.
+func (s *state) since(old *state) routing.Update {
+	var from routing.Config
+	if old != nil {
+		from = old.config
+	}
+	u := routing.Diff(from, s.config)
+	u.Revision, u.Full = s.revision, old == nil
+	return u
+}
+
+// follower keeps a state up to date with the store.
+type follower struct {
+	state atomic.Pointer[state]
+	// ended is closed when the follower has failed or was stopped. cause returns the reason, and nil before that.
+	ended   <-chan struct{}
+	cause   func() error
+	stop    func()
+	clients int // guarded by Feed.mu
+
+	mu       sync.Mutex
+	compiler ingresses.Compiler
+	reads    view.Reads
+	checked  uint64 // the revision up to which the state is right
+}
+
+// follow starts a follower at a snapshot.
+func follow(ctx context.Context, source Source, snap *store.Snapshot) (*follower, error) {
+	f := &follower{}
+	f.state.Store(&state{replaced: make(chan struct{})})
+	if err := f.compileLocked(snap); err != nil {
+		return nil, err
+	}
+	w, err := source.Watch(ctx, store.Filter{}, snap.Revision())
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var running sync.WaitGroup
+	f.ended, f.cause = ctx.Done(), func() error { return context.Cause(ctx) }
+	f.stop = func() { cancel(nil); running.Wait() }
+	running.Go(func() {
+		defer w.Stop()
+		for ctx.Err() == nil {
+			if err := f.next(ctx, source, w); err != nil {
+				cancel(err)
+			}
+		}
+	})
+	// The watch of a member that is cut off is merely silent. Its clients must go to another member.
+	running.Go(func() {
+		for wake.Sleep(ctx, keepAlive) {
+			if _, err := current(ctx, source); err != nil {
+				cancel(err)
+			}
+		}
+	})
+	return f, nil
+}
+
+// next waits for events and applies them.
+func (f *follower) next(ctx context.Context, source Source, w *store.Watch) error {
+	events, upTo, err := w.Next(ctx)
+	if err != nil {
+		return err
+	}
+	snap, err := source.Snapshot(ctx, store.At{Level: store.Any})
+	if err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	slices := false
+	for _, e := range events {
+		if e.Revision <= f.checked {
+			continue
+		}
+		if f.reads.Affected(snap.Codec(), e.Old, e.New) {
+			return f.compileLocked(snap)
+		}
+		slices = slices || e.Key().Resource == view.Slices
+	}
+	f.checked = max(f.checked, upTo)
+	if slices { // a pod that ends waits until ingressd has the revision of the newest slice in its namespace
+		f.publishLocked(f.state.Load().config)
+	}
+	return nil
+}
+
+// reach makes the state at least as new as a snapshot.
+func (f *follower) reach(snap *store.Snapshot) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if snap.Revision() <= f.checked {
+		return nil
+	}
+	return f.compileLocked(snap)
+}
+
+func (f *follower) compileLocked(snap *store.Snapshot) error {
+	result, reads, err := view.Compile(&f.compiler, snap)
+	if err != nil {
+		return err
+	}
+	f.reads, f.checked = reads, snap.Revision()
+	old := f.state.Load().config
+	f.publishLocked(old.Apply(routing.Diff(old, result.Config)))
+	return nil
+}
+
+func (f *follower) publishLocked(config routing.Config) {
+	close(f.state.Swap(&state{config, f.checked, make(chan struct{})}).replaced)
+}
