@@ -104,7 +104,7 @@ func (r *rules) await(ctx context.Context, revision uint64) error {
 }
 
 // LeaveServices implements wherryv1.NodesServer. It waits until the endpoint slices no longer offer
-// the pod, and then until all nodes have applied these slices.
+// the pod, and then until all nodes and all ingressd pods have applied these slices.
 func (s *Server) LeaveServices(ctx context.Context, r *wherryv1.LeaveServicesRequest) (*wherryv1.LeaveServicesResponse, error) {
 	u, err := s.cfg.Identify(ctx)
 	if err != nil {
@@ -129,6 +129,9 @@ func (s *Server) LeaveServices(ctx context.Context, r *wherryv1.LeaveServicesReq
 		if err := one.await(ctx, revision); err != nil {
 			return nil, err
 		}
+	}
+	if err := s.awaitIngress(ctx, r.GetPodNamespace(), revision); err != nil {
+		return nil, err
 	}
 	return &wherryv1.LeaveServicesResponse{}, nil
 }

@@ -192,6 +192,7 @@ func (s *Server) dial(ctx context.Context, node string, d *wherryv1.DialOpen) (n
 	if err != nil {
 		return nil, err
 	}
+	defer context.AfterFunc(ctx, c.close)()
 	// The node's first message is empty if the connection succeeded, and the error otherwise.
 	if _, err := c.read(); err != nil {
 		c.close()
