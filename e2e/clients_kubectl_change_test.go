@@ -16,7 +16,7 @@ func creates(k *shell) {
 	k.does("$K create job j --image="+busyboxImage+" -- sh -c 'exit 0'", "job.batch/j created")
 	k.does("$K create cronjob cj --image="+busyboxImage+" --schedule='0 0 1 1 *' -- true", "cronjob.batch/cj created")
 	k.does("$K create job from --from=cronjob/cj", "job.batch/from created")
-	k.does("$K create ingress i --rule='a.example/*=c:80'", "ingress.networking.k8s.io/i created")
+	k.does("$K create ingress i --class=other --rule='a.example/*=c:80'", "ingress.networking.k8s.io/i created")
 	k.does("$K create quota q --hard=pods=10", "resourcequota/q created")
 	k.does("$K create poddisruptionbudget p --selector=app=d --min-available=1", "poddisruptionbudget.policy/p created")
 	k.does("$K create priorityclass $N --value=1 --description=x && $K delete priorityclass $N",

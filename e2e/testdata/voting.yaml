@@ -74,6 +74,7 @@ metadata:
   labels: {part-of: voting}
   annotations: {example.test/rewrite: /}
 spec:
+  ingressClassName: other # ingressd would take port 80 from other tests
   tls: [{hosts: [vote.example.test], secretName: vote-tls}]
   rules:
   - host: vote.example.test

@@ -28,6 +28,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/fixtures"
 	"github.com/wherry-project/wherry/internal/controllers/gc"
 	"github.com/wherry-project/wherry/internal/controllers/hpa"
+	"github.com/wherry-project/wherry/internal/controllers/ingress"
 	"github.com/wherry-project/wherry/internal/controllers/job"
 	"github.com/wherry-project/wherry/internal/controllers/loadbalancer"
 	"github.com/wherry-project/wherry/internal/controllers/namespace"
@@ -162,6 +163,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{endpoints.ObjectsIdentity, func(w writer, _ recorder) { add(endpoints.Objects(w)) }},
 		{endpoints.MirrorIdentity, func(w writer, _ recorder) { add(endpoints.Mirror(w)) }},
 		{loadbalancer.Identity, func(w writer, r recorder) { add(loadbalancer.New(w, r)) }},
+		{ingress.Identity, func(w writer, r recorder) { add(ingress.New(w, r)) }},
 		{servicecidr.Identity, func(w writer, _ recorder) { add(servicecidr.New(w), servicecidr.Addresses(w)) }},
 		{namespace.Identity, func(w writer, _ recorder) {
 			add(namespace.New(w, func(ctx context.Context, name string) (map[string]int, error) {

@@ -1,0 +1,162 @@
+package ingress
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"hash/fnv"
+	"strconv"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/ingresses"
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// The annotations of ingressd's objects.
+const (
+	// hashAnnotation identifies the definition from which an object was last written.
+	hashAnnotation = "wherry.dev/definition"
+	// versionsAnnotation, on the DaemonSet, maps the nodes to their versions, in JSON.
+	versionsAnnotation = "wherry.dev/node-versions"
+	// upgradeAnnotation, on the pod template, changes when a node has changed its version.
+	upgradeAnnotation = "wherry.dev/node-upgrade"
+)
+
+// class creates or deletes the IngressClass. It leaves alone a class of that name that belongs to another controller.
+func (c *controller) class(ctx context.Context, s *store.Snapshot, enabled bool) (err error) {
+	switch have, exists := s.Lookup(classKey).(*networkingv1.IngressClass); {
+	case enabled && !exists:
+		_, err = c.write.Create(ctx, &networkingv1.IngressClass{
+			ObjectMeta: meta(classKey), Spec: networkingv1.IngressClassSpec{Controller: ingresses.Controller},
+		})
+	case !enabled && exists && have.Spec.Controller == ingresses.Controller:
+		err = c.remove(ctx, s, classKey)
+	}
+	return err
+}
+
+// deploy writes ingressd's objects. The pods come after their rights and their key, and the Service after the pods.
+func (c *controller) deploy(ctx context.Context, s *store.Snapshot, dns bool) error {
+	if r, ok := s.Get(namespaceKey); ok && r.Index.Deleting {
+		return nil // it is created again when it is gone
+	}
+	nodes, err := store.List[*corev1.Node](s, "nodes", "")
+	if err != nil {
+		return err
+	}
+	// ensure creates a missing object. It overwrites an object only if the definition has changed, with a new version of Wherry, so
+	// the changes of administrators and webhooks are not reverted. After an error it does nothing.
+	ensure := func(key api.Key, want api.Object) {
+		if err == nil {
+			err = c.ensure(ctx, s.Lookup(key), want, nodes)
+		}
+	}
+	ensure(namespaceKey, namespace())
+	ensure(accountKey, &corev1.ServiceAccount{ObjectMeta: meta(accountKey)})
+	ensure(clusterRoleKey, clusterRole())
+	ensure(clusterBindingKey, &rbacv1.ClusterRoleBinding{
+		ObjectMeta: meta(clusterBindingKey), RoleRef: ref("ClusterRole"), Subjects: subjects(),
+	})
+	ensure(roleKey, namespaceRole())
+	ensure(bindingKey, &rbacv1.RoleBinding{ObjectMeta: meta(bindingKey), RoleRef: ref("Role"), Subjects: subjects()})
+	ensure(secretKey, &corev1.Secret{ObjectMeta: meta(secretKey), Immutable: new(true)})
+	ensure(daemonSetKey, daemonSet())
+	ensure(serviceKey, service(serviceKey, port("http", corev1.ProtocolTCP, 80), port("https", corev1.ProtocolTCP, 443)))
+	if dns { // a node on which port 53 is taken is left out of a whole Service
+		ensure(dnsServiceKey, service(dnsServiceKey, port("dns", corev1.ProtocolUDP, 53), port("dns-tcp", corev1.ProtocolTCP, 53)))
+	} else if err == nil {
+		err = c.remove(ctx, s, dnsServiceKey)
+	}
+	return err
+}
+
+// ensure creates want if have is nil, and otherwise updates have if necessary.
+func (c *controller) ensure(ctx context.Context, have, want api.Object, nodes []*corev1.Node) error {
+	definition, err := json.Marshal(want)
+	if err != nil {
+		return err
+	}
+	h := fnv.New64a()
+	h.Write(definition)
+	hash := strconv.FormatUint(h.Sum64(), 36)
+	next := want
+	if have != nil {
+		if have.GetDeletionTimestamp() != nil {
+			return nil
+		}
+		if next = have.DeepCopyObject().(api.Object); have.GetAnnotations()[hashAnnotation] != hash {
+			overwrite(next, want)
+		}
+	} else if secret, ok := next.(*corev1.Secret); ok {
+		secret.Data = map[string][]byte{"key": make([]byte, 32)}
+		rand.Read(secret.Data["key"])
+	}
+	next.SetAnnotations(labels.Merge(next.GetAnnotations(), labels.Set{hashAnnotation: hash}))
+	if set, ok := next.(*appsv1.DaemonSet); ok {
+		if err := followVersions(set, nodes); err != nil {
+			return err
+		}
+	}
+	if have == nil {
+		_, err = c.write.Create(ctx, next)
+	} else if !equality.Semantic.DeepEqual(have, next) {
+		_, err = c.write.Update(ctx, next)
+	}
+	if err != nil {
+		return fmt.Errorf("write the objects of %s: %w", routing.Name, err)
+	}
+	return nil
+}
+
+// overwrite copies a definition into an object, except for the fields that are left to administrators.
+func overwrite(obj, definition api.Object) {
+	obj.SetLabels(labels.Merge(obj.GetLabels(), definition.GetLabels()))
+	switch want := definition.(type) {
+	case *rbacv1.ClusterRole:
+		obj.(*rbacv1.ClusterRole).Rules = want.Rules
+	case *rbacv1.Role:
+		obj.(*rbacv1.Role).Rules = want.Rules
+	case *rbacv1.ClusterRoleBinding:
+		obj.(*rbacv1.ClusterRoleBinding).Subjects = want.Subjects
+	case *rbacv1.RoleBinding:
+		obj.(*rbacv1.RoleBinding).Subjects = want.Subjects
+	case *corev1.Service:
+		to, from := &obj.(*corev1.Service).Spec, want.Spec
+		to.Type, to.Selector, to.Ports, to.ExternalTrafficPolicy = from.Type, from.Selector, from.Ports, from.ExternalTrafficPolicy
+	case *appsv1.DaemonSet:
+		set := obj.(*appsv1.DaemonSet)
+		old, template := set.Spec.Template, &set.Spec.Template
+		set.Spec = want.Spec
+		template.Labels, template.Annotations = labels.Merge(old.Labels, template.Labels), old.Annotations
+		template.Spec.NodeSelector, template.Spec.Tolerations = old.Spec.NodeSelector, old.Spec.Tolerations
+	}
+}
+
+// followVersions records the nodes' versions, and starts a rollout if a known node has another version: noded has made a new image.
+func followVersions(set *appsv1.DaemonSet, nodes []*corev1.Node) error {
+	var known map[string]string
+	upgraded := set.UID != "" && json.Unmarshal([]byte(set.Annotations[versionsAnnotation]), &known) != nil
+	versions := map[string]string{}
+	for _, n := range nodes {
+		if version := n.Status.NodeInfo.KubeletVersion; version != "" {
+			versions[n.Name] = version
+			upgraded = upgraded || known[n.Name] != "" && known[n.Name] != version
+		}
+	}
+	if upgraded {
+		metav1.SetMetaDataAnnotation(&set.Spec.Template.ObjectMeta, upgradeAnnotation, strconv.FormatInt(set.Generation, 10))
+	}
+	text, err := json.Marshal(versions)
+	set.Annotations[versionsAnnotation] = string(text)
+	return err
+}
