@@ -26,7 +26,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X $(INFO).commit=$(shell git rev-pa
 # The daemons and tools are pure Go. Only podrun is built with cgo, statically,
 # because libcontainer enters namespaces with C code. The tag grpcnotrace removes
 # gRPC's unused trace pages, which makes a daemon 7 MB smaller.
-PURE    := controld noded wherry podshim
+PURE    := controld noded ingressd wherry podshim
 PODRUN  := -tags "seccomp netgo osusergo" -ldflags '$(LDFLAGS) -extldflags "-static"'
 
 step = @printf '\033[1m== %s\033[0m\n' "$(1)"
@@ -125,7 +125,7 @@ FROM ?= $(shell git log --diff-filter=A --format=%h -- internal/store/testdata/l
 NEWER := $(CURDIR)/.cache/newer
 test-upgrade: deps-test build ## an upgrade from an older revision, machine by machine, and back, under load; FROM=
 	$(call step,upgrade from $(FROM))
-	@rm -rf $(NEWER) && mkdir -p $(NEWER) && cp bin/{wherry,podshim,podrun} $(NEWER)
+	@rm -rf $(NEWER) && mkdir -p $(NEWER) && cp bin/{ingressd,wherry,podshim,podrun} $(NEWER)
 	@CGO_ENABLED=0 $(GO) build -tags grpcnotrace -ldflags '$(LDFLAGS) -X $(dir $(INFO))level.testLevel=on' -o $(NEWER)/ ./cmd/controld ./cmd/noded
 	@old=$$(scripts/older.sh $(FROM)) && WHERRY_BIN=$(NEWER) WHERRY_OLD_BIN=$$old $(GO) test -count=1 -v -timeout 30m ./e2e/upgrade
 

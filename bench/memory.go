@@ -82,7 +82,7 @@ func copyPrograms(bin, parent string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	for _, p := range []string{"controld", "noded", "wherry", "podshim", "podrun"} {
+	for _, p := range []string{"controld", "noded", "ingressd", "wherry", "podshim", "podrun"} {
 		b, err := os.ReadFile(filepath.Join(bin, p))
 		if err != nil {
 			return "", err

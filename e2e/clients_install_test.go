@@ -50,7 +50,7 @@ func TestInstall(t *testing.T) {
 			tt.prefix + "/share/zsh/site-functions/_wherry",
 			tt.prefix + "/share/fish/vendor_completions.d/wherry.fish",
 		}
-		for _, p := range []string{"controld", "noded", "wherry", "podshim", "podrun"} {
+		for _, p := range []string{"controld", "noded", "ingressd", "wherry", "podshim", "podrun"} {
 			want = append(want, tt.prefix+"/bin/"+p)
 		}
 		units, err := filepath.Glob("../packaging/systemd/*")

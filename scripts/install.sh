@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 : "${PREFIX:=/usr/local}" "${DESTDIR:=}" "${PURGE:=}"
-programs=(controld noded wherry podshim podrun)
+programs=(controld noded ingressd wherry podshim podrun)
 daemons=(controld.service noded.service)
 units=(packaging/systemd/*)
 

@@ -118,7 +118,7 @@ func (c *command) testbedUp(f *testbedFlags) *cobra.Command {
 	cmd.Flags().IntVar(&o.Nodes, "nodes", 2, "number of hosts that run noded")
 	cmd.Flags().StringVar((*string)(&o.Families), "families", string(testbed.IPv4),
 		"address families of hosts, pods and services: ipv4, ipv6 or dual")
-	cmd.Flags().StringVar(&o.Bin, "bin", "", "directory of controld, noded, podshim, podrun and wherry; default: that of this program")
+	cmd.Flags().StringVar(&o.Bin, "bin", "", "directory of the programs (controld, noded, ingressd, …); default: that of this program")
 	cmd.Flags().DurationVar(&o.ReadyTimeout, "timeout", 90*time.Second, "how long to wait for each daemon and for the nodes")
 	cmd.Flags().BoolVar(&o.HostsOnly, "hosts-only", false, "create the hosts, but no cluster on them")
 	return cmd

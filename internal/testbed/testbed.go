@@ -66,7 +66,7 @@ type Options struct {
 	Name string
 	// Dir holds the testbeds.
 	Dir string
-	// Bin is the directory with controld, noded, podshim, podrun and wherry.
+	// Bin is the directory with controld, noded, podshim, podrun and wherry, and with ingressd if Ingresses are used.
 	Bin string
 	// Init is the program whose main function calls Host; default Bin/wherry.
 	Init string
