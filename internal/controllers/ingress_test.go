@@ -283,6 +283,10 @@ func TestIngressdRights(t *testing.T) {
 		is(t, "ingressd's rights", strings.ReplaceAll(strings.Join(more, ", "), routing.Namespace, "own"), "create default/events, "+
 			"create own/events, create own/secrets, delete own/secrets, get own/secrets, list own/secrets, update own/secrets")
 		is(t, "ingressd reads the feed", c.api.AuthorizePath(ingressd, "get", routing.FeedPath), nil)
+		c.make(&corev1.Secret{}, `{metadata: {name: lasting, namespace: wherry-ingress,
+			annotations: {kubernetes.io/service-account.name: ingressd}}, type: kubernetes.io/service-account-token}`)
+		pass(time.Second)
+		is(t, "keys in a token Secret", len(must(get[*corev1.Secret](c, "secrets", routing.Namespace, "lasting")).Data), 0)
 
 		users := []api.User{other, {Name: authn.Anonymous, Groups: []string{authn.Unauthenticated}},
 			authn.Known(api.User{Name: authz.NodePrefix + "n1", Groups: []string{authz.Nodes}})}

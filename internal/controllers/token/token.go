@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/seal"
@@ -63,9 +64,10 @@ func New(w reconcile.Writer, tokens *authn.Accounts, ca func(*store.Snapshot) (s
 	}
 }
 
-// holder reports whether a record is a token Secret.
+// holder reports whether a record is a token Secret. ingressd may create the Secrets of its namespace, and must not get a token that
+// outlasts its pod: a removed node could go on reading private keys.
 func holder(r *api.Record) bool {
-	return r != nil && r.Index.Fields["type"] == string(corev1.SecretTypeServiceAccountToken)
+	return r != nil && r.Namespace != routing.Namespace && r.Index.Fields["type"] == string(corev1.SecretTypeServiceAccountToken)
 }
 
 // holders returns the keys of the token Secrets in a namespace, or in all
