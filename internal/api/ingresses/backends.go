@@ -54,7 +54,8 @@ func (b *build) resolve(ref backendRef) backend {
 	}
 	key := ref.namespace + "/" + ref.Name + ":" + portName
 	var list []string
-	switch external := svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName; {
+	external := svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName
+	switch {
 	case b.config.Backends[key] != nil:
 		return backend{key: key}
 	case svc == nil:
@@ -74,7 +75,7 @@ func (b *build) resolve(ref backendRef) backend {
 	if !b.reserve(ref.namespace, len(list)*endpointSize) {
 		return backend{key, "the Service " + ref.Name + " is not used: " + tooLarge, "remove some"}
 	}
-	b.config.Backends[key] = &routing.Backend{Endpoints: list}
+	b.config.Backends[key] = &routing.Backend{Endpoints: list, External: external}
 	return backend{key: key}
 }
 

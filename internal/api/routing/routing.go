@@ -198,6 +198,8 @@ type Backend struct {
 	// Endpoints has "HOST:PORT", sorted: the ready endpoints or, if there are none, those that are terminating but
 	// serving. HOST is an address, or the name of an ExternalName Service.
 	Endpoints []string `json:"endpoints,omitempty"`
+	// External marks an ExternalName Service. It cannot lead to a loopback or link-local address, or to StatusPort.
+	External bool `json:"external,omitempty"`
 }
 
 // KeyPair is a certificate chain and its private key, in PEM.
