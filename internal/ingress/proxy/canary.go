@@ -33,7 +33,7 @@ func newCanary(spec *routing.Canary) *canary {
 // choosesCanary reports whether the request goes to the route's canary.
 func (x *exchange) choosesCanary() bool {
 	c := x.route.canary
-	if c == nil || !x.site.admits(c.Source) || !x.table.backends[c.Backend].hasEndpoints() {
+	if c == nil || !x.site.admits(c.Source) {
 		return false
 	}
 	if !c.IgnoreAffinity {

@@ -40,8 +40,6 @@ type backend struct {
 	tokens    atomic.Pointer[tokens]
 }
 
-func (b *backend) hasEndpoints() bool { return b != nil && len(b.endpoints) > 0 }
-
 // pick returns the preferred endpoint, which may be nil, or else the next in turn. Endpoints that were tried, and then
 // endpoints that are avoided, are the last choices.
 func (b *backend) pick(preferred *endpoint, tried []*endpoint) *endpoint {
@@ -64,9 +62,14 @@ func (b *backend) pick(preferred *endpoint, tried []*endpoint) *endpoint {
 	return cmp.Or(avoided, e)
 }
 
+type destination struct {
+	address  string
+	external bool // the API server has validated the addresses of pods, but an ExternalName can be anything
+}
+
 // endpoint has its own connections, so none survives it: a new pod may get the same address.
 type endpoint struct {
-	address    string
+	destination
 	failed     atomic.Pointer[time.Time] // nil after a successful connection
 	transports [len(protocols)]atomic.Pointer[http.Transport]
 }
@@ -95,7 +98,7 @@ func (p *Proxy) transport(e *endpoint, protocol routing.Protocol) *http.Transpor
 	slot := &e.transports[slices.Index(protocols[:], protocol)]
 	if slot.Load() == nil {
 		slot.CompareAndSwap(nil, newTransport(protocol, func(ctx context.Context, _, _ string) (net.Conn, error) {
-			conn, err := p.connect(ctx, e.address, protocol)
+			conn, err := p.connect(ctx, e.destination, protocol)
 			if err != nil {
 				e.failed.Store(new(time.Now()))
 				return nil, fmt.Errorf("%w: %w", errConnect, err)
@@ -132,17 +135,15 @@ func newTransport(protocol routing.Protocol, connect func(ctx context.Context, n
 	return t
 }
 
-func (p *Proxy) connect(ctx context.Context, address string, protocol routing.Protocol) (net.Conn, error) {
+func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Protocol) (net.Conn, error) {
 	timeout, _ := ctx.Value(connectTimeoutKey{}).(time.Duration)
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(timeout, connectTimeout))
 	defer cancel()
-	// The API server has validated the addresses of pods, but a name can resolve to anything.
-	_, notLiteral := netip.ParseAddrPort(address)
-	conn, err := p.dial(ctx, address, notLiteral != nil)
+	conn, err := p.dial(ctx, to.address, to.external)
 	if err != nil || !isTLS(protocol) {
 		return conn, err
 	}
-	name, _, _ := net.SplitHostPort(address) // dial has parsed it
+	name, _, _ := net.SplitHostPort(to.address) // dial has parsed it
 	config := &tls.Config{InsecureSkipVerify: true, ServerName: name}
 	if isHTTP2(protocol) {
 		config.NextProtos = []string{"h2"}

@@ -18,7 +18,7 @@ import (
 
 const (
 	maxAttempts = 3
-	// statusClientClosed is nginx' status for a client that left before the response.
+	// statusClientClosed is logged, as by nginx, if the client's connection failed before the response.
 	statusClientClosed = 499
 )
 
@@ -56,24 +56,18 @@ func (x *exchange) forward() {
 
 // targetURL returns the path and query for the backend.
 func (x *exchange) targetURL() (*url.URL, error) {
-	path, query := x.path, x.in.URL.RawQuery
+	path, in := x.path, x.in.URL
 	if r := x.route; r.Rewrite != "" {
 		var groups []string
 		if r.regexp != nil {
 			groups = r.regexp.FindStringSubmatch(path.Decoded)
 		}
-		var added string
 		var err error
-		if path, added, err = urlpath.Rewrite(r.Rewrite, groups); err != nil {
+		if path, err = urlpath.Rewrite(r.Rewrite, groups); err != nil {
 			return nil, err
 		}
-		if query == "" || strings.HasSuffix(r.Rewrite, "?") { // as in nginx, a final question mark drops the client's query
-			query = strings.TrimSuffix(added, "?")
-		} else if added != "" {
-			query = added + "&" + query
-		}
 	}
-	target := &url.URL{Scheme: "http", Opaque: path.Escaped, RawQuery: query, ForceQuery: x.in.URL.ForceQuery} // Opaque is sent unchanged
+	target := &url.URL{Scheme: "http", Opaque: path.Escaped, RawQuery: in.RawQuery, ForceQuery: in.ForceQuery} // Opaque is sent unchanged
 	if isTLS(x.route.Protocol) {
 		target.Scheme = "https"
 	}
@@ -109,7 +103,7 @@ func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
 		if x.backend = x.proxy.table.Load().backends[key]; x.backend == nil {
 			x.backend = x.table.backends[key]
 		}
-		if !x.backend.hasEndpoints() {
+		if x.backend == nil || len(x.backend.endpoints) == 0 {
 			return nil, errNoEndpoints
 		}
 		x.endpoint = x.backend.pick(x.pinnedEndpoint(x.backend), tried)
@@ -197,6 +191,9 @@ func (x *exchange) accept(res *http.Response) error {
 		if asked := res.Request.Header.Get("Upgrade"); asked == "" || !strings.EqualFold(asked, res.Header.Get("Upgrade")) {
 			return errors.New("the endpoint switched to a protocol that was not requested")
 		}
+		if x.bodyRemains() { // the transport and the new protocol would both read the client's connection
+			return errors.New("the endpoint switched protocols before the end of the request")
+		}
 	} else {
 		x.closeIfBodyRemains()
 	}
@@ -209,9 +206,11 @@ func (x *exchange) accept(res *http.Response) error {
 	return nil
 }
 
+func (x *exchange) bodyRemains() bool { return x.in.ContentLength != 0 && !x.bodyRead.Load() }
+
 // closeIfBodyRemains ends an HTTP/1 connection after the response, if the next request's start may never be reached.
 func (x *exchange) closeIfBodyRemains() {
-	if x.in.ProtoMajor == 1 && x.in.ContentLength != 0 && !x.bodyRead.Load() {
+	if x.in.ProtoMajor == 1 && x.bodyRemains() {
 		x.Header().Set("Connection", "close")
 	}
 }
@@ -231,7 +230,8 @@ func (x *exchange) fail(_ http.ResponseWriter, out *http.Request, err error) {
 	case errors.Is(err, errClientBody):
 		x.refuse(http.StatusBadRequest, err)
 	case x.in.Context().Err() != nil:
-		x.refuse(statusClientClosed, nil)
+		x.refuse(http.StatusBadRequest, nil) // net/http also cancels a request whose body it cannot read
+		x.status = statusClientClosed
 	case out.Context().Err() != nil:
 		x.refuse(http.StatusGatewayTimeout, context.Cause(out.Context()))
 	case errors.As(err, &netErr) && netErr.Timeout():

@@ -77,8 +77,8 @@ func (p *Proxy) Apply(cfg routing.Config) {
 	old := p.table.Load()
 	next := newTable(cfg, old)
 	p.table.Store(next)
-	for address, e := range old.endpoints {
-		if next.endpoints[address] == nil {
+	for to, e := range old.endpoints {
+		if next.endpoints[to] == nil {
 			e.closeIdle()
 		}
 	}

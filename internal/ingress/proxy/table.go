@@ -17,7 +17,7 @@ type table struct {
 	trusted   []netip.Prefix
 	hosts     map[string]*host
 	backends  map[string]*backend
-	endpoints map[string]*endpoint // by address; backends share them
+	endpoints map[destination]*endpoint // backends share them
 }
 
 type host struct {
@@ -42,7 +42,7 @@ func newTable(cfg routing.Config, old *table) *table {
 		trusted:   cfg.Options.TrustedProxies,
 		hosts:     make(map[string]*host, len(cfg.Hosts)),
 		backends:  make(map[string]*backend, len(cfg.Backends)),
-		endpoints: make(map[string]*endpoint, len(old.endpoints)),
+		endpoints: make(map[destination]*endpoint, len(old.endpoints)),
 	}
 	for key, spec := range cfg.Hosts {
 		h := old.hosts[key]
@@ -56,13 +56,14 @@ func newTable(cfg routing.Config, old *table) *table {
 		if b == nil || b.spec != spec {
 			b = &backend{key: key, spec: spec}
 			for _, address := range spec.Endpoints {
-				t.endpoints[address] = cmp.Or(t.endpoints[address], old.endpoints[address], &endpoint{address: address})
-				b.endpoints = append(b.endpoints, t.endpoints[address])
+				to := destination{address, spec.External}
+				t.endpoints[to] = cmp.Or(t.endpoints[to], old.endpoints[to], &endpoint{destination: to})
+				b.endpoints = append(b.endpoints, t.endpoints[to])
 			}
 		}
 		t.backends[key] = b
 		for _, e := range b.endpoints {
-			t.endpoints[e.address] = e
+			t.endpoints[e.destination] = e
 		}
 	}
 	return t

@@ -25,7 +25,8 @@ const (
 	headerLine
 	chunkLine
 	trailerLine
-	opaque // HTTP/2, or the protocol after an upgrade
+	preface // after the first line of HTTP/2
+	opaque  // HTTP/2, or the protocol after an upgrade
 	refused
 )
 
@@ -66,12 +67,16 @@ func (f *framing) next(line []byte) state {
 		return f.header(line)
 	case f.state == chunkLine:
 		return f.chunk(line)
+	case f.state == preface && len(line) == 0:
+		return opaque
+	case f.state == preface: // net/http would go on with HTTP/1
+		return refused
 	case len(line) == 0:
 		return requestLine
 	case f.state == trailerLine:
 		return trailerLine
 	case string(line) == "PRI * HTTP/2.0":
-		return opaque
+		return preface
 	}
 	*f = framing{http10: bytes.HasSuffix(line, []byte(" HTTP/1.0"))}
 	return headerLine

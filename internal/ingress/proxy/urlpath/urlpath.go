@@ -3,7 +3,6 @@ package urlpath
 
 import (
 	"errors"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,32 +39,25 @@ func Parse(raw string) (Path, error) {
 	return newPath(escaped)
 }
 
-// Rewrite returns the path and the query of a target in which $1 to $9 stand for groups[1] to groups[9]. The groups are
-// parts of a Decoded path. A result with a dot segment is an error, so a client cannot leave the target's directory.
-func Rewrite(target string, groups []string) (_ Path, query string, _ error) {
-	target, query, _ = strings.Cut(target, "?")
-	escaped, err := normaliseEscapes("/" + expand(target, groups, func(group string) string { return group }))
-	if err != nil {
-		return Path{}, "", err
-	}
-	p, err := newPath(mergeSlashes(escaped))
-	inQuery := func(group string) string { return strings.ReplaceAll(url.QueryEscape(group), "%25", "%") }
-	return p, expand(strings.ReplaceAll(query, " ", "%20"), groups, inQuery), err
-}
-
-func expand(text string, groups []string, escape func(string) string) string {
-	var b strings.Builder
-	for i := 0; i < len(text); i++ {
-		if text[i] != '$' || i+1 == len(text) || text[i+1] < '1' || text[i+1] > '9' {
-			b.WriteByte(text[i])
+// Rewrite returns a target path in which $1 to $9 are replaced by groups[1] to groups[9], which are parts of a Decoded
+// path. A result with a dot segment is an error, so a client cannot leave the target's directory.
+func Rewrite(target string, groups []string) (Path, error) {
+	raw := []byte("/")
+	for i := 0; i < len(target); i++ {
+		if target[i] != '$' || i+1 == len(target) || target[i+1] < '1' || target[i+1] > '9' {
+			raw = append(raw, target[i])
 			continue
 		}
 		i++
-		if n := int(text[i] - '0'); n < len(groups) {
-			b.WriteString(escape(groups[n]))
+		if n := int(target[i] - '0'); n < len(groups) {
+			raw = append(raw, groups[n]...)
 		}
 	}
-	return b.String()
+	escaped, err := normaliseEscapes(string(raw))
+	if err != nil {
+		return Path{}, err
+	}
+	return newPath(mergeSlashes(escaped))
 }
 
 func newPath(escaped string) (Path, error) {

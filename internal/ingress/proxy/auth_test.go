@@ -1,0 +1,156 @@
+package proxy
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+)
+
+func TestBasicAuth(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		users := map[string]string{"ann": "$apr1$r31.abcZ$JCOBq2Y7RCr8Q23Y.IXfo0"}
+		b.apply(&routing.Route{BasicAuth: &routing.BasicAuth{Realm: `my "site"`, Users: users}, Target: b.echo("web")})
+		equalHeaders(t, "challenge", b.get("http://a.test/").Header, map[string]string{"WWW-Authenticate": `Basic realm="my \"site\""`})
+		for credentials, want := range map[string]string{"ann:password": "web", "ann:Password": "401", "bob:password": "401"} {
+			a := b.get("http://a.test/", "Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte(credentials)))
+			equal(t, credentials, a.result(), want)
+			equal(t, "password at the backend", a.seen.Header.Get("Authorization"), "")
+		}
+	})
+}
+
+func TestExternalAuth(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		asked := make(chan *http.Request, 10)
+		server := b.endpoint(func(w http.ResponseWriter, r *http.Request) {
+			asked <- r
+			var status int
+			if _, err := fmt.Sscanf(r.Header.Get("Cookie"), "status=%d", &status); err != nil {
+				<-r.Context().Done()
+				return
+			}
+			for name, value := range map[string]string{
+				"Remote-User": "ann", "Other": "1", "Set-Cookie": "session=1", "WWW-Authenticate": "Bearer", "Location": "/next",
+			} {
+				w.Header().Set(name, value)
+			}
+			w.WriteHeader(status)
+		})
+		web := b.echo("web")
+		auth := routing.ExternalAuth{URL: "http://" + server + "/check?m=$request_method"}
+		auth.ResponseHeaders = []string{"remote-user", "Remote-Groups"}
+		signIn, ownWayBack := auth, auth
+		signIn.SignIn, ownWayBack.SignIn = "https://$host/start?a=b", "https://login.test/?rd=$escaped_request_uri"
+		b.apply(
+			&routing.Route{Path: "/sign", ExternalAuth: &signIn, Target: web},
+			&routing.Route{Path: "/own", ExternalAuth: &ownWayBack, Target: web},
+			&routing.Route{ExternalAuth: &auth, Target: web},
+		)
+
+		a := b.do(http.MethodPost, "https://a.test/x/../y?z", strings.NewReader("data"), "Cookie: status=202", "Remote-User: root",
+			"Remote_User: root", "Remote-Groups: admins", "X-Original-URL: https://public.test/", "X-Forwarded-Uri: /public",
+			"Connection: Remote-User")
+		equal(t, "body at the backend", a.seen.Body, "data")
+		equalHeaders(t, "backend", a.seen.Header,
+			map[string]string{"Remote-User": "ann", "Remote_User": "", "Remote-Groups": "", "Other": ""})
+		equalHeaders(t, "client", a.Header, map[string]string{"Set-Cookie": "session=1", "Remote-User": ""})
+		question := <-asked
+		equal(t, "question", fmt.Sprint(question.Method, " ", question.RequestURI, " ", question.ContentLength), "GET /check?m=POST 0")
+		equalHeaders(t, "question", question.Header, map[string]string{
+			"X-Original-URL": "https://a.test/y?z", "X-Original-Method": "POST", "X-Auth-Request-Redirect": "/y?z", "Remote-Groups": "",
+			"X-Forwarded-Uri": "/y?z", "X-Forwarded-Method": "POST", "X-Forwarded-Host": "a.test", "X-Forwarded-Proto": "https",
+		})
+
+		for _, c := range []struct{ path, status, want, header, value string }{
+			{"/", "401", "401", "WWW-Authenticate", "Bearer"},
+			{"/", "302", "500", "Location", ""},
+			{"/", "404", "500", "Location", ""},
+			{"/sign", "403", "403", "Set-Cookie", "session=1"},
+			{"/sign?a&b", "401", "302", "Location", "https://a.test/start?a=b&rd=http%3A%2F%2Fa.test%2Fsign%3Fa%26b"},
+			{"/own", "401", "302", "Location", "https://login.test/?rd=%2Fown"},
+		} {
+			a := b.get("http://a.test"+c.path, "Cookie: status="+c.status)
+			equal(t, c.path+" after "+c.status, a.result(), c.want)
+			equal(t, c.path+" after "+c.status, a.Header.Get(c.header), c.value)
+			<-asked
+			equal(t, "further questions", len(asked), 0)
+		}
+
+		start := time.Now()
+		equal(t, "silent server", b.get("http://a.test/").result(), "500")
+		equal(t, "wait for a silent server", time.Since(start), authTimeout)
+
+		b.apply(&routing.Route{ExternalAuth: &routing.ExternalAuth{URL: "http://" + b.plain}, Target: web})
+		start = time.Now()
+		equal(t, "loop", b.get("http://a.test/").result(), "500")
+		equal(t, "time in a loop", time.Since(start), 0)
+	})
+}
+
+func TestClientCannotChooseTheAuthServer(t *testing.T) {
+	for _, c := range []struct{ host, url, want string }{
+		{"a.test", "http://$host/auth", "a.test:80"},
+		{"a.test", "$scheme://auth.${http_host}$request_uri", "auth.a.test:80"},
+		{"*.test", "http://auth.test/$host", "auth.test:80"},
+		{"*.test", "http://$host/auth", ""},
+		{"", "http://$best_http_host/auth", ""},
+		{"a.test", "http://auth.$request_method/", ""},
+		{"a.test", "http://auth$escaped_request_uri", ""},
+		{"a.test", "http://$remote_addr/", ""},
+	} {
+		withFakeClock(t, func(t *testing.T, b *bed) {
+			dialled := make(chan string, 2)
+			b.dial = func(_ context.Context, address string, _ bool) (net.Conn, error) {
+				dialled <- address
+				return nil, errors.New("refused")
+			}
+			routes := []*routing.Route{{ExternalAuth: &routing.ExternalAuth{URL: c.url}}}
+			b.Apply(routing.Config{Hosts: map[string]*routing.Host{c.host: {Namespaces: []string{"*"}, Routes: routes}}})
+			equal(t, c.url, b.get("http://a.test:4711/@evil.test").result(), "500")
+			dialled <- ""
+			equal(t, c.url+" on "+c.host, <-dialled, c.want)
+		})
+	}
+}
+
+func TestEveryVariableIsKnown(t *testing.T) {
+	x := &exchange{in: &http.Request{URL: new(url.URL)}}
+	for name := range strings.FieldsSeq(routing.Variables) {
+		_, known := x.variable(name)
+		equal(t, name, known, true)
+	}
+}
+
+func TestPrivateDestinationsAreRefused(t *testing.T) {
+	b := newBed(t)
+	b.dial = func(ctx context.Context, address string, restricted bool) (net.Conn, error) {
+		return dial(context.WithoutCancel(ctx), address, restricted)
+	}
+	local := b.endpoint(echo("web"))
+	b.backends["external"] = &routing.Backend{Endpoints: []string{local}, External: true}
+	pod := b.backend("pod", local)
+	b.apply(
+		&routing.Route{Path: "/external", Target: routing.Target{Backend: "external"}},
+		&routing.Route{Path: "/auth", ExternalAuth: &routing.ExternalAuth{URL: "http://" + local}, Target: pod},
+		&routing.Route{Target: pod},
+	)
+	equal(t, "pod", b.get("http://a.test/").result(), "web")
+	equal(t, "ExternalName", b.get("http://a.test/external").result(), "502")
+	equal(t, "authentication", b.get("http://a.test/auth").result(), "500")
+
+	for address, allowed := range map[string]bool{
+		"10.0.0.1:80": true, "[fd00::1]:80": true, "10.0.0.1:10254": false, "169.254.169.254:80": false, "0.0.0.0:80": false,
+		"[::]:80": false, "[::1]:80": false, "[::ffff:127.0.0.1]:80": false, "[fe80::1%eth0]:80": false,
+	} {
+		equal(t, address, checkDestination(address) == nil, allowed)
+	}
+}
