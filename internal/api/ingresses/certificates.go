@@ -22,6 +22,8 @@ type certificateFault struct {
 	fault, remedy string
 	// optional means that the Ingress is satisfied by any other certificate.
 	optional bool
+	// unless, if set, is a certificate that satisfies the Ingress.
+	unless *routing.KeyPair
 }
 
 // FromCA reports whether the managed certificate for a name comes from the ingress CA, and not from the ACME server.
@@ -78,19 +80,19 @@ func (b *build) offer(in *ingress, h *host, names []string) (faults []certificat
 				return b.offerKeyPair(in, h, p, rank+secretRank)
 			}
 			if p.fault != missing || !managed {
-				faults = append(faults, certificateFault{in, h, "the Secret " + secret + " " + p.fault,
-					"store a certificate for the host and its key in the Secret", false})
+				faults = append(faults, certificateFault{in: in, host: h, fault: "the Secret " + secret + " " + p.fault,
+					remedy: "store a certificate for the host and its key in the Secret"})
 			}
 		}
 	}
 	switch name := names[0]; {
 	case !managed && len(faults) == 0:
-		return []certificateFault{{in, h, "secretName is empty", "name a Secret, or list the host in spec.tls and set " +
-			wherry + `certificates: "true"`, true}}
+		return []certificateFault{{in: in, host: h, fault: "secretName is empty", optional: true,
+			remedy: "name a Secret, or list the host in spec.tls and set " + wherry + `certificates: "true"`}}
 	case !managed:
 	case isWildcard(name) && !FromCA(b.config.Options, name) && b.config.Options.ACME.DNS == nil:
-		return append(faults, certificateFault{in, h, "ACME issues a certificate for " + name + " only through a DNS provider",
-			"list the hosts without a wildcard, or create the Secret " + routing.Namespace + "/" + routing.DNSProviderSecret, false})
+		return append(faults, certificateFault{in: in, host: h, fault: "ACME issues " + name + " only through a DNS provider",
+			remedy: "list the hosts without a wildcard, or create the Secret " + routing.Namespace + "/" + routing.DNSProviderSecret})
 	case rank+managedRank > h.certificate:
 		h.certificate, h.KeyPair, h.Managed, h.CertificateSource = rank+managedRank, "", name, in.route.Source
 	}
@@ -98,19 +100,18 @@ func (b *build) offer(in *ingress, h *host, names []string) (faults []certificat
 }
 
 func (b *build) offerKeyPair(in *ingress, h *host, p keyPair, rank int) []certificateFault {
-	if rank <= h.certificate {
-		if h.KeyPair != "" && b.config.KeyPairs[h.KeyPair].Certificate == p.Certificate {
-			return nil
+	if rank > h.certificate {
+		if b.config.KeyPairs[p.key] == nil && !b.reserve(in.Namespace, len(p.Certificate)+len(p.Key)) {
+			return []certificateFault{{in: in, host: h, fault: tooLarge, remedy: "remove some"}}
 		}
-		return []certificateFault{{in, h, "the Ingress " + h.CertificateSource.Namespace + "/" + h.CertificateSource.Name +
-			" has another certificate", "use the same Secret in both", false}}
+		b.config.KeyPairs[p.key] = p.KeyPair
+		h.certificate, h.KeyPair, h.Managed, h.CertificateSource = rank, p.key, "", in.route.Source
+		if rank == ownerRank+secretRank {
+			return nil // nothing can replace it
+		}
 	}
-	if b.config.KeyPairs[p.key] == nil && !b.reserve(in.Namespace, len(p.Certificate)+len(p.Key)) {
-		return []certificateFault{{in, h, tooLarge, "remove some", false}}
-	}
-	b.config.KeyPairs[p.key] = p.KeyPair
-	h.certificate, h.KeyPair, h.Managed, h.CertificateSource = rank, p.key, "", in.route.Source
-	return nil
+	return []certificateFault{{in: in, host: h, fault: "another Ingress has another certificate", remedy: "use one certificate in both",
+		unless: p.KeyPair}}
 }
 
 // reportCertificates turns faults into Problems, and removes the keys that no host uses.
@@ -119,6 +120,8 @@ func (b *build) reportCertificates(faults []certificateFault) {
 		instead := "a self-signed certificate"
 		switch h := f.host; {
 		case f.optional && h.certificate > 0:
+			continue
+		case h.KeyPair != "" && f.unless != nil && b.config.KeyPairs[h.KeyPair].Certificate == f.unless.Certificate:
 			continue
 		case h.KeyPair != "":
 			instead = "the certificate of the Secret " + h.KeyPair

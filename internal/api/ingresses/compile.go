@@ -63,7 +63,7 @@ const (
 )
 
 const (
-	// maxProblems limits the Problems, and so the Events and Warnings, of one Ingress.
+	// maxProblems limits the Warnings of one Ingress, and also its Problems that depend on other objects.
 	maxProblems = 20
 	// maxSize limits the memory that the routes, endpoints and certificates of one namespace take in ingressd.
 	maxSize  = 16 << 20
@@ -118,7 +118,7 @@ func (c *Compiler) Compile(objects Objects) Result {
 	b.hosts, b.backends = make(map[string]*host, n), make(map[backendRef]backend, n)
 	b.sizes, b.problems = map[string]int{}, map[*ingress]findings{}
 	b.config = routing.Config{Options: b.options(), Hosts: make(map[string]*routing.Host, n),
-		Backends: make(map[string]*routing.Backend, n), KeyPairs: map[string]*routing.KeyPair{}}
+		Backends: make(map[string]*routing.Backend, n), KeyPairs: make(map[string]*routing.KeyPair, len(c.keyPairs.entries))}
 	out.Owners.Data = b.assignHosts(list, out.Owners.Data)
 	b.addRoutes(list)
 	out.Config, out.Problems = b.config, b.sortedProblems(list)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/url"
 	"path"
 	"regexp"
 	"regexp/syntax"
@@ -72,14 +73,31 @@ func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath) {
 		in.findings.add(reasonPath, "path %q %s, but is matched literally; %s", location(host, r.path), fault, remedy)
 		fallthrough
 	default:
-		if pathType(spec) == networkingv1.PathTypeExact {
+		// The paths of requests are decoded and cleaned before they are matched.
+		if r.path = decode(r.path); pathType(spec) == networkingv1.PathTypeExact {
 			r.match = routing.Exact
 		} else {
-			r.path = path.Clean(r.path) // as the paths of requests are
+			r.path = path.Clean(r.path)
 		}
 	}
 	r.pattern = r.path
 	in.rules = append(in.rules, r)
+}
+
+var escape = regexp.MustCompile(`%([0-9A-Fa-f]{2})?`)
+
+// decode returns a path whose only escapes are %2F and %25.
+func decode(path string) string {
+	return escape.ReplaceAllStringFunc(path, func(e string) string {
+		switch c, err := url.PathUnescape(e); {
+		case err != nil || c == "%":
+			return "%25"
+		case c == "/":
+			return "%2F"
+		default:
+			return c
+		}
+	})
 }
 
 func pathType(spec *networkingv1.HTTPIngressPath) networkingv1.PathType {
@@ -134,7 +152,9 @@ func checkRegexp(expr string, compile func(string) (*regexp.Regexp, error)) (int
 		return 0, fmt.Errorf("longer than %d bytes", maxExpression)
 	}
 	tree, err := syntax.Parse(expr, syntax.Perl)
-	if err != nil {
+	if e, ok := errors.AsType[*syntax.Error](err); ok {
+		return 0, fmt.Errorf("%s: %.40q", e.Code, e.Expr) // quoted, since a Warning must be one line
+	} else if err != nil {
 		return 0, err
 	}
 	n := instructions(tree)

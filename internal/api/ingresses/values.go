@@ -202,7 +202,7 @@ func readEntryPoints(o *options, v string) error {
 	return nil
 }
 
-var rewriteSyntax = regexp.MustCompile(`^(/|\$[1-9])([^$?#\s]|\$[1-9])*$`)
+var rewriteSyntax = regexp.MustCompile(`^(/|\$[1-9])([^$#]|\$[1-9])*$`)
 
 // readRewrite also turns regular expressions on, as ingress-nginx does.
 func readRewrite(o *options, v string) error {
@@ -211,7 +211,7 @@ func readRewrite(o *options, v string) error {
 	}
 	o.useRegexp = true
 	if !rewriteSyntax.MatchString(v) {
-		return errors.New("must be a path without a query, and without variables other than $1 to $9")
+		return errors.New("must be a path without variables other than $1 to $9")
 	}
 	return text(&o.route.Rewrite, v)
 }
