@@ -2,10 +2,11 @@ package settings
 
 import (
 	"cmp"
-	"flag"
+	flags "flag"
 	"fmt"
 	"net/netip"
 	"os"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -16,7 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 )
 
-var update = flag.Bool("update", false, "write the table in docs/settings.md anew")
+var update = flags.Bool("update", false, "write the table in docs/settings.md anew")
 
 // TestDocs checks the table and the example of docs/settings.md.
 func TestDocs(t *testing.T) {
@@ -61,7 +62,9 @@ func (h held) Lookup(key api.Key) api.Object {
 }
 
 func TestRead(t *testing.T) {
-	usual := Settings{50 * time.Second, 300, 300, "nodes", "", "", "", ""}
+	ingress := Ingress{Enabled: true, CADomains: []string{"home.arpa", "internal", "lan", "local", "home", "test"},
+		ACMEServer: "https://acme-v02.api.letsencrypt.org/directory"}
+	usual := Settings{50 * time.Second, 300, 300, "nodes", "", "", "", "", ingress}
 	for name, tt := range map[string]struct {
 		data map[string]string
 		want Settings
@@ -70,12 +73,19 @@ func TestRead(t *testing.T) {
 		"empty":        {map[string]string{}, usual},
 		"all": {map[string]string{"node-monitor-grace-period": "10s", "default-not-ready-toleration-seconds": "60",
 			"default-unreachable-toleration-seconds": "0", "load-balancer": "none", "load-balancer-addresses": "10.0.0.9",
-			"external-ips": "10.1.0.0/16", "pod-network-clients": "10.2.0.1"},
-			Settings{10 * time.Second, 60, 0, "none", "10.0.0.9", "10.1.0.0/16", "10.2.0.1", ""}},
+			"external-ips": "10.1.0.0/16", "pod-network-clients": "10.2.0.1",
+			"ingress": "false", "ingress-trusted-proxies": "10.3.0.1", "ingress-external-names": "true", "ingress-dns-zone": "home.arpa",
+			"ingress-certificates": "true", "ingress-ca-domains": "a.test, lan", "ingress-acme-server": "https://ca.test/dir",
+			"ingress-acme-email": "ann@example.com"},
+			Settings{10 * time.Second, 60, 0, "none", "10.0.0.9", "10.1.0.0/16", "10.2.0.1", "",
+				Ingress{false, "10.3.0.1", true, "home.arpa", true, []string{"a.test", "lan"}, "https://ca.test/dir",
+					"ann@example.com", ""}}},
 		"from another version": {map[string]string{"node-monitor-grace-period": "1ms", "new": "x", "load-balancer-addresses": "dhcp",
-			"default-not-ready-toleration-seconds": "60"}, Settings{50 * time.Second, 60, 300, "nodes", "", "", "", ""}},
+			"default-not-ready-toleration-seconds": "60", "ingress": "no", "ingress-external-names": "yes", "ingress-ca-domains": "*",
+			"ingress-dns-zone": "a b", "ingress-acme-server": "ftp://ca", "ingress-acme-ca": "x"},
+			Settings{50 * time.Second, 60, 300, "nodes", "", "", "", "", ingress}},
 	} {
-		if got := Read(held{tt.data}); got != tt.want {
+		if got := Read(held{tt.data}); !reflect.DeepEqual(got, tt.want) {
 			t.Errorf("%s: %+v, want %+v", name, got, tt.want)
 		}
 	}
@@ -103,6 +113,13 @@ func TestCheck(t *testing.T) {
 		"no network":        {"pod-network-clients: '10.0.0.0/8,lan'", "must be up to 64 networks"},
 		"sysctls":           {"allowed-unsafe-sysctls: 'net.ipv4.ip_forward, kernel.msg*'", ""},
 		"the node's sysctl": {"allowed-unsafe-sysctls: kernel.core_pattern", "must be sysctls of a pod's own namespaces"},
+		"ingress":           {`ingress: "false", ingress-dns-zone: home.arpa, ingress-acme-email: Ann@Example.com`, ""},
+		"no boolean":        {`ingress: "off"`, "must be true or false"},
+		"no zone":           {"ingress-dns-zone: '*.home.arpa'", "must be a domain"},
+		"no CA domain":      {"ingress-ca-domains: 'lan,'", "must be domains"},
+		"plain ACME":        {"ingress-acme-server: 'http://ca.test'", "must be an https URL"},
+		"no email":          {"ingress-acme-email: ann", "must be an email address"},
+		"no PEM":            {"ingress-acme-ca: ca.crt", "must be certificates in PEM"},
 		"misspelt": {"node-monitor-grace: 10s",
 			"data[node-monitor-grace]: Invalid value: \"10s\": no such setting; correct or remove it. The settings are node-monitor-"},
 	} {
