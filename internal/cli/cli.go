@@ -95,7 +95,7 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 	c := &command{IOStreams: text, raw: streams, flags: flags, places: defaultPlaces()}
 	flags.WithWrapConfigFn(c.reach)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
-		c.cluster(), c.volume(), c.net(), c.image(), c.testbed(),
+		c.cluster(), c.volume(), c.ingress(), c.net(), c.image(), c.testbed(),
 	}}}
 	for _, own := range groups[0].Commands {
 		showInherited(own)
@@ -107,7 +107,7 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 }
 
 func own(name string) bool {
-	return slices.Contains([]string{"cluster", "volume", "net", "image", "testbed"}, name)
+	return slices.Contains([]string{"cluster", "volume", "ingress", "net", "image", "testbed"}, name)
 }
 
 // command holds what Wherry's own commands share.

@@ -1,0 +1,200 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/ingresses"
+	"github.com/wherry-project/wherry/internal/api/routing"
+)
+
+func (c *command) ingressList() *cobra.Command {
+	var all bool
+	cmd := &cobra.Command{
+		Use: "list", Aliases: []string{"ls"}, Short: "List URLs with their backends, ready endpoints, canaries and certificates",
+		Args:              cobra.NoArgs,
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: run(func(ctx context.Context, _ []string) error {
+			namespace, _, err := c.flags.ToRawKubeConfigLoader().Namespace()
+			if err != nil {
+				return err
+			}
+			if all {
+				namespace = metav1.NamespaceAll
+			}
+			kube, err := c.ingressClient()
+			if err != nil {
+				return err
+			}
+			objects, result, err := compileRoutes(ctx, kube, namespace)
+			if err != nil {
+				return err
+			}
+			if objects.partial {
+				fmt.Fprintln(c.ErrOut, "Warning: you may not read the cluster's settings, IngressClasses or other namespaces, "+
+					"which can change this list; the Events of an Ingress are exact")
+			}
+			return c.printRoutes(routeTable{result.Config, objects}.rows(namespace), result.Problems, namespace)
+		}),
+	}
+	cmd.Flags().BoolVarP(&all, "all-namespaces", "A", false, "list the URLs of all namespaces")
+	return cmd
+}
+
+func (c *command) printRoutes(rows [][]string, problems []ingresses.Problem, namespace string) error {
+	w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
+	if len(rows) == 0 {
+		fmt.Fprintln(c.ErrOut, "No URLs are served")
+	} else {
+		fmt.Fprintln(w, "NAMESPACE\tINGRESS\tURL\tBACKEND\tREADY\tCANARY\tCERTIFICATE")
+	}
+	for _, r := range rows {
+		fmt.Fprintln(w, strings.Join(r, "\t"))
+	}
+	heading := "\nProblems:\n"
+	for _, p := range problems {
+		if namespace == metav1.NamespaceAll || p.Ingress.Namespace == namespace {
+			fmt.Fprintf(w, "%s  %s/%s: %s\n", heading, p.Ingress.Namespace, p.Ingress.Name, p.Message)
+			heading = ""
+		}
+	}
+	return w.Flush()
+}
+
+// routeTable describes the routes of a Config.
+type routeTable struct {
+	routing.Config
+	objects *ingressObjects
+}
+
+// rows returns a row for each route of a namespace: by host, and then in the order in which routes are matched.
+func (t routeTable) rows(namespace string) (rows [][]string) {
+	shown := func(s routing.Source) bool { return namespace == metav1.NamespaceAll || s.Namespace == namespace }
+	expiries := t.managedExpiries()
+	for _, name := range slices.Sorted(maps.Keys(t.Hosts)) {
+		h := t.Hosts[name]
+		for _, r := range append(slices.Clip(h.Routes), h.Default) {
+			if r == nil || !shown(r.Source) && (r.Canary == nil || !shown(r.Canary.Source)) {
+				continue
+			}
+			scheme, certificate := "https://", t.certificate(h, expiries)
+			if certificate == "" {
+				if certificate = "self-signed"; !r.RedirectToHTTPS {
+					scheme, certificate = "http://", "-"
+				}
+			}
+			backend, ready := t.backend(r)
+			rows = append(rows, []string{r.Source.Namespace, r.Source.Name, scheme + cmp.Or(name, "*") + routePath(r), backend, ready,
+				t.canary(r.Canary), certificate})
+		}
+	}
+	return rows
+}
+
+func routePath(r *routing.Route) string {
+	path := strconv.Quote(r.Path) // a tab or a line break would forge cells
+	switch path = path[1 : len(path)-1]; r.Match {
+	case routing.Prefix:
+		return path
+	case routing.Exact:
+		return path + " (exact)"
+	case routing.Regexp:
+		return strings.ReplaceAll(path, `\\`, `\`) + " (regexp)"
+	}
+	return " (default)"
+}
+
+// backend returns where a route's requests go, and the number of ready endpoints. The reason of a 503 is a Problem.
+func (t routeTable) backend(r *routing.Route) (backend, ready string) {
+	switch {
+	case r.Unavailable != "":
+		return cmp.Or(withoutNamespace(r.Backend), "-"), "503, see below"
+	case r.Redirect != nil:
+		return fmt.Sprintf("%d to %s", r.Redirect.Code, r.Redirect.URL), "-"
+	}
+	return withoutNamespace(r.Backend), strconv.Itoa(len(t.Backends[r.Backend].Endpoints))
+}
+
+func withoutNamespace(key string) string { return key[strings.IndexByte(key, '/')+1:] }
+
+func (t routeTable) canary(c *routing.Canary) string {
+	if c == nil {
+		return "-"
+	}
+	share := fmt.Sprintf("%.4g%%", 100*float64(c.Weight)/float64(c.WeightTotal))
+	if c.Header != "" {
+		share += ", header " + c.Header
+	}
+	if c.Cookie != "" {
+		share += ", cookie " + c.Cookie
+	}
+	if len(c.SourceRanges) > 0 {
+		share += ", source range"
+	}
+	return fmt.Sprintf("%s to %s (%d ready)", share, withoutNamespace(c.Backend), len(t.Backends[c.Backend].Endpoints))
+}
+
+// certificate describes the certificate of a host; empty means that the host has none of its own.
+func (t routeTable) certificate(h *routing.Host, managed map[string]time.Time) string {
+	switch end, issued := managed[h.Managed]; {
+	case h.KeyPair != "":
+		source := "Secret " + withoutNamespace(h.KeyPair)
+		if cert := leaf([]byte(t.KeyPairs[h.KeyPair].Certificate)); cert != nil {
+			return source + validity(cert.NotAfter)
+		}
+		return source + ", not readable"
+	case h.Managed == "":
+		return ""
+	case ingresses.FromCA(t.Options, h.Managed):
+		return "ingress CA"
+	case issued:
+		return "ACME" + validity(end)
+	case t.objects.forbidden[managedCertificates]:
+		return "ACME"
+	}
+	return "ACME, not issued yet"
+}
+
+// managedExpiries returns the expiry of the newest managed certificate for each name.
+func (t routeTable) managedExpiries() map[string]time.Time {
+	out := map[string]time.Time{}
+	for i := range t.objects.managed {
+		if cert := leaf(t.objects.managed[i].Data["value"]); cert != nil {
+			for _, name := range cert.DNSNames {
+				if cert.NotAfter.After(out[name]) {
+					out[name] = cert.NotAfter
+				}
+			}
+		}
+	}
+	return out
+}
+
+// leaf returns the first certificate in PEM, or nil.
+func leaf(text []byte) *x509.Certificate {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
+			return cert
+		}
+	}
+	return nil
+}
+
+func validity(end time.Time) string {
+	if end.Before(time.Now()) {
+		return ", EXPIRED " + end.UTC().Format(time.DateOnly)
+	}
+	return ", until " + end.UTC().Format(time.DateOnly)
+}
