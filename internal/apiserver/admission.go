@@ -4,9 +4,12 @@ import (
 	"context"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/ingresses"
+	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
@@ -28,6 +31,7 @@ func (s *Server) chain(reviewed bool) admission.Chain {
 		admission.SupportedFields(),
 		admission.Plugin{Name: "Validation", Admit: admission.Only(valid)},
 		admission.Plugin{Name: "ServiceFamilies", Admit: admission.Only(s.families)},
+		admission.Plugin{Name: "IngressWarnings", Admit: admission.Only(warnIngress)},
 		customresource.Admission(),
 		admission.PodSecurity(),
 		admission.LimitRanger(),
@@ -119,6 +123,20 @@ func (s *Server) families(r *admission.Request) error {
 	if svc, ok := r.Object.(*corev1.Service); ok && r.Subresource == "" {
 		return invalid(r, s.alloc.Families(svc))
 	}
+	return nil
+}
+
+// warnIngress warns about the parts of an Ingress that will not be served.
+func warnIngress(r *admission.Request) error {
+	ing, ok := r.Object.(*networkingv1.Ingress)
+	if !ok || r.Subresource != "" || ing.DeletionTimestamp != nil {
+		return nil
+	}
+	classes, err := store.List[*networkingv1.IngressClass](r.Snapshot, "ingressclasses.networking.k8s.io", "")
+	if err != nil {
+		return err
+	}
+	r.Warnings = append(r.Warnings, ingresses.Warnings(ing, classes, settings.Read(r.Snapshot).Ingress.Enabled)...)
 	return nil
 }
 

@@ -130,3 +130,30 @@ func TestUnsafeSysctlsWarn(t *testing.T) {
 		t.Errorf("warnings %q", got)
 	}
 }
+
+func TestIngressWarnings(t *testing.T) {
+	const resource = "ingresses.networking.k8s.io"
+	c := local(t)
+	create := func(name, class string) (api.Value, error) {
+		return c.create(resource, "demo", `{metadata: {name: `+name+`, annotations: {nginx.ingress.kubernetes.io/server-snippet: x}}, `+
+			`spec: {ingressClassName: `+class+`, defaultBackend: {service: {name: web, port: {number: 80}}}}}`)
+	}
+	warns := func(want string) func(api.Value, error) api.Object {
+		return func(v api.Value, err error) api.Object {
+			t.Helper()
+			if got := strings.Join(v.Warnings, "\n"); len(v.Warnings) != min(len(want), 1) || !strings.Contains(got, want) {
+				t.Errorf("warnings %q, want %q", got, want)
+			}
+			return c.must(v, err).DeepCopyObject().(api.Object)
+		}
+	}
+	ours := warns("answer 503")(create("a", "nginx"))
+	ours.SetLabels(map[string]string{"a": "b"})
+	ours = warns("answer 503")(c.update(resource, ours, ""))
+	warns("")(c.update(resource, ours, "status"))
+	warns("no traffic is routed")(create("b", "edge"))
+	warns("")(c.create("ingressclasses.networking.k8s.io", "", `{metadata: {name: edge}, spec: {controller: example.com/edge}}`))
+	warns("")(create("c", "edge"))
+	c.must(c.create("configmaps", "kube-system", `{metadata: {name: wherry}, data: {ingress: "false"}}`))
+	warns("no traffic is routed")(create("d", "wherry"))
+}

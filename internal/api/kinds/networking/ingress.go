@@ -21,7 +21,6 @@ func Ingress() *api.Kind {
 	spec := networkingv1.IngressSpec{}.SwaggerDoc()
 	return api.WithStatus(&api.Kind{
 		Group: networkingv1.GroupName, Version: "v1", Kind: "Ingress",
-		Unused:   "Ingress is kept, but not acted on yet: no traffic is routed",
 		Resource: "ingresses", Singular: "ingress",
 		Warn:           api.Warn(warnIngress),
 		ShortNames:     []string{"ing"},
@@ -91,7 +90,6 @@ func IngressClass() *api.Kind {
 	spec := networkingv1.IngressClassSpec{}.SwaggerDoc()
 	return api.WithSpec(&api.Kind{
 		Group: networkingv1.GroupName, Version: "v1", Kind: "IngressClass",
-		Unused:   "IngressClass is kept, but not acted on yet: no Ingress is served",
 		Resource: "ingressclasses", Singular: "ingressclass",
 		Verbs: api.AllVerbs(),
 		New:   func() api.Object { return &networkingv1.IngressClass{} },

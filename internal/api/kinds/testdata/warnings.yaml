@@ -85,9 +85,9 @@
   want:
   - "ResourceQuota cpu (2) should be less than limits.cpu (1)"
 - object: {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: {kubernetes.io/ingress.class: nginx}}}
-  want: ["Ingress is kept, but not acted on yet: no traffic is routed", "annotation \"kubernetes.io/ingress.class\" is deprecated, please use 'spec.ingressClassName' instead"]
+  want: ["annotation \"kubernetes.io/ingress.class\" is deprecated, please use 'spec.ingressClassName' instead"]
 - object: {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: {kubernetes.io/ingress.class: nginx}}, spec: {ingressClassName: nginx}}
-  want: ["Ingress is kept, but not acted on yet: no traffic is routed"]
+  want: []
 - object: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {ingress: [{from: [{ipBlock: {cidr: 10.0.0.1/8, except: [10.1.0.0/16]}}]}], egress: [{to: [{ipBlock: {cidr: 010.0.0.0/8}}]}]}}
   want:
   - 'spec.ingress[0].from[0].ipBlock.cidr: CIDR value "10.0.0.1/8" is ambiguous in this context (should be "10.0.0.0/8" or "10.0.0.1/32"?)'
