@@ -45,7 +45,7 @@ type controller struct {
 	write    reconcile.Writer
 	events   reconcile.Recorder
 	inputs   inputs
-	compiler ingresses.Compiler
+	compiler view.Compiler
 	// unused is the time since which no Ingress is served, and pending the time since which Ingresses have no address. They are
 	// zero otherwise.
 	unused, pending time.Time
@@ -81,7 +81,7 @@ func since(began *time.Time, holds bool) time.Duration {
 }
 
 func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconcile.Key) (time.Duration, error) {
-	result, reads, err := view.Compile(&c.compiler, s)
+	result, reads, err := c.compiler.Compile(s)
 	if err != nil {
 		return 0, err
 	}

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/wherry-project/wherry/internal/api/ingresses"
 	"github.com/wherry-project/wherry/internal/api/ingresses/view"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -40,7 +39,7 @@ type follower struct {
 	clients int // guarded by Feed.mu
 
 	mu       sync.Mutex
-	compiler ingresses.Compiler
+	compiler view.Compiler
 	reads    view.Reads
 	checked  uint64 // the revision up to which the state is right
 }
@@ -119,7 +118,7 @@ func (f *follower) reach(snap *store.Snapshot) error {
 }
 
 func (f *follower) compileLocked(snap *store.Snapshot) error {
-	result, reads, err := view.Compile(&f.compiler, snap)
+	result, reads, err := f.compiler.Compile(snap)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -63,6 +64,8 @@ func (m *member) put(obj api.Object, format string, args ...any) uint64 {
 	if err := yaml.UnmarshalStrict(fmt.Appendf(nil, format, args...), obj); err != nil {
 		m.t.Fatal(err)
 	}
+	// With their managed fields, the objects of 1,000 hosts do not fit into the codec's cache.
+	obj.SetManagedFields([]metav1.ManagedFieldsEntry{{Manager: obj.GetName(), FieldsV1: &metav1.FieldsV1{Raw: make([]byte, 1<<10)}}})
 	k, _ := m.Mem().Snapshot().Codec().Kinds().Of(obj)
 	r, err := k.Record(obj)
 	if err != nil {

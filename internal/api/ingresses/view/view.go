@@ -28,11 +28,25 @@ type Snapshot interface {
 	Codec() *api.Codec
 }
 
+// Compiler keeps the objects that its last call has decoded: the codec's cache is too small for a thousand hosts.
+// The zero value is ready; it is not for concurrent use.
+type Compiler struct {
+	compiler ingresses.Compiler
+	decoded  map[version]api.Object
+}
+
+type version struct {
+	api.Key
+	revision uint64
+}
+
 // Compile fails if an object cannot be decoded, such as a Secret whose key has not reached this member: the result would treat the
 // object as missing.
-func Compile(c *ingresses.Compiler, s Snapshot) (ingresses.Result, Reads, error) {
-	o := &objects{snapshot: s, reads: Reads{}}
-	result := c.Compile(o)
+func (c *Compiler) Compile(s Snapshot) (ingresses.Result, Reads, error) {
+	n := len(c.decoded)
+	o := &objects{snapshot: s, reads: make(Reads, n), known: c.decoded, decoded: make(map[version]api.Object, n)}
+	result := c.compiler.Compile(o)
+	c.decoded = o.decoded
 	return result, o.reads, o.err
 }
 
@@ -69,7 +83,9 @@ func sameRules(codec *api.Codec, before, after *api.Record) bool {
 type objects struct {
 	snapshot Snapshot
 	reads    Reads
-	err      error
+	// known is from the previous call, and decoded is for the next call.
+	known, decoded map[version]api.Object
+	err            error
 }
 
 func (o *objects) Ingresses() []*networkingv1.Ingress {
@@ -94,10 +110,15 @@ func (o *objects) Lookup(key api.Key) api.Object {
 }
 
 func (o *objects) decode(r *api.Record) api.Object {
-	obj, err := o.snapshot.Codec().Decode(r)
-	if err != nil {
-		o.err = err
+	v := version{r.Key, r.Revision}
+	obj := o.known[v]
+	if obj == nil {
+		var err error
+		if obj, err = o.snapshot.Codec().Decode(r); err != nil {
+			o.err = err
+		}
 	}
+	o.decoded[v] = obj
 	return obj
 }
 
