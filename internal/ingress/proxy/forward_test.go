@@ -339,14 +339,15 @@ func TestRolloutLosesNoRequest(t *testing.T) {
 		}
 		pod := start()
 		stop := b.load(false, "http://a.test/")
-		for range 10 {
-			time.Sleep(503 * time.Millisecond)
+		for i := range 10 {
+			time.Sleep(time.Duration(300+15*i) * time.Millisecond) // so that every phase of a request is hit
 			old := pod
 			pod = start()
 			synctest.Wait()
 			check(t, old.Shutdown(t.Context()))
 		}
 		stop()
+		equal(t, "attempts at endpoints that had left", b.retries.Load(), 0)
 	})
 }
 
