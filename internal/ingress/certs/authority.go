@@ -159,7 +159,7 @@ func newCA(domains []string, now time.Time) (kube.Secret, error) {
 		NotBefore: now.Add(-leafPeriod), NotAfter: now.AddDate(30, 0, 0),
 		IsCA: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
 		PermittedDNSDomainsCritical: true, PermittedDNSDomains: domains,
-		ExcludedIPRanges: []*net.IPNet{{IP: make(net.IP, 4), Mask: make(net.IPMask, 4)}, {IP: make(net.IP, 16), Mask: make(net.IPMask, 16)}},
+		ExcludedIPRanges: []*net.IPNet{{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)}, {IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}},
 	}, nil)
 	if err != nil {
 		return kube.Secret{}, err

@@ -98,8 +98,8 @@ func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 	date, err := o.client.date(ctx)
 	if err != nil {
 		for _, name := range due {
-			o.warn(ctx, w, name, "unreachable", fmt.Sprintf("the ACME server cannot be reached: %v. Check the connection, the node's clock, "+
-				"and the settings ingress-acme-server and ingress-acme-ca", err))
+			o.warn(ctx, w, name, "unreachable", fmt.Sprintf("the ACME server cannot be reached: %v. Check the connection, "+
+				"the node's clock, and the settings ingress-acme-server and ingress-acme-ca", err))
 		}
 		return 0, err
 	}
@@ -168,7 +168,7 @@ func (o *orderer) due(ctx context.Context, w *wanted, l ledger, now time.Time) (
 				o.warnOfFailure(ctx, w, name, p, retryAt)
 			}
 		case l.Hours[source.Namespace].Orders >= maxOrders:
-			o.warn(ctx, w, name, "orders", fmt.Sprintf("the namespace has started %d orders within an hour. Wait, or use a wildcard", maxOrders))
+			o.warn(ctx, w, name, "orders", fmt.Sprintf("the namespace has had %d orders in an hour. Wait, or use a wildcard", maxOrders))
 		case c == nil && f.Count == 0 && failing[source.Namespace] >= maxFailing:
 			o.warn(ctx, w, name, "failing", fmt.Sprintf("%d other names of the namespace fail. Correct or remove those names", maxFailing))
 		default:

@@ -148,7 +148,7 @@ func (o *orderer) storeNew(ctx context.Context, w *wanted) error {
 		o.setAll(o.all())
 		for name, source := range w.acme {
 			if secretName(name) == c.Secret.Name {
-				o.events.issued(ctx, source, name, fmt.Sprintf("The certificate for %s is issued, and valid until %s.", name, utc(c.expires)))
+				o.events.issued(ctx, source, name, fmt.Sprintf("%s has a new certificate, valid until %s.", name, utc(c.expires)))
 			}
 		}
 	}

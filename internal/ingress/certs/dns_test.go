@@ -1,0 +1,139 @@
+package certs
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/wherry-project/wherry/internal/testkit"
+)
+
+const (
+	zone    = "home.example.com."
+	tsigKey = "c2VjcmV0IG9mIHRoZSB0ZXN0"
+)
+
+// The DNS servers.
+const (
+	home      = iota // the resolver, with a view of its own of example.com
+	topLevel         // com
+	registrar        // example.com
+	primary          // zone
+	secondary        // zone, after a delay; also pebble's resolver
+	servers
+)
+
+// internet is a small DNS hierarchy on one port of several loopback addresses.
+type internet struct {
+	hosts [servers]string
+	port  string
+
+	mu      sync.Mutex
+	records []dns.RR
+	lag     int // the secondary hides the records until it has been asked so many times without recursion
+}
+
+func newInternet(t *testing.T) *internet {
+	n := &internet{}
+	for i := range n.hosts {
+		n.hosts[i] = testkit.Loopback().String()
+	}
+	var listeners []*dns.Server
+	var err error
+	for range 100 { // another program may have the port for the other protocol
+		n.port = strconv.Itoa(int(testkit.FreePort(t, testkit.Loopback())))
+		if listeners, err = n.listen(); err == nil {
+			break
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range listeners {
+		started := make(chan struct{})
+		s.NotifyStartedFunc, s.TsigSecret = func() { close(started) }, map[string]string{"acme.": tsigKey}
+		s.MsgAcceptFunc = func(dns.Header) dns.MsgAcceptAction { return dns.MsgAccept }
+		go s.ActivateAndServe()
+		<-started
+		t.Cleanup(func() { s.Shutdown() })
+	}
+	return n
+}
+
+func (n *internet) listen() (all []*dns.Server, err error) {
+	var open []io.Closer
+	for i := 0; i < servers && err == nil; i++ {
+		handler := dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) { w.WriteMsg(n.answer(i, w, query)) })
+		udp, tcp := &dns.Server{Handler: handler}, &dns.Server{Handler: handler, ReadTimeout: time.Minute}
+		if udp.PacketConn, err = net.ListenPacket("udp", n.address(i)); err == nil {
+			open = append(open, udp.PacketConn)
+			if tcp.Listener, err = net.Listen("tcp", n.address(i)); err == nil {
+				open, all = append(open, tcp.Listener), append(all, udp, tcp)
+			}
+		}
+	}
+	for i := 0; i < len(open) && err != nil; i++ {
+		open[i].Close()
+	}
+	return all, err
+}
+
+func (n *internet) address(server int) string { return net.JoinHostPort(n.hosts[server], n.port) }
+
+func (n *internet) resolver() *net.Resolver {
+	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, n.address(home))
+	}}
+}
+
+func (n *internet) answer(server int, w dns.ResponseWriter, query *dns.Msg) *dns.Msg {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m, q := new(dns.Msg).SetReply(query), query.Question[0]
+	m.Authoritative = true
+	rr := func(format string, args ...any) dns.RR { return must(dns.NewRR(fmt.Sprintf(format, args...))) }
+	var known []dns.RR
+	switch {
+	case query.Opcode == dns.OpcodeUpdate:
+		if server != primary || q.Name != zone || query.IsTsig() == nil || w.TsigStatus() != nil {
+			return m.SetRcode(query, dns.RcodeNotAuth)
+		}
+		for _, change := range query.Ns {
+			n.records = slices.DeleteFunc(n.records, func(r dns.RR) bool { return dns.Field(r, 1) == dns.Field(change, 1) })
+			if change.Header().Class == dns.ClassINET {
+				n.records, n.lag = append(n.records, change), 3
+			}
+		}
+		return m.SetTsig("acme.", dns.HmacSHA256, 300, time.Now().Unix())
+	case server == home:
+		known = []dns.RR{
+			rr("com. NS ns.registry.net."), rr("ns.registry.net. A %s", n.hosts[topLevel]), rr("ns.other.net. A %s", n.hosts[secondary]),
+			rr("example.com. NS router.lan."), rr("%s NS router.lan.", zone), rr("router.lan. A %s", n.hosts[home]),
+		}
+	case server == topLevel:
+		m.Ns, m.Extra = []dns.RR{rr("example.com. NS ns.example.com.")}, []dns.RR{rr("ns.example.com. A %s", n.hosts[registrar])}
+	case server == registrar:
+		m.Ns = []dns.RR{rr("%s NS ns.%[1]s", zone), rr("%s NS ns.other.net.", zone)}
+		m.Extra = []dns.RR{rr("ns.%s A %s", zone, n.hosts[primary])}
+	case q.Qtype == dns.TypeA:
+		known = []dns.RR{rr("%s A 127.0.0.1", q.Name)}
+	case server == primary || n.lag == 0:
+		known = n.records
+	case !query.RecursionDesired:
+		n.lag--
+	}
+	for _, r := range known {
+		if r.Header().Name == q.Name && r.Header().Rrtype == q.Qtype {
+			m.Answer = append(m.Answer, dns.Copy(r))
+		}
+	}
+	return m
+}
