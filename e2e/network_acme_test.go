@@ -1,0 +1,380 @@
+package e2e
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/mholt/acmez/v3"
+	"github.com/mholt/acmez/v3/acme"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/util/cert"
+	"k8s.io/client-go/util/keyutil"
+
+	"github.com/wherry-project/wherry/internal/testbed"
+)
+
+const (
+	// acmeLife is the life of pebble's certificates. They are renewed after two thirds of it.
+	acmeLife = 150 * time.Second
+	acmeTSIG = "YSBrZXkgZm9yIG9uZSB0ZXN0YmVkLCBub3Qgc2VjcmV0"
+)
+
+var (
+	acmeNodes = []string{"n1", "n2", "n3"}
+	// Each name of example.org resolves to one node, so replicas must answer the challenges of other replicas. No name of
+	// example.com resolves to a node.
+	acmeNames = []string{"n1.example.org", "n2.example.org", "n3.example.org", "*.apps.example.com"}
+)
+
+// TestACME runs pebble and Knot on the client host of a cluster with three nodes.
+func TestACME(t *testing.T) {
+	programs := os.Getenv("WHERRY_ACME")
+	if programs == "" {
+		t.Skip("$WHERRY_ACME is not set; `make test-acme` gets the servers and sets it")
+	}
+	b := &acmeBed{disaster: withBusybox(t, ownBed(t, "acme", 1, len(acmeNodes), ""))}
+	b.startServers(programs)
+	defer func() {
+		if t.Failed() {
+			t.Log(b.try(testbed.Client, "", "sh", "-c", "wherry --request-timeout=20s get pods,events -A -o wide; "+
+				"wherry --request-timeout=20s -n wherry-ingress logs -l app.kubernetes.io/name=ingressd --prefix --tail=30"))
+		}
+	}()
+	for i, name := range acmeNames { // a namespace may order only 30 certificates per hour
+		namespace := fmt.Sprint("app", i)
+		b.wherry("", "create", "namespace", namespace)
+		b.wherry("", "-n", namespace, "create", "ingress", "web", "--rule="+name+"/*=web:80,tls",
+			"--annotation=wherry.dev/certificates=true")
+	}
+	first := b.awaitCertificates(nil)
+	b.says(testbed.Client, "*.apps.example.com has a new certificate", "wherry", "-n", "app3", "describe", "ingress", "web")
+	t.Log("issued")
+
+	b.actAsCertManager()
+	t.Log("the challenge of cert-manager's solver has passed")
+
+	b.awaitCertificates(first)
+	issued := b.checkIssuedOnce()
+	t.Log("renewed")
+
+	for _, host := range append([]string{"c1"}, acmeNodes...) {
+		b.check(b.bed.PowerOff(t.Context(), host))
+	}
+	for _, node := range acmeNodes {
+		b.check(b.bed.PowerOn(t.Context(), node))
+	}
+	kept := b.awaitCertificates(first)
+	for name, leaf := range kept {
+		if !slices.ContainsFunc(issued, leaf.Equal) {
+			t.Errorf("after the power cut, %s has a certificate that was not issued before", name)
+		}
+	}
+	t.Log("served after a power cut, without the control plane")
+
+	b.check(b.bed.PowerOn(t.Context(), "c1"))
+	b.start("c1")
+	b.awaitCertificates(kept)
+	t.Logf("renewed again; %d certificates were issued", len(b.checkIssuedOnce()))
+}
+
+type acmeBed struct {
+	*disaster
+	server string       // pebble's directory
+	client *http.Client // trusts pebble's HTTPS
+	roots  *x509.CertPool
+	log    *lockedBuffer // pebble's
+}
+
+func (b *acmeBed) check(err error) {
+	b.Helper()
+	if err != nil {
+		b.Fatal(err)
+	}
+}
+
+func (b *acmeBed) wherry(stdin string, args ...string) {
+	b.Helper()
+	b.on(testbed.Client, stdin, append([]string{"wherry"}, args...)...)
+}
+
+// startServers starts Knot and pebble, and configures the cluster for them.
+func (b *acmeBed) startServers(programs string) {
+	machines, err := b.bed.Machines()
+	b.check(err)
+	const apex = "@ 60 SOA ns admin 1 60 60 600 60\n@ 60 NS ns\n"
+	var own string
+	org := apex
+	for _, m := range machines {
+		if m.Name == testbed.Client {
+			own = m.Address.String()
+		}
+		org += fmt.Sprintf("%s 60 A %s\nother.%[1]s 60 A %[2]s\n", m.Name, m.Address)
+	}
+	chain, key, err := cert.GenerateSelfSignedCertKey(own, nil, nil)
+	b.check(err)
+	const dir = "/var/lib/acme/"
+	for name, content := range map[string]string{
+		"example.org.zone": org + "ns 60 A " + own + "\n",
+		"example.com.zone": apex + "ns 60 A " + own + "\n",
+		"knot.conf": fmt.Sprintf(`
+server:
+  listen: %[1]s@53
+  rundir: %[2]s
+database:
+  storage: %[2]s
+key:
+  - id: ingress
+    algorithm: hmac-sha256
+    secret: %[3]s
+acl:
+  - id: challenges
+    key: ingress
+    action: update
+    update-type: TXT
+template:
+  - id: default
+    storage: %[2]s
+zone:
+  - domain: example.org
+  - domain: example.com
+    acl: challenges
+`, own, dir, acmeTSIG),
+		"tls.crt": string(chain), "tls.key": string(key),
+		"pebble.json": fmt.Sprintf(`{"pebble": {"listenAddress": "%[1]s:14000", "managementListenAddress": "%[1]s:15000", "httpPort": 80,
+			"certificate": "%[2]stls.crt", "privateKey": "%[2]stls.key", "keyAlgorithm": "ecdsa",
+			"profiles": {"default": {"validityPeriod": %.0[3]f}}}}`, own, dir, acmeLife.Seconds()),
+	} {
+		b.check(b.bed.WriteFile(testbed.Client, dir+name, []byte(content), 0o600))
+	}
+	b.serve("server started", []string{"LD_LIBRARY_PATH=" + filepath.Join(programs, "lib")},
+		filepath.Join(programs, "knotd"), "-c", dir+"knot.conf")
+	b.log = b.serve("ACME directory available", []string{"PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0", "PEBBLE_AUTHZREUSE=0"},
+		filepath.Join(programs, "pebble"), "-config", dir+"pebble.json", "-dnsserver", own+":53")
+
+	trusted := x509.NewCertPool()
+	trusted.AppendCertsFromPEM(chain)
+	b.server, b.roots = "https://"+own+":14000/dir", x509.NewCertPool()
+	b.client = &http.Client{Timeout: attempt, Transport: &http.Transport{
+		TLSClientConfig: &tls.Config{RootCAs: trusted}, DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			return b.bed.Dial(ctx, testbed.Client, network, address)
+		},
+	}}
+	b.roots.AppendCertsFromPEM(b.askPebble("/roots/0"))
+
+	b.wherry("", "-n", "kube-system", "create", "configmap", "wherry", "--from-literal=node-monitor-grace-period=10m",
+		"--from-literal=ingress-acme-server="+b.server, "--from-literal=ingress-acme-ca="+string(chain))
+	b.wherry("", "create", "namespace", "wherry-ingress")
+	b.wherry("", "-n", "wherry-ingress", "create", "secret", "generic", "dns-provider", "--from-literal=provider=rfc2136",
+		"--from-literal=zones=example.com", "--from-literal=nameservers="+own, "--from-literal=server="+own,
+		"--from-literal=key_name=ingress", "--from-literal=key="+acmeTSIG)
+}
+
+// serve runs a server on the client host until the test ends, and waits until its output contains ready.
+func (b *acmeBed) serve(ready string, env []string, argv ...string) *lockedBuffer {
+	var out lockedBuffer
+	var running sync.WaitGroup
+	running.Go(func() {
+		err := b.bed.Run(b.Context(), testbed.Client, testbed.Command{Argv: argv, Env: env, Stdout: &out, Stderr: &out})
+		if b.Context().Err() == nil {
+			b.Errorf("%s has ended: %v\n%s", argv[0], err, &out)
+		}
+	})
+	b.Cleanup(running.Wait)
+	eventually(b, func() error {
+		if !strings.Contains(out.String(), ready) && !b.Failed() {
+			return fmt.Errorf("%s has not started:\n%s", argv[0], &out)
+		}
+		return nil
+	})
+	if b.Failed() {
+		b.FailNow()
+	}
+	return &out
+}
+
+// askPebble returns a page of pebble's management interface.
+func (b *acmeBed) askPebble(path string) (page []byte) {
+	eventually(b, func() error {
+		resp, err := b.client.Get(strings.Replace(b.server, ":14000/dir", ":15000"+path, 1))
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		page, err = io.ReadAll(resp.Body)
+		return err
+	})
+	return page
+}
+
+// served returns the certificate that all nodes serve for a name. It must be pebble's, but may have expired.
+func (b *acmeBed) served(name string) (leaf *x509.Certificate, err error) {
+	name = strings.Replace(name, "*", "any", 1)
+	ctx, cancel := context.WithTimeout(b.Context(), attempt/4) // a node drops packets for a service that it does not know yet
+	defer cancel()
+	for _, node := range acmeNodes {
+		raw, err := b.bed.Dial(ctx, testbed.Client, "tcp", node+":443")
+		if err != nil {
+			return nil, err
+		}
+		conn := tls.Client(raw, &tls.Config{ServerName: name, InsecureSkipVerify: true})
+		if err := errors.Join(conn.HandshakeContext(ctx), conn.Close()); err != nil {
+			return nil, err
+		}
+		chain := conn.ConnectionState().PeerCertificates
+		options := x509.VerifyOptions{DNSName: name, Roots: b.roots, Intermediates: x509.NewCertPool(), CurrentTime: chain[0].NotBefore}
+		options.Intermediates.AddCert(chain[len(chain)-1])
+		if _, err := chain[0].Verify(options); err != nil {
+			return nil, fmt.Errorf("%s on %s: %w", name, node, err)
+		}
+		if leaf != nil && !leaf.Equal(chain[0]) {
+			return nil, fmt.Errorf("the nodes serve different certificates for %s", name)
+		}
+		leaf = chain[0]
+	}
+	return leaf, nil
+}
+
+// awaitCertificates waits until all nodes serve one certificate for each name, other than the old one.
+func (b *acmeBed) awaitCertificates(old map[string]*x509.Certificate) map[string]*x509.Certificate {
+	b.Helper()
+	leaves := map[string]*x509.Certificate{}
+	for _, name := range acmeNames {
+		eventually(b, func() (err error) {
+			if leaves[name], err = b.served(name); err == nil && leaves[name].Equal(old[name]) {
+				err = fmt.Errorf("the certificate for %s is not renewed", name)
+			}
+			if err != nil {
+				time.Sleep(500 * time.Millisecond) // handshakes are expensive
+			}
+			return err
+		})
+	}
+	return leaves
+}
+
+// checkIssuedOnce returns all certificates that pebble has issued, none of which may have come before its renewal was due.
+func (b *acmeBed) checkIssuedOnce() (all []*x509.Certificate) {
+	b.Helper()
+	last := map[string]time.Time{}
+	for _, match := range regexp.MustCompile(`Issued certificate serial (\w+)`).FindAllStringSubmatch(b.log.String(), -1) {
+		var status struct{ Certificate string }
+		b.check(json.Unmarshal(b.askPebble("/cert-status-by-serial/"+match[1]), &status))
+		chain, err := cert.ParseCertsPEM([]byte(status.Certificate))
+		b.check(err)
+		name, at := chain[0].DNSNames[0], chain[0].NotBefore
+		if age := at.Sub(last[name]); age < acmeLife*2/3-2*time.Second { // dates are in whole seconds
+			b.Errorf("%s was issued again after %v", name, age)
+		}
+		last[name], all = at, append(all, chain[0])
+	}
+	if len(all) < 2*len(acmeNames) {
+		b.Errorf("pebble's log names only %d certificates", len(all))
+	}
+	return all
+}
+
+// actAsCertManager gets a certificate for an Ingress, with the objects that cert-manager creates.
+func (b *acmeBed) actAsCertManager() {
+	const name = "other.n2.example.org"
+	b.wherry("", "create", "ingress", "web", "--rule="+name+"/*=web:80,tls=web-tls", "--annotation=cert-manager.io/cluster-issuer=pebble")
+	accountKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	b.check(err)
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	b.check(err)
+	client := acmez.Client{
+		Client:           &acme.Client{Directory: b.server, HTTPClient: b.client},
+		ChallengeSolvers: map[string]acmez.Solver{acme.ChallengeTypeHTTP01: certManagerSolver{b}},
+	}
+	account, err := client.NewAccount(b.Context(), acme.Account{PrivateKey: accountKey, TermsOfServiceAgreed: true})
+	b.check(err)
+	chains, err := client.ObtainCertificateForSANs(b.Context(), account, key, []string{name})
+	b.check(err)
+	keyPEM, err := keyutil.MarshalPrivateKeyToPEM(key)
+	b.check(err)
+	_, err = b.kube.CoreV1().Secrets("default").Create(b.Context(), &corev1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Name: "web-tls", Annotations: map[string]string{"cert-manager.io/certificate-name": "web-tls"}},
+		Type:       corev1.SecretTypeTLS, Data: map[string][]byte{"tls.crt": chains[0].ChainPEM, "tls.key": keyPEM},
+	}, metav1.CreateOptions{})
+	b.check(err)
+	eventually(b, func() error { _, err := b.served(name); return err })
+}
+
+// certManagerSolver solves HTTP-01 with a pod, a Service and a second Ingress for the host.
+type certManagerSolver struct{ *acmeBed }
+
+func (s certManagerSolver) Present(_ context.Context, c acme.Challenge) error {
+	s.wherry(fmt.Sprintf(`---
+apiVersion: v1
+kind: Pod
+metadata: {name: cm-acme-http-solver, labels: {acme.cert-manager.io/http01-solver: "true"}}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+  - name: acmesolver
+    image: %[1]s
+    command: [sh, -c, "mkdir -p /www/.well-known/acme-challenge && echo %[3]s > /www%[2]s && httpd -f -p 8089 -h /www"]
+    ports: [{name: http, containerPort: 8089}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: cm-acme-http-solver, labels: {acme.cert-manager.io/http01-solver: "true"}}
+spec: {type: NodePort, selector: {acme.cert-manager.io/http01-solver: "true"}, ports: [{name: http, port: 8089, targetPort: 8089}]}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: cm-acme-http-solver
+  labels: {acme.cert-manager.io/http01-solver: "true"}
+  annotations: {nginx.ingress.kubernetes.io/whitelist-source-range: "0.0.0.0/0,::/0"}
+spec:
+  ingressClassName: wherry
+  rules:
+  - host: %[4]s
+    http: {paths: [{path: %[2]s, pathType: Exact, backend: {service: {name: cm-acme-http-solver, port: {number: 8089}}}}]}
+`, busyboxImage, c.HTTP01ResourcePath(), c.KeyAuthorization, c.Identifier.Value), "apply", "-f", "-")
+	return nil
+}
+
+// Wait is cert-manager's self check.
+func (s certManagerSolver) Wait(ctx context.Context, c acme.Challenge) error {
+	eventually(s, func() error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://n2:80"+c.HTTP01ResourcePath(), nil)
+		s.check(err)
+		req.Host = c.Identifier.Value
+		resp, err := s.client.Transport.RoundTrip(req) // follows no redirect
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		if page, err := io.ReadAll(resp.Body); strings.TrimSpace(string(page)) != c.KeyAuthorization {
+			return errors.Join(err, fmt.Errorf("the solver's path answers %s: %s", resp.Status, page))
+		}
+		return nil
+	})
+	return nil
+}
+
+func (s certManagerSolver) CleanUp(context.Context, acme.Challenge) error {
+	s.wherry("", "delete", "pods,services,ingresses", "-l", "acme.cert-manager.io/http01-solver", "--wait=false")
+	return nil
+}
