@@ -82,8 +82,8 @@ func TestACME(t *testing.T) {
 	for _, node := range acmeNodes {
 		b.check(b.bed.PowerOn(t.Context(), node))
 	}
-	kept := b.awaitCertificates(first)
-	for name, leaf := range kept {
+	retained := b.awaitCertificates(first)
+	for name, leaf := range retained {
 		if !slices.ContainsFunc(issued, leaf.Equal) {
 			t.Errorf("after the power cut, %s has a certificate that was not issued before", name)
 		}
@@ -92,7 +92,7 @@ func TestACME(t *testing.T) {
 
 	b.check(b.bed.PowerOn(t.Context(), "c1"))
 	b.start("c1")
-	b.awaitCertificates(kept)
+	b.awaitCertificates(retained)
 	t.Logf("renewed again; %d certificates were issued", len(b.checkIssuedOnce()))
 }
 

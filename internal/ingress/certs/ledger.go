@@ -26,9 +26,9 @@ var errLockLost = errors.New("another replica has taken the lock")
 // ledger is the content of ledgerSecret: the lock that a replica holds during an order, and the history that limits
 // orders across replicas and restarts.
 type ledger struct {
-	// Holder identifies the process with the lock. It rewrites the Secret as a heartbeat, counting Beats.
-	Holder string `json:"holder,omitempty"`
-	Beats  int    `json:"beats,omitempty"`
+	// Holder identifies the process with the lock. It keeps the lock by counting Heartbeats.
+	Holder     string `json:"holder,omitempty"`
+	Heartbeats int    `json:"heartbeats,omitempty"`
 	// Challenge is the HTTP-01 challenge of the holder's order.
 	Challenge challenge `json:"challenge,omitzero"`
 	// Ended counts the orders that have ended. When it changes, the replicas list the certificates.
@@ -138,7 +138,7 @@ func (o *orderer) heartbeat(ctx context.Context, stop <-chan struct{}) {
 			return
 		default:
 		}
-		if err := o.holding(ctx, func(l *ledger) { l.Beats++ }); err != nil && ctx.Err() == nil {
+		if err := o.holding(ctx, func(l *ledger) { l.Heartbeats++ }); err != nil && ctx.Err() == nil {
 			o.Log.Warn("renew lock failed", "err", err)
 		}
 	}

@@ -210,7 +210,7 @@ func (o *orderer) order(ctx context.Context, w *wanted, name string, f failure, 
 		return err // keep the lock, so that no other replica orders the same certificate
 	}
 	return o.holding(ctx, func(l *ledger) {
-		l.Holder, l.Beats, l.Challenge, l.Ended = "", 0, challenge{}, l.Ended+1
+		l.Holder, l.Heartbeats, l.Challenge, l.Ended = "", 0, challenge{}, l.Ended+1
 		if c != nil && now.Before(c.renewAt) { // otherwise the server's dates would cause a loop of orders
 			delete(l.Failures, name)
 		}
