@@ -168,7 +168,7 @@ func TestChanges(t *testing.T) {
 		}
 		c.expect("a route", m.ingress("a", 2, "/new"), 1, 0)
 		c.expect("a backend's slice", m.slice("one", "a", "10.244.0.5"), 0, 1)
-		if got := fmt.Sprint(c.config.Backends["shop/a:80"]); got != "&{[10.244.0.5:8080]}" {
+		if got := fmt.Sprint(c.config.Backends["shop/a:80"].Endpoints); got != "[10.244.0.5:8080]" {
 			t.Errorf("the backend is %s", got)
 		}
 		c.expect("the slice goes to another Service", m.slice("one", "other", "10.244.0.5"), 0, 1)
