@@ -23,16 +23,15 @@ func (s Signal) Send() {
 // Retry sends the signal after a second.
 func (s Signal) Retry() { time.AfterFunc(time.Second, s.Send) }
 
-// Sleep waits for d. It returns false if ctx ends first.
+// Sleep waits for d. It returns false if ctx has ended.
 func Sleep(ctx context.Context, d time.Duration) bool { return Wait(ctx, nil, time.After(d)) }
 
-// Wait waits for signal or due, either of which may be nil. It returns false if ctx ends first.
+// Wait waits for signal or due, either of which may be nil. It returns false if ctx has ended.
 func Wait(ctx context.Context, signal <-chan struct{}, due <-chan time.Time) bool {
 	select {
 	case <-ctx.Done():
-		return false
 	case <-signal:
 	case <-due:
 	}
-	return true
+	return ctx.Err() == nil
 }
