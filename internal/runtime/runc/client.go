@@ -2,13 +2,12 @@ package runc
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"time"
-
-	"encoding/json"
 
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
