@@ -2,6 +2,7 @@ package controllers_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -20,6 +22,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
 // serve creates a definition of widgets.example.com with the given version v1, and waits until it is served.
@@ -222,4 +225,19 @@ func TestNamespaceWaitsForAggregatedAPIs(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestApplyPreservesLargeIntegersOfCustomResources(t *testing.T) {
+	c := newCluster(t, nil)
+	c.serve(`schema: {openAPIV3Schema: {type: object, properties: {chat: {type: integer, format: int64},
+		values: {type: object, x-kubernetes-preserve-unknown-fields: true}}}}`)
+	at := api.Target{Group: "example.com", Version: "v1", Resource: "widgets", Namespace: "default", Name: "b"}
+	for _, n := range []string{"1234567890123456789", "1234567890123456788"} { // creates, then updates; the same as a float64
+		want := `{"chat":` + n + `,"values":{"chat":` + n + `}}`
+		must(c.api.Patch(t.Context(), testcluster.Admin, at, types.ApplyPatchType,
+			[]byte(`{"apiVersion":"example.com/v1","kind":"Widget",`+want[1:]), api.WriteOptions{FieldManager: "me"}))
+		if got := must(json.Marshal(must(get[*api.Dynamic](c, "widgets.example.com", "default", "b")).Content)); string(got) != want {
+			t.Errorf("stored %s, want %s", got, want)
+		}
+	}
 }
