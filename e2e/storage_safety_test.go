@@ -81,7 +81,24 @@ func TestVolumeSafety(t *testing.T) {
 	d.refuses(`nodes "n9" not found`, "move", "data-db-0", "n9", "--evict")
 	d.refuses("no node has data", "undelete", "old")
 
+	// Retained data outlive their PersistentVolume.
+	setPolicy := func(pv, policy string) {
+		t.Helper()
+		d.on(testbed.Client, "", "wherry", "patch", "pv", pv, "-p", `{"spec": {"persistentVolumeReclaimPolicy": "`+policy+`"}}`)
+	}
+	retain := func(claim string) (pv string) {
+		t.Helper()
+		pv = strings.TrimSpace(d.on(testbed.Client, "", "wherry", "get", "pvc", claim, "-o", "jsonpath={.spec.volumeName}"))
+		setPolicy(pv, "Retain")
+		d.on(testbed.Client, "", "wherry", "delete", "pvc/"+claim, "pv/"+pv)
+		d.says(testbed.Client, "retained, volume "+pv, "wherry", "volume", "list")
+		return pv
+	}
 	volume("restore", file, "old", secret, "--node="+to)
+	old := retain("old")
+	volume("undelete", "old")
+	d.says(testbed.Client, "Retain", "wherry", "get", "pv", old, "-o", "jsonpath={.spec.persistentVolumeReclaimPolicy}")
+	setPolicy(old, "Delete")
 	d.on(testbed.Client, podYAML("old", "", busyboxImage, "command: [sleep, '100000']", "volumeMounts: [{name: data, mountPath: /data}]",
 		"spec.volumes: [{name: data, persistentVolumeClaim: {claimName: old}}]"), "wherry", "apply", "-f", "-")
 	d.has("old", "one")
@@ -115,12 +132,7 @@ func TestVolumeSafety(t *testing.T) {
 	d.says(testbed.Client, "removed the data of claim default/old", "wherry", "get", "events", "--field-selector=reason=VolumeDataRemoved")
 	d.says(testbed.Client, "copy from before a move", "wherry", "volume", "list")
 
-	// Retained data outlive their PersistentVolume.
-	retained := strings.TrimSpace(d.on(testbed.Client, "", "wherry", "get", "pvc/data-db-0-replaced", "-o", "jsonpath={.spec.volumeName}"))
-	d.on(testbed.Client, "", "wherry", "patch", "pv", retained, "-p", `{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}`)
-	d.on(testbed.Client, "", "wherry", "delete", "pvc/data-db-0-replaced", "pv/"+retained)
-	d.says(testbed.Client, "retained, volume "+retained, "wherry", "volume", "list")
-	volume("purge", retained)
+	volume("purge", retain("data-db-0-replaced"))
 	volume("purge", "data-db-0-replaced")
 	if out := volume("list"); !strings.Contains(out, "used by db-0") || strings.Contains(out, "deleted") {
 		t.Errorf("the list is\n%s", out)

@@ -222,7 +222,7 @@ func (v *volumes) restore(ctx context.Context, b *backup.ClaimFile, namespace, n
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: b.Labels}, Spec: b.Spec}
 	claim.Spec.VolumeName = "pvc-" + string(uuid.NewUUID())
 	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(b.Size, resource.BinarySI)}
-	return node, v.bind(ctx, claim, node, func(pv *corev1.PersistentVolume) error { return v.node(node).Write(ctx, pv, b.Size, b) })
+	return node, v.bind(ctx, claim, node, false, func(pv *corev1.PersistentVolume) error { return v.node(node).Write(ctx, pv, b.Size, b) })
 }
 
 // refill restores a backup into an existing volume that has lost its data.
@@ -315,9 +315,9 @@ func (v *volumes) update(ctx context.Context, name string, change func(*corev1.P
 }
 
 // bind creates a claim, and the volume that it names, on a node. Pods that use the claim wait until fill has provided its
-// data. If that fails, claim and volume are deleted again.
+// data. If that fails, claim and volume are deleted again. retain overrides the reclaim policy of the claim's class.
 func (v *volumes) bind(
-	ctx context.Context, claim *corev1.PersistentVolumeClaim, node string, fill func(*corev1.PersistentVolume) error,
+	ctx context.Context, claim *corev1.PersistentVolumeClaim, node string, retain bool, fill func(*corev1.PersistentVolume) error,
 ) error {
 	class, err := claims.FindClass(claims.ClassOf(claim), func(name string) (*storagev1.StorageClass, error) {
 		class, err := v.kube.StorageV1().StorageClasses().Get(ctx, name, metav1.GetOptions{})
@@ -334,6 +334,9 @@ func (v *volumes) bind(
 		return err
 	}
 	pv := claims.LocalVolume(claim.Spec.VolumeName, claim, class, node)
+	if retain {
+		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+	}
 	metav1.SetMetaDataAnnotation(&pv.ObjectMeta, claims.HasData, "true")
 	pv, err = v.kube.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
 	if err == nil {

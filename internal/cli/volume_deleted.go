@@ -143,7 +143,8 @@ func (v *volumes) undelete(ctx context.Context, name string) (string, error) {
 			VolumeName: last.Name, Resources: corev1.VolumeResourceRequirements{Requests: last.Spec.Capacity},
 		},
 	}
-	if err = v.bind(ctx, claim, last.node, fill); apierrors.IsAlreadyExists(err) {
+	retain := last.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
+	if err = v.bind(ctx, claim, last.node, retain, fill); apierrors.IsAlreadyExists(err) {
 		return "", fmt.Errorf("claim %s exists: stop its pods and delete it first, and its data can be brought back as well", name)
 	}
 	return last.node, err

@@ -64,10 +64,16 @@ func (s *Storage) release(ctx context.Context, v *corev1.PersistentVolume) error
 		return o.Name != v.Name && claims.Handle(o) == handle && claims.Home(o) == s.cfg.Node
 	})
 	if shared || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
-		if s.cfg.Local.Has(handle) {
-			s.cfg.Events.Event(v, corev1.EventTypeNormal, "VolumeDataRetained",
-				fmt.Sprintf("node %s retains the data of %s: `wherry volume list` shows them", s.cfg.Node, dataOf(v)))
+		if !s.cfg.Local.Has(handle) {
+			return nil
 		}
+		if !shared { // the volume may have changed just before its deletion
+			if err := s.cfg.Local.Describe(handle, corev1.PersistentVolume{Spec: v.Spec}); err != nil {
+				return err
+			}
+		}
+		s.cfg.Events.Event(v, corev1.EventTypeNormal, "VolumeDataRetained",
+			fmt.Sprintf("node %s retains the data of %s: `wherry volume list` shows them", s.cfg.Node, dataOf(v)))
 		return nil
 	}
 	h, err := s.hold(ctx, v.Name)

@@ -82,10 +82,14 @@ func TestReclaim(t *testing.T) {
 		}
 	}
 
-	retained := create("photos", corev1.PersistentVolumeReclaimRetain)
+	retained := create("photos", corev1.PersistentVolumeReclaimDelete)
 	listed("")
+	retained.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain // just before the deletion
 	remove(retained)
 	listed("photos:retained")
+	if list, err := s.DeletedVolumes(); err != nil || list.Items[0].Spec.PersistentVolumeReclaimPolicy != "Retain" {
+		t.Errorf("the data are described as %v, %v", list, err)
+	}
 	s.objects[assignment.KeyOf(retained)] = retained // created again
 	listed("")
 
