@@ -90,19 +90,47 @@ func (u *unattended) credentials() (tls.Certificate, *x509.CertPool) {
 func (u *unattended) check() {
 	now := u.clock.Now()
 	admin, roots := u.credentials()
+	asClient := x509.VerifyOptions{Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	for _, c := range []*x509.Certificate{u.keys.Leaf(), u.node.Leaf(), admin.Leaf} {
-		_, err := c.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+		_, err := c.Verify(asClient)
 		u.ok("verify "+c.Subject.CommonName, err)
 		_, err = u.verifier.Certificate(c)
 		u.ok("authenticate "+c.Subject.CommonName, err)
+	}
+	proxy, err := u.server.FrontProxyCertificate()
+	u.ok("get the front-proxy certificate", err)
+	_, err = must(x509.ParseCertificate(proxy.Certificate[0])).Verify(asClient)
+	u.ok("verify the front-proxy certificate", err)
+	for name, k := range map[string]*pki.KeyPair{"c1": u.keys, "n1": u.node} {
+		_, err = k.Leaf().Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now, DNSName: name})
+		u.ok("verify the server "+name, err)
 	}
 	if left := admin.Leaf.NotAfter.Sub(now); left < 330*day {
 		u.t.Fatalf("on %s, a copy of the kubeconfig is valid for only %v", now, left)
 	}
 	r := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: new(int64(3600))}}
 	u.ok("issue a token", u.tokens.Issue(must(u.store.Snapshot(u.t.Context(), store.At{})), u.account, r))
-	_, err := u.tokens.User(u.t.Context(), r.Status.Token)
+	_, err = u.tokens.User(u.t.Context(), r.Status.Token)
 	u.ok("accept a token", err)
+}
+
+// client calls the member with the administrator's kubeconfig.
+func (u *unattended) client() wherryv1.ClusterClient {
+	admin, _ := u.credentials()
+	return u.withUser(admin.PrivateKey.(crypto.Signer), admin.Leaf.Raw)
+}
+
+// grow joins a node with a new token, which must have expired two days later.
+func (u *unattended) grow(name string) {
+	r, err := u.client().CreateToken(u.t.Context(), &wherryv1.CreateTokenRequest{Role: node})
+	u.ok("create a join token", err)
+	token := must(pki.ParseToken(r.GetToken()))
+	_, err = u.join(token, newJoiner(token, node, name))
+	u.ok("join a node", err)
+	u.pass(2 * day)
+	if _, err = u.join(token, newJoiner(token, node, name+"-late")); err == nil || !strings.Contains(err.Error(), "expired") {
+		u.t.Fatalf("a join with an old token: %v", err)
+	}
 }
 
 // pass moves the clock. Everything must work after one turn of the loops.
@@ -115,9 +143,7 @@ func (u *unattended) pass(d time.Duration) {
 // rotate replaces the CA and the token key, with the member's own kubeconfig.
 func (u *unattended) rotate() {
 	for _, finish := range []bool{false, true} {
-		admin, _ := u.credentials()
-		client := u.withUser(admin.PrivateKey.(crypto.Signer), admin.Leaf.Raw)
-		_, err := client.RotateCA(u.t.Context(), &wherryv1.RotateCARequest{Finish: finish})
+		_, err := u.client().RotateCA(u.t.Context(), &wherryv1.RotateCARequest{Finish: finish})
 		u.ok("rotate the CA", err)
 		u.pass(0)
 	}
@@ -138,6 +164,7 @@ func TestElevenYears(t *testing.T) {
 		u.pass(jump)
 		u.pass(-jump)
 	}
+	u.grow("n2")
 	for _, jump := range jumps {
 		u.pass(jump)
 		u.rotate()
