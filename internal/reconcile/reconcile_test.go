@@ -202,3 +202,21 @@ func TestPanicIsAFailure(t *testing.T) {
 		t.Fatal("a controller that panicked once never tried again")
 	}
 }
+
+// TestLongDelaysAreRecomputed checks that a controller, such as that of CronJobs, notices a corrected clock.
+func TestLongDelaysAreRecomputed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		st := newStore()
+		put(t, st, "things", "x")
+		looks := 0
+		stop := run(t, Controller{Name: "t", Inputs: []Input{{Resource: "things"}},
+			Reconcile: func(context.Context, *store.Snapshot, Key) (time.Duration, error) {
+				looks++
+				return 24 * time.Hour, nil
+			}}, st)
+		time.Sleep(25 * time.Minute)
+		if stop(); looks != 3 {
+			t.Errorf("%d calls in 25 minutes, want one every 10 minutes", looks)
+		}
+	})
+}

@@ -31,6 +31,7 @@ func TestAvailableIn(t *testing.T) {
 		"nobody knows": {&corev1.Pod{Status: corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: "Ready", Status: "True"}}}}, 10,
 			10 * time.Second, true},
 		"in the future":  {pod("Running", "True", -5*time.Second), 10, 15 * time.Second, true},
+		"a year ahead":   {pod("Running", "True", -365*24*time.Hour), 10, 0, true},
 		"unknown status": {pod("Running", "Unknown", 0), 0, 0, false},
 	} {
 		if left, ok := AvailableIn(tt.pod, tt.min, now); left != tt.left || ok != tt.ok {

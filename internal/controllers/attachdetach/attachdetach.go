@@ -19,6 +19,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -41,11 +42,12 @@ const maxWait = 6 * time.Minute
 type controller struct {
 	write  reconcile.Writer
 	events reconcile.Recorder
+	dates  wallclock.Dates
 }
 
 // New returns the controller. Its keys are the names of PersistentVolumes.
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
-	c := &controller{w, events}
+	c := &controller{write: w, events: events}
 	return reconcile.Controller{
 		Name: Identity.Name, Reconcile: c.reconcile, Workers: 4,
 		Inputs: []reconcile.Input{
@@ -182,7 +184,7 @@ func (c *controller) detach(
 	case err != nil:
 		return 0, err
 	case mounted(node, v):
-		if wait := untilLost(node); wait != 0 {
+		if wait := c.untilLost(node); wait != 0 {
 			return max(wait, 0), nil
 		}
 	}
@@ -197,13 +199,14 @@ func mounted(node *corev1.Node, s *corev1.CSIPersistentVolumeSource) bool {
 
 // untilLost returns the time until a node counts as lost and its volumes may be force-detached. The result is 0 if
 // the node is lost, and negative if it is healthy.
-func untilLost(node *corev1.Node) time.Duration {
+func (c *controller) untilLost(node *corev1.Node) time.Duration {
 	if slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeOutOfService }) {
 		return 0
 	}
-	for _, c := range node.Status.Conditions {
-		if c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue {
-			return max(time.Until(c.LastTransitionTime.Add(maxWait)), 0)
+	for _, cond := range node.Status.Conditions {
+		if cond.Type == corev1.NodeReady && cond.Status != corev1.ConditionTrue {
+			failed := c.dates.Past(string(node.UID), cond.LastTransitionTime.Time, time.Now())
+			return max(time.Until(failed.Add(maxWait)), 0)
 		}
 	}
 	return -1

@@ -29,8 +29,6 @@ const (
 	resource = "cronjobs.batch"
 	jobs     = "jobs.batch"
 	workers  = 4
-	// longestWait limits how long a correction of the clock goes unnoticed, because timers ignore it.
-	longestWait = time.Hour
 )
 
 // kind has no selector: a cron job does not adopt jobs.
@@ -71,7 +69,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		}
 	}
 	do := plan(state{cron: cj, jobs: mine, now: time.Now()})
-	return min(do.requeueAfter, longestWait), c.do(ctx, cj, do)
+	return do.requeueAfter, c.do(ctx, cj, do)
 }
 
 // do executes a plan. It writes the status first: a finished job may be deleted

@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -26,6 +27,7 @@ const (
 // Cleaner returns the controller that deletes old requests. It checks a request
 // when it changes and when it expires.
 func Cleaner(w reconcile.Writer) reconcile.Controller {
+	var dates wallclock.Dates
 	return reconcile.Controller{
 		Name:   "csrcleaner",
 		Inputs: []reconcile.Input{{Resource: resource}},
@@ -34,7 +36,7 @@ func Cleaner(w reconcile.Writer) reconcile.Controller {
 			if r == nil || err != nil || r.DeletionTimestamp != nil {
 				return 0, err
 			}
-			if left := time.Until(until(r)); left > 0 {
+			if left := remaining(r, &dates, time.Now()); left > 0 {
 				return left, nil
 			}
 			err = w.Delete(ctx, api.Key{Resource: resource, Name: r.Name},
@@ -47,25 +49,28 @@ func Cleaner(w reconcile.Writer) reconcile.Controller {
 	}
 }
 
-// until returns when a request expires.
-func until(r *certificatesv1.CertificateSigningRequest) time.Time {
+// remaining returns how much longer a request is kept.
+func remaining(r *certificatesv1.CertificateSigningRequest, dates *wallclock.Dates, now time.Time) time.Duration {
+	rest := func(from metav1.Time, keep time.Duration) time.Duration {
+		return dates.Past(string(r.UID), from.Time, now).Add(keep).Sub(now)
+	}
 	approved := has(r, certificatesv1.CertificateApproved)
-	end := r.CreationTimestamp.Add(keepWaiting)
+	left := rest(r.CreationTimestamp, keepWaiting)
 	if approved != nil {
-		end = approved.LastUpdateTime.Add(keepWaiting)
+		left = rest(approved.LastUpdateTime, keepWaiting)
 		if len(r.Status.Certificate) > 0 {
-			end = approved.LastUpdateTime.Add(keepAnswered)
-			if over, ok := expiry(r.Status.Certificate); ok && over.Before(end) {
-				end = over
+			left = rest(approved.LastUpdateTime, keepAnswered)
+			if over, ok := expiry(r.Status.Certificate); ok {
+				left = min(left, over.Sub(now))
 			}
 		}
 	}
 	for _, t := range []certificatesv1.RequestConditionType{certificatesv1.CertificateDenied, certificatesv1.CertificateFailed} {
-		if c := has(r, t); c != nil && (approved == nil || c.LastUpdateTime.Add(keepAnswered).Before(end)) {
-			end = c.LastUpdateTime.Add(keepAnswered)
+		if c := has(r, t); c != nil && (approved == nil || rest(c.LastUpdateTime, keepAnswered) < left) {
+			left = rest(c.LastUpdateTime, keepAnswered)
 		}
 	}
-	return end
+	return left
 }
 
 // expiry returns when the first certificate in a PEM text expires.

@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/store"
@@ -45,12 +46,13 @@ type controller struct {
 	restore reconcile.Writer
 	events  reconcile.Recorder
 	hold    time.Duration
+	dates   wallclock.Dates
 }
 
 // New returns the controller. restore writes templates without becoming the
 // owner of their fields. A rolling update pauses for hold after its first step.
 func New(w, restore reconcile.Writer, events reconcile.Recorder, hold time.Duration) reconcile.Controller {
-	c := &controller{w, restore, events, hold}
+	c := &controller{write: w, restore: restore, events: events, hold: hold}
 	return reconcile.Controller{
 		Name: Identity.Name, Workers: workers, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{{Resource: resource}, kind.Children(sets), {Resource: "pods", Keys: ofPod}},
@@ -99,7 +101,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	if err != nil {
 		return 0, err
 	}
-	do, err := plan(state{deployment: d, sets: mine, now: time.Now(), hold: c.hold,
+	do, err := plan(state{deployment: d, sets: mine, now: time.Now(), dates: &c.dates, hold: c.hold,
 		pods: func(rs *appsv1.ReplicaSet) ([]*corev1.Pod, error) {
 			return store.Owned[*corev1.Pod](s, string(rs.UID), "pods")
 		}})

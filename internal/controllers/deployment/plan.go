@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // state is the input of a plan. It is shared and must not be modified.
@@ -19,8 +20,9 @@ type state struct {
 	// sets holds the ReplicaSets that the deployment controls.
 	sets []*appsv1.ReplicaSet
 	// pods returns the pods of a ReplicaSet. It is called only during a rollout.
-	pods func(rs *appsv1.ReplicaSet) ([]*corev1.Pod, error)
-	now  time.Time
+	pods  func(rs *appsv1.ReplicaSet) ([]*corev1.Pod, error)
+	now   time.Time
+	dates *wallclock.Dates
 	// hold is how long a rolling update pauses after its first step.
 	hold time.Duration
 }

@@ -193,7 +193,8 @@ func (p *planner) late(s *appsv1.DeploymentStatus) bool {
 
 // left returns the time until the progress deadline.
 func (p *planner) left(c *appsv1.DeploymentCondition) time.Duration {
-	return c.LastUpdateTime.Add(time.Duration(*p.d.Spec.ProgressDeadlineSeconds) * time.Second).Sub(p.now)
+	progressed := p.dates.Past(string(p.d.UID), c.LastUpdateTime.Time, p.now)
+	return progressed.Add(time.Duration(*p.d.Spec.ProgressDeadlineSeconds) * time.Second).Sub(p.now)
 }
 
 // deadline returns the time until the progress deadline must be checked; 0 means

@@ -2,12 +2,14 @@ package job
 
 import (
 	"slices"
+	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // settle moves pods whose finalizers are gone from the list of uncounted pods to the counters.
@@ -167,6 +169,9 @@ func (p *planner) record(result *batchv1.JobCondition) {
 		case is == failed:
 			uncounted.Failed = append(uncounted.Failed, pod.UID)
 		}
+	}
+	if wallclock.Ahead(p.before.last, p.now) { // the date would hide those of all later failures
+		p.before.last = time.Time{}
 	}
 	p.do.failures = p.before.after(ended)
 	if !p.indexed() {

@@ -25,6 +25,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds/batch"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/store"
@@ -50,6 +51,7 @@ type controller struct {
 	events reconcile.Recorder
 	// history maps the reconcile.Key of a running job to its past.
 	history sync.Map
+	dates   wallclock.Dates
 }
 
 // past is the in-memory failure history of a job, which is needed because failed
@@ -88,7 +90,7 @@ func managedElsewhere(j *batchv1.Job) bool {
 func (c *controller) sync(ctx context.Context, s *workload.Sync[*batchv1.Job]) (time.Duration, error) {
 	j := s.Object
 	key := reconcile.Key{Namespace: j.Namespace, Name: j.Name}
-	do := plan(state{job: j, pods: s.Pods, before: c.failures(key, s), now: time.Now()})
+	do := plan(state{job: j, pods: s.Pods, before: c.failures(key, s), now: time.Now(), dates: &c.dates})
 	err := c.change(ctx, s, do)
 	next := j.DeepCopy()
 	next.Status = do.status

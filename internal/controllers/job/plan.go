@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
@@ -24,6 +25,7 @@ type state struct {
 	// before holds the failures that earlier plans have counted.
 	before failures
 	now    time.Time
+	dates  *wallclock.Dates
 }
 
 // actions are the result of a plan, in the order in which they are executed.

@@ -281,3 +281,16 @@ func TestCompletesAfterTheClockWasSetBack(t *testing.T) {
 		t.Errorf("started at %v, completed at %v", s.StartTime, s.CompletionTime)
 	}
 }
+
+func TestBacksOffAfterTheClockWasSetBack(t *testing.T) {
+	failed := &corev1.Pod{Status: corev1.PodStatus{Phase: corev1.PodFailed}}
+	failed.UID, failed.CreationTimestamp.Time, failed.Finalizers = "a", epoch, []string{batchv1.JobTrackingFinalizer}
+	s := state{job: jobOf(t, `{}`, `{failed: 1}`), before: failures{1, epoch.AddDate(1, 0, 0)}, now: epoch}
+	if do := plan(s); len(do.create) != 1 {
+		t.Errorf("waits %v for a failure in the future", do.requeueAfter)
+	}
+	s.pods = []*corev1.Pod{failed}
+	if do := plan(s); len(do.create) != 0 || do.requeueAfter != 2*firstPause {
+		t.Errorf("after the next failure: creates %d pods, waits %v", len(do.create), do.requeueAfter)
+	}
+}

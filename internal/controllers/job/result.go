@@ -83,7 +83,8 @@ func (p *planner) expired() bool {
 	if p.spec.ActiveDeadlineSeconds == nil || p.suspended() {
 		return false
 	}
-	left := p.do.status.StartTime.Add(workload.Seconds(*p.spec.ActiveDeadlineSeconds)).Sub(p.now)
+	started := p.dates.Past(string(p.job.UID), p.do.status.StartTime.Time, p.now)
+	left := started.Add(workload.Seconds(*p.spec.ActiveDeadlineSeconds)).Sub(p.now)
 	p.look(left)
 	return left <= 0
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds/batch"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -21,6 +22,7 @@ var CleanerIdentity = reconcile.NewIdentity("ttl-after-finished").Allow("delete"
 // Cleaner returns the controller that deletes finished jobs, with their pods,
 // after ttlSecondsAfterFinished.
 func Cleaner(w reconcile.Writer) reconcile.Controller {
+	var dates wallclock.Dates
 	return reconcile.Controller{
 		Name: CleanerIdentity.Name, Inputs: []reconcile.Input{{Resource: resource}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, k reconcile.Key) (time.Duration, error) {
@@ -31,7 +33,7 @@ func Cleaner(w reconcile.Writer) reconcile.Controller {
 			} else if err != nil {
 				return 0, err
 			}
-			left, ok := life(j, time.Now())
+			left, ok := life(j, &dates, time.Now())
 			if !ok || left > 0 {
 				return left, nil
 			}
@@ -48,10 +50,11 @@ func Cleaner(w reconcile.Writer) reconcile.Controller {
 }
 
 // life returns how much longer a job is kept. ok is false if it does not expire.
-func life(j *batchv1.Job, now time.Time) (left time.Duration, ok bool) {
+func life(j *batchv1.Job, dates *wallclock.Dates, now time.Time) (left time.Duration, ok bool) {
 	end := batch.Finished(j)
 	if end == nil || j.Spec.TTLSecondsAfterFinished == nil || j.DeletionTimestamp != nil {
 		return 0, false
 	}
-	return max(0, end.LastTransitionTime.Add(time.Duration(*j.Spec.TTLSecondsAfterFinished)*time.Second).Sub(now)), true
+	ended := dates.Past(string(j.UID), end.LastTransitionTime.Time, now)
+	return max(0, ended.Add(time.Duration(*j.Spec.TTLSecondsAfterFinished)*time.Second).Sub(now)), true
 }

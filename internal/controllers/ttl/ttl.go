@@ -53,23 +53,23 @@ func expired(s *store.Snapshot, now time.Time) ([]*api.Record, error) {
 		if err != nil {
 			return nil, err
 		}
-		if now.Sub(last(e)) >= Life || wallclock.Ahead(e.CreationTimestamp.Time, now) {
+		if now.Sub(last(e, now)) >= Life || wallclock.Ahead(e.CreationTimestamp.Time, now) {
 			out = append(out, r)
 		}
 	}
 	return out, nil
 }
 
-// last returns the time of an Event's last occurrence.
-func last(e *corev1.Event) time.Time {
-	t := e.CreationTimestamp.Time
-	for _, other := range []time.Time{e.LastTimestamp.Time, e.EventTime.Time} {
-		if other.After(t) {
+// last returns the time of an Event's last occurrence. It ignores the dates of a reporter whose clock is ahead.
+func last(e *corev1.Event, now time.Time) time.Time {
+	t, reported := e.CreationTimestamp.Time, []time.Time{e.LastTimestamp.Time, e.EventTime.Time}
+	if e.Series != nil {
+		reported = append(reported, e.Series.LastObservedTime.Time)
+	}
+	for _, other := range reported {
+		if other.After(t) && !wallclock.Ahead(other, now) {
 			t = other
 		}
-	}
-	if e.Series != nil && e.Series.LastObservedTime.After(t) {
-		t = e.Series.LastObservedTime.Time
 	}
 	return t
 }

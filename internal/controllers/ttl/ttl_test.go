@@ -18,8 +18,12 @@ func TestLast(t *testing.T) {
 		func() { e.Series = &corev1.EventSeries{LastObservedTime: metav1.MicroTime(at(4))} },
 	} {
 		change()
-		if got := last(e); !got.Equal(at(i + 1).Time) {
+		if got := last(e, at(5).Time); !got.Equal(at(i + 1).Time) {
 			t.Errorf("%d: %v", i, got)
 		}
+	}
+	e.LastTimestamp = at(365 * 24 * 60)
+	if got := last(e, at(5).Time); !got.Equal(at(4).Time) {
+		t.Errorf("with a reporter whose clock is ahead: %v", got)
 	}
 }

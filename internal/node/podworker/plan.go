@@ -107,7 +107,7 @@ func deadline(pod *corev1.Pod, s *state) time.Time {
 	if pod.Spec.ActiveDeadlineSeconds == nil {
 		return time.Time{}
 	}
-	return s.startedAt.Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
+	return s.activeSince.Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
 }
 
 // live returns the next step of a pod that should run.

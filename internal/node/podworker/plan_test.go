@@ -164,10 +164,10 @@ func TestPlan(t *testing.T) {
 		}, "wait 4s"},
 		{"starts before stale files", func(_ *corev1.Pod, s *state) { s.stale = true }, "start s"},
 		{"time is not up", func(p *corev1.Pod, s *state) { allUp(s); deadline(p, 60) }, "wait 1m0s"},
-		{"time is up", func(p *corev1.Pod, s *state) { allUp(s); deadline(p, 60); s.startedAt = later(-60) }, "expire"},
+		{"time is up", func(p *corev1.Pod, s *state) { allUp(s); deadline(p, 60); s.activeSince = later(-60) }, "expire"},
 		{"time is up, but all is over", func(p *corev1.Pod, s *state) {
 			deadline(p, 60)
-			s.startedAt = later(-60)
+			s.activeSince = later(-60)
 			p.Status.Phase = corev1.PodFailed
 			s.cleaned = true
 		}, "wait"},
@@ -466,5 +466,16 @@ func TestStatusShowsWhetherThePodWasEverReady(t *testing.T) {
 	down(s.containers["a"], 1)
 	if p.Status = *status(p, s, nil, later(5)); podstate.NeverReady(p) {
 		t.Error("a pod that lost its readiness counts as never ready")
+	}
+}
+
+func TestDeadlineOfAPodOfAnEarlierNoded(t *testing.T) {
+	p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+	p.Spec.ActiveDeadlineSeconds = new(int64(60))
+	for started, want := range map[time.Time]time.Time{later(-20): later(40), now.AddDate(1, 0, 0): later(60)} {
+		s := newState(p, &corev1.PodStatus{StartTime: &metav1.Time{Time: started}}, nil, now)
+		if got := deadline(p, &s); !got.Equal(want) {
+			t.Errorf("started at %v: the deadline is %v, want %v", started, got, want)
+		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -44,6 +45,8 @@ type state struct {
 	cleaned   bool // only the directory and the logs are left
 	swept     bool // the directory and the logs are removed too
 	startedAt time.Time
+	// activeSince is startedAt on the monotonic clock. The active deadline counts from here.
+	activeSince time.Time
 	// ending is when the pod's containers were first stopped.
 	ending time.Time
 	// left is closed when the pod has left its services or that wait has timed out. It is nil until the
@@ -169,6 +172,7 @@ func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, 
 	if known.StartTime != nil {
 		s.startedAt = known.StartTime.Time
 	}
+	s.activeSince = wallclock.Past(s.startedAt, now)
 	for _, ip := range known.PodIPs {
 		if a, err := netip.ParseAddr(ip.IP); err == nil && !pod.Spec.HostNetwork {
 			s.former = append(s.former, a)

@@ -221,6 +221,25 @@ func TestCollect(t *testing.T) {
 	}
 }
 
+func TestCollectAfterTheClockWasAhead(t *testing.T) {
+	b := newBench(t)
+	b.push(t, "a:1", two())
+	img := must(b.Pull(t.Context(), b.host+"/a:1"))(t)
+	future := time.Now().AddDate(1, 0, 0)
+	b.used[img.ID] = future
+	must(0, b.change(func(map[string]*record) error { return nil }))(t)
+	b.reopen(t)
+	for _, entry := range must(filepath.Glob(b.path("*/*")))(t) {
+		must(0, os.Chtimes(entry, future, future))(t)
+	}
+	if got := must(b.Collect(t.Context(), Collection{}))(t); len(got.Images) != 1 {
+		t.Errorf("collected %+v", got)
+	}
+	if _, err := os.Stat(img.Layers[0]); err == nil {
+		t.Error("a layer is left")
+	}
+}
+
 func l3(i Image) []string { return i.Layers }
 
 // TestCollectSparesPullsUnderWay checks that garbage collection keeps the blobs and layers of an

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // Remove removes the name ref from its image, and the image with its last name. If ref is an ID, it
@@ -182,8 +183,8 @@ func (s *Store) discard(trash string, before time.Time) error {
 	)
 }
 
-// moveOthers moves the entries of dir that are older than before and not in keep to another
-// directory.
+// moveOthers moves the entries of dir that are not in keep to another directory, if they are older than before or
+// have the date of a wrong clock.
 func moveOthers(dir, to string, keep map[string]bool, before time.Time) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -193,7 +194,7 @@ func moveOthers(dir, to string, keep map[string]bool, before time.Time) error {
 		if keep[e.Name()] {
 			continue
 		}
-		if fi, err := e.Info(); err == nil && !fi.ModTime().After(before) {
+		if fi, err := e.Info(); err == nil && (!fi.ModTime().After(before) || wallclock.Ahead(fi.ModTime(), time.Now())) {
 			if err := os.Rename(filepath.Join(dir, e.Name()), filepath.Join(to, filepath.Base(dir)+"-"+e.Name())); err != nil {
 				return err
 			}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // Store contains the images of one node. Its methods are safe for concurrent use.
@@ -126,7 +127,7 @@ func (s *Store) load() error {
 			delete(x.Images, id)
 			continue
 		}
-		s.used[id] = r.Used
+		s.used[id] = wallclock.Past(r.Used, time.Now())
 	}
 	s.images = x.Images
 	return nil
