@@ -82,7 +82,7 @@ func (s *Server) insert(
 	}
 	r := s.request(u, requested, admission.Create, "", o)
 	r.Options = createOptions(o)
-	err = s.attempt(ctx, func(snap *store.Snapshot) (bool, error) {
+	err = s.attempt(ctx, k.Key(given.GetNamespace(), given.GetName()), func(snap *store.Snapshot) (bool, error) {
 		obj := given.DeepCopyObject().(api.Object)
 		r.Object, r.Snapshot = obj, snap
 		var track func(api.Object) error

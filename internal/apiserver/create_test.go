@@ -58,7 +58,7 @@ func TestCreate(t *testing.T) {
 			{name: "all namespaces", target: c.at("configmaps", "", "", ""), body: c.read("configmaps", `metadata: {name: x}`),
 				kind: apierr.ErrBadRequest, text: `an empty namespace may not be set during creation`},
 			{name: "no namespace", target: c.at("configmaps", "gone", "", ""), body: c.read("configmaps", `metadata: {name: x}`),
-				kind: apierr.ErrNotFound, text: `namespaces "gone" not found`},
+				kind: apierr.Foreign(apierr.ErrNotFound), text: `namespaces "gone" not found`},
 			{name: "revision", target: c.at("configmaps", "demo", "", ""),
 				body: c.read("configmaps", `metadata: {name: x, resourceVersion: "1"}`), kind: apierr.ErrBadRequest,
 				text: `resourceVersion should not be set on objects to be created`},

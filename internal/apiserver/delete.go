@@ -54,8 +54,9 @@ func (s *Server) delete(
 	asked := s.request(u, requested, admission.Delete, "", w)
 	o.TypeMeta = optionsType("DeleteOptions")
 	asked.Options = &o
-	err = s.attempt(ctx, func(snap *store.Snapshot) (bool, error) {
-		r, ok := snap.Get(k.Key(t.Namespace, t.Name))
+	key := k.Key(t.Namespace, t.Name)
+	err = s.attempt(ctx, key, func(snap *store.Snapshot) (bool, error) {
+		r, ok := snap.Get(key)
 		if !ok {
 			return false, apierr.NotFound(k.KeyResource(), t.Name)
 		}

@@ -393,7 +393,7 @@ func TestNamespaceLife(t *testing.T) {
 		_, err = c.get("namespaces", "", "demo")
 		wants(t, err, apierr.ErrNotFound, `namespaces "demo" not found`)
 		_, err = c.create("configmaps", "demo", `metadata: {name: b}`)
-		wants(t, err, apierr.ErrNotFound, `namespaces "demo" not found`)
+		wants(t, err, apierr.Foreign(apierr.ErrNotFound), `namespaces "demo" not found`)
 	})
 }
 

@@ -2,7 +2,6 @@ package apiserver
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -53,11 +52,7 @@ func (d *Direct) Create(ctx context.Context, obj api.Object) (api.Object, error)
 	if err != nil {
 		return nil, err
 	}
-	obj, err = d.object(d.s.Create(ctx, d.user, t, obj, api.WriteOptions{}))
-	if errors.Is(err, apierr.ErrNotFound) { // about the namespace, for example, and never about the new object
-		err = apierr.Foreign(err)
-	}
-	return obj, err
+	return d.object(d.s.Create(ctx, d.user, t, obj, api.WriteOptions{}))
 }
 
 // Update implements reconcile.Writer.

@@ -106,7 +106,7 @@ func (s *Server) putEvents(ctx context.Context, node string, batch []*api.Record
 		return nil, nil
 	}
 	tries := 0
-	err = s.attempt(ctx, func(snap *store.Snapshot) (bool, error) {
+	err = s.attempt(ctx, api.Key{}, func(snap *store.Snapshot) (bool, error) {
 		var c store.Command
 		refused = nil
 		tries++

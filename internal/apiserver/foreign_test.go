@@ -9,6 +9,7 @@ import (
 	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
@@ -75,6 +76,37 @@ func TestWebhookDenialIsNoFactAboutTheObject(t *testing.T) {
 }
 
 func TestMissingNamespaceIsNoMissingObject(t *testing.T) {
-	_, err := local(t).api.As(admin).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "gone", Name: "a"}})
+	c := local(t)
+	_, err := c.api.As(admin).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "gone", Name: "a"}})
 	wantNoFact(t, err, 404)
+	_, err = c.api.Patch(t.Context(), admin, c.at("configmaps", "gone", "a", ""), types.ApplyPatchType,
+		[]byte(`{apiVersion: v1, kind: ConfigMap}`), api.WriteOptions{FieldManager: "me"})
+	wantNoFact(t, err, 404)
+}
+
+// failing is a store whose commits fail with err, if it is set.
+type failing struct {
+	store.Store
+	err error
+}
+
+func (f *failing) Commit(ctx context.Context, c store.Command) (uint64, error) {
+	if f.err != nil {
+		return 0, f.err
+	}
+	return f.Store.Commit(ctx, c)
+}
+
+// TestErrorsAboutOtherObjects fails the last step of a write, which stands for every step that may consult another object.
+func TestErrorsAboutOtherObjects(t *testing.T) {
+	codec := api.NewCodec(kinds.Table(), 16<<20)
+	st := &failing{Store: store.NewLocal(codec)}
+	c := open(t, codec, st, apiserver.Config{})
+	c.must(c.create("configmaps", "demo", `{metadata: {name: a}}`))
+	for _, st.err = range []error{
+		apierr.NotFound("serviceaccounts", "a"), apierr.NotFound("configmaps", "other"), apiserver.NoResource(),
+		apierr.AlreadyExists("secrets", "b"), apierr.Conflict("configmaps.example.com", "a", nil),
+	} {
+		wantRefusals(t, c, apierr.KindOf(st.err).HTTP())
+	}
 }

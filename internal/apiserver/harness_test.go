@@ -222,13 +222,14 @@ func (c *cluster) snapshot() *store.Snapshot {
 }
 
 // wants checks an error's kind and the beginning of its text. A nil kind means
-// that no error is expected.
+// that no error is expected. A foreign kind means that the error is foreign too.
 func wants(t testing.TB, err error, kind error, text string) {
 	t.Helper()
+	is := errors.Is(err, kind) || apierr.IsForeign(kind) && apierr.IsForeign(err) && apierr.KindOf(err) == apierr.KindOf(kind)
 	switch {
 	case kind == nil && err != nil:
 		t.Errorf("refused: %v", err)
-	case kind != nil && (!errors.Is(err, kind) || !strings.HasPrefix(err.Error(), text)):
+	case kind != nil && (!is || !strings.HasPrefix(err.Error(), text)):
 		t.Errorf("answered %q (%v), want %v, %q", fmt.Sprint(err), apierr.KindOf(err), kind, text)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -42,7 +43,7 @@ func (s *Server) withHeartbeat(r *api.Record) *api.Record {
 	case *corev1.Node:
 		setHeartbeatTimes(&o.Status, metav1.Time{Time: at.Truncate(time.Second)})
 	case *coordinationv1.Lease:
-		if o.Spec.RenewTime == nil || o.Spec.RenewTime.Time.Before(at) {
+		if o.Spec.RenewTime == nil || outdated(o.Spec.RenewTime.Time, at) {
 			o.Spec.RenewTime = &metav1.MicroTime{Time: at.Truncate(time.Microsecond)}
 		}
 	}
@@ -55,12 +56,17 @@ func (s *Server) withHeartbeat(r *api.Record) *api.Record {
 	return next
 }
 
+// outdated reports whether a heartbeat replaces a stored time, which is older or comes from a wrong clock.
+func outdated(stored, heartbeat time.Time) bool {
+	return stored.Before(heartbeat) || wallclock.Ahead(stored, heartbeat)
+}
+
 // setHeartbeatTimes updates the heartbeat times of a node's conditions. It skips conditions
 // that are Unknown: the control plane set them when the heartbeats stopped.
 func setHeartbeatTimes(st *corev1.NodeStatus, at metav1.Time) {
 	for i := range st.Conditions {
 		c := &st.Conditions[i]
-		if c.Status != corev1.ConditionUnknown && c.LastHeartbeatTime.Before(&at) {
+		if c.Status != corev1.ConditionUnknown && outdated(c.LastHeartbeatTime.Time, at.Time) {
 			c.LastHeartbeatTime = at
 		}
 	}
@@ -95,7 +101,7 @@ func (d *Direct) keepLease(ctx context.Context, node *corev1.Node) error {
 			return lease, nil, nil
 		}})
 	}
-	if errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrForbidden) {
+	if apierr.KindOf(err) == apierr.ErrNotFound || errors.Is(err, apierr.ErrForbidden) {
 		return nil // the namespace is deleted or terminating
 	}
 	return err

@@ -251,7 +251,7 @@ func TestNamesRunOut(t *testing.T) {
 	full := &full{Store: s}
 	c.api = apiserver.New(apiserver.Config{Store: full, Codec: codec, Alloc: testcluster.Alloc()})
 	_, err := c.create("configmaps", "demo", `metadata: {generateName: g-}`)
-	wants(t, err, apierr.ErrAlreadyExists, `configmaps "g-`)
+	wants(t, err, apierr.Foreign(apierr.ErrAlreadyExists), `configmaps "g-`)
 	if st := apierr.StatusOf(err); st.Details.RetryAfterSeconds != 1 {
 		t.Errorf("status %+v", st)
 	}

@@ -161,8 +161,8 @@ func TestHeartbeatsCostNothing(t *testing.T) {
 	if got, want := show(), fmt.Sprintf("%d 1000 renewed, 1000 1000", later.Unix()+4); got != want {
 		t.Errorf("and again: %s, want %s", got, want)
 	}
-	heard["n2"] = time.Unix(500, 0) // older than what is stored
-	if got, want := show(), fmt.Sprintf("%d 1000 renewed, 1000 1000", later.Unix()+4); got != want {
+	heard["n2"] = time.Unix(500, 0) // a little before the conditions, and so long before the Lease that a wrong clock must have dated it
+	if got, want := show(), fmt.Sprintf("%d 1000 renewed, 1000 1000 renewed", later.Unix()+4); got != want {
 		t.Errorf("after an old heartbeat of n2: %s, want %s", got, want)
 	}
 	p, err := c.api.List(ctx, admin, c.at(leases, "", "", ""), api.ListOptions{})

@@ -195,7 +195,7 @@ func (s *Server) modify(ctx context.Context, u api.User, requested *api.Kind, w 
 	key := k.Key(w.target.Namespace, w.target.Name)
 	asked := s.request(u, requested, admission.Update, w.target.Subresource, w.options)
 	asked.Options, asked.Scale = updateOptions(w.options), w.scale
-	err = s.attempt(ctx, func(snap *store.Snapshot) (bool, error) {
+	err = s.attempt(ctx, key, func(snap *store.Snapshot) (bool, error) {
 		r, ok := snap.Get(key)
 		if !ok && w.absent == nil {
 			return false, apierr.NotFound(k.KeyResource(), key.Name)

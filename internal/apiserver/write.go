@@ -31,7 +31,8 @@ const maxTries = 300
 // do returns settled if it has committed: the store compared revisions, so the
 // result is final. Any other result (an error, or nothing to write) may be due to
 // stale state, so attempt repeats do on a linearizable snapshot.
-func (s *Server) attempt(ctx context.Context, do func(snap *store.Snapshot) (settled bool, err error)) error {
+// key is the object of the write: errors about other objects are marked as foreign.
+func (s *Server) attempt(ctx context.Context, key api.Key, do func(snap *store.Snapshot) (settled bool, err error)) error {
 	at := store.At{Level: store.Any}
 	for try := range maxTries {
 		if err := pause(ctx, try); err != nil {
@@ -52,12 +53,27 @@ func (s *Server) attempt(ctx context.Context, do func(snap *store.Snapshot) (set
 		case errors.As(err, &lost):
 			at = store.At{Level: store.Linearizable}
 		case settled || at.Level == store.Linearizable || unanswered(err):
-			return err
+			return about(key, err)
 		default:
 			at = store.At{Level: store.Linearizable}
 		}
 	}
 	return apierr.ServerTimeout("objects", "update", time.Second)
+}
+
+// about marks err as foreign if it is "not found", "already exists" or "conflict", and does not name the object with the key.
+// A conflict of field managers names only fields, which are those of the object.
+func about(key api.Key, err error) error {
+	if !errors.Is(err, apierr.ErrNotFound) && !errors.Is(err, apierr.ErrAlreadyExists) && !errors.Is(err, apierr.ErrConflict) {
+		return err
+	}
+	if d := apierr.StatusOf(err).Details; d != nil {
+		resource, _, _ := strings.Cut(schema.GroupResource{Group: d.Group, Resource: d.Kind}.String(), "/") // as in pods/binding
+		if resource == key.Resource && d.Name == key.Name || d.Name == "" && len(d.Causes) > 0 {
+			return err
+		}
+	}
+	return apierr.Foreign(err)
 }
 
 // pause waits between retries for a random time that grows with each try, so
