@@ -246,12 +246,15 @@ func (l *lab) places() []place {
 }
 
 // ask returns the name of the server at an address. Like TCP, it repeats a datagram that gets no answer.
-func (p place) ask(proto string, to netip.AddrPort, limit time.Duration) (string, error) {
+func (p place) ask(proto string, fromPort int, to netip.AddrPort, limit time.Duration) (string, error) {
 	d := &net.Dialer{}
 	if p.daemon {
 		d = outbound.Dialer()
 	}
-	d.Deadline = time.Now().Add(limit)
+	d.Deadline, d.LocalAddr = time.Now().Add(limit), &net.TCPAddr{Port: fromPort}
+	if proto == "udp" {
+		d.LocalAddr = &net.UDPAddr{Port: fromPort}
+	}
 	var c net.Conn
 	if err := netns.Do(p.ns, func() (err error) { c, err = d.Dial(proto, to.String()); return err }); err != nil {
 		return "", err

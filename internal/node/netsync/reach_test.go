@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,7 +20,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network"
-	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -80,8 +80,13 @@ const programPort, hostPort = 81, 82
 type probes struct {
 	t     *testing.T
 	slots chan struct{}
+	made  atomic.Int32
 	sync.WaitGroup
 }
+
+// sourcePort returns a port that no probe has used. With a port that the kernel picks, a probe could by chance continue the
+// tracked flow of an earlier probe, and get an answer that the rules forbid.
+func (ps *probes) sourcePort() int { return 10000 + int(ps.made.Add(1)) }
 
 // expect checks, with TCP and UDP, that one of the servers answers at each address. Without servers, nothing may answer.
 func (ps *probes) expect(from place, addresses []netip.Addr, port int, servers ...string) {
@@ -94,9 +99,9 @@ func (ps *probes) expect(from place, addresses []netip.Addr, port int, servers .
 				if len(servers) > 0 && !ps.t.Failed() {
 					limit = labPatience / 2
 				}
-				got, err := from.ask(proto, to, limit)
+				got, err := from.ask(proto, ps.sourcePort(), to, limit)
 				if err != nil && len(servers) > 0 { // on a busy machine, a pool address may have moved
-					got, err = from.ask(proto, to, limit)
+					got, err = from.ask(proto, ps.sourcePort(), to, limit)
 				}
 				if len(servers) == 0 && got != "" || len(servers) > 0 && !slices.Contains(servers, got) {
 					ps.t.Errorf("from %s to %v/%s: %q, %v; want %q", from.name, to, proto, got, err, servers)
@@ -248,9 +253,6 @@ func (l *lab) sourceRanges(ps *probes, s labService) {
 		service := s.objects(l.t, 1)[0]
 		service.SetAnnotations(map[string]string{corev1.AnnotationLoadBalancerSourceRangesKey: ranges})
 		l.put(service)
-		for _, n := range l.nodes { // a probe may by chance reuse the port of an earlier probe, whose connection continues
-			l.check(l.links(n.ns).ForgetConnections(func(link.Connection) bool { return true }))
-		}
 		ps.expect(l.places()[0], bothFamilies("10.0.0.101"), 1001, onlyIf(open, s.servers()...)...)
 		ps.Wait()
 	}
