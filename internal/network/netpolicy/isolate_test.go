@@ -89,6 +89,8 @@ func TestPolicyIsIsolated(t *testing.T) {
 	a, b, c := n.pods[0].Addresses[0], n.pods[1].Addresses[0], n.pods[2].Addresses[0]
 	rules, atB, atC := n.rules(), n.listen(1, 7000), n.listen(2, 7000)
 	rules.kernel = refusing{rules.kernel}
+	ctx, cancel := context.WithTimeout(t.Context(), 10*patience) // the largest table takes seconds of CPU time
+	defer cancel()
 	all := []Rule{{AnyPeer: true, AnyPort: true}}
 	for _, tt := range []struct {
 		policy Policy
@@ -97,7 +99,7 @@ func TestPolicyIsIsolated(t *testing.T) {
 		{Policy{Name: "x/bad", To: all}, true}, {Policy{Name: "x/large", To: slices.Repeat(all, 40_000)}, true},
 		{Policy{Name: "x/large", To: slices.Repeat(all, maxSize/size(all)-100)}, false},
 	} {
-		n.must(rules.Apply(t.Context(), Config{
+		n.must(rules.Apply(ctx, Config{
 			Pods:     []Pod{{Address: b, To: []string{tt.policy.Name}}, {Address: c, To: []string{"y/good"}}},
 			Policies: []Policy{tt.policy, {Name: "y/good", To: []Rule{{Peers: []netip.Addr{a}, AnyPort: true}}}},
 		}))

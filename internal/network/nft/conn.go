@@ -180,9 +180,9 @@ func (c *Conn) deadline(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	d := time.Now().Add(maxWait)
-	if t, ok := ctx.Deadline(); ok && t.Before(d) {
-		d = t
+	d, ok := ctx.Deadline()
+	if !ok {
+		d = time.Now().Add(maxWait)
 	}
 	return c.sock.SetDeadline(d)
 }
