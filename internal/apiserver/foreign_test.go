@@ -63,7 +63,7 @@ func TestWebhookDenialIsNoFactAboutTheObject(t *testing.T) {
 	for _, config := range []string{mutating, validating} {
 		h := withHooks(t)
 		h.must(h.create("configmaps", "demo", `{metadata: {name: a}}`))
-		h.install(config, "deny", configMaps, "")
+		h.install(config, "deny", configMaps, "timeoutSeconds: 30")
 		for _, kind := range apierr.Kinds() {
 			h.mu.Lock()
 			h.answers["deny"] = func(*admissionv1.AdmissionRequest) *admissionv1.AdmissionResponse {
