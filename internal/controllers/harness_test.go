@@ -259,7 +259,7 @@ func (c *cluster) work(ctx context.Context, as *apiserver.Direct, p *corev1.Pod)
 	c.mu.Lock()
 	stuck, sick := c.stuck[p.Spec.NodeName], c.sick[p.Spec.Containers[0].Image]
 	code, ends := c.codes[p.Spec.Containers[0].Image]
-	rejects := c.rejects && p.Status.Phase == corev1.PodPending
+	rejects := c.rejects && p.Status.Phase == corev1.PodPending && c.rejected < 100 // an endless loop would stop the fake clock
 	if rejects {
 		c.rejected++
 	}

@@ -24,6 +24,7 @@ func TestRefusedGrowthTakesNoSpace(t *testing.T) {
 		name := "pvc-" + string(c.claim("typo", "").UID)
 		c.user("typo", "typo")
 		c.phase("pods", "typo", "Running")
+		c.phase(pvcs, "typo", "Bound") // only then can the claim grow
 		for _, step := range []struct{ request, want string }{{"900Ti", "1Gi"}, {"1e30", "1Gi"}, {"2Gi", "2Gi"}, {"11Gi", "2Gi"}} {
 			change(c, pvcs, "default", "typo", func(claim *corev1.PersistentVolumeClaim) {
 				claim.Spec.Resources.Requests[corev1.ResourceStorage] = qty(step.request)
@@ -48,12 +49,13 @@ func TestRefusedGrowthTakesNoSpace(t *testing.T) {
 func TestHandWrittenSelectedNodeTakesNoSpace(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, c *cluster) {
 		c.withRoom()
+		// The pods come first: a claim without a pod loses the annotation at once, whatever its size.
+		c.user("used", "used")
+		c.user("overflow", "overflow")
 		for name, size := range map[string]string{"huge": "1Pi", "all": "10Gi", "used": "1Pi", "overflow": "1e30"} {
 			c.make(&corev1.PersistentVolumeClaim{}, fmt.Sprintf(`{metadata: {name: %s, namespace: default, annotations: {%s: n1}},
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: %q}}}}`, name, claims.SelectedNode, size))
 		}
-		c.user("used", "used")
-		c.user("overflow", "overflow")
 		pass(time.Second)
 		if all := list[*corev1.PersistentVolume](c, pvs, ""); len(all) > 0 {
 			t.Fatalf("%d volumes were created", len(all))
