@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -11,15 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
-	"github.com/wherry-project/wherry/internal/base/configfile"
-	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog/diskfault"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -93,34 +89,9 @@ func TestDiskFull(t *testing.T) {
 // and the delay, and further Events must follow as the delay grows.
 func TestDiskSlow(t *testing.T) {
 	h := newHost(t, "c1")
-	if out, err := h.do("init", "--admin-kubeconfig", h.kubeconfig()); err != nil {
-		t.Fatalf("init: %v\n%s", err, out)
-	}
-	cfg := defaults()
-	cfg.AdminKubeconfig = h.kubeconfig()
-	if err := configfile.Load(filepath.Join(h.dir, "controld.yaml"), true, &cfg, new(pflag.FlagSet)); err != nil {
-		t.Fatal(err)
-	}
 	disk := diskfault.NewFaulty(raftlog.Disk{})
-	cfg.fs = disk
-	h.log = &logBuffer{}
-	d, err := open(t.Context(), cfg, slog.New(slog.NewTextHandler(h.log, nil)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	run, stop := context.WithCancel(context.WithoutCancel(t.Context()))
-	ended := make(chan error, 1)
-	go func() { ended <- daemon.Run(run, d.log, func() {}, d.parts()...) }()
-	t.Cleanup(func() {
-		disk.SetDelay(0)
-		stop()
-		if err := <-ended; err != nil {
-			t.Errorf("controld: %v", err)
-		}
-		if t.Failed() {
-			t.Logf("log:\n%s", h.log)
-		}
-	})
+	d := h.runInProcess(func(cfg *config) { cfg.fs = disk })
+	defer disk.SetDelay(0)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*patience)
 	defer cancel()
 	_, core := admin(t, h, h)
@@ -155,7 +126,7 @@ func TestDiskSlow(t *testing.T) {
 		var longest time.Duration
 		for _, e := range list.Items {
 			m := said.FindStringSubmatch(e.Message)
-			if m == nil || !strings.HasPrefix(m[1], cfg.DataDir) {
+			if m == nil || !strings.HasPrefix(m[1], d.cfg.DataDir) {
 				t.Fatalf("an Event says %q", e.Message)
 			}
 			d, err := time.ParseDuration(m[2])

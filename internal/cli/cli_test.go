@@ -42,6 +42,7 @@ type server struct {
 	wherryv1.UnimplementedImagesServer
 	imported []byte
 	nodes    []string
+	suffix   string // of the tag of an imported image
 }
 
 func (s *server) CreateToken(_ context.Context, r *wherryv1.CreateTokenRequest) (*wherryv1.CreateTokenResponse, error) {
@@ -131,7 +132,7 @@ func (s *server) ImportImages(in grpc.ClientStreamingServer[wherryv1.ImportImage
 			return apierr.New(apierr.ErrBadRequest, "not an image archive")
 		}
 	}
-	return in.SendAndClose(&wherryv1.ImportImagesResponse{Images: []*wherryv1.NodeImage{{Node: "n1", Tags: []string{"web:1"}}}})
+	return in.SendAndClose(&wherryv1.ImportImagesResponse{Images: []*wherryv1.NodeImage{{Node: "n1", Tags: []string{"web:1" + s.suffix}}}})
 }
 
 func (s *server) ExportImage(r *wherryv1.ExportImageRequest, out grpc.ServerStreamingServer[wherryv1.ExportImageResponse]) error {

@@ -18,3 +18,14 @@ func TestNodesCannotControlTerminal(t *testing.T) {
 		t.Errorf("%q, %v", got, err)
 	}
 }
+
+// TestCommandsPrintNoControlCharacters checks that the output of a command passes through printableWriter.
+func TestCommandsPrintNoControlCharacters(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	s, address, kubeconfig := serve(t)
+	s.suffix = "\x1b[2J"
+	out, _, err := execute("archive", "image", "import", "-", "--kubeconfig", kubeconfig, "--grpc-address", address)
+	if err != nil || out != "imported web:1\ufffd[2J on n1\n" {
+		t.Errorf("%q, %v", out, err)
+	}
+}
