@@ -26,6 +26,7 @@ type Network struct {
 	opts  Options
 	links *link.Handle
 	rules ruleset
+	scans scans
 
 	mu    sync.Mutex // guards the fields below; not held during netlink calls
 	now   settings   // the settings for new pods

@@ -59,10 +59,7 @@ func (n *Network) Attach(ctx context.Context, cfg PodConfig) (Pod, error) {
 		}
 	}
 	if !there {
-		// The previous pod's connections would reach this pod, and network policies accept tracked connections.
-		err = n.links.ForgetConnections(func(c link.Connection) bool {
-			return slices.Contains(p.Addresses, c.Source.Addr()) || slices.Contains(p.Addresses, c.Server.Addr())
-		})
+		err = n.clean(p, set.ranges)
 	}
 	if err == nil {
 		err = n.build(ctx, p, set)

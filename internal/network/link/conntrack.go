@@ -1,10 +1,11 @@
 package link
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -12,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Connection is a tracked connection with its original and its translated destination.
+// Connection is a tracked connection with its original and its translated destination. The ports are 0 if the protocol has none.
 type Connection struct {
 	Protocol    uint8
 	Source      netip.AddrPort
@@ -24,89 +25,85 @@ type Connection struct {
 // ForgetConnections deletes the connections for which drop returns true. It calls drop for
 // every tracked connection, possibly more than once.
 func (h *Handle) ForgetConnections(drop func(Connection) bool) error {
-	var replies []netlink.IPTuple
-	others := map[netlink.InetFamily]bool{} // the families in which connections of other protocols are to be deleted
-	if err := h.deleteConnections(netlink.FAMILY_ALL, func(f *netlink.ConntrackFlow) bool {
-		if !drop(connection(f)) {
-			return false
-		}
-		if hasPorts(f) {
-			replies = append(replies, f.Reverse)
-		} else {
-			others[netlink.InetFamily(f.FamilyType)] = true
-		}
-		// The library would delete a match by client and original destination, which may identify a new
-		// connection by then, if the client has reused its port.
-		return false
-	}); err != nil {
-		return fmt.Errorf("list connections: %w", err)
-	}
-	for family := range others {
-		if err := h.deleteConnections(family, func(f *netlink.ConntrackFlow) bool {
-			return !hasPorts(f) && drop(connection(f))
-		}); err != nil {
-			return fmt.Errorf("forget connections: %w", err)
-		}
-	}
-	if len(replies) == 0 {
-		return nil
-	}
 	socket, err := nl.GetNetlinkSocketAt(netns.NsHandle(h.ns.Fd()), netns.None(), unix.NETLINK_NETFILTER)
 	if err != nil {
 		return fmt.Errorf("open netlink: %w", err)
 	}
 	defer socket.Close()
-	for _, reply := range replies {
-		if err := forget(socket, reply); err != nil && !errors.Is(err, unix.ENOENT) {
-			return fmt.Errorf("forget the connection from %v:%d to %v:%d: %w", reply.DstIP, reply.DstPort, reply.SrcIP, reply.SrcPort, err)
+	sockets := map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: socket}}
+	request := func(operation, flags int, family uint8) *nl.NetlinkRequest {
+		r := nl.NewNetlinkRequest(int(netlink.ConntrackTable)<<8|operation, flags)
+		r.Sockets = sockets
+		r.AddData(&nl.Nfgenmsg{NfgenFamily: family, Version: nl.NFNETLINK_V0})
+		return r
+	}
+	// The library's own listing holds the whole table in memory, and takes several times as long.
+	dropped, err := complete(func() (list [][]byte, err error) {
+		err = request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_UNSPEC).ExecuteIter(unix.NETLINK_NETFILTER, 0, func(m []byte) bool {
+			if len(m) > nl.SizeofNfgenmsg && drop(connection(m[nl.SizeofNfgenmsg:])) {
+				list = append(list, slices.Clone(m))
+			}
+			return true
+		})
+		return list, err
+	})
+	if err != nil {
+		return fmt.Errorf("list connections: %w", err)
+	}
+	for _, m := range dropped {
+		// The addresses of the answers identify the connection. The client and the original destination may identify a
+		// new connection by now, if the client has reused its port.
+		r, attributes := request(nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, m[0]), m[nl.SizeofNfgenmsg:]
+		r.AddData(nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_REPLY, attribute(attributes, nl.CTA_TUPLE_REPLY)))
+		if zone := attribute(attributes, nl.CTA_ZONE); zone != nil {
+			r.AddData(nl.NewRtAttr(nl.CTA_ZONE, zone))
+		}
+		if _, err := r.Execute(unix.NETLINK_NETFILTER, 0); err != nil && !errors.Is(err, unix.ENOENT) {
+			c := connection(attributes)
+			return fmt.Errorf("forget the connection from %v to %v: %w", c.Source, c.Server, err)
 		}
 	}
 	return nil
 }
 
-// hasPorts reports whether the library has read a connection's ports. It does not read SCTP's ports or ICMP's identifiers.
-func hasPorts(f *netlink.ConntrackFlow) bool {
-	return f.Forward.Protocol == unix.IPPROTO_TCP || f.Forward.Protocol == unix.IPPROTO_UDP
+// connection parses the attributes of a conntrack entry.
+func connection(attributes []byte) (c Connection) {
+	c.Protocol, c.Source, c.Destination = tuple(attribute(attributes, nl.CTA_TUPLE_ORIG))
+	_, c.Server, _ = tuple(attribute(attributes, nl.CTA_TUPLE_REPLY))
+	return c
 }
 
-func (h *Handle) deleteConnections(family netlink.InetFamily, match flowFilter) error {
-	_, err := complete(func() (uint, error) { return h.nl.ConntrackDeleteFilters(netlink.ConntrackTable, family, match) })
-	return err
-}
-
-type flowFilter func(*netlink.ConntrackFlow) bool
-
-// MatchConntrackFlow implements netlink.CustomConntrackFilter.
-func (f flowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool { return f(flow) }
-
-// forget deletes the connection whose answers have these addresses and ports.
-func forget(socket *nl.NetlinkSocket, reply netlink.IPTuple) error {
-	request := nl.NewNetlinkRequest(int(netlink.ConntrackTable)<<8|nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK)
-	request.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: socket}}
-	request.AddData(&nl.Nfgenmsg{NfgenFamily: uint8(familyOf(addrOf(reply.SrcIP))), Version: nl.NFNETLINK_V0})
-	tuple := nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_REPLY, nil)
-	addresses := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_IP, nil)
-	source, destination := nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST
-	if addrOf(reply.SrcIP).Is6() {
-		source, destination = nl.CTA_IP_V6_SRC, nl.CTA_IP_V6_DST
+// tuple parses one direction of a connection.
+func tuple(attributes []byte) (protocol uint8, source, destination netip.AddrPort) {
+	addresses, ports := attribute(attributes, nl.CTA_TUPLE_IP), attribute(attributes, nl.CTA_TUPLE_PROTO)
+	end := func(four, six, port uint16) netip.AddrPort {
+		a, ok := netip.AddrFromSlice(attribute(addresses, four))
+		if !ok {
+			a, _ = netip.AddrFromSlice(attribute(addresses, six)) // an invalid address matches nothing
+		}
+		if number := attribute(ports, port); len(number) == 2 {
+			return netip.AddrPortFrom(a, binary.BigEndian.Uint16(number))
+		}
+		return netip.AddrPortFrom(a, 0)
 	}
-	addresses.AddRtAttr(source, ipOf(addrOf(reply.SrcIP)))
-	addresses.AddRtAttr(destination, ipOf(addrOf(reply.DstIP)))
-	ports := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_PROTO, nil)
-	ports.AddRtAttr(nl.CTA_PROTO_NUM, []byte{reply.Protocol})
-	ports.AddRtAttr(nl.CTA_PROTO_SRC_PORT, nl.BEUint16Attr(reply.SrcPort))
-	ports.AddRtAttr(nl.CTA_PROTO_DST_PORT, nl.BEUint16Attr(reply.DstPort))
-	request.AddData(tuple)
-	_, err := request.Execute(unix.NETLINK_NETFILTER, 0)
-	return err
+	if number := attribute(ports, nl.CTA_PROTO_NUM); len(number) == 1 {
+		protocol = number[0]
+	}
+	return protocol, end(nl.CTA_IP_V4_SRC, nl.CTA_IP_V6_SRC, nl.CTA_PROTO_SRC_PORT),
+		end(nl.CTA_IP_V4_DST, nl.CTA_IP_V6_DST, nl.CTA_PROTO_DST_PORT)
 }
 
-func connection(flow *netlink.ConntrackFlow) Connection {
-	at := func(ip net.IP, port uint16) netip.AddrPort { return netip.AddrPortFrom(addrOf(ip), port) }
-	return Connection{
-		Protocol:    flow.Forward.Protocol,
-		Source:      at(flow.Forward.SrcIP, flow.Forward.SrcPort),
-		Destination: at(flow.Forward.DstIP, flow.Forward.DstPort),
-		Server:      at(flow.Reverse.SrcIP, flow.Reverse.SrcPort),
+// attribute returns the value of a netlink attribute in a list, or nil.
+func attribute(list []byte, kind uint16) []byte {
+	for len(list) >= unix.SizeofNlAttr {
+		size := int(binary.NativeEndian.Uint16(list))
+		if size < unix.SizeofNlAttr || size > len(list) {
+			break
+		}
+		if binary.NativeEndian.Uint16(list[2:])&nl.NLA_TYPE_MASK == kind {
+			return list[unix.SizeofNlAttr:size]
+		}
+		list = list[min((size+unix.NLA_ALIGNTO-1)&^(unix.NLA_ALIGNTO-1), len(list)):]
 	}
+	return nil
 }

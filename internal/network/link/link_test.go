@@ -13,7 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-func open(t *testing.T) *Handle {
+func open(t testing.TB) *Handle {
 	t.Helper()
 	ns := testkit.ScratchNetNS(t)
 	h, err := Open(ns.Path)
@@ -24,7 +24,7 @@ func open(t *testing.T) *Handle {
 	return h
 }
 
-func ok(t *testing.T, errs ...error) {
+func ok(t testing.TB, errs ...error) {
 	t.Helper()
 	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)
