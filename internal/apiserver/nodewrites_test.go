@@ -217,6 +217,45 @@ resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
 	}
 }
 
+// TestNodeCannotTakeABalancersAddress reports addresses that are in the status of Services, by the API and by the session.
+func TestNodeCannotTakeABalancersAddress(t *testing.T) {
+	c, ctx := local(t), t.Context()
+	status := func(u api.User, resource, namespace, name, format, ip string) error {
+		_, err := c.api.Patch(ctx, u, c.at(resource, namespace, name, "status"), types.MergePatchType,
+			fmt.Appendf(nil, `{"status": `+format+`}`, ip), api.WriteOptions{})
+		return err
+	}
+	const reported = `{"addresses": [{"type": "InternalIP", "address": %q}]}`
+	for _, name := range []string{"n1", "n2"} {
+		_, err := c.api.As(node(name)).RegisterNode(ctx, wanted(name, nil))
+		wants(t, err, nil, "")
+	}
+	wants(t, status(node("n2"), "nodes", "", "n2", reported, "192.0.2.2"), nil, "")
+	c.must(c.create("configmaps", "kube-system", `{metadata: {name: wherry}, data: {load-balancer-addresses: 192.0.2.240/30}}`))
+	const class = "loadBalancerClass: a.io/b"
+	for i, s := range [][2]string{{"192.0.2.241", ""}, {"192.0.2.3", ""}, {"192.0.2.9", class}, {"192.0.2.2", class}} {
+		c.must(c.create("services", "demo",
+			fmt.Sprintf(`{metadata: {name: s%d}, spec: {type: LoadBalancer, ports: [{port: 80}], %s}}`, i, s[1])))
+		wants(t, status(admin, "services", "demo", fmt.Sprint("s", i), `{"loadBalancer": {"ingress": [{"ip": %q}]}}`, s[0]), nil, "")
+	}
+	for _, tt := range []struct{ what, ip, owner string }{
+		{"an assigned address of the pool", "192.0.2.241", "demo/s0"},
+		{"the same in another notation", "::ffff:192.0.2.241", "demo/s0"},
+		{"an address of another load balancer", "192.0.2.9", "demo/s2"},
+		{"a free address of the pool", "192.0.2.242", ""},
+		{"an address that a node has given up", "192.0.2.3", ""},
+		{"the address of another node", "192.0.2.2", ""},
+	} {
+		report := wanted("n1", nil)
+		report.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: tt.ip}}
+		for _, err := range []error{status(node("n1"), "nodes", "", "n1", reported, tt.ip), c.api.As(node("n1")).ReportNode(ctx, report)} {
+			if (err == nil) != (tt.owner == "") || err != nil && !strings.Contains(err.Error(), tt.owner) {
+				t.Errorf("%s: %v, want the owner %q", tt.what, err, tt.owner)
+			}
+		}
+	}
+}
+
 // TestMetricsHaveNoAPIService checks that the name is free for the chart of metrics-server.
 func TestMetricsHaveNoAPIService(t *testing.T) {
 	c := local(t)

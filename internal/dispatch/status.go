@@ -3,6 +3,7 @@ package dispatch
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -46,7 +47,12 @@ type reports struct {
 	events  []*corev1.Event // pending
 	dropped int
 	writing map[string]bool // whether node and events have a writer
+
+	refused time.Time // of the last Event about a refused status; only storeNode uses it
 }
+
+// remindEvery is how often the Event about a refused status is repeated. Events expire after an hour.
+const remindEvery = 30 * time.Minute
 
 // maxEvents bounds the Events of a node that wait to be stored.
 const maxEvents = 1000
@@ -112,12 +118,29 @@ func (r *reports) storeNode(ctx context.Context) (more bool) {
 		return false
 	}
 	r.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	one, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	if err := r.se.writer.ReportNode(ctx, report); err != nil {
+	err := r.se.writer.ReportNode(one, report)
+	if err != nil {
 		r.se.s.cfg.Log.Warn("store node status failed", "node", r.se.node, "err", err)
 	}
+	if errors.Is(err, apierr.ErrForbidden) && time.Since(r.refused) > remindEvery {
+		r.refused = time.Now()
+		r.putEvent(ctx, refusal(r.se.node, err))
+	}
 	return true
+}
+
+// refusal returns the Event for a node whose status was refused.
+func refusal(node string, err error) *corev1.Event {
+	now := metav1.Time{Time: time.Now().Truncate(time.Second)}
+	return &corev1.Event{
+		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, GenerateName: node + "-"},
+		// kubectl describe also finds a node's Events by its name as the UID.
+		InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)},
+		Type:           corev1.EventTypeWarning, Reason: "NodeStatusRefused", Message: fmt.Sprintf("%.1000s", err),
+		Source: corev1.EventSource{Component: "kubelet"}, FirstTimestamp: now, LastTimestamp: now, Count: 1,
+	}
 }
 
 func (r *reports) storeEvents(ctx context.Context) (more bool) {

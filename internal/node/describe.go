@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	goruntime "runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -147,7 +148,7 @@ func (n *Node) reportStatus(ctx context.Context) {
 	defer t.Stop()
 	for last := ""; ; {
 		st, notes := n.status(), n.annotations()
-		if sum := summary(st) + fmt.Sprint(notes); sum != last || n.overwritten(st) {
+		if sum := summary(st) + fmt.Sprint(notes); sum != last || n.outdated(st) {
 			if err := n.Link.ReportNode(st, notes); err != nil {
 				n.log.Error("report node status failed", "err", err)
 			} else {
@@ -164,13 +165,14 @@ func (n *Node) reportStatus(ctx context.Context) {
 	}
 }
 
-// overwritten reports whether the Ready condition in the API differs from st. The control plane overwrites the condition
-// when it considers the node lost.
-func (n *Node) overwritten(st *corev1.NodeStatus) bool {
+// outdated reports whether the Node in the API has another Ready condition than st, or lacks an address. The control plane
+// overwrites the condition when it considers the node lost, and refuses an address while a load balancer has it.
+func (n *Node) outdated(st *corev1.NodeStatus) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	self := n.selfLocked()
-	return self != nil && readiness(self.Status.Conditions) != readiness(st.Conditions)
+	return self != nil && (readiness(self.Status.Conditions) != readiness(st.Conditions) ||
+		slices.ContainsFunc(st.Addresses, func(a corev1.NodeAddress) bool { return !slices.Contains(self.Status.Addresses, a) }))
 }
 
 func readiness(list []corev1.NodeCondition) corev1.ConditionStatus {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -56,11 +57,39 @@ func ownNode(r *Request) error {
 				a.Type, a.Address)
 		}
 		// The address of another node is accepted: nodes may swap addresses, and cannot report that at the same moment.
-		if owner := rangeOwner(r.Snapshot, ip.Unmap()); owner != "" {
-			return fmt.Errorf("report %s in status.addresses: the address belongs to %s", ip, owner)
+		if owner := cmp.Or(rangeOwner(r.Snapshot, ip.Unmap()), balancerOwner(r.Snapshot, ip.Unmap())); owner != "" {
+			return fmt.Errorf("report %s in status.addresses: the address belongs to %s; give the node another address", ip, owner)
 		}
 	}
 	return nil
+}
+
+// balancerOwner names the Service whose load balancer has ip as an address of its own, or returns "".
+func balancerOwner(s *store.Snapshot, ip netip.Addr) string {
+	is := func(text string) bool {
+		a, err := netip.ParseAddr(text)
+		return err == nil && a.Unmap() == ip
+	}
+	for r := range s.Scan("nodes", "", api.Key{}) {
+		n, err := store.Decode[*corev1.Node](s, r)
+		if err == nil && slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
+			return a.Type != corev1.NodeHostName && is(a.Address)
+		}) {
+			return "" // the load balancer uses a node's address
+		}
+	}
+	set, assigned := settings.Read(s), func(in corev1.LoadBalancerIngress) bool { return is(in.IP) }
+	for r := range s.Scan("services", "", api.Key{}) {
+		svc, err := store.Decode[*corev1.Service](s, r)
+		if err != nil || !slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, assigned) {
+			continue
+		}
+		// Outside the pool, Wherry's own load balancer lists only addresses that nodes have just given up.
+		if svc.Spec.LoadBalancerClass != nil || set.LoadBalancer == settings.LoadBalancerNone || set.LoadBalancerAddresses.Contains(ip) {
+			return "the load balancer of service " + svc.Namespace + "/" + svc.Name
+		}
+	}
+	return ""
 }
 
 // rangeOwner names the range of pod or Service addresses that contains ip, or returns "".

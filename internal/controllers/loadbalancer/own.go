@@ -17,7 +17,7 @@ func ownersOf(nodes []*corev1.Node) map[netip.Addr]string {
 	owners := map[netip.Addr]string{}
 	for _, n := range nodes {
 		for _, a := range n.Status.Addresses {
-			if ip, err := netip.ParseAddr(a.Address); err == nil {
+			if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type != corev1.NodeHostName {
 				owners[ip] = "node " + n.Name
 			}
 		}

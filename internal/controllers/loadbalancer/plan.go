@@ -152,11 +152,11 @@ func hasFamily(addresses []string, f corev1.IPFamily) bool {
 	return slices.ContainsFunc(addresses, func(a string) bool { return api.FamilyOfText(a) == f })
 }
 
-// ordered sorts addresses by the service's families, and drops addresses of other families.
+// ordered sorts addresses by the service's families, and drops addresses of other families and repeated addresses.
 func ordered(s *corev1.Service, addresses []string) []string {
 	rank := func(a string) int { return slices.Index(s.Spec.IPFamilies, api.FamilyOfText(a)) }
 	slices.SortFunc(addresses, func(a, b string) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a, b)) })
-	return slices.DeleteFunc(addresses, func(a string) bool { return rank(a) < 0 })
+	return slices.DeleteFunc(slices.Compact(addresses), func(a string) bool { return rank(a) < 0 })
 }
 
 // older orders services by age.

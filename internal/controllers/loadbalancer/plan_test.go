@@ -30,6 +30,7 @@ func TestPlan(t *testing.T) {
 		"no node":   {nil, `{ports: [{port: 80}]}`, "0: ! There are no available nodes for LoadBalancer"},
 		"port in use": {nodes, `{ports: [{port: 80}, {port: 53, protocol: UDP}]}`,
 			"0: 10.0.0.2 ! port 53/UDP is used by a program or a host port on a"},
+		"same address":      {[]node{nodes[1], {"c", []string{"10.0.0.2"}, nil}}, `{ports: [{port: 80}]}`, "0: 10.0.0.2"},
 		"other protocol":    {nodes, `{ports: [{port: 53}]}`, "0: 10.0.0.1 10.0.0.2"},
 		"in use everywhere": {nodes, `{ports: [{port: 22}]}`, "0: ! port 22/TCP is used by a program or a host port on a, b"},
 		"two families":      {nodes, `{ipFamilies: [IPv6, IPv4], ports: [{port: 80}]}`, "0: fd00::1 10.0.0.1 10.0.0.2"},
