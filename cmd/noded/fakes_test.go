@@ -72,13 +72,14 @@ type fakeProxy struct {
 	cfg      svcproxy.Config
 	problems []svcproxy.Problem
 	removed  bool
+	err      error // of Apply
 }
 
 func (f *fakeProxy) Apply(_ context.Context, cfg svcproxy.Config) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.cfg = cfg
-	return nil
+	return f.err
 }
 
 func (f *fakeProxy) Remove(context.Context) error {

@@ -19,7 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
-// expectEvent waits for an Event about a pod with this reason and text.
+// expectEvent waits for an Event with this reason and text.
 func (c *cluster) expectEvent(reason, text string) {
 	c.t.Helper()
 	c.eventually(func() error {
@@ -27,7 +27,7 @@ func (c *cluster) expectEvent(reason, text string) {
 		if err != nil {
 			return err
 		}
-		all, err := store.List[*corev1.Event](snap, "events", "demo")
+		all, err := store.List[*corev1.Event](snap, "events", "")
 		if err != nil {
 			return err
 		}
