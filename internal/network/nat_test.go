@@ -47,12 +47,6 @@ func TestRender(t *testing.T) {
 			10.0.0.200
 		}
 	}
-	set direct-nodes {
-		type ipv4_addr
-		elements = {
-			10.0.0.2
-		}
-	}
 	chain from-pods {
 		type filter hook prerouting priority -300; policy accept;
 		iifname "whp*" fib saddr . iif oif 0 drop
@@ -76,6 +70,7 @@ func TestRender(t *testing.T) {
 	}
 	chain forged-nodes {
 		type filter hook forward priority 0; policy accept;
+		ct state established,related accept
 		ip saddr @segment-nodes oifname "whp*" iifname != "wherry-vxlan" ether saddr != @node-macs drop
 	}
 	chain dns {
@@ -102,7 +97,6 @@ func TestRender(t *testing.T) {
 		ip daddr 10.244.0.0/16 return
 		ip daddr 10.96.0.0/16 return
 		ip daddr 224.0.0.0/4 return
-		ip daddr @direct-nodes return
 		masquerade fully-random
 	}
 	chain postrouting {
@@ -132,9 +126,6 @@ func TestRender(t *testing.T) {
 			10.96.0.10
 		}
 	}
-	set direct-nodes {
-		type ipv4_addr
-	}
 	chain from-pods {
 		type filter hook prerouting priority -300; policy accept;
 		iifname "whp*" fib saddr . iif oif 0 drop
@@ -155,6 +146,7 @@ func TestRender(t *testing.T) {
 	}
 	chain forged-nodes {
 		type filter hook forward priority 0; policy accept;
+		ct state established,related accept
 		ip saddr @segment-nodes oifname "whp*" iifname != "wherry-vxlan" ether saddr != @node-macs drop
 	}
 	chain dns {

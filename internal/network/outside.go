@@ -92,9 +92,10 @@ func addOutside(t *nft.Table, cfg Config, s senders, tunnel bool) {
 	}
 	t.Sets = append(t.Sets, macs, t.Family.AddrSet(setSegment, s.nodes))
 	t.Chains = append(t.Chains, fromOutside(t.Family, cfg, s, tunnel), nft.Chain{
-		// A host port or a node port must not pass on a node's address that another machine has forged.
+		// A host port or a node port must not pass on a node's address that another machine has forged. Answers pass, because
+		// the other machine may be the address's real owner.
 		Name: "forged-nodes", Hook: &nft.Hook{Type: "filter", At: nft.Forward, Priority: nft.PriorityFilter},
-		Rules: []nft.Rule{{
+		Rules: []nft.Rule{{nft.Established(), nft.Do(nft.Verdict{Action: nft.Accept})}, {
 			nft.In(setSegment, nft.Fields(nft.SourceAddr)...), nft.LinkLike(nft.OutputLink, podLinkPrefix),
 			nft.IsNot(nft.InputLink, nft.IfName(vxlanName)), nft.SenderNotIn(setMACs), nft.Do(nft.Verdict{Action: nft.Drop}),
 		}},

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -54,10 +53,9 @@ type labNode struct {
 	object    *corev1.Node
 	syncer    *Syncer
 	announcer *announce.Announcer
-	reported  atomic.Uint64
 }
 
-func (n *labNode) ReportRules(revision uint64) { n.reported.Store(revision) }
+func (n *labNode) ReportRules(uint64) {}
 
 func (n *labNode) Apply(ctx context.Context, cfg network.Config) error {
 	cfg.Encapsulation = n.encap
@@ -169,15 +167,14 @@ func (l *lab) node(i int, encap network.Encapsulation) *labNode {
 	return n
 }
 
-// put gives objects to all nodes, and waits for their service rules and network policies.
+// put gives objects to all nodes, and waits until the objects are in force.
 func (l *lab) put(objects ...api.Object) {
 	l.revision++
 	for _, n := range l.nodes {
 		n.syncer.Apply(nodelink.Update{Revision: l.revision, Put: objects}, unchanged)
-		l.check(n.syncer.applyPolicies(l.t.Context()))
 		testkit.Eventually(l.t, labPatience, func() error {
-			if got := n.reported.Load(); got != l.revision {
-				return fmt.Errorf("%s has the rules of revision %d, want %d", n.name, got, l.revision)
+			if got, problem := n.syncer.Applied(); got != l.revision {
+				return fmt.Errorf("%s has the rules of revision %d, want %d: %s", n.name, got, l.revision, problem)
 			}
 			return nil
 		})

@@ -18,6 +18,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -151,6 +152,7 @@ func TestEveryAddressFromEveryPlace(t *testing.T) {
 			l.forge(encap)
 			l.takeOver(ps, services[0])
 			l.sourceRanges(ps, services[0])
+			l.falseAddresses(ps, services[0])
 			l.openToClient(ps, services)
 			l.listRules()
 		})
@@ -255,6 +257,34 @@ func (l *lab) sourceRanges(ps *probes, s labService) {
 		l.put(service)
 		ps.expect(l.places()[0], bothFamilies("10.0.0.101"), 1001, onlyIf(open, s.servers()...)...)
 		ps.Wait()
+	}
+}
+
+// falseAddresses adds nodes that report the addresses of node 2 and of the client, which stands for a member or any other
+// machine without a route to the pods.
+func (l *lab) falseAddresses(ps *probes, s labService) {
+	var liars []api.Object
+	for _, host := range []int{2, 9} {
+		own := bothFamilies("10.0.0.%d", host)
+		liar := object[corev1.Node](l.t, `{metadata: {name: liar%d}, spec: {podCIDRs: [10.244.1%[1]d.0/24, "fd00:244:0:1%[1]d::/64"]},
+			status: {addresses: [{type: InternalIP, address: %q}, {type: InternalIP, address: %q}]}}`, host, own[0], own[1])
+		liar.Annotations = map[string]string{assignment.MACAddresses: "02:00:00:00:00:01"}
+		liars = append(liars, liar)
+	}
+	l.serve(l.client, ":83", "client")
+	l.put(liars...)
+	for _, p := range l.places() {
+		ps.expect(p, bothFamilies("10.0.0.9"), 83, "client")
+		if p.node > 0 {
+			ps.expect(p, bothFamilies("10.0.0.2"), 30001, s.servers()...)
+			ps.pods(p)
+		}
+	}
+	ps.Wait()
+	for _, liar := range liars {
+		liar = liar.DeepCopyObject().(api.Object)
+		liar.(*corev1.Node).Status.Addresses = nil
+		l.put(liar)
 	}
 }
 
