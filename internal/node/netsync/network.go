@@ -14,14 +14,16 @@ import (
 // syncNetwork applies the pod network of the view, and retries after errors.
 func (s *Syncer) syncNetwork(ctx context.Context) {
 	ready := false
+	var before reported
 	for tick := time.Tick(repairEvery); wake.Wait(ctx, s.netChanged, tick); {
 		s.mu.Lock()
 		cfg, ok := s.view.Network(network.Config{
 			Addresses: s.cfg.Addresses, Masquerade: true, ClusterCIDRs: prefixes(s.cluster.PodCIDR),
 			ServiceCIDRs: s.serviceRangesLocked(), LocalAddresses: s.dnsAddressesLocked(),
 		})
-		revision := s.revision
+		revision, unrouted := s.revision, s.view.UnroutedNodes()
 		s.mu.Unlock()
+		before = s.report(before, nodeProblems(unrouted))
 		if !ok {
 			s.progress.tried(&s.progress.network, revision, nil)
 			continue
@@ -39,6 +41,13 @@ func (s *Syncer) syncNetwork(ctx context.Context) {
 			s.cfg.Log.Info("pod network configured", "range", cfg.PodCIDRs, "peers", len(cfg.Peers))
 		}
 	}
+}
+
+func nodeProblems(unrouted map[string]string) (out []problem) {
+	for name, why := range unrouted {
+		out = append(out, problem{"nodes", "/" + name, "PodRangeNotRouted", why})
+	}
+	return out
 }
 
 func (s *Syncer) serviceRangesLocked() []netip.Prefix {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"testing"
@@ -61,6 +62,31 @@ func TestEventsNamePolicies(t *testing.T) {
 		defer p.mu.Unlock()
 		a, b := "networking.k8s.io large NetworkPolicyNotApplied", "networking.k8s.io refused NetworkPolicyNotApplied"
 		if slices.Sort(p.events); !slices.Equal(p.events, []string{a, a, b, b}) {
+			t.Errorf("Events: %q", p.events)
+		}
+	})
+}
+
+type anyNetwork struct{ Network }
+
+func (anyNetwork) Apply(context.Context, network.Config) error { return nil }
+
+// TestEventNamesNodeWithTakenRange checks that an Event names a node whose pod range is left out of the pod network.
+func TestEventNamesNodeWithTakenRange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		objects := assignment.Objects{}
+		for i, r := range []int{1, 2, 2} {
+			n := object[corev1.Node](t, `{metadata: {name: n%d}, spec: {podCIDR: 10.244.%d.0/24},
+				status: {addresses: [{type: InternalIP, address: 10.0.0.%[1]d}]}}`, i+1, r)
+			objects[assignment.KeyOf(n)] = n
+		}
+		p := &troubled{}
+		s := New(Config{Node: "n1", Network: anyNetwork{}, Events: p, Ready: func() {}, Log: slog.New(slog.DiscardHandler),
+			Object: func(k api.Key) api.Object { return objects[k] }})
+		s.Apply(nodelink.Update{Revision: 1, Put: slices.Collect(maps.Values(objects))}, unchanged)
+		go s.syncNetwork(t.Context())
+		synctest.Wait()
+		if !slices.Equal(p.events, []string{" n3 PodRangeNotRouted"}) {
 			t.Errorf("Events: %q", p.events)
 		}
 	})

@@ -1,11 +1,11 @@
 package netview
 
 import (
+	"fmt"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 
@@ -25,29 +25,41 @@ func (v *View) Network(base network.Config) (network.Config, bool) {
 	if self == nil {
 		return cfg, false
 	}
-	cfg.PodCIDRs = prefixes(self)
-	cfg.Peers, cfg.Clients = nil, v.settings.PodNetworkClients.Prefixes()
-	for name, n := range v.nodes {
-		own := internalIPs(n)
-		if name == v.node || len(own) == 0 || len(prefixes(n)) == 0 {
+	cfg.PodCIDRs, cfg.Clients = prefixes(self), v.settings.PodNetworkClients.Prefixes()
+	cfg.Peers, _ = v.networkPeers()
+	return cfg, len(cfg.PodCIDRs) > 0
+}
+
+// UnroutedNodes returns the nodes of which Network leaves out a pod range, each with the reason.
+func (v *View) UnroutedNodes() map[string]string {
+	_, unrouted := v.networkPeers()
+	return unrouted
+}
+
+// networkPeers returns the other nodes, sorted by name. Two nodes with the same range would stop the pod network of all
+// nodes, so a range stays with this node, or else with the first node that has it.
+func (v *View) networkPeers() (peers []network.Peer, unrouted map[string]string) {
+	owners, unrouted := map[netip.Prefix]string{}, map[string]string{}
+	for _, r := range v.PodRanges() {
+		owners[r] = v.node
+	}
+	for _, name := range slices.Sorted(maps.Keys(v.nodes)) {
+		n := v.nodes[name]
+		p := network.Peer{Name: name, Addresses: internalIPs(n), MACs: macs(n)}
+		if name == v.node || len(p.Addresses) == 0 || len(prefixes(n)) == 0 {
 			continue
 		}
-		cfg.Peers = append(cfg.Peers, network.Peer{Name: name, Addresses: own, PodCIDRs: prefixes(n), MACs: macs(n)})
+		for _, r := range prefixes(n) {
+			if owner := owners[r]; owner != "" {
+				unrouted[name] = fmt.Sprintf("node %s has no route to the pods of node %s: its range %v is also that of node %s; "+
+					"delete one of the two Node objects, so that the node registers with a new range", v.node, name, r, owner)
+				continue
+			}
+			owners[r], p.PodCIDRs = name, append(p.PodCIDRs, r)
+		}
+		peers = append(peers, p)
 	}
-	sort.Slice(cfg.Peers, func(i, j int) bool { return cfg.Peers[i].Name < cfg.Peers[j].Name })
-	// Two nodes with the same range would stop the pod network of all nodes. This node keeps its own ranges.
-	taken := map[netip.Prefix]bool{}
-	claim := func(r netip.Prefix) (was bool) {
-		was, taken[r] = taken[r], true
-		return was
-	}
-	for _, r := range cfg.PodCIDRs {
-		claim(r)
-	}
-	for i := range cfg.Peers {
-		cfg.Peers[i].PodCIDRs = slices.DeleteFunc(cfg.Peers[i].PodCIDRs, claim)
-	}
-	return cfg, len(cfg.PodCIDRs) > 0
+	return peers, unrouted
 }
 
 // macs returns the valid MAC addresses that a node has reported.
