@@ -116,6 +116,7 @@ type Syncer struct {
 	members   []string
 	addresses map[string][]netip.Addr // of the attached pods, by UID
 	unchecked []netip.Addr            // of the pods that were attached since the policies were last applied
+	served    balancers               // the restricted load balancers that the service rules may have
 	dns       *dns.Server             // nil while it is not running
 
 	netChanged, proxyChanged, policiesChanged, podsEnded wake.Signal
@@ -125,7 +126,7 @@ type Syncer struct {
 // New returns a Syncer without an assignment.
 func New(cfg Config) *Syncer {
 	return &Syncer{
-		cfg: cfg, view: netview.New(cfg.Node), members: cfg.Members, addresses: map[string][]netip.Addr{},
+		cfg: cfg, view: netview.New(cfg.Node), members: cfg.Members, addresses: map[string][]netip.Addr{}, served: balancers{},
 		netChanged: wake.New(), proxyChanged: wake.New(), policiesChanged: wake.New(), podsEnded: wake.New(),
 	}
 }

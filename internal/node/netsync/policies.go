@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -72,10 +73,13 @@ func (s *Syncer) applyPolicies(ctx context.Context) error {
 	cfg, revision := s.view.Policies(s.addresses), s.revision
 	cfg.Pods = append(cfg.Pods, s.isolateDeletedLocked()...)
 	cfg.Attached = slices.Clone(s.unchecked)
+	all := maps.Clone(s.served)
 	s.mu.Unlock()
 	if revision == 0 {
 		return nil
 	}
+	all.add(cfg.Balancers)
+	cfg.Balancers = slices.SortedFunc(maps.Values(all), func(a, b netpolicy.Balancer) int { return strings.Compare(a.Name, b.Name) })
 	s.restricted = cfg.Pods
 	err := s.cfg.Policies.Apply(ctx, cfg)
 	if s.progress.tried(&s.progress.policies, revision, err); err != nil {

@@ -19,6 +19,7 @@ import (
 func (s *Syncer) syncProxy(ctx context.Context) {
 	var before reported
 	var inUse []svcproxy.PortInUse
+	var inForce balancers
 	for tick := time.Tick(repairEvery); wake.Wait(ctx, s.proxyChanged, tick); {
 		s.mu.Lock()
 		local := svcproxy.Config{
@@ -28,7 +29,8 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 		}
 		cfg := s.view.Proxy(local)
 		held := announce.Config{Node: s.cfg.Addresses, Addresses: s.view.Addresses()}
-		oversized := s.view.OversizedServices()
+		oversized, restricted := s.view.OversizedServices(), s.view.Balancers()
+		s.served.add(restricted)
 		known, removed, revision := s.joined, s.removed, s.revision
 		s.mu.Unlock()
 		if !known {
@@ -39,6 +41,7 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 			held.Addresses = nil
 			err = s.cfg.Proxy.Remove(ctx)
 		} else {
+			inForce = s.restrict(ctx, &cfg, restricted, inForce)
 			err = s.cfg.Proxy.Apply(ctx, cfg)
 		}
 		if s.progress.tried(&s.progress.proxy, revision, err); err != nil {
@@ -46,6 +49,7 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 			s.proxyChanged.Retry()
 			continue
 		}
+		s.release(restricted)
 		s.cfg.Link.ReportRules(revision)
 		if err := s.cfg.Announce.Apply(ctx, held); err != nil { // only once the rules for these addresses exist
 			s.cfg.Log.Error("announce load balancer addresses failed", "err", err)

@@ -70,12 +70,18 @@ func (v *View) Policies(addresses map[string][]netip.Addr) netpolicy.Config {
 	for _, n := range slices.SortedFunc(maps.Keys(pods), netip.Addr.Compare) {
 		cfg.Pods = append(cfg.Pods, *pods[n])
 	}
+	cfg.Balancers = v.Balancers()
+	return cfg
+}
+
+// Balancers returns the load balancers that accept only some clients, sorted by name.
+func (v *View) Balancers() (out []netpolicy.Balancer) {
 	for _, n := range slices.SortedFunc(maps.Keys(v.restricted), compare) {
 		if s := v.restricted[n]; balancerPairs(s) <= maxPairs { // otherwise it has no endpoints
-			cfg.Balancers = append(cfg.Balancers, balancer(s))
+			out = append(out, balancer(s))
 		}
 	}
-	return cfg
+	return out
 }
 
 // sourceRanges returns spec.loadBalancerSourceRanges or, without it, the ranges in the older annotation.

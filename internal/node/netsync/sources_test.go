@@ -1,0 +1,127 @@
+package netsync
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/network/netpolicy"
+	"github.com/wherry-project/wherry/internal/network/svcproxy"
+	"github.com/wherry-project/wherry/internal/node/nodelink"
+)
+
+// twoTables records the frontends in the service rules and in the source ranges, and compares them after each commit.
+type twoTables struct {
+	Proxy
+	Link
+	t *testing.T
+
+	mu                 sync.Mutex
+	err                error // of the source ranges
+	served, restricted []string
+}
+
+func (k *twoTables) Problems() []svcproxy.Problem     { return nil }
+func (k *twoTables) PortsInUse() []svcproxy.PortInUse { return nil }
+func (k *twoTables) ReportRules(uint64)               {}
+
+func (k *twoTables) Apply(_ context.Context, cfg svcproxy.Config) error {
+	time.Sleep(time.Second)
+	var list []string
+	for s := range cfg.Services.All() {
+		for _, a := range s.BalancerIPs {
+			list = append(list, fmt.Sprint(a, ":", s.Ports[0].Port))
+		}
+	}
+	k.commit(&k.served, list)
+	return nil
+}
+
+func (k *twoTables) commit(table *[]string, list []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	*table = list
+	for _, frontend := range k.served {
+		if !slices.Contains(k.restricted, frontend) {
+			k.t.Errorf("%s is open to all", frontend)
+		}
+	}
+}
+
+type sourceTable struct {
+	Policies
+	k *twoTables
+}
+
+func (sourceTable) Closed() map[netpolicy.Object]string { return nil }
+
+func (p sourceTable) Apply(_ context.Context, cfg netpolicy.Config) error {
+	var list []string
+	for _, b := range cfg.Balancers {
+		for _, a := range b.Addresses {
+			for _, port := range b.Ports {
+				list = append(list, fmt.Sprint(a, ":", port.First))
+			}
+		}
+	}
+	p.k.mu.Lock()
+	err := p.k.err
+	p.k.mu.Unlock()
+	if err == nil {
+		p.k.commit(&p.k.restricted, list)
+	}
+	return err
+}
+
+// TestBalancerIsNeverOpen creates, changes and deletes a Service with source ranges. The loop of the policies is either
+// faster than the loop of the service rules, or does not get its turn.
+func TestBalancerIsNeverOpen(t *testing.T) {
+	for _, policyLoop := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			k := &twoTables{t: t}
+			s := New(Config{Proxy: k, Link: k, Policies: sourceTable{k: k}, Announce: noAnnouncer{}, Log: slog.New(slog.DiscardHandler)})
+			s.SetCluster(nodelink.Cluster{})
+			ctx, cancel := context.WithCancel(t.Context())
+			var loops sync.WaitGroup
+			defer loops.Wait()
+			defer cancel()
+			if loops.Go(func() { s.syncProxy(ctx) }); policyLoop {
+				loops.Go(func() { s.syncPolicies(ctx) })
+			}
+			for i, step := range []struct {
+				host, port int // 0 deletes the Service
+				err        error
+				want       string
+			}{
+				{1, 80, nil, "[10.0.0.1:80]"}, {2, 81, nil, "[10.0.0.2:81]"}, {0, 0, nil, "[]"},
+				{1, 80, errors.New("no memory"), "[]"}, {1, 80, nil, "[10.0.0.1:80]"}, {1, 80, errors.New("no memory"), "[10.0.0.1:80]"},
+			} {
+				k.mu.Lock()
+				k.err = step.err
+				k.mu.Unlock()
+				u := nodelink.Update{Revision: uint64(i + 1), Full: true}
+				if step.host > 0 {
+					u.Put = []api.Object{object[corev1.Service](t, `{metadata: {namespace: demo, name: web}, spec: {type: LoadBalancer,
+						clusterIP: 10.96.0.5, loadBalancerSourceRanges: [10.1.0.0/16], ports: [{port: %d}]},
+						status: {loadBalancer: {ingress: [{ip: 10.0.0.%d}]}}}`, step.port, step.host)}
+				}
+				s.Apply(u, unchanged)
+				time.Sleep(10 * time.Second)
+				k.mu.Lock()
+				if fmt.Sprint(k.served) != step.want || policyLoop && fmt.Sprint(k.restricted) != step.want {
+					t.Errorf("step %d: %s are served and %s are restricted, want %s", i, k.served, k.restricted, step.want)
+				}
+				k.mu.Unlock()
+			}
+		})
+	}
+}
