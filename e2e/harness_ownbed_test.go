@@ -31,7 +31,7 @@ func newBed(t *testing.T, name string, members, nodes int, config string) *testb
 func newBedWith(t *testing.T, o testbed.Options) *testbed.Testbed {
 	t.Helper()
 	o.Dir, o.Bin, o.ReadyTimeout = suite.Dir(), os.Getenv("WHERRY_BIN"), patience
-	o.MemberConfig, o.NodeConfig = memberConfig+o.MemberConfig, nodeConfig
+	o.MemberConfig, o.NodeConfig = memberConfig+o.MemberConfig, nodeConfig+o.NodeConfig
 	var bed *testbed.Testbed
 	t.Cleanup(func() {
 		if t.Failed() && bed != nil {

@@ -17,7 +17,7 @@ const familiesYAML = `
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: wherry, namespace: kube-system}
-data: {load-balancer-addresses: "10.99.9.1,fd00:99::9:1"}
+data: {load-balancer-addresses: "10.99.9.1-10.99.9.2,fd00:99::9:1"}
 ---
 apiVersion: v1
 kind: Service
@@ -26,9 +26,28 @@ spec: {type: LoadBalancer, externalTrafficPolicy: Local, ipFamilyPolicy: PreferD
 ---
 `
 
+// toolsYAML serves the client host's registry and resolver at an address of the pool. toolsConfig makes the nodes use them.
+const (
+	toolsYAML = `
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: tools, labels: {kubernetes.io/service-name: tools}}
+addressType: IPv4
+endpoints: [{addresses: [10.98.0.2]}]
+ports: [{name: registry, port: 5000}, {name: dns, port: 5353, protocol: UDP}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: tools}
+spec: {type: LoadBalancer, loadBalancerIP: 10.99.9.2, ports: [{name: registry, port: 5000}, {name: dns, port: 53, protocol: UDP}]}
+`
+	toolsConfig = "  10.99.9.2:5000:\n    plain-http: true\ndns-upstream: [10.99.9.2:53]\n"
+)
+
 // TestDualStack runs pods and a load balancer with both address families.
 func TestDualStack(t *testing.T) {
-	d := familiesBed(t, testbed.DualStack)
+	d := familiesBed(t, testbed.DualStack, toolsConfig)
+	d.holderUsesItsAddress()
 	d.says(testbed.Client, "10.99.2.1 fd00:99::2:1 n1", "wherry", "get", "node", "n1", "-o", "jsonpath={.status.addresses[*].address}")
 	d.says(testbed.Client, "10.96.", inClient("lookup", "web", "A")...)
 	d.hasIPv6()
@@ -48,7 +67,7 @@ func TestDualStack(t *testing.T) {
 	}
 	continues("a restart of noded")
 	// The connections to a pod that terminates continue, also if its node holds the address and has no other pod.
-	holder := d.holder()
+	holder := d.holder("10.99.9.1")
 	pod := map[string]string{"n1": "a", "n2": "b"}[holder]
 	d.soon(testbed.Client, "", "wherry", "delete", "pod", pod, "--grace-period=3600", "--wait=false")
 	eventually(t, func() error {
@@ -69,7 +88,7 @@ func TestDualStack(t *testing.T) {
 
 // TestIPv6Only runs pods, a load balancer and a policy on machines that have no IPv4 address.
 func TestIPv6Only(t *testing.T) {
-	d := familiesBed(t, testbed.IPv6)
+	d := familiesBed(t, testbed.IPv6, "")
 	d.hasIPv6()
 	d.spreads("[fd00:99::9:1]:8080", "[fd00:98::2]:")
 	d.soon(testbed.Client, `{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "web"},
@@ -90,9 +109,9 @@ func TestIPv6Only(t *testing.T) {
 }
 
 // familiesBed creates a cluster with the pods a and client on n1, and b on n2.
-func familiesBed(t *testing.T, f testbed.Families) *disaster {
+func familiesBed(t *testing.T, f testbed.Families, config string) *disaster {
 	t.Parallel()
-	d := &disaster{T: t, bed: newBedWith(t, testbed.Options{Name: string(f), Members: 1, Nodes: 2, Families: f})}
+	d := &disaster{T: t, bed: newBedWith(t, testbed.Options{Name: string(f), Members: 1, Nodes: 2, Families: f, NodeConfig: config})}
 	file := filepath.Join(t.TempDir(), "images.tar")
 	if err := errors.Join(testimage.WriteFile(file, testimage.WriteOCI, map[string]*testimage.Image{helloImage: suite.hello}),
 		d.bed.Load(t.Context(), file)); err != nil {
@@ -104,6 +123,20 @@ func familiesBed(t *testing.T, f testbed.Families) *disaster {
 	d.soon(testbed.Client, "", "wherry", "label", "pod", "a", "b", "role=web")
 	d.soon(testbed.Client, "", "wherry", "wait", "--for=condition=Ready", "pod", "--all")
 	return d
+}
+
+// holderUsesItsAddress checks that noded pulls an image and resolves a name through a pool address that its own node holds.
+func (d *disaster) holderUsesItsAddress() {
+	registry := testimage.NewRegistry()
+	if err := registry.Push("hello:1", suite.hello); err != nil {
+		d.Fatal(err)
+	}
+	d.Cleanup(must(serveRegistry(d.Context(), d.bed, registry))(d.T))
+	serveNames(d.T, d.bed)
+	d.soon(testbed.Client, toolsYAML, "wherry", "apply", "-f", "-")
+	pod := podYAML("puller", d.holder("10.99.9.2"), "10.99.9.2:5000/hello:1", "args: [sleep]")
+	d.soon(testbed.Client, pod, "wherry", "apply", "-f", "-")
+	d.says(testbed.Client, "192.0.2.77", "wherry", "exec", "puller", "--", "/hello", "lookup", "there.example.test.", "A")
 }
 
 func inClient(args ...string) []string {

@@ -13,7 +13,7 @@ import (
 
 // TestNames resolves every kind of DNS name in the cluster.
 func TestNames(t *testing.T) {
-	serveNames(t) // answers queries for names outside the cluster
+	serveNames(t, suite.Testbed) // answers queries for names outside the cluster
 	ns := namespace(t)
 	apply(t, ns, pairYAML+pairPod("one", "n1")+pairPod("two", "n2")+podYAML("client", "n2", helloImage, "args: [sleep]")+`
 apiVersion: v1
@@ -115,7 +115,7 @@ func unknown(t *testing.T, ns, name string) {
 // TestOtherNames checks that names outside the cluster are resolved by the node's
 // resolver.
 func TestOtherNames(t *testing.T) {
-	seen, stop := serveNames(t)
+	seen, stop := serveNames(t, suite.Testbed)
 	ns := namespace(t)
 	apply(t, ns, podYAML("client", "n2", helloImage, "args: [sleep]")+`
 apiVersion: v1
@@ -145,9 +145,9 @@ spec: {type: ExternalName, externalName: there.example.test}
 }
 
 // serveNames runs a resolver on the client host that knows there.example.test.
-func serveNames(t *testing.T) (seen func() []string, stop func()) {
+func serveNames(t *testing.T, bed *testbed.Testbed) (seen func() []string, stop func()) {
 	t.Helper()
-	conn, err := suite.ListenPacket(t.Context(), testbed.Client, "udp", upstream)
+	conn, err := bed.ListenPacket(t.Context(), testbed.Client, "udp", upstream)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 // TestNetCheck causes one fault after the other. `wherry net check` must name the hop and the cause.
 func TestNetCheck(t *testing.T) {
 	breaks(t)
-	serveNames(t)
+	serveNames(t, suite.Testbed)
 	sh := func(t *testing.T, host, script string) {
 		t.Helper()
 		if out, err := suite.Exec(t.Context(), host, "sh", "-ec", script); err != nil {

@@ -159,12 +159,12 @@ func (d *disaster) flaps() {
 	}
 }
 
-// holder returns the node that holds the address of the service agent.
-func (d *disaster) holder() (node string) {
+// holder returns the node that holds an IPv4 address of the pool.
+func (d *disaster) holder(address string) (node string) {
 	d.Helper()
 	testkit.Eventually(d, patience, func() error {
 		for _, node = range nodes {
-			if out, err := d.try(node, "", "ip", "address", "show", "lo"); err == nil && strings.Contains(out, "10.99.9.1/32") {
+			if out, err := d.try(node, "", "ip", "address", "show", "lo"); err == nil && strings.Contains(out, address+"/32") {
 				return nil // a node without power has no addresses
 			}
 		}
@@ -228,7 +228,7 @@ func (d *disaster) losesPower() {
 	const excluded = "node.kubernetes.io/exclude-from-external-load-balancers"
 	d.on(testbed.Client, "", "wherry", "label", "node", other, excluded+"=")
 	testkit.Eventually(d, patience, func() error {
-		if at := d.holder(); at != lost {
+		if at := d.holder("10.99.9.1"); at != lost {
 			return fmt.Errorf("%s holds the address of a service, but is excluded", at)
 		}
 		return nil
@@ -249,7 +249,7 @@ func (d *disaster) losesPower() {
 		return errors.Join(err, errors.New("no pod is deleted"))
 	})
 	deleted, gap := time.Since(begun), stop()
-	if at := d.holder(); at != other || gap >= patience {
+	if at := d.holder("10.99.9.1"); at != other || gap >= patience {
 		d.Errorf("%s holds the address of a service; there was no connection for %v", at, gap)
 	}
 	// With Kubernetes' defaults, it would take 350 s.
