@@ -25,7 +25,12 @@ const saveEvery = time.Second
 // saveCheckpoints saves the state after it has changed. Changes that arrive within saveEvery are
 // saved together.
 func (n *Node) saveCheckpoints(ctx context.Context) {
-	for wake.Wait(ctx, n.saveChanged, nil) {
+	for ctx.Err() == nil {
+		select { // wake.Wait may consume the signal and still return false, and then saveLast would miss the change
+		case <-n.saveChanged:
+		case <-ctx.Done():
+			return
+		}
 		if err := n.save(); err != nil {
 			n.log.Error("save checkpoint failed", "err", err)
 			n.saveChanged.Send()
