@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,9 +18,9 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network"
-	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -80,8 +81,13 @@ const programPort, hostPort = 81, 82
 type probes struct {
 	t     *testing.T
 	slots chan struct{}
+	made  atomic.Int32
 	sync.WaitGroup
 }
+
+// sourcePort returns a port that no probe has used. With a port that the kernel picks, a probe could by chance continue the
+// tracked flow of an earlier probe, and get an answer that the rules forbid.
+func (ps *probes) sourcePort() int { return 10000 + int(ps.made.Add(1)) }
 
 // expect checks, with TCP and UDP, that one of the servers answers at each address. Without servers, nothing may answer.
 func (ps *probes) expect(from place, addresses []netip.Addr, port int, servers ...string) {
@@ -94,9 +100,9 @@ func (ps *probes) expect(from place, addresses []netip.Addr, port int, servers .
 				if len(servers) > 0 && !ps.t.Failed() {
 					limit = labPatience / 2
 				}
-				got, err := from.ask(proto, to, limit)
+				got, err := from.ask(proto, ps.sourcePort(), to, limit)
 				if err != nil && len(servers) > 0 { // on a busy machine, a pool address may have moved
-					got, err = from.ask(proto, to, limit)
+					got, err = from.ask(proto, ps.sourcePort(), to, limit)
 				}
 				if len(servers) == 0 && got != "" || len(servers) > 0 && !slices.Contains(servers, got) {
 					ps.t.Errorf("from %s to %v/%s: %q, %v; want %q", from.name, to, proto, got, err, servers)
@@ -146,6 +152,7 @@ func TestEveryAddressFromEveryPlace(t *testing.T) {
 			l.forge(encap)
 			l.takeOver(ps, services[0])
 			l.sourceRanges(ps, services[0])
+			l.falseAddresses(ps, services[0])
 			l.openToClient(ps, services)
 			l.listRules()
 		})
@@ -248,11 +255,36 @@ func (l *lab) sourceRanges(ps *probes, s labService) {
 		service := s.objects(l.t, 1)[0]
 		service.SetAnnotations(map[string]string{corev1.AnnotationLoadBalancerSourceRangesKey: ranges})
 		l.put(service)
-		for _, n := range l.nodes { // a probe may by chance reuse the port of an earlier probe, whose connection continues
-			l.check(l.links(n.ns).ForgetConnections(func(link.Connection) bool { return true }))
-		}
 		ps.expect(l.places()[0], bothFamilies("10.0.0.101"), 1001, onlyIf(open, s.servers()...)...)
 		ps.Wait()
+	}
+}
+
+// falseAddresses adds nodes that report the addresses of node 2 and of the client, which stands for a member or any other
+// machine without a route to the pods.
+func (l *lab) falseAddresses(ps *probes, s labService) {
+	var liars []api.Object
+	for _, host := range []int{2, 9} {
+		own := bothFamilies("10.0.0.%d", host)
+		liar := object[corev1.Node](l.t, `{metadata: {name: liar%d}, spec: {podCIDRs: [10.244.1%[1]d.0/24, "fd00:244:0:1%[1]d::/64"]},
+			status: {addresses: [{type: InternalIP, address: %q}, {type: InternalIP, address: %q}]}}`, host, own[0], own[1])
+		liar.Annotations = map[string]string{assignment.MACAddresses: "02:00:00:00:00:01"}
+		liars = append(liars, liar)
+	}
+	l.serve(l.client, ":83", "client")
+	l.put(liars...)
+	for _, p := range l.places() {
+		ps.expect(p, bothFamilies("10.0.0.9"), 83, "client")
+		if p.node > 0 {
+			ps.expect(p, bothFamilies("10.0.0.2"), 30001, s.servers()...)
+			ps.pods(p)
+		}
+	}
+	ps.Wait()
+	for _, liar := range liars {
+		liar = liar.DeepCopyObject().(api.Object)
+		liar.(*corev1.Node).Status.Addresses = nil
+		l.put(liar)
 	}
 }
 
