@@ -23,6 +23,9 @@ type HeapConfig struct {
 // maxPercent limits GOGC for a nearly empty heap.
 const maxPercent = 1000
 
+// minHeap is the size to which the runtime applies GOGC if the live heap is smaller.
+const minHeap = 4 << 20
+
 // TuneHeap tunes the garbage collector until ctx ends. While the daemon works, its heap may grow, so
 // that collections are rare; while it is idle, its free memory is returned to the machine. TuneHeap
 // must be called only once, because the collector's settings apply to the whole process.
@@ -93,7 +96,7 @@ func (k *tuner) tune(s heapSample) {
 }
 
 func (k *tuner) percentFor(live uint64) int {
-	return max(k.Percent, int(min(100*k.Headroom/max(live, 1), maxPercent)))
+	return max(k.Percent, int(min(100*k.Headroom/max(live, minHeap), maxPercent)))
 }
 
 // idle reports whether the program is idle now but has worked since memory was last returned.

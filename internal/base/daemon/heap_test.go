@@ -25,6 +25,13 @@ func TestRoom(t *testing.T) {
 	}
 }
 
+func TestSmallHeapGetsNoMoreThanHeadroom(t *testing.T) {
+	k := tuner{HeapConfig: HeapConfig{Percent: 50, Headroom: 8 << 20}}
+	if got := k.percentFor(1 << 20); got != 200 {
+		t.Errorf("%d%%, want 200%%", got)
+	}
+}
+
 func TestRests(t *testing.T) {
 	k := tuner{HeapConfig: HeapConfig{Rest: 10}}
 	for i, c := range []struct {
