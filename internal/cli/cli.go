@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -83,7 +84,8 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag().
 		WithDiscoveryBurst(300).WithDiscoveryQPS(50).WithWarningPrinter(streams)
 	options := cmd.KubectlOptions{Arguments: args, ConfigFlags: flags, IOStreams: streams}
-	if len(args) > 1 && !own(args[1]) { // plugins must not replace Wherry's own commands
+	// Plugins must not replace Wherry's own commands. A plugin's name comes first, but an own command may follow a flag.
+	if len(args) > 1 && !own(args[1]) && !strings.HasPrefix(args[1], "-") {
 		options.PluginHandler = cmd.NewDefaultPluginHandler(append([]string{"wherry"}, plugin.ValidPluginFilenamePrefixes...))
 	}
 	root := cmd.NewDefaultKubectlCommandWithArgs(options)
