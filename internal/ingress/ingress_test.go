@@ -62,6 +62,7 @@ func start(t *testing.T, cfg *Config, updates <-chan routing.Update) (stop func(
 // get returns the status and the body, or the error.
 func get(url string) string {
 	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+	c.Timeout = 2 * time.Minute
 	resp, err := c.Get(url)
 	if err != nil {
 		return err.Error()
