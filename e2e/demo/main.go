@@ -1,8 +1,8 @@
 // Demo demonstrates Wherry on this machine with the built programs and the commands
 // that a user would type. It creates a cluster of three members and two nodes, applies
-// a manifest, fetches a page by name from another node, kills the Raft leader, scales
-// the Deployment through another member, and fetches the page again. It prints each
-// step with its duration and removes everything at the end.
+// a manifest, fetches a page by name from another node and through an Ingress, kills the
+// Raft leader, scales the Deployment through another member, and fetches the page again.
+// It prints each step with its duration and removes everything at the end.
 package main
 
 import (
@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/e2e/traces"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/testbed"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
@@ -33,6 +34,7 @@ const (
 	image   = "example.test/hello:1"
 	prefix  = "demo-" // the testbed's name is this and the demo's process ID
 	service = "hello.demo.svc.cluster.local"
+	site    = "hello.home.arpa" // the host of examples/ingress.yaml
 )
 
 func main() {
@@ -141,6 +143,8 @@ func (d *demo) play(ctx context.Context) error {
 		{"wait until Ready", func() (string, error) { return d.ready(ctx, 3) }},
 		{"ask for " + service, func() (string, error) { return d.ask(ctx, "lookup", service) }},
 		{"fetch the page by that name", func() (string, error) { return d.fetch(ctx) }},
+		{"apply examples/ingress.yaml", func() (string, error) { return d.publish(ctx) }},
+		{"fetch " + site + " from outside", func() (string, error) { return d.visit(ctx) }},
 		{"kill the Raft leader (SIGKILL)", func() (result string, err error) {
 			if leader, err = d.leader(ctx); err != nil {
 				return "", err
@@ -284,6 +288,38 @@ func (d *demo) fetch(ctx context.Context) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("no answer came from another node than %s: %v", where["client"], where)
+}
+
+// publish applies the Ingress and waits until it has an address.
+func (d *demo) publish(ctx context.Context) (string, error) {
+	if err := d.client(ctx, "apply", "-f", "examples/ingress.yaml"); err != nil {
+		return "", err
+	}
+	if err := d.client(ctx, "-n", "demo", "wait", "--for=jsonpath="+ingressAddress, "ingress", "hello", "--timeout=90s"); err != nil {
+		return "", err
+	}
+	return "ingressd runs", d.client(ctx, "ingress", "list", "-A")
+}
+
+const ingressAddress = "{.status.loadBalancer.ingress[0].ip}"
+
+// visit fetches the page from the client host, through the Ingress. The node may get its rules a moment after the Ingress its address.
+func (d *demo) visit(ctx context.Context) (string, error) {
+	address, err := d.output(ctx, "-n", "demo", "get", "ingress", "hello", "-o", "jsonpath="+ingressAddress)
+	if err != nil {
+		return "", err
+	}
+	for try := 1; ; try++ {
+		page, err := d.command(ctx, "testbed", "exec", "--name", d.name, "client", "--",
+			"busybox", "wget", "-qO-", "--header=Host:"+site, "http://"+address+"/").Output()
+		fmt.Print(indent(string(page)))
+		if rest, ok := strings.CutPrefix(string(page), "hello from "); ok {
+			return fmt.Sprintf("from %s, through %s", strings.SplitN(rest, "\n", 2)[0], address), err
+		}
+		if try == 30 || !wake.Sleep(ctx, time.Second) {
+			return "", errors.Join(err, fmt.Errorf("the page is not of a pod of hello: %q", page))
+		}
+	}
 }
 
 // nodes returns the node of every pod.
