@@ -98,10 +98,11 @@ test-faults: deps-test build ## 100 rounds of faults on a testbed of 3 members a
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_FAULT_ROUNDS=$${ROUNDS:-100} WHERRY_FAULT_SEED=$${SEED:-} \
 		$(GO) test -count=1 -v -timeout 120m -run TestFaults ./e2e/
 
-test-rollout: deps-test build ## 20 rolling updates under 2,000 requests per second, of which none may fail; ROLLOUTS= RATE=
+test-rollout: deps-test build ## 20 rolling updates under 2,000 requests per second, and 13 behind an Ingress; no request may fail; ROLLOUTS= RATE=
 	$(call step,rolling updates under load)
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_ROLLOUTS=$${ROLLOUTS:-20} WHERRY_ROLLOUT_RATE=$${RATE:-2000} \
 		$(GO) test -count=1 -v -timeout 30m -run 'TestRollingUpdate$$' ./e2e/
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_QUIET=1 $(GO) test -count=1 -v -timeout 30m -run 'TestIngress$$' ./e2e/
 
 test-healing: deps-test build ## on a quiet machine: a load balancer's address moves within 3 s of a power cut, pods are replaced within 20 s
 	$(call step,self-healing against the clock)

@@ -99,6 +99,7 @@ func runSuite(ctx context.Context, m *testing.M) (code int, err error) {
 	}
 	suite.Testbed = bed.WithProgress(func(string) {})
 	if out, err := on(ctx, testbed.Client, "", "wherry", "create", "configmap", "wherry", "--namespace=kube-system",
+		"--from-literal=ingress=false", // or a test's Ingress would take port 80 from the load balancers of other tests
 		fmt.Sprintf("--from-literal=node-monitor-grace-period=%v", nodeGrace)); err != nil {
 		return 1, fmt.Errorf("%w %s", err, out)
 	}

@@ -1,0 +1,111 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/testbed"
+)
+
+// releaseExamples runs the commands of examples/releases/README.md, all sections at once. It is a part of TestIngress.
+func (b *ingressBed) releaseExamples() {
+	dir, err := filepath.Abs("../examples/releases")
+	if err != nil {
+		b.Fatal(err)
+	}
+	readme, err := os.ReadFile(filepath.Join(dir, "README.md"))
+	if err != nil {
+		b.Fatal(err)
+	}
+	examples := map[string]release{
+		"Canary by Service": {"shop", []string{"v1", "v1 v2", "v2"}},
+		"Canary by pause":   {"blog", []string{"v1", "v1 v2", "v2"}},
+		"Canary by Ingress": {"", []string{"v1", "v1 v2", "v2"}},
+		"Blue-green":        {"news", []string{"v1", "v2", "v1"}},
+	}
+	sections := strings.Split(string(readme), "\n## ")[1:]
+	if len(sections) != len(examples) {
+		b.Fatalf("the README has %d sections, want %d", len(sections), len(examples))
+	}
+	var all sync.WaitGroup
+	for _, section := range sections {
+		title, _, _ := strings.Cut(section, "\n")
+		all.Go(func() { b.Run(title, func(t *testing.T) { examples[title].run(b.in(t), dir, section) }) })
+	}
+	all.Wait()
+}
+
+// release is a section of the README.
+type release struct {
+	service string   // empty if the page is behind an Ingress
+	served  []string // the versions after each block of commands
+}
+
+func (r release) run(b *ingressBed, dir, section string) {
+	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1)
+	if len(blocks) != len(r.served) {
+		b.Fatalf("%d blocks of commands, want %d", len(blocks), len(r.served))
+	}
+	for i, block := range blocks {
+		begun := time.Now()
+		ctx, cancel := context.WithTimeout(b.Context(), patience)
+		_, err := b.within(ctx, testbed.Client, "", "sh", "-ec", `cd "$0"; `+block[1], dir)
+		if cancel(); err != nil {
+			b.Fatal(err)
+		}
+		if strings.Contains(block[1], "rollout pause") && !b.quiet && b.pauseMissed(r.service, time.Since(begun)) {
+			b.Log("the machine is too busy to pause a rollout after its first step")
+			continue
+		}
+		v := visit{from: testbed.Client, to: "n1", url: "http://wiki.home.arpa/"}
+		if r.service != "" {
+			ip := b.wherry("", "get", "service", r.service, "-o", "jsonpath={.spec.clusterIP}")
+			v = visit{from: "n1", to: ip, url: "http://" + ip + "/"}
+		}
+		b.serves(v, r.served[i])
+		if r.service == "" && i == 0 {
+			v.canary = "always"
+			b.serves(v, "v2")
+		}
+	}
+}
+
+// pauseMissed reports whether a pause may have come after the rollout's hold, or has come before its first step.
+func (b *ingressBed) pauseMissed(app string, took time.Duration) bool {
+	sets, err := b.kube.AppsV1().ReplicaSets("default").List(b.Context(), metav1.ListOptions{LabelSelector: "app=" + app})
+	if err != nil {
+		b.Fatal(err)
+	}
+	return took >= 3*time.Second || len(sets.Items) < 2
+}
+
+// serves waits until a series of requests gets exactly the given versions.
+func (b *ingressBed) serves(v visit, want string) {
+	b.Helper()
+	eventually(b, func() error {
+		got := map[string]bool{}
+		for range 30 {
+			page, err := b.get(v)
+			if err != nil {
+				return err
+			}
+			_, version, _ := strings.Cut(strings.TrimSpace(page), "\n")
+			got[version] = true
+		}
+		if versions := strings.Join(slices.Sorted(maps.Keys(got)), " "); versions != want {
+			return fmt.Errorf("%s serves %q, want %q", v.url, versions, want)
+		}
+		return nil
+	})
+}
