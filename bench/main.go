@@ -11,6 +11,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -35,6 +36,7 @@ type bench struct {
 	idleFor                 time.Duration
 	nodes                   []int  // numbers of simulated nodes
 	plot                    string // SVG file for their cost; "" for none
+	traefik                 string // the program; "" if it is not installed
 }
 
 // part is one group of measurements.
@@ -56,6 +58,7 @@ func parts() []part {
 		{"volumes", "claim created → pod running, beside an emptyDir; speed inside a volume, beside a directory", (*bench).volumes},
 		{"net", "pod to service, beside a bare routed path; changes of the service rules", (*bench).services},
 		{"dns", "DNS queries per second, beside bare miekg/dns; memory of the records", (*bench).dns},
+		{"ingress", "requests per second and memory of ingressd, beside nginx and Traefik; changes of a route", (*bench).ingress},
 		{"idle", "what an idle cluster writes to its disks", (*bench).idle},
 		{"scale", "the control plane with simulated nodes and their pods", (*bench).scale},
 		{"scheduler", "pods bound per second, with the store in memory", (*bench).schedule},
@@ -94,8 +97,10 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&only, "only", "", "parts to measure, separated by commas; default "+defaultParts)
 	flag.StringVar(&parent, "dir", "/var/tmp", "directory for all data, on the disk to be measured")
 	flag.StringVar(&write, "write", "", "Markdown file in which to replace the results of these parts")
-	flag.DurationVar(&b.cell, "cell", 3*time.Second, "duration of each measurement of the store")
-	flag.IntVar(&b.rounds, "rounds", 10, "rounds of fail-over, of starts and of the part net")
+	flag.DurationVar(&b.cell, "cell", 3*time.Second, "duration of each measurement of the store and of the ingress")
+	flag.IntVar(&b.rounds, "rounds", 10, "rounds of fail-over, of starts and of the part net; the part ingress makes half as many")
+	installed, _ := exec.LookPath("traefik") // Traefik is optional
+	flag.StringVar(&b.traefik, "traefik", installed, "absolute path of Traefik, a peer in the part ingress")
 	flag.Func("sizes", "sizes of the store's values, separated by commas; default 256,1024,8192", numbers(&b.sizes))
 	flag.Func("clients", "numbers of the store's clients, separated by commas; default 1,16,100,1000", numbers(&b.clients))
 	flag.Func("members", "numbers of the store's members, separated by commas; default 1,3", numbers(&b.members))

@@ -225,8 +225,8 @@ func (d *serviceBed) createServices(ctx context.Context, n int) error {
 	return err
 }
 
-// awaitIdle waits until the controllers have dealt with the new services.
-func (d *serviceBed) awaitIdle(ctx context.Context) error {
+// awaitIdle waits until the controllers have dealt with the new objects.
+func (d *bed) awaitIdle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	var before time.Duration

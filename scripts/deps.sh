@@ -47,6 +47,8 @@ test() {
 bench() {
 	need etcd etcd-server "the peer beside which writes are measured"
 	need fio fio "measures volumes"
+	need nginx nginx "the peer beside which the ingress is measured, and the backend of both"
+	need wrk wrk "sends their requests"
 }
 
 vm() {
@@ -89,7 +91,7 @@ fi
 echo "installing: ${missing[*]}" >&2
 export DEBIAN_FRONTEND=noninteractive
 apt-get update -qq
-# Prevent packages from starting services: the benchmark runs etcd itself.
+# Prevent packages from starting services: the benchmark runs etcd and nginx itself.
 policy=/usr/sbin/policy-rc.d
 if [[ ! -e $policy ]]; then
 	printf '#!/bin/sh\nexit 101\n' >"$policy"
@@ -97,3 +99,6 @@ if [[ ! -e $policy ]]; then
 	trap 'rm -f "$policy"' EXIT
 fi
 apt-get install -qq -y --no-install-recommends "${missing[@]}" >/dev/null
+if [[ " ${missing[*]} " == *" nginx "* ]] && command -v systemctl >/dev/null; then
+	systemctl --quiet disable nginx # or it would take port 80 at the next boot
+fi
