@@ -71,8 +71,8 @@ type ingressBed struct {
 }
 
 func newIngressBed(t *testing.T) *ingressBed {
-	b := &ingressBed{disaster: &disaster{T: t, bed: ownBed(t, "ingress", 1, 2, "")}, address: map[string]string{}, roots: x509.NewCertPool()}
-	b.quiet = os.Getenv("WHERRY_QUIET") != ""
+	b := &ingressBed{disaster: &disaster{T: t, bed: ownBed(t, "ingress", 1, 2, "")}}
+	b.address, b.roots, b.quiet = map[string]string{}, x509.NewCertPool(), os.Getenv("WHERRY_QUIET") != ""
 	b.connect()
 	machines, err := b.bed.Machines()
 	b.must(err)
@@ -272,7 +272,8 @@ func (b *ingressBed) rights() {
 	const as = "--as=system:serviceaccount:" + ingressNamespace + ":ingressd"
 	b.wherry("", as, "-n", ingressNamespace, "get", "secret", "ingress-ca")
 	for _, args := range [][]string{{"-n", "demo", "get", "secret", "own"}, {"get", "secrets", "-A"}} {
-		if out, err := b.try(testbed.Client, "", append([]string{"wherry", as}, args...)...); !strings.Contains(fmt.Sprint(err), "Forbidden") {
+		out, err := b.try(testbed.Client, "", append([]string{"wherry", as}, args...)...)
+		if !strings.Contains(fmt.Sprint(err), "Forbidden") {
 			b.Errorf("ingressd may %v: %v\n%s", args, err, out)
 		}
 	}

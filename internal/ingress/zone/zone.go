@@ -86,7 +86,7 @@ func (s *Server) serve(ctx context.Context) error {
 			conn, err := tcp.Accept()
 			if err == nil {
 				wg.Go(func() { s.serveTCP(ctx, conn) })
-			} else if !again(ctx, err) {
+			} else if !retry(ctx, err) {
 				return
 			}
 		}
@@ -96,8 +96,8 @@ func (s *Server) serve(ctx context.Context) error {
 	return nil
 }
 
-// again pauses after the error of a socket, such as a lack of file descriptors, and reports whether to go on.
-func again(ctx context.Context, err error) bool {
+// retry pauses after the error of a socket, such as a lack of file descriptors, and reports whether to go on.
+func retry(ctx context.Context, err error) bool {
 	return !errors.Is(err, net.ErrClosed) && wake.Sleep(ctx, errorDelay)
 }
 
@@ -107,7 +107,7 @@ func (s *Server) serveUDP(ctx context.Context, conn *net.UDPConn) {
 	for {
 		n, from, err := conn.ReadFromUDPAddrPort(query)
 		if err != nil {
-			if !again(ctx, err) {
+			if !retry(ctx, err) {
 				return
 			}
 		} else if answer := s.respond(query[:n], from.Addr().Unmap()); answer != nil {

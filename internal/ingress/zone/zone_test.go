@@ -19,8 +19,8 @@ import (
 )
 
 var (
-	home     = netip.MustParseAddr("192.168.1.9")
-	stranger = netip.MustParseAddr("203.0.113.9")
+	home   = netip.MustParseAddr("192.168.1.9")
+	public = netip.MustParseAddr("203.0.113.9")
 )
 
 func config() routing.Config {
@@ -126,7 +126,7 @@ func TestNoAmplifier(t *testing.T) {
 	s := server(config())
 	for _, name := range []string{"web.home.arpa.", "other.home.arpa."} {
 		req := new(dns.Msg).SetQuestion(name, dns.TypeA).SetEdns0(4096, false)
-		if m, sent, got := ask(t, s, req, stranger); got > sent || !m.Truncated {
+		if m, sent, got := ask(t, s, req, public); got > sent || !m.Truncated {
 			t.Errorf("%s: %d bytes were answered with %d: %v", name, sent, got, m)
 		}
 		if m, _, _ := ask(t, s, req, netip.Addr{}); m.Truncated {

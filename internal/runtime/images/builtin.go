@@ -98,8 +98,8 @@ func (Builtin) retryable(error) bool { return false }
 // build makes the current version of a built-in image present.
 func (s *Store) build(ctx context.Context, name string, b Builtin) (Image, error) {
 	if _, err := os.Stat(b.Program); errors.Is(err, fs.ErrNotExist) {
-		return Image{}, fmt.Errorf("the image is made from the program %s, which is missing on this node: install it, as `make install` does",
-			b.Program)
+		return Image{}, fmt.Errorf(
+			"the image is made from the program %s, which is missing on this node: install it, as `make install` does", b.Program)
 	}
 	stamp := b.stamp() // before the files are read, so that no change is missed
 	layer := descriptor{MediaType: typeLayer}
