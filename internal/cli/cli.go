@@ -101,6 +101,7 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 	}}}
 	for _, own := range groups[0].Commands {
 		showInherited(own)
+		rejectUnknown(own)
 	}
 	groups.Add(root)
 	addVersion(root, version, streams)
@@ -164,6 +165,27 @@ func showInherited(root *cobra.Command) {
 			}
 		})
 		showInherited(sub)
+	}
+}
+
+// rejectUnknown makes an unknown subcommand an error. cobra would print the help, with exit code 0.
+func rejectUnknown(group *cobra.Command) {
+	var names []string
+	for _, sub := range group.Commands() {
+		rejectUnknown(sub)
+		if sub.IsAvailableCommand() {
+			names = append(names, sub.Name())
+		}
+	}
+	if group.Runnable() {
+		return
+	}
+	group.DisableFlagsInUseLine = true
+	group.RunE = func(c *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return c.Help()
+		}
+		return fmt.Errorf("unknown command %q for %q: use one of %s", args[0], c.CommandPath(), strings.Join(names, ", "))
 	}
 }
 

@@ -251,6 +251,11 @@ func TestCommands(t *testing.T) {
 			"noded      n1     v2                   2\n" +
 			"\nThe cluster has level 1; it can rise to 2 when all of them understand it.\n"},
 		{args: "cluster upgrade --finish", err: "controld c2 supports only level 1"},
+		{args: "-n default --context x cluster members", alsoIn: "c1     Ready"},
+		{args: "--context=x image list", alsoIn: "web:latest"},
+		{args: "image load web.tar", err: `unknown command "load" for "wherry image": use one of export, import, list`},
+		{args: "cluster token status", err: `unknown command "status" for "wherry cluster token"`},
+		{args: "cluster token", alsoIn: "Manage join tokens"},
 		{args: "cluster members nonsense", err: "nonsense"},
 		{args: "cluster token list",
 			out: "ID         ROLE      EXPIRES\nabcdefgh   node      2030-01-01T00:00:00Z\nijklmnop   control   2030-01-02T00:00:00Z\n"},

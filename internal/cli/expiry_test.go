@@ -25,7 +25,7 @@ func TestExpiryOfTheKubeconfig(t *testing.T) {
 		if want == "" && strings.Contains(got, "Warning") {
 			t.Errorf("after %d days: %s", days, got)
 		}
-		if want != "" && (strings.Count(got, want) != 1 || !strings.Contains(got, "cluster kubeconfig`")) {
+		if want != "" && (strings.Count(got, want) != 1 || !strings.Contains(got, "cluster kubeconfig >~/.kube/new && mv ")) {
 			t.Errorf("after %d days: %q, want %q once, with the remedy", days, got, want)
 		}
 	}

@@ -19,12 +19,16 @@ import (
 // memberTLSName is a DNS name in the certificate of every controld.
 const memberTLSName = "kubernetes"
 
+// fetchKubeconfig is the shell command that copies a member's kubeconfig. If it fails, the former copy stays.
+const fetchKubeconfig = "(umask 077; ssh root@MEMBER wherry --kubeconfig " + AdminKubeconfig +
+	" cluster kubeconfig >~/.kube/new && mv ~/.kube/new ~/.kube/config)"
+
 func (c *command) kubeconfig(address *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "kubeconfig", Short: "Print a kubeconfig for other machines", Args: cobra.NoArgs,
 		Long: "Print a kubeconfig for other machines, with the current user. It has a cluster and a context for each controld: " +
 			"wherry selects one that is reachable, kubectl uses the current context or that of --context.",
-		Example: "  # Use the cluster from here\n  ssh root@c1 wherry cluster kubeconfig >~/.kube/config\n" +
+		Example: "  # Use the cluster from here\n  " + fetchKubeconfig + "\n" +
 			"  # c1 is down\n  kubectl --context wherry-c2 get nodes",
 		RunE: run(func(ctx context.Context, _ []string) error {
 			config, err := c.flags.ToRESTConfig()
