@@ -95,6 +95,12 @@ func TestVolumeSafety(t *testing.T) {
 		return pv
 	}
 	volume("restore", file, "old", secret, "--node="+to)
+	released := strings.TrimSpace(d.on(testbed.Client, "", "wherry", "get", "pvc", "old", "-o", "jsonpath={.spec.volumeName}"))
+	setPolicy(released, "Retain")
+	d.on(testbed.Client, "", "wherry", "delete", "pvc/old")
+	d.says(testbed.Client, "retained, volume "+released, "wherry", "-n", "default", "volume", "list")
+	volume("undelete", "old")
+	d.says(testbed.Client, "Bound", "wherry", "get", "pvc", "old", "-o", "jsonpath={.status.phase}")
 	old := retain("old")
 	volume("undelete", "old")
 	d.says(testbed.Client, "Retain", "wherry", "get", "pv", old, "-o", "jsonpath={.spec.persistentVolumeReclaimPolicy}")

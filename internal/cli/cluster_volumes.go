@@ -112,7 +112,7 @@ func (v *volumes) backupOne(ctx context.Context, claim *corev1.PersistentVolumeC
 		return "", "", err
 	}
 	file, how, err = v.backup(ctx, claim, pv, passphrase, pause, choose)
-	if apierrors.IsNotFound(err) && !metav1.HasAnnotation(pv.ObjectMeta, claims.HasData) { // no pod has used it yet
+	if errors.Is(err, errUnused) {
 		return "", "", nil
 	}
 	return file, how, err

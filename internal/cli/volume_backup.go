@@ -117,6 +117,9 @@ func replaceable(file string, about backup.Claim) error {
 		"choose another name", file, about.Volume)
 }
 
+// errUnused means that a volume has never had data.
+var errUnused = errors.New("no pod has used it yet")
+
 // backup writes the data of a claim to the file that choose returns; choose may complete the description. backup returns
 // the file, and how the data were kept from changing meanwhile. A damaged file system is an error, after it has been written.
 func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume,
@@ -124,7 +127,11 @@ func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClai
 ) (file, said string, err error) {
 	data, how, err := v.node(claims.Home(pv)).Read(ctx, pv.Name, pause)
 	if apierrors.IsNotFound(err) {
-		return "", "", fmt.Errorf("claim %s has no data: no pod has used it yet, or they are lost: %w", claim.Name, err)
+		if !metav1.HasAnnotation(pv.ObjectMeta, claims.HasData) {
+			return "", "", fmt.Errorf("claim %s has no data: %w", claim.Name, errUnused)
+		}
+		return "", "", fmt.Errorf("the data of claim %s are missing on node %s: `wherry volume list` shows data in the trash or on "+
+			"another node; otherwise restore a backup with `wherry volume restore`", claim.Name, claims.Home(pv))
 	} else if err != nil {
 		return "", "", err
 	}
@@ -155,7 +162,8 @@ func (c *command) volumeRestore() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore FILE CLAIM", Short: "Restore the data of a claim from a backup", Args: cobra.ExactArgs(2),
 		Long: "Restore a backup into a claim. If the claim does not exist, the command creates it, with the size and the class that the " +
-			"backup says. If it exists, its data must be lost, for example with the disk of its node. " +
+			"backup says. If it exists, its data must be lost, for example with the disk of its node, and the backup must be of its " +
+			"present volume. " +
 			"Pods that use the claim start when the data have arrived.\n\n" +
 			"To replace data that exist, stop the pods and delete the claim first: the deleted data can be restored for seven days.",
 		Example:           "  # Look at old data beside the current data\n  wherry volume restore data.wherry old-data",
@@ -232,6 +240,9 @@ func (v *volumes) refill(ctx context.Context, b *backup.ClaimFile, pv *corev1.Pe
 	if err != nil {
 		return "", err
 	}
+	if b.Volume != pv.Name {
+		return "", v.refuseForeign(ctx, pv, lost)
+	}
 	if !lost && (node == "" || node == claims.Home(pv)) {
 		return claims.Home(pv), v.node(claims.Home(pv)).Write(ctx, pv, size, b)
 	}
@@ -260,6 +271,21 @@ func (v *volumes) refill(ctx context.Context, b *backup.ClaimFile, pv *corev1.Pe
 		delete(pv.Annotations, claims.MovedFrom)
 		return pv
 	})
+}
+
+// refuseForeign returns the error for restoring the backup of another volume into pv. A volume's name identifies its
+// data: under that name, the next backup of the foreign data would replace the last backup of the lost data.
+func (v *volumes) refuseForeign(ctx context.Context, pv *corev1.PersistentVolume, nodeLost bool) error {
+	if !nodeLost {
+		switch err := v.look(ctx, claims.Home(pv), pv.Name); {
+		case err == nil, apierrors.IsConflict(err): // a conflict means that pods use the data
+			return apierrors.NewAlreadyExists(corev1.Resource("persistentvolumes"), pv.Name)
+		case !apierrors.IsNotFound(err):
+			return err
+		}
+	}
+	return fmt.Errorf("the file is not a backup of the claim's volume %s, but of other data, such as those of an earlier claim with that "+
+		"name: restore a backup of that volume, or stop the pods and delete the claim first, so that the data get a new volume", pv.Name)
 }
 
 // lost reports whether a node no longer belongs to the cluster.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -22,6 +23,8 @@ const nodeTimeout = 15 * time.Second
 type deleted struct {
 	corev1.PersistentVolume
 	node string
+	// released means that the PersistentVolume still exists.
+	released bool
 }
 
 func (d *deleted) claim() (namespace, name string) {
@@ -49,36 +52,69 @@ func lastOf(all []deleted, claim string) (last *deleted) {
 }
 
 // deleted returns the deleted volumes of a namespace, or of all namespaces if namespace is empty, the oldest of each
-// node first. Nodes that do not answer are reported and left out.
-func (v *volumes) deleted(ctx context.Context, namespace string) ([]deleted, error) {
+// node first. Nodes that fail to list their volumes are reported, and returned as failed.
+func (v *volumes) deleted(ctx context.Context, namespace string) (out []deleted, failed []string, err error) {
 	nodes, err := v.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	var out []deleted
+	if out, err = v.released(ctx, namespace); err != nil {
+		return nil, nil, err
+	}
 	for i := range nodes.Items {
 		name := nodes.Items[i].Name
 		short, cancel := context.WithTimeout(ctx, nodeTimeout)
 		list, err := v.node(name).Deleted(short)
 		cancel()
 		if ctx.Err() != nil || apierrors.IsForbidden(err) {
-			return nil, err
+			return nil, nil, err
 		} else if err != nil {
+			failed = append(failed, name)
 			fmt.Fprintf(v.errOut, "deleted volumes on node %s are missing here: %v\n", name, err)
 		}
 		for _, pv := range list {
-			d := deleted{pv, name}
+			d := deleted{PersistentVolume: pv, node: name}
 			if ns, _ := d.claim(); namespace != "" && ns != "" && ns != namespace {
 				continue
 			}
 			if moving, err := v.moving(ctx, d); err != nil {
-				return nil, err
+				return nil, nil, err
 			} else if !moving {
 				out = append(out, d)
 			}
 		}
 	}
+	return out, failed, nil
+}
+
+// released returns the local volumes that outlive their claims because of their reclaim policy.
+func (v *volumes) released(ctx context.Context, namespace string) (out []deleted, err error) {
+	pvs, err := v.kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	for _, pv := range pvs.Items {
+		d := deleted{PersistentVolume: pv, node: claims.Home(&pv), released: true}
+		if ns, _ := d.claim(); isReleased(&pv) && claims.LocalNode(&pv) != "" && (namespace == "" || ns == namespace) {
+			out = append(out, d)
+		}
+	}
 	return out, nil
+}
+
+// isReleased reports whether a volume has lost its claim, and is not about to be deleted.
+func isReleased(pv *corev1.PersistentVolume) bool {
+	return (pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeFailed) && pv.DeletionTimestamp == nil &&
+		pv.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete
+}
+
+// notFound returns the error for data that no node has listed; failed are the nodes without a list.
+func notFound(what string, failed []string) error {
+	if len(failed) > 0 {
+		return fmt.Errorf("%s may be on node %s, whose deleted volumes cannot be listed: fix the error above, and try again",
+			what, strings.Join(failed, " or "))
+	}
+	return fmt.Errorf("no node has %s: `wherry volume list` shows the data of deleted claims", what)
 }
 
 // moving reports whether data are a copy that a move still works with.
@@ -99,7 +135,7 @@ func (c *command) volumeUndelete() *cobra.Command {
 		Long: "Create a deleted claim again, with the data that it had. The node keeps the data of a deleted claim for seven days, " +
 			"unless their space is needed before. `wherry volume list` shows what can be brought back. " +
 			"Of several claims with the same name, the one that was deleted last comes back. " +
-			"Retained data, whose PersistentVolume is gone, come back in the same way.",
+			"Retained data come back in the same way, with or without their PersistentVolume.",
 		RunE: run(func(ctx context.Context, args []string) error {
 			v, err := c.volumes()
 			if err != nil {
@@ -117,14 +153,13 @@ func (c *command) volumeUndelete() *cobra.Command {
 
 // undelete brings a claim of the own namespace back, and returns its node.
 func (v *volumes) undelete(ctx context.Context, name string) (string, error) {
-	all, err := v.deleted(ctx, v.namespace)
+	all, unlisted, err := v.deleted(ctx, v.namespace)
 	if err != nil {
 		return "", err
 	}
 	last := lastOf(all, name)
 	if last == nil {
-		return "", fmt.Errorf("no node has data of a deleted claim %s/%s: `wherry volume list` shows what can be brought back",
-			v.namespace, name)
+		return "", notFound("data of a deleted claim "+v.namespace+"/"+name, unlisted)
 	}
 	fill := func(*corev1.PersistentVolume) error {
 		if last.retained() {
@@ -143,11 +178,39 @@ func (v *volumes) undelete(ctx context.Context, name string) (string, error) {
 			VolumeName: last.Name, Resources: corev1.VolumeResourceRequirements{Requests: last.Spec.Capacity},
 		},
 	}
-	retain := last.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
-	if err = v.bind(ctx, claim, last.node, retain, fill); apierrors.IsAlreadyExists(err) {
+	var noRoom error
+	if !last.retained() { // the trash has released the volume's unused space
+		_, noRoom = v.place(ctx, last.node, "", last.Spec.Capacity.Storage().Value())
+	}
+	if last.released {
+		err = v.rebind(ctx, claim, &last.PersistentVolume)
+	} else {
+		err = v.bind(ctx, claim, last.node, last.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain, fill)
+	}
+	if apierrors.IsAlreadyExists(err) {
 		return "", fmt.Errorf("claim %s exists: stop its pods and delete it first, and its data can be brought back as well", name)
 	}
+	if err == nil && noRoom != nil { // no reason to refuse: the data are safer outside the trash
+		fmt.Fprintf(v.errOut, "Warning: pods may be unable to mount the claim: %v; free space there, or use `wherry volume move %s NODE`\n",
+			noRoom, name)
+	}
 	return last.node, err
+}
+
+// rebind creates a claim, and gives it a released volume. If the volume has changed meanwhile, the claim is deleted again.
+func (v *volumes) rebind(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) error {
+	client := v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace)
+	claim, err := client.Create(ctx, claim, metav1.CreateOptions{})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second) // an interrupt must not leave the claim unbound
+	defer cancel()
+	pv.Spec.ClaimRef.UID, pv.Spec.ClaimRef.ResourceVersion = claim.UID, ""
+	if _, err := v.kube.CoreV1().PersistentVolumes().Update(ctx, pv, metav1.UpdateOptions{}); err != nil {
+		return errors.Join(err, client.Delete(ctx, claim.Name, *metav1.NewPreconditionDeleteOptions(string(claim.UID))))
+	}
+	return nil
 }
 
 func (c *command) volumePurge() *cobra.Command {
@@ -177,7 +240,7 @@ func (c *command) volumePurge() *cobra.Command {
 
 // purge removes the data of the named deleted claims, or of all deleted claims if names is empty.
 func (v *volumes) purge(ctx context.Context, names []string) error {
-	all, err := v.deleted(ctx, v.namespace)
+	all, unlisted, err := v.deleted(ctx, v.namespace)
 	if err != nil {
 		return err
 	}
@@ -190,6 +253,10 @@ func (v *volumes) purge(ctx context.Context, names []string) error {
 		namespace, name := d.claim()
 		if slices.Contains(names, d.Name) && d.retained() {
 			missing[d.Name] = false
+			if d.released {
+				failed = errors.Join(failed, fmt.Errorf("volume %s still exists: run `wherry delete pv %[1]s` first", d.Name))
+				continue
+			}
 			err := v.node(d.node).Discard(ctx, &d.PersistentVolume)
 			if failed = errors.Join(failed, err); err == nil {
 				fmt.Fprintf(v.out, "volume %s moved to the trash of node %s\n", d.Name, d.node)
@@ -208,7 +275,7 @@ func (v *volumes) purge(ctx context.Context, names []string) error {
 	}
 	for _, name := range names {
 		if missing[name] {
-			failed = errors.Join(failed, fmt.Errorf("no node has data of a deleted claim %s/%s in its trash", v.namespace, name))
+			failed = errors.Join(failed, notFound("data of a deleted claim "+v.namespace+"/"+name+" in the trash", unlisted))
 		}
 	}
 	return failed

@@ -65,7 +65,7 @@ func (v *volumes) list(ctx context.Context) ([][5]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	gone, err := v.deleted(ctx, v.namespace)
+	gone, _, err := v.deleted(ctx, v.namespace)
 	if err != nil {
 		return nil, err
 	}
