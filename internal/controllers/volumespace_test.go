@@ -34,7 +34,8 @@ func TestRefusedGrowthTakesNoSpace(t *testing.T) {
 				t.Fatalf("after a request for %s, the volume has %s, want %s", step.request, got, step.want)
 			}
 		}
-		c.event("typo", "VolumeResizeFailed", "node n1 has only 9Gi of free space")
+		c.event("typo", "VolumeResizeFailed", "node n1 has only 9Gi of free space for volumes, and 921599Gi are needed: "+
+			"free space on the node, or lower spec.resources.requests.storage to 1025Mi")
 		c.claim("next", "")
 		c.user("next", "next")
 		c.phase("pods", "next", "Running")

@@ -35,7 +35,7 @@ func (c *controller) grow(
 	if why, err := noRoomToGrow(s, v, &size); err != nil {
 		return err
 	} else if why != "" {
-		c.events.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed", why+": lower spec.resources.requests.storage, or free space")
+		c.events.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed", why+": "+growthRemedy(s, v, has))
 		return nil
 	}
 	if v.Spec.Capacity.Storage().Cmp(size) != 0 {
@@ -57,6 +57,17 @@ func (c *controller) grow(
 		status.Conditions = slices.DeleteFunc(status.Conditions, is)
 	}
 	return nil
+}
+
+// growthRemedy says how to end a refused growth. As in Kubernetes, a request can be lowered only to more than the
+// claim's capacity.
+func growthRemedy(s *store.Snapshot, v *corev1.PersistentVolume, capacity *resource.Quantity) string {
+	least := resource.NewQuantity((claims.Bytes(capacity)>>20+1)<<20, resource.BinarySI)
+	if why, err := noRoomToGrow(s, v, least); err != nil || why != "" {
+		return "free space on the node"
+	}
+	return fmt.Sprintf("free space on the node, or lower spec.resources.requests.storage to %s (it must stay above the capacity of %s)",
+		least, capacity)
 }
 
 // noRoomToGrow returns why a local volume cannot get a size, or "".

@@ -80,7 +80,7 @@ func TestTrashYieldsOnlyToSpace(t *testing.T) {
 	if size, over := b.d.Oversized(); size != 51*mib || !over || b.d.NoTrash() != "" {
 		t.Errorf("the trash uses %d bytes, oversized: %v, no trash: %q", size, over, b.d.NoTrash())
 	}
-	if err := b.write("huge", 95, 1); !errors.Is(err, unix.ENOSPC) {
+	if err := b.write("huge", 95, 1); !errors.Is(err, unix.ENOSPC) || !strings.Contains(err.Error(), "wherry volume move") {
 		t.Errorf("a volume that is larger than the disk: %v", err)
 	}
 	b.wantRemoved()
@@ -98,10 +98,12 @@ func TestTrashYieldsOnlyToSpace(t *testing.T) {
 		t.Error("a full disk promises to keep deleted data")
 	}
 	b.no(b.d.Delete("new", "new"))
-	b.no(b.d.Sweep(time.Now()))
+	b.no(b.d.Sweep(time.Now().Add(minStay)))
 	b.wantRemoved()
 	fill("b")
 	b.no(b.d.Sweep(time.Now()))
+	b.wantRemoved() // just deleted, perhaps without a warning
+	b.no(b.d.Sweep(time.Now().Add(minStay)))
 	b.wantRemoved("films: " + string(SpaceForNode))
 
 	b.no(os.Remove(filepath.Join(disk, "b")))

@@ -69,7 +69,8 @@ func (d *Driver) makeRoom(need int64) error {
 		return err
 	}
 	if all := free + SizeOf(trash); all < need {
-		return fmt.Errorf("the volume needs %d more bytes, but only %d are free for volumes in %s: %w",
+		return fmt.Errorf("the volume needs %d more bytes, but only %d are free for volumes in %s: "+
+			"free space on that disk, or take a claim to another node with `wherry volume move`: %w",
 			need, max(all, 0), d.o.Dir, unix.ENOSPC)
 	}
 	return d.purgeFor(trash, need-free, SpaceForVolume)

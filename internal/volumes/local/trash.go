@@ -27,6 +27,10 @@ const clockFile = "clock"
 // maxStep is the largest difference between two clock readings that counts as elapsed time and not as a clock jump.
 const maxStep = time.Hour
 
+// minStay is how long a full disk leaves a volume in the trash. The node's status lags, so the deletion may not have
+// warned of the loss.
+const minStay = 10 * time.Minute
+
 // Stored is a volume on the disk.
 type Stored struct {
 	Handle string
@@ -250,7 +254,7 @@ func (d *Driver) Sweep(now time.Time) error {
 	if err != nil || len(trash) == 0 {
 		return err
 	}
-	return errors.Join(d.expire(trash, now), d.relieve()) // a full disk may be the reason why expire fails
+	return errors.Join(d.expire(trash, now), d.relieve(now)) // a full disk may be the reason why expire fails
 }
 
 func (d *Driver) expire(trash []Stored, now time.Time) error {
@@ -269,7 +273,7 @@ func (d *Driver) expire(trash []Stored, now time.Time) error {
 
 // relieve purges volumes while the disk has less than its share of free space. Volumes that would provide less than a
 // hundredth of the missing space are not worth their loss.
-func (d *Driver) relieve() error {
+func (d *Driver) relieve(now time.Time) error {
 	if free, err := d.unused(); err != nil || free >= 0 {
 		return err
 	}
@@ -277,7 +281,8 @@ func (d *Driver) relieve() error {
 	if err != nil {
 		return err
 	}
-	return d.purgeFor(slices.DeleteFunc(trash, func(t Stored) bool { return t.Size < -free/100 }), -free, SpaceForNode)
+	stays := func(t Stored) bool { return t.Size < -free/100 || now.Sub(t.At).Abs() < minStay }
+	return d.purgeFor(slices.DeleteFunc(trash, stays), -free, SpaceForNode)
 }
 
 // purgeFor purges the oldest volumes that free need bytes, except those that the later ones make unnecessary.
