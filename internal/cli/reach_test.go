@@ -39,7 +39,8 @@ func TestNoKubeconfig(t *testing.T) {
 	}{
 		{"a node only", "", places{admin: "/no/admin", node: node},
 			"this machine is only a node: run wherry on c1, or copy /no/admin from there"},
-		{"a member and a node", "", places{admin: "/no/admin", member: node, node: node}, "controld on this machine writes /no/admin again"},
+		{"a member and a node", "", places{admin: "/no/admin", member: node, node: node},
+			"controld on this machine writes /no/admin again"},
 		{"no part in a cluster", "", places{admin: "/no/admin", node: "/no/node"},
 			"neither ~/.kube/config nor /no/admin exists; copy /no/admin from a controld"},
 		{"a wrong $KUBECONFIG", "/no/file", places{admin: "/no/admin", node: "/no/node"}, "$KUBECONFIG names /no/file"},

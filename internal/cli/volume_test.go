@@ -96,7 +96,9 @@ func boundClaim() (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data", UID: "old",
 			Annotations: map[string]string{claims.BindCompleted: "yes"}},
 		Spec: corev1.PersistentVolumeClaimSpec{VolumeName: "pvc-b",
-			Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("32Mi")}}},
+			Resources: corev1.VolumeResourceRequirements{
+				Requests: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("32Mi")},
+			}},
 	}
 	pv := claims.LocalVolume("pvc-b", claim, &storagev1.StorageClass{}, "n1")
 	metav1.SetMetaDataAnnotation(&pv.ObjectMeta, claims.HasData, "true")
