@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -237,6 +238,19 @@ func TestStartsFromSavedCopy(t *testing.T) {
 		w.send(3, true, "c")
 		time.Sleep(2 * fallbackDelay)
 		w.wantApplied("c")
+	})
+}
+
+func TestSavesKeyPairs(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.line(`{"revision":7,"full":true,"hosts":{"a":{}},"keyPairs":{"x":{"certificate":"1","key":"2"},"y":{"key":"3"}}}`)
+		want := w.applied
+		w.restart()
+		time.Sleep(2 * fallbackDelay)
+		w.send(6, true, "older")
+		if len(want[0].KeyPairs) != 2 || !reflect.DeepEqual(w.applied, want) {
+			t.Errorf("applied %+v after a restart, want %+v", w.applied, want)
+		}
 	})
 }
 

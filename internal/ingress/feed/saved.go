@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,12 +27,30 @@ type file struct {
 	routing.Update
 }
 
+// encode writes each key pair as a JSON value of its own. Encoding thousands of them at once would take several times their size.
+func (f file) encode() ([]byte, error) {
+	pairs, size := f.KeyPairs, 0
+	for key, pair := range pairs {
+		size += len(key) + len(pair.Certificate) + len(pair.Key)
+	}
+	f.KeyPairs = nil
+	var data bytes.Buffer
+	values := json.NewEncoder(&data)
+	err := values.Encode(f)
+	data.Grow(size + size/8) // with room for JSON's syntax
+	for key, pair := range pairs {
+		f := file{f.Format, routing.Update{Revision: f.Revision, KeyPairs: map[string]*routing.KeyPair{key: pair}}}
+		err = errors.Join(err, values.Encode(f))
+	}
+	return data.Bytes(), err
+}
+
 // load reads the saved configuration without applying it, and reports whether there is one.
 func (f *Feed) load() bool {
 	var saved file
 	data, err := f.cfg.State.Read(fileName)
-	if err == nil {
-		err = json.Unmarshal(data, &saved)
+	for values := json.NewDecoder(bytes.NewReader(data)); err == nil && values.More(); {
+		err = values.Decode(&saved) // adds to the maps
 	}
 	if err == nil && saved.Format != fileFormat {
 		err = fmt.Errorf("the file has format %d, but this version supports only %d", saved.Format, fileFormat)
@@ -72,7 +91,7 @@ func (f *Feed) save() bool {
 	f.mu.Unlock()
 	u := routing.Diff(routing.Config{}, config)
 	u.Revision = revision
-	data, err := json.Marshal(file{fileFormat, u})
+	data, err := file{fileFormat, u}.encode()
 	if err == nil {
 		err = f.cfg.State.Write(fileName, data)
 	}
