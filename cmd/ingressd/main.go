@@ -51,7 +51,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	if os.Getenv("GOGC") == "" {
-		go daemon.TuneHeap(ctx, daemon.HeapConfig{Percent: 50, Headroom: 10 << 20, Every: 5 * time.Second, Rest: 2 << 20})
+		go daemon.TuneHeap(ctx, daemon.HeapConfig{Percent: 50, Headroom: 6 << 20, Every: 5 * time.Second, Rest: 2 << 20})
 	}
 	log := telemetry.NewLogger(os.Stderr, slog.LevelInfo)
 	log.Info("starting", "version", version)
