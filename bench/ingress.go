@@ -37,7 +37,8 @@ func (b *bench) ingress(ctx context.Context) error {
 		title: "Requests through the ingress",
 		about: fmt.Sprintf("wrk on another host asks for %d hosts in turn, over %d HTTP/1.1 connections. Each proxy has a pod's network "+
 			"on the same node, a LoadBalancer Service, the same backend (nginx) and a buffered access log. The CPU time of ingressd "+
-			"includes the podshim that writes its log. Medians of %d rounds of %s, in turn; ratios are the medians of each round's ratio.",
+			"includes the podshim that writes its log, and a round with TLS includes its handshakes. "+
+			"Medians of %d rounds of %s, in turn; ratios are the medians of each round's ratio.",
 			ingressHosts, ingressClients, r.turns(), r.duration()),
 		head: []string{"response", "proxy", "requests", "CPU a request", "ingressd's rate ÷ this", "goal"},
 	}
@@ -187,7 +188,10 @@ func (d *ingressBed) wrk(ctx context.Context, p *proxy, size int, duration time.
 	if _, err := fmt.Sscan(result, &requests, &bytes, &micros, &failed); err != nil {
 		return 0, 0, fmt.Errorf("parse wrk's output %q: %w", out, err)
 	}
-	if failed > 0 || requests == 0 || bytes < requests*int64(size) { // wrk takes a redirect for a success
+	if failed == 0 && requests == 0 {
+		return 0, 0, fmt.Errorf("no response within %s: if the machine is busy, raise -cell", duration)
+	}
+	if failed > 0 || bytes < requests*int64(size) { // wrk takes a redirect for a success
 		return 0, 0, fmt.Errorf("not all requests got the backend's response: %s", out)
 	}
 	return requests, time.Duration(micros) * time.Microsecond, nil
