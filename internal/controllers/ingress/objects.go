@@ -122,8 +122,8 @@ func daemonSet() *appsv1.DaemonSet {
 func container() corev1.Container {
 	probe := func(path string, period, failures int32) *corev1.Probe {
 		return &corev1.Probe{
-			ProbeHandler:  corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(routing.StatusPort)}},
-			PeriodSeconds: period, TimeoutSeconds: 5, FailureThreshold: failures,
+			ProbeHandler:        corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(routing.StatusPort)}},
+			InitialDelaySeconds: period / 2, PeriodSeconds: period, TimeoutSeconds: 5, FailureThreshold: failures,
 		}
 	}
 	return corev1.Container{
