@@ -23,6 +23,7 @@ type ingressObjects struct {
 	classes   []*networkingv1.IngressClass
 	objects   map[api.Key]api.Object // nil for an object that is missing or forbidden
 	slices    map[[2]string][]*discoveryv1.EndpointSlice
+	policies  map[string][]*networkingv1.NetworkPolicy // by namespace
 	managed   []corev1.Secret
 	forbidden map[api.Key]bool
 	// partial means that the user may not read some objects that decide which routes are served.
@@ -37,6 +38,14 @@ func (o *ingressObjects) Slices(namespace, service string) []*discoveryv1.Endpoi
 	return o.slices[[2]string{namespace, service}]
 }
 
+func (o *ingressObjects) Policies(namespace string) []*networkingv1.NetworkPolicy {
+	list, read := o.policies[namespace]
+	if !read {
+		o.policies[namespace], o.wanted = nil, append(o.wanted, api.Key{Resource: "networkpolicies", Namespace: namespace})
+	}
+	return list
+}
+
 func (o *ingressObjects) Lookup(key api.Key) api.Object {
 	obj, read := o.objects[key]
 	if !read && key.Resource != "services" {
@@ -47,7 +56,8 @@ func (o *ingressObjects) Lookup(key api.Key) api.Object {
 
 // compileRoutes compiles the routes of all namespaces or, if the user may not list these, of namespace.
 func compileRoutes(ctx context.Context, kube kubernetes.Interface, namespace string) (*ingressObjects, ingresses.Result, error) {
-	o := &ingressObjects{objects: map[api.Key]api.Object{}, forbidden: map[api.Key]bool{}}
+	o := &ingressObjects{objects: map[api.Key]api.Object{}, forbidden: map[api.Key]bool{},
+		policies: map[string][]*networkingv1.NetworkPolicy{}}
 	err := o.list(ctx, kube, metav1.NamespaceAll)
 	if apierrors.IsForbidden(err) && namespace != metav1.NamespaceAll {
 		o.partial, err = true, o.list(ctx, kube, namespace)
@@ -111,12 +121,18 @@ func (o *ingressObjects) list(ctx context.Context, kube kubernetes.Interface, na
 	return nil
 }
 
-// get reads a Secret or a ConfigMap.
+// get reads a Secret, a ConfigMap, or the NetworkPolicies of a namespace.
 func (o *ingressObjects) get(ctx context.Context, kube kubernetes.Interface, key api.Key) (err error) {
 	var obj api.Object
-	if key.Resource == "secrets" {
+	switch key.Resource {
+	case "networkpolicies":
+		var list *networkingv1.NetworkPolicyList
+		if list, err = kube.NetworkingV1().NetworkPolicies(key.Namespace).List(ctx, metav1.ListOptions{}); err == nil {
+			o.policies[key.Namespace] = pointers(list.Items)
+		}
+	case "secrets":
 		obj, err = kube.CoreV1().Secrets(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
-	} else {
+	default:
 		obj, err = kube.CoreV1().ConfigMaps(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 	}
 	switch {

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
@@ -25,7 +27,7 @@ const (
 type options struct {
 	// route has what all routes of the Ingress share, except the users of basic authentication.
 	route routing.Route
-	size  int // the memory that the annotations add to each route
+	size  int // what the annotations add to each route
 
 	useRegexp, sslRedirect       bool
 	managed, managedByDefault    bool
@@ -33,7 +35,8 @@ type options struct {
 	authType, authSecret, realm  string
 	authMap                      bool
 	external                     routing.ExternalAuth
-	authAtHost                   bool // the request's host is part of the address of the external authentication
+	authAtHost                   bool                 // the request's host is part of the address of the external authentication
+	authService                  types.NamespacedName // what auth-url may name
 	permanent, temporal          routing.Redirect
 	sticky                       bool
 	affinity                     routing.Affinity
@@ -123,8 +126,11 @@ var (
 	// protecting matches the names that might refuse requests, or verify a peer. harmless has the exceptions.
 	protecting = regexp.MustCompile(`auth|snippet|allow|white-?list|deny|black-?list|block|source-range|cidr|satisfy|access-control|` +
 		`security|owasp|waf|protect|jwt|oidc|mtls|verif|client-c(a|ert)|passthrough|proxy-ssl-(secret|name)|middleware|plugin|` +
-		`polic(y|ies)|filter|predicate|tls\.options|entry-?points|config-(backend|frontend)|rate-?limit|limit-(rp|req|conn)`)
+		`polic(y|ies)|filter|predicate|tls\.options|entry-?points|config-(backend|frontend)|rate-?limit|limit-(rp|req|conn)|` +
+		`private-ip`)
 	harmless = regexp.MustCompile(`^cors-|^limit-(white|allow)list$`)
+	// forHTTPS matches the keys by which other controllers redirect to HTTPS.
+	forHTTPS = regexp.MustCompile(`/((force-)?ssl-redirect|redirect-to-https)$`)
 )
 
 // mightProtect reports whether ignoring an annotation might admit requests that its author wants to refuse.
@@ -133,9 +139,15 @@ func mightProtect(key, value string) bool {
 	if strings.HasSuffix(name, "allow-http") {
 		return value != "true"
 	}
-	off := value == "" || strings.EqualFold(value, "false") || strings.EqualFold(value, "off")
+	if name == "scheme" { // of a cloud's load balancer
+		return value != "internet-facing"
+	}
 	allows := strings.Contains(name, "allow") || strings.Contains(name, "white") // turned off, these allow nothing
-	return protecting.MatchString(name) && !harmless.MatchString(name) && (!off || allows)
+	return protecting.MatchString(name) && !harmless.MatchString(name) && (!isOff(value) || allows)
+}
+
+func isOff(value string) bool {
+	return slices.Contains([]string{"", "false", "off"}, strings.ToLower(value))
 }
 
 func (in *ingress) readAnnotations() {
@@ -162,6 +174,8 @@ func (in *ingress) readAnnotations() {
 				canary = key
 			}
 		case !forController.MatchString(lower):
+		case forHTTPS.MatchString(lower) && !isOff(value):
+			in.route.RedirectToHTTPS = true
 		case mightProtect(lower, value):
 			fault := "annotation " + key + " is not supported and might protect the application"
 			failures = append(failures, failure{closed, reasonUnsupported, fault, "protect it in another way, then remove the annotation"})

@@ -80,10 +80,13 @@ func TestSupportedAnnotations(t *testing.T) {
 			ExternalAuth: &routing.ExternalAuth{URL: "https://$host/auth", SignIn: "/in?rd=${escaped_request_uri}", Method: "POST",
 				ResponseHeaders: []string{"A", "B"}}},
 
-		"force-ssl-redirect: true; ssl-redirect: false": {RedirectToHTTPS: true},
-		traefik + "router.entrypoints: websecure":       {RedirectToHTTPS: true},
-		traefik + "router.entrypoints: web, websecure":  {},
-		traefik + "router.tls: true":                    {RedirectToHTTPS: true},
+		"force-ssl-redirect: true; ssl-redirect: false":  {RedirectToHTTPS: true},
+		traefik + "router.entrypoints: websecure":        {RedirectToHTTPS: true},
+		traefik + "router.entrypoints: web, websecure":   {},
+		"ingress.kubernetes.io/force-ssl-redirect: true": {RedirectToHTTPS: true},
+		"ingress.kubernetes.io/ssl-redirect: true":       {RedirectToHTTPS: true},
+		"nginx.org/redirect-to-https: True":              {RedirectToHTTPS: true},
+		traefik + "router.tls: true":                     {RedirectToHTTPS: true},
 
 		"permanent-redirect: /y$request_uri":                          {Redirect: &routing.Redirect{URL: "/y$request_uri", Code: 301}},
 		"permanent-redirect: https://y; permanent-redirect-code: 308": {Redirect: &routing.Redirect{URL: "https://y", Code: 308}},
@@ -137,7 +140,7 @@ func TestUnusableAnnotations(t *testing.T) {
 		traefik + "router.middlewares: a@b", traefik + "router.tls.options: a@b", traefik + "router.entrypoints: web,vpn",
 		"ingress.kubernetes.io/auth-type: basic", "ingress.kubernetes.io/whitelist-source-range: ", "haproxy.org/allow-list: ::1",
 		"nginx.org/basic-auth-secret: x", "nginx.com/jwt-key: x", "konghq.com/plugins: x", "alb.ingress.kubernetes.io/inbound-cidrs: ::1",
-		"kubernetes.io/ingress.allow-http: false",
+		"kubernetes.io/ingress.allow-http: false", "alb.ingress.kubernetes.io/scheme: internal",
 
 		"allowlist-source-range: 10.0.0.0/33", "whitelist-source-range: ::1,lan", "whitelist-source-range: ", "denylist-source-range: x",
 		"allowlist-source-range: ::1; whitelist-source-range: ::2", "force-ssl-redirect: yes", "backend-protocol: TLS",

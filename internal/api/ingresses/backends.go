@@ -16,9 +16,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
-// endpointSize estimates the memory of an endpoint.
-const endpointSize = 128
-
 type backendRef struct {
 	namespace string
 	networkingv1.IngressServiceBackend
@@ -72,7 +69,7 @@ func (b *build) resolve(ref backendRef) backend {
 	default:
 		list = endpoints(svc, port.Name, b.objects.Slices(ref.namespace, ref.Name))
 	}
-	if !b.reserve(ref.namespace, len(list)*endpointSize) {
+	if !b.reserve(ref.namespace, backendSize+len(list)*endpointSize) {
 		return backend{key, "the Service " + ref.Name + " is not used: " + tooLarge, "remove some"}
 	}
 	b.config.Backends[key] = &routing.Backend{Endpoints: list, External: external}

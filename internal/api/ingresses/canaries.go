@@ -80,6 +80,11 @@ func (b *build) mainRoute(in *ingress, r *rule) (entry, bool) {
 // attach makes a backend the canary of a route. own has the protections that the canary's annotations ask for.
 func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *networkingv1.IngressBackend, where string) {
 	target := b.backend(in.Namespace, ref)
+	c := in.canary
+	c.Source, c.Backend, c.Affinity = in.route.Source, target.key, in.affinityFor(main.Route)
+	if c.IgnoreAffinity = c.IgnoreAffinity || main.in.canary.IgnoreAffinity; main.Affinity != nil && !c.IgnoreAffinity {
+		c.Affinity = main.Affinity
+	}
 	var fault, remedy string
 	switch {
 	case main.Unavailable != "" || main.Redirect != nil:
@@ -87,7 +92,7 @@ func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *network
 	case main.Canary != nil:
 		fault, remedy = "the route already has the canary "+main.Canary.Source.Name, "remove one of them"
 	case own.Unavailable != "":
-		fault, remedy = own.Unavailable, "correct the Secret"
+		fault, remedy = own.Unavailable, "correct its authentication"
 	case !covers(main.Route, own):
 		fault, remedy = "the main Ingress lacks its source ranges, authentication or forced HTTPS", "set them on the main Ingress"
 	case target.fault != "":
@@ -96,17 +101,12 @@ func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *network
 		fault, remedy = "it has the main route's backend", "name another Service"
 	case len(b.config.Backends[target.key].Endpoints) == 0:
 		fault, remedy = "its Service has no ready endpoints", "check the Service's pods"
-	case !b.reserve(in.Namespace, routeSize+in.size):
+	case !b.reserve(in.Namespace, routeSize+in.size+encodedSize(c.Affinity)):
 		fault, remedy = tooLarge, "remove some"
 	}
 	if fault != "" {
 		b.problem(in, reasonCanary, "the canary for %q gets no requests: %s; %s", where, fault, remedy)
 		return
-	}
-	c := in.canary
-	c.Source, c.Backend, c.Affinity = in.route.Source, target.key, in.affinityFor(main.Route)
-	if c.IgnoreAffinity = c.IgnoreAffinity || main.in.canary.IgnoreAffinity; main.Affinity != nil && !c.IgnoreAffinity {
-		c.Affinity = main.Affinity
 	}
 	main.Canary = &c
 }

@@ -101,7 +101,7 @@ func (b *build) offer(in *ingress, h *host, names []string) (faults []certificat
 
 func (b *build) offerKeyPair(in *ingress, h *host, p keyPair, rank int) []certificateFault {
 	if rank > h.certificate {
-		if b.config.KeyPairs[p.key] == nil && !b.reserve(in.Namespace, len(p.Certificate)+len(p.Key)) {
+		if b.config.KeyPairs[p.key] == nil && !b.reserve(in.Namespace, backendSize+p.size) {
 			return []certificateFault{{in: in, host: h, fault: tooLarge, remedy: "remove some"}}
 		}
 		b.config.KeyPairs[p.key] = p.KeyPair

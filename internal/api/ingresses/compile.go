@@ -28,6 +28,7 @@ type Objects interface {
 	// Lookup returns a Service, a Secret or a ConfigMap, or nil if the object is missing.
 	Lookup(api.Key) api.Object
 	Slices(namespace, service string) []*discoveryv1.EndpointSlice
+	Policies(namespace string) []*networkingv1.NetworkPolicy
 }
 
 // Result is what Compile returns. It shares memory with other Results, and must not be modified.
@@ -58,17 +59,13 @@ const (
 	reasonLimit       = "LimitExceeded"
 	reasonBackend     = "InvalidBackend"
 	reasonAuth        = "InvalidAuthSecret"
+	reasonAuthServer  = "AuthServerNotShared"
 	reasonCanary      = "CanaryIgnored"
 	reasonCertificate = "CertificateNotUsed"
 )
 
-const (
-	// maxProblems limits the Warnings of one Ingress, and also its Problems that depend on other objects.
-	maxProblems = 20
-	// maxSize limits the memory that the routes, endpoints and certificates of one namespace take in ingressd.
-	maxSize  = 16 << 20
-	tooLarge = "the namespace's routes, endpoints and certificates exceed 16 MiB"
-)
+// maxProblems limits the Warnings of one Ingress, and also its Problems that depend on other objects.
+const maxProblems = 20
 
 // Compiler keeps the parsed Ingresses and Secrets of its last call. The zero value is ready; it is not for concurrent use.
 type Compiler struct {
@@ -90,6 +87,7 @@ type build struct {
 	hosts    map[string]*host
 	backends map[backendRef]backend
 	sizes    map[string]int // by namespace
+	limit    int            // of each size
 	problems map[*ingress]findings
 }
 
@@ -110,19 +108,34 @@ func (c *Compiler) Compile(objects Objects) Result {
 		return out // the hosts keep their owners
 	}
 	out.Served = served(objects)
-	n := len(out.Served)
-	list := make([]*ingress, n)
+	list := make([]*ingress, len(out.Served))
 	for i, ing := range out.Served {
 		list[i] = c.ingresses.get(ing, func() *ingress { return parse(ing) })
 	}
+	// If the cluster's limit is exceeded, the largest namespaces get a lower limit. A second repetition is rare.
+	old := out.Owners.Data
+	for b.limit = maxSize; ; {
+		out.Owners.Data = b.fill(list, old)
+		share, fit := fairShare(b.sizes, maxClusterSize)
+		if fit {
+			break
+		}
+		b.limit = min(share, b.limit*7/8)
+	}
+	out.Config, out.Problems = b.config, b.sortedProblems(list)
+	return out
+}
+
+// fill builds the Config anew. It takes the old record of owners, and returns the new record.
+func (b *build) fill(list []*ingress, old map[string]string) map[string]string {
+	n := len(list)
 	b.hosts, b.backends = make(map[string]*host, n), make(map[backendRef]backend, n)
 	b.sizes, b.problems = map[string]int{}, map[*ingress]findings{}
 	b.config = routing.Config{Options: b.options(), Hosts: make(map[string]*routing.Host, n),
-		Backends: make(map[string]*routing.Backend, n), KeyPairs: make(map[string]*routing.KeyPair, len(c.keyPairs.entries))}
-	out.Owners.Data = b.assignHosts(list, out.Owners.Data)
+		Backends: make(map[string]*routing.Backend, n), KeyPairs: make(map[string]*routing.KeyPair, len(b.keyPairs.entries))}
+	record := b.assignHosts(list, old)
 	b.addRoutes(list)
-	out.Config, out.Problems = b.config, b.sortedProblems(list)
-	return out
+	return record
 }
 
 // served returns the Ingresses of Wherry's classes, the oldest first.
@@ -164,15 +177,6 @@ func (b *build) options() routing.Options {
 		slices.SortFunc(o.Addresses, netip.Addr.Compare)
 	}
 	return o
-}
-
-// reserve counts size bytes against a namespace's limit, and reports whether they fit.
-func (b *build) reserve(namespace string, size int) bool {
-	total := b.sizes[namespace] + size
-	if total <= maxSize {
-		b.sizes[namespace] = total
-	}
-	return total <= maxSize
 }
 
 // finding is a Problem without its Ingress.

@@ -34,6 +34,7 @@ type cluster struct {
 	revision  int
 	ingresses []*networkingv1.Ingress
 	classes   []*networkingv1.IngressClass
+	policies  map[string][]*networkingv1.NetworkPolicy
 	objects   map[api.Key]api.Object
 	slices    map[[2]string][]*discoveryv1.EndpointSlice
 }
@@ -50,6 +51,10 @@ func newCluster(t testing.TB) *cluster {
 func (c *cluster) Ingresses() []*networkingv1.Ingress    { return c.ingresses }
 func (c *cluster) Classes() []*networkingv1.IngressClass { return c.classes }
 func (c *cluster) Lookup(key api.Key) api.Object         { return c.objects[key] }
+
+func (c *cluster) Policies(namespace string) []*networkingv1.NetworkPolicy {
+	return c.policies[namespace]
+}
 
 func (c *cluster) Slices(namespace, service string) []*discoveryv1.EndpointSlice {
 	return c.slices[[2]string{namespace, service}]

@@ -9,12 +9,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
-const (
-	// routeSize estimates the memory of a route without its path and annotations.
-	routeSize = 1 << 10
-	// maxSecrets limits the Secrets that are tried for one entry of spec.tls[].hosts.
-	maxSecrets = 8
-)
+// maxSecrets limits the Secrets that are tried for one entry of spec.tls[].hosts.
+const maxSecrets = 8
 
 // ingress is what follows from an Ingress alone. It is not modified after parse.
 type ingress struct {
@@ -28,7 +24,7 @@ type ingress struct {
 	viaTLS []string
 	// secrets maps the names in spec.tls to the names of Secrets. AnyHost is the key of entries without hosts.
 	secrets  map[string][]string
-	pathSize int // the memory of all paths
+	pathSize int // the size of all paths
 	findings findings
 }
 
@@ -37,6 +33,10 @@ func parse(ing *networkingv1.Ingress) *ingress {
 	in.readAnnotations()
 	in.route.Source = routing.Source{APIVersion: "networking.k8s.io/v1", Kind: "Ingress", Namespace: ing.Namespace, Name: ing.Name,
 		UID: string(ing.UID)}
+	in.size += encodedSize(in.route, in.realm, in.authSecret, in.affinity.Cookie, in.affinity.Path)
+	if in.isCanary {
+		in.size += encodedSize(in.canary)
+	}
 	named := map[string]bool{}
 	for _, r := range ing.Spec.Rules {
 		if !named[r.Host] {
@@ -46,6 +46,11 @@ func parse(ing *networkingv1.Ingress) *ingress {
 			for i := range r.HTTP.Paths {
 				in.addRule(r.Host, &r.HTTP.Paths[i])
 			}
+		}
+	}
+	for _, r := range in.rules {
+		if in.pathSize += encodedSize(r.pattern, r.unavailable); in.sticky {
+			in.pathSize += encodedSize(r.pattern) // the path of the cookie
 		}
 	}
 	if len(ing.Spec.Rules) == 0 {

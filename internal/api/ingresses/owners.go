@@ -19,6 +19,8 @@ const (
 	// The record must fit into a ConfigMap, and one namespace must not fill it.
 	maxRecord          = 896 << 10
 	maxNamespaceRecord = 128 << 10
+	// minRecordEntry limits the number of hosts, however short their names are.
+	minRecordEntry = 40
 	// maxGuests limits the namespaces with which a host is shared.
 	maxGuests = 64
 )
@@ -58,7 +60,7 @@ func recordKey(name string) string { return strings.Replace(name, "*", "_", 1) }
 // names the host. A canary acquires no host.
 func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]string {
 	record, sizes, total := make(map[string]string, len(old)), map[string]int{}, 0
-	cost := func(name, namespace string) int { return len(name) + len(namespace) + 8 }
+	cost := func(name, namespace string) int { return max(len(name)+len(namespace)+8, minRecordEntry) }
 	assign := func(name, namespace string) {
 		b.hosts[name] = &host{Host: &routing.Host{Namespaces: []string{namespace}}, name: name, owner: namespace}
 		record[recordKey(name)] = namespace
@@ -118,6 +120,8 @@ func (b *build) share(in *ingress) {
 			case len(h.Namespaces) > maxGuests:
 				b.problem(in, reasonLimit, "host %s is not shared with %s: the limit is %d namespaces; share it with *",
 					name, guest, maxGuests)
+			case !b.reserve(in.Namespace, len(guest)+16):
+				b.problem(in, reasonLimit, "host %s is not shared with %s: %s; remove some", name, guest, tooLarge)
 			default:
 				h.Namespaces = append(h.Namespaces, guest)
 			}

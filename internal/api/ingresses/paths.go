@@ -17,6 +17,7 @@ import (
 )
 
 const (
+	maxPath = 2048
 	// These limit the length of a regular expression, and the instructions of its program.
 	maxExpression   = 1024
 	maxInstructions = 4096
@@ -52,9 +53,11 @@ func location(host, path string) string { return fmt.Sprintf("%s%.200s", host, p
 func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath) {
 	r := rule{host: host, spec: spec, path: cmp.Or(spec.Path, "/"), match: routing.Prefix}
 	specific, special := pathType(spec) == networkingv1.PathTypeImplementationSpecific, strings.ContainsAny(r.path, operators)
-	in.pathSize += len(r.path)
 	switch {
 	case in.isCanary || in.pathSize > maxSize: // the path is never matched with requests
+	case len(r.path) > maxPath:
+		in.addBroken(r, fmt.Sprintf("is longer than %d bytes", maxPath), "shorten it")
+		return
 	case in.useRegexp && (specific || special):
 		r.match = routing.Regexp
 		size, err := checkRegexp(r.path, routing.PathRegexp)

@@ -30,7 +30,11 @@ func (b *build) addRoutes(list []*ingress) {
 		if in.Spec.DefaultBackend != nil {
 			routes += len(in.hosts) + 1
 		}
-		if !b.reserve(in.Namespace, routes*(routeSize+size)+in.pathSize) {
+		size = routes*(routeSize+size) + in.pathSize
+		if len(in.secrets) > 0 {
+			size += len(in.hosts) * routeSize
+		}
+		if !b.reserve(in.Namespace, size) {
 			b.refuse(in)
 			continue
 		}
@@ -64,22 +68,27 @@ func (b *build) addRoutes(list []*ingress) {
 	}
 }
 
-// sharedRoute returns what the routes of an Ingress have in common, and the memory that this adds to each route.
+// sharedRoute returns what the routes of an Ingress have in common, and the size that this adds to each route.
 func (b *build) sharedRoute(in *ingress) (*routing.Route, int) {
-	if in.authSecret == "" || in.route.Unavailable != "" {
+	if in.authSecret == "" && in.authService.Name == "" || in.route.Unavailable != "" {
 		return &in.route, in.size
 	}
-	r, p := in.route, b.passwords(in)
+	r := in.route
+	size := in.size + b.addAuthService(in, &r)
+	if in.authSecret == "" || r.Unavailable != "" {
+		return &r, size
+	}
+	p := b.passwords(in)
 	if p.fault == "" {
 		r.BasicAuth = &routing.BasicAuth{Realm: in.realm, Users: p.users}
-		return &r, in.size + p.size
+		return &r, size + p.size
 	}
 	r.Unavailable = "the Secret " + in.authSecret + " for basic authentication " + p.fault
 	if !in.isCanary {
 		b.problem(in, reasonAuth, "%s, so the Ingress's routes answer 503; create the Secret from a file that `htpasswd -B` wrote",
 			r.Unavailable)
 	}
-	return &r, in.size
+	return &r, size
 }
 
 // refuse handles an Ingress that exceeds its namespace's limit. Its protected paths must not reach other routes.
@@ -90,11 +99,16 @@ func (b *build) refuse(in *ingress) {
 	}
 	b.problem(in, reasonLimit, "the Ingress is protected and cannot be served, so its hosts answer 503: %s; remove some", tooLarge)
 	for _, name := range in.hosts {
-		if h := b.admitted(in, name); h != nil && !slices.Contains(h.blocked, in.Namespace) {
+		if h := b.admitted(in, name); h != nil && !h.blocks(in.Namespace) {
 			h.blocked = append(h.blocked, in.Namespace)
 			h.Routes = append(h.Routes, &routing.Route{Source: in.route.Source, Path: "/", Match: routing.Prefix, Unavailable: tooLarge})
 		}
 	}
+}
+
+// blocks reports whether a namespace's paths answer 503. All requests for an exact host admit the same namespaces.
+func (h *host) blocks(namespace string) bool {
+	return isExact(h.name) && len(h.blocked) > 0 || slices.Contains(h.blocked, namespace)
 }
 
 func (b *build) addIngress(in *ingress, shared *routing.Route) {

@@ -31,6 +31,7 @@ type keyPair struct {
 	*routing.KeyPair
 	key   string // in Config.KeyPairs
 	names []string
+	size  int
 	fault string
 }
 
@@ -64,6 +65,7 @@ func parseKeyPair(s *corev1.Secret) keyPair {
 		names = []string{pair.Leaf.Subject.CommonName} // as ingress-nginx does
 	}
 	p := keyPair{KeyPair: &routing.KeyPair{Certificate: string(cert), Key: string(key)}, key: s.Namespace + "/" + s.Name}
+	p.size = encodedSize(p.KeyPair)
 	for _, name := range names {
 		if name != "" {
 			p.names = append(p.names, strings.ToLower(name))
@@ -122,7 +124,7 @@ func parsePasswords(lines []string, unit string) passwords {
 		}
 		if _, ok := p.users[user]; !ok {
 			p.users[user] = hash
-			p.size += len(user) + len(hash) + 64
+			p.size += encodedSize(user, hash) + 64
 		}
 	}
 	if len(p.users) == 0 {

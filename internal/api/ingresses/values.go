@@ -21,7 +21,10 @@ import (
 
 // The functions in this file parse the values of annotations. An error continues a sentence that begins with the value.
 
-const maxText = 2048
+const (
+	maxText    = 2048
+	maxHeaders = 64
+)
 
 func text(to *string, v string) error {
 	if len(v) > maxText || strings.ContainsFunc(v, unicode.IsControl) {
@@ -170,13 +173,18 @@ func readAuthURL(o *options, v string) error {
 		return errors.New("lets the client choose the server, whose name may contain only the variable $host")
 	}
 	o.external.URL, o.authAtHost = v, strings.Contains(u.Host, matchedHost)
+	if !o.authAtHost {
+		o.authService = serviceOf(u.Hostname())
+	}
 	return nil
 }
 
 func readResponseHeaders(o *options, v string) error {
 	o.external.ResponseHeaders = items(v)
-	if slices.ContainsFunc(o.external.ResponseHeaders, func(name string) bool { return !tokenSyntax.MatchString(name) }) {
-		return errors.New("must be names of headers, separated by commas")
+	invalid := func(name string) bool { return !tokenSyntax.MatchString(name) }
+	if len(o.external.ResponseHeaders) > maxHeaders || slices.ContainsFunc(o.external.ResponseHeaders, invalid) {
+		o.external.ResponseHeaders = nil
+		return fmt.Errorf("must be up to %d names of headers, separated by commas", maxHeaders)
 	}
 	return nil
 }

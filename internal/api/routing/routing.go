@@ -29,6 +29,8 @@ const AnyHost = ""
 type Options struct {
 	// TrustedProxies lists the clients whose X-Forwarded-* headers are believed.
 	TrustedProxies []netip.Prefix `json:"trustedProxies,omitempty"`
+	// ClusterNetworks has the ranges of pods and Services, if any route has ExternalAuth. See ExternalAuth.Addresses.
+	ClusterNetworks []netip.Prefix `json:"clusterNetworks,omitempty"`
 	// Zone is the DNS zone, without a final dot, for whose hosts ingressd answers with Addresses. Empty means no DNS.
 	Zone      string       `json:"zone,omitempty"`
 	Addresses []netip.Addr `json:"addresses,omitempty"`
@@ -150,6 +152,8 @@ type BasicAuth struct {
 // answer gives 500. URL and SignIn may contain the nginx variables in Variables.
 type ExternalAuth struct {
 	URL string `json:"url"`
+	// Addresses has the addresses of the Service that URL names. URL cannot lead to others in Options.ClusterNetworks.
+	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// Method is the method of the question; empty means GET.
 	Method string `json:"method,omitempty"`
 	// SignIn is the URL to which a client is redirected after 401.

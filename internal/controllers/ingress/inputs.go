@@ -32,7 +32,7 @@ func (in *inputs) list() (out []reconcile.Input) {
 		return nil
 	}
 	// EndpointSlices change often, and only the routes depend on them.
-	resources := []string{view.Ingresses, view.Classes, "nodes"}
+	resources := []string{view.Ingresses, view.Classes, view.Policies, "nodes"}
 	for _, key := range own { // they include a Service, a Secret and a ConfigMap
 		resources = append(resources, key.Resource)
 	}

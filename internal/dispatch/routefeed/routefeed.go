@@ -3,6 +3,7 @@
 package routefeed
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"sync"
@@ -45,14 +46,18 @@ func (f *Feed) Serve(ctx context.Context, send func(line []byte) error) error {
 	defer f.leave(shared)
 	var sent *state
 	for {
-		var line []byte
+		var line bytes.Buffer
 		if newest := shared.state.Load(); newest != sent {
-			if line, err = json.Marshal(newest.since(sent)); err != nil {
+			encoder := json.NewEncoder(&line)
+			encoder.SetEscapeHTML(false)
+			if err := encoder.Encode(newest.since(sent)); err != nil {
 				return err
 			}
 			sent = newest
+		} else {
+			line.WriteByte('\n')
 		}
-		if err := send(append(line, '\n')); err != nil {
+		if err := send(line.Bytes()); err != nil {
 			return err
 		}
 		select {

@@ -1,6 +1,7 @@
 package routefeed_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -153,6 +154,38 @@ func (c *client) expect(what string, revision uint64, hosts, backends int) {
 	if u := c.read(); len(u) != 1 || u[0].Revision != revision || len(u[0].Hosts) != hosts || len(u[0].Backends) != backends {
 		c.t.Errorf("%s: got %+v, want revision %d with %d hosts and %d backends", what, u, revision, hosts, backends)
 	}
+}
+
+func TestExternalAuthFollowsNetworksAndPolicies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMember(t)
+		m.service("a")
+		m.put(&corev1.Service{}, `{metadata: {name: sso, namespace: auth}, spec: {clusterIPs: [10.96.0.9]}}`)
+		m.put(&networkingv1.Ingress{}, `{metadata: {name: a, namespace: shop,
+			annotations: {nginx.ingress.kubernetes.io/auth-url: "http://sso.auth/<"}},
+			spec: {defaultBackend: {service: {name: a, port: {number: 80}}}}}`)
+		c := m.connect()
+		if line := <-c.lines; !c.apply(line).Full || !bytes.Contains(line, []byte("<")) {
+			t.Errorf("the first line is %s", line)
+		}
+		for i, o := range []struct {
+			api.Object
+			text string
+		}{
+			{&networkingv1.ServiceCIDR{}, `{metadata: {name: kubernetes}, spec: {cidrs: [10.96.0.0/16]}}`},
+			{&corev1.Node{}, `{metadata: {name: one}, spec: {podCIDRs: [10.244.0.0/24]}}`},
+			{&corev1.Node{}, `{metadata: {name: one}, spec: {podCIDRs: [10.244.0.0/24, "fd00::/64"]}}`},
+		} {
+			c.expect(o.text, m.put(o.Object, "%s", o.text), 0, 0)
+			if got := c.config.Options.ClusterNetworks; len(got) != i+1 {
+				t.Errorf("%s: the networks are %v", o.text, got)
+			}
+		}
+		c.expect("a policy", m.put(&networkingv1.NetworkPolicy{}, `{metadata: {name: p, namespace: auth}}`), 1, 0)
+		if c.config.Hosts[routing.AnyHost].Default.Unavailable == "" {
+			t.Error("the route is available")
+		}
+	})
 }
 
 func TestChanges(t *testing.T) {

@@ -36,6 +36,7 @@ func (f file) encode() ([]byte, error) {
 	f.KeyPairs = nil
 	var data bytes.Buffer
 	values := json.NewEncoder(&data)
+	values.SetEscapeHTML(false)
 	err := values.Encode(f)
 	data.Grow(size + size/8) // with room for JSON's syntax
 	for key, pair := range pairs {

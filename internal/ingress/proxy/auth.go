@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,6 +20,22 @@ const (
 	// sentFrom marks our requests to authentication servers.
 	sentFrom = "wherry-ingress"
 )
+
+// reach keeps a connection out of the cluster's networks, except for the addresses of one Service.
+type reach struct {
+	cluster []netip.Prefix
+	service []netip.Addr
+}
+
+// reachKey is the key of a reach in the context of dial.
+type reachKey struct{}
+
+func (r reach) check(to netip.Addr) error {
+	if contains(r.cluster, to) && !slices.Contains(r.service, to) {
+		return errors.New("the URL leads to a pod or a cluster IP; name the Service as NAME.NAMESPACE.svc")
+	}
+	return nil
+}
 
 func (x *exchange) checkPassword() bool {
 	auth := x.route.BasicAuth
@@ -74,14 +92,19 @@ func (x *exchange) authResponse() (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(x.in.Context(), authTimeout)
+	allowed := reach{x.table.cluster, x.route.ExternalAuth.Addresses}
+	ctx, cancel := context.WithTimeout(context.WithValue(x.in.Context(), reachKey{}, allowed), authTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, cmp.Or(x.route.ExternalAuth.Method, http.MethodGet), target, nil)
 	if err != nil {
 		return nil, errors.New("malformed URL or method") // err would log the client's query
 	}
 	req.Header = x.authHeader()
-	res, err := x.proxy.auth.RoundTrip(req)
+	transport := x.proxy.auth
+	if len(allowed.service) > 0 {
+		transport = x.proxy.authService
+	}
+	res, err := transport.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}

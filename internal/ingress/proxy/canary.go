@@ -16,7 +16,7 @@ import (
 
 type canary struct {
 	*routing.Canary
-	pattern *regexp.Regexp // nil if HeaderPattern is invalid
+	pattern *expression // nil if HeaderPattern is invalid
 }
 
 func newCanary(spec *routing.Canary) *canary {
@@ -25,7 +25,7 @@ func newCanary(spec *routing.Canary) *canary {
 	}
 	c := &canary{Canary: spec}
 	if spec.HeaderPattern != "" {
-		c.pattern, _ = regexp.Compile(spec.HeaderPattern) // the control plane reports the error
+		c.pattern, _ = newExpression(regexp.Compile(spec.HeaderPattern)) // the control plane reports the error
 	}
 	return c
 }
@@ -61,7 +61,9 @@ func (c *canary) byHeader(h http.Header) (chosen, decided bool) {
 	case c.HeaderValue != "":
 		return true, value == c.HeaderValue
 	case c.pattern != nil:
-		return true, c.pattern.MatchString(value)
+		var m meter
+		matched := m.matches(c.pattern, value)
+		return !m.exhausted(), matched || m.exhausted()
 	case c.HeaderPattern != "":
 		return false, true
 	}

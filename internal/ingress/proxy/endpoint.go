@@ -160,7 +160,10 @@ func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Pr
 func dial(ctx context.Context, address string, restricted bool) (net.Conn, error) {
 	var d net.Dialer
 	if restricted {
-		d.Control = func(_, resolved string, _ syscall.RawConn) error { return checkDestination(resolved) }
+		allowed, _ := ctx.Value(reachKey{}).(reach)
+		d.Control = func(_, resolved string, _ syscall.RawConn) error {
+			return cmp.Or(allowed.check(parseAddress(resolved)), checkDestination(resolved))
+		}
 	}
 	return d.DialContext(ctx, "tcp", address)
 }

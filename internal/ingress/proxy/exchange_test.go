@@ -58,6 +58,7 @@ func TestForwardingHeaders(t *testing.T) {
 	forged := []string{
 		"X-Forwarded-For: 10.9.9.9, 203.0.113.7", "X-Forwarded-For: 192.168.0.1:4711", "X-Forwarded-Proto: https",
 		"X-Forwarded-Host: outer.test", "X-Forwarded-Prefix: /p", "X-Real-IP: 10.9.9.9", "Forwarded: for=x", "X-Original-URL: /admin",
+		"X-Rewrite-URL: /admin",
 		"X_Forwarded_For: 10.9.9.9", "X-Real.IP: 10.9.9.9", "X-Original_URI: /admin", "Proxy: evil", "Other_Name: 1", "Hop: 1",
 		"Connection: X-Real-IP, X-Forwarded-For, X-Forwarded-Proto, Hop",
 	}
@@ -70,7 +71,7 @@ func TestForwardingHeaders(t *testing.T) {
 	equalHeaders(t, "untrusted", got, always)
 	equalHeaders(t, "untrusted", got, map[string]string{
 		"X-Forwarded-For": "127.0.0.1", "X-Real-IP": "127.0.0.1", "X-Forwarded-Proto": "http", "X-Forwarded-Host": "a.test:8080",
-		"X-Forwarded-Port": "8080", "X-Forwarded-Prefix": "", "Forwarded": "", "X-Original-URL": "",
+		"X-Forwarded-Port": "8080", "X-Forwarded-Prefix": "", "Forwarded": "", "X-Original-URL": "", "X-Rewrite-URL": "",
 	})
 	equalHeaders(t, "TLS", b.get("https://a.test/").seen.Header, map[string]string{"X-Forwarded-Proto": "https", "X-Forwarded-Port": "443"})
 	equal(t, "forged address", b.get("http://a.test/lan", "X-Forwarded-For: 10.0.0.1").result(), "403")

@@ -64,7 +64,7 @@ func sameName(a, b string) bool { return len(a) == len(b) && hasPrefix(a, b) }
 // isForwarding reports whether backends take a header for a proxy's statement about the request.
 func isForwarding(name string) bool {
 	return hasPrefix(name, "X-Forwarded") || hasPrefix(name, "X-Original-") ||
-		sameName(name, "Forwarded") || sameName(name, "X-Real-Ip") || sameName(name, "X-Scheme")
+		sameName(name, "Forwarded") || sameName(name, "X-Real-Ip") || sameName(name, "X-Scheme") || sameName(name, "X-Rewrite-Url")
 }
 
 // setForwarding replaces the forwarding headers of an outgoing request. With passOn, the peer's headers take precedence,

@@ -36,9 +36,11 @@ type cluster struct {
 	slices  map[string][]*discoveryv1.EndpointSlice
 }
 
-func (c *cluster) Ingresses() []*networkingv1.Ingress                    { return c.list }
-func (c *cluster) Classes() []*networkingv1.IngressClass                 { return c.classes }
-func (c *cluster) Lookup(key api.Key) api.Object                         { return c.objects[key] }
+func (c *cluster) Ingresses() []*networkingv1.Ingress            { return c.list }
+func (c *cluster) Classes() []*networkingv1.IngressClass         { return c.classes }
+func (c *cluster) Lookup(key api.Key) api.Object                 { return c.objects[key] }
+func (c *cluster) Policies(string) []*networkingv1.NetworkPolicy { return nil }
+
 func (c *cluster) Slices(_, service string) []*discoveryv1.EndpointSlice { return c.slices[service] }
 
 func decode[T any](t *testing.T, format string, args ...any) *T {

@@ -41,7 +41,9 @@ type Proxy struct {
 	server    server.Server
 	accessLog accessLog
 	passwords *htpasswd.Checker
-	auth      *http.Transport // to the servers of external authentication
+	// These lead to the servers of external authentication. A connection that one route was allowed to open to a Service
+	// must not serve a route that has merely arrived at the same name, as by $host.
+	auth, authService *http.Transport
 
 	dial func(ctx context.Context, address string, restricted bool) (net.Conn, error)
 	intN func(int) int
@@ -58,11 +60,12 @@ func New(cfg Config) *Proxy {
 		log: cfg.Log, errorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug), key: cfg.Key,
 		accessLog: accessLog{out: cfg.AccessLog}, passwords: htpasswd.NewChecker(), dial: dial, intN: rand.IntN,
 	}
-	p.auth = newTransport(routing.HTTP, func(ctx context.Context, _, address string) (net.Conn, error) {
+	connect := func(ctx context.Context, _, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
 		return p.dial(ctx, address, true)
-	})
+	}
+	p.auth, p.authService = newTransport(routing.HTTP, connect), newTransport(routing.HTTP, connect)
 	p.table.Store(&table{})
 	if cfg.Registry != nil {
 		cfg.Registry.MustRegister(newCollector(p))
@@ -101,6 +104,7 @@ func (p *Proxy) Serve(
 		e.closeIdle()
 	}
 	p.auth.CloseIdleConnections()
+	p.authService.CloseIdleConnections()
 	p.accessLog.flush()
 	return err
 }

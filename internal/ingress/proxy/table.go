@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 // table is a routing.Config, prepared for requests. Its maps never change.
 type table struct {
 	trusted   []netip.Prefix
+	cluster   []netip.Prefix
 	hosts     map[string]*host
 	backends  map[string]*backend
 	endpoints map[destination]*endpoint // backends share them
@@ -30,7 +30,7 @@ type route struct {
 	*routing.Route
 	host        string // the key in table.hosts
 	path        string // in the form of urlpath.Path.Decoded; without a final slash for Prefix
-	regexp      *regexp.Regexp
+	regexp      *expression
 	unavailable string
 	canary      *canary
 	metrics     *routeMetrics
@@ -40,6 +40,7 @@ type route struct {
 func newTable(cfg routing.Config, old *table) *table {
 	t := &table{
 		trusted:   cfg.Options.TrustedProxies,
+		cluster:   cfg.Options.ClusterNetworks,
 		hosts:     make(map[string]*host, len(cfg.Hosts)),
 		backends:  make(map[string]*backend, len(cfg.Backends)),
 		endpoints: make(map[destination]*endpoint, len(old.endpoints)),
@@ -114,7 +115,7 @@ func newRoute(host string, spec *routing.Route) *route {
 	case routing.Exact, routing.Prefix, "":
 	case routing.Regexp:
 		var err error
-		if r.regexp, err = routing.PathRegexp(spec.Path); err != nil {
+		if r.regexp, err = newExpression(routing.PathRegexp(spec.Path)); err != nil {
 			r.unavailable = err.Error()
 		}
 	default:
@@ -126,10 +127,10 @@ func newRoute(host string, spec *routing.Route) *route {
 	return r
 }
 
-func (r *route) matches(path string) bool {
+func (r *route) matches(path string, m *meter) bool {
 	switch {
 	case r.regexp != nil:
-		return r.regexp.MatchString(path)
+		return m.matches(r.regexp, path)
 	case r.Match == routing.Exact:
 		return path == r.path
 	}
@@ -162,26 +163,31 @@ var errAmbiguousPath = errors.New("backends could read the path as that of anoth
 // route returns the route of a path, or nil. It fails if another reading of the path has another route, since the request
 // could then reach a protected path through an unprotected route.
 func (s site) route(path urlpath.Path) (*route, error) {
-	r := s.match(path.Decoded)
-	if r == nil {
+	var m meter
+	r := s.match(path.Decoded, &m)
+	if m.exhausted() {
+		return nil, errTooCostly
+	} else if r == nil {
 		return nil, nil
 	}
 	namesParameter := r.regexp == nil && strings.Contains(r.path, ";")
 	for _, reading := range path.Readings {
-		if s.match(reading) != r && (!namesParameter || strings.Contains(reading, ";")) {
+		if other := s.match(reading, &m); m.exhausted() {
+			return nil, errTooCostly
+		} else if other != r && (!namesParameter || strings.Contains(reading, ";")) {
 			return nil, errAmbiguousPath
 		}
 	}
 	return r, nil
 }
 
-func (s site) match(path string) *route {
+func (s site) match(path string, m *meter) *route {
 	for _, h := range s {
 		if h == nil {
 			continue
 		}
 		for _, r := range h.routes {
-			if r.matches(path) && s.admits(r.Source) {
+			if s.admits(r.Source) && r.matches(path, m) {
 				return r
 			}
 		}

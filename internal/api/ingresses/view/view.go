@@ -5,12 +5,16 @@ import (
 	"cmp"
 	"iter"
 	"maps"
+	"net/netip"
+	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/ingresses"
+	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
 // The resources that are not read by name.
@@ -18,6 +22,10 @@ const (
 	Ingresses = "ingresses.networking.k8s.io"
 	Classes   = "ingressclasses.networking.k8s.io"
 	Slices    = "endpointslices.discovery.k8s.io"
+	Policies  = "networkpolicies.networking.k8s.io"
+
+	nodes        = "nodes"
+	serviceCIDRs = "servicecidrs.networking.k8s.io"
 )
 
 // Snapshot is the part of store.Snapshot that Compile reads.
@@ -46,11 +54,25 @@ func (c *Compiler) Compile(s Snapshot) (ingresses.Result, Reads, error) {
 	n := len(c.decoded)
 	o := &objects{snapshot: s, reads: make(Reads, n), known: c.decoded, decoded: make(map[version]api.Object, n)}
 	result := c.compiler.Compile(o)
+	if hasExternalAuth(result.Config) {
+		result.Config.Options.ClusterNetworks = o.networks()
+	}
 	c.decoded = o.decoded
 	return result, o.reads, o.err
 }
 
+func hasExternalAuth(c routing.Config) bool {
+	asks := func(r *routing.Route) bool { return r != nil && r.ExternalAuth != nil }
+	for _, h := range c.Hosts {
+		if asks(h.Default) || slices.ContainsFunc(h.Routes, asks) {
+			return true
+		}
+	}
+	return false
+}
+
 // Reads is the set of keys that Compile has looked up, found or not. For Slices, a key has the name of the Service.
+// A key without a name stands for a list.
 type Reads map[api.Key]bool
 
 // Affected reports whether the change of a record may change the result. before or after may be nil.
@@ -62,6 +84,10 @@ func (r Reads) Affected(codec *api.Codec, before, after *api.Record) bool {
 		return before == nil || after == nil || !sameRules(codec, before, after)
 	case Slices:
 		return r.hasSlice(before) || r.hasSlice(after)
+	case Policies, serviceCIDRs:
+		return r[api.Key{Resource: key.Resource, Namespace: key.Namespace}]
+	case nodes:
+		return r[api.Key{Resource: nodes}] && (before == nil || after == nil || !samePodRanges(codec, before, after))
 	default:
 		return r[key]
 	}
@@ -77,6 +103,12 @@ func sameRules(codec *api.Codec, before, after *api.Record) bool {
 	b, err2 := codec.Decode(after)
 	return err1 == nil && err2 == nil && before.UID == after.UID && before.Index.Deleting == after.Index.Deleting &&
 		a.GetGeneration() == b.GetGeneration() && maps.Equal(a.GetAnnotations(), b.GetAnnotations())
+}
+
+func samePodRanges(codec *api.Codec, before, after *api.Record) bool {
+	a, err1 := codec.Decode(before)
+	b, err2 := codec.Decode(after)
+	return err1 == nil && err2 == nil && slices.Equal(a.(*corev1.Node).Spec.PodCIDRs, b.(*corev1.Node).Spec.PodCIDRs)
 }
 
 // objects implements ingresses.Objects.
@@ -99,6 +131,33 @@ func (o *objects) Classes() []*networkingv1.IngressClass {
 func (o *objects) Slices(namespace, service string) []*discoveryv1.EndpointSlice {
 	o.reads[api.Key{Resource: Slices, Namespace: namespace, Name: service}] = true
 	return decodeAll[*discoveryv1.EndpointSlice](o, o.snapshot.EndpointSlices(namespace, service))
+}
+
+func (o *objects) Policies(namespace string) []*networkingv1.NetworkPolicy {
+	return decodeAll[*networkingv1.NetworkPolicy](o, o.list(Policies, namespace))
+}
+
+// networks returns the ranges of Services and pods.
+func (o *objects) networks() (out []netip.Prefix) {
+	add := func(list []string) {
+		for _, text := range list {
+			if p, err := netip.ParsePrefix(text); err == nil {
+				out = append(out, p)
+			}
+		}
+	}
+	for _, c := range decodeAll[*networkingv1.ServiceCIDR](o, o.list(serviceCIDRs, "")) {
+		add(c.Spec.CIDRs)
+	}
+	for _, n := range decodeAll[*corev1.Node](o, o.list(nodes, "")) {
+		add(n.Spec.PodCIDRs)
+	}
+	return out
+}
+
+func (o *objects) list(resource, namespace string) iter.Seq[*api.Record] {
+	o.reads[api.Key{Resource: resource, Namespace: namespace}] = true
+	return o.snapshot.Scan(resource, namespace, api.Key{})
 }
 
 func (o *objects) Lookup(key api.Key) api.Object {
