@@ -168,6 +168,9 @@ func (b *build) options() routing.Options {
 			o.ACME.DNS[key] = string(value)
 		}
 	}
+	if ca, _ := b.secret(routing.Namespace, routing.CASecret); ca != nil {
+		o.CAVersion = ca.ResourceVersion
+	}
 	if svc := b.service(routing.Namespace, routing.Name); svc != nil {
 		for _, in := range svc.Status.LoadBalancer.Ingress {
 			if a, err := netip.ParseAddr(in.IP); err == nil {

@@ -36,7 +36,9 @@ type Options struct {
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// CADomains lists the domains whose managed certificates come from the ingress CA. All others come from ACME.
 	CADomains []string `json:"caDomains,omitempty"`
-	ACME      ACME     `json:"acme,omitzero"`
+	// CAVersion is the resourceVersion of CASecret, or empty if that Secret is missing. A change makes ingressd read the Secret.
+	CAVersion string `json:"caVersion,omitempty"`
+	ACME      ACME   `json:"acme,omitzero"`
 }
 
 // ACME says where and how certificates are ordered (RFC 8555).

@@ -72,12 +72,20 @@ func (a *authority) sync(ctx context.Context, w *wanted) (time.Duration, error) 
 		a.loaded.open()
 		return 0, fmt.Errorf("read the ingress CA: %w", err)
 	}
+	former := a.root // only this loop changes the field
 	root, err := a.use(pair)
 	a.loaded.open()
 	if err == nil && pair != a.onDisk && a.save(caFile, pair) {
 		a.onDisk = pair
 	}
+	// Without a version, the Secret may be created and deleted again between two configurations.
+	settled := w.caVersion != "" && pair == a.onDisk
 	for name, source := range w.ca {
+		if err == nil && former != nil && !root.Equal(former.Leaf) {
+			a.events.send(ctx, source, name, "root", kube.Warning, "RootChanged", fmt.Sprintf("The ingress CA has a new root, %q. "+
+				"Clients refuse its certificates until you install that root (wherry ingress ca) on them.", root.Subject.CommonName))
+		}
+		settled = settled && err == nil && permits(root, name) // Warnings must be repeated
 		switch {
 		case err != nil:
 			a.events.warn(ctx, source, name, "invalid", fmt.Sprintf(
@@ -90,6 +98,9 @@ func (a *authority) sync(ctx context.Context, w *wanted) (time.Duration, error) 
 			a.events.issued(ctx, source, name, fmt.Sprintf("The certificate for %s comes from %q; wherry ingress ca prints that root.",
 				name, root.Subject.CommonName))
 		}
+	}
+	if settled {
+		return never, nil
 	}
 	return a.idle, nil
 }

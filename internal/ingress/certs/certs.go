@@ -74,6 +74,7 @@ type Store struct {
 type wanted struct {
 	ca, acme  map[string]routing.Source
 	caDomains []string
+	caVersion string
 	options   routing.ACME
 }
 
@@ -103,7 +104,7 @@ func (s *Store) Apply(cfg routing.Config) {
 	w := wantedBy(cfg)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !maps.Equal(w.ca, s.wanted.ca) || !slices.Equal(w.caDomains, s.wanted.caDomains) {
+	if !maps.Equal(w.ca, s.wanted.ca) || !slices.Equal(w.caDomains, s.wanted.caDomains) || w.caVersion != s.wanted.caVersion {
 		s.ca.changed.Send()
 	}
 	if !maps.Equal(w.acme, s.wanted.acme) || digest(w.options) != digest(s.wanted.options) {
@@ -118,7 +119,7 @@ func (s *Store) Apply(cfg routing.Config) {
 }
 
 func wantedBy(cfg routing.Config) *wanted {
-	w := &wanted{map[string]routing.Source{}, map[string]routing.Source{}, cfg.Options.CADomains, cfg.Options.ACME}
+	w := &wanted{map[string]routing.Source{}, map[string]routing.Source{}, cfg.Options.CADomains, cfg.Options.CAVersion, cfg.Options.ACME}
 	for _, host := range cfg.Hosts {
 		if host.Managed == "" {
 			continue

@@ -137,6 +137,32 @@ func TestIngressCA(t *testing.T) {
 	})
 }
 
+func TestDeletedIngressCA(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		api, cfg := newAPI(), managed(noServer, "nas.home.arpa")
+		replicas := []*replica{newReplica(t, api, t.TempDir(), cfg).run(t), newReplica(t, api, t.TempDir(), cfg).run(t)}
+		feed := func() {
+			synctest.Wait()
+			cfg.Options.CAVersion = api.get(routing.CASecret).ResourceVersion
+			for _, r := range replicas {
+				r.Apply(cfg)
+			}
+			synctest.Wait()
+		}
+		feed()
+		before := replicas[0].requests.Load()
+		if sleep(day); replicas[0].requests.Load() != before || api.event("Warning") == nil {
+			t.Errorf("%d requests without a change; Events %q", replicas[0].requests.Load()-before, api.events)
+		}
+		api.remove(routing.CASecret)
+		feed()
+		for _, r := range replicas {
+			check(t, r.verify("nas.home.arpa", caRoots(api)))
+		}
+		check(t, api.event("Warning apps", "has a new root", "wherry ingress ca"))
+	})
+}
+
 func TestLockOutlivesOnlyALivingHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		api, cfg := newAPI(), managed(noServer, "a.example")
