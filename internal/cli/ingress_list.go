@@ -14,10 +14,12 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/ingresses"
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/api/settings"
 )
 
 func (c *command) ingressList() *cobra.Command {
@@ -46,11 +48,39 @@ func (c *command) ingressList() *cobra.Command {
 				fmt.Fprintln(c.ErrOut, "Warning: you may not read the cluster's settings, IngressClasses or other namespaces, "+
 					"which can change this list; the Events of an Ingress are exact")
 			}
-			return c.printRoutes(routeTable{result.Config, objects}.rows(namespace), result.Problems, namespace)
+			enabled := settings.Read(objects).Ingress.Enabled
+			if !enabled {
+				fmt.Fprintf(c.ErrOut, "Warning: the ingress is off; to turn it on, remove ingress: \"false\" from the ConfigMap %s/%s\n",
+					settings.Key.Namespace, settings.Key.Name)
+			} else if len(result.Served) > 0 && !slices.ContainsFunc(result.Served, hasAddress) {
+				fmt.Fprintf(c.ErrOut, "Warning: the Service %s/%s has no address, so no request from outside arrives; if that lasts, "+
+					"the Events of an Ingress say why: wherry describe ingress\n", routing.Namespace, routing.Name)
+			}
+			problems := slices.Concat(result.Problems, objects.unrouted(enabled))
+			return c.printRoutes(routeTable{result.Config, objects}.rows(namespace), problems, namespace)
 		}),
 	}
 	cmd.Flags().BoolVarP(&all, "all-namespaces", "A", false, "list the URLs of all namespaces")
 	return cmd
+}
+
+// hasAddress reads the copy of the Service's addresses that every reader of an Ingress may see.
+func hasAddress(ing *networkingv1.Ingress) bool { return len(ing.Status.LoadBalancer.Ingress) > 0 }
+
+// unrouted returns a Problem for each Ingress that no controller serves. enabled is the setting ingress.
+func (o *ingressObjects) unrouted(enabled bool) (out []ingresses.Problem) {
+	for _, ing := range o.ingresses {
+		if enabled && ingresses.Ours(ing, o.classes) {
+			continue
+		}
+		for _, message := range ingresses.Warnings(ing, o.classes, enabled) {
+			if o.forbidden[ingressClasses] {
+				message = "not listed, since you may not read the IngressClass that says who serves it; check spec.ingressClassName"
+			}
+			out = append(out, ingresses.Problem{Ingress: ing, Message: message})
+		}
+	}
+	return out
 }
 
 func (c *command) printRoutes(rows [][]string, problems []ingresses.Problem, namespace string) error {

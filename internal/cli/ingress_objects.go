@@ -68,7 +68,7 @@ func compileRoutes(ctx context.Context, kube kubernetes.Interface, namespace str
 	classes, err := kube.NetworkingV1().IngressClasses().List(ctx, metav1.ListOptions{})
 	if err == nil {
 		o.classes = pointers(classes.Items)
-	} else if o.partial = true; !apierrors.IsForbidden(err) {
+	} else if o.partial, o.forbidden[ingressClasses] = true, true; !apierrors.IsForbidden(err) {
 		return nil, ingresses.Result{}, err
 	}
 	labelled := metav1.ListOptions{LabelSelector: routing.CertificateLabel + "=true"}
@@ -94,8 +94,11 @@ func compileRoutes(ctx context.Context, kube kubernetes.Interface, namespace str
 	}
 }
 
-// managedCertificates stands for the list of managed certificates in ingressObjects.forbidden.
-var managedCertificates = api.Key{Resource: "secrets", Namespace: routing.Namespace}
+// These keys stand for lists in ingressObjects.forbidden.
+var (
+	managedCertificates = api.Key{Resource: "secrets", Namespace: routing.Namespace}
+	ingressClasses      = api.Key{Resource: "ingressclasses"}
+)
 
 func (o *ingressObjects) list(ctx context.Context, kube kubernetes.Interface, namespace string) error {
 	list, err := kube.NetworkingV1().Ingresses(namespace).List(ctx, metav1.ListOptions{})

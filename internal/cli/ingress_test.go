@@ -61,6 +61,7 @@ func TestIngressList(t *testing.T) {
 	ingress := func(namespace, name, host, service, annotations, tls string) string {
 		return fmt.Sprintf(`
 - metadata: {namespace: %s, name: %s, annotations: {%s}}
+  status: {loadBalancer: {ingress: [{ip: 192.0.2.1}]}}
   spec:
     tls: [%s]
     rules: [{host: %s, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}]}}]`,
@@ -125,6 +126,38 @@ func TestIngressList(t *testing.T) {
 	}
 	if _, _, err := execute("", "ingress", "list", viewer, "-A"); err == nil {
 		t.Error("a forbidden list of all namespaces is no error")
+	}
+}
+
+func TestIngressListSaysWhyNothingAnswers(t *testing.T) {
+	const classes = "/apis/networking.k8s.io/v1/ingressclasses"
+	for _, tt := range []struct {
+		class, enabled string
+		otherwise      int
+		want           string
+	}{
+		{"nginx", "true", http.StatusNotFound, "Service wherry-ingress/ingressd has no address"},
+		{"ngnix", "true", http.StatusNotFound, `shop/a: no traffic is routed: no IngressClass "ngnix"`},
+		{"ngnix", "true", http.StatusForbidden, "shop/a: not listed, since you may not read the IngressClass"},
+		{"nginx", "false", http.StatusNotFound, `remove ingress: "false"`},
+		{"other", "true", http.StatusNotFound, "No URLs are served"},
+	} {
+		objects := map[string]string{
+			"/apis/networking.k8s.io/v1/ingresses": "items: [{metadata: {namespace: shop, name: a}, spec: {ingressClassName: " + tt.class +
+				", defaultBackend: {service: {name: web, port: {number: 80}}}}}]",
+			classes:            "items: [{metadata: {name: other}, spec: {controller: x/y}}]",
+			"/api/v1/services": "items: [{metadata: {namespace: shop, name: web}, spec: {ports: [{port: 80}]}}]",
+			"/apis/discovery.k8s.io/v1/endpointslices":         "{}",
+			"/api/v1/namespaces/wherry-ingress/secrets":        "{}",
+			"/api/v1/namespaces/kube-system/configmaps/wherry": "data: {ingress: '" + tt.enabled + "'}",
+		}
+		if tt.otherwise == http.StatusForbidden {
+			delete(objects, classes)
+		}
+		out, errOut, err := execute("", "ingress", "list", "-A", fixedAPI(t, tt.otherwise, objects))
+		if err != nil || !strings.Contains(out+errOut, tt.want) || tt.class == "other" && out+errOut != tt.want+"\n" {
+			t.Errorf("%+v: %v\n%s%s", tt, err, out, errOut)
+		}
 	}
 }
 
