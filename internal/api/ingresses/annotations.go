@@ -173,14 +173,15 @@ func (in *ingress) readAnnotations() {
 			} else if strings.Contains(key, "/canary-") {
 				canary = key
 			}
-		case !forController.MatchString(lower):
+		case !forController.MatchString(lower) && misspelt(lower) == "":
 		case forHTTPS.MatchString(lower) && !isOff(value):
 			in.route.RedirectToHTTPS = true
 		case mightProtect(lower, value):
 			fault := "annotation " + key + " is not supported and might protect the application"
-			failures = append(failures, failure{closed, reasonUnsupported, fault, "protect it in another way, then remove the annotation"})
+			failures = append(failures, failure{closed, reasonUnsupported, fault, remedy(lower, closed)})
 		default:
-			failures = append(failures, failure{ignored, reasonUnsupported, "annotation " + key + " is not supported", "remove it"})
+			fault := "annotation " + key + " is not supported"
+			failures = append(failures, failure{ignored, reasonUnsupported, fault, remedy(lower, ignored)})
 		}
 	}
 	if err := in.combineAuth(auth); err != nil && !slices.ContainsFunc(failures, func(f failure) bool { return f.effect == closed }) {

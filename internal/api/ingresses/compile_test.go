@@ -266,7 +266,8 @@ func TestCertificates(t *testing.T) {
 		{"h.x/ web; tls good h.x; " + managed, "", "h.x[a] secret=a/good />a/web,https", ""},
 		{"h.x/ web; tls mixed h.x; " + managed, "", "h.x[a] managed=h.x />a/web,https", "with a managed certificate"},
 		{"h.x/ web; tls gone; " + managed, "", "h.x[a] />a/web,https", selfSigned},
-		{"h.x/ web; " + managed, "", "h.x[a] />a/web", ""},
+		{"h.x/ web; " + managed, "", "h.x[a] />a/web", "list the hosts in spec.tls"},
+		{"h.x/ web", `ingress-certificates: "true"`, "h.x[a] />a/web", ""},
 		{"h.x/ web; tls - *.x; " + managed, "", "h.x[a] />a/web,https", "only through a DNS provider"},
 		{"h.x/ web; tls - *.x; " + managed, "ingress-ca-domains: x", "h.x[a] managed=*.x />a/web,https", ""},
 		{"h.x/ web; tls - h.x", `ingress-certificates: "true"`, "h.x[a] managed=h.x />a/web,https", ""},
@@ -337,6 +338,7 @@ func TestOptions(t *testing.T) {
 	c.service("wherry-ingress/ingressd", "{}").Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{
 		{IP: "fd00::1"}, {Hostname: "lb"}, {IP: "10.0.0.2"}}
 	want := routing.Options{TrustedProxies: prefixes("10.0.0.1"), Zone: "lan", CADomains: []string{"lan"},
+		CAVersion: c.secret("wherry-ingress/ingress-ca").ResourceVersion,
 		Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("fd00::1")},
 		ACME:      routing.ACME{Server: "https://ca", Email: "a@b.c", DNS: map[string]string{"provider": "cloudflare"}}}
 	if got := c.compile().Config.Options; !reflect.DeepEqual(got, want) {

@@ -65,6 +65,10 @@ func parse(ing *networkingv1.Ingress) *ingress {
 // readTLS reads spec.tls. named has the hosts of the rules.
 func (in *ingress) readTLS(named map[string]bool) {
 	if len(in.Spec.TLS) == 0 {
+		if in.managed {
+			in.findings.add(reasonCertificate, "annotation %scertificates is ignored, since spec.tls is empty; list the hosts in "+
+				"spec.tls, as in tls: [{hosts: [NAME]}]", wherry)
+		}
 		return
 	}
 	in.secrets = map[string][]string{}
