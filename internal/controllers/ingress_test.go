@@ -307,3 +307,106 @@ func TestIngressdRights(t *testing.T) {
 		is(t, "roles that read the feed", fmt.Sprint(roles), "[cluster-admin system:wherry:ingressd]")
 	})
 }
+
+// TestPortsStayWithTheirService checks that a waiting Service gets a port only when its holder no longer asks for the port.
+func TestPortsStayWithTheirService(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		edit := func(name string, f func(*corev1.ServiceSpec)) {
+			change(c, "services", "default", name, func(s *corev1.Service) { f(&s.Spec) })
+			pass(time.Second)
+		}
+		want := func(when, text string) {
+			t.Helper()
+			var served []string
+			for _, s := range list[*corev1.Service](c, "services", "default") {
+				if len(s.Status.LoadBalancer.Ingress) > 0 {
+					served = append(served, s.Name)
+				}
+			}
+			is(t, "Services with an address "+when, strings.Join(served, " "), text)
+		}
+		c.nodeWith("n1", "192.0.2.11", "v1")
+		for _, s := range []struct{ name, port string }{{"older", "81"}, {"traefik", "80"}} {
+			c.make(&corev1.Service{}, `{metadata: {name: `+s.name+`, namespace: default},
+				spec: {type: LoadBalancer, ports: [{name: a, port: `+s.port+`}]}}`)
+			pass(time.Second)
+		}
+		edit("older", func(s *corev1.ServiceSpec) { s.Ports[0].Port = 80 })
+		want("at first", "traefik")
+
+		edit("traefik", func(s *corev1.ServiceSpec) { s.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal })
+		c.resign()
+		c.lead()
+		c.ingress("web", "wherry")
+		pass(5 * time.Second)
+		want("while the holder has no endpoints", "")
+		is(t, "Warnings about the holder", c.warnings("web", "port 80 of the nodes belongs to Service default/traefik"), 1)
+		edit("traefik", func(s *corev1.ServiceSpec) { s.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyCluster })
+		for _, exclude := range []map[string]string{{corev1.LabelNodeExcludeBalancers: ""}, nil} {
+			change(c, "nodes", "", "n1", func(n *corev1.Node) { n.Labels = exclude })
+			pass(time.Second)
+		}
+		want("after a time without nodes", "traefik")
+		c.configure(map[string]string{"load-balancer-addresses": "192.0.2.240-192.0.2.249"})
+		want("with a pool", "older traefik")
+		c.configure(nil)
+		want("after the pool", "traefik")
+
+		edit("traefik", func(s *corev1.ServiceSpec) { s.Type = corev1.ServiceTypeClusterIP })
+		is(t, "conditions of a ClusterIP Service", len(must(get[*corev1.Service](c, "services", "default", "traefik")).Status.Conditions), 0)
+		want("after the holder changed its type", "older")
+	})
+}
+
+// TestIngressdMakesWay checks that ingressd without Ingresses stays only until another Service waits for its ports.
+func TestIngressdMakesWay(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.nodeWith("n1", "192.0.2.11", "v1")
+		c.ingress("web", "traefik")
+		c.make(&networkingv1.IngressClass{}, `{metadata: {name: traefik}, spec: {controller: traefik.io/ingress-controller}}`)
+		c.make(&corev1.Service{}, `{metadata: {name: ssh, namespace: default}, spec: {type: LoadBalancer, ports: [{port: 22}]}}`)
+		pass(time.Second)
+		is(t, "objects while no Service waits", c.ingressd(), allOfIngressd)
+		c.make(&corev1.Service{}, `{metadata: {name: traefik, namespace: default}, spec: {type: LoadBalancer, ports: [{port: 443}]}}`)
+		pass(time.Second)
+		is(t, "addresses of the Service that waited",
+			len(must(get[*corev1.Service](c, "services", "default", "traefik")).Status.LoadBalancer.Ingress), 1)
+	})
+}
+
+// TestIngressdObjectsReturn checks that a new key replaces the pods, and that new Services get the administrator's address and ranges.
+func TestIngressdObjectsReturn(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		on := map[string]string{"ingress-dns-zone": "home.arpa", "load-balancer-addresses": "192.0.2.240-192.0.2.249"}
+		generation := func() int64 {
+			return must(get[*appsv1.DaemonSet](c, "daemonsets.apps", routing.Namespace, routing.Name)).Generation
+		}
+		c.nodeWith("n1", "192.0.2.11", "v1")
+		c.configure(on)
+		c.ingress("web", "wherry")
+		is(t, "the generation with the first key", generation(), 1)
+		c.delete("secrets", routing.Namespace, routing.KeySecret)
+		pass(time.Second)
+		is(t, "the generation with the second key", generation(), 2)
+
+		for _, pins := range []map[string]corev1.ServiceSpec{
+			{"ingressd": {LoadBalancerIP: "192.0.2.245", LoadBalancerSourceRanges: []string{"192.0.2.0/24"}},
+				"ingressd-dns": {LoadBalancerIP: "192.0.2.246"}},
+			{"ingressd": {}},
+		} {
+			for name, pin := range pins {
+				change(c, "services", routing.Namespace, name, func(s *corev1.Service) {
+					s.Spec.LoadBalancerIP, s.Spec.LoadBalancerSourceRanges = pin.LoadBalancerIP, pin.LoadBalancerSourceRanges
+				})
+			}
+			c.configure(map[string]string{"ingress": "false"})
+			is(t, "objects while the ingress is off", c.ingressd(), "namespaces")
+			c.configure(on)
+			for name, pin := range pins {
+				spec := must(get[*corev1.Service](c, "services", routing.Namespace, name)).Spec
+				is(t, name, fmt.Sprint(spec.LoadBalancerIP, spec.LoadBalancerSourceRanges),
+					fmt.Sprint(pin.LoadBalancerIP, pin.LoadBalancerSourceRanges))
+			}
+		}
+	})
+}

@@ -38,6 +38,7 @@ var Identity = reconcile.NewIdentity("wherry-ingress").
 	Events("ingress-controller")
 
 // linger is how long ingressd stays without an Ingress, so that deleting and recreating the only Ingress keeps the address.
+// It does not stay while another Service waits for its ports.
 const linger = 30 * time.Second
 
 // controller has a single key, so only inputs is used concurrently.
@@ -92,10 +93,13 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	set := settings.Read(s)
 	unrecorded := c.record(ctx, s, result.Owners)
 	failed := errors.Join(unrecorded, c.class(ctx, s, set.Ingress.Enabled))
+	unsaved := c.savePins(ctx, s)
 	switch unused := since(&c.unused, len(result.Served) == 0); {
+	case unsaved != nil: // no Service is removed before its pins are saved
+		failed = errors.Join(failed, unsaved)
 	case len(result.Served) > 0:
 		failed = errors.Join(failed, c.deploy(ctx, s, set.Ingress.Zone != ""))
-	case !set.Ingress.Enabled || unused >= linger:
+	case !set.Ingress.Enabled || unused >= linger || inTheWay(s, set):
 		failed = errors.Join(failed, c.remove(ctx, s, removable()...))
 	case len(existing(s, removable())) > 0:
 		next.within(linger - unused)

@@ -71,6 +71,12 @@ func concerns(e store.Event, s *store.Snapshot) bool {
 		_, running := s.Get(daemonSetKey)
 		return running && decode[corev1.Node](s, e.Old).Status.NodeInfo.KubeletVersion !=
 			decode[corev1.Node](s, e.New).Status.NodeInfo.KubeletVersion
+	case "services":
+		own, exists := s.Lookup(serviceKey).(*corev1.Service)
+		return exists && slices.ContainsFunc([]*api.Record{e.Old, e.New}, func(r *api.Record) bool {
+			other := decode[corev1.Service](s, r)
+			return blockedPort(own, other) != 0 || blockedPort(other, own) != 0
+		})
 	case view.Ingresses: // other changes of the status are not answered: two controllers of one Ingress would write without end
 		return len(decode[networkingv1.Ingress](s, e.Old).Status.LoadBalancer.Ingress) > 0 &&
 			len(decode[networkingv1.Ingress](s, e.New).Status.LoadBalancer.Ingress) == 0

@@ -13,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/ingresses"
 	"github.com/wherry-project/wherry/internal/api/ingresses/view"
 	"github.com/wherry-project/wherry/internal/api/routing"
@@ -77,7 +76,7 @@ func writtenHere(ing *networkingv1.Ingress) bool {
 // noAddress returns the problems of Ingresses whose Service has had no address for some time.
 func noAddress(s *store.Snapshot, set settings.Settings, served []*networkingv1.Ingress, waited time.Duration) (out []ingresses.Problem) {
 	var why string
-	if owner, port := portOwner(s); owner != nil && set.LoadBalancerAddresses == "" && set.LoadBalancer != settings.LoadBalancerNone {
+	if owner, port := portOwner(s, set); owner != nil {
 		why = fmt.Sprintf("port %d of the nodes belongs to Service %s/%s. Set load-balancer-addresses to give each Service "+
 			"its own address or, if that Service is another ingress controller, set spec.ingressClassName to its class",
 			port, owner.Namespace, owner.Name)
@@ -91,21 +90,6 @@ func noAddress(s *store.Snapshot, set settings.Settings, served []*networkingv1.
 		out = append(out, ingresses.Problem{Ingress: ing, Reason: "NoAddress", Message: message})
 	}
 	return out
-}
-
-// portOwner returns a load balancer that has port 80 or 443, or nil.
-func portOwner(s *store.Snapshot) (*corev1.Service, int32) {
-	for r := range s.Scan("services", "", api.Key{}) {
-		svc := decode[corev1.Service](s, r)
-		for _, in := range svc.Status.LoadBalancer.Ingress {
-			for _, p := range in.Ports {
-				if p.Protocol == corev1.ProtocolTCP && (p.Port == 80 || p.Port == 443) {
-					return svc, p.Port
-				}
-			}
-		}
-	}
-	return nil, 0
 }
 
 // report identifies a problem.

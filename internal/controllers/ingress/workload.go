@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/ingresses"
@@ -30,6 +31,8 @@ const (
 	versionsAnnotation = "wherry.dev/node-versions"
 	// upgradeAnnotation, on the pod template, changes when a node has changed its version.
 	upgradeAnnotation = "wherry.dev/node-upgrade"
+	// keyAnnotation, on the pod template, is the UID of the key's Secret. ingressd reads the key only when it starts.
+	keyAnnotation = "wherry.dev/key-uid"
 )
 
 // class creates or deletes the IngressClass. It leaves alone a class of that name that belongs to another controller.
@@ -54,12 +57,31 @@ func (c *controller) deploy(ctx context.Context, s *store.Snapshot, dns bool) er
 	if err != nil {
 		return err
 	}
+	var keyUID types.UID
+	complete := func(obj api.Object, isNew bool) error {
+		switch obj := obj.(type) {
+		case *corev1.Secret:
+			if isNew {
+				obj.Data = map[string][]byte{"key": make([]byte, 32)}
+				rand.Read(obj.Data["key"])
+			}
+		case *corev1.Service:
+			if isNew {
+				return restorePins(s, obj)
+			}
+		case *appsv1.DaemonSet:
+			metav1.SetMetaDataAnnotation(&obj.Spec.Template.ObjectMeta, keyAnnotation, string(keyUID))
+			return followVersions(obj, nodes)
+		}
+		return nil
+	}
 	// ensure creates a missing object. It overwrites an object only if the definition has changed, with a new version of Wherry, so
 	// the changes of administrators and webhooks are not reverted. After an error it does nothing.
-	ensure := func(key api.Key, want api.Object) {
+	ensure := func(key api.Key, want api.Object) (uid types.UID) {
 		if err == nil {
-			err = c.ensure(ctx, s.Lookup(key), want, nodes)
+			uid, err = c.ensure(ctx, s.Lookup(key), want, complete)
 		}
+		return uid
 	}
 	ensure(namespaceKey, namespace())
 	ensure(accountKey, &corev1.ServiceAccount{ObjectMeta: meta(accountKey)})
@@ -69,7 +91,7 @@ func (c *controller) deploy(ctx context.Context, s *store.Snapshot, dns bool) er
 	})
 	ensure(roleKey, namespaceRole())
 	ensure(bindingKey, &rbacv1.RoleBinding{ObjectMeta: meta(bindingKey), RoleRef: ref("Role"), Subjects: subjects()})
-	ensure(secretKey, &corev1.Secret{ObjectMeta: meta(secretKey), Immutable: new(true)})
+	keyUID = ensure(secretKey, &corev1.Secret{ObjectMeta: meta(secretKey), Immutable: new(true)})
 	ensure(daemonSetKey, daemonSet())
 	ensure(serviceKey, service(serviceKey, port("http", corev1.ProtocolTCP, 80), port("https", corev1.ProtocolTCP, 443)))
 	if dns { // a node on which port 53 is taken is left out of a whole Service
@@ -80,11 +102,11 @@ func (c *controller) deploy(ctx context.Context, s *store.Snapshot, dns bool) er
 	return err
 }
 
-// ensure creates want if have is nil, and otherwise updates have if necessary.
-func (c *controller) ensure(ctx context.Context, have, want api.Object, nodes []*corev1.Node) error {
+// ensure creates want if have is nil, and otherwise updates have if necessary. complete adds what is not part of the definition.
+func (c *controller) ensure(ctx context.Context, have, want api.Object, complete func(api.Object, bool) error) (types.UID, error) {
 	definition, err := json.Marshal(want)
 	if err != nil {
-		return err
+		return "", err
 	}
 	h := fnv.New64a()
 	h.Write(definition)
@@ -92,30 +114,25 @@ func (c *controller) ensure(ctx context.Context, have, want api.Object, nodes []
 	next := want
 	if have != nil {
 		if have.GetDeletionTimestamp() != nil {
-			return nil
+			return have.GetUID(), nil
 		}
 		if next = have.DeepCopyObject().(api.Object); have.GetAnnotations()[hashAnnotation] != hash {
 			overwrite(next, want)
 		}
-	} else if secret, ok := next.(*corev1.Secret); ok {
-		secret.Data = map[string][]byte{"key": make([]byte, 32)}
-		rand.Read(secret.Data["key"])
 	}
 	next.SetAnnotations(labels.Merge(next.GetAnnotations(), labels.Set{hashAnnotation: hash}))
-	if set, ok := next.(*appsv1.DaemonSet); ok {
-		if err := followVersions(set, nodes); err != nil {
-			return err
-		}
+	if err := complete(next, have == nil); err != nil {
+		return "", err
 	}
 	if have == nil {
-		_, err = c.write.Create(ctx, next)
+		next, err = c.write.Create(ctx, next)
 	} else if !equality.Semantic.DeepEqual(have, next) {
 		_, err = c.write.Update(ctx, next)
 	}
 	if err != nil {
-		return fmt.Errorf("write the objects of %s: %w", routing.Name, err)
+		return "", fmt.Errorf("write the objects of %s: %w", routing.Name, err)
 	}
-	return nil
+	return next.GetUID(), nil
 }
 
 // overwrite copies a definition into an object, except for the fields that are left to administrators.

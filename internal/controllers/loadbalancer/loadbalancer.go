@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -65,10 +66,10 @@ func serviceChanged(e store.Event, s *store.Snapshot) bool {
 	})
 }
 
-// relevant reports whether a service has ports on nodes or the finalizer.
+// relevant reports whether a service has ports on nodes, their record or the finalizer.
 func relevant(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort ||
-		slices.Contains(s.Finalizers, finalizer)
+		slices.Contains(s.Finalizers, finalizer) || meta.FindStatusCondition(s.Status.Conditions, heldCondition) != nil
 }
 
 func nodeChanged(e store.Event, s *store.Snapshot) bool {
@@ -124,6 +125,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 		failed = errors.Join(failed, apierr.IgnoreNotFound(err))
 		if r, ok := results[keyOf(svc)]; ok {
 			failed = errors.Join(failed, apierr.IgnoreNotFound(c.update(ctx, svc, r)))
+		} else {
+			failed = errors.Join(failed, apierr.IgnoreNotFound(c.release(ctx, svc)))
 		}
 	}
 	return 0, failed
@@ -136,12 +139,15 @@ func (c *controller) update(ctx context.Context, svc *corev1.Service, r result) 
 		ingress = append(ingress, corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP), Ports: portsOf(svc)})
 	}
 	same := func(a, b corev1.LoadBalancerIngress) bool { return a.IP == b.IP && slices.Equal(a.Ports, b.Ports) }
-	if !slices.EqualFunc(svc.Status.LoadBalancer.Ingress, ingress, same) {
+	status, moved := svc.Status.DeepCopy(), !slices.EqualFunc(svc.Status.LoadBalancer.Ingress, ingress, same)
+	if hold(status, r.held) || moved {
 		next := svc.DeepCopy()
-		next.Status.LoadBalancer.Ingress = ingress
+		next.Status.LoadBalancer.Ingress, next.Status.Conditions = ingress, status.Conditions
 		if _, err := c.write.UpdateStatus(ctx, next); err != nil {
 			return err
 		}
+	}
+	if moved {
 		if len(svc.Status.LoadBalancer.Ingress) == 0 {
 			c.events.Event(svc, corev1.EventTypeNormal, "EnsuredLoadBalancer", "Ensured load balancer")
 		} else if len(r.addresses) > 0 {

@@ -54,6 +54,9 @@ func planOwn(services []*corev1.Service, nodes []*corev1.Node, addresses setting
 		p.rest[api.FamilyOf(ip)] = append(p.rest[api.FamilyOf(ip)], ip)
 	}
 	results := map[api.Key]result{}
+	for _, s := range services { // the record decides again if the pool is removed
+		results[keyOf(s)] = result{held: held(s)}
+	}
 	for _, step := range []func(*corev1.Service, *result){p.keep, p.request, p.fill} {
 		for _, s := range services {
 			r := results[keyOf(s)]

@@ -28,6 +28,8 @@ type result struct {
 	addresses []string
 	// problems explains why the service gets no address, or only some nodes' addresses.
 	problems []string
+	// held lists the ports of the nodes that belong to the service.
+	held []familyPort
 }
 
 // familyPort is a port, such as 80/TCP, on the nodes' addresses of one family.
@@ -47,7 +49,7 @@ func (o portOwners) claim(s *corev1.Service, protocol corev1.Protocol, port int3
 	}
 }
 
-// keep claims the ports that are in a service's status and still in its spec.
+// keep claims the ports that are served at a service's addresses and still in its spec.
 func (o portOwners) keep(s *corev1.Service) {
 	wanted := map[corev1.PortStatus]bool{}
 	for _, p := range portsOf(s) {
@@ -71,12 +73,17 @@ func portsOf(s *corev1.Service) (out []corev1.PortStatus) {
 }
 
 // plan returns the result for each service of type LoadBalancer. A port stays with the service that has it, also as a
-// node port, so that no edit of an older service takes it away. A free port goes to the oldest service that requests it.
+// node port, and also while the service has no address. A free port goes to the oldest service that can use it.
 // serves reports whether a node has ready endpoints of a service.
 func plan(services []*corev1.Service, nodes []node, serves func(s *corev1.Service, node string) bool) map[api.Key]result {
 	services = slices.SortedFunc(slices.Values(services), older)
 	balancers := slices.DeleteFunc(slices.Clone(services), func(s *corev1.Service) bool { return !managed(s) })
 	owners := portOwners{}
+	for _, s := range balancers {
+		for _, p := range held(s) {
+			owners[p] = cmp.Or(owners[p], s)
+		}
+	}
 	for _, s := range balancers {
 		owners.keep(s)
 	}
@@ -89,22 +96,27 @@ func plan(services []*corev1.Service, nodes []node, serves func(s *corev1.Servic
 	results := map[api.Key]result{}
 	for _, s := range balancers {
 		r := assign(s, nodes, owners, serves)
-		if results[keyOf(s)] = r; len(r.addresses) > 0 {
-			for _, p := range s.Spec.Ports {
-				owners.claim(s, p.Protocol, p.Port, s.Spec.IPFamilies...)
+		if len(r.addresses) > 0 {
+			for _, p := range requested(s) {
+				owners[p] = s
 			}
 		}
+		// A service that waits for one port gains no other.
+		if r.held = requested(s); slices.ContainsFunc(r.held, func(p familyPort) bool { return owners[p] != s }) {
+			r.held = slices.DeleteFunc(held(s), func(p familyPort) bool { return owners[p] != s })
+		}
+		results[keyOf(s)] = r
 	}
 	return results
 }
 
+const portAdvice = "set load-balancer-addresses in the cluster's settings to give each service its own address, or use another port"
+
 func assign(s *corev1.Service, nodes []node, owners portOwners, serves func(*corev1.Service, string) bool) result {
-	for _, p := range s.Spec.Ports {
-		for _, f := range s.Spec.IPFamilies {
-			if owner := owners[familyPort{f, portName(p.Protocol, p.Port)}]; owner != nil && owner != s {
-				return result{problems: []string{fmt.Sprintf("port %s belongs to service %s/%s: use another port",
-					portName(p.Protocol, p.Port), owner.Namespace, owner.Name)}}
-			}
+	for _, p := range requested(s) {
+		if owner := owners[p]; owner != nil && owner != s {
+			return result{problems: []string{fmt.Sprintf("port %s belongs to service %s/%s: %s",
+				p.port, owner.Namespace, owner.Name, portAdvice)}}
 		}
 	}
 	want := requestOf(s)

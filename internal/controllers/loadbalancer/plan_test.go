@@ -3,6 +3,7 @@ package loadbalancer
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -38,18 +39,18 @@ func TestPlan(t *testing.T) {
 			"0: fd00::1; 1: 10.0.0.1 10.0.0.2"},
 		"missing family": {nodes[1:], `{ipFamilies: [IPv6], ports: [{port: 80}]}`, "0: ! no available node has an IPv6 address"},
 		"older service": {nodes, `{ports: [{port: 80}]}; {ports: [{port: 81}, {port: 80}]}; {ports: [{port: 81}]}`,
-			"0: 10.0.0.1 10.0.0.2; 1: ! port 80/TCP belongs to service default/0: use another port; 2: 10.0.0.1 10.0.0.2"},
+			"0: 10.0.0.1 10.0.0.2; 1: ! port 80/TCP belongs to service default/0: " + portAdvice + "; 2: 10.0.0.1 10.0.0.2"},
 		"pending service": {nodes, `{ports: [{port: 22}]}; {ports: [{port: 22}], loadBalancerIP: 10.0.0.9}`,
 			"0: ! port 22/TCP is used by a program or a host port on a, b; 1: " +
 				"! spec.loadBalancerIP 10.0.0.9 is not the address of a ready node, " +
 				"and the cluster's setting load-balancer-addresses is empty"},
 		"node port": {nodes, `{type: NodePort, ports: [{port: 80, nodePort: 30080}]}; {ports: [{port: 30080}]}`,
-			"1: ! port 30080/TCP belongs to service default/0: use another port"},
+			"1: ! port 30080/TCP belongs to service default/0: " + portAdvice},
 		"an older service requests an assigned port": {nodes,
 			`{ports: [{port: 81}, {port: 80}]} = 10.0.0.1:81; {ports: [{port: 80}]} = 10.0.0.1:80`,
-			"0: ! port 80/TCP belongs to service default/1: use another port; 1: 10.0.0.1 10.0.0.2"},
+			"0: ! port 80/TCP belongs to service default/1: " + portAdvice + "; 1: 10.0.0.1 10.0.0.2"},
 		"an older service requests a node port": {nodes, `{ports: [{port: 30080}]}; {type: NodePort, ports: [{port: 80, nodePort: 30080}]}`,
-			"0: ! port 30080/TCP belongs to service default/1: use another port"},
+			"0: ! port 30080/TCP belongs to service default/1: " + portAdvice},
 		"annotation":    {nodes, `{ports: [{port: 80}]} @ metallb.io/loadBalancerIPs=10.0.0.2`, "0: 10.0.0.2"},
 		"own node port": {nodes, `{ports: [{port: 30080, nodePort: 30080}]}`, "0: 10.0.0.1 10.0.0.2"},
 		"local":         {nodes, `{externalTrafficPolicy: Local, ports: [{port: 80}]}`, "0: 10.0.0.2"},
@@ -62,6 +63,22 @@ func TestPlan(t *testing.T) {
 		services := parse(t, tt.services)
 		if text := describe(services, plan(services, tt.nodes, serves)); text != tt.want {
 			t.Errorf("%s:\n got %s\nwant %s", name, text, tt.want)
+		}
+	}
+}
+
+// TestHeldPorts checks which ports are recorded for services without an address.
+func TestHeldPorts(t *testing.T) {
+	services := parse(t, "{ipFamilies: [IPv4, IPv6], ports: [{port: 80}]}; {ports: [{port: 81}, {port: 82}]} = 10.0.0.9:82; "+
+		"{ipFamilies: [IPv6], ports: [{port: 80}]}; {ports: [{port: 81}]}; {ports: [{port: 83}]} = 10.0.0.1:83; {ports: [{port: 84}]}")
+	slices.Reverse(services)
+	hold(&services[0].Status, []familyPort{{"IPv4", "80/TCP"}, {"IPv4", "79/TCP"}})
+	hold(&services[2].Status, []familyPort{{"IPv6", "80/TCP"}})
+	hold(&services[3].Status, []familyPort{{"IPv4", "81/TCP"}})
+	results := plan(services, nil, nil)
+	for i, want := range []string{"[80/TCP (IPv4)]", "[]", "[80/TCP (IPv6)]", "[81/TCP (IPv4)]", "[83/TCP (IPv4)]", "[]"} {
+		if got := fmt.Sprint(results[keyOf(services[i])].held); got != want {
+			t.Errorf("service %d holds %s, want %s", i, got, want)
 		}
 	}
 }

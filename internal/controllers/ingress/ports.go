@@ -1,0 +1,65 @@
+package ingress
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// heldCondition is the condition in which the controller loadbalancer lists the ports of the nodes that belong to a Service.
+const heldCondition = "wherry.dev/PortsHeld"
+
+// blockedPort returns a port of the nodes that belongs to holder and that another Service asks for, or 0.
+func blockedPort(holder, other *corev1.Service) int32 {
+	condition := apimeta.FindStatusCondition(holder.Status.Conditions, heldCondition)
+	if condition == nil || holder.UID == other.UID || !balanced(holder) || !balanced(other) {
+		return 0
+	}
+	held := strings.Split(condition.Message, ", ")
+	for _, p := range other.Spec.Ports {
+		for _, f := range other.Spec.IPFamilies {
+			if slices.Contains(held, fmt.Sprintf("%d/%s (%s)", p.Port, p.Protocol, f)) {
+				return p.Port
+			}
+		}
+	}
+	return 0
+}
+
+func balanced(svc *corev1.Service) bool {
+	return svc.Spec.Type == corev1.ServiceTypeLoadBalancer && svc.Spec.LoadBalancerClass == nil && svc.DeletionTimestamp == nil
+}
+
+// rival returns the first Service for which blocked returns a port, and the port. own is ingressd's Service. Services are rivals only
+// while they share the nodes' addresses.
+func rival(s *store.Snapshot, set settings.Settings, blocked func(own, other *corev1.Service) int32) (*corev1.Service, int32) {
+	own, ok := s.Lookup(serviceKey).(*corev1.Service)
+	if !ok || set.LoadBalancerAddresses != "" || set.LoadBalancer == settings.LoadBalancerNone {
+		return nil, 0
+	}
+	for r := range s.Scan("services", "", api.Key{}) {
+		other := decode[corev1.Service](s, r)
+		if port := blocked(own, other); port != 0 {
+			return other, port
+		}
+	}
+	return nil, 0
+}
+
+// portOwner returns a Service that has a port for which ingressd waits, or nil.
+func portOwner(s *store.Snapshot, set settings.Settings) (*corev1.Service, int32) {
+	return rival(s, set, func(own, other *corev1.Service) int32 { return blockedPort(other, own) })
+}
+
+// inTheWay reports whether another Service waits for a port of ingressd.
+func inTheWay(s *store.Snapshot, set settings.Settings) bool {
+	waiting, _ := rival(s, set, blockedPort)
+	return waiting != nil
+}
