@@ -353,7 +353,8 @@ func TestPortsStayWithTheirService(t *testing.T) {
 		want("after the pool", "traefik")
 
 		edit("traefik", func(s *corev1.ServiceSpec) { s.Type = corev1.ServiceTypeClusterIP })
-		is(t, "conditions of a ClusterIP Service", len(must(get[*corev1.Service](c, "services", "default", "traefik")).Status.Conditions), 0)
+		conditions := must(get[*corev1.Service](c, "services", "default", "traefik")).Status.Conditions
+		is(t, "conditions of a ClusterIP Service", len(conditions), 0)
 		want("after the holder changed its type", "older")
 	})
 }

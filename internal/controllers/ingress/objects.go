@@ -121,8 +121,9 @@ func daemonSet() *appsv1.DaemonSet {
 
 func container() corev1.Container {
 	probe := func(path string, period, failures int32) *corev1.Probe {
+		get := &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(routing.StatusPort)}
 		return &corev1.Probe{
-			ProbeHandler:        corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(routing.StatusPort)}},
+			ProbeHandler:        corev1.ProbeHandler{HTTPGet: get},
 			InitialDelaySeconds: period / 2, PeriodSeconds: period, TimeoutSeconds: 5, FailureThreshold: failures,
 		}
 	}
