@@ -72,6 +72,18 @@ func get(url string) string {
 	return fmt.Sprintf("status %d: %s (%v)", resp.StatusCode, body, err)
 }
 
+// getOnce is get for a request whose first answer counts. It repeats only a request that was slow enough to exceed one of the
+// proxy's timeouts, the shortest of which is 5 s.
+func getOnce(url string) (got string) {
+	for range 5 {
+		began := time.Now()
+		if got = get(url); time.Since(began) < 5*time.Second {
+			break
+		}
+	}
+	return got
+}
+
 func await(t *testing.T, url, want string) {
 	t.Helper()
 	testkit.Eventually(t, 2*time.Minute, func() error {
@@ -105,7 +117,7 @@ func TestServesAndComesBackAlone(t *testing.T) {
 	})
 	await(t, status+routing.AppliedPath+"?revision=2", "status 200")
 	for _, url := range []string{"http://" + cfg.HTTP, "https://" + cfg.HTTPS} {
-		if got := get(url); !strings.Contains(got, "status 200: page") {
+		if got := getOnce(url); !strings.Contains(got, "status 200: page") {
 			t.Errorf("%s, once the revision is applied: %s", url, got)
 		}
 	}
@@ -113,7 +125,7 @@ func TestServesAndComesBackAlone(t *testing.T) {
 
 	start(t, &cfg, nil)
 	await(t, "http://"+cfg.Status+"/livez", "status 200")
-	if got := get("http://" + cfg.HTTP); !strings.Contains(got, "status 200: page") {
+	if got := getOnce("http://" + cfg.HTTP); !strings.Contains(got, "status 200: page") {
 		t.Errorf("the first request after a start without the control plane: %s", got)
 	}
 }

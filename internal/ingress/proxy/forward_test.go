@@ -29,11 +29,13 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-func TestProtocols(t *testing.T) {
-	b := newBed(t)
+// TestProtocols needs the fake clock, because net/http gives an HTTP/2 client only 2 s for its first frame.
+func TestProtocols(t *testing.T) { withFakeClock(t, testProtocols) }
+
+func testProtocols(t *testing.T, b *bed) {
 	secure := b.serveOn(tls.NewListener(b.net.listen(t), &tls.Config{Certificates: []tls.Certificate{*b.certificate}}), echo("secure"))
 	b.apply(
-		&routing.Route{Path: "/tls", Protocol: routing.HTTPS, ConnectTimeout: time.Hour, Target: b.backend("secure", secure.Addr)},
+		&routing.Route{Path: "/tls", Protocol: routing.HTTPS, Target: b.backend("secure", secure.Addr)},
 		&routing.Route{Target: b.echo("plain")},
 	)
 	body := strings.Repeat("0123456789", 30000)
