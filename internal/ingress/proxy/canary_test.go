@@ -1,9 +1,11 @@
 package proxy
 
 import (
+	"math"
+	"math/rand/v2"
 	"net/http"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
 	"time"
 
@@ -44,19 +46,29 @@ func TestCanaryOrder(t *testing.T) {
 
 func TestCanaryWeight(t *testing.T) {
 	b := newBed(t)
-	var draws atomic.Int32
-	b.intN = func(n int) int { return int(draws.Add(1)) % n } // each number in turn
+	var mu sync.Mutex
+	random := rand.New(rand.NewPCG(1, 2))
+	b.intN = func(n int) int {
+		mu.Lock()
+		defer mu.Unlock()
+		return random.IntN(n)
+	}
 	status := func(code int) string {
 		return b.endpoint(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) })
 	}
 	canary := &routing.Canary{Target: b.backend("canary", status(201)), Weight: 30, WeightTotal: 200}
 	b.apply(&routing.Route{Target: b.backend("main", status(200)), Canary: canary})
-	counts, conn := map[int]int{}, b.open(b.plain)
-	for range 400 {
-		counts[conn.ask("GET / HTTP/1.1\nHost: a\n\n").StatusCode]++
+	const n, share = 10000, 0.15
+	counts := map[int]float64{}
+	for range n / 200 {
+		conn := b.open(b.plain) // each connection has a deadline of its own
+		for range 200 {
+			counts[conn.ask("GET / HTTP/1.1\nHost: a\n\n").StatusCode]++
+		}
 	}
-	equal(t, "requests to the canary", counts[201], 60)
-	equal(t, "requests to the main backend", counts[200], 340)
+	if sigma := math.Sqrt(n * share * (1 - share)); math.Abs(counts[201]-n*share) > 4*sigma || counts[200]+counts[201] != n {
+		t.Errorf("got the statuses %v, want 201 for %v ± %.0f", counts, n*share, 4*sigma)
+	}
 }
 
 func TestAffinity(t *testing.T) {
