@@ -11,7 +11,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/backoff"
-	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 const (
@@ -71,7 +70,12 @@ func (f *Feed) load() bool {
 // keepSaved writes changes until ctx ends. The signal stays pending if a change is not on disk then.
 func (f *Feed) keepSaved(ctx context.Context) {
 	delay := backoff.Backoff{First: saveDelay, Last: 5 * time.Minute}
-	for wake.Wait(ctx, f.unsaved, nil) {
+	for {
+		select { // not wake.Wait, which would swallow a signal that comes together with the end
+		case <-ctx.Done():
+			return
+		case <-f.unsaved:
+		}
 		f.unsaved.Send()
 		if delay.Wait(ctx) != nil {
 			return
