@@ -17,9 +17,10 @@ import (
 //     that node trusts. Therefore pods cannot send to the VXLAN port of nodes,
 //     neither directly nor through a service.
 //   - Connections of pods to destinations outside the cluster are masqueraded
-//     with the node's address. This includes the addresses of other nodes: routers
-//     in between may not know pod addresses, and neither does the machine that
-//     really has an address which a node has reported wrongly.
+//     with the node's address. This includes nodes behind VXLAN, because the
+//     routers in between may not know pod addresses. It includes all nodes if a
+//     service chose the address, which may belong to another machine than the
+//     node that has reported it, such as a member.
 //   - Packets that the node itself sends through VXLAN get its address on the
 //     VXLAN device as their source, so that the answer takes the same path.
 //   - If there is a firewall, the packets of the pod network get a mark.
@@ -54,8 +55,8 @@ func render(family nft.Family, cfg Config, w wanted) *nft.Table {
 			},
 		})
 	}
+	t.Sets = append(t.Sets, family.AddrSet("direct-nodes", w.direct))
 	if w.firewall {
-		t.Sets = append(t.Sets, family.AddrSet("direct-nodes", w.direct))
 		t.Chains = append(t.Chains, unmark(), markForwarded(cfg), markInput(cfg, tunnel))
 	}
 	post := nft.Chain{Name: "postrouting", Hook: &nft.Hook{Type: "nat", At: nft.Postrouting, Priority: nft.PrioritySNAT}}
@@ -125,8 +126,11 @@ func leaving(family nft.Family, cfg Config) nft.Chain {
 	for _, p := range append(inside, prefixes(family, "224.0.0.0/4", "ff00::/8")...) {
 		c.Rules = append(c.Rules, nft.Rule{nft.Within(nft.DestinationAddr, p), stay})
 	}
-	c.Rules = append(c.Rules, nft.Rule{nft.Masquerade()})
-	return c
+	return nft.Chain{Name: c.Name, Rules: append(c.Rules,
+		nft.Rule{nft.Translated(), nft.Masquerade()},
+		nft.Rule{nft.In("direct-nodes", nft.Fields(nft.DestinationAddr)...), stay},
+		nft.Rule{nft.Masquerade()},
+	)}
 }
 
 // podRanges returns all known pod ranges.

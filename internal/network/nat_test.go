@@ -47,6 +47,12 @@ func TestRender(t *testing.T) {
 			10.0.0.200
 		}
 	}
+	set direct-nodes {
+		type ipv4_addr
+		elements = {
+			10.0.0.2
+		}
+	}
 	chain from-pods {
 		type filter hook prerouting priority -300; policy accept;
 		iifname "whp*" fib saddr . iif oif 0 drop
@@ -97,6 +103,8 @@ func TestRender(t *testing.T) {
 		ip daddr 10.244.0.0/16 return
 		ip daddr 10.96.0.0/16 return
 		ip daddr 224.0.0.0/4 return
+		ct status dnat masquerade fully-random
+		ip daddr @direct-nodes return
 		masquerade fully-random
 	}
 	chain postrouting {
@@ -125,6 +133,9 @@ func TestRender(t *testing.T) {
 		elements = {
 			10.96.0.10
 		}
+	}
+	set direct-nodes {
+		type ipv4_addr
 	}
 	chain from-pods {
 		type filter hook prerouting priority -300; policy accept;

@@ -46,13 +46,14 @@ func TestTraffic(t *testing.T) {
 			l.wantSeen(a.NetNS, at(c), a.Addresses[0].String()) // across nodes: the source address is kept
 			l.wantSeen(c.NetNS, at(a), c.Addresses[0].String())
 			l.wantSeen(a.NetNS, "10.0.0.9:80", "10.0.0.1") // external: masqueraded
-			l.wantSeen(a.NetNS, "10.0.0.2:80", "10.0.0.1") // also to another node
 			l.wantSeen(a.NetNS, "10.0.0.1:80", a.Addresses[0].String())
 			l.wantSeen(ns1, at(a), "10.0.0.1") // the node and its pods
 			if encap == EncapAlways {
 				l.wantSeen(ns1, at(c), "10.244.1.0")
+				l.wantSeen(a.NetNS, "10.0.0.2:80", "10.0.0.1")
 			} else {
 				l.wantSeen(ns1, at(c), "10.0.0.1")
+				l.wantSeen(a.NetNS, "10.0.0.2:80", a.Addresses[0].String())
 			}
 			l.serve(ns1, ":53")
 			l.wantSeen(a.NetNS, "10.96.0.10:53", a.Addresses[0].String()) // an address on lo

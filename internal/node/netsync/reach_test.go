@@ -261,7 +261,7 @@ func (l *lab) sourceRanges(ps *probes, s labService) {
 }
 
 // falseAddresses adds nodes that report the addresses of node 2 and of the client, which stands for a member or any other
-// machine without a route to the pods.
+// machine without a route to the pods. Pods must still reach the client through a Service, as they reach the API.
 func (l *lab) falseAddresses(ps *probes, s labService) {
 	var liars []api.Object
 	for _, host := range []int{2, 9} {
@@ -271,11 +271,11 @@ func (l *lab) falseAddresses(ps *probes, s labService) {
 		liar.Annotations = map[string]string{assignment.MACAddresses: "02:00:00:00:00:01"}
 		liars = append(liars, liar)
 	}
-	l.serve(l.client, ":83", "client")
-	l.put(liars...)
+	l.serve(l.client, ":80", "client")
+	l.put(slices.Concat(liars, labService{policy: "Cluster", on: []int{9}, hosted: true}.objects(l.t, 50))...)
 	for _, p := range l.places() {
-		ps.expect(p, bothFamilies("10.0.0.9"), 83, "client")
 		if p.node > 0 {
+			ps.expect(p, bothFamilies("10.96.1.%d", 50), 1050, "client")
 			ps.expect(p, bothFamilies("10.0.0.2"), 30001, s.servers()...)
 			ps.pods(p)
 		}
