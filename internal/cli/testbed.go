@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/testbed"
 )
@@ -92,11 +93,12 @@ func (c *command) steps(f *testbedFlags) func(string) {
 
 func (c *command) testbedUp(f *testbedFlags) *cobra.Command {
 	o := testbed.Options{}
+	var disk resource.QuantityValue
 	cmd := &cobra.Command{
 		Use: "up", Short: "Create a testbed and wait until all its nodes are Ready", Args: cobra.NoArgs,
 		Example: "  wherry testbed up\n  wherry testbed up --name small --members 1 --nodes 1",
 		RunE: run(func(ctx context.Context, _ []string) error {
-			o.Name, o.Dir, o.Progress = f.name, f.dir, c.steps(f)
+			o.Name, o.Dir, o.Progress, o.Disk = f.name, f.dir, c.steps(f), disk.Value()
 			self, err := os.Executable()
 			if err != nil {
 				return err
@@ -118,6 +120,7 @@ func (c *command) testbedUp(f *testbedFlags) *cobra.Command {
 	cmd.Flags().IntVar(&o.Nodes, "nodes", 2, "number of hosts that run noded")
 	cmd.Flags().StringVar((*string)(&o.Families), "families", string(testbed.IPv4),
 		"address families of hosts, pods and services: ipv4, ipv6 or dual")
+	cmd.Flags().Var(&disk, "disk", "size of a separate file system for /var of each member and node, such as 512Mi")
 	cmd.Flags().StringVar(&o.Bin, "bin", "", "directory of the programs (controld, noded, ingressd, …); default: that of this program")
 	cmd.Flags().DurationVar(&o.ReadyTimeout, "timeout", 90*time.Second, "how long to wait for each daemon and for the nodes")
 	cmd.Flags().BoolVar(&o.HostsOnly, "hosts-only", false, "create the hosts, but no cluster on them")

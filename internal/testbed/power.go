@@ -95,8 +95,11 @@ func (t *Testbed) boot(ctx context.Context, s *state, h hostState) error {
 			return err
 		}
 	}
-	for _, dir := range []string{"etc", "etc.work", "var", "var.work", "data", "pods", "log"} {
-		if err := os.MkdirAll(t.hostPath(h.Name, dir), 0o755); err != nil {
+	if err := os.MkdirAll(t.hostPath(h.Name, "log"), 0o755); err != nil {
+		return err
+	}
+	if s.Disk != 0 && h.Role != RoleClient {
+		if err := t.makeDisk(ctx, h.Name, s.Disk); err != nil {
 			return err
 		}
 	}

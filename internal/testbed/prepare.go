@@ -214,24 +214,35 @@ func kernelMounts(s hostSpec) error {
 // diskMounts gives the host its own /run, and overlays on the machine's /etc and /var that keep the
 // host's changes. The daemons' data directories are bind-mounted, because an overlay cannot be the
 // upper layer of another overlay.
-func diskMounts(disk string) error {
-	// Use a descriptor: /var, which may contain disk, is about to be covered.
-	at, err := unix.Open(disk, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+func diskMounts(dir string) error {
+	disk, err := mountDisk(dir)
 	if err != nil {
-		return fmt.Errorf("open the host's disk %s: %w", disk, err)
+		return err
+	}
+	// Use a descriptor: /var, which may contain dir, is about to be covered.
+	at, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return fmt.Errorf("open the host's directory %s: %w", dir, err)
 	}
 	defer unix.Close(at)
 	base := fmt.Sprintf("/proc/self/fd/%d", at)
-	for _, top := range []string{"etc", "var"} {
-		options := fmt.Sprintf("lowerdir=/%s,upperdir=%s/%s,workdir=%s/%s.work", top, base, top, base, top)
-		if err := overlay("/"+top, options); err != nil {
+	disk = base + strings.TrimPrefix(disk, dir)
+	for _, upper := range []string{base + "/etc", disk + "/var"} {
+		if err := errors.Join(os.MkdirAll(upper, 0o755), os.MkdirAll(upper+".work", 0o755)); err != nil {
+			return err
+		}
+		top := "/" + filepath.Base(upper)
+		if err := overlay(top, fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s.work", top, upper, upper)); err != nil {
 			return err
 		}
 	}
 	for target, source := range map[string]string{
-		"/var/lib/wherry": "data", "/var/log/pods": "pods", "/var/log/wherry": "log",
+		"/var/lib/wherry": disk + "/data", "/var/log/pods": disk + "/pods", "/var/log/wherry": base + "/log",
 	} {
-		if err := mount(filepath.Join(base, source), target, "bind", unix.MS_BIND, ""); err != nil {
+		if err := os.MkdirAll(source, 0o755); err != nil {
+			return err
+		}
+		if err := mount(source, target, "bind", unix.MS_BIND, ""); err != nil {
 			return err
 		}
 	}

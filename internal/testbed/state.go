@@ -29,6 +29,7 @@ type state struct {
 	Bin          string        `json:"bin"`
 	Init         string        `json:"init"`
 	Families     Families      `json:"families,omitempty"`
+	Disk         int64         `json:"disk,omitempty"`
 	MemberConfig string        `json:"memberConfig,omitempty"`
 	NodeConfig   string        `json:"nodeConfig,omitempty"`
 	ReadyTimeout time.Duration `json:"readyTimeout"`

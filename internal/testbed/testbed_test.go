@@ -86,6 +86,11 @@ func fakeDaemon() int {
 // newBed makes hosts with fake daemons, marked as joined.
 func newBed(t *testing.T, members, nodes int) *Testbed {
 	t.Helper()
+	return newBedWithDisk(t, members, nodes, 0)
+}
+
+func newBedWithDisk(t *testing.T, members, nodes int, disk int64) *Testbed {
+	t.Helper()
 	testkit.NeedsRoot(t)
 	self, err := os.Executable()
 	if err != nil {
@@ -97,7 +102,7 @@ func newBed(t *testing.T, members, nodes int) *Testbed {
 			t.Fatal(err)
 		}
 	}
-	o := Options{Name: "t", Dir: t.TempDir(), Bin: bin, Init: self, Members: members, Nodes: nodes, HostsOnly: true,
+	o := Options{Name: "t", Dir: t.TempDir(), Bin: bin, Init: self, Members: members, Nodes: nodes, HostsOnly: true, Disk: disk,
 		ReadyTimeout: time.Minute, Progress: func(s string) { t.Log(s) }}
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -218,6 +223,35 @@ func TestHostsArePrivate(t *testing.T) {
 	if got := must(t, bed, "c1", "sh", "-c", "grep cgroup /proc/self/mountinfo | grep -c '/\\.\\.' || true"); got != "0" {
 		t.Errorf("c1 sees %s cgroup mounts of the machine", got)
 	}
+}
+
+func TestSmallDisk(t *testing.T) {
+	bed := newBedWithDisk(t, 0, 1, 32<<20)
+	must(t, bed, "n1", "sh", "-c", "echo kept >/var/lib/wherry/x; head -c 40M /dev/zero >/var/fill; sync -f /var/lib/wherry")
+	if err := errors.Join(bed.PowerOff(t.Context(), "n1"), bed.PowerOn(t.Context(), "n1")); err != nil {
+		t.Fatal(err)
+	}
+	if got := must(t, bed, "n1", "cat", "/var/lib/wherry/x"); got != "kept" {
+		t.Errorf("after a power cut the file contains %q", got)
+	}
+	for _, dir := range []string{"/var/lib/wherry", "/var/log/pods", "/var/tmp"} {
+		_, err := bed.Exec(t.Context(), "n1", "sh", "-c", "head -c 8M /dev/zero >"+dir+"/more")
+		if err == nil || !strings.Contains(err.Error(), "No space left") {
+			t.Errorf("write to %s on a full disk: %v", dir, err)
+		}
+	}
+	if err := bed.Down(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Eventually(t, time.Minute, func() error {
+		files, err := filepath.Glob("/sys/block/loop*/loop/backing_file")
+		for _, f := range files {
+			if b, _ := os.ReadFile(f); strings.Contains(string(b), bed.Dir()) {
+				return fmt.Errorf("%s is still %s", f, b)
+			}
+		}
+		return err
+	})
 }
 
 func TestExec(t *testing.T) {

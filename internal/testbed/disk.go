@@ -1,0 +1,51 @@
+package testbed
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+)
+
+// minDisk is the smallest Options.Disk.
+const minDisk = 16 << 20
+
+// diskImage is the file in a host's directory that contains its /var, if the testbed has Options.Disk.
+const diskImage = "disk.img"
+
+// makeDisk creates a host's file system unless it exists. No blocks are reserved for root: the daemons run as root,
+// and would never find the disk full.
+func (t *Testbed) makeDisk(ctx context.Context, host string, size int64) error {
+	image := t.hostPath(host, diskImage)
+	if _, err := os.Stat(image); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	err := tool(exec.CommandContext(ctx, "mkfs.ext4", "-qF", "-T", "default", "-m", "0", "-e", "remount-ro",
+		image+".new", fmt.Sprintf("%dk", size>>10)))
+	if err != nil {
+		return fmt.Errorf("create the disk of %s: %w", host, err)
+	}
+	return os.Rename(image+".new", image)
+}
+
+// mountDisk mounts the file system of the host in dir, and returns the directory that contains the host's /var: the
+// mount point, or dir if the host has no file system. The mount and its loop device end with the host.
+func mountDisk(dir string) (string, error) {
+	image, target := filepath.Join(dir, diskImage), filepath.Join(dir, "disk")
+	if _, err := os.Stat(image); errors.Is(err, fs.ErrNotExist) {
+		return dir, nil
+	}
+	return target, tool(exec.Command("mount", "--no-mtab", "-t", "ext4", "-o", "loop,noinit_itable,X-mount.mkdir", image, target))
+}
+
+// tool runs a program of the machine. The error contains the program's output.
+func tool(cmd *exec.Cmd) error {
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", cmd.Args[0], err, bytes.TrimSpace(out))
+	}
+	return nil
+}
