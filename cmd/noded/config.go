@@ -53,6 +53,11 @@ type config struct {
 	MaxPods          int      `json:"max-pods"`
 	LogLevel         string   `json:"log-level"`
 
+	ReservedMemory string `json:"reserved-memory"`
+	ReservedPIDs   int64  `json:"reserved-pids"`
+	PodMaxPIDs     int64  `json:"pod-max-pids"`
+	ConntrackMax   int64  `json:"conntrack-max"`
+
 	ShutdownGracePeriod             string `json:"shutdown-grace-period"`
 	ShutdownGracePeriodCriticalPods string `json:"shutdown-grace-period-critical-pods"`
 	// Registries configures access to registries without verified HTTPS, by host[:port]. It can
@@ -98,6 +103,14 @@ func (c *config) flags(f *pflag.FlagSet) {
 	f.StringSliceVar(&c.DNSUpstream, "dns-upstream", nil,
 		"upstream DNS servers for names outside the cluster, as ADDRESS or ADDRESS:PORT (default: those in --resolv-conf)")
 	f.IntVar(&c.MaxPods, "max-pods", 110, "maximum number of pods on this node, 1 to 1000")
+	f.StringVar(&c.ReservedMemory, "reserved-memory", "", "memory that the pods must leave to the system, noded and controld, "+
+		"such as 512Mi (default: 256Mi plus 2 % of the machine's memory, at most a third of it)")
+	f.Int64Var(&c.ReservedPIDs, "reserved-pids", 0,
+		"process IDs that the pods must leave to the system (default: a fifth of the kernel's pid_max or threads-max, whichever is lower)")
+	f.Int64Var(&c.PodMaxPIDs, "pod-max-pids", 0, "processes and threads that one pod may have; a pod that asks for more is evicted "+
+		"(default: one per 2Mi of memory, at most a quarter of the pods' process IDs, and at least 512)")
+	f.Int64Var(&c.ConntrackMax, "conntrack-max", 0,
+		"connections that the kernel tracks (default: one per 16Ki of memory, at most 4194304, unless the kernel's limit is higher already)")
 	f.StringVar(&c.ShutdownGracePeriod, "shutdown-grace-period", "60s",
 		"how long pods may take to terminate when systemd shuts the machine down; 0s leaves them to systemd")
 	f.StringVar(&c.ShutdownGracePeriodCriticalPods, "shutdown-grace-period-critical-pods",
@@ -206,6 +219,12 @@ func (c *config) validate() error {
 	}
 	if c.MaxPods < 1 || c.MaxPods > 1000 {
 		return fmt.Errorf("max-pods %d: must be 1 to 1000", c.MaxPods)
+	}
+	if _, err := c.limits(); err != nil {
+		return err
+	}
+	if c.ConntrackMax != 0 && (c.ConntrackMax < 1024 || c.ConntrackMax > 1<<28) {
+		return fmt.Errorf("conntrack-max %d: must be 1024 to %d, or 0 for the default", c.ConntrackMax, 1<<28)
 	}
 	if _, err := c.upstreams(); err != nil {
 		return err

@@ -58,9 +58,13 @@ func openHost(ctx context.Context, c config, log *slog.Logger) (h *host, err err
 	} else if err != nil {
 		return h, err
 	}
+	limits, err := c.limits()
+	if err != nil {
+		return h, err
+	}
 	h.runtime, err = runc.Open(ctx, runc.Config{
 		StateDir: filepath.Join(c.DataDir, "runtime"), RunDir: filepath.Join(c.RunDir, "pods"), CgroupRoot: c.CgroupRoot,
-		Podshim: c.Podshim, Podrun: c.Podrun, Log: log,
+		Podshim: c.Podshim, Podrun: c.Podrun, Memory: limits.memory, Pids: limits.pids, SandboxPids: limits.podPIDs, Log: log,
 	})
 	if err != nil {
 		return h, fmt.Errorf("open the runtime: %w", err)

@@ -74,12 +74,16 @@ func run(ctx context.Context, c config) (err error) {
 	if parts.Cgroups, err = stats.Open(); err != nil {
 		return err
 	}
+	limits, err := c.limits()
+	if err != nil {
+		return err
+	}
 	inside := kubelethttp.NewInside()
 	parts.Machine, parts.Inside = stats.Machine, inside.Dial
 	n := node.New(node.Config{
 		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Members: member.Members, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
-		MaxPods: c.MaxPods, Parallel: parallel(),
+		MaxPods: c.MaxPods, Parallel: parallel(), PodsMemory: limits.memory,
 	}, parts)
 	end, err := c.shutdown()
 	if err != nil {
@@ -102,6 +106,7 @@ func run(ctx context.Context, c config) (err error) {
 		{Name: "node", Run: n.Run, Grace: 25 * time.Second},
 		{Name: "plug-ins", Run: n.ServePlugins},
 		port,
+		daemon.Ready("conntrack", func(ctx context.Context) error { return sizeConntrack(ctx, c.ConntrackMax, log) }),
 		daemon.Ready("certificate", func(ctx context.Context) error { return renewCertificate(ctx, c.Name, addresses, id, n, log) }),
 	}
 	if c.AdvertiseAddress == "" {

@@ -1,7 +1,7 @@
 package node
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -18,12 +18,11 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/node/stats"
 )
 
 const (
 	kubeletPort = 10250
-	// reservedMemory is the memory that is reserved for the node itself.
-	reservedMemory = 100 << 20
 	// maxImages limits how many images the status lists.
 	maxImages = 50
 	// maxPorts limits how many ports in use the node reports. The API refuses a Node with more than 256 KiB of annotations.
@@ -57,7 +56,7 @@ func (n *Node) describe() *corev1.Node {
 
 // status returns the node's current status.
 func (n *Node) status() *corev1.NodeStatus {
-	memory := memoryTotal()
+	memory := stats.MemoryTotal()
 	capacity := corev1.ResourceList{
 		corev1.ResourceCPU:              *resource.NewQuantity(int64(goruntime.NumCPU()), resource.DecimalSI),
 		corev1.ResourceMemory:           *resource.NewQuantity(memory, resource.BinarySI),
@@ -69,7 +68,7 @@ func (n *Node) status() *corev1.NodeStatus {
 		capacity[corev1.ResourceName(name)] = *resource.NewQuantity(count.Capacity, resource.DecimalSI)
 		allocatable[corev1.ResourceName(name)] = *resource.NewQuantity(count.Allocatable, resource.DecimalSI)
 	}
-	allocatable[corev1.ResourceMemory] = *resource.NewQuantity(max(memory-reservedMemory, 0), resource.BinarySI)
+	allocatable[corev1.ResourceMemory] = *resource.NewQuantity(max(cmp.Or(n.cfg.PodsMemory, memory)-minFreeMemory, 0), resource.BinarySI)
 	st := &corev1.NodeStatus{
 		Capacity: capacity, Allocatable: allocatable,
 		DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: kubeletPort}},
@@ -191,21 +190,6 @@ func summary(st *corev1.NodeStatus) string {
 		c.Conditions[i].LastHeartbeatTime, c.Conditions[i].LastTransitionTime = metav1.Time{}, metav1.Time{}
 	}
 	return c.String()
-}
-
-func memoryTotal() int64 {
-	f, err := os.Open("/proc/meminfo")
-	if err != nil {
-		return 0
-	}
-	defer f.Close()
-	for s := bufio.NewScanner(f); s.Scan(); {
-		var kib int64
-		if _, err := fmt.Sscanf(s.Text(), "MemTotal: %d kB", &kib); err == nil {
-			return kib << 10
-		}
-	}
-	return 0
 }
 
 func diskTotal(dir string) int64 {

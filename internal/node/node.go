@@ -57,6 +57,8 @@ type Config struct {
 	// Upstreams are the resolvers for names outside the cluster. The default is the name servers in ResolvConf.
 	Upstreams []netip.AddrPort
 	MaxPods   int
+	// PodsMemory is the limit of all pods together, in bytes; 0 means the machine's memory.
+	PodsMemory int64
 	// Parallel limits how many containers start at the same time.
 	Parallel int
 	// DNSPort is the port of the node's DNS server; 0 means 53.

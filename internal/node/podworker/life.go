@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/beneath"
@@ -148,6 +150,7 @@ func (w *Worker) retire(c *container) {
 		r.reason, r.message = lostReason, lostMessage
 	case r.OOMKilled:
 		r.reason = "OOMKilled"
+		w.event(corev1.EventTypeWarning, r.reason, oomMessage(w.pod, w.spec(c.name), c.has))
 	case c.halted:
 		r.reason = nodeShutdown
 	case r.ExitCode == 0:
@@ -167,6 +170,18 @@ func (w *Worker) retire(c *container) {
 		c.image = nil
 	}
 	w.ended(c)
+}
+
+// oomMessage says that a container was killed for memory, and names its limit. has holds the resources of the killed run, or nil.
+func oomMessage(pod *corev1.Pod, spec *corev1.Container, has *corev1.ResourceRequirements) string {
+	text := "Container " + spec.Name + " was killed because it ran out of memory; "
+	if limit := cmp.Or(has, &spec.Resources).Limits[corev1.ResourceMemory]; limit.Sign() > 0 {
+		return text + "its limit is " + limit.String()
+	}
+	if limit := podLimits(pod).Memory; limit > 0 {
+		return text + "the limit of its pod is " + resource.NewQuantity(limit, resource.BinarySI).String()
+	}
+	return text + "it has no limit, and the node had no memory left for pods"
 }
 
 // ended updates the back-off after the newest run ended: it counts from the end of the run and

@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -124,7 +125,7 @@ func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c 
 		return cfg, err
 	}
 	cfg.Resources = limits(spec.Resources)
-	adj := oomScore(w.pod, spec, memoryTotal())
+	adj := oomScore(w.pod, spec, stats.MemoryTotal())
 	cfg.OOMScoreAdj = &adj
 	if err := w.security(spec, *img, &cfg); err != nil {
 		return cfg, err
@@ -242,14 +243,6 @@ func scoreFor(request, total int64) int {
 		return 999
 	}
 	return int(min(max(1000-1000*request/total, 3), 999))
-}
-
-func memoryTotal() int64 {
-	var info syscall.Sysinfo_t
-	if err := syscall.Sysinfo(&info); err != nil {
-		return 0
-	}
-	return int64(info.Totalram) * int64(info.Unit) //nolint:gosec // sizes of a machine fit
 }
 
 // security applies the security contexts of pod and container.

@@ -14,6 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/nfs"
@@ -336,7 +337,7 @@ func (w *Worker) nodeCapacity(name string) resource.Quantity {
 	case name == "cpu":
 		return *resource.NewQuantity(int64(runtime.NumCPU()), resource.DecimalSI)
 	case strings.HasPrefix(name, "memory"):
-		return *resource.NewQuantity(memoryTotal(), resource.BinarySI)
+		return *resource.NewQuantity(stats.MemoryTotal(), resource.BinarySI)
 	}
 	return resource.Quantity{}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -354,4 +355,27 @@ func TestRuntimeFails(t *testing.T) {
 			t.Error("the address is forgotten")
 		}
 	})
+}
+
+func TestOOMKilledEvent(t *testing.T) {
+	limit := corev1.ResourceRequirements{Limits: corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("64Mi")}}
+	for want, change := range map[string]func(*corev1.PodSpec){
+		"its limit is 64Mi":                                         func(s *corev1.PodSpec) { s.Containers[0].Resources = limit },
+		"the limit of its pod is 64Mi":                              func(s *corev1.PodSpec) { s.Resources = &limit },
+		"it has no limit, and the node had no memory left for pods": func(*corev1.PodSpec) {},
+	} {
+		inBubble(t, func(b *bed) {
+			p := podOf(corev1.RestartPolicyNever, con("a", "serve"))
+			change(&p.Spec)
+			w := b.run(p)
+			b.is(p, "Running Ready | a Running ready")
+			w.Event(runtime.Event{Kind: runtime.ContainerExited, Container: runtime.Container{
+				ID: "a-0", Name: "a", State: runtime.Exited, ExitCode: 137, OOMKilled: true,
+			}})
+			b.is(p, "Failed | a OOMKilled/137")
+			if !b.had("Container a was killed because it ran out of memory; " + want) {
+				t.Errorf("no Event says %q", want)
+			}
+		})
+	}
 }

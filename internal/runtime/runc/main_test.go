@@ -154,13 +154,13 @@ func nothingLeft(t testing.TB, cfg Config) {
 			}
 		}
 	}
-	groups, err := filepath.Glob("/sys/fs/cgroup/*" + cfg.CgroupRoot + "/*")
+	groups, err := filepath.Glob("/sys/fs/cgroup/*" + PodsCgroup(cfg.CgroupRoot) + "/*")
 	if err != nil {
 		t.Fatal(err)
 	}
-	unified, _ := filepath.Glob("/sys/fs/cgroup" + cfg.CgroupRoot + "/*")
+	unified, _ := filepath.Glob("/sys/fs/cgroup" + PodsCgroup(cfg.CgroupRoot) + "/*")
 	for _, g := range append(groups, unified...) {
-		if info, err := os.Stat(g); err == nil && info.IsDir() && filepath.Base(g) != "shims" {
+		if info, err := os.Stat(g); err == nil && info.IsDir() {
 			t.Errorf("cgroup left: %s", g)
 		}
 	}

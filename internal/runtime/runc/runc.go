@@ -5,7 +5,7 @@
 //
 // On disk, StateDir/ID is the first part of a sandbox to be created and the last to be removed, so
 // the rest of an interrupted start can always be found. RunDir/ID contains the socket, /dev/shm and
-// libcontainer's state. Processes are found by cgroup: the pods' processes are below CgroupRoot,
+// libcontainer's state. Processes are found by cgroup: the pods' processes are below CgroupRoot/pods,
 // and all shims in CgroupRoot/shims, so that a pod's limits cannot kill its shim.
 package runc
 
@@ -44,6 +44,9 @@ type Config struct {
 	CgroupRoot string
 	// Podshim and Podrun are the paths of the two programs.
 	Podshim, Podrun string
+	// Memory and Pids limit the bytes and the tasks of all sandboxes together. SandboxPids limits the tasks of a sandbox that
+	// has no limit of its own. Zero sets no limit.
+	Memory, Pids, SandboxPids int64
 	// Log receives warnings; nil disables them.
 	Log *slog.Logger `json:"-"`
 }
@@ -133,8 +136,27 @@ func Open(ctx context.Context, cfg Config) (*Runtime, error) {
 			r.adopt(ctx, e.Name())
 		}
 	}
+	if groups.Exists(PodsCgroup(cfg.CgroupRoot)) {
+		// The limits may have changed. With v1 the kernel refuses a limit below the usage; the start of a sandbox tries again.
+		if err := r.limitPods(); err != nil {
+			r.log.Warn("limit the pods' cgroup failed", "err", err)
+		}
+	}
 	r.wg.Go(func() { r.events.run(r.ctx) })
 	return r, nil
+}
+
+// PodsCgroup returns the path of the cgroup below root that contains all sandboxes and has their common limits.
+func PodsCgroup(root string) string { return filepath.Join(root, "pods") }
+
+// limitPods creates the cgroup of all sandboxes, and sets its limits. The pods get no swap, which would let them make the whole
+// machine slow instead of ending at the limit.
+func (r *Runtime) limitPods() error {
+	group := PodsCgroup(r.cfg.CgroupRoot)
+	if err := r.groups.Create(group); err != nil {
+		return fmt.Errorf("create the pods' cgroup: %w", err)
+	}
+	return r.groups.Set(group, shim.Limits{Memory: r.cfg.Memory, NoSwap: r.cfg.Memory > 0, Pids: r.cfg.Pids})
 }
 
 // adopt takes over one sandbox from disk. If its shim does not answer or its files cannot be

@@ -55,7 +55,7 @@ func socketPath(runDir, id string) string { return beneath.Join(runDir, id, "soc
 
 // cgroupOf returns the path of a sandbox's cgroup.
 func (r *Runtime) cgroupOf(cfg runtime.SandboxConfig) string {
-	return beneath.Join(beneath.Path(r.cfg.CgroupRoot, cfg.CgroupParent), "pod"+cfg.ID)
+	return beneath.Join(beneath.Path(PodsCgroup(r.cfg.CgroupRoot), cfg.CgroupParent), "pod"+cfg.ID)
 }
 
 func (r *Runtime) shimsCgroup() string { return filepath.Join(r.cfg.CgroupRoot, "shims") }

@@ -78,10 +78,15 @@ func (s *sandbox) start(ctx context.Context, cfg runtime.SandboxConfig) error {
 	if err := os.MkdirAll(shim.StateRoot(s.runDir), 0o700); err != nil {
 		return err
 	}
+	if err := s.r.limitPods(); err != nil {
+		return err
+	}
 	if err := s.r.groups.Create(s.pod.Cgroup); err != nil {
 		return fmt.Errorf("create the sandbox's cgroup: %w", err)
 	}
-	if err := s.r.groups.Set(s.pod.Cgroup, limits(cfg.Resources)); err != nil {
+	own := limits(cfg.Resources)
+	own.Pids = cmp.Or(own.Pids, s.r.cfg.SandboxPids)
+	if err := s.r.groups.Set(s.pod.Cgroup, own); err != nil {
 		return err
 	}
 	if err := s.startShim(); err != nil {

@@ -113,6 +113,7 @@ type Limits struct {
 	CPUQuota  int64 // microseconds of each CPUPeriod
 	CPUPeriod uint64
 	Memory    int64
+	NoSwap    bool // with v1, it applies to the cgroups below only if they are created later
 	Pids      int64
 	CPUs      string
 	Mems      string
@@ -143,6 +144,10 @@ func (g Cgroups) Set(path string, l Limits) error {
 			if l.Memory != 0 {
 				set("memory", "memory.max", maxed(l.Memory))
 			}
+			// A kernel without swap lacks the file.
+			if _, missing := os.Stat(filepath.Join(dir, "memory.swap.max")); l.NoSwap && missing == nil {
+				set("memory", "memory.swap.max", "0")
+			}
 			for file, value := range l.Unified {
 				controller, _, _ := strings.Cut(file, ".")
 				if err == nil && (controller == "cgroup" || h.has(controller)) {
@@ -159,6 +164,9 @@ func (g Cgroups) Set(path string, l Limits) error {
 			}
 			if l.Memory != 0 {
 				set("memory", "memory.limit_in_bytes", strconv.FormatInt(max(l.Memory, -1), 10))
+			}
+			if l.NoSwap {
+				set("memory", "memory.swappiness", "0")
 			}
 			if h.has("cpuset") && (l.CPUs != "" || l.Mems != "") {
 				err = inheritCpuset(h.Mount, dir)

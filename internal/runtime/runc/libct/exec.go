@@ -45,6 +45,7 @@ func execute(l *shim.Launch) (*shim.Launched, error) {
 		Args: x.Args, Env: env(append(cfg.Env[:len(cfg.Env):len(cfg.Env)], x.Env...), x.TTY), Cwd: dir,
 		UID: out.UID, GID: out.GID, AdditionalGroups: out.Groups,
 	}
+	setOOMScore(cfg.OOMScoreAdj, &out.Warnings)
 	setStreams(p, x.TTY, l.Size)
 	config := ct.Config()
 	if err := start(ct, p, &config); err != nil {

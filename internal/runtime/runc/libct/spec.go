@@ -261,17 +261,11 @@ func resources(cfg runtime.ContainerConfig) *specs.LinuxResources {
 		out.Pids = &specs.LinuxPids{Limit: &r.Pids}
 	}
 	if unifiedCgroups() {
-		out.Unified = maps.Clone(r.Unified)
+		// Kill all processes of a container if one is killed for memory, and allow no swap beyond a limit.
+		out.Unified = map[string]string{"memory.oom.group": "1"}
+		maps.Copy(out.Unified, r.Unified)
 		if r.Memory > 0 {
-			// Allow no swap beyond the limit, and kill all processes of a container that exceeds
-			// it.
 			out.Memory.Swap = &r.Memory
-			if out.Unified == nil {
-				out.Unified = map[string]string{}
-			}
-			if _, ok := out.Unified["memory.oom.group"]; !ok {
-				out.Unified["memory.oom.group"] = "1"
-			}
 		}
 	}
 	return out

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/node/stats"
+)
+
+// The least that the settings must leave to the pods.
+const (
+	minPodsMemory = 128 << 20
+	minPodPIDs    = 32
+)
+
+// podLimits are the limits that protect the machine from its pods.
+type podLimits struct {
+	// memory and pids apply to all pods together, podPIDs to each pod.
+	memory, pids, podPIDs int64
+}
+
+// limits returns the limits of the pods on this machine.
+func (c *config) limits() (podLimits, error) {
+	tasks, err := stats.MachineTasks()
+	if err != nil {
+		return podLimits{}, err
+	}
+	return c.limitsFor(stats.MemoryTotal(), tasks.Limit)
+}
+
+// limitsFor returns the limits of the pods on a machine with so many bytes of memory and so many process IDs.
+func (c *config) limitsFor(memory, pids int64) (podLimits, error) {
+	reserved := min(256<<20+memory/50, memory/3) >> 20 << 20
+	if c.ReservedMemory != "" {
+		q, err := resource.ParseQuantity(c.ReservedMemory)
+		if reserved = q.Value(); err != nil || reserved < 0 || reserved > memory-minPodsMemory {
+			return podLimits{}, fmt.Errorf(
+				"reserved-memory %q: must be a size such as 512Mi that leaves %dMi of the machine's %dMi to the pods",
+				c.ReservedMemory, minPodsMemory>>20, memory>>20)
+		}
+	}
+	if c.ReservedPIDs < 0 || c.ReservedPIDs > pids-minPodPIDs {
+		return podLimits{}, fmt.Errorf("reserved-pids %d: must be 1 to %d on this machine, or 0 for the default",
+			c.ReservedPIDs, pids-minPodPIDs)
+	}
+	if c.PodMaxPIDs != 0 && c.PodMaxPIDs < minPodPIDs {
+		return podLimits{}, fmt.Errorf("pod-max-pids %d: must be at least %d, or 0 for the default", c.PodMaxPIDs, minPodPIDs)
+	}
+	l := podLimits{memory: memory - reserved, pids: pids - cmp.Or(c.ReservedPIDs, pids/5)}
+	// A fork bomb must reach its limit before it takes the pods' memory: the kernel would kill the largest process, which belongs
+	// to another pod.
+	l.podPIDs = min(cmp.Or(c.PodMaxPIDs, max(min(memory/(2<<20), l.pids/4), 512)), l.pids)
+	return l, nil
+}
+
+// sizeConntrack sets the size of the conntrack table as soon as the kernel has the table. It returns when ctx ends.
+func sizeConntrack(ctx context.Context, setting int64, log *slog.Logger) error {
+	entries := cmp.Or(setting, network.ConntrackEntries(stats.MemoryTotal()))
+	retry := backoff.Backoff{First: time.Second, Last: time.Minute}
+	err := network.SizeConntrack(entries, setting != 0)
+	for errors.Is(err, fs.ErrNotExist) {
+		if retry.Wait(ctx) != nil {
+			return nil
+		}
+		err = network.SizeConntrack(entries, setting != 0)
+	}
+	if err != nil && (setting != 0 || !errors.Is(err, network.ErrSharedKernel)) {
+		log.Warn("size the conntrack table failed", "entries", entries, "err", err)
+	}
+	<-ctx.Done()
+	return nil
+}

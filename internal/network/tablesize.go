@@ -1,0 +1,58 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// ErrSharedKernel means that the process runs in a container or a network namespace, whose kernel belongs to another machine.
+var ErrSharedKernel = errors.New("the conntrack table belongs to the machine that runs this container or network namespace")
+
+// initialPIDNamespace names the machine's own PID namespace. The kernel gives it a fixed inode number, PROC_PID_INIT_INO.
+const initialPIDNamespace = "pid:[4026531836]"
+
+// ConntrackEntries returns the size of the conntrack table for a machine with so many bytes of memory. A full table takes
+// about 2 % of the memory, and at most 1.3 GB.
+func ConntrackEntries(memory int64) int64 { return min(memory/(16<<10), 4<<20) }
+
+// SizeConntrack sets the number of connections that the kernel tracks. It lowers that number only if shrink is set. The error is
+// fs.ErrNotExist until the kernel has loaded conntrack, which the first NAT rule causes.
+func SizeConntrack(entries int64, shrink bool) error { return sizeConntrack("/proc", entries, shrink) }
+
+func sizeConntrack(proc string, entries int64, shrink bool) error {
+	if ns, err := os.Readlink(filepath.Join(proc, "self/ns/pid")); err != nil || ns != initialPIDNamespace {
+		return ErrSharedKernel
+	}
+	// Some kernels let any network namespace write nf_conntrack_max for the whole machine. nf_conntrack_buckets is read-only
+	// outside the machine's own network namespace on all kernels.
+	buckets := filepath.Join(proc, "sys/net/netfilter/nf_conntrack_buckets")
+	if info, err := os.Stat(buckets); err != nil {
+		return err
+	} else if info.Mode()&0o200 == 0 {
+		return ErrSharedKernel
+	}
+	if err := resize(buckets, entries/4, false); err != nil {
+		return err
+	}
+	return resize(filepath.Join(proc, "sys/net/netfilter/nf_conntrack_max"), entries, shrink)
+}
+
+// resize raises the number in a kernel file to want. It lowers the number only if shrink is set.
+func resize(file string, want int64, shrink bool) error {
+	b, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	has, err := strconv.ParseInt(strings.TrimSpace(string(b)), 10, 64)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", file, err)
+	}
+	if unlimited := has == 0; has == want || !shrink && (unlimited || has > want) {
+		return nil
+	}
+	return os.WriteFile(file, strconv.AppendInt(nil, want, 10), 0)
+}
