@@ -18,16 +18,18 @@ PROGRAMS := $(CURDIR)/.cache/programs.tar.gz
 NODE_MODULES := examples/grpc/node/node_modules/.package-lock.json
 # The directory for the disk images of `make test-vm`.
 VM      ?= $(CURDIR)/.cache/vm
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
+VERSION ?= $(shell scripts/version.sh)
 # k8s.io/component-base/version.gitVersion is the client version in `kubectl version`.
 INFO    := github.com/wherry-project/wherry/internal/base/version
-LDFLAGS := -s -w -X main.version=$(VERSION) -X $(INFO).commit=$(shell git rev-parse HEAD 2>/dev/null) -X $(INFO).date=$(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y-%m-%dT%H:%M:%SZ 2>/dev/null) -X k8s.io/component-base/version.gitVersion=v1.34.0+wherry.$(VERSION:v%=%)
+# Without a build ID and Go's own record of the commit, the programs do not depend on where they are built.
+LDFLAGS := -s -w -buildid= -X main.version=$(VERSION) -X $(INFO).commit=$(shell git rev-parse HEAD 2>/dev/null) -X $(INFO).date=$(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y-%m-%dT%H:%M:%SZ 2>/dev/null) -X k8s.io/component-base/version.gitVersion=v1.34.0+wherry.$(VERSION:v%=%)
 
 # The daemons and tools are pure Go. Only podrun is built with cgo, statically,
 # because libcontainer enters namespaces with C code. The tag grpcnotrace removes
 # gRPC's unused trace pages, which makes a daemon 7 MB smaller.
 PURE    := controld noded ingressd wherry podshim
-PODRUN  := -tags "seccomp netgo osusergo" -ldflags '$(LDFLAGS) -extldflags "-static"'
+GO_PURE := CGO_ENABLED=0 $(GO) build -buildvcs=false -tags grpcnotrace -ldflags '$(LDFLAGS)'
+PODRUN  := -buildvcs=false -tags "seccomp netgo osusergo" -ldflags '$(LDFLAGS) -extldflags "-static"'
 
 step = @printf '\033[1m== %s\033[0m\n' "$(1)"
 
@@ -40,25 +42,47 @@ UNIT      = $(shell $(GO) list -tags seccomp ./... | grep -v /e2e)
 # concurrent writes in those of internal/reconcile/workload.
 SEQUENTIAL := $(addprefix %/internal/,testkit/archtest api/kinds $(addprefix controllers/,cronjob daemonset deployment disruption job statefulset))
 
+BIN     := bin
 PREFIX  ?= /usr/local
 DESTDIR ?=
 
-.PHONY: help build install uninstall demo fuzz check fmt unused test test-unit test-e2e test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
+.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
 
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
 build: deps ## all programs into bin/
-	$(call step,build $(PURE) podrun into bin/)
-	@CGO_ENABLED=0 $(GO) build -tags grpcnotrace -ldflags '$(LDFLAGS)' -o bin/ $(PURE:%=./cmd/%)
-	@CGO_ENABLED=1 $(GO) build $(PODRUN) -o bin/ ./cmd/podrun
+	$(call step,build $(PURE) podrun into $(BIN)/)
+	@$(GO_PURE) -o $(BIN)/ $(PURE:%=./cmd/%)
+	@CGO_ENABLED=1 $(GO) build $(PODRUN) -o $(BIN)/ ./cmd/podrun
+
+# With ARCH on the command line, only the packages of that architecture are made.
+ARCH    := amd64 arm64
+CLIENTS := $(if $(filter file,$(origin ARCH)),darwin-amd64 darwin-arm64 windows-amd64)
+NATIVE   = $(shell $(GO) env GOHOSTARCH)
+CROSS   := .cache/cross
+package: build $(TOOLS)/nfpm ## .deb, .rpm and .tar.gz for amd64 and arm64, and wherry for macOS and Windows, into dist/; ARCH=amd64 makes only one
+	@rm -rf dist
+	@$(MAKE) $(ARCH:%=package-linux-%) $(CLIENTS:%=package-%)
+	@cd dist && LC_ALL=C && sha256sum -- * >../.cache/SHA256SUMS && mv ../.cache/SHA256SUMS .
+
+package-linux-%:
+	$(call step,packages for $*)
+	@[[ $* == $(NATIVE) ]] || { scripts/deps.sh cross && scripts/cross.sh $* $(CROSS)/libseccomp-$* $(MAKE) build BIN=$(CROSS)/linux-$*; }
+	@VERSION=$(VERSION) NATIVE=bin NFPM=$(TOOLS)/nfpm scripts/package.sh $(if $(filter $*,$(NATIVE)),bin,$(CROSS)/linux-$*) dist deb rpm tar
+
+package-%:
+	$(call step,wherry for $*)
+	@GOOS=$(firstword $(subst -, ,$*)) GOARCH=$(lastword $(subst -, ,$*)) $(GO_PURE) -o $(CROSS)/$*/ ./cmd/wherry
+	@VERSION=$(VERSION) scripts/package.sh $(CROSS)/$* dist client
 
 # Under sudo, Go may not be in the path. In that case install bin/ as it is.
-install: $(if $(shell command -v $(GO)),build) ## programs, systemd units and shell completion below PREFIX=/usr/local; DESTDIR= for packages
-	@BIN="$(or $(WHERRY_BIN),$(CURDIR)/bin)" PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" scripts/install.sh install
+install: $(if $(shell command -v $(GO)),build) ## the files of the package below PREFIX=/usr/local; DESTDIR= installs into another root
+	@tree=$$(mktemp -d) && trap 'rm -rf "$$tree"' EXIT && scripts/package.sh "$(or $(WHERRY_BIN),bin)" "$$tree" tree && \
+		TREE=$$tree PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" packaging/install.sh install
 
 uninstall: ## stop Wherry here, remove it and what a node has left; PURGE=1 removes the data too, PURGE=all even claims
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" PURGE="$(PURGE)" scripts/install.sh uninstall
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" PURGE="$(PURGE)" packaging/install.sh uninstall
 
 demo: deps-test build ## a cluster on this machine: apply, reach by name, kill the leader, continue
 	@WHERRY_BIN=$(CURDIR)/bin scripts/demo.sh
@@ -245,6 +269,11 @@ $(TOOLS)/staticcheck: tools/check/go.mod tools/check/go.sum
 	@$(GO) -C tools/check build -o $(TOOLS)/ tool
 	@touch $@
 
+$(TOOLS)/nfpm: tools/package/go.mod tools/package/go.sum
+	$(call step,build the tool that tools/package/go.mod pins)
+	@CGO_ENABLED=0 $(GO) -C tools/package build -o $(TOOLS)/ tool
+	@touch $@
+
 deps:
 	@scripts/deps.sh build
 
@@ -261,4 +290,4 @@ deps-vm:
 	@scripts/deps.sh build test vm
 
 clean: ## remove what was built
-	rm -rf bin .cache examples/grpc/node/node_modules
+	rm -rf bin dist .cache examples/grpc/node/node_modules

@@ -2,7 +2,7 @@
 # Installs the missing packages that Wherry needs for building and testing, and
 # prints why each is needed. If none is missing, it does not use the network.
 #
-# usage: scripts/deps.sh build|test|bench|vm|conformance …
+# usage: scripts/deps.sh build|cross|test|bench|vm|conformance …
 set -euo pipefail
 
 go_wanted=1.26
@@ -33,6 +33,13 @@ build() {
 	need pkg-config pkg-config "finds libseccomp"
 	need /usr/include/seccomp.h libseccomp-dev "podrun loads seccomp profiles; it links the static library"
 	need git git "the version that the programs print"
+}
+
+cross() {
+	local arch=arm64 triplet=aarch64-linux-gnu
+	[[ $(uname -m) == x86_64 ]] || arch=amd64 triplet=x86_64-linux-gnu
+	need "$triplet-gcc" "gcc-${triplet/_/-}" "compiles podrun for $arch"
+	need "/usr/$triplet/lib/libc.a" "libc6-dev-$arch-cross" "the static C library for $arch"
 }
 
 test() {
@@ -75,9 +82,9 @@ fi
 
 for group in "$@"; do
 	case $group in
-	build | test | bench | vm | conformance) "$group" ;;
+	build | cross | test | bench | vm | conformance) "$group" ;;
 	*)
-		echo "usage: $0 build|test|bench|vm|conformance …" >&2
+		echo "usage: $0 build|cross|test|bench|vm|conformance …" >&2
 		exit 2
 		;;
 	esac

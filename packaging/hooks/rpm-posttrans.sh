@@ -1,0 +1,3 @@
+# shellcheck shell=sh
+# %posttrans runs after the files of the former version are gone; %post would run before.
+activate
