@@ -496,6 +496,7 @@ func (f *fakeImages) image(ref string) images.Image {
 func (f *fakeImages) Lookup(ref string) (images.Image, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	ref = strings.TrimPrefix(ref, "sha256:")
 	return f.image(ref), f.have[ref]
 }
 

@@ -99,7 +99,10 @@ func (w *Worker) useImported(c *container, ref string) bool {
 // Uses reports whether a container of the sandboxes was created from an image.
 func Uses(sandboxes []runtime.Sandbox, img images.Image) bool {
 	return slices.ContainsFunc(sandboxes, func(sb runtime.Sandbox) bool {
-		return slices.ContainsFunc(sb.Containers, func(c runtime.Container) bool { return c.Labels[labelImageID] == img.PinnedName() })
+		return slices.ContainsFunc(sb.Containers, func(c runtime.Container) bool {
+			name := c.Labels[labelImageID] // the only label on the containers of the former version
+			return c.Labels[labelImageConfig] == img.ID || name == img.ID || slices.Contains(img.RepoDigests, name)
+		})
 	})
 }
 

@@ -26,6 +26,8 @@ import (
 const (
 	labelImage   = "image"
 	labelImageID = "imageID"
+	// labelImageConfig identifies the image even after it has lost its names.
+	labelImageConfig = "imageConfig"
 )
 
 func (w *Worker) sandboxConfig() (runtime.SandboxConfig, error) {
@@ -103,7 +105,7 @@ func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c 
 	}
 	cfg := runtime.ContainerConfig{
 		ID: id, Name: c.name, Attempt: c.starts, Layers: img.Layers, Env: env.list(),
-		Labels: map[string]string{labelImage: spec.Image, labelImageID: img.PinnedName()},
+		Labels: map[string]string{labelImage: spec.Image, labelImageID: img.PinnedName(), labelImageConfig: img.ID},
 		TTY:    spec.TTY, Stdin: spec.Stdin, StdinOnce: spec.StdinOnce,
 		LogPath: LogPath(w.node.LogDir, w.pod, c.name, c.starts),
 		Cwd:     spec.WorkingDir,

@@ -17,6 +17,25 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
+func TestImageIsCollectedWhileTheContainerWaits(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		p.Spec.Containers[0].Image = "other"
+		p.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{
+			ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "missing"}},
+		}}
+		b.run(p)
+		b.is(p, "Pending | a CreateContainerConfigError")
+		b.imgs.mu.Lock()
+		clear(b.imgs.have)
+		b.imgs.mu.Unlock()
+		time.Sleep(time.Minute)
+		if _, ok := b.imgs.Lookup("other"); !ok {
+			t.Error("the image was not pulled again")
+		}
+	})
+}
+
 // TestImageArrives: a container that waits for an image starts as soon as the image is on the
 // node, regardless of the remaining back-off.
 func TestImageArrives(t *testing.T) {

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -38,6 +37,9 @@ func (s *Store) add(ctx context.Context, src source, b *bundle, n naming) (Image
 			return Image{}, fmt.Errorf("the name %s is reserved for an image that the node makes itself: use another name", tag)
 		}
 	}
+	if err := s.makeDirs(); err != nil {
+		return Image{}, err
+	}
 	chains := b.chains()
 	release := s.hold(append(blobsOf(b), chains...)...)
 	defer release()
@@ -54,7 +56,6 @@ func (s *Store) add(ctx context.Context, src source, b *bundle, n naming) (Image
 	if img, ok := s.known(r, n); ok {
 		return img, nil
 	}
-	r.Used = time.Now()
 	err = s.change(func(images map[string]*record) error {
 		if old := images[r.ID]; old != nil {
 			c := *old
@@ -82,7 +83,7 @@ func (s *Store) add(ctx context.Context, src source, b *bundle, n naming) (Image
 	s.added.Send() // a pending signal covers any number of images
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.used[r.ID] = r.Used
+	s.useLocked(r.ID)
 	return s.image(r), nil
 }
 
@@ -97,7 +98,7 @@ func (s *Store) known(r *record, n naming) (Image, bool) {
 		n.imported && len(without(n.tags, old.Imported)) > 0 {
 		return Image{}, false
 	}
-	s.used[r.ID] = time.Now()
+	s.useLocked(r.ID)
 	return s.image(old), true
 }
 
@@ -164,7 +165,7 @@ func (s *Store) lowers(chains []string) []string {
 // directories. During that wait, addLayer holds only its own layer's lock, so waits go only
 // downwards and cannot deadlock.
 func (s *Store) addLayer(ctx context.Context, src source, want layer, below func() ([]string, error)) (layer, error) {
-	unlock, err := s.locks.lock(ctx, "layer "+want.Chain)
+	unlock, err := s.locks.lock(ctx, s.layerDir(want.Chain))
 	if err != nil {
 		return layer{}, err
 	}

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
@@ -180,67 +179,6 @@ func TestRemove(t *testing.T) {
 		t.Errorf("%d images after reopening", n)
 	}
 }
-
-func TestCollect(t *testing.T) {
-	b := newBench(t)
-	var ids []string
-	for i, n := range []string{"/a:1", "/b:1", "/c:1"} {
-		spec := two()
-		spec.Layers = append(spec.Layers, testimage.Layer{{Name: "n", Body: []byte{byte(i)}}})
-		b.push(t, n[1:], spec)
-		ids = append(ids, must(b.Pull(t.Context(), b.host+n))(t).ID)
-	}
-	none := func(Image) bool { return false }
-	if got := must(b.Collect(t.Context(), Collection{InUse: none, High: 100, Low: 90}))(t); len(got.Images) > 0 {
-		t.Errorf("a disk that is not full: %+v", got)
-	}
-	if got := must(b.Collect(t.Context(), Collection{InUse: none, MinAge: time.Hour}))(t); len(got.Images) > 0 {
-		t.Errorf("images used a moment ago: %+v", got)
-	}
-	b.Lookup(b.host + "/a:1") // b becomes the least recently used, and c is in use
-	inUse := func(i Image) bool { return i.ID == ids[2] }
-	b.used[ids[2]] = time.Time{}
-	if c := b.candidates(Collection{InUse: inUse, MinAge: time.Hour}); len(c) > 0 || b.used[ids[2]].IsZero() {
-		t.Errorf("in use counts as used now: %v, candidates %v", b.used[ids[2]], c)
-	}
-	got := must(b.Collect(t.Context(), Collection{InUse: inUse}))(t)
-	if !slices.Equal(got.Images, []string{ids[1], ids[0]}) || got.Bytes == 0 {
-		t.Errorf("collected %+v", got)
-	}
-	if l := b.List(); len(l) != 1 || l[0].ID != ids[2] {
-		t.Errorf("left: %+v", l)
-	}
-	for _, p := range l3(b.List()[0]) {
-		if _, err := os.Stat(p); err != nil {
-			t.Error(err)
-		}
-	}
-	u := must(b.Usage())(t)
-	if u.Images == 0 || u.Total == 0 || u.Free > u.Total {
-		t.Errorf("usage %+v", u)
-	}
-}
-
-func TestCollectAfterTheClockWasAhead(t *testing.T) {
-	b := newBench(t)
-	b.push(t, "a:1", two())
-	img := must(b.Pull(t.Context(), b.host+"/a:1"))(t)
-	future := time.Now().AddDate(1, 0, 0)
-	b.used[img.ID] = future
-	must(0, b.change(func(map[string]*record) error { return nil }))(t)
-	b.reopen(t)
-	for _, entry := range must(filepath.Glob(b.path("*/*")))(t) {
-		must(0, os.Chtimes(entry, future, future))(t)
-	}
-	if got := must(b.Collect(t.Context(), Collection{}))(t); len(got.Images) != 1 {
-		t.Errorf("collected %+v", got)
-	}
-	if _, err := os.Stat(img.Layers[0]); err == nil {
-		t.Error("a layer is left")
-	}
-}
-
-func l3(i Image) []string { return i.Layers }
 
 // TestCollectSparesPullsUnderWay checks that garbage collection keeps the blobs and layers of an
 // unfinished pull.

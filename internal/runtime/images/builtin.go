@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"slices"
 	"syscall"
 	"time"
 )
@@ -148,17 +147,22 @@ func (s *Store) builtin(ref string) (Builtin, bool) {
 // RemoveOldBuiltins removes the versions of built-in images that were replaced, except those for which inUse is true and
 // those that were looked up within minAge, since a container may be about to start from them.
 func (s *Store) RemoveOldBuiltins(ctx context.Context, minAge time.Duration, inUse func(Image) bool) error {
-	var old []string
+	var old []lastUse
 	s.mu.Lock()
 	for id, r := range s.images {
-		if r.Stamp != "" && len(r.Tags)+len(r.Digests) == 0 {
-			old = append(old, id)
+		if r.Stamp != "" && len(r.Tags)+len(r.Digests) == 0 && time.Since(s.used[id]) >= minAge {
+			old = append(old, lastUse{id, s.used[id]})
 		}
 	}
+	images := s.images
 	s.mu.Unlock()
-	if len(old) == 0 {
-		return nil
+	for _, u := range old {
+		if inUse(s.image(images[u.id])) {
+			continue
+		}
+		if err := s.drop(ctx, u, minAge, &Collected{}); err != nil {
+			return err
+		}
 	}
-	_, err := s.Collect(ctx, Collection{MinAge: minAge, InUse: func(i Image) bool { return !slices.Contains(old, i.ID) || inUse(i) }})
-	return err
+	return s.flush()
 }

@@ -19,9 +19,9 @@ import (
 )
 
 // Remove removes the name ref from its image, and the image with its last name. If ref is an ID, it
-// removes all names. The caller must make sure that no container uses the image.
+// removes all names. It needs no free space. The caller must make sure that no container uses the image.
 func (s *Store) Remove(ctx context.Context, ref string) error {
-	err := s.change(func(images map[string]*record) error {
+	err := s.shrink(func(images map[string]*record) error {
 		if images[ref] != nil {
 			delete(images, ref)
 			return nil
@@ -51,156 +51,203 @@ func (s *Store) Remove(ctx context.Context, ref string) error {
 		return err
 	}
 	_, err = s.sweep(ctx, 0)
-	return err
+	return errors.Join(err, s.flush())
 }
 
-// Collect removes unused images, least recently used first, if the file system is fuller than
-// c.High, until it is at most c.Low full. It always removes blobs and layers that no image refers
-// to.
-func (s *Store) Collect(ctx context.Context, c Collection) (Collected, error) {
-	var done Collected
-	bytes, err := s.sweep(ctx, c.MinAge)
-	done.Bytes = bytes
-	if err != nil {
+// Collect removes the leftovers of pulls, and then pulled images that are not in use, least recently used first.
+// Imported images stay. It needs no free space, and writes nothing unless an image has come into use or gone out of use.
+func (s *Store) Collect(ctx context.Context, c Collection) (done Collected, err error) {
+	defer func() { err = errors.Join(err, s.flush()) }()
+	unused := s.unused(c.InUse)
+	if done.Bytes, err = s.sweep(ctx, c.MinAge); err != nil {
 		return done, err
 	}
-	goal := c.High
-	for _, img := range s.candidates(c) {
-		if full, err := s.fullness(); err != nil || (c.High > 0 && full <= goal) {
-			return done, err
+	for _, u := range unused {
+		age := time.Since(u.at)
+		if expired := c.MaxAge > 0 && age >= c.MaxAge; age < c.MinAge || !expired && (c.Enough == nil || c.Enough()) {
+			break
 		}
-		goal = c.Low
-		gone, err := s.drop(img.ID, c.MinAge)
-		if err != nil {
-			return done, err
-		}
-		if !gone {
-			continue
-		}
-		bytes, err := s.sweep(ctx, c.MinAge)
-		done.Images, done.Bytes = append(done.Images, img.ID), done.Bytes+bytes
-		if err != nil {
+		if err := s.drop(ctx, u, c.MinAge, &done); err != nil {
 			return done, err
 		}
 	}
 	return done, nil
 }
 
-// candidates returns the removable images, least recently used first. It marks the images in use as
-// used now.
-func (s *Store) candidates(c Collection) []Image {
-	all := s.List()
-	inUse := map[string]bool{}
-	for _, img := range all {
-		inUse[img.ID] = c.InUse != nil && c.InUse(img)
-	}
+// lastUse is the time at which an image was last used.
+type lastUse struct {
+	id string
+	at time.Time
+}
+
+// unused returns the images for which inUse is false, least recently used first. The others count as used now.
+func (s *Store) unused(inUse func(Image) bool) []lastUse {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := time.Now()
-	var out []Image
-	for _, img := range all {
-		if inUse[img.ID] {
-			s.used[img.ID] = now
-		} else if now.Sub(s.used[img.ID]) >= c.MinAge {
-			out = append(out, img)
+	before := maps.Clone(s.used) // a look-up during inUse must protect its image
+	s.mu.Unlock()
+	var out []lastUse
+	for _, img := range s.List() {
+		busy := inUse != nil && inUse(img)
+		s.mu.Lock()
+		if at, ok := before[img.ID]; busy {
+			s.useLocked(img.ID)
+		} else if ok && at.Equal(s.used[img.ID]) {
+			s.saveUseLocked(img.ID, false)
+			out = append(out, lastUse{img.ID, at})
 		}
+		s.mu.Unlock()
 	}
-	slices.SortFunc(out, func(a, b Image) int {
-		return cmp.Or(s.used[a.ID].Compare(s.used[b.ID]), cmp.Compare(a.ID, b.ID))
-	})
+	slices.SortFunc(out, func(a, b lastUse) int { return cmp.Or(a.at.Compare(b.at), cmp.Compare(a.id, b.id)) })
 	return out
 }
 
-// drop removes an image from the index unless it was used within minAge, and reports whether it
-// did. It removes the image from memory first, so that no concurrent look-up can return it
-// afterwards. After a crash before the index is written, the image is still complete.
-func (s *Store) drop(id string, minAge time.Duration) (bool, error) {
+// stillUsed is the modification time of the config of an image that is in use. The config of another image has the
+// time of the last use. A running container thus causes no writes, and a full disk can record a use.
+var stillUsed = time.Unix(0, 0)
+
+// useLocked records that an image is used now.
+func (s *Store) useLocked(id string) {
+	if s.images[id] != nil {
+		s.used[id] = time.Now()
+		s.saveUseLocked(id, true)
+	}
+}
+
+// saveUseLocked records on disk that an image has come into use or gone out of use. After a failure, the next call
+// tries again.
+func (s *Store) saveUseLocked(id string, busy bool) {
+	at := stillUsed
+	if !busy {
+		at = s.used[id]
+	}
+	if s.busy[id] != busy && os.Chtimes(s.blobPath(id), at, at) == nil {
+		s.busy[id] = busy
+	}
+}
+
+// drop removes an image unless it is imported or was used again, and adds it to done.
+func (s *Store) drop(ctx context.Context, u lastUse, minAge time.Duration, done *Collected) error {
+	dropped := false
+	err := s.shrink(func(images map[string]*record) error {
+		r := images[u.id]
+		if dropped = r != nil && len(r.Imported) == 0 && s.held[u.id] == 0 && s.used[u.id].Equal(u.at); dropped {
+			delete(images, u.id)
+		}
+		return nil
+	})
+	if err != nil || !dropped {
+		return err
+	}
+	bytes, err := s.sweep(ctx, minAge)
+	done.Images, done.Bytes = append(done.Images, u.id), done.Bytes+bytes
+	return err
+}
+
+// shrink calls edit, under mu, with a copy of the index from which to remove images or names. It writes nothing: an
+// image is removed for good by deleting its config, without which load ignores the image. flush writes the index.
+func (s *Store) shrink(edit func(images map[string]*record) error) error {
 	s.commits.Lock()
 	defer s.commits.Unlock()
 	s.mu.Lock()
-	r := s.images[id]
-	if r == nil || time.Since(s.used[id]) < minAge {
-		s.mu.Unlock()
-		return false, nil
-	}
-	next := maps.Clone(s.images)
-	delete(next, id)
-	s.images = next
-	s.mu.Unlock()
-	if err := writeIndex(s.path(indexFile), index{Format: indexFormat, Images: next}); err != nil {
-		back := maps.Clone(next)
-		back[id] = r
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.images = back
-		return false, fmt.Errorf("write image index: %w", err)
-	}
-	return true, nil
-}
-
-// sweep deletes blobs and layers that no image refers to and no operation holds, and returns their
-// size in bytes. It first moves them away and then frees their space. It keeps everything newer
-// than minAge, so that a pull that failed recently can be repeated with its layers.
-func (s *Store) sweep(ctx context.Context, minAge time.Duration) (int64, error) {
-	s.commits.Lock()
-	trash, err := os.MkdirTemp(s.path("tmp"), "trash-")
-	if err == nil {
-		err = s.discard(trash, time.Now().Add(-minAge))
-	}
-	s.commits.Unlock()
-	if err != nil {
-		return 0, fmt.Errorf("collect images: %w", err)
-	}
-	bytes, err := treeSize(ctx, trash)
-	return bytes, errors.Join(err, os.RemoveAll(trash))
-}
-
-// discard moves unreferenced blobs and layers into trash. It holds mu, so that no operation can
-// start to use them meanwhile.
-func (s *Store) discard(trash string, before time.Time) error {
-	s.mu.Lock()
 	defer s.mu.Unlock()
-	blobs, layers := map[string]bool{}, map[string]bool{}
-	keepBlob := func(d string) { blobs[filepath.Base(s.blobPath(d))] = true }
-	for _, r := range s.images {
-		for _, b := range r.blobs() {
-			keepBlob(b)
-		}
-		for _, l := range r.Layers {
-			layers[filepath.Base(s.layerDir(l.Chain))] = true
-		}
-	}
-	for key := range s.held { // the key may be that of a blob or of a layer
-		keepBlob(key)
-		layers[filepath.Base(s.layerDir(key))] = true
-		if l, err := s.readLayer(key); err == nil && l != nil {
-			keepBlob(l.Blob)
-		}
-	}
-	return errors.Join(
-		moveOthers(s.path("blobs"), trash, blobs, before),
-		moveOthers(s.path("layers"), trash, layers, before),
-	)
-}
-
-// moveOthers moves the entries of dir that are not in keep to another directory, if they are older than before or
-// have the date of a wrong clock.
-func moveOthers(dir, to string, keep map[string]bool, before time.Time) error {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
+	next := maps.Clone(s.images)
+	if err := edit(next); err != nil {
 		return err
 	}
-	for _, e := range entries {
-		if keep[e.Name()] {
+	for id := range s.images {
+		if next[id] != nil || s.held[id] > 0 {
 			continue
 		}
-		if fi, err := e.Info(); err == nil && (!fi.ModTime().After(before) || wallclock.Ahead(fi.ModTime(), time.Now())) {
-			if err := os.Rename(filepath.Join(dir, e.Name()), filepath.Join(to, filepath.Base(dir)+"-"+e.Name())); err != nil {
-				return err
+		if err := os.Remove(s.blobPath(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("remove image: %w", err)
+		}
+	}
+	s.unsaved = s.unsaved || !maps.Equal(s.images, next)
+	s.setLocked(next)
+	return nil
+}
+
+// sweep deletes blobs and layers that no image refers to and no operation holds, and returns their size in bytes. It
+// keeps everything newer than minAge, so that a pull that failed recently can be repeated with its layers.
+func (s *Store) sweep(ctx context.Context, minAge time.Duration) (bytes int64, err error) {
+	for _, dir := range []string{"blobs", "layers"} {
+		entries, readErr := os.ReadDir(s.path(dir))
+		if !errors.Is(readErr, fs.ErrNotExist) {
+			err = errors.Join(err, readErr)
+		}
+		s.mu.Lock()
+		needed := s.neededLocked()
+		s.mu.Unlock()
+		for _, e := range entries {
+			path := filepath.Join(s.path(dir), e.Name())
+			if needed[path] {
+				continue
+			}
+			fi, statErr := e.Info()
+			if statErr == nil && (time.Since(fi.ModTime()) >= minAge || wallclock.Ahead(fi.ModTime(), time.Now())) {
+				n, discardErr := s.discard(ctx, path)
+				bytes, err = bytes+n, errors.Join(err, discardErr)
 			}
 		}
 	}
-	return nil
+	if err != nil {
+		return bytes, fmt.Errorf("collect images: %w", err)
+	}
+	return bytes, nil
+}
+
+// neededLocked returns the paths of the blobs and layers that an image refers to or an operation holds.
+func (s *Store) neededLocked() map[string]bool {
+	needed := map[string]bool{}
+	for _, r := range s.images {
+		for _, b := range r.blobs() {
+			needed[s.blobPath(b)] = true
+		}
+		for _, l := range r.Layers {
+			needed[s.layerDir(l.Chain)] = true
+		}
+	}
+	for key := range s.held { // the key may be that of a blob or of a layer
+		needed[s.blobPath(key)], needed[s.layerDir(key)] = true, true
+		if l, err := s.readLayer(key); err == nil && l != nil {
+			needed[s.blobPath(l.Blob)] = true
+		}
+	}
+	return needed
+}
+
+// discard deletes a blob or layer unless it is needed, and returns its size. It deletes in place, since even a rename
+// can fail on a full disk. A layer's layer.json goes first, so that the rest is never taken for a layer.
+func (s *Store) discard(ctx context.Context, path string) (int64, error) {
+	unlock, ok := s.locks.tryLock(path)
+	if !ok {
+		return 0, nil
+	}
+	defer unlock()
+	bytes, err := treeSize(ctx, path)
+	if err != nil {
+		return 0, err
+	}
+	first := path
+	if fi, err := os.Lstat(path); err == nil && fi.IsDir() {
+		first = filepath.Join(path, layerFile)
+	}
+	s.mu.Lock()
+	needed := s.neededLocked()[path]
+	if !needed {
+		err = os.Remove(first)
+	}
+	s.mu.Unlock()
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	if needed || err != nil {
+		return 0, err
+	}
+	if first == path {
+		return bytes, nil
+	}
+	return bytes, os.RemoveAll(path)
 }
 
 // Usage measures the disk usage of the store and its file system.
@@ -230,26 +277,16 @@ func (s *Store) Usage() (Usage, error) {
 	return u, nil
 }
 
-// fullness returns the used part of the file system in per cent.
-func (s *Store) fullness() (int, error) {
-	u, err := s.Usage()
-	if err != nil || u.Total == 0 {
-		return 0, err
-	}
-	return int((u.Total - u.Free) * 100 / u.Total), nil
-}
-
-// treeSize returns the total size of the files below dir.
+// treeSize returns the total size of the readable files below dir.
 func treeSize(ctx context.Context, dir string) (int64, error) {
 	var n int64
 	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if err != nil || ctx.Err() != nil {
-			return errors.Join(err, ctx.Err())
+		if err == nil {
+			if fi, err := d.Info(); err == nil && fi.Mode().IsRegular() {
+				n += fi.Size()
+			}
 		}
-		if fi, err := d.Info(); err == nil && fi.Mode().IsRegular() {
-			n += fi.Size()
-		}
-		return nil
+		return ctx.Err()
 	})
 	return n, err
 }

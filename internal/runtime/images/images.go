@@ -88,10 +88,14 @@ func (i Image) Names() []string { return slices.Concat(i.RepoDigests, i.RepoTags
 
 // Collection configures one round of garbage collection.
 type Collection struct {
-	InUse  func(Image) bool // reports whether an image must be kept
-	High   int              // disk usage in percent at which collection starts; 0: always
-	Low    int              // disk usage at which collection stops; 0: remove all unused images
-	MinAge time.Duration    // images used more recently are kept
+	// InUse reports whether an image must be kept.
+	InUse func(Image) bool
+	// Enough reports whether enough space is free. If it is nil, only MaxAge makes images go.
+	Enough func() bool
+	// MaxAge is the time after which an unused image goes although there is enough space; 0 means never.
+	MaxAge time.Duration
+	// MinAge protects images that were pulled or looked up more recently, since a container may be about to start from them.
+	MinAge time.Duration
 }
 
 // Collected is the result of a round of garbage collection.

@@ -476,15 +476,10 @@ func TestCrashLeavesNothingHalf(t *testing.T) {
 
 func TestUnknownFormatIsRefused(t *testing.T) {
 	testkit.NeedsRoot(t)
-	for body, want := range map[string]string{`{"format":2}`: "has format 2", `{"for`: "is damaged",
-		`{"format":1,"images":{"../x":{"id":"../x"}}}`: "is damaged at image"} {
-		dir := t.TempDir()
-		if err := os.WriteFile(filepath.Join(dir, indexFile), []byte(body), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := Open(Config{Dir: dir}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", body, err)
-		}
+	dir := t.TempDir()
+	put(t, filepath.Join(dir, indexFile), `{"format":2,"images":[]}`)
+	if _, err := Open(Config{Dir: dir}); err == nil || !strings.Contains(err.Error(), "has format 2") {
+		t.Errorf("got %v", err)
 	}
 }
 

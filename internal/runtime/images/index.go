@@ -4,8 +4,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
+	"io"
 	"os"
+	"reflect"
 	"slices"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 
 const (
 	indexFile   = "index.json"
+	indexCopy   = "index.copy.json" // replaces a damaged index, since the blobs do not tell the images' names
 	indexFormat = 1
 )
 
@@ -39,7 +41,6 @@ type record struct {
 	Layers    []layer         `json:"layers"` // bottom first
 	Config    ContainerConfig `json:"config"`
 	Created   time.Time       `json:"created"`
-	Used      time.Time       `json:"used"`
 }
 
 // layer is an unpacked layer, as stored in an image's record and in the layer's own layer.json.
@@ -70,40 +71,146 @@ func (r *record) blobs() []string {
 	return out
 }
 
-// readIndex reads the index. If the file does not exist, the index is empty.
-func readIndex(path string) (index, error) {
-	x := index{Images: map[string]*record{}}
-	data, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return x, nil
-	} else if err != nil {
-		return x, err
-	}
-	var format struct{ Format int }
-	if err := json.Unmarshal(data, &format); err != nil {
-		return x, fmt.Errorf("%s is damaged: %w; remove it to start without images", path, err)
-	}
-	if format.Format != indexFormat {
-		return x, fmt.Errorf("%s has format %d, but this version supports only %d", path, format.Format, indexFormat)
-	}
-	if err := json.Unmarshal(data, &x); err != nil {
-		return x, fmt.Errorf("%s is damaged: %w; remove it to start without images", path, err)
-	}
-	for id, r := range x.Images {
-		if r == nil || !validDigest(id) || r.ID != id ||
-			slices.ContainsFunc(r.Layers, func(l layer) bool { return !validDigest(l.Chain) }) {
-			return x, fmt.Errorf("%s is damaged at image %q; remove it to start without images", path, id)
-		}
-	}
-	return x, nil
-}
+// errNewer is wrapped by the error about a file of a newer version.
+var errNewer = fmt.Errorf("this version supports only format %d", indexFormat)
 
-func writeIndex(path string, x index) error {
-	data, err := json.Marshal(x)
-	if err != nil {
+// load reads the index, else its copy, and else finds the images without their names. It drops images whose config or
+// layers are missing.
+func (s *Store) load() error {
+	images, err := readIndex(s.path(indexFile))
+	if errors.Is(err, errNewer) {
 		return err
 	}
-	return atomicfile.Write(path, data, 0o600)
+	copied, copyErr := readIndex(s.path(indexCopy))
+	s.unsaved = err != nil || !reflect.DeepEqual(images, copied)
+	if err != nil {
+		if images = copied; copyErr != nil {
+			images = s.scan()
+		}
+	}
+	now := time.Now()
+	for id, r := range images {
+		config, err := os.Stat(s.blobPath(id))
+		if err != nil || slices.ContainsFunc(r.Layers, func(l layer) bool { return !exists(s.layerDir(l.Chain)) }) {
+			delete(images, id)
+			s.unsaved = true
+			continue
+		}
+		s.used[id], s.busy[id] = now, config.ModTime().Equal(stillUsed)
+		if !s.busy[id] && config.ModTime().Before(now) {
+			s.used[id] = config.ModTime()
+		}
+	}
+	s.images = images
+	return nil
+}
+
+func exists(path string) bool { _, err := os.Lstat(path); return err == nil }
+
+// scan returns the images whose manifest, config and layers are on disk. They have no names, but their layers stay for the
+// containers that run from them, and for the next pull.
+func (s *Store) scan() map[string]*record {
+	images := map[string]*record{}
+	entries, _ := os.ReadDir(s.path("blobs")) // unreadable blobs belong to no image
+	for _, e := range entries {
+		b, err := s.readBundle("sha256:" + e.Name())
+		if err != nil {
+			continue // not a manifest
+		}
+		var layers []layer
+		for _, chain := range b.chains() {
+			if l, err := s.readLayer(chain); err == nil && l != nil {
+				layers = append(layers, *l)
+			}
+		}
+		if r := b.record(layers); len(layers) == len(b.manifest.Layers) {
+			images[r.ID] = r
+		}
+	}
+	return images
+}
+
+// readBundle returns the stored documents of the image with a manifest.
+func (s *Store) readBundle(digest string) (*bundle, error) {
+	raw, err := s.readDocument(digest)
+	if err != nil {
+		return nil, err
+	}
+	var m manifest
+	if err := json.Unmarshal(raw, &m); err != nil {
+		return nil, fmt.Errorf("parse manifest: %w", err)
+	}
+	config, err := s.readDocument(m.Config.Digest)
+	if err != nil {
+		return nil, err
+	}
+	return newBundle(raw, config, s.cfg.OS, s.cfg.Arch)
+}
+
+// readDocument returns a stored manifest, index or config, after verifying it.
+func (s *Store) readDocument(digest string) ([]byte, error) {
+	if !validDigest(digest) {
+		return nil, fmt.Errorf("%q is not a sha256 digest", digest)
+	}
+	f, err := os.Open(s.blobPath(digest))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	raw, err := io.ReadAll(io.LimitReader(f, maxDocument))
+	if err == nil && digestOf(raw) != digest {
+		return nil, fmt.Errorf("%s: %w", f.Name(), errDamaged)
+	}
+	return raw, err
+}
+
+func readIndex(path string) (map[string]*record, error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	var x index
+	err = json.Unmarshal(data, &x)
+	if x.Format > indexFormat {
+		return nil, fmt.Errorf("%s has format %d, but %w", path, x.Format, errNewer)
+	}
+	if err != nil || x.Format != indexFormat || x.Images == nil {
+		return nil, fmt.Errorf("%s is damaged", path)
+	}
+	for id, r := range x.Images {
+		if r == nil || r.ID != id || slices.ContainsFunc(r.Layers, func(l layer) bool { return !validDigest(l.Chain) }) ||
+			slices.ContainsFunc(r.blobs(), func(d string) bool { return !validDigest(d) }) {
+			return nil, fmt.Errorf("%s is damaged at image %q", path, id)
+		}
+	}
+	return x.Images, nil
+}
+
+// writeIndex writes the index and its copy. The caller holds commits.
+func (s *Store) writeIndex(images map[string]*record) error {
+	data, err := json.Marshal(index{Format: indexFormat, Images: images})
+	for _, name := range []string{indexCopy, indexFile} {
+		if err == nil {
+			err = atomicfile.Write(s.path(name), data, 0o600)
+		}
+	}
+	if s.unsaved = err != nil; err != nil {
+		return fmt.Errorf("write image index: %w", err)
+	}
+	return nil
+}
+
+// flush writes the index if it is outdated. If the disk takes no writes, that is left to the next call.
+func (s *Store) flush() error {
+	s.commits.Lock()
+	defer s.commits.Unlock()
+	if !s.unsaved {
+		return nil
+	}
+	if err := s.writeIndex(s.images); !unwritable(err) { // images changes only under commits
+		return err
+	}
+	return nil
 }
 
 // syncTree makes all files below dir durable by syncing the whole file system.

@@ -21,9 +21,12 @@ import (
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
+// layerFile describes the layer in whose directory it lies. A directory without it is the rest of a deleted layer.
+const layerFile = "layer.json"
+
 // readLayer returns the unpacked layer with a chain ID, or nil.
 func (s *Store) readLayer(chain string) (*layer, error) {
-	path := filepath.Join(s.layerDir(chain), "layer.json")
+	path := filepath.Join(s.layerDir(chain), layerFile)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -49,13 +52,16 @@ func (s *Store) publishLayer(tmp string, l layer) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(tmp, "layer.json"), data, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(tmp, layerFile), data, 0o600); err != nil {
 		return err
 	}
 	if err := os.Chmod(tmp, 0o711); err != nil {
 		return err
 	}
 	if err := syncTree(tmp); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(s.layerDir(l.Chain)); err != nil {
 		return err
 	}
 	if err := os.Rename(tmp, s.layerDir(l.Chain)); err != nil {

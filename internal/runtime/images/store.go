@@ -2,7 +2,6 @@ package images
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -19,7 +18,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/wake"
-	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // Store contains the images of one node. Its methods are safe for concurrent use.
@@ -30,13 +28,15 @@ type Store struct {
 	work       *semaphore.Weighted // limits concurrent fetching and unpacking
 	locks      keyed               // one worker per blob and per layer
 	commits    sync.Mutex          // held while the index on disk changes; acquired before mu
+	unsaved    bool                // the index on disk is outdated; guarded by commits
 	pulls      sync.WaitGroup
 	added      wake.Signal // signals new images or names
 
 	mu      sync.Mutex
 	images  map[string]*record // by ID; replaced as a whole, records are immutable
 	used    map[string]time.Time
-	held    map[string]int // blobs and layers in use by an operation
+	busy    map[string]bool // images that the disk shows as in use
+	held    map[string]int  // blobs and layers in use by an operation
 	flights map[string]*flight
 	closed  bool
 }
@@ -44,7 +44,8 @@ type Store struct {
 // errClosed means that the store is being closed.
 var errClosed = errors.New("image store is closed")
 
-// Open opens the store in cfg.Dir and removes the incomplete remains of a crash.
+// Open opens the store in cfg.Dir and removes the incomplete remains of a crash. A store that exists
+// also opens on a disk that is full or read-only.
 func Open(cfg Config) (*Store, error) {
 	cfg = cfg.withDefaults()
 	transports, err := newTransports(cfg)
@@ -56,6 +57,7 @@ func Open(cfg Config) (*Store, error) {
 		work:    semaphore.NewWeighted(int64(cfg.Parallel)),
 		held:    map[string]int{},
 		used:    map[string]time.Time{},
+		busy:    map[string]bool{},
 		flights: map[string]*flight{},
 		added:   wake.New(),
 	}
@@ -91,7 +93,7 @@ func (s *Store) openDir() (err error) {
 	if err := os.MkdirAll(s.cfg.Dir, 0o711); err != nil {
 		return err
 	}
-	if s.lock, err = os.OpenFile(s.path("lock"), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
+	if s.lock, err = os.OpenFile(s.path("lock"), os.O_CREATE|os.O_RDONLY, 0o600); err != nil {
 		return err
 	}
 	defer func() {
@@ -102,44 +104,35 @@ func (s *Store) openDir() (err error) {
 	if err := unix.Flock(int(s.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return fmt.Errorf("%s is in use by another process: %w", s.cfg.Dir, err)
 	}
-	if err := os.RemoveAll(s.path("tmp")); err != nil {
+	left, err := filepath.Glob(s.path("tmp/*"))
+	for _, path := range left {
+		err = errors.Join(err, os.RemoveAll(path))
+	}
+	if err := errors.Join(err, s.makeDirs()); err != nil && !unwritable(err) {
 		return err
 	}
+	if err := s.load(); err != nil {
+		return err
+	}
+	return s.flush()
+}
+
+// makeDirs creates the store's directories if they are missing.
+func (s *Store) makeDirs() error {
 	for dir, mode := range map[string]os.FileMode{"tmp": 0o700, "blobs": 0o700, "layers": 0o711} {
-		if err := os.MkdirAll(s.path(dir), mode); err != nil {
+		if _, err := os.Stat(s.path(dir)); err == nil {
+			continue
+		}
+		if err := errors.Join(os.MkdirAll(s.path(dir), mode), atomicfile.Sync(s.cfg.Dir)); err != nil {
 			return err
 		}
 	}
-	if err := atomicfile.Sync(s.cfg.Dir); err != nil {
-		return err
-	}
-	return s.load()
-}
-
-// load reads the index and drops images with missing layers.
-func (s *Store) load() error {
-	x, err := readIndex(s.path(indexFile))
-	if err != nil {
-		return err
-	}
-	for id, r := range x.Images {
-		if !s.complete(r) {
-			delete(x.Images, id)
-			continue
-		}
-		s.used[id] = wallclock.Past(r.Used, time.Now())
-	}
-	s.images = x.Images
 	return nil
 }
 
-func (s *Store) complete(r *record) bool {
-	for _, l := range r.Layers {
-		if _, err := os.Lstat(s.layerDir(l.Chain)); err != nil {
-			return false
-		}
-	}
-	return true
+// unwritable reports whether err means that the disk is full, read-only or failing.
+func unwritable(err error) bool {
+	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) || errors.Is(err, unix.EROFS) || errors.Is(err, unix.EIO)
 }
 
 // Close cancels the running pulls and waits for them.
@@ -152,7 +145,7 @@ func (s *Store) Close() error {
 	s.mu.Unlock()
 	s.pulls.Wait()
 	s.transports.close()
-	return s.lock.Close()
+	return errors.Join(s.flush(), s.lock.Close())
 }
 
 // Lookup returns the local image that ref refers to, and reports whether it exists. ref is a name,
@@ -168,7 +161,7 @@ func (s *Store) Lookup(ref string) (Image, bool) {
 	if r == nil || stamp != "" && stamp != r.Stamp {
 		return Image{}, false
 	}
-	s.used[r.ID] = time.Now()
+	s.useLocked(r.ID)
 	return s.image(r), true
 }
 
@@ -190,7 +183,7 @@ func (s *Store) Imported(ref string) (Image, bool) {
 	if r == nil || len(r.Imported) == 0 || name.Digest == "" && !slices.Contains(r.Imported, name.tagged()) {
 		return Image{}, false
 	}
-	s.used[r.ID] = time.Now()
+	s.useLocked(r.ID)
 	return s.image(r), true
 }
 
@@ -248,26 +241,24 @@ func (s *Store) change(edit func(images map[string]*record) error) error {
 	defer s.commits.Unlock()
 	s.mu.Lock()
 	next := maps.Clone(s.images)
-	used := maps.Clone(s.used)
 	s.mu.Unlock()
 	if err := edit(next); err != nil {
 		return err
 	}
-	for id, r := range next {
-		if t := used[id]; t.After(r.Used) {
-			c := *r
-			c.Used = t
-			next[id] = &c
-		}
-	}
-	if err := writeIndex(s.path(indexFile), index{Format: indexFormat, Images: next}); err != nil {
-		return fmt.Errorf("write image index: %w", err)
+	if err := s.writeIndex(next); err != nil {
+		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.images = next
-	maps.DeleteFunc(s.used, func(id string, _ time.Time) bool { return next[id] == nil })
+	s.setLocked(next)
 	return nil
+}
+
+// setLocked replaces the index in memory.
+func (s *Store) setLocked(images map[string]*record) {
+	s.images = images
+	maps.DeleteFunc(s.used, func(id string, _ time.Time) bool { return images[id] == nil })
+	maps.DeleteFunc(s.busy, func(id string, _ bool) bool { return images[id] == nil })
 }
 
 // hold protects blobs and layers from garbage collection until release is called.
@@ -296,45 +287,4 @@ func (s *Store) blobPath(digest string) string {
 // of one overlay mount; its layer.json contains the full chain ID.
 func (s *Store) layerDir(chain string) string {
 	return filepath.Join(s.cfg.Dir, "layers", strings.TrimPrefix(chain, "sha256:")[:16])
-}
-
-// keyed provides one lock per key.
-type keyed struct {
-	mu sync.Mutex
-	m  map[string]*keyLock
-}
-
-type keyLock struct {
-	free  chan struct{} // contains one token while the lock is free
-	users int
-}
-
-// lock acquires the lock of key, or fails when ctx ends.
-func (k *keyed) lock(ctx context.Context, key string) (unlock func(), err error) {
-	k.mu.Lock()
-	if k.m == nil {
-		k.m = map[string]*keyLock{}
-	}
-	l := k.m[key]
-	if l == nil {
-		l = &keyLock{free: make(chan struct{}, 1)}
-		l.free <- struct{}{}
-		k.m[key] = l
-	}
-	l.users++
-	k.mu.Unlock()
-	leave := func() {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		if l.users--; l.users == 0 {
-			delete(k.m, key)
-		}
-	}
-	select {
-	case <-l.free:
-		return func() { l.free <- struct{}{}; leave() }, nil
-	case <-ctx.Done():
-		leave()
-		return nil, ctx.Err()
-	}
 }
