@@ -93,13 +93,15 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 	root.Use = "wherry"
 	root.Short = "wherry controls a Wherry cluster"
 	root.Long = "wherry controls a Wherry cluster: all of kubectl's commands, and the cluster's own."
-	text := genericiooptions.IOStreams{In: streams.In, Out: printableWriter{streams.Out}, ErrOut: printableWriter{streams.ErrOut}}
-	c := &command{IOStreams: text, raw: streams, flags: flags, places: defaultPlaces()}
+	c := &command{raw: streams, flags: flags, places: defaultPlaces()}
+	c.line.attach(streams.ErrOut)
+	c.In, c.Out, c.ErrOut = streams.In, printableWriter{c.line.above(streams.Out)}, printableWriter{c.line.above(streams.ErrOut)}
 	flags.WithWrapConfigFn(c.reach)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
 		c.cluster(), c.volume(), c.ingress(), c.net(), c.image(), c.testbed(),
 	}}}
 	for _, own := range groups[0].Commands {
+		c.showProgress(own)
 		showInherited(own)
 		rejectUnknown(own)
 	}
@@ -119,6 +121,7 @@ type command struct {
 	raw    genericiooptions.IOStreams // for data; the embedded streams replace control characters
 	flags  *genericclioptions.ConfigFlags
 	places places
+	line   statusLine
 
 	warned  sync.Once // of the certificate's expiry
 	reached sync.Once
@@ -185,25 +188,50 @@ func rejectUnknown(group *cobra.Command) {
 		if len(args) == 0 {
 			return c.Help()
 		}
-		return fmt.Errorf("unknown command %q for %q: use one of %s", args[0], c.CommandPath(), strings.Join(names, ", "))
+		suggestion := ""
+		if meant := suggest(c, args[0]); meant != "" {
+			suggestion = "\n\nDid you mean this?\n\t" + meant
+		}
+		return fmt.Errorf("unknown command %q for %q: use one of %s%s", args[0], c.CommandPath(), strings.Join(names, ", "), suggestion)
 	}
+}
+
+// suggest returns the subcommand of group that a user probably means by name: a misspelling, or the word of another tool.
+func suggest(group *cobra.Command, name string) string {
+	synonyms := map[string]string{
+		"load": "import", "save": "export", "delete": "remove", "rmi": "remove", "get": "list", "show": "list",
+		"init": "create", "install": "create", "add": "join", "status": "members", "info": "members",
+	}
+	group.SuggestionsMinimumDistance = 2
+	for _, candidate := range append([]string{synonyms[name]}, group.SuggestionsFor(name)...) {
+		if slices.ContainsFunc(group.Commands(), func(sub *cobra.Command) bool { return sub.Name() == candidate }) {
+			return group.CommandPath() + " " + candidate
+		}
+	}
+	return ""
 }
 
 // showFirst lists groups before kubectl's own in the help of root.
 func showFirst(root *cobra.Command, groups templates.CommandGroups) {
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(c *cobra.Command, args []string) {
-		if c == root {
-			fmt.Fprintln(c.OutOrStdout(), root.Long)
-			for _, g := range groups {
-				fmt.Fprintf(c.OutOrStdout(), "\n%s\n", g.Message)
-				for _, sub := range g.Commands {
-					fmt.Fprintf(c.OutOrStdout(), "  %-15s %s\n", sub.Name(), sub.Short)
-				}
-			}
-			fmt.Fprintln(c.OutOrStdout())
-			root.Long = ""
+		if c != root {
+			help(c, args)
+			return
 		}
-		help(c, args)
+		out := root.OutOrStdout()
+		fmt.Fprintln(out, root.Long)
+		for _, g := range groups {
+			fmt.Fprintf(out, "\n%s\n", g.Message)
+			for _, sub := range g.Commands {
+				fmt.Fprintf(out, "  %-15s %s\n", sub.Name(), sub.Short)
+				sub.Hidden = true // kubectl would list the command under "Other Commands"
+			}
+		}
+		var kubectl strings.Builder
+		root.Long, root.Short = "", ""
+		root.SetOut(&kubectl)
+		help(root, args)
+		fmt.Fprintf(out, "\n%s\n", strings.TrimSpace(strings.Replace(kubectl.String(), "Subcommands provided by plugins:\n\n", "", 1)))
 	})
 }

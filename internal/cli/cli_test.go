@@ -254,6 +254,9 @@ func TestCommands(t *testing.T) {
 		{args: "-n default --context x cluster members", alsoIn: "c1     Ready"},
 		{args: "--context=x image list", alsoIn: "web:latest"},
 		{args: "image load web.tar", err: `unknown command "load" for "wherry image": use one of export, import, list`},
+		{args: "image load", err: "Did you mean this?\n\twherry image import"},
+		{args: "cluster status", err: "Did you mean this?\n\twherry cluster members"},
+		{args: "cluster bakup", err: "Did you mean this?\n\twherry cluster backup"},
 		{args: "cluster token status", err: `unknown command "status" for "wherry cluster token"`},
 		{args: "cluster token", alsoIn: "Manage join tokens"},
 		{args: "cluster members nonsense", err: "nonsense"},
@@ -321,6 +324,11 @@ func TestNames(t *testing.T) {
 	out, _, err := execute("", "help")
 	if err != nil || !strings.Contains(out, "testbed") || !strings.Contains(out, "rollout") {
 		t.Errorf("%v\n%s", err, out)
+	}
+	for _, once := range []string{"controls a Wherry cluster", "\n  volume ", "\n  get "} {
+		if n := strings.Count(out, once); n != 1 {
+			t.Errorf("the help has %q %d times:\n%s", once, n, out)
+		}
 	}
 	for _, args := range []string{"get -h", "rollout status -h", "create configmap -h", "apply -h"} {
 		if out, _, err := execute("", strings.Fields(args)...); err != nil || strings.Contains(out, "kubectl ") ||

@@ -75,6 +75,7 @@ func TestNightlyBackup(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := &volumes{
+		line: new(statusLine),
 		kube: kubernetes.NewForConfigOrDie(&rest.Config{Host: srv.URL, QPS: -1}), api: at, transport: srv.Client().Transport,
 		out: io.Discard,
 	}

@@ -235,6 +235,7 @@ func daemonState(h testbed.HostStatus) string {
 func (c *command) testbedExec(f *testbedFlags) *cobra.Command {
 	return &cobra.Command{
 		Use: "exec HOST -- COMMAND…", Short: "Run a command on a host", Args: cobra.MinimumNArgs(2),
+		Annotations: map[string]string{ownsTerminal: "true"},
 		Long: "Run a command on a host, in the current directory if it exists there. " +
 			"Input, output, terminal and exit code are passed through; the environment is the host's.",
 		Example: "  wherry testbed exec client -- wherry apply -f web.yaml\n  wherry testbed exec n1 -- bash",
@@ -289,7 +290,7 @@ func (c *command) testbedLogs(f *testbedFlags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.Logs(args[0], c.raw.Out)
+			return t.Logs(args[0], c.line.above(c.raw.Out))
 		}),
 	}
 }

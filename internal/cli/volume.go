@@ -60,6 +60,7 @@ type volumes struct {
 	api         *url.URL
 	transport   http.RoundTripper
 	out, errOut io.Writer
+	line        *statusLine
 }
 
 func (c *command) volumes() (*volumes, error) {
@@ -67,7 +68,7 @@ func (c *command) volumes() (*volumes, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &volumes{out: c.Out, errOut: c.ErrOut}
+	v := &volumes{out: c.Out, errOut: c.ErrOut, line: &c.line}
 	if v.namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
 		return nil, err
 	}

@@ -125,6 +125,8 @@ var errUnused = errors.New("no pod has used it yet")
 func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume,
 	passphrase []byte, pause time.Duration, choose func(*backup.Claim) (string, error),
 ) (file, said string, err error) {
+	p := v.line.begin("back up claim " + claim.Namespace + "/" + claim.Name)
+	defer p.Done()
 	data, how, err := v.node(claims.Home(pv)).Read(ctx, pv.Name, pause)
 	if apierrors.IsNotFound(err) {
 		if !metav1.HasAnnotation(pv.ObjectMeta, claims.HasData) {
@@ -146,7 +148,7 @@ func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClai
 	if file, err = choose(&about); err != nil {
 		return "", "", err
 	}
-	if err = backup.WriteClaim(file, passphrase, about, data); err == nil && about.Damaged {
+	if err = backup.WriteClaim(file, passphrase, about, p.reading(data)); err == nil && about.Damaged {
 		err = fmt.Errorf("the file system of claim %s is damaged (noded's log on %s has the details): %s has it as it is, and "+
 			"earlier backups are unchanged", claim.Name, about.Node, file)
 	}
@@ -230,7 +232,14 @@ func (v *volumes) restore(ctx context.Context, b *backup.ClaimFile, namespace, n
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: b.Labels}, Spec: b.Spec}
 	claim.Spec.VolumeName = "pvc-" + string(uuid.NewUUID())
 	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(b.Size, resource.BinarySI)}
-	return node, v.bind(ctx, claim, node, false, func(pv *corev1.PersistentVolume) error { return v.node(node).Write(ctx, pv, b.Size, b) })
+	return node, v.bind(ctx, claim, node, false, func(pv *corev1.PersistentVolume) error { return v.write(ctx, node, pv, b.Size, b) })
+}
+
+// write sends a backup to a node, as the data of a volume of size bytes.
+func (v *volumes) write(ctx context.Context, node string, pv *corev1.PersistentVolume, size int64, b *backup.ClaimFile) error {
+	p := v.line.begin("restore claim " + b.Namespace + "/" + b.Name)
+	defer p.Done()
+	return v.node(node).Write(ctx, pv, size, p.reading(b))
 }
 
 // refill restores a backup into an existing volume that has lost its data.
@@ -244,7 +253,7 @@ func (v *volumes) refill(ctx context.Context, b *backup.ClaimFile, pv *corev1.Pe
 		return "", v.refuseForeign(ctx, pv, lost)
 	}
 	if !lost && (node == "" || node == claims.Home(pv)) {
-		return claims.Home(pv), v.node(claims.Home(pv)).Write(ctx, pv, size, b)
+		return claims.Home(pv), v.write(ctx, claims.Home(pv), pv, size, b)
 	}
 	if !lost {
 		return "", fmt.Errorf("the volume belongs to node %s: restore it there, or delete the claim first", claims.Home(pv))
@@ -264,7 +273,7 @@ func (v *volumes) refill(ctx context.Context, b *backup.ClaimFile, pv *corev1.Pe
 	}); err != nil {
 		return "", err
 	}
-	if err := v.node(node).Write(ctx, pv, size, b); err != nil {
+	if err := v.write(ctx, node, pv, size, b); err != nil {
 		return "", err
 	}
 	return node, v.update(ctx, pv.Name, func(pv *corev1.PersistentVolume) *corev1.PersistentVolume {

@@ -85,7 +85,8 @@ func cannedVolumes(t *testing.T, answers map[string]any) (*volumes, *cannedAPI, 
 	}
 	config := &rest.Config{Host: srv.URL, QPS: -1, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
 	return &volumes{kube: kubernetes.NewForConfigOrDie(config), namespace: "default", api: at, transport: srv.Client().Transport,
-		out: io.Discard, errOut: warnings}, api, warnings
+		line: new(statusLine),
+		out:  io.Discard, errOut: warnings}, api, warnings
 }
 
 const trashPath = "nodes/n1/proxy/deletedvolumes"

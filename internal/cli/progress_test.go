@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// screen returns what a terminal shows after the given output.
+func screen(output string) string {
+	lines := strings.Split(output, "\n")
+	for i, line := range lines {
+		parts := strings.Split(line, eraseLine)
+		lines[i] = parts[len(parts)-1]
+	}
+	return strings.Join(lines, "\n")
+}
+
+func TestStatusLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var terminal strings.Builder
+		c := &command{line: statusLine{terminal: &terminal, width: func() int { return 24 }}}
+		out := c.line.above(&terminal)
+		after := func(d time.Duration, want string) {
+			t.Helper()
+			time.Sleep(d)
+			synctest.Wait()
+			c.line.mu.Lock()
+			defer c.line.mu.Unlock()
+			if got := screen(terminal.String()); got != want {
+				t.Errorf("the terminal shows %q, want %q", got, want)
+			}
+		}
+		cmd := &cobra.Command{Short: "Back up", RunE: func(*cobra.Command, []string) error {
+			after(900*time.Millisecond, "")
+			after(time.Second, "[1s] Back up")
+			fmt.Fprint(out, "Passphrase: ")
+			after(time.Second, "Passphrase: ")
+			fmt.Fprintln(out)
+			p := c.progress("read")
+			if _, err := io.Copy(io.Discard, p.reading(strings.NewReader(strings.Repeat("x", 2e6)))); err != nil {
+				return err
+			}
+			after(time.Second, "Passphrase: \n[1s] read: 2 MB")
+			p.Set("a\n\x1bb and more than fits")
+			after(time.Second, "Passphrase: \n[2s] read: a \ufffdb and mor")
+			p.Done()
+			after(time.Second, "Passphrase: \n[5s] Back up")
+			return nil
+		}}
+		c.showProgress(cmd)
+		if err := cmd.RunE(cmd, nil); err != nil {
+			t.Fatal(err)
+		}
+		after(time.Minute, "Passphrase: \n")
+	})
+}
