@@ -114,6 +114,7 @@ const (
 func (c *config) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&c.Name, "name", c.Name, "name of this member, which cannot change after it has joined; default: the host name")
+	f.Lookup("name").DefValue = "" // the help is the same on every machine
 	f.StringVar(&c.AdvertiseAddress, "advertise-address", c.AdvertiseAddress, "IP address at which other machines reach this one, "+
 		"of the cluster's primary family; default: the only global address, or that of the default route")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the cluster's state")

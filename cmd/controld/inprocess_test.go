@@ -35,6 +35,7 @@ func (h *host) runInProcess(change func(*config)) *controld {
 	if err != nil {
 		t.Fatal(err)
 	}
+	d.notify = &daemon.Notifier{}
 	run, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	ended, up := make(chan error, 1), make(chan struct{})
 	go func() { ended <- daemon.Run(run, d.log, func() { close(up) }, d.parts()...) }()

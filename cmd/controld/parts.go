@@ -39,6 +39,7 @@ func (d *controld) parts() []daemon.Part {
 		daemon.Ready("events of the disk", d.recordDiskEvents),
 		daemon.Ready("aggregated APIs", d.aggregated.Run),
 		daemon.WhileLeading("controllers", d.log, d.leading, d.leaderParts),
+		d.notify.Watchdog(d.log, d.raft.Ping),
 	}
 	if d.cfg.AdvertiseAddress == "" {
 		parts = append(parts, daemon.Ready("address", func(ctx context.Context) error {

@@ -106,6 +106,7 @@ func run(ctx context.Context, c config) (err error) {
 		{Name: "node", Run: n.Run, Grace: 25 * time.Second},
 		{Name: "plug-ins", Run: n.ServePlugins},
 		port,
+		notify.Watchdog(log, n.Ping),
 		daemon.Ready("conntrack", func(ctx context.Context) error { return sizeConntrack(ctx, c.ConntrackMax, log) }),
 		daemon.Ready("certificate", func(ctx context.Context) error { return renewCertificate(ctx, c.Name, addresses, id, n, log) }),
 	}

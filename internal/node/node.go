@@ -345,6 +345,14 @@ func (n *Node) localLocked(pod *corev1.Pod) *corev1.Pod {
 	return &local
 }
 
+// Ping returns when the node, its session, its network and its runtime have all responded. It waits for no other process.
+func (n *Node) Ping(ctx context.Context) {
+	_ = n.Healthy()
+	n.Link.Connected()
+	n.Net.Applied()
+	_, _ = n.parts.Runtime.List(ctx)
+}
+
 // Healthy returns an error if the node cannot run pods yet.
 func (n *Node) Healthy() error {
 	n.mu.Lock()

@@ -278,6 +278,14 @@ func (s *Store) await(ctx context.Context, f raft.Future) error {
 	}
 }
 
+// Ping returns when Raft's main loop and the state in memory have both responded, or when ctx ends.
+// It needs no majority.
+func (s *Store) Ping(ctx context.Context) {
+	_ = s.await(ctx, s.raft.VerifyLeader()) // ErrNotLeader is a response too
+	s.Leadership()
+	s.mem.Snapshot()
+}
+
 // Failed returns a channel that is closed when this replica cannot continue; Err returns the
 // reason. The process should exit. Start a newer version or let the replica join again, depending
 // on the reason.

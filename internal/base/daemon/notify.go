@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -28,7 +29,10 @@ func Signals(parent context.Context) (ctx context.Context, stop context.CancelFu
 
 // Notifier reports the program's state to the service manager (systemd's Type=notify).
 // Without a service manager it does nothing.
-type Notifier struct{ addr *net.UnixAddr }
+type Notifier struct {
+	addr     *net.UnixAddr
+	watchdog time.Duration // the unit's WatchdogSec, or 0
+}
 
 // NewNotifier reads the service manager's socket from the environment and unsets the
 // variable, so that no child process can send notifications as the daemon. Call it
@@ -41,7 +45,8 @@ func NewNotifier() (*Notifier, error) {
 	if path == "" {
 		return &Notifier{}, nil
 	}
-	return &Notifier{addr: &net.UnixAddr{Name: path, Net: "unixgram"}}, nil
+	micros, _ := strconv.ParseInt(os.Getenv("WATCHDOG_USEC"), 10, 64) // unset without a watchdog
+	return &Notifier{addr: &net.UnixAddr{Name: path, Net: "unixgram"}, watchdog: time.Duration(micros) * time.Microsecond}, nil
 }
 
 // Ready reports that the program is serving.
