@@ -50,9 +50,8 @@ func (s *server) tracersOf(c *container) []*container {
 
 // awaitProgram waits until a process that podrun started has executed its program. Until then it
 // still has open files of podrun, among them an unmasked /proc.
-func (s *server) awaitProgram(pid int) {
-	podrun, err := os.Stat(s.pod.Podrun)
-	for end := time.Now().Add(stopTimeout); err == nil && time.Now().Before(end); time.Sleep(100 * time.Microsecond) {
+func awaitProgram(pid int, podrun os.FileInfo) {
+	for end := time.Now().Add(stopTimeout); time.Now().Before(end); time.Sleep(100 * time.Microsecond) {
 		// libcontainer executes a sealed copy of podrun, which has the same size.
 		if exe, err := os.Stat("/proc/" + itoa(pid) + "/exe"); err != nil || exe.Size() != podrun.Size() {
 			return

@@ -88,7 +88,7 @@ func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *launched, err error
 
 	s.reaper.begin()
 	defer s.reaper.end()
-	_, podrun, err := s.reaper.start(s.pod.Podrun, []string{"podrun"}, &syscall.ProcAttr{
+	pid, podrun, err := s.reaper.start(s.pod.Podrun, []string{"podrun"}, &syscall.ProcAttr{
 		Dir:   "/",
 		Env:   []string{"GOGC=off", "GOMAXPROCS=2"},
 		Files: child,
@@ -99,6 +99,11 @@ func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *launched, err error
 	}
 	theirs.close()
 	theirs = nil
+	// An upgrade may replace podrun's file at any time. The process is waiting for its request.
+	program, err := os.Stat("/proc/" + itoa(pid) + "/exe")
+	if err != nil && s.holding {
+		return nil, err
+	}
 
 	b, err := json.Marshal(l)
 	if err != nil {
@@ -120,7 +125,7 @@ func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *launched, err error
 	}
 	run.ended = s.reaper.claim(run.launched.PID)
 	if s.holding {
-		s.awaitProgram(run.launched.PID)
+		awaitProgram(run.launched.PID, program)
 	}
 	if tty {
 		if run.console, err = receiveFile(console); err != nil {
