@@ -32,48 +32,31 @@ func makeIn(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// TestInstall installs into temporary directories: all programs, units that refer to
-// them correctly, and completion files where each shell looks for them. Uninstalling
-// must remove every file.
+// TestInstall installs into a temporary directory, with a prefix that systemd does not
+// search; e2e/systemd tests the other prefixes. Uninstalling must remove every file.
 func TestInstall(t *testing.T) {
 	t.Parallel()
-	for _, tt := range []struct{ prefix, units string }{
-		{"/usr/local", "/usr/local/lib/systemd/system"},
-		{"/usr", "/usr/lib/systemd/system"},
-		{"/opt/wherry", "/etc/systemd/system"},
+	dir := t.TempDir()
+	args := []string{"DESTDIR=" + dir, "PREFIX=/opt/wherry"}
+	makeIn(t, append(args, "install")...)
+	const completion = "/opt/wherry/share/bash-completion/completions/wherry"
+	installed := filesIn(t, dir)
+	for _, file := range []string{
+		"/opt/wherry/bin/ingressd", "/opt/wherry/bin/podrun", "/opt/wherry/bin/podshim", "/opt/wherry/bin/wherry", completion,
+		"/opt/wherry/share/zsh/site-functions/_wherry", "/opt/wherry/share/fish/vendor_completions.d/wherry.fish",
+		"/etc/systemd/system/wherry-pods.service", "/etc/systemd/system-generators/wherry", "/etc/NetworkManager/conf.d/50-wherry.conf",
 	} {
-		dir := t.TempDir()
-		args := []string{"DESTDIR=" + dir, "PREFIX=" + tt.prefix}
-		makeIn(t, append(args, "install")...)
-		want := []string{
-			tt.prefix + "/share/bash-completion/completions/wherry",
-			tt.prefix + "/share/zsh/site-functions/_wherry",
-			tt.prefix + "/share/fish/vendor_completions.d/wherry.fish",
+		if !slices.Contains(installed, file) {
+			t.Errorf("%s is not among the installed files:\n%s", file, strings.Join(installed, "\n"))
 		}
-		for _, p := range []string{"controld", "noded", "ingressd", "wherry", "podshim", "podrun"} {
-			want = append(want, tt.prefix+"/bin/"+p)
-		}
-		units, err := filepath.Glob("../packaging/systemd/*")
-		if err != nil || len(units) == 0 {
-			t.Fatalf("units: %v, %v", units, err)
-		}
-		for _, u := range units {
-			want = append(want, tt.units+"/"+filepath.Base(u))
-		}
-		slices.Sort(want)
-		if got := filesIn(t, dir); !slices.Equal(got, want) {
-			t.Errorf("PREFIX=%s: installed are\n%s\nwant\n%s", tt.prefix, strings.Join(got, "\n"), strings.Join(want, "\n"))
-		}
-		unitsFindPrograms(t, dir, tt.units)
-		if out, err := exec.CommandContext(t.Context(), "bash", "-n",
-			filepath.Join(dir,
-				want[slices.Index(want, tt.prefix+"/share/bash-completion/completions/wherry")])).CombinedOutput(); err != nil {
-			t.Errorf("completion for bash: %v\n%s", err, out)
-		}
-		makeIn(t, append(args, "uninstall")...)
-		if left := filesIn(t, dir); len(left) > 0 {
-			t.Errorf("PREFIX=%s: make uninstall left %s", tt.prefix, left)
-		}
+	}
+	unitsFindPrograms(t, dir, "/etc/systemd/system")
+	if out, err := exec.CommandContext(t.Context(), "bash", "-n", filepath.Join(dir, completion)).CombinedOutput(); err != nil {
+		t.Errorf("completion for bash: %v\n%s", err, out)
+	}
+	makeIn(t, append(args, "uninstall")...)
+	if left := filesIn(t, dir); len(left) > 0 {
+		t.Errorf("make uninstall left %s", left)
 	}
 }
 

@@ -5,14 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-
-	"github.com/wherry-project/wherry/internal/network/svcproxy"
 )
 
 func (c *command) net() *cobra.Command {
@@ -90,14 +89,21 @@ func nodeNames(ctx context.Context, kube kubernetes.Interface) ([]string, error)
 }
 
 // routesOf asks a node for its service rules. The API passes the request on.
-func routesOf(ctx context.Context, kube kubernetes.Interface, node string) ([]svcproxy.Route, error) {
+func routesOf(ctx context.Context, kube kubernetes.Interface, node string) ([]route, error) {
 	b, err := kube.CoreV1().RESTClient().Get().Resource(nodesResource).Name(node).SubResource("proxy").Suffix("services").DoRaw(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var routes []svcproxy.Route
+	var routes []route
 	if err := json.Unmarshal(b, &routes); err != nil {
 		return nil, fmt.Errorf("decode its service rules: %w", err)
 	}
 	return routes, nil
+}
+
+// route is what a node reports as a svcproxy.Route. That package builds only on Linux.
+type route struct {
+	Address         netip.AddrPort
+	Protocol, Owner string
+	Endpoints       []netip.AddrPort
 }

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 )
 
 // Options changes how a file is written. With the zero value, the new content survives a power failure
@@ -53,7 +54,7 @@ func (o Options) Stream(path string, perm fs.FileMode, write func(io.Writer) err
 	if err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	if o.NoSync {
+	if o.NoSync || runtime.GOOS == "windows" { // Windows cannot sync a directory
 		return nil
 	}
 	return Sync(filepath.Dir(path))

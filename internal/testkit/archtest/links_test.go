@@ -42,6 +42,26 @@ func TestPrograms(t *testing.T) {
 	}
 }
 
+// TestPortable checks that wherry needs no package of Linux on macOS and Windows. Compiling for them would take minutes.
+func TestPortable(t *testing.T) {
+	const root = "../../.."
+	if _, err := readSources(os.DirFS(root)); err != nil { // for Go's test cache
+		t.Fatal(err)
+	}
+	for _, system := range []string{"darwin", "windows"} {
+		list := exec.CommandContext(t.Context(), "go", "list", "-deps",
+			"-f", `{{if and .Module .Module.Main}}{{range .Imports}}{{println $.ImportPath .}}{{end}}{{end}}`, "./cmd/wherry")
+		list.Dir, list.Env, list.Stderr = root, append(os.Environ(), "GOOS="+system, "CGO_ENABLED=0"), t.Output()
+		imports, err := list.Output()
+		if err != nil {
+			t.Fatalf("%s: %v", system, err)
+		}
+		for _, found := range regexp.MustCompile(`(?m)^.* .*/(sys/unix|netlink|nftables|mountinfo)$`).FindAll(imports, -1) {
+			t.Errorf("on %s, wherry has the import %s: tag the importing files of internal/cli with linux, see other.go", system, found)
+		}
+	}
+}
+
 // forbiddenChains returns the shortest chain of imports from main to each forbidden package. It does not follow the imports
 // of forbidden packages. Each line of graph is a package outside the standard library, followed by its imports.
 func forbiddenChains(graph, main string, l Links) (found []string) {
