@@ -14,4 +14,4 @@ description: |
   This package has the control plane (controld), the node (noded) and the
   command line (wherry). Installing it starts nothing: run "wherry cluster
   create" on the first machine, and "wherry cluster join" on the others.
-depends: [e2fsprogs, ca-certificates]
+depends: [e2fsprogs]
