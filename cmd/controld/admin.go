@@ -31,7 +31,7 @@ func (d *controld) maintainAdmin(ctx context.Context) error {
 			wait = retry.Next()
 			d.log.Warn("renew the administrator's kubeconfig failed; retrying", "err", err)
 		}
-		wallclock.Sleep(ctx, wait, d.caChanged)
+		wallclock.Sleep(ctx, wait, d.adminChanged)
 	}
 	return nil
 }
@@ -43,8 +43,18 @@ func (d *controld) renewAdmin(ctx context.Context) error {
 	}
 	admin := d.cfg.admin(d.own)
 	wrote, err := admin.Renew(hosts, users, trusted, time.Now())
-	if wrote && err == nil {
+	if err != nil {
+		return err
+	} else if wrote {
 		d.log.Info("administrator's kubeconfig written", "file", admin.File)
 	}
-	return err
+	address, err := d.apiAddress(ctx)
+	if err != nil {
+		return err
+	}
+	url := ""
+	if address.IsValid() {
+		url = "https://" + netip.AddrPortFrom(address, d.cfg.HTTPSPort).String()
+	}
+	return admin.UseAPIAddress(url)
 }

@@ -6,7 +6,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/raftstore"
 )
@@ -30,20 +29,24 @@ func (q diskReports) add(r raftstore.DiskReport) {
 // recordDiskEvents records the replica's disk reports as Events. If the disk is
 // full, the Events are stored once there is space again.
 func (d *controld) recordDiskEvents(ctx context.Context) error {
-	e := events.New(d.api.As(d.self()), d.api.Codec().Catalog(), "controld", d.member.Name, d.log)
-	about := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}}
 	record := daemon.Ready("disk reports", func(ctx context.Context) error {
 		for {
 			select {
 			case r := <-d.disk:
 				kind, reason := diskEvent(r)
-				e.Event(about, kind, reason, "member "+d.member.Name+": "+r.Message)
+				d.event(kind, reason, r.Message)
 			case <-ctx.Done():
 				return nil
 			}
 		}
 	})
-	return daemon.Run(ctx, d.log, func() {}, daemon.Ready("events", e.Run), record)
+	return daemon.Run(ctx, d.log, func() {}, daemon.Ready("events", d.events.Run), record)
+}
+
+// event records an Event about this member, on the namespace kube-system.
+func (d *controld) event(kind, reason, message string) {
+	about := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}}
+	d.events.Event(about, kind, reason, "member "+d.member.Name+": "+message)
 }
 
 func diskEvent(r raftstore.DiskReport) (kind, reason string) {

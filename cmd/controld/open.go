@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/catalog"
+	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/apiserver"
@@ -27,6 +28,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	kubeversion "github.com/wherry-project/wherry/internal/base/version"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/cluster/member"
@@ -42,7 +44,7 @@ import (
 
 // open creates all parts. Only Raft is active before daemon.Run starts them.
 func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) {
-	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: newDiskReports(), caChanged: make(chan struct{}, 1),
+	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: newDiskReports(), adminChanged: wake.New(),
 		metrics: telemetry.NewRegistry("controld", version)}
 	if err := d.openMember(); err != nil {
 		return nil, err
@@ -137,6 +139,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		LiveNode: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
 		Computed: d.computed(),
 	})
+	d.events = events.New(d.api.As(d.self()), codec.Catalog(), "controld", d.member.Name, d.log)
 	d.users = authn.New(authn.Config{Verifier: d.verifier, Authorize: d.api.Authorize, Token: d.tokens.User, Log: d.log})
 	d.cluster = cluster.New(cluster.Config{
 		Store: d.raft, Members: d.raft, Self: d.member.ID, Keyring: d.keyring, Version: version, Identify: d.users.Call,

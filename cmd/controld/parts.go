@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
@@ -38,6 +39,8 @@ func (d *controld) parts() []daemon.Part {
 		daemon.Ready("relay of heartbeats", d.relay),
 		daemon.Ready("events of the disk", d.recordDiskEvents),
 		daemon.Ready("aggregated APIs", d.aggregated.Run),
+		daemon.Ready("API address", d.followAPIAddress),
+		daemon.Ready("manifests", d.applyManifests),
 		daemon.WhileLeading("controllers", d.log, d.leading, d.leaderParts),
 		d.notify.Watchdog(d.log, d.raft.Ping),
 	}
@@ -170,17 +173,22 @@ func (d *controld) followCA(ctx context.Context) error {
 			d.log.Warn("adopt the cluster's CA failed; retrying", "err", err)
 		}
 		d.users.Recheck()
-		select {
-		case d.caChanged <- struct{}{}:
-		default: // a check is already pending
-		}
+		d.adminChanged.Send()
 		return err
 	})
 }
 
 // renew obtains a certificate from the cluster's CA, which every member can use.
 func (d *controld) renew(ctx context.Context) ([]byte, error) {
-	csr, err := d.keys.CSR(d.wanted.names, d.wanted.addrs)
+	address, err := d.apiAddress(ctx)
+	if err != nil {
+		return nil, err
+	}
+	addrs := d.wanted.addrs
+	if address.IsValid() {
+		addrs = append(slices.Clip(addrs), address)
+	}
+	csr, err := d.keys.CSR(d.wanted.names, addrs)
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
@@ -20,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/cluster/member"
@@ -52,10 +54,11 @@ type controld struct {
 	rebuilding atomic.Pointer[string] // why this member is being rebuilt, or nil
 	level      atomic.Uint32          // level in member.json
 
-	caChanged chan struct{} // wakes maintainAdmin
+	adminChanged wake.Signal // wakes maintainAdmin
 
-	disk diskReports
-	raft *raftstore.Store
+	disk   diskReports
+	events *events.Recorder
+	raft   *raftstore.Store
 	// definitions keeps the served kinds up to date.
 	definitions *customresource.Definitions
 	openapi     *openapi.Documents

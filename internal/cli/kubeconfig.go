@@ -9,6 +9,9 @@ import (
 	"net/url"
 
 	"github.com/spf13/cobra"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
@@ -27,7 +30,8 @@ func (c *command) kubeconfig(address *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "kubeconfig", Short: "Print a kubeconfig for other machines", Args: cobra.NoArgs,
 		Long: "Print a kubeconfig for other machines, with the current user. It has a cluster and a context for each controld: " +
-			"wherry selects one that is reachable, kubectl uses the current context or that of --context.",
+			"wherry selects one that is reachable, kubectl uses the current context or that of --context. " +
+			"With the cluster setting api-address, the current context uses that address, so that kubectl survives the loss of a controld.",
 		Example: "  # Use the cluster from here\n  " + fetchKubeconfig + "\n" +
 			"  # c1 is down\n  kubectl --context wherry-c2 get nodes",
 		RunE: run(func(ctx context.Context, _ []string) error {
@@ -44,7 +48,11 @@ func (c *command) kubeconfig(address *string) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out, err := kubeconfigFor(config, m.GetMembers())
+			shared, err := apiAddress(ctx, config)
+			if err != nil {
+				fmt.Fprintf(c.ErrOut, "Warning: the kubeconfig names only the controlds, not the setting api-address: %v\n", err)
+			}
+			out, err := kubeconfigFor(config, m.GetMembers(), shared)
 			if err != nil {
 				return err
 			}
@@ -54,9 +62,24 @@ func (c *command) kubeconfig(address *string) *cobra.Command {
 	}
 }
 
-// kubeconfigFor returns a kubeconfig for the user of config. It has a context for every member; the
-// current context is a reachable member's.
-func kubeconfigFor(config *rest.Config, members []*wherryv1.Member) ([]byte, error) {
+// apiAddress returns the cluster's setting api-address, or "".
+func apiAddress(ctx context.Context, config *rest.Config) (string, error) {
+	core, err := typedcorev1.NewForConfig(config)
+	if err != nil {
+		return "", err
+	}
+	m, err := core.ConfigMaps(metav1.NamespaceSystem).Get(ctx, "wherry", metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return "", nil
+	} else if err != nil {
+		return "", fmt.Errorf("read the cluster's settings: %w", err)
+	}
+	return m.Data["api-address"], nil
+}
+
+// kubeconfigFor returns a kubeconfig for the user of config. It has a context for every member. The current
+// context uses the shared address if there is one, and otherwise a reachable member.
+func kubeconfigFor(config *rest.Config, members []*wherryv1.Member, shared string) ([]byte, error) {
 	if err := rest.LoadTLSFiles(config); err != nil {
 		return nil, fmt.Errorf("read the files that the kubeconfig refers to: %w", err)
 	}
@@ -67,23 +90,30 @@ func kubeconfigFor(config *rest.Config, members []*wherryv1.Member) ([]byte, err
 	out := clientcmdapi.NewConfig()
 	out.AuthInfos["admin"] = &clientcmdapi.AuthInfo{ClientCertificateData: config.CertData, ClientKeyData: config.KeyData,
 		Token: config.BearerToken}
+	add := func(name, host string) {
+		out.Clusters[name] = &clientcmdapi.Cluster{
+			Server: "https://" + net.JoinHostPort(host, cmp.Or(u.Port(), "443")), TLSServerName: memberTLSName,
+			CertificateAuthorityData: config.CAData,
+		}
+		out.Contexts[name] = &clientcmdapi.Context{Cluster: name, AuthInfo: "admin"}
+	}
 	for _, m := range members {
 		host, _, err := net.SplitHostPort(m.GetAddress())
 		if err != nil {
 			return nil, fmt.Errorf("address of controld %s: %w", m.GetName(), err)
 		}
 		name := "wherry-" + m.GetName()
-		out.Clusters[name] = &clientcmdapi.Cluster{
-			Server: "https://" + net.JoinHostPort(host, cmp.Or(u.Port(), "443")), TLSServerName: memberTLSName,
-			CertificateAuthorityData: config.CAData,
-		}
-		out.Contexts[name] = &clientcmdapi.Context{Cluster: name, AuthInfo: "admin"}
+		add(name, host)
 		if m.GetReachable() && (out.CurrentContext == "" || m.GetLeader()) {
 			out.CurrentContext = name
 		}
 	}
 	if out.CurrentContext == "" {
 		return nil, errors.New("no controld is reachable")
+	}
+	if shared != "" {
+		out.CurrentContext = "wherry"
+		add(out.CurrentContext, shared)
 	}
 	return clientcmd.Write(*out)
 }

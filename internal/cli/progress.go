@@ -155,7 +155,7 @@ func (r *progressReader) Read(b []byte) (int, error) {
 }
 
 // ownsTerminal is the annotation of a command that hands the terminal to another program.
-const ownsTerminal = "wherry.dev/owns-terminal"
+const ownsTerminal = "owns-terminal"
 
 // showProgress makes every command below group show its summary on the status line, since each can be delayed by the
 // cluster or the network.

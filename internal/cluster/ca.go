@@ -167,7 +167,7 @@ func (s *Server) UserAuthority(snap *store.Snapshot) (*pki.Authority, error) {
 // FollowCA calls changed with the CAs, in the form that [pki.KeyPair.Adopt] takes,
 // after every change that this replica applies, until ctx ends.
 func (s *Server) FollowCA(ctx context.Context, changed func(cas []byte) error) error {
-	return s.follow(ctx, authorities, func() error {
+	return s.Follow(ctx, store.Filter{Resource: authorities}, func() error {
 		snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
 		if err != nil {
 			return err

@@ -73,30 +73,30 @@ func (s *Server) unpinNode(ctx context.Context, name string) (bool, error) {
 // FollowIdentities calls changed after every change of a pinned key that this replica
 // applies, until ctx ends.
 func (s *Server) FollowIdentities(ctx context.Context, changed func()) error {
-	return s.follow(ctx, identities, func() error {
+	return s.Follow(ctx, store.Filter{Resource: identities}, func() error {
 		changed()
 		return s.readRemoved(ctx)
 	})
 }
 
-// follow calls changed after every change of one of the cluster's own resources. If changed or the
-// watch fails, follow retries after followRetry.
-func (s *Server) follow(ctx context.Context, resource string, changed func() error) error {
+// Follow calls changed at once, and after every change of the selected records. If changed or the
+// watch fails, Follow retries after followRetry.
+func (s *Server) Follow(ctx context.Context, f store.Filter, changed func() error) error {
 	for ctx.Err() == nil {
-		if err := s.followOnce(ctx, resource, changed); err != nil && ctx.Err() == nil {
-			s.cfg.Log.Debug("watch ended; restarting", "resource", resource, "err", err)
+		if err := s.followOnce(ctx, f, changed); err != nil && ctx.Err() == nil {
+			s.cfg.Log.Debug("watch ended; restarting", "resource", f.Resource, "err", err)
 		}
 	}
 	return nil
 }
 
 // followOnce returns when its watch ends.
-func (s *Server) followOnce(ctx context.Context, resource string, changed func() error) error {
+func (s *Server) followOnce(ctx context.Context, f store.Filter, changed func() error) error {
 	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
 		return s.pause(ctx, err)
 	}
-	w, err := s.cfg.Store.Watch(ctx, store.Filter{Resource: resource}, snap.Revision())
+	w, err := s.cfg.Store.Watch(ctx, f, snap.Revision())
 	if err != nil {
 		return s.pause(ctx, err)
 	}

@@ -184,3 +184,9 @@ func ReadSettings(s *store.Snapshot) (Settings, error) {
 	}
 	return v, err
 }
+
+// IsMember reports whether a member with the given name belongs to the cluster.
+func IsMember(s *store.Snapshot, name string) bool {
+	_, ok := s.Get(identityKey(pki.Member, name))
+	return ok
+}

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,6 +29,7 @@ type Settings struct {
 	NodeMonitorGracePeriod              time.Duration
 	DefaultNotReadyTolerationSeconds    int64
 	DefaultUnreachableTolerationSeconds int64
+	APIAddress                          netip.Addr
 	LoadBalancer                        string
 	LoadBalancerAddresses               Addresses
 	ExternalIPs                         Networks
@@ -62,6 +64,13 @@ var table = []setting{
 		func(to *Settings, _ setting, text string) bool {
 			to.AllowedUnsafeSysctls = podspec.Sysctls(text)
 			return to.AllowedUnsafeSysctls.Namespaced()
+		}},
+	{"api-address", "", "an address such as 192.168.1.10",
+		"A free address of the members' local network, at which a ready member serves the API ([api.md](api.md#one-address-for-the-api)).",
+		func(to *Settings, _ setting, text string) bool {
+			a, err := netip.ParseAddr(text)
+			to.APIAddress = a
+			return err == nil && a.IsGlobalUnicast() && !a.Is4In6() && a.Zone() == ""
 		}},
 	{"load-balancer", "nodes", "nodes or " + LoadBalancerNone, "Where Services of type LoadBalancer are reached: " +
 		"at the nodes' own addresses, or wherever another load balancer such as MetalLB says.",
@@ -177,6 +186,10 @@ func Check(m *corev1.ConfigMap) (errs field.ErrorList) {
 			}
 			errs = append(errs, field.Invalid(at, text, must))
 		}
+	}
+	if s := Of(m); s.APIAddress.IsValid() && s.LoadBalancerAddresses.Contains(s.APIAddress) {
+		errs = append(errs, field.Invalid(field.NewPath("data").Key("api-address"), s.APIAddress.String(),
+			"must not be in load-balancer-addresses, which are given to Services"))
 	}
 	if len(m.BinaryData) > 0 {
 		errs = append(errs, field.Forbidden(field.NewPath("binaryData"), "settings are text, so they belong in data"))

@@ -64,7 +64,7 @@ func (h held) Lookup(key api.Key) api.Object {
 func TestRead(t *testing.T) {
 	ingress := Ingress{Enabled: true, CADomains: []string{"home.arpa", "internal", "lan", "local", "home", "test"},
 		ACMEServer: "https://acme-v02.api.letsencrypt.org/directory"}
-	usual := Settings{50 * time.Second, 300, 300, "nodes", "", "", "", "", ingress}
+	usual := Settings{50 * time.Second, 300, 300, netip.Addr{}, "nodes", "", "", "", "", ingress}
 	for name, tt := range map[string]struct {
 		data map[string]string
 		want Settings
@@ -77,13 +77,13 @@ func TestRead(t *testing.T) {
 			"ingress": "false", "ingress-trusted-proxies": "10.3.0.1", "ingress-external-names": "true", "ingress-dns-zone": "home.arpa",
 			"ingress-certificates": "true", "ingress-ca-domains": "a.test, lan", "ingress-acme-server": "https://ca.test/dir",
 			"ingress-acme-email": "ann@example.com"},
-			Settings{10 * time.Second, 60, 0, "none", "10.0.0.9", "10.1.0.0/16", "10.2.0.1", "",
+			Settings{10 * time.Second, 60, 0, netip.Addr{}, "none", "10.0.0.9", "10.1.0.0/16", "10.2.0.1", "",
 				Ingress{false, "10.3.0.1", true, "home.arpa", true, []string{"a.test", "lan"}, "https://ca.test/dir",
 					"ann@example.com", ""}}},
 		"from another version": {map[string]string{"node-monitor-grace-period": "1ms", "new": "x", "load-balancer-addresses": "dhcp",
 			"default-not-ready-toleration-seconds": "60", "ingress": "no", "ingress-external-names": "yes", "ingress-ca-domains": "*",
 			"ingress-dns-zone": "a b", "ingress-acme-server": "ftp://ca", "ingress-acme-ca": "x"},
-			Settings{50 * time.Second, 60, 300, "nodes", "", "", "", "", ingress}},
+			Settings{50 * time.Second, 60, 300, netip.Addr{}, "nodes", "", "", "", "", ingress}},
 	} {
 		if got := Read(held{tt.data}); !reflect.DeepEqual(got, tt.want) {
 			t.Errorf("%s: %+v, want %+v", name, got, tt.want)
@@ -153,6 +153,18 @@ func TestAddresses(t *testing.T) {
 	for _, other := range []string{"10.0.0.6", "10.0.0.8", "10.0.2.3", "10.1.0.20", "fd00::1"} {
 		if list.Contains(netip.MustParseAddr(other)) {
 			t.Errorf("contains %s", other)
+		}
+	}
+}
+
+func TestAPIAddress(t *testing.T) {
+	for address, want := range map[string]string{
+		"192.168.1.10": "", "fd00::10": "", "192.168.1.241": "must not be in load-balancer-addresses",
+		"127.0.0.1": "must be an address", "192.168.1.10/24": "must be an address", "::ffff:192.168.1.10": "must be an address",
+	} {
+		m := &corev1.ConfigMap{Data: map[string]string{"api-address": address, "load-balancer-addresses": "192.168.1.240/28"}}
+		if errs := Check(m); (len(errs) == 0) != (want == "") || !strings.Contains(fmt.Sprint(errs), want) {
+			t.Errorf("%s: %v, want %q", address, errs, want)
 		}
 	}
 }

@@ -1,6 +1,5 @@
-// Package announce assigns each service address on the local network to one node at a time, the holder. The other
-// candidate nodes probe the address by ARP or NDP several times a second, and one candidate takes the address over when
-// the probes go unanswered. The control plane is not involved.
+// Package announce assigns each service address on the local network to one node at a time, the holder, with the
+// protocol of package vip. The control plane is not involved.
 //
 // The holder adds the address to a link, so the kernel answers probes even while noded restarts. If noded stays down,
 // the service rules go stale, so the address expires after its lifetime. The service rules translate connections to the
@@ -94,7 +93,7 @@ func (a *Announcer) Held() (out []netip.Addr) {
 	for _, s := range a.speakers {
 		s.mu.Lock()
 		for ip, c := range s.claims {
-			if c.held {
+			if c.Held {
 				out = append(out, ip)
 			}
 		}

@@ -7,75 +7,17 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/network/vip"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
-
-// TestTakeover counts the steps from the holder's last answer until another node takes over.
-func TestTakeover(t *testing.T) {
-	holder, own := link.MAC{1}, link.MAC{2}
-	for rank := range 20 {
-		c := claim{rank: rank}
-		for range 10 {
-			c.step()
-			c.answered(holder, own)
-		}
-		n := 1
-		for c.step() == probe {
-			n++
-		}
-		if took := time.Duration(n) * interval; !c.held || took > 3*time.Second || rank < maxRank && n != patience+1+rank {
-			t.Errorf("rank %d: held %v after %v", rank, c.held, took)
-		}
-	}
-}
-
-// TestClaims checks which of two conflicting claims wins.
-func TestClaims(t *testing.T) {
-	low, high := link.MAC{1}, link.MAC{2}
-	for name, tt := range map[string]struct {
-		steps int
-		own   link.MAC
-		lost  bool
-	}{
-		"both at the same time, lower":  {1, low, false},
-		"both at the same time, higher": {1, high, true},
-		"a later claim":                 {2, low, true},
-	} {
-		c := claim{held: true, steps: tt.steps}
-		if by := (link.MAC{low[0] + high[0] - tt.own[0]}); c.answered(by, tt.own) != tt.lost || c.held == tt.lost {
-			t.Errorf("%s: held %v", name, c.held)
-		}
-	}
-}
-
-// TestRelease checks that a node acquires an address at once when the holder itself probes for it, and that a node
-// waits after its link was down.
-func TestRelease(t *testing.T) {
-	holder, own := link.MAC{1}, link.MAC{2}
-	c := claim{}
-	c.answered(holder, own)
-	c.asked(link.MAC{3})
-	if c.step() != probe {
-		t.Error("took the address over because another node asked for it")
-	}
-	c.asked(holder)
-	if c.step() != acquire {
-		t.Error("did not take over an address that was given up")
-	}
-	if !c.disconnected() || c.held {
-		t.Error("holds an address without a link")
-	}
-	for range settle {
-		if c.step() != probe {
-			t.Fatal("took the address over before the switch forwards")
-		}
-	}
-}
 
 // lan is a switch, in a network namespace of its own.
 type lan struct {
@@ -223,5 +165,53 @@ func testAnnouncer(t *testing.T, l lan) {
 		if err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+// TestBesideAPIAddress runs two members that compete for the API's address. Only a ready member holds the address, under
+// a label that the Announcer of a node on the same machine leaves alone.
+func TestBesideAPIAddress(t *testing.T) {
+	for name, format := range map[string]string{"ARP": "10.0.0.%d", "NDP": "fd00::%d"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testBesideAPIAddress(t, newLAN(t, format))
+		})
+	}
+}
+
+func testBesideAPIAddress(t *testing.T, l lan) {
+	log, shared := slog.New(slog.DiscardHandler), l.address(100)
+	var ready atomic.Int32 // the number of the member that is ready
+	hosts := []testkit.NetNS{l.host(t, 1), l.host(t, 2)}
+	links := []*link.Handle{open(t, hosts[0]), open(t, hosts[1])}
+	for i, ns := range hosts {
+		cfg := vip.Config{NetNS: ns.Path, Own: l.address(i + 1), Ready: func() bool { return int(ready.Load()) == i+1 }, Log: log}
+		for ip, want := range map[netip.Addr]string{cfg.Own: "already an address", netip.MustParseAddr("192.0.2.1"): "not in the network"} {
+			cfg.IP = ip
+			if err := vip.Hold(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("hold %s: %v, want %q", ip, err, want)
+			}
+		}
+		cfg.IP = shared
+		ended := make(chan error, 1)
+		go func() { ended <- vip.Hold(t.Context(), cfg) }()
+		t.Cleanup(func() {
+			if err := <-ended; err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	for _, want := range []int{2, 1, 0} {
+		ready.Store(int32(want))
+		testkit.Eventually(t, 2*time.Minute, func() error {
+			for i, h := range links {
+				list, err := h.Addresses()
+				has := slices.ContainsFunc(list, func(a link.Address) bool { return a.Prefix.Addr() == shared && a.Label == link.APILabel })
+				if err != nil || has != (i+1 == want) {
+					return fmt.Errorf("member %d is ready, and member %d has %v (%v)", want, i+1, list, err)
+				}
+			}
+			return nil
+		})
 	}
 }

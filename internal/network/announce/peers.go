@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/network/vip"
 )
 
 // peers tracks the nodes to which this node forwards connections. A peer receives connections only while it
@@ -28,22 +29,24 @@ func (ps *peers) set(nodes []netip.Addr, alive bool) {
 		if p == nil {
 			p, ps.changed = &peer{mac: link.Broadcast}, true
 			if !alive {
-				p.silent = patience + 1
+				p.silent = vip.Patience + 1
 			}
 		}
 		ps.all[a] = p
 	}
 }
 
-func (ps *peers) alive(a netip.Addr) bool { return ps.all[a] != nil && ps.all[a].silent <= patience }
+func (ps *peers) alive(a netip.Addr) bool {
+	return ps.all[a] != nil && ps.all[a].silent <= vip.Patience
+}
 
-// step calls probe for each peer that is due. A peer that has long been silent is probed only every repeat steps.
+// step calls probe for each peer that is due. A peer that has long been silent is probed only every vip.Repeat steps.
 func (ps *peers) step(probe func(netip.Addr, link.MAC)) {
 	for a, p := range ps.all {
-		if p.silent++; p.silent == patience+1 {
+		if p.silent++; p.silent == vip.Patience+1 {
 			p.mac, ps.changed = link.Broadcast, true
 		}
-		if p.silent < repeat || p.silent%repeat == 0 {
+		if p.silent < vip.Repeat || p.silent%vip.Repeat == 0 {
 			probe(a, p.mac)
 		}
 	}

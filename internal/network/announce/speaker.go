@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
+	"github.com/wherry-project/wherry/internal/network/vip"
 )
 
 // speaker holds and announces the addresses of one family.
@@ -26,7 +27,7 @@ type speaker struct {
 	node      netip.Addr
 	uplink    link.Link // the link with the node's address
 	addresses []Address
-	claims    map[netip.Addr]*claim
+	claims    map[netip.Addr]*vip.Claim
 	peers     peers
 	conn      *link.ARPConn // nil while the socket is closed
 	changed   chan struct{}
@@ -42,14 +43,9 @@ type ruleInput struct {
 	addresses []Address
 }
 
-// onLink returns the link address for a held IP. IPv4 addresses go on lo. IPv6 addresses go on the
-// uplink, because the kernel answers NDP only for addresses of the link on which the request arrives.
+// onLink returns the link address for a held IP.
 func (a *speaker) onLink(ip netip.Addr) link.Address {
-	at := link.Loopback
-	if ip.Is6() {
-		at = a.uplink.Index
-	}
-	return link.Address{Link: at, Prefix: netip.PrefixFrom(ip, ip.BitLen()), HostScope: true, Label: link.ServiceLabel, Lifetime: lifetime}
+	return vip.OnLink(ip, a.uplink.Index, link.ServiceLabel, lifetime)
 }
 
 func (a *speaker) apply(ctx context.Context, cfg Config) error {
@@ -68,17 +64,17 @@ func (a *speaker) apply(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	claims := map[netip.Addr]*claim{}
+	claims := map[netip.Addr]*vip.Claim{}
 	for _, x := range a.addresses {
 		c := a.claims[x.IP]
 		if c == nil {
 			_, held := present[x.IP]
-			c = &claim{held: held}
+			c = &vip.Claim{Held: held}
 		}
-		if x.Standby && (!c.held || len(x.Others) == 0) {
+		if x.Standby && (!c.Held || len(x.Others) == 0) {
 			continue
 		}
-		c.rank = x.Rank
+		c.Rank = x.Rank
 		claims[x.IP] = c
 	}
 	// After a restart, connections must continue to go to the same nodes, without waiting for their answers.
@@ -119,13 +115,13 @@ func (a *speaker) look() (map[netip.Addr]link.Address, error) {
 }
 
 // release deletes the service addresses that are not held according to claims.
-func (a *speaker) release(present map[netip.Addr]link.Address, claims map[netip.Addr]*claim) (err error) {
+func (a *speaker) release(present map[netip.Addr]link.Address, claims map[netip.Addr]*vip.Claim) (err error) {
 	for ip, x := range present {
-		if c := claims[ip]; c == nil || !c.held {
+		if c := claims[ip]; c == nil || !c.Held {
 			delete(a.claims, ip)
 			err = errors.Join(err, a.links.DeleteAddress(x))
 			if a.conn != nil { // the probe lets another node take over at once
-				err = errors.Join(err, a.conn.Send(a.request(ip), link.Broadcast))
+				err = errors.Join(err, vip.SendProbe(a.conn, ip, link.Broadcast))
 			}
 		}
 	}
@@ -135,7 +131,7 @@ func (a *speaker) release(present map[netip.Addr]link.Address, claims map[netip.
 // restore adds the held addresses that are missing to their links.
 func (a *speaker) restore(present map[netip.Addr]link.Address) (err error) {
 	for ip, c := range a.claims {
-		if _, there := present[ip]; c.held && !there {
+		if _, there := present[ip]; c.Held && !there {
 			err = errors.Join(err, a.links.AddAddress(a.onLink(ip)))
 		}
 	}
@@ -143,9 +139,9 @@ func (a *speaker) restore(present map[netip.Addr]link.Address) (err error) {
 }
 
 // targets returns the peers that receive connections to the addresses that this node holds.
-func (a *speaker) targets(claims map[netip.Addr]*claim) (out []netip.Addr) {
+func (a *speaker) targets(claims map[netip.Addr]*vip.Claim) (out []netip.Addr) {
 	for _, x := range a.addresses {
-		if c := claims[x.IP]; c != nil && c.held {
+		if c := claims[x.IP]; c != nil && c.Held {
 			out = append(out, x.Others...)
 		}
 	}
@@ -163,11 +159,6 @@ func (a *speaker) commit(ctx context.Context) error {
 	err := a.table.Apply(ctx, a.rules, a.rendered)
 	a.peers.changed = err != nil
 	return err
-}
-
-// request returns a probe for ip.
-func (a *speaker) request(ip netip.Addr) link.ARP {
-	return link.ARP{Sender: netip.IPv4Unspecified(), SenderMAC: a.conn.MAC, Target: ip}
 }
 
 // run implements Announcer.Run for one family.
@@ -240,7 +231,7 @@ func (a *speaker) serve(ctx context.Context) error {
 			a.receive(p, conn.MAC)
 		}
 	}()
-	next := time.NewTicker(interval)
+	next := time.NewTicker(vip.Interval)
 	defer next.Stop()
 	for {
 		select {
@@ -268,18 +259,14 @@ func (a *speaker) step(ctx context.Context) (left bool, err error) {
 		return true, errors.Join(err, a.disconnected())
 	}
 	for ip, c := range a.claims {
-		switch c.step() {
-		case wait:
-		case probe:
-			to := c.holder
-			if c.steps != 1 || to == (link.MAC{}) {
-				to = link.Broadcast // the holder is unknown or silent, and may have changed
-			}
-			err = errors.Join(err, a.conn.Send(a.request(ip), to))
-		case acquire:
+		switch c.Step() {
+		case vip.Wait:
+		case vip.Probe:
+			err = errors.Join(err, vip.SendProbe(a.conn, ip, c.Destination()))
+		case vip.Acquire:
 			a.log.Info("acquiring service address", "address", ip)
 			err = errors.Join(err, a.announce(ip))
-		case announce:
+		case vip.Announce:
 			err = errors.Join(err, a.announce(ip))
 		}
 	}
@@ -296,16 +283,16 @@ func (a *speaker) step(ctx context.Context) (left bool, err error) {
 // announce adds an address to its link or renews its lifetime, and broadcasts an announcement.
 func (a *speaker) announce(ip netip.Addr) error {
 	if err := a.links.AddAddress(a.onLink(ip)); err != nil {
-		*a.claims[ip] = claim{rank: a.claims[ip].rank}
+		*a.claims[ip] = vip.Claim{Rank: a.claims[ip].Rank}
 		return err
 	}
-	return a.conn.Send(link.ARP{Sender: ip, SenderMAC: a.conn.MAC, Target: ip}, link.Broadcast)
+	return vip.SendAnnouncement(a.conn, ip)
 }
 
 // disconnected releases all addresses.
 func (a *speaker) disconnected() (err error) {
 	for ip, c := range a.claims {
-		if c.disconnected() {
+		if c.Disconnected() {
 			a.log.Info("releasing service address: link is down", "address", ip)
 			err = errors.Join(err, a.links.DeleteAddress(a.onLink(ip)))
 		}
@@ -321,16 +308,16 @@ func (a *speaker) receive(p link.ARP, own link.MAC) {
 		return
 	}
 	if c := a.claims[p.Target]; c != nil && !p.Reply && p.Sender.IsUnspecified() {
-		c.asked(p.SenderMAC)
+		c.Asked(p.SenderMAC)
 	}
 	a.peers.answered(p.Sender, p.SenderMAC)
 	c := a.claims[p.Sender]
 	if c == nil {
 		return
 	}
-	before := c.holder
-	lost := c.answered(p.SenderMAC, own)
-	if c.holder != before {
+	before := c.Holder
+	lost := c.Answered(p.SenderMAC, own)
+	if c.Holder != before {
 		a.log.Info("another machine holds service address", "address", p.Sender, "mac", p.SenderMAC)
 	}
 	if lost {

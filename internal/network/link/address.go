@@ -17,13 +17,15 @@ const (
 	ClusterLabel = "lo:wherry"
 	// ServiceLabel marks the addresses of services. They have a lifetime.
 	ServiceLabel = "lo:wherry-lb"
+	// APILabel marks the API's address, which a member holds. It has a lifetime.
+	APILabel = "lo:wherry-api"
 )
 
 // Loopback is the index of lo in every namespace.
 const Loopback = 1
 
 // IPv6 addresses have neither labels nor a scope that can be chosen. A deprecated address is not chosen as a
-// source either, and this unusual combination of flags stands in for the label.
+// source either, and this unusual combination of flags stands in for the label. APILabel adds IFA_F_HOMEADDRESS.
 const labelFlags = unix.IFA_F_DEPRECATED | unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE
 
 // Address is an address of a link.
@@ -34,7 +36,7 @@ type Address struct {
 	// other links.
 	HostScope bool
 	// Label identifies the owner of the address. It begins with the link's name and a colon and
-	// has at most 15 bytes. IPv6 addresses can have only ClusterLabel and ServiceLabel, with HostScope.
+	// has at most 15 bytes. IPv6 addresses can have only the labels above, with HostScope.
 	Label string
 	// Lifetime is the time after which the kernel removes the address; 0 means never. It is rounded up to seconds.
 	Lifetime time.Duration
@@ -59,6 +61,8 @@ func addrFrom(m netlink.Addr) Address {
 	a := Address{Link: m.LinkIndex, Prefix: prefixOf(m.IPNet), HostScope: m.Scope == unix.RT_SCOPE_HOST, Label: m.Label}
 	switch {
 	case a.Prefix.Bits() != 128 || m.Flags&labelFlags != labelFlags:
+	case m.Flags&unix.IFA_F_HOMEADDRESS != 0:
+		a.HostScope, a.Label = true, APILabel
 	case m.Flags&unix.IFA_F_PERMANENT == 0:
 		a.HostScope, a.Label = true, ServiceLabel
 	case a.Link == Loopback:
@@ -95,6 +99,9 @@ func addrMessage(a Address) *netlink.Addr {
 		m.Label, m.Flags = "", unix.IFA_F_NODAD
 		if a.Prefix.IsSingleIP() {
 			m.Flags |= unix.IFA_F_NOPREFIXROUTE
+		}
+		if a.Label == APILabel {
+			m.Flags |= unix.IFA_F_HOMEADDRESS
 		}
 		if a.HostScope {
 			forever := uint32(math.MaxUint32)

@@ -91,7 +91,7 @@ func Wherry() Rules {
 			// The model.
 			`base/configfile pki/join
 			api api/budget api/claims api/expression api/placement api/podspec api/podstate api/support api/volumedata
-			raftstore/raftlog reconcile/owner`,
+			network/vip raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/kinds/* api/settings
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
@@ -108,7 +108,7 @@ func Wherry() Rules {
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
 			api/ingresses/view reconcile/workload`,
 			// Components.
-			`apiserver cluster cluster/bootstrap controllers/* dispatch dispatch/routefeed ingress scheduler
+			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
 			gateway/discovery gateway/openapi gateway/render gateway/streaming
 			node/kubelethttp node/netview node/nodelink
 			testbed`,
@@ -120,7 +120,8 @@ func Wherry() Rules {
 			node`,
 		},
 		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault`,
-		Mechanisms: `dns network network/announce network/netpolicy network/svcproxy runtime runtime/images volumes volumes/sparse
+		Mechanisms: `dns network network/announce network/netpolicy network/svcproxy network/vip
+			runtime runtime/images volumes volumes/sparse
 			node/checkpoint node/logs node/probes node/shutdown node/stats`,
 		// The shim uses only the standard library, and gets IDs that package runtime has validated. Package images names
 		// its files by digests, and resolves the paths in a layer itself.

@@ -1,0 +1,155 @@
+package manifests
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// The annotations of an applied object.
+const (
+	memberAnnotation = "wherry.dev/manifest-member"
+	hashAnnotation   = "wherry.dev/manifest-hash"
+)
+
+// applyAll applies the objects, and returns the file of each. complete is false if the key of an object is unknown.
+func (s *syncer) applyAll(ctx context.Context, objects []object) (wanted map[api.Key]string, complete bool, problems []error) {
+	order := func(o object) int {
+		return -slices.Index([]string{"CustomResourceDefinition", "Namespace"}, o.gvk.Kind)
+	}
+	slices.SortStableFunc(objects, func(a, b object) int { return cmp.Compare(order(a), order(b)) })
+	wanted, complete = map[api.Key]string{}, true
+	for _, o := range objects {
+		k, ok := s.API.Kinds().ByGVK(o.gvk)
+		if !ok || k.Unserved || k.Computed {
+			complete = false
+			problems = append(problems, fmt.Errorf("%s: the cluster stores no kind %s in %s: correct the file, or add the definition",
+				o.file, o.gvk.Kind, o.gvk.GroupVersion()))
+			continue
+		}
+		if o.namespace = cmp.Or(o.namespace, metav1.NamespaceDefault); !k.Namespaced {
+			o.namespace = ""
+		}
+		key := k.Stored().Key(o.namespace, o.name)
+		if first := wanted[key]; first != "" {
+			identical := func(other object) bool { return other.file == first && other.hash == o.hash } // such as a shared Namespace
+			if first == o.file || !slices.ContainsFunc(objects, identical) {
+				problems = append(problems, fmt.Errorf("%s: %s is also in %s: remove one of the two", o.file, key, first))
+			}
+			continue
+		}
+		wanted[key] = o.file
+		if err := s.apply(ctx, k, key, o); err != nil {
+			problems = append(problems, fmt.Errorf("%s: %s: %w", o.file, key, err))
+		}
+	}
+	return wanted, complete, problems
+}
+
+// apply applies an object unless it is up to date, or belongs to another member.
+func (s *syncer) apply(ctx context.Context, k *api.Kind, key api.Key, o object) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	present, err := s.get(ctx, k, o.namespace, o.name)
+	if err != nil {
+		return err
+	}
+	var owner, revision string
+	if present != nil {
+		owner = present.GetAnnotations()[memberAnnotation]
+		same := present.GetAnnotations()[hashAnnotation] == o.hash
+		if owner == s.Member && same {
+			s.inventory.set(key, present.GetUID())
+			return nil
+		}
+		if owner != s.Member {
+			if owned, err := s.IsMember(ctx, owner); err != nil || owned && same {
+				return err
+			} else if owned {
+				return fmt.Errorf("not applied, since member %s has applied a different version: change or remove the file there", owner)
+			}
+			revision = present.GetResourceVersion() // another member may adopt the object at the same time
+		}
+	}
+	var u unstructured.Unstructured
+	if err := u.UnmarshalJSON(o.body); err != nil {
+		return err
+	}
+	meta := metav1.ObjectMeta{Annotations: u.GetAnnotations()}
+	metav1.SetMetaDataAnnotation(&meta, memberAnnotation, s.Member)
+	metav1.SetMetaDataAnnotation(&meta, hashAnnotation, o.hash)
+	u.SetAnnotations(meta.Annotations)
+	u.SetNamespace(o.namespace)
+	u.SetResourceVersion(revision)
+	// Without force, two members that create the object at the same time conflict on memberAnnotation.
+	applied, err := s.patch(ctx, k, &u, s.Member, present != nil)
+	if err != nil {
+		return err
+	}
+	s.inventory.set(key, applied.GetUID())
+	s.Log.Info("manifest applied", "file", o.file, "object", key)
+	if owner != "" && owner != s.Member {
+		return s.releaseFields(ctx, k, applied, owner)
+	}
+	return nil
+}
+
+// releaseFields removes the fields that only the folder of the given member has set.
+func (s *syncer) releaseFields(ctx context.Context, k *api.Kind, obj api.Object, member string) error {
+	var u unstructured.Unstructured
+	u.SetGroupVersionKind(k.GVK())
+	u.SetNamespace(obj.GetNamespace())
+	u.SetName(obj.GetName())
+	u.SetUID(obj.GetUID())
+	_, err := s.patch(ctx, k, &u, member, false)
+	return err
+}
+
+// patch makes a server-side apply for the folder of the given member.
+func (s *syncer) patch(ctx context.Context, k *api.Kind, u *unstructured.Unstructured, member string, force bool) (api.Object, error) {
+	body, err := json.Marshal(u.Object)
+	if err != nil {
+		return nil, err
+	}
+	o := api.WriteOptions{FieldManager: "manifests-" + member, Force: force, FieldValidation: api.ValidateStrict}
+	v, err := s.API.Patch(ctx, s.user, target(k, u.GetNamespace(), u.GetName()), types.ApplyPatchType, body, o)
+	if err != nil {
+		return nil, err
+	}
+	return s.decode(v)
+}
+
+// get returns an object, or nil if it does not exist.
+func (s *syncer) get(ctx context.Context, k *api.Kind, namespace, name string) (api.Object, error) {
+	v, err := s.API.Get(ctx, s.user, target(k, namespace, name), api.GetOptions{})
+	if errors.Is(err, apierr.ErrNotFound) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	return s.decode(v)
+}
+
+func (s *syncer) decode(v api.Value) (api.Object, error) {
+	if obj, ok := v.Object.(api.Object); ok {
+		return obj, nil
+	}
+	return s.API.Codec().Decode(v.Record)
+}
+
+func target(k *api.Kind, namespace, name string) api.Target {
+	if !k.Namespaced {
+		namespace = ""
+	}
+	return api.Target{Group: k.Group, Version: k.Version, Resource: k.Resource, Namespace: namespace, Name: name}
+}
