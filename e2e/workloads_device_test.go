@@ -1,9 +1,12 @@
 package e2e
 
 import (
+	"errors"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/wherry-project/wherry/internal/testbed"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
@@ -39,4 +42,43 @@ func TestDevices(t *testing.T) {
 		`jsonpath={.status.conditions[?(@.type=="PodScheduled")].message}`)
 	wherry(t, "-n", ns, "delete", "pod", "one")
 	awaitReady(t, ns, "three")
+}
+
+// TestDeviceFilesAndCDI gives an unprivileged container a device file that the node's setting names, and a device that a
+// plug-in passes by a CDI name. The hook of the CDI device finds the root file system as NVIDIA's hook does.
+func TestDeviceFilesAndCDI(t *testing.T) {
+	t.Parallel()
+	bed := newBedWith(t, testbed.Options{Name: "devices", Members: 1, Nodes: 1,
+		NodeConfig: "devices: {example.test/stick: {paths: [/run/serial/by-id/usb-*]}}\n"})
+	d := withBusybox(t, bed)
+	archive := filepath.Join(t.TempDir(), "driver.tar")
+	images := map[string]*testimage.Image{driverImage: must(testimage.Program(t.Context(), "driver"))(t)}
+	if err := errors.Join(testimage.WriteFile(archive, testimage.WriteOCI, images), bed.Load(t.Context(), archive)); err != nil {
+		t.Fatal(err)
+	}
+	d.on("n1", `
+cdiVersion: 0.5.0
+kind: example.test/gpu
+devices:
+- name: g0
+  containerEdits:
+    env: [GPU=from-cdi]
+    deviceNodes: [{path: /dev/gpu0, hostPath: /dev/zero}]
+    hooks:
+    - hookName: createContainer
+      path: /bin/sh
+      args: [sh, -c, 'field() { sed "s/.*$1\":\"\([^\"]*\).*/\1/"; }; cd "$(field bundle)" && echo hooked >"$(field ''root":{"path'' <config.json)/hook"']
+`, "sh", "-c", "mkdir -p /etc/cdi && cat >/etc/cdi/gpu.yaml")
+	d.on(testbed.Client, podYAML("plugin", "n1", driverImage, "args: [devices, example.test/gpu, g0]",
+		"env: [{name: CDI_KIND, value: example.test/gpu}]", "volumeMounts: [{name: plugins, mountPath: /var/lib/kubelet/device-plugins}]",
+		"spec.volumes: [{name: plugins, hostPath: {path: /var/lib/kubelet/device-plugins}}]")+
+		podYAML("user", "", busyboxImage, "securityContext: {runAsUser: 1000}",
+			`command: [sh, -c, "head -c 1 /dev/gpu0 >/run/serial/by-id/usb-a && echo $GPU $(cat /hook) && sleep 100000"]`,
+			"resources: {limits: {example.test/stick: 1, example.test/gpu: 1}}"), "wherry", "apply", "-f", "-")
+	d.says(testbed.Client, "Insufficient example.test/stick", "wherry", "describe", "pod", "user")
+	d.on("n1", "", "sh", "-c", "mknod -m 660 /run/stick c 1 3 && chgrp 20 /run/stick && mkdir -p /run/serial/by-id && "+
+		"ln -s /run/stick /run/serial/by-id/usb-a")
+	d.says(testbed.Client, "from-cdi hooked", "wherry", "logs", "user")
+	d.on("n1", "", "rm", "-r", "/run/serial")
+	d.says(testbed.Client, `"example.test/stick":"0"`, "wherry", "get", "node", "n1", "-o", "jsonpath={.status.allocatable}")
 }

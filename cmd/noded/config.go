@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/node"
+	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 	"github.com/wherry-project/wherry/internal/volumes/local"
@@ -63,6 +64,8 @@ type config struct {
 	// Registries configures access to registries without verified HTTPS, by host[:port]. It can
 	// be set only in the file.
 	Registries map[string]registry `json:"registries"`
+	// Devices names device files as resources that containers can request. It can be set only in the file.
+	Devices map[string]devices.Files `json:"devices"`
 
 	path string
 	// ingressd is the path of that program, next to noded.
@@ -228,6 +231,11 @@ func (c *config) validate() error {
 	}
 	if _, err := c.upstreams(); err != nil {
 		return err
+	}
+	for name, files := range c.Devices {
+		if err := files.Validate(name); err != nil {
+			return fmt.Errorf("devices.%s: %w", name, err)
+		}
 	}
 	if _, err := c.trashSize(); err != nil {
 		return err

@@ -119,7 +119,10 @@ func volumeOptions(c config, own *local.Driver, drivers *csi.Drivers) volumes.Op
 }
 
 func deviceConfig(c config, log *slog.Logger) devices.Config {
-	return devices.Config{Dir: filepath.Join(c.KubeletDir, "device-plugins"), File: filepath.Join(c.DataDir, "devices.json"), Log: log}
+	return devices.Config{
+		Dir: filepath.Join(c.KubeletDir, "device-plugins"), File: filepath.Join(c.DataDir, "devices.json"), Log: log,
+		Files: c.Devices, CDIDirs: []string{"/etc/cdi", "/var/run/cdi"},
+	}
 }
 
 // close closes the parts in reverse order. Pods, links and rules stay.

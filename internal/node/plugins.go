@@ -19,6 +19,7 @@ func (n *Node) ServePlugins(ctx context.Context, ready func()) error {
 	group.Go(func() { n.Storage.RunDrivers(ctx) })
 	group.Go(func() { n.repeat(ctx, "register plug-ins", n.registerPlugins) })
 	group.Go(func() { n.repeat(ctx, "serve device plug-ins", n.parts.Devices.Run) })
+	group.Go(func() { n.repeat(ctx, "watch device files", n.parts.Devices.WatchFiles) })
 	group.Wait()
 	return nil
 }

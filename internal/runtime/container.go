@@ -76,6 +76,8 @@ type ContainerConfig struct {
 	Seccomp string `json:"seccomp,omitempty"`
 	// Devices are additional device nodes of the host.
 	Devices []Device `json:"devices,omitempty"`
+	// Hooks are programs of the host that prepare the container for its devices.
+	Hooks []Hook `json:"hooks,omitempty"`
 
 	// LogPath is the log file in the CRI format, absolute or relative to the sandbox's LogDir. If
 	// it is empty, the output goes only to Attach.
@@ -128,6 +130,17 @@ type Mount struct {
 	Propagation       Propagation `json:"propagation,omitempty"`
 	// Options are additional mount options ("size=1m", "noexec").
 	Options []string `json:"options,omitempty"`
+}
+
+// Hook is a hook of the OCI runtime specification.
+type Hook struct {
+	// Stage is prestart, createRuntime, createContainer, startContainer or poststart.
+	Stage string   `json:"stage"`
+	Path  string   `json:"path"`
+	Args  []string `json:"args,omitempty"` // including the program's name
+	Env   []string `json:"env,omitempty"`
+	// TimeoutSeconds limits the hook; 0 means a minute.
+	TimeoutSeconds int `json:"timeoutSeconds,omitempty"`
 }
 
 // Device is a device node of the host that a container can use.

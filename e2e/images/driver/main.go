@@ -20,7 +20,7 @@ import (
 )
 
 const usage = `usage: driver COMMAND
-  devices RESOURCE ID...  serve a device plug-in; each device is the node's /dev/null
+  devices RESOURCE ID...  serve a device plug-in; each device is the node's /dev/null, or has a name of $CDI_KIND
   volumes NODE DIR        serve a CSI driver whose volumes are directories in DIR, with all its sidecars
 `
 
@@ -42,11 +42,11 @@ func main() {
 func run(ctx context.Context, args []string) error {
 	switch {
 	case len(args) > 2 && args[0] == "devices":
-		p := &devicetest.Plugin{Resource: args[1], Node: "/dev/null"}
+		p := &devicetest.Plugin{Resource: args[1], Node: "/dev/null", CDIKind: os.Getenv("CDI_KIND")}
 		for _, id := range args[2:] {
 			p.Set(id, deviceapi.Healthy)
 		}
-		return p.Serve(ctx, deviceapi.DevicePluginPath, "test.sock")
+		return p.Serve(ctx, deviceapi.DevicePluginPath, filepath.Base(args[1])+".sock")
 	case len(args) == 3 && args[0] == "volumes":
 		return serveVolumes(ctx, args[1], args[2])
 	}

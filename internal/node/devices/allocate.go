@@ -10,6 +10,7 @@ import (
 	"time"
 
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+	"tags.cncf.io/container-device-interface/pkg/cdi"
 )
 
 // Container is a container that may request devices.
@@ -63,6 +64,9 @@ func (m *Manager) allocate(
 	ids, p, err := m.reserve(ctx, r, podID, c.Name, count, reusable)
 	if err != nil {
 		return nil, false, err
+	} else if p == nil { // Prepare looks for the files at each start
+		m.set(podID, c.Name, name, grant{IDs: ids, Options: &Options{}})
+		return ids, true, nil
 	}
 	ctx, cancel := timed(ctx)
 	defer cancel()
@@ -104,14 +108,16 @@ func (m *Manager) reserve(
 		return nil, nil, fmt.Errorf("wait for the devices of other pods: %w", ctx.Err())
 	}
 	m.mu.Lock()
-	p, healthy, waits := r.plugin, r.healthy(), m.waitsLocked(r)
+	p, files, healthy, waits := r.plugin, r.files, r.healthy(), m.waitsLocked(r)
 	free := slices.DeleteFunc(slices.Clone(healthy), m.usedLocked(r.name))
 	m.mu.Unlock()
 	reusable = slices.DeleteFunc(slices.Clone(reusable), func(id string) bool { return !slices.Contains(healthy, id) })
 	switch {
 	case waits:
-		return nil, nil, fmt.Errorf("%w of %s", ErrWaiting, r.name)
-	case p == nil || len(healthy) == 0:
+		return nil, nil, waitingFor(r.name)
+	case files != nil && len(healthy) == 0:
+		return nil, nil, fmt.Errorf("%w %s, which is not plugged in", ErrWaiting, strings.Join(files.Paths, ", "))
+	case p == nil && files == nil || len(healthy) == 0:
 		return nil, nil, fmt.Errorf("no healthy devices present; cannot allocate unhealthy devices %s", r.name)
 	case len(free)+len(reusable) < count:
 		return nil, nil, fmt.Errorf("requested number of devices unavailable for %s. Requested: %d, Available: %d",
@@ -140,10 +146,10 @@ func (m *Manager) usedLocked(resource string) func(id string) bool {
 }
 
 // choose picks the devices that a container gets in addition to must. It prefers the plug-in's recommendation, if
-// any.
+// any. p may be nil.
 func (p *plugin) choose(ctx context.Context, free, must []string, count int) []string {
 	var first []string
-	if p.options.GetGetPreferredAllocationAvailable() {
+	if p != nil && p.options.GetGetPreferredAllocationAvailable() {
 		ctx, cancel := timed(ctx)
 		defer cancel()
 		resp, err := p.GetPreferredAllocation(ctx,
@@ -165,11 +171,14 @@ func (p *plugin) choose(ctx context.Context, free, must []string, count int) []s
 
 // optionsOf translates a plug-in's response.
 func optionsOf(r *deviceapi.ContainerAllocateResponse) (Options, error) {
-	if len(r.GetCdiDevices()) > 0 {
-		return Options{}, errors.New(
-			"this node does not support CDI devices; configure the plug-in to pass device nodes, mounts or environment variables")
+	_, annotated, err := cdi.ParseAnnotations(r.GetAnnotations()) // how plug-ins named devices before Kubernetes 1.28
+	if err != nil {
+		return Options{}, err
 	}
-	o := Options{Env: r.GetEnvs()}
+	o := Options{Env: r.GetEnvs(), CDI: annotated}
+	for _, d := range r.GetCdiDevices() {
+		o.CDI = append(o.CDI, d.GetName())
+	}
 	for _, x := range r.GetMounts() {
 		o.Mounts = append(o.Mounts, Mount{Source: x.GetHostPath(), Target: x.GetContainerPath(), ReadOnly: x.GetReadOnly()})
 	}
@@ -179,9 +188,11 @@ func optionsOf(r *deviceapi.ContainerAllocateResponse) (Options, error) {
 	return o, nil
 }
 
-// ErrWaiting means that a plug-in has not registered again since noded or the machine restarted. Callers should
-// retry.
-var ErrWaiting = errors.New("waiting for the device plug-in")
+// ErrWaiting means that a plug-in has not registered again since noded or the machine restarted, or that a device
+// file is missing. Callers should retry.
+var ErrWaiting = errors.New("waiting for the device")
+
+func waitingFor(resources string) error { return fmt.Errorf("%w plug-in of %s", ErrWaiting, resources) }
 
 // returnWithin is how long pods wait for a plug-in to register again.
 const returnWithin = 5 * time.Minute
@@ -206,7 +217,7 @@ func (m *Manager) Prepare(ctx context.Context, podID, container string) (Options
 	m.mu.Unlock()
 	if len(missing) > 0 {
 		slices.Sort(missing)
-		return Options{}, fmt.Errorf("%w of %s", ErrWaiting, strings.Join(missing, ", "))
+		return Options{}, waitingFor(strings.Join(missing, ", "))
 	}
 	all := Options{Env: map[string]string{}}
 	for _, name := range slices.Sorted(maps.Keys(grants)) {
@@ -216,14 +227,22 @@ func (m *Manager) Prepare(ctx context.Context, podID, container string) (Options
 				return Options{}, fmt.Errorf("device plug-in PreStartContainer rpc failed with err: %w", err)
 			}
 		}
-		if g.Options == nil {
+		if f, ok := m.cfg.Files[name]; ok {
+			present, err := f.options()
+			if err != nil {
+				return Options{}, err
+			}
+			g.Options = &present
+		} else if g.Options == nil {
 			continue // Allocate has not returned yet
 		}
+		all.CDI, all.Groups = append(all.CDI, g.Options.CDI...), append(all.Groups, g.Options.Groups...)
 		maps.Copy(all.Env, g.Options.Env)
 		all.Mounts = append(all.Mounts, g.Options.Mounts...)
 		all.Devices = append(all.Devices, g.Options.Devices...)
 	}
-	return all, nil
+	err := all.addCDI(m.cfg.CDIDirs, all.CDI)
+	return all, err
 }
 
 func (p *plugin) prestart(ctx context.Context, ids []string) error {

@@ -1,5 +1,6 @@
 // Package devices assigns a node's devices to containers. It implements the kubelet's side of the device plug-in
-// API: unmodified plug-ins report the devices, and tell how to pass them to a container.
+// API: unmodified plug-ins report the devices, and tell how to pass them to a container. Plain device files need no
+// plug-in; see [Files].
 package devices
 
 import (
@@ -13,6 +14,7 @@ import (
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/runtime"
 )
 
 // Config configures a Manager.
@@ -20,6 +22,10 @@ type Config struct {
 	// Dir is the kubelet's device-plugins directory, which holds the sockets of the node and of the
 	// plug-ins.
 	Dir string
+	// Files has the resources that need no plug-in, by name. They must be valid.
+	Files map[string]Files
+	// CDIDirs are the directories of CDI specifications. Later directories take precedence.
+	CDIDirs []string
 	// File stores the assignments across restarts of noded and of the machine.
 	File string
 	Log  *slog.Logger
@@ -43,6 +49,7 @@ type Manager struct {
 type resource struct {
 	name    string
 	plugin  *plugin         // nil while no plug-in provides the resource
+	files   *Files          // set if the resource needs no plug-in
 	devices map[string]bool // by ID; true if healthy
 	ended   time.Time       // when the last plug-in ended
 	seen    bool            // a plug-in has registered since noded started
@@ -64,6 +71,11 @@ type Options struct {
 	Env     map[string]string `json:"env,omitempty"`
 	Mounts  []Mount           `json:"mounts,omitempty"`
 	Devices []Device          `json:"devices,omitempty"`
+	// CDI has names of devices, which Prepare translates into the other fields.
+	CDI []string `json:"cdi,omitempty"`
+	// Groups are supplementary groups. Only Prepare sets Groups and Hooks.
+	Groups []int          `json:"-"`
+	Hooks  []runtime.Hook `json:"-"`
 }
 
 // Mount is a file or directory of the node.
@@ -71,6 +83,9 @@ type Mount struct {
 	Source   string `json:"source"`
 	Target   string `json:"target"`
 	ReadOnly bool   `json:"readOnly,omitempty"`
+	// Type and Options are as in runtime.Mount.
+	Type    string   `json:"-"`
+	Options []string `json:"-"`
 }
 
 // Device is a device node. Access is a combination of r, w and m.
@@ -86,6 +101,7 @@ func Open(cfg Config) (*Manager, error) {
 		cfg: cfg, opened: time.Now(), changed: wake.New(), arrivals: make(chan *plugin),
 		resources: map[string]*resource{}, pods: map[string]pod{},
 	}
+	m.refreshFiles()
 	return m, m.load()
 }
 
@@ -106,7 +122,7 @@ func (m *Manager) Counts() map[string]Count {
 	out := map[string]Count{}
 	for name, r := range m.resources {
 		var c Count
-		if r.plugin != nil || time.Since(r.ended) < removedAfter {
+		if r.plugin != nil || r.files != nil || time.Since(r.ended) < removedAfter {
 			c = Count{Capacity: int64(len(r.devices)), Allocatable: int64(len(r.healthy()))}
 		}
 		out[name] = c

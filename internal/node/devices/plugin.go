@@ -15,6 +15,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"k8s.io/apimachinery/pkg/util/validation"
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
@@ -118,8 +119,10 @@ func (m *Manager) Register(ctx context.Context, name, endpoint string, versions 
 		return fmt.Errorf("this node supports version %s of device plug-ins, but the plug-in supports %s",
 			deviceapi.Version, strings.Join(versions, ", "))
 	}
-	if domain, kind, ok := strings.Cut(name, "/"); !ok || domain == "" || kind == "" || strings.HasSuffix(domain, "kubernetes.io") {
-		return fmt.Errorf("the ResourceName %q is invalid: it must be a name such as example.com/device", name)
+	if err := checkName(name); err != nil {
+		return err
+	} else if _, ok := m.cfg.Files[name]; ok {
+		return fmt.Errorf("the resource %s is already in the node's setting devices", name)
 	}
 	conn, err := grpc.NewClient("unix:"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -193,4 +196,13 @@ func (m *Manager) left(p *plugin) {
 		r.devices[id] = false
 	}
 	m.signal()
+}
+
+// checkName returns an error unless name can be the name of an extended resource.
+func checkName(name string) error {
+	domain, _, ok := strings.Cut(name, "/")
+	if !ok || strings.HasSuffix(domain, "kubernetes.io") || len(validation.IsQualifiedName(name)) > 0 {
+		return fmt.Errorf("the ResourceName %q is invalid: it must be a name such as example.com/device", name)
+	}
+	return nil
 }

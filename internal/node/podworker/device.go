@@ -90,11 +90,13 @@ func (w *Worker) addDevices(ctx context.Context, spec *corev1.Container, cfg *ru
 	}
 	for _, m := range o.Mounts {
 		if !mounts(spec, m.Target) {
-			cfg.Mounts = append(cfg.Mounts, runtime.Mount{Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly})
+			cfg.Mounts = append(cfg.Mounts,
+				runtime.Mount{Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly, Type: m.Type, Options: m.Options})
 		}
 	}
 	for _, d := range o.Devices {
 		cfg.Devices = append(cfg.Devices, runtime.Device{Source: d.Source, Target: d.Target, Access: d.Access})
 	}
+	cfg.Hooks, cfg.User.Groups = o.Hooks, append(slices.Clip(cfg.User.Groups), o.Groups...)
 	return nil
 }

@@ -23,7 +23,9 @@ type Plugin struct {
 	deviceapi.UnimplementedDevicePluginServer
 	Resource string
 	Node     string
-	Options  *deviceapi.DevicePluginOptions
+	// CDIKind, if set, makes the plug-in pass each device by the CDI name KIND=ID instead.
+	CDIKind string
+	Options *deviceapi.DevicePluginOptions
 	// Preferred lists the devices that the plug-in recommends first.
 	Preferred []string
 	// Before, if set, is called before each call; its error is returned.
@@ -134,6 +136,10 @@ func (p *Plugin) Allocate(ctx context.Context, r *deviceapi.AllocateRequest) (*d
 	for _, c := range r.GetContainerRequests() {
 		one := &deviceapi.ContainerAllocateResponse{Envs: map[string]string{"DEVICES": strings.Join(c.GetDevicesIds(), ",")}}
 		for _, id := range c.GetDevicesIds() {
+			if p.CDIKind != "" {
+				one.CdiDevices = append(one.CdiDevices, &deviceapi.CDIDevice{Name: p.CDIKind + "=" + id})
+				continue
+			}
 			one.Devices = append(one.Devices, &deviceapi.DeviceSpec{HostPath: p.Node, ContainerPath: "/dev/" + id, Permissions: "rw"})
 		}
 		resp.ContainerResponses = append(resp.ContainerResponses, one)

@@ -44,6 +44,9 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := addHooks(spec, cfg.Hooks, l.Dir); err != nil {
+		return nil, err
+	}
 	config, err := specconv.CreateLibcontainerConfig(&specconv.CreateOpts{CgroupName: l.ID, Spec: spec})
 	if err != nil {
 		return nil, shim.Errorf(shim.KindInvalid, "%v", err)
