@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"sync"
 
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
@@ -63,14 +66,32 @@ func (n *Network) Close() error {
 	return errors.Join(n.rules.Close(), n.links.Close())
 }
 
-// Watch runs until ctx ends and calls changed when another program has changed the network's rules
-// or those of a firewall, so that the caller can repair them with Apply.
+// Watch runs until ctx ends and calls changed when another program has changed the network's rules, its
+// routes or the rules of a firewall, so that the caller can repair them with Apply.
 func (n *Network) Watch(ctx context.Context, changed func()) error {
 	tables := nft.BothFamilies(tableName)
 	for _, f := range firewalls {
 		tables = append(tables, nft.TableID{Family: f.Family, Name: f.Table})
 	}
-	return n.rules.Watch(ctx, changed, tables...)
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return n.rules.Watch(ctx, changed, tables...) })
+	group.Go(func() error {
+		return n.links.WatchRoutes(ctx, func(r link.Route, added bool) {
+			if needsRepair(r, added) {
+				changed()
+			}
+		})
+	})
+	return group.Wait()
+}
+
+// needsRepair reports whether a change of a route shows that routes to pod or service ranges may be missing: such a
+// route was deleted, or a link has got its address again, as after a network manager has reconnected it.
+func needsRepair(r link.Route, added bool) bool {
+	if r.Destination.IsSingleIP() || r.Destination.Addr().IsLinkLocalUnicast() { // these change with every pod
+		return false
+	}
+	return added && r.Protocol == unix.RTPROT_KERNEL || !added && r.Protocol == protocol
 }
 
 // adopt registers the pods that are already attached.

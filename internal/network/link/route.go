@@ -1,10 +1,12 @@
 package link
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 )
 
@@ -45,6 +47,28 @@ func (h *Handle) Routes(protocol uint8) ([]Route, error) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
 	return out, nil
+}
+
+// WatchRoutes runs until ctx ends and calls changed when a route of the main table is added or deleted. The kernel does
+// not report the IPv4 routes that it deletes together with a link's address. If reports are lost, WatchRoutes fails.
+func (h *Handle) WatchRoutes(ctx context.Context, changed func(r Route, added bool)) error {
+	subscription, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var last error
+	ns, updates := netns.NsHandle(h.ns.Fd()), make(chan netlink.RouteUpdate)
+	opts := netlink.RouteSubscribeOptions{Namespace: &ns, ErrorCallback: func(err error) { last = err }}
+	if err := netlink.RouteSubscribeWithOptions(updates, subscription.Done(), opts); err != nil {
+		return fmt.Errorf("subscribe to changes of routes: %w", err)
+	}
+	for u := range updates {
+		if u.Table == unix.RT_TABLE_MAIN {
+			changed(routeFrom(u.Route), u.Type == unix.RTM_NEWROUTE)
+		}
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return fmt.Errorf("wait for changes of routes: %w", last)
 }
 
 // IsLocal reports whether packets to an address, which must have a route, are delivered to this host. For a new

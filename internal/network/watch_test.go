@@ -1,0 +1,44 @@
+package network
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/network/link"
+)
+
+// TestLostRoutesAreReported does what network managers do: they delete the routes of other programs, and reconnect links.
+func TestLostRoutesAreReported(t *testing.T) {
+	for name, disturb := range map[string]func(*link.Handle) error{
+		"deleted": func(h *link.Handle) error {
+			routes, err := h.Routes(protocol)
+			for _, r := range routes {
+				err = errors.Join(err, h.DeleteRoute(r))
+			}
+			return err
+		},
+		"reconnected": func(h *link.Handle) error { return errors.Join(h.SetDown("eth0"), h.SetUp("eth0")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t)
+			ns := l.host("h1", "10.0.0.1/24")
+			n := l.node(ns)
+			watching, reported := context.WithCancel(t.Context())
+			ended := make(chan error, 1)
+			go func() { ended <- n.Watch(watching, reported) }()
+			for begun := time.Now(); watching.Err() == nil; time.Sleep(20 * time.Millisecond) { // until Watch has begun
+				if time.Since(begun) > time.Minute {
+					t.Error("Watch reports nothing")
+					reported()
+				}
+				l.apply(n, config(1, 2))
+				l.in(ns, disturb)
+			}
+			if err := <-ended; err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
