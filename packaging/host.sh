@@ -52,7 +52,7 @@ deactivate() {
 # /etc/wherry. It keeps the cluster's state and the data of claims, with the settings that
 # are needed to use them again, and says where they are.
 purge() {
-	if [ -d "$(node_dir)" ]; then
+	if [ -x "$1" ] && [ -d "$(node_dir)" ]; then
 		# podshim and podrun may be gone, and clean does not start them.
 		"$1" clean --data --podshim /bin/false --podrun /bin/false >/dev/null
 		rmdir "$(setting noded log-dir /var/log/pods)" 2>/dev/null || true

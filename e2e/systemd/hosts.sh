@@ -46,12 +46,12 @@ remove_cgroup() {
 	return 1
 }
 
-# Runs in a host before its systemd. systemd-nspawn mounts the controllers of cgroup v1
-# and the network's sysctls read-only, and provides no loop devices.
+# Runs in a host before its systemd. systemd-nspawn provides no loop devices, and mounts their
+# settings, the network's sysctls and the controllers of cgroup v1 read-only.
 # shellcheck disable=SC2016
 prelude='
 for m in $(findmnt -rn -t cgroup -O ro -o TARGET); do mount -o remount,bind,rw $m; done
-mount --bind /proc/sys/net /proc/sys/net && mount -o remount,bind,rw /proc/sys/net
+for m in /proc/sys/net /sys/devices/virtual/block; do mount --bind $m $m && mount -o remount,bind,rw $m; done
 mknod /dev/loop-control c 10 237
 i=0; while [ $i -lt 128 ]; do mknod /dev/loop$i b 7 $i; i=$((i + 1)); done
 exec /lib/systemd/systemd'
