@@ -23,7 +23,7 @@ func (c config) advertise() (netip.Addr, error) {
 	if c.AdvertiseAddress != "" {
 		return netip.ParseAddr(c.AdvertiseAddress)
 	}
-	return daemon.OwnAddress()
+	return daemon.OwnAddress(c.AdvertiseInterface)
 }
 
 // online is like advertise, but fails until the machine has the address to

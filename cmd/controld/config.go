@@ -27,11 +27,12 @@ const defaultConfig = "/etc/wherry/controld.yaml"
 // config holds the settings from the file and the flags. It is immutable after
 // parsing.
 type config struct {
-	Name             string   `json:"name"`
-	AdvertiseAddress string   `json:"advertise-address"`
-	DataDir          string   `json:"data-dir"`
-	ServerNames      []string `json:"server-names"`
-	AdminKubeconfig  string   `json:"admin-kubeconfig"`
+	Name               string   `json:"name"`
+	AdvertiseAddress   string   `json:"advertise-address"`
+	AdvertiseInterface string   `json:"advertise-interface"`
+	DataDir            string   `json:"data-dir"`
+	ServerNames        []string `json:"server-names"`
+	AdminKubeconfig    string   `json:"admin-kubeconfig"`
 
 	PodCIDR       string `json:"pod-cidr"`
 	ServiceCIDR   string `json:"service-cidr"`
@@ -117,6 +118,8 @@ func (c *config) flags(cmd *cobra.Command) {
 	f.Lookup("name").DefValue = "" // the help is the same on every machine
 	f.StringVar(&c.AdvertiseAddress, "advertise-address", c.AdvertiseAddress, "IP address at which other machines reach this one, "+
 		"of the cluster's primary family; default: the only global address, or that of the default route")
+	f.StringVar(&c.AdvertiseInterface, "advertise-interface", c.AdvertiseInterface,
+		"network interface whose current IPv4 address is advertised, on a machine with several; advertise-address takes precedence")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the cluster's state")
 	f.StringSliceVar(&c.ServerNames, "server-names", c.ServerNames, "additional names in the server certificate, "+
 		"such as a DNS name shared by all controlds; the first becomes the server in the kubeconfig")

@@ -34,7 +34,8 @@ type request struct {
 // and the Raft service, which authenticates its callers itself.
 func openMethods() []string {
 	return []string{
-		wherryv1.Cluster_Join_FullMethodName, "/wherry.v1.Raft/", "/grpc.health.v1.Health/",
+		wherryv1.Cluster_Join_FullMethodName, wherryv1.Cluster_CheckJoin_FullMethodName,
+		"/wherry.v1.Raft/", "/grpc.health.v1.Health/",
 		"/grpc.reflection.v1.ServerReflection/", "/grpc.reflection.v1alpha.ServerReflection/",
 	}
 }

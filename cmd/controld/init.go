@@ -41,14 +41,15 @@ func initCluster(ctx context.Context, cfg config, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err := admin.Write(ca, pki.EncodeCertificate(ca.Certificate().Raw), time.Now()); err != nil {
-		return err
-	}
 	if err := cfg.writeIfMissing(); err != nil {
 		return err
 	}
 	if err := m.Save(cfg.DataDir); err != nil {
 		return err
+	}
+	// The kubeconfig is last: controld writes a missing file, but a leftover file would block the next attempt.
+	if err := admin.Write(ca, pki.EncodeCertificate(ca.Certificate().Raw), time.Now()); err != nil {
+		return fmt.Errorf("the cluster was created, but not its kubeconfig, which controld writes when it runs: %w", err)
 	}
 	_, err = fmt.Fprintf(out, "cluster %s created; its administrator's kubeconfig is %s\n"+
 		"next: start controld, then join other machines with a token from `wherry cluster token create`\n",

@@ -145,7 +145,8 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Store: d.raft, Members: d.raft, Self: d.member.ID, Keyring: d.keyring, Version: version, Identify: d.users.Call,
 		Peer: d.verifier.FromContext, Certificate: d.verifier.Certificate,
 		As: func(u api.User) cluster.APIWriter { return d.api.As(u) }, Ask: d.dial.ask, Now: time.Now, Log: d.log,
-		FetchVersion: d.dial.version, DataLevel: func() level.Level { return level.Level(d.level.Load()) },
+		LastHeartbeat: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
+		FetchVersion:  d.dial.version, DataLevel: func() level.Level { return level.Level(d.level.Load()) },
 		RotateTokens: func(ctx context.Context, finish bool) (string, int, error) {
 			if finish {
 				return d.tokens.ForgetKeys(ctx, d.raft)

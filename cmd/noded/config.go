@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/base/configfile"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
@@ -38,21 +39,24 @@ const (
 
 // config is the content of /etc/wherry/noded.yaml. Each key is also a flag.
 type config struct {
-	Name             string   `json:"name"`
-	AdvertiseAddress string   `json:"advertise-address"`
-	DataDir          string   `json:"data-dir"`
-	RunDir           string   `json:"run-dir"`
-	LogDir           string   `json:"log-dir"`
-	VolumeDir        string   `json:"volume-dir"`
-	VolumeTrashSize  string   `json:"volume-trash-size"`
-	KubeletDir       string   `json:"kubelet-dir"`
-	CgroupRoot       string   `json:"cgroup-root"`
-	Podshim          string   `json:"podshim"`
-	Podrun           string   `json:"podrun"`
-	ResolvConf       string   `json:"resolv-conf"`
-	DNSUpstream      []string `json:"dns-upstream"`
-	MaxPods          int      `json:"max-pods"`
-	LogLevel         string   `json:"log-level"`
+	Name               string   `json:"name"`
+	AdvertiseAddress   string   `json:"advertise-address"`
+	AdvertiseInterface string   `json:"advertise-interface"`
+	NodeLabels         []string `json:"node-labels"`
+	NodeTaints         []string `json:"node-taints"`
+	DataDir            string   `json:"data-dir"`
+	RunDir             string   `json:"run-dir"`
+	LogDir             string   `json:"log-dir"`
+	VolumeDir          string   `json:"volume-dir"`
+	VolumeTrashSize    string   `json:"volume-trash-size"`
+	KubeletDir         string   `json:"kubelet-dir"`
+	CgroupRoot         string   `json:"cgroup-root"`
+	Podshim            string   `json:"podshim"`
+	Podrun             string   `json:"podrun"`
+	ResolvConf         string   `json:"resolv-conf"`
+	DNSUpstream        []string `json:"dns-upstream"`
+	MaxPods            int      `json:"max-pods"`
+	LogLevel           string   `json:"log-level"`
 
 	ReservedMemory string `json:"reserved-memory"`
 	ReservedPIDs   int64  `json:"reserved-pids"`
@@ -87,6 +91,11 @@ func (c *config) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.Name, "name", "", "name of the node (default: the host name)")
 	f.StringVar(&c.AdvertiseAddress, "advertise-address", "", "address at which other machines reach this one, "+
 		"or an IPv4 and an IPv6 address with a comma between them (default: the only global IPv4 address, or that of the default route)")
+	f.StringVar(&c.AdvertiseInterface, "advertise-interface", "",
+		"network interface whose current IPv4 address is advertised, on a machine with several; advertise-address takes precedence")
+	f.StringSliceVar(&c.NodeLabels, "node-labels", nil, "labels (KEY=VALUE) with which the Node is created; an existing Node keeps its own")
+	f.StringSliceVar(&c.NodeTaints, "node-taints", nil,
+		"taints (KEY[=VALUE]:EFFECT) with which the Node is created; an existing Node keeps its own")
 	f.StringVar(&c.DataDir, "data-dir", "/var/lib/wherry/noded", "directory for images, pods and the node's identity")
 	f.StringVar(&c.RunDir, "run-dir", "/run/wherry", "directory for sockets and mounts, which need not survive a reboot")
 	f.StringVar(&c.LogDir, "log-dir", "/var/log/pods", "directory for the pods' logs")
@@ -181,7 +190,7 @@ func (c *config) complete() error {
 // addresses returns the advertised addresses, at most one per IP family.
 func (c *config) addresses() (out []netip.Addr, err error) {
 	if c.AdvertiseAddress == "" {
-		a, err := daemon.OwnAddress()
+		a, err := c.ownAddress()
 		return []netip.Addr{a}, err
 	}
 	for text := range strings.SplitSeq(c.AdvertiseAddress, ",") {
@@ -195,6 +204,8 @@ func (c *config) addresses() (out []netip.Addr, err error) {
 	}
 	return out, nil
 }
+
+func (c *config) ownAddress() (netip.Addr, error) { return daemon.OwnAddress(c.AdvertiseInterface) }
 
 var dnsName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 
@@ -216,6 +227,9 @@ func (c *config) validate() error {
 		if !filepath.IsAbs(p.path) {
 			return fmt.Errorf("%s %q: must be an absolute path", p.key, p.path)
 		}
+	}
+	if _, err := registration.Parse(c.NodeLabels, c.NodeTaints); err != nil {
+		return fmt.Errorf("node-labels, node-taints: %w", err)
 	}
 	if err := c.checkVolumeDir(); err != nil {
 		return err

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
@@ -78,12 +79,16 @@ func run(ctx context.Context, c config) (err error) {
 	if err != nil {
 		return err
 	}
+	initial, err := registration.Parse(c.NodeLabels, c.NodeTaints)
+	if err != nil {
+		return err
+	}
 	inside := kubelethttp.NewInside()
 	parts.Machine, parts.Inside = stats.Machine, inside.Dial
 	n := node.New(node.Config{
 		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Members: member.Members, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
-		MaxPods: c.MaxPods, Parallel: parallel(), PodsMemory: limits.memory,
+		MaxPods: c.MaxPods, Parallel: parallel(), PodsMemory: limits.memory, Initial: initial,
 	}, parts)
 	end, err := c.shutdown()
 	if err != nil {
@@ -112,7 +117,7 @@ func run(ctx context.Context, c config) (err error) {
 	}
 	if c.AdvertiseAddress == "" {
 		running = append(running, daemon.Ready("address", func(ctx context.Context) error {
-			return daemon.StayAt(ctx, addresses[0], daemon.OwnAddress)
+			return daemon.StayAt(ctx, addresses[0], c.ownAddress)
 		}))
 	}
 	err = daemon.Run(ctx, log, up, append(running, atShutdown(notify, log, end, n.Shutdown))...)

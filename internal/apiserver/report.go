@@ -14,13 +14,15 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
 // RegisterNode creates a Node and its Lease. If the Node exists, RegisterNode merges
-// the labels and annotations of want into it. The status is left to ReportNode: a
+// the annotations and built-in labels of want into it; its other labels and its taints
+// belong to the administrator. The status is left to ReportNode: a
 // node registers with every member but reports to only one member, so that an old
 // status never overwrites a newer status.
 func (d *Direct) RegisterNode(ctx context.Context, want *corev1.Node) (api.Object, error) {
@@ -32,11 +34,13 @@ func (d *Direct) RegisterNode(ctx context.Context, want *corev1.Node) (api.Objec
 	if err != nil {
 		return nil, err
 	}
+	fresh := want.DeepCopy()
+	fresh.Status = corev1.NodeStatus{}
+	want = fresh.DeepCopy()
+	maps.DeleteFunc(want.Labels, func(key, _ string) bool { return !registration.Builtin(key) })
 	if node, err := d.registered(ctx, want); err != nil || node != nil {
 		return node, err
 	}
-	fresh := want.DeepCopy()
-	fresh.Status = corev1.NodeStatus{}
 	obj, err := d.object(d.s.insert(ctx, d.user, k, fresh, api.WriteOptions{}, false))
 	if err != nil && !errors.Is(err, apierr.ErrAlreadyExists) {
 		return nil, err

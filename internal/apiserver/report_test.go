@@ -61,13 +61,23 @@ func TestRegisterNode(t *testing.T) {
 		if now := c.snapshot().Revision(); now != revision {
 			t.Errorf("an unchanged registration changed the revision from %d to %d", revision, now)
 		}
-		if obj, err = n1.RegisterNode(ctx, wanted("n1", map[string]string{"rack": "8"})); err != nil || obj.GetLabels()["rack"] != "8" {
-			t.Errorf("with a new label %+v, %v", obj, err)
+		if obj, err = n1.RegisterNode(ctx, wanted("n1", map[string]string{"rack": "8", corev1.LabelArchStable: "arm64"})); err != nil ||
+			obj.GetLabels()["rack"] != "7" || obj.GetLabels()[corev1.LabelArchStable] != "arm64" {
+			t.Errorf("with new labels %+v, %v", obj, err)
 		}
 		_, err = n1.RegisterNode(ctx, wanted("n2", nil))
 		wants(t, err, apierr.ErrForbidden, `nodes "n2" is forbidden`)
-		_, err = n1.RegisterNode(ctx, wanted("n1", map[string]string{"node-restriction.kubernetes.io/a": "b"}))
-		wants(t, err, apierr.ErrForbidden, `nodes "n1" is forbidden: node "n1" is not allowed to set the following labels`)
+		_, err = c.api.As(node("n4")).RegisterNode(ctx, wanted("n4", map[string]string{"node-restriction.kubernetes.io/a": "b"}))
+		wants(t, err, apierr.ErrForbidden, `nodes "n4" is forbidden: node "n4" is not allowed to set the following labels`)
+		// Taints count only when the Node is created.
+		tainted := wanted("n4", nil)
+		tainted.Spec.Taints = []corev1.Taint{{Key: "first", Effect: corev1.TaintEffectNoSchedule}}
+		for range 2 {
+			if obj, err = c.api.As(node("n4")).RegisterNode(ctx, tainted); err != nil || obj.(*corev1.Node).Spec.Taints[0].Key != "first" {
+				t.Fatalf("with a taint %+v, %v", obj, err)
+			}
+			tainted.Spec.Taints[0].Key, tainted.Labels = "second", map[string]string{corev1.LabelArchStable: "arm64"}
+		}
 		_, err = c.api.As(jane).RegisterNode(ctx, wanted("n1", nil))
 		wants(t, err, apierr.ErrForbidden, "")
 		// A node that registers after its deletion is a new object, which becomes the

@@ -56,7 +56,7 @@ func (s *server) CreateToken(_ context.Context, r *wherryv1.CreateTokenRequest) 
 func (s *server) ListTokens(context.Context, *wherryv1.ListTokensRequest) (*wherryv1.ListTokensResponse, error) {
 	return &wherryv1.ListTokensResponse{Tokens: []*wherryv1.JoinToken{
 		{Id: "abcdefgh", Role: wherryv1.Role_ROLE_NODE, Expires: "2030-01-01T00:00:00Z"},
-		{Id: "ijklmnop", Role: wherryv1.Role_ROLE_CONTROL, Expires: "2030-01-02T00:00:00Z"},
+		{Id: "ijklmnop", Role: wherryv1.Role_ROLE_CONTROL, Expires: "2030-01-02T00:00:00Z", Replace: "c3"},
 	}}, nil
 }
 
@@ -261,7 +261,8 @@ func TestCommands(t *testing.T) {
 		{args: "cluster token", alsoIn: "Manage join tokens"},
 		{args: "cluster members nonsense", err: "nonsense"},
 		{args: "cluster token list",
-			out: "ID         ROLE      EXPIRES\nabcdefgh   node      2030-01-01T00:00:00Z\nijklmnop   control   2030-01-02T00:00:00Z\n"},
+			out: "ID         ROLE      EXPIRES                REPLACES\nabcdefgh   node      2030-01-01T00:00:00Z   <none>\n" +
+				"ijklmnop   control   2030-01-02T00:00:00Z   c3\n"},
 		{args: "cluster token delete abcdefgh", out: "join token abcdefgh deleted\n"},
 		{args: "cluster token delete zzz", err: "join token not found"},
 		{args: "cluster members remove", err: "accepts 1 arg"},

@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"os"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -14,30 +17,32 @@ import (
 func (c *command) cluster() *cobra.Command {
 	var address string
 	root := &cobra.Command{
-		Use: "cluster", Short: "Manage the cluster's members, nodes, keys and backups",
-		Long: "Manage the cluster's members, nodes, keys and backups.\n\nThese commands connect to a controld over gRPC, " +
+		Use: "cluster", Short: "Create or join a cluster, and manage its members, nodes, keys and backups",
+		Long: "Create or join a cluster, and manage its members, nodes, keys and backups.\n\nMost of these commands connect to a controld over gRPC, " +
 			"by default on port 7443 of the kubeconfig's server, as the kubeconfig's user.",
 	}
 	root.PersistentFlags().StringVar(&address, "grpc-address", "",
 		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
 	token := &cobra.Command{Use: "token", Short: "Manage join tokens"}
 	token.AddCommand(c.tokenCreate(&address), c.tokenList(&address), c.tokenDelete(&address))
-	root.AddCommand(token, c.members(&address), c.nodes(&address), c.kubeconfig(&address), c.backup(&address),
+	root.AddCommand(c.clusterCreate(), c.clusterJoin(), token, c.members(&address), c.nodes(&address), c.kubeconfig(&address),
+		c.backup(&address),
 		c.restore(), c.restoreVolumes(), c.recover(), c.rotateSealingKey(&address), c.rotateTokenKey(&address),
 		c.rotateCA(&address), c.upgrade(&address))
 	return root
 }
 
 func (c *command) tokenCreate(address *string) *cobra.Command {
-	var role string
+	var role, replace string
+	var printCommand bool
 	var ttl time.Duration
 	cmd := &cobra.Command{
 		Use: "create --role node|control", Short: "Create a join token and print it", Args: cobra.NoArgs,
 		Long: "Create a token with which machines of one role can join until it expires. It contains the hash of the cluster's CA, so " +
 			"that a joining machine can verify that it is connected to the right cluster. " +
 			"Keep it secret: anyone who has it can join machines.",
-		Example: "  # Join a machine as a node\n  wherry cluster token create --role node >token\n" +
-			"  noded join MEMBER:7443 --token-file token",
+		Example: "  # The line that joins a machine as a node\n  wherry cluster token create --role node --print-join-command\n\n" +
+			"  # n3 was installed anew\n  wherry cluster token create --role node --replace n3 --print-join-command",
 		RunE: run(func(ctx context.Context, _ []string) error {
 			roles := map[string]wherryv1.Role{"node": wherryv1.Role_ROLE_NODE, "control": wherryv1.Role_ROLE_CONTROL}
 			r, ok := roles[role]
@@ -53,18 +58,48 @@ func (c *command) tokenCreate(address *string) *cobra.Command {
 			}
 			defer conn.Close()
 			t, err := wherryv1.NewClusterClient(conn).CreateToken(ctx,
-				&wherryv1.CreateTokenRequest{Role: r, TtlSeconds: int64(ttl / time.Second)})
+				&wherryv1.CreateTokenRequest{Role: r, TtlSeconds: int64(ttl / time.Second), Replace: replace})
 			if err != nil {
 				return err
 			}
-			fmt.Fprintln(c.Out, t.GetToken())
+			text := t.GetToken()
+			if printCommand {
+				if text, err = joinCommandFor(ctx, wherryv1.NewClusterClient(conn), r, replace, text); err != nil {
+					return err
+				}
+			}
+			fmt.Fprintln(c.Out, text)
 			fmt.Fprintf(c.ErrOut, "token for the role %s, valid until %s\n", role, t.GetExpires())
 			return nil
 		}),
 	}
 	cmd.Flags().StringVar(&role, "role", "", "role of the joining machines: node or control")
 	cmd.Flags().DurationVar(&ttl, "ttl", 24*time.Hour, "how long the token is valid")
+	cmd.Flags().StringVar(&replace, "replace", "", "name of a machine; the token admits only one machine, which takes its place")
+	cmd.Flags().BoolVar(&printCommand, "print-join-command", false, "print the complete line for the joining machine")
 	return cmd
+}
+
+// joinCommandFor returns the line that uses a token at the members that are reachable now.
+func joinCommandFor(ctx context.Context, client wherryv1.ClusterClient, role wherryv1.Role, replace, token string) (string, error) {
+	m, err := client.Members(ctx, &wherryv1.MembersRequest{})
+	if err != nil {
+		return "", err
+	}
+	var addresses []string
+	for _, one := range m.GetMembers() {
+		if one.GetReachable() {
+			addresses = append(addresses, one.GetAddress())
+		}
+	}
+	flags := ""
+	if role == wherryv1.Role_ROLE_CONTROL {
+		flags = " --member"
+	}
+	if replace != "" {
+		flags += " --replace --name " + replace
+	}
+	return joinCommand(strings.Join(addresses, ","), flags, token), nil
 }
 
 func (c *command) tokenList(address *string) *cobra.Command {
@@ -77,13 +112,13 @@ func (c *command) tokenList(address *string) *cobra.Command {
 				return err
 			}
 			w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
-			fmt.Fprintln(w, "ID\tROLE\tEXPIRES")
+			fmt.Fprintln(w, "ID\tROLE\tEXPIRES\tREPLACES")
 			for _, t := range l.GetTokens() {
 				role := "node"
 				if t.GetRole() == wherryv1.Role_ROLE_CONTROL {
 					role = "control"
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\n", t.GetId(), role, t.GetExpires())
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", t.GetId(), role, t.GetExpires(), cmp.Or(t.GetReplace(), "<none>"))
 			}
 			return w.Flush()
 		}),
@@ -104,4 +139,20 @@ func (c *command) tokenDelete(address *string) *cobra.Command {
 			return nil
 		}),
 	}
+}
+
+// sudo returns the prefix for commands that need root, if the user has needed it for this command.
+func sudo() string {
+	if os.Getenv("SUDO_USER") != "" {
+		return "sudo "
+	}
+	return ""
+}
+
+// joinCommand returns the line that joins a machine. Unlike a pipe, a here-string still works with sudo in front of the line.
+func joinCommand(members, flags, token string) string {
+	if strings.Contains(members, "[") { // the brackets of an IPv6 address are a pattern to the shell
+		members = "'" + members + "'"
+	}
+	return fmt.Sprintf("%swherry cluster join %s%s <<<%s", sudo(), members, flags, token)
 }

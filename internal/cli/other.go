@@ -18,4 +18,7 @@ func linuxOnly(name string) *cobra.Command {
 	}
 }
 
-func (c *command) testbed() *cobra.Command { return linuxOnly("testbed") }
+func (c *command) testbed() *cobra.Command       { return linuxOnly("testbed") }
+func (c *command) doctor() *cobra.Command        { return linuxOnly("doctor") }
+func (c *command) clusterCreate() *cobra.Command { return linuxOnly("create") }
+func (c *command) clusterJoin() *cobra.Command   { return linuxOnly("join") }

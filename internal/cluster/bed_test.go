@@ -113,6 +113,8 @@ type bed struct {
 	server  *cluster.Server
 	address string
 	clock   *clock
+	// heartbeats has the times of the nodes' last heartbeats.
+	heartbeats sync.Map
 
 	keys     *pki.KeyPair // of the member
 	verifier *pki.Verifier
@@ -174,7 +176,8 @@ func newBed(t *testing.T) *bed {
 	users := authn.New(authn.Config{Verifier: verifier, Authorize: b.api.Authorize})
 	b.users, b.keys, b.verifier = users, keys, verifier
 	srv := grpc.NewServer(grpc.Creds(credentials.NewTLS(keys.ServerConfig())),
-		grpc.ChainUnaryInterceptor(apierr.ServerUnary, users.ServerUnary(wherryv1.Cluster_Join_FullMethodName)),
+		grpc.ChainUnaryInterceptor(apierr.ServerUnary, users.ServerUnary(wherryv1.Cluster_Join_FullMethodName,
+			wherryv1.Cluster_CheckJoin_FullMethodName)),
 		grpc.ChainStreamInterceptor(apierr.ServerStream, users.ServerStream()))
 	b.server = cluster.New(cluster.Config{
 		Store: b.store, Keyring: keyring, Version: "v1", Members: b.raft, Self: "c1-0", Identify: users.Call, Peer: verifier.FromContext,
@@ -182,6 +185,13 @@ func newBed(t *testing.T) *bed {
 		As:           func(u api.User) cluster.APIWriter { return b.api.As(u) },
 		Ask:          b.raft.ask,
 		FetchVersion: b.raft.version,
+		LastHeartbeat: func(node string) (time.Time, bool) {
+			at, ok := b.heartbeats.Load(node)
+			if !ok {
+				return time.Time{}, false
+			}
+			return at.(time.Time), true
+		},
 		DataLevel:    func() level.Level { return must(b.store.Snapshot(context.Background(), store.At{})).Level() },
 		RotateTokens: func(context.Context, bool) (string, int, error) { return "k2", 2, nil },
 		Now:          b.clock.Now, Log: slog.New(slog.DiscardHandler),

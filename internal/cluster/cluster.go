@@ -4,7 +4,8 @@
 //
 // Invariants: the certificate of a member or node is issued only after its public key is pinned.
 // The command that pins the key also checks that the join token still exists. The key pinned for a
-// name does not change while its holder is part of the cluster.
+// name does not change while its holder is running. While a Node exists, only a token that an
+// administrator created for its name changes its key.
 package cluster
 
 import (
@@ -71,6 +72,8 @@ type Config struct {
 	// finish, drops the previous keys. It returns the ID of the signing key and the
 	// number of keys that are accepted.
 	RotateTokens func(ctx context.Context, finish bool) (id string, accepted int, err error)
+	// LastHeartbeat returns the time of a node's last heartbeat to this member, if there was any.
+	LastHeartbeat func(node string) (time.Time, bool)
 	// Now returns the time against which certificates and tokens are checked.
 	Now func() time.Time
 	Log *slog.Logger

@@ -56,7 +56,7 @@ func TestJoinIsRefused(t *testing.T) {
 		{"a member's token for a node", members, nil, node, "n2", "for joining as control, not as node", apierr.ErrUnauthorized},
 		{"no role", nodes, nil, 0, "n2", "role: must be", apierr.ErrBadRequest},
 		{"a name that cannot be", nodes, nil, node, "N_2", `name "N_2"`, apierr.ErrBadRequest},
-		{"a node's name is taken", nodes, nil, node, "n1", "kubectl delete node n1", apierr.ErrConflict},
+		{"a node's name is taken", nodes, nil, node, "n1", "token create --role node --replace n1", apierr.ErrConflict},
 		{"a member's name is taken", members, nil, asMember, "c1", "in use by member c1-0, which is running", apierr.ErrConflict},
 		{"no request for a certificate", nodes, func(r *wherryv1.JoinRequest) { r.Csr = []byte("x") }, node, "n2", "certificate request",
 			apierr.ErrBadRequest},

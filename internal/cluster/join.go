@@ -39,8 +39,8 @@ func (s *Server) Join(ctx context.Context, r *wherryv1.JoinRequest) (*wherryv1.J
 	if err != nil {
 		return nil, apierr.BadRequest("%w", err)
 	}
-	if bad := validation.IsDNS1123Subdomain(r.GetName()); len(bad) > 0 {
-		return nil, apierr.BadRequest("name %q: %s; set another with --name", r.GetName(), strings.Join(bad, ", "))
+	if err := checkName(r.GetName()); err != nil {
+		return nil, err
 	}
 	if role == pki.Member {
 		if err := checkAddress(r.GetAddress()); err != nil {
@@ -70,6 +70,13 @@ func roleOf(r wherryv1.Role) (pki.Role, error) {
 	return pki.NoRole, apierr.BadRequest("role: must be ROLE_CONTROL or ROLE_NODE")
 }
 
+func checkName(name string) error {
+	if bad := validation.IsDNS1123Subdomain(name); len(bad) > 0 {
+		return apierr.BadRequest("name %q: %s; set another with --name", name, strings.Join(bad, ", "))
+	}
+	return nil
+}
+
 // checkAddress returns an error unless address is a valid member address.
 func checkAddress(address string) error {
 	host, port, err := net.SplitHostPort(address)
@@ -91,14 +98,14 @@ func (s *Server) join(
 	if err != nil {
 		return nil, err
 	}
-	pass, err := s.admit(snap, token, role)
+	grant, pass, err := s.admit(snap, token, role, name)
 	if err != nil {
 		return nil, err
 	}
 	if err := checkLevel(snap, r.GetLevel()); err != nil {
 		return nil, err
 	}
-	pin, id, err := s.pin(ctx, snap, role, name, csr)
+	pin, id, err := s.pin(ctx, snap, grant, name, csr)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +145,10 @@ type pinning struct {
 }
 
 // pin decides whether the key of a request may be pinned for a name.
-func (s *Server) pin(ctx context.Context, snap *store.Snapshot, role pki.Role, name string, csr pki.CSR) (pinning, identity, error) {
+func (s *Server) pin(
+	ctx context.Context, snap *store.Snapshot, token pki.StoredToken, name string, csr pki.CSR,
+) (pinning, identity, error) {
+	role := token.Role
 	now, revision, err := read[identity](snap, identityKey(role, name))
 	if err != nil {
 		return pinning{}, now, err
@@ -151,25 +161,25 @@ func (s *Server) pin(ctx context.Context, snap *store.Snapshot, role pki.Role, n
 	p := pinning{also: []store.Change{{Op: store.Check, If: store.Cond{Absent: true}, Key: removedKey(csr.Key)}}}
 	fresh := identity{Role: role, Name: name, Key: csr.Key}
 	switch {
+	case token.Replace != "" && now.Key != token.ReplaceKey && now.Key != csr.Key:
+		return p, now, apierr.New(apierr.ErrUnauthorized, "token %q is used up: %q was replaced or removed after the token was created; "+
+			"create another with `%s`", token.ID, name, replaceCommand(role, name))
 	case revision == 0:
 		p.cond = store.Cond{Absent: true}
 	case now.Key == csr.Key:
 		p.cond, fresh.Member, fresh.Replaces = store.Cond{Revision: revision}, now.Member, now.Replaces
 	case role == pki.Member:
-		if at, answers := s.answers(ctx, now.Member); answers {
-			return p, now, apierr.New(apierr.ErrConflict, "the name %q is in use by member %s, which is running at %s: "+
-				"choose another --name, or stop that controld first if this machine is to replace it", name, now.Member, at)
+		if err := s.memberGone(ctx, name, now.Member); err != nil {
+			return p, now, err
 		}
 		p.cond = store.Cond{Revision: revision}
 		fresh.Replaces = append(slices.Clone(now.Replaces), now.Member)
 	default:
-		node := api.Key{Resource: "nodes", Name: name}
-		if _, there := snap.Get(node); there {
-			return p, now, apierr.New(apierr.ErrConflict, "the name %q is in use by another node with another key: "+
-				"choose another --name, or run `kubectl delete node %s` first if that machine is gone", name, name)
+		unchanged, err := s.nodeGone(snap, name, token.Replace != "")
+		if err != nil {
+			return p, now, err
 		}
-		p.cond = store.Cond{Revision: revision}
-		p.also = append(p.also, store.Change{Op: store.Check, If: store.Cond{Absent: true}, Key: node})
+		p.cond, p.also = store.Cond{Revision: revision}, append(p.also, unchanged)
 	}
 	if revision != 0 && now.Key != csr.Key {
 		mark, err := put(removedKey(now.Key), removed{role, name}, store.Cond{})

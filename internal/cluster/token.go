@@ -50,6 +50,11 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 		return nil, apierr.Internal(err)
 	}
 	record := token.Stored(role, s.cfg.Now().Add(life).Truncate(time.Second))
+	if record.Replace = r.GetReplace(); record.Replace != "" {
+		if record.ReplaceKey, err = replaceableKey(snap, role, record.Replace); err != nil {
+			return nil, err
+		}
+	}
 	write, err := put(tokenKey(record.ID), record, store.Cond{Absent: true})
 	if err != nil {
 		return nil, err
@@ -61,7 +66,8 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	if _, err := s.cfg.Store.Commit(ctx, store.Command{Changes: append(expired, write)}); err != nil {
 		return nil, err
 	}
-	s.cfg.Log.Info("join token created", "user", u.Name, "token", record.ID, "role", role, "expires", record.Expires)
+	s.cfg.Log.Info("join token created", "user", u.Name, "token", record.ID, "role", role, "expires", record.Expires,
+		"replace", record.Replace)
 	return &wherryv1.CreateTokenResponse{Token: token.String(), Expires: record.Expires.UTC().Format(time.RFC3339)}, nil
 }
 
@@ -100,7 +106,8 @@ func (s *Server) ListTokens(ctx context.Context, _ *wherryv1.ListTokensRequest) 
 		if t.Role == pki.Member {
 			role = wherryv1.Role_ROLE_CONTROL
 		}
-		resp.Tokens = append(resp.Tokens, &wherryv1.JoinToken{Id: t.ID, Role: role, Expires: t.Expires.UTC().Format(time.RFC3339)})
+		resp.Tokens = append(resp.Tokens, &wherryv1.JoinToken{Id: t.ID, Role: role, Expires: t.Expires.UTC().Format(time.RFC3339),
+			Replace: t.Replace})
 	}
 	return resp, nil
 }
@@ -125,19 +132,23 @@ func (s *Server) DeleteToken(ctx context.Context, r *wherryv1.DeleteTokenRequest
 	return &wherryv1.DeleteTokenResponse{}, nil
 }
 
-// admit checks a token. It returns a change that makes the command fail if the token
-// has been deleted since.
-func (s *Server) admit(snap *store.Snapshot, token pki.Token, role pki.Role) (store.Change, error) {
+// admit checks that a token admits a machine with a role and name. It returns the token's record, and a
+// change that makes the command fail if the token has been deleted since.
+func (s *Server) admit(snap *store.Snapshot, token pki.Token, role pki.Role, name string) (pki.StoredToken, store.Change, error) {
 	t, revision, err := read[pki.StoredToken](snap, tokenKey(token.ID))
 	if err != nil {
-		return store.Change{}, err
+		return t, store.Change{}, err
 	}
 	var record *pki.StoredToken
 	if revision != 0 {
 		record = &t
 	}
 	if err := token.Check(record, role, s.cfg.Now()); err != nil {
-		return store.Change{}, apierr.New(apierr.ErrUnauthorized, "%w", err)
+		return t, store.Change{}, apierr.New(apierr.ErrUnauthorized, "%w", err)
 	}
-	return store.Change{Op: store.Check, Key: tokenKey(token.ID), If: store.Cond{Revision: revision}}, nil
+	if t.Replace != "" && t.Replace != name {
+		return t, store.Change{}, apierr.New(apierr.ErrUnauthorized, "token %q replaces the machine %q, but this machine is named %q: "+
+			"pass --name %[2]s, or use another token", t.ID, t.Replace, name)
+	}
+	return t, store.Change{Op: store.Check, Key: tokenKey(token.ID), If: store.Cond{Revision: revision}}, nil
 }

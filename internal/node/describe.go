@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	goruntime "runtime"
 	"slices"
@@ -45,13 +46,16 @@ func line(path string) string {
 
 // describe returns the Node object with which the node registers.
 func (n *Node) describe() *corev1.Node {
-	return &corev1.Node{
+	node := &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: n.cfg.Name, Labels: map[string]string{
 			corev1.LabelHostname: n.cfg.Name, corev1.LabelOSStable: goruntime.GOOS, corev1.LabelArchStable: goruntime.GOARCH,
 			"beta.kubernetes.io/os": goruntime.GOOS, "beta.kubernetes.io/arch": goruntime.GOARCH,
 		}},
+		Spec:   corev1.NodeSpec{Taints: n.cfg.Initial.Taints},
 		Status: *n.status(),
 	}
+	maps.Copy(node.Labels, n.cfg.Initial.Labels)
+	return node
 }
 
 // status returns the node's current status.

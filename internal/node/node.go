@@ -24,6 +24,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/events"
+	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/devices"
@@ -44,6 +45,8 @@ type Config struct {
 	Version string
 	// Addresses are the advertised addresses, at most one per IP family.
 	Addresses []netip.Addr
+	// Initial holds the labels and taints with which the Node is created.
+	Initial registration.Initial
 	// Members lists the control plane members that are known at start, as host:port.
 	Members []string
 	// Seeds returns further addresses at which to look for members, see nodelink.Config.

@@ -43,6 +43,10 @@ type StoredToken struct {
 	SecretHash []byte    `json:"secretHash"`
 	Role       Role      `json:"role"`
 	Expires    time.Time `json:"expires"`
+	// Replace is the only name under which the token admits a machine, or "" for any free name. ReplaceKey is the key
+	// that was pinned for that name when the token was created. The token replaces no other key, so it works once.
+	Replace    string `json:"replace,omitempty"`
+	ReplaceKey string `json:"replaceKey,omitempty"`
 }
 
 // NewToken creates a token for the cluster whose CA has this hash.

@@ -271,6 +271,201 @@ func (x *JoinResponse) GetLevel() uint32 {
 	return 0
 }
 
+type CheckJoinRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in JoinRequest.
+	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	// The role of the token.
+	Role Role   `protobuf:"varint,2,opt,name=role,proto3,enum=wherry.v1.Role" json:"role,omitempty"`
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// The machine will run pods. Always true for ROLE_NODE.
+	Node bool `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"`
+	// The machine is to replace the machine of this name.
+	Replace bool `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`
+	// The machine's IP addresses.
+	Addresses []string `protobuf:"bytes,6,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	// The node's labels (KEY=VALUE) and taints (KEY[=VALUE]:EFFECT).
+	Labels []string `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty"`
+	Taints []string `protobuf:"bytes,8,rep,name=taints,proto3" json:"taints,omitempty"`
+	// As in JoinRequest.
+	Level         uint32 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckJoinRequest) Reset() {
+	*x = CheckJoinRequest{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckJoinRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckJoinRequest) ProtoMessage() {}
+
+func (x *CheckJoinRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckJoinRequest.ProtoReflect.Descriptor instead.
+func (*CheckJoinRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *CheckJoinRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *CheckJoinRequest) GetRole() Role {
+	if x != nil {
+		return x.Role
+	}
+	return Role_ROLE_UNSPECIFIED
+}
+
+func (x *CheckJoinRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CheckJoinRequest) GetNode() bool {
+	if x != nil {
+		return x.Node
+	}
+	return false
+}
+
+func (x *CheckJoinRequest) GetReplace() bool {
+	if x != nil {
+		return x.Replace
+	}
+	return false
+}
+
+func (x *CheckJoinRequest) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *CheckJoinRequest) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *CheckJoinRequest) GetTaints() []string {
+	if x != nil {
+		return x.Taints
+	}
+	return nil
+}
+
+func (x *CheckJoinRequest) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
+type CheckJoinResponse struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	PodCidr     string                 `protobuf:"bytes,1,opt,name=pod_cidr,json=podCidr,proto3" json:"pod_cidr,omitempty"`
+	ServiceCidr string                 `protobuf:"bytes,2,opt,name=service_cidr,json=serviceCidr,proto3" json:"service_cidr,omitempty"`
+	// The time of the answering controld, in milliseconds since 1970.
+	UnixMillis int64 `protobuf:"varint,3,opt,name=unix_millis,json=unixMillis,proto3" json:"unix_millis,omitempty"`
+	// The number of members with other names.
+	OtherMembers int32 `protobuf:"varint,4,opt,name=other_members,json=otherMembers,proto3" json:"other_members,omitempty"`
+	// Only for a replacement: the local volumes with data on the node, by handle. The
+	// value is the claim, as NAMESPACE/NAME, or the name of a volume without a claim.
+	Volumes       map[string]string `protobuf:"bytes,5,rep,name=volumes,proto3" json:"volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckJoinResponse) Reset() {
+	*x = CheckJoinResponse{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckJoinResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckJoinResponse) ProtoMessage() {}
+
+func (x *CheckJoinResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckJoinResponse.ProtoReflect.Descriptor instead.
+func (*CheckJoinResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CheckJoinResponse) GetPodCidr() string {
+	if x != nil {
+		return x.PodCidr
+	}
+	return ""
+}
+
+func (x *CheckJoinResponse) GetServiceCidr() string {
+	if x != nil {
+		return x.ServiceCidr
+	}
+	return ""
+}
+
+func (x *CheckJoinResponse) GetUnixMillis() int64 {
+	if x != nil {
+		return x.UnixMillis
+	}
+	return 0
+}
+
+func (x *CheckJoinResponse) GetOtherMembers() int32 {
+	if x != nil {
+		return x.OtherMembers
+	}
+	return 0
+}
+
+func (x *CheckJoinResponse) GetVolumes() map[string]string {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
 type RenewRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Csr           []byte                 `protobuf:"bytes,1,opt,name=csr,proto3" json:"csr,omitempty"`
@@ -280,7 +475,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[2]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -292,7 +487,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[2]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -305,7 +500,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RenewRequest) GetCsr() []byte {
@@ -325,7 +520,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[3]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +532,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[3]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +545,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RenewResponse) GetCertificate() []byte {
@@ -382,7 +577,7 @@ type EnterRequest struct {
 
 func (x *EnterRequest) Reset() {
 	*x = EnterRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[4]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -394,7 +589,7 @@ func (x *EnterRequest) String() string {
 func (*EnterRequest) ProtoMessage() {}
 
 func (x *EnterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[4]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -407,7 +602,7 @@ func (x *EnterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnterRequest.ProtoReflect.Descriptor instead.
 func (*EnterRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EnterRequest) GetAddress() string {
@@ -439,7 +634,7 @@ type EnterResponse struct {
 
 func (x *EnterResponse) Reset() {
 	*x = EnterResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[5]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -451,7 +646,7 @@ func (x *EnterResponse) String() string {
 func (*EnterResponse) ProtoMessage() {}
 
 func (x *EnterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[5]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -464,21 +659,24 @@ func (x *EnterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnterResponse.ProtoReflect.Descriptor instead.
 func (*EnterResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 type CreateTokenRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Role  Role                   `protobuf:"varint,1,opt,name=role,proto3,enum=wherry.v1.Role" json:"role,omitempty"`
 	// 60 s to 1 year; 0 for 24 h.
-	TtlSeconds    int64 `protobuf:"varint,2,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
+	TtlSeconds int64 `protobuf:"varint,2,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
+	// The name of a machine. The token then admits only one machine, which takes over
+	// this name.
+	Replace       string `protobuf:"bytes,3,opt,name=replace,proto3" json:"replace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[6]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -490,7 +688,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[6]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -503,7 +701,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CreateTokenRequest) GetRole() Role {
@@ -520,6 +718,13 @@ func (x *CreateTokenRequest) GetTtlSeconds() int64 {
 	return 0
 }
 
+func (x *CreateTokenRequest) GetReplace() string {
+	if x != nil {
+		return x.Replace
+	}
+	return ""
+}
+
 type CreateTokenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Token string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -531,7 +736,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[7]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -543,7 +748,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[7]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -556,7 +761,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -581,7 +786,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[8]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -593,7 +798,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[8]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -606,7 +811,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 type ListTokensResponse struct {
@@ -618,7 +823,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[9]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -630,7 +835,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[9]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -643,7 +848,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListTokensResponse) GetTokens() []*JoinToken {
@@ -659,14 +864,16 @@ type JoinToken struct {
 	Id   string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Role Role   `protobuf:"varint,2,opt,name=role,proto3,enum=wherry.v1.Role" json:"role,omitempty"`
 	// RFC 3339.
-	Expires       string `protobuf:"bytes,3,opt,name=expires,proto3" json:"expires,omitempty"`
+	Expires string `protobuf:"bytes,3,opt,name=expires,proto3" json:"expires,omitempty"`
+	// As in CreateTokenRequest.
+	Replace       string `protobuf:"bytes,4,opt,name=replace,proto3" json:"replace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[10]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -678,7 +885,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[10]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -691,7 +898,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JoinToken) GetId() string {
@@ -715,6 +922,13 @@ func (x *JoinToken) GetExpires() string {
 	return ""
 }
 
+func (x *JoinToken) GetReplace() string {
+	if x != nil {
+		return x.Replace
+	}
+	return ""
+}
+
 type DeleteTokenRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -724,7 +938,7 @@ type DeleteTokenRequest struct {
 
 func (x *DeleteTokenRequest) Reset() {
 	*x = DeleteTokenRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[11]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -736,7 +950,7 @@ func (x *DeleteTokenRequest) String() string {
 func (*DeleteTokenRequest) ProtoMessage() {}
 
 func (x *DeleteTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[11]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -749,7 +963,7 @@ func (x *DeleteTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTokenRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTokenRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteTokenRequest) GetId() string {
@@ -767,7 +981,7 @@ type DeleteTokenResponse struct {
 
 func (x *DeleteTokenResponse) Reset() {
 	*x = DeleteTokenResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[12]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -779,7 +993,7 @@ func (x *DeleteTokenResponse) String() string {
 func (*DeleteTokenResponse) ProtoMessage() {}
 
 func (x *DeleteTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[12]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -792,7 +1006,7 @@ func (x *DeleteTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTokenResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTokenResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 type IdentifyRequest struct {
@@ -806,7 +1020,7 @@ type IdentifyRequest struct {
 
 func (x *IdentifyRequest) Reset() {
 	*x = IdentifyRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[13]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -818,7 +1032,7 @@ func (x *IdentifyRequest) String() string {
 func (*IdentifyRequest) ProtoMessage() {}
 
 func (x *IdentifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[13]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -831,7 +1045,7 @@ func (x *IdentifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentifyRequest.ProtoReflect.Descriptor instead.
 func (*IdentifyRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *IdentifyRequest) GetCertificate() []byte {
@@ -851,7 +1065,7 @@ type IdentifyResponse struct {
 
 func (x *IdentifyResponse) Reset() {
 	*x = IdentifyResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[14]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -863,7 +1077,7 @@ func (x *IdentifyResponse) String() string {
 func (*IdentifyResponse) ProtoMessage() {}
 
 func (x *IdentifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[14]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -876,7 +1090,7 @@ func (x *IdentifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentifyResponse.ProtoReflect.Descriptor instead.
 func (*IdentifyResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *IdentifyResponse) GetUser() string {
@@ -901,7 +1115,7 @@ type MembersRequest struct {
 
 func (x *MembersRequest) Reset() {
 	*x = MembersRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[15]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +1127,7 @@ func (x *MembersRequest) String() string {
 func (*MembersRequest) ProtoMessage() {}
 
 func (x *MembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[15]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +1140,7 @@ func (x *MembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersRequest.ProtoReflect.Descriptor instead.
 func (*MembersRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 type MembersResponse struct {
@@ -940,7 +1154,7 @@ type MembersResponse struct {
 
 func (x *MembersResponse) Reset() {
 	*x = MembersResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[16]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -952,7 +1166,7 @@ func (x *MembersResponse) String() string {
 func (*MembersResponse) ProtoMessage() {}
 
 func (x *MembersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[16]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -965,7 +1179,7 @@ func (x *MembersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersResponse.ProtoReflect.Descriptor instead.
 func (*MembersResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MembersResponse) GetMembers() []*Member {
@@ -999,7 +1213,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[17]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1011,7 +1225,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[17]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1024,7 +1238,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Member) GetId() string {
@@ -1085,7 +1299,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[18]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1097,7 +1311,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[18]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1110,7 +1324,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -1128,7 +1342,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[19]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1140,7 +1354,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[19]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1153,7 +1367,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 type RemoveNodeRequest struct {
@@ -1165,7 +1379,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[20]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1177,7 +1391,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[20]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1190,7 +1404,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -1208,7 +1422,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[21]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +1434,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[21]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +1447,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 type TransferLeadershipRequest struct {
@@ -1246,7 +1460,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[22]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1258,7 +1472,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[22]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1271,7 +1485,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -1289,7 +1503,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[23]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1301,7 +1515,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[23]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1314,7 +1528,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 type BackupRequest struct {
@@ -1325,7 +1539,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[24]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1337,7 +1551,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[24]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1350,7 +1564,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 // BackupResponse has the manifest in the first message and chunks of the contents in
@@ -1365,7 +1579,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[25]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1377,7 +1591,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[25]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1390,7 +1604,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *BackupResponse) GetManifest() *BackupManifest {
@@ -1425,7 +1639,7 @@ type BackupManifest struct {
 
 func (x *BackupManifest) Reset() {
 	*x = BackupManifest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[26]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1437,7 +1651,7 @@ func (x *BackupManifest) String() string {
 func (*BackupManifest) ProtoMessage() {}
 
 func (x *BackupManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[26]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1450,7 +1664,7 @@ func (x *BackupManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupManifest.ProtoReflect.Descriptor instead.
 func (*BackupManifest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BackupManifest) GetFormat() int32 {
@@ -1517,7 +1731,7 @@ type RotateSealingKeyRequest struct {
 
 func (x *RotateSealingKeyRequest) Reset() {
 	*x = RotateSealingKeyRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1529,7 +1743,7 @@ func (x *RotateSealingKeyRequest) String() string {
 func (*RotateSealingKeyRequest) ProtoMessage() {}
 
 func (x *RotateSealingKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1542,7 +1756,7 @@ func (x *RotateSealingKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSealingKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateSealingKeyRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 type RotateSealingKeyResponse struct {
@@ -1555,7 +1769,7 @@ type RotateSealingKeyResponse struct {
 
 func (x *RotateSealingKeyResponse) Reset() {
 	*x = RotateSealingKeyResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1567,7 +1781,7 @@ func (x *RotateSealingKeyResponse) String() string {
 func (*RotateSealingKeyResponse) ProtoMessage() {}
 
 func (x *RotateSealingKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1580,7 +1794,7 @@ func (x *RotateSealingKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSealingKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateSealingKeyResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RotateSealingKeyResponse) GetKey() uint32 {
@@ -1600,7 +1814,7 @@ type RotateTokenKeyRequest struct {
 
 func (x *RotateTokenKeyRequest) Reset() {
 	*x = RotateTokenKeyRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1612,7 +1826,7 @@ func (x *RotateTokenKeyRequest) String() string {
 func (*RotateTokenKeyRequest) ProtoMessage() {}
 
 func (x *RotateTokenKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1625,7 +1839,7 @@ func (x *RotateTokenKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateTokenKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateTokenKeyRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RotateTokenKeyRequest) GetFinish() bool {
@@ -1647,7 +1861,7 @@ type RotateTokenKeyResponse struct {
 
 func (x *RotateTokenKeyResponse) Reset() {
 	*x = RotateTokenKeyResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1659,7 +1873,7 @@ func (x *RotateTokenKeyResponse) String() string {
 func (*RotateTokenKeyResponse) ProtoMessage() {}
 
 func (x *RotateTokenKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1672,7 +1886,7 @@ func (x *RotateTokenKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateTokenKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateTokenKeyResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RotateTokenKeyResponse) GetKey() string {
@@ -1698,7 +1912,7 @@ type RotateCARequest struct {
 
 func (x *RotateCARequest) Reset() {
 	*x = RotateCARequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1924,7 @@ func (x *RotateCARequest) String() string {
 func (*RotateCARequest) ProtoMessage() {}
 
 func (x *RotateCARequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1937,7 @@ func (x *RotateCARequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateCARequest.ProtoReflect.Descriptor instead.
 func (*RotateCARequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RotateCARequest) GetFinish() bool {
@@ -1746,7 +1960,7 @@ type RotateCAResponse struct {
 
 func (x *RotateCAResponse) Reset() {
 	*x = RotateCAResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1758,7 +1972,7 @@ func (x *RotateCAResponse) String() string {
 func (*RotateCAResponse) ProtoMessage() {}
 
 func (x *RotateCAResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1771,7 +1985,7 @@ func (x *RotateCAResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateCAResponse.ProtoReflect.Descriptor instead.
 func (*RotateCAResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RotateCAResponse) GetCertificate() []byte {
@@ -1796,7 +2010,7 @@ type VersionRequest struct {
 
 func (x *VersionRequest) Reset() {
 	*x = VersionRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1808,7 +2022,7 @@ func (x *VersionRequest) String() string {
 func (*VersionRequest) ProtoMessage() {}
 
 func (x *VersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1821,7 +2035,7 @@ func (x *VersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionRequest.ProtoReflect.Descriptor instead.
 func (*VersionRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 type VersionResponse struct {
@@ -1838,7 +2052,7 @@ type VersionResponse struct {
 
 func (x *VersionResponse) Reset() {
 	*x = VersionResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +2064,7 @@ func (x *VersionResponse) String() string {
 func (*VersionResponse) ProtoMessage() {}
 
 func (x *VersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +2077,7 @@ func (x *VersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionResponse.ProtoReflect.Descriptor instead.
 func (*VersionResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *VersionResponse) GetVersion() string {
@@ -1896,7 +2110,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1908,7 +2122,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1921,7 +2135,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *UpgradeRequest) GetFinish() bool {
@@ -1946,7 +2160,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +2172,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +2185,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UpgradeResponse) GetLevel() uint32 {
@@ -2016,7 +2230,7 @@ type ProgramVersion struct {
 
 func (x *ProgramVersion) Reset() {
 	*x = ProgramVersion{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2028,7 +2242,7 @@ func (x *ProgramVersion) String() string {
 func (*ProgramVersion) ProtoMessage() {}
 
 func (x *ProgramVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2041,7 +2255,7 @@ func (x *ProgramVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgramVersion.ProtoReflect.Descriptor instead.
 func (*ProgramVersion) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ProgramVersion) GetName() string {
@@ -2087,7 +2301,27 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\bpod_cidr\x18\x06 \x01(\tR\apodCidr\x12!\n" +
 	"\fservice_cidr\x18\a \x01(\tR\vserviceCidr\x12\x1b\n" +
 	"\tmember_id\x18\b \x01(\tR\bmemberId\x12\x14\n" +
-	"\x05level\x18\t \x01(\rR\x05level\" \n" +
+	"\x05level\x18\t \x01(\rR\x05level\"\xf3\x01\n" +
+	"\x10CheckJoinRequest\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\x12#\n" +
+	"\x04role\x18\x02 \x01(\x0e2\x0f.wherry.v1.RoleR\x04role\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\bR\x04node\x12\x18\n" +
+	"\areplace\x18\x05 \x01(\bR\areplace\x12\x1c\n" +
+	"\taddresses\x18\x06 \x03(\tR\taddresses\x12\x16\n" +
+	"\x06labels\x18\a \x03(\tR\x06labels\x12\x16\n" +
+	"\x06taints\x18\b \x03(\tR\x06taints\x12\x14\n" +
+	"\x05level\x18\t \x01(\rR\x05level\"\x98\x02\n" +
+	"\x11CheckJoinResponse\x12\x19\n" +
+	"\bpod_cidr\x18\x01 \x01(\tR\apodCidr\x12!\n" +
+	"\fservice_cidr\x18\x02 \x01(\tR\vserviceCidr\x12\x1f\n" +
+	"\vunix_millis\x18\x03 \x01(\x03R\n" +
+	"unixMillis\x12#\n" +
+	"\rother_members\x18\x04 \x01(\x05R\fotherMembers\x12C\n" +
+	"\avolumes\x18\x05 \x03(\v2).wherry.v1.CheckJoinResponse.VolumesEntryR\avolumes\x1a:\n" +
+	"\fVolumesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\" \n" +
 	"\fRenewRequest\x12\x10\n" +
 	"\x03csr\x18\x01 \x01(\fR\x03csr\"A\n" +
 	"\rRenewResponse\x12 \n" +
@@ -2097,21 +2331,23 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\tR\bmemberId\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\"\x0f\n" +
-	"\rEnterResponse\"Z\n" +
+	"\rEnterResponse\"t\n" +
 	"\x12CreateTokenRequest\x12#\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x0f.wherry.v1.RoleR\x04role\x12\x1f\n" +
 	"\vttl_seconds\x18\x02 \x01(\x03R\n" +
-	"ttlSeconds\"E\n" +
+	"ttlSeconds\x12\x18\n" +
+	"\areplace\x18\x03 \x01(\tR\areplace\"E\n" +
 	"\x13CreateTokenResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x18\n" +
 	"\aexpires\x18\x02 \x01(\tR\aexpires\"\x13\n" +
 	"\x11ListTokensRequest\"B\n" +
 	"\x12ListTokensResponse\x12,\n" +
-	"\x06tokens\x18\x01 \x03(\v2\x14.wherry.v1.JoinTokenR\x06tokens\"Z\n" +
+	"\x06tokens\x18\x01 \x03(\v2\x14.wherry.v1.JoinTokenR\x06tokens\"t\n" +
 	"\tJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.wherry.v1.RoleR\x04role\x12\x18\n" +
-	"\aexpires\x18\x03 \x01(\tR\aexpires\"$\n" +
+	"\aexpires\x18\x03 \x01(\tR\aexpires\x12\x18\n" +
+	"\areplace\x18\x04 \x01(\tR\areplace\"$\n" +
 	"\x12DeleteTokenRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x15\n" +
 	"\x13DeleteTokenResponse\"3\n" +
@@ -2188,9 +2424,11 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fROLE_CONTROL\x10\x01\x12\r\n" +
-	"\tROLE_NODE\x10\x022\xe5\t\n" +
+	"\tROLE_NODE\x10\x022\xad\n" +
+	"\n" +
 	"\aCluster\x127\n" +
-	"\x04Join\x12\x16.wherry.v1.JoinRequest\x1a\x17.wherry.v1.JoinResponse\x12:\n" +
+	"\x04Join\x12\x16.wherry.v1.JoinRequest\x1a\x17.wherry.v1.JoinResponse\x12F\n" +
+	"\tCheckJoin\x12\x1b.wherry.v1.CheckJoinRequest\x1a\x1c.wherry.v1.CheckJoinResponse\x12:\n" +
 	"\x05Renew\x12\x17.wherry.v1.RenewRequest\x1a\x18.wherry.v1.RenewResponse\x12:\n" +
 	"\x05Enter\x12\x17.wherry.v1.EnterRequest\x1a\x18.wherry.v1.EnterResponse\x12L\n" +
 	"\vCreateToken\x12\x1d.wherry.v1.CreateTokenRequest\x1a\x1e.wherry.v1.CreateTokenResponse\x12I\n" +
@@ -2223,96 +2461,103 @@ func file_wherry_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_wherry_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wherry_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_wherry_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_wherry_v1_cluster_proto_goTypes = []any{
 	(Role)(0),                          // 0: wherry.v1.Role
 	(*JoinRequest)(nil),                // 1: wherry.v1.JoinRequest
 	(*JoinResponse)(nil),               // 2: wherry.v1.JoinResponse
-	(*RenewRequest)(nil),               // 3: wherry.v1.RenewRequest
-	(*RenewResponse)(nil),              // 4: wherry.v1.RenewResponse
-	(*EnterRequest)(nil),               // 5: wherry.v1.EnterRequest
-	(*EnterResponse)(nil),              // 6: wherry.v1.EnterResponse
-	(*CreateTokenRequest)(nil),         // 7: wherry.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),        // 8: wherry.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),          // 9: wherry.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),         // 10: wherry.v1.ListTokensResponse
-	(*JoinToken)(nil),                  // 11: wherry.v1.JoinToken
-	(*DeleteTokenRequest)(nil),         // 12: wherry.v1.DeleteTokenRequest
-	(*DeleteTokenResponse)(nil),        // 13: wherry.v1.DeleteTokenResponse
-	(*IdentifyRequest)(nil),            // 14: wherry.v1.IdentifyRequest
-	(*IdentifyResponse)(nil),           // 15: wherry.v1.IdentifyResponse
-	(*MembersRequest)(nil),             // 16: wherry.v1.MembersRequest
-	(*MembersResponse)(nil),            // 17: wherry.v1.MembersResponse
-	(*Member)(nil),                     // 18: wherry.v1.Member
-	(*RemoveMemberRequest)(nil),        // 19: wherry.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 20: wherry.v1.RemoveMemberResponse
-	(*RemoveNodeRequest)(nil),          // 21: wherry.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 22: wherry.v1.RemoveNodeResponse
-	(*TransferLeadershipRequest)(nil),  // 23: wherry.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 24: wherry.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 25: wherry.v1.BackupRequest
-	(*BackupResponse)(nil),             // 26: wherry.v1.BackupResponse
-	(*BackupManifest)(nil),             // 27: wherry.v1.BackupManifest
-	(*RotateSealingKeyRequest)(nil),    // 28: wherry.v1.RotateSealingKeyRequest
-	(*RotateSealingKeyResponse)(nil),   // 29: wherry.v1.RotateSealingKeyResponse
-	(*RotateTokenKeyRequest)(nil),      // 30: wherry.v1.RotateTokenKeyRequest
-	(*RotateTokenKeyResponse)(nil),     // 31: wherry.v1.RotateTokenKeyResponse
-	(*RotateCARequest)(nil),            // 32: wherry.v1.RotateCARequest
-	(*RotateCAResponse)(nil),           // 33: wherry.v1.RotateCAResponse
-	(*VersionRequest)(nil),             // 34: wherry.v1.VersionRequest
-	(*VersionResponse)(nil),            // 35: wherry.v1.VersionResponse
-	(*UpgradeRequest)(nil),             // 36: wherry.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),            // 37: wherry.v1.UpgradeResponse
-	(*ProgramVersion)(nil),             // 38: wherry.v1.ProgramVersion
+	(*CheckJoinRequest)(nil),           // 3: wherry.v1.CheckJoinRequest
+	(*CheckJoinResponse)(nil),          // 4: wherry.v1.CheckJoinResponse
+	(*RenewRequest)(nil),               // 5: wherry.v1.RenewRequest
+	(*RenewResponse)(nil),              // 6: wherry.v1.RenewResponse
+	(*EnterRequest)(nil),               // 7: wherry.v1.EnterRequest
+	(*EnterResponse)(nil),              // 8: wherry.v1.EnterResponse
+	(*CreateTokenRequest)(nil),         // 9: wherry.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),        // 10: wherry.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),          // 11: wherry.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),         // 12: wherry.v1.ListTokensResponse
+	(*JoinToken)(nil),                  // 13: wherry.v1.JoinToken
+	(*DeleteTokenRequest)(nil),         // 14: wherry.v1.DeleteTokenRequest
+	(*DeleteTokenResponse)(nil),        // 15: wherry.v1.DeleteTokenResponse
+	(*IdentifyRequest)(nil),            // 16: wherry.v1.IdentifyRequest
+	(*IdentifyResponse)(nil),           // 17: wherry.v1.IdentifyResponse
+	(*MembersRequest)(nil),             // 18: wherry.v1.MembersRequest
+	(*MembersResponse)(nil),            // 19: wherry.v1.MembersResponse
+	(*Member)(nil),                     // 20: wherry.v1.Member
+	(*RemoveMemberRequest)(nil),        // 21: wherry.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 22: wherry.v1.RemoveMemberResponse
+	(*RemoveNodeRequest)(nil),          // 23: wherry.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 24: wherry.v1.RemoveNodeResponse
+	(*TransferLeadershipRequest)(nil),  // 25: wherry.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 26: wherry.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 27: wherry.v1.BackupRequest
+	(*BackupResponse)(nil),             // 28: wherry.v1.BackupResponse
+	(*BackupManifest)(nil),             // 29: wherry.v1.BackupManifest
+	(*RotateSealingKeyRequest)(nil),    // 30: wherry.v1.RotateSealingKeyRequest
+	(*RotateSealingKeyResponse)(nil),   // 31: wherry.v1.RotateSealingKeyResponse
+	(*RotateTokenKeyRequest)(nil),      // 32: wherry.v1.RotateTokenKeyRequest
+	(*RotateTokenKeyResponse)(nil),     // 33: wherry.v1.RotateTokenKeyResponse
+	(*RotateCARequest)(nil),            // 34: wherry.v1.RotateCARequest
+	(*RotateCAResponse)(nil),           // 35: wherry.v1.RotateCAResponse
+	(*VersionRequest)(nil),             // 36: wherry.v1.VersionRequest
+	(*VersionResponse)(nil),            // 37: wherry.v1.VersionResponse
+	(*UpgradeRequest)(nil),             // 38: wherry.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),            // 39: wherry.v1.UpgradeResponse
+	(*ProgramVersion)(nil),             // 40: wherry.v1.ProgramVersion
+	nil,                                // 41: wherry.v1.CheckJoinResponse.VolumesEntry
 }
 var file_wherry_v1_cluster_proto_depIdxs = []int32{
 	0,  // 0: wherry.v1.JoinRequest.role:type_name -> wherry.v1.Role
-	0,  // 1: wherry.v1.CreateTokenRequest.role:type_name -> wherry.v1.Role
-	11, // 2: wherry.v1.ListTokensResponse.tokens:type_name -> wherry.v1.JoinToken
-	0,  // 3: wherry.v1.JoinToken.role:type_name -> wherry.v1.Role
-	18, // 4: wherry.v1.MembersResponse.members:type_name -> wherry.v1.Member
-	27, // 5: wherry.v1.BackupResponse.manifest:type_name -> wherry.v1.BackupManifest
-	38, // 6: wherry.v1.UpgradeResponse.members:type_name -> wherry.v1.ProgramVersion
-	38, // 7: wherry.v1.UpgradeResponse.nodes:type_name -> wherry.v1.ProgramVersion
-	1,  // 8: wherry.v1.Cluster.Join:input_type -> wherry.v1.JoinRequest
-	3,  // 9: wherry.v1.Cluster.Renew:input_type -> wherry.v1.RenewRequest
-	5,  // 10: wherry.v1.Cluster.Enter:input_type -> wherry.v1.EnterRequest
-	7,  // 11: wherry.v1.Cluster.CreateToken:input_type -> wherry.v1.CreateTokenRequest
-	9,  // 12: wherry.v1.Cluster.ListTokens:input_type -> wherry.v1.ListTokensRequest
-	12, // 13: wherry.v1.Cluster.DeleteToken:input_type -> wherry.v1.DeleteTokenRequest
-	14, // 14: wherry.v1.Cluster.Identify:input_type -> wherry.v1.IdentifyRequest
-	16, // 15: wherry.v1.Cluster.Members:input_type -> wherry.v1.MembersRequest
-	19, // 16: wherry.v1.Cluster.RemoveMember:input_type -> wherry.v1.RemoveMemberRequest
-	21, // 17: wherry.v1.Cluster.RemoveNode:input_type -> wherry.v1.RemoveNodeRequest
-	23, // 18: wherry.v1.Cluster.TransferLeadership:input_type -> wherry.v1.TransferLeadershipRequest
-	25, // 19: wherry.v1.Cluster.Backup:input_type -> wherry.v1.BackupRequest
-	28, // 20: wherry.v1.Cluster.RotateSealingKey:input_type -> wherry.v1.RotateSealingKeyRequest
-	30, // 21: wherry.v1.Cluster.RotateTokenKey:input_type -> wherry.v1.RotateTokenKeyRequest
-	32, // 22: wherry.v1.Cluster.RotateCA:input_type -> wherry.v1.RotateCARequest
-	34, // 23: wherry.v1.Cluster.Version:input_type -> wherry.v1.VersionRequest
-	36, // 24: wherry.v1.Cluster.Upgrade:input_type -> wherry.v1.UpgradeRequest
-	2,  // 25: wherry.v1.Cluster.Join:output_type -> wherry.v1.JoinResponse
-	4,  // 26: wherry.v1.Cluster.Renew:output_type -> wherry.v1.RenewResponse
-	6,  // 27: wherry.v1.Cluster.Enter:output_type -> wherry.v1.EnterResponse
-	8,  // 28: wherry.v1.Cluster.CreateToken:output_type -> wherry.v1.CreateTokenResponse
-	10, // 29: wherry.v1.Cluster.ListTokens:output_type -> wherry.v1.ListTokensResponse
-	13, // 30: wherry.v1.Cluster.DeleteToken:output_type -> wherry.v1.DeleteTokenResponse
-	15, // 31: wherry.v1.Cluster.Identify:output_type -> wherry.v1.IdentifyResponse
-	17, // 32: wherry.v1.Cluster.Members:output_type -> wherry.v1.MembersResponse
-	20, // 33: wherry.v1.Cluster.RemoveMember:output_type -> wherry.v1.RemoveMemberResponse
-	22, // 34: wherry.v1.Cluster.RemoveNode:output_type -> wherry.v1.RemoveNodeResponse
-	24, // 35: wherry.v1.Cluster.TransferLeadership:output_type -> wherry.v1.TransferLeadershipResponse
-	26, // 36: wherry.v1.Cluster.Backup:output_type -> wherry.v1.BackupResponse
-	29, // 37: wherry.v1.Cluster.RotateSealingKey:output_type -> wherry.v1.RotateSealingKeyResponse
-	31, // 38: wherry.v1.Cluster.RotateTokenKey:output_type -> wherry.v1.RotateTokenKeyResponse
-	33, // 39: wherry.v1.Cluster.RotateCA:output_type -> wherry.v1.RotateCAResponse
-	35, // 40: wherry.v1.Cluster.Version:output_type -> wherry.v1.VersionResponse
-	37, // 41: wherry.v1.Cluster.Upgrade:output_type -> wherry.v1.UpgradeResponse
-	25, // [25:42] is the sub-list for method output_type
-	8,  // [8:25] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	0,  // 1: wherry.v1.CheckJoinRequest.role:type_name -> wherry.v1.Role
+	41, // 2: wherry.v1.CheckJoinResponse.volumes:type_name -> wherry.v1.CheckJoinResponse.VolumesEntry
+	0,  // 3: wherry.v1.CreateTokenRequest.role:type_name -> wherry.v1.Role
+	13, // 4: wherry.v1.ListTokensResponse.tokens:type_name -> wherry.v1.JoinToken
+	0,  // 5: wherry.v1.JoinToken.role:type_name -> wherry.v1.Role
+	20, // 6: wherry.v1.MembersResponse.members:type_name -> wherry.v1.Member
+	29, // 7: wherry.v1.BackupResponse.manifest:type_name -> wherry.v1.BackupManifest
+	40, // 8: wherry.v1.UpgradeResponse.members:type_name -> wherry.v1.ProgramVersion
+	40, // 9: wherry.v1.UpgradeResponse.nodes:type_name -> wherry.v1.ProgramVersion
+	1,  // 10: wherry.v1.Cluster.Join:input_type -> wherry.v1.JoinRequest
+	3,  // 11: wherry.v1.Cluster.CheckJoin:input_type -> wherry.v1.CheckJoinRequest
+	5,  // 12: wherry.v1.Cluster.Renew:input_type -> wherry.v1.RenewRequest
+	7,  // 13: wherry.v1.Cluster.Enter:input_type -> wherry.v1.EnterRequest
+	9,  // 14: wherry.v1.Cluster.CreateToken:input_type -> wherry.v1.CreateTokenRequest
+	11, // 15: wherry.v1.Cluster.ListTokens:input_type -> wherry.v1.ListTokensRequest
+	14, // 16: wherry.v1.Cluster.DeleteToken:input_type -> wherry.v1.DeleteTokenRequest
+	16, // 17: wherry.v1.Cluster.Identify:input_type -> wherry.v1.IdentifyRequest
+	18, // 18: wherry.v1.Cluster.Members:input_type -> wherry.v1.MembersRequest
+	21, // 19: wherry.v1.Cluster.RemoveMember:input_type -> wherry.v1.RemoveMemberRequest
+	23, // 20: wherry.v1.Cluster.RemoveNode:input_type -> wherry.v1.RemoveNodeRequest
+	25, // 21: wherry.v1.Cluster.TransferLeadership:input_type -> wherry.v1.TransferLeadershipRequest
+	27, // 22: wherry.v1.Cluster.Backup:input_type -> wherry.v1.BackupRequest
+	30, // 23: wherry.v1.Cluster.RotateSealingKey:input_type -> wherry.v1.RotateSealingKeyRequest
+	32, // 24: wherry.v1.Cluster.RotateTokenKey:input_type -> wherry.v1.RotateTokenKeyRequest
+	34, // 25: wherry.v1.Cluster.RotateCA:input_type -> wherry.v1.RotateCARequest
+	36, // 26: wherry.v1.Cluster.Version:input_type -> wherry.v1.VersionRequest
+	38, // 27: wherry.v1.Cluster.Upgrade:input_type -> wherry.v1.UpgradeRequest
+	2,  // 28: wherry.v1.Cluster.Join:output_type -> wherry.v1.JoinResponse
+	4,  // 29: wherry.v1.Cluster.CheckJoin:output_type -> wherry.v1.CheckJoinResponse
+	6,  // 30: wherry.v1.Cluster.Renew:output_type -> wherry.v1.RenewResponse
+	8,  // 31: wherry.v1.Cluster.Enter:output_type -> wherry.v1.EnterResponse
+	10, // 32: wherry.v1.Cluster.CreateToken:output_type -> wherry.v1.CreateTokenResponse
+	12, // 33: wherry.v1.Cluster.ListTokens:output_type -> wherry.v1.ListTokensResponse
+	15, // 34: wherry.v1.Cluster.DeleteToken:output_type -> wherry.v1.DeleteTokenResponse
+	17, // 35: wherry.v1.Cluster.Identify:output_type -> wherry.v1.IdentifyResponse
+	19, // 36: wherry.v1.Cluster.Members:output_type -> wherry.v1.MembersResponse
+	22, // 37: wherry.v1.Cluster.RemoveMember:output_type -> wherry.v1.RemoveMemberResponse
+	24, // 38: wherry.v1.Cluster.RemoveNode:output_type -> wherry.v1.RemoveNodeResponse
+	26, // 39: wherry.v1.Cluster.TransferLeadership:output_type -> wherry.v1.TransferLeadershipResponse
+	28, // 40: wherry.v1.Cluster.Backup:output_type -> wherry.v1.BackupResponse
+	31, // 41: wherry.v1.Cluster.RotateSealingKey:output_type -> wherry.v1.RotateSealingKeyResponse
+	33, // 42: wherry.v1.Cluster.RotateTokenKey:output_type -> wherry.v1.RotateTokenKeyResponse
+	35, // 43: wherry.v1.Cluster.RotateCA:output_type -> wherry.v1.RotateCAResponse
+	37, // 44: wherry.v1.Cluster.Version:output_type -> wherry.v1.VersionResponse
+	39, // 45: wherry.v1.Cluster.Upgrade:output_type -> wherry.v1.UpgradeResponse
+	28, // [28:46] is the sub-list for method output_type
+	10, // [10:28] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_cluster_proto_init() }
@@ -2326,7 +2571,7 @@ func file_wherry_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_cluster_proto_rawDesc), len(file_wherry_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   38,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

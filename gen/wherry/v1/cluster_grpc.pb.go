@@ -20,6 +20,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Cluster_Join_FullMethodName               = "/wherry.v1.Cluster/Join"
+	Cluster_CheckJoin_FullMethodName          = "/wherry.v1.Cluster/CheckJoin"
 	Cluster_Renew_FullMethodName              = "/wherry.v1.Cluster/Renew"
 	Cluster_Enter_FullMethodName              = "/wherry.v1.Cluster/Enter"
 	Cluster_CreateToken_FullMethodName        = "/wherry.v1.Cluster/CreateToken"
@@ -47,6 +48,9 @@ type ClusterClient interface {
 	// Join signs the key of a new member or node, which authenticates with a join
 	// token instead of a client certificate.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
+	// CheckJoin returns the error with which the cluster would refuse a machine, and
+	// changes nothing. Like Join, it authenticates the caller with a join token.
+	CheckJoin(ctx context.Context, in *CheckJoinRequest, opts ...grpc.CallOption) (*CheckJoinResponse, error)
 	// Renew issues a new certificate for the key that a member or node already has.
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewResponse, error)
 	// Enter makes a controld that has joined and is running a member, at its current
@@ -104,6 +108,16 @@ func (c *clusterClient) Join(ctx context.Context, in *JoinRequest, opts ...grpc.
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(JoinResponse)
 	err := c.cc.Invoke(ctx, Cluster_Join_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) CheckJoin(ctx context.Context, in *CheckJoinRequest, opts ...grpc.CallOption) (*CheckJoinResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckJoinResponse)
+	err := c.cc.Invoke(ctx, Cluster_CheckJoin_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -288,6 +302,9 @@ type ClusterServer interface {
 	// Join signs the key of a new member or node, which authenticates with a join
 	// token instead of a client certificate.
 	Join(context.Context, *JoinRequest) (*JoinResponse, error)
+	// CheckJoin returns the error with which the cluster would refuse a machine, and
+	// changes nothing. Like Join, it authenticates the caller with a join token.
+	CheckJoin(context.Context, *CheckJoinRequest) (*CheckJoinResponse, error)
 	// Renew issues a new certificate for the key that a member or node already has.
 	Renew(context.Context, *RenewRequest) (*RenewResponse, error)
 	// Enter makes a controld that has joined and is running a member, at its current
@@ -343,6 +360,9 @@ type UnimplementedClusterServer struct{}
 
 func (UnimplementedClusterServer) Join(context.Context, *JoinRequest) (*JoinResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Join not implemented")
+}
+func (UnimplementedClusterServer) CheckJoin(context.Context, *CheckJoinRequest) (*CheckJoinResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckJoin not implemented")
 }
 func (UnimplementedClusterServer) Renew(context.Context, *RenewRequest) (*RenewResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Renew not implemented")
@@ -427,6 +447,24 @@ func _Cluster_Join_Handler(srv interface{}, ctx context.Context, dec func(interf
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServer).Join(ctx, req.(*JoinRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_CheckJoin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckJoinRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).CheckJoin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_CheckJoin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).CheckJoin(ctx, req.(*CheckJoinRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -722,6 +760,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Join",
 			Handler:    _Cluster_Join_Handler,
+		},
+		{
+			MethodName: "CheckJoin",
+			Handler:    _Cluster_CheckJoin_Handler,
 		},
 		{
 			MethodName: "Renew",

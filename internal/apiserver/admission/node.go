@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -223,28 +224,8 @@ func restricted(is, was map[string]string) []string {
 			changed[key] = true
 		}
 	}
-	maps.DeleteFunc(changed, func(key string, _ bool) bool { return ownLabel(key) })
+	maps.DeleteFunc(changed, func(key string, _ bool) bool { return registration.Allowed(key) })
 	return slices.Sorted(maps.Keys(changed))
-}
-
-// ownLabel reports whether a node may set a label on itself. It may set labels outside Kubernetes'
-// domains, and the Kubernetes labels that describe the machine.
-func ownLabel(key string) bool {
-	domain, _, ok := strings.Cut(key, "/")
-	in := func(parent string) bool { return domain == parent || strings.HasSuffix(domain, "."+parent) }
-	switch {
-	case !ok, !in("kubernetes.io") && !in("k8s.io"):
-		return true
-	case in(corev1.LabelNamespaceSuffixKubelet), in(corev1.LabelNamespaceSuffixNode):
-		return true
-	}
-	switch key {
-	case corev1.LabelHostname, corev1.LabelOSStable, corev1.LabelArchStable, corev1.LabelInstanceTypeStable, corev1.LabelInstanceType,
-		corev1.LabelTopologyZone, corev1.LabelTopologyRegion, corev1.LabelFailureDomainBetaZone, corev1.LabelFailureDomainBetaRegion,
-		"beta.kubernetes.io/os", "beta.kubernetes.io/arch":
-		return true
-	}
-	return false
 }
 
 // taintNewNode keeps pods off a new node until it is ready.

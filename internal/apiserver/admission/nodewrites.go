@@ -45,7 +45,8 @@ var nodeWrites = func() []NodeWrite {
 	const leases, csiNodes = "leases.coordination.k8s.io", "csinodes.storage.k8s.io"
 	create, update, put, remove := []string{Create}, []string{Update}, []string{Create, Update}, []string{Delete}
 	return []NodeWrite{
-		{"nodes", put, append(annotations(level.Annotation, assignment.CSINodeIDs), "metadata.labels"), ownNode},
+		{"nodes", create, append(annotations(level.Annotation, assignment.CSINodeIDs), "metadata.labels", "spec.taints"), ownNode},
+		{"nodes", update, append(annotations(level.Annotation, assignment.CSINodeIDs), "metadata.labels"), ownNode},
 		{"nodes/status", update, slices.Concat(
 			annotations(assignment.PortsInUse, assignment.MACAddresses, claims.LocalCapacity, claims.NoTrash),
 			in("status.", "capacity allocatable conditions addresses daemonEndpoints nodeInfo images volumesInUse")), ownNode},

@@ -78,10 +78,16 @@ func Create(file string, config, defaults any) error {
 	if err != nil {
 		return fmt.Errorf("encode the configuration: %w", err)
 	}
+	return write(file, append([]byte(header), text...), 0o644)
+}
+
+const header = "# Each key is also a flag; --help describes them.\n"
+
+func write(file string, text []byte, perm fs.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil { //nolint:gosec // each file has its own permissions
 		return fmt.Errorf("create the configuration's directory: %w", err)
 	}
-	return atomicfile.Write(file, append([]byte("# Each key is also a flag; --help describes them.\n"), text...), 0o644)
+	return atomicfile.Write(file, text, perm)
 }
 
 func toMap(config any) (map[string]any, error) {

@@ -9,38 +9,29 @@ import (
 	"slices"
 )
 
-// OwnAddress returns the machine's only global IPv4 address, or the source address of its default route.
-// Addresses of bridges without a network card, such as those of Docker and libvirt, are ignored:
-// they exist before the machine has an address of its own.
-func OwnAddress() (netip.Addr, error) {
-	found, err := global("/sys/class/net")
-	if err != nil {
-		return netip.Addr{}, fmt.Errorf("find the machine's address (or set advertise-address): %w", err)
-	}
-	if len(found) == 1 {
-		return found[0], nil
-	}
-	// Connecting a UDP socket sends no packet; it only looks up the route.
-	if conn, err := net.Dial("udp4", "192.0.2.1:9"); err == nil {
-		defer conn.Close()
-		if ap, err := netip.ParseAddrPort(conn.LocalAddr().String()); err == nil {
-			return ap.Addr(), nil
-		}
-	}
-	return netip.Addr{}, fmt.Errorf(
-		"this machine has %d addresses and no default route; set advertise-address to the address that other machines use", len(found))
+// Address is a global address of this machine, with the length of its network's prefix.
+type Address struct {
+	Interface string
+	Prefix    netip.Prefix
+	// Internal marks a bridge without a network card, such as those of Docker and libvirt. It has
+	// an address before the machine has an address of its own.
+	Internal bool
 }
 
-// global returns this machine's global IPv4 addresses, except on internal bridges. sys is the
-// kernel's directory of network interfaces.
-func global(sys string) ([]netip.Addr, error) {
+// Candidate reports whether the address may be advertised without any setting.
+func (a Address) Candidate() bool {
+	return !a.Internal && a.Prefix.Addr().Is4() && a.Prefix.Bits() < 32
+}
+
+// Addresses returns the global addresses of all interfaces except loopback. An interface's primary address comes first.
+func Addresses() ([]Address, error) {
 	links, err := net.Interfaces()
 	if err != nil {
 		return nil, err
 	}
-	var found []netip.Addr
+	var found []Address
 	for _, l := range links {
-		if internal(filepath.Join(sys, l.Name)) {
+		if l.Flags&net.FlagLoopback != 0 {
 			continue
 		}
 		addrs, err := l.Addrs()
@@ -48,13 +39,55 @@ func global(sys string) ([]netip.Addr, error) {
 			return nil, err
 		}
 		for _, a := range addrs {
-			p, err := netip.ParsePrefix(a.String())
-			if err == nil && p.Addr().Is4() && p.Addr().IsGlobalUnicast() && p.Bits() < 32 {
-				found = append(found, p.Addr())
+			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
+				found = append(found, Address{l.Name, p, internal(filepath.Join("/sys/class/net", l.Name))})
 			}
 		}
 	}
 	return found, nil
+}
+
+// OwnAddress returns the IPv4 address of the named interface, and never that of another interface, which
+// may have come up earlier. If name is empty, it returns the machine's only [Address.Candidate], or the
+// source address of its default route.
+func OwnAddress(name string) (netip.Addr, error) {
+	all, err := Addresses()
+	if err != nil {
+		return netip.Addr{}, fmt.Errorf("find the machine's address (or set advertise-address): %w", err)
+	}
+	if name != "" {
+		return AddressOf(all, name)
+	}
+	found := slices.DeleteFunc(all, func(a Address) bool { return !a.Candidate() })
+	if len(found) == 1 {
+		return found[0].Prefix.Addr(), nil
+	}
+	if a := DefaultSource(); a.IsValid() {
+		return a, nil
+	}
+	return netip.Addr{}, fmt.Errorf(
+		"this machine has %d addresses and no default route; set advertise-address to the address that other machines use", len(found))
+}
+
+// AddressOf returns the primary IPv4 address of an interface.
+func AddressOf(all []Address, name string) (netip.Addr, error) {
+	for _, a := range all {
+		if a.Interface == name && a.Prefix.Addr().Is4() {
+			return a.Prefix.Addr(), nil
+		}
+	}
+	return netip.Addr{}, fmt.Errorf(
+		"advertise-interface: %s has no IPv4 address; if the interface has another name now, change the setting", name)
+}
+
+// DefaultSource returns the source address of the IPv4 default route, or the zero Addr.
+func DefaultSource() netip.Addr {
+	conn, err := net.Dial("udp4", "192.0.2.1:9") // sends no packet; it only looks up the route
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer conn.Close()
+	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
 }
 
 // internal reports whether an interface is a bridge without a network card.

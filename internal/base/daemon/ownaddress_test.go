@@ -31,7 +31,7 @@ func TestBridgesWithoutCardDoNotCount(t *testing.T) {
 func TestNoAddress(t *testing.T) {
 	testkit.NeedsRoot(t)
 	err := testkit.ScratchNetNS(t).Do(func() error {
-		a, err := OwnAddress()
+		a, err := OwnAddress("")
 		if err == nil || !strings.Contains(err.Error(), "set advertise-address") {
 			t.Errorf("got %v, %v", a, err)
 		}

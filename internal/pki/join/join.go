@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"strings"
 	"syscall"
 	"time"
@@ -44,83 +45,121 @@ func Addresses(list string) ([]string, error) {
 
 // Send sends the request to the first address that responds. If that member rejects the request,
 // Send does not try the other addresses, because they would reject it too.
-func Send(ctx context.Context, addresses []string, token pki.Token, r *wherryv1.JoinRequest) (*wherryv1.JoinResponse, error) {
-	var all error
+func Send(ctx context.Context, addresses []string, token pki.Token, r *wherryv1.JoinRequest) (answer *wherryv1.JoinResponse, err error) {
 	r.Level = uint32(level.Newest)
+	err = first(ctx, addresses, token, func(ctx context.Context, cluster wherryv1.ClusterClient) (err error) {
+		answer, err = cluster.Join(ctx, r)
+		return err
+	})
+	return answer, err
+}
+
+// Check asks whether the cluster would admit a machine, like Send. It sets the token and the level in r.
+func Check(
+	ctx context.Context, addresses []string, token pki.Token, r *wherryv1.CheckJoinRequest,
+) (answer *wherryv1.CheckJoinResponse, err error) {
+	r.Token, r.Level = token.Presented(), uint32(level.Newest)
+	err = first(ctx, addresses, token, func(ctx context.Context, cluster wherryv1.ClusterClient) (err error) {
+		answer, err = cluster.CheckJoin(ctx, r)
+		return err
+	})
+	return answer, err
+}
+
+// Source returns the address from which this machine connects to the first member that is reachable.
+func Source(ctx context.Context, addresses []string) (netip.Addr, error) {
+	var all error
 	for _, a := range addresses {
-		answer, err := send(ctx, a, token, r)
+		from, err := reach(ctx, a)
 		if err == nil {
-			return answer, nil
+			return from, nil
+		}
+		all = errors.Join(all, fmt.Errorf("join at %s: %w", a, err))
+	}
+	return netip.Addr{}, all
+}
+
+// call is a request to a member.
+type call func(context.Context, wherryv1.ClusterClient) error
+
+// first makes a call at the first address that responds.
+func first(ctx context.Context, addresses []string, token pki.Token, c call) error {
+	var all error
+	for _, a := range addresses {
+		err := send(ctx, a, token, c)
+		if err == nil {
+			return nil
 		}
 		err = fmt.Errorf("join at %s: %w", a, err)
 		if !errors.Is(err, apierr.ErrUnavailable) && !errors.Is(err, apierr.ErrTimeout) {
-			return nil, err
+			return err
 		}
 		all = errors.Join(all, err)
 	}
-	return nil, all
+	return all
 }
 
-func send(ctx context.Context, address string, token pki.Token, r *wherryv1.JoinRequest) (*wherryv1.JoinResponse, error) {
-	if err := reach(ctx, address); err != nil {
-		return nil, err
+func send(ctx context.Context, address string, token pki.Token, c call) error {
+	if _, err := reach(ctx, address); err != nil {
+		return err
 	}
 	conn, err := grpc.NewClient("dns:///"+address, grpc.WithTransportCredentials(credentials.NewTLS(pki.JoinConfig(token))),
-		grpc.WithContextDialer(outbound.DialTCP), grpc.WithUnaryInterceptor(apierr.ClientUnary))
+		grpc.WithContextDialer(outbound.DialTCP), grpc.WithUnaryInterceptor(apierr.ClientUnary), grpc.WithDisableServiceConfig())
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	answer, err := request(ctx, wherryv1.NewClusterClient(conn), r)
-	return answer, explain(err)
+	return explain(request(ctx, wherryv1.NewClusterClient(conn), c))
 }
 
-// request sends a join request, and repeats it while the cluster elects a leader, as it
-// may do after another member was added. A repeated request has the same key, so the
+// request makes a call, and repeats it while the cluster elects a leader, as it
+// may do after another member was added. A repeated join has the same key, so the
 // cluster gives it the same identity.
-func request(ctx context.Context, cluster wherryv1.ClusterClient, r *wherryv1.JoinRequest) (*wherryv1.JoinResponse, error) {
+func request(ctx context.Context, cluster wherryv1.ClusterClient, c call) error {
 	for {
-		answer, err := cluster.Join(ctx, r)
+		err := c(ctx, cluster)
 		leaderless := errors.Is(err, apierr.ErrTimeout) ||
 			errors.Is(err, apierr.ErrUnavailable) && !strings.Contains(err.Error(), "connection error: ")
-		if !leaderless {
-			return answer, err
-		}
-		if !wake.Sleep(ctx, retryAfter) {
-			return nil, err
+		if !leaderless || !wake.Sleep(ctx, retryAfter) {
+			return err
 		}
 	}
 }
 
-// explain adds a hint if a server other than a controld's gRPC server responded. gRPC
-// has no code for this case, only this text.
+// explain replaces the errors for which gRPC has no code, only a text: the server is no controld's
+// gRPC server, or belongs to another cluster.
 func explain(err error) error {
-	if err == nil || !strings.Contains(err.Error(), "unexpected content-type") {
-		return err
+	switch {
+	case err == nil:
+	case strings.Contains(err.Error(), "unexpected content-type"):
+		return errors.New("the server there does not speak gRPC: 6443 is the port of the Kubernetes API, and machines join at 7443, " +
+			"or at the configured grpc-port")
+	case strings.Contains(err.Error(), pki.ErrTokenWrongCA.Error()):
+		return apierr.Unavailable("%w, or for a CA that was replaced: check the address, or create a token there with "+
+			"`wherry cluster token create`", pki.ErrTokenWrongCA)
 	}
-	return errors.New("the server there does not speak gRPC: 6443 is the port of the Kubernetes API, and machines join at 7443, " +
-		"or at the configured grpc-port")
+	return err
 }
 
-// reach tries to connect, to get an error that says what to check.
-func reach(ctx context.Context, address string) error {
+// reach connects, and returns the local address of the connection, or an error that says what to check.
+func reach(ctx context.Context, address string) (from netip.Addr, err error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	conn, err := outbound.DialTCP(ctx, address)
 	if err == nil {
-		return conn.Close()
+		return conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr().Unmap(), conn.Close()
 	}
 	host, port, _ := net.SplitHostPort(address) // already parsed by the dialer
 	var unknown *net.DNSError
 	switch {
 	case errors.As(err, &unknown):
-		return apierr.Unavailable(
+		return from, apierr.Unavailable(
 			"this machine cannot resolve the host name %q: use the controld's IP address, or add the name to DNS or /etc/hosts", host)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return apierr.Unavailable(
+		return from, apierr.Unavailable(
 			"the machine is reachable, but nothing listens on port %s: is controld running there? See `systemctl status controld`", port)
 	}
-	return apierr.Unavailable("no connection: check the address, and that no firewall blocks port %s (%w)", port, err)
+	return from, apierr.Unavailable("no connection: check the address, and that no firewall blocks port %s (%w)", port, err)
 }

@@ -62,7 +62,11 @@ func TestJoinDuringElection(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), answerTimeout-retryAfter/2)
 				defer cancel()
 				cluster := &electing{errs: tt.errs}
-				answer, err := request(ctx, cluster, nil)
+				var answer *wherryv1.JoinResponse
+				err := request(ctx, cluster, func(ctx context.Context, c wherryv1.ClusterClient) (err error) {
+					answer, err = c.Join(ctx, nil)
+					return err
+				})
 				if cluster.asked != tt.asked || (err == nil) != (tt.asked > len(tt.errs)) || err == nil && answer.GetMemberId() != "c2" {
 					t.Errorf("asked %d times, want %d: %v, %v", cluster.asked, tt.asked, answer, err)
 				}

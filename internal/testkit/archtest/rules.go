@@ -78,7 +78,8 @@ func Wherry() Rules {
 
 			"ingress": {Workload, "api base"},
 
-			"cli":     {Tools, "testbed cluster network pki api base"},
+			"cli":     {Tools, "setup testbed cluster network pki api base"},
+			"setup":   {Tools, "network pki api base"},
 			"testbed": {Tools, "network netns base"},
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
@@ -91,7 +92,7 @@ func Wherry() Rules {
 			// The model.
 			`base/configfile pki/join
 			api api/budget api/claims api/expression api/placement api/podspec api/podstate api/support api/volumedata
-			network/vip raftstore/raftlog reconcile/owner`,
+			api/registration network/vip raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/kinds/* api/settings
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
@@ -106,12 +107,12 @@ func Wherry() Rules {
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			// Extensions of the engines.
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
-			api/ingresses/view reconcile/workload`,
+			api/ingresses/view reconcile/workload setup/doctor`,
 			// Components.
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
 			gateway/discovery gateway/openapi gateway/render gateway/streaming
 			node/kubelethttp node/netview node/nodelink
-			testbed`,
+			setup testbed`,
 			// Parts of the node.
 			`node/netsync node/storage`,
 			`node/podworker`,

@@ -1,0 +1,107 @@
+package cli
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// machineFlags holds the arguments of the commands that set this machine up.
+type machineFlags struct {
+	join, tokenFile                                       string
+	member, controlOnly, replace                          bool
+	name, advertiseAddress, advertiseInterface, volumeDir string
+	podCIDR, serviceCIDR, apiAddress                      string
+	labels, taints, skip                                  []string
+}
+
+func (m *machineFlags) common(f *pflag.FlagSet) {
+	f.BoolVar(&m.controlOnly, "control-only", false, "make this machine a member that runs no pods")
+	f.StringVar(&m.name, "name", "", "name of this machine in the cluster, which cannot change; default: the host name")
+	f.StringVar(&m.advertiseInterface, "advertise-interface", "",
+		"network interface through which the cluster's machines reach each other; default: chosen by the routes")
+	f.StringVar(&m.advertiseAddress, "advertise-address", "",
+		"fixed IP address at which other machines reach this one, or an IPv4 and an IPv6 address with a comma between them")
+	f.StringSliceVar(&m.labels, "label", nil, "label of the node, as KEY=VALUE; may be repeated")
+	f.StringSliceVar(&m.taints, "taint", nil, "taint of the node, as KEY[=VALUE]:EFFECT; may be repeated")
+	f.StringVar(&m.volumeDir, "volume-dir", "", "directory for the data of claims; default: /var/lib/wherry/noded/persistent")
+	f.StringSliceVar(&m.skip, "skip", nil, "checks to skip, by the names that their findings show")
+}
+
+func (m *machineFlags) creating(f *pflag.FlagSet) {
+	f.StringVar(&m.podCIDR, "pod-cidr", "", "range of the pods' addresses, which cannot change; default: 10.244.0.0/16")
+	f.StringVar(&m.serviceCIDR, "service-cidr", "", "range of the Services' addresses, which cannot change; default: 10.96.0.0/16")
+	f.StringVar(&m.apiAddress, "api-address", "", "free address of the local network at which a ready member serves the API")
+}
+
+func (m *machineFlags) joining(f *pflag.FlagSet) {
+	f.BoolVar(&m.member, "member", false, "make this machine a member of the control plane too; needs a control token")
+	f.BoolVar(&m.replace, "replace", false, "take the place of the machine with this name; needs a token that was created for the name")
+	f.StringVar(&m.tokenFile, "token-file", "-", "file with the join token; - is standard input")
+}
+
+func (c *command) clusterCreate() *cobra.Command {
+	m := &machineFlags{}
+	cmd := &cobra.Command{
+		Use: "create", Short: "Create a cluster on this machine", Args: cobra.NoArgs,
+		Long: "Create a cluster with this machine as its first member and node. The command checks the machine like `wherry doctor`, " +
+			"starts the daemons, waits until the node is Ready, and prints the line with which further nodes join. " +
+			"It needs root and systemd, and may be repeated.",
+		Example: "  sudo wherry cluster create\n\n  # With one address for the API of all members\n" +
+			"  sudo wherry cluster create --api-address 192.168.1.250",
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runCreate(cmd, m) },
+	}
+	m.common(cmd.Flags())
+	m.creating(cmd.Flags())
+	return cmd
+}
+
+func (c *command) clusterJoin() *cobra.Command {
+	m := &machineFlags{}
+	cmd := &cobra.Command{
+		Use: "join MEMBER[:PORT][,MEMBER…]", Short: "Join this machine to a cluster",
+		Long: "Join this machine to a cluster as a node, and with --member also as a member. The command reads a join token from " +
+			"standard input, checks the machine like `wherry doctor`, starts the daemons, and waits until the node is Ready. " +
+			"It needs root and systemd, and may be repeated.\n\n" +
+			"`wherry cluster token create --role node --print-join-command` on a member prints the line to paste.",
+		Example: "  sudo wherry cluster join 192.168.1.10 <token\n\n  # A node for special pods\n" +
+			"  sudo wherry cluster join 192.168.1.10 --label disk=ssd --taint backup:NoSchedule <token",
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 1 { // a further argument may be the token, so none is quoted
+				return fmt.Errorf("join takes one argument, a member's address, and the token on standard input: %s",
+					joinCommand("MEMBER", "", "TOKEN"))
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			m.join = args[0]
+			return c.runJoin(cmd, m)
+		},
+	}
+	m.common(cmd.Flags())
+	m.joining(cmd.Flags())
+	return cmd
+}
+
+func (c *command) doctor() *cobra.Command {
+	m := &machineFlags{}
+	cmd := &cobra.Command{
+		Use: "doctor [MEMBER[:PORT]]", Short: "Check whether this machine can run Wherry", Args: cobra.MaximumNArgs(1),
+		Long: "Check this machine, and print one line for each finding, with its remedy. The command changes nothing, and fails " +
+			"if there is a problem; warnings do not count. It takes the flags of `wherry cluster create`.\n\n" +
+			"With a member's address it takes the flags and the token of `wherry cluster join` instead, and also compares " +
+			"the machine's name, address, networks and clock with the cluster.",
+		Example: "  sudo wherry doctor\n  sudo wherry doctor 192.168.1.10 <token",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 {
+				m.join = args[0]
+			}
+			return c.runDoctor(cmd, m)
+		},
+	}
+	m.common(cmd.Flags())
+	m.creating(cmd.Flags())
+	m.joining(cmd.Flags())
+	return cmd
+}

@@ -1,0 +1,179 @@
+package doctor
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math/bits"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/daemon"
+)
+
+// The ports of the cluster's DNS server and of VXLAN.
+const (
+	dnsPort   = 53
+	vxlanPort = 8472
+)
+
+func (e *exam) ports() {
+	for _, d := range []struct {
+		program string
+		Role
+	}{{"controld", e.Member}, {"noded", e.Node}} {
+		for _, port := range d.Ports {
+			if by, used := e.listener("tcp", port, false); d.Wanted && used && (!d.Joined || by != d.program) {
+				e.problem("%s listens on TCP port %d, which %s needs: stop that program, or give it another port", by, port, d.program)
+			}
+		}
+	}
+	if !e.Node.Wanted {
+		return
+	}
+	if by, used := e.listener("udp", vxlanPort, false); used && !strings.Contains(e.read("/proc/net/dev"), "wherry-vxlan:") {
+		e.problem("%s has UDP port %d, which the pod network needs: stop it; `ip link show type vxlan` lists devices with such a port, "+
+			"which `ip link delete` removes", by, vxlanPort)
+	}
+	for _, protocol := range []string{"udp", "tcp"} {
+		if by, used := e.listener(protocol, dnsPort, true); used {
+			e.problem("%s listens on port 53 of all addresses, so the cluster's DNS cannot listen on its own: make that program listen "+
+				"only on this machine's addresses (dnsmasq and Pi-hole: bind-interfaces)", by)
+			break
+		}
+	}
+}
+
+// listener returns the program that listens on a port. With wildcard, only a socket for all addresses counts.
+func (e *exam) listener(protocol string, port uint16, wildcard bool) (program string, found bool) {
+	listening := map[string]string{"tcp": "0A", "udp": "07"}[protocol]
+	for line := range strings.Lines(e.read("/proc/net/"+protocol) + e.read("/proc/net/"+protocol+"6")) {
+		f := strings.Fields(line) // number, local address, remote address, state, …, inode
+		if len(f) < 10 || f[3] != listening {
+			continue
+		}
+		address, ok := strings.CutSuffix(f[1], fmt.Sprintf(":%04X", port))
+		if !ok || wildcard && strings.Trim(address, "0") != "" {
+			continue
+		}
+		for dir, name := range e.processes() {
+			if slices.ContainsFunc(e.glob(dir+"/fd/*"), func(fd string) bool { return e.link(fd) == "socket:["+f[9]+"]" }) {
+				return name, true
+			}
+		}
+		return "the kernel or another program", true
+	}
+	return "", false
+}
+
+func (e *exam) firewall() {
+	if !e.Member.Wanted {
+		return
+	}
+	ufw := strings.Contains("\n"+e.read("/etc/ufw/ufw.conf"), "\nENABLED=yes")
+	firewalld := e.link("/etc/systemd/system/multi-user.target.wants/firewalld.service") != ""
+	rules := e.read("/etc/ufw/user.rules")
+	for _, zone := range e.glob("/etc/firewalld/zones/*.xml") {
+		rules += e.read(zone)
+	}
+	var commands []string
+	for _, port := range e.Member.Ports {
+		switch {
+		case strings.Contains(rules, strconv.Itoa(int(port))):
+		case ufw:
+			commands = append(commands, fmt.Sprintf("ufw allow %d/tcp", port))
+		case firewalld:
+			commands = append(commands, fmt.Sprintf("firewall-cmd --add-port=%d/tcp; firewall-cmd --permanent --add-port=%[1]d/tcp", port))
+		}
+	}
+	if len(commands) > 0 {
+		e.warn("the firewall may keep other machines from this member: run `%s`", strings.Join(commands, "; "))
+	}
+}
+
+// own returns the advertised address with its interface and network.
+func (e *exam) own() (daemon.Address, bool) {
+	for _, a := range e.Addresses {
+		if a.Prefix.Addr() == e.Address {
+			return a, true
+		}
+	}
+	return daemon.Address{}, false
+}
+
+func (e *exam) address() {
+	if !e.Address.IsValid() {
+		return
+	}
+	if _, ok := e.own(); !ok {
+		e.warn("this machine does not have the address %s: correct advertise-address, unless a router forwards it", e.Address)
+		return
+	}
+	// Links such as tunnels cannot be asked, and have no neighbours that could take the address.
+	if mac, err := e.Holder(e.Address, e.Address); err == nil && mac != "" {
+		e.problem("the machine with the MAC address %s also has the address %s: give one of them another address", mac, e.Address)
+	}
+}
+
+func (e *exam) apiAddress() {
+	a := e.APIAddress
+	own, ok := e.own()
+	if !a.IsValid() {
+		return
+	}
+	lan := own.Prefix.Masked()
+	remedy := "choose a free address of that network, which the router's DHCP server does not assign"
+	switch {
+	case !ok || !lan.Contains(a) || a == lan.Addr() || a.Is4() && !lan.Contains(a.Next()):
+		e.problem("%s is not a host address in the network of %s (%s): %s", a, e.Address, lan, remedy)
+	case slices.ContainsFunc(e.Addresses, func(o daemon.Address) bool { return o.Prefix.Addr() == a }):
+		e.problem("%s is this machine's own address in %s: %s", a, lan, remedy)
+	default:
+		if mac, err := e.Holder(e.Address, a); err != nil {
+			e.problem("%s cannot move between members on %s: %v", a, own.Interface, err)
+		} else if mac != "" {
+			e.problem("%s is in use in %s, by the machine with the MAC address %s: %s", a, lan, mac, remedy)
+		}
+	}
+}
+
+func (e *exam) ranges() {
+	for _, r := range []struct {
+		key    string
+		ranges []netip.Prefix
+	}{{"pod-cidr", e.PodCIDR}, {"service-cidr", e.ServiceCIDR}} {
+		remedy := "pass another range with --" + r.key
+		if e.Joining {
+			remedy = "a cluster's ranges cannot change, so give that network other addresses"
+		}
+		for _, p := range r.ranges {
+			if i := slices.IndexFunc(e.Addresses, func(a daemon.Address) bool {
+				return a.Prefix.Overlaps(p) && !strings.HasPrefix(a.Interface, "wherry-")
+			}); i >= 0 {
+				a := e.Addresses[i]
+				e.problem("%s %s overlaps the network %s of %s: %s", r.key, p, a.Prefix.Masked(), a.Interface, remedy)
+			} else if route, link := e.route(p); link != "" && !e.Node.Joined { // a node has routes to the other nodes' pods
+				e.warn("%s %s overlaps the route to %s through %s, so pods cannot reach the common addresses there: "+
+					"if they are in use, %s", r.key, p, route, link, remedy)
+			}
+		}
+	}
+}
+
+// route returns an IPv4 route that overlaps p, and its interface. It ignores default routes, and the halves of them that VPNs add.
+func (e *exam) route(p netip.Prefix) (route netip.Prefix, link string) {
+	for line := range strings.Lines(e.read("/proc/net/route")) {
+		f := strings.Fields(line) // interface, destination, …, mask
+		if len(f) < 8 {
+			continue
+		}
+		destination, err1 := strconv.ParseUint(f[1], 16, 32)
+		mask, err2 := strconv.ParseUint(f[7], 16, 32)
+		to := netip.AddrFrom4([4]byte(binary.NativeEndian.AppendUint32(nil, uint32(destination))))
+		if route = netip.PrefixFrom(to, bits.OnesCount64(mask)); err1 == nil && err2 == nil && route.Bits() > 1 && route.Overlaps(p) {
+			return route, f[0]
+		}
+	}
+	return netip.Prefix{}, ""
+}
