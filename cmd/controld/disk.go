@@ -26,8 +26,10 @@ func (q diskReports) add(r raftstore.DiskReport) {
 	}
 }
 
-// recordDiskEvents records the replica's disk reports as Events. If the disk is
-// full, the Events are stored once there is space again.
+// writable is the check for /readyz that fails while this member's disk is full or read-only.
+func (d *controld) writable(context.Context) error { return d.raft.Writable() }
+
+// recordDiskEvents records the replica's disk reports as Events.
 func (d *controld) recordDiskEvents(ctx context.Context) error {
 	record := daemon.Ready("disk reports", func(ctx context.Context) error {
 		for {

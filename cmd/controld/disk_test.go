@@ -22,7 +22,7 @@ import (
 )
 
 // TestDiskFull fills the disk of a controld, a small file system. Writes must
-// fail with a clear error while reads continue. Once there is space, writes must
+// fail with a clear error while reads and deletions continue. Once there is space, writes must
 // work again, and an Event must report the problem.
 func TestDiskFull(t *testing.T) {
 	testkit.NeedsRoot(t)
@@ -60,9 +60,17 @@ func TestDiskFull(t *testing.T) {
 	if _, err := maps.Get(ctx, "m0", metav1.GetOptions{}); err != nil {
 		t.Errorf("read while the disk is full: %v", err)
 	}
+	if err := maps.Delete(ctx, "m1", metav1.DeleteOptions{}); err != nil {
+		t.Errorf("delete while the disk is full: %v", err)
+	}
+	ready := func() error { return core.RESTClient().Get().AbsPath("/readyz/disk").Do(ctx).Error() }
+	if err := ready(); !apierrors.IsInternalError(err) {
+		t.Errorf("/readyz on a full disk: %v", err)
+	}
 	if err := unix.Mount("", data, "", unix.MS_REMOUNT, "size=200m"); err != nil {
 		t.Fatal(err)
 	}
+	testkit.Eventually(t, patience, ready)
 	for {
 		// A write with an unknown outcome may have succeeded.
 		if _, err = maps.Create(ctx, configMap("after"), metav1.CreateOptions{}); err == nil || apierrors.IsAlreadyExists(err) {

@@ -29,6 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	kubeversion "github.com/wherry-project/wherry/internal/base/version"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/cluster/member"
@@ -68,6 +69,9 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) 
 func (d *controld) openMember() (err error) {
 	if d.backups, err = backup.NewMetrics(d.metrics); err != nil {
 		return err
+	}
+	if err := writable.Check(member.File(d.cfg.DataDir)); err != nil {
+		return fmt.Errorf("the file system of %s accepts no writes: %w", d.cfg.DataDir, err)
 	}
 	if d.member, d.keys, err = member.Open(d.cfg.DataDir); err != nil {
 		return err
@@ -184,7 +188,7 @@ func (d *controld) openTransports() (err error) {
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
 		OpenID: d.tokens, Streams: d.nodes, Backends: d.nodes, OpenAPI: d.openapi, Routes: routefeed.New(d.raft).Serve,
 		Live:     []gateway.Check{{Name: "raft", Run: d.alive}},
-		Ready:    []gateway.Check{{Name: "data", Run: d.rebuilt}, {Name: "quorum", Run: d.current}},
+		Ready:    []gateway.Check{{Name: "data", Run: d.rebuilt}, {Name: "disk", Run: d.writable}, {Name: "quorum", Run: d.current}},
 		Registry: d.metrics, Version: kubeversion.Info(version), Log: d.log,
 	})
 	if err != nil {

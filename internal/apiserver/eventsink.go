@@ -107,7 +107,7 @@ func (s *Server) putEvents(ctx context.Context, node string, batch []*api.Record
 	}
 	tries := 0
 	err = s.attempt(ctx, api.Key{}, func(snap *store.Snapshot) (bool, error) {
-		var c store.Command
+		c := store.Command{Priority: store.PriorityUpdate} // Events tell about a full disk
 		refused = nil
 		tries++
 		places := map[string]bool{}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -187,13 +188,25 @@ func (s *Server) commit(
 	if o.DryRun {
 		return api.Value{Object: obj}, nil
 	}
-	revision, err := s.store.Commit(ctx, store.Command{Changes: changes})
+	revision, err := s.store.Commit(ctx, store.Command{Changes: changes, Priority: priority(obj, r.Key, changes)})
 	if err != nil {
 		return api.Value{}, err
 	}
 	stored := *r
 	stored.Revision = revision
 	return api.Value{Record: &stored}, nil
+}
+
+// priority returns the priority of a write on a full disk. The steps of a deletion come first. They include the release of a
+// claim's volume, and a Node's conditions tell what is wrong.
+func priority(obj api.Object, key api.Key, changes []store.Change) store.Priority {
+	switch {
+	case slices.ContainsFunc(changes, func(c store.Change) bool { return c.Key == key && c.If.Absent }):
+		return store.PriorityCreate
+	case obj.GetDeletionTimestamp() != nil, key.Resource == "persistentvolumes", key.Resource == "nodes":
+		return store.PriorityDelete
+	}
+	return store.PriorityUpdate
 }
 
 // sameNamespace pins the namespace's revision: the commit fails if the namespace

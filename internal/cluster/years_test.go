@@ -196,3 +196,16 @@ func TestRenewalPreservesTheKubeconfig(t *testing.T) {
 		t.Errorf("another cluster overwrote the file, or did not report it: %v", err)
 	}
 }
+
+func TestDamagedKubeconfigIsReplaced(t *testing.T) {
+	u := newUnattended(t)
+	u.pass(0)
+	file := u.kubeconfig.File
+	for _, damage := range []string{"", "\x00\x00"} {
+		u.ok("damage", os.WriteFile(file, []byte(damage), 0o600))
+		u.pass(day)
+		if !strings.Contains(string(must(os.ReadFile(file))), "client-key-data") || string(must(os.ReadFile(file+".damaged"))) != damage {
+			t.Errorf("a file with the content %q was not set aside and replaced", damage)
+		}
+	}
+}

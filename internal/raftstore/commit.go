@@ -53,6 +53,7 @@ func (s *Store) Commit(ctx context.Context, c store.Command) (uint64, error) {
 	if err := s.err(); err != nil {
 		return 0, err
 	}
+	number := s.numbers.Add(1) | priority(c)
 	c, err := c.Sealed(s.cfg.Sealer)
 	if err != nil {
 		return 0, err
@@ -67,7 +68,6 @@ func (s *Store) Commit(ctx context.Context, c store.Command) (uint64, error) {
 		return 0, notDone(err)
 	}
 	start := s.metrics.begin()
-	number := s.numbers.Add(1)
 	p := &proposal{data: newProposal(s.origin, number, command), repeatable: repeatable(c, s.mem.Revision()), ended: make(chan result, 1)}
 	s.expect(number, p)
 	defer s.forget(number)
@@ -239,8 +239,9 @@ func take(batch []*proposal) []*proposal {
 // apply proposes a batch as the leader and returns the proposals that may be retried.
 func (s *Store) apply(batch []*proposal) (retry []*proposal) {
 	if s.disk.Log.Full() {
-		s.refuse(batch)
-		return nil
+		if batch = s.ration(batch); len(batch) == 0 {
+			return nil
+		}
 	}
 	err := s.raft.Apply(newEntry(batch), s.cfg.Timeouts.Request).Error()
 	s.metrics.entry(len(batch))

@@ -15,6 +15,8 @@ const (
 	healthyAfter = 30 * time.Second
 	// watchEvery is the interval at which watchDisk checks the disk.
 	watchEvery = 250 * time.Millisecond
+	// yieldEvery is how often a member with a full disk gives up leadership. The others' disks may be full too.
+	yieldEvery = 10 * time.Minute
 )
 
 // diskWatch measures how long writes and syncs take.
@@ -165,7 +167,8 @@ func (d *diskState) look(at time.Time, took time.Duration, full bool) (report Di
 	d.now = DiskReport{Path: d.path, Slow: slow, Full: full, Delay: took}
 	switch {
 	case full:
-		d.now.Message = fmt.Sprintf("the disk of %s is full: writes are rejected until there is free space", d.path)
+		d.now.Message = fmt.Sprintf("the disk of %s is full: no object can be created until there is free space; deletions still work",
+			d.path)
 	case slow:
 		d.now.Message = fmt.Sprintf("the disk of %s is slow: a sync takes %s, and so does every write; reads are not affected",
 			d.path, took.Round(100*time.Millisecond))
@@ -185,6 +188,7 @@ func (s *Store) leadElsewhere() {
 // watchDisk reports when the disk becomes slow or full, and when it recovers.
 func (s *Store) watchDisk() {
 	state := diskState{path: s.cfg.Dir}
+	var yielded time.Time
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for {
@@ -196,6 +200,10 @@ func (s *Store) watchDisk() {
 			report, ok := state.look(now, s.watch.take(now), s.disk.Log.Full())
 			s.metrics.disk(state.now)
 			s.waitForVotes(now)
+			if state.now.Full && s.leads() && now.Sub(yielded) > yieldEvery {
+				yielded = now
+				s.spawn(s.leadElsewhere)
+			}
 			if !ok {
 				continue
 			}
@@ -204,8 +212,8 @@ func (s *Store) watchDisk() {
 			} else {
 				s.log.Info(report.Message, "path", report.Path)
 			}
-			if report.Full && s.leads() {
-				s.spawn(s.leadElsewhere)
+			if !report.Full {
+				yielded = time.Time{}
 			}
 			if s.cfg.DiskReport != nil {
 				s.cfg.DiskReport(report)

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog/diskfault"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // faultyCluster creates a cluster whose disks can be given faults.
@@ -263,5 +264,47 @@ func TestDiskFull(t *testing.T) {
 	}
 	if got := c.get(c.followers()[0], "a"); got != "2" {
 		t.Errorf("a follower has %q", got)
+	}
+}
+
+// TestReserveIsRationed writes through a follower to a leader whose disk is full. Each priority must stop at its own limit.
+func TestReserveIsRationed(t *testing.T) {
+	c, disks := faultyCluster(t, 2, calm) // neither member can lag, so their segments end at the same entry
+	c.set(c.leader(), "a", "1")
+	for _, d := range disks {
+		d.SetFull(true)
+	}
+	commit := func(command store.Command) error {
+		_, err := c.followers()[0].Commit(c.ctx(), command)
+		return err
+	}
+	fill := func(p store.Priority) (accepted int) {
+		command := storetest.Set(storetest.Key("b"), strings.Repeat("x", 1<<19), store.Cond{})
+		command.Priority = p
+		for deadline := time.Now().Add(2 * patience); time.Now().Before(deadline); {
+			err := commit(command)
+			if err == nil || errors.Is(err, apierr.ErrTimeout) { // a change of the leader may take the answer
+				accepted++
+			} else if strings.Contains(err.Error(), "is full") {
+				return accepted
+			}
+		}
+		t.Fatalf("no write of priority %d was refused", p)
+		return 0
+	}
+	for _, p := range []store.Priority{store.PriorityCreate, store.PriorityUpdate, store.PriorityDelete} {
+		if n := fill(p); n < 2 {
+			t.Errorf("only %d writes of priority %d were accepted", n, p)
+		}
+	}
+	testkit.Eventually(t, 2*patience, func() error {
+		err := commit(store.Command{Changes: []store.Change{{Op: store.Delete, Key: storetest.Key("a")}}})
+		if _, gone := errors.AsType[*store.CompareError](err); gone {
+			return nil
+		}
+		return apierr.IgnoreNotFound(err)
+	})
+	if err := c.leader().Writable(); err == nil || !strings.Contains(err.Error(), "is full") {
+		t.Errorf("Writable: %v", err)
 	}
 }

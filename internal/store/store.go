@@ -110,7 +110,19 @@ type Change struct {
 // Command is a set of changes that are made atomically, with one revision.
 type Command struct {
 	Changes []Change
+	// Priority matters only on a full disk, and is not stored. A command that deletes a record has PriorityDelete.
+	Priority Priority
 }
+
+// Priority says how long a command is accepted after the disk has become full.
+type Priority uint8
+
+// The priorities.
+const (
+	PriorityCreate Priority = iota // refused at once
+	PriorityUpdate                 // accepted until half of the reserve is used
+	PriorityDelete                 // accepted until the reserve is used up
+)
 
 // CompareError means that the condition on a key did not hold.
 type CompareError struct {

@@ -50,8 +50,8 @@ func (a Admin) Write(ca *pki.Authority, trusted []byte, now time.Time) error {
 
 // Renew writes the file if it is missing, and otherwise brings its certificate, key and CAs up to
 // date; all else in the file stays. It reports whether it wrote. hosts and users are the CAs that
-// sign for members and for users. A file without an administrator of this cluster is an error, and
-// is not changed.
+// sign for members and for users. A damaged file is renamed to FILE.damaged and written anew. A file without an
+// administrator of this cluster is an error, and is not changed.
 func (a Admin) Renew(hosts, users *pki.Authority, trusted []byte, now time.Time) (bool, error) {
 	old, err := os.ReadFile(a.File)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -64,8 +64,11 @@ func (a Admin) Renew(hosts, users *pki.Authority, trusted []byte, now time.Time)
 		return false, err
 	}
 	var c kubeconfig
-	if err := yaml.Unmarshal(old, &c); err != nil {
-		return false, fmt.Errorf("%s is not a kubeconfig; move it away, and controld writes a new file", a.File) // err may quote a key
+	if err := yaml.Unmarshal(old, &c); err != nil || len(old) == 0 {
+		if err := os.Rename(a.File, a.File+".damaged"); err != nil {
+			return false, err
+		}
+		return true, a.Write(users, trusted, now)
 	}
 	user, cert := c.admin(known)
 	if cert == nil {

@@ -105,28 +105,41 @@ func (m Member) RaftDir(dataDir string) string { return m.RaftIn(Dir(dataDir)) }
 // preparation.
 func (m Member) RaftIn(dir string) string { return filepath.Join(dir, cmp.Or(m.Raft, "raft")) }
 
+// File returns the path of member.json.
+func File(dataDir string) string { return filepath.Join(Dir(dataDir), "member.json") }
+
 // Open reads member.json and the member's keys.
 func Open(dataDir string) (Member, *pki.KeyPair, error) {
 	var m Member
-	b, err := os.ReadFile(filepath.Join(Dir(dataDir), "member.json"))
-	if errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(Dir(dataDir)); errors.Is(err, fs.ErrNotExist) {
 		return m, nil, fmt.Errorf("%s contains no member's data: create a cluster with `controld init`, or join one with `controld join`",
 			dataDir)
-	} else if err != nil {
-		return m, nil, err
 	}
-	if err := json.Unmarshal(b, &m); err != nil {
-		return m, nil, fmt.Errorf("member.json in %s cannot be read: %w", Dir(dataDir), err)
+	b, err := os.ReadFile(File(dataDir))
+	if err == nil {
+		err = json.Unmarshal(b, &m)
+	}
+	if err != nil {
+		return m, nil, lost(fmt.Errorf("%s cannot be read: %w", File(dataDir), err))
 	}
 	if m.Level < level.Base {
-		return m, nil, fmt.Errorf("member.json in %s has no valid level: %d", Dir(dataDir), m.Level)
+		return m, nil, lost(fmt.Errorf("%s has no valid level: %d", File(dataDir), m.Level))
 	}
 	if err := level.Newest.Check(m.Level); err != nil {
 		return m, nil, fmt.Errorf("%s: %w", Dir(dataDir), err)
 	}
 	keys, err := pki.OpenKeyPair(filepath.Join(Dir(dataDir), "identity"))
 	if err != nil {
-		return m, nil, fmt.Errorf("read this member's identity: %w", err)
+		return m, nil, lost(fmt.Errorf("read this member's identity: %w", err))
 	}
 	return m, keys, nil
+}
+
+// lost adds the remedy to an error about a file that a member cannot create again.
+func lost(err error) error {
+	if errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+	return fmt.Errorf("%w; controld cannot repair this file: run `controld leave`, which sets the data aside, and then "+
+		"`controld join` under the same name, or `wherry cluster restore FILE` if no other member is left", err)
 }

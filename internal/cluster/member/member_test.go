@@ -59,7 +59,8 @@ func TestSaveAndOpen(t *testing.T) {
 
 func TestOpenRefuses(t *testing.T) {
 	for _, tt := range []struct{ name, json, want string }{
-		{"not JSON", `{`, "cannot be read"},
+		{"not JSON", `{`, "member.json cannot be read"},
+		{"empty", ``, "run `controld leave`"},
 		{"no level", `{"id":"c1-0"}`, "no valid level"},
 		{"newer", `{"level":99}`, "this version is too old"},
 		{"no identity", `{"level":1}`, "read this member's identity"},

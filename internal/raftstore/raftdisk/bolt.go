@@ -46,6 +46,8 @@ func (b boltLog) syncs() bool { return false }
 func (b boltLog) full() bool  { return false }
 func (b boltLog) prepare()    {}
 
+func (b boltLog) room() (left, segment int64) { return 0, 0 }
+
 // follows returns false, because bolt allows gaps in the log.
 func (b boltLog) follows() bool { return false }
 

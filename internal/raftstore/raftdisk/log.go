@@ -24,8 +24,9 @@ type logBelow interface {
 	sync() error
 	// syncs reports whether sync does anything. If not, write already syncs.
 	syncs() bool
-	// full reports whether the disk will soon be full; prepare checks again.
+	// full, room and prepare are like the methods of raftlog.Log.
 	full() bool
+	room() (left, segment int64)
 	prepare()
 	// follows reports whether the log requires consecutive indexes.
 	follows() bool
@@ -211,8 +212,11 @@ func (s *Log) waitFor(up <-chan struct{}, index uint64, counted bool) error {
 // waitAll waits until everything written so far survives a power failure.
 func (s *Log) waitAll() error { return s.Wait(nil, math.MaxUint64) }
 
-// Full reports whether the disk will soon be full; Prepare checks again.
+// Full reports whether the disk has no room for the next segment; Prepare checks again.
 func (s *Log) Full() bool { return s.below.full() }
+
+// Room returns the bytes that are left in the current segment, and the size of a segment.
+func (s *Log) Room() (left, segment int64) { return s.below.room() }
 
 // Prepare checks the free space again and preallocates room for the next entries.
 func (s *Log) Prepare() { s.below.prepare() }

@@ -64,6 +64,8 @@ func (w wherryLog) syncs() bool { return true }
 func (w wherryLog) full() bool  { return w.l.Full() }
 func (w wherryLog) prepare()    { w.l.Prepare() }
 
+func (w wherryLog) room() (left, segment int64) { return w.l.Room() }
+
 // follows returns true: the log requires consecutive indexes.
 func (w wherryLog) follows() bool { return true }
 

@@ -46,6 +46,9 @@ type File interface {
 	Sync() error
 }
 
+// LockFile is the file in a directory that Disk.Lock locks.
+const LockFile = "lock"
+
 // ErrLocked means that another process uses the directory.
 var ErrLocked = errors.New("in use by another process")
 
@@ -91,7 +94,7 @@ func (Disk) SyncDir(name string) error { return atomicfile.Sync(name) }
 
 // Lock implements FS.
 func (Disk) Lock(name string) (io.Closer, error) {
-	f, err := os.OpenFile(filepath.Join(name, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(filepath.Join(name, LockFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +126,10 @@ func (f diskFile) Sync() error {
 }
 
 func (f diskFile) Allocate(size int64) error {
-	err := retry(func() error { return unix.Fallocate(int(f.Fd()), 0, 0, size) })
+	var err error = syscall.ENOSPC
+	if f.fits(size) { // a failing fallocate would first take all the space that is left
+		err = retry(func() error { return unix.Fallocate(int(f.Fd()), 0, 0, size) })
+	}
 	if errors.Is(err, syscall.EOPNOTSUPP) { // then blocks are allocated when they are written
 		return f.Truncate(size)
 	}
@@ -131,6 +137,16 @@ func (f diskFile) Allocate(size int64) error {
 		return &os.PathError{Op: "fallocate", Path: f.Name(), Err: err}
 	}
 	return nil
+}
+
+// fits reports whether the file system may have room for a file of this size.
+func (f diskFile) fits(size int64) bool {
+	var file unix.Stat_t
+	var disk unix.Statfs_t
+	if unix.Fstat(int(f.Fd()), &file) != nil || unix.Fstatfs(int(f.Fd()), &disk) != nil || disk.Blocks == 0 {
+		return true
+	}
+	return size-file.Blocks*512 <= int64(disk.Bfree)*disk.Bsize //nolint:gosec // sizes of disks fit
 }
 
 func retry(f func() error) error {

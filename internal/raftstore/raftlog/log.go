@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"syscall"
+
+	"github.com/wherry-project/wherry/internal/base/writable"
 )
 
 // Entry is one entry of the log.
@@ -55,7 +55,7 @@ type Log struct {
 	// writing is held while the log is changed.
 	writing sync.Mutex
 	buffer  []byte
-	spare   File // preallocated file for the next segment
+	spare   File // preallocated file for the next segment; it stays on the disk when the log is closed
 	// dirty is set if there may be data after the end of the current segment; the next write then
 	// starts a new segment.
 	dirty  bool
@@ -72,9 +72,7 @@ type Log struct {
 }
 
 // DiskFull reports whether an error means that the disk is full.
-func DiskFull(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-}
+func DiskFull(err error) bool { return writable.Full(err) }
 
 // full wraps an error in ErrFull if it means that the disk is full. The caller guarantees that
 // nothing was written.
@@ -118,6 +116,16 @@ func (l *Log) Last() uint64 {
 // Full reports whether there is no room for the next segment. Entries that fit into the current
 // segment can still be appended.
 func (l *Log) Full() bool { return l.full.Load() }
+
+// Room returns the bytes that are left in the current segment, and the size of a segment.
+func (l *Log) Room() (left, segment int64) {
+	l.writing.Lock()
+	defer l.writing.Unlock()
+	if s, _ := l.target(); !l.dirty {
+		left = s.room - s.end
+	}
+	return left, l.options.SegmentBytes
+}
 
 // Get reads an entry.
 func (l *Log) Get(index uint64) (Entry, error) {
@@ -186,7 +194,7 @@ func (l *Log) release() error {
 		err = errors.Join(err, s.file.Close())
 	}
 	if l.spare != nil {
-		err = errors.Join(err, l.spare.Close(), l.fs.Remove(filepath.Join(l.dir, spare)))
+		err = errors.Join(err, l.spare.Close())
 		l.spare = nil
 	}
 	if l.lock != nil {

@@ -250,7 +250,7 @@ func TestFull(t *testing.T) {
 	must(t, l.Close())
 }
 
-// TestTornAndFull opens a log with a partially written record on a full disk: it must be readable.
+// TestTornAndFull opens a log with a partially written record on a full disk: it must be usable.
 func TestTornAndFull(t *testing.T) {
 	disk := newMem()
 	l := mustOpen(t, disk, "/log")
@@ -261,17 +261,38 @@ func TestTornAndFull(t *testing.T) {
 	_, err = f.WriteAt([]byte("torn"), 2000)
 	must(t, err)
 	must(t, f.Sync())
+	must(t, disk.Remove("/log/spare.tmp"))
 	disk.SetRoom(1)
 	l, found, err := raftlog.Open(disk, "/log", raftlog.Options{SegmentBytes: 4 << 10})
 	must(t, err)
 	if found.Cut == "" || l.Last() != 10 {
 		t.Errorf("cut %q, the log ends at %d", found.Cut, l.Last())
 	}
-	if err := write(l, entries(11, 11, 1)); !errors.Is(err, raftlog.ErrFull) {
-		t.Errorf("a full disk: %v", err)
-	}
-	disk.SetRoom(0)
 	must(t, write(l, entries(11, 11, 1)))
+	must(t, l.Close())
+	l, found, err = raftlog.Open(disk, "/log", raftlog.Options{SegmentBytes: 4 << 10})
+	must(t, err)
+	if found.Cut != "" || l.Last() != 11 {
+		t.Errorf("after the repair: cut %q, the log ends at %d", found.Cut, l.Last())
+	}
+	must(t, l.Close())
+}
+
+// TestReserve fills the disk while the log is closed. When the log reports the full disk, a whole segment must be left.
+func TestReserve(t *testing.T) {
+	disk := newMem()
+	must(t, mustOpen(t, disk, "/log").Close())
+	disk.SetRoom(1)
+	l := mustOpen(t, disk, "/log")
+	if err := write(l, entries(1, 200, 1)); !errors.Is(err, raftlog.ErrFull) {
+		t.Errorf("a batch that is larger than the reserve: %v", err)
+	}
+	for l.Prepare(); !l.Full(); {
+		must(t, write(l, entries(l.Last()+1, l.Last()+1, 1)))
+	}
+	if left, segment := l.Room(); l.Last() < 50 || left < segment-200 {
+		t.Errorf("full at entry %d, with %d of %d bytes left", l.Last(), left, segment)
+	}
 	must(t, l.Close())
 }
 

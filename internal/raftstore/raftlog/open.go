@@ -73,15 +73,32 @@ func (l *Log) open() (found Found, err error) {
 	if err = now.file.Sync(); err != nil {
 		return found, err
 	}
-	if torn {
-		found.Cut = fmt.Sprintf("%s was truncated at byte %d, after entry %d", now.name, now.end, l.last)
-		l.dirty = true
-		if err = l.rotate(0); errors.Is(err, ErrFull) {
-			err = nil // the log can be read, and written once there is room
-		}
-		return found, err
+	if l.prepare(); !torn {
+		return found, nil
 	}
-	return found, nil
+	found.Cut = fmt.Sprintf("%s was truncated at byte %d, after entry %d", now.name, now.end, l.last)
+	l.dirty = true
+	if l.Full() {
+		err = l.eraseTail(now)
+	} else {
+		err = l.rotate(0)
+	}
+	if DiskFull(err) {
+		err = nil // the log can be read, and written once there is room
+	}
+	return found, err
+}
+
+// eraseTail overwrites what follows the last complete record, so that the segment can be used further.
+func (l *Log) eraseTail(s *segment) error {
+	if _, err := s.file.WriteAt(make([]byte, s.room-s.end), s.end); err != nil {
+		return err
+	}
+	if err := s.file.Sync(); err != nil {
+		return err
+	}
+	l.dirty = false
+	return nil
 }
 
 // list returns the numbers of the existing segments, and removes temporary files.
@@ -97,7 +114,7 @@ func (l *Log) list() (seqs []uint64, err error) {
 			return nil, fmt.Errorf("%w: %s is missing", ErrDamaged, segmentName(seqs[len(seqs)-1]+1))
 		case ok:
 			seqs = append(seqs, seq)
-		case name == spare || name == fresh:
+		case name == fresh:
 			if err := l.fs.Remove(filepath.Join(l.dir, name)); err != nil {
 				return nil, err
 			}
@@ -190,12 +207,18 @@ func (l *Log) rotate(need int64) (err error) {
 		// after old.end is ignored.
 		_ = old.file.Truncate(old.end)
 	}
+	l.prepare()
 	return nil
 }
 
 // newSegment creates a segment that is complete and durable when it becomes visible.
 func (l *Log) newSegment(h head) (s *segment, err error) {
 	f := l.spare
+	if f != nil && h.room > l.options.SegmentBytes {
+		if err := f.Allocate(h.room); err != nil {
+			return nil, err // the spare stays for smaller batches
+		}
+	}
 	l.spare = nil
 	from := filepath.Join(l.dir, spare)
 	if f == nil {
@@ -232,19 +255,21 @@ func (l *Log) newSegment(h head) (s *segment, err error) {
 	return &segment{head: h, name: name, file: f, end: headBytes, synced: headBytes}, nil
 }
 
-// prepareSpare preallocates the next segment, so that a full disk is detected while the current
-// segment still has room.
+// prepareSpare preallocates the next segment, which is the reserve for a full disk. A spare that an earlier process has
+// left contains at most a header. After a failure the empty file stays, so that retries change nothing on a full disk.
 func (l *Log) prepareSpare() (err error) {
 	if l.spare != nil {
 		return nil
 	}
-	name := filepath.Join(l.dir, spare)
-	f, err := l.fs.Open(name, os.O_CREATE|os.O_TRUNC)
+	f, err := l.fs.Open(filepath.Join(l.dir, spare), os.O_CREATE)
 	if err != nil {
 		return full(err)
 	}
 	if err := f.Allocate(l.options.SegmentBytes); err != nil {
-		return full(errors.Join(err, f.Close(), l.fs.Remove(name)))
+		if size, _ := f.Size(); size > 0 { // a part was allocated
+			err = errors.Join(err, f.Truncate(0))
+		}
+		return full(errors.Join(err, f.Close()))
 	}
 	l.spare = f
 	return nil

@@ -128,9 +128,6 @@ func (l *Log) put(need int64, encode func(*segment, uint32), note func(*segment,
 	note(s, at)
 	s.end = at + need
 	l.mu.Unlock()
-	if s.end > s.room/2 {
-		l.prepare()
-	}
 	return nil
 }
 

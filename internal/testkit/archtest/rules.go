@@ -84,7 +84,7 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
 		Layers: []string{
-			`base/atomicfile base/beneath base/connlimit base/mounts base/wallclock base/wake api/routing`,
+			`base/atomicfile base/beneath base/connlimit base/mounts base/wallclock base/wake base/writable api/routing`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki
 			apiserver/descriptors apiserver/satoken
@@ -97,7 +97,7 @@ func Wherry() Rules {
 			`api/assignment api/catalog api/kinds/* api/settings
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
-			node/checkpoint node/logs node/probes node/shutdown node/stats
+			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
 			runtime runtime/images volumes volumes/sparse`,
 			// Engines.
 			`api/events api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
@@ -123,7 +123,7 @@ func Wherry() Rules {
 		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault`,
 		Mechanisms: `dns network network/announce network/netpolicy network/svcproxy network/vip
 			runtime runtime/images volumes volumes/sparse
-			node/checkpoint node/logs node/probes node/shutdown node/stats`,
+			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats`,
 		// The shim uses only the standard library, and gets IDs that package runtime has validated. Package images names
 		// its files by digests, and resolves the paths in a layer itself.
 		OwnPaths: `runtime/shim runtime/images`,
