@@ -2,6 +2,7 @@ package testbed
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // minDisk is the smallest Options.Disk.
@@ -21,8 +25,8 @@ const diskImage = "disk.img"
 // and would never find the disk full.
 func (t *Testbed) makeDisk(ctx context.Context, host string, size int64) error {
 	image := t.hostPath(host, diskImage)
-	if _, err := os.Stat(image); !errors.Is(err, fs.ErrNotExist) {
-		return err
+	if _, err := os.Stat(image); err == nil {
+		return awaitUnmounted(ctx, image)
 	}
 	err := tool(exec.CommandContext(ctx, "mkfs.ext4", "-qF", "-T", "default", "-m", "0", "-e", "remount-ro",
 		image+".new", fmt.Sprintf("%dk", size>>10)))
@@ -30,6 +34,22 @@ func (t *Testbed) makeDisk(ctx context.Context, host string, size int64) error {
 		return fmt.Errorf("create the disk of %s: %w", host, err)
 	}
 	return os.Rename(image+".new", image)
+}
+
+// awaitUnmounted waits until the kernel has released an image after a power-off. Mounting it sooner would revive the former
+// mount, with its errors.
+func awaitUnmounted(ctx context.Context, image string) error {
+	ctx, cancel := context.WithTimeout(ctx, offTimeout)
+	defer cancel()
+	for {
+		out, err := exec.CommandContext(ctx, "losetup", "--associated", image).Output()
+		if err == nil && len(out) == 0 {
+			return nil
+		}
+		if err != nil || !wake.Sleep(ctx, 50*time.Millisecond) {
+			return fmt.Errorf("wait until %s has no loop device: %w", image, cmp.Or(err, ctx.Err()))
+		}
+	}
 }
 
 // mountDisk mounts the file system of the host in dir, and returns the directory that contains the host's /var: the
