@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/disk"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -35,7 +36,9 @@ const (
 
 // podFiles, identityFiles and imageFiles return the names in the data directory. Anything else there, above all the volumes of
 // claims, is never removed with them. The membership is last, so that an interrupted `noded leave` is noticed.
-func podFiles() []string { return []string{"pods", "volumes", "runtime", "devices.json"} }
+func podFiles() []string {
+	return []string{"pods", "volumes", "runtime", "devices.json", disk.ReserveDir}
+}
 func identityFiles() []string {
 	return []string{"checkpoint", "checkpoint.journal", "tokens", "tokens.journal", "joining", "pki", "cluster.json"}
 }
@@ -168,7 +171,7 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 	if err := removeCgroups(groups, c.CgroupRoot); err != nil {
 		return 0, err
 	}
-	for _, name := range []string{"pods", "netns", "volumes", "noded-debug.sock"} {
+	for _, name := range []string{"pods", "netns", "volumes", "status", "devices.json", "noded-debug.sock"} {
 		if err := os.RemoveAll(filepath.Join(c.RunDir, name)); err != nil {
 			return 0, err
 		}

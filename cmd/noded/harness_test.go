@@ -264,7 +264,7 @@ func (c *cluster) start() {
 		c.t.Fatal(err)
 	}
 	log := slog.New(slog.NewTextHandler(testLog{c.t}, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	devs, err := devices.Open(deviceConfig(config{DataDir: c.dir, KubeletDir: filepath.Join(c.dir, "kubelet")}, log))
+	devs, err := devices.Open(deviceConfig(config{DataDir: c.dir, RunDir: c.t.TempDir(), KubeletDir: filepath.Join(c.dir, "kubelet")}, log))
 	if err != nil {
 		c.t.Fatal(err)
 	}

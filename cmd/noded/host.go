@@ -120,7 +120,8 @@ func volumeOptions(c config, own *local.Driver, drivers *csi.Drivers) volumes.Op
 
 func deviceConfig(c config, log *slog.Logger) devices.Config {
 	return devices.Config{
-		Dir: filepath.Join(c.KubeletDir, "device-plugins"), File: filepath.Join(c.DataDir, "devices.json"), Log: log,
+		Dir: filepath.Join(c.KubeletDir, "device-plugins"), Log: log,
+		File: filepath.Join(c.DataDir, "devices.json"), Copy: filepath.Join(c.RunDir, "devices.json"),
 		Files: c.Devices, CDIDirs: []string{"/etc/cdi", "/var/run/cdi"},
 	}
 }

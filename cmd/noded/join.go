@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/pki/join"
 )
@@ -87,17 +88,39 @@ func joinCluster(ctx context.Context, c config, addresses, tokenFile string) err
 	return nil
 }
 
+// loadIdentity reads what join stored.
+func loadIdentity(c config) (membership, *pki.KeyPair, error) {
+	if err := writable.Check(c.membershipFile()); err != nil {
+		return membership{}, nil, fmt.Errorf("the file system of %s accepts no writes: %w", c.DataDir, err)
+	}
+	m, err := loadMembership(c)
+	if err != nil {
+		return m, nil, err
+	}
+	id, err := pki.OpenKeyPair(c.identityDir())
+	if err != nil {
+		return m, nil, c.identityLost(fmt.Errorf("read the node's identity: %w", err))
+	}
+	return m, id, nil
+}
+
+// identityLost adds the remedy to an error about a file that a node cannot create again.
+func (c *config) identityLost(err error) error {
+	return fmt.Errorf("%w; noded cannot repair this file: get a token with `wherry cluster token create --role node --replace %s` on a "+
+		"member, and run `noded leave` and `wherry cluster join --replace MEMBER` here, which keep the data of claims", err, c.Name)
+}
+
 // loadMembership reads the membership that join stored.
 func loadMembership(c config) (membership, error) {
 	var m membership
 	b, err := os.ReadFile(c.membershipFile())
-	if errors.Is(err, os.ErrNotExist) {
+	if _, never := os.Stat(filepath.Join(c.DataDir, "checkpoint")); errors.Is(err, os.ErrNotExist) && never != nil {
 		return m, fmt.Errorf("this machine has not joined a cluster yet; run: noded join ADDRESS:7443 --token-file FILE")
 	} else if err != nil {
-		return m, fmt.Errorf("read the node's membership: %w", err)
+		return m, c.identityLost(fmt.Errorf("read the node's membership: %w", err))
 	}
 	if err := json.Unmarshal(b, &m); err != nil {
-		return m, fmt.Errorf("%s: %w", c.membershipFile(), err)
+		return m, c.identityLost(fmt.Errorf("%s is damaged: %w", c.membershipFile(), err))
 	}
 	if m.Format != 1 {
 		return m, fmt.Errorf("%s has format %d, but this version of noded supports only format 1; run the version that wrote it",

@@ -27,6 +27,7 @@ import (
 	kubeversion "github.com/wherry-project/wherry/internal/base/version"
 	"github.com/wherry-project/wherry/internal/node"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
+	"github.com/wherry-project/wherry/internal/node/disk"
 	"github.com/wherry-project/wherry/internal/node/kubelethttp"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
 	"github.com/wherry-project/wherry/internal/node/stats"
@@ -50,13 +51,9 @@ func run(ctx context.Context, c config) (err error) {
 		return fmt.Errorf("log-level: %w", err)
 	}
 	log := telemetry.NewLogger(os.Stderr, level)
-	member, err := loadMembership(c)
+	member, id, err := loadIdentity(c)
 	if err != nil {
 		return err
-	}
-	id, err := pki.OpenKeyPair(c.identityDir())
-	if err != nil {
-		return fmt.Errorf("read the node's identity: %w", err)
 	}
 	addresses, ok := daemon.Await(ctx, notify, log, "an address", c.addresses)
 	if !ok {
@@ -88,7 +85,7 @@ func run(ctx context.Context, c config) (err error) {
 	n := node.New(node.Config{
 		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Members: member.Members, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
-		MaxPods: c.MaxPods, Parallel: parallel(), PodsMemory: limits.memory, Initial: initial,
+		RunDir: filepath.Join(c.RunDir, "status"), MaxPods: c.MaxPods, Parallel: parallel(), PodsMemory: limits.memory, Initial: initial,
 	}, parts)
 	end, err := c.shutdown()
 	if err != nil {
@@ -193,6 +190,7 @@ func open(
 			return dial(address, id, known)
 		}, Adopt: id.Adopt, Removed: known.remove, Refused: known.refused,
 	}
+	p.Disk = disk.New(disk.Config{DataDir: c.DataDir, LogDir: c.LogDir, VolumeDir: c.VolumeDir, Log: log})
 	secret, err := os.ReadFile(filepath.Join(c.identityDir(), pki.KeyFile))
 	if err != nil {
 		return p, nil, fmt.Errorf("read the node's key: %w", err)

@@ -31,8 +31,8 @@ func (n *Node) saveCheckpoints(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if err := n.save(); err != nil {
-			n.log.Error("save checkpoint failed", "err", err)
+		err := n.save()
+		if n.wrote(err); err != nil {
 			n.saveChanged.Send()
 		}
 		wake.Wait(ctx, nil, time.After(saveEvery))

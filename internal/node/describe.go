@@ -139,6 +139,7 @@ func (n *Node) conditions() []corev1.NodeCondition {
 	n.mu.Lock()
 	list := append(pressures(m, n.lastPressure, now.Time), ready)
 	n.mu.Unlock()
+	list = slices.Insert(list, 0, n.diskCondition()) // tools expect Ready to be last
 	for i := range list {
 		list[i].LastHeartbeatTime, list[i].LastTransitionTime = now, now
 	}
@@ -168,23 +169,22 @@ func (n *Node) reportStatus(ctx context.Context) {
 	}
 }
 
-// outdated reports whether the Node in the API has another Ready condition than st, or lacks an address. The control plane
-// overwrites the condition when it considers the node lost, and refuses an address while a load balancer has it.
+// outdated reports whether the Node in the API has other conditions than st, or lacks an address. The control plane overwrites
+// the conditions when it considers the node lost, may fail to store a report, and refuses an address while a load balancer has it.
 func (n *Node) outdated(st *corev1.NodeStatus) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	self := n.selfLocked()
-	return self != nil && (readiness(self.Status.Conditions) != readiness(st.Conditions) ||
-		slices.ContainsFunc(st.Addresses, func(a corev1.NodeAddress) bool { return !slices.Contains(self.Status.Addresses, a) }))
-}
-
-func readiness(list []corev1.NodeCondition) corev1.ConditionStatus {
-	for _, c := range list {
-		if c.Type == corev1.NodeReady {
-			return c.Status
-		}
+	if self == nil {
+		return false
 	}
-	return ""
+	differs := func(want corev1.NodeCondition) bool {
+		return !slices.ContainsFunc(self.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == want.Type && c.Status == want.Status
+		})
+	}
+	return slices.ContainsFunc(st.Conditions, differs) ||
+		slices.ContainsFunc(st.Addresses, func(a corev1.NodeAddress) bool { return !slices.Contains(self.Status.Addresses, a) })
 }
 
 // summary formats a status without its timestamps, for comparison.

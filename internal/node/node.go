@@ -28,6 +28,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/disk"
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/node/podworker"
@@ -53,6 +54,8 @@ type Config struct {
 	Seeds func() []string
 	// DataDir holds the pods' directories and the checkpoint; LogDir holds the pods' logs.
 	DataDir, LogDir string
+	// RunDir is a directory in memory, for what a full disk does not accept. It may be empty.
+	RunDir string
 	// KubeletDir is where plug-ins register: the kubelet's /var/lib/kubelet.
 	KubeletDir string
 	// ResolvConf and Hosts are the paths of the machine's resolv.conf and hosts file.
@@ -92,6 +95,8 @@ type Parts struct {
 	CSI        *csi.Drivers
 	Devices    *devices.Manager
 	Checkpoint *checkpoint.Store
+	// Disk notices when the node cannot write; it may be nil.
+	Disk *disk.Watch
 	// Tokens stores the pods' tokens; nil keeps them in memory only.
 	Tokens *checkpoint.Store
 	// Cgroups and Machine measure the resource usage of containers and of the machine.
@@ -144,10 +149,12 @@ type Node struct {
 	ready        bool                                   // the pod network is ready
 	shuttingDown bool                                   // the machine is shutting down: no pod is started
 	lastPressure map[corev1.NodeConditionType]time.Time // when each pressure was last seen
+	diskProblem  disk.Problem                           // why the node cannot write
 	running      context.Context                        //nolint:containedctx // ends the workers, which are started as pods are assigned
 
 	saveChanged wake.Signal
 	nodeChanged wake.Signal
+	diskChanged wake.Signal
 	sweepNow    wake.Signal
 	group       sync.WaitGroup
 }
@@ -158,7 +165,7 @@ func New(cfg Config, parts Parts) *Node {
 		cfg: cfg, parts: parts, log: parts.Log, members: cfg.Members, objects: assignment.Objects{},
 		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, workers: map[string]*worker{},
 		found: map[string]*runtime.Sandbox{}, lastPressure: map[corev1.NodeConditionType]time.Time{},
-		saveChanged: wake.New(), nodeChanged: wake.New(), sweepNow: wake.New(),
+		saveChanged: wake.New(), nodeChanged: wake.New(), diskChanged: wake.New(), sweepNow: wake.New(),
 	}
 	n.Link = nodelink.New(nodelink.Config{
 		Node: cfg.Name, BootID: bootID(), Members: cfg.Members, Seeds: cfg.Seeds, Dial: parts.Dial,
@@ -179,7 +186,7 @@ func New(cfg Config, parts Parts) *Node {
 		Link: n.Link, Events: n.events, Refresh: n.refresh, StatusChanged: n.nodeChanged, Log: parts.Log,
 	})
 	n.shared = &podworker.Node{
-		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir,
+		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir, RunDir: cfg.RunDir,
 		Runtime: parts.Runtime, Network: n.Net, Images: parts.Images, Volumes: parts.Volumes, Devices: parts.Devices,
 		AppArmor: hasAppArmor(),
 		Slots:    make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending, Fits: n.fits,
@@ -195,8 +202,14 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	n.running = ctx
+	if n.parts.Disk != nil {
+		n.checkDisk() // first, since the pods may need the reserve
+	}
 	if err := n.recover(ctx); err != nil {
 		return err
+	}
+	if n.parts.Disk != nil {
+		n.group.Go(func() { n.watchDisk(ctx) })
 	}
 	n.group.Go(func() { n.followRuntime(ctx) })
 	n.group.Go(func() { n.Net.Run(ctx) })

@@ -8,6 +8,9 @@ const PortsInUse = "wherry.dev/ports-in-use"
 // segment accept packets for pods and cluster IPs only from them.
 const MACAddresses = "wherry.dev/mac-addresses"
 
+// DiskUnwritable is the Node condition that is true while the node's disk is full, read-only or failing.
+const DiskUnwritable = "DiskUnwritable"
+
 // RulesOmitted is the annotation of a NetworkPolicy that is too large for an assignment. The node gets the policy without
 // rules, so that it allows nothing. The value says why.
 const RulesOmitted = "wherry.dev/rules-omitted"

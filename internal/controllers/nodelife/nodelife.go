@@ -19,6 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/settings"
@@ -35,6 +36,9 @@ var Identity = reconcile.NewIdentity("node").
 	Allow("delete", "", "pods").
 	Allow("update", "", "pods/status").
 	Events("node-controller")
+
+// taintUnwritable keeps new pods off a node that cannot write to its disk.
+const taintUnwritable = "wherry.dev/disk-unwritable"
 
 type controller struct {
 	write  reconcile.Writer
@@ -169,7 +173,7 @@ func taints(n *corev1.Node, now time.Time, evict bool) []corev1.Taint {
 	ours := map[string]bool{
 		corev1.TaintNodeNotReady: true, corev1.TaintNodeUnreachable: true, corev1.TaintNodeUnschedulable: true,
 		corev1.TaintNodeMemoryPressure: true, corev1.TaintNodeDiskPressure: true, corev1.TaintNodePIDPressure: true,
-		corev1.TaintNodeNetworkUnavailable: true, taintStale: true,
+		corev1.TaintNodeNetworkUnavailable: true, taintStale: true, taintUnwritable: true,
 	}
 	for _, t := range n.Spec.Taints {
 		if ours[t.Key] {
@@ -208,7 +212,7 @@ func taints(n *corev1.Node, now time.Time, evict bool) []corev1.Taint {
 	for t, key := range map[corev1.NodeConditionType]string{
 		corev1.NodeMemoryPressure: corev1.TaintNodeMemoryPressure, corev1.NodeDiskPressure: corev1.TaintNodeDiskPressure,
 		corev1.NodePIDPressure: corev1.TaintNodePIDPressure, corev1.NodeNetworkUnavailable: corev1.TaintNodeNetworkUnavailable,
-		conditionStale: taintStale,
+		conditionStale: taintStale, assignment.DiskUnwritable: taintUnwritable,
 	} {
 		if c := condition(n, t); c != nil && c.Status == corev1.ConditionTrue {
 			add(key, corev1.TaintEffectNoSchedule)

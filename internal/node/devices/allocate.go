@@ -55,6 +55,9 @@ func (m *Manager) allocate(
 	m.mu.Lock()
 	r, had := m.resources[name], m.pods[podID][c.Name][name]
 	m.mu.Unlock()
+	if r == nil && count > 0 && m.forgot && strings.Contains(name, "/") && time.Since(m.opened) < returnWithin {
+		return nil, false, fmt.Errorf("%w of %s", ErrWaiting, name)
+	}
 	if r == nil || count == 0 {
 		return nil, false, nil
 	}

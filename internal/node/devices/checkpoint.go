@@ -1,6 +1,7 @@
 package devices
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,19 +19,41 @@ type checkpoint struct {
 	Pods      map[string]pod `json:"pods"`
 }
 
-// load reads the assignments of an earlier noded.
-func (m *Manager) load() error {
-	b, err := os.ReadFile(m.cfg.File)
+// read returns the content of a file, or nil if the file does not exist.
+func read(file string) (*checkpoint, error) {
+	b, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return nil, nil //nolint:nilnil // documented
 	}
-	var c checkpoint
+	c := &checkpoint{}
 	if err == nil {
-		err = json.Unmarshal(b, &c)
+		err = json.Unmarshal(b, c)
 	}
 	if err != nil {
-		return fmt.Errorf("read the assignments of devices (delete %s to forget them): %w", m.cfg.File, err)
+		return nil, err
 	}
+	return c, nil
+}
+
+// load reads the assignments of an earlier noded. It replaces a damaged file, and makes the copy after a reboot.
+func (m *Manager) load() {
+	c, err := read(m.cfg.File)
+	copied, _ := read(m.cfg.Copy) // without a copy, the file counts
+	if c = cmp.Or(copied, c); err != nil {
+		m.forgot = c == nil
+		m.cfg.Log.Warn("the assignments of devices are damaged; writing them anew", "file", m.cfg.File, "lost", m.forgot, "err", err)
+	}
+	if c != nil {
+		m.restore(c)
+	}
+	if err != nil || c != nil && copied == nil {
+		if err := m.save(); err != nil {
+			m.cfg.Log.Warn("save the assignments of devices failed", "err", err)
+		}
+	}
+}
+
+func (m *Manager) restore(c *checkpoint) {
 	for _, name := range c.Resources {
 		m.resourceLocked(name)
 	}
@@ -40,10 +63,9 @@ func (m *Manager) load() error {
 		}
 		m.pods[uid] = p
 	}
-	return nil
 }
 
-// save writes the assignments to the file.
+// save writes the assignments to the file and its copy.
 func (m *Manager) save() error {
 	m.saving.Lock()
 	defer m.saving.Unlock()
@@ -53,7 +75,10 @@ func (m *Manager) save() error {
 	if err != nil {
 		return err
 	}
-	if err := atomicfile.Write(m.cfg.File, b, 0o600); err != nil {
+	if m.cfg.Copy != "" {
+		err = atomicfile.Options{NoSync: true}.Write(m.cfg.Copy, b, 0o600)
+	}
+	if err := errors.Join(err, atomicfile.Write(m.cfg.File, b, 0o600)); err != nil {
 		return fmt.Errorf("save the assignments of devices: %w", err)
 	}
 	return nil

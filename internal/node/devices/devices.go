@@ -14,6 +14,7 @@ import (
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -28,6 +29,9 @@ type Config struct {
 	CDIDirs []string
 	// File stores the assignments across restarts of noded and of the machine.
 	File string
+	// Copy is a file in memory with the same content, from which File is repaired. A reboot ends both Copy and the
+	// containers that use the devices. It may be empty.
+	Copy string
 	Log  *slog.Logger
 }
 
@@ -35,6 +39,7 @@ type Config struct {
 type Manager struct {
 	cfg      Config
 	opened   time.Time
+	forgot   bool // the assignments and the names of the resources were lost
 	changed  wake.Signal
 	arrivals chan *plugin
 
@@ -102,7 +107,8 @@ func Open(cfg Config) (*Manager, error) {
 		resources: map[string]*resource{}, pods: map[string]pod{},
 	}
 	m.refreshFiles()
-	return m, m.load()
+	m.load()
+	return m, nil
 }
 
 // Changed returns a channel that receives a value after the numbers of devices have changed.
@@ -189,7 +195,11 @@ func (m *Manager) Free(podID string) error {
 	if !ok {
 		return nil
 	}
-	return m.save()
+	err := m.save()
+	if writable.Full(err) { // the next noded frees the devices of pods that have ended
+		return nil
+	}
+	return err
 }
 
 // callTimeout is the deadline of one call to a plug-in, except PreStartContainer.

@@ -42,7 +42,7 @@ func (b *bed) restart() {
 		b.stop()
 	}
 	m, err := Open(Config{Dir: filepath.Join(b.dir, "plugins"), File: filepath.Join(b.dir, "devices"),
-		Log: slog.New(slog.DiscardHandler)})
+		Copy: filepath.Join(b.dir, "copy"), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -232,5 +232,49 @@ func TestRefusedPlugins(t *testing.T) {
 			!strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v", tt.name, err)
 		}
+	}
+}
+
+func TestDamagedFile(t *testing.T) {
+	b := newBed(t)
+	dongles := []Container{{Name: "app", Requests: map[string]int64{dongle: 1, "cpu": 1}}}
+	stop := b.serve(newPlugin("a", "b"), "dongle.sock")
+	b.counts(2, 2)
+	if err := errors.Join(b.Allocate(t.Context(), "one", dongles), b.Allocate(t.Context(), "two", dongles)); err != nil {
+		t.Fatal(err)
+	}
+	stop()
+	damage := func() {
+		t.Helper()
+		if err := os.WriteFile(b.cfg.File, []byte("damaged"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	reboot := func() {
+		t.Helper()
+		if err := os.Remove(b.cfg.Copy); err != nil {
+			t.Fatal(err)
+		}
+		b.restart()
+	}
+	damage()
+	b.restart()
+	reboot()
+	stop = b.serve(newPlugin("a", "b"), "dongle.sock")
+	b.counts(2, 2)
+	if got := b.has("two", "app"); got != "b" {
+		t.Errorf("after the repair the container has %q", got)
+	}
+	stop()
+
+	damage()
+	reboot()
+	if err := b.Allocate(t.Context(), "two", dongles); !errors.Is(err, ErrWaiting) {
+		t.Errorf("a pod does not wait for a plug-in that was forgotten: %v", err)
+	}
+	b.serve(newPlugin("a", "b"), "dongle.sock")
+	b.counts(2, 2)
+	if err := b.Allocate(t.Context(), "two", dongles); err != nil || b.has("two", "app") != "a" {
+		t.Errorf("has %q, %v", b.has("two", "app"), err)
 	}
 }

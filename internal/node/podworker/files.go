@@ -2,6 +2,7 @@ package podworker
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -29,28 +31,76 @@ const (
 	// statusFile holds the last status; its first byte is the format.
 	statusFile   = "status"
 	statusFormat = 1
+	// saveEvery is how often a status that the disk did not take is written again.
+	saveEvery = 10 * time.Second
 )
 
-// saveStatus writes a status to disk for the next noded; if durable is set, it survives a power
-// failure.
+// saveStatus writes a status to disk for the next noded; if durable is set, it survives a power failure. If the disk does not
+// take the status, it goes to RunDir until retrySave succeeds: the teardown of a pod, which frees space, must not need any.
 func (w *Worker) saveStatus(st *corev1.PodStatus, durable bool) (err error) {
 	b, err := st.Marshal()
 	if err != nil {
 		return fmt.Errorf("save the pod's status: %w", err)
 	}
-	if err := w.mkdir(w.dir()); err != nil {
-		return fmt.Errorf("save the pod's status: %w", err)
+	b = append([]byte{statusFormat}, b...)
+	if err = w.mkdir(w.dir()); err == nil {
+		err = atomicfile.Options{NoSync: !durable && w.unsaved == nil}.Write(filepath.Join(w.dir(), statusFile), b, 0o600)
 	}
-	err = atomicfile.Options{NoSync: !durable}.Write(filepath.Join(w.dir(), statusFile), append([]byte{statusFormat}, b...), 0o600)
+	switch {
+	case err == nil && w.unsaved != nil:
+		err = w.removeUnsaved()
+	case err != nil && w.node.RunDir != "":
+		if w.unsaved == nil {
+			w.node.Log.Warn("save pod status failed; keeping it in memory", "pod", w.pod.Namespace+"/"+w.pod.Name, "err", err)
+		}
+		w.unsaved = st
+		if err = os.MkdirAll(w.node.RunDir, 0o700); err == nil {
+			err = atomicfile.Options{NoSync: true}.Write(w.unsavedFile(), b, 0o600)
+		}
+	}
 	if err != nil {
 		return fmt.Errorf("save the pod's status: %w", err)
 	}
 	return nil
 }
 
-// lastStatus reads the file that saveStatus writes. It returns nil if the file does not exist.
-func (w *Worker) lastStatus() (*corev1.PodStatus, error) {
-	b, err := os.ReadFile(filepath.Join(w.dir(), statusFile))
+// retrySave tries to move the status from RunDir to the disk. It returns how long the worker may rest, at most delay; 0 is
+// no limit.
+func (w *Worker) retrySave(delay time.Duration) time.Duration {
+	if w.unsaved == nil || w.state.orphan {
+		return delay
+	}
+	if err := w.saveStatus(w.unsaved, true); err == nil && w.unsaved == nil {
+		return delay
+	}
+	return min(cmp.Or(delay, saveEvery), saveEvery)
+}
+
+func (w *Worker) unsavedFile() string { return beneath.Join(w.node.RunDir, string(w.pod.UID)) }
+
+func (w *Worker) removeUnsaved() error {
+	if w.unsaved == nil {
+		return nil
+	}
+	if err := os.Remove(w.unsavedFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	w.unsaved = nil
+	return nil
+}
+
+// lastStatus reads what saveStatus wrote last. It returns nil if there is no file.
+func (w *Worker) lastStatus() (st *corev1.PodStatus, err error) {
+	if w.node.RunDir != "" {
+		if w.unsaved, err = readStatus(w.unsavedFile()); w.unsaved != nil || err != nil {
+			return w.unsaved, err
+		}
+	}
+	return readStatus(filepath.Join(w.dir(), statusFile))
+}
+
+func readStatus(file string) (*corev1.PodStatus, error) {
+	b, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {
@@ -76,7 +126,7 @@ func (w *Worker) sweep() error {
 			return err
 		}
 	}
-	if err := errors.Join(os.RemoveAll(w.dir()), removeLogs(w.node.LogDir, logs)); err != nil {
+	if err := errors.Join(os.RemoveAll(w.dir()), w.removeUnsaved(), removeLogs(w.node.LogDir, logs)); err != nil {
 		return fmt.Errorf("remove the pod's files: %w", err)
 	}
 	w.state.swept = true

@@ -18,6 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -45,11 +46,13 @@ type Node struct {
 	// Dir has a directory for each pod (files, termination messages, the last status); LogDir has
 	// the pods' logs.
 	Dir, LogDir string
-	Runtime     runtime.Runtime
-	Network     Network
-	Images      Images
-	Volumes     Volumes
-	Devices     Devices // nil if the node has no device manager
+	// RunDir, in memory, has the last status of pods for which Dir had no room. It may be empty.
+	RunDir  string
+	Runtime runtime.Runtime
+	Network Network
+	Images  Images
+	Volumes Volumes
+	Devices Devices // nil if the node has no device manager
 	// AppArmor means that the kernel enforces AppArmor profiles.
 	AppArmor bool
 	// Slots limits how many containers and sandboxes start at the same time.
@@ -123,8 +126,9 @@ type Worker struct {
 	pod      *corev1.Pod
 	state    state
 	reported *corev1.PodStatus
-	final    bool // the end was reported
-	idle     bool // halted is closed
+	unsaved  *corev1.PodStatus // the status that is in RunDir instead of Dir
+	final    bool              // the end was reported
+	idle     bool              // halted is closed
 	group    sync.WaitGroup
 }
 
@@ -142,7 +146,7 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 	if err != nil {
 		node.Log.Warn("read last pod status failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
-	if known == nil {
+	if known == nil || podstate.Done(pod) && !podstate.TerminalPhase(known.Phase) { // the disk did not take the end
 		known = &pod.Status
 	}
 	w.state = newState(pod, known, found, time.Now())
@@ -312,7 +316,7 @@ func (w *Worker) Run(ctx context.Context) {
 					w.signalHalted()
 				}
 			}
-			w.rest(ctx, s.delay)
+			w.rest(ctx, w.retrySave(s.delay))
 			continue
 		}
 		if s.kind == finish {

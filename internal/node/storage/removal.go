@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
@@ -68,7 +69,7 @@ func (s *Storage) release(ctx context.Context, v *corev1.PersistentVolume) error
 			return nil
 		}
 		if !shared { // the volume may have changed just before its deletion
-			if err := s.cfg.Local.Describe(handle, corev1.PersistentVolume{Spec: v.Spec}); err != nil {
+			if err := s.cfg.Local.Describe(handle, corev1.PersistentVolume{Spec: v.Spec}); err != nil && !writable.Full(err) {
 				return err
 			}
 		}

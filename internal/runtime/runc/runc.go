@@ -164,10 +164,9 @@ func (r *Runtime) limitPods() error {
 func (r *Runtime) adopt(ctx context.Context, id string) {
 	s := r.newSandbox(id)
 	pod, err := shim.ReadPod(s.dir)
-	if err != nil {
+	if err = errors.Join(err, s.load(pod)); err != nil {
 		r.log.Warn("read sandbox failed; treating it as lost", "sandbox", id, "err", err)
 	}
-	s.load(pod)
 	if err == nil {
 		if err = s.connect(ctx); err != nil {
 			r.log.Warn("sandbox's shim does not respond; treating the sandbox as lost", "sandbox", id, "err", err)

@@ -61,19 +61,20 @@ func (r *Runtime) cgroupOf(cfg runtime.SandboxConfig) string {
 func (r *Runtime) shimsCgroup() string { return filepath.Join(r.cfg.CgroupRoot, "shims") }
 
 // load reads the sandbox's state from disk. Containers without a recorded exit are assumed to be
-// running.
-func (s *sandbox) load(pod shim.Pod) {
+// running. It returns an error if a container's record is damaged, since that container may run unnoticed.
+func (s *sandbox) load(pod shim.Pod) (damaged error) {
 	s.pod = pod
 	_ = json.Unmarshal(pod.Config, &s.cfg) // empty where pod could not be read
 	entries, _ := os.ReadDir(filepath.Join(s.dir, "containers"))
 	for _, e := range entries {
-		c, err := s.loadContainer(e.Name())
-		if err != nil {
-			// The container was never started, or its start was not recorded.
-			continue
+		switch c, err := s.loadContainer(e.Name()); {
+		case err == nil:
+			s.containers[c.ID] = c
+		case !errors.Is(err, fs.ErrNotExist): // otherwise the container was never started, or its start was not recorded
+			damaged = err
 		}
-		s.containers[c.ID] = c
 	}
+	return damaged
 }
 
 func (s *sandbox) loadContainer(id string) (*container, error) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/writable"
 )
 
 // ErrNoDirectory means that the directory of the volumes has been in use, and is missing now.
@@ -73,10 +74,12 @@ func (d *Driver) prepare() error {
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(atomicfile.Sync(d.o.Dir), atomicfile.Write(d.o.Record, b, 0o600)); err != nil {
+		switch err := errors.Join(atomicfile.Sync(d.o.Dir), atomicfile.Write(d.o.Record, b, 0o600)); {
+		case err == nil:
+			d.recorded = now
+		case !writable.Full(err) || d.recorded.Dir != d.o.Dir: // otherwise the next call tries again
 			return err
 		}
-		d.recorded = now
 	}
 	d.prepared = true
 	return nil
@@ -102,18 +105,14 @@ func (d *Driver) tidy() error {
 	return err
 }
 
-// readRecord returns the zero record if the file does not exist.
-func readRecord(file string) (r record, err error) {
-	b, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return r, nil
-	} else if err == nil {
-		err = json.Unmarshal(b, &r)
+// readRecord returns the zero record if the file does not exist. A damaged record counts as a record of the present Dir, so
+// that a missing disk is still noticed. Its Mount is "/", which current never returns, so that prepare replaces the file.
+func readRecord(o Options) (r record) {
+	b, err := os.ReadFile(o.Record)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && json.Unmarshal(b, &r) == nil {
+		return r
 	}
-	if err != nil {
-		return r, fmt.Errorf("read %s: %w", file, err)
-	}
-	return r, nil
+	return record{Dir: o.Dir, Mount: "/"}
 }
 
 // mountOf returns the mount point of the file system that contains dir.

@@ -55,19 +55,20 @@ func format(ctx context.Context, image string) error {
 	return err
 }
 
-// repair checks the file system of an unmounted device. The check is fast unless the kernel has
+// repair checks the file system of an image's unmounted device. The check is fast unless the kernel has
 // recorded an error.
-func repair(ctx context.Context, device string, options ...string) error {
+func repair(ctx context.Context, image, device string, options ...string) error {
 	code, out, err := run(ctx, "e2fsprogs", "e2fsck", append(options, "-p", device)...)
 	if err == nil && code > 1 { // 1: repaired
-		err = fmt.Errorf("the volume's file system is damaged; run e2fsck on its image, or restore a backup: %s", out)
+		err = fmt.Errorf("the volume's file system is damaged: stop its pods, copy the file %s on this node, and run "+
+			"`e2fsck -fy %[1]s`; or restore a backup with `wherry volume restore`: %s", image, out)
 	}
 	return err
 }
 
 // resizeUnmounted grows the file system of a device that is not mounted to the size of the device.
-func resizeUnmounted(ctx context.Context, device string) error {
-	if err := repair(ctx, device, "-f"); err != nil { // which resize2fs requires
+func resizeUnmounted(ctx context.Context, image, device string) error {
+	if err := repair(ctx, image, device, "-f"); err != nil { // which resize2fs requires
 		return err
 	}
 	code, out, err := run(ctx, "e2fsprogs", "resize2fs", device)

@@ -52,10 +52,7 @@ type Driver struct {
 
 // Open returns a driver that keeps its volumes below o.Dir. A missing disk is no error: see Ready.
 func Open(o Options) (d *Driver, err error) {
-	d = &Driver{o: o}
-	if d.recorded, err = readRecord(o.Record); err != nil {
-		return nil, err
-	}
+	d = &Driver{o: o, recorded: readRecord(o)}
 	if err := d.Ready(); err != nil && !errors.Is(err, ErrNoDirectory) {
 		return nil, err
 	}
@@ -125,7 +122,7 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 		return nil
 	}
 	if !found { // otherwise another mount namespace still has it mounted
-		if err := repair(ctx, dev.Name()); err != nil {
+		if err := repair(ctx, d.image(v.Handle), dev.Name()); err != nil {
 			return err
 		}
 	}
@@ -141,7 +138,7 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 	if err := unmount(dir); err != nil {
 		return err
 	}
-	if err := resizeUnmounted(ctx, dev.Name()); err != nil {
+	if err := resizeUnmounted(ctx, d.image(v.Handle), dev.Name()); err != nil {
 		return err
 	}
 	return mountDevice(dev.Name(), dir, "ext4", v.Options)

@@ -239,4 +239,26 @@ func TestDamage(t *testing.T) {
 	check("without inodes", "pv", "", true)
 	b.overwrite(b.d.image("cut"), 0, make([]byte, blockSize))
 	check("without a superblock", "cut", "", true)
+	err = b.d.Stage(t.Context(), volumes.Persistent{Handle: "cut"}, b.dir, volumes.User{})
+	if err == nil || !strings.Contains(err.Error(), "`e2fsck -fy "+b.d.image("cut")+"`") {
+		t.Errorf("mount a volume without a superblock: %v", err)
+	}
+}
+
+// TestDamagedRecord checks that the record is made again, and that a missing disk is noticed meanwhile.
+func TestDamagedRecord(t *testing.T) {
+	b := newBed(t)
+	disk := b.smallDisk()
+	b.no(b.write("old", 4, 1))
+	want, err := os.ReadFile(b.d.o.Record)
+	b.no(errors.Join(err, os.WriteFile(b.d.o.Record, []byte("damaged"), 0o600), unix.Mount("tmpfs", disk, "tmpfs", 0, "")))
+	b.reopen(b.d.o)
+	if err := b.d.Ready(); !errors.Is(err, ErrNoDirectory) {
+		t.Errorf("without the disk: %v", err)
+	}
+	b.no(unix.Unmount(disk, 0))
+	b.no(b.d.Ready())
+	if got, err := os.ReadFile(b.d.o.Record); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the record is %q, %v; want %q", got, err, want)
+	}
 }

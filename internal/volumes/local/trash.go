@@ -11,10 +11,9 @@ import (
 	"strconv"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
@@ -100,7 +99,7 @@ func (d *Driver) toTrash(handle, name string, about any) error {
 		return nil
 	}
 	_ = trim(d.image(handle)) // trimTrash tries again before anything is purged for space
-	if err := d.describe(handle, about); err != nil && !errors.Is(err, unix.ENOSPC) {
+	if err := d.describe(handle, about); err != nil && !writable.Full(err) {
 		return err
 	}
 	now := time.Now()

@@ -1,0 +1,75 @@
+package podworker
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// failSaves makes the writes of a pod's status to the disk fail until the returned function is called.
+func (b *bed) failSaves(p *corev1.Pod) (end func()) {
+	b.node.RunDir = filepath.Join(filepath.Dir(b.node.Dir), "run")
+	blocker := filepath.Join(b.node.Dir, string(p.UID), "."+statusFile+".new")
+	if err := os.MkdirAll(filepath.Join(blocker, "x"), 0o700); err != nil {
+		b.t.Fatal(err)
+	}
+	return func() {
+		if err := os.RemoveAll(blocker); err != nil {
+			b.t.Fatal(err)
+		}
+	}
+}
+
+func (b *bed) nothingInMemory() {
+	b.t.Helper()
+	if left, err := os.ReadDir(b.node.RunDir); len(left) != 0 || err != nil {
+		b.t.Errorf("left in memory: %v, %v", left, err)
+	}
+}
+
+func TestEndOnFullDisk(t *testing.T) {
+	const failed = "Failed | a Error/1"
+	// end runs a pod to its end, and returns the pod as a checkpoint on a full disk has it.
+	end := func(b *bed) (running *corev1.Pod, makeRoom func()) {
+		p := podOf(corev1.RestartPolicyNever, con("a", "run", "5s", "fail"))
+		b.run(p)
+		synctest.Wait()
+		running, makeRoom = b.stored(p), b.failSaves(p)
+		time.Sleep(6 * time.Second)
+		b.is(p, failed)
+		if list, err := b.rt.List(b.ctx); len(list) != 0 || err != nil {
+			b.t.Errorf("the pod was not torn down: %v, %v", list, err)
+		}
+		return running, makeRoom
+	}
+	inBubble(t, func(b *bed) { // the exit code survives noded, and reaches the disk when there is room
+		p, makeRoom := end(b)
+		b.restart(p)
+		b.is(p, failed)
+		makeRoom()
+		time.Sleep(saveEvery + time.Second)
+		synctest.Wait()
+		b.nothingInMemory()
+		b.reboot(p)
+		b.is(p, failed)
+	})
+	inBubble(t, func(b *bed) { // after a power cut, only the API knows the end
+		p, _ := end(b)
+		if err := os.RemoveAll(b.node.RunDir); err != nil {
+			b.t.Fatal(err)
+		}
+		b.reboot(b.stored(p))
+		b.is(p, failed)
+	})
+	inBubble(t, func(b *bed) {
+		p, _ := end(b)
+		w := b.workers[string(p.UID)]
+		w.Want(deleted(b.stored(p), 30))
+		b.removed(p, w)
+		b.nothingInMemory()
+	})
+}
