@@ -16,8 +16,8 @@ type tracker struct {
 	encoder *assignment.Encoder
 	// own maps the node's own objects, such as its pods, to the objects that each references.
 	own map[api.Key][]api.Key
-	// named holds the keys that the node's own objects reference, directly or indirectly, and the key of
-	// the cluster's settings. The node receives each of these objects if it exists.
+	// named holds the keys that the node's own objects reference, directly or indirectly, and those of
+	// clusterWide. The node receives each of these objects if it exists.
 	named map[api.Key]bool
 	// policies holds the NetworkPolicies that select pods of the node.
 	policies map[api.Key]*policy
@@ -25,6 +25,11 @@ type tracker struct {
 
 func newTracker(node string, encoder *assignment.Encoder) *tracker {
 	return &tracker{node: node, encoder: encoder}
+}
+
+// clusterWide returns the keys of the cluster's settings and of its logins for registries, which every node receives.
+func clusterWide() map[api.Key]bool {
+	return map[api.Key]bool{settings.Key: true, settings.LoginsKey: true}
 }
 
 // diff is a set of changes for the node.
@@ -49,9 +54,11 @@ func (d *diff) drop(r *api.Record) {
 func (t *tracker) full(snap *store.Snapshot) diff {
 	var d diff
 	var own []*api.Record
-	t.own, t.named = map[api.Key][]api.Key{}, map[api.Key]bool{settings.Key: true}
-	if r, ok := snap.Get(settings.Key); ok {
-		d.add(r)
+	t.own, t.named = map[api.Key][]api.Key{}, clusterWide()
+	for key := range t.named {
+		if r, ok := snap.Get(key); ok {
+			d.add(r)
+		}
 	}
 	for _, k := range assignment.Kinds() {
 		switch {
@@ -170,7 +177,7 @@ func namesOf(snap *store.Snapshot, r *api.Record) []api.Key {
 // stores only the Secrets that its pods need. It also removes referenced objects that do not exist,
 // in case the node holds a stale copy.
 func (t *tracker) follow(snap *store.Snapshot, d *diff) {
-	now := map[api.Key]bool{settings.Key: true}
+	now := clusterWide()
 	for _, keys := range t.own {
 		assignment.Reach(now, keys, snap.Lookup)
 	}

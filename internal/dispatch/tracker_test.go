@@ -9,6 +9,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -86,5 +87,17 @@ func TestNamedThroughAnotherObject(t *testing.T) {
 		if c.tracker.named[volume] != step.want {
 			t.Errorf("%s: the node uses the volume: %v", step.name, c.tracker.named[volume])
 		}
+	}
+}
+
+func TestEveryNodeGetsTheLoginsForRegistries(t *testing.T) {
+	c := newTracked(t)
+	for name, want := range map[string]int{settings.LoginsKey.Name: 1, "other": 0} {
+		if d := c.put(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: name}}); len(d.put) != want {
+			t.Errorf("Secret %s: the node gets %d objects", name, len(d.put))
+		}
+	}
+	if d := c.tracker.full(c.snapshot()); len(d.put) != 1 || d.put[0].Key != settings.LoginsKey {
+		t.Errorf("a new session gets %v", d.put)
 	}
 }

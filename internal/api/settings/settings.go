@@ -36,6 +36,7 @@ type Settings struct {
 	PodNetworkClients                   Networks
 	AllowedUnsafeSysctls                podspec.Sysctls
 	Ingress                             Ingress
+	Registries                          Registries
 }
 
 // LoadBalancerNone is the value of LoadBalancer with which Wherry provides no load balancers.
@@ -92,6 +93,13 @@ var table = []setting{
 		networks(func(s *Settings) *Networks { return &s.ExternalIPs })},
 	{"pod-network-clients", "", someNetworks, "The machines, besides the nodes, that may send packets to pods and cluster IPs.",
 		networks(func(s *Settings) *Networks { return &s.PodNetworkClients })},
+	{registriesName, "", "YAML that maps a registry's HOST[:PORT] to `mirrors`, `ca`, `plain-http` and `skip-verify`",
+		"How the nodes reach image registries. Logins belong in the Secret `kube-system/wherry-registries`.",
+		func(to *Settings, _ setting, text string) bool {
+			to.Registries = Registries(text)
+			_, err := to.Registries.Parse()
+			return err == nil
+		}},
 	{"ingress", "true", boolean, "Whether Wherry serves Ingresses ([ingress.md](ingress.md)).",
 		flag(func(s *Settings) *bool { return &s.Ingress.Enabled })},
 	{"ingress-trusted-proxies", "", someNetworks, "The proxies in front of the ingress whose `X-Forwarded-*` headers are believed.",
@@ -183,6 +191,10 @@ func Check(m *corev1.ConfigMap) (errs field.ErrorList) {
 			must := "must be " + s.allowed
 			if s.usual != "" {
 				must += fmt.Sprintf(", such as %q; remove it for the default, %s", s.usual, s.usual)
+			}
+			if _, err := Registries(text).Parse(); name == registriesName && err != nil {
+				errs = append(errs, field.Invalid(at, field.OmitValueType{}, must+": "+err.Error()))
+				continue
 			}
 			errs = append(errs, field.Invalid(at, text, must))
 		}

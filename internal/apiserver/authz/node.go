@@ -78,7 +78,7 @@ func (z *Authorizer) nodeMay(a Attributes, node string) string {
 	read := (a.Verb == "get" || a.Verb == "list" || a.Verb == "watch") && (t.Subresource == "" || t.Subresource == "status")
 	write := a.Verb == "patch" || a.Verb == "update"
 	switch {
-	case read && key == settings.Key:
+	case read && (key == settings.Key || key == settings.LoginsKey):
 		return ""
 	case t.Name != "" && t.Subresource == "" && (read || write) && z.keeps(node, key):
 		return ""

@@ -1,0 +1,76 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/api"
+)
+
+// LoginsKey is the key of the Secret with the cluster's logins for registries. Every node receives it. The name is
+// fixed, so that the right to edit the settings does not expose other Secrets.
+var LoginsKey = api.Key{Resource: "secrets", Namespace: metav1.NamespaceSystem, Name: "wherry-registries"}
+
+const (
+	registriesName = "registries"
+	maxMirrors     = 8
+)
+
+// Registry is an entry of the setting registries.
+type Registry struct {
+	Mirrors    []string `json:"mirrors"`
+	PlainHTTP  bool     `json:"plain-http"`
+	SkipVerify bool     `json:"skip-verify"`
+	CA         string   `json:"ca"`
+}
+
+// Registries is the text of the setting registries.
+type Registries string
+
+// Parse returns the entries by host[:port].
+func (r Registries) Parse() (map[string]Registry, error) {
+	if r == "" {
+		return nil, nil
+	}
+	var all map[string]Registry
+	if err := yaml.UnmarshalStrict([]byte(r), &all); err != nil {
+		return nil, err
+	}
+	for _, host := range slices.Sorted(maps.Keys(all)) {
+		err := CheckRegistry(host, all[host].Mirrors)
+		if ca := all[host].CA; err == nil && ca != "" && !isCertificate(ca) {
+			err = errors.New("ca contains no PEM certificate")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", host, err)
+		}
+	}
+	return all, nil
+}
+
+// CheckRegistry returns an error if the name of a registry or one of its mirrors is malformed.
+func CheckRegistry(host string, mirrors []string) error {
+	if u, err := url.Parse("//" + host); err != nil || host == "" || u.Host != host || strings.Contains(host, "*") {
+		return errors.New("name the registry as in an image's name, such as docker.io or registry.home.arpa:5000")
+	}
+	if host == "index.docker.io" {
+		return errors.New("name Docker Hub docker.io")
+	}
+	if len(mirrors) > maxMirrors {
+		return fmt.Errorf("a registry may have at most %d mirrors", maxMirrors)
+	}
+	for i, m := range mirrors {
+		u, err := url.Parse(m)
+		if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" || u.User != nil || u.RawQuery != "" {
+			return fmt.Errorf("mirrors[%d] must be a URL without a login, such as https://mirror.home.arpa:5000", i)
+		}
+	}
+	return nil
+}
