@@ -65,8 +65,8 @@ type config struct {
 
 	ShutdownGracePeriod             string `json:"shutdown-grace-period"`
 	ShutdownGracePeriodCriticalPods string `json:"shutdown-grace-period-critical-pods"`
-	// Registries configures access to registries without verified HTTPS, by host[:port]. It can
-	// be set only in the file.
+	// Registries configures access to registries, by host[:port]. An entry replaces that of the cluster's
+	// setting. It can be set only in the file.
 	Registries map[string]registry `json:"registries"`
 	// Devices names device files as resources that containers can request. It can be set only in the file.
 	Devices map[string]devices.Files `json:"devices"`
@@ -76,13 +76,6 @@ type config struct {
 	ingressd string
 	// given is the configuration before complete has filled in the machine's properties.
 	given *config
-}
-
-// registry configures access to one registry.
-type registry struct {
-	PlainHTTP  bool   `json:"plain-http"`
-	SkipVerify bool   `json:"skip-verify"`
-	CAFile     string `json:"ca-file"`
 }
 
 // flags defines the flags with their defaults.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -211,18 +210,9 @@ func openImages(c config) (*images.Store, error) {
 		},
 	}}
 	for host, r := range c.Registries {
-		one := images.Registry{PlainHTTP: r.PlainHTTP, SkipVerify: r.SkipVerify}
-		if r.CAFile != "" {
-			ca, err := os.ReadFile(r.CAFile)
-			if err != nil {
-				return nil, fmt.Errorf("registries.%s.ca-file: %w", host, err)
-			}
-			if !x509.NewCertPool().AppendCertsFromPEM(ca) {
-				return nil, fmt.Errorf("registries.%s.ca-file: %s contains no PEM certificate", host, r.CAFile)
-			}
-			one.CA = ca
+		if err := r.addTo(&cfg, host); err != nil {
+			return nil, fmt.Errorf("registries.%s: %w", host, err)
 		}
-		cfg.Registries[host] = one
 	}
 	s, err := images.Open(cfg)
 	if err != nil {

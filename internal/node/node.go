@@ -173,6 +173,9 @@ func New(cfg Config, parts Parts) *Node {
 		TokenKey: func(id string) { n.tokens.signedBy(id) },
 		Applied:  func() (uint64, string) { return n.Net.Applied() },
 	})
+	if parts.Images != nil {
+		parts.Images.FollowCluster(n.registries)
+	}
 	n.events = events.New(n.Link, nil, "kubelet", cfg.Name, parts.Log)
 	n.tokens = newTokens(n.Link.RequestToken, parts.Tokens)
 	n.Net = netsync.New(netsync.Config{

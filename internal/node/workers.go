@@ -7,6 +7,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -31,7 +32,7 @@ func (w *worker) names(objects map[api.Key]bool) bool {
 
 // namedLocked returns the objects that a pod refers to, directly or indirectly, such as its claims and their volumes.
 func (n *Node) namedLocked(pod *corev1.Pod) map[api.Key]bool {
-	named := map[api.Key]bool{}
+	named := map[api.Key]bool{settings.Key: true, settings.LoginsKey: true} // a change retries failed pulls
 	assignment.Reach(named, assignment.PodNames(pod), func(key api.Key) api.Object { return n.objects[key] })
 	return named
 }

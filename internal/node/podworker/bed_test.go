@@ -66,8 +66,9 @@ func inBubble(t *testing.T, f func(b *bed)) {
 func newBed(t *testing.T, dir string) *bed {
 	b := &bed{
 		t: t, began: time.Now(), seen: map[string][]string{}, last: map[string]*corev1.PodStatus{}, gone: map[string]bool{},
-		net: &fakeNetwork{pods: map[string]bool{}}, imgs: &fakeImages{have: map[string]bool{"img": true, "img2": true}},
-		cl: &fakeCluster{maps: map[string]*corev1.ConfigMap{}, secrets: map[string]*corev1.Secret{}},
+		net:  &fakeNetwork{pods: map[string]bool{}},
+		imgs: &fakeImages{have: map[string]bool{"img": true, "img2": true}, ran: map[string]images.Image{}},
+		cl:   &fakeCluster{maps: map[string]*corev1.ConfigMap{}, secrets: map[string]*corev1.Secret{}},
 	}
 	b.m = runtime.NewMachine(programs(b))
 	b.node = &Node{
@@ -487,17 +488,57 @@ type fakeImages struct {
 	takes    time.Duration
 	fail     error
 	pulls    int
+	// private maps an image to the password that it needs; ran maps templates to their images.
+	private map[string]string
+	ran     map[string]images.Image
+	version string // of the images that pulls bring
 }
 
 func (f *fakeImages) image(ref string) images.Image {
-	return images.Image{ID: "sha256:" + ref, RepoDigests: []string{ref + "@sha256:1"}, Size: 42, Layers: []string{"/layers/" + ref}}
+	return images.Image{ID: "sha256:" + ref, RepoDigests: []string{ref + "@sha256:1" + f.version}, Size: 42,
+		Layers: []string{"/layers/" + ref}}
 }
 
 func (f *fakeImages) Lookup(ref string) (images.Image, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if name, _, pinned := strings.Cut(ref, "@"); pinned && f.have[name] {
+		img := f.image(name)
+		img.RepoDigests = []string{ref}
+		return img, true
+	}
 	ref = strings.TrimPrefix(ref, "sha256:")
 	return f.image(ref), f.have[ref]
+}
+
+func (f *fakeImages) Progress(string) (done, total int64) { return 12_300_000, 80_000_000 }
+
+func (f *fakeImages) Permits(img images.Image, auths ...images.Auth) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	password, private := f.private[strings.TrimPrefix(img.ID, "sha256:")]
+	return !private || slices.ContainsFunc(auths, func(a images.Auth) bool { return a.Password == password })
+}
+
+func (f *fakeImages) Remember(template string, img images.Image) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.ran[template] = img
+	return nil
+}
+
+func (f *fakeImages) Remembered(template string) (images.Image, bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	img, ok := f.ran[template]
+	return img, ok
+}
+
+// change edits the fake while workers use it.
+func (f *fakeImages) change(edit func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	edit()
 }
 
 func (f *fakeImages) Imported(ref string) (images.Image, bool) {

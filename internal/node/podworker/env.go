@@ -120,23 +120,23 @@ func (e *environment) expandAll(field string, texts []string) ([]string, error) 
 	return out, nil
 }
 
-// environment returns the container's variables from the image, the services, envFrom and env, in
+// environment returns the container's variables from the host name, the image, the services, envFrom and env, in
 // this order; later ones override earlier ones.
 func (w *Worker) environment(spec *corev1.Container, image []string) (*environment, error) {
 	e := newEnvironment()
-	for _, kv := range image {
-		if name, value, ok := strings.Cut(kv, "="); ok && name != "" {
-			if err := e.base(name, value); err != nil {
-				return nil, err
-			}
-		}
-	}
 	host, err := w.hostname()
 	if err != nil {
 		return nil, err
 	}
 	if err := e.base("HOSTNAME", host); err != nil {
 		return nil, err
+	}
+	for _, kv := range image {
+		if name, value, ok := strings.Cut(kv, "="); ok && name != "" {
+			if err := e.base(name, value); err != nil {
+				return nil, err
+			}
+		}
 	}
 	for _, v := range w.node.Cluster.ServiceEnv(w.pod) {
 		if err := e.set(v.Name, v.Value); err != nil {

@@ -235,7 +235,7 @@ func TestEnvironment(t *testing.T) {
 	cl.env = []corev1.EnvVar{{Name: "WEB_SERVICE_HOST", Value: "10.96.0.5"}}
 	cl.maps["demo/cm"] = &corev1.ConfigMap{Data: map[string]string{"k": "v", "z": "w"}}
 	cl.secrets["demo/s"] = &corev1.Secret{Data: map[string][]byte{"k": []byte("hush")}}
-	base := []string{"IMG=i", "HOSTNAME=p", "WEB_SERVICE_HOST=10.96.0.5",
+	base := []string{"HOSTNAME=p", "IMG=i", "WEB_SERVICE_HOST=10.96.0.5",
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -36,6 +36,12 @@ type Images interface {
 	// Imported finds an image that an administrator imported.
 	Imported(ref string) (images.Image, bool)
 	Pull(ctx context.Context, ref string, auth ...images.Auth) (images.Image, error)
+	Progress(ref string) (done, total int64)
+	// Permits reports whether a pod with the logins may use an image without asking its registry.
+	Permits(img images.Image, auth ...images.Auth) bool
+	// Remember records the image that the pods of a template run, and Remembered returns it.
+	Remember(template string, img images.Image) error
+	Remembered(template string) (images.Image, bool)
 }
 
 // Node holds what all workers of a node share.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
@@ -110,7 +111,9 @@ func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c 
 		LogPath: LogPath(w.node.LogDir, w.pod, c.name, c.starts),
 		Cwd:     spec.WorkingDir,
 	}
-	cfg.Cwd = cmp.Or(cfg.Cwd, img.Config.WorkingDir)
+	if cfg.Cwd == "" && img.Config.WorkingDir != "" {
+		cfg.Cwd = absolute(img.Config.WorkingDir)
+	}
 	for _, v := range img.Config.Volumes {
 		if v = absolute(v); v != "/" && !mounts(spec, v) {
 			cfg.Volumes = append(cfg.Volumes, v)
@@ -161,7 +164,9 @@ func arguments(spec *corev1.Container, img images.ContainerConfig, env *environm
 		return nil, err
 	}
 	if len(command) == 0 {
-		command = img.Entrypoint
+		if !slices.Equal(img.Entrypoint, []string{""}) { // Docker's way to remove the entrypoint of a base image
+			command = img.Entrypoint
+		}
 		if len(args) == 0 {
 			args = img.Cmd
 		}
@@ -169,23 +174,25 @@ func arguments(spec *corev1.Container, img images.ContainerConfig, env *environm
 	return slices.Concat(command, args), nil
 }
 
+// The real-time signals, as programs with the C library count them.
+const firstRealTime, lastRealTime = 34, 64
+
+// stopSignal returns the signal with a name such as SIGQUIT, quit, 3 or SIGRTMIN+3; 0 for "".
 func stopSignal(name string) (syscall.Signal, error) {
-	name = strings.TrimPrefix(strings.ToUpper(name), "SIG")
-	if name == "" {
-		return 0, nil
+	short := strings.TrimPrefix(strings.ToUpper(name), "SIG")
+	if s := unix.SignalNum("SIG" + short); s != 0 || name == "" {
+		return s, nil
 	}
-	if n, err := strconv.Atoi(name); err == nil && n > 0 && n < 65 {
-		return syscall.Signal(n), nil
+	base, least := 0, 1
+	if rest, ok := strings.CutPrefix(short, "RTMIN"); ok {
+		base, least, short = firstRealTime, firstRealTime, cmp.Or(rest, "0")
+	} else if rest, ok := strings.CutPrefix(short, "RTMAX"); ok {
+		base, least, short = lastRealTime, firstRealTime, cmp.Or(rest, "0")
 	}
-	s, ok := map[string]syscall.Signal{
-		"TERM": syscall.SIGTERM, "INT": syscall.SIGINT, "QUIT": syscall.SIGQUIT, "HUP": syscall.SIGHUP, "KILL": syscall.SIGKILL,
-		"USR1": syscall.SIGUSR1, "USR2": syscall.SIGUSR2, "WINCH": syscall.SIGWINCH, "ABRT": syscall.SIGABRT, "ALRM": syscall.SIGALRM,
-		"CONT": syscall.SIGCONT, "STOP": syscall.SIGSTOP, "PIPE": syscall.SIGPIPE, "PWR": syscall.SIGPWR, "RTMIN+3": syscall.Signal(37),
-	}[name]
-	if !ok {
-		return 0, fmt.Errorf("stop signal %q of the image is not a signal", name)
+	if n, err := strconv.Atoi(short); err == nil && base+n >= least && base+n <= lastRealTime {
+		return syscall.Signal(base + n), nil
 	}
-	return s, nil
+	return 0, fmt.Errorf("stop signal %q of the image is not a signal", name)
 }
 
 // limits converts requests and limits to cgroup settings.

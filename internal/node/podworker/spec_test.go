@@ -99,12 +99,14 @@ func TestGoldenSpecs(t *testing.T) {
 }
 
 func TestStopSignal(t *testing.T) {
-	for in, want := range map[string]syscall.Signal{"": 0, "SIGTERM": 15, "TERM": 15, "sigint": 2, "9": 9, "SIGRTMIN+3": 37} {
+	for in, want := range map[string]syscall.Signal{
+		"": 0, "SIGTERM": 15, "TERM": 15, "sigint": 2, "9": 9, "SIGTSTP": 20, "SIGRTMIN": 34, "SIGRTMIN+3": 37, "RTMAX-1": 63,
+	} {
 		if got, err := stopSignal(in); err != nil || got != want {
 			t.Errorf("%q: %d, %v; want %d", in, got, err, want)
 		}
 	}
-	for _, in := range []string{"SIGNONE", "0", "65", "-1", "x"} {
+	for _, in := range []string{"SIGNONE", "0", "65", "-1", "x", "RTMIN-1", "RTMAX+1"} {
 		if got, err := stopSignal(in); err == nil {
 			t.Errorf("%q: %d", in, got)
 		}
@@ -191,12 +193,10 @@ func TestNonRoot(t *testing.T) {
 	}
 }
 
-func TestPullSecretsGoToTheirRegistryOnly(t *testing.T) {
+func TestPullSecrets(t *testing.T) {
 	p := podOf(corev1.RestartPolicyAlways, con("a"))
 	p.Spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: "new"}, {Name: "old"}, {Name: "none"}, {Name: "bad"}}
 	w, cl := lone(t, p)
-	var events []string
-	w.node.Event = func(_ *corev1.Pod, _, reason, message string) { events = append(events, reason+": "+message) }
 	cl.secrets["demo/new"] = &corev1.Secret{Data: map[string][]byte{
 		corev1.DockerConfigJsonKey: []byte(`{"auths":{"one.test":{"auth":"dTpw"},"two.test":{"username":"x","password":"y"}}}`),
 	}}
@@ -204,15 +204,13 @@ func TestPullSecretsGoToTheirRegistryOnly(t *testing.T) {
 		Data: map[string][]byte{corev1.DockerConfigKey: []byte(`{"https://one.test/v2/":{"username":"o","password":"p"}}`)},
 	}
 	cl.secrets["demo/bad"] = &corev1.Secret{Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte(`{`)}}
-	got := w.pullSecrets("one.test/app:1")
-	if len(got) != 2 || got[0].Username != "u" || got[0].Password != "p" || got[1].Username != "o" {
-		t.Errorf("logins for one.test: %+v", got)
+	got, problems := w.pullSecrets()
+	want := []images.Auth{
+		{For: "one.test", Username: "u", Password: "p"}, {For: "two.test", Username: "x", Password: "y"},
+		{For: "https://one.test/v2/", Username: "o", Password: "p"},
 	}
-	if len(events) != 2 {
-		t.Errorf("events %q", events)
-	}
-	if got := w.pullSecrets("three.test/app:1"); len(got) != 0 {
-		t.Errorf("logins for three.test: %+v", got)
+	if !slices.Equal(got, want) || len(problems) != 2 {
+		t.Errorf("logins %+v, problems %q", got, problems)
 	}
 }
 

@@ -90,10 +90,9 @@ type container struct {
 	endPull context.CancelFunc
 	present bool
 	came    time.Time
-	// unreached is the error if the registry did not answer the last pull; logins identifies the
-	// pull secrets that the pull used.
-	unreached error
-	logins    string
+	// pullErr is the error of the last pull; logins identifies the pull secrets and the settings that it used.
+	pullErr error
+	logins  string
 	// current is the newest run, running or ended. It is nil before the first run, and when an
 	// init container has to run again.
 	current *run
@@ -340,7 +339,7 @@ func (s *state) changed(old, pod *corev1.Pod, now time.Time) {
 		if c == nil {
 			s.containers[spec.Name] = &container{name: spec.Name}
 		} else if was[spec.Name] != spec.Image {
-			c.image, c.pullFail, c.unreached, c.config, c.retryAt, c.fails = nil, nil, nil, nil, time.Time{}, 0
+			c.image, c.pullFail, c.pullErr, c.config, c.retryAt, c.fails = nil, nil, nil, nil, time.Time{}, 0
 			c.imageChanged = now
 		}
 	}

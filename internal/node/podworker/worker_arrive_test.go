@@ -57,8 +57,10 @@ func TestImageArrives(t *testing.T) {
 				`pull no/such: dial tcp: no route to host`},
 		"a login of another pod is not for all": {corev1.PullAlways, unreachable, 0, false, 0, "Pending | a ErrImagePull",
 			"Warning Failed: Error: ErrImagePull"},
-		"a registry that refuses is obeyed": {corev1.PullAlways, apierr.New(apierr.ErrUnauthorized, "denied"), 0, true, 0,
-			"Pending | a ErrImagePull", "denied"},
+		"imported, and unknown to the registry": {corev1.PullAlways, apierr.New(apierr.ErrNotFound, "unknown"), 0, true, 0,
+			"Running Ready | a Running ready", "imported on this machine, is used because the pull failed: unknown"},
+		"imported, and unknown to Docker Hub": {corev1.PullAlways, apierr.New(apierr.ErrUnauthorized, "denied"), 0, true, 0,
+			"Running Ready | a Running ready", "imported on this machine, is used because the pull failed: denied"},
 		"while a pull hangs": {corev1.PullIfNotPresent, unreachable, time.Hour, false, pullEnds,
 			"Running Ready | a Running ready", "already present on machine"},
 	}

@@ -128,7 +128,7 @@ func TestImageChange(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		b.is(p, "Running Ready | a Running ready")
 		time.Sleep(time.Second)
-		b.happened(`1s Normal Pulling: Pulling image "img3"`,
+		b.happened(`1s Normal Pulling: Pulling image "img3"`, `11s Normal Pulling: Pulling image "img3": 12.3 of 80.0 MB`,
 			`21s Normal Pulled: Successfully pulled image "img3" in 20s (20s including waiting). Image size: 42 bytes.`,
 			"21s Normal Killing: Container a definition changed, will be restarted", "21s down a",
 			"21s Normal Created: Created container: a", "21s Normal Started: Started container a")

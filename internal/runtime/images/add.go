@@ -25,8 +25,9 @@ type source interface {
 // naming contains the names of an image.
 type naming struct {
 	tags, digests []string
-	imported      bool   // the names come from an archive
-	stamp         string // set for a built-in image
+	imported      bool     // the names come from an archive
+	stamp         string   // set for a built-in image
+	logins        []string // proofs of the login that the image needed; empty if all pods may use it
 }
 
 // add makes the image b present under the given names and returns it. Each step creates only
@@ -57,13 +58,14 @@ func (s *Store) add(ctx context.Context, src source, b *bundle, n naming) (Image
 		return img, nil
 	}
 	err = s.change(func(images map[string]*record) error {
+		logins := admit(images[r.ID], n.logins)
 		if old := images[r.ID]; old != nil {
 			c := *old
 			c.Layers = r.Layers
 			r = &c
 		}
 		r.Tags, r.Digests = union(r.Tags, n.tags), union(r.Digests, n.digests)
-		r.Stamp = cmp.Or(n.stamp, r.Stamp)
+		r.Stamp, r.Logins = cmp.Or(n.stamp, r.Stamp), logins
 		if n.imported {
 			r.Imported = union(r.Imported, n.tags)
 		}
@@ -95,7 +97,7 @@ func (s *Store) known(r *record, n naming) (Image, bool) {
 	old := s.images[r.ID]
 	if old == nil || !slices.Equal(old.Layers, r.Layers) || n.stamp != "" && n.stamp != old.Stamp ||
 		len(without(n.tags, old.Tags)) > 0 || len(without(n.digests, old.Digests)) > 0 ||
-		n.imported && len(without(n.tags, old.Imported)) > 0 {
+		n.imported && len(without(n.tags, old.Imported)) > 0 || !slices.Equal(admit(old, n.logins), old.Logins) {
 		return Image{}, false
 	}
 	s.useLocked(r.ID)

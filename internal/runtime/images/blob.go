@@ -1,17 +1,20 @@
 package images
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
-	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/base/backoff"
 )
 
 // errDamaged is wrapped by errors about content that does not match its digest.
@@ -19,8 +22,24 @@ var errDamaged = errors.New("content does not match its digest")
 
 func isDamage(err error) bool { return errors.Is(err, errDamaged) }
 
-// tries is the maximum number of attempts to transfer a blob.
-const tries = 3
+// errBroken is wrapped by errors about a transfer that ended early.
+var errBroken = errors.New("the transfer broke off")
+
+const (
+	// minProgress is the number of bytes that count as progress. An attempt ends if it makes none for Config.Stall,
+	// and a transfer ends after fruitlessTries attempts in a row that made none.
+	minProgress    = 16 << 10
+	fruitlessTries = 4
+
+	// partSuffix follows the path of a blob that is incomplete. The file outlasts a failed pull and a restart.
+	partSuffix = ".part"
+)
+
+// resumer is a source that can continue a transfer.
+type resumer interface {
+	// blobFrom returns the content of a blob from start, which is either offset or 0.
+	blobFrom(ctx context.Context, d descriptor, offset int64) (body io.ReadCloser, start int64, err error)
+}
 
 // fetch makes the blob d present and reports whether it had to be transferred. A blob gets its
 // final name only after its size and digest have been verified and it is on disk.
@@ -35,32 +54,142 @@ func (s *Store) fetch(ctx context.Context, src source, d descriptor) (fresh bool
 	if fi, err := os.Stat(path); err == nil && fi.Size() == d.Size {
 		return false, nil
 	}
-	for try := 1; ; try++ {
-		err := s.transfer(ctx, src, d, path)
-		if err == nil || ctx.Err() != nil || isDamage(err) || !src.retryable(err) || try == tries {
-			return true, err
+	p, err := openPart(path+partSuffix, d)
+	if err != nil {
+		return true, err
+	}
+	defer p.file.Close()
+	if err = s.fill(ctx, src, p); err == nil {
+		return true, p.publish(path)
+	}
+	if p.size == 0 || isDamage(err) || p.failed != nil { // a full disk needs the space
+		err = errors.Join(err, os.Remove(p.file.Name()))
+	}
+	return true, err
+}
+
+// fill completes p. It goes on as long as the attempts get further, so the blob's size limits their number.
+func (s *Store) fill(ctx context.Context, src source, p *part) error {
+	delay := backoff.Backoff{First: 200 * time.Millisecond, Last: 2 * time.Second}
+	furthest, fruitless, restarted := p.size, 0, false
+	for {
+		err := s.transfer(ctx, src, p)
+		switch {
+		case isDamage(err) && p.resumed && !restarted: // the older bytes may be from a power failure or a bad source
+			furthest, fruitless, restarted = 0, 0, true
+			if err := p.reset(); err != nil {
+				return err
+			}
+			continue
+		case err == nil, isDamage(err), p.failed != nil, ctx.Err() != nil, !src.retryable(err):
+			return err
+		case p.size >= furthest+minProgress:
+			furthest, fruitless = p.size, 0
+			delay.Reset()
+		default:
+			fruitless++
 		}
-		if !wake.Sleep(ctx, time.Duration(try)*300*time.Millisecond) {
-			return true, err
+		if fruitless == fruitlessTries || delay.Wait(ctx) != nil {
+			return err
 		}
 	}
 }
 
-// transfer makes one attempt to copy the blob from its source to path.
-func (s *Store) transfer(ctx context.Context, src source, d descriptor, path string) error {
+// transfer makes one attempt to get the rest of p from its source.
+func (s *Store) transfer(ctx context.Context, src source, p *part) error {
+	if p.resumed = p.size > 0; p.resumed && p.size >= p.want.Size {
+		return p.verify()
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stall := time.AfterFunc(s.cfg.Stall, func() { cancel(fmt.Errorf("no data for %v", s.cfg.Stall)) })
+	stall := time.AfterFunc(s.cfg.Stall, func() { cancel(fmt.Errorf("less than %d KiB in %v", minProgress>>10, s.cfg.Stall)) })
 	defer stall.Stop()
-	body, err := src.blob(ctx, d)
+	var body io.ReadCloser
+	var start int64
+	var err error
+	remote, resumes := src.(resumer)
+	if resumes {
+		body, start, err = remote.blobFrom(ctx, p.want, p.size)
+	} else {
+		body, err = src.blob(ctx, p.want)
+	}
 	if err != nil {
 		return withCause(ctx, err)
 	}
 	defer body.Close()
-	moving := readerFunc(func(p []byte) (int, error) { stall.Reset(s.cfg.Stall); return body.Read(p) })
-	return atomicfile.Options{TempDir: s.path("tmp")}.Stream(path, 0o600, func(w io.Writer) error {
-		return withCause(ctx, copyVerified(w, moving, d))
-	})
+	if start != p.size {
+		if err := p.reset(); err != nil {
+			return err
+		}
+	}
+	recent := 0
+	_, err = io.Copy(p, io.LimitReader(readerFunc(func(b []byte) (int, error) {
+		n, err := body.Read(b)
+		if recent += n; recent >= minProgress {
+			recent = 0
+			stall.Reset(s.cfg.Stall)
+		}
+		return n, err
+	}), p.want.Size-p.size+1))
+	if err == nil && resumes && p.size < p.want.Size { // an answer without a length ends like this when the line is cut
+		err = io.ErrUnexpectedEOF
+	}
+	switch {
+	case p.failed != nil:
+		return p.failed
+	case err != nil:
+		return fmt.Errorf("%w after %d of %d bytes: %w", errBroken, p.size, p.want.Size, withCause(ctx, err))
+	}
+	return p.verify()
+}
+
+// part is a blob that is being transferred.
+type part struct {
+	want    descriptor
+	file    *os.File
+	size    int64
+	hash    hash.Hash // of the file's content
+	resumed bool      // the content is from more than one attempt
+	failed  error     // of a write
+}
+
+// openPart opens or creates the file of an incomplete blob.
+func openPart(path string, d descriptor) (*part, error) {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	p := &part{want: d, file: f, hash: sha256.New()}
+	if p.size, err = io.Copy(p.hash, f); err != nil {
+		return nil, errors.Join(err, f.Close(), os.Remove(path))
+	}
+	return p, nil
+}
+
+func (p *part) Write(b []byte) (n int, _ error) {
+	n, p.failed = p.file.Write(b)
+	p.hash.Write(b[:n])
+	p.size += int64(n)
+	return n, p.failed
+}
+
+func (p *part) reset() error {
+	p.hash.Reset()
+	p.size, p.resumed, p.failed = 0, false, p.file.Truncate(0)
+	return p.failed
+}
+
+func (p *part) verify() error { return verify(p.want, p.size, p.hash) }
+
+// publish gives the complete blob its name. Package atomicfile cannot do this, because it discards a file after a failure.
+func (p *part) publish(path string) error {
+	if err := p.file.Sync(); err != nil {
+		return errors.Join(err, os.Remove(p.file.Name()))
+	}
+	if err := os.Rename(path+partSuffix, path); err != nil {
+		return err
+	}
+	return atomicfile.Sync(filepath.Dir(path))
 }
 
 // withCause adds the cause of ctx's cancellation to err, if there is one.
@@ -78,6 +207,11 @@ func copyVerified(w io.Writer, r io.Reader, d descriptor) error {
 	if err != nil {
 		return fmt.Errorf("after %d of %d bytes: %w", n, d.Size, err)
 	}
+	return verify(d, n, h)
+}
+
+// verify compares the size and the hash of some content with d.
+func verify(d descriptor, n int64, h hash.Hash) error {
 	if n != d.Size {
 		return fmt.Errorf("%w: %s has %d bytes, got %s", errDamaged, d.Digest, d.Size, atLeast(n, d.Size))
 	}
@@ -97,7 +231,7 @@ func atLeast(n, limit int64) string {
 // storeDocument stores a small document as a blob.
 func (s *Store) storeDocument(doc []byte) error {
 	path := s.blobPath(digestOf(doc))
-	if fi, err := os.Stat(path); err == nil && fi.Size() == int64(len(doc)) {
+	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, doc) {
 		return nil
 	}
 	return atomicfile.Options{TempDir: s.path("tmp")}.Write(path, doc, 0o600)

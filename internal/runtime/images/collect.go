@@ -208,7 +208,7 @@ func (s *Store) neededLocked() map[string]bool {
 		}
 	}
 	for key := range s.held { // the key may be that of a blob or of a layer
-		needed[s.blobPath(key)], needed[s.layerDir(key)] = true, true
+		needed[s.blobPath(key)], needed[s.blobPath(key)+partSuffix], needed[s.layerDir(key)] = true, true, true
 		if l, err := s.readLayer(key); err == nil && l != nil {
 			needed[s.blobPath(l.Blob)] = true
 		}

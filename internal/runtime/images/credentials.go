@@ -1,9 +1,11 @@
 package images
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -18,14 +20,16 @@ type login struct {
 	RegistryToken string `json:"registrytoken"`
 }
 
-// Credentials returns the logins in a .dockerconfigjson (or .dockercfg) for the registry of ref,
-// best match first. A key is a host, in which * matches a part of the name, with optional scheme,
-// port and path.
-func Credentials(dockerConfig []byte, ref string) ([]Auth, error) {
-	name, err := ParseReference(ref)
-	if err != nil {
-		return nil, err
-	}
+// Docker Hub's name in references, and the host that serves it.
+const (
+	dockerHub     = "docker.io"
+	dockerHubHost = "registry-1.docker.io"
+)
+
+// ParseLogins returns the logins in a .dockerconfigjson (or .dockercfg), the most specific first. A key is a host, in
+// which * matches a part of the name, with optional scheme, port and path. secret is the UID of the Secret that holds
+// the file. If an entry is malformed, ParseLogins returns the other entries and an error.
+func ParseLogins(dockerConfig []byte, secret string) ([]Auth, error) {
 	var file struct {
 		Auths map[string]login `json:"auths"`
 	}
@@ -37,27 +41,23 @@ func Credentials(dockerConfig []byte, ref string) ([]Auth, error) {
 			return nil, fmt.Errorf("parse Docker configuration: %w", err)
 		}
 	}
-	var keys []string
-	for key := range file.Auths {
-		if matches(key, name) {
-			keys = append(keys, key)
-		}
-	}
-	slices.SortFunc(keys, func(a, b string) int { // a longer key is more specific
-		if len(a) != len(b) {
-			return len(b) - len(a)
-		}
-		return strings.Compare(a, b)
+	keys := slices.SortedFunc(maps.Keys(file.Auths), func(a, b string) int {
+		_, dirA := splitKey(a)
+		_, dirB := splitKey(b)
+		return cmp.Or(len(dirB)-len(dirA), strings.Count(a, "*")-strings.Count(b, "*"), strings.Compare(a, b))
 	})
 	var out []Auth
+	var failed error
 	for _, key := range keys {
 		auth, err := file.Auths[key].auth()
 		if err != nil {
-			return nil, fmt.Errorf("parse Docker configuration: %s: %w", key, err)
+			failed = fmt.Errorf("parse Docker configuration: %s: %w", key, err)
+		} else if key != "" && !auth.anonymous() {
+			auth.For, auth.Secret = key, secret
+			out = append(out, auth)
 		}
-		out = append(out, auth)
 	}
-	return out, nil
+	return out, failed
 }
 
 func (l login) auth() (Auth, error) {
@@ -77,25 +77,48 @@ func (l login) auth() (Auth, error) {
 	return a, nil
 }
 
+// loginsFor returns the logins that belong to an endpoint, followed by anonymous access.
+func loginsFor(at endpoint, all []Auth) []Auth {
+	var out []Auth
+	for _, a := range all {
+		if a.For == "" && at.upstream == "" || a.For != "" && matches(a.For, at.name) {
+			out = append(out, a)
+		}
+	}
+	return append(out, Auth{})
+}
+
+// splitKey returns the host and the path in a key of a Docker configuration.
+func splitKey(key string) (host, dir string) {
+	host, dir, _ = strings.Cut(strings.TrimPrefix(strings.TrimPrefix(key, "https://"), "http://"), "/")
+	dir = strings.Trim(dir, "/")
+	if version, rest, _ := strings.Cut(dir, "/"); version == "v1" || version == "v2" {
+		dir = rest // Docker adds the API's version to the host
+	}
+	return host, dir
+}
+
 // matches reports whether a key of a Docker configuration applies to name.
 func matches(key string, name Reference) bool {
-	key = strings.TrimPrefix(strings.TrimPrefix(key, "https://"), "http://")
-	host, dir, _ := strings.Cut(key, "/")
-	dir = strings.Trim(dir, "/")
-	if dir == "v1" || dir == "v2" {
-		dir = "" // a suffix that Docker adds to the host
-	}
+	host, dir := splitKey(key)
 	if dir != "" && name.Repository != dir && !strings.HasPrefix(name.Repository, dir+"/") {
 		return false
 	}
-	if host == "index.docker.io" || host == "registry-1.docker.io" {
-		host = "docker.io"
+	return hostMatches(usualHost(host), usualHost(name.Registry))
+}
+
+func usualHost(host string) string {
+	if host = strings.ToLower(host); host == "index.docker.io" || host == dockerHubHost {
+		return dockerHub
 	}
-	return hostMatches(strings.ToLower(host), strings.ToLower(name.Registry))
+	return host
 }
 
 // hostMatches compares host names label by label. The ports must be equal.
 func hostMatches(pattern, host string) bool {
+	if strings.HasPrefix(host, "[") { // an IPv6 address
+		return pattern == host
+	}
 	pattern, patternPort, _ := strings.Cut(pattern, ":")
 	host, hostPort, _ := strings.Cut(host, ":")
 	if patternPort != hostPort {

@@ -6,8 +6,6 @@
 // disk, with the index last. A crash or power failure at any moment therefore leaves the old or the
 // new state and, at most, unreferenced blobs and layers. A later pull reuses these, or
 // [Store.Collect] removes them.
-//
-// Apart from test support, no other package imports go-containerregistry.
 package images
 
 import (
@@ -26,28 +24,35 @@ var ErrInvalidName = errors.New("invalid image name")
 type Config struct {
 	Dir        string              // created if missing; one Store at a time
 	Registries map[string]Registry // by host[:port]; unlisted registries use verified HTTPS
+	Logins     []Auth              // of the node, for all its pods
 	Builtin    map[string]Builtin  // by complete name with tag; no import or registry can provide these names
 	OS         string              // wanted platform; default linux
 	Arch       string              // default runtime.GOARCH
 	Parallel   int                 // blobs fetched and unpacked concurrently; default 4
-	Timeout    time.Duration       // maximum duration of a pull; default 30 minutes
-	Stall      time.Duration       // a transfer that receives no data for this long fails; default 1 minute
+	Stall      time.Duration       // a transfer that receives next to nothing for this long is broken off; default 1 minute
 }
 
 // Registry configures the access to one registry.
 type Registry struct {
-	PlainHTTP  bool   // fall back to HTTP if HTTPS does not answer
-	SkipVerify bool   // accept any server certificate
-	CA         []byte // PEM; trusted in addition to the system's
+	Mirrors    []string // URLs, tried in order before the registry; a path precedes the repository
+	PlainHTTP  bool     // fall back to HTTP if HTTPS does not answer
+	SkipVerify bool     // accept any server certificate
+	CA         []byte   // PEM; trusted in addition to the system's
 }
 
 // Auth contains the credentials for a registry. The zero value means anonymous access.
 type Auth struct {
+	For           string // the key in a Docker configuration, such as a host; empty: the registry in the image's name
+	Secret        string // UID of the Secret that holds the login, if any
 	Username      string
 	Password      string
 	IdentityToken string // OAuth2 refresh token
 	RegistryToken string // bearer token, sent unchanged
+
+	shared bool // all pods of the cluster have this login
 }
+
+func (a Auth) anonymous() bool { return a.Username+a.Password+a.IdentityToken+a.RegistryToken == "" }
 
 // Image is an image that is completely present on this node. It is shared: do not modify its
 // slices.

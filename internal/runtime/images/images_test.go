@@ -197,33 +197,6 @@ func TestPullErrors(t *testing.T) {
 	}
 }
 
-func TestPrivateAddressNeedsLeaveForPlainHTTP(t *testing.T) {
-	r, err := newTransports(Config{Registries: map[string]Registry{"10.1.2.3:5000": {PlainHTTP: true}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	called := false
-	trip := tripper{base: tripFunc(func(*http.Request) (*http.Response, error) { called = true; return nil, io.EOF }), plain: r.plain}
-	for url, want := range map[string]bool{
-		"http://10.1.2.3:5000/v2/": true, "http://10.1.2.4:5000/v2/": false, "https://10.1.2.4/v2/": true, "http://127.0.0.1:5/v2/": true,
-		"http://reg.local/v2/": false,
-	} {
-		called = false
-		req := must(http.NewRequest(http.MethodGet, url, nil))(t)
-		_, err := trip.RoundTrip(req)
-		if called != want {
-			t.Errorf("%s: sent %v, want %v", url, called, want)
-		}
-		if !want && !strings.Contains(err.Error(), "plain-http") {
-			t.Errorf("%s: %v names no remedy", url, err)
-		}
-	}
-}
-
-type tripFunc func(*http.Request) (*http.Response, error)
-
-func (f tripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
-
 func TestLogin(t *testing.T) {
 	b := newBench(t)
 	b.push(t, "secret:1", two())
@@ -389,7 +362,7 @@ func TestStalledTransferIsGivenUp(t *testing.T) {
 		}
 		next.ServeHTTP(w, r)
 	})
-	if _, err := b.Pull(t.Context(), b.host+"/app:1"); err == nil || !strings.Contains(err.Error(), "no data for 100ms") {
+	if _, err := b.Pull(t.Context(), b.host+"/app:1"); err == nil || !strings.Contains(err.Error(), "less than 16 KiB in 100ms") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -35,8 +35,10 @@ type record struct {
 	MediaType string          `json:"mediaType"`
 	Tags      []string        `json:"tags,omitempty"`
 	Digests   []string        `json:"digests,omitempty"`
-	Imported  []string        `json:"imported,omitempty"` // tags that came from an archive
-	Stamp     string          `json:"stamp,omitempty"`    // of the files from which a built-in image was made
+	Imported  []string        `json:"imported,omitempty"`  // tags that came from an archive
+	Stamp     string          `json:"stamp,omitempty"`     // of the files from which a built-in image was made
+	Logins    []string        `json:"logins,omitempty"`    // see proofs; empty if all pods may use the image
+	Templates []string        `json:"templates,omitempty"` // see Remember
 	Size      int64           `json:"size"`
 	Layers    []layer         `json:"layers"` // bottom first
 	Config    ContainerConfig `json:"config"`
@@ -124,6 +126,7 @@ func (s *Store) scan() map[string]*record {
 			}
 		}
 		if r := b.record(layers); len(layers) == len(b.manifest.Layers) {
+			r.Logins = []string{"unknown"} // until a registry has given the image again
 			images[r.ID] = r
 		}
 	}
@@ -144,7 +147,7 @@ func (s *Store) readBundle(digest string) (*bundle, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newBundle(raw, config, s.cfg.OS, s.cfg.Arch)
+	return newBundle(raw, config, s.cfg.OS, "")
 }
 
 // readDocument returns a stored manifest, index or config, after verifying it.

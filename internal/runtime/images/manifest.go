@@ -1,12 +1,15 @@
 package images
 
 import (
+	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +23,9 @@ const (
 	typeConfig   = "application/vnd.oci.image.config.v1+json"
 	typeLayer    = "application/vnd.oci.image.layer.v1.tar"
 	typeDockIdx  = "application/vnd.docker.distribution.manifest.list.v2+json"
+
+	typeDockManifest = "application/vnd.docker.distribution.manifest.v2+json"
+	typeDockConfig   = "application/vnd.docker.container.image.v1+json"
 )
 
 // Limits for images.
@@ -27,20 +33,22 @@ const (
 	maxDocument = 8 << 20 // a manifest, config or archive index, in bytes
 	maxLayers   = 127
 	maxVolumes  = 127 // each is a mount
+	maxIndexes  = 3   // one inside the other
 )
 
 // descriptor identifies a blob.
 type descriptor struct {
-	MediaType   string            `json:"mediaType"`
-	Digest      string            `json:"digest"`
-	Size        int64             `json:"size"`
-	Annotations map[string]string `json:"annotations,omitempty"`
-	Platform    *platform         `json:"platform,omitempty"`
+	MediaType    string            `json:"mediaType"`
+	Digest       string            `json:"digest"`
+	Size         int64             `json:"size"`
+	Annotations  map[string]string `json:"annotations,omitempty"`
+	Platform     *platform         `json:"platform,omitempty"`
+	ArtifactType string            `json:"artifactType,omitempty"`
 }
 
-type platform struct {
-	OS           string `json:"os"`
-	Architecture string `json:"architecture"`
+// isConfig reports whether d refers to the config of an image. Old tools gave a config no specific type.
+func (d descriptor) isConfig() bool {
+	return d.MediaType == typeConfig || d.MediaType == typeDockConfig || d.MediaType == "application/octet-stream"
 }
 
 // manifest is an image manifest, or an image index if Manifests is set.
@@ -84,14 +92,74 @@ type configFile struct {
 // belong together.
 type bundle struct {
 	manifestRaw, configRaw []byte
+	indexes                [][]byte // the indexes that led to the manifest, outermost first
 	manifestDigest         string
 	mediaType              string
 	manifest               manifest
 	config                 configFile
 }
 
+// assemble returns this platform's image from a manifest or an index. get returns the documents that these refer to,
+// which assemble verifies.
+func (s *Store) assemble(ctx context.Context, raw []byte, get func(context.Context, descriptor) ([]byte, error)) (*bundle, error) {
+	var indexes [][]byte
+	arch := s.cfg.Arch
+	for {
+		next, isIndex, err := s.follow(raw)
+		if err != nil {
+			return nil, err
+		}
+		doc, err := get(ctx, next)
+		if err != nil {
+			return nil, err
+		}
+		if got := digestOf(doc); got != next.Digest {
+			return nil, fmt.Errorf("%w: wanted %s, got %s", errDamaged, next.Digest, got)
+		}
+		if !isIndex {
+			b, err := newBundle(raw, doc, s.cfg.OS, arch)
+			if err != nil {
+				return nil, err
+			}
+			b.indexes = indexes
+			return b, nil
+		}
+		if next.Platform != nil && next.Platform.Architecture != "" {
+			arch = "" // the index knows better: cross-built images often have the builder's architecture in their config
+		}
+		if indexes, raw = append(indexes, raw), doc; len(indexes) > maxIndexes {
+			return nil, errors.New("indexes are nested too deep")
+		}
+	}
+}
+
+// follow returns this platform's entry of an index, or the config of a manifest.
+func (s *Store) follow(raw []byte) (next descriptor, isIndex bool, err error) {
+	var m manifest
+	if err := json.Unmarshal(raw, &m); err != nil {
+		return next, false, fmt.Errorf("parse manifest: %w", err)
+	}
+	next, isIndex = m.Config, len(m.Manifests) > 0
+	switch {
+	case m.SchemaVersion == 1:
+		err = errors.New("image has Docker's obsolete format (schema 1): push it again with a current tool")
+	case isIndex && (len(m.Layers) > 0 || m.Config.Digest != ""):
+		err = errors.New("the document is both an index and a manifest")
+	case isIndex:
+		next, err = choose(m.Manifests, s.cfg.OS, s.cfg.Arch)
+	case next.MediaType == "":
+		next.MediaType = typeConfig
+	case !next.isConfig():
+		err = fmt.Errorf("the name refers to an artifact of the type %.100q, not to a container image", next.MediaType)
+	}
+	if err == nil && !validDigest(next.Digest) {
+		err = fmt.Errorf("the manifest refers to %.100q, which is not a sha256 digest", next.Digest)
+	}
+	return next, isIndex, err
+}
+
 // newBundle checks that manifest and config belong to the same image and that it can run on the
-// wanted platform.
+// wanted platform. An empty wantArch accepts any architecture.
 func newBundle(manifestRaw, configRaw []byte, wantOS, wantArch string) (*bundle, error) {
 	b := &bundle{manifestRaw: manifestRaw, configRaw: configRaw, manifestDigest: digestOf(manifestRaw)}
 	if err := json.Unmarshal(manifestRaw, &b.manifest); err != nil {
@@ -111,8 +179,12 @@ func newBundle(manifestRaw, configRaw []byte, wantOS, wantArch string) (*bundle,
 
 func (b *bundle) check(wantOS, wantArch string) error {
 	c := &b.config
-	if (c.OS != "" && c.OS != wantOS) || (c.Architecture != "" && c.Architecture != wantArch) {
-		return fmt.Errorf("image is for %s/%s, this node is %s/%s", c.OS, c.Architecture, wantOS, wantArch)
+	on := platform{OS: c.OS, Architecture: c.Architecture}
+	if wantArch == "" {
+		on.Architecture = ""
+	}
+	if on.rank(wantOS, wantArch) == unfit {
+		return wrongPlatform(c.OS+"/"+c.Architecture, wantOS, cmp.Or(wantArch, runtime.GOARCH))
 	}
 	layers, diffs := b.manifest.Layers, c.RootFS.DiffIDs
 	switch {
@@ -128,6 +200,9 @@ func (b *bundle) check(wantOS, wantArch string) error {
 	for i, l := range layers {
 		if !validDigest(l.Digest) || !validDigest(diffs[i]) {
 			return fmt.Errorf("layer %d: digest %q or diff ID %q is not a sha256 digest", i, l.Digest, diffs[i])
+		}
+		if strings.HasSuffix(l.MediaType, "+encrypted") {
+			return fmt.Errorf("layer %d is encrypted, which is not supported", i)
 		}
 		if l.Size < 0 {
 			return fmt.Errorf("layer %d: size %d", i, l.Size)
@@ -169,18 +244,6 @@ func (b *bundle) record(layers []layer) *record {
 		ExposedPorts: slices.Sorted(maps.Keys(c.ExposedPorts)),
 	}
 	return r
-}
-
-// choose returns the manifest in an index that matches the wanted platform.
-func choose(all []descriptor, wantOS, wantArch string) (descriptor, error) {
-	var has []string
-	for _, d := range all {
-		if d.Platform == nil || (d.Platform.OS == wantOS && d.Platform.Architecture == wantArch) {
-			return d, nil
-		}
-		has = append(has, d.Platform.OS+"/"+d.Platform.Architecture)
-	}
-	return descriptor{}, fmt.Errorf("image is for %s, this node is %s/%s", strings.Join(has, ", "), wantOS, wantArch)
 }
 
 func digestOf(b []byte) string {

@@ -40,13 +40,3 @@ func TestBundlesThatCannotBe(t *testing.T) {
 		}
 	}
 }
-
-func TestChoose(t *testing.T) {
-	all := []descriptor{{Digest: "a", Platform: &platform{"linux", "arm64"}}, {Digest: "b", Platform: &platform{"linux", "amd64"}}}
-	if d, err := choose(all, "linux", "amd64"); err != nil || d.Digest != "b" {
-		t.Errorf("%v, %v", d, err)
-	}
-	if _, err := choose(all, "linux", "s390x"); err == nil || !strings.Contains(err.Error(), "linux/arm64, linux/amd64") {
-		t.Errorf("got %v", err)
-	}
-}

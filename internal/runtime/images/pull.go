@@ -1,12 +1,15 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"os"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -14,7 +17,9 @@ import (
 
 // flight is a pull that several callers can share.
 type flight struct {
-	done    chan struct{} // closed when img and err are set
+	ref     string
+	image   atomic.Pointer[bundle] // set when the name has been resolved
+	done    chan struct{}          // closed when img and err are set
 	cancel  context.CancelFunc
 	waiters int // guarded by Store.mu
 	img     Image
@@ -22,11 +27,11 @@ type flight struct {
 }
 
 // Pull makes the image that ref names present and returns it. It always asks the registry, but does
-// not transfer blobs that are already present. It tries the credentials in order, then anonymous
-// access. Concurrent calls for the same image share one pull, which continues as long as at least
-// one caller waits.
+// not transfer blobs that are already present. It tries the registry's mirrors and then the registry;
+// at each, the logins that belong to it: creds, the node's, the cluster's, then none. Concurrent calls
+// for the same image share one pull, which continues as long as it makes progress and a caller waits.
 func (s *Store) Pull(ctx context.Context, ref string, creds ...Auth) (Image, error) {
-	name, err := ParseReference(ref)
+	name, err := s.pullName(ref)
 	if err != nil {
 		return Image{}, err
 	}
@@ -41,6 +46,44 @@ func (s *Store) Pull(ctx context.Context, ref string, creds ...Auth) (Image, err
 	case <-ctx.Done():
 		return Image{}, fmt.Errorf("pull %s: %w", name, ctx.Err())
 	}
+}
+
+// pullName parses ref. An ID stands for a name under which the image was pulled, so that a registry can check a login.
+func (s *Store) pullName(ref string) (Reference, error) {
+	if img, ok := s.Lookup(ref); ok && img.ID == ref && len(img.RepoDigests) > 0 {
+		ref = img.RepoDigests[0]
+	}
+	return ParseReference(ref)
+}
+
+// Progress returns how many bytes of the layers of an image that is being pulled are on the node, and their total size.
+// Both are 0 while the layers are unknown.
+func (s *Store) Progress(ref string) (done, total int64) {
+	name, err := ParseReference(ref)
+	if err != nil {
+		return 0, 0
+	}
+	var b *bundle
+	s.mu.Lock()
+	for _, f := range s.flights {
+		if f.ref == name.String() {
+			b = cmp.Or(b, f.image.Load())
+		}
+	}
+	s.mu.Unlock()
+	if b == nil {
+		return 0, 0
+	}
+	for i, chain := range b.chains() {
+		d := b.manifest.Layers[i]
+		total += d.Size
+		if fi, err := os.Stat(s.blobPath(d.Digest) + partSuffix); err == nil {
+			done += min(fi.Size(), d.Size)
+		} else if exists(s.blobPath(d.Digest)) || exists(s.layerDir(chain)) {
+			done += d.Size
+		}
+	}
+	return done, total
 }
 
 // join returns the flight for name and creds and starts it if necessary. The flight is cancelled
@@ -58,13 +101,13 @@ func (s *Store) join(ctx context.Context, name Reference, creds []Auth) (*flight
 	}
 	f := s.flights[key]
 	if f == nil {
-		f = &flight{done: make(chan struct{})}
+		f = &flight{ref: name.String(), done: make(chan struct{})}
 		var all context.Context
-		all, f.cancel = context.WithTimeout(context.WithoutCancel(ctx), s.cfg.Timeout)
+		all, f.cancel = context.WithCancel(context.WithoutCancel(ctx))
 		s.flights[key] = f
 		s.pulls.Go(func() {
 			defer f.cancel()
-			f.img, f.err = s.pull(all, name, creds)
+			f.img, f.err = s.pull(all, f, name, creds)
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			if s.flights[key] == f {
@@ -87,55 +130,131 @@ func (s *Store) join(ctx context.Context, name Reference, creds []Auth) (*flight
 	return f, leave, nil
 }
 
-// pull tries the credentials in order until the registry accepts one. If all fail, it reports the
-// first refusal, which concerns the most specific credentials.
-func (s *Store) pull(ctx context.Context, name Reference, creds []Auth) (Image, error) {
+// pull does the work of a flight.
+func (s *Store) pull(ctx context.Context, f *flight, name Reference, creds []Auth) (Image, error) {
 	if b, ok := s.cfg.Builtin[name.tagged()]; ok {
 		return s.build(ctx, name.tagged(), b)
 	}
-	var refused error
-	for _, auth := range append(creds[:len(creds):len(creds)], Auth{}) {
-		img, err := s.pullAs(ctx, name, auth)
+	registries, logins := s.access(creds)
+	places, err := endpoints(name, registries)
+	if err != nil {
+		return Image{}, err
+	}
+	p := puller{Store: s, flight: f, name: name, registries: registries, logins: logins}
+	var all error
+	var kind apierr.Kind
+	for _, at := range places {
+		img, err := p.from(ctx, at)
 		if err == nil {
 			return img, nil
 		}
-		err = explain(name, err)
-		if !errors.Is(err, apierr.ErrUnauthorized) {
-			return Image{}, err
+		if all == nil || kind == apierr.ErrNotFound || kind == apierr.ErrUnauthorized { // a denial counts only if all deny
+			kind = kindOf(err)
 		}
-		if refused == nil {
-			refused = err
+		if at.upstream != "" {
+			err = fmt.Errorf("mirror %s: %w", at.host, err)
+		}
+		if all != nil {
+			err = fmt.Errorf("%w; then %w", all, err)
+		}
+		if all = err; ctx.Err() != nil {
+			break
 		}
 	}
-	return Image{}, refused
+	return Image{}, apierr.New(kind, "pull %s: %w", name, all)
 }
 
-func (s *Store) pullAs(ctx context.Context, name Reference, auth Auth) (Image, error) {
-	repo, err := s.transports.repository(name, auth, s.cfg)
+// puller pulls one image with the settings that applied at the start.
+type puller struct {
+	*Store
+	flight     *flight
+	name       Reference
+	registries map[string]Registry
+	logins     []Auth
+}
+
+// from tries the logins in order until the endpoint accepts one. If it denies all, from reports the first denial, which
+// concerns the most specific login.
+func (p puller) from(ctx context.Context, at endpoint) (Image, error) {
+	var first error
+	for _, auth := range loginsFor(at, p.logins) {
+		repo := newRepository(at, auth, p.registries)
+		img, err := p.as(ctx, repo)
+		repo.client.close()
+		if !denied(err) {
+			return img, err
+		}
+		if first = cmp.Or(first, err); !repo.usedLogin() {
+			break
+		}
+	}
+	return Image{}, first
+}
+
+func (p puller) as(ctx context.Context, repo *repository) (Image, error) {
+	var n naming
+	b, digest, err := p.unchanged(ctx, repo, &n)
+	if b == nil && err == nil {
+		b, digest, err = p.resolve(ctx, repo)
+	}
 	if err != nil {
 		return Image{}, err
 	}
-	b, digest, err := s.ask(ctx, repo, name)
-	if err != nil {
-		return Image{}, err
+	if repo.auth.shared && repo.usedLogin() {
+		n.logins = nil
+	} else if repo.usedLogin() {
+		n.logins = proofs(repo.auth)
 	}
-	var tags []string
-	if t := name.tagged(); t != "" {
-		tags = []string{t}
+	if t := p.name.tagged(); t != "" {
+		n.tags = []string{t}
 	}
-	return s.add(ctx, repo, b, naming{tags: tags, digests: []string{name.Name() + "@" + digest}})
+	n.digests = []string{p.name.Name() + "@" + digest}
+	p.flight.image.Store(b)
+	return p.add(ctx, repo, b, n)
 }
 
-// askTimeout bounds the time for a registry to resolve a name if an imported image could be used
-// instead.
-const askTimeout = 10 * time.Second
+const (
+	// askTimeout limits the check of an image that is on the node, and so the delay of a boot without the registry.
+	askTimeout = 20 * time.Second
+	// resolveTimeout limits the transfer of an image's index, manifest and config.
+	resolveTimeout = 3 * time.Minute
+)
 
-// ask resolves a name at its registry.
-func (s *Store) ask(ctx context.Context, repo *repository, name Reference) (*bundle, string, error) {
-	if _, ok := s.Imported(name.String()); ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, askTimeout)
-		defer cancel()
+// unchanged returns the image from the node's disk, with its digest, if the registry says that the name still has this
+// digest. It returns nil unless the caller may use the image already: naming a digest is no proof of access.
+func (p puller) unchanged(ctx context.Context, repo *repository, n *naming) (*bundle, string, error) {
+	p.mu.Lock()
+	r := p.findLocked(p.name.String())
+	p.mu.Unlock()
+	if r == nil || !p.permits(r, p.logins) {
+		return nil, "", nil
 	}
-	return repo.resolve(ctx, name, s.cfg)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	digest, err := repo.digest(ctx)
+	if err != nil || !slices.Contains(r.Digests, p.name.Name()+"@"+digest) {
+		return nil, "", err
+	}
+	b, err := p.readBundle(r.Manifest)
+	if err != nil {
+		return nil, "", nil // the registry's documents replace the damaged ones
+	}
+	n.logins = r.Logins
+	return b, digest, nil
+}
+
+// resolve asks the registry for this platform's image, and for the digest of the name, which may refer to an index.
+func (p puller) resolve(ctx context.Context, repo *repository) (*bundle, string, error) {
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	raw, err := repo.manifest(ctx, cmp.Or(p.name.Digest, p.name.Tag))
+	if err != nil {
+		return nil, "", err
+	}
+	digest := digestOf(raw)
+	if p.name.Digest != "" && digest != p.name.Digest {
+		return nil, "", fmt.Errorf("%w: %s sent a manifest with the digest %s", errDamaged, repo.host, digest)
+	}
+	b, err := p.assemble(ctx, raw, repo.document)
+	return b, digest, err
 }

@@ -1,210 +1,252 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
-	"net"
+	"maps"
 	"net/http"
-	"net/netip"
+	"net/url"
+	"path"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
-	"github.com/google/go-containerregistry/pkg/authn"
-	gcrname "github.com/google/go-containerregistry/pkg/name"
-	gcr "github.com/google/go-containerregistry/pkg/v1"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
-	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
-
-	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/outbound"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
-// transports has an HTTP transport for each registry with its own settings, by host[:port], and the
-// default transport under "".
-type transports struct {
-	byHost map[string]*http.Transport
-	plain  map[string]bool // registries for which HTTP is allowed
+const (
+	// requestTries is the maximum number of attempts of one request, and maxRetryAfter the longest wait between them.
+	requestTries  = 3
+	maxRetryAfter = 20 * time.Second
+
+	acceptManifests = typeManifest + ", " + typeIndex + ", " + typeDockManifest + ", " + typeDockIdx + ", */*"
+)
+
+// endpoint is a registry or one of its mirrors, with the image's name there.
+type endpoint struct {
+	name     Reference
+	host     string // name.Registry, except for Docker Hub
+	scheme   string // of a mirror
+	upstream string // the registry that a mirror stands for
 }
 
-func newTransports(cfg Config) (*transports, error) {
-	r := &transports{byHost: map[string]*http.Transport{"": newTransport(nil)}, plain: map[string]bool{}}
-	for host, reg := range cfg.Registries {
-		conf := &tls.Config{InsecureSkipVerify: reg.SkipVerify}
-		if len(reg.CA) > 0 {
-			pool, err := x509.SystemCertPool()
-			if err != nil {
-				pool = x509.NewCertPool()
-			}
-			if !pool.AppendCertsFromPEM(reg.CA) {
-				return nil, fmt.Errorf("registry %s: ca contains no PEM certificate", host)
-			}
-			conf.RootCAs = pool
+// endpoints returns the places from which an image is pulled, in order: the mirrors, then the registry.
+func endpoints(name Reference, registries map[string]Registry) ([]endpoint, error) {
+	var out []endpoint
+	for _, mirror := range registries[name.Registry].Mirrors {
+		u, err := url.Parse(mirror)
+		if err != nil {
+			return nil, fmt.Errorf("mirror of %s: %w", name.Registry, err)
 		}
-		r.byHost[host] = newTransport(conf)
-		r.plain[host] = reg.PlainHTTP
+		there := name
+		prefix := strings.TrimPrefix(path.Clean("/"+u.Path)+"/", "/v2/") // other runtimes want this part in the URL
+		there.Registry, there.Repository = u.Host, path.Join("/", prefix, name.Repository)[1:]
+		out = append(out, endpoint{name: there, host: u.Host, scheme: u.Scheme, upstream: name.Registry})
 	}
-	return r, nil
-}
-
-func newTransport(conf *tls.Config) *http.Transport {
-	dialer := outbound.Dialer()
-	dialer.Timeout = 15 * time.Second
-	return &http.Transport{
-		Proxy:                 http.ProxyFromEnvironment,
-		DialContext:           dialer.DialContext,
-		TLSClientConfig:       conf,
-		TLSHandshakeTimeout:   15 * time.Second,
-		ResponseHeaderTimeout: 30 * time.Second,
-		IdleConnTimeout:       30 * time.Second,
-		MaxIdleConnsPerHost:   8,
-		ForceAttemptHTTP2:     true,
+	own := endpoint{name: name, host: name.Registry}
+	if own.host == dockerHub {
+		own.host = dockerHubHost
 	}
+	return append(out, own), nil
 }
 
-func (r *transports) close() {
-	for _, t := range r.byHost {
-		t.CloseIdleConnections()
-	}
-}
-
-// tripper sends requests to a registry and the hosts that it redirects to. It refuses unencrypted
-// requests unless they are allowed, because the library would fall back to HTTP for any private
-// address.
-type tripper struct {
-	base  http.RoundTripper
-	plain map[string]bool
-}
-
-func (t tripper) RoundTrip(req *http.Request) (*http.Response, error) {
-	if req.URL.Scheme != "https" && !t.plain[req.URL.Host] && !isLoopback(req.URL.Hostname()) {
-		if req.Body != nil {
-			req.Body.Close()
-		}
-		return nil, fmt.Errorf("plain HTTP is not allowed for registry %s; set plain-http for it in the node's configuration", req.URL.Host)
-	}
-	return t.base.RoundTrip(req)
-}
-
-func isLoopback(host string) bool {
-	a, err := netip.ParseAddr(host)
-	return host == "localhost" || (err == nil && a.IsLoopback())
-}
-
-// repository is a source: one repository, accessed with one login.
+// repository is a source: one repository at one endpoint, accessed with one login.
 type repository struct {
-	name   gcrname.Repository
-	puller *remote.Puller
+	endpoint
+	client *client
+	auth   Auth
+	plain  atomic.Bool // requests use HTTP
+	secure atomic.Bool // HTTPS has worked, or is prescribed
+	asked  atomic.Bool // the registry has sent a challenge
+
+	mu      sync.Mutex
+	granted string // the Authorization header
 }
 
-func (r *transports) repository(name Reference, auth Auth, cfg Config) (*repository, error) {
-	var opts []gcrname.Option
-	if r.plain[name.Registry] {
-		opts = append(opts, gcrname.Insecure)
+func newRepository(at endpoint, auth Auth, registries map[string]Registry) *repository {
+	own, listed := registries[at.name.Registry]
+	own.PlainHTTP = own.PlainHTTP || at.scheme == "http"
+	c := &client{listed: map[string]Registry{}, own: own, transports: map[string]*http.Transport{}}
+	maps.Copy(c.listed, registries)
+	if listed || at.upstream != "" || isLoopback(at.host) { // localhost:PORT is the usual name of a registry in the cluster
+		c.listed[at.host] = own
 	}
-	repo, err := gcrname.NewRepository(name.Name(), opts...)
-	if err != nil {
-		return nil, fmt.Errorf("%w %q: %w", ErrInvalidName, name, err)
+	r := &repository{endpoint: at, client: c, auth: auth}
+	r.plain.Store(at.scheme == "http")
+	r.secure.Store(at.scheme == "https")
+	return r
+}
+
+// request is a request for a manifest or a blob.
+type request struct {
+	method, kind, id string // GET, manifests, latest
+	offset           int64
+}
+
+// get returns the successful answer to a request. It logs in when the registry asks, also after a token has expired,
+// and repeats the request after a temporary error.
+func (r *repository) get(ctx context.Context, q request) (*http.Response, error) {
+	delay := backoff.Backoff{First: 200 * time.Millisecond, Last: time.Second}
+	answered := false
+	for try := 1; ; try++ {
+		resp, err := r.send(ctx, q)
+		if err == nil && resp.StatusCode/100 == 2 {
+			return resp, nil
+		}
+		if err == nil {
+			// A host to which the registry redirects gets no login, and cannot name a token service.
+			challenged := resp.StatusCode == http.StatusUnauthorized && origin(resp.Request.URL) == origin(r.url(q))
+			err = newRefusal(resp, r.describe(q), r.login())
+			if challenged && !answered {
+				retry, failed := r.answer(ctx, resp.Header)
+				if retry {
+					answered = true
+					try--
+					continue
+				}
+				err = cmp.Or(failed, err)
+			}
+		}
+		wait, ok := retryAfter(err, delay.Next())
+		if end, limited := ctx.Deadline(); !ok || try == requestTries || limited && time.Until(end) < wait || !wake.Sleep(ctx, wait) {
+			return nil, err
+		}
 	}
-	base := r.byHost[name.Registry]
-	if base == nil {
-		base = r.byHost[""]
+}
+
+// retryAfter returns when to repeat a request that failed, and reports whether to do so at all. A host that does not
+// answer is not asked again, because the next mirror or an image on the node may serve instead.
+func retryAfter(err error, usual time.Duration) (time.Duration, bool) {
+	if said, ok := errors.AsType[*refusal](err); ok {
+		return max(usual, said.after), said.temporary() && said.after <= maxRetryAfter
 	}
-	puller, err := remote.NewPuller(
-		remote.WithTransport(tripper{base, r.plain}),
-		remote.WithAuth(authn.FromConfig(authn.AuthConfig{
-			Username: auth.Username, Password: auth.Password,
-			IdentityToken: auth.IdentityToken, RegistryToken: auth.RegistryToken,
-		})),
-		remote.WithPlatform(gcr.Platform{OS: cfg.OS, Architecture: cfg.Arch}),
-		remote.WithJobs(cfg.Parallel),
-		remote.WithUserAgent("wherry"),
-		remote.WithRetryBackoff(remote.Backoff{Duration: 200 * time.Millisecond, Factor: 3, Jitter: 0.1, Steps: 3}),
-	)
+	return usual, errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
+}
+
+func (r *repository) describe(q request) string {
+	separator := ":"
+	if validDigest(q.id) {
+		separator = "@"
+	}
+	return "the " + strings.TrimSuffix(q.kind, "s") + " " + r.name.Repository + separator + q.id
+}
+
+func (r *repository) url(q request) *url.URL {
+	u := &url.URL{Scheme: "https", Host: r.host, Path: "/v2/" + r.name.Repository + "/" + q.kind + "/" + q.id}
+	if r.plain.Load() {
+		u.Scheme = "http"
+	}
+	if r.upstream != "" { // for a mirror of several registries
+		u.RawQuery = url.Values{"ns": {r.upstream}}.Encode()
+	}
+	return u
+}
+
+// send sends a request once. If the registry has no HTTPS and plain HTTP is allowed for it, send changes to HTTP.
+func (r *repository) send(ctx context.Context, q request) (*http.Response, error) {
+	u := r.url(q)
+	req, err := http.NewRequestWithContext(ctx, q.method, u.String(), nil)
 	if err != nil {
 		return nil, err
 	}
-	return &repository{name: repo, puller: puller}, nil
+	if q.kind == "manifests" {
+		req.Header.Set("Accept", acceptManifests)
+	}
+	if q.offset > 0 {
+		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", q.offset))
+	}
+	if granted := r.authorization(); granted != "" {
+		req.Header.Set("Authorization", granted)
+	}
+	resp, err := r.client.do(req)
+	if u.Scheme == "http" {
+		return resp, err
+	}
+	silent, _ := errors.AsType[*unreachable](err)
+	switch {
+	case silent == nil || silent.host != r.host:
+		r.secure.Store(true)
+	case r.secure.Load(), !r.client.allowsPlain(r.host), ctx.Err() != nil:
+	case wraps[*tls.CertificateVerificationError](err), notConnected(err) && u.Port() != "": // HTTP would fail too
+	default:
+		r.plain.Store(true)
+		return r.send(ctx, q)
+	}
+	return resp, err
 }
 
-// resolve asks the registry for the image for our platform, and for the digest of name, which may
-// refer to an index.
-func (r *repository) resolve(ctx context.Context, name Reference, cfg Config) (*bundle, string, error) {
-	var ref gcrname.Reference = r.name.Tag(name.Tag)
-	if name.Digest != "" {
-		ref = r.name.Digest(name.Digest)
+// digest asks for the digest of the name without transferring the manifest, which Docker Hub would count as a pull.
+// It returns "" if the registry does not tell.
+func (r *repository) digest(ctx context.Context) (string, error) {
+	resp, err := r.get(ctx, request{method: http.MethodHead, kind: "manifests", id: cmp.Or(r.name.Digest, r.name.Tag)})
+	if said, ok := errors.AsType[*refusal](err); ok && !said.temporary() {
+		return "", nil // only the answer to a GET has the reason, and some registries know no HEAD
+	} else if err != nil {
+		return "", err
 	}
-	desc, err := r.puller.Get(ctx, ref)
-	if err != nil {
-		return nil, "", err
-	}
-	img, err := desc.Image()
-	if err != nil {
-		return nil, "", err
-	}
-	manifestRaw, err := img.RawManifest()
-	if err != nil {
-		return nil, "", err
-	}
-	parsed, err := img.Manifest()
-	if err != nil {
-		return nil, "", err
-	}
-	if parsed.Config.Size > maxDocument {
-		return nil, "", fmt.Errorf("config has %d bytes; the maximum is %d", parsed.Config.Size, maxDocument)
-	}
-	configRaw, err := img.RawConfigFile()
-	if err != nil {
-		return nil, "", err
-	}
-	b, err := newBundle(manifestRaw, configRaw, cfg.OS, cfg.Arch)
-	return b, desc.Digest.String(), err
+	return cmp.Or(r.name.Digest, resp.Header.Get("Docker-Content-Digest")), resp.Body.Close()
 }
 
-// blob opens a blob of the repository.
+// manifest returns a manifest or an index by tag or digest.
+func (r *repository) manifest(ctx context.Context, id string) ([]byte, error) {
+	return r.read(ctx, request{method: http.MethodGet, kind: "manifests", id: id})
+}
+
+// document returns a document that an index or a manifest refers to.
+func (r *repository) document(ctx context.Context, d descriptor) ([]byte, error) {
+	if d.isConfig() {
+		return r.read(ctx, request{method: http.MethodGet, kind: "blobs", id: d.Digest})
+	}
+	return r.manifest(ctx, d.Digest)
+}
+
+func (r *repository) read(ctx context.Context, q request) ([]byte, error) {
+	for try := 1; ; try++ {
+		resp, err := r.get(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		doc, err := io.ReadAll(io.LimitReader(resp.Body, maxDocument+1))
+		resp.Body.Close()
+		switch {
+		case len(doc) > maxDocument:
+			return nil, fmt.Errorf("%s has more than %d bytes", r.describe(q), maxDocument)
+		case err == nil:
+			return doc, nil
+		case try == requestTries || ctx.Err() != nil:
+			return nil, fmt.Errorf("%s: %w: %w", r.describe(q), errBroken, withCause(ctx, err))
+		}
+	}
+}
+
+// blob implements source. It ignores the URLs of a foreign layer: only images for Windows need them.
 func (r *repository) blob(ctx context.Context, d descriptor) (io.ReadCloser, error) {
-	l, err := r.puller.Layer(ctx, r.name.Digest(d.Digest))
-	if err != nil {
-		return nil, err
-	}
-	return l.Compressed()
+	body, _, err := r.blobFrom(ctx, d, 0)
+	return body, err
 }
 
-// retryable reports whether a retry may help: not if the registry answered with a permanent error.
+// blobFrom implements resumer.
+func (r *repository) blobFrom(ctx context.Context, d descriptor, offset int64) (io.ReadCloser, int64, error) {
+	resp, err := r.get(ctx, request{method: http.MethodGet, kind: "blobs", id: d.Digest, offset: offset})
+	if said, ok := errors.AsType[*refusal](err); ok && said.status == http.StatusRequestedRangeNotSatisfiable && offset > 0 {
+		return r.blobFrom(ctx, d, 0)
+	} else if err != nil {
+		return nil, 0, err
+	}
+	if resp.StatusCode != http.StatusPartialContent { // the server knows no ranges
+		offset = 0
+	}
+	return resp.Body, offset, nil
+}
+
+// retryable implements source. A refusal is final, because get has already repeated the request if that could help.
 func (r *repository) retryable(err error) bool {
-	var said *transport.Error
-	return !errors.As(err, &said) || said.Temporary()
-}
-
-// explain assigns an error kind to err, which occurred while pulling name. The registry's own
-// message is retained.
-func explain(name Reference, err error) error {
-	var said *transport.Error
-	var net net.Error
-	kind := apierr.ErrInternal
-	switch {
-	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		kind = apierr.ErrTimeout
-	case errors.As(err, &said):
-		kind = kindOf(said.StatusCode)
-	case errors.As(err, &net):
-		kind = apierr.ErrUnavailable
-	}
-	return apierr.New(kind, "pull %s: %w", name, err)
-}
-
-func kindOf(status int) apierr.Kind {
-	switch {
-	case status == http.StatusNotFound:
-		return apierr.ErrNotFound
-	case status == http.StatusUnauthorized, status == http.StatusForbidden:
-		return apierr.ErrUnauthorized
-	case status == http.StatusTooManyRequests:
-		return apierr.ErrTooManyRequests
-	case status >= 500:
-		return apierr.ErrUnavailable
-	}
-	return apierr.ErrBadRequest
+	return !wraps[*refusal](err) && !errors.Is(err, errForbidden)
 }

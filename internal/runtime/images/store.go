@@ -22,15 +22,15 @@ import (
 
 // Store contains the images of one node. Its methods are safe for concurrent use.
 type Store struct {
-	cfg        Config
-	lock       *os.File // prevents a second Store from using the directory
-	transports *transports
-	work       *semaphore.Weighted // limits concurrent fetching and unpacking
-	locks      keyed               // one worker per blob and per layer
-	commits    sync.Mutex          // held while the index on disk changes; acquired before mu
-	unsaved    bool                // the index on disk is outdated; guarded by commits
-	pulls      sync.WaitGroup
-	added      wake.Signal // signals new images or names
+	cfg     Config
+	lock    *os.File                             // prevents a second Store from using the directory
+	cluster func() (map[string]Registry, []Auth) // see FollowCluster; may be nil
+	work    *semaphore.Weighted                  // limits concurrent fetching and unpacking
+	locks   keyed                                // one worker per blob and per layer
+	commits sync.Mutex                           // held while the index on disk changes; acquired before mu
+	unsaved bool                                 // the index on disk is outdated; guarded by commits
+	pulls   sync.WaitGroup
+	added   wake.Signal // signals new images or names
 
 	mu      sync.Mutex
 	images  map[string]*record // by ID; replaced as a whole, records are immutable
@@ -48,12 +48,8 @@ var errClosed = errors.New("image store is closed")
 // also opens on a disk that is full or read-only.
 func Open(cfg Config) (*Store, error) {
 	cfg = cfg.withDefaults()
-	transports, err := newTransports(cfg)
-	if err != nil {
-		return nil, err
-	}
 	s := &Store{
-		cfg: cfg, transports: transports,
+		cfg:     cfg,
 		work:    semaphore.NewWeighted(int64(cfg.Parallel)),
 		held:    map[string]int{},
 		used:    map[string]time.Time{},
@@ -72,9 +68,6 @@ func (c Config) withDefaults() Config {
 	c.Arch = cmp.Or(c.Arch, runtime.GOARCH)
 	if c.Parallel <= 0 {
 		c.Parallel = 4
-	}
-	if c.Timeout <= 0 {
-		c.Timeout = 30 * time.Minute
 	}
 	if c.Stall <= 0 {
 		c.Stall = time.Minute
@@ -144,7 +137,6 @@ func (s *Store) Close() error {
 	}
 	s.mu.Unlock()
 	s.pulls.Wait()
-	s.transports.close()
 	return errors.Join(s.flush(), s.lock.Close())
 }
 

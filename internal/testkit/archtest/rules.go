@@ -128,18 +128,17 @@ func Wherry() Rules {
 		// its files by digests, and resolves the paths in a layer itself.
 		OwnPaths: `runtime/shim runtime/images`,
 		Sole: map[string]string{
-			"github.com/google/nftables":             "network/nft",
-			"github.com/vishvananda/netlink":         "netns network/link",
-			"github.com/miekg/dns":                   "dns ingress/certs ingress/zone",
-			"github.com/caddyserver/certmagic":       "ingress/certs",
-			"github.com/google/go-containerregistry": "runtime/images",
-			"github.com/hashicorp/raft":              "raftstore raftstore/raftdisk raftstore/raftnet",
-			"github.com/opencontainers/runc":         "runtime/runc/libct",
-			"sigs.k8s.io/structured-merge-diff":      "apiserver/patch",
-			"k8s.io/kubectl":                         "cli",
-			"gopkg.in/natefinch/lumberjack.v2":       "apiserver/audit",
-			Module + "/internal/raftstore/raftdisk":  "raftstore",
-			Module + "/internal/raftstore/raftnet":   "raftstore",
+			"github.com/google/nftables":            "network/nft",
+			"github.com/vishvananda/netlink":        "netns network/link",
+			"github.com/miekg/dns":                  "dns ingress/certs ingress/zone",
+			"github.com/caddyserver/certmagic":      "ingress/certs",
+			"github.com/hashicorp/raft":             "raftstore raftstore/raftdisk raftstore/raftnet",
+			"github.com/opencontainers/runc":        "runtime/runc/libct",
+			"sigs.k8s.io/structured-merge-diff":     "apiserver/patch",
+			"k8s.io/kubectl":                        "cli",
+			"gopkg.in/natefinch/lumberjack.v2":      "apiserver/audit",
+			Module + "/internal/raftstore/raftdisk": "raftstore",
+			Module + "/internal/raftstore/raftnet":  "raftstore",
 		},
 		Programs: map[string]Links{
 			"controld": {
@@ -154,7 +153,7 @@ func Wherry() Rules {
 					`k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1beta1 k8s.io/apiserver/pkg/apis/apiserver`,
 			},
 			"noded": {Forbidden: `github.com/google/cel-go cel.dev k8s.io/apiserver k8s.io/client-go go.opentelemetry.io
-				github.com/hashicorp/raft ` + kubectl + runc},
+				github.com/hashicorp/raft github.com/google/go-containerregistry ` + kubectl + runc},
 			"wherry":   {Forbidden: `k8s.io/pod-security-admission github.com/containerd/containerd ` + runc},
 			"ingressd": {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc go.opentelemetry.io`},
 			"podrun":   {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc github.com/prometheus go.opentelemetry.io`},

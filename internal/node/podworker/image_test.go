@@ -1,0 +1,164 @@
+package podworker
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/runtime/images"
+)
+
+// puller returns a pod with the image app.
+func puller(name string, policy corev1.PullPolicy, secrets ...string) *corev1.Pod {
+	p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+	p.Name, p.UID = name, types.UID("uid-"+name)
+	p.Spec.Containers[0].Image, p.Spec.Containers[0].ImagePullPolicy = "app", policy
+	for _, s := range secrets {
+		p.Spec.ImagePullSecrets = append(p.Spec.ImagePullSecrets, corev1.LocalObjectReference{Name: s})
+	}
+	return p
+}
+
+func (b *bed) pullSecret(key, uid, password string) {
+	b.cl.mu.Lock()
+	defer b.cl.mu.Unlock()
+	b.cl.secrets[key] = &corev1.Secret{ObjectMeta: metav1.ObjectMeta{UID: types.UID(uid)}, Data: map[string][]byte{
+		corev1.DockerConfigJsonKey: fmt.Appendf(nil, `{"auths":{"docker.io":{"username":"me","password":%q}}}`, password),
+	}}
+}
+
+// runs checks the digest from which the pod's container runs; "" means that it waits for its image.
+func (b *bed) runs(what string, p *corev1.Pod, want string) {
+	b.t.Helper()
+	time.Sleep(30 * time.Second)
+	st, got := b.status(p).ContainerStatuses[0], ""
+	if st.State.Running != nil {
+		got = st.ImageID
+	}
+	if got != want {
+		b.t.Errorf("%s: runs %q, want %q; state %v", what, got, want, st.State)
+	}
+}
+
+func TestBootNeedsNoRegistry(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		b.pullSecret("demo/login", "s1", "pass")
+		first, second := puller("first", corev1.PullAlways, "login"), puller("second", corev1.PullAlways, "login")
+		b.run(first)
+		b.runs("online", first, "app@sha256:1")
+		b.imgs.change(func() { b.imgs.version = "2" })
+		b.run(second)
+		b.runs("after the tag has moved", second, "app@sha256:12")
+
+		b.imgs.change(func() { b.imgs.fail, b.imgs.version = apierr.Unavailable("no route to host"), "3" })
+		b.reboot(first)
+		b.runs("the same pod", first, "app@sha256:1")
+		if !b.had("as it ran on this machine before (app@sha256:1), is used because its registry cannot be reached: no route to host") {
+			t.Errorf("events %v", b.events)
+		}
+		for what, tt := range map[string]struct {
+			change func(*corev1.Pod)
+			want   string
+		}{
+			"template":  {func(*corev1.Pod) {}, "app@sha256:1"},
+			"namespace": {func(p *corev1.Pod) { p.Namespace = "other" }, ""},
+			"secrets":   {func(p *corev1.Pod) { p.Spec.ImagePullSecrets = nil }, ""},
+		} {
+			p := puller(what, corev1.PullAlways, "login")
+			tt.change(p)
+			b.run(p)
+			b.runs(what, p, tt.want)
+		}
+		b.pullSecret("demo/login", "s2", "guess")
+		heir := puller("heir", corev1.PullAlways, "login")
+		b.run(heir)
+		b.runs("another Secret of the same name", heir, "")
+
+		b.imgs.change(func() { b.imgs.fail = apierr.New(apierr.ErrUnauthorized, "denied") })
+		b.reboot(first)
+		b.runs("a registry that refuses is obeyed", first, "")
+	})
+}
+
+func TestPrivateImageNeedsItsLogin(t *testing.T) {
+	down, refused := apierr.Unavailable("no route to host"), apierr.New(apierr.ErrUnauthorized, "denied")
+	for what, tt := range map[string]struct {
+		policy   corev1.PullPolicy
+		password string
+		registry error
+		want     string
+	}{
+		"same login, offline":     {corev1.PullIfNotPresent, "pass", down, "Running Ready | a Running ready"},
+		"same login, never":       {corev1.PullNever, "pass", down, "Running Ready | a Running ready"},
+		"other login, accepted":   {corev1.PullIfNotPresent, "new", nil, "Running Ready | a Running ready"},
+		"other login, refused":    {corev1.PullIfNotPresent, "guess", refused, "Pending | a ErrImagePull"},
+		"other login, offline":    {corev1.PullIfNotPresent, "guess", down, "Pending | a ErrImagePull"},
+		"other login, never":      {corev1.PullNever, "guess", nil, "Pending | a ErrImageNeverPull"},
+		"other login, disk fails": {corev1.PullAlways, "guess", errors.New("no space left"), "Pending | a ErrImagePull"},
+	} {
+		t.Run(what, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				b.imgs.have["app"], b.imgs.private, b.imgs.fail = true, map[string]string{"app": "pass"}, tt.registry
+				b.pullSecret("demo/login", "s1", tt.password)
+				p := puller("p", tt.policy, "login")
+				b.run(p)
+				b.is(p, tt.want)
+				if tt.password == "pass" { // the pod starts again even if its Secret has changed
+					b.pullSecret("demo/login", "s2", "new")
+					b.reboot(p)
+					b.runs("after a boot", p, "app@sha256:1")
+				}
+			})
+		})
+	}
+}
+
+func TestPullReportsProgress(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		b.imgs.takes = 2 * time.Hour
+		p := puller("p", corev1.PullAlways)
+		b.run(p)
+		time.Sleep(time.Minute)
+		b.happened(`0s Normal Pulling: Pulling image "app"`,
+			`10s Normal Pulling: Pulling image "app": 12.3 of 80.0 MB`, `30s Normal Pulling: Pulling image "app": 12.3 of 80.0 MB`)
+		time.Sleep(3 * time.Hour)
+		b.is(p, "Running Ready | a Running ready")
+		if n := b.count("of 80.0 MB"); n > 30 {
+			t.Errorf("%d Events", n)
+		}
+	})
+}
+
+func TestClusterSettingsEndTheBackOff(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := puller("p", corev1.PullAlways)
+		b.imgs.fail = apierr.Unavailable("unknown authority")
+		w := b.run(p)
+		time.Sleep(35 * time.Second)
+		b.imgs.change(func() { b.imgs.fail = nil })
+		b.cl.mu.Lock()
+		b.cl.maps["kube-system/wherry"] = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{UID: "m"}}
+		b.cl.mu.Unlock()
+		w.Refresh()
+		b.is(p, "Running Ready | a Running ready")
+	})
+}
+
+func TestImageConfiguration(t *testing.T) {
+	p := podOf(corev1.RestartPolicyAlways, corev1.Container{Name: "a", Image: "img"})
+	w, _ := lone(t, p)
+	w.state.containers["a"].image = &images.Image{Config: images.ContainerConfig{
+		Entrypoint: []string{""}, Cmd: []string{"run"}, Env: []string{"HOSTNAME=0.0.0.0"}, WorkingDir: "srv",
+	}}
+	cfg, err := w.containerConfig(t.Context(), &p.Spec.Containers[0], w.state.containers["a"])
+	if err != nil || !slices.Equal(cfg.Args, []string{"run"}) || !slices.Contains(cfg.Env, "HOSTNAME=0.0.0.0") || cfg.Cwd != "/srv" {
+		t.Errorf("got %q with %q in %q: %v", cfg.Args, cfg.Env, cfg.Cwd, err)
+	}
+}
