@@ -46,7 +46,7 @@ BIN     := bin
 PREFIX  ?= /usr/local
 DESTDIR ?=
 
-.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
+.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-registry test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
 
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -106,7 +106,7 @@ test-e2e: build tools $(NODE_MODULES) $(PROGRAMS) ## the end-to-end tests, on th
 	$(call step,end-to-end tests)
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_TOOLS=$(TOOLS) WHERRY_PROGRAMS=$(PROGRAMS) $(GO) test -count=1 -timeout 60m ./e2e/...
 
-SUITES ?= demo fuzz test-chaos test-crash soak test-faults test-rollout test-healing test-network test-acme test-operators test-upgrade test-vm conformance
+SUITES ?= demo fuzz test-chaos test-crash soak test-faults test-rollout test-healing test-network test-acme test-registry test-operators test-upgrade test-vm conformance
 test-all: ## every suite that is not in `make test`, which takes hours, and a table of the results; SUITES="demo soak" selects some
 	@MAKE='$(MAKE)' scripts/test-all.sh .cache/test-all $(SUITES)
 
@@ -142,6 +142,11 @@ test-acme: deps-test build ## certificates from pebble, by HTTP-01 and by DNS-01
 	$(call step,ACME)
 	@scripts/acme.sh $(ACME)
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_ACME=$(ACME) $(GO) test -count=1 -v -timeout 30m -run 'TestACME$$' ./e2e/
+
+test-registry: deps-test build ## pulls from Debian's docker-registry with TLS and tokens: over a line that is cut, and with the registry off
+	$(call step,registry)
+	@scripts/deps.sh registry
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_REGISTRY=docker-registry $(GO) test -count=1 -v -timeout 30m -run 'TestRegistry' ./e2e/
 
 # They have a go.mod of their own, so that the product does not need controller-runtime.
 OPERATORS := $(CURDIR)/.cache/operators

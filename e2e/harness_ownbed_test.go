@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"k8s.io/client-go/kubernetes"
@@ -140,4 +141,39 @@ func (d *disaster) start(host string) {
 	if err := d.bed.Start(d.Context(), host, ""); err != nil {
 		d.Fatal(err)
 	}
+}
+
+func (d *disaster) check(err error) {
+	d.Helper()
+	if err != nil {
+		d.Fatal(err)
+	}
+}
+
+func (d *disaster) wherry(stdin string, args ...string) {
+	d.Helper()
+	d.on(testbed.Client, stdin, append([]string{"wherry"}, args...)...)
+}
+
+// serve runs a server on the client host until the test ends, and waits until its output contains ready.
+func (d *disaster) serve(ready string, env []string, argv ...string) *lockedBuffer {
+	var out lockedBuffer
+	var running sync.WaitGroup
+	running.Go(func() {
+		err := d.bed.Run(d.Context(), testbed.Client, testbed.Command{Argv: argv, Env: env, Stdout: &out, Stderr: &out})
+		if d.Context().Err() == nil {
+			d.Errorf("%s has ended: %v\n%s", argv[0], err, &out)
+		}
+	})
+	d.Cleanup(running.Wait)
+	eventually(d, func() error {
+		if !strings.Contains(out.String(), ready) && !d.Failed() {
+			return fmt.Errorf("%s has not started:\n%s", argv[0], &out)
+		}
+		return nil
+	})
+	if d.Failed() {
+		d.FailNow()
+	}
+	return &out
 }

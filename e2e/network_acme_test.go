@@ -18,7 +18,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -104,18 +103,6 @@ type acmeBed struct {
 	log    *lockedBuffer // pebble's
 }
 
-func (b *acmeBed) check(err error) {
-	b.Helper()
-	if err != nil {
-		b.Fatal(err)
-	}
-}
-
-func (b *acmeBed) wherry(stdin string, args ...string) {
-	b.Helper()
-	b.on(testbed.Client, stdin, append([]string{"wherry"}, args...)...)
-}
-
 // startServers starts Knot and pebble, and configures the cluster for them.
 func (b *acmeBed) startServers(programs string) {
 	machines, err := b.bed.Machines()
@@ -187,29 +174,6 @@ zone:
 	b.wherry("", "-n", "wherry-ingress", "create", "secret", "generic", "dns-provider", "--from-literal=provider=rfc2136",
 		"--from-literal=zones=example.com", "--from-literal=nameservers="+own, "--from-literal=server="+own,
 		"--from-literal=key_name=ingress", "--from-literal=key="+acmeTSIG)
-}
-
-// serve runs a server on the client host until the test ends, and waits until its output contains ready.
-func (b *acmeBed) serve(ready string, env []string, argv ...string) *lockedBuffer {
-	var out lockedBuffer
-	var running sync.WaitGroup
-	running.Go(func() {
-		err := b.bed.Run(b.Context(), testbed.Client, testbed.Command{Argv: argv, Env: env, Stdout: &out, Stderr: &out})
-		if b.Context().Err() == nil {
-			b.Errorf("%s has ended: %v\n%s", argv[0], err, &out)
-		}
-	})
-	b.Cleanup(running.Wait)
-	eventually(b, func() error {
-		if !strings.Contains(out.String(), ready) && !b.Failed() {
-			return fmt.Errorf("%s has not started:\n%s", argv[0], &out)
-		}
-		return nil
-	})
-	if b.Failed() {
-		b.FailNow()
-	}
-	return &out
 }
 
 // askPebble returns a page of pebble's management interface.

@@ -2,7 +2,7 @@
 # Installs the missing packages that Wherry needs for building and testing, and
 # prints why each is needed. If none is missing, it does not use the network.
 #
-# usage: scripts/deps.sh build|cross|test|bench|vm|conformance …
+# usage: scripts/deps.sh build|cross|test|bench|registry|vm|conformance …
 set -euo pipefail
 
 go_wanted=1.26
@@ -58,6 +58,10 @@ bench() {
 	need wrk wrk "sends their requests"
 }
 
+registry() {
+	need docker-registry docker-registry "the registry that nodes pull from"
+}
+
 vm() {
 	need qemu-system-x86_64 qemu-system-x86 "the virtual machines"
 	need qemu-img qemu-utils "their disks"
@@ -82,9 +86,9 @@ fi
 
 for group in "$@"; do
 	case $group in
-	build | cross | test | bench | vm | conformance) "$group" ;;
+	build | cross | test | bench | registry | vm | conformance) "$group" ;;
 	*)
-		echo "usage: $0 build|cross|test|bench|vm|conformance …" >&2
+		echo "usage: $0 build|cross|test|bench|registry|vm|conformance …" >&2
 		exit 2
 		;;
 	esac
@@ -106,6 +110,8 @@ if [[ ! -e $policy ]]; then
 	trap 'rm -f "$policy"' EXIT
 fi
 apt-get install -qq -y --no-install-recommends "${missing[@]}" >/dev/null
-if [[ " ${missing[*]} " == *" nginx "* ]] && command -v systemctl >/dev/null; then
-	systemctl --quiet disable nginx # or it would take port 80 at the next boot
-fi
+for server in nginx docker-registry; do
+	if [[ " ${missing[*]} " == *" $server "* ]] && command -v systemctl >/dev/null; then
+		systemctl --quiet disable "$server" # or it would take its port at the next boot
+	fi
+done

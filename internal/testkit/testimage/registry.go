@@ -86,12 +86,15 @@ func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 }
 
 // Push adds an image as repository:tag.
-func (r *Registry) Push(repoTag string, i *Image) error {
+func (r *Registry) Push(repoTag string, i *Image) error { return Push(direct{r.next}, repoTag, i) }
+
+// Push adds an image as repository:tag to the registry to which via sends all requests.
+func Push(via http.RoundTripper, repoTag string, i *Image) error {
 	ref, err := name.NewTag("registry.invalid/" + repoTag)
 	if err != nil {
 		return err
 	}
-	if err := remote.Write(ref, i.img, remote.WithTransport(direct{r.next})); err != nil {
+	if err := remote.Write(ref, i.img, remote.WithTransport(via)); err != nil {
 		return fmt.Errorf("push %s: %w", repoTag, err)
 	}
 	return nil
