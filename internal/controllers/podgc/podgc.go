@@ -1,6 +1,7 @@
 // Package podgc deletes pods that no node will report on: pods bound to a node
 // that no longer exists, deleted pods that were never bound or whose node is out
-// of service, and the oldest finished pods above a limit.
+// of service, the oldest finished pods above a limit, and all but the newest
+// evicted pods of a ReplicaSet or DaemonSet.
 package podgc
 
 import (
@@ -13,6 +14,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
@@ -30,7 +32,9 @@ const (
 	quarantine = 40 * time.Second
 	// keepFinished is the maximum number of finished pods.
 	keepFinished = 12500
-	every        = 20 * time.Second
+	// keepEvicted is how many evicted pods of one owner stay, to show what happened.
+	keepEvicted = 3
+	every       = 20 * time.Second
 )
 
 type controller struct {
@@ -116,10 +120,32 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 		}
 	}
 	maps.DeleteFunc(c.missing, func(n string, _ time.Time) bool { return !still[n] })
-	for _, p := range oldest(finished) {
+	evicted := surplusEvicted(finished)
+	finished = slices.DeleteFunc(finished, func(p *corev1.Pod) bool { return evicted[p] })
+	for _, p := range append(oldest(finished), slices.Collect(maps.Keys(evicted))...) {
 		failed = errors.Join(failed, c.delete(ctx, p))
 	}
 	return every, failed
+}
+
+// surplusEvicted returns the evicted pods beyond the newest of each ReplicaSet, ReplicationController and DaemonSet. These owners
+// have replaced the pods; a Job counts its failed pods, and a pod without an owner is the only record of itself.
+func surplusEvicted(finished []*corev1.Pod) map[*corev1.Pod]bool {
+	byOwner := map[types.UID][]*corev1.Pod{}
+	for _, p := range finished {
+		if o := metav1.GetControllerOfNoCopy(p); o != nil && p.Status.Reason == "Evicted" && slices.Contains(
+			[]string{"apps/v1 ReplicaSet", "apps/v1 DaemonSet", "v1 ReplicationController"}, o.APIVersion+" "+o.Kind) {
+			byOwner[o.UID] = append(byOwner[o.UID], p)
+		}
+	}
+	surplus := map[*corev1.Pod]bool{}
+	for _, list := range byOwner {
+		slices.SortStableFunc(list, func(a, b *corev1.Pod) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) })
+		for _, p := range list[min(len(list), keepEvicted):] {
+			surplus[p] = true
+		}
+	}
+	return surplus
 }
 
 // oldest returns the oldest finished pods above the limit.

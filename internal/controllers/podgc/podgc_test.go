@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
@@ -88,6 +89,24 @@ func TestReconcile(t *testing.T) {
 			"delete lost-done 0 u-lost-done")
 		put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
 		look("ending is Failed", "delete ending 0 u-ending")
+
+		// Of four failed pods, the oldest goes only if all were evicted, and their owner replaces pods.
+		for i, c := range []struct{ version, kind, reason string }{
+			{"batch/v1", "Job", "Evicted"}, {"", "", "Evicted"}, {"apps/v1", "ReplicaSet", "DeadlineExceeded"},
+			{"apps/v1", "ReplicaSet", "Evicted"},
+		} {
+			for age := range keepEvicted + 1 {
+				p := pod(fmt.Sprintf("p%d-%d", i, age), "n1", corev1.PodFailed)
+				p.Status.Reason, p.CreationTimestamp.Time = c.reason, time.Now().Add(-time.Duration(age)*time.Hour)
+				if c.kind != "" {
+					p.OwnerReferences = []metav1.OwnerReference{
+						{APIVersion: c.version, Kind: c.kind, Name: "o", UID: types.UID(fmt.Sprint(i)), Controller: ptr.To(true)},
+					}
+				}
+				put(p)
+			}
+		}
+		look("ending is Failed", "delete ending 0 u-ending", "delete p3-3 0 u-p3-3")
 	})
 }
 
