@@ -19,8 +19,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/configfile"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
-	"github.com/wherry-project/wherry/internal/node"
 	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 	"github.com/wherry-project/wherry/internal/volumes/local"
@@ -62,6 +62,8 @@ type config struct {
 	ReservedPIDs   int64  `json:"reserved-pids"`
 	PodMaxPIDs     int64  `json:"pod-max-pids"`
 	ConntrackMax   int64  `json:"conntrack-max"`
+	PressureHold   string `json:"pressure-hold"`
+	ImageMaxAge    string `json:"image-max-age"`
 
 	ShutdownGracePeriod             string `json:"shutdown-grace-period"`
 	ShutdownGracePeriodCriticalPods string `json:"shutdown-grace-period-critical-pods"`
@@ -116,6 +118,10 @@ func (c *config) flags(f *pflag.FlagSet) {
 		"(default: one per 2Mi of memory, at most a quarter of the pods' process IDs, and at least 512)")
 	f.Int64Var(&c.ConntrackMax, "conntrack-max", 0,
 		"connections that the kernel tracks (default: one per 16Ki of memory, at most 4194304, unless the kernel's limit is higher already)")
+	f.StringVar(&c.PressureHold, "pressure-hold", "5m",
+		"how long MemoryPressure, DiskPressure and PIDPressure keep new pods away after the shortage has ended")
+	f.StringVar(&c.ImageMaxAge, "image-max-age", "2160h",
+		"how long a pulled image may be unused before it is removed; 0s keeps it until its space is needed. Imported images always stay")
 	f.StringVar(&c.ShutdownGracePeriod, "shutdown-grace-period", "60s",
 		"how long pods may take to terminate when systemd shuts the machine down; 0s leaves them to systemd")
 	f.StringVar(&c.ShutdownGracePeriodCriticalPods, "shutdown-grace-period-critical-pods",
@@ -230,7 +236,7 @@ func (c *config) validate() error {
 	if c.MaxPods < 1 || c.MaxPods > 1000 {
 		return fmt.Errorf("max-pods %d: must be 1 to 1000", c.MaxPods)
 	}
-	if _, err := c.limits(); err != nil {
+	if _, err := c.eviction(); err != nil {
 		return err
 	}
 	if c.ConntrackMax != 0 && (c.ConntrackMax < 1024 || c.ConntrackMax > 1<<28) {
@@ -272,7 +278,7 @@ func (c *config) localVolumes() (*local.Driver, error) {
 	}
 	return local.Open(local.Options{
 		Dir: filepath.Clean(c.VolumeDir), Record: filepath.Join(c.DataDir, "volume-dir.json"),
-		TrashFor: claims.KeepDeleted, TrashSize: size, FreePercent: node.MinFreeDisk,
+		TrashFor: claims.KeepDeleted, TrashSize: size, FreePercent: eviction.MinFreeDisk, MarginPercent: eviction.ClaimMargin,
 	})
 }
 

@@ -63,7 +63,7 @@ func openHost(ctx context.Context, c config, log *slog.Logger) (h *host, err err
 		return h, err
 	}
 	h.runtime, err = runc.Open(ctx, runc.Config{
-		StateDir: filepath.Join(c.DataDir, "runtime"), RunDir: filepath.Join(c.RunDir, "pods"), CgroupRoot: c.CgroupRoot,
+		StateDir: c.runtimeDir(), RunDir: filepath.Join(c.RunDir, "pods"), CgroupRoot: c.CgroupRoot,
 		Podshim: c.Podshim, Podrun: c.Podrun, Memory: limits.memory, Pids: limits.pids, SandboxPids: limits.podPIDs, Log: log,
 	})
 	if err != nil {
@@ -103,7 +103,7 @@ func openHost(ctx context.Context, c config, log *slog.Logger) (h *host, err err
 func volumeOptions(c config, own *local.Driver, drivers *csi.Drivers) volumes.Options {
 	exports := nfs.New()
 	return volumes.Options{
-		Dir: filepath.Join(c.DataDir, "volumes"), Mounts: c.KubeletDir, RunDir: filepath.Join(c.RunDir, "volumes"),
+		Dir: c.emptyDirs(), Mounts: c.KubeletDir, RunDir: filepath.Join(c.RunDir, "volumes"),
 		Driver: func(name string) (volumes.Driver, error) {
 			switch name {
 			case local.Name:

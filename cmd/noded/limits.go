@@ -7,13 +7,16 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"path/filepath"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/stats"
+	"github.com/wherry-project/wherry/internal/runtime/runc"
 )
 
 // The least that the settings must leave to the pods.
@@ -61,6 +64,28 @@ func (c *config) limitsFor(memory, pids int64) (podLimits, error) {
 	l.podPIDs = min(cmp.Or(c.PodMaxPIDs, max(min(memory/(2<<20), l.pids/4), 512)), l.pids)
 	return l, nil
 }
+
+// eviction returns the options of garbage collection and eviction, without a Meter.
+func (c *config) eviction() (*eviction.Options, error) {
+	limits, err := c.limits()
+	if err != nil {
+		return nil, err
+	}
+	o := &eviction.Options{PodsCgroup: runc.PodsCgroup(c.CgroupRoot), PodsMemory: limits.memory, Dirs: eviction.Dirs{
+		Containers: c.runtimeDir(), EmptyDirs: c.emptyDirs(), Images: c.imageDir(), Logs: c.LogDir, Volumes: c.VolumeDir,
+	}}
+	if o.Hold, err = time.ParseDuration(c.PressureHold); err != nil || o.Hold < 0 {
+		return nil, fmt.Errorf("pressure-hold %q: must be a duration such as 5m", c.PressureHold)
+	}
+	if o.ImageMaxAge, err = time.ParseDuration(c.ImageMaxAge); err != nil || o.ImageMaxAge != 0 && o.ImageMaxAge < time.Hour {
+		return nil, fmt.Errorf("image-max-age %q: must be a duration of at least 1h, such as 720h, or 0s", c.ImageMaxAge)
+	}
+	return o, nil
+}
+
+func (c *config) runtimeDir() string { return filepath.Join(c.DataDir, "runtime") }
+func (c *config) emptyDirs() string  { return filepath.Join(c.DataDir, "volumes") }
+func (c *config) imageDir() string   { return filepath.Join(c.DataDir, "images") }
 
 // sizeConntrack sets the size of the conntrack table as soon as the kernel has the table. It returns when ctx ends.
 func sizeConntrack(ctx context.Context, setting int64, log *slog.Logger) error {

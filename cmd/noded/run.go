@@ -71,8 +71,11 @@ func run(ctx context.Context, c config) (err error) {
 	if parts.Cgroups, err = stats.Open(); err != nil {
 		return err
 	}
-	limits, err := c.limits()
+	watched, err := c.eviction()
 	if err != nil {
+		return err
+	}
+	if watched.Meter, err = stats.OpenMeter(); err != nil {
 		return err
 	}
 	initial, err := registration.Parse(c.NodeLabels, c.NodeTaints)
@@ -84,7 +87,7 @@ func run(ctx context.Context, c config) (err error) {
 	n := node.New(node.Config{
 		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Members: member.Members, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
-		RunDir: filepath.Join(c.RunDir, "status"), MaxPods: c.MaxPods, Parallel: parallel(), PodsMemory: limits.memory, Initial: initial,
+		RunDir: filepath.Join(c.RunDir, "status"), MaxPods: c.MaxPods, Parallel: parallel(), Eviction: watched, Initial: initial,
 	}, parts)
 	end, err := c.shutdown()
 	if err != nil {
@@ -202,7 +205,7 @@ func open(
 }
 
 func openImages(c config) (*images.Store, error) {
-	cfg := images.Config{Dir: filepath.Join(c.DataDir, "images"), Registries: map[string]images.Registry{}}
+	cfg := images.Config{Dir: c.imageDir(), Registries: map[string]images.Registry{}}
 	cfg.Builtin = map[string]images.Builtin{routing.Image: {
 		Program: c.ingressd, Entrypoint: "/" + routing.Name, User: "65532:65532",
 		CABundles: []string{ // of Debian, Fedora, openSUSE and Alpine

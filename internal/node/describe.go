@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -72,7 +71,7 @@ func (n *Node) status() *corev1.NodeStatus {
 		capacity[corev1.ResourceName(name)] = *resource.NewQuantity(count.Capacity, resource.DecimalSI)
 		allocatable[corev1.ResourceName(name)] = *resource.NewQuantity(count.Allocatable, resource.DecimalSI)
 	}
-	allocatable[corev1.ResourceMemory] = *resource.NewQuantity(max(cmp.Or(n.cfg.PodsMemory, memory)-minFreeMemory, 0), resource.BinarySI)
+	n.reserve(allocatable)
 	st := &corev1.NodeStatus{
 		Capacity: capacity, Allocatable: allocatable,
 		DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: kubeletPort}},
@@ -135,10 +134,7 @@ func (n *Node) conditions() []corev1.NodeCondition {
 	if shuttingDown {
 		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", "node is shutting down"
 	}
-	m := measure(n.cfg.DataDir)
-	n.mu.Lock()
-	list := append(pressures(m, n.lastPressure, now.Time), ready)
-	n.mu.Unlock()
+	list := append(n.monitor.Conditions(), ready)
 	list = slices.Insert(list, 0, n.diskCondition()) // tools expect Ready to be last
 	for i := range list {
 		list[i].LastHeartbeatTime, list[i].LastTransitionTime = now, now

@@ -29,6 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/disk"
+	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/node/podworker"
@@ -63,8 +64,8 @@ type Config struct {
 	// Upstreams are the resolvers for names outside the cluster. The default is the name servers in ResolvConf.
 	Upstreams []netip.AddrPort
 	MaxPods   int
-	// PodsMemory is the limit of all pods together, in bytes; 0 means the machine's memory.
-	PodsMemory int64
+	// Eviction says which resources to watch. If it is nil, the node is never under pressure, and pods may take all memory.
+	Eviction *eviction.Options
 	// Parallel limits how many containers start at the same time.
 	Parallel int
 	// DNSPort is the port of the node's DNS server; 0 means 53.
@@ -130,7 +131,8 @@ type Node struct {
 	events  *events.Recorder
 	shared  *podworker.Node
 	tokens  *tokens
-	sampler stats.Sampler // resource usage of the machine and of containers
+	monitor *eviction.Monitor // nil without Config.Eviction
+	sampler stats.Sampler     // resource usage of the machine and of containers
 
 	mu           sync.Mutex
 	cluster      nodelink.Cluster
@@ -143,14 +145,13 @@ type Node struct {
 	statuses     map[string]*corev1.PodStatus // the workers' latest reports, by UID
 	unsaved      map[api.Key]bool             // the objects that changed since the last checkpoint; nil means all
 	workers      map[string]*worker
-	found        map[string]*runtime.Sandbox            // left by an earlier noded; no worker yet
-	synced       bool                                   // the control plane has sent a full update
-	sampled      []runtime.Sandbox                      // the sandboxes at the last measurement
-	ready        bool                                   // the pod network is ready
-	shuttingDown bool                                   // the machine is shutting down: no pod is started
-	lastPressure map[corev1.NodeConditionType]time.Time // when each pressure was last seen
-	diskProblem  disk.Problem                           // why the node cannot write
-	running      context.Context                        //nolint:containedctx // ends the workers, which are started as pods are assigned
+	found        map[string]*runtime.Sandbox // left by an earlier noded; no worker yet
+	synced       bool                        // the control plane has sent a full update
+	sampled      []runtime.Sandbox           // the sandboxes at the last measurement
+	ready        bool                        // the pod network is ready
+	shuttingDown bool                        // the machine is shutting down: no pod is started
+	diskProblem  disk.Problem                // why the node cannot write
+	running      context.Context             //nolint:containedctx // ends the workers, which are started as pods are assigned
 
 	saveChanged wake.Signal
 	nodeChanged wake.Signal
@@ -164,7 +165,7 @@ func New(cfg Config, parts Parts) *Node {
 	n := &Node{
 		cfg: cfg, parts: parts, log: parts.Log, members: cfg.Members, objects: assignment.Objects{},
 		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, workers: map[string]*worker{},
-		found: map[string]*runtime.Sandbox{}, lastPressure: map[corev1.NodeConditionType]time.Time{},
+		found:       map[string]*runtime.Sandbox{},
 		saveChanged: wake.New(), nodeChanged: wake.New(), diskChanged: wake.New(), sweepNow: wake.New(),
 	}
 	n.Link = nodelink.New(nodelink.Config{
@@ -196,6 +197,7 @@ func New(cfg Config, parts Parts) *Node {
 		Cluster: clusterFacts{n.Net, n}, Token: n.tokens.get, LeaveServices: n.leaveServices, Log: parts.Log,
 		Event: func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
 	}
+	n.monitor = n.newMonitor()
 	return n
 }
 
@@ -222,6 +224,9 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	n.group.Go(func() { n.removeLeftovers(ctx) })
 	n.group.Go(func() { n.maintainTokens(ctx) })
 	n.group.Go(func() { n.followImages(ctx) })
+	if n.monitor != nil {
+		n.group.Go(func() { n.monitor.Run(ctx) })
+	}
 	if n.parts.Cgroups != nil {
 		n.group.Go(func() { n.measureUsage(ctx) })
 	}

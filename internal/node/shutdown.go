@@ -5,19 +5,13 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
 )
 
-const (
-	// systemCritical is the lowest priority of the classes system-cluster-critical
-	// and system-node-critical.
-	systemCritical = 2_000_000_000
-	// lastReports limits how long Shutdown waits for the control plane to acknowledge the pods' final statuses.
-	lastReports = 2 * time.Second
-)
+// lastReports limits how long Shutdown waits for the control plane to acknowledge the pods' final statuses.
+const lastReports = 2 * time.Second
 
 // Shutdown stops the containers of all pods because the machine is shutting down. Run must still
 // be running. The pods stay assigned to the node, which starts them again after the reboot.
@@ -26,7 +20,7 @@ func (n *Node) Shutdown(ctx context.Context, cfg shutdown.Config) {
 	n.shuttingDown = true
 	pods := make([]shutdown.Pod, 0, len(n.workers))
 	for _, w := range n.workers {
-		pods = append(pods, shutdown.Pod{Critical: critical(w.pod), Stop: w.Halt, Stopped: w.Halted()})
+		pods = append(pods, shutdown.Pod{Critical: eviction.Critical(w.pod), Stop: w.Halt, Stopped: w.Halted()})
 	}
 	n.mu.Unlock()
 	n.nodeChanged.Send()
@@ -43,8 +37,4 @@ func (n *Node) Shutdown(ctx context.Context, cfg shutdown.Config) {
 			return
 		}
 	}
-}
-
-func critical(pod *corev1.Pod) bool {
-	return pod.Spec.Priority != nil && *pod.Spec.Priority >= systemCritical
 }

@@ -85,3 +85,11 @@ func give(root *os.Root, path string, st fs.FileInfo, group int64) error {
 	const bits = fs.ModePerm | fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
 	return root.Chmod(path, st.Mode()&bits|needed(st))
 }
+
+// directories is an fs.FS that opens only directories. Opening a named pipe that has replaced a directory would block.
+type directories struct{ root *os.Root }
+
+// Open implements fs.FS.
+func (d directories) Open(name string) (fs.File, error) {
+	return d.root.OpenFile(name, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+}

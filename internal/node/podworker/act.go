@@ -299,6 +299,7 @@ func (w *Worker) afterTearDown(err error) {
 	}
 	s.problem = nil
 	s.sandbox, s.attached, s.volumesDone, s.cleaned = false, false, false, true
+	close(w.freed)
 }
 
 func (w *Worker) spec(name string) *corev1.Container {

@@ -377,6 +377,9 @@ func mustStop(c *container, grace time.Duration) bool {
 // grace returns the grace period for the containers of a terminating pod.
 func grace(pod *corev1.Pod, s *state) time.Duration {
 	period := podGrace(pod, s)
+	if s.hurried {
+		period = min(period, shortGrace)
+	}
 	if s.halt != nil {
 		return min(period, *s.halt)
 	}

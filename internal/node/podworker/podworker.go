@@ -20,6 +20,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -59,6 +60,8 @@ type Node struct {
 	Images  Images
 	Volumes Volumes
 	Devices Devices // nil if the node has no device manager
+	// Disks measures the pods' directories.
+	Disks stats.Disks
 	// AppArmor means that the kernel enforces AppArmor profiles.
 	AppArmor bool
 	// Slots limits how many containers and sandboxes start at the same time.
@@ -125,8 +128,10 @@ type Worker struct {
 	exits        map[string]runtime.Event // by container; not handled yet
 	lost         bool                     // the sandbox may be lost; not handled yet
 	halt         *time.Duration
+	eviction     *problem // not handled yet
 
 	halted chan struct{} // closed by Run's goroutine; see Halted
+	freed  chan struct{} // closed by Run's goroutine; see Freed
 
 	// Only Run's goroutine uses the fields below.
 	pod      *corev1.Pod
@@ -145,8 +150,8 @@ const inboxSize = 64
 func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 	w := &Worker{
 		node: node, inbox: make(chan func(*Worker), inboxSize), done: make(chan struct{}), updated: make(chan struct{}, 1),
-		halted: make(chan struct{}),
-		pod:    pod, exits: map[string]runtime.Event{},
+		halted: make(chan struct{}), freed: make(chan struct{}),
+		pod: pod, exits: map[string]runtime.Event{},
 	}
 	known, err := w.lastStatus()
 	if err != nil {
@@ -219,6 +224,18 @@ func (w *Worker) Halt(grace time.Duration) {
 // Halted is closed when no container of the pod runs after a Halt, or when the worker has ended.
 func (w *Worker) Halted() <-chan struct{} { return w.halted }
 
+// Evict makes the pod fail with a short grace period, or hurries its end if it ends anyway. disrupted means that the node is the
+// cause, and not the pod. Evict never blocks.
+func (w *Worker) Evict(message string, disrupted bool) {
+	w.mu.Lock()
+	w.eviction = &problem{reason: evicted, message: message, disrupted: disrupted}
+	w.mu.Unlock()
+	w.wake()
+}
+
+// Freed is closed when the pod has ended, and its containers and volumes have been removed.
+func (w *Worker) Freed() <-chan struct{} { return w.freed }
+
 // Done is closed when nothing is left of the pod, neither on the node nor in the API.
 func (w *Worker) Done() <-chan struct{} { return w.done }
 
@@ -229,12 +246,14 @@ func (w *Worker) wake() {
 	}
 }
 
-// take handles what Want, Refresh, ImagesCame, Event and Halt have set.
+// take handles what Want, Refresh, ImagesCame, Event, Halt and Evict have set.
 func (w *Worker) take() {
 	w.mu.Lock()
 	desired, desiredIsNew, refresh, came, lost := w.desired, w.desiredIsNew, w.refresh, w.images, w.lost
 	w.desiredIsNew, w.refresh, w.images, w.lost = false, false, false, false
 	w.state.halt = w.halt
+	eviction := w.eviction
+	w.eviction = nil
 	var exits map[string]runtime.Event
 	if len(w.exits) > 0 {
 		exits, w.exits = w.exits, map[string]runtime.Event{}
@@ -253,6 +272,10 @@ func (w *Worker) take() {
 	}
 	if came {
 		w.lookForImages()
+	}
+	if eviction != nil {
+		w.state.hurried = true
+		w.evict(eviction)
 	}
 }
 

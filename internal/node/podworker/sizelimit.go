@@ -2,9 +2,8 @@ package podworker
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
+	"math"
 	"slices"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/beneath"
-	"github.com/wherry-project/wherry/internal/volumes"
 )
 
 // measureEvery is how often directories with a limit are measured, as in the kubelet.
@@ -70,7 +68,7 @@ func (w *Worker) enforceSizeLimits(ctx context.Context) {
 			w.send(ctx, func(w *Worker) { current <- w.sizeLimits() })
 		case limits := <-current:
 			if i := slices.IndexFunc(limits, func(l sizeLimit) bool { return w.node.diskUsage(ctx, l.dirs) > l.bytes }); i >= 0 {
-				w.send(ctx, func(w *Worker) { w.evict(limits[i].message) })
+				w.send(ctx, func(w *Worker) { w.evict(&problem{reason: evicted, message: limits[i].message}) })
 				return
 			}
 			due = time.After(measureEvery)
@@ -78,21 +76,27 @@ func (w *Worker) enforceSizeLimits(ctx context.Context) {
 	}
 }
 
-// diskUsage returns the total size of dirs, skipping missing directories.
+// diskUsage returns the total size of dirs. A directory that is too large to be measured exceeds every limit.
 func (n *Node) diskUsage(ctx context.Context, dirs []string) (total int64) {
 	for _, dir := range dirs {
-		bytes, err := volumes.DiskUsage(ctx, dir)
-		if err != nil && ctx.Err() == nil && !errors.Is(err, fs.ErrNotExist) {
+		d, err := n.Disks.Usage(ctx, dir, measureEvery/10) // a directory may count against several limits
+		if err != nil && ctx.Err() == nil {
 			n.Log.Warn("measure ephemeral storage failed", "err", err)
 		}
-		total += bytes
+		if d.Incomplete {
+			return math.MaxInt64
+		}
+		total += d.Bytes
 	}
 	return total
 }
 
+// evicted is the reason in the status of an evicted pod.
+const evicted = "Evicted"
+
 // evict makes the pod fail, unless it ends anyway.
-func (w *Worker) evict(message string) {
-	if w.state.failed == nil && w.pod.DeletionTimestamp == nil && !over(w.pod, &w.state) {
-		w.fail(&problem{reason: "Evicted", message: message}, corev1.EventTypeWarning)
+func (w *Worker) evict(why *problem) {
+	if !ending(w.pod, &w.state) && !over(w.pod, &w.state) {
+		w.fail(why, corev1.EventTypeWarning)
 	}
 }

@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
 // TestSizeLimit evicts a pod when the files in its emptyDir take too much space. Links and holes do not count.
@@ -54,4 +56,23 @@ func TestEphemeralStorageLimit(t *testing.T) {
 		time.Sleep(measureEvery + time.Second)
 		b.is(p, "Failed(Evicted) | a Completed/0")
 	})
+}
+
+// TestEvict checks that an eviction does not wait for the pod's grace period, and that only the node's shortage is a disruption.
+func TestEvict(t *testing.T) {
+	for _, disrupted := range []bool{true, false} {
+		inBubble(t, func(b *bed) {
+			p := podOf(corev1.RestartPolicyAlways, con("a", "deaf"))
+			w := b.run(p)
+			b.is(p, "Running Ready | a Running ready")
+			began := time.Now()
+			w.Evict("The node was low. ", disrupted)
+			<-w.Freed()
+			b.is(p, "Failed(Evicted) | a Error/137")
+			c := podstate.Condition(b.stored(p), corev1.DisruptionTarget)
+			if took := time.Since(began); took != shortGrace || (c != nil) != disrupted || !b.had("Warning Evicted: The node was low. ") {
+				t.Errorf("disrupted %v: it took %v; condition %v", disrupted, took, c)
+			}
+		})
+	}
 }

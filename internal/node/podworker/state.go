@@ -61,6 +61,8 @@ type state struct {
 	refused *problem
 	// failed ends the whole pod with a reason, such as DeadlineExceeded.
 	failed *problem
+	// hurried means that the node needs the pod's resources, so the grace period is short.
+	hurried bool
 	// resize is why a container's new resources cannot be applied now.
 	resize *problem
 	// limits are those of the sandbox's cgroup; nil if this noded has not set them.
@@ -74,6 +76,7 @@ type problem struct {
 	at, retryAt     time.Time
 	times           int
 	reported        bool // the status has reported that it is retried later
+	disrupted       bool // the pod fails through no fault of its own
 }
 
 // container is one container of the pod.

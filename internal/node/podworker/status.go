@@ -253,10 +253,9 @@ func conditions(pod *corev1.Pod, s *state, st *corev1.PodStatus, initialized boo
 	// A pod that was created for this node never went through a scheduler.
 	list = append(list, condition(corev1.PodScheduled, true, "", ""))
 	list = append(list, resizeConditions(pod, s)...)
-	if st.Phase == corev1.PodFailed && slices.ContainsFunc(slices.Concat(st.InitContainerStatuses, st.ContainerStatuses), interrupted) {
+	if why := disruption(s, st); why != "" {
 		list = append(list, corev1.PodCondition{
-			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet,
-			Message: "A container ended because its node went down",
+			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet, Message: why,
 		})
 	}
 	for i := range list {
@@ -264,6 +263,18 @@ func conditions(pod *corev1.Pod, s *state, st *corev1.PodStatus, initialized boo
 		list[i].LastTransitionTime = since(pod, s, list[i], now)
 	}
 	return list
+}
+
+// disruption returns how the node has made a pod fail, or "".
+func disruption(s *state, st *corev1.PodStatus) string {
+	switch {
+	case st.Phase != corev1.PodFailed:
+	case s.failed != nil && s.failed.disrupted:
+		return s.failed.message
+	case slices.ContainsFunc(slices.Concat(st.InitContainerStatuses, st.ContainerStatuses), interrupted):
+		return "A container ended because its node went down"
+	}
+	return ""
 }
 
 // interrupted reports whether a container ended by a power cut or a shutdown, and not by its own fault.

@@ -116,6 +116,7 @@ func Wherry() Rules {
 			// Parts of the node.
 			`node/netsync node/storage`,
 			`node/podworker`,
+			`node/eviction`,
 			// Assemblies.
 			`apiserver/grpcapi cli cluster/member controllers gateway
 			node`,

@@ -98,12 +98,17 @@ func TestTrashYieldsOnlyToSpace(t *testing.T) {
 		t.Error("a full disk promises to keep deleted data")
 	}
 	b.no(b.d.Delete("new", "new"))
-	b.no(b.d.Sweep(time.Now().Add(minStay)))
+	b.no(b.d.Relieve(time.Now().Add(minStay)))
 	b.wantRemoved()
 	fill("b")
-	b.no(b.d.Sweep(time.Now()))
+	b.no(b.d.Relieve(time.Now()))
 	b.wantRemoved() // just deleted, perhaps without a warning
 	b.no(b.d.Sweep(time.Now().Add(minStay)))
+	if size, err := b.d.Purgeable(time.Now().Add(minStay)); size != 22*mib || err != nil {
+		t.Errorf("%d bytes may be purged, %v", size, err)
+	}
+	b.wantRemoved() // the node decides when
+	b.no(b.d.Relieve(time.Now().Add(minStay)))
 	b.wantRemoved("films: " + string(SpaceForNode))
 
 	b.no(os.Remove(filepath.Join(disk, "b")))
@@ -111,6 +116,24 @@ func TestTrashYieldsOnlyToSpace(t *testing.T) {
 	if data, err := os.ReadFile(b.d.image("notes")); err != nil || len(data) != 8*mib || bytes.Count(data, []byte{1}) != mib {
 		t.Errorf("the undeleted volume has %d bytes, %v", len(data), err)
 	}
+}
+
+// TestMargin checks that the largest volume leaves room above the node's share, and that the trash does not yield to that room.
+func TestMargin(t *testing.T) {
+	b := newBed(t)
+	disk := b.smallDisk()
+	b.d.o.MarginPercent = 5
+	if size, err := b.d.Capacity(); size != 85*mib || err != nil {
+		t.Errorf("volumes can have %d bytes, %v", size, err)
+	}
+	if err := b.write("large", 86, 1); !errors.Is(err, unix.ENOSPC) {
+		t.Errorf("a volume within the margin: %v", err)
+	}
+	b.trashed("old", 4, 2)
+	b.no(b.write("large", 82, 1))
+	b.no(os.WriteFile(filepath.Join(disk, "log"), make([]byte, 4*mib), 0o600))
+	b.no(b.d.Relieve(time.Now().Add(minStay)))
+	b.wantRemoved()
 }
 
 // TestRemovalsAreReported also checks that nothing else is removed: foreign files, or a deleted volume of the same name.

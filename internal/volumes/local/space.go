@@ -22,8 +22,9 @@ type Options struct {
 	// reports the trash; 0 turns the trash off.
 	TrashFor  time.Duration
 	TrashSize int64
-	// FreePercent is the part of the disk that stays free for the node itself, in per cent.
-	FreePercent int64
+	// FreePercent is the part of the disk that stays free for the node itself, in per cent. Volumes stay MarginPercent
+	// further away, so that the node has room to work.
+	FreePercent, MarginPercent int64
 }
 
 // reserve grows an image to size bytes and allocates all of them on the disk. Old volumes in the trash
@@ -64,8 +65,11 @@ func (d *Driver) makeRoom(need int64) error {
 	if err != nil || free >= need {
 		return err
 	}
-	trash, free, err := d.trimTrash()
+	trash, err := d.trimTrash()
 	if err != nil {
+		return err
+	}
+	if free, err = d.unused(); err != nil {
 		return err
 	}
 	if all := free + SizeOf(trash); all < need {
@@ -77,12 +81,15 @@ func (d *Driver) makeRoom(need int64) error {
 }
 
 // unused returns how many bytes of the disk volumes may still take, without the trash.
-func (d *Driver) unused() (int64, error) {
+func (d *Driver) unused() (int64, error) { return d.freeAbove(d.o.FreePercent + d.o.MarginPercent) }
+
+// freeAbove returns by how many bytes the free space exceeds a percentage of the disk.
+func (d *Driver) freeAbove(percent int64) (int64, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(d.o.Dir, &st); err != nil {
 		return 0, err
 	}
-	return int64(st.Bavail)*st.Bsize - int64(st.Blocks)*st.Bsize/100*d.o.FreePercent, nil //nolint:gosec // sizes of disks fit
+	return int64(st.Bavail)*st.Bsize - int64(st.Blocks)*st.Bsize/100*percent, nil //nolint:gosec // sizes of disks fit
 }
 
 // Capacity returns the total bytes available to volumes: the size of the existing volumes plus the free

@@ -135,20 +135,19 @@ func isAttached(image *os.File) (bool, error) {
 }
 
 // trimTrash trims the volumes in the trash, which may still have been attached when they were deleted. It returns the
-// volumes, and the bytes that are free afterwards.
-func (d *Driver) trimTrash() (trash []Stored, free int64, err error) {
+// volumes.
+func (d *Driver) trimTrash() (trash []Stored, err error) {
 	if trash, err = d.list(trashDir); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	for i, t := range trash {
 		if image := filepath.Join(d.dir(trashDir, t.Handle), imageFile); trim(image) == nil {
 			if trash[i].Size, err = reserved(image); err != nil {
-				return nil, 0, err
+				return nil, err
 			}
 		}
 	}
-	free, err = d.unused()
-	return trash, free, err
+	return trash, nil
 }
 
 // Volumes returns the volumes that are not in the trash.
@@ -230,7 +229,7 @@ func (d *Driver) NoTrash() string {
 	if d.o.TrashSize == 0 {
 		return "its volume-trash-size is 0"
 	}
-	if free, err := d.unused(); err == nil && free < 0 {
+	if free, err := d.freeAbove(d.o.FreePercent); err == nil && free < 0 {
 		return "its disk is nearly full"
 	}
 	return ""
@@ -242,7 +241,7 @@ func (d *Driver) Oversized() (int64, bool) {
 	return SizeOf(trash), err == nil && SizeOf(trash) > d.o.TrashSize
 }
 
-// Sweep purges volumes from the trash if they have expired, or if the node itself needs the space.
+// Sweep purges volumes from the trash if they have expired.
 func (d *Driver) Sweep(now time.Time) error {
 	if err := d.Ready(); err != nil {
 		return err
@@ -253,7 +252,7 @@ func (d *Driver) Sweep(now time.Time) error {
 	if err != nil || len(trash) == 0 {
 		return err
 	}
-	return errors.Join(d.expire(trash, now), d.relieve(now)) // a full disk may be the reason why expire fails
+	return d.expire(trash, now)
 }
 
 func (d *Driver) expire(trash []Stored, now time.Time) error {
@@ -270,18 +269,39 @@ func (d *Driver) expire(trash []Stored, now time.Time) error {
 	return failed
 }
 
-// relieve purges volumes while the disk has less than its share of free space. Volumes that would provide less than a
-// hundredth of the missing space are not worth their loss.
-func (d *Driver) relieve(now time.Time) error {
-	if free, err := d.unused(); err != nil || free >= 0 {
+// Relieve purges volumes from the trash while the disk has less free space than Options.FreePercent.
+func (d *Driver) Relieve(now time.Time) error {
+	return d.withPurgeable(now, func(trash []Stored, need int64) error { return d.purgeFor(trash, need, SpaceForNode) })
+}
+
+// Purgeable returns the bytes of the volumes that Relieve may purge.
+func (d *Driver) Purgeable(now time.Time) (size int64, err error) {
+	err = d.withPurgeable(now, func(trash []Stored, _ int64) error {
+		size = SizeOf(trash)
+		return nil
+	})
+	return size, err
+}
+
+// withPurgeable calls do if the node lacks need bytes. Volumes that would provide less than a hundredth of the missing space are
+// not worth their loss.
+func (d *Driver) withPurgeable(now time.Time, do func(trash []Stored, need int64) error) error {
+	if err := d.Ready(); errors.Is(err, ErrNoDirectory) {
+		return nil
+	} else if err != nil {
 		return err
 	}
-	trash, free, err := d.trimTrash()
+	d.space.Lock()
+	defer d.space.Unlock()
+	trash, err := d.trimTrash()
 	if err != nil {
 		return err
 	}
-	stays := func(t Stored) bool { return t.Size < -free/100 || now.Sub(t.At).Abs() < minStay }
-	return d.purgeFor(slices.DeleteFunc(trash, stays), -free, SpaceForNode)
+	free, err := d.freeAbove(d.o.FreePercent)
+	if err != nil || free >= 0 {
+		return err
+	}
+	return do(slices.DeleteFunc(trash, func(t Stored) bool { return t.Size < -free/100 || now.Sub(t.At).Abs() < minStay }), -free)
 }
 
 // purgeFor purges the oldest volumes that free need bytes, except those that the later ones make unnecessary.
