@@ -15,6 +15,7 @@ GO      ?= go
 export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS 2>/dev/null)) -trimpath
 TOOLS   := $(CURDIR)/.cache/tools
 PROGRAMS := $(CURDIR)/.cache/programs.tar.gz
+HOST_ROOT := $(CURDIR)/.cache/host-root.tar
 NODE_MODULES := examples/grpc/node/node_modules/.package-lock.json
 # The directory for the disk images of `make test-vm`.
 VM      ?= $(CURDIR)/.cache/vm
@@ -46,7 +47,7 @@ BIN     := bin
 PREFIX  ?= /usr/local
 DESTDIR ?=
 
-.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-registry test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
+.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-systemd test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-registry test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
 
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -93,7 +94,7 @@ check: fmt vet archtest unused ## before each commit: format, vet, layers, unuse
 
 # The end-to-end tests mostly wait, so the unit tests run at the same time.
 test: deps-test tools $(NODE_MODULES) lint-proto drift vet archtest unused build $(PROGRAMS) ## everything that must hold; .ci/run is this
-	@$(MAKE) SIDE_BY_SIDE=1 --jobs=2 --assume-old=build test-unit test-e2e
+	@$(MAKE) SIDE_BY_SIDE=1 --jobs=3 --assume-old=build test-unit test-e2e test-systemd
 	$(call step,all passed)
 
 test-unit: ## all unit tests, with the race detector where there are goroutines
@@ -104,7 +105,13 @@ test-unit: ## all unit tests, with the race detector where there are goroutines
 # Without the race detector, which would not see the daemons.
 test-e2e: build tools $(NODE_MODULES) $(PROGRAMS) ## the end-to-end tests, on the built programs
 	$(call step,end-to-end tests)
-	@WHERRY_BIN=$(CURDIR)/bin WHERRY_TOOLS=$(TOOLS) WHERRY_PROGRAMS=$(PROGRAMS) $(GO) test -count=1 -timeout 60m ./e2e/...
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_TOOLS=$(TOOLS) WHERRY_PROGRAMS=$(PROGRAMS) $(GO) test -count=1 -timeout 60m \
+		$$($(GO) list ./e2e/... | grep -v /e2e/systemd)
+
+# WHERRY_QUIET=1 also checks how long `wherry cluster create` and `join` take.
+test-systemd: deps-test build $(TOOLS)/nfpm $(HOST_ROOT) ## the .deb on hosts with a real systemd: install, create, join, upgrade, reboot, purge
+	$(call step,the package under systemd-nspawn)
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_HOST_ROOT=$(HOST_ROOT) NFPM=$(TOOLS)/nfpm $(GO) test -count=1 -v -timeout 30m ./e2e/systemd
 
 SUITES ?= demo fuzz test-chaos test-crash soak test-faults test-rollout test-healing test-network test-acme test-registry test-operators test-upgrade test-vm conformance
 test-all: ## every suite that is not in `make test`, which takes hours, and a table of the results; SUITES="demo soak" selects some
@@ -262,6 +269,10 @@ $(NODE_MODULES): examples/grpc/node/package-lock.json
 $(PROGRAMS): scripts/programs.sh
 	$(call step,Debian packages of the servers for end-to-end tests)
 	@scripts/programs.sh $@
+
+$(HOST_ROOT): scripts/host-root.sh
+	$(call step,Debian for the hosts with systemd)
+	@scripts/host-root.sh $@
 
 # Build all tools in tools/go.mod together, and again when a version changes there.
 $(TOOLS)/buf: tools/go.mod tools/go.sum

@@ -7,8 +7,8 @@ set -euo pipefail
 program=${2:?usage: scripts/manual.sh page|settings PROGRAM}
 name=$(basename "$program")
 
-# The help must not depend on this machine or on its user.
-help() { env -i HOME='~' "$program" "$@" --help; }
+# The help must not depend on this machine or on its user. Without garbage collection, wherry starts faster.
+help() { env -i HOME='~' GOGC=off "$program" "$@" --help; }
 
 # commands HEADING prints the commands that a help text lists below a heading.
 commands() { awk -v heading="$1" '$0 == heading { on = 1; next } !NF { on = 0 } on && $1 !~ /^(help|completion)$/ { print $1 }'; }
