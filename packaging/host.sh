@@ -45,7 +45,8 @@ deactivate() {
 		"$1" clean >/dev/null # fails while a noded runs that systemd did not start
 	fi
 	! live || systemctl stop wherry.slice
-	rmdir /run/wherry 2>/dev/null || true
+	# With cgroup v1, the shims were in noded's cgroups, so systemd could not remove these.
+	rmdir /run/wherry /sys/fs/cgroup/*/system.slice/noded.service 2>/dev/null || true
 }
 
 # purge NODED removes images, logs, the node's identity and the files that Wherry wrote to

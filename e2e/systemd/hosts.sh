@@ -51,6 +51,7 @@ remove_cgroup() {
 # shellcheck disable=SC2016
 prelude='
 for m in $(findmnt -rn -t cgroup -O ro -o TARGET); do mount -o remount,bind,rw $m; done
+mount -o remount,rw /sys && mount -o remount,bind,ro /sys
 for m in /proc/sys/net /sys/devices/virtual/block; do mount --bind $m $m && mount -o remount,bind,rw $m; done
 mknod /dev/loop-control c 10 237
 i=0; while [ $i -lt 128 ]; do mknod /dev/loop$i b 7 $i; i=$((i + 1)); done
