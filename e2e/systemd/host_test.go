@@ -122,8 +122,8 @@ find / /data -xdev -regextype egrep -regex '/var/(cache|lib/(apt|dpkg|systemd|ne
 `), "\n")
 }
 
-// isAsBefore checks that the host's state is as before, except for the new paths in kept, with their parents and contents.
-func (h host) isAsBefore(before []string, kept ...string) {
+// isAsBefore checks that the host's state is as before, except for the new paths in retained, with their parents and contents.
+func (h host) isAsBefore(before []string, retained ...string) {
 	h.t.Helper()
 	testkit.Eventually(h.t, patience/5, func() error { // systemd unloads units in the background
 		count := map[string]int{}
@@ -138,7 +138,7 @@ func (h host) isAsBefore(before []string, kept ...string) {
 			allowed := func(path string) bool {
 				return strings.HasPrefix(line+"/", path+"/") || strings.HasPrefix(path, line+"/")
 			}
-			if n < 0 || n > 0 && !slices.ContainsFunc(kept, allowed) {
+			if n < 0 || n > 0 && !slices.ContainsFunc(retained, allowed) {
 				changes = append(changes, fmt.Sprintf("%+d %s", n, line))
 			}
 		}

@@ -14,8 +14,8 @@ import (
 
 const image = "example.test/busybox:1"
 
-// keeper runs on h2, and counts its starts in a claim.
-const keeper = `
+// counter runs on h2, and counts its starts in a claim.
+const counter = `
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: data}
@@ -23,7 +23,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: keeper, labels: {app: keeper}}
+metadata: {name: counter, labels: {app: counter}}
 spec:
   nodeSelector: {kubernetes.io/hostname: h2}
   containers:
@@ -35,8 +35,8 @@ spec:
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: keeper}
-spec: {type: NodePort, selector: {app: keeper}, ports: [{port: 80}]}
+metadata: {name: counter}
+spec: {type: NodePort, selector: {app: counter}, ports: [{port: 80}]}
 `
 
 // TestPackage follows two machines from the installation of the .deb to its purge. h1 is a
@@ -68,17 +68,17 @@ func TestPackage(t *testing.T) {
 
 	step("create and join")
 	createAndJoin(h1, h2)
-	h1.await("wherry image import /mnt/busybox.tar --node h2; wherry apply -f /mnt/keeper.yaml")
-	h1.await("wherry exec keeper -- grep precious /data/starts")
+	h1.await("wherry image import /mnt/busybox.tar --node h2; wherry apply -f /mnt/counter.yaml")
+	h1.await("wherry exec counter -- grep precious /data/starts")
 
 	// Nothing that follows may restart a pod, and the pods' old shims must work with the new podrun.
 	const processes = `for p in /proc/[0-9]*; do if grep -qs wherry-pods $p/cgroup; then echo $p $(cat $p/comm); fi; done |
 		grep -E ' (podshim|sleep)$'`
-	h1.await("[[ $(wherry exec first -- ps -o comm | grep -c sleep) == 1 && $(wherry exec keeper -- ps -o comm | grep -c sleep) == 1 ]]")
+	h1.await("[[ $(wherry exec first -- ps -o comm | grep -c sleep) == 1 && $(wherry exec counter -- ps -o comm | grep -c sleep) == 1 ]]")
 	pods := h1.run(processes) + h2.run(processes)
 	undisturbed := func() {
 		t.Helper()
-		h1.await("wherry exec first -- true; wherry exec keeper -- true")
+		h1.await("wherry exec first -- true; wherry exec counter -- true")
 		if now := h1.run(processes) + h2.run(processes); now != pods {
 			t.Fatalf("the processes of the pods were\n%s\nand are\n%s", pods, now)
 		}
@@ -107,7 +107,7 @@ func TestPackage(t *testing.T) {
 	h2.run("touch /run/former-boot")
 	_, _ = h2.try("systemctl reboot") // may be killed by the reboot
 	h2.await("[[ ! -e /run/former-boot ]]; systemctl is-active noded")
-	h1.await("[[ $(wherry exec keeper -- grep -c precious /data/starts) -ge 2 ]]")
+	h1.await("[[ $(wherry exec counter -- grep -c precious /data/starts) -ge 2 ]]")
 
 	step("purge")
 	said := h2.run("apt-get purge -y wherry")
@@ -149,7 +149,7 @@ func share(t *testing.T, dir string) {
 	busybox, err := testimage.Busybox()
 	must("", err)
 	must("", testimage.WriteFile(filepath.Join(dir, "busybox.tar"), testimage.WriteOCI, map[string]*testimage.Image{image: busybox}))
-	must("", os.WriteFile(filepath.Join(dir, "keeper.yaml"), []byte(keeper), 0o600))
+	must("", os.WriteFile(filepath.Join(dir, "counter.yaml"), []byte(counter), 0o600))
 }
 
 // createAndJoin makes a cluster with the pod first on h1. Only a quiet machine must do so in time.
