@@ -105,7 +105,7 @@ func (h host) booted() {
 }
 
 // state lists the host's links, addresses, routes, rules, mounts, cgroups, units, processes and
-// files. It omits the records of apt, dpkg and systemd, and what changes by itself.
+// files. It omits the records of apt, dpkg and systemd, and the user's cache of the API.
 func (h host) state() []string {
 	h.t.Helper()
 	return strings.Split(h.run(`
@@ -118,7 +118,8 @@ find /sys/fs/cgroup -type d -regextype egrep -regex '.*(wherry|noded|controld|po
 systemctl list-units --all --plain --no-legend 'wherry*' 'noded*' 'controld*' | cut -d' ' -f1
 cat /proc/[0-9]*/comm 2>/dev/null | grep -xE 'controld|noded|podshim|sleep' || true
 find /run -regextype egrep -regex '.*(wherry|noded|controld).*'
-find / /data -xdev -regextype egrep -regex '/var/(cache|lib/(apt|dpkg|systemd|needrestart)|log/(apt|dpkg.log|journal|.tmp))' -prune -o -print
+omit='/root/.kube|/var/(cache|lib/(apt|dpkg|systemd|needrestart)|log/(apt|dpkg.log|journal|.tmp))'
+find / /data -xdev -regextype egrep -regex "$omit" -prune -o -print
 `), "\n")
 }
 
