@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -124,6 +126,36 @@ func (a admin) token(ctx context.Context, life time.Duration, replace string) (t
 	return t, err
 }
 
+// awaitFormerSelf reports whether a Node was registered by this very system, which has lost the node's key since, as after
+// a purge of the package. In that case it first waits until the cluster has declared the node lost.
+func (a admin) awaitFormerSelf(ctx context.Context, name string) (same bool, err error) {
+	id, _ := os.ReadFile("/etc/machine-id") // without it, no Node is this machine's
+	err = retry(ctx, func(ctx context.Context) (bool, error) {
+		node, err := getNode(ctx, wherryv1.NewResourcesClient(a), name)
+		if err != nil {
+			return !temporary(err), apierr.IgnoreNotFound(err)
+		}
+		registered := node.Status.NodeInfo.MachineID
+		same = registered != "" && registered == strings.TrimSpace(string(id))
+		if same && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
+		}) {
+			return false, fmt.Errorf("node %s has this machine's /etc/machine-id, and is still running: switch that machine off", name)
+		}
+		return true, nil
+	})
+	return same, err
+}
+
+func getNode(ctx context.Context, resources wherryv1.ResourcesClient, name string) (*corev1.Node, error) {
+	got, err := resources.Get(ctx, &wherryv1.GetRequest{Target: &wherryv1.Target{Version: "v1", Resource: "nodes", Name: name}})
+	if err != nil {
+		return nil, err
+	}
+	node := &corev1.Node{}
+	return node, api.FromAny(got.GetObject(), node)
+}
+
 // configure creates the cluster's settings, unless they exist. If apiAddress is new, configure calls check and sets it.
 func (a admin) configure(ctx context.Context, apiAddress string, check func() error) error {
 	key, resources := clustersettings.Key, wherryv1.NewResourcesClient(a)
@@ -176,13 +208,8 @@ func (in *installation) awaitReady(ctx context.Context, addresses []string) (*co
 		members = append(members, wherryv1.NewResourcesClient(conn))
 	}
 	name, node, next := in.keys.Self().Name, &corev1.Node{}, 0
-	err := retry(ctx, func(ctx context.Context) (bool, error) {
-		got, err := members[next%len(members)].Get(ctx,
-			&wherryv1.GetRequest{Target: &wherryv1.Target{Version: "v1", Resource: "nodes", Name: name}})
-		if err == nil {
-			node = &corev1.Node{}
-			err = api.FromAny(got.GetObject(), node)
-		} else if temporary(err) {
+	err := retry(ctx, func(ctx context.Context) (_ bool, err error) {
+		if node, err = getNode(ctx, members[next%len(members)], name); temporary(err) {
 			next++
 		}
 		if err == nil && !placement.NodeReady(node) {

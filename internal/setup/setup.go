@@ -180,9 +180,14 @@ func (j *job) startOwnNode(ctx context.Context, a admin) error {
 	if j.node.joined() {
 		return j.startNode(ctx, "", j.member.local())
 	}
+	defer j.Progress("joining this machine's node")()
 	const life = 10 * time.Minute
+	returning, err := a.awaitFormerSelf(ctx, j.plan.Name)
+	if err != nil {
+		return err
+	}
 	replace := ""
-	if j.Replace {
+	if j.Replace || returning {
 		replace = j.plan.Name
 	}
 	t, err := a.token(ctx, life, replace)
