@@ -43,6 +43,9 @@ spec: {type: NodePort, selector: {app: counter}, ports: [{port: 80}]}
 // member and a node. h2 is a node whose data are on a file system that is not mounted at boot.
 func TestPackage(t *testing.T) {
 	testkit.NeedsRoot(t)
+	if os.Getenv("WHERRY_QUIET") == "" {
+		t.Parallel()
+	}
 	root := os.Getenv("WHERRY_HOST_ROOT")
 	if root == "" || os.Getenv("WHERRY_BIN") == "" {
 		t.Fatal("$WHERRY_BIN and $WHERRY_HOST_ROOT must be set, as by `make test-systemd`")
