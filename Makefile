@@ -47,7 +47,7 @@ BIN     := bin
 PREFIX  ?= /usr/local
 DESTDIR ?=
 
-.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-systemd test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-registry test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
+.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-systemd test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-dashboards test-registry test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
 
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -113,7 +113,7 @@ test-systemd: deps-test build $(TOOLS)/nfpm $(HOST_ROOT) ## the .deb on hosts wi
 	$(call step,the package under systemd-nspawn)
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_HOST_ROOT=$(HOST_ROOT) NFPM=$(TOOLS)/nfpm $(GO) test -count=1 -v -timeout 30m ./e2e/systemd
 
-SUITES ?= demo fuzz test-chaos test-crash soak test-faults test-rollout test-healing test-network test-acme test-registry test-operators test-upgrade test-vm conformance
+SUITES ?= demo fuzz test-chaos test-crash soak test-faults test-rollout test-healing test-network test-acme test-dashboards test-registry test-operators test-upgrade test-vm conformance
 test-all: ## every suite that is not in `make test`, which takes hours, and a table of the results; SUITES="demo soak" selects some
 	@MAKE='$(MAKE)' scripts/test-all.sh .cache/test-all $(SUITES)
 
@@ -154,6 +154,12 @@ test-registry: deps-test build ## pulls from Debian's docker-registry with TLS a
 	$(call step,registry)
 	@scripts/deps.sh registry
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_REGISTRY=docker-registry $(GO) test -count=1 -v -timeout 30m -run 'TestRegistry' ./e2e/
+
+PROMETHEUS := $(CURDIR)/.cache/prometheus.tar.gz
+test-dashboards: deps-test build ## Debian's Prometheus in a pod: no target is down, and the series of the usual dashboards have plausible values
+	$(call step,Prometheus)
+	@test -e $(PROMETHEUS) || scripts/programs.sh $(PROMETHEUS) prometheus
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_PROMETHEUS=$(PROMETHEUS) $(GO) test -count=1 -v -timeout 30m -run 'TestDashboards$$' ./e2e/
 
 # They have a go.mod of their own, so that the product does not need controller-runtime.
 OPERATORS := $(CURDIR)/.cache/operators

@@ -59,7 +59,7 @@ func parts() []part {
 		{"net", "pod to service, beside a bare routed path; changes of the service rules", (*bench).services},
 		{"dns", "DNS queries per second, beside bare miekg/dns; memory of the records", (*bench).dns},
 		{"ingress", "requests per second and memory of ingressd, beside nginx and Traefik; changes of a route", (*bench).ingress},
-		{"idle", "what an idle cluster writes to its disks", (*bench).idle},
+		{"idle", "what an idle cluster writes, the processor time of an idle node and of a scrape", (*bench).idle},
 		{"scale", "the control plane with simulated nodes and their pods", (*bench).scale},
 		{"scheduler", "pods bound per second, with the store in memory", (*bench).schedule},
 		{"memory", "resident memory of the daemons, idle and with pods", (*bench).memory},

@@ -3,11 +3,12 @@
 # PostgreSQL) and the libraries that they need, from Debian's packages. It installs nothing, so no
 # server starts on this machine.
 #
-# usage: scripts/programs.sh FILE.tar.gz
+# usage: scripts/programs.sh FILE.tar.gz [PACKAGE], where a package replaces these programs
 set -euo pipefail
 
 file=$(realpath -m "$1")
 packages=(redis-server nginx postgresql tzdata)
+[[ -n ${2-} ]] && packages=("$2")
 # Not needed: PostgreSQL can compile queries with LLVM, and Debian's scripts around it are in Perl.
 without='llvm|z3|perl'
 
@@ -26,7 +27,7 @@ apt=(apt-get -qq -o Dir::State="$dir/state" -o Dir::State::status=/dev/null -o D
 	-o APT::Sandbox::User=root -o APT::Update::Error-Mode=any -o Acquire::Retries=5)
 "${apt[@]}" update
 "${apt[@]}" install --simulate --no-install-recommends "${packages[@]}" |
-	awk '$1 == "Inst" { print $2 }' | grep -E '^(z?lib|nginx|redis|postgresql|tzdata)' | grep -vE "$without" |
+	awk '$1 == "Inst" { print $2 }' | grep -E '^(z?lib|nginx|redis|postgresql|prometheus|tzdata)' | grep -vE "$without" |
 	xargs "${apt[@]}" download
 for package in *.deb; do
 	dpkg -x "$package" "$dir/root"

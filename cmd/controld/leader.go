@@ -32,7 +32,7 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag,
 		Serving: d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())),
 		CA: d.cluster.TrustedCAs, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority,
-		Tokens: d.tokens, Host: d.member.Name, Log: d.log,
+		Tokens: d.tokens, Queues: d.queues, Scheduler: d.scheduler, Host: d.member.Name, Log: d.log,
 	})...)
 }
 

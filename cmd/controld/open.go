@@ -40,6 +40,8 @@ import (
 	"github.com/wherry-project/wherry/internal/gateway/openapi"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
+	"github.com/wherry-project/wherry/internal/reconcile"
+	"github.com/wherry-project/wherry/internal/scheduler"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -47,6 +49,9 @@ import (
 func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) {
 	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: newDiskReports(), adminChanged: wake.New(),
 		metrics: telemetry.NewRegistry("controld", version)}
+	implemented := kubeversion.Info(version)
+	telemetry.KubernetesVersion(d.metrics, implemented.Major, implemented.Minor, implemented.GitVersion)
+	d.backups, d.queues, d.scheduler = backup.NewMetrics(d.metrics), reconcile.NewMetrics(d.metrics), scheduler.NewMetrics(d.metrics)
 	if err := d.openMember(); err != nil {
 		return nil, err
 	}
@@ -67,9 +72,6 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) 
 
 // openMember reads this member's identity from the data directory and checks the configuration against it.
 func (d *controld) openMember() (err error) {
-	if d.backups, err = backup.NewMetrics(d.metrics); err != nil {
-		return err
-	}
 	if err := writable.Check(member.File(d.cfg.DataDir)); err != nil {
 		return fmt.Errorf("the file system of %s accepts no writes: %w", d.cfg.DataDir, err)
 	}
@@ -168,6 +170,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Wait: 15 * time.Second, Heartbeat: d.heartbeat,
 		Log: d.log,
 	})
+	d.nodes.Register(d.metrics)
 }
 
 // openTransports creates the HTTPS gateway and the gRPC server, which share the audit log and the request limits.
@@ -179,11 +182,11 @@ func (d *controld) openTransports() (err error) {
 		return err
 	}
 	d.aggregated = aggregation.New(aggregation.Config{
-		Store: d.raft, Client: d.webhooks, Leader: d.raft.IsLeader, Log: d.log,
+		Store: d.raft, Client: d.webhooks, Leader: d.raft.IsLeader, Registry: d.metrics, Log: d.log,
 		Report: d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}).UpdateStatus,
 	})
 	d.flight = gateway.NewFlight(gateway.Limits{})
-	d.gateway, err = gateway.New(gateway.Config{
+	d.gateway = gateway.New(gateway.Config{
 		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight,
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
 		OpenID: d.tokens, Streams: d.nodes, Backends: d.nodes, OpenAPI: d.openapi, Routes: routefeed.New(d.raft).Serve,
@@ -191,9 +194,6 @@ func (d *controld) openTransports() (err error) {
 		Ready:    []gateway.Check{{Name: "data", Run: d.rebuilt}, {Name: "disk", Run: d.writable}, {Name: "quorum", Run: d.current}},
 		Registry: d.metrics, Version: kubeversion.Info(version), Log: d.log,
 	})
-	if err != nil {
-		return err
-	}
 	d.grpc = d.grpcServer()
 	return nil
 }

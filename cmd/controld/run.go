@@ -30,21 +30,25 @@ import (
 	"github.com/wherry-project/wherry/internal/gateway/openapi"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
+	"github.com/wherry-project/wherry/internal/reconcile"
+	"github.com/wherry-project/wherry/internal/scheduler"
 )
 
 // controld holds the parts of the daemon.
 type controld struct {
-	cfg     config
-	log     *slog.Logger
-	notify  *daemon.Notifier
-	metrics *prometheus.Registry
-	member  member.Member
-	keys    *pki.KeyPair
-	dial    dialer // to the other members
-	keyring *cluster.Keyring
-	backups *backup.Metrics
-	own     netip.Addr // address at which members and nodes reach this machine
-	address string     // gRPC address at own
+	cfg       config
+	log       *slog.Logger
+	notify    *daemon.Notifier
+	metrics   *prometheus.Registry
+	member    member.Member
+	keys      *pki.KeyPair
+	dial      dialer // to the other members
+	keyring   *cluster.Keyring
+	backups   *backup.Metrics
+	queues    *reconcile.Metrics
+	scheduler *scheduler.Metrics
+	own       netip.Addr // address at which members and nodes reach this machine
+	address   string     // gRPC address at own
 	// wanted holds the names and addresses that the certificate must cover.
 	wanted request
 

@@ -58,7 +58,7 @@ type cleaning struct {
 func cleanHost(ctx context.Context, c config, also cleaning, out io.Writer) error {
 	_, err := os.Stat(c.DataDir)
 	fresh := errors.Is(err, os.ErrNotExist) // openHost creates it
-	h, err := openHost(ctx, c, slog.New(slog.DiscardHandler))
+	h, err := openHost(ctx, c, nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

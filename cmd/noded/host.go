@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/network"
@@ -39,7 +40,7 @@ type host struct {
 }
 
 // openHost opens the host and takes over what an earlier process left.
-func openHost(ctx context.Context, c config, log *slog.Logger) (h *host, err error) {
+func openHost(ctx context.Context, c config, metrics *prometheus.Registry, log *slog.Logger) (h *host, err error) {
 	h = &host{}
 	defer func() {
 		if err != nil {
@@ -65,6 +66,7 @@ func openHost(ctx context.Context, c config, log *slog.Logger) (h *host, err err
 	h.runtime, err = runc.Open(ctx, runc.Config{
 		StateDir: c.runtimeDir(), RunDir: filepath.Join(c.RunDir, "pods"), CgroupRoot: c.CgroupRoot,
 		Podshim: c.Podshim, Podrun: c.Podrun, Memory: limits.memory, Pids: limits.pids, SandboxPids: limits.podPIDs, Log: log,
+		Metrics: metrics,
 	})
 	if err != nil {
 		return h, fmt.Errorf("open the runtime: %w", err)

@@ -12,9 +12,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
+	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/api/routing"
@@ -32,6 +34,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/runtime/images"
+	"github.com/wherry-project/wherry/internal/runtime/runc"
 )
 
 // maxMessage limits the size of a session's messages; deltas are split at 1 MiB.
@@ -59,7 +62,8 @@ func run(ctx context.Context, c config) (err error) {
 		return nil
 	}
 	known := &members{file: c.membershipFile(), log: log, member: member}
-	parts, closeParts, err := open(ctx, c, id, known, log)
+	metrics := newMetrics(id)
+	parts, closeParts, err := open(ctx, c, id, known, metrics, log)
 	if err != nil {
 		return err
 	}
@@ -68,8 +72,13 @@ func run(ctx context.Context, c config) (err error) {
 	if err != nil {
 		return err
 	}
-	if parts.Cgroups, err = stats.Open(); err != nil {
+	cgroups, err := stats.Open()
+	if err != nil {
 		return err
+	}
+	system := map[string]string{statsapi.SystemContainerPods: runc.PodsCgroup(c.CgroupRoot)}
+	if own := cgroups.Own(); own != "" {
+		system[statsapi.SystemContainerKubelet] = own
 	}
 	watched, err := c.eviction()
 	if err != nil {
@@ -83,17 +92,14 @@ func run(ctx context.Context, c config) (err error) {
 		return err
 	}
 	inside := kubelethttp.NewInside()
-	parts.Machine, parts.Inside = stats.Machine, inside.Dial
+	parts.Cgroups, parts.Machine, parts.Inside = cgroups, stats.Machine, inside.Dial
 	n := node.New(node.Config{
 		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Members: member.Members, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
 		RunDir: filepath.Join(c.RunDir, "status"), MaxPods: c.MaxPods, Parallel: parallel(), Eviction: watched, Initial: initial,
+		SystemCgroups: system,
 	}, parts)
 	end, err := c.shutdown()
-	if err != nil {
-		return err
-	}
-	port, err := httpsPort(c, id, n, parts, inside, log)
 	if err != nil {
 		return err
 	}
@@ -109,10 +115,12 @@ func run(ctx context.Context, c config) (err error) {
 		// 10 s more for its shim.
 		{Name: "node", Run: n.Run, Grace: 25 * time.Second},
 		{Name: "plug-ins", Run: n.ServePlugins},
-		port,
 		notify.Watchdog(log, n.Ping),
+		httpsPort(c, id, n, parts, inside, log),
 		daemon.Ready("conntrack", func(ctx context.Context) error { return sizeConntrack(ctx, c.ConntrackMax, log) }),
-		daemon.Ready("certificate", func(ctx context.Context) error { return renewCertificate(ctx, c.Name, addresses, id, n, log) }),
+		daemon.Ready("certificate", func(ctx context.Context) error {
+			return renewCertificate(ctx, c.Name, addresses, id, n, metrics, log)
+		}),
 	}
 	if c.AdvertiseAddress == "" {
 		running = append(running, daemon.Ready("address", func(ctx context.Context) error {
@@ -147,36 +155,24 @@ func atShutdown(notify *daemon.Notifier, log *slog.Logger, cfg shutdown.Config, 
 // httpsPort returns the part that serves health, metrics and stats.
 func httpsPort(
 	c config, id *pki.KeyPair, n *node.Node, parts node.Parts, inside *kubelethttp.Inside, log *slog.Logger,
-) (daemon.Part, error) {
-	metrics := telemetry.NewRegistry("noded", version)
-	if err := n.Register(metrics); err != nil {
-		return daemon.Part{}, fmt.Errorf("register metrics: %w", err)
-	}
+) daemon.Part {
 	cfg := kubelethttp.Config{
 		Node: c.Name, Reviewer: n.Link, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy,
-		Metrics: telemetry.Handler(metrics), Pods: n.Pods,
-		Summary: func(ctx context.Context) (*kubelethttp.Summary, error) {
-			s, err := kubelethttp.Measure(ctx, c.Name, stats.Machine, parts.Cgroups, parts.Runtime, n.Pods())
-			if err != nil {
-				return nil, err
-			}
-			n.Storage.AddStats(ctx, s)
-			return s, nil
-		},
+		Metrics: telemetry.Handler(parts.Metrics), Probes: telemetry.Handler(parts.Probes), Pods: n.Pods, Usage: n.Meter,
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
 		Logs:     n.ContainerLogs, Volumes: n.Storage, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
 		Log: log,
 	}
 	return daemon.Part{Name: "HTTPS port", Run: func(ctx context.Context, ready func()) error {
 		return kubelethttp.Run(ctx, cfg, ready)
-	}}, nil
+	}}
 }
 
 // open opens the node's components.
 func open(
-	ctx context.Context, c config, id *pki.KeyPair, known *members, log *slog.Logger,
+	ctx context.Context, c config, id *pki.KeyPair, known *members, m *metrics, log *slog.Logger,
 ) (p node.Parts, closeAll func() error, err error) {
-	h, err := openHost(ctx, c, log)
+	h, err := openHost(ctx, c, m.registry, log)
 	if err != nil {
 		return p, nil, err
 	}
@@ -188,8 +184,9 @@ func open(
 	p = node.Parts{
 		Runtime: h.runtime, Network: h.network, Proxy: h.services, Policies: h.policies, Announce: h.announce, MACs: h.network.MACs,
 		Images: h.images, Volumes: h.volumes, Local: h.local, CSI: h.csi, Devices: h.devices, Log: log,
+		Metrics: m.registry, Probes: prometheus.NewRegistry(),
 		Dial: func(address string) (*grpc.ClientConn, error) {
-			return dial(address, id, known)
+			return dial(address, id, known, m.count)
 		}, Adopt: id.Adopt, Removed: known.remove, Refused: known.refused,
 	}
 	p.Disk = disk.New(disk.Config{DataDir: c.DataDir, LogDir: c.LogDir, VolumeDir: c.VolumeDir, Log: log})
@@ -225,7 +222,7 @@ func openImages(c config) (*images.Store, error) {
 }
 
 // dial returns a connection to a control plane member that uses the node's identity.
-func dial(address string, id *pki.KeyPair, known *members) (*grpc.ClientConn, error) {
+func dial(address string, id *pki.KeyPair, known *members, interceptors ...grpc.UnaryClientInterceptor) (*grpc.ClientConn, error) {
 	accept := func(p pki.Peer) error {
 		if p.Former { // the old CA's key may have leaked
 			return fmt.Errorf("%w: that CA was replaced", pki.ErrNotOurs)
@@ -235,15 +232,20 @@ func dial(address string, id *pki.KeyPair, known *members) (*grpc.ClientConn, er
 	return grpc.NewClient(address,
 		grpc.WithTransportCredentials(credentials.NewTLS(id.ClientConfig(accept))), grpc.WithContextDialer(outbound.DialTCP),
 		grpc.WithUnaryInterceptor(apierr.ClientUnary), grpc.WithStreamInterceptor(apierr.ClientStream),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)),
+		grpc.WithChainUnaryInterceptor(interceptors...), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 20 * time.Second, Timeout: 10 * time.Second}))
 }
 
 // renewCertificate renews the node's certificate before it expires, and immediately if the
 // certificate does not contain the node's current address.
-func renewCertificate(ctx context.Context, name string, addresses []netip.Addr, id *pki.KeyPair, n *node.Node, log *slog.Logger) error {
+func renewCertificate(
+	ctx context.Context, name string, addresses []netip.Addr, id *pki.KeyPair, n *node.Node, m *metrics, log *slog.Logger,
+) error {
 	ask := func(ctx context.Context) ([]byte, error) { return renew(ctx, name, addresses, id, n) }
-	failed := func(err error) { log.Warn("renew certificate failed", "err", err) }
+	failed := func(err error) {
+		m.renewalFailed()
+		log.Warn("renew certificate failed", "err", err)
+	}
 	retry := backoff.Backoff{First: time.Second, Last: time.Minute}
 	for slices.ContainsFunc(addresses, func(a netip.Addr) bool { return id.Leaf().VerifyHostname(a.String()) != nil }) {
 		cert, err := ask(ctx)

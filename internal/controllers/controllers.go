@@ -3,6 +3,7 @@
 package controllers
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/netip"
@@ -88,6 +89,9 @@ type Config struct {
 	Authority func(*store.Snapshot) (*pki.Authority, error)
 	// Tokens issues the tokens that are stored in Secrets.
 	Tokens *authn.Accounts
+	// Queues and Scheduler receive the metrics of the loops. They may be nil.
+	Queues    *reconcile.Metrics
+	Scheduler *scheduler.Metrics
 	// Host is the name of this member in Events.
 	Host string
 	Log  *slog.Logger
@@ -107,9 +111,11 @@ func All(cfg Config) []daemon.Part {
 		return r
 	}
 	for _, c := range build(cfg, recorder) {
+		c.Metrics = cfg.Queues
 		parts = append(parts, daemon.Ready(c.Name, func(ctx context.Context) error { return c.Run(ctx, cfg.Source, cfg.Log) }))
 	}
 	s := scheduler.New(cfg.Source, cfg.API.As(scheduler.Identity.User), recorder(scheduler.Identity), cfg.Log)
+	s.Metrics = cmp.Or(cfg.Scheduler, s.Metrics)
 	return append(parts, daemon.Ready(scheduler.Identity.Name, s.Run))
 }
 

@@ -13,6 +13,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -89,6 +90,8 @@ type Server struct {
 	cfg     Config
 	encoder assignment.Encoder // shared by the sessions
 	router  *router
+
+	started, sent, received atomic.Uint64 // sessions and messages
 
 	mu       sync.Mutex
 	sessions map[string]*session
@@ -197,6 +200,7 @@ func (s *Server) Nodes() []string {
 }
 
 func (s *Server) enter(se *session) {
+	s.started.Add(1)
 	s.mu.Lock()
 	old := s.sessions[se.node]
 	s.sessions[se.node] = se

@@ -241,6 +241,7 @@ func (se *session) send(ctx context.Context) error {
 			if err := se.stream.Send(m); err != nil {
 				return err
 			}
+			se.s.sent.Add(1)
 		}
 	}
 }
@@ -318,6 +319,7 @@ func (se *session) readMessages(ctx context.Context, silent *time.Timer) error {
 		if err != nil {
 			return err
 		}
+		se.s.received.Add(1)
 		if err := se.handle(ctx, m); err != nil {
 			return err
 		}

@@ -68,6 +68,7 @@ type Config struct {
 	Attempt   time.Duration    // for one attempt at an upstream; default 2 s
 	Forwards  int              // concurrent questions to upstreams; default 512
 	Cache     int              // cached upstream answers; default 2048, negative disables the cache
+	Metrics   *Metrics         // may be nil
 }
 
 // PodNames selects how a-b-c-d.N.pod.Z is answered.
@@ -114,8 +115,8 @@ type Pod struct {
 
 // Stats counts the work of a server since it was opened.
 type Stats struct {
-	Queries   uint64 // all
 	Forwarded uint64 // questions that went to an upstream
 	CacheHits uint64
+	Cached    uint64 // answers in the cache now
 	Failures  uint64 // forwarded questions without an answer
 }

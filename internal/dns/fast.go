@@ -3,7 +3,9 @@ package dns
 import (
 	"encoding/binary"
 	"net"
+	"net/netip"
 	"strings"
+	"time"
 
 	"github.com/miekg/dns"
 )
@@ -35,13 +37,26 @@ func (c *fastConn) ReadFrom(b []byte) (int, net.Addr, error) {
 		if err != nil {
 			return 0, nil, err
 		}
+		began := time.Now()
 		reply := c.server.fastReply(c.reply[:0], b[:n])
 		if reply == nil {
 			return n, net.UDPAddrFromAddrPort(from), nil
 		}
-		c.server.queries.Add(1)
+		c.server.cfg.Metrics.observe(fastAnswered(began, from.Addr(), b[:n], reply))
 		_, _ = c.WriteToUDPAddrPort(reply, from) // the client may have gone
 	}
+}
+
+// fastAnswered describes a query that the fast path has answered. The query ends with its question, or with an OPT record.
+func fastAnswered(began time.Time, from netip.Addr, msg, reply []byte) answered {
+	e := answered{began: began, from: from, rcode: int(reply[3] & 0xf), in: len(msg), out: len(reply)}
+	end := len(msg)
+	if edns := msg[headerSize-1] == 1; edns {
+		end -= optSize
+		e.dnssec = binary.BigEndian.Uint16(msg[end+7:])&flagDO != 0
+	}
+	e.qtype = binary.BigEndian.Uint16(msg[end-4:])
+	return e
 }
 
 // query is a standard query of type A or AAAA.

@@ -90,7 +90,9 @@ func (f *forwarder) set(addrs []netip.AddrPort) {
 func (f *forwarder) available() bool { return len(*f.upstreams.Load()) > 0 }
 
 func (f *forwarder) stats() Stats {
-	return Stats{Forwarded: f.forwarded.Load(), CacheHits: f.hits.Load(), Failures: f.failures.Load()}
+	f.cache.mu.Lock()
+	defer f.cache.mu.Unlock()
+	return Stats{Cached: uint64(len(f.cache.m)), Forwarded: f.forwarded.Load(), CacheHits: f.hits.Load(), Failures: f.failures.Load()}
 }
 
 // ask returns the upstreams' answer to q, asked with the flags of req. The caller owns the message.

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/miekg/dns"
 )
@@ -15,12 +16,18 @@ const maxChain = 8
 
 // serve answers one message.
 func (s *Server) serve(ctx context.Context, w dns.ResponseWriter, req *dns.Msg, tcp bool) {
-	s.queries.Add(1)
-	m := s.respond(ctx, req, remote(w.RemoteAddr()))
+	e := answered{began: time.Now(), from: remote(w.RemoteAddr()), tcp: tcp, in: req.Len()}
+	m := s.respond(ctx, req, e.from)
 	if m == nil {
 		return
 	}
 	fit(m, req, tcp)
+	if len(req.Question) > 0 {
+		e.qtype = req.Question[0].Qtype
+	}
+	opt := req.IsEdns0()
+	e.dnssec, e.rcode, e.out = opt != nil && opt.Do(), m.Rcode, m.Len()
+	s.cfg.Metrics.observe(e)
 	// If the client has gone, there is no one to report the error to.
 	_ = w.WriteMsg(m)
 }

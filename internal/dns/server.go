@@ -35,7 +35,6 @@ type Server struct {
 	current atomic.Pointer[current]
 	turn    atomic.Uint32
 	forward *forwarder
-	queries atomic.Uint64
 }
 
 // current is the active version of the records and the time at which it was set.
@@ -70,6 +69,7 @@ func Open(cfg Config) (*Server, error) {
 		}
 	}
 	s.SetUpstreams(cfg.Upstreams)
+	cfg.Metrics.server.Store(s)
 	return s, nil
 }
 
@@ -84,6 +84,9 @@ func (c Config) complete() (Config, error) {
 	set(&c.Attempt, 2*time.Second)
 	if c.Domain == "" {
 		c.Domain = "cluster.local"
+	}
+	if c.Metrics == nil {
+		c.Metrics = NewMetrics(nil)
 	}
 	if c.Forwards == 0 {
 		c.Forwards = 512
@@ -266,8 +269,4 @@ func isLocal(a netip.Addr) bool {
 }
 
 // Stats returns the server's counters.
-func (s *Server) Stats() Stats {
-	st := s.forward.stats()
-	st.Queries = s.queries.Load()
-	return st
-}
+func (s *Server) Stats() Stats { return s.forward.stats() }

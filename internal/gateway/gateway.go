@@ -103,7 +103,7 @@ type Gateway struct {
 }
 
 // New returns a Gateway with the given configuration.
-func New(cfg Config) (*Gateway, error) {
+func New(cfg Config) *Gateway {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
@@ -111,19 +111,15 @@ func New(cfg Config) (*Gateway, error) {
 	if cfg.Flight == nil {
 		cfg.Flight = NewFlight(cfg.Limits)
 	}
-	m, err := newMetrics(cfg.Registry)
-	if err != nil {
-		return nil, fmt.Errorf("register the gateway's metrics: %w", err)
-	}
 	served := func() *[]aggregation.Served { return nil }
 	if cfg.Aggregated != nil {
 		served = cfg.Aggregated.Served
 	}
 	return &Gateway{
 		cfg: cfg, docs: discovery.Follow(cfg.API.Codec().Catalog(), served), render: render.New(cfg.API.Codec(), cfg.Now),
-		flight: cfg.Flight, metrics: m, serveMx: metricsHandler(cfg.Registry),
+		flight: cfg.Flight, metrics: newMetrics(cfg.Registry), serveMx: metricsHandler(cfg.Registry),
 		zippers: sync.Pool{New: func() any { return newZipper() }},
-	}, nil
+	}
 }
 
 func newZipper() *gzip.Writer {
@@ -208,6 +204,9 @@ func (c *call) serve() error {
 			return err
 		}
 		defer leave()
+		running := c.g.metrics.inFlight(c)
+		running.Inc()
+		defer running.Dec()
 	}
 	if c.path.resource {
 		return c.serveResource()

@@ -104,10 +104,7 @@ func start(t testing.TB, o options) *cluster {
 	if o.config != nil {
 		o.config(&cfg)
 	}
-	g, err := gateway.New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	g := gateway.New(cfg)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

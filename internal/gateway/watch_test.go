@@ -243,9 +243,9 @@ func heap() int64 {
 func (c *cluster) watched(t *testing.T, want int) {
 	t.Helper()
 	testkit.Eventually(t, time.Minute, func() error {
-		if a := c.do(t, "GET", "/metrics",
-			""); !strings.Contains(a.text, fmt.Sprintf(`apiserver_longrunning_requests{group="",resource="configmaps",verb="watch"} %d`,
-			want)) {
+		const labels = `component="apiserver",group="",resource="configmaps",scope="namespace",subresource="",verb="WATCH",version="v1"`
+		a := c.do(t, "GET", "/metrics", "")
+		if !strings.Contains(a.text, fmt.Sprintf("apiserver_longrunning_requests{%s} %d", labels, want)) {
 			return fmt.Errorf("not %d watches", want)
 		}
 		return nil

@@ -35,6 +35,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/node/storage"
+	"github.com/wherry-project/wherry/internal/node/usage"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/volumes/csi"
@@ -68,6 +69,8 @@ type Config struct {
 	Eviction *eviction.Options
 	// Parallel limits how many containers start at the same time.
 	Parallel int
+	// SystemCgroups has the cgroups of noded and of all pods, under their names in /stats/summary.
+	SystemCgroups map[string]string
 	// DNSPort is the port of the node's DNS server; 0 means 53.
 	DNSPort uint16
 }
@@ -103,6 +106,8 @@ type Parts struct {
 	// Cgroups and Machine measure the resource usage of containers and of the machine.
 	Cgroups Cgroups
 	Machine func() (stats.Usage, error)
+	// Metrics and Probes receive the metrics of /metrics and /metrics/probes; they may be nil.
+	Metrics, Probes *prometheus.Registry
 	// Inside connects to noded's own HTTP server; it may be nil.
 	Inside func(ctx context.Context) (net.Conn, error)
 	// Dial connects to a control plane member with the node's identity.
@@ -124,6 +129,8 @@ type Node struct {
 	Net *netsync.Syncer
 	// Storage maintains the persistent volumes.
 	Storage *storage.Storage
+	// Meter reports the resource usage of the node and its pods.
+	Meter *usage.Meter
 
 	cfg     Config
 	parts   Parts
@@ -131,6 +138,7 @@ type Node struct {
 	events  *events.Recorder
 	shared  *podworker.Node
 	tokens  *tokens
+	metrics metrics
 	monitor *eviction.Monitor // nil without Config.Eviction
 	sampler stats.Sampler     // resource usage of the machine and of containers
 
@@ -184,19 +192,23 @@ func New(cfg Config, parts Parts) *Node {
 		ResolvConf: cfg.ResolvConf, Upstreams: cfg.Upstreams, DNSPort: cfg.DNSPort,
 		Network: parts.Network, Proxy: parts.Proxy, Policies: parts.Policies, Announce: parts.Announce,
 		Link: n.Link, Events: n.events, Object: n.object, Ready: n.networkReady, StatusChanged: n.nodeChanged, Log: parts.Log,
+		Metrics: parts.Metrics,
 	})
 	n.Storage = storage.New(storage.Config{
 		Node: cfg.Name, Volumes: parts.Volumes, Local: parts.Local, CSI: parts.CSI,
 		Link: n.Link, Events: n.events, Refresh: n.refresh, StatusChanged: n.nodeChanged, Log: parts.Log,
 	})
+	workers := podworker.NewMetrics(parts.Metrics)
 	n.shared = &podworker.Node{
 		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir, RunDir: cfg.RunDir,
-		Runtime: parts.Runtime, Network: n.Net, Images: parts.Images, Volumes: parts.Volumes, Devices: parts.Devices,
+		Runtime: workers.Runtime(parts.Runtime), Network: n.Net, Images: parts.Images, Volumes: workers.Volumes(parts.Volumes),
+		Devices: parts.Devices, Metrics: workers, Probes: podworker.NewProbeMetrics(parts.Probes),
 		AppArmor: hasAppArmor(),
 		Slots:    make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending, Fits: n.fits,
 		Cluster: clusterFacts{n.Net, n}, Token: n.tokens.get, LeaveServices: n.leaveServices, Log: parts.Log,
 		Event: func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
 	}
+	n.Meter, n.metrics = n.newMeter(), n.newMetrics(parts.Metrics)
 	n.monitor = n.newMonitor()
 	return n
 }
@@ -229,6 +241,7 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	}
 	if n.parts.Cgroups != nil {
 		n.group.Go(func() { n.measureUsage(ctx) })
+		n.group.Go(func() { n.Meter.Run(ctx) })
 	}
 	errs := make(chan error, 2)
 	n.group.Go(func() { errs <- n.Link.Run(ctx) })
@@ -385,23 +398,6 @@ func (n *Node) Healthy() error {
 		return errors.New("the pod network is not set up yet")
 	}
 	return nil
-}
-
-// Register adds the node's metrics.
-func (n *Node) Register(r prometheus.Registerer) error {
-	gauge := func(name, help string, value func() float64) error {
-		return r.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
-	}
-	return errors.Join(
-		r.Register(n.Storage),
-		gauge("wherry_node_pods", "Pods that are assigned to this node.", func() float64 { return float64(len(n.Pods())) }),
-		gauge("wherry_node_connected", "1 while a control plane member can be reached.", func() float64 {
-			if n.Link.Connected() {
-				return 1
-			}
-			return 0
-		}),
-	)
 }
 
 // Pods returns the node's pods with the status that the node sees.

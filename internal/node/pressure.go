@@ -6,6 +6,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/node/eviction"
 )
 
@@ -33,6 +34,9 @@ func (n *Node) evict(pod *corev1.Pod, e eviction.Eviction) <-chan struct{} {
 		return gone
 	}
 	n.log.Warn("evicting pod", "pod", pod.Namespace+"/"+pod.Name, "why", e.Message)
+	if e.Signal != "" && !podstate.Done(pod) {
+		n.metrics.evictions.WithLabelValues(e.Signal).Inc()
+	}
 	w.Evict(e.Message, e.Signal != "")
 	return w.Freed()
 }

@@ -5,45 +5,43 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/wherry-project/wherry/internal/base/telemetry"
 )
 
 // metrics holds the store's metrics. Without a registry they are not exported.
 type metrics struct {
 	commits   *prometheus.HistogramVec
-	syncs     prometheus.Histogram
+	syncs     prometheus.Observer
 	slow      prometheus.Gauge
 	full      prometheus.Gauge
-	perEntry  prometheus.Histogram
+	perEntry  prometheus.Observer
 	registry  *prometheus.Registry
 	collected []prometheus.Collector
 }
 
 func newMetrics(s *Store, registry *prometheus.Registry) (*metrics, error) {
 	m := &metrics{registry: registry}
-	m.commits = prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "wherry_store_commit_seconds", Help: "Duration of a write, from the call to its result.",
-		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 14),
-	}, []string{"result"})
-	m.perEntry = prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "wherry_store_entry_commands", Help: "Number of commands per log entry.",
-		Buckets: prometheus.ExponentialBuckets(1, 2, 10),
-	})
-	m.syncs = prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "wherry_store_disk_seconds", Help: "Duration of a write or sync of the log.",
-		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 18),
-	})
-	m.slow = prometheus.NewGauge(prometheus.GaugeOpts{Name: "wherry_store_disk_slow",
-		Help: "1 while writes or syncs of the log take a second or more."})
-	m.full = prometheus.NewGauge(prometheus.GaugeOpts{Name: "wherry_store_disk_full", Help: "1 while there is no disk space for the log."})
-	gauge := func(name, help string, f func() float64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "wherry_store_" + name, Help: help}, f)
-	}
+	m.commits = telemetry.Histogram("wherry_store_commit_seconds", "result",
+		"Duration of a write, from the call to its result.").Histograms(nil, prometheus.ExponentialBuckets(0.0005, 2, 14))
+	perEntry := telemetry.Histogram("wherry_store_entry_commands", "",
+		"Number of commands per log entry.").Histograms(nil, prometheus.ExponentialBuckets(1, 2, 10))
+	syncs := telemetry.Histogram("wherry_store_disk_seconds", "",
+		"Duration of a write or sync of the log.").Histograms(nil, prometheus.ExponentialBuckets(0.0001, 2, 18))
+	m.perEntry, m.syncs = perEntry.WithLabelValues(), syncs.WithLabelValues()
+	m.slow = telemetry.Gauge("wherry_store_disk_slow", "",
+		"1 while writes or syncs of the log take a second or more.").Gauges(nil).WithLabelValues()
+	m.full = telemetry.Gauge("wherry_store_disk_full", "", "1 while there is no disk space for the log.").Gauges(nil).WithLabelValues()
 	m.collected = []prometheus.Collector{
-		m.commits, m.perEntry, m.syncs, m.slow, m.full,
-		gauge("revision", "The revision that this replica has applied.", func() float64 { return float64(s.mem.Revision()) }),
-		gauge("term", "The Raft term.", func() float64 { return float64(s.raft.CurrentTerm()) }),
-		gauge("queue_commands", "Commands that wait for a log entry.", func() float64 { return float64(len(s.queue)) }),
-		gauge("leader", "1 while this replica leads.", func() float64 { return number(s.leads()) }),
+		m.commits, perEntry, syncs, m.slow, m.full,
+		telemetry.Gauge("wherry_store_revision", "", "The revision that this replica has applied.").
+			Read(nil, func(emit telemetry.Emit) { emit(float64(s.mem.Revision())) }),
+		telemetry.Gauge("wherry_store_term", "", "The Raft term.").
+			Read(nil, func(emit telemetry.Emit) { emit(float64(s.raft.CurrentTerm())) }),
+		telemetry.Gauge("wherry_store_queue_commands", "", "Commands that wait for a log entry.").
+			Read(nil, func(emit telemetry.Emit) { emit(float64(len(s.queue))) }),
+		telemetry.Gauge("wherry_store_leader", "", "1 while this replica leads.").
+			Read(nil, func(emit telemetry.Emit) { emit(telemetry.Bool(s.leads())) }),
 	}
 	if registry == nil {
 		return m, nil
@@ -81,13 +79,6 @@ func (m *metrics) entry(commands int) { m.perEntry.Observe(float64(commands)) }
 
 // disk sets the gauges for the state of the disk.
 func (m *metrics) disk(now DiskReport) {
-	m.slow.Set(number(now.Slow))
-	m.full.Set(number(now.Full))
-}
-
-func number(b bool) float64 {
-	if b {
-		return 1
-	}
-	return 0
+	m.slow.Set(telemetry.Bool(now.Slow))
+	m.full.Set(telemetry.Bool(now.Full))
 }

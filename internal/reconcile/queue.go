@@ -18,18 +18,20 @@ type queue struct {
 	mu     sync.Mutex
 	ready  *sync.Cond
 	order  []Key
-	queued map[Key]bool
+	queued map[Key]time.Time // since when
 	busy   map[Key]bool
 	dirty  map[Key]bool // changed while busy
 	fails  map[Key]int
 	timers map[Key]*time.Timer
 	due    map[Key]time.Time
 	closed bool
+
+	metrics queueMetrics
 }
 
-func newQueue() *queue {
+func newQueue(m queueMetrics) *queue {
 	q := &queue{
-		queued: map[Key]bool{}, busy: map[Key]bool{}, dirty: map[Key]bool{},
+		metrics: m, queued: map[Key]time.Time{}, busy: map[Key]bool{}, dirty: map[Key]bool{},
 		fails: map[Key]int{}, timers: map[Key]*time.Timer{}, due: map[Key]time.Time{},
 	}
 	q.ready = sync.NewCond(&q.mu)
@@ -45,12 +47,15 @@ func (q *queue) addAll(keys []Key) {
 }
 
 func (q *queue) addLocked(k Key) {
+	_, queued := q.queued[k]
 	switch {
-	case q.closed || q.queued[k]:
+	case q.closed || queued:
 	case q.busy[k]:
 		q.dirty[k] = true
 	default:
-		q.queued[k] = true
+		q.queued[k] = time.Now()
+		q.metrics.adds.Inc()
+		q.metrics.depth.Inc()
 		q.order = append(q.order, k)
 		q.ready.Signal()
 	}
@@ -68,6 +73,8 @@ func (q *queue) take() (Key, bool) {
 	}
 	k := q.order[0]
 	q.order = q.order[1:]
+	q.metrics.depth.Dec()
+	q.metrics.waited.Observe(time.Since(q.queued[k]).Seconds())
 	delete(q.queued, k)
 	q.busy[k] = true
 	return k, true
@@ -117,6 +124,7 @@ func (q *queue) laterLocked(k Key, d time.Duration) {
 func (q *queue) failed(k Key) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.metrics.retries.Inc()
 	n := q.fails[k]
 	q.fails[k] = n + 1
 	return backoff.Delay(firstPause, lastPause, n)
@@ -132,6 +140,7 @@ func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
+	q.metrics.depth.Sub(float64(len(q.order)))
 	for _, t := range q.timers {
 		t.Stop()
 	}

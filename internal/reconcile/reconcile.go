@@ -72,6 +72,8 @@ type Controller struct {
 	// call. After an error, the retry comes after the back-off or requeueAfter, whichever is
 	// shorter.
 	Reconcile func(ctx context.Context, s *store.Snapshot, key Key) (requeueAfter time.Duration, err error)
+	// Metrics may be nil.
+	Metrics *Metrics
 }
 
 // Source is the part of the store that controllers read.
@@ -82,7 +84,7 @@ type Source interface {
 
 // Run runs the controller until ctx ends, and then returns nil.
 func (c Controller) Run(ctx context.Context, src Source, log *slog.Logger) error {
-	q := newQueue()
+	q := newQueue(c.Metrics.of(c.Name))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	workers := max(c.Workers, 1)
@@ -205,7 +207,9 @@ func (c Controller) work(ctx context.Context, src Source, q *queue, log *slog.Lo
 		if !ok {
 			return
 		}
+		began := time.Now()
 		requeueAfter, err := c.once(ctx, src, key)
+		q.metrics.worked.Observe(time.Since(began).Seconds())
 		switch {
 		case ctx.Err() != nil:
 			q.done(key, 0)

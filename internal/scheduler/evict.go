@@ -30,6 +30,9 @@ func (l *loop) makeRoom(ctx context.Context, pod *corev1.Pod, p *placed, d Decis
 			l.queue.move(l.queue.pods[uid], ready, now)
 		}
 	}
+	if len(d.victims) > 0 {
+		l.Metrics.victims.Observe(float64(len(d.victims)))
+	}
 	for _, victim := range d.victims {
 		victim.preempted = true
 		l.write(func() error { return l.evict(ctx, victim, pod, d.Nominated) }, func(err error) {

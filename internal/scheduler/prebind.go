@@ -109,6 +109,7 @@ func (l *loop) prepared(ctx context.Context, p *preparing) {
 			return
 		}
 	}
+	l.Metrics.volumes.Observe(time.Since(p.since).Seconds())
 	l.forget(string(p.pod.UID))
 	l.bind(ctx, p.pod, p.node)
 }

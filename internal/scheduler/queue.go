@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"container/heap"
+	"sync/atomic"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -32,6 +33,7 @@ type waiting struct {
 	record   *api.Record
 	priority int32
 	since    time.Time // when it became ready, for fairness
+	arrived  time.Time // when it was first seen, or its scheduling gates were removed
 	seq      uint64    // breaks ties
 	index    int       // in the heap
 
@@ -52,6 +54,8 @@ type queue struct {
 	// idle holds the pods in state backingOff or unschedulable. All of them wait at least until next.
 	idle map[*waiting]bool
 	next time.Time
+	// counts has the number of pods in each state but binding. Other goroutines read it.
+	counts [binding + 1]atomic.Int64
 }
 
 func newQueue() *queue { return &queue{pods: map[string]*waiting{}, idle: map[*waiting]bool{}} }
@@ -96,7 +100,7 @@ func (q *queue) put(r *api.Record, priority int32, changed bool, now time.Time) 
 	w := q.pods[r.UID]
 	if w == nil {
 		q.seq++
-		w = &waiting{record: r, priority: priority, since: now, seq: q.seq, state: binding}
+		w = &waiting{record: r, priority: priority, since: now, arrived: now, seq: q.seq, state: binding}
 		q.pods[r.UID] = w
 		q.move(w, ready, now)
 		return
@@ -114,6 +118,11 @@ func (q *queue) move(w *waiting, to waitState, now time.Time) {
 	}
 	was := w.state
 	w.state = to
+	q.counts[was].Add(-1)
+	q.counts[to].Add(1)
+	if was == gated {
+		w.arrived = now
+	}
 	if to == backingOff || to == unschedulable {
 		q.idle[w] = true
 		if at := w.due(); len(q.idle) == 1 || at.Before(q.next) {

@@ -43,6 +43,9 @@ type APIWriter interface {
 
 // Scheduler binds pods to nodes.
 type Scheduler struct {
+	// Metrics may be replaced before Run.
+	Metrics *Metrics
+
 	src    reconcile.Source
 	writer APIWriter
 	events reconcile.Recorder
@@ -51,7 +54,7 @@ type Scheduler struct {
 
 // New returns a scheduler.
 func New(src reconcile.Source, writer APIWriter, events reconcile.Recorder, log *slog.Logger) *Scheduler {
-	return &Scheduler{src, writer, events, log}
+	return &Scheduler{NewMetrics(nil), src, writer, events, log}
 }
 
 // Run schedules pods until ctx ends, and then returns nil.
@@ -91,6 +94,8 @@ func (s *Scheduler) term(ctx context.Context) error {
 		preparing: map[string]*preparing{}, batches: make(chan []store.Event), taken: make(chan struct{}, 1), failed: make(chan error, 1),
 		results: make(chan func()),
 	}
+	s.Metrics.queue.Store(l.queue)
+	defer s.Metrics.queue.CompareAndSwap(l.queue, nil)
 	l.all.Go(func() { l.follow(ctx, w) })
 	err = l.run(ctx, snap)
 	cancel()
@@ -317,7 +322,9 @@ func (l *loop) scheduleOne(ctx context.Context) {
 	l.unassume(w.record.UID, now)
 	info := podInfoOf(pod)
 	d, p := decide(l.view, info), info.placed
+	l.Metrics.algorithm.Observe(time.Since(now).Seconds())
 	if d.Node == "" {
+		l.Metrics.unschedulable.observe(now)
 		w.helpedBy = d.helpedBy
 		l.queue.move(w, unschedulable, now)
 		l.makeRoom(ctx, pod, p, d, now)
@@ -332,7 +339,11 @@ func (l *loop) scheduleOne(ctx context.Context) {
 }
 
 func (l *loop) bind(ctx context.Context, pod *corev1.Pod, node string) {
-	l.write(func() error { return l.writer.Bind(ctx, pod, node) }, func(err error) { l.bound(pod, node, err) })
+	w := l.queue.pods[string(pod.UID)] // the watch may remove the pod from the queue before the result arrives
+	l.write(func() error { return l.writer.Bind(ctx, pod, node) }, func(err error) {
+		l.Metrics.bound(w, err)
+		l.bound(pod, node, err)
+	})
 }
 
 // write runs do in the background, and then calls process with the result on the loop's goroutine.

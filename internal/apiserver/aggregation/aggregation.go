@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 	apidiscoveryv2 "k8s.io/api/apidiscovery/v2"
 	apiregv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
@@ -42,13 +43,16 @@ type Config struct {
 	Report func(ctx context.Context, s api.Object) (api.Object, error)
 	// Leader reports whether this member writes the status.
 	Leader func() bool
-	Log    *slog.Logger
+	// Registry receives the metrics. It may be nil.
+	Registry *prometheus.Registry
+	Log      *slog.Logger
 }
 
 // APIs tracks the aggregated API servers of a cluster. It is safe for concurrent use.
 type APIs struct {
-	cfg    Config
-	served atomic.Pointer[[]Served]
+	cfg     Config
+	served  atomic.Pointer[[]Served]
+	metrics metrics
 }
 
 // Served is a group version that an aggregated API server serves.
@@ -59,7 +63,7 @@ type Served struct {
 }
 
 // New returns the APIs of a cluster. Run must be running for Served to be up to date.
-func New(cfg Config) *APIs { return &APIs{cfg: cfg} }
+func New(cfg Config) *APIs { return &APIs{cfg: cfg, metrics: newMetrics(cfg.Registry)} }
 
 // Served returns the group versions of the aggregated API servers. The result must not be modified; it is
 // the same pointer until something changes.
@@ -175,6 +179,7 @@ func (a *APIs) check(ctx context.Context) (revision uint64, wait time.Duration, 
 		})
 	}
 	_ = group.Wait() // the functions return no errors
+	a.metrics.checked(states)
 	wait = every
 	for _, s := range states {
 		if s.problem != nil {

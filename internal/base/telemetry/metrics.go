@@ -13,16 +13,20 @@ import (
 // process, and wherry_build_info.
 func NewRegistry(program, version string) *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	build := prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "wherry_build_info",
-		Help: "Always 1; the labels describe the running program.",
-	}, []string{"program", "version", "go_version"})
-	build.WithLabelValues(program, version, runtime.Version()).Set(1)
-	r.MustRegister(build, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	Gauge("wherry_build_info", "program version go_version", "Always 1; the labels describe the running program.").
+		Gauges(r).WithLabelValues(program, version, runtime.Version()).Set(1)
+	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r
+}
+
+// KubernetesVersion adds the version of Kubernetes that controld or noded implements.
+func KubernetesVersion(r *prometheus.Registry, major, minor, full string) {
+	Gauge("kubernetes_build_info", "major minor git_version go_version platform",
+		"Always 1; the labels give the version of Kubernetes. Not in ingressd.").
+		Gauges(r).WithLabelValues(major, minor, full, runtime.Version(), runtime.GOOS+"/"+runtime.GOARCH).Set(1)
 }
 
 // Handler serves the registry's metrics in the formats that Prometheus supports.
 func Handler(r *prometheus.Registry) http.Handler {
-	return promhttp.HandlerFor(r, promhttp.HandlerOpts{Registry: r})
+	return promhttp.HandlerFor(r, promhttp.HandlerOpts{Registry: r, MaxRequestsInFlight: 4})
 }

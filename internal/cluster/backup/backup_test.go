@@ -189,10 +189,7 @@ func TestSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mem memory
 		var problem, bad error
-		metrics, err := backup.NewMetrics(prometheus.NewRegistry())
-		if err != nil {
-			t.Fatal(err)
-		}
+		metrics := backup.NewMetrics(prometheus.NewRegistry())
 		s := backup.Schedule{
 			Dir: dir, Every: time.Hour, Keep: 3, Host: "c1",
 			Passphrase: func() ([]byte, error) { return []byte(word), problem },

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
@@ -241,28 +242,21 @@ type Metrics struct {
 }
 
 // NewMetrics registers the metrics and returns them.
-func NewMetrics(r *prometheus.Registry) (*Metrics, error) {
-	gauge := func(name, help string) prometheus.Gauge {
-		return prometheus.NewGauge(prometheus.GaugeOpts{Name: name, Help: help})
+func NewMetrics(r *prometheus.Registry) *Metrics {
+	return &Metrics{
+		last: telemetry.Gauge("wherry_backup_last_success_timestamp_seconds", "",
+			"Unix time of this controld's last successful scheduled backup; 0 if there was none since it started.",
+		).Gauges(r).WithLabelValues(),
+		size: telemetry.Gauge("wherry_backup_last_objects", "",
+			"Objects in the last scheduled backup of this controld.").Gauges(r).WithLabelValues(),
+		drilled: telemetry.Gauge("wherry_restore_drill_last_success_timestamp_seconds", "",
+			"Unix time of the last successful trial restore of this controld's backups; 0 if there was none since it started.",
+		).Gauges(r).WithLabelValues(),
+		failures: telemetry.Counter("wherry_backup_failures_total", "",
+			"Scheduled backups of this controld that failed.").Counters(r).WithLabelValues(),
+		bad: telemetry.Counter("wherry_restore_drill_failures_total", "",
+			"Scheduled backups of this controld that could not be restored on trial.").Counters(r).WithLabelValues(),
 	}
-	counter := func(name, help string) prometheus.Counter {
-		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
-	}
-	m := &Metrics{
-		last: gauge("wherry_backup_last_success_timestamp_seconds",
-			"Unix time of this controld's last successful scheduled backup; 0 if there was none since it started."),
-		size: gauge("wherry_backup_last_objects", "Objects in the last scheduled backup of this controld."),
-		drilled: gauge("wherry_restore_drill_last_success_timestamp_seconds",
-			"Unix time of the last successful trial restore of this controld's backups; 0 if there was none since it started."),
-		failures: counter("wherry_backup_failures_total", "Scheduled backups of this controld that failed."),
-		bad:      counter("wherry_restore_drill_failures_total", "Scheduled backups of this controld that could not be restored on trial."),
-	}
-	for _, c := range []prometheus.Collector{m.last, m.size, m.drilled, m.failures, m.bad} {
-		if err := r.Register(c); err != nil {
-			return nil, fmt.Errorf("backup metrics: %w", err)
-		}
-	}
-	return m, nil
 }
 
 func (m *Metrics) backup(of Manifest, err error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
 )
 
@@ -55,9 +56,8 @@ func (r reporter) forgetOthers(names map[string]routing.Source) {
 	maps.DeleteFunc(r.last, func(name string, _ report) bool { return !hasKey(names, name) })
 }
 
-var expiry = prometheus.NewDesc("wherry_ingress_certificate_expiry_timestamp_seconds",
-	"When a certificate expires, or 0 if it is missing. The origin is acme, secret, or ca for the ingress CA itself.",
-	[]string{"origin", "name"}, nil)
+var expiry = telemetry.Gauge("wherry_ingress_certificate_expiry_timestamp_seconds", "origin name",
+	"When a certificate expires, or 0 if it is missing. The origin is acme, secret, or ca for the ingress CA itself.").Desc()
 
 // expiries is the collector of the metric expiry.
 type expiries struct{ *Store }

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
@@ -40,7 +41,7 @@ type Config struct {
 	// Apply gets the first configuration and each changed one, one call at a time. It must not block.
 	Apply    func(routing.Config)
 	Log      *slog.Logger
-	Registry prometheus.Registerer
+	Registry *prometheus.Registry
 }
 
 // Feed follows the configuration.
@@ -59,10 +60,8 @@ type Feed struct {
 // New returns a Feed that has no configuration until it runs.
 func New(cfg Config) *Feed {
 	f := &Feed{cfg: cfg, unsaved: wake.New(), advanced: make(chan struct{})}
-	f.connected = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "wherry_ingress_connected", Help: "1 while ingressd gets its routes from the control plane, 0 while it serves the last ones.",
-	})
-	cfg.Registry.MustRegister(f.connected)
+	f.connected = telemetry.Gauge("wherry_ingress_connected", "",
+		"1 while ingressd gets its routes from the control plane, 0 while it serves the last ones.").Gauges(cfg.Registry).WithLabelValues()
 	return f
 }
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/wherry-project/wherry/internal/base/telemetry"
 )
 
 // durationBuckets are in seconds. They are few, because every route has them.
@@ -68,20 +70,23 @@ type collector struct {
 }
 
 func newCollector(p *Proxy) *collector {
-	desc := func(name, help string, labels ...string) *prometheus.Desc {
-		return prometheus.NewDesc("wherry_ingress_"+name, help, labels, nil)
-	}
-	route := []string{"host", "path", "namespace", "ingress", "canary"}
+	const route = "host path namespace ingress canary"
 	return &collector{
-		proxy:       p,
-		requests:    desc("requests_total", "Finished requests, by route and class of status.", append(route, "code")...),
-		duration:    desc("request_duration_seconds", "Time from a request's headers to the end of its response.", route...),
-		received:    desc("request_bytes_total", "Bytes of request bodies.", route...),
-		sent:        desc("response_bytes_total", "Bytes of response bodies.", route...),
-		unrouted:    desc("unrouted_requests_total", "Requests that were malformed or matched no route."),
-		retries:     desc("retries_total", "Attempts to send a request after its first attempt failed."),
-		dropped:     desc("access_log_dropped_total", "Lines of the access log that could not be written."),
-		connections: desc("connections", "Open connections of clients."),
+		proxy: p,
+		requests: telemetry.Counter("wherry_ingress_requests_total", route+" code",
+			"Finished requests, by route and class of status.").Desc(),
+		duration: telemetry.Histogram("wherry_ingress_request_duration_seconds", route,
+			"Time from a request's headers to the end of its response.").Desc(),
+		received: telemetry.Counter("wherry_ingress_request_bytes_total", route, "Bytes of request bodies.").Desc(),
+		sent:     telemetry.Counter("wherry_ingress_response_bytes_total", route, "Bytes of response bodies.").Desc(),
+		unrouted: telemetry.Counter("wherry_ingress_unrouted_requests_total", "",
+			"Requests that were malformed or matched no route.").Desc(),
+		retries: telemetry.Counter("wherry_ingress_retries_total", "",
+			"Attempts to send a request after its first attempt failed.").Desc(),
+		dropped: telemetry.Counter("wherry_ingress_access_log_dropped_total", "",
+			"Lines of the access log that could not be written.").Desc(),
+
+		connections: telemetry.Gauge("wherry_ingress_connections", "", "Open connections of clients.").Desc(),
 	}
 }
 

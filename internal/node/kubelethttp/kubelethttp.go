@@ -47,12 +47,12 @@ type Config struct {
 	Reviewer Reviewer
 	// Healthy returns the node's current problem, or nil.
 	Healthy func() error
-	// Metrics serves /metrics.
-	Metrics http.Handler
+	// Metrics serves /metrics, and Probes /metrics/probes.
+	Metrics, Probes http.Handler
 	// Pods returns the node's pods with their current status.
 	Pods func() []*corev1.Pod
-	// Summary returns the resource usage of the node and its pods.
-	Summary func(ctx context.Context) (*Summary, error)
+	// Usage reports the resource usage of the node and its pods. If it is nil, the usage is not served.
+	Usage Usage
 	// Services returns the node's service rules, as a value for JSON.
 	Services func(ctx context.Context) (any, error)
 	// NetCheck returns the node's part in a network check. If it is nil, checks are not served.
@@ -153,15 +153,10 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		})
 	}
 	guarded("GET /metrics", cfg.Metrics.ServeHTTP)
-	guarded("GET /metrics/resource", func(w http.ResponseWriter, r *http.Request) {
-		s, err := cfg.Summary(r.Context())
-		if err != nil {
-			refuse(w, apierr.Internal(err))
-			return
-		}
-		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-		_, _ = w.Write(resourceMetrics(s)) // an error only means that the client is gone
-	})
+	if cfg.Usage != nil {
+		guarded("GET /metrics/probes", cfg.Probes.ServeHTTP)
+		serveUsage(cfg.Usage, guarded)
+	}
 	guarded("GET /pods", func(w http.ResponseWriter, _ *http.Request) {
 		list := corev1.PodList{TypeMeta: metav1.TypeMeta{Kind: "PodList", APIVersion: "v1"}, Items: []corev1.Pod{}}
 		for _, p := range cfg.Pods() {
@@ -172,18 +167,14 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		})
 		answer(w, http.StatusOK, list)
 	})
-	measured := func(get func(context.Context) (any, error)) http.HandlerFunc {
-		return func(w http.ResponseWriter, r *http.Request) {
-			s, err := get(r.Context())
-			if err != nil {
-				refuse(w, apierr.Internal(err))
-				return
-			}
-			answer(w, http.StatusOK, s)
+	guarded("GET /services", func(w http.ResponseWriter, r *http.Request) {
+		s, err := cfg.Services(r.Context())
+		if err != nil {
+			refuse(w, apierr.Internal(err))
+			return
 		}
-	}
-	guarded("GET /stats/summary", measured(func(ctx context.Context) (any, error) { return cfg.Summary(ctx) }))
-	guarded("GET /services", measured(cfg.Services))
+		answer(w, http.StatusOK, s)
+	})
 	guarded("GET /containerLogs/{namespace}/{pod}/{container}", func(w http.ResponseWriter, r *http.Request) {
 		ctx, end := whileAllowed(r.Context(), func() error { return may(cfg, r) })
 		defer end()
@@ -199,8 +190,9 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		guarded("GET /logs/", func(w http.ResponseWriter, r *http.Request) { logFiles(cfg.LogDir, w, r) })
 	}
 	guarded("/", func(w http.ResponseWriter, r *http.Request) {
-		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /metrics/resource, /pods, "+
-			"/stats/summary, /services, /netcheck/, /containerLogs/, /logs/, /volumes/ and /deletedvolumes, and controld the rest",
+		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /metrics/cadvisor, "+
+			"/metrics/probes, /metrics/resource, /pods, /stats/summary, /services, /netcheck/, /containerLogs/, /logs/, /volumes/ "+
+			"and /deletedvolumes, and controld the rest",
 			r.URL.Path))
 	})
 	return mux

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"net"
 	"net/http"
@@ -18,11 +17,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
+	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
-	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/pki"
-	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -73,8 +70,8 @@ func TestWhoMayWhat(t *testing.T) {
 			return []*corev1.Pod{{ObjectMeta: metav1.ObjectMeta{Namespace: "b", Name: "x"}},
 				{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "y"}}}
 		},
-		Summary: func(context.Context) (*Summary, error) { return &Summary{Node: NodeStats{NodeName: "n1"}}, nil },
-		Log:     slog.New(slog.DiscardHandler),
+		Usage: someUsage{}, Probes: http.NotFoundHandler(),
+		Log: slog.New(slog.DiscardHandler),
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -115,6 +112,7 @@ func TestWhoMayWhat(t *testing.T) {
 			t.Errorf("%s, health: %d %s", who, code, text)
 		}
 		for path, want := range map[string]string{"/metrics": "a_metric 1", "/pods": `"kind":"PodList"`,
+			"/stats/summary?only_cpu_and_memory=true": `"nodeName":"less"`, "/metrics/cadvisor": `"code":500`,
 			"/stats/summary": `"nodeName":"n1"`, "/metrics/resource": "node_cpu_usage_seconds_total 0", "/exec/x": `"code":404`} {
 			code, text := get(who, path)
 			switch who {
@@ -160,44 +158,16 @@ func TestPortInUse(t *testing.T) {
 	}
 }
 
-type sandboxes []runtime.Sandbox
+// someUsage stands for a usage.Meter.
+type someUsage struct{}
 
-func (s sandboxes) List(context.Context) ([]runtime.Sandbox, error) { return s, nil }
-
-type cgroups map[string]uint64
-
-func (c cgroups) Cgroup(path string) (stats.Usage, error) {
-	n, ok := c[path]
-	if !ok {
-		return stats.Usage{}, fmt.Errorf("%s: %w", path, fs.ErrNotExist)
-	}
-	return stats.Usage{CPU: n, Memory: 2 * n, WorkingSet: n}, nil
+func (someUsage) Summary(_ context.Context, all bool) (*statsapi.Summary, error) {
+	return &statsapi.Summary{Node: statsapi.NodeStats{NodeName: map[bool]string{true: "n1", false: "less"}[all]}}, nil
 }
 
-func TestMeasure(t *testing.T) {
-	machine := func() (stats.Usage, error) { return stats.Usage{CPU: 100, Memory: 50, Available: 7}, nil }
-	pod := func(uid types.UID) *corev1.Pod {
-		return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "p-" + string(uid), UID: uid}}
-	}
-	rt := sandboxes{
-		{ID: "1", State: runtime.SandboxReady, Cgroup: "/1", Containers: []runtime.Container{
-			{Name: "b", State: runtime.Running, Cgroup: "/1/b"}, {Name: "a", State: runtime.Running, Cgroup: "/1/a"},
-			{Name: "c", State: runtime.Exited, Cgroup: "/1/c"}, {Name: "d", State: runtime.Running, Cgroup: "/1/gone"},
-		}},
-		{ID: "2", State: runtime.SandboxReady, Cgroup: "/gone"}, {ID: "3", State: runtime.SandboxReady, Cgroup: "/1"},
-		{ID: "1", State: runtime.SandboxGone, Cgroup: "/1"},
-	}
-	s, err := Measure(t.Context(), "n1", machine, cgroups{"/1": 5, "/1/a": 2, "/1/b": 3}, rt, []*corev1.Pod{pod("1"), pod("2")})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if s.Node.CPU.UsageCoreNanoSeconds != 100 || *s.Node.Memory.AvailableBytes != 7 || len(s.Pods) != 1 {
-		t.Fatalf("%+v", s)
-	}
-	p := s.Pods[0]
-	if p.PodRef != (PodRef{"p-1", "demo", "1"}) || p.CPU.UsageCoreNanoSeconds != 5 || p.Memory.WorkingSetBytes != 5 ||
-		p.Memory.UsageBytes != 10 ||
-		len(p.Containers) != 2 || p.Containers[0].Name != "a" || p.Containers[1].CPU.UsageCoreNanoSeconds != 3 {
-		t.Errorf("%+v", p)
-	}
+func (someUsage) Resource(_ context.Context, w io.Writer) error {
+	_, err := io.WriteString(w, "node_cpu_usage_seconds_total 0\n")
+	return err
 }
+
+func (someUsage) Cadvisor(context.Context, io.Writer) error { return errors.New("no cgroups") }

@@ -23,7 +23,7 @@ func (s *Syncer) startDNS(ctx context.Context) {
 	if listen == nil {
 		return
 	}
-	server, err := dns.Open(dns.Config{Domain: s.cluster.Domain, Listen: listen})
+	server, err := dns.Open(dns.Config{Domain: s.cluster.Domain, Listen: listen, Metrics: s.queries})
 	if err != nil {
 		s.cfg.Log.Error("start DNS server failed", "err", err)
 		s.netChanged.Retry()

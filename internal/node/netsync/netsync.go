@@ -4,6 +4,7 @@
 package netsync
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -92,7 +94,9 @@ type Config struct {
 	Ready func()
 	// StatusChanged is sent when Proxy.PortsInUse has changed.
 	StatusChanged wake.Signal
-	Log           *slog.Logger
+	// Metrics may be nil.
+	Metrics *prometheus.Registry
+	Log     *slog.Logger
 }
 
 // repairEvery is how often the kernel's state is checked and repaired, in case another program has changed it.
@@ -102,6 +106,8 @@ const repairEvery = 30 * time.Second
 type Syncer struct {
 	cfg      Config
 	progress progress
+	metrics  metrics
+	queries  *dns.Metrics
 
 	// applying is held while network policies are applied. It is acquired before mu.
 	applying   sync.Mutex
@@ -109,7 +115,8 @@ type Syncer struct {
 
 	mu        sync.Mutex
 	view      *netview.View
-	revision  uint64 // of view; 0 until there is an assignment
+	revision  uint64    // of view; 0 until there is an assignment
+	changed   time.Time // when the oldest change arrived that the service rules lack, or zero
 	cluster   nodelink.Cluster
 	joined    bool // cluster is set
 	removed   bool // the node was removed from the cluster
@@ -127,6 +134,7 @@ type Syncer struct {
 func New(cfg Config) *Syncer {
 	return &Syncer{
 		cfg: cfg, view: netview.New(cfg.Node), members: cfg.Members, addresses: map[string][]netip.Addr{}, served: balancers{},
+		metrics: newMetrics(cfg.Metrics), queries: dns.NewMetrics(cfg.Metrics),
 		netChanged: wake.New(), proxyChanged: wake.New(), policiesChanged: wake.New(), podsEnded: wake.New(),
 	}
 }
@@ -219,6 +227,7 @@ func (s *Syncer) Apply(u nodelink.Update, local func(*corev1.Pod) *corev1.Pod) b
 		s.netChanged.Send()
 	}
 	if c.Proxy {
+		s.changed = cmp.Or(s.changed, time.Now())
 		s.proxyChanged.Send()
 		s.podsEnded.Send()
 	}

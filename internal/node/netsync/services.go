@@ -1,6 +1,7 @@
 package netsync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/netip"
@@ -20,8 +21,11 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 	var before reported
 	var inUse []svcproxy.PortInUse
 	var inForce balancers
+	var changed time.Time
 	for tick := time.Tick(repairEvery); wake.Wait(ctx, s.proxyChanged, tick); {
+		began := time.Now()
 		s.mu.Lock()
+		changed, s.changed = cmp.Or(changed, s.changed), time.Time{}
 		local := svcproxy.Config{
 			ServiceCIDRs: s.serviceRangesLocked(), PodCIDRs: prefixes(s.cluster.PodCIDR),
 			NodeAddresses: s.cfg.Addresses, ControlPlane: addressPorts(s.members), LocalPodCIDRs: s.view.PodRanges(),
@@ -44,11 +48,13 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 			inForce = s.restrict(ctx, &cfg, restricted, inForce)
 			err = s.cfg.Proxy.Apply(ctx, cfg)
 		}
+		s.metrics.applied(began, changed, err)
 		if s.progress.tried(&s.progress.proxy, revision, err); err != nil {
 			s.cfg.Log.Error("apply service rules failed", "err", err)
 			s.proxyChanged.Retry()
 			continue
 		}
+		changed = time.Time{}
 		s.release(restricted)
 		s.cfg.Link.ReportRules(revision)
 		if err := s.cfg.Announce.Apply(ctx, held); err != nil { // only once the rules for these addresses exist

@@ -55,6 +55,7 @@ func (w *Worker) findImage(ctx context.Context, c *container) error {
 	w.group.Go(func() { w.reportProgress(ctx, ref) })
 	w.background(ctx, func(ctx context.Context) func(*Worker) {
 		img, err := w.node.Images.Pull(ctx, ref, auths...)
+		w.node.Metrics.operation("pull_image", began, &err)
 		return func(w *Worker) { w.pulled(c, ref, time.Since(began), img, err) }
 	})
 	return nil

@@ -154,6 +154,7 @@ func (w *Worker) retire(c *container) {
 		r.reason, r.message = lostReason, lostMessage
 	case r.OOMKilled:
 		r.reason = "OOMKilled"
+		w.note(func(m *Measured) { m.OOMKills++ })
 		w.event(corev1.EventTypeWarning, r.reason, oomMessage(w.pod, w.spec(c.name), c.has))
 	case c.halted:
 		r.reason = nodeShutdown

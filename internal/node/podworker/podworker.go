@@ -85,6 +85,9 @@ type Node struct {
 	LeaveServices func(ctx context.Context, pod *corev1.Pod)
 	// Cluster provides the cluster's objects and settings.
 	Cluster Cluster
+	// Metrics and Probes may be nil.
+	Metrics *Metrics
+	Probes  *ProbeMetrics
 	Log     *slog.Logger
 }
 
@@ -129,6 +132,7 @@ type Worker struct {
 	lost         bool                     // the sandbox may be lost; not handled yet
 	halt         *time.Duration
 	eviction     *problem // not handled yet
+	measured     Measured
 
 	halted chan struct{} // closed by Run's goroutine; see Halted
 	freed  chan struct{} // closed by Run's goroutine; see Freed
@@ -137,6 +141,7 @@ type Worker struct {
 	pod      *corev1.Pod
 	state    state
 	reported *corev1.PodStatus
+	arrived  time.Time         // zero once the pod has started
 	unsaved  *corev1.PodStatus // the status that is in RunDir instead of Dir
 	final    bool              // the end was reported
 	idle     bool              // halted is closed
@@ -150,7 +155,7 @@ const inboxSize = 64
 func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 	w := &Worker{
 		node: node, inbox: make(chan func(*Worker), inboxSize), done: make(chan struct{}), updated: make(chan struct{}, 1),
-		halted: make(chan struct{}), freed: make(chan struct{}),
+		halted: make(chan struct{}), freed: make(chan struct{}), arrived: time.Now(),
 		pod: pod, exits: map[string]runtime.Event{},
 	}
 	known, err := w.lastStatus()
@@ -323,6 +328,7 @@ func (w *Worker) send(ctx context.Context, f func(*Worker)) {
 // the containers keep running.
 func (w *Worker) Run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
+	defer w.node.Probes.forget(w.pod)
 	defer w.group.Wait()
 	defer cancel()
 	defer w.signalHalted()
@@ -352,7 +358,10 @@ func (w *Worker) Run(ctx context.Context) {
 			close(w.done)
 			return
 		}
-		if err := w.act(ctx, s); err != nil && ctx.Err() == nil {
+		began := time.Now()
+		err := w.act(ctx, s)
+		w.node.Metrics.step(w, began)
+		if err != nil && ctx.Err() == nil {
 			w.node.Log.Warn("pod step failed", "pod", w.pod.Namespace+"/"+w.pod.Name, "step", s.kind, "container", s.container, "err", err)
 		}
 	}
@@ -408,6 +417,7 @@ func (w *Worker) report() {
 	if err := w.saveStatus(st, false); err != nil {
 		w.node.Log.Warn("save pod status failed", "pod", w.pod.Namespace+"/"+w.pod.Name, "err", err)
 	}
+	w.node.Metrics.reported(w, st)
 	w.reported, w.final = st, end
 	w.freeDevices(st.Phase)
 	w.node.Report(w.pod, st, end)

@@ -80,7 +80,7 @@ func (w *Worker) probe(ctx context.Context, spec *corev1.Container, c *container
 		Delay: seconds(p.InitialDelaySeconds, 0), Period: seconds(p.PeriodSeconds, 1), Timeout: seconds(p.TimeoutSeconds, 1),
 		Successes: int(max(p.SuccessThreshold, 1)), Failures: int(max(p.FailureThreshold, 1)),
 	}
-	check, began := w.check(spec, c, p), c.current.StartedAt
+	check, began := w.node.Probes.counted(w.pod, c.name, k, w.check(spec, c, p)), c.current.StartedAt
 	w.group.Go(func() {
 		probes.Run(ctx, cfg, began, check, func(o probes.Outcome) {
 			w.send(ctx, func(w *Worker) {

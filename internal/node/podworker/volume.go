@@ -118,6 +118,7 @@ func (w *Worker) makeVolumes(ctx context.Context, starting ...*corev1.Container)
 		return failed
 	}
 	w.state.volumes, w.state.volumesDone = paths, true
+	w.note(func(m *Measured) { m.Volumes = paths })
 	return nil
 }
 

@@ -29,11 +29,11 @@ type Tasks struct{ Used, Limit int64 }
 
 // MachineTasks returns how many tasks the machine has, and how many the kernel allows.
 func MachineTasks() (Tasks, error) {
-	ids, err := number("/proc/sys/kernel/pid_max")
+	ids, err := read("/proc/sys/kernel/pid_max")
 	if err != nil {
 		return Tasks{}, fmt.Errorf("read pid_max: %w", err)
 	}
-	threads, err := number("/proc/sys/kernel/threads-max")
+	threads, err := read("/proc/sys/kernel/threads-max")
 	if err != nil {
 		return Tasks{}, fmt.Errorf("read threads-max: %w", err)
 	}
@@ -47,5 +47,5 @@ func MachineTasks() (Tasks, error) {
 	if err != nil {
 		return Tasks{}, fmt.Errorf("read /proc/loadavg: %w", err)
 	}
-	return Tasks{Used: used, Limit: int64(min(ids, threads))}, nil //nolint:gosec // at most 2^22
+	return Tasks{Used: used, Limit: int64(min(number(ids), number(threads)))}, nil //nolint:gosec // at most 2^22
 }

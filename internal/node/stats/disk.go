@@ -1,8 +1,10 @@
 package stats
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -150,4 +152,25 @@ func (w *walk) count(parent int, name string) bool {
 	w.Bytes += st.Blocks * 512
 	w.Inodes++
 	return isDir
+}
+
+// Filesystem is the size and usage of a file system.
+type Filesystem struct {
+	Device                    string // MAJOR:MINOR
+	Capacity, Available, Used uint64
+	Inodes, InodesFree        uint64
+}
+
+// FilesystemOf measures the file system that contains path.
+func FilesystemOf(path string) (Filesystem, error) {
+	var st unix.Stat_t
+	var s unix.Statfs_t
+	if err := cmp.Or(unix.Stat(path, &st), unix.Statfs(path, &s)); err != nil {
+		return Filesystem{}, &fs.PathError{Op: "statfs", Path: path, Err: err}
+	}
+	size := uint64(s.Bsize)
+	return Filesystem{
+		Device:   fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev)),
+		Capacity: s.Blocks * size, Available: s.Bavail * size, Used: (s.Blocks - s.Bfree) * size, Inodes: s.Files, InodesFree: s.Ffree,
+	}, nil
 }

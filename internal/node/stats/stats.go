@@ -3,16 +3,16 @@
 package stats
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
@@ -31,7 +31,10 @@ type Usage struct {
 }
 
 // Reader reads the usage of cgroups, given by their path relative to each hierarchy's mount.
-type Reader struct{ cpu, memory hierarchy }
+type Reader struct {
+	cpu, memory     hierarchy
+	quota, io, pids hierarchy // without a mount if the machine lacks the controller
+}
 
 // hierarchy is the location of one controller's files.
 type hierarchy struct {
@@ -56,8 +59,10 @@ func newReader(all shim.Cgroups) (*Reader, error) {
 		if slices.Contains(h.Controllers, "cpuacct") || h.V2 && r.cpu.mount == "" {
 			r.cpu = hierarchy{h.Mount, h.V2}
 		}
-		if slices.Contains(h.Controllers, "memory") {
-			r.memory = hierarchy{h.Mount, h.V2}
+		for name, at := range map[string]*hierarchy{"memory": &r.memory, "cpu": &r.quota, "io": &r.io, "blkio": &r.io, "pids": &r.pids} {
+			if slices.Contains(h.Controllers, name) {
+				*at = hierarchy{h.Mount, h.V2}
+			}
 		}
 	}
 	if r.cpu.mount == "" || r.memory.mount == "" {
@@ -69,120 +74,130 @@ func newReader(all shim.Cgroups) (*Reader, error) {
 // Cgroup reads the usage of one cgroup. If the cgroup no longer exists, the error is
 // fs.ErrNotExist.
 func (r *Reader) Cgroup(path string) (Usage, error) {
-	u := Usage{Time: time.Now()}
-	dir := beneath.Path(r.cpu.mount, path)
-	var err error
+	u, _, _, err := r.usage(path)
+	return u, err
+}
+
+// usage also returns the files that it has read: memory.stat, and with cgroup v2 cpu.stat.
+func (r *Reader) usage(path string) (u Usage, cpuStat, memoryStat string, err error) {
+	file := func(h hierarchy, name, key string) (text string) {
+		if err == nil {
+			if text, err = h.read(path, name); err == nil && !strings.Contains(text, key) {
+				err = fmt.Errorf("%s has no %s", name, key)
+			}
+		}
+		return text
+	}
+	u.Time = time.Now()
 	if r.cpu.v2 {
-		u.CPU, err = field(filepath.Join(dir, "cpu.stat"), "usage_usec")
-		u.CPU *= 1000
+		cpuStat = file(r.cpu, "cpu.stat", "usage_usec")
+		u.CPU = field(cpuStat, "usage_usec") * 1000
 	} else {
-		u.CPU, err = number(filepath.Join(dir, "cpuacct.usage"))
+		u.CPU = number(file(r.cpu, "cpuacct.usage", ""))
 	}
-	if err != nil {
-		return u, fmt.Errorf("read cgroup %s: %w", path, err)
-	}
-	dir = beneath.Path(r.memory.mount, path)
 	total, inactive := "memory.usage_in_bytes", "total_inactive_file"
 	if r.memory.v2 {
 		total, inactive = "memory.current", "inactive_file"
 	}
-	if u.Memory, err = number(beneath.Join(dir, total)); err != nil {
-		return u, fmt.Errorf("read cgroup %s: %w", path, err)
-	}
-	droppable, err := field(filepath.Join(dir, "memory.stat"), inactive)
+	u.Memory, memoryStat = number(file(r.memory, total, "")), file(r.memory, "memory.stat", inactive)
+	u.WorkingSet = u.Memory - min(field(memoryStat, inactive), u.Memory)
 	if err != nil {
-		return u, fmt.Errorf("read cgroup %s: %w", path, err)
+		err = fmt.Errorf("read cgroup %s: %w", path, err)
 	}
-	u.WorkingSet = u.Memory - min(droppable, u.Memory)
-	return u, nil
+	return u, cpuStat, memoryStat, err
 }
 
-// userHz is the number of clock ticks per second in /proc/stat. It is the same on every Linux that
-// Go supports.
-const userHz = 100
+// tick is the unit of /proc/stat and cpuacct.stat in nanoseconds. It is the same on every Linux that Go supports.
+const tick = uint64(time.Second / 100)
 
 // Machine reads the usage of the whole machine.
-func Machine() (Usage, error) { return machine("/proc") }
-
-func machine(proc string) (Usage, error) {
-	u := Usage{Time: time.Now()}
-	err := lines(filepath.Join(proc, "stat"), func(f []string) error {
-		if f[0] != "cpu" || len(f) < 9 {
-			return nil
-		}
-		for i, s := range f[1:9] { // user nice system idle iowait irq softirq steal
-			n, err := strconv.ParseUint(s, 10, 64)
-			if err != nil {
-				return err
-			}
-			if i != 3 && i != 4 {
-				u.CPU += n * uint64(time.Second/userHz)
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return u, fmt.Errorf("read the machine's processor time: %w", err)
-	}
-	info := map[string]uint64{}
-	err = lines(filepath.Join(proc, "meminfo"), func(f []string) error {
-		if len(f) < 2 {
-			return nil
-		}
-		n, err := strconv.ParseUint(f[1], 10, 64)
-		info[f[0]] = n << 10
-		return err
-	})
-	if err != nil {
-		return u, fmt.Errorf("read the machine's memory: %w", err)
-	}
-	u.Memory = info["MemTotal:"] - info["MemFree:"]
-	u.Available = info["MemAvailable:"]
-	u.WorkingSet = info["MemTotal:"] - info["MemAvailable:"]
-	return u, nil
+func Machine() (Usage, error) {
+	h, err := machine("/proc")
+	return h.Usage, err
 }
 
-// lines calls do with the fields of each line of a file.
-func lines(name string, do func([]string) error) error {
-	f, err := os.Open(name)
+func machine(proc string) (h Host, err error) {
+	h.Time = time.Now()
+	stat, err := read(filepath.Join(proc, "stat"))
 	if err != nil {
-		return err
+		return h, fmt.Errorf("read the machine's processor time: %w", err)
 	}
-	defer f.Close()
-	in := bufio.NewScanner(f)
-	for in.Scan() {
-		if fields := strings.Fields(in.Text()); len(fields) > 0 {
-			if err := do(fields); err != nil {
-				return fmt.Errorf("%s: %w", name, err)
-			}
-		}
+	first, _, _ := strings.Cut(stat, "\n")
+	f := strings.Fields(first) // cpu user nice system idle iowait irq softirq steal
+	if len(f) < 9 {
+		return h, fmt.Errorf("read the machine's processor time: %s/stat begins with %q", proc, first)
 	}
-	return in.Err()
+	h.User, h.System = (number(f[1])+number(f[2]))*tick, (number(f[3])+number(f[6])+number(f[7]))*tick
+	h.CPU, h.Booted = h.User+h.System+number(f[8])*tick, time.Unix(int64(field(stat, "btime")), 0)
+	info, err := read(filepath.Join(proc, "meminfo"))
+	if err != nil {
+		return h, fmt.Errorf("read the machine's memory: %w", err)
+	}
+	size := func(key string) uint64 { return field(info, key+":") << 10 }
+	h.Limit, h.Available, h.SwapFree = size("MemTotal"), size("MemAvailable"), size("SwapFree")
+	h.Memory, h.WorkingSet, h.Swap = h.Limit-size("MemFree"), h.Limit-h.Available, size("SwapTotal")-h.SwapFree
+	h.RSS, h.Cache, h.Mapped = size("AnonPages"), size("Cached"), size("Mapped")
+	return h, nil
 }
 
-func field(name, key string) (uint64, error) {
-	var value uint64
-	found := false
-	err := lines(name, func(f []string) (err error) {
-		if f[0] == key && len(f) == 2 {
-			found = true
-			value, err = strconv.ParseUint(f[1], 10, 64)
-		}
-		return err
-	})
-	if err == nil && !found {
-		err = fmt.Errorf("%s has no %s", name, key)
-	}
-	return value, err
+func (h hierarchy) read(cgroup, name string) (string, error) {
+	return read(beneath.Path(h.mount, cgroup+"/"+name))
 }
 
-func number(name string) (uint64, error) {
-	b, err := os.ReadFile(name)
-	if err != nil {
-		return 0, err
+// optional returns a file that only some kernels have, or "". A cgroup may also disappear at any time.
+func (h hierarchy) optional(cgroup, name string) string {
+	if h.mount == "" {
+		return ""
 	}
-	return strconv.ParseUint(strings.TrimSpace(string(b)), 10, 64)
+	text, _ := h.read(cgroup, name)
+	return text
+}
+
+// maxFile limits what is read of a file.
+const maxFile = 4 << 20
+
+// read returns a file of the kernel. A scrape reads thousands; os.ReadFile would triple the system calls.
+func read(name string) (string, error) {
+	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return "", &fs.PathError{Op: "open", Path: name, Err: err}
+	}
+	defer unix.Close(fd)
+	var text strings.Builder
+	var buffer [4096]byte
+	for text.Len() < maxFile {
+		n, err := unix.Read(fd, buffer[:])
+		if errors.Is(err, unix.EINTR) {
+			continue
+		} else if err != nil {
+			return "", &fs.PathError{Op: "read", Path: name, Err: err}
+		} else if n == 0 {
+			break
+		}
+		text.Write(buffer[:n])
+	}
+	return text.String(), nil
+}
+
+// field returns the number in the line "key NUMBER [UNIT]", or 0.
+func field(text, key string) uint64 {
+	for line := range strings.Lines(text) {
+		if rest, ok := strings.CutPrefix(line, key); ok && strings.HasPrefix(rest, " ") {
+			value, _, _ := strings.Cut(strings.TrimSpace(rest), " ")
+			return number(value)
+		}
+	}
+	return 0
+}
+
+// number returns the number in a text, or 0 for anything else, such as the "max" and "-1" that stand for no limit.
+func number(text string) uint64 {
+	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
+	if err != nil {
+		return 0
+	}
+	return n
 }
 
 // Gone reports whether err means that the cgroup no longer exists.
-func Gone(err error) bool { return errors.Is(err, fs.ErrNotExist) }
+func Gone(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) }

@@ -27,6 +27,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -47,6 +50,8 @@ type Config struct {
 	// Memory and Pids limit the bytes and the tasks of all sandboxes together. SandboxPids limits the tasks of a sandbox that
 	// has no limit of its own. Zero sets no limit.
 	Memory, Pids, SandboxPids int64
+	// Metrics may be nil.
+	Metrics *prometheus.Registry `json:"-"`
 	// Log receives warnings; nil disables them.
 	Log *slog.Logger `json:"-"`
 }
@@ -85,8 +90,10 @@ const maxSocket = 107
 type Runtime struct {
 	cfg    Config
 	groups shim.Cgroups
-	events *eventQueue
-	log    *slog.Logger
+	// groupTimes has the durations of changes to the sandboxes' cgroups.
+	groupTimes *prometheus.HistogramVec
+	events     *eventQueue
+	log        *slog.Logger
 	// stopTimeout is how long a shim may take to stop its containers before it is killed together
 	// with them.
 	stopTimeout time.Duration
@@ -123,6 +130,8 @@ func Open(ctx context.Context, cfg Config) (*Runtime, error) {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	r := &Runtime{
+		groupTimes: telemetry.Histogram("kubelet_cgroup_manager_duration_seconds", "operation_type",
+			"Time to create, update or destroy a pod's cgroup.").Histograms(cfg.Metrics, telemetry.Seconds()),
 		cfg: cfg, groups: groups, log: cfg.Log, events: newEventQueue(), stopTimeout: 15 * time.Second,
 		sandboxes: map[string]*sandbox{}, ids: map[string]*idLock{},
 	}
@@ -144,6 +153,10 @@ func Open(ctx context.Context, cfg Config) (*Runtime, error) {
 	}
 	r.wg.Go(func() { r.events.run(r.ctx) })
 	return r, nil
+}
+
+func (r *Runtime) changedCgroup(operation string, began time.Time) {
+	r.groupTimes.WithLabelValues(operation).Observe(time.Since(began).Seconds())
 }
 
 // PodsCgroup returns the path of the cgroup below root that contains all sandboxes and has their common limits.
@@ -318,6 +331,7 @@ func (r *Runtime) UpdateSandbox(_ context.Context, id string, res runtime.Resour
 	s.mu.Lock()
 	cgroup := s.pod.Cgroup
 	s.mu.Unlock()
+	defer r.changedCgroup("update", time.Now())
 	return r.groups.Set(cgroup, limits(res))
 }
 

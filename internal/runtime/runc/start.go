@@ -81,6 +81,7 @@ func (s *sandbox) start(ctx context.Context, cfg runtime.SandboxConfig) error {
 	if err := s.r.limitPods(); err != nil {
 		return err
 	}
+	began := time.Now()
 	if err := s.r.groups.Create(s.pod.Cgroup); err != nil {
 		return fmt.Errorf("create the sandbox's cgroup: %w", err)
 	}
@@ -89,6 +90,7 @@ func (s *sandbox) start(ctx context.Context, cfg runtime.SandboxConfig) error {
 	if err := s.r.groups.Set(s.pod.Cgroup, own); err != nil {
 		return err
 	}
+	s.r.changedCgroup("create", began)
 	if err := s.startShim(); err != nil {
 		return fmt.Errorf("start the sandbox's shim: %w", err)
 	}
@@ -254,12 +256,14 @@ func (s *sandbox) removeRest(clean bool) error {
 	if err := s.killShim(); err != nil {
 		return err
 	}
+	began := time.Now()
 	if err := s.r.groups.Kill(group, killTimeout); err != nil {
 		return err
 	}
 	if err := s.r.groups.Remove(group); err != nil {
 		return err
 	}
+	s.r.changedCgroup("destroy", began)
 	if !clean {
 		if err := mounts.Detach(s.runDir, s.dir); err != nil {
 			return err

@@ -103,7 +103,7 @@ func Wherry() Rules {
 			`api/events api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/backup
 			apiserver/admission apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/patch
-			network/netcheck node/devices node/plugins
+			network/netcheck node/devices node/plugins node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			// Extensions of the engines.
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
