@@ -227,14 +227,16 @@ func diskMounts(dir string) error {
 	defer unix.Close(at)
 	base := fmt.Sprintf("/proc/self/fd/%d", at)
 	disk = base + strings.TrimPrefix(disk, dir)
-	for _, upper := range []string{base + "/etc", disk + "/var"} {
-		if err := errors.Join(os.MkdirAll(upper, 0o755), os.MkdirAll(upper+".work", 0o755)); err != nil {
-			return err
-		}
-		top := "/" + filepath.Base(upper)
-		if err := overlay(top, fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s.work", top, upper, upper)); err != nil {
-			return err
-		}
+	if err := ownLayer(base, "etc"); err != nil {
+		return err
+	}
+	if disk == base {
+		err = ownLayer(base, "var")
+	} else {
+		err = ownVar(disk) // an overlay cannot be mounted on a full disk
+	}
+	if err != nil {
+		return err
 	}
 	for target, source := range map[string]string{
 		"/var/lib/wherry": disk + "/data", "/var/log/pods": disk + "/pods", "/var/log/wherry": base + "/log",
@@ -250,6 +252,26 @@ func diskMounts(dir string) error {
 		return err
 	}
 	return os.MkdirAll("/run/lock", 0o1777)
+}
+
+// ownLayer covers a top directory of the machine with an overlay that keeps the changes in dir.
+func ownLayer(dir, top string) error {
+	upper := dir + "/" + top
+	if err := errors.Join(os.MkdirAll(upper, 0o755), os.MkdirAll(upper+".work", 0o755)); err != nil {
+		return err
+	}
+	return overlay("/"+top, fmt.Sprintf("lowerdir=/%s,upperdir=%s,workdir=%s.work", top, upper, upper))
+}
+
+// ownVar replaces /var with a directory of the host's disk.
+func ownVar(disk string) error {
+	if err := os.MkdirAll(disk+"/var/tmp", 0o755); err != nil {
+		return err
+	}
+	if err := os.Symlink("/run", disk+"/var/run"); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return mount(disk+"/var", "/var", "bind", unix.MS_BIND, "")
 }
 
 // overlay mounts an overlay. It retries for a moment, because the mount of a host that was just

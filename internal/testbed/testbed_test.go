@@ -227,7 +227,8 @@ func TestHostsArePrivate(t *testing.T) {
 
 func TestSmallDisk(t *testing.T) {
 	bed := newBedWithDisk(t, 0, 1, 32<<20)
-	must(t, bed, "n1", "sh", "-c", "echo kept >/var/lib/wherry/x; head -c 40M /dev/zero >/var/fill; sync -f /var/lib/wherry")
+	must(t, bed, "n1", "sh", "-c", "echo kept >/var/lib/wherry/x; "+
+		"for i in 1 2 3; do cat /dev/zero >>/var/fill; sync -f /var; done; while mkdir /var/d$((i=i+1)); do :; done")
 	if err := errors.Join(bed.PowerOff(t.Context(), "n1"), bed.PowerOn(t.Context(), "n1")); err != nil {
 		t.Fatal(err)
 	}
