@@ -10,7 +10,7 @@ here=$(dirname "$(realpath "$0")")
 . "$here/host.sh"
 
 : "${PREFIX:=/usr/local}" "${DESTDIR:=}" "${PURGE:=}" "${TREE:=$here}"
-# The installed files, one path a line.
+# The installed files, and the directories that were created for them, one path a line.
 list=$DESTDIR$PREFIX/share/wherry/files
 
 fail() {
@@ -32,14 +32,26 @@ place() {
 # packaged succeeds if a package has installed Wherry too. Then the daemons belong to the package.
 packaged() { [[ $PREFIX != /usr && -e $DESTDIR/usr/bin/noded ]]; }
 
+# missing PATH prints the directories above a path that do not exist, each with a slash at its end.
+missing() {
+	local dir=${1%/*}
+	while [[ -n $dir && ! -d $DESTDIR$dir ]]; do
+		echo "$dir/"
+		dir=${dir%/*}
+	done
+}
+
 install_all() {
-	local file to
+	local file to created
 	[[ -x $TREE/usr/bin/noded ]] || fail "$TREE/usr/bin/noded is missing: run \`make install\`, or the install.sh of the .tar.gz"
 	! packaged || fail "/usr/bin/noded exists, and a copy in $PREFIX would hide it: upgrade the package instead, or remove it first"
+	[[ $PREFIX == /* ]] || fail "PREFIX=$PREFIX: must be an absolute path"
+	created=$(missing "${list#"$DESTDIR"}")
 	install -d "$(dirname "$list")"
+	[[ -z $created ]] || echo "$created" >>"$list"
 	while read -r file; do
 		to=$(place "/$file")
-		echo "$to" >>"$list"
+		{ missing "$to" && echo "$to"; } >>"$list"
 		# Rename, so that a running program is replaced and a pod always finds podrun.
 		install -D -m "$(stat -c %a "$TREE/$file")" "$TREE/$file" "$DESTDIR$to.new"
 		[[ $to != *.service ]] || sed -i "s,=/usr/bin/,=$PREFIX/bin/," "$DESTDIR$to.new"
@@ -52,13 +64,17 @@ install_all() {
 
 # remove_files removes the installed files, except those that a package has installed too.
 remove_files() {
-	local file
+	local path paths
 	[[ -e $list ]] || return 0
-	while read -r file; do
-		[[ $file == /etc/needrestart/* ]] && packaged || rm -f "$DESTDIR$file"
-	done <"$list"
+	paths=$(LC_ALL=C sort -r "$list") # a directory follows its contents
 	rm "$list"
-	rmdir "$DESTDIR$PREFIX"/share/{,doc/}wherry 2>/dev/null || true
+	while read -r path; do
+		if [[ $path == */ ]]; then
+			rmdir "$DESTDIR$path" 2>/dev/null || true # other programs may have files there now
+		elif [[ $path != /etc/needrestart/* ]] || ! packaged; then
+			rm -f "$DESTDIR$path"
+		fi
+	done <<<"$paths"
 }
 
 # claims_in DIR lists the data of claims below a directory.
