@@ -40,7 +40,22 @@ func TestDocs(t *testing.T) {
 	} else if want != string(text) {
 		t.Errorf("the table in %s is old; run this test with -update", file)
 	}
-	_, example, _ := strings.Cut(want, "```yaml\n")
+	checkExample(t, want)
+}
+
+func TestExampleOfRegistries(t *testing.T) {
+	text, err := os.ReadFile("../../../docs/images.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(text), "\n## Registries\n")
+	checkExample(t, section)
+}
+
+// checkExample checks the first manifest in a page.
+func checkExample(t *testing.T, page string) {
+	t.Helper()
+	_, example, _ := strings.Cut(page, "```yaml\n")
 	example, _, _ = strings.Cut(example, "```")
 	m := &corev1.ConfigMap{}
 	if err := yaml.UnmarshalStrict([]byte(example), m); err != nil {

@@ -75,7 +75,7 @@ func failsWith(t *testing.T, err error, kind apierr.Kind, parts ...string) {
 
 func TestTokenServiceAndRedirectAtPrivateAddresses(t *testing.T) {
 	b := newBench(t)
-	b.push(t, "team/app:1", two())
+	b.push(t, "team/app:1", testimage.Spec{Layers: two().Layers[:1]}) // a second transfer could spend the token of the first
 	me := Auth{Username: "me", Password: "pass"}
 	var issued atomic.Int32
 	tokens := serve(t, true, func(w http.ResponseWriter, r *http.Request) {
@@ -104,7 +104,6 @@ func TestTokenServiceAndRedirectAtPrivateAddresses(t *testing.T) {
 		}
 	})
 	name := reg.host + "/team/app:1"
-	b.work.Acquire(t.Context(), int64(b.cfg.Parallel-1)) // one transfer at a time, so that none takes another's token
 
 	_, err := b.Pull(t.Context(), name, me)
 	failsWith(t, err, apierr.ErrUnavailable, reg.host, "add its CA")
