@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"archive/tar"
 	"bytes"
 	"context"
 	"crypto/ecdsa"
@@ -9,6 +10,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -118,21 +120,49 @@ func (s *server) ListImages(context.Context, *wherryv1.ListImagesRequest) (*wher
 	}}, nil
 }
 
-func (s *server) ImportImages(in grpc.ClientStreamingServer[wherryv1.ImportImagesRequest, wherryv1.ImportImagesResponse]) error {
-	for {
-		m, err := in.Recv()
-		if errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return err
-		}
-		s.nodes = append(s.nodes, m.GetNodes()...)
-		s.imported = append(s.imported, m.GetData()...)
-		if bytes.HasPrefix(m.GetData(), []byte("bad")) {
-			return apierr.New(apierr.ErrBadRequest, "not an image archive")
+// LoadImages wants the first layer of the first image.
+func (s *server) LoadImages(stream grpc.BidiStreamingServer[wherryv1.LoadImagesRequest, wherryv1.LoadImagesResponse]) error {
+	m, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	if s.nodes = m.GetNodes(); len(s.nodes) == 1 {
+		return apierr.NotFound("nodes", s.nodes[0])
+	}
+	var manifest struct{ Layers []struct{ Digest string } }
+	if err = json.Unmarshal(m.GetImages()[0].GetManifest(), &manifest); err == nil {
+		err = stream.Send(&wherryv1.LoadImagesResponse{Want: manifest.Layers[0].Digest})
+	}
+	image := &wherryv1.NodeImage{Node: "n1", Id: "sha256:ab", Tags: []string{m.GetImages()[0].GetName() + s.suffix}}
+	for s.imported = nil; err == nil && len(s.imported) < len(bigLayer()); s.imported = append(s.imported, m.GetData()...) {
+		m, err = stream.Recv()
+	}
+	result := &wherryv1.ImportImagesResponse{Images: []*wherryv1.NodeImage{image}}
+	return errors.Join(err, stream.Send(&wherryv1.LoadImagesResponse{Result: result}))
+}
+
+// bigLayer takes several messages.
+func bigLayer() []byte { return bytes.Repeat([]byte("0123456789"), chunk/4) }
+
+// imageArchive returns a Docker archive of the image web:1, whose first layer is bigLayer.
+func imageArchive(t *testing.T) []byte {
+	var out bytes.Buffer
+	w := tar.NewWriter(&out)
+	for name, body := range map[string]string{
+		"big": string(bigLayer()), "small": "x", "config": `{"rootfs":{"diff_ids":["sha256:1","sha256:2"]}}`,
+		"manifest.json": `[{"Config":"config","RepoTags":["web:1"],"Layers":["big","small"]}]`,
+	} {
+		err := w.WriteHeader(&tar.Header{Name: name, Size: int64(len(body))})
+		if _, writeErr := io.WriteString(w, body); errors.Join(err, writeErr, w.Flush()) != nil {
+			t.Fatal(err, writeErr)
 		}
 	}
-	return in.SendAndClose(&wherryv1.ImportImagesResponse{Images: []*wherryv1.NodeImage{{Node: "n1", Tags: []string{"web:1" + s.suffix}}}})
+	return out.Bytes()
+}
+
+func (s *server) VerifyImages(context.Context, *wherryv1.VerifyImagesRequest) (*wherryv1.VerifyImagesResponse, error) {
+	image := &wherryv1.NodeImage{Node: "n1", Id: "sha256:ab"}
+	return &wherryv1.VerifyImagesResponse{Images: []*wherryv1.VerifiedImage{{Image: image, Damaged: true, RepairError: "no peer"}}}, nil
 }
 
 func (s *server) ExportImage(r *wherryv1.ExportImageRequest, out grpc.ServerStreamingServer[wherryv1.ExportImageResponse]) error {
@@ -221,7 +251,7 @@ func TestCommands(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	s, address, kubeconfig := serve(t)
 	archive := filepath.Join(t.TempDir(), "web.tar")
-	big := bytes.Repeat([]byte("x"), 3*chunk+17)
+	big := imageArchive(t)
 	if err := os.WriteFile(archive, big, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -282,10 +312,13 @@ func TestCommands(t *testing.T) {
 		{args: "cluster rotate-token-key", out: "new tokens are signed with key abc; tokens signed with 2 keys are accepted\n"},
 		{args: "cluster backup --volumes --force " + orphans, err: "is missing: choose another name"},
 		{args: "cluster backup " + orphans, err: "is missing: choose another name"},
-		{args: "image list", alsoIn: "n1     web:latest      0123456789ab   3Mi\nn2     web@sha256:ff   ff             25Mi\n"},
-		{args: "image import " + archive, out: "imported web:1 on n1\n"},
-		{args: "image import - --node n1,n2", stdin: string(big), out: "imported web:1 on n1\n", nodes: "n1 n2"},
-		{args: "image import -", stdin: "bad" + string(big), err: "not an image archive"},
+		{args: "image list",
+			alsoIn: "n1     web:latest      0123456789ab   3Mi    pulled\nn2     web@sha256:ff   ff             25Mi   pulled\n"},
+		{args: "image import " + archive, out: "imported web:1 (ab) on n1\nsent 640Ki\n"},
+		{args: "image import - --node n1,n2", stdin: string(big), out: "imported web:1 (ab) on n1\nsent 640Ki\n", nodes: "n1 n2"},
+		{args: "image import -", stdin: "bad" + string(big), err: "read image archive"},
+		{args: "image import - --node n9", stdin: string(big), err: `nodes "n9" not found`},
+		{args: "image verify", err: "<none> (ab) on n1 is damaged: no peer"},
 		{args: "image import /no/such", err: "no such file"},
 		{args: "image import " + filepath.Dir(archive), err: "is a directory"},
 		{args: "image export web:1 -o -", err: "give --node once"},
@@ -307,7 +340,8 @@ func TestCommands(t *testing.T) {
 			if err != nil || tt.alsoIn == "" && out != tt.out || !strings.Contains(out, tt.alsoIn) {
 				t.Errorf("error %v, out:\n%s", err, out)
 			}
-			if strings.HasPrefix(tt.args, "image import") && (!bytes.Equal(s.imported, big) || strings.Join(s.nodes, " ") != tt.nodes) {
+			if strings.HasPrefix(tt.args, "image import") && (!bytes.Equal(s.imported, bigLayer()) ||
+				strings.Join(s.nodes, " ") != tt.nodes) {
 				t.Errorf("%d bytes imported on %v", len(s.imported), s.nodes)
 			}
 		})
@@ -458,7 +492,7 @@ func TestUnreachable(t *testing.T) {
 	_, _, kubeconfig := serve(t)
 	closed := testkit.Refusing(t)
 	for _, args := range []string{"cluster members", "image list", "image import -"} {
-		_, _, err := execute("", append(strings.Fields(args), "--kubeconfig", kubeconfig, "--grpc-address", closed)...)
+		_, _, err := execute(string(imageArchive(t)), append(strings.Fields(args), "--kubeconfig", kubeconfig, "--grpc-address", closed)...)
 		want := "The connection to the server " + closed + " was refused - did you specify the right host or port?"
 		if msg, ok := cmdutil.StandardErrorMessage(err); !ok || msg != want {
 			t.Errorf("%s: %q, %v", args, msg, err)

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/imagearchive"
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
@@ -35,7 +36,7 @@ func (c *command) image() *cobra.Command {
 	root.PersistentFlags().StringVar(&f.address, "grpc-address", "",
 		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
 	root.PersistentFlags().StringSliceVar(&f.nodes, "node", nil, "only these nodes; default: all")
-	root.AddCommand(c.imageList(f), c.imageImport(f), c.imageExport(f), c.imageRemove(f), c.imagePull(f))
+	root.AddCommand(c.imageList(f), c.imageImport(f), c.imageExport(f), c.imageRemove(f), c.imagePull(f), c.imagePrune(f), c.imageVerify(f))
 	return root
 }
 
@@ -59,6 +60,7 @@ func (c *command) imageList(f *imageFlags) *cobra.Command {
 				if err != nil {
 					return err
 				}
+				c.warnAll(r.GetWarnings())
 				switch output {
 				case "json":
 					return c.printJSON(r.GetImages())
@@ -79,20 +81,39 @@ func (c *command) printImages(images []*wherryv1.NodeImage) error {
 		return nil
 	}
 	w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
-	fmt.Fprintln(w, "NODE\tIMAGE\tID\tSIZE")
+	fmt.Fprintln(w, "NODE\tIMAGE\tID\tSIZE\tSOURCE")
 	for _, i := range images {
-		names := i.GetTags()
-		if len(names) == 0 {
-			names = i.GetDigests()
+		source := "pulled"
+		if i.GetImported() {
+			source = "imported"
 		}
-		if len(names) == 0 {
-			names = []string{"<none>"}
-		}
-		for _, name := range names {
-			printRow(w, i.GetNode(), name, shortID(i.GetId()), size(i.GetSize()))
+		for _, name := range imageNames(i) {
+			printRow(w, i.GetNode(), name, shortID(i.GetId()), size(i.GetSize()), source)
 		}
 	}
 	return w.Flush()
+}
+
+// imageNames returns at least one name.
+func imageNames(i *wherryv1.NodeImage) []string {
+	switch {
+	case len(i.GetTags()) > 0:
+		return i.GetTags()
+	case len(i.GetDigests()) > 0:
+		return i.GetDigests()
+	}
+	return []string{"<none>"}
+}
+
+// describeImage returns an image's names and ID.
+func describeImage(i *wherryv1.NodeImage) string {
+	return fmt.Sprintf("%s (%s)", strings.Join(imageNames(i), ", "), shortID(i.GetId()))
+}
+
+func (c *command) warnAll(warnings []string) {
+	for _, w := range warnings {
+		fmt.Fprintln(c.ErrOut, "Warning:", w)
+	}
 }
 
 func shortID(id string) string {
@@ -116,7 +137,8 @@ func (c *command) imageImport(f *imageFlags) *cobra.Command {
 	return &cobra.Command{
 		Use: "import FILE…", Short: "Load images from archives onto the nodes", Args: cobra.MinimumNArgs(1),
 		Long: "Load images from archives (an OCI layout in a tar file, or what `docker save` writes; all tags in it) onto the nodes. " +
-			"The file - is standard input.",
+			"The file - is standard input. Only missing layers are sent. " +
+			"Nodes that are off, or join later, get the images from the others.",
 		Example: "  docker save web:1 | wherry image import -\n  wherry image import web.tar --node n1,n2",
 		RunE: run(func(ctx context.Context, files []string) error {
 			return c.images(f, func(api wherryv1.ImagesClient) error {
@@ -144,45 +166,76 @@ func (c *command) importFile(ctx context.Context, api wherryv1.ImagesClient, nod
 		}
 		in = file
 	}
-	stream, err := api.ImportImages(ctx)
+	p := c.progress("reading " + name)
+	defer p.Done()
+	if info, err := stat(in); err != nil || !info.Mode().IsRegular() { // Open reads a regular file in place
+		in = p.reading(in)
+	}
+	archive, err := imagearchive.Open(in)
 	if err != nil {
 		return err
 	}
-	if err := send(stream, nodes, in); err != nil {
-		return err
-	}
-	r, err := stream.CloseAndRecv()
+	defer archive.Close()
+	p.Done()
+	p = c.progress("importing")
+	defer p.Done()
+	r, sent, err := load(ctx, api, nodes, archive, p.Set)
 	if err != nil {
 		return err
 	}
+	p.Done()
 	for _, i := range r.GetImages() {
-		fmt.Fprintf(c.Out, "imported %s on %s\n", strings.Join(append(i.GetTags(), i.GetDigests()...), ", "), i.GetNode())
+		fmt.Fprintf(c.Out, "imported %s on %s\n", describeImage(i), i.GetNode())
 	}
+	fmt.Fprintf(c.Out, "sent %s\n", size(sent))
+	c.warnAll(r.GetWarnings())
 	return nil
 }
 
-// send streams an archive. If the server ends the stream early, CloseAndRecv returns
-// the reason.
-func send(
-	stream grpc.ClientStreamingClient[wherryv1.ImportImagesRequest, wherryv1.ImportImagesResponse], nodes []string, in io.Reader,
-) error {
-	err := stream.Send(&wherryv1.ImportImagesRequest{Nodes: nodes})
-	b := make([]byte, chunk)
-	for err == nil {
-		n, readErr := io.ReadFull(in, b)
-		if n > 0 {
-			err = stream.Send(&wherryv1.ImportImagesRequest{Data: b[:n]})
+func stat(r io.Reader) (os.FileInfo, error) {
+	if f, ok := r.(*os.File); ok {
+		return f.Stat()
+	}
+	return nil, os.ErrInvalid
+}
+
+// load describes the images of an archive to the server and sends the layers that the server asks for. It returns their
+// size.
+func load(ctx context.Context, api wherryv1.ImagesClient, nodes []string, archive *imagearchive.Archive, show func(string),
+) (result *wherryv1.ImportImagesResponse, sent int64, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := api.LoadImages(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
+	first := &wherryv1.LoadImagesRequest{Nodes: nodes}
+	for _, i := range archive.Images {
+		first.Images = append(first.Images, &wherryv1.ArchivedImage{Name: i.Name, Digest: i.Digest, Manifest: i.Manifest, Config: i.Config})
+	}
+	for err = stream.Send(first); err == nil || errors.Is(err, io.EOF); { // after io.EOF, Recv returns the reason
+		var m *wherryv1.LoadImagesResponse
+		if m, err = stream.Recv(); err != nil || m.GetResult() != nil {
+			return m.GetResult(), sent, err
 		}
-		if errors.Is(readErr, io.EOF) || errors.Is(readErr, io.ErrUnexpectedEOF) {
+		var layer *io.SectionReader
+		if layer, err = archive.Layer(m.GetWant()); err != nil {
 			break
-		} else if readErr != nil {
-			return fmt.Errorf("read the archive: %w", readErr)
+		}
+		for left := layer.Size(); left > 0 && err == nil; left -= chunk {
+			data := make([]byte, min(left, chunk))
+			if _, err := io.ReadFull(layer, data); err != nil {
+				return nil, sent, fmt.Errorf("read the archive: %w", err)
+			}
+			err = stream.Send(&wherryv1.LoadImagesRequest{Data: data})
+			sent += int64(len(data))
+			show(size(sent) + " of " + size(max(sent, m.GetTotalBytes())))
+		}
+		if sent >= m.GetTotalBytes() {
+			show(size(sent) + " sent; the nodes are unpacking")
 		}
 	}
-	if errors.Is(err, io.EOF) {
-		return nil
-	}
-	return err
+	return nil, sent, err
 }
 
 func (c *command) imageExport(f *imageFlags) *cobra.Command {
@@ -236,6 +289,8 @@ func receiveFile(stream grpc.ServerStreamingClient[wherryv1.ExportImageResponse]
 func (c *command) imageRemove(f *imageFlags) *cobra.Command {
 	return &cobra.Command{
 		Use: "remove IMAGE…", Aliases: []string{"rm"}, Short: "Remove images from the nodes", Args: cobra.MinimumNArgs(1),
+		Long: "Remove images from the nodes, by name or by the ID that `wherry image list` prints. An imported image is also " +
+			"removed from the nodes that are off, when they return.",
 		RunE: run(func(ctx context.Context, images []string) error {
 			return c.images(f, func(api wherryv1.ImagesClient) error {
 				for _, image := range images {
@@ -244,6 +299,7 @@ func (c *command) imageRemove(f *imageFlags) *cobra.Command {
 						return err
 					}
 					fmt.Fprintf(c.Out, "removed %s from %d nodes\n", image, r.GetNodes())
+					c.warnAll(r.GetWarnings())
 				}
 				return nil
 			})
@@ -264,8 +320,60 @@ func (c *command) imagePull(f *imageFlags) *cobra.Command {
 					for _, i := range r.GetImages() {
 						fmt.Fprintf(c.Out, "pulled %s (%s) on %s\n", image, shortID(i.GetId()), i.GetNode())
 					}
+					c.warnAll(r.GetWarnings())
 				}
 				return nil
+			})
+		}),
+	}
+}
+
+func (c *command) imagePrune(f *imageFlags) *cobra.Command {
+	return &cobra.Command{
+		Use: "prune", Short: "Remove the pulled images that no pod uses", Args: cobra.NoArgs,
+		Long: "Remove the pulled images that no pod uses, the images that an import has replaced, and the remains of failed pulls. " +
+			"Imported images stay.",
+		RunE: run(func(ctx context.Context, _ []string) error {
+			return c.images(f, func(api wherryv1.ImagesClient) error {
+				r, err := api.PruneImages(ctx, &wherryv1.PruneImagesRequest{Nodes: f.nodes})
+				if err != nil {
+					return err
+				}
+				for _, i := range r.GetImages() {
+					fmt.Fprintf(c.Out, "removed %s from %s\n", describeImage(i), i.GetNode())
+				}
+				fmt.Fprintf(c.Out, "freed %s\n", size(r.GetFreedBytes()))
+				c.warnAll(r.GetWarnings())
+				return nil
+			})
+		}),
+	}
+}
+
+func (c *command) imageVerify(f *imageFlags) *cobra.Command {
+	return &cobra.Command{
+		Use: "verify [IMAGE…]", Short: "Check images against their digests and repair them",
+		Long: "Read all files of the given images, or of all images, and compare them with their digests. " +
+			"A damaged layer is fetched again, from another node or from the registry.",
+		RunE: run(func(ctx context.Context, images []string) error {
+			return c.images(f, func(api wherryv1.ImagesClient) error {
+				r, err := api.VerifyImages(ctx, &wherryv1.VerifyImagesRequest{Nodes: f.nodes, References: images})
+				if err != nil {
+					return err
+				}
+				c.warnAll(r.GetWarnings())
+				var failed error
+				for _, v := range r.GetImages() {
+					image := describeImage(v.GetImage()) + " on " + v.GetImage().GetNode()
+					switch {
+					case v.GetRepairError() != "":
+						failed = errors.Join(failed, fmt.Errorf("%s is damaged: %s", image, v.GetRepairError()))
+					case v.GetDamaged():
+						fmt.Fprintf(c.Out, "repaired %s; restart the pods that use it\n", image)
+					}
+				}
+				fmt.Fprintf(c.Out, "verified %d images\n", len(r.GetImages()))
+				return failed
 			})
 		}),
 	}

@@ -24,8 +24,8 @@ func TestCommandsPrintNoControlCharacters(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	s, address, kubeconfig := serve(t)
 	s.suffix = "\x1b[2J"
-	out, _, err := execute("archive", "image", "import", "-", "--kubeconfig", kubeconfig, "--grpc-address", address)
-	if err != nil || out != "imported web:1\ufffd[2J on n1\n" {
+	out, _, err := execute(string(imageArchive(t)), "image", "import", "-", "--kubeconfig", kubeconfig, "--grpc-address", address)
+	if err != nil || out != "imported web:1\ufffd[2J (ab) on n1\nsent 640Ki\n" {
 		t.Errorf("%q, %v", out, err)
 	}
 }

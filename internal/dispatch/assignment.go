@@ -6,6 +6,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/imports"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -27,9 +28,10 @@ func newTracker(node string, encoder *assignment.Encoder) *tracker {
 	return &tracker{node: node, encoder: encoder}
 }
 
-// clusterWide returns the keys of the cluster's settings and of its logins for registries, which every node receives.
+// clusterWide returns the keys of the cluster's settings, logins for registries and imported images, which every node
+// receives.
 func clusterWide() map[api.Key]bool {
-	return map[api.Key]bool{settings.Key: true, settings.LoginsKey: true}
+	return map[api.Key]bool{settings.Key: true, settings.LoginsKey: true, imports.Key: true}
 }
 
 // diff is a set of changes for the node.

@@ -42,6 +42,8 @@ type APIWriter interface {
 	// retained.
 	ReportPod(ctx context.Context, namespace, name, uid string, status *corev1.PodStatus) error
 	ReportNode(ctx context.Context, report *corev1.Node) error
+	Create(ctx context.Context, obj api.Object) (api.Object, error)
+	Update(ctx context.Context, obj api.Object) (api.Object, error)
 	Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error
 	PutEvents(ctx context.Context, events []*corev1.Event) error
 }

@@ -3,17 +3,20 @@ package dispatch
 import (
 	"context"
 	"errors"
-	"io"
+	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/imports"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -27,8 +30,8 @@ type Images struct {
 // Images returns the image service, which works through the server's sessions.
 func (s *Server) Images() *Images { return &Images{s: s} }
 
-// pullTimeout bounds a pull requested by a client.
-const pullTimeout = 10 * time.Minute
+// workTimeout bounds a call that transfers or reads whole images. The nodes give up earlier if nothing moves.
+const workTimeout = 6 * time.Hour
 
 func (g *Images) allowed(ctx context.Context, verb string) error {
 	u, err := g.s.cfg.Identify(ctx)
@@ -38,37 +41,98 @@ func (g *Images) allowed(ctx context.Context, verb string) error {
 	return g.s.cfg.Authorize(u, api.Target{Group: "wherry.internal", Version: "v1", Resource: "images"}, verb)
 }
 
-// nodes returns the requested nodes, or all nodes of the cluster if none are named.
-func (g *Images) nodes(ctx context.Context, asked []string) ([]string, error) {
+// nodeSet is the set of nodes that a call concerns.
+type nodeSet struct {
+	names []string
+	named bool // the client named the nodes, so each of them must answer
+	// warnings names the nodes that were left out.
+	warnings []string
+}
+
+// nodes authorizes a call and returns the requested nodes. If none are named, these are the nodes that are connected or
+// Ready; the latter may be reconnecting.
+func (g *Images) nodes(ctx context.Context, verb string, asked []string) (*nodeSet, error) {
+	if err := g.allowed(ctx, verb); err != nil {
+		return nil, err
+	}
 	if len(asked) > 0 {
-		return asked, nil
+		return &nodeSet{names: slices.Compact(slices.Sorted(slices.Values(asked))), named: true}, nil
 	}
 	snap, err := g.s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
 		return nil, err
 	}
-	var all []string
+	set := &nodeSet{}
 	for r := range snap.Scan("nodes", "", api.Key{}) {
-		all = append(all, r.Name)
+		node, err := store.Decode[*corev1.Node](snap, r)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := g.s.session(r.Name); err != nil && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
+		}) {
+			set.leaveOut(r.Name, "is not connected")
+		} else {
+			set.names = append(set.names, r.Name)
+		}
 	}
-	if len(all) == 0 {
-		return nil, apierr.Unavailable("the cluster has no node yet")
+	if len(set.names) == 0 {
+		return nil, apierr.Unavailable("no node is connected")
 	}
-	return all, nil
+	return set, nil
 }
 
-// ask sends a request to every node and returns the answers in the order of nodes.
-func ask[T proto.Message](ctx context.Context, g *Images, nodes []string, request proto.Message, fresh func() T) ([]T, error) {
-	out := make([]T, len(nodes))
-	errs := make([]error, len(nodes))
+func (n *nodeSet) leaveOut(node, why string) {
+	n.names = slices.DeleteFunc(slices.Clone(n.names), func(name string) bool { return name == node })
+	n.warnings = append(n.warnings, fmt.Sprintf("node %s %s", node, why))
+}
+
+// settle returns the error of a call to a node. A node that the client did not name may be offline or too old; it is then
+// left out.
+func (n *nodeSet) settle(node string, err error) error {
+	switch {
+	case n.named || len(n.names) == 1:
+		return err
+	case errors.As(err, &offline{}):
+		n.leaveOut(node, "is not connected")
+	case errors.Is(err, apierr.ErrMethodNotAllowed):
+		n.leaveOut(node, "does not support this command: upgrade its noded")
+	default:
+		return err
+	}
+	return nil
+}
+
+// offline is the error of a call to a node that is not connected.
+type offline struct{ error }
+
+func (o offline) Unwrap() error { return o.error }
+
+// answer is a pointer to the message T.
+type answer[T any] interface {
+	*T
+	proto.Message
+}
+
+// ask sends a request to every node. Afterwards nodes.names has the nodes that answered, in the order of the answers.
+func ask[T any, P answer[T]](ctx context.Context, g *Images, nodes *nodeSet, request proto.Message) ([]P, error) {
+	names := nodes.names
+	answers, errs := make([]P, len(names)), make([]error, len(names))
 	var group sync.WaitGroup
-	for i, n := range nodes {
+	for i, n := range names {
 		group.Go(func() {
-			out[i] = fresh()
-			errs[i] = g.s.call(ctx, n, request, out[i])
+			answers[i] = new(T)
+			errs[i] = g.s.call(ctx, n, request, answers[i])
 		})
 	}
 	group.Wait()
+	var out []P
+	for i, n := range names {
+		if errs[i] == nil {
+			out = append(out, answers[i])
+		}
+		errs[i] = nodes.settle(n, errs[i])
+	}
 	return out, errors.Join(errs...)
 }
 
@@ -76,7 +140,7 @@ func ask[T proto.Message](ctx context.Context, g *Images, nodes []string, reques
 func (s *Server) call(ctx context.Context, node string, request, answer proto.Message) error {
 	se, err := s.await(ctx, node)
 	if err != nil {
-		return err
+		return offline{err}
 	}
 	a, err := anypb.New(request)
 	if err != nil {
@@ -101,7 +165,7 @@ func (s *Server) call(ctx context.Context, node string, request, answer proto.Me
 	case <-ctx.Done():
 		return apierr.New(apierr.ErrTimeout, "node %q did not respond in time", node)
 	case <-se.stream.Context().Done():
-		return apierr.Unavailable("node %q disconnected", node)
+		return offline{apierr.Unavailable("node %q disconnected", node)}
 	case r := <-got:
 		if r.GetError() != nil {
 			return remoteError(r.GetError())
@@ -123,24 +187,19 @@ func (se *session) reply(m *wherryv1.ImagesReply) {
 
 // ListImages implements wherryv1.ImagesServer.
 func (g *Images) ListImages(ctx context.Context, r *wherryv1.ListImagesRequest) (*wherryv1.ListImagesResponse, error) {
-	if err := g.allowed(ctx, "list"); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	nodes, err := g.nodes(ctx, r.GetNodes())
+	nodes, err := g.nodes(ctx, "list", r.GetNodes())
 	if err != nil {
 		return nil, err
 	}
-	answers, err := ask(ctx, g, nodes, &wherryv1.ListImagesRequest{}, func() *wherryv1.ListImagesResponse {
-		return &wherryv1.ListImagesResponse{}
-	})
+	answers, err := ask[wherryv1.ListImagesResponse](ctx, g, nodes, &wherryv1.ListImagesRequest{})
 	if err != nil {
 		return nil, err
 	}
-	out := &wherryv1.ListImagesResponse{}
+	out := &wherryv1.ListImagesResponse{Warnings: nodes.warnings}
 	for i, a := range answers {
-		out.Images = append(out.Images, on(nodes[i], a.GetImages())...)
+		out.Images = append(out.Images, on(nodes.names[i], a.GetImages())...)
 	}
 	return out, nil
 }
@@ -154,42 +213,33 @@ func on(node string, list []*wherryv1.NodeImage) []*wherryv1.NodeImage {
 
 // PullImage implements wherryv1.ImagesServer.
 func (g *Images) PullImage(ctx context.Context, r *wherryv1.PullImageRequest) (*wherryv1.PullImageResponse, error) {
-	if err := g.allowed(ctx, "create"); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, pullTimeout)
+	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
-	nodes, err := g.nodes(ctx, r.GetNodes())
+	nodes, err := g.nodes(ctx, "create", r.GetNodes())
 	if err != nil {
 		return nil, err
 	}
-	answers, err := ask(ctx, g, nodes, &wherryv1.PullImageRequest{Reference: r.GetReference()}, func() *wherryv1.PullImageResponse {
-		return &wherryv1.PullImageResponse{}
-	})
+	answers, err := ask[wherryv1.PullImageResponse](ctx, g, nodes, &wherryv1.PullImageRequest{Reference: r.GetReference()})
 	if err != nil {
 		return nil, err
 	}
-	out := &wherryv1.PullImageResponse{}
+	out := &wherryv1.PullImageResponse{Warnings: nodes.warnings}
 	for i, a := range answers {
-		out.Images = append(out.Images, on(nodes[i], a.GetImages())...)
+		out.Images = append(out.Images, on(nodes.names[i], a.GetImages())...)
 	}
 	return out, nil
 }
 
-// RemoveImage implements wherryv1.ImagesServer.
+// RemoveImage implements wherryv1.ImagesServer. If a node refuses, nothing is removed.
 func (g *Images) RemoveImage(ctx context.Context, r *wherryv1.RemoveImageRequest) (*wherryv1.RemoveImageResponse, error) {
-	if err := g.allowed(ctx, "delete"); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
-	nodes, err := g.nodes(ctx, r.GetNodes())
+	nodes, err := g.nodes(ctx, "delete", r.GetNodes())
 	if err != nil {
 		return nil, err
 	}
-	answers, err := ask(ctx, g, nodes, &wherryv1.RemoveImageRequest{Reference: r.GetReference()}, func() *wherryv1.RemoveImageResponse {
-		return &wherryv1.RemoveImageResponse{}
-	})
+	ref := r.GetReference()
+	answers, err := ask[wherryv1.RemoveImageResponse](ctx, g, nodes, &wherryv1.RemoveImageRequest{Reference: ref, DryRun: true})
 	if err != nil {
 		return nil, err
 	}
@@ -197,87 +247,73 @@ func (g *Images) RemoveImage(ctx context.Context, r *wherryv1.RemoveImageRequest
 	for _, a := range answers {
 		out.Nodes += a.GetNodes()
 	}
-	if out.Nodes == 0 {
-		return nil, apierr.New(apierr.ErrNotFound, "no node has the image %q", r.GetReference())
+	listed := false
+	_, err = g.editImports(ctx, func(l imports.List) imports.List {
+		if listed = slices.ContainsFunc(l, func(e imports.Entry) bool { return e.Is(ref) }); r.GetDryRun() {
+			return l
+		}
+		return l.Without(ref, r.GetNodes())
+	})
+	switch {
+	case out.Nodes == 0 && !listed:
+		return nil, apierr.New(apierr.ErrNotFound, "no node has the image %q", ref)
+	case err != nil && listed: // the disk may be full, and the removal is the way out
+		nodes.warnings = append(nodes.warnings, fmt.Sprintf("the image is still in the list of imports; remove it again later: %v", err))
+	}
+	if !r.GetDryRun() {
+		if _, err := ask[wherryv1.RemoveImageResponse](ctx, g, nodes, &wherryv1.RemoveImageRequest{Reference: ref}); err != nil {
+			return nil, err
+		}
+	}
+	out.Warnings = nodes.warnings
+	return out, nil
+}
+
+// PruneImages implements wherryv1.ImagesServer.
+func (g *Images) PruneImages(ctx context.Context, r *wherryv1.PruneImagesRequest) (*wherryv1.PruneImagesResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, workTimeout)
+	defer cancel()
+	nodes, err := g.nodes(ctx, "delete", r.GetNodes())
+	if err != nil {
+		return nil, err
+	}
+	answers, err := ask[wherryv1.PruneImagesResponse](ctx, g, nodes, &wherryv1.PruneImagesRequest{})
+	if err != nil {
+		return nil, err
+	}
+	out := &wherryv1.PruneImagesResponse{Warnings: nodes.warnings}
+	for i, a := range answers {
+		out.Images = append(out.Images, on(nodes.names[i], a.GetImages())...)
+		out.FreedBytes += a.GetFreedBytes()
 	}
 	return out, nil
 }
 
-// ImportImages implements wherryv1.ImagesServer. It streams the archive to all nodes without
-// storing it, so the slowest node sets the pace.
-func (g *Images) ImportImages(in grpc.ClientStreamingServer[wherryv1.ImportImagesRequest, wherryv1.ImportImagesResponse]) error {
-	ctx := in.Context()
-	if err := g.allowed(ctx, "create"); err != nil {
-		return err
-	}
-	first, err := in.Recv()
-	if err != nil {
-		return err
-	}
-	nodes, err := g.nodes(ctx, first.GetNodes())
-	if err != nil {
-		return err
-	}
-	var to []*tunnel
-	defer func() {
-		for _, c := range to {
-			c.close()
-		}
-	}()
-	ctx, cancel := context.WithCancel(ctx)
+// VerifyImages implements wherryv1.ImagesServer.
+func (g *Images) VerifyImages(ctx context.Context, r *wherryv1.VerifyImagesRequest) (*wherryv1.VerifyImagesResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
-	for _, n := range nodes {
-		c, err := g.s.open(ctx, n, &wherryv1.OpenStream{Open: &wherryv1.OpenStream_Images{Images: &wherryv1.ImagesOpen{}}})
-		if err != nil {
-			return err
-		}
-		to = append(to, c)
-		context.AfterFunc(ctx, c.close) // do not wait for nodes after the client has gone
+	nodes, err := g.nodes(ctx, "create", r.GetNodes())
+	if err != nil {
+		return nil, err
 	}
-	if err := spread(in, first, to); err != nil {
-		return err
+	answers, err := ask[wherryv1.VerifyImagesResponse](ctx, g, nodes, &wherryv1.VerifyImagesRequest{References: r.GetReferences()})
+	if err != nil {
+		return nil, err
 	}
-	out := &wherryv1.ImportImagesResponse{}
-	for i, c := range to {
-		m, err := c.read()
-		if err != nil {
-			return err
-		}
-		part := &wherryv1.ImportImagesResponse{}
-		if err := m.GetResult().UnmarshalTo(part); err != nil {
-			return apierr.Internal(err)
-		}
-		out.Images = append(out.Images, on(nodes[i], part.GetImages())...)
-	}
-	return in.SendAndClose(out)
-}
-
-// spread forwards the archive to the nodes. A node that refuses the archive discards the remaining
-// data; ImportImages then reads the reason from that node.
-func spread(in grpc.ClientStreamingServer[wherryv1.ImportImagesRequest, wherryv1.ImportImagesResponse],
-	m *wherryv1.ImportImagesRequest, to []*tunnel,
-) error {
-	for {
-		for _, c := range to {
-			if len(m.GetData()) > 0 {
-				if err := c.write(&wherryv1.StreamResponse{Data: &wherryv1.StreamResponse_Bytes{Bytes: m.GetData()}}); err != nil {
-					return err
-				}
+	out := &wherryv1.VerifyImagesResponse{Warnings: nodes.warnings}
+	for i, a := range answers {
+		for _, v := range a.GetImages() {
+			if v.GetImage() != nil {
+				v.Image.Node = nodes.names[i]
+				out.Images = append(out.Images, v)
 			}
 		}
-		var err error
-		if m, err = in.Recv(); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return err
-		}
 	}
-	for _, c := range to {
-		if err := c.write(&wherryv1.StreamResponse{Data: &wherryv1.StreamResponse_End{End: true}}); err != nil {
-			return err
-		}
+	if len(out.Images) == 0 && len(r.GetReferences()) > 0 {
+		return nil, apierr.New(apierr.ErrNotFound, "no node has the image %q", r.GetReferences()[0])
 	}
-	return nil
+	return out, nil
 }
 
 // ExportImage implements wherryv1.ImagesServer.

@@ -55,6 +55,8 @@ type session struct {
 
 	mu    sync.Mutex
 	calls map[string]chan *wherryv1.ImagesReply
+	// The slots for the blobs that the node fetches from other nodes, and serves to them.
+	fetching, serving chan struct{}
 }
 
 // Session implements wherryv1.NodesServer.
@@ -83,6 +85,7 @@ func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest
 		s: s, node: node, user: u, writer: s.cfg.As(u), stream: stream, cancel: cancel,
 		rules: s.rulesOf(node),
 		down:  make(chan *wherryv1.SessionResponse, downQueue), calls: map[string]chan *wherryv1.ImagesReply{}, ignored: map[string]bool{},
+		fetching: make(chan struct{}, maxFetching), serving: make(chan struct{}, maxServing),
 	}
 	se.status = newReports(se)
 	return se.run(ctx, hello, silent)

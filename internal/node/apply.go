@@ -5,6 +5,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/imports"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 )
@@ -57,6 +58,7 @@ func (n *Node) Apply(u nodelink.Update) {
 	if first {
 		n.removeOrphansLocked()
 		n.sweepNow.Send()
+		n.imports.changed.Send()
 	}
 	n.saveChanged.Send()
 }
@@ -77,6 +79,7 @@ func (n *Node) applyLocked(u nodelink.Update) {
 		n.setLocked(key, obj)
 		changed[key] = true
 	}
+	n.noteImportsLocked()
 	n.noteUnsavedLocked(changed)
 	for _, w := range n.workers {
 		if servicesChanged && w.pod.Annotations[podspec.StartAfter] != "" {
@@ -122,6 +125,10 @@ func (n *Node) setLocked(key api.Key, obj api.Object) {
 	case *corev1.Pod:
 		n.pods[string(o.UID)] = o
 		n.workLocked(o)
+	case *corev1.ConfigMap:
+		if key == imports.Key { // before the pods of the same update
+			n.noteImportsLocked()
+		}
 	case *corev1.Node:
 		if o.Name == n.cfg.Name {
 			n.nodeChanged.Send()

@@ -161,6 +161,8 @@ type Node struct {
 	diskProblem  disk.Problem                // why the node cannot write
 	running      context.Context             //nolint:containedctx // ends the workers, which are started as pods are assigned
 
+	imports importState
+
 	saveChanged wake.Signal
 	nodeChanged wake.Signal
 	diskChanged wake.Signal
@@ -175,6 +177,7 @@ func New(cfg Config, parts Parts) *Node {
 		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, workers: map[string]*worker{},
 		found:       map[string]*runtime.Sandbox{},
 		saveChanged: wake.New(), nodeChanged: wake.New(), diskChanged: wake.New(), sweepNow: wake.New(),
+		imports: importState{changed: wake.New()},
 	}
 	n.Link = nodelink.New(nodelink.Config{
 		Node: cfg.Name, BootID: bootID(), Members: cfg.Members, Seeds: cfg.Seeds, Dial: parts.Dial,
@@ -184,6 +187,7 @@ func New(cfg Config, parts Parts) *Node {
 	})
 	if parts.Images != nil {
 		parts.Images.FollowCluster(n.registries)
+		parts.Images.SetPeers(n.Link)
 	}
 	n.events = events.New(n.Link, nil, "kubelet", cfg.Name, parts.Log)
 	n.tokens = newTokens(n.Link.RequestToken, parts.Tokens)
@@ -239,6 +243,7 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	if n.monitor != nil {
 		n.group.Go(func() { n.monitor.Run(ctx) })
 	}
+	n.group.Go(func() { n.applyImports(ctx) })
 	if n.parts.Cgroups != nil {
 		n.group.Go(func() { n.measureUsage(ctx) })
 		n.group.Go(func() { n.Meter.Run(ctx) })

@@ -10,16 +10,12 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/node/logs"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
 // info asks a pod's worker about a container.
@@ -205,80 +201,4 @@ func (n *Node) Dial(ctx context.Context, uid, address string) (net.Conn, error) 
 		return nil, apierr.Unavailable("%v", err)
 	}
 	return conn, nil
-}
-
-// nodeImage returns an image in its API form.
-func nodeImage(img images.Image) *wherryv1.NodeImage {
-	return &wherryv1.NodeImage{Id: img.ID, Tags: img.RepoTags, Digests: img.RepoDigests, Size: img.Size}
-}
-
-// ListImages implements nodelink.Streams.
-func (n *Node) ListImages(context.Context) ([]*wherryv1.NodeImage, error) {
-	var out []*wherryv1.NodeImage
-	for _, img := range n.parts.Images.List() {
-		out = append(out, nodeImage(img))
-	}
-	return out, nil
-}
-
-// PullImage implements nodelink.Streams.
-func (n *Node) PullImage(ctx context.Context, reference string) ([]*wherryv1.NodeImage, error) {
-	img, err := n.parts.Images.Pull(ctx, reference)
-	if err != nil {
-		return nil, fmt.Errorf("node %s: %w", n.cfg.Name, err)
-	}
-	n.nodeChanged.Send()
-	return []*wherryv1.NodeImage{nodeImage(img)}, nil
-}
-
-// RemoveImage implements nodelink.Streams.
-func (n *Node) RemoveImage(ctx context.Context, reference string) (bool, error) {
-	img, ok := n.parts.Images.Lookup(reference)
-	if !ok {
-		return false, nil
-	}
-	if pod := n.user(img); pod != "" {
-		return false, apierr.Conflict("images", reference, fmt.Errorf("it is used by pod %s on node %s", pod, n.cfg.Name))
-	}
-	if err := n.parts.Images.Remove(ctx, reference); err != nil {
-		return false, err
-	}
-	n.nodeChanged.Send()
-	return true, nil
-}
-
-// user returns the name of a pod that uses the image, or an empty string.
-func (n *Node) user(img images.Image) string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, p := range n.pods {
-		if podstate.Done(p) {
-			continue
-		}
-		for _, c := range append(append([]corev1.Container{}, p.Spec.InitContainers...), p.Spec.Containers...) {
-			if other, ok := n.parts.Images.Lookup(c.Image); ok && other.ID == img.ID {
-				return p.Namespace + "/" + p.Name
-			}
-		}
-	}
-	return ""
-}
-
-// ImportImages implements nodelink.Streams.
-func (n *Node) ImportImages(ctx context.Context, archive io.Reader) ([]*wherryv1.NodeImage, error) {
-	list, err := n.parts.Images.Import(ctx, archive)
-	if err != nil {
-		return nil, apierr.BadRequest("node %s: %v", n.cfg.Name, err)
-	}
-	var out []*wherryv1.NodeImage
-	for _, img := range list {
-		out = append(out, nodeImage(img))
-	}
-	n.nodeChanged.Send()
-	return out, nil
-}
-
-// ExportImage implements nodelink.Streams.
-func (n *Node) ExportImage(ctx context.Context, reference string, archive io.Writer) error {
-	return n.parts.Images.Export(ctx, archive, reference)
 }

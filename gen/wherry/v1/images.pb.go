@@ -69,6 +69,7 @@ func (x *ListImagesRequest) GetNodes() []string {
 type ListImagesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Images        []*NodeImage           `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -110,13 +111,22 @@ func (x *ListImagesResponse) GetImages() []*NodeImage {
 	return nil
 }
 
+func (x *ListImagesResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type NodeImage struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	Tags          []string               `protobuf:"bytes,3,rep,name=tags,proto3" json:"tags,omitempty"`
-	Digests       []string               `protobuf:"bytes,4,rep,name=digests,proto3" json:"digests,omitempty"`
-	Size          int64                  `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Node    string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Id      string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Tags    []string               `protobuf:"bytes,3,rep,name=tags,proto3" json:"tags,omitempty"`
+	Digests []string               `protobuf:"bytes,4,rep,name=digests,proto3" json:"digests,omitempty"`
+	Size    int64                  `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`
+	// An administrator imported the image, so it is never collected.
+	Imported      bool `protobuf:"varint,6,opt,name=imported,proto3" json:"imported,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -186,6 +196,13 @@ func (x *NodeImage) GetSize() int64 {
 	return 0
 }
 
+func (x *NodeImage) GetImported() bool {
+	if x != nil {
+		return x.Imported
+	}
+	return false
+}
+
 type ImportImagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for all nodes. Only in the first message.
@@ -242,6 +259,7 @@ func (x *ImportImagesRequest) GetData() []byte {
 type ImportImagesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Images        []*NodeImage           `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -283,6 +301,209 @@ func (x *ImportImagesResponse) GetImages() []*NodeImage {
 	return nil
 }
 
+func (x *ImportImagesResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type LoadImagesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty for all nodes. Only in the first message.
+	Nodes []string `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// Only in the first message.
+	Images []*ArchivedImage `protobuf:"bytes,2,rep,name=images,proto3" json:"images,omitempty"`
+	// The next part of the wanted layer.
+	Data          []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadImagesRequest) Reset() {
+	*x = LoadImagesRequest{}
+	mi := &file_wherry_v1_images_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadImagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadImagesRequest) ProtoMessage() {}
+
+func (x *LoadImagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadImagesRequest.ProtoReflect.Descriptor instead.
+func (*LoadImagesRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *LoadImagesRequest) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *LoadImagesRequest) GetImages() []*ArchivedImage {
+	if x != nil {
+		return x.Images
+	}
+	return nil
+}
+
+func (x *LoadImagesRequest) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+// ArchivedImage is an image for one platform, with one of its names.
+type ArchivedImage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A name with a tag or with a digest; empty for an image without a name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The digest that also names the image in the repository of name, if any.
+	Digest        string `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
+	Manifest      []byte `protobuf:"bytes,3,opt,name=manifest,proto3" json:"manifest,omitempty"`
+	Config        []byte `protobuf:"bytes,4,opt,name=config,proto3" json:"config,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchivedImage) Reset() {
+	*x = ArchivedImage{}
+	mi := &file_wherry_v1_images_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchivedImage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchivedImage) ProtoMessage() {}
+
+func (x *ArchivedImage) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchivedImage.ProtoReflect.Descriptor instead.
+func (*ArchivedImage) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ArchivedImage) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ArchivedImage) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *ArchivedImage) GetManifest() []byte {
+	if x != nil {
+		return x.Manifest
+	}
+	return nil
+}
+
+func (x *ArchivedImage) GetConfig() []byte {
+	if x != nil {
+		return x.Config
+	}
+	return nil
+}
+
+type LoadImagesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The digest of the layer to send next, as the manifest has it.
+	Want string `protobuf:"bytes,1,opt,name=want,proto3" json:"want,omitempty"`
+	// With want: the size of all layers that will probably be wanted.
+	TotalBytes    int64                 `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	Result        *ImportImagesResponse `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadImagesResponse) Reset() {
+	*x = LoadImagesResponse{}
+	mi := &file_wherry_v1_images_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadImagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadImagesResponse) ProtoMessage() {}
+
+func (x *LoadImagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadImagesResponse.ProtoReflect.Descriptor instead.
+func (*LoadImagesResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *LoadImagesResponse) GetWant() string {
+	if x != nil {
+		return x.Want
+	}
+	return ""
+}
+
+func (x *LoadImagesResponse) GetTotalBytes() int64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *LoadImagesResponse) GetResult() *ImportImagesResponse {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
 type ExportImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -293,7 +514,7 @@ type ExportImageRequest struct {
 
 func (x *ExportImageRequest) Reset() {
 	*x = ExportImageRequest{}
-	mi := &file_wherry_v1_images_proto_msgTypes[5]
+	mi := &file_wherry_v1_images_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -305,7 +526,7 @@ func (x *ExportImageRequest) String() string {
 func (*ExportImageRequest) ProtoMessage() {}
 
 func (x *ExportImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[5]
+	mi := &file_wherry_v1_images_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -318,7 +539,7 @@ func (x *ExportImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportImageRequest.ProtoReflect.Descriptor instead.
 func (*ExportImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{5}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExportImageRequest) GetNode() string {
@@ -344,7 +565,7 @@ type ExportImageResponse struct {
 
 func (x *ExportImageResponse) Reset() {
 	*x = ExportImageResponse{}
-	mi := &file_wherry_v1_images_proto_msgTypes[6]
+	mi := &file_wherry_v1_images_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -356,7 +577,7 @@ func (x *ExportImageResponse) String() string {
 func (*ExportImageResponse) ProtoMessage() {}
 
 func (x *ExportImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[6]
+	mi := &file_wherry_v1_images_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -369,7 +590,7 @@ func (x *ExportImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportImageResponse.ProtoReflect.Descriptor instead.
 func (*ExportImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{6}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ExportImageResponse) GetData() []byte {
@@ -380,16 +601,19 @@ func (x *ExportImageResponse) GetData() []byte {
 }
 
 type RemoveImageRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Reference     string                 `protobuf:"bytes,2,opt,name=reference,proto3" json:"reference,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Nodes []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// A name, or at least 12 digits of an ID.
+	Reference string `protobuf:"bytes,2,opt,name=reference,proto3" json:"reference,omitempty"`
+	// Only check that the image can be removed.
+	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RemoveImageRequest) Reset() {
 	*x = RemoveImageRequest{}
-	mi := &file_wherry_v1_images_proto_msgTypes[7]
+	mi := &file_wherry_v1_images_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -401,7 +625,7 @@ func (x *RemoveImageRequest) String() string {
 func (*RemoveImageRequest) ProtoMessage() {}
 
 func (x *RemoveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[7]
+	mi := &file_wherry_v1_images_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -414,7 +638,7 @@ func (x *RemoveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageRequest.ProtoReflect.Descriptor instead.
 func (*RemoveImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{7}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemoveImageRequest) GetNodes() []string {
@@ -431,17 +655,25 @@ func (x *RemoveImageRequest) GetReference() string {
 	return ""
 }
 
+func (x *RemoveImageRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 type RemoveImageResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of nodes that had the image.
-	Nodes         int32 `protobuf:"varint,1,opt,name=nodes,proto3" json:"nodes,omitempty"`
+	Nodes         int32    `protobuf:"varint,1,opt,name=nodes,proto3" json:"nodes,omitempty"`
+	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RemoveImageResponse) Reset() {
 	*x = RemoveImageResponse{}
-	mi := &file_wherry_v1_images_proto_msgTypes[8]
+	mi := &file_wherry_v1_images_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -453,7 +685,7 @@ func (x *RemoveImageResponse) String() string {
 func (*RemoveImageResponse) ProtoMessage() {}
 
 func (x *RemoveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[8]
+	mi := &file_wherry_v1_images_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -466,7 +698,7 @@ func (x *RemoveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageResponse.ProtoReflect.Descriptor instead.
 func (*RemoveImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{8}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RemoveImageResponse) GetNodes() int32 {
@@ -474,6 +706,13 @@ func (x *RemoveImageResponse) GetNodes() int32 {
 		return x.Nodes
 	}
 	return 0
+}
+
+func (x *RemoveImageResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type PullImageRequest struct {
@@ -486,7 +725,7 @@ type PullImageRequest struct {
 
 func (x *PullImageRequest) Reset() {
 	*x = PullImageRequest{}
-	mi := &file_wherry_v1_images_proto_msgTypes[9]
+	mi := &file_wherry_v1_images_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -498,7 +737,7 @@ func (x *PullImageRequest) String() string {
 func (*PullImageRequest) ProtoMessage() {}
 
 func (x *PullImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[9]
+	mi := &file_wherry_v1_images_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -511,7 +750,7 @@ func (x *PullImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullImageRequest.ProtoReflect.Descriptor instead.
 func (*PullImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{9}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PullImageRequest) GetNodes() []string {
@@ -531,13 +770,14 @@ func (x *PullImageRequest) GetReference() string {
 type PullImageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Images        []*NodeImage           `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PullImageResponse) Reset() {
 	*x = PullImageResponse{}
-	mi := &file_wherry_v1_images_proto_msgTypes[10]
+	mi := &file_wherry_v1_images_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -549,7 +789,7 @@ func (x *PullImageResponse) String() string {
 func (*PullImageResponse) ProtoMessage() {}
 
 func (x *PullImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[10]
+	mi := &file_wherry_v1_images_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -562,7 +802,7 @@ func (x *PullImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullImageResponse.ProtoReflect.Descriptor instead.
 func (*PullImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{10}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PullImageResponse) GetImages() []*NodeImage {
@@ -572,48 +812,369 @@ func (x *PullImageResponse) GetImages() []*NodeImage {
 	return nil
 }
 
+func (x *PullImageResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type PruneImagesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PruneImagesRequest) Reset() {
+	*x = PruneImagesRequest{}
+	mi := &file_wherry_v1_images_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PruneImagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PruneImagesRequest) ProtoMessage() {}
+
+func (x *PruneImagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PruneImagesRequest.ProtoReflect.Descriptor instead.
+func (*PruneImagesRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *PruneImagesRequest) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+type PruneImagesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The removed images.
+	Images        []*NodeImage `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	FreedBytes    int64        `protobuf:"varint,2,opt,name=freed_bytes,json=freedBytes,proto3" json:"freed_bytes,omitempty"`
+	Warnings      []string     `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PruneImagesResponse) Reset() {
+	*x = PruneImagesResponse{}
+	mi := &file_wherry_v1_images_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PruneImagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PruneImagesResponse) ProtoMessage() {}
+
+func (x *PruneImagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PruneImagesResponse.ProtoReflect.Descriptor instead.
+func (*PruneImagesResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *PruneImagesResponse) GetImages() []*NodeImage {
+	if x != nil {
+		return x.Images
+	}
+	return nil
+}
+
+func (x *PruneImagesResponse) GetFreedBytes() int64 {
+	if x != nil {
+		return x.FreedBytes
+	}
+	return 0
+}
+
+func (x *PruneImagesResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type VerifyImagesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Nodes []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// Names or IDs; empty for all images.
+	References    []string `protobuf:"bytes,2,rep,name=references,proto3" json:"references,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyImagesRequest) Reset() {
+	*x = VerifyImagesRequest{}
+	mi := &file_wherry_v1_images_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyImagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyImagesRequest) ProtoMessage() {}
+
+func (x *VerifyImagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyImagesRequest.ProtoReflect.Descriptor instead.
+func (*VerifyImagesRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *VerifyImagesRequest) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *VerifyImagesRequest) GetReferences() []string {
+	if x != nil {
+		return x.References
+	}
+	return nil
+}
+
+type VerifyImagesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Images        []*VerifiedImage       `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyImagesResponse) Reset() {
+	*x = VerifyImagesResponse{}
+	mi := &file_wherry_v1_images_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyImagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyImagesResponse) ProtoMessage() {}
+
+func (x *VerifyImagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyImagesResponse.ProtoReflect.Descriptor instead.
+func (*VerifyImagesResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *VerifyImagesResponse) GetImages() []*VerifiedImage {
+	if x != nil {
+		return x.Images
+	}
+	return nil
+}
+
+func (x *VerifyImagesResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type VerifiedImage struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Image   *NodeImage             `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
+	Damaged bool                   `protobuf:"varint,2,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	// Why a damaged image was not repaired; empty if it was.
+	RepairError   string `protobuf:"bytes,3,opt,name=repair_error,json=repairError,proto3" json:"repair_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifiedImage) Reset() {
+	*x = VerifiedImage{}
+	mi := &file_wherry_v1_images_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifiedImage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifiedImage) ProtoMessage() {}
+
+func (x *VerifiedImage) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifiedImage.ProtoReflect.Descriptor instead.
+func (*VerifiedImage) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *VerifiedImage) GetImage() *NodeImage {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+func (x *VerifiedImage) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+func (x *VerifiedImage) GetRepairError() string {
+	if x != nil {
+		return x.RepairError
+	}
+	return ""
+}
+
 var File_wherry_v1_images_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_images_proto_rawDesc = "" +
 	"\n" +
 	"\x16wherry/v1/images.proto\x12\twherry.v1\")\n" +
 	"\x11ListImagesRequest\x12\x14\n" +
-	"\x05nodes\x18\x01 \x03(\tR\x05nodes\"B\n" +
+	"\x05nodes\x18\x01 \x03(\tR\x05nodes\"^\n" +
 	"\x12ListImagesResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"q\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x8d\x01\n" +
 	"\tNodeImage\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
 	"\x04tags\x18\x03 \x03(\tR\x04tags\x12\x18\n" +
 	"\adigests\x18\x04 \x03(\tR\adigests\x12\x12\n" +
-	"\x04size\x18\x05 \x01(\x03R\x04size\"?\n" +
+	"\x04size\x18\x05 \x01(\x03R\x04size\x12\x1a\n" +
+	"\bimported\x18\x06 \x01(\bR\bimported\"?\n" +
 	"\x13ImportImagesRequest\x12\x14\n" +
 	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"D\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"`\n" +
 	"\x14ImportImagesResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"F\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"o\n" +
+	"\x11LoadImagesRequest\x12\x14\n" +
+	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x120\n" +
+	"\x06images\x18\x02 \x03(\v2\x18.wherry.v1.ArchivedImageR\x06images\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\"o\n" +
+	"\rArchivedImage\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x1a\n" +
+	"\bmanifest\x18\x03 \x01(\fR\bmanifest\x12\x16\n" +
+	"\x06config\x18\x04 \x01(\fR\x06config\"\x82\x01\n" +
+	"\x12LoadImagesResponse\x12\x12\n" +
+	"\x04want\x18\x01 \x01(\tR\x04want\x12\x1f\n" +
+	"\vtotal_bytes\x18\x02 \x01(\x03R\n" +
+	"totalBytes\x127\n" +
+	"\x06result\x18\x03 \x01(\v2\x1f.wherry.v1.ImportImagesResponseR\x06result\"F\n" +
 	"\x12ExportImageRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1c\n" +
 	"\treference\x18\x02 \x01(\tR\treference\")\n" +
 	"\x13ExportImageResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"H\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"a\n" +
 	"\x12RemoveImageRequest\x12\x14\n" +
 	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x1c\n" +
-	"\treference\x18\x02 \x01(\tR\treference\"+\n" +
+	"\treference\x18\x02 \x01(\tR\treference\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"G\n" +
 	"\x13RemoveImageResponse\x12\x14\n" +
-	"\x05nodes\x18\x01 \x01(\x05R\x05nodes\"F\n" +
+	"\x05nodes\x18\x01 \x01(\x05R\x05nodes\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"F\n" +
 	"\x10PullImageRequest\x12\x14\n" +
 	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x1c\n" +
-	"\treference\x18\x02 \x01(\tR\treference\"A\n" +
+	"\treference\x18\x02 \x01(\tR\treference\"]\n" +
 	"\x11PullImageResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images2\x8c\x03\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"*\n" +
+	"\x12PruneImagesRequest\x12\x14\n" +
+	"\x05nodes\x18\x01 \x03(\tR\x05nodes\"\x80\x01\n" +
+	"\x13PruneImagesResponse\x12,\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\x12\x1f\n" +
+	"\vfreed_bytes\x18\x02 \x01(\x03R\n" +
+	"freedBytes\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"K\n" +
+	"\x13VerifyImagesRequest\x12\x14\n" +
+	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x1e\n" +
+	"\n" +
+	"references\x18\x02 \x03(\tR\n" +
+	"references\"d\n" +
+	"\x14VerifyImagesResponse\x120\n" +
+	"\x06images\x18\x01 \x03(\v2\x18.wherry.v1.VerifiedImageR\x06images\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"x\n" +
+	"\rVerifiedImage\x12*\n" +
+	"\x05image\x18\x01 \x01(\v2\x14.wherry.v1.NodeImageR\x05image\x12\x18\n" +
+	"\adamaged\x18\x02 \x01(\bR\adamaged\x12!\n" +
+	"\frepair_error\x18\x03 \x01(\tR\vrepairError2\xfa\x04\n" +
 	"\x06Images\x12I\n" +
 	"\n" +
 	"ListImages\x12\x1c.wherry.v1.ListImagesRequest\x1a\x1d.wherry.v1.ListImagesResponse\x12Q\n" +
-	"\fImportImages\x12\x1e.wherry.v1.ImportImagesRequest\x1a\x1f.wherry.v1.ImportImagesResponse(\x01\x12N\n" +
+	"\fImportImages\x12\x1e.wherry.v1.ImportImagesRequest\x1a\x1f.wherry.v1.ImportImagesResponse(\x01\x12M\n" +
+	"\n" +
+	"LoadImages\x12\x1c.wherry.v1.LoadImagesRequest\x1a\x1d.wherry.v1.LoadImagesResponse(\x010\x01\x12N\n" +
 	"\vExportImage\x12\x1d.wherry.v1.ExportImageRequest\x1a\x1e.wherry.v1.ExportImageResponse0\x01\x12L\n" +
 	"\vRemoveImage\x12\x1d.wherry.v1.RemoveImageRequest\x1a\x1e.wherry.v1.RemoveImageResponse\x12F\n" +
-	"\tPullImage\x12\x1b.wherry.v1.PullImageRequest\x1a\x1c.wherry.v1.PullImageResponseB9Z7github.com/wherry-project/wherry/gen/wherry/v1;wherryv1b\x06proto3"
+	"\tPullImage\x12\x1b.wherry.v1.PullImageRequest\x1a\x1c.wherry.v1.PullImageResponse\x12L\n" +
+	"\vPruneImages\x12\x1d.wherry.v1.PruneImagesRequest\x1a\x1e.wherry.v1.PruneImagesResponse\x12O\n" +
+	"\fVerifyImages\x12\x1e.wherry.v1.VerifyImagesRequest\x1a\x1f.wherry.v1.VerifyImagesResponseB9Z7github.com/wherry-project/wherry/gen/wherry/v1;wherryv1b\x06proto3"
 
 var (
 	file_wherry_v1_images_proto_rawDescOnce sync.Once
@@ -627,39 +1188,58 @@ func file_wherry_v1_images_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_images_proto_rawDescData
 }
 
-var file_wherry_v1_images_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_wherry_v1_images_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_wherry_v1_images_proto_goTypes = []any{
 	(*ListImagesRequest)(nil),    // 0: wherry.v1.ListImagesRequest
 	(*ListImagesResponse)(nil),   // 1: wherry.v1.ListImagesResponse
 	(*NodeImage)(nil),            // 2: wherry.v1.NodeImage
 	(*ImportImagesRequest)(nil),  // 3: wherry.v1.ImportImagesRequest
 	(*ImportImagesResponse)(nil), // 4: wherry.v1.ImportImagesResponse
-	(*ExportImageRequest)(nil),   // 5: wherry.v1.ExportImageRequest
-	(*ExportImageResponse)(nil),  // 6: wherry.v1.ExportImageResponse
-	(*RemoveImageRequest)(nil),   // 7: wherry.v1.RemoveImageRequest
-	(*RemoveImageResponse)(nil),  // 8: wherry.v1.RemoveImageResponse
-	(*PullImageRequest)(nil),     // 9: wherry.v1.PullImageRequest
-	(*PullImageResponse)(nil),    // 10: wherry.v1.PullImageResponse
+	(*LoadImagesRequest)(nil),    // 5: wherry.v1.LoadImagesRequest
+	(*ArchivedImage)(nil),        // 6: wherry.v1.ArchivedImage
+	(*LoadImagesResponse)(nil),   // 7: wherry.v1.LoadImagesResponse
+	(*ExportImageRequest)(nil),   // 8: wherry.v1.ExportImageRequest
+	(*ExportImageResponse)(nil),  // 9: wherry.v1.ExportImageResponse
+	(*RemoveImageRequest)(nil),   // 10: wherry.v1.RemoveImageRequest
+	(*RemoveImageResponse)(nil),  // 11: wherry.v1.RemoveImageResponse
+	(*PullImageRequest)(nil),     // 12: wherry.v1.PullImageRequest
+	(*PullImageResponse)(nil),    // 13: wherry.v1.PullImageResponse
+	(*PruneImagesRequest)(nil),   // 14: wherry.v1.PruneImagesRequest
+	(*PruneImagesResponse)(nil),  // 15: wherry.v1.PruneImagesResponse
+	(*VerifyImagesRequest)(nil),  // 16: wherry.v1.VerifyImagesRequest
+	(*VerifyImagesResponse)(nil), // 17: wherry.v1.VerifyImagesResponse
+	(*VerifiedImage)(nil),        // 18: wherry.v1.VerifiedImage
 }
 var file_wherry_v1_images_proto_depIdxs = []int32{
 	2,  // 0: wherry.v1.ListImagesResponse.images:type_name -> wherry.v1.NodeImage
 	2,  // 1: wherry.v1.ImportImagesResponse.images:type_name -> wherry.v1.NodeImage
-	2,  // 2: wherry.v1.PullImageResponse.images:type_name -> wherry.v1.NodeImage
-	0,  // 3: wherry.v1.Images.ListImages:input_type -> wherry.v1.ListImagesRequest
-	3,  // 4: wherry.v1.Images.ImportImages:input_type -> wherry.v1.ImportImagesRequest
-	5,  // 5: wherry.v1.Images.ExportImage:input_type -> wherry.v1.ExportImageRequest
-	7,  // 6: wherry.v1.Images.RemoveImage:input_type -> wherry.v1.RemoveImageRequest
-	9,  // 7: wherry.v1.Images.PullImage:input_type -> wherry.v1.PullImageRequest
-	1,  // 8: wherry.v1.Images.ListImages:output_type -> wherry.v1.ListImagesResponse
-	4,  // 9: wherry.v1.Images.ImportImages:output_type -> wherry.v1.ImportImagesResponse
-	6,  // 10: wherry.v1.Images.ExportImage:output_type -> wherry.v1.ExportImageResponse
-	8,  // 11: wherry.v1.Images.RemoveImage:output_type -> wherry.v1.RemoveImageResponse
-	10, // 12: wherry.v1.Images.PullImage:output_type -> wherry.v1.PullImageResponse
-	8,  // [8:13] is the sub-list for method output_type
-	3,  // [3:8] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	6,  // 2: wherry.v1.LoadImagesRequest.images:type_name -> wherry.v1.ArchivedImage
+	4,  // 3: wherry.v1.LoadImagesResponse.result:type_name -> wherry.v1.ImportImagesResponse
+	2,  // 4: wherry.v1.PullImageResponse.images:type_name -> wherry.v1.NodeImage
+	2,  // 5: wherry.v1.PruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	18, // 6: wherry.v1.VerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	2,  // 7: wherry.v1.VerifiedImage.image:type_name -> wherry.v1.NodeImage
+	0,  // 8: wherry.v1.Images.ListImages:input_type -> wherry.v1.ListImagesRequest
+	3,  // 9: wherry.v1.Images.ImportImages:input_type -> wherry.v1.ImportImagesRequest
+	5,  // 10: wherry.v1.Images.LoadImages:input_type -> wherry.v1.LoadImagesRequest
+	8,  // 11: wherry.v1.Images.ExportImage:input_type -> wherry.v1.ExportImageRequest
+	10, // 12: wherry.v1.Images.RemoveImage:input_type -> wherry.v1.RemoveImageRequest
+	12, // 13: wherry.v1.Images.PullImage:input_type -> wherry.v1.PullImageRequest
+	14, // 14: wherry.v1.Images.PruneImages:input_type -> wherry.v1.PruneImagesRequest
+	16, // 15: wherry.v1.Images.VerifyImages:input_type -> wherry.v1.VerifyImagesRequest
+	1,  // 16: wherry.v1.Images.ListImages:output_type -> wherry.v1.ListImagesResponse
+	4,  // 17: wherry.v1.Images.ImportImages:output_type -> wherry.v1.ImportImagesResponse
+	7,  // 18: wherry.v1.Images.LoadImages:output_type -> wherry.v1.LoadImagesResponse
+	9,  // 19: wherry.v1.Images.ExportImage:output_type -> wherry.v1.ExportImageResponse
+	11, // 20: wherry.v1.Images.RemoveImage:output_type -> wherry.v1.RemoveImageResponse
+	13, // 21: wherry.v1.Images.PullImage:output_type -> wherry.v1.PullImageResponse
+	15, // 22: wherry.v1.Images.PruneImages:output_type -> wherry.v1.PruneImagesResponse
+	17, // 23: wherry.v1.Images.VerifyImages:output_type -> wherry.v1.VerifyImagesResponse
+	16, // [16:24] is the sub-list for method output_type
+	8,  // [8:16] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_images_proto_init() }
@@ -673,7 +1253,7 @@ func file_wherry_v1_images_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_images_proto_rawDesc), len(file_wherry_v1_images_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,9 +21,12 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Images_ListImages_FullMethodName   = "/wherry.v1.Images/ListImages"
 	Images_ImportImages_FullMethodName = "/wherry.v1.Images/ImportImages"
+	Images_LoadImages_FullMethodName   = "/wherry.v1.Images/LoadImages"
 	Images_ExportImage_FullMethodName  = "/wherry.v1.Images/ExportImage"
 	Images_RemoveImage_FullMethodName  = "/wherry.v1.Images/RemoveImage"
 	Images_PullImage_FullMethodName    = "/wherry.v1.Images/PullImage"
+	Images_PruneImages_FullMethodName  = "/wherry.v1.Images/PruneImages"
+	Images_VerifyImages_FullMethodName = "/wherry.v1.Images/VerifyImages"
 )
 
 // ImagesClient is the client API for Images service.
@@ -31,16 +34,27 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Images manages the images on the nodes. controld forwards each call to the nodes
-// that the request names.
+// that the request names. If it names no node, nodes that are not connected are left
+// out, with a warning.
 type ImagesClient interface {
 	ListImages(ctx context.Context, in *ListImagesRequest, opts ...grpc.CallOption) (*ListImagesResponse, error)
 	// ImportImages loads all tags of an archive (OCI layout or docker-archive). The
-	// first message names the nodes; the others contain the archive.
+	// first message names the nodes; the others contain the archive, which controld
+	// stores in a temporary file.
 	ImportImages(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportImagesRequest, ImportImagesResponse], error)
+	// LoadImages is ImportImages for a client that reads the archive itself, and sends
+	// only the layers that the nodes lack. The first request describes the images. The
+	// client answers each response that wants a layer with the layer's bytes. The last
+	// response has the result.
+	LoadImages(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[LoadImagesRequest, LoadImagesResponse], error)
 	// ExportImage streams an image as a docker-archive.
 	ExportImage(ctx context.Context, in *ExportImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportImageResponse], error)
 	RemoveImage(ctx context.Context, in *RemoveImageRequest, opts ...grpc.CallOption) (*RemoveImageResponse, error)
 	PullImage(ctx context.Context, in *PullImageRequest, opts ...grpc.CallOption) (*PullImageResponse, error)
+	// PruneImages removes the images that are neither imported nor used by a pod.
+	PruneImages(ctx context.Context, in *PruneImagesRequest, opts ...grpc.CallOption) (*PruneImagesResponse, error)
+	// VerifyImages compares images with their digests and repairs damaged layers.
+	VerifyImages(ctx context.Context, in *VerifyImagesRequest, opts ...grpc.CallOption) (*VerifyImagesResponse, error)
 }
 
 type imagesClient struct {
@@ -74,9 +88,22 @@ func (c *imagesClient) ImportImages(ctx context.Context, opts ...grpc.CallOption
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Images_ImportImagesClient = grpc.ClientStreamingClient[ImportImagesRequest, ImportImagesResponse]
 
+func (c *imagesClient) LoadImages(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[LoadImagesRequest, LoadImagesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Images_ServiceDesc.Streams[1], Images_LoadImages_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[LoadImagesRequest, LoadImagesResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Images_LoadImagesClient = grpc.BidiStreamingClient[LoadImagesRequest, LoadImagesResponse]
+
 func (c *imagesClient) ExportImage(ctx context.Context, in *ExportImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportImageResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Images_ServiceDesc.Streams[1], Images_ExportImage_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Images_ServiceDesc.Streams[2], Images_ExportImage_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -113,21 +140,52 @@ func (c *imagesClient) PullImage(ctx context.Context, in *PullImageRequest, opts
 	return out, nil
 }
 
+func (c *imagesClient) PruneImages(ctx context.Context, in *PruneImagesRequest, opts ...grpc.CallOption) (*PruneImagesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PruneImagesResponse)
+	err := c.cc.Invoke(ctx, Images_PruneImages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *imagesClient) VerifyImages(ctx context.Context, in *VerifyImagesRequest, opts ...grpc.CallOption) (*VerifyImagesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VerifyImagesResponse)
+	err := c.cc.Invoke(ctx, Images_VerifyImages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ImagesServer is the server API for Images service.
 // All implementations must embed UnimplementedImagesServer
 // for forward compatibility.
 //
 // Images manages the images on the nodes. controld forwards each call to the nodes
-// that the request names.
+// that the request names. If it names no node, nodes that are not connected are left
+// out, with a warning.
 type ImagesServer interface {
 	ListImages(context.Context, *ListImagesRequest) (*ListImagesResponse, error)
 	// ImportImages loads all tags of an archive (OCI layout or docker-archive). The
-	// first message names the nodes; the others contain the archive.
+	// first message names the nodes; the others contain the archive, which controld
+	// stores in a temporary file.
 	ImportImages(grpc.ClientStreamingServer[ImportImagesRequest, ImportImagesResponse]) error
+	// LoadImages is ImportImages for a client that reads the archive itself, and sends
+	// only the layers that the nodes lack. The first request describes the images. The
+	// client answers each response that wants a layer with the layer's bytes. The last
+	// response has the result.
+	LoadImages(grpc.BidiStreamingServer[LoadImagesRequest, LoadImagesResponse]) error
 	// ExportImage streams an image as a docker-archive.
 	ExportImage(*ExportImageRequest, grpc.ServerStreamingServer[ExportImageResponse]) error
 	RemoveImage(context.Context, *RemoveImageRequest) (*RemoveImageResponse, error)
 	PullImage(context.Context, *PullImageRequest) (*PullImageResponse, error)
+	// PruneImages removes the images that are neither imported nor used by a pod.
+	PruneImages(context.Context, *PruneImagesRequest) (*PruneImagesResponse, error)
+	// VerifyImages compares images with their digests and repairs damaged layers.
+	VerifyImages(context.Context, *VerifyImagesRequest) (*VerifyImagesResponse, error)
 	mustEmbedUnimplementedImagesServer()
 }
 
@@ -144,6 +202,9 @@ func (UnimplementedImagesServer) ListImages(context.Context, *ListImagesRequest)
 func (UnimplementedImagesServer) ImportImages(grpc.ClientStreamingServer[ImportImagesRequest, ImportImagesResponse]) error {
 	return status.Error(codes.Unimplemented, "method ImportImages not implemented")
 }
+func (UnimplementedImagesServer) LoadImages(grpc.BidiStreamingServer[LoadImagesRequest, LoadImagesResponse]) error {
+	return status.Error(codes.Unimplemented, "method LoadImages not implemented")
+}
 func (UnimplementedImagesServer) ExportImage(*ExportImageRequest, grpc.ServerStreamingServer[ExportImageResponse]) error {
 	return status.Error(codes.Unimplemented, "method ExportImage not implemented")
 }
@@ -152,6 +213,12 @@ func (UnimplementedImagesServer) RemoveImage(context.Context, *RemoveImageReques
 }
 func (UnimplementedImagesServer) PullImage(context.Context, *PullImageRequest) (*PullImageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PullImage not implemented")
+}
+func (UnimplementedImagesServer) PruneImages(context.Context, *PruneImagesRequest) (*PruneImagesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PruneImages not implemented")
+}
+func (UnimplementedImagesServer) VerifyImages(context.Context, *VerifyImagesRequest) (*VerifyImagesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method VerifyImages not implemented")
 }
 func (UnimplementedImagesServer) mustEmbedUnimplementedImagesServer() {}
 func (UnimplementedImagesServer) testEmbeddedByValue()                {}
@@ -198,6 +265,13 @@ func _Images_ImportImages_Handler(srv interface{}, stream grpc.ServerStream) err
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Images_ImportImagesServer = grpc.ClientStreamingServer[ImportImagesRequest, ImportImagesResponse]
+
+func _Images_LoadImages_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(ImagesServer).LoadImages(&grpc.GenericServerStream[LoadImagesRequest, LoadImagesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Images_LoadImagesServer = grpc.BidiStreamingServer[LoadImagesRequest, LoadImagesResponse]
 
 func _Images_ExportImage_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ExportImageRequest)
@@ -246,6 +320,42 @@ func _Images_PullImage_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Images_PruneImages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PruneImagesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ImagesServer).PruneImages(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Images_PruneImages_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ImagesServer).PruneImages(ctx, req.(*PruneImagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Images_VerifyImages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VerifyImagesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ImagesServer).VerifyImages(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Images_VerifyImages_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ImagesServer).VerifyImages(ctx, req.(*VerifyImagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Images_ServiceDesc is the grpc.ServiceDesc for Images service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -265,11 +375,25 @@ var Images_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "PullImage",
 			Handler:    _Images_PullImage_Handler,
 		},
+		{
+			MethodName: "PruneImages",
+			Handler:    _Images_PruneImages_Handler,
+		},
+		{
+			MethodName: "VerifyImages",
+			Handler:    _Images_VerifyImages_Handler,
+		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
 			StreamName:    "ImportImages",
 			Handler:       _Images_ImportImages_Handler,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "LoadImages",
+			Handler:       _Images_LoadImages_Handler,
+			ServerStreams: true,
 			ClientStreams: true,
 		},
 		{

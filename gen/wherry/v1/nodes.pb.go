@@ -22,6 +22,263 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type FindImageRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of an imported image, or the complete name of the image of one of the
+	// caller's pods.
+	Reference string `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
+	// The hashes of the pod's logins.
+	Logins        []string `protobuf:"bytes,2,rep,name=logins,proto3" json:"logins,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindImageRequest) Reset() {
+	*x = FindImageRequest{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindImageRequest) ProtoMessage() {}
+
+func (x *FindImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindImageRequest.ProtoReflect.Descriptor instead.
+func (*FindImageRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *FindImageRequest) GetReference() string {
+	if x != nil {
+		return x.Reference
+	}
+	return ""
+}
+
+func (x *FindImageRequest) GetLogins() []string {
+	if x != nil {
+		return x.Logins
+	}
+	return nil
+}
+
+type FindImageResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Holders       []*ImageHolder         `protobuf:"bytes,1,rep,name=holders,proto3" json:"holders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindImageResponse) Reset() {
+	*x = FindImageResponse{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindImageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindImageResponse) ProtoMessage() {}
+
+func (x *FindImageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindImageResponse.ProtoReflect.Descriptor instead.
+func (*FindImageResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *FindImageResponse) GetHolders() []*ImageHolder {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
+type ImageHolder struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The caller's logins that give access to the image; empty if it needs no login.
+	Logins        []string `protobuf:"bytes,2,rep,name=logins,proto3" json:"logins,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImageHolder) Reset() {
+	*x = ImageHolder{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageHolder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageHolder) ProtoMessage() {}
+
+func (x *ImageHolder) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageHolder.ProtoReflect.Descriptor instead.
+func (*ImageHolder) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ImageHolder) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ImageHolder) GetLogins() []string {
+	if x != nil {
+		return x.Logins
+	}
+	return nil
+}
+
+type FetchBlobRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Image *FindImageRequest      `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
+	Node  string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	// The digest of an index, manifest or config, or the diff ID of a layer.
+	Digest        string `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchBlobRequest) Reset() {
+	*x = FetchBlobRequest{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchBlobRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchBlobRequest) ProtoMessage() {}
+
+func (x *FetchBlobRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchBlobRequest.ProtoReflect.Descriptor instead.
+func (*FetchBlobRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *FetchBlobRequest) GetImage() *FindImageRequest {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+func (x *FetchBlobRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *FetchBlobRequest) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+type FetchBlobResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchBlobResponse) Reset() {
+	*x = FetchBlobResponse{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchBlobResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchBlobResponse) ProtoMessage() {}
+
+func (x *FetchBlobResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchBlobResponse.ProtoReflect.Descriptor instead.
+func (*FetchBlobResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *FetchBlobResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 type LeaveServicesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	PodNamespace  string                 `protobuf:"bytes,1,opt,name=pod_namespace,json=podNamespace,proto3" json:"pod_namespace,omitempty"`
@@ -32,7 +289,7 @@ type LeaveServicesRequest struct {
 
 func (x *LeaveServicesRequest) Reset() {
 	*x = LeaveServicesRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[0]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -44,7 +301,7 @@ func (x *LeaveServicesRequest) String() string {
 func (*LeaveServicesRequest) ProtoMessage() {}
 
 func (x *LeaveServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[0]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -57,7 +314,7 @@ func (x *LeaveServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveServicesRequest.ProtoReflect.Descriptor instead.
 func (*LeaveServicesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{0}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LeaveServicesRequest) GetPodNamespace() string {
@@ -82,7 +339,7 @@ type LeaveServicesResponse struct {
 
 func (x *LeaveServicesResponse) Reset() {
 	*x = LeaveServicesResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[1]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -94,7 +351,7 @@ func (x *LeaveServicesResponse) String() string {
 func (*LeaveServicesResponse) ProtoMessage() {}
 
 func (x *LeaveServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[1]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -107,7 +364,7 @@ func (x *LeaveServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveServicesResponse.ProtoReflect.Descriptor instead.
 func (*LeaveServicesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{1}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{6}
 }
 
 type RelayRequest struct {
@@ -119,7 +376,7 @@ type RelayRequest struct {
 
 func (x *RelayRequest) Reset() {
 	*x = RelayRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[2]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -131,7 +388,7 @@ func (x *RelayRequest) String() string {
 func (*RelayRequest) ProtoMessage() {}
 
 func (x *RelayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[2]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -144,7 +401,7 @@ func (x *RelayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayRequest.ProtoReflect.Descriptor instead.
 func (*RelayRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{2}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RelayRequest) GetHeard() []*Heard {
@@ -165,7 +422,7 @@ type Heard struct {
 
 func (x *Heard) Reset() {
 	*x = Heard{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[3]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -177,7 +434,7 @@ func (x *Heard) String() string {
 func (*Heard) ProtoMessage() {}
 
 func (x *Heard) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[3]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -190,7 +447,7 @@ func (x *Heard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heard.ProtoReflect.Descriptor instead.
 func (*Heard) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{3}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Heard) GetNode() string {
@@ -215,7 +472,7 @@ type RelayResponse struct {
 
 func (x *RelayResponse) Reset() {
 	*x = RelayResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[4]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -227,7 +484,7 @@ func (x *RelayResponse) String() string {
 func (*RelayResponse) ProtoMessage() {}
 
 func (x *RelayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[4]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -240,7 +497,7 @@ func (x *RelayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayResponse.ProtoReflect.Descriptor instead.
 func (*RelayResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{4}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{9}
 }
 
 type SessionRequest struct {
@@ -261,7 +518,7 @@ type SessionRequest struct {
 
 func (x *SessionRequest) Reset() {
 	*x = SessionRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[5]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -273,7 +530,7 @@ func (x *SessionRequest) String() string {
 func (*SessionRequest) ProtoMessage() {}
 
 func (x *SessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[5]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -286,7 +543,7 @@ func (x *SessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRequest.ProtoReflect.Descriptor instead.
 func (*SessionRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{5}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SessionRequest) GetMessage() isSessionRequest_Message {
@@ -425,7 +682,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[6]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -437,7 +694,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[6]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -450,7 +707,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{6}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Hello) GetFormat() uint32 {
@@ -517,7 +774,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[7]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -529,7 +786,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[7]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -542,7 +799,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{7}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Heartbeat) GetSequence() uint64 {
@@ -586,7 +843,7 @@ type PodStatus struct {
 
 func (x *PodStatus) Reset() {
 	*x = PodStatus{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[8]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -598,7 +855,7 @@ func (x *PodStatus) String() string {
 func (*PodStatus) ProtoMessage() {}
 
 func (x *PodStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[8]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -611,7 +868,7 @@ func (x *PodStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodStatus.ProtoReflect.Descriptor instead.
 func (*PodStatus) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{8}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PodStatus) GetNamespace() string {
@@ -670,7 +927,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[9]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -682,7 +939,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[9]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -695,7 +952,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{9}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *NodeStatus) GetStatus() *anypb.Any {
@@ -723,7 +980,7 @@ type RulesApplied struct {
 
 func (x *RulesApplied) Reset() {
 	*x = RulesApplied{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[10]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +992,7 @@ func (x *RulesApplied) String() string {
 func (*RulesApplied) ProtoMessage() {}
 
 func (x *RulesApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[10]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -748,7 +1005,7 @@ func (x *RulesApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RulesApplied.ProtoReflect.Descriptor instead.
 func (*RulesApplied) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{10}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RulesApplied) GetRevision() uint64 {
@@ -768,7 +1025,7 @@ type NodeEvent struct {
 
 func (x *NodeEvent) Reset() {
 	*x = NodeEvent{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[11]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -780,7 +1037,7 @@ func (x *NodeEvent) String() string {
 func (*NodeEvent) ProtoMessage() {}
 
 func (x *NodeEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[11]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -793,7 +1050,7 @@ func (x *NodeEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEvent.ProtoReflect.Descriptor instead.
 func (*NodeEvent) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{11}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NodeEvent) GetEvent() *anypb.Any {
@@ -820,7 +1077,7 @@ type SessionResponse struct {
 
 func (x *SessionResponse) Reset() {
 	*x = SessionResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[12]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -832,7 +1089,7 @@ func (x *SessionResponse) String() string {
 func (*SessionResponse) ProtoMessage() {}
 
 func (x *SessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[12]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -845,7 +1102,7 @@ func (x *SessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResponse.ProtoReflect.Descriptor instead.
 func (*SessionResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{12}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SessionResponse) GetMessage() isSessionResponse_Message {
@@ -979,7 +1236,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[13]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -991,7 +1248,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[13]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1004,7 +1261,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{13}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Welcome) GetFormat() uint32 {
@@ -1110,7 +1367,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[14]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1122,7 +1379,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[14]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1135,7 +1392,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{14}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *HeartbeatAck) GetSequence() uint64 {
@@ -1204,7 +1461,7 @@ type Delta struct {
 
 func (x *Delta) Reset() {
 	*x = Delta{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[15]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1216,7 +1473,7 @@ func (x *Delta) String() string {
 func (*Delta) ProtoMessage() {}
 
 func (x *Delta) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[15]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1229,7 +1486,7 @@ func (x *Delta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delta.ProtoReflect.Descriptor instead.
 func (*Delta) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{15}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Delta) GetRevision() uint64 {
@@ -1279,7 +1536,7 @@ type NodeObject struct {
 
 func (x *NodeObject) Reset() {
 	*x = NodeObject{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[16]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1291,7 +1548,7 @@ func (x *NodeObject) String() string {
 func (*NodeObject) ProtoMessage() {}
 
 func (x *NodeObject) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[16]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,7 +1561,7 @@ func (x *NodeObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeObject.ProtoReflect.Descriptor instead.
 func (*NodeObject) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{16}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NodeObject) GetObject() *anypb.Any {
@@ -1327,7 +1584,7 @@ type ObjectName struct {
 
 func (x *ObjectName) Reset() {
 	*x = ObjectName{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[17]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1596,7 @@ func (x *ObjectName) String() string {
 func (*ObjectName) ProtoMessage() {}
 
 func (x *ObjectName) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[17]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1609,7 @@ func (x *ObjectName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectName.ProtoReflect.Descriptor instead.
 func (*ObjectName) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{17}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ObjectName) GetResource() string {
@@ -1394,7 +1651,7 @@ type StatusAck struct {
 
 func (x *StatusAck) Reset() {
 	*x = StatusAck{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[18]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1406,7 +1663,7 @@ func (x *StatusAck) String() string {
 func (*StatusAck) ProtoMessage() {}
 
 func (x *StatusAck) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[18]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1419,7 +1676,7 @@ func (x *StatusAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusAck.ProtoReflect.Descriptor instead.
 func (*StatusAck) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{18}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StatusAck) GetUid() string {
@@ -1446,6 +1703,8 @@ type OpenStream struct {
 	//	*OpenStream_Exec
 	//	*OpenStream_Dial
 	//	*OpenStream_Images
+	//	*OpenStream_Blob
+	//	*OpenStream_Stage
 	Open          isOpenStream_Open `protobuf_oneof:"open"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1453,7 +1712,7 @@ type OpenStream struct {
 
 func (x *OpenStream) Reset() {
 	*x = OpenStream{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[19]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +1724,7 @@ func (x *OpenStream) String() string {
 func (*OpenStream) ProtoMessage() {}
 
 func (x *OpenStream) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[19]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +1737,7 @@ func (x *OpenStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenStream.ProtoReflect.Descriptor instead.
 func (*OpenStream) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{19}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *OpenStream) GetId() string {
@@ -1531,6 +1790,24 @@ func (x *OpenStream) GetImages() *ImagesOpen {
 	return nil
 }
 
+func (x *OpenStream) GetBlob() *BlobOpen {
+	if x != nil {
+		if x, ok := x.Open.(*OpenStream_Blob); ok {
+			return x.Blob
+		}
+	}
+	return nil
+}
+
+func (x *OpenStream) GetStage() *ArchivedImage {
+	if x != nil {
+		if x, ok := x.Open.(*OpenStream_Stage); ok {
+			return x.Stage
+		}
+	}
+	return nil
+}
+
 type isOpenStream_Open interface {
 	isOpenStream_Open()
 }
@@ -1551,6 +1828,16 @@ type OpenStream_Images struct {
 	Images *ImagesOpen `protobuf:"bytes,5,opt,name=images,proto3,oneof"`
 }
 
+type OpenStream_Blob struct {
+	Blob *BlobOpen `protobuf:"bytes,6,opt,name=blob,proto3,oneof"`
+}
+
+type OpenStream_Stage struct {
+	// The node stores the image without its name. It asks for each missing layer with
+	// want, and gets its bytes.
+	Stage *ArchivedImage `protobuf:"bytes,7,opt,name=stage,proto3,oneof"`
+}
+
 func (*OpenStream_Logs) isOpenStream_Open() {}
 
 func (*OpenStream_Exec) isOpenStream_Open() {}
@@ -1559,12 +1846,15 @@ func (*OpenStream_Dial) isOpenStream_Open() {}
 
 func (*OpenStream_Images) isOpenStream_Open() {}
 
-// ImagesOpen carries an archive: to the node to be imported, or from it.
+func (*OpenStream_Blob) isOpenStream_Open() {}
+
+func (*OpenStream_Stage) isOpenStream_Open() {}
+
+// ImagesOpen asks the node for an archive.
 type ImagesOpen struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The image to export, as bytes from the node. If empty, controld sends an archive
-	// to import, and the last message of the node has an ImportImagesResponse as its
-	// result.
+	// The image to export. A controld of the first version leaves it empty to send an
+	// archive.
 	ExportReference string `protobuf:"bytes,1,opt,name=export_reference,json=exportReference,proto3" json:"export_reference,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1572,7 +1862,7 @@ type ImagesOpen struct {
 
 func (x *ImagesOpen) Reset() {
 	*x = ImagesOpen{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[20]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1584,7 +1874,7 @@ func (x *ImagesOpen) String() string {
 func (*ImagesOpen) ProtoMessage() {}
 
 func (x *ImagesOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[20]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1597,12 +1887,65 @@ func (x *ImagesOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImagesOpen.ProtoReflect.Descriptor instead.
 func (*ImagesOpen) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{20}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ImagesOpen) GetExportReference() string {
 	if x != nil {
 		return x.ExportReference
+	}
+	return ""
+}
+
+// BlobOpen asks the node for a part of an image, for another node.
+type BlobOpen struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ImageId       string                 `protobuf:"bytes,1,opt,name=image_id,json=imageId,proto3" json:"image_id,omitempty"`
+	Digest        string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BlobOpen) Reset() {
+	*x = BlobOpen{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BlobOpen) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BlobOpen) ProtoMessage() {}
+
+func (x *BlobOpen) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BlobOpen.ProtoReflect.Descriptor instead.
+func (*BlobOpen) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *BlobOpen) GetImageId() string {
+	if x != nil {
+		return x.ImageId
+	}
+	return ""
+}
+
+func (x *BlobOpen) GetDigest() string {
+	if x != nil {
+		return x.Digest
 	}
 	return ""
 }
@@ -1617,7 +1960,7 @@ type LogsOpen struct {
 
 func (x *LogsOpen) Reset() {
 	*x = LogsOpen{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[21]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1629,7 +1972,7 @@ func (x *LogsOpen) String() string {
 func (*LogsOpen) ProtoMessage() {}
 
 func (x *LogsOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[21]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1642,7 +1985,7 @@ func (x *LogsOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsOpen.ProtoReflect.Descriptor instead.
 func (*LogsOpen) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{21}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LogsOpen) GetPodUid() string {
@@ -1669,7 +2012,7 @@ type ExecOpen struct {
 
 func (x *ExecOpen) Reset() {
 	*x = ExecOpen{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[22]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1681,7 +2024,7 @@ func (x *ExecOpen) String() string {
 func (*ExecOpen) ProtoMessage() {}
 
 func (x *ExecOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[22]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1694,7 +2037,7 @@ func (x *ExecOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecOpen.ProtoReflect.Descriptor instead.
 func (*ExecOpen) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{22}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ExecOpen) GetPodUid() string {
@@ -1727,7 +2070,7 @@ type DialOpen struct {
 
 func (x *DialOpen) Reset() {
 	*x = DialOpen{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[23]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1739,7 +2082,7 @@ func (x *DialOpen) String() string {
 func (*DialOpen) ProtoMessage() {}
 
 func (x *DialOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[23]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1752,7 +2095,7 @@ func (x *DialOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DialOpen.ProtoReflect.Descriptor instead.
 func (*DialOpen) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{23}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DialOpen) GetPodUid() string {
@@ -1787,6 +2130,7 @@ type StreamRequest struct {
 	//	*StreamRequest_Error
 	//	*StreamRequest_End
 	//	*StreamRequest_Result
+	//	*StreamRequest_Want
 	Data          isStreamRequest_Data `protobuf_oneof:"data"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1794,7 +2138,7 @@ type StreamRequest struct {
 
 func (x *StreamRequest) Reset() {
 	*x = StreamRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[24]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1806,7 +2150,7 @@ func (x *StreamRequest) String() string {
 func (*StreamRequest) ProtoMessage() {}
 
 func (x *StreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[24]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +2163,7 @@ func (x *StreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamRequest.ProtoReflect.Descriptor instead.
 func (*StreamRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{24}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StreamRequest) GetId() string {
@@ -1881,6 +2225,15 @@ func (x *StreamRequest) GetResult() *anypb.Any {
 	return nil
 }
 
+func (x *StreamRequest) GetWant() string {
+	if x != nil {
+		if x, ok := x.Data.(*StreamRequest_Want); ok {
+			return x.Want
+		}
+	}
+	return ""
+}
+
 type isStreamRequest_Data interface {
 	isStreamRequest_Data()
 }
@@ -1904,8 +2257,13 @@ type StreamRequest_End struct {
 }
 
 type StreamRequest_Result struct {
-	// The outcome of an import.
+	// The outcome of an import, from a node of the first version.
 	Result *anypb.Any `protobuf:"bytes,6,opt,name=result,proto3,oneof"`
+}
+
+type StreamRequest_Want struct {
+	// The digest of a layer that the node needs.
+	Want string `protobuf:"bytes,7,opt,name=want,proto3,oneof"`
 }
 
 func (*StreamRequest_Bytes) isStreamRequest_Data() {}
@@ -1917,6 +2275,8 @@ func (*StreamRequest_Error) isStreamRequest_Data() {}
 func (*StreamRequest_End) isStreamRequest_Data() {}
 
 func (*StreamRequest_Result) isStreamRequest_Data() {}
+
+func (*StreamRequest_Want) isStreamRequest_Data() {}
 
 type StreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1932,7 +2292,7 @@ type StreamResponse struct {
 
 func (x *StreamResponse) Reset() {
 	*x = StreamResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[25]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2304,7 @@ func (x *StreamResponse) String() string {
 func (*StreamResponse) ProtoMessage() {}
 
 func (x *StreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[25]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2317,7 @@ func (x *StreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamResponse.ProtoReflect.Descriptor instead.
 func (*StreamResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{25}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StreamResponse) GetData() isStreamResponse_Data {
@@ -2017,8 +2377,8 @@ func (*StreamResponse_Exec) isStreamResponse_Data() {}
 
 func (*StreamResponse_End) isStreamResponse_Data() {}
 
-// ImagesCall is a request to the node: one of the service Images, or a
-// UsageRequest.
+// ImagesCall is a request to the node: one of the service Images, or one of the
+// requests below.
 type ImagesCall struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2029,7 +2389,7 @@ type ImagesCall struct {
 
 func (x *ImagesCall) Reset() {
 	*x = ImagesCall{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[26]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2041,7 +2401,7 @@ func (x *ImagesCall) String() string {
 func (*ImagesCall) ProtoMessage() {}
 
 func (x *ImagesCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[26]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2054,7 +2414,7 @@ func (x *ImagesCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImagesCall.ProtoReflect.Descriptor instead.
 func (*ImagesCall) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{26}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ImagesCall) GetId() string {
@@ -2082,7 +2442,7 @@ type ImagesReply struct {
 
 func (x *ImagesReply) Reset() {
 	*x = ImagesReply{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[27]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2094,7 +2454,7 @@ func (x *ImagesReply) String() string {
 func (*ImagesReply) ProtoMessage() {}
 
 func (x *ImagesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[27]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2107,7 +2467,7 @@ func (x *ImagesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImagesReply.ProtoReflect.Descriptor instead.
 func (*ImagesReply) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{27}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ImagesReply) GetId() string {
@@ -2131,6 +2491,310 @@ func (x *ImagesReply) GetError() *anypb.Any {
 	return nil
 }
 
+// HasImageRequest asks whether the node has an image, by name or ID.
+type HasImageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HasImageRequest) Reset() {
+	*x = HasImageRequest{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HasImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HasImageRequest) ProtoMessage() {}
+
+func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HasImageRequest.ProtoReflect.Descriptor instead.
+func (*HasImageRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *HasImageRequest) GetReference() string {
+	if x != nil {
+		return x.Reference
+	}
+	return ""
+}
+
+type HasImageResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty if the node lacks the image.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The hashes of the logins that give access to the image; empty if it needs no login.
+	Logins        []string `protobuf:"bytes,2,rep,name=logins,proto3" json:"logins,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HasImageResponse) Reset() {
+	*x = HasImageResponse{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HasImageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HasImageResponse) ProtoMessage() {}
+
+func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HasImageResponse.ProtoReflect.Descriptor instead.
+func (*HasImageResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *HasImageResponse) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *HasImageResponse) GetLogins() []string {
+	if x != nil {
+		return x.Logins
+	}
+	return nil
+}
+
+// MissingLayersRequest checks the images for the node's platform before an import.
+type MissingLayersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Images        []*ArchivedImage       `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MissingLayersRequest) Reset() {
+	*x = MissingLayersRequest{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MissingLayersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MissingLayersRequest) ProtoMessage() {}
+
+func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MissingLayersRequest.ProtoReflect.Descriptor instead.
+func (*MissingLayersRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *MissingLayersRequest) GetImages() []*ArchivedImage {
+	if x != nil {
+		return x.Images
+	}
+	return nil
+}
+
+type MissingLayersResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Architecture  string                 `protobuf:"bytes,1,opt,name=architecture,proto3" json:"architecture,omitempty"`
+	Digests       []string               `protobuf:"bytes,2,rep,name=digests,proto3" json:"digests,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MissingLayersResponse) Reset() {
+	*x = MissingLayersResponse{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MissingLayersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MissingLayersResponse) ProtoMessage() {}
+
+func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MissingLayersResponse.ProtoReflect.Descriptor instead.
+func (*MissingLayersResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *MissingLayersResponse) GetArchitecture() string {
+	if x != nil {
+		return x.Architecture
+	}
+	return ""
+}
+
+func (x *MissingLayersResponse) GetDigests() []string {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
+// FetchImportsRequest asks the node to get imported images, and to verify the layers
+// that it has.
+type FetchImportsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The revision at which the cluster's list of imports has the names.
+	Revision uint64   `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	Names    []string `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`
+	// The node has just staged the images, which verified their layers.
+	Staged        bool `protobuf:"varint,3,opt,name=staged,proto3" json:"staged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchImportsRequest) Reset() {
+	*x = FetchImportsRequest{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchImportsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchImportsRequest) ProtoMessage() {}
+
+func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchImportsRequest.ProtoReflect.Descriptor instead.
+func (*FetchImportsRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *FetchImportsRequest) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *FetchImportsRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *FetchImportsRequest) GetStaged() bool {
+	if x != nil {
+		return x.Staged
+	}
+	return false
+}
+
+type FetchImportsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Images        []*NodeImage           `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchImportsResponse) Reset() {
+	*x = FetchImportsResponse{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchImportsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchImportsResponse) ProtoMessage() {}
+
+func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchImportsResponse.ProtoReflect.Descriptor instead.
+func (*FetchImportsResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *FetchImportsResponse) GetImages() []*NodeImage {
+	if x != nil {
+		return x.Images
+	}
+	return nil
+}
+
 // UsageRequest asks for the resource usage of the node and its pods.
 type UsageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2140,7 +2804,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[28]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2152,7 +2816,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[28]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2165,7 +2829,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{28}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{40}
 }
 
 // UsageResponse contains the node's latest measurements. It lacks pods that have not
@@ -2180,7 +2844,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[29]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2192,7 +2856,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[29]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2205,7 +2869,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{29}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *UsageResponse) GetNode() *Usage {
@@ -2236,7 +2900,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[30]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2248,7 +2912,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[30]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2261,7 +2925,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{30}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Usage) GetTimeUnixNano() int64 {
@@ -2305,7 +2969,7 @@ type PodUsage struct {
 
 func (x *PodUsage) Reset() {
 	*x = PodUsage{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[31]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2317,7 +2981,7 @@ func (x *PodUsage) String() string {
 func (*PodUsage) ProtoMessage() {}
 
 func (x *PodUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[31]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2330,7 +2994,7 @@ func (x *PodUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodUsage.ProtoReflect.Descriptor instead.
 func (*PodUsage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{31}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PodUsage) GetNamespace() string {
@@ -2371,7 +3035,7 @@ type ContainerUsage struct {
 
 func (x *ContainerUsage) Reset() {
 	*x = ContainerUsage{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[32]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2383,7 +3047,7 @@ func (x *ContainerUsage) String() string {
 func (*ContainerUsage) ProtoMessage() {}
 
 func (x *ContainerUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[32]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2396,7 +3060,7 @@ func (x *ContainerUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerUsage.ProtoReflect.Descriptor instead.
 func (*ContainerUsage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{32}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ContainerUsage) GetName() string {
@@ -2417,7 +3081,21 @@ var File_wherry_v1_nodes_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\n" +
-	"\x15wherry/v1/nodes.proto\x12\twherry.v1\x1a\x19google/protobuf/any.proto\x1a\x14wherry/v1/pods.proto\"T\n" +
+	"\x15wherry/v1/nodes.proto\x12\twherry.v1\x1a\x19google/protobuf/any.proto\x1a\x16wherry/v1/images.proto\x1a\x14wherry/v1/pods.proto\"H\n" +
+	"\x10FindImageRequest\x12\x1c\n" +
+	"\treference\x18\x01 \x01(\tR\treference\x12\x16\n" +
+	"\x06logins\x18\x02 \x03(\tR\x06logins\"E\n" +
+	"\x11FindImageResponse\x120\n" +
+	"\aholders\x18\x01 \x03(\v2\x16.wherry.v1.ImageHolderR\aholders\"9\n" +
+	"\vImageHolder\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
+	"\x06logins\x18\x02 \x03(\tR\x06logins\"q\n" +
+	"\x10FetchBlobRequest\x121\n" +
+	"\x05image\x18\x01 \x01(\v2\x1b.wherry.v1.FindImageRequestR\x05image\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x16\n" +
+	"\x06digest\x18\x03 \x01(\tR\x06digest\"'\n" +
+	"\x11FetchBlobResponse\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"T\n" +
 	"\x14LeaveServicesRequest\x12#\n" +
 	"\rpod_namespace\x18\x01 \x01(\tR\fpodNamespace\x12\x17\n" +
 	"\apod_uid\x18\x02 \x01(\tR\x06podUid\"\x17\n" +
@@ -2523,18 +3201,23 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\x03uid\x18\x04 \x01(\tR\x03uid\"9\n" +
 	"\tStatusAck\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\tR\x03uid\x12\x1a\n" +
-	"\bsequence\x18\x02 \x01(\x04R\bsequence\"\xd6\x01\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\"\xb3\x02\n" +
 	"\n" +
 	"OpenStream\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12)\n" +
 	"\x04logs\x18\x02 \x01(\v2\x13.wherry.v1.LogsOpenH\x00R\x04logs\x12)\n" +
 	"\x04exec\x18\x03 \x01(\v2\x13.wherry.v1.ExecOpenH\x00R\x04exec\x12)\n" +
 	"\x04dial\x18\x04 \x01(\v2\x13.wherry.v1.DialOpenH\x00R\x04dial\x12/\n" +
-	"\x06images\x18\x05 \x01(\v2\x15.wherry.v1.ImagesOpenH\x00R\x06imagesB\x06\n" +
+	"\x06images\x18\x05 \x01(\v2\x15.wherry.v1.ImagesOpenH\x00R\x06images\x12)\n" +
+	"\x04blob\x18\x06 \x01(\v2\x13.wherry.v1.BlobOpenH\x00R\x04blob\x120\n" +
+	"\x05stage\x18\a \x01(\v2\x18.wherry.v1.ArchivedImageH\x00R\x05stageB\x06\n" +
 	"\x04open\"7\n" +
 	"\n" +
 	"ImagesOpen\x12)\n" +
-	"\x10export_reference\x18\x01 \x01(\tR\x0fexportReference\"U\n" +
+	"\x10export_reference\x18\x01 \x01(\tR\x0fexportReference\"=\n" +
+	"\bBlobOpen\x12\x19\n" +
+	"\bimage_id\x18\x01 \x01(\tR\aimageId\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\tR\x06digest\"U\n" +
 	"\bLogsOpen\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x120\n" +
 	"\arequest\x18\x02 \x01(\v2\x16.wherry.v1.LogsRequestR\arequest\"O\n" +
@@ -2544,14 +3227,15 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\bDialOpen\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05noded\x18\x03 \x01(\bR\x05noded\"\xe0\x01\n" +
+	"\x05noded\x18\x03 \x01(\bR\x05noded\"\xf6\x01\n" +
 	"\rStreamRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x05bytes\x18\x02 \x01(\fH\x00R\x05bytes\x12-\n" +
 	"\x04exec\x18\x03 \x01(\v2\x17.wherry.v1.ExecResponseH\x00R\x04exec\x12,\n" +
 	"\x05error\x18\x04 \x01(\v2\x14.google.protobuf.AnyH\x00R\x05error\x12\x12\n" +
 	"\x03end\x18\x05 \x01(\bH\x00R\x03end\x12.\n" +
-	"\x06result\x18\x06 \x01(\v2\x14.google.protobuf.AnyH\x00R\x06resultB\x06\n" +
+	"\x06result\x18\x06 \x01(\v2\x14.google.protobuf.AnyH\x00R\x06result\x12\x14\n" +
+	"\x04want\x18\a \x01(\tH\x00R\x04wantB\x06\n" +
 	"\x04data\"r\n" +
 	"\x0eStreamResponse\x12\x16\n" +
 	"\x05bytes\x18\x01 \x01(\fH\x00R\x05bytes\x12,\n" +
@@ -2565,7 +3249,23 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\vImagesReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\bresponse\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\bresponse\x12*\n" +
-	"\x05error\x18\x03 \x01(\v2\x14.google.protobuf.AnyR\x05error\"\x0e\n" +
+	"\x05error\x18\x03 \x01(\v2\x14.google.protobuf.AnyR\x05error\"/\n" +
+	"\x0fHasImageRequest\x12\x1c\n" +
+	"\treference\x18\x01 \x01(\tR\treference\":\n" +
+	"\x10HasImageResponse\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06logins\x18\x02 \x03(\tR\x06logins\"H\n" +
+	"\x14MissingLayersRequest\x120\n" +
+	"\x06images\x18\x01 \x03(\v2\x18.wherry.v1.ArchivedImageR\x06images\"U\n" +
+	"\x15MissingLayersResponse\x12\"\n" +
+	"\farchitecture\x18\x01 \x01(\tR\farchitecture\x12\x18\n" +
+	"\adigests\x18\x02 \x03(\tR\adigests\"_\n" +
+	"\x13FetchImportsRequest\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\x12\x16\n" +
+	"\x06staged\x18\x03 \x01(\bR\x06staged\"D\n" +
+	"\x14FetchImportsResponse\x12,\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"\x0e\n" +
 	"\fUsageRequest\"^\n" +
 	"\rUsageResponse\x12$\n" +
 	"\x04node\x18\x01 \x01(\v2\x10.wherry.v1.UsageR\x04node\x12'\n" +
@@ -2584,12 +3284,14 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"containers\"L\n" +
 	"\x0eContainerUsage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
-	"\x05usage\x18\x02 \x01(\v2\x10.wherry.v1.UsageR\x05usage2\xa0\x02\n" +
+	"\x05usage\x18\x02 \x01(\v2\x10.wherry.v1.UsageR\x05usage2\xb2\x03\n" +
 	"\x05Nodes\x12D\n" +
 	"\aSession\x12\x19.wherry.v1.SessionRequest\x1a\x1a.wherry.v1.SessionResponse(\x010\x01\x12A\n" +
 	"\x06Stream\x12\x18.wherry.v1.StreamRequest\x1a\x19.wherry.v1.StreamResponse(\x010\x01\x12:\n" +
 	"\x05Relay\x12\x17.wherry.v1.RelayRequest\x1a\x18.wherry.v1.RelayResponse\x12R\n" +
-	"\rLeaveServices\x12\x1f.wherry.v1.LeaveServicesRequest\x1a .wherry.v1.LeaveServicesResponseB9Z7github.com/wherry-project/wherry/gen/wherry/v1;wherryv1b\x06proto3"
+	"\rLeaveServices\x12\x1f.wherry.v1.LeaveServicesRequest\x1a .wherry.v1.LeaveServicesResponse\x12F\n" +
+	"\tFindImage\x12\x1b.wherry.v1.FindImageRequest\x1a\x1c.wherry.v1.FindImageResponse\x12H\n" +
+	"\tFetchBlob\x12\x1b.wherry.v1.FetchBlobRequest\x1a\x1c.wherry.v1.FetchBlobResponse0\x01B9Z7github.com/wherry-project/wherry/gen/wherry/v1;wherryv1b\x06proto3"
 
 var (
 	file_wherry_v1_nodes_proto_rawDescOnce sync.Once
@@ -2603,101 +3305,125 @@ func file_wherry_v1_nodes_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_nodes_proto_rawDescData
 }
 
-var file_wherry_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_wherry_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_wherry_v1_nodes_proto_goTypes = []any{
-	(*LeaveServicesRequest)(nil),  // 0: wherry.v1.LeaveServicesRequest
-	(*LeaveServicesResponse)(nil), // 1: wherry.v1.LeaveServicesResponse
-	(*RelayRequest)(nil),          // 2: wherry.v1.RelayRequest
-	(*Heard)(nil),                 // 3: wherry.v1.Heard
-	(*RelayResponse)(nil),         // 4: wherry.v1.RelayResponse
-	(*SessionRequest)(nil),        // 5: wherry.v1.SessionRequest
-	(*Hello)(nil),                 // 6: wherry.v1.Hello
-	(*Heartbeat)(nil),             // 7: wherry.v1.Heartbeat
-	(*PodStatus)(nil),             // 8: wherry.v1.PodStatus
-	(*NodeStatus)(nil),            // 9: wherry.v1.NodeStatus
-	(*RulesApplied)(nil),          // 10: wherry.v1.RulesApplied
-	(*NodeEvent)(nil),             // 11: wherry.v1.NodeEvent
-	(*SessionResponse)(nil),       // 12: wherry.v1.SessionResponse
-	(*Welcome)(nil),               // 13: wherry.v1.Welcome
-	(*HeartbeatAck)(nil),          // 14: wherry.v1.HeartbeatAck
-	(*Delta)(nil),                 // 15: wherry.v1.Delta
-	(*NodeObject)(nil),            // 16: wherry.v1.NodeObject
-	(*ObjectName)(nil),            // 17: wherry.v1.ObjectName
-	(*StatusAck)(nil),             // 18: wherry.v1.StatusAck
-	(*OpenStream)(nil),            // 19: wherry.v1.OpenStream
-	(*ImagesOpen)(nil),            // 20: wherry.v1.ImagesOpen
-	(*LogsOpen)(nil),              // 21: wherry.v1.LogsOpen
-	(*ExecOpen)(nil),              // 22: wherry.v1.ExecOpen
-	(*DialOpen)(nil),              // 23: wherry.v1.DialOpen
-	(*StreamRequest)(nil),         // 24: wherry.v1.StreamRequest
-	(*StreamResponse)(nil),        // 25: wherry.v1.StreamResponse
-	(*ImagesCall)(nil),            // 26: wherry.v1.ImagesCall
-	(*ImagesReply)(nil),           // 27: wherry.v1.ImagesReply
-	(*UsageRequest)(nil),          // 28: wherry.v1.UsageRequest
-	(*UsageResponse)(nil),         // 29: wherry.v1.UsageResponse
-	(*Usage)(nil),                 // 30: wherry.v1.Usage
-	(*PodUsage)(nil),              // 31: wherry.v1.PodUsage
-	(*ContainerUsage)(nil),        // 32: wherry.v1.ContainerUsage
-	nil,                           // 33: wherry.v1.NodeStatus.AnnotationsEntry
-	(*anypb.Any)(nil),             // 34: google.protobuf.Any
-	(*LogsRequest)(nil),           // 35: wherry.v1.LogsRequest
-	(*ExecStart)(nil),             // 36: wherry.v1.ExecStart
-	(*ExecResponse)(nil),          // 37: wherry.v1.ExecResponse
-	(*ExecRequest)(nil),           // 38: wherry.v1.ExecRequest
+	(*FindImageRequest)(nil),      // 0: wherry.v1.FindImageRequest
+	(*FindImageResponse)(nil),     // 1: wherry.v1.FindImageResponse
+	(*ImageHolder)(nil),           // 2: wherry.v1.ImageHolder
+	(*FetchBlobRequest)(nil),      // 3: wherry.v1.FetchBlobRequest
+	(*FetchBlobResponse)(nil),     // 4: wherry.v1.FetchBlobResponse
+	(*LeaveServicesRequest)(nil),  // 5: wherry.v1.LeaveServicesRequest
+	(*LeaveServicesResponse)(nil), // 6: wherry.v1.LeaveServicesResponse
+	(*RelayRequest)(nil),          // 7: wherry.v1.RelayRequest
+	(*Heard)(nil),                 // 8: wherry.v1.Heard
+	(*RelayResponse)(nil),         // 9: wherry.v1.RelayResponse
+	(*SessionRequest)(nil),        // 10: wherry.v1.SessionRequest
+	(*Hello)(nil),                 // 11: wherry.v1.Hello
+	(*Heartbeat)(nil),             // 12: wherry.v1.Heartbeat
+	(*PodStatus)(nil),             // 13: wherry.v1.PodStatus
+	(*NodeStatus)(nil),            // 14: wherry.v1.NodeStatus
+	(*RulesApplied)(nil),          // 15: wherry.v1.RulesApplied
+	(*NodeEvent)(nil),             // 16: wherry.v1.NodeEvent
+	(*SessionResponse)(nil),       // 17: wherry.v1.SessionResponse
+	(*Welcome)(nil),               // 18: wherry.v1.Welcome
+	(*HeartbeatAck)(nil),          // 19: wherry.v1.HeartbeatAck
+	(*Delta)(nil),                 // 20: wherry.v1.Delta
+	(*NodeObject)(nil),            // 21: wherry.v1.NodeObject
+	(*ObjectName)(nil),            // 22: wherry.v1.ObjectName
+	(*StatusAck)(nil),             // 23: wherry.v1.StatusAck
+	(*OpenStream)(nil),            // 24: wherry.v1.OpenStream
+	(*ImagesOpen)(nil),            // 25: wherry.v1.ImagesOpen
+	(*BlobOpen)(nil),              // 26: wherry.v1.BlobOpen
+	(*LogsOpen)(nil),              // 27: wherry.v1.LogsOpen
+	(*ExecOpen)(nil),              // 28: wherry.v1.ExecOpen
+	(*DialOpen)(nil),              // 29: wherry.v1.DialOpen
+	(*StreamRequest)(nil),         // 30: wherry.v1.StreamRequest
+	(*StreamResponse)(nil),        // 31: wherry.v1.StreamResponse
+	(*ImagesCall)(nil),            // 32: wherry.v1.ImagesCall
+	(*ImagesReply)(nil),           // 33: wherry.v1.ImagesReply
+	(*HasImageRequest)(nil),       // 34: wherry.v1.HasImageRequest
+	(*HasImageResponse)(nil),      // 35: wherry.v1.HasImageResponse
+	(*MissingLayersRequest)(nil),  // 36: wherry.v1.MissingLayersRequest
+	(*MissingLayersResponse)(nil), // 37: wherry.v1.MissingLayersResponse
+	(*FetchImportsRequest)(nil),   // 38: wherry.v1.FetchImportsRequest
+	(*FetchImportsResponse)(nil),  // 39: wherry.v1.FetchImportsResponse
+	(*UsageRequest)(nil),          // 40: wherry.v1.UsageRequest
+	(*UsageResponse)(nil),         // 41: wherry.v1.UsageResponse
+	(*Usage)(nil),                 // 42: wherry.v1.Usage
+	(*PodUsage)(nil),              // 43: wherry.v1.PodUsage
+	(*ContainerUsage)(nil),        // 44: wherry.v1.ContainerUsage
+	nil,                           // 45: wherry.v1.NodeStatus.AnnotationsEntry
+	(*anypb.Any)(nil),             // 46: google.protobuf.Any
+	(*ArchivedImage)(nil),         // 47: wherry.v1.ArchivedImage
+	(*LogsRequest)(nil),           // 48: wherry.v1.LogsRequest
+	(*ExecStart)(nil),             // 49: wherry.v1.ExecStart
+	(*ExecResponse)(nil),          // 50: wherry.v1.ExecResponse
+	(*ExecRequest)(nil),           // 51: wherry.v1.ExecRequest
+	(*NodeImage)(nil),             // 52: wherry.v1.NodeImage
 }
 var file_wherry_v1_nodes_proto_depIdxs = []int32{
-	3,  // 0: wherry.v1.RelayRequest.heard:type_name -> wherry.v1.Heard
-	6,  // 1: wherry.v1.SessionRequest.hello:type_name -> wherry.v1.Hello
-	7,  // 2: wherry.v1.SessionRequest.heartbeat:type_name -> wherry.v1.Heartbeat
-	8,  // 3: wherry.v1.SessionRequest.pod_status:type_name -> wherry.v1.PodStatus
-	9,  // 4: wherry.v1.SessionRequest.node_status:type_name -> wherry.v1.NodeStatus
-	10, // 5: wherry.v1.SessionRequest.rules_applied:type_name -> wherry.v1.RulesApplied
-	11, // 6: wherry.v1.SessionRequest.event:type_name -> wherry.v1.NodeEvent
-	27, // 7: wherry.v1.SessionRequest.images_reply:type_name -> wherry.v1.ImagesReply
-	34, // 8: wherry.v1.Hello.registration:type_name -> google.protobuf.Any
-	34, // 9: wherry.v1.PodStatus.status:type_name -> google.protobuf.Any
-	34, // 10: wherry.v1.NodeStatus.status:type_name -> google.protobuf.Any
-	33, // 11: wherry.v1.NodeStatus.annotations:type_name -> wherry.v1.NodeStatus.AnnotationsEntry
-	34, // 12: wherry.v1.NodeEvent.event:type_name -> google.protobuf.Any
-	13, // 13: wherry.v1.SessionResponse.welcome:type_name -> wherry.v1.Welcome
-	15, // 14: wherry.v1.SessionResponse.delta:type_name -> wherry.v1.Delta
-	18, // 15: wherry.v1.SessionResponse.status_ack:type_name -> wherry.v1.StatusAck
-	19, // 16: wherry.v1.SessionResponse.open_stream:type_name -> wherry.v1.OpenStream
-	14, // 17: wherry.v1.SessionResponse.heartbeat_ack:type_name -> wherry.v1.HeartbeatAck
-	26, // 18: wherry.v1.SessionResponse.images_call:type_name -> wherry.v1.ImagesCall
-	16, // 19: wherry.v1.Delta.put:type_name -> wherry.v1.NodeObject
-	17, // 20: wherry.v1.Delta.remove:type_name -> wherry.v1.ObjectName
-	34, // 21: wherry.v1.NodeObject.object:type_name -> google.protobuf.Any
-	21, // 22: wherry.v1.OpenStream.logs:type_name -> wherry.v1.LogsOpen
-	22, // 23: wherry.v1.OpenStream.exec:type_name -> wherry.v1.ExecOpen
-	23, // 24: wherry.v1.OpenStream.dial:type_name -> wherry.v1.DialOpen
-	20, // 25: wherry.v1.OpenStream.images:type_name -> wherry.v1.ImagesOpen
-	35, // 26: wherry.v1.LogsOpen.request:type_name -> wherry.v1.LogsRequest
-	36, // 27: wherry.v1.ExecOpen.start:type_name -> wherry.v1.ExecStart
-	37, // 28: wherry.v1.StreamRequest.exec:type_name -> wherry.v1.ExecResponse
-	34, // 29: wherry.v1.StreamRequest.error:type_name -> google.protobuf.Any
-	34, // 30: wherry.v1.StreamRequest.result:type_name -> google.protobuf.Any
-	38, // 31: wherry.v1.StreamResponse.exec:type_name -> wherry.v1.ExecRequest
-	34, // 32: wherry.v1.ImagesCall.request:type_name -> google.protobuf.Any
-	34, // 33: wherry.v1.ImagesReply.response:type_name -> google.protobuf.Any
-	34, // 34: wherry.v1.ImagesReply.error:type_name -> google.protobuf.Any
-	30, // 35: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
-	31, // 36: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
-	32, // 37: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
-	30, // 38: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
-	5,  // 39: wherry.v1.Nodes.Session:input_type -> wherry.v1.SessionRequest
-	24, // 40: wherry.v1.Nodes.Stream:input_type -> wherry.v1.StreamRequest
-	2,  // 41: wherry.v1.Nodes.Relay:input_type -> wherry.v1.RelayRequest
-	0,  // 42: wherry.v1.Nodes.LeaveServices:input_type -> wherry.v1.LeaveServicesRequest
-	12, // 43: wherry.v1.Nodes.Session:output_type -> wherry.v1.SessionResponse
-	25, // 44: wherry.v1.Nodes.Stream:output_type -> wherry.v1.StreamResponse
-	4,  // 45: wherry.v1.Nodes.Relay:output_type -> wherry.v1.RelayResponse
-	1,  // 46: wherry.v1.Nodes.LeaveServices:output_type -> wherry.v1.LeaveServicesResponse
-	43, // [43:47] is the sub-list for method output_type
-	39, // [39:43] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	2,  // 0: wherry.v1.FindImageResponse.holders:type_name -> wherry.v1.ImageHolder
+	0,  // 1: wherry.v1.FetchBlobRequest.image:type_name -> wherry.v1.FindImageRequest
+	8,  // 2: wherry.v1.RelayRequest.heard:type_name -> wherry.v1.Heard
+	11, // 3: wherry.v1.SessionRequest.hello:type_name -> wherry.v1.Hello
+	12, // 4: wherry.v1.SessionRequest.heartbeat:type_name -> wherry.v1.Heartbeat
+	13, // 5: wherry.v1.SessionRequest.pod_status:type_name -> wherry.v1.PodStatus
+	14, // 6: wherry.v1.SessionRequest.node_status:type_name -> wherry.v1.NodeStatus
+	15, // 7: wherry.v1.SessionRequest.rules_applied:type_name -> wherry.v1.RulesApplied
+	16, // 8: wherry.v1.SessionRequest.event:type_name -> wherry.v1.NodeEvent
+	33, // 9: wherry.v1.SessionRequest.images_reply:type_name -> wherry.v1.ImagesReply
+	46, // 10: wherry.v1.Hello.registration:type_name -> google.protobuf.Any
+	46, // 11: wherry.v1.PodStatus.status:type_name -> google.protobuf.Any
+	46, // 12: wherry.v1.NodeStatus.status:type_name -> google.protobuf.Any
+	45, // 13: wherry.v1.NodeStatus.annotations:type_name -> wherry.v1.NodeStatus.AnnotationsEntry
+	46, // 14: wherry.v1.NodeEvent.event:type_name -> google.protobuf.Any
+	18, // 15: wherry.v1.SessionResponse.welcome:type_name -> wherry.v1.Welcome
+	20, // 16: wherry.v1.SessionResponse.delta:type_name -> wherry.v1.Delta
+	23, // 17: wherry.v1.SessionResponse.status_ack:type_name -> wherry.v1.StatusAck
+	24, // 18: wherry.v1.SessionResponse.open_stream:type_name -> wherry.v1.OpenStream
+	19, // 19: wherry.v1.SessionResponse.heartbeat_ack:type_name -> wherry.v1.HeartbeatAck
+	32, // 20: wherry.v1.SessionResponse.images_call:type_name -> wherry.v1.ImagesCall
+	21, // 21: wherry.v1.Delta.put:type_name -> wherry.v1.NodeObject
+	22, // 22: wherry.v1.Delta.remove:type_name -> wherry.v1.ObjectName
+	46, // 23: wherry.v1.NodeObject.object:type_name -> google.protobuf.Any
+	27, // 24: wherry.v1.OpenStream.logs:type_name -> wherry.v1.LogsOpen
+	28, // 25: wherry.v1.OpenStream.exec:type_name -> wherry.v1.ExecOpen
+	29, // 26: wherry.v1.OpenStream.dial:type_name -> wherry.v1.DialOpen
+	25, // 27: wherry.v1.OpenStream.images:type_name -> wherry.v1.ImagesOpen
+	26, // 28: wherry.v1.OpenStream.blob:type_name -> wherry.v1.BlobOpen
+	47, // 29: wherry.v1.OpenStream.stage:type_name -> wherry.v1.ArchivedImage
+	48, // 30: wherry.v1.LogsOpen.request:type_name -> wherry.v1.LogsRequest
+	49, // 31: wherry.v1.ExecOpen.start:type_name -> wherry.v1.ExecStart
+	50, // 32: wherry.v1.StreamRequest.exec:type_name -> wherry.v1.ExecResponse
+	46, // 33: wherry.v1.StreamRequest.error:type_name -> google.protobuf.Any
+	46, // 34: wherry.v1.StreamRequest.result:type_name -> google.protobuf.Any
+	51, // 35: wherry.v1.StreamResponse.exec:type_name -> wherry.v1.ExecRequest
+	46, // 36: wherry.v1.ImagesCall.request:type_name -> google.protobuf.Any
+	46, // 37: wherry.v1.ImagesReply.response:type_name -> google.protobuf.Any
+	46, // 38: wherry.v1.ImagesReply.error:type_name -> google.protobuf.Any
+	47, // 39: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	52, // 40: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	42, // 41: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
+	43, // 42: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
+	44, // 43: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
+	42, // 44: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
+	10, // 45: wherry.v1.Nodes.Session:input_type -> wherry.v1.SessionRequest
+	30, // 46: wherry.v1.Nodes.Stream:input_type -> wherry.v1.StreamRequest
+	7,  // 47: wherry.v1.Nodes.Relay:input_type -> wherry.v1.RelayRequest
+	5,  // 48: wherry.v1.Nodes.LeaveServices:input_type -> wherry.v1.LeaveServicesRequest
+	0,  // 49: wherry.v1.Nodes.FindImage:input_type -> wherry.v1.FindImageRequest
+	3,  // 50: wherry.v1.Nodes.FetchBlob:input_type -> wherry.v1.FetchBlobRequest
+	17, // 51: wherry.v1.Nodes.Session:output_type -> wherry.v1.SessionResponse
+	31, // 52: wherry.v1.Nodes.Stream:output_type -> wherry.v1.StreamResponse
+	9,  // 53: wherry.v1.Nodes.Relay:output_type -> wherry.v1.RelayResponse
+	6,  // 54: wherry.v1.Nodes.LeaveServices:output_type -> wherry.v1.LeaveServicesResponse
+	1,  // 55: wherry.v1.Nodes.FindImage:output_type -> wherry.v1.FindImageResponse
+	4,  // 56: wherry.v1.Nodes.FetchBlob:output_type -> wherry.v1.FetchBlobResponse
+	51, // [51:57] is the sub-list for method output_type
+	45, // [45:51] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_nodes_proto_init() }
@@ -2705,8 +3431,9 @@ func file_wherry_v1_nodes_proto_init() {
 	if File_wherry_v1_nodes_proto != nil {
 		return
 	}
+	file_wherry_v1_images_proto_init()
 	file_wherry_v1_pods_proto_init()
-	file_wherry_v1_nodes_proto_msgTypes[5].OneofWrappers = []any{
+	file_wherry_v1_nodes_proto_msgTypes[10].OneofWrappers = []any{
 		(*SessionRequest_Hello)(nil),
 		(*SessionRequest_Heartbeat)(nil),
 		(*SessionRequest_PodStatus)(nil),
@@ -2715,7 +3442,7 @@ func file_wherry_v1_nodes_proto_init() {
 		(*SessionRequest_Event)(nil),
 		(*SessionRequest_ImagesReply)(nil),
 	}
-	file_wherry_v1_nodes_proto_msgTypes[12].OneofWrappers = []any{
+	file_wherry_v1_nodes_proto_msgTypes[17].OneofWrappers = []any{
 		(*SessionResponse_Welcome)(nil),
 		(*SessionResponse_Delta)(nil),
 		(*SessionResponse_StatusAck)(nil),
@@ -2723,20 +3450,23 @@ func file_wherry_v1_nodes_proto_init() {
 		(*SessionResponse_HeartbeatAck)(nil),
 		(*SessionResponse_ImagesCall)(nil),
 	}
-	file_wherry_v1_nodes_proto_msgTypes[19].OneofWrappers = []any{
+	file_wherry_v1_nodes_proto_msgTypes[24].OneofWrappers = []any{
 		(*OpenStream_Logs)(nil),
 		(*OpenStream_Exec)(nil),
 		(*OpenStream_Dial)(nil),
 		(*OpenStream_Images)(nil),
+		(*OpenStream_Blob)(nil),
+		(*OpenStream_Stage)(nil),
 	}
-	file_wherry_v1_nodes_proto_msgTypes[24].OneofWrappers = []any{
+	file_wherry_v1_nodes_proto_msgTypes[30].OneofWrappers = []any{
 		(*StreamRequest_Bytes)(nil),
 		(*StreamRequest_Exec)(nil),
 		(*StreamRequest_Error)(nil),
 		(*StreamRequest_End)(nil),
 		(*StreamRequest_Result)(nil),
+		(*StreamRequest_Want)(nil),
 	}
-	file_wherry_v1_nodes_proto_msgTypes[25].OneofWrappers = []any{
+	file_wherry_v1_nodes_proto_msgTypes[31].OneofWrappers = []any{
 		(*StreamResponse_Bytes)(nil),
 		(*StreamResponse_Exec)(nil),
 		(*StreamResponse_End)(nil),
@@ -2747,7 +3477,7 @@ func file_wherry_v1_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_nodes_proto_rawDesc), len(file_wherry_v1_nodes_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   34,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

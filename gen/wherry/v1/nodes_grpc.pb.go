@@ -23,6 +23,8 @@ const (
 	Nodes_Stream_FullMethodName        = "/wherry.v1.Nodes/Stream"
 	Nodes_Relay_FullMethodName         = "/wherry.v1.Nodes/Relay"
 	Nodes_LeaveServices_FullMethodName = "/wherry.v1.Nodes/LeaveServices"
+	Nodes_FindImage_FullMethodName     = "/wherry.v1.Nodes/FindImage"
+	Nodes_FetchBlob_FullMethodName     = "/wherry.v1.Nodes/FetchBlob"
 )
 
 // NodesClient is the client API for Nodes service.
@@ -46,6 +48,11 @@ type NodesClient interface {
 	// LeaveServices returns when no connected node sends new connections for a
 	// Service to a pod that ends. Its containers may then be stopped.
 	LeaveServices(ctx context.Context, in *LeaveServicesRequest, opts ...grpc.CallOption) (*LeaveServicesResponse, error)
+	// FindImage returns other nodes that have an image which the caller may use.
+	FindImage(ctx context.Context, in *FindImageRequest, opts ...grpc.CallOption) (*FindImageResponse, error)
+	// FetchBlob streams a part of such an image from one of these nodes. The caller
+	// must verify it.
+	FetchBlob(ctx context.Context, in *FetchBlobRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FetchBlobResponse], error)
 }
 
 type nodesClient struct {
@@ -102,6 +109,35 @@ func (c *nodesClient) LeaveServices(ctx context.Context, in *LeaveServicesReques
 	return out, nil
 }
 
+func (c *nodesClient) FindImage(ctx context.Context, in *FindImageRequest, opts ...grpc.CallOption) (*FindImageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindImageResponse)
+	err := c.cc.Invoke(ctx, Nodes_FindImage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodesClient) FetchBlob(ctx context.Context, in *FetchBlobRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FetchBlobResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Nodes_ServiceDesc.Streams[2], Nodes_FetchBlob_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[FetchBlobRequest, FetchBlobResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Nodes_FetchBlobClient = grpc.ServerStreamingClient[FetchBlobResponse]
+
 // NodesServer is the server API for Nodes service.
 // All implementations must embed UnimplementedNodesServer
 // for forward compatibility.
@@ -123,6 +159,11 @@ type NodesServer interface {
 	// LeaveServices returns when no connected node sends new connections for a
 	// Service to a pod that ends. Its containers may then be stopped.
 	LeaveServices(context.Context, *LeaveServicesRequest) (*LeaveServicesResponse, error)
+	// FindImage returns other nodes that have an image which the caller may use.
+	FindImage(context.Context, *FindImageRequest) (*FindImageResponse, error)
+	// FetchBlob streams a part of such an image from one of these nodes. The caller
+	// must verify it.
+	FetchBlob(*FetchBlobRequest, grpc.ServerStreamingServer[FetchBlobResponse]) error
 	mustEmbedUnimplementedNodesServer()
 }
 
@@ -144,6 +185,12 @@ func (UnimplementedNodesServer) Relay(context.Context, *RelayRequest) (*RelayRes
 }
 func (UnimplementedNodesServer) LeaveServices(context.Context, *LeaveServicesRequest) (*LeaveServicesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method LeaveServices not implemented")
+}
+func (UnimplementedNodesServer) FindImage(context.Context, *FindImageRequest) (*FindImageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindImage not implemented")
+}
+func (UnimplementedNodesServer) FetchBlob(*FetchBlobRequest, grpc.ServerStreamingServer[FetchBlobResponse]) error {
+	return status.Error(codes.Unimplemented, "method FetchBlob not implemented")
 }
 func (UnimplementedNodesServer) mustEmbedUnimplementedNodesServer() {}
 func (UnimplementedNodesServer) testEmbeddedByValue()               {}
@@ -216,6 +263,35 @@ func _Nodes_LeaveServices_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Nodes_FindImage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindImageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodesServer).FindImage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Nodes_FindImage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodesServer).FindImage(ctx, req.(*FindImageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Nodes_FetchBlob_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FetchBlobRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(NodesServer).FetchBlob(m, &grpc.GenericServerStream[FetchBlobRequest, FetchBlobResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Nodes_FetchBlobServer = grpc.ServerStreamingServer[FetchBlobResponse]
+
 // Nodes_ServiceDesc is the grpc.ServiceDesc for Nodes service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -231,6 +307,10 @@ var Nodes_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "LeaveServices",
 			Handler:    _Nodes_LeaveServices_Handler,
 		},
+		{
+			MethodName: "FindImage",
+			Handler:    _Nodes_FindImage_Handler,
+		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
@@ -244,6 +324,11 @@ var Nodes_ServiceDesc = grpc.ServiceDesc{
 			Handler:       _Nodes_Stream_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "FetchBlob",
+			Handler:       _Nodes_FetchBlob_Handler,
+			ServerStreams: true,
 		},
 	},
 	Metadata: "wherry/v1/nodes.proto",

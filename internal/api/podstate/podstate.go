@@ -106,3 +106,17 @@ func Active(p *corev1.Pod) bool { return !Done(p) && p.DeletionTimestamp == nil 
 
 // Terminating reports whether the pod is being deleted and still runs.
 func Terminating(p *corev1.Pod) bool { return !Done(p) && p.DeletionTimestamp != nil }
+
+// Images returns the images of all containers of a pod.
+func Images(pod *corev1.Pod) []string {
+	var out []string
+	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+		for i := range list {
+			out = append(out, list[i].Image)
+		}
+	}
+	for i := range pod.Spec.EphemeralContainers {
+		out = append(out, pod.Spec.EphemeralContainers[i].Image)
+	}
+	return out
+}

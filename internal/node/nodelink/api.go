@@ -3,7 +3,9 @@ package nodelink
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"google.golang.org/grpc"
@@ -79,6 +81,46 @@ func (l *Link) LeaveServices(ctx context.Context, pod *corev1.Pod) error {
 		case <-time.After(firstPause):
 		}
 	}
+}
+
+// Find implements images.Peers.
+func (l *Link) Find(ctx context.Context, reference string, logins []string) (map[string][]string, error) {
+	conn, err := l.member()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	r, err := wherryv1.NewNodesClient(conn).FindImage(ctx, &wherryv1.FindImageRequest{Reference: reference, Logins: logins})
+	found := map[string][]string{}
+	for _, h := range r.GetHolders() {
+		found[h.GetNode()] = h.GetLogins()
+	}
+	return found, apierr.FromGRPC(err)
+}
+
+// Fetch implements images.Peers.
+func (l *Link) Fetch(ctx context.Context, w io.Writer, node, reference string, logins []string, digest string) error {
+	conn, err := l.member()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := wherryv1.NewNodesClient(conn).FetchBlob(ctx, &wherryv1.FetchBlobRequest{
+		Image: &wherryv1.FindImageRequest{Reference: reference, Logins: logins}, Node: node, Digest: digest,
+	})
+	for err == nil {
+		var m *wherryv1.FetchBlobResponse
+		if m, err = stream.Recv(); errors.Is(err, io.EOF) {
+			return nil
+		} else if err == nil {
+			if _, err := w.Write(m.GetData()); err != nil {
+				return err
+			}
+		}
+	}
+	return apierr.FromGRPC(err)
 }
 
 // Patch changes an object as this node. patch is encoded as JSON.

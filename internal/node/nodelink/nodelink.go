@@ -18,6 +18,7 @@ import (
 	"sync"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -95,11 +96,12 @@ type Streams interface {
 	DialNoded(ctx context.Context) (net.Conn, error)
 	// Usage returns the resource usage of the node and its pods.
 	Usage(ctx context.Context) (*wherryv1.UsageResponse, error)
-	ListImages(ctx context.Context) ([]*wherryv1.NodeImage, error)
-	PullImage(ctx context.Context, reference string) ([]*wherryv1.NodeImage, error)
-	// RemoveImage reports whether the image existed.
-	RemoveImage(ctx context.Context, reference string) (bool, error)
-	ImportImages(ctx context.Context, archive io.Reader) ([]*wherryv1.NodeImage, error)
+	// AnswerImages answers a request about images. It returns nil and no error if it does not know the request.
+	AnswerImages(ctx context.Context, request proto.Message) (proto.Message, error)
+	// StageImage stores an image that is being imported. open returns the layers that it lacks.
+	StageImage(ctx context.Context, image *wherryv1.ArchivedImage, open func(digest string, size int64) (io.Reader, error)) error
+	// ServeBlob writes a part of an image for another node.
+	ServeBlob(ctx context.Context, r *wherryv1.BlobOpen, out io.Writer) error
 	ExportImage(ctx context.Context, reference string, archive io.Writer) error
 }
 

@@ -144,15 +144,14 @@ func (se *session) run(ctx context.Context, cancel context.CancelFunc, c *member
 			se.l.group.Go(func() { watchEnd(c, cancel) })
 			return c.finish(h.ExportImage(ctx, ref, c))
 		}
-		list, err := h.ImportImages(ctx, c)
-		if err != nil {
-			return c.finish(err)
-		}
-		result, err := anypb.New(&wherryv1.ImportImagesResponse{Images: list})
-		if err != nil {
-			return c.finish(err)
-		}
-		return c.push(&wherryv1.StreamRequest{Data: &wherryv1.StreamRequest_Result{Result: result}})
+		return c.finish(apierr.New(apierr.ErrMethodNotAllowed, "this controld is too old to import images on this node: upgrade it"))
+	case *wherryv1.OpenStream_Blob:
+		se.l.group.Go(func() { watchEnd(c, cancel) })
+		return c.finish(h.ServeBlob(ctx, k.Blob, c))
+	case *wherryv1.OpenStream_Stage:
+		return c.finish(h.StageImage(ctx, k.Stage, func(digest string, size int64) (io.Reader, error) {
+			return io.LimitReader(c, size), c.push(&wherryv1.StreamRequest{Data: &wherryv1.StreamRequest_Want{Want: digest}})
+		}))
 	}
 	return c.finish(unimplemented("stream"))
 }
@@ -249,22 +248,11 @@ func (se *session) ask(ctx context.Context, request *anypb.Any) (proto.Message, 
 		return nil, apierr.BadRequest("request of a member: %v", err)
 	}
 	h := se.l.cfg.Handler
-	switch r := m.(type) {
-	case *wherryv1.UsageRequest:
+	if _, ok := m.(*wherryv1.UsageRequest); ok {
 		return h.Usage(ctx)
-	case *wherryv1.ListImagesRequest:
-		list, err := h.ListImages(ctx)
-		return &wherryv1.ListImagesResponse{Images: list}, err
-	case *wherryv1.PullImageRequest:
-		list, err := h.PullImage(ctx, r.GetReference())
-		return &wherryv1.PullImageResponse{Images: list}, err
-	case *wherryv1.RemoveImageRequest:
-		was, err := h.RemoveImage(ctx, r.GetReference())
-		out := &wherryv1.RemoveImageResponse{}
-		if was {
-			out.Nodes = 1
-		}
-		return out, err
+	}
+	if response, err := h.AnswerImages(ctx, m); response != nil || err != nil {
+		return response, err
 	}
 	return nil, unimplemented("request " + request.GetTypeUrl())
 }

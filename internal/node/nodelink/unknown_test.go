@@ -2,12 +2,14 @@ package nodelink
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"log/slog"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -55,3 +57,5 @@ func TestNewerMember(t *testing.T) {
 		}
 	}
 }
+
+func (*diary) AnswerImages(context.Context, proto.Message) (proto.Message, error) { return nil, nil }

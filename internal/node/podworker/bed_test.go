@@ -547,6 +547,20 @@ func (f *fakeImages) Imported(ref string) (images.Image, bool) {
 	return f.image(ref), f.imported[ref]
 }
 
+func (f *fakeImages) Awaits(ref string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return strings.HasPrefix(ref, "listed/") && !f.imported[ref]
+}
+
+func (f *fakeImages) FetchImport(_ context.Context, ref string, _ bool) (images.Image, error) {
+	if ref == "listed/lost" {
+		return images.Image{}, errors.New("fetch imported image: no node has it")
+	}
+	f.put(ref, true)
+	return f.image(ref), nil
+}
+
 // put adds an image to the node, as an import or as another pod's pull.
 func (f *fakeImages) put(ref string, imported bool) {
 	f.mu.Lock()

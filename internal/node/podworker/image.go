@@ -35,6 +35,10 @@ func (w *Worker) findImage(ctx context.Context, c *container) error {
 	c.logins = w.loginVersions()
 	img, present := w.node.Images.Lookup(ref)
 	c.present = present
+	if c.fetched = !c.fetched && w.node.Images.Awaits(ref); c.fetched {
+		w.fetchImport(ctx, c, ref)
+		return nil
+	}
 	switch {
 	case spec.ImagePullPolicy != corev1.PullAlways && present && w.node.Images.Permits(img, auths...):
 		w.useImage(c, img, fmt.Sprintf("Container image %q already present on machine", ref))
@@ -59,6 +63,26 @@ func (w *Worker) findImage(ctx context.Context, c *container) error {
 		return func(w *Worker) { w.pulled(c, ref, time.Since(began), img, err) }
 	})
 	return nil
+}
+
+// fetchImport gets an imported image from other nodes, in the background. Then findImage runs again.
+func (w *Worker) fetchImport(ctx context.Context, c *container, ref string) {
+	c.pulling, c.came = true, time.Time{}
+	ctx, c.endPull = context.WithCancel(ctx)
+	w.event(corev1.EventTypeNormal, "Pulling", fmt.Sprintf("Fetching imported image %q from other nodes", ref))
+	w.background(ctx, func(ctx context.Context) func(*Worker) {
+		_, err := w.node.Images.FetchImport(ctx, ref, false)
+		return func(w *Worker) {
+			if ctx.Err() != nil {
+				return // the fetch was canceled
+			}
+			c.pulling = false
+			c.endPull()
+			if err != nil {
+				w.event(corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to %v; is a node that has the image running?", err))
+			}
+		}
+	})
 }
 
 // neverPull handles a container with the policy Never whose image is missing, or needs a login that the pod lacks.

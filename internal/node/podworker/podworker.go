@@ -37,6 +37,9 @@ type Images interface {
 	// Imported finds an image that an administrator imported.
 	Imported(ref string) (images.Image, bool)
 	Pull(ctx context.Context, ref string, auth ...images.Auth) (images.Image, error)
+	// Awaits reports whether an image is imported in the cluster but not here yet, and FetchImport gets it.
+	Awaits(ref string) bool
+	FetchImport(ctx context.Context, ref string, thorough bool) (images.Image, error)
 	Progress(ref string) (done, total int64)
 	// Permits reports whether a pod with the logins may use an image without asking its registry.
 	Permits(img images.Image, auth ...images.Auth) bool

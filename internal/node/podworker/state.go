@@ -87,6 +87,7 @@ type container struct {
 	image        *images.Image
 	imageChanged time.Time
 	pulling      bool
+	fetched      bool // the last attempt to find the image asked other nodes for an import
 	pullFail     *problem
 	// endPull cancels the pull in progress. present means that the image was on the node when the
 	// pull began or failed; came is when the image first appeared afterwards.

@@ -36,6 +36,22 @@ func TestImageIsCollectedWhileTheContainerWaits(t *testing.T) {
 	})
 }
 
+func TestImportedImageIsFetchedFirst(t *testing.T) {
+	for image, want := range map[string]string{
+		"listed/app": "Running Ready | a Running ready", "listed/lost": "Pending | a ErrImageNeverPull",
+	} {
+		inBubble(t, func(b *bed) {
+			p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+			p.Spec.Containers[0].Image, p.Spec.Containers[0].ImagePullPolicy = image, corev1.PullNever
+			b.run(p)
+			b.is(p, want)
+			if b.had("no node has it") != (image == "listed/lost") {
+				t.Errorf("%s: wrong Events", image)
+			}
+		})
+	}
+}
+
 // TestImageArrives: a container that waits for an image starts as soon as the image is on the
 // node, regardless of the remaining back-off.
 func TestImageArrives(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
@@ -22,38 +23,38 @@ type source interface {
 	retryable(err error) bool // reports whether a retry may help
 }
 
-// naming contains the names of an image.
+// naming contains the names of an image, and says how to get it.
 type naming struct {
 	tags, digests []string
-	imported      bool     // the names come from an archive
+	imported      []string // names in the cluster's list of imports
 	stamp         string   // set for a built-in image
 	logins        []string // proofs of the login that the image needed; empty if all pods may use it
+	peers         *swarm   // asked for layers before the source; may be nil
+	thorough      bool     // see inspect
+}
+
+func errReserved(name string) error {
+	return fmt.Errorf("the name %s is reserved for an image that the node makes itself: use another name", name)
 }
 
 // add makes the image b present under the given names and returns it. Each step creates only
-// complete blobs and layers, so an interruption leaves nothing partial behind.
+// complete blobs and layers, so an interruption leaves nothing partial behind. src may be nil if there are peers.
 func (s *Store) add(ctx context.Context, src source, b *bundle, n naming) (Image, error) {
 	for _, tag := range n.tags {
 		if _, reserved := s.cfg.Builtin[tag]; reserved && n.stamp == "" {
-			return Image{}, fmt.Errorf("the name %s is reserved for an image that the node makes itself: use another name", tag)
+			return Image{}, errReserved(tag)
 		}
 	}
-	if err := s.makeDirs(); err != nil {
-		return Image{}, err
-	}
-	chains := b.chains()
-	release := s.hold(append(blobsOf(b), chains...)...)
-	defer release()
-	layers, err := s.addLayers(ctx, src, b, chains)
+	defer s.dropPacked(ctx, b)
+	defer s.hold(append(blobsOf(b), b.chains()...)...)()
+	layers, err := s.storeParts(ctx, src, b, n)
 	if err != nil {
 		return Image{}, err
 	}
-	for _, doc := range [][]byte{b.configRaw, b.manifestRaw} {
-		if err := s.storeDocument(doc); err != nil {
-			return Image{}, err
-		}
-	}
 	r := b.record(layers)
+	for _, index := range b.indexes {
+		r.Documents = append(r.Documents, digestOf(index))
+	}
 	if img, ok := s.known(r, n); ok {
 		return img, nil
 	}
@@ -61,20 +62,15 @@ func (s *Store) add(ctx context.Context, src source, b *bundle, n naming) (Image
 		logins := admit(images[r.ID], n.logins)
 		if old := images[r.ID]; old != nil {
 			c := *old
-			c.Layers = r.Layers
+			c.Layers, c.Documents = r.Layers, union(old.Documents, without(r.documents(), old.documents()))
 			r = &c
 		}
-		r.Tags, r.Digests = union(r.Tags, n.tags), union(r.Digests, n.digests)
+		r.Tags, r.Digests, r.Imported = union(r.Tags, n.tags), union(r.Digests, n.digests), union(r.Imported, n.imported)
 		r.Stamp, r.Logins = cmp.Or(n.stamp, r.Stamp), logins
-		if n.imported {
-			r.Imported = union(r.Imported, n.tags)
-		}
-		for id, other := range images {
-			if id != r.ID && slices.ContainsFunc(n.tags, func(t string) bool { return slices.Contains(other.Tags, t) }) {
-				c := *other
-				c.Tags, c.Imported = without(other.Tags, n.tags), without(other.Imported, n.tags)
-				images[id] = &c
-			}
+		for id, other := range images { // a pull takes a tag from an imported image, but the image stays imported
+			c := *other
+			c.Tags, c.Imported = without(other.Tags, n.tags), without(other.Imported, n.imported)
+			images[id] = &c
 		}
 		images[r.ID] = r
 		return nil
@@ -89,6 +85,35 @@ func (s *Store) add(ctx context.Context, src source, b *bundle, n naming) (Image
 	return s.image(r), nil
 }
 
+// storeParts makes the layers and documents of b present, and replaces damaged ones.
+func (s *Store) storeParts(ctx context.Context, src source, b *bundle, n naming) ([]layer, error) {
+	if err := s.makeDirs(); err != nil {
+		return nil, err
+	}
+	layers, err := s.addLayers(ctx, src, b, n)
+	if err != nil {
+		return nil, err
+	}
+	for _, doc := range append([][]byte{b.configRaw, b.manifestRaw}, b.indexes...) {
+		if _, err := s.readDocument(digestOf(doc)); err == nil {
+			continue
+		}
+		if err := (atomicfile.Options{TempDir: s.path("tmp")}).Write(s.blobPath(digestOf(doc)), doc, 0o600); err != nil {
+			return nil, err
+		}
+	}
+	return layers, nil
+}
+
+// dropPacked deletes the blobs of the layers of b that are unpacked. After an error, that is left to the next sweep.
+func (s *Store) dropPacked(ctx context.Context, b *bundle) {
+	for i, chain := range b.chains() {
+		if path := s.blobPath(b.manifest.Layers[i].Digest); exists(path) && !s.keepsPacked(layer{Chain: chain}) {
+			_, _ = s.discard(ctx, path)
+		}
+	}
+}
+
 // known returns the image if the index already contains it with all names, so that repeating a pull
 // without changes writes nothing.
 func (s *Store) known(r *record, n naming) (Image, bool) {
@@ -97,7 +122,8 @@ func (s *Store) known(r *record, n naming) (Image, bool) {
 	old := s.images[r.ID]
 	if old == nil || !slices.Equal(old.Layers, r.Layers) || n.stamp != "" && n.stamp != old.Stamp ||
 		len(without(n.tags, old.Tags)) > 0 || len(without(n.digests, old.Digests)) > 0 ||
-		n.imported && len(without(n.tags, old.Imported)) > 0 || !slices.Equal(admit(old, n.logins), old.Logins) {
+		len(without(n.imported, old.Imported)) > 0 || len(without(r.documents(), old.documents())) > 0 ||
+		!slices.Equal(admit(old, n.logins), old.Logins) {
 		return Image{}, false
 	}
 	s.useLocked(r.ID)
@@ -109,11 +135,15 @@ func blobsOf(b *bundle) []string {
 	for _, l := range b.manifest.Layers {
 		out = append(out, l.Digest)
 	}
+	for _, index := range b.indexes {
+		out = append(out, digestOf(index))
+	}
 	return out
 }
 
 // addLayers makes all layers of b present, concurrently.
-func (s *Store) addLayers(ctx context.Context, src source, b *bundle, chains []string) ([]layer, error) {
+func (s *Store) addLayers(ctx context.Context, src source, b *bundle, n naming) ([]layer, error) {
+	chains := b.chains()
 	layers := make([]layer, len(chains))
 	done := make([]chan struct{}, len(chains))
 	for i := range done {
@@ -127,7 +157,7 @@ func (s *Store) addLayers(ctx context.Context, src source, b *bundle, chains []s
 		}
 		below := chains[:i]
 		g.Go(func() error {
-			got, err := s.addLayer(ctx, src, want, func() ([]string, error) {
+			got, err := s.addLayer(ctx, src, n, want, func() ([]string, error) {
 				for _, c := range done[:i] {
 					if !wake.Wait(ctx, c, nil) {
 						return nil, ctx.Err()
@@ -166,16 +196,15 @@ func (s *Store) lowers(chains []string) []string {
 // addLayer makes one layer present. below waits for the layers under it and returns their
 // directories. During that wait, addLayer holds only its own layer's lock, so waits go only
 // downwards and cannot deadlock.
-func (s *Store) addLayer(ctx context.Context, src source, want layer, below func() ([]string, error)) (layer, error) {
+func (s *Store) addLayer(ctx context.Context, src source, n naming, want layer, below func() ([]string, error)) (layer, error) {
 	unlock, err := s.locks.lock(ctx, s.layerDir(want.Chain))
 	if err != nil {
 		return layer{}, err
 	}
 	defer unlock()
-	if have, err := s.readLayer(want.Chain); err != nil || have != nil {
+	if have, err := s.inspect(ctx, want.Chain, n.thorough); err != nil || have != nil {
 		if have != nil {
-			// The layer may have been unpacked from a different blob, which must be kept too.
-			want = *have
+			want = *have // it may have been unpacked from a different blob
 		}
 		return want, err
 	}
@@ -184,7 +213,8 @@ func (s *Store) addLayer(ctx context.Context, src source, want layer, below func
 		return layer{}, err
 	}
 	defer os.RemoveAll(tmp)
-	bare, err := s.fetchAndUnpack(ctx, src, &want, filepath.Join(tmp, "fs"))
+	fromPeer := filepath.Join(tmp, "tar")
+	packed, bare, err := s.fetchAndUnpack(ctx, src, n.peers, &want, fromPeer, filepath.Join(tmp, "fs"))
 	if err != nil {
 		return layer{}, err
 	}
@@ -197,34 +227,46 @@ func (s *Store) addLayer(ctx context.Context, src source, want layer, below func
 			return layer{}, err
 		}
 	}
+	if err := s.work.Acquire(ctx, 1); err != nil {
+		return layer{}, err
+	}
+	defer s.work.Release(1)
+	if err := errors.Join(writeRecipe(ctx, packed, tmp, ""), os.RemoveAll(fromPeer)); err != nil {
+		return layer{}, err
+	}
 	return want, s.publishLayer(tmp, want)
 }
 
-// fetchAndUnpack unpacks the layer into dir. It returns the directories whose attributes must be
-// copied from the layers below. If a blob that is already on disk is damaged, it is fetched again,
-// once.
-func (s *Store) fetchAndUnpack(ctx context.Context, src source, want *layer, dir string) ([]string, error) {
+// fetchAndUnpack unpacks the layer into dir: from its blob if that is on disk and intact, else from a peer's tar, which it
+// writes to fromPeer, else from the source. It returns the file that it has unpacked, and the directories whose attributes
+// must be copied from the layers below.
+func (s *Store) fetchAndUnpack(ctx context.Context, src source, peers *swarm, want *layer, fromPeer, dir string,
+) (packed string, bare []string, err error) {
 	if err := s.work.Acquire(ctx, 1); err != nil {
-		return nil, err
+		return "", nil, err
 	}
 	defer s.work.Release(1)
-	for {
-		fresh, err := s.fetch(ctx, src, descriptor{Digest: want.Blob, Size: want.BlobSize, MediaType: want.MediaType})
-		if err != nil {
-			return nil, err
+	packed = s.blobPath(want.Blob)
+	if exists(packed) {
+		if bare, want.Bytes, err = unpackFile(ctx, packed, dir, want.Diff); err == nil || ctx.Err() != nil || s.intact(want.Blob) {
+			return packed, bare, err
 		}
-		bare, bytes, err := unpackFile(ctx, s.blobPath(want.Blob), dir, want.Diff)
-		if err == nil {
-			want.Bytes = bytes
-			return bare, nil
-		}
-		if fresh || ctx.Err() != nil || s.intact(want.Blob) {
-			return nil, err
-		}
-		if err := errors.Join(os.RemoveAll(dir), os.Remove(s.blobPath(want.Blob))); err != nil {
-			return nil, err
+		if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(packed)); err != nil {
+			return "", nil, err
 		}
 	}
+	if peers != nil {
+		if err = peers.layer(ctx, *want, fromPeer); err == nil {
+			packed = fromPeer
+		}
+	}
+	if packed != fromPeer && src != nil {
+		_, err = s.fetch(ctx, src, descriptor{Digest: want.Blob, Size: want.BlobSize, MediaType: want.MediaType})
+	}
+	if err == nil {
+		bare, want.Bytes, err = unpackFile(ctx, packed, dir, want.Diff)
+	}
+	return packed, bare, err
 }
 
 // intact reports whether a blob on disk still matches its digest.

@@ -1,7 +1,6 @@
 package images
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -226,15 +225,6 @@ func atLeast(n, limit int64) string {
 		return "more"
 	}
 	return fmt.Sprint(n)
-}
-
-// storeDocument stores a small document as a blob.
-func (s *Store) storeDocument(doc []byte) error {
-	path := s.blobPath(digestOf(doc))
-	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, doc) {
-		return nil
-	}
-	return atomicfile.Options{TempDir: s.path("tmp")}.Write(path, doc, 0o600)
 }
 
 type readerFunc func([]byte) (int, error)

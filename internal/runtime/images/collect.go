@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -34,13 +35,8 @@ func (s *Store) Remove(ctx context.Context, ref string) error {
 			if !r.called(name) {
 				continue
 			}
-			c := *r
-			gone := []string{name.tagged()}
-			c.Tags, c.Imported = without(r.Tags, gone), without(r.Imported, gone)
-			if name.Digest != "" {
-				c.Digests = without(r.Digests, []string{name.Name() + "@" + name.Digest})
-			}
-			if images[id] = &c; len(c.Tags) == 0 && (name.Digest == "" || len(c.Digests) == 0) {
+			c := r.without(cmp.Or(name.tagged(), name.Name()+"@"+name.Digest))
+			if images[id] = c; len(c.Tags)+len(c.Imported) == 0 && (name.Digest == "" || len(c.Digests) == 0) {
 				delete(images, id)
 			}
 			return nil
@@ -58,6 +54,9 @@ func (s *Store) Remove(ctx context.Context, ref string) error {
 // Imported images stay. It needs no free space, and writes nothing unless an image has come into use or gone out of use.
 func (s *Store) Collect(ctx context.Context, c Collection) (done Collected, err error) {
 	defer func() { err = errors.Join(err, s.flush()) }()
+	if c.Enough == nil { // the conversion takes time and space
+		s.convert(ctx)
+	}
 	unused := s.unused(c.InUse)
 	if done.Bytes, err = s.sweep(ctx, c.MinAge); err != nil {
 		return done, err
@@ -130,7 +129,8 @@ func (s *Store) drop(ctx context.Context, u lastUse, minAge time.Duration, done 
 	dropped := false
 	err := s.shrink(func(images map[string]*record) error {
 		r := images[u.id]
-		if dropped = r != nil && len(r.Imported) == 0 && s.held[u.id] == 0 && s.used[u.id].Equal(u.at); dropped {
+		dropped = r != nil && len(r.Imported) == 0 && s.held[u.id] == 0 && !s.stagedLocked(u.id) && s.used[u.id].Equal(u.at)
+		if dropped {
 			delete(images, u.id)
 		}
 		return nil
@@ -180,7 +180,7 @@ func (s *Store) sweep(ctx context.Context, minAge time.Duration) (bytes int64, e
 		s.mu.Unlock()
 		for _, e := range entries {
 			path := filepath.Join(s.path(dir), e.Name())
-			if needed[path] {
+			if needed[neededKey(path)] {
 				continue
 			}
 			fi, statErr := e.Info()
@@ -200,20 +200,34 @@ func (s *Store) sweep(ctx context.Context, minAge time.Duration) (bytes int64, e
 func (s *Store) neededLocked() map[string]bool {
 	needed := map[string]bool{}
 	for _, r := range s.images {
-		for _, b := range r.blobs() {
+		for _, b := range r.documents() {
 			needed[s.blobPath(b)] = true
 		}
 		for _, l := range r.Layers {
 			needed[s.layerDir(l.Chain)] = true
+			if s.busy[r.ID] {
+				needed[s.layerDir(l.Chain)+replacedSuffix] = true
+			}
+			if s.keepsPacked(l) {
+				needed[s.blobPath(l.Blob)] = true
+			}
 		}
 	}
 	for key := range s.held { // the key may be that of a blob or of a layer
 		needed[s.blobPath(key)], needed[s.blobPath(key)+partSuffix], needed[s.layerDir(key)] = true, true, true
-		if l, err := s.readLayer(key); err == nil && l != nil {
+		if l, err := s.readLayer(key); err == nil && l != nil && s.keepsPacked(*l) {
 			needed[s.blobPath(l.Blob)] = true
 		}
 	}
 	return needed
+}
+
+// neededKey returns the key of a path in the result of neededLocked.
+func neededKey(path string) string {
+	if name, _, ok := strings.Cut(filepath.Base(path), replacedSuffix); ok {
+		return filepath.Join(filepath.Dir(path), name+replacedSuffix)
+	}
+	return path
 }
 
 // discard deletes a blob or layer unless it is needed, and returns its size. It deletes in place, since even a rename
@@ -233,7 +247,7 @@ func (s *Store) discard(ctx context.Context, path string) (int64, error) {
 		first = filepath.Join(path, layerFile)
 	}
 	s.mu.Lock()
-	needed := s.neededLocked()[path]
+	needed := s.neededLocked()[neededKey(path)]
 	if !needed {
 		err = os.Remove(first)
 	}
@@ -268,10 +282,10 @@ func (s *Store) Usage() (Usage, error) {
 			if !seen[l.Chain] {
 				u.Images += l.Bytes
 			}
-			if !seen[l.Blob] {
+			if !seen[l.Chain] && s.keepsPacked(l) {
 				u.Images += l.BlobSize
 			}
-			seen[l.Chain], seen[l.Blob] = true, true
+			seen[l.Chain] = true
 		}
 	}
 	return u, nil

@@ -2,28 +2,36 @@ package images
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"strings"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// Export writes the named images as a tar archive that is an OCI layout and that docker load can read.
-// An image given by name is exported with that name only, an image given by ID with all its names.
+// Annotations of an image in an OCI layout.
+const (
+	annotationName = "io.containerd.image.name"
+	annotationRef  = "org.opencontainers.image.ref.name"
+	// annotationDigest keeps the digest of the image, which uncompressed layers change. An import restores it.
+	annotationDigest = "dev.wherry.image.digest"
+)
+
+// Export writes the named images as a tar archive that is an OCI layout and that docker load can read. Layers are
+// uncompressed. An image given by name is exported with that name only, an image given by ID with all its tags.
 func (s *Store) Export(ctx context.Context, w io.Writer, refs ...string) error {
 	e := exporter{s: s, tw: tar.NewWriter(w), done: map[string]bool{}, entries: map[string]int{}}
 	for _, ref := range refs {
-		s.mu.Lock()
-		r := s.findLocked(ref)
-		s.mu.Unlock()
+		r, release := s.holdImage(ref)
 		if r == nil {
 			return apierr.New(apierr.ErrNotFound, "image %s is not on this node", ref)
 		}
-		if err := e.image(ctx, r, ref); err != nil {
+		err := e.image(ctx, r, ref)
+		if release(); err != nil {
 			return fmt.Errorf("export image %s: %w", ref, err)
 		}
 	}
@@ -41,106 +49,85 @@ type exporter struct {
 }
 
 func (e *exporter) image(ctx context.Context, r *record, ref string) error {
-	release := e.s.hold(r.blobs()...)
-	defer release()
-	raw, digest, err := e.s.manifestOf(r)
+	config, err := e.s.readDocument(r.ID)
 	if err != nil {
 		return err
 	}
-	if err := e.write(blobFile(digest), raw); err != nil {
-		return err
-	}
-	config, err := os.ReadFile(e.s.blobPath(r.ID))
-	if err != nil {
-		return err
-	}
-	if err := e.write(blobFile(r.ID), config); err != nil {
-		return err
+	m := manifest{
+		SchemaVersion: 2, MediaType: typeManifest, Config: descriptor{MediaType: typeConfig, Digest: r.ID, Size: int64(len(config))},
 	}
 	entry := dockerEntry{Config: blobFile(r.ID)}
 	for _, l := range r.Layers {
-		if err := e.blob(ctx, l); err != nil {
-			return err
+		size, err := e.layer(ctx, l)
+		if err != nil {
+			return fmt.Errorf("%w; `wherry image verify` repairs a damaged image", err)
 		}
-		entry.Layers = append(entry.Layers, blobFile(l.Blob))
+		m.Layers = append(m.Layers, descriptor{MediaType: typeLayer, Digest: l.Diff, Size: size})
+		entry.Layers = append(entry.Layers, blobFile(l.Diff))
+	}
+	raw, err := json.Marshal(m)
+	if err != nil {
+		return err
 	}
 	names := r.Tags
-	if name, err := ParseReference(ref); err == nil && ref != r.ID && name.tagged() != "" {
-		names = []string{name.tagged()}
+	if name, err := ParseReference(ref); err == nil && ref != r.ID {
+		names = []string{name.String()}
 	}
-	e.name(r, names, descriptor{MediaType: r.MediaType, Digest: digest, Size: int64(len(raw))}, entry)
-	return nil
+	e.name(r, names, descriptor{MediaType: typeManifest, Digest: digestOf(raw), Size: int64(len(raw))}, entry)
+	return errors.Join(e.write(blobFile(digestOf(raw)), raw), e.write(blobFile(r.ID), config))
 }
 
 // name adds the image to both indexes.
 func (e *exporter) name(r *record, names []string, d descriptor, entry dockerEntry) {
-	for _, n := range names {
-		named := d
-		ref, err := ParseReference(n)
-		if err != nil {
-			continue // cannot happen: names in the index were parsed before
-		}
-		named.Annotations = map[string]string{annotationName: n, annotationRef: ref.Tag}
-		e.index.Manifests = append(e.index.Manifests, named)
-	}
-	if len(names) == 0 {
-		e.index.Manifests = append(e.index.Manifests, d)
-	}
 	i, ok := e.entries[r.ID]
 	if !ok {
 		i = len(e.docker)
 		e.entries[r.ID] = i
 		e.docker = append(e.docker, entry)
 	}
-	e.docker[i].RepoTags = union(e.docker[i].RepoTags, names)
-}
-
-// manifestOf returns the manifest with which r was pulled. If another image with the same layers
-// provided different blobs, it generates a manifest for the blobs that are present.
-func (s *Store) manifestOf(r *record) (raw []byte, digest string, err error) {
-	if raw, err = os.ReadFile(s.blobPath(r.Manifest)); err != nil {
-		return nil, "", err
-	}
-	var m manifest
-	if err := json.Unmarshal(raw, &m); err != nil {
-		return nil, "", fmt.Errorf("parse manifest: %w", err)
-	}
-	same := len(m.Layers) == len(r.Layers)
-	for i := 0; same && i < len(m.Layers); i++ {
-		same = m.Layers[i].Digest == r.Layers[i].Blob
-	}
-	if same {
-		return raw, r.Manifest, nil
-	}
-	m.Layers = nil
-	for _, l := range r.Layers {
-		m.Layers = append(m.Layers, descriptor{MediaType: l.MediaType, Digest: l.Blob, Size: l.BlobSize})
-	}
-	raw, err = json.Marshal(m)
-	return raw, digestOf(raw), err
-}
-
-// blob writes a layer's blob and verifies it again.
-func (e *exporter) blob(ctx context.Context, l layer) error {
-	if e.done[l.Blob] {
-		return nil
-	}
-	e.done[l.Blob] = true
-	f, err := os.Open(e.s.blobPath(l.Blob))
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if err := e.tw.WriteHeader(&tar.Header{Name: blobFile(l.Blob), Mode: 0o644, Size: l.BlobSize}); err != nil {
-		return err
-	}
-	body := readerFunc(func(p []byte) (int, error) {
-		if err := ctx.Err(); err != nil {
-			return 0, err
+	for _, n := range names {
+		ref, err := ParseReference(n)
+		if err != nil {
+			continue // cannot happen: the names were parsed before
 		}
-		return f.Read(p)
-	})
-	return copyVerified(e.tw, body, descriptor{Digest: l.Blob, Size: l.BlobSize})
+		named := d
+		named.Annotations = map[string]string{annotationName: n, annotationRef: cmp.Or(ref.Tag, n)}
+		for _, pinned := range r.Digests {
+			if digest, ok := strings.CutPrefix(pinned, ref.Name()+"@"); ok {
+				named.Annotations[annotationDigest] = cmp.Or(ref.Digest, digest)
+			}
+		}
+		e.index.Manifests = append(e.index.Manifests, named)
+		if ref.tagged() != "" {
+			e.docker[i].RepoTags = union(e.docker[i].RepoTags, []string{n})
+		}
+	}
+	if len(names) == 0 {
+		e.index.Manifests = append(e.index.Manifests, d)
+	}
+}
+
+// layer writes a layer's tar and returns its size.
+func (e *exporter) layer(ctx context.Context, l layer) (int64, error) {
+	size, err := e.s.tarSize(ctx, l)
+	if err != nil || e.done[l.Diff] {
+		return size, err
+	}
+	e.done[l.Diff] = true
+	if err := e.tw.WriteHeader(&tar.Header{Name: blobFile(l.Diff), Mode: 0o644, Size: size}); err != nil {
+		return 0, err
+	}
+	return size, e.s.writeTar(ctx, e.tw, l)
+}
+
+// blobFile returns the name of a blob in an OCI layout.
+func blobFile(digest string) string { return "blobs/" + strings.Replace(digest, ":", "/", 1) }
+
+// dockerEntry is an image in manifest.json of docker save.
+type dockerEntry struct {
+	Config   string
+	RepoTags []string
+	Layers   []string
 }
 
 func (e *exporter) write(name string, data []byte) error {

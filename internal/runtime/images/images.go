@@ -1,6 +1,7 @@
-// Package images manages the container images of a node. It pulls them from registries or imports
-// them from archives, verifies all content against its digest, unpacks each layer once into its own
-// directory, which serves as a lower directory of overlayfs, and removes unused images.
+// Package images manages the container images of a node. It gets them from registries, from other
+// nodes or from imports, verifies all content against its digest, unpacks each layer once into its own
+// directory, which serves as a lower directory of overlayfs, and removes unused images. It keeps a layer
+// only unpacked, with a recipe from which it reproduces the layer's tar for exports and for other nodes.
 //
 // Everything below Config.Dir is published by renaming files and directories that are already on
 // disk, with the index last. A crash or power failure at any moment therefore leaves the old or the
@@ -64,6 +65,7 @@ type Image struct {
 	Layers      []string // lower directories for overlayfs, topmost first
 	Config      ContainerConfig
 	Created     time.Time // build time, according to the image
+	Imported    bool      // by an administrator; such an image is never collected
 }
 
 // ContainerConfig contains the image's defaults for containers, which a pod can override.
@@ -86,6 +88,12 @@ func (i Image) PinnedName() string {
 		return i.RepoDigests[0]
 	}
 	return i.ID
+}
+
+// Called reports whether ref, a name or an ID, refers to the image.
+func (i Image) Called(ref string) bool {
+	name, err := ParseReference(ref)
+	return ref == i.ID || err == nil && (&record{Tags: i.RepoTags, Digests: i.RepoDigests}).called(name)
 }
 
 // Names returns all names of the image, digests first, as in a Node's status.

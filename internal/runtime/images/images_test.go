@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/api/imagearchive"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
@@ -256,16 +257,8 @@ func TestCorruptedBlobIsRefused(t *testing.T) {
 func TestRottenBlobIsFetchedAnew(t *testing.T) {
 	b := newBench(t)
 	img := b.push(t, "app:1", two())
-	if _, err := b.Pull(t.Context(), b.host+"/app:1"); err != nil {
-		t.Fatal(err)
-	}
-	layer := must(img.LayerDigests())(t)[1]
-	data := must(os.ReadFile(b.blobPath(layer)))(t)
-	data[len(data)/2] ^= 0xff
-	if err := os.WriteFile(b.blobPath(layer), data, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	got, _ := b.Lookup(b.host + "/app:1")
+	put(t, b.blobPath(must(img.LayerDigests())(t)[1]), "rotten")
+	got := must(b.Pull(t.Context(), b.host+"/app:1"))(t)
 	if err := os.RemoveAll(filepath.Dir(got.Layers[0])); err != nil {
 		t.Fatal(err)
 	}
@@ -280,21 +273,12 @@ func TestRottenBlobIsFetchedAnew(t *testing.T) {
 
 func TestWrongDiffIDIsRefused(t *testing.T) {
 	b := newBench(t)
-	layers := two().Layers
-	img := must(testimage.Build(testimage.Spec{Layers: layers[:1], Plain: true}))(t)
-	other := must(testimage.Build(testimage.Spec{Layers: layers[1:], Plain: true}))(t)
-	var file bytes.Buffer
-	if err := testimage.WriteDocker(&file, map[string]*testimage.Image{"x:1": img}); err != nil {
-		t.Fatal(err)
-	}
-	a := must(spool(t.Context(), &file, b.path("tmp")))(t)
-	defer a.f.Close()
-	entries := must(a.dockerEntries())(t)
-	bundle, src, err := a.docker(entries[0], "linux", b.cfg.Arch)
-	if err != nil {
-		t.Fatal(err)
-	}
-	bundle.config.RootFS.DiffIDs[0] = must(other.LayerDigests())(t)[0]
+	img := must(testimage.Build(testimage.Spec{Layers: two().Layers[:1], Plain: true}))(t)
+	a := must(imagearchive.Open(archiveOf(t, "x:1", img)))(t)
+	defer a.Close()
+	bundle := must(newBundle(a.Images[0].Manifest, a.Images[0].Config, "linux", ""))(t)
+	bundle.config.RootFS.DiffIDs[0] = digestOf(nil)
+	src := &upload{open: func(digest string, _ int64) (io.Reader, error) { return a.Layer(digest) }}
 	if _, err := b.add(t.Context(), src, bundle, naming{}); !errors.Is(err, errDamaged) {
 		t.Errorf("got %v", err)
 	}

@@ -2,197 +2,261 @@ package images
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"path"
-	"strings"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// Annotations that contain an image's name in an OCI layout.
-const (
-	annotationName = "io.containerd.image.name"
-	annotationRef  = "org.opencontainers.image.ref.name"
-)
+// An import has two steps. One node stages the image, which gets no name yet. Then the cluster's list of imports names the
+// image, and every node fetches what it lacks from the others.
 
-// Import adds all images of a tar archive with all their names. The archive is an OCI layout or the
-// output of docker save, optionally gzipped.
-func (s *Store) Import(ctx context.Context, r io.Reader) ([]Image, error) {
+// stagedFor is how long a staged image is protected from collection.
+const stagedFor = time.Hour
+
+// Import is an entry of the cluster's list of imported images.
+type Import struct {
+	Name         string // complete, with a tag or a digest; or the ID
+	Pinned       string // a further name with a digest; may be empty
+	ID, Manifest string
+	Wanted       bool // the node is to have the image before a pod needs it
+	Removed      bool // only Name is set
+}
+
+// Arch returns the architecture of the store's images.
+func (s *Store) Arch() string { return s.cfg.Arch }
+
+// Missing checks that an image can be imported under a name, and returns the digests of the layers that the store lacks.
+func (s *Store) Missing(name string, manifest, config []byte) ([]string, error) {
+	b, err := newBundle(manifest, config, s.cfg.OS, s.cfg.Arch)
+	if err != nil {
+		return nil, err
+	}
+	if _, reserved := s.builtin(name); reserved {
+		return nil, errReserved(name)
+	}
+	var missing []string
+	for i, chain := range b.chains() {
+		if l, _ := s.readLayer(chain); l == nil { // Stage reports the error
+			missing = append(missing, b.manifest.Layers[i].Digest)
+		}
+	}
+	return missing, nil
+}
+
+// Stage stores an image without a name. It calls open for each layer that is missing or damaged, one at a time.
+func (s *Store) Stage(ctx context.Context, manifest, config []byte, open func(digest string, size int64) (io.Reader, error)) error {
+	b, err := newBundle(manifest, config, s.cfg.OS, s.cfg.Arch)
+	if err != nil {
+		return err
+	}
+	if err := s.makeDirs(); err != nil {
+		return err
+	}
+	defer s.dropPacked(ctx, b)
+	defer s.hold(append(blobsOf(b), b.chains()...)...)()
+	src := &upload{open: open}
+	for i, chain := range b.chains() { // in add, layers that wait for their turn would count as stalled
+		unlock, err := s.locks.lock(ctx, s.layerDir(chain))
+		if err != nil {
+			return err
+		}
+		have, err := s.inspect(ctx, chain, true)
+		unlock()
+		if have == nil && err == nil {
+			_, err = s.fetch(ctx, src, b.manifest.Layers[i])
+		}
+		if err != nil {
+			return fmt.Errorf("layer %s: %w", b.manifest.Layers[i].Digest, err)
+		}
+	}
+	img, err := s.add(ctx, src, b, naming{})
+	if err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.staged[img.ID] = time.Now()
+	}
+	return err
+}
+
+func (s *Store) stagedLocked(id string) bool { return time.Since(s.staged[id]) < stagedFor }
+
+// upload is a source that delivers one blob at a time.
+type upload struct {
+	mu   sync.Mutex // held until the blob is closed
+	open func(digest string, size int64) (io.Reader, error)
+}
+
+func (u *upload) blob(_ context.Context, d descriptor) (io.ReadCloser, error) {
+	u.mu.Lock()
+	r, err := u.open(d.Digest, d.Size)
+	if err != nil {
+		u.mu.Unlock()
+		return nil, err
+	}
+	return unlocking{r, sync.OnceFunc(u.mu.Unlock)}, nil
+}
+
+func (*upload) retryable(error) bool { return false }
+
+type unlocking struct {
+	io.Reader
+	unlock func()
+}
+
+func (u unlocking) Close() error { u.unlock(); return nil }
+
+// SetImports replaces the store's copy of the cluster's list. It changes no image; ApplyImports does.
+func (s *Store) SetImports(list []Import) {
+	imports := map[string]Import{}
+	for _, imp := range list {
+		imports[imp.Name] = imp
+	}
 	s.mu.Lock()
-	if s.closed {
-		s.mu.Unlock()
-		return nil, errClosed
+	defer s.mu.Unlock()
+	s.imports = imports
+}
+
+// importLocked returns the entry for a name or ID, unless it is removed.
+func (s *Store) importLocked(ref string) (Import, bool) {
+	key := ref
+	if name, err := ParseReference(ref); err == nil && !validDigest(ref) {
+		if key = name.tagged(); key == "" {
+			key = name.Name() + "@" + name.Digest
+		}
 	}
-	s.pulls.Add(1)
+	if imp, ok := s.imports[key]; ok && !imp.Removed {
+		return imp, true
+	}
+	for _, imp := range s.imports {
+		if !imp.Removed && key != "" && (imp.Pinned == key || imp.ID == key) {
+			return imp, true
+		}
+	}
+	return Import{}, false
+}
+
+func (s *Store) hasLocked(imp Import) bool {
+	r := s.images[imp.ID]
+	return r != nil && slices.Contains(r.Imported, imp.Name) && (imp.Pinned == "" || slices.Contains(r.Digests, imp.Pinned))
+}
+
+// Awaits reports whether ref is imported in the cluster, and the store does not have that import yet.
+func (s *Store) Awaits(ref string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	imp, ok := s.importLocked(ref)
+	return ok && !s.hasLocked(imp)
+}
+
+// FetchImport makes an image of the cluster's list present under its name. It fetches missing and damaged layers from
+// other nodes. If thorough is set, it reads all of the layers that it has.
+func (s *Store) FetchImport(ctx context.Context, ref string, thorough bool) (Image, error) {
+	s.mu.Lock()
+	imp, ok := s.importLocked(ref)
+	had := s.hasLocked(imp)
 	s.mu.Unlock()
-	defer s.pulls.Done()
-	a, err := spool(ctx, r, s.path("tmp"))
+	if ok {
+		unlock, err := s.locks.lock(ctx, "import "+imp.Name)
+		if err != nil {
+			return Image{}, err
+		}
+		defer unlock()
+	}
+	s.mu.Lock()
+	imp, ok = s.importLocked(imp.Name) // the list may have changed during the wait
+	if s.hasLocked(imp) != had || !had && s.stagedLocked(imp.ID) {
+		thorough = false // the layers were just verified
+	}
+	s.mu.Unlock()
+	if !ok {
+		return Image{}, apierr.New(apierr.ErrNotFound, "image %s is not imported for %s", ref, s.cfg.Arch)
+	}
+	n := naming{imported: []string{imp.Name}, peers: s.swarm(imp.ID, nil), thorough: thorough}
+	if imp.Pinned != "" {
+		n.digests = []string{imp.Pinned}
+	}
+	if imp.Name != imp.Pinned && imp.Name != imp.ID {
+		n.tags = n.imported
+	}
+	var img Image
+	b, err := s.bundleFrom(ctx, n.peers, imp.Manifest)
+	if err == nil {
+		img, err = s.add(ctx, nil, b, n)
+	}
 	if err != nil {
-		return nil, err
+		return Image{}, fmt.Errorf("fetch imported image %s: %w", imp.Name, err)
 	}
-	defer a.f.Close()
-	var out []Image
-	switch {
-	case a.has("index.json"):
-		out, err = s.importLayout(ctx, a)
-	case a.has("manifest.json"):
-		out, err = s.importDocker(ctx, a)
-	default:
-		err = errors.New("it is neither an OCI layout (no index.json) nor a Docker archive (no manifest.json)")
-	}
-	if err != nil {
-		return out, fmt.Errorf("import image archive: %w", err)
-	}
-	return out, nil
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.staged, imp.ID)
+	return img, nil
 }
 
-func (s *Store) importDocker(ctx context.Context, a *archiveFile) ([]Image, error) {
-	entries, err := a.dockerEntries()
-	if err != nil {
-		return nil, err
+// ApplyImports removes the names that the cluster's list says were removed, and their images unless they are in use. Then
+// it fetches the images that are wanted here or that replace an earlier import, while room returns true.
+func (s *Store) ApplyImports(ctx context.Context, inUse func(Image) bool, room func() bool) (err error) {
+	s.mu.Lock()
+	imports := s.imports
+	s.mu.Unlock()
+	names := slices.Sorted(maps.Keys(imports))
+	for _, name := range names {
+		if imports[name].Removed {
+			err = errors.Join(err, s.removeImport(ctx, name, inUse))
+		}
 	}
-	var out []Image
-	for _, e := range entries {
-		tags, err := complete(e.RepoTags)
-		if err != nil {
-			return out, err
-		}
-		b, src, err := a.docker(e, s.cfg.OS, s.cfg.Arch)
-		if err != nil {
-			return out, fmt.Errorf("image %s: %w", strings.Join(e.RepoTags, ", "), err)
-		}
-		img, err := s.add(ctx, src, b, naming{tags: tags, imported: true})
-		if err != nil {
-			return out, fmt.Errorf("image %s: %w", strings.Join(e.RepoTags, ", "), err)
-		}
-		out = append(out, img)
-	}
-	return out, nil
-}
-
-func (s *Store) importLayout(ctx context.Context, a *archiveFile) ([]Image, error) {
-	raw, err := a.document("index.json")
-	if err != nil {
-		return nil, err
-	}
-	var index manifest
-	if err := json.Unmarshal(raw, &index); err != nil {
-		return nil, fmt.Errorf("parse index.json: %w", err)
-	}
-	entries, err := a.dockerEntries()
-	if err != nil {
-		return nil, err
-	}
-	byID := map[string]int{} // index in out
-	var out []Image
-	for _, d := range index.Manifests {
-		b, err := s.layoutImage(a, d, 0)
-		if err != nil {
-			return out, fmt.Errorf("image %s: %w", d.Digest, err)
-		}
-		tags, err := complete(layoutNames(d, b.manifest.Config.Digest, entries))
-		if err != nil {
-			return out, err
-		}
-		var digests []string
-		for _, n := range tags {
-			ref, err := ParseReference(n)
-			if err != nil {
-				return out, err
-			}
-			digests = append(digests, ref.Name()+"@"+d.Digest)
-		}
-		img, err := s.add(ctx, archived{a: a}, b, naming{tags: tags, digests: digests, imported: true})
-		if err != nil {
-			return out, fmt.Errorf("image %s: %w", d.Digest, err)
-		}
-		if i, ok := byID[img.ID]; ok {
-			out[i] = img
+	for _, name := range names {
+		if !s.Awaits(name) || !imports[name].Wanted && s.importedAs(name) == nil {
 			continue
 		}
-		byID[img.ID] = len(out)
-		out = append(out, img)
+		if _, present := s.Offer(imports[name].ID); !present && !room() {
+			return errors.Join(err, fmt.Errorf("the disk is too full to fetch the imported image %s before a pod needs it", name))
+		}
+		_, fetchErr := s.FetchImport(ctx, name, true)
+		err = errors.Join(err, fetchErr)
 	}
-	return out, nil
+	return err
 }
 
-// layoutImage reads the image that d refers to. If d is an index, it selects the image for this
-// platform.
-func (s *Store) layoutImage(a *archiveFile, d descriptor, depth int) (*bundle, error) {
-	if !validDigest(d.Digest) {
-		return nil, fmt.Errorf("%q is not a sha256 digest", d.Digest)
+// importedAs returns the image that was imported under a name, or nil. A pull may have given the name to another image.
+func (s *Store) importedAs(name string) *record {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, r := range s.images {
+		if slices.Contains(r.Imported, name) {
+			return r
+		}
 	}
-	raw, err := a.document(blobFile(d.Digest))
+	return nil
+}
+
+func (s *Store) removeImport(ctx context.Context, name string, inUse func(Image) bool) error {
+	unlock, err := s.locks.lock(ctx, "import "+name)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if got := digestOf(raw); got != d.Digest {
-		return nil, fmt.Errorf("%w: wanted %s, got %s", errDamaged, d.Digest, got)
+	defer unlock()
+	found := s.importedAs(name)
+	if found == nil {
+		return nil
 	}
-	var m manifest
-	if err := json.Unmarshal(raw, &m); err != nil {
-		return nil, fmt.Errorf("parse manifest: %w", err)
-	}
-	if len(m.Manifests) > 0 {
-		if depth == 3 {
-			return nil, errors.New("indexes are nested too deep")
+	keep := inUse(s.image(found))
+	err = s.shrink(func(images map[string]*record) error {
+		if r := images[found.ID]; r != nil && s.imports[name].Removed {
+			if images[r.ID] = r.without(name); !keep && !s.stagedLocked(r.ID) && len(images[r.ID].Tags)+len(images[r.ID].Imported) == 0 {
+				delete(images, r.ID)
+			}
 		}
-		child, err := choose(m.Manifests, s.cfg.OS, s.cfg.Arch)
-		if err != nil {
-			return nil, err
-		}
-		return s.layoutImage(a, child, depth+1)
-	}
-	if !validDigest(m.Config.Digest) {
-		return nil, fmt.Errorf("config: %q is not a sha256 digest", m.Config.Digest)
-	}
-	config, err := a.document(blobFile(m.Config.Digest))
+		return nil
+	})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return newBundle(raw, config, s.cfg.OS, s.cfg.Arch)
-}
-
-// layoutNames returns the names of an image in an OCI layout, from the annotations of any common
-// tool and from manifest.json.
-func layoutNames(d descriptor, config string, entries []dockerEntry) []string {
-	var names []string
-	if n := d.Annotations[annotationName]; n != "" {
-		names = append(names, n)
-	} else if n := d.Annotations[annotationRef]; strings.ContainsAny(n, "/:") {
-		names = append(names, n) // otherwise it is only a tag without a repository
-	}
-	for _, e := range entries {
-		if path.Clean(e.Config) == blobFile(config) {
-			names = append(names, e.RepoTags...)
-		}
-	}
-	return names
-}
-
-// complete returns the full forms of names, without duplicates.
-func complete(names []string) ([]string, error) {
-	var out []string
-	for _, n := range names {
-		ref, err := ParseReference(n)
-		if err != nil {
-			return nil, err
-		}
-		if t := ref.tagged(); t != "" {
-			out = union(out, []string{t})
-		}
-	}
-	return out, nil
-}
-
-// digestAll returns the digest of everything that r returns.
-func digestAll(r io.Reader) (string, error) {
-	h := sha256.New()
-	if _, err := io.Copy(h, r); err != nil {
-		return "", err
-	}
-	return "sha256:" + hex.EncodeToString(h.Sum(nil)), nil
+	_, err = s.sweep(ctx, 0)
+	return errors.Join(err, s.flush())
 }

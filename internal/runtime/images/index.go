@@ -33,9 +33,10 @@ type record struct {
 	ID        string          `json:"id"`
 	Manifest  string          `json:"manifest"` // digest of the manifest it was pulled with; the blob is kept
 	MediaType string          `json:"mediaType"`
+	Documents []string        `json:"documents,omitempty"` // further manifests and indexes, which prove Digests to other nodes
 	Tags      []string        `json:"tags,omitempty"`
 	Digests   []string        `json:"digests,omitempty"`
-	Imported  []string        `json:"imported,omitempty"`  // tags that came from an archive
+	Imported  []string        `json:"imported,omitempty"`  // names under which it was imported
 	Stamp     string          `json:"stamp,omitempty"`     // of the files from which a built-in image was made
 	Logins    []string        `json:"logins,omitempty"`    // see proofs; empty if all pods may use the image
 	Templates []string        `json:"templates,omitempty"` // see Remember
@@ -64,13 +65,14 @@ func (r *record) called(name Reference) bool {
 	return slices.Contains(r.Tags, name.tagged())
 }
 
-// blobs returns the digests of all blobs of r.
-func (r *record) blobs() []string {
-	out := []string{r.ID, r.Manifest}
-	for _, l := range r.Layers {
-		out = append(out, l.Blob)
-	}
-	return out
+// documents returns the digests of the config, manifests and indexes of r.
+func (r *record) documents() []string { return append([]string{r.ID, r.Manifest}, r.Documents...) }
+
+// without returns a copy of r without a complete name.
+func (r *record) without(name string) *record {
+	c, gone := *r, []string{name}
+	c.Tags, c.Digests, c.Imported = without(r.Tags, gone), without(r.Digests, gone), without(r.Imported, gone)
+	return &c
 }
 
 // errNewer is wrapped by the error about a file of a newer version.
@@ -181,8 +183,9 @@ func readIndex(path string) (map[string]*record, error) {
 		return nil, fmt.Errorf("%s is damaged", path)
 	}
 	for id, r := range x.Images {
-		if r == nil || r.ID != id || slices.ContainsFunc(r.Layers, func(l layer) bool { return !validDigest(l.Chain) }) ||
-			slices.ContainsFunc(r.blobs(), func(d string) bool { return !validDigest(d) }) {
+		if r == nil || r.ID != id ||
+			slices.ContainsFunc(r.Layers, func(l layer) bool { return !validDigest(l.Chain) || !validDigest(l.Blob) }) ||
+			slices.ContainsFunc(r.documents(), func(d string) bool { return !validDigest(d) }) {
 			return nil, fmt.Errorf("%s is damaged at image %q", path, id)
 		}
 	}

@@ -13,10 +13,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/containerd/containerd/v2/pkg/archive"
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
+	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
@@ -24,21 +26,25 @@ import (
 // layerFile describes the layer in whose directory it lies. A directory without it is the rest of a deleted layer.
 const layerFile = "layer.json"
 
-// readLayer returns the unpacked layer with a chain ID, or nil.
+// replacedSuffix follows the name of the directory of a layer that was replaced. It stays while its images are in use.
+const replacedSuffix = ".replaced-"
+
+// readLayer returns the unpacked layer with a chain ID, or nil if its description is missing or damaged.
 func (s *Store) readLayer(chain string) (*layer, error) {
 	path := filepath.Join(s.layerDir(chain), layerFile)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
-	} else if err != nil {
+	} else if err != nil && !errors.Is(err, unix.EIO) {
 		return nil, err
 	}
 	var l layer
-	if err := json.Unmarshal(data, &l); err != nil {
-		return nil, fmt.Errorf("%s is damaged: %w", path, err)
+	err = json.Unmarshal(data, &l)
+	if l.Format > indexFormat {
+		return nil, fmt.Errorf("%s has format %d, but %w", path, l.Format, errNewer)
 	}
-	if l.Format != indexFormat {
-		return nil, fmt.Errorf("%s has format %d, but this version supports only %d", path, l.Format, indexFormat)
+	if err != nil || !validDigest(l.Chain) || !validDigest(l.Blob) || !validDigest(l.Diff) {
+		return nil, nil
 	}
 	if l.Chain != chain {
 		return nil, fmt.Errorf("%s belongs to layer chain %s, not %s, although their names have the same prefix", path, l.Chain, chain)
@@ -61,7 +67,9 @@ func (s *Store) publishLayer(tmp string, l layer) error {
 	if err := syncTree(tmp); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(s.layerDir(l.Chain)); err != nil {
+	// Containers may still run from a damaged layer.
+	aside := fmt.Sprint(s.layerDir(l.Chain), replacedSuffix, time.Now().UnixNano())
+	if err := os.Rename(s.layerDir(l.Chain), aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if err := os.Rename(tmp, s.layerDir(l.Chain)); err != nil {

@@ -161,6 +161,11 @@ func (s *Store) pull(ctx context.Context, f *flight, name Reference, creds []Aut
 			break
 		}
 	}
+	if kind != apierr.ErrUnauthorized {
+		if img, ok := s.pullFromPeers(ctx, name, creds); ok {
+			return img, nil
+		}
+	}
 	return Image{}, apierr.New(kind, "pull %s: %w", name, all)
 }
 
@@ -209,6 +214,7 @@ func (p puller) as(ctx context.Context, repo *repository) (Image, error) {
 		n.tags = []string{t}
 	}
 	n.digests = []string{p.name.Name() + "@" + digest}
+	n.peers = p.swarm(p.name.String(), p.logins)
 	p.flight.image.Store(b)
 	return p.add(ctx, repo, b, n)
 }

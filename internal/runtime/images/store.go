@@ -39,6 +39,11 @@ type Store struct {
 	held    map[string]int  // blobs and layers in use by an operation
 	flights map[string]*flight
 	closed  bool
+
+	peers     Peers
+	imports   map[string]Import    // the cluster's list, by name; replaced as a whole
+	staged    map[string]time.Time // by ID
+	converted bool                 // see convert
 }
 
 // errClosed means that the store is being closed.
@@ -55,6 +60,7 @@ func Open(cfg Config) (*Store, error) {
 		used:    map[string]time.Time{},
 		busy:    map[string]bool{},
 		flights: map[string]*flight{},
+		staged:  map[string]time.Time{},
 		added:   wake.New(),
 	}
 	if err := s.openDir(); err != nil {
@@ -216,7 +222,7 @@ func sortKey(i Image) string { return strings.Join(append(slices.Clone(i.RepoTag
 func (s *Store) image(r *record) Image {
 	i := Image{
 		ID: r.ID, RepoTags: r.Tags, RepoDigests: r.Digests,
-		Config: r.Config, Created: r.Created, Size: r.Size,
+		Config: r.Config, Created: r.Created, Size: r.Size, Imported: len(r.Imported) > 0,
 	}
 	chains := make([]string, len(r.Layers))
 	for n, l := range r.Layers {
@@ -266,6 +272,23 @@ func (s *Store) hold(keys ...string) (release func()) {
 	}
 	add(1)
 	return func() { add(-1) }
+}
+
+// holdImage returns the image that ref refers to, or nil, and protects its files until release is called.
+func (s *Store) holdImage(ref string) (r *record, release func()) {
+	s.commits.Lock() // no removal between the look-up and the hold
+	defer s.commits.Unlock()
+	s.mu.Lock()
+	r = s.findLocked(ref)
+	s.mu.Unlock()
+	if r == nil {
+		return nil, nil
+	}
+	keys := r.documents()
+	for _, l := range r.Layers {
+		keys = append(keys, l.Chain, l.Blob)
+	}
+	return r, s.hold(keys...)
 }
 
 func (s *Store) path(name string) string { return filepath.Join(s.cfg.Dir, name) }

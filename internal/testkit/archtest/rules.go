@@ -91,10 +91,10 @@ func Wherry() Rules {
 			netns network/link network/nft runtime/shim`,
 			// The model.
 			`base/configfile pki/join
-			api api/budget api/claims api/expression api/placement api/podspec api/podstate api/support api/volumedata
+			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support api/volumedata
 			api/registration network/vip raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
-			`api/assignment api/catalog api/kinds/* api/settings
+			`api/assignment api/catalog api/imports api/kinds/* api/settings
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats

@@ -1,0 +1,163 @@
+package images
+
+import (
+	"archive/tar"
+	"bytes"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/testimage"
+)
+
+// TestRecipeReproducesAnyTar includes bytes that are in no unpacked file.
+func TestRecipeReproducesAnyTar(t *testing.T) {
+	testkit.NeedsRoot(t)
+	long := strings.Repeat("0123456789abcdef", 3*compareChunk/16)
+	var file bytes.Buffer
+	w := tar.NewWriter(&file)
+	for _, e := range []struct {
+		h    tar.Header
+		body string
+	}{
+		{tar.Header{Name: "./", Typeflag: tar.TypeDir}, ""},
+		{tar.Header{Name: "big"}, long + "end"},
+		{tar.Header{Name: "twice"}, long[:compareChunk] + "first" + long[compareChunk+5:]},
+		{tar.Header{Name: "twice"}, long},
+		{tar.Header{Name: "pipe"}, "was a file"},
+		{tar.Header{Name: "pipe", Typeflag: tar.TypeFifo}, ""},
+		{tar.Header{Name: "empty"}, ""},
+		{tar.Header{Name: "caf\xe9/" + long[:200]}, "Latin-1"},
+		{tar.Header{Name: "hard", Typeflag: tar.TypeLink, Linkname: "big"}, ""},
+		{tar.Header{Name: "root", Typeflag: tar.TypeSymlink, Linkname: "/"}, ""},
+		{tar.Header{Name: "root/through"}, "a link"},
+		{tar.Header{Name: ".wh.gone"}, "content of a whiteout"},
+	} {
+		e.h.Size, e.h.Mode = int64(len(e.body)), 0o755
+		must(0, w.WriteHeader(&e.h))(t)
+		must(io.WriteString(w, e.body))(t)
+	}
+	must(0, w.Close())(t)
+	file.WriteString("after the end")
+	s := &Store{cfg: Config{Dir: t.TempDir()}}
+	l := layer{Chain: digestOf(file.Bytes()), Diff: digestOf(file.Bytes())}
+	packed, dir := s.path("packed"), s.layerDir(l.Chain)
+	put(t, packed, file.String())
+	must(0, os.MkdirAll(dir, 0o700))(t)
+	if _, _, err := unpackFile(t.Context(), packed, filepath.Join(dir, "fs"), l.Diff); err != nil {
+		t.Fatal(err)
+	}
+	must(0, writeRecipe(t.Context(), packed, dir, ""))(t)
+	var got bytes.Buffer
+	must(0, s.writeTar(t.Context(), &got, l))(t)
+	if !bytes.Equal(got.Bytes(), file.Bytes()) || must(s.tarSize(t.Context(), l))(t) != int64(file.Len()) {
+		t.Error("the tar differs")
+	}
+	raw := 0
+	must(0, eachPiece(t.Context(), dir, func(_ *os.Root, p piece) error { raw += len(p.Raw); return nil }))(t)
+	if raw > compareChunk+20<<10 {
+		t.Errorf("the recipe repeats %d bytes", raw)
+	}
+}
+
+func (b *bench) packedLayers(t *testing.T, img *testimage.Image) (n int) {
+	for _, l := range must(img.LayerDigests())(t) {
+		if exists(b.blobPath(l)) {
+			n++
+		}
+	}
+	return n
+}
+
+func TestDamagedLayerIsRepaired(t *testing.T) {
+	b := newBench(t)
+	pushed := b.push(t, "app:1", two())
+	name := b.host + "/app:1"
+	img := must(b.Pull(t.Context(), name))(t)
+	if n := b.packedLayers(t, pushed); n > 0 {
+		t.Errorf("%d layers are kept packed", n)
+	}
+	app := filepath.Join(img.Layers[0], "app")
+	rot := func() {
+		was := must(os.Stat(app))(t).ModTime()
+		put(t, app, "pr0gram")
+		must(0, os.Chtimes(app, was, was))(t)
+	}
+	pull := func() { must(b.Pull(t.Context(), name))(t) }
+	verify := func() {
+		if !must(b.Verify(t.Context(), img.ID, nil))(t) {
+			t.Error("the damage was not reported")
+		}
+	}
+	failAndPull := func() {
+		b.registryOff()
+		if damaged, err := b.Verify(t.Context(), img.ID, nil); !damaged || err == nil {
+			t.Errorf("without a source: %v, %v", damaged, err)
+		}
+		b.reg.SetFault(nil)
+		pull()
+	}
+	for i, step := range []struct{ damage, repair func() }{
+		{func() { os.Remove(app) }, pull},
+		{func() { os.Chmod(app, 0o600) }, pull},
+		{func() { put(t, app, "pr0gram") }, pull},
+		{func() { put(t, filepath.Join(img.Layers[0], "..", layerFile), "{"); rot() }, pull},
+		{func() { put(t, filepath.Join(img.Layers[0], "..", recipeFile), "x") }, verify},
+		{func() { put(t, b.blobPath(img.ID), "x") }, verify},
+		{rot, verify},
+		{rot, failAndPull},
+		{rot, func() { must(b.Import(t.Context(), archiveOf(t, name, pushed)))(t) }},
+	} {
+		step.damage()
+		step.repair()
+		if got, err := os.ReadFile(app); string(got) != "program" || must(b.Verify(t.Context(), img.ID, nil))(t) {
+			t.Fatalf("step %d: the file has %q, %v", i, got, err)
+		}
+	}
+	for _, step := range []struct {
+		inUse func(Image) bool
+		stay  bool
+	}{{is(img.ID), true}, {nil, false}} {
+		b.collect(t, Collection{InUse: step.inUse})
+		if replaced := must(filepath.Glob(b.path("layers/*" + replacedSuffix + "*")))(t); len(replaced) > 0 != step.stay {
+			t.Errorf("the image is in use: %v; replaced layers: %v", step.stay, replaced)
+		}
+	}
+}
+
+// TestStoreOfTheFirstVersion uses layers that have a blob and no recipe.
+func TestStoreOfTheFirstVersion(t *testing.T) {
+	b := newBench(t)
+	pushed := b.push(t, "app:1", two())
+	img := must(b.Pull(t.Context(), b.host+"/app:1"))(t)
+	var want, got bytes.Buffer
+	must(0, b.Export(t.Context(), &want, img.ID))(t)
+	repo := newRepository(must(endpoints(must(ParseReference(b.host+"/app:1"))(t), nil))(t)[0], Auth{}, nil)
+	defer repo.client.close()
+	for _, l := range b.images[img.ID].Layers {
+		must(0, os.Remove(filepath.Join(b.layerDir(l.Chain), recipeFile)))(t)
+		must(b.fetch(t.Context(), repo, descriptor{Digest: l.Blob, Size: l.BlobSize}))(t)
+	}
+	must(0, os.Remove(b.path(indexCopy)))(t)
+	b.registryOff()
+	b.reopen(t)
+	app := filepath.Join(img.Layers[0], "app")
+	put(t, app, "pr0gram")
+	for packed := 2; packed >= 0; packed-- {
+		got.Reset()
+		must(0, b.Export(t.Context(), &got, img.ID))(t)
+		if n := b.packedLayers(t, pushed); n != packed || !bytes.Equal(got.Bytes(), want.Bytes()) {
+			t.Fatalf("%d layers are packed, want %d; or the export differs", n, packed)
+		}
+		if packed == 1 && !must(b.Verify(t.Context(), img.ID, nil))(t) {
+			t.Error("the damage was not reported")
+		}
+		b.collect(t, Collection{})
+	}
+	if got := must(os.ReadFile(app))(t); string(got) != "program" {
+		t.Errorf("the file has %q", got)
+	}
+}
