@@ -100,6 +100,7 @@ func TestFullAndReadOnlyDisk(t *testing.T) {
 	ids := b.pullSome(t, "a:1", "b:1", "c:1")
 	must(0, b.Close())(t)
 	must(0, os.Remove(b.path("tmp")))(t) // as the former version left a full disk
+	must(0, os.Remove(b.path(indexCopy)))(t)
 
 	must(0, unix.Mount("", b.dir, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))(t)
 	b.open(t)
