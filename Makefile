@@ -47,7 +47,7 @@ BIN     := bin
 PREFIX  ?= /usr/local
 DESTDIR ?=
 
-.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-systemd test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-dashboards test-registry test-operators test-upgrade test-crash test-vm conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-conformance clean
+.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-systemd test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-dashboards test-registry test-operators test-upgrade test-crash test-vm test-vagrant conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-vagrant deps-conformance clean
 
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -113,7 +113,7 @@ test-systemd: deps-test build $(TOOLS)/nfpm $(HOST_ROOT) ## the .deb on hosts wi
 	$(call step,the package under systemd-nspawn)
 	@WHERRY_BIN=$(CURDIR)/bin WHERRY_HOST_ROOT=$(HOST_ROOT) NFPM=$(TOOLS)/nfpm $(GO) test -count=1 -v -timeout 30m ./e2e/systemd
 
-SUITES ?= demo fuzz test-chaos test-crash soak test-faults test-rollout test-healing test-network test-acme test-dashboards test-registry test-operators test-upgrade test-vm conformance
+SUITES ?= demo fuzz test-chaos test-crash soak test-faults test-rollout test-healing test-network test-acme test-dashboards test-registry test-operators test-upgrade test-vm test-vagrant conformance
 test-all: ## every suite that is not in `make test`, which takes hours, and a table of the results; SUITES="demo soak" selects some
 	@MAKE='$(MAKE)' scripts/test-all.sh .cache/test-all $(SUITES)
 
@@ -185,10 +185,19 @@ test-crash: ## 1000 power cuts under the log and under a replica, 200 under a cl
 	@$(GO) test -count=1 -v -timeout 60m -run TestBoltPowerCut ./internal/raftstore -boltcuts $${CUTS:-1000} -seed $${CRASH_SEED:-0}
 	@$(GO) test -count=1 -v -timeout 10m -run TestSlowElection ./internal/raftstore -long
 
-test-vm: deps-vm build ## on virtual machines with systemd: boots, power cuts, shutdowns; RUN=TestName, VM=a directory for the machines' image
+# Emulated machines unpack slowly, so their package is not compressed.
+DEB = VERSION=$(VERSION) NATIVE=bin NFPM=$(TOOLS)/nfpm COMPRESSION=none scripts/package.sh $(1) $(VM)/packages deb
+test-vm: deps-vm build $(TOOLS)/nfpm ## the package on virtual machines: boots, power cuts, Docker, arm64; RUN=TestName, VM=a directory for the machines' images
 	$(call step,virtual machines)
-	@scripts/vm-image.sh $(VM)
-	@WHERRY_BIN=$(CURDIR)/bin WHERRY_VM=$(VM) $(GO) test -count=1 -v -timeout 2h $(if $(RUN),-run '$(RUN)') ./e2e/vm
+	@scripts/vm-image.sh $(VM) crowded && ARCH=arm64 scripts/vm-image.sh $(VM) stock
+	@scripts/deps.sh cross && scripts/cross.sh arm64 $(CROSS)/libseccomp-arm64 $(MAKE) build BIN=$(CROSS)/linux-arm64
+	@rm -rf $(VM)/packages; amd64=$$($(call DEB,bin)); arm64=$$($(call DEB,$(CROSS)/linux-arm64)); \
+		WHERRY_PACKAGE=$$amd64 WHERRY_PACKAGE_ARM64=$$arm64 WHERRY_VM=$(VM) $(GO) test -count=1 -v -timeout 3h $(if $(RUN),-run '$(RUN)') ./e2e/vm
+
+test-vagrant: deps-vagrant build $(TOOLS)/nfpm ## `vagrant up` with libvirt, on emulated machines; VM=a directory for the machines' images
+	$(call step,Vagrant)
+	@scripts/vm-image.sh $(VM) box
+	@rm -rf $(VM)/packages; deb=$$($(call DEB,bin)); WHERRY_PACKAGE=$$deb scripts/test-vagrant.sh $(VM)
 
 # Where the suite, the images of its pods, the log and the JUnit report are.
 SUITE  := $(CURDIR)/.cache/conformance
@@ -310,6 +319,9 @@ deps-conformance:
 
 deps-vm:
 	@scripts/deps.sh build test vm
+
+deps-vagrant:
+	@scripts/deps.sh build test vm vagrant
 
 clean: ## remove what was built
 	rm -rf bin dist .cache examples/grpc/node/node_modules

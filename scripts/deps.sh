@@ -2,7 +2,7 @@
 # Installs the missing packages that Wherry needs for building and testing, and
 # prints why each is needed. If none is missing, it does not use the network.
 #
-# usage: scripts/deps.sh build|cross|test|bench|registry|vm|conformance …
+# usage: scripts/deps.sh build|cross|test|bench|registry|vm|vagrant|conformance …
 set -euo pipefail
 
 go_wanted=1.26
@@ -76,6 +76,15 @@ vm() {
 	need ssh openssh-client "commands on them"
 	need cpio cpio "their initial RAM disk"
 	need depmod kmod "the modules in it"
+	need curl curl "fetches web pages from them"
+	need qemu-system-aarch64 qemu-system-arm "the arm64 machine"
+	need qemu-aarch64-static qemu-user-static "installs the Debian on it"
+}
+
+vagrant() {
+	need /usr/bin/vagrant vagrant "runs the Vagrantfile"
+	need /usr/share/doc/vagrant-libvirt vagrant-libvirt "its provider"
+	need /etc/libvirt/libvirtd.conf libvirt-daemon-system "runs its machines"
 }
 
 conformance() {
@@ -90,9 +99,9 @@ fi
 
 for group in "$@"; do
 	case $group in
-	build | cross | test | bench | registry | vm | conformance) "$group" ;;
+	build | cross | test | bench | registry | vm | vagrant | conformance) "$group" ;;
 	*)
-		echo "usage: $0 build|cross|test|bench|registry|vm|conformance …" >&2
+		echo "usage: $0 build|cross|test|bench|registry|vm|vagrant|conformance …" >&2
 		exit 2
 		;;
 	esac

@@ -1,25 +1,48 @@
 #!/usr/bin/env bash
-# Creates the disk image and kernel for the virtual machines of e2e/vm: Debian 12 as
-# installed with "SSH server" and "standard system utilities", an NFS server that does
-# not start by itself, and a kernel that QEMU boots without a boot loader. Existing files
-# are not rebuilt.
+# Creates the disk images and the kernel for the virtual machines of e2e/vm. QEMU boots the
+# kernel without a boot loader. Existing files are not rebuilt.
 #
-# usage: scripts/vm-image.sh DIR     → DIR/{stock.img,vmlinuz,initrd.img,id}
+#   stock    Debian 12 as installed with "SSH server" and "standard system utilities", and an NFS server
+#   crowded  stock with Docker and NetworkManager; like the NFS server, they do not start by themselves
+#   box      stock with the user and the network card that Vagrant expects
+#
+# usage: [ARCH=arm64] scripts/vm-image.sh DIR IMAGE…     → DIR/ARCH/{IMAGE.img,vmlinuz,initrd.img}, DIR/id
 set -euo pipefail
 
-dir=$(realpath -m "$1")
-mkdir -p "$dir"
+: "${ARCH:=amd64}"
 export PATH=$PATH:/usr/sbin:/sbin
-[[ -f $dir/id ]] || ssh-keygen -q -t ed25519 -N '' -f "$dir/id"
 
-# kernel unpacks Debian's cloud kernel and its modules without installing them.
+# Use a private mount table. For arm64, also use a user namespace: it has its own list of
+# interpreters (since Linux 6.7), so that QEMU runs arm64 programs only for this script.
+if [[ -z ${UNSHARED:-} ]]; then
+	export UNSHARED=1
+	[[ $ARCH == amd64 ]] && exec unshare --mount "$0" "$@"
+	coproc holder { exec unshare --user sh -c 'echo ready; cat'; }
+	read -r -u "${holder[0]}"
+	for map in uid_map gid_map; do echo '0 0 65536' >"/proc/$holder_PID/$map"; done
+	nsenter --user --target "$holder_PID" unshare --mount --pid --fork --mount-proc "$0" "$@"
+	exit
+fi
+if [[ $ARCH == arm64 ]]; then
+	mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
+	cat /usr/lib/binfmt.d/qemu-aarch64.conf >/proc/sys/fs/binfmt_misc/register
+fi
+
+key=$(realpath -m "$1/id")
+dir=$(realpath -m "$1/$ARCH")
+root=$dir/root
+shift
+mkdir -p "$dir"
+[[ -f $key ]] || ssh-keygen -q -t ed25519 -N '' -f "$key"
+
+bootstrap() {
+	mmdebstrap --mode=root --quiet --architectures="$ARCH" --skip=check/qemu,chroot/mount/sys --aptopt='Acquire::Languages "none"' "$@"
+}
+
+# kernel unpacks Debian's cloud kernel, its modules and busybox without installing them.
 kernel() {
-	local package
-	package=$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends: linux-image/{print $2; exit}')
-	(cd "$dir" && apt-get download -q "$package")
-	rm -rf "$dir/kernel"
-	dpkg -x "$dir/$package"_*.deb "$dir/kernel.new"
-	rm "$dir/$package"_*.deb
+	rm -rf "$dir/kernel.new"
+	bootstrap --variant=extract --include="linux-image-cloud-$ARCH,busybox-static" bookworm "$dir/kernel.new"
 	depmod -b "$dir/kernel.new" "$(ls "$dir/kernel.new/lib/modules")"
 	mv "$dir/kernel.new" "$dir/kernel"
 }
@@ -27,10 +50,10 @@ kernel() {
 # initrd creates an initrd that mounts the disk. It contains the virtio modules; ext4
 # is built into the cloud kernel.
 initrd() {
-	local root=$dir/initrd module n=0 file
+	local module n=0 file
 	rm -rf "$root"
 	mkdir -p "$root"/{bin,dev,proc,sys,root,modules}
-	cp /bin/busybox "$root/bin/"
+	cp "$dir/kernel/bin/busybox" "$root/bin/"
 	for module in virtio_ring virtio virtio_pci_legacy_dev virtio_pci_modern_dev virtio_pci virtio_mmio virtio_blk; do
 		file=$(find "$dir/kernel/lib/modules" -name "$module.ko*" -print -quit)
 		[[ -z $file ]] || cp "$file" "$root/modules/$((++n))-$module.ko"
@@ -56,11 +79,10 @@ initrd() {
 
 # stock creates the root file system in a disk image.
 stock() {
-	local root=$dir/root
 	rm -rf "$root"
-	mmdebstrap --variant=important --mode=root --quiet \
+	bootstrap --variant=important \
 		--include=dbus,openssh-server,ca-certificates,bash-completion,apparmor,libpam-systemd,wget,nfs-kernel-server \
-		--aptopt='Acquire::Languages "none"' --dpkgopt=force-unsafe-io \
+		--dpkgopt=force-unsafe-io \
 		--dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
 		bookworm "$root"
 	cp -a "$dir/kernel/lib/modules/." "$root/lib/modules/"
@@ -68,16 +90,20 @@ stock() {
 	chroot "$root" passwd -q -d root
 	: >"$root/etc/machine-id"
 	rm -f "$root/etc/hostname"
-	install -D -m 600 "$dir/id.pub" "$root/root/.ssh/authorized_keys"
+	install -D -m 600 "$key.pub" "$root/root/.ssh/authorized_keys"
 	chmod 700 "$root/root/.ssh"
 	echo '/dev/vda / ext4 errors=remount-ro 0 1' >"$root/etc/fstab"
-	# The same content as from Debian's installer.
+	# As from Debian's installer, and a second card, which is behind a NAT if the machine has it.
 	cat >"$root/etc/network/interfaces" <<-'EOF'
 		source /etc/network/interfaces.d/*
 		auto lo
 		iface lo inet loopback
 		allow-hotplug enp0s5
 		iface enp0s5 inet dhcp
+		allow-hotplug enp0s3
+		iface enp0s3 inet static
+		address 10.0.2.15/24
+		gateway 10.0.2.2
 	EOF
 	# At the first boot, set the host name from the kernel command line.
 	cat >"$root/usr/local/sbin/vm-name" <<-'EOF'
@@ -106,6 +132,7 @@ stock() {
 	# Disable services that only take time on an emulated processor.
 	chroot "$root" systemctl -q mask apt-daily.timer apt-daily-upgrade.timer man-db.timer dpkg-db-backup.timer \
 		e2scrub_all.timer e2scrub_reap.service fstrim.timer getty@tty1.service
+	rm "$root"/etc/apparmor.d/{lsb_release,nvidia_modprobe,sbin.dhclient} # compiled at every first boot
 	rm -f "$dir/stock.img.new"
 	truncate -s 6G "$dir/stock.img.new"
 	mke2fs -q -t ext4 -d "$root" "$dir/stock.img.new"
@@ -113,7 +140,42 @@ stock() {
 	mv "$dir/stock.img.new" "$dir/stock.img"
 }
 
+# derive NAME PACKAGE… copies stock.img, installs packages in the copy, and runs the script on standard input there.
+derive() {
+	local image=$dir/$1.img
+	shift
+	cp --sparse=always "$dir/stock.img" "$image.new"
+	mkdir -p "$root"
+	mount -o loop "$image.new" "$root"
+	mount -t proc proc "$root/proc"
+	DEBIAN_FRONTEND=noninteractive chroot "$root" sh -ec "
+		apt-get update -qq; apt-get install -qq --no-install-recommends $*; apt-get clean; rm -r /var/lib/apt/lists/*
+		: >/etc/machine-id" </dev/null >/dev/null
+	chroot "$root" bash -euo pipefail
+	umount -R "$root"
+	mv "$image.new" "$image"
+}
+
+crowded() {
+	derive crowded docker.io network-manager <<-'EOF'
+		systemctl -q disable docker.service docker.socket containerd NetworkManager
+	EOF
+}
+
+box() {
+	derive box sudo <<-'EOF'
+		useradd --create-home --shell /bin/bash vagrant
+		cp -r /root/.ssh /home/vagrant/ && chown -R vagrant: /home/vagrant
+		echo 'vagrant ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/vagrant
+		echo box >/etc/hostname
+		printf '127.0.0.1\tlocalhost\n127.0.1.1\tbox\n' >/etc/hosts
+		printf 'auto lo\niface lo inet loopback\nallow-hotplug eth0\niface eth0 inet dhcp\n' >/etc/network/interfaces
+	EOF
+}
+
 [[ -d $dir/kernel ]] || kernel
 ln -sf "$(cd "$dir" && ls kernel/boot/vmlinuz-*)" "$dir/vmlinuz"
 [[ -f $dir/initrd.img ]] || initrd
-[[ -f $dir/stock.img ]] || stock
+for image in stock "$@"; do
+	[[ -f $dir/$image.img ]] || "$image"
+done

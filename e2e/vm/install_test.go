@@ -1,10 +1,11 @@
 package vm
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 )
+
+const install = "apt install ./wherry.deb"
 
 // traces is a script that prints what a node leaves on its machine, and the running
 // units.
@@ -17,27 +18,25 @@ systemctl list-units --all --no-legend --plain 'wherry*' 'noded*' 'controld*' | 
 ps -eo args | grep -E '^(podshim|noded|controld)' | cut -d" " -f1
 true`
 
-// TestUninstall checks that `make uninstall` stops and removes everything on a machine
-// that ran both daemons and a pod, and removes the data only on request.
-func TestUninstall(t *testing.T) {
-	l := newLAN(t)
-	m := l.machines(1)[0]
+// TestPurge checks that `apt purge` stops and removes everything on a machine that ran
+// both daemons and a pod, except the cluster's state.
+func TestPurge(t *testing.T) {
+	m := newLAN(t).boot(stock, 1)[0]
 	before := m.run(traces)
+	m.run(install)
 	cluster(m, m)
 	m.apply(servesYAML)
 	m.is("Running", "wherry get pod serves")
 	if running := m.run(traces); running == before {
 		t.Fatalf("a node leaves no traces:\n%s", running)
 	}
-	if out := m.run("wherry/scripts/install.sh uninstall"); !strings.Contains(out, "kept the data") {
-		t.Errorf("uninstall printed %s", out)
+	if out := m.run("apt-get purge -y wherry 2>&1"); !strings.Contains(out, "/var/lib/wherry") {
+		t.Errorf("apt does not say where the data is:\n%s", out)
 	}
 	if after := m.run(traces); after != before {
-		t.Errorf("before the cluster:\n%s\nafter make uninstall:\n%s", before, after)
+		t.Errorf("before the cluster:\n%s\nafter apt purge:\n%s", before, after)
 	}
-	m.run("test -e /var/lib/wherry/noded -a -e /var/lib/wherry/controld -a ! -e /usr/local/bin/noded -a ! -e " +
-		"/usr/local/lib/systemd/system/noded.service")
-	m.run("PURGE=1 wherry/scripts/install.sh uninstall && test ! -e /var/lib/wherry -a ! -e /etc/wherry")
+	m.run("test -e /var/lib/wherry/controld -a ! -e /usr/bin/noded")
 }
 
 // TestNewAddress makes the router assign a new address to the controld's machine. The
@@ -50,11 +49,11 @@ func TestNewAddress(t *testing.T) {
 	l.routerOff()
 	l.lease = 30
 	l.routerOn()
-	for i, m := range all {
-		m.is(fmt.Sprintf("%s%d/", network, l.lease+i+1), "ip -4 -o addr") // after its lease has expired
+	for _, m := range all {
+		m.is(m.address()+"/", "ip -4 -o addr") // after its lease has expired
 	}
 	for _, m := range all {
 		member.is("ok", "wherry get --raw /api/v1/nodes/"+m.name+"/proxy/healthz")
 	}
-	member.is(fmt.Sprintf("%s%d:7443", network, l.lease+1), "wherry cluster members")
+	member.is(member.address()+":7443", "wherry cluster members")
 }

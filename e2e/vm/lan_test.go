@@ -52,6 +52,21 @@ func (l *lan) ip(args ...string) {
 	}
 }
 
+// try runs a shell command on a computer in the LAN that is not part of the cluster.
+func (l *lan) try(script string) (string, error) {
+	out, err := exec.CommandContext(l.t.Context(), "ip", "netns", "exec", l.namespace, "sh", "-c", script).CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%s: %w: %s", script, err, out)
+	}
+	return strings.TrimSpace(string(out)), err
+}
+
+// is waits until the output of a command in the LAN contains want.
+func (l *lan) is(want, script string) {
+	l.t.Helper()
+	await(l.t, want, script, l.try)
+}
+
 // routerOn starts the router. It assigns machine N the address 10.77.0.(lease+N) and
 // the name vmN.
 func (l *lan) routerOn() {
@@ -59,8 +74,8 @@ func (l *lan) routerOn() {
 	args := []string{
 		"--keep-in-foreground", "--conf-file=/dev/null", "--pid-file", "--leasefile-ro", "--no-resolv", "--no-hosts",
 		"--interface=" + bridge, "--bind-interfaces",
-		"--domain=home", "--local=/home/", "--dhcp-range=" + network + "10," + network + "99,2m", "--dhcp-option=3," + routerAddr,
-		"--dhcp-option=6," + routerAddr,
+		"--domain=home", "--local=/home/", "--dhcp-range=" + network + "10," + network + "99,2m", "--dhcp-option=6," + routerAddr,
+		"--dhcp-option=3", // the machines' other card has the default route
 		"--log-facility=" + filepath.Join(l.dir, "router.log"),
 	}
 	for n := 1; n <= 2; n++ {
@@ -141,4 +156,16 @@ func eventually(t *testing.T, check func() error) {
 		}
 		time.Sleep(time.Second)
 	}
+}
+
+// await repeats a script until its output contains want.
+func await(t *testing.T, want, script string, try func(string) (string, error)) {
+	t.Helper()
+	eventually(t, func() error {
+		out, err := try(script)
+		if err == nil && !strings.Contains(out, want) {
+			err = fmt.Errorf("%s: %q, want %q", script, out, want)
+		}
+		return err
+	})
 }

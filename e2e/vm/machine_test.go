@@ -7,6 +7,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -19,21 +22,27 @@ var errOff = errors.New("the machine is off")
 type machine struct {
 	t    *testing.T
 	lan  *lan
+	sys  system
 	n    int
 	name string
 	disk string
 	qemu *process
 }
 
-// machines boots n stock machines and installs Wherry on them.
+// machines boots n machines on which the package is installed.
 func (l *lan) machines(n int) []*machine {
+	l.t.Helper()
+	return l.boot(installed, n)
+}
+
+// boot boots n machines.
+func (l *lan) boot(sys system, n int) []*machine {
 	l.t.Helper()
 	var all []*machine
 	for i := 1; i <= n; i++ {
-		m := &machine{t: l.t, lan: l, n: i, name: fmt.Sprintf("vm%d", i)}
+		m := &machine{t: l.t, lan: l, sys: sys, n: i, name: fmt.Sprintf("vm%d", i)}
 		m.disk = filepath.Join(l.dir, m.name+".qcow2")
-		if err := command(l.t.Context(), "qemu-img", "create", "-q", "-f", "qcow2", "-b", filepath.Join(stock, "stock.img"), "-F", "raw",
-			m.disk); err != nil {
+		if err := command(l.t.Context(), "qemu-img", "create", "-q", "-f", "qcow2", "-b", sys.image, "-F", "raw", m.disk); err != nil {
 			l.t.Fatal(err)
 		}
 		l.ip("netns", "exec", l.namespace, "ip", "tuntap", "add", m.name, "mode", "tap")
@@ -49,25 +58,44 @@ func (l *lan) machines(n int) []*machine {
 	}
 	for _, m := range all {
 		m.up()
-		m.run("mount -o ro /dev/vdb /mnt && cp -a /mnt/usr /mnt/root / && umount /mnt && systemctl daemon-reload")
+		m.is(m.address()+"/", "ip -4 -o addr")
+		if sys.payload != "" {
+			m.run("mount -o ro /dev/vdb /mnt && cp /mnt/*.* . && umount /mnt")
+		}
 	}
 	return all
 }
 
-// powerOn starts the machine without waiting for the boot; see up.
+// powerOn starts the machine without waiting for the boot; see up. As under Vagrant, the machine has two network cards.
+// The first is behind a NAT, has the address 10.0.2.15 on every machine, and has the default route. The second is in the LAN.
 func (m *machine) powerOn() {
 	m.t.Helper()
-	m.qemu = m.lan.start(m.name, "qemu-system-x86_64",
-		"-M", "q35", "-accel", "tcg,thread=multi,tb-size=256", "-cpu", "max", "-m", "1024", "-nodefaults", "-display", "none",
-		"-serial", "file:"+filepath.Join(m.lan.dir, m.name+".console"),
-		"-kernel", filepath.Join(stock, "vmlinuz"), "-initrd", filepath.Join(stock, "initrd.img"),
-		"-append", "console=ttyS0 panic=5 mitigations=off nokaslr tsc=unstable no_timer_check systemd.log_color=0 vm.name="+m.name,
+	// With newer processors, Linux copies memory with an instruction that QEMU emulates byte by byte.
+	program, board, cpu, console := "qemu-system-x86_64", "q35", "Westmere", "ttyS0"
+	if m.sys.arch == "arm64" {
+		program, board, cpu, console = "qemu-system-aarch64", "virt", "cortex-a72", "ttyAMA0" // the processor of a Raspberry Pi 4
+	}
+	args := []string{
+		"-M", board, "-accel", "tcg,thread=multi,tb-size=256", "-cpu", cpu, "-m", "1024", "-nodefaults", "-display", "none",
+		"-serial", "file:" + filepath.Join(m.lan.dir, m.name+".console"),
+		"-kernel", filepath.Join(images, m.sys.arch, "vmlinuz"), "-initrd", filepath.Join(images, m.sys.arch, "initrd.img"),
+		"-append", "console=" + console + " quiet panic=5 mitigations=off nokaslr tsc=unstable no_timer_check vm.name=" + m.name,
+		"-netdev", "user,id=nat,ipv6=off", "-device", "virtio-net-pci,netdev=nat,addr=0x3,romfile=",
+		"-netdev", "tap,id=net,ifname=" + m.name + ",script=no,downscript=no",
+		"-device", "virtio-net-pci,netdev=net,addr=0x5,romfile=,mac=" + mac(m.n),
 		// Data that the guest has flushed survives a power cut; other data is lost.
-		"-drive", "file="+m.disk+",if=none,id=disk,cache=writeback", "-device", "virtio-blk-pci,drive=disk",
-		"-drive", "file="+payload+",format=raw,if=none,id=payload,readonly=on", "-device", "virtio-blk-pci,drive=payload",
-		"-netdev", "tap,id=net,ifname="+m.name+",script=no,downscript=no", "-device", "virtio-net-pci,netdev=net,addr=0x5,mac="+mac(m.n),
-		"-device", "virtio-rng-pci")
+		"-drive", "file=" + m.disk + ",if=none,id=disk,cache=writeback", "-device", "virtio-blk-pci,drive=disk",
+		"-device", "virtio-rng-pci",
+	}
+	if m.sys.payload != "" {
+		args = append(args,
+			"-drive", "file="+m.sys.payload+",format=raw,if=none,id=payload,readonly=on", "-device", "virtio-blk-pci,drive=payload")
+	}
+	m.qemu = m.lan.start(m.name, program, args...)
 }
+
+// address returns the machine's address in the LAN.
+func (m *machine) address() string { return network + strconv.Itoa(m.lan.lease+m.n) }
 
 // up waits until the machine accepts commands.
 func (m *machine) up() {
@@ -94,9 +122,11 @@ func (m *machine) powerOff() {
 	}
 }
 
-// try runs a shell command on the machine and returns its output. It uses the machine's
-// link-local IPv6 address, which does not depend on the router.
-func (m *machine) try(script string) (string, error) {
+// try runs a shell command on the machine and returns its output.
+func (m *machine) try(script string) (string, error) { return m.ssh(script) }
+
+// ssh uses the machine's link-local IPv6 address, which does not depend on the router.
+func (m *machine) ssh(script string, options ...string) (string, error) {
 	select {
 	case <-m.qemu.done:
 		return "", fmt.Errorf("%s: %w", m.name, errOff)
@@ -105,10 +135,13 @@ func (m *machine) try(script string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.t.Context()), patience) // usable in cleanup functions
 	defer cancel()
 	host := fmt.Sprintf("root@fe80::5054:ff:fe77:%x%%%s", m.n, bridge)
-	cmd := exec.CommandContext(ctx, "ip", "netns", "exec", m.lan.namespace, "ssh", "-i", filepath.Join(stock, "id"), "-o",
-		"StrictHostKeyChecking=no",
-		"-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR", "-o", "ConnectTimeout=60", "-o", "ServerAliveInterval=20", host,
-		"export KUBECONFIG=/etc/wherry/admin.kubeconfig\n"+script)
+	args := append([]string{
+		"netns", "exec", m.lan.namespace, "ssh", "-i", filepath.Join(images, "id"), "-o", "StrictHostKeyChecking=no",
+		"-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR", "-o", "ConnectTimeout=60", "-o", "ServerAliveInterval=20",
+		// Share one connection per boot: a login takes an emulated machine longer than most commands.
+		"-o", "ControlMaster=auto", "-o", "ControlPersist=30", "-S", filepath.Join(m.lan.dir, strconv.Itoa(m.qemu.cmd.Process.Pid)),
+	}, options...)
+	cmd := exec.CommandContext(ctx, "ip", append(args, host, script)...)
 	var errs strings.Builder
 	cmd.Stderr = &errs
 	out, err := cmd.Output()
@@ -131,37 +164,36 @@ func (m *machine) run(script string) string {
 // is waits until a command's output contains want.
 func (m *machine) is(want, script string) {
 	m.t.Helper()
-	eventually(m.t, func() error {
-		out, err := m.try(script)
-		if err == nil && !strings.Contains(out, want) {
-			err = fmt.Errorf("%s: %s: %q, want %q", m.name, script, out, want)
-		}
-		return err
-	})
+	await(m.t, want, script, m.try)
 }
 
 // lastWords logs information about the machine after a failed test.
 func (m *machine) lastWords() {
-	console, err := os.ReadFile(filepath.Join(m.lan.dir, m.name+".console"))
-	if err != nil {
-		m.t.Log(err)
+	for _, file := range []string{m.name + ".log", m.name + ".console"} { // from QEMU, and from the machine
+		text, err := os.ReadFile(filepath.Join(m.lan.dir, file))
+		m.t.Logf("%s: %v\n%s", file, err, text[max(0, len(text)-2000):])
 	}
-	m.t.Logf("%s's console:\n%s", m.name, console[max(0, len(console)-2000):])
-	out,
-		err := m.try(
+	out, err := m.try(
 		"systemctl status controld noded wherry-pods --no-pager -n 0; journalctl -u controld -u noded -u wherry-pods --no-pager -n 60")
 	m.t.Logf("%s: %v\n%s", m.name, err, out)
 }
+
+// joinLine finds the command for further machines in the output of `wherry cluster create`.
+var joinLine = regexp.MustCompile(`(?m)^.*wherry cluster join .*$`)
 
 // cluster creates a cluster with the commands in the README: member runs the control
 // plane, and nodes run pods.
 func cluster(member *machine, nodes ...*machine) {
 	member.t.Helper()
-	member.run("controld init && systemctl enable --now controld")
-	token := member.run("wherry cluster token create --role node")
+	create := "wherry cluster create"
+	if !slices.Contains(nodes, member) {
+		create += " --control-only"
+	}
+	join := joinLine.FindString(member.run(create))
 	for _, n := range nodes {
-		n.run("echo '" + token + "' >node.token && noded join " + member.name +
-			":7443 --token-file node.token && systemctl enable --now noded")
+		if n != member {
+			n.run(join)
+		}
 	}
 	eventually(member.t, func() error {
 		out, err := member.try("wherry get nodes --no-headers")

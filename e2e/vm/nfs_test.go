@@ -2,7 +2,6 @@ package vm
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -16,7 +15,7 @@ const outage = 10 * time.Minute
 func (m *machine) shares() string {
 	m.t.Helper()
 	m.run("mkdir -m 777 /srv/data && echo '/srv/data *(rw,no_root_squash,no_subtree_check)' >/etc/exports && systemctl start nfs-server")
-	return "nfs: {server: " + network + strconv.Itoa(m.lan.lease+m.n) + ", path: /srv/data}"
+	return "nfs: {server: " + m.address() + ", path: /srv/data}"
 }
 
 // TestNFSServerThatHangs mounts an export in several pods and cuts its server off. Meanwhile other

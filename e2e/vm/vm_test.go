@@ -24,12 +24,21 @@ const patience = 10 * time.Minute
 
 const busyboxImage = "example.test/busybox:1" // on every node
 
-// stock is the output directory of scripts/vm-image.sh. payload is a disk image with
-// the installed programs and the test images.
-var stock, payload string
+var (
+	images string // the directory that scripts/vm-image.sh has filled
+	// The systems that machines boot: Debian, Debian with Wherry's package, and Debian with Docker and NetworkManager.
+	stock, installed, crowded system
+)
+
+// system is what a machine boots.
+type system struct {
+	arch    string
+	image   string
+	payload string // a disk image whose files the machine copies to /root; may be empty
+}
 
 func TestMain(m *testing.M) {
-	if stock = os.Getenv("WHERRY_VM"); stock == "" {
+	if images = os.Getenv("WHERRY_VM"); images == "" {
 		fmt.Println("e2e/vm: nothing to do without $WHERRY_VM; `make test-vm` sets it")
 		return
 	}
@@ -55,7 +64,22 @@ func runSuite(m *testing.M) (code int, err error) {
 	if err := sweep(ctx); err != nil {
 		return 1, err
 	}
-	if payload, err = makePayload(ctx, dir); err != nil {
+	deb := os.Getenv("WHERRY_PACKAGE")
+	if deb == "" {
+		return 1, errors.New("$WHERRY_PACKAGE must name the Debian package; `make test-vm` builds the package and sets the variable")
+	}
+	busybox, err := testimage.Busybox()
+	if err != nil {
+		return 1, err
+	}
+	payload, err := makePayload(ctx, dir, deb, busybox)
+	if err != nil {
+		return 1, err
+	}
+	stock = system{"amd64", filepath.Join(images, "amd64", "stock.img"), payload}
+	crowded = system{"amd64", filepath.Join(images, "amd64", "crowded.img"), payload}
+	installed = system{arch: "amd64", image: filepath.Join(dir, "installed.img")}
+	if err := command(ctx, "unshare", "--mount", "sh", "-ec", preinstall, "sh", stock.image, installed.image, dir); err != nil {
 		return 1, err
 	}
 	return m.Run(), nil
@@ -80,36 +104,27 @@ func sweep(ctx context.Context) error {
 	return nil
 }
 
-// makePayload creates the disk from which a machine installs Wherry: the files that
-// `make install` writes, and the test image.
-func makePayload(ctx context.Context, dir string) (string, error) {
-	bin := os.Getenv("WHERRY_BIN")
-	if bin == "" {
-		return "", errors.New("$WHERRY_BIN must name the directory of the built programs; `make test-vm` builds them and sets it")
-	}
-	root := filepath.Join(dir, "payload")
-	// Without Go, make installs bin/ as it is.
-	if err := command(ctx, "make", "-C", "../..", "GO=no-such-program", "WHERRY_BIN="+bin, "DESTDIR="+root, "install"); err != nil {
+// preinstall copies the disk image $1 to $2 and installs the payload of the directory $3 in the copy, which is much
+// faster than on every emulated machine.
+const preinstall = `
+cp --sparse=always "$1" "$2"
+mkdir "$3/root"
+mount -o loop "$2" "$3/root"
+cp "$3"/payload/* "$3/root/root/"
+chroot "$3/root" apt-get install -y /root/wherry.deb
+umount "$3/root"`
+
+// makePayload writes wherry.deb and images.tar to dir/payload, and returns a disk image with these files.
+func makePayload(ctx context.Context, dir, deb string, busybox *testimage.Image) (string, error) {
+	root, disk := filepath.Join(dir, "payload"), filepath.Join(dir, "payload.img")
+	if err := command(ctx, "install", "-D", "-m", "644", deb, filepath.Join(root, "wherry.deb")); err != nil {
 		return "", err
 	}
-	busybox, err := testimage.Busybox()
-	if err != nil {
+	archive := map[string]*testimage.Image{busyboxImage: busybox}
+	if err := testimage.WriteFile(filepath.Join(root, "images.tar"), testimage.WriteDocker, archive); err != nil {
 		return "", err
 	}
-	if err := os.Mkdir(filepath.Join(root, "root"), 0o700); err != nil {
-		return "", err
-	}
-	// The scripts that `make uninstall` calls, for machines without make.
-	src := filepath.Join(root, "root", "wherry")
-	if err := errors.Join(os.MkdirAll(src, 0o755), command(ctx, "cp", "-r", "../../scripts", "../../packaging", src)); err != nil {
-		return "", err
-	}
-	if err := testimage.WriteFile(filepath.Join(root, "root", "images.tar"), testimage.WriteOCI,
-		map[string]*testimage.Image{busyboxImage: busybox}); err != nil {
-		return "", err
-	}
-	disk := filepath.Join(dir, "payload.img")
-	return disk, errors.Join(command(ctx, "mke2fs", "-q", "-t", "ext4", "-d", root, disk, "512M"), os.RemoveAll(root))
+	return disk, command(ctx, "mke2fs", "-q", "-t", "ext4", "-d", root, disk, "256M")
 }
 
 // command runs a program on this machine; the error includes its output.

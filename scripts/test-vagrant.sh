@@ -1,0 +1,72 @@
+#!/usr/bin/env bash
+# Runs the Vagrantfile with vagrant-libvirt and checks the cluster from the host. The box is
+# made from box.img of scripts/vm-image.sh. libvirtd runs in namespaces of its own, so it
+# sees nothing of this machine's libvirt and network, and its machines end with the script.
+#
+# usage: WHERRY_PACKAGE=FILE.deb scripts/test-vagrant.sh IMAGES     (the directory of scripts/vm-image.sh)
+set -euo pipefail
+export PATH=$PATH:/usr/sbin:/sbin
+
+if [[ -z ${WORK:-} ]]; then
+	WORK=$(mktemp -d /var/tmp/wherry-vagrant-XXXXXX)
+	trap 'rm -rf "$WORK"' EXIT
+	WORK=$WORK unshare --net --mount --pid --fork --kill-child --mount-proc "$0" "$@"
+	exit
+fi
+
+images=$(realpath "$1")
+WHERRY_PACKAGE=$(realpath "$WHERRY_PACKAGE")
+export HOME=$WORK VAGRANT_CHECKPOINT_DISABLE=1 VAGRANT_DEFAULT_PROVIDER=libvirt
+cp "$(dirname "$0")/../Vagrantfile" "$WORK"
+cd "$WORK"
+
+start_libvirt() {
+	local dir
+	ip link set lo up
+	mount -t sysfs sysfs /sys # the links of this namespace, and no cgroups
+	for dir in /run /etc/libvirt /var/{lib,log,cache}/libvirt; do
+		mkdir -p "$WORK/host$dir"
+		mount --bind "$WORK/host$dir" "$dir"
+	done
+	mkdir /var/lib/libvirt/images
+	printf '%s\n' 'auth_unix_ro="none"' 'auth_unix_rw="none"' >/etc/libvirt/libvirtd.conf
+	printf '%s\n' 'user="root"' 'group="root"' 'security_driver="none"' 'dynamic_ownership=0' 'remember_owner=0' \
+		'cgroup_controllers=[]' 'namespaces=[]' 'stdio_handler="file"' >/etc/libvirt/qemu.conf
+	libvirtd --daemon
+}
+
+# add_box adds a box with the name that the Vagrantfile uses. The box has no boot loader and needs no KVM.
+add_box() {
+	mkdir box
+	qemu-img create -q -f qcow2 -b "$images/amd64/box.img" -F raw box/box.img
+	echo '{"provider": "libvirt", "format": "qcow2", "virtual_size": 6}' >box/metadata.json
+	cat >box/Vagrantfile <<-END
+		Vagrant.configure("2") do |config|
+		  config.ssh.private_key_path = "$images/id"
+		  config.vm.boot_timeout = 900
+		  config.vm.provider "libvirt" do |libvirt|
+		    libvirt.driver = "qemu"
+		    libvirt.cpu_mode = "custom"
+		    libvirt.cpu_model = "Westmere"
+		    libvirt.graphics_type = "none"
+		    libvirt.kernel = "$images/amd64/vmlinuz"
+		    libvirt.initrd = "$images/amd64/initrd.img"
+		    libvirt.cmd_line = "net.ifnames=0 mitigations=off nokaslr tsc=unstable no_timer_check"
+		  end
+		end
+	END
+	tar -C box -cf test.box .
+	vagrant box add --name debian/bookworm64 test.box
+}
+
+start_libvirt
+add_box
+dpkg --fsys-tarfile "$WHERRY_PACKAGE" | tar -x --strip-components=3 ./usr/bin/wherry
+timeout 1h vagrant up --no-tty
+export KUBECONFIG=$WORK/.vagrant/kubeconfig
+./wherry wait --for=condition=Ready --timeout=5m node/wherry{1,2,3}
+./wherry get nodes -o wide
+./wherry net check --outside 192.168.56.1:53 # libvirt's dnsmasq; there is no Internet
+timeout 10m vagrant up --no-tty wherry1 wherry2 # a second time must be harmless
+timeout 10m vagrant destroy --force
+echo "the Vagrantfile works with libvirt"
