@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"testing"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/netns"
+	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // block creates the table of a firewall that drops everything except packets of existing connections.
@@ -111,5 +114,44 @@ func TestFirewall(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestPublishedPort publishes a container's port on a node, as Docker does. The pods of all nodes must reach that port.
+func TestPublishedPort(t *testing.T) {
+	l := newLab(t)
+	ns1, ns2, container := l.host("h1", "10.0.0.1/24"), l.host("h2", "10.0.0.2/24"), testkit.ScratchNetNS(t).Path
+	l.in(ns2, func(h *link.Handle) error {
+		index, err := h.AddVeth(link.Veth{Name: "docker0", Peer: "eth0", PeerNetNS: container, Up: true})
+		return errors.Join(err, h.AddAddress(link.Address{Link: index, Prefix: prefix("172.17.0.1/16")}))
+	})
+	l.in(container, func(h *link.Handle) error {
+		eth, _, err := h.Find("eth0")
+		return errors.Join(err, h.SetUp("eth0"), h.AddAddress(link.Address{Link: eth.Index, Prefix: prefix("172.17.0.2/16")}),
+			h.AddRoute(link.Route{Destination: prefix("0.0.0.0/0"), Link: eth.Index, Gateway: addr("172.17.0.1")}))
+	})
+	l.serve(container, ":80")
+	rules, err := nft.Open(ns2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer rules.Close()
+	ports := nft.Set{
+		Name: "ports", Key: []nft.Type{nft.TypePort}, Value: []nft.Type{nft.TypeAddr, nft.TypePort},
+		Elements: []nft.Element{{Key: nft.Port(8080), Value: nft.Endpoint(netip.MustParseAddrPort("172.17.0.2:80"))}},
+	}
+	publish := nft.Chain{
+		Name: "pre", Hook: &nft.Hook{Type: "nat", At: nft.Prerouting, Priority: nft.PriorityDNAT},
+		Rules: []nft.Rule{{nft.TranslateTo(ports.Name, nft.Fields(nft.DestinationPort)...)}},
+	}
+	table := &nft.Table{Family: nft.IPv4, Name: "docker", Sets: []nft.Set{ports}, Chains: []nft.Chain{publish}}
+	if err := rules.Commit(t.Context(), nft.Diff(nil, table)); err != nil {
+		t.Fatal(err)
+	}
+	n1, n2 := l.node(ns1), l.node(ns2)
+	l.apply(n1, config(1, 2))
+	l.apply(n2, config(2, 1))
+	for _, p := range []Pod{l.attach(n2, "near"), l.attach(n1, "far")} {
+		l.wantSeen(p.NetNS, "10.0.0.2:8080", "172.17.0.1")
 	}
 }

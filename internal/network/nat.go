@@ -21,6 +21,8 @@ import (
 //     routers in between may not know pod addresses. It includes all nodes if a
 //     service chose the address, which may belong to another machine than the
 //     node that has reported it, such as a member.
+//   - So are connections of other nodes' pods that this node redirects out of the
+//     cluster, for example to a Docker container, which may not send to pods.
 //   - Packets that the node itself sends through VXLAN get its address on the
 //     VXLAN device as their source, so that the answer takes the same path.
 //   - If there is a firewall, the packets of the pod network get a mark.
@@ -75,6 +77,10 @@ func render(family nft.Family, cfg Config, w wanted) *nft.Table {
 		for _, p := range cfg.PodCIDRs {
 			post.Rules = append(post.Rules,
 				nft.Rule{nft.Within(nft.SourceAddr, p), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "leaving"})})
+		}
+		for _, p := range podRanges(cfg) {
+			post.Rules = append(post.Rules,
+				nft.Rule{nft.Within(nft.SourceAddr, p), nft.Translated(), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "leaving"})})
 		}
 		t.Chains = append(t.Chains, leaving(family, cfg))
 	}

@@ -111,6 +111,7 @@ func TestRender(t *testing.T) {
 		type nat hook postrouting priority 100; policy accept;
 		oifname "wherry-vxlan" ip saddr != 10.244.0.0/16 masquerade fully-random
 		ip saddr 10.244.1.0/24 goto leaving
+		ip saddr 10.244.0.0/16 ct status dnat goto leaving
 	}
 }
 `
