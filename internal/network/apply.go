@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -260,7 +261,7 @@ func routeKey(r link.Route) (id, all string) {
 	return r.Destination.String(), fmt.Sprint(r)
 }
 
-// applyRoutes sets the routes to other nodes and services, and updates the source address in the
+// applyRoutes sets the routes to other nodes and services, and repairs the
 // pods' routes. If another program has a route to the same destination, it returns an error
 // instead of replacing that route.
 func (n *Network) applyRoutes(w wanted) error {
@@ -271,6 +272,7 @@ func (n *Network) applyRoutes(w wanted) error {
 	pods := f.podLinks()
 	var have []link.Route
 	foreign := make(map[string]link.Route)
+	routed := make(map[link.Route]bool)
 	want := w.routes
 	for _, r := range f.routes {
 		id, _ := routeKey(r)
@@ -280,15 +282,13 @@ func (n *Network) applyRoutes(w wanted) error {
 				foreign[id] = r
 			}
 		case pods[r.Link]:
-			if source := sameFamily(w.settings.sources, r.Destination.Addr()); r.Source != source && w.settings.ready {
-				r.Source = source
-				if err := n.links.AddRoute(r); err != nil {
-					return err
-				}
-			}
+			routed[r] = true
 		default:
 			have = append(have, r)
 		}
+	}
+	if err := n.routePods(f, w.settings, routed); err != nil {
+		return err
 	}
 	for _, r := range want {
 		id, _ := routeKey(r)
@@ -298,6 +298,32 @@ func (n *Network) applyRoutes(w wanted) error {
 		}
 	}
 	return converge(have, want, routeKey, n.addRoute, n.links.DeleteRoute)
+}
+
+// routePods adds the routes to attached pods that are not in routed. These routes name the node's address as their source, so
+// the kernel deletes them when the node loses its address, even for a moment.
+func (n *Network) routePods(f facts, set settings, routed map[link.Route]bool) error {
+	for _, l := range f.links {
+		p, _ := parseAlias(l.Alias) // other links have no addresses
+		for _, a := range p.Addresses {
+			if r := podRoute(l.Index, a, set); set.ready && !routed[r] {
+				if err := n.routePod(p, r); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// routePod adds a route unless its pod is being attached or detached. It holds mu, so that no other pod gets the address meanwhile.
+func (n *Network) routePod(p Pod, r link.Route) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.busy[p.Link] || !slices.Equal(n.pods[p.ID].Addresses, p.Addresses) {
+		return nil
+	}
+	return n.links.AddRoute(r)
 }
 
 // addRoute adds a route. If the kernel refuses another node's address as a gateway, only that node's pods are affected.

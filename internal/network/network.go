@@ -31,11 +31,11 @@ type Network struct {
 	rules ruleset
 	scans scans
 
-	mu    sync.Mutex // guards the fields below; not held during netlink calls
+	mu    sync.Mutex // guards the fields below; held during a netlink call only by routePod
 	now   settings   // the settings for new pods
 	addrs pools
 	pods  map[string]Pod  // attached
-	busy  map[string]bool // links that an Attach is creating
+	busy  map[string]bool // links that an Attach is creating or a Detach is removing
 
 	applying sync.Mutex // one Apply or Remove at a time; guards the fields below
 	tables   []*nft.Owned

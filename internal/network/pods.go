@@ -31,6 +31,11 @@ func defaultRoute(index int, a netip.Addr) link.Route {
 	return link.Route{Destination: netip.PrefixFrom(a, 0).Masked(), Link: index, Gateway: gateway, OnLink: a.Is4()}
 }
 
+// podRoute returns the node's route to an address of a pod.
+func podRoute(index int, a netip.Addr, set settings) link.Route {
+	return link.Route{Destination: host(a), Link: index, Source: sameFamily(set.sources, a), Protocol: protocol}
+}
+
 const (
 	podLink     = "eth0"
 	aliasFormat = "wherry/1"
@@ -178,8 +183,7 @@ func (n *Network) build(ctx context.Context, p Pod, set settings) error {
 		if err := n.links.SetNeighbour(link.Neighbour{Link: index, Address: a, MAC: mac}); err != nil {
 			return err
 		}
-		route := link.Route{Destination: host(a), Link: index, Source: sameFamily(set.sources, a), Protocol: protocol}
-		if err := n.links.AddRoute(route); err != nil {
+		if err := n.links.AddRoute(podRoute(index, a, set)); err != nil {
 			return err
 		}
 	}
@@ -266,11 +270,17 @@ func (n *Network) Detach(ctx context.Context, id string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := n.tearDown(id, linkName(id)); err != nil {
-		return fmt.Errorf("detach pod %s: %w", id, err)
-	}
+	name := linkName(id)
+	n.mu.Lock()
+	n.busy[name] = true
+	n.mu.Unlock()
+	err := n.tearDown(id, name)
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	delete(n.busy, name)
+	if err != nil {
+		return fmt.Errorf("detach pod %s: %w", id, err)
+	}
 	delete(n.pods, id)
 	n.addrs.free(id)
 	return nil

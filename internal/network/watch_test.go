@@ -3,6 +3,7 @@ package network
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -40,5 +41,32 @@ func TestLostRoutesAreReported(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+// TestAddressComesBack removes the node's address for a moment, as a network manager does that reconnects a link.
+func TestAddressComesBack(t *testing.T) {
+	l := newLab(t)
+	ns := l.host("h1", "10.0.0.1/24")
+	n := l.node(ns)
+	l.apply(n, config(1, 2))
+	l.attach(n, "a")
+	var before, after []link.Route
+	l.in(ns, func(h *link.Handle) error {
+		eth, _, err := h.Find("eth0")
+		if err != nil {
+			return err
+		}
+		own := link.Address{Link: eth.Index, Prefix: prefix("10.0.0.1/24")}
+		before, err = h.Routes(protocol)
+		return errors.Join(err, h.DeleteAddress(own), h.AddAddress(own))
+	})
+	l.apply(n, config(1, 2))
+	l.in(ns, func(h *link.Handle) (err error) {
+		after, err = h.Routes(protocol)
+		return err
+	})
+	if !slices.Equal(after, before) {
+		t.Errorf("the routes were\n%v\nand are\n%v", before, after)
 	}
 }
