@@ -123,6 +123,11 @@ func TestMargin(t *testing.T) {
 	b := newBed(t)
 	disk := b.smallDisk()
 	b.d.o.MarginPercent = 5
+	b.no(unix.Mount("", disk, "", unix.MS_REMOUNT, "size=1000g"))
+	if size, err := b.d.Capacity(); size != 898<<30 || err != nil {
+		t.Errorf("on a large disk, volumes can have %d bytes, %v", size, err)
+	}
+	b.no(unix.Mount("", disk, "", unix.MS_REMOUNT, "size=100m"))
 	if size, err := b.d.Capacity(); size != 85*mib || err != nil {
 		t.Errorf("volumes can have %d bytes, %v", size, err)
 	}

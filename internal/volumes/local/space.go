@@ -23,9 +23,12 @@ type Options struct {
 	TrashFor  time.Duration
 	TrashSize int64
 	// FreePercent is the part of the disk that stays free for the node itself, in per cent. Volumes stay MarginPercent
-	// further away, so that the node has room to work.
+	// further away, but at most maxMargin, so that the node has room to work.
 	FreePercent, MarginPercent int64
 }
+
+// maxMargin limits Options.MarginPercent, in bytes: a node needs no more room to work because its disk is large.
+const maxMargin = 2 << 30
 
 // reserve grows an image to size bytes and allocates all of them on the disk. Old volumes in the trash
 // make room if necessary.
@@ -81,15 +84,16 @@ func (d *Driver) makeRoom(need int64) error {
 }
 
 // unused returns how many bytes of the disk volumes may still take, without the trash.
-func (d *Driver) unused() (int64, error) { return d.freeAbove(d.o.FreePercent + d.o.MarginPercent) }
+func (d *Driver) unused() (int64, error) { return d.freeAbove(d.o.MarginPercent) }
 
-// freeAbove returns by how many bytes the free space exceeds a percentage of the disk.
-func (d *Driver) freeAbove(percent int64) (int64, error) {
+// freeAbove returns by how many bytes the free space exceeds the node's part of the disk and a margin.
+func (d *Driver) freeAbove(marginPercent int64) (int64, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(d.o.Dir, &st); err != nil {
 		return 0, err
 	}
-	return int64(st.Bavail)*st.Bsize - int64(st.Blocks)*st.Bsize/100*percent, nil //nolint:gosec // sizes of disks fit
+	free, onePercent := int64(st.Bavail)*st.Bsize, int64(st.Blocks)*st.Bsize/100 //nolint:gosec // sizes of disks fit
+	return free - onePercent*d.o.FreePercent - min(onePercent*marginPercent, maxMargin), nil
 }
 
 // Capacity returns the total bytes available to volumes: the size of the existing volumes plus the free

@@ -229,7 +229,7 @@ func (d *Driver) NoTrash() string {
 	if d.o.TrashSize == 0 {
 		return "its volume-trash-size is 0"
 	}
-	if free, err := d.freeAbove(d.o.FreePercent); err == nil && free < 0 {
+	if free, err := d.freeAbove(0); err == nil && free < 0 {
 		return "its disk is nearly full"
 	}
 	return ""
@@ -297,7 +297,7 @@ func (d *Driver) withPurgeable(now time.Time, do func(trash []Stored, need int64
 	if err != nil {
 		return err
 	}
-	free, err := d.freeAbove(d.o.FreePercent)
+	free, err := d.freeAbove(0)
 	if err != nil || free >= 0 {
 		return err
 	}
