@@ -139,13 +139,18 @@ func (c *ARPConn) Close() error {
 }
 
 // Receive returns the next ARP packet.
-func (c *ARPConn) Receive() (ARP, error) {
+func (c *ARPConn) Receive() (ARP, error) { return c.receive(true) }
+
+// Pending returns the next ARP packet that has already arrived, or an error if there is none.
+func (c *ARPConn) Pending() (ARP, error) { return c.receive(false) }
+
+func (c *ARPConn) receive(wait bool) (ARP, error) {
 	b, control := make([]byte, 128), make([]byte, 64)
 	for {
 		n, controlSize, err := 0, 0, error(nil)
 		if rerr := c.raw.Read(func(fd uintptr) bool {
 			n, controlSize, _, _, err = unix.Recvmsg(int(fd), b, control, 0)
-			return err != unix.EAGAIN && err != unix.EINTR
+			return !wait || err != unix.EAGAIN && err != unix.EINTR
 		}); rerr != nil {
 			return ARP{}, fmt.Errorf("receive ARP: %w", rerr)
 		}

@@ -42,6 +42,9 @@ func statDisk(path string) (Disk, error) {
 // probeTimeout is how long another machine may take to answer for an address.
 const probeTimeout = 200 * time.Millisecond
 
+// maxPackets limits how many packets are searched for the answer. A socket's buffer holds fewer.
+const maxPackets = 10_000
+
 // holder sends a probe (RFC 5227), which changes no machine's ARP table.
 func holder(own, target netip.Addr) (string, error) {
 	cards, err := net.Interfaces()
@@ -58,7 +61,6 @@ func holder(own, target netip.Addr) (string, error) {
 		return "", err
 	}
 	defer conn.Close()
-	defer time.AfterFunc(probeTimeout, func() { conn.Close() }).Stop()
 	probe := link.ARP{Sender: netip.IPv4Unspecified(), SenderMAC: conn.MAC, Target: target}
 	if target.Is6() {
 		probe.Sender = netip.IPv6Unspecified()
@@ -66,10 +68,11 @@ func holder(own, target netip.Addr) (string, error) {
 	if err := conn.Send(probe, link.Broadcast); err != nil {
 		return "", err
 	}
-	for {
-		p, err := conn.Receive()
+	time.Sleep(probeTimeout) // with a deadline for reading, a busy machine would miss an answer that came in time
+	for range maxPackets {
+		p, err := conn.Pending()
 		if err != nil {
-			return "", nil // the timer has closed the socket
+			break
 		}
 		// A second card of this machine in the same network answers too.
 		mine := slices.ContainsFunc(cards, func(c net.Interface) bool { return bytes.Equal(c.HardwareAddr, p.SenderMAC[:]) })
@@ -77,4 +80,5 @@ func holder(own, target netip.Addr) (string, error) {
 			return p.SenderMAC.String(), nil
 		}
 	}
+	return "", nil
 }
