@@ -115,9 +115,12 @@ func TestFullAndFailingDisk(t *testing.T) {
 		return fmt.Errorf("ConfigMap %d: %v", i, err)
 	})
 	restart("c1", "true")
-	if _, err = d.try(testbed.Client, "", "wherry", "get", "--raw", "/readyz"); !strings.Contains(fmt.Sprint(err), "[-]disk failed") {
-		t.Errorf("/readyz on a full disk: %v", err)
-	}
+	eventually(t, func() error {
+		if _, err := d.try(testbed.Client, "", "wherry", "get", "--raw", "/readyz"); !strings.Contains(fmt.Sprint(err), "[-]disk failed") {
+			return fmt.Errorf("/readyz on a full disk: %v", err)
+		}
+		return nil
+	})
 	d.diskIs("DiskFull: the file system of /var/lib/wherry/noded is full")
 	restart("n1", "test ! -e /var/lib/wherry/noded/reserve")
 

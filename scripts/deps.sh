@@ -49,6 +49,8 @@ test() {
 	need npm npm "installs the packages that it imports"
 	need nft nftables "lists the rules of the pod network"
 	need ufw ufw "a firewall that the pod network has to pass"
+	need mkfs.ext4 e2fsprogs "creates the file systems of claims and of hosts with a small disk"
+	need losetup mount "finds the loop devices of those hosts"
 	need systemd-nspawn systemd-container "hosts with a real systemd, on which the package is tested"
 	need mmdebstrap mmdebstrap "the Debian on them"
 	need ip iproute2 "their network"

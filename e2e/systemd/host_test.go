@@ -108,7 +108,8 @@ func (h host) booted() {
 // files. It omits the records of apt, dpkg and systemd, and the user's cache of the API.
 func (h host) state() []string {
 	h.t.Helper()
-	return strings.Split(h.run(`
+	// find fails if a directory vanishes meanwhile.
+	return strings.Split(h.await(`
 ls /sys/class/net
 ip -o -4 address | awk '{ print "address", $2, $4 }'
 ip -4 route show table all; ip -6 route; ip rule; ip -6 rule; ip neighbour show nud permanent; ip netns
@@ -126,7 +127,7 @@ find / /data -xdev -regextype egrep -regex "$omit" -prune -o -print
 // isAsBefore checks that the host's state is as before, except for the new paths in retained, with their parents and contents.
 func (h host) isAsBefore(before []string, retained ...string) {
 	h.t.Helper()
-	testkit.Eventually(h.t, patience/5, func() error { // systemd unloads units in the background
+	testkit.Eventually(h.t, patience, func() error { // systemd unloads units in the background
 		count := map[string]int{}
 		for _, line := range before {
 			count[line]--

@@ -31,10 +31,14 @@ spec:
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 `
 
+// incidental matches the warnings that depend on the test's machine: on its disk, and on how long an answer takes.
+var incidental = regexp.MustCompile(`(?m)^warning \((disk|clock)\): .*\n`)
+
 // refuses runs a script that must fail with at most three lines, which contain want.
 func (h host) refuses(script, want string) {
 	h.t.Helper()
-	if out, err := h.try(script); err == nil || !strings.Contains(out, want) || strings.Count(out, "\n") > 2 {
+	out, err := h.try(script)
+	if out = incidental.ReplaceAllString(out, ""); err == nil || !strings.Contains(out, want) || strings.Count(out, "\n") > 2 {
 		h.t.Errorf("%s: %s\nprints %q, want a failure with %q", h.name, script, out, want)
 	}
 }
@@ -77,6 +81,10 @@ func TestSetup(t *testing.T) {
 		t.Helper()
 		return h1.await("wherry cluster token create --print-join-command " + flags + " 2>/dev/null")
 	}
+	lostAfter := func(period string) {
+		t.Helper()
+		h1.await(`wherry patch -n kube-system configmap wherry -p '{"data":{"node-monitor-grace-period":"` + period + `"}}'`)
+	}
 
 	before := h1.state()
 	h1.refuses("setpriv --reuid=65534 wherry cluster create", "needs root")
@@ -93,6 +101,7 @@ func TestSetup(t *testing.T) {
 		t.Error("a repeated create has restarted a daemon")
 	}
 	h1.says("wherry get -n kube-system configmap wherry -o yaml", "node-monitor-grace-period: 10s")
+	lostAfter("10m") // a node that stalls must not count as lost, since it could then be replaced
 	h1.says("wherry get node h1 -o jsonpath={.spec.taints}", `"first"`)
 	h1.says("wherry doctor", "no problems")
 
@@ -123,6 +132,7 @@ func TestSetup(t *testing.T) {
 	h3.refuses(replacing, "still has a session")
 	h2.run("systemctl disable --now noded; noded clean; rm -r /etc/wherry /var/lib/wherry")
 	h1.run("systemctl stop noded; noded clean --data; rm /etc/wherry/noded.yaml")
+	lostAfter("10s")
 	h2.refuses(line, "--replace h2")
 	h1.says("wherry cluster create", "node h1 is Ready")
 	member := invite("--role control")
@@ -136,7 +146,7 @@ func TestSetup(t *testing.T) {
 	}
 	h1.await("wherry image import /mnt/busybox.tar --node h2")
 	h1.await("[[ $(wherry exec diary -- grep -c precious /data/starts) -ge 2 ]]")
-	h1.says("wherry get nodes -l disk=ssd -o name", "node/h2")
+	h1.await("wherry get nodes -l disk=ssd -o name | grep -x node/h2")
 
 	// The node becomes the third member. Then h3 is installed anew.
 	h2.says(member, "member h2 is running at 10.97.0.2:7443")

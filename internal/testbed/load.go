@@ -9,10 +9,18 @@ import (
 	"time"
 )
 
+// loadAttempts limits the attempts of an import. An import writes to the store, so an election can make it fail.
+const loadAttempts = 3
+
 // Load imports image archives (OCI layout or docker-archive, with all their tags) on every node.
 func (t *Testbed) Load(ctx context.Context, files ...string) error {
 	for _, file := range files {
-		if err := t.loadOne(ctx, file); err != nil {
+		t.progress("load " + file + " onto every node")
+		err := t.loadOne(ctx, file)
+		for i := 1; i < loadAttempts && errors.As(err, new(*ExitError)); i++ {
+			err = t.loadOne(ctx, file)
+		}
+		if err != nil {
 			return fmt.Errorf("load %s: %w", file, err)
 		}
 	}
@@ -31,7 +39,6 @@ func (t *Testbed) loadOne(ctx context.Context, file string) error {
 		return errors.Join(errors.New("an image must be an archive file, not a directory (`tar -cf IMAGE.tar -C DIRECTORY .` creates one)"),
 			err)
 	}
-	t.progress("load " + file + " onto every node")
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
 	var errs bytes.Buffer

@@ -12,7 +12,6 @@ import (
 
 // failSaves makes the writes of a pod's status to the disk fail until the returned function is called.
 func (b *bed) failSaves(p *corev1.Pod) (end func()) {
-	b.node.RunDir = filepath.Join(filepath.Dir(b.node.Dir), "run")
 	blocker := filepath.Join(b.node.Dir, string(p.UID), "."+statusFile+".new")
 	if err := os.MkdirAll(filepath.Join(blocker, "x"), 0o700); err != nil {
 		b.t.Fatal(err)
@@ -36,6 +35,7 @@ func TestEndOnFullDisk(t *testing.T) {
 	// end runs a pod to its end, and returns the pod as a checkpoint on a full disk has it.
 	end := func(b *bed) (running *corev1.Pod, makeRoom func()) {
 		p := podOf(corev1.RestartPolicyNever, con("a", "run", "5s", "fail"))
+		b.node.RunDir = filepath.Join(filepath.Dir(b.node.Dir), "run")
 		b.run(p)
 		synctest.Wait()
 		running, makeRoom = b.stored(p), b.failSaves(p)
