@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -19,18 +20,28 @@ func get(at string) string {
 	return fmt.Sprintf(`sh -c 'printf "GET / HTTP/1.0\r\n\r\n" | busybox nc -w 10 %s'`, at)
 }
 
-// overwritten matches escape sequences, and text that a carriage return removes from a terminal.
-var overwritten = regexp.MustCompile(`\x1b(\[[0-9;?]*[a-zA-Z]|[78])|(?m)^.*\r`)
+// visible returns the text that remains in a terminal.
+func visible(out string) string {
+	for _, r := range [][2]string{
+		{`(?s)\x1b7.*?\x1b8`, ""}, // apt's status line
+		{`\x1b\[[0-9;?]*[a-zA-Z]`, ""},
+		{`\r+\n`, "\n"},
+		{`.*\r`, ""},
+	} {
+		out = regexp.MustCompile(r[0]).ReplaceAllString(out, r[1])
+	}
+	return out
+}
 
 // types runs a command in a terminal, adds both to the screen, and returns the text that remains visible.
 func (m *machine) types(screen *strings.Builder, line string) string {
 	m.t.Helper()
 	out, err := m.ssh("stty cols 120 rows 50; export TERM=xterm; "+line, "-tt")
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	out = overwritten.ReplaceAllString(regexp.MustCompile(`\r+\n`).ReplaceAllString(out, "\n"), "")
+	out = visible(out)
 	fmt.Fprintf(screen, "root@%s:~# %s\n%s\n", m.name, line, out)
+	if err != nil {
+		m.t.Fatalf("%s: %s: %v", m.name, line, errors.Unwrap(err))
+	}
 	return out
 }
 
