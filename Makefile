@@ -47,7 +47,7 @@ BIN     := bin
 PREFIX  ?= /usr/local
 DESTDIR ?=
 
-.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-systemd test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-dashboards test-registry test-operators test-upgrade test-crash test-vm test-vagrant conformance soak bench lint lint-proto drift vet archtest generate api-image tools deps deps-test deps-bench deps-vm deps-vagrant deps-conformance clean
+.PHONY: help build package install uninstall demo fuzz check fmt unused test test-unit test-e2e test-systemd test-all test-chaos test-faults test-rollout test-healing test-network test-acme test-dashboards test-registry test-operators test-upgrade test-crash test-vm test-vagrant conformance soak bench lint lint-proto drift vet archtest generate reference api-image tools deps deps-test deps-bench deps-vm deps-vagrant deps-conformance clean
 
 help: ## this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -259,8 +259,8 @@ lint: ## golangci-lint; not part of `make test`
 	@$(GO) -C tools/lint build -o $(TOOLS)/ tool
 	@$(TOOLS)/golangci-lint run
 
-bench: deps-bench build ## the figures of docs/performance.md; ONLY=pods,store selects parts, WRITE=1 updates the page, BENCH=-help lists the rest
-	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only '$(ONLY)' $(if $(WRITE),-write $(CURDIR)/docs/performance.md) $(BENCH)
+bench: deps-bench build ## the figures of bench/results.md; ONLY=pods,store selects parts, WRITE=1 updates the page, BENCH=-help lists the rest
+	@WHERRY_BIN=$(CURDIR)/bin $(GO) -C bench run . -only '$(ONLY)' $(if $(WRITE),-write $(CURDIR)/bench/results.md) $(BENCH)
 
 FUZZTIME ?= 10s
 fuzz: ## each fuzz target in turn, FUZZTIME=10s each; FUZZ=PATTERN takes some
@@ -268,6 +268,9 @@ fuzz: ## each fuzz target in turn, FUZZTIME=10s each; FUZZ=PATTERN takes some
 
 generate: tools ## Go code and descriptor set from proto/
 	@scripts/generate.sh $(TOOLS)
+
+reference: ## docs/reference from the code; `make test` checks that it is up to date
+	@WHERRY_UPDATE=1 $(UNIT_TEST) -run '^TestReference$$' $$(git grep -l '^func TestReference(' | sed 's,^,./,; s,/[^/]*$$,,')
 
 api-image: tools ## update the image that `buf breaking` compares with, after an intended addition to the API
 	@$(TOOLS)/buf build --exclude-source-info -o proto/wherry.binpb

@@ -1,8 +1,12 @@
 package e2e
 
 import (
+	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -37,6 +41,31 @@ func TestGRPCExamples(t *testing.T) {
 				}
 			}
 			refused(t, "", []string{"get", "deployment", "grpc-example-" + name}, "(NotFound)")
+		})
+	}
+}
+
+// TestAppExamples checks that the API accepts the manifests of examples/apps, and that none gets a warning.
+func TestAppExamples(t *testing.T) {
+	t.Parallel()
+	files := must(filepath.Glob("../examples/apps/*.yaml"))(t)
+	if len(files) != 5 {
+		t.Fatalf("found %v", files)
+	}
+	for _, file := range files {
+		// A dry run cannot create the namespace.
+		text := regexp.MustCompile(`namespace: [a-z-]+`).ReplaceAllString(string(must(os.ReadFile(file))(t)), "namespace: default")
+		eventually(t, func() error {
+			out, err := on(t.Context(), testbed.Client, text, "sh", "-c", "wherry apply --dry-run=server --validate=strict -f - 2>&1")
+			// The shared cluster has turned the ingress off.
+			if warning := regexp.MustCompile(`(?m)^Warning: .*`).FindAllString(out, -1); err == nil &&
+				slices.ContainsFunc(warning, func(w string) bool { return !strings.Contains(w, "no traffic is routed") }) {
+				t.Errorf("%s:\n%s", file, out)
+			}
+			if err != nil {
+				return fmt.Errorf("%s: %w\n%s", file, err, out)
+			}
+			return nil
 		})
 	}
 }

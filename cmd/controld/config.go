@@ -22,7 +22,32 @@ import (
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 )
 
-const defaultConfig = "/etc/wherry/controld.yaml"
+const (
+	// defaultConfig is the file with a member's settings.
+	//
+	//reference:file
+	defaultConfig = "/etc/wherry/controld.yaml"
+	// defaultDataDir holds a member's keys and its copy of the cluster's state.
+	//
+	//reference:file
+	defaultDataDir = "/var/lib/wherry/controld"
+	// defaultHTTPSPort is the TCP port of the Kubernetes API on members, for clients and pods.
+	//
+	//reference:port
+	defaultHTTPSPort = 6443
+	// defaultGRPCPort is the TCP port of gRPC on members, for nodes, other members and `wherry cluster`.
+	//
+	//reference:port
+	defaultGRPCPort = 7443
+	// firstNodePort is the first TCP and UDP port of the range for Services of type NodePort, on nodes.
+	//
+	//reference:port
+	firstNodePort = 30000
+	// lastNodePort is the last port of that range.
+	//
+	//reference:port
+	lastNodePort = 32767
+)
 
 // config holds the settings from the file and the flags. It is immutable after
 // parsing.
@@ -93,8 +118,8 @@ func (d *duration) UnmarshalJSON(b []byte) error {
 func defaults() config {
 	host, _ := os.Hostname() // if it fails, Validate asks for a name
 	return config{
-		Name: strings.ToLower(host), DataDir: "/var/lib/wherry/controld",
-		HTTPSPort: 6443, GRPCPort: 7443,
+		Name: strings.ToLower(host), DataDir: defaultDataDir,
+		HTTPSPort: defaultHTTPSPort, GRPCPort: defaultGRPCPort,
 		RolloutHold:      duration(3 * time.Second),
 		HeartbeatTimeout: duration(450 * time.Millisecond), ElectionTimeout: duration(450 * time.Millisecond),
 		BackupEvery: duration(24 * time.Hour), BackupKeep: 7,
@@ -268,7 +293,7 @@ func (c config) settings() (cluster.Settings, error) {
 
 // ranges returns the ranges from which addresses and ports are allocated.
 func ranges(s cluster.Settings) alloc.Config {
-	return alloc.Config{Services: s.ServiceCIDR, Pods: s.PodCIDR, FirstPort: 30000, LastPort: 32767, DNS: s.DNS()}
+	return alloc.Config{Services: s.ServiceCIDR, Pods: s.PodCIDR, FirstPort: firstNodePort, LastPort: lastNodePort, DNS: s.DNS()}
 }
 
 // fixed returns an error if a setting differs from the value that was fixed when

@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/testkit/reference"
 )
 
 // parse returns the configuration with which a command would run.
@@ -135,4 +137,11 @@ func TestFixedSettings(t *testing.T) {
 	if err := c.fixed(s); err == nil || !strings.Contains(err.Error(), "pod-cidr") || !strings.Contains(err.Error(), "10.244.0.0/16") {
 		t.Errorf("got %v", err)
 	}
+}
+
+func TestReference(t *testing.T) {
+	c, cmd := defaults(), &cobra.Command{}
+	c.Name = "" // the host's
+	c.flags(cmd)
+	reference.Settings(t, "controld", c, cmd.Flags())
 }

@@ -27,7 +27,26 @@ import (
 )
 
 const (
+	// configFile is the file with a node's settings.
+	//
+	//reference:file
 	configFile = "/etc/wherry/noded.yaml"
+	// defaultDataDir holds a node's key, its images and its pods' files, and in `persistent` the data of claims.
+	//
+	//reference:file
+	defaultDataDir = "/var/lib/wherry/noded"
+	// defaultRunDir holds the sockets of both daemons, and the pods' mounts and namespaces.
+	//
+	//reference:file
+	defaultRunDir = "/run/wherry"
+	// defaultLogDir holds the containers' logs.
+	//
+	//reference:file
+	defaultLogDir = "/var/log/pods"
+	// defaultKubeletDir holds the sockets and mounts of CSI drivers and device plug-ins.
+	//
+	//reference:file
+	defaultKubeletDir = "/var/lib/kubelet"
 	// holderCgroup is the cgroup of the unit wherry-pods.service. Pods below it survive restarts
 	// of noded, and systemd stops them before it stops the network.
 	holderCgroup = "/wherry.slice/wherry-pods.service"
@@ -69,9 +88,9 @@ type config struct {
 	ShutdownGracePeriodCriticalPods string `json:"shutdown-grace-period-critical-pods"`
 	// Registries configures access to registries, by host[:port]. An entry replaces that of the cluster's
 	// setting. It can be set only in the file.
-	Registries map[string]registry `json:"registries"`
+	Registries map[string]registry `json:"registries" doc:"[mirrors, CAs and logins](../images.md#registries) of this node"`
 	// Devices names device files as resources that containers can request. It can be set only in the file.
-	Devices map[string]devices.Files `json:"devices"`
+	Devices map[string]devices.Files `json:"devices" doc:"[device files](../drivers.md#device-files) as resources"`
 
 	path string
 	// ingressd is the path of that program, next to noded.
@@ -91,15 +110,15 @@ func (c *config) flags(f *pflag.FlagSet) {
 	f.StringSliceVar(&c.NodeLabels, "node-labels", nil, "labels (KEY=VALUE) with which the Node is created; an existing Node keeps its own")
 	f.StringSliceVar(&c.NodeTaints, "node-taints", nil,
 		"taints (KEY[=VALUE]:EFFECT) with which the Node is created; an existing Node keeps its own")
-	f.StringVar(&c.DataDir, "data-dir", "/var/lib/wherry/noded", "directory for images, pods and the node's identity")
-	f.StringVar(&c.RunDir, "run-dir", "/run/wherry", "directory for sockets and mounts, which need not survive a reboot")
-	f.StringVar(&c.LogDir, "log-dir", "/var/log/pods", "directory for the pods' logs")
+	f.StringVar(&c.DataDir, "data-dir", defaultDataDir, "directory for images, pods and the node's identity")
+	f.StringVar(&c.RunDir, "run-dir", defaultRunDir, "directory for sockets and mounts, which need not survive a reboot")
+	f.StringVar(&c.LogDir, "log-dir", defaultLogDir, "directory for the pods' logs")
 	f.StringVar(&c.VolumeDir, "volume-dir", "",
 		"directory for the data of PersistentVolumeClaims with the class local (default: persistent in data-dir)")
 	f.StringVar(&c.VolumeTrashSize, "volume-trash-size", "50Gi",
 		"used bytes of deleted volumes above which an Event warns; they stay for seven days, or until their space is needed; "+
 			"0 removes them at once")
-	f.StringVar(&c.KubeletDir, "kubelet-dir", "/var/lib/kubelet",
+	f.StringVar(&c.KubeletDir, "kubelet-dir", defaultKubeletDir,
 		"directory in which CSI drivers and device plug-ins register, and volumes are mounted; most drivers expect the default")
 	f.StringVar(&c.CgroupRoot, "cgroup-root", "", "parent cgroup of the pods' cgroups, as a path below each hierarchy's mount (default: "+
 		"that of the unit wherry-pods.service if it is running, otherwise "+ownCgroup+")")

@@ -30,6 +30,8 @@ import (
 
 // AdminKubeconfig is the kubeconfig that every controld writes and renews. It is used if no other kubeconfig
 // is configured or found.
+//
+//reference:file
 const AdminKubeconfig = "/etc/wherry/admin.kubeconfig"
 
 // Main runs the command line and does not return: kubectl's commands exit the process

@@ -107,6 +107,9 @@ type Pod struct {
 }
 
 const (
+	// defaultVXLANPort is the UDP port of VXLAN on nodes, for pod traffic between different networks.
+	//
+	//reference:port
 	defaultVXLANPort = 8472
 	defaultVNI       = 4096
 	vxlanOverhead    = 50

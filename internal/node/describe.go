@@ -22,6 +22,9 @@ import (
 )
 
 const (
+	// kubeletPort is the TCP port of health, metrics and statistics on nodes, for monitoring.
+	//
+	//reference:port
 	kubeletPort = 10250
 	// maxImages limits how many images the status lists.
 	maxImages = 50

@@ -20,7 +20,12 @@ const (
 	traefik = "traefik.ingress.kubernetes.io/"
 	wherry  = "wherry.dev/"
 
+	// shareHosts is the annotation by which an Ingress lists the namespaces that may use its hosts too.
 	shareHosts = wherry + "share-hosts-with"
+	// canaryBySource is the annotation by which a canary Ingress lists the networks whose requests it gets.
+	canaryBySource = wherry + "canary-by-source-range"
+	// managedCertificates is the annotation by which an Ingress asks for certificates for the hosts in spec.tls.
+	managedCertificates = wherry + "certificates"
 )
 
 // options has the values of an Ingress's annotations.
@@ -110,10 +115,10 @@ var supported = map[string]struct {
 	nginx + "canary-by-cookie":         {noCanary, readCanaryCookie},
 	nginx + "canary-weight":            {noCanary, func(o *options, v string) error { return integer(&o.canary.Weight, v, 0, 1e9) }},
 	nginx + "canary-weight-total":      {noCanary, func(o *options, v string) error { return integer(&o.canary.WeightTotal, v, 0, 1e9) }},
-	wherry + "canary-by-source-range":  {noCanary, func(o *options, v string) error { return networks(&o.canary.SourceRanges, v) }},
+	canaryBySource:                     {noCanary, func(o *options, v string) error { return networks(&o.canary.SourceRanges, v) }},
 
-	wherry + "certificates": {ignored, func(o *options, v string) error { return boolean(&o.managed, v) }},
-	shareHosts:              {ignored, readGuests},
+	managedCertificates: {ignored, func(o *options, v string) error { return boolean(&o.managed, v) }},
+	shareHosts:          {ignored, readGuests},
 }
 
 // The annotations that are not supported are sorted by these expressions.

@@ -1,6 +1,6 @@
 // Package settings contains the settings that apply to the whole cluster. They are the data of the
 // ConfigMap kube-system/wherry, and can be changed at any time. To add one, add a field to Settings
-// and a row to table, then run this package's tests with -update for docs/settings.md.
+// and a row to table, then run `make reference`.
 package settings
 
 import (

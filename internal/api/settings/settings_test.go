@@ -2,7 +2,6 @@ package settings
 
 import (
 	"cmp"
-	flags "flag"
 	"fmt"
 	"net/netip"
 	"os"
@@ -15,32 +14,25 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/testkit/reference"
 )
 
-var update = flags.Bool("update", false, "write the table in docs/settings.md anew")
+func TestReference(t *testing.T) {
+	text := "# Settings of the cluster\n\nThese are the keys of the ConfigMap `kube-system/wherry`. " +
+		"[settings.md](../settings.md) shows how to change them.\n\n" + reference.Head("setting", "default", "allowed", "meaning")
+	for _, s := range table {
+		text += reference.Row("`"+s.name+"`", cmp.Or(s.usual, "none"), s.allowed, strings.ReplaceAll(s.meaning, "](", "](../"))
+	}
+	reference.Page(t, "cluster", text)
+}
 
-// TestDocs checks the table and the example of docs/settings.md.
+// TestDocs checks the example of docs/settings.md.
 func TestDocs(t *testing.T) {
-	const file, head = "../../../docs/settings.md", "| setting | default | allowed | meaning |\n| --- | --- | --- | --- |\n"
-	text, err := os.ReadFile(file)
+	text, err := os.ReadFile("../../../docs/settings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	before, after, _ := strings.Cut(string(text), head)
-	_, after, _ = strings.Cut(after, "\n\n")
-	want := before + head
-	for _, s := range table {
-		want += fmt.Sprintf("| `%s` | %s | %s | %s |\n", s.name, cmp.Or(s.usual, "none"), s.allowed, s.meaning)
-	}
-	want += "\n" + after
-	if *update {
-		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	} else if want != string(text) {
-		t.Errorf("the table in %s is old; run this test with -update", file)
-	}
-	checkExample(t, want)
+	checkExample(t, string(text))
 }
 
 func TestExampleOfRegistries(t *testing.T) {

@@ -16,10 +16,11 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// The annotations of an applied object.
 const (
+	// memberAnnotation names the member from whose manifest folder an object was applied.
 	memberAnnotation = "wherry.dev/manifest-member"
-	hashAnnotation   = "wherry.dev/manifest-hash"
+	// hashAnnotation identifies the text from which an object of a manifest folder was last applied.
+	hashAnnotation = "wherry.dev/manifest-hash"
 )
 
 // applyAll applies the objects, and returns the file of each. complete is false if the key of an object is unknown.

@@ -14,7 +14,8 @@ import (
 // It stays Ready, so its pods keep their traffic and are not evicted.
 const (
 	conditionStale corev1.NodeConditionType = "AssignmentStale"
-	taintStale                              = "wherry.dev/assignment-stale"
+	// taintStale keeps new pods off a node that does not apply its assignment.
+	taintStale = "wherry.dev/assignment-stale"
 )
 
 const (

@@ -304,7 +304,7 @@ func (w *Worker) security(spec *corev1.Container, img images.Image, cfg *runtime
 		cfg.Seccomp = runtime.SeccompUnconfined
 	}
 	if profile != nil && profile.Type == corev1.SeccompProfileTypeLocalhost && profile.LocalhostProfile != nil {
-		cfg.Seccomp = beneath.Path("/var/lib/wherry/seccomp", *profile.LocalhostProfile)
+		cfg.Seccomp = beneath.Path(seccompDir, *profile.LocalhostProfile)
 	}
 	return nil
 }
@@ -435,3 +435,8 @@ func (w *Worker) readOnly(volume string) bool {
 	}
 	return false
 }
+
+// seccompDir holds the seccomp profiles that pods name with the type Localhost.
+//
+//reference:file
+const seccompDir = "/var/lib/wherry/seccomp"
