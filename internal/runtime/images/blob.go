@@ -185,7 +185,7 @@ func (p *part) publish(path string) error {
 	if err := p.file.Sync(); err != nil {
 		return errors.Join(err, os.Remove(p.file.Name()))
 	}
-	if err := os.Rename(path+partSuffix, path); err != nil {
+	if err := os.Rename(p.file.Name(), path); err != nil {
 		return err
 	}
 	return atomicfile.Sync(filepath.Dir(path))

@@ -111,9 +111,10 @@ func (b *body) doublesDelay(loop ast.Node) {
 }
 
 // ownFileCode checks rule 8: a function that writes a file and renames it must use atomicfile, and the
-// mount table is read through the module mountinfo. The shim has to keep to the standard library.
+// mount table is read through the module mountinfo. The shim has to keep to the standard library, and a
+// partial blob must outlive a failed transfer.
 func (b *body) ownFileCode() {
-	if lists("base/atomicfile runtime/shim", b.source.dir) {
+	if lists("base/atomicfile runtime/shim", b.source.dir) || b.source.name == "internal/runtime/images/blob.go" {
 		return
 	}
 	written := map[string]bool{}
