@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,11 +15,12 @@ import (
 
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/wherry-project/wherry/internal/testbed"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
-// measuredPod holds 16 MiB, writes 4 MiB to its layer again and again, and makes a DNS query every second. Its argument is
+// measuredPod holds 16 MiB, writes 4 MiB to its layer, and makes a DNS query every second. Its argument is
 // a further command.
 const measuredPod = `
 apiVersion: v1
@@ -39,7 +41,7 @@ spec:
       write; echo started; touch /scratch/started
       dd if=/dev/zero bs=16M count=1 | sleep 3600 &
       %s
-      while sleep 1; do nslookup kubernetes.default.svc.cluster.local. >/dev/null; write; done
+      while sleep 1; do nslookup kubernetes.default.svc.cluster.local. >/dev/null; done
     resources: {limits: {cpu: 200m, memory: 128Mi}}
     readinessProbe: {exec: {command: [test, -e, /scratch/started]}, periodSeconds: 2, timeoutSeconds: 60}
     volumeMounts: [{name: scratch, mountPath: /scratch}]
@@ -167,22 +169,33 @@ func TestMetrics(t *testing.T) {
 func TestDashboards(t *testing.T) {
 	installPrometheus(t)
 	ns := namespace(t)
-	apply(t, ns, fmt.Sprintf(measuredPod, "while :; do :; done &")+"---\n"+podYAML("scheduled", "", helloImage))
+	apply(t, ns, fmt.Sprintf(measuredPod, "while sleep 1; do write; done &"))
+	apply(t, ns, podYAML("burner", "", busyboxImage, `command: [sh, -c, "while :; do :; done"]`,
+		"resources: {limits: {cpu: 20m}}")) // a share that even a busy machine grants
 	pod := fmt.Sprintf(`{job="cadvisor",namespace=%q,pod="measured"`, ns)
 	rate := func(family, more string) string { return "rate(" + family + pod + more + "}[30s])" }
+	burner := func(family, more string) string { return strings.Replace(rate(family, more), "measured", "burner", 1) }
 	const disk = `,container!="",device=~"/dev.+"`
 	queries := []series{
 		{`count(up{job="kube-apiserver"})`, 3, 3}, {`count(up{job=~"kubelet|cadvisor|probes"})`, 6, 6}, {`count(up{job="pods"})`, 1, 1},
-		{rate("container_cpu_usage_seconds_total", `,image!=""`), 0.18, 0.22},
-		{rate("container_cpu_cfs_throttled_periods_total", `,container!=""`) + "/" + rate("container_cpu_cfs_periods_total", ""), 0.5, 1},
+		{burner("container_cpu_usage_seconds_total", `,image!=""`), 0.018, 0.022},
+		{burner("container_cpu_cfs_throttled_periods_total", `,container!=""`) + "/" +
+			burner("container_cpu_cfs_periods_total", ""), 0.5, 1},
 		{rate("container_network_transmit_packets_total", ""), 0.1, 20},
-		{rate("container_fs_writes_bytes_total", disk), 1e5, 5e6}, {rate("container_fs_writes_total", disk), 0.01, 2000},
-		{rate("container_fs_reads_bytes_total", disk), 0, 5e6}, {rate("container_fs_reads_total", disk), 0, 2000},
 		{"container_fs_usage_bytes" + pod + "}", 4 << 20, 5 << 20},
 		{`workqueue_adds_total{name="deployment"}`, 1, 1e4}, {`workqueue_queue_duration_seconds_count{name="deployment"}`, 1, 1e4},
 		{`workqueue_depth{name="deployment"}`, 0, 0}, {"scheduler_pod_scheduling_sli_duration_seconds_count", 2, 100},
 		{`apiserver_request_sli_duration_seconds_bucket{verb="LIST",scope="cluster",le="30"}`, 1, 1e4},
 		{"min(min_over_time(up[30s]))", 1, 1},
+	}
+	counted, err := os.ReadFile("/sys/fs/cgroup/blkio/blkio.throttle.io_serviced_recursive")
+	if err == nil && string(counted) == "Total 0\n" {
+		t.Log("this kernel counts no disk traffic with cgroup v1: reads and writes are not checked")
+	} else {
+		queries = append(queries, []series{
+			{rate("container_fs_writes_bytes_total", disk), 1e5, 5e6}, {rate("container_fs_writes_total", disk), 0.01, 2000},
+			{rate("container_fs_reads_bytes_total", disk), 0, 5e6}, {rate("container_fs_reads_total", disk), 0, 2000},
+		}...)
 	}
 	for job, all := range dashboardSeries(ns) {
 		for _, s := range all {
@@ -223,14 +236,37 @@ func installPrometheus(t *testing.T) {
 	}
 	manifests := regexp.MustCompile(`image: \S+`).ReplaceAllString(string(example), "image: "+registryHost+"/prometheus:1")
 	manifests = strings.Replace(manifests, "scrape_interval: 30s", "scrape_interval: 5s", 1)
+	manifests = regexp.MustCompile(`kubernetes_sd_configs: \[\{role: .*`).ReplaceAllStringFunc(manifests, func(line string) string {
+		return "static_configs: [" + strings.Join(discover(t, line), ", ") + "]"
+	})
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(tryWherry(t, "", "-n", "monitoring", "logs", "deployment/prometheus"))
+			ctx, cancel := context.WithTimeout(context.Background(), attempt)
+			defer cancel()
+			t.Log(on(ctx, testbed.Client, "", "wherry", "-n", "monitoring", "logs", "deployment/prometheus"))
 		}
 		cleanUp(t, manifests, "delete", "-f", "-")
 	})
 	apply(t, "monitoring", manifests)
 	wherry(t, "-n", "monitoring", "rollout", "status", "deployment/prometheus", "--timeout=230s")
+}
+
+// discover returns the targets that Prometheus' discovery finds for a role. Debian builds Prometheus without that discovery.
+func discover(t *testing.T, config string) []string {
+	query := func(object, template string) []string {
+		return strings.Split(strings.TrimSpace(wherry(t, "get", object, "-o", "go-template="+template)), "\n")
+	}
+	switch {
+	case strings.Contains(config, "role: endpoints"):
+		return query("endpoints/kubernetes", `{{range .subsets}}{{$port := (index .ports 0).port}}{{range .addresses}}`+
+			`{targets: ["{{.ip}}:{{$port}}"], labels: {__meta_kubernetes_service_name: kubernetes} }{{"\n"}}{{end}}{{end}}`)
+	case strings.Contains(config, "role: node"):
+		return query("nodes", `{{range .items}}`+
+			`{targets: ["{{(index .status.addresses 0).address}}:{{.status.daemonEndpoints.kubeletEndpoint.Port}}"], `+
+			`labels: {__meta_kubernetes_node_name: {{.metadata.name}} } }{{"\n"}}{{end}}`)
+	}
+	return []string{`{targets: ["prometheus.monitoring.svc:9090"], ` +
+		`labels: {__meta_kubernetes_pod_container_port_name: metrics, __meta_kubernetes_pod_phase: Running}}`}
 }
 
 // askPrometheus returns the value of a query that has one result.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
@@ -49,8 +50,17 @@ func serveUsage(u Usage, handle func(pattern string, h http.HandlerFunc)) {
 
 // textMetrics serves metrics in Prometheus' text format.
 func textMetrics(write func(context.Context, io.Writer) error) http.HandlerFunc {
+	zippers := sync.Pool{New: func() any {
+		z, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
+		return z
+	}}
 	return func(w http.ResponseWriter, r *http.Request) {
-		out := &metricsAnswer{w: w, compress: strings.Contains(r.Header.Get("Accept-Encoding"), "gzip")}
+		out := &metricsAnswer{w: w}
+		if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
+			out.zipper = zippers.Get().(*gzip.Writer)
+			defer zippers.Put(out.zipper)
+			defer out.zipper.Reset(nil) // drops the reference to w
+		}
 		err := write(r.Context(), out)
 		if z, ok := out.body.(*gzip.Writer); ok && err == nil {
 			err = z.Close()
@@ -65,21 +75,20 @@ func textMetrics(write func(context.Context, io.Writer) error) http.HandlerFunc 
 
 // metricsAnswer sends the header with the first byte.
 type metricsAnswer struct {
-	w        http.ResponseWriter
-	compress bool
-	body     io.Writer
+	w      http.ResponseWriter
+	zipper *gzip.Writer // nil unless the client accepts gzip
+	body   io.Writer
 }
 
 // Write implements io.Writer.
-func (a *metricsAnswer) Write(p []byte) (_ int, err error) {
+func (a *metricsAnswer) Write(p []byte) (int, error) {
 	if a.body == nil {
 		a.body = a.w
 		a.w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-		if a.compress {
+		if a.zipper != nil {
 			a.w.Header().Set("Content-Encoding", "gzip")
-			if a.body, err = gzip.NewWriterLevel(a.w, gzip.BestSpeed); err != nil {
-				return 0, err
-			}
+			a.zipper.Reset(a.w)
+			a.body = a.zipper
 		}
 	}
 	return a.body.Write(p)

@@ -219,7 +219,8 @@ const maxInterfaces = 16
 // Interfaces returns the interfaces in the network namespace of a process, except loopback and the virtual links with which a
 // machine connects containers. The result is empty if the process has ended.
 func Interfaces(pid int) []Interface {
-	return parseInterfaces(hierarchy{mount: "/proc"}.optional(strconv.Itoa(pid)+"/net", "dev"))
+	text, _ := read(beneath.Join("/proc", strconv.Itoa(pid), "net", "dev")) // empty after an error
+	return parseInterfaces(text)
 }
 
 func parseInterfaces(text string) (out []Interface) {

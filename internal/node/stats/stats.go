@@ -141,7 +141,7 @@ func machine(proc string) (h Host, err error) {
 }
 
 func (h hierarchy) read(cgroup, name string) (string, error) {
-	return read(beneath.Path(h.mount, cgroup+"/"+name))
+	return readFile(beneath.Path(h.mount, cgroup+"/"+name), true)
 }
 
 // optional returns a file that only some kernels have, or "". A cgroup may also disappear at any time.
@@ -156,8 +156,11 @@ func (h hierarchy) optional(cgroup, name string) string {
 // maxFile limits what is read of a file.
 const maxFile = 4 << 20
 
-// read returns a file of the kernel. A scrape reads thousands; os.ReadFile would triple the system calls.
-func read(name string) (string, error) {
+func read(name string) (string, error) { return readFile(name, false) }
+
+// readFile returns a file of the kernel. A scrape reads thousands; os.ReadFile would triple the system calls. With whole, a read
+// that leaves half the buffer empty has reached the end, as it does for a cgroup's counters.
+func readFile(name string, whole bool) (string, error) {
 	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return "", &fs.PathError{Op: "open", Path: name, Err: err}
@@ -171,10 +174,10 @@ func read(name string) (string, error) {
 			continue
 		} else if err != nil {
 			return "", &fs.PathError{Op: "read", Path: name, Err: err}
-		} else if n == 0 {
+		}
+		if text.Write(buffer[:n]); n == 0 || whole && n < len(buffer)/2 {
 			break
 		}
-		text.Write(buffer[:n])
 	}
 	return text.String(), nil
 }

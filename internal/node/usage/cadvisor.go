@@ -92,17 +92,22 @@ func (m *Meter) rows(s snapshot) (rows []row, links []link) {
 
 // imageAndShares returns a container's image, and its CPU request in the unit of cgroup v1.
 func imageAndShares(p *corev1.Pod, name string) (image string, shares int64) {
-	all := slices.Concat(p.Spec.Containers, p.Spec.InitContainers)
-	for _, e := range p.Spec.EphemeralContainers {
-		all = append(all, corev1.Container(e.EphemeralContainerCommon))
-	}
-	for _, c := range all {
-		if c.Name == name {
-			image, shares = c.Image, c.Resources.Requests.Cpu().MilliValue()*1024/1000
+	for _, list := range [][]corev1.Container{p.Spec.Containers, p.Spec.InitContainers} {
+		for i := range list {
+			if c := &list[i]; c.Name == name {
+				return c.Image, max(c.Resources.Requests.Cpu().MilliValue()*1024/1000, minShares)
+			}
 		}
 	}
-	return image, max(shares, 2)
+	for _, e := range p.Spec.EphemeralContainers {
+		if e.Name == name {
+			image = e.Image
+		}
+	}
+	return image, minShares
 }
+
+const minShares = 2
 
 // columns writes families that have a series for each row.
 type columns struct {
