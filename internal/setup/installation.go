@@ -120,6 +120,9 @@ func (in *installation) start(ctx context.Context) error {
 		return fmt.Errorf("enable %s: %w", in.program, err)
 	}
 	if err := execute(within, "", "systemctl", "start", in.program+".service"); err != nil {
+		if within.Err() != nil && ctx.Err() == nil {
+			err = fmt.Errorf("it is not ready after %v", startTimeout)
+		}
 		return fmt.Errorf("%s does not start: %s", in.program, in.diagnosis(ctx, err))
 	}
 	return nil
