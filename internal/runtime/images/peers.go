@@ -192,10 +192,13 @@ func (s *Store) pullFromPeers(ctx context.Context, name Reference, auths []Auth)
 	if err != nil {
 		return Image{}, false
 	}
-	if old, ok := s.Offer(b.manifest.Config.Digest); ok && !s.Permits(Image{ID: old.ID}, auths...) {
-		return Image{}, false // a peer's word must not open an image that needs a login here
+	logins := w.required
+	if old, ok := s.Offer(b.manifest.Config.Digest); ok { // a peer's word must not open an image that needs a login here
+		if logins = old.Logins; !s.Permits(Image{ID: old.ID}, auths...) {
+			return Image{}, false
+		}
 	}
-	img, err := s.add(ctx, nil, b, naming{digests: []string{name.Name() + "@" + name.Digest}, logins: w.required, peers: w})
+	img, err := s.add(ctx, nil, b, naming{digests: []string{name.Name() + "@" + name.Digest}, logins: logins, peers: w})
 	return img, err == nil
 }
 

@@ -140,6 +140,31 @@ func TestImageByDigestComesFromPeers(t *testing.T) {
 	}
 }
 
+// boaster is a peer that claims to have every image, without a login.
+type boaster struct{ Peers }
+
+func (boaster) Find(context.Context, string, []string) (map[string][]string, error) {
+	return map[string][]string{"peer": nil}, nil
+}
+
+func TestPeerCannotOpenPrivateImage(t *testing.T) {
+	b := newBench(t)
+	digest := must(b.push(t, "app:1", two()).Digest())(t)
+	login := Auth{Username: "me", Password: "pass"}
+	b.reg.RequireLogin(login.Username, login.Password)
+	img := must(b.Pull(t.Context(), b.host+"/app:1", login))(t)
+	b.reg.RequireLogin("", "")
+	b.registryOff()
+	b.SetPeers(boaster{})
+	if _, err := b.Pull(t.Context(), b.host+"/other@"+digest); err == nil {
+		t.Error("a pod without the login got the image")
+	}
+	must(b.Pull(t.Context(), b.host+"/other@"+digest, login))(t)
+	if b.Permits(img) {
+		t.Error("the image needs no login any more")
+	}
+}
+
 // pullOther adds another image and returns its ID.
 func (b *bench) pullOther(t *testing.T) string {
 	img := must(testimage.Build(testimage.Spec{Layers: []testimage.Layer{{{Name: "other"}}}}))(t)

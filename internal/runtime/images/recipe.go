@@ -37,8 +37,12 @@ type piece struct {
 	Modified   int64  `json:"modified,omitempty"`
 }
 
-// compareChunk is the number of bytes that are compared at once.
-const compareChunk = 128 << 10
+const (
+	// compareChunk is the number of bytes that are compared at once.
+	compareChunk = 128 << 10
+	// maxHeaders limits the bytes of the headers of one entry, which are held in memory.
+	maxHeaders = 8 << 20
+)
 
 // writeRecipe writes the recipe of the layer in dir, which was unpacked from the file packed. A tar can contain bytes that
 // are in no unpacked file, for example if it has a name twice. These go into the recipe, unless diff is set: then the files
@@ -86,7 +90,12 @@ type splitter struct {
 }
 
 func (s *splitter) split(in io.Reader) error {
-	in = io.TeeReader(in, &s.read)
+	in = io.TeeReader(in, writerFunc(func(p []byte) (int, error) {
+		if s.read.Len() > maxHeaders {
+			return 0, fmt.Errorf("an entry has more than %d MiB of headers", maxHeaders>>20)
+		}
+		return s.read.Write(p)
+	}))
 	tr := tar.NewReader(in) // reads no further than it must
 	for {
 		h, err := tr.Next()

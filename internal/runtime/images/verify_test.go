@@ -3,6 +3,7 @@ package images
 import (
 	"archive/tar"
 	"bytes"
+	"encoding/json"
 	"io"
 	"os"
 	"path/filepath"
@@ -159,5 +160,31 @@ func TestStoreOfTheFirstVersion(t *testing.T) {
 	}
 	if got := must(os.ReadFile(app))(t); string(got) != "program" {
 		t.Errorf("the file has %q", got)
+	}
+}
+
+// TestEndlessHeadersAreRefused uses long names, of which any number may precede an entry, and which compress to almost nothing.
+func TestEndlessHeadersAreRefused(t *testing.T) {
+	var one bytes.Buffer
+	must(0, tar.NewWriter(&one).WriteHeader(&tar.Header{Name: strings.Repeat("x", 512<<10), Format: tar.FormatGNU}))(t)
+	name, entry := one.Bytes()[:one.Len()-512], one.Bytes()[one.Len()-512:]
+	root := must(os.OpenRoot(t.TempDir()))(t)
+	defer root.Close()
+	s := splitter{root: root, out: json.NewEncoder(io.Discard)}
+	if err := s.split(bytes.NewReader(append(bytes.Repeat(name, 20), entry...))); err == nil {
+		t.Error("10 MiB of headers were held in memory")
+	}
+}
+
+func TestNamesOfALayerAreLimited(t *testing.T) {
+	u, long := newUnpacker("/layer"), strings.Repeat("x", 4000)
+	if _, err := u.filter(&tar.Header{Name: long + "/" + long}); err == nil {
+		t.Error("a name that no path can have was accepted")
+	}
+	for range maxNames / len(long) {
+		must(u.whiteout(nil, "/layer/.wh."+long))(t)
+	}
+	if _, err := u.filter(&tar.Header{Name: "next"}); err == nil {
+		t.Error("the whiteouts may take any amount of memory")
 	}
 }

@@ -23,6 +23,9 @@ const (
 	opaqueXattr    = "trusted.overlay.opaque"
 )
 
+// maxNames limits the memory for the names of a layer's directories and whiteouts, in bytes.
+const maxNames = 128 << 20
+
 // unpacker observes how a layer is unpacked into root. It converts whiteouts to overlayfs' format
 // and records which directories have no entry in the layer.
 type unpacker struct {
@@ -30,7 +33,11 @@ type unpacker struct {
 	listed map[string]bool // directories with an entry
 	passed map[string]bool // parent directories of entries
 	hidden []string        // paths below root that are whited out
+	names  int             // see maxNames
 }
+
+// charge counts a name that the unpacker holds in memory.
+func (u *unpacker) charge(name string) { u.names += len(name) + 64 }
 
 func newUnpacker(root string) *unpacker {
 	return &unpacker{root: root, listed: map[string]bool{}, passed: map[string]bool{}}
@@ -39,6 +46,11 @@ func newUnpacker(root string) *unpacker {
 // filter accepts every entry, but removes extended attributes with which a layer could control
 // overlayfs.
 func (u *unpacker) filter(h *tar.Header) (bool, error) {
+	if len(h.Name) > unix.PathMax {
+		return false, fmt.Errorf("the name %.100q has more than %d bytes", h.Name, unix.PathMax)
+	} else if u.names > maxNames {
+		return false, errors.New("the layer has too many directories and whiteouts: split it into several layers")
+	}
 	for k := range h.PAXRecords {
 		name := strings.TrimPrefix(k, "SCHILY.xattr.")
 		if strings.HasPrefix(name, "trusted.overlay.") || strings.HasPrefix(name, "user.overlay.") {
@@ -48,9 +60,11 @@ func (u *unpacker) filter(h *tar.Header) (bool, error) {
 	name := strings.TrimPrefix(path.Clean("/"+h.Name), "/")
 	if h.Typeflag == tar.TypeDir {
 		u.listed[name] = true
+		u.charge(h.Name)
 	}
 	for dir := path.Dir(name); dir != "." && dir != "/" && !u.passed[dir]; dir = path.Dir(dir) {
 		u.passed[dir] = true
+		u.charge(h.Name)
 	}
 	return true, nil
 }
@@ -73,6 +87,7 @@ func (u *unpacker) whiteout(_ *tar.Header, p string) (bool, error) {
 	}
 	rel, err := filepath.Rel(u.root, filepath.Join(dir, name))
 	u.hidden = append(u.hidden, rel)
+	u.charge(p)
 	return false, err
 }
 
