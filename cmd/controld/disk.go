@@ -47,7 +47,8 @@ func (d *controld) recordDiskEvents(ctx context.Context) error {
 
 // event records an Event about this member, on the namespace kube-system.
 func (d *controld) event(kind, reason, message string) {
-	about := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}}
+	// Without a namespace, the Event would go to default. An error in a manifest may quote a Secret.
+	about := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: metav1.NamespaceSystem}}
 	d.events.Event(about, kind, reason, "member "+d.member.Name+": "+message)
 }
 
