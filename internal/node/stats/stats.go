@@ -158,9 +158,9 @@ const maxFile = 4 << 20
 
 func read(name string) (string, error) { return readFile(name, false) }
 
-// readFile returns a file of the kernel. A scrape reads thousands; os.ReadFile would triple the system calls. With whole, a read
+// readFile returns a file of the kernel. A scrape reads thousands; os.ReadFile would triple the system calls. With atOnce, a read
 // that leaves half the buffer empty has reached the end, as it does for a cgroup's counters.
-func readFile(name string, whole bool) (string, error) {
+func readFile(name string, atOnce bool) (string, error) {
 	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return "", &fs.PathError{Op: "open", Path: name, Err: err}
@@ -175,7 +175,7 @@ func readFile(name string, whole bool) (string, error) {
 		} else if err != nil {
 			return "", &fs.PathError{Op: "read", Path: name, Err: err}
 		}
-		if text.Write(buffer[:n]); n == 0 || whole && n < len(buffer)/2 {
+		if text.Write(buffer[:n]); n == 0 || atOnce && n < len(buffer)/2 {
 			break
 		}
 	}
