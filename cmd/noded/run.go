@@ -35,6 +35,7 @@ import (
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/runtime/runc"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // maxMessage limits the size of a session's messages; deltas are split at 1 MiB.
@@ -202,7 +203,11 @@ func open(
 }
 
 func openImages(c config) (*images.Store, error) {
-	cfg := images.Config{Dir: c.imageDir(), Registries: map[string]images.Registry{}}
+	boot, err := shim.BootID()
+	if err != nil {
+		return nil, fmt.Errorf("read the boot ID: %w", err)
+	}
+	cfg := images.Config{Dir: c.imageDir(), BootID: boot, Registries: map[string]images.Registry{}}
 	cfg.Builtin = map[string]images.Builtin{routing.Image: {
 		Program: c.ingressd, Entrypoint: "/" + routing.Name, User: "65532:65532",
 		CABundles: []string{ // of Debian, Fedora, openSUSE and Alpine

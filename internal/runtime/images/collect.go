@@ -206,7 +206,7 @@ func (s *Store) neededLocked() map[string]bool {
 		for _, l := range r.Layers {
 			needed[s.layerDir(l.Chain)] = true
 			if s.busy[r.ID] {
-				needed[s.layerDir(l.Chain)+replacedSuffix] = true
+				needed[s.replacedDir(l.Chain)] = true
 			}
 			if s.keepsPacked(l) {
 				needed[s.blobPath(l.Blob)] = true
@@ -224,8 +224,8 @@ func (s *Store) neededLocked() map[string]bool {
 
 // neededKey returns the key of a path in the result of neededLocked.
 func neededKey(path string) string {
-	if name, _, ok := strings.Cut(filepath.Base(path), replacedSuffix); ok {
-		return filepath.Join(filepath.Dir(path), name+replacedSuffix)
+	if strings.Contains(filepath.Base(path), replacedSuffix) {
+		return strings.TrimSuffix(path, filepath.Ext(path))
 	}
 	return path
 }

@@ -24,6 +24,7 @@ var ErrInvalidName = errors.New("invalid image name")
 // Config configures a Store. Every field except Dir has a useful zero value.
 type Config struct {
 	Dir        string              // created if missing; one Store at a time
+	BootID     string              // identifies the machine's current boot
 	Registries map[string]Registry // by host[:port]; unlisted registries use verified HTTPS
 	Logins     []Auth              // of the node, for all its pods
 	Builtin    map[string]Builtin  // by complete name with tag; no import or registry can provide these names

@@ -26,8 +26,14 @@ import (
 // layerFile describes the layer in whose directory it lies. A directory without it is the rest of a deleted layer.
 const layerFile = "layer.json"
 
-// replacedSuffix follows the name of the directory of a layer that was replaced. It stays while its images are in use.
+// replacedSuffix follows the name of the directory of a layer that was replaced. The directory stays while its images are in
+// use, but only until the next boot.
 const replacedSuffix = ".replaced-"
+
+// replacedDir returns the path, without its extension, of the directories of a layer that were replaced during this boot.
+func (s *Store) replacedDir(chain string) string {
+	return s.layerDir(chain) + replacedSuffix + s.cfg.BootID
+}
 
 // readLayer returns the unpacked layer with a chain ID, or nil if its description is missing or damaged.
 func (s *Store) readLayer(chain string) (*layer, error) {
@@ -68,7 +74,7 @@ func (s *Store) publishLayer(tmp string, l layer) error {
 		return err
 	}
 	// Containers may still run from a damaged layer.
-	aside := fmt.Sprint(s.layerDir(l.Chain), replacedSuffix, time.Now().UnixNano())
+	aside := fmt.Sprint(s.replacedDir(l.Chain), ".", time.Now().UnixNano())
 	if err := os.Rename(s.layerDir(l.Chain), aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -88,6 +88,7 @@ func TestDamagedLayerIsRepaired(t *testing.T) {
 		must(0, os.Chtimes(app, was, was))(t)
 	}
 	pull := func() { must(b.Pull(t.Context(), name))(t) }
+	load := func() { must(b.Import(t.Context(), archiveOf(t, name, pushed)))(t) }
 	verify := func() {
 		if !must(b.Verify(t.Context(), img.ID, nil))(t) {
 			t.Error("the damage was not reported")
@@ -110,7 +111,7 @@ func TestDamagedLayerIsRepaired(t *testing.T) {
 		{func() { put(t, b.blobPath(img.ID), "x") }, verify},
 		{rot, verify},
 		{rot, failAndPull},
-		{rot, func() { must(b.Import(t.Context(), archiveOf(t, name, pushed)))(t) }},
+		{rot, load},
 	} {
 		step.damage()
 		step.repair()
@@ -120,8 +121,12 @@ func TestDamagedLayerIsRepaired(t *testing.T) {
 	}
 	for _, step := range []struct {
 		inUse func(Image) bool
+		boot  string
 		stay  bool
-	}{{is(img.ID), true}, {nil, false}} {
+	}{{is(img.ID), "", true}, {nil, "", false}, {is(img.ID), "next", false}} {
+		rot()
+		load()
+		b.cfg.BootID = step.boot
 		b.collect(t, Collection{InUse: step.inUse})
 		if replaced := must(filepath.Glob(b.path("layers/*" + replacedSuffix + "*")))(t); len(replaced) > 0 != step.stay {
 			t.Errorf("the image is in use: %v; replaced layers: %v", step.stay, replaced)
