@@ -182,19 +182,36 @@ func rejectUnknown(group *cobra.Command) {
 			names = append(names, sub.Name())
 		}
 	}
-	if group.Runnable() {
+	if !group.HasSubCommands() {
+		showUsage(group)
 		return
 	}
-	group.DisableFlagsInUseLine = true
-	group.RunE = func(c *cobra.Command, args []string) error {
+	if !group.Runnable() {
+		group.DisableFlagsInUseLine = true
+		group.FParseErrWhitelist.UnknownFlags = true // in `image load -i FILE`, the mistake is the command
+		group.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
+	}
+	group.Args = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
-			return c.Help()
+			return nil
 		}
 		suggestion := ""
 		if meant := suggest(c, args[0]); meant != "" {
 			suggestion = "\n\nDid you mean this?\n\t" + meant
 		}
 		return fmt.Errorf("unknown command %q for %q: use one of %s%s", args[0], c.CommandPath(), strings.Join(names, ", "), suggestion)
+	}
+}
+
+// showUsage adds the usage line to the error for a wrong number of arguments.
+func showUsage(leaf *cobra.Command) {
+	if check := leaf.Args; check != nil {
+		leaf.Args = func(c *cobra.Command, args []string) error {
+			if err := check(c, args); err != nil {
+				return fmt.Errorf("%w\nusage: %s", err, c.UseLine())
+			}
+			return nil
+		}
 	}
 }
 

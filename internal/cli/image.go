@@ -154,7 +154,7 @@ func (c *command) imageImport(f *imageFlags) *cobra.Command {
 }
 
 func (c *command) importFile(ctx context.Context, api wherryv1.ImagesClient, nodes []string, name string) error {
-	in := c.In
+	in, source := c.In, "standard input"
 	if name != "-" {
 		file, err := os.Open(name)
 		if err != nil {
@@ -164,12 +164,14 @@ func (c *command) importFile(ctx context.Context, api wherryv1.ImagesClient, nod
 		if info, err := file.Stat(); err == nil && info.IsDir() {
 			return fmt.Errorf("%s is a directory; an image is imported from a file (`tar -cf IMAGE.tar -C %s .` creates one)", name, name)
 		}
-		in = file
+		in, source = file, name
 	}
-	p := c.progress("reading " + name)
+	p := c.progress("reading " + source)
 	defer p.Done()
 	if info, err := stat(in); err != nil || !info.Mode().IsRegular() { // Open reads a regular file in place
-		in = p.reading(in)
+		pipe := interruptible(ctx, in)
+		defer pipe.Close()
+		in = p.reading(pipe)
 	}
 	archive, err := imagearchive.Open(in)
 	if err != nil {
@@ -190,6 +192,18 @@ func (c *command) importFile(ctx context.Context, api wherryv1.ImagesClient, nod
 	fmt.Fprintf(c.Out, "sent %s\n", size(sent))
 	c.warnAll(r.GetWarnings())
 	return nil
+}
+
+// interruptible returns a reader of r that fails when ctx ends, even while r blocks.
+func interruptible(ctx context.Context, r io.Reader) io.ReadCloser {
+	reader, writer := io.Pipe()
+	stop := context.AfterFunc(ctx, func() { writer.CloseWithError(ctx.Err()) })
+	go func() {
+		defer stop()
+		_, err := io.Copy(writer, r)
+		writer.CloseWithError(err)
+	}()
+	return reader
 }
 
 func stat(r io.Reader) (os.FileInfo, error) {

@@ -92,16 +92,16 @@ func (p places) whyNone(getenv func(string) string) error {
 	if named := getenv("KUBECONFIG"); named != "" {
 		looked = "$KUBECONFIG names " + named + ", which describes no cluster"
 	}
-	remedy := "copy " + p.admin + " from a controld to ~/.kube/config here"
+	const fetch = "save the output of `sudo wherry cluster kubeconfig` on a member as ~/.kube/config here"
+	remedy := "create a cluster with `sudo wherry cluster create`, or " + fetch
 	_, unreadable := os.ReadFile(p.admin)
 	if _, err := os.Stat(p.member); err == nil && errors.Is(unreadable, fs.ErrNotExist) {
 		remedy = "controld on this machine writes " + p.admin + " again within an hour, or at once after `systemctl restart controld`"
 	} else if at := members(p.node); len(at) > 0 {
 		host, _, _ := net.SplitHostPort(at[0])
-		remedy = fmt.Sprintf("this machine is only a node: run wherry on %s, or copy %s from there to ~/.kube/config here",
-			cmp.Or(host, at[0]), p.admin)
+		remedy = fmt.Sprintf("this machine is only a node: run wherry on %s, or %s", cmp.Or(host, at[0]), fetch)
 	} else if errors.Is(unreadable, fs.ErrPermission) {
-		looked, remedy = "only root can read "+p.admin, "use sudo, or have root copy it to your ~/.kube/config"
+		looked, remedy = "only root can read "+p.admin, "use sudo, or "+fetch
 	}
 	return fmt.Errorf("no kubeconfig found: %s; %s", looked, remedy)
 }

@@ -38,11 +38,11 @@ func TestNoKubeconfig(t *testing.T) {
 		want        string
 	}{
 		{"a node only", "", places{admin: "/no/admin", node: node},
-			"this machine is only a node: run wherry on c1, or copy /no/admin from there"},
+			"this machine is only a node: run wherry on c1, or save the output of `sudo wherry cluster kubeconfig`"},
 		{"a member and a node", "", places{admin: "/no/admin", member: node, node: node},
 			"controld on this machine writes /no/admin again"},
 		{"no part in a cluster", "", places{admin: "/no/admin", node: "/no/node"},
-			"neither ~/.kube/config nor /no/admin exists; copy /no/admin from a controld"},
+			"neither ~/.kube/config nor /no/admin exists; create a cluster with `sudo wherry cluster create`"},
 		{"a wrong $KUBECONFIG", "/no/file", places{admin: "/no/admin", node: "/no/node"}, "$KUBECONFIG names /no/file"},
 	} {
 		msg := tt.p.whyNone(func(string) string { return tt.named }).Error()
