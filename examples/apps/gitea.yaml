@@ -1,4 +1,4 @@
-# Gitea, a Git server, at https://gitea.home.arpa, with PostgreSQL. The database needs a password:
+# Gitea, a Git server, at https://gitea.home.arpa, with PostgreSQL. After applying, give the database a password:
 #   wherry -n gitea create secret generic database --from-literal=password=$(head -c 18 /dev/urandom | base64)
 apiVersion: v1
 kind: Namespace

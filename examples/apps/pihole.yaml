@@ -1,4 +1,4 @@
-# Pi-hole, a DNS server that blocks advertisements, with its page at https://pihole.home.arpa/admin. It needs a password:
+# Pi-hole, a DNS server that blocks advertisements, with its page at https://pihole.home.arpa/admin. After applying, set a password:
 #   wherry -n pihole create secret generic password --from-literal=password=…
 # `wherry -n pihole get service dns` shows the addresses to enter in your router.
 apiVersion: v1
