@@ -42,7 +42,7 @@ func (c *command) backup(address *string) *cobra.Command {
 		if err := noOrphans(args[0]); err != nil {
 			return err
 		}
-		passphrase, err := c.passphrase(*file, true)
+		passphrase, err := c.passphrase(ctx, *file, true)
 		if err != nil {
 			return err
 		}

@@ -141,7 +141,7 @@ func (c *command) restoreVolumes() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		passphrase, err := c.passphrase(*file, false)
+		passphrase, err := c.passphrase(ctx, *file, false)
 		if err != nil {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/term"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -36,12 +37,29 @@ func pauseFlag(f *pflag.FlagSet) *time.Duration {
 }
 
 // passphrase reads the passphrase from the file of the flag, or asks for it; twice if it is for a new file.
-func (c *command) passphrase(file string, fresh bool) ([]byte, error) {
+func (c *command) passphrase(ctx context.Context, file string, fresh bool) ([]byte, error) {
 	in, ok := c.In.(*os.File)
 	if !ok {
 		in = os.Stdin
 	}
-	return backup.Passphrase(file, in, c.ErrOut, fresh)
+	terminal, _ := term.GetState(int(in.Fd())) // nil without a terminal
+	var passphrase []byte
+	read := make(chan error, 1)
+	go func() {
+		var err error
+		passphrase, err = backup.Passphrase(file, in, c.ErrOut, fresh)
+		read <- err
+	}()
+	select {
+	case err := <-read:
+		return passphrase, err
+	case <-ctx.Done():
+		if terminal != nil { // the prompt has turned the echo off
+			fmt.Fprintln(c.ErrOut)
+			return nil, errors.Join(ctx.Err(), term.Restore(int(in.Fd()), terminal))
+		}
+		return nil, ctx.Err()
+	}
 }
 
 // notThere returns an error if a file exists that the command would replace.
@@ -83,7 +101,7 @@ func (c *command) volumeBackup() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		passphrase, err := c.passphrase(*file, true)
+		passphrase, err := c.passphrase(ctx, *file, true)
 		if err != nil {
 			return err
 		}
@@ -179,7 +197,7 @@ func (c *command) volumeRestore() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		passphrase, err := c.passphrase(*file, false)
+		passphrase, err := c.passphrase(ctx, *file, false)
 		if err != nil {
 			return err
 		}
