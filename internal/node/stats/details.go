@@ -54,8 +54,9 @@ type Stall struct {
 // noLimit is below the number with which cgroup v1 reports that memory is not limited.
 const noLimit = 1 << 62
 
-// Details reads all counters and limits of a cgroup. Errors are those of Cgroup.
-func (r *Reader) Details(path string) (Details, error) {
+// Overview reads the counters and limits of a cgroup, except User, System, Peak, the threads and IO. With cgroup v1 it also omits
+// OOMKills, which would not include the cgroups below. Opening files is most of a scrape's cost. Errors are those of Cgroup.
+func (r *Reader) Overview(path string) (Details, error) {
 	u, cpuStat, memoryStat, err := r.usage(path)
 	if err != nil {
 		return Details{}, err
@@ -63,14 +64,33 @@ func (r *Reader) Details(path string) (Details, error) {
 	d := Details{Usage: u}
 	r.readCPU(&d, path, cpuStat)
 	r.readMemory(&d, path, memoryStat)
+	if r.memory.v2 {
+		d.Pressure = pressures(func(resource string) string { return r.memory.optional(path, resource+".pressure") })
+	}
+	return d, nil
+}
+
+// Details reads all counters and limits of a cgroup. Errors are those of Cgroup.
+func (r *Reader) Details(path string) (Details, error) {
+	d, err := r.Overview(path)
+	if err != nil {
+		return d, err
+	}
+	if !r.cpu.v2 {
+		ticks := r.cpu.optional(path, "cpuacct.stat")
+		d.User, d.System = field(ticks, "user")*tick, field(ticks, "system")*tick
+	}
+	if r.memory.v2 {
+		d.Peak = number(r.memory.optional(path, "memory.peak"))
+	} else {
+		d.Peak = number(r.memory.optional(path, "memory.max_usage_in_bytes"))
+		d.OOMKills = field(r.memory.optional(path, "memory.oom_control"), "oom_kill")
+	}
 	d.Threads, d.MaxThreads = number(r.pids.optional(path, "pids.current")), number(r.pids.optional(path, "pids.max"))
 	if r.io.v2 {
 		d.IO = parseIO(r.io.optional(path, "io.stat"))
 	} else if bytes := r.io.optional(path, "blkio.throttle.io_service_bytes_recursive"); strings.Contains(bytes, ":") {
 		d.IO = parseBlkio(bytes, r.io.optional(path, "blkio.throttle.io_serviced_recursive"))
-	}
-	if r.memory.v2 {
-		d.Pressure = pressures(func(resource string) string { return r.memory.optional(path, resource+".pressure") })
 	}
 	return d, nil
 }
@@ -79,9 +99,6 @@ func (r *Reader) Details(path string) (Details, error) {
 func (r *Reader) readCPU(d *Details, path, stat string) {
 	if r.cpu.v2 {
 		d.User, d.System = field(stat, "user_usec")*1000, field(stat, "system_usec")*1000
-	} else {
-		ticks := r.cpu.optional(path, "cpuacct.stat")
-		d.User, d.System = field(ticks, "user")*tick, field(ticks, "system")*tick
 	}
 	if r.quota.v2 {
 		quota, period, _ := strings.Cut(r.quota.optional(path, "cpu.max"), " ")
@@ -98,17 +115,16 @@ func (r *Reader) readMemory(d *Details, path, stat string) {
 	if r.memory.v2 {
 		d.RSS, d.Cache, d.Mapped = field(stat, "anon"), field(stat, "file"), field(stat, "file_mapped")
 		d.Faults, d.MajorFaults = field(stat, "pgfault"), field(stat, "pgmajfault")
-		d.Swap, d.Peak, d.Limit = number(file("memory.swap.current")), number(file("memory.peak")), number(file("memory.max"))
+		d.Swap, d.Limit = number(file("memory.swap.current")), number(file("memory.max"))
 		d.OOMKills = field(file("memory.events"), "oom_kill")
 		return
 	}
 	d.RSS, d.Cache, d.Mapped = field(stat, "total_rss"), field(stat, "total_cache"), field(stat, "total_mapped_file")
 	d.Faults, d.MajorFaults = field(stat, "total_pgfault"), field(stat, "total_pgmajfault")
-	d.Swap, d.Peak = field(stat, "total_swap"), number(file("memory.max_usage_in_bytes"))
+	d.Swap = field(stat, "total_swap")
 	if limit := number(file("memory.limit_in_bytes")); limit < noLimit {
 		d.Limit = limit
 	}
-	d.OOMKills = field(file("memory.oom_control"), "oom_kill")
 }
 
 // Processes returns the number of processes in a cgroup, without the cgroups below it.
@@ -197,10 +213,9 @@ func ReadHost() (Host, error) {
 		return h, err
 	}
 	h.Threads, h.MaxThreads = uint64(tasks.Used), uint64(tasks.Limit)
-	file := hierarchy{mount: "/proc"}.optional
-	vm := file("", "vmstat")
+	vm := optional("/proc", "vmstat")
 	h.Faults, h.MajorFaults, h.OOMKills = field(vm, "pgfault"), field(vm, "pgmajfault"), field(vm, "oom_kill")
-	h.Pressure = pressures(func(resource string) string { return file("pressure", resource) })
+	h.Pressure = pressures(func(resource string) string { return optional("/proc/pressure", resource) })
 	return h, nil
 }
 
@@ -219,8 +234,7 @@ const maxInterfaces = 16
 // Interfaces returns the interfaces in the network namespace of a process, except loopback and the virtual links with which a
 // machine connects containers. The result is empty if the process has ended.
 func Interfaces(pid int) []Interface {
-	text, _ := read(beneath.Join("/proc", strconv.Itoa(pid), "net", "dev")) // empty after an error
-	return parseInterfaces(text)
+	return parseInterfaces(optional("/proc", strconv.Itoa(pid)+"/net/dev"))
 }
 
 func parseInterfaces(text string) (out []Interface) {
@@ -253,7 +267,7 @@ func Topology() (cores, sockets uint64) {
 		names, _ := fs.Glob(os.DirFS(processors), "cpu[0-9]*/topology") // the pattern is valid
 		seen := map[string]bool{}
 		for _, name := range names {
-			seen[hierarchy{mount: processors}.optional(name, file)] = true
+			seen[optional(processors, name+"/"+file)] = true
 		}
 		delete(seen, "")
 		return uint64(len(seen))

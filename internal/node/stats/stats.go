@@ -40,6 +40,7 @@ type Reader struct {
 type hierarchy struct {
 	mount string
 	v2    bool
+	dir   int // the mount, opened for the life of the process, because each element of a path costs time
 }
 
 // Open finds the machine's cgroup hierarchies.
@@ -54,14 +55,18 @@ func Open() (*Reader, error) {
 func newReader(all shim.Cgroups) (*Reader, error) {
 	r := &Reader{}
 	for _, h := range all.Hierarchies {
+		dir, err := unix.Open(h.Mount, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return nil, fmt.Errorf("open the cgroups at %s: %w", h.Mount, err)
+		}
 		// A v2 hierarchy reports CPU time even without controllers, but in hybrid mode the v1
 		// hierarchies are the ones in use.
 		if slices.Contains(h.Controllers, "cpuacct") || h.V2 && r.cpu.mount == "" {
-			r.cpu = hierarchy{h.Mount, h.V2}
+			r.cpu = hierarchy{h.Mount, h.V2, dir}
 		}
 		for name, at := range map[string]*hierarchy{"memory": &r.memory, "cpu": &r.quota, "io": &r.io, "blkio": &r.io, "pids": &r.pids} {
 			if slices.Contains(h.Controllers, name) {
-				*at = hierarchy{h.Mount, h.V2}
+				*at = hierarchy{h.Mount, h.V2, dir}
 			}
 		}
 	}
@@ -141,7 +146,7 @@ func machine(proc string) (h Host, err error) {
 }
 
 func (h hierarchy) read(cgroup, name string) (string, error) {
-	return readFile(beneath.Path(h.mount, cgroup+"/"+name), true)
+	return readFile(h.dir, beneath.Path(".", cgroup+"/"+name), true)
 }
 
 // optional returns a file that only some kernels have, or "". A cgroup may also disappear at any time.
@@ -156,12 +161,18 @@ func (h hierarchy) optional(cgroup, name string) string {
 // maxFile limits what is read of a file.
 const maxFile = 4 << 20
 
-func read(name string) (string, error) { return readFile(name, false) }
+func read(name string) (string, error) { return readFile(unix.AT_FDCWD, name, false) }
+
+// optional returns a file that may be missing, or "".
+func optional(dir, name string) string {
+	text, _ := read(beneath.Path(dir, name))
+	return text
+}
 
 // readFile returns a file of the kernel. A scrape reads thousands; os.ReadFile would triple the system calls. With atOnce, a read
 // that leaves half the buffer empty has reached the end, as it does for a cgroup's counters.
-func readFile(name string, atOnce bool) (string, error) {
-	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+func readFile(dir int, name string, atOnce bool) (string, error) {
+	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return "", &fs.PathError{Op: "open", Path: name, Err: err}
 	}

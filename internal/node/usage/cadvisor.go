@@ -22,6 +22,8 @@ type row struct {
 	*stats.Details
 	labels  string
 	started time.Time
+	// pod means that the row has only the values of stats.Reader.Overview.
+	pod bool
 	// shares is the CPU weight of a container.
 	shares int64
 	// disk is the usage of a container's writable layer, or of the machine's file system. It is nil if that is unknown.
@@ -71,7 +73,7 @@ func (m *Meter) rows(s snapshot) (rows []row, links []link) {
 	}
 	for _, p := range s.pods {
 		rows = append(rows, row{
-			Details: &p.Details, labels: of("", p.Sandbox.Cgroup, "", "", p.Namespace, p.Name), started: p.Sandbox.StartedAt,
+			Details: &p.Details, labels: of("", p.Sandbox.Cgroup, "", "", p.Namespace, p.Name), started: p.Sandbox.StartedAt, pod: true,
 		})
 		// On Kubernetes the network belongs to the pause container, so dashboards select these series by image!="" or name!="".
 		addLinks(p.network, of("", p.Sandbox.Cgroup, "sandbox", p.Sandbox.ID, p.Namespace, p.Name), p.Time)
@@ -132,18 +134,22 @@ func (c columns) where(ok func(row) bool) columns {
 	return columns{c.text, slices.DeleteFunc(slices.Clone(c.rows), func(r row) bool { return !ok(r) })}
 }
 
+func (c columns) withoutPods() columns { return c.where(func(r row) bool { return !r.pod }) }
+
 func (c columns) cpu() {
+	detailed := c.withoutPods()
 	c.each(telemetry.Gauge("container_start_time_seconds", common, "Unix time of the start."),
 		func(r row) float64 { return unixTime(r.started) })
 	c.each(telemetry.Gauge("container_last_seen", common, "Unix time of the measurement."), func(r row) float64 { return unixTime(r.Time) })
-	c.each(telemetry.Gauge("container_threads", common, "Processes and their threads."), func(r row) float64 { return float64(r.Threads) })
-	c.each(telemetry.Gauge("container_threads_max", common, "Limit of processes and threads; 0 if there is none."),
+	detailed.each(telemetry.Gauge("container_threads", common, "Processes and their threads."),
+		func(r row) float64 { return float64(r.Threads) })
+	detailed.each(telemetry.Gauge("container_threads_max", common, "Limit of processes and threads; 0 if there is none."),
 		func(r row) float64 { return float64(r.MaxThreads) })
 	c.each(telemetry.Counter("container_cpu_usage_seconds_total", common+" cpu", "CPU time, on all processors together."),
 		func(r row) float64 { return seconds(r.CPU) }, `cpu="total"`)
-	c.each(telemetry.Counter("container_cpu_user_seconds_total", common, "CPU time in user mode."),
+	detailed.each(telemetry.Counter("container_cpu_user_seconds_total", common, "CPU time in user mode."),
 		func(r row) float64 { return seconds(r.User) })
-	c.each(telemetry.Counter("container_cpu_system_seconds_total", common, "CPU time in the kernel."),
+	detailed.each(telemetry.Counter("container_cpu_system_seconds_total", common, "CPU time in the kernel."),
 		func(r row) float64 { return seconds(r.System) })
 	c.where(func(r row) bool { return r.shares > 0 }).each(
 		telemetry.Gauge("container_spec_cpu_shares", common, "CPU request; 1024 is one processor."),
@@ -171,7 +177,8 @@ func (c columns) memory() {
 	c.each(telemetry.Gauge("container_memory_mapped_file", common, "Mapped files, in bytes."),
 		func(r row) float64 { return float64(r.Mapped) })
 	c.each(telemetry.Gauge("container_memory_swap", common, "Swapped memory, in bytes."), func(r row) float64 { return float64(r.Swap) })
-	c.each(telemetry.Gauge("container_memory_max_usage_bytes", common, "Highest memory usage; 0 if the kernel does not record it."),
+	c.withoutPods().each(telemetry.Gauge("container_memory_max_usage_bytes", common,
+		"Highest memory usage; 0 if the kernel does not record it."),
 		func(r row) float64 { return float64(r.Peak) })
 	c.each(telemetry.Gauge("container_spec_memory_limit_bytes", common, "Memory limit; 0 if there is none."),
 		func(r row) float64 { return float64(r.Limit) })

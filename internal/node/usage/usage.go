@@ -33,6 +33,7 @@ const (
 
 // Cgroups measures cgroups, see stats.Reader.
 type Cgroups interface {
+	Overview(path string) (stats.Details, error)
 	Details(path string) (stats.Details, error)
 	Processes(path string) uint64
 }
@@ -206,7 +207,7 @@ func (m *Meter) measure(ctx context.Context) (s snapshot, err error) {
 
 func (m *Meter) measurePod(p Pod) (out pod, err error) {
 	out.Pod = p
-	if out.Details, err = m.cfg.Cgroups.Details(p.Sandbox.Cgroup); err != nil {
+	if out.Details, err = m.cfg.Cgroups.Overview(p.Sandbox.Cgroup); err != nil {
 		return out, err
 	}
 	if out.containers, err = m.measureContainers(p.Sandbox.Containers); err != nil {

@@ -31,6 +31,8 @@ func (c cgroups) Details(path string) (stats.Details, error) {
 	return d, nil
 }
 
+func (c cgroups) Overview(path string) (stats.Details, error) { return c.Details(path) }
+
 func (cgroups) Processes(string) uint64 { return 3 }
 
 // meter returns a running Meter of a node with one pod. The pod's layer, log and two volumes have one file each.
