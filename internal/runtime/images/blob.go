@@ -199,16 +199,6 @@ func withCause(ctx context.Context, err error) error {
 	return err
 }
 
-// copyVerified copies the content of d and verifies its size and digest.
-func copyVerified(w io.Writer, r io.Reader, d descriptor) error {
-	h := sha256.New()
-	n, err := io.Copy(io.MultiWriter(w, h), io.LimitReader(r, d.Size+1))
-	if err != nil {
-		return fmt.Errorf("after %d of %d bytes: %w", n, d.Size, err)
-	}
-	return verify(d, n, h)
-}
-
 // verify compares the size and the hash of some content with d.
 func verify(d descriptor, n int64, h hash.Hash) error {
 	if n != d.Size {
