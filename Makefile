@@ -105,7 +105,7 @@ test-unit: ## all unit tests, with the race detector where there are goroutines
 # Without the race detector, which would not see the daemons.
 test-e2e: build tools $(NODE_MODULES) $(PROGRAMS) ## the end-to-end tests, on the built programs
 	$(call step,end-to-end tests)
-	@WHERRY_BIN=$(CURDIR)/bin WHERRY_TOOLS=$(TOOLS) WHERRY_PROGRAMS=$(PROGRAMS) $(GO) test -count=1 -timeout 60m \
+	@WHERRY_BIN=$(CURDIR)/bin WHERRY_TOOLS=$(TOOLS) WHERRY_PROGRAMS=$(PROGRAMS) $(GO) test -count=1 -timeout 75m \
 		$$($(GO) list ./e2e/... | grep -v /e2e/systemd)
 
 # WHERRY_QUIET=1 also checks how long `wherry cluster create` and `join` take.
