@@ -206,10 +206,9 @@ func resizes(k *shell) {
 		"96Mi 0")
 	k.does("$K exec box -- sh -c 'cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null; true'",
 		"100663296")
-	k.does(`$K patch pod box --subresource=resize -p `+
+	k.fails(1, `$K patch pod box --subresource=resize -p `+
 		`'{"spec":{"containers":[{"name":"main","resources":{"requests":{"memory":"9000Gi"},"limits":{"memory":"9000Gi"}}}]}}'`,
-		"pod/box patched")
-	k.until("$K get pod box -o jsonpath='{.status.conditions[?(@.type==\"PodResizePending\")].reason}'", "Infeasible")
+		"node didn't have enough allocatable resources")
 	k.does("$K get pod box --subresource=resize", "Running")
 	k.fails(1, `$K patch pod box -p '{"spec":{"containers":[{"name":"main","resources":{"limits":{"memory":"1Gi"}}}]}}'`,
 		"pod updates may not change fields other than")

@@ -27,6 +27,7 @@ func (s *Server) chain(reviewed bool) admission.Chain {
 		c = append(c, s.dynamic.Mutating())
 	}
 	c = append(c,
+		admission.PodDefaults(),
 		admission.Plugin{Name: "RoleEscalation", Admit: admission.Only(s.mayGrant)},
 		admission.SupportedFields(),
 		admission.Plugin{Name: "Validation", Admit: admission.Only(valid)},
@@ -35,6 +36,7 @@ func (s *Server) chain(reviewed bool) admission.Chain {
 		customresource.Admission(),
 		admission.PodSecurity(),
 		admission.LimitRanger(),
+		admission.PodResize(),
 	)
 	if reviewed {
 		c = append(c, s.dynamic.Validating())

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -13,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
@@ -107,8 +107,7 @@ func (d *Direct) ReportNode(ctx context.Context, report *corev1.Node) error {
 		node.Annotations = maps.Clone(was.Annotations)
 		next := report.Status.DeepCopy()
 		next.Conditions = mergeNodeConditions(node.Status.Conditions, next.Conditions)
-		next.Capacity = keepExtended(next.Capacity, node.Status.Capacity)
-		next.Allocatable = keepExtended(next.Allocatable, node.Status.Allocatable)
+		keepExtended(next, node.Status.Capacity)
 		if !equality.Semantic.DeepEqual(&node.Status, next) {
 			node.Status = *next
 		}
@@ -125,19 +124,16 @@ func (d *Direct) ReportNode(ctx context.Context, report *corev1.Node) error {
 	return err
 }
 
-// keepExtended adds the extended resources in old that the node does not report.
-func keepExtended(reported, old corev1.ResourceList) corev1.ResourceList {
-	for name, q := range old {
-		domain, _, extended := strings.Cut(string(name), "/")
-		if _, ok := reported[name]; ok || !extended || strings.HasSuffix(domain, "kubernetes.io") {
-			continue
+// keepExtended adds the extended resources in the stored capacity that the node does not report. An administrator has put them
+// there, and they are allocatable in full.
+func keepExtended(reported *corev1.NodeStatus, stored corev1.ResourceList) {
+	for name, q := range stored {
+		if _, ok := reported.Capacity[name]; !ok && podspec.Extended(name) {
+			one := corev1.ResourceList{name: q}
+			reported.Capacity = podspec.WithDefaults(reported.Capacity, one)
+			reported.Allocatable = podspec.WithDefaults(reported.Allocatable, one)
 		}
-		if reported == nil {
-			reported = corev1.ResourceList{}
-		}
-		reported[name] = q
 	}
-	return reported
 }
 
 func mergeNodeConditions(old, reported []corev1.NodeCondition) []corev1.NodeCondition {
@@ -173,7 +169,7 @@ func mergeNodeConditions(old, reported []corev1.NodeCondition) []corev1.NodeCond
 func ownedByNode(t corev1.PodConditionType) bool {
 	switch t {
 	case corev1.PodReadyToStartContainers, corev1.PodInitialized, corev1.ContainersReady, corev1.PodReady,
-		corev1.PodResizePending, corev1.PodResizeInProgress:
+		corev1.PodResizePending, corev1.PodResizeInProgress, corev1.AllContainersRestarting:
 		return true
 	}
 	return false

@@ -232,6 +232,7 @@ func TestReportNode(t *testing.T) {
 		others := obj.DeepCopyObject().(*corev1.Node)
 		others.Annotations = map[string]string{"user": "kept"}
 		others.Status.Conditions = []corev1.NodeCondition{{Type: "NetworkUnavailable", Status: corev1.ConditionFalse, Reason: "Others"}}
+		others.Status.Allocatable = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("1")}
 		others.Status.Capacity = corev1.ResourceList{
 			corev1.ResourceCPU: resource.MustParse("1"), "example.com/dongle": resource.MustParse("2"),
 			"example.com/removed": resource.MustParse("3"),
@@ -266,6 +267,9 @@ func TestReportNode(t *testing.T) {
 			if got := obj.(*corev1.Node).Status.Capacity; len(got) != 2 || got.Name("example.com/dongle", "").Value() != 2 ||
 				!got.Name("example.com/removed", "").IsZero() {
 				t.Errorf("capacity %v", got)
+			}
+			if got := obj.(*corev1.Node).Status.Allocatable; got.Name("example.com/dongle", "").Value() != 2 {
+				t.Errorf("allocatable %v", got)
 			}
 			got := obj.(*corev1.Node).Status.Conditions
 			if len(got) != 2 || got[0].Reason != "Others" || got[1].LastHeartbeatTime.Unix() != s.setHeartbeatTimes ||

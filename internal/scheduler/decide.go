@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // Decision is the selected node, or the reason why no node fits.
@@ -38,13 +39,14 @@ type podInfo struct {
 	tolerations []corev1.Toleration
 	rules       placement.Rules
 	spread      []constraint
+	features    []string // that the node must declare
 }
 
 func podInfoOf(pod *corev1.Pod) *podInfo {
 	p := placedOf(pod)
 	return &podInfo{
 		placed: p, pod: pod, tolerations: pod.Spec.Tolerations, rules: placement.RulesOf(&pod.Spec),
-		spread: constraintsOf(pod, p.owner != ""),
+		spread: constraintsOf(pod, p.owner != ""), features: podspec.FeaturesToRun(&pod.Spec),
 	}
 }
 
@@ -54,6 +56,7 @@ const (
 	reasonTaints        = "node(s) had untolerated taint(s)"
 	reasonRules         = "node(s) didn't match Pod's node affinity/selector"
 	reasonPorts         = "node(s) didn't have free ports for the requested pod ports"
+	reasonFeatures      = "node(s) didn't match Pod's required features"
 	reasonPods          = "Too many pods"
 )
 
@@ -212,6 +215,11 @@ func (a *attempt) filter(n *nodeState) (reasons []string, solvable bool) {
 	}
 	if a.rules.Restrict() && !a.rules.Allow(n.node) {
 		return []string{reasonRules}, false
+	}
+	for _, feature := range a.features {
+		if !slices.Contains(n.node.Status.DeclaredFeatures, feature) {
+			return []string{reasonFeatures}, false
+		}
 	}
 	if len(a.ports) > 0 && portsTaken(a.podInfo, n) {
 		return []string{reasonPorts}, true

@@ -49,6 +49,26 @@ func viewOf(nodes []*corev1.Node, pods ...*corev1.Pod) *View {
 	return v
 }
 
+// A pod that shrinks keeps its room until its node has applied the change.
+func TestResizeInProgress(t *testing.T) {
+	p := on(t, "a", "shrinks", 0, 1, `{status: {containerStatuses: [{name: c, resources: {requests: {cpu: 3}}}]}}`)
+	if d := Decide(viewOf([]*corev1.Node{node(t, "a", "")}, p), pod(t, "new", fmt.Sprintf(asks, "2", ""))); d.Node != "" {
+		t.Errorf("%+v", d)
+	}
+}
+
+func TestDeclaredFeatures(t *testing.T) {
+	p := pod(t, "p", `spec: {containers: [{name: c, restartPolicyRules: [{action: RestartAllContainers}]}]}`)
+	v := viewOf([]*corev1.Node{node(t, "a", "")})
+	if d := Decide(v, p); d.Node != "" {
+		t.Errorf("an old node got the pod: %+v", d)
+	}
+	helps := v.putNode(node(t, "a", `status: {declaredFeatures: [RestartAllContainersOnContainerExits]}`))
+	if d := Decide(v, p); d.Node != "a" || helps != helpsAll {
+		t.Errorf("after the upgrade: %+v, %v", d, helps)
+	}
+}
+
 // TestInfeasibleResize checks that a resize that the node can never apply takes no room.
 func TestInfeasibleResize(t *testing.T) {
 	p := on(t, "a", "greedy", 0, 100, `{status: {containerStatuses: [{name: c, allocatedResources: {cpu: 1}}],

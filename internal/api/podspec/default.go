@@ -2,6 +2,7 @@ package podspec
 
 import (
 	"cmp"
+	"maps"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -56,27 +57,38 @@ func DefaultPod(s *corev1.PodSpec) {
 			}
 		}
 	}
-	defaultPodRequests(s)
 }
 
-// defaultPodRequests adds the missing pod-level requests if there are pod-level limits. They are
-// set to the containers' total requests or, if the containers have no requests, to the limits.
-func defaultPodRequests(s *corev1.PodSpec) {
-	if s.Resources == nil || len(s.Resources.Limits) == 0 {
+// DefaultPodResources completes the pod-level resources, if there are any, from those of the containers. It must run only when a pod
+// is created or resized, and after admission has added containers and their defaults.
+func DefaultPodResources(s *corev1.PodSpec) {
+	if !hasPodResources(s) {
 		return
 	}
-	of := *s
-	of.Resources, of.Overhead = nil, nil
-	for _, from := range []corev1.ResourceList{Requests(&of), s.Resources.Limits} {
-		for name, q := range from {
-			_, has := s.Resources.Requests[name]
-			if has || !podLevelResource(name) {
-				continue
-			}
-			if s.Resources.Requests == nil {
-				s.Resources.Requests = corev1.ResourceList{}
-			}
-			s.Resources.Requests[name] = q.DeepCopy()
+	r := s.Resources
+	requests, limits := containerTotals(s)
+	for name, q := range limits {
+		if _, requested := r.Requests[name]; hugePages(name) && !requested {
+			r.Limits = WithDefaults(r.Limits, corev1.ResourceList{name: q})
+		}
+	}
+	maps.DeleteFunc(requests, func(name corev1.ResourceName, _ resource.Quantity) bool { return !Resizable(name) })
+	for name, q := range WithDefaults(requests, r.Limits) {
+		if podLevelResource(name) {
+			r.Requests = WithDefaults(r.Requests, corev1.ResourceList{name: q})
+		}
+	}
+	for name, request := range r.Requests {
+		limit, bounded := limits[name]
+		eachContainer(s, func(c *corev1.Container) {
+			_, ok := c.Resources.Limits[name]
+			bounded = bounded && ok
+		})
+		if request.Cmp(limit) > 0 {
+			limit = request
+		}
+		if bounded && podLevelResource(name) {
+			r.Limits = WithDefaults(r.Limits, corev1.ResourceList{name: limit})
 		}
 	}
 }

@@ -187,3 +187,17 @@ func TestOverheadLeavesThePodUnchanged(t *testing.T) {
 	podspec.Limits(s)
 	equal(t, s, read(t, text))
 }
+
+func TestDefaultPodResources(t *testing.T) {
+	const containers = `containers: [{name: a, resources: {requests: {cpu: 1, memory: 1}, limits: {cpu: 2, memory: 2, hugepages-2Mi: 2Mi}}},
+	  {name: b, resources: {limits: {cpu: 1}}}]`
+	for given, want := range map[string]string{
+		`{}`:                    `{}`,
+		`{limits: {memory: 9}}`: `{requests: {cpu: 1, memory: 1, hugepages-2Mi: 2Mi}, limits: {cpu: 3, memory: 9, hugepages-2Mi: 2Mi}}`,
+		`{requests: {cpu: 7}}`:  `{requests: {cpu: 7, memory: 1, hugepages-2Mi: 2Mi}, limits: {cpu: 7, hugepages-2Mi: 2Mi}}`,
+	} {
+		s := read(t, `{resources: `+given+`, `+containers+`}`)
+		podspec.DefaultPodResources(s)
+		equal(t, s, read(t, `{resources: `+want+`, `+containers+`}`))
+	}
+}

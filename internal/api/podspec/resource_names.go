@@ -11,7 +11,25 @@ import (
 
 // podLevelResource reports whether a resource may be set for the pod as a whole.
 func podLevelResource(name corev1.ResourceName) bool {
-	return name == corev1.ResourceCPU || name == corev1.ResourceMemory || hugePages(name)
+	return Resizable(name) || hugePages(name)
+}
+
+// Resizable reports whether the amount of a resource may change while a pod runs.
+func Resizable(name corev1.ResourceName) bool {
+	return name == corev1.ResourceCPU || name == corev1.ResourceMemory
+}
+
+// PageSize returns the bytes of one page for a resource such as hugepages-2Mi, and 0 for other resources.
+func PageSize(name corev1.ResourceName) int64 {
+	size, ok := strings.CutPrefix(string(name), corev1.ResourceHugePagesPrefix)
+	if !ok {
+		return 0
+	}
+	page, err := resource.ParseQuantity(size)
+	if err != nil || page.Sign() <= 0 || page.MilliValue()%1000 != 0 {
+		return 0
+	}
+	return page.Value()
 }
 
 func hugePages(name corev1.ResourceName) bool {
@@ -23,8 +41,8 @@ func native(name corev1.ResourceName) bool {
 	return !strings.Contains(string(name), "/") || strings.Contains(string(name), corev1.ResourceDefaultNamespacePrefix)
 }
 
-// extended reports whether a resource is defined by a third party, such as a device.
-func extended(name corev1.ResourceName) bool {
+// Extended reports whether a resource is defined by a third party, such as a device.
+func Extended(name corev1.ResourceName) bool {
 	if native(name) || strings.HasPrefix(string(name), corev1.DefaultResourceRequestsPrefix) {
 		return false
 	}
@@ -79,7 +97,7 @@ func ValidateContainerResourceName(name corev1.ResourceName, path *field.Path) f
 		if !ContainerResource(name) {
 			errs = append(errs, field.Invalid(path, name, "must be a standard resource for containers"))
 		}
-	case !native(name) && !extended(name):
+	case !native(name) && !Extended(name):
 		errs = append(errs, field.Invalid(path, name, "doesn't follow extended resource name standard"))
 	}
 	return errs
@@ -92,7 +110,7 @@ func ValidateQuantity(name corev1.ResourceName, q resource.Quantity, path *field
 	if q.Sign() < 0 {
 		errs = append(errs, field.Invalid(path, q.String(), "must be greater than or equal to 0"))
 	}
-	integer := extended(name) || (StandardResource(name) && countable(name))
+	integer := Extended(name) || (StandardResource(name) && countable(name))
 	if integer && q.MilliValue()%1000 != 0 {
 		errs = append(errs, field.Invalid(path, q.String(), "must be an integer"))
 	}

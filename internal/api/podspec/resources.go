@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/api/resource"
 	helpers "k8s.io/component-helpers/resource"
 )
@@ -15,29 +16,53 @@ func Requests(s *corev1.PodSpec) corev1.ResourceList {
 	return helpers.PodRequests(podOf(s), helpers.PodResourcesOptions{})
 }
 
-// Reserved returns what a node reserves for one of its pods: the pod's requests, ignoring an
-// infeasible resize.
+// Reserved returns what the scheduler reserves for a pod. During a resize that is the larger of the old and the new requests,
+// unless the resize is infeasible.
 func Reserved(p *corev1.Pod) corev1.ResourceList {
-	if !helpers.IsPodResizeInfeasible(p) {
-		return Requests(&p.Spec)
-	}
-	spec := p.Spec.DeepCopy()
-	for _, st := range slices.Concat(p.Status.ContainerStatuses, p.Status.InitContainerStatuses) {
-		for _, list := range [][]corev1.Container{spec.Containers, spec.InitContainers} {
-			for i := range list {
-				if list[i].Name == st.Name && st.AllocatedResources != nil {
-					list[i].Resources.Requests = st.AllocatedResources
-				}
-			}
-		}
-	}
-	return Requests(spec)
+	with := podOf(&p.Spec)
+	with.Status = p.Status
+	return helpers.PodRequests(with, helpers.PodResourcesOptions{
+		UseStatusResources: len(p.Status.ContainerStatuses) > 0, InPlacePodLevelResourcesVerticalScalingEnabled: true,
+	})
 }
 
 // Limits returns a pod's effective limits, by the same rule as Requests. Overhead is added only to
 // resources whose limit is not zero.
 func Limits(s *corev1.PodSpec) corev1.ResourceList {
 	return helpers.PodLimits(podOf(s), helpers.PodResourcesOptions{})
+}
+
+// containerTotals returns the effective requests and limits of the containers alone.
+func containerTotals(s *corev1.PodSpec) (requests, limits corev1.ResourceList) {
+	only := &corev1.PodSpec{InitContainers: s.InitContainers, Containers: s.Containers}
+	return Requests(only), Limits(only)
+}
+
+func hasPodResources(s *corev1.PodSpec) bool {
+	return s.Resources != nil && len(s.Resources.Requests)+len(s.Resources.Limits) > 0
+}
+
+// SameResources reports whether two versions of a pod have the same resources, also in each container.
+func SameResources(a, b *corev1.PodSpec) bool {
+	same := func(a, b corev1.Container) bool { return equality.Semantic.DeepEqual(a.Resources, b.Resources) }
+	return equality.Semantic.DeepEqual(a.Resources, b.Resources) &&
+		slices.EqualFunc(a.InitContainers, b.InitContainers, same) && slices.EqualFunc(a.Containers, b.Containers, same)
+}
+
+// WithResources returns a shallow copy of p with the resources of another version of the pod.
+func WithResources(p *corev1.Pod, from *corev1.PodSpec) *corev1.Pod {
+	with := func(list, from []corev1.Container) []corev1.Container {
+		list = slices.Clone(list)
+		for i := range min(len(list), len(from)) {
+			list[i].Resources = from[i].Resources
+		}
+		return list
+	}
+	out := *p
+	out.Spec.Resources = from.Resources
+	out.Spec.InitContainers = with(p.Spec.InitContainers, from.InitContainers)
+	out.Spec.Containers = with(p.Spec.Containers, from.Containers)
+	return &out
 }
 
 // podOf wraps a spec for the helpers. It copies the pod-level resources, because the helpers add the overhead in place
@@ -58,7 +83,7 @@ func Sidecar(c *corev1.Container) bool {
 // Pod-level resources take precedence over the containers' resources.
 func QOS(s *corev1.PodSpec) corev1.PodQOSClass {
 	var all []*corev1.ResourceRequirements
-	if s.Resources != nil && len(s.Resources.Requests)+len(s.Resources.Limits) > 0 {
+	if hasPodResources(s) {
 		all = append(all, s.Resources)
 	} else {
 		for i := range s.InitContainers {

@@ -131,11 +131,7 @@ func (v *checker) names(path *field.Path) {
 	if s.Subdomain != "" {
 		v.msgs(path.Child("subdomain"), s.Subdomain, validation.IsDNS1123Label(s.Subdomain))
 	}
-	if n := s.HostnameOverride; n != nil {
-		if v.msgs(path.Child("hostnameOverride"), *n, validation.IsDNS1123Subdomain(*n)) && len(*n) > 64 {
-			v.add(field.TooLong(path.Child("hostnameOverride"), *n, 64))
-		}
-	}
+	v.hostnameOverride(path.Child("hostnameOverride"))
 	if s.PriorityClassName != "" {
 		v.msgs(path.Child("priorityClassName"), s.PriorityClassName, apivalidation.NameIsDNSSubdomain(s.PriorityClassName, false))
 	}
@@ -143,6 +139,24 @@ func (v *checker) names(path *field.Path) {
 		v.msgs(path.Child("runtimeClassName"), *n, apivalidation.NameIsDNSSubdomain(*n, false))
 	}
 	oneOfPtr(v, path.Child("preemptionPolicy"), s.PreemptionPolicy, corev1.PreemptLowerPriority, corev1.PreemptNever)
+}
+
+func (v *checker) hostnameOverride(path *field.Path) {
+	s := v.spec
+	if s.HostnameOverride == nil {
+		return
+	}
+	name := *s.HostnameOverride
+	v.msgs(path, name, validation.IsDNS1123Subdomain(name))
+	if len(name) > 64 {
+		v.add(field.TooLong(path, name, 64))
+	}
+	if s.SetHostnameAsFQDN != nil && *s.SetHostnameAsFQDN {
+		v.add(field.Forbidden(path, "may not be specified when setHostnameAsFQDN is true"))
+	}
+	if s.HostNetwork {
+		v.add(field.Forbidden(path, "may not be specified when hostNetwork is true"))
+	}
 }
 
 func (v *checker) gates(path *field.Path) {
@@ -189,24 +203,5 @@ func (v *checker) hostAliases(path *field.Path) {
 		for j, name := range a.Hostnames {
 			v.msgs(path.Index(i).Child("hostnames").Index(j), name, validation.IsDNS1123Subdomain(name))
 		}
-	}
-}
-
-func (v *checker) os(path *field.Path) {
-	s := v.spec
-	if s.OS == nil {
-		return
-	}
-	at := path.Child("os", "name")
-	switch s.OS.Name {
-	case "":
-		v.add(field.Required(at, "os name cannot be empty"))
-	case corev1.Linux:
-		if s.SecurityContext != nil && s.SecurityContext.WindowsOptions != nil {
-			v.add(field.Forbidden(path.Child("securityContext", "windowsOptions"), "windows options cannot be set for a linux pod"))
-		}
-	default:
-		// All nodes run Linux. Reject the pod here, because it could never be scheduled.
-		v.add(field.NotSupported(at, s.OS.Name, []corev1.OSName{corev1.Linux}))
 	}
 }

@@ -50,6 +50,12 @@ func (v *checker) initContainers(path *field.Path) {
 			v.probes(c, at)
 			continue
 		}
+		for j, p := range c.ResizePolicy {
+			if p.RestartPolicy == corev1.RestartContainer {
+				v.invalid(at.Child("resizePolicy").Index(j).Child("restartPolicy"), p.RestartPolicy,
+					"must not be set to 'RestartContainer' for non-sidecar initContainers")
+			}
+		}
 		for _, f := range []struct {
 			name string
 			set  bool

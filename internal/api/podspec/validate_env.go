@@ -53,14 +53,7 @@ func (v *checker) envSource(e *corev1.EnvVar, path *field.Path) {
 	}
 	if r := from.FileKeyRef; r != nil {
 		sources++
-		at := path.Child("fileKeyRef")
-		if v.required(at.Child("volumeName"), r.VolumeName) && v.volumes[r.VolumeName] == nil {
-			v.add(field.NotFound(at.Child("volumeName"), r.VolumeName))
-		}
-		if v.required(at.Child("path"), r.Path) {
-			v.localPath(r.Path, at.Child("path"))
-		}
-		v.required(at.Child("key"), r.Key)
+		v.fileKeyRef(r, path.Child("fileKeyRef"))
 	}
 	switch {
 	case sources == 0:
@@ -69,6 +62,24 @@ func (v *checker) envSource(e *corev1.EnvVar, path *field.Path) {
 		v.invalid(path, "", "may not be specified when `value` is not empty")
 	case sources > 1:
 		v.invalid(path, "", "may not have more than one field specified at a time")
+	}
+}
+
+func (v *checker) fileKeyRef(r *corev1.FileKeySelector, path *field.Path) {
+	at := path.Child("volumeName")
+	if v.required(at, r.VolumeName) {
+		v.msgs(at, r.VolumeName, validation.IsDNS1123Label(r.VolumeName))
+	}
+	if i := slices.IndexFunc(v.spec.Volumes, func(o corev1.Volume) bool { return o.Name == r.VolumeName }); i < 0 {
+		v.add(field.NotFound(at, r.VolumeName))
+	} else if v.spec.Volumes[i].EmptyDir == nil {
+		v.invalid(at, r.VolumeName, "referenced volume must be of type emptyDir")
+	}
+	if v.required(path.Child("path"), r.Path) && slices.Contains(strings.Split(r.Path, "/"), "..") {
+		v.invalid(path.Child("path"), r.Path, "must not contain '..'")
+	}
+	if v.required(path.Child("key"), r.Key) {
+		v.msgs(path.Child("key"), r.Key, validation.IsRelaxedEnvVarName(r.Key))
 	}
 }
 

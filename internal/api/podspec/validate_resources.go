@@ -1,9 +1,6 @@
 package podspec
 
 import (
-	"fmt"
-	"strings"
-
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -36,6 +33,10 @@ func (v *checker) podResources(path *field.Path) {
 	if r == nil {
 		return
 	}
+	if os := v.spec.OS; os != nil && os.Name == corev1.Windows {
+		v.add(field.Forbidden(path, notForWindows))
+		return
+	}
 	if len(r.Claims) > 0 {
 		v.add(field.Forbidden(path.Child("claims"), "claims may not be set for Resources at pod-level"))
 	}
@@ -50,16 +51,26 @@ func (v *checker) podResources(path *field.Path) {
 	v.podOverContainers(r, path)
 }
 
-// podOverContainers rejects pod-level requests below the total requests of the containers.
+// podOverContainers rejects pod-level resources that do not cover those of the containers.
 func (v *checker) podOverContainers(r *corev1.ResourceRequirements, path *field.Path) {
-	of := *v.spec
-	of.Resources, of.Overhead = nil, nil
-	containers := Requests(&of)
+	requests, limits := containerTotals(v.spec)
 	for _, name := range ResourceNames(r.Requests) {
-		pod, sum := r.Requests[name], containers[name]
-		if sum.Cmp(pod) > 0 {
+		if pod, sum := r.Requests[name], requests[name]; sum.Sign() > 0 && sum.Cmp(pod) > 0 {
 			v.invalid(path.Child("requests").Key(string(name)), pod.String(),
 				"must be greater than or equal to aggregate container requests of %s", sum.String())
+		}
+	}
+	for _, name := range ResourceNames(r.Limits) {
+		pod := r.Limits[name]
+		if sum, ok := limits[name]; ok && hugePages(name) && sum.Cmp(pod) > 0 {
+			v.invalid(path.Child("limits").Key(string(name)), pod.String(),
+				"must be greater than or equal to aggregate container limits of %s", sum.String())
+		}
+		for i := range v.spec.Containers {
+			if own, ok := v.spec.Containers[i].Resources.Limits[name]; ok && own.Cmp(pod) > 0 {
+				v.invalid(path.Child("containers").Index(i).Key(string(name)).Child("limits"), own.String(),
+					"must be less than or equal to pod limits of %s", pod.String())
+			}
 		}
 	}
 }
@@ -105,8 +116,7 @@ func (v *checker) pages(name corev1.ResourceName, q resource.Quantity, path *fie
 	if !hugePages(name) {
 		return
 	}
-	page, err := resource.ParseQuantity(strings.TrimPrefix(string(name), corev1.ResourceHugePagesPrefix))
-	if err != nil || page.Sign() <= 0 || page.MilliValue()%1000 != 0 || q.Value()%page.Value() != 0 {
+	if page := PageSize(name); page == 0 || q.Value()%page != 0 {
 		v.invalid(path, q.String(), "%s is not positive integer multiple of %s", q.String(), name)
 	}
 }
@@ -126,10 +136,10 @@ func (v *checker) resizePolicy(all []corev1.ContainerResizePolicy, path *field.P
 			v.add(field.Duplicate(at, p.ResourceName))
 		}
 		seen[p.ResourceName] = true
-		v.oneOf(at.Child("resourceName"), p.ResourceName, corev1.ResourceCPU, corev1.ResourceMemory)
-		v.oneOf(at.Child("restartPolicy"), p.RestartPolicy, corev1.NotRequired, corev1.RestartContainer)
+		v.oneOf(path, p.ResourceName, corev1.ResourceCPU, corev1.ResourceMemory)
+		v.oneOf(path, p.RestartPolicy, corev1.NotRequired, corev1.RestartContainer)
 		if v.spec.RestartPolicy == corev1.RestartPolicyNever && p.RestartPolicy != corev1.NotRequired {
-			v.invalid(at, p.RestartPolicy, "%s", fmt.Sprintf("must be 'NotRequired' when `restartPolicy` is '%s'", v.spec.RestartPolicy))
+			v.invalid(path, p.RestartPolicy, "must be 'NotRequired' when pod `restartPolicy` is 'Never'")
 		}
 	}
 }

@@ -314,7 +314,18 @@ func TestValidate(t *testing.T) {
 			[]string{`spec.readinessGates[0].conditionType: Invalid value: "a b"`}},
 		{"preemption", func(s *spec) { s.PreemptionPolicy = new(corev1.PreemptionPolicy("x")) },
 			[]string{`spec.preemptionPolicy: Unsupported value: "x"`}},
-		{"os", func(s *spec) { s.OS = &corev1.PodOS{Name: "plan9"} }, []string{`spec.os.name: Unsupported value: "plan9"`}},
+		{"os", func(s *spec) { s.OS = &corev1.PodOS{Name: "plan9"} }, []string{`spec.os: Unsupported value: "plan9"`}},
+		{"windows", func(s *spec) { s.OS, s.HostPID = &corev1.PodOS{Name: "windows"}, true }, []string{"spec.hostPID: Forbidden"}},
+		{"host name override", func(s *spec) { s.HostnameOverride, s.SetHostnameAsFQDN = new("a"), new(true) },
+			[]string{"spec.hostnameOverride: Forbidden"}},
+		{"variable from a missing volume", func(s *spec) {
+			s.Containers[1].Env = []corev1.EnvVar{{Name: "A", ValueFrom: &corev1.EnvVarSource{
+				FileKeyRef: &corev1.FileKeySelector{VolumeName: "none", Path: "../a", Key: "A"},
+			}}}
+		}, []string{"spec.containers[1].env[0].valueFrom.fileKeyRef.volumeName: Not found",
+			"spec.containers[1].env[0].valueFrom.fileKeyRef.path: Invalid"}},
+		{"container above pod-level", func(s *spec) { s.Resources = &corev1.ResourceRequirements{Limits: list("cpu", "500m")} },
+			[]string{`spec.resources.containers[0][cpu].limits: Invalid value: "1": must be less than or equal to pod limits of 500m`}},
 		{"pod-level below containers", func(s *spec) { s.Resources = &corev1.ResourceRequirements{Requests: list("cpu", "1m")} },
 			[]string{`spec.resources.requests[cpu]: Invalid value: "1m": must be greater than or equal to aggregate container requests ` +
 				`of 100m`}},

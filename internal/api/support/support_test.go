@@ -80,16 +80,15 @@ func TestRestrictionsAreNotOnlyWarnings(t *testing.T) {
 func TestCheck(t *testing.T) {
 	const armor = "container.apparmor.security.beta.kubernetes.io/"
 	for text, want := range map[string]map[string]Verdict{
-		`{metadata: {annotations: {a: b}}, spec: {hostUsers: true, evictionResponders: [], volumes: [{emptyDir: {medium: Memory}}],
+		`{metadata: {annotations: {a: b}}, spec: {hostUsers: true, evictionResponders: [], volumes: [{emptyDir: {medium: HugePages-2Mi}}],
 		  containers: [{securityContext: {procMount: Default, appArmorProfile: {type: Unconfined}}, resources: {limits: {cpu: 1}}}]}}`: {},
-		`spec: {hostUsers: false, volumes: [{emptyDir: {}}, {emptyDir: {medium: HugePages, mode: 0}}, {iscsi: {}}]}`: {
+		`spec: {hostUsers: false, volumes: [{emptyDir: {}}, {emptyDir: {medium: Tape, mode: 0}}, {iscsi: {}}]}`: {
 			"spec.hostUsers": Refused, "spec.volumes[1].emptyDir.medium": Refused, "spec.volumes[1].emptyDir.mode": Dropped,
 			"spec.volumes[2].iscsi": Warns,
 		},
 		`spec: {initContainers: [{livenessProbe: {grpc: {mode: TLS}}, resources: {limits: {hugepages-2Mi: 2Mi}}}],
 		  ephemeralContainers: [{securityContext: {procMount: Unmasked, seLinuxOptions: {}}}]}`: {
 			"spec.initContainers[0].livenessProbe.grpc.mode":             Dropped,
-			"spec.initContainers[0].resources.limits[hugepages-2Mi]":     Warns,
 			"spec.ephemeralContainers[0].securityContext.procMount":      Refused,
 			"spec.ephemeralContainers[0].securityContext.seLinuxOptions": Warns,
 		},

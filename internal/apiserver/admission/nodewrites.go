@@ -49,9 +49,10 @@ var nodeWrites = func() []NodeWrite {
 		{"nodes", update, append(annotations(level.Annotation, assignment.CSINodeIDs), "metadata.labels"), ownNode},
 		{"nodes/status", update, slices.Concat(
 			annotations(assignment.PortsInUse, assignment.MACAddresses, claims.LocalCapacity, claims.NoTrash),
-			in("status.", "capacity allocatable conditions addresses daemonEndpoints nodeInfo images volumesInUse")), ownNode},
+			in("status.", "capacity allocatable conditions addresses daemonEndpoints nodeInfo images volumesInUse"),
+			in("status.", "declaredFeatures")), ownNode},
 		{"pods/status", update, in("status.", `observedGeneration phase conditions message reason hostIP hostIPs podIP podIPs startTime
-			initContainerStatuses containerStatuses ephemeralContainerStatuses`), ownPod},
+			initContainerStatuses containerStatuses ephemeralContainerStatuses allocatedResources resources`), ownPod},
 		{"pods", remove, nil, ownPod},
 		{"persistentvolumes", update, append(annotations(claims.HasData), "metadata.finalizers"), ownVolume},
 		{"persistentvolumeclaims/status", update, in("status.", "capacity[storage] conditions allocatedResourceStatuses"), ownClaim},

@@ -50,7 +50,7 @@ func Pod() *api.Kind {
 		OnCreate: api.On(func(p *corev1.Pod) {
 			p.Status = corev1.PodStatus{Phase: corev1.PodPending, QOSClass: podspec.QOS(&p.Spec)}
 		}),
-		OnUpdate:            api.OnPair(func(p, old *corev1.Pod) { p.Status = *old.Status.DeepCopy() }),
+		OnUpdate:            api.OnPair(keepForUpdate),
 		OnStatus:            api.OnPair(keepOfPod),
 		SpecOf:              api.Of(func(p *corev1.Pod) any { return &p.Spec }),
 		Validate:            api.Check(validatePod),
@@ -63,6 +63,14 @@ func Pod() *api.Kind {
 		Fields:              api.Of(podValues),
 		Grace:               podGrace,
 		DeleteAnswersObject: true,
+	}
+}
+
+// keepForUpdate restores the status, and pod-level resources that a client has dropped because it does not know them.
+func keepForUpdate(p, old *corev1.Pod) {
+	p.Status = *old.Status.DeepCopy()
+	if p.Spec.Resources == nil {
+		p.Spec.Resources = old.Spec.Resources.DeepCopy()
 	}
 }
 

@@ -97,7 +97,9 @@ func TestResize(t *testing.T) {
 	old := podOf(t, pod(`containers: [{name: c, image: i}, {name: d, image: i}]`))
 	obj := podOf(t, pod(`containers: [{name: d, image: i}, {name: c, image: i}]`))
 	core.KeepForResize(obj, old)
-	match(t, core.ValidateResizeUpdate(obj, old), "spec.containers: Forbidden: containers may not be renamed or reordered on resize")
+	match(t, core.ValidateResizeUpdate(obj, old),
+		"spec.containers[0].name: Forbidden: containers may not be renamed or reordered on resize",
+		"spec.containers[1].name: Forbidden")
 	best := podOf(t, pod(`containers: [{name: c, image: i}, {name: d, image: i, resources: {requests: {cpu: 1m}}}]`))
 	core.KeepForResize(best, old)
 	match(t, core.ValidateResizeUpdate(best, old), `spec: Invalid value: "Burstable": Pod QOS Class may not change as a result of resizing`)

@@ -215,7 +215,7 @@ func validatePodStatus(p, old *corev1.Pod) field.ErrorList {
 func validateTransitions(
 	is, was []corev1.ContainerStatus, spec *corev1.PodSpec, containers []corev1.Container, path *field.Path,
 ) field.ErrorList {
-	if spec.RestartPolicy == corev1.RestartPolicyAlways {
+	if spec.RestartPolicy == corev1.RestartPolicyAlways || podspec.MayRestartAll(spec) {
 		return nil
 	}
 	own := map[string]bool{} // has a policy of its own

@@ -182,7 +182,7 @@ bad:
 - {set: {template: {spec: {containers: [{name: c, image: i}, {name: c, image: i}]}}}, want: "template.spec.containers[1].name: Duplicate value"}
 - {set: {template: {spec: {restartPolicy: Maybe}}}, want: "template.spec.restartPolicy: Unsupported value", text: 'supported values: "Always", "OnFailure", "Never"'}
 - {set: {template: {spec: {ephemeralContainers: [{name: e, image: i}]}}}, want: "template.spec.ephemeralContainers: Forbidden", text: ephemeral containers not allowed in pod template}
-- {set: {template: {spec: {os: {name: windows}}}}, want: "template.spec.os.name: Unsupported value", text: 'supported values: "linux"'}
+- {set: {template: {spec: {os: {name: plan9}}}}, want: "template.spec.os: Unsupported value", text: 'supported values: "linux"'}
 - {set: {template: {spec: {dnsPolicy: None}}}, want: "template.spec.dnsConfig: Required value"}
 ---
 base: {apiVersion: v1, kind: ReplicationController, metadata: {name: r, namespace: shop}, spec: {template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}}}
@@ -242,7 +242,7 @@ bad:
 - {set: {spec: {containers: [{name: c, image: i, resources: {limits: {hugepages-2Mi: 4Mi}}}]}}, want: "spec.containers[0].resources: Forbidden", text: HugePages require cpu or memory}
 - {set: {spec: {containers: [{name: c, image: i, resources: {limits: {hugepages-2Mi: 3Mi, cpu: "1"}}}]}}, want: "spec.containers[0].resources.limits[hugepages-2Mi]: Invalid value; spec.containers[0].resources.requests[hugepages-2Mi]: Invalid value", text: 3Mi is not positive integer multiple of hugepages-2Mi}
 - {set: {spec: {restartPolicy: Maybe}}, want: "spec.restartPolicy: Unsupported value", text: 'supported values: "Always", "OnFailure", "Never"'}
-- {set: {spec: {os: {name: windows}}}, want: "spec.os.name: Unsupported value", text: 'supported values: "linux"'}
+- {set: {spec: {os: {name: plan9}}}, want: "spec.os: Unsupported value", text: 'supported values: "linux"'}
 - {set: {spec: {nodeName: node-1, schedulingGates: [{name: g}]}}, want: "spec.nodeName: Forbidden", text: cannot be set until all schedulingGates have been cleared}
 - {set: {spec: {ephemeralContainers: [{name: e, image: i}]}}, want: "spec.ephemeralContainers: Forbidden", text: cannot be set on create}
 - {set: {spec: {serviceAccountName: A}}, want: "spec.serviceAccountName: Invalid value"}
