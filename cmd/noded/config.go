@@ -75,6 +75,7 @@ type config struct {
 	ResolvConf         string   `json:"resolv-conf"`
 	DNSUpstream        []string `json:"dns-upstream"`
 	MaxPods            int      `json:"max-pods"`
+	MaxRestartDelay    string   `json:"max-restart-delay"`
 	LogLevel           string   `json:"log-level"`
 
 	ReservedMemory string `json:"reserved-memory"`
@@ -129,6 +130,7 @@ func (c *config) flags(f *pflag.FlagSet) {
 	f.StringSliceVar(&c.DNSUpstream, "dns-upstream", nil,
 		"upstream DNS servers for names outside the cluster, as ADDRESS or ADDRESS:PORT (default: those in --resolv-conf)")
 	f.IntVar(&c.MaxPods, "max-pods", 110, "maximum number of pods on this node, 1 to 1000")
+	f.StringVar(&c.MaxRestartDelay, "max-restart-delay", "5m", "longest wait before a container that keeps failing is restarted, 1s to 5m")
 	f.StringVar(&c.ReservedMemory, "reserved-memory", "", "memory that the pods must leave to the system, noded and controld, "+
 		"such as 512Mi (default: 256Mi plus 2 % of the machine's memory, at most a third of it)")
 	f.Int64Var(&c.ReservedPIDs, "reserved-pids", 0,
@@ -254,6 +256,9 @@ func (c *config) validate() error {
 	}
 	if c.MaxPods < 1 || c.MaxPods > 1000 {
 		return fmt.Errorf("max-pods %d: must be 1 to 1000", c.MaxPods)
+	}
+	if _, err := c.maxRestartDelay(); err != nil {
+		return err
 	}
 	if _, err := c.eviction(); err != nil {
 		return err

@@ -65,6 +65,14 @@ func (c *config) limitsFor(memory, pids int64) (podLimits, error) {
 	return l, nil
 }
 
+func (c *config) maxRestartDelay() (time.Duration, error) {
+	d, err := time.ParseDuration(c.MaxRestartDelay)
+	if err != nil || d < time.Second || d > 5*time.Minute {
+		return 0, fmt.Errorf("max-restart-delay %q: must be a duration of 1s to 5m, such as 30s", c.MaxRestartDelay)
+	}
+	return d, nil
+}
+
 // eviction returns the options of garbage collection and eviction, without a Meter.
 func (c *config) eviction() (*eviction.Options, error) {
 	limits, err := c.limits()

@@ -92,13 +92,17 @@ func run(ctx context.Context, c config) (err error) {
 	if err != nil {
 		return err
 	}
+	restartDelay, err := c.maxRestartDelay()
+	if err != nil {
+		return err
+	}
 	inside := kubelethttp.NewInside()
 	parts.Cgroups, parts.Machine, parts.Inside = cgroups, stats.Machine, inside.Dial
 	n := node.New(node.Config{
 		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Members: member.Members, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
 		RunDir: filepath.Join(c.RunDir, "status"), MaxPods: c.MaxPods, Parallel: parallel(), Eviction: watched, Initial: initial,
-		SystemCgroups: system,
+		SystemCgroups: system, MaxRestartDelay: restartDelay,
 	}, parts)
 	end, err := c.shutdown()
 	if err != nil {

@@ -81,6 +81,7 @@ func (n *Node) applyLocked(u nodelink.Update) {
 	}
 	n.noteImportsLocked()
 	n.noteUnsavedLocked(changed)
+	n.resizeLocked()
 	for _, w := range n.workers {
 		if servicesChanged && w.pod.Annotations[podspec.StartAfter] != "" {
 			w.ServicesChanged()

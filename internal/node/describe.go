@@ -18,6 +18,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/node/stats"
 )
 
@@ -75,8 +76,11 @@ func (n *Node) status() *corev1.NodeStatus {
 		allocatable[corev1.ResourceName(name)] = *resource.NewQuantity(count.Allocatable, resource.DecimalSI)
 	}
 	n.reserve(allocatable)
+	if n.parts.Cgroups != nil {
+		addHugePages(capacity, allocatable, n.parts.Cgroups.HugePages())
+	}
 	st := &corev1.NodeStatus{
-		Capacity: capacity, Allocatable: allocatable,
+		Capacity: capacity, Allocatable: allocatable, DeclaredFeatures: podspec.DeclaredFeatures(),
 		DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: kubeletPort}},
 		NodeInfo: corev1.NodeSystemInfo{
 			MachineID: line("/etc/machine-id"), SystemUUID: line("/sys/class/dmi/id/product_uuid"), BootID: bootID(),
@@ -99,6 +103,16 @@ func (n *Node) status() *corev1.NodeStatus {
 		st.Images = append(st.Images, corev1.ContainerImage{Names: img.Names(), SizeBytes: img.Size})
 	}
 	return st
+}
+
+// addHugePages offers huge pages, given in bytes by page size. Their memory is not available for other requests.
+func addHugePages(capacity, allocatable corev1.ResourceList, pages map[int64]int64) {
+	bytes := func(n int64) *resource.Quantity { return resource.NewQuantity(n, resource.BinarySI) }
+	for page, size := range pages {
+		name := corev1.ResourceName(corev1.ResourceHugePagesPrefix + bytes(page).String())
+		capacity[name], allocatable[name] = *bytes(size), *bytes(size)
+		allocatable[corev1.ResourceMemory] = *bytes(max(allocatable.Memory().Value()-size, 0))
+	}
 }
 
 // annotations returns the Node annotations that noded maintains. An empty value removes the annotation.
@@ -164,12 +178,14 @@ func (n *Node) reportStatus(ctx context.Context) {
 		case <-t.C:
 		case <-n.nodeChanged:
 		case <-n.parts.Devices.Changed():
+			n.devicesChanged()
 		}
 	}
 }
 
 // outdated reports whether the Node in the API has other conditions than st, or lacks an address. The control plane overwrites
 // the conditions when it considers the node lost, may fail to store a report, and refuses an address while a load balancer has it.
+// A report also makes the extended resources allocatable that an administrator has added.
 func (n *Node) outdated(st *corev1.NodeStatus) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -182,8 +198,22 @@ func (n *Node) outdated(st *corev1.NodeStatus) bool {
 			return c.Type == want.Type && c.Status == want.Status
 		})
 	}
-	return slices.ContainsFunc(st.Conditions, differs) ||
+	return slices.ContainsFunc(st.Conditions, differs) || extendedChanged(&self.Status, st.Capacity) ||
+		!slices.Equal(self.Status.DeclaredFeatures, st.DeclaredFeatures) ||
 		slices.ContainsFunc(st.Addresses, func(a corev1.NodeAddress) bool { return !slices.Contains(self.Status.Addresses, a) })
+}
+
+// extendedChanged reports whether the capacity of an extended resource differs from its allocatable amount. It ignores the
+// resources in own, which the node reports itself.
+func extendedChanged(stored *corev1.NodeStatus, own corev1.ResourceList) bool {
+	for _, list := range []corev1.ResourceList{stored.Capacity, stored.Allocatable} {
+		for name := range list {
+			if _, mine := own[name]; !mine && podspec.Extended(name) && !stored.Capacity[name].Equal(stored.Allocatable[name]) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // summary formats a status without its timestamps, for comparison.

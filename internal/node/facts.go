@@ -69,6 +69,9 @@ func (f clusterFacts) Hosts(pod *corev1.Pod, addresses []netip.Addr) string {
 		HostNetwork: pod.Spec.HostNetwork, Addresses: addresses, Hostname: podworker.Hostname(pod),
 		Subdomain: pod.Spec.Subdomain, Namespace: pod.Namespace, Domain: f.Domain(),
 	}
+	if pod.Spec.HostnameOverride != nil {
+		cfg.Subdomain = "" // the name is complete
+	}
 	if pod.Spec.HostNetwork {
 		b, err := os.ReadFile(f.n.cfg.Hosts)
 		if err != nil {

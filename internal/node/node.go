@@ -24,6 +24,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/events"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
@@ -65,6 +66,8 @@ type Config struct {
 	// Upstreams are the resolvers for names outside the cluster. The default is the name servers in ResolvConf.
 	Upstreams []netip.AddrPort
 	MaxPods   int
+	// MaxRestartDelay caps the back-off of containers; 0 means 5 minutes.
+	MaxRestartDelay time.Duration
 	// Eviction says which resources to watch. If it is nil, the node is never under pressure, and pods may take all memory.
 	Eviction *eviction.Options
 	// Parallel limits how many containers start at the same time.
@@ -208,7 +211,8 @@ func New(cfg Config, parts Parts) *Node {
 		Runtime: workers.Runtime(parts.Runtime), Network: n.Net, Images: parts.Images, Volumes: workers.Volumes(parts.Volumes),
 		Devices: parts.Devices, Metrics: workers, Probes: podworker.NewProbeMetrics(parts.Probes),
 		AppArmor: hasAppArmor(),
-		Slots:    make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending, Fits: n.fits,
+		Slots:    make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending,
+		Cgroups: parts.Cgroups, MaxRestartDelay: cfg.MaxRestartDelay,
 		Cluster: clusterFacts{n.Net, n}, Token: n.tokens.get, LeaveServices: n.leaveServices, Log: parts.Log,
 		Event: func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
 	}
@@ -355,6 +359,9 @@ func (n *Node) report(pod *corev1.Pod, status *corev1.PodStatus, terminated bool
 	if uid := string(pod.UID); n.pods[uid] != nil {
 		n.statuses[uid] = status
 		n.Net.PodChanged(n.localLocked(n.pods[uid])) // under the lock, or it could undo the pod's deletion
+		if podstate.TerminalPhase(status.Phase) {
+			n.resizeLocked()
+		}
 	}
 	n.mu.Unlock()
 	n.Storage.PodChanged(pod, terminated)

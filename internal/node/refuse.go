@@ -21,14 +21,12 @@ type refusal struct{ reason, message string }
 func (n *Node) refusalLocked(pod *corev1.Pod) *refusal {
 	var others []*corev1.Pod
 	for uid := range n.workers {
-		if other := n.pods[uid]; other != nil {
-			if other = n.localLocked(other); !podstate.Done(other) {
-				others = append(others, other)
-			}
+		if other := n.pods[uid]; other != nil && !podstate.Done(n.localLocked(other)) {
+			others = append(others, n.allocatedLocked(other))
 		}
 	}
 	if self := n.selfLocked(); self != nil {
-		if r := refusedBy(self, pod, others); r != nil {
+		if r := refusedBy(self, pod, others, n.isDevice); r != nil {
 			return r
 		}
 	}
@@ -48,31 +46,30 @@ func predicate(name, why string) *refusal {
 	return &refusal{name, fmt.Sprintf("Predicate %s failed: %s", name, why)}
 }
 
-// refusedBy returns why a node that already runs others rejects pod, or nil. The messages match the kubelet's.
-func refusedBy(node *corev1.Node, pod *corev1.Pod, others []*corev1.Pod) *refusal {
+// isDevice reports whether the node's device manager knows a resource.
+func (n *Node) isDevice(name corev1.ResourceName) bool {
+	_, ok := n.parts.Devices.Counts()[string(name)]
+	return ok
+}
+
+// refusedBy returns why a node that already runs others rejects pod, or nil. The messages match the kubelet's. Devices are checked
+// when they are assigned. An extended resource that the node does not have is the business of another scheduler.
+func refusedBy(node *corev1.Node, pod *corev1.Pod, others []*corev1.Pod, isDevice func(corev1.ResourceName) bool) *refusal {
 	lacks := func(name corev1.ResourceName, want, used, has int64) *refusal {
-		return &refusal{"OutOf" + string(name),
-			fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", name, want, used, has)}
+		return &refusal{"OutOf" + string(name), shortage(name, want, used, has)}
 	}
 	if has := node.Status.Allocatable.Pods().Value(); has > 0 && int64(len(others)) >= has {
 		return lacks(corev1.ResourcePods, 1, int64(len(others)), has)
 	}
 	want := podspec.Requests(&pod.Spec)
-	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage} {
-		has, known := node.Status.Allocatable[name]
-		if need := amount(name, want[name]); known && need > 0 {
-			used := int64(0)
-			for _, p := range others {
-				used += amount(name, podspec.Reserved(p)[name])
-			}
-			if used+need > amount(name, has) {
-				return lacks(name, need, used, amount(name, has))
-			}
-		}
-	}
 	for _, name := range podspec.ResourceNames(want) {
-		if q := want[name]; strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix) && q.Sign() > 0 {
-			return lacks(name, q.Value(), 0, 0) // nodes neither offer nor limit huge pages
+		has, known := node.Status.Allocatable[name]
+		need := amount(name, want[name])
+		if need == 0 || !known && podspec.PageSize(name) == 0 || podspec.Extended(name) && isDevice(name) {
+			continue
+		}
+		if used := requested(name, others); used+need > amount(name, has) {
+			return lacks(name, need, used, amount(name, has))
 		}
 	}
 	if rules := placement.RulesOf(&pod.Spec); !rules.Allow(node) {

@@ -14,7 +14,7 @@ func TestRefusal(t *testing.T) {
 	for text, into := range map[string]any{`
 metadata: {name: n1, labels: {disk: ssd}}
 spec: {taints: [{key: broken, effect: NoExecute}, {key: busy, effect: NoSchedule}]}
-status: {allocatable: {cpu: "2", memory: 1Gi, pods: "3"}}`: &node,
+status: {allocatable: {cpu: "2", memory: 1Gi, pods: "3", example.com/seat: "1", example.com/device: "0"}}`: &node,
 		`spec: {containers: [{name: c, resources: {requests: {cpu: 500m, memory: 512Mi}}}]}`: &other} {
 		if err := yaml.UnmarshalStrict([]byte(text), into); err != nil {
 			t.Fatal(err)
@@ -36,6 +36,9 @@ status: {allocatable: {cpu: "2", memory: 1Gi, pods: "3"}}`: &node,
 			"Node didn't have enough resource: memory, requested: 1048576, used: 1073741824, capacity: 1073741824"},
 		{"huge pages", `{` + tolerates + `{hugepages-2Mi: 2Mi}}}]}`, 0, "OutOfhugepages-2Mi",
 			"Node didn't have enough resource: hugepages-2Mi, requested: 2097152, used: 0, capacity: 0"},
+		{"an extended resource", `{` + tolerates + `{example.com/seat: 2}}}]}`, 0, "OutOfexample.com/seat",
+			"Node didn't have enough resource: example.com/seat, requested: 2, used: 0, capacity: 1"},
+		{"a device, and an unknown resource", `{` + tolerates + `{example.com/device: 1, example.com/other: 1}}}]}`, 0, "", ""},
 		{"selector", `{nodeSelector: {disk: hdd}, ` + tolerates + `{}}}]}`, 0, "NodeAffinity",
 			"Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector"},
 		{"taint", `{containers: [{name: c}]}`, 0, "TaintToleration",
@@ -49,7 +52,7 @@ status: {allocatable: {cpu: "2", memory: 1Gi, pods: "3"}}`: &node,
 		for i := range others {
 			others[i] = &other
 		}
-		got := refusedBy(&node, &pod, others)
+		got := refusedBy(&node, &pod, others, func(name corev1.ResourceName) bool { return name == "example.com/device" })
 		if got == nil {
 			got = &refusal{}
 		}

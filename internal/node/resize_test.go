@@ -1,33 +1,111 @@
 package node
 
 import (
+	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/node/podworker"
 )
 
+func cpuAndMemory(cpu, memory string) corev1.ResourceList {
+	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
+}
+
+func requesting(name, cpu, memory string) *corev1.Pod {
+	return &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: name, UID: types.UID(name)},
+		Spec: corev1.PodSpec{Containers: []corev1.Container{
+			{Resources: corev1.ResourceRequirements{Requests: cpuAndMemory(cpu, memory)}},
+		}},
+	}
+}
+
 func TestRoom(t *testing.T) {
-	list := func(cpu, memory string) corev1.ResourceList {
-		return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
-	}
-	pod := func(cpu, memory string) *corev1.Pod {
-		return &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: list(cpu,
-			memory)}}}}}
-	}
-	others := []*corev1.Pod{pod("500m", "100Mi"), pod("200m", "0")}
-	for _, tt := range []struct{ cpu, memory, reason, text string }{
-		{"1", "100Mi", "", ""},
-		{"1300m", "924Mi", "", ""},
-		{"1301m", "1Mi", "Deferred", "cpu, requested: 1301, used: 700, capacity: 2000"},
-		{"1", "925Mi", "Deferred", "memory, requested: "},
-		{"2001m", "1Mi", "Infeasible", "capacity: cpu, requested: 2001, capacity: 2000"},
-		{"1", "2Gi", "Infeasible", "capacity: memory"},
+	others := []*corev1.Pod{requesting("a", "500m", "100Mi"), requesting("b", "200m", "0")}
+	for _, tt := range []struct{ had, cpu, memory, reason, text string }{
+		{"0", "1", "100Mi", "", ""},
+		{"0", "1300m", "924Mi", "", ""},
+		{"0", "1301m", "1Mi", "Deferred", "cpu, requested: 1301, used: 700, capacity: 2000"},
+		{"0", "1", "925Mi", "Deferred", "memory, requested: "},
+		{"0", "2001m", "1Mi", "Infeasible", "capacity: cpu, requested: 2001, capacity: 2000"},
+		{"0", "2", "2Gi", "Infeasible", "capacity: memory"},
+		{"4", "3", "1Mi", "", ""},
 	} {
-		reason, text := room(pod(tt.cpu, tt.memory), others, list("2", "1Gi"))
-		if reason != tt.reason || !strings.Contains(text, tt.text) {
-			t.Errorf("%s, %s: %s %q", tt.cpu, tt.memory, reason, text)
+		got := room(requesting("p", tt.cpu, tt.memory), requesting("p", tt.had, "0"), others, cpuAndMemory("2", "1Gi"))
+		if got.Reason != tt.reason || !strings.Contains(got.Message, tt.text) {
+			t.Errorf("%s, %s: %+v", tt.cpu, tt.memory, got)
+		}
+	}
+}
+
+// TestDeferredResizes checks that waiting resizes take no room, and get it in their order as pods end or shrink.
+func TestDeferredResizes(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		n := New(Config{Name: "n1", DataDir: dir}, Parts{Log: slog.New(slog.DiscardHandler)})
+		put := func(obj api.Object) {
+			time.Sleep(time.Second)
+			n.Apply(nodelink.Update{Put: []api.Object{obj}})
+		}
+		granted := func(want string) {
+			t.Helper()
+			got := ""
+			for _, name := range strings.Split("abcde", "") {
+				got += n.workers[name].allocated.Spec.Containers[0].Resources.Requests.Cpu().String()
+			}
+			if got != want {
+				t.Errorf("the pods have %s processors, want %s", got, want)
+			}
+		}
+		put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Status: corev1.NodeStatus{Allocatable: cpuAndMemory("12", "10")}})
+		for name, cpu := range map[string]string{"a": "8", "b": "1", "c": "1", "d": "1", "e": "1"} {
+			p := requesting(name, cpu, "2")
+			put(p)
+			n.workers[name] = &worker{Worker: podworker.New(n.shared, p, nil), pod: p, allocated: p}
+		}
+		guaranteed, important := requesting("d", "8", "2"), requesting("e", "8", "2")
+		guaranteed.Status.QOSClass, important.Spec.Priority = corev1.PodQOSGuaranteed, new(int32(1))
+		for _, p := range []*corev1.Pod{requesting("c", "8", "2"), requesting("b", "8", "2"), guaranteed, important} {
+			put(p)
+		}
+		granted("81111")
+		n.report(n.pods["a"], &corev1.PodStatus{Phase: corev1.PodSucceeded}, false)
+		granted("81118")
+		put(requesting("e", "1", "2"))
+		granted("81181")
+		put(requesting("d", "1", "2"))
+		granted("81811")
+		put(requesting("c", "1", "6")) // waits for memory, and keeps the processors that b waits for
+		granted("81811")
+		put(requesting("d", "1", "0"))
+		granted("88111")
+	})
+}
+
+func TestResourcesOfTheNode(t *testing.T) {
+	st := &corev1.NodeStatus{Capacity: cpuAndMemory("2", "1Gi"), Allocatable: cpuAndMemory("1", "512Mi")}
+	addHugePages(st.Capacity, st.Allocatable, map[int64]int64{2 << 20: 12 << 20})
+	if got := fmt.Sprint(st.Allocatable.Memory(), st.Allocatable.Name("hugepages-2Mi", "")); got != "500Mi 12Mi" {
+		t.Errorf("allocatable %s", got)
+	}
+	for _, tt := range []struct {
+		capacity, allocatable string
+		own, want             bool
+	}{{"2", "2", false, false}, {"2", "0", false, true}, {"2", "1", true, false}} {
+		st.Capacity["example.com/x"], st.Allocatable["example.com/x"] = resource.MustParse(tt.capacity), resource.MustParse(tt.allocatable)
+		if got := extendedChanged(st, map[bool]corev1.ResourceList{true: st.Capacity}[tt.own]); got != tt.want {
+			t.Errorf("%+v: %v", tt, got)
 		}
 	}
 }

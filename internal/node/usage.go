@@ -27,7 +27,7 @@ const measureEvery = 10 * time.Second
 // Cgroups measures cgroups.
 type Cgroups interface {
 	usage.Cgroups
-	Cgroup(path string) (stats.Usage, error)
+	podworker.Cgroups
 }
 
 func (n *Node) newMeter() *usage.Meter {

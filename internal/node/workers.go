@@ -7,6 +7,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -18,6 +19,9 @@ type worker struct {
 	pod    *corev1.Pod
 	named  map[api.Key]bool // see namedLocked
 	cancel context.CancelFunc
+	// allocated is a version of pod with the resources that the node has granted. resize is set while pod has other resources.
+	allocated *corev1.Pod
+	resize    *resize
 }
 
 // names reports whether the pod refers to any of the objects.
@@ -48,12 +52,12 @@ func (n *Node) podGoneLocked(uid string) {
 }
 
 // workLocked passes a pod to its worker, which it starts if necessary. Until the pod network is
-// ready, only hostNetwork pods and pods that already run get a worker.
+// ready, only hostNetwork pods and pods that already run get a worker. The caller must call resizeLocked afterwards.
 func (n *Node) workLocked(pod *corev1.Pod) {
 	uid := string(pod.UID)
 	if w := n.workers[uid]; w != nil {
 		w.pod, w.named = pod, n.namedLocked(pod)
-		w.Want(pod)
+		w.update()
 		return
 	}
 	found := n.found[uid]
@@ -77,6 +81,7 @@ func (n *Node) networkReady() {
 	for _, p := range n.pods {
 		n.workLocked(p)
 	}
+	n.resizeLocked()
 	n.nodeChanged.Send()
 }
 
@@ -89,10 +94,22 @@ func (n *Node) refresh(uid string) {
 	}
 }
 
+// devicesChanged makes the workers report the health of their devices.
+func (n *Node) devicesChanged() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, w := range n.workers {
+		w.DevicesChanged()
+	}
+}
+
 func (n *Node) startLocked(pod *corev1.Pod, pw *podworker.Worker) {
 	uid := string(pod.UID)
 	ctx, cancel := context.WithCancel(n.running)
-	w := &worker{Worker: pw, pod: pod, named: n.namedLocked(pod), cancel: cancel}
+	w := &worker{Worker: pw, pod: pod, named: n.namedLocked(pod), cancel: cancel, allocated: pw.Allocated()}
+	if !podspec.SameResources(&pod.Spec, &w.allocated.Spec) {
+		w.update()
+	}
 	n.workers[uid] = w
 	n.group.Go(func() {
 		defer cancel()

@@ -53,6 +53,8 @@ type Resources struct {
 	CPUPeriod uint64 `json:"cpuPeriod,omitempty"`
 	// Memory is the limit in bytes; a negative value means no limit.
 	Memory int64 `json:"memory,omitempty"`
+	// HugePages has the limits of huge pages in bytes, by page size. A limit of 0 allows no page of that size.
+	HugePages map[int64]int64 `json:"hugePages,omitempty"`
 	// Pids limits the number of processes and threads; a negative value means no limit.
 	Pids int64 `json:"pids,omitempty"`
 	// CPUs and Mems restrict the container to processors and memory nodes ("0-3,8").

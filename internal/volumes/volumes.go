@@ -40,6 +40,8 @@ type Empty struct {
 	// Memory selects a tmpfs. Size then limits it, in bytes, if it is greater than 0.
 	Memory bool
 	Size   int64
+	// PageSize, in bytes, selects a hugetlbfs instead. Size limits it likewise.
+	PageSize int64
 }
 
 // Host is a path of the node. Type is "" (no check) or one of Kubernetes' hostPath types. A path of
@@ -189,7 +191,7 @@ func scratch(dir string, e Empty, mode os.FileMode, group *int64) error {
 	} else if err != nil {
 		return err
 	}
-	if !e.Memory || mounted(dir) {
+	if !e.Memory && e.PageSize == 0 || mounted(dir) {
 		return nil
 	}
 	opts := fmt.Sprintf("mode=%04o", mode)
@@ -199,8 +201,12 @@ func scratch(dir string, e Empty, mode os.FileMode, group *int64) error {
 	if e.Size > 0 {
 		opts += fmt.Sprintf(",size=%d", e.Size)
 	}
-	if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NODEV|unix.MS_NOSUID, opts); err != nil {
-		return fmt.Errorf("mount tmpfs: %w", err)
+	kind := "tmpfs"
+	if e.PageSize > 0 {
+		kind, opts = "hugetlbfs", fmt.Sprintf("%s,pagesize=%d", opts, e.PageSize)
+	}
+	if err := unix.Mount(kind, dir, kind, unix.MS_NODEV|unix.MS_NOSUID, opts); err != nil {
+		return fmt.Errorf("mount %s: %w", kind, err)
 	}
 	return nil
 }

@@ -186,6 +186,28 @@ func (m *Manager) Pods() []string {
 	return slices.Collect(maps.Keys(m.pods))
 }
 
+// Health returns the health of a container's devices, by resource and ID. A device that no plug-in has listed since noded started
+// is Unknown.
+func (m *Manager) Health(podID, container string) map[string]map[string]string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	out := map[string]map[string]string{}
+	for name, g := range m.pods[podID][container] {
+		out[name] = map[string]string{}
+		for _, id := range g.IDs {
+			switch r := m.resourceLocked(name); {
+			case r.devices[id]:
+				out[name][id] = deviceapi.Healthy
+			case r.seen:
+				out[name][id] = deviceapi.Unhealthy
+			default:
+				out[name][id] = "Unknown"
+			}
+		}
+	}
+	return out
+}
+
 // Free releases all devices of a pod that has ended.
 func (m *Manager) Free(podID string) error {
 	m.mu.Lock()

@@ -61,7 +61,15 @@ func TestFilesFollowPlugging(t *testing.T) {
 	}
 	b.counts(2, 0)
 	has("usb-*, which is not plugged in")
+	healthIs := func(want string) {
+		t.Helper()
+		if got := m.Health("one", "app")[dongle]["0"]; got != want {
+			t.Errorf("the device is %q, want %s", got, want)
+		}
+	}
+	healthIs("Unhealthy")
 	plug("usb-b")
+	healthIs("Healthy")
 	has("usb-b")
 	if err := m.Register(ctx, dongle, "/nowhere.sock", []string{"v1beta1"}); err == nil || !strings.Contains(err.Error(), "setting") {
 		t.Errorf("register a plug-in for the same resource: %v", err)

@@ -63,7 +63,10 @@ func (w *Worker) act(ctx context.Context, s step) error {
 	case start:
 		return w.start(ctx, c)
 	case resize:
-		return w.resize(one, c)
+		return w.resize(one)
+	case startOver:
+		w.state.restartingAll, w.state.begun = false, false
+		return nil
 	case retire:
 		w.retire(c)
 		return nil
@@ -217,10 +220,11 @@ func (w *Worker) startSandbox(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	if _, err := w.node.Runtime.StartSandbox(ctx, cfg); err != nil {
+	sb, err := w.node.Runtime.StartSandbox(ctx, cfg)
+	if err != nil {
 		return fmt.Errorf("Failed to create pod sandbox: %w", err) //nolint:staticcheck // the event's text
 	}
-	w.state.sandbox, w.state.limits = true, &cfg.Resources
+	w.state.sandbox, w.state.cgroup, w.state.limits, w.state.resize = true, sb.Cgroup, cfg.Resources, nil
 	w.state.rerun(w.pod)
 	return nil
 }

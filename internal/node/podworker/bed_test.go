@@ -625,7 +625,10 @@ func (f *fakeCluster) Hosts(p *corev1.Pod, a []netip.Addr) string {
 	return fmt.Sprintf("%v %s\n", a, Hostname(p))
 }
 func (f *fakeCluster) Self() *corev1.Node {
-	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: map[string]string{corev1.LabelHostname: "n1"}}}
+	return &corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: map[string]string{corev1.LabelHostname: "n1"}},
+		Status:     corev1.NodeStatus{Allocatable: quantities("cpu=4 memory=8Gi ephemeral-storage=20Gi")},
+	}
 }
 
 func (f *fakeCluster) Claim(ns, name string) (*corev1.PersistentVolumeClaim, bool) {

@@ -21,6 +21,8 @@ type Devices interface {
 	Allocate(ctx context.Context, podID string, containers []devices.Container) error
 	// Prepare returns what a container needs to use its devices. It is called before each start.
 	Prepare(ctx context.Context, podID, container string) (devices.Options, error)
+	// Health returns the health of a container's devices, by resource and ID.
+	Health(podID, container string) map[string]map[string]string
 	// Free releases all devices of a pod.
 	Free(podID string) error
 }
@@ -99,4 +101,28 @@ func (w *Worker) addDevices(ctx context.Context, spec *corev1.Container, cfg *ru
 	}
 	cfg.Hooks, cfg.User.Groups = o.Hooks, append(slices.Clip(cfg.User.Groups), o.Groups...)
 	return nil
+}
+
+// addDeviceHealth adds the health of their devices to the statuses of running containers.
+func (w *Worker) addDeviceHealth(st *corev1.PodStatus) {
+	if w.node.Devices == nil || !wantsDevices(w.pod) {
+		return
+	}
+	for _, list := range [][]corev1.ContainerStatus{st.InitContainerStatuses, st.ContainerStatuses} {
+		for i := range list {
+			c := &list[i]
+			if c.State.Running == nil {
+				continue
+			}
+			all := w.node.Devices.Health(string(w.pod.UID), c.Name)
+			for _, name := range sortedKeys(all) {
+				one := corev1.ResourceStatus{Name: corev1.ResourceName(name)}
+				for _, id := range sortedKeys(all[name]) {
+					one.Resources = append(one.Resources,
+						corev1.ResourceHealth{ResourceID: corev1.ResourceID(id), Health: corev1.ResourceHealthStatus(all[name][id])})
+				}
+				c.AllocatedResourcesStatus = append(c.AllocatedResourcesStatus, one)
+			}
+		}
+	}
 }

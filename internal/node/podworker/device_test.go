@@ -69,6 +69,34 @@ func (d *fakeDevices) Allocate(_ context.Context, podID string, containers []dev
 	return d.err
 }
 
+func (d *fakeDevices) Health(string, string) map[string]map[string]string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.err != nil {
+		return map[string]map[string]string{"example.com/dongle": {"7": "Unhealthy"}}
+	}
+	return map[string]map[string]string{"example.com/dongle": {"7": "Healthy"}}
+}
+
+func TestDeviceHealth(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		d := &fakeDevices{pods: map[string]string{}}
+		b.node.Devices = d
+		p := podOf(corev1.RestartPolicyAlways, dongles(con("a", "serve")))
+		w := b.run(p)
+		for _, want := range []corev1.ResourceHealthStatus{"Healthy", "Unhealthy"} {
+			b.is(p, "Running Ready | a Running ready")
+			if got := b.status(p).ContainerStatuses[0].AllocatedResourcesStatus; len(got) != 1 || got[0].Resources[0].Health != want {
+				t.Errorf("the devices are %v, want %s", got, want)
+			}
+			d.mu.Lock()
+			d.err = devices.ErrWaiting
+			d.mu.Unlock()
+			w.DevicesChanged()
+		}
+	})
+}
+
 func (d *fakeDevices) Prepare(context.Context, string, string) (devices.Options, error) {
 	return devices.Options{
 		Env:    map[string]string{"DEVICE": "7", "MINE": "no"},

@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // maxArguments limits the total size in bytes of a container's environment and arguments. With
@@ -209,6 +211,8 @@ func (w *Worker) variable(spec *corev1.Container, v corev1.EnvVar, known *enviro
 	case from.ResourceFieldRef != nil:
 		value, err := w.resource(spec, from.ResourceFieldRef)
 		return value, true, err
+	case from.FileKeyRef != nil:
+		return w.fileVariable(from.FileKeyRef)
 	case from.ConfigMapKeyRef != nil:
 		r := from.ConfigMapKeyRef
 		cm, ok := w.node.Cluster.ConfigMap(w.pod.Namespace, r.Name)
@@ -300,7 +304,7 @@ func pairs(m map[string]string) string {
 }
 
 // resource returns a request or limit for the downward API in units of its divisor, rounded up. A
-// limit that is not set defaults to the node's capacity.
+// limit that is not set defaults to that of the pod, or else to what the node can allocate.
 func (w *Worker) resource(spec *corev1.Container, ref *corev1.ResourceFieldSelector) (string, error) {
 	if ref.ContainerName != "" {
 		spec = w.spec(ref.ContainerName)
@@ -313,9 +317,12 @@ func (w *Worker) resource(spec *corev1.Container, ref *corev1.ResourceFieldSelec
 	if list == "requests" {
 		from = spec.Resources.Requests
 	}
-	q, ok := from[corev1.ResourceName(name)]
-	if !ok && list == "limits" {
-		q = w.nodeCapacity(name)
+	q := from[corev1.ResourceName(name)]
+	if q.IsZero() && list == "limits" {
+		var err error
+		if q, err = w.defaultLimit(corev1.ResourceName(name)); err != nil {
+			return "", err
+		}
 	}
 	divisor := ref.Divisor
 	if divisor.IsZero() {
@@ -325,6 +332,18 @@ func (w *Worker) resource(spec *corev1.Container, ref *corev1.ResourceFieldSelec
 		return fmt.Sprint(int64(math.Ceil(float64(q.MilliValue()) / float64(divisor.MilliValue())))), nil
 	}
 	return fmt.Sprint(int64(math.Ceil(float64(q.Value()) / float64(divisor.Value())))), nil
+}
+
+func (w *Worker) defaultLimit(name corev1.ResourceName) (resource.Quantity, error) {
+	if q := effective(corev1.ResourceRequirements{}, w.pod.Spec.Resources).Limits[name]; !q.IsZero() || podspec.PageSize(name) > 0 {
+		return q, nil
+	}
+	if self := w.node.Cluster.Self(); self != nil {
+		if q, ok := self.Status.Allocatable[name]; ok {
+			return q, nil
+		}
+	}
+	return resource.Quantity{}, fmt.Errorf("limits.%s: the node has not reported its allocatable resources yet", name)
 }
 
 func commaList(addresses []netip.Addr) string {

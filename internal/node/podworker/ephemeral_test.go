@@ -1,14 +1,10 @@
 package podworker
 
 import (
-	"sync/atomic"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
-
-	"github.com/wherry-project/wherry/internal/runtime"
 )
 
 // with returns the pod with one more ephemeral container.
@@ -81,117 +77,5 @@ func TestEphemeralTarget(t *testing.T) {
 		w.Want(deleted(b.stored(p), 1))
 		time.Sleep(10 * time.Second)
 		b.removed(p, w)
-	})
-}
-
-func amounts(cpu, memory string) corev1.ResourceRequirements {
-	list := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
-	return corev1.ResourceRequirements{Requests: list, Limits: list.DeepCopy()}
-}
-
-// resizedTo returns the pod with other resources for container a.
-func resizedTo(p *corev1.Pod, r corev1.ResourceRequirements) *corev1.Pod {
-	p = p.DeepCopy()
-	p.Generation++
-	p.Spec.Containers[0].Resources = r
-	return p
-}
-
-func resizeCondition(st *corev1.PodStatus) string {
-	for _, c := range st.Conditions {
-		if c.Type == corev1.PodResizePending || c.Type == corev1.PodResizeInProgress {
-			return string(c.Type) + " " + c.Reason
-		}
-	}
-	return ""
-}
-
-// TestResize changes the limits of a running container.
-func TestResize(t *testing.T) {
-	inBubble(t, func(b *bed) {
-		con := con("a", "serve")
-		con.Resources = amounts("100m", "64Mi")
-		p := podOf(corev1.RestartPolicyAlways, con)
-		var full atomic.Bool
-		b.node.Fits = func(*corev1.Pod) (string, string) {
-			if full.Load() {
-				return corev1.PodReasonDeferred, "no room"
-			}
-			return "", ""
-		}
-		w := b.run(p)
-		b.is(p, "Running Ready | a Running ready")
-		p = resizedTo(b.stored(p), amounts("200m", "128Mi"))
-		w.Want(p)
-		b.is(p, "Running Ready | a Running ready")
-		want := runtime.Resources{CPUShares: 204, CPUQuota: 20000, CPUPeriod: 100000, Memory: 128 << 20}
-		if got := b.rt.Resized("a-0"); got.CPUQuota != want.CPUQuota || got.Memory != want.Memory || got.CPUShares != want.CPUShares {
-			t.Errorf("container resized to %+v", got)
-		}
-		if got := b.rt.Resized("uid-1"); got.Memory != want.Memory || got.CPUQuota != want.CPUQuota {
-			t.Errorf("pod resized to %+v", got)
-		}
-		st := b.status(p)
-		if c := st.ContainerStatuses[0]; c.RestartCount != 0 || c.Resources.Limits.Cpu().String() != "200m" ||
-			c.AllocatedResources.Memory().String() != "128Mi" {
-			t.Errorf("status %+v", c)
-		}
-		if got := resizeCondition(st); got != "" {
-			t.Errorf("condition %s", got)
-		}
-		// The node has no room: the condition reports that, and the resize is retried until it
-		// fits.
-		full.Store(true)
-		p = resizedTo(b.stored(p), amounts("300m", "128Mi"))
-		w.Want(p)
-		b.is(p, "Running Ready | a Running ready")
-		if got := resizeCondition(b.status(p)); got != "PodResizePending Deferred" {
-			t.Errorf("condition %q", got)
-		}
-		if c := b.status(p).ContainerStatuses[0]; c.Resources.Limits.Cpu().String() != "200m" {
-			t.Errorf("status %+v", c)
-		}
-		// A noded that is restarted meanwhile knows the container's actual resources.
-		b.restart(b.stored(p))
-		if got := resizeCondition(b.status(p)); got != "PodResizePending Deferred" {
-			t.Errorf("after a restart: condition %q", got)
-		}
-		full.Store(false)
-		time.Sleep(time.Minute)
-		b.is(p, "Running Ready | a Running ready")
-		if c := b.status(p).ContainerStatuses[0]; c.Resources.Limits.Cpu().String() != "300m" || resizeCondition(b.status(p)) != "" {
-			t.Errorf("status %+v %s", c, resizeCondition(b.status(p)))
-		}
-		// A container whose resize policy requires a restart is restarted.
-		p = resizedTo(b.stored(p), amounts("300m", "32Mi"))
-		p.Spec.Containers[0].ResizePolicy = []corev1.ContainerResizePolicy{{ResourceName: corev1.ResourceMemory,
-			RestartPolicy: corev1.RestartContainer}}
-		b.workers["uid-1"].Want(p)
-		time.Sleep(time.Minute)
-		if c := b.status(p).ContainerStatuses[0]; c.RestartCount != 1 || c.Resources.Limits.Memory().String() != "32Mi" ||
-			!b.had("Container a resize requires restart") {
-			t.Errorf("status %+v", c)
-		}
-		if got := b.rt.Resized("uid-1"); got.Memory != 32<<20 {
-			t.Errorf("after the restart, the pod has %+v", got)
-		}
-	})
-}
-
-// A container that restarts by itself does not get resources for which the node has no room.
-func TestRestartDuringDeferredResize(t *testing.T) {
-	inBubble(t, func(b *bed) {
-		c := con("a", "run", "1m")
-		c.Resources = amounts("100m", "64Mi")
-		p := podOf(corev1.RestartPolicyAlways, c)
-		b.node.Fits = func(*corev1.Pod) (string, string) { return corev1.PodReasonDeferred, "no room" }
-		w := b.run(p)
-		b.is(p, "Running Ready | a Running ready")
-		w.Want(resizedTo(b.stored(p), amounts("100m", "1Ti")))
-		time.Sleep(90 * time.Second)
-		st := b.status(p).ContainerStatuses[0]
-		if st.RestartCount != 1 || st.Resources.Limits.Memory().String() != "64Mi" || b.rt.Resized("uid-1").Memory != 0 {
-			t.Errorf("status %+v, pod resized to %+v", st, b.rt.Resized("uid-1"))
-		}
 	})
 }

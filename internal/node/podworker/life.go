@@ -26,7 +26,7 @@ func (w *Worker) start(ctx context.Context, c *container) error {
 	}
 	one, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	spec := w.allotted(c)
+	spec := w.spec(c.name)
 	if err := w.addVolumes(one, spec); err != nil {
 		w.cannot(c, "CreateContainerConfigError", err)
 		return nil
@@ -52,7 +52,6 @@ func (w *Worker) start(ctx context.Context, c *container) error {
 	if err := w.linkLog(c.name, c.starts); err != nil {
 		w.node.Log.Warn("link container log failed", "pod", w.pod.Namespace+"/"+w.pod.Name, "container", c.name, "err", err)
 	}
-	w.fitSandbox(one, spec)
 	began := time.Now()
 	rc, err := w.node.Runtime.StartContainer(one, string(w.pod.UID), cfg)
 	var failed *runtime.StartError
@@ -80,7 +79,7 @@ func (w *Worker) start(ctx context.Context, c *container) error {
 	}
 	w.running(c, &run{Container: rc, imageID: cfg.Labels[labelImageID], image: cfg.Labels[labelImage]})
 	w.state.begun = w.state.begun || !isInit(w.pod, c.name) && !isEphemeral(w.pod, c.name)
-	c.has = spec.Resources.DeepCopy()
+	c.has, c.bounds = spec.Resources.DeepCopy(), w.pod.Spec.Resources
 	w.event(corev1.EventTypeNormal, "Created", "Created container: "+c.name)
 	w.event(corev1.EventTypeNormal, "Started", "Started container "+c.name)
 	w.postStart(ctx, spec, c)
@@ -158,6 +157,8 @@ func (w *Worker) retire(c *container) {
 		w.event(corev1.EventTypeWarning, r.reason, oomMessage(w.pod, w.spec(c.name), c.has))
 	case c.halted:
 		r.reason = nodeShutdown
+	case w.state.restartingAll && r.restartDue:
+		r.reason = restartingAll
 	case r.ExitCode == 0:
 		r.reason = "Completed"
 	default:
@@ -197,13 +198,21 @@ func (w *Worker) ended(c *container) {
 	if r.reason == nodeShutdown {
 		return // the next run starts after the reboot
 	}
+	if r.restartDue { // the node has ended the run, so no back-off applies
+		w.report()
+		return
+	}
 	length := r.FinishedAt.Sub(r.StartedAt)
 	if length >= goodRun || r.State == runtime.Lost && length > lostRun {
 		c.fails = 0
 	}
-	delay := backOff(c.fails)
+	delay := min(backOff(c.fails), w.state.maxBackOff)
 	c.retryAt = r.FinishedAt.Add(delay)
 	c.fails = min(c.fails+1, maxFails)
+	if ruleAction(w.spec(c.name), r.ExitCode) == corev1.ContainerRestartRuleActionRestartAllContainers &&
+		!ending(w.pod, &w.state) && !over(w.pod, &w.state) {
+		w.state.restartAll(w.pod)
+	}
 	restart := willRestart(w.pod, w.spec(c.name), c) && !ending(w.pod, &w.state)
 	if restart && delay > 0 {
 		w.event(corev1.EventTypeWarning, "BackOff", fmt.Sprintf("Back-off restarting failed container %s in pod %s_%s(%s)",
@@ -252,7 +261,7 @@ func (w *Worker) stop(ctx context.Context, c *container) {
 	c.stopping = this
 	w.background(ctx, func(ctx context.Context) func(*Worker) {
 		began := time.Now()
-		if hook != nil {
+		if hook != nil && left > 0 {
 			hook(ctx, left)
 		}
 		if gone != nil {

@@ -26,7 +26,8 @@ const (
 	pull         kind = "pull"          // find the container's image
 	pullLater    kind = "pull later"    // report that the pull is retried later
 	start        kind = "start"         // start the container
-	resize       kind = "resize"        // change the container's resources
+	resize       kind = "resize"        // apply the pod's new resources
+	startOver    kind = "start over"    // run all containers again, the init containers first
 	retire       kind = "retire"        // record how a run ended and when the next may start
 	stop         kind = "stop"          // stop the container gracefully
 	refreshFiles kind = "refresh files" // update the files in volumes
@@ -116,6 +117,8 @@ func live(pod *corev1.Pod, s *state, now time.Time) step {
 		return step{kind: waitFor, delay: p.retryAt.Sub(now)}
 	}
 	switch {
+	case s.restartingAll:
+		return stopAll(pod, s)
 	case !s.devicesDone:
 		return step{kind: allocate}
 	case !s.volumesDone:
@@ -127,7 +130,14 @@ func live(pod *corev1.Pod, s *state, now time.Time) step {
 	case len(s.awaits) > 0:
 		return step{kind: waitFor}
 	}
+	resizing := resizeStep(pod, s, now)
+	if resizing.kind != waitFor {
+		return resizing // first, because the pod's limits must cover a container that starts
+	}
 	next := advance(pod, s, now)
+	if next.kind == waitFor {
+		next = sooner(next, resizing)
+	}
 	if next.kind != waitFor || !s.stale {
 		return next
 	}
@@ -135,6 +145,19 @@ func live(pod *corev1.Pod, s *state, now time.Time) step {
 		return sooner(next, step{delay: f.retryAt.Sub(now)})
 	}
 	return step{kind: refreshFiles}
+}
+
+// stopAll returns the next step of a pod whose containers all restart.
+func stopAll(pod *corev1.Pod, s *state) step {
+	next := step{kind: startOver}
+	for _, spec := range allContainers(pod) {
+		if c := s.containers[spec.Name]; c.stopping != nil {
+			next.kind = waitFor
+		} else if c.current.running() {
+			return step{kind: stop, container: c.name}
+		}
+	}
+	return next
 }
 
 // advance returns the next due step of a container: the init containers in order, then the app
@@ -193,9 +216,6 @@ func oneContainer(pod *corev1.Pod, spec *corev1.Container, s *state, now time.Ti
 		if outdated(spec, c) {
 			return replace(c, now)
 		}
-		if next, ok := resizeStep(spec, c, s, now); ok {
-			return next
-		}
 		return idle
 	}
 	if c.current.ended() && !willRestart(pod, spec, c) {
@@ -245,7 +265,7 @@ func outdated(spec *corev1.Container, c *container) bool {
 
 // willRestart reports whether an ended container is restarted.
 func willRestart(pod *corev1.Pod, spec *corev1.Container, c *container) bool {
-	if restartRuleMatches(spec, c.current.ExitCode) && (c.current.failed() || !isInit(pod, spec.Name)) {
+	if c.current.restartDue || ruleAction(spec, c.current.ExitCode) != "" && (c.current.failed() || !isInit(pod, spec.Name)) {
 		return true
 	}
 	switch restartPolicy(pod, spec) {
@@ -258,12 +278,15 @@ func willRestart(pod *corev1.Pod, spec *corev1.Container, c *container) bool {
 	return sidecar(spec) || !isInit(pod, spec.Name) || c.current.failed()
 }
 
-// restartRuleMatches reports whether a restart rule applies to an exit code. Restart is the only supported action.
-func restartRuleMatches(spec *corev1.Container, code int) bool {
-	return slices.ContainsFunc(spec.RestartPolicyRules, func(r corev1.ContainerRestartRule) bool {
+// ruleAction returns the action of the first restart rule that matches an exit code, or "".
+func ruleAction(spec *corev1.Container, code int) corev1.ContainerRestartRuleAction {
+	for _, r := range spec.RestartPolicyRules {
 		on := r.ExitCodes
-		return on != nil && slices.Contains(on.Values, int32(code)) == (on.Operator == corev1.ContainerRestartRuleOnExitCodesOpIn)
-	})
+		if on != nil && slices.Contains(on.Values, int32(code)) == (on.Operator == corev1.ContainerRestartRuleOnExitCodesOpIn) {
+			return r.Action
+		}
+	}
+	return ""
 }
 
 func restartPolicy(pod *corev1.Pod, spec *corev1.Container) corev1.RestartPolicy {

@@ -23,7 +23,7 @@ func later(seconds int) time.Time { return now.Add(time.Duration(seconds) * time
 func planned(change func(p *corev1.Pod, s *state)) (*corev1.Pod, *state) {
 	p := podOf(corev1.RestartPolicyAlways, con("a", "serve"), con("b", "serve"))
 	p.Spec.InitContainers = []corev1.Container{side("s", "serve"), con("i", "true")}
-	s := newState(p, &p.Status, nil, now)
+	s := newState(p, &p.Status, nil, lastBackOff, now)
 	s.volumesDone, s.attached, s.sandbox = true, true, true
 	s.addresses = []netip.Addr{netip.MustParseAddr("10.244.0.7")}
 	for _, c := range s.containers {
@@ -414,7 +414,7 @@ func TestRemember(t *testing.T) {
 			LastTerminationState: corev1.ContainerState{Terminated: ended}},
 		{Name: "b", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}, ContainerID: "wherry://uid-1/b-0", Ready: true},
 	}}
-	s := newState(p, known, nil, now)
+	s := newState(p, known, nil, lastBackOff, now)
 	a, b := s.containers["a"], s.containers["b"]
 	if a.starts != 5 || a.current.ExitCode != 3 || a.current.ID != "a-4" || !a.retryAt.Equal(later(-5).Add(80*time.Second)) {
 		t.Errorf("a: %+v %+v", a, a.current)
@@ -427,13 +427,13 @@ func TestRemember(t *testing.T) {
 		{ID: "a-3", Name: "a", Attempt: 3, State: runtime.Exited, ExitCode: 9},
 		{ID: "b-0", Name: "b", State: runtime.Running}, {ID: "x-0", Name: "x"},
 	}}
-	s = newState(p, known, found, now)
+	s = newState(p, known, found, lastBackOff, now)
 	a, b = s.containers["a"], s.containers["b"]
 	if !s.sandbox || !s.begun || a.current.ID != "a-4" || !b.current.running() || !b.probeReady || b.starts != 1 {
 		t.Errorf("a: %+v, b: %+v", a.current, b.current)
 	}
 	found.Containers = []runtime.Container{{ID: "b-1", Name: "b", Attempt: 1, State: runtime.Running}}
-	b = newState(p, known, found, now).containers["b"]
+	b = newState(p, known, found, lastBackOff, now).containers["b"]
 	if b.starts != 2 || b.current.ID != "b-1" || b.last == nil || b.probeReady {
 		t.Errorf("b: %+v", b)
 	}
@@ -473,7 +473,7 @@ func TestDeadlineOfAPodOfAnEarlierNoded(t *testing.T) {
 	p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
 	p.Spec.ActiveDeadlineSeconds = new(int64(60))
 	for started, want := range map[time.Time]time.Time{later(-20): later(40), now.AddDate(1, 0, 0): later(60)} {
-		s := newState(p, &corev1.PodStatus{StartTime: &metav1.Time{Time: started}}, nil, now)
+		s := newState(p, &corev1.PodStatus{StartTime: &metav1.Time{Time: started}}, nil, lastBackOff, now)
 		if got := deadline(p, &s); !got.Equal(want) {
 			t.Errorf("started at %v: the deadline is %v, want %v", started, got, want)
 		}

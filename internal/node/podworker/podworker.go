@@ -48,6 +48,13 @@ type Images interface {
 	Remembered(template string) (images.Image, bool)
 }
 
+// Cgroups measures what limits must take into account.
+type Cgroups interface {
+	Cgroup(path string) (stats.Usage, error)
+	// HugePages returns the bytes of the machine's huge pages, by page size.
+	HugePages() map[int64]int64
+}
+
 // Node holds what all workers of a node share.
 type Node struct {
 	Name string
@@ -63,6 +70,10 @@ type Node struct {
 	Images  Images
 	Volumes Volumes
 	Devices Devices // nil if the node has no device manager
+	// Cgroups is nil on a node that measures nothing.
+	Cgroups Cgroups
+	// MaxRestartDelay caps the back-off of containers; 0 means lastBackOff.
+	MaxRestartDelay time.Duration
 	// Disks measures the pods' directories.
 	Disks stats.Disks
 	// AppArmor means that the kernel enforces AppArmor profiles.
@@ -75,9 +86,6 @@ type Node struct {
 	// Pending reports whether a status of the pod is still on its way to the API. Nil means
 	// never.
 	Pending func(pod *corev1.Pod) bool
-	// Fits returns a reason (Deferred or Infeasible) and a message if the node lacks the resources
-	// that a pod requests, and empty strings otherwise. If Fits is nil, every pod fits.
-	Fits func(pod *corev1.Pod) (reason, message string)
 	// Event records an event of a pod.
 	Event func(pod *corev1.Pod, eventType, reason, message string)
 	// Token returns a token of the pod's service account, cached until it is due for renewal. Nil
@@ -128,6 +136,7 @@ type Worker struct {
 
 	mu           sync.Mutex
 	desired      *corev1.Pod
+	pending      Pending // belongs to desired
 	desiredIsNew bool
 	refresh      bool
 	images       bool                     // images have arrived; not handled yet
@@ -141,7 +150,7 @@ type Worker struct {
 	freed  chan struct{} // closed by Run's goroutine; see Freed
 
 	// Only Run's goroutine uses the fields below.
-	pod      *corev1.Pod
+	pod      *corev1.Pod // with the resources that the node has granted
 	state    state
 	reported *corev1.PodStatus
 	arrived  time.Time         // zero once the pod has started
@@ -168,9 +177,17 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 	if known == nil || podstate.Done(pod) && !podstate.TerminalPhase(known.Phase) { // the disk did not take the end
 		known = &pod.Status
 	}
-	w.state = newState(pod, known, found, time.Now())
+	w.pod = allocated(pod, known)
+	w.state = newState(w.pod, known, found, cmp.Or(node.MaxRestartDelay, lastBackOff), time.Now())
+	if w.pod != pod {
+		w.state.pending = Pending{corev1.PodReasonDeferred, "The node has not checked the new resources yet"}
+	}
 	return w
 }
+
+// Allocated returns the pod with the resources that an earlier noded has granted. The pod keeps these resources until Want is
+// called. Allocated must be called before Run.
+func (w *Worker) Allocated() *corev1.Pod { return w.pod }
 
 // Refuse makes the pod fail, unless it has started before. It must be called before Run.
 func (w *Worker) Refuse(reason, message string) {
@@ -179,9 +196,15 @@ func (w *Worker) Refuse(reason, message string) {
 
 // Want sets the desired state. A nil pod means that it was deleted from the API: its containers
 // are stopped with a short grace period. Want never blocks.
-func (w *Worker) Want(pod *corev1.Pod) {
+func (w *Worker) Want(pod *corev1.Pod) { w.WantPending(pod, Pending{}) }
+
+// Pending is why the node does not grant a resize now: Deferred or Infeasible.
+type Pending struct{ Reason, Message string }
+
+// WantPending is like Want for a pod whose resize has to wait. The pod must have its former resources.
+func (w *Worker) WantPending(pod *corev1.Pod, why Pending) {
 	w.mu.Lock()
-	w.desired, w.desiredIsNew = pod, true
+	w.desired, w.pending, w.desiredIsNew = pod, why, true
 	w.mu.Unlock()
 	w.wake()
 }
@@ -205,6 +228,9 @@ func (w *Worker) ImagesCame() {
 
 // ServicesChanged makes the worker check again for the Services that it waits for. It never blocks.
 func (w *Worker) ServicesChanged() { w.wake() }
+
+// DevicesChanged makes the worker report the health of its devices. It never blocks.
+func (w *Worker) DevicesChanged() { w.wake() }
 
 // Event reports an event of the pod's sandbox. It never blocks.
 func (w *Worker) Event(e runtime.Event) {
@@ -260,6 +286,9 @@ func (w *Worker) take() {
 	desired, desiredIsNew, refresh, came, lost := w.desired, w.desiredIsNew, w.refresh, w.images, w.lost
 	w.desiredIsNew, w.refresh, w.images, w.lost = false, false, false, false
 	w.state.halt = w.halt
+	if desiredIsNew {
+		w.state.pending = w.pending
+	}
 	eviction := w.eviction
 	w.eviction = nil
 	var exits map[string]runtime.Event
@@ -430,6 +459,7 @@ func (w *Worker) report() {
 func (w *Worker) look() *corev1.PodStatus {
 	st := status(w.pod, &w.state, w.node.Addresses, time.Now())
 	w.state.conditions = st.Conditions
+	w.addDeviceHealth(st)
 	return st
 }
 

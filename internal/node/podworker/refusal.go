@@ -19,6 +19,9 @@ func rejected(reason, message string) *problem {
 
 // refusal returns why the node rejects the pod's spec, or nil.
 func (w *Worker) refusal() *problem {
+	if os := w.pod.Spec.OS; os != nil && os.Name != corev1.Linux {
+		return rejected("PodOSNotSupported", "spec.os.name is "+string(os.Name)+", but the node runs linux")
+	}
 	if err := w.checkFields(); err != nil {
 		return rejected("UnsupportedField", err.Error())
 	}

@@ -18,6 +18,7 @@ func TestUnsupportedFields(t *testing.T) {
 		want     string
 	}{
 		{func(s *corev1.PodSpec) { s.HostUsers = new(false) }, false, "Failed(UnsupportedField)"},
+		{func(s *corev1.PodSpec) { s.OS = &corev1.PodOS{Name: corev1.Windows} }, false, "Failed(PodOSNotSupported)"},
 		{armored, true, "Failed(UnsupportedField)"},
 		{armored, false, "Running Ready | a Running ready"},
 	} {

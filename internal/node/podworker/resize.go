@@ -1,172 +1,216 @@
 package podworker
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
+// A resize has three stages. The API's spec has the desired resources. The node grants them when it has room; Worker.pod has the
+// granted resources. The step resize then applies these to the cgroups.
+
 const (
-	firstResize = time.Second
-	// lastResize is the maximum delay before a resize is retried, after an error or because the
-	// node has no room for it.
-	lastResize = 30 * time.Second
+	firstResize = 100 * time.Millisecond
+	lastResize  = 30 * time.Second
+	// quietResizes is the number of failures that are not reported. Cgroup v1 refuses to lower a pod's CPU limit until the cgroup of
+	// a container that has ended is gone.
+	quietResizes = 4
 )
 
-// asked returns only the CPU and memory resources, which may change while a container runs.
-func asked(r corev1.ResourceRequirements) corev1.ResourceRequirements {
-	pick := func(l corev1.ResourceList) corev1.ResourceList {
-		out := corev1.ResourceList{}
-		for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
-			if q, ok := l[name]; ok {
-				out[name] = q
-			}
-		}
-		return out
-	}
-	return corev1.ResourceRequirements{Requests: pick(r.Requests), Limits: pick(r.Limits)}
+// resizing is a resize that the node has granted.
+type resizing struct {
+	// from has the former pod-level resources.
+	from *corev1.ResourceRequirements
+	// restarts means that the resize continues when the containers that need a restart have ended.
+	restarts bool
+	failed   *problem
 }
 
-// resized reports whether a running container's resources differ from its spec.
-func resized(spec *corev1.Container, c *container) bool {
-	return c.current.running() && c.has != nil && !equality.Semantic.DeepEqual(asked(spec.Resources), asked(*c.has))
+// allocated returns the pod with the resources that its last status shows, or pod itself if they are the same.
+func allocated(pod *corev1.Pod, known *corev1.PodStatus) *corev1.Pod {
+	was := podspec.WithResources(pod, &pod.Spec)
+	if len(known.AllocatedResources) > 0 { // an older noded reported no pod-level resources
+		was.Spec.Resources = known.Resources
+	}
+	specs := allContainers(was)
+	for _, st := range slices.Concat(known.InitContainerStatuses, known.ContainerStatuses) {
+		switch i := slices.IndexFunc(specs, func(c *corev1.Container) bool { return c.Name == st.Name }); {
+		case i < 0:
+		case st.Resources != nil:
+			specs[i].Resources = *st.Resources
+		case len(known.AllocatedResources) > 0:
+			specs[i].Resources.Requests = st.AllocatedResources
+		}
+	}
+	if podspec.SameResources(&was.Spec, &pod.Spec) {
+		return pod
+	}
+	return was
 }
 
-// restartsFor reports whether the container's resize policy requires a restart for the new
-// resources.
-func restartsFor(spec *corev1.Container, has corev1.ResourceRequirements) bool {
-	for _, p := range spec.ResizePolicy {
-		if p.RestartPolicy != corev1.RestartContainer {
-			continue
-		}
-		is, was := spec.Resources.Requests[p.ResourceName], has.Requests[p.ResourceName]
-		if !is.Equal(was) {
-			return true
-		}
-		is, was = spec.Resources.Limits[p.ResourceName], has.Limits[p.ResourceName]
-		if !is.Equal(was) {
-			return true
-		}
+// podResources returns the status' total of the granted requests, and the pod-level resources that are in effect.
+func podResources(pod *corev1.Pod, s *state) (corev1.ResourceList, *corev1.ResourceRequirements) {
+	spec, inEffect := pod.Spec, pod.Spec.Resources
+	spec.Overhead = nil
+	if s.resize != nil {
+		inEffect = s.resize.from
 	}
-	return false
+	return podspec.Requests(&spec), inEffect.DeepCopy()
 }
 
-// resizeStep returns the next step of a running container's resize, if one is due.
-func resizeStep(spec *corev1.Container, c *container, s *state, now time.Time) (step, bool) {
-	if !resized(spec, c) || c.stopping != nil {
-		return step{}, false
-	}
-	if s.resize != nil && now.Before(s.resize.retryAt) {
-		return step{kind: waitFor, delay: s.resize.retryAt.Sub(now)}, true
-	}
-	return step{kind: resize, container: c.name}, true
-}
-
-// resize applies the resources in the spec to a running container.
-func (w *Worker) resize(ctx context.Context, c *container) error {
-	spec := w.spec(c.name)
-	if w.node.Fits != nil {
-		if reason, message := w.node.Fits(w.pod); reason != "" {
-			w.state.resize = worse(w.state.resize, reason, message, firstResize, lastResize)
-			return nil
-		}
-	}
-	if restartsFor(spec, *c.has) {
-		w.state.resize = nil
-		c.kill = &kill{message: fmt.Sprintf("Container %s resize requires restart", c.name)}
+// changedResources returns which of CPU and memory a running container does not have as its spec says.
+func changedResources(pod *corev1.Pod, spec *corev1.Container, c *container) (out []corev1.ResourceName) {
+	if !c.current.running() {
 		return nil
 	}
-	pod, total, part := string(w.pod.UID), podLimits(w.pod), limits(spec.Resources)
-	// Raise the pod's limits first and lower them last. While one container grows and another
-	// shrinks, the larger limit applies.
-	first, old := total, limitsOf(w.pod, &w.state, nil)
-	if old.Memory > first.Memory && first.Memory > 0 {
-		first.Memory = 0
+	is, was := effective(spec.Resources, pod.Spec.Resources), effective(*c.has, c.bounds)
+	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
+		if !is.Requests[name].Equal(was.Requests[name]) || !is.Limits[name].Equal(was.Limits[name]) {
+			out = append(out, name)
+		}
 	}
-	if old.CPUQuota > first.CPUQuota && first.CPUQuota > 0 {
-		first.CPUQuota, first.CPUPeriod = 0, 0
+	return out
+}
+
+// resizeStep returns the next step of the pod's resize.
+func resizeStep(pod *corev1.Pod, s *state, now time.Time) step {
+	r := s.resize
+	switch {
+	case r == nil:
+		return step{kind: waitFor}
+	case r.failed != nil && now.Before(r.failed.retryAt):
+		return step{kind: waitFor, delay: r.failed.retryAt.Sub(now)}
+	case r.restarts && slices.ContainsFunc(allContainers(pod), func(spec *corev1.Container) bool {
+		return len(changedResources(pod, spec, s.containers[spec.Name])) > 0
+	}):
+		return step{kind: waitFor}
 	}
-	w.state.limits = nil
-	err := w.node.Runtime.UpdateSandbox(ctx, pod, first)
-	if err == nil {
-		err = w.node.Runtime.UpdateContainer(ctx, pod, c.current.ID, part)
-	}
-	if err == nil && (first.Memory != total.Memory || first.CPUQuota != total.CPUQuota) {
-		err = w.node.Runtime.UpdateSandbox(ctx, pod, total)
-	}
-	if err != nil {
-		w.state.resize = worse(w.state.resize, corev1.PodReasonError, fmt.Sprintf("resize container %s: %v", c.name, err),
-			firstResize, lastResize)
-		w.event(corev1.EventTypeWarning, "ResizeError", w.state.resize.message)
+	return step{kind: resize}
+}
+
+// resize applies the granted resources as far as possible, and records the result.
+func (w *Worker) resize(ctx context.Context) (err error) {
+	r := w.state.resize
+	if r.restarts, err = w.applyResources(ctx); err != nil {
+		if r.failed = worse(r.failed, corev1.PodReasonError, err.Error(), firstResize, lastResize); r.failed.times <= quietResizes {
+			return nil
+		}
+		w.event(corev1.EventTypeWarning, "ResizeError", err.Error())
 		return err
 	}
-	w.state.resize = nil
-	has := *spec.Resources.DeepCopy()
-	c.has = &has
-	w.event(corev1.EventTypeNormal, "ResizeCompleted", "Resized container "+c.name)
+	if r.failed = nil; !r.restarts {
+		w.state.resize = nil
+		w.event(corev1.EventTypeNormal, "ResizeCompleted", "Pod resize completed")
+	}
 	return nil
 }
 
-// allotted returns the spec of a container's next run. The run has the former resources while the node has no room for the
-// new ones.
-func (w *Worker) allotted(c *container) *corev1.Container {
-	spec := *w.spec(c.name)
-	if c.has != nil && w.node.Fits != nil && !equality.Semantic.DeepEqual(asked(spec.Resources), asked(*c.has)) {
-		if reason, _ := w.node.Fits(w.pod); reason != "" {
-			spec.Resources = *c.has
+// applyResources raises the pod's limits, resizes the containers, and then lowers the pod's limits: cgroup v1 refuses a CPU limit
+// above that of the parent. It reports whether the last part has to wait for containers that restart.
+func (w *Worker) applyResources(ctx context.Context) (restarts bool, _ error) {
+	want, has := podLimits(w.pod), w.state.limits
+	both := want
+	both.CPUQuota, both.Memory = wider(want.CPUQuota, has.CPUQuota), wider(want.Memory, has.Memory)
+	if err := w.limitSandbox(ctx, both); err != nil {
+		return false, err
+	}
+	var failed error
+	for _, spec := range allContainers(w.pod) {
+		c := w.state.containers[spec.Name]
+		changed := changedResources(w.pod, spec, c)
+		switch {
+		case !c.current.running():
+		case len(changed) > 0 && (c.current.restartDue || slices.ContainsFunc(spec.ResizePolicy, func(p corev1.ContainerResizePolicy) bool {
+			return p.RestartPolicy == corev1.RestartContainer && slices.Contains(changed, p.ResourceName)
+		})):
+			c.kill = cmp.Or(c.kill, &kill{message: fmt.Sprintf("Container %s resize requires restart", c.name)})
+			c.current.restartDue, restarts = true, true
+		default:
+			failed = errors.Join(failed, w.resizeContainer(ctx, spec, c))
 		}
 	}
-	return &spec
+	if failed != nil || restarts {
+		return restarts && failed == nil, failed
+	}
+	if err := w.checkUsage("the pod", w.state.cgroup, want.Memory, both.Memory); err != nil {
+		return false, err
+	}
+	return false, w.limitSandbox(ctx, want)
 }
 
-// fitSandbox adapts the pod's limits before a container starts, because the container may have been resized while it did not
-// run. After a failure the container starts all the same, within the former limits of the pod.
-func (w *Worker) fitSandbox(ctx context.Context, starting *corev1.Container) {
-	want := limitsOf(w.pod, &w.state, starting)
-	if has := w.state.limits; has != nil && has.Memory == want.Memory && has.CPUQuota == want.CPUQuota && has.CPUShares == want.CPUShares {
-		return
+// wider returns the larger of two limits, of which 0 is none.
+func wider(a, b int64) int64 {
+	if a == 0 || b == 0 {
+		return 0
 	}
-	w.state.limits = &want
-	if err := w.node.Runtime.UpdateSandbox(ctx, string(w.pod.UID), want); err != nil {
-		w.state.limits = nil
-		w.event(corev1.EventTypeWarning, "ResizeError", fmt.Sprintf("resize the pod: %v", err))
+	return max(a, b)
+}
+
+// replacing returns limits for an update, in which 0 would keep the former limit.
+func replacing(r runtime.Resources) runtime.Resources {
+	r.CPUQuota, r.Memory = cmp.Or(r.CPUQuota, -1), cmp.Or(r.Memory, -1)
+	return r
+}
+
+func (w *Worker) limitSandbox(ctx context.Context, r runtime.Resources) error {
+	if err := w.node.Runtime.UpdateSandbox(ctx, string(w.pod.UID), replacing(r)); err != nil {
+		return fmt.Errorf("resize the pod: %w", err)
 	}
+	w.state.limits = r
+	return nil
+}
+
+func (w *Worker) resizeContainer(ctx context.Context, spec *corev1.Container, c *container) error {
+	want, has := limits(effective(spec.Resources, w.pod.Spec.Resources)), limits(effective(*c.has, c.bounds))
+	if !equality.Semantic.DeepEqual(want, has) {
+		if err := w.checkUsage("container "+c.name, c.current.Cgroup, want.Memory, has.Memory); err != nil {
+			return err
+		}
+		if err := w.node.Runtime.UpdateContainer(ctx, string(w.pod.UID), c.current.ID, replacing(want)); err != nil {
+			return fmt.Errorf("resize container %s: %w", c.name, err)
+		}
+	}
+	c.has, c.bounds = spec.Resources.DeepCopy(), w.pod.Spec.Resources
+	return nil
+}
+
+// checkUsage refuses to lower a memory limit below what a cgroup uses. With cgroup v2 the kernel would kill its processes.
+func (w *Worker) checkUsage(what, cgroup string, limit, former int64) error {
+	if wider(limit, former) == limit || w.node.Cgroups == nil {
+		return nil
+	}
+	u, err := w.node.Cgroups.Cgroup(cgroup)
+	if err != nil {
+		return fmt.Errorf("resize %s: %w", what, err)
+	}
+	if u.WorkingSet >= uint64(limit) {
+		// The message omits the usage, so that a retry does not change the status.
+		return fmt.Errorf("resize %s: memory limit (%d) below current usage; raise it, or wait until less is used", what, limit)
+	}
+	return nil
 }
 
 // resizeConditions returns the conditions for a resize that is not complete yet.
-func resizeConditions(pod *corev1.Pod, s *state) []corev1.PodCondition {
-	due := false
-	for _, spec := range allContainers(pod) {
-		due = due || resized(spec, s.containers[spec.Name])
+func resizeConditions(s *state) (out []corev1.PodCondition) {
+	if p := s.pending; p.Reason != "" {
+		out = append(out,
+			corev1.PodCondition{Type: corev1.PodResizePending, Status: corev1.ConditionTrue, Reason: p.Reason, Message: p.Message})
 	}
-	switch {
-	case !due:
-		return nil
-	case s.resize != nil && s.resize.reason != corev1.PodReasonError:
-		return []corev1.PodCondition{{Type: corev1.PodResizePending, Status: corev1.ConditionTrue,
-			Reason: s.resize.reason, Message: s.resize.message}}
-	case s.resize != nil:
-		return []corev1.PodCondition{{Type: corev1.PodResizeInProgress, Status: corev1.ConditionTrue,
-			Reason: s.resize.reason, Message: s.resize.message}}
-	}
-	return []corev1.PodCondition{{Type: corev1.PodResizeInProgress, Status: corev1.ConditionTrue}}
-}
-
-// limitsOf returns the limits of the whole pod, based on the actual resources of the containers that run and of the
-// starting container, which may be nil.
-func limitsOf(pod *corev1.Pod, s *state, starting *corev1.Container) runtime.Resources {
-	now := pod.DeepCopy()
-	for _, spec := range allContainers(now) {
-		if c := s.containers[spec.Name]; c != nil && c.has != nil && c.current.running() {
-			spec.Resources = *c.has
-		} else if starting != nil && starting.Name == spec.Name {
-			spec.Resources = starting.Resources
+	if r := s.resize; r != nil {
+		c := corev1.PodCondition{Type: corev1.PodResizeInProgress, Status: corev1.ConditionTrue}
+		if r.failed != nil && r.failed.times > quietResizes {
+			c.Reason, c.Message = r.failed.reason, r.failed.message
 		}
+		out = append(out, c)
 	}
-	return podLimits(now)
+	return out
 }

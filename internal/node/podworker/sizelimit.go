@@ -28,7 +28,7 @@ type sizeLimit struct {
 func (w *Worker) sizeLimits() (out []sizeLimit) {
 	var all []string
 	for _, v := range w.pod.Spec.Volumes {
-		if e := v.EmptyDir; e != nil && e.Medium != corev1.StorageMediumMemory {
+		if e := v.EmptyDir; e != nil && e.Medium == corev1.StorageMediumDefault {
 			dirs := []string{w.state.volumes[v.Name]}
 			if all = append(all, dirs...); e.SizeLimit != nil && e.SizeLimit.Sign() > 0 {
 				limit := e.SizeLimit.DeepCopy()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"path"
 	"slices"
 	"strconv"
@@ -40,6 +41,7 @@ func (w *Worker) sandboxConfig() (runtime.SandboxConfig, error) {
 		Labels:    map[string]string{"namespace": w.pod.Namespace, "name": w.pod.Name},
 		Resources: podLimits(w.pod),
 	}
+	cfg.Resources.HugePages = w.hugePages(podspec.Limits(&spec))
 	if !spec.HostNetwork {
 		host, err := w.hostname()
 		if err != nil {
@@ -92,6 +94,38 @@ func podLimits(pod *corev1.Pod) runtime.Resources {
 	return limits(r)
 }
 
+// effective returns a container's resources within the pod-level resources, which may be nil. The pod's limit replaces a limit
+// that is missing or higher, so that programs find it in their own cgroup.
+func effective(own corev1.ResourceRequirements, pod *corev1.ResourceRequirements) corev1.ResourceRequirements {
+	if pod == nil {
+		return own
+	}
+	own.Limits = podspec.WithDefaults(own.Limits.DeepCopy(), pod.Limits)
+	for name, bound := range pod.Limits {
+		if q := own.Limits[name]; podspec.Resizable(name) && !bound.IsZero() && (q.IsZero() || q.Cmp(bound) > 0) {
+			own.Limits[name] = bound
+		}
+	}
+	return own
+}
+
+// hugePages returns a limit for each size of huge pages that the machine has; 0 unless the list has one.
+func (w *Worker) hugePages(list corev1.ResourceList) map[int64]int64 {
+	if w.node.Cgroups == nil {
+		return nil
+	}
+	out := map[int64]int64{}
+	for page := range w.node.Cgroups.HugePages() {
+		out[page] = 0
+	}
+	for name, q := range list {
+		if page := podspec.PageSize(name); page > 0 && q.Sign() > 0 {
+			out[page] = q.Value()
+		}
+	}
+	return out
+}
+
 // containerConfig translates a container's spec. Its error says which part of the spec, or which
 // object that it refers to, prevents the container's creation.
 func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c *container) (runtime.ContainerConfig, error) {
@@ -129,7 +163,12 @@ func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c 
 	if err != nil {
 		return cfg, err
 	}
-	cfg.Resources = limits(spec.Resources)
+	own := spec.Resources
+	if !isEphemeral(w.pod, spec.Name) {
+		own = effective(own, w.pod.Spec.Resources)
+	}
+	cfg.Resources = limits(own)
+	cfg.Resources.HugePages = w.hugePages(own.Limits)
 	adj := oomScore(w.pod, spec, stats.MemoryTotal())
 	cfg.OOMScoreAdj = &adj
 	if err := w.security(spec, *img, &cfg); err != nil {
@@ -228,23 +267,19 @@ func oomScore(pod *corev1.Pod, spec *corev1.Container, total int64) int {
 	case corev1.PodQOSBestEffort:
 		return 1000
 	}
-	score := scoreOf(spec, total)
+	request := spec.Resources.Requests.Memory().Value()
 	if sidecar(spec) {
-		least := int64(-1) // the smallest request of the app containers
+		least := int64(math.MaxInt64) // the smallest request of the app containers
 		for i := range pod.Spec.Containers {
-			q := pod.Spec.Containers[i].Resources.Requests[corev1.ResourceMemory]
-			if least < 0 || q.Value() < least {
-				least = q.Value()
-			}
+			least = min(least, pod.Spec.Containers[i].Resources.Requests.Memory().Value())
 		}
-		score = min(score, scoreFor(least, total))
+		request = max(request, least)
 	}
-	return score
-}
-
-func scoreOf(spec *corev1.Container, total int64) int {
-	request := spec.Resources.Requests[corev1.ResourceMemory]
-	return scoreFor(request.Value(), total)
+	if r := pod.Spec.Resources; r != nil { // the containers share the rest of the pod's request equally
+		sum := podspec.Requests(&corev1.PodSpec{InitContainers: pod.Spec.InitContainers, Containers: pod.Spec.Containers})
+		request += max(r.Requests.Memory().Value()-sum.Memory().Value(), 0) / int64(len(allContainers(pod)))
+	}
+	return scoreFor(request, total)
 }
 
 func scoreFor(request, total int64) int {

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -63,10 +64,17 @@ type state struct {
 	failed *problem
 	// hurried means that the node needs the pod's resources, so the grace period is short.
 	hurried bool
-	// resize is why a container's new resources cannot be applied now.
-	resize *problem
-	// limits are those of the sandbox's cgroup; nil if this noded has not set them.
-	limits *runtime.Resources
+	// pending is why the node has not granted the resources in the API's spec.
+	pending Pending
+	// resize is set until the cgroups have the resources that the node has granted.
+	resize *resizing
+	// cgroup is the sandbox's cgroup, and limits are its limits.
+	cgroup string
+	limits runtime.Resources
+	// restartingAll means that the containers are being stopped because of a rule with the action RestartAllContainers.
+	restartingAll bool
+	// maxBackOff caps the back-off of containers.
+	maxBackOff time.Duration
 	// conditions are the last reported ones, for their transition times.
 	conditions []corev1.PodCondition
 }
@@ -109,6 +117,8 @@ type container struct {
 	retryAt time.Time
 	// has holds the resources of the newest run; nil before the first one.
 	has *corev1.ResourceRequirements
+	// bounds are the pod-level resources that went with has; see effective.
+	bounds *corev1.ResourceRequirements
 	// config is why the container cannot be created.
 	config *problem
 	// hooking means that the postStart hook runs.
@@ -142,7 +152,9 @@ type run struct {
 	// reason and message are set when the end of the run has been handled.
 	reason, message string
 	imageID, image  string
-	over            chan struct{} // created when the end is first waited for
+	// restartDue means that another run follows, whatever the exit code and the restart policy.
+	restartDue bool
+	over       chan struct{} // created when the end is first waited for
 }
 
 func (r *run) running() bool { return r != nil && r.State == runtime.Running }
@@ -160,7 +172,12 @@ const (
 func (r *run) failed() bool { return r.ExitCode != 0 || r.reason == nodeShutdown }
 
 // done reports whether an init container has completed its work.
-func (c *container) done() bool { return c.current.ended() && !c.current.failed() }
+func (c *container) done() bool {
+	return c.current.ended() && !c.current.failed() && !c.current.restartDue
+}
+
+// restartingAll is the reason of a run that was killed, and of a container that waits, because all containers restart.
+const restartingAll = "RestartingAllContainers"
 
 // lostReason is the kubelet's reason for a container whose end was not observed.
 const lostReason = "ContainerStatusUnknown"
@@ -170,8 +187,9 @@ const lostMessage = "The container could not be located when the pod was termina
 
 // newState returns the state of a pod that is new on the node or that an earlier noded managed:
 // it starts from the newest known status and then applies what the runtime found.
-func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, now time.Time) state {
+func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, maxBackOff time.Duration, now time.Time) state {
 	s := state{containers: map[string]*container{}, startedAt: now, conditions: known.Conditions, devicesDone: !wantsDevices(pod)}
+	s.maxBackOff = maxBackOff
 	if known.StartTime != nil {
 		s.startedAt = known.StartTime.Time
 	}
@@ -192,19 +210,32 @@ func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, 
 		for _, rc := range list {
 			s.adopt(rc)
 		}
+		initializing := hasCondition(known, corev1.PodInitialized, corev1.ConditionFalse)
 		for _, spec := range pod.Spec.Containers {
-			s.begun = s.begun || s.sandbox && s.containers[spec.Name].current != nil
+			r := s.containers[spec.Name].current
+			s.begun = s.begun || s.sandbox && (r.running() || r != nil && !initializing)
 		}
+		s.cgroup, s.limits = found.Cgroup, podLimits(pod)
 	}
 	for _, spec := range allContainers(pod) {
-		if c := s.containers[spec.Name]; c.has == nil && c.current.running() {
-			c.has = spec.Resources.DeepCopy()
+		if c := s.containers[spec.Name]; c.current.running() {
+			c.has, c.bounds = spec.Resources.DeepCopy(), pod.Spec.Resources
 		}
 	}
 	for _, c := range s.containers {
-		c.resume()
+		c.resume(maxBackOff)
+	}
+	if hasCondition(known, corev1.PodResizeInProgress, corev1.ConditionTrue) {
+		s.resize = &resizing{from: pod.Spec.Resources}
+	}
+	if hasCondition(known, corev1.AllContainersRestarting, corev1.ConditionTrue) {
+		s.restartAll(pod)
 	}
 	return s
+}
+
+func hasCondition(st *corev1.PodStatus, t corev1.PodConditionType, is corev1.ConditionStatus) bool {
+	return slices.ContainsFunc(st.Conditions, func(c corev1.PodCondition) bool { return c.Type == t && c.Status == is })
 }
 
 // remember restores the earlier runs from a status.
@@ -229,12 +260,18 @@ func (s *state) remember(known *corev1.PodStatus, now time.Time) {
 			}}
 			c.probeReady, c.probeStarted = st.Ready, st.Started != nil && *st.Started
 		case c.last != nil && (c.last.ExitCode != 0 || i >= len(known.InitContainerStatuses)): // a restart was due
-			c.current, c.last = c.last, nil
+			c.due()
 		}
 		if c.current != nil || c.last != nil {
 			c.starts++
 		}
 	}
+}
+
+// due makes the last run the newest, with a restart due.
+func (c *container) due() {
+	c.current, c.last = c.last, nil
+	c.current.restartDue = true
 }
 
 // ended returns a run from its terminated state in a status.
@@ -256,6 +293,9 @@ func (s *state) adopt(rc runtime.Container) {
 	if c == nil || rc.Attempt < c.starts-1 {
 		return
 	}
+	if c.current == nil && c.last != nil && c.last.ID == rc.ID { // an init container that has to run again in this sandbox
+		c.due()
+	}
 	r := &run{Container: rc, imageID: rc.Labels[labelImageID], image: rc.Labels[labelImage]}
 	switch {
 	case rc.Attempt >= c.starts:
@@ -265,7 +305,7 @@ func (s *state) adopt(rc runtime.Container) {
 		c.starts = rc.Attempt + 1
 		c.probeReady, c.probeStarted = false, false
 	case c.current != nil && r.ended(): // its end was handled already if it has a reason
-		r.reason, r.message = c.current.reason, c.current.message
+		r.reason, r.message, r.restartDue = c.current.reason, c.current.message, c.current.restartDue && c.current.ID == r.ID
 	}
 	if r.running() && c.current != nil && c.current.ID != r.ID {
 		c.probeReady, c.probeStarted = false, false
@@ -274,7 +314,7 @@ func (s *state) adopt(rc runtime.Container) {
 }
 
 // resume restores a container's position in its back-off.
-func (c *container) resume() {
+func (c *container) resume(maxBackOff time.Duration) {
 	if c.current != nil && c.current.reason == "" || c.current.running() {
 		c.fails = min(c.starts-1, maxFails)
 		if c.last != nil && c.last.reason == "" {
@@ -284,7 +324,7 @@ func (c *container) resume() {
 	}
 	if c.current != nil && c.current.reason != nodeShutdown {
 		c.fails = min(c.starts, maxFails)
-		c.retryAt = c.current.FinishedAt.Add(backOff(c.fails - 1))
+		c.retryAt = c.current.FinishedAt.Add(min(backOff(c.fails-1), maxBackOff))
 	}
 }
 
@@ -347,8 +387,12 @@ func (s *state) changed(old, pod *corev1.Pod, now time.Time) {
 			c.imageChanged = now
 		}
 	}
-	if old.Generation != pod.Generation {
-		s.resize = nil // the new spec may request other resources
+	if !podspec.SameResources(&old.Spec, &pod.Spec) {
+		from := old.Spec.Resources
+		if s.resize != nil {
+			from = s.resize.from
+		}
+		s.resize, s.stale = &resizing{from: from}, true
 	}
 	s.stale = s.stale || !sameMap(old.Labels, pod.Labels) || !sameMap(old.Annotations, pod.Annotations)
 }
@@ -372,6 +416,20 @@ func (s *state) rerun(pod *corev1.Pod) {
 		spec := &pod.Spec.InitContainers[i]
 		if c := s.containers[spec.Name]; !sidecar(spec) && c.current.ended() {
 			c.last, c.current, c.retryAt = c.current, nil, time.Time{}
+		}
+	}
+}
+
+// restartAll begins the restart of all containers. They are killed without a grace period, as in Kubernetes.
+func (s *state) restartAll(pod *corev1.Pod) {
+	s.restartingAll = true
+	for _, spec := range allContainers(pod) {
+		c := s.containers[spec.Name]
+		if c.current != nil {
+			c.current.restartDue = true
+		}
+		if c.current.running() {
+			c.kill = &kill{message: "Restarting all containers", grace: new(time.Duration(0))}
 		}
 	}
 }

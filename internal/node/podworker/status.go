@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
@@ -53,9 +54,10 @@ func status(pod *corev1.Pod, s *state, node []netip.Addr, now time.Time) *corev1
 	}
 	for _, spec := range ephemeral(pod) {
 		one := containerStatus(pod, s, spec, s.containers[spec.Name], now)
-		one.Ready, one.Started, one.Resources = false, nil, nil
+		one.Ready, one.Started, one.Resources, one.AllocatedResources = false, nil, nil, nil
 		st.EphemeralContainerStatuses = append(st.EphemeralContainerStatuses, one)
 	}
+	st.AllocatedResources, st.Resources = podResources(pod, s)
 	st.Phase = phase(pod, s, initialized)
 	switch {
 	case !podstate.TerminalPhase(st.Phase):
@@ -100,8 +102,11 @@ func containerStatus(pod *corev1.Pod, s *state, spec *corev1.Container, c *conta
 	default:
 		st.State.Waiting = waiting(c, pod)
 	}
-	if c.has != nil && c.current.running() {
-		st.Resources, st.AllocatedResources = c.has.DeepCopy(), c.has.DeepCopy().Requests
+	st.AllocatedResources = spec.Resources.Requests.DeepCopy()
+	if c.current.running() {
+		st.Resources = c.has.DeepCopy()
+	} else if c.starts > 0 {
+		st.Resources = spec.Resources.DeepCopy() // for the next run
 	}
 	begun := started(spec, c)
 	st.Started = &begun
@@ -117,12 +122,14 @@ func pause(pod *corev1.Pod, s *state, spec *corev1.Container, c *container, now 
 	switch {
 	case !willRestart(pod, spec, c) || ending(pod, s) || over(pod, s):
 		return nil
+	case s.restartingAll:
+		return &corev1.ContainerStateWaiting{Reason: restartingAll}
 	case now.Before(c.retryAt):
 		return &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff", Message: fmt.Sprintf(
 			"back-off %s restarting failed container=%s pod=%s_%s(%s)",
-			backOff(max(c.fails-1, 0)), c.name, pod.Name, pod.Namespace, pod.UID)}
+			min(backOff(c.fails-1), s.maxBackOff), c.name, pod.Name, pod.Namespace, pod.UID)}
 	}
-	if w := waiting(c, pod); c.config != nil || c.pullFail != nil {
+	if w := waiting(c, pod); c.config != nil || c.pullFail != nil || c.current.restartDue {
 		return w
 	}
 	return nil
@@ -252,7 +259,16 @@ func conditions(pod *corev1.Pod, s *state, st *corev1.PodStatus, initialized boo
 	list := []corev1.PodCondition{condition(corev1.PodReadyToStartContainers, s.sandbox, "", ""), init, podReady, ready}
 	// A pod that was created for this node never went through a scheduler.
 	list = append(list, condition(corev1.PodScheduled, true, "", ""))
-	list = append(list, resizeConditions(pod, s)...)
+	if !podstate.TerminalPhase(st.Phase) {
+		list = append(list, resizeConditions(s)...)
+	}
+	if podspec.MayRestartAll(&pod.Spec) {
+		all := condition(corev1.AllContainersRestarting, s.restartingAll && !ending(pod, s), "", "")
+		if all.Status == corev1.ConditionTrue {
+			all.Reason, all.Message = "RestartAllContainersStarted", "The exit code of a container matches a rule that restarts all"
+		}
+		list = append(list, all)
+	}
 	if why := disruption(s, st); why != "" {
 		list = append(list, corev1.PodCondition{
 			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet, Message: why,

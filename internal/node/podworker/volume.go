@@ -5,16 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/node/stats"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/nfs"
@@ -47,7 +45,7 @@ func checkSize(files int) error {
 	return nil
 }
 
-// volumeNames returns the volumes that containers use as directories or devices.
+// volumeNames returns the volumes that containers use as directories, as devices or for variables.
 func volumeNames(list ...*corev1.Container) map[string]bool {
 	used := map[string]bool{}
 	for _, c := range list {
@@ -56,6 +54,11 @@ func volumeNames(list ...*corev1.Container) map[string]bool {
 		}
 		for _, d := range c.VolumeDevices {
 			used[d.Name] = true
+		}
+		for _, e := range c.Env {
+			if e.ValueFrom != nil && e.ValueFrom.FileKeyRef != nil {
+				used[e.ValueFrom.FileKeyRef.VolumeName] = true
+			}
 		}
 	}
 	return used
@@ -156,6 +159,7 @@ func (w *Worker) volume(ctx context.Context, v *corev1.Volume) (volumes.Volume, 
 		if limit := podLimits(w.pod).Memory; out.Empty.Memory && limit > 0 && (out.Empty.Size <= 0 || limit < out.Empty.Size) {
 			out.Empty.Size = limit
 		}
+		out.Empty.PageSize, err = pageSize(&w.pod.Spec, v.EmptyDir.Medium)
 	case v.HostPath != nil:
 		out.Host = &volumes.Host{Path: v.HostPath.Path}
 		if v.HostPath.Type != nil {
@@ -332,13 +336,21 @@ func onlyUser(p *corev1.Pod) (int64, bool) {
 	return *user, true
 }
 
-// nodeCapacity returns the node's capacity, the default for a container without a limit.
-func (w *Worker) nodeCapacity(name string) resource.Quantity {
-	switch {
-	case name == "cpu":
-		return *resource.NewQuantity(int64(runtime.NumCPU()), resource.DecimalSI)
-	case strings.HasPrefix(name, "memory"):
-		return *resource.NewQuantity(stats.MemoryTotal(), resource.BinarySI)
+// pageSize returns the size of the huge pages of an emptyDir, or 0 for another medium.
+func pageSize(spec *corev1.PodSpec, medium corev1.StorageMedium) (int64, error) {
+	suffix, ok := strings.CutPrefix(string(medium), string(corev1.StorageMediumHugePages))
+	if !ok {
+		return 0, nil
 	}
-	return resource.Quantity{}
+	named := podspec.PageSize(corev1.ResourceName("hugepages" + suffix))
+	var sizes []int64
+	for name := range podspec.Requests(spec) {
+		if page := podspec.PageSize(name); page > 0 && (suffix == "" || page == named) {
+			sizes = append(sizes, page)
+		}
+	}
+	if len(sizes) != 1 {
+		return 0, fmt.Errorf("medium %s: must name one size of huge pages that the pod requests, such as HugePages-2Mi", medium)
+	}
+	return sizes[0], nil
 }

@@ -24,6 +24,27 @@ func MemoryTotal() int64 {
 	return int64(info.Totalram) * int64(info.Unit) //nolint:gosec // sizes of a machine fit
 }
 
+// HugePages returns the bytes that the machine has set aside as huge pages, by page size. It omits sizes without pages, and
+// returns nothing if cgroups cannot limit huge pages.
+func (r *Reader) HugePages() map[int64]int64 {
+	if r.hugetlb.mount == "" {
+		return nil
+	}
+	return hugePages("/sys/kernel/mm/hugepages")
+}
+
+func hugePages(dir string) map[int64]int64 {
+	out := map[int64]int64{}
+	sizes, _ := os.ReadDir(dir) // a kernel without huge pages lacks the directory
+	for _, e := range sizes {
+		page := int64(number(strings.TrimSuffix(strings.TrimPrefix(e.Name(), "hugepages-"), "kB"))) << 10
+		if count := int64(number(optional(dir, e.Name()+"/nr_hugepages"))); page > 0 && count > 0 {
+			out[page] = page * count
+		}
+	}
+	return out
+}
+
 // Tasks counts processes and threads, each of which takes a process ID.
 type Tasks struct{ Used, Limit int64 }
 

@@ -32,8 +32,8 @@ type Usage struct {
 
 // Reader reads the usage of cgroups, given by their path relative to each hierarchy's mount.
 type Reader struct {
-	cpu, memory     hierarchy
-	quota, io, pids hierarchy // without a mount if the machine lacks the controller
+	cpu, memory              hierarchy
+	quota, io, pids, hugetlb hierarchy // without a mount if the machine lacks the controller
 }
 
 // hierarchy is the location of one controller's files.
@@ -64,7 +64,9 @@ func newReader(all shim.Cgroups) (*Reader, error) {
 		if slices.Contains(h.Controllers, "cpuacct") || h.V2 && r.cpu.mount == "" {
 			r.cpu = hierarchy{h.Mount, h.V2, dir}
 		}
-		for name, at := range map[string]*hierarchy{"memory": &r.memory, "cpu": &r.quota, "io": &r.io, "blkio": &r.io, "pids": &r.pids} {
+		for name, at := range map[string]*hierarchy{
+			"memory": &r.memory, "cpu": &r.quota, "io": &r.io, "blkio": &r.io, "pids": &r.pids, "hugetlb": &r.hugetlb,
+		} {
 			if slices.Contains(h.Controllers, name) {
 				*at = hierarchy{h.Mount, h.V2, dir}
 			}

@@ -111,7 +111,7 @@ func (m *Meter) completePod(ctx context.Context, out *statsapi.PodStats, p pod, 
 		if err != nil {
 			continue // no container mounts the volume, or the pod has just ended
 		}
-		onDisk := own.Device == fs.Device && (v.EmptyDir == nil || v.EmptyDir.Medium != corev1.StorageMediumMemory)
+		onDisk := own.Device == fs.Device && (v.EmptyDir == nil || v.EmptyDir.Medium == corev1.StorageMediumDefault)
 		if used := directory(p.Volumes[v.Name], own, onDisk); used != nil {
 			out.VolumeStats = append(out.VolumeStats, statsapi.VolumeStats{Name: v.Name, FsStats: *used})
 		}

@@ -408,7 +408,7 @@ func (r *Runtime) lockID(id string) (unlock func()) {
 func limits(r runtime.Resources) shim.Limits {
 	return shim.Limits{
 		CPUShares: r.CPUShares, CPUQuota: r.CPUQuota, CPUPeriod: r.CPUPeriod, Memory: r.Memory, Pids: r.Pids,
-		CPUs: r.CPUs, Mems: r.Mems, Unified: r.Unified,
+		CPUs: r.CPUs, Mems: r.Mems, Unified: r.Unified, HugePages: r.HugePages,
 	}
 }
 

@@ -113,7 +113,8 @@ type Limits struct {
 	CPUQuota  int64 // microseconds of each CPUPeriod
 	CPUPeriod uint64
 	Memory    int64
-	NoSwap    bool // with v1, it applies to the cgroups below only if they are created later
+	NoSwap    bool            // with v1, it applies to the cgroups below only if they are created later
+	HugePages map[int64]int64 // bytes by page size; 0 allows no page
 	Pids      int64
 	CPUs      string
 	Mems      string
@@ -172,6 +173,15 @@ func (g Cgroups) Set(path string, l Limits) error {
 				err = inheritCpuset(h.Mount, dir)
 			}
 		}
+		for page, limit := range l.HugePages {
+			prefix, suffix := "hugetlb."+PageName(page), ".limit_in_bytes"
+			if h.V2 {
+				suffix = ".max"
+			}
+			set("hugetlb", prefix+suffix, strconv.FormatInt(limit, 10))
+			// With a limit on reservations mmap fails, where otherwise the first access would raise SIGBUS.
+			set("hugetlb", prefix+".rsvd"+suffix, strconv.FormatInt(limit, 10))
+		}
 		if l.Pids != 0 {
 			set("pids", "pids.max", maxed(l.Pids))
 		}
@@ -186,6 +196,17 @@ func (g Cgroups) Set(path string, l Limits) error {
 		}
 	}
 	return nil
+}
+
+// PageName returns the size of a huge page as in the names of a cgroup's files, such as 2MB.
+func PageName(size int64) string {
+	switch {
+	case size >= 1<<30:
+		return strconv.FormatInt(size>>30, 10) + "GB"
+	case size >= 1<<20:
+		return strconv.FormatInt(size>>20, 10) + "MB"
+	}
+	return strconv.FormatInt(size>>10, 10) + "KB"
 }
 
 // Weight converts v1 CPU shares to a v2 weight: 2 to 1, 1024 to 100, 262144 to 10000, the same

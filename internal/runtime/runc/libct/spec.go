@@ -257,6 +257,9 @@ func resources(cfg runtime.ContainerConfig) *specs.LinuxResources {
 	if r.Memory != 0 {
 		out.Memory = &specs.LinuxMemory{Limit: &r.Memory}
 	}
+	for page, limit := range r.HugePages {
+		out.HugepageLimits = append(out.HugepageLimits, specs.LinuxHugepageLimit{Pagesize: shim.PageName(page), Limit: uint64(limit)})
+	}
 	if r.Pids != 0 {
 		out.Pids = &specs.LinuxPids{Limit: &r.Pids}
 	}
