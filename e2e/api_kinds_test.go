@@ -27,7 +27,7 @@ func TestKindsThatAreServed(t *testing.T) {
 		f := strings.Fields(line)
 		if len(f) == 1 {
 			version = f[0]
-		} else if !strings.Contains(f[0], "/") && version != "metrics.k8s.io/v1beta1" { // kubectl would resolve these to nodes and pods
+		} else if !strings.Contains(f[0], "/") && !strings.HasPrefix(version, "metrics.") { // kubectl would resolve these to nodes and pods
 			want = append(want, f[0]+" "+version+" "+f[1])
 			explained = append(explained, f[0]+" "+version)
 		}

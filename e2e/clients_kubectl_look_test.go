@@ -4,7 +4,7 @@ package e2e
 func discovers(k *shell) {
 	k.does("$K version", "Server Version: v1.34.")
 	k.does("$K version -o json", `"serverVersion"`, `"major": "1"`)
-	k.does("$K api-versions", "apps/v1\n", "metrics.k8s.io/v1beta1\n", "\nv1\n")
+	k.does("$K api-versions", "apps/v1\n", "metrics.k8s.io/v1\n", "metrics.k8s.io/v1beta1\n", "\nv1\n")
 	k.does("$K api-resources --namespaced=false -o name", "nodes\n", "namespaces\n", "!pods\n")
 	k.does("$K api-resources --api-group=apps --verbs=list,watch", "deployments", "deploy", "apps/v1", "!configmaps")
 	k.does("$K api-resources -o wide", "pods", "create,delete,deletecollection,get,list,patch,update,watch")
@@ -131,6 +131,7 @@ func tops(k *shell) {
 	k.until("$K top pods -l app=busy --sum", "________")
 	k.until("$K get --raw /apis/metrics.k8s.io/v1beta1/namespaces/$N/pods/busy", `"kind":"PodMetrics"`, `"window":"`, `"timestamp":"`,
 		`"name":"main"`)
+	k.until("$K get --raw /apis/metrics.k8s.io/v1/namespaces/$N/pods", `"apiVersion":"metrics.k8s.io/v1"`, `"name":"main"`)
 	k.fails(1, "$K top pod nothing", "(NotFound)", `podmetrics.metrics.k8s.io "`+k.ns+`/nothing" not found`)
 }
 

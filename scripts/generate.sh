@@ -27,7 +27,7 @@ kubernetes=(
 	api/{authentication,authorization,certificates,admissionregistration,flowcontrol,resource}/v1
 	apimachinery/pkg/{api/resource,apis/meta/v1,runtime,runtime/schema,util/intstr}
 	apiextensions-apiserver/pkg/apis/apiextensions/v1 kube-aggregator/pkg/apis/apiregistration/v1
-	metrics/pkg/apis/metrics/v1beta1
+	metrics/pkg/apis/metrics/{v1,v1beta1}
 )
 
 scratch=$(mktemp -d)

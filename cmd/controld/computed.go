@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/kinds/metrics"
 	"github.com/wherry-project/wherry/internal/apiserver"
 )
 
@@ -11,7 +12,7 @@ import (
 // answers. The handlers access d.nodes only when called, because the node sessions are
 // created after the API server.
 func (d *controld) computed() map[string]apiserver.Computed {
-	return map[string]apiserver.Computed{
+	all := map[string]apiserver.Computed{
 		"nodes.metrics.k8s.io": {
 			Get: func(ctx context.Context, u api.User, t api.Target) (api.Object, error) {
 				return d.nodes.NodeMetrics(ctx, u, t)
@@ -29,4 +30,8 @@ func (d *controld) computed() map[string]apiserver.Computed {
 			},
 		},
 	}
+	for _, key := range []string{"nodes.metrics.k8s.io", "pods.metrics.k8s.io"} {
+		all[key+"/v1"] = all[key].Converted(metrics.ToV1)
+	}
+	return all
 }

@@ -199,7 +199,7 @@ func (k *Kind) GroupResource() schema.GroupResource {
 }
 
 // KeyResource returns the value of Key.Resource for this kind. A kind that is stored as another
-// kind has its own value, which never occurs in a store.
+// kind, and a further version of a computed kind, has its own value, which never occurs in a store.
 func (k *Kind) KeyResource() string {
 	if k.key != "" {
 		return k.key
@@ -358,7 +358,7 @@ func (t *Kinds) add(k *Kind, shapes nesting) error {
 		return fmt.Errorf("kind registered twice: %s", gvr)
 	}
 	if k.key == "" { // otherwise k is in another table, whose readers must not see it change
-		k.prepare(shapes)
+		k.prepare(shapes, k.Computed && t.byGroup[k.GroupResource()] != nil)
 	}
 	if k.As == nil && !k.Computed {
 		t.stored = append(t.stored, k)
@@ -379,10 +379,10 @@ func (t *Kinds) add(k *Kind, shapes nesting) error {
 	return nil
 }
 
-// prepare computes what every request needs.
-func (k *Kind) prepare(shapes nesting) {
+// prepare computes what every request needs. further means that k is a further version of a computed kind.
+func (k *Kind) prepare(shapes nesting, further bool) {
 	key := k.GroupResource().String()
-	if k.As != nil {
+	if k.As != nil || further {
 		key += "/" + k.Version
 	}
 	k.message = MessageName(k.New())

@@ -68,9 +68,9 @@ func valid(r *admission.Request) error {
 				return err
 			}
 		}
-		return invalid(r, validate(k, obj, old, r.Subresource))
+		return invalid(r, k.ValidateWrite(obj, old, r.Subresource))
 	}
-	return invalid(r, validate(r.Kind, r.Object, r.Old, r.Subresource))
+	return invalid(r, r.Kind.ValidateWrite(r.Object, r.Old, r.Subresource))
 }
 
 // invalid returns the error for the results of a validation, or nil. Results that are warnings go to r.Warnings.
@@ -87,36 +87,6 @@ func invalid(r *admission.Request, results field.ErrorList) error {
 		return nil
 	}
 	return apierr.Invalid(r.Kind.GVK().GroupKind().String(), r.Object.GetName(), errs)
-}
-
-func validate(k *api.Kind, obj, old api.Object, sub string) field.ErrorList {
-	errs := api.ValidateMeta(k, obj)
-	if old != nil {
-		errs = append(errs, api.ValidateMetaUpdate(obj, old)...)
-	}
-	way, _ := k.Subresource(sub)
-	if way.ByServer {
-		return errs
-	}
-	if sub == "status" {
-		if k.ValidateStatus != nil {
-			errs = append(errs, k.ValidateStatus(obj, old)...)
-		}
-		return errs
-	}
-	if k.Validate != nil {
-		errs = append(errs, k.Validate(obj)...)
-	}
-	if old == nil && k.ValidateCreate != nil {
-		errs = append(errs, k.ValidateCreate(obj)...)
-	}
-	switch {
-	case old != nil && way.ValidateUpdate != nil:
-		errs = append(errs, way.ValidateUpdate(obj, old)...)
-	case old != nil && k.ValidateUpdate != nil:
-		errs = append(errs, k.ValidateUpdate(obj, old)...)
-	}
-	return errs
 }
 
 // families completes the address families of a Service, so that validating

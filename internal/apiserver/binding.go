@@ -113,6 +113,9 @@ func bound(old api.Object, b *corev1.Binding) (*corev1.Pod, error) {
 	for key, v := range b.Annotations {
 		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, key, v)
 	}
+	for key, v := range b.Labels {
+		metav1.SetMetaDataLabel(&pod.ObjectMeta, key, v)
+	}
 	return pod, nil
 }
 

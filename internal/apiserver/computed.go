@@ -30,6 +30,26 @@ type Computed struct {
 	List func(ctx context.Context, u api.User, t api.Target, sel api.Selection) ([]api.Object, error)
 }
 
+// Converted returns the handler that reads the objects of c in another version. c must have Get and List.
+func (c Computed) Converted(convert func(api.Object) api.Object) Computed {
+	return Computed{
+		Get: func(ctx context.Context, u api.User, t api.Target) (api.Object, error) {
+			obj, err := c.Get(ctx, u, t)
+			if err != nil {
+				return nil, err
+			}
+			return convert(obj), nil
+		},
+		List: func(ctx context.Context, u api.User, t api.Target, sel api.Selection) ([]api.Object, error) {
+			all, err := c.List(ctx, u, t, sel)
+			for i, obj := range all {
+				all[i] = convert(obj)
+			}
+			return all, err
+		},
+	}
+}
+
 // computedOf returns the handler of a kind that is not stored.
 func (s *Server) computedOf(k *api.Kind) (Computed, error) {
 	v, ok := s.computed[k.KeyResource()]

@@ -49,9 +49,6 @@ func (s *Server) Create(ctx context.Context, u api.User, t api.Target, obj runti
 	if t.Name != "" && object.GetName() != "" && t.Name != object.GetName() {
 		return api.Value{}, errNames(object.GetName(), t.Name)
 	}
-	if object.GetResourceVersion() != "" {
-		return api.Value{}, apierr.BadRequest("resourceVersion should not be set on objects to be created")
-	}
 	if k.Computed {
 		return s.createComputed(ctx, u, k, t, object, o)
 	}
@@ -92,6 +89,9 @@ func (s *Server) insert(
 		changes, err := s.prepare(ctx, r, nil, track)
 		if err != nil {
 			return false, err
+		}
+		if !applied && given.GetResourceVersion() != "" { // after admission, as in Kubernetes: a policy's refusal comes first
+			return false, apierr.BadRequest("resourceVersion should not be set on objects to be created")
 		}
 		key := k.Key(obj.GetNamespace(), obj.GetName())
 		if _, there := snap.Get(key); there && !generated {

@@ -93,7 +93,7 @@ func (s *Server) eventRecord(k *api.Kind, node string, e *corev1.Event) (*api.Re
 			return nil, err
 		}
 	}
-	if errs := validate(k, e, nil, ""); len(errs) > 0 {
+	if errs := k.ValidateWrite(e, nil, ""); len(errs) > 0 {
 		return nil, apierr.Invalid("Event", e.Name, errs)
 	}
 	return k.Record(e)

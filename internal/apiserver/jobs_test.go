@@ -1,9 +1,13 @@
 package apiserver_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
@@ -31,6 +35,27 @@ func TestJobDeletedWithoutPolicy(t *testing.T) {
 		if obj, err := c.get("jobs.batch", "demo", name); err != nil ||
 			!slices.Contains(obj.GetFinalizers(), metav1.FinalizerOrphanDependents) {
 			t.Errorf("%s: %+v, %v", name, obj, err)
+		}
+	}
+}
+
+// TestSuspendedJobsChange checks that the resources of a Job's pods can change only while it is suspended and has no active pods.
+func TestSuspendedJobsChange(t *testing.T) {
+	c := local(t)
+	const ran = `startTime: "2020-01-01T00:00:00Z"`
+	const stopped = ran + `, conditions: [{type: Suspended, status: "True"}]`
+	for i, tt := range []struct {
+		suspend bool
+		status  string
+		may     bool
+	}{{true, "", true}, {true, stopped, true}, {true, ran, false}, {true, stopped + ", active: 1", false}, {false, "", false}} {
+		j := c.must(c.create("jobs.batch", "demo", fmt.Sprintf(`{metadata: {name: j%d}, spec: {suspend: %t,
+			template: {spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}}}`, i, tt.suspend))).(*batchv1.Job).DeepCopy()
+		j.Status = c.read("jobs.batch", "{status: {"+tt.status+"}}").(*batchv1.Job).Status
+		j = c.must(c.update("jobs.batch", j, "status")).(*batchv1.Job).DeepCopy()
+		j.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{"cpu": resource.MustParse("1")}
+		if _, err := c.update("jobs.batch", j, ""); (err == nil) != tt.may {
+			t.Errorf("%+v: %v", tt, err)
 		}
 	}
 }

@@ -228,3 +228,36 @@ func TestQuotaKeys(t *testing.T) {
 			fmt.Sprintf(`%s "b" is forbidden: exceeded quota: q, requested: %s=%s, used: %[2]s=%[3]s`, tt.resource, tt.key, tt.limit))
 	}
 }
+
+// TestQuotaOfAttributesClasses checks that a claim counts for both classes while its class changes.
+func TestQuotaOfAttributesClasses(t *testing.T) {
+	c := local(t)
+	for _, class := range []string{"gold", "silver"} {
+		c.must(c.create("resourcequotas", "demo", fmt.Sprintf(`{metadata: {name: %s}, spec: {hard: {persistentvolumeclaims: 1},
+			scopeSelector: {matchExpressions: [{scopeName: VolumeAttributesClass, operator: In, values: [%[1]s]}]}}}`, class)))
+	}
+	claim := c.must(c.create("persistentvolumeclaims", "demo", `{metadata: {name: a},
+		spec: {volumeAttributesClassName: gold, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`))
+	for _, step := range [][3]string{{"status", "gold", "1 0"}, {"", "silver", "1 1"}, {"status", "silver", "0 1"}} {
+		next := claim.(*corev1.PersistentVolumeClaim).DeepCopy()
+		next.Status.Phase, next.Status.CurrentVolumeAttributesClassName = corev1.ClaimBound, &step[1]
+		next.Spec.VolumeAttributesClassName = &step[1]
+		claim = c.must(c.update("persistentvolumeclaims", next, step[0]))
+		got := strings.NewReplacer("map[persistentvolumeclaims:", "", "]", "").
+			Replace(c.used("gold", false) + " " + c.used("silver", false))
+		if got != step[2] {
+			t.Errorf("%q: gold and silver count %s", step, got)
+		}
+	}
+}
+
+func TestQuotaOfDevices(t *testing.T) {
+	c := local(t)
+	const claims, name = "resourceclaims.resource.k8s.io", "gpu.deviceclass.resource.k8s.io/devices"
+	c.must(c.create(claims, "demo", `{metadata: {name: a}, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu}},
+		{name: b, firstAvailable: [{name: a, deviceClassName: gpu, count: 3}, {name: b, deviceClassName: gpu, count: 2}]}]}}}`))
+	c.must(c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {`+name+`: 10}}}`))
+	_, err := c.create(claims, "demo",
+		`{metadata: {name: b}, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, allocationMode: All}}]}}}`)
+	wants(t, err, apierr.ErrForbidden, claims+` "b" is forbidden: exceeded quota: q, requested: `+name+"=32, used: "+name+"=4")
+}

@@ -214,6 +214,9 @@ func mergePodConditions(old, reported []corev1.PodCondition) []corev1.PodConditi
 			c.LastTransitionTime = o.LastTransitionTime
 		}
 		if o, ok := was[c.Type]; ok && !ownedByNode(c.Type) && o.Status == corev1.ConditionTrue {
+			if c.Type == corev1.PodScheduled {
+				o.ObservedGeneration = max(o.ObservedGeneration, c.ObservedGeneration)
+			}
 			c = o // the condition belongs to another writer; the node only repeats it
 		}
 		out = append(out, c)

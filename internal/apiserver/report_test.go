@@ -301,12 +301,18 @@ func TestReportPod(t *testing.T) {
 	both(t, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		n1 := c.api.As(node("n1"))
-		pod := c.boundPod(aPod, "n1")
-		more := pod.DeepCopy()
+		pod := c.must(c.create("pods", "demo", aPod)).(*corev1.Pod).DeepCopy()
+		pod.Status.NominatedNodeName = "n7"
+		c.must(c.update("pods", pod, "status"))
+		wants(t, c.api.As(admin).Bind(ctx, pod, "n1"), nil, "")
+		bound, err := c.get("pods", "demo", "p")
+		if err != nil {
+			t.Fatal(err)
+		}
+		more := bound.(*corev1.Pod).DeepCopy()
 		more.Status.Conditions = append(more.Status.Conditions,
 			corev1.PodCondition{Type: "example.com/gate", Status: corev1.ConditionTrue},
 			corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue})
-		more.Status.NominatedNodeName = "n7"
 		c.must(c.update("pods", more, "status"))
 		status := &corev1.PodStatus{
 			Phase: corev1.PodRunning, PodIP: "10.244.0.5", QOSClass: "nonsense", NominatedNodeName: "nonsense",

@@ -244,20 +244,7 @@ func (s *Server) replace(
 	if err := preconditions(k, r, old, obj, sub); err != nil {
 		return api.Value{}, false, err
 	}
-	restore := func(obj api.Object) {
-		keepMeta(obj, old)
-		switch {
-		case sub == "status" && k.OnStatus != nil:
-			if k.StatusKeepsMeta {
-				api.KeepMeta(obj, old)
-			}
-			k.OnStatus(obj, old)
-		case sub == "" && k.OnUpdate != nil:
-			k.OnUpdate(obj, old)
-		case way.OnUpdate != nil:
-			way.OnUpdate(obj, old)
-		}
-	}
+	restore := func(obj api.Object) { k.Restore(obj, old, sub) }
 	var track func(api.Object) error
 	if !w.applied {
 		track = func(obj api.Object) error {
@@ -327,18 +314,4 @@ func preconditions(k *api.Kind, r *api.Record, old, obj api.Object, sub string) 
 			uid, old.GetUID()))
 	}
 	return nil
-}
-
-// keepMeta copies the metadata that only the server may set from old to obj.
-func keepMeta(obj, old api.Object) {
-	obj.SetResourceVersion("")
-	obj.SetUID(old.GetUID())
-	obj.SetCreationTimestamp(old.GetCreationTimestamp())
-	obj.SetDeletionTimestamp(old.GetDeletionTimestamp())
-	obj.SetDeletionGracePeriodSeconds(old.GetDeletionGracePeriodSeconds())
-	obj.SetGeneration(old.GetGeneration())
-	obj.SetSelfLink("")
-	if obj.GetGenerateName() == "" {
-		obj.SetGenerateName(old.GetGenerateName())
-	}
 }

@@ -129,7 +129,8 @@ func TestApplyInTwoVersions(t *testing.T) {
 				api.WriteOptions{FieldManager: manager})
 		}
 		made := c.must(apply(hpasV1, "one", `{apiVersion: autoscaling/v1, kind: HorizontalPodAutoscaler, metadata: {name: h},
-spec: {maxReplicas: 5, minReplicas: 2, targetCPUUtilizationPercentage: 70, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}}`))
+spec: {maxReplicas: 5, minReplicas: 2, targetCPUUtilizationPercentage: 70,
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}}`))
 		if h, ok := made.(*autoscalingv1.HorizontalPodAutoscaler); !ok || *h.Spec.TargetCPUUtilizationPercentage != 70 {
 			t.Fatalf("made %+v", made)
 		}
@@ -180,7 +181,8 @@ spec: {maxReplicas: 5, minReplicas: 2, targetCPUUtilizationPercentage: 70, scale
 			t.Errorf("status %+v", obj.(*autoscalingv2.HorizontalPodAutoscaler).Status)
 		}
 		v, err := c.api.Create(t.Context(), admin, c.at(hpasV1, "demo", "", ""),
-			c.read(hpasV1, `{metadata: {name: dry}, spec: {maxReplicas: 5, scaleTargetRef: {kind: Deployment, name: web}}}`),
+			c.read(hpasV1, `{metadata: {name: dry}, spec: {maxReplicas: 5, `+
+				`scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}}`),
 			api.WriteOptions{DryRun: true})
 		if _, ok := c.must(v, err).(*autoscalingv1.HorizontalPodAutoscaler); !ok {
 			t.Errorf("a dry run returned a %T", v.Object)

@@ -54,7 +54,8 @@ func TestObjectsOfNewKindsAreCollected(t *testing.T) {
 			if err == nil && len(crd.Status.Conditions) == 0 {
 				err = errors.New("no conditions")
 			}
-			if err == nil && crd.Status.Conditions[0].Reason != reason {
+			if err == nil && (crd.Status.Conditions[0].Reason != reason || crd.Status.Conditions[0].ObservedGeneration != 1 ||
+				crd.Status.ObservedGeneration != 1) {
 				err = fmt.Errorf("%+v", crd.Status.Conditions)
 			}
 			return err

@@ -167,7 +167,7 @@ func TestClaimGrows(t *testing.T) {
 		testkit.Eventually(t, patience, func() error {
 			v := must(get[*corev1.PersistentVolume](c, pvs, "", name))
 			claim := must(get[*corev1.PersistentVolumeClaim](c, pvcs, "default", "data"))
-			if v.Spec.Capacity.Storage().String() != size || len(claim.Status.Conditions) != conditions {
+			if v.Spec.Capacity.Storage().String() != size || len(claim.Status.Conditions) != conditions+1 { // and Unused
 				return fmt.Errorf("the volume has %v, and the claim's status is %+v", v.Spec.Capacity, claim.Status)
 			}
 			return nil
@@ -196,6 +196,42 @@ func TestClaimGrows(t *testing.T) {
 	if err := resize("4Gi"); err == nil || !strings.Contains(err.Error(), "the storageclass that provisions the pvc must support resize") {
 		t.Errorf("a claim grew although its class does not allow it: %v", err)
 	}
+}
+
+// claimConditions waits until a claim has the conditions, such as "Unused=True".
+func (c *cluster) claimConditions(name, want string) {
+	c.t.Helper()
+	testkit.Eventually(c.t, patience, func() error {
+		var got []string
+		for _, is := range must(get[*corev1.PersistentVolumeClaim](c, pvcs, "default", name)).Status.Conditions {
+			got = append(got, string(is.Type)+"="+string(is.Status))
+		}
+		if strings.Join(got, " ") != want {
+			return fmt.Errorf("claim %s has the conditions %s, want %s", name, got, want)
+		}
+		return nil
+	})
+}
+
+// TestHandMadeVolume checks the condition Unused, and that the node is asked to grow a volume that its administrator has enlarged.
+func TestHandMadeVolume(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.make(&storagev1.StorageClass{},
+			`{metadata: {name: disks}, provisioner: kubernetes.io/no-provisioner, allowVolumeExpansion: true}`)
+		c.make(&corev1.PersistentVolume{}, `{metadata: {name: disk}, spec: {storageClassName: disks, accessModes: [ReadWriteOnce],
+			capacity: {storage: 1Gi}, local: {path: /a},
+			nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: a, operator: Exists}]}]}}}}`)
+		c.claim("data", "storageClassName: disks")
+		c.claimConditions("data", "Unused=True")
+		c.user("db", "data")
+		c.claimConditions("data", "Unused=False")
+		c.delete("pods", "default", "db")
+		c.claimConditions("data", "Unused=True")
+		change(c, pvcs, "default", "data", func(c *corev1.PersistentVolumeClaim) { c.Spec.Resources.Requests["storage"] = qty("2Gi") })
+		c.event("data", "ExternalExpanding", "waiting")
+		change(c, pvs, "", "disk", func(v *corev1.PersistentVolume) { v.Spec.Capacity["storage"] = qty("2Gi") })
+		c.claimConditions("data", "Unused=True FileSystemResizePending=True")
+	})
 }
 
 // TestEphemeralVolume checks that the claim of an ephemeral volume lives as long as its pod.

@@ -283,14 +283,16 @@ func paritySteps() []step {
 			reason: invalid},
 		{name: "apply in a version", verb: "patch", at: "autoscaling/v1/horizontalpodautoscalers/demo/h",
 			patch: types.ApplyPatchType, write: me,
-			body: hpa("v1") + "spec: {maxReplicas: 5, targetCPUUtilizationPercentage: 70, scaleTargetRef: {kind: Deployment, name: web}}"},
+			body: hpa("v1") + "spec: {maxReplicas: 5, targetCPUUtilizationPercentage: 70, " +
+				"scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}"},
 		{name: "apply in another version", verb: "patch", at: "autoscaling/v2/horizontalpodautoscalers/demo/h", patch: types.ApplyPatchType,
 			write: api.WriteOptions{FieldManager: "you"},
 			body:  hpa("v2") + "spec: {maxReplicas: 6}", reason: conflict},
 		{name: "read in another version", verb: "get", at: "autoscaling/v2/horizontalpodautoscalers/demo/h"},
 		{name: "update in a version", verb: "update", at: "autoscaling/v1/horizontalpodautoscalers/demo/h",
 			object: hpa("v1") +
-				"spec: {maxReplicas: 7, targetCPUUtilizationPercentage: 60, scaleTargetRef: {kind: Deployment, name: web}}"},
+				"spec: {maxReplicas: 7, targetCPUUtilizationPercentage: 60, " +
+				"scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}"},
 		{name: "list in a version", verb: "list", at: "autoscaling/v1/horizontalpodautoscalers/demo"},
 		{name: "delete in a version", verb: "delete", at: "autoscaling/v1/horizontalpodautoscalers/demo/h"},
 		{name: "delete in another group", verb: "delete", at: newEvents + "/painted"},

@@ -29,9 +29,9 @@ func TestWarningsReachClients(t *testing.T) {
 			`}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: b}], ` +
 			spec + `}}}}`
 	}
-	const slices1 = `{apiVersion: v1, kind: Endpoints, metadata: {name: e}, subsets: [{addresses: [{ip: 01.2.3.4}], ports: [{port: 1}]}]}`
-	old := `subsets[0].addresses[0].ip: non-standard IP address "01.2.3.4" will be considered invalid in a future Kubernetes release: ` +
-		`use "1.2.3.4"`
+	const slices1 = `{apiVersion: v1, kind: Endpoints, metadata: {name: e},
+		subsets: [{addresses: [{ip: "FD00::1"}], ports: [{port: 1}]}]}`
+	old := `subsets[0].addresses[0].ip: IPv6 address "FD00::1" should be in RFC 5952 canonical format ("fd00::1")`
 	me := api.WriteOptions{FieldManager: "me"}
 	steps := []struct {
 		step

@@ -234,6 +234,9 @@ func (a *attempt) filter(n *nodeState) (reasons []string, solvable bool) {
 		if r, may := a.needs.oneUser(a.namespace, n); r != "" {
 			return []string{r}, may
 		}
+		if a.v.lacksDriver(n, a.namespace, a.claims) {
+			return []string{reasonDriver}, false
+		}
 		if a.v.exceedsLimit(n, a.namespace, a.claims) {
 			return []string{reasonLimit}, true
 		}

@@ -1,8 +1,35 @@
 package scheduler
 
-import "github.com/wherry-project/wherry/internal/api"
+import (
+	"slices"
 
-const reasonLimit = "node(s) exceed max volume count"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
+)
+
+const (
+	reasonLimit  = "node(s) exceed max volume count"
+	reasonDriver = "node(s) did not have the CSI driver of a volume"
+)
+
+// lacksDriver reports whether one of the claims needs a CSI driver that sets preventPodSchedulingIfMissing and is not
+// registered on a node.
+func (s *storage) lacksDriver(on *nodeState, namespace string, names []string) bool {
+	node := s.limits[api.Key{Resource: limitsResource, Name: on.name}]
+	for key, d := range s.drivers {
+		if !ptr.Deref(d.Spec.PreventPodSchedulingIfMissing, false) ||
+			node != nil && slices.ContainsFunc(node.Spec.Drivers, func(has storagev1.CSINodeDriver) bool { return has.Name == key.Name }) {
+			continue
+		}
+		needed := map[string]bool{}
+		if s.addVolumes(needed, key.Name, namespace, names); len(needed) > 0 {
+			return true
+		}
+	}
+	return false
+}
 
 // exceedsLimit reports whether adding a pod with the given claims would exceed a CSI driver's volume limit on a
 // node. A shared volume counts once.

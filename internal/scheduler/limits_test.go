@@ -44,4 +44,14 @@ func TestVolumeLimits(t *testing.T) {
 	if d := Decide(v, pod(t, "new", text("mounted"))); d.Node != "a" {
 		t.Errorf("the same volume: %+v, want node a", d)
 	}
+	clear(v.limits)
+	v.drivers[api.Key{Resource: driversResource, Name: "csi.test"}] = object[storagev1.CSIDriver](t,
+		`{spec: {preventPodSchedulingIfMissing: true}}`)
+	if d := Decide(v, pod(t, "new", text("wanted"))); !strings.Contains(d.Message, "2 "+reasonDriver) {
+		t.Errorf("no node has the driver: %+v", d)
+	}
+	limit("a", "2")
+	if d := Decide(v, pod(t, "new", text("wanted"))); d.Node != "a" {
+		t.Errorf("one node has the driver: %+v, want node a", d)
+	}
 }

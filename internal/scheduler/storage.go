@@ -70,6 +70,10 @@ func (s *storage) apply(codec *api.Codec, e store.Event) (hint, error) {
 			return !equality.Semantic.DeepEqual(c.AllowedTopologies, old.AllowedTopologies)
 		})
 	case driversResource:
+		if e.New == nil {
+			delete(s.drivers, key)
+			return helpsVolumes, nil // its pods no longer wait for the driver
+		}
 		return follow(s.drivers, codec, e, func(d, old *storagev1.CSIDriver) bool { return !equality.Semantic.DeepEqual(d.Spec, old.Spec) })
 	case capacitiesResource:
 		return follow(s.capacities, codec, e, func(_, _ *storagev1.CSIStorageCapacity) bool { return true })

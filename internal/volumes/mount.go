@@ -70,7 +70,7 @@ func openBelow(volume, sub string, mayMake bool) (*os.File, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := makeBelow(root, sub, top.Mode()&(os.ModePerm|os.ModeSetgid)); err != nil {
+		if err := makeBelow(root, sub, top.Mode()&(os.ModePerm|os.ModeSetgid|os.ModeSticky)); err != nil {
 			return nil, err
 		}
 	} else if err != nil {

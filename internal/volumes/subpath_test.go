@@ -74,6 +74,13 @@ func TestSubPath(t *testing.T) {
 	if points, err := mounts.Below(s.pod("pod-1")); err != nil || len(points) != 1 {
 		t.Errorf("mounts %v, %v; want one for the one mount", points, err)
 	}
+	memory := apply(t, s, Volume{Name: "m", Empty: &Empty{Memory: true}})["m"]
+	if dir, err = s.SubPath(t.Context(), "pod-1", "c-2", memory, "x", false); err != nil {
+		t.Fatal(err)
+	}
+	if st, err := os.Stat(dir); err != nil || st.Mode()&os.ModeSticky == 0 {
+		t.Errorf("a directory in a tmpfs is not sticky: %v, %v", st, err)
+	}
 }
 
 // TestSubPathOfAMissingKey checks that a missing key is not created in the volume: the mount shows

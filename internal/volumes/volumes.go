@@ -194,9 +194,9 @@ func scratch(dir string, e Empty, mode os.FileMode, group *int64) error {
 	if !e.Memory && e.PageSize == 0 || mounted(dir) {
 		return nil
 	}
-	opts := fmt.Sprintf("mode=%04o", mode)
+	opts := fmt.Sprintf("mode=1%03o", mode) // sticky, as a tmpfs is in Kubernetes
 	if group != nil {
-		opts = fmt.Sprintf("mode=2%03o,gid=%d", mode, *group)
+		opts = fmt.Sprintf("mode=3%03o,gid=%d", mode, *group)
 	}
 	if e.Size > 0 {
 		opts += fmt.Sprintf(",size=%d", e.Size)

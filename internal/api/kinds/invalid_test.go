@@ -143,26 +143,10 @@ func validateObject(k *api.Kind, obj, old api.Object, status bool) field.ErrorLi
 	if s.Default != nil {
 		s.Default(obj)
 	}
-	errs := api.ValidateMeta(s, obj)
-	if old != nil {
-		errs = append(errs, api.ValidateMetaUpdate(obj, old)...)
-	}
 	if status {
-		if s.ValidateStatus != nil {
-			errs = append(errs, s.ValidateStatus(obj, old)...)
-		}
-		return errs
+		return s.ValidateWrite(obj, old, "status")
 	}
-	if s.Validate != nil {
-		errs = append(errs, s.Validate(obj)...)
-	}
-	if old == nil && s.ValidateCreate != nil {
-		errs = append(errs, s.ValidateCreate(obj)...)
-	}
-	if old != nil && s.ValidateUpdate != nil {
-		errs = append(errs, s.ValidateUpdate(obj, old)...)
-	}
-	return errs
+	return s.ValidateWrite(obj, old, "")
 }
 
 // made returns the base with merge patches applied and defaults set.

@@ -68,6 +68,8 @@ func Table() *api.Kinds {
 		authorization.SubjectAccessReview(),
 		metrics.NodeMetrics(),
 		metrics.PodMetrics(),
+		metrics.NodeMetricsV1(),
+		metrics.PodMetricsV1(),
 		certificates.CertificateSigningRequest(),
 		networking.IngressClass(),
 		networking.Ingress(),

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -15,12 +16,21 @@ import (
 // DefaultClaim sets the defaults of a claim or a claim template.
 func DefaultClaim(c *corev1.PersistentVolumeClaim) {
 	setString(&c.Status.Phase, corev1.ClaimPending)
+	RoundUp(c.Status.Capacity, c.Status.AllocatedResources)
 	DefaultClaimSpec(&c.Spec)
 }
 
 // DefaultClaimSpec sets the defaults of a claim's spec.
 func DefaultClaimSpec(s *corev1.PersistentVolumeClaimSpec) {
 	setPtr(&s.VolumeMode, corev1.PersistentVolumeFilesystem)
+	RoundUp(s.Resources.Requests, s.Resources.Limits)
+}
+
+// RoundUp rounds the quantities of lists up to whole thousandths.
+func RoundUp(lists ...corev1.ResourceList) {
+	for _, l := range lists {
+		roundUp(l)
+	}
 }
 
 // ValidateClaimSpec checks the spec of a claim at path.
@@ -109,21 +119,26 @@ func (v *checker) ephemeralClaim(t *corev1.PersistentVolumeClaimTemplate, path *
 		v.add(field.Required(path, ""))
 		return
 	}
-	at := path.Child("metadata")
-	v.add(metavalidation.ValidateLabels(t.Labels, at.Child("labels"))...)
-	v.add(apivalidation.ValidateAnnotations(t.Annotations, at.Child("annotations"))...)
+	v.add(ValidateClaimMetadata(&t.ObjectMeta, path.Child("metadata"))...)
+	v.add(ValidateClaimSpec(&t.Spec, path.Child("spec"))...)
+}
+
+// ValidateClaimMetadata checks the metadata in the template of a claim, which may have only labels and annotations.
+func ValidateClaimMetadata(m *metav1.ObjectMeta, at *field.Path) field.ErrorList {
+	errs := append(metavalidation.ValidateLabels(m.Labels, at.Child("labels")),
+		apivalidation.ValidateAnnotations(m.Annotations, at.Child("annotations"))...)
 	for _, f := range []struct {
 		name string
 		set  bool
 	}{
-		{"name", t.Name != ""}, {"generateName", t.GenerateName != ""}, {"namespace", t.Namespace != ""},
-		{"ownerReferences", len(t.OwnerReferences) > 0}, {"finalizers", len(t.Finalizers) > 0},
+		{"name", m.Name != ""}, {"generateName", m.GenerateName != ""}, {"namespace", m.Namespace != ""},
+		{"ownerReferences", len(m.OwnerReferences) > 0}, {"finalizers", len(m.Finalizers) > 0},
 	} {
 		if f.set {
-			v.add(field.Forbidden(at.Child(f.name), "not allowed"))
+			errs = append(errs, field.Forbidden(at.Child(f.name), "not allowed"))
 		}
 	}
-	v.add(ValidateClaimSpec(&t.Spec, path.Child("spec"))...)
+	return errs
 }
 
 // ValidateHostPath checks a path of the node.

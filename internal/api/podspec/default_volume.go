@@ -25,7 +25,7 @@ func defaultVolume(v *corev1.VolumeSource) {
 		defaultProjected(v.Projected)
 	case v.Ephemeral != nil:
 		if t := v.Ephemeral.VolumeClaimTemplate; t != nil {
-			setPtr(&t.Spec.VolumeMode, corev1.PersistentVolumeFilesystem)
+			DefaultClaimSpec(&t.Spec)
 		}
 	case v.Image != nil:
 		setString(&v.Image.PullPolicy, pullPolicy(v.Image.Reference))

@@ -26,7 +26,9 @@ func ValidateTemplate(t *corev1.PodTemplateSpec, path *field.Path) field.ErrorLi
 	errs := metavalidation.ValidateLabels(t.Labels, path.Child("labels"))
 	errs = append(errs, apivalidation.ValidateAnnotations(t.Annotations, path.Child("annotations"))...)
 	errs = append(errs, ValidateStartAfter(&t.ObjectMeta, path.Child("metadata"))...)
+	errs = append(errs, ValidateAnnotations(t.Annotations, &t.Spec, path.Child("annotations"))...)
 	errs = append(errs, Validate(&t.Spec, InTemplate, path.Child("spec"))...)
+	errs = append(errs, ValidateWithMetadata(&t.ObjectMeta, &t.Spec, InTemplate, path.Child("spec"))...)
 	if len(t.Spec.EphemeralContainers) > 0 {
 		errs = append(errs, field.Forbidden(path.Child("spec", "ephemeralContainers"), "ephemeral containers not allowed in pod template"))
 	}
@@ -193,13 +195,18 @@ func (v *checker) claims(path *field.Path) {
 			v.invalid(at, c, "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified")
 		case c.ResourceClaimName == nil && c.ResourceClaimTemplateName == nil:
 			v.invalid(at, c, "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`")
+		case c.ResourceClaimName != nil:
+			v.msgs(at.Child("resourceClaimName"), *c.ResourceClaimName, validation.IsDNS1123Subdomain(*c.ResourceClaimName))
+		default:
+			name := *c.ResourceClaimTemplateName
+			v.msgs(at.Child("resourceClaimTemplateName"), name, validation.IsDNS1123Subdomain(name))
 		}
 	}
 }
 
 func (v *checker) hostAliases(path *field.Path) {
 	for i, a := range v.spec.HostAliases {
-		v.add(validation.IsValidIPForLegacyField(path.Index(i).Child("ip"), a.IP, false, nil)...)
+		v.add(validation.IsValidIPForLegacyField(path.Index(i).Child("ip"), a.IP, true, nil)...)
 		for j, name := range a.Hostnames {
 			v.msgs(path.Index(i).Child("hostnames").Index(j), name, validation.IsDNS1123Subdomain(name))
 		}

@@ -4,6 +4,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
@@ -38,7 +39,7 @@ func (v *checker) nodeAffinity(n *corev1.NodeAffinity, path *field.Path) {
 	for i := range n.PreferredDuringSchedulingIgnoredDuringExecution {
 		t, at := &n.PreferredDuringSchedulingIgnoredDuringExecution[i], path.Child(preferredTerms).Index(i)
 		v.weight(t.Weight, at.Child("weight"))
-		v.nodeTerm(&t.Preference, at.Child("preference"))
+		v.nodeTerm(&t.Preference, false, at.Child("preference"))
 	}
 }
 
@@ -48,7 +49,7 @@ func (v *checker) nodeSelector(s *corev1.NodeSelector, path *field.Path) {
 		v.add(field.Required(at, "must have at least one node selector term"))
 	}
 	for i := range s.NodeSelectorTerms {
-		v.nodeTerm(&s.NodeSelectorTerms[i], at.Index(i))
+		v.nodeTerm(&s.NodeSelectorTerms[i], true, at.Index(i))
 	}
 }
 
@@ -58,10 +59,16 @@ func (v *checker) weight(w int32, path *field.Path) {
 	}
 }
 
-func (v *checker) nodeTerm(t *corev1.NodeSelectorTerm, path *field.Path) {
+// nodeTerm checks a term. Values that no label can have are refused only if the term is required.
+func (v *checker) nodeTerm(t *corev1.NodeSelectorTerm, required bool, path *field.Path) {
 	for i := range t.MatchExpressions {
 		r, at := &t.MatchExpressions[i], path.Child("matchExpressions").Index(i)
 		v.nodeValues(r, at)
+		for j, value := range r.Values {
+			if required {
+				v.msgs(at.Child("values").Index(j), value, validation.IsValidLabelValue(value))
+			}
+		}
 		v.add(metavalidation.ValidateLabelName(r.Key, at.Child("key"))...)
 	}
 	for i := range t.MatchFields {
@@ -75,9 +82,6 @@ func (v *checker) nodeValues(r *corev1.NodeSelectorRequirement, path *field.Path
 	case corev1.NodeSelectorOpIn, corev1.NodeSelectorOpNotIn:
 		if len(r.Values) == 0 {
 			v.add(field.Required(at, "must be specified when `operator` is 'In' or 'NotIn'"))
-		}
-		for i, value := range r.Values {
-			v.msgs(at.Index(i), value, validation.IsValidLabelValue(value))
 		}
 	case corev1.NodeSelectorOpExists, corev1.NodeSelectorOpDoesNotExist:
 		if len(r.Values) > 0 {
@@ -127,6 +131,14 @@ func (v *checker) podTerm(t *corev1.PodAffinityTerm, path *field.Path) {
 	for _, ns := range t.Namespaces {
 		v.msgs(path.Child("namespace"), ns, validation.IsDNS1123Label(ns))
 	}
+	v.labelKeys(t.MatchLabelKeys, t.LabelSelector, path.Child("matchLabelKeys"))
+	v.labelKeys(t.MismatchLabelKeys, t.LabelSelector, path.Child("mismatchLabelKeys"))
+	mismatch := sets.New(t.MismatchLabelKeys...)
+	for i, key := range t.MatchLabelKeys {
+		if mismatch.Has(key) {
+			v.invalid(path.Child("matchLabelKeys").Index(i), key, "exists in both matchLabelKeys and mismatchLabelKeys")
+		}
+	}
 	v.topologyKey(t.TopologyKey, path.Child("topologyKey"))
 }
 
@@ -153,7 +165,9 @@ func (v *checker) spread(path *field.Path) {
 		if c.MaxSkew <= 0 {
 			v.invalid(at.Child("maxSkew"), c.MaxSkew, "must be greater than zero")
 		}
-		v.topologyKey(c.TopologyKey, at.Child("topologyKey"))
+		if c.TopologyKey == "" {
+			v.add(field.Required(at.Child("topologyKey"), "can not be empty"))
+		}
 		if c.WhenUnsatisfiable != corev1.DoNotSchedule && c.WhenUnsatisfiable != corev1.ScheduleAnyway {
 			v.add(field.NotSupported(at.Child("whenUnsatisfiable"), c.WhenUnsatisfiable,
 				[]corev1.UnsatisfiableConstraintAction{corev1.DoNotSchedule, corev1.ScheduleAnyway}))
@@ -173,17 +187,16 @@ func (v *checker) spread(path *field.Path) {
 		}
 		oneOfPtr(v, at.Child("nodeAffinityPolicy"), c.NodeAffinityPolicy, corev1.NodeInclusionPolicyIgnore, corev1.NodeInclusionPolicyHonor)
 		oneOfPtr(v, at.Child("nodeTaintsPolicy"), c.NodeTaintsPolicy, corev1.NodeInclusionPolicyIgnore, corev1.NodeInclusionPolicyHonor)
-		v.matchLabelKeys(c, at)
+		v.labelKeys(c.MatchLabelKeys, c.LabelSelector, at.Child("matchLabelKeys"))
 		v.selector(c.LabelSelector, at.Child("labelSelector"))
 	}
 }
 
-func (v *checker) matchLabelKeys(c *corev1.TopologySpreadConstraint, path *field.Path) {
-	at := path.Child("matchLabelKeys")
-	if len(c.MatchLabelKeys) > 0 && c.LabelSelector == nil {
+func (v *checker) labelKeys(keys []string, selector *metav1.LabelSelector, at *field.Path) {
+	if len(keys) > 0 && selector == nil {
 		v.add(field.Forbidden(at, "must not be specified when labelSelector is not set"))
 	}
-	for i, key := range c.MatchLabelKeys {
+	for i, key := range keys {
 		v.add(metavalidation.ValidateLabelName(key, at.Index(i))...)
 	}
 }

@@ -79,6 +79,7 @@ func (v *checker) ephemeralContainers(path *field.Path) {
 	seen, targets := map[string]bool{}, map[string]bool{}
 	for i := range v.spec.InitContainers {
 		seen[v.spec.InitContainers[i].Name] = true
+		targets[v.spec.InitContainers[i].Name] = true
 	}
 	for i := range v.spec.Containers {
 		seen[v.spec.Containers[i].Name] = true
@@ -113,8 +114,11 @@ func (v *checker) ephemeralContainers(path *field.Path) {
 			}
 		}
 		for j, m := range e.VolumeMounts {
-			if m.SubPath != "" || m.SubPathExpr != "" {
+			if m.SubPath != "" {
 				v.add(field.Forbidden(at.Child("volumeMounts").Index(j).Child("subPath"), "cannot be set for an Ephemeral Container"))
+			}
+			if m.SubPathExpr != "" {
+				v.add(field.Forbidden(at.Child("volumeMounts").Index(j).Child("subPathExpr"), "cannot be set for an Ephemeral Container"))
 			}
 		}
 	}
@@ -190,7 +194,7 @@ func (v *checker) ports(ports []corev1.ContainerPort, path *field.Path) {
 			v.msgs(at.Child("hostPort"), p.HostPort, validation.IsValidPortNum(int(p.HostPort)))
 		}
 		if p.HostIP != "" {
-			v.add(validation.IsValidIPForLegacyField(at.Child("hostIP"), p.HostIP, false, nil)...)
+			v.add(validation.IsValidIPForLegacyField(at.Child("hostIP"), p.HostIP, true, nil)...)
 		}
 		v.oneOf(at.Child("protocol"), p.Protocol, corev1.ProtocolSCTP, corev1.ProtocolTCP, corev1.ProtocolUDP)
 	}

@@ -34,7 +34,7 @@ func (v *checker) dnsConfig(path *field.Path) {
 		v.invalid(path.Child("nameservers"), c.Nameservers, "must not have more than %d nameservers", maxNameservers)
 	}
 	for i, ns := range c.Nameservers {
-		v.add(validation.IsValidIPForLegacyField(path.Child("nameservers").Index(i), ns, false, nil)...)
+		v.add(validation.IsValidIPForLegacyField(path.Child("nameservers").Index(i), ns, true, nil)...)
 	}
 	at := path.Child("searches")
 	if len(c.Searches) > maxSearches {

@@ -4,15 +4,18 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 )
 
 const (
-	sysctlPattern   = `([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?`
-	maxSysctlLength = 253
+	sysctlPattern    = `([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?`
+	maxSysctlLength  = 253
+	maxProfileLength = 4095
 )
 
 var sysctlName = regexp.MustCompile("^" + sysctlPattern + "$")
@@ -36,7 +39,7 @@ func (v *checker) groupID(id *int64, p *field.Path) {
 func (v *checker) podSecurity(path *field.Path) {
 	s, sc, at := v.spec, v.spec.SecurityContext, path.Child("securityContext")
 	if s.ShareProcessNamespace != nil && *s.ShareProcessNamespace && s.HostPID {
-		v.invalid(at.Child("shareProcessNamespace"), true, "ShareProcessNamespace and HostPID cannot both be enabled")
+		v.invalid(path.Child("shareProcessNamespace"), true, "ShareProcessNamespace and HostPID cannot both be enabled")
 	}
 	if s.HostUsers != nil && !*s.HostUsers {
 		for _, f := range []struct {
@@ -51,6 +54,8 @@ func (v *checker) podSecurity(path *field.Path) {
 	if sc == nil {
 		return
 	}
+	oneOfPtr(v, at.Child("seLinuxChangePolicy"), sc.SELinuxChangePolicy, corev1.SELinuxChangePolicyMountOption,
+		corev1.SELinuxChangePolicyRecursive)
 	v.groupID(sc.FSGroup, at.Child("fsGroup"))
 	v.userID(sc.RunAsUser, at.Child("runAsUser"))
 	v.groupID(sc.RunAsGroup, at.Child("runAsGroup"))
@@ -78,6 +83,12 @@ func (v *checker) sysctls(all []corev1.Sysctl, path *field.Path) {
 			v.add(field.Duplicate(at, s.Name))
 		}
 		seen[s.Name] = true
+		switch name := DottedSysctl(s.Name); {
+		case v.spec.HostNetwork && Sysctls(networkSysctls).contains(name):
+			v.invalid(at, s.Name, "may not be specified when 'hostNetwork' is true")
+		case v.spec.HostIPC && Sysctls(ipcSysctls).contains(name):
+			v.invalid(at, s.Name, "may not be specified when 'hostIPC' is true")
+		}
 	}
 }
 
@@ -137,8 +148,13 @@ func (v *checker) appArmor(a *corev1.AppArmorProfile, path *field.Path) {
 	at := path.Child("localhostProfile")
 	switch a.Type {
 	case corev1.AppArmorProfileTypeLocalhost:
-		if a.LocalhostProfile == nil {
+		switch name := ptr.Deref(a.LocalhostProfile, ""); {
+		case name == "":
 			v.add(field.Required(at, "must be set when AppArmor type is Localhost"))
+		case name != strings.TrimSpace(name):
+			v.invalid(at, name, "must not be padded with whitespace")
+		case len(name) > maxProfileLength:
+			v.add(field.TooLong(at, "", maxProfileLength))
 		}
 		return
 	case corev1.AppArmorProfileTypeRuntimeDefault, corev1.AppArmorProfileTypeUnconfined:

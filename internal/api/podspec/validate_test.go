@@ -254,7 +254,7 @@ func TestValidate(t *testing.T) {
 			s.Containers[0].SecurityContext = &corev1.SecurityContext{Privileged: new(true), AllowPrivilegeEscalation: new(false)}
 		}, []string{"spec.containers[0].securityContext: Invalid value: "}},
 		{"shared processes of the host", func(s *spec) { s.HostPID = true; s.ShareProcessNamespace = new(true) },
-			[]string{"spec.securityContext.shareProcessNamespace: Invalid value: true: " +
+			[]string{"spec.shareProcessNamespace: Invalid value: true: " +
 				"ShareProcessNamespace and HostPID cannot both be enabled"}},
 		{"toleration without key", func(s *spec) { s.Tolerations[0] = corev1.Toleration{} },
 			[]string{`spec.tolerations[0].operator: Invalid value: "": operator must be Exists when`}},

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 )
 
 const (
@@ -68,7 +69,7 @@ func (v *checker) volume(s *corev1.VolumeSource, p *field.Path) {
 	case s.CSI != nil:
 		v.add(ValidateDriverName(s.CSI.Driver, at.Child("driver"))...)
 		if r := s.CSI.NodePublishSecretRef; r != nil {
-			v.required(at.Child("nodePublishSecretRef", "name"), r.Name)
+			v.envRef(r.Name, at.Child("nodePublishSecretRef", "name"))
 		}
 	case s.Ephemeral != nil:
 		v.ephemeralClaim(s.Ephemeral.VolumeClaimTemplate, at.Child("volumeClaimTemplate"))
@@ -226,9 +227,6 @@ func (v *checker) projection(s *corev1.VolumeProjection, p *field.Path, taken pa
 		v.required(at.Child("signerName"), c.SignerName)
 		v.required(at.Child("keyType"), c.KeyType)
 	}
-	if n == 0 {
-		v.add(field.Required(p, "must specify a volume type"))
-	}
 }
 
 func (v *checker) mounts(c *corev1.Container, p *field.Path) {
@@ -299,6 +297,9 @@ func (v *checker) mountModes(m *corev1.VolumeMount, c *corev1.Container, p, at *
 }
 
 func (v *checker) devices(c *corev1.Container, p *field.Path) {
+	if len(c.VolumeDevices) > 0 && !ptr.Deref(v.spec.HostUsers, true) {
+		v.add(field.Forbidden(p, "when `hostUsers` is false"))
+	}
 	names, devicePaths := map[string]bool{}, map[string]bool{}
 	for i, d := range c.VolumeDevices {
 		at := p.Index(i)

@@ -21,7 +21,7 @@ func AddressWarnings(at *field.Path, text string) []string {
 		if !ok {
 			return nil
 		}
-		return []string{fmt.Sprintf("%s: non-standard IP address %q will be considered invalid in a future Kubernetes release: use %q",
+		return []string{fmt.Sprintf("%s: non-standard IP address %q is invalid: use %q",
 			at, text, meant)}
 	case addr.String() != text:
 		return []string{fmt.Sprintf("%s: IPv6 address %q should be in RFC 5952 canonical format (%q)", at, text, addr)}
@@ -67,7 +67,7 @@ func RangeWarnings(at *field.Path, text string) []string {
 	standard, err := netip.ParsePrefix(text)
 	switch {
 	case err != nil || standard.Addr().Is4In6():
-		out = append(out, fmt.Sprintf("%s: non-standard CIDR value %q will be considered invalid in a future Kubernetes release: use %q",
+		out = append(out, fmt.Sprintf("%s: non-standard CIDR value %q is invalid: use %q",
 			at, text, meant.Masked()))
 	case len(out) == 0 && standard.Addr().Is6() && standard.String() != text:
 		out = append(out, fmt.Sprintf("%s: IPv6 CIDR value %q should be in RFC 5952 canonical format (%q)", at, text, standard))

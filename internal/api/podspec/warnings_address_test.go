@@ -12,7 +12,7 @@ import (
 func TestWarnOfAddresses(t *testing.T) {
 	at := field.NewPath("a")
 	const (
-		old  = ` will be considered invalid in a future Kubernetes release: use `
+		old  = ` is invalid: use `
 		ip   = `a: non-standard IP address `
 		cidr = `a: non-standard CIDR value `
 	)

@@ -91,7 +91,7 @@ func TestWarnings(t *testing.T) {
 			`spec.imagePullSecrets[2].name: invalid empty name ""`,
 			`spec.terminationGracePeriodSeconds: must be >= 0; negative values are invalid and will be treated as 1`,
 			`spec.dnsConfig.nameservers[1]: IPv6 address "FD00::1" should be in RFC 5952 canonical format ("fd00::1")`,
-			`spec.hostAliases[1].ip: non-standard IP address "01.1.1.1" will be considered invalid in a future Kubernetes release: ` +
+			`spec.hostAliases[1].ip: non-standard IP address "01.1.1.1" is invalid: ` +
 				`use "1.1.1.1"`,
 		}},
 		"affinity": {`{spec: {affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{labelSelector: {}, topologyKey: a}, {topologyKey: a}]},

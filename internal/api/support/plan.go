@@ -1,6 +1,7 @@
 package support
 
 import (
+	"path"
 	"reflect"
 	"slices"
 	"strings"
@@ -57,9 +58,7 @@ func compile(t reflect.Type, rules map[string][]rule) (out []plan) {
 		if name != "" {
 			p.steps = []step{{name: name}}
 		}
-		if t.PkgPath() == corePackage {
-			p.rules = rules[t.Name()+"."+name]
-		}
+		p.rules = rules[typeName(t)+"."+name]
 		if len(p.below) == 0 && !slices.ContainsFunc(p.rules, rule.reported) {
 			continue
 		}
@@ -70,6 +69,14 @@ func compile(t reflect.Type, rules map[string][]rule) (out []plan) {
 		out = append(out, p)
 	}
 	return out
+}
+
+// typeName returns the name of a type in the table.
+func typeName(t reflect.Type) string {
+	if t.PkgPath() == corePackage {
+		return t.Name()
+	}
+	return path.Base(path.Dir(t.PkgPath())) + "/" + t.Name()
 }
 
 // element returns the type that t points to or lists, or else t.

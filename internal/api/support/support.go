@@ -95,7 +95,7 @@ func (w *walker) walk(v reflect.Value, fields []plan) {
 
 func (w *walker) field(v reflect.Value, p *plan) {
 	switch kind := v.Kind(); {
-	case kind == reflect.Map:
+	case kind == reflect.Map && p.rule("", v).verdict != Dropped:
 		keys := v.MapKeys()
 		slices.SortFunc(keys, func(a, b reflect.Value) int { return strings.Compare(a.String(), b.String()) })
 		for _, key := range keys {
@@ -103,7 +103,7 @@ func (w *walker) field(v reflect.Value, p *plan) {
 				w.found = append(w.found, Finding{Verdict: r.verdict, Path: w.path().Key(key.String()), Why: r.why})
 			}
 		}
-	case kind == reflect.Slice && v.Len() == 0, kind != reflect.Struct && v.IsZero():
+	case (kind == reflect.Slice || kind == reflect.Map) && v.Len() == 0, kind != reflect.Struct && v.IsZero():
 	default:
 		if r := p.rule("", v); r.reported() {
 			w.found = append(w.found, Finding{r.verdict, w.path(), r.why, v})

@@ -9,7 +9,12 @@ import (
 	"strings"
 	"testing"
 
+	batchv1 "k8s.io/api/batch/v1"
+	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	resourcev1 "k8s.io/api/resource/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"sigs.k8s.io/yaml"
 )
 
@@ -43,6 +48,22 @@ func uncovered(rows []row) (out []string) {
 	for _, obj := range []any{corev1.Pod{}, corev1.PodTemplateSpec{}, corev1.Service{}, corev1.PersistentVolumeClaim{},
 		corev1.PersistentVolume{}} {
 		visit(reflect.TypeOf(obj))
+	}
+	// Of other kinds, the table has only the fields that are dropped.
+	var others func(t reflect.Type)
+	others = func(t reflect.Type) {
+		if t = element(t); t.Kind() == reflect.Struct && strings.HasPrefix(t.PkgPath(), apiPackages) {
+			for f := range t.Fields() {
+				if name := typeName(t) + "." + jsonName(f); len(rules[name]) == 1 && rules[name][0].verdict == Dropped {
+					seen[name] = true
+				}
+				others(f.Type)
+			}
+		}
+	}
+	for _, obj := range []any{corev1.Node{}, batchv1.Job{}, coordinationv1.Lease{}, discoveryv1.EndpointSlice{}, storagev1.CSINode{},
+		resourcev1.ResourceSlice{}, resourcev1.ResourceClaim{}} {
+		others(reflect.TypeOf(obj))
 	}
 	for name := range rules {
 		if !seen[name] {
@@ -107,6 +128,17 @@ func TestCheck(t *testing.T) {
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("%s:\n got %v\nwant %v", text, got, want)
 		}
+	}
+}
+
+func TestDropInOtherGroups(t *testing.T) {
+	s := &discoveryv1.EndpointSlice{Endpoints: []discoveryv1.Endpoint{{}, {DeprecatedTopology: map[string]string{"a": "b"}}}}
+	found := NewChecker(s).Check(s)
+	if len(found) != 1 || found[0].Path.String() != "endpoints[1].deprecatedTopology" {
+		t.Fatalf("found %v", found)
+	}
+	if found[0].Drop(); s.Endpoints[1].DeprecatedTopology != nil {
+		t.Errorf("the field is still there: %+v", s)
 	}
 }
 

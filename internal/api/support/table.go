@@ -1,6 +1,7 @@
 package support
 
 // row gives one verdict to some fields of some Go types of k8s.io/api/core/v1. Both lists are separated by spaces.
+// A type of another API group is written as GROUP/TYPE.
 //
 // A field is written as its JSON name. NAME=VALUE means only that value, NAME[KEY] one key of a map, and metadata[KEY] an
 // annotation. A value or key that ends with * is a prefix. The first row that matches counts. The fields below a field that
@@ -65,6 +66,18 @@ var table = []row{
 	{Dropped, "KeyToPath DownwardAPIVolumeFile ServiceAccountTokenProjection", "user", alpha},
 	{Dropped, "PodStatus", "nodeAllocatableResourceClaimStatuses volumeHealth", alpha},
 	{Dropped, "PersistentVolumeClaimStatus", "healthStatus", alpha},
+	{Dropped, "NodeSpec", "podPreemptionPolicy", alpha},
+	{Dropped, "NodeSpec", "configSource", "the feature is removed"},
+	{Dropped, "NodeStatus", "config", "the feature is removed"},
+	{Dropped, "batch/JobSpec", "scheduling", alpha},
+	{Dropped, "coordination/LeaseSpec", "strategy preferredHolder", alpha},
+	{Dropped, "discovery/Endpoint", "deprecatedTopology", "is not stored; use nodeName and zone"},
+	{Dropped, "storage/CSINodeStatus", "storageHealth", alpha},
+	{Dropped, "resource/ResourceSliceSpec", "partitionTypeAttribute", alpha},
+	{Dropped, "resource/ResourceSliceSpec resource/DeviceRequestAllocationResult", "skipNodeOperations", alpha},
+	{Dropped, "resource/Device", "nodeAllocatableResources", alpha},
+	{Dropped, "resource/DeviceCounterConsumption", "compatibilityGroups", alpha},
+	{Dropped, "resource/ExactDeviceRequest resource/DeviceSubRequest", "derivedAttributes", alpha},
 
 	{Warns, contexts, "seLinuxOptions", "has no effect: Wherry sets no SELinux labels"},
 	{Warns, "PodSecurityContext", "seLinuxChangePolicy", "has no effect: Wherry sets no SELinux labels"},

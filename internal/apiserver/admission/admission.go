@@ -92,6 +92,7 @@ func BuiltIn() Chain {
 		{Name: "ServiceAccount", Admit: Only(serviceAccount)},
 		{Name: "Priority", Admit: Only(priority)},
 		{Name: "RuntimeClass", Admit: Only(runtimeClass)},
+		{Name: "PodTopologyLabels", Admit: Only(topologyLabels)},
 		{Name: "TaintNodesByCondition", Admit: Only(taintNewNode)},
 		{Name: "DefaultStorageClass", Admit: Only(defaultStorageClass)},
 		{Name: "StorageObjectInUseProtection", Admit: Only(protectVolumes)},

@@ -4,7 +4,9 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/settings"
 )
 
@@ -26,4 +28,22 @@ func tolerates(list []corev1.Toleration, key string) bool {
 	return slices.ContainsFunc(list, func(t corev1.Toleration) bool {
 		return (t.Key == key || t.Key == "") && (t.Effect == corev1.TaintEffectNoExecute || t.Effect == "")
 	})
+}
+
+// topologyLabels copies a node's zone and region to a pod that is bound to the node or created on it, for the downward API.
+func topologyLabels(r *Request) error {
+	pod, ok := r.Object.(*corev1.Pod)
+	if !ok || pod.Spec.NodeName == "" || r.Operation != Create && r.Subresource != "binding" {
+		return nil
+	}
+	node, ok := r.Snapshot.Get(api.Key{Resource: "nodes", Name: pod.Spec.NodeName})
+	if !ok {
+		return nil
+	}
+	for _, key := range []string{corev1.LabelTopologyZone, corev1.LabelTopologyRegion} {
+		if value, ok := node.Index.Labels[key]; ok {
+			metav1.SetMetaDataLabel(&pod.ObjectMeta, key, value)
+		}
+	}
+	return nil
 }

@@ -6,7 +6,9 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -40,6 +42,9 @@ func countedResource(name corev1.ResourceName) string {
 	if strings.Contains(text, classInfix) {
 		return claimsObject
 	}
+	if strings.HasSuffix(text, corev1.ResourceClaimsPerClass) {
+		return "resourceclaims.resource.k8s.io"
+	}
 	return "pods"
 }
 
@@ -56,6 +61,8 @@ func uses(q *corev1.ResourceQuota, of string, obj api.Object) map[corev1.Resourc
 		list = serviceUsage(o)
 	case *corev1.PersistentVolumeClaim:
 		list = claimUsage(o)
+	case *resourcev1.ResourceClaim:
+		list = deviceUsage(o)
 	default:
 		list = corev1.ResourceList{}
 		if !strings.Contains(of, ".") {
@@ -128,6 +135,31 @@ func claimUsage(c *corev1.PersistentVolumeClaim) corev1.ResourceList {
 	return used
 }
 
+// deviceUsage returns how many devices of each class a ResourceClaim can get at most.
+func deviceUsage(c *resourcev1.ResourceClaim) corev1.ResourceList {
+	used := corev1.ResourceList{}
+	for _, r := range c.Spec.Devices.Requests {
+		most := map[string]int64{} // only one alternative is allocated
+		consider := func(class string, mode resourcev1.DeviceAllocationMode, count int64) {
+			if mode == resourcev1.DeviceAllocationModeAll {
+				count = resourcev1.AllocationResultsMaxSize
+			}
+			most[class] = max(most[class], count)
+		}
+		if e := r.Exactly; e != nil {
+			consider(e.DeviceClassName, e.AllocationMode, e.Count)
+		}
+		for _, e := range r.FirstAvailable {
+			consider(e.DeviceClassName, e.AllocationMode, e.Count)
+		}
+		for class, n := range most {
+			name := corev1.ResourceName(class + corev1.ResourceClaimsPerClass)
+			used[name] = number(plus(amount(name, used[name]), n))
+		}
+	}
+	return used
+}
+
 // unspecified lists the cpu and memory requests and limits that a quota requires but a new pod's
 // containers do not set.
 func unspecified(q *corev1.ResourceQuota, p *corev1.Pod) string {
@@ -176,11 +208,8 @@ func inScope(q *corev1.ResourceQuota, obj api.Object) bool {
 
 func matches(s corev1.ScopedResourceSelectorRequirement, obj api.Object) bool {
 	if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok {
-		class := ""
-		if name := claim.Spec.VolumeAttributesClassName; name != nil {
-			class = *name
-		}
-		return s.ScopeName == corev1.ResourceQuotaScopeVolumeAttributesClass && selects(s, class)
+		return s.ScopeName == corev1.ResourceQuotaScopeVolumeAttributesClass &&
+			slices.ContainsFunc(attributeClasses(claim), func(class string) bool { return selects(s, class) })
 	}
 	pod, ok := obj.(*corev1.Pod)
 	if !ok {
@@ -201,6 +230,19 @@ func matches(s corev1.ScopedResourceSelectorRequirement, obj api.Object) bool {
 		return crossesNamespaces(pod.Spec.Affinity)
 	}
 	return false
+}
+
+// attributeClasses returns the VolumeAttributesClasses of a claim, or only "". During a change of the class, the claim
+// counts for the former class too.
+func attributeClasses(c *corev1.PersistentVolumeClaim) []string {
+	all := []string{ptr.Deref(c.Spec.VolumeAttributesClassName, ""), ptr.Deref(c.Status.CurrentVolumeAttributesClassName, "")}
+	if m := c.Status.ModifyVolumeStatus; m != nil {
+		all = append(all, m.TargetVolumeAttributesClassName)
+	}
+	if all = slices.DeleteFunc(all, func(class string) bool { return class == "" }); len(all) == 0 {
+		return []string{""}
+	}
+	return all
 }
 
 // selects evaluates a scope's operator for the name of a class, which may be empty.

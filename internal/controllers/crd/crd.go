@@ -77,6 +77,10 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, k reconci
 		return 0, err
 	}
 	accept(next, taken)
+	next.Status.ObservedGeneration = crd.Generation
+	for i := range next.Status.Conditions {
+		next.Status.Conditions[i].ObservedGeneration = crd.Generation
+	}
 	requeueAfter := time.Duration(0)
 	if !apihelpers.IsCRDConditionTrue(next, apiextensionsv1.NamesAccepted) {
 		requeueAfter = recheckInterval

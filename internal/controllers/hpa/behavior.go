@@ -135,7 +135,7 @@ func (p *planner) policyLimit(r *autoscalingv2.HPAScalingRules, direction int64)
 		}
 		by := int64(policy.Value)
 		if policy.Type == autoscalingv2.PercentScalingPolicy {
-			by = (began*by + 99) / 100 // at least 1, or a small target could never change
+			by = (max(began, 1)*by + 99) / 100 // at least 1, or a small target could never change
 		}
 		all = append(all, began+direction*by)
 	}

@@ -123,6 +123,16 @@ func (c *controller) decide(ctx context.Context, s *store.Snapshot, h *autoscali
 	st.usage, st.usageErr = c.usage(reading, h, t)
 	st.readings = c.readings(reading, s, h, t)
 	do := plan(st)
+	if do.replicas == 0 && t.spec.Replicas > 0 && !scaledToZero(h) {
+		// The condition is stored first. Otherwise a crash between the two writes would leave the target at zero for ever.
+		next.Status = *do.status.DeepCopy()
+		stored, err := c.api.UpdateStatus(ctx, next)
+		if err != nil {
+			return err
+		}
+		h = stored.(*autoscalingv2.HorizontalPodAutoscaler)
+		next = h.DeepCopy()
+	}
 	if do.replicas != t.spec.Replicas {
 		err := c.api.Rescale(ctx, t.object, do.replicas)
 		if errors.Is(err, apierr.ErrConflict) {
@@ -156,4 +166,7 @@ func (d *decision) rescaled(h *autoscalingv2.HorizontalPodAutoscaler, now time.T
 	setCondition(&d.status, now, autoscalingv2.AbleToScale, corev1.ConditionTrue, "SucceededRescale",
 		fmt.Sprintf("the HPA controller was able to update the target scale to %d", d.replicas))
 	d.status.LastScaleTime = timeOf(now)
+	if d.replicas > 0 && scaledToZero(h) {
+		d.unmarkZero(now)
+	}
 }

@@ -9,9 +9,8 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
-
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
+	"k8s.io/utils/ptr"
 )
 
 var errNoSelector = errors.New("selector is required")
@@ -67,7 +66,7 @@ func plan(s state) decision {
 	p.condition(autoscalingv2.AbleToScale, true, "SucceededGetScale", "the HPA controller was able to get the target's current scale")
 	spec := &s.hpa.Spec
 	switch least := ptr.Deref(spec.MinReplicas, 1); {
-	case p.current == 0:
+	case p.current == 0 && !scaledToZero(s.hpa): // a user has stopped the target
 		p.condition(autoscalingv2.ScalingActive, false, "ScalingDisabled",
 			"scaling is disabled since the replica count of the target is zero")
 	case p.current > spec.MaxReplicas:
@@ -77,12 +76,36 @@ func plan(s state) decision {
 	default:
 		if err := p.measure(); err != nil {
 			p.event(corev1.EventTypeWarning, "FailedComputeMetricsReplicas", err.Error())
+			p.markZero()
 			return p.decision // the status keeps the last desired replicas
 		}
 		p.replicas = p.limit(p.proposal)
 	}
 	p.status.DesiredReplicas = p.replicas
+	p.markZero()
 	return p.decision
+}
+
+// scaledToZero reports whether the autoscaler's last change removed all replicas.
+func scaledToZero(h *autoscalingv2.HorizontalPodAutoscaler) bool {
+	return slices.ContainsFunc(h.Status.Conditions, func(c autoscalingv2.HorizontalPodAutoscalerCondition) bool {
+		return c.Type == autoscalingv2.ScaledToZero && c.Status == corev1.ConditionTrue
+	})
+}
+
+// markZero sets the condition ScaledToZero. An autoscaler that has never removed all replicas does not get it.
+func (p *planner) markZero() {
+	switch {
+	case p.current > 0 && p.replicas == 0:
+		p.condition(autoscalingv2.ScaledToZero, true, "ScaledToZero", "the HPA controller scaled the workload to zero")
+	case p.current > 0 && scaledToZero(p.hpa):
+		p.unmarkZero(p.now)
+	}
+}
+
+func (d *decision) unmarkZero(now time.Time) {
+	setCondition(&d.status, now, autoscalingv2.ScaledToZero, corev1.ConditionFalse, "NotScaledToZero",
+		"the HPA controller did not scale the workload to zero")
 }
 
 // measure sets the proposal to the largest number of replicas that a metric calls for. While

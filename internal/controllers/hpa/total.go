@@ -19,13 +19,16 @@ func (p *planner) replicasForTotal(total int64, t *autoscalingv2.MetricTarget) (
 	if t.AverageValue != nil && (t.Value == nil || t.Type != autoscalingv2.ValueMetricType) {
 		wanted, pods := float64(t.AverageValue.MilliValue()), float64(max(p.target.pods, 1))
 		now.AverageValue = milli(math.Ceil(float64(total) / pods))
-		if p.tolerated(float64(total) / (wanted * pods)) {
+		if p.current > 0 && p.target.pods > 0 && p.tolerated(float64(total)/(wanted*pods)) {
 			return p.target.pods, now, nil
 		}
 		return replicas(float64(total) / wanted), now, nil
 	}
 	now.Value = milli(float64(total))
 	ratio := float64(total) / float64(t.Value.MilliValue()) // validation ensures that one target is set
+	if p.current == 0 {
+		return replicas(ratio), now, nil
+	}
 	if p.tolerated(ratio) {
 		return p.current, now, nil
 	}

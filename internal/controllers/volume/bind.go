@@ -101,6 +101,9 @@ func (c *controller) bind(ctx context.Context, s *store.Snapshot, v *corev1.Pers
 	} else if err := c.grow(ctx, s, v, claim, &next.Status); err != nil {
 		return err
 	}
+	if claim.DeletionTimestamp == nil {
+		markUnused(s, next)
+	}
 	return c.claimStatus(ctx, claim, next)
 }
 

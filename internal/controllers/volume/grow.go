@@ -27,8 +27,14 @@ func (c *controller) grow(
 		size = *has
 	}
 	if claims.LocalNode(v) == "" {
-		if grows && size.Cmp(*v.Spec.Capacity.Storage()) > 0 && len(claim.Status.Conditions) == 0 {
+		resizing := slices.ContainsFunc(status.Conditions, func(c corev1.PersistentVolumeClaimCondition) bool {
+			return c.Type != corev1.PersistentVolumeClaimUnused
+		})
+		switch small := size.Cmp(*v.Spec.Capacity.Storage()) > 0; {
+		case grows && small && !resizing:
 			c.events.Event(claim, corev1.EventTypeNormal, "ExternalExpanding", "waiting for an external controller to expand this PVC")
+		case v.Spec.Local != nil: // an administrator enlarges the disk, and then the volume's capacity
+			askNode(status, grows && !small)
 		}
 		return nil
 	}
@@ -45,6 +51,12 @@ func (c *controller) grow(
 			return fmt.Errorf("set the size of volume %s: %w", v.Name, err)
 		}
 	}
+	askNode(status, grows)
+	return nil
+}
+
+// askNode adds or removes the condition that makes the node grow a claim's file system.
+func askNode(status *corev1.PersistentVolumeClaimStatus, grows bool) {
 	const pending = corev1.PersistentVolumeClaimFileSystemResizePending
 	is := func(c corev1.PersistentVolumeClaimCondition) bool { return c.Type == pending }
 	switch asked := slices.ContainsFunc(status.Conditions, is); {
@@ -56,7 +68,6 @@ func (c *controller) grow(
 	case !grows && asked:
 		status.Conditions = slices.DeleteFunc(status.Conditions, is)
 	}
-	return nil
 }
 
 // growthRemedy says how to end a refused growth. As in Kubernetes, a request can be lowered only to more than the

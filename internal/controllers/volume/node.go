@@ -15,7 +15,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/placement"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -27,9 +26,7 @@ func consumers(s *store.Snapshot, c *corev1.PersistentVolumeClaim) []*corev1.Pod
 	var pods []*corev1.Pod
 	for r := range s.Scan("pods", c.Namespace, api.Key{}) {
 		p, err := store.Decode[*corev1.Pod](s, r)
-		if err == nil && !podstate.Done(p) && p.DeletionTimestamp == nil && slices.ContainsFunc(claims.OfPod(p), func(u claims.Use) bool {
-			return u.Claim == c.Name && (!u.Ephemeral || claims.CheckOwner(c, p) == nil)
-		}) {
+		if err == nil && p.DeletionTimestamp == nil && needs(p, c) {
 			pods = append(pods, p)
 		}
 	}

@@ -5,6 +5,7 @@ package volume
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -150,13 +151,14 @@ func nodeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	return append(keys, volumesWhere(s, func(v *corev1.PersistentVolume) bool { return v.DeletionTimestamp != nil })...)
 }
 
-// podChanged returns the claims of a pod that is deleted, that is created with spec.nodeName, or that the scheduler could not place.
+// podChanged returns the claims of a pod that is created, finishes or is deleted, or that the scheduler could not place.
 func podChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	r := e.New
 	switch {
 	case r == nil:
 		r = e.Old
-	case r.Index.Deleting, (e.Old == nil) != (r.Index.Fields["spec.nodeName"] == ""):
+	case e.Old == nil, r.Index.Deleting, r.Index.Fields["spec.nodeName"] == "":
+	case slices.Contains([]corev1.PodPhase{corev1.PodSucceeded, corev1.PodFailed}, corev1.PodPhase(r.Index.Fields["status.phase"])):
 	default:
 		return nil
 	}

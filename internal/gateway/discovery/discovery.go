@@ -113,6 +113,9 @@ func New(all *api.Kinds, aggregated ...aggregation.Served) *Documents {
 	elsewhere := map[string]bool{}
 	for i, s := range aggregated {
 		elsewhere[s.Group+"/"+s.Version] = true
+		if s.Group == "metrics.k8s.io" { // clients would prefer Wherry's v1 to the v1beta1 of an installed server
+			elsewhere[s.Group+"/v1"] = true
+		}
 		d.addVersion(s.Group, version{name: s.Version, aggregated: &aggregated[i]})
 	}
 	for _, k := range all.All() {

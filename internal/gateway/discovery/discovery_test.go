@@ -18,7 +18,7 @@ func TestDocuments(t *testing.T) {
 	for _, g := range d.Groups().Groups {
 		names = append(names, g.Name)
 		want := g.Name + "/v1"
-		if other, ok := map[string]string{"autoscaling": "/v2", "metrics.k8s.io": "/v1beta1"}[g.Name]; ok {
+		if other, ok := map[string]string{"autoscaling": "/v2"}[g.Name]; ok {
 			want = g.Name + other
 		}
 		if g.PreferredVersion.GroupVersion != want {

@@ -7,6 +7,7 @@ const (
 	extensions   = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1."
 	registration = "io.k8s.kube-aggregator.pkg.apis.apiregistration.v1."
 	measurements = "io.k8s.metrics.pkg.apis.metrics.v1beta1."
+	metricsV1    = "io.k8s.metrics.pkg.apis.metrics.v1."
 )
 
 // ownTexts returns the field descriptions of a type that does not contain its
@@ -60,7 +61,8 @@ func ownTexts(model string) map[string]string {
 			"name": "The name of the service.", "namespace": "The namespace of the service.",
 			"path": "The URL path at which the webhook is called.", "port": "The port of the service. Defaults to 443.",
 		}
-	case measurements + "NodeMetrics", measurements + "PodMetrics", measurements + "ContainerMetrics":
+	case measurements + "NodeMetrics", measurements + "PodMetrics", measurements + "ContainerMetrics",
+		metricsV1 + "NodeMetrics", metricsV1 + "PodMetrics", metricsV1 + "ContainerMetrics":
 		return map[string]string{
 			"metadata": meta, "timestamp": "The end of the interval in which usage was measured.", "window": "The length of that interval.",
 			"usage":      "The usage: the average for CPU, and the working set for memory.",

@@ -38,6 +38,7 @@ func (s *Storage) driverPolicy(name string) (csi.Policy, bool) {
 		Persistent:      slices.Contains(d.Spec.VolumeLifecycleModes, storagev1.VolumeLifecyclePersistent),
 		Inline:          slices.Contains(d.Spec.VolumeLifecycleModes, storagev1.VolumeLifecycleEphemeral),
 		TokensInSecrets: ptr.Deref(d.Spec.ServiceAccountTokenInSecrets, false), Republish: ptr.Deref(d.Spec.RequiresRepublish, false),
+		LimitEvery: time.Duration(min(ptr.Deref(d.Spec.NodeAllocatableUpdatePeriodSeconds, 0), math.MaxInt32)) * time.Second,
 	}
 	switch ptr.Deref(d.Spec.FSGroupPolicy, storagev1.ReadWriteOnceWithFSTypeFSGroupPolicy) {
 	case storagev1.FileFSGroupPolicy:
@@ -122,8 +123,31 @@ func (s *Storage) RunDrivers(ctx context.Context) {
 	var group sync.WaitGroup
 	defer group.Wait()
 	group.Go(func() { s.publishDrivers(ctx) })
+	group.Go(func() { s.updateLimits(ctx) })
 	for tick := time.Tick(republishEvery); wake.Wait(ctx, nil, tick); {
 		s.refreshPods(s.requiresRepublish)
+	}
+}
+
+// updateLimits asks the drivers that set nodeAllocatableUpdatePeriodSeconds for their limits, until ctx ends. It notices a
+// new period within republishEvery.
+func (s *Storage) updateLimits(ctx context.Context) {
+	asked := map[string]time.Time{}
+	for pause := republishEvery; wake.Wait(ctx, nil, time.After(pause)); {
+		pause = republishEvery
+		for _, d := range s.cfg.CSI.List() {
+			p, _ := s.driverPolicy(d.Name)
+			if p.LimitEvery == 0 {
+				continue
+			}
+			if time.Since(asked[d.Name]) >= p.LimitEvery {
+				if err := s.cfg.CSI.UpdateLimit(ctx, d.Name); err != nil && ctx.Err() == nil {
+					s.cfg.Log.Warn("update the volume limit failed", "err", err)
+				}
+				asked[d.Name] = time.Now()
+			}
+			pause = min(pause, p.LimitEvery-time.Since(asked[d.Name]))
+		}
 	}
 }
 

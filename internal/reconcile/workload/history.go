@@ -147,6 +147,9 @@ func Template(r *appsv1.ControllerRevision) (*corev1.PodTemplateSpec, error) {
 // use if it is the newest, is listed in current, or is named (by name or hash) in a pod's
 // controller-revision-hash label.
 func (s *Sync[T]) Truncate(ctx context.Context, history []*appsv1.ControllerRevision, limit int32, current ...string) error {
+	if limit < 0 { // only StatefulSets allow this, and then keep all revisions
+		return nil
+	}
 	used := map[string]bool{}
 	for _, name := range current {
 		used[name] = true

@@ -339,6 +339,21 @@ func TestRegistration(t *testing.T) {
 	}
 }
 
+func TestUpdateLimit(t *testing.T) {
+	b := newBed(t)
+	b.mu.Lock() // which the driver takes before each call
+	b.driver.MaxVolumes = 3
+	b.mu.Unlock()
+	for range 2 {
+		if err := b.drivers.UpdateLimit(t.Context(), csitest.Name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := b.drivers.List()[0].MaxVolumes; got != 3 || b.changes != 2 {
+		t.Errorf("limit %d after %d changes", got, b.changes)
+	}
+}
+
 // TestDriverHangs ends the call of a driver that does not answer.
 func TestDriverHangs(t *testing.T) {
 	b := newBed(t)

@@ -49,6 +49,8 @@ type Policy struct {
 	TokensInSecrets bool
 	// Republish means that the driver updates the contents of its volumes when they are published again.
 	Republish bool
+	// LimitEvery is how often the driver is asked for Info.MaxVolumes again; 0 means never.
+	LimitEvery time.Duration
 }
 
 // TokenRequest describes a token of the pod's service account. Seconds is its lifetime; nil means the
@@ -149,6 +151,30 @@ func (d *Drivers) Register(ctx context.Context, name, endpoint string, versions 
 	}
 	d.cfg.Changed()
 	return err
+}
+
+// UpdateLimit asks a driver again how many volumes the node can have.
+func (d *Drivers) UpdateLimit(ctx context.Context, name string) error {
+	d.mu.Lock()
+	one := d.byName[name]
+	d.mu.Unlock()
+	if one == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, abilitiesTimeout)
+	defer cancel()
+	info, err := one.NodeGetInfo(ctx, &csiapi.NodeGetInfoRequest{})
+	if err != nil {
+		return fmt.Errorf("ask CSI driver %s for its node information: %w", name, err)
+	}
+	d.mu.Lock()
+	changed := one.MaxVolumes != info.GetMaxVolumesPerNode()
+	one.MaxVolumes = info.GetMaxVolumesPerNode()
+	d.mu.Unlock()
+	if changed {
+		d.cfg.Changed()
+	}
+	return nil
 }
 
 // Deregister implements plugins.Handler. The driver's volumes stay mounted.

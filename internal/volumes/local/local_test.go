@@ -334,6 +334,15 @@ func TestPaths(t *testing.T) {
 				if s, err := p.Stats(t.Context(), v, b.target); err != nil || s.Capacity == 0 {
 					t.Errorf("stats %+v, %v", s, err)
 				}
+				sized := v
+				sized.Size = 1 << 50
+				if n, err := p.Expand(t.Context(), sized, b.dir, b.target); (err == nil && n == sized.Size) != (v.Handle == dir) {
+					t.Errorf("grown beyond the device: %d, %v", n, err)
+				}
+				sized.Size = 1 << 20
+				if n, err := p.Expand(t.Context(), sized, b.dir, b.target); err != nil || n != sized.Size {
+					t.Errorf("grown within the device: %d, %v", n, err)
+				}
 				b.no(errors.Join(p.Unpublish(t.Context(), v, b.target), p.Unstage(t.Context(), v, b.dir)))
 			}
 		})

@@ -155,10 +155,44 @@ func (Paths) Unpublish(_ context.Context, v volumes.Persistent, target string) e
 	return unbind(v, target)
 }
 
-// Expand implements volumes.Driver. The size of a path is up to its administrator.
-func (p Paths) Expand(ctx context.Context, v volumes.Persistent, _, target string) (int64, error) {
-	st, err := p.Stats(ctx, v, target)
-	return st.Capacity, err
+// Expand implements volumes.Driver. The administrator enlarges the disk; Expand grows only a file system that Stage has mounted.
+func (p Paths) Expand(ctx context.Context, v volumes.Persistent, dir, target string) (int64, error) {
+	if !v.Block && !isMount(dir) {
+		return v.Size, nil
+	}
+	kind, mounted := cmp.Or(v.FSType, "ext4"), !v.Block
+	v.Block = true
+	device, err := p.Stats(ctx, v, target)
+	if err != nil {
+		return 0, err
+	}
+	if device.Capacity < v.Size {
+		return 0, fmt.Errorf("%s has %d bytes, but the volume's capacity is %d: enlarge the device", v.Handle, device.Capacity, v.Size)
+	}
+	if mounted {
+		err = growAs(ctx, v.Handle, dir, kind)
+	}
+	return v.Size, err
+}
+
+// growAs grows a mounted file system to the size of its device.
+func growAs(ctx context.Context, device, dir, kind string) error {
+	var command []string // the package, the program and its arguments
+	switch kind {
+	case "ext3", "ext4":
+		command = []string{"e2fsprogs", "resize2fs", device}
+	case "xfs":
+		command = []string{"xfsprogs", "xfs_growfs", "-d", dir}
+	case "btrfs":
+		command = []string{"btrfs-progs", "btrfs", "filesystem", "resize", "max", dir}
+	default:
+		return fmt.Errorf("a file system of the type %s cannot be grown; supported: ext3, ext4, xfs, btrfs", kind)
+	}
+	code, out, err := run(ctx, command[0], command[1], command[2:]...)
+	if err == nil && code != 0 {
+		err = fmt.Errorf("%s: %s", command[1], out)
+	}
+	return err
 }
 
 // Stats implements volumes.Driver.

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"k8s.io/apiextensions-apiserver/pkg/apihelpers"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
@@ -26,6 +28,18 @@ func CustomResourceDefinition() *api.Kind {
 		Default:       api.On(defaultDefinition),
 		OnDelete:      api.On(terminate),
 		NeedsRevision: true,
+		Columns: append([]metav1.TableColumnDefinition{
+			api.NameColumn(),
+			api.TextColumn("Scope", "Whether the objects belong to namespaces or to the cluster."),
+			api.TextColumn("Versions", "The versions that are served."),
+			{Name: "Created At", Type: "date", Description: api.AgeColumn().Description},
+		}, api.Wide(
+			api.TextColumn("Group", "The API group of the objects."),
+			api.TextColumn("Kind", "The kind of the objects."),
+			api.TextColumn("ShortNames", "Abbreviations of the resource's name."),
+			metav1.TableColumnDefinition{Name: "Established", Type: "boolean", Description: "Whether the kind is served."},
+		)...),
+		Cells: api.Row(cells),
 	}, func(d *apiextensionsv1.CustomResourceDefinition) *apiextensionsv1.CustomResourceDefinitionSpec {
 		return &d.Spec
 	},
@@ -39,6 +53,23 @@ func CustomResourceDefinition() *api.Kind {
 		recordStored(obj.(*apiextensionsv1.CustomResourceDefinition))
 	}
 	return k
+}
+
+func cells(d *apiextensionsv1.CustomResourceDefinition, _ time.Time) []any {
+	var versions []string
+	for _, v := range d.Spec.Versions {
+		switch {
+		case v.Served && v.Storage:
+			versions = append(versions, v.Name+"(storage)")
+		case v.Served:
+			versions = append(versions, v.Name)
+		}
+	}
+	slices.Sort(versions)
+	return []any{
+		d.Name, string(d.Spec.Scope), strings.Join(versions, ","), d.CreationTimestamp.UTC().Format(time.RFC3339), d.Spec.Group,
+		d.Spec.Names.Kind, strings.Join(d.Spec.Names.ShortNames, ","), apihelpers.IsCRDConditionTrue(d, apiextensionsv1.Established),
+	}
 }
 
 func defaultDefinition(d *apiextensionsv1.CustomResourceDefinition) {

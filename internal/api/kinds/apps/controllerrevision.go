@@ -60,6 +60,8 @@ func validateRevision(r *appsv1.ControllerRevision) field.ErrorList {
 		errs = append(errs, field.Required(data, "data is mandatory"))
 	case len(raw) > 0 && !json.Valid(raw):
 		errs = append(errs, field.Invalid(data, "<value omitted>", "must be valid JSON"))
+	case len(raw) > 0 && raw[0] != '{':
+		errs = append(errs, field.Required(data, "data must be a valid JSON object"))
 	}
 	return append(errs, notNegative(nil, named{"revision", r.Revision})...)
 }

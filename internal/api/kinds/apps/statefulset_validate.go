@@ -2,6 +2,7 @@ package apps
 
 import (
 	"fmt"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -30,13 +31,12 @@ func validateStatefulSet(set *appsv1.StatefulSet) field.ErrorList {
 	errs = append(errs, validateRetention(s.PersistentVolumeClaimRetentionPolicy, path.Child("persistentVolumeClaimRetentionPolicy"))...)
 	errs = append(errs, notNegative(path,
 		named{"replicas", int64(ptr.Deref(s.Replicas, 0))}, named{"minReadySeconds", int64(s.MinReadySeconds)},
-		named{"revisionHistoryLimit", int64(ptr.Deref(s.RevisionHistoryLimit, 0))},
 	)...)
 	if o := s.Ordinals; o != nil {
 		errs = append(errs, notNegative(path.Child("ordinals"), named{"start", int64(o.Start)})...)
 	}
 	if s.ServiceName != "" {
-		errs = append(errs, api.Invalid(path.Child("serviceName"), s.ServiceName, utilvalidation.IsDNS1123Subdomain(s.ServiceName))...)
+		errs = append(errs, api.Invalid(path.Child("serviceName"), s.ServiceName, utilvalidation.IsDNS1123Label(s.ServiceName))...)
 	}
 	errs = append(errs, validateClaimTemplates(s.VolumeClaimTemplates, path.Child("volumeClaimTemplates"))...)
 	selector, more := validateSelector(s.Selector, "statefulset", path.Child("selector"))
@@ -120,11 +120,19 @@ func validateSetTemplate(s *appsv1.StatefulSetSpec, selector labels.Selector, pa
 	if selector != nil && !selector.Empty() && !selector.Matches(labels.Set(t.Labels)) {
 		errs = append(errs, field.Invalid(path.Child("metadata", "labels"), t.Labels, "`selector` does not match template `labels`"))
 	}
-	has := map[string]bool{}
-	for i := range t.Spec.Volumes {
-		has[t.Spec.Volumes[i].Name] = true
+	t.Spec.Hostname, t.Spec.Subdomain = "", "" // the controller sets them
+	t.Spec.Volumes = slices.Clone(t.Spec.Volumes)
+	has, claimed := map[string]bool{}, map[string]bool{}
+	for i := range s.VolumeClaimTemplates {
+		claimed[s.VolumeClaimTemplates[i].Name] = true
 	}
-	t.Spec.Volumes = t.Spec.Volumes[:len(t.Spec.Volumes):len(t.Spec.Volumes)]
+	for i := range t.Spec.Volumes {
+		v := &t.Spec.Volumes[i]
+		has[v.Name] = true
+		if claimed[v.Name] {
+			v.VolumeSource = corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: v.Name}}
+		}
+	}
 	for i := range s.VolumeClaimTemplates {
 		name := s.VolumeClaimTemplates[i].Name
 		if has[name] || len(utilvalidation.IsDNS1123Label(name)) > 0 {

@@ -3,14 +3,18 @@ package autoscaling
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/api/validation/path"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // The limits of scaling rules, in seconds.
@@ -22,8 +26,10 @@ const (
 func validate(h *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
 	s, at := &h.Spec, field.NewPath("spec")
 	var errs field.ErrorList
-	if s.MinReplicas != nil && *s.MinReplicas < 1 {
-		errs = append(errs, field.Invalid(at.Child("minReplicas"), *s.MinReplicas, "must be greater than or equal to 1"))
+	errs = append(errs, api.NotNegative(at.Child("minReplicas"), int64(ptr.Deref(s.MinReplicas, 1)))...)
+	if ptr.Deref(s.MinReplicas, 1) == 0 && !MeasuresWithoutPods(s) {
+		errs = append(errs,
+			field.Forbidden(at.Child("metrics"), "must specify at least one Object or External metric to support scaling to zero replicas"))
 	}
 	if s.MaxReplicas < 1 {
 		errs = append(errs, field.Invalid(at.Child("maxReplicas"), s.MaxReplicas, "must be greater than 0"))
@@ -32,6 +38,9 @@ func validate(h *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
 		errs = append(errs, field.Invalid(at.Child("maxReplicas"), s.MaxReplicas, "must be greater than or equal to `minReplicas`"))
 	}
 	errs = append(errs, validateReference(s.ScaleTargetRef, at.Child("scaleTargetRef"))...)
+	if r := s.ScaleTargetRef; !strings.Contains(r.APIVersion, "/") && r.Kind != "ReplicationController" {
+		errs = append(errs, field.Invalid(at.Child("scaleTargetRef", "apiVersion"), r.APIVersion, "apiVersion must specify API group"))
+	}
 	for i := range s.Metrics {
 		errs = append(errs, validateMetric(&s.Metrics[i], at.Child("metrics").Index(i))...)
 	}
@@ -42,6 +51,13 @@ func validate(h *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
 	return errs
 }
 
+// MeasuresWithoutPods reports whether an autoscaler has a metric that can be read while its target has no pods.
+func MeasuresWithoutPods(s *autoscalingv2.HorizontalPodAutoscalerSpec) bool {
+	return slices.ContainsFunc(s.Metrics, func(m autoscalingv2.MetricSpec) bool {
+		return m.Type == autoscalingv2.ObjectMetricSourceType || m.Type == autoscalingv2.ExternalMetricSourceType
+	})
+}
+
 func validateStatus(h, _ *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
 	var errs field.ErrorList
 	for _, n := range []struct {
@@ -49,6 +65,10 @@ func validateStatus(h, _ *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList
 		value int32
 	}{{"currentReplicas", h.Status.CurrentReplicas}, {"desiredReplicas", h.Status.DesiredReplicas}} {
 		errs = append(errs, api.NotNegative(field.NewPath("status", n.name), int64(n.value))...)
+	}
+	for i, c := range h.Status.Conditions {
+		at := field.NewPath("status", "conditions").Index(i).Child("observedGeneration")
+		errs = append(errs, api.NotNegative(at, ptr.Deref(c.ObservedGeneration, 0))...)
 	}
 	return errs
 }
@@ -127,6 +147,12 @@ func validateMetric(m *autoscalingv2.MetricSpec, at *field.Path) field.ErrorList
 		{"containerResource", autoscalingv2.ContainerResourceMetricSourceType, m.ContainerResource != nil, func(at *field.Path) {
 			c.required(at.Child("name"), string(m.ContainerResource.Name), "must specify a resource name")
 			c.required(at.Child("container"), m.ContainerResource.Container, "must specify a container")
+			if name := m.ContainerResource.Name; name != "" {
+				c.add(podspec.ValidateContainerResourceName(name, at.Child("name"))...)
+			}
+			if name := m.ContainerResource.Container; name != "" {
+				c.add(api.Invalid(at.Child("container"), name, utilvalidation.IsDNS1123Label(name))...)
+			}
 			c.use(&m.ContainerResource.Target, at.Child("target"))
 		}},
 		{"external", autoscalingv2.ExternalMetricSourceType, m.External != nil, func(at *field.Path) {

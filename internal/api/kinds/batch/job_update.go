@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 )
 
 // validateJobUpdate refuses changes of the work that a job does. Its parallelism
@@ -17,7 +18,7 @@ func validateJobUpdate(j, old *batchv1.Job) field.ErrorList {
 	s, was, path := &j.Spec, &old.Spec, field.NewPath("spec")
 	errs := validateCompletions(s, was, path.Child("completions"))
 	template := &was.Template
-	if old.Spec.Suspend != nil && *old.Spec.Suspend && old.Status.StartTime == nil {
+	if ptr.Deref(was.Suspend, false) && (old.Status.StartTime == nil || is(old, batchv1.JobSuspended)) && old.Status.Active == 0 {
 		template = withDirectives(template, &s.Template)
 	}
 	for _, f := range []struct {
@@ -53,8 +54,8 @@ func validateCompletions(s, was *batchv1.JobSpec, path *field.Path) field.ErrorL
 		path.Root().Child("parallelism")))}
 }
 
-// withDirectives returns t with the scheduling directives of another template.
-// The directives may change as long as the job has never run.
+// withDirectives returns t with the scheduling directives and the containers' resources of another template. They may
+// change while the job is suspended and has no active pods.
 func withDirectives(t, from *corev1.PodTemplateSpec) *corev1.PodTemplateSpec {
 	out := t.DeepCopy()
 	var nodes *corev1.NodeAffinity
@@ -73,7 +74,15 @@ func withDirectives(t, from *corev1.PodTemplateSpec) *corev1.PodTemplateSpec {
 	out.Spec.NodeSelector, out.Spec.Tolerations, out.Spec.SchedulingGates = from.Spec.NodeSelector,
 		from.Spec.Tolerations, from.Spec.SchedulingGates
 	out.Annotations, out.Labels = from.Annotations, from.Labels
+	copyResources(out.Spec.Containers, from.Spec.Containers)
+	copyResources(out.Spec.InitContainers, from.Spec.InitContainers)
 	return out
+}
+
+func copyResources(to, from []corev1.Container) {
+	for i := range min(len(to), len(from)) {
+		to[i].Resources = from[i].Resources
+	}
 }
 
 func validateJobStatus(j, old *batchv1.Job) field.ErrorList {

@@ -43,13 +43,5 @@ func validateLease(l *coordinationv1.Lease) field.ErrorList {
 	if n := s.LeaseTransitions; n != nil && *n < 0 {
 		errs = append(errs, field.Invalid(path.Child("leaseTransitions"), *n, "must be greater than or equal to 0"))
 	}
-	strategic := s.Strategy != nil && *s.Strategy != ""
-	switch {
-	case strategic && *s.Strategy != coordinationv1.OldestEmulationVersion:
-		errs = append(errs, field.NotSupported(path.Child("strategy"), *s.Strategy,
-			[]coordinationv1.CoordinatedLeaseStrategy{coordinationv1.OldestEmulationVersion}))
-	case s.PreferredHolder != nil && *s.PreferredHolder != "" && !strategic:
-		errs = append(errs, field.Forbidden(path.Child("preferredHolder"), "may only be specified if `strategy` is defined"))
-	}
 	return errs
 }

@@ -2,6 +2,9 @@ package core
 
 import (
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -9,7 +12,9 @@ import (
 	"k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/diff"
+	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -64,7 +69,7 @@ func agreeDataSources(s *corev1.PersistentVolumeClaimSpec) {
 	if d := s.DataSource; d != nil && s.DataSourceRef == nil {
 		snapshot := d.Kind == "VolumeSnapshot" && d.APIGroup != nil && *d.APIGroup == "snapshot.storage.k8s.io"
 		claim := d.Kind == "PersistentVolumeClaim" && (d.APIGroup == nil || *d.APIGroup == "")
-		if !snapshot && !claim && d.Kind != "" && d.Name != "" && d.APIGroup != nil {
+		if !snapshot && !claim {
 			s.DataSource = nil
 			return
 		}
@@ -103,10 +108,14 @@ func validateClaimUpdate(c, old *corev1.PersistentVolumeClaim) field.ErrorList {
 	if was.VolumeName == "" {
 		is.VolumeName = ""
 	}
-	_, annotated := old.Annotations[corev1.BetaStorageClassAnnotation]
-	if was.StorageClassName == nil && is.StorageClassName != nil &&
-		(!annotated || *is.StorageClassName == old.Annotations[corev1.BetaStorageClassAnnotation]) {
+	const key = corev1.BetaStorageClassAnnotation
+	class, annotated := old.Annotations[key]
+	getsClass := was.StorageClassName == nil && is.StorageClassName != nil && (!annotated || *is.StorageClassName == class)
+	if getsClass {
 		is.StorageClassName = nil
+	}
+	if now, retained := c.Annotations[key]; now != class && (retained || !getsClass) {
+		errs = append(errs, field.Invalid(field.NewPath("metadata", "annotations").Key(key), now, "field is immutable"))
 	}
 	size, had := is.Resources.Requests[corev1.ResourceStorage], was.Resources.Requests[corev1.ResourceStorage]
 	if bound && is.Resources.Requests != nil {
@@ -124,27 +133,40 @@ func validateClaimUpdate(c, old *corev1.PersistentVolumeClaim) field.ErrorList {
 		errs = append(errs, field.Forbidden(spec.Child("resources", "requests", "storage"), "field can not be less than status.capacity"))
 	}
 	errs = append(errs, validation.ValidateImmutableField(c.Spec.VolumeMode, was.VolumeMode, field.NewPath("volumeMode"))...)
-	if was.VolumeAttributesClassName != nil && c.Spec.VolumeAttributesClassName == nil {
-		errs = append(errs, field.Forbidden(spec.Child("volumeAttributesClassName"), "update from non-nil value to nil is forbidden"))
+	if name := c.Spec.VolumeAttributesClassName; old.Status.CurrentVolumeAttributesClassName != nil && ptr.Deref(name, "") == "" &&
+		!ptr.Equal(name, was.VolumeAttributesClassName) {
+		errs = append(errs, field.Forbidden(spec.Child("volumeAttributesClassName"), "may not be removed once the volume has a class"))
 	}
 	return errs
 }
 
-func validateClaimStatus(c, _ *corev1.PersistentVolumeClaim) field.ErrorList {
-	var errs field.ErrorList
-	path := field.NewPath("status")
-	if len(c.Status.AllocatedResources) > 0 {
-		path = path.Child("allocatedResources")
-		for _, name := range podspec.ResourceNames(c.Status.AllocatedResources) {
-			errs = append(errs, podspec.ValidateResourceName(name, path.Key(string(name)))...)
-			errs = append(errs, podspec.ValidateQuantity(name, c.Status.AllocatedResources[name], path.Key(string(name)))...)
+func validateClaimStatus(c, _ *corev1.PersistentVolumeClaim) (errs field.ErrorList) {
+	s, path := &c.Status, field.NewPath("status")
+	key := func(name corev1.ResourceName, at *field.Path) {
+		errs = append(errs, api.Invalid(at, name, utilvalidation.IsQualifiedName(string(name)))...)
+		if !strings.Contains(string(name), "/") || strings.Contains(string(name), corev1.ResourceDefaultNamespacePrefix) {
+			errs = append(errs, api.OneOf(at, name, corev1.ResourceStorage)...)
 		}
-		return errs
 	}
-	for _, name := range podspec.ResourceNames(c.Status.Capacity) {
-		if q := c.Status.Capacity[name]; q.Sign() < 0 {
-			errs = append(errs, field.Invalid(path.Child("capacity").Key(string(name)), q.String(), "must be a valid resource quantity"))
+	amounts := func(l corev1.ResourceList, at *field.Path) {
+		for _, name := range podspec.ResourceNames(l) {
+			if q := l[name]; q.Sign() < 0 {
+				errs = append(errs, field.Invalid(at.Key(string(name)), q.String(), "must be a valid resource quantity"))
+			}
 		}
+	}
+	amounts(s.Capacity, path.Child("capacity"))
+	amounts(s.AllocatedResources, path.Child("allocatedResources"))
+	for _, name := range podspec.ResourceNames(s.AllocatedResources) {
+		key(name, path.Child("allocatedResources").Key(string(name)))
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.AllocatedResourceStatuses)) {
+		at := path.Child("allocatedResourceStatuses").Key(string(name))
+		key(name, at)
+		errs = append(errs, api.OneOf(at, s.AllocatedResourceStatuses[name],
+			corev1.PersistentVolumeClaimControllerResizeInProgress, corev1.PersistentVolumeClaimControllerResizeInfeasible,
+			corev1.PersistentVolumeClaimNodeResizePending, corev1.PersistentVolumeClaimNodeResizeInProgress,
+			corev1.PersistentVolumeClaimNodeResizeInfeasible)...)
 	}
 	return errs
 }

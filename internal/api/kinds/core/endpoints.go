@@ -118,7 +118,7 @@ func validateSubsets(subsets []corev1.EndpointSubset) field.ErrorList {
 
 func validateEndpoint(a *corev1.EndpointAddress, path *field.Path) field.ErrorList {
 	v := &serviceCheck{}
-	if errs := utilvalidation.IsValidIPForLegacyField(path.Child("ip"), a.IP, false, nil); len(errs) > 0 {
+	if errs := utilvalidation.IsValidIPForLegacyField(path.Child("ip"), a.IP, true, nil); len(errs) > 0 {
 		v.add(errs...)
 	} else {
 		v.outside(a.IP, path.Child("ip"))

@@ -37,6 +37,7 @@ func LimitRange() *api.Kind {
 // defaultLimits sets the defaults for containers: the default limit is the
 // maximum, and the default request is the default limit or else the minimum.
 func defaultLimits(l *corev1.LimitRangeItem) {
+	podspec.RoundUp(l.Max, l.Min, l.Default, l.DefaultRequest, l.MaxLimitRequestRatio)
 	if l.Type != corev1.LimitTypeContainer {
 		return
 	}

@@ -30,6 +30,7 @@ func Namespace() *api.Kind {
 		New:       func() api.Object { return &corev1.Namespace{} },
 		ValidName: validation.ValidateNamespaceName,
 		Default: api.On(func(n *corev1.Namespace) {
+			setText(&n.Status.Phase, corev1.NamespaceActive)
 			if n.Name != "" {
 				metav1.SetMetaDataLabel(&n.ObjectMeta, corev1.LabelMetadataName, n.Name)
 			}
@@ -72,7 +73,7 @@ func validateNamespace(n *corev1.Namespace) field.ErrorList {
 	for i, f := range n.Spec.Finalizers {
 		path := field.NewPath("spec", "finalizers").Index(i)
 		errs = append(errs, api.Invalid(path, string(f), utilvalidation.IsQualifiedName(string(f)))...)
-		if !strings.Contains(string(f), "/") && f != corev1.FinalizerKubernetes {
+		if !strings.Contains(string(f), "/") && !api.StandardFinalizer(string(f)) {
 			errs = append(errs, field.Invalid(path, string(f), "name is neither a standard finalizer name nor is it fully qualified"))
 		}
 	}

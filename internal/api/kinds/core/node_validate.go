@@ -2,10 +2,11 @@ package core
 
 import (
 	"maps"
+	"regexp"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -45,14 +46,18 @@ func validateTaints(taints []corev1.Taint, path *field.Path) field.ErrorList {
 
 func validatePodCIDRs(cidrs []string, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
+	families := map[bool]bool{}
 	for i, c := range cidrs {
-		errs = append(errs, validation.IsValidCIDRForLegacyField(path.Index(i), c, false, nil)...)
+		families[strings.Contains(c, ":")] = true
+		errs = append(errs, validation.IsValidCIDRForLegacyField(path.Index(i), c, true, nil)...)
 	}
-	if len(cidrs) > 2 {
+	if len(cidrs) > len(families) {
 		errs = append(errs, field.Invalid(path, cidrs, "may specify no more than one CIDR for each IP family"))
 	}
 	return errs
 }
+
+var featureName = regexp.MustCompile(`^[A-Z][a-zA-Z0-9]*(/[a-zA-Z][a-zA-Z0-9]*)*$`)
 
 func validateNodeResources(s *corev1.NodeStatus) field.ErrorList {
 	var errs field.ErrorList
@@ -62,6 +67,15 @@ func validateNodeResources(s *corev1.NodeStatus) field.ErrorList {
 	}{{"capacity", s.Capacity}, {"allocatable", s.Allocatable}} {
 		for _, name := range slices.Sorted(maps.Keys(l.of)) {
 			errs = append(errs, podspec.ValidateQuantity(name, l.of[name], field.NewPath("status", l.name).Key(string(name)))...)
+		}
+	}
+	for i, name := range s.DeclaredFeatures {
+		at := field.NewPath("status", "declaredFeatures").Index(i)
+		if len(name) > validation.DNS1123SubdomainMaxLength || !featureName.MatchString(name) {
+			errs = append(errs, field.Invalid(at, name, "must be a name such as Feature or Feature/Part"))
+		}
+		if i > 0 && name <= s.DeclaredFeatures[i-1] {
+			errs = append(errs, field.Invalid(at, name, "the list must be sorted and without duplicates"))
 		}
 	}
 	return errs
@@ -78,13 +92,8 @@ func validateNodeUpdate(n, old *corev1.Node) field.ErrorList {
 	if old.Spec.ProviderID != "" && n.Spec.ProviderID != old.Spec.ProviderID {
 		errs = append(errs, field.Forbidden(spec.Child("providerID"), `node updates may not change providerID except from "" to valid`))
 	}
-	same := n.Spec.DeepCopy()
-	same.PodCIDR, same.PodCIDRs, same.ProviderID = old.Spec.PodCIDR, old.Spec.PodCIDRs, old.Spec.ProviderID
-	same.Taints, same.Unschedulable, same.ConfigSource = old.Spec.Taints, old.Spec.Unschedulable, old.Spec.ConfigSource
-	same.DoNotUseExternalID = old.Spec.DoNotUseExternalID
-	same.PodPreemptionPolicy = old.Spec.PodPreemptionPolicy
-	if !equality.Semantic.DeepEqual(*same, old.Spec) {
-		errs = append(errs, field.Forbidden(field.NewPath(""), "node updates may only change labels, taints, or capacity"))
+	if n.Spec.DoNotUseExternalID != old.Spec.DoNotUseExternalID {
+		errs = append(errs, field.Forbidden(spec.Child("externalID"), "may not be updated"))
 	}
 	return errs
 }

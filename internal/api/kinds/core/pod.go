@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,6 +47,9 @@ func Pod() *api.Kind {
 		Default: api.On(func(p *corev1.Pod) {
 			podspec.Default(&p.Spec)
 			podspec.DefaultPod(&p.Spec)
+			if *p.Spec.TerminationGracePeriodSeconds < 0 {
+				p.Spec.TerminationGracePeriodSeconds = new(int64(1))
+			}
 		}),
 		OnCreate: api.On(func(p *corev1.Pod) {
 			p.Status = corev1.PodStatus{Phase: corev1.PodPending, QOSClass: podspec.QOS(&p.Spec)}
@@ -82,6 +86,16 @@ func keepOfPod(p, old *corev1.Pod) {
 	p.Spec = *old.Spec.DeepCopy()
 	p.Status.QOSClass = old.Status.QOSClass
 	s := &p.Status
+	s.ObservedGeneration = cmp.Or(s.ObservedGeneration, old.Status.ObservedGeneration) // older clients do not know these fields
+	observed := map[corev1.PodConditionType][]int64{}
+	for _, c := range old.Status.Conditions {
+		observed[c.Type] = append(observed[c.Type], c.ObservedGeneration)
+	}
+	for i, c := range s.Conditions {
+		if was := observed[c.Type]; len(was) > 0 {
+			s.Conditions[i].ObservedGeneration, observed[c.Type] = cmp.Or(c.ObservedGeneration, was[0]), was[1:]
+		}
+	}
 	if s.PodIP != "" && (len(s.PodIPs) == 0 || s.PodIPs[0].IP != s.PodIP) {
 		s.PodIPs = []corev1.PodIP{{IP: s.PodIP}}
 	}

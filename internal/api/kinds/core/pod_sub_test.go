@@ -148,7 +148,7 @@ func TestClaimUpdate(t *testing.T) {
 		{"class changed", claim(one + `, storageClassName: s`), claim(one + `, storageClassName: r`), []string{fixed}},
 		{"grow before it is bound", claim(one), claim(two), []string{fixed}},
 		{"attributes taken away", claim(one + `, volumeAttributesClassName: s`), claim(one),
-			[]string{fixed, "spec.volumeAttributesClassName: Forbidden: update from non-nil value to nil is forbidden"}},
+			[]string{fixed}},
 	}.run(t, core.PersistentVolumeClaim())
 	k := core.PersistentVolumeClaim()
 	old := made(t, k, claim(one+`, volumeName: v`)).(*corev1.PersistentVolumeClaim)

@@ -106,7 +106,7 @@ func TestPodStatus(t *testing.T) {
 	obj.Status.PodIPs = []corev1.PodIP{{IP: "x"}, {IP: "x"}}
 	obj.Status.NominatedNodeName = "A"
 	match(t, k.ValidateStatus(obj, old), `status.nominatedNodeName: Invalid value: "A"`, `status.podIPs[0]: Invalid value: "x"`,
-		`status.podIPs[1]: Invalid value: "x"`, "status.podIPs[1]: Duplicate value")
+		`status.podIPs[1]: Invalid value: "x"`, "status.podIPs: Invalid value")
 }
 
 func TestPodGrace(t *testing.T) {

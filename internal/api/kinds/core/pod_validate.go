@@ -3,7 +3,8 @@ package core
 import (
 	"fmt"
 	"math"
-	"strconv"
+	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -23,21 +24,16 @@ func validatePod(p *corev1.Pod) field.ErrorList {
 		errs = append(errs, field.Forbidden(path.Child("nodeName"), "cannot be set until all schedulingGates have been cleared"))
 	}
 	errs = append(errs, podspec.ValidateStartAfter(&p.ObjectMeta, field.NewPath("metadata"))...)
-	if cost, ok := p.Annotations[corev1.PodDeletionCost]; ok {
-		if _, err := strconv.ParseInt(cost, 10, 32); err != nil {
-			errs = append(errs,
-				field.Invalid(field.NewPath("metadata", "annotations").Key(corev1.PodDeletionCost), cost, "must be a 32bit integer"))
-		}
-	}
-	return errs
+	return append(errs, podspec.ValidateAnnotations(p.Annotations, &p.Spec, field.NewPath("metadata", "annotations"))...)
 }
 
-// validateNewPod refuses fields that cannot be set on create.
+// validateNewPod has the rules that apply only on create.
 func validateNewPod(p *corev1.Pod) field.ErrorList {
+	errs := podspec.ValidateWithMetadata(&p.ObjectMeta, &p.Spec, podspec.InPod, field.NewPath("spec"))
 	if len(p.Spec.EphemeralContainers) > 0 {
-		return field.ErrorList{field.Forbidden(field.NewPath("spec", "ephemeralContainers"), "cannot be set on create")}
+		errs = append(errs, field.Forbidden(field.NewPath("spec", "ephemeralContainers"), "cannot be set on create"))
 	}
-	return nil
+	return errs
 }
 
 const mayChange = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`," +
@@ -58,6 +54,7 @@ func validatePodUpdate(p, old *corev1.Pod) field.ErrorList {
 	}
 	errs := validateAddedTolerations(p.Spec.Tolerations, old.Spec.Tolerations, path.Child("tolerations"))
 	errs = append(errs, validateOpenedGates(p.Spec.SchedulingGates, old.Spec.SchedulingGates, path.Child("schedulingGates"))...)
+	errs = append(errs, validateMirror(p, old)...)
 	munged := mungePodSpec(&p.Spec, &old.Spec)
 	if !equality.Semantic.DeepEqual(*munged, old.Spec) {
 		errs = append(errs, field.Forbidden(path, fmt.Sprintf("%s\n%v", mayChange, diff.Diff(*munged, old.Spec))))
@@ -183,31 +180,62 @@ func hasAll(list, first []corev1.NodeSelectorRequirement) bool {
 }
 
 func validatePodStatus(p, old *corev1.Pod) field.ErrorList {
-	var errs field.ErrorList
 	path := field.NewPath("status")
+	errs := slices.Concat(validateMirror(p, old), api.NotNegative(path.Child("observedGeneration"), p.Status.ObservedGeneration),
+		podspec.ValidateAnnotations(p.Annotations, &p.Spec, field.NewPath("metadata", "annotations")))
 	if n := p.Status.NominatedNodeName; n != "" {
 		errs = append(errs, api.Invalid(path.Child("nominatedNodeName"), n, validation.NameIsDNSSubdomain(n, false))...)
+		if old.Spec.NodeName != "" {
+			errs = append(errs,
+				field.Invalid(path.Child("nominatedNodeName"), n, "may not be set on pods that are already bound to a node"))
+		}
 	}
 	for i, c := range p.Status.Conditions {
 		errs = append(errs,
 			api.Invalid(path.Child("conditions").Index(i).Child("type"), c.Type, utilvalidation.IsQualifiedName(string(c.Type)))...)
+		errs = append(errs, api.NotNegative(path.Child("conditions").Index(i).Child("observedGeneration"), c.ObservedGeneration)...)
 	}
-	seen := map[string]bool{}
-	for i, ip := range p.Status.PodIPs {
-		at := path.Child("podIPs").Index(i)
-		errs = append(errs, utilvalidation.IsValidIPForLegacyField(at, ip.IP, false, nil)...)
-		if seen[ip.IP] {
-			errs = append(errs, field.Duplicate(at, ip))
-		}
-		seen[ip.IP] = true
-	}
-	if len(p.Status.PodIPs) > 2 {
-		errs = append(errs, field.Invalid(path.Child("podIPs"), p.Status.PodIPs, "may specify no more than one IP for each IP family"))
-	}
+	errs = append(errs, validatePodAddresses(&p.Status, path)...)
 	errs = append(errs, validateTransitions(p.Status.ContainerStatuses, old.Status.ContainerStatuses, &old.Spec,
 		old.Spec.Containers, path.Child("containerStatuses"))...)
 	return append(errs, validateTransitions(p.Status.InitContainerStatuses, old.Status.InitContainerStatuses,
 		&old.Spec, old.Spec.InitContainers, path.Child("initContainerStatuses"))...)
+}
+
+// validateMirror keeps a pod from becoming a mirror pod, or from ceasing to be one.
+func validateMirror(p, old *corev1.Pod) field.ErrorList {
+	const key = corev1.MirrorPodAnnotationKey
+	is, has := p.Annotations[key]
+	if was, had := old.Annotations[key]; is == was && has == had {
+		return nil
+	}
+	return field.ErrorList{field.Forbidden(field.NewPath("metadata", "annotations").Key(key), "may not be added, changed or removed")}
+}
+
+func validatePodAddresses(s *corev1.PodStatus, path *field.Path) (errs field.ErrorList) {
+	check := func(at *field.Path, all []string) {
+		families := map[bool]bool{}
+		for i, ip := range all {
+			errs = append(errs, utilvalidation.IsValidIPForLegacyField(at.Index(i), ip, true, nil)...)
+			families[strings.Contains(ip, ":")] = true
+		}
+		if len(families) < len(all) {
+			errs = append(errs, field.Invalid(at, all, "may specify no more than one IP for each IP family"))
+		}
+	}
+	var own, hosts []string
+	for _, ip := range s.PodIPs {
+		own = append(own, ip.IP)
+	}
+	for _, ip := range s.HostIPs {
+		hosts = append(hosts, ip.IP)
+	}
+	check(path.Child("podIPs"), own)
+	check(path.Child("hostIPs"), hosts)
+	if len(hosts) > 0 && hosts[0] != s.HostIP {
+		errs = append(errs, field.Invalid(path.Child("hostIPs").Index(0).Child("ip"), hosts[0], "must be equal to `hostIP`"))
+	}
+	return errs
 }
 
 // validateTransitions checks that a terminated container stays terminated if the

@@ -25,6 +25,7 @@ func ResourceQuota() *api.Kind {
 		Verbs:        api.AllVerbs(),
 		Subresources: api.StatusOnly(),
 		New:          func() api.Object { return &corev1.ResourceQuota{} },
+		Default:      api.On(func(q *corev1.ResourceQuota) { podspec.RoundUp(q.Spec.Hard, q.Status.Hard, q.Status.Used) }),
 		OnCreate:     api.On(func(q *corev1.ResourceQuota) { q.Status = corev1.ResourceQuotaStatus{} }),
 		OnUpdate:     api.OnPair(func(q, old *corev1.ResourceQuota) { q.Status = *old.Status.DeepCopy() }),
 		OnStatus:     api.OnPair(func(q, old *corev1.ResourceQuota) { q.Spec = *old.Spec.DeepCopy() }),

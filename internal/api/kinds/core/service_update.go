@@ -64,7 +64,7 @@ func validateServiceStatus(s, _ *corev1.Service) field.ErrorList {
 	for i, in := range s.Status.LoadBalancer.Ingress {
 		at := path.Index(i)
 		if in.IP != "" {
-			errs = append(errs, validation.IsValidIPForLegacyField(at.Child("ip"), in.IP, false, nil)...)
+			errs = append(errs, validation.IsValidIPForLegacyField(at.Child("ip"), in.IP, true, nil)...)
 		}
 		if in.IPMode != nil {
 			if in.IP == "" {

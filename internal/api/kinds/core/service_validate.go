@@ -188,7 +188,7 @@ func (v *serviceCheck) affinity() {
 func (v *serviceCheck) addresses() {
 	for i, ip := range v.s.Spec.ExternalIPs {
 		at := v.path.Child("externalIPs").Index(i)
-		if errs := validation.IsValidIPForLegacyField(at, ip, false, nil); len(errs) > 0 {
+		if errs := validation.IsValidIPForLegacyField(at, ip, true, nil); len(errs) > 0 {
 			v.add(errs...)
 			continue
 		}
@@ -199,7 +199,7 @@ func (v *serviceCheck) addresses() {
 // sourceRanges checks spec.loadBalancerSourceRanges or, without it, the older annotation. Both allow spaces around a range.
 func (v *serviceCheck) sourceRanges() {
 	check := func(at *field.Path, cidr string) {
-		v.add(validation.IsValidCIDRForLegacyField(at, strings.TrimSpace(cidr), false, nil)...)
+		v.add(validation.IsValidCIDRForLegacyField(at, strings.TrimSpace(cidr), true, nil)...)
 	}
 	at := v.path.Child("LoadBalancerSourceRanges")
 	switch text, annotated := v.s.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey]; {
@@ -282,7 +282,7 @@ func (v *serviceCheck) clusterIPs() {
 			}
 			return
 		}
-		if errs := validation.IsValidIPForLegacyField(at, ip, false, nil); len(errs) > 0 {
+		if errs := validation.IsValidIPForLegacyField(at, ip, true, nil); len(errs) > 0 {
 			v.add(errs...)
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // unset is the table cell for an optional field that is not set.
@@ -70,6 +71,7 @@ func phaseSince(v, old *corev1.PersistentVolume) {
 
 func defaultVolume(v *corev1.PersistentVolume) {
 	s := &v.Spec
+	podspec.RoundUp(s.Capacity)
 	setText(&v.Status.Phase, corev1.VolumePending)
 	setText(&s.PersistentVolumeReclaimPolicy, corev1.PersistentVolumeReclaimRetain)
 	api.SetDefault(&s.VolumeMode, corev1.PersistentVolumeFilesystem)

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/diff"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
@@ -151,7 +152,10 @@ func (v *serviceCheck) csi(s *corev1.CSIPersistentVolumeSource, at *field.Path) 
 		}
 		if r.of.Namespace == "" {
 			v.add(field.Required(at.Child(r.name, "namespace"), ""))
+		} else {
+			v.add(api.Invalid(at.Child(r.name, "namespace"), r.of.Namespace, validation.ValidateNamespaceName(r.of.Namespace, false))...)
 		}
+		v.subdomain(r.of.Name, at.Child(r.name, "name"))
 	}
 }
 
@@ -168,11 +172,29 @@ func validateVolumeUpdate(v, old *corev1.PersistentVolume) field.ErrorList {
 			fmt.Sprintf("spec.persistentvolumesource is immutable after creation\n%v", diff.Diff(old.Spec.PersistentVolumeSource, *is))))
 	}
 	errs = append(errs, validation.ValidateImmutableField(v.Spec.VolumeMode, old.Spec.VolumeMode, field.NewPath("volumeMode"))...)
+	if old.Spec.VolumeAttributesClassName != nil && v.Spec.VolumeAttributesClassName == nil {
+		errs = append(errs, field.Forbidden(field.NewPath("spec", "volumeAttributesClassName"), "may not be removed"))
+	}
 	// A volume of the built-in driver may be moved, but its annotations must still say where the data are.
 	moves := claims.LocalNode(v) != "" && claims.Home(v) == claims.Home(old)
-	if old.Spec.NodeAffinity != nil && !moves && !equality.Semantic.DeepEqual(v.Spec.NodeAffinity, old.Spec.NodeAffinity) {
+	if old.Spec.NodeAffinity != nil && !moves && !sameAffinity(v.Spec.NodeAffinity, old.Spec.NodeAffinity) {
 		errs = append(errs, field.Invalid(field.NewPath("nodeAffinity"), v.Spec.NodeAffinity,
 			"field is immutable, except for updating from beta label to GA"))
 	}
 	return errs
+}
+
+// sameAffinity reports whether a node affinity is unchanged, except that beta labels were replaced by their successors.
+func sameAffinity(is, was *corev1.VolumeNodeAffinity) bool {
+	successors := map[string]string{
+		corev1.LabelFailureDomainBetaZone: corev1.LabelTopologyZone, corev1.LabelFailureDomainBetaRegion: corev1.LabelTopologyRegion,
+		corev1.LabelInstanceType:  corev1.LabelInstanceTypeStable,
+		"beta.kubernetes.io/arch": corev1.LabelArchStable, "beta.kubernetes.io/os": corev1.LabelOSStable,
+	}
+	e := equality.Semantic.Copy()
+	err := e.AddFunc(func(now, then corev1.NodeSelectorRequirement) bool {
+		return now.Operator == then.Operator && slices.Equal(now.Values, then.Values) &&
+			(now.Key == then.Key || now.Key == successors[then.Key])
+	})
+	return err == nil && e.DeepEqual(is, was)
 }

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
@@ -70,6 +71,9 @@ func warnService(s, _ *corev1.Service) []string {
 	for i, ip := range s.Spec.ExternalIPs {
 		out = append(out, podspec.AddressWarnings(at.Child("externalIPs").Index(i), ip)...)
 	}
+	if len(s.Spec.ExternalIPs) > 0 && !headless && !external {
+		out = append(out, "spec.externalIPs is deprecated and may no longer be implemented in some clusters")
+	}
 	if s.Spec.LoadBalancerIP != "" {
 		out = append(out, podspec.AddressWarnings(at.Child("loadBalancerIP"), s.Spec.LoadBalancerIP)...)
 	}
@@ -81,6 +85,9 @@ func warnService(s, _ *corev1.Service) []string {
 	}
 	if !external && s.Spec.ExternalName != "" {
 		out = append(out, fmt.Sprintf("spec.externalName is ignored when spec.type is not %q", corev1.ServiceTypeExternalName))
+	}
+	if ptr.Deref(s.Spec.TrafficDistribution, "") == corev1.ServiceTrafficDistributionPreferClose {
+		out = append(out, `spec.trafficDistribution: "PreferClose" is deprecated; use "PreferSameZone"`)
 	}
 	return out
 }
@@ -106,9 +113,6 @@ func warnEndpoints(e, _ *corev1.Endpoints) []string {
 
 func warnNode(n, _ *corev1.Node) []string {
 	var out []string
-	if n.Spec.ConfigSource != nil { //nolint:staticcheck // it is warned of
-		out = append(out, "spec.configSource: the feature is removed")
-	}
 	if n.Spec.DoNotUseExternalID != "" {
 		out = append(out, "spec.externalID: this field is deprecated, and is unused by Kubernetes")
 	}

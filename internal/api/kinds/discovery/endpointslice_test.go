@@ -51,8 +51,6 @@ func TestEndpointSlice(t *testing.T) {
 		{"node", slice(`endpoints: [{addresses: [10.0.0.1], nodeName: A}]`), `endpoints[0].nodeName: Invalid value: "A"`},
 		{"hint twice", slice(`endpoints: [{addresses: [10.0.0.1], hints: {forZones: [{name: a}, {name: a}]}}]`),
 			`endpoints[0].hints.forZones[1].name: Duplicate value: "a"`},
-		{"zone in topology", slice(`endpoints: [{addresses: [10.0.0.1], deprecatedTopology: {topology.kubernetes.io/zone: a}}]`),
-			`endpoints[0].deprecatedTopology[topology.kubernetes.io/zone]: Invalid value: "topology.kubernetes.io/zone": deprecated`},
 		{"port name twice", slice(`ports: [{port: 1}, {port: 2}]`), `ports[1].name: Duplicate value: ""`},
 		{"port name", slice(`ports: [{name: A, port: 1}]`), `ports[0].name: Invalid value: "A"`},
 		{"protocol", slice(`ports: [{port: 1, protocol: ICMP}]`),

@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/api/validation"
-	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
@@ -20,7 +19,6 @@ const (
 	maxEndpoints = 1000
 	maxAddresses = 100
 	maxPorts     = 20000
-	maxTopology  = 16
 	maxZoneHints = 8
 )
 
@@ -62,12 +60,6 @@ func validateEndpoint(e *discoveryv1.Endpoint, t discoveryv1.AddressType, path *
 	if e.NodeName != nil {
 		errs = append(errs, api.Invalid(path.Child("nodeName"), *e.NodeName, validation.NameIsDNSSubdomain(*e.NodeName, false))...)
 	}
-	at = path.Child("deprecatedTopology")
-	errs = append(errs, api.MaxItems(at, len(e.DeprecatedTopology), maxTopology)...)
-	errs = append(errs, metavalidation.ValidateLabels(e.DeprecatedTopology, at)...)
-	if _, ok := e.DeprecatedTopology[corev1.LabelTopologyZone]; ok {
-		errs = append(errs, field.Invalid(at.Key(corev1.LabelTopologyZone), corev1.LabelTopologyZone, "deprecated"))
-	}
 	if e.Hostname != nil {
 		errs = append(errs, api.Invalid(path.Child("hostname"), *e.Hostname, utilvalidation.IsDNS1123Label(*e.Hostname))...)
 	}
@@ -98,7 +90,7 @@ func validateHints(h *discoveryv1.EndpointHints, path *field.Path) field.ErrorLi
 func validateAddress(a string, t discoveryv1.AddressType, path *field.Path) field.ErrorList {
 	switch t {
 	case discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6:
-		if errs := utilvalidation.IsValidIPForLegacyField(path, a, false, nil); len(errs) > 0 {
+		if errs := utilvalidation.IsValidIPForLegacyField(path, a, true, nil); len(errs) > 0 {
 			return errs
 		}
 		ip, err := netip.ParseAddr(a)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
@@ -21,7 +22,7 @@ func NodeMetrics() *api.Kind {
 		New:     func() api.Object { return &metricsv1beta1.NodeMetrics{} },
 		Columns: columns(),
 		Cells: api.Row(func(m *metricsv1beta1.NodeMetrics, _ time.Time) []any {
-			return []any{m.Name, amount(m.Usage, corev1.ResourceCPU), amount(m.Usage, corev1.ResourceMemory), m.Window.Duration.String()}
+			return cells(m.Name, m.Window, m.Usage)
 		}),
 	}
 }
@@ -34,15 +35,11 @@ func PodMetrics() *api.Kind {
 		New:     func() api.Object { return &metricsv1beta1.PodMetrics{} },
 		Columns: columns(),
 		Cells: api.Row(func(m *metricsv1beta1.PodMetrics, _ time.Time) []any {
-			sum := corev1.ResourceList{}
+			var usage []corev1.ResourceList
 			for _, c := range m.Containers {
-				for name, q := range c.Usage {
-					total := sum[name]
-					total.Add(q)
-					sum[name] = total
-				}
+				usage = append(usage, c.Usage)
 			}
-			return []any{m.Name, amount(sum, corev1.ResourceCPU), amount(sum, corev1.ResourceMemory), m.Window.Duration.String()}
+			return cells(m.Name, m.Window, usage...)
 		}),
 	}
 }
@@ -56,7 +53,12 @@ func columns() []metav1.TableColumnDefinition {
 	}
 }
 
-func amount(list corev1.ResourceList, name corev1.ResourceName) string {
-	q := list[name]
-	return q.String()
+// cells returns the row for the sum of some usages.
+func cells(name string, window metav1.Duration, usage ...corev1.ResourceList) []any {
+	var cpu, memory resource.Quantity
+	for _, u := range usage {
+		cpu.Add(u[corev1.ResourceCPU])
+		memory.Add(u[corev1.ResourceMemory])
+	}
+	return []any{name, cpu.String(), memory.String(), window.Duration.String()}
 }

@@ -144,7 +144,7 @@ func validateBackend(b *networkingv1.IngressBackend, at *field.Path) field.Error
 	if b.Service.Name == "" {
 		errs = append(errs, field.Required(service.Child("name"), ""))
 	} else {
-		errs = append(errs, api.Invalid(service.Child("name"), b.Service.Name, validation.NameIsDNS1035Label(b.Service.Name, false))...)
+		errs = append(errs, api.Invalid(service.Child("name"), b.Service.Name, validation.NameIsDNSLabel(b.Service.Name, false))...)
 	}
 	switch port := b.Service.Port; {
 	case port.Name != "" && port.Number != 0:
@@ -179,7 +179,7 @@ func validateIngressStatus(i, _ *networkingv1.Ingress) field.ErrorList {
 	for n, a := range i.Status.LoadBalancer.Ingress {
 		at := field.NewPath("status", "loadBalancer", "ingress").Index(n)
 		if a.IP != "" {
-			errs = append(errs, utilvalidation.IsValidIPForLegacyField(at.Child("ip"), a.IP, false, nil)...)
+			errs = append(errs, utilvalidation.IsValidIPForLegacyField(at.Child("ip"), a.IP, true, nil)...)
 		}
 		if a.Hostname != "" {
 			errs = append(errs, api.Invalid(at.Child("hostname"), a.Hostname, utilvalidation.IsDNS1123Subdomain(a.Hostname))...)

@@ -152,14 +152,14 @@ func validateBlock(b *networkingv1.IPBlock, at *field.Path) field.ErrorList {
 	if b.CIDR == "" {
 		return field.ErrorList{field.Required(cidr, "")}
 	}
-	errs := utilvalidation.IsValidCIDRForLegacyField(cidr, b.CIDR, false, nil)
+	errs := utilvalidation.IsValidCIDRForLegacyField(cidr, b.CIDR, true, nil)
 	block, err := netip.ParsePrefix(b.CIDR)
 	if err != nil {
 		return errs
 	}
 	for i, text := range b.Except {
 		except := at.Child("except").Index(i)
-		errs = append(errs, utilvalidation.IsValidCIDRForLegacyField(except, text, false, nil)...)
+		errs = append(errs, utilvalidation.IsValidCIDRForLegacyField(except, text, true, nil)...)
 		part, err := netip.ParsePrefix(text)
 		if err != nil {
 			continue

@@ -2,6 +2,8 @@ package resource
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // DeviceClass returns the definition of the DeviceClass kind.
@@ -43,7 +46,14 @@ func ResourceClaim() *api.Kind {
 		Verbs:               api.AllVerbs(),
 		DeleteAnswersObject: true,
 		New:                 func() api.Object { return &resourcev1.ResourceClaim{} },
-		Default:             api.On(func(c *resourcev1.ResourceClaim) { defaultClaim(&c.Spec) }),
+		Default: api.On(func(c *resourcev1.ResourceClaim) {
+			defaultClaim(&c.Spec)
+			if a := c.Status.Allocation; a != nil {
+				for _, r := range a.Devices.Results {
+					defaultTolerations(r.Tolerations)
+				}
+			}
+		}),
 		Validate: api.Check(func(c *resourcev1.ResourceClaim) field.ErrorList {
 			return validateClaim(&c.Spec, field.NewPath("spec"))
 		}),
@@ -65,6 +75,12 @@ func ResourceClaim() *api.Kind {
 	}, func(c *resourcev1.ResourceClaim) *resourcev1.ResourceClaimSpec { return &c.Spec },
 		func(c *resourcev1.ResourceClaim) *resourcev1.ResourceClaimStatus { return &c.Status })
 	k.SpecOf = nil // the spec is immutable
+	k.OnStatus = api.OnPair(func(c, old *resourcev1.ResourceClaim) {
+		c.Spec = *old.Spec.DeepCopy()
+		c.Status.Devices = slices.DeleteFunc(c.Status.Devices, func(d resourcev1.AllocatedDeviceStatus) bool {
+			return allocated(&old.Status, &d) && !allocated(&c.Status, &d)
+		})
+	})
 	return k
 }
 
@@ -96,7 +112,8 @@ func ResourceClaimTemplate() *api.Kind {
 		New:                 func() api.Object { return &resourcev1.ResourceClaimTemplate{} },
 		Default:             api.On(func(t *resourcev1.ResourceClaimTemplate) { defaultClaim(&t.Spec.Spec) }),
 		Validate: api.Check(func(t *resourcev1.ResourceClaimTemplate) field.ErrorList {
-			return validateClaim(&t.Spec.Spec, field.NewPath("spec", "spec"))
+			return append(podspec.ValidateClaimMetadata(&t.Spec.ObjectMeta, field.NewPath("spec", "metadata")),
+				validateClaim(&t.Spec.Spec, field.NewPath("spec", "spec"))...)
 		}),
 		ValidateUpdate: api.CheckPair(func(t, old *resourcev1.ResourceClaimTemplate) field.ErrorList {
 			return validation.ValidateImmutableField(t.Spec, old.Spec, field.NewPath("spec"))
@@ -127,6 +144,12 @@ func ResourceSlice() *api.Kind {
 				}
 			}
 		}),
+		Warn: api.Warn(func(s, _ *resourcev1.ResourceSlice) []string {
+			if name := s.Spec.Driver; name != strings.ToLower(name) {
+				return []string{fmt.Sprintf("spec.driver: driver names should be lowercase; %q contains uppercase characters", name)}
+			}
+			return nil
+		}),
 		Validate:       api.Check(validateSlice),
 		ValidateUpdate: api.CheckPair(validateSliceUpdate),
 		Columns: []metav1.TableColumnDefinition{
@@ -139,9 +162,9 @@ func ResourceSlice() *api.Kind {
 		Cells: api.Row(func(s *resourcev1.ResourceSlice, now time.Time) []any {
 			return []any{s.Name, nodeName(s), s.Spec.Driver, s.Spec.Pool.Name, api.Age(s.CreationTimestamp, now)}
 		}),
-		FieldNames: []string{"spec.nodeName", "spec.driver"},
+		FieldNames: []string{"spec.nodeName", "spec.driver", "spec.pool.name"},
 		Fields: api.Of(func(s *resourcev1.ResourceSlice) map[string]string {
-			return map[string]string{"spec.nodeName": nodeName(s), "spec.driver": s.Spec.Driver}
+			return map[string]string{"spec.nodeName": nodeName(s), "spec.driver": s.Spec.Driver, "spec.pool.name": s.Spec.Pool.Name}
 		}),
 	}, func(s *resourcev1.ResourceSlice) any { return &s.Spec })
 }
@@ -159,20 +182,21 @@ func defaultClaim(s *resourcev1.ResourceClaimSpec) {
 			*count = 1
 		}
 	}
-	tolerations := func(all []resourcev1.DeviceToleration) {
-		for i := range all {
-			all[i].Operator = cmp.Or(all[i].Operator, resourcev1.DeviceTolerationOpEqual)
-		}
-	}
 	for i := range s.Devices.Requests {
 		r := &s.Devices.Requests[i]
 		if r.Exactly != nil {
 			mode(&r.Exactly.AllocationMode, &r.Exactly.Count)
-			tolerations(r.Exactly.Tolerations)
+			defaultTolerations(r.Exactly.Tolerations)
 		}
 		for j := range r.FirstAvailable {
 			mode(&r.FirstAvailable[j].AllocationMode, &r.FirstAvailable[j].Count)
-			tolerations(r.FirstAvailable[j].Tolerations)
+			defaultTolerations(r.FirstAvailable[j].Tolerations)
 		}
+	}
+}
+
+func defaultTolerations(all []resourcev1.DeviceToleration) {
+	for i := range all {
+		all[i].Operator = cmp.Or(all[i].Operator, resourcev1.DeviceTolerationOpEqual)
 	}
 }

@@ -1,16 +1,20 @@
 package resource
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 	"k8s.io/apimachinery/pkg/api/validation"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // The limits of claims and slices.
@@ -29,7 +33,9 @@ func validateClass(c *resourcev1.DeviceClass) field.ErrorList {
 		errs = append(errs, validateConfiguration(&c.Spec.Config[i].DeviceConfiguration, at.Child("config").Index(i))...)
 	}
 	if n := c.Spec.ExtendedResourceName; n != nil {
-		errs = append(errs, api.Invalid(at.Child("extendedResourceName"), *n, utilvalidation.IsQualifiedName(*n))...)
+		if !podspec.Extended(corev1.ResourceName(*n)) {
+			errs = append(errs, field.Invalid(at.Child("extendedResourceName"), *n, "must be a valid extended resource name"))
+		}
 	}
 	return errs
 }
@@ -51,10 +57,21 @@ func validateConfiguration(c *resourcev1.DeviceConfiguration, at *field.Path) fi
 		return field.ErrorList{field.Required(at.Child("opaque"), "")}
 	}
 	errs := api.ValidateDriverName(c.Opaque.Driver, at.Child("opaque", "driver"))
-	if len(c.Opaque.Parameters.Raw) == 0 {
-		errs = append(errs, field.Required(at.Child("opaque", "parameters"), ""))
+	return append(errs, validateObject(c.Opaque.Parameters.Raw, at.Child("opaque", "parameters"))...)
+}
+
+// validateObject checks the JSON that a driver reads or writes.
+func validateObject(raw []byte, at *field.Path) field.ErrorList {
+	var object map[string]any
+	switch {
+	case len(raw) == 0:
+		return field.ErrorList{field.Required(at, "")}
+	case len(raw) > resourcev1.OpaqueParametersMaxLength:
+		return field.ErrorList{field.TooLong(at, "", resourcev1.OpaqueParametersMaxLength)}
+	case json.Unmarshal(raw, &object) != nil || object == nil:
+		return field.ErrorList{field.Invalid(at, "<value omitted>", "must be a valid JSON object")}
 	}
-	return errs
+	return nil
 }
 
 func validateLabel(name string, at *field.Path) field.ErrorList {
@@ -83,7 +100,12 @@ func validateClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) field.ErrorL
 	for i, c := range s.Devices.Constraints {
 		one := devices.Child("constraints").Index(i)
 		errs = append(errs, validateNamed(c.Requests, seen, one.Child("requests"))...)
-		if c.MatchAttribute == nil && c.DistinctAttribute == nil {
+		switch {
+		case c.MatchAttribute != nil:
+			errs = append(errs, validateAttributeName(string(*c.MatchAttribute), true, one.Child("matchAttribute"))...)
+		case c.DistinctAttribute != nil:
+			errs = append(errs, validateAttributeName(string(*c.DistinctAttribute), true, one.Child("distinctAttribute"))...)
+		default:
 			errs = append(errs, field.Required(one.Child("matchAttribute"), ""))
 		}
 	}
@@ -119,7 +141,8 @@ func validateRequest(r *resourcev1.DeviceRequest, at *field.Path) field.ErrorLis
 			"exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set")}
 	case r.Exactly != nil:
 		e := r.Exactly
-		return validateDeviceRequest(e.DeviceClassName, e.Selectors, e.AllocationMode, e.Count, at.Child("exactly"))
+		return append(validateDeviceRequest(e.DeviceClassName, e.Selectors, e.AllocationMode, e.Count, at.Child("exactly")),
+			validateTolerations(e.Tolerations, at.Child("exactly", "tolerations"))...)
 	}
 	errs := api.MaxItems(at.Child("firstAvailable"), len(r.FirstAvailable), maxSubs)
 	seen := map[string]bool{}
@@ -131,6 +154,7 @@ func validateRequest(r *resourcev1.DeviceRequest, at *field.Path) field.ErrorLis
 		}
 		seen[s.Name] = true
 		errs = append(errs, validateDeviceRequest(s.DeviceClassName, s.Selectors, s.AllocationMode, s.Count, one)...)
+		errs = append(errs, validateTolerations(s.Tolerations, one.Child("tolerations"))...)
 	}
 	return errs
 }
@@ -164,8 +188,8 @@ func validateDeviceRequest(
 	return errs
 }
 
-func validateClaimStatus(c, _ *resourcev1.ResourceClaim) field.ErrorList {
-	var errs field.ErrorList
+func validateClaimStatus(c, old *resourcev1.ResourceClaim) field.ErrorList {
+	errs := append(validateAllocation(c, old.Status.Allocation), validateDeviceStatuses(&c.Status)...)
 	at := field.NewPath("status", "reservedFor")
 	errs = append(errs, api.MaxItems(at, len(c.Status.ReservedFor), maxReserved)...)
 	if len(c.Status.ReservedFor) > 0 && c.Status.Allocation == nil {
@@ -185,17 +209,24 @@ func validateClaimStatus(c, _ *resourcev1.ResourceClaim) field.ErrorList {
 	return errs
 }
 
+func validatePool(name string, at *field.Path) (errs field.ErrorList) {
+	if name == "" {
+		return api.Required(at, name)
+	}
+	if len(name) > resourcev1.PoolNameMaxLength {
+		errs = append(errs, field.TooLong(at, "", resourcev1.PoolNameMaxLength))
+	}
+	for part := range strings.SplitSeq(name, "/") {
+		errs = append(errs, api.Invalid(at, part, utilvalidation.IsDNS1123Subdomain(part))...)
+	}
+	return errs
+}
+
 func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 	p, at := &s.Spec, field.NewPath("spec")
 	errs := api.ValidateDriverName(p.Driver, at.Child("driver"))
 	pool := at.Child("pool")
-	if p.Pool.Name == "" {
-		errs = append(errs, field.Required(pool.Child("name"), ""))
-	} else {
-		for _, part := range strings.Split(p.Pool.Name, "/") {
-			errs = append(errs, api.Invalid(pool.Child("name"), part, utilvalidation.IsDNS1123Subdomain(part))...)
-		}
-	}
+	errs = append(errs, validatePool(p.Pool.Name, pool.Child("name"))...)
 	if p.Pool.ResourceSliceCount <= 0 {
 		errs = append(errs, field.Invalid(pool.Child("resourceSliceCount"), p.Pool.ResourceSliceCount, "must be greater than zero"))
 	}
@@ -218,7 +249,17 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 	if p.NodeName != nil {
 		errs = append(errs, api.Invalid(at.Child("nodeName"), *p.NodeName, validation.NameIsDNSSubdomain(*p.NodeName, false))...)
 	}
-	errs = append(errs, api.MaxItems(at.Child("devices"), len(p.Devices), maxDevices)...)
+	errs = append(errs, validatePlace(p.NodeSelector, p.AllNodes, at)...)
+	if p.NodeSelector != nil && len(p.NodeSelector.NodeSelectorTerms) > 1 {
+		errs = append(errs, field.TooMany(at.Child("nodeSelector", "nodeSelectorTerms"), len(p.NodeSelector.NodeSelectorTerms), 1))
+	}
+	errs = append(errs, unsetOrTrue(p.PerDeviceNodeSelection, at.Child("perDeviceNodeSelection"))...)
+	errs = append(errs, validateCounterSets(p, at)...)
+	most := maxDevices
+	if slices.ContainsFunc(p.Devices, func(d resourcev1.Device) bool { return len(d.Taints)+len(d.ConsumesCounters) > 0 }) {
+		most = resourcev1.ResourceSliceMaxDevicesWithAdvancedFeatures
+	}
+	errs = append(errs, api.MaxItems(at.Child("devices"), len(p.Devices), most)...)
 	seen := map[string]bool{}
 	for i := range p.Devices {
 		d, one := &p.Devices[i], at.Child("devices").Index(i)
@@ -227,26 +268,22 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 			errs = append(errs, field.Duplicate(one.Child("name"), d.Name))
 		}
 		seen[d.Name] = true
-		errs = append(errs, validateTaints(d.Taints, one.Child("taints"))...)
+		errs = append(errs, validateDevice(d, ptr.Deref(p.PerDeviceNodeSelection, false), one)...)
+		for j, t := range d.Taints {
+			errs = append(errs, validateTaint(t, one.Child("taints").Index(j))...)
+		}
 	}
 	return errs
 }
 
-func validateTaints(all []resourcev1.DeviceTaint, at *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	effects := []resourcev1.DeviceTaintEffect{resourcev1.DeviceTaintEffectNoExecute, resourcev1.DeviceTaintEffectNoSchedule,
-		resourcev1.DeviceTaintEffectNone}
-	for i, t := range all {
-		one := at.Index(i)
-		errs = append(errs, metavalidation.ValidateLabelName(t.Key, one.Child("key"))...)
-		errs = append(errs, api.Invalid(one.Child("value"), t.Value, utilvalidation.IsValidLabelValue(t.Value))...)
-		if t.Effect == "" {
-			errs = append(errs, field.Required(one.Child("effect"), ""))
-		} else if !slices.Contains(effects, t.Effect) {
-			errs = append(errs, field.NotSupported(one.Child("effect"), t.Effect, effects))
-		}
+func validateTaint(t resourcev1.DeviceTaint, at *field.Path) field.ErrorList {
+	errs := append(metavalidation.ValidateLabelName(t.Key, at.Child("key")),
+		api.Invalid(at.Child("value"), t.Value, utilvalidation.IsValidLabelValue(t.Value))...)
+	if t.Effect == "" {
+		return append(errs, field.Required(at.Child("effect"), ""))
 	}
-	return errs
+	return append(errs, api.OneOf(at.Child("effect"), t.Effect,
+		resourcev1.DeviceTaintEffectNoExecute, resourcev1.DeviceTaintEffectNoSchedule, resourcev1.DeviceTaintEffectNone)...)
 }
 
 func validateSliceUpdate(s, old *resourcev1.ResourceSlice) field.ErrorList {

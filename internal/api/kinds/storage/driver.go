@@ -30,6 +30,7 @@ func CSIDriver() *api.Kind {
 		Group: storagev1.GroupName, Version: "v1", Kind: "CSIDriver",
 		Resource: "csidrivers", Singular: "csidriver",
 		NeedsRevision: true,
+		Warn:          api.Warn(warnDriver),
 		Verbs:         api.AllVerbs(),
 		New:           func() api.Object { return &storagev1.CSIDriver{} },
 		Default:       api.On(defaultDriver),
@@ -89,6 +90,7 @@ func defaultDriver(d *storagev1.CSIDriver) {
 	}
 	api.SetDefault(&s.RequiresRepublish, false)
 	api.SetDefault(&s.SELinuxMount, false)
+	api.SetDefault(&s.PreventPodSchedulingIfMissing, false)
 }
 
 func validateDriver(s *storagev1.CSIDriverSpec, at *field.Path) field.ErrorList {
@@ -124,6 +126,10 @@ func validateDriver(s *storagev1.CSIDriverSpec, at *field.Path) field.ErrorList 
 			errs = append(errs, field.Invalid(token.Child("expirationSeconds"), *t.ExpirationSeconds,
 				"may not specify a duration larger than 2^32 seconds"))
 		}
+	}
+	if s.ServiceAccountTokenInSecrets != nil && len(s.TokenRequests) == 0 {
+		errs = append(errs,
+			field.Invalid(at.Child("serviceAccountTokenInSecrets"), *s.ServiceAccountTokenInSecrets, "requires tokenRequests"))
 	}
 	modes := []storagev1.VolumeLifecycleMode{storagev1.VolumeLifecycleEphemeral, storagev1.VolumeLifecyclePersistent}
 	for _, m := range s.VolumeLifecycleModes {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -36,4 +37,13 @@ func warnCapacity(c, _ *storagev1.CSIStorageCapacity) []string {
 	return append(out, podspec.LabelKeyWarnings(c.NodeTopology.MatchLabels, func(key string) *field.Path {
 		return at.Child("matchLabels").Child(key)
 	})...)
+}
+
+func warnDriver(d, old *storagev1.CSIDriver) []string {
+	if len(d.Spec.TokenRequests) == 0 || d.Spec.ServiceAccountTokenInSecrets != nil ||
+		old != nil && equality.Semantic.DeepEqual(d.Spec.TokenRequests, old.Spec.TokenRequests) {
+		return nil
+	}
+	return []string{"spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, " +
+		"set to true to prevent possible logging of tokens in volume attributes"}
 }

@@ -16,7 +16,7 @@ status: {attached: true}
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata: {name: disks.example.com, creationTimestamp: "2026-01-02T02:00:00Z"}
-spec: {volumeLifecycleModes: [Persistent, Ephemeral], tokenRequests: [{audience: a, expirationSeconds: 600}, {audience: b}]}
+spec: {volumeLifecycleModes: [Persistent, Ephemeral], tokenRequests: [{audience: a, expirationSeconds: 600}, {audience: b}], serviceAccountTokenInSecrets: true}
 ---
 apiVersion: storage.k8s.io/v1
 kind: CSINode

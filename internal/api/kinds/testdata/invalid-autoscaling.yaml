@@ -1,7 +1,7 @@
 base: {apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: h, namespace: shop}, spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: d}, maxReplicas: 3}}
 bad:
 - {set: {metadata: {name: H}}, want: "metadata.name: Invalid value"}
-- {set: {spec: {minReplicas: 0}}, want: "spec.minReplicas: Invalid value", text: must be greater than or equal to 1}
+- {set: {spec: {minReplicas: 0}}, want: "spec.metrics: Forbidden", text: Object or External}
 - {set: {spec: {maxReplicas: 0}}, want: "spec.maxReplicas: Invalid value; spec.maxReplicas: Invalid value", text: must be greater than 0}
 - {set: {spec: {minReplicas: 4}}, want: "spec.maxReplicas: Invalid value", text: "must be greater than or equal to `minReplicas`"}
 - {set: {spec: {scaleTargetRef: {kind: ""}}}, want: "spec.scaleTargetRef.kind: Required value"}
@@ -26,7 +26,7 @@ base: {apiVersion: autoscaling/v1, kind: HorizontalPodAutoscaler, metadata: {nam
 bad:
 - {set: {metadata: {name: H}}, want: "metadata.name: Invalid value"}
 - {set: {metadata: {labels: {"a b": c}}}, want: "metadata.labels: Invalid value"}
-- {set: {spec: {minReplicas: 0}}, want: "spec.minReplicas: Invalid value"}
+- {set: {spec: {minReplicas: -1}}, want: "spec.minReplicas: Invalid value"}
 - {set: {spec: {maxReplicas: 0}}, want: "spec.maxReplicas: Invalid value; spec.maxReplicas: Invalid value"}
 - {set: {spec: {minReplicas: 4}}, want: "spec.maxReplicas: Invalid value"}
 - {set: {spec: {scaleTargetRef: {kind: ""}}}, want: "spec.scaleTargetRef.kind: Required value"}

@@ -70,8 +70,8 @@ bad:
 - {set: {spec: {taints: [{key: a, effect: Never}]}}, want: "spec.taints[0].effect: Unsupported value", text: 'supported values: "NoSchedule", "PreferNoSchedule", "NoExecute"'}
 - {set: {spec: {taints: [{key: a, value: "b c", effect: NoSchedule}]}}, want: "spec.taints[0].value: Invalid value"}
 - {set: {spec: {taints: [{key: a, effect: NoSchedule}, {key: a, value: b, effect: NoSchedule}]}}, want: "spec.taints[1]: Duplicate value", text: taints must be unique by key and effect pair}
-- {set: {spec: {podCIDRs: [x]}}, want: "spec.podCIDRs[0]: Invalid value"}
-- {set: {spec: {podCIDRs: [10.0.0.0/24, "fd00::/64", 10.0.1.0/24]}}, want: "spec.podCIDRs: Invalid value", text: may specify no more than one CIDR for each IP family}
+- {set: {spec: {podCIDR: null, podCIDRs: [x]}}, want: "spec.podCIDRs[0]: Invalid value"}
+- {set: {spec: {podCIDR: null, podCIDRs: [10.0.0.0/24, "fd00::/64", 10.0.1.0/24]}}, want: "spec.podCIDRs: Invalid value", text: may specify no more than one CIDR for each IP family}
 - {set: {status: {capacity: {cpu: "-1"}}}, want: "status.capacity[cpu]: Invalid value; status.allocatable[cpu]: Invalid value", text: must be greater than or equal to 0}
 - {set: {status: {capacity: {pods: "1.5"}}}, want: "status.capacity[pods]: Invalid value; status.allocatable[pods]: Invalid value", text: must be an integer}
 - {set: {status: {capacity: {example.com/gpu: 500m}}}, want: "status.capacity[example.com/gpu]: Invalid value; status.allocatable[example.com/gpu]: Invalid value", text: must be an integer}
@@ -162,7 +162,7 @@ bad:
 - {set: {spec: {storageClassName: A}}, want: "spec.storageClassName: Invalid value"}
 - {set: {spec: {volumeMode: Tape}}, want: "spec.volumeMode: Unsupported value"}
 - {set: {spec: {selector: {matchLabels: {"a b": c}}}}, want: "spec.selector.matchLabels: Invalid value"}
-- {set: {spec: {dataSource: {kind: Pod, name: p}}}, want: "spec.dataSource: Invalid value; spec.dataSourceRef: Invalid value", text: must be 'PersistentVolumeClaim' when referencing the default apiGroup}
+- {set: {spec: {dataSourceRef: {kind: Pod, name: p}}}, want: "spec.dataSource: Invalid value; spec.dataSourceRef: Invalid value", text: must be 'PersistentVolumeClaim' when referencing the default apiGroup}
 - {set: {spec: {dataSourceRef: {kind: PersistentVolumeClaim, name: ""}}}, want: "spec.dataSource.name: Required value; spec.dataSourceRef.name: Required value"}
 - {set: {spec: {dataSource: {kind: PersistentVolumeClaim, name: a}, dataSourceRef: {kind: PersistentVolumeClaim, name: b}}}, want: "spec: Invalid value", text: must match dataSourceRef}
 - {update: true, set: {spec: {accessModes: [ReadWriteMany]}}, want: "spec: Forbidden", text: spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims}

@@ -8,8 +8,7 @@ bad:
 - {set: {spec: {leaseDurationSeconds: 0}}, want: "spec.leaseDurationSeconds: Invalid value", text: must be greater than 0}
 - {set: {spec: {leaseDurationSeconds: -1}}, want: "spec.leaseDurationSeconds: Invalid value"}
 - {set: {spec: {leaseTransitions: -1}}, want: "spec.leaseTransitions: Invalid value", text: must be greater than or equal to 0}
-- {set: {spec: {strategy: Newest}}, want: "spec.strategy: Unsupported value", text: 'supported values: "OldestEmulationVersion"'}
-- {set: {spec: {preferredHolder: b}}, want: "spec.preferredHolder: Forbidden", text: "may only be specified if `strategy` is defined"}
+- {update: true, set: {spec: {leaseTransitions: -1}}, want: "spec.leaseTransitions: Invalid value"}
 - {update: true, set: {spec: {leaseDurationSeconds: -1}}, want: "spec.leaseDurationSeconds: Invalid value"}
 ---
 base: {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: s, namespace: shop}, addressType: IPv4, endpoints: [{addresses: [10.0.0.1]}], ports: [{port: 80}]}
@@ -23,7 +22,6 @@ bad:
 - {set: {endpoints: [{addresses: ["fd00::1"]}]}, want: "endpoints[0].addresses[0]: Invalid value", text: must be an IPv4 address}
 - {set: {endpoints: [{addresses: [10.0.0.1], nodeName: A}]}, want: "endpoints[0].nodeName: Invalid value"}
 - {set: {endpoints: [{addresses: [10.0.0.1], hostname: a.b}]}, want: "endpoints[0].hostname: Invalid value"}
-- {set: {endpoints: [{addresses: [10.0.0.1], deprecatedTopology: {topology.kubernetes.io/zone: z}}]}, want: "endpoints[0].deprecatedTopology[topology.kubernetes.io/zone]: Invalid value", text: deprecated}
 - {set: {ports: [{port: 70000}]}, want: "ports[0].port: Invalid value"}
 - {set: {ports: [{name: a_b, port: 1}]}, want: "ports[0].name: Invalid value"}
 - {set: {ports: [{port: 1}, {port: 2}]}, want: "ports[1].name: Duplicate value"}

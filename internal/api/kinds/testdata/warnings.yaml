@@ -46,7 +46,8 @@
 - object: {apiVersion: v1, kind: Service, metadata: {name: a, annotations: {service.kubernetes.io/topology-aware-hints: auto}}, spec: {type: LoadBalancer, externalName: x, clusterIP: 10.96.0.7, clusterIPs: [10.96.0.7], externalIPs: [010.0.0.1], loadBalancerIP: "FD00::1", loadBalancerSourceRanges: [10.1.1.1/8]}}
   want:
   - "annotation service.kubernetes.io/topology-aware-hints is deprecated, please use service.kubernetes.io/topology-mode instead"
-  - 'spec.externalIPs[0]: non-standard IP address "010.0.0.1" will be considered invalid in a future Kubernetes release: use "10.0.0.1"'
+  - 'spec.externalIPs[0]: non-standard IP address "010.0.0.1" is invalid: use "10.0.0.1"'
+  - spec.externalIPs is deprecated and may no longer be implemented in some clusters
   - 'spec.loadBalancerIP: IPv6 address "FD00::1" should be in RFC 5952 canonical format ("fd00::1")'
   - 'spec.loadBalancerSourceRanges[0]: CIDR value "10.1.1.1/8" is ambiguous in this context (should be "10.0.0.0/8" or "10.1.1.1/32"?)'
   - 'spec.externalName is ignored when spec.type is not "ExternalName"'
@@ -57,9 +58,9 @@
 - object: {apiVersion: v1, kind: Service, metadata: {name: a}, spec: {type: ExternalName, externalName: example.com, externalIPs: [10.0.0.1]}}
   want: ['spec.externalIPs is ignored when spec.type is "ExternalName"']
 - object: {apiVersion: v1, kind: Endpoints, metadata: {name: a}, subsets: [{addresses: [{ip: 1.2.3.4}], notReadyAddresses: [{ip: 01.2.3.4}]}]}
-  want: ['subsets[0].notReadyAddresses[0].ip: non-standard IP address "01.2.3.4" will be considered invalid in a future Kubernetes release: use "1.2.3.4"']
-- object: {apiVersion: v1, kind: Node, metadata: {name: a}, spec: {externalID: x, configSource: {}}}
-  want: ["spec.configSource: the feature is removed", "spec.externalID: this field is deprecated, and is unused by Kubernetes"]
+  want: ['subsets[0].notReadyAddresses[0].ip: non-standard IP address "01.2.3.4" is invalid: use "1.2.3.4"']
+- object: {apiVersion: v1, kind: Node, metadata: {name: a}, spec: {externalID: x}}
+  want: ["spec.externalID: this field is deprecated, and is unused by Kubernetes"]
 - object: {apiVersion: v1, kind: Secret, metadata: {name: a}, type: kubernetes.io/tls, data: {tls.crt: "", tls.key: ""}}
   want: ["tls: failed to find any PEM data in certificate input"]
 - object: {apiVersion: v1, kind: Secret, metadata: {name: a}, data: {tls.crt: ""}}
@@ -91,12 +92,12 @@
 - object: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {ingress: [{from: [{ipBlock: {cidr: 10.0.0.1/8, except: [10.1.0.0/16]}}]}], egress: [{to: [{ipBlock: {cidr: 010.0.0.0/8}}]}]}}
   want:
   - 'spec.ingress[0].from[0].ipBlock.cidr: CIDR value "10.0.0.1/8" is ambiguous in this context (should be "10.0.0.0/8" or "10.0.0.1/32"?)'
-  - 'spec.egress[0].to[0].ipBlock.cidr: non-standard CIDR value "010.0.0.0/8" will be considered invalid in a future Kubernetes release: use "10.0.0.0/8"'
+  - 'spec.egress[0].to[0].ipBlock.cidr: non-standard CIDR value "010.0.0.0/8" is invalid: use "10.0.0.0/8"'
 - object: {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: a}, addressType: FQDN, endpoints: [{addresses: [example.com]}]}
   want: ["spec.addressType: FQDN endpoints are deprecated"]
 - object: {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: a}, addressType: IPv4, endpoints: [{addresses: [1.2.3.4]}, {addresses: [01.2.3.4]}]}
   was: {metadata: {name: a}}
-  want: ['endpoints[1].addresses[0]: non-standard IP address "01.2.3.4" will be considered invalid in a future Kubernetes release: use "1.2.3.4"']
+  want: ['endpoints[1].addresses[0]: non-standard IP address "01.2.3.4" is invalid: use "1.2.3.4"']
 - object: {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: a, labels: {endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io}}, addressType: IPv4, endpoints: [{addresses: [01.2.3.4]}]}
 - object: {apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: a}, provisioner: x, allowedTopologies: [{matchLabelExpressions: [{key: failure-domain.beta.kubernetes.io/zone, values: [a]}]}]}
   want: ['allowedTopologies[0].matchLabelExpressions[0].key: deprecated since v1.17; use "topology.kubernetes.io/zone" instead']
@@ -108,3 +109,8 @@
   want: ['scheduling.nodeSelector: deprecated since v1.14; use "kubernetes.io/os" instead']
 - object: {apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: a}, handler: gvisor}
   want: ['handler: nodes have no handler but "runc": pods of this class will not start']
+- object: {apiVersion: storage.k8s.io/v1, kind: CSIDriver, metadata: {name: a}, spec: {tokenRequests: [{audience: a}]}}
+  want: ["spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible logging of tokens in volume attributes"]
+- object: {apiVersion: resource.k8s.io/v1, kind: ResourceSlice, metadata: {name: a}, spec: {driver: A.b, allNodes: true, pool: {name: a, resourceSliceCount: 1}}}
+  was: {metadata: {name: a}}
+  want: ['spec.driver: driver names should be lowercase; "A.b" contains uppercase characters']

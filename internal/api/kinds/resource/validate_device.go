@@ -1,0 +1,220 @@
+package resource
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/api/validate/content"
+	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
+	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/apimachinery/pkg/util/version"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+)
+
+const maxValidValues = 10
+
+// validateDevice checks a device of a slice, except for its name and the single taints. ownPlace means that each device of
+// the slice names its nodes.
+func validateDevice(d *resourcev1.Device, ownPlace bool, at *field.Path) field.ErrorList {
+	errs := slices.Concat(
+		api.MaxItems(at, len(d.Attributes)+len(d.Capacity), resourcev1.ResourceSliceMaxAttributesAndCapacitiesPerDevice),
+		api.MaxItems(at.Child("taints"), len(d.Taints), resourcev1.DeviceTaintsMaxLength),
+		api.MaxItems(at.Child("consumesCounters"), len(d.ConsumesCounters), resourcev1.ResourceSliceMaxDeviceCounterConsumptionsPerDevice),
+		validateBinding(d.BindingConditions, d.BindingFailureConditions, at), validatePlace(d.NodeSelector, d.AllNodes, at))
+	for _, name := range slices.Sorted(maps.Keys(d.Attributes)) {
+		one := at.Child("attributes").Key(string(name))
+		errs = append(append(errs, validateAttributeName(string(name), false, one)...), validateAttribute(d.Attributes[name], one)...)
+	}
+	for _, name := range slices.Sorted(maps.Keys(d.Capacity)) {
+		one, c := at.Child("capacity").Key(string(name)), d.Capacity[name]
+		errs = append(errs, validateAttributeName(string(name), false, one)...)
+		if c.RequestPolicy != nil && !ptr.Deref(d.AllowMultipleAllocations, false) {
+			errs = append(errs, field.Forbidden(one.Child("requestPolicy"), "allowMultipleAllocations must be true"))
+		} else if why := policyFault(c.RequestPolicy, c.Value); why != "" {
+			errs = append(errs, field.Invalid(one.Child("requestPolicy"), field.OmitValueType{}, why))
+		}
+	}
+	seen := map[string]bool{}
+	for i, c := range d.ConsumesCounters {
+		one := at.Child("consumesCounters").Index(i)
+		errs = append(errs, validateCounters(c.CounterSet, one.Child("counterSet"), c.Counters, one, seen)...)
+	}
+	if d.NodeName != nil {
+		errs = append(errs, api.Invalid(at.Child("nodeName"), *d.NodeName, utilvalidation.IsDNS1123Subdomain(*d.NodeName))...)
+	}
+	switch n := count(d.NodeName != nil, d.NodeSelector != nil, d.AllNodes != nil); {
+	case ownPlace && n != 1:
+		errs = append(errs, field.Required(at, "exactly one of `nodeName`, `nodeSelector` and `allNodes` is required"))
+	case !ownPlace && n > 0:
+		errs = append(errs, field.Forbidden(at, "`nodeName`, `nodeSelector` and `allNodes` require `perDeviceNodeSelection`"))
+	}
+	return errs
+}
+
+// count returns how many of the conditions hold.
+func count(all ...bool) int { return len(slices.DeleteFunc(all, func(is bool) bool { return !is })) }
+
+func validatePlace(selector *corev1.NodeSelector, all *bool, at *field.Path) field.ErrorList {
+	errs := unsetOrTrue(all, at.Child("allNodes"))
+	if selector != nil {
+		errs = append(errs, podspec.ValidateNodeSelector(selector, at.Child("nodeSelector"))...)
+	}
+	return errs
+}
+
+func unsetOrTrue(value *bool, at *field.Path) field.ErrorList {
+	if !ptr.Deref(value, true) {
+		return field.ErrorList{field.Invalid(at, false, "must be either unset or set to true")}
+	}
+	return nil
+}
+
+// validateAttributeName checks the name of an attribute or capacity: an identifier after a driver's name, which only
+// a full name must have.
+func validateAttributeName(name string, full bool, at *field.Path) (errs field.ErrorList) {
+	if domain, id, ok := strings.Cut(name, "/"); ok {
+		errs, name = api.ValidateDriverName(domain, at), id
+	} else if full {
+		errs = append(errs, field.Invalid(at, name, "must be a domain and a name, with a slash between them"))
+	}
+	if len(name) > resourcev1.DeviceMaxIDLength {
+		errs = append(errs, field.TooLong(at, "", resourcev1.DeviceMaxIDLength))
+	}
+	return append(errs, api.Invalid(at, name, content.IsCIdentifier(name))...)
+}
+
+func validateAttribute(a resourcev1.DeviceAttribute, at *field.Path) (errs field.ErrorList) {
+	if count(a.BoolValue != nil, a.IntValue != nil, a.StringValue != nil, a.VersionValue != nil) != 1 {
+		errs = append(errs, field.Invalid(at, "", "must have exactly one of `bool`, `int`, `string` and `version`"))
+	}
+	if len(ptr.Deref(cmp.Or(a.StringValue, a.VersionValue), "")) > resourcev1.DeviceAttributeMaxValueLength {
+		errs = append(errs, field.TooLong(at, "", resourcev1.DeviceAttributeMaxValueLength))
+	}
+	if text := a.VersionValue; text != nil {
+		if v, err := version.ParseSemantic(*text); err != nil || v.String() != *text {
+			errs = append(errs, field.Invalid(at.Child("version"), *text, "must be a semantic version, such as 1.2.3"))
+		}
+	}
+	return errs
+}
+
+// policyFault returns what is wrong with the policy for shares of a capacity, or "".
+func policyFault(p *resourcev1.CapacityRequestPolicy, capacity resource.Quantity) string {
+	switch {
+	case p == nil || len(p.ValidValues) == 0 && p.ValidRange == nil:
+		return ""
+	case len(p.ValidValues) > 0 && p.ValidRange != nil:
+		return "may not have both validValues and validRange"
+	case p.Default == nil:
+		return "must have a default"
+	case p.ValidRange != nil:
+		return rangeFault(p.ValidRange, *p.Default, capacity)
+	case len(p.ValidValues) > maxValidValues:
+		return "has too many validValues"
+	case !slices.ContainsFunc(p.ValidValues, p.Default.Equal):
+		return "the default must be one of validValues"
+	}
+	for i, q := range p.ValidValues {
+		if q.Cmp(capacity) > 0 || i > 0 && q.Cmp(p.ValidValues[i-1]) <= 0 {
+			return "validValues must ascend, and not exceed the capacity"
+		}
+	}
+	return ""
+}
+
+func rangeFault(r *resourcev1.CapacityRequestPolicyRange, usual, capacity resource.Quantity) string {
+	most := ptr.Deref(r.Max, capacity)
+	if r.Min == nil || r.Min.Cmp(usual) > 0 || r.Min.Cmp(capacity) > 0 || r.Max != nil && (usual.Cmp(most) > 0 || most.Cmp(capacity) > 0) {
+		return "min, default, max and the capacity must ascend"
+	}
+	if r.Step == nil {
+		return ""
+	}
+	least, step := r.Min.MilliValue(), r.Step.MilliValue()
+	if step <= 0 || least+step > capacity.MilliValue() || (usual.MilliValue()-least)%step != 0 ||
+		r.Max != nil && (most.MilliValue()-least)%step != 0 {
+		return "step must be positive, fit into the capacity, and lead from min to default and max"
+	}
+	return ""
+}
+
+func validateCounterSets(s *resourcev1.ResourceSliceSpec, at *field.Path) field.ErrorList {
+	errs := api.MaxItems(at.Child("sharedCounters"), len(s.SharedCounters), resourcev1.ResourceSliceMaxCounterSets)
+	if len(s.SharedCounters) > 0 && len(s.Devices) > 0 {
+		errs = append(errs, field.Invalid(at, "", "only one of `sharedCounters` or `devices` is allowed"))
+	}
+	seen := map[string]bool{}
+	for i, c := range s.SharedCounters {
+		one := at.Child("sharedCounters").Index(i)
+		errs = append(errs, validateCounters(c.Name, one.Child("name"), c.Counters, one, seen)...)
+	}
+	return errs
+}
+
+// validateCounters checks a named set of counters, and adds its name to seen.
+func validateCounters(
+	set string, setAt *field.Path, all map[string]resourcev1.Counter, at *field.Path, seen map[string]bool,
+) field.ErrorList {
+	errs := append(validateLabel(set, setAt),
+		api.MaxItems(at.Child("counters"), len(all), resourcev1.ResourceSliceMaxCountersPerCounterSet)...)
+	if seen[set] {
+		errs = append(errs, field.Duplicate(at, set))
+	}
+	seen[set] = true
+	if len(all) == 0 {
+		errs = append(errs, field.Required(at.Child("counters"), ""))
+	}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		errs = append(errs, validateLabel(name, at.Child("counters").Key(name))...)
+	}
+	return errs
+}
+
+// validateBinding checks the conditions for binding a device. Either both lists are set or neither.
+func validateBinding(success, failure []string, at *field.Path) (errs field.ErrorList) {
+	seen := map[string]bool{}
+	for i, all := range [][]string{success, failure} {
+		list := at.Child([]string{"bindingConditions", "bindingFailureConditions"}[i])
+		errs = append(errs, api.MaxItems(list, len(all), resourcev1.BindingConditionsMaxSize)...)
+		if len(all) == 0 && len(success)+len(failure) > 0 {
+			errs = append(errs, field.Required(list, "bindingConditions and bindingFailureConditions require each other"))
+		}
+		for j, name := range all {
+			errs = append(errs, metavalidation.ValidateLabelName(name, list.Index(j))...)
+			if seen[name] {
+				errs = append(errs, field.Duplicate(list.Index(j), name))
+			}
+			seen[name] = true
+		}
+	}
+	return errs
+}
+
+func validateTolerations(all []resourcev1.DeviceToleration, at *field.Path) (errs field.ErrorList) {
+	for i, t := range all {
+		one := at.Index(i)
+		if t.Key != "" {
+			errs = append(errs, metavalidation.ValidateLabelName(t.Key, one.Child("key"))...)
+		}
+		errs = append(errs,
+			api.OneOf(one.Child("operator"), t.Operator, resourcev1.DeviceTolerationOpEqual, resourcev1.DeviceTolerationOpExists)...)
+		errs = append(errs, api.Invalid(one.Child("value"), t.Value, utilvalidation.IsValidLabelValue(t.Value))...)
+		if t.Operator == resourcev1.DeviceTolerationOpExists && t.Value != "" {
+			errs = append(errs, field.Invalid(one.Child("value"), t.Value, "must be empty for operator `Exists`"))
+		}
+		if t.Effect != "" {
+			errs = append(errs, api.OneOf(one.Child("effect"), t.Effect,
+				resourcev1.DeviceTaintEffectNoExecute, resourcev1.DeviceTaintEffectNoSchedule, resourcev1.DeviceTaintEffectNone)...)
+		}
+	}
+	return errs
+}
