@@ -157,11 +157,16 @@ $K create cm seen; grep -m1 '"type":"ADDED"' <&3; $K label cm seen a=b; grep -m1
 		"cat said", "Starting to serve on")
 }
 
+// typed returns the beginning of a command whose input has the line and does not end. The end of the input would detach it.
+func typed(line string) string {
+	return "rm -f keys; mkfifo keys; exec 3<>keys; echo '" + line + "' >&3; <&3 "
+}
+
 // debugs tests debug containers for pods and nodes.
 func debugs(k *shell) {
 	k.has("p.yaml", sleeper("box", "app: box", "true"))
 	k.does("$K apply -f p.yaml && $K wait --for=condition=Ready pod/box --timeout=230s", "condition met")
-	k.does("echo 'echo I see; ps; exit' | $K debug -i box --image="+busyboxImage+" --target=main -c look", "I see", "sleep 3600")
+	k.does(typed("echo I see; ps; exit")+"$K debug -i box --image="+busyboxImage+" --target=main -c look", "I see", "sleep 3600")
 	k.until("$K get pod box -o jsonpath='{.status.ephemeralContainerStatuses[0]}'", `"terminated"`)
 	k.does("$K debug box --image="+busyboxImage+
 		" -c again -- sh -c 'echo hello from here; sleep 1' && until $K logs box -c again | grep 'hello from here'; do sleep .2; done",
@@ -171,9 +176,10 @@ func debugs(k *shell) {
 		"$K patch pod box --subresource=ephemeralcontainers -p "+
 			"'{\"spec\":{\"ephemeralContainers\":[{\"name\":\"look\",\"image\":\"other\"}]}}'",
 		"may not be changed")
-	k.does("echo 'hostname; exit' | $K debug -i box --image="+busyboxImage+" --copy-to=copy --container=new --share-processes", "copy")
+	k.does(typed("hostname; exit")+"$K debug -i box --image="+busyboxImage+" --copy-to=copy --container=new --share-processes",
+		"copy")
 	k.does("$K delete pod copy --now", "deleted")
-	k.does("echo 'ls -d /host/etc; hostname; exit' | $K debug -i node/n1 --image="+busyboxImage+" --profile=general",
+	k.does(typed("ls -d /host/etc; hostname; exit")+"$K debug -i node/n1 --image="+busyboxImage+" --profile=general",
 		"Creating debugging pod node-debugger-n1-", "/host/etc", "n1")
 	k.does("$K delete pod -l app.kubernetes.io/managed-by=kubectl-debug --now; $K get pods -o name", "pod/box")
 }

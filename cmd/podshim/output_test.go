@@ -117,3 +117,18 @@ func TestSlowAttachNeverEndsWithSuccess(t *testing.T) {
 		}
 	}
 }
+
+func TestEndOfInputDetachesFromAContainerWhoseInputStaysOpen(t *testing.T) {
+	_, w := newPipe(t)
+	conn := attachTo(t, &container{stdin: w})
+	if err := conn.Write(shim.FrameStdin, nil); err != nil {
+		t.Fatal(err)
+	}
+	defer time.AfterFunc(2*time.Minute, func() { panic("the client is still attached") }).Stop()
+	if kind, _, err := conn.Read(); err != nil || kind != shim.FrameExit {
+		t.Errorf("the client got the frame %q, %v", kind, err)
+	}
+	if _, err := w.WriteString("x"); err != nil {
+		t.Errorf("the container's input: %v", err)
+	}
+}

@@ -123,6 +123,9 @@ func (o *fanout) send(stream shim.Stream, data []byte) {
 	}
 }
 
+// answerWait is how long a client stays attached after the end of its data, so that `echo ls | kubectl attach -i` shows the answer.
+const answerWait = 2 * time.Second
+
 // attach connects a connection to a container's streams until either ends.
 func (s *server) attach(f *os.File, conn *shim.Conn, req *shim.Request) {
 	c, err := s.container(req.Container)
@@ -146,8 +149,22 @@ func (s *server) attach(f *os.File, conn *shim.Conn, req *shim.Request) {
 	left := make(chan struct{})
 	go func() {
 		defer close(left)
-		c.input(f, conn)
+		if c.input(f, conn) {
+			time.Sleep(answerWait)
+		}
 	}()
+	finish := func(exit *shim.Exit) {
+		for range len(a.frames) {
+			f := <-a.frames
+			_ = conn.Write(f.kind, f.data)
+		}
+		select {
+		case <-a.late:
+			_ = conn.WriteJSON(shim.FrameError, tooSlow)
+		default:
+			_ = conn.WriteJSON(shim.FrameExit, exit)
+		}
+	}
 	for {
 		select {
 		case f := <-a.frames:
@@ -157,47 +174,40 @@ func (s *server) attach(f *os.File, conn *shim.Conn, req *shim.Request) {
 		case <-a.late:
 			_ = conn.WriteJSON(shim.FrameError, tooSlow)
 			return
-		case <-c.done:
-			for len(a.frames) > 0 { // done is closed after the last output was queued
-				f := <-a.frames
-				_ = conn.Write(f.kind, f.data)
-			}
-			select {
-			case <-a.late:
-				_ = conn.WriteJSON(shim.FrameError, tooSlow)
-			default:
-				_ = conn.WriteJSON(shim.FrameExit, c.exit)
-			}
+		case <-c.done: // closed after the last output was queued
+			finish(c.exit)
 			return
 		case <-left:
+			finish(&shim.Exit{})
 			return
 		}
 	}
 }
 
-// input forwards data from a connection to a container's input.
-func (c *container) input(f *os.File, conn *shim.Conn) {
+// input forwards data from a connection to a container's input. It returns false when the client disconnects, and true at the
+// end of the client's data if the input stays open for other clients.
+func (c *container) input(f *os.File, conn *shim.Conn) bool {
 	if c.once {
 		defer c.closeStdin()
 	}
 	for {
 		kind, data, err := conn.Read()
 		if err != nil {
-			return
+			return false
 		}
 		switch kind {
 		case shim.FrameStdin:
 			c.stdinMu.Lock()
 			in := c.stdin
 			c.stdinMu.Unlock()
-			if len(data) == 0 {
-				if c.once { // otherwise the input stays open for other clients
-					c.closeStdin()
-				}
-				continue
-			}
-			if in != nil && !write(in, data, f) {
-				return
+			switch {
+			case in == nil:
+			case len(data) == 0 && c.once:
+				c.closeStdin()
+			case len(data) == 0:
+				return true
+			case !write(in, data, f):
+				return false
 			}
 		case shim.FrameResize:
 			resize(c.console, data)

@@ -272,15 +272,20 @@ func (f *Fake) Attach(ctx context.Context, sandboxID, containerID string, st Str
 		return fmt.Errorf("container %q: %w", containerID, ErrNotRunning)
 	}
 	defer c.proc.out.join(st)()
+	detached := make(chan struct{})
 	if st.Stdin != nil && c.proc.stdin != nil {
 		go func() {
 			_, _ = io.Copy(c.proc.stdin, st.Stdin)
 			if c.cfg.StdinOnce {
 				c.proc.stdin.Close()
+			} else {
+				close(detached)
 			}
 		}()
 	}
 	select {
+	case <-detached:
+		return nil
 	case <-c.ended:
 		return nil
 	case <-ctx.Done():

@@ -63,7 +63,7 @@ type Runtime interface {
 
 	// Attach connects to the streams of a running container's own program until the program or
 	// ctx ends. It receives only new output. Stdin reaches the program if ContainerConfig.Stdin
-	// is set.
+	// is set. The end of Stdin then closes the program's input with StdinOnce, and otherwise ends Attach.
 	Attach(ctx context.Context, sandboxID, containerID string, io Streams) error
 
 	// RotateLog renames the container's log file and continues in a new one. Logs are also
