@@ -107,9 +107,9 @@ func TestFieldsWithoutEffect(t *testing.T) {
 		`securityContext: {appArmorProfile: {type: Localhost, localhostProfile: x}}}]}}`)
 	refusesField(t, err, "spec.containers[0].securityContext.appArmorProfile.type")
 	v, err := c.create("services", "demo",
-		`{metadata: {name: a, annotations: {service.kubernetes.io/topology-mode: Auto}}, spec: {ports: [{port: 80}]}}`)
+		`{metadata: {name: a, annotations: {metallb.io/address-pool: first}}, spec: {ports: [{port: 80}]}}`)
 	if err != nil || len(v.Warnings) != 1 ||
-		!strings.HasPrefix(v.Warnings[0], "metadata.annotations[service.kubernetes.io/topology-mode]") {
+		!strings.HasPrefix(v.Warnings[0], "metadata.annotations[metallb.io/address-pool]") {
 		t.Errorf("warnings %q, %v", v.Warnings, err)
 	}
 }

@@ -2,6 +2,7 @@ package controllers_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -99,4 +100,42 @@ func TestHintsFollowTheZone(t *testing.T) {
 	want("{[{a}] [{n1}]}", false)
 	change(c, "services", "default", "web", func(s *corev1.Service) { *s.Spec.TrafficDistribution = "PreferClose" })
 	want("{[{a}] []}", false)
+}
+
+// TestTopologyModeFollowsTheNodes adds and removes a zone whose node has no pod of the Service.
+func TestTopologyModeFollowsTheNodes(t *testing.T) {
+	c := newCluster(t, nil)
+	c.node("n1")
+	c.register("n2")
+	change(c, "nodes", "", "n1", func(n *corev1.Node) { n.Labels[corev1.LabelTopologyZone] = "a" })
+	c.make(&corev1.Service{}, `{metadata: {name: web, namespace: default, annotations: {service.kubernetes.io/topology-mode: Auto}},
+		spec: {trafficDistribution: PreferSameZone, selector: {app: web}, ports: [{port: 80}]}}`)
+	for _, name := range []string{"one", "two"} {
+		c.make(&corev1.Pod{}, `{metadata: {name: `+name+`, namespace: default, labels: {app: web}},
+			spec: {nodeName: n1, containers: [{name: c, image: web}]}}`)
+	}
+	want := func(zones ...string) {
+		t.Helper()
+		testkit.Eventually(t, patience, func() error {
+			var got []string
+			for _, s := range list[*discoveryv1.EndpointSlice](c, "endpointslices.discovery.k8s.io", "default") {
+				for _, e := range s.Endpoints {
+					if e.Hints != nil {
+						got = append(got, e.Hints.ForZones[0].Name)
+					} else if s.Labels[discoveryv1.LabelServiceName] == "web" && *e.Conditions.Ready {
+						got = append(got, "none")
+					}
+				}
+			}
+			if slices.Sort(got); !slices.Equal(got, zones) {
+				return fmt.Errorf("the hints are %q, want %q", got, zones)
+			}
+			return nil
+		})
+	}
+	want("none", "none")
+	change(c, "nodes", "", "n2", func(n *corev1.Node) { n.Labels[corev1.LabelTopologyZone] = "b" })
+	want("a", "b")
+	c.delete("nodes", "", "n2")
+	want("none", "none")
 }

@@ -55,6 +55,9 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 	if err := n.forward(f, w.settings.ipv6()); err != nil {
 		return fmt.Errorf("enable IP forwarding: %w", err)
 	}
+	if err := n.keepHalfClosed(); err != nil { // the setting exists since the rules have loaded connection tracking
+		return err
+	}
 	if err := n.reconcile(w); err != nil {
 		return err
 	}

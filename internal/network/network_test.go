@@ -440,3 +440,21 @@ func TestValidate(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestHalfClosedConnectionsAreTrackedForAnHour(t *testing.T) {
+	l := newLab(t)
+	n := l.node(l.host("h1", "10.0.0.1/24"))
+	timeout := link.Sysctl{Name: "net/netfilter/nf_conntrack_tcp_timeout_close_wait", Value: "3600"}
+	l.apply(n, config(1))
+	if !n.isSet(timeout) {
+		t.Error("the kernel's default still applies")
+	}
+	timeout.Value = "120"
+	if err := n.links.SetSysctls(timeout); err != nil {
+		t.Fatal(err)
+	}
+	l.apply(n, config(1))
+	if !n.isSet(timeout) {
+		t.Error("the administrator's value was replaced")
+	}
+}

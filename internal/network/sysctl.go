@@ -47,6 +47,16 @@ func (n *Network) forward(f facts, ipv6 bool) error {
 	return n.links.SetSysctls(conf6("all", "forwarding", "1"))
 }
 
+// keepHalfClosed makes connection tracking remember a half-closed TCP connection for an hour. After the default minute, its
+// answers would no longer be translated. A value that the administrator has set stays.
+func (n *Network) keepHalfClosed() error {
+	const name = "net/netfilter/nf_conntrack_tcp_timeout_close_wait"
+	if !n.isSet(link.Sysctl{Name: name, Value: "60"}) {
+		return nil
+	}
+	return n.links.SetSysctls(link.Sysctl{Name: name, Value: "3600"})
+}
+
 // isSet reports whether a setting exists and has this value.
 func (n *Network) isSet(s link.Sysctl) bool {
 	value, err := n.links.Sysctl(s.Name)

@@ -98,8 +98,6 @@ var table = []row{
 	{Warns, "ResourceHealth", "message", "Wherry neither sets nor reads it"},
 	{Warns, pods, "metadata[scheduler.alpha.kubernetes.io/tolerations]", "has no effect; use spec.tolerations"},
 	{Warns, pods, "metadata[k8s.v1.cni.cncf.io/networks]", "has no effect: Wherry runs no CNI plug-ins, and a pod has one network"},
-	{Warns, "Service", "metadata[service.kubernetes.io/topology-mode] metadata[service.kubernetes.io/topology-aware-hints]",
-		"has no effect; use spec.trafficDistribution"},
 	{Warns, "Service", "metadata[service.alpha.kubernetes.io/tolerate-unready-endpoints]",
 		"has no effect; use spec.publishNotReadyAddresses"},
 	{Warns, "Service",

@@ -69,12 +69,12 @@ func ofPod(e store.Event, s *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// ofNode returns the Services with pods on a node whose zone has changed.
+// ofNode returns the Services with pods on a node whose zone has changed, and the Services that depend on its capacity.
 func ofNode(e store.Event, s *store.Snapshot) []reconcile.Key {
+	keys := ofCapacity(e, s)
 	if e.Old == nil || e.New == nil || e.Old.Index.Labels[corev1.LabelTopologyZone] == e.New.Index.Labels[corev1.LabelTopologyZone] {
-		return nil
+		return keys
 	}
-	var keys []reconcile.Key
 	for pod := range s.ByField("pods", "spec.nodeName", e.New.Name) {
 		keys = append(keys, ofPod(store.Event{New: pod}, s)...)
 	}
@@ -121,7 +121,17 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	} else if len(have) == 0 {
 		return 0, nil
 	}
-	p := plan(svc, grouped(svc, pods, zones(s, pods)), have)
+	groups := grouped(svc, pods, zones(s, pods))
+	if balanced(svc) {
+		cpu, err := cpuByZone(s)
+		if err != nil {
+			return 0, err
+		}
+		for _, g := range groups {
+			balance(g.endpoints, cpu)
+		}
+	}
+	p := plan(svc, groups, have)
 	p.annotate(triggerTime(svc, pods, have))
 	return 0, write(ctx, c.w, svc, corev1.SchemeGroupVersion.WithKind("Service"), labelsOf(svc), p)
 }
