@@ -77,6 +77,7 @@ type config struct {
 	MaxPods            int      `json:"max-pods"`
 	MaxRestartDelay    string   `json:"max-restart-delay"`
 	LogLevel           string   `json:"log-level"`
+	JournalQueries     bool     `json:"journal-queries"`
 
 	ReservedMemory string `json:"reserved-memory"`
 	ReservedPIDs   int64  `json:"reserved-pids"`
@@ -114,6 +115,7 @@ func (c *config) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.DataDir, "data-dir", defaultDataDir, "directory for images, pods and the node's identity")
 	f.StringVar(&c.RunDir, "run-dir", defaultRunDir, "directory for sockets and mounts, which need not survive a reboot")
 	f.StringVar(&c.LogDir, "log-dir", defaultLogDir, "directory for the pods' logs")
+	f.BoolVar(&c.JournalQueries, "journal-queries", false, "let users who may read the node's log files also query its journal")
 	f.StringVar(&c.VolumeDir, "volume-dir", "",
 		"directory for the data of PersistentVolumeClaims with the class local (default: persistent in data-dir)")
 	f.StringVar(&c.VolumeTrashSize, "volume-trash-size", "50Gi",

@@ -168,6 +168,9 @@ func httpsPort(
 		Logs:     n.ContainerLogs, Volumes: n.Storage, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
 		Log: log,
 	}
+	if c.JournalQueries {
+		cfg.Journalctl = "journalctl"
+	}
 	return daemon.Part{Name: "HTTPS port", Run: func(ctx context.Context, ready func()) error {
 		return kubelethttp.Run(ctx, cfg, ready)
 	}}

@@ -185,7 +185,8 @@ func (p *Policy) daemons() {
 	p.clusterRole("system:heapster", read("", "events namespaces nodes pods"), read("extensions", "deployments"))
 	p.clusterRole("system:kube-dns", rule("", "endpoints services", "list", "watch"))
 	p.clusterRole("system:kubelet-api-admin",
-		rule("", "nodes", "get", "list", "watch", "proxy"), rule("", "nodes/log nodes/metrics nodes/proxy nodes/stats", "*"))
+		rule("", "nodes", "get", "list", "watch", "proxy"), rule("", "nodes/log nodes/metrics nodes/proxy nodes/stats", "*"),
+		rule("", "nodes/configz nodes/healthz nodes/pods", "*"))
 	p.clusterRole("system:node-bootstrapper", rule("certificates.k8s.io", "certificatesigningrequests", "create", "get", "list", "watch"))
 	p.clusterRole("system:node-problem-detector", rule("", "nodes", "get"), rule("", "nodes/status", "patch"),
 		rule("", "events", "create", "patch", "update"), rule("events.k8s.io", "events", "create", "patch", "update"))

@@ -1,5 +1,5 @@
-// Package kubelethttp serves a node's HTTPS port, 10250. Health checks are open to everyone; the
-// node's pods, their logs and their resource usage are available to users whom the control plane
+// Package kubelethttp serves a node's HTTPS port, 10250. The node's health and logs, and its
+// pods, their logs and their resource usage are available to users whom the control plane
 // authorizes, and so are the data of its volumes. Exec and similar streams use the node's own sessions.
 // The control plane sends the same requests over a session (Inside), so it does not need to reach the
 // port.
@@ -63,6 +63,8 @@ type Config struct {
 	Volumes Volumes
 	// LogDir is the directory served at /logs/. If it is empty, /logs/ is not served.
 	LogDir string
+	// Journalctl is the program that answers queries of the journal at /logs/. If it is empty, they are refused.
+	Journalctl string
 	// Inside is served in addition to the port. It may be nil.
 	Inside *Inside
 	Log    *slog.Logger
@@ -136,13 +138,6 @@ func (l listening) run(ctx context.Context) error {
 
 func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := cfg.Healthy(); err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
-			return
-		}
-		fmt.Fprint(w, "ok")
-	})
 	guarded := func(pattern string, h http.HandlerFunc) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			if err := may(cfg, r); err != nil {
@@ -152,6 +147,13 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 			h(w, r)
 		})
 	}
+	guarded("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
+		if err := cfg.Healthy(); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		fmt.Fprint(w, "ok")
+	})
 	guarded("GET /metrics", cfg.Metrics.ServeHTTP)
 	if cfg.Usage != nil {
 		guarded("GET /metrics/probes", cfg.Probes.ServeHTTP)
@@ -187,7 +189,7 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		serveNetCheck(cfg, guarded)
 	}
 	if cfg.LogDir != "" {
-		guarded("GET /logs/", func(w http.ResponseWriter, r *http.Request) { logFiles(cfg.LogDir, w, r) })
+		guarded("GET /logs/", nodeLogs{cfg.LogDir, cfg.Journalctl, make(chan struct{}, maxQueries)}.serve)
 	}
 	guarded("/", func(w http.ResponseWriter, r *http.Request) {
 		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /metrics/cadvisor, "+

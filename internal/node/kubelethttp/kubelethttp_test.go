@@ -108,10 +108,7 @@ func TestWhoMayWhat(t *testing.T) {
 		return r.StatusCode, string(b)
 	}
 	for who := range clients {
-		if code, text := get(who, "/healthz"); code != 200 || text != "ok" {
-			t.Errorf("%s, health: %d %s", who, code, text)
-		}
-		for path, want := range map[string]string{"/metrics": "a_metric 1", "/pods": `"kind":"PodList"`,
+		for path, want := range map[string]string{"/healthz": "ok", "/metrics": "a_metric 1", "/pods": `"kind":"PodList"`,
 			"/stats/summary?only_cpu_and_memory=true": `"nodeName":"less"`, "/metrics/cadvisor": `"code":500`,
 			"/stats/summary": `"nodeName":"n1"`, "/metrics/resource": "node_cpu_usage_seconds_total 0", "/exec/x": `"code":404`} {
 			code, text := get(who, path)
@@ -141,7 +138,7 @@ func TestWhoMayWhat(t *testing.T) {
 		t.Errorf("pods %s, %v", text, err)
 	}
 	ill = true
-	if code, text := get("nobody", "/healthz"); code != 500 || !strings.Contains(text, "pod network") {
+	if code, text := get("admin", "/healthz"); code != 500 || !strings.Contains(text, "pod network") {
 		t.Errorf("ill: %d %s", code, text)
 	}
 }

@@ -48,7 +48,7 @@ type known struct {
 }
 
 // once returns a cached answer or calls ask. It does not cache errors of kind Unavailable or
-// Timeout.
+// Timeout, nor the tokens of people, whose revocation must take effect at once.
 func (a *answers) once(key string, ask func() (authenticationv1.UserInfo, error)) (authenticationv1.UserInfo, error) {
 	now := time.Now()
 	a.mu.Lock()
@@ -59,6 +59,8 @@ func (a *answers) once(key string, ask func() (authenticationv1.UserInfo, error)
 	}
 	k.user, k.err = ask()
 	switch kind := apierr.KindOf(k.err); {
+	case k.user.Username != "" && !strings.HasPrefix(k.user.Username, "system:"):
+		return k.user, k.err
 	case k.err == nil:
 		k.until = now.Add(yesFor)
 	case kind == apierr.ErrUnauthorized, kind == apierr.ErrForbidden:
@@ -99,7 +101,7 @@ func whileAllowed(ctx context.Context, may func() error) (_ context.Context, end
 }
 
 // guard authorizes requests. It asks the control plane who the client is and whether that user has
-// access to nodes/proxy, nodes/metrics, nodes/stats or nodes/log. The node does not accept
+// access to the subresource of nodes that the path belongs to. The node does not accept
 // certificates on its own, because it cannot know whether the holder was removed from the cluster.
 type guard struct {
 	answers answers
@@ -110,27 +112,31 @@ func (g *guard) allowed(cfg Config, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	verb, sub := map[string]string{http.MethodGet: "get", http.MethodHead: "get", http.MethodPost: "create",
-		http.MethodPut: "update", http.MethodPatch: "patch", http.MethodDelete: "delete"}[r.Method], subresource(r.URL.Path)
-	refused := apierr.New(apierr.ErrForbidden, "Forbidden (user=%s, verb=%s, resource=nodes, subresource=%s)", user.Username, verb, sub)
+	verb := map[string]string{http.MethodGet: "get", http.MethodHead: "get", http.MethodPost: "create",
+		http.MethodPut: "update", http.MethodPatch: "patch", http.MethodDelete: "delete"}[r.Method]
+	subs := subresources(r.URL.Path)
+	refused := apierr.New(apierr.ErrForbidden, "Forbidden (user=%s, verb=%s, resource=nodes, subresource=%s)",
+		user.Username, verb, strings.Join(subs, " or "))
 	if verb == "" {
 		return refused
 	}
-	key := fmt.Sprintf("may %q %q %s %s", user.Username, user.Groups, verb, sub)
+	key := fmt.Sprintf("may %q %q %q %s %s", user.Username, user.UID, user.Groups, verb, subs)
 	_, err = g.answers.once(key, func() (none authenticationv1.UserInfo, err error) {
-		spec := authorizationv1.SubjectAccessReviewSpec{
-			User: user.Username, UID: user.UID, Groups: user.Groups,
-			ResourceAttributes: &authorizationv1.ResourceAttributes{Verb: verb, Version: "v1", Resource: "nodes",
-				Subresource: sub, Name: cfg.Node},
+		for _, sub := range subs {
+			spec := authorizationv1.SubjectAccessReviewSpec{
+				User: user.Username, UID: user.UID, Groups: user.Groups,
+				ResourceAttributes: &authorizationv1.ResourceAttributes{Verb: verb, Version: "v1", Resource: "nodes",
+					Subresource: sub, Name: cfg.Node},
+			}
+			answer, err := cfg.Reviewer.ReviewAccess(r.Context(), &authorizationv1.SubjectAccessReview{Spec: spec})
+			if err != nil {
+				return none, apierr.Unavailable("cannot authorize %s: the API is unavailable: %v", user.Username, err)
+			}
+			if answer.Status.Allowed {
+				return none, nil
+			}
 		}
-		answer, err := cfg.Reviewer.ReviewAccess(r.Context(), &authorizationv1.SubjectAccessReview{Spec: spec})
-		if err != nil {
-			return none, apierr.Unavailable("cannot authorize %s: the API is unavailable: %v", user.Username, err)
-		}
-		if !answer.Status.Allowed {
-			return none, refused
-		}
-		return none, nil
+		return none, refused
 	})
 	return err
 }
@@ -168,12 +174,15 @@ func (g *guard) holder(cfg Config, r *http.Request, token string) (authenticatio
 	})
 }
 
-// subresource returns the subresource of nodes that a path belongs to.
-func subresource(path string) string {
-	for prefix, sub := range map[string]string{"/metrics": "metrics", "/stats": "stats", "/logs": "log"} {
-		if path == prefix || strings.HasPrefix(path, prefix+"/") {
-			return sub
-		}
+// subresources returns the subresources of nodes of which a path needs one.
+func subresources(path string) []string {
+	switch root, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/"); root {
+	case "metrics", "stats":
+		return []string{root}
+	case "logs":
+		return []string{"log"}
+	case "pods", "healthz", "configz":
+		return []string{root, "proxy"}
 	}
-	return "proxy"
+	return []string{"proxy"}
 }

@@ -19,8 +19,10 @@ import (
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
-// reviewer is a fake control plane. It knows the tokens of prom, who may read metrics, and of eve,
-// and accepts the certificates that its verifier accepts.
+const prom = "system:serviceaccount:monitoring:prom"
+
+// reviewer is a fake control plane. It knows the tokens of the service account prom, which may read metrics, of the person
+// eve, who may read pods, and of the person max, who has nodes/proxy. It accepts the certificates that its verifier accepts.
 type reviewer struct {
 	verifier *pki.Verifier // nil accepts none
 	down     bool
@@ -51,9 +53,7 @@ func (r *reviewer) ReviewToken(_ context.Context, t *authenticationv1.TokenRevie
 	if r.down {
 		return nil, errors.New("no member responds")
 	}
-	if t.Spec.Token == "prom" || t.Spec.Token == "eve" {
-		t.Status.Authenticated, t.Status.User.Username = true, t.Spec.Token
-	}
+	t.Status.User.Username, t.Status.Authenticated = map[string]string{"prom": prom, "eve": "eve", "max": "max"}[t.Spec.Token]
 	return t, nil
 }
 
@@ -67,7 +67,8 @@ func (r *reviewer) ReviewAccess(_ context.Context, a *authorizationv1.SubjectAcc
 		a.Status.Allowed = true
 		return a, nil
 	}
-	a.Status.Allowed = a.Spec.User == "prom" && on.Verb == "get" && on.Resource == "nodes" && on.Subresource == "metrics" && on.Name == "n1"
+	granted := map[string]string{prom: "metrics", "eve": "pods", "max": "proxy"}[a.Spec.User]
+	a.Status.Allowed = on.Verb == "get" && on.Resource == "nodes" && on.Subresource == granted && on.Name == "n1"
 	return a, nil
 }
 
@@ -109,9 +110,15 @@ func TestReviews(t *testing.T) {
 		{"/stats/summary", "prom", nil, apierr.ErrForbidden},
 		{"/logs/syslog", "prom", nil, apierr.ErrForbidden},
 		{"/metrics", "eve", nil, apierr.ErrForbidden},
+		{"/pods", "eve", nil, ""},
+		{"/healthz", "eve", nil, apierr.ErrForbidden},
+		{"/volumes/a", "eve", nil, apierr.ErrForbidden},
+		{"/pods", "max", nil, ""},
+		{"/healthz", "max", nil, ""},
+		{"/logs/", "max", nil, apierr.ErrForbidden},
 		{"/metrics", "wrong", nil, apierr.ErrUnauthorized},
 		{"/metrics", "", nil, apierr.ErrUnauthorized},
-		{"/metrics", "", &pki.Request{User: "prom", Life: time.Hour}, ""},
+		{"/metrics", "", &pki.Request{User: prom, Life: time.Hour}, ""},
 		{"/metrics", "", &pki.Request{User: "jane", Life: time.Hour}, apierr.ErrForbidden},
 		{"/pods", "", &admin, ""},
 		{"/pods", "", &member, ""},
@@ -127,8 +134,10 @@ func TestReviews(t *testing.T) {
 	if got := ask("/metrics", "prom", nil); got != "" || api.asked != 0 {
 		t.Errorf("asked again %d times: %q", api.asked, got)
 	}
-	if got := ask("/metrics", "another", nil); got != apierr.ErrUnavailable {
-		t.Errorf("without the API: %q", got)
+	for _, token := range []string{"another", "eve"} { // a person may have been revoked
+		if got := ask("/pods", token, nil); got != apierr.ErrUnavailable {
+			t.Errorf("%s without the API: %q", token, got)
+		}
 	}
 	for _, as := range []*pki.Request{&admin, &member} {
 		if got := ask("/pods", "", as); got != apierr.ErrUnavailable {
