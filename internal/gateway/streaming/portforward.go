@@ -37,10 +37,9 @@ func PortForward(w http.ResponseWriter, r *http.Request, dial Dial) error {
 	streams := make(chan opened, maxStreams)
 	var conn httpstream.Connection
 	switch {
+	case overChannels(r):
+		return forwardChannels(w, r, dial)
 	case isWebSocket(r):
-		if asked := offered(r); !overlap(asked, []string{tunnelProtocol}) {
-			return apierr.BadRequest("unable to upgrade: requested protocol(s) are not supported: %v; supports %s", asked, tunnelProtocol)
-		}
 		c, err := accept(w, r, []string{tunnelProtocol})
 		if err != nil {
 			return err

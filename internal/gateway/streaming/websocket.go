@@ -182,12 +182,17 @@ func (c *channels) read() {
 			close(c.resize)
 		}
 	}()
+	c.each(c.input)
+}
+
+// each passes the client's messages to handle, until the client disconnects or handle fails.
+func (c *channels) each(handle func(channel byte, msg io.Reader) error) {
 	for {
 		_, msg, err := c.conn.Reader(c.ctx)
 		if err != nil {
 			return
 		}
-		if err := c.message(msg); err != nil {
+		if err := c.message(msg, handle); err != nil {
 			return
 		}
 		if _, err := io.Copy(io.Discard, msg); err != nil {
@@ -196,8 +201,8 @@ func (c *channels) read() {
 	}
 }
 
-// message handles one message. An error ends the connection.
-func (c *channels) message(msg io.Reader) error {
+// message decodes one message and passes it to handle. An error ends the connection.
+func (c *channels) message(msg io.Reader, handle func(channel byte, msg io.Reader) error) error {
 	var head [1]byte
 	if _, err := io.ReadFull(msg, head[:]); err != nil {
 		if errors.Is(err, io.EOF) {
@@ -217,6 +222,11 @@ func (c *channels) message(msg io.Reader) error {
 		}
 		msg = base64.NewDecoder(base64.StdEncoding, strings.NewReader(string(b)))
 	}
+	return handle(channel, msg)
+}
+
+// input handles a message to a command.
+func (c *channels) input(channel byte, msg io.Reader) error {
 	switch {
 	case channel == stdinChannel && c.stdin != nil:
 		// The connection continues after the program has closed its input.
