@@ -84,7 +84,8 @@ type config struct {
 	AuditLogMaxFiles int    `json:"audit-log-max-files"`
 	AuditLogMaxDays  int    `json:"audit-log-max-days"`
 
-	TokenAuthFile string `json:"token-auth-file"`
+	TokenAuthFile        string `json:"token-auth-file"`
+	AuthenticationConfig string `json:"authentication-config"`
 
 	LogLevel    string `json:"log-level"`
 	DebugSocket string `json:"debug-socket"`
@@ -182,6 +183,8 @@ func (c *config) flags(cmd *cobra.Command) {
 	f.IntVar(&c.AuditLogMaxDays, "audit-log-max-days", c.AuditLogMaxDays, "number of days to keep rotated audit logs; 0 keeps them forever")
 	f.StringVar(&c.TokenAuthFile, "token-auth-file", c.TokenAuthFile,
 		"file with static user tokens, as lines of token,user,uid,\"group1,group2\"; read only at startup; empty for none")
+	f.StringVar(&c.AuthenticationConfig, "authentication-config", c.AuthenticationConfig,
+		"file with an AuthenticationConfiguration that names OpenID Connect providers; read only at startup; empty for none")
 	f.StringVar(&c.LogLevel, "log-level", c.LogLevel, "debug, info, warn or error")
 	f.StringVar(&c.DebugSocket, "debug-socket", c.DebugSocket, "Unix socket for profiles; empty for none")
 	f.StringVar(&c.file, "config", c.file, "YAML file with these settings")

@@ -88,6 +88,9 @@ func (d *controld) openMember() (err error) {
 	if d.static, err = d.cfg.staticTokens(); err != nil {
 		return err
 	}
+	if d.providers, err = d.readProviders(); err != nil {
+		return err
+	}
 	if d.own, err = d.cfg.advertise(); err != nil {
 		return err
 	}
@@ -131,13 +134,14 @@ func (d *controld) openStore(codec *api.Codec) error {
 
 // openServices creates the API server, the authenticator, and the services for members and nodes.
 func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
-	d.webhooks = webhook.New(func(ctx context.Context, namespace, name string, port int32) (net.Conn, error) {
-		return d.nodes.DialService(ctx, namespace, name, port)
-	})
+	d.webhooks = webhook.New(d.dialService)
 	d.definitions = customresource.Follow(d.raft, served, d.webhooks)
 	set := d.member.Settings
-	d.tokens = authn.NewAccounts(authn.AccountsConfig{State: d.raft, Static: d.static,
-		Issuer: "https://kubernetes.default.svc." + set.Domain})
+	accounts := authn.AccountsConfig{State: d.raft, Static: d.static, Issuer: d.tokenIssuer()}
+	if d.providers != nil {
+		accounts.External = d.providers.User
+	}
+	d.tokens = authn.NewAccounts(accounts)
 	d.api = apiserver.New(apiserver.Config{
 		Webhooks: d.webhooks, Log: d.log,
 		Tokens: d.tokens, Roles: controllers.Roles(),
@@ -146,7 +150,10 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Computed: d.computed(),
 	})
 	d.events = events.New(d.api.As(d.self()), codec.Catalog(), "controld", d.member.Name, d.log)
-	d.users = authn.New(authn.Config{Verifier: d.verifier, Authorize: d.api.Authorize, Token: d.tokens.User, Log: d.log})
+	d.users = authn.New(authn.Config{
+		Verifier: d.verifier, Token: d.tokens.User, StillValid: d.tokens.StillValid,
+		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Log: d.log,
+	})
 	d.cluster = cluster.New(cluster.Config{
 		Store: d.raft, Members: d.raft, Self: d.member.ID, Keyring: d.keyring, Version: version, Identify: d.users.Call,
 		Peer: d.verifier.FromContext, Certificate: d.verifier.Certificate,

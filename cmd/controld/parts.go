@@ -33,6 +33,7 @@ func (d *controld) parts() []daemon.Part {
 		{Name: "membership", Run: d.enter},
 		daemon.Ready("certificate", d.renewCertificate),
 		daemon.Ready("pinned keys", d.recheck),
+		daemon.Ready("users", d.followUsers),
 		daemon.Ready("CA", d.followCA),
 		daemon.Ready("administrator's kubeconfig", d.maintainAdmin),
 		daemon.Ready("member.json", d.maintainMember),
@@ -48,6 +49,9 @@ func (d *controld) parts() []daemon.Part {
 		parts = append(parts, daemon.Ready("address", func(ctx context.Context) error {
 			return daemon.StayAt(ctx, d.own, d.cfg.advertise)
 		}))
+	}
+	if d.providers != nil {
+		parts = append(parts, daemon.Ready("OpenID providers", d.providers.Run))
 	}
 	if d.cfg.DebugSocket != "" {
 		parts = append(parts, daemon.Debug(d.cfg.DebugSocket, nil))

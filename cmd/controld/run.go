@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
+	"github.com/wherry-project/wherry/internal/apiserver/oidc"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
@@ -53,6 +54,7 @@ type controld struct {
 	wanted request
 
 	static     authn.Tokens  // from the configured token file
+	providers  *oidc.Issuers // nil if none are configured
 	verifier   *pki.Verifier // of clients' certificates
 	pins       cluster.Pins
 	rebuilding atomic.Pointer[string] // why this member is being rebuilt, or nil

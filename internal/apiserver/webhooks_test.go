@@ -203,7 +203,7 @@ func TestWebhookRefuses(t *testing.T) {
 }
 
 // TestFailingWebhooks checks that failurePolicy decides about webhooks that cannot be reached, and that
-// such webhooks can always be removed and do not block the registration of nodes.
+// such webhooks can always be removed and block neither reviews nor the registration of nodes.
 func TestFailingWebhooks(t *testing.T) {
 	h := withHooks(t)
 	lost := func(kind, name, policy string) {
@@ -226,6 +226,8 @@ func TestFailingWebhooks(t *testing.T) {
 	if _, err := n1.RegisterNode(t.Context(), wanted("n1", map[string]string{"rack": "7"})); err != nil {
 		t.Errorf("a node that returns: %v", err)
 	}
+	h.must(h.create("selfsubjectreviews.authentication.k8s.io", "", `{}`))
+	h.must(h.create("subjectaccessreviews.authorization.k8s.io", "", `spec: {user: a, nonResourceAttributes: {verb: get, path: /}}`))
 	if _, err := h.delete(mutating, "", "c", metav1.DeleteOptions{}); err != nil {
 		t.Error(err)
 	}

@@ -100,7 +100,7 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 	c.In, c.Out, c.ErrOut = streams.In, printableWriter{c.line.above(streams.Out)}, printableWriter{c.line.above(streams.ErrOut)}
 	flags.WithWrapConfigFn(c.reach)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
-		c.cluster(), c.doctor(), c.volume(), c.ingress(), c.net(), c.image(), c.testbed(),
+		c.cluster(), c.user(), c.doctor(), c.volume(), c.ingress(), c.net(), c.image(), c.testbed(),
 	}}}
 	for _, own := range groups[0].Commands {
 		c.showProgress(own)
@@ -114,7 +114,7 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 }
 
 func own(name string) bool {
-	return slices.Contains([]string{"cluster", "doctor", "volume", "ingress", "net", "image", "testbed"}, name)
+	return slices.Contains([]string{"cluster", "user", "doctor", "volume", "ingress", "net", "image", "testbed"}, name)
 }
 
 // command holds what Wherry's own commands share.

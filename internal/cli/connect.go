@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"regexp"
@@ -50,9 +51,11 @@ func (c *command) connect(address string) (*grpc.ClientConn, error) {
 		grpc.WithChainUnaryInterceptor(apierr.ClientUnary),
 		grpc.WithChainStreamInterceptor(apierr.ClientStream),
 	}
-	if config.BearerToken != "" {
-		options = append(options, grpc.WithPerRPCCredentials(bearer(config.BearerToken)))
+	headers, err := rest.HTTPWrappersForConfig(config, echoHeaders{})
+	if err != nil {
+		return nil, fmt.Errorf("read the user's credentials from the kubeconfig: %w", err)
 	}
+	options = append(options, grpc.WithPerRPCCredentials(bearer{headers, config.Host}))
 	return grpc.NewClient("dns:///"+address, options...)
 }
 
@@ -86,11 +89,35 @@ func explain(err error) error {
 
 var dialed = regexp.MustCompile(`dial tcp (\S+:\d+): `)
 
-type bearer string
+// echoHeaders answers a request with the request's own headers, without sending it.
+type echoHeaders struct{}
 
-// GetRequestMetadata returns the authorization header with the token.
-func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	return map[string]string{"authorization": "Bearer " + string(b)}, nil
+// RoundTrip implements http.RoundTripper.
+func (echoHeaders) RoundTrip(r *http.Request) (*http.Response, error) {
+	return &http.Response{StatusCode: http.StatusOK, Header: r.Header, Body: http.NoBody}, nil
+}
+
+// bearer gives gRPC calls the token that an HTTPS request would have: from the kubeconfig, a file, or a login plug-in.
+type bearer struct {
+	headers http.RoundTripper // client-go's wrappers around echoHeaders
+	server  string
+}
+
+// GetRequestMetadata returns the authorization header, if the user has a token.
+func (b bearer) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, b.server, nil)
+	if err != nil {
+		return nil, err
+	}
+	echo, err := b.headers.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	metadata := map[string]string{}
+	if value := echo.Header.Get("Authorization"); value != "" {
+		metadata["authorization"] = value
+	}
+	return metadata, echo.Body.Close()
 }
 
 // RequireTransportSecurity returns true, so that the token is never sent unencrypted.

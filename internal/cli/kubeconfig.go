@@ -13,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -34,32 +33,55 @@ func (c *command) kubeconfig(address *string) *cobra.Command {
 			"With the cluster setting api-address, the current context uses that address, so that kubectl survives the loss of a controld.",
 		Example: "  # Use the cluster from here\n  " + fetchKubeconfig + "\n" +
 			"  # c1 is down\n  kubectl --context wherry-c2 get nodes",
-		RunE: run(func(ctx context.Context, _ []string) error {
-			config, err := c.flags.ToRESTConfig()
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+			config, err := c.loadedConfig()
 			if err != nil {
 				return err
 			}
-			conn, err := c.connect(*address)
+			out, err := c.kubeconfigOf(ctx, client, "admin",
+				&clientcmdapi.AuthInfo{ClientCertificateData: config.CertData, ClientKeyData: config.KeyData, Token: config.BearerToken})
 			if err != nil {
 				return err
 			}
-			defer conn.Close()
-			m, err := wherryv1.NewClusterClient(conn).Members(ctx, &wherryv1.MembersRequest{})
-			if err != nil {
-				return err
-			}
-			shared, err := apiAddress(ctx, config)
-			if err != nil {
-				fmt.Fprintf(c.ErrOut, "Warning: the kubeconfig names only the controlds, not the setting api-address: %v\n", err)
-			}
-			out, err := kubeconfigFor(config, m.GetMembers(), shared)
-			if err != nil {
-				return err
-			}
-			_, err = c.Out.Write(out)
-			return err
+			return c.printKubeconfig(out)
 		}),
 	}
+}
+
+// loadedConfig returns the client's configuration with the contents of the files that it names.
+func (c *command) loadedConfig() (*rest.Config, error) {
+	config, err := c.flags.ToRESTConfig()
+	if err != nil {
+		return nil, err
+	}
+	if err := rest.LoadTLSFiles(config); err != nil {
+		return nil, fmt.Errorf("read the files that the kubeconfig refers to: %w", err)
+	}
+	return config, nil
+}
+
+// kubeconfigOf returns a kubeconfig for this cluster with the given user.
+func (c *command) kubeconfigOf(
+	ctx context.Context, client wherryv1.ClusterClient, user string, credentials *clientcmdapi.AuthInfo,
+) (*clientcmdapi.Config, error) {
+	config, err := c.loadedConfig()
+	if err != nil {
+		return nil, err
+	}
+	m, err := client.Members(ctx, &wherryv1.MembersRequest{})
+	if err != nil {
+		return nil, err
+	}
+	shared, err := apiAddress(ctx, config)
+	if err != nil {
+		fmt.Fprintf(c.ErrOut, "Warning: the kubeconfig names only the controlds, not the setting api-address: %v\n", err)
+	}
+	out, err := kubeconfigFor(config, user, m.GetMembers(), shared)
+	if err != nil {
+		return nil, err
+	}
+	out.AuthInfos[user] = credentials
+	return out, nil
 }
 
 // apiAddress returns the cluster's setting api-address, or "".
@@ -77,25 +99,20 @@ func apiAddress(ctx context.Context, config *rest.Config) (string, error) {
 	return m.Data["api-address"], nil
 }
 
-// kubeconfigFor returns a kubeconfig for the user of config. It has a context for every member. The current
+// kubeconfigFor returns a kubeconfig without credentials. It has a context for every member. The current
 // context uses the shared address if there is one, and otherwise a reachable member.
-func kubeconfigFor(config *rest.Config, members []*wherryv1.Member, shared string) ([]byte, error) {
-	if err := rest.LoadTLSFiles(config); err != nil {
-		return nil, fmt.Errorf("read the files that the kubeconfig refers to: %w", err)
-	}
+func kubeconfigFor(config *rest.Config, user string, members []*wherryv1.Member, shared string) (*clientcmdapi.Config, error) {
 	u, err := url.Parse(config.Host)
 	if err != nil {
 		return nil, fmt.Errorf("the kubeconfig's server: %w", err)
 	}
 	out := clientcmdapi.NewConfig()
-	out.AuthInfos["admin"] = &clientcmdapi.AuthInfo{ClientCertificateData: config.CertData, ClientKeyData: config.KeyData,
-		Token: config.BearerToken}
 	add := func(name, host string) {
 		out.Clusters[name] = &clientcmdapi.Cluster{
 			Server: "https://" + net.JoinHostPort(host, cmp.Or(u.Port(), "443")), TLSServerName: memberTLSName,
 			CertificateAuthorityData: config.CAData,
 		}
-		out.Contexts[name] = &clientcmdapi.Context{Cluster: name, AuthInfo: "admin"}
+		out.Contexts[name] = &clientcmdapi.Context{Cluster: name, AuthInfo: user}
 	}
 	for _, m := range members {
 		host, _, err := net.SplitHostPort(m.GetAddress())
@@ -115,5 +132,5 @@ func kubeconfigFor(config *rest.Config, members []*wherryv1.Member, shared strin
 		out.CurrentContext = "wherry"
 		add(out.CurrentContext, shared)
 	}
-	return clientcmd.Write(*out)
+	return out, nil
 }

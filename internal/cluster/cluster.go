@@ -39,8 +39,9 @@ type Members interface {
 }
 
 // APIWriter is the API acting as the calling user. It deletes the Node object of a removed
-// node.
+// node, and writes the bindings of users.
 type APIWriter interface {
+	Create(ctx context.Context, obj api.Object) (api.Object, error)
 	Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error
 }
 

@@ -6,6 +6,7 @@
 package gateway
 
 import (
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/tls"
@@ -28,6 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/gateway/discovery"
 	"github.com/wherry-project/wherry/internal/gateway/render"
@@ -39,8 +41,8 @@ type Config struct {
 	// User authenticates a request (authn.Authenticator.Request).
 	User func(r *http.Request) (api.User, error)
 	// Hold returns a context for a long-running request. The context ends when the
-	// client's certificate is no longer accepted (authn.Authenticator.Hold). If
-	// Hold is nil, certificates are checked only at the start of a request.
+	// client's credentials are no longer accepted (authn.Authenticator.Hold). If
+	// Hold is nil, credentials are checked only at the start of a request.
 	Hold func(ctx context.Context, s *tls.ConnectionState) (held context.Context, release func())
 	// Authorize checks whether u may perform verb on t. It is used for streams;
 	// API authorizes access to objects. If it is nil, only system:masters may open
@@ -187,6 +189,9 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // serve authenticates the request and passes it to its handler.
 func (c *call) serve() error {
 	var err error
+	if c.r.Header.Get("Impersonate-User") != "" {
+		c.r = c.r.WithContext(authn.WithAction(c.r.Context(), c.action()))
+	}
 	c.user, err = c.g.cfg.User(c.r)
 	c.record(c.began)
 	if err != nil {
@@ -212,6 +217,18 @@ func (c *call) serve() error {
 		return c.serveResource()
 	}
 	return c.servePath()
+}
+
+// action returns the verb and the target for which the request will be authorized.
+func (c *call) action() authn.Action {
+	p := c.subresource()
+	switch {
+	case !p.resource:
+		return authn.Action{Verb: strings.ToLower(c.r.Method), Path: cmp.Or(strings.TrimSuffix(c.r.URL.Path, "/"), "/")}
+	case p.stream():
+		return authn.Action{Verb: p.streamVerb(), Target: p.Target}
+	}
+	return authn.Action{Verb: p.verb, Target: p.Target}
 }
 
 // enter acquires a concurrency slot. It first authorizes a write and reads its

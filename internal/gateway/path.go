@@ -134,6 +134,14 @@ func (p path) stream() bool {
 	return false
 }
 
+// streamVerb returns the verb that a stream needs, whatever the method: WebSockets begin with GET.
+func (p path) streamVerb() string {
+	if p.Subresource == "log" {
+		return "get"
+	}
+	return "create"
+}
+
 // proxied reports whether the path is a proxy subresource.
 func (p path) proxied() bool {
 	if !p.resource || p.Group != "" || p.Version != "v1" || p.Subresource != "proxy" {

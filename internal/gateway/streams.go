@@ -22,10 +22,7 @@ import (
 
 // serveStream serves a pod's log, exec, attach and portforward.
 func (c *call) serveStream() error {
-	t, verb := c.path.Target, "create"
-	if t.Subresource == "log" {
-		verb = "get"
-	}
+	t, verb := c.path.Target, c.path.streamVerb()
 	switch {
 	case t.Namespace == "":
 		return errNotServed()
@@ -42,7 +39,15 @@ func (c *call) serveStream() error {
 	case "log":
 		return c.log()
 	case "portforward":
-		if err := c.reviewed(&corev1.PodPortForwardOptions{}); err != nil {
+		ports, err := streaming.Ports(c.r)
+		if err != nil {
+			return err
+		}
+		options := &corev1.PodPortForwardOptions{}
+		for _, port := range ports {
+			options.Ports = append(options.Ports, int32(port))
+		}
+		if err := c.reviewed(options); err != nil {
 			return err
 		}
 		if err := c.g.cfg.Streams.Ready(c.r.Context(), c.user, t.Namespace, t.Name, nil); err != nil {

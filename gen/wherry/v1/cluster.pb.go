@@ -1009,6 +1009,352 @@ func (*DeleteTokenResponse) Descriptor() ([]byte, []int) {
 	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
+type AddUserRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// view, edit or admin.
+	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
+	// Empty means all namespaces.
+	Namespace     string `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddUserRequest) Reset() {
+	*x = AddUserRequest{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddUserRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddUserRequest) ProtoMessage() {}
+
+func (x *AddUserRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddUserRequest.ProtoReflect.Descriptor instead.
+func (*AddUserRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *AddUserRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AddUserRequest) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *AddUserRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+type AddUserResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user's bearer token. The cluster stores only its hash.
+	Token         string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddUserResponse) Reset() {
+	*x = AddUserResponse{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddUserResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddUserResponse) ProtoMessage() {}
+
+func (x *AddUserResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddUserResponse.ProtoReflect.Descriptor instead.
+func (*AddUserResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *AddUserResponse) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+type ListUsersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUsersRequest) Reset() {
+	*x = ListUsersRequest{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUsersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUsersRequest) ProtoMessage() {}
+
+func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
+func (*ListUsersRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{17}
+}
+
+type ListUsersResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Users         []*LocalUser           `protobuf:"bytes,1,rep,name=users,proto3" json:"users,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUsersResponse) Reset() {
+	*x = ListUsersResponse{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUsersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUsersResponse) ProtoMessage() {}
+
+func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
+func (*ListUsersResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ListUsersResponse) GetUsers() []*LocalUser {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+type LocalUser struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first three fields are those of AddUserRequest.
+	Name      string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Role      string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
+	Namespace string `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// RFC 3339.
+	Added string `protobuf:"bytes,4,opt,name=added,proto3" json:"added,omitempty"`
+	// Whether the binding of the role still exists.
+	Bound         bool `protobuf:"varint,5,opt,name=bound,proto3" json:"bound,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LocalUser) Reset() {
+	*x = LocalUser{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LocalUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LocalUser) ProtoMessage() {}
+
+func (x *LocalUser) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LocalUser.ProtoReflect.Descriptor instead.
+func (*LocalUser) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *LocalUser) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *LocalUser) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *LocalUser) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *LocalUser) GetAdded() string {
+	if x != nil {
+		return x.Added
+	}
+	return ""
+}
+
+func (x *LocalUser) GetBound() bool {
+	if x != nil {
+		return x.Bound
+	}
+	return false
+}
+
+type RevokeUserRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeUserRequest) Reset() {
+	*x = RevokeUserRequest{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeUserRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeUserRequest) ProtoMessage() {}
+
+func (x *RevokeUserRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeUserRequest.ProtoReflect.Descriptor instead.
+func (*RevokeUserRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *RevokeUserRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type RevokeUserResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeUserResponse) Reset() {
+	*x = RevokeUserResponse{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeUserResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeUserResponse) ProtoMessage() {}
+
+func (x *RevokeUserResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeUserResponse.ProtoReflect.Descriptor instead.
+func (*RevokeUserResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{21}
+}
+
 type IdentifyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// DER. In the TLS handshake with the node, the client has proved that it has the
@@ -1020,7 +1366,7 @@ type IdentifyRequest struct {
 
 func (x *IdentifyRequest) Reset() {
 	*x = IdentifyRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[15]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1378,7 @@ func (x *IdentifyRequest) String() string {
 func (*IdentifyRequest) ProtoMessage() {}
 
 func (x *IdentifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[15]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1391,7 @@ func (x *IdentifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentifyRequest.ProtoReflect.Descriptor instead.
 func (*IdentifyRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *IdentifyRequest) GetCertificate() []byte {
@@ -1065,7 +1411,7 @@ type IdentifyResponse struct {
 
 func (x *IdentifyResponse) Reset() {
 	*x = IdentifyResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[16]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1077,7 +1423,7 @@ func (x *IdentifyResponse) String() string {
 func (*IdentifyResponse) ProtoMessage() {}
 
 func (x *IdentifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[16]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1090,7 +1436,7 @@ func (x *IdentifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentifyResponse.ProtoReflect.Descriptor instead.
 func (*IdentifyResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *IdentifyResponse) GetUser() string {
@@ -1115,7 +1461,7 @@ type MembersRequest struct {
 
 func (x *MembersRequest) Reset() {
 	*x = MembersRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[17]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1473,7 @@ func (x *MembersRequest) String() string {
 func (*MembersRequest) ProtoMessage() {}
 
 func (x *MembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[17]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1486,7 @@ func (x *MembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersRequest.ProtoReflect.Descriptor instead.
 func (*MembersRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 type MembersResponse struct {
@@ -1154,7 +1500,7 @@ type MembersResponse struct {
 
 func (x *MembersResponse) Reset() {
 	*x = MembersResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[18]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1166,7 +1512,7 @@ func (x *MembersResponse) String() string {
 func (*MembersResponse) ProtoMessage() {}
 
 func (x *MembersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[18]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1179,7 +1525,7 @@ func (x *MembersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersResponse.ProtoReflect.Descriptor instead.
 func (*MembersResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *MembersResponse) GetMembers() []*Member {
@@ -1213,7 +1559,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[19]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1225,7 +1571,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[19]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1238,7 +1584,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Member) GetId() string {
@@ -1299,7 +1645,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[20]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1657,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[20]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1324,7 +1670,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -1342,7 +1688,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[21]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1354,7 +1700,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[21]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1367,7 +1713,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 type RemoveNodeRequest struct {
@@ -1379,7 +1725,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[22]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1737,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[22]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1750,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -1422,7 +1768,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[23]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1780,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[23]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1793,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 type TransferLeadershipRequest struct {
@@ -1460,7 +1806,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[24]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1472,7 +1818,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[24]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1485,7 +1831,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -1503,7 +1849,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[25]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1861,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[25]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1874,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 type BackupRequest struct {
@@ -1539,7 +1885,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[26]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1551,7 +1897,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[26]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1564,7 +1910,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 // BackupResponse has the manifest in the first message and chunks of the contents in
@@ -1579,7 +1925,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1591,7 +1937,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1604,7 +1950,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BackupResponse) GetManifest() *BackupManifest {
@@ -1639,7 +1985,7 @@ type BackupManifest struct {
 
 func (x *BackupManifest) Reset() {
 	*x = BackupManifest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1651,7 +1997,7 @@ func (x *BackupManifest) String() string {
 func (*BackupManifest) ProtoMessage() {}
 
 func (x *BackupManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1664,7 +2010,7 @@ func (x *BackupManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupManifest.ProtoReflect.Descriptor instead.
 func (*BackupManifest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BackupManifest) GetFormat() int32 {
@@ -1731,7 +2077,7 @@ type RotateSealingKeyRequest struct {
 
 func (x *RotateSealingKeyRequest) Reset() {
 	*x = RotateSealingKeyRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1743,7 +2089,7 @@ func (x *RotateSealingKeyRequest) String() string {
 func (*RotateSealingKeyRequest) ProtoMessage() {}
 
 func (x *RotateSealingKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1756,7 +2102,7 @@ func (x *RotateSealingKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSealingKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateSealingKeyRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 type RotateSealingKeyResponse struct {
@@ -1769,7 +2115,7 @@ type RotateSealingKeyResponse struct {
 
 func (x *RotateSealingKeyResponse) Reset() {
 	*x = RotateSealingKeyResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +2127,7 @@ func (x *RotateSealingKeyResponse) String() string {
 func (*RotateSealingKeyResponse) ProtoMessage() {}
 
 func (x *RotateSealingKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +2140,7 @@ func (x *RotateSealingKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSealingKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateSealingKeyResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RotateSealingKeyResponse) GetKey() uint32 {
@@ -1814,7 +2160,7 @@ type RotateTokenKeyRequest struct {
 
 func (x *RotateTokenKeyRequest) Reset() {
 	*x = RotateTokenKeyRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1826,7 +2172,7 @@ func (x *RotateTokenKeyRequest) String() string {
 func (*RotateTokenKeyRequest) ProtoMessage() {}
 
 func (x *RotateTokenKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1839,7 +2185,7 @@ func (x *RotateTokenKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateTokenKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateTokenKeyRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RotateTokenKeyRequest) GetFinish() bool {
@@ -1861,7 +2207,7 @@ type RotateTokenKeyResponse struct {
 
 func (x *RotateTokenKeyResponse) Reset() {
 	*x = RotateTokenKeyResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1873,7 +2219,7 @@ func (x *RotateTokenKeyResponse) String() string {
 func (*RotateTokenKeyResponse) ProtoMessage() {}
 
 func (x *RotateTokenKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1886,7 +2232,7 @@ func (x *RotateTokenKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateTokenKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateTokenKeyResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RotateTokenKeyResponse) GetKey() string {
@@ -1912,7 +2258,7 @@ type RotateCARequest struct {
 
 func (x *RotateCARequest) Reset() {
 	*x = RotateCARequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1924,7 +2270,7 @@ func (x *RotateCARequest) String() string {
 func (*RotateCARequest) ProtoMessage() {}
 
 func (x *RotateCARequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1937,7 +2283,7 @@ func (x *RotateCARequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateCARequest.ProtoReflect.Descriptor instead.
 func (*RotateCARequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RotateCARequest) GetFinish() bool {
@@ -1960,7 +2306,7 @@ type RotateCAResponse struct {
 
 func (x *RotateCAResponse) Reset() {
 	*x = RotateCAResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1972,7 +2318,7 @@ func (x *RotateCAResponse) String() string {
 func (*RotateCAResponse) ProtoMessage() {}
 
 func (x *RotateCAResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1985,7 +2331,7 @@ func (x *RotateCAResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateCAResponse.ProtoReflect.Descriptor instead.
 func (*RotateCAResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RotateCAResponse) GetCertificate() []byte {
@@ -2010,7 +2356,7 @@ type VersionRequest struct {
 
 func (x *VersionRequest) Reset() {
 	*x = VersionRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2022,7 +2368,7 @@ func (x *VersionRequest) String() string {
 func (*VersionRequest) ProtoMessage() {}
 
 func (x *VersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2035,7 +2381,7 @@ func (x *VersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionRequest.ProtoReflect.Descriptor instead.
 func (*VersionRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 type VersionResponse struct {
@@ -2052,7 +2398,7 @@ type VersionResponse struct {
 
 func (x *VersionResponse) Reset() {
 	*x = VersionResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2064,7 +2410,7 @@ func (x *VersionResponse) String() string {
 func (*VersionResponse) ProtoMessage() {}
 
 func (x *VersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2077,7 +2423,7 @@ func (x *VersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionResponse.ProtoReflect.Descriptor instead.
 func (*VersionResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *VersionResponse) GetVersion() string {
@@ -2110,7 +2456,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2122,7 +2468,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2135,7 +2481,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UpgradeRequest) GetFinish() bool {
@@ -2160,7 +2506,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[38]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2172,7 +2518,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[38]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2185,7 +2531,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UpgradeResponse) GetLevel() uint32 {
@@ -2230,7 +2576,7 @@ type ProgramVersion struct {
 
 func (x *ProgramVersion) Reset() {
 	*x = ProgramVersion{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[39]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2242,7 +2588,7 @@ func (x *ProgramVersion) String() string {
 func (*ProgramVersion) ProtoMessage() {}
 
 func (x *ProgramVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[39]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2255,7 +2601,7 @@ func (x *ProgramVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgramVersion.ProtoReflect.Descriptor instead.
 func (*ProgramVersion) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ProgramVersion) GetName() string {
@@ -2350,7 +2696,25 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\areplace\x18\x04 \x01(\tR\areplace\"$\n" +
 	"\x12DeleteTokenRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x15\n" +
-	"\x13DeleteTokenResponse\"3\n" +
+	"\x13DeleteTokenResponse\"V\n" +
+	"\x0eAddUserRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04role\x18\x02 \x01(\tR\x04role\x12\x1c\n" +
+	"\tnamespace\x18\x03 \x01(\tR\tnamespace\"'\n" +
+	"\x0fAddUserResponse\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"\x12\n" +
+	"\x10ListUsersRequest\"?\n" +
+	"\x11ListUsersResponse\x12*\n" +
+	"\x05users\x18\x01 \x03(\v2\x14.wherry.v1.LocalUserR\x05users\"}\n" +
+	"\tLocalUser\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04role\x18\x02 \x01(\tR\x04role\x12\x1c\n" +
+	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x05added\x18\x04 \x01(\tR\x05added\x12\x14\n" +
+	"\x05bound\x18\x05 \x01(\bR\x05bound\"'\n" +
+	"\x11RevokeUserRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x14\n" +
+	"\x12RevokeUserResponse\"3\n" +
 	"\x0fIdentifyRequest\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\">\n" +
 	"\x10IdentifyResponse\x12\x12\n" +
@@ -2424,8 +2788,7 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fROLE_CONTROL\x10\x01\x12\r\n" +
-	"\tROLE_NODE\x10\x022\xad\n" +
-	"\n" +
+	"\tROLE_NODE\x10\x022\x82\f\n" +
 	"\aCluster\x127\n" +
 	"\x04Join\x12\x16.wherry.v1.JoinRequest\x1a\x17.wherry.v1.JoinResponse\x12F\n" +
 	"\tCheckJoin\x12\x1b.wherry.v1.CheckJoinRequest\x1a\x1c.wherry.v1.CheckJoinResponse\x12:\n" +
@@ -2434,7 +2797,11 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\vCreateToken\x12\x1d.wherry.v1.CreateTokenRequest\x1a\x1e.wherry.v1.CreateTokenResponse\x12I\n" +
 	"\n" +
 	"ListTokens\x12\x1c.wherry.v1.ListTokensRequest\x1a\x1d.wherry.v1.ListTokensResponse\x12L\n" +
-	"\vDeleteToken\x12\x1d.wherry.v1.DeleteTokenRequest\x1a\x1e.wherry.v1.DeleteTokenResponse\x12C\n" +
+	"\vDeleteToken\x12\x1d.wherry.v1.DeleteTokenRequest\x1a\x1e.wherry.v1.DeleteTokenResponse\x12@\n" +
+	"\aAddUser\x12\x19.wherry.v1.AddUserRequest\x1a\x1a.wherry.v1.AddUserResponse\x12F\n" +
+	"\tListUsers\x12\x1b.wherry.v1.ListUsersRequest\x1a\x1c.wherry.v1.ListUsersResponse\x12I\n" +
+	"\n" +
+	"RevokeUser\x12\x1c.wherry.v1.RevokeUserRequest\x1a\x1d.wherry.v1.RevokeUserResponse\x12C\n" +
 	"\bIdentify\x12\x1a.wherry.v1.IdentifyRequest\x1a\x1b.wherry.v1.IdentifyResponse\x12@\n" +
 	"\aMembers\x12\x19.wherry.v1.MembersRequest\x1a\x1a.wherry.v1.MembersResponse\x12O\n" +
 	"\fRemoveMember\x12\x1e.wherry.v1.RemoveMemberRequest\x1a\x1f.wherry.v1.RemoveMemberResponse\x12I\n" +
@@ -2461,7 +2828,7 @@ func file_wherry_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_wherry_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wherry_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_wherry_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_wherry_v1_cluster_proto_goTypes = []any{
 	(Role)(0),                          // 0: wherry.v1.Role
 	(*JoinRequest)(nil),                // 1: wherry.v1.JoinRequest
@@ -2479,85 +2846,99 @@ var file_wherry_v1_cluster_proto_goTypes = []any{
 	(*JoinToken)(nil),                  // 13: wherry.v1.JoinToken
 	(*DeleteTokenRequest)(nil),         // 14: wherry.v1.DeleteTokenRequest
 	(*DeleteTokenResponse)(nil),        // 15: wherry.v1.DeleteTokenResponse
-	(*IdentifyRequest)(nil),            // 16: wherry.v1.IdentifyRequest
-	(*IdentifyResponse)(nil),           // 17: wherry.v1.IdentifyResponse
-	(*MembersRequest)(nil),             // 18: wherry.v1.MembersRequest
-	(*MembersResponse)(nil),            // 19: wherry.v1.MembersResponse
-	(*Member)(nil),                     // 20: wherry.v1.Member
-	(*RemoveMemberRequest)(nil),        // 21: wherry.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 22: wherry.v1.RemoveMemberResponse
-	(*RemoveNodeRequest)(nil),          // 23: wherry.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 24: wherry.v1.RemoveNodeResponse
-	(*TransferLeadershipRequest)(nil),  // 25: wherry.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 26: wherry.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 27: wherry.v1.BackupRequest
-	(*BackupResponse)(nil),             // 28: wherry.v1.BackupResponse
-	(*BackupManifest)(nil),             // 29: wherry.v1.BackupManifest
-	(*RotateSealingKeyRequest)(nil),    // 30: wherry.v1.RotateSealingKeyRequest
-	(*RotateSealingKeyResponse)(nil),   // 31: wherry.v1.RotateSealingKeyResponse
-	(*RotateTokenKeyRequest)(nil),      // 32: wherry.v1.RotateTokenKeyRequest
-	(*RotateTokenKeyResponse)(nil),     // 33: wherry.v1.RotateTokenKeyResponse
-	(*RotateCARequest)(nil),            // 34: wherry.v1.RotateCARequest
-	(*RotateCAResponse)(nil),           // 35: wherry.v1.RotateCAResponse
-	(*VersionRequest)(nil),             // 36: wherry.v1.VersionRequest
-	(*VersionResponse)(nil),            // 37: wherry.v1.VersionResponse
-	(*UpgradeRequest)(nil),             // 38: wherry.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),            // 39: wherry.v1.UpgradeResponse
-	(*ProgramVersion)(nil),             // 40: wherry.v1.ProgramVersion
-	nil,                                // 41: wherry.v1.CheckJoinResponse.VolumesEntry
+	(*AddUserRequest)(nil),             // 16: wherry.v1.AddUserRequest
+	(*AddUserResponse)(nil),            // 17: wherry.v1.AddUserResponse
+	(*ListUsersRequest)(nil),           // 18: wherry.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),          // 19: wherry.v1.ListUsersResponse
+	(*LocalUser)(nil),                  // 20: wherry.v1.LocalUser
+	(*RevokeUserRequest)(nil),          // 21: wherry.v1.RevokeUserRequest
+	(*RevokeUserResponse)(nil),         // 22: wherry.v1.RevokeUserResponse
+	(*IdentifyRequest)(nil),            // 23: wherry.v1.IdentifyRequest
+	(*IdentifyResponse)(nil),           // 24: wherry.v1.IdentifyResponse
+	(*MembersRequest)(nil),             // 25: wherry.v1.MembersRequest
+	(*MembersResponse)(nil),            // 26: wherry.v1.MembersResponse
+	(*Member)(nil),                     // 27: wherry.v1.Member
+	(*RemoveMemberRequest)(nil),        // 28: wherry.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 29: wherry.v1.RemoveMemberResponse
+	(*RemoveNodeRequest)(nil),          // 30: wherry.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 31: wherry.v1.RemoveNodeResponse
+	(*TransferLeadershipRequest)(nil),  // 32: wherry.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 33: wherry.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 34: wherry.v1.BackupRequest
+	(*BackupResponse)(nil),             // 35: wherry.v1.BackupResponse
+	(*BackupManifest)(nil),             // 36: wherry.v1.BackupManifest
+	(*RotateSealingKeyRequest)(nil),    // 37: wherry.v1.RotateSealingKeyRequest
+	(*RotateSealingKeyResponse)(nil),   // 38: wherry.v1.RotateSealingKeyResponse
+	(*RotateTokenKeyRequest)(nil),      // 39: wherry.v1.RotateTokenKeyRequest
+	(*RotateTokenKeyResponse)(nil),     // 40: wherry.v1.RotateTokenKeyResponse
+	(*RotateCARequest)(nil),            // 41: wherry.v1.RotateCARequest
+	(*RotateCAResponse)(nil),           // 42: wherry.v1.RotateCAResponse
+	(*VersionRequest)(nil),             // 43: wherry.v1.VersionRequest
+	(*VersionResponse)(nil),            // 44: wherry.v1.VersionResponse
+	(*UpgradeRequest)(nil),             // 45: wherry.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),            // 46: wherry.v1.UpgradeResponse
+	(*ProgramVersion)(nil),             // 47: wherry.v1.ProgramVersion
+	nil,                                // 48: wherry.v1.CheckJoinResponse.VolumesEntry
 }
 var file_wherry_v1_cluster_proto_depIdxs = []int32{
 	0,  // 0: wherry.v1.JoinRequest.role:type_name -> wherry.v1.Role
 	0,  // 1: wherry.v1.CheckJoinRequest.role:type_name -> wherry.v1.Role
-	41, // 2: wherry.v1.CheckJoinResponse.volumes:type_name -> wherry.v1.CheckJoinResponse.VolumesEntry
+	48, // 2: wherry.v1.CheckJoinResponse.volumes:type_name -> wherry.v1.CheckJoinResponse.VolumesEntry
 	0,  // 3: wherry.v1.CreateTokenRequest.role:type_name -> wherry.v1.Role
 	13, // 4: wherry.v1.ListTokensResponse.tokens:type_name -> wherry.v1.JoinToken
 	0,  // 5: wherry.v1.JoinToken.role:type_name -> wherry.v1.Role
-	20, // 6: wherry.v1.MembersResponse.members:type_name -> wherry.v1.Member
-	29, // 7: wherry.v1.BackupResponse.manifest:type_name -> wherry.v1.BackupManifest
-	40, // 8: wherry.v1.UpgradeResponse.members:type_name -> wherry.v1.ProgramVersion
-	40, // 9: wherry.v1.UpgradeResponse.nodes:type_name -> wherry.v1.ProgramVersion
-	1,  // 10: wherry.v1.Cluster.Join:input_type -> wherry.v1.JoinRequest
-	3,  // 11: wherry.v1.Cluster.CheckJoin:input_type -> wherry.v1.CheckJoinRequest
-	5,  // 12: wherry.v1.Cluster.Renew:input_type -> wherry.v1.RenewRequest
-	7,  // 13: wherry.v1.Cluster.Enter:input_type -> wherry.v1.EnterRequest
-	9,  // 14: wherry.v1.Cluster.CreateToken:input_type -> wherry.v1.CreateTokenRequest
-	11, // 15: wherry.v1.Cluster.ListTokens:input_type -> wherry.v1.ListTokensRequest
-	14, // 16: wherry.v1.Cluster.DeleteToken:input_type -> wherry.v1.DeleteTokenRequest
-	16, // 17: wherry.v1.Cluster.Identify:input_type -> wherry.v1.IdentifyRequest
-	18, // 18: wherry.v1.Cluster.Members:input_type -> wherry.v1.MembersRequest
-	21, // 19: wherry.v1.Cluster.RemoveMember:input_type -> wherry.v1.RemoveMemberRequest
-	23, // 20: wherry.v1.Cluster.RemoveNode:input_type -> wherry.v1.RemoveNodeRequest
-	25, // 21: wherry.v1.Cluster.TransferLeadership:input_type -> wherry.v1.TransferLeadershipRequest
-	27, // 22: wherry.v1.Cluster.Backup:input_type -> wherry.v1.BackupRequest
-	30, // 23: wherry.v1.Cluster.RotateSealingKey:input_type -> wherry.v1.RotateSealingKeyRequest
-	32, // 24: wherry.v1.Cluster.RotateTokenKey:input_type -> wherry.v1.RotateTokenKeyRequest
-	34, // 25: wherry.v1.Cluster.RotateCA:input_type -> wherry.v1.RotateCARequest
-	36, // 26: wherry.v1.Cluster.Version:input_type -> wherry.v1.VersionRequest
-	38, // 27: wherry.v1.Cluster.Upgrade:input_type -> wherry.v1.UpgradeRequest
-	2,  // 28: wherry.v1.Cluster.Join:output_type -> wherry.v1.JoinResponse
-	4,  // 29: wherry.v1.Cluster.CheckJoin:output_type -> wherry.v1.CheckJoinResponse
-	6,  // 30: wherry.v1.Cluster.Renew:output_type -> wherry.v1.RenewResponse
-	8,  // 31: wherry.v1.Cluster.Enter:output_type -> wherry.v1.EnterResponse
-	10, // 32: wherry.v1.Cluster.CreateToken:output_type -> wherry.v1.CreateTokenResponse
-	12, // 33: wherry.v1.Cluster.ListTokens:output_type -> wherry.v1.ListTokensResponse
-	15, // 34: wherry.v1.Cluster.DeleteToken:output_type -> wherry.v1.DeleteTokenResponse
-	17, // 35: wherry.v1.Cluster.Identify:output_type -> wherry.v1.IdentifyResponse
-	19, // 36: wherry.v1.Cluster.Members:output_type -> wherry.v1.MembersResponse
-	22, // 37: wherry.v1.Cluster.RemoveMember:output_type -> wherry.v1.RemoveMemberResponse
-	24, // 38: wherry.v1.Cluster.RemoveNode:output_type -> wherry.v1.RemoveNodeResponse
-	26, // 39: wherry.v1.Cluster.TransferLeadership:output_type -> wherry.v1.TransferLeadershipResponse
-	28, // 40: wherry.v1.Cluster.Backup:output_type -> wherry.v1.BackupResponse
-	31, // 41: wherry.v1.Cluster.RotateSealingKey:output_type -> wherry.v1.RotateSealingKeyResponse
-	33, // 42: wherry.v1.Cluster.RotateTokenKey:output_type -> wherry.v1.RotateTokenKeyResponse
-	35, // 43: wherry.v1.Cluster.RotateCA:output_type -> wherry.v1.RotateCAResponse
-	37, // 44: wherry.v1.Cluster.Version:output_type -> wherry.v1.VersionResponse
-	39, // 45: wherry.v1.Cluster.Upgrade:output_type -> wherry.v1.UpgradeResponse
-	28, // [28:46] is the sub-list for method output_type
-	10, // [10:28] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	20, // 6: wherry.v1.ListUsersResponse.users:type_name -> wherry.v1.LocalUser
+	27, // 7: wherry.v1.MembersResponse.members:type_name -> wherry.v1.Member
+	36, // 8: wherry.v1.BackupResponse.manifest:type_name -> wherry.v1.BackupManifest
+	47, // 9: wherry.v1.UpgradeResponse.members:type_name -> wherry.v1.ProgramVersion
+	47, // 10: wherry.v1.UpgradeResponse.nodes:type_name -> wherry.v1.ProgramVersion
+	1,  // 11: wherry.v1.Cluster.Join:input_type -> wherry.v1.JoinRequest
+	3,  // 12: wherry.v1.Cluster.CheckJoin:input_type -> wherry.v1.CheckJoinRequest
+	5,  // 13: wherry.v1.Cluster.Renew:input_type -> wherry.v1.RenewRequest
+	7,  // 14: wherry.v1.Cluster.Enter:input_type -> wherry.v1.EnterRequest
+	9,  // 15: wherry.v1.Cluster.CreateToken:input_type -> wherry.v1.CreateTokenRequest
+	11, // 16: wherry.v1.Cluster.ListTokens:input_type -> wherry.v1.ListTokensRequest
+	14, // 17: wherry.v1.Cluster.DeleteToken:input_type -> wherry.v1.DeleteTokenRequest
+	16, // 18: wherry.v1.Cluster.AddUser:input_type -> wherry.v1.AddUserRequest
+	18, // 19: wherry.v1.Cluster.ListUsers:input_type -> wherry.v1.ListUsersRequest
+	21, // 20: wherry.v1.Cluster.RevokeUser:input_type -> wherry.v1.RevokeUserRequest
+	23, // 21: wherry.v1.Cluster.Identify:input_type -> wherry.v1.IdentifyRequest
+	25, // 22: wherry.v1.Cluster.Members:input_type -> wherry.v1.MembersRequest
+	28, // 23: wherry.v1.Cluster.RemoveMember:input_type -> wherry.v1.RemoveMemberRequest
+	30, // 24: wherry.v1.Cluster.RemoveNode:input_type -> wherry.v1.RemoveNodeRequest
+	32, // 25: wherry.v1.Cluster.TransferLeadership:input_type -> wherry.v1.TransferLeadershipRequest
+	34, // 26: wherry.v1.Cluster.Backup:input_type -> wherry.v1.BackupRequest
+	37, // 27: wherry.v1.Cluster.RotateSealingKey:input_type -> wherry.v1.RotateSealingKeyRequest
+	39, // 28: wherry.v1.Cluster.RotateTokenKey:input_type -> wherry.v1.RotateTokenKeyRequest
+	41, // 29: wherry.v1.Cluster.RotateCA:input_type -> wherry.v1.RotateCARequest
+	43, // 30: wherry.v1.Cluster.Version:input_type -> wherry.v1.VersionRequest
+	45, // 31: wherry.v1.Cluster.Upgrade:input_type -> wherry.v1.UpgradeRequest
+	2,  // 32: wherry.v1.Cluster.Join:output_type -> wherry.v1.JoinResponse
+	4,  // 33: wherry.v1.Cluster.CheckJoin:output_type -> wherry.v1.CheckJoinResponse
+	6,  // 34: wherry.v1.Cluster.Renew:output_type -> wherry.v1.RenewResponse
+	8,  // 35: wherry.v1.Cluster.Enter:output_type -> wherry.v1.EnterResponse
+	10, // 36: wherry.v1.Cluster.CreateToken:output_type -> wherry.v1.CreateTokenResponse
+	12, // 37: wherry.v1.Cluster.ListTokens:output_type -> wherry.v1.ListTokensResponse
+	15, // 38: wherry.v1.Cluster.DeleteToken:output_type -> wherry.v1.DeleteTokenResponse
+	17, // 39: wherry.v1.Cluster.AddUser:output_type -> wherry.v1.AddUserResponse
+	19, // 40: wherry.v1.Cluster.ListUsers:output_type -> wherry.v1.ListUsersResponse
+	22, // 41: wherry.v1.Cluster.RevokeUser:output_type -> wherry.v1.RevokeUserResponse
+	24, // 42: wherry.v1.Cluster.Identify:output_type -> wherry.v1.IdentifyResponse
+	26, // 43: wherry.v1.Cluster.Members:output_type -> wherry.v1.MembersResponse
+	29, // 44: wherry.v1.Cluster.RemoveMember:output_type -> wherry.v1.RemoveMemberResponse
+	31, // 45: wherry.v1.Cluster.RemoveNode:output_type -> wherry.v1.RemoveNodeResponse
+	33, // 46: wherry.v1.Cluster.TransferLeadership:output_type -> wherry.v1.TransferLeadershipResponse
+	35, // 47: wherry.v1.Cluster.Backup:output_type -> wherry.v1.BackupResponse
+	38, // 48: wherry.v1.Cluster.RotateSealingKey:output_type -> wherry.v1.RotateSealingKeyResponse
+	40, // 49: wherry.v1.Cluster.RotateTokenKey:output_type -> wherry.v1.RotateTokenKeyResponse
+	42, // 50: wherry.v1.Cluster.RotateCA:output_type -> wherry.v1.RotateCAResponse
+	44, // 51: wherry.v1.Cluster.Version:output_type -> wherry.v1.VersionResponse
+	46, // 52: wherry.v1.Cluster.Upgrade:output_type -> wherry.v1.UpgradeResponse
+	32, // [32:53] is the sub-list for method output_type
+	11, // [11:32] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_cluster_proto_init() }
@@ -2571,7 +2952,7 @@ func file_wherry_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_cluster_proto_rawDesc), len(file_wherry_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   41,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

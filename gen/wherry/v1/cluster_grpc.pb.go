@@ -26,6 +26,9 @@ const (
 	Cluster_CreateToken_FullMethodName        = "/wherry.v1.Cluster/CreateToken"
 	Cluster_ListTokens_FullMethodName         = "/wherry.v1.Cluster/ListTokens"
 	Cluster_DeleteToken_FullMethodName        = "/wherry.v1.Cluster/DeleteToken"
+	Cluster_AddUser_FullMethodName            = "/wherry.v1.Cluster/AddUser"
+	Cluster_ListUsers_FullMethodName          = "/wherry.v1.Cluster/ListUsers"
+	Cluster_RevokeUser_FullMethodName         = "/wherry.v1.Cluster/RevokeUser"
 	Cluster_Identify_FullMethodName           = "/wherry.v1.Cluster/Identify"
 	Cluster_Members_FullMethodName            = "/wherry.v1.Cluster/Members"
 	Cluster_RemoveMember_FullMethodName       = "/wherry.v1.Cluster/RemoveMember"
@@ -43,7 +46,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Cluster manages the cluster itself: its members, nodes, join tokens and keys.
+// Cluster manages the cluster itself: its members, nodes, join tokens, users and keys.
 type ClusterClient interface {
 	// Join signs the key of a new member or node, which authenticates with a join
 	// token instead of a client certificate.
@@ -62,6 +65,13 @@ type ClusterClient interface {
 	ListTokens(ctx context.Context, in *ListTokensRequest, opts ...grpc.CallOption) (*ListTokensResponse, error)
 	// DeleteToken revokes a join token before it expires.
 	DeleteToken(ctx context.Context, in *DeleteTokenRequest, opts ...grpc.CallOption) (*DeleteTokenResponse, error)
+	// AddUser creates a user with a token, and binds a role to the user.
+	AddUser(ctx context.Context, in *AddUserRequest, opts ...grpc.CallOption) (*AddUserResponse, error)
+	// ListUsers returns the users that AddUser has created.
+	ListUsers(ctx context.Context, in *ListUsersRequest, opts ...grpc.CallOption) (*ListUsersResponse, error)
+	// RevokeUser makes a user's token invalid, ends the user's watches and streams, and
+	// deletes the binding that AddUser has created.
+	RevokeUser(ctx context.Context, in *RevokeUserRequest, opts ...grpc.CallOption) (*RevokeUserResponse, error)
 	// Identify authenticates the client certificate of a request that a node has
 	// received. Only nodes and administrators may call it.
 	Identify(ctx context.Context, in *IdentifyRequest, opts ...grpc.CallOption) (*IdentifyResponse, error)
@@ -168,6 +178,36 @@ func (c *clusterClient) DeleteToken(ctx context.Context, in *DeleteTokenRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DeleteTokenResponse)
 	err := c.cc.Invoke(ctx, Cluster_DeleteToken_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) AddUser(ctx context.Context, in *AddUserRequest, opts ...grpc.CallOption) (*AddUserResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AddUserResponse)
+	err := c.cc.Invoke(ctx, Cluster_AddUser_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) ListUsers(ctx context.Context, in *ListUsersRequest, opts ...grpc.CallOption) (*ListUsersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListUsersResponse)
+	err := c.cc.Invoke(ctx, Cluster_ListUsers_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) RevokeUser(ctx context.Context, in *RevokeUserRequest, opts ...grpc.CallOption) (*RevokeUserResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RevokeUserResponse)
+	err := c.cc.Invoke(ctx, Cluster_RevokeUser_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -297,7 +337,7 @@ func (c *clusterClient) Upgrade(ctx context.Context, in *UpgradeRequest, opts ..
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
 //
-// Cluster manages the cluster itself: its members, nodes, join tokens and keys.
+// Cluster manages the cluster itself: its members, nodes, join tokens, users and keys.
 type ClusterServer interface {
 	// Join signs the key of a new member or node, which authenticates with a join
 	// token instead of a client certificate.
@@ -316,6 +356,13 @@ type ClusterServer interface {
 	ListTokens(context.Context, *ListTokensRequest) (*ListTokensResponse, error)
 	// DeleteToken revokes a join token before it expires.
 	DeleteToken(context.Context, *DeleteTokenRequest) (*DeleteTokenResponse, error)
+	// AddUser creates a user with a token, and binds a role to the user.
+	AddUser(context.Context, *AddUserRequest) (*AddUserResponse, error)
+	// ListUsers returns the users that AddUser has created.
+	ListUsers(context.Context, *ListUsersRequest) (*ListUsersResponse, error)
+	// RevokeUser makes a user's token invalid, ends the user's watches and streams, and
+	// deletes the binding that AddUser has created.
+	RevokeUser(context.Context, *RevokeUserRequest) (*RevokeUserResponse, error)
 	// Identify authenticates the client certificate of a request that a node has
 	// received. Only nodes and administrators may call it.
 	Identify(context.Context, *IdentifyRequest) (*IdentifyResponse, error)
@@ -378,6 +425,15 @@ func (UnimplementedClusterServer) ListTokens(context.Context, *ListTokensRequest
 }
 func (UnimplementedClusterServer) DeleteToken(context.Context, *DeleteTokenRequest) (*DeleteTokenResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteToken not implemented")
+}
+func (UnimplementedClusterServer) AddUser(context.Context, *AddUserRequest) (*AddUserResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AddUser not implemented")
+}
+func (UnimplementedClusterServer) ListUsers(context.Context, *ListUsersRequest) (*ListUsersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListUsers not implemented")
+}
+func (UnimplementedClusterServer) RevokeUser(context.Context, *RevokeUserRequest) (*RevokeUserResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevokeUser not implemented")
 }
 func (UnimplementedClusterServer) Identify(context.Context, *IdentifyRequest) (*IdentifyResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Identify not implemented")
@@ -555,6 +611,60 @@ func _Cluster_DeleteToken_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServer).DeleteToken(ctx, req.(*DeleteTokenRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_AddUser_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AddUserRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).AddUser(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_AddUser_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).AddUser(ctx, req.(*AddUserRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_ListUsers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListUsersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ListUsers(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ListUsers_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ListUsers(ctx, req.(*ListUsersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_RevokeUser_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RevokeUserRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).RevokeUser(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_RevokeUser_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).RevokeUser(ctx, req.(*RevokeUserRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -784,6 +894,18 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteToken",
 			Handler:    _Cluster_DeleteToken_Handler,
+		},
+		{
+			MethodName: "AddUser",
+			Handler:    _Cluster_AddUser_Handler,
+		},
+		{
+			MethodName: "ListUsers",
+			Handler:    _Cluster_ListUsers_Handler,
+		},
+		{
+			MethodName: "RevokeUser",
+			Handler:    _Cluster_RevokeUser_Handler,
 		},
 		{
 			MethodName: "Identify",

@@ -54,6 +54,8 @@ type AccountsConfig struct {
 	Issuer string
 	// Static contains the tokens of a token file, which are valid for the API itself.
 	Static Tokens
+	// External authenticates the tokens of other issuers (oidc.Issuers.User), which are valid for the API itself. It may be nil.
+	External func(ctx context.Context, token string) (u api.User, ours bool, err error)
 	// Now returns the current time; nil means time.Now.
 	Now func() time.Time
 }
@@ -250,15 +252,9 @@ func (a *Accounts) User(ctx context.Context, token string) (api.User, error) {
 // Review returns the user of a token that is valid for at least one of the audiences, and the
 // audiences for which it is valid. No audiences means the API's own.
 func (a *Accounts) Review(ctx context.Context, token string, audiences []string) (api.User, []string, error) {
-	u, ok := a.cfg.Static.find(token)
-	if m := bootstrapToken.FindStringSubmatch(token); !ok && m != nil {
-		var err error
-		if u, err = a.bootstrap(ctx, m[1], m[2]); err != nil {
-			return api.User{}, nil, err
-		}
-		ok = true
-	}
-	if ok {
+	if u, ok, err := a.other(ctx, token); err != nil {
+		return api.User{}, nil, err
+	} else if ok {
 		if len(audiences) > 0 && !slices.Contains(audiences, a.cfg.Issuer) {
 			return api.User{}, nil, fmt.Errorf("the token is for the audience %q, not for %q", a.cfg.Issuer, audiences)
 		}
@@ -302,6 +298,25 @@ func (a *Accounts) Review(ctx context.Context, token string, audiences []string)
 		}
 	}
 	return userOf(c), meant, nil
+}
+
+// other returns the user of a token that does not belong to a service account. ok is false for all other tokens.
+func (a *Accounts) other(ctx context.Context, token string) (u api.User, ok bool, err error) {
+	if u, ok := a.cfg.Static.find(token); ok {
+		return u, true, nil
+	}
+	if m := bootstrapToken.FindStringSubmatch(token); m != nil {
+		u, err = a.bootstrap(ctx, m[1], m[2])
+		return u, true, err
+	}
+	if isLocal(token) { // a member that lags behind or is cut off must not accept a revoked token
+		u, err = a.local(ctx, token, store.At{Level: store.Linearizable})
+		return u, true, err
+	}
+	if a.cfg.External != nil {
+		return a.cfg.External(ctx, token)
+	}
+	return api.User{}, false, nil
 }
 
 // bound checks that all objects that a token is bound to exist.

@@ -36,9 +36,13 @@ type Config struct {
 	// Token returns the user of a bearer token. An error rejects the request. A nil Token rejects all
 	// tokens.
 	Token func(ctx context.Context, token string) (api.User, error)
+	// StillValid is Accounts.StillValid. If it is nil, long-running requests outlast the revocation of their token.
+	StillValid func(token string) error
 	// Authorize checks that u may perform verb (impersonate) on t. If it is nil, impersonation is not
 	// allowed.
 	Authorize func(u api.User, t api.Target, verb string) error
+	// AuthorizePath is Authorize for a non-resource path. If it is nil, constrained impersonation is not allowed.
+	AuthorizePath func(u api.User, verb, path string) error
 	// Log receives the reasons for rejected requests, at level debug. It may be nil.
 	Log *slog.Logger
 }
@@ -59,7 +63,7 @@ func (a *Authenticator) Request(r *http.Request) (api.User, error) {
 	if err != nil {
 		return api.User{}, err
 	}
-	return a.impersonate(u, r.Header)
+	return a.impersonate(r.Context(), u, r.Header)
 }
 
 // User returns the user of a connection or of the token in an Authorization header. A token takes
@@ -87,6 +91,9 @@ func (a *Authenticator) token(ctx context.Context, token string) (api.User, erro
 		return api.User{}, a.refuse(errors.New("bearer tokens are not accepted here"))
 	}
 	u, err := a.cfg.Token(ctx, token)
+	if err == nil {
+		err = a.holdToken(ctx, token)
+	}
 	if err != nil {
 		return api.User{}, a.refuse(fmt.Errorf("bearer token: %w", err))
 	}

@@ -33,7 +33,7 @@ func (a *Authenticator) Call(ctx context.Context) (api.User, error) {
 			header[http.CanonicalHeaderKey(key)] = values
 		}
 	}
-	return a.impersonate(u, header)
+	return a.impersonate(ctx, u, header)
 }
 
 // connection returns the TLS connection of a call.
@@ -71,8 +71,8 @@ func (a *Authenticator) ServerUnary(open ...string) grpc.UnaryServerInterceptor 
 	}
 }
 
-// ServerStream is ServerUnary for streams. A stream ends when the key of the member or node at the
-// other end is revoked; see Hold.
+// ServerStream is ServerUnary for streams. A stream ends when the credentials of its client are
+// revoked; see Hold.
 func (a *Authenticator) ServerStream(open ...string) grpc.StreamServerInterceptor {
 	return func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 		ctx, release := a.Hold(s.Context(), connection(s.Context()))

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 
@@ -22,27 +23,27 @@ type held struct {
 
 type holding struct {
 	state *tls.ConnectionState
+	token atomic.Pointer[string] // of a local user; set when the request is authenticated
 	end   context.CancelCauseFunc
 }
 
-// Hold returns a context for a long-running request. It ends when a [Recheck] finds that the key of
-// the member or node at the other end has been revoked. Call Hold before authenticating the user,
-// so that no revocation in between is missed, and release when the request has finished.
+type holdingKey struct{}
+
+// Hold returns a context for a long-running request. It ends when a [Recheck] finds that the client's
+// credentials have been revoked. Call Hold first and authenticate the user with the returned context,
+// so that no revocation in between is missed. Call release when the request has finished.
 //
 // [Recheck]: Authenticator.Recheck
 func (a *Authenticator) Hold(ctx context.Context, s *tls.ConnectionState) (_ context.Context, release func()) {
-	if s == nil || len(s.PeerCertificates) == 0 {
-		return ctx, func() {}
-	}
 	ctx, end := context.WithCancelCause(ctx)
-	h := &holding{s, end}
+	h := &holding{state: s, end: end}
 	a.held.mu.Lock()
 	defer a.held.mu.Unlock()
 	if a.held.all == nil {
 		a.held.all = map[*holding]struct{}{}
 	}
 	a.held.all[h] = struct{}{}
-	return ctx, func() {
+	return context.WithValue(ctx, holdingKey{}, h), func() {
 		a.held.mu.Lock()
 		delete(a.held.all, h)
 		a.held.mu.Unlock()
@@ -50,20 +51,38 @@ func (a *Authenticator) Hold(ctx context.Context, s *tls.ConnectionState) (_ con
 	}
 }
 
-// Recheck ends the held requests of members and nodes whose key was removed, and of users whose
-// certificate was issued by a replaced CA. Call it when a pinned key or the CA has changed.
+// holdToken ties the held request in ctx, if there is one, to the accepted token of a local user. It then checks the token
+// again, because a Recheck since the authentication has not seen the token.
+func (a *Authenticator) holdToken(ctx context.Context, token string) error {
+	if !isLocal(token) || a.cfg.StillValid == nil {
+		return nil
+	}
+	h, ok := ctx.Value(holdingKey{}).(*holding)
+	if !ok {
+		return nil
+	}
+	h.token.Store(new(token))
+	return a.cfg.StillValid(token)
+}
+
+// Recheck ends the held requests of members and nodes whose key was removed, of users whose certificate was issued by a
+// replaced CA, and of revoked local users. Call it when a pinned key, the CA or a local user has changed.
 func (a *Authenticator) Recheck() {
 	a.held.mu.Lock()
 	all := slices.Collect(maps.Keys(a.held.all))
 	a.held.mu.Unlock()
 	for _, h := range all {
-		if _, err := a.cfg.Verifier.Peer(h.state); refused(err) {
+		_, err := a.cfg.Verifier.Peer(h.state)
+		if token := h.token.Load(); token != nil {
+			err = a.cfg.StillValid(*token)
+		}
+		if refused(err) {
 			h.end(apierr.New(apierr.ErrUnauthorized, "Unauthorized: %w", err))
 		}
 	}
 }
 
-// Revoked returns the cause if a held request ended because its key was revoked, and otherwise nil.
+// Revoked returns the cause if a held request ended because its credentials were revoked, and otherwise nil.
 func Revoked(ctx context.Context) error {
 	if err := context.Cause(ctx); refused(err) {
 		return err
@@ -71,8 +90,10 @@ func Revoked(ctx context.Context) error {
 	return nil
 }
 
-// refused reports whether the error means that a key was removed or the certificate's CA replaced.
-func refused(err error) bool { return errors.Is(err, pki.ErrPinned) || errors.Is(err, pki.ErrNotOurs) }
+// refused reports whether the error means that a key was removed, the certificate's CA replaced or a user revoked.
+func refused(err error) bool {
+	return errors.Is(err, pki.ErrPinned) || errors.Is(err, pki.ErrNotOurs) || errors.Is(err, errRevoked)
+}
 
 // heldStream is a stream with the context of a held request.
 type heldStream struct {

@@ -1,6 +1,7 @@
 package authn
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -23,7 +24,7 @@ const (
 
 // impersonate returns the user that the headers ask for, if u may impersonate every part of it.
 // Without such headers it returns u.
-func (a *Authenticator) impersonate(u api.User, h http.Header) (api.User, error) {
+func (a *Authenticator) impersonate(ctx context.Context, u api.User, h http.Header) (api.User, error) {
 	want := api.User{Name: h.Get(asUser), UID: h.Get(asUID), Groups: h.Values(asGroup), Extra: extra(h)}
 	if want.Name == "" {
 		if want.UID != "" || len(want.Groups) > 0 || len(want.Extra) > 0 {
@@ -31,9 +32,13 @@ func (a *Authenticator) impersonate(u api.User, h http.Header) (api.User, error)
 		}
 		return u, nil
 	}
-	for _, t := range targets(want) {
-		if err := a.may(u, t); err != nil {
-			return api.User{}, err
+	if m, ok := a.constrained(ctx, u, want); ok {
+		want.Groups = append(want.Groups, m.groups...)
+	} else {
+		for _, t := range targets(want) {
+			if err := a.may(u, t); err != nil {
+				return api.User{}, err
+			}
 		}
 	}
 	want.By = &u

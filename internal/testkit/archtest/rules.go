@@ -102,7 +102,7 @@ func Wherry() Rules {
 			// Engines.
 			`api/events api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/backup
-			apiserver/admission apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/patch
+			apiserver/admission apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck node/devices node/plugins node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			// Extensions of the engines.
@@ -133,6 +133,7 @@ func Wherry() Rules {
 			"github.com/vishvananda/netlink":        "netns network/link",
 			"github.com/miekg/dns":                  "dns ingress/certs ingress/zone",
 			"github.com/caddyserver/certmagic":      "ingress/certs",
+			"github.com/coreos/go-oidc":             "apiserver/oidc",
 			"github.com/hashicorp/raft":             "raftstore raftstore/raftdisk raftstore/raftnet",
 			"github.com/opencontainers/runc":        "runtime/runc/libct",
 			"sigs.k8s.io/structured-merge-diff":     "apiserver/patch",
@@ -150,6 +151,8 @@ func Wherry() Rules {
 					// Imported by batch/v1, CEL, client-go/rest and k8s.io/apiserver's core.
 					`k8s.io/api/scheduling/v1alpha3 google.golang.org/genproto/googleapis/api/expr/v1alpha1
 					k8s.io/client-go/pkg/apis/clientauthentication/v1beta1 k8s.io/apimachinery/pkg/apis/meta/v1beta1 ` +
+					// Imported by Kubernetes' validation of AuthenticationConfigurations.
+					`k8s.io/api/authorization/v1beta1 ` +
 					// Imported by Kubernetes' validation of CustomResourceDefinitions.
 					`k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1beta1 k8s.io/apiserver/pkg/apis/apiserver`,
 			},

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
+	"github.com/wherry-project/wherry/internal/apiserver/oidc"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// staticTokens reads the configured token file, or returns nil if there is none.
+// It reports an invalid file at startup.
+func (c config) staticTokens() (authn.Tokens, error) {
+	if c.TokenAuthFile == "" {
+		return nil, nil
+	}
+	t, err := authn.ReadTokens(c.TokenAuthFile)
+	if err != nil {
+		return nil, fmt.Errorf("token-auth-file: %w", err)
+	}
+	return t, nil
+}
+
+// tokenIssuer returns the issuer of service account tokens.
+func (d *controld) tokenIssuer() string {
+	return "https://kubernetes.default.svc." + d.member.Settings.Domain
+}
+
+// readProviders returns the configured OpenID providers, or nil if there is no configuration.
+func (d *controld) readProviders() (*oidc.Issuers, error) {
+	if d.cfg.AuthenticationConfig == "" {
+		return nil, nil
+	}
+	file, err := os.ReadFile(d.cfg.AuthenticationConfig)
+	if err != nil {
+		return nil, fmt.Errorf("authentication-config: %w", err)
+	}
+	providers, err := oidc.New(oidc.Config{
+		File: file, Own: d.tokenIssuer(), Domain: d.member.Settings.Domain, DialService: d.dialService, Log: d.log,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("authentication-config: %s: %w", d.cfg.AuthenticationConfig, err)
+	}
+	return providers, nil
+}
+
+// dialService connects to a Service through the nodes' sessions, which are created after its users.
+func (d *controld) dialService(ctx context.Context, namespace, name string, port int32) (net.Conn, error) {
+	return d.nodes.DialService(ctx, namespace, name, port)
+}
+
+// followUsers ends the watches and streams of local users as soon as they are revoked.
+func (d *controld) followUsers(ctx context.Context) error {
+	return d.cluster.Follow(ctx, store.Filter{Resource: authn.LocalUsers}, func() error {
+		d.users.Recheck()
+		return nil
+	})
+}

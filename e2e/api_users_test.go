@@ -1,0 +1,74 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestUsers gives a person access at one member, and revokes it at another while the person has a shell open.
+func TestUsers(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t)
+	name, file := "alice-"+ns, filepath.Join(t.TempDir(), "kubeconfig")
+	apply(t, ns, podYAML("box", "n1", busyboxImage, `command: [sleep, "3600"]`))
+	refused(t, "", []string{"user", "add", name, "--role", "edit", "-n", ""}, "the namespace is empty")
+	revoke := func() error {
+		_, err := tryWherry(t, "", "user", "revoke", name, "--grpc-address", members[len(members)-1]+":7443")
+		if err != nil && strings.Contains(err.Error(), "not found") { // an election may have taken away an earlier answer
+			return nil
+		}
+		return err
+	}
+	eventually(t, func() error {
+		kubeconfig, err := tryWherry(t, "", "user", "add", name, "--role", "edit", "-n", ns)
+		if err != nil {
+			return errors.Join(err, revoke())
+		}
+		return os.WriteFile(file, []byte(kubeconfig), 0o600)
+	})
+	if list := strings.Join(strings.Fields(wherry(t, "user", "list")), " "); !strings.Contains(list, name+" edit "+ns) {
+		t.Errorf("the list lacks %s: %s", name, list)
+	}
+	as := func(args ...string) []string {
+		return append([]string{"--kubeconfig", file, "--context", "wherry-" + members[0]}, args...)
+	}
+	says(t, "pod/box", as("get", "pods", "-o", "name")...)
+	refused(t, "", as("get", "pods", "-n", "kube-system"), `User "`+name+`" cannot list`)
+	refused(t, "", as("user", "list"), `user "`+name+`" may not list users`)
+	token := wherry(t, as("config", "view", "--raw", "-o", "jsonpath={.users[0].user.token}")...)
+	const version = "client.authentication.k8s.io/v1"
+	login := filepath.Join(filepath.Dir(file), "login.json") // the output of a login plug-in
+	credential := fmt.Appendf(nil, `{"apiVersion": %q, "kind": "ExecCredential", "status": {"token": %q}}`, version, token)
+	if err := os.WriteFile(login, credential, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	wherry(t, "--kubeconfig", file, "config", "set-credentials", "plugin", "--exec-command=cat", "--exec-arg="+login,
+		"--exec-interactive-mode=Never", "--exec-api-version="+version)
+	refused(t, "", as("--user", "plugin", "user", "list"), `user "`+name+`" may not list users`)
+	awaitReady(t, ns, "box")
+
+	ended := make(chan error, 1)
+	go func() {
+		_, err := tryWherry(t, "", as("exec", "box", "--", "sleep", "4242")...)
+		ended <- err
+	}()
+	shellRuns := func(want bool) {
+		t.Helper()
+		eventually(t, func() error {
+			out, err := tryWherry(t, "", "-n", ns, "exec", "box", "--", "ps")
+			if err == nil && strings.Contains(out, "sleep 4242") != want {
+				err = fmt.Errorf("the processes are\n%s", out)
+			}
+			return err
+		})
+	}
+	shellRuns(true)
+	eventually(t, revoke)
+	refused(t, "", as("get", "--raw", "/api"), "logged in")
+	shellRuns(false)
+	t.Logf("the shell ended with %v", <-ended)
+}

@@ -1,0 +1,55 @@
+package authn_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// storeWithUser returns a store with the local user ann, and ann's token.
+func storeWithUser(t *testing.T) (*store.Local, string) {
+	s := store.NewLocal(api.NewCodec(kinds.Table(), 0))
+	token, change, err := authn.LocalUser{Name: "ann"}.Issue()
+	if err == nil {
+		_, err = s.Commit(t.Context(), store.Command{Changes: []store.Change{change}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s, token
+}
+
+func TestMemberWithoutMajorityAcceptsNoLocalUser(t *testing.T) {
+	s, token := storeWithUser(t)
+	if _, err := authn.NewAccounts(authn.AccountsConfig{State: alone{s}}).User(t.Context(), token); !errors.Is(err, apierr.ErrUnavailable) {
+		t.Errorf("got %v, want an error of the kind Unavailable", err)
+	}
+}
+
+// TestRevocationDuringAuthentication revokes a user after its token was accepted, and before its request is tied to the token.
+func TestRevocationDuringAuthentication(t *testing.T) {
+	s, token := storeWithUser(t)
+	accounts := authn.NewAccounts(authn.AccountsConfig{State: s})
+	var a *authn.Authenticator
+	revoke := func(ctx context.Context, token string) (api.User, error) {
+		u, err := accounts.User(ctx, token)
+		_, failed := s.Commit(ctx, store.Command{Changes: []store.Change{{Op: store.Delete, Key: authn.LocalUserKey("ann")}}})
+		if err != nil || failed != nil {
+			t.Fatal(err, failed)
+		}
+		a.Recheck()
+		return u, nil
+	}
+	a = authn.New(authn.Config{Verifier: answer{}, Token: revoke, StillValid: accounts.StillValid})
+	ctx, release := a.Hold(t.Context(), nil)
+	defer release()
+	if _, err := a.User(ctx, nil, "Bearer "+token); !errors.Is(err, apierr.ErrUnauthorized) {
+		t.Errorf("the request continues: %v", err)
+	}
+}

@@ -1,0 +1,284 @@
+package oidc
+
+import (
+	"context"
+	"crypto"
+	"crypto/ed25519"
+	"encoding/base64"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"k8s.io/apiserver/pkg/apis/apiserver"
+
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit"
+)
+
+const (
+	issuerURL = "https://login.example.org"
+	head      = "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\n"
+	byEmail   = `claimMappings: {username: {claim: email, prefix: "oidc:"}, groups: {claim: groups, prefix: "oidc:"}}`
+)
+
+type object = map[string]any
+
+func key(seed byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed([]byte{31: seed}) }
+
+func configure(rest string) (*Issuers, error) {
+	file := head + "jwt: [{issuer: {url: " + issuerURL + ", audiences: [a, b], audienceMatchPolicy: MatchAny}, " + rest + "}]"
+	return New(Config{File: []byte(file), Own: "https://own", Log: slog.New(slog.DiscardHandler)})
+}
+
+// started returns running Issuers in a synctest bubble, whose keys come from fetch.
+func started(t *testing.T, rest string, fetch func(context.Context) ([]crypto.PublicKey, error)) *Issuers {
+	t.Helper()
+	s, err := configure(rest)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.byURL[issuerURL].keys.fetch = fetch
+	var running sync.WaitGroup
+	running.Go(func() { _ = s.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	synctest.Wait()
+	return s
+}
+
+// sign returns a valid token with changed claims; nil removes a claim.
+func sign(t *testing.T, alg jose.SignatureAlgorithm, key any, changes object) string {
+	t.Helper()
+	claims := object{"iss": issuerURL, "aud": "b", "sub": "7", "email": "ann@example.org", "exp": time.Now().Add(time.Hour).Unix()}
+	maps.Copy(claims, changes)
+	maps.DeleteFunc(claims, func(_ string, v any) bool { return v == nil })
+	payload, err := json.Marshal(claims)
+	if err != nil {
+		t.Fatal(err)
+	}
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: alg, Key: key}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	signed, err := signer.Sign(payload)
+	if err != nil {
+		t.Fatal(err)
+	}
+	token, err := signed.CompactSerialize()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return token
+}
+
+func firstKey(context.Context) ([]crypto.PublicKey, error) {
+	return []crypto.PublicKey{key(1).Public()}, nil
+}
+
+func TestClaims(t *testing.T) {
+	const (
+		bare  = `claimMappings: {username: {claim: sub, prefix: ""}, groups: {claim: groups, prefix: ""}, uid: {claim: id}}`
+		rules = `claimValidationRules: [{claim: hd, requiredValue: home}, {expression: "!('blocked' in claims)", message: is blocked}],
+			claimMappings: {username: {expression: "'u' + claims.sub"}, groups: {expression: "claims.roles.split(',')"},
+				uid: {expression: claims.sub}, extra: [{key: example.org/team, valueExpression: "claims.?team.orValue('')"}]},
+			userValidationRules: [{expression: "!('root' in user.groups)", message: no root}]`
+	)
+	if _, err := configure(rules); err != nil { // creates CEL's shared environments outside the bubbles
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		config string
+		claims object
+		want   string
+	}{
+		{byEmail, nil, "oidc:ann@example.org  [] map[]"},
+		{byEmail, object{"groups": []string{"dev", "system:masters"}, "email_verified": true}, "[oidc:dev oidc:system:masters]"},
+		{byEmail, object{"groups": "dev", "jti": "x", "aud": []string{"c", "a"}}, "[oidc:dev] map[" + extraCredential + ":[JTI=x]]"},
+		{byEmail, object{"groups": []int{1}}, "claimMappings.groups: the value must be a string"},
+		{byEmail, object{"aud": "c"}, "the audience is"},
+		{byEmail, object{"aud": nil}, "the audience is"},
+		{byEmail, object{"exp": 1}, "expired"},
+		{byEmail, object{"exp": nil}, "expired"},
+		{byEmail, object{"nbf": 1 << 32}, "not before"},
+		{byEmail, object{"email": nil}, "claimMappings.username: the value must be a string"},
+		{byEmail, object{"email": ""}, "the value is empty"},
+		{byEmail, object{"email_verified": false}, "has not verified"},
+		{byEmail, object{"email_verified": "true"}, "has not verified"},
+		{byEmail, object{"_claim_names": object{"groups": "s"}, "_claim_sources": object{"s": object{}}}, "distributed"},
+		{bare, object{"id": "i"}, "7 i [] map[]"},
+		{bare, nil, "claimMappings.uid"},
+		{bare, object{"id": "i", "groups": "system:masters"}, `"system:masters" is reserved`},
+		{bare, object{"id": "i", "sub": "system:kube-scheduler"}, "is reserved"},
+		{rules, object{"hd": "home", "roles": "a,b", "team": "t"}, "u7 7 [a b] map[example.org/team:[t]]"},
+		{rules, object{"hd": "home", "roles": ""}, "u7 7 [] map[]"},
+		{rules, object{"hd": []string{"home"}, "roles": "a"}, `the claim hd must be "home"`},
+		{rules, object{"hd": "home", "roles": "a", "blocked": 1}, "is blocked"},
+		{rules, object{"hd": "home", "roles": "a,root"}, "no root"},
+		{rules, object{"hd": "home"}, "claimMappings.groups"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			u, ours, err := started(t, c.config, firstKey).User(t.Context(), sign(t, jose.EdDSA, key(1), c.claims))
+			if got := fmt.Sprintln(u.Name, u.UID, u.Groups, u.Extra, err); !ours || !strings.Contains(got, c.want) {
+				t.Errorf("%v: %v, %swant %s", c.claims, ours, got, c.want)
+			}
+		})
+	}
+}
+
+func TestForgedTokens(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := started(t, byEmail, firstKey)
+		good := strings.Split(sign(t, jose.EdDSA, key(1), nil), ".")
+		other := strings.Split(sign(t, jose.EdDSA, key(1), object{"sub": "8"}), ".")
+		for name, token := range map[string]string{
+			"another key":              sign(t, jose.EdDSA, key(2), nil),
+			"the public key as secret": sign(t, jose.HS256, []byte(key(1).Public().(ed25519.PublicKey)), nil),
+			"no signature":             base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + good[1] + ".",
+			"other claims":             good[0] + "." + other[1] + "." + good[2],
+		} {
+			if u, _, err := s.User(t.Context(), token); err == nil || errors.Is(err, apierr.ErrUnavailable) {
+				t.Errorf("%s: %v, %v", name, u, err)
+			}
+		}
+		for _, token := range []string{"", "a.b.c", sign(t, jose.EdDSA, key(1), object{"iss": issuerURL + "/"})} {
+			if _, ours, err := s.User(t.Context(), token); ours || err != nil {
+				t.Errorf("%q: %v, %v", token, ours, err)
+			}
+		}
+	})
+}
+
+// TestProviderComesAndGoes follows a provider that is down at first, replaces its key, and then stops answering.
+func TestProviderComesAndGoes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mu sync.Mutex
+		current, fetches := byte(0), 0 // 0 means that the provider does not answer
+		serve := func(seed byte) (before int) {
+			mu.Lock()
+			defer mu.Unlock()
+			before, current, fetches = fetches, seed, 0
+			return before
+		}
+		s := started(t, byEmail, func(ctx context.Context) ([]crypto.PublicKey, error) {
+			mu.Lock()
+			seed := current
+			fetches++
+			mu.Unlock()
+			if seed != 0 {
+				return []crypto.PublicKey{key(seed).Public()}, nil
+			}
+			ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+			defer cancel()
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		check := func(when string, seed byte, want apierr.Kind, takes time.Duration) {
+			t.Helper()
+			synctest.Wait()
+			began := time.Now()
+			_, _, err := s.User(t.Context(), sign(t, jose.EdDSA, key(seed), nil))
+			if apierr.KindOf(err) != want || time.Since(began) != takes {
+				t.Errorf("%s: %v after %v, want %q after %v", when, err, time.Since(began), want, takes)
+			}
+		}
+		const refused = apierr.ErrInternal // an error without a kind
+		check("at the start", 1, apierr.ErrUnavailable, 0)
+		serve(1)
+		time.Sleep(fetchTimeout + longestRetry)
+		check("when the provider is up", 1, "", 0)
+		serve(2)
+		check("with a new key", 2, "", 0)
+		serve(3)
+		for range 100 {
+			check("with a forged token", 9, refused, 0)
+		}
+		if n := serve(3); n != 0 {
+			t.Errorf("forged tokens caused %d fetches", n)
+		}
+		time.Sleep(refreshEvery)
+		check("with a withdrawn key", 2, refused, 0)
+		serve(0)
+		time.Sleep(refreshAfter)
+		check("with an unknown key while the provider hangs", 9, apierr.ErrUnavailable, refreshWait)
+		check("with a known key while the provider hangs", 3, "", 0)
+		time.Sleep(24 * time.Hour)
+		check("with an unknown key after a day", 9, apierr.ErrUnavailable, 0)
+		check("with a known key after a day", 3, "", 0)
+	})
+}
+
+func TestBadConfigurations(t *testing.T) {
+	jwt := func(issuer, rest string) string { return head + "jwt: [{issuer: {" + issuer + "}, " + rest + "}]" }
+	const good = "url: https://a, audiences: [a]"
+	for file, want := range map[string]string{
+		"":                                   "apiVersion, kind",
+		head + "jwts: []":                    `unknown field "jwts"`,
+		head + "anonymous: {enabled: false}": "anonymous: not supported",
+		jwt("url: http://a, audiences: [a]", byEmail):                          "jwt[0].issuer.url",
+		jwt("url: https://own, audiences: [a]", byEmail):                       "disallowed issuers",
+		jwt("url: https://a", byEmail):                                         "jwt[0].issuer.audiences",
+		jwt(good+", certificateAuthority: x", byEmail):                         "certificateAuthority",
+		jwt(good, "claimMappings: {username: {claim: sub}}"):                   "username.prefix",
+		jwt(good, "claimMappings: {username: {expression: claims.email}}"):     "email_verified",
+		jwt(good, "claimMappings: {username: {expression: claims.a__dot__b}}"): "the escape __dot__",
+	} {
+		if _, err := New(Config{File: []byte(file), Own: "https://own"}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %s", file, err, want)
+		}
+	}
+}
+
+// TestFetch fetches keys from a provider behind a Service.
+func TestFetch(t *testing.T) {
+	public, err := json.Marshal(jose.JSONWebKey{Key: key(1).Public()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const service = "https://dex.auth.svc.cluster.local:5556"
+	discovery := func(issuer, keys string) string { return fmt.Sprintf(`{"issuer": %q, "jwks_uri": %q}`, issuer, keys) }
+	documents := map[string]string{
+		"/good": discovery(issuerURL, service+"/keys"), "/other": discovery("https://other", service+"/keys"),
+		"/plain": discovery(issuerURL, "http://dex.auth.svc/keys"), "/nokeys": discovery(issuerURL, service+"/good"),
+		"/large": strings.Repeat(" ", maxDocument) + discovery(issuerURL, service+"/keys"),
+		"/keys":  fmt.Sprintf(`{"keys": [{"kty": "new"}, {"kty": "oct", "k": "AAAA"}, {"use": "enc", %s, %s]}`, public[1:], public),
+	}
+	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/moved" {
+			http.Redirect(w, r, "/good", http.StatusFound)
+		}
+		fmt.Fprint(w, documents[r.URL.Path])
+	}))
+	defer srv.Close()
+	cfg := Config{Domain: "cluster.local", DialService: func(ctx context.Context, namespace, name string, port int32) (net.Conn, error) {
+		if namespace != "auth" || name != "dex" || port != 5556 {
+			return nil, fmt.Errorf("no service %s/%s:%d", namespace, name, port)
+		}
+		return new(net.Dialer).DialContext(ctx, "tcp", srv.Listener.Addr().String())
+	}}
+	ca := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw}))
+	for _, c := range []struct{ path, ca, want string }{
+		{"/good", ca, "1 <nil>"}, {"/good", "", "certificate"}, {"/other", ca, "names the issuer"}, {"/plain", ca, "must begin with https"},
+		{"/nokeys", ca, "must have a list"}, {"/large", ca, "EOF"}, {"/moved", ca, "302"},
+	} {
+		p := newProvider(apiserver.Issuer{URL: issuerURL, DiscoveryURL: service + c.path, CertificateAuthority: c.ca}, cfg)
+		p.transport.TLSClientConfig.ServerName = "example.com" // the name in httptest's certificate
+		testkit.Eventually(t, 2*time.Minute, func() error {    // a fetch may time out on a busy machine
+			set, err := p.fetch(t.Context())
+			if got := fmt.Sprint(len(set), err); !strings.Contains(got, c.want) {
+				return fmt.Errorf("%s: %s, want %s", c.path, got, c.want)
+			}
+			return nil
+		})
+	}
+}

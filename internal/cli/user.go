@@ -1,0 +1,111 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+)
+
+func (c *command) user() *cobra.Command {
+	var address string
+	root := &cobra.Command{
+		Use: "user", Short: "Give people access to the cluster, and revoke it",
+		Long: "Give people access to the cluster, and revoke it. These commands need the administrator's kubeconfig.",
+	}
+	root.PersistentFlags().StringVar(&address, "grpc-address", "",
+		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
+	root.AddCommand(c.userAdd(&address), c.userList(&address), c.userRevoke(&address))
+	return root
+}
+
+func (c *command) userAdd(address *string) *cobra.Command {
+	var role string
+	cmd := &cobra.Command{
+		Use: "add NAME --role view|edit|admin [-n NAMESPACE]", Short: "Add a user and print its kubeconfig", Args: cobra.ExactArgs(1),
+		Long: "Add a user with a role in one namespace or, without -n, in all namespaces, and print its kubeconfig. " +
+			"The kubeconfig is valid until the user is revoked. Keep it secret; it cannot be printed again.",
+		Example: "  (umask 077; wherry user add alice --role edit -n shop >alice.kubeconfig)",
+	}
+	cmd.RunE = c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+		name, namespace := args[0], *c.flags.Namespace
+		if namespace == "" && cmd.Flags().Changed("namespace") { // an unset variable in a script must not grant every namespace
+			return fmt.Errorf("the namespace is empty; omit -n to give %s the role in all namespaces", name)
+		}
+		credentials := &clientcmdapi.AuthInfo{}
+		config, err := c.kubeconfigOf(ctx, client, name, credentials) // first, so that a failure does not lose the token
+		if err != nil {
+			return err
+		}
+		added, err := client.AddUser(ctx, &wherryv1.AddUserRequest{Name: name, Role: role, Namespace: namespace})
+		if err != nil {
+			return err
+		}
+		credentials.Token = added.GetToken()
+		for _, one := range config.Contexts {
+			one.Namespace = namespace
+		}
+		where := "all namespaces"
+		if namespace != "" {
+			where = "the namespace " + namespace
+		}
+		fmt.Fprintf(c.ErrOut, "user %s added with the role %s in %s\n", name, role, where)
+		return c.printKubeconfig(config)
+	})
+	cmd.Flags().StringVar(&role, "role", "", "view (read, except Secrets), edit (also change workloads) or admin (also grant rights)")
+	return cmd
+}
+
+func (c *command) printKubeconfig(config *clientcmdapi.Config) error {
+	text, err := clientcmd.Write(*config)
+	if err != nil {
+		return err
+	}
+	_, err = c.Out.Write(text)
+	return err
+}
+
+func (c *command) userList(address *string) *cobra.Command {
+	return &cobra.Command{
+		Use: "list", Short: "List the users that were added", Args: cobra.NoArgs,
+		Long: "List the users that were added, with the roles that they got then. Rights from other bindings are not shown.",
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+			l, err := client.ListUsers(ctx, &wherryv1.ListUsersRequest{})
+			if err != nil {
+				return err
+			}
+			w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
+			fmt.Fprintln(w, "NAME\tROLE\tNAMESPACE\tADDED")
+			for _, u := range l.GetUsers() {
+				role := u.GetRole()
+				if !u.GetBound() {
+					role += " (binding deleted)"
+				}
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", u.GetName(), role, cmp.Or(u.GetNamespace(), "<all>"), u.GetAdded())
+			}
+			return w.Flush()
+		}),
+	}
+}
+
+func (c *command) userRevoke(address *string) *cobra.Command {
+	return &cobra.Command{
+		Use: "revoke NAME", Short: "End a user's access at once", Args: cobra.ExactArgs(1),
+		Long: "End a user's access at once, including open watches, shells and forwarded ports, and delete the binding of its role. " +
+			"Objects that the user has created remain.",
+		Example: "  wherry user revoke alice",
+		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+			if _, err := client.RevokeUser(ctx, &wherryv1.RevokeUserRequest{Name: args[0]}); err != nil {
+				return err
+			}
+			fmt.Fprintf(c.Out, "user %s revoked\n", args[0])
+			return nil
+		}),
+	}
+}
