@@ -27,7 +27,7 @@ func MemoryTotal() int64 {
 // HugePages returns the bytes that the machine has set aside as huge pages, by page size. It omits sizes without pages, and
 // returns nothing if cgroups cannot limit huge pages.
 func (r *Reader) HugePages() map[int64]int64 {
-	if r.hugetlb.mount == "" {
+	if r.hugetlb.mount == "" || r.hugetlb.v2 != r.memory.v2 { // in hybrid mode, containers get limits only in v1
 		return nil
 	}
 	return hugePages("/sys/kernel/mm/hugepages")
