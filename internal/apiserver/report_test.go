@@ -232,7 +232,6 @@ func TestReportNode(t *testing.T) {
 		others := obj.DeepCopyObject().(*corev1.Node)
 		others.Annotations = map[string]string{"user": "kept"}
 		others.Status.Conditions = []corev1.NodeCondition{{Type: "NetworkUnavailable", Status: corev1.ConditionFalse, Reason: "Others"}}
-		others.Status.Allocatable = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("1")}
 		others.Status.Capacity = corev1.ResourceList{
 			corev1.ResourceCPU: resource.MustParse("1"), "example.com/dongle": resource.MustParse("2"),
 			"example.com/removed": resource.MustParse("3"),
@@ -254,6 +253,7 @@ func TestReportNode(t *testing.T) {
 			report := named("n1")
 			report.Status.Conditions = []corev1.NodeCondition{s.report}
 			report.Status.Capacity = corev1.ResourceList{"example.com/removed": resource.MustParse("0")}
+			report.Status.Allocatable = report.Status.Capacity.DeepCopy()
 			if err := n1.ReportNode(ctx, report); err != nil {
 				t.Fatal(err)
 			}

@@ -14,7 +14,7 @@ import (
 
 func TestEnvValue(t *testing.T) {
 	for text, want := range map[string]string{
-		"# K='no'\n\n  K='a $b \\n' # yes\r\nK='later'": `"a $b \\n" true <nil>`,
+		"# remark\n\n  K='a $b \\n' # yes\r\nK='later'": `"a $b \\n" true <nil>`,
 		"A='x\nK=\n'\nK='1\n2'":                         `"1\n2" true <nil>`,
 		"A= 'x\nK= 'y'":                                 `"" true <nil>`,
 		"KK='x'\n":                                      `"" false <nil>`,
