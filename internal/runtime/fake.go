@@ -25,7 +25,6 @@ type Fake struct {
 
 	mu      sync.Mutex
 	waiting []Event
-	resized map[string]Resources // by container id
 }
 
 var _ Runtime = (*Fake)(nil)
@@ -35,7 +34,6 @@ func (m *Machine) Open() *Fake {
 	ctx, cancel := context.WithCancel(context.Background()) // lives until Close
 	f := &Fake{
 		m: m, out: make(chan Event), wake: make(chan struct{}, 1), cancel: cancel, ended: make(chan struct{}),
-		resized: map[string]Resources{},
 	}
 	m.mu.Lock()
 	m.listeners[f] = struct{}{}
@@ -195,8 +193,8 @@ func (f *Fake) RemoveContainer(ctx context.Context, sandboxID, containerID strin
 	return f.m.removeContainer(ctx, sandboxID, containerID)
 }
 
-// UpdateContainer records the limits for Resized.
-func (f *Fake) UpdateContainer(_ context.Context, sandboxID, containerID string, r Resources) error {
+// UpdateContainer implements Runtime. A Fake enforces no limits.
+func (f *Fake) UpdateContainer(_ context.Context, sandboxID, containerID string, _ Resources) error {
 	_, now, err := f.m.find(sandboxID, containerID)
 	if err != nil {
 		return err
@@ -204,17 +202,7 @@ func (f *Fake) UpdateContainer(_ context.Context, sandboxID, containerID string,
 	if now.State != Running {
 		return fmt.Errorf("container %q: %w", containerID, ErrNotRunning)
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.resized[containerID] = r
 	return nil
-}
-
-// Resized returns the limits that UpdateContainer set last.
-func (f *Fake) Resized(containerID string) Resources {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.resized[containerID]
 }
 
 // Exec runs another Program in a container.
@@ -293,17 +281,14 @@ func (f *Fake) Attach(ctx context.Context, sandboxID, containerID string, st Str
 	}
 }
 
-// UpdateSandbox records the limits for Resized.
-func (f *Fake) UpdateSandbox(_ context.Context, id string, r Resources) error {
+// UpdateSandbox implements Runtime. A Fake enforces no limits.
+func (f *Fake) UpdateSandbox(_ context.Context, id string, _ Resources) error {
 	f.m.mu.Lock()
 	_, ok := f.m.sandboxes[id]
 	f.m.mu.Unlock()
 	if !ok {
 		return NotFound("sandbox", id)
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.resized[id] = r
 	return nil
 }
 
