@@ -67,11 +67,15 @@ func (n pressured) leave(mib int) {
 	n.on(n.node, "", "sh", "-c", fmt.Sprintf("sync -f /var; fallocate -l $((%s - %d)) /var/filler", free, mib<<20))
 }
 
-// filledByPods fills the disk to the last byte with a log, and then with an emptyDir.
+// filledByPods fills the disk to the last byte with a log, with an emptyDir, and with a deleted file that is still open.
 func filledByPods(n pressured) {
 	n.leave(36) // a log has at most 50 MiB
 	const outcome = `{.status.phase} {.status.reason} {.status.conditions[?(@.type=="DisruptionTarget")].reason} {.status.message}`
-	for _, pod := range [][2]string{{"log", "yes $(seq -s - 999) | head -c 45000000"}, {"emptydir", "cat /dev/zero >/tmp/file"}} {
+	for _, pod := range [][2]string{
+		{"log", "yes $(seq -s - 999) | head -c 45000000"},
+		{"emptydir", "cat /dev/zero >/tmp/file"},
+		{"deleted", "exec 3>/file; rm /file; cat /dev/zero >&3"},
+	} {
 		n.apply(podYAML(pod[0], n.node, busyboxImage, "command: [sh, -c, '"+pod[1]+"; sleep 100000']",
 			"volumeMounts: [{name: tmp, mountPath: /tmp}]", "spec.volumes: [{name: tmp, emptyDir: {}}]"))
 		n.shows("pod/"+pod[0], outcome, "Failed Evicted TerminationByKubelet The node was low on resource: ephemeral-storage.")

@@ -99,27 +99,33 @@ func (s signal) of(d stats.Disk) int64 {
 	return d.Bytes
 }
 
-// diskUsage measures the writable layers, logs and emptyDirs that the pods have on a file system. Claims and hostPath volumes do
-// not count, since they outlive an eviction.
+// diskUsage measures the writable layers, logs and emptyDirs that the pods have on a file system, and the deleted files that they
+// hold open. Claims and hostPath volumes do not count, since they outlive an eviction.
 func (m *Monitor) diskUsage(ctx context.Context, f filesystem, s signal) ([]usage, error) {
 	_, all, err := f.read(s)
 	if err != nil {
 		return nil, err
 	}
 	return m.measure(ctx, func(u *usage, sb runtime.Sandbox) (failed error) {
-		add := func(root, dir, container string) {
-			if !f.has(root) {
-				return
-			}
-			d, err := m.node.Disks.Usage(ctx, dir, 0)
+		count := func(container string, d stats.Disk, err error) {
 			n := s.of(d)
 			if d.Incomplete { // a pod must not gain by being too large to measure
 				n = max(n, all)
 			}
 			u.total, u.containers[container], failed = u.total+n, u.containers[container]+n, errors.Join(failed, err)
 		}
+		add := func(root, dir, container string) {
+			if f.has(root) {
+				d, err := m.node.Disks.Usage(ctx, dir, 0)
+				count(container, d, err)
+			}
+		}
 		for _, c := range sb.Containers {
 			add(m.o.Dirs.Containers, c.Upper, c.Name)
+			if c.State == runtime.Running {
+				d, err := m.o.Meter.Deleted(ctx, c.Cgroup, f.dirs[0], f.has(m.o.Dirs.Containers))
+				count(c.Name, d, ignoreGone(err))
+			}
 		}
 		for _, c := range containerStatuses(u.pod) {
 			add(m.o.Dirs.Logs, beneath.Join(podworker.LogDir(m.o.Dirs.Logs, u.pod), c.Name), c.Name)

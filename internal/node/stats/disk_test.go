@@ -4,12 +4,16 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // fill writes a megabyte that no file system can compress.
@@ -69,5 +73,37 @@ func TestTooDeepIsIncomplete(t *testing.T) {
 	w := walk{device: st.Dev}
 	if w.add(t.Context(), root, maxDepth); !w.Incomplete || w.Inodes != 1 {
 		t.Errorf("got %+v, want one inode and Incomplete", w.Disk)
+	}
+}
+
+func TestDeletedFilesThatAreInUse(t *testing.T) {
+	dir, cgroups := t.TempDir(), t.TempDir()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	open := func(name string) *os.File {
+		name = filepath.Join(dir, name)
+		check(fill(name))
+		f, err := os.Open(name)
+		check(err)
+		return f
+	}
+	named, deleted := open("named"), open("deleted")
+	defer named.Close()
+	defer deleted.Close()
+	holder := exec.CommandContext(t.Context(), "sleep", "3600")
+	holder.ExtraFiles = []*os.File{named, deleted, deleted}
+	check(holder.Start())
+	defer func() { _, _ = holder.Process.Kill(), holder.Wait() }()
+	check(errors.Join(os.Remove(deleted.Name()), os.Mkdir(filepath.Join(cgroups, "c"), 0o700),
+		os.WriteFile(filepath.Join(cgroups, "c", "cgroup.procs"), fmt.Appendf(nil, "%d\n999999999\n", holder.Process.Pid), 0o600)))
+	m := &Meter{memory: &shim.Hierarchy{Mount: cgroups}}
+	for disk, want := range map[string]int64{dir: 1, "/proc": 0} {
+		if got, err := m.Deleted(t.Context(), "/c", disk, false); err != nil || got.Bytes>>20 != want || got.Inodes != want {
+			t.Errorf("on the file system of %s: %+v, %v; want %d files of 1 MiB", disk, got, err, want)
+		}
 	}
 }

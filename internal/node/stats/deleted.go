@@ -1,0 +1,59 @@
+package stats
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
+)
+
+// Deleted returns the disk usage of the files that have no name any more, but that the processes of a cgroup still have open or
+// mapped. It counts the files on the file system of dir and, if inRoot is set, those in the processes' own root file systems.
+// Processes that cannot be read, usually because they have just ended, do not count.
+func (m *Meter) Deleted(ctx context.Context, cgroup, dir string, inRoot bool) (Disk, error) {
+	pids, err := readCgroup(m.memory, cgroup, "cgroup.procs")
+	if err != nil {
+		return Disk{}, err
+	}
+	disk, err := statCached(dir)
+	if err != nil {
+		return Disk{}, &os.PathError{Op: "stat", Path: dir, Err: err}
+	}
+	limited, cancel := context.WithTimeout(ctx, walkTimeout)
+	defer cancel()
+	var sum Disk
+	seen := map[[2]uint64]bool{}
+	for pid := range strings.FieldsSeq(pids) {
+		process, devices := beneath.Join("/proc", pid), []uint64{deviceOf(disk)}
+		if root, err := statCached(beneath.Join(process, "root")); err == nil && inRoot {
+			devices = append(devices, deviceOf(root))
+		}
+		for _, links := range []string{beneath.Join(process, "fd"), beneath.Join(process, "map_files")} {
+			entries, _ := os.ReadDir(links)
+			for _, e := range entries {
+				if sum.Incomplete = limited.Err() != nil; sum.Incomplete {
+					return sum, ctx.Err()
+				}
+				st, err := statCached(beneath.Join(links, e.Name()))
+				id := [2]uint64{deviceOf(st), st.Ino}
+				if err == nil && st.Nlink == 0 && slices.Contains(devices, id[0]) && !seen[id] {
+					seen[id] = true
+					sum.Bytes, sum.Inodes = sum.Bytes+int64(st.Blocks)*512, sum.Inodes+1 //nolint:gosec // sizes of files fit
+				}
+			}
+		}
+	}
+	return sum, nil
+}
+
+// statCached follows links, and does not wait for the server of a network file system.
+func statCached(path string) (st unix.Statx_t, err error) {
+	err = unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_NLINK|unix.STATX_INO|unix.STATX_BLOCKS, &st)
+	return st, err
+}
+
+func deviceOf(st unix.Statx_t) uint64 { return unix.Mkdev(st.Dev_major, st.Dev_minor) }
