@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -31,6 +32,8 @@ type naming struct {
 	logins        []string // proofs of the login that the image needed; empty if all pods may use it
 	peers         *swarm   // asked for layers before the source; may be nil
 	thorough      bool     // see inspect
+
+	transfers *semaphore.Weighted // limits the image's concurrent transfers; set by addLayers
 }
 
 func errReserved(name string) error {
@@ -143,6 +146,7 @@ func blobsOf(b *bundle) []string {
 
 // addLayers makes all layers of b present, concurrently.
 func (s *Store) addLayers(ctx context.Context, src source, b *bundle, n naming) ([]layer, error) {
+	n.transfers = semaphore.NewWeighted(int64(s.cfg.Parallel))
 	chains := b.chains()
 	layers := make([]layer, len(chains))
 	done := make([]chan struct{}, len(chains))
@@ -214,7 +218,7 @@ func (s *Store) addLayer(ctx context.Context, src source, n naming, want layer, 
 	}
 	defer os.RemoveAll(tmp)
 	fromPeer := filepath.Join(tmp, "tar")
-	packed, bare, err := s.fetchAndUnpack(ctx, src, n.peers, &want, fromPeer, filepath.Join(tmp, "fs"))
+	packed, bare, err := s.fetchAndUnpack(ctx, src, n, &want, fromPeer, filepath.Join(tmp, "fs"))
 	if err != nil {
 		return layer{}, err
 	}
@@ -227,36 +231,38 @@ func (s *Store) addLayer(ctx context.Context, src source, n naming, want layer, 
 			return layer{}, err
 		}
 	}
-	if err := s.work.Acquire(ctx, 1); err != nil {
-		return layer{}, err
-	}
-	defer s.work.Release(1)
-	if err := errors.Join(writeRecipe(ctx, packed, tmp, ""), os.RemoveAll(fromPeer)); err != nil {
-		return layer{}, err
-	}
-	return want, s.publishLayer(tmp, want)
+	return want, s.inTurn(ctx, func() error {
+		if err := errors.Join(writeRecipe(ctx, packed, tmp, ""), os.RemoveAll(fromPeer)); err != nil {
+			return err
+		}
+		return s.publishLayer(tmp, want)
+	})
 }
 
 // fetchAndUnpack unpacks the layer into dir: from its blob if that is on disk and intact, else from a peer's tar, which it
 // writes to fromPeer, else from the source. It returns the file that it has unpacked, and the directories whose attributes
 // must be copied from the layers below.
-func (s *Store) fetchAndUnpack(ctx context.Context, src source, peers *swarm, want *layer, fromPeer, dir string,
+func (s *Store) fetchAndUnpack(ctx context.Context, src source, n naming, want *layer, fromPeer, dir string,
 ) (packed string, bare []string, err error) {
-	if err := s.work.Acquire(ctx, 1); err != nil {
+	if err := n.transfers.Acquire(ctx, 1); err != nil {
 		return "", nil, err
 	}
-	defer s.work.Release(1)
+	defer n.transfers.Release(1)
+	unpack := func() (err error) {
+		bare, want.Bytes, err = unpackFile(ctx, packed, dir, want.Diff)
+		return err
+	}
 	packed = s.blobPath(want.Blob)
 	if exists(packed) {
-		if bare, want.Bytes, err = unpackFile(ctx, packed, dir, want.Diff); err == nil || ctx.Err() != nil || s.intact(want.Blob) {
+		if err = s.inTurn(ctx, unpack); err == nil || ctx.Err() != nil || s.intact(want.Blob) {
 			return packed, bare, err
 		}
 		if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(packed)); err != nil {
 			return "", nil, err
 		}
 	}
-	if peers != nil {
-		if err = peers.layer(ctx, *want, fromPeer); err == nil {
+	if n.peers != nil {
+		if err = s.inTurn(ctx, func() error { return n.peers.layer(ctx, *want, fromPeer) }); err == nil {
 			packed = fromPeer
 		}
 	}
@@ -264,9 +270,19 @@ func (s *Store) fetchAndUnpack(ctx context.Context, src source, peers *swarm, wa
 		_, err = s.fetch(ctx, src, descriptor{Digest: want.Blob, Size: want.BlobSize, MediaType: want.MediaType})
 	}
 	if err == nil {
-		bare, want.Bytes, err = unpackFile(ctx, packed, dir, want.Diff)
+		err = s.inTurn(ctx, unpack)
 	}
 	return packed, bare, err
+}
+
+// inTurn runs work that takes processor time or much disk space, of which the store allows Config.Parallel at once. A transfer
+// from a registry is not such work: one slow registry would hold up all other images.
+func (s *Store) inTurn(ctx context.Context, work func() error) error {
+	if err := s.work.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer s.work.Release(1)
+	return work()
 }
 
 // intact reports whether a blob on disk still matches its digest.

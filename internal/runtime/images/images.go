@@ -30,7 +30,7 @@ type Config struct {
 	Builtin    map[string]Builtin  // by complete name with tag; no import or registry can provide these names
 	OS         string              // wanted platform; default linux
 	Arch       string              // default runtime.GOARCH
-	Parallel   int                 // blobs fetched and unpacked concurrently; default 4
+	Parallel   int                 // layers unpacked at once, and fetched at once for each image; default 4
 	Stall      time.Duration       // a transfer that receives next to nothing for this long is broken off; default 1 minute
 }
 

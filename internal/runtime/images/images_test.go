@@ -351,6 +351,34 @@ func TestStalledTransferIsGivenUp(t *testing.T) {
 	}
 }
 
+func TestSlowRegistryHoldsUpNoOtherImage(t *testing.T) {
+	b := newBench(t)
+	b.Store.cfg.Stall = time.Hour
+	var layers []testimage.Layer
+	for i := range b.Store.cfg.Parallel {
+		layers = append(layers, testimage.Layer{{Name: "file", Body: []byte{byte(i)}}})
+	}
+	slow := must(b.push(t, "slow:1", testimage.Spec{Layers: layers}).LayerDigests())(t)
+	b.push(t, "app:1", two())
+	var hanging, pull sync.WaitGroup
+	hanging.Add(len(slow))
+	b.reg.SetFault(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if !slices.Contains(slow, filepath.Base(r.URL.Path)) {
+			next.ServeHTTP(w, r)
+			return
+		}
+		w.(http.Flusher).Flush()
+		hanging.Done()
+		<-r.Context().Done()
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer pull.Wait()
+	defer cancel()
+	pull.Go(func() { _, _ = b.Pull(ctx, b.host+"/slow:1") })
+	hanging.Wait()
+	must(b.Pull(ctx, b.host+"/app:1"))(t)
+}
+
 func TestConcurrentPullsShareWork(t *testing.T) {
 	b := newBench(t)
 	img := b.push(t, "app:1", two())
