@@ -75,10 +75,9 @@ func (d *Driver) makeRoom(need int64) error {
 	if free, err = d.unused(); err != nil {
 		return err
 	}
-	if all := free + SizeOf(trash); all < need {
-		return fmt.Errorf("the volume needs %d more bytes, but only %d are free for volumes in %s: "+
-			"free space on that disk, or take a claim to another node with `wherry volume move`: %w",
-			need, max(all, 0), d.o.Dir, unix.ENOSPC)
+	if free+SizeOf(trash) < need { // the message omits the free space: each new figure would be a new Event
+		return fmt.Errorf("the volume needs %d more bytes, which are not free for volumes in %s: "+
+			"free space on that disk, or take a claim to another node with `wherry volume move`: %w", need, d.o.Dir, unix.ENOSPC)
 	}
 	return d.purgeFor(trash, need-free, SpaceForVolume)
 }
