@@ -259,7 +259,8 @@ func renewCertificate(
 		log.Warn("renew certificate failed", "err", err)
 	}
 	retry := backoff.Backoff{First: time.Second, Last: time.Minute}
-	for slices.ContainsFunc(addresses, func(a netip.Addr) bool { return id.Leaf().VerifyHostname(a.String()) != nil }) {
+	missing := func(a netip.Addr) bool { return id.Leaf().VerifyHostname(a.String()) != nil }
+	for first := true; slices.ContainsFunc(addresses, missing); first = false {
 		cert, err := ask(ctx)
 		if err == nil {
 			err = id.Replace(cert)
@@ -270,7 +271,9 @@ func renewCertificate(
 		if retry.Wait(ctx) != nil {
 			return nil
 		}
-		failed(err)
+		if !first { // the first attempt usually precedes the session
+			failed(err)
+		}
 	}
 	return id.RenewCertificate(ctx, ask, failed)
 }
