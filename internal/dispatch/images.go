@@ -55,12 +55,17 @@ func (g *Images) nodes(ctx context.Context, verb string, asked []string) (*nodeS
 	if err := g.allowed(ctx, verb); err != nil {
 		return nil, err
 	}
-	if len(asked) > 0 {
-		return &nodeSet{names: slices.Compact(slices.Sorted(slices.Values(asked))), named: true}, nil
-	}
 	snap, err := g.s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
 		return nil, err
+	}
+	for _, name := range asked {
+		if _, err := g.s.session(name); err != nil && snap.Lookup(api.Key{Resource: "nodes", Name: name}) == nil {
+			return nil, apierr.NotFound("nodes", name)
+		}
+	}
+	if len(asked) > 0 {
+		return &nodeSet{names: slices.Compact(slices.Sorted(slices.Values(asked))), named: true}, nil
 	}
 	set := &nodeSet{}
 	for r := range snap.Scan("nodes", "", api.Key{}) {
