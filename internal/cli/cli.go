@@ -5,6 +5,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -83,6 +84,21 @@ func fallback(getenv func(string) string, admin string) string {
 
 // New returns the root command for args; args[0] is the program's name.
 func New(version string, streams genericiooptions.IOStreams, args []string) *cobra.Command {
+	c := &command{raw: streams, places: defaultPlaces()}
+	c.line.attach(streams.ErrOut)
+	above := genericiooptions.IOStreams{In: streams.In, Out: c.line.above(streams.Out), ErrOut: c.line.above(streams.ErrOut)}
+	c.In, c.Out, c.ErrOut = streams.In, printableWriter{above.Out}, printableWriter{above.ErrOut}
+	root := c.root(version, streams, args)
+	if sub, _, err := root.Find(args[1:]); err == nil && c.line.terminal != nil && slices.Contains(waiting, sub.CommandPath()) {
+		root = c.root(version, above, args) // other commands, such as exec, need the terminal itself
+		sub, _, _ = root.Find(args[1:])
+		c.showWaiting(sub)
+	}
+	return root
+}
+
+// root returns all commands. kubectl's commands write to streams.
+func (c *command) root(version string, streams genericiooptions.IOStreams, args []string) *cobra.Command {
 	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag().
 		WithDiscoveryBurst(300).WithDiscoveryQPS(50).WithWarningPrinter(streams)
 	options := cmd.KubectlOptions{Arguments: args, ConfigFlags: flags, IOStreams: streams}
@@ -95,10 +111,7 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 	root.Use = "wherry"
 	root.Short = "wherry controls a Wherry cluster"
 	root.Long = "wherry controls a Wherry cluster: all of kubectl's commands, and the cluster's own."
-	c := &command{raw: streams, flags: flags, places: defaultPlaces()}
-	c.line.attach(streams.ErrOut)
-	c.In, c.Out, c.ErrOut = streams.In, printableWriter{c.line.above(streams.Out)}, printableWriter{c.line.above(streams.ErrOut)}
-	flags.WithWrapConfigFn(c.reach)
+	c.flags = flags.WithWrapConfigFn(c.reach)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
 		c.cluster(), c.user(), c.doctor(), c.volume(), c.ingress(), c.net(), c.image(), c.testbed(),
 	}}}
@@ -108,6 +121,7 @@ func New(version string, streams genericiooptions.IOStreams, args []string) *cob
 		rejectUnknown(own)
 	}
 	groups.Add(root)
+	completeSuggestions(root)
 	addVersion(root, version, streams)
 	showFirst(root, groups)
 	return root
@@ -136,7 +150,11 @@ func run(f func(ctx context.Context, args []string) error) func(*cobra.Command, 
 	return func(_ *cobra.Command, args []string) error {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
-		return explain(f(ctx, args))
+		err := explain(f(ctx, args))
+		if canceled := context.Canceled.Error(); ctx.Err() != nil && err != nil && strings.Contains(err.Error(), canceled) {
+			return errors.New(strings.ReplaceAll(err.Error(), canceled, "interrupted"))
+		}
+		return err
 	}
 }
 
@@ -200,6 +218,23 @@ func rejectUnknown(group *cobra.Command) {
 			suggestion = "\n\nDid you mean this?\n\t" + meant
 		}
 		return fmt.Errorf("unknown command %q for %q: use one of %s%s", args[0], c.CommandPath(), strings.Join(names, ", "), suggestion)
+	}
+}
+
+// completeSuggestions rejects unknown subcommands where kubectl accepts them, and adds root's commands for
+// the words that other tools have there.
+func completeSuggestions(root *cobra.Command) {
+	moved := map[string]string{"join": "cluster join", "init": "cluster create", "status": "cluster members", "token": "cluster token"}
+	for word, meant := range moved {
+		root.AddCommand(&cobra.Command{Use: word, Hidden: true, DisableFlagParsing: true, RunE: func(*cobra.Command, []string) error {
+			return fmt.Errorf("unknown command %q for \"wherry\"\n\nDid you mean this?\n\twherry %s", word, meant)
+		}})
+	}
+	for _, group := range root.Commands() {
+		if group.Name() == "certificate" {
+			group.Run = nil // prints the help
+			rejectUnknown(group)
+		}
 	}
 }
 

@@ -289,6 +289,8 @@ func TestCommands(t *testing.T) {
 		{args: "image import", err: "\nusage: wherry image import FILE…"},
 		{args: "cluster members remve c1", err: "Did you mean this?\n\twherry cluster members remove"},
 		{args: "cluster status", err: "Did you mean this?\n\twherry cluster members"},
+		{args: "join --token x", err: "Did you mean this?\n\twherry cluster join"},
+		{args: "certificate aprove", err: "Did you mean this?\n\twherry certificate approve"},
 		{args: "cluster bakup", err: "Did you mean this?\n\twherry cluster backup"},
 		{args: "cluster token status", err: `unknown command "status" for "wherry cluster token"`},
 		{args: "cluster token", alsoIn: "Manage join tokens"},

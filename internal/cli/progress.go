@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 )
 
 const (
@@ -172,3 +174,39 @@ func (c *command) showProgress(group *cobra.Command) {
 		return runE(cmd, args)
 	}
 }
+
+// waiting lists kubectl's commands that wait, or copy, without any output.
+var waiting = []string{"wherry cp", "wherry delete", "wherry drain", "wherry wait"}
+
+// showWaiting is showProgress for one of kubectl's commands, which exit the process after an error.
+func (c *command) showWaiting(cmd *cobra.Command) {
+	run := cmd.Run
+	cmd.Run = func(cmd *cobra.Command, args []string) {
+		p := c.progress(cmd.CommandPath())
+		defer p.Done()
+		cmdutil.BehaviorOnFatal(func(message string, code int) {
+			p.Done()
+			fatal(message, code)
+		})
+		run(cmd, args)
+	}
+}
+
+// showRequests shows each request on the status line until its response begins.
+func (c *command) showRequests(next http.RoundTripper) http.RoundTripper {
+	return shownTransport{c, next}
+}
+
+type shownTransport struct {
+	c    *command
+	next http.RoundTripper
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t shownTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	defer t.c.progress("waiting for " + r.URL.Host).Done()
+	return t.next.RoundTrip(r)
+}
+
+// WrappedRoundTripper lets client-go find the TLS configuration and the dialer.
+func (t shownTransport) WrappedRoundTripper() http.RoundTripper { return t.next }

@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -58,5 +61,33 @@ func TestStatusLine(t *testing.T) {
 			t.Fatal(err)
 		}
 		after(time.Minute, "Passphrase: \n")
+	})
+}
+
+// slowServer answers after two seconds.
+type slowServer struct{ meanwhile func() }
+
+func (s slowServer) RoundTrip(*http.Request) (*http.Response, error) {
+	time.Sleep(2100 * time.Millisecond)
+	s.meanwhile()
+	return nil, io.EOF
+}
+
+func TestSlowRequestIsShown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var terminal strings.Builder
+		c := &command{line: statusLine{terminal: &terminal, width: func() int { return 80 }}}
+		shows := func(want string) {
+			c.line.mu.Lock()
+			defer c.line.mu.Unlock()
+			if got := screen(terminal.String()); got != want {
+				t.Errorf("the terminal shows %q, want %q", got, want)
+			}
+		}
+		transport := c.showRequests(slowServer{func() { shows("[2s] waiting for c1:6443") }})
+		if _, err := transport.RoundTrip(&http.Request{URL: &url.URL{Host: "c1:6443"}}); !errors.Is(err, io.EOF) {
+			t.Errorf("the error is %v, want the server's", err)
+		}
+		shows("")
 	})
 }

@@ -53,6 +53,9 @@ func members(file string) []string {
 // reachable.
 func (c *command) reach(r *rest.Config) *rest.Config {
 	c.warnOfExpiry(r)
+	if c.line.terminal != nil {
+		r.Wrap(c.showRequests)
+	}
 	raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
 	if err != nil {
 		return r
