@@ -36,27 +36,40 @@ func makeIn(t *testing.T, args ...string) string {
 // search; e2e/systemd tests the other prefixes. Uninstalling must remove every file.
 func TestInstall(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	args := []string{"DESTDIR=" + dir, "PREFIX=/opt/wherry"}
-	makeIn(t, append(args, "install")...)
-	const completion = "/opt/wherry/share/bash-completion/completions/wherry"
-	installed := filesIn(t, dir)
-	for _, file := range []string{
-		"/opt/wherry/bin/ingressd", "/opt/wherry/bin/podrun", "/opt/wherry/bin/podshim", "/opt/wherry/bin/wherry", completion,
-		"/opt/wherry/share/zsh/site-functions/_wherry", "/opt/wherry/share/fish/vendor_completions.d/wherry.fish",
-		"/etc/systemd/system/wherry-pods.service", "/etc/systemd/system-generators/wherry", "/etc/NetworkManager/conf.d/50-wherry.conf",
+	for _, tt := range []struct{ prefix, systemd, networkManager string }{
+		{"/usr/local", "/usr/local/lib/systemd", "/etc/NetworkManager"},
+		{"/usr", "/usr/lib/systemd", "/usr/lib/NetworkManager"},
+		{"/opt/wherry", "/etc/systemd", "/etc/NetworkManager"},
 	} {
-		if !slices.Contains(installed, file) {
-			t.Errorf("%s is not among the installed files:\n%s", file, strings.Join(installed, "\n"))
+		dir := t.TempDir()
+		args := []string{"DESTDIR=" + dir, "PREFIX=" + tt.prefix}
+		makeIn(t, append(args, "install")...)
+		want := []string{"/etc/needrestart/conf.d/wherry.conf", tt.networkManager + "/conf.d/50-wherry.conf"}
+		for below, files := range map[string]string{
+			tt.prefix + "/bin/": "controld noded ingressd wherry podshim podrun",
+			tt.prefix + "/share/": "bash-completion/completions/wherry zsh/site-functions/_wherry fish/vendor_completions.d/wherry.fish " +
+				"man/man1/wherry.1.gz man/man8/controld.8.gz man/man8/noded.8.gz doc/wherry/copyright " +
+				"wherry/controld.yaml wherry/noded.yaml wherry/files",
+			tt.systemd + "/": "system/controld.service system/noded.service system/wherry-pods.service system-generators/wherry " +
+				"network/05-wherry.network networkd.conf.d/50-wherry.conf",
+		} {
+			for file := range strings.FieldsSeq(files) {
+				want = append(want, below+file)
+			}
 		}
-	}
-	unitsFindPrograms(t, dir, "/etc/systemd/system")
-	if out, err := exec.CommandContext(t.Context(), "bash", "-n", filepath.Join(dir, completion)).CombinedOutput(); err != nil {
-		t.Errorf("completion for bash: %v\n%s", err, out)
-	}
-	makeIn(t, append(args, "uninstall")...)
-	if left := filesIn(t, dir); len(left) > 0 {
-		t.Errorf("make uninstall left %s", left)
+		slices.Sort(want)
+		if got := slices.Sorted(slices.Values(filesIn(t, dir))); !slices.Equal(got, want) {
+			t.Errorf("PREFIX=%s: installed are\n%s\nwant\n%s", tt.prefix, strings.Join(got, "\n"), strings.Join(want, "\n"))
+		}
+		unitsFindPrograms(t, dir, tt.systemd+"/system")
+		completion := filepath.Join(dir, tt.prefix, "share/bash-completion/completions/wherry")
+		if out, err := exec.CommandContext(t.Context(), "bash", "-n", completion).CombinedOutput(); err != nil {
+			t.Errorf("completion for bash: %v\n%s", err, out)
+		}
+		makeIn(t, append(args, "uninstall")...)
+		if left := filesIn(t, dir); len(left) > 0 {
+			t.Errorf("PREFIX=%s: make uninstall left %s", tt.prefix, left)
+		}
 	}
 }
 
