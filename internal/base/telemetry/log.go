@@ -7,9 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"strconv"
-	"strings"
-	"syscall"
 )
 
 // NewLogger returns a logger that writes records of at least the given level to f. If f is
@@ -27,20 +24,6 @@ func ParseLevel(text string) (slog.Level, error) {
 	var l slog.Level
 	err := l.UnmarshalText([]byte(text))
 	return l, err
-}
-
-// isJournal reports whether f is the stream that JOURNAL_STREAM identifies by device and inode.
-func isJournal(f *os.File, stream string) bool {
-	dev, ino, ok := strings.Cut(stream, ":")
-	if !ok {
-		return false
-	}
-	fi, err := f.Stat()
-	if err != nil {
-		return false
-	}
-	st, ok := fi.Sys().(*syscall.Stat_t)
-	return ok && dev == strconv.FormatUint(st.Dev, 10) && ino == strconv.FormatUint(st.Ino, 10)
 }
 
 // Journal is a handler that writes lines in the format that journald expects on a service's
