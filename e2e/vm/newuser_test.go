@@ -24,6 +24,7 @@ func get(at string) string {
 func visible(out string) string {
 	for _, r := range [][2]string{
 		{`(?s)\x1b7.*?\x1b8`, ""}, // apt's status line
+		{`.*\r\x1b\[K`, ""},       // an erased line
 		{`\x1b\[[0-9;?]*[a-zA-Z]`, ""},
 		{`\r+\n`, "\n"},
 		{`.*\r`, ""},
