@@ -7,11 +7,12 @@ import (
 )
 
 // useNetworkd and useNetworkManager hand the LAN's card over from ifupdown, with configurations that apply to
-// every Ethernet link that appears. The address is static under systemd-networkd, which drops leases when it restarts.
+// every Ethernet link that appears. A restart of systemd-networkd 252 deletes leases, and static addresses without Broadcast.
+// The kernel would then delete the routes that have the address as their source.
 const (
 	useNetworkd = `
 printf '[Match]\nType=ether vxlan\nName=!enp0s3 docker0 veth*\n[Network]\nDHCP=ipv4\n' >/etc/systemd/network/20-wired.network
-printf '[Match]\nName=enp0s5\n[Network]\nAddress=` + network + `11/24\n' >/etc/systemd/network/10-lan.network
+printf '[Match]\nName=enp0s5\n[Address]\nAddress=` + network + `11/24\nBroadcast=` + network + `255\n' >/etc/systemd/network/10-lan.network
 systemctl start systemd-networkd`
 	useNetworkManager = `
 printf '[device]\nmatch-device=*,except:interface-name:docker0,except:interface-name:veth*\nmanaged=1\n' \
