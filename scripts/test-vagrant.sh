@@ -66,7 +66,7 @@ timeout 1h vagrant up --no-tty
 export KUBECONFIG=$WORK/.vagrant/kubeconfig
 ./wherry wait --for=condition=Ready --timeout=5m node/wherry{1,2,3}
 ./wherry get nodes -o wide
-./wherry net check --outside 192.168.56.1:53 # libvirt's dnsmasq; there is no Internet
+./wherry net check --timeout 30s --outside 192.168.56.1:53 # emulated machines are slow; the server is libvirt's dnsmasq
 timeout 10m vagrant up --no-tty wherry1 wherry2 # a second time must be harmless
 timeout 10m vagrant destroy --force
 echo "the Vagrantfile works with libvirt"
