@@ -22,9 +22,10 @@ printf '[device]\nmatch-device=*,except:interface-name:docker0,except:interface-
 systemctl start NetworkManager; nm-online -s -t 300; nmcli connection up lan`
 )
 
-// runContainers starts two Docker containers, of which web is published on port 8080.
+// runContainers starts two Docker containers, of which web is published on port 8080. Both ignore SIGTERM, and dockerd on
+// an emulated machine may give up its shutdown before it has killed them.
 const runContainers = `systemctl start docker && docker load -i images.tar &&
-docker run -d --restart=always --name web --hostname docker -p 8080:80 ` + busyboxImage + " " + serveName + ` &&
+docker run -d --restart=always --name web --stop-signal KILL --hostname docker -p 8080:80 ` + busyboxImage + " " + serveName + ` &&
 docker run -d --restart=always --name client --stop-signal KILL ` + busyboxImage + " sleep 100000"
 
 // TestOtherSoftware runs Wherry beside Docker and network managers. The first machine has systemd-networkd, and Docker
