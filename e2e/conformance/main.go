@@ -1,16 +1,19 @@
 // Conformance runs Kubernetes' own end-to-end suite against a new testbed, prints how many
-// tests pass, and removes the testbed. After a run of the whole default selection it
-// updates docs/conformance.md. `make conformance` builds all that it needs.
+// tests pass, and removes the testbed. After a run of all conformance tests, or of whole areas
+// of the suite, it updates docs/conformance.md. `make conformance` builds all that it needs.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -20,9 +23,9 @@ import (
 
 const (
 	page     = "docs/conformance.md"
-	standard = "Conformance"  // the label that selects the tests of a conforming cluster
-	limit    = 3 * time.Hour  // for the whole run
-	prefix   = "conformance-" // the testbed's name is this and the process ID
+	standard = "Conformance" // the label that selects the tests of a conforming cluster
+	// claimSpace is the size of each node's sparse file system in a run of the whole suite, whose claims reserve 10 GiB each.
+	claimSpace = 256 << 30
 )
 
 func main() {
@@ -35,52 +38,103 @@ func main() {
 	}
 }
 
-func run(ctx context.Context) error {
-	var s suite
+func run(ctx context.Context) (err error) {
+	s := suite{bin: os.Getenv("WHERRY_BIN")}
+	all := flag.Bool("all", false, "run the whole suite instead of the conformance tests, each area on a new testbed")
+	areas := flag.String("areas", "", "with -all, run only these areas, such as 'sig-apps sig-cli'")
 	flag.StringVar(&s.focus, "focus", "", "run only tests whose name matches this regular expression")
 	flag.StringVar(&s.skip, "skip", "", "run no tests whose name matches this regular expression")
 	flag.StringVar(&s.labels, "labels", standard, "run only tests with these labels, a filter of ginkgo; empty: all tests")
 	flag.StringVar(&s.dir, "dir", "", "the directory with the suite's programs and images")
+	flag.StringVar(&s.out, "out", "", "the directory for the log and the JUnit report; the default is report in -dir")
 	flag.StringVar((*string)(&s.families), "families", string(testbed.IPv4), "the testbed's address families: ipv4, ipv6 or dual")
 	flag.IntVar(&s.nodes, "nodes", 2, "the number of nodes; the suite requires two, and a few tests outside Conformance three")
 	flag.IntVar(&s.parallel, "parallel", 6, "the number of tests that run at the same time")
 	flag.Parse()
-	bin := os.Getenv("WHERRY_BIN")
-	if bin == "" || s.dir == "" {
+	switch {
+	case s.bin == "" || s.dir == "":
 		return errors.New("$WHERRY_BIN and -dir must name the directories of the programs; `make conformance` builds them and sets both")
+	case *all && s.labels != standard:
+		return errors.New("ALL=1 has its own labels; leave out LABELS")
+	case !*all && *areas != "":
+		return errors.New("AREAS needs ALL=1")
 	}
-	dir, err := filepath.Abs(s.dir)
+	if s.dir, err = filepath.Abs(s.dir); err != nil {
+		return err
+	}
+	if s.out, err = filepath.Abs(cmp.Or(s.out, s.program("report"))); err != nil {
+		return err
+	}
+	update := s.focus == "" && s.skip == "" && s.labels == standard && s.families == testbed.IPv4
+	if !update {
+		defer fmt.Printf("%s was not updated: only a run without FOCUS, SKIP, LABELS and FAMILIES updates it\n", page)
+	}
+	if *all {
+		return runAreas(ctx, s, strings.Fields(*areas), update)
+	}
+	names, err := s.selected(ctx)
 	if err != nil {
 		return err
 	}
-	s.dir = dir
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
+	r, err := s.report(ctx, names)
+	if err == nil && update {
+		err = rewrite(page, "report", func(string) string { return r.markdown() })
+	}
+	return errors.Join(err, r.verdict())
+}
 
-	version, err := s.version()
+// runAreas runs the wanted areas of the whole suite, or all areas. It updates the page after each.
+func runAreas(ctx context.Context, s suite, wanted []string, update bool) error {
+	s.labels, s.disk, s.excluded = wholeLabels, claimSpace, known.onThisMachine(ctx)
+	s.skip = strings.TrimSuffix(wholeSkip+"|"+s.skip, "|")
+	names, err := s.selected(ctx)
 	if err != nil {
 		return err
 	}
-	selected, err := s.selected(ctx)
-	if err != nil {
-		return err
+	byArea := map[string][]string{}
+	for _, name := range names {
+		byArea[areaOf(name)] = append(byArea[areaOf(name)], name)
+		if why := s.excluded.reason(name); why != "" && strings.Contains(name, "["+standard+"]") {
+			return fmt.Errorf("the conformance test %q must not be excluded (%s)", name, why)
+		}
 	}
-	r := report{version: version, labels: s.labels, begun: time.Now(), missing: unbuilt}
-	if r.tests, err = s.test(ctx, bin, selected); err != nil {
-		return err
+	areas := slices.Sorted(maps.Keys(byArea))
+	for _, area := range wanted {
+		if byArea[area] == nil {
+			return fmt.Errorf("no selected test is in the area %s; the areas are %s", area, strings.Join(areas, " "))
+		}
 	}
+	if len(wanted) > 0 {
+		areas = wanted
+	}
+	var failures error
+	for _, area := range areas {
+		one := s
+		one.labels, one.out = s.labels+" && "+area, filepath.Join(s.out, area)
+		r, err := one.report(ctx, byArea[area])
+		if err == nil && update {
+			err = rewrite(page, "suite", func(old string) string { return r.merged(old, area) })
+		}
+		if err = errors.Join(err, r.verdict()); err != nil {
+			failures = errors.Join(failures, fmt.Errorf("%s: %w", area, err))
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return failures
+}
+
+// report runs the named tests and prints their results.
+func (s *suite) report(ctx context.Context, names []string) (r report, err error) {
+	r = report{labels: s.labels, begun: time.Now()}
+	if r.version, err = s.version(); err != nil {
+		return r, err
+	}
+	r.tests, r.stuck, err = s.test(ctx, names)
 	r.took = time.Since(r.begun)
-	for i := range r.tests {
-		r.tests[i].why = strings.ReplaceAll(r.tests[i].why, s.dir+"/", "") // the page names no path of this machine
+	if r.tests != nil {
+		fmt.Printf("\n%s\nJUnit report: %s\n", r.markdown(), s.junit())
 	}
-	fmt.Printf("\n%s\nJUnit report: %s\n", r.markdown(), s.junit())
-	if s.focus != "" || s.skip != "" || s.labels != standard || s.families != testbed.IPv4 {
-		fmt.Printf("%s was not updated: only a run without FOCUS, SKIP, LABELS and FAMILIES updates it\n", page)
-	} else if err := r.write(page); err != nil {
-		return err
-	}
-	if n := len(r.with(failed)); n > 0 {
-		return fmt.Errorf("%d tests failed although Wherry has the parts that they need", n)
-	}
-	return nil
+	return r, err
 }

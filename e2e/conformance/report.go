@@ -1,7 +1,7 @@
 package main
 
 import (
-	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -10,19 +10,13 @@ import (
 	"time"
 )
 
-// These lines of the page enclose the report.
-const (
-	begin = "<!-- report: begin -->\n"
-	end   = "<!-- report: end -->\n"
-)
-
 // report is the result of a run.
 type report struct {
 	version, labels string // of Kubernetes; which tests were selected
 	begun           time.Time
 	took            time.Duration
-	missing         parts
-	tests           []test // all selected tests
+	tests           []test   // all selected tests
+	stuck           []string // the namespaces that were still Terminating at the end
 }
 
 // with returns the tests in a state.
@@ -30,12 +24,23 @@ func (r report) with(s state) []test {
 	return slices.DeleteFunc(slices.Clone(r.tests), func(t test) bool { return t.state != s })
 }
 
-// markdown returns the report in the form that the page has.
+// verdict returns why the run has failed, or nil.
+func (r report) verdict() (err error) {
+	if n := len(r.with(failed)); n > 0 {
+		err = fmt.Errorf("%d tests failed", n)
+	}
+	if len(r.stuck) > 0 {
+		err = errors.Join(err, fmt.Errorf("%d namespaces were still Terminating after the last test", len(r.stuck)))
+	}
+	return err
+}
+
+// markdown returns the whole report.
 func (r report) markdown() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "**%d of %d tests pass.** Kubernetes %s, labels `%s`, %s, %.0f minutes.\n\n", len(r.with(passed)), len(r.tests),
 		r.version, r.labels, r.begun.Format(time.DateOnly), r.took.Minutes())
-	r.table(&b)
+	b.WriteString(table(r.counts()))
 	for i, t := range r.with(failed) {
 		if i == 0 {
 			b.WriteString("\n### Failed\n")
@@ -43,54 +48,115 @@ func (r report) markdown() string {
 		fmt.Fprintf(&b, "\n- %s\n\n  ```text\n  %s\n  ```\n",
 			t.name, strings.ReplaceAll(strings.ReplaceAll(t.why, "\n", "\n  "), "\n  \n", "\n\n"))
 	}
-	for _, part := range r.missing {
-		list(&b, "Waiting for "+part.name, slices.DeleteFunc(r.with(waiting), func(t test) bool { return t.why != part.name }))
+	var skips []string
+	for _, t := range r.with(skipped) {
+		skips = append(skips, t.name)
 	}
-	list(&b, "Skipped by the test itself", r.with(skipped))
+	list(&b, "Namespaces that were still Terminating", r.stuck)
+	list(&b, "Excluded", r.reasons())
+	list(&b, "Skipped by the test itself", skips)
 	return b.String()
 }
 
-// list writes the names of tests under a title, if there are any.
-func list(b *strings.Builder, title string, tests []test) {
-	for i, t := range tests {
-		if i == 0 {
-			fmt.Fprintf(b, "\n### %s (%d)\n\n", title, len(tests))
-		}
-		fmt.Fprintf(b, "- %s\n", t.name)
+// reasons returns how many tests are excluded for each reason.
+func (r report) reasons() (lines []string) {
+	counts := map[string]int{}
+	for _, t := range r.with(excluded) {
+		counts[t.why]++
+	}
+	for _, why := range slices.Sorted(maps.Keys(counts)) {
+		lines = append(lines, fmt.Sprintf("%s (%d)", why, counts[why]))
+	}
+	return lines
+}
+
+// list writes items under a title, if there are any.
+func list(b *strings.Builder, title string, items []string) {
+	if len(items) > 0 {
+		fmt.Fprintf(b, "\n### %s\n\n- %s\n", title, strings.Join(items, "\n- "))
 	}
 }
 
-// table writes the number of tests in each state, by area.
-func (r report) table(b *strings.Builder) {
-	counts := map[string]map[state]int{}
+// columns are the states in the order of the table.
+var columns = [...]state{passed, failed, excluded, skipped}
+
+// row has the number of tests in each of the columns.
+type row [len(columns)]int
+
+// counts returns the rows of the table by area.
+func (r report) counts() map[string]row {
+	rows := map[string]row{}
 	for _, t := range r.tests {
-		for _, area := range []string{t.area(), "all"} {
-			if counts[area] == nil {
-				counts[area] = map[state]int{}
-			}
-			counts[area][t.state]++
-		}
+		n := rows[areaOf(t.name)]
+		n[slices.Index(columns[:], t.state)]++
+		rows[areaOf(t.name)] = n
 	}
-	const row = "| %-19s | %6v | %6v | %7v | %7v | %5v |\n"
-	fmt.Fprintf(b, row, "area", passed, failed, waiting, skipped, "tests")
-	fmt.Fprintf(b, row, "---", "---:", "---:", "---:", "---:", "---:")
-	areas := slices.DeleteFunc(slices.Sorted(maps.Keys(counts)), func(area string) bool { return area == "all" })
-	for _, area := range append(areas, "all") {
-		n := counts[area]
-		fmt.Fprintf(b, row, area, n[passed], n[failed], n[waiting], n[skipped], n[passed]+n[failed]+n[waiting]+n[skipped])
-	}
+	return rows
 }
 
-// write replaces the report in the page.
-func (r report) write(file string) error {
-	old, err := os.ReadFile(file)
+// table returns the rows and their sum.
+func table(rows map[string]row) string {
+	const format = "| %-19s | %6v | %6v | %8v | %7v | %5v |\n"
+	line := func(area string, n row) string {
+		return fmt.Sprintf(format, area, n[0], n[1], n[2], n[3], n[0]+n[1]+n[2]+n[3])
+	}
+	text := fmt.Sprintf(format, "area", passed, failed, excluded, skipped, "tests") +
+		fmt.Sprintf(format, "---", "---:", "---:", "---:", "---:", "---:")
+	var sum row
+	for _, area := range slices.Sorted(maps.Keys(rows)) {
+		text += line(area, rows[area])
+		for i, n := range rows[area] {
+			sum[i] += n
+		}
+	}
+	return text + line("all", sum)
+}
+
+// merged returns the report of the whole suite, in which this run replaces the former results of its area.
+func (r report) merged(old, area string) string {
+	rows, notes := map[string]row{}, map[string]string{}
+	var current string
+	for line := range strings.Lines(old) {
+		var name string
+		var n row
+		if _, err := fmt.Sscanf(line, "| %s | %d | %d | %d | %d |", &name, &n[0], &n[1], &n[2], &n[3]); err == nil && name != "all" {
+			rows[name] = n
+		}
+		if name, ok := strings.CutPrefix(line, "### "); ok {
+			current = strings.TrimSpace(name)
+		} else if current != "" {
+			notes[current] += line
+		}
+	}
+	rows[area] = r.counts()[area]
+	notes[area] = fmt.Sprintf("Kubernetes %s, %s, %.0f minutes.\n", r.version, r.begun.Format(time.DateOnly), r.took.Minutes())
+	for _, t := range r.with(failed) {
+		notes[area] += "\n- **Failed:** " + t.name
+	}
+	for _, namespace := range r.stuck {
+		notes[area] += "\n- **Still Terminating:** " + namespace
+	}
+	for _, reason := range r.reasons() {
+		notes[area] += "\n- Excluded: " + reason
+	}
+	text := table(rows)
+	for _, name := range slices.Sorted(maps.Keys(notes)) {
+		text += "\n### " + name + "\n\n" + strings.TrimSpace(notes[name]) + "\n"
+	}
+	return text
+}
+
+// rewrite replaces a section of the page, which two comments with its name enclose.
+func rewrite(file, section string, text func(old string) string) error {
+	begin, end := "<!-- "+section+": begin -->\n", "<!-- "+section+": end -->\n"
+	whole, err := os.ReadFile(file)
 	if err != nil {
 		return err
 	}
-	before, rest, found := bytes.Cut(old, []byte(begin))
-	_, after, closed := bytes.Cut(rest, []byte(end))
+	before, rest, found := strings.Cut(string(whole), begin)
+	old, after, closed := strings.Cut(rest, end)
 	if !found || !closed {
 		return fmt.Errorf("%s has no lines %q and %q", file, begin, end)
 	}
-	return os.WriteFile(file, slices.Concat(before, []byte(begin+"\n"+r.markdown()+"\n"+end), after), 0o644)
+	return os.WriteFile(file, []byte(before+begin+"\n"+text(old)+"\n"+end+after), 0o644)
 }

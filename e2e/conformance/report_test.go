@@ -3,13 +3,14 @@ package main
 import (
 	"os"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
-// missing replaces the list of missing parts, so that the tests do not depend on it.
-var missing = parts{{"Disruption budgets", regexp.MustCompile(`DisruptionController`)}}
+// missing replaces the known exclusions, so that the tests do not depend on them.
+var missing = exclusions{{reason: "Disruption budgets", tests: named(`DisruptionController`)}}
 
 const junit = `<?xml version="1.0" encoding="UTF-8"?>
 <testsuites><testsuite name="Kubernetes e2e suite">
@@ -30,11 +31,11 @@ In [It] at: pods.go:1
 
 const want = `**2 of 7 tests pass.** Kubernetes v1.2.3, labels ` + "`Conformance`" + `, 2026-01-02, 65 minutes.
 
-| area                | passed | failed | waiting | skipped | tests |
-| ---                 |   ---: |   ---: |    ---: |    ---: |  ---: |
-| sig-apps            |      2 |      0 |       1 |       0 |     3 |
-| sig-node            |      0 |      3 |       0 |       1 |     4 |
-| all                 |      2 |      3 |       1 |       1 |     7 |
+| area                | passed | failed | excluded | skipped | tests |
+| ---                 |   ---: |   ---: |     ---: |    ---: |  ---: |
+| sig-apps            |      2 |      0 |        1 |       0 |     3 |
+| sig-node            |      0 |      3 |        0 |       1 |     4 |
+| all                 |      2 |      3 |        1 |       1 |     7 |
 
 ### Failed
 
@@ -58,17 +59,18 @@ const want = `**2 of 7 tests pass.** Kubernetes v1.2.3, labels ` + "`Conformance
   The run ended before this test.
   ` + "```" + `
 
-### Waiting for Disruption budgets (1)
+### Excluded
 
-- [sig-apps] DisruptionController should scale [Conformance]
+- Disruption budgets (1)
 
-### Skipped by the test itself (1)
+### Skipped by the test itself
 
 - [sig-node] Pods should run on Windows [Conformance]
 `
 
 // The page gets the result of each selected test, and keeps the text around the report.
 func TestReport(t *testing.T) {
+	const begin, end = "<!-- report: begin -->\n", "<!-- report: end -->\n"
 	dir := t.TempDir()
 	results, page := filepath.Join(dir, "junit.xml"), filepath.Join(dir, "page.md")
 	for file, text := range map[string]string{results: junit, page: "# Title\n\n" + begin + "old\n" + end + "\nMore.\n"} {
@@ -91,9 +93,9 @@ func TestReport(t *testing.T) {
 	}
 	r := report{
 		version: "v1.2.3", labels: "Conformance", begun: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
-		took: 65*time.Minute + 3*time.Second, missing: missing, tests: evaluate(names, ran, missing),
+		took: 65*time.Minute + 3*time.Second, tests: evaluate(names, ran, missing),
 	}
-	if err := r.write(page); err != nil {
+	if err := rewrite(page, "report", func(string) string { return r.markdown() }); err != nil {
 		t.Fatal(err)
 	}
 	got, err := os.ReadFile(page)
@@ -105,7 +107,69 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// A run of everything leaves out the tests of missing parts, and the tests that the user skips.
+// The run of an area replaces the results of that area, and keeps those of the other areas.
+func TestAreasAreMerged(t *testing.T) {
+	run := func(old, area string, stuck []string, states ...state) string {
+		r := report{version: "v1.2.3", begun: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), took: time.Minute, stuck: stuck}
+		for _, s := range states {
+			r.tests = append(r.tests, test{"[" + area + "] works", s, "no driver"})
+		}
+		return "\n" + r.merged(old, area) + "\n"
+	}
+	got := run("\nNo area has run yet.\n", "sig-node", nil, failed, failed)
+	got = run(got, "sig-apps", []string{"job-1: a pod is left"}, passed, failed, excluded, excluded, skipped)
+	got = run(got, "sig-node", nil, passed, passed)
+	const want = `
+| area                | passed | failed | excluded | skipped | tests |
+| ---                 |   ---: |   ---: |     ---: |    ---: |  ---: |
+| sig-apps            |      1 |      1 |        2 |       1 |     5 |
+| sig-node            |      2 |      0 |        0 |       0 |     2 |
+| all                 |      3 |      1 |        2 |       1 |     7 |
+
+### sig-apps
+
+Kubernetes v1.2.3, 2026-01-02, 1 minutes.
+
+- **Failed:** [sig-apps] works
+- **Still Terminating:** job-1: a pod is left
+- Excluded: no driver (2)
+
+### sig-node
+
+Kubernetes v1.2.3, 2026-01-02, 1 minutes.
+
+`
+	if got != want {
+		t.Errorf("got%swant%s", got, want)
+	}
+}
+
+// A run waits for the deletion of namespaces, and fails if a namespace stays.
+func TestTerminatingNamespaces(t *testing.T) {
+	for takes, want := range map[time.Duration][]string{cleanUp / 2: nil, time.Hour: {"a: a pod is left", "b: "}} {
+		synctest.Test(t, func(t *testing.T) {
+			begun := time.Now()
+			stuck, err := terminating(t.Context(), func(...string) (string, error) {
+				if time.Since(begun) > takes {
+					return "", nil
+				}
+				return "a: a pod is left\nb: \n", nil
+			})
+			if verdict := (report{stuck: stuck}).verdict(); err != nil || !slices.Equal(stuck, want) || (verdict == nil) != (want == nil) {
+				t.Errorf("deletion takes %v: stuck %q, %v, verdict %v", takes, stuck, err, verdict)
+			}
+		})
+	}
+}
+
+func TestExclusionsDependOnTheMachine(t *testing.T) {
+	got := exclusions{{reason: "a"}, {reason: "b", unless: "true"}, {reason: "c", unless: "false"}}.onThisMachine(t.Context())
+	if len(got) != 2 || got[0].reason != "a" || got[1].reason != "c" {
+		t.Errorf("got %v, want a and c", got)
+	}
+}
+
+// A run of everything leaves out the excluded tests, and the tests that the user skips.
 func TestSkip(t *testing.T) {
 	if got := missing.skip("Slow"); got != "Slow|DisruptionController" {
 		t.Errorf("skip is %s", got)

@@ -11,22 +11,22 @@ import (
 type state string
 
 const (
-	passed  state = "passed"
-	failed  state = "failed"
-	waiting state = "waiting" // it failed or did not run, since it needs a missing part
-	skipped state = "skipped" // by the test itself
+	passed   state = "passed"
+	failed   state = "failed"
+	excluded state = "excluded" // it failed or did not run, for a known reason
+	skipped  state = "skipped"  // by the test itself
 )
 
 // test is a selected test with its result.
 type test struct {
 	name  string
 	state state
-	why   string // the failure, the missing part, or the reason to skip
+	why   string // the failure, or the reason to exclude or skip the test
 }
 
-// area returns the group that a test's name begins with, such as sig-apps.
-func (t test) area() string {
-	area, _, _ := strings.Cut(strings.TrimPrefix(t.name, "["), "]")
+// areaOf returns the group that a test's name begins with, such as sig-apps.
+func areaOf(name string) string {
+	area, _, _ := strings.Cut(strings.TrimPrefix(name, "["), "]")
 	return area
 }
 
@@ -63,16 +63,16 @@ func readJUnit(file string) (map[string]testcase, error) {
 }
 
 // evaluate returns the results of the named tests.
-func evaluate(names []string, ran map[string]testcase, missing parts) []test {
+func evaluate(names []string, ran map[string]testcase, known exclusions) []test {
 	out := make([]test, len(names))
 	for i, name := range names {
-		c, part := ran[name], missing.needed(name)
+		c, cause := ran[name], known.reason(name)
 		reason, skips := strings.CutPrefix(c.Skipped.Message, "skipped - ")
 		switch {
 		case c.Status == "passed":
 			out[i] = test{name, passed, ""}
-		case part != "":
-			out[i] = test{name, waiting, part}
+		case cause != "":
+			out[i] = test{name, excluded, cause}
 		case skips:
 			out[i] = test{name, skipped, reason}
 		case c.Status == "" || c.Status == "skipped":

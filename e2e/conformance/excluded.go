@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// The whole suite consists of the tests that need no cloud, SSH, Windows, SELinux, alpha feature or prepared node.
+const (
+	wholeLabels = "!sig-windows && !Flaky && !Feature: containsAny {OffByDefault, Volumes, VolumeSourceXFS, SELinux, RuntimeHandler, " +
+		"KubeletInUserNamespace, KubeletCredentialProviders, Kind, KubeDNSAutoscaler, StorageProvider, Networking-IPv4, " +
+		"Networking-IPv6, Networking-DNS, RegularResourceUsageTracking, ExperimentalResourceUsageTracking}"
+	wholeSkip = `\[Provider:|gce-localssd|Microsoft-Windows|[Ww]hen kubelet restarts|after restarting (apiserver|kube-proxy)|` +
+		`\[Driver:.*\[Disruptive\]|kubelet logs since|Deploy clustered applications`
+)
+
+// exclusion names tests that cannot pass.
+type exclusion struct {
+	reason string
+	tests  *regexp.Regexp
+	// unless is a shell command that succeeds on machines to which the reason does not apply. It may be empty.
+	unless string
+}
+
+type exclusions []exclusion
+
+func named(patterns ...string) *regexp.Regexp { return regexp.MustCompile(strings.Join(patterns, "|")) }
+
+// known lists the tests of the whole suite that cannot pass. The first matching entry counts.
+var known = exclusions{}
+
+// onThisMachine returns the exclusions that apply here.
+func (all exclusions) onThisMachine(ctx context.Context) exclusions {
+	return slices.DeleteFunc(slices.Clone(all), func(e exclusion) bool {
+		return e.unless != "" && exec.CommandContext(ctx, "sh", "-c", e.unless).Run() == nil
+	})
+}
+
+// reason returns why a test is excluded, or "".
+func (all exclusions) reason(test string) string {
+	for _, e := range all {
+		if e.tests.MatchString(test) {
+			return e.reason
+		}
+	}
+	return ""
+}
+
+// skip returns a pattern that matches the excluded tests, and the tests that match the pattern also.
+func (all exclusions) skip(also string) string {
+	var patterns []string
+	if also != "" {
+		patterns = append(patterns, also)
+	}
+	for _, e := range all {
+		patterns = append(patterns, e.tests.String())
+	}
+	return strings.Join(patterns, "|")
+}
