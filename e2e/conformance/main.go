@@ -85,8 +85,8 @@ func run(ctx context.Context) (err error) {
 
 // runAreas runs the wanted areas of the whole suite, or all areas. It updates the page after each.
 func runAreas(ctx context.Context, s suite, wanted []string, update bool) error {
-	s.labels, s.disk, s.excluded = wholeLabels, claimSpace, known.onThisMachine(ctx)
-	s.skip = strings.TrimSuffix(wholeSkip+"|"+s.skip, "|")
+	s.labels, s.disk, s.excluded = fullLabels, claimSpace, known.onThisMachine(ctx)
+	s.skip = strings.TrimSuffix(fullSkip+"|"+s.skip, "|")
 	names, err := s.selected(ctx)
 	if err != nil {
 		return err

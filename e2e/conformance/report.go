@@ -149,11 +149,11 @@ func (r report) merged(old, area string) string {
 // rewrite replaces a section of the page, which two comments with its name enclose.
 func rewrite(file, section string, text func(old string) string) error {
 	begin, end := "<!-- "+section+": begin -->\n", "<!-- "+section+": end -->\n"
-	whole, err := os.ReadFile(file)
+	content, err := os.ReadFile(file)
 	if err != nil {
 		return err
 	}
-	before, rest, found := strings.Cut(string(whole), begin)
+	before, rest, found := strings.Cut(string(content), begin)
 	old, after, closed := strings.Cut(rest, end)
 	if !found || !closed {
 		return fmt.Errorf("%s has no lines %q and %q", file, begin, end)
