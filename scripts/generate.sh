@@ -24,7 +24,7 @@ generated=(gen internal/apiserver/descriptors/descriptors.binpb)
 kubernetes=(
 	api/{core,apps,batch,policy,networking,discovery,events,coordination,rbac,storage,scheduling,node}/v1 api/scheduling/v1alpha3
 	api/autoscaling/v{1,2}
-	api/{authentication,authorization,certificates,admissionregistration,flowcontrol,resource}/v1
+	api/{authentication,authorization,certificates,admissionregistration,flowcontrol,resource,storagemigration}/v1
 	apimachinery/pkg/{api/resource,apis/meta/v1,runtime,runtime/schema,util/intstr}
 	apiextensions-apiserver/pkg/apis/apiextensions/v1 kube-aggregator/pkg/apis/apiregistration/v1
 	metrics/pkg/apis/metrics/{v1,v1beta1}

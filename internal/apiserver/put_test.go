@@ -11,7 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// The rules of Kubernetes 1.34 for updates: the kinds that require a
+// The rules of Kubernetes 1.37 for updates: the kinds that require a
 // resourceVersion, and the kinds whose objects an update creates if they are
 // missing.
 var (
@@ -21,7 +21,9 @@ var (
 		"validatingadmissionpolicies.admissionregistration.k8s.io", "validatingadmissionpolicybindings.admissionregistration.k8s.io",
 		"mutatingadmissionpolicies.admissionregistration.k8s.io", "mutatingadmissionpolicybindings.admissionregistration.k8s.io",
 		"csidrivers.storage.k8s.io", "csinodes.storage.k8s.io", "csistoragecapacities.storage.k8s.io", "volumeattachments.storage.k8s.io",
-		"apiservices.apiregistration.k8s.io", "runtimeclasses.node.k8s.io",
+		"apiservices.apiregistration.k8s.io", "runtimeclasses.node.k8s.io", "clustertrustbundles.certificates.k8s.io",
+		"podcertificaterequests.certificates.k8s.io", "devicetaintrules.resource.k8s.io",
+		"storageversionmigrations.storagemigration.k8s.io",
 	}
 	makeOnUpdate = []string{
 		"endpoints", "events", "events.events.k8s.io", "limitranges", "services", "leases.coordination.k8s.io",

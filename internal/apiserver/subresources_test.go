@@ -25,6 +25,9 @@ var protectedMeta = map[string]string{
 	"validatingadmissionpolicies.admissionregistration.k8s.io/status": "all",
 	"volumeattachments.storage.k8s.io/status":                         "all",
 	"apiservices.apiregistration.k8s.io/status":                       "all",
+	"podcertificaterequests.certificates.k8s.io/status":               "all",
+	"devicetaintrules.resource.k8s.io/status":                         "all",
+	"storageversionmigrations.storagemigration.k8s.io/status":         "all",
 }
 
 // TestSubresourcesChangeMetadata writes labels, annotations, finalizers and

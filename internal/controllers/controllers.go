@@ -32,6 +32,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/ingress"
 	"github.com/wherry-project/wherry/internal/controllers/job"
 	"github.com/wherry-project/wherry/internal/controllers/loadbalancer"
+	"github.com/wherry-project/wherry/internal/controllers/migration"
 	"github.com/wherry-project/wherry/internal/controllers/namespace"
 	"github.com/wherry-project/wherry/internal/controllers/nodelife"
 	"github.com/wherry-project/wherry/internal/controllers/podgc"
@@ -188,7 +189,8 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 			add(clusterroles.Defaults(w, Roles()), crd.New(w))
 			add(policystatus.New(w, cfg.API.Codec().Catalog(), cfg.Schemas), fixtures.New(w, cfg.API.Kinds(), cfg.Fixtures))
 		}},
-		{csr.Identity, func(w writer, _ recorder) { add(csr.New(w, cfg.Authority), csr.Cleaner(w)) }},
+		{csr.Identity, func(w writer, _ recorder) { add(csr.New(w, cfg.Authority), csr.Cleaner(w), csr.PodCleaner(w)) }},
+		{migration.Identity, func(w writer, _ recorder) { add(migration.New(w.KeepOwners(), cfg.API.Codec().Catalog())) }},
 		{ttl.Identity, func(w writer, _ recorder) { add(ttl.New(w)) }},
 		{quota.Identity, func(w writer, _ recorder) { add(quota.New(w)) }},
 		{apiendpoints.Identity, func(w writer, _ recorder) { add(apiendpoints.New(w, cfg.Serving)) }},

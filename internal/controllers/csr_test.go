@@ -3,6 +3,7 @@ package controllers_test
 import (
 	"bytes"
 	"crypto"
+	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -275,5 +276,24 @@ func TestOldRequests(t *testing.T) {
 			return fmt.Errorf("%q still exist, want %q", got, want)
 		}
 		return nil
+	})
+}
+
+func TestPodCertificateRequestsExpire(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		_, key, err := ed25519.GenerateKey(rand.Reader)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := &certificatesv1.PodCertificateRequest{}
+		r.Spec.StubPKCS10Request = must(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key))
+		c.make(r, `{metadata: {name: a, namespace: default}, spec: {signerName: example.com/pods, podName: p, podUID: a,
+			serviceAccountName: default, serviceAccountUID: b, nodeName: n1, nodeUID: c}}`)
+		for _, want := range []int{1, 0} {
+			pass(10 * time.Minute)
+			if got := list[*certificatesv1.PodCertificateRequest](c, "podcertificaterequests.certificates.k8s.io", ""); len(got) != want {
+				t.Errorf("%d requests are left, want %d", len(got), want)
+			}
+		}
 	})
 }

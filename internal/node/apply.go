@@ -1,6 +1,7 @@
 package node
 
 import (
+	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -75,13 +76,16 @@ func (n *Node) applyLocked(u nodelink.Update) {
 	if u.Full {
 		n.resetLocked(u)
 	}
+	bundles := u.Full // which does not list the deleted objects
 	for key, obj := range u.Changes() {
 		n.setLocked(key, obj)
 		changed[key] = true
+		bundles = bundles || key.Resource == assignment.TrustBundles
 	}
 	n.noteImportsLocked()
 	n.noteUnsavedLocked(changed)
 	n.resizeLocked()
+	changed[anyBundle] = bundles
 	for _, w := range n.workers {
 		if servicesChanged && w.pod.Annotations[podspec.StartAfter] != "" {
 			w.ServicesChanged()
@@ -129,6 +133,10 @@ func (n *Node) setLocked(key api.Key, obj api.Object) {
 	case *corev1.ConfigMap:
 		if key == imports.Key { // before the pods of the same update
 			n.noteImportsLocked()
+		}
+	case *certificatesv1.PodCertificateRequest:
+		if w := n.workers[string(o.Spec.PodUID)]; w != nil && len(o.Status.Conditions) > 0 {
+			w.Refresh()
 		}
 	case *corev1.Node:
 		if o.Name == n.cfg.Name {

@@ -104,7 +104,7 @@ type Parts struct {
 	Checkpoint *checkpoint.Store
 	// Disk notices when the node cannot write; it may be nil.
 	Disk *disk.Watch
-	// Tokens stores the pods' tokens; nil keeps them in memory only.
+	// Tokens stores the pods' tokens and certificates; nil keeps them in memory only.
 	Tokens *checkpoint.Store
 	// Cgroups and Machine measure the resource usage of containers and of the machine.
 	Cgroups Cgroups
@@ -214,7 +214,8 @@ func New(cfg Config, parts Parts) *Node {
 		Slots:    make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending,
 		Cgroups: parts.Cgroups, MaxRestartDelay: cfg.MaxRestartDelay,
 		Cluster: clusterFacts{n.Net, n}, Token: n.tokens.get, LeaveServices: n.leaveServices, Log: parts.Log,
-		Event: func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
+		Certificates: podCertificates{n, n.Link.RequestCertificate},
+		Event:        func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
 	}
 	n.Meter, n.metrics = n.newMeter(), n.newMetrics(parts.Metrics)
 	n.monitor = n.newMonitor()

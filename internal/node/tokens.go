@@ -5,7 +5,9 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -48,23 +50,25 @@ type heldToken struct {
 	Asked time.Time `json:"asked"`
 }
 
-// tokens holds the tokens of the node's pods. They are stored in an encrypted file, so that a
-// node that boots without the control plane can start its pods with their previous tokens.
+// tokens holds the tokens and certificates of the node's pods. They are stored in an encrypted file, so
+// that a node that boots without the control plane can start its pods with their previous credentials.
 type tokens struct {
 	ask  func(ctx context.Context, namespace, account string, want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
 	file *checkpoint.Store // nil keeps tokens in memory only
 	now  func() time.Time
 
-	mu    sync.Mutex
-	held  map[tokenName]heldToken
-	key   string // ID of the current signing key; tokens signed by other keys are replaced
-	dirty bool
-	save  wake.Signal
+	mu           sync.Mutex
+	held         map[tokenName]heldToken
+	certificates map[certificateName]heldCertificate
+	key          string // ID of the current signing key; tokens signed by other keys are replaced
+	dirty        bool
+	save         wake.Signal
 }
 
 func newTokens(ask func(ctx context.Context, namespace, account string,
 	want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error), file *checkpoint.Store) *tokens {
-	return &tokens{ask: ask, file: file, now: time.Now, held: map[tokenName]heldToken{}, save: wake.New()}
+	return &tokens{ask: ask, file: file, now: time.Now, held: map[tokenName]heldToken{},
+		certificates: map[certificateName]heldCertificate{}, save: wake.New()}
 }
 
 // get returns a pod's token. It requests a new token if the cached token is missing or due for replacement.
@@ -142,8 +146,8 @@ func keyOf(token string) string {
 	return h.Key
 }
 
-// due returns the pods whose tokens should be replaced, and drops the tokens of pods that are no
-// longer on the node.
+// due returns the pods whose tokens or certificates should be replaced, and drops those of pods that
+// are no longer on the node.
 func (t *tokens) due(here func(pod string) bool) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -160,13 +164,24 @@ func (t *tokens) due(here func(pod string) bool) []string {
 			pods = append(pods, name.Pod)
 		}
 	}
+	for name, have := range t.certificates {
+		switch {
+		case !here(name.Pod):
+			delete(t.certificates, name)
+			t.dirty = true
+		case have.due(now) && !seen[name.Pod]:
+			seen[name.Pod] = true
+			pods = append(pods, name.Pod)
+		}
+	}
 	return pods
 }
 
 // tokenFile is the content of the token file.
 type tokenFile struct {
-	Format int         `json:"format"`
-	Tokens []heldToken `json:"tokens"`
+	Format       int               `json:"format"`
+	Tokens       []heldToken       `json:"tokens"`
+	Certificates []heldCertificate `json:"certificates,omitempty"`
 }
 
 // load reads the tokens that an earlier noded stored.
@@ -190,6 +205,9 @@ func (t *tokens) load() error {
 	for _, have := range f.Tokens {
 		t.held[have.tokenName] = have
 	}
+	for _, have := range f.Certificates {
+		t.certificates[have.certificateName] = have
+	}
 	return nil
 }
 
@@ -199,7 +217,7 @@ func (t *tokens) store() error {
 		return nil
 	}
 	t.mu.Lock()
-	f := tokenFile{Format: tokensFormat}
+	f := tokenFile{Format: tokensFormat, Certificates: slices.Collect(maps.Values(t.certificates))}
 	for _, have := range t.held {
 		f.Tokens = append(f.Tokens, have)
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -38,6 +39,9 @@ func (w *worker) names(objects map[api.Key]bool) bool {
 func (n *Node) namedLocked(pod *corev1.Pod) map[api.Key]bool {
 	named := map[api.Key]bool{settings.Key: true, settings.LoginsKey: true} // a change retries failed pulls
 	assignment.Reach(named, assignment.PodNames(pod), func(key api.Key) api.Object { return n.objects[key] })
+	if slices.ContainsFunc(podspec.Projections(&pod.Spec), func(p corev1.VolumeProjection) bool { return p.ClusterTrustBundle != nil }) {
+		named[anyBundle] = true
+	}
 	return named
 }
 

@@ -7,6 +7,7 @@
 package assignment
 
 import (
+	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -54,6 +55,9 @@ type Kind struct {
 	all, some selection
 }
 
+// TrustBundles is the resource of ClusterTrustBundles.
+const TrustBundles = "clustertrustbundles.certificates.k8s.io"
+
 var table = newIndex(
 	Kind{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{"metadata.name"}},
 	Kind{Resource: "nodes", New: empty[corev1.Node], Fields: []string{
@@ -74,6 +78,9 @@ var table = newIndex(
 	}},
 	Kind{Resource: "runtimeclasses.node.k8s.io", New: empty[nodev1.RuntimeClass]},
 	Kind{Resource: "csidrivers.storage.k8s.io", New: empty[storagev1.CSIDriver]},
+	Kind{Resource: TrustBundles, New: empty[certificatesv1.ClusterTrustBundle], Fields: []string{
+		"metadata.name", "metadata.labels", "spec",
+	}},
 	Kind{Resource: "storageclasses.storage.k8s.io"},
 	Kind{Resource: "configmaps", To: Users, New: empty[corev1.ConfigMap]},
 	Kind{Resource: "secrets", To: Users, New: empty[corev1.Secret]},
@@ -84,6 +91,7 @@ var table = newIndex(
 		On: volumeOn},
 	Kind{Resource: "networkpolicies.networking.k8s.io", To: Selected, New: empty[networkingv1.NetworkPolicy]},
 	Kind{Resource: "volumeattachments.storage.k8s.io", To: Host, New: empty[storagev1.VolumeAttachment]},
+	Kind{Resource: "podcertificaterequests.certificates.k8s.io", To: Host, New: empty[certificatesv1.PodCertificateRequest]},
 	Kind{Resource: "pods", To: Host, New: empty[corev1.Pod], Names: names(PodNames)},
 )
 

@@ -24,6 +24,7 @@ var groups = map[string]int32{
 	"discovery.k8s.io":             16200,
 	"flowcontrol.apiserver.k8s.io": 16100,
 	"resource.k8s.io":              15900,
+	"storagemigration.k8s.io":      15800,
 	"metrics.k8s.io":               100,
 }
 

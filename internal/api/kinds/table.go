@@ -25,6 +25,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds/resource"
 	"github.com/wherry-project/wherry/internal/api/kinds/scheduling"
 	"github.com/wherry-project/wherry/internal/api/kinds/storage"
+	"github.com/wherry-project/wherry/internal/api/kinds/storagemigration"
 )
 
 // Table returns all served kinds. Discovery lists them in this order.
@@ -71,6 +72,8 @@ func Table() *api.Kinds {
 		metrics.NodeMetricsV1(),
 		metrics.PodMetricsV1(),
 		certificates.CertificateSigningRequest(),
+		certificates.ClusterTrustBundle(),
+		certificates.PodCertificateRequest(),
 		networking.IngressClass(),
 		networking.Ingress(),
 		networking.IPAddress(),
@@ -101,8 +104,10 @@ func Table() *api.Kinds {
 		flowcontrol.FlowSchema(),
 		flowcontrol.PriorityLevelConfiguration(),
 		resource.DeviceClass(),
+		resource.DeviceTaintRule(),
 		resource.ResourceClaim(),
 		resource.ResourceClaimTemplate(),
 		resource.ResourceSlice(),
+		storagemigration.StorageVersionMigration(),
 	)
 }

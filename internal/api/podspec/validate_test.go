@@ -90,6 +90,26 @@ func TestValidate(t *testing.T) {
 				PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "raw"}}})
 			s.Containers[0].VolumeDevices = []corev1.VolumeDevice{{Name: "raw", DevicePath: "/../dev/x"}}
 		}, []string{`spec.containers[0].volumeDevices[0].devicePath: Invalid value: "/../dev/x": must not contain '..'`}},
+		{"bad trust bundles", func(s *spec) {
+			s.Volumes[0].VolumeSource = corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{
+				{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{Path: "a", Name: new("example.com:pods:good")}},
+				{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{Path: "b", Name: new("a"), SignerName: new("example.com/a")}},
+				{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{Path: "c", Name: new("A_b")}},
+				{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{Path: "d", SignerName: new("pods")}},
+			}}}
+		}, []string{"spec.volumes[0].projected.sources[1].clusterTrustBundle: Invalid",
+			"spec.volumes[0].projected.sources[2].clusterTrustBundle.name: Invalid",
+			"spec.volumes[0].projected.sources[3].clusterTrustBundle.signerName: Invalid"}},
+		{"bad pod certificates", func(s *spec) {
+			s.Volumes[0].VolumeSource = corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{
+				{PodCertificate: &corev1.PodCertificateProjection{SignerName: "example.com/a", KeyType: "RSA1024"}},
+				{PodCertificate: &corev1.PodCertificateProjection{
+					SignerName: "example.com/a", KeyType: "ED25519", MaxExpirationSeconds: new(int32(3599)), KeyPath: "../key"}},
+			}}}
+		}, []string{"spec.volumes[0].projected.sources[0].podCertificate.keyType: Unsupported",
+			"spec.volumes[0].projected.sources[0].podCertificate: Required",
+			"spec.volumes[0].projected.sources[1].podCertificate.maxExpirationSeconds: Invalid",
+			"spec.volumes[0].projected.sources[1].podCertificate.keyPath: Invalid"}},
 		{"no name", func(s *spec) { s.Containers[0].Name = "" }, []string{"spec.containers[0].name: Required value"}},
 		{"bad name", func(s *spec) { s.Containers[0].Name = "A_" },
 			[]string{`spec.containers[0].name: Invalid value: "A_": a lowercase RFC 1123 label must consist of`}},

@@ -215,17 +215,11 @@ func (v *checker) projection(s *corev1.VolumeProjection, p *field.Path, taken pa
 		}
 		v.file(t.Path, t.Path, at.Child("path"), taken)
 	}
-	if t := s.ClusterTrustBundle; t != nil {
-		at := count("clusterTrustBundle")
-		if t.Name == nil && t.SignerName == nil {
-			v.add(field.Required(at, "either name or signerName must be specified"))
-		}
-		v.file(t.Path, t.Path, at.Child("path"), taken)
+	if s.ClusterTrustBundle != nil {
+		v.trustBundle(s.ClusterTrustBundle, count("clusterTrustBundle"), taken)
 	}
-	if c := s.PodCertificate; c != nil {
-		at := count("podCertificate")
-		v.required(at.Child("signerName"), c.SignerName)
-		v.required(at.Child("keyType"), c.KeyType)
+	if s.PodCertificate != nil {
+		v.podCertificate(s.PodCertificate, count("podCertificate"), taken)
 	}
 }
 

@@ -103,6 +103,8 @@ func BuiltIn() Chain {
 		{Name: "CertificateApproval", Admit: Only(approver)},
 		{Name: "CertificateSigning", Admit: Only(signer)},
 		{Name: "CertificateSubjectRestriction", Admit: Only(subject)},
+		{Name: "ClusterTrustBundleAttest", Admit: Only(attester)},
+		{Name: "PodCertificateSigning", Admit: Only(podSigner)},
 	}
 }
 

@@ -41,19 +41,20 @@ func signer(r *Request) error {
 	return r.maySign("sign", old)
 }
 
-// maySign checks whether the user may perform verb for the signer of a request, or for all signers
-// of that signer's domain.
+// maySign checks whether the user may perform verb for the signer of a request.
 func (r *Request) maySign(verb string, csr *certificatesv1.CertificateSigningRequest) error {
-	if r.Authorize == nil {
+	if r.allowsSigner(verb, csr.Spec.SignerName) {
 		return nil
 	}
-	domain, _, _ := strings.Cut(csr.Spec.SignerName, "/")
-	for _, name := range []string{csr.Spec.SignerName, domain + "/*"} {
-		if r.Authorize(api.Target{Group: certificatesv1.GroupName, Version: "*", Resource: "signers", Name: name}, verb) == nil {
-			return nil
-		}
-	}
 	return forbidRequest(csr, "user not permitted to %s requests with signerName %q", verb, csr.Spec.SignerName)
+}
+
+// allowsSigner reports whether the user may perform verb for a signer, or for all signers of that signer's domain.
+func (r *Request) allowsSigner(verb, signer string) bool {
+	domain, _, _ := strings.Cut(signer, "/")
+	return r.Authorize == nil || slices.ContainsFunc([]string{signer, domain + "/*"}, func(name string) bool {
+		return r.Authorize(api.Target{Group: certificatesv1.GroupName, Version: "*", Resource: "signers", Name: name}, verb) == nil
+	})
 }
 
 // subject rejects requests to the cluster's client signer for reserved groups, whose members are not

@@ -62,6 +62,8 @@ var nodeWrites = func() []NodeWrite {
 		{"events", put, in("", `metadata.generateName involvedObject reason message source firstTimestamp lastTimestamp count type
 			reportingComponent reportingInstance`), ownEvent},
 		{"certificatesigningrequests.certificates.k8s.io", create, []string{"metadata.generateName", "spec"}, nil},
+		{"podcertificaterequests.certificates.k8s.io", create, in("", "metadata.generateName metadata.ownerReferences spec"),
+			ownPodRequest},
 		// Only the eviction of a pod makes this write: a node is not authorized to request it.
 		{"poddisruptionbudgets.policy/status", update, in("status.", "disruptionsAllowed disruptedPods conditions"), nil},
 	}

@@ -23,6 +23,7 @@ func nodeRules() []rbacv1.PolicyRule {
 		rule("", "events", "create", "patch", "update"),
 		rule("events.k8s.io", "events", "create", "patch", "update"),
 		rule("certificates.k8s.io", "certificatesigningrequests", "create", "get", "list", "watch"),
+		rule("certificates.k8s.io", "podcertificaterequests", "create"),
 	}
 	for _, k := range assignment.Kinds() {
 		if k.To == assignment.Everyone {

@@ -172,6 +172,8 @@ func (p *Policy) discovery() {
 	p.clusterRole("system:service-account-issuer-discovery",
 		paths("/.well-known/openid-configuration", "/.well-known/openid-configuration/", "/openid/v1/jwks", "/openid/v1/jwks/"))
 	p.clusterBinding("system:service-account-issuer-discovery", "system:service-account-issuer-discovery", group("system:serviceaccounts"))
+	p.clusterRole("system:cluster-trust-bundle-discovery", read("certificates.k8s.io", "clustertrustbundles"))
+	p.clusterBinding("system:cluster-trust-bundle-discovery", "system:cluster-trust-bundle-discovery", group("system:serviceaccounts"))
 	p.clusterRole("system:monitoring",
 		paths("/healthz", "/healthz/*", "/livez", "/livez/*", "/metrics", "/metrics/slis", "/readyz", "/readyz/*"))
 	p.clusterBinding("system:monitoring", "system:monitoring", group("system:monitoring"))

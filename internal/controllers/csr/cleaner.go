@@ -24,23 +24,40 @@ const (
 	keepWaiting  = 24 * time.Hour
 )
 
-// Cleaner returns the controller that deletes old requests. It checks a request
-// when it changes and when it expires.
+// keepPodRequest is how long a PodCertificateRequest is kept. A node that still needs the certificate then asks again.
+const keepPodRequest = 15 * time.Minute
+
+// Cleaner returns the controller that deletes old CertificateSigningRequests.
 func Cleaner(w reconcile.Writer) reconcile.Controller {
+	return cleaner(w, "csrcleaner", resource, remaining)
+}
+
+// PodCleaner returns the controller that deletes old PodCertificateRequests.
+func PodCleaner(w reconcile.Writer) reconcile.Controller {
+	return cleaner(w, "podcertificaterequestcleaner", "podcertificaterequests.certificates.k8s.io",
+		func(r *certificatesv1.PodCertificateRequest, dates *wallclock.Dates, now time.Time) time.Duration {
+			return dates.Past(string(r.UID), r.CreationTimestamp.Time, now).Add(keepPodRequest).Sub(now)
+		})
+}
+
+// cleaner returns a controller that checks a request when it changes and when it expires.
+func cleaner[T api.Object](
+	w reconcile.Writer, name, resource string, remaining func(T, *wallclock.Dates, time.Time) time.Duration,
+) reconcile.Controller {
 	var dates wallclock.Dates
 	return reconcile.Controller{
-		Name:   "csrcleaner",
+		Name:   name,
 		Inputs: []reconcile.Input{{Resource: resource}},
-		Reconcile: func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
-			r, err := get(s, key)
-			if r == nil || err != nil || r.DeletionTimestamp != nil {
-				return 0, err
+		Reconcile: func(ctx context.Context, s *store.Snapshot, k reconcile.Key) (time.Duration, error) {
+			key := api.Key{Resource: resource, Namespace: k.Namespace, Name: k.Name}
+			r, err := store.Get[T](s, key)
+			if err != nil || r.GetDeletionTimestamp() != nil {
+				return 0, apierr.IgnoreNotFound(err)
 			}
 			if left := remaining(r, &dates, time.Now()); left > 0 {
 				return left, nil
 			}
-			err = w.Delete(ctx, api.Key{Resource: resource, Name: r.Name},
-				metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(r.UID))})
+			err = w.Delete(ctx, key, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(r.GetUID()))})
 			if errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrConflict) {
 				return 0, nil // deleted or replaced in the meantime
 			}

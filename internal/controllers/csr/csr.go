@@ -24,7 +24,7 @@ import (
 
 // Identity declares the controller's name, user and rights.
 var Identity = reconcile.NewIdentity("certificate").
-	Allow("delete", "certificates.k8s.io", "certificatesigningrequests").
+	Allow("delete", "certificates.k8s.io", "certificatesigningrequests podcertificaterequests").
 	Allow("update", "certificates.k8s.io", "certificatesigningrequests/status").
 	Allow("sign", "certificates.k8s.io", "signers", "kubernetes.io/kube-apiserver-client")
 

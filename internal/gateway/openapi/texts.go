@@ -26,6 +26,12 @@ func ownTexts(model string) map[string]string {
 	switch model {
 	case "io.k8s.api.certificates.v1.CertificateSigningRequest":
 		return map[string]string{"metadata": meta}
+	case "io.k8s.apimachinery.pkg.apis.meta.v1.GroupResource":
+		return map[string]string{
+			"":         "GroupResource names a resource without a version.",
+			"group":    "The API group; empty for the core group.",
+			"resource": "The plural name of the resource, as in URLs.",
+		}
 	case extensions + "CustomResourceDefinition":
 		return map[string]string{
 			"":         "CustomResourceDefinition adds a resource to the API. Its name must be <spec.names.plural>.<spec.group>.",

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
+	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -26,6 +27,15 @@ func (l *Link) RequestToken(
 	out := &authenticationv1.TokenRequest{}
 	t := &wherryv1.Target{Version: "v1", Resource: "serviceaccounts", Namespace: namespace, Name: account, Subresource: "token"}
 	return out, l.create(ctx, t, want, out)
+}
+
+// RequestCertificate creates a request for a pod's certificate.
+func (l *Link) RequestCertificate(
+	ctx context.Context, r *certificatesv1.PodCertificateRequest,
+) (*certificatesv1.PodCertificateRequest, error) {
+	out := &certificatesv1.PodCertificateRequest{}
+	t := &wherryv1.Target{Group: certificatesv1.GroupName, Version: "v1", Resource: "podcertificaterequests", Namespace: r.Namespace}
+	return out, l.create(ctx, t, r, out)
 }
 
 // ReviewToken asks the API which user a token belongs to.

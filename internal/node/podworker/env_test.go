@@ -393,8 +393,8 @@ func TestVolumeTranslation(t *testing.T) {
 			}}, "this node cannot request tokens"},
 		{"projected of an unknown kind",
 			corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
-				Sources: []corev1.VolumeProjection{{ClusterTrustBundle: &corev1.ClusterTrustBundleProjection{}}},
-			}}, "unsupported projected volume source; supported: configMap, secret, downwardAPI, serviceAccountToken"},
+				Sources: []corev1.VolumeProjection{{}},
+			}}, "does not know a source of the projected volume"},
 		{"nfs", corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "nas", Path: "/srv"}}, ""},
 		{"iscsi", corev1.VolumeSource{ISCSI: &corev1.ISCSIVolumeSource{}}, "install the driver and use a claim"},
 	}

@@ -91,6 +91,8 @@ type Node struct {
 	// Token returns a token of the pod's service account, cached until it is due for renewal. Nil
 	// means that the node has no tokens.
 	Token func(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceAccountTokenProjection) (string, error)
+	// Certificates is nil if the node has none.
+	Certificates Certificates
 	// LeaveServices waits until no node sends new connections for a Service to a terminating pod, or
 	// until ctx ends. Nil means that no Service has pods of this node.
 	LeaveServices func(ctx context.Context, pod *corev1.Pod)

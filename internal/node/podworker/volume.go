@@ -178,7 +178,7 @@ func (w *Worker) volume(ctx context.Context, v *corev1.Volume) (volumes.Volume, 
 		err = w.downwardFiles(f, v.DownwardAPI.Items, v.DownwardAPI.DefaultMode)
 		out.Files = f
 	case v.Projected != nil:
-		out.Files, err = w.projected(ctx, v.Projected)
+		out.Files, err = w.projected(ctx, v.Name, v.Projected)
 	case claims.Of(w.pod, v) != "":
 		return w.claimed(v)
 	case v.CSI != nil:
@@ -265,9 +265,9 @@ func (w *Worker) downwardFiles(f *volumes.Files, items []corev1.DownwardAPIVolum
 	return nil
 }
 
-func (w *Worker) projected(ctx context.Context, p *corev1.ProjectedVolumeSource) (*volumes.Files, error) {
+func (w *Worker) projected(ctx context.Context, name string, p *corev1.ProjectedVolumeSource) (*volumes.Files, error) {
 	f := &volumes.Files{Memory: true}
-	for _, s := range p.Sources {
+	for i, s := range p.Sources {
 		var err error
 		switch {
 		case s.ConfigMap != nil:
@@ -278,8 +278,12 @@ func (w *Worker) projected(ctx context.Context, p *corev1.ProjectedVolumeSource)
 			err = w.downwardFiles(f, s.DownwardAPI.Items, p.DefaultMode)
 		case s.ServiceAccountToken != nil:
 			err = w.tokenFile(ctx, f, s.ServiceAccountToken, p.DefaultMode)
+		case s.ClusterTrustBundle != nil:
+			err = w.bundleFile(f, s.ClusterTrustBundle, p.DefaultMode)
+		case s.PodCertificate != nil:
+			err = w.certificateFiles(ctx, f, fmt.Sprintf("%s[%d]", name, i), s.PodCertificate, p.DefaultMode)
 		default:
-			err = fmt.Errorf("unsupported projected volume source; supported: configMap, secret, downwardAPI, serviceAccountToken")
+			err = errors.New("this node does not know a source of the projected volume; upgrade noded")
 		}
 		if err == nil {
 			err = checkSize(f.Size())
@@ -291,8 +295,7 @@ func (w *Worker) projected(ctx context.Context, p *corev1.ProjectedVolumeSource)
 	return f, nil
 }
 
-// tokenFile adds a token of the pod's service account. If all containers run as the same user,
-// only that user can read the file; if the volume has a group, the group can read it too.
+// tokenFile adds a token of the pod's service account.
 func (w *Worker) tokenFile(ctx context.Context, f *volumes.Files, t *corev1.ServiceAccountTokenProjection, all *int32) error {
 	if w.node.Token == nil {
 		return fmt.Errorf("this node cannot request tokens")
@@ -301,17 +304,23 @@ func (w *Worker) tokenFile(ctx context.Context, f *volumes.Files, t *corev1.Serv
 	if err != nil {
 		return fmt.Errorf("fetch the token of service account %q: %w", w.pod.Spec.ServiceAccountName, err)
 	}
+	w.addCredential(f, t.Path, token, all)
+	return nil
+}
+
+// addCredential adds a file. If all containers run as the same user, only that user can read the file; if the volume has a
+// group, the group can read it too.
+func (w *Worker) addCredential(f *volumes.Files, path, text string, all *int32) {
 	user, one := onlyUser(w.pod)
 	sc := w.pod.Spec.SecurityContext
 	switch {
 	case one:
-		f.AddOwned(t.Path, []byte(token), 0o600, user)
+		f.AddOwned(path, []byte(text), 0o600, user)
 	case sc != nil && sc.FSGroup != nil:
-		f.Add(t.Path, []byte(token), 0o600)
+		f.Add(path, []byte(text), 0o600)
 	default:
-		f.Add(t.Path, []byte(token), mode(nil, all))
+		f.Add(path, []byte(text), mode(nil, all))
 	}
-	return nil
 }
 
 // onlyUser returns the user that all containers run as, if the spec sets a single one.

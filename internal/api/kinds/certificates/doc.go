@@ -1,2 +1,2 @@
-// Package certificates holds the kind of the API group certificates.k8s.io.
+// Package certificates holds the kinds of the API group certificates.k8s.io.
 package certificates

@@ -6,20 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 const (
 	minSeconds    = 600
 	legacyUnknown = "kubernetes.io/legacy-unknown"
-	maxSignerPath = 571 // namespace, dot, name and slash
 )
 
 func usages() []certificatesv1.KeyUsage {
@@ -56,7 +54,7 @@ func validateRequest(r *certificatesv1.CertificateSigningRequest) field.ErrorLis
 		errs = append(errs,
 			field.Invalid(at.Child("signerName"), r.Spec.SignerName, "the legacy signerName is not allowed via this API version"))
 	} else {
-		errs = append(errs, validateSigner(r.Spec.SignerName, at.Child("signerName"))...)
+		errs = append(errs, podspec.ValidateSignerName(r.Spec.SignerName, at.Child("signerName"))...)
 	}
 	if s := r.Spec.ExpirationSeconds; s != nil && *s < minSeconds {
 		errs = append(errs,
@@ -77,38 +75,6 @@ func parse(text []byte) error {
 		return err
 	}
 	return request.CheckSignature()
-}
-
-func validateSigner(name string, at *field.Path) field.ErrorList {
-	if name == "" {
-		return field.ErrorList{field.Required(at, "")}
-	}
-	domain, rest, ok := strings.Cut(name, "/")
-	if !ok || strings.Contains(rest, "/") {
-		return field.ErrorList{field.Invalid(at, name, "must be a fully qualified domain and path of the form 'example.com/signer-name'")}
-	}
-	var errs field.ErrorList
-	if n := len(domain); n > validation.DNS1123SubdomainMaxLength {
-		errs = append(errs, field.TooLong(at, "", validation.DNS1123SubdomainMaxLength))
-	}
-	labels := strings.Split(domain, ".")
-	for _, l := range labels {
-		for _, msg := range validation.IsDNS1123Label(l) {
-			errs = append(errs, field.Invalid(at, domain, fmt.Sprintf("validating label %q: %s", l, msg)))
-		}
-	}
-	if len(labels) < 2 {
-		errs = append(errs, field.Invalid(at, domain, "should be a domain with at least two segments separated by dots"))
-	}
-	if len(rest) > maxSignerPath {
-		errs = append(errs, field.TooLong(at, "", maxSignerPath))
-	}
-	for _, l := range strings.Split(rest, ".") {
-		for _, msg := range validation.IsDNS1123Label(l) {
-			errs = append(errs, field.Invalid(at, rest, fmt.Sprintf("validating label %q: %s", l, msg)))
-		}
-	}
-	return errs
 }
 
 func validateStatus(r, _ *certificatesv1.CertificateSigningRequest) field.ErrorList {

@@ -130,3 +130,25 @@ apiVersion: resource.k8s.io/v1
 kind: ResourceSlice
 metadata: {name: n1-gpu, creationTimestamp: "2026-01-02T02:00:00Z"}
 spec: {driver: gpu.example.com, nodeName: n1, pool: {name: n1, generation: 1, resourceSliceCount: 1}, devices: [{name: d0, attributes: {model: {string: x}}, capacity: {memory: {value: 8Gi}}, taints: [{key: a, effect: NoSchedule, timeAdded: "2026-01-02T02:00:00Z"}]}]}
+---
+apiVersion: resource.k8s.io/v1
+kind: DeviceTaintRule
+metadata: {name: repair, creationTimestamp: "2026-01-02T02:00:00Z"}
+spec: {deviceSelector: {driver: gpu.example.com, pool: n1, device: d0}, taint: {key: example.com/broken, value: fan, effect: NoSchedule, timeAdded: "2026-01-02T02:30:00Z"}}
+---
+apiVersion: certificates.k8s.io/v1
+kind: ClusterTrustBundle
+metadata: {name: roots, creationTimestamp: "2026-01-02T02:00:00Z"}
+spec: {trustBundle: "-----BEGIN CERTIFICATE-----\nMIH8MIGvoAMCAQICAQEwBQYDK2VwMA0xCzAJBgNVBAMMAmNhMCAXDTI2MTIyNjE1\nMDczMloYDzIxMjYxMjAyMTUwNzMyWjANMQswCQYDVQQDDAJjYTAqMAUGAytlcAMh\nAKJk74rJYp9cGCDdzzo9R6uOUX/gqYagHowGesC8KiZkozIwMDAPBgNVHRMBAf8E\nBTADAQH/MB0GA1UdDgQWBBTbZntrbb1fJguPPcPWnJLwX67ZzjAFBgMrZXADQQB7\nwgEQrS/CKKSz5QQGtazl+DG57L/PNwi6tWaBvELQkVo11ZUANP/vgnwEMp4FAqUR\n9mvYQHJ/OFL9Y8RMO/wP\n-----END CERTIFICATE-----\n"}
+---
+apiVersion: certificates.k8s.io/v1
+kind: PodCertificateRequest
+metadata: {name: req-1, namespace: shop, creationTimestamp: "2026-01-02T02:00:00Z"}
+spec: {signerName: example.com/pods, podName: web, podUID: "1", serviceAccountName: default, serviceAccountUID: "2", nodeName: n1, nodeUID: "3", stubPKCS10Request: "MH8wMwIBADAAMCowBQYDK2VwAyEAomTvislin1wYIN3POj1Hq45Rf+CphqAejAZ6wLwqJmSgADAFBgMrZXADQQDIzg4aldVmacc7zu9jgz/o6iow92IR8K+hTPfwPWG8CpabuVGhar4xlRm4vNd03sNoSvjPPyWzb5taI4oCzSAC", unverifiedUserAnnotations: {example.com/role: web}}
+status: {conditions: [{type: Denied, status: "True", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}
+---
+apiVersion: storagemigration.k8s.io/v1
+kind: StorageVersionMigration
+metadata: {name: brushes, creationTimestamp: "2026-01-02T02:00:00Z"}
+spec: {resource: {group: example.com, resource: brushes}}
+status: {resourceVersion: "7", conditions: [{type: Running, status: "False", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}, {type: Succeeded, status: "True", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}

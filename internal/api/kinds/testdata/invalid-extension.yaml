@@ -226,3 +226,63 @@ few: package customresource validates the rest
 bad:
 - {set: {metadata: {name: A_b}}, want: "metadata.name: Invalid value"}
 - {set: {metadata: {namespace: x}}, want: "metadata.namespace: Forbidden"}
+---
+base: {apiVersion: certificates.k8s.io/v1, kind: ClusterTrustBundle, metadata: {name: "example.com:pods:a"}, spec: {signerName: example.com/pods, trustBundle: "-----BEGIN CERTIFICATE-----\nMIH8MIGvoAMCAQICAQEwBQYDK2VwMA0xCzAJBgNVBAMMAmNhMCAXDTI2MTIyNjE1\nMDczMloYDzIxMjYxMjAyMTUwNzMyWjANMQswCQYDVQQDDAJjYTAqMAUGAytlcAMh\nAKJk74rJYp9cGCDdzzo9R6uOUX/gqYagHowGesC8KiZkozIwMDAPBgNVHRMBAf8E\nBTADAQH/MB0GA1UdDgQWBBTbZntrbb1fJguPPcPWnJLwX67ZzjAFBgMrZXADQQB7\nwgEQrS/CKKSz5QQGtazl+DG57L/PNwi6tWaBvELQkVo11ZUANP/vgnwEMp4FAqUR\n9mvYQHJ/OFL9Y8RMO/wP\n-----END CERTIFICATE-----\n"}}
+bad:
+- {set: {metadata: {name: a}}, want: "metadata.name: Invalid value", text: "example.com:pods:"}
+- {set: {metadata: {name: "example.com:pods:A_b"}}, want: "metadata.name: Invalid value"}
+- {set: {spec: {signerName: null}}, want: "metadata.name: Invalid value", text: "only if the bundle has a signerName"}
+- {set: {metadata: {name: "example:pods:a"}, spec: {signerName: example/pods}}, want: "spec.signerName: Invalid value"}
+- {set: {spec: {trustBundle: ""}}, want: "spec.trustBundle: Invalid value", text: "must contain"}
+- {set: {spec: {trustBundle: "-----BEGIN CERTIFICATE-----\nMIHGMHoCAQEwBQYDK2VwMA8xDTALBgNVBAMMBGxlYWYwIBcNMjYxMjI2MTUwNzMy\nWhgPMjEyNjEyMDIxNTA3MzJaMA8xDTALBgNVBAMMBGxlYWYwKjAFBgMrZXADIQCi\nZO+KyWKfXBgg3c86PUerjlF/4KmGoB6MBnrAvComZDAFBgMrZXADQQB3ZB7IgurY\ni+pk/seNmajUuz9dBd39nu3Hj66vndkE8atX4JsJOrLjCyAv+SIbBfnBwu1fRO3D\nqIZI7BFgy/0J\n-----END CERTIFICATE-----\n"}}, want: "spec.trustBundle: Invalid value", text: "not the certificate of a CA"}
+- {set: {spec: {trustBundle: "-----BEGIN CERTIFICATE-----\nMIH8MIGvoAMCAQICAQEwBQYDK2VwMA0xCzAJBgNVBAMMAmNhMCAXDTI2MTIyNjE1\nMDczMloYDzIxMjYxMjAyMTUwNzMyWjANMQswCQYDVQQDDAJjYTAqMAUGAytlcAMh\nAKJk74rJYp9cGCDdzzo9R6uOUX/gqYagHowGesC8KiZkozIwMDAPBgNVHRMBAf8E\nBTADAQH/MB0GA1UdDgQWBBTbZntrbb1fJguPPcPWnJLwX67ZzjAFBgMrZXADQQB7\nwgEQrS/CKKSz5QQGtazl+DG57L/PNwi6tWaBvELQkVo11ZUANP/vgnwEMp4FAqUR\n9mvYQHJ/OFL9Y8RMO/wP\n-----END CERTIFICATE-----\n-----BEGIN CERTIFICATE-----\nMIH8MIGvoAMCAQICAQEwBQYDK2VwMA0xCzAJBgNVBAMMAmNhMCAXDTI2MTIyNjE1\nMDczMloYDzIxMjYxMjAyMTUwNzMyWjANMQswCQYDVQQDDAJjYTAqMAUGAytlcAMh\nAKJk74rJYp9cGCDdzzo9R6uOUX/gqYagHowGesC8KiZkozIwMDAPBgNVHRMBAf8E\nBTADAQH/MB0GA1UdDgQWBBTbZntrbb1fJguPPcPWnJLwX67ZzjAFBgMrZXADQQB7\nwgEQrS/CKKSz5QQGtazl+DG57L/PNwi6tWaBvELQkVo11ZUANP/vgnwEMp4FAqUR\n9mvYQHJ/OFL9Y8RMO/wP\n-----END CERTIFICATE-----\n"}}, want: "spec.trustBundle: Invalid value", text: "block 1 repeats"}
+- {set: {spec: {trustBundle: "-----BEGIN CERTIFICATE-----\nA: b\n\nMIH8MIGvoAMCAQICAQEwBQYDK2VwMA0xCzAJBgNVBAMMAmNhMCAXDTI2MTIyNjE1\nMDczMloYDzIxMjYxMjAyMTUwNzMyWjANMQswCQYDVQQDDAJjYTAqMAUGAytlcAMh\nAKJk74rJYp9cGCDdzzo9R6uOUX/gqYagHowGesC8KiZkozIwMDAPBgNVHRMBAf8E\nBTADAQH/MB0GA1UdDgQWBBTbZntrbb1fJguPPcPWnJLwX67ZzjAFBgMrZXADQQB7\nwgEQrS/CKKSz5QQGtazl+DG57L/PNwi6tWaBvELQkVo11ZUANP/vgnwEMp4FAqUR\n9mvYQHJ/OFL9Y8RMO/wP\n-----END CERTIFICATE-----\n"}}, want: "spec.trustBundle: Invalid value", text: "PEM headers"}
+- {set: {spec: {trustBundle: "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"}}, want: "spec.trustBundle: Invalid value", text: "instead of CERTIFICATE"}
+- {set: {spec: {trustBundle: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"}}, want: "spec.trustBundle: Invalid value", text: "x509"}
+- {update: true, set: {spec: {trustBundle: x}}, want: "spec.trustBundle: Invalid value"}
+- {update: true, set: {spec: {signerName: example.com/other}}, want: "metadata.name: Invalid value; spec.signerName: Invalid value", text: "immutable"}
+---
+base: {apiVersion: certificates.k8s.io/v1, kind: PodCertificateRequest, metadata: {name: a, namespace: shop}, spec: {signerName: example.com/pods, podName: web, podUID: "1", serviceAccountName: default, serviceAccountUID: "2", nodeName: n1, nodeUID: "3", stubPKCS10Request: "MH8wMwIBADAAMCowBQYDK2VwAyEAomTvislin1wYIN3POj1Hq45Rf+CphqAejAZ6wLwqJmSgADAFBgMrZXADQQDIzg4aldVmacc7zu9jgz/o6iow92IR8K+hTPfwPWG8CpabuVGhar4xlRm4vNd03sNoSvjPPyWzb5taI4oCzSAC"}}
+bad:
+- {set: {spec: {signerName: pods}}, want: "spec.signerName: Invalid value"}
+- {set: {spec: {podName: A_b}}, want: "spec.podName: Invalid value"}
+- {set: {spec: {serviceAccountUID: ""}}, want: "spec.serviceAccountUID: Invalid value"}
+- {set: {spec: {nodeUID: xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx}}, want: "spec.nodeUID: Too long"}
+- {set: {spec: {maxExpirationSeconds: 3599}}, want: "spec.maxExpirationSeconds: Invalid value"}
+- {set: {spec: {signerName: a.kubernetes.io/pods, maxExpirationSeconds: 86401}}, want: "spec.maxExpirationSeconds: Invalid value"}
+- {set: {spec: {unverifiedUserAnnotations: {role: web}}}, want: "spec.unverifiedUserAnnotations: Invalid value"}
+- {set: {spec: {stubPKCS10Request: null}}, want: "spec: Invalid value"}
+- {set: {spec: {stubPKCS10Request: Q0E=}}, want: "spec.stubPKCS10Request: Invalid value", text: "DER"}
+- {set: {spec: {stubPKCS10Request: "MIGnMFcCAQAwADBOMBAGByqGSM49AgEGBSuBBAAhAzoABBi1eajdrEW3BL0N3JL/GIn6mS0P/QJgZFZU6It857/mEfAWTCKKX0R580RIJpx/FsoJ6+T0odLfoAAwCgYIKoZIzj0EAwIDQAAwPQIdAOlkygkNoCVre5jQM0IDglGQ1UOzByYHQPd4BC0CHGfOlcU0usoMwFRZTL4ajdN8XLLuZ9Nj8RRpFbE="}}, want: "spec.stubPKCS10Request: Invalid value", text: "the key must be"}
+- {set: {spec: {stubPKCS10Request: "MH8wMwIBADAAMCowBQYDK2VwAyEAomTvislin1wYIN3POj1Hq45Rf+CphqAejAZ6wLwqJmSgADAFBgMrZXADQQDIzg4aldVmacc7zu9jgz/o6iow92IR8K+hTPfwPWG8CpabuVGhar4xlRm4vNd03sNoSvjPPyWzb5taI4oCzSAD"}}, want: "spec.stubPKCS10Request: Invalid value", text: "signed with its key"}
+- {update: true, set: {spec: {podName: db}}, want: "spec: Invalid value", text: "immutable"}
+- {status: true, set: {status: {conditions: [{type: Mine, status: "True", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}}, want: "status.conditions[0].type: Unsupported value"}
+- {status: true, set: {status: {conditions: [{type: Denied, status: "False", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}}, want: "status.conditions[0].status: Unsupported value"}
+- {status: true, set: {status: {conditions: [{type: Denied, status: "True", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}, {type: Failed, status: "True", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}}, want: "status.conditions[1].type: Invalid value"}
+- {status: true, set: {status: {certificateChain: x}}, want: "status: Invalid value", text: "only with the condition Issued"}
+- {status: true, set: {status: {conditions: [{type: Issued, status: "True", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}}, want: "status.certificateChain: Invalid value", text: "must contain"}
+---
+base: {apiVersion: resource.k8s.io/v1, kind: DeviceTaintRule, metadata: {name: a}, spec: {taint: {key: broken, effect: None}}}
+bad:
+- {set: {metadata: {name: A_b}}, want: "metadata.name: Invalid value"}
+- {set: {spec: {taint: {key: "a b"}}}, want: "spec.taint.key: Invalid value"}
+- {set: {spec: {taint: {value: "a b"}}}, want: "spec.taint.value: Invalid value"}
+- {set: {spec: {taint: {effect: ""}}}, want: "spec.taint.effect: Required value"}
+- {set: {spec: {taint: {effect: Maybe}}}, want: "spec.taint.effect: Unsupported value"}
+- {set: {spec: {deviceSelector: {driver: ""}}}, want: "spec.deviceSelector.driver: Required value"}
+- {set: {spec: {deviceSelector: {pool: ""}}}, want: "spec.deviceSelector.pool: Required value"}
+- {set: {spec: {deviceSelector: {pool: a/B_c}}}, want: "spec.deviceSelector.pool: Invalid value"}
+- {set: {spec: {deviceSelector: {device: a.b}}}, want: "spec.deviceSelector.device: Invalid value"}
+- {status: true, set: {status: {conditions: [{type: Mine, status: "Maybe", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}}, want: "status.conditions[0].status: Unsupported value"}
+---
+base: {apiVersion: storagemigration.k8s.io/v1, kind: StorageVersionMigration, metadata: {name: a}, spec: {resource: {group: example.com, resource: brushes}}}
+few: its spec has two fields
+bad:
+- {set: {spec: {resource: {resource: ""}}}, want: "spec.resource.resource: Required value"}
+- {set: {spec: {resource: {resource: a.b}}}, want: "spec.resource.resource: Invalid value"}
+- {set: {spec: {resource: {group: A_b}}}, want: "spec.resource.group: Invalid value"}
+- {update: true, set: {spec: {resource: {resource: combs}}}, want: "spec: Invalid value", text: "immutable"}
+- {status: true, set: {status: {resourceVersion: x}}, want: "status.resourceVersion: Invalid value"}
+- {status: true, set: {status: {conditions: [{type: Succeeded, status: "True", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}, {type: Failed, status: "True", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}}, want: "status.conditions: Invalid value", text: "exclude"}
+- {status: true, was: {status: {conditions: [{type: Failed, status: "True", reason: Test, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}}, set: {status: {conditions: []}}, want: "status.conditions: Invalid value", text: "Failed must stay true"}
+- {status: true, was: {status: {resourceVersion: "7"}}, set: {status: {resourceVersion: "8"}}, want: "status.resourceVersion: Invalid value", text: "immutable"}
