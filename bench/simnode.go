@@ -173,7 +173,7 @@ func (n *simNode) describe() *corev1.Node {
 		Capacity: resources, Allocatable: resources,
 		Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: n.address.String()},
 			{Type: corev1.NodeHostName, Address: n.name}},
-		NodeInfo: corev1.NodeSystemInfo{KubeletVersion: "v1.34.0", OperatingSystem: "linux", Architecture: "amd64",
+		NodeInfo: corev1.NodeSystemInfo{KubeletVersion: "v1.37.0", OperatingSystem: "linux", Architecture: "amd64",
 			ContainerRuntimeVersion: "simulated://1"},
 		Conditions: []corev1.NodeCondition{{
 			Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady", LastHeartbeatTime: metav1.Now(),

@@ -2,7 +2,7 @@ package e2e
 
 // discovers tests the commands that describe the API.
 func discovers(k *shell) {
-	k.does("$K version", "Server Version: v1.34.")
+	k.does("$K version", "Server Version: v1.37.")
 	k.does("$K version -o json", `"serverVersion"`, `"major": "1"`)
 	k.does("$K api-versions", "apps/v1\n", "metrics.k8s.io/v1\n", "metrics.k8s.io/v1beta1\n", "\nv1\n")
 	k.does("$K api-resources --namespaced=false -o name", "nodes\n", "namespaces\n", "!pods\n")
@@ -15,7 +15,7 @@ func discovers(k *shell) {
 	k.does("$K explain deployments.spec.replicas --output=plaintext-openapiv2", "FIELD:    replicas <integer>", "Number of desired pods")
 	k.fails(1, "$K explain pods.spec.nothing", `field "nothing" does not exist`)
 	k.fails(1, "$K get nothing", `the server doesn't have a resource type "nothing"`)
-	k.does("$K get --raw /version", `"gitVersion": "v1.34.`)
+	k.does("$K get --raw /version", `"gitVersion": "v1.37.`)
 	k.until("$K get --raw '/readyz?verbose'", "[+]", "readyz check passed") // fails during a leader election
 	k.does("$K options", "--as-group")
 }

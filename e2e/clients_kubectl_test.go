@@ -180,7 +180,7 @@ func (k kubectl) shows() {
 	k.prints("get nodes,pods -A -o name", "node/n1", "pod/web-")
 	k.prints("explain pod.spec.containers.image", "KIND:       Pod", "FIELD: image <string>", "Container image name")
 	k.prints("api-resources", "deployments", "apps/v1")
-	k.prints("version", "Wherry Version: ", "Server Version: v1.34.")
+	k.prints("version", "Wherry Version: ", "Server Version: v1.37.")
 	k.prints("cluster-info", "is running at")
 }
 

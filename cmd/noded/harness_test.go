@@ -282,7 +282,7 @@ func (c *cluster) start() {
 		addrs = append(addrs, m.addr)
 	}
 	n := node.New(node.Config{
-		Name: "n1", Version: "v1.34.0", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Members: addrs[:1],
+		Name: "n1", Version: "v1.37.0", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Members: addrs[:1],
 		Seeds: func() []string { return c.seeds }, DataDir: c.dir, LogDir: filepath.Join(c.dir, "logs"),
 		KubeletDir: filepath.Join(c.dir, "kubelet"),
 		ResolvConf: "/dev/null", Hosts: "/dev/null", MaxPods: 110, Parallel: 4, DNSPort: c.port,

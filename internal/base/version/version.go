@@ -1,5 +1,5 @@
 // Package version provides the version of the Kubernetes API that Wherry implements, combined
-// with Wherry's own version in the form that Kubernetes' clients expect: v1.34.0+wherry.Y.
+// with Wherry's own version in the form that Kubernetes' clients expect: v1.37.0+wherry.Y.
 package version
 
 import (
@@ -13,7 +13,7 @@ import (
 // The version of the Kubernetes API that is served.
 const (
 	major = "1"
-	minor = "34"
+	minor = "37"
 	patch = "0"
 )
 

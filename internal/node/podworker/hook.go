@@ -23,8 +23,8 @@ const (
 	// hookTimeout limits a postStart hook.
 	hookTimeout = 10 * time.Minute
 	// hookAgent and probeAgent are the user agents of HTTP hooks and probes.
-	hookAgent  = "kube-lifecycle/1.34"
-	probeAgent = "kube-probe/1.34"
+	hookAgent  = "kube-lifecycle/1.37"
+	probeAgent = "kube-probe/1.37"
 )
 
 // postStart runs the postStart hook, if there is one, in the background. The container counts as
