@@ -200,7 +200,7 @@ func (c *cluster) badUpdate(t *testing.T, k *api.Kind, base document, bad badObj
 	if err != nil {
 		t.Fatalf("%s: the good object is refused: %v", k.Kind, err)
 	}
-	if was["status"] != nil && !bad.Status {
+	if was["status"] != nil && (!bad.Status || bad.Was != nil) {
 		obj := was.object(t, k)
 		if k.Stored().NeedsRevision {
 			obj.SetResourceVersion(c.object(created).GetResourceVersion())
