@@ -32,19 +32,20 @@ func named(patterns ...string) *regexp.Regexp { return regexp.MustCompile(string
 // known lists the tests of the whole suite that cannot pass. The first matching entry counts.
 var known = exclusions{
 	{reason: "dynamic resource allocation is not built", tests: named(
-		`\[DRA\] (control plane|kubelet|ResourceSlice Controller)`, `capture the life of a ResourceClaim`)},
-	{reason: "FlowSchemas have no effect", tests: named(`API priority and fairness should ensure that requests`)},
+		`\[DRA\] (control plane|kubelet|ResourceSlice Controller|metadata|\[FeatureGate:DRAExtendedResource)`,
+		`capture the life of a ResourceClaim`)},
+	{reason: "FlowSchemas have no effect", tests: named(`API priority and fairness should ensure that requests can be classified`)},
 	{reason: "need the image of a CSI driver", tests: named(
-		`\[Driver: csi-hostpath\]`, `CSI Mock`, `MutableCSINodeAllocatableCount `, `\] Volume metrics `)},
-	{reason: "need the image of an NFS server", tests: named(`\[Driver: nfs`, `PersistentVolumes NFS`, `NFSPersistentVolumes`)},
+		`\[Driver: csi-hostpath\]`, `CSI Mock`, `MutableCSINodeAllocatableCount `, `\] Volume metrics (Ephemeral|PVC) `)},
+	{reason: "need the image of an NFS server", tests: named(`\[Driver: nfs`, `PersistentVolumes NFS`)},
 	{reason: "need a runtime handler named test-handler", tests: named(`RuntimeClass with scheduling with taints`)},
 	{reason: "look for the processes, ports, metrics or internal API of Kubernetes' own components", tests: named(
 		`StorageVersion resources`, `health handlers should contain necessary checks`, `MetricsGrabber should grab all metrics slis`,
-		`\] NativeHistograms `, `ContainerTerminationMetrics`, `report count of started and failed user namespaced pods`,
+		`\] NativeHistograms `, `ContainerTerminationMetrics`,
 		`DNS configMap nameserver`, `KubeProxy should update metric`, `should check kube-proxy urls`,
 		`Mount propagation should propagate mounts within defined scopes`)},
 	{reason: "the machine lacks CAP_SYS_RESOURCE", unless: "choom -n -997 true", tests: named(
-		`guaranteed qos - 1 container with resize policy`)},
+		`guaranteed qos - 1 container with resize policy.* (cpu|mem) restart`)},
 	{reason: "the kernel lacks SCTP", unless: "test -d /proc/sys/net/sctp || modprobe -n sctp", tests: named(`SCTPConnectivity`)},
 	{reason: "the kernel lacks dummy links", unless: "unshare --net ip link add a type dummy", tests: named(
 		`PrivilegedPod should enable privileged commands`)},
