@@ -42,7 +42,7 @@ var known = exclusions{
 	{reason: "look for the processes, ports, metrics or internal API of Kubernetes' own components", tests: named(
 		`StorageVersion resources`, `health handlers should contain necessary checks`, `MetricsGrabber should grab all metrics slis`,
 		`\] NativeHistograms `, `ContainerTerminationMetrics`,
-		`DNS configMap nameserver`, `KubeProxy should update metric`, `should check kube-proxy urls`,
+		`DNS configMap nameserver`, `should return the kubelet logs`, `KubeProxy should update metric`, `should check kube-proxy urls`,
 		`Mount propagation should propagate mounts within defined scopes`)},
 	{reason: "the machine lacks CAP_SYS_RESOURCE", unless: "choom -n -997 true", tests: named(
 		`guaranteed qos - 1 container with resize policy.* (cpu|mem) restart`)},
