@@ -10,7 +10,7 @@ bad:
 - {set: {spec: {defaultBackend: {service: {name: A_x, port: {number: 1}}}}}, want: "spec.defaultBackend.service.name: Invalid value"}
 - {set: {spec: {defaultBackend: {service: {name: x, port: {number: 70000}}}}}, want: "spec.defaultBackend.service.port.number: Invalid value", text: "must be between 1 and 65535, inclusive"}
 - {set: {spec: {defaultBackend: {service: {name: x, port: {name: a--b}}}}}, want: "spec.defaultBackend.service.port.name: Invalid value"}
-- {set: {spec: {defaultBackend: {service: {name: x, port: {number: 1}}, resource: {kind: K, name: n}}}}, want: "spec.defaultBackend: Invalid value", text: cannot set both resource and service backends}
+- {set: {spec: {defaultBackend: {service: {name: x, port: {number: 1}}, resource: {kind: K, name: "n"}}}}, want: "spec.defaultBackend: Invalid value", text: cannot set both resource and service backends}
 - {set: {spec: {defaultBackend: {resource: {kind: "", name: ""}}}}, want: "spec.defaultBackend.resource.kind: Required value; spec.defaultBackend.resource.name: Required value"}
 - {set: {spec: {rules: [{host: 192.0.2.1}]}}, want: "spec.rules[0].host: Invalid value", text: "must be a DNS name, not an IP address"}
 - {set: {spec: {rules: [{host: "a.*.com"}]}}, want: "spec.rules[0].host: Invalid value", text: a wildcard DNS-1123 subdomain must start with}

@@ -65,10 +65,10 @@ bad:
 - {set: {spec: {drivers: [{name: "", nodeID: n1, topologyKeys: [a]}]}}, want: "spec.drivers[0].name: Required value"}
 - {set: {spec: {drivers: [{name: a_b, nodeID: n1, topologyKeys: [a]}]}}, want: "spec.drivers[0].name: Invalid value"}
 - {set: {spec: {drivers: [{name: d, nodeID: "", topologyKeys: [a]}]}}, want: "spec.drivers[0].nodeID: Required value"}
-- {set: {spec: {drivers: [{name: d, nodeID: n, topologyKeys: ["a b"]}]}}, want: "spec.drivers[0].topologyKeys: Invalid value"}
-- {set: {spec: {drivers: [{name: d, nodeID: n, topologyKeys: [a, a]}]}}, want: "spec.drivers[0].topologyKeys[1]: Duplicate value"}
-- {set: {spec: {drivers: [{name: d, nodeID: n, topologyKeys: []}, {name: d, nodeID: n, topologyKeys: []}]}}, want: "spec.drivers[1].name: Duplicate value"}
-- {set: {spec: {drivers: [{name: d, nodeID: n, topologyKeys: [], allocatable: {count: -1}}]}}, want: "spec.drivers[0].allocatable.count: Invalid value"}
+- {set: {spec: {drivers: [{name: d, nodeID: "n", topologyKeys: ["a b"]}]}}, want: "spec.drivers[0].topologyKeys: Invalid value"}
+- {set: {spec: {drivers: [{name: d, nodeID: "n", topologyKeys: [a, a]}]}}, want: "spec.drivers[0].topologyKeys[1]: Duplicate value"}
+- {set: {spec: {drivers: [{name: d, nodeID: "n", topologyKeys: []}, {name: d, nodeID: "n", topologyKeys: []}]}}, want: "spec.drivers[1].name: Duplicate value"}
+- {set: {spec: {drivers: [{name: d, nodeID: "n", topologyKeys: [], allocatable: {count: -1}}]}}, want: "spec.drivers[0].allocatable.count: Invalid value"}
 - {update: true, set: {spec: {drivers: [{name: disks.example.com, nodeID: n2, topologyKeys: [a]}]}}, want: "CSINodeDriver: Invalid value", text: field is immutable}
 - {update: true, set: {spec: {drivers: [{name: disks.example.com, nodeID: n1, topologyKeys: [b]}]}}, want: "CSINodeDriver: Invalid value", text: field is immutable}
 ---
