@@ -16,6 +16,7 @@ func ServiceAccount() *api.Kind {
 	return &api.Kind{
 		Version: "v1", Kind: "ServiceAccount",
 		Resource: "serviceaccounts", Singular: "serviceaccount",
+		Default:    api.On(defaultServiceAccount),
 		Warn:       api.Warn(warnServiceAccount),
 		ShortNames: []string{"sa"},
 		Namespaced: true,
@@ -34,5 +35,12 @@ func ServiceAccount() *api.Kind {
 			return []any{a.Name, int64(len(a.Secrets)), api.Age(a.CreationTimestamp, now)}
 		}),
 		DeleteAnswersObject: true,
+	}
+}
+
+// defaultServiceAccount reduces the references to secrets to their names.
+func defaultServiceAccount(a *corev1.ServiceAccount) {
+	for i, secret := range a.Secrets {
+		a.Secrets[i] = corev1.ObjectReference{Name: secret.Name}
 	}
 }
