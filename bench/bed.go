@@ -110,8 +110,12 @@ func (d *bed) loadImage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return d.importImage(ctx, podImage, image)
+}
+
+func (d *bed) importImage(ctx context.Context, name string, image *testimage.Image) error {
 	file := filepath.Join(d.dir, "image.tar")
-	if err := testimage.WriteFile(file, testimage.WriteOCI, map[string]*testimage.Image{podImage: image}); err != nil {
+	if err := testimage.WriteFile(file, testimage.WriteOCI, map[string]*testimage.Image{name: image}); err != nil {
 		return err
 	}
 	return errors.Join(d.Load(ctx, file), os.Remove(file))

@@ -51,6 +51,7 @@ const defaultParts = "pods,store,kubeapi,objects,memory,failover,start"
 func parts() []part {
 	return []part{
 		{"pods", "pod created → Running, beside the kernel's and libcontainer's floor", (*bench).pods},
+		{"userns", "pod created → Running with a user namespace, beside a pod without", (*bench).userNamespaces},
 		{"store", "writes/s and reads/s of the bare store and of the API, beside etcd", (*bench).store},
 		{"kubeapi", "the Kubernetes API: create, get, patch, list, fan-out to watchers, memory of a pod", (*bench).kubeAPI},
 		{"custom", "custom resources: memory and documents of 1,000 definitions, creates beside ConfigMaps", (*bench).custom},

@@ -132,8 +132,22 @@ func (p *postgres) check(after string) {
 	})
 }
 
-// TestPostgres runs PostgreSQL on a claim, under write load. Its pod is killed, its claim grows, its node loses the power, and
-// its volume moves to the other node. Then a backup that was made under load is restored in a new cluster. The database
+// replace changes the field hostUsers, so that the pod is killed and replaced.
+func (p *postgres) replace(hostUsers bool) {
+	p.Helper()
+	wherry(p.T, "-n", p.namespace, "patch", "statefulset", "postgres", "-p",
+		fmt.Sprintf(`{"spec":{"template":{"spec":{"hostUsers":%v}}}}`, hostUsers))
+	awaitPod(p.T, p.namespace, "postgres-0", 2*patience, func(pod *corev1.Pod) error {
+		if pod.Spec.HostUsers == nil || *pod.Spec.HostUsers != hostUsers || !status(pod).Ready {
+			return fmt.Errorf("no ready pod with hostUsers: %v: %+v", hostUsers, status(pod))
+		}
+		return nil
+	})
+}
+
+// TestPostgres runs PostgreSQL on a claim, under write load. Its pod is killed, gets a user namespace and loses it again, its claim
+// grows, its node loses the power, and its volume moves to the other node.
+// Then a backup that was made under load is restored in a new cluster. The database
 // never loses a row that it has acknowledged.
 func TestPostgres(t *testing.T) {
 	needsPrograms(t)
@@ -143,9 +157,8 @@ func TestPostgres(t *testing.T) {
 	db.start("n2", "")
 	db.check("the start")
 	wherry(t, "-n", ns, "patch", "pvc", "data-postgres-0", "-p", `{"spec":{"resources":{"requests":{"storage":"512Mi"}}}}`)
-	wherry(t, "-n", ns, "delete", "pod", "postgres-0")
-	awaitReady(t, ns, "postgres-0")
-	db.check("the death of the pod")
+	db.replace(false)
+	db.check("the death of the pod, and a start in a user namespace")
 
 	if err := suite.PowerOff(t.Context(), "n1"); err != nil {
 		t.Fatal(err)
@@ -161,6 +174,9 @@ func TestPostgres(t *testing.T) {
 	})
 	db.check("the power cut")
 	says(t, "512Mi", "-n", ns, "get", "pvc", "data-postgres-0", "-o", "jsonpath={.status.capacity.storage}")
+
+	db.replace(true)
+	db.check("a start without the user namespace")
 
 	wherry(t, "volume", "-n", ns, "move", "data-postgres-0", "n2", "--evict")
 	db.check("the move")

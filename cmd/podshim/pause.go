@@ -40,7 +40,7 @@ func (s *server) startPause() error {
 		// program.
 		Env:   []string{"GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1"},
 		Files: []uintptr{0, 1, 2, w.Fd()},
-		Sys:   &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL},
+		Sys:   &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL},
 	})
 	w.Close()
 	if err != nil {
@@ -70,7 +70,7 @@ func (s *server) awaitPause(ended <-chan syscall.WaitStatus) {
 	}
 }
 
-// becomePause turns this process, which has its own mount namespace, into process 1 of the pod in
+// becomePause turns this process into process 1 of the pod in
 // podDir. It returns only on failure.
 func becomePause(podDir string) error {
 	// Namespaces, credentials and the filter belong to the thread.
@@ -82,6 +82,9 @@ func becomePause(podDir string) error {
 	// The kernel reaps the children of a process that ignores SIGCHLD.
 	signal.Ignore(syscall.SIGCHLD)
 	if err := joinPod(pod); err != nil {
+		return err
+	}
+	if err := shareProc(pod.SharedProc()); err != nil {
 		return err
 	}
 	open, err := os.ReadDir("/proc/self/fd")
@@ -119,7 +122,18 @@ func joinPod(pod shim.Pod) error {
 	return os.NewSyscallError("unshare", syscall.Unshare(syscall.CLONE_NEWCGROUP))
 }
 
-// leaveHost mounts an empty file system at dir, makes it the root of this process, and returns a
+// shareProc mounts the /proc of this process's namespace at dir, on the host. It does nothing if dir is empty.
+func shareProc(dir string) error {
+	if dir == "" {
+		return nil
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	return os.NewSyscallError("mount proc", syscall.Mount("proc", dir, "proc", syscall.MS_NOSUID|syscall.MS_NODEV|syscall.MS_NOEXEC, ""))
+}
+
+// leaveHost mounts an empty file system at dir in a new mount namespace, makes it the root of this thread, and returns a
 // file descriptor of the pause program, an unnamed file in it.
 func leaveHost(dir string) (program int, err error) {
 	const flags = syscall.MS_NOSUID | syscall.MS_NODEV
@@ -129,6 +143,8 @@ func leaveHost(dir string) (program int, err error) {
 		what string
 		do   func() error
 	}{
+		{"create a mount namespace", func() error { return syscall.Unshare(syscall.CLONE_NEWNS) }},
+		{"make the mounts private", func() error { return syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, "") }},
 		{"mount an empty root", func() error { return syscall.Mount("pause", dir, "tmpfs", flags, "mode=555,size=64k") }},
 		// The program is not readable, so its process can be traced only with CAP_SYS_PTRACE.
 		{"write the program", func() error { return os.WriteFile(name, pauseProgram(), 0o111) }},

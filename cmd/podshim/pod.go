@@ -35,7 +35,7 @@ func (s *server) prepare() error {
 	if err := os.MkdirAll(shm, 0o755); err != nil {
 		return err
 	}
-	opts := "mode=1777,size=" + strconv.FormatInt(s.pod.ShmSize, 10)
+	opts := "mode=1777,size=" + strconv.FormatInt(s.pod.ShmSize, 10) + fmt.Sprintf(",uid=%d,gid=%[1]d", s.pod.FirstID)
 	if err := syscall.Mount("shm", shm, "tmpfs", syscall.MS_NOSUID|syscall.MS_NODEV|syscall.MS_NOEXEC, opts); err != nil {
 		return fmt.Errorf("mount %s: %w", shm, err)
 	}
@@ -101,9 +101,10 @@ func (s *server) cleanUp() error {
 		case <-time.After(stopTimeout):
 		}
 	}
-	shm := shim.ShmDir(s.pod.RunDir)
-	if err := syscall.Unmount(shm, mntDetach); err != nil && err != syscall.EINVAL && err != syscall.ENOENT {
-		return fmt.Errorf("unmount %s: %w", shm, err)
+	for _, dir := range []string{shim.ShmDir(s.pod.RunDir), s.pod.SharedProc()} { // "" does not exist
+		if err := syscall.Unmount(dir, mntDetach); err != nil && err != syscall.EINVAL && err != syscall.ENOENT {
+			return fmt.Errorf("unmount %s: %w", dir, err)
+		}
 	}
 	return nil
 }

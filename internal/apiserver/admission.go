@@ -29,6 +29,7 @@ func (s *Server) chain(reviewed bool) admission.Chain {
 	c = append(c,
 		admission.PodDefaults(),
 		admission.Plugin{Name: "RoleEscalation", Admit: admission.Only(s.mayGrant)},
+		admission.UserNamespaces(),
 		admission.SupportedFields(),
 		admission.Plugin{Name: "Validation", Admit: admission.Only(valid)},
 		admission.Plugin{Name: "ServiceFamilies", Admit: admission.Only(s.families)},

@@ -22,14 +22,14 @@ func refusesField(t *testing.T, err error, path string) {
 	}
 }
 
-// Pod Security allows root and an unmasked /proc with hostUsers: false, but nodes create no user namespace.
-func TestUserNamespacesAreRefused(t *testing.T) {
+func TestRefusedFieldsInTemplates(t *testing.T) {
 	c := local(t)
-	const template = `{metadata: {labels: {a: b}}, spec: {hostUsers: %v, restartPolicy: %s, containers: [{name: c, image: i}]}}`
-	service, job := fmt.Sprintf(template, false, "Always"), fmt.Sprintf(template, false, "Never")
+	const template = `{metadata: {labels: {a: b}}, spec: {volumes: [{name: v, emptyDir: {medium: "%s"}}], restartPolicy: %s, ` +
+		`containers: [{name: c, image: i}]}}`
+	service, job := fmt.Sprintf(template, "Tape", "Always"), fmt.Sprintf(template, "Tape", "Never")
 	workload := `spec: {selector: {matchLabels: {a: b}}, template: ` + service + `}`
 	for resource, text := range map[string]string{
-		"pods":                   `spec: {hostUsers: false, containers: [{name: c, image: i, securityContext: {procMount: Unmasked}}]}`,
+		"pods":                   `spec: {volumes: [{name: v, emptyDir: {medium: Tape}}], containers: [{name: c, image: i}]}`,
 		"podtemplates":           `template: ` + service,
 		"replicationcontrollers": `spec: {template: ` + service + `}`,
 		"replicasets.apps":       workload, "deployments.apps": workload, "daemonsets.apps": workload, "statefulsets.apps": workload,
@@ -37,23 +37,21 @@ func TestUserNamespacesAreRefused(t *testing.T) {
 		"cronjobs.batch": `spec: {schedule: "@daily", jobTemplate: {spec: {template: ` + job + `}}}`,
 	} {
 		_, err := c.create(resource, "demo", `{metadata: {name: a}, `+text+`}`)
-		refusesField(t, err, "spec.hostUsers")
+		refusesField(t, err, "spec.volumes[0].emptyDir.medium")
 	}
 	d := c.must(c.create("deployments.apps", "demo", `{metadata: {name: b}, spec: {selector: {matchLabels: {a: b}}, template: `+
-		fmt.Sprintf(template, true, "Always")+`}}`)).DeepCopyObject().(*appsv1.Deployment)
-	d.Spec.Template.Spec.HostUsers = new(false)
+		fmt.Sprintf(template, "", "Always")+`}}`)).DeepCopyObject().(*appsv1.Deployment)
+	d.Spec.Template.Spec.Volumes[0].EmptyDir.Medium = "Tape"
 	_, err := c.update("deployments.apps", d, "")
-	refusesField(t, err, "spec.template.spec.hostUsers")
+	refusesField(t, err, "spec.template.spec.volumes[0].emptyDir.medium")
 }
 
-// A pod that another version has accepted can be changed, but gains nothing from the field.
-func TestStoredUserNamespaceGrantsNothing(t *testing.T) {
+// A pod that another version has accepted can be changed.
+func TestStoredRefusedField(t *testing.T) {
 	c := local(t)
-	c.must(c.create("namespaces", "", `{metadata: {name: strict, labels: {pod-security.kubernetes.io/enforce: restricted}}}`))
-	const confined = `securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}`
-	pod := c.must(c.create("pods", "strict", `{metadata: {name: a}, spec: {containers: [{name: c, image: i, `+confined+`}], `+
-		`securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}}}`)).DeepCopyObject().(*corev1.Pod)
-	pod.Spec.HostUsers, pod.ResourceVersion = new(false), ""
+	const plain = `{metadata: {name: a}, spec: {containers: [{name: c, image: i}]}}`
+	pod := c.must(c.create("pods", "demo", plain)).DeepCopyObject().(*corev1.Pod)
+	pod.Annotations, pod.ResourceVersion = map[string]string{"kubernetes.io/egress-bandwidth": "1M"}, ""
 	k, _ := c.codec.Kinds().ByKey("pods")
 	r, err := k.Record(pod)
 	if err == nil {
@@ -64,25 +62,15 @@ func TestStoredUserNamespaceGrantsNothing(t *testing.T) {
 	}
 	pod.Labels = map[string]string{"a": "b"}
 	c.must(c.update("pods", pod.DeepCopy(), ""))
-	debug := func(change func(*corev1.SecurityContext)) error {
-		p := pod.DeepCopy()
-		e := corev1.EphemeralContainerCommon{Name: "e", Image: "i", SecurityContext: p.Spec.Containers[0].SecurityContext.DeepCopy()}
-		change(e.SecurityContext)
-		p.Spec.EphemeralContainers = []corev1.EphemeralContainer{{EphemeralContainerCommon: e}}
-		_, err := c.update("pods", p, "ephemeralcontainers")
-		return err
-	}
-	refusesField(t, debug(func(s *corev1.SecurityContext) { s.ProcMount = new(corev1.UnmaskedProcMount) }),
-		"spec.ephemeralContainers[0].securityContext.procMount")
-	if err := debug(func(s *corev1.SecurityContext) { s.RunAsUser = new(int64(0)) }); !strings.Contains(fmt.Sprint(err), "runAsUser=0") {
-		t.Errorf("root under the level restricted: %v", err)
-	}
+	pod.Annotations["kubernetes.io/ingress-bandwidth"] = "1M"
+	_, err = c.update("pods", pod, "")
+	refusesField(t, err, "metadata.annotations[kubernetes.io/ingress-bandwidth]")
 }
 
 func TestFieldsWithoutEffect(t *testing.T) {
 	c := local(t)
 	const pod = `{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": {
-		"securityContext": {"seLinuxOptions": {"level": "s0"}, "appArmorProfile": {"type": "RuntimeDefault"}},
+		"securityContext": {"seLinuxOptions": {"level": "s0"}},
 		"volumes": [{"name": "v", "emptyDir": {}}],
 		"containers": [{"name": "c", "image": "i", "lifecycle": {"stopSignal": "SIGINT"},
 			"volumeMounts": [{"name": "v", "mountPath": "/v", "bindMountOptions": ["noexec"]}]}]}}`
@@ -92,7 +80,7 @@ func TestFieldsWithoutEffect(t *testing.T) {
 		return c.must(v, err).(*corev1.Pod), strings.Join(v.Warnings, "\n")
 	}
 	first, warnings := apply()
-	for _, path := range []string{"spec.securityContext.seLinuxOptions", "spec.securityContext.appArmorProfile.type",
+	for _, path := range []string{"spec.securityContext.seLinuxOptions",
 		"spec.containers[0].lifecycle.stopSignal", "spec.containers[0].volumeMounts[0].bindMountOptions"} {
 		if !strings.Contains(warnings, path+": ") {
 			t.Errorf("no warning about %s: %s", path, warnings)
@@ -103,9 +91,6 @@ func TestFieldsWithoutEffect(t *testing.T) {
 		t.Errorf("stored %v", &s)
 	}
 
-	_, err := c.create("pods", "demo", `{metadata: {name: b}, spec: {containers: [{name: c, image: i, `+
-		`securityContext: {appArmorProfile: {type: Localhost, localhostProfile: x}}}]}}`)
-	refusesField(t, err, "spec.containers[0].securityContext.appArmorProfile.type")
 	v, err := c.create("services", "demo",
 		`{metadata: {name: a, annotations: {metallb.io/address-pool: first}}, spec: {ports: [{port: 80}]}}`)
 	if err != nil || len(v.Warnings) != 1 ||

@@ -25,13 +25,14 @@ const threadNS = "/proc/thread-self/ns/net"
 // necessary. If a namespace is already pinned there, Make keeps it and returns false. A plain
 // file at path, left by an interrupted Make or a reboot, is reused.
 func Make(path string) (made bool, err error) {
-	return MakeWith(path, nil)
+	return MakeWith(path, IDs{}, nil)
 }
 
 // MakeWith is like Make, but calls inside in the new namespace before it is pinned, on a locked
 // thread. Therefore a pinned namespace is always complete, even if the process was killed. inside
 // must not start goroutines. It is not called if a namespace is already pinned at path.
-func MakeWith(path string, inside func() error) (made bool, err error) {
+// Unless owner is zero, the namespace belongs to a new user namespace with these IDs.
+func MakeWith(path string, owner IDs, inside func() error) (made bool, err error) {
 	if ok, err := Pinned(path); err != nil || ok {
 		return false, err
 	}
@@ -44,7 +45,11 @@ func MakeWith(path string, inside func() error) (made bool, err error) {
 	}
 	f.Close()
 	err = onThread(func() error {
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+		if owner != (IDs{}) {
+			if err := enterOwned(owner); err != nil {
+				return err
+			}
+		} else if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("unshare network namespace: %w", err)
 		}
 		if inside != nil {

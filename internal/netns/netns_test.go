@@ -71,7 +71,7 @@ func TestHalfMade(t *testing.T) {
 		t.Fatal(err)
 	}
 	no := errors.New("no")
-	if _, err := MakeWith(path, func() error { return no }); !errors.Is(err, no) {
+	if _, err := MakeWith(path, IDs{}, func() error { return no }); !errors.Is(err, no) {
 		t.Errorf("MakeWith: %v", err)
 	}
 	if ok, err := Pinned(path); ok || err != nil {

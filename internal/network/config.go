@@ -16,6 +16,7 @@ import (
 	"slices"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
@@ -90,6 +91,8 @@ type PodConfig struct {
 	// NetNS is the path of an existing namespace to use. If it is empty, Attach creates one,
 	// pinned in the run directory, and Detach deletes it.
 	NetNS string
+	// Owner, unless it is zero, makes a namespace that Attach creates belong to a new user namespace with these IDs.
+	Owner netns.IDs
 	// Addresses are the pod's required addresses. In a family without one, the pod gets the next
 	// free address of the node's range.
 	Addresses []netip.Addr

@@ -67,7 +67,7 @@ func (n *Network) Attach(ctx context.Context, cfg PodConfig) (Pod, error) {
 		err = n.clean(p, set.ranges)
 	}
 	if err == nil {
-		err = n.build(ctx, p, set)
+		err = n.build(ctx, p, cfg.Owner, set)
 	}
 	if err != nil {
 		defer n.end(p, false)
@@ -149,8 +149,8 @@ func (n *Network) stillThere(p Pod) (bool, error) {
 
 // build creates the pod's namespace and link. It sets the link's alias last, which marks the link
 // as complete.
-func (n *Network) build(ctx context.Context, p Pod, set settings) error {
-	inner, err := n.openInner(p)
+func (n *Network) build(ctx context.Context, p Pod, owner netns.IDs, set settings) error {
+	inner, err := n.openInner(p, owner)
 	if err != nil {
 		return err
 	}
@@ -191,9 +191,9 @@ func (n *Network) build(ctx context.Context, p Pod, set settings) error {
 }
 
 // openInner opens the pod's namespace, and creates it first if the caller provided none.
-func (n *Network) openInner(p Pod) (inner *link.Handle, err error) {
+func (n *Network) openInner(p Pod, owner netns.IDs) (inner *link.Handle, err error) {
 	if p.NetNS == n.pinPath(p.ID) {
-		made, err := netns.MakeWith(p.NetNS, func() (err error) {
+		made, err := netns.MakeWith(p.NetNS, owner, func() (err error) {
 			inner, err = link.Open("")
 			return err
 		})

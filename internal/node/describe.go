@@ -89,6 +89,7 @@ func (n *Node) status() *corev1.NodeStatus {
 		},
 		Conditions: n.conditions(),
 	}
+	n.describeRuntime(st)
 	for _, a := range n.cfg.Addresses {
 		st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a.String()})
 	}

@@ -38,6 +38,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/node/usage"
 	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/apparmor"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/volumes/csi"
 	"github.com/wherry-project/wherry/internal/volumes/local"
@@ -210,12 +211,15 @@ func New(cfg Config, parts Parts) *Node {
 		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir, RunDir: cfg.RunDir,
 		Runtime: workers.Runtime(parts.Runtime), Network: n.Net, Images: parts.Images, Volumes: workers.Volumes(parts.Volumes),
 		Devices: parts.Devices, Metrics: workers, Probes: podworker.NewProbeMetrics(parts.Probes),
-		AppArmor: hasAppArmor(),
-		Slots:    make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending,
+		Slots: make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending,
 		Cgroups: parts.Cgroups, MaxRestartDelay: cfg.MaxRestartDelay,
 		Cluster: clusterFacts{n.Net, n}, Token: n.tokens.get, LeaveServices: n.leaveServices, Log: parts.Log,
 		Certificates: podCertificates{n, n.Link.RequestCertificate},
 		Event:        func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
+	}
+	n.shared.NoUserNamespaces = checkUserNamespaces(line("/proc/sys/kernel/osrelease"), line("/proc/sys/user/max_user_namespaces"))
+	if host := apparmor.Find(); host != nil {
+		n.shared.AppArmor = host
 	}
 	n.Meter, n.metrics = n.newMeter(), n.newMetrics(parts.Metrics)
 	n.monitor = n.newMonitor()

@@ -2,9 +2,7 @@ package node
 
 import (
 	"fmt"
-	"os"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -34,12 +32,6 @@ func (n *Node) refusalLocked(pod *corev1.Pod) *refusal {
 		return predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports")
 	}
 	return nil
-}
-
-// hasAppArmor reports whether the kernel enforces AppArmor profiles. Other kernels lack the file.
-func hasAppArmor() bool {
-	enabled, err := os.ReadFile("/sys/module/apparmor/parameters/enabled")
-	return err == nil && strings.HasPrefix(string(enabled), "Y")
 }
 
 func predicate(name, why string) *refusal {

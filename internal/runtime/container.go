@@ -74,6 +74,12 @@ type ContainerConfig struct {
 	// Seccomp is SeccompDefault (also if empty), SeccompUnconfined, or the
 	// path of a profile on the host.
 	Seccomp string `json:"seccomp,omitempty"`
+	// AppArmor is the name of a profile that the kernel has loaded; empty means none.
+	AppArmor string `json:"appArmor,omitempty"`
+	// FirstID must be the sandbox's: a container that needs a user namespace never starts in a sandbox without one.
+	FirstID uint32 `json:"firstID,omitempty"`
+	// UnmaskedProc leaves out the masked and read-only paths in /proc and /sys. It needs a user namespace.
+	UnmaskedProc bool `json:"unmaskedProc,omitempty"`
 	// Devices are additional device nodes of the host.
 	Devices []Device `json:"devices,omitempty"`
 	// Hooks are programs of the host that prepare the container for its devices.
@@ -92,7 +98,7 @@ const (
 	SeccompUnconfined = "unconfined"
 )
 
-// User is the user that runs a program, with the host's IDs.
+// User is the user that runs a program, with the IDs that the program sees.
 type User struct {
 	// Name has the format of image configurations: "", uid, name, uid:gid or name:group. Names
 	// are looked up in the container's /etc/passwd and /etc/group.
@@ -115,14 +121,17 @@ const (
 	PropagationBoth Propagation = "both"
 )
 
-// Mount is a directory or file of the host, or a new file system, in a container.
+// MountImage is the Type of a read-only mount of image layers.
+const MountImage = "image"
+
+// Mount is a directory or file of the host, an image, or a new file system, in a container.
 type Mount struct {
 	// Source is a path of the host or, for a Type other than bind, the source that the file
 	// system expects.
 	Source string `json:"source,omitempty"`
 	// Target is an absolute path in the container; it is created if missing.
 	Target string `json:"target"`
-	// Type is a file system type; empty means a recursive bind mount.
+	// Type is MountImage or a file system type; empty means a recursive bind mount.
 	Type     string `json:"type,omitempty"`
 	ReadOnly bool   `json:"readOnly,omitempty"`
 	// RecursiveReadOnly applies ReadOnly to all mounts below this one too.
@@ -130,6 +139,12 @@ type Mount struct {
 	Propagation       Propagation `json:"propagation,omitempty"`
 	// Options are additional mount options ("size=1m", "noexec").
 	Options []string `json:"options,omitempty"`
+	// Shifted means that the files of a bind mount have the host's IDs of the sandbox's users. Other bind mounts are
+	// id-mapped in a sandbox with a user namespace.
+	Shifted bool `json:"shifted,omitempty"`
+	// Layers, topmost first, and SubPath are for MountImage. SubPath selects a directory or file of the image.
+	Layers  []string `json:"layers,omitempty"`
+	SubPath string   `json:"subPath,omitempty"`
 }
 
 // Hook is a hook of the OCI runtime specification.
@@ -268,6 +283,9 @@ func (c ContainerConfig) Validate() error {
 		if i := strings.IndexByte(e, '='); i < 1 || strings.IndexByte(e, 0) >= 0 {
 			return fmt.Errorf("environment entry %q is not NAME=value: %w", e, ErrInvalid)
 		}
+	}
+	if c.UnmaskedProc && c.FirstID == 0 {
+		return fmt.Errorf("container %q: an unmasked /proc needs a user namespace: %w", c.Name, ErrInvalid)
 	}
 	switch c.Seccomp {
 	case "", SeccompDefault, SeccompUnconfined:

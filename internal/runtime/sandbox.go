@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// IDs is the number of user IDs, and of group IDs, in a sandbox's user namespace.
+const IDs = 1 << 16
+
 // SandboxConfig defines what the containers of a pod share.
 type SandboxConfig struct {
 	// ID identifies the sandbox: the pod's UID. It consists of letters, digits, '-', '_' and '.'.
@@ -17,6 +20,9 @@ type SandboxConfig struct {
 	Hostname string `json:"hostname,omitempty"`
 	// NetNS is the path of a network namespace; empty means the host's.
 	NetNS string `json:"netns,omitempty"`
+	// FirstID, unless it is 0, gives the containers a user namespace: the one that owns NetNS. FirstID must be the user
+	// that created the user namespace, and the host's ID of its user 0 and group 0.
+	FirstID uint32 `json:"firstID,omitempty"`
 	// HostIPC and HostPID share the host's IPC and process namespaces.
 	HostIPC bool `json:"hostIPC,omitempty"`
 	HostPID bool `json:"hostPID,omitempty"`
@@ -113,6 +119,9 @@ func (c SandboxConfig) Validate() error {
 	}
 	if c.HostPID && c.SharePID {
 		return fmt.Errorf("HostPID and SharePID are mutually exclusive: %w", ErrInvalid)
+	}
+	if c.FirstID != 0 && (c.NetNS == "" || c.HostPID || c.HostIPC) {
+		return fmt.Errorf("a sandbox with a user namespace cannot share namespaces of the host: %w", ErrInvalid)
 	}
 	if c.LogDir != "" && !filepath.IsAbs(c.LogDir) {
 		return fmt.Errorf("log directory %q is not an absolute path: %w", c.LogDir, ErrInvalid)

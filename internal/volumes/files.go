@@ -25,8 +25,10 @@ const (
 type Files struct {
 	// Memory keeps the files in a tmpfs, for secrets.
 	Memory bool
-	files  map[string]file
-	size   int
+	// FirstID is added to the IDs of the owners and groups of the files.
+	FirstID int64
+	files   map[string]file
+	size    int
 }
 
 // Size returns the total size of the added files, in bytes.
@@ -57,7 +59,7 @@ func (f *Files) AddOwned(path string, data []byte, mode uint32, user int64) {
 
 // write updates dir to contain the files. It changes nothing if they are already there.
 func (f *Files) write(dir string, group *int64) error {
-	if err := scratch(dir, Empty{Memory: f.Memory}, 0o755, nil); err != nil { // any user in the pod reads it
+	if err := scratch(dir, Empty{Memory: f.Memory, FirstID: f.FirstID}, 0o755, nil); err != nil { // any user in the pod reads it
 		return err
 	}
 	for path := range f.files {
@@ -85,7 +87,10 @@ func (f *Files) replace(dir string, group *int64) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := f.fill(fresh, group); err != nil {
+	if err = f.fill(fresh, group); err == nil {
+		err = shift(fresh, int(f.FirstID))
+	}
+	if err != nil {
 		return "", errors.Join(err, os.RemoveAll(fresh))
 	}
 	name, temp := filepath.Base(fresh), filepath.Join(dir, tempLink)
@@ -183,6 +188,23 @@ func (f *Files) fill(dir string, group *int64) error {
 		}
 	}
 	return nil
+}
+
+// shift adds first to the IDs of the owners and groups of dir and of everything in it.
+func shift(dir string, first int) error {
+	if first == 0 {
+		return nil
+	}
+	return filepath.WalkDir(dir, func(path string, _ os.DirEntry, err error) error {
+		var st unix.Stat_t
+		if err == nil {
+			err = unix.Lstat(path, &st)
+		}
+		if err != nil {
+			return err
+		}
+		return os.Lchown(path, first+int(st.Uid), first+int(st.Gid))
+	})
 }
 
 // same reports whether dir contains exactly these files.

@@ -122,12 +122,25 @@ func makeBelow(root *os.Root, sub string, mode os.FileMode) error {
 		case err != nil:
 			return err
 		default:
-			if err := root.Chmod(dir, mode); err != nil {
+			if err := errors.Join(inheritOwner(root, dir), root.Chmod(dir, mode)); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// inheritOwner gives a new directory in a tmpfs the owner of the volume's root; see Empty.FirstID.
+func inheritOwner(root *os.Root, dir string) error {
+	var fs unix.Statfs_t
+	var top unix.Stat_t
+	if err := errors.Join(unix.Statfs(root.Name(), &fs), unix.Stat(root.Name(), &top)); err != nil {
+		return err
+	}
+	if fs.Type != unix.TMPFS_MAGIC && fs.Type != unix.HUGETLBFS_MAGIC || top.Uid == 0 {
+		return nil
+	}
+	return root.Lchown(dir, int(top.Uid), int(top.Gid))
 }
 
 // clearAt removes what is mounted at target, and target itself.

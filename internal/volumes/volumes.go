@@ -42,6 +42,8 @@ type Empty struct {
 	Size   int64
 	// PageSize, in bytes, selects a hugetlbfs instead. Size limits it likewise.
 	PageSize int64
+	// FirstID is added to the IDs of the owner and the group of a file system in memory.
+	FirstID int64
 }
 
 // Host is a path of the node. Type is "" (no check) or one of Kubernetes' hostPath types. A path of
@@ -194,9 +196,9 @@ func scratch(dir string, e Empty, mode os.FileMode, group *int64) error {
 	if !e.Memory && e.PageSize == 0 || mounted(dir) {
 		return nil
 	}
-	opts := fmt.Sprintf("mode=1%03o", mode) // sticky, as a tmpfs is in Kubernetes
+	opts := fmt.Sprintf("mode=1%03o,uid=%d,gid=%[2]d", mode, e.FirstID) // sticky, as a tmpfs is in Kubernetes
 	if group != nil {
-		opts = fmt.Sprintf("mode=3%03o,gid=%d", mode, *group)
+		opts = fmt.Sprintf("mode=3%03o,uid=%d,gid=%d", mode, e.FirstID, e.FirstID+*group)
 	}
 	if e.Size > 0 {
 		opts += fmt.Sprintf(",size=%d", e.Size)

@@ -107,7 +107,7 @@ func Active(p *corev1.Pod) bool { return !Done(p) && p.DeletionTimestamp == nil 
 // Terminating reports whether the pod is being deleted and still runs.
 func Terminating(p *corev1.Pod) bool { return !Done(p) && p.DeletionTimestamp != nil }
 
-// Images returns the images of all containers of a pod.
+// Images returns the images of all containers and image volumes of a pod.
 func Images(pod *corev1.Pod) []string {
 	var out []string
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
@@ -117,6 +117,11 @@ func Images(pod *corev1.Pod) []string {
 	}
 	for i := range pod.Spec.EphemeralContainers {
 		out = append(out, pod.Spec.EphemeralContainers[i].Image)
+	}
+	for i := range pod.Spec.Volumes {
+		if v := pod.Spec.Volumes[i].Image; v != nil {
+			out = append(out, v.Reference)
+		}
 	}
 	return out
 }

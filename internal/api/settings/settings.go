@@ -35,6 +35,8 @@ type Settings struct {
 	ExternalIPs                         Networks
 	PodNetworkClients                   Networks
 	AllowedUnsafeSysctls                podspec.Sysctls
+	DefaultUserNamespaces               bool
+	DefaultPodSecurityLevel             string
 	Ingress                             Ingress
 	Registries                          Registries
 }
@@ -66,6 +68,13 @@ var table = []setting{
 			to.AllowedUnsafeSysctls = podspec.Sysctls(text)
 			return to.AllowedUnsafeSysctls.Namespaced()
 		}},
+	{"default-user-namespaces", "false", boolean,
+		"Whether new pods without `hostUsers` get a user namespace if their spec allows one, except in kube-system " +
+			"([isolation.md](isolation.md)).",
+		flag(func(s *Settings) *bool { return &s.DefaultUserNamespaces })},
+	{"default-pod-security-level", "privileged", "privileged or baseline or restricted",
+		"The Pod Security level of namespaces without the label `pod-security.kubernetes.io/enforce`, except kube-system.",
+		choice(func(s *Settings) *string { return &s.DefaultPodSecurityLevel })},
 	{"api-address", "", "an address such as 192.168.1.10",
 		"A free address of the members' local network, at which a ready member serves the API ([api.md](api.md#one-address-for-the-api)).",
 		func(to *Settings, _ setting, text string) bool {
@@ -145,7 +154,7 @@ func value[T cmp.Ordered](parse func(string) (T, error), field func(*Settings) *
 	}
 }
 
-// choice is like value for a setting with two values.
+// choice is like value for a setting with a few values.
 func choice(field func(*Settings) *string) func(*Settings, setting, string) bool {
 	return func(to *Settings, s setting, text string) bool {
 		if !slices.Contains(strings.Split(s.allowed, " or "), text) {

@@ -22,8 +22,6 @@ const (
 	Deprecated
 	// Warns means that the field is stored, and the client gets a warning.
 	Warns
-	// NeedsAppArmor is like Warns, but a node that has AppArmor rejects the pod.
-	NeedsAppArmor
 	// Dropped means that the field is not stored, and the client gets a warning.
 	Dropped
 	// Refused means that the API refuses the object, and a node rejects such a pod.

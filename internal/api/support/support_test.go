@@ -99,22 +99,21 @@ func TestRestrictionsAreNotOnlyWarnings(t *testing.T) {
 }
 
 func TestCheck(t *testing.T) {
-	const armor = "container.apparmor.security.beta.kubernetes.io/"
+	const filter = "container.seccomp.security.alpha.kubernetes.io/"
 	for text, want := range map[string]map[string]Verdict{
 		`{metadata: {annotations: {a: b}}, spec: {hostUsers: true, evictionResponders: [], volumes: [{emptyDir: {medium: HugePages-2Mi}}],
 		  containers: [{securityContext: {procMount: Default, appArmorProfile: {type: Unconfined}}, resources: {limits: {cpu: 1}}}]}}`: {},
 		`spec: {hostUsers: false, volumes: [{emptyDir: {}}, {emptyDir: {medium: Tape, mode: 0}}, {iscsi: {}}]}`: {
-			"spec.hostUsers": Refused, "spec.volumes[1].emptyDir.medium": Refused, "spec.volumes[1].emptyDir.mode": Dropped,
+			"spec.volumes[1].emptyDir.medium": Refused, "spec.volumes[1].emptyDir.mode": Dropped,
 			"spec.volumes[2].iscsi": Warns,
 		},
 		`spec: {initContainers: [{livenessProbe: {grpc: {mode: TLS}}, resources: {limits: {hugepages-2Mi: 2Mi}}}],
 		  ephemeralContainers: [{securityContext: {procMount: Unmasked, seLinuxOptions: {}}}]}`: {
 			"spec.initContainers[0].livenessProbe.grpc.mode":             Dropped,
-			"spec.ephemeralContainers[0].securityContext.procMount":      Refused,
 			"spec.ephemeralContainers[0].securityContext.seLinuxOptions": Warns,
 		},
-		`metadata: {annotations: {` + armor + `a: localhost/x, ` + armor + `b: runtime/default, ` + armor + `c: unconfined}}`: {
-			"metadata.annotations[" + armor + "a]": Refused, "metadata.annotations[" + armor + "b]": NeedsAppArmor,
+		`metadata: {annotations: {` + filter + `a: localhost/x}}`: {
+			"metadata.annotations[" + filter + "a]": Refused,
 		},
 	} {
 		pod := &corev1.Pod{}
@@ -155,7 +154,7 @@ func TestDocs(t *testing.T) {
 		verdicts []Verdict
 	}{
 		{"Refused", []Verdict{Refused}}, {"Dropped, with a Warning", []Verdict{Dropped}},
-		{"Stored, with a Warning", []Verdict{NeedsAppArmor, Warns}}, {"Deprecated, with Kubernetes' own Warning", []Verdict{Deprecated}},
+		{"Stored, with a Warning", []Verdict{Warns}}, {"Deprecated, with Kubernetes' own Warning", []Verdict{Deprecated}},
 		{"Works", []Verdict{Works}},
 	} {
 		want += "\n## " + section.title + "\n\n| type | fields | note |\n| --- | --- | --- |\n"

@@ -23,10 +23,7 @@ const (
 	seccompKey  = "metadata[seccomp.security.alpha.kubernetes.io/pod]"
 	seccompKeys = "metadata[container.seccomp.security.alpha.kubernetes.io/*]"
 
-	alpha      = "an alpha field of Kubernetes, which Wherry does not store; remove it"
-	noProfiles = "Wherry applies no AppArmor profiles; remove it"
-	noDefault  = "Wherry applies no AppArmor profiles: a node without AppArmor ignores it, a node with AppArmor rejects the pod; " +
-		"remove it"
+	alpha         = "an alpha field of Kubernetes, which Wherry does not store; remove it"
 	byOthers      = "Stored for other programs, such as a CSI driver's helpers or another load balancer."
 	doesNotStart  = "not supported, so a pod that uses it does not start; "
 	inTreeVolumes = "awsElasticBlockStore azureDisk azureFile cephfs cinder fc flexVolume flocker gcePersistentDisk glusterfs iscsi " +
@@ -36,14 +33,6 @@ const (
 // table has every field of pods, Services, claims and volumes, and their well-known annotations. A field works only if code
 // acts on it. After a change, run this package's tests with -update for docs/fields.md.
 var table = []row{
-	{Refused, "PodSpec", "hostUsers=false",
-		"Wherry has no user namespaces, so root in the pod would be root on the node; remove it, and set runAsUser instead"},
-	{Refused, "SecurityContext", "procMount=Unmasked", "needs a user namespace, which Wherry does not have; remove it"},
-	{Refused, "AppArmorProfile", "type=Localhost localhostProfile", noProfiles},
-	{NeedsAppArmor, "AppArmorProfile", "type=RuntimeDefault", noDefault},
-	{NeedsAppArmor, pods, appArmorKey + "=runtime/default", noDefault},
-	{Deprecated, pods, appArmorKey + "=unconfined " + appArmorKey + "=", "Has the effect of `Unconfined`."},
-	{Refused, pods, appArmorKey, noProfiles},
 	{Refused, pods, seccompKey + "=localhost/* " + seccompKeys + "=localhost/*",
 		"the profile would not be applied; remove the annotation, and set securityContext.seccompProfile"},
 	{Refused, pods, "metadata[kubernetes.io/ingress-bandwidth] metadata[kubernetes.io/egress-bandwidth]",
@@ -89,12 +78,12 @@ var table = []row{
 	{Warns, "ResourceRequirements", "claims", "resource claims are not allocated; use a device plug-in"},
 	{Warns, "PodOS", "name=windows", "all nodes run Linux, and reject the pod"},
 	{Warns, "LifecycleHandler", "tcpSocket", "such a hook always fails, as in Kubernetes; use exec, httpGet or sleep"},
-	{Warns, "VolumeSource", "image gitRepo", doesNotStart + "let an init container fill an emptyDir"},
+	{Warns, "VolumeSource", "gitRepo", doesNotStart + "let an init container fill an emptyDir"},
 	{Warns, sources, inTreeVolumes, doesNotStart + "use the CSI driver for this storage"},
 	{Warns, "PersistentVolumeSpec", "persistentVolumeReclaimPolicy=Recycle",
 		"volumes are not recycled: a released volume fails and keeps its data; use Retain or Delete"},
 	{Warns, "PodStatus", "resize resourceClaimStatuses extendedResourceClaimStatus", "Wherry neither sets nor reads it"},
-	{Warns, "ContainerStatus", "volumeMounts user", "Wherry neither sets nor reads it"},
+	{Warns, "ContainerStatus", "volumeMounts", "Wherry neither sets nor reads it"},
 	{Warns, "ResourceHealth", "message", "Wherry neither sets nor reads it"},
 	{Warns, pods, "metadata[scheduler.alpha.kubernetes.io/tolerations]", "has no effect; use spec.tolerations"},
 	{Warns, pods, "metadata[k8s.v1.cni.cncf.io/networks]", "has no effect: Wherry runs no CNI plug-ins, and a pod has one network"},
@@ -105,6 +94,7 @@ var table = []row{
 			"metadata[lbipam.cilium.io/ips] metadata[io.cilium/lb-ipam-ips]",
 		"Wherry's own load balancer ignores it; choose an address with spec.loadBalancerIP"},
 	{Warns, "PersistentVolume", "metadata[pv.beta.kubernetes.io/gid]", "has no effect; use the pod's securityContext.supplementalGroups"},
+	{Deprecated, pods, appArmorKey, "Has the effect of the container's `appArmorProfile`."},
 	{Deprecated, pods, seccompKey + " " + seccompKeys, "No effect. The default filter applies unless `seccompProfile` names another."},
 	{Deprecated, pods, "metadata[scheduler.alpha.kubernetes.io/critical-pod] metadata[security.alpha.kubernetes.io/sysctls] " +
 		"metadata[security.alpha.kubernetes.io/unsafe-sysctls]", "No effect."},
@@ -166,7 +156,7 @@ var table = []row{
 		"Only the safe ones and those of [`allowed-unsafe-sysctls`](settings.md); others get a Warning."},
 	{Works, "Capabilities", "add drop", ""},
 	{Works, "SeccompProfile", "type localhostProfile", "Profiles lie below `/var/lib/wherry/seccomp`."},
-	{Works, "AppArmorProfile", "type", "Only `Unconfined`."},
+	{Works, "AppArmorProfile", "type localhostProfile", "A node without [AppArmor](isolation.md#apparmor) allows only `Unconfined`."},
 	{Works, "HostAlias", "ip hostnames", ""},
 	{Works, "PodDNSConfig", "nameservers searches options", ""},
 	{Works, "PodReadinessGate", "conditionType", ""},
@@ -191,6 +181,8 @@ var table = []row{
 	{Works, "VolumeDevice", "name devicePath", ""},
 	{Works, sources, "hostPath nfs csi", ""},
 	{Works, "VolumeSource", "emptyDir secret configMap downwardAPI projected persistentVolumeClaim ephemeral", ""},
+	{Works, "VolumeSource", "image", "See [images as volumes](images.md#images-as-volumes)."},
+	{Works, "ImageVolumeSource", "reference pullPolicy", ""},
 	{Works, "HostPathVolumeSource", "path type", ""},
 	{Works, "EmptyDirVolumeSource", "sizeLimit", ""},
 	{Works, "SecretVolumeSource", "secretName items defaultMode optional", ""},
@@ -218,7 +210,9 @@ var table = []row{
 	{Works, "PodCondition", "observedGeneration", ""},
 	{Works, "HostIP PodIP", "ip", ""},
 	{Works, "ContainerStatus", `name state lastState ready restartCount image imageID containerID started allocatedResources resources
-		allocatedResourcesStatus`, ""},
+		allocatedResourcesStatus user`, ""},
+	{Works, "ContainerUser", "linux", ""},
+	{Works, "LinuxContainerUser", "uid gid supplementalGroups", ""},
 	{Works, "ResourceStatus", "name resources", ""},
 	{Works, "ResourceHealth", "resourceID health", ""},
 	{Works, "ContainerState", "waiting running terminated", ""},

@@ -50,7 +50,7 @@ var nodeWrites = func() []NodeWrite {
 		{"nodes/status", update, slices.Concat(
 			annotations(assignment.PortsInUse, assignment.MACAddresses, claims.LocalCapacity, claims.NoTrash),
 			in("status.", "capacity allocatable conditions addresses daemonEndpoints nodeInfo images volumesInUse"),
-			in("status.", "declaredFeatures")), ownNode},
+			in("status.", "declaredFeatures runtimeHandlers features")), ownNode},
 		{"pods/status", update, in("status.", `observedGeneration phase conditions message reason hostIP hostIPs podIP podIPs startTime
 			initContainerStatuses containerStatuses ephemeralContainerStatuses allocatedResources resources`), ownPod},
 		{"pods", remove, nil, ownPod},

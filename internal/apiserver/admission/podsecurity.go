@@ -16,6 +16,7 @@ import (
 	"k8s.io/pod-security-admission/policy"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -29,7 +30,7 @@ const (
 )
 
 // PodSecurity returns the plug-in that enforces the Pod Security Standards, as the labels of a
-// namespace demand. Namespaces without these labels allow everything. It runs on valid objects.
+// namespace demand. The setting default-pod-security-level applies to other namespaces. It runs on valid objects.
 //
 // It answers like k8s.io/pod-security-admission/admission, which would link all of client-go's API versions.
 func PodSecurity() Plugin {
@@ -80,10 +81,14 @@ func podTemplate(obj api.Object) *corev1.PodTemplateSpec {
 	return nil
 }
 
-// levelsOf returns the levels that the labels of a namespace set, and the errors in these labels.
-func levelsOf(ns metav1.Object) (standards.Policy, field.ErrorList) {
+// levelsOf returns the levels that the labels of a namespace or else the cluster's settings set, and the errors in the labels.
+func levelsOf(s *store.Snapshot, ns metav1.Object) (standards.Policy, field.ErrorList) {
 	open := standards.LevelVersion{Level: standards.LevelPrivileged, Version: standards.LatestVersion()}
-	return standards.PolicyToEvaluate(ns.GetLabels(), standards.Policy{Enforce: open, Audit: open, Warn: open})
+	usual := open
+	if _, own := ns.GetLabels()[standards.EnforceLevelLabel]; !own && ns.GetName() != metav1.NamespaceSystem {
+		usual.Level = standards.Level(settings.Read(s).DefaultPodSecurityLevel)
+	}
+	return standards.PolicyToEvaluate(ns.GetLabels(), standards.Policy{Enforce: usual, Audit: open, Warn: usual})
 }
 
 func namespaceOf(r *Request) (*corev1.Namespace, error) {
@@ -98,7 +103,7 @@ func (p podSecurity) admitPod(r *Request, pod *corev1.Pod) error {
 		r.Annotate(podSecurityPrefix+"error", fmt.Sprintf("%v: %v", refusal, err))
 		return refusal
 	}
-	levels, invalid := levelsOf(ns)
+	levels, invalid := levelsOf(r.Snapshot, ns)
 	if len(invalid) == 0 && levels.FullyPrivileged() {
 		r.Annotate(enforced, "privileged:latest")
 		return nil
@@ -134,7 +139,7 @@ func (p podSecurity) reviewTemplate(r *Request, t *corev1.PodTemplateSpec) {
 		r.Annotate(podSecurityPrefix+"error", fmt.Sprintf("failed to lookup namespace %q: %v", r.Object.GetNamespace(), err))
 		return
 	}
-	levels, invalid := levelsOf(ns)
+	levels, invalid := levelsOf(r.Snapshot, ns)
 	p.audit(r, levels.Audit, invalid, t)
 	p.warn(r, levels.Warn, t)
 }
@@ -154,9 +159,7 @@ func (p podSecurity) warn(r *Request, level standards.LevelVersion, t *corev1.Po
 	}
 }
 
-// evaluate ignores hostUsers: the standards allow more in a user namespace, which nodes do not create.
 func (p podSecurity) evaluate(level standards.LevelVersion, meta *metav1.ObjectMeta, spec corev1.PodSpec) policy.AggregateCheckResult {
-	spec.HostUsers = nil
 	return policy.AggregateCheckResults(p.checks.EvaluatePod(level, meta, &spec))
 }
 
@@ -171,10 +174,10 @@ func (p podSecurity) violation(level standards.LevelVersion, t *corev1.PodTempla
 
 // admitNamespace refuses newly invalid labels, and warns about the pods that violate a stricter level.
 func (p podSecurity) admitNamespace(r *Request, ns *corev1.Namespace) error {
-	levels, invalid := levelsOf(ns)
+	levels, invalid := levelsOf(r.Snapshot, ns)
 	before, invalidBefore := levels, field.ErrorList(nil)
 	if r.Old != nil {
-		before, invalidBefore = levelsOf(r.Old)
+		before, invalidBefore = levelsOf(r.Snapshot, r.Old)
 	}
 	if len(invalid) > 0 && !reflect.DeepEqual(invalid, invalidBefore) {
 		return apierr.Invalid("Namespace", ns.Name, invalid)

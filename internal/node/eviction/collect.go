@@ -136,8 +136,8 @@ func (m *Monitor) collectImages(ctx context.Context, c images.Collection) error 
 		if podstate.Done(pod) {
 			continue
 		}
-		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-			if img, ok := m.node.Images.Lookup(c.Image); ok {
+		for _, ref := range podstate.Images(pod) {
+			if img, ok := m.node.Images.Lookup(ref); ok {
 				named[img.ID] = true
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -45,6 +46,9 @@ func (w *Worker) act(ctx context.Context, s step) error {
 	case allocate:
 		return w.allocateDevices(one)
 	case setVolume:
+		if err := w.acquireIDs(); err != nil { // the first step that needs them
+			return w.setUp(noSandbox, err)
+		}
 		err := w.makeVolumes(one)
 		return w.setUp(mountReason(err), err)
 	case refreshFiles:
@@ -54,8 +58,9 @@ func (w *Worker) act(ctx context.Context, s step) error {
 	case sandbox:
 		return w.setUp(noSandbox, w.startSandbox(one))
 	case pull:
-		return w.findImage(ctx, c)
+		return w.findImage(ctx, c.nextPull())
 	case pullLater:
+		c = c.nextPull()
 		c.pullFail.reported = true
 		w.event(corev1.EventTypeNormal, "BackOff", fmt.Sprintf("Back-off pulling image %q", w.spec(c.name).Image))
 		w.event(corev1.EventTypeWarning, "Failed", "Error: ImagePullBackOff")
@@ -182,6 +187,9 @@ func (w *Worker) attach(ctx context.Context) error {
 	}
 	defer release()
 	cfg := network.PodConfig{ID: string(w.pod.UID), Addresses: w.state.former}
+	if w.state.firstID != 0 {
+		cfg.Owner = netns.IDs{First: w.state.firstID, Count: runtime.IDs}
+	}
 	p, err := w.node.Network.Attach(ctx, cfg)
 	if errors.Is(err, apierr.ErrConflict) { // another pod has the address, or the node's range has changed
 		cfg.Addresses = nil
@@ -288,6 +296,9 @@ func (w *Worker) tearDown(ctx context.Context) error {
 		if err == nil && w.node.Devices != nil {
 			err = w.node.Devices.Free(uid)
 		}
+		if err == nil {
+			err = w.node.ranges.release(w.node.Dir, uid)
+		}
 		return func(w *Worker) { w.afterTearDown(err) }
 	})
 	return nil
@@ -312,5 +323,5 @@ func (w *Worker) spec(name string) *corev1.Container {
 			return c
 		}
 	}
-	return &corev1.Container{Name: name}
+	return imageVolumeSpec(w.pod, name)
 }

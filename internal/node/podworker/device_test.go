@@ -136,7 +136,8 @@ func TestDevices(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, want := fmt.Sprintf("%v %+v %+v", cfg.Env, cfg.Mounts, cfg.Devices), "[MINE=yes DEVICE=7] "+
-			"[{Source:/opt/driver Target:/driver Type: ReadOnly:true RecursiveReadOnly:false Propagation: Options:[]}] "+
+			"[{Source:/opt/driver Target:/driver Type: ReadOnly:true RecursiveReadOnly:false Propagation: Options:[] "+
+			"Shifted:false Layers:[] SubPath:}] "+
 			"[{Source:/dev/null Target:/dev/dongle Access:rw}]"; got != want {
 			t.Errorf("the container has\n%s, want\n%s", got, want)
 		}

@@ -213,12 +213,13 @@ func (w *Worker) formerImage(c *container) (images.Image, bool) {
 	return w.node.Images.Remembered(w.template(spec))
 }
 
-// Uses reports whether a container of the sandboxes was created from an image.
+// Uses reports whether a container of the sandboxes was created from an image, or has the image as a volume.
 func Uses(sandboxes []runtime.Sandbox, img images.Image) bool {
 	return slices.ContainsFunc(sandboxes, func(sb runtime.Sandbox) bool {
 		return slices.ContainsFunc(sb.Containers, func(c runtime.Container) bool {
 			name := c.Labels[labelImageID] // the only label on the containers of the former version
-			return c.Labels[labelImageConfig] == img.ID || name == img.ID || slices.Contains(img.RepoDigests, name)
+			return c.Labels[labelImageConfig] == img.ID || name == img.ID || slices.Contains(img.RepoDigests, name) ||
+				mountsImage(c, img.ID)
 		})
 	})
 }
@@ -230,11 +231,11 @@ const pullEnds = time.Second
 // lookForImages ends the wait of containers whose image has appeared on the node, through another
 // pod's pull or an import.
 func (w *Worker) lookForImages() {
-	for _, spec := range everyContainer(w.pod) {
-		c := w.state.containers[spec.Name]
+	for _, c := range w.state.pullers() {
 		if c.image != nil || !c.pulling && c.pullFail == nil {
 			continue
 		}
+		spec := w.spec(c.name)
 		_, came := w.node.Images.Lookup(spec.Image)
 		came = came && !c.present
 		if !came && c.pullFail != nil { // a private image may since have been imported for all pods
@@ -280,7 +281,7 @@ func (w *Worker) loginVersions() string {
 
 // newLogins retries failed pulls at once if pull secrets or the cluster's settings have changed since.
 func (w *Worker) newLogins() {
-	for _, c := range w.state.containers {
+	for _, c := range w.state.pullers() {
 		if c.pullFail != nil && !c.pulling && c.logins != w.loginVersions() {
 			c.pullFail.retryAt = time.Time{}
 		}

@@ -20,9 +20,11 @@ import (
 
 // start creates the container's next run and starts it.
 func (w *Worker) start(ctx context.Context, c *container) error {
-	if _, ok := w.node.Images.Lookup(c.image.ID); !ok { // the look-up also keeps the image from being collected now
-		c.image = nil // collected while the container waited
-		return nil
+	for _, p := range append([]*container{c}, c.imageVolumes...) {
+		if _, ok := w.node.Images.Lookup(p.image.ID); !ok { // the look-up also keeps the image from being collected now
+			p.image = nil // collected while the container waited
+			return nil
+		}
 	}
 	one, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()

@@ -19,6 +19,7 @@ type Metrics struct {
 	operations, errors, storageErrors *prometheus.CounterVec
 	durations, steps, storage         *prometheus.HistogramVec
 	starts                            prometheus.Observer
+	isolated, isolatedErrors          prometheus.Counter
 }
 
 // NewMetrics adds the metrics to r.
@@ -35,6 +36,10 @@ func NewMetrics(r *prometheus.Registry) *Metrics {
 		).Histograms(r, telemetry.Seconds()),
 		starts: telemetry.Histogram("kubelet_pod_start_duration_seconds", "",
 			"Time from a pod's arrival on the node to the phase Running.").Histograms(r, telemetry.Seconds()).WithLabelValues(),
+		isolated: telemetry.Counter("kubelet_started_user_namespaced_pods_total", "",
+			"Attempts to start the sandbox of a pod with a user namespace.").Counters(r).WithLabelValues(),
+		isolatedErrors: telemetry.Counter("kubelet_started_user_namespaced_pods_errors_total", "",
+			"Failed starts of such a sandbox, and failed first starts of its containers.").Counters(r).WithLabelValues(),
 		storage: telemetry.Histogram("storage_operation_duration_seconds", storage+" status",
 			"Duration of volume_mount and volume_unmount. One operation covers all volumes of a pod, so the plug-in is `all`.",
 		).Histograms(r, telemetry.Seconds()),
@@ -109,7 +114,12 @@ type timedRuntime struct {
 
 func (r timedRuntime) StartSandbox(ctx context.Context, cfg runtime.SandboxConfig) (_ runtime.Sandbox, err error) {
 	defer r.m.operation("run_podsandbox", time.Now(), &err)
-	return r.Runtime.StartSandbox(ctx, cfg)
+	sb, err := r.Runtime.StartSandbox(ctx, cfg)
+	if r.m != nil && cfg.FirstID != 0 {
+		r.m.isolated.Inc()
+		r.m.isolatedErrors.Add(telemetry.Bool(err != nil))
+	}
+	return sb, err
 }
 
 func (r timedRuntime) RemoveSandbox(ctx context.Context, id string) (err error) {
@@ -119,7 +129,11 @@ func (r timedRuntime) RemoveSandbox(ctx context.Context, id string) (err error) 
 
 func (r timedRuntime) StartContainer(ctx context.Context, pod string, cfg runtime.ContainerConfig) (_ runtime.Container, err error) {
 	defer r.m.operation("start_container", time.Now(), &err)
-	return r.Runtime.StartContainer(ctx, pod, cfg)
+	c, err := r.Runtime.StartContainer(ctx, pod, cfg)
+	if r.m != nil && cfg.FirstID != 0 && cfg.Attempt == 0 && err != nil {
+		r.m.isolatedErrors.Inc()
+	}
+	return c, err
 }
 
 func (r timedRuntime) StopContainer(

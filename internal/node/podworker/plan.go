@@ -224,9 +224,11 @@ func oneContainer(pod *corev1.Pod, spec *corev1.Container, s *state, now time.Ti
 	if now.Before(c.retryAt) && !wallclock.Ahead(c.retryAt, now) {
 		return until(c.retryAt)
 	}
-	if c.image == nil {
-		f := c.pullFail
+	if p := c.nextPull(); p.image == nil {
+		f := p.pullFail
 		switch {
+		case p.pulling:
+			return idle
 		case f == nil || !now.Before(f.retryAt):
 			return step{kind: pull, container: c.name}
 		case f.reason == errImagePull && !f.reported && now.Before(f.at.Add(pullErrorShown)):

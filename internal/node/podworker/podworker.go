@@ -76,8 +76,10 @@ type Node struct {
 	MaxRestartDelay time.Duration
 	// Disks measures the pods' directories.
 	Disks stats.Disks
-	// AppArmor means that the kernel enforces AppArmor profiles.
-	AppArmor bool
+	// AppArmor is nil if the node cannot apply AppArmor profiles.
+	AppArmor AppArmor
+	// NoUserNamespaces is why pods cannot have user namespaces on this node, or nil.
+	NoUserNamespaces error
 	// Slots limits how many containers and sandboxes start at the same time.
 	Slots chan struct{}
 	// Report sends the newest status to the API. Terminated means that only the object is left,
@@ -102,6 +104,8 @@ type Node struct {
 	Metrics *Metrics
 	Probes  *ProbeMetrics
 	Log     *slog.Logger
+
+	ranges ranges
 }
 
 // Cluster provides what a pod's files and environment contain.
@@ -181,6 +185,7 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 	}
 	w.pod = allocated(pod, known)
 	w.state = newState(w.pod, known, found, cmp.Or(node.MaxRestartDelay, lastBackOff), time.Now())
+	w.adoptImageVolumes(found)
 	if w.pod != pod {
 		w.state.pending = Pending{corev1.PodReasonDeferred, "The node has not checked the new resources yet"}
 	}

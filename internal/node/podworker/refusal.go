@@ -25,6 +25,9 @@ func (w *Worker) refusal() *problem {
 	if err := w.checkFields(); err != nil {
 		return rejected("UnsupportedField", err.Error())
 	}
+	if err := w.checkAppArmor(allContainers(w.pod)...); err != nil {
+		return rejected("AppArmor", err.Error())
+	}
 	err := podspec.CheckSysctls(&w.pod.Spec, "")
 	if err != nil {
 		if m, ok := w.node.Cluster.ConfigMap(settings.Key.Namespace, settings.Key.Name); ok {
@@ -37,11 +40,10 @@ func (w *Worker) refusal() *problem {
 	return nil
 }
 
-// checkFields returns an error for a restriction that this node would not apply. The API may have another version, and does
-// not know whether the node has AppArmor.
+// checkFields returns an error for a restriction that this node would not apply. The API may have another version.
 func (w *Worker) checkFields() error {
 	for _, f := range podFields().Check(w.pod) {
-		if f.Verdict == support.Refused || f.Verdict == support.NeedsAppArmor && w.node.AppArmor {
+		if f.Verdict == support.Refused {
 			return errors.New(f.String())
 		}
 	}

@@ -7,29 +7,17 @@ import (
 )
 
 func TestUnsupportedFields(t *testing.T) {
-	armored := func(s *corev1.PodSpec) {
-		s.SecurityContext = &corev1.PodSecurityContext{
-			AppArmorProfile: &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeRuntimeDefault},
-		}
-	}
-	for _, tt := range []struct {
-		change   func(*corev1.PodSpec)
-		appArmor bool
-		want     string
-	}{
-		{func(s *corev1.PodSpec) { s.HostUsers = new(false) }, false, "Failed(UnsupportedField)"},
-		{func(s *corev1.PodSpec) { s.OS = &corev1.PodOS{Name: corev1.Windows} }, false, "Failed(PodOSNotSupported)"},
-		{armored, true, "Failed(UnsupportedField)"},
-		{armored, false, "Running Ready | a Running ready"},
+	for want, change := range map[string]func(*corev1.Pod){
+		"Failed(UnsupportedField)":  func(p *corev1.Pod) { p.Annotations = map[string]string{"kubernetes.io/egress-bandwidth": "1M"} },
+		"Failed(PodOSNotSupported)": func(p *corev1.Pod) { p.Spec.OS = &corev1.PodOS{Name: corev1.Windows} },
 	} {
 		inBubble(t, func(b *bed) {
-			b.node.AppArmor = tt.appArmor
 			p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-			tt.change(&p.Spec)
+			change(p)
 			b.run(p)
-			b.is(p, tt.want)
+			b.is(p, want)
 			b.restart(b.stored(p))
-			b.is(p, tt.want)
+			b.is(p, want)
 		})
 	}
 }
@@ -39,9 +27,9 @@ func TestUnsupportedEphemeralContainer(t *testing.T) {
 		p, debug := podOf(corev1.RestartPolicyAlways, con("a", "serve")), con("look", "serve")
 		w := b.run(p)
 		b.is(p, "Running Ready | a Running ready")
-		debug.SecurityContext = &corev1.SecurityContext{ProcMount: new(corev1.UnmaskedProcMount)}
+		debug.SecurityContext = &corev1.SecurityContext{AppArmorProfile: &corev1.AppArmorProfile{Type: "RuntimeDefault"}}
 		w.Want(with(b.stored(p), debug, ""))
-		if !b.had("securityContext.procMount: needs a user namespace") || b.had("Started container look") {
+		if !b.had("Cannot enforce AppArmor") || b.had("Started container look") {
 			t.Errorf("happened %v", b.events)
 		}
 	})

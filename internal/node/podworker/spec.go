@@ -35,7 +35,7 @@ const (
 func (w *Worker) sandboxConfig() (runtime.SandboxConfig, error) {
 	spec := w.pod.Spec
 	cfg := runtime.SandboxConfig{
-		ID: string(w.pod.UID), Name: w.pod.Namespace + "/" + w.pod.Name, NetNS: w.state.netns,
+		ID: string(w.pod.UID), Name: w.pod.Namespace + "/" + w.pod.Name, NetNS: w.state.netns, FirstID: w.state.firstID,
 		HostIPC: spec.HostIPC, HostPID: spec.HostPID, SharePID: ptr.Deref(spec.ShareProcessNamespace, false),
 		LogDir:    w.logDir(),
 		Labels:    map[string]string{"namespace": w.pod.Namespace, "name": w.pod.Name},
@@ -172,6 +172,9 @@ func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c 
 	adj := oomScore(w.pod, spec, stats.MemoryTotal())
 	cfg.OOMScoreAdj = &adj
 	if err := w.security(spec, *img, &cfg); err != nil {
+		return cfg, err
+	}
+	if cfg.AppArmor, err = w.appArmorProfile(ctx, spec, cfg.Privileged); err != nil {
 		return cfg, err
 	}
 	if err := w.mount(ctx, spec, id, env, &cfg); err != nil {
@@ -329,6 +332,7 @@ func (w *Worker) security(spec *corev1.Container, img images.Image, cfg *runtime
 		}
 	}
 	cfg.Privileged = ptr.Deref(sc.Privileged, false)
+	cfg.FirstID, cfg.UnmaskedProc = w.state.firstID, ptr.Deref(sc.ProcMount, "") == corev1.UnmaskedProcMount
 	cfg.ReadOnlyRoot = ptr.Deref(sc.ReadOnlyRootFilesystem, false)
 	cfg.NoNewPrivileges = sc.AllowPrivilegeEscalation != nil && !*sc.AllowPrivilegeEscalation
 	profile := sc.SeccompProfile
@@ -377,16 +381,22 @@ func (w *Worker) mount(ctx context.Context, spec *corev1.Container, id string, e
 		cfg.Mounts = append(cfg.Mounts, m)
 	}
 	for i, vm := range spec.VolumeMounts {
-		source, ok := w.state.volumes[vm.Name]
-		if !ok {
-			return fmt.Errorf("volumeMounts %q: volume not found", vm.Name)
-		}
 		sub := vm.SubPath
 		if vm.SubPathExpr != "" {
 			var err error
 			if sub, err = env.expand(fmt.Sprintf("subPathExpr of volumeMount %q", vm.Name), vm.SubPathExpr); err != nil {
 				return err
 			}
+		}
+		if v := w.state.imageVolume(vm.Name); v != nil {
+			cfg.Labels[v.name] = v.image.ID
+			cfg.Mounts = append(cfg.Mounts,
+				runtime.Mount{Type: runtime.MountImage, Layers: v.image.Layers, SubPath: sub, Target: absolute(vm.MountPath)})
+			continue
+		}
+		source, ok := w.state.volumes[vm.Name]
+		if !ok {
+			return fmt.Errorf("volumeMounts %q: volume not found", vm.Name)
 		}
 		if sub != "" {
 			var err error
@@ -397,6 +407,7 @@ func (w *Worker) mount(ctx context.Context, spec *corev1.Container, id string, e
 		}
 		m := runtime.Mount{Source: source, Target: absolute(vm.MountPath), ReadOnly: vm.ReadOnly ||
 			w.readOnly(vm.Name) || w.claimReadOnly(vm.Name)}
+		m.Shifted = w.state.firstID != 0 && inMemory(w.pod, vm.Name)
 		if rr := vm.RecursiveReadOnly; rr != nil && vm.ReadOnly {
 			m.RecursiveReadOnly = *rr == corev1.RecursiveReadOnlyEnabled || *rr == corev1.RecursiveReadOnlyIfPossible
 		}

@@ -28,6 +28,8 @@ type state struct {
 	// again if possible, because endpoints refer to these addresses and cannot be updated while the
 	// control plane is down.
 	former []netip.Addr
+	// firstID is the host's ID of the root in the pod's user namespace; 0 if the pod has none.
+	firstID uint32
 	// devicesDone means that the containers have the devices that they request.
 	devicesDone bool
 	// volumesDone means that the volumes exist, at the paths in volumes. stale means that their
@@ -58,6 +60,8 @@ type state struct {
 	// problem is why the set-up failed; it is retried.
 	problem    *problem
 	containers map[string]*container
+	// imageVolumes has the pulls of the image volumes that containers mount.
+	imageVolumes []*container
 	// refused is why the node rejects the pod. It has no effect once the pod has started.
 	refused *problem
 	// failed ends the whole pod with a reason, such as DeadlineExceeded.
@@ -105,6 +109,8 @@ type container struct {
 	// pullErr is the error of the last pull; logins identifies the pull secrets and the settings that it used.
 	pullErr error
 	logins  string
+	// imageVolumes are the state's image volumes that the container mounts.
+	imageVolumes []*container
 	// current is the newest run, running or ended. It is nil before the first run, and when an
 	// init container has to run again.
 	current *run
@@ -202,6 +208,7 @@ func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, 
 	for _, c := range everyContainer(pod) {
 		s.containers[c.Name] = &container{name: c.Name}
 	}
+	s.addImageVolumes(pod)
 	s.remember(known, now)
 	if found != nil {
 		s.sandbox = found.State == runtime.SandboxReady
@@ -262,6 +269,7 @@ func (s *state) remember(known *corev1.PodStatus, now time.Time) {
 		case c.last != nil && (c.last.ExitCode != 0 || i >= len(known.InitContainerStatuses)): // a restart was due
 			c.due()
 		}
+		c.rememberUser(st.User)
 		if c.current != nil || c.last != nil {
 			c.starts++
 		}
@@ -387,6 +395,7 @@ func (s *state) changed(old, pod *corev1.Pod, now time.Time) {
 			c.imageChanged = now
 		}
 	}
+	s.addImageVolumes(pod)
 	if !podspec.SameResources(&old.Spec, &pod.Spec) {
 		from := old.Spec.Resources
 		if s.resize != nil {

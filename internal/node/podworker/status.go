@@ -79,7 +79,7 @@ func containerStatus(pod *corev1.Pod, s *state, spec *corev1.Container, c *conta
 	//nolint:gosec // counts of restarts fit
 	st := corev1.ContainerStatus{Name: c.name, Image: spec.Image, RestartCount: int32(max(c.starts-1, 0))}
 	if img := cmp.Or(c.current, c.last); img != nil {
-		st.ImageID, st.ContainerID = img.imageID, containerID(pod, img)
+		st.ImageID, st.ContainerID, st.User = img.imageID, containerID(pod, img), containerUser(img)
 		if img.image != "" {
 			st.Image = img.image
 		}
@@ -129,7 +129,7 @@ func pause(pod *corev1.Pod, s *state, spec *corev1.Container, c *container, now 
 			"back-off %s restarting failed container=%s pod=%s_%s(%s)",
 			min(backOff(c.fails-1), s.maxBackOff), c.name, pod.Name, pod.Namespace, pod.UID)}
 	}
-	if w := waiting(c, pod); c.config != nil || c.pullFail != nil || c.current.restartDue {
+	if w := waiting(c, pod); c.config != nil || c.nextPull().pullFail != nil || c.current.restartDue {
 		return w
 	}
 	return nil
@@ -144,14 +144,14 @@ func containerID(pod *corev1.Pod, r *run) string {
 
 // waiting returns what a container waits for.
 func waiting(c *container, pod *corev1.Pod) *corev1.ContainerStateWaiting {
-	switch {
+	switch p := c.nextPull(); {
 	case c.config != nil:
 		return &corev1.ContainerStateWaiting{Reason: c.config.reason, Message: c.config.message}
-	case c.pullFail != nil && c.pullFail.reported:
+	case p.pullFail != nil && p.pullFail.reported:
 		return &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff", Message: fmt.Sprintf(
-			"Back-off pulling image %q: ErrImagePull: %s", imageOf(pod, c.name), c.pullFail.message)}
-	case c.pullFail != nil:
-		return &corev1.ContainerStateWaiting{Reason: c.pullFail.reason, Message: c.pullFail.message}
+			"Back-off pulling image %q: ErrImagePull: %s", imageOf(pod, p.name), p.pullFail.message)}
+	case p.pullFail != nil:
+		return &corev1.ContainerStateWaiting{Reason: p.pullFail.reason, Message: p.pullFail.message}
 	case len(pod.Spec.InitContainers) > 0:
 		return &corev1.ContainerStateWaiting{Reason: "PodInitializing"}
 	}
@@ -164,7 +164,7 @@ func imageOf(pod *corev1.Pod, name string) string {
 			return c.Image
 		}
 	}
-	return ""
+	return imageVolumeSpec(pod, name).Image
 }
 
 func terminated(pod *corev1.Pod, r *run) *corev1.ContainerStateTerminated {

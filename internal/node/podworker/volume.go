@@ -67,7 +67,7 @@ func volumeNames(list ...*corev1.Container) map[string]bool {
 // addVolumes sets up the volumes that an ephemeral container is the first to use.
 func (w *Worker) addVolumes(ctx context.Context, spec *corev1.Container) error {
 	for name := range volumeNames(spec) {
-		if _, ok := w.state.volumes[name]; !ok {
+		if _, ok := w.state.volumes[name]; !ok && imageSource(w.pod, name) == nil {
 			return w.makeVolumes(ctx, spec)
 		}
 	}
@@ -91,10 +91,17 @@ func (w *Worker) makeVolumes(ctx context.Context, starting ...*corev1.Container)
 	var failed error // keep updating the other volumes: a token in them may expire soon
 	for i := range w.pod.Spec.Volumes {
 		name := w.pod.Spec.Volumes[i].Name
-		if !used[name] {
+		if !used[name] || w.pod.Spec.Volumes[i].Image != nil { // the runtime mounts images
 			continue
 		}
 		v, err := w.volume(ctx, &w.pod.Spec.Volumes[i])
+		if err == nil && inMemory(w.pod, name) {
+			if v.Files != nil {
+				v.Files.FirstID = int64(w.state.firstID)
+			} else {
+				v.Empty.FirstID = int64(w.state.firstID)
+			}
+		}
 		if err == nil && v.Files != nil {
 			files += v.Files.Size()
 			err = checkSize(files)
@@ -187,7 +194,7 @@ func (w *Worker) volume(ctx context.Context, v *corev1.Volume) (volumes.Volume, 
 		out.Persistent = &volumes.Persistent{
 			Name: w.inlineName(v), Driver: nfs.Name, Attributes: storage.NFSAttributes(v.NFS), ReadOnly: v.NFS.ReadOnly, Inline: true,
 		}
-	case v.Image != nil, v.GitRepo != nil:
+	case v.GitRepo != nil:
 		return out, errors.New("volumes of this type are not supported")
 	default:
 		//nolint:staticcheck // a name

@@ -126,6 +126,45 @@ func TestImageVolumes(t *testing.T) {
 	}
 }
 
+func TestImageAsMount(t *testing.T) {
+	p := newPod(t, runtime.SandboxConfig{})
+	top, bottom := t.TempDir(), t.TempDir()
+	must(t, os.Mkdir(filepath.Join(bottom, "dir"), 0o755))
+	for _, name := range []string{"dir/kept", "changed", "deleted"} {
+		must(t, os.WriteFile(filepath.Join(bottom, name), []byte("old "), 0o644))
+	}
+	must(t, os.WriteFile(filepath.Join(top, "changed"), []byte("new "), 0o644))
+	must(t, unix.Mknod(filepath.Join(top, "deleted"), unix.S_IFCHR, 0))
+	must(t, os.Symlink("/dir", filepath.Join(top, "link")))
+	must(t, os.Symlink("/etc", filepath.Join(top, "escape")))
+	image := func(sub string, layers ...string) func(*runtime.ContainerConfig) {
+		return func(c *runtime.ContainerConfig) {
+			c.Mounts = []runtime.Mount{{Type: runtime.MountImage, Layers: layers, SubPath: sub, Target: "/v"}}
+		}
+	}
+	for _, tt := range []struct {
+		change    func(*runtime.ContainerConfig)
+		run, want string
+	}{
+		{image("", top, bottom), "list /v", "changed\ndir\nescape\nlink"},
+		{image("", top, bottom), "read /v/changed /v/dir/kept", "new old "},
+		{image("", top, bottom), "write /v/changed x", "open /v/changed: read-only file system"},
+		{image("", bottom), "read /v/changed", "old "},
+		{image(""), "write /v/new x", "open /v/new: read-only file system"},
+		{image("link", top, bottom), "list /v", "kept"},
+		{image("changed", top, bottom), "read /v", "new "},
+	} {
+		if got, _ := p.run(tt.change, strings.Fields(tt.run)...); got != tt.want {
+			t.Errorf("%s: %q, want %q", tt.run, got, tt.want)
+		}
+	}
+	cfg := ctr(t, "x", "id")
+	image("escape", top, bottom)(&cfg)
+	if _, err := p.r.StartContainer(t.Context(), "p", cfg); err == nil || !strings.Contains(err.Error(), `subPath "escape"`) {
+		t.Errorf("a link to a directory that only the host has: %v", err)
+	}
+}
+
 // An image's /etc/passwd may be a device node, and opening such a node acts on the host's device.
 func TestUserFilesThatAreDevices(t *testing.T) {
 	p := newPod(t, runtime.SandboxConfig{})

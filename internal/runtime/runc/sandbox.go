@@ -301,6 +301,10 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 	s.mu.Lock()
 	pod, sandboxCfg, pidns := s.pod, s.cfg, s.pidns
 	s.mu.Unlock()
+	if cfg.FirstID != sandboxCfg.FirstID {
+		return none, fmt.Errorf("the pod was started with other user IDs than container %q needs; delete the pod: %w",
+			cfg.Name, runtime.ErrInvalid)
+	}
 	ownPIDs := !sandboxCfg.HostPID && !sandboxCfg.SharePID
 	if cfg.PIDOf != "" && ownPIDs {
 		with, ok := s.container(cfg.PIDOf)
@@ -346,7 +350,7 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 		Launch: shim.Launch{
 			Op: shim.OpCreate, ID: shim.StateID(s.id, cfg.ID), Dir: dir, RunDir: s.runDir, Cgroup: beneath.Join(pod.Cgroup, cfg.ID),
 			NetNS: sandboxCfg.NetNS, PIDNS: pidns, HostPID: sandboxCfg.HostPID, Shm: shim.ShmDir(s.runDir),
-			Cache: s.r.cfg.RunDir, Config: raw,
+			SharedProc: pod.SharedProc(), Cache: s.r.cfg.RunDir, Config: raw,
 		},
 	}})
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -66,7 +67,7 @@ func (s *sandbox) start(ctx context.Context, cfg runtime.SandboxConfig) error {
 	s.cfg = cfg
 	s.pod = shim.Pod{
 		Format: shim.Format, ID: s.id, StartedAt: time.Now(), Dir: s.dir, RunDir: s.runDir, Podrun: s.r.cfg.Podrun,
-		Hostname: cfg.Hostname, NetNS: cfg.NetNS, Sysctls: cfg.Sysctls, ShmSize: shm, SharePID: cfg.SharePID,
+		Hostname: cfg.Hostname, NetNS: cfg.NetNS, Sysctls: hostSysctls(cfg), ShmSize: shm, SharePID: cfg.SharePID, FirstID: cfg.FirstID,
 		Cgroup: s.r.cgroupOf(cfg), Cgroups: s.r.groups, Config: raw,
 	}
 	if err := os.Mkdir(s.dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -98,6 +99,19 @@ func (s *sandbox) start(ctx context.Context, cfg runtime.SandboxConfig) error {
 		return fmt.Errorf("start sandbox %s: %w%s", s.id, err, s.shimLog())
 	}
 	return nil
+}
+
+// hostSysctls returns the sysctls as the shim writes them. The shim is outside the pod's user namespace, so groups have the
+// host's IDs.
+func hostSysctls(cfg runtime.SandboxConfig) map[string]string {
+	const pings = "net.ipv4.ping_group_range"
+	var low, high uint32
+	if _, err := fmt.Sscan(cfg.Sysctls[pings], &low, &high); err != nil || cfg.FirstID == 0 || low >= runtime.IDs {
+		return cfg.Sysctls
+	}
+	all := maps.Clone(cfg.Sysctls)
+	all[pings] = fmt.Sprint(cfg.FirstID+low, cfg.FirstID+min(high, runtime.IDs-1))
+	return all
 }
 
 // startShim starts the shim with a socket that accepts connections immediately: calls wait until

@@ -99,6 +99,8 @@ type Launch struct {
 	HostPID bool   `json:"hostPID,omitempty"`
 	// Shm is the sandbox's /dev/shm on the host.
 	Shm string `json:"shm,omitempty"`
+	// SharedProc is the result of Pod.SharedProc.
+	SharedProc string `json:"sharedProc,omitempty"`
 	// Cache is a directory for data that all containers share.
 	Cache string `json:"cache,omitempty"`
 	// Config is a runtime.ContainerConfig.

@@ -23,6 +23,8 @@ type Pod struct {
 	Sysctls  map[string]string `json:"sysctls,omitempty"`
 	ShmSize  int64             `json:"shmSize"`
 	SharePID bool              `json:"sharePID,omitempty"`
+	// FirstID is the host's ID of the root in the pod's user namespace; 0 if the pod has none.
+	FirstID uint32 `json:"firstID,omitempty"`
 	// Cgroup is the pod's cgroup.
 	Cgroup  string  `json:"cgroup"`
 	Cgroups Cgroups `json:"cgroups"`
@@ -50,6 +52,15 @@ func ProcessFile(runDir string) string { return filepath.Join(runDir, "shim.json
 
 // ShmDir returns the mount point, in a pod's RunDir, of the pod's /dev/shm.
 func ShmDir(runDir string) string { return filepath.Join(runDir, "shm") }
+
+// SharedProc returns the mount point of the /proc that the containers of a pod with a user namespace and a shared process
+// namespace get, and "" for other pods. That process namespace belongs to the host, so the containers cannot mount /proc.
+func (p Pod) SharedProc() string {
+	if !p.SharePID || p.FirstID == 0 {
+		return ""
+	}
+	return filepath.Join(p.RunDir, "proc")
+}
 
 // StateRoot returns the directory, in a pod's RunDir, where libcontainer stores its state.
 func StateRoot(runDir string) string { return filepath.Join(runDir, "ct") }

@@ -98,7 +98,7 @@ func Wherry() Rules {
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
-			runtime runtime/images volumes volumes/sparse`,
+			runtime runtime/apparmor runtime/images volumes volumes/sparse`,
 			// Engines.
 			`api/events api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/backup

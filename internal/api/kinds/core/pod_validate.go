@@ -55,9 +55,27 @@ func validatePodUpdate(p, old *corev1.Pod) field.ErrorList {
 	errs := validateAddedTolerations(p.Spec.Tolerations, old.Spec.Tolerations, path.Child("tolerations"))
 	errs = append(errs, validateOpenedGates(p.Spec.SchedulingGates, old.Spec.SchedulingGates, path.Child("schedulingGates"))...)
 	errs = append(errs, validateMirror(p, old)...)
+	errs = append(errs, validateAppArmorUpdate(p.Annotations, old.Annotations)...)
 	munged := mungePodSpec(&p.Spec, &old.Spec)
 	if !equality.Semantic.DeepEqual(*munged, old.Spec) {
 		errs = append(errs, field.Forbidden(path, fmt.Sprintf("%s\n%v", mayChange, diff.Diff(*munged, old.Spec))))
+	}
+	return errs
+}
+
+// validateAppArmorUpdate keeps the annotations that name AppArmor profiles as they are: Pod Security does not check such updates.
+func validateAppArmorUpdate(is, was map[string]string) (errs field.ErrorList) {
+	const prefix = corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix
+	path := field.NewPath("metadata", "annotations")
+	for key, before := range was {
+		if now, ok := is[key]; strings.HasPrefix(key, prefix) && (!ok || now != before) {
+			errs = append(errs, field.Forbidden(path.Key(key), "may not remove or update AppArmor annotations"))
+		}
+	}
+	for key := range is {
+		if _, ok := was[key]; strings.HasPrefix(key, prefix) && !ok {
+			errs = append(errs, field.Forbidden(path.Key(key), "may not add AppArmor annotations"))
+		}
 	}
 	return errs
 }

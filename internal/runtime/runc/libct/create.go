@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -31,7 +32,11 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 		return nil, err
 	}
 	unix.Umask(0o022) // every user of the container needs access to the directories that are created for mounts
-	rootfs, err := mountRoot(l.Dir, cfg)
+	users, err := openUserNS(l, cfg)
+	if err != nil {
+		return nil, err
+	}
+	rootfs, err := mountRoot(l.Dir, cfg, users)
 	if err != nil {
 		return nil, err
 	}
@@ -39,9 +44,18 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := handOverStreams(cfg.FirstID, id); err != nil {
+		return nil, err
+	}
 	out := &shim.Launched{UID: id.uid, GID: id.gid, Groups: id.groups}
-	spec, err := newSpec(l, cfg, rootfs, &out.Warnings)
+	if err := mountImages(l.Dir, cfg.Mounts, users); err != nil {
+		return nil, err
+	}
+	spec, err := newSpec(l, cfg, rootfs, users, &out.Warnings)
 	if err != nil {
+		return nil, err
+	}
+	if err := users.confine(spec, l, cfg); err != nil {
 		return nil, err
 	}
 	if err := addHooks(spec, cfg.Hooks, l.Dir); err != nil {
@@ -51,6 +65,8 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	if err != nil {
 		return nil, shim.Errorf(shim.KindInvalid, "%v", err)
 	}
+	users.join(config)
+	config.AppArmorProfile = cfg.AppArmor
 	if err := setSeccomp(config, l.Cache, cfg, spec); err != nil {
 		return nil, err
 	}
@@ -102,7 +118,7 @@ func start(ct *libcontainer.Container, p *libcontainer.Process, config *configs.
 
 // mountRoot mounts the container's root file system in a new mount namespace, on top of the
 // image's layers.
-func mountRoot(dir string, cfg runtime.ContainerConfig) (string, error) {
+func mountRoot(dir string, cfg runtime.ContainerConfig, users userNS) (string, error) {
 	if err := unix.Unshare(unix.CLONE_NEWNS | unix.CLONE_FS); err != nil {
 		return "", fmt.Errorf("create a mount namespace: %w", err)
 	}
@@ -119,7 +135,7 @@ func mountRoot(dir string, cfg runtime.ContainerConfig) (string, error) {
 	if err := unix.Stat(cfg.Layers[0], &top); err != nil {
 		return "", fmt.Errorf("image layer: %w", &os.PathError{Op: "stat", Path: cfg.Layers[0], Err: err})
 	}
-	if err := unix.Chown(upper, int(top.Uid), int(top.Gid)); err != nil {
+	if err := unix.Chown(upper, users.hostID(top.Uid), users.hostID(top.Gid)); err != nil {
 		return "", err
 	}
 	if err := unix.Chmod(upper, top.Mode&0o7777); err != nil {
@@ -128,8 +144,9 @@ func mountRoot(dir string, cfg runtime.ContainerConfig) (string, error) {
 	if err := isolate(rootfs, cfg.Mounts); err != nil {
 		return "", err
 	}
-	if err := mountOverlay(rootfs, upper, work, cfg.Layers); err != nil {
-		return "", err
+	// The writable layer is not needed after a power failure, so it is mounted without syncing.
+	if err := mountOverlay(rootfs, ",upperdir="+escape(upper)+",workdir="+escape(work)+",volatile", cfg.Layers, users); err != nil {
+		return "", fmt.Errorf("mount the container's root: %w", err)
 	}
 	return rootfs, nil
 }
@@ -180,9 +197,12 @@ func mountOf(path string) (string, error) {
 	return path, nil
 }
 
-// mountOverlay mounts the layers, topmost first, below a writable layer. The writable layer is not
-// needed after a power failure, so it is mounted without syncing.
-func mountOverlay(target, upper, work string, layers []string) error {
+// mountOverlay mounts the layers, topmost first. writable has the mount options for a writable layer, if any.
+func mountOverlay(target, writable string, layers []string, users userNS) error {
+	layers, err := users.mapLayers(target+".mapped", layers)
+	if err != nil {
+		return err
+	}
 	for _, l := range layers {
 		if _, err := os.Stat(l); err != nil {
 			return fmt.Errorf("image layer: %w", err)
@@ -196,9 +216,11 @@ func mountOverlay(target, upper, work string, layers []string) error {
 	for i, l := range layers {
 		names[i] = escape(strings.TrimPrefix(strings.TrimPrefix(l, base), "/"))
 	}
-	writable := ",upperdir=" + escape(upper) + ",workdir=" + escape(work)
-	if size := len(strings.Join(names, ":")) + len(writable) + len("volatile,lowerdir="); size >= os.Getpagesize() {
-		base = filepath.Join(filepath.Dir(target), "layers")
+	if writable == "" { // without a writable layer, the kernel demands two layers; the mount point is empty
+		layers, names = append(slices.Clip(layers), target), append(names, escape(target))
+	}
+	if size := len(strings.Join(names, ":")) + len(writable) + len("lowerdir="); size >= os.Getpagesize() {
+		base = target + ".layers"
 		if err := os.Mkdir(base, 0o700); err != nil {
 			return err
 		}
@@ -214,12 +236,12 @@ func mountOverlay(target, upper, work string, layers []string) error {
 	}
 	defer unix.Chdir("/")
 	opts := "lowerdir=" + strings.Join(names, ":") + writable
-	err := unix.Mount("overlay", target, "overlay", 0, "volatile,"+opts)
+	err = unix.Mount("overlay", target, "overlay", 0, opts)
 	if errors.Is(err, unix.EINVAL) { // kernels before 5.10 do not support volatile
-		err = unix.Mount("overlay", target, "overlay", 0, opts)
+		err = unix.Mount("overlay", target, "overlay", 0, strings.TrimSuffix(opts, ",volatile"))
 	}
 	if err != nil {
-		return fmt.Errorf("mount the container's root: overlay of %d layers in %s: %w", len(layers), base, err)
+		return fmt.Errorf("overlay of %d layers in %s: %w", len(layers), base, err)
 	}
 	return nil
 }

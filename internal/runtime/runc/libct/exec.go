@@ -33,6 +33,9 @@ func execute(l *shim.Launch) (*shim.Launched, error) {
 		}
 		out.UID, out.GID, out.Groups = id.uid, id.gid, id.groups
 	}
+	if err := handOverStreams(cfg.FirstID, identity{uid: out.UID, gid: out.GID, groups: out.Groups}); err != nil {
+		return nil, err
+	}
 	ct, err := libcontainer.Load(shim.StateRoot(l.RunDir), l.ID)
 	if err != nil {
 		return nil, startError(err)

@@ -22,7 +22,7 @@ import (
 )
 
 // newSpec returns the container's OCI specification.
-func newSpec(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, warnings *[]string) (*specs.Spec, error) {
+func newSpec(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users userNS, warnings *[]string) (*specs.Spec, error) {
 	caps, err := capabilities(cfg)
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func newSpec(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, warning
 			RootfsPropagation: "rslave",
 		},
 	}
-	if spec.Mounts, err = mounts(l, cfg, rootfs); err != nil {
+	if spec.Mounts, err = mounts(l, cfg, rootfs, users); err != nil {
 		return nil, err
 	}
 	for _, m := range cfg.Mounts {
@@ -50,7 +50,7 @@ func newSpec(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, warning
 			spec.Linux.RootfsPropagation = "rshared"
 		}
 	}
-	if !cfg.Privileged {
+	if !cfg.Privileged && !cfg.UnmaskedProc {
 		spec.Linux.MaskedPaths = maskedPaths()
 		spec.Linux.ReadonlyPaths = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
 	}
@@ -101,7 +101,7 @@ func unifiedCgroups() bool {
 
 // mounts returns the default mounts, the image's volumes and the container's mounts, which take
 // precedence at the same target. The result is sorted so that no mount hides another.
-func mounts(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string) ([]specs.Mount, error) {
+func mounts(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users userNS) ([]specs.Mount, error) {
 	all := usualMounts(l, cfg.Privileged)
 	volumes := slices.DeleteFunc(slices.Clone(cfg.Volumes), func(v string) bool {
 		v = path.Clean(v)
@@ -111,7 +111,7 @@ func mounts(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string) ([]specs
 		// A container that mounts its own /dev also provides its own terminals.
 		return mountsAt(cfg, m.Destination) || mountsAt(cfg, "/dev") && (m.Type == "devpts" || m.Type == "mqueue")
 	})
-	fromImage, err := imageVolumes(l.Dir, rootfs, volumes)
+	fromImage, err := imageVolumes(l.Dir, rootfs, volumes, users)
 	if err != nil {
 		return nil, err
 	}
@@ -190,7 +190,7 @@ func mount(m runtime.Mount) (specs.Mount, error) {
 // imageVolumes bind-mounts the image's volumes from the root file system, before other mounts
 // cover them, and returns the mounts that put them in place. Because they are separate mounts,
 // they stay writable when the root is read-only.
-func imageVolumes(dir, rootfs string, volumes []string) ([]specs.Mount, error) {
+func imageVolumes(dir, rootfs string, volumes []string, users userNS) ([]specs.Mount, error) {
 	var out []specs.Mount
 	for i, v := range volumes {
 		v = path.Clean(v)
@@ -201,7 +201,7 @@ func imageVolumes(dir, rootfs string, volumes []string) ([]specs.Mount, error) {
 		if err != nil {
 			return nil, fmt.Errorf("the image's volume %q: %w", v, err)
 		}
-		if err := os.MkdirAll(from, 0o755); err != nil {
+		if err := users.mkdirAll(from); err != nil {
 			return nil, shim.Errorf(shim.KindInvalid, "the image's volume %q: %v", v, err)
 		}
 		source := beneath.Join(dir, "volumes", strconv.Itoa(i))

@@ -112,6 +112,16 @@ func real(what string, args []string) (code int, ok bool) {
 			fmt.Println(err)
 			return 1, true
 		}
+	case "owner": // owner FILE…
+		for _, f := range args {
+			var st syscall.Stat_t
+			if err := syscall.Stat(f, &st); err != nil {
+				fmt.Println(err)
+			}
+			fmt.Printf("%d:%d\n", st.Uid, st.Gid)
+		}
+	case "remount": // remount DIR: make a mount writable
+		fmt.Println(syscall.Mount("", args[0], "", syscall.MS_REMOUNT|syscall.MS_BIND|syscall.MS_NODEV, ""))
 	case "id":
 		groups, _ := os.Getgroups()
 		fmt.Println(os.Getuid(), os.Getgid(), groups)

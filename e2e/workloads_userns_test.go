@@ -1,0 +1,58 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// TestUserNamespaces runs two pods with hostUsers: false and all privileges beside a pod with the node's users. Only the
+// last reaches the node.
+func TestUserNamespaces(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t)
+	pod := func(name string, hostUsers bool, more ...string) string {
+		return podYAML(name, "n1", busyboxImage, append(more, "command: [sleep, '100000']", "securityContext: {privileged: true}",
+			fmt.Sprint("spec.hostUsers: ", hostUsers), "spec.securityContext: {fsGroup: 200}",
+			"spec.volumes: [{name: node, hostPath: {path: /var/lib/wherry/"+ns+", type: DirectoryOrCreate}}, {name: disk, emptyDir: {}}, "+
+				"{name: memory, emptyDir: {medium: Memory}}, {name: secret, secret: {secretName: s, defaultMode: 0400}}, "+
+				"{name: image, image: {reference: "+busyboxImage+"}}]",
+			"volumeMounts: [{name: node, mountPath: /node, readOnly: true}, {name: disk, mountPath: /disk}, "+
+				"{name: memory, mountPath: /memory, subPath: a/b}, {name: secret, mountPath: /secret}, "+
+				"{name: image, mountPath: /image}]")...)
+	}
+	wherry(t, "-n", ns, "create", "secret", "generic", "s", "--from-literal=key=value")
+	apply(t, ns, pod("host", true)+pod("one", false)+pod("two", false, "spec.shareProcessNamespace: true"))
+	awaitReady(t, ns, "host", "one", "two")
+	sh := func(pod, script string) string {
+		t.Helper()
+		return strings.Join(strings.Fields(wherry(t, "-n", ns, "exec", pod, "--", "sh", "-c", script)), " ")
+	}
+	const look = `echo x >/dev/stdout; : >/disk/new; : >/memory/new; : >/new; cat /secret/key; echo; ` +
+		`busybox stat -L -c '%n=%u:%g:%a' / /new /bin/busybox /image/bin/busybox /node /disk /disk/new /memory /memory/new ` +
+		`/secret /secret/key /etc/hosts /dev/shm /var/run/secrets/kubernetes.io/serviceaccount/token`
+	usual, escape := sh("host", look), string(must(os.ReadFile("testdata/escape.sh"))(t))
+	ranges := map[int]bool{}
+	for _, pod := range []string{"one", "two"} {
+		if got := sh(pod, look); got != usual {
+			t.Errorf("pod %s sees\n%s\nand a pod without a user namespace\n%s", pod, got, usual)
+		}
+		if got := sh(pod, escape); got != "end" {
+			t.Errorf("pod %s has reached the node: %s", pod, got)
+		}
+		mapping := strings.Fields(sh(pod, "cat /proc/self/uid_map"))
+		first := must(strconv.Atoi(mapping[1]))(t)
+		if first == 0 || first%65536 != 0 || mapping[2] != "65536" || ranges[first] {
+			t.Errorf("pod %s has the IDs %v; others begin at %v", pod, mapping, ranges)
+		}
+		ranges[first] = true
+	}
+	if got := sh("host", escape); got != "sysctl sysfs cgroup memory disk mknod devtmpfs remount end" {
+		t.Errorf("not all attempts succeed without a user namespace: %s", got)
+	}
+	wherry(t, "-n", ns, "debug", "one", "--image="+busyboxImage, "--target=main", "--container=look", "--profile=general", "--",
+		"sh", "-c", "cat /proc/1/cmdline >/dev/stdout")
+	says(t, "sleep", "-n", ns, "logs", "one", "-c", "look")
+}

@@ -1,0 +1,108 @@
+package admission
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// UserNamespaces returns the plug-in that applies the setting default-user-namespaces. It must run after the last mutation,
+// which may add a container that needs the host's users.
+//
+// Pod Security allows more in a user namespace, and the first version's nodes ignore hostUsers. So no pod gets a user
+// namespace while the cluster has a node of a version without them.
+func UserNamespaces() Plugin {
+	return Plugin{Name: "UserNamespaces", Admit: Only(func(r *Request) error {
+		pod, ok := r.Object.(*corev1.Pod)
+		if !ok || r.Operation != Create || r.Subresource != "" || ptr.Deref(pod.Spec.HostUsers, false) {
+			return nil
+		}
+		asked := pod.Spec.HostUsers != nil
+		if !asked && (pod.Namespace == metav1.NamespaceSystem || !settings.Read(r.Snapshot).DefaultUserNamespaces ||
+			needsHostUsers(r.Snapshot, pod)) {
+			return nil
+		}
+		switch old, err := outdatedNode(r.Snapshot); {
+		case err != nil:
+			return err
+		case old == "":
+			pod.Spec.HostUsers = new(false)
+		case asked:
+			return apierr.Forbidden("pods", pod.Name,
+				fmt.Errorf("spec.hostUsers: the version of node %s has no user namespaces; upgrade or remove the node", old))
+		default:
+			r.Warnings = append(r.Warnings, fmt.Sprintf("the pod gets no user namespace until node %s is upgraded or removed", old))
+		}
+		return nil
+	})}
+}
+
+// outdatedNode returns the name of a node whose noded does not describe its runtime, or "".
+func outdatedNode(s *store.Snapshot) (string, error) {
+	nodes, err := store.List[*corev1.Node](s, "nodes", "")
+	for _, n := range nodes {
+		if metav1.HasAnnotation(n.ObjectMeta, level.Annotation) && n.Status.NodeInfo.KubeletVersion != "" &&
+			len(n.Status.RuntimeHandlers) == 0 {
+			return n.Name, nil
+		}
+	}
+	return "", err
+}
+
+// needsHostUsers reports whether a pod asks for something that a user namespace forbids, or that may not work in one.
+func needsHostUsers(snap *store.Snapshot, pod *corev1.Pod) bool {
+	s := &pod.Spec
+	if sc := s.SecurityContext; sc != nil && (highID(sc.RunAsUser, sc.RunAsGroup, sc.FSGroup) ||
+		slices.ContainsFunc(sc.SupplementalGroups, func(g int64) bool { return highID(&g) })) {
+		return true
+	}
+	return s.HostNetwork || s.HostPID || s.HostIPC ||
+		slices.ContainsFunc(slices.Concat(s.InitContainers, s.Containers), usesHost) ||
+		slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return foreignVolume(snap, pod.Namespace, &v) })
+}
+
+// highID reports whether a user namespace lacks one of the IDs.
+func highID(ids ...*int64) bool {
+	return slices.ContainsFunc(ids, func(id *int64) bool { return id != nil && *id > 65535 })
+}
+
+// usesHost reports whether a container is privileged, or has devices or IDs of the host.
+func usesHost(c corev1.Container) bool {
+	for name := range c.Resources.Limits {
+		if strings.Contains(string(name), "/") { // the resource of a device plug-in
+			return true
+		}
+	}
+	sc := c.SecurityContext
+	return len(c.VolumeDevices) > 0 || sc != nil && (ptr.Deref(sc.Privileged, false) || highID(sc.RunAsUser, sc.RunAsGroup))
+}
+
+// foreignVolume reports whether a volume may lack id-mapped mounts: paths of the node and network file systems. A claim that
+// does not exist yet counts as a disk.
+func foreignVolume(s *store.Snapshot, namespace string, v *corev1.Volume) bool {
+	var claim *corev1.PersistentVolumeClaimSpec
+	if source := v.PersistentVolumeClaim; source != nil {
+		key := api.Key{Resource: "persistentvolumeclaims", Namespace: namespace, Name: source.ClaimName}
+		if c, ok := s.Lookup(key).(*corev1.PersistentVolumeClaim); ok {
+			claim = &c.Spec
+		}
+	} else if v.Ephemeral != nil && v.Ephemeral.VolumeClaimTemplate != nil {
+		claim = &v.Ephemeral.VolumeClaimTemplate.Spec
+	}
+	if claim == nil {
+		return v.HostPath != nil || v.NFS != nil || v.CSI != nil
+	}
+	pv, bound := s.Lookup(api.Key{Resource: "persistentvolumes", Name: claim.VolumeName}).(*corev1.PersistentVolume)
+	return bound && (pv.Spec.HostPath != nil || pv.Spec.NFS != nil) ||
+		slices.Contains(claim.AccessModes, corev1.ReadWriteMany) || slices.Contains(claim.AccessModes, corev1.ReadOnlyMany)
+}

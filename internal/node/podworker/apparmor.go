@@ -1,0 +1,66 @@
+package podworker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/runtime/apparmor"
+)
+
+// AppArmor makes sure that the kernel has a profile.
+type AppArmor interface {
+	Prepare(ctx context.Context, profile string) error
+}
+
+// wantedProfile returns the AppArmor profile that the pod names for a container, or nil.
+func wantedProfile(pod *corev1.Pod, spec *corev1.Container) *corev1.AppArmorProfile {
+	if sc := spec.SecurityContext; sc != nil && sc.AppArmorProfile != nil {
+		return sc.AppArmorProfile
+	}
+	text := pod.Annotations[corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix+spec.Name]
+	switch name, local := strings.CutPrefix(text, corev1.DeprecatedAppArmorBetaProfileNamePrefix); {
+	case local:
+		return &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeLocalhost, LocalhostProfile: &name}
+	case text == corev1.DeprecatedAppArmorBetaProfileNameUnconfined:
+		return &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeUnconfined}
+	case text != "":
+		return &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeRuntimeDefault}
+	case pod.Spec.SecurityContext != nil:
+		return pod.Spec.SecurityContext.AppArmorProfile
+	}
+	return nil
+}
+
+// checkAppArmor returns an error if the pod names a profile for a container, and the node cannot apply any.
+func (w *Worker) checkAppArmor(list ...*corev1.Container) error {
+	for _, spec := range list {
+		if p := wantedProfile(w.pod, spec); p != nil && p.Type != corev1.AppArmorProfileTypeUnconfined && w.node.AppArmor == nil {
+			//nolint:staticcheck // begins with the kubelet's text
+			return fmt.Errorf("Cannot enforce AppArmor: AppArmor is not enabled on the host, or apparmor_parser is missing; "+
+				"install the package apparmor and restart noded, or remove the appArmorProfile of container %q", spec.Name)
+		}
+	}
+	return nil
+}
+
+// appArmorProfile returns the name of a container's profile, which the kernel has, or "" for none.
+func (w *Worker) appArmorProfile(ctx context.Context, spec *corev1.Container, privileged bool) (string, error) {
+	if w.node.AppArmor == nil {
+		return "", w.checkAppArmor(spec)
+	}
+	name := apparmor.Default
+	switch p := ptr.Deref(wantedProfile(w.pod, spec), corev1.AppArmorProfile{}); {
+	case p.Type == corev1.AppArmorProfileTypeLocalhost:
+		if name = ptr.Deref(p.LocalhostProfile, ""); name == "" {
+			return "", errors.New("the AppArmor profile of the type Localhost has no name")
+		}
+	case p.Type == corev1.AppArmorProfileTypeUnconfined, privileged:
+		return "", nil
+	}
+	return name, w.node.AppArmor.Prepare(ctx, name)
+}

@@ -1,0 +1,108 @@
+package podworker
+
+import (
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/runtime"
+)
+
+// An image volume gets its image the way a container does, so the state has a container for it that never runs. All
+// containers of the pod share the image, which stays the same as long as the sandbox exists.
+
+// imageVolumePrefix precedes the name of an image volume. The result names the volume's container in the state, and the
+// label with the image's ID on the containers that mount the volume. No container's name has a slash.
+const imageVolumePrefix = "volume/"
+
+// imageVolumeSpec returns the spec from which the image of a volume is pulled. It has no image for other names.
+func imageVolumeSpec(pod *corev1.Pod, name string) *corev1.Container {
+	spec := &corev1.Container{Name: name}
+	if volume, ok := strings.CutPrefix(name, imageVolumePrefix); ok {
+		if source := imageSource(pod, volume); source != nil {
+			spec.Image, spec.ImagePullPolicy = source.Reference, source.PullPolicy
+		}
+	}
+	return spec
+}
+
+// imageSource returns the source of an image volume, or nil for other volumes.
+func imageSource(pod *corev1.Pod, volume string) *corev1.ImageVolumeSource {
+	for i := range pod.Spec.Volumes {
+		if v := &pod.Spec.Volumes[i]; v.Name == volume {
+			return v.Image
+		}
+	}
+	return nil
+}
+
+// addImageVolumes links the containers to the image volumes that they mount.
+func (s *state) addImageVolumes(pod *corev1.Pod) {
+	for _, spec := range everyContainer(pod) {
+		c := s.containers[spec.Name]
+		c.imageVolumes = nil
+		for _, m := range spec.VolumeMounts {
+			if imageSource(pod, m.Name) == nil {
+				continue
+			}
+			v := s.imageVolume(m.Name)
+			if v == nil {
+				v = &container{name: imageVolumePrefix + m.Name}
+				s.imageVolumes = append(s.imageVolumes, v)
+			}
+			c.imageVolumes = append(c.imageVolumes, v)
+		}
+	}
+}
+
+// imageVolume returns the state of an image volume, or nil for other volumes.
+func (s *state) imageVolume(name string) *container {
+	if i := slices.IndexFunc(s.imageVolumes, func(v *container) bool { return v.name == imageVolumePrefix+name }); i >= 0 {
+		return s.imageVolumes[i]
+	}
+	return nil
+}
+
+// pullers returns the containers and the image volumes.
+func (s *state) pullers() []*container {
+	all := slices.Clone(s.imageVolumes)
+	for _, c := range s.containers {
+		all = append(all, c)
+	}
+	return all
+}
+
+// nextPull returns the first of c and its image volumes that has no image yet. If all have their images, it returns c.
+func (c *container) nextPull() *container {
+	if i := slices.IndexFunc(c.imageVolumes, func(v *container) bool { return v.image == nil }); i >= 0 && c.image != nil {
+		return c.imageVolumes[i]
+	}
+	return c
+}
+
+// adoptImageVolumes gives the volumes the images that the containers of an earlier noded mounted.
+func (w *Worker) adoptImageVolumes(found *runtime.Sandbox) {
+	if !w.state.sandbox {
+		return
+	}
+	for _, v := range w.state.imageVolumes {
+		for _, c := range found.Containers {
+			if id := c.Labels[v.name]; id != "" {
+				if img, ok := w.node.Images.Lookup(id); ok {
+					v.image = &img
+				}
+			}
+		}
+	}
+}
+
+// mountsImage reports whether a container has the image with the ID as a volume.
+func mountsImage(c runtime.Container, id string) bool {
+	for label, value := range c.Labels {
+		if value == id && strings.HasPrefix(label, imageVolumePrefix) {
+			return true
+		}
+	}
+	return false
+}
