@@ -32,6 +32,7 @@ type naming struct {
 	logins        []string // proofs of the login that the image needed; empty if all pods may use it
 	peers         *swarm   // asked for layers before the source; may be nil
 	thorough      bool     // see inspect
+	importing     bool     // see inspectFor
 
 	transfers *semaphore.Weighted // limits the image's concurrent transfers; set by addLayers
 }
@@ -206,7 +207,7 @@ func (s *Store) addLayer(ctx context.Context, src source, n naming, want layer, 
 		return layer{}, err
 	}
 	defer unlock()
-	if have, err := s.inspect(ctx, want.Chain, n.thorough); err != nil || have != nil {
+	if have, err := s.inspectFor(ctx, want.Chain, n); err != nil || have != nil {
 		if have != nil {
 			want = *have // it may have been unpacked from a different blob
 		}

@@ -66,7 +66,7 @@ func (s *Store) Stage(ctx context.Context, manifest, config []byte, open func(di
 		if err != nil {
 			return err
 		}
-		have, err := s.inspect(ctx, chain, true)
+		have, err := s.inspectFor(ctx, chain, naming{importing: true, thorough: true})
 		unlock()
 		if have == nil && err == nil {
 			_, err = s.fetch(ctx, src, b.manifest.Layers[i])
@@ -75,7 +75,7 @@ func (s *Store) Stage(ctx context.Context, manifest, config []byte, open func(di
 			return fmt.Errorf("layer %s: %w", b.manifest.Layers[i].Digest, err)
 		}
 	}
-	img, err := s.add(ctx, src, b, naming{})
+	img, err := s.add(ctx, src, b, naming{importing: true})
 	if err == nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -85,6 +85,23 @@ func (s *Store) Stage(ctx context.Context, manifest, config []byte, open func(di
 }
 
 func (s *Store) stagedLocked(id string) bool { return time.Since(s.staged[id]) < stagedFor }
+
+// inspectFor is inspect, but an import accepts the layers of staged images as they are. The images of an archive often share
+// large layers, which would otherwise be read several times for each image.
+func (s *Store) inspectFor(ctx context.Context, chain string, n naming) (*layer, error) {
+	staged := false
+	s.mu.Lock()
+	for id := range s.staged {
+		if r := s.images[id]; r != nil && s.stagedLocked(id) {
+			staged = staged || slices.ContainsFunc(r.Layers, func(l layer) bool { return l.Chain == chain })
+		}
+	}
+	s.mu.Unlock()
+	if staged && n.importing {
+		return s.readLayer(chain)
+	}
+	return s.inspect(ctx, chain, n.thorough)
+}
 
 // upload is a source that delivers one blob at a time.
 type upload struct {
@@ -177,7 +194,7 @@ func (s *Store) FetchImport(ctx context.Context, ref string, thorough bool) (Ima
 	if !ok {
 		return Image{}, apierr.New(apierr.ErrNotFound, "image %s is not imported for %s", ref, s.cfg.Arch)
 	}
-	n := naming{imported: []string{imp.Name}, peers: s.swarm(imp.ID, nil), thorough: thorough}
+	n := naming{imported: []string{imp.Name}, peers: s.swarm(imp.ID, nil), thorough: thorough, importing: true}
 	if imp.Pinned != "" {
 		n.digests = []string{imp.Pinned}
 	}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
@@ -130,6 +131,26 @@ func TestDamagedLayerIsRepaired(t *testing.T) {
 		b.collect(t, Collection{InUse: step.inUse})
 		if replaced := must(filepath.Glob(b.path("layers/*" + replacedSuffix + "*")))(t); len(replaced) > 0 != step.stay {
 			t.Errorf("the image is in use: %v; replaced layers: %v", step.stay, replaced)
+		}
+	}
+}
+
+// TestImportReadsSharedLayersOnce finds out by a damaged file whether a layer is read.
+func TestImportReadsSharedLayersOnce(t *testing.T) {
+	b := newBench(t)
+	pushed := b.push(t, "app:1", two())
+	archive := archiveOf(t, "app:1", pushed)
+	img := must(b.Import(t.Context(), archive))(t)[0]
+	app := filepath.Join(img.Layers[0], "app")
+	for _, step := range []struct {
+		staged time.Time
+		want   string
+	}{{time.Now(), "damaged"}, {time.Now().Add(-stagedFor), "program"}} {
+		put(t, app, "damaged")
+		b.staged[img.ID] = step.staged
+		must(b.Import(t.Context(), archiveOf(t, "app:2", pushed)))(t)
+		if got := string(must(os.ReadFile(app))(t)); got != step.want {
+			t.Errorf("the file has %q, want %q", got, step.want)
 		}
 	}
 }
