@@ -113,13 +113,9 @@ func (n *Node) fetchImports(ctx context.Context, r *wherryv1.FetchImportsRequest
 	if err := n.awaitRevision(ctx, r.GetRevision()); err != nil {
 		return nil, err
 	}
-	fetched := map[string]bool{}
-	for _, name := range r.GetNames() {
-		img, err := n.parts.Images.FetchImport(ctx, name, !r.GetStaged())
-		if err != nil {
-			return nil, err
-		}
-		fetched[img.ID] = true
+	fetched, err := n.parts.Images.FetchImports(ctx, r.GetNames(), !r.GetStaged())
+	if err != nil {
+		return nil, err
 	}
 	out := &wherryv1.FetchImportsResponse{}
 	for _, img := range n.parts.Images.List() {

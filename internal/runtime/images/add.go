@@ -32,7 +32,10 @@ type naming struct {
 	logins        []string // proofs of the login that the image needed; empty if all pods may use it
 	peers         *swarm   // asked for layers before the source; may be nil
 	thorough      bool     // see inspect
-	importing     bool     // see inspectFor
+
+	// importing and checked, a set of chain IDs, are for inspectFor.
+	importing bool
+	checked   map[string]bool
 
 	transfers *semaphore.Weighted // limits the image's concurrent transfers; set by addLayers
 }

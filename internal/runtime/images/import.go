@@ -86,10 +86,10 @@ func (s *Store) Stage(ctx context.Context, manifest, config []byte, open func(di
 
 func (s *Store) stagedLocked(id string) bool { return time.Since(s.staged[id]) < stagedFor }
 
-// inspectFor is inspect, but an import accepts the layers of staged images as they are. The images of an archive often share
-// large layers, which would otherwise be read several times for each image.
+// inspectFor is inspect, but an import accepts the layers of staged images, and those in n.checked, as they are. The images of an
+// archive often share large layers, which would otherwise be read several times for each image.
 func (s *Store) inspectFor(ctx context.Context, chain string, n naming) (*layer, error) {
-	staged := false
+	staged := n.checked[chain]
 	s.mu.Lock()
 	for id := range s.staged {
 		if r := s.images[id]; r != nil && s.stagedLocked(id) {
@@ -174,6 +174,24 @@ func (s *Store) Awaits(ref string) bool {
 // FetchImport makes an image of the cluster's list present under its name. It fetches missing and damaged layers from
 // other nodes. If thorough is set, it reads all of the layers that it has.
 func (s *Store) FetchImport(ctx context.Context, ref string, thorough bool) (Image, error) {
+	return s.fetchImport(ctx, ref, thorough, map[string]bool{})
+}
+
+// FetchImports is FetchImport for several names, and returns the IDs of their images. It reads a shared layer once.
+func (s *Store) FetchImports(ctx context.Context, refs []string, thorough bool) (map[string]bool, error) {
+	ids, checked := map[string]bool{}, map[string]bool{}
+	for _, ref := range refs {
+		img, err := s.fetchImport(ctx, ref, thorough, checked)
+		if err != nil {
+			return nil, err
+		}
+		ids[img.ID] = true
+	}
+	return ids, nil
+}
+
+// fetchImport accepts the layers in checked as they are, and adds the image's layers to checked.
+func (s *Store) fetchImport(ctx context.Context, ref string, thorough bool, checked map[string]bool) (Image, error) {
 	s.mu.Lock()
 	imp, ok := s.importLocked(ref)
 	had := s.hasLocked(imp)
@@ -194,7 +212,7 @@ func (s *Store) FetchImport(ctx context.Context, ref string, thorough bool) (Ima
 	if !ok {
 		return Image{}, apierr.New(apierr.ErrNotFound, "image %s is not imported for %s", ref, s.cfg.Arch)
 	}
-	n := naming{imported: []string{imp.Name}, peers: s.swarm(imp.ID, nil), thorough: thorough, importing: true}
+	n := naming{imported: []string{imp.Name}, peers: s.swarm(imp.ID, nil), thorough: thorough, importing: true, checked: checked}
 	if imp.Pinned != "" {
 		n.digests = []string{imp.Pinned}
 	}
@@ -208,6 +226,9 @@ func (s *Store) FetchImport(ctx context.Context, ref string, thorough bool) (Ima
 	}
 	if err != nil {
 		return Image{}, fmt.Errorf("fetch imported image %s: %w", imp.Name, err)
+	}
+	for _, chain := range b.chains() {
+		checked[chain] = true
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -227,6 +248,7 @@ func (s *Store) ApplyImports(ctx context.Context, inUse func(Image) bool, room f
 			err = errors.Join(err, s.removeImport(ctx, name, inUse))
 		}
 	}
+	checked := map[string]bool{}
 	for _, name := range names {
 		if !s.Awaits(name) || !imports[name].Wanted && s.importedAs(name) == nil {
 			continue
@@ -234,7 +256,7 @@ func (s *Store) ApplyImports(ctx context.Context, inUse func(Image) bool, room f
 		if _, present := s.Offer(imports[name].ID); !present && !room() {
 			return errors.Join(err, fmt.Errorf("the disk is too full to fetch the imported image %s before a pod needs it", name))
 		}
-		_, fetchErr := s.FetchImport(ctx, name, true)
+		_, fetchErr := s.fetchImport(ctx, name, true, checked)
 		err = errors.Join(err, fetchErr)
 	}
 	return err
