@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -8,24 +9,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// checkDevice returns an error unless a pod may have the block device at path. A loop device is never safe: every
-// program that can open it can detach it, without any capability. The kernel then gives its number to the next volume of
-// the node, while the pod still has the device file and the right to open that number.
-func checkDevice(path string) error {
-	var st unix.Stat_t
-	if err := unix.Stat(path, &st); err != nil {
-		return &os.PathError{Op: "stat", Path: path, Err: err}
-	}
-	if st.Mode&unix.S_IFMT != unix.S_IFBLK {
+// LoopGuard is implemented by drivers that keep a loop device attached, whatever a pod does with it. Only these drivers may give
+// loop devices to pods: every program that can open a loop device can detach it, and the next volume then gets its number.
+type LoopGuard interface{ GuardsLoops() }
+
+// checkDevice returns an error unless a pod may have the device that d has published at path.
+func checkDevice(d Driver, path string) error {
+	if st, err := os.Stat(path); err != nil {
+		return err
+	} else if st.Mode().Type() != os.ModeDevice {
 		return fmt.Errorf("%s is not a block device, which volumeMode Block needs", path)
+	}
+	loop, err := IsLoop(path)
+	if _, guarded := d.(LoopGuard); loop && !guarded {
+		return errors.New("the volume is a loop device, through which a pod could reach other volumes: " +
+			"use volumeMode Filesystem, or a disk, a partition or a logical volume")
+	}
+	return err
+}
+
+// IsLoop reports whether path is a loop device, or a partition of a loop device.
+func IsLoop(path string) (bool, error) {
+	var st unix.Stat_t
+	if err := unix.Stat(path, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFBLK {
+		return false, err
 	}
 	name, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(st.Rdev), unix.Minor(st.Rdev)))
 	if err != nil {
-		return fmt.Errorf("find the volume's block device: %w", err)
+		return false, fmt.Errorf("find the volume's block device: %w", err)
 	}
-	if strings.Contains(name, "/block/loop") { // also a partition, through which its device can be detached
-		return fmt.Errorf("the volume is a loop device, through which a pod could reach other volumes: " +
-			"use volumeMode Filesystem, or a disk, a partition or a logical volume")
-	}
-	return nil
+	return strings.Contains(name, "/block/loop"), nil
 }

@@ -215,7 +215,7 @@ func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, erro
 		return "", err
 	}
 	if v.Block {
-		if err := checkDevice(mine.Target); err != nil {
+		if err := checkDevice(d, mine.Target); err != nil {
 			return "", err
 		}
 	}

@@ -309,7 +309,7 @@ func TestRefusals(t *testing.T) {
 
 func TestPaths(t *testing.T) {
 	b := newBed(t)
-	device := b.loop()
+	device, _ := b.losetup(unix.LoopInfo64{})
 	group, dir := int64(1234), t.TempDir()
 	for name, v := range map[string]volumes.Persistent{
 		"a directory": {Handle: dir}, "a file system on a device": {Handle: device}, "a device": {Handle: device, Block: true},

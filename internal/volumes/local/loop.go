@@ -27,36 +27,43 @@ func attach(image string) (dev *os.File, found bool, err error) {
 	if dev, err = attached(f); dev != nil || err != nil {
 		return dev, dev != nil, err
 	}
+	// With direct I/O, the image's pages are not cached twice.
+	if dev, err = newLoop(f, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO | unix.LO_FLAGS_AUTOCLEAR}); err != nil {
+		return nil, false, err
+	}
+	if err := keepSpace(dev); err != nil {
+		return nil, false, fmt.Errorf("attach %s to a loop device: %w", image, errors.Join(err, dev.Close()))
+	}
+	return dev, false, nil
+}
+
+// newLoop attaches a file to a free loop device, and returns the open device.
+func newLoop(f *os.File, info unix.LoopInfo64) (*os.File, error) {
 	control, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
 	if err != nil {
-		return nil, false, fmt.Errorf("this machine has no loop devices: load the kernel module loop (modprobe loop): %w", err)
+		return nil, fmt.Errorf("this machine has no loop devices: load the kernel module loop (modprobe loop): %w", err)
 	}
 	defer control.Close()
-	cfg := unix.LoopConfig{Fd: uint32(f.Fd()), Size: blockSize} //nolint:gosec // a file descriptor
-	// With direct I/O, the image's pages are not cached twice.
-	cfg.Info.Flags = unix.LO_FLAGS_DIRECT_IO | unix.LO_FLAGS_AUTOCLEAR
-	copy(cfg.Info.File_name[:len(cfg.Info.File_name)-1], image)
+	cfg := unix.LoopConfig{Fd: uint32(f.Fd()), Size: blockSize, Info: info} //nolint:gosec // a file descriptor
+	copy(cfg.Info.File_name[:len(cfg.Info.File_name)-1], f.Name())
 	for range attempts {
 		n, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
 		if err != nil {
-			return nil, false, fmt.Errorf("find a free loop device: %w", err)
+			return nil, fmt.Errorf("find a free loop device: %w", err)
 		}
-		if dev, err = os.OpenFile(fmt.Sprintf("/dev/loop%d", n), os.O_RDWR, 0); err != nil {
-			return nil, false, err
+		dev, err := os.OpenFile(fmt.Sprintf("/dev/loop%d", n), os.O_RDWR, 0)
+		if err != nil {
+			return nil, err
 		}
-		err = unix.IoctlLoopConfigure(int(dev.Fd()), &cfg)
-		if err == nil {
-			err = keepSpace(dev)
-		}
-		if err == nil {
-			return dev, false, nil
+		if err = unix.IoctlLoopConfigure(int(dev.Fd()), &cfg); err == nil {
+			return dev, nil
 		}
 		err = errors.Join(err, dev.Close())
 		if !errors.Is(err, unix.EBUSY) {
-			return nil, false, fmt.Errorf("attach %s to a loop device: %w", image, err)
+			return nil, fmt.Errorf("attach %s to a loop device: %w", f.Name(), err)
 		}
 	}
-	return nil, false, errors.New("find a free loop device: other programs keep taking them first")
+	return nil, errors.New("find a free loop device: other programs keep taking them first")
 }
 
 // keepSpace disables discards, with which fstrim would release the image's reserved space.

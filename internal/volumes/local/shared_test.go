@@ -2,17 +2,52 @@ package local
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
-// loop returns the path of a loop device with an empty file, as an administrator would prepare it.
+// losetup returns the path of a loop device that stays attached while it is closed, as an administrator would prepare it.
+func (b *bed) losetup(info unix.LoopInfo64) (path string, isAttached func() bool) {
+	b.Helper()
+	file, err := os.Create(filepath.Join(b.TempDir(), rand.Text()))
+	b.no(err)
+	defer file.Close()
+	b.no(file.Truncate(32 * mib))
+	dev, err := newLoop(file, info)
+	b.no(err)
+	defer dev.Close()
+	isAttached = func() bool {
+		name, err := os.ReadFile("/sys/block/" + filepath.Base(dev.Name()) + "/loop/backing_file")
+		return err == nil && strings.Contains(string(name), filepath.Base(file.Name()))
+	}
+	b.Cleanup(func() {
+		if isAttached() {
+			b.detach(dev.Name())
+		}
+	})
+	return dev.Name(), isAttached
+}
+
+// detach does what `losetup --detach` does.
+func (b *bed) detach(path string) {
+	b.Helper()
+	dev, err := os.Open(path)
+	b.no(err)
+	defer dev.Close()
+	b.no(unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_CLR_FD, 0))
+}
+
+// loop returns the path of a temporary loop device with an empty file.
 func (b *bed) loop() string {
 	b.Helper()
 	file := filepath.Join(b.TempDir(), "disk")
@@ -24,29 +59,60 @@ func (b *bed) loop() string {
 	return dev.Name()
 }
 
-// TestPodsGetNoLoopDevice: a program that can open a loop device can detach it, and the next volume gets its number.
-func TestPodsGetNoLoopDevice(t *testing.T) {
+// unguarded is a driver that provides loop devices as they are.
+type unguarded struct{ volumes.Driver }
+
+func (unguarded) Stage(context.Context, volumes.Persistent, string, volumes.User) error { return nil }
+
+// TestPodsCannotDetachLoopDevices: a program that can open a loop device can detach it, and the next volume would get its number.
+func TestPodsCannotDetachLoopDevices(t *testing.T) {
 	b := newBed(t)
-	drivers := map[string]volumes.Driver{Name: b.d, PathsName: Paths{}}
+	drivers := map[string]volumes.Driver{Name: b.d, PathsName: Paths{}, "other": unguarded{Paths{}}}
 	dir := t.TempDir()
 	s, err := volumes.Open(volumes.Options{
 		Dir: filepath.Join(dir, "volumes"), Mounts: filepath.Join(dir, "kubelet"), RunDir: filepath.Join(dir, "run"),
 		Driver: func(name string) (volumes.Driver, error) { return drivers[name], nil },
 	})
 	b.no(err)
-	use := func(driver, handle string) error {
+	use := func(driver, handle string, meanwhile ...func()) error {
 		defer func() { b.no(s.Remove(t.Context(), "pod")) }()
 		v := &volumes.Persistent{Name: "pv", Driver: driver, Handle: handle, Size: 8 * mib, Block: true}
 		cfg := volumes.Config{User: volumes.User{PodID: "pod"}, Volumes: []volumes.Volume{{Name: "v", Persistent: v}}}
 		_, err := s.Apply(t.Context(), cfg)
+		for _, do := range meanwhile {
+			do()
+		}
 		return err
 	}
 	if err := use(Name, "pv"); err == nil || !strings.Contains(err.Error(), "does not support volumeMode Block") || b.d.Has("pv") {
 		t.Errorf("a volume of the driver: %v", err)
 	}
-	if err := use(PathsName, b.loop()); err == nil || !strings.Contains(err.Error(), "is a loop device") {
-		t.Errorf("a loop device that an administrator has prepared: %v", err)
+	if err := use("other", b.loop()); err == nil || !strings.Contains(err.Error(), "is a loop device") {
+		t.Errorf("a loop device of another driver: %v", err)
 	}
+	if err := use(PathsName, b.loop()); err == nil || !strings.Contains(err.Error(), "is a temporary loop device") {
+		t.Errorf("the loop device of another volume: %v", err)
+	}
+	part, _ := b.losetup(unix.LoopInfo64{Offset: mib})
+	if err := use(PathsName, part); err == nil || !strings.Contains(err.Error(), "a part of a file") {
+		t.Errorf("a loop device with an offset: %v", err)
+	}
+
+	path, isAttached := b.losetup(unix.LoopInfo64{})
+	for range 2 {
+		b.no(use(PathsName, path, func() { b.detach(path) }))
+		if !isAttached() {
+			t.Fatal("a pod has detached its volume")
+		}
+	}
+	b.detach(path)
+	testkit.Eventually(t, 2*time.Minute, func() error {
+		if isAttached() {
+			return errors.New("the administrator cannot detach a device that no pod uses")
+		}
+		return nil
+	})
+
 	disks, err := filepath.Glob("/dev/[vs]d[a-z]") // the test opens no disk
 	b.no(err)
 	for _, disk := range disks {
