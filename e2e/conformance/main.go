@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -66,11 +67,11 @@ func run(ctx context.Context) (err error) {
 		return err
 	}
 	update := s.focus == "" && s.skip == "" && s.labels == standard && s.families == testbed.IPv4
-	if !update {
-		defer fmt.Printf("%s was not updated: only a run without FOCUS, SKIP, LABELS and FAMILIES updates it\n", page)
-	}
 	if *all {
 		return runAreas(ctx, s, strings.Fields(*areas), update)
+	}
+	if !update {
+		defer fmt.Printf("%s was not updated: only a run without FOCUS, SKIP, LABELS and FAMILIES updates it\n", page)
 	}
 	names, err := s.selected(ctx)
 	if err != nil {
@@ -83,8 +84,9 @@ func run(ctx context.Context) (err error) {
 	return errors.Join(err, r.verdict())
 }
 
-// runAreas runs the wanted areas of the whole suite, or all areas. It updates the page after each.
-func runAreas(ctx context.Context, s suite, wanted []string, update bool) error {
+// runAreas runs the wanted areas of the whole suite, or all areas. It updates the page after each: whole is
+// false if only some tests of an area are selected.
+func runAreas(ctx context.Context, s suite, wanted []string, whole bool) error {
 	s.labels, s.disk, s.excluded = fullLabels, claimSpace, known.onThisMachine(ctx)
 	s.skip = strings.TrimSuffix(fullSkip+"|"+s.skip, "|")
 	names, err := s.selected(ctx)
@@ -109,11 +111,9 @@ func runAreas(ctx context.Context, s suite, wanted []string, update bool) error 
 	}
 	var failures error
 	for _, area := range areas {
-		one := s
-		one.labels, one.out = s.labels+" && "+area, filepath.Join(s.out, area)
-		r, err := one.report(ctx, byArea[area])
-		if err == nil && update {
-			err = rewrite(page, "suite", func(old string) string { return r.merged(old, area) })
+		r, err := s.only(area).report(ctx, byArea[area])
+		if err == nil {
+			err = rewrite(page, "suite", func(old string) string { return r.merged(old, area, whole) })
 		}
 		if err = errors.Join(err, r.verdict()); err != nil {
 			failures = errors.Join(failures, fmt.Errorf("%s: %w", area, err))
@@ -123,6 +123,21 @@ func runAreas(ctx context.Context, s suite, wanted []string, update bool) error 
 		}
 	}
 	return failures
+}
+
+// only returns the run of one area, on the testbed that its tests need.
+func (s suite) only(area string) *suite {
+	s.labels, s.out = s.labels+" && "+area, filepath.Join(s.out, area)
+	switch area {
+	case "sig-network":
+		if s.families == testbed.IPv4 {
+			s.families = testbed.DualStack
+		}
+	case "sig-autoscaling": // a test's pods request up to four processors, and must really get most of one
+		s.parallel = min(s.parallel, runtime.NumCPU()*3/2)
+		s.nodes = max(s.nodes, 4*s.parallel/runtime.NumCPU())
+	}
+	return &s
 }
 
 // report runs the named tests and prints their results.

@@ -112,8 +112,9 @@ func table(rows map[string]row) string {
 	return text + line("all", sum)
 }
 
-// merged returns the report of the whole suite, in which this run replaces the former results of its area.
-func (r report) merged(old, area string) string {
+// merged returns the report of the whole suite, in which this run replaces the former results of its area. If the run
+// had not the whole area, it changes only the results of tests that had failed and now pass.
+func (r report) merged(old, area string, whole bool) string {
 	rows, notes := map[string]row{}, map[string]string{}
 	var current string
 	for line := range strings.Lines(old) {
@@ -128,20 +129,36 @@ func (r report) merged(old, area string) string {
 			notes[current] += line
 		}
 	}
-	rows[area] = r.counts()[area]
-	notes[area] = fmt.Sprintf("Kubernetes %s, %s, %.0f minutes.\n", r.version, r.begun.Format(time.DateOnly), r.took.Minutes())
-	for _, t := range r.with(failed) {
-		notes[area] += "\n- **Failed:** " + t.name
+	if whole {
+		rows[area], notes[area] = r.counts()[area], r.notes()
 	}
-	for _, namespace := range r.stuck {
-		notes[area] += "\n- **Still Terminating:** " + namespace
-	}
-	for _, reason := range r.reasons() {
-		notes[area] += "\n- Excluded: " + reason
+	for _, t := range r.with(passed) {
+		if line := failedNote + t.name + "\n"; !whole && strings.Contains(notes[area], line) {
+			notes[area] = strings.Replace(notes[area], line, "- Failed, and passed in a later run: "+t.name+"\n", 1)
+			n := rows[area]
+			rows[area] = row{n[0] + 1, n[1] - 1, n[2], n[3]}
+		}
 	}
 	text := table(rows)
 	for _, name := range slices.Sorted(maps.Keys(notes)) {
 		text += "\n### " + name + "\n\n" + strings.TrimSpace(notes[name]) + "\n"
+	}
+	return text
+}
+
+const failedNote = "- **Failed:** "
+
+// notes returns the text about an area below the table of the whole suite.
+func (r report) notes() string {
+	text := fmt.Sprintf("Kubernetes %s, %s, %.0f minutes.\n\n", r.version, r.begun.Format(time.DateOnly), r.took.Minutes())
+	for _, t := range r.with(failed) {
+		text += failedNote + t.name + "\n"
+	}
+	for _, namespace := range r.stuck {
+		text += "- **Still Terminating:** " + namespace + "\n"
+	}
+	for _, reason := range r.reasons() {
+		text += "- Excluded: " + reason + "\n"
 	}
 	return text
 }

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -114,7 +115,7 @@ func TestAreasAreMerged(t *testing.T) {
 		for _, s := range states {
 			r.tests = append(r.tests, test{"[" + area + "] works", s, "no driver"})
 		}
-		return "\n" + r.merged(old, area) + "\n"
+		return "\n" + r.merged(old, area, true) + "\n"
 	}
 	got := run("\nNo area has run yet.\n", "sig-node", nil, failed, failed)
 	got = run(got, "sig-apps", []string{"job-1: a pod is left"}, passed, failed, excluded, excluded, skipped)
@@ -141,6 +142,18 @@ Kubernetes v1.2.3, 2026-01-02, 1 minutes.
 `
 	if got != want {
 		t.Errorf("got%swant%s", got, want)
+	}
+
+	again := func(name string, s state) string {
+		return "\n" + report{tests: []test{{name, s, ""}}}.merged(want, "sig-apps", false) + "\n"
+	}
+	if again("[sig-apps] works", failed) != want || again("[sig-apps] work", passed) != want {
+		t.Error("a run of some tests has changed the results, although no failed test has passed")
+	}
+	mended := strings.NewReplacer("|      1 |      1 |", "|      2 |      0 |", "|      3 |      1 |", "|      4 |      0 |",
+		"**Failed:**", "Failed, and passed in a later run:").Replace(want)
+	if got := again("[sig-apps] works", passed); got != mended {
+		t.Errorf("got%swant%s", got, mended)
 	}
 }
 
