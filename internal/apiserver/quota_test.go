@@ -261,3 +261,42 @@ func TestQuotaOfDevices(t *testing.T) {
 		`{metadata: {name: b}, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, allocationMode: All}}]}}}`)
 	wants(t, err, apierr.ErrForbidden, claims+` "b" is forbidden: exceeded quota: q, requested: `+name+"=32, used: "+name+"=4")
 }
+
+// A pod that shrinks keeps its share of a quota until its node has applied the change.
+func TestQuotaDuringResize(t *testing.T) {
+	cpu := func(n string) *corev1.ResourceRequirements {
+		list := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(n)}
+		return &corev1.ResourceRequirements{Requests: list, Limits: list}
+	}
+	for _, podLevel := range []bool{false, true} {
+		c := local(t)
+		c.must(c.create("resourcequotas", "demo", `{metadata: {name: q}, spec: {hard: {requests.cpu: 4, limits.cpu: 4}}}`))
+		spec := `containers: [{name: c, image: i, resources: {limits: {cpu: 3}}}]`
+		if podLevel {
+			spec = `resources: {limits: {cpu: 3}}, containers: [{name: c, image: i}]`
+		}
+		pod := c.must(c.create("pods", "demo", `{metadata: {name: a}, spec: {`+spec+`}}`)).(*corev1.Pod)
+		step := func(subresource, n string, want int) {
+			t.Helper()
+			p := pod.DeepCopy()
+			p.Status.AllocatedResources, p.Status.Resources = cpu(n).Requests, cpu(n)
+			p.Status.Conditions = []corev1.PodCondition{
+				{Type: corev1.PodResizePending, Status: corev1.ConditionTrue, Reason: corev1.PodReasonInfeasible},
+			}
+			if podLevel {
+				p.Spec.Resources = cpu(n)
+			} else {
+				p.Spec.Containers[0].Resources = *cpu(n)
+			}
+			pod = c.must(c.update("pods", p, subresource)).(*corev1.Pod)
+			if got := c.used("q", false); got != fmt.Sprintf("map[limits.cpu:%d requests.cpu:%[1]d]", want*1000) {
+				t.Errorf("pod-level %v, %s of %s: used %s, want %d", podLevel, subresource, n, got, want)
+			}
+		}
+		step("status", "3", 3)
+		step("resize", "1", 3)
+		step("status", "1", 1)
+		step("resize", "2", 2)
+		step("status", "5", 5)
+	}
+}

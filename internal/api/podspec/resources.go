@@ -26,6 +26,15 @@ func Reserved(p *corev1.Pod) corev1.ResourceList {
 	})
 }
 
+// Held returns the requests and limits that a quota charges for a pod: during any resize, the larger of the old and the new values.
+func Held(p *corev1.Pod) (requests, limits corev1.ResourceList) {
+	with := podOf(&p.Spec)
+	with.Status = p.Status
+	with.Status.Conditions = nil // the condition Infeasible may belong to an earlier resize
+	opts := helpers.PodResourcesOptions{UseStatusResources: true, InPlacePodLevelResourcesVerticalScalingEnabled: true}
+	return helpers.PodRequests(with, opts), helpers.PodLimits(with, opts)
+}
+
 // Limits returns a pod's effective limits, by the same rule as Requests. Overhead is added only to
 // resources whose limit is not zero.
 func Limits(s *corev1.PodSpec) corev1.ResourceList {

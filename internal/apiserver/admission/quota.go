@@ -3,6 +3,7 @@ package admission
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -93,7 +94,8 @@ func changeUsage(r *Request, namespace string) ([]store.Change, error) {
 // charge returns the amounts that r adds to a quota's counters, or an error if the quota refuses the
 // write. now and before are the usages of the new and the old object.
 func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, before map[corev1.ResourceName]int64) ([]store.Amount, error) {
-	if pod, ok := r.Object.(*corev1.Pod); ok && r.Old == nil && inScope(q, pod) {
+	pod, isPod := r.Object.(*corev1.Pod)
+	if isPod && r.Old == nil && inScope(q, pod) {
 		if missing := unspecified(q, pod); missing != "" {
 			return nil, fmt.Errorf("failed quota: %s: must specify %s", q.Name, missing)
 		}
@@ -108,6 +110,9 @@ func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, bef
 		}
 		hard := q.Spec.Hard[name]
 		most := amount(name, hard)
+		if isPod && r.Subresource == "status" {
+			most = math.MaxInt64 // a node may report a resize that has been taken back since; refusing the report would free nothing
+		}
 		if n > 0 && have > most-n {
 			requested = append(requested, fmt.Sprintf("%s=%s", name, quantity(name, n, hard)))
 			has = append(has, fmt.Sprintf("%s=%s", name, quantity(name, have, hard)))

@@ -86,13 +86,14 @@ func podUsage(p *corev1.Pod) corev1.ResourceList {
 		return used
 	}
 	used[corev1.ResourcePods] = number(1)
-	for name, n := range podspec.Requests(&p.Spec) {
+	requested, limited := podspec.Held(p)
+	for name, n := range requested {
 		used[requests+name] = n
 		if podspec.ContainerResource(name) {
 			used[name] = n
 		}
 	}
-	for name, n := range podspec.Limits(&p.Spec) {
+	for name, n := range limited {
 		used[limits+name] = n
 	}
 	return used
