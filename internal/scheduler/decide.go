@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -57,6 +58,7 @@ const (
 	reasonRules         = "node(s) didn't match Pod's node affinity/selector"
 	reasonPorts         = "node(s) didn't have free ports for the requested pod ports"
 	reasonFeatures      = "node(s) didn't match Pod's required features"
+	reasonUsers         = "node(s) didn't support user namespaces"
 	reasonPods          = "Too many pods"
 )
 
@@ -221,6 +223,9 @@ func (a *attempt) filter(n *nodeState) (reasons []string, solvable bool) {
 			return []string{reasonFeatures}, false
 		}
 	}
+	if !ptr.Deref(a.pod.Spec.HostUsers, true) && !hasUserNamespaces(n.node) {
+		return []string{reasonUsers}, false
+	}
 	if len(a.ports) > 0 && portsTaken(a.podInfo, n) {
 		return []string{reasonPorts}, true
 	}
@@ -283,4 +288,11 @@ func best(v *View, w *podInfo, fit []*nodeState, near *neighbours) *nodeState {
 		}
 	}
 	return equal[w.hash()%len(equal)]
+}
+
+// hasUserNamespaces reports whether a node can run pods with hostUsers: false.
+func hasUserNamespaces(node *corev1.Node) bool {
+	return slices.ContainsFunc(node.Status.RuntimeHandlers, func(h corev1.NodeRuntimeHandler) bool {
+		return h.Features != nil && ptr.Deref(h.Features.UserNamespaces, false)
+	})
 }

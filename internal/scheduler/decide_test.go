@@ -69,6 +69,19 @@ func TestDeclaredFeatures(t *testing.T) {
 	}
 }
 
+func TestUserNamespaces(t *testing.T) {
+	const handler = `status: {runtimeHandlers: [{features: {userNamespaces: %v}}]}`
+	p := pod(t, "p", `spec: {hostUsers: false, containers: [{name: c}]}`)
+	v := viewOf([]*corev1.Node{node(t, "a", fmt.Sprintf(handler, false)), node(t, "b", "")})
+	if d := Decide(v, p); d.Node != "" || !strings.Contains(d.Message, "2 "+reasonUsers) {
+		t.Errorf("%+v", d)
+	}
+	helps := v.putNode(node(t, "a", fmt.Sprintf(handler, true)))
+	if d := Decide(v, p); d.Node != "a" || helps != helpsAll {
+		t.Errorf("with a newer kernel: %+v, %v", d, helps)
+	}
+}
+
 // TestInfeasibleResize checks that a resize that the node can never apply takes no room.
 func TestInfeasibleResize(t *testing.T) {
 	p := on(t, "a", "greedy", 0, 100, `{status: {containerStatuses: [{name: c, allocatedResources: {cpu: 1}}],

@@ -194,7 +194,7 @@ func (v *View) putNode(node *corev1.Node) hint {
 	}
 	if was != nil && was.Spec.Unschedulable == node.Spec.Unschedulable &&
 		equality.Semantic.DeepEqual(was.Status.Allocatable, node.Status.Allocatable) &&
-		slices.Equal(was.Status.DeclaredFeatures, node.Status.DeclaredFeatures) &&
+		slices.Equal(was.Status.DeclaredFeatures, node.Status.DeclaredFeatures) && hasUserNamespaces(was) == hasUserNamespaces(node) &&
 		equality.Semantic.DeepEqual(was.Labels, node.Labels) &&
 		equality.Semantic.DeepEqual(was.Spec.Taints, node.Spec.Taints) {
 		if was.Annotations[claims.LocalCapacity] != node.Annotations[claims.LocalCapacity] {
