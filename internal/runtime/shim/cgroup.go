@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -209,19 +210,12 @@ func PageName(size int64) string {
 	return strconv.FormatInt(size>>10, 10) + "KB"
 }
 
-// Weight converts v1 CPU shares to a v2 weight: 2 to 1, 1024 to 100, 262144 to 10000, the same
-// points that other container runtimes use.
+// Weight converts v1 CPU shares to a v2 weight. It must agree with libcontainer, which sets the weight at a container's start:
+// otherwise a larger request could lower the weight.
 func Weight(shares uint64) uint64 {
-	shares = min(max(shares, 2), 262144)
-	if shares == 1024 {
-		return 100
-	}
-	// Linear interpolation between the three points preserves the order of weights, which is what
-	// matters.
-	if shares < 1024 {
-		return 1 + (shares-2)*99/1022
-	}
-	return 100 + (shares-1024)*9900/261120
+	// On logarithmic scales, the curve is the parabola that maps 2 to 1, 1024 to 100, and 262144 to 10000.
+	x := math.Log2(float64(min(max(shares, 2), 262144)))
+	return uint64(math.Ceil(math.Pow(10, (x-1)*(x+126)/612)))
 }
 
 func maxed(n int64) string {

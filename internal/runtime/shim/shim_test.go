@@ -289,7 +289,7 @@ func TestProcessIsNotItsPid(t *testing.T) {
 }
 
 func TestWeight(t *testing.T) {
-	for shares, want := range map[uint64]uint64{0: 1, 2: 1, 1024: 100, 262144: 10000, 1 << 40: 10000} {
+	for shares, want := range map[uint64]uint64{0: 1, 2: 1, 20: 6, 102: 17, 1024: 100, 2048: 174, 262144: 10000, 1 << 40: 10000} {
 		if got := Weight(shares); got != want {
 			t.Errorf("Weight(%d) = %d, want %d", shares, got, want)
 		}
