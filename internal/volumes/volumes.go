@@ -193,7 +193,10 @@ func scratch(dir string, e Empty, mode os.FileMode, group *int64) error {
 	} else if err != nil {
 		return err
 	}
-	if !e.Memory && e.PageSize == 0 || mounted(dir) {
+	switch {
+	case e.Memory && e.Size > 0 && mounted(dir):
+		return resizeTmpfs(dir, e.Size)
+	case !e.Memory && e.PageSize == 0 || mounted(dir):
 		return nil
 	}
 	opts := fmt.Sprintf("mode=1%03o,uid=%d,gid=%[2]d", mode, e.FirstID) // sticky, as a tmpfs is in Kubernetes
@@ -207,8 +210,27 @@ func scratch(dir string, e Empty, mode os.FileMode, group *int64) error {
 	if e.PageSize > 0 {
 		kind, opts = "hugetlbfs", fmt.Sprintf("%s,pagesize=%d", opts, e.PageSize)
 	}
-	if err := unix.Mount(kind, dir, kind, unix.MS_NODEV|unix.MS_NOSUID, opts); err != nil {
+	if err := unix.Mount(kind, dir, kind, scratchFlags, opts); err != nil {
 		return fmt.Errorf("mount %s: %w", kind, err)
+	}
+	return nil
+}
+
+const scratchFlags = unix.MS_NODEV | unix.MS_NOSUID
+
+// resizeTmpfs changes the size of a mounted tmpfs, unless its files would not fit.
+func resizeTmpfs(dir string, size int64) error {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return &os.PathError{Op: "statfs", Path: dir, Err: err}
+	}
+	has := int64(st.Blocks) * st.Bsize      //nolint:gosec // sizes of a machine fit
+	if size <= has && size > has-st.Bsize { // the kernel rounds up to whole pages
+		return nil
+	}
+	err := unix.Mount("", dir, "", unix.MS_REMOUNT|scratchFlags, fmt.Sprintf("size=%d", size))
+	if err != nil && (size > has || !errors.Is(err, unix.EINVAL)) {
+		return fmt.Errorf("resize tmpfs: %w", err)
 	}
 	return nil
 }
