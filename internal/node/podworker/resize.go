@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -28,7 +30,7 @@ const (
 
 // resizing is a resize that the node has granted.
 type resizing struct {
-	// from has the former pod-level resources.
+	// from has the former resources of the whole pod; see podTotals.
 	from *corev1.ResourceRequirements
 	// restarts means that the resize continues when the containers that need a restart have ended.
 	restarts bool
@@ -38,7 +40,7 @@ type resizing struct {
 // allocated returns the pod with the resources that its last status shows, or pod itself if they are the same.
 func allocated(pod *corev1.Pod, known *corev1.PodStatus) *corev1.Pod {
 	was := podspec.WithResources(pod, &pod.Spec)
-	if len(known.AllocatedResources) > 0 { // an older noded reported no pod-level resources
+	if podLevel(pod) && len(known.AllocatedResources) > 0 { // an older noded reported no pod-level resources
 		was.Spec.Resources = known.Resources
 	}
 	specs := allContainers(was)
@@ -57,14 +59,38 @@ func allocated(pod *corev1.Pod, known *corev1.PodStatus) *corev1.Pod {
 	return was
 }
 
-// podResources returns the status' total of the granted requests, and the pod-level resources that are in effect.
+func podLevel(pod *corev1.Pod) bool {
+	r := pod.Spec.Resources
+	return r != nil && len(r.Requests)+len(r.Limits) > 0
+}
+
+// withoutOverhead returns a pod with only the spec, less the overhead, which the readers of a status add.
+func withoutOverhead(pod *corev1.Pod) *corev1.Pod {
+	out := &corev1.Pod{Spec: pod.Spec}
+	out.Spec.Overhead = nil
+	return out
+}
+
+// podTotals returns the pod-level resources, or else the containers' totals of CPU and memory, or nil if there are none.
+func podTotals(pod *corev1.Pod) *corev1.ResourceRequirements {
+	if podLevel(pod) {
+		return pod.Spec.Resources
+	}
+	r := totals(withoutOverhead(pod))
+	maps.DeleteFunc(r.Requests, func(name corev1.ResourceName, _ resource.Quantity) bool { return !podspec.Resizable(name) })
+	if len(r.Requests)+len(r.Limits) == 0 {
+		return nil
+	}
+	return &r
+}
+
+// podResources returns the status' total of the granted requests, and the resources of the whole pod that are in effect.
 func podResources(pod *corev1.Pod, s *state) (corev1.ResourceList, *corev1.ResourceRequirements) {
-	spec, inEffect := pod.Spec, pod.Spec.Resources
-	spec.Overhead = nil
+	inEffect := podTotals(pod)
 	if s.resize != nil {
 		inEffect = s.resize.from
 	}
-	return podspec.Requests(&spec), inEffect.DeepCopy()
+	return podspec.Requests(&withoutOverhead(pod).Spec), inEffect.DeepCopy()
 }
 
 // changedResources returns which of CPU and memory a running container does not have as its spec says.

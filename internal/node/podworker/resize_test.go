@@ -12,6 +12,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/node/stats"
@@ -161,9 +162,26 @@ func TestResize(t *testing.T) {
 		g.are(b, p, "=50/0 a-0=20/128 b-0=30/0")
 		st := b.status(p)
 		if c := st.ContainerStatuses[0]; c.Resources.Limits.Cpu().String() != "20m" || c.AllocatedResources.Memory().String() != "128Mi" ||
-			st.AllocatedResources.Cpu().String() != "50m" || st.Resources != nil || b.count("Pod resize completed") != 2 {
+			st.AllocatedResources.Cpu().String() != "50m" || b.count("Pod resize completed") != 2 {
 			t.Errorf("status %v after %v", st, b.events)
 		}
+		inEffect := func(want corev1.ResourceRequirements) {
+			t.Helper()
+			if got := b.status(p).Resources; !equality.Semantic.DeepEqual(got, &want) {
+				t.Errorf("the pod has %v, want %v", got, want)
+			}
+		}
+		before := corev1.ResourceRequirements{Requests: quantities("cpu=50m memory=128Mi"), Limits: quantities("cpu=50m")}
+		inEffect(before)
+		b.restart(b.stored(p)) // the totals do not become pod-level resources
+		g.are(b, p, "=50/0 a-0=20/128 b-0=30/0")
+		g.use(40 << 20)
+		b.workers["uid-1"].Want(resizedTo(p, "cpu=20m memory=16Mi", "cpu=30m memory=16Mi"))
+		g.are(b, p, "=50/0 a-0=20/128 b-0=30/0 PodResizeInProgress:Error")
+		inEffect(before)
+		g.use(0)
+		g.are(b, p, "=50/32 a-0=20/16 b-0=30/16")
+		inEffect(amounts("cpu=50m memory=32Mi"))
 	})
 }
 

@@ -72,9 +72,12 @@ func (w *Worker) sandboxConfig() (runtime.SandboxConfig, error) {
 	return cfg, nil
 }
 
-// podLimits returns the limits of the whole pod. A resource is limited only if every container
-// has a limit for it.
-func podLimits(pod *corev1.Pod) runtime.Resources {
+// podLimits returns the settings of the pod's cgroup.
+func podLimits(pod *corev1.Pod) runtime.Resources { return limits(totals(pod)) }
+
+// totals returns the requests of the whole pod, and its limits of CPU and memory. Without a pod-level limit, a resource is limited
+// only if every container has a limit for it.
+func totals(pod *corev1.Pod) corev1.ResourceRequirements {
 	requests, all := podspec.Requests(&pod.Spec), podspec.Limits(&pod.Spec)
 	r := corev1.ResourceRequirements{Requests: requests, Limits: corev1.ResourceList{}}
 	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
@@ -91,7 +94,7 @@ func podLimits(pod *corev1.Pod) runtime.Resources {
 			r.Limits[name] = all[name]
 		}
 	}
-	return limits(r)
+	return r
 }
 
 // effective returns a container's resources within the pod-level resources, which may be nil. The pod's limit replaces a limit
@@ -407,10 +410,7 @@ func (w *Worker) mount(ctx context.Context, spec *corev1.Container, id string, e
 		}
 		m := runtime.Mount{Source: source, Target: absolute(vm.MountPath), ReadOnly: vm.ReadOnly ||
 			w.readOnly(vm.Name) || w.claimReadOnly(vm.Name)}
-		m.Shifted = w.state.firstID != 0 && inMemory(w.pod, vm.Name)
-		if rr := vm.RecursiveReadOnly; rr != nil && vm.ReadOnly {
-			m.RecursiveReadOnly = *rr == corev1.RecursiveReadOnlyEnabled || *rr == corev1.RecursiveReadOnlyIfPossible
-		}
+		m.Shifted, m.RecursiveReadOnly = w.state.firstID != 0 && inMemory(w.pod, vm.Name), recursive(&vm)
 		if vm.MountPropagation != nil {
 			switch *vm.MountPropagation {
 			case corev1.MountPropagationHostToContainer:
@@ -422,6 +422,11 @@ func (w *Worker) mount(ctx context.Context, spec *corev1.Container, id string, e
 		cfg.Mounts = append(cfg.Mounts, m)
 	}
 	return nil
+}
+
+// recursive reports whether the mounts below a volume are read-only too.
+func recursive(vm *corev1.VolumeMount) bool {
+	return vm.ReadOnly && ptr.Deref(vm.RecursiveReadOnly, corev1.RecursiveReadOnlyDisabled) != corev1.RecursiveReadOnlyDisabled
 }
 
 // place is a mount target, with the image's symbolic links resolved.

@@ -233,7 +233,7 @@ func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, 
 		c.resume(maxBackOff)
 	}
 	if hasCondition(known, corev1.PodResizeInProgress, corev1.ConditionTrue) {
-		s.resize = &resizing{from: pod.Spec.Resources}
+		s.resize = &resizing{from: podTotals(pod)}
 	}
 	if hasCondition(known, corev1.AllContainersRestarting, corev1.ConditionTrue) {
 		s.restartAll(pod)
@@ -397,7 +397,7 @@ func (s *state) changed(old, pod *corev1.Pod, now time.Time) {
 	}
 	s.addImageVolumes(pod)
 	if !podspec.SameResources(&old.Spec, &pod.Spec) {
-		from := old.Spec.Resources
+		from := podTotals(old)
 		if s.resize != nil {
 			from = s.resize.from
 		}

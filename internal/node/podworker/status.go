@@ -108,6 +108,7 @@ func containerStatus(pod *corev1.Pod, s *state, spec *corev1.Container, c *conta
 	} else if c.starts > 0 {
 		st.Resources = spec.Resources.DeepCopy() // for the next run
 	}
+	st.VolumeMounts = mountStatuses(spec)
 	begun := started(spec, c)
 	st.Started = &begun
 	st.Ready = begun && (spec.ReadinessProbe == nil || c.probeReady)
@@ -115,6 +116,19 @@ func containerStatus(pod *corev1.Pod, s *state, spec *corev1.Container, c *conta
 		st.Ready = c.done()
 	}
 	return st
+}
+
+func mountStatuses(spec *corev1.Container) (out []corev1.VolumeMountStatus) {
+	for _, vm := range spec.VolumeMounts {
+		st := corev1.VolumeMountStatus{Name: vm.Name, MountPath: vm.MountPath, ReadOnly: vm.ReadOnly}
+		if recursive(&vm) {
+			st.RecursiveReadOnly = new(corev1.RecursiveReadOnlyEnabled)
+		} else if vm.ReadOnly {
+			st.RecursiveReadOnly = new(corev1.RecursiveReadOnlyDisabled)
+		}
+		out = append(out, st)
+	}
+	return out
 }
 
 // pause returns why an ended container has not been restarted yet, or nil.

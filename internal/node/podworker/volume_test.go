@@ -1,6 +1,7 @@
 package podworker
 
 import (
+	"reflect"
 	"testing"
 	"time"
 
@@ -66,4 +67,22 @@ func TestFailedRefreshBacksOff(t *testing.T) {
 			t.Errorf("%d attempts", n)
 		}
 	})
+}
+
+func TestMountsInStatus(t *testing.T) {
+	p := podOf(corev1.RestartPolicyAlways, con("a"))
+	p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{
+		{Name: "v", MountPath: "/a"},
+		{Name: "v", MountPath: "/b", ReadOnly: true},
+		{Name: "w", MountPath: "/c", ReadOnly: true, RecursiveReadOnly: new(corev1.RecursiveReadOnlyIfPossible)},
+	}
+	want := []corev1.VolumeMountStatus{
+		{Name: "v", MountPath: "/a"},
+		{Name: "v", MountPath: "/b", ReadOnly: true, RecursiveReadOnly: new(corev1.RecursiveReadOnlyDisabled)},
+		{Name: "w", MountPath: "/c", ReadOnly: true, RecursiveReadOnly: new(corev1.RecursiveReadOnlyEnabled)},
+	}
+	s := newState(p, &p.Status, nil, lastBackOff, time.Time{})
+	if got := status(p, &s, nil, time.Time{}).ContainerStatuses[0].VolumeMounts; !reflect.DeepEqual(got, want) {
+		t.Errorf("mounts %v, want %v", got, want)
+	}
 }
