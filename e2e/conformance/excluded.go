@@ -44,8 +44,12 @@ var known = exclusions{
 		`\] NativeHistograms `, `ContainerTerminationMetrics`,
 		`DNS configMap nameserver`, `should return the kubelet logs`, `KubeProxy should update metric`, `should check kube-proxy urls`,
 		`Mount propagation should propagate mounts within defined scopes`)},
+	{reason: "need a flag of Kubernetes' controller manager, which then keeps only 100 ended pods", tests: named(
+		`Pod garbage collector .*should handle the creation of 1000 pods`)},
+	// These tests restart a container of a Guaranteed pod, and then check its out-of-memory score.
 	{reason: "the machine lacks CAP_SYS_RESOURCE", unless: "choom -n -997 true", tests: named(
-		`guaranteed qos - 1 container with resize policy.* (cpu|mem) restart`)},
+		`guaranteed qos - 1 container with resize policy.* cpu (& mem )?restart .*resizing (only pod-level )?cpu`,
+		`guaranteed qos - 1 container with resize policy.* mem restart .*resizing (only pod-level |cpu & )?mem`)},
 	{reason: "the kernel lacks SCTP", unless: "test -d /proc/sys/net/sctp || modprobe -n sctp", tests: named(`SCTPConnectivity`)},
 	{reason: "the kernel lacks dummy links", unless: "unshare --net ip link add a type dummy", tests: named(
 		`PrivilegedPod should enable privileged commands`)},
