@@ -166,7 +166,7 @@ func httpsPort(
 		Metrics: telemetry.Handler(parts.Metrics), Probes: telemetry.Handler(parts.Probes), Pods: n.Pods, Usage: n.Meter,
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
 		Logs:     n.ContainerLogs, Volumes: n.Storage, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
-		Log: log,
+		Running: n.RunningPods, Log: log,
 	}
 	if c.JournalQueries {
 		cfg.Journalctl = "journalctl"
@@ -192,7 +192,7 @@ func open(
 	p = node.Parts{
 		Runtime: h.runtime, Network: h.network, Proxy: h.services, Policies: h.policies, Announce: h.announce, MACs: h.network.MACs,
 		Images: h.images, Volumes: h.volumes, Local: h.local, CSI: h.csi, Devices: h.devices, Log: log,
-		Metrics: m.registry, Probes: prometheus.NewRegistry(),
+		Metrics: m.registry, Probes: prometheus.NewRegistry(), LimitMemory: h.runtime.LimitMemory,
 		Dial: func(address string) (*grpc.ClientConn, error) {
 			return dial(address, id, known, m.count)
 		}, Adopt: id.Adopt, Removed: known.remove, Refused: known.refused,

@@ -164,8 +164,10 @@ func (n *Node) conditions() []corev1.NodeCondition {
 func (n *Node) reportStatus(ctx context.Context) {
 	t := time.NewTicker(statusEvery)
 	defer t.Stop()
+	var huge int64
 	for last := ""; ; {
 		st, notes := n.status(), n.annotations()
+		huge = n.setAside(st.Capacity, huge)
 		if sum := summary(st) + fmt.Sprint(notes); sum != last || n.outdated(st) {
 			if err := n.Link.ReportNode(st, notes); err != nil {
 				n.log.Error("report node status failed", "err", err)

@@ -93,6 +93,8 @@ type Parts struct {
 	Proxy    netsync.Proxy
 	Policies netsync.Policies
 	Announce netsync.Announcer
+	// LimitMemory changes the memory limit of all pods together. Only a node with Config.Eviction needs it.
+	LimitMemory func(bytes int64) error
 	// MACs returns the MAC addresses of the links with the node's addresses; it may be nil.
 	MACs    func([]netip.Addr) ([]string, error)
 	Images  *images.Store

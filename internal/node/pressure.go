@@ -6,6 +6,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/node/eviction"
 )
@@ -48,4 +49,23 @@ func (n *Node) reserve(allocatable corev1.ResourceList) {
 		allocatable[corev1.ResourceEphemeralStorage] = *resource.NewQuantity(disk-disk/100*eviction.MinFreeDisk, resource.BinarySI)
 		allocatable[corev1.ResourceMemory] = *resource.NewQuantity(max(o.PodsMemory-eviction.MinFreeMemory, 0), resource.BinarySI)
 	}
+}
+
+// setAside takes the huge pages in the node's capacity out of the memory of all pods, since the memory controller does not count
+// them. done is the result of the last call: the bytes that have been taken out, or -1 after a failure.
+func (n *Node) setAside(capacity corev1.ResourceList, done int64) int64 {
+	var huge int64
+	for name, q := range capacity {
+		if podspec.PageSize(name) > 0 {
+			huge += q.Value()
+		}
+	}
+	if huge == done || n.monitor == nil {
+		return done
+	}
+	if err := n.parts.LimitMemory(n.monitor.SetAside(huge)); err != nil {
+		n.log.Warn("limit the pods' memory failed", "err", err)
+		return -1
+	}
+	return huge
 }

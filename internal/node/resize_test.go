@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -14,8 +15,11 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/node/stats"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 func cpuAndMemory(cpu, memory string) corev1.ResourceList {
@@ -107,5 +111,26 @@ func TestResourcesOfTheNode(t *testing.T) {
 		if got := extendedChanged(st, map[bool]corev1.ResourceList{true: st.Capacity}[tt.own]); got != tt.want {
 			t.Errorf("%+v: %v", tt, got)
 		}
+	}
+}
+
+// The memory limit of all pods follows the huge pages, also after a failure.
+func TestHugePagesAreSetAside(t *testing.T) {
+	var limits []int64
+	n := &Node{log: slog.New(slog.DiscardHandler), parts: Parts{LimitMemory: func(bytes int64) error {
+		if limits = append(limits, bytes>>20); len(limits) == 1 {
+			return errors.New("busy")
+		}
+		return nil
+	}}}
+	n.monitor = eviction.New(eviction.Options{PodsMemory: 1000 << 20, Meter: stats.NewMeter(shim.Cgroups{})}, eviction.Node{Log: n.log})
+	var done int64
+	for _, pages := range []string{"0", "200Mi", "200Mi", "200Mi", "2Gi", "0"} {
+		capacity := cpuAndMemory("2", "4Gi")
+		capacity["hugepages-2Mi"] = resource.MustParse(pages)
+		done = n.setAside(capacity, done)
+	}
+	if got := fmt.Sprint(limits); got != "[800 800 100 1000]" {
+		t.Errorf("the limits were %s MiB", got)
 	}
 }

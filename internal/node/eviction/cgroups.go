@@ -20,12 +20,19 @@ func (m *Monitor) memoryGauges() ([]gauge, error) {
 	}
 	pods := func() (level, error) {
 		used, err := m.o.Meter.Memory(m.o.PodsCgroup)
-		return level{m.o.PodsMemory - used, MinFreeMemory}, ignoreGone(err)
+		return level{m.podsMemory.Load() - used, MinFreeMemory}, ignoreGone(err)
 	}
 	return []gauge{
 		m.cgroupGauge(podsMemoryAvailable, m.o.PodsCgroup, pods, m.o.Meter.Memory),
 		m.cgroupGauge(memoryAvailable, "", machine, m.o.Meter.Memory),
 	}, nil
+}
+
+// SetAside tells the monitor how many bytes of the machine are huge pages, and returns what is left of Options.PodsMemory.
+func (m *Monitor) SetAside(bytes int64) int64 {
+	left := max(m.o.PodsMemory-bytes, MinFreeMemory)
+	m.podsMemory.Store(left)
+	return left
 }
 
 // pidGauges returns the free process IDs of the machine, and what the pods may still take together.

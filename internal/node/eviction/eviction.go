@@ -9,6 +9,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -86,11 +87,13 @@ type Monitor struct {
 	o                  Options
 	node               Node
 	memory, disk, pids *watch
+	podsMemory         atomic.Int64 // see SetAside
 }
 
 // New returns a Monitor that has read the signals once, but does not act yet.
 func New(o Options, node Node) *Monitor {
 	m := &Monitor{o: o, node: node}
+	m.podsMemory.Store(o.PodsMemory)
 	m.memory = newWatch(o.Hold, node, m.memoryGauges)
 	m.disk = newWatch(o.Hold, node, m.diskGauges)
 	m.pids = newWatch(o.Hold, node, m.pidGauges)

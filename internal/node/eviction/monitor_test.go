@@ -178,7 +178,7 @@ func TestCgroups(t *testing.T) {
 		mount := t.TempDir()
 		only := shim.Hierarchy{Mount: mount, V2: v2, Controllers: []string{"memory", "pids"}}
 		meter := stats.NewMeter(shim.Cgroups{Hierarchies: []shim.Hierarchy{only}})
-		b := newBed(t, Options{Meter: meter, PodsCgroup: "/pods", PodsMemory: 1000 * mib})
+		b := newBed(t, Options{Meter: meter, PodsCgroup: "/pods", PodsMemory: 1200 * mib})
 		set := func(cgroup string, memory, tasks, limit, refused int) {
 			format := "rss 1\ntotal_cache 900000000\ntotal_rss %d\ntotal_shmem %[1]d\n"
 			if v2 {
@@ -213,6 +213,9 @@ func TestCgroups(t *testing.T) {
 				set("/pods", 100, 100, 2000, 0)
 				return b.evict(pod, e)
 			}
+		}
+		if left := b.SetAside(200 * mib); left != 1000*mib {
+			t.Errorf("%d bytes are left to the pods", left)
 		}
 		for _, c := range []struct {
 			memory, tasks int

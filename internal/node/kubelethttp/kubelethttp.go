@@ -51,6 +51,8 @@ type Config struct {
 	Metrics, Probes http.Handler
 	// Pods returns the node's pods with their current status.
 	Pods func() []*corev1.Pod
+	// Running returns the pods of which the runtime has running containers.
+	Running func(ctx context.Context) ([]*corev1.Pod, error)
 	// Usage reports the resource usage of the node and its pods. If it is nil, the usage is not served.
 	Usage Usage
 	// Services returns the node's service rules, as a value for JSON.
@@ -159,16 +161,17 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		guarded("GET /metrics/probes", cfg.Probes.ServeHTTP)
 		serveUsage(cfg.Usage, guarded)
 	}
-	guarded("GET /pods", func(w http.ResponseWriter, _ *http.Request) {
-		list := corev1.PodList{TypeMeta: metav1.TypeMeta{Kind: "PodList", APIVersion: "v1"}, Items: []corev1.Pod{}}
-		for _, p := range cfg.Pods() {
-			list.Items = append(list.Items, *p)
+	guarded("GET /pods", func(w http.ResponseWriter, _ *http.Request) { answerPods(w, cfg.Pods()) })
+	running := func(w http.ResponseWriter, r *http.Request) {
+		pods, err := cfg.Running(r.Context())
+		if err != nil {
+			refuse(w, apierr.Internal(err))
+			return
 		}
-		slices.SortFunc(list.Items, func(a, b corev1.Pod) int {
-			return slices.Compare([]string{a.Namespace, a.Name}, []string{b.Namespace, b.Name})
-		})
-		answer(w, http.StatusOK, list)
-	})
+		answerPods(w, pods)
+	}
+	guarded("GET /runningpods", running)
+	guarded("GET /runningpods/{$}", running) // the kubelet's path
 	guarded("GET /services", func(w http.ResponseWriter, r *http.Request) {
 		s, err := cfg.Services(r.Context())
 		if err != nil {
@@ -193,11 +196,22 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 	}
 	guarded("/", func(w http.ResponseWriter, r *http.Request) {
 		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /metrics/cadvisor, "+
-			"/metrics/probes, /metrics/resource, /pods, /stats/summary, /services, /netcheck/, /containerLogs/, /logs/, /volumes/ "+
-			"and /deletedvolumes, and controld the rest",
+			"/metrics/probes, /metrics/resource, /pods, /runningpods, /stats/summary, /services, /netcheck/, /containerLogs/, /logs/, "+
+			"/volumes/ and /deletedvolumes, and controld the rest",
 			r.URL.Path))
 	})
 	return mux
+}
+
+func answerPods(w http.ResponseWriter, pods []*corev1.Pod) {
+	list := corev1.PodList{TypeMeta: metav1.TypeMeta{Kind: "PodList", APIVersion: "v1"}, Items: []corev1.Pod{}}
+	for _, p := range pods {
+		list.Items = append(list.Items, *p)
+	}
+	slices.SortFunc(list.Items, func(a, b corev1.Pod) int {
+		return slices.Compare([]string{a.Namespace, a.Name}, []string{b.Namespace, b.Name})
+	})
+	answer(w, http.StatusOK, list)
 }
 
 // containerLogs responds with a container's log. If the log is followed, the response lasts until

@@ -181,6 +181,8 @@ func subresources(path string) []string {
 		return []string{root}
 	case "logs":
 		return []string{"log"}
+	case "runningpods":
+		return []string{"pods", "proxy"}
 	case "pods", "healthz", "configz":
 		return []string{root, "proxy"}
 	}

@@ -114,6 +114,8 @@ func TestReviews(t *testing.T) {
 		{"/healthz", "eve", nil, apierr.ErrForbidden},
 		{"/volumes/a", "eve", nil, apierr.ErrForbidden},
 		{"/pods", "max", nil, ""},
+		{"/runningpods/", "eve", nil, ""},
+		{"/runningpods/", "prom", nil, apierr.ErrForbidden},
 		{"/healthz", "max", nil, ""},
 		{"/logs/", "max", nil, apierr.ErrForbidden},
 		{"/metrics", "wrong", nil, apierr.ErrUnauthorized},

@@ -10,6 +10,7 @@
 package runc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -103,6 +104,7 @@ type Runtime struct {
 	wg     sync.WaitGroup
 
 	waking atomic.Bool
+	memory atomic.Int64 // see LimitMemory
 
 	mu        sync.Mutex
 	sandboxes map[string]*sandbox
@@ -169,7 +171,13 @@ func (r *Runtime) limitPods() error {
 	if err := r.groups.Create(group); err != nil {
 		return fmt.Errorf("create the pods' cgroup: %w", err)
 	}
-	return r.groups.Set(group, shim.Limits{Memory: r.cfg.Memory, NoSwap: r.cfg.Memory > 0, Pids: r.cfg.Pids})
+	return r.groups.Set(group, shim.Limits{Memory: cmp.Or(r.memory.Load(), r.cfg.Memory), NoSwap: r.cfg.Memory > 0, Pids: r.cfg.Pids})
+}
+
+// LimitMemory replaces Config.Memory.
+func (r *Runtime) LimitMemory(bytes int64) error {
+	r.memory.Store(bytes)
+	return r.limitPods()
 }
 
 // adopt takes over one sandbox from disk. If its shim does not answer or its files cannot be
