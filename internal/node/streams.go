@@ -26,8 +26,6 @@ func (n *Node) info(ctx context.Context, uid, container string) (podworker.Info,
 	if w == nil {
 		return podworker.Info{}, apierr.New(apierr.ErrNotFound, "pod %s is not on node %s", uid, n.cfg.Name)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
 	return w.Info(ctx, container)
 }
 

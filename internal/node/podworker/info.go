@@ -23,8 +23,11 @@ type Info struct {
 	NetNS string
 }
 
-// Info returns the state of a container; if the name is empty, only the pod's fields are set.
+// Info returns the state of a container; if the name is empty, only the pod's fields are set. It waits for the
+// worker's current step, such as the start of another container, which can take long on a busy node.
 func (w *Worker) Info(ctx context.Context, container string) (Info, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
+	defer cancel()
 	got := make(chan *Info, 1)
 	w.send(ctx, func(w *Worker) { got <- w.info(container) })
 	gone := apierr.New(apierr.ErrNotFound, "the pod is no longer on this node")
