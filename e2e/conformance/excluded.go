@@ -37,7 +37,8 @@ var known = exclusions{
 	{reason: "FlowSchemas have no effect", tests: named(`API priority and fairness should ensure that requests can be classified`)},
 	{reason: "need the image of a CSI driver", tests: named(
 		`\[Driver: csi-hostpath\]`, `CSI Mock`, `MutableCSINodeAllocatableCount `, `\] Volume metrics (Ephemeral|PVC) `)},
-	{reason: "need the image of an NFS server", tests: named(`\[Driver: nfs`, `PersistentVolumes NFS`)},
+	{reason: "need the image of an NFS server", tests: named(
+		`\[Driver: nfs`, `PersistentVolumes NFS`, `DynamicProvisioner External`)},
 	{reason: "need a runtime handler named test-handler", tests: named(`RuntimeClass with scheduling with taints`)},
 	{reason: "look for the processes, ports, metrics or internal API of Kubernetes' own components", tests: named(
 		`StorageVersion resources`, `health handlers should contain necessary checks`, `MetricsGrabber should grab all metrics slis`,

@@ -113,7 +113,7 @@ func table(rows map[string]row) string {
 }
 
 // merged returns the report of the whole suite, in which this run replaces the former results of its area. If the run
-// had not the whole area, it changes only the results of tests that had failed and now pass.
+// had not the whole area, it changes only the results of tests that had failed, and now pass or are excluded.
 func (r report) merged(old, area string, whole bool) string {
 	rows, notes := map[string]row{}, map[string]string{}
 	var current string
@@ -132,11 +132,14 @@ func (r report) merged(old, area string, whole bool) string {
 	if whole {
 		rows[area], notes[area] = r.counts()[area], r.notes()
 	}
-	for _, t := range r.with(passed) {
-		if line := failedNote + t.name + "\n"; !whole && strings.Contains(notes[area], line) {
-			notes[area] = strings.Replace(notes[area], line, "- Failed, and passed in a later run: "+t.name+"\n", 1)
+	for _, t := range r.tests {
+		note := map[state]string{passed: "- Failed, and passed in a later run: " + t.name, excluded: "- Excluded: " + t.why + " (1)"}[t.state]
+		if line := failedNote + t.name + "\n"; !whole && note != "" && strings.Contains(notes[area], line) {
+			notes[area] = strings.Replace(notes[area], line, note+"\n", 1)
 			n := rows[area]
-			rows[area] = row{n[0] + 1, n[1] - 1, n[2], n[3]}
+			n[slices.Index(columns[:], failed)]--
+			n[slices.Index(columns[:], t.state)]++
+			rows[area] = n
 		}
 	}
 	text := table(rows)
