@@ -84,9 +84,9 @@ func run(ctx context.Context) (err error) {
 	return errors.Join(err, r.verdict())
 }
 
-// runAreas runs the wanted areas of the whole suite, or all areas. It updates the page after each: whole is
+// runAreas runs the wanted areas of the whole suite, or all areas. It updates the page after each: complete is
 // false if only some tests of an area are selected.
-func runAreas(ctx context.Context, s suite, wanted []string, whole bool) error {
+func runAreas(ctx context.Context, s suite, wanted []string, complete bool) error {
 	s.labels, s.disk, s.excluded = fullLabels, claimSpace, known.onThisMachine(ctx)
 	s.skip = strings.TrimSuffix(fullSkip+"|"+s.skip, "|")
 	names, err := s.selected(ctx)
@@ -113,7 +113,7 @@ func runAreas(ctx context.Context, s suite, wanted []string, whole bool) error {
 	for _, area := range areas {
 		r, err := s.only(area).report(ctx, byArea[area])
 		if err == nil {
-			err = rewrite(page, "suite", func(old string) string { return r.merged(old, area, whole) })
+			err = rewrite(page, "suite", func(old string) string { return r.merged(old, area, complete) })
 		}
 		if err = errors.Join(err, r.verdict()); err != nil {
 			failures = errors.Join(failures, fmt.Errorf("%s: %w", area, err))

@@ -114,7 +114,7 @@ func table(rows map[string]row) string {
 
 // merged returns the report of the whole suite, in which this run replaces the former results of its area. If the run
 // had not the whole area, it changes only the results of tests that had failed, and now pass or are excluded.
-func (r report) merged(old, area string, whole bool) string {
+func (r report) merged(old, area string, complete bool) string {
 	rows, notes := map[string]row{}, map[string]string{}
 	var current string
 	for line := range strings.Lines(old) {
@@ -129,12 +129,14 @@ func (r report) merged(old, area string, whole bool) string {
 			notes[current] += line
 		}
 	}
-	if whole {
+	if complete {
 		rows[area], notes[area] = r.counts()[area], r.notes()
 	}
 	for _, t := range r.tests {
-		note := map[state]string{passed: "- Failed, and passed in a later run: " + t.name, excluded: "- Excluded: " + t.why + " (1)"}[t.state]
-		if line := failedNote + t.name + "\n"; !whole && note != "" && strings.Contains(notes[area], line) {
+		note := map[state]string{
+			passed: "- Failed, and passed in a later run: " + t.name, excluded: "- Excluded: " + t.why + " (1)",
+		}[t.state]
+		if line := failedNote + t.name + "\n"; !complete && note != "" && strings.Contains(notes[area], line) {
 			notes[area] = strings.Replace(notes[area], line, note+"\n", 1)
 			n := rows[area]
 			n[slices.Index(columns[:], failed)]--

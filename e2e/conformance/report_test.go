@@ -144,15 +144,15 @@ Kubernetes v1.2.3, 2026-01-02, 1 minutes.
 		t.Errorf("got%swant%s", got, want)
 	}
 
-	again := func(name string, s state) string {
+	rerun := func(name string, s state) string {
 		return "\n" + report{tests: []test{{name, s, ""}}}.merged(want, "sig-apps", false) + "\n"
 	}
-	if again("[sig-apps] works", failed) != want || again("[sig-apps] work", passed) != want {
+	if rerun("[sig-apps] works", failed) != want || rerun("[sig-apps] work", passed) != want {
 		t.Error("a run of some tests has changed the results, although no failed test has passed")
 	}
 	mended := strings.NewReplacer("|      1 |      1 |", "|      2 |      0 |", "|      3 |      1 |", "|      4 |      0 |",
 		"**Failed:**", "Failed, and passed in a later run:").Replace(want)
-	if got := again("[sig-apps] works", passed); got != mended {
+	if got := rerun("[sig-apps] works", passed); got != mended {
 		t.Errorf("got%swant%s", got, mended)
 	}
 }

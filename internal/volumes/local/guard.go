@@ -28,7 +28,7 @@ func addGuard(path string) error {
 		case err != nil:
 			return fmt.Errorf("the loop device %s has no file: attach the volume's file with losetup: %w", path, err)
 		case info.Flags&unix.LO_FLAGS_AUTOCLEAR != 0:
-			return fmt.Errorf("%s is a temporary loop device, which may belong to another volume: attach the volume's file with losetup", path)
+			return fmt.Errorf("%s is a temporary loop device, which may belong to another volume: attach a file with losetup", path)
 		case info.Offset != 0, info.Sizelimit != 0, info.Flags&unix.LO_FLAGS_READ_ONLY != 0,
 			filepath.Base(dev.Name()) != fmt.Sprint("loop", info.Number):
 			return fmt.Errorf("%s is a read-only loop device or a part of a file, and a pod could change that: attach a whole file", path)
