@@ -40,6 +40,7 @@ type waiting struct {
 	state   waitState
 	tries   int
 	triedAt time.Time
+	yielded bool // since it became ready; see yield
 	// helpedBy holds the kinds of change that may make the pod schedulable, in addition to changes that help
 	// all pods.
 	helpedBy hint
@@ -54,6 +55,8 @@ type queue struct {
 	// idle holds the pods in state backingOff or unschedulable. All of them wait at least until next.
 	idle map[*waiting]bool
 	next time.Time
+	// urgent is at least the priority of each pod in state backingOff.
+	urgent int32
 	// counts has the number of pods in each state but binding. Other goroutines read it.
 	counts [binding + 1]atomic.Int64
 }
@@ -131,8 +134,11 @@ func (q *queue) move(w *waiting, to waitState, now time.Time) {
 	} else {
 		delete(q.idle, w)
 	}
+	if to == backingOff {
+		q.urgent = max(q.urgent, w.priority)
+	}
 	if to == ready && was != ready {
-		w.since = now
+		w.since, w.yielded = now, false
 		heap.Push(&q.heap, w)
 	}
 }
@@ -149,11 +155,26 @@ func (q *queue) take(now time.Time) *waiting {
 	if len(q.heap) == 0 {
 		return nil
 	}
+	q.yield(q.heap[0], now)
 	w := q.heap[0]
 	q.move(w, binding, now)
 	w.tries++
 	w.triedAt = now
 	return w
+}
+
+// yield ends the back-off of the pods with a higher priority than the next pod, which would otherwise take their room and then
+// be preempted. A pod yields only once, so that pods that never fit cannot hold it up.
+func (q *queue) yield(next *waiting, now time.Time) {
+	if next.yielded || next.priority >= q.urgent {
+		return
+	}
+	next.yielded, q.urgent = true, next.priority
+	for w := range q.idle {
+		if w.state == backingOff && w.priority > next.priority {
+			q.move(w, ready, now)
+		}
+	}
 }
 
 // backoffEnd returns when the back-off of a pod expires.
