@@ -46,6 +46,8 @@ var suite struct {
 	*testbed.Testbed
 	registry *testimage.Registry
 	hello    *testimage.Image
+	// providers is the members' authentication-config.
+	providers string
 }
 
 func TestMain(m *testing.M) {
@@ -79,10 +81,14 @@ func runSuite(ctx context.Context, m *testing.M) (code int, err error) {
 		return 1, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	suite.providers = filepath.Join(dir, "authentication.yaml")
+	if err := os.WriteFile(suite.providers, []byte(noProviders), 0o600); err != nil {
+		return 1, err
+	}
 	begun := time.Now()
 	bed, err := testbed.Up(ctx, testbed.Options{
 		Name: "e2e", Dir: dir, Bin: bin, Members: 3, Nodes: 2, ReadyTimeout: patience,
-		MemberConfig: memberConfig,
+		MemberConfig: memberConfig + "authentication-config: " + suite.providers + "\n",
 		NodeConfig:   nodeConfig + "dns-upstream: [" + upstream + "]\n",
 		Progress:     func(step string) { fmt.Printf("%6.2fs  %s\n", time.Since(begun).Seconds(), step) },
 	})

@@ -184,7 +184,7 @@ func (c *config) flags(cmd *cobra.Command) {
 	f.StringVar(&c.TokenAuthFile, "token-auth-file", c.TokenAuthFile,
 		"file with static user tokens, as lines of token,user,uid,\"group1,group2\"; read only at startup; empty for none")
 	f.StringVar(&c.AuthenticationConfig, "authentication-config", c.AuthenticationConfig,
-		"file with an AuthenticationConfiguration that names OpenID Connect providers; read only at startup; empty for none")
+		"file with an AuthenticationConfiguration that names OpenID Connect providers; changes apply within 10 s; empty for none")
 	f.StringVar(&c.LogLevel, "log-level", c.LogLevel, "debug, info, warn or error")
 	f.StringVar(&c.DebugSocket, "debug-socket", c.DebugSocket, "Unix socket for profiles; empty for none")
 	f.StringVar(&c.file, "config", c.file, "YAML file with these settings")

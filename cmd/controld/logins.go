@@ -34,12 +34,9 @@ func (d *controld) readProviders() (*oidc.Issuers, error) {
 	if d.cfg.AuthenticationConfig == "" {
 		return nil, nil
 	}
-	file, err := os.ReadFile(d.cfg.AuthenticationConfig)
-	if err != nil {
-		return nil, fmt.Errorf("authentication-config: %w", err)
-	}
 	providers, err := oidc.New(oidc.Config{
-		File: file, Own: d.tokenIssuer(), Domain: d.member.Settings.Domain, DialService: d.dialService, Log: d.log,
+		Read: func() ([]byte, error) { return os.ReadFile(d.cfg.AuthenticationConfig) }, Changed: func() { d.users.Recheck() },
+		Own: d.tokenIssuer(), Domain: d.member.Settings.Domain, DialService: d.dialService, Log: d.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("authentication-config: %s: %w", d.cfg.AuthenticationConfig, err)

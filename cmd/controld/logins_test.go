@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -55,12 +56,13 @@ const absentProvider = "https://dex.auth.svc"
 
 // logins is a cluster of one member, with an OpenID provider that is down at first.
 type logins struct {
-	admin     *rest.Config
-	cluster   wherryv1.ClusterClient
-	anonymous wherryv1.ResourcesClient
-	issuer    string
-	key       ed25519.PrivateKey
-	up        atomic.Bool
+	admin         *rest.Config
+	cluster       wherryv1.ClusterClient
+	anonymous     wherryv1.ResourcesClient
+	issuer        string
+	config, audit string // files
+	key           ed25519.PrivateKey
+	up            atomic.Bool
 }
 
 func TestLogins(t *testing.T) {
@@ -80,9 +82,8 @@ func TestLogins(t *testing.T) {
 		fmt.Sprintf("%s\n    certificateAuthority: %q", l.issuer, ca), 1)
 	file += "- {issuer: {url: " + absentProvider + ", audiences: [wherry]}, claimMappings: {username: {claim: sub, prefix: a}}}\n"
 	h := newHost(t, "c1")
-	h.runInProcess(func(c *config) {
-		c.AuthenticationConfig = write(t, filepath.Join(h.dir, "authentication.yaml"), []byte(file))
-	})
+	l.config, l.audit = write(t, filepath.Join(h.dir, "authentication.yaml"), []byte(file)), filepath.Join(h.dir, "audit.log")
+	h.runInProcess(func(c *config) { c.AuthenticationConfig, c.AuditLog = l.config, l.audit })
 	var core *typedcorev1.CoreV1Client
 	l.admin, core = admin(t, h, h)
 	l.admin.Timeout = 0 // would end watches
@@ -236,11 +237,37 @@ func (l *logins) impersonation(t *testing.T) {
 			return nil
 		})
 	}
+	l.post(t, "clusterroles", `{metadata: {name: watch-maps}, rules: [{apiGroups: [""], resources: [configmaps], `+
+		`verbs: ["impersonate-on:user-info:watch"]}]}`)
+	l.bind(t, "watch-maps", "User", "deputy")
 	ctx := metadata.AppendToOutgoingContext(withToken(t.Context(), token), "impersonate-user", "alice")
-	_, err := l.anonymous.List(ctx, &wherryv1.ListRequest{Target: coreTarget("secrets", "default")})
-	if !errors.Is(err, apierr.ErrForbidden) {
-		t.Errorf("over gRPC: %v", err)
+	list := func(resource string) error {
+		_, err := l.anonymous.List(ctx, &wherryv1.ListRequest{Target: coreTarget(resource, "default")})
+		return err
 	}
+	watch := func(resource string) error {
+		_, err := checked(l.anonymous.Watch(ctx, &wherryv1.WatchRequest{Target: coreTarget(resource, "default")}))(t).Recv()
+		return err
+	}
+	testkit.Eventually(t, patience, func() error { return errors.Join(list("pods"), watch("configmaps")) })
+	for i, err := range []error{list("secrets"), list("configmaps"), watch("serviceaccounts")} {
+		if !errors.Is(err, apierr.ErrForbidden) || !strings.Contains(err.Error(), "cannot impersonate") {
+			t.Errorf("call %d over gRPC: %v", i, err)
+		}
+	}
+	const limited = `"username":"deputy".*"impersonatedUser":\{"username":"alice".*"impersonationConstraint":"impersonate:user-info"`
+	testkit.Eventually(t, patience, func() error {
+		log, err := os.ReadFile(l.audit)
+		for _, want := range []string{
+			pods + `".*` + limited, `Resources/List".*` + limited, `Resources/Watch".*` + limited,
+			`default/secrets".*"username":"deputy".*"code":403`,
+		} {
+			if !regexp.MustCompile(want).Match(log) {
+				return errors.Join(err, fmt.Errorf("the audit log lacks %s", want))
+			}
+		}
+		return nil
+	})
 }
 
 func (l *logins) openID(t *testing.T) {
@@ -258,6 +285,21 @@ func (l *logins) openID(t *testing.T) {
 	l.lists(t, token("wherry", "developers"), "default", "")
 	l.lists(t, token("wherry", "system:masters"), "default", apierr.ErrForbidden)
 	l.lists(t, token("another", "developers"), "default", apierr.ErrUnauthorized)
+	good := token("wherry", "developers")
 	l.issuer = absentProvider
 	l.lists(t, token("wherry", "developers"), "default", apierr.ErrUnavailable)
+
+	ctx, cancel := context.WithTimeout(withToken(t.Context(), good), 3*patience)
+	defer cancel()
+	watch := checked(l.anonymous.Watch(ctx, &wherryv1.WatchRequest{Target: coreTarget("configmaps", "default")}))(t)
+	checked(watch.Recv())(t)
+	write(t, l.config, []byte("{apiVersion: apiserver.config.k8s.io/v1, kind: AuthenticationConfiguration}"))
+	var err error
+	for err == nil {
+		_, err = watch.Recv()
+	}
+	if !errors.Is(err, apierr.ErrUnauthorized) {
+		t.Errorf("a watch after the removal of its provider: %v", err)
+	}
+	l.lists(t, good, "default", apierr.ErrUnauthorized)
 }

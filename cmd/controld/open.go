@@ -139,7 +139,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 	set := d.member.Settings
 	accounts := authn.AccountsConfig{State: d.raft, Static: d.static, Issuer: d.tokenIssuer()}
 	if d.providers != nil {
-		accounts.External = d.providers.User
+		accounts.External = d.providers
 	}
 	d.tokens = authn.NewAccounts(accounts)
 	d.api = apiserver.New(apiserver.Config{

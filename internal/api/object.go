@@ -2,6 +2,7 @@ package api
 
 import (
 	"slices"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -43,6 +44,10 @@ type User struct {
 	Extra  map[string][]string
 	// By is the impersonating user; nil without impersonation.
 	By *User
+	// Constraint is the verb, such as impersonate:user-info, that limits the impersonation to one request; "" for no limit.
+	Constraint string
+	// Expires is the expiry of an OpenID provider's token, and zero for other credentials.
+	Expires time.Time
 }
 
 // Has reports whether the user is in a group.

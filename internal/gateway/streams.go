@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -16,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/gateway/streaming"
 )
@@ -114,10 +116,14 @@ func (c *call) exec() error {
 		return err
 	}
 	return c.upgraded(streaming.Exec(c.w, c.r, o, func(ctx context.Context, s streaming.Streams) (int, error) {
-		return c.g.cfg.Streams.Exec(ctx, c.user, api.ExecRequest{
+		code, err := c.g.cfg.Streams.Exec(ctx, c.user, api.ExecRequest{
 			Namespace: t.Namespace, Pod: t.Name, Container: in, Command: command, TTY: o.TTY,
 			Stdin: s.Stdin, Stdout: s.Stdout, Stderr: s.Stderr, Resize: s.Resize,
 		})
+		if why := authn.Revoked(c.r.Context()); why != nil && err != nil {
+			err = why // err would blame the node
+		}
+		return code, err
 	}))
 }
 
@@ -172,7 +178,7 @@ func (c *call) log() error {
 // endFollowedLog ends a log with a line that says why the rest is missing.
 func (c *call) endFollowedLog(cause error, midLine bool) error {
 	if c.r.Context().Err() != nil {
-		cause = errors.New("the server ended the request")
+		cause = cmp.Or(authn.Revoked(c.r.Context()), errors.New("the server ended the request"))
 	}
 	note := "[wherry: the log is interrupted: " + cause.Error() + "]\n"
 	if midLine {

@@ -103,6 +103,7 @@ type event struct {
 	Verb             string            `json:"verb"`
 	User             userInfo          `json:"user"`
 	ImpersonatedUser *userInfo         `json:"impersonatedUser,omitempty"`
+	Authentication   *authentication   `json:"authenticationMetadata,omitempty"`
 	SourceIPs        []string          `json:"sourceIPs,omitempty"`
 	UserAgent        string            `json:"userAgent,omitempty"`
 	ObjectRef        *objectRef        `json:"objectRef,omitempty"`
@@ -112,6 +113,10 @@ type event struct {
 	Received         metav1.MicroTime  `json:"requestReceivedTimestamp"`
 	StageAt          metav1.MicroTime  `json:"stageTimestamp"`
 	Annotations      map[string]string `json:"annotations,omitempty"`
+}
+
+type authentication struct {
+	Constraint string `json:"impersonationConstraint"`
 }
 
 type userInfo struct {
@@ -151,6 +156,9 @@ func (l *Log) Begin(c Call) *Entry {
 	}}
 	if c.User.By != nil {
 		e.event.ImpersonatedUser = new(infoOf(c.User))
+	}
+	if c.User.Constraint != "" {
+		e.event.Authentication = &authentication{c.User.Constraint}
 	}
 	if t := c.Target; t != nil {
 		e.event.ObjectRef = &objectRef{t.Resource, t.Namespace, t.Name, t.Group, t.Version, t.Subresource}

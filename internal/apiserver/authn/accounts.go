@@ -47,6 +47,12 @@ const (
 // tokenKeysKey names the record of the signing keys. Its resource is encrypted at rest.
 func tokenKeysKey() api.Key { return api.Key{Resource: "tokenkeys" + seal.Suffix, Name: "cluster"} }
 
+// External is what Accounts needs of oidc.Issuers.
+type External interface {
+	User(ctx context.Context, token string) (u api.User, ours bool, err error)
+	StillValid(ctx context.Context, token string) error
+}
+
 // AccountsConfig configures Accounts.
 type AccountsConfig struct {
 	State store.Reader
@@ -54,8 +60,8 @@ type AccountsConfig struct {
 	Issuer string
 	// Static contains the tokens of a token file, which are valid for the API itself.
 	Static Tokens
-	// External authenticates the tokens of other issuers (oidc.Issuers.User), which are valid for the API itself. It may be nil.
-	External func(ctx context.Context, token string) (u api.User, ours bool, err error)
+	// External authenticates the tokens of other issuers, which are valid for the API itself. It may be nil.
+	External External
 	// Now returns the current time; nil means time.Now.
 	Now func() time.Time
 }
@@ -314,7 +320,7 @@ func (a *Accounts) other(ctx context.Context, token string) (u api.User, ok bool
 		return u, true, err
 	}
 	if a.cfg.External != nil {
-		return a.cfg.External(ctx, token)
+		return a.cfg.External.User(ctx, token)
 	}
 	return api.User{}, false, nil
 }

@@ -57,7 +57,8 @@ type Authenticator struct {
 func New(cfg Config) *Authenticator { return &Authenticator{cfg: cfg} }
 
 // Request returns the user of an HTTP request, after applying any impersonation headers. Errors
-// have the apierr kind Unauthorized, Forbidden or BadRequest.
+// have the apierr kind Unauthorized, Forbidden or BadRequest. If only the impersonation is refused,
+// the authenticated user is returned with the error, for the audit log.
 func (a *Authenticator) Request(r *http.Request) (api.User, error) {
 	u, err := a.User(r.Context(), r.TLS, r.Header.Get("Authorization"))
 	if err != nil {
@@ -92,7 +93,7 @@ func (a *Authenticator) token(ctx context.Context, token string) (api.User, erro
 	}
 	u, err := a.cfg.Token(ctx, token)
 	if err == nil {
-		err = a.holdToken(ctx, token)
+		err = a.holdToken(ctx, token, u.Expires)
 	}
 	if err != nil {
 		return api.User{}, a.refuse(fmt.Errorf("bearer token: %w", err))

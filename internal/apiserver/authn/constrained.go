@@ -37,6 +37,8 @@ type mode struct {
 	groups []string
 }
 
+func (m mode) verb() string { return "impersonate:" + m.name }
+
 // modes returns the modes in which u could impersonate want.
 func modes(u, want api.User) []mode {
 	onlyName := want.UID == "" && len(want.Groups) == 0 && len(want.Extra) == 0
@@ -87,7 +89,7 @@ func (a *Authenticator) constrained(ctx context.Context, u, want api.User) (mode
 		} else {
 			err = a.cfg.Authorize(u, action.Target, verb)
 		}
-		forbidden := func(t api.Target) bool { return a.cfg.Authorize(u, t, "impersonate:"+m.name) != nil }
+		forbidden := func(t api.Target) bool { return a.cfg.Authorize(u, t, m.verb()) != nil }
 		if err == nil && !slices.ContainsFunc(m.parts, forbidden) {
 			return m, true
 		}

@@ -18,15 +18,11 @@ import (
 // Call returns the user of a gRPC call. The metadata keys correspond to the HTTP headers:
 // authorization, impersonate-user and so on.
 func (a *Authenticator) Call(ctx context.Context) (api.User, error) {
-	md, _ := metadata.FromIncomingContext(ctx)
-	authorization := ""
-	if v := md.Get("authorization"); len(v) > 0 {
-		authorization = v[0]
-	}
-	u, err := a.User(ctx, connection(ctx), authorization)
+	u, err := a.caller(ctx)
 	if err != nil {
 		return api.User{}, err
 	}
+	md, _ := metadata.FromIncomingContext(ctx)
 	header := http.Header{}
 	for key, values := range md {
 		if strings.HasPrefix(key, "impersonate-") {
@@ -34,6 +30,15 @@ func (a *Authenticator) Call(ctx context.Context) (api.User, error) {
 		}
 	}
 	return a.impersonate(ctx, u, header)
+}
+
+// caller returns the user of a call before any impersonation.
+func (a *Authenticator) caller(ctx context.Context) (api.User, error) {
+	authorization := ""
+	if v := metadata.ValueFromIncomingContext(ctx, "authorization"); len(v) > 0 {
+		authorization = v[0]
+	}
+	return a.User(ctx, connection(ctx), authorization)
 }
 
 // connection returns the TLS connection of a call.
@@ -46,14 +51,15 @@ func connection(ctx context.Context) *tls.ConnectionState {
 	return nil
 }
 
-// requireUser rejects anonymous calls, except to the services and methods in open.
+// requireUser rejects anonymous calls, except to the services and methods in open. It leaves impersonation to the
+// handler's Call, because the action of a stream is not known yet.
 func (a *Authenticator) requireUser(ctx context.Context, method string, open []string) error {
 	for _, o := range open {
 		if method == o || strings.HasSuffix(o, "/") && strings.HasPrefix(method, o) {
 			return nil
 		}
 	}
-	u, err := a.Call(ctx)
+	u, err := a.caller(ctx)
 	if err == nil && u.Has(Unauthenticated) {
 		err = apierr.Unauthorized("Unauthorized: " + method + " needs a client certificate or a token")
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -23,15 +24,24 @@ type held struct {
 
 type holding struct {
 	state *tls.ConnectionState
-	token atomic.Pointer[string] // of a local user; set when the request is authenticated
-	end   context.CancelCauseFunc
+	// token is that of a local user or an OpenID provider; it is set when the request is authenticated.
+	token  atomic.Pointer[string]
+	expiry atomic.Pointer[time.Timer]
+	end    context.CancelCauseFunc
 }
+
+// afterExpiry is how long a request may outlast the token of an OpenID provider. Such tokens often expire after minutes,
+// which is too short for a shell or a database's dump. In Kubernetes, a watch lasts up to this long, and a shell forever.
+const afterExpiry = time.Hour
+
+var errExpired = errors.New("the token has expired; log in again")
 
 type holdingKey struct{}
 
 // Hold returns a context for a long-running request. It ends when a [Recheck] finds that the client's
-// credentials have been revoked. Call Hold first and authenticate the user with the returned context,
-// so that no revocation in between is missed. Call release when the request has finished.
+// credentials have been revoked, and some time after an OpenID provider's token has expired. Call Hold
+// first and authenticate the user with the returned context, so that no revocation in between is
+// missed. Call release when the request has finished.
 //
 // [Recheck]: Authenticator.Recheck
 func (a *Authenticator) Hold(ctx context.Context, s *tls.ConnectionState) (_ context.Context, release func()) {
@@ -48,25 +58,34 @@ func (a *Authenticator) Hold(ctx context.Context, s *tls.ConnectionState) (_ con
 		delete(a.held.all, h)
 		a.held.mu.Unlock()
 		end(nil)
+		if t := h.expiry.Load(); t != nil {
+			t.Stop()
+		}
 	}
 }
 
-// holdToken ties the held request in ctx, if there is one, to the accepted token of a local user. It then checks the token
-// again, because a Recheck since the authentication has not seen the token.
-func (a *Authenticator) holdToken(ctx context.Context, token string) error {
-	if !isLocal(token) || a.cfg.StillValid == nil {
+// holdToken ties the held request in ctx, if there is one, to the accepted token of a local user or an OpenID provider.
+// It then checks the token again, because a Recheck since the authentication has not seen the token.
+func (a *Authenticator) holdToken(ctx context.Context, token string, expires time.Time) error {
+	if !isLocal(token) && expires.IsZero() || a.cfg.StillValid == nil {
 		return nil
 	}
 	h, ok := ctx.Value(holdingKey{}).(*holding)
 	if !ok {
 		return nil
 	}
-	h.token.Store(new(token))
+	if h.token.CompareAndSwap(nil, new(token)) && !expires.IsZero() {
+		h.expiry.Store(time.AfterFunc(time.Until(expires.Add(afterExpiry)), func() { h.refuse(errExpired) }))
+	}
 	return a.cfg.StillValid(token)
 }
 
+func (h *holding) refuse(why error) {
+	h.end(apierr.New(apierr.ErrUnauthorized, "Unauthorized: %w", why))
+}
+
 // Recheck ends the held requests of members and nodes whose key was removed, of users whose certificate was issued by a
-// replaced CA, and of revoked local users. Call it when a pinned key, the CA or a local user has changed.
+// replaced CA, and of revoked tokens. Call it when a pinned key, the CA, a local user or the OpenID providers have changed.
 func (a *Authenticator) Recheck() {
 	a.held.mu.Lock()
 	all := slices.Collect(maps.Keys(a.held.all))
@@ -77,7 +96,7 @@ func (a *Authenticator) Recheck() {
 			err = a.cfg.StillValid(*token)
 		}
 		if refused(err) {
-			h.end(apierr.New(apierr.ErrUnauthorized, "Unauthorized: %w", err))
+			h.refuse(err)
 		}
 	}
 }
@@ -90,9 +109,9 @@ func Revoked(ctx context.Context) error {
 	return nil
 }
 
-// refused reports whether the error means that a key was removed, the certificate's CA replaced or a user revoked.
+// refused reports whether the error means that a key was removed, the certificate's CA replaced, or a token revoked or expired.
 func refused(err error) bool {
-	return errors.Is(err, pki.ErrPinned) || errors.Is(err, pki.ErrNotOurs) || errors.Is(err, errRevoked)
+	return errors.Is(err, pki.ErrPinned) || errors.Is(err, pki.ErrNotOurs) || errors.Is(err, errRevoked) || errors.Is(err, errExpired)
 }
 
 // heldStream is a stream with the context of a held request.

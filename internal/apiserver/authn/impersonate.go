@@ -23,21 +23,21 @@ const (
 )
 
 // impersonate returns the user that the headers ask for, if u may impersonate every part of it.
-// Without such headers it returns u.
+// Without such headers, and with an error, it returns u.
 func (a *Authenticator) impersonate(ctx context.Context, u api.User, h http.Header) (api.User, error) {
 	want := api.User{Name: h.Get(asUser), UID: h.Get(asUID), Groups: h.Values(asGroup), Extra: extra(h)}
 	if want.Name == "" {
 		if want.UID != "" || len(want.Groups) > 0 || len(want.Extra) > 0 {
-			return api.User{}, apierr.BadRequest("requested to impersonate a group, uid or extra without impersonating a user")
+			return u, apierr.BadRequest("requested to impersonate a group, uid or extra without impersonating a user")
 		}
 		return u, nil
 	}
 	if m, ok := a.constrained(ctx, u, want); ok {
-		want.Groups = append(want.Groups, m.groups...)
+		want.Groups, want.Constraint = append(want.Groups, m.groups...), m.verb()
 	} else {
 		for _, t := range targets(want) {
 			if err := a.may(u, t); err != nil {
-				return api.User{}, err
+				return u, err
 			}
 		}
 	}

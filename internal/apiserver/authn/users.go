@@ -23,7 +23,7 @@ const LocalUsers = "users.internal.wherry"
 // localPrefix begins the token of a local user. The encoded name, a dot and the secret follow.
 const localPrefix = "wherryuser1."
 
-// errRevoked means that a token belongs to no local user.
+// errRevoked means that a token belongs to no local user, or that the OpenID providers no longer accept it.
 var errRevoked = errors.New("the user was revoked, or the token is wrong")
 
 // LocalUser is the record of a user who was added with `wherry user add`.
@@ -88,8 +88,16 @@ func (a *Accounts) local(ctx context.Context, token string, at store.At) (api.Us
 	return api.User{Name: u.Name, UID: u.UID}, nil
 }
 
-// StillValid checks a local user's token, which this member has accepted before, against this member's state. It does not block.
+// StillValid checks a token of a local user or an OpenID provider, which this member has accepted before, against this member's
+// state. It does not block.
 func (a *Accounts) StillValid(token string) error {
-	_, err := a.local(context.Background(), token, store.At{Level: store.Any})
-	return err
+	ctx := context.Background()
+	if isLocal(token) {
+		_, err := a.local(ctx, token, store.At{Level: store.Any})
+		return err
+	}
+	if err := a.cfg.External.StillValid(ctx, token); err != nil {
+		return fmt.Errorf("%w: %w", errRevoked, err)
+	}
+	return nil
 }

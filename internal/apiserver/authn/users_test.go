@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
@@ -52,4 +54,33 @@ func TestRevocationDuringAuthentication(t *testing.T) {
 	if _, err := a.User(ctx, nil, "Bearer "+token); !errors.Is(err, apierr.ErrUnauthorized) {
 		t.Errorf("the request continues: %v", err)
 	}
+}
+
+func TestStreamEndsAnHourAfterItsToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		expires := map[string]time.Time{"provider": time.Now().Add(5 * time.Minute)}
+		a := authn.New(authn.Config{
+			StillValid: func(string) error { return nil },
+			Token: func(_ context.Context, token string) (api.User, error) {
+				return api.User{Name: "ann", Expires: expires[token]}, nil
+			},
+		})
+		hold := func(token string) context.Context {
+			ctx, release := a.Hold(t.Context(), nil)
+			t.Cleanup(release)
+			if _, err := a.User(ctx, nil, "Bearer "+token); err != nil {
+				t.Fatal(err)
+			}
+			return ctx
+		}
+		began, person, account := time.Now(), hold("provider"), hold("account")
+		select {
+		case <-person.Done():
+		case <-time.After(24 * time.Hour):
+		}
+		err := authn.Revoked(person)
+		if !errors.Is(err, apierr.ErrUnauthorized) || time.Since(began) != 65*time.Minute || account.Err() != nil {
+			t.Errorf("after %v: %v; the other stream: %v", time.Since(began), err, account.Err())
+		}
+	})
 }

@@ -15,9 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -47,9 +47,9 @@ func (a Auditor) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	if a.Log == nil || unaudited(info.FullMethod) {
 		return next(ctx, req)
 	}
-	call := a.call(ctx, info.FullMethod)
-	if r, ok := req.(interface{ GetTarget() *wherryv1.Target }); ok && strings.HasPrefix(info.FullMethod, "/wherry.v1.Resources/") {
-		call.Target = a.target(r.GetTarget())
+	call, _ := a.call(ctx, info.FullMethod)
+	if action, ok := unaryAction(info.FullMethod, req); ok {
+		call.Target = a.versioned(action.Target)
 	}
 	// This fails only if the client is gone; then the header does not matter.
 	_ = grpc.SetHeader(ctx, metadata.Pairs("audit-id", call.ID))
@@ -73,7 +73,8 @@ func (a Auditor) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInf
 	if a.Log == nil || unaudited(info.FullMethod) {
 		return next(srv, s)
 	}
-	r := &recordedStream{ServerStream: s, a: a, call: a.call(s.Context(), info.FullMethod)}
+	r := &recordedStream{ServerStream: s, a: a}
+	r.call, r.identified = a.call(s.Context(), info.FullMethod)
 	_ = s.SetHeader(metadata.Pairs("audit-id", r.call.ID)) // as for unary calls
 	err := next(srv, r)
 	r.ended(err)
@@ -85,6 +86,8 @@ type recordedStream struct {
 	grpc.ServerStream
 	a    Auditor
 	call audit.Call
+	// identified is false if the caller was refused. Its first message may still allow a constrained impersonation.
+	identified bool
 
 	mu           sync.Mutex // guards the entry: messages are sent and received concurrently
 	begun, going bool
@@ -122,8 +125,13 @@ func (r *recordedStream) begin(first any) {
 		return
 	}
 	r.begun = true
-	if t, verb := r.a.requested(r.call.Path, first); t != nil {
-		r.call.Target, r.call.Verb = t, verb
+	if t, verb := requested(r.call.Path, first); t != nil {
+		r.call.Target, r.call.Verb = r.a.versioned(*t), verb
+	}
+	if action, ok := streamAction(r.call.Path, first); ok && !r.identified {
+		if u, err := r.a.User(authn.WithAction(r.Context(), action)); err == nil {
+			r.call.User = u
+		}
 	}
 	r.entry = r.a.Log.Begin(r.call)
 }
@@ -136,51 +144,8 @@ func (r *recordedStream) ended(err error) {
 	end(r.entry, err)
 }
 
-// requested returns the object and the verb that a stream's first message requests,
-// or nil if the stream is not about an object. If the caller was refused before
-// the first message, only the resource is known.
-func (a Auditor) requested(method string, first any) (*api.Target, string) {
-	pod := func(sub, namespace, name, verb string) (*api.Target, string) {
-		return &api.Target{Version: "v1", Resource: "pods", Subresource: sub, Namespace: namespace, Name: name}, verb
-	}
-	switch m := first.(type) {
-	case *wherryv1.WatchRequest:
-		return a.target(m.GetTarget()), "watch"
-	case *wherryv1.LogsRequest:
-		return pod("log", m.GetNamespace(), m.GetPod(), "get")
-	case *wherryv1.ExecRequest:
-		if start := m.GetStart(); start != nil && len(start.GetCommand()) == 0 {
-			return pod("attach", start.GetNamespace(), start.GetPod(), "create")
-		}
-		return pod("exec", m.GetStart().GetNamespace(), m.GetStart().GetPod(), "create")
-	case *wherryv1.PortForwardRequest:
-		return pod("portforward", m.GetStart().GetNamespace(), m.GetStart().GetPod(), "create")
-	case *wherryv1.ConnectRequest:
-		start := m.GetStart()
-		name := start.GetName()
-		if start.GetPort() != "" { // as in a URL path
-			name += ":" + start.GetPort()
-		}
-		return &api.Target{Version: "v1", Resource: start.GetResource(), Subresource: "proxy",
-			Namespace: start.GetNamespace(), Name: name}, "create"
-	}
-	switch method {
-	case wherryv1.Pods_Logs_FullMethodName:
-		return pod("log", "", "", "get")
-	case wherryv1.Pods_Exec_FullMethodName:
-		return pod("exec", "", "", "create")
-	case wherryv1.Pods_PortForward_FullMethodName:
-		return pod("portforward", "", "", "create")
-	case wherryv1.Pods_Connect_FullMethodName:
-		return pod("proxy", "", "", "create")
-	}
-	return nil, ""
-}
-
-// target returns the target that a call names. An empty version is replaced by
-// the preferred version.
-func (a Auditor) target(named *wherryv1.Target) *api.Target {
-	t := target(named)
+// versioned replaces an empty version by the preferred version.
+func (a Auditor) versioned(t api.Target) *api.Target {
 	if t.Version == "" {
 		if k, ok := a.Catalog.Kinds().Resource(t.Group, "", t.Resource); ok {
 			t.Version = k.Version
@@ -195,12 +160,13 @@ func (a Auditor) recordObject(obj *anypb.Any, into func(any)) {
 	}
 }
 
-func (a Auditor) call(ctx context.Context, method string) audit.Call {
-	c := audit.Call{
+func (a Auditor) call(ctx context.Context, method string) (c audit.Call, identified bool) {
+	c = audit.Call{
 		ID: string(uuid.NewUUID()), URI: method, Path: method, Received: time.Now(),
-		Verb: strings.ToLower(method[strings.LastIndexByte(method, '/')+1:]),
+		Verb: verbOf(method),
 	}
-	c.User, _ = a.User(ctx) // the call itself reports an authentication error
+	var err error
+	c.User, err = a.User(ctx) // the call itself reports the error
 	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
 		if host, _, err := net.SplitHostPort(p.Addr.String()); err == nil {
 			c.SourceIPs = []string{host}
@@ -209,7 +175,7 @@ func (a Auditor) call(ctx context.Context, method string) audit.Call {
 	if md, ok := metadata.FromIncomingContext(ctx); ok {
 		c.UserAgent = strings.Join(md.Get("user-agent"), " ")
 	}
-	return c
+	return c, err == nil
 }
 
 func end(e *audit.Entry, err error) {

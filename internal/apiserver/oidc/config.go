@@ -14,24 +14,43 @@ import (
 )
 
 // New validates the configuration and returns its providers. It contacts no provider; see Run.
-func New(cfg Config) (*Issuers, error) {
-	file, err := decode(cfg.File)
+func New(cfg Config) (s *Issuers, err error) {
+	s = &Issuers{cfg: cfg}
+	s.byURL.Store(&map[string]*issuer{})
+	if s.file, err = cfg.Read(); err == nil {
+		err = s.load()
+	}
 	if err != nil {
 		return nil, err
 	}
-	expressions := compiler{sync.OnceValue(authcel.NewDefaultCompiler)}
-	if errs := validation.ValidateAuthenticationConfiguration(expressions, file, []string{cfg.Own}); len(errs) > 0 {
-		return nil, errs.ToAggregate()
+	return s, nil
+}
+
+// load applies s.file, or changes nothing. A provider with the same addresses and CA keeps its keys, because it may be down.
+func (s *Issuers) load() error {
+	file, err := decode(s.file)
+	if err != nil {
+		return err
 	}
-	s := &Issuers{byURL: map[string]*issuer{}}
+	expressions := compiler{sync.OnceValue(authcel.NewDefaultCompiler)}
+	if errs := validation.ValidateAuthenticationConfiguration(expressions, file, []string{s.cfg.Own}); len(errs) > 0 {
+		return errs.ToAggregate()
+	}
+	all := map[string]*issuer{}
 	for _, a := range file.JWT {
 		compiled, errs := validation.CompileAndValidateJWTAuthenticator(expressions, a, nil)
 		if len(errs) > 0 {
-			return nil, errs.ToAggregate()
+			return errs.ToAggregate()
 		}
-		s.byURL[a.Issuer.URL] = &issuer{a, compiled, newKeys(a.Issuer.URL, newProvider(a.Issuer, cfg).fetch, cfg.Log)}
+		i := &issuer{a, compiled, newKeys(a.Issuer.URL, newProvider(a.Issuer, s.cfg).fetch, s.cfg.Log)}
+		if was, ok := (*s.byURL.Load())[a.Issuer.URL]; ok && was.Issuer.DiscoveryURL == a.Issuer.DiscoveryURL &&
+			was.Issuer.CertificateAuthority == a.Issuer.CertificateAuthority {
+			i.keys = was.keys
+		}
+		all[a.Issuer.URL] = i
 	}
-	return s, nil
+	s.byURL.Store(&all)
+	return nil
 }
 
 func decode(text []byte) (*apiserver.AuthenticationConfiguration, error) {

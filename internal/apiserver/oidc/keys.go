@@ -5,8 +5,10 @@ import (
 	"crypto"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"time"
+	"unicode"
 
 	gooidc "github.com/coreos/go-oidc/v3/oidc"
 
@@ -69,7 +71,7 @@ func (k *keys) run(ctx context.Context) {
 		switch {
 		case err == nil && last.err != nil:
 			k.log.Info("keys of the OpenID provider fetched", "issuer", k.issuer, "keys", len(set))
-		case err != nil && (last.err == nil || first):
+		case err != nil && (last.err == nil || first || cause(err) != cause(last.err)):
 			k.log.Warn("fetch keys of the OpenID provider failed; retrying", "issuer", k.issuer, "err", err)
 		}
 		k.latest.Store(next)
@@ -78,6 +80,11 @@ func (k *keys) run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// cause returns the text of an error without its digits, which differ between attempts: ports, times.
+func cause(err error) string {
+	return strings.Join(strings.FieldsFunc(err.Error(), unicode.IsDigit), "")
 }
 
 // verify returns the payload of a token that one of the keys has signed. If no key fits, the provider may have a new key: verify

@@ -3,28 +3,35 @@
 package oidc
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	gooidc "github.com/coreos/go-oidc/v3/oidc"
 	"k8s.io/apiserver/pkg/apis/apiserver"
 	authcel "k8s.io/apiserver/pkg/authentication/cel"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Config configures Issuers.
 type Config struct {
-	// File is the content of an AuthenticationConfiguration, in YAML or JSON.
-	File []byte
-	// Own is the issuer of service account tokens, which File must not name.
+	// Read returns an AuthenticationConfiguration, in YAML or JSON. Run calls it periodically.
+	Read func() ([]byte, error)
+	// Changed is called after Run has applied a new configuration.
+	Changed func()
+	// Own is the issuer of service account tokens, which the configuration must not name.
 	Own string
 	// Domain is the cluster's DNS domain.
 	Domain string
@@ -35,8 +42,13 @@ type Config struct {
 
 // Issuers are the configured providers. It is safe for concurrent use.
 type Issuers struct {
-	byURL map[string]*issuer
+	cfg   Config
+	byURL atomic.Pointer[map[string]*issuer]
+	file  []byte // the last text that was read, even if it is invalid; only New and Run use it
 }
+
+// reloadEvery is how often the configuration is read.
+const reloadEvery = 10 * time.Second
 
 type issuer struct {
 	apiserver.JWTAuthenticator
@@ -44,31 +56,73 @@ type issuer struct {
 	keys        *keys
 }
 
-// Run fetches the keys of the providers, and keeps them up to date until ctx ends.
+// Run follows the configuration and the keys of its providers until ctx ends.
 func (s *Issuers) Run(ctx context.Context) error {
 	var running sync.WaitGroup
-	for _, i := range s.byURL {
-		running.Go(func() { i.keys.run(ctx) })
+	defer running.Wait()
+	for stops := (map[*keys]context.CancelFunc{}); ; s.cfg.Changed() {
+		all := *s.byURL.Load()
+		for k, stop := range stops {
+			if i, ok := all[k.issuer]; !ok || i.keys != k {
+				stop()
+				delete(stops, k)
+			}
+		}
+		for _, i := range all {
+			if stops[i.keys] == nil {
+				own, stop := context.WithCancel(ctx)
+				stops[i.keys] = stop
+				running.Go(func() { i.keys.run(own) })
+			}
+		}
+		if !s.awaitChange(ctx) {
+			return nil
+		}
 	}
-	running.Wait()
-	return nil
+}
+
+// awaitChange reports whether a new configuration was applied before ctx ended.
+func (s *Issuers) awaitChange(ctx context.Context) bool {
+	for wake.Wait(ctx, nil, time.After(reloadEvery)) {
+		file, err := s.cfg.Read()
+		if bytes.Equal(file, s.file) { // also keeps an error from being logged again
+			continue
+		}
+		if s.file = file; err == nil {
+			err = s.load()
+		}
+		if err == nil {
+			s.cfg.Log.Info("authentication-config reloaded", "providers", len(*s.byURL.Load()))
+			return true
+		}
+		s.cfg.Log.Error("reload authentication-config failed; the former configuration stays, but controld will not start with this file",
+			"err", err)
+	}
+	return false
 }
 
 // User returns the user of a token. ours is false if the token names none of the providers. An error of the kind Unavailable
 // means that the token may be valid, but the provider's keys cannot be fetched.
 func (s *Issuers) User(ctx context.Context, token string) (u api.User, ours bool, err error) {
-	i, ok := s.byURL[claimedIssuer(token)]
+	i, ok := (*s.byURL.Load())[claimedIssuer(token)]
 	if !ok {
 		return api.User{}, false, nil
 	}
-	claims, err := i.verify(ctx, token)
-	if err == nil {
-		u, err = i.user(ctx, claims)
-	}
-	if err != nil {
+	if u, err = i.verify(ctx, token, false); err != nil {
 		return api.User{}, true, fmt.Errorf("token of %s: %w", i.Issuer.URL, err)
 	}
 	return u, true, nil
+}
+
+// StillValid checks a token that User has accepted against the current configuration. It checks neither the signature nor the
+// dates again, and does not block.
+func (s *Issuers) StillValid(ctx context.Context, token string) error {
+	i, ok := (*s.byURL.Load())[claimedIssuer(token)]
+	if !ok {
+		return errors.New("the provider was removed")
+	}
+	_, err := i.verify(ctx, token, true)
+	return err
 }
 
 // claimedIssuer returns the issuer that a JSON web token names, without verifying anything, or "".
@@ -84,11 +138,13 @@ func claimedIssuer(token string) string {
 	return claims.Issuer
 }
 
-// verify checks a token's signature, issuer, dates and audience, and returns its claims.
-func (i *issuer) verify(ctx context.Context, token string) (claims map[string]any, err error) {
+// verify checks a token's signature, issuer, dates and audience, and returns its user. If the token was accepted before, it
+// skips the signature and the dates.
+func (i *issuer) verify(ctx context.Context, token string, accepted bool) (u api.User, err error) {
 	check := &signatureCheck{keys: i.keys}
 	verified, err := gooidc.NewVerifier(i.Issuer.URL, check, &gooidc.Config{
 		SkipClientIDCheck: true, // the library accepts only one audience
+		SkipExpiryCheck:   accepted, InsecureSkipSignatureCheck: accepted,
 		SupportedSigningAlgs: []string{
 			gooidc.RS256, gooidc.RS384, gooidc.RS512, gooidc.PS256, gooidc.PS384, gooidc.PS512,
 			gooidc.ES256, gooidc.ES384, gooidc.ES512, gooidc.EdDSA,
@@ -96,14 +152,19 @@ func (i *issuer) verify(ctx context.Context, token string) (claims map[string]an
 	}).Verify(ctx, token)
 	switch {
 	case check.err != nil:
-		return nil, check.err
+		return u, check.err
 	case err != nil:
-		return nil, err
+		return u, err
 	case !slices.ContainsFunc(verified.Audience, func(a string) bool { return slices.Contains(i.Issuer.Audiences, a) }):
-		return nil, fmt.Errorf("the audience is %q, not one of %q", verified.Audience, i.Issuer.Audiences)
+		return u, fmt.Errorf("the audience is %q, not one of %q", verified.Audience, i.Issuer.Audiences)
 	}
-	err = verified.Claims(&claims)
-	return claims, err
+	var claims map[string]any
+	if err := verified.Claims(&claims); err != nil {
+		return u, err
+	}
+	u, err = i.user(ctx, claims)
+	u.Expires = verified.Expiry
+	return u, err
 }
 
 // signatureCheck is the key set for one token. It retains its error, whose kind the library would drop.

@@ -9,6 +9,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"maps"
 	"net"
@@ -16,6 +17,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -37,10 +39,15 @@ type object = map[string]any
 
 func key(seed byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed([]byte{31: seed}) }
 
-func configure(rest string) (*Issuers, error) {
-	file := head + "jwt: [{issuer: {url: " + issuerURL + ", audiences: [a, b], audienceMatchPolicy: MatchAny}, " + rest + "}]"
-	return New(Config{File: []byte(file), Own: "https://own", Log: slog.New(slog.DiscardHandler)})
+func fileWith(rest string) string {
+	return head + "jwt: [{issuer: {url: " + issuerURL + ", audiences: [a, b], audienceMatchPolicy: MatchAny}, " + rest + "}]"
 }
+
+func open(file string) (*Issuers, error) {
+	return New(Config{Read: func() ([]byte, error) { return []byte(file), nil }, Own: "https://own", Log: slog.New(slog.DiscardHandler)})
+}
+
+func configure(rest string) (*Issuers, error) { return open(fileWith(rest)) }
 
 // started returns running Issuers in a synctest bubble, whose keys come from fetch.
 func started(t *testing.T, rest string, fetch func(context.Context) ([]crypto.PublicKey, error)) *Issuers {
@@ -49,7 +56,7 @@ func started(t *testing.T, rest string, fetch func(context.Context) ([]crypto.Pu
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.byURL[issuerURL].keys.fetch = fetch
+	(*s.byURL.Load())[issuerURL].keys.fetch = fetch
 	var running sync.WaitGroup
 	running.Go(func() { _ = s.Run(t.Context()) })
 	t.Cleanup(running.Wait)
@@ -218,6 +225,84 @@ func TestProviderComesAndGoes(t *testing.T) {
 	})
 }
 
+func TestEachNewCauseIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		causes := []string{"no endpoints", "reset at port 1", "reset at port 22", "unknown authority"}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		newKeys(issuerURL, func(context.Context) (_ []crypto.PublicKey, err error) {
+			if len(causes) == 0 {
+				cancel()
+				return nil, ctx.Err()
+			}
+			err, causes = errors.New(causes[0]), causes[1:]
+			return nil, err
+		}, slog.New(slog.NewTextHandler(&log, nil))).run(ctx)
+		if strings.Count(log.String(), "\n") != 3 || !strings.Contains(log.String(), "unknown authority") {
+			t.Error(log.String())
+		}
+	})
+}
+
+func TestReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var file atomic.Pointer[string]
+		var changes, fetches atomic.Int32
+		s, err := configure(byEmail)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.cfg.Changed = func() { changes.Add(1) }
+		s.cfg.Read = func() ([]byte, error) {
+			if text := file.Load(); text != nil {
+				return []byte(*text), nil
+			}
+			return nil, fs.ErrNotExist
+		}
+		(*s.byURL.Load())[issuerURL].keys.fetch = func(ctx context.Context) ([]crypto.PublicKey, error) {
+			fetches.Add(1)
+			return firstKey(ctx)
+		}
+		var running sync.WaitGroup
+		running.Go(func() { _ = s.Run(t.Context()) })
+		t.Cleanup(running.Wait)
+		expires := time.Now().Add(time.Hour)
+		token := sign(t, jose.EdDSA, key(1), nil)
+		for i, step := range []struct {
+			file    *string
+			user    string // "" if the token is refused
+			changes int32
+		}{
+			{nil, "oidc:ann@example.org", 0},
+			{new("jwt: ["), "oidc:ann@example.org", 0},
+			{new(fileWith(`claimMappings: {username: {claim: sub, prefix: u}}`)), "u7", 1},
+			{new(fileWith(`claimValidationRules: [{claim: hd, requiredValue: home}], ` + byEmail)), "", 2},
+			{new(head + "jwt: []"), "", 3},
+		} {
+			file.Store(step.file)
+			time.Sleep(2 * reloadEvery)
+			synctest.Wait()
+			u, _, err := s.User(t.Context(), token)
+			valid := s.StillValid(t.Context(), token) == nil
+			if u.Name != step.user || valid != (step.user != "") || valid && !u.Expires.Equal(expires) || changes.Load() != step.changes {
+				t.Errorf("step %d: %+v, %v; still valid: %v; %d changes", i, u, err, valid, changes.Load())
+			}
+		}
+		if time.Sleep(2 * refreshEvery); fetches.Load() != 1 {
+			t.Errorf("%d fetches; a provider must keep its keys, and not be asked after its removal", fetches.Load())
+		}
+	})
+}
+
+func TestExpiredTokenIsStillValid(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if err := started(t, byEmail, firstKey).StillValid(t.Context(), sign(t, jose.EdDSA, key(1), object{"exp": 1})); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestBadConfigurations(t *testing.T) {
 	jwt := func(issuer, rest string) string { return head + "jwt: [{issuer: {" + issuer + "}, " + rest + "}]" }
 	const good = "url: https://a, audiences: [a]"
@@ -233,7 +318,7 @@ func TestBadConfigurations(t *testing.T) {
 		jwt(good, "claimMappings: {username: {expression: claims.email}}"):     "email_verified",
 		jwt(good, "claimMappings: {username: {expression: claims.a__dot__b}}"): "the escape __dot__",
 	} {
-		if _, err := New(Config{File: []byte(file), Own: "https://own"}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := open(file); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", file, err, want)
 		}
 	}
