@@ -238,6 +238,8 @@ func TestRBAC(t *testing.T) {
 		binding("", "monitors", "ClusterRole", "paths", rbacv1.Subject{Kind: "ServiceAccount", Namespace: "mon", Name: "prom"}),
 		binding("team", "apps", "ClusterRole", "all-of-apps", user("tina"), rbacv1.Subject{Kind: "ServiceAccount", Name: "robot"}),
 		binding("team", "named", "Role", "named", user("tina")),
+		&rbacv1.ClusterRole{ObjectMeta: named("", "spaces"), Rules: []rbacv1.PolicyRule{rule("", "namespaces", "*")}},
+		binding("team", "spaces", "ClusterRole", "spaces", user("tina")),
 		binding("team", "dangling", "Role", "not-there", user("dan")),
 		binding("other", "named-elsewhere", "Role", "named", user("olaf")), // Role named is of team
 		binding("team", "odd", "ClusterRole", "reader", rbacv1.Subject{Kind: "Robot", Name: "odd"}),
@@ -256,6 +258,9 @@ func TestRBAC(t *testing.T) {
 		path string
 		ok   bool
 	}{
+		{tina, "get", core("namespaces", "", "", "team"), "", true},
+		{tina, "get", core("namespaces", "", "", "other"), "", false},
+		{tina, "patch", core("namespaces", "", "", "team"), "", false}, // stricter than Kubernetes
 		{ray, "get", core("pods", "", "default", "p"), "", true},
 		{ray, "list", core("pods", "", "", ""), "", true},
 		{ray, "get", core("pods", "log", "default", "p"), "", true},
