@@ -53,10 +53,13 @@ func TestDefaultUserNamespaces(t *testing.T) {
 
 	c.must(c.create("nodes", "",
 		`{metadata: {name: old, annotations: {internal.wherry/level: "1"}}, status: {nodeInfo: {kubeletVersion: v1.34.0}}}`))
-	check("demo", "", "", "unset")
-	_, err := create("demo", "hostUsers: false,", "")
-	if !errors.Is(err, apierr.ErrForbidden) || !strings.Contains(err.Error(), "node old") {
-		t.Errorf("with a node that would ignore the field: %v", err)
+	check("demo", "", "", "false")
+	check("demo", "nodeName: new,", "", "false")
+	check("demo", "nodeName: old, hostUsers: true, os: {name: linux},", "", "true")
+	for _, spec := range []string{"hostUsers: false,", "nodeName: old,", "os: {name: windows},"} {
+		if _, err := create("demo", spec, ""); !errors.Is(err, apierr.ErrForbidden) || !strings.Contains(err.Error(), "node old") {
+			t.Errorf("%s with a node that would ignore the field: %v", spec, err)
+		}
 	}
 }
 

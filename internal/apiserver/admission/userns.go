@@ -10,53 +10,49 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
 // UserNamespaces returns the plug-in that applies the setting default-user-namespaces. It must run after the last mutation,
 // which may add a container that needs the host's users.
 //
-// Pod Security allows more in a user namespace, and the first version's nodes ignore hostUsers. So no pod gets a user
-// namespace while the cluster has a node of a version without them.
+// While the cluster has a node of the first version (placement.FirstVersion), pods that set a field which that node ignores are
+// refused, because the scheduler may be as old. The default still applies, so that no node can switch it off by claiming to be old.
 func UserNamespaces() Plugin {
 	return Plugin{Name: "UserNamespaces", Admit: Only(func(r *Request) error {
 		pod, ok := r.Object.(*corev1.Pod)
-		if !ok || r.Operation != Create || r.Subresource != "" || ptr.Deref(pod.Spec.HostUsers, false) {
+		if !ok || r.Operation != Create || r.Subresource != "" {
 			return nil
 		}
-		asked := pod.Spec.HostUsers != nil
-		if !asked && (pod.Namespace == metav1.NamespaceSystem || !settings.Read(r.Snapshot).DefaultUserNamespaces ||
-			needsHostUsers(r.Snapshot, pod)) {
+		switch s := &pod.Spec; {
+		case s.OS != nil && s.OS.Name != corev1.Linux:
+			return refuseIgnored(r, "spec.os", "")
+		case !ptr.Deref(s.HostUsers, true):
+			return refuseIgnored(r, "spec.hostUsers", "")
+		case s.HostUsers != nil || pod.Namespace == metav1.NamespaceSystem || !settings.Read(r.Snapshot).DefaultUserNamespaces ||
+			needsHostUsers(r.Snapshot, pod):
 			return nil
 		}
-		switch old, err := outdatedNode(r.Snapshot); {
-		case err != nil:
-			return err
-		case old == "":
-			pod.Spec.HostUsers = new(false)
-		case asked:
-			return apierr.Forbidden("pods", pod.Name,
-				fmt.Errorf("spec.hostUsers: the version of node %s has no user namespaces; upgrade or remove the node", old))
-		default:
-			r.Warnings = append(r.Warnings, fmt.Sprintf("the pod gets no user namespace until node %s is upgraded or removed", old))
+		if pod.Spec.HostUsers = new(false); pod.Spec.NodeName != "" {
+			return refuseIgnored(r, "spec.hostUsers", pod.Spec.NodeName)
 		}
 		return nil
 	})}
 }
 
-// outdatedNode returns the name of a node whose noded does not describe its runtime, or "".
-func outdatedNode(s *store.Snapshot) (string, error) {
-	nodes, err := store.List[*corev1.Node](s, "nodes", "")
+// refuseIgnored returns an error about a field if a node is of the first version; "" means any node.
+func refuseIgnored(r *Request, field, node string) error {
+	nodes, err := store.List[*corev1.Node](r.Snapshot, "nodes", "")
 	for _, n := range nodes {
-		if metav1.HasAnnotation(n.ObjectMeta, level.Annotation) && n.Status.NodeInfo.KubeletVersion != "" &&
-			len(n.Status.RuntimeHandlers) == 0 {
-			return n.Name, nil
+		if (node == "" || n.Name == node) && placement.FirstVersion(n) {
+			return apierr.Forbidden("pods", r.Object.GetName(),
+				fmt.Errorf("%s: the version of node %s ignores this field; upgrade or remove the node", field, n.Name))
 		}
 	}
-	return "", err
+	return err
 }
 
 // needsHostUsers reports whether a pod asks for something that a user namespace forbids, or that may not work in one.
