@@ -27,6 +27,7 @@ type environment struct {
 	// named holds the variables that $(NAME) can refer to: all but the image's own.
 	named map[string]string
 	size  int // total bytes of variables and arguments so far, at most maxArguments
+	read  int // total bytes read from files so far, at most maxEnvRead
 }
 
 func newEnvironment() *environment {
@@ -212,7 +213,7 @@ func (w *Worker) variable(spec *corev1.Container, v corev1.EnvVar, known *enviro
 		value, err := w.resource(spec, from.ResourceFieldRef)
 		return value, true, err
 	case from.FileKeyRef != nil:
-		return w.fileVariable(from.FileKeyRef)
+		return w.fileVariable(from.FileKeyRef, known)
 	case from.ConfigMapKeyRef != nil:
 		r := from.ConfigMapKeyRef
 		cm, ok := w.node.Cluster.ConfigMap(w.pod.Namespace, r.Name)

@@ -12,16 +12,23 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// maxEnvFile limits the size of a file with variables.
-const maxEnvFile = 1 << 20
+const (
+	// maxEnvFile limits the size of a file with variables.
+	maxEnvFile = 1 << 20
+	// maxEnvRead limits the bytes that are read for one container. Each variable reads its file, and a spec can have thousands.
+	maxEnvRead = 64 << 20
+)
 
 // fileVariable returns a value from a file in an emptyDir; ok is false if an optional file or key is missing.
-func (w *Worker) fileVariable(r *corev1.FileKeySelector) (value string, ok bool, err error) {
+func (w *Worker) fileVariable(r *corev1.FileKeySelector, e *environment) (value string, ok bool, err error) {
 	dir, known := w.state.volumes[r.VolumeName]
 	if !known {
 		return "", false, fmt.Errorf("fileKeyRef: volume %q not found", r.VolumeName)
 	}
 	text, err := readInside(dir, r.Path)
+	if e.read += len(text); e.read > maxEnvRead {
+		err = fmt.Errorf("the container's variables would read more than %d bytes in total; use smaller files", maxEnvRead)
+	}
 	if err == nil {
 		value, ok, err = envValue(text, r.Key)
 	}
@@ -33,7 +40,7 @@ func (w *Worker) fileVariable(r *corev1.FileKeySelector) (value string, ok bool,
 	if err != nil {
 		return "", false, fmt.Errorf("fileKeyRef: key %q of %s in volume %q: %w", r.Key, r.Path, r.VolumeName, err)
 	}
-	return value, ok, nil
+	return strings.Clone(value), ok, nil // a substring would keep the whole file in memory
 }
 
 // readInside reads a file that a container has written in dir. Links cannot lead out of dir. Only a regular file is opened: a pipe

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -63,5 +64,12 @@ func TestFileVariable(t *testing.T) {
 		if got := fmt.Sprintf("%s %v %v", value, ok, err); !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %s", tt, got)
 		}
+	}
+	if err := os.WriteFile(in("big"), append([]byte("K='v'\n"), make([]byte, maxEnvFile-6)...), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.Env = slices.Repeat(c.Env, maxEnvRead/maxEnvFile+1)
+	if _, err := w.environment(&c, nil); err == nil || !strings.Contains(err.Error(), "would read more than") {
+		t.Errorf("many variables from a large file: %v", err)
 	}
 }
