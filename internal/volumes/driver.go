@@ -67,6 +67,9 @@ type Stats struct {
 // ErrWaiting is wrapped by the error of a driver that has to wait for another component before it can provide a volume.
 var ErrWaiting = errors.New("waiting")
 
+// ErrAttachLimit is wrapped by the error for a volume that cannot be attached because the node has too many.
+var ErrAttachLimit = errors.New("the node has reached its limit of attached volumes")
+
 // Refresher is implemented by drivers that update the contents of some published volumes when Publish is called
 // again.
 type Refresher interface {

@@ -50,6 +50,10 @@ func (w *Worker) act(ctx context.Context, s step) error {
 			return w.setUp(noSandbox, err)
 		}
 		err := w.makeVolumes(one)
+		if errors.Is(err, volumes.ErrAttachLimit) && !w.state.sandbox && !w.state.ran() { // its replacement can go to another node
+			w.state.refused = rejected("VolumeAttachmentLimitExceeded", err.Error())
+			return nil
+		}
 		return w.setUp(mountReason(err), err)
 	case refreshFiles:
 		return w.refreshFiles(one)

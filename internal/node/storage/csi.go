@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -80,6 +81,7 @@ func (s *Storage) VolumesInUse() []corev1.UniqueVolumeName {
 // attachment returns the attachment metadata of a volume. It fails until the Node's status lists the volume as in use,
 // which prevents a detach, and the driver has attached the volume. Apply reports both changes.
 func (s *Storage) attachment(v volumes.Persistent) (map[string]string, error) {
+	policy, _ := s.driverPolicy(v.Driver)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	self, ok := assignment.Get[*corev1.Node](s.objects, "", s.cfg.Node)
@@ -92,6 +94,9 @@ func (s *Storage) attachment(v volumes.Persistent) (map[string]string, error) {
 		case a.Spec.Attacher != v.Driver, ptr.Deref(a.Spec.Source.PersistentVolumeName, "") != v.Name, a.DeletionTimestamp != nil:
 		case a.Status.Attached:
 			return a.Status.AttachmentMetadata, nil
+		case a.Status.AttachError != nil && ptr.Deref(a.Status.AttachError.ErrorCode, 0) == int32(codes.ResourceExhausted) &&
+			policy.LimitEvery > 0:
+			return nil, fmt.Errorf("attaching the volume %s failed: %w: %s", v.Name, volumes.ErrAttachLimit, a.Status.AttachError.Message)
 		case a.Status.AttachError != nil:
 			return nil, fmt.Errorf("attaching the volume %s to node %s failed: %s", v.Name, s.cfg.Node, a.Status.AttachError.Message)
 		}
@@ -133,7 +138,7 @@ func (s *Storage) RunDrivers(ctx context.Context) {
 // new period within republishEvery.
 func (s *Storage) updateLimits(ctx context.Context) {
 	asked := map[string]time.Time{}
-	for pause := republishEvery; wake.Wait(ctx, nil, time.After(pause)); {
+	for pause := time.Duration(0); wake.Wait(ctx, nil, time.After(pause)); {
 		pause = republishEvery
 		for _, d := range s.cfg.CSI.List() {
 			p, _ := s.driverPolicy(d.Name)

@@ -1,17 +1,29 @@
 package storage
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	csiapi "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/csitest"
 	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumes/csi"
 )
 
 // TestAttachment checks that Apply reports each change for which a pod with an unattached volume waits.
@@ -31,4 +43,51 @@ func TestAttachment(t *testing.T) {
 			t.Errorf("step %d: Apply returned %v, and attachment %v", i, keys, err)
 		}
 	}
+}
+
+// TestVolumeLimitIsUpdated checks that a driver is asked for its limit when it has no room for a volume, and periodically.
+func TestVolumeLimitIsUpdated(t *testing.T) {
+	var asked atomic.Int32
+	socket, drivers := filepath.Join(t.TempDir(), "s"), csi.New()
+	csitest.Listen(t, &csitest.Driver{Node: "n1", Before: func(_ context.Context, r any) error {
+		if _, ok := r.(*csiapi.NodeGetInfoRequest); ok {
+			asked.Add(1)
+		}
+		return nil
+	}}, socket)
+	defer drivers.Close()
+	s := New(Config{Node: "n1", CSI: drivers, Log: slog.New(slog.DiscardHandler)})
+	testkit.Eventually(t, 2*time.Minute, func() error { return drivers.Register(t.Context(), "d", socket, []string{"1.0.0"}) })
+
+	v := volumes.Persistent{Name: "pv", Driver: "d", Handle: "h"}
+	driver, self, failed := &storagev1.CSIDriver{}, &corev1.Node{}, &storagev1.VolumeAttachment{}
+	self.Name, self.Status.VolumesInUse = "n1", []corev1.UniqueVolumeName{inUseName(v)}
+	failed.Spec.Attacher, failed.Spec.Source.PersistentVolumeName = "d", &v.Name
+	failed.Status.AttachError = &storagev1.VolumeError{ErrorCode: new(int32(codes.ResourceExhausted))}
+	s.Apply(nodelink.Update{Put: []api.Object{self, failed}}, true)
+	if _, err := s.attachment(v); err == nil || errors.Is(err, volumes.ErrAttachLimit) {
+		t.Errorf("a driver whose limit is fixed: %v", err)
+	}
+	driver.Name, driver.Spec.NodeAllocatableUpdatePeriodSeconds = "d", new(int64(1))
+	s.Apply(nodelink.Update{Put: []api.Object{driver}}, true)
+	asked.Store(0)
+	testkit.Eventually(t, 2*time.Minute, func() error {
+		if err := drivers.Stage(t.Context(), v, "", volumes.User{}); !errors.Is(err, volumes.ErrAttachLimit) || asked.Load() == 0 {
+			return fmt.Errorf("the driver was asked %d times: %w", asked.Load(), err)
+		}
+		return nil
+	})
+
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	asked.Store(0)
+	running.Go(func() { s.updateLimits(ctx) })
+	testkit.Eventually(t, 2*time.Minute, func() error {
+		if n := asked.Load(); n < 2 {
+			return fmt.Errorf("the driver was asked %d times", n)
+		}
+		return nil
+	})
 }

@@ -34,7 +34,7 @@ func (d *Drivers) Stage(ctx context.Context, v volumes.Persistent, dir string, u
 	if err != nil {
 		return err
 	}
-	attached, err := d.attached(v)
+	attached, err := d.attached(ctx, v)
 	if err != nil || !can[canStage] {
 		return err
 	}
@@ -67,11 +67,15 @@ func (d *Drivers) Unstage(ctx context.Context, v volumes.Persistent, dir string)
 }
 
 // attached returns the metadata of an attached volume, or nil if the volume needs no attachment.
-func (d *Drivers) attached(v volumes.Persistent) (map[string]string, error) {
+func (d *Drivers) attached(ctx context.Context, v volumes.Persistent) (map[string]string, error) {
 	if p, ok := d.cfg.Policy(v.Driver); v.Inline || ok && !p.Attach {
 		return nil, nil
 	}
-	return d.cfg.Attached(v)
+	metadata, err := d.cfg.Attached(v)
+	if errors.Is(err, volumes.ErrAttachLimit) { // the scheduler must not send the next pod here
+		err = errors.Join(err, d.UpdateLimit(ctx, v.Driver))
+	}
+	return metadata, err
 }
 
 // Publish implements volumes.Driver.
@@ -84,7 +88,7 @@ func (d *Drivers) Publish(ctx context.Context, v volumes.Persistent, dir, target
 	if err != nil {
 		return err
 	}
-	attached, err := d.attached(v)
+	attached, err := d.attached(ctx, v)
 	if err != nil {
 		return err
 	}
