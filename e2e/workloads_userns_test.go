@@ -2,19 +2,22 @@ package e2e
 
 import (
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 )
 
 // TestUserNamespaces runs two pods with hostUsers: false and all privileges beside a pod with the node's users. Only the
-// last reaches the node.
+// last reaches the node, and neither of the two reaches the other.
 func TestUserNamespaces(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t)
 	pod := func(name string, hostUsers bool, more ...string) string {
-		return podYAML(name, "n1", busyboxImage, append(more, "command: [sleep, '100000']", "securityContext: {privileged: true}",
+		return podYAML(name, "n1", busyboxImage, append(more, "command: [sh, -c, 'sleep 100000; : "+ns+"/"+name+"']",
+			"securityContext: {privileged: true}",
 			fmt.Sprint("spec.hostUsers: ", hostUsers), "spec.securityContext: {fsGroup: 200}",
 			"spec.volumes: [{name: node, hostPath: {path: /var/lib/wherry/"+ns+", type: DirectoryOrCreate}}, {name: disk, emptyDir: {}}, "+
 				"{name: memory, emptyDir: {medium: Memory}}, {name: secret, secret: {secretName: s, defaultMode: 0400}}, "+
@@ -51,6 +54,31 @@ func TestUserNamespaces(t *testing.T) {
 	}
 	if got := sh("host", escape); got != "sysctl sysfs cgroup memory disk mknod devtmpfs remount end" {
 		t.Errorf("not all attempts succeed without a user namespace: %s", got)
+	}
+
+	// A process that has escaped from a pod sees all processes and files of the node, but stays in the pod's user namespace.
+	pid := func(pod string) (found string) {
+		eventually(t, func() error {
+			all := slices.Collect(maps.Keys(processes(t, "n1", ": "+ns+"/"+pod)))
+			if len(all) != 1 {
+				return fmt.Errorf("pod %s has the main processes %v", pod, all)
+			}
+			found = all[0]
+			return nil
+		})
+		return found
+	}
+	one, uid := pid("one"), wherry(t, "-n", ns, "get", "pod", "one", "-o", "jsonpath={.metadata.uid}")
+	for _, c := range []struct{ who, enter, want string }{
+		{"the node's root", "env", "signal environment secret files network volume end"},
+		{"its own root", "busybox nsenter -U -t " + one, "signal environment secret files network end"},
+		{"another pod's root", "busybox nsenter -U -t " + pid("two"), "end"},
+	} {
+		out, err := on(t.Context(), "n1", string(must(os.ReadFile("testdata/neighbour.sh"))(t)),
+			append(strings.Fields(c.enter), "sh", "-s", one, uid)...)
+		if got := strings.Join(strings.Fields(out), " "); err != nil || got != c.want {
+			t.Errorf("pod one is open to %s by: %s, want %s (%v)", c.who, got, c.want, err)
+		}
 	}
 	wherry(t, "-n", ns, "debug", "one", "--image="+busyboxImage, "--target=main", "--container=look", "--profile=general", "--",
 		"sh", "-c", "cat /proc/1/cmdline >/dev/stdout")
