@@ -182,7 +182,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	c.r = r.WithContext(ctx)
 	if err := c.serve(); err != nil {
-		c.fail(err)
+		c.fail(cmp.Or(authn.Revoked(ctx), err))
 	}
 }
 
