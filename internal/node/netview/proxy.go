@@ -251,6 +251,9 @@ type slicePort struct {
 func byPort(parts []*discoveryv1.EndpointSlice) map[portKey][]slicePort {
 	out := map[portKey][]slicePort{}
 	for _, s := range parts {
+		if _, headless := s.Labels[corev1.IsHeadlessService]; headless { // as in kube-proxy, such a slice is only for DNS
+			continue
+		}
 		for _, p := range s.Ports {
 			if p.Port != nil && s.AddressType != discoveryv1.AddressTypeFQDN {
 				key := portKey{ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, corev1.ProtocolTCP)}

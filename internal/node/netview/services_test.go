@@ -71,6 +71,16 @@ func TestServiceOfAnotherProxy(t *testing.T) {
 	}
 }
 
+func TestHeadlessSliceIsNotProxied(t *testing.T) {
+	v, headless := balanced(t, ""), slice("b", "web", "10.244.2.1")
+	headless.Labels[corev1.IsHeadlessService] = ""
+	v.Put(slice("a", "web", "10.244.1.1"))
+	v.Put(headless)
+	if got := fmt.Sprint(v.Proxy(svcproxy.Config{}).Services.Get("demo/web").Ports[0].Endpoints); got != "[10.244.1.1:8080]" {
+		t.Errorf("the endpoints are %s", got)
+	}
+}
+
 // TestServiceRanges: a ServiceCIDR cannot cut a node off from the other machines.
 func TestServiceRanges(t *testing.T) {
 	v := balanced(t, "")
