@@ -39,6 +39,7 @@ var known = exclusions{
 		`\[Driver: csi-hostpath\]`, `CSI Mock`, `MutableCSINodeAllocatableCount `, `\] Volume metrics (Ephemeral|PVC) `)},
 	{reason: "need the image of an NFS server", tests: named(
 		`\[Driver: nfs`, `PersistentVolumes NFS`, `DynamicProvisioner External`)},
+	{reason: "needs an image with iperf 2.2, and Debian 12 has 2.1", tests: named(`should run iperf2`)},
 	{reason: "need a runtime handler named test-handler", tests: named(`RuntimeClass with scheduling with taints`)},
 	{reason: "look for the processes, ports, metrics or internal API of Kubernetes' own components", tests: named(
 		`StorageVersion resources`, `health handlers should contain necessary checks`, `MetricsGrabber should grab all metrics slis`,
