@@ -20,9 +20,14 @@ func ValidateMeta(k *Kind, obj Object) field.ErrorList {
 		rule = validation.NameIsDNSSubdomain
 	}
 	errs := validation.ValidateObjectMetaAccessor(obj, k.Namespaced, rule, field.NewPath("metadata"))
-	if !k.builtIn() {
-		return errs
+	if k.qualifiesFinalizers() {
+		errs = append(errs, ValidateFinalizers(obj)...)
 	}
+	return errs
+}
+
+// ValidateFinalizers requires a domain in the name of each finalizer that is not Kubernetes' own.
+func ValidateFinalizers(obj Object) (errs field.ErrorList) {
 	for i, f := range obj.GetFinalizers() {
 		if !StandardFinalizer(f) && !strings.Contains(f, "/") {
 			errs = append(errs, field.Invalid(field.NewPath("metadata", "finalizers").Index(i), f,
@@ -37,13 +42,15 @@ func StandardFinalizer(f string) bool {
 	return f == string(corev1.FinalizerKubernetes) || f == metav1.FinalizerOrphanDependents || f == metav1.FinalizerDeleteDependents
 }
 
-// builtIn reports whether a kind belongs to Kubernetes itself, judging by its group. Definitions of
-// custom resources follow the rules of the resources that they define.
-func (k *Kind) builtIn() bool {
-	if k.Schema != nil || k.Group == "apiextensions.k8s.io" {
+// qualifiesFinalizers reports whether ValidateFinalizers applies to a kind. It applies to most of Kubernetes' own kinds.
+func (k *Kind) qualifiesFinalizers() bool {
+	switch k.Group {
+	case "admissionregistration.k8s.io", "apiextensions.k8s.io", "apiregistration.k8s.io", "coordination.k8s.io", "node.k8s.io", "policy":
 		return false
+	case "":
+		return k.Kind != "Event"
 	}
-	return !strings.Contains(k.Group, ".") || strings.HasSuffix(k.Group, ".k8s.io")
+	return k.Schema == nil && (!strings.Contains(k.Group, ".") || strings.HasSuffix(k.Group, ".k8s.io"))
 }
 
 // ValidateMetaUpdate checks that name, namespace, UID and the timestamps of creation and deletion

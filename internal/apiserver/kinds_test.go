@@ -147,6 +147,9 @@ func TestBadObjectsChangeNothing(t *testing.T) {
 			ns["name"] = "other"
 		}
 		for _, bad := range all.Bad {
+			if bad.Want == "" {
+				continue // a valid object
+			}
 			text, _ := json.Marshal(bad.Set)
 			name := fmt.Sprintf("%s %s", k.Kind, text)
 			var err error

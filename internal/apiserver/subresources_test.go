@@ -13,8 +13,9 @@ import (
 )
 
 // protectedMeta lists the subresources whose writes do not change metadata, as in
-// Kubernetes: either all of it, or only the owners.
+// Kubernetes: either all of it, or only the owners or the labels.
 var protectedMeta = map[string]string{
+	"deployments.apps/status":  "labels",
 	"pods/status":              "owners",
 	"pods/ephemeralcontainers": "all",
 	"pods/resize":              "all",
@@ -87,15 +88,16 @@ func writeMeta(t *testing.T, c *cluster, at api.Target, patched bool, protected 
 		return
 	}
 	got := c.object(v)
-	meta, owners := obj, obj
-	if protected == "all" {
-		meta = was
+	expected := func(part string) api.Object {
+		if protected == "all" || protected == part {
+			return was
+		}
+		return obj
 	}
-	if protected != "" {
-		owners = was
-	}
+	meta := expected("all")
 	is := fmt.Sprint(got.GetLabels(), got.GetAnnotations(), got.GetFinalizers(), got.GetOwnerReferences())
-	want := fmt.Sprint(meta.GetLabels(), meta.GetAnnotations(), meta.GetFinalizers(), owners.GetOwnerReferences())
+	want := fmt.Sprint(expected("labels").GetLabels(), meta.GetAnnotations(), meta.GetFinalizers(),
+		expected("owners").GetOwnerReferences())
 	if is != want {
 		t.Errorf("%s: after an update the metadata is\n%s, want\n%s", name, is, want)
 	}
@@ -106,7 +108,7 @@ func writeMeta(t *testing.T, c *cluster, at api.Target, patched bool, protected 
 		api.WriteOptions{})
 	if err != nil {
 		t.Errorf("%s: patch: %v", name, err)
-	} else if is := c.object(v).GetLabels()["patched"] == at.Subresource; is != (protected != "all") {
+	} else if is := c.object(v).GetLabels()["patched"] == at.Subresource; is != (expected("labels") == obj) {
 		t.Errorf("%s: a patch changed the labels: %t", name, is)
 	}
 }

@@ -190,6 +190,10 @@ func (l *life) status(sample *unstructured.Unstructured) {
 	if given, ok := sample.Object["status"]; ok {
 		l.last.Object["status"] = given
 	}
+	if _, ok := l.kind.Subresource("approval"); ok { // /status must not add a decision
+		l.must("approve", step{verb: "update", at: l.one + "/approval", object: l.changed("approved")})
+		l.must("get what is approved", step{verb: "get"})
+	}
 	at := l.one + "/status"
 	was := l.last
 	l.must("update the status", step{verb: "update", at: at, object: l.changed("status")})

@@ -36,7 +36,8 @@ type refusal struct {
 	Update bool `json:"update"`
 	Status bool `json:"status"`
 	Was    any  `json:"was"`
-	// Want lists the field and reason of all errors in order, separated by "; ".
+	// Want lists the field and reason of all errors in order, separated by "; ". It is empty for
+	// an object that looks invalid, but that Kubernetes accepts.
 	Want string `json:"want"`
 	// Text is a substring of the error message.
 	Text string `json:"text"`

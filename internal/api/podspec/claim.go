@@ -127,15 +127,9 @@ func (v *checker) ephemeralClaim(t *corev1.PersistentVolumeClaimTemplate, path *
 func ValidateClaimMetadata(m *metav1.ObjectMeta, at *field.Path) field.ErrorList {
 	errs := append(metavalidation.ValidateLabels(m.Labels, at.Child("labels")),
 		apivalidation.ValidateAnnotations(m.Annotations, at.Child("annotations"))...)
-	for _, f := range []struct {
-		name string
-		set  bool
-	}{
-		{"name", m.Name != ""}, {"generateName", m.GenerateName != ""}, {"namespace", m.Namespace != ""},
-		{"ownerReferences", len(m.OwnerReferences) > 0}, {"finalizers", len(m.Finalizers) > 0},
-	} {
-		if f.set {
-			errs = append(errs, field.Forbidden(at.Child(f.name), "not allowed"))
+	for _, name := range setFields(m) {
+		if name != "labels" && name != "annotations" {
+			errs = append(errs, field.Forbidden(at.Child(name), "not allowed"))
 		}
 	}
 	return errs

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/distribution/reference"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 )
@@ -131,14 +132,17 @@ func defaultContainer(c *corev1.Container) {
 }
 
 // pullPolicy returns Always for the tag latest and for images with neither tag nor digest, and
-// IfNotPresent otherwise.
+// IfNotPresent otherwise, also for an invalid name.
 func pullPolicy(image string) corev1.PullPolicy {
 	name, _, digest := strings.Cut(image, "@")
 	_, tag, tagged := strings.Cut(name[strings.LastIndex(name, "/")+1:], ":")
-	if tag == "latest" || (!tagged && !digest) {
-		return corev1.PullAlways
+	if tag != "latest" && (tagged || digest) {
+		return corev1.PullIfNotPresent
 	}
-	return corev1.PullIfNotPresent
+	if _, err := reference.ParseNormalizedNamed(name); err != nil {
+		return corev1.PullIfNotPresent
+	}
+	return corev1.PullAlways
 }
 
 func defaultProbe(p *corev1.Probe) {

@@ -100,6 +100,7 @@ func TestPullPolicy(t *testing.T) {
 	for image, want := range map[string]corev1.PullPolicy{
 		"a": "Always", "a:latest": "Always", "r:5000/a": "Always", "r:5000/a:latest": "Always", "a:latest@sha256:00": "Always",
 		"a:1": "IfNotPresent", "a@sha256:00": "IfNotPresent", "r:5000/a:1": "IfNotPresent", "a:1@sha256:00": "IfNotPresent",
+		"a b": "IfNotPresent", "A:latest": "IfNotPresent",
 	} {
 		s := &corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: image}}}
 		podspec.Default(s)

@@ -58,7 +58,7 @@ func Validate(s *corev1.PodSpec, in Where, path *field.Path) field.ErrorList {
 	v.names(path)
 	v.add(ValidateTolerations(s.Tolerations, path.Child("tolerations"))...)
 	v.hostAliases(path.Child("hostAliases"))
-	v.overhead(path.Child("overhead"))
+	v.add(ValidateOverhead(s.Overhead, path.Child("overhead"))...)
 	v.os(path)
 	return v.errs
 }

@@ -220,16 +220,11 @@ func (v *checker) hostNetwork(path *field.Path) {
 	if !v.spec.HostNetwork {
 		return
 	}
-	for _, list := range []struct {
-		name string
-		of   []corev1.Container
-	}{{"containers", v.spec.Containers}, {"initContainers", v.spec.InitContainers}} {
-		for i := range list.of {
-			for j, p := range list.of[i].Ports {
-				if (v.in == InPod || p.HostPort != 0) && p.HostPort != p.ContainerPort {
-					v.invalid(path.Child(list.name).Index(i).Child("ports").Index(j).Child("hostPort"), p.HostPort,
-						"must match `containerPort` when `hostNetwork` is true")
-				}
+	for i := range v.spec.Containers {
+		for j, p := range v.spec.Containers[i].Ports {
+			if (v.in == InPod || p.HostPort != 0) && p.HostPort != p.ContainerPort {
+				v.invalid(path.Child("containers").Index(i).Child("ports").Index(j).Child("hostPort"), p.HostPort,
+					"must match `containerPort` when `hostNetwork` is true")
 			}
 		}
 	}

@@ -1,7 +1,6 @@
 package podspec
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -159,36 +158,24 @@ func contains(words, word string) bool {
 
 // resourceRef checks a reference to a container's requests or limits.
 func (v *checker) resourceRef(r *corev1.ResourceFieldSelector, inFile bool, path *field.Path) {
-	if inFile && !v.required(path.Child("containerName"), r.ContainerName) {
-		return
-	}
-	if !v.required(path.Child("resource"), r.Resource) {
-		return
-	}
-	huge := strings.HasPrefix(r.Resource, "limits."+corev1.ResourceHugePagesPrefix) ||
-		strings.HasPrefix(r.Resource, "requests."+corev1.ResourceHugePagesPrefix)
-	if !huge && !contains(amounts, r.Resource) {
+	list, what, _ := strings.Cut(r.Resource, ".")
+	huge := contains("limits requests", list) && hugePages(corev1.ResourceName(what))
+	known := huge || contains(amounts, r.Resource)
+	if (!inFile || v.required(path.Child("containerName"), r.ContainerName)) && v.required(path.Child("resource"), r.Resource) && !known {
 		v.add(field.NotSupported(path.Child("resource"), r.Resource, strings.Fields(amounts)))
 	}
-	if r.Divisor.IsZero() {
+	if !known || r.Divisor.IsZero() {
 		return
 	}
-	_, what, _ := strings.Cut(r.Resource, ".")
-	allowed := "1m and 1"
-	if what != "cpu" {
-		allowed = memoryDivisors
-	}
-	d := r.Divisor.String()
-	for _, a := range strings.FieldsFunc(allowed, func(c rune) bool { return c == ',' || c == ' ' }) {
-		if d == a {
-			return
-		}
-	}
-	if huge {
+	allowed := memoryDivisors
+	if what == "cpu" {
+		allowed = "1m and 1"
+	} else if huge {
 		what = "hugepages"
 	}
-	v.invalid(path.Child("divisor"), d, "%s", fmt.Sprintf("only divisor's values %s are supported with the %s resource",
-		allowed, divisorName(what)))
+	if d := r.Divisor.String(); !contains(strings.ReplaceAll(allowed, ",", ""), d) {
+		v.invalid(path.Child("divisor"), d, "only divisor's values %s are supported with the %s resource", allowed, divisorName(what))
+	}
 }
 
 func divisorName(what string) string {

@@ -129,8 +129,8 @@ func (v *checker) ephemeralNames(pod string, path *field.Path) {
 	for i, vol := range v.spec.Volumes {
 		if name := pod + "-" + vol.Name; vol.Ephemeral != nil && pod != "" && vol.Name != "" {
 			generated[name] = true
-			if len(name) > utilvalidation.DNS1123SubdomainMaxLength {
-				v.invalid(path.Index(i).Child("name"), vol.Name, "the name of the volume's claim, %q, is too long", name)
+			for _, msg := range utilvalidation.IsDNS1123Subdomain(name) {
+				v.invalid(path.Index(i).Child("name"), vol.Name, "the name of the volume's claim, %q: %s", name, msg)
 			}
 		}
 	}
@@ -149,8 +149,7 @@ func (v *checker) profiles(annotations map[string]string, path *field.Path) {
 	}
 	same := func(key, kind string, file *string, at *field.Path) {
 		value, ok := annotations[key]
-		want := map[string]string{"Unconfined": "unconfined", "RuntimeDefault": "runtime/default",
-			"Localhost": "localhost/" + ptr.Deref(file, "")}[kind]
+		want := profileAnnotation(kind, file)
 		if ok && want != "" && strings.Replace(value, "docker/default", "runtime/default", 1) != want {
 			v.add(field.Forbidden(at, fmt.Sprintf("must name the same profile as the annotation %s; remove the annotation", key)))
 		}
@@ -171,4 +170,10 @@ func (v *checker) profiles(annotations map[string]string, path *field.Path) {
 			same(appArmorPrefix+c.Name, string(p.Type), p.LocalhostProfile, at.Child("appArmorProfile"))
 		}
 	})
+}
+
+// profileAnnotation returns the value by which an annotation names a seccomp or AppArmor profile, or "" for an unknown type.
+func profileAnnotation(kind string, file *string) string {
+	return map[string]string{"Unconfined": "unconfined", "RuntimeDefault": "runtime/default",
+		"Localhost": "localhost/" + ptr.Deref(file, "")}[kind]
 }

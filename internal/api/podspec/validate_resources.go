@@ -1,8 +1,11 @@
 package podspec
 
 import (
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
@@ -12,18 +15,21 @@ func (v *checker) resources(r *corev1.ResourceRequirements, path *field.Path) {
 	for _, c := range v.spec.ResourceClaims {
 		names[c.Name] = true
 	}
-	seen := map[corev1.ResourceClaim]bool{}
+	seen, named := map[corev1.ResourceClaim]bool{}, map[string]bool{}
 	for i, c := range r.Claims {
 		at := path.Child("claims").Index(i)
 		switch {
 		case c.Name == "":
 			v.add(field.Required(at, ""))
-		case seen[c]:
+		case seen[c], seen[corev1.ResourceClaim{Name: c.Name}], c.Request == "" && named[c.Name]: // without a request, it means all
 			v.add(field.Duplicate(at, c.Name))
 		case !names[c.Name]:
 			v.add(field.NotFound(at, c.Name))
 		}
-		seen[c] = true
+		if c.Request != "" {
+			v.msgs(at.Child("request"), c.Request, utilvalidation.IsDNS1123Label(c.Request))
+		}
+		seen[c], named[c.Name] = true, true
 	}
 }
 
@@ -121,11 +127,19 @@ func (v *checker) pages(name corev1.ResourceName, q resource.Quantity, path *fie
 	}
 }
 
-func (v *checker) overhead(path *field.Path) {
-	for _, name := range ResourceNames(v.spec.Overhead) {
-		v.add(ValidateContainerResourceName(name, path.Key(string(name)))...)
-		v.add(ValidateQuantity(name, v.spec.Overhead[name], path.Key(string(name)))...)
+// ValidateOverhead checks the overhead of a pod or a RuntimeClass, which has the rules of a container's limits.
+func ValidateOverhead(l corev1.ResourceList, path *field.Path) field.ErrorList {
+	v, names := &checker{}, ResourceNames(l)
+	for _, name := range names {
+		at := path.Key(string(name))
+		v.add(ValidateContainerResourceName(name, at)...)
+		v.add(ValidateQuantity(name, l[name], at)...)
+		v.pages(name, l[name], at)
 	}
+	if slices.ContainsFunc(names, hugePages) && !slices.ContainsFunc(names, Resizable) {
+		v.add(field.Forbidden(path, "HugePages require cpu or memory"))
+	}
+	return v.errs
 }
 
 func (v *checker) resizePolicy(all []corev1.ContainerResizePolicy, path *field.Path) {

@@ -160,10 +160,12 @@ func (v *checker) appArmor(a *corev1.AppArmorProfile, path *field.Path) {
 	case corev1.AppArmorProfileTypeRuntimeDefault, corev1.AppArmorProfileTypeUnconfined:
 	case "":
 		v.add(field.Required(path.Child("type"), "type is required when appArmorProfile is set"))
+		return
 	default:
 		v.add(field.NotSupported(path.Child("type"), a.Type, []corev1.AppArmorProfileType{
 			corev1.AppArmorProfileTypeLocalhost, corev1.AppArmorProfileTypeRuntimeDefault, corev1.AppArmorProfileTypeUnconfined,
 		}))
+		return
 	}
 	if a.LocalhostProfile != nil {
 		v.invalid(at, a, "can only be set when AppArmor type is Localhost")

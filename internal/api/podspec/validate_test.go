@@ -216,8 +216,12 @@ func TestValidate(t *testing.T) {
 		},
 			[]string{"spec.volumes[2].projected.sources[0].serviceAccountToken.expirationSeconds: Invalid value: 60: " +
 				"may not specify a duration less than 10 minutes"}},
-		{"projected paths", func(s *spec) { s.Volumes[2].Projected.Sources[1].DownwardAPI.Items[0].Path = "token" },
-			[]string{`spec.volumes[2].projected.sources[1].downwardAPI.path: Invalid value: "token": conflicting duplicate paths`}},
+		{"the path of a token", func(s *spec) { s.Volumes[2].Projected.Sources[1].DownwardAPI.Items[0].Path = "token" }, nil},
+		{"projected paths", func(s *spec) {
+			d := s.Volumes[2].Projected.Sources[1].DownwardAPI
+			d.Items[0].Path = "a"
+			d.Items = append(d.Items, d.Items[0])
+		}, []string{`spec.volumes[2].projected.sources[1].downwardAPI.path: Invalid value: "a": conflicting duplicate paths`}},
 		{"request above limit", func(s *spec) { s.Containers[0].Resources.Requests = list("cpu", "2") },
 			[]string{`spec.containers[0].resources.requests: Invalid value: "2": must be less than or equal to cpu limit of 1`}},
 		{"negative limit", func(s *spec) {

@@ -33,15 +33,12 @@ func (v *checker) checkVolumes(p *field.Path) {
 
 // volume checks that there is exactly one source, and validates it.
 func (v *checker) volume(s *corev1.VolumeSource, p *field.Path) {
-	set := sources(s)
-	if len(set) == 0 {
-		v.add(field.Required(p, "must specify a volume type"))
+	name, errs := OneSource(s, p)
+	if len(errs) > 0 {
+		v.add(errs...)
 		return
 	}
-	for _, name := range set[1:] {
-		v.add(field.Forbidden(p.Child(name), "may not specify more than 1 volume type"))
-	}
-	at := p.Child(set[0])
+	at := p.Child(name)
 	switch {
 	case s.EmptyDir != nil:
 		if q := s.EmptyDir.SizeLimit; q != nil && q.Sign() < 0 {
@@ -81,12 +78,23 @@ func (v *checker) volume(s *corev1.VolumeSource, p *field.Path) {
 	}
 }
 
-// sources returns the JSON names of the sources that are set, in the order of the type's fields.
-func sources(s *corev1.VolumeSource) []string {
-	var out []string
-	val := reflect.ValueOf(s).Elem()
+// OneSource checks that the volume at p has exactly one source, and returns the source's name.
+func OneSource[T corev1.VolumeSource | corev1.PersistentVolumeSource](s *T, p *field.Path) (name string, errs field.ErrorList) {
+	set := setFields(s)
+	if len(set) == 0 {
+		return "", field.ErrorList{field.Required(p, "must specify a volume type")}
+	}
+	for _, name := range set[1:] {
+		errs = append(errs, field.Forbidden(p.Child(name), "may not specify more than 1 volume type"))
+	}
+	return set[0], errs
+}
+
+// setFields returns the JSON names of the fields of a struct that are not empty, in the order of the type's fields.
+func setFields(pointer any) (out []string) {
+	val := reflect.ValueOf(pointer).Elem()
 	for i := range val.NumField() {
-		if !val.Field(i).IsNil() {
+		if f := val.Field(i); !f.IsZero() && (f.Kind() != reflect.Slice || f.Len() > 0) {
 			name, _, _ := strings.Cut(val.Type().Field(i).Tag.Get("json"), ",")
 			out = append(out, name)
 		}
@@ -213,7 +221,7 @@ func (v *checker) projection(s *corev1.VolumeProjection, p *field.Path, taken pa
 		} else if *e > maxTokenExpiry {
 			v.invalid(at.Child("expirationSeconds"), *e, "may not specify a duration larger than 2^32 seconds")
 		}
-		v.file(t.Path, t.Path, at.Child("path"), taken)
+		v.file(t.Path, t.Path, at.Child("path"), nil) // a conflict gives only a warning
 	}
 	if s.ClusterTrustBundle != nil {
 		v.trustBundle(s.ClusterTrustBundle, count("clusterTrustBundle"), taken)
@@ -291,12 +299,25 @@ func (v *checker) mountModes(m *corev1.VolumeMount, c *corev1.Container, p, at *
 }
 
 func (v *checker) devices(c *corev1.Container, p *field.Path) {
-	if len(c.VolumeDevices) > 0 && !ptr.Deref(v.spec.HostUsers, true) {
+	if len(c.VolumeDevices) == 0 {
+		return
+	}
+	if !ptr.Deref(v.spec.HostUsers, true) {
 		v.add(field.Forbidden(p, "when `hostUsers` is false"))
+	}
+	mounted, mountPaths := map[string]bool{}, map[string]bool{}
+	for _, m := range c.VolumeMounts {
+		mounted[m.Name], mountPaths[m.MountPath] = true, true
 	}
 	names, devicePaths := map[string]bool{}, map[string]bool{}
 	for i, d := range c.VolumeDevices {
 		at := p.Index(i)
+		if mounted[d.Name] {
+			v.invalid(at.Child("name"), d.Name, "must not already exist in volumeMounts")
+		}
+		if mountPaths[d.DevicePath] {
+			v.invalid(at.Child("devicePath"), d.DevicePath, "must not already exist as a path in volumeMounts")
+		}
 		if v.required(at.Child("name"), d.Name) && names[d.Name] {
 			v.invalid(at.Child("name"), d.Name, "must be unique")
 		}

@@ -56,15 +56,18 @@ func (w *warner) annotation(meta *metav1.ObjectMeta, key, text string) {
 }
 
 func (w *warner) containers(meta *metav1.ObjectMeta, s *corev1.PodSpec) {
-	armored := s.SecurityContext != nil && s.SecurityContext.AppArmorProfile != nil
+	ofPod := ""
+	if c := s.SecurityContext; c != nil && c.AppArmorProfile != nil {
+		ofPod = profileAnnotation(string(c.AppArmorProfile.Type), c.AppArmorProfile.LocalhostProfile)
+	}
 	w.each(s, func(c *corev1.Container, at func() *field.Path) {
 		if len(meta.Annotations) > 0 {
 			sc := c.SecurityContext
 			if sc == nil || sc.SeccompProfile == nil {
 				w.annotation(meta, corev1.SeccompContainerAnnotationKeyPrefix+c.Name, seccompGone)
 			}
-			if !armored && (sc == nil || sc.AppArmorProfile == nil) {
-				w.annotation(meta, corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix+c.Name, appArmorOld)
+			if key := appArmorPrefix + c.Name; (ofPod == "" || meta.Annotations[key] != ofPod) && (sc == nil || sc.AppArmorProfile == nil) {
+				w.annotation(meta, key, appArmorOld)
 			}
 		}
 		w.fractions(c.Resources.Limits, func() *field.Path { return at().Child("resources", "limits") })

@@ -53,7 +53,8 @@ func TestWarnings(t *testing.T) {
 			`metadata.annotations[container.apparmor.security.beta.kubernetes.io/a]: deprecated since v1.30; ` +
 				`use the "appArmorProfile" field instead`,
 		}},
-		"annotations with fields": {`{metadata: {annotations: {seccomp.security.alpha.kubernetes.io/pod: x, container.apparmor.security.beta.kubernetes.io/a: x}},
+		"annotations with fields": {`{metadata: {annotations: {seccomp.security.alpha.kubernetes.io/pod: x,
+ container.apparmor.security.beta.kubernetes.io/a: unconfined}},
  spec: {securityContext: {seccompProfile: {type: RuntimeDefault}, appArmorProfile: {type: Unconfined}}, containers: [{name: a}]}}`, nil},
 		"variables": {`{spec: {containers: [{name: a, env: [{name: A, value: a}, {name: A, value: $(A)}, {name: A, value: $(A)b}, {name: ` +
 			`A, value: c}, {name: A, valueFrom: {fieldRef: {fieldPath: metadata.name}}}, {name: B}]}]}}`, []string{
@@ -103,7 +104,7 @@ func TestWarnings(t *testing.T) {
 		}},
 		"volumes": {`{spec: {volumes: [{name: a, gitRepo: {repository: x}}, {name: b, rbd: {}}, {name: c, glusterfs: {}}, {name: ` +
 			`d, flocker: {}}, {name: e, scaleIO: {}}, {name: f, photonPersistentDisk: {}}]}}`, []string{
-			`spec.volumes[0].gitRepo: deprecated in v1.11`,
+			`spec.volumes[0].gitRepo: deprecated in v1.11, and disabled by default in v1.33+`,
 			`spec.volumes[1].rbd: deprecated in v1.28, non-functional in v1.31+`,
 			`spec.volumes[2].glusterfs: deprecated in v1.25, non-functional in v1.26+`,
 			`spec.volumes[3].flocker: deprecated in v1.22, non-functional in v1.25+`,

@@ -26,7 +26,7 @@ func (w *warner) volumes(list []corev1.Volume) {
 			name, text string
 		}{
 			{v.PhotonPersistentDisk != nil, "photonPersistentDisk", gone116},
-			{v.GitRepo != nil, "gitRepo", "deprecated in v1.11"},
+			{v.GitRepo != nil, "gitRepo", "deprecated in v1.11, and disabled by default in v1.33+"},
 			{v.ScaleIO != nil, "scaleIO", gone122},
 			{v.Flocker != nil, "flocker", gone125},
 			{v.StorageOS != nil, "storageOS", gone125},

@@ -91,10 +91,10 @@ func mutatingExpressions(s *admissionv1.MutatingAdmissionPolicySpec, at *field.P
 	d.HasPatchTypes = true
 	for i, m := range s.Mutations {
 		one := at.Child("mutations").Index(i)
-		if m.JSONPatch != nil {
+		if m.JSONPatch != nil && m.PatchType == admissionv1.PatchTypeJSONPatch {
 			x.check(expression.JSONPatch(m.JSONPatch.Expression), d, one.Child("jsonPatch", "expression"))
 		}
-		if m.ApplyConfiguration != nil {
+		if m.ApplyConfiguration != nil && m.PatchType == admissionv1.PatchTypeApplyConfiguration {
 			x.check(expression.Apply(m.ApplyConfiguration.Expression), d, one.Child("applyConfiguration", "expression"))
 		}
 	}

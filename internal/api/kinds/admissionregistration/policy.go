@@ -26,7 +26,8 @@ func ValidatingAdmissionPolicy() *api.Kind {
 			api.SetDefault(&p.Spec.FailurePolicy, admissionv1.Fail)
 			defaultMatch(p.Spec.MatchConstraints)
 		}),
-		Validate: api.Check(validatePolicy),
+		Validate:       api.Check(validatePolicy),
+		ValidateStatus: api.CheckPair(validatePolicyStatus),
 		Columns: []metav1.TableColumnDefinition{
 			api.NameColumn(),
 			api.NumberColumn("Validations", "How many validations the policy has."),

@@ -10,13 +10,22 @@ import (
 	"k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/client-go/util/jsonpath"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
 
-const maxAuditAnnotations = 20
+const (
+	maxAuditAnnotations = 20
+	maxAuditExpression  = 5 << 10
+	// reservedWords are not identifiers in CEL.
+	reservedWords = "as break const continue else false for function if import in let loop namespace null package return true " +
+		"var void while"
+)
 
 // identifier matches valid CEL identifiers.
 var identifier = regexp.MustCompile(`^[_a-zA-Z][_a-zA-Z0-9]*$`)
@@ -27,13 +36,26 @@ func validatePolicy(p *admissionv1.ValidatingAdmissionPolicy) field.ErrorList {
 	errs = append(errs, validateScope(s.ParamKind, s.MatchConstraints, s.MatchConditions, s.Variables, at)...)
 	if len(s.Validations) == 0 && len(s.AuditAnnotations) == 0 {
 		const need = "validations or auditAnnotations must contain at least one item"
-		return append(errs, field.Required(at.Child("validations"), need), field.Required(at.Child("auditAnnotations"), need))
+		errs = append(errs, field.Required(at.Child("validations"), need), field.Required(at.Child("auditAnnotations"), need))
 	}
 	for i := range s.Validations {
 		errs = append(errs, validateValidation(&s.Validations[i], at.Child("validations").Index(i))...)
 	}
 	errs = append(errs, validateAudit(p.Name, s.AuditAnnotations, at.Child("auditAnnotations"))...)
 	return append(errs, validatingExpressions(s, at)...)
+}
+
+func validatePolicyStatus(p, _ *admissionv1.ValidatingAdmissionPolicy) field.ErrorList {
+	at := field.NewPath("status")
+	errs := metavalidation.ValidateConditions(p.Status.Conditions, at.Child("conditions"))
+	for i, w := range ptr.Deref(p.Status.TypeChecking, admissionv1.TypeChecking{}).ExpressionWarnings {
+		one, ref := at.Child("typeChecking", "expressionWarnings").Index(i), strings.TrimSpace(w.FieldRef)
+		errs = slices.Concat(errs, api.Required(one.Child("warning"), w.Warning), api.Required(one.Child("fieldRef"), ref))
+		if _, err := jsonpath.Parse("fieldRef", "{"+ref+"}"); err != nil {
+			errs = append(errs, field.Invalid(one.Child("fieldRef"), ref, "must be a JSONPath: "+err.Error()))
+		}
+	}
+	return errs
 }
 
 func validateFailure(p *admissionv1.FailurePolicyType, at *field.Path) field.ErrorList {
@@ -64,7 +86,7 @@ func validateScope(k *admissionv1.ParamKind, m *admissionv1.MatchResources, cond
 		one := at.Child("variables").Index(i)
 		if v.Name == "" {
 			errs = append(errs, field.Required(one.Child("name"), "name is not specified"))
-		} else if !identifier.MatchString(v.Name) {
+		} else if !identifier.MatchString(v.Name) || slices.Contains(strings.Fields(reservedWords), v.Name) {
 			errs = append(errs, field.Invalid(one.Child("name"), v.Name, "name is not a valid CEL identifier"))
 		}
 		if strings.TrimSpace(v.Expression) == "" {
@@ -139,15 +161,12 @@ func validateValidation(v *admissionv1.Validation, at *field.Path) field.ErrorLi
 	switch {
 	case v.Message != "" && message == "":
 		errs = append(errs, field.Invalid(at.Child("message"), v.Message, "message must be non-empty if specified"))
-	case strings.Contains(message, "\n"):
+	case strings.ContainsAny(message, "\r\n"):
 		errs = append(errs, field.Invalid(at.Child("message"), v.Message, "message must not contain line breaks"))
-	case message == "" && strings.Contains(strings.TrimSpace(v.Expression), "\n"):
-		errs = append(errs, field.Required(at.Child("message"), "message must be specified if expression contains line breaks"))
 	}
 	if v.Reason != nil {
 		errs = append(errs, oneOf(at.Child("reason"), *v.Reason, []metav1.StatusReason{
 			metav1.StatusReasonForbidden, metav1.StatusReasonInvalid, metav1.StatusReasonRequestEntityTooLarge,
-			metav1.StatusReasonUnauthorized,
 		})...)
 	}
 	return errs
@@ -159,8 +178,10 @@ func validateAudit(policy string, all []admissionv1.AuditAnnotation, at *field.P
 	for i, a := range all {
 		one := at.Index(i)
 		errs = append(errs, api.Invalid(one.Child("key"), a.Key, utilvalidation.IsQualifiedName(policy+"/"+a.Key))...)
-		if strings.TrimSpace(a.ValueExpression) == "" {
+		if text := strings.TrimSpace(a.ValueExpression); text == "" {
 			errs = append(errs, field.Required(one.Child("valueExpression"), "valueExpression is not specified"))
+		} else if len(text) > maxAuditExpression {
+			errs = append(errs, field.TooLong(one.Child("valueExpression"), "", maxAuditExpression))
 		}
 		if seen[a.Key] {
 			errs = append(errs, field.Duplicate(one.Child("key"), a.Key))
@@ -174,6 +195,7 @@ func validateMutatingPolicy(p *admissionv1.MutatingAdmissionPolicy) field.ErrorL
 	s, at := &p.Spec, field.NewPath("spec")
 	errs := validateFailure(s.FailurePolicy, at)
 	errs = append(errs, validateScope(s.ParamKind, s.MatchConstraints, s.MatchConditions, s.Variables, at)...)
+	errs = append(errs, validateNoDelete(s.MatchConstraints, at.Child("matchConstraints"))...)
 	if len(s.Mutations) == 0 {
 		errs = append(errs, field.Required(at.Child("mutations"), "mutations must contain at least one item"))
 	}
@@ -246,7 +268,20 @@ func validateBinding(b *admissionv1.ValidatingAdmissionPolicyBinding) field.Erro
 }
 
 func validateMutatingBinding(b *admissionv1.MutatingAdmissionPolicyBinding) field.ErrorList {
-	return validateBound(b.Spec.PolicyName, b.Spec.ParamRef, b.Spec.MatchResources, field.NewPath("spec"))
+	s, at := &b.Spec, field.NewPath("spec")
+	return append(validateBound(s.PolicyName, s.ParamRef, s.MatchResources, at),
+		validateNoDelete(s.MatchResources, at.Child("matchResources"))...)
+}
+
+// validateNoDelete refuses rules for deletions, which have no object to mutate.
+func validateNoDelete(m *admissionv1.MatchResources, at *field.Path) (errs field.ErrorList) {
+	for i, rule := range ptr.Deref(m, admissionv1.MatchResources{}).ResourceRules {
+		if slices.Contains(rule.Operations, admissionv1.Delete) {
+			errs = append(errs, field.NotSupported(at.Child("resourceRules").Index(i).Child("operations"), admissionv1.Delete,
+				[]admissionv1.OperationType{admissionv1.OperationAll, admissionv1.Connect, admissionv1.Create, admissionv1.Update}))
+		}
+	}
+	return errs
 }
 
 func validateBound(policy string, ref *admissionv1.ParamRef, m *admissionv1.MatchResources, at *field.Path) field.ErrorList {

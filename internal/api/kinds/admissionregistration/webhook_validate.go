@@ -261,7 +261,7 @@ func validateResources(all []string, at *field.Path) field.ErrorList {
 		}
 		res, sub, ok := strings.Cut(r, "/")
 		if !ok {
-			plain = plain || r != wildcard
+			plain = r != wildcard // Kubernetes accepts a list that ends with the wildcard
 			continue
 		}
 		if wildSubs[res] {

@@ -53,6 +53,7 @@ func APIService() *api.Kind {
 		StatusKeepsMeta: true,
 		ValidName:       path.ValidatePathSegmentName,
 		Validate:        api.Check(validateService),
+		ValidateStatus:  api.CheckPair(validateStatus),
 		Columns: []metav1.TableColumnDefinition{
 			api.NameColumn(),
 			api.TextColumn("Service", "The service that serves the group, or Local."),
@@ -128,6 +129,14 @@ func validateService(s *apiregv1.APIService) field.ErrorList {
 	}
 	if s.Spec.InsecureSkipTLSVerify && len(s.Spec.CABundle) > 0 {
 		errs = append(errs, field.Invalid(at.Child("insecureSkipTLSVerify"), true, "may not be true if caBundle is present"))
+	}
+	return errs
+}
+
+func validateStatus(s, _ *apiregv1.APIService) (errs field.ErrorList) {
+	for i, c := range s.Status.Conditions {
+		errs = append(errs, api.OneOf(field.NewPath("status", "conditions").Index(i).Child("status"), c.Status,
+			apiregv1.ConditionTrue, apiregv1.ConditionFalse, apiregv1.ConditionUnknown)...)
 	}
 	return errs
 }

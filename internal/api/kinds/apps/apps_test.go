@@ -107,7 +107,8 @@ func TestInvalid(t *testing.T) {
 	}{
 		{"name", `{metadata: {name: X}, spec: {selector: {matchLabels: {a: b}}, ` + template + `}}`,
 			[]string{`metadata.name: Invalid value: "X": a lowercase RFC 1123 subdomain`}},
-		{"no selector", `{metadata: {name: x}, spec: {` + template + `}}`, []string{"spec.selector: Required value"}},
+		{"no selector", `{metadata: {name: x}, spec: {` + template + `}}`,
+			[]string{"spec.selector: Required value", "spec.template.metadata.labels: Invalid value"}},
 		{"empty selector", `{metadata: {name: x}, spec: {selector: {}, ` + template + `}}`,
 			[]string{"spec.selector: Invalid value: {}: empty selector is invalid for "}},
 		{"selector operator", `{metadata: {name: x}, spec: {selector: {matchExpressions: [{key: a, operator: Like, values: [b]}]}, ` +
@@ -186,7 +187,7 @@ func TestStatus(t *testing.T) {
 	obj.Status = appsv1.DeploymentStatus{Replicas: 1, UpdatedReplicas: 2, ReadyReplicas: 3, AvailableReplicas: 4, UnavailableReplicas: -1,
 		CollisionCount: &one}
 	k.OnStatus(obj, old)
-	if *obj.Spec.Replicas != 2 || obj.Labels["a"] != "b" {
+	if *obj.Spec.Replicas != 2 || len(obj.Labels) > 0 {
 		t.Error("a write of the status changed more")
 	}
 	match(t, k.ValidateStatus(obj, old),

@@ -3,6 +3,7 @@ package apps
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -25,7 +26,7 @@ const (
 // Deployment returns the definition of the Deployment kind.
 func Deployment() *api.Kind {
 	status := appsv1.DeploymentStatus{}.SwaggerDoc()
-	return api.WithStatus(&api.Kind{
+	k := api.WithStatus(&api.Kind{
 		Group: "apps", Version: "v1", Kind: "Deployment",
 		Resource: "deployments", Singular: "deployment",
 		Warn:           api.Warn(warnDeployment),
@@ -63,6 +64,8 @@ func Deployment() *api.Kind {
 		},
 	}, func(d *appsv1.Deployment) *appsv1.DeploymentSpec { return &d.Spec },
 		func(d *appsv1.Deployment) *appsv1.DeploymentStatus { return &d.Status })
+	k.OnStatus = api.OnPair(func(d, old *appsv1.Deployment) { d.Spec, d.Labels = *old.Spec.DeepCopy(), maps.Clone(old.Labels) })
+	return k
 }
 
 func defaultDeployment(d *appsv1.Deployment) {

@@ -1,7 +1,8 @@
 package apps
 
 import (
-	"fmt"
+	"strconv"
+	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/api/validation"
@@ -93,8 +94,8 @@ func amount(v intstr.IntOrString) int {
 	if v.Type == intstr.Int {
 		return int(v.IntVal)
 	}
-	n := 0
-	if _, err := fmt.Sscanf(v.StrVal, "%d%%", &n); err != nil {
+	n, err := strconv.Atoi(strings.TrimSuffix(v.StrVal, "%"))
+	if err != nil {
 		return 0
 	}
 	return n

@@ -5,6 +5,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
@@ -40,10 +41,10 @@ func warnReplicaSet(r, old *appsv1.ReplicaSet) []string {
 }
 
 func warnDaemonSet(d, old *appsv1.DaemonSet) []string {
-	if old == nil {
-		return warnTemplate(&d.ObjectMeta, nil, &d.Spec.Template)
+	if old != nil && equality.Semantic.DeepEqual(&d.Spec.Template, &old.Spec.Template) {
+		return nil
 	}
-	return warnTemplate(&d.ObjectMeta, &old.ObjectMeta, &d.Spec.Template)
+	return warnTemplate(&d.ObjectMeta, nil, &d.Spec.Template)
 }
 
 func warnStatefulSet(s, old *appsv1.StatefulSet) []string {

@@ -33,7 +33,7 @@ func scaleOf(want *int32, seen int32, selector *metav1.LabelSelector) (autoscali
 // validateSelector checks that a selector is valid and not empty.
 func validateSelector(s *metav1.LabelSelector, what string, path *field.Path) (labels.Selector, field.ErrorList) {
 	if s == nil {
-		return nil, field.ErrorList{field.Required(path, "")}
+		return labels.Nothing(), field.ErrorList{field.Required(path, "")}
 	}
 	errs := metavalidation.ValidateLabelSelector(s, metavalidation.LabelSelectorValidationOptions{}, path)
 	if len(s.MatchLabels)+len(s.MatchExpressions) == 0 {

@@ -38,7 +38,7 @@ func validate(h *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
 		errs = append(errs, field.Invalid(at.Child("maxReplicas"), s.MaxReplicas, "must be greater than or equal to `minReplicas`"))
 	}
 	errs = append(errs, validateReference(s.ScaleTargetRef, at.Child("scaleTargetRef"))...)
-	if r := s.ScaleTargetRef; !strings.Contains(r.APIVersion, "/") && r.Kind != "ReplicationController" {
+	if r := s.ScaleTargetRef; strings.Index(r.APIVersion, "/") < 1 && r.Kind != "ReplicationController" {
 		errs = append(errs, field.Invalid(at.Child("scaleTargetRef", "apiVersion"), r.APIVersion, "apiVersion must specify API group"))
 	}
 	for i := range s.Metrics {
@@ -137,7 +137,8 @@ func validateMetric(m *autoscalingv2.MetricSpec, at *field.Path) field.ErrorList
 	} else if !slices.Contains(types, m.Type) {
 		errs = append(errs, field.NotSupported(at.Child("type"), m.Type, types))
 	}
-	c := &metricCheck{}
+	c, sources := &metricCheck{}, 0
+	var others field.ErrorList
 	for _, s := range []struct {
 		name  string
 		of    autoscalingv2.MetricSourceType
@@ -183,10 +184,15 @@ func validateMetric(m *autoscalingv2.MetricSpec, at *field.Path) field.ErrorList
 		case own && !s.set:
 			c.add(field.Required(at.Child(s.name), "must populate information for the given metric source"))
 		case s.set && !own:
-			c.add(field.Forbidden(at.Child(s.name), "must populate the given metric source only"))
-		case s.set:
+			others = append(others, field.Forbidden(at.Child(s.name), "must populate the given metric source only"))
+		}
+		if s.set {
+			sources++
 			s.check(at.Child(s.name))
 		}
+	}
+	if sources > 1 { // with one source, the type is wrong
+		c.add(others...)
 	}
 	return append(errs, c.errs...)
 }

@@ -48,6 +48,7 @@ func Job() *api.Kind {
 		OnStatus:       api.OnPair(func(j, old *batchv1.Job) { j.Spec = *old.Spec.DeepCopy() }),
 		SpecOf:         api.Of(func(j *batchv1.Job) any { return &j.Spec }),
 		Validate:       api.Check(validateJob),
+		ValidateCreate: api.Check(validateGenerated),
 		ValidateUpdate: api.CheckPair(validateJobUpdate),
 		ValidateStatus: api.CheckPair(validateJobStatus),
 		Columns: append([]metav1.TableColumnDefinition{

@@ -2,6 +2,8 @@ package batch
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -54,8 +56,8 @@ func validateCompletions(s, was *batchv1.JobSpec, path *field.Path) field.ErrorL
 		path.Root().Child("parallelism")))}
 }
 
-// withDirectives returns t with the scheduling directives and the containers' resources of another template. They may
-// change while the job is suspended and has no active pods.
+// withDirectives returns t with the metadata, the scheduling directives and the containers' resources of another template.
+// They may change while the job is suspended and has no active pods.
 func withDirectives(t, from *corev1.PodTemplateSpec) *corev1.PodTemplateSpec {
 	out := t.DeepCopy()
 	var nodes *corev1.NodeAffinity
@@ -73,7 +75,7 @@ func withDirectives(t, from *corev1.PodTemplateSpec) *corev1.PodTemplateSpec {
 	}
 	out.Spec.NodeSelector, out.Spec.Tolerations, out.Spec.SchedulingGates = from.Spec.NodeSelector,
 		from.Spec.Tolerations, from.Spec.SchedulingGates
-	out.Annotations, out.Labels = from.Annotations, from.Labels
+	out.ObjectMeta = from.ObjectMeta
 	copyResources(out.Spec.Containers, from.Spec.Containers)
 	copyResources(out.Spec.InitContainers, from.Spec.InitContainers)
 	return out
@@ -185,11 +187,14 @@ func validateTimes(j, old *batchv1.Job, path *field.Path) field.ErrorList {
 	if s.CompletionTime != nil && was.CompletionTime != nil && !s.CompletionTime.Equal(was.CompletionTime) {
 		errs = append(errs, field.Invalid(at, s.CompletionTime, "completionTime cannot be mutated"))
 	}
-	if s.StartTime == nil && (complete || is(j, batchv1.JobFailed)) {
+	suspended := ptr.Deref(j.Spec.Suspend, false)
+	if noWork := suspended && ptr.Deref(j.Spec.Completions, 1) == 0; s.StartTime == nil && Finished(j) != nil && !noWork {
 		errs = append(errs, field.Required(path.Child("startTime"), "startTime is required for finished job"))
 	}
-	suspended := j.Spec.Suspend != nil && *j.Spec.Suspend
-	if was.StartTime != nil && !s.StartTime.Equal(was.StartTime) && !suspended {
+	resumes := is(old, batchv1.JobSuspended) && slices.ContainsFunc(s.Conditions, func(c batchv1.JobCondition) bool {
+		return c.Type == batchv1.JobSuspended && c.Status == corev1.ConditionFalse
+	})
+	if was.StartTime != nil && !s.StartTime.Equal(was.StartTime) && !suspended && !resumes {
 		errs = append(errs, field.Required(path.Child("startTime"), "startTime cannot be removed for unsuspended job"))
 	}
 	return errs
@@ -218,7 +223,28 @@ func validateIndexes(j *batchv1.Job, path *field.Path) field.ErrorList {
 	if j.Spec.Completions != nil {
 		if _, err := countIndexes(*s.FailedIndexes, *j.Spec.Completions); err != nil {
 			errs = append(errs, field.Invalid(at, *s.FailedIndexes, "error parsing failedIndexes: "+err.Error()))
+		} else if overlap(s.CompletedIndexes, *s.FailedIndexes, *j.Spec.Completions) {
+			errs = append(errs, field.Invalid(at, *s.FailedIndexes, "must not contain an index of completedIndexes"))
 		}
 	}
 	return errs
+}
+
+// overlap reports whether two valid lists of indexes have an index in common.
+func overlap(a, b string, all int32) bool {
+	for a != "" && b != "" {
+		headA, restA, _ := strings.Cut(a, ",")
+		headB, restB, _ := strings.Cut(b, ",")
+		fromA, toA, errA := readInterval(headA, all)
+		fromB, toB, errB := readInterval(headB, all)
+		switch {
+		case errA != nil || toA < fromB:
+			a = restA
+		case errB != nil || toB < fromA:
+			b = restB
+		default:
+			return true
+		}
+	}
+	return false
 }

@@ -30,8 +30,7 @@ const (
 
 func validateJob(j *batchv1.Job) field.ErrorList {
 	s, path := &j.Spec, field.NewPath("spec")
-	errs := validateGenerated(j)
-	errs = append(errs, validateJobSpec(s, path)...)
+	errs := validateJobSpec(s, path)
 	if s.Selector == nil {
 		errs = append(errs, field.Required(path.Child("selector"), ""))
 	} else {
@@ -163,7 +162,7 @@ func validateMode(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 		errs = append(errs, field.Invalid(path.Child("parallelism"), parallel,
 			fmt.Sprintf("must be less than or equal to %d when completion mode is %s", maxParallelism, batchv1.IndexedCompletion)))
 	}
-	if all != nil && failed > int64(*all) {
+	if all != nil && s.MaxFailedIndexes != nil && failed > int64(*all) {
 		errs = append(errs, field.Invalid(path.Child("maxFailedIndexes"), failed, "must be less than or equal to completions"))
 	}
 	if failed > maxFailed {

@@ -73,25 +73,28 @@ func CertificateSigningRequest() *api.Kind {
 	}
 }
 
+type condition = certificatesv1.CertificateSigningRequestCondition
+
 func decision(t certificatesv1.RequestConditionType) bool {
 	return t == certificatesv1.CertificateApproved || t == certificatesv1.CertificateDenied
 }
 
-// keepDecisions restores the conditions that may only be written through
-// /approval.
+// keepDecisions restores the contents of the conditions that may only be written through /approval. Validation refuses
+// to add or remove such a condition.
 func keepDecisions(r, old *certificatesv1.CertificateSigningRequest) {
-	var out []certificatesv1.CertificateSigningRequestCondition
-	for _, c := range old.Status.Conditions {
-		if decision(c.Type) {
-			out = append(out, c)
+	for i, c := range r.Status.Conditions {
+		if was := conditionOf(old, c.Type); was != nil && decision(c.Type) {
+			r.Status.Conditions[i] = *was
 		}
 	}
-	for _, c := range r.Status.Conditions {
-		if !decision(c.Type) {
-			out = append(out, c)
-		}
+}
+
+// conditionOf returns a request's condition of a type, or nil.
+func conditionOf(r *certificatesv1.CertificateSigningRequest, t certificatesv1.RequestConditionType) *condition {
+	if i := slices.IndexFunc(r.Status.Conditions, func(c condition) bool { return c.Type == t }); i >= 0 {
+		return &r.Status.Conditions[i]
 	}
-	r.Status.Conditions = out
+	return nil
 }
 
 // stamp sets the missing times of new and changed conditions.
@@ -99,16 +102,14 @@ func stamp(r, old *certificatesv1.CertificateSigningRequest) {
 	now := metav1.Time{Time: time.Now().Truncate(time.Second)}
 	for i := range r.Status.Conditions {
 		c := &r.Status.Conditions[i]
-		n := slices.IndexFunc(old.Status.Conditions, func(o certificatesv1.CertificateSigningRequestCondition) bool {
-			return o.Type == c.Type
-		})
+		was := conditionOf(old, c.Type)
 		if c.LastUpdateTime.IsZero() {
 			c.LastUpdateTime = now
 		}
 		switch {
 		case !c.LastTransitionTime.IsZero():
-		case n >= 0 && old.Status.Conditions[n].Status == c.Status && !old.Status.Conditions[n].LastTransitionTime.IsZero():
-			c.LastTransitionTime = old.Status.Conditions[n].LastTransitionTime
+		case was != nil && was.Status == c.Status && !was.LastTransitionTime.IsZero():
+			c.LastTransitionTime = was.LastTransitionTime
 		default:
 			c.LastTransitionTime = now
 		}

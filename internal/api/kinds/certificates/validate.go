@@ -1,6 +1,7 @@
 package certificates
 
 import (
+	"bytes"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -77,9 +78,18 @@ func parse(text []byte) error {
 	return request.CheckSignature()
 }
 
-func validateStatus(r, _ *certificatesv1.CertificateSigningRequest) field.ErrorList {
-	errs := validateConditions(r.Status.Conditions)
+func validateStatus(r, old *certificatesv1.CertificateSigningRequest) field.ErrorList {
+	errs := append(validateConditions(r.Status.Conditions), validateApproval(r, old)...)
+	for _, t := range []certificatesv1.RequestConditionType{certificatesv1.CertificateApproved, certificatesv1.CertificateDenied} {
+		if conditionOf(r, t) != nil && conditionOf(old, t) == nil {
+			errs = append(errs, field.Forbidden(field.NewPath("status", "conditions"),
+				fmt.Sprintf("a condition of type %q may only be added through /approval", t)))
+		}
+	}
 	at := field.NewPath("status", "certificate")
+	if was := old.Status.Certificate; len(was) > 0 && !bytes.Equal(r.Status.Certificate, was) {
+		errs = append(errs, field.Forbidden(at, "may not change once set; create another request"))
+	}
 	if len(r.Status.Certificate) == 0 {
 		return errs
 	}
@@ -92,6 +102,9 @@ func validateStatus(r, _ *certificatesv1.CertificateSigningRequest) field.ErrorL
 		if b.Type != "CERTIFICATE" {
 			return append(errs,
 				field.Invalid(at, "<certificate data>", fmt.Sprintf("only CERTIFICATE PEM blocks are allowed, found %q", b.Type)))
+		}
+		if len(b.Headers) > 0 {
+			return append(errs, field.Invalid(at, "<certificate data>", "must not have PEM headers"))
 		}
 		if _, err := x509.ParseCertificate(b.Bytes); err != nil {
 			return append(errs, field.Invalid(at, "<certificate data>", err.Error()))
@@ -139,9 +152,7 @@ func validateApproval(r, old *certificatesv1.CertificateSigningRequest) field.Er
 		if !decision(was.Type) && was.Type != certificatesv1.CertificateFailed {
 			continue
 		}
-		if !slices.ContainsFunc(r.Status.Conditions, func(c certificatesv1.CertificateSigningRequestCondition) bool {
-			return c.Type == was.Type
-		}) {
+		if conditionOf(r, was.Type) == nil {
 			errs = append(errs, field.Forbidden(field.NewPath("status", "conditions"),
 				fmt.Sprintf("updates may not remove a condition of type %q", was.Type)))
 		}

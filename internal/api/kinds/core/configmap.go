@@ -50,11 +50,7 @@ func validateConfigMap(m *corev1.ConfigMap) field.ErrorList {
 		total += len(value)
 	}
 	for key, value := range m.BinaryData {
-		path := field.NewPath("binaryData").Key(key)
-		errs = append(errs, validateKey(path, key)...)
-		if _, ok := m.Data[key]; ok {
-			errs = append(errs, field.Invalid(path, key, "duplicate of key present in data"))
-		}
+		errs = append(errs, validateKey(field.NewPath("binaryData").Key(key), key)...)
 		total += len(value)
 	}
 	if total > maxData {

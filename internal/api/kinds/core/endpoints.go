@@ -41,7 +41,6 @@ func Endpoints() *api.Kind {
 			}
 		}),
 		ValidateCreate: api.Check(func(e *corev1.Endpoints) field.ErrorList { return validateSubsets(e.Subsets) }),
-		Validate:       api.Check(validateEndpoints),
 		ValidateUpdate: api.CheckPair(func(e, old *corev1.Endpoints) field.ErrorList {
 			if equality.Semantic.DeepEqual(e.Subsets, old.Subsets) {
 				return nil // unchanged subsets stay valid
@@ -82,18 +81,6 @@ func endpointList(subsets []corev1.EndpointSubset) string {
 		return fmt.Sprintf("%s + %d more...", strings.Join(all[:maxShown], ","), len(all)-maxShown)
 	}
 	return strings.Join(all, ",")
-}
-
-func validateEndpoints(e *corev1.Endpoints) field.ErrorList {
-	at, ok := e.Annotations[corev1.EndpointsLastChangeTriggerTime]
-	if !ok {
-		return nil
-	}
-	if _, err := time.Parse(time.RFC3339Nano, at); err != nil {
-		return field.ErrorList{field.Invalid(field.NewPath("metadata", "annotations").Key(corev1.EndpointsLastChangeTriggerTime),
-			at, err.Error())}
-	}
-	return nil
 }
 
 func validateSubsets(subsets []corev1.EndpointSubset) field.ErrorList {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
@@ -33,6 +34,7 @@ func Event() *api.Kind {
 		Namespaced:     true,
 		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &corev1.Event{} },
+		ValidName:      validEventName,
 		Validate:       api.Check(validateEvent),
 		Columns: append([]metav1.TableColumnDefinition{
 			api.TextColumn("Last Seen", doc["lastTimestamp"]),
@@ -124,9 +126,9 @@ func validateEvent(e *corev1.Event) field.ErrorList {
 	if e.EventTime.IsZero() {
 		return errs
 	}
-	errs = append(errs, api.Required(field.NewPath("reportingController"), e.ReportingController)...)
-	errs = append(errs,
-		api.Invalid(field.NewPath("reportingController"), e.ReportingController, utilvalidation.IsQualifiedName(e.ReportingController))...)
+	at := field.NewPath("reportingComponent")
+	errs = append(errs, api.Required(at, e.ReportingController)...)
+	errs = append(errs, api.Invalid(at, e.ReportingController, utilvalidation.IsQualifiedName(e.ReportingController))...)
 	for _, f := range []struct{ name, text string }{
 		{"reportingInstance", e.ReportingInstance}, {"action", e.Action}, {"reason", e.Reason},
 	} {
@@ -138,29 +140,23 @@ func validateEvent(e *corev1.Event) field.ErrorList {
 	if len(e.Message) > maxEventNote {
 		errs = append(errs, field.Invalid(field.NewPath("message"), "", fmt.Sprintf("can have at most %d characters", maxEventNote)))
 	}
-	if e.Type != corev1.EventTypeNormal && e.Type != corev1.EventTypeWarning {
-		errs = append(errs, field.Invalid(field.NewPath("type"), e.Type, `has invalid value: must be "Normal" or "Warning"`))
-	}
-	if e.Series != nil {
-		if e.Series.Count < 2 {
-			errs = append(errs, field.Invalid(field.NewPath("series.count"), "", "should be at least 2"))
-		}
-		if e.Series.LastObservedTime.IsZero() {
-			errs = append(errs, field.Required(field.NewPath("series.lastObservedTime"), ""))
-		}
-	}
 	return errs
 }
 
-// validateEventNamespace checks that an event is in the namespace of its object,
-// or in default if the object is cluster-scoped.
+// validEventName allows all that a path can hold, because clients derive the name from the name of any object.
+func validEventName(name string, prefix bool) []string {
+	if len(name) > utilvalidation.DNS1123SubdomainMaxLength {
+		return []string{utilvalidation.MaxLenError(utilvalidation.DNS1123SubdomainMaxLength)}
+	}
+	return path.ValidatePathSegmentName(name, prefix)
+}
+
+// validateEventNamespace checks that an event is in default if its object is cluster-scoped. An event in the older form must
+// otherwise be in the namespace of its object.
 func validateEventNamespace(e *corev1.Event) field.ErrorList {
-	path, at := field.NewPath("involvedObject", "namespace"), e.InvolvedObject.Namespace
-	if at == "" && (e.Namespace == metav1.NamespaceDefault || (e.Namespace == metav1.NamespaceSystem && !e.EventTime.IsZero())) {
+	of, newer := e.InvolvedObject.Namespace, !e.EventTime.IsZero()
+	if e.Namespace == cmp.Or(of, metav1.NamespaceDefault) || newer && (of != "" || e.Namespace == metav1.NamespaceSystem) {
 		return nil
 	}
-	if at != e.Namespace {
-		return field.ErrorList{field.Invalid(path, at, "does not match event.namespace")}
-	}
-	return nil
+	return field.ErrorList{field.Invalid(field.NewPath("involvedObject", "namespace"), of, "does not match event.namespace")}
 }

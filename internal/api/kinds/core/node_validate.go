@@ -1,6 +1,7 @@
 package core
 
 import (
+	"encoding/json"
 	"maps"
 	"regexp"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -18,7 +20,35 @@ import (
 func validateNode(n *corev1.Node) field.ErrorList {
 	errs := validateTaints(n.Spec.Taints, field.NewPath("spec", "taints"))
 	errs = append(errs, validatePodCIDRs(n.Spec.PodCIDRs, field.NewPath("spec", "podCIDRs"))...)
-	return append(errs, validateNodeResources(&n.Status)...)
+	if swap := n.Status.NodeInfo.Swap; swap != nil && ptr.Deref(swap.Capacity, 1) <= 0 {
+		at := field.NewPath("status", "nodeInfo", "swap", "capacity")
+		errs = append(errs, field.Invalid(at, *swap.Capacity, "must be greater than zero"))
+	}
+	return slices.Concat(errs, validateNodeAnnotations(n.Annotations), validateNodeResources(&n.Status))
+}
+
+// validateNodeAnnotations checks the annotations that held taints before the spec had them. Other programs may still decode them.
+func validateNodeAnnotations(all map[string]string) (errs field.ErrorList) {
+	decode := func(key string, into any) *field.Path {
+		at := field.NewPath("metadata", "annotations", key)
+		if text := all[key]; text != "" {
+			if err := json.Unmarshal([]byte(text), into); err != nil {
+				errs = append(errs, field.Invalid(at, text, err.Error()))
+			}
+		}
+		return at
+	}
+	var taints []corev1.Taint
+	at := decode(corev1.TaintsAnnotationKey, &taints)
+	errs = append(errs, validateTaints(taints, at)...)
+	var avoid corev1.AvoidPods
+	at = decode(corev1.PreferAvoidPodsAnnotationKey, &avoid)
+	for i, entry := range avoid.PreferAvoidPods {
+		if owner := entry.PodSignature.PodController; owner == nil || !ptr.Deref(owner.Controller, false) {
+			errs = append(errs, field.Required(at.Index(i).Child("podSignature", "podController"), "must refer to a controller"))
+		}
+	}
+	return errs
 }
 
 func validateTaints(taints []corev1.Taint, path *field.Path) field.ErrorList {
@@ -99,7 +129,7 @@ func validateNodeUpdate(n, old *corev1.Node) field.ErrorList {
 }
 
 func validateNodeStatus(n, _ *corev1.Node) field.ErrorList {
-	errs := validateNodeResources(&n.Status)
+	errs := append(validateNodeAnnotations(n.Annotations), validateNodeResources(&n.Status)...)
 	seen := map[corev1.NodeAddress]bool{}
 	for i, a := range n.Status.Addresses {
 		if seen[a] {

@@ -47,6 +47,7 @@ func Pod() *api.Kind {
 		Default: api.On(func(p *corev1.Pod) {
 			podspec.Default(&p.Spec)
 			podspec.DefaultPod(&p.Spec)
+			roundUpStatus(&p.Status)
 			if *p.Spec.TerminationGracePeriodSeconds < 0 {
 				p.Spec.TerminationGracePeriodSeconds = new(int64(1))
 			}
@@ -70,6 +71,21 @@ func Pod() *api.Kind {
 	}
 }
 
+// roundUpStatus rounds the quantities in a pod's status like the quantities in its spec.
+func roundUpStatus(s *corev1.PodStatus) {
+	round := func(allocated corev1.ResourceList, r *corev1.ResourceRequirements) {
+		if podspec.RoundUp(allocated); r != nil {
+			podspec.RoundUp(r.Requests, r.Limits)
+		}
+	}
+	round(s.AllocatedResources, s.Resources)
+	for _, list := range [...][]corev1.ContainerStatus{s.InitContainerStatuses, s.ContainerStatuses, s.EphemeralContainerStatuses} {
+		for i := range list {
+			round(list[i].AllocatedResources, list[i].Resources)
+		}
+	}
+}
+
 // keepForUpdate restores the status, and pod-level resources that a client has dropped because it does not know them.
 func keepForUpdate(p, old *corev1.Pod) {
 	p.Status = *old.Status.DeepCopy()
@@ -79,14 +95,18 @@ func keepForUpdate(p, old *corev1.Pod) {
 }
 
 // keepOfPod restores the fields that a write of /status must not change: the
-// spec, the owners, and the QoS class, which is computed once. It also makes
-// the singular and plural address fields agree.
+// spec, the owners, and fields that a client omits because it does not know them.
+// It also makes podIP and podIPs agree.
 func keepOfPod(p, old *corev1.Pod) {
 	p.OwnerReferences = slices.Clone(old.OwnerReferences)
 	p.Spec = *old.Spec.DeepCopy()
-	p.Status.QOSClass = old.Status.QOSClass
 	s := &p.Status
-	s.ObservedGeneration = cmp.Or(s.ObservedGeneration, old.Status.ObservedGeneration) // older clients do not know these fields
+	s.QOSClass = cmp.Or(s.QOSClass, old.Status.QOSClass)
+	s.ExtendedResourceClaimStatus = cmp.Or(s.ExtendedResourceClaimStatus, old.Status.ExtendedResourceClaimStatus.DeepCopy())
+	if s.ResourceClaimStatuses == nil {
+		s.ResourceClaimStatuses = slices.Clone(old.Status.ResourceClaimStatuses)
+	}
+	s.ObservedGeneration = cmp.Or(s.ObservedGeneration, old.Status.ObservedGeneration)
 	observed := map[corev1.PodConditionType][]int64{}
 	for _, c := range old.Status.Conditions {
 		observed[c.Type] = append(observed[c.Type], c.ObservedGeneration)
@@ -101,9 +121,6 @@ func keepOfPod(p, old *corev1.Pod) {
 	}
 	if s.PodIP == "" && len(s.PodIPs) > 0 {
 		s.PodIP = s.PodIPs[0].IP
-	}
-	if s.HostIP != "" && len(s.HostIPs) == 0 {
-		s.HostIPs = []corev1.HostIP{{IP: s.HostIP}}
 	}
 }
 

@@ -121,7 +121,7 @@ func TestVolumePhaseHasATime(t *testing.T) {
 		t.Errorf("a new volume's status is %+v", old.Status)
 	}
 	same := old.DeepCopy()
-	same.Status.LastPhaseTransitionTime, same.Status.Message = nil, "x"
+	same.Status = corev1.PersistentVolumeStatus{Message: "x"} // the default phase is Pending
 	k.OnStatus(same, old)
 	if !same.Status.LastPhaseTransitionTime.Equal(&old.CreationTimestamp) {
 		t.Errorf("the phase did not change, but its time is %v", same.Status.LastPhaseTransitionTime)

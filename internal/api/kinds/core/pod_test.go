@@ -5,6 +5,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
@@ -97,7 +98,7 @@ func TestPodStatus(t *testing.T) {
 		ContainerStatuses: []corev1.ContainerStatus{{Name: "c", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}}}
 	k.OnStatus(obj, old)
 	if obj.Spec.NodeName != "" || obj.Labels["a"] != "b" || len(obj.OwnerReferences) > 0 || obj.Status.QOSClass != "BestEffort" ||
-		len(obj.Status.PodIPs) != 1 || len(obj.Status.HostIPs) != 1 {
+		len(obj.Status.PodIPs) != 1 || len(obj.Status.HostIPs) != 0 {
 		t.Errorf("after a write of the status the pod is %+v", obj)
 	}
 	match(t, k.ValidateStatus(obj, old), "status.containerStatuses[0].state: Forbidden: may not be transitioned to non-terminated state")
@@ -232,5 +233,16 @@ func TestPodCells(t *testing.T) {
 				t.Errorf("condition is %v", conditions[0])
 			}
 		})
+	}
+}
+
+func TestQuantitiesInStatusAreRounded(t *testing.T) {
+	tiny := corev1.ResourceList{"cpu": resource.MustParse("100u")}
+	p := &corev1.Pod{Status: corev1.PodStatus{Resources: &corev1.ResourceRequirements{Requests: tiny},
+		ContainerStatuses: []corev1.ContainerStatus{{AllocatedResources: tiny.DeepCopy()}}}}
+	core.Pod().Default(p)
+	if pod, c := p.Status.Resources.Requests.Cpu(), p.Status.ContainerStatuses[0].AllocatedResources.Cpu(); pod.String() != "1m" ||
+		c.String() != "1m" {
+		t.Errorf("the pod has %v and its container %v, want 1m", pod, c)
 	}
 }

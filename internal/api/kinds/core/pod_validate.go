@@ -8,21 +8,16 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	"k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/util/diff"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 func validatePod(p *corev1.Pod) field.ErrorList {
-	path := field.NewPath("spec")
-	errs := podspec.Validate(&p.Spec, podspec.InPod, path)
-	if p.Spec.NodeName != "" && len(p.Spec.SchedulingGates) > 0 {
-		errs = append(errs, field.Forbidden(path.Child("nodeName"), "cannot be set until all schedulingGates have been cleared"))
-	}
+	errs := podspec.Validate(&p.Spec, podspec.InPod, field.NewPath("spec"))
 	errs = append(errs, podspec.ValidateStartAfter(&p.ObjectMeta, field.NewPath("metadata"))...)
 	return append(errs, podspec.ValidateAnnotations(p.Annotations, &p.Spec, field.NewPath("metadata", "annotations"))...)
 }
@@ -30,6 +25,9 @@ func validatePod(p *corev1.Pod) field.ErrorList {
 // validateNewPod has the rules that apply only on create.
 func validateNewPod(p *corev1.Pod) field.ErrorList {
 	errs := podspec.ValidateWithMetadata(&p.ObjectMeta, &p.Spec, podspec.InPod, field.NewPath("spec"))
+	if p.Spec.NodeName != "" && len(p.Spec.SchedulingGates) > 0 {
+		errs = append(errs, field.Forbidden(field.NewPath("spec", "nodeName"), "cannot be set until all schedulingGates have been cleared"))
+	}
 	if len(p.Spec.EphemeralContainers) > 0 {
 		errs = append(errs, field.Forbidden(field.NewPath("spec", "ephemeralContainers"), "cannot be set on create"))
 	}
@@ -48,11 +46,11 @@ func validatePodUpdate(p, old *corev1.Pod) field.ErrorList {
 	if errs := validateContainerNumber(p, old, path); len(errs) > 0 {
 		return errs
 	}
-	if errs := validateDeadline(p.Spec.ActiveDeadlineSeconds, old.Spec.ActiveDeadlineSeconds,
-		path.Child("activeDeadlineSeconds")); len(errs) > 0 {
+	errs := validateDeadline(p.Spec.ActiveDeadlineSeconds, old.Spec.ActiveDeadlineSeconds, path.Child("activeDeadlineSeconds"))
+	if len(errs) > 0 && p.Spec.ActiveDeadlineSeconds != nil {
 		return errs
 	}
-	errs := validateAddedTolerations(p.Spec.Tolerations, old.Spec.Tolerations, path.Child("tolerations"))
+	errs = append(errs, validateAddedTolerations(p.Spec.Tolerations, old.Spec.Tolerations, path.Child("tolerations"))...)
 	errs = append(errs, validateOpenedGates(p.Spec.SchedulingGates, old.Spec.SchedulingGates, path.Child("schedulingGates"))...)
 	errs = append(errs, validateMirror(p, old)...)
 	errs = append(errs, validateAppArmorUpdate(p.Annotations, old.Annotations)...)
@@ -165,59 +163,35 @@ func tightened(s, old *corev1.PodSpec) bool {
 			return false
 		}
 	}
-	is, was := s.Affinity.DeepCopy(), old.Affinity
-	if was == nil {
-		return is == nil || (is.PodAffinity == nil && is.PodAntiAffinity == nil)
+	is, was := ptr.Deref(s.Affinity, corev1.Affinity{}), ptr.Deref(old.Affinity, corev1.Affinity{})
+	if equality.Semantic.DeepEqual(is.NodeAffinity, was.NodeAffinity) {
+		return equality.Semantic.DeepEqual(s.Affinity, old.Affinity)
 	}
-	if is == nil || !equality.Semantic.DeepEqual(is.PodAffinity, was.PodAffinity) ||
+	if !equality.Semantic.DeepEqual(is.PodAffinity, was.PodAffinity) ||
 		!equality.Semantic.DeepEqual(is.PodAntiAffinity, was.PodAntiAffinity) {
 		return false
 	}
-	if was.NodeAffinity == nil || was.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil {
-		return true
+	then := requiredTerms(was.NodeAffinity)
+	return len(then) == 0 || slices.EqualFunc(requiredTerms(is.NodeAffinity), then, func(is, was corev1.NodeSelectorTerm) bool {
+		return emptyTerm(is) == emptyTerm(was) && // an empty term matches no node
+			hasAll(is.MatchExpressions, was.MatchExpressions) && hasAll(is.MatchFields, was.MatchFields)
+	})
+}
+
+func requiredTerms(a *corev1.NodeAffinity) []corev1.NodeSelectorTerm {
+	if a == nil || a.RequiredDuringSchedulingIgnoredDuringExecution == nil {
+		return nil
 	}
-	if is.NodeAffinity == nil || is.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil {
-		return false
-	}
-	now := is.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
-	then := was.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
-	if len(now) != len(then) {
-		return false
-	}
-	for i := range then {
-		if !hasAll(now[i].MatchExpressions, then[i].MatchExpressions) || !hasAll(now[i].MatchFields, then[i].MatchFields) {
-			return false
-		}
-	}
-	return true
+	return a.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
+}
+
+func emptyTerm(t corev1.NodeSelectorTerm) bool {
+	return len(t.MatchExpressions)+len(t.MatchFields) == 0
 }
 
 // hasAll reports whether list starts with all elements of first.
 func hasAll(list, first []corev1.NodeSelectorRequirement) bool {
 	return len(list) >= len(first) && equality.Semantic.DeepEqual(list[:len(first)], first)
-}
-
-func validatePodStatus(p, old *corev1.Pod) field.ErrorList {
-	path := field.NewPath("status")
-	errs := slices.Concat(validateMirror(p, old), api.NotNegative(path.Child("observedGeneration"), p.Status.ObservedGeneration),
-		podspec.ValidateAnnotations(p.Annotations, &p.Spec, field.NewPath("metadata", "annotations")))
-	if n := p.Status.NominatedNodeName; n != "" {
-		errs = append(errs, api.Invalid(path.Child("nominatedNodeName"), n, validation.NameIsDNSSubdomain(n, false))...)
-		if old.Spec.NodeName != "" {
-			errs = append(errs,
-				field.Invalid(path.Child("nominatedNodeName"), n, "may not be set on pods that are already bound to a node"))
-		}
-	}
-	for i, c := range p.Status.Conditions {
-		errs = append(errs,
-			api.Invalid(path.Child("conditions").Index(i).Child("type"), c.Type, utilvalidation.IsQualifiedName(string(c.Type)))...)
-		errs = append(errs, api.NotNegative(path.Child("conditions").Index(i).Child("observedGeneration"), c.ObservedGeneration)...)
-	}
-	errs = append(errs, validatePodAddresses(&p.Status, path)...)
-	errs = append(errs, validateTransitions(p.Status.ContainerStatuses, old.Status.ContainerStatuses, &old.Spec,
-		old.Spec.Containers, path.Child("containerStatuses"))...)
-	return append(errs, validateTransitions(p.Status.InitContainerStatuses, old.Status.InitContainerStatuses,
-		&old.Spec, old.Spec.InitContainers, path.Child("initContainerStatuses"))...)
 }
 
 // validateMirror keeps a pod from becoming a mirror pod, or from ceasing to be one.
@@ -228,59 +202,4 @@ func validateMirror(p, old *corev1.Pod) field.ErrorList {
 		return nil
 	}
 	return field.ErrorList{field.Forbidden(field.NewPath("metadata", "annotations").Key(key), "may not be added, changed or removed")}
-}
-
-func validatePodAddresses(s *corev1.PodStatus, path *field.Path) (errs field.ErrorList) {
-	check := func(at *field.Path, all []string) {
-		families := map[bool]bool{}
-		for i, ip := range all {
-			errs = append(errs, utilvalidation.IsValidIPForLegacyField(at.Index(i), ip, true, nil)...)
-			families[strings.Contains(ip, ":")] = true
-		}
-		if len(families) < len(all) {
-			errs = append(errs, field.Invalid(at, all, "may specify no more than one IP for each IP family"))
-		}
-	}
-	var own, hosts []string
-	for _, ip := range s.PodIPs {
-		own = append(own, ip.IP)
-	}
-	for _, ip := range s.HostIPs {
-		hosts = append(hosts, ip.IP)
-	}
-	check(path.Child("podIPs"), own)
-	check(path.Child("hostIPs"), hosts)
-	if len(hosts) > 0 && hosts[0] != s.HostIP {
-		errs = append(errs, field.Invalid(path.Child("hostIPs").Index(0).Child("ip"), hosts[0], "must be equal to `hostIP`"))
-	}
-	return errs
-}
-
-// validateTransitions checks that a terminated container stays terminated if the
-// pod's restart policy does not restart it.
-func validateTransitions(
-	is, was []corev1.ContainerStatus, spec *corev1.PodSpec, containers []corev1.Container, path *field.Path,
-) field.ErrorList {
-	if spec.RestartPolicy == corev1.RestartPolicyAlways || podspec.MayRestartAll(spec) {
-		return nil
-	}
-	own := map[string]bool{} // has a policy of its own
-	for i := range containers {
-		own[containers[i].Name] = containers[i].RestartPolicy != nil
-	}
-	ended := map[string]bool{}
-	for _, c := range was {
-		t := c.State.Terminated
-		if t == nil || own[c.Name] || (t.ExitCode != 0 && spec.RestartPolicy == corev1.RestartPolicyOnFailure) {
-			continue
-		}
-		ended[c.Name] = true
-	}
-	var errs field.ErrorList
-	for i, c := range is {
-		if ended[c.Name] && c.State.Terminated == nil {
-			errs = append(errs, field.Forbidden(path.Index(i).Child("state"), "may not be transitioned to non-terminated state"))
-		}
-	}
-	return errs
 }

@@ -34,8 +34,11 @@ func defaultService(s *corev1.Service) {
 	if external(s) {
 		setText(&spec.ExternalTrafficPolicy, corev1.ServiceExternalTrafficPolicyCluster)
 	}
-	if spec.InternalTrafficPolicy == nil && spec.Type != corev1.ServiceTypeExternalName {
-		spec.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyCluster)
+	if spec.Type != corev1.ServiceTypeExternalName {
+		api.SetDefault(&spec.InternalTrafficPolicy, corev1.ServiceInternalTrafficPolicyCluster)
+	} else if p := ptr.Deref(spec.InternalTrafficPolicy, ""); p == corev1.ServiceInternalTrafficPolicyCluster ||
+		p == corev1.ServiceInternalTrafficPolicyLocal {
+		spec.InternalTrafficPolicy = nil
 	}
 	if spec.Type == corev1.ServiceTypeLoadBalancer && spec.AllocateLoadBalancerNodePorts == nil {
 		spec.AllocateLoadBalancerNodePorts = new(true)
@@ -64,7 +67,7 @@ func external(s *corev1.Service) bool {
 
 // headless reports whether a service has no cluster IP.
 func headless(s *corev1.Service) bool {
-	return s.Spec.ClusterIP == corev1.ClusterIPNone || (len(s.Spec.ClusterIPs) == 1 && s.Spec.ClusterIPs[0] == corev1.ClusterIPNone)
+	return len(s.Spec.ClusterIPs) == 1 && s.Spec.ClusterIPs[0] == corev1.ClusterIPNone
 }
 
 func familyOf(ip string) (corev1.IPFamily, bool) {
@@ -82,8 +85,9 @@ func keepOfService(s, old *corev1.Service) {
 	if s.Spec.Type == corev1.ServiceTypeExternalName || old.Spec.Type == corev1.ServiceTypeExternalName {
 		return
 	}
-	if (s.Spec.ClusterIP == "" || s.Spec.ClusterIP == old.Spec.ClusterIP) && len(s.Spec.ClusterIPs) == 0 {
-		s.Spec.ClusterIP, s.Spec.ClusterIPs = old.Spec.ClusterIP, slices.Clone(old.Spec.ClusterIPs)
+	setText(&s.Spec.ClusterIP, old.Spec.ClusterIP)
+	if s.Spec.ClusterIP == old.Spec.ClusterIP && len(s.Spec.ClusterIPs) == 0 {
+		s.Spec.ClusterIPs = slices.Clone(old.Spec.ClusterIPs)
 	}
 	if s.Spec.IPFamilyPolicy == nil && old.Spec.IPFamilyPolicy != nil {
 		s.Spec.IPFamilyPolicy = new(*old.Spec.IPFamilyPolicy)
@@ -115,24 +119,18 @@ func dropSecond[T comparable](is, was []T) []T {
 	return is
 }
 
+// keepNodePorts gives each port without a node port the former node port of the same name, unless another port has taken it.
 func keepNodePorts(s, old *corev1.Service) {
-	type where struct {
-		protocol corev1.Protocol
-		port     int32
-	}
-	had, taken := map[where]int32{}, map[int32]bool{}
+	had, taken := map[string]int32{}, map[int32]bool{}
 	for _, p := range old.Spec.Ports {
-		had[where{p.Protocol, p.Port}] = p.NodePort
+		had[p.Name] = p.NodePort
 	}
 	for _, p := range s.Spec.Ports {
 		taken[p.NodePort] = true
 	}
 	for i := range s.Spec.Ports {
-		p := &s.Spec.Ports[i]
-		protocol := p.Protocol
-		setText(&protocol, corev1.ProtocolTCP)
-		if n := had[where{protocol, p.Port}]; p.NodePort == 0 && n != 0 && !taken[n] {
-			p.NodePort = n
+		if p := &s.Spec.Ports[i]; p.NodePort == 0 && !taken[had[p.Name]] {
+			p.NodePort = had[p.Name]
 		}
 	}
 }
@@ -158,10 +156,15 @@ func healthChecked(s *corev1.Service) bool {
 func dropByType(s, old *corev1.Service) {
 	is, was := &s.Spec, &old.Spec
 	if is.Type == corev1.ServiceTypeExternalName && was.Type != corev1.ServiceTypeExternalName {
-		if is.ClusterIP == was.ClusterIP && slices.Equal(is.ClusterIPs, was.ClusterIPs) {
+		if is.ClusterIP == was.ClusterIP && (len(is.ClusterIPs) == 0 || slices.Equal(is.ClusterIPs, was.ClusterIPs)) {
 			is.ClusterIP, is.ClusterIPs = "", nil
 		}
-		is.IPFamilies, is.IPFamilyPolicy, is.InternalTrafficPolicy = nil, nil, nil
+		if slices.Equal(is.IPFamilies, was.IPFamilies) {
+			is.IPFamilies = nil
+		}
+		if ptr.Equal(is.IPFamilyPolicy, was.IPFamilyPolicy) {
+			is.IPFamilyPolicy = nil
+		}
 	}
 	ported := func(t corev1.ServiceType) bool {
 		return t == corev1.ServiceTypeNodePort || t == corev1.ServiceTypeLoadBalancer

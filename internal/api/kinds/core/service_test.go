@@ -138,6 +138,7 @@ func withRanges(serviceType, ranges string) string {
 }
 
 func TestServiceUpdate(t *testing.T) {
+	const dual = `ipFamilyPolicy: RequireDualStack, ports: [{port: 1}]`
 	had := service(`clusterIP: 10.96.0.9, ports: [{port: 1}]`)
 	updates{
 		{"address left out", had, service(`ports: [{port: 2}]`), nil},
@@ -145,9 +146,12 @@ func TestServiceUpdate(t *testing.T) {
 			[]string{`spec.clusterIPs[0]: Invalid value: ["10.96.0.8"]: may not change once set`}},
 		{"to headless", had, service(`clusterIP: None, ports: [{port: 1}]`), []string{"spec.clusterIPs[0]: Invalid value"}},
 		{"to a name", had, service(`type: ExternalName, externalName: a.b`), nil},
-		{"to a name with everything kept", had,
+		{"to a name with everything kept",
+			service(`clusterIP: 10.96.0.9, ipFamilies: [IPv4], ipFamilyPolicy: SingleStack, ports: [{port: 1}]`),
 			service(`type: ExternalName, externalName: a.b, clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], ipFamilies: ` +
 				`[IPv4], ipFamilyPolicy: SingleStack, internalTrafficPolicy: Cluster, ports: [{port: 1}]`), nil},
+		{"second address left out", service(`clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9, "fd00::1"], ` + dual),
+			service(`clusterIP: 10.96.0.9, ` + dual), nil},
 		{"from a name", service(`type: ExternalName, externalName: a.b`), had, nil},
 		{"to cluster with node ports kept", service(`type: NodePort, ports: [{port: 1, nodePort: 30001}]`),
 			service(`type: ClusterIP, externalTrafficPolicy: Cluster, ports: [{port: 1, nodePort: 30001}]`), nil},
@@ -164,7 +168,7 @@ func TestServiceKeepsWhatWasAllocated(t *testing.T) {
 	old := made(t, k,
 		service(`type: NodePort, clusterIP: 10.96.0.9, ports: [{port: 1, nodePort: 30001, name: a}, {port: 2, nodePort: 30002, name: b}]`)).(*corev1.Service)
 	obj := &corev1.Service{}
-	if err := yaml.Unmarshal([]byte(service(`type: NodePort, ports: [{port: 2, name: x}, {port: 3, name: y}]`)), obj); err != nil {
+	if err := yaml.Unmarshal([]byte(service(`type: NodePort, ports: [{port: 3, name: b}, {port: 1, name: x}]`)), obj); err != nil {
 		t.Fatal(err)
 	}
 	k.OnUpdate(obj, old)

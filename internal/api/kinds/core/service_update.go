@@ -5,6 +5,7 @@ import (
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	netutils "k8s.io/utils/net"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -77,7 +78,7 @@ func validateServiceStatus(s, _ *corev1.Service) field.ErrorList {
 		}
 		if in.Hostname != "" {
 			errs = append(errs, api.Invalid(at.Child("hostname"), in.Hostname, apivalidation.NameIsDNSSubdomain(in.Hostname, false))...)
-			if _, isIP := familyOf(in.Hostname); isIP {
+			if netutils.ParseIPSloppy(in.Hostname) != nil {
 				errs = append(errs, field.Invalid(at.Child("hostname"), in.Hostname, "must be a DNS name, not an IP address"))
 			}
 		}

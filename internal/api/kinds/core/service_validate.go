@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/api"
 )
 
 // maxAffinityTimeout is the maximum session affinity timeout: one day, in
@@ -269,7 +271,6 @@ func (v *serviceCheck) clusterIPs() {
 	spec, path := &v.s.Spec, v.path.Child("clusterIPs")
 	if spec.ClusterIP != "" && (len(spec.ClusterIPs) == 0 || spec.ClusterIPs[0] != spec.ClusterIP) {
 		v.invalid(path, spec.ClusterIPs, "first value must match `clusterIP`")
-		return
 	}
 	if len(spec.ClusterIPs) > 2 {
 		v.invalid(path, spec.ClusterIPs, "may only hold up to 2 values")
@@ -287,7 +288,8 @@ func (v *serviceCheck) clusterIPs() {
 			continue
 		}
 		f, _ := familyOf(ip)
-		if i < len(spec.IPFamilies) && spec.IPFamilies[i] != f {
+		if i < len(spec.IPFamilies) && spec.IPFamilies[i] != f &&
+			(spec.IPFamilies[i] == corev1.IPv4Protocol || spec.IPFamilies[i] == corev1.IPv6Protocol) {
 			v.invalid(at, ip, fmt.Sprintf("expected an %s value as indicated by `ipFamilies[%d]`", spec.IPFamilies[i], i))
 		}
 		if i == 1 {
@@ -322,6 +324,11 @@ func (v *serviceCheck) traffic() {
 	} else if spec.Type != corev1.ServiceTypeExternalName {
 		v.add(field.Required(v.path.Child("internalTrafficPolicy"), ""))
 	}
+	mode, hasMode := v.s.Annotations[corev1.AnnotationTopologyMode]
+	if hints, ok := v.s.Annotations[corev1.DeprecatedAnnotationTopologyAwareHints]; ok && hasMode && mode != hints {
+		v.invalid(field.NewPath("metadata", "annotations").Key(corev1.AnnotationTopologyMode), mode,
+			"must equal the annotation "+corev1.DeprecatedAnnotationTopologyAwareHints+"; remove that annotation")
+	}
 	if d := spec.TrafficDistribution; d != nil {
 		all := []string{corev1.ServiceTrafficDistributionPreferClose, corev1.ServiceTrafficDistributionPreferSameZone,
 			corev1.ServiceTrafficDistributionPreferSameNode}
@@ -333,8 +340,8 @@ func (v *serviceCheck) traffic() {
 
 func (v *serviceCheck) balancer() {
 	spec := &v.s.Spec
-	if spec.HealthCheckNodePort < 0 {
-		v.invalid(v.path.Child("healthCheckNodePort"), spec.HealthCheckNodePort, "must be greater than or equal to 0")
+	if n := spec.HealthCheckNodePort; n != 0 {
+		v.add(api.Invalid(v.path.Child("healthCheckNodePort"), n, validation.IsValidPortNum(int(n)))...)
 	}
 	if spec.HealthCheckNodePort > 0 && !healthChecked(v.s) {
 		v.invalid(v.path.Child("healthCheckNodePort"), spec.HealthCheckNodePort,

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -61,7 +62,7 @@ func phaseSince(v, old *corev1.PersistentVolume) {
 	said := is != nil && !is.Equal(was)
 	switch {
 	case said:
-	case v.Status.Phase != old.Status.Phase:
+	case cmp.Or(v.Status.Phase, corev1.VolumePending) != old.Status.Phase: // the defaults follow
 		now := metav1.Now().Rfc3339Copy()
 		v.Status.LastPhaseTransitionTime = &now
 	case is == nil:

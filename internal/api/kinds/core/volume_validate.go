@@ -3,9 +3,7 @@ package core
 import (
 	"fmt"
 	"path"
-	"reflect"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -88,14 +86,10 @@ func validateCapacity(l corev1.ResourceList, at *field.Path) field.ErrorList {
 // validateVolumeSource checks that exactly one source is set, and validates the
 // common types of sources.
 func validateVolumeSource(s *corev1.PersistentVolumeSpec, at *field.Path) field.ErrorList {
-	set := volumeSources(&s.PersistentVolumeSource)
-	if len(set) == 0 {
-		return field.ErrorList{field.Required(at, "must specify a volume type")}
+	if _, errs := podspec.OneSource(&s.PersistentVolumeSource, at); len(errs) > 0 {
+		return errs
 	}
 	c := &serviceCheck{}
-	for _, name := range set[1:] {
-		c.add(field.Forbidden(at.Child(name), "may not specify more than 1 volume type"))
-	}
 	if s.HostPath != nil {
 		c.add(podspec.ValidateHostPath(s.HostPath, at.Child("hostPath"))...)
 	}
@@ -116,20 +110,6 @@ func validateVolumeSource(s *corev1.PersistentVolumeSpec, at *field.Path) field.
 		c.csi(s.CSI, at.Child("csi"))
 	}
 	return c.errs
-}
-
-// volumeSources returns the JSON names of the sources that are set, in the order
-// of the Go type.
-func volumeSources(s *corev1.PersistentVolumeSource) []string {
-	var out []string
-	val := reflect.ValueOf(s).Elem()
-	for i := range val.NumField() {
-		if !val.Field(i).IsNil() {
-			name, _, _ := strings.Cut(val.Type().Field(i).Tag.Get("json"), ",")
-			out = append(out, name)
-		}
-	}
-	return out
 }
 
 func (v *serviceCheck) csi(s *corev1.CSIPersistentVolumeSource, at *field.Path) {

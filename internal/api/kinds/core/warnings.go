@@ -28,7 +28,10 @@ func warnPod(p, old *corev1.Pod) []string {
 	return out
 }
 
-func warnPodTemplate(t, _ *corev1.PodTemplate) []string {
+func warnPodTemplate(t, old *corev1.PodTemplate) []string {
+	if old != nil && old.Generation == t.Generation {
+		return nil
+	}
 	return podspec.Warnings(field.NewPath("template"), &t.Template.ObjectMeta, &t.Template.Spec)
 }
 
@@ -115,6 +118,9 @@ func warnNode(n, _ *corev1.Node) []string {
 	var out []string
 	if n.Spec.DoNotUseExternalID != "" {
 		out = append(out, "spec.externalID: this field is deprecated, and is unused by Kubernetes")
+	}
+	for i, cidr := range n.Spec.PodCIDRs {
+		out = append(out, podspec.RangeWarnings(field.NewPath("spec", "podCIDRs").Index(i), cidr)...)
 	}
 	return out
 }

@@ -19,7 +19,7 @@ const (
 	maxEndpoints = 1000
 	maxAddresses = 100
 	maxPorts     = 20000
-	maxZoneHints = 8
+	maxHints     = 8
 )
 
 func validateSlice(s *discoveryv1.EndpointSlice) field.ErrorList {
@@ -70,19 +70,22 @@ func validateEndpoint(e *discoveryv1.Endpoint, t discoveryv1.AddressType, path *
 }
 
 func validateHints(h *discoveryv1.EndpointHints, path *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	at := path.Child("forZones")
-	if len(h.ForZones) > maxZoneHints {
-		return field.ErrorList{field.TooMany(at, len(h.ForZones), maxZoneHints)}
+	return append(validateHintNames(h.ForZones, utilvalidation.IsValidLabelValue, path.Child("forZones")),
+		validateHintNames(h.ForNodes, utilvalidation.IsDNS1123Subdomain, path.Child("forNodes"))...)
+}
+
+func validateHintNames[T discoveryv1.ForZone | discoveryv1.ForNode](
+	hints []T, valid func(string) []string, path *field.Path,
+) (errs field.ErrorList) {
+	if len(hints) > maxHints {
+		return field.ErrorList{field.TooMany(path, len(hints), maxHints)}
 	}
-	seen := map[string]bool{}
-	for i, z := range h.ForZones {
-		name := at.Index(i).Child("name")
-		if seen[z.Name] {
-			errs = append(errs, field.Duplicate(name, z.Name))
+	for i, h := range hints {
+		at, name := path.Index(i).Child("name"), discoveryv1.ForZone(h).Name
+		if slices.Contains(hints[:i], h) {
+			errs = append(errs, field.Duplicate(at, name))
 		}
-		seen[z.Name] = true
-		errs = append(errs, api.Invalid(name, z.Name, utilvalidation.IsValidLabelValue(z.Name))...)
+		errs = append(errs, api.Invalid(at, name, valid(name))...)
 	}
 	return errs
 }
@@ -90,12 +93,12 @@ func validateHints(h *discoveryv1.EndpointHints, path *field.Path) field.ErrorLi
 func validateAddress(a string, t discoveryv1.AddressType, path *field.Path) field.ErrorList {
 	switch t {
 	case discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6:
-		if errs := utilvalidation.IsValidIPForLegacyField(path, a, true, nil); len(errs) > 0 {
+		if errs := utilvalidation.IsValidIP(path, a); len(errs) > 0 {
 			return errs
 		}
 		ip, err := netip.ParseAddr(a)
 		if err != nil {
-			return nil // a legacy notation of an IPv4 address
+			return field.ErrorList{field.Invalid(path, a, err.Error())}
 		}
 		if ip.Unmap().Is4() != (t == discoveryv1.AddressTypeIPv4) {
 			return field.ErrorList{field.Invalid(path, a, fmt.Sprintf("must be an %s address", t))}

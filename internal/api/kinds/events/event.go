@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
@@ -83,9 +84,14 @@ func fromCore(e *corev1.Event) *eventsv1.Event {
 // have an eventTime and must not use the deprecated fields. As in Kubernetes,
 // errors use the field names of the storage version.
 func validate(e *eventsv1.Event) field.ErrorList {
-	errs := validateSeries(e)
+	errs := append(api.ValidateFinalizers(e), validateSeries(e)...)
+	if e.Name != "" {
+		errs = append(errs, api.Invalid(field.NewPath("metadata", "name"), e.Name, validation.NameIsDNSSubdomain(e.Name, false))...)
+	}
 	if e.EventTime.IsZero() {
 		errs = append(errs, field.Required(field.NewPath("eventTime"), ""))
+	} else {
+		errs = append(errs, metavalidation.ValidateLabelName(e.ReportingController, field.NewPath("reportingController"))...)
 	}
 	if e.Type != corev1.EventTypeNormal && e.Type != corev1.EventTypeWarning {
 		errs = append(errs, field.Invalid(field.NewPath("type"), "", fmt.Sprintf("has invalid value: %v", e.Type)))
@@ -123,9 +129,9 @@ func validateSeries(e *eventsv1.Event) field.ErrorList {
 // validateUpdate allows changes of only the series, labels and annotations of an
 // event.
 func validateUpdate(e, old *eventsv1.Event) field.ErrorList {
-	var errs field.ErrorList
+	errs := api.ValidateFinalizers(e)
 	if !equality.Semantic.DeepEqual(e.Series, old.Series) {
-		errs = validateSeries(e)
+		errs = append(errs, validateSeries(e)...)
 	}
 	for _, f := range []struct {
 		name    string

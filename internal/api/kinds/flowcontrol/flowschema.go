@@ -37,6 +37,9 @@ func FlowSchema() *api.Kind {
 			f.Spec.MatchingPrecedence = cmp.Or(f.Spec.MatchingPrecedence, defaultPrecedence)
 		}),
 		Validate: api.Check(validateFlowSchema),
+		ValidateStatus: api.CheckPair(func(f, _ *flowv1.FlowSchema) field.ErrorList {
+			return validateConditions(f.Status.Conditions, func(c flowv1.FlowSchemaCondition) string { return string(c.Type) })
+		}),
 		Columns: []metav1.TableColumnDefinition{
 			api.NameColumn(),
 			api.TextColumn("PriorityLevel", doc["priorityLevelConfiguration"]),
@@ -112,13 +115,21 @@ func validateRules(r *flowv1.PolicyRulesWithSubjects, at *field.Path) field.Erro
 		errs = append(errs, validateVerbs(n.Verbs, one.Child("verbs"))...)
 		errs = append(errs, validateSet(n.NonResourceURLs, one.Child("nonResourceURLs"), "nonResourceURLs must contain at least one value",
 			"non-resource URLs")...)
+		for j, url := range n.NonResourceURLs {
+			if !slices.Contains(n.NonResourceURLs, wildcard) && !validURL(url) {
+				errs = append(errs, field.Invalid(one.Child("nonResourceURLs").Index(j), url,
+					"must be an absolute path without spaces and empty segments; only its last segment may be '*'"))
+			}
+		}
 	}
 	return errs
 }
 
 func validateSubject(s *flowv1.Subject, at *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	known := false
+	errs := api.OneOf(at.Child("kind"), s.Kind, flowv1.SubjectKindGroup, flowv1.SubjectKindServiceAccount, flowv1.SubjectKindUser)
+	if errs != nil {
+		return errs
+	}
 	for _, k := range []struct {
 		kind flowv1.SubjectKind
 		name string
@@ -135,11 +146,6 @@ func validateSubject(s *flowv1.Subject, at *field.Path) field.ErrorList {
 			errs = append(errs,
 				field.Forbidden(at.Child(k.name), fmt.Sprintf("%s is forbidden when subject kind is not '%s'", k.name, k.kind)))
 		}
-		known = known || s.Kind == k.kind
-	}
-	if !known {
-		return append(errs, field.NotSupported(at.Child("kind"), s.Kind,
-			[]flowv1.SubjectKind{flowv1.SubjectKindGroup, flowv1.SubjectKindServiceAccount, flowv1.SubjectKindUser}))
 	}
 	if s.Kind == flowv1.SubjectKindUser && s.User != nil && s.User.Name == "" {
 		errs = append(errs, field.Required(at.Child("user", "name"), ""))
@@ -166,10 +172,9 @@ func validateSubject(s *flowv1.Subject, at *field.Path) field.ErrorList {
 
 func validateVerbs(verbs []string, at *field.Path) field.ErrorList {
 	errs := validateSet(verbs, at, "verbs must contain at least one value", "verbs")
-	known := []string{"connect", "create", "delete", "deletecollection", "get", "head", "list", "options",
-		"patch", "post", "proxy", "put", "update", "watch"}
+	known := []string{"create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"}
 	for _, v := range verbs {
-		if v != wildcard && !slices.Contains(known, strings.ToLower(v)) {
+		if v != wildcard && !slices.Contains(known, v) {
 			errs = append(errs, field.NotSupported(at, v, known))
 		}
 	}
@@ -205,6 +210,24 @@ func validateResourceRule(r *flowv1.ResourcePolicyRule, at *field.Path) field.Er
 	}
 	for i, n := range r.Namespaces {
 		errs = append(errs, api.Invalid(namespaces.Index(i), n, validation.ValidateNamespaceName(n, false))...)
+	}
+	return errs
+}
+
+func validURL(url string) bool {
+	return strings.HasPrefix(url, "/") && !strings.Contains(url, "//") && !strings.ContainsAny(strings.TrimSuffix(url, "/*"), " *")
+}
+
+// validateConditions requires a type of its own for each condition.
+func validateConditions[T any](all []T, typeOf func(T) string) (errs field.ErrorList) {
+	seen := map[string]bool{}
+	for i, c := range all {
+		at, name := field.NewPath("status", "conditions").Index(i).Child("type"), typeOf(c)
+		errs = append(errs, api.Required(at, name)...)
+		if seen[name] {
+			errs = append(errs, field.Duplicate(at, name))
+		}
+		seen[name] = true
 	}
 	return errs
 }

@@ -2,6 +2,7 @@ package flowcontrol
 
 import (
 	"fmt"
+	"math"
 	"time"
 
 	flowv1 "k8s.io/api/flowcontrol/v1"
@@ -18,6 +19,8 @@ const (
 	defaultHandSize = 8
 	defaultLength   = 50
 	maxQueues       = 10 * 1000 * 1000
+	// hashBits limits the choices of a hand of queues, which a hash selects.
+	hashBits = 60
 )
 
 // PriorityLevelConfiguration returns the definition of the kind that limits the
@@ -33,6 +36,10 @@ func PriorityLevelConfiguration() *api.Kind {
 		New:             func() api.Object { return &flowv1.PriorityLevelConfiguration{} },
 		Default:         api.On(func(p *flowv1.PriorityLevelConfiguration) { defaultLevel(&p.Spec) }),
 		Validate:        api.Check(validateLevel),
+		ValidateStatus: api.CheckPair(func(p, _ *flowv1.PriorityLevelConfiguration) field.ErrorList {
+			return validateConditions(p.Status.Conditions,
+				func(c flowv1.PriorityLevelConfigurationCondition) string { return string(c.Type) })
+		}),
 		Columns: []metav1.TableColumnDefinition{
 			api.NameColumn(),
 			api.TextColumn("Type", flowv1.PriorityLevelConfigurationSpec{}.SwaggerDoc()["type"]),
@@ -87,15 +94,18 @@ func validateLevel(p *flowv1.PriorityLevelConfiguration) field.ErrorList {
 	if (p.Name == exempt) != (s.Type == flowv1.PriorityLevelEnablementExempt) {
 		errs = append(errs, field.Invalid(at.Child("type"), s.Type, "type must be 'Exempt' if and only if `name` is 'exempt'"))
 	}
+	if s.Limited != nil && s.Type != flowv1.PriorityLevelEnablementLimited {
+		errs = append(errs, field.Forbidden(at.Child("limited"), "must be nil if the type is not Limited"))
+	}
+	if s.Exempt != nil && s.Type != flowv1.PriorityLevelEnablementExempt {
+		errs = append(errs, field.Forbidden(at.Child("exempt"), "must be nil if the type is not Exempt"))
+	}
 	switch s.Type {
 	case flowv1.PriorityLevelEnablementExempt:
-		if s.Limited != nil {
-			errs = append(errs, field.Forbidden(at.Child("limited"), "must be nil if the type is not Limited"))
+		if e := s.Exempt; e != nil {
+			errs = append(errs, validateShares(e.NominalConcurrencyShares, e.LendablePercent, at.Child("exempt"))...)
 		}
 	case flowv1.PriorityLevelEnablementLimited:
-		if s.Exempt != nil {
-			errs = append(errs, field.Forbidden(at.Child("exempt"), "must be nil if the type is Limited"))
-		}
 		if s.Limited == nil {
 			errs = append(errs, field.Required(at.Child("limited"), "must not be empty when type is Limited"))
 		} else {
@@ -109,15 +119,19 @@ func validateLevel(p *flowv1.PriorityLevelConfiguration) field.ErrorList {
 	return errs
 }
 
+func validateShares(shares, lendable *int32, at *field.Path) (errs field.ErrorList) {
+	if shares != nil && *shares < 0 {
+		errs = append(errs, field.Invalid(at.Child("nominalConcurrencyShares"), *shares, "must be a non-negative integer"))
+	}
+	if lendable != nil && (*lendable < 0 || *lendable > 100) {
+		errs = append(errs, field.Invalid(at.Child("lendablePercent"), *lendable, "must be between 0 and 100, inclusive"))
+	}
+	return errs
+}
+
 func validateLimited(l *flowv1.LimitedPriorityLevelConfiguration, at *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	if n := l.NominalConcurrencyShares; n != nil && *n < 0 {
-		errs = append(errs, field.Invalid(at.Child("nominalConcurrencyShares"), *n, "must be a non-negative integer"))
-	}
+	errs := validateShares(l.NominalConcurrencyShares, l.LendablePercent, at)
 	errs = append(errs, validateResponse(&l.LimitResponse, at.Child("limitResponse"))...)
-	if n := l.LendablePercent; n != nil && (*n < 0 || *n > 100) {
-		errs = append(errs, field.Invalid(at.Child("lendablePercent"), *n, "must be between 0 and 100, inclusive"))
-	}
 	if n := l.BorrowingLimitPercent; n != nil && *n < 0 {
 		errs = append(errs, field.Invalid(at.Child("borrowingLimitPercent"), *n, "if specified, must be a non-negative integer"))
 	}
@@ -126,18 +140,15 @@ func validateLimited(l *flowv1.LimitedPriorityLevelConfiguration, at *field.Path
 
 func validateResponse(r *flowv1.LimitResponse, at *field.Path) field.ErrorList {
 	q := r.Queuing
-	switch {
-	case r.Type == flowv1.LimitResponseTypeReject && q != nil:
-		return field.ErrorList{field.Forbidden(at.Child("queuing"), "must be nil if limited.limitResponse.type is not Limited")}
-	case r.Type == flowv1.LimitResponseTypeReject:
-		return nil
-	case r.Type != flowv1.LimitResponseTypeQueue:
-		return field.ErrorList{field.NotSupported(at.Child("type"), r.Type,
-			[]flowv1.LimitResponseType{flowv1.LimitResponseTypeQueue, flowv1.LimitResponseTypeReject})}
+	errs := api.OneOf(at.Child("type"), r.Type, flowv1.LimitResponseTypeQueue, flowv1.LimitResponseTypeReject)
+	switch queues := r.Type == flowv1.LimitResponseTypeQueue; {
+	case !queues && q != nil:
+		return append(errs, field.Forbidden(at.Child("queuing"), "must be nil if limited.limitResponse.type is not Queue"))
+	case !queues:
+		return errs
 	case q == nil:
-		return field.ErrorList{field.Required(at.Child("queuing"), "must not be empty if limited.limitResponse.type is Limited")}
+		return field.ErrorList{field.Required(at.Child("queuing"), "must not be empty if limited.limitResponse.type is Queue")}
 	}
-	var errs field.ErrorList
 	at = at.Child("queuing")
 	for _, f := range []struct {
 		name string
@@ -153,6 +164,9 @@ func validateResponse(r *flowv1.LimitResponse, at *field.Path) field.ErrorList {
 	if q.HandSize > q.Queues {
 		errs = append(errs,
 			field.Invalid(at.Child("handSize"), q.HandSize, fmt.Sprintf("should not be greater than queues (%d)", q.Queues)))
+	} else if q.HandSize > 0 && math.Log2(float64(q.Queues))*float64(q.HandSize) > hashBits {
+		errs = append(errs,
+			field.Invalid(at.Child("handSize"), q.HandSize, fmt.Sprintf("queues to the power of handSize must not exceed 2^%d", hashBits)))
 	}
 	return errs
 }

@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -35,7 +34,7 @@ func IPAddress() *api.Kind {
 			if err != nil {
 				return []string{err.Error()}
 			}
-			if ip.String() != name {
+			if ip.String() != name || ip.Is4In6() || ip.Zone() != "" {
 				return []string{"must be a canonical format IP address"}
 			}
 			return nil
@@ -96,9 +95,6 @@ func ServiceCIDR() *api.Kind {
 		New:             func() api.Object { return &networkingv1.ServiceCIDR{} },
 		Validate:        api.Check(validateServiceCIDR),
 		ValidateUpdate:  api.CheckPair(validateServiceCIDRUpdate),
-		ValidateStatus: api.CheckPair(func(c, _ *networkingv1.ServiceCIDR) field.ErrorList {
-			return metavalidation.ValidateConditions(c.Status.Conditions, field.NewPath("status", "conditions"))
-		}),
 		Columns: []metav1.TableColumnDefinition{
 			api.NameColumn(),
 			api.TextColumn("CIDRs", networkingv1.ServiceCIDRSpec{}.SwaggerDoc()["cidrs"]),
@@ -109,6 +105,7 @@ func ServiceCIDR() *api.Kind {
 		}),
 	}, func(c *networkingv1.ServiceCIDR) *networkingv1.ServiceCIDRSpec { return &c.Spec },
 		func(c *networkingv1.ServiceCIDR) *networkingv1.ServiceCIDRStatus { return &c.Status })
+	k.SpecOf = nil
 	k.OnCreate = api.On(func(c *networkingv1.ServiceCIDR) {
 		ready := metav1.Condition{
 			Type: networkingv1.ServiceCIDRConditionReady, Status: metav1.ConditionTrue, Reason: "Ready",

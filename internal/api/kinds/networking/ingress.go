@@ -28,6 +28,7 @@ func Ingress() *api.Kind {
 		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &networkingv1.Ingress{} },
 		Validate:       api.Check(validateIngress),
+		ValidateCreate: api.Check(validateNewIngress),
 		ValidateStatus: api.CheckPair(validateIngressStatus),
 		Columns: []metav1.TableColumnDefinition{
 			api.NameColumn(),

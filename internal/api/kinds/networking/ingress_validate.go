@@ -2,7 +2,6 @@ package networking
 
 import (
 	"fmt"
-	"net/netip"
 	"strconv"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/validation/path"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	netutils "k8s.io/utils/net"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
@@ -25,18 +25,19 @@ func immutable(is, was any, at *field.Path) field.ErrorList {
 	return validation.ValidateImmutableField(is, was, at)
 }
 
-func isIP(s string) bool {
-	_, err := netip.ParseAddr(s)
-	return err == nil
+func isIP(s string) bool { return netutils.ParseIPSloppy(s) != nil }
+
+func validateNewIngress(i *networkingv1.Ingress) field.ErrorList {
+	if class, ok := i.Annotations[classAnnotation]; ok && i.Spec.IngressClassName != nil && class != *i.Spec.IngressClassName {
+		return field.ErrorList{
+			field.Invalid(field.NewPath("annotations", classAnnotation), class, "must match `ingressClassName` when both are specified"),
+		}
+	}
+	return nil
 }
 
 func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 	var errs field.ErrorList
-	const classKey = "kubernetes.io/ingress.class"
-	if class, ok := i.Annotations[classKey]; ok && i.Spec.IngressClassName != nil && class != *i.Spec.IngressClassName {
-		errs = append(errs,
-			field.Invalid(field.NewPath("annotations").Child(classKey), class, "must match `ingressClassName` when both are specified"))
-	}
 	s, at := &i.Spec, field.NewPath("spec")
 	if len(s.Rules) == 0 && s.DefaultBackend == nil {
 		errs = append(errs, field.Invalid(at, s.Rules, "either `defaultBackend` or `rules` must be specified"))

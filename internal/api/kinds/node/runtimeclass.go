@@ -1,11 +1,8 @@
 package node
 
 import (
-	"maps"
-	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	nodev1 "k8s.io/api/node/v1"
 	"k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -27,10 +24,11 @@ func RuntimeClass() *api.Kind {
 		NeedsRevision:  true,
 		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &nodev1.RuntimeClass{} },
-		Default:        api.On(defaultTolerations),
 		Validate: api.Check(func(c *nodev1.RuntimeClass) field.ErrorList {
 			errs := validateHandler(c.Handler)
-			errs = append(errs, validateOverhead(c.Overhead)...)
+			if c.Overhead != nil {
+				errs = append(errs, podspec.ValidateOverhead(c.Overhead.PodFixed, field.NewPath("overhead", "podFixed"))...)
+			}
 			return append(errs, validateScheduling(c.Scheduling)...)
 		}),
 		ValidateUpdate: api.CheckPair(func(c, old *nodev1.RuntimeClass) field.ErrorList {
@@ -47,30 +45,8 @@ func RuntimeClass() *api.Kind {
 	}
 }
 
-func defaultTolerations(c *nodev1.RuntimeClass) {
-	if c.Scheduling == nil {
-		return
-	}
-	for i := range c.Scheduling.Tolerations {
-		if t := &c.Scheduling.Tolerations[i]; t.Operator == "" {
-			t.Operator = corev1.TolerationOpEqual
-		}
-	}
-}
-
 func validateHandler(handler string) field.ErrorList {
 	return api.Invalid(field.NewPath("handler"), handler, utilvalidation.IsDNS1123Label(handler))
-}
-
-func validateOverhead(o *nodev1.Overhead) field.ErrorList {
-	if o == nil {
-		return nil
-	}
-	var errs field.ErrorList
-	for _, name := range slices.Sorted(maps.Keys(o.PodFixed)) {
-		errs = append(errs, podspec.ValidateQuantity(name, o.PodFixed[name], field.NewPath("overhead", "podFixed").Key(string(name)))...)
-	}
-	return errs
 }
 
 func validateScheduling(s *nodev1.Scheduling) field.ErrorList {

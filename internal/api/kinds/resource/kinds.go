@@ -137,6 +137,10 @@ func ResourceSlice() *api.Kind {
 		New:                 func() api.Object { return &resourcev1.ResourceSlice{} },
 		Default: api.On(func(s *resourcev1.ResourceSlice) {
 			for i := range s.Spec.Devices {
+				for name, a := range s.Spec.Devices[i].Attributes { // lists of values are an alpha feature
+					a.BoolValues, a.IntValues, a.StringValues, a.VersionValues = nil, nil, nil, nil
+					s.Spec.Devices[i].Attributes[name] = a
+				}
 				for j := range s.Spec.Devices[i].Taints {
 					if t := &s.Spec.Devices[i].Taints[j]; t.TimeAdded == nil && !s.CreationTimestamp.IsZero() {
 						t.TimeAdded = s.CreationTimestamp.DeepCopy()

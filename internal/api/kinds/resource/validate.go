@@ -28,7 +28,8 @@ const (
 
 func validateClass(c *resourcev1.DeviceClass) field.ErrorList {
 	at := field.NewPath("spec")
-	errs := validateSelectors(c.Spec.Selectors, at.Child("selectors"))
+	errs := append(validateSelectors(c.Spec.Selectors, at.Child("selectors")),
+		api.MaxItems(at.Child("config"), len(c.Spec.Config), resourcev1.DeviceConfigMaxSize)...)
 	for i := range c.Spec.Config {
 		errs = append(errs, validateConfiguration(&c.Spec.Config[i].DeviceConfiguration, at.Child("config").Index(i))...)
 	}
@@ -47,6 +48,8 @@ func validateSelectors(all []resourcev1.DeviceSelector, at *field.Path) field.Er
 			errs = append(errs, field.Required(at.Index(i).Child("cel"), ""))
 		} else if strings.TrimSpace(s.CEL.Expression) == "" {
 			errs = append(errs, field.Required(at.Index(i).Child("cel", "expression"), ""))
+		} else if len(s.CEL.Expression) > resourcev1.CELSelectorExpressionMaxLength {
+			errs = append(errs, field.TooLong(at.Index(i).Child("cel", "expression"), "", resourcev1.CELSelectorExpressionMaxLength))
 		}
 	}
 	return errs
@@ -85,6 +88,8 @@ func validateClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) field.ErrorL
 	var errs field.ErrorList
 	devices, seen := at.Child("devices"), map[string]bool{}
 	errs = append(errs, api.MaxItems(devices.Child("requests"), len(s.Devices.Requests), maxRequests)...)
+	errs = append(errs, api.MaxItems(devices.Child("constraints"), len(s.Devices.Constraints), resourcev1.DeviceConstraintsMaxSize)...)
+	errs = append(errs, api.MaxItems(devices.Child("config"), len(s.Devices.Config), resourcev1.DeviceConfigMaxSize)...)
 	for i := range s.Devices.Requests {
 		r, one := &s.Devices.Requests[i], devices.Child("requests").Index(i)
 		errs = append(errs, validateLabel(r.Name, one.Child("name"))...)
@@ -100,13 +105,13 @@ func validateClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) field.ErrorL
 	for i, c := range s.Devices.Constraints {
 		one := devices.Child("constraints").Index(i)
 		errs = append(errs, validateNamed(c.Requests, seen, one.Child("requests"))...)
-		switch {
-		case c.MatchAttribute != nil:
+		if c.MatchAttribute != nil {
 			errs = append(errs, validateAttributeName(string(*c.MatchAttribute), true, one.Child("matchAttribute"))...)
-		case c.DistinctAttribute != nil:
+		}
+		if c.DistinctAttribute != nil {
 			errs = append(errs, validateAttributeName(string(*c.DistinctAttribute), true, one.Child("distinctAttribute"))...)
-		default:
-			errs = append(errs, field.Required(one.Child("matchAttribute"), ""))
+		} else if c.MatchAttribute == nil {
+			errs = append(errs, field.Required(one, "must have matchAttribute or distinctAttribute"))
 		}
 	}
 	for i := range s.Devices.Config {

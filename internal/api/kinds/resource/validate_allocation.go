@@ -41,6 +41,7 @@ func validateAllocation(c *resourcev1.ResourceClaim, old *resourcev1.AllocationR
 			validateBinding(r.BindingConditions, r.BindingFailureConditions, one),
 			validateTolerations(r.Tolerations, one.Child("tolerations")))...)
 	}
+	errs = append(errs, api.MaxItems(at.Child("devices", "config"), len(a.Devices.Config), 2*resourcev1.DeviceConfigMaxSize)...)
 	for i, config := range a.Devices.Config {
 		one := at.Child("devices", "config").Index(i)
 		errs = append(errs, slices.Concat(

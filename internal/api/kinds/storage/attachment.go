@@ -5,7 +5,6 @@ import (
 
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
@@ -103,7 +102,11 @@ func validateAttachStatus(s *storagev1.VolumeAttachmentStatus) field.ErrorList {
 		name string
 		is   *storagev1.VolumeError
 	}{{"attachError", s.AttachError}, {"detachError", s.DetachError}} {
-		if f.is != nil && len(f.is.Message) > maxAttachMessage {
+		if f.is == nil {
+			continue
+		}
+		errs = append(errs, api.NotNegative(at.Child(f.name, "errorCode"), int64(ptr.Deref(f.is.ErrorCode, 0)))...)
+		if len(f.is.Message) > maxAttachMessage {
 			errs = append(errs, field.TooLong(at.Child(f.name, "message"), "", maxAttachMessage))
 		}
 	}
@@ -155,13 +158,8 @@ func validateCapacity(c *storagev1.CSIStorageCapacity) field.ErrorList {
 		errs = append(errs,
 			api.Invalid(field.NewPath("storageClassName"), c.StorageClassName, utilvalidation.IsDNS1123Subdomain(c.StorageClassName))...)
 	}
-	for _, f := range []struct {
-		name string
-		is   *resource.Quantity
-	}{{"capacity", c.Capacity}, {"maximumVolumeSize", c.MaximumVolumeSize}} {
-		if f.is != nil && f.is.Sign() < 0 {
-			errs = append(errs, field.Invalid(field.NewPath(f.name), f.is.String(), validation.IsNegativeErrorMsg))
-		}
+	if q := c.Capacity; q != nil && q.Sign() < 0 {
+		errs = append(errs, field.Invalid(field.NewPath("capacity"), q.String(), validation.IsNegativeErrorMsg))
 	}
 	return errs
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
@@ -77,7 +79,7 @@ func validateClass(c *storagev1.StorageClass) field.ErrorList {
 	errs := validateProvisioner(c.Provisioner, field.NewPath("provisioner"))
 	errs = append(errs, validateParameters(c.Parameters, true, field.NewPath("parameters"))...)
 	policies := []corev1.PersistentVolumeReclaimPolicy{corev1.PersistentVolumeReclaimDelete, corev1.PersistentVolumeReclaimRetain}
-	if c.ReclaimPolicy != nil && !slices.Contains(policies, *c.ReclaimPolicy) {
+	if ptr.Deref(c.ReclaimPolicy, "") != "" && !slices.Contains(policies, *c.ReclaimPolicy) {
 		errs = append(errs, field.NotSupported(field.NewPath("reclaimPolicy"), *c.ReclaimPolicy, policies))
 	}
 	modes := []storagev1.VolumeBindingMode{storagev1.VolumeBindingImmediate, storagev1.VolumeBindingWaitForFirstConsumer}
@@ -119,14 +121,15 @@ func validateParameters(params map[string]string, mayBeEmpty bool, at *field.Pat
 
 func validateTopologies(terms []corev1.TopologySelectorTerm, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
+	seen := map[string]bool{}
 	for i, t := range terms {
-		keys := map[string]bool{}
+		keys := map[string][]string{}
 		for j, e := range t.MatchLabelExpressions {
 			expr := at.Index(i).Child("matchLabelExpressions").Index(j)
-			if keys[e.Key] {
+			if _, twice := keys[e.Key]; twice {
 				errs = append(errs, field.Duplicate(expr.Child("key"), e.Key))
 			}
-			keys[e.Key] = true
+			keys[e.Key] = slices.Sorted(slices.Values(e.Values))
 			values := map[string]bool{}
 			if len(e.Values) == 0 {
 				errs = append(errs, field.Required(expr.Child("values"), ""))
@@ -139,12 +142,13 @@ func validateTopologies(terms []corev1.TopologySelectorTerm, at *field.Path) fie
 			}
 			errs = append(errs, metavalidation.ValidateLabelName(e.Key, expr.Child("key"))...)
 		}
-		for n := range i {
-			if equality.Semantic.DeepEqual(terms[n], t) {
-				errs = append(errs, field.Duplicate(at.Index(i).Child("matchLabelExpressions"), ""))
-				break
-			}
+		sorted := fmt.Sprintf("%q", keys)
+		if list := at.Index(i).Child("matchLabelExpressions"); len(keys) == 0 {
+			errs = append(errs, field.Required(list, ""))
+		} else if seen[sorted] {
+			errs = append(errs, field.Duplicate(list, ""))
 		}
+		seen[sorted] = true
 	}
 	return errs
 }
@@ -173,7 +177,7 @@ func VolumeAttributesClass() *api.Kind {
 		Verbs:      api.AllVerbs(),
 		New:        func() api.Object { return &storagev1.VolumeAttributesClass{} },
 		Validate: api.Check(func(c *storagev1.VolumeAttributesClass) field.ErrorList {
-			errs := api.ValidateDriverName(c.DriverName, field.NewPath("driverName"))
+			errs := validateProvisioner(c.DriverName, field.NewPath("driverName"))
 			return append(errs, validateParameters(c.Parameters, false, field.NewPath("parameters"))...)
 		}),
 		ValidateUpdate: api.CheckPair(func(c, old *storagev1.VolumeAttributesClass) field.ErrorList {

@@ -20,6 +20,7 @@ const (
 	minTokenSeconds  = 10 * 60
 	maxTokenSeconds  = 1 << 32
 	minUpdateSeconds = 10
+	maxNodeID        = 256
 	unset            = "<unset>"
 )
 
@@ -29,14 +30,13 @@ func CSIDriver() *api.Kind {
 	return &api.Kind{
 		Group: storagev1.GroupName, Version: "v1", Kind: "CSIDriver",
 		Resource: "csidrivers", Singular: "csidriver",
-		NeedsRevision: true,
-		Warn:          api.Warn(warnDriver),
-		Verbs:         api.AllVerbs(),
-		New:           func() api.Object { return &storagev1.CSIDriver{} },
-		Default:       api.On(defaultDriver),
-		Validate: api.Check(func(d *storagev1.CSIDriver) field.ErrorList {
-			return append(api.ValidateDriverName(d.Name, field.NewPath("name")), validateDriver(&d.Spec, field.NewPath("spec"))...)
-		}),
+		NeedsRevision:  true,
+		Warn:           api.Warn(warnDriver),
+		Verbs:          api.AllVerbs(),
+		New:            func() api.Object { return &storagev1.CSIDriver{} },
+		Default:        api.On(defaultDriver),
+		SpecOf:         api.Of(func(d *storagev1.CSIDriver) any { return &d.Spec }),
+		Validate:       api.Check(func(d *storagev1.CSIDriver) field.ErrorList { return validateDriver(&d.Spec, field.NewPath("spec")) }),
 		ValidateUpdate: api.CheckPair(validateDriverUpdate),
 		Columns: []metav1.TableColumnDefinition{
 			api.NameColumn(),
@@ -113,6 +113,7 @@ func validateDriver(s *storagev1.CSIDriverSpec, at *field.Path) field.ErrorList 
 		token := at.Child("tokenRequests").Index(i)
 		if audiences[t.Audience] {
 			errs = append(errs, field.Duplicate(token.Child("audience"), t.Audience))
+			continue
 		}
 		audiences[t.Audience] = true
 		if t.ExpirationSeconds == nil {
@@ -179,8 +180,8 @@ func validateNode(n *storagev1.CSINode) field.ErrorList {
 		if d.NodeID == "" {
 			errs = append(errs, field.Required(at.Child("nodeID"), d.NodeID))
 		}
-		if len(d.NodeID) > 192 {
-			errs = append(errs, field.Invalid(at.Child("nodeID"), d.NodeID, fmt.Sprintf("must be %d characters or less", 192)))
+		if len(d.NodeID) > maxNodeID {
+			errs = append(errs, field.Invalid(at.Child("nodeID"), d.NodeID, fmt.Sprintf("must be %d characters or less", maxNodeID)))
 		}
 		if d.Allocatable != nil && d.Allocatable.Count != nil && *d.Allocatable.Count < 0 {
 			errs = append(errs, field.Invalid(at.Child("allocatable", "count"), *d.Allocatable.Count, "must be greater than or equal to 0"))
@@ -211,7 +212,7 @@ func validateNodeUpdate(n, old *storagev1.CSINode) field.ErrorList {
 	for _, was := range old.Spec.Drivers {
 		for _, is := range n.Spec.Drivers {
 			if is.Name == was.Name && (is.NodeID != was.NodeID || !slices.Equal(is.TopologyKeys, was.TopologyKeys)) {
-				errs = append(errs, field.Invalid(field.NewPath("CSINodeDriver"), is, "field is immutable"))
+				errs = append(errs, field.Invalid(field.NewPath("spec", "drivers"), is, "field is immutable"))
 			}
 		}
 	}

@@ -2,7 +2,7 @@ base: {apiVersion: apps/v1, kind: Deployment, metadata: {name: d, namespace: sho
 bad:
 - {set: {metadata: {name: D}}, want: "metadata.name: Invalid value"}
 - {set: {spec: {replicas: -1}}, want: "spec.replicas: Invalid value", text: must be greater than or equal to 0}
-- {set: {spec: {selector: null}}, want: "spec.selector: Required value"}
+- {set: {spec: {selector: null}}, want: "spec.selector: Required value; spec.template.metadata.labels: Invalid value"}
 - {set: {spec: {selector: {matchLabels: null}}}, want: "spec.selector: Invalid value", text: empty selector is invalid for deployment}
 - {set: {spec: {selector: {matchLabels: {a: c}}}}, want: "spec.template.metadata.labels: Invalid value", text: "`selector` does not match template `labels`"}
 - {set: {spec: {selector: {matchExpressions: [{key: a, operator: Near}]}}}, want: "spec.selector.matchExpressions[0].operator: Invalid value; spec.selector: Invalid value", text: not a valid selector operator}
@@ -26,7 +26,7 @@ bad:
 - {set: {metadata: {name: R}}, want: "metadata.name: Invalid value"}
 - {set: {spec: {replicas: -1}}, want: "spec.replicas: Invalid value"}
 - {set: {spec: {minReadySeconds: -1}}, want: "spec.minReadySeconds: Invalid value"}
-- {set: {spec: {selector: null}}, want: "spec.selector: Required value"}
+- {set: {spec: {selector: null}}, want: "spec.selector: Required value; spec.template.metadata.labels: Invalid value"}
 - {set: {spec: {selector: {matchLabels: null}}}, want: "spec.selector: Invalid value", text: empty selector is invalid for}
 - {set: {spec: {selector: {matchLabels: {a: c}}}}, want: "spec.template.metadata.labels: Invalid value"}
 - {set: {spec: {template: {metadata: {labels: {x: "y z"}}}}}, want: "spec.template.labels: Invalid value"}
@@ -67,7 +67,7 @@ bad:
 - {set: {spec: {updateStrategy: {rollingUpdate: {maxUnavailable: 0}}}}, want: "spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value", text: cannot be 0}
 - {set: {spec: {persistentVolumeClaimRetentionPolicy: {whenDeleted: Burn}}}, want: "spec.persistentVolumeClaimRetentionPolicy.whenDeleted: Unsupported value", text: 'supported values: "Retain", "Delete"'}
 - {set: {spec: {ordinals: {start: -1}}}, want: "spec.ordinals.start: Invalid value"}
-- {set: {spec: {selector: null}}, want: "spec.selector: Required value"}
+- {set: {spec: {selector: null}}, want: "spec.selector: Required value; spec.template.metadata.labels: Invalid value"}
 - {set: {spec: {selector: {matchLabels: null}}}, want: "spec.selector: Invalid value", text: empty selector is invalid for statefulset}
 - {set: {spec: {selector: {matchLabels: {a: c}}}}, want: "spec.template.metadata.labels: Invalid value"}
 - {set: {spec: {template: {spec: {restartPolicy: Never}}}}, want: "spec.template.spec.restartPolicy: Unsupported value"}

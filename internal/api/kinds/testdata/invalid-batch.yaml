@@ -14,7 +14,7 @@ bad:
 - {set: {spec: {managedBy: me}}, want: "spec.managedBy: Invalid value"}
 - {set: {spec: {template: {spec: {restartPolicy: Always}}}}, want: "spec.template.spec.restartPolicy: Required value", text: 'valid values: "OnFailure", "Never"'}
 - {set: {spec: {template: {spec: {restartPolicy: null}}}}, want: "spec.template.spec.restartPolicy: Required value"}
-- {set: {spec: {selector: {matchLabels: {a: b}}}}, want: "spec.selector: Invalid value; spec.template.metadata.labels: Invalid value", text: "`selector` not auto-generated"}
+- {set: {spec: {selector: {matchLabels: {a: b}}}}, want: "spec.template.metadata.labels: Invalid value; spec.selector: Invalid value", text: "`selector` not auto-generated"}
 - {set: {spec: {manualSelector: true}}, want: "spec.selector: Required value; spec.template.metadata.labels: Invalid value"}
 - {set: {spec: {template: {metadata: {labels: {controller-uid: mine}}}}}, want: "spec.template.metadata.labels[controller-uid]: Invalid value", text: must be 'u'}
 - {set: {spec: {podReplacementPolicy: Never}}, want: "spec.podReplacementPolicy: Unsupported value", text: 'supported values: "Failed", "TerminatingOrFailed"'}
@@ -25,6 +25,9 @@ bad:
 - {set: {spec: {completionMode: Indexed, completions: 3, successPolicy: {rules: [{succeededIndexes: 0-7}]}}}, want: "spec.successPolicy.rules[0].succeededIndexes: Invalid value", text: too large index}
 - {status: true, set: {status: {active: -1}}, want: "status.active: Invalid value"}
 - {status: true, set: {status: {completionTime: "2026-01-02T03:04:05Z"}}, want: "status.completionTime: Invalid value", text: cannot set completionTime when there is no Complete=True condition}
+- {status: true, was: {spec: {completionMode: Indexed, completions: 9, backoffLimitPerIndex: 1}}, set: {status: {completedIndexes: "0,3-5", failedIndexes: "1-2,5"}}, want: "status.failedIndexes: Invalid value", text: must not contain an index of completedIndexes}
+- {status: true, was: {spec: {completionMode: Indexed, completions: 9, backoffLimitPerIndex: 1}}, set: {status: {completedIndexes: "0,3-5", failedIndexes: "1-2,6"}}, want: ""}
+- {status: true, was: {status: {startTime: "2026-01-02T03:00:00Z", conditions: [{type: Suspended, status: "True"}]}}, set: {status: {startTime: "2026-01-02T04:00:00Z", conditions: [{type: Suspended, status: "False"}]}}, want: ""}
 ---
 base: {apiVersion: batch/v1, kind: Job, metadata: {name: j, namespace: shop, uid: u}, spec: {manualSelector: true, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}
 few: what may not change of a job

@@ -11,7 +11,7 @@ bad:
 - {set: {data: {"a/b": c}}, want: "data[a/b]: Invalid value", text: a valid config key must consist of alphanumeric characters}
 - {set: {data: {"..": c}}, want: "data[..]: Invalid value"}
 - {set: {binaryData: {"a b": AAE=}}, want: "binaryData[a b]: Invalid value"}
-- {set: {binaryData: {a: AAE=}}, want: "data[a]: Invalid value; binaryData[a]: Invalid value", text: duplicate of key present in}
+- {set: {binaryData: {a: AAE=}}, want: "data[a]: Invalid value", text: duplicate of key present in}
 - {update: true, was: {immutable: true}, set: {data: {a: c}}, want: "data: Forbidden", text: "field is immutable when `immutable` is set"}
 - {update: true, was: {immutable: true}, set: {binaryData: {z: AAI=}}, want: "binaryData: Forbidden", text: "field is immutable when `immutable` is set"}
 - {update: true, was: {immutable: true}, set: {immutable: false}, want: "immutable: Forbidden", text: "field is immutable when `immutable` is set"}
@@ -78,25 +78,30 @@ bad:
 - {update: true, set: {spec: {podCIDR: 10.244.1.0/24, podCIDRs: [10.244.1.0/24]}}, want: "spec.podCIDRs: Forbidden", text: node updates may not change podCIDR except from "" to valid}
 - {update: true, set: {spec: {providerID: c}}, want: "spec.providerID: Forbidden", text: node updates may not change providerID except from "" to valid}
 - {status: true, set: {status: {addresses: [{type: Hostname, address: a}, {type: Hostname, address: a}]}}, want: "status.addresses[1]: Duplicate value"}
+- {set: {metadata: {annotations: {scheduler.alpha.kubernetes.io/taints: '[{"key": "a", "effect": "Never"}]'}}}, want: "metadata.annotations.scheduler.alpha.kubernetes.io/taints[0].effect: Unsupported value"}
+- {status: true, set: {metadata: {annotations: {scheduler.alpha.kubernetes.io/taints: a}}}, want: "metadata.annotations.scheduler.alpha.kubernetes.io/taints: Invalid value"}
+- {set: {metadata: {annotations: {scheduler.alpha.kubernetes.io/preferAvoidPods: '{"preferAvoidPods": [{}]}'}}}, want: "metadata.annotations.scheduler.alpha.kubernetes.io/preferAvoidPods[0].podSignature.podController: Required value"}
+- {set: {status: {nodeInfo: {swap: {capacity: 0}}}}, want: "status.nodeInfo.swap.capacity: Invalid value"}
 ---
 base: {apiVersion: v1, kind: Event, metadata: {name: e, namespace: shop}, involvedObject: {kind: Pod, namespace: shop, name: p}, reason: Pulled, type: Normal, eventTime: "2026-01-02T03:04:05.000000Z", reportingComponent: example.com/c, reportingInstance: i, action: Pull}
 bad:
-- {set: {metadata: {name: E}}, want: "metadata.name: Invalid value"}
-- {set: {involvedObject: {namespace: other}}, want: "involvedObject.namespace: Invalid value", text: does not match event.namespace}
+- {set: {metadata: {name: a%b}}, want: "metadata.name: Invalid value"}
+- {set: {eventTime: null, involvedObject: {namespace: other}}, want: "involvedObject.namespace: Invalid value", text: does not match event.namespace}
 - {set: {involvedObject: {namespace: null}}, want: "involvedObject.namespace: Invalid value"}
-- {set: {reportingComponent: a b}, want: "reportingController: Invalid value"}
-- {set: {reportingComponent: ""}, want: "reportingController: Required value; reportingController: Invalid value; reportingController: Invalid value"}
+- {set: {reportingComponent: a b}, want: "reportingComponent: Invalid value"}
+- {set: {reportingComponent: ""}, want: "reportingComponent: Required value; reportingComponent: Invalid value; reportingComponent: Invalid value"}
 - {set: {reportingInstance: ""}, want: "reportingInstance: Required value"}
 - {set: {action: ""}, want: "action: Required value"}
 - {set: {reason: ""}, want: "reason: Required value"}
-- {set: {type: Odd}, want: "type: Invalid value", text: 'has invalid value: must be "Normal" or "Warning"'}
-- {set: {series: {count: 1, lastObservedTime: "2026-01-02T03:04:05.000000Z"}}, want: "series.count: Invalid value", text: should be at least 2}
-- {set: {series: {count: 2}}, want: "series.lastObservedTime: Required value"}
+- {set: {type: Odd}, want: ""}
+- {set: {series: {count: 1, lastObservedTime: "2026-01-02T03:04:05.000000Z"}}, want: ""}
+- {set: {series: {count: 2}}, want: ""}
+- {set: {metadata: {name: "system:a.1", finalizers: [f]}}, want: ""}
 ---
 base: {apiVersion: v1, kind: Endpoints, metadata: {name: web, namespace: shop}, subsets: [{addresses: [{ip: 10.0.0.1}], ports: [{port: 80}]}]}
 bad:
 - {set: {metadata: {name: a b}}, want: "metadata.name: Invalid value"}
-- {set: {metadata: {annotations: {endpoints.kubernetes.io/last-change-trigger-time: noon}}}, want: "metadata.annotations[endpoints.kubernetes.io/last-change-trigger-time]: Invalid value"}
+- {set: {metadata: {annotations: {endpoints.kubernetes.io/last-change-trigger-time: noon}}}, want: ""}
 - {set: {subsets: [{ports: [{port: 80}]}]}, want: "subsets[0]: Required value", text: "must specify `addresses` or `notReadyAddresses`"}
 - {set: {subsets: [{addresses: [{ip: here}]}]}, want: "subsets[0].addresses[0].ip: Invalid value", text: must be a valid IP address}
 - {set: {subsets: [{addresses: [{ip: 127.0.0.1}]}]}, want: "subsets[0].addresses[0].ip: Invalid value", text: may not be in the loopback range}
@@ -256,6 +261,18 @@ bad:
 - {status: true, set: {status: {podIPs: [{ip: x}]}}, want: "status.podIPs[0]: Invalid value"}
 - {set: {metadata: {annotations: {wherry.dev/start-after: "db.shared.svc"}}}, want: "metadata.annotations[wherry.dev/start-after]: Invalid value", text: 'such as "db,cache.shared"'}
 - {set: {metadata: {annotations: {wherry.dev/start-after: "a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a"}}}, want: "metadata.annotations[wherry.dev/start-after]: Invalid value", text: lists 33 Services; at most 32}
+- {status: true, was: {status: {qosClass: BestEffort}}, set: {status: {qosClass: Guaranteed}}, want: "status.qosClass: Invalid value", text: immutable}
+- {status: true, set: {metadata: {annotations: {container.apparmor.security.beta.kubernetes.io/c: unconfined}}}, want: "metadata.annotations[container.apparmor.security.beta.kubernetes.io/c]: Forbidden"}
+- {status: true, was: {status: {ephemeralContainerStatuses: [{name: e, state: {terminated: {exitCode: 1}}}]}}, set: {status: {ephemeralContainerStatuses: [{name: e, state: {running: {}}}]}}, want: "status.ephemeralContainerStatuses[0].state: Forbidden"}
+- {status: true, set: {status: {ephemeralContainerStatuses: [{name: e, allocatedResourcesStatus: [{name: cpu}]}]}}, want: "status.ephemeralContainerStatuses[0].allocatedResourcesStatus: Forbidden"}
+- {status: true, set: {status: {containerStatuses: [{name: c, user: {linux: {uid: -1, gid: 4294967295}}}]}}, want: "status.containerStatuses[0].user.linux.uid: Invalid value"}
+- {status: true, set: {status: {containerStatuses: [{name: c, allocatedResourcesStatus: [{name: example.com/a, resources: [{resourceID: a, health: Fine}, {resourceID: a, health: Healthy}]}]}]}}, want: "status.containerStatuses[0].allocatedResourcesStatus[0].name: Invalid value; status.containerStatuses[0].allocatedResourcesStatus[0].resources[0].health: Unsupported value; status.containerStatuses[0].allocatedResourcesStatus[0].resources[1].resourceID: Duplicate value"}
+- {status: true, set: {status: {resourceClaimStatuses: [{name: a, resourceClaimName: A}]}}, want: "status.resourceClaimStatuses[0].name: Invalid value; status.resourceClaimStatuses[0].resourceClaimName: Invalid value"}
+- {status: true, set: {status: {extendedResourceClaimStatus: {resourceClaimName: a, requestMappings: [{containerName: c, resourceName: example.com/a, requestName: a}]}}}, want: "status.extendedResourceClaimStatus.requestMappings[0].resourceName: Invalid value"}
+- {update: true, was: {spec: {schedulingGates: [{name: a}], affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{}]}}}}}, set: {spec: {affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: a, operator: Exists}]}]}}}}}, want: "spec: Forbidden"}
+- {set: {spec: {overhead: {hugepages-2Mi: 3Mi}}}, want: "spec.overhead[hugepages-2Mi]: Invalid value; spec.overhead: Forbidden"}
+- {set: {spec: {resourceClaims: [{name: a, resourceClaimName: a}], containers: [{name: c, image: i, resources: {claims: [{name: a}, {name: a, request: B}]}}]}}, want: "spec.containers[0].resources.claims[1]: Duplicate value; spec.containers[0].resources.claims[1].request: Invalid value"}
+- {set: {spec: {serviceAccountName: a, hostNetwork: true, initContainers: [{name: i, image: i, ports: [{containerPort: 80, hostPort: 81}]}], volumes: [{name: v, projected: {sources: [{serviceAccountToken: {path: t}}, {serviceAccountToken: {path: t}}]}}]}}, want: ""}
 ---
 base: {apiVersion: v1, kind: Service, metadata: {name: web, namespace: shop}, spec: {clusterIP: 10.96.0.9, ports: [{port: 80}]}}
 bad:
@@ -277,3 +294,5 @@ bad:
 - {set: {spec: {loadBalancerClass: a/b}}, want: "spec.loadBalancerClass: Forbidden", text: "may only be used when `type` is 'LoadBalancer'"}
 - {update: true, set: {spec: {clusterIP: 10.96.0.10, clusterIPs: [10.96.0.10]}}, want: "spec.clusterIPs[0]: Invalid value", text: may not change once set}
 - {status: true, set: {status: {loadBalancer: {ingress: [{ip: 192.0.2.1}]}}}, want: "status.loadBalancer.ingress: Forbidden", text: "may only be used when `spec.type` is"}
+- {set: {metadata: {annotations: {service.kubernetes.io/topology-mode: Auto, service.kubernetes.io/topology-aware-hints: Disabled}}}, want: "metadata.annotations[service.kubernetes.io/topology-mode]: Invalid value"}
+- {update: true, was: {spec: {ipFamilies: [IPv4]}}, set: {spec: {type: ExternalName, externalName: a.b, ipFamilies: [IPv6]}}, want: "spec.ipFamilies: Forbidden"}

@@ -4,7 +4,7 @@ bad:
 - {set: {metadata: {name: ""}}, want: "metadata.name: Required value"}
 - {set: {metadata: {labels: {"a b": c}}}, want: "metadata.labels: Invalid value"}
 - {set: {metadata: {annotations: {"a b": c}}}, want: "metadata.annotations: Invalid value"}
-- {set: {metadata: {finalizers: [f]}}, want: "metadata.finalizers[0]: Invalid value"}
+- {set: {metadata: {finalizers: [f]}}, want: ""}
 - {set: {spec: {leaseDurationSeconds: 0}}, want: "spec.leaseDurationSeconds: Invalid value", text: must be greater than 0}
 - {set: {spec: {leaseDurationSeconds: -1}}, want: "spec.leaseDurationSeconds: Invalid value"}
 - {set: {spec: {leaseTransitions: -1}}, want: "spec.leaseTransitions: Invalid value", text: must be greater than or equal to 0}
@@ -27,3 +27,5 @@ bad:
 - {set: {ports: [{port: 1}, {port: 2}]}, want: "ports[1].name: Duplicate value"}
 - {set: {ports: [{port: 1, protocol: ICMP}]}, want: "ports[0].protocol: Unsupported value"}
 - {update: true, set: {addressType: IPv6, endpoints: []}, want: "addressType: Invalid value", text: field is immutable}
+- {set: {endpoints: [{addresses: [10.0.0.1], hints: {forNodes: [{name: a}, {name: a}, {name: A}]}}]}, want: "endpoints[0].hints.forNodes[1].name: Duplicate value; endpoints[0].hints.forNodes[2].name: Invalid value"}
+- {set: {addressType: IPv6, endpoints: [{addresses: ["FD00::1"]}]}, want: "endpoints[0].addresses[0]: Invalid value", text: canonical}

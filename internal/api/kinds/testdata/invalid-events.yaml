@@ -8,8 +8,8 @@ bad:
 - {set: {deprecatedCount: 2}, want: "count: Invalid value", text: needs to be unset}
 - {set: {deprecatedSource: {component: c}}, want: "source: Invalid value", text: needs to be unset}
 - {set: {series: {count: 1, lastObservedTime: null}}, want: "series.count: Invalid value; series.lastObservedTime: Required value"}
-- {set: {regarding: {namespace: other}}, want: "involvedObject.namespace: Invalid value"}
-- {set: {reportingController: ""}, want: "reportingController: Required value; reportingController: Invalid value; reportingController: Invalid value"}
+- {set: {regarding: {namespace: other}}, want: ""}
+- {set: {reportingController: ""}, want: "reportingController: Invalid value; reportingController: Invalid value"}
 - {set: {action: ""}, want: "action: Required value"}
 - {update: true, set: {note: red}, want: "message: Invalid value", text: field is immutable}
 - {update: true, set: {reason: Other}, want: "reason: Invalid value", text: field is immutable}

@@ -15,6 +15,9 @@ bad:
 - {status: true, set: {status: {certificate: Q0E=}}, want: "status.certificate: Invalid value"}
 - {status: true, set: {status: {conditions: [{type: Failed, status: "False"}]}}, want: "status.conditions[0].status: Unsupported value"}
 - {status: true, set: {status: {conditions: [{type: Mine, status: ""}]}}, want: "status.conditions[0].status: Required value"}
+- {status: true, set: {status: {conditions: [{type: Approved, status: "True"}]}}, want: "status.conditions: Forbidden", text: /approval}
+- {status: true, was: {status: {conditions: [{type: Failed, status: "True"}]}}, set: {status: {conditions: null}}, want: "status.conditions: Forbidden", text: may not remove}
+- {status: true, was: {status: {certificate: LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0tCk1JSDhNSUd2b0FNQ0FRSUNBUUV3QlFZREsyVndNQTB4Q3pBSkJnTlZCQU1NQW1OaE1DQVhEVEkyTVRJeU5qRTEKTURjek1sb1lEekl4TWpZeE1qQXlNVFV3TnpNeVdqQU5NUXN3Q1FZRFZRUUREQUpqWVRBcU1BVUdBeXRsY0FNaApBS0prNzRySllwOWNHQ0RkenpvOVI2dU9VWC9ncVlhZ0hvd0dlc0M4S2laa296SXdNREFQQmdOVkhSTUJBZjhFCkJUQURBUUgvTUIwR0ExVWREZ1FXQkJUYlpudHJiYjFmSmd1UFBjUFduSkx3WDY3WnpqQUZCZ01yWlhBRFFRQjcKd2dFUXJTL0NLS1N6NVFRR3RhemwrREc1N0wvUE53aTZ0V2FCdkVMUWtWbzExWlVBTlAvdmdud0VNcDRGQXFVUgo5bXZZUUhKL09GTDlZOFJNTy93UAotLS0tLUVORCBDRVJUSUZJQ0FURS0tLS0tCg==}}, set: {status: {certificate: null}}, want: "status.certificate: Forbidden"}
 ---
 base: {apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: {name: guard}, webhooks: [{name: a.example.com, clientConfig: {url: "https://a.example.com"}, sideEffects: None, admissionReviewVersions: [v1]}]}
 bad:
@@ -65,6 +68,10 @@ bad:
 - {set: {spec: {paramKind: {apiVersion: "", kind: ""}}}, want: "spec.paramKind.apiVersion: Required value; spec.paramKind.kind: Required value"}
 - {set: {spec: {variables: [{name: a-b, expression: ""}]}}, want: "spec.variables[0].name: Invalid value; spec.variables[0].expression: Required value"}
 - {set: {spec: {auditAnnotations: [{key: "a b", valueExpression: ""}]}}, want: "spec.auditAnnotations[0].key: Invalid value; spec.auditAnnotations[0].valueExpression: Required value"}
+- {set: {metadata: {finalizers: [f]}, spec: {validations: [{expression: "true &&\ntrue"}]}}, want: ""}
+- {set: {spec: {variables: [{name: namespace, expression: "1"}]}}, want: "spec.variables[0].name: Invalid value"}
+- {set: {spec: {validations: [{expression: "true", reason: Unauthorized}]}}, want: "spec.validations[0].reason: Unsupported value"}
+- {status: true, set: {status: {typeChecking: {expressionWarnings: [{fieldRef: "spec.a["}]}}}, want: "status.typeChecking.expressionWarnings[0].warning: Required value; status.typeChecking.expressionWarnings[0].fieldRef: Invalid value"}
 ---
 base: {apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicyBinding, metadata: {name: few}, spec: {policyName: few, validationActions: [Deny]}}
 bad:
@@ -94,6 +101,7 @@ bad:
 - {set: {spec: {mutations: [{patchType: ApplyConfiguration, applyConfiguration: {expression: "Object{}"}, jsonPatch: {expression: "[JSONPatch{op: 'remove', path: '/spec'}]"}}]}}, want: "spec.mutations[0].jsonPatch: Invalid value"}
 - {set: {spec: {reinvocationPolicy: null}}, want: "spec.reinvocationPolicy: Required value"}
 - {set: {spec: {reinvocationPolicy: Often}}, want: "spec.reinvocationPolicy: Unsupported value", text: 'supported values: "IfNeeded", "Never"'}
+- {set: {spec: {matchConstraints: {resourceRules: [{operations: [DELETE], apiGroups: [""], apiVersions: [v1], resources: [pods]}]}}}, want: "spec.matchConstraints.resourceRules[0].operations: Unsupported value"}
 ---
 base: {apiVersion: admissionregistration.k8s.io/v1, kind: MutatingAdmissionPolicyBinding, metadata: {name: blue}, spec: {policyName: blue}}
 bad:
@@ -108,6 +116,7 @@ bad:
 - {set: {spec: {matchResources: {matchPolicy: Near}}}, want: "spec.matchResources.matchPolicy: Unsupported value"}
 - {set: {spec: {matchResources: {objectSelector: {matchLabels: {"a b": c}}}}}, want: "spec.matchResources.objectSelector.matchLabels: Invalid value"}
 - {set: {spec: {matchResources: {resourceRules: [{resourceNames: [a, a], operations: [CREATE], apiGroups: [a], apiVersions: [v1], resources: [x]}]}}}, want: "spec.matchResources.resourceRules[0].resourceNames[1]: Duplicate value"}
+- {set: {spec: {matchResources: {resourceRules: [{operations: [DELETE], apiGroups: [""], apiVersions: [v1], resources: [pods, "*"]}]}}}, want: "spec.matchResources.resourceRules[0].operations: Unsupported value"}
 ---
 base: {apiVersion: admissionregistration.k8s.io/v1beta1, kind: MutatingAdmissionPolicy, metadata: {name: red}, spec: {reinvocationPolicy: Never, matchConstraints: {resourceRules: [{operations: [CREATE], apiGroups: [""], apiVersions: [v1], resources: [pods]}]}, mutations: [{patchType: ApplyConfiguration, applyConfiguration: {expression: "Object{}"}}]}}
 few: its rules are those of v1
@@ -134,6 +143,7 @@ bad:
 - {set: {spec: {caBundle: Q0E=, insecureSkipTLSVerify: true}}, want: "spec.insecureSkipTLSVerify: Invalid value", text: may not be true if caBundle is present}
 - {set: {spec: {service: null, caBundle: Q0E=}}, want: "spec.caBundle: Invalid value", text: local APIServices may not have a caBundle}
 - {set: {spec: {service: null, insecureSkipTLSVerify: true}}, want: "spec.insecureSkipTLSVerify: Invalid value"}
+- {status: true, set: {status: {conditions: [{type: Available, status: Maybe}]}}, want: "status.conditions[0].status: Unsupported value"}
 ---
 base: {apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: FlowSchema, metadata: {name: shop}, spec: {priorityLevelConfiguration: {name: shop}}}
 bad:
@@ -149,21 +159,26 @@ bad:
 - {set: {spec: {rules: [{subjects: [{kind: User}], nonResourceRules: [{verbs: [get], nonResourceURLs: [/x]}]}]}}, want: "spec.rules[0].subjects[0].user: Required value", text: user is required when subject kind is 'User'}
 - {set: {spec: {rules: [{subjects: [{kind: User, user: {name: a}, group: {name: b}}], nonResourceRules: [{verbs: [get], nonResourceURLs: [/x]}]}]}}, want: "spec.rules[0].subjects[0].group: Forbidden", text: group is forbidden when subject kind is not 'Group'}
 - {set: {spec: {rules: [{subjects: [{kind: User, user: {name: a}}], resourceRules: [{verbs: ["*", get], apiGroups: [], resources: []}]}]}}, want: "spec.rules[0].resourceRules[0].verbs: Invalid value; spec.rules[0].resourceRules[0].apiGroups: Required value; spec.rules[0].resourceRules[0].resources: Required value; spec.rules[0].resourceRules[0].namespaces: Required value"}
+- {set: {spec: {rules: [{subjects: [{kind: Group, group: {name: a}}], nonResourceRules: [{verbs: [post], nonResourceURLs: ["/a/*", "/a*"]}]}]}}, want: "spec.rules[0].nonResourceRules[0].verbs: Unsupported value; spec.rules[0].nonResourceRules[0].nonResourceURLs[1]: Invalid value"}
+- {status: true, set: {status: {conditions: [{type: Dangling}, {type: Dangling}]}}, want: "status.conditions[1].type: Duplicate value"}
 ---
 base: {apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: PriorityLevelConfiguration, metadata: {name: shop}, spec: {type: Limited, limited: {limitResponse: {type: Queue, queuing: {}}}}}
 bad:
 - {set: {metadata: {name: A_b}}, want: "metadata.name: Invalid value"}
-- {set: {spec: {type: Endless}}, want: "spec.type: Unsupported value", text: 'supported values: "Exempt", "Limited"'}
+- {set: {spec: {type: Endless}}, want: "spec.limited: Forbidden; spec.type: Unsupported value", text: 'supported values: "Exempt", "Limited"'}
 - {set: {spec: {type: Exempt, limited: null}}, want: "spec.type: Invalid value", text: type must be 'Exempt' if and only if `name` is 'exempt'}
 - {set: {spec: {limited: null}}, want: "spec.limited: Required value", text: must not be empty when type is Limited}
-- {set: {spec: {exempt: {}}}, want: "spec.exempt: Forbidden", text: must be nil if the type is Limited}
+- {set: {spec: {exempt: {}}}, want: "spec.exempt: Forbidden", text: must be nil if the type is not Exempt}
 - {set: {spec: {limited: {nominalConcurrencyShares: -1}}}, want: "spec.limited.nominalConcurrencyShares: Invalid value", text: must be a non-negative integer}
 - {set: {spec: {limited: {lendablePercent: 101}}}, want: "spec.limited.lendablePercent: Invalid value", text: "must be between 0 and 100, inclusive"}
 - {set: {spec: {limited: {borrowingLimitPercent: -1}}}, want: "spec.limited.borrowingLimitPercent: Invalid value"}
-- {set: {spec: {limited: {limitResponse: {type: Cry}}}}, want: "spec.limited.limitResponse.type: Unsupported value"}
+- {set: {spec: {limited: {limitResponse: {type: Cry}}}}, want: "spec.limited.limitResponse.type: Unsupported value; spec.limited.limitResponse.queuing: Forbidden"}
 - {set: {spec: {limited: {limitResponse: {type: Reject}}}}, want: "spec.limited.limitResponse.queuing: Forbidden"}
 - {set: {spec: {limited: {limitResponse: {queuing: null}}}}, want: "spec.limited.limitResponse.queuing: Required value"}
 - {set: {spec: {limited: {limitResponse: {queuing: {queues: 4, handSize: 5}}}}}, want: "spec.limited.limitResponse.queuing.handSize: Invalid value", text: should not be greater than queues (4)}
+- {set: {spec: {limited: {limitResponse: {queuing: {queues: 256}}}}}, want: "spec.limited.limitResponse.queuing.handSize: Invalid value"}
+- {set: {metadata: {name: exempt}, spec: {type: Exempt, limited: null, exempt: {lendablePercent: 101}}}, want: "spec.exempt.lendablePercent: Invalid value"}
+- {status: true, set: {status: {conditions: [{status: "True"}]}}, want: "status.conditions[0].type: Required value"}
 ---
 base: {apiVersion: resource.k8s.io/v1, kind: DeviceClass, metadata: {name: gpu}, spec: {selectors: [{cel: {expression: "true"}}], config: [{opaque: {driver: gpu.example.com, parameters: {a: 1}}}]}}
 bad:
@@ -192,6 +207,7 @@ bad:
 - {set: {spec: {devices: {constraints: [{requests: [x], matchAttribute: d/a}]}}}, want: "spec.devices.constraints[0].requests[0]: Invalid value"}
 - {update: true, set: {spec: {devices: {requests: [{name: two, exactly: {deviceClassName: gpu}}]}}}, want: "spec: Invalid value", text: field is immutable}
 - {status: true, set: {status: {reservedFor: [{resource: pods, name: a, uid: "1"}]}}, want: "status.reservedFor: Forbidden"}
+- {set: {spec: {devices: {constraints: [{matchAttribute: a.b/c, distinctAttribute: a}]}}}, want: "spec.devices.constraints[0].distinctAttribute: Invalid value"}
 ---
 base: {apiVersion: resource.k8s.io/v1, kind: ResourceClaimTemplate, metadata: {name: each, namespace: shop}, spec: {spec: {devices: {requests: [{name: one, exactly: {deviceClassName: gpu}}]}}}}
 bad:
@@ -205,6 +221,7 @@ bad:
 - {set: {spec: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, allocationMode: All, count: 2}}]}}}}, want: "spec.spec.devices.requests[0].exactly.count: Invalid value"}
 - {set: {spec: {spec: {devices: {config: [{requests: [x], opaque: {driver: d, parameters: {a: 1}}}]}}}}, want: "spec.spec.devices.config[0].requests[0]: Invalid value"}
 - {update: true, set: {spec: {spec: {devices: {requests: [{name: two, exactly: {deviceClassName: gpu}}]}}}}, want: "spec: Invalid value", text: field is immutable}
+- {set: {spec: {metadata: {uid: a}}}, want: "spec.metadata.uid: Forbidden"}
 ---
 base: {apiVersion: resource.k8s.io/v1, kind: ResourceSlice, metadata: {name: n1}, spec: {driver: gpu.example.com, nodeName: n1, pool: {name: n1, generation: 1, resourceSliceCount: 1}, devices: [{name: d0}]}}
 bad:

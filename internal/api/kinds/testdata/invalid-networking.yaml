@@ -25,6 +25,8 @@ bad:
 - {set: {spec: {tls: [{secretName: A_b}]}}, want: "spec.tls[0].secretName: Invalid value"}
 - {status: true, set: {status: {loadBalancer: {ingress: [{ip: 300.1.1.1}]}}}, want: "status.loadBalancer.ingress[0].ip: Invalid value"}
 - {status: true, set: {status: {loadBalancer: {ingress: [{hostname: 192.0.2.1}]}}}, want: "status.loadBalancer.ingress[0].hostname: Invalid value"}
+- {update: true, set: {metadata: {annotations: {kubernetes.io/ingress.class: other}}}, want: ""}
+- {set: {spec: {rules: [{host: 010.1.2.3}]}}, want: "spec.rules[0].host: Invalid value", text: not an IP address}
 ---
 base: {apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: edge}, spec: {controller: example.com/edge, parameters: {kind: Edge, name: e}}}
 bad:
@@ -55,6 +57,7 @@ bad:
 - {set: {spec: {parentRef: {name: a/b}}}, want: "spec.parentRef.name: Invalid value"}
 - {set: {spec: {parentRef: {namespace: ".."}}}, want: "spec.parentRef.namespace: Invalid value"}
 - {update: true, set: {spec: {parentRef: {name: other}}}, want: "spec.parentRef: Invalid value", text: field is immutable}
+- {set: {metadata: {name: "::ffff:10.1.2.3"}}, want: "metadata.name: Invalid value"}
 ---
 base: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p, namespace: shop}, spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}], ports: [{port: 80}]}]}}
 bad:
@@ -89,4 +92,4 @@ bad:
 - {set: {spec: {cidrs: [x]}}, want: "spec.cidrs[0]: Invalid value"}
 - {update: true, set: {spec: {cidrs: [198.51.100.0/24]}}, want: "spec.cidrs: Invalid value", text: field is immutable}
 - {update: true, set: {spec: {cidrs: [198.51.100.0/24, "2001:db8::/96"]}}, want: "spec.cidrs[0]: Invalid value", text: field is immutable}
-- {status: true, set: {status: {conditions: [{type: Ready, status: Maybe, reason: R, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}}, want: "status.conditions[0].status: Unsupported value"}
+- {status: true, set: {status: {conditions: [{type: Ready, status: Maybe, reason: R, message: "", lastTransitionTime: "2026-01-02T02:00:00Z"}]}}, want: ""}

@@ -1,6 +1,6 @@
 base: {apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: b, namespace: shop}, spec: {minAvailable: 1, selector: {matchLabels: {a: b}}}}
 bad:
-- {set: {metadata: {name: B}}, want: "metadata.name: Invalid value"}
+- {set: {metadata: {name: B}}, want: ""}
 - {set: {metadata: {labels: {"a b": c}}}, want: "metadata.labels: Invalid value"}
 - {set: {spec: {maxUnavailable: 1}}, want: "spec: Invalid value", text: minAvailable and maxUnavailable cannot be both set}
 - {set: {spec: {minAvailable: -1}}, want: "spec.minAvailable: Invalid value", text: must be greater than or equal to 0}

@@ -16,15 +16,17 @@ bad:
 - {update: true, set: {parameters: {a: c}}, want: "parameters: Forbidden", text: updates to parameters are forbidden.}
 - {update: true, set: {reclaimPolicy: Retain}, want: "reclaimPolicy: Forbidden", text: updates to reclaimPolicy are forbidden.}
 - {update: true, set: {volumeBindingMode: WaitForFirstConsumer}, want: "volumeBindingMode: Invalid value", text: field is immutable}
+- {set: {allowedTopologies: [{}]}, want: "allowedTopologies[0].matchLabelExpressions: Required value"}
+- {set: {allowedTopologies: [{matchLabelExpressions: [{key: a, values: [b, c]}]}, {matchLabelExpressions: [{key: a, values: [c, b]}]}]}, want: "allowedTopologies[1].matchLabelExpressions: Duplicate value"}
 ---
 base: {apiVersion: storage.k8s.io/v1, kind: VolumeAttributesClass, metadata: {name: gold}, driverName: disks.example.com, parameters: {a: b}}
 bad:
 - {set: {metadata: {name: A_b}}, want: "metadata.name: Invalid value"}
 - {set: {metadata: {namespace: x}}, want: "metadata.namespace: Forbidden"}
 - {set: {driverName: ""}, want: "driverName: Required value"}
-- {set: {driverName: a_b}, want: "driverName: Invalid value"}
-- {set: {driverName: a..b}, want: "driverName: Invalid value"}
-- {set: {driverName: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa}, want: "driverName: Too long", text: may not be more than 63}
+- {set: {driverName: a_b}, want: ""}
+- {set: {driverName: a b}, want: "driverName: Invalid value"}
+- {set: {driverName: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa}, want: "driverName: Invalid value", text: no more than 63}
 - {set: {parameters: null}, want: "parameters: Required value", text: must contain at least one key/value pair}
 - {set: {parameters: {"": x}}, want: "parameters: Invalid value"}
 - {update: true, set: {driverName: other.example.com}, want: "driverName: Forbidden", text: updates to driverName are forbidden.}
@@ -43,11 +45,12 @@ bad:
 - {set: {spec: {source: {persistentVolumeName: A_b}}}, want: "spec.source.persistentVolumeName: Invalid value"}
 - {set: {spec: {source: {persistentVolumeName: null, inlineVolumeSpec: {hostPath: {path: /x}}}}}, want: "spec.source.inlineVolumeSpec: Required value"}
 - {update: true, set: {spec: {nodeName: n2}}, want: "spec: Invalid value", text: field is immutable}
+- {status: true, set: {status: {attachError: {errorCode: -1}}}, want: "status.attachError.errorCode: Invalid value"}
 ---
 base: {apiVersion: storage.k8s.io/v1, kind: CSIDriver, metadata: {name: disks.example.com}, spec: {}}
 bad:
-- {set: {metadata: {name: A_b}}, want: "metadata.name: Invalid value; name: Invalid value"}
-- {set: {metadata: {name: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa}}, want: "name: Too long"}
+- {set: {metadata: {name: A_b}}, want: "metadata.name: Invalid value"}
+- {set: {metadata: {name: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa}}, want: ""}
 - {set: {metadata: {namespace: x}}, want: "metadata.namespace: Forbidden"}
 - {set: {spec: {fsGroupPolicy: Sometimes}}, want: "spec.fsGroupPolicy: Unsupported value", text: 'supported values: "File", "None", "ReadWriteOnceWithFSType"'}
 - {set: {spec: {volumeLifecycleModes: [Eternal]}}, want: "spec.volumeLifecycleModes: Unsupported value", text: 'supported values: "Ephemeral", "Persistent"'}
@@ -69,8 +72,8 @@ bad:
 - {set: {spec: {drivers: [{name: d, nodeID: "n", topologyKeys: [a, a]}]}}, want: "spec.drivers[0].topologyKeys[1]: Duplicate value"}
 - {set: {spec: {drivers: [{name: d, nodeID: "n", topologyKeys: []}, {name: d, nodeID: "n", topologyKeys: []}]}}, want: "spec.drivers[1].name: Duplicate value"}
 - {set: {spec: {drivers: [{name: d, nodeID: "n", topologyKeys: [], allocatable: {count: -1}}]}}, want: "spec.drivers[0].allocatable.count: Invalid value"}
-- {update: true, set: {spec: {drivers: [{name: disks.example.com, nodeID: n2, topologyKeys: [a]}]}}, want: "CSINodeDriver: Invalid value", text: field is immutable}
-- {update: true, set: {spec: {drivers: [{name: disks.example.com, nodeID: n1, topologyKeys: [b]}]}}, want: "CSINodeDriver: Invalid value", text: field is immutable}
+- {update: true, set: {spec: {drivers: [{name: disks.example.com, nodeID: n2, topologyKeys: [a]}]}}, want: "spec.drivers: Invalid value", text: field is immutable}
+- {update: true, set: {spec: {drivers: [{name: disks.example.com, nodeID: n1, topologyKeys: [b]}]}}, want: "spec.drivers: Invalid value", text: field is immutable}
 ---
 base: {apiVersion: storage.k8s.io/v1, kind: CSIStorageCapacity, metadata: {name: c, namespace: shop}, storageClassName: fast, nodeTopology: {matchLabels: {a: b}}}
 bad:
@@ -79,7 +82,7 @@ bad:
 - {set: {storageClassName: ""}, want: "storageClassName: Required value"}
 - {set: {storageClassName: A_b}, want: "storageClassName: Invalid value"}
 - {set: {capacity: -1}, want: "capacity: Invalid value", text: must be greater than or equal to 0}
-- {set: {maximumVolumeSize: -1Gi}, want: "maximumVolumeSize: Invalid value"}
+- {set: {maximumVolumeSize: -1Gi}, want: ""}
 - {set: {nodeTopology: {matchLabels: {"a b": c}}}, want: "nodeTopology.matchLabels: Invalid value"}
 - {set: {nodeTopology: {matchExpressions: [{key: a, operator: Near}]}}, want: "nodeTopology.matchExpressions[0].operator: Invalid value"}
 - {update: true, set: {storageClassName: other}, want: "storageClassName: Invalid value", text: field is immutable}
@@ -112,3 +115,4 @@ bad:
 - {set: {scheduling: {tolerations: [{key: "a b"}]}}, want: "scheduling.tolerations[0].key: Invalid value"}
 - {set: {scheduling: {tolerations: [{key: a, value: b}, {key: a, value: b}]}}, want: "scheduling.tolerations[1]: Duplicate value"}
 - {update: true, set: {handler: other}, want: "handler: Invalid value", text: field is immutable}
+- {set: {overhead: {podFixed: {pods: "1"}}}, want: "overhead.podFixed[pods]: Invalid value"}

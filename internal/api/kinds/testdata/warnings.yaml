@@ -7,7 +7,7 @@
   was: {metadata: {name: web.1}}
 - object: {apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: a, image: b, ports: [{containerPort: 80}]}]}}
 - object: {apiVersion: v1, kind: PodTemplate, metadata: {name: a}, template: {spec: {imagePullSecrets: [{}], containers: [{name: a, image: b}]}}}
-  was: {metadata: {name: a}}
+  was: {metadata: {name: a, generation: 1}}
   want: ['template.spec.imagePullSecrets[0].name: invalid empty name ""']
 - object: {apiVersion: v1, kind: ReplicationController, metadata: {name: a.b}, spec: {template: {metadata: {annotations: {container.apparmor.security.beta.kubernetes.io/a: unconfined}}, spec: {containers: [{name: a, image: b}]}}}}
   want:
@@ -31,7 +31,7 @@
   want: ['spec.template.spec.nodeSelector[node-role.kubernetes.io/master]: use "node-role.kubernetes.io/control-plane" instead']
 - object: {apiVersion: apps/v1, kind: StatefulSet, metadata: {name: a}, spec: {revisionHistoryLimit: -1, volumeClaimTemplates: [{metadata: {name: v}, spec: {resources: {requests: {storage: 1500m}}}}], template: {spec: {volumes: [{name: g, gitRepo: {repository: x}}], containers: [{name: a, image: b}]}}}}
   want:
-  - "spec.template.spec.volumes[0].gitRepo: deprecated in v1.11"
+  - "spec.template.spec.volumes[0].gitRepo: deprecated in v1.11, and disabled by default in v1.33+"
   - 'spec.volumeClaimTemplates[0].resources.requests[storage]: fractional byte value "1500m" is invalid, must be an integer'
   - "spec.revisionHistoryLimit: a negative value retains all historical revisions; a value >= 0 is recommended"
 - object: {apiVersion: batch/v1, kind: Job, metadata: {name: a}, spec: {completionMode: Indexed, completions: 100001, parallelism: 10001, template: {spec: {containers: [{name: a, image: b, env: [{name: A, value: a}, {name: A, value: b}]}]}}}}
