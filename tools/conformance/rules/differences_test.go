@@ -18,7 +18,7 @@ func differ(what, field, detail string) difference {
 }
 
 var (
-	subscript = regexp.MustCompile(`\[[^]]*\]`)
+	subscript = regexp.MustCompile(`\.?\[[^]]*\]`)
 	template  = regexp.MustCompile(`^(spec\.jobtemplate\.)?(spec\.)?template\.`)
 	container = regexp.MustCompile(`(init|ephemeral)containers`)
 )
@@ -62,12 +62,15 @@ func unmatched(errs, other []problem, side string) (out []difference) {
 	}
 	for _, e := range errs {
 		if !slices.ContainsFunc(other, func(o problem) bool { return related(plain(e.Field)+".", plain(o.Field)+".") }) {
-			detail := e.Text
-			if len(other) > 0 {
-				detail = fmt.Sprintf("%.150s (the other: %s: %.150s)", e.Text, other[0].Field, other[0].Text)
-			}
-			out = append(out, differ(what, e.Field, detail))
+			out = append(out, differ(what, e.Field, fmt.Sprintf("%.250s", e.Text)+listed(" | the other: ", other)+listed(" | all: ", errs)))
 		}
+	}
+	return out
+}
+
+func listed(label string, errs []problem) (out string) {
+	for _, e := range errs {
+		out += fmt.Sprintf("%s%s: %.150s", label, e.Field, e.Text)
 	}
 	return out
 }

@@ -174,7 +174,7 @@ func (m mutator) mutate(obj object, wanted func(path string) bool) string {
 	} else {
 		m.fill(p.value, p.field)
 	}
-	return fmt.Sprintf("%s = %.300s", p.path, encode(p.value.Interface()))
+	return fmt.Sprintf("%s = %s", p.path, encode(p.value.Interface()))
 }
 
 // fill gives v another value. Lists and maps get one more entry.

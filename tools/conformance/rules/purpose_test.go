@@ -16,7 +16,7 @@ var intended = sync.OnceValue(func() (out []*regexp.Regexp) {
 	}
 	for line := range strings.Lines(string(b)) {
 		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
-			out = append(out, regexp.MustCompile(line))
+			out = append(out, regexp.MustCompile("(?s)"+line))
 		}
 	}
 	return out

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -202,6 +203,9 @@ func (c *comparison) update(obj, old object, subresource, change string) {
 	c.compare(write{Kind: c.kind, Subresource: subresource, Object: obj, Old: old}, change)
 }
 
+// keptAlpha matches alpha fields that only Kubernetes stores in some places. Wherry never has an old object with such a field.
+var keptAlpha = regexp.MustCompile(`"(stopSignal|healthStatus)":`)
+
 // compare reports the differences in a write. It returns the stored object if both sides accept the write alike.
 func (c *comparison) compare(w write, change string) object {
 	c.writes++
@@ -224,19 +228,19 @@ func (c *comparison) compare(w write, change string) object {
 	alike := true
 	for _, d := range differences(ours, theirs) {
 		line := fmt.Sprintf("%s %s: %s", c.kind.Kind, operation, d.text)
-		if onPurpose(line) {
+		if onPurpose(line + " | after " + change) {
 			continue
 		}
 		alike = false
 		if class := d.class(c.kind.Kind); !c.reported[class] {
 			c.reported[class] = true
-			c.t.Errorf("%.500s\n\tafter %s", line, change)
+			c.t.Errorf("%.500s\n\tafter %.300s", line, change)
 			if testing.Verbose() {
 				c.t.Logf("write: %s", encode(w))
 			}
 		}
 	}
-	if !alike || stored == nil || len(ours.Errors) > 0 {
+	if !alike || stored == nil || len(ours.Errors) > 0 || keptAlpha.Match(encode(w.Object)) {
 		return nil
 	}
 	stored.SetResourceVersion("1")

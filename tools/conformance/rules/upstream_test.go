@@ -1,15 +1,18 @@
 package rules
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/authorization/authorizerfactory"
 	apirequest "k8s.io/apiserver/pkg/endpoints/request"
@@ -182,10 +185,17 @@ func upstreamStrategies() map[string]strategies {
 		"ResourceClaim":                    {"": claim, "status": resourceclaim.NewStatusStrategy(claim)},
 		"ResourceClaimTemplate":            {"": resourceclaimtemplate.NewStrategy(adminNamespaces{})},
 		"MutatingAdmissionPolicy":          {"": mutatingadmissionpolicy.NewStrategy(nil, nil)},
-		"MutatingAdmissionPolicyBinding":   {"": mutatingadmissionpolicybinding.NewStrategy(nil, nil, nil)},
+		"MutatingAdmissionPolicyBinding":   {"": mutatingadmissionpolicybinding.NewStrategy(nil, nil, noResolver{})},
 		"ValidatingAdmissionPolicy":        {"": policy, "status": validatingadmissionpolicy.NewStatusStrategy(policy)},
-		"ValidatingAdmissionPolicyBinding": {"": validatingadmissionpolicybinding.NewStrategy(nil, nil, nil)},
+		"ValidatingAdmissionPolicyBinding": {"": validatingadmissionpolicybinding.NewStrategy(nil, nil, noResolver{})},
 	}
+}
+
+// noResolver is never asked, because the strategies of bindings have no authorizer. They only require that it exists.
+type noResolver struct{}
+
+func (noResolver) Resolve(schema.GroupVersionKind) (schema.GroupVersionResource, error) {
+	return schema.GroupVersionResource{}, errors.ErrUnsupported
 }
 
 // adminNamespaces allows administrative access to devices in every namespace.
@@ -213,6 +223,10 @@ func (s strategies) upstream(ctx context.Context, w write) (v verdict, stored ob
 		Namespace: w.Object.GetNamespace(), Name: w.Object.GetName(), Verb: "update",
 	})
 	ctx = apirequest.WithUser(apirequest.WithNamespace(ctx, w.Object.GetNamespace()), &user.DefaultInfo{})
+	if s, ok := w.Object.(*corev1.Service); ok && w.Subresource == "" {
+		old, _ := w.Old.(*corev1.Service)
+		w.Object = withAllocations(s, old)
+	}
 	obj, err := internal(w.Object)
 	if err != nil {
 		return v, nil, err
@@ -240,6 +254,9 @@ func (s strategies) upstream(ctx context.Context, w write) (v verdict, stored ob
 	}
 	stored = reencoded(out.(object))
 	legacyscheme.Scheme.Default(stored) // as on every read
+	if s, ok := stored.(*corev1.Service); ok && s.Spec.Type == corev1.ServiceTypeExternalName {
+		s.Spec.InternalTrafficPolicy = nil // the storage of Services hides it
+	}
 	v.Object = generic(stored)
 	return v, stored, nil
 }
@@ -248,8 +265,56 @@ func (s strategies) upstream(ctx context.Context, w write) (v verdict, stored ob
 func internal(obj object) (runtime.Object, error) {
 	out := obj.DeepCopyObject()
 	legacyscheme.Scheme.Default(out)
-	if s, ok := out.(*corev1.Service); ok && s.Spec.ClusterIP != "" && len(s.Spec.ClusterIPs) == 0 {
-		s.Spec.ClusterIPs = []string{s.Spec.ClusterIP} // done by the storage of Services, before the strategy
-	}
 	return legacyscheme.Scheme.ConvertToVersion(out, runtime.InternalGroupVersioner)
+}
+
+// withAllocations returns a copy of a Service with the allocated values of old that it omits, and with its clusterIP in
+// clusterIPs. Kubernetes does this in the storage of Services, which needs etcd, before the strategy runs. old may be nil.
+func withAllocations(s, old *corev1.Service) *corev1.Service {
+	s = s.DeepCopy()
+	legacyscheme.Scheme.Default(s)
+	is := &s.Spec
+	if old == nil {
+		if is.ClusterIP != "" && len(is.ClusterIPs) == 0 {
+			is.ClusterIPs = []string{is.ClusterIP}
+		}
+		return s
+	}
+	was := old.Spec.DeepCopy()
+	both := func(types ...corev1.ServiceType) bool {
+		return slices.Contains(types, is.Type) && slices.Contains(types, was.Type)
+	}
+	if is.Type != corev1.ServiceTypeExternalName && was.Type != corev1.ServiceTypeExternalName {
+		is.ClusterIP, is.IPFamilyPolicy = cmp.Or(is.ClusterIP, was.ClusterIP), cmp.Or(is.IPFamilyPolicy, was.IPFamilyPolicy)
+		if len(is.ClusterIPs) == 0 {
+			is.ClusterIPs = was.ClusterIPs
+		}
+		if len(is.IPFamilies) == 0 {
+			is.IPFamilies = was.IPFamilies
+		}
+		if p := is.IPFamilyPolicy; p != nil && *p == corev1.IPFamilyPolicySingleStack {
+			if slices.Equal(is.ClusterIPs, was.ClusterIPs) {
+				is.ClusterIPs = is.ClusterIPs[:min(len(is.ClusterIPs), 1)]
+			}
+			if slices.Equal(is.IPFamilies, was.IPFamilies) {
+				is.IPFamilies = is.IPFamilies[:min(len(is.IPFamilies), 1)]
+			}
+		}
+	}
+	if is.ClusterIP != was.ClusterIP && slices.Equal(is.ClusterIPs, was.ClusterIPs) {
+		is.ClusterIPs = slices.DeleteFunc([]string{is.ClusterIP}, func(ip string) bool { return ip == "" })
+	} else if is.ClusterIP == was.ClusterIP && len(is.ClusterIPs) == 0 {
+		is.ClusterIPs = was.ClusterIPs
+	}
+	for _, former := range was.Ports {
+		i := slices.IndexFunc(is.Ports, func(p corev1.ServicePort) bool { return p.Name == former.Name && p.NodePort == 0 })
+		if i >= 0 && both(corev1.ServiceTypeNodePort, corev1.ServiceTypeLoadBalancer) &&
+			!slices.ContainsFunc(is.Ports, func(p corev1.ServicePort) bool { return p.NodePort == former.NodePort }) {
+			is.Ports[i].NodePort = former.NodePort
+		}
+	}
+	if both(corev1.ServiceTypeLoadBalancer) && is.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
+		is.HealthCheckNodePort = cmp.Or(is.HealthCheckNodePort, was.HealthCheckNodePort)
+	}
+	return s
 }

@@ -88,3 +88,58 @@ spec:
   metrics:
   - {type: External, external: {metric: {name: a}, target: {type: Value, value: "1"}}}
   - {type: ContainerResource, containerResource: {name: cpu, container: a, target: {type: Utilization, averageUtilization: 50}}}
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: claims
+  annotations: {container.apparmor.security.beta.kubernetes.io/a: runtime/default}
+spec:
+  nodeName: a
+  restartPolicy: Never
+  securityContext: {appArmorProfile: {type: RuntimeDefault}}
+  resourceClaims: [{name: a, resourceClaimName: a}]
+  resources: {limits: {cpu: "2", memory: 2Gi}}
+  overhead: {cpu: 100m}
+  containers:
+  - name: a
+    image: a
+    resources: {limits: {example.com/a: "1", memory: 1Gi, hugepages-2Mi: 2Mi}, claims: [{name: a}]}
+    restartPolicy: Never
+    restartPolicyRules: [{action: Restart, exitCodes: {operator: In, values: [1]}}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: rich}
+spec:
+  type: LoadBalancer
+  selector: {app: a}
+  clusterIP: 10.1.2.3
+  clusterIPs: [10.1.2.3, "fd00::1"]
+  ipFamilies: [IPv4, IPv6]
+  ipFamilyPolicy: RequireDualStack
+  externalTrafficPolicy: Local
+  healthCheckNodePort: 30081
+  sessionAffinity: ClientIP
+  ports: [{name: a, port: 80, nodePort: 30080}, {name: b, port: 81, nodePort: 30082, targetPort: web}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: alias}
+spec: {type: ExternalName, externalName: a.b}
+---
+apiVersion: resource.k8s.io/v1
+kind: ResourceSlice
+metadata: {name: rich}
+spec:
+  driver: a.b
+  pool: {name: a, resourceSliceCount: 1}
+  perDeviceNodeSelection: true
+  devices:
+  - name: a
+    nodeName: a
+    allowMultipleAllocations: true
+    consumesCounters: [{counterSet: a, counters: {a: {value: "1"}}}]
+    capacity: {memory: {value: 2Gi, requestPolicy: {default: 1Gi, validRange: {min: 1Gi, step: 1Gi}}}}
+    bindingConditions: [a]
+    bindingFailureConditions: [b]
