@@ -38,6 +38,10 @@ func FeaturesToResize(s, old *corev1.PodSpec) (out []string) {
 	return out
 }
 
+// ReasonNodeShutdown is the reason of a container that ended because its machine shut down. The container has failed, whatever
+// its exit code.
+const ReasonNodeShutdown = "NodeShutdown"
+
 // MayRestartAll reports whether a container has a restart rule with the action RestartAllContainers.
 func MayRestartAll(s *corev1.PodSpec) bool {
 	for _, list := range [][]corev1.Container{s.InitContainers, s.Containers} {

@@ -169,7 +169,7 @@ func (r *run) ended() bool   { return r != nil && r.State != runtime.Running }
 const (
 	// nodeShutdown is the reason of a run that ended because the machine shut down. After the
 	// reboot it marks a run that neither succeeded nor failed.
-	nodeShutdown = "NodeShutdown"
+	nodeShutdown = podspec.ReasonNodeShutdown
 	// shutdownMessage is the message that the kubelet reports.
 	shutdownMessage = "Pod was terminated in response to imminent node shutdown."
 )

@@ -81,11 +81,11 @@ func validatePodAddresses(s *corev1.PodStatus, path *field.Path) (errs field.Err
 
 // validateTransitions checks that a terminated container stays terminated, unless it may restart.
 func validateTransitions(
-	is, was []corev1.ContainerStatus, restarts func(name string, exitCode int32) bool, path *field.Path,
+	is, was []corev1.ContainerStatus, restarts func(name string, failed bool) bool, path *field.Path,
 ) (errs field.ErrorList) {
 	ended := map[string]bool{}
 	for _, c := range was {
-		if t := c.State.Terminated; t != nil && !restarts(c.Name, t.ExitCode) {
+		if t := c.State.Terminated; t != nil && !restarts(c.Name, t.ExitCode != 0 || t.Reason == podspec.ReasonNodeShutdown) {
 			ended[c.Name] = true
 		}
 	}
@@ -97,16 +97,16 @@ func validateTransitions(
 	return errs
 }
 
-func neverRestarts(string, int32) bool { return false }
+func neverRestarts(string, bool) bool { return false }
 
 // mayRestart returns a function that reports whether one of the containers may run again after it has ended. The node decides
 // for containers with a policy of their own.
-func mayRestart(spec *corev1.PodSpec, containers []corev1.Container) func(name string, exitCode int32) bool {
+func mayRestart(spec *corev1.PodSpec, containers []corev1.Container) func(name string, failed bool) bool {
 	all := podspec.MayRestartAll(spec)
-	return func(name string, exitCode int32) bool {
+	return func(name string, failed bool) bool {
 		c := containerNamed(containers, name)
 		return all || c != nil && (c.RestartPolicy != nil || spec.RestartPolicy == corev1.RestartPolicyAlways ||
-			spec.RestartPolicy == corev1.RestartPolicyOnFailure && exitCode != 0)
+			spec.RestartPolicy == corev1.RestartPolicyOnFailure && failed)
 	}
 }
 

@@ -102,6 +102,12 @@ func TestPodStatus(t *testing.T) {
 		t.Errorf("after a write of the status the pod is %+v", obj)
 	}
 	match(t, k.ValidateStatus(obj, old), "status.containerStatuses[0].state: Forbidden: may not be transitioned to non-terminated state")
+	// A program may exit with 0 when the machine shuts down, and its container runs again after the boot.
+	halted, booted := old.DeepCopy(), obj.DeepCopy()
+	halted.Spec.RestartPolicy, booted.Spec.RestartPolicy = corev1.RestartPolicyOnFailure, corev1.RestartPolicyOnFailure
+	match(t, k.ValidateStatus(booted, halted), "may not be transitioned")
+	halted.Status.ContainerStatuses[0].State.Terminated.Reason = "NodeShutdown"
+	match(t, k.ValidateStatus(booted, halted))
 	obj.Status.ContainerStatuses = old.Status.ContainerStatuses
 	match(t, k.ValidateStatus(obj, old))
 	obj.Status.PodIPs = []corev1.PodIP{{IP: "x"}, {IP: "x"}}
