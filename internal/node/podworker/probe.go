@@ -79,8 +79,9 @@ func (w *Worker) probe(ctx context.Context, spec *corev1.Container, c *container
 	cfg := probes.Config{
 		Delay: seconds(p.InitialDelaySeconds, 0), Period: seconds(p.PeriodSeconds, 1), Timeout: seconds(p.TimeoutSeconds, 1),
 		Successes: int(max(p.SuccessThreshold, 1)), Failures: int(max(p.FailureThreshold, 1)),
+		Eager: k == startup || k == readiness && !c.probeReady,
 	}
-	check, began := w.node.Probes.counted(w.pod, c.name, k, w.check(spec, c, p)), c.current.StartedAt
+	check, began := w.check(spec, c, p), c.current.StartedAt
 	w.group.Go(func() {
 		probes.Run(ctx, cfg, began, check, func(o probes.Outcome) {
 			w.send(ctx, func(w *Worker) {
@@ -142,6 +143,7 @@ func (w *Worker) address() string {
 
 // probed handles the outcome of a probe.
 func (w *Worker) probed(c *container, k probeKind, p *corev1.Probe, o probes.Outcome) {
+	w.node.Probes.count(w.pod, c.name, k, o)
 	switch o.Result {
 	case probes.Failure:
 		w.event(corev1.EventTypeWarning, "Unhealthy", fmt.Sprintf("%s probe failed: %s", k, o.Output))

@@ -1,9 +1,6 @@
 package podworker
 
 import (
-	"context"
-	"time"
-
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
 
@@ -27,25 +24,16 @@ func NewProbeMetrics(r *prometheus.Registry) *ProbeMetrics {
 	}
 }
 
-// counted returns a check that records the results of check.
-func (m *ProbeMetrics) counted(pod *corev1.Pod, container string, kind probeKind, check probes.Check) probes.Check {
+// count records the outcome of a probe.
+func (m *ProbeMetrics) count(pod *corev1.Pod, container string, kind probeKind, o probes.Outcome) {
 	if m == nil {
-		return check
+		return
 	}
-	name, namespace, uid := pod.Name, pod.Namespace, string(pod.UID)
-	return func(ctx context.Context) (probes.Result, string) {
-		began := time.Now()
-		result, output := check(ctx)
-		if ctx.Err() == context.Canceled { // the probe was stopped
-			return result, output
-		}
-		label := [...]string{
-			probes.Unknown: "unknown", probes.Success: "successful", probes.Warning: "successful", probes.Failure: "failed",
-		}
-		m.total.WithLabelValues(string(kind), container, name, namespace, uid, label[result]).Inc()
-		m.duration.WithLabelValues(string(kind), container, name, namespace).Observe(time.Since(began).Seconds())
-		return result, output
+	label := [...]string{
+		probes.Unknown: "unknown", probes.Success: "successful", probes.Warning: "successful", probes.Failure: "failed",
 	}
+	m.total.WithLabelValues(string(kind), container, pod.Name, pod.Namespace, string(pod.UID), label[o.Result]).Inc()
+	m.duration.WithLabelValues(string(kind), container, pod.Name, pod.Namespace).Observe(o.Took.Seconds())
 }
 
 // forget removes the series of a pod whose probes have ended.

@@ -192,10 +192,10 @@ func TestProbes(t *testing.T) {
 		if *b.status(p).ContainerStatuses[0].Started {
 			t.Error("started before its startup probe")
 		}
-		time.Sleep(5 * time.Second)
+		time.Sleep(9500 * time.Millisecond) // after the last extra check of the first period
 		b.set("up", true)
 		b.set("ready", true)
-		time.Sleep(6 * time.Second)
+		time.Sleep(1500 * time.Millisecond)
 		b.is(p, "Running Ready | a Running ready")
 		b.forget()
 		b.set("ready", false)
@@ -220,6 +220,32 @@ func TestProbes(t *testing.T) {
 		}
 		w.Want(deleted(b.stored(p), 5))
 		b.removed(p, w)
+	})
+}
+
+func TestReadyWhenTheProgramIs(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		c := con("a", "serve")
+		c.StartupProbe, c.LivenessProbe, c.ReadinessProbe = probe("up", 2), probe("live", 2), probe("ready", 1)
+		p := podOf(corev1.RestartPolicyAlways, c)
+		b.run(p)
+		b.is(p, "Running | a Running")
+		b.forget()
+		time.Sleep(300 * time.Millisecond)
+		b.set("up", true)
+		time.Sleep(300 * time.Millisecond)
+		b.set("ready", true)
+		b.set("live", true)
+		time.Sleep(100 * time.Millisecond)
+		b.is(p, "Running Ready | a Running ready")
+		if len(b.events) != 2 { // the first checks of liveness and readiness
+			t.Errorf("events %v", b.events)
+		}
+		b.set("live", false) // the second failure in a row, unless an extra check has succeeded
+		time.Sleep(10 * time.Second)
+		if !b.had("Normal Killing: Container a failed liveness probe, will be restarted") {
+			t.Errorf("events %v", b.events)
+		}
 	})
 }
 

@@ -48,22 +48,28 @@ type Config struct {
 	Timeout time.Duration
 	// Successes and Failures are the thresholds.
 	Successes, Failures int
+	// Eager adds extra checks between the periodic ones until the first success. Only a successful extra check counts.
+	Eager bool
 }
 
 // Outcome is the result of a check and its effect.
 type Outcome struct {
 	Result Result
 	Output string
+	Took   time.Duration
 	// Settled means that the result has reached its threshold.
 	Settled bool
 }
 
 // Run checks until ctx ends. started is the start time of the program. Run calls report after each
-// check, before the next one begins.
+// check that counts, before the next check begins. Checks that count are a period apart, except for the first success.
 func Run(ctx context.Context, cfg Config, started time.Time, check Check, report func(Outcome)) {
-	wait := min(time.Until(started.Add(cfg.Delay)), cfg.Delay) // the clock may have been ahead at the start
+	if !wake.Sleep(ctx, min(time.Until(started.Add(cfg.Delay)), cfg.Delay)) { // the clock may have been ahead at the start
+		return
+	}
 	var row counter
-	for wake.Sleep(ctx, wait) {
+	first, eager, extra := time.Now(), cfg.Eager, false
+	for due := first; ; {
 		began := time.Now()
 		one, cancel := context.WithTimeout(ctx, cfg.Timeout)
 		result, output := check(one)
@@ -71,9 +77,27 @@ func Run(ctx context.Context, cfg Config, started time.Time, check Check, report
 		if ctx.Err() != nil {
 			return
 		}
-		report(Outcome{Result: result, Output: output, Settled: row.settled(cfg, result)})
-		wait = cfg.Period - time.Since(began)
+		took := time.Since(began)
+		eager = eager && result != Success && result != Warning
+		if !extra || !eager {
+			report(Outcome{Result: result, Output: output, Took: took, Settled: row.settled(cfg, result)})
+			due = began.Add(cfg.Period)
+		}
+		wait, pause := time.Until(due), extraPause(time.Since(first), took)
+		if extra = eager && pause+took < wait; extra {
+			wait = pause
+		}
+		if !wake.Sleep(ctx, wait) {
+			return
+		}
 	}
+}
+
+// extraPause returns the pause before an extra check, given the time since the first check and the duration of the last.
+// A program is thus found ready at most a quarter later than it became ready, extra checks take at most a fifth of the
+// time, and they end after four periods.
+func extraPause(waited, took time.Duration) time.Duration {
+	return max(10*time.Millisecond, waited/4, 4*took)
 }
 
 // counter counts consecutive equal results.

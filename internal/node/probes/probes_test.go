@@ -68,6 +68,49 @@ func TestRun(t *testing.T) {
 	}
 }
 
+// TestEager uses a program that answers from a time on, until the first minute has passed.
+func TestEager(t *testing.T) {
+	const ms, never = time.Millisecond, time.Hour
+	for _, tt := range []struct {
+		name        string
+		cfg         Config
+		ready, took time.Duration
+		counted     string // when the checks of the first 25 s began, and their results; + where the threshold is reached
+		checks      int    // in two minutes
+	}{
+		{"at once", Config{}, 0, 0, "0s success+ 10s success+ 20s success+", 12},
+		{"after 300 ms", Config{}, 300 * ms, 0, "0s failure 373ms success+ 10.373s success+ 20.373s success+", 26},
+		{"after the delay", Config{Delay: 5 * time.Second}, 5005 * ms, 0, "5s failure 5.01s success+ 15.01s success+", 13},
+		{"successes stay a period apart", Config{Successes: 2}, 5 * ms, 0, "0s failure 10ms success 10.01s success+ 20.01s success+", 13},
+		{"never", Config{}, never, 0, "0s failure 10s failure 20s failure+", 45},
+		{"a slow check", Config{}, never, 900 * ms, "0s failure 10s failure 20s failure+", 17},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute-ms)
+			defer cancel()
+			cfg, began := tt.cfg, time.Now()
+			cfg.Period, cfg.Timeout, cfg.Successes, cfg.Failures, cfg.Eager = 10*time.Second, time.Second, max(cfg.Successes, 1), 3, true
+			var counted []string
+			checks := 0
+			Run(ctx, cfg, began, func(context.Context) (Result, string) {
+				checks++
+				time.Sleep(tt.took)
+				if at := time.Since(began); at < tt.ready || at > time.Minute {
+					return Failure, ""
+				}
+				return Success, ""
+			}, func(o Outcome) {
+				if at := time.Since(began) - o.Took; at < 25*time.Second {
+					counted = append(counted, fmt.Sprint(at.Round(ms), " ", o.Result, map[bool]string{true: "+"}[o.Settled]))
+				}
+			})
+			if got := strings.Join(counted, " "); got != tt.counted || checks != tt.checks {
+				t.Errorf("%s: %d checks, counted %s; want %d, %s", tt.name, checks, got, tt.checks, tt.counted)
+			}
+		})
+	}
+}
+
 func TestRunTimesOutAndStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 25*time.Second)
