@@ -236,7 +236,7 @@ func (s *Store) addLayer(ctx context.Context, src source, n naming, want layer, 
 		}
 	}
 	return want, s.inTurn(ctx, func() error {
-		if err := errors.Join(writeRecipe(ctx, packed, tmp, ""), os.RemoveAll(fromPeer)); err != nil {
+		if err := errors.Join(completeRecipe(ctx, packed, tmp), os.RemoveAll(fromPeer)); err != nil {
 			return err
 		}
 		return s.publishLayer(tmp, want)

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"archive/tar"
 	"bufio"
 	"bytes"
 	"context"
@@ -105,19 +106,38 @@ func unpackFile(ctx context.Context, path, dir, diff string) (bare []string, byt
 	}
 	defer plain.Close()
 	h := sha256.New()
-	tar := io.TeeReader(plain, h)
-	u := newUnpacker(dir)
-	bytes, err = archive.Apply(ctx, dir, tar, archive.WithFilter(u.filter), archive.WithConvertWhiteout(u.whiteout))
-	if err == nil {
-		_, err = io.Copy(io.Discard, tar) // the digest also covers data after the end of the archive
-	}
+	r, err := newRecorder(io.TeeReader(plain, h), dir)
 	if err != nil {
+		return nil, 0, err
+	}
+	u := newUnpacker(dir)
+	bytes, err = apply(ctx, u, r)
+	if err := errors.Join(err, r.close()); err != nil {
 		return nil, 0, fmt.Errorf("unpack: %w", err)
 	}
 	if got := "sha256:" + hex.EncodeToString(h.Sum(nil)); got != diff {
 		return nil, 0, fmt.Errorf("unpack: %w: wanted uncompressed digest %s, got %s", errDamaged, diff, got)
 	}
 	return u.bare(), bytes, u.finish()
+}
+
+// apply creates the files of a tar, and returns their total size.
+func apply(ctx context.Context, u *unpacker, r *recorder) (int64, error) {
+	bytes, err := archive.Apply(ctx, u.root, r,
+		archive.WithFilter(func(h *tar.Header) (bool, error) {
+			if _, err := u.filter(h); err != nil {
+				return false, err
+			}
+			return r.entry(h)
+		}),
+		archive.WithConvertWhiteout(func(h *tar.Header, path string) (bool, error) {
+			r.resolved(h, path)
+			return u.whiteout(h, path)
+		}))
+	if err == nil {
+		_, err = io.Copy(io.Discard, r) // the digest also covers data after the end of the archive
+	}
+	return bytes, err
 }
 
 // decompress returns the uncompressed content of a layer. It detects the compression.

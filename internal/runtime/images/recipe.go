@@ -2,6 +2,7 @@ package images
 
 import (
 	"archive/tar"
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/sha256"
@@ -58,25 +59,33 @@ func writeRecipe(ctx context.Context, packed, dir, diff string) error {
 		return err
 	}
 	defer plain.Close()
-	root, err := os.OpenRoot(filepath.Join(dir, "fs"))
-	if err != nil {
-		return err
-	}
-	defer root.Close()
 	in, h := cancelable(ctx, plain), sha256.New()
 	if diff != "" {
 		in = io.TeeReader(in, h)
 	}
-	return atomicfile.Options{NoSync: diff == ""}.Stream(filepath.Join(dir, recipeFile), 0o600, func(w io.Writer) error {
-		z := gzip.NewWriter(w)
-		s := splitter{root: root, out: json.NewEncoder(z), strict: diff != "", chunk: make([]byte, compareChunk)}
-		if err := errors.Join(s.split(in), z.Close()); err != nil {
+	return encodeRecipe(dir, diff != "", func(root *os.Root, out *json.Encoder) error {
+		s := splitter{root: root, out: out, strict: diff != "", chunk: make([]byte, compareChunk)}
+		if err := s.split(in); err != nil {
 			return err
 		}
 		if diff != "" && fmt.Sprintf("sha256:%x", h.Sum(nil)) != diff {
 			return errDamaged
 		}
 		return nil
+	})
+}
+
+// encodeRecipe replaces the recipe of the layer in dir with the pieces that encode writes.
+func encodeRecipe(dir string, durable bool, encode func(*os.Root, *json.Encoder) error) error {
+	root, err := os.OpenRoot(filepath.Join(dir, "fs"))
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return atomicfile.Options{NoSync: !durable}.Stream(filepath.Join(dir, recipeFile), 0o600, func(w io.Writer) error {
+		buffered := bufio.NewWriterSize(w, 32<<10) // gzip writes a few hundred bytes at a time
+		z := gzip.NewWriter(buffered)
+		return errors.Join(encode(root, json.NewEncoder(z)), z.Close(), buffered.Flush())
 	})
 }
 
@@ -121,8 +130,7 @@ func (s *splitter) split(in io.Reader) error {
 
 // entry writes the pieces of the entry whose header was just read.
 func (s *splitter) entry(h *tar.Header, body io.Reader) error {
-	dir, base := path.Split(path.Clean("/" + h.Name))
-	name := path.Clean("." + dir + strings.TrimPrefix(base, whiteoutPrefix))
+	name, base := pieceName(h.Name), path.Base(path.Clean("/"+h.Name))
 	p := piece{Raw: bytes.Clone(s.read.Next(s.read.Len())), Name: []byte(name)}
 	var err error
 	if p.Attributes, p.Modified, err = attributes(s.root, name); err != nil && s.strict && !strings.HasPrefix(base, whiteoutMeta) {
@@ -160,6 +168,12 @@ func (s *splitter) entry(h *tar.Header, body io.Reader) error {
 		}
 		p = piece{Raw: bytes.Clone(raw), Name: p.Name, Offset: offset}
 	}
+}
+
+// pieceName returns the name of the file that an entry creates.
+func pieceName(entry string) string {
+	dir, base := path.Split(path.Clean("/" + entry))
+	return path.Clean("." + dir + strings.TrimPrefix(base, whiteoutPrefix))
 }
 
 // attributes describes a file. For a regular file it also returns the time of modification.

@@ -52,7 +52,7 @@ func TestRecipeReproducesAnyTar(t *testing.T) {
 	if _, _, err := unpackFile(t.Context(), packed, filepath.Join(dir, "fs"), l.Diff); err != nil {
 		t.Fatal(err)
 	}
-	must(0, writeRecipe(t.Context(), packed, dir, ""))(t)
+	must(0, completeRecipe(t.Context(), packed, dir))(t)
 	var got bytes.Buffer
 	must(0, s.writeTar(t.Context(), &got, l))(t)
 	if !bytes.Equal(got.Bytes(), file.Bytes()) || must(s.tarSize(t.Context(), l))(t) != int64(file.Len()) {
