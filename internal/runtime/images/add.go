@@ -222,65 +222,95 @@ func (s *Store) addLayer(ctx context.Context, src source, n naming, want layer, 
 	}
 	defer os.RemoveAll(tmp)
 	fromPeer := filepath.Join(tmp, "tar")
-	packed, bare, err := s.fetchAndUnpack(ctx, src, n, &want, fromPeer, filepath.Join(tmp, "fs"))
+	got, err := s.fetchAndUnpack(ctx, src, n, want, fromPeer, filepath.Join(tmp, "fs"))
 	if err != nil {
 		return layer{}, err
 	}
-	if len(bare) > 0 {
+	if len(got.bare) > 0 {
 		lowers, err := below()
 		if err != nil {
 			return layer{}, err
 		}
-		if err := inherit(filepath.Join(tmp, "fs"), bare, lowers); err != nil {
+		if err := inherit(filepath.Join(tmp, "fs"), got.bare, lowers); err != nil {
 			return layer{}, err
 		}
 	}
-	return want, s.inTurn(ctx, func() error {
-		if err := errors.Join(completeRecipe(ctx, packed, tmp), os.RemoveAll(fromPeer)); err != nil {
-			return err
-		}
-		return s.publishLayer(tmp, want)
-	})
+	err = s.inTurn(ctx, func() error { return errors.Join(completeRecipe(ctx, got.from, tmp), os.RemoveAll(fromPeer)) })
+	if err != nil {
+		return layer{}, err
+	}
+	if got.fetched {
+		s.dropFetched(want.Blob)
+	}
+	want.Bytes = got.bytes
+	return want, s.publishLayer(tmp, want)
+}
+
+// unpacked is a layer that has been unpacked and verified.
+type unpacked struct {
+	from    string   // the file with its tar
+	fetched bool     // the file is a blob that was transferred for this layer
+	bare    []string // directories whose attributes must be copied from the layers below
+	bytes   int64
 }
 
 // fetchAndUnpack unpacks the layer into dir: from its blob if that is on disk and intact, else from a peer's tar, which it
-// writes to fromPeer, else from the source. It returns the file that it has unpacked, and the directories whose attributes
-// must be copied from the layers below.
-func (s *Store) fetchAndUnpack(ctx context.Context, src source, n naming, want *layer, fromPeer, dir string,
-) (packed string, bare []string, err error) {
+// writes to fromPeer, else from the source, if possible while the blob arrives.
+func (s *Store) fetchAndUnpack(ctx context.Context, src source, n naming, want layer, fromPeer, dir string) (got unpacked, err error) {
 	if err := n.transfers.Acquire(ctx, 1); err != nil {
-		return "", nil, err
+		return got, err
 	}
 	defer n.transfers.Release(1)
-	unpack := func() (err error) {
-		bare, want.Bytes, err = unpackFile(ctx, packed, dir, want.Diff)
+	fromFile := func() (err error) {
+		got.bare, got.bytes, err = unpackFile(ctx, got.from, dir, want.Diff)
 		return err
 	}
-	packed = s.blobPath(want.Blob)
-	if exists(packed) {
-		if err = s.inTurn(ctx, unpack); err == nil || ctx.Err() != nil || s.intact(want.Blob) {
-			return packed, bare, err
+	got.from = s.blobPath(want.Blob)
+	if exists(got.from) {
+		if err = s.inTurn(ctx, fromFile); err == nil || ctx.Err() != nil || s.intact(want.Blob) {
+			return got, err
 		}
-		if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(packed)); err != nil {
-			return "", nil, err
+		if err := os.RemoveAll(got.from); err != nil {
+			return got, err
 		}
 	}
 	if n.peers != nil {
-		if err = s.inTurn(ctx, func() error { return n.peers.layer(ctx, *want, fromPeer) }); err == nil {
-			packed = fromPeer
+		if err = s.inTurn(ctx, func() error { return n.peers.layer(ctx, want, fromPeer) }); err == nil {
+			got.from = fromPeer
 		}
 	}
-	if packed != fromPeer && src != nil {
-		_, err = s.fetch(ctx, src, descriptor{Digest: want.Blob, Size: want.BlobSize, MediaType: want.MediaType})
+	done := false
+	if got.from != fromPeer && src != nil {
+		d := descriptor{Digest: want.Blob, Size: want.BlobSize, MediaType: want.MediaType}
+		got.fetched, err = s.fetch(ctx, src, d, func(ctx context.Context, blob io.Reader) {
+			var err error // only an error with the verified blob counts
+			got.bare, got.bytes, err = unpack(ctx, blob, dir, want.Diff)
+			done = err == nil
+		})
 	}
-	if err == nil {
-		err = s.inTurn(ctx, unpack)
+	if err == nil && !done {
+		err = s.inTurn(ctx, fromFile)
 	}
-	return packed, bare, err
+	return got, err
 }
 
-// inTurn runs work that takes processor time or much disk space, of which the store allows Config.Parallel at once. A transfer
-// from a registry is not such work: one slow registry would hold up all other images.
+// dropFetched deletes a blob before its layer is synced, so that the disk need not write both, unless another layer or
+// operation holds the blob. dropPacked deletes the blobs that stay.
+func (s *Store) dropFetched(digest string) {
+	f, err := os.Open(s.blobPath(digest))
+	if err != nil {
+		return
+	}
+	defer f.Close() // frees the blocks, which takes too long for the lock
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.held[digest] == 1 {
+		_ = os.Remove(f.Name())
+	}
+}
+
+// inTurn runs work that takes processor time or much disk space, of which the store allows Config.Parallel at once. One turn is
+// never given to work that waits for a registry: one slow registry would hold up all other images.
 func (s *Store) inTurn(ctx context.Context, work func() error) error {
 	if err := s.work.Acquire(ctx, 1); err != nil {
 		return err

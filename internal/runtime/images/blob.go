@@ -9,11 +9,10 @@ import (
 	"hash"
 	"io"
 	"os"
-	"path/filepath"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // errDamaged is wrapped by errors about content that does not match its digest.
@@ -40,9 +39,10 @@ type resumer interface {
 	blobFrom(ctx context.Context, d descriptor, offset int64) (body io.ReadCloser, start int64, err error)
 }
 
-// fetch makes the blob d present and reports whether it had to be transferred. A blob gets its
-// final name only after its size and digest have been verified and it is on disk.
-func (s *Store) fetch(ctx context.Context, src source, d descriptor) (fresh bool, err error) {
+// fetch makes the blob d present and reports whether it had to be transferred. A blob gets its final name only after
+// its size and digest have been verified. It is not synced, because it is only needed until it is unpacked, and every
+// reader verifies it. For read, which may be nil, see tail.
+func (s *Store) fetch(ctx context.Context, src source, d descriptor, read func(context.Context, io.Reader)) (fresh bool, err error) {
 	// The prefix separates this lock from the lock of an uncompressed first layer, whose chain ID is the same digest.
 	unlock, err := s.locks.lock(ctx, "blob "+d.Digest)
 	if err != nil {
@@ -50,7 +50,7 @@ func (s *Store) fetch(ctx context.Context, src source, d descriptor) (fresh bool
 	}
 	defer unlock()
 	path := s.blobPath(d.Digest)
-	if fi, err := os.Stat(path); err == nil && fi.Size() == d.Size {
+	if fi, err := os.Stat(path); err == nil && fi.Size() == d.Size && s.intact(d.Digest) {
 		return false, nil
 	}
 	p, err := openPart(path+partSuffix, d)
@@ -58,8 +58,10 @@ func (s *Store) fetch(ctx context.Context, src source, d descriptor) (fresh bool
 		return true, err
 	}
 	defer p.file.Close()
-	if err = s.fill(ctx, src, p); err == nil {
-		return true, p.publish(path)
+	end := s.tail(ctx, p, read)
+	err = s.fill(ctx, src, p)
+	if end(err == nil); err == nil {
+		return true, os.Rename(p.file.Name(), path)
 	}
 	if p.size == 0 || isDamage(err) || p.failed != nil { // a full disk needs the space
 		err = errors.Join(err, os.Remove(p.file.Name()))
@@ -150,6 +152,7 @@ type part struct {
 	hash    hash.Hash // of the file's content
 	resumed bool      // the content is from more than one attempt
 	failed  error     // of a write
+	grown   wake.Signal
 }
 
 // openPart opens or creates the file of an incomplete blob.
@@ -158,7 +161,7 @@ func openPart(path string, d descriptor) (*part, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &part{want: d, file: f, hash: sha256.New()}
+	p := &part{want: d, file: f, hash: sha256.New(), grown: wake.New()}
 	if p.size, err = io.Copy(p.hash, f); err != nil {
 		return nil, errors.Join(err, f.Close(), os.Remove(path))
 	}
@@ -169,6 +172,7 @@ func (p *part) Write(b []byte) (n int, _ error) {
 	n, p.failed = p.file.Write(b)
 	p.hash.Write(b[:n])
 	p.size += int64(n)
+	p.grown.Send()
 	return n, p.failed
 }
 
@@ -179,17 +183,6 @@ func (p *part) reset() error {
 }
 
 func (p *part) verify() error { return verify(p.want, p.size, p.hash) }
-
-// publish gives the complete blob its name. Package atomicfile cannot do this, because it discards a file after a failure.
-func (p *part) publish(path string) error {
-	if err := p.file.Sync(); err != nil {
-		return errors.Join(err, os.Remove(p.file.Name()))
-	}
-	if err := os.Rename(p.file.Name(), path); err != nil {
-		return err
-	}
-	return atomicfile.Sync(filepath.Dir(path))
-}
 
 // withCause adds the cause of ctx's cancellation to err, if there is one.
 func withCause(ctx context.Context, err error) error {

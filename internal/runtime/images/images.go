@@ -3,10 +3,9 @@
 // directory, which serves as a lower directory of overlayfs, and removes unused images. It keeps a layer
 // only unpacked, with a recipe from which it reproduces the layer's tar for exports and for other nodes.
 //
-// Everything below Config.Dir is published by renaming files and directories that are already on
-// disk, with the index last. A crash or power failure at any moment therefore leaves the old or the
-// new state and, at most, unreferenced blobs and layers. A later pull reuses these, or
-// [Store.Collect] removes them.
+// Layers and documents are published by renaming files and directories that are verified and on disk, and
+// the index comes last. A crash or power failure at any moment therefore leaves the old or the new state
+// and, at most, unreferenced blobs and layers. A later pull reuses these, or [Store.Collect] removes them.
 package images
 
 import (

@@ -488,21 +488,81 @@ func TestBlobsAreVerified(t *testing.T) {
 	want := []byte("the blob")
 	d := descriptor{Digest: digestOf(want), Size: int64(len(want))}
 	for what, give := range map[string]string{"changed": "the glob", "short": "the blo", "long": "the blobs", "none": ""} {
-		if _, err := b.fetch(t.Context(), &shared{give: []byte(give)}, d); !errors.Is(err, errDamaged) {
+		if _, err := b.fetch(t.Context(), &shared{give: []byte(give)}, d, nil); !errors.Is(err, errDamaged) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
 	if e := must(os.ReadDir(b.path("blobs")))(t); len(e) > 0 {
 		t.Errorf("kept %v", e)
 	}
-	if fresh, err := b.fetch(t.Context(), &shared{give: want, fails: 1}, d); err != nil || !fresh {
+	if fresh, err := b.fetch(t.Context(), &shared{give: want, fails: 1}, d, nil); err != nil || !fresh {
 		t.Errorf("after one broken transfer: %v", err)
 	}
-	if fresh, err := b.fetch(t.Context(), &shared{fails: 9}, d); err != nil || fresh {
+	if fresh, err := b.fetch(t.Context(), &shared{fails: 9}, d, nil); err != nil || fresh {
 		t.Errorf("a blob that is here: fresh %v, %v", fresh, err)
 	}
 	if l := b.leftovers(t); len(l) > 0 {
 		t.Errorf("left in tmp: %v", l)
+	}
+}
+
+// TestBlobOfAPowerCutIsNotTrusted uses a blob with the right name and size, whose content never reached the disk.
+func TestBlobOfAPowerCutIsNotTrusted(t *testing.T) {
+	b := newBench(t)
+	d := descriptor{Digest: digestOf([]byte("the blob")), Size: 8}
+	put(t, b.blobPath(d.Digest), string(make([]byte, d.Size)))
+	if fresh := must(b.fetch(t.Context(), &shared{give: []byte("the blob")}, d, nil))(t); !fresh || !b.intact(d.Digest) {
+		t.Error("the blob was not transferred again")
+	}
+}
+
+// TestLayerIsUnpackedWhileItArrives holds the last byte of a blob back. It belongs to gzip's trailer, and may be wrong.
+func TestLayerIsUnpackedWhileItArrives(t *testing.T) {
+	b := newBench(t)
+	b.Store.cfg.Stall = time.Hour
+	img := b.push(t, "app:1", testimage.Spec{Layers: []testimage.Layer{{{Name: "first"}, {Name: "rest", Body: noise(4 * aheadChunk)}}}})
+	layer, last := must(img.LayerDigests())(t)[0], make(chan byte)
+	b.reg.SetFault(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if !strings.HasSuffix(r.URL.Path, layer) {
+			next.ServeHTTP(w, r)
+			return
+		}
+		rec := httptest.NewRecorder()
+		next.ServeHTTP(rec, r)
+		w.Write(rec.Body.Next(rec.Body.Len() - 1))
+		w.(http.Flusher).Flush()
+		select {
+		case flip := <-last:
+			w.Write([]byte{rec.Body.Bytes()[0] ^ flip})
+		case <-r.Context().Done():
+		}
+	})
+	for _, flip := range []byte{1, 0} {
+		pulled := make(chan error, 1)
+		go func() { _, err := b.Pull(t.Context(), b.host+"/app:1"); pulled <- err }()
+		testkit.Eventually(t, time.Minute, func() error {
+			if len(must(filepath.Glob(b.path("tmp/*/fs/first")))(t)) == 0 {
+				return errors.New("nothing is unpacked")
+			}
+			return nil
+		})
+		last <- flip
+		err, layers := <-pulled, must(os.ReadDir(b.path("layers")))(t)
+		if isDamage(err) != (flip == 1) || len(layers) != 1-int(flip) || len(b.List()) != len(layers) || len(b.leftovers(t)) > 0 {
+			t.Fatalf("flip %d: %v; layers %v, left %v", flip, err, layers, b.leftovers(t))
+		}
+	}
+}
+
+func TestRepeatedLayerIsTransferredOnce(t *testing.T) {
+	b := newBench(t)
+	b.Store.cfg.Parallel = 1
+	layer := testimage.Layer{{Name: "file", Body: noise(100)}}
+	img := b.push(t, "app:1", testimage.Spec{Layers: []testimage.Layer{layer, layer, layer, layer}})
+	before := b.layerRequests(t, img)
+	must(b.Pull(t.Context(), b.host+"/app:1"))(t)
+	if n := (b.layerRequests(t, img) - before) / 4; n != 1 || b.packedLayers(t, img) > 0 {
+		t.Errorf("transferred %d times; %d blobs are left", n, b.packedLayers(t, img))
 	}
 }
 

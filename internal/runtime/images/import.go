@@ -69,7 +69,7 @@ func (s *Store) Stage(ctx context.Context, manifest, config []byte, open func(di
 		have, err := s.inspectFor(ctx, chain, naming{importing: true, thorough: true})
 		unlock()
 		if have == nil && err == nil {
-			_, err = s.fetch(ctx, src, b.manifest.Layers[i])
+			_, err = s.fetch(ctx, src, b.manifest.Layers[i], nil)
 		}
 		if err != nil {
 			return fmt.Errorf("layer %s: %w", b.manifest.Layers[i].Digest, err)

@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/containerd/containerd/v2/pkg/archive"
@@ -85,38 +86,48 @@ func (s *Store) publishLayer(tmp string, l layer) error {
 	return atomicfile.Sync(s.path("layers"))
 }
 
-// unpackFile unpacks the blob at path, whose uncompressed digest must be diff, into the new
-// directory dir. It returns the directories without an entry in the blob, and the total size of all
-// files. After an error, the contents of dir are undefined.
+// unpackFile unpacks the blob at path; see unpack.
 func unpackFile(ctx context.Context, path, dir, diff string) (bare []string, bytes int64, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, 0, err
 	}
 	defer f.Close()
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		return nil, 0, err
-	}
-	if err := os.Chmod(dir, 0o755); err != nil { // independent of the umask
-		return nil, 0, err
-	}
-	plain, err := decompress(f)
+	return unpack(ctx, f, dir, diff)
+}
+
+// unpack unpacks a blob, whose uncompressed digest must be diff, into the new directory dir, which it removes after an
+// error. It returns the directories without an entry in the blob, and the total size of all files.
+func unpack(ctx context.Context, blob io.Reader, dir, diff string) (bare []string, bytes int64, err error) {
+	plain, err := decompress(blob)
 	if err != nil {
 		return nil, 0, err
 	}
 	defer plain.Close()
+	var stages sync.WaitGroup // decompressing and hashing, side by side with writing
+	defer stages.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer func() {
+		if err != nil {
+			err = errors.Join(fmt.Errorf("unpack: %w", err), os.RemoveAll(dir))
+		}
+	}()
+	if err := errors.Join(os.Mkdir(dir, 0o755), os.Chmod(dir, 0o755)); err != nil { // independent of the umask
+		return nil, 0, err
+	}
 	h := sha256.New()
-	r, err := newRecorder(io.TeeReader(plain, h), dir)
+	r, err := newRecorder(readAhead(ctx, &stages, io.TeeReader(readAhead(ctx, &stages, plain), h)), dir)
 	if err != nil {
 		return nil, 0, err
 	}
 	u := newUnpacker(dir)
 	bytes, err = apply(ctx, u, r)
 	if err := errors.Join(err, r.close()); err != nil {
-		return nil, 0, fmt.Errorf("unpack: %w", err)
+		return nil, 0, err
 	}
 	if got := "sha256:" + hex.EncodeToString(h.Sum(nil)); got != diff {
-		return nil, 0, fmt.Errorf("unpack: %w: wanted uncompressed digest %s, got %s", errDamaged, diff, got)
+		return nil, 0, fmt.Errorf("%w: wanted uncompressed digest %s, got %s", errDamaged, diff, got)
 	}
 	return u.bare(), bytes, u.finish()
 }

@@ -17,13 +17,14 @@ import (
 
 // flight is a pull that several callers can share.
 type flight struct {
-	ref     string
-	image   atomic.Pointer[bundle] // set when the name has been resolved
-	done    chan struct{}          // closed when img and err are set
-	cancel  context.CancelFunc
-	waiters int // guarded by Store.mu
-	img     Image
-	err     error
+	ref      string
+	image    atomic.Pointer[bundle] // set when the name has been resolved
+	done     chan struct{}          // closed when img and err are set
+	cancel   context.CancelFunc
+	waiters  int   // guarded by Store.mu
+	reported int64 // by Progress; guarded by Store.mu
+	img      Image
+	err      error
 }
 
 // Pull makes the image that ref names present and returns it. It always asks the registry, but does
@@ -64,10 +65,11 @@ func (s *Store) Progress(ref string) (done, total int64) {
 		return 0, 0
 	}
 	var b *bundle
+	var of *flight
 	s.mu.Lock()
 	for _, f := range s.flights {
-		if f.ref == name.String() {
-			b = cmp.Or(b, f.image.Load())
+		if f.ref == name.String() && b == nil {
+			b, of = f.image.Load(), f
 		}
 	}
 	s.mu.Unlock()
@@ -83,7 +85,10 @@ func (s *Store) Progress(ref string) (done, total int64) {
 			done += d.Size
 		}
 	}
-	return done, total
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	of.reported = max(of.reported, done) // a layer has neither blob nor directory while it is synced
+	return of.reported, total
 }
 
 // join returns the flight for name and creds and starts it if necessary. The flight is cancelled

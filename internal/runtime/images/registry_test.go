@@ -381,10 +381,10 @@ func TestSlowTransferIsLimitedByItsProgress(t *testing.T) {
 	d := descriptor{Digest: digestOf(content), Size: int64(len(content))}
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		if _, err := b.fetch(t.Context(), slowLine{content, 1}, d); !errors.Is(err, errBroken) || time.Since(began) > 5*time.Minute {
+		if _, err := b.fetch(t.Context(), slowLine{content, 1}, d, nil); !errors.Is(err, errBroken) || time.Since(began) > 5*time.Minute {
 			t.Errorf("a byte now and then: after %v: %v", time.Since(began), err)
 		}
-		if _, err := b.fetch(t.Context(), slowLine{content, 10 << 10}, d); err != nil || time.Since(began) < time.Hour {
+		if _, err := b.fetch(t.Context(), slowLine{content, 10 << 10}, d, nil); err != nil || time.Since(began) < time.Hour {
 			t.Errorf("1 KiB/s: after %v: %v", time.Since(began), err)
 		}
 	})

@@ -26,6 +26,7 @@ type Store struct {
 	lock    *os.File                             // prevents a second Store from using the directory
 	cluster func() (map[string]Registry, []Auth) // see FollowCluster; may be nil
 	work    *semaphore.Weighted                  // limits concurrent fetching and unpacking
+	tailing *semaphore.Weighted                  // limits the turns of work that wait for a transfer
 	locks   keyed                                // one worker per blob and per layer
 	commits sync.Mutex                           // held while the index on disk changes; acquired before mu
 	unsaved bool                                 // the index on disk is outdated; guarded by commits
@@ -56,6 +57,7 @@ func Open(cfg Config) (*Store, error) {
 	s := &Store{
 		cfg:     cfg,
 		work:    semaphore.NewWeighted(int64(cfg.Parallel)),
+		tailing: semaphore.NewWeighted(int64(cfg.Parallel - 1)),
 		held:    map[string]int{},
 		used:    map[string]time.Time{},
 		busy:    map[string]bool{},

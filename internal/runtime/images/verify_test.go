@@ -166,7 +166,7 @@ func TestStoreOfTheFirstVersion(t *testing.T) {
 	defer repo.client.close()
 	for _, l := range b.images[img.ID].Layers {
 		must(0, os.Remove(filepath.Join(b.layerDir(l.Chain), recipeFile)))(t)
-		must(b.fetch(t.Context(), repo, descriptor{Digest: l.Blob, Size: l.BlobSize}))(t)
+		must(b.fetch(t.Context(), repo, descriptor{Digest: l.Blob, Size: l.BlobSize}, nil))(t)
 	}
 	must(0, os.Remove(b.path(indexCopy)))(t)
 	b.registryOff()
