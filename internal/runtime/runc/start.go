@@ -39,7 +39,6 @@ func (r *Runtime) StartSandbox(ctx context.Context, cfg runtime.SandboxConfig) (
 			return runtime.Sandbox{}, err
 		}
 	}
-	r.wake()
 	s := r.newSandbox(cfg.ID)
 	if err := s.start(ctx, cfg); err != nil {
 		// Register the sandbox as lost, so that remove can find it.
@@ -95,6 +94,7 @@ func (s *sandbox) start(ctx context.Context, cfg runtime.SandboxConfig) error {
 	if err := s.startShim(); err != nil {
 		return fmt.Errorf("start the sandbox's shim: %w", err)
 	}
+	s.r.wake() // not earlier: it holds the kernel's lock of all cgroups while it waits
 	if err := s.connect(ctx); err != nil {
 		return fmt.Errorf("start sandbox %s: %w%s", s.id, err, s.shimLog())
 	}

@@ -93,10 +93,14 @@ func (g Cgroups) Create(path string) error {
 		}
 		at := h.Mount
 		for _, name := range strings.Split(strings.Trim(path, "/"), "/") {
+			text, _ := os.ReadFile(filepath.Join(at, "cgroup.subtree_control")) // a write takes the lock of all cgroups
+			enabled := strings.Fields(string(text))
 			for _, c := range h.Controllers {
 				// Enable the controllers one by one, so that a failure affects only one controller. Set
 				// reports missing controllers.
-				_ = writeCgroup(at, "cgroup.subtree_control", "+"+c)
+				if !slices.Contains(enabled, c) {
+					_ = writeCgroup(at, "cgroup.subtree_control", "+"+c)
+				}
 			}
 			at = filepath.Join(at, name)
 			if err := os.Mkdir(at, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
