@@ -15,6 +15,7 @@ import (
 	"github.com/opencontainers/runc/libcontainer"
 	"github.com/opencontainers/runc/libcontainer/configs"
 	"github.com/opencontainers/runc/libcontainer/specconv"
+	"github.com/sirupsen/logrus"
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
@@ -102,6 +103,7 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 // start starts the program. It lets an init continue only if the intended system call filter is
 // in force.
 func start(ct *libcontainer.Container, p *libcontainer.Process, config *configs.Config) error {
+	p.LogLevel = strconv.Itoa(int(logrus.InfoLevel))
 	if err := ct.Start(p); err != nil {
 		return err
 	}

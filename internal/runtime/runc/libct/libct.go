@@ -31,6 +31,9 @@ import (
 func Main() int {
 	if len(os.Args) == 2 && os.Args[1] == "init" {
 		runtime.LockOSThread() // the signal mask belongs to the thread that will execute the program
+		if os.Getenv("_LIBCONTAINER_INITTYPE") == "standard" { // the init of an exec is in the container's root already
+			slowMonitor()
+		}
 		if err := resetSignals(); err != nil {
 			fmt.Fprintln(os.Stderr, "podrun:", err)
 			return 1
@@ -40,6 +43,8 @@ func Main() int {
 	}
 	// Namespaces belong to threads, so everything must run on this thread.
 	runtime.LockOSThread()
+	slowMonitor()
+	_ = os.Setenv("GOMAXPROCS", "1") // for the init, which would otherwise stop its runtime to change the value
 	unix.CloseOnExec(requestFD)
 	unix.CloseOnExec(resultFD)
 	result := os.NewFile(resultFD, "result")

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"strconv"
 	"strings"
@@ -132,23 +133,29 @@ func checkSeccomp(p *libcontainer.Process, config *configs.Seccomp) error {
 
 // seccompInInit sets up the log hook in a process that will become an init.
 func seccompInInit() {
+	_ = os.Unsetenv("_LIBCONTAINER_LOGLEVEL") // it was meant for libcontainer's C code, which has run
 	logrus.SetLevel(logrus.DebugLevel)
-	logrus.AddHook(filterHook{})
+	logrus.AddHook(filterHook{discard: &logrus.Logger{Out: io.Discard, Formatter: noFormat{}}})
 }
 
-// filterHook loads the filter in libcontainer's message about an unknown system call.
-type filterHook struct{}
+// filterHook loads the filter in libcontainer's message about an unknown system call. It keeps all debug messages from
+// being encoded and sent to podrun, which would drop them.
+type filterHook struct{ discard *logrus.Logger }
+
+type noFormat struct{}
+
+func (noFormat) Format(*logrus.Entry) ([]byte, error) { return nil, nil }
 
 func (filterHook) Levels() []logrus.Level { return []logrus.Level{logrus.DebugLevel} }
 
 // Fire panics if the filter cannot be loaded: libcontainer turns the panic into an error of the
 // container's start, whereas it would ignore an error that Fire returns.
-func (filterHook) Fire(e *logrus.Entry) error {
+func (h filterHook) Fire(e *logrus.Entry) error {
+	e.Logger = h.discard
 	_, rest, ok := strings.Cut(e.Message, `"`+filterPrefix)
 	if !ok {
 		return nil
 	}
-	e.Message = "loading the ready system call filter"
 	text, _, _ := strings.Cut(rest, `"`)
 	filter, err := base64.RawStdEncoding.DecodeString(text)
 	if err == nil {
