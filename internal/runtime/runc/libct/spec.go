@@ -111,6 +111,12 @@ func mounts(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users us
 		// A container that mounts its own /dev also provides its own terminals.
 		return mountsAt(cfg, m.Destination) || mountsAt(cfg, "/dev") && (m.Type == "devpts" || m.Type == "mqueue")
 	})
+	if i := slices.IndexFunc(all, func(m specs.Mount) bool { return m.Type == "cgroup" }); i >= 0 && !unifiedCgroups() {
+		var err error
+		if all[i], err = cgroupTree(l, cfg.Privileged); err != nil {
+			return nil, err
+		}
+	}
 	fromImage, err := imageVolumes(l.Dir, rootfs, volumes, users)
 	if err != nil {
 		return nil, err
