@@ -37,6 +37,11 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	if err != nil {
 		return nil, err
 	}
+	host, err := os.Open(threadMounts)
+	if err != nil {
+		return nil, err
+	}
+	defer host.Close()
 	rootfs, err := mountRoot(l.Dir, cfg, users)
 	if err != nil {
 		return nil, err
@@ -69,6 +74,9 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	users.join(config)
 	config.AppArmorProfile = cfg.AppArmor
 	if err := setSeccomp(config, l.Cache, cfg, spec); err != nil {
+		return nil, err
+	}
+	if err := handOverMounts(config, cfg, host); err != nil {
 		return nil, err
 	}
 	setOOMScore(cfg.OOMScoreAdj, &out.Warnings)
@@ -153,24 +161,47 @@ func mountRoot(dir string, cfg runtime.ContainerConfig, users userNS) (string, e
 	return rootfs, nil
 }
 
+const threadMounts = "/proc/thread-self/ns/mnt"
+
+// handOverMounts gives this thread's mount namespace to the container, and returns to the namespace host. That saves a copy of
+// the mount table, which grows with the node's pods. Some containers get a copy nevertheless: a user namespace must own the
+// mount namespace, hooks look for the root file system in podrun's, and shared mounts must stay shared.
+func handOverMounts(config *configs.Config, cfg runtime.ContainerConfig, host *os.File) error {
+	if cfg.FirstID != 0 || len(cfg.Hooks) > 0 || sharesMounts(cfg.Mounts) {
+		return nil
+	}
+	own, err := unix.Open(threadMounts, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err == nil {
+		err = unix.Setns(int(host.Fd()), unix.CLONE_NEWNS)
+	}
+	if err != nil {
+		return fmt.Errorf("leave the container's mount namespace: %w", err)
+	}
+	config.Namespaces.Add(configs.NEWNS, fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), own))
+	return nil
+}
+
+// sharesMounts reports whether mounts of the container propagate to the host.
+func sharesMounts(mounts []runtime.Mount) bool {
+	return slices.ContainsFunc(mounts, func(m runtime.Mount) bool { return m.Propagation == runtime.PropagationBoth })
+}
+
 // isolate hides the mounts in this namespace from the host. Later mounts of the host still
 // propagate to this namespace, for containers that request them. If a container requests that its
 // mounts propagate to the host, the host's mounts stay shared, except the mount that contains the
 // root file system.
 func isolate(rootfs string, mounts []runtime.Mount) error {
-	for _, m := range mounts {
-		if m.Propagation == runtime.PropagationBoth {
-			// A bind mount of the directory on itself would also appear on the host, so make the
-			// existing mount that contains it private.
-			top, err := mountOf(rootfs)
-			if err != nil {
-				return err
-			}
-			if err := unix.Mount("", top, "", unix.MS_PRIVATE, ""); err != nil {
-				return fmt.Errorf("set the propagation of mount %s to private: %w", top, err)
-			}
-			return nil
+	if sharesMounts(mounts) {
+		// A bind mount of the directory on itself would also appear on the host, so make the
+		// existing mount that contains it private.
+		top, err := mountOf(rootfs)
+		if err != nil {
+			return err
 		}
+		if err := unix.Mount("", top, "", unix.MS_PRIVATE, ""); err != nil {
+			return fmt.Errorf("set the propagation of mount %s to private: %w", top, err)
+		}
+		return nil
 	}
 	if err := unix.Mount("", "/", "", unix.MS_SLAVE|unix.MS_REC, ""); err != nil {
 		return fmt.Errorf("set the propagation of mounts to slave: %w", err)

@@ -4,9 +4,8 @@
 // it; other programs start podrun with a shim.Launch.
 //
 // No mount of a container is in the host's mount namespace: podrun mounts the root file system in
-// a mount namespace of its own. The container's namespace is a copy of it, and podrun's
-// disappears when podrun ends. Therefore nothing has to be unmounted after a container has ended,
-// in whatever way.
+// a new mount namespace, which becomes the container's; see handOverMounts. Therefore nothing has
+// to be unmounted after a container has ended, in whatever way.
 package libct
 
 import (

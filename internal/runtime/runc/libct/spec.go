@@ -45,10 +45,8 @@ func newSpec(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users u
 	if spec.Mounts, err = mounts(l, cfg, rootfs, users); err != nil {
 		return nil, err
 	}
-	for _, m := range cfg.Mounts {
-		if m.Propagation == runtime.PropagationBoth {
-			spec.Linux.RootfsPropagation = "rshared"
-		}
+	if sharesMounts(cfg.Mounts) {
+		spec.Linux.RootfsPropagation = "rshared"
 	}
 	if !cfg.Privileged && !cfg.UnmaskedProc {
 		spec.Linux.MaskedPaths = maskedPaths()

@@ -31,7 +31,7 @@ func openUserNS(l *shim.Launch, cfg runtime.ContainerConfig) (userNS, error) {
 	if cfg.FirstID == 0 {
 		return userNS{}, nil
 	}
-	if slices.ContainsFunc(cfg.Mounts, func(m runtime.Mount) bool { return m.Propagation == runtime.PropagationBoth }) {
+	if sharesMounts(cfg.Mounts) {
 		return userNS{}, shim.Errorf(shim.KindInvalid, "mounts cannot propagate from a user namespace to the node; %s", useHostUsers)
 	}
 	net, err := os.Open(l.NetNS)
