@@ -20,7 +20,7 @@ type container struct {
 	once    bool // StdinOnce
 
 	log     *shim.Log
-	sources []*output
+	sources []*shim.Output
 	out     fanout
 	pumps   sync.WaitGroup
 	console *os.File // the terminal's other end, or nil
@@ -133,7 +133,7 @@ func (s *server) start(c *container, cr *shim.Create) (*shim.Record, <-chan sysc
 // await waits for a container's end and records it.
 func (s *server) await(c *container, ended <-chan syscall.WaitStatus) {
 	ws := <-ended
-	exit := exitOf(ws)
+	exit := shim.ExitOf(ws)
 	if !c.ownPIDs {
 		// In a shared process namespace the kernel does not kill the container's other processes
 		// when its main process ends, so kill its cgroup.
@@ -164,15 +164,6 @@ func (s *server) cleanContainer(c *container) {
 	if err != nil { // noded retries when it removes the pod
 		os.Stderr.WriteString("podshim: clean up container " + c.id + ": " + err.Error() + "\n")
 	}
-}
-
-func exitOf(ws syscall.WaitStatus) shim.Exit {
-	e := shim.Exit{Format: shim.Format, Code: ws.ExitStatus(), FinishedAt: time.Now()}
-	if ws.Signaled() {
-		e.Signal = int(ws.Signal())
-		e.Code = 128 + e.Signal
-	}
-	return e
 }
 
 // signal sends a signal to a container's process 1, or SIGKILL to all its processes.

@@ -31,14 +31,13 @@ func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
 		x.input()
 		s.reaper.killGroup(run.launched.PID, syscall.SIGKILL) // no effect after its end
 	}()
-	exit := exitOf(<-run.ended)
+	exit := shim.ExitOf(<-run.ended)
 	for _, out := range x.sources {
-		out.end()
+		out.End()
 	}
 	x.pumps.Wait()
-	if slices.ContainsFunc(x.sources, func(o *output) bool { return o.abandoned }) {
-		_ = conn.Write(shim.FrameStderr,
-			[]byte("[wherry: the command has ended; further output of its background processes is not shown]\n"))
+	if slices.ContainsFunc(x.sources, (*shim.Output).Abandoned) {
+		_ = conn.Write(shim.FrameStderr, []byte(shim.AbandonedNote))
 	}
 	_ = conn.WriteJSON(shim.FrameExit, exit)
 	x.closeInput()
@@ -76,13 +75,13 @@ type execution struct {
 	run     *launched
 	file    *os.File
 	conn    *shim.Conn
-	sources []*output
+	sources []*shim.Output
 	pumps   sync.WaitGroup
 	inMu    sync.Mutex
 }
 
 func (x *execution) pump(f *os.File, kind shim.FrameKind) {
-	out := newOutput(f)
+	out := shim.NewOutput(f)
 	x.sources = append(x.sources, out)
 	x.pumps.Add(1)
 	go func() {

@@ -20,7 +20,7 @@ const chunk = 8 << 10
 // pump copies a program's output to the log and to the attached clients until it ends.
 func (c *container) pump(f *os.File, stream shim.Stream) {
 	c.pumps.Add(1)
-	out := newOutput(f)
+	out := shim.NewOutput(f)
 	c.sources = append(c.sources, out)
 	go func() {
 		defer c.pumps.Done()
@@ -52,7 +52,7 @@ func (c *container) pump(f *os.File, stream shim.Stream) {
 // drain waits until the ended program's complete output is in the log.
 func (c *container) drain() {
 	for _, out := range c.sources {
-		out.end()
+		out.End()
 	}
 	c.pumps.Wait()
 	c.stdinMu.Lock()

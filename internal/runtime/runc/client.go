@@ -43,6 +43,11 @@ func (r *Runtime) Exec(ctx context.Context, sandboxID, containerID string, cfg r
 	if err != nil {
 		return 0, err
 	}
+	if !cfg.TTY {
+		if code, err := r.run(ctx, sandboxID, containerID, raw, io); !errors.Is(err, errNoRunner) {
+			return code, err
+		}
+	}
 	return r.stream(ctx, sandboxID, containerID, io, shim.Request{
 		Op: shim.OpExec, Container: containerID,
 		Exec: &shim.Exec{Config: raw, TTY: cfg.TTY, Stdin: io.Stdin != nil},
@@ -58,12 +63,9 @@ func (r *Runtime) Attach(ctx context.Context, sandboxID, containerID string, io 
 // stream forwards the streams to and from the shim until the program ends, and returns its exit
 // code.
 func (r *Runtime) stream(ctx context.Context, sandboxID, containerID string, st runtime.Streams, req shim.Request) (int, error) {
-	s, c, err := r.find(sandboxID, containerID)
+	s, err := r.running(sandboxID, containerID)
 	if err != nil {
 		return 0, err
-	}
-	if c.State != runtime.Running {
-		return 0, fmt.Errorf("container %q: %w", containerID, runtime.ErrNotRunning)
 	}
 	nc, err := s.dial(ctx)
 	if err != nil {

@@ -106,6 +106,9 @@ type Runtime struct {
 	waking atomic.Bool
 	memory atomic.Int64 // see LimitMemory
 
+	runner  spare         // a runner without an exec
+	runners chan struct{} // has an element for each runner that has an exec
+
 	mu        sync.Mutex
 	sandboxes map[string]*sandbox
 	ids       map[string]*idLock
@@ -136,6 +139,7 @@ func Open(ctx context.Context, cfg Config) (*Runtime, error) {
 			"Time to create, update or destroy a pod's cgroup.").Histograms(cfg.Metrics, telemetry.Seconds()),
 		cfg: cfg, groups: groups, log: cfg.Log, events: newEventQueue(), stopTimeout: 15 * time.Second,
 		sandboxes: map[string]*sandbox{}, ids: map[string]*idLock{},
+		runner: spare{life: runnerLife}, runners: make(chan struct{}, maxRunners),
 	}
 	r.ctx, r.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	entries, err := os.ReadDir(cfg.StateDir)
@@ -205,6 +209,7 @@ func (r *Runtime) Events() <-chan runtime.Event { return r.events.out }
 // Close disconnects from the shims. They and their containers keep running.
 func (r *Runtime) Close() error {
 	r.cancel()
+	r.runner.close()
 	r.mu.Lock()
 	for _, s := range r.sandboxes {
 		s.disconnect()
@@ -345,12 +350,9 @@ func (r *Runtime) UpdateSandbox(_ context.Context, id string, res runtime.Resour
 
 // RotateLog implements runtime.Runtime.
 func (r *Runtime) RotateLog(ctx context.Context, sandboxID, containerID string) error {
-	s, c, err := r.find(sandboxID, containerID)
+	s, err := r.running(sandboxID, containerID)
 	if err != nil {
 		return err
-	}
-	if c.State != runtime.Running {
-		return fmt.Errorf("container %q: %w", containerID, runtime.ErrNotRunning)
 	}
 	_, err = s.call(ctx, shim.Request{Op: shim.OpRotate, Container: containerID})
 	return err
@@ -385,6 +387,15 @@ func (r *Runtime) find(sandboxID, containerID string) (*sandbox, runtime.Contain
 		return nil, runtime.Container{}, runtime.NotFound("container", containerID)
 	}
 	return s, c, nil
+}
+
+// running returns the sandbox of a container that is running.
+func (r *Runtime) running(sandboxID, containerID string) (*sandbox, error) {
+	s, c, err := r.find(sandboxID, containerID)
+	if err == nil && c.State != runtime.Running {
+		err = fmt.Errorf("container %q: %w", containerID, runtime.ErrNotRunning)
+	}
+	return s, err
 }
 
 // idLock serializes starts and removals of the same ID.

@@ -26,6 +26,9 @@ type sandbox struct {
 	id          string
 	dir, runDir string
 
+	entering sync.RWMutex // held for reading while a runner starts a program
+	traced   bool         // a container may trace others, so execs need the shim; guarded by entering
+
 	mu         sync.Mutex
 	pod        shim.Pod
 	cfg        runtime.SandboxConfig
@@ -40,6 +43,7 @@ type sandbox struct {
 type container struct {
 	runtime.Container
 	stopSignal syscall.Signal
+	tracer     bool
 	done       chan struct{} // closed when it is no longer running
 }
 
@@ -67,7 +71,9 @@ func (s *sandbox) load(pod shim.Pod) (damaged error) {
 	_ = json.Unmarshal(pod.Config, &s.cfg) // empty where pod could not be read
 	entries, _ := os.ReadDir(filepath.Join(s.dir, "containers"))
 	for _, e := range entries {
-		switch c, err := s.loadContainer(e.Name()); {
+		c, err := s.loadContainer(e.Name())
+		s.traced = s.traced || err != nil || c.tracer // the shim may be starting a container that has no record yet
+		switch {
 		case err == nil:
 			s.containers[c.ID] = c
 		case !errors.Is(err, fs.ErrNotExist): // otherwise the container was never started, or its start was not recorded
@@ -99,7 +105,7 @@ func (s *sandbox) fromRecord(rec shim.Record) (*container, error) {
 		return nil, err
 	}
 	return &container{
-		done: make(chan struct{}), stopSignal: cfg.StopSignal,
+		done: make(chan struct{}), stopSignal: cfg.StopSignal, tracer: rec.Create.Tracer,
 		Container: runtime.Container{
 			ID: rec.ID, SandboxID: s.id, Name: cfg.Name, Attempt: cfg.Attempt, Labels: cfg.Labels,
 			State: runtime.Running, PID: rec.Launched.PID, StartedAt: rec.StartedAt,
@@ -343,10 +349,16 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 			devices = append(devices, d.Source)
 		}
 	}
+	tracer := traces(cfg) && !sandboxCfg.HostPID
+	if tracer {
+		s.entering.Lock()
+		s.traced = true
+		s.entering.Unlock()
+	}
 	resp, err := s.call(ctx, shim.Request{Op: shim.OpCreate, Container: cfg.ID, Create: &shim.Create{
 		TTY: cfg.TTY, Stdin: cfg.Stdin, StdinOnce: cfg.StdinOnce,
 		LogPath: log, LogMaxSize: sandboxCfg.LogMaxSize, LogMaxFiles: sandboxCfg.LogMaxFiles,
-		OwnPIDs: ownPIDs, Tracer: traces(cfg) && !sandboxCfg.HostPID, Devices: devices,
+		OwnPIDs: ownPIDs, Tracer: tracer, Devices: devices,
 		Launch: shim.Launch{
 			Op: shim.OpCreate, ID: shim.StateID(s.id, cfg.ID), Dir: dir, RunDir: s.runDir, Cgroup: beneath.Join(pod.Cgroup, cfg.ID),
 			NetNS: sandboxCfg.NetNS, PIDNS: pidns, HostPID: sandboxCfg.HostPID, Shm: shim.ShmDir(s.runDir),

@@ -142,10 +142,9 @@ func (s *sandbox) startShim() error {
 	if err := s.r.groups.Create(s.r.shimsCgroup()); err != nil {
 		return err
 	}
-	pidfd := -1
 	// The shim gets its own session, so that it receives no signals for noded's session. Its UTS
 	// and IPC namespaces are the pod's.
-	sys := &syscall.SysProcAttr{Setsid: true, PidFD: &pidfd}
+	sys := &syscall.SysProcAttr{Setsid: true}
 	if s.cfg.Hostname != "" {
 		sys.Cloneflags |= syscall.CLONE_NEWUTS
 	}
@@ -168,26 +167,35 @@ func (s *sandbox) startShim() error {
 		}
 		defer dir.Close()
 		sys.UseCgroupFD, sys.CgroupFD = true, int(dir.Fd())
-		pid, err := syscall.ForkExec(s.r.cfg.Podshim, args, attr)
-		if err == nil {
-			s.r.reap(pid, pidfd)
+		if _, err := s.r.spawn(s.r.cfg.Podshim, args, attr); err == nil {
 			return nil
 		}
 		sys.UseCgroupFD = false // not supported by kernels before 5.7
 	}
-	pid, err := syscall.ForkExec(s.r.cfg.Podshim, args, attr)
+	pid, err := s.r.spawn(s.r.cfg.Podshim, args, attr)
 	if err != nil {
-		return &os.PathError{Op: "execute", Path: s.r.cfg.Podshim, Err: err}
+		return err
 	}
-	s.r.reap(pid, pidfd)
 	return s.r.groups.Join(s.r.shimsCgroup(), pid)
 }
 
-// reap waits for a shim's end while the runtime is open. After a restart of noded this is not
-// necessary, because the shim then has another parent.
+// spawn starts a child process and returns its ID.
+func (r *Runtime) spawn(path string, args []string, attr *syscall.ProcAttr) (int, error) {
+	pidfd := -1
+	attr.Sys.PidFD = &pidfd
+	pid, err := syscall.ForkExec(path, args, attr)
+	if err != nil {
+		return 0, &os.PathError{Op: "execute", Path: path, Err: err}
+	}
+	r.reap(pid, pidfd)
+	return pid, nil
+}
+
+// reap waits for a child's end while the runtime is open. After a restart of noded this is not
+// necessary, because the child then has another parent.
 func (r *Runtime) reap(pid, pidfd int) {
 	_ = syscall.SetNonblock(pidfd, true)
-	f := os.NewFile(uintptr(pidfd), "shim")
+	f := os.NewFile(uintptr(pidfd), "child")
 	raw, err := f.SyscallConn()
 	if err != nil {
 		f.Close()

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -120,6 +121,8 @@ type Launched struct {
 	Groups   []int    `json:"groups,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 	Error    *Error   `json:"error,omitempty"`
+	// Process is set by a runner, unless the program has ended already.
+	Process *Process `json:"process,omitempty"`
 }
 
 // ErrorKind classifies an Error for noded.
@@ -195,6 +198,16 @@ type Exit struct {
 	Signal     int       `json:"signal,omitempty"`
 	OOMKilled  bool      `json:"oomKilled,omitempty"`
 	FinishedAt time.Time `json:"finishedAt"`
+}
+
+// ExitOf returns the Exit of a process that has just ended.
+func ExitOf(ws syscall.WaitStatus) Exit {
+	e := Exit{Format: Format, Code: ws.ExitStatus(), FinishedAt: time.Now()}
+	if ws.Signaled() {
+		e.Signal = int(ws.Signal())
+		e.Code = 128 + e.Signal
+	}
+	return e
 }
 
 // FrameKind is the type of a frame's payload.
@@ -279,7 +292,7 @@ func (c *Conn) Read() (FrameKind, []byte, error) {
 // ReadRequest returns the next request, or io.EOF at the end of the connection.
 func (c *Conn) ReadRequest() (*Request, error) {
 	var req Request
-	if err := c.readJSON(&req); err != nil {
+	if err := c.ReadJSON(&req); err != nil {
 		return nil, err
 	}
 	return &req, checkFormat("shim request", req.Format)
@@ -289,7 +302,7 @@ func (c *Conn) ReadRequest() (*Request, error) {
 // error.
 func (c *Conn) ReadResponse() (*Response, error) {
 	var resp Response
-	if err := c.readJSON(&resp); err != nil {
+	if err := c.ReadJSON(&resp); err != nil {
 		return nil, err
 	}
 	if err := checkFormat("shim response", resp.Format); err != nil {
@@ -311,7 +324,8 @@ func (c *Conn) Call(req Request) (*Response, error) {
 	return resp, noEOF(err)
 }
 
-func (c *Conn) readJSON(v any) error {
+// ReadJSON reads the next frame, which must be a FrameMessage, into v.
+func (c *Conn) ReadJSON(v any) error {
 	kind, b, err := c.Read()
 	if err != nil {
 		return err

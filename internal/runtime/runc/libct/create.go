@@ -334,13 +334,15 @@ func setStreams(p *libcontainer.Process, tty bool, size *shim.Size) {
 	}
 }
 
+const oomScoreFile = "/proc/self/oom_score_adj"
+
 // setOOMScore sets the OOM score adjustment of this process, which the container inherits.
 // Lowering it requires a privilege that is not available on every machine.
 func setOOMScore(adj *int, warnings *[]string) {
 	if adj == nil {
 		return
 	}
-	err := os.WriteFile("/proc/self/oom_score_adj", fmt.Append(nil, *adj), 0)
+	err := os.WriteFile(oomScoreFile, fmt.Append(nil, *adj), 0)
 	if err != nil {
 		*warnings = append(*warnings, fmt.Sprintf("oom_score_adj %d cannot be set, it stays as it is: %v", *adj, err))
 	}

@@ -13,32 +13,38 @@ import (
 )
 
 // execute starts another program in a running container.
-func execute(l *shim.Launch) (*shim.Launched, error) {
+func execute(l *shim.Launch) (*shim.Launched, *libcontainer.Process, error) {
 	var cfg runtime.ContainerConfig
 	if err := json.Unmarshal(l.Config, &cfg); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	var x runtime.ExecConfig
 	if err := json.Unmarshal(l.Exec, &x); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if l.Result == nil {
-		return nil, shim.Errorf(shim.KindInternal, "podshim's exec request names no container")
+		return nil, nil, shim.Errorf(shim.KindInternal, "podshim's exec request names no container")
 	}
 	out := &shim.Launched{UID: l.Result.UID, GID: l.Result.GID, Groups: l.Result.Groups}
 	if x.User != nil {
 		id, err := lookup(fmt.Sprintf("/proc/%d/root", l.Result.PID), *x.User)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		out.UID, out.GID, out.Groups = id.uid, id.gid, id.groups
 	}
 	if err := handOverStreams(cfg.FirstID, identity{uid: out.UID, gid: out.GID, groups: out.Groups}); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	ct, err := libcontainer.Load(shim.StateRoot(l.RunDir), l.ID)
 	if err != nil {
-		return nil, startError(err)
+		return nil, nil, startError(err)
+	}
+	// libcontainer finds the namespaces by the container's process ID, which the kernel may have reused.
+	if status, err := ct.Status(); err != nil {
+		return nil, nil, startError(err)
+	} else if status == libcontainer.Stopped {
+		return nil, nil, errEnded()
 	}
 	dir := x.Cwd
 	if dir == "" {
@@ -52,10 +58,12 @@ func execute(l *shim.Launch) (*shim.Launched, error) {
 	setStreams(p, x.TTY, l.Size)
 	config := ct.Config()
 	if err := start(ct, p, &config); err != nil {
-		return nil, startError(err)
+		return nil, nil, startError(err)
 	}
 	if out.PID, err = p.Pid(); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return out, nil
+	return out, p, nil
 }
+
+func errEnded() error { return shim.Errorf(shim.KindNotRunning, "the container is not running") }

@@ -29,7 +29,7 @@ import (
 // libcontainer started.
 func Main() int {
 	if len(os.Args) == 2 && os.Args[1] == "init" {
-		runtime.LockOSThread() // the signal mask belongs to the thread that will execute the program
+		runtime.LockOSThread()                                 // the signal mask belongs to the thread that will execute the program
 		if os.Getenv("_LIBCONTAINER_INITTYPE") == "standard" { // the init of an exec is in the container's root already
 			slowMonitor()
 		}
@@ -44,6 +44,12 @@ func Main() int {
 	runtime.LockOSThread()
 	slowMonitor()
 	_ = os.Setenv("GOMAXPROCS", "1") // for the init, which would otherwise stop its runtime to change the value
+	if len(os.Args) == 2 && os.Args[1] == shim.RunnerArg {
+		if err := serve(); err != nil {
+			return 1
+		}
+		return 0
+	}
 	unix.CloseOnExec(requestFD)
 	unix.CloseOnExec(resultFD)
 	result := os.NewFile(resultFD, "result")
@@ -84,7 +90,8 @@ func run() (*shim.Launched, error) {
 	case shim.OpCreate:
 		return create(&l)
 	case shim.OpExec:
-		return execute(&l)
+		out, _, err := execute(&l)
+		return out, err
 	}
 	return nil, shim.Errorf(shim.KindInvalid, "podrun does not support the request %q", l.Op)
 }

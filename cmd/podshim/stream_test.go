@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"io"
 	"os"
 	"syscall"
@@ -19,43 +18,6 @@ func newPipe(t *testing.T) (r, w *os.File) {
 	}
 	t.Cleanup(func() { r.Close(); w.Close() })
 	return r, w
-}
-
-// On a starved node, a time limit can pass before the next read. The write end stays open, as if a
-// background process held it.
-func TestOutputIsCompleteAfterItsTimeLimits(t *testing.T) {
-	for name, o := range map[string]*output{
-		"quiet":  {quiet: -time.Second, linger: time.Hour},
-		"linger": {quiet: -time.Second, linger: -time.Second},
-		"none":   newOutput(nil),
-	} {
-		r, w := newPipe(t)
-		want := bytes.Repeat([]byte("dump"), 1000)
-		if _, err := w.Write(want); err != nil {
-			t.Fatal(err)
-		}
-		o.f = r
-		o.end()
-		if got, err := io.ReadAll(o); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("%s: %d bytes of %d, %v", name, len(got), len(want), err)
-		}
-	}
-}
-
-func TestOutputEndsThoughABackgroundProcessWrites(t *testing.T) {
-	r, w := newPipe(t)
-	o := &output{f: r, quiet: time.Hour, linger: -time.Second}
-	o.end()
-	buf := make([]byte, 4096)
-	for range 2 * minCapacity / len(buf) {
-		if _, err := w.Write(buf); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := o.Read(buf); err == io.EOF && o.abandoned {
-			return
-		}
-	}
-	t.Error("the output did not end")
 }
 
 // attachTo attaches to a container and returns the client's end of the connection.

@@ -1,4 +1,4 @@
-package main
+package shim
 
 import (
 	"errors"
@@ -18,10 +18,10 @@ const (
 	minCapacity = 1 << 20
 )
 
-// output reads a program's pipe or terminal. It returns every byte that the program wrote, however
+// Output reads a program's pipe or terminal. It returns every byte that the program wrote, however
 // slowly this process runs: time limits only bound the wait for background processes, and only the
 // kernel says that nothing is buffered.
-type output struct {
+type Output struct {
 	f             *os.File
 	quiet, linger time.Duration
 	ended         atomic.Pointer[time.Time] // when the program ended
@@ -30,17 +30,24 @@ type output struct {
 	abandoned bool // a background process still had the output open after linger
 }
 
-func newOutput(f *os.File) *output { return &output{f: f, quiet: quietTime, linger: lingerTime} }
+// NewOutput returns the Output that reads f.
+func NewOutput(f *os.File) *Output { return &Output{f: f, quiet: quietTime, linger: lingerTime} }
 
-// end tells Read, which may be waiting, that the program has ended.
-func (o *output) end() {
+// End tells Read, which may be waiting, that the program has ended.
+func (o *Output) End() {
 	now := time.Now()
 	o.ended.Store(&now)
 	_ = o.f.SetReadDeadline(now.Add(o.quiet)) // fails only if the output is closed
 }
 
+// Abandoned reports whether a background process still had the output open when Read returned io.EOF.
+func (o *Output) Abandoned() bool { return o.abandoned }
+
+// AbandonedNote is the last error output of an exec whose output was abandoned.
+const AbandonedNote = "[wherry: the command has ended; further output of its background processes is not shown]\n"
+
 // Read implements io.Reader.
-func (o *output) Read(p []byte) (n int, err error) {
+func (o *Output) Read(p []byte) (n int, err error) {
 	ended := o.ended.Load()
 	if ended != nil && time.Since(*ended) > o.linger {
 		// The program's own bytes come first, and cannot be more than the buffer holds.
@@ -65,7 +72,7 @@ func (o *output) Read(p []byte) (n int, err error) {
 }
 
 // readBuffered reads without waiting. It returns EAGAIN if nothing is buffered.
-func (o *output) readBuffered(p []byte) (n int, err error) {
+func (o *Output) readBuffered(p []byte) (n int, err error) {
 	if cerr := o.control(func(fd uintptr) {
 		for err = syscall.EINTR; err == syscall.EINTR; {
 			n, err = syscall.Read(int(fd), p)
@@ -80,7 +87,7 @@ func (o *output) readBuffered(p []byte) (n int, err error) {
 }
 
 // capacity returns an upper bound of the bytes that the kernel buffers. A program can enlarge its pipe.
-func (o *output) capacity() int {
+func (o *Output) capacity() int {
 	size := minCapacity
 	_ = o.control(func(fd uintptr) { // if the output is closed, the next read fails
 		if n, _, errno := syscall.Syscall(syscall.SYS_FCNTL, fd, syscall.F_GETPIPE_SZ, 0); errno == 0 {
@@ -90,7 +97,7 @@ func (o *output) capacity() int {
 	return size
 }
 
-func (o *output) control(f func(fd uintptr)) error {
+func (o *Output) control(f func(fd uintptr)) error {
 	raw, err := o.f.SyscallConn()
 	if err != nil {
 		return err
