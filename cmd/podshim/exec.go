@@ -43,7 +43,7 @@ func (s *server) exec(f *os.File, conn *shim.Conn, req *shim.Request) {
 	x.closeInput()
 }
 
-func (s *server) startExec(req *shim.Request) (*launched, error) {
+func (s *server) startExec(req *shim.Request) (*program, error) {
 	if req.Exec == nil {
 		return nil, shim.Errorf(shim.KindInvalid, "the exec request names no program")
 	}
@@ -72,7 +72,7 @@ func (s *server) startExec(req *shim.Request) (*launched, error) {
 
 // execution is a program that exec runs, with its connection.
 type execution struct {
-	run     *launched
+	run     *program
 	file    *os.File
 	conn    *shim.Conn
 	sources []*shim.Output

@@ -3,15 +3,16 @@ package main
 import (
 	"encoding/json"
 	"errors"
-	"io"
 	"os"
+	"sync"
 	"syscall"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
-// launched is a program that podrun started, with the shim's ends of its streams.
-type launched struct {
+// program is a program that podrun started, with the shim's ends of its streams.
+type program struct {
 	launched       shim.Launched
 	ended          <-chan syscall.WaitStatus
 	console        *os.File // replaces stdin, stdout and stderr
@@ -19,16 +20,24 @@ type launched struct {
 	stdout, stderr *os.File
 }
 
-// launch runs podrun, which starts a program in a container and exits. Errors of podrun and of
-// the program's start are of type *shim.Error.
-func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *launched, err error) {
-	l.Format = shim.Format
-	var run launched
-	var mine, theirs files
+// podrun is a podrun that waits for its request.
+type podrun struct {
+	program
+	pid             int
+	wait            func() syscall.WaitStatus
+	request, result *os.File
+	socket          *os.File // on which the terminal arrives, or nil
+	files           files    // all that the shim has open for it; closing them ends a podrun without a request
+}
+
+// startPodrun starts the program at path.
+func (s *server) startPodrun(path string, tty, stdin bool) (_ *podrun, err error) {
+	var run podrun
+	var theirs files
 	defer func() {
 		theirs.close()
 		if err != nil {
-			mine.close()
+			run.files.close()
 		}
 	}()
 
@@ -51,26 +60,23 @@ func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *launched, err error
 		theirs = append(theirs, os.NewFile(uintptr(their), "pipe"))
 		child[fd] = uintptr(their)
 		f := pollable(our)
-		mine = append(mine, f)
+		run.files = append(run.files, f)
 		return f, nil
 	}
-	request, err := pipe(3, false)
-	if err != nil {
+	if run.request, err = pipe(3, false); err != nil {
 		return nil, err
 	}
-	result, err := pipe(4, true)
-	if err != nil {
+	if run.result, err = pipe(4, true); err != nil {
 		return nil, err
 	}
-	var console *os.File
 	if tty {
 		p, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 		if err != nil {
 			return nil, os.NewSyscallError("socketpair", err)
 		}
-		console = os.NewFile(uintptr(p[0]), "console")
+		run.socket = os.NewFile(uintptr(p[0]), "console")
 		theirs = append(theirs, os.NewFile(uintptr(p[1]), "console"))
-		mine = append(mine, console)
+		run.files = append(run.files, run.socket)
 		child = append(child, uintptr(p[1]))
 	} else {
 		if stdin {
@@ -85,10 +91,7 @@ func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *launched, err error
 			return nil, err
 		}
 	}
-
-	s.reaper.begin()
-	defer s.reaper.end()
-	pid, podrun, err := s.reaper.start(s.pod.Podrun, []string{"podrun"}, &syscall.ProcAttr{
+	pid, exited, err := s.reaper.start(path, []string{"podrun"}, &syscall.ProcAttr{
 		Dir:   "/",
 		Env:   []string{"GOGC=off", "GOMAXPROCS=2"},
 		Files: child,
@@ -97,44 +100,88 @@ func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *launched, err error
 	if err != nil {
 		return nil, err
 	}
-	theirs.close()
-	theirs = nil
+	run.pid, run.wait = pid, sync.OnceValue(func() syscall.WaitStatus { return <-exited })
+	return &run, nil
+}
+
+// earlyLife is how long an early podrun waits for the pod's first container, whose image may be missing.
+const earlyLife = 5 * time.Second
+
+// startEarly starts the podrun for the pod's first container, unless it runs already.
+func (s *server) startEarly(path string) {
+	if s.early.Load() == nil {
+		run, _ := s.startPodrun(path, false, false) // after an error, launch tries again and reports it
+		s.early.Store(run)
+	}
+}
+
+// dropEarly ends an early podrun that was not used.
+func (s *server) dropEarly() {
+	if run := s.early.Swap(nil); run != nil {
+		run.files.close()
+	}
+}
+
+// takePodrun returns the early podrun if it is alive and has the right streams, or else a new podrun.
+func (s *server) takePodrun(tty, stdin bool) (*podrun, error) {
+	if run := s.early.Swap(nil); run != nil {
+		if !tty && !stdin && !hungUp(run.request) {
+			return run, nil
+		}
+		run.files.close()
+	}
+	return s.startPodrun(s.pod.Podrun, tty, stdin)
+}
+
+// launch makes a podrun start a program in a container and exit. Errors of podrun and of the
+// program's start are of type *shim.Error.
+func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *program, err error) {
+	l.Format = shim.Format
+	run, err := s.takePodrun(tty, stdin)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			run.files.close()
+			run.wait() // it may still be cleaning up
+		}
+	}()
 	// An upgrade may replace podrun's file at any time. The process is waiting for its request.
-	program, err := os.Stat("/proc/" + itoa(pid) + "/exe")
+	exe, err := os.Stat("/proc/" + itoa(run.pid) + "/exe")
 	if err != nil && s.holding {
 		return nil, err
 	}
-
 	b, err := json.Marshal(l)
 	if err != nil {
 		return nil, err
 	}
-	_, werr := request.Write(b)
-	request.Close()
-	b, err = io.ReadAll(result)
-	result.Close()
-	ws := <-podrun
+	s.reaper.begin()
+	defer s.reaper.end()
+	_, werr := run.request.Write(b)
+	run.request.Close()
+	// Do not wait for podrun's exit, which takes a while. The program becomes a child of the shim even if it has ended by then.
+	err = json.NewDecoder(run.result).Decode(&run.launched)
+	run.result.Close()
 	if err != nil {
+		return nil, shim.Errorf(shim.KindInternal, "podrun exited (%s) without a result: %v", endText(run.wait()), errors.Join(werr, err))
+	}
+	if err := run.launched.Error; err != nil {
 		return nil, err
 	}
-	if err := json.Unmarshal(b, &run.launched); err != nil {
-		return nil, shim.Errorf(shim.KindInternal, "podrun exited (%s) without a result: %v", endText(ws), errors.Join(werr, err))
-	}
-	if run.launched.Error != nil {
-		return nil, run.launched.Error
-	}
-	run.ended = s.reaper.claim(run.launched.PID)
+	pid := run.launched.PID
+	run.ended = s.reaper.claim(pid)
 	if s.holding {
-		awaitProgram(run.launched.PID, program)
+		awaitProgram(pid, exe)
 	}
 	if tty {
-		if run.console, err = receiveFile(console); err != nil {
-			s.reaper.kill(run.launched.PID, syscall.SIGKILL)
+		if run.console, err = receiveFile(run.socket); err != nil {
+			s.reaper.kill(pid, syscall.SIGKILL)
 			return nil, err
 		}
-		console.Close()
+		run.socket.Close()
 	}
-	return &run, nil
+	return &run.program, nil
 }
 
 func endText(ws syscall.WaitStatus) string {

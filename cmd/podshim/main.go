@@ -13,6 +13,7 @@ import (
 	"os/signal"
 	"runtime/debug"
 	"syscall"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -50,6 +51,8 @@ func run(dir string) error {
 		return err
 	}
 	s := newServer(pod)
+	s.startEarly(pod.Podrun)
+	time.AfterFunc(earlyLife, s.dropEarly)
 	s.failed = s.prepare()
 	go func() {
 		<-term

@@ -50,29 +50,32 @@ func (s *server) prepare() error {
 
 const prSetChildSubreaper = 36
 
-// setSysctls sets the pod's sysctls. It enters the pod's network namespace on a thread that ends
-// with the goroutine.
+// setSysctls sets the pod's sysctls. The thread that enters the pod's network namespace must not end: a podrun that it
+// has started would be killed.
 func (s *server) setSysctls() error {
 	if len(s.pod.Sysctls) == 0 {
 		return nil
 	}
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		done <- func() error {
-			if err := enterNetNS(s.pod.NetNS); err != nil {
-				return err
-			}
-			for name, value := range s.pod.Sysctls {
-				path := filepath.Join("/proc/sys", strings.ReplaceAll(name, ".", "/"))
-				if err := os.WriteFile(path, []byte(value), 0); err != nil {
-					return fmt.Errorf("set sysctl %s to %q: %w", name, value, err)
-				}
-			}
-			return nil
-		}()
-	}()
-	return <-done
+	host, err := os.Open("/proc/thread-self/ns/net")
+	if err != nil {
+		return err
+	}
+	defer host.Close()
+	runtime.LockOSThread()
+	if err := enterNetNS(s.pod.NetNS); err != nil {
+		return err
+	}
+	for name, value := range s.pod.Sysctls {
+		path := filepath.Join("/proc/sys", strings.ReplaceAll(name, ".", "/"))
+		if err := os.WriteFile(path, []byte(value), 0); err != nil {
+			return fmt.Errorf("set sysctl %s to %q: %w", name, value, err)
+		}
+	}
+	if err := enterNetNS("/proc/self/fd/" + itoa(int(host.Fd()))); err != nil {
+		return err
+	}
+	runtime.UnlockOSThread() // not after an error: then the shim starts no container
+	return nil
 }
 
 // enterNetNS moves the calling thread into the network namespace at path. It does nothing if path

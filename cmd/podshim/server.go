@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -19,6 +20,8 @@ type server struct {
 	pauseEnded chan struct{}
 	stopped    chan struct{} // closed once serve may return
 	devices    sync.Map      // the open block devices, by number; see pinDevices
+
+	early atomic.Pointer[podrun] // see startEarly
 
 	entering sync.RWMutex // held while a podrun is running; see enter
 	holding  bool         // whether containers are frozen meanwhile; guarded by entering

@@ -230,7 +230,7 @@ func write(in *os.File, data []byte, from *os.File) bool {
 	}
 }
 
-// hungUp reports whether the peer has closed a connection, even if there is still unread data.
+// hungUp reports whether the peer has closed a connection or a pipe, even if there is still unread data.
 func hungUp(conn *os.File) bool {
 	raw, err := conn.SyscallConn()
 	if err != nil {

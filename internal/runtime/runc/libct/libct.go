@@ -14,14 +14,16 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"runtime"
+	goruntime "runtime"
 	"strings"
 
+	"github.com/opencontainers/cgroups"
 	_ "github.com/opencontainers/cgroups/devices" // lets libcontainer set device rules
 	"github.com/opencontainers/runc/libcontainer"
 	_ "github.com/opencontainers/runc/libcontainer/nsenter" // C code that runs before Go in `init`
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
@@ -29,7 +31,7 @@ import (
 // libcontainer started.
 func Main() int {
 	if len(os.Args) == 2 && os.Args[1] == "init" {
-		runtime.LockOSThread()                                 // the signal mask belongs to the thread that will execute the program
+		goruntime.LockOSThread()                               // the signal mask belongs to the thread that will execute the program
 		if os.Getenv("_LIBCONTAINER_INITTYPE") == "standard" { // the init of an exec is in the container's root already
 			slowMonitor()
 		}
@@ -41,7 +43,7 @@ func Main() int {
 		libcontainer.Init()
 	}
 	// Namespaces belong to threads, so everything must run on this thread.
-	runtime.LockOSThread()
+	goruntime.LockOSThread()
 	slowMonitor()
 	_ = os.Setenv("GOMAXPROCS", "1") // for the init, which would otherwise stop its runtime to change the value
 	if len(os.Args) == 2 && os.Args[1] == shim.RunnerArg {
@@ -72,6 +74,7 @@ const (
 )
 
 func run() (*shim.Launched, error) {
+	warmUp()
 	in := os.NewFile(requestFD, "request")
 	b, err := io.ReadAll(in)
 	in.Close()
@@ -94,6 +97,16 @@ func run() (*shim.Launched, error) {
 		return out, err
 	}
 	return nil, shim.Errorf(shim.KindInvalid, "podrun does not support the request %q", l.Op)
+}
+
+// warmUp fills caches that every request needs. The podrun of a pod's first container starts before its request exists.
+func warmUp() {
+	for _, v := range []any{shim.Launch{}, runtime.ContainerConfig{}, libcontainer.State{}} {
+		_, _ = json.Marshal(v) // package json analyses each type once
+	}
+	if !cgroups.IsCgroup2UnifiedMode() {
+		_, _ = cgroups.GetCgroupMounts(false) // reads the mount table once; a later call reports the error
+	}
 }
 
 // startError returns the error of a program that could not be started, with libcontainer's
