@@ -4,7 +4,8 @@
 // orphans it inherits as child subreaper.
 //
 // It takes one argument, the pod's directory, and inherits its listening socket as file
-// descriptor 3. To save memory in every pod, it links only a small part of the standard library.
+// descriptor 3; a spare shim gets both later. To save memory in every pod, it links only a
+// small part of the standard library.
 package main
 
 import (
@@ -23,35 +24,41 @@ func main() {
 		fmt.Fprintln(os.Stderr, "podshim: become the pod's process 1:", becomePause(os.Args[2]))
 		os.Exit(1)
 	}
-	if len(os.Args) != 2 {
+	spare := len(os.Args) == 3 && os.Args[0] == shim.SpareName
+	if len(os.Args) != 2 && !spare {
 		fmt.Fprintln(os.Stderr, "podshim is started by noded: podshim POD-DIRECTORY, with a listening socket as file descriptor 3")
 		os.Exit(2)
 	}
 	// A shim produces little garbage, and a node may run hundreds of them.
 	debug.SetGCPercent(25)
-	if err := run(os.Args[1]); err != nil {
+	if err := run(spare); err != nil {
 		fmt.Fprintln(os.Stderr, "podshim:", err)
 		os.Exit(1)
 	}
 }
 
-func run(dir string) error {
-	pod, err := shim.ReadPod(dir)
-	if err != nil {
-		return err
-	}
+func run(spare bool) (err error) {
 	// A SIGTERM for the whole cgroup also reaches the containers: wait for them.
 	term := make(chan os.Signal, 1)
 	signal.Notify(term, syscall.SIGTERM)
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM)
-	// The socket and the pod's files exist before this process starts, so noded is already
+	s := newServer()
+	dir, socket := os.Args[1], 3
+	if spare {
+		if dir, socket, err = s.awaitPod(os.Args[1]); err != nil {
+			return err
+		}
+	}
+	if s.pod, err = shim.ReadPod(dir); err != nil {
+		return err
+	}
+	// The socket and the pod's files exist before this process gets the pod, so noded is already
 	// waiting for a response: report errors there.
-	l, err := listen(3)
+	l, err := listen(socket)
 	if err != nil {
 		return err
 	}
-	s := newServer(pod)
-	s.startEarly(pod.Podrun)
+	s.startEarly(s.pod.Podrun)
 	time.AfterFunc(earlyLife, s.dropEarly)
 	s.failed = s.prepare()
 	go func() {

@@ -56,7 +56,7 @@ func (s *server) setSysctls() error {
 	if len(s.pod.Sysctls) == 0 {
 		return nil
 	}
-	host, err := os.Open("/proc/thread-self/ns/net")
+	host, err := os.Open("/proc/self/ns/net")
 	if err != nil {
 		return err
 	}

@@ -33,9 +33,8 @@ type server struct {
 	seq        int           // number of changes so far
 }
 
-func newServer(pod shim.Pod) *server {
+func newServer() *server {
 	return &server{
-		pod:        pod,
 		reaper:     newReaper(),
 		containers: map[string]*container{},
 		changed:    make(chan struct{}),

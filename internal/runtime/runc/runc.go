@@ -103,9 +103,10 @@ type Runtime struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	waking atomic.Bool
-	memory atomic.Int64 // see LimitMemory
+	waking, sparing atomic.Bool
+	memory          atomic.Int64 // see LimitMemory
 
+	shim    spare         // a shim without a pod
 	runner  spare         // a runner without an exec
 	runners chan struct{} // has an element for each runner that has an exec
 
@@ -139,7 +140,7 @@ func Open(ctx context.Context, cfg Config) (*Runtime, error) {
 			"Time to create, update or destroy a pod's cgroup.").Histograms(cfg.Metrics, telemetry.Seconds()),
 		cfg: cfg, groups: groups, log: cfg.Log, events: newEventQueue(), stopTimeout: 15 * time.Second,
 		sandboxes: map[string]*sandbox{}, ids: map[string]*idLock{},
-		runner: spare{life: runnerLife}, runners: make(chan struct{}, maxRunners),
+		shim: spare{life: spareLife}, runner: spare{life: runnerLife}, runners: make(chan struct{}, maxRunners),
 	}
 	r.ctx, r.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	entries, err := os.ReadDir(cfg.StateDir)
@@ -209,6 +210,7 @@ func (r *Runtime) Events() <-chan runtime.Event { return r.events.out }
 // Close disconnects from the shims. They and their containers keep running.
 func (r *Runtime) Close() error {
 	r.cancel()
+	r.shim.close()
 	r.runner.close()
 	r.mu.Lock()
 	for _, s := range r.sandboxes {
@@ -242,7 +244,11 @@ func (r *Runtime) StartContainer(ctx context.Context, sandboxID string, cfg runt
 		return runtime.Container{}, err
 	}
 	r.wake()
-	return s.startContainer(ctx, cfg)
+	c, err := s.startContainer(ctx, cfg)
+	if err == nil && s.used.CompareAndSwap(false, true) {
+		r.startSpare() // only now, so that it does not compete with this pod
+	}
+	return c, err
 }
 
 // wake prepares the kernel for the container that podrun will put into its cgroup a few

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -25,6 +26,7 @@ type sandbox struct {
 	r           *Runtime
 	id          string
 	dir, runDir string
+	used        atomic.Bool // this noded has started a container in it
 
 	entering sync.RWMutex // held for reading while a runner starts a program
 	traced   bool         // a container may trace others, so execs need the shim; guarded by entering

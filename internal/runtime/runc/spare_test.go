@@ -1,11 +1,79 @@
 package runc
 
 import (
+	"errors"
+	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
+
+func TestSpareShim(t *testing.T) {
+	p := newPod(t, runtime.SandboxConfig{})
+	p.r.shim.life = patience
+	p.start(nil, "stubborn")
+	// next returns the spare shim and its podrun.
+	next := func() (spare, podrun shim.Process) {
+		spare = idleProcess(t, &p.r.shim)
+		testkit.Eventually(t, patience, func() error {
+			for _, podrun = range children(t, spare.PID) {
+				line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", podrun.PID))
+				if string(line) == "podrun\x00" && !p.r.sparing.Load() {
+					return nil
+				}
+			}
+			return errors.New("the spare shim has no podrun")
+		})
+		return spare, podrun
+	}
+	start := func(sb runtime.SandboxConfig) runtime.Sandbox {
+		t.Helper()
+		sb.LogDir = t.TempDir()
+		s, err := p.r.StartSandbox(t.Context(), sb)
+		must(t, err)
+		c, err := p.r.StartContainer(t.Context(), sb.ID, ctr(t, "c", "read", "/proc/sys/kernel/hostname"))
+		must(t, err)
+		awaitLog(t, c.LogPath, sb.Hostname)
+		testkit.Eventually(t, patience, func() error {
+			if p.r.sparing.Load() {
+				return errors.New("the next spare shim is being started")
+			}
+			return nil
+		})
+		return s
+	}
+
+	spare, _ := next()
+	if s := start(runtime.SandboxConfig{ID: "ipc", Hostname: "ipc", HostIPC: true}); s.PID == spare.PID {
+		t.Error("a pod in the host's IPC namespace got the spare shim")
+	}
+	s := start(runtime.SandboxConfig{ID: "usual", Hostname: "usual"})
+	line, name := strings.TrimRight(procFile(t, s.PID, "cmdline"), "\x00"), procFile(t, s.PID, "comm")
+	if s.PID != spare.PID || line != "podshim\x00"+s.Dir || name != "podshim" {
+		t.Errorf("the spare shim was %d, the pod's shim is %d: %s, %q", spare.PID, s.PID, name, line)
+	}
+
+	spare, podrun := next()
+	must(t, spare.Kill(patience))
+	awaitEnd(t, podrun)
+	start(runtime.SandboxConfig{ID: "killed-shim", Hostname: "killed-shim"})
+
+	_, podrun = next()
+	must(t, podrun.Kill(patience))
+	start(runtime.SandboxConfig{ID: "killed-podrun", Hostname: "killed-podrun"})
+
+	// Close closes the socket, as noded's death does.
+	spare, podrun = next()
+	must(t, p.r.Close())
+	awaitEnd(t, spare)
+	awaitEnd(t, podrun)
+}
 
 func TestIdleHelperEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -128,55 +128,92 @@ func (s *sandbox) startShim() error {
 		return err
 	}
 	defer socket.Close()
-	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	defer null.Close()
 	log, err := os.OpenFile(s.shimLogPath(), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-
-	if err := s.r.groups.Create(s.r.shimsCgroup()); err != nil {
-		return err
-	}
-	// The shim gets its own session, so that it receives no signals for noded's session. Its UTS
-	// and IPC namespaces are the pod's.
-	sys := &syscall.SysProcAttr{Setsid: true}
+	var namespaces uintptr
 	if s.cfg.Hostname != "" {
-		sys.Cloneflags |= syscall.CLONE_NEWUTS
+		namespaces |= syscall.CLONE_NEWUTS
 	}
 	if !s.cfg.HostIPC {
-		sys.Cloneflags |= syscall.CLONE_NEWIPC
+		namespaces |= syscall.CLONE_NEWIPC
 	}
+	if namespaces == spareNamespaces {
+		if h := s.r.shim.take(); h != nil && h.give(s.dir, socket, log) == nil {
+			return h.socket.Close()
+		}
+	}
+	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer null.Close()
+	_, err = s.r.spawnShim([]string{"podshim", s.dir}, []uintptr{null.Fd(), null.Fd(), log.Fd(), socket.Fd()}, namespaces)
+	return err
+}
+
+const (
+	// spareLife is how long a spare shim waits for a pod. Pods mostly come in series.
+	spareLife       = 5 * time.Second
+	spareNamespaces = syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC
+)
+
+// startSpare starts the shim of the next pod in the background, unless a spare shim exists.
+func (r *Runtime) startSpare() {
+	if !r.sparing.CompareAndSwap(false, true) {
+		return
+	}
+	r.wg.Go(func() {
+		defer r.sparing.Store(false)
+		h := r.shim.take()
+		if h == nil {
+			var err error
+			if h, err = startHelper(func(files []uintptr) (int, error) {
+				room := strings.Repeat(" ", len(r.cfg.StateDir)+maxSocket) // an ID is shorter than its socket's path
+				return r.spawnShim([]string{shim.SpareName, r.cfg.Podrun, room}, files, spareNamespaces)
+			}); err != nil {
+				r.log.Warn("start spare shim failed", "err", err)
+				return
+			}
+		}
+		r.shim.put(h)
+	})
+}
+
+// spawnShim starts podshim in the shims' cgroup. Its new namespaces will be the pod's.
+func (r *Runtime) spawnShim(args []string, files []uintptr, namespaces uintptr) (int, error) {
+	if err := r.groups.Create(r.shimsCgroup()); err != nil {
+		return 0, err
+	}
+	// The shim gets its own session, so that it receives no signals for noded's session.
+	sys := &syscall.SysProcAttr{Setsid: true, Cloneflags: namespaces}
 	attr := &syscall.ProcAttr{
 		Dir: "/",
 		// Pass on nothing of noded's environment, in particular not NOTIFY_SOCKET.
 		Env:   []string{"GOMAXPROCS=1", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
-		Files: []uintptr{null.Fd(), null.Fd(), log.Fd(), socket.Fd()},
+		Files: files,
 		Sys:   sys,
 	}
-	args := []string{"podshim", s.dir}
-	home, v2 := s.r.groups.Home(s.r.shimsCgroup())
+	home, v2 := r.groups.Home(r.shimsCgroup())
 	if v2 { // start it in its cgroup, because moving it later takes 10 ms
 		dir, err := os.Open(home)
 		if err != nil {
-			return err
+			return 0, err
 		}
 		defer dir.Close()
 		sys.UseCgroupFD, sys.CgroupFD = true, int(dir.Fd())
-		if _, err := s.r.spawn(s.r.cfg.Podshim, args, attr); err == nil {
-			return nil
+		if pid, err := r.spawn(r.cfg.Podshim, args, attr); err == nil {
+			return pid, nil
 		}
 		sys.UseCgroupFD = false // not supported by kernels before 5.7
 	}
-	pid, err := s.r.spawn(s.r.cfg.Podshim, args, attr)
+	pid, err := r.spawn(r.cfg.Podshim, args, attr)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	return s.r.groups.Join(s.r.shimsCgroup(), pid)
+	return pid, r.groups.Join(r.shimsCgroup(), pid)
 }
 
 // spawn starts a child process and returns its ID.
@@ -313,7 +350,7 @@ func (s *sandbox) killShim() error {
 			continue
 		}
 		line, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
-		if err == nil && strings.TrimSuffix(string(line), "\x00") == "podshim\x00"+s.dir {
+		if err == nil && strings.TrimRight(string(line), "\x00") == "podshim\x00"+s.dir {
 			if err := p.Kill(killTimeout); err != nil {
 				return err
 			}

@@ -16,6 +16,9 @@ const (
 	// RunnerArg makes podrun a runner. Its job is a Launch with OpExec, with the program's three streams. It answers with
 	// Launched, and later with an Exit, and then waits for the next job.
 	RunnerArg = "runner"
+	// SpareName is the name of a podshim without a pod. Its arguments are the path of podrun, and spaces that make room for its
+	// later command line. Its one job is a pod's directory, with the listening socket and the shim's log.
+	SpareName = "podspare"
 )
 
 // SendJob sends a job and waits for its confirmation.
