@@ -1,8 +1,8 @@
 //go:build cgo && seccomp
 
 // Command podrun creates one container, or runs a program in an existing container, and exits.
-// podshim starts it and becomes the parent of the program. podrun is the only program that links
-// libcontainer, and the only one that needs cgo:
+// podshim starts it and becomes the parent of the program. As noded's runner, podrun stays for
+// further execs. It is the only program that links libcontainer, and the only one that needs cgo:
 //
 //	CGO_ENABLED=1 go build -tags "seccomp netgo osusergo" -ldflags '-s -w -extldflags "-static"'
 package main

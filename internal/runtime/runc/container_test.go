@@ -267,6 +267,22 @@ func TestFileSystem(t *testing.T) {
 	}
 }
 
+// TestContainerSeesItsOwnCgroup checks the cgroups in a container's /sys, and that it has not inherited podrun's timer slack.
+func TestContainerSeesItsOwnCgroup(t *testing.T) {
+	p := newPod(t, runtime.SandboxConfig{})
+	c := p.start(func(c *runtime.ContainerConfig) { c.Resources.Pids = 123 }, "stubborn")
+	file := "/sys/fs/cgroup/pids/pids.max"
+	if p.r.groups.Unified() {
+		file = "/sys/fs/cgroup/pids.max"
+	}
+	if got := p.exec(c.ID, runtime.ExecConfig{Args: args("read", file)}); got != "123" {
+		t.Errorf("%s is %q", file, got)
+	}
+	if got, want := procFile(t, c.PID, "timerslack_ns"), procFile(t, os.Getpid(), "timerslack_ns"); got != want {
+		t.Errorf("the timer slack is %s ns, not %s", got, want)
+	}
+}
+
 // cgroupDirs returns the directories in which a container sees its cgroups.
 func cgroupDirs(t *testing.T, r *Runtime) []string {
 	dirs := []string{"/sys/fs/cgroup"}

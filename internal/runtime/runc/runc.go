@@ -1,7 +1,7 @@
 // Package runc implements runtime.Runtime with libcontainer. One shim process per pod (cmd/podshim)
 // is the parent of the pod's containers, and a short-lived helper (cmd/podrun) creates them. This
 // package starts the shims, communicates with them over their sockets, and cleans up after killed
-// shims.
+// shims. Most execs bypass the shim; see Runtime.run.
 //
 // On disk, StateDir/ID is the first part of a sandbox to be created and the last to be removed, so
 // the rest of an interrupted start can always be found. RunDir/ID contains the socket, /dev/shm and
