@@ -331,7 +331,8 @@ func (l *Lines) Flush(at time.Time) []byte {
 
 func (l *Lines) line(text []byte, at time.Time, partial bool) {
 	if len(l.held) > 0 {
-		text = append(l.held, text...)
+		l.held = append(l.held, text...)
+		text = l.held
 	}
 	l.buf = AppendLine(l.buf, Line{Time: at, Stream: l.stream, Partial: partial, Text: text})
 	l.held = l.held[:0]

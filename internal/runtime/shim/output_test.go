@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 )
@@ -16,6 +17,29 @@ func newPipe(t *testing.T) (r, w *os.File) {
 	}
 	t.Cleanup(func() { r.Close(); w.Close() })
 	return r, w
+}
+
+// A shim's first garbage collection adds half a megabyte to it for good, so a program's output must make no garbage.
+func TestLoggingAllocatesNothing(t *testing.T) {
+	r, w := newPipe(t)
+	log, err := OpenLog(filepath.Join(t.TempDir(), "log"), 0, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	out, lines, buf := NewOutput(r), NewLines(Stdout), make([]byte, 4096)
+	text := []byte(" and the long end of a line that began in the last write\na whole line\nthe start")
+	once := func() {
+		_, werr := w.Write(text)
+		n, rerr := out.Read(buf)
+		if _, err := log.Write(lines.Append(buf[:n], time.Now())); werr != nil || rerr != nil || err != nil {
+			t.Fatal(werr, rerr, err)
+		}
+	}
+	once()
+	if n := testing.AllocsPerRun(100, once); n > 0 {
+		t.Errorf("%v allocations for each write of the program", n)
+	}
 }
 
 // On a starved node, a time limit can pass before the next read. The write end stays open, as if a
