@@ -6,7 +6,6 @@ import (
 	"os"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -102,24 +101,6 @@ func (s *server) startPodrun(path string, tty, stdin bool) (_ *podrun, err error
 	}
 	run.pid, run.wait = pid, sync.OnceValue(func() syscall.WaitStatus { return <-exited })
 	return &run, nil
-}
-
-// earlyLife is how long an early podrun waits for the pod's first container, whose image may be missing.
-const earlyLife = 5 * time.Second
-
-// startEarly starts the podrun for the pod's first container, unless it runs already.
-func (s *server) startEarly(path string) {
-	if s.early.Load() == nil {
-		run, _ := s.startPodrun(path, false, false) // after an error, launch tries again and reports it
-		s.early.Store(run)
-	}
-}
-
-// dropEarly ends an early podrun that was not used.
-func (s *server) dropEarly() {
-	if run := s.early.Swap(nil); run != nil {
-		run.files.close()
-	}
 }
 
 // takePodrun returns the early podrun if it is alive and has the right streams, or else a new podrun.

@@ -14,7 +14,6 @@ import (
 	"os/signal"
 	"runtime/debug"
 	"syscall"
-	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -58,8 +57,6 @@ func run(spare bool) (err error) {
 	if err != nil {
 		return err
 	}
-	s.startEarly(s.pod.Podrun)
-	time.AfterFunc(earlyLife, s.dropEarly)
 	s.failed = s.prepare()
 	go func() {
 		<-term

@@ -21,7 +21,7 @@ type server struct {
 	stopped    chan struct{} // closed once serve may return
 	devices    sync.Map      // the open block devices, by number; see pinDevices
 
-	early atomic.Pointer[podrun] // see startEarly
+	early atomic.Pointer[podrun] // the podrun of a spare shim, for the first container
 
 	entering sync.RWMutex // held while a podrun is running; see enter
 	holding  bool         // whether containers are frozen meanwhile; guarded by entering

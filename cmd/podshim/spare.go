@@ -5,10 +5,14 @@ import (
 	"os"
 	"strings"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
+
+// earlyLife is how long the early podrun waits for the pod's first container, whose image may be missing.
+const earlyLife = 5 * time.Second
 
 // awaitPod starts a podrun, and waits until noded assigns a pod to this spare shim. It returns the pod's directory and the
 // listening socket. From then on the process looks as if noded had started it for the pod.
@@ -17,7 +21,9 @@ func (s *server) awaitPod(podrun string) (dir string, listener int, err error) {
 	syscall.CloseOnExec(shim.JobFD)
 	socket := pollable(shim.JobFD)
 	defer socket.Close()
-	s.startEarly(podrun)
+	// Other shims start no podrun early: of many pods at once, all get their shims before any gets a container.
+	early, _ := s.startPodrun(podrun, false, false) // after an error, launch tries again and reports it
+	s.early.Store(early)
 	for _, v := range []any{shim.Pod{}, shim.Request{}, shim.Response{}, shim.Process{}} {
 		_, _ = json.Marshal(v) // package json analyses each type once
 	}
@@ -29,6 +35,11 @@ func (s *server) awaitPod(podrun string) (dir string, listener int, err error) {
 	if err := syscall.Dup3(fds[1], 2, 0); err != nil {
 		return "", 0, os.NewSyscallError("dup3", err)
 	}
+	time.AfterFunc(earlyLife, func() {
+		if run := s.early.Swap(nil); run != nil {
+			run.files.close()
+		}
+	})
 	setName("podshim")
 	// The strings of os.Args are the memory from which the kernel reads the command line.
 	line := unsafe.Slice(unsafe.StringData(os.Args[0]), len(strings.Join(os.Args, " ")))

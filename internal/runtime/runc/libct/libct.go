@@ -99,7 +99,7 @@ func run() (*shim.Launched, error) {
 	return nil, shim.Errorf(shim.KindInvalid, "podrun does not support the request %q", l.Op)
 }
 
-// warmUp fills caches that every request needs. The podrun of a pod's first container starts before its request exists.
+// warmUp fills caches that every request needs. The podrun of a spare shim starts before its request exists.
 func warmUp() {
 	for _, v := range []any{shim.Launch{}, runtime.ContainerConfig{}, libcontainer.State{}} {
 		_, _ = json.Marshal(v) // package json analyses each type once
