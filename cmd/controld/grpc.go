@@ -58,6 +58,7 @@ func (d *controld) grpcServer() *grpc.Server {
 		grpc.ChainStreamInterceptor(gateway.ArrivedStream, apierr.ServerStream, auditor.Stream, d.users.ServerStream(openMethods()...),
 			grpcapi.StreamAction),
 		grpc.MaxConcurrentStreams(maxStreams),
+		grpc.ReadBufferSize(0), // TLS buffers already; the default would take 32 KiB more for each node
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: keepaliveTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 	)
