@@ -153,6 +153,9 @@ type call struct {
 
 // ServeHTTP implements http.Handler.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodGet {
+		growStack(false)
+	}
 	began := time.Now()
 	c := &call{g: g, w: &recorder{ResponseWriter: w}, r: r, path: parsePath(r.Method, r.URL), began: began}
 	w.Header().Set("Audit-Id", auditID(r))
