@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -42,23 +43,18 @@ func (r *Renderer) Page(w io.Writer, f Form, p *api.Page) error {
 	case f.Media == api.MediaProtobuf:
 		return protoList(w, f, p)
 	case f.As == PartialList:
-		return jsonList(w, f.meta(PartialList), p, func(rec *api.Record) ([]byte, error) {
+		return jsonList(w, f.meta(PartialList), p, func(b []byte, rec *api.Record) ([]byte, error) {
 			item, err := partial(f, rec)
 			if err != nil {
 				return nil, err
 			}
-			return json.Marshal(item)
+			doc, err := json.Marshal(item)
+			return append(b, doc...), err
 		})
 	}
 	kind := metav1.TypeMeta{APIVersion: p.Kind.APIVersion(), Kind: p.Kind.List()}
-	return jsonList(w, kind, p, func(rec *api.Record) ([]byte, error) {
-		obj, err := r.decode(rec)
-		if err != nil {
-			return nil, err
-		}
-		b, err := json.Marshal(obj)
-		return dropKind(b, p.Kind), err
-	})
+	var t transcoder
+	return jsonList(w, kind, p, func(b []byte, rec *api.Record) ([]byte, error) { return r.appendJSON(&t, b, rec, true) })
 }
 
 // reshape converts the JSON that write produces to YAML or indented JSON.
@@ -81,8 +77,8 @@ func reshape(w io.Writer, f Form, write func(io.Writer) error) error {
 
 // dropKind removes kind and apiVersion from the start of an object's JSON,
 // because list items do not have them.
-func dropKind(b []byte, k *api.Kind) []byte {
-	head := []byte(`{"kind":` + strconv.Quote(k.Kind) + `,"apiVersion":` + strconv.Quote(k.APIVersion()))
+func dropKind(b []byte, k schema.GroupVersionKind) []byte {
+	head := []byte(`{"kind":` + strconv.Quote(k.Kind) + `,"apiVersion":` + strconv.Quote(k.GroupVersion().String()))
 	rest, ok := bytes.CutPrefix(b, head)
 	if !ok || len(rest) == 0 {
 		return b
@@ -93,28 +89,28 @@ func dropKind(b []byte, k *api.Kind) []byte {
 	return append([]byte{'{'}, rest...)
 }
 
-// jsonList writes a list as JSON. item returns the JSON of each record.
-func jsonList(w io.Writer, kind metav1.TypeMeta, p *api.Page, item func(*api.Record) ([]byte, error)) error {
+// jsonList writes a list as JSON. item appends the JSON of each record.
+func jsonList(w io.Writer, kind metav1.TypeMeta, p *api.Page, item func([]byte, *api.Record) ([]byte, error)) error {
 	meta, err := json.Marshal(metav1.ListMeta{ResourceVersion: revisionOf(p), Continue: p.Continue, RemainingItemCount: p.Remaining})
 	if err != nil {
 		return err
 	}
-	if _, err := fmt.Fprintf(w, `{"kind":%q,"apiVersion":%q,"metadata":%s,"items":[`, kind.Kind, kind.APIVersion, meta); err != nil {
-		return err
-	}
+	out := fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":%s,"items":[`, kind.Kind, kind.APIVersion, meta)
 	for i, rec := range p.Records {
-		b, err := item(rec)
-		if err != nil {
+		if i > 0 {
+			out = append(out, ',')
+		}
+		if out, err = item(out, rec); err != nil {
 			return fmt.Errorf("encode %s: %w", rec.Key, err)
 		}
-		if i > 0 {
-			b = append([]byte{','}, b...)
-		}
-		if _, err := w.Write(b); err != nil {
-			return err
+		if len(out) >= listPiece {
+			if _, err := w.Write(out); err != nil {
+				return err
+			}
+			out = out[:0]
 		}
 	}
-	_, err = io.WriteString(w, "]}\n")
+	_, err = w.Write(append(out, "]}\n"...))
 	return err
 }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -21,11 +22,15 @@ type Renderer struct {
 	codec  *api.Codec
 	now    func() time.Time
 	frames api.Frames[frameID]
+	byKind sync.Map // from *api.Kind to *layout
+
+	mu      sync.Mutex
+	layouts layouts
 }
 
 // New returns a Renderer. now is the clock for ages in tables.
 func New(codec *api.Codec, now func() time.Time) *Renderer {
-	return &Renderer{codec: codec, now: now}
+	return &Renderer{codec: codec, now: now, layouts: layouts{}}
 }
 
 // Object writes any object that is not of a stored kind, such as a Status.
@@ -70,6 +75,15 @@ func (r *Renderer) Value(w io.Writer, f Form, k *api.Kind, v api.Value) error {
 	}
 	if f.Media == api.MediaProtobuf && v.Record != nil {
 		_, err := w.Write(api.WrapProtobuf(k.GVK(), v.Record.Message()))
+		return err
+	}
+	if f.Media == api.MediaJSON && !f.Pretty && v.Object == nil && v.Record != nil {
+		size := v.Record.Len() + 64
+		t := transcoder{message: make([]byte, 0, size), fields: make([][]byte, 0, 32)}
+		b, err := r.appendJSON(&t, make([]byte, 0, size*3/2+128), v.Record, false)
+		if err == nil {
+			_, err = w.Write(append(b, '\n'))
+		}
 		return err
 	}
 	obj, err := r.objectOf(v)
