@@ -31,6 +31,7 @@ import (
 type Fields struct {
 	catalog api.Catalog
 	types   func() builtInTypes
+	created shapes
 
 	mu sync.Mutex
 	// managers caches the field managers for the current kinds. They are created on demand.
@@ -130,6 +131,15 @@ func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource 
 	if live != nil && unchanged(live, obj) {
 		return nil
 	}
+	obj.GetObjectKind().SetGroupVersionKind(k.Stored().GVK())
+	if live == nil && len(given) == 0 && k.Schema == nil && k.As == nil {
+		return f.created.track(k, obj, manager, subresource, func() error { return f.compare(k, nil, obj, manager, subresource) })
+	}
+	return f.compare(k, live, obj, manager, subresource)
+}
+
+// compare gives manager the fields in which obj differs from live, or from an empty object if live is nil.
+func (f *Fields) compare(k *api.Kind, live, obj api.Object, manager, subresource string) error {
 	fm, err := f.manager(k, subresource)
 	if err != nil {
 		return err
@@ -143,7 +153,6 @@ func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource 
 		before = before.DeepCopyObject().(api.Object)
 		before.GetObjectKind().SetGroupVersionKind(k.Stored().GVK())
 	}
-	obj.GetObjectKind().SetGroupVersionKind(k.Stored().GVK())
 	fm.UpdateNoErrors(before, obj, manager)
 	if live != nil {
 		KeepTimes(live, obj)
