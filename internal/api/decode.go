@@ -112,15 +112,22 @@ func Decode(mediaType string, body []byte, want schema.GroupVersionKind, into ru
 
 // decodeText decodes JSON. original is the YAML from which it was converted, or nil.
 func decodeText(body, original []byte, want schema.GroupVersionKind, into runtime.Object, validation string) ([]string, error) {
-	var meta metav1.TypeMeta
-	if err := json.Unmarshal(body, &meta); err != nil {
-		return nil, cannotDecode(body, schema.GroupVersionKind{}, want, fmt.Errorf("couldn't get version/kind; json parse error: %w", err))
+	meta, plain := into.GetObjectKind().(*metav1.TypeMeta)
+	_, custom := into.(json.Unmarshaler)
+	plain = plain && !custom && *meta == metav1.TypeMeta{} && validation != ValidateIgnore
+	warnings, err := Unmarshal(body, original, into, validation)
+	// The object already has the body's kind, unless decoding failed or skipped a field: "Kind" also names the kind.
+	if !plain || err != nil || len(warnings) > 0 {
+		meta = &metav1.TypeMeta{}
+		if err := json.Unmarshal(body, meta); err != nil {
+			err = fmt.Errorf("couldn't get version/kind; json parse error: %w", err)
+			return nil, cannotDecode(body, schema.GroupVersionKind{}, want, err)
+		}
 	}
 	got := schema.FromAPIVersionAndKind(meta.APIVersion, meta.Kind)
 	if err := SameKind(got, want); err != nil {
 		return nil, err
 	}
-	warnings, err := Unmarshal(body, original, into, validation)
 	if err != nil {
 		return nil, cannotDecode(body, named(got, want), want, err)
 	}
