@@ -10,6 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -143,7 +145,11 @@ func (c Controller) follow(ctx context.Context, src Source, q *queue) error {
 			add(in, in.Resource)
 		}
 	}
-	w, err := src.Watch(ctx, store.Filter{}, snap.Revision())
+	var filter store.Filter
+	if len(every) == 0 {
+		filter = store.AnyOf(slices.Collect(maps.Keys(inputs))...)
+	}
+	w, err := src.Watch(ctx, filter, snap.Revision())
 	if err != nil {
 		return err
 	}

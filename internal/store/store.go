@@ -68,6 +68,19 @@ type Filter struct {
 	Resource  string
 	Namespace string
 	Name      string
+	// among is set by AnyOf, and then the other fields are empty.
+	among *resourceSet
+}
+
+type resourceSet map[string]bool
+
+// AnyOf returns a filter that matches the objects of several resources. Its other fields must stay empty.
+func AnyOf(resources ...string) Filter {
+	set := resourceSet{}
+	for _, resource := range resources {
+		set[resource] = true
+	}
+	return Filter{among: &set}
 }
 
 // Op is the operation of a command on one key.

@@ -138,7 +138,8 @@ func (f Filter) matches(e *Event) bool {
 	if r == nil {
 		r = e.Old
 	}
-	return (f.Resource == "" || f.Resource == r.Resource) &&
+	return (f.among == nil || (*f.among)[r.Resource]) &&
+		(f.Resource == "" || f.Resource == r.Resource) &&
 		(f.Namespace == "" || f.Namespace == r.Namespace) &&
 		(f.Name == "" || f.Name == r.Name)
 }
@@ -162,9 +163,11 @@ type parked struct {
 	mu     sync.Mutex
 	lists  map[Filter][]*Watch
 	shapes [8]int // number of parked watches by the shape of their filter
+	// sets holds the filters in lists that AnyOf made. They are few: one for each controller.
+	sets map[Filter]bool
 }
 
-func newParked() parked { return parked{lists: map[Filter][]*Watch{}} }
+func newParked() parked { return parked{lists: map[Filter][]*Watch{}, sets: map[Filter]bool{}} }
 
 // shape returns a bit set of the fields that are set in a filter.
 func (f Filter) shape() int {
@@ -188,6 +191,9 @@ func (p *parked) add(w *Watch) {
 	w.slot = len(p.lists[w.filter])
 	p.lists[w.filter] = append(p.lists[w.filter], w)
 	p.shapes[w.filter.shape()]++
+	if w.filter.among != nil {
+		p.sets[w.filter] = true
+	}
 }
 
 // remove removes a watch from its list and reports whether it was there.
@@ -204,6 +210,7 @@ func (p *parked) remove(w *Watch) bool {
 	list[last] = nil
 	if p.lists[w.filter] = list[:last]; last == 0 {
 		delete(p.lists, w.filter)
+		delete(p.sets, w.filter)
 	}
 	p.shapes[w.filter.shape()]--
 	w.slot = -1
@@ -218,6 +225,11 @@ func (p *parked) wake(e Event, number uint64) {
 		return
 	}
 	key := e.Key()
+	for f := range p.sets {
+		if (*f.among)[key.Resource] {
+			p.wakeList(f, number)
+		}
+	}
 	for shape, n := range p.shapes {
 		if n == 0 {
 			continue
@@ -255,4 +267,5 @@ func (p *parked) wakeList(f Filter, number uint64) {
 	}
 	p.shapes[f.shape()] -= len(list)
 	delete(p.lists, f)
+	delete(p.sets, f)
 }

@@ -127,8 +127,9 @@ func testWatchFilters(t *testing.T, open Open) {
 	filters := map[string]store.Filter{
 		"all": {}, "cm": {Resource: "configmaps"}, "cm in b": {Resource: "configmaps", Namespace: "b"},
 		"one": {Resource: "configmaps", Namespace: "b", Name: "y"}, "named": {Name: "y"}, "none": {Resource: "pods", Namespace: "b"},
+		"both": store.AnyOf("configmaps", "secrets"), "secrets or pods": store.AnyOf("secrets", "pods"),
 	}
-	want := map[string]int{"all": 5, "cm": 4, "cm in b": 2, "one": 1, "named": 2, "none": 0}
+	want := map[string]int{"all": 5, "cm": 4, "cm in b": 2, "one": 1, "named": 2, "none": 0, "both": 5, "secrets or pods": 1}
 	results := make(chan string)
 	for name, f := range filters {
 		early := watch(t, s, f, start)
