@@ -265,7 +265,7 @@ func (k *Kind) Index(obj Object) Index {
 		ix.Owners = append(ix.Owners, string(o.UID))
 	}
 	if k.Fields != nil && k.Schema == nil {
-		ix.Fields = k.Fields(obj)
+		ix.Fields = NewFields(k.Fields(obj))
 	}
 	return ix
 }

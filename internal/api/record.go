@@ -30,7 +30,7 @@ type Index struct {
 	Labels map[string]string
 	// Fields holds the values of the kind's field selectors, except metadata.name and
 	// metadata.namespace, which are in the key.
-	Fields map[string]string
+	Fields Fields
 	// Owners holds the UIDs of the object's owners.
 	Owners []string
 	// Deleting reports whether deletionTimestamp is set.
@@ -86,7 +86,7 @@ func appendHead(b, message []byte, revision uint64) (head []byte, from int) {
 	if revision == 0 {
 		return b, 0
 	}
-	rv := strconv.FormatUint(revision, 10)
+	rv := strconv.AppendUint(make([]byte, 0, 20), revision, 10)
 	begin, length := 0, 0 // of the metadata
 	if num, typ, n := protowire.ConsumeTag(message); num == metadataField && typ == protowire.BytesType {
 		if l, m := protowire.ConsumeVarint(message[n:]); m > 0 && l < 1<<31 {
@@ -111,5 +111,5 @@ func appendHead(b, message []byte, revision uint64) (head []byte, from int) {
 	b = protowire.AppendVarint(b, uint64(length-old+protowire.SizeTag(revisionField)+protowire.SizeBytes(len(rv))))
 	b = append(b, meta[:at]...)
 	b = protowire.AppendTag(b, revisionField, protowire.BytesType)
-	return protowire.AppendString(b, rv), begin + at + old
+	return protowire.AppendBytes(b, rv), begin + at + old
 }

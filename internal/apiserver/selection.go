@@ -167,7 +167,7 @@ type recordFields struct {
 
 // Has implements fields.Fields.
 func (f recordFields) Has(name string) bool {
-	_, ok := f.r.Index.Fields[name]
+	_, ok := f.r.Index.Fields.Lookup(name)
 	return ok || f.custom != nil || name == "metadata.name" || name == "metadata.namespace"
 }
 
@@ -182,5 +182,5 @@ func (f recordFields) Get(name string) string {
 	if f.custom != nil {
 		return f.custom.known[f.r][name]
 	}
-	return f.r.Index.Fields[name]
+	return f.r.Index.Fields.Get(name)
 }

@@ -88,7 +88,7 @@ func (s *Server) ownPod(snap *store.Snapshot, u api.User, t api.Target, r *authe
 	case bound.UID != string(ref.UID):
 		return refuse("the UID in the bound object reference (%s) does not match the UID in record. "+
 			"The object might have been deleted and then recreated", ref.UID)
-	case bound.Index.Fields["spec.nodeName"] != node:
+	case bound.Index.Fields.Get("spec.nodeName") != node:
 		return refuse("node requested token bound to a pod scheduled on a different node")
 	}
 	pod, err := store.Decode[*corev1.Pod](snap, bound)

@@ -117,7 +117,7 @@ func peerAddresses(s *store.Snapshot, namespace string, peers []networkingv1.Net
 
 // podIPs returns the addresses of a pod, separated by a comma.
 func podIPs(pod *api.Record) string {
-	return cmp.Or(pod.Index.Fields["status.podIPs"], pod.Index.Fields["status.podIP"])
+	return cmp.Or(pod.Index.Fields.Get("status.podIPs"), pod.Index.Fields.Get("status.podIP"))
 }
 
 // addAddresses adds the addresses of a pod to a set, in CIDR notation.
@@ -209,7 +209,8 @@ func peerPods(s *store.Snapshot, namespace string, peer networkingv1.NetworkPoli
 
 func hasAddress(r *api.Record) bool {
 	f := r.Index.Fields
-	return f["status.podIP"] != "" && f["spec.hostNetwork"] != "true" && !podstate.TerminalPhase(corev1.PodPhase(f["status.phase"]))
+	return f.Get("status.podIP") != "" && f.Get("spec.hostNetwork") != "true" &&
+		!podstate.TerminalPhase(corev1.PodPhase(f.Get("status.phase")))
 }
 
 func peerNamespaces(s *store.Snapshot, namespace string, peer networkingv1.NetworkPolicyPeer) []string {
@@ -234,7 +235,7 @@ func matcher(selector *metav1.LabelSelector) func(*api.Record) bool {
 
 // policySelects reports whether a policy applies to a pod.
 func policySelects(p *networkingv1.NetworkPolicy, pod *api.Record) bool {
-	return p.Namespace == pod.Namespace && pod.Index.Fields["spec.hostNetwork"] != "true" && matcher(&p.Spec.PodSelector)(pod)
+	return p.Namespace == pod.Namespace && pod.Index.Fields.Get("spec.hostNetwork") != "true" && matcher(&p.Spec.PodSelector)(pod)
 }
 
 // concernsPolicy reports whether a change of a pod or namespace can change the addresses in a policy.

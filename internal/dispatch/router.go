@@ -160,7 +160,7 @@ func hostOf(r *api.Record) string {
 	if r == nil {
 		return ""
 	}
-	return r.Index.Fields["spec.nodeName"]
+	return r.Index.Fields.Get("spec.nodeName")
 }
 
 // deliver adds a batch to inboxes, or ends them with an error.

@@ -128,8 +128,8 @@ func (s *Server) podMetrics(ctx context.Context, choose func(snap *store.Snapsho
 	var nodes []string
 	pods := map[string]*api.Record{}
 	choose(snap, func(r *api.Record) {
-		node := r.Index.Fields["spec.nodeName"]
-		if node == "" || r.Index.Fields["status.phase"] != string(corev1.PodRunning) {
+		node := r.Index.Fields.Get("spec.nodeName")
+		if node == "" || r.Index.Fields.Get("status.phase") != string(corev1.PodRunning) {
 			return
 		}
 		pods[r.UID] = r
@@ -140,7 +140,7 @@ func (s *Server) podMetrics(ctx context.Context, choose func(snap *store.Snapsho
 	var out []api.Object
 	for node, u := range s.usage(ctx, nodes) {
 		for _, p := range u.GetPods() {
-			if r := pods[p.GetUid()]; r != nil && r.Index.Fields["spec.nodeName"] == node && len(p.GetContainers()) > 0 {
+			if r := pods[p.GetUid()]; r != nil && r.Index.Fields.Get("spec.nodeName") == node && len(p.GetContainers()) > 0 {
 				delete(pods, r.UID) // a pod counts once
 				out = append(out, metricsOf(r, p))
 			}

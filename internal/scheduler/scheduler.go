@@ -256,9 +256,9 @@ func (l *loop) pod(e store.Event, now time.Time) {
 		return
 	}
 	f := r.Index.Fields
-	phase := corev1.PodPhase(f["status.phase"])
-	if f["spec.nodeName"] != "" || f["spec.schedulerName"] != Name || r.Index.Deleting || podstate.TerminalPhase(phase) {
-		l.drop(r.UID, f["spec.nodeName"], now)
+	phase := corev1.PodPhase(f.Get("status.phase"))
+	if f.Get("spec.nodeName") != "" || f.Get("spec.schedulerName") != Name || r.Index.Deleting || podstate.TerminalPhase(phase) {
+		l.drop(r.UID, f.Get("spec.nodeName"), now)
 		return
 	}
 	priority := int32(0)

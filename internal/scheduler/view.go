@@ -267,7 +267,7 @@ func (v *View) putPod(codec *api.Codec, e store.Event) (hint, error) {
 	if e.Old != nil && e.Old.UID != r.UID {
 		out = v.remove(e.Old.UID)
 	}
-	node, phase := r.Index.Fields["spec.nodeName"], corev1.PodPhase(r.Index.Fields["status.phase"])
+	node, phase := r.Index.Fields.Get("spec.nodeName"), corev1.PodPhase(r.Index.Fields.Get("status.phase"))
 	if node == "" {
 		return out, nil // the pod is pending or assumed to be on a node
 	}

@@ -102,7 +102,7 @@ func appendRecord(b []byte, r *api.Record) []byte {
 	}
 	b = append(b, flags)
 	b = appendBlock(b, func(b []byte) []byte { return appendMap(b, r.Index.Labels) })
-	b = appendBlock(b, func(b []byte) []byte { return appendMap(b, r.Index.Fields) })
+	b = appendBlock(b, r.Index.Fields.AppendTo)
 	b = appendBlock(b, func(b []byte) []byte {
 		for _, uid := range r.Index.Owners {
 			b = appendString(b, uid)
@@ -213,7 +213,8 @@ func (d *decoder) record() *api.Record {
 	r.Name, r.UID = both[:len(name)], both[len(name):]
 	r.Index.Deleting = d.byte() == 1
 	r.Index.Labels = d.stringMap()
-	r.Index.Fields = d.stringMap()
+	fields, ok := api.DecodeFields(d.bytes())
+	r.Index.Fields, d.bad = fields, d.bad || !ok
 	r.Index.Owners = d.words.list(d.bytes(), d)
 	r.SetBytes(d.bytes())
 	return r

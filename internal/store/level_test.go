@@ -72,7 +72,7 @@ func TestNewerLevelIsRefused(t *testing.T) {
 func TestBaseLevelFormats(t *testing.T) {
 	key := func(name string) api.Key { return api.Key{Resource: "pods", Namespace: "demo", Name: name} }
 	pod := &api.Record{Key: key("a"), UID: "u-a", Bytes: []byte("bytes of a pod")}
-	pod.Index = api.Index{Labels: map[string]string{"app": "web"}, Fields: map[string]string{"spec.nodeName": "n1"},
+	pod.Index = api.Index{Labels: map[string]string{"app": "web"}, Fields: api.NewFields(map[string]string{"spec.nodeName": "n1"}),
 		Owners: []string{"u-set"}, Deleting: true}
 	commands := []Command{
 		{Changes: []Change{{Op: Put, Key: key("b"), Record: &api.Record{Key: key("b"), UID: "u-b", Bytes: []byte("other")},

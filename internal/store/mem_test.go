@@ -27,7 +27,7 @@ func randomLog(t testing.TB, seed int64, n int) [][]byte {
 			}
 			rec := &api.Record{Key: key, UID: fmt.Sprint(i), Bytes: []byte(strings.Repeat("x", r.Intn(300)))}
 			rec.Index.Labels = map[string]string{"app": fmt.Sprint(r.Intn(4)), "tier": "a", "zone": strings.Repeat("z", r.Intn(200))}
-			rec.Index.Fields = map[string]string{"spec.nodeName": fmt.Sprint(r.Intn(3))}
+			rec.Index.Fields = api.NewFields(map[string]string{"spec.nodeName": fmt.Sprint(r.Intn(3))})
 			rec.Index.Owners = []string{fmt.Sprint(r.Intn(5)), fmt.Sprint(r.Intn(5))}
 			rec.Index.Deleting = r.Intn(2) == 0
 			c.Changes = append(c.Changes, Change{Op: Put, Key: key, Record: rec, If: Cond{Absent: r.Intn(2) == 0}})
@@ -97,7 +97,7 @@ func checkIndexes(t *testing.T, m *Mem) {
 				want["owner "+uid+" "+r.Key.String()] = true
 			}
 			if resource == "pods" {
-				want["node "+r.Index.Fields["spec.nodeName"]+" "+r.Key.String()] = true
+				want["node "+r.Index.Fields.Get("spec.nodeName")+" "+r.Key.String()] = true
 			}
 		}
 	}
@@ -245,7 +245,7 @@ func pod(i int) *api.Record {
 		UID: fmt.Sprintf("00000000-0000-0000-0000-%012d", i), Bytes: bytes.Repeat([]byte{byte(i)}, 1200),
 		Index: api.Index{
 			Labels: map[string]string{"app": fmt.Sprint("web", i%500), "pod-template-hash": fmt.Sprint(i % 500)},
-			Fields: map[string]string{"spec.nodeName": fmt.Sprint("node", i%1000), "status.phase": "Running"},
+			Fields: api.NewFields(map[string]string{"spec.nodeName": fmt.Sprint("node", i%1000), "status.phase": "Running"}),
 			Owners: []string{fmt.Sprint("owner", i%500)},
 		},
 	}
@@ -254,6 +254,45 @@ func pod(i int) *api.Record {
 func putPod(i int) Command {
 	r := pod(i)
 	return Command{Changes: []Change{{Op: Put, Key: r.Key, Record: r}}}
+}
+
+func TestAnyOfWakesOnlyForItsResources(t *testing.T) {
+	m := NewMem(nil, Limits{})
+	park := func(resources ...string) *Watch {
+		w, err := m.Watch(AnyOf(resources...), 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, parked, err := w.scan(); !parked || err != nil {
+			t.Fatalf("parked: %v, %v", parked, err)
+		}
+		return w
+	}
+	woken, other := park("nodes", "pods"), park("nodes", "secrets")
+	if _, err := m.Apply(putPod(1)); err != nil {
+		t.Fatal(err)
+	}
+	if len(woken.wake) != 1 || len(other.wake) != 0 {
+		t.Errorf("the watch of pods got %d signals, and the other %d", len(woken.wake), len(other.wake))
+	}
+	if m.unpark(other); len(m.parked.sets)+len(m.parked.lists) > 0 {
+		t.Errorf("%d sets and %d lists are left", len(m.parked.sets), len(m.parked.lists))
+	}
+}
+
+func TestGetDoesNotAllocate(t *testing.T) {
+	m := NewMem(nil, Limits{})
+	if _, err := m.Apply(putPod(1)); err != nil {
+		t.Fatal(err)
+	}
+	snap, key, node := m.Snapshot(), pod(1).Key, ""
+	n := testing.AllocsPerRun(1000, func() {
+		r, _ := snap.Get(key)
+		node = r.Index.Fields.Get("spec.nodeName")
+	})
+	if n > 0 || node != "node1" {
+		t.Errorf("got node %q with %.0f allocations", node, n)
+	}
 }
 
 // BenchmarkMemory prints the memory use of 100,000 pods of 1.2 KB.
@@ -327,7 +366,7 @@ func BenchmarkParkedWatches(b *testing.B) {
 	m := NewMem(nil, Limits{})
 	for i := range 10_000 {
 		r := pod(i)
-		w, err := m.Watch(Filter{r.Resource, r.Namespace, r.Name}, 0)
+		w, err := m.Watch(Filter{Resource: r.Resource, Namespace: r.Namespace, Name: r.Name}, 0)
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -50,7 +50,7 @@ func sealedRecord(t *testing.T, name, value string) *api.Record {
 	}
 	key := api.Key{Resource: "secrets", Namespace: "ns", Name: name}
 	return &api.Record{Key: key, UID: name, Bytes: b,
-		Index: api.Index{Owners: []string{"owner"}, Fields: map[string]string{"type": "Opaque"}}}
+		Index: api.Index{Owners: []string{"owner"}, Fields: api.NewFields(map[string]string{"type": "Opaque"})}}
 }
 
 func put(t *testing.T, s store.Store, r *api.Record) uint64 {

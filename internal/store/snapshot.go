@@ -87,7 +87,7 @@ func (s *Snapshot) ByField(resource, field, value string) iter.Seq[*api.Record] 
 			return
 		}
 		for r := range s.Scan(resource, "", api.Key{}) {
-			if r.Index.Fields[field] == value && !yield(r) {
+			if r.Index.Fields.Get(field) == value && !yield(r) {
 				return
 			}
 		}

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -42,11 +41,13 @@ func (s state) thaw() state {
 }
 
 func compareKeys(a, b *api.Key) int {
-	return cmp.Or(
-		strings.Compare(a.Resource, b.Resource),
-		strings.Compare(a.Namespace, b.Namespace),
-		strings.Compare(a.Name, b.Name),
-	)
+	if c := strings.Compare(a.Resource, b.Resource); c != 0 {
+		return c
+	}
+	if c := strings.Compare(a.Namespace, b.Namespace); c != 0 {
+		return c
+	}
+	return strings.Compare(a.Name, b.Name)
 }
 
 func compareEntries(a, b entry) int {
@@ -69,7 +70,7 @@ const endpointSlices = "endpointslices.discovery.k8s.io"
 func indexedValue(r *api.Record) (value string, ok bool) {
 	switch r.Resource {
 	case indexedResource:
-		return r.Index.Fields[indexedField], true
+		return r.Index.Fields.Get(indexedField), true
 	case endpointSlices:
 		return r.Namespace + "/" + r.Index.Labels["kubernetes.io/service-name"], true
 	}
@@ -77,7 +78,7 @@ func indexedValue(r *api.Record) (value string, ok bool) {
 }
 
 func (s *state) get(key api.Key) *api.Record {
-	r, _ := s.records.get(&api.Record{Key: key})
+	r, _ := s.records.find(func(r *api.Record) int { return compareKeys(&key, &r.Key) })
 	return r
 }
 

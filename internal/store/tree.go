@@ -55,8 +55,13 @@ func (t *tree[T]) len() int {
 
 // get returns the item that is equal to probe.
 func (t *tree[T]) get(probe T) (T, bool) {
+	return t.find(func(item T) int { return t.compare(probe, item) })
+}
+
+// find is like get, without a probe, which would have to be allocated. compare compares the wanted item with its argument.
+func (t *tree[T]) find(compare func(T) int) (T, bool) {
 	for n := t.root; n != nil; {
-		i, found := slices.BinarySearchFunc(n.items, probe, t.compare)
+		i, found := sort.Find(len(n.items), func(i int) int { return compare(n.items[i]) })
 		if found {
 			return n.items[i], true
 		}

@@ -121,7 +121,7 @@ func (z *Authorizer) isOf(node string, key api.Key) bool {
 		return false
 	}
 	r, ok := snap.Get(key)
-	return !ok || r.Index.Fields["spec.nodeName"] == node
+	return !ok || r.Index.Fields.Get("spec.nodeName") == node
 }
 
 // keeps reports whether an object belongs to the node itself, such as a volume whose data is

@@ -33,7 +33,7 @@ func usersOf(s *store.Snapshot, v *corev1.PersistentVolume) (map[string][]*corev
 		return out, nil
 	}
 	for r := range s.Scan("pods", ref.Namespace, api.Key{}) {
-		node := r.Index.Fields["spec.nodeName"]
+		node := r.Index.Fields.Get("spec.nodeName")
 		if node == "" {
 			continue
 		}
@@ -61,8 +61,8 @@ func attaches(s *store.Snapshot, driver string) bool {
 
 // podChanged returns the volumes of a pod that was bound to a node or has ended.
 func podChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
-	if e.Old != nil && e.New != nil && e.Old.Index.Fields["spec.nodeName"] == e.New.Index.Fields["spec.nodeName"] &&
-		e.Old.Index.Fields["status.phase"] == e.New.Index.Fields["status.phase"] {
+	if e.Old != nil && e.New != nil && e.Old.Index.Fields.Get("spec.nodeName") == e.New.Index.Fields.Get("spec.nodeName") &&
+		e.Old.Index.Fields.Get("status.phase") == e.New.Index.Fields.Get("status.phase") {
 		return nil
 	}
 	r := e.New
@@ -102,7 +102,7 @@ func attachmentChanged(e store.Event, _ *store.Snapshot) []reconcile.Key {
 	if r == nil {
 		r = e.Old
 	}
-	if name := r.Index.Fields["spec.source.persistentVolumeName"]; name != "" {
+	if name := r.Index.Fields.Get("spec.source.persistentVolumeName"); name != "" {
 		return []reconcile.Key{{Name: name}}
 	}
 	return nil
@@ -112,7 +112,7 @@ func attachmentChanged(e store.Event, _ *store.Snapshot) []reconcile.Key {
 func nodeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for r := range s.ByField(attachmentsResource, "spec.nodeName", e.Key().Name) {
-		keys = append(keys, reconcile.Key{Name: r.Index.Fields["spec.source.persistentVolumeName"]})
+		keys = append(keys, reconcile.Key{Name: r.Index.Fields.Get("spec.source.persistentVolumeName")})
 	}
 	return keys
 }

@@ -65,7 +65,7 @@ func ofPod(e store.Event, s *store.Snapshot) []reconcile.Key {
 	last := e.New
 	if last == nil {
 		last = e.Old
-	} else if !podstate.TerminalPhase(corev1.PodPhase(last.Index.Fields["status.phase"])) {
+	} else if !podstate.TerminalPhase(corev1.PodPhase(last.Index.Fields.Get("status.phase"))) {
 		return nil
 	}
 	pod, err := store.Decode[*corev1.Pod](s, last)

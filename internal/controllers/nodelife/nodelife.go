@@ -66,11 +66,11 @@ func New(w reconcile.Writer, events reconcile.Recorder, lastSeen func(node strin
 				return all
 			}}, {Resource: "pods", Keys: func(e store.Event, _ *store.Snapshot) []reconcile.Key {
 				// Only pods that are newly bound to a node matter.
-				if e.New == nil || e.Old != nil && e.Old.Index.Fields["spec.nodeName"] == e.New.Index.Fields["spec.nodeName"] ||
-					e.New.Index.Fields["spec.nodeName"] == "" {
+				if e.New == nil || e.Old != nil && e.Old.Index.Fields.Get("spec.nodeName") == e.New.Index.Fields.Get("spec.nodeName") ||
+					e.New.Index.Fields.Get("spec.nodeName") == "" {
 					return nil
 				}
-				return []reconcile.Key{{Name: e.New.Index.Fields["spec.nodeName"]}}
+				return []reconcile.Key{{Name: e.New.Index.Fields.Get("spec.nodeName")}}
 			}}},
 	}
 }

@@ -74,7 +74,7 @@ func New(w reconcile.Writer) reconcile.Controller {
 					return nil
 				}
 				// A deleted pod is urgent only if no node will terminate it.
-				if name := e.New.Index.Fields["spec.nodeName"]; name != "" {
+				if name := e.New.Index.Fields.Get("spec.nodeName"); name != "" {
 					if node, there := s.Get(api.Key{Resource: "nodes", Name: name}); !there || !outOfService(s, node) {
 						return nil
 					}
@@ -108,7 +108,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 		downgraded[r.Name] = firstVersion(s, r)
 	}
 	for r := range s.Scan("pods", "", api.Key{}) {
-		node, phase := r.Index.Fields["spec.nodeName"], corev1.PodPhase(r.Index.Fields["status.phase"])
+		node, phase := r.Index.Fields.Get("spec.nodeName"), corev1.PodPhase(r.Index.Fields.Get("status.phase"))
 		at, there := s.Get(api.Key{Resource: "nodes", Name: node})
 		switch {
 		case r.Index.Deleting && (node == "" || there && outOfService(s, at)):

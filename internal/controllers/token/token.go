@@ -67,7 +67,7 @@ func New(w reconcile.Writer, tokens *authn.Accounts, ca func(*store.Snapshot) (s
 // holder reports whether a record is a token Secret. ingressd may create the Secrets of its namespace, and must not get a token that
 // outlasts its pod: a removed node could go on reading private keys.
 func holder(r *api.Record) bool {
-	return r != nil && r.Namespace != routing.Namespace && r.Index.Fields["type"] == string(corev1.SecretTypeServiceAccountToken)
+	return r != nil && r.Namespace != routing.Namespace && r.Index.Fields.Get("type") == string(corev1.SecretTypeServiceAccountToken)
 }
 
 // holders returns the keys of the token Secrets in a namespace, or in all

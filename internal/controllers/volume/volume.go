@@ -157,8 +157,8 @@ func podChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	switch {
 	case r == nil:
 		r = e.Old
-	case e.Old == nil, r.Index.Deleting, r.Index.Fields["spec.nodeName"] == "":
-	case slices.Contains([]corev1.PodPhase{corev1.PodSucceeded, corev1.PodFailed}, corev1.PodPhase(r.Index.Fields["status.phase"])):
+	case e.Old == nil, r.Index.Deleting, r.Index.Fields.Get("spec.nodeName") == "":
+	case slices.Contains([]corev1.PodPhase{corev1.PodSucceeded, corev1.PodFailed}, corev1.PodPhase(r.Index.Fields.Get("status.phase"))):
 	default:
 		return nil
 	}

@@ -170,7 +170,7 @@ func testIndexes(t *testing.T, open Open) {
 		key := api.Key{Resource: resource, Namespace: "default", Name: name}
 		r := &api.Record{Key: key, UID: name, Index: api.Index{Owners: owners}}
 		if node != "" {
-			r.Index.Fields = map[string]string{"spec.nodeName": node}
+			r.Index.Fields = api.NewFields(map[string]string{"spec.nodeName": node})
 		}
 		commit(t, s, store.Command{Changes: []store.Change{{Op: store.Put, Key: key, Record: r}}})
 	}
