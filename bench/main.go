@@ -35,7 +35,9 @@ type bench struct {
 	objects                 int
 	idleFor                 time.Duration
 	nodes                   []int  // numbers of simulated nodes
-	plot                    string // SVG file for their cost; "" for none
+	root                    string // of the repository, if its pages and charts are to be written
+	upstream                string // directory of Kubernetes' programs
+	quick                   bool
 	traefik                 string // the program; "" if it is not installed
 }
 
@@ -50,6 +52,7 @@ const defaultParts = "pods,store,kubeapi,objects,memory,failover,start"
 
 func parts() []part {
 	return []part{
+		{"kubernetes", "what users wait for, and memory, beside Kubernetes on one node; needs -kubernetes", (*bench).kubernetes},
 		{"pods", "pod created → Running, beside the kernel's and libcontainer's floor", (*bench).pods},
 		{"userns", "pod created → Running with a user namespace, beside a pod without", (*bench).userNamespaces},
 		{"store", "writes/s and reads/s of the bare store and of the API, beside etcd", (*bench).store},
@@ -97,11 +100,13 @@ func run(ctx context.Context) (err error) {
 	var only, write, parent string
 	flag.StringVar(&only, "only", "", "parts to measure, separated by commas; default "+defaultParts)
 	flag.StringVar(&parent, "dir", "/var/tmp", "directory for all data, on the disk to be measured")
-	flag.StringVar(&write, "write", "", "Markdown file in which to replace the results of these parts")
+	flag.StringVar(&write, "write", "", "path of bench/results.md, to replace the results of these parts in the repository")
 	flag.DurationVar(&b.cell, "cell", 3*time.Second, "duration of each measurement of the store and of the ingress")
 	flag.IntVar(&b.rounds, "rounds", 10, "rounds of fail-over, of starts and of the part net; the part ingress makes half as many")
 	installed, _ := exec.LookPath("traefik") // Traefik is optional
 	flag.StringVar(&b.traefik, "traefik", installed, "absolute path of Traefik, a peer in the part ingress")
+	flag.StringVar(&b.upstream, "kubernetes", "", "directory with "+upstreamPrograms)
+	flag.BoolVar(&b.quick, "quick", false, "use tiny counts in the part kubernetes, to try it out")
 	flag.Func("sizes", "sizes of the store's values, separated by commas; default 256,1024,8192", numbers(&b.sizes))
 	flag.Func("clients", "numbers of the store's clients, separated by commas; default 1,16,100,1000", numbers(&b.clients))
 	flag.Func("members", "numbers of the store's members, separated by commas; default 1,3", numbers(&b.members))
@@ -135,7 +140,7 @@ func run(ctx context.Context) (err error) {
 		if _, _, err := around(write, only); err != nil {
 			return err
 		}
-		b.plot = filepath.Join(filepath.Dir(write), "scale.svg")
+		b.root = filepath.Join(filepath.Dir(write), "..")
 	}
 	if b.bin, err = filepath.Abs(b.bin); err != nil {
 		return err

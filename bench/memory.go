@@ -52,10 +52,6 @@ func (b *bench) memory(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	peer, err := b.etcdMemory(ctx)
-	if err != nil {
-		return err
-	}
 	t := &table{
 		title: "Resident memory",
 		about: fmt.Sprintf("PSS of smaps_rollup, our programs only: one controld and one noded, %s after their start, "+
@@ -70,7 +66,6 @@ func (b *bench) memory(ctx context.Context) (err error) {
 	ours := full.noded + full.shims - idle.noded - idle.shims
 	t.add("both daemons", mebi(both), mebi(full.controld+full.noded), "", goal(both <= 80<<20, "≤ 80 MiB idle"))
 	t.add("a pod on its node: noded's growth and the shim", "", "", per(0, ours), goal(ours/memoryPods <= 2<<20, "≤ 2 MiB"))
-	t.add("beside it: one etcd of three, empty", mebi(peer), "", "", "")
 	t.note("Meanwhile, idle, controld took %.2f %% of a core and noded %.2f %%.", 100*cpu[testbed.RoleMember], 100*cpu[testbed.RoleNode])
 	b.out.show(t)
 	return nil
@@ -112,23 +107,6 @@ func (b *bench) memoryWithPods(ctx context.Context, d *bed) (r resident, err err
 		err = fmt.Errorf("%d shims run for %d pods", r.count, memoryPods)
 	}
 	return r, errors.Join(err, w.clear(ctx))
-}
-
-// etcdMemory returns the memory of the leader of three empty etcd members.
-func (b *bench) etcdMemory(ctx context.Context) (_ int64, err error) {
-	t, err := b.etcd(ctx, 3)
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, t.close()) }()
-	if err := pause(ctx, settle/3); err != nil {
-		return 0, err
-	}
-	leader, err := t.leader(ctx)
-	if err != nil {
-		return 0, err
-	}
-	return pss(t.members[leader].proc.pid())
 }
 
 // resident measures the hosts c1 and n1.

@@ -20,6 +20,8 @@ import (
 const (
 	oneByOne = 60
 	atOnce   = 100
+	// The pods around number crowd of a node are compared with the first pods, compared of each.
+	crowd, compared = 200, 20
 )
 
 // pods measures pod start times and compares them with the lower bound; see floor.
@@ -31,7 +33,7 @@ func (b *bench) pods(ctx context.Context) error {
 			"CPU a pod: processor time of its start, of those at once. Nothing is removed meanwhile.", oneByOne, atOnce),
 		head: []string{"", "one by one p50", "p99", "at once", "p50", "p99", "CPU a pod", "goal"},
 	}
-	err := b.floor(ctx, t)
+	floor, err := b.floor(ctx, t)
 	ways := &table{
 		title: "Where a pod's time goes",
 		about: "The same pods, one by one, as the watch saw them: p50 (p99) since the create was sent.",
@@ -44,7 +46,7 @@ func (b *bench) pods(ctx context.Context) error {
 		if e != nil {
 			return errors.Join(err, e)
 		}
-		r, e := b.podTimes(ctx, d)
+		r, e := b.podTimes(ctx, d, size[1] == 1)
 		if e != nil {
 			return errors.Join(err, fmt.Errorf("%s: %w", name, e))
 		}
@@ -54,6 +56,12 @@ func (b *bench) pods(ctx context.Context) error {
 			fmt.Sprintf("%s + %s of controld", millis(r.cpu[testbed.RoleNode]/atOnce), millis(r.cpu[testbed.RoleMember]/atOnce)),
 			goal(one.at(50) <= 60*time.Millisecond, "p50 ≤ 60 ms")+", "+goal(one.at(99) <= 200*time.Millisecond,
 				"p99 ≤ 200 ms")+", "+goal(rate >= 40, "≥ 40 pods/s"))
+		if size[1] == 1 {
+			overFloor := one.at(50).Seconds() / floor.Seconds()
+			crowded := running(r.crowded).at(50).Seconds() / one[:compared].at(50).Seconds()
+			t.note("With one node, p50 ÷ the floor's is %.2f, %s. The start of the %dth pod ÷ the first's is %.2f (p50 of %d each), %s.",
+				overFloor, goal(overFloor <= 1.3, "≤ 1.3"), crowd, crowded, compared, goal(crowded <= 1.05, "≤ 1.05"))
+		}
 		var created, bound samples
 		for _, p := range r.single {
 			created = append(created, p.created)
@@ -89,11 +97,11 @@ func (d *bed) clearPods(ctx context.Context) error {
 	return w.clear(ctx)
 }
 
-// floor adds rows for the time that the kernel and libcontainer take without Wherry.
-func (b *bench) floor(ctx context.Context, t *table) error {
+// floor adds rows for the time that the kernel and libcontainer take without Wherry, and returns the first row's p50.
+func (b *bench) floor(ctx context.Context, t *table) (p50 time.Duration, _ error) {
 	program, err := b.buildFloor(ctx)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	runs := []floorRun{
 		{name: "floor: namespace, veth, address, overlay, libcontainer in one process"},
@@ -108,22 +116,23 @@ func (b *bench) floor(ctx context.Context, t *table) error {
 		f.pods, f.parallel = oneByOne, 1
 		single, err := b.runFloor(ctx, program, f)
 		if err != nil {
-			return err
+			return 0, err
 		}
 		f.pods, f.parallel = atOnce, 4
 		many, err := b.runFloor(ctx, program, f)
 		if err != nil {
-			return err
+			return 0, err
 		}
 		one, all := durations(single.Total), durations(many.Total)
 		t.add(f.name, one.p50(), one.p99(), perSecond(float64(atOnce)/many.Wall*1000)+" (4 at a time)", all.p50(),
 			all.p99(), millis(time.Duration(many.CPU/atOnce*float64(time.Millisecond))), "")
 		if f.runc == "" && !f.seccomp {
+			p50 = one.at(50)
 			t.note("The floor's parts, p50: network %s, overlay %s, container %s.",
 				durations(single.Network).p50(), durations(single.Mount).p50(), durations(single.Container).p50())
 		}
 	}
-	return nil
+	return p50, nil
 }
 
 // podTime records the times of one pod's state changes, relative to the create request.
@@ -145,14 +154,15 @@ const podNamespace = "bench"
 // podRun holds the measurements on one testbed.
 type podRun struct {
 	single, many []podTime
+	crowded      []podTime                      // see crowd
 	wall         time.Duration                  // of all at once
 	cpu          map[testbed.Role]time.Duration // of all at once
 }
 
-// podTimes starts pods one by one and then all at once. It does not delete them: on a
+// podTimes starts pods one by one and then all at once; with fill, more follow. It does not delete them: on a
 // file system without a journal the kernel is slow at creating files shortly after
 // others were deleted, which would distort the next measurements.
-func (b *bench) podTimes(ctx context.Context, d *bed) (r podRun, err error) {
+func (b *bench) podTimes(ctx context.Context, d *bed, fill bool) (r podRun, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	w, err := d.watchPods(ctx)
@@ -182,6 +192,12 @@ func (b *bench) podTimes(ctx context.Context, d *bed) (r podRun, err error) {
 	r.cpu, err = d.cpuTime(ctx)
 	for role := range before {
 		r.cpu[role] -= before[role]
+	}
+	for i := oneByOne + atOnce; fill && err == nil && i < crowd+compared/2; i++ {
+		var p podTime
+		if p, err = w.start(ctx, fmt.Sprint("more", i), ""); i >= crowd-compared/2 {
+			r.crowded = append(r.crowded, p)
+		}
 	}
 	return r, err
 }

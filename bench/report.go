@@ -39,14 +39,17 @@ func (t *table) note(format string, args ...any) {
 }
 
 // show prints a table with aligned columns.
-func (r *report) show(t *table) {
-	r.print("\n### %s\n\n", t.title)
+func (r *report) show(t *table) { r.showAt("###", t) }
+
+// showAt is show with another level of heading. It omits the cells that have no head.
+func (r *report) showAt(level string, t *table) {
+	r.print("\n%s %s\n\n", level, t.title)
 	if t.about != "" {
 		r.print("%s\n\n", t.about)
 	}
 	width := make([]int, len(t.head))
 	for _, row := range append([][]string{t.head}, t.rows...) {
-		for i, c := range row {
+		for i, c := range row[:min(len(row), len(width))] {
 			width[i] = max(width[i], utf8.RuneCountInString(c))
 		}
 	}

@@ -68,18 +68,19 @@ func (b *bench) scale(ctx context.Context) error {
 		all = append(all, s)
 		goals := ""
 		if n >= 1000 && n < 2000 {
-			goals = goal(s.resident < 1<<30, "< 1 GiB") + "; " + goal(s.calls.at(99) < time.Second, "p99 < 1 s")
+			goals = goal(s.resident < 1<<30, "< 1 GiB") + "; " + goal(s.calls.at(99) < time.Second, "p99 < 1 s") + "; " +
+				goal(s.resident <= 4*s.stored, fmt.Sprintf("memory ÷ objects = %.1f, ≤ 4", float64(s.resident)/float64(s.stored)))
 		}
 		seconds := func(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }
 		t.add(fmt.Sprint(s.nodes), fmt.Sprint(s.pods), seconds(s.joined), seconds(s.ran), seconds(s.roll), s.calls.p50()+", "+s.calls.p99(),
 			mebi(s.resident), mebi(s.stored), fmt.Sprintf("%.1f %%", 100*s.cpu), goals)
 	}
 	b.out.show(t)
-	if b.plot == "" {
+	if b.root == "" {
 		return nil
 	}
-	b.out.print("\n![memory and processor time of controld against the number of nodes](%s)\n", filepath.Base(b.plot))
-	return plotScale(b.plot, all)
+	b.out.print("\n![memory and processor time of controld against the number of nodes](scale.svg)\n")
+	return plotScale(filepath.Join(b.root, "bench", "scale.svg"), all)
 }
 
 // scaleTo measures a new cluster with n nodes.

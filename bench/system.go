@@ -1,0 +1,313 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/testbed"
+)
+
+const (
+	// stepLimit bounds each request and each wait of the comparison.
+	stepLimit = 10 * time.Minute
+	// systemConnections is the number of HTTP/2 connections that the clients share.
+	systemConnections = 4
+)
+
+// system is Wherry or Kubernetes, alone on one host of a testbed, and its client, which speaks JSON over HTTP/2.
+// The methods return no errors. The first error cancels their context, with the error as the cause, and the calls that
+// follow return at once.
+type system struct {
+	bed           *testbed.Testbed
+	host, address string
+	images        string // the repository
+	start         func(context.Context)
+	fail          func(error)
+	figures       []figure
+
+	// These belong to one boot.
+	background sync.WaitGroup
+	stop       context.CancelFunc
+	tls        *tls.Config
+	clients    [systemConnections]*http.Transport
+
+	mu      sync.Mutex
+	seen    map[string]time.Time // when each "EVENT NAME" was first seen
+	changed chan struct{}        // closed and replaced when seen grows
+}
+
+func (s *system) check(err error) {
+	if err != nil {
+		s.fail(err)
+	}
+}
+
+// boot powers the host on and starts the system. It returns the context of this boot and the time of the start.
+func (s *system) boot(ctx context.Context) (context.Context, time.Time) {
+	ctx, s.stop = context.WithCancel(ctx)
+	s.check(s.bed.PowerOn(ctx, s.host))
+	packets, err := s.bed.ListenPacket(ctx, s.host, "udp", s.address+":9999")
+	if s.check(err); err == nil {
+		context.AfterFunc(ctx, func() { packets.Close() })
+		s.background.Go(func() {
+			for name := make([]byte, 256); ; {
+				n, _, err := packets.ReadFrom(name)
+				if err != nil {
+					return
+				}
+				s.see("Program " + string(name[:n]))
+			}
+		})
+	}
+	began := time.Now()
+	s.start(ctx)
+	return ctx, began
+}
+
+// powerOff ends a boot.
+func (s *system) powerOff(ctx context.Context) {
+	s.stop()
+	s.check(s.bed.PowerOff(context.WithoutCancel(ctx), s.host))
+	s.background.Wait()
+	for _, c := range s.clients {
+		if c != nil {
+			c.CloseIdleConnections()
+		}
+	}
+}
+
+func (s *system) exec(ctx context.Context, argv ...string) string {
+	out, err := s.bed.Exec(ctx, s.host, argv...)
+	s.check(err)
+	return out
+}
+
+// spawn runs a daemon until the boot ends. The daemon finds its helpers in dir.
+func (s *system) spawn(ctx context.Context, dir, program string, args ...string) {
+	s.background.Go(func() {
+		log, err := os.Create(s.bed.LogFile(s.host, filepath.Base(program)))
+		if s.check(err); err != nil {
+			return
+		}
+		defer log.Close()
+		err = s.bed.Run(ctx, s.host, testbed.Command{
+			Argv: append([]string{program}, args...), Stdout: log, Stderr: log,
+			Env: []string{"PATH=" + dir + ":/usr/sbin:/usr/bin:/sbin:/bin", "SSL_CERT_FILE=" + benchConfig + "ca.crt"},
+		})
+		if ctx.Err() == nil {
+			said, readErr := os.ReadFile(log.Name())
+			s.fail(errors.Join(fmt.Errorf("%s has ended: %s", program, said[max(0, len(said)-2000):]), err, readErr))
+		}
+	})
+}
+
+// startWherry starts both daemons. The first call creates the cluster.
+func (s *system) startWherry(ctx context.Context, bin string) {
+	const kubeconfig = "/etc/wherry/admin.kubeconfig"
+	first := s.tls == nil
+	if first {
+		both := fmt.Sprintf("name: %s\nadvertise-address: %s\n", s.host, s.address)
+		s.check(s.bed.WriteFile(s.host, "/etc/wherry/controld.yaml", []byte(both), 0o600))
+		s.check(s.bed.WriteFile(s.host, "/etc/wherry/noded.yaml", []byte(both+"max-pods: 250\n"), 0o600))
+		s.exec(ctx, testbed.Controld, "init")
+	}
+	s.spawn(ctx, bin, testbed.Controld)
+	s.connect(kubeconfig)
+	if first {
+		s.retry(ctx, func() error { _, err := s.try(ctx, 0, "GET", "/readyz", ""); return err })
+		s.exec(ctx, "sh", "-ec", "KUBECONFIG="+kubeconfig+" wherry cluster token create --role node >/run/token\n"+
+			"noded join "+s.address+":7443 --token-file /run/token")
+	}
+	s.spawn(ctx, bin, testbed.Noded)
+}
+
+// connect prepares the clients from a kubeconfig of the host.
+func (s *system) connect(kubeconfig string) {
+	text, err := s.bed.ReadFile(s.host, kubeconfig)
+	var config *rest.Config
+	if err == nil {
+		config, err = clientcmd.RESTConfigFromKubeConfig(text)
+	}
+	if err == nil {
+		s.tls, err = rest.TLSConfigFor(config)
+	}
+	s.check(err)
+	for i := range s.clients {
+		s.clients[i] = &http.Transport{
+			TLSClientConfig: s.tls.Clone(), ForceAttemptHTTP2: true, DisableCompression: true,
+			DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+				return s.bed.Dial(ctx, s.host, network, address)
+			},
+		}
+	}
+}
+
+// open sends a request and returns the body of a successful answer. header has names and values in turn.
+func (s *system) open(ctx context.Context, client int, method, path, body string, header ...string) (io.ReadCloser, error) {
+	r, err := http.NewRequestWithContext(ctx, method, "https://"+s.address+":6443"+path, strings.NewReader(body))
+	if err != nil || ctx.Err() != nil { // the clients may be missing after a failure
+		return nil, errors.Join(err, ctx.Err())
+	}
+	r.Header.Set("Content-Type", "application/json")
+	for ; len(header) > 1; header = header[2:] {
+		r.Header.Set(header[0], header[1])
+	}
+	answer, err := s.clients[client%systemConnections].RoundTrip(r)
+	if err != nil {
+		return nil, fmt.Errorf("%s %s: %w", method, path, err)
+	}
+	if answer.StatusCode >= http.StatusMultipleChoices {
+		defer answer.Body.Close()
+		said, err := io.ReadAll(io.LimitReader(answer.Body, 1000))
+		return nil, errors.Join(fmt.Errorf("%s %s: %s: %s", method, path, answer.Status, said), err)
+	}
+	return answer.Body, nil
+}
+
+// try makes a request, and returns the length of the answer.
+func (s *system) try(ctx context.Context, client int, method, path, body string, header ...string) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	answer, err := s.open(ctx, client, method, path, body, header...)
+	if err != nil {
+		return 0, err
+	}
+	defer answer.Close()
+	return io.Copy(io.Discard, answer)
+}
+
+func (s *system) do(ctx context.Context, method, path, body string, header ...string) {
+	_, err := s.try(ctx, 0, method, path, body, header...)
+	s.check(err)
+}
+
+// retry calls f until it succeeds.
+func (s *system) retry(ctx context.Context, f func() error) {
+	for began := time.Now(); ; {
+		err := f()
+		if err == nil || time.Since(began) > stepLimit || !wake.Sleep(ctx, 10*time.Millisecond+time.Since(began)/100) {
+			s.check(err)
+			return
+		}
+	}
+}
+
+// watched has the fields of pods, Jobs and Deployments that show their progress.
+type watched struct {
+	Metadata struct{ Name string }
+	Spec     struct{ Replicas int }
+	Status   struct {
+		Phase      string
+		Conditions []struct{ Type, Status string }
+
+		ObservedGeneration, Replicas, UpdatedReplicas, AvailableReplicas int
+	}
+}
+
+// watch follows a collection until the boot ends. Each type of event, phase and true condition becomes an event for await.
+func (s *system) watch(ctx context.Context, path string) {
+	body, err := s.open(ctx, 1, "GET", path+"?watch=1&resourceVersion=0&timeoutSeconds=7200", "")
+	if s.check(err); err != nil {
+		return
+	}
+	s.background.Go(func() {
+		defer body.Close()
+		for in := json.NewDecoder(body); ; {
+			var e struct {
+				Type   string
+				Object watched
+			}
+			if err := in.Decode(&e); err != nil {
+				if ctx.Err() == nil {
+					s.fail(fmt.Errorf("watch %s: %w", path, err))
+				}
+				return
+			}
+			name, st, want := " "+e.Object.Metadata.Name, e.Object.Status, e.Object.Spec.Replicas
+			s.see(e.Type + name)
+			s.see(st.Phase + name)
+			for _, c := range st.Conditions {
+				if c.Status == "True" {
+					s.see(c.Type + name)
+				}
+			}
+			if want > 0 && st.Replicas == want && st.UpdatedReplicas == want && st.AvailableReplicas == want {
+				s.see(fmt.Sprint("Rolled", st.ObservedGeneration, name))
+			}
+		}
+	})
+}
+
+func (s *system) see(event string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.seen[event].IsZero() {
+		s.seen[event] = time.Now()
+		close(s.changed)
+		s.changed = make(chan struct{})
+	}
+}
+
+// await returns the time at which an event has happened to all of the named objects.
+func (s *system) await(ctx context.Context, event string, names ...string) (last time.Time) {
+	within, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	for len(names) > 0 {
+		s.mu.Lock()
+		at, changed := s.seen[event+" "+names[0]], s.changed
+		s.mu.Unlock()
+		if at.After(last) {
+			last = at
+		}
+		if !at.IsZero() {
+			names = names[1:]
+		} else if !wake.Wait(within, changed, nil) {
+			s.fail(fmt.Errorf("no event %s for %s within %v", event, names[0], stepLimit))
+			break
+		}
+	}
+	return last
+}
+
+// cpuTime returns the processor time of everything on the host.
+func (s *system) cpuTime() time.Duration {
+	file, format, unit := "cpuacct/cpuacct.usage", "%d", time.Nanosecond
+	if cgroups() == "v2" {
+		file, format, unit = "cpu.stat", "usage_usec %d", time.Microsecond
+	}
+	text, err := s.bed.ReadFile(s.host, "/sys/fs/cgroup/"+file)
+	s.check(err)
+	var n int64
+	_, err = fmt.Sscanf(string(text), format, &n)
+	s.check(err)
+	return time.Duration(n) * unit
+}
+
+// memory returns the PSS in bytes of all processes of the host, except its init and the pods' own programs.
+func (s *system) memory(ctx context.Context) (sum int64) {
+	out := s.exec(ctx, "sh", "-c", `for p in /proc/[0-9]*; do
+		case $p:$(tr '\0' ' ' <$p/cmdline) in /proc/1:* | /proc/$$:* | *':/serve ') ;; *) grep ^Pss: $p/smaps_rollup ;; esac
+	done; true`) // a process may end meanwhile
+	for line := range strings.Lines(out) {
+		var kib int64
+		_, err := fmt.Sscanf(line, "Pss: %d", &kib)
+		s.check(err)
+		sum += kib << 10
+	}
+	return sum
+}
