@@ -75,17 +75,24 @@ func (m *machine) powerOn() {
 	if m.sys.arch == "arm64" {
 		program, board, cpu, console = "qemu-system-aarch64", "virt", "cortex-a72", "ttyAMA0" // the processor of a Raspberry Pi 4
 	}
+	accel, clock := "tcg,thread=multi,tb-size=256", "tsc=unstable"
+	if m.sys.counted {
+		accel, clock = "tcg,thread=single,tb-size=256", "tsc=reliable"
+	}
 	args := []string{
-		"-M", board, "-accel", "tcg,thread=multi,tb-size=256", "-cpu", cpu, "-m", "1024", "-nodefaults", "-display", "none",
+		"-M", board, "-accel", accel, "-cpu", cpu, "-m", "1024", "-nodefaults", "-display", "none",
 		"-serial", "file:" + filepath.Join(m.lan.dir, m.name+".console"),
 		"-kernel", filepath.Join(images, m.sys.arch, "vmlinuz"), "-initrd", filepath.Join(images, m.sys.arch, "initrd.img"),
-		"-append", "console=" + console + " quiet panic=5 mitigations=off nokaslr tsc=unstable no_timer_check vm.name=" + m.name,
+		"-append", "console=" + console + " quiet panic=5 mitigations=off nokaslr " + clock + " no_timer_check vm.name=" + m.name,
 		"-netdev", "user,id=nat,ipv6=off", "-device", "virtio-net-pci,netdev=nat,addr=0x3,romfile=",
 		"-netdev", "tap,id=net,ifname=" + m.name + ",script=no,downscript=no",
 		"-device", "virtio-net-pci,netdev=net,addr=0x5,romfile=,mac=" + mac(m.n),
 		// Data that the guest has flushed survives a power cut; other data is lost.
 		"-drive", "file=" + m.disk + ",if=none,id=disk,cache=writeback", "-device", "virtio-blk-pci,drive=disk",
 		"-device", "virtio-rng-pci",
+	}
+	if m.sys.counted {
+		args = append(args, "-icount", "shift=0")
 	}
 	if m.sys.payload != "" {
 		args = append(args,

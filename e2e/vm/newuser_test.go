@@ -108,7 +108,7 @@ func TestARM64(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := newLAN(t)
-	m := l.boot(system{"arm64", filepath.Join(dir, "stock.img"), payload}, 1)[0]
+	m := l.boot(system{arch: "arm64", image: filepath.Join(dir, "stock.img"), payload: payload}, 1)[0]
 	m.run(install)
 	cluster(m, m)
 	m.apply(webYAML(m, 30080))

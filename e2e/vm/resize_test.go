@@ -2,6 +2,8 @@ package vm
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -56,97 +58,59 @@ func (s sizer) shows(want, pod, template string) {
 	s.is(want, "wherry get pod "+pod+" -o 'jsonpath="+template+"'")
 }
 
-// TestResources covers each way to set and change a pod's resources once, with cgroup v2. The limits of CPU are generous, since
-// they also apply to the start of a container, which is slow on an emulated machine.
+// TestResources covers each way to set and change a pod's resources once, with cgroup v2: by tests of Kubernetes' own suite, and
+// then by checks that the suite lacks.
 func TestResources(t *testing.T) {
-	m := newLAN(t).machines(1)[0]
+	suite := filepath.Join(os.Getenv("WHERRY_SUITE"), "e2e.test")
+	if _, err := os.Stat(suite); err != nil {
+		t.Fatalf("$WHERRY_SUITE must name the directory of Kubernetes' suite; `make test-vm` sets it: %v", err)
+	}
+	sys := installed
+	sys.counted = true // the suite's pods have to start with a hundredth of a processor
+	m := newLAN(t).boot(sys, 1)[0]
+	// By its slow clock, the machine would renew the lease too late.
+	m.run("pkill dhclient; ip addr replace " + m.address() + "/24 dev enp0s5 valid_lft forever preferred_lft forever")
 	cluster(m, m)
+	runUpstream(m, suite)
+
 	s := sizer{m, map[string]string{}}
-	const restarts = `resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}], `
-	m.apply(podWith("two", `containers: [`+sleeps("a", size(200, 32))+`, `+sleeps("b", restarts+size(200, 32))+`]`) +
+	m.apply(podWith("one", `containers: [`+sleeps("a", size(200, 64))+`]`) +
 		podWith("whole", size(300, 48)+`, volumes: [{name: v, emptyDir: {medium: Memory}}], containers: [`+
-			sleeps("a", "volumeMounts: [{name: v, mountPath: /memory}]")+`, `+sleeps("b", restarts)+`]`) +
-		podWith("init", `initContainers: [`+sleeps("a", size(200, 32))+`], containers: [`+sleeps("b", size(10, 16))+`]`))
-	m.run("wherry wait --for=condition=Ready --timeout=9m pod two whole")
+			sleeps("a", "volumeMounts: [{name: v, mountPath: /memory}]")+`]`))
+	m.run("wherry wait --for=condition=Ready --timeout=9m pod one whole")
+	shrinkBelowUsage(s)
 
-	t.Log("an init container shrinks")
-	s.shows("true", "init", "{.status.initContainerStatuses[0].started}")
-	s.has("init", "a-0/", 200, 32)
-	s.resize("init", `"initContainers": [{"name": "a", `+size(50, 24)+`}]`)
-	s.has("init", "a-0/", 50, 24)
-	s.has("init", "", 50, 24)
-
-	resizeContainers(s)
-	resizePodLevel(s)
+	t.Log("a whole pod grows with its volume in memory")
+	s.resize("whole", size(320, 64))
+	s.has("whole", "a-0/", 320, 64)
+	s.shows("64Mi 320m", "whole", "{.status.resources.limits.memory} {.status.allocatedResources.cpu}")
+	s.is(" 65536 ", "wherry exec whole -- busybox df -k /memory")
 
 	t.Log("a resize waits for room, also over a restart of noded")
-	var cpus int
-	if _, err := fmt.Sscan(m.run("nproc"), &cpus); err != nil {
-		t.Fatal(err)
-	}
-	s.resize("whole", size(cpus*1000-300, 64))
+	s.resize("whole", size(750, 64)) // the machine has one processor
 	s.shows("Deferred", "whole", `{.status.conditions[?(@.type=="PodResizePending")].reason}`)
 	m.run("systemctl restart noded")
-	m.is("seen", "wherry exec whole -c a -- echo seen")
+	m.is("seen", "wherry exec whole -- echo seen")
 	s.has("whole", "", 320, 64)
-	m.run("wherry delete pod two")
-	s.has("whole", "", cpus*1000-300, 64)
-	s.has("whole", "b-1/", cpus*1000-300, 64)
+	m.run("wherry delete pod one")
+	s.has("whole", "", 750, 64)
+	s.has("whole", "a-0/", 750, 64)
 
 	useHugePages(s)
 }
 
-func resizeContainers(s sizer) {
-	resize := func(name string, cpu, memory int) {
-		s.t.Helper()
-		s.resize("two", fmt.Sprintf(`"containers": [{"name": %q, %s}]`, name, size(cpu, memory)))
-	}
-	s.t.Log("the pod's limits are the sum of its containers' limits")
-	s.has("two", "", 400, 64)
-	s.has("two", "b-0/", 200, 32)
-	s.files("29", "two", "a-0/cpu.weight")
-	s.t.Log("a container grows and shrinks in place")
-	for _, to := range []struct {
-		cpu, memory int
-		weight      string
-	}{{300, 96, "40"}, {200, 64, "29"}} {
-		resize("a", to.cpu, to.memory)
-		s.has("two", "a-0/", to.cpu, to.memory)
-		s.has("two", "", to.cpu+200, to.memory+32)
-		s.files(to.weight, "two", "a-0/cpu.weight")
-		s.shows(fmt.Sprintf("%dMi %dMi", to.memory, to.memory+32), "two",
-			"{.status.containerStatuses[0].resources.limits.memory} {.status.resources.limits.memory}")
-	}
-	s.t.Log("a container restarts for its new size, with the out-of-memory score of a Guaranteed pod")
-	resize("b", 250, 48)
-	s.has("two", "b-1/", 250, 48)
-	s.has("two", "", 450, 112)
-	s.is("-997", "wherry exec two -c b -- cat /proc/1/oom_score_adj")
-	s.t.Log("a limit below the usage waits, and kills nothing")
-	s.run("wherry exec two -c a -- busybox dd if=/dev/zero of=/dev/shm/used bs=1M count=28")
-	resize("a", 200, 24)
-	s.shows("below current usage", "two", `{.status.conditions[?(@.type=="PodResizeInProgress")].message}`)
-	s.has("two", "a-0/", 200, 64)
-	s.run("wherry exec two -c a -- busybox rm /dev/shm/used")
-	s.has("two", "a-0/", 200, 24)
-	s.shows("0 1", "two", "{.status.containerStatuses[*].restartCount}")
-}
-
-func resizePodLevel(s sizer) {
-	s.t.Log("pod-level limits are those of containers without their own")
-	for _, run := range []string{"", "a-0/", "b-0/"} {
-		s.has("whole", run, 300, 48)
-	}
-	s.t.Log("a whole pod shrinks in place")
-	s.resize("whole", size(250, 48))
-	s.has("whole", "", 250, 48)
-	s.has("whole", "b-0/", 250, 48)
-	s.t.Log("a whole pod grows with its volume in memory, and one container restarts")
-	s.resize("whole", size(320, 64))
-	s.has("whole", "a-0/", 320, 64)
-	s.has("whole", "b-1/", 320, 64)
-	s.shows("64Mi 320m", "whole", "{.status.resources.limits.memory} {.status.allocatedResources.cpu}")
-	s.is(" 65536 ", "wherry exec whole -c a -- busybox df -k /memory")
+func shrinkBelowUsage(s sizer) {
+	s.t.Log("a limit below the usage waits until less is used, and kills nothing")
+	s.files("29", "one", "a-0/cpu.weight")
+	s.run("wherry exec one -- busybox dd if=/dev/zero of=/dev/shm/used bs=1M count=28")
+	s.resize("one", `"containers": [{"name": "a", `+size(300, 24)+`}]`)
+	s.shows("below current usage", "one", `{.status.conditions[?(@.type=="PodResizeInProgress")].message}`)
+	s.has("one", "a-0/", 200, 64)
+	s.run("wherry exec one -- busybox rm /dev/shm/used")
+	s.has("one", "a-0/", 300, 24)
+	s.has("one", "", 300, 24)
+	s.files("40", "one", "a-0/cpu.weight")
+	s.shows("24Mi 0", "one", "{.status.resources.limits.memory} {.status.containerStatuses[0].restartCount}")
 }
 
 func useHugePages(s sizer) {

@@ -35,6 +35,9 @@ type system struct {
 	arch    string
 	image   string
 	payload string // a disk image whose files the machine copies to /root; may be empty
+	// counted means that the machine's clock advances by a nanosecond for each instruction, and in real time only while the machine
+	// is idle. A CPU limit then allows about as much work as on real hardware. The clock falls behind.
+	counted bool
 }
 
 func TestMain(m *testing.M) {
@@ -76,8 +79,8 @@ func runSuite(m *testing.M) (code int, err error) {
 	if err != nil {
 		return 1, err
 	}
-	stock = system{"amd64", filepath.Join(images, "amd64", "stock.img"), payload}
-	crowded = system{"amd64", filepath.Join(images, "amd64", "crowded.img"), payload}
+	stock = system{arch: "amd64", image: filepath.Join(images, "amd64", "stock.img"), payload: payload}
+	crowded = system{arch: "amd64", image: filepath.Join(images, "amd64", "crowded.img"), payload: payload}
 	installed = system{arch: "amd64", image: filepath.Join(dir, "installed.img")}
 	if err := command(ctx, "unshare", "--mount", "sh", "-ec", preinstall, "sh", stock.image, installed.image, dir); err != nil {
 		return 1, err
@@ -114,15 +117,17 @@ cp "$3"/payload/* "$3/root/root/"
 chroot "$3/root" apt-get install -y /root/wherry.deb
 umount "$3/root"`
 
-// makePayload writes wherry.deb and images.tar to dir/payload, and returns a disk image with these files.
+// makePayload writes wherry.deb and the archives of images to dir/payload, and returns a disk image with these files.
 func makePayload(ctx context.Context, dir, deb string, busybox *testimage.Image) (string, error) {
 	root, disk := filepath.Join(dir, "payload"), filepath.Join(dir, "payload.img")
 	if err := command(ctx, "install", "-D", "-m", "644", deb, filepath.Join(root, "wherry.deb")); err != nil {
 		return "", err
 	}
-	archive := map[string]*testimage.Image{busyboxImage: busybox}
-	if err := testimage.WriteFile(filepath.Join(root, "images.tar"), testimage.WriteDocker, archive); err != nil {
-		return "", err
+	for file, name := range map[string]string{"images.tar": busyboxImage, "upstream.tar": upstreamImage} {
+		archive := map[string]*testimage.Image{name: busybox}
+		if err := testimage.WriteFile(filepath.Join(root, file), testimage.WriteDocker, archive); err != nil {
+			return "", err
+		}
 	}
 	return disk, command(ctx, "mke2fs", "-q", "-t", "ext4", "-d", root, disk, "256M")
 }
