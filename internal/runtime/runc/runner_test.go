@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -179,4 +180,54 @@ func TestTracersExcludeRunners(t *testing.T) {
 		must(t, p.r.Close())
 		p.r = mustReopen(t, p.r.cfg)
 	}
+}
+
+// awaitAlone waits until a container has only its process 1, and no zombie.
+func awaitAlone(t *testing.T, c runtime.Container) {
+	t.Helper()
+	testkit.Eventually(t, patience, func() error {
+		if all, err := filepath.Glob(fmt.Sprintf("/proc/%d/root/proc/[0-9]*", c.PID)); err != nil || len(all) != 1 {
+			return fmt.Errorf("the container has the processes %v, %v", all, err)
+		}
+		return nil
+	})
+}
+
+// TestRunnerKeepsNoZombie: a zombie would keep its container from ending.
+func TestRunnerKeepsNoZombie(t *testing.T) {
+	p := newPod(t, runtime.SandboxConfig{})
+	p.r.runner.life = 2 * patience
+	c := p.start(nil, "stubborn")
+	if got := p.exec(c.ID, runtime.ExecConfig{Args: args("sibling")}); got != "" {
+		t.Fatal(got)
+	}
+	awaitAlone(t, c)
+}
+
+// TestStoppedStartIsKilled: a process that is being started has all capabilities, and must not be left to a later tracer.
+func TestStoppedStartIsKilled(t *testing.T) {
+	p := newPod(t, runtime.SandboxConfig{})
+	c := p.start(nil, "ambush")
+	awaitLog := func(text string) {
+		testkit.Eventually(t, patience, func() error {
+			if got := logText(t, c.LogPath); !strings.Contains(got, text) {
+				return fmt.Errorf("the log is %q", got)
+			}
+			return nil
+		})
+	}
+	awaitLog("waiting")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	result := make(chan error, 1)
+	go func() {
+		_, err := p.r.Exec(ctx, "p", c.ID, runtime.ExecConfig{Args: []string{runtimetest.Path, "stubborn"}}, runtime.Streams{})
+		result <- err
+	}()
+	awaitLog("stopped")
+	cancel()
+	if err := <-result; !errors.Is(err, context.Canceled) {
+		t.Errorf("cancelled exec: %v", err)
+	}
+	awaitAlone(t, c)
 }

@@ -61,8 +61,11 @@ func (h *helper) give(message any, files ...*os.File) error {
 	return err
 }
 
-// kill ends a helper that may not react to its socket.
+// kill ends a helper that may not react to its socket, and the processes that it is starting.
 func (h *helper) kill() {
+	if now, err := shim.FindProcess(h.process.PID); err == nil && now == h.process {
+		shim.KillChildren(now.PID)
+	}
 	h.socket.Close()
 	_ = h.process.Kill(killTimeout) // if that fails, the helper exits when it finds the socket closed
 }

@@ -30,6 +30,21 @@ func FindProcess(pid int) (Process, error) {
 	return Process{PID: pid, Start: start, BootID: boot}, err
 }
 
+// KillChildren kills the children of a process. It ignores errors, because processes may end at any time.
+func KillChildren(parent int) {
+	line := "\nPPid:\t" + strconv.Itoa(parent) + "\n"
+	all, _ := os.ReadDir("/proc")
+	for _, e := range all {
+		pid, err := strconv.Atoi(e.Name())
+		if err != nil {
+			continue
+		}
+		if status, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/status"); strings.Contains(string(status), line) {
+			_ = syscall.Kill(pid, syscall.SIGKILL)
+		}
+	}
+}
+
 // BootID returns the kernel's identifier of the current boot.
 func BootID() (string, error) {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")

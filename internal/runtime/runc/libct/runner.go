@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"syscall"
+	"time"
 
 	"github.com/opencontainers/runc/libcontainer"
 	"golang.org/x/sys/unix"
@@ -39,6 +40,11 @@ func serve() error {
 		if err := serveJob(socket, reset); err != nil {
 			return err
 		}
+		// With CLONE_PARENT a program can give children to this process. Leave them to the host's init: a container cannot end
+		// before its processes are reaped.
+		if unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT|unix.WALL, nil) != unix.ECHILD {
+			return errors.New("the program has left children")
+		}
 	}
 }
 
@@ -59,7 +65,9 @@ func serveJob(socket *os.File, reset func() error) error {
 		return err
 	}
 	conn := shim.NewConn(socket)
+	stop := watchStart()
 	out, p, err := executeInPod(&l)
+	stop()
 	if err != nil {
 		return errors.Join(err, conn.WriteJSON(shim.FrameMessage, shim.Launched{Format: shim.Format, Error: shim.AsError(err)}))
 	}
@@ -78,6 +86,25 @@ func serveJob(socket *os.File, reset func() error) error {
 		return errors.Join(err, werr)
 	}
 	return errors.Join(err, conn.WriteJSON(shim.FrameMessage, shim.ExitOf(state.Sys().(syscall.WaitStatus))))
+}
+
+// watchStart kills the children of this process if noded gives up the exec before stop is called. A container can stop a
+// process that is being started, which has all capabilities, to keep it for a tracer that starts later.
+func watchStart() (stop func()) {
+	done := make(chan struct{})
+	go func() {
+		for tick := time.Tick(250 * time.Millisecond); ; {
+			select {
+			case <-done:
+				return
+			case <-tick:
+			}
+			if n, _ := unix.Poll([]unix.PollFd{{Fd: shim.JobFD, Events: unix.POLLRDHUP}}, 0); n > 0 {
+				shim.KillChildren(os.Getpid())
+			}
+		}
+	}()
+	return func() { close(done) }
 }
 
 // executeInPod is execute for a podrun that has not inherited the pod's UTS and IPC namespaces from the shim.

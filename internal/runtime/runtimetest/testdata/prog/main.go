@@ -107,6 +107,21 @@ func real(what string, args []string) (code int, ok bool) {
 			return 1, true
 		}
 		fmt.Print(child.Process.Pid)
+	case "sibling": // give a child to the parent of this process
+		attr := &syscall.ProcAttr{Sys: &syscall.SysProcAttr{Cloneflags: syscall.CLONE_PARENT}}
+		if _, err := syscall.ForkExec(os.Args[0], []string{os.Args[0], "exit", "0"}, attr); err != nil {
+			fmt.Println(err)
+			return 1, true
+		}
+	case "ambush": // stop the next process that appears
+		if os.Getpid() != 1 {
+			return 1, true
+		}
+		fmt.Println("waiting")
+		for syscall.Kill(-1, syscall.SIGSTOP) != nil {
+		}
+		fmt.Println("stopped")
+		time.Sleep(time.Hour)
 	case "write": // write FILE TEXT
 		if err := os.WriteFile(args[0], []byte(args[1]), 0o644); err != nil {
 			fmt.Println(err)
