@@ -105,7 +105,7 @@ func TestPodStatus(t *testing.T) {
 	// A program may exit with 0 when the machine shuts down, and its container runs again after the boot.
 	halted, booted := old.DeepCopy(), obj.DeepCopy()
 	halted.Spec.RestartPolicy, booted.Spec.RestartPolicy = corev1.RestartPolicyOnFailure, corev1.RestartPolicyOnFailure
-	match(t, k.ValidateStatus(booted, halted), "may not be transitioned")
+	match(t, k.ValidateStatus(booted, halted), "status.containerStatuses[0].state: Forbidden")
 	halted.Status.ContainerStatuses[0].State.Terminated.Reason = "NodeShutdown"
 	match(t, k.ValidateStatus(booted, halted))
 	obj.Status.ContainerStatuses = old.Status.ContainerStatuses
