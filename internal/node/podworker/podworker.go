@@ -164,6 +164,8 @@ type Worker struct {
 	final    bool              // the end was reported
 	idle     bool              // halted is closed
 	group    sync.WaitGroup
+
+	compareAt time.Time // when compareStatus is due; zero if never
 }
 
 // inboxSize is how many messages a busy worker queues before senders block.
@@ -331,9 +333,23 @@ func (w *Worker) want(pod *corev1.Pod) {
 	}
 	w.state.changed(w.pod, pod, time.Now())
 	w.pod = pod
-	pending := w.node.Pending != nil && w.node.Pending(pod)
-	if w.reported != nil && !pending && !sameStatus(&pod.Status, w.reported) {
-		w.reported = nil // the API's status was overwritten: report it again
+	w.compareStatus()
+}
+
+// compareAfter is the time after which a comparison of statuses is repeated.
+const compareAfter = time.Second
+
+// compareStatus makes the worker report again if the API's status was overwritten. While a report awaits its acknowledgement,
+// a different status may be older or newer than the report. No further version of the pod follows a newer status, so the
+// comparison is then repeated.
+func (w *Worker) compareStatus() {
+	w.compareAt = time.Time{}
+	switch {
+	case w.reported == nil || sameStatus(&w.pod.Status, w.reported):
+	case w.node.Pending != nil && w.node.Pending(w.pod):
+		w.compareAt = time.Now().Add(compareAfter)
+	default:
+		w.reported = nil
 	}
 }
 
@@ -377,6 +393,9 @@ func (w *Worker) Run(ctx context.Context) {
 	}
 	for ctx.Err() == nil {
 		w.drain()
+		if !w.compareAt.IsZero() && !time.Now().Before(w.compareAt) {
+			w.compareStatus()
+		}
 		for _, c := range w.state.containers {
 			c.current.closeEnded()
 		}
@@ -428,6 +447,9 @@ func (w *Worker) drain() {
 
 // rest waits for a message, or at most for delay if that is positive.
 func (w *Worker) rest(ctx context.Context, delay time.Duration) {
+	if !w.compareAt.IsZero() {
+		delay = min(cmp.Or(delay, compareAfter), compareAfter)
+	}
 	var due <-chan time.Time
 	if delay > 0 {
 		t := time.NewTimer(delay)

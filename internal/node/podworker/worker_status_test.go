@@ -105,6 +105,12 @@ func TestOverwrittenStatusIsResent(t *testing.T) {
 		}
 		b.pending = false
 		b.mu.Unlock()
+		time.Sleep(time.Second) // no other version of the pod follows the acknowledgement
+		b.is(p, "Running Ready | a Running ready")
+
+		b.mu.Lock()
+		b.last = map[string]*corev1.PodStatus{}
+		b.mu.Unlock()
 		w.Want(lost)
 		b.is(p, "Running Ready | a Running ready")
 	})
