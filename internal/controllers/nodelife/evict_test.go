@@ -318,3 +318,14 @@ func TestStaleNode(t *testing.T) {
 		step(time.Time{}, 2*recheckStale, "[Ready=True AssignmentStale=False] [AssignmentStale AssignmentApplied] ")
 	})
 }
+
+// TestStatusBeforeHeartbeat lets a lost node report through a follower, which forwards heartbeats only later. The report
+// must count as a heartbeat.
+func TestStatusBeforeHeartbeat(t *testing.T) {
+	inWorld(t, []string{"", ""}, func(w *world) {
+		w.powerOff("n0")
+		w.expect(60, "n0 lost 50; ")
+		w.ready("n0")
+		w.expect(60, "n0 lost 110; ")
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -46,6 +47,8 @@ type controller struct {
 	seen   func(node string) time.Time
 	lag    Lag
 	zones  zones
+	// returned holds, by name, when a lost node reported its status again; the zero time while the node is still lost.
+	returned sync.Map
 }
 
 // New returns the controller. lastSeen returns when this leader last received a
@@ -80,6 +83,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	now, set := time.Now(), settings.Read(s)
 	grace := set.NodeMonitorGracePeriod
 	if errors.Is(err, apierr.ErrNotFound) {
+		c.returned.Delete(key.Name)
 		return 0, c.zones.update(s, key.Name, nil, now, grace)
 	} else if err != nil {
 		return 0, err
@@ -88,7 +92,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		return 0, err
 	}
 	node := shared.DeepCopy()
-	silent := now.Sub(c.seen(node.Name))
+	silent := c.silence(node, now)
 	requeueAfter := grace - silent
 	if silent >= grace {
 		requeueAfter = grace
@@ -96,6 +100,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 			if _, err := c.write.UpdateStatus(ctx, node); err != nil {
 				return 0, err
 			}
+			c.returned.Store(node.Name, time.Time{})
 			c.events.Event(node, corev1.EventTypeNormal, "NodeNotReady", fmt.Sprintf("Node %s status is now: NodeNotReady", node.Name))
 			return time.Millisecond, nil // continue from the written state
 		}
@@ -130,6 +135,20 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		requeueAfter = min(requeueAfter, due)
 	}
 	return requeueAfter, err
+}
+
+// silence returns the time since the node's last heartbeat. The status report of a lost node counts as a heartbeat, because a
+// follower stores a report at once and forwards heartbeats only later.
+func (c *controller) silence(n *corev1.Node, now time.Time) time.Duration {
+	silent := now.Sub(c.seen(n.Name))
+	if ready := condition(n, corev1.NodeReady); ready == nil || ready.Status == corev1.ConditionUnknown {
+		return silent
+	}
+	c.returned.CompareAndSwap(n.Name, time.Time{}, now)
+	if at, ok := c.returned.Load(n.Name); ok {
+		return min(silent, now.Sub(at.(time.Time)))
+	}
+	return silent
 }
 
 func condition(n *corev1.Node, t corev1.NodeConditionType) *corev1.NodeCondition {
