@@ -1,0 +1,246 @@
+package authz
+
+import (
+	"strings"
+	"testing"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+)
+
+func TestGrants(t *testing.T) {
+	own := []rbacv1.PolicyRule{rule("", "pods pods/log", "get", "list"), rule("apps", "*", "*"), paths("/metrics/*")}
+	write := rule(Group, "roles rolebindings clusterroles clusterrolebindings", "*")
+	write.Verbs = []string{"create", "update"}
+	escalate, bind := rule(Group, "roles", "escalate"), rule(Group, "clusterroles", "bind")
+	bind.ResourceNames = []string{"big"}
+	z := authorizer(newState(t,
+		&rbacv1.ClusterRole{ObjectMeta: named("", "own"), Rules: append(own, write)},
+		&rbacv1.ClusterRole{ObjectMeta: named("", "escalate"), Rules: []rbacv1.PolicyRule{escalate, bind}},
+		&rbacv1.ClusterRole{ObjectMeta: named("", "big"), Rules: everything()},
+		&rbacv1.ClusterRole{ObjectMeta: named("", "small"), Rules: []rbacv1.PolicyRule{rule("", "pods", "get")}},
+		binding("", "own", "ClusterRole", "own", user("ann"), user("eva")),
+		binding("", "escalate", "ClusterRole", "escalate", user("eva")),
+	))
+	ann, eva := api.User{Name: "ann", Groups: []string{"g"}}, api.User{Name: "eva"}
+	role := func(rules ...rbacv1.PolicyRule) api.Object {
+		return &rbacv1.Role{ObjectMeta: named("team", "r"), Rules: rules}
+	}
+	one := rule("", "pods", "get")
+	one.ResourceNames = []string{"x"}
+	sum := &rbacv1.ClusterRole{ObjectMeta: named("", "sum"), AggregationRule: &rbacv1.AggregationRule{}}
+	for i, c := range []struct {
+		who      api.User
+		obj, old api.Object
+		ok       bool
+	}{
+		{ann, role(rule("", "pods", "get")), nil, true},
+		{ann, role(one), nil, true},
+		{ann, role(rule("", "pods", "get", "watch")), nil, false},
+		{ann, role(rule("", "*", "get")), nil, false},
+		{ann, role(rule("apps", "deployments/scale", "patch")), nil, true},
+		{ann, role(rule("*", "deployments", "get")), nil, false},
+		{ann, role(rule("", "secrets", "get")), role(rule("", "secrets", "get")), true}, // grants nothing new
+		{ann, role(rule("", "secrets", "get", "list")), role(rule("", "secrets", "get")), false},
+		{ann, &rbacv1.ClusterRole{ObjectMeta: named("", "c"), Rules: []rbacv1.PolicyRule{paths("/metrics/x")}}, nil, true},
+		{ann, &rbacv1.ClusterRole{ObjectMeta: named("", "c"), Rules: []rbacv1.PolicyRule{paths("/metrics")}}, nil, false},
+		{ann, sum, nil, false},
+		{ann, binding("", "b", "ClusterRole", "small", user("x")), nil, true},
+		{ann, binding("", "b", "ClusterRole", "big", user("x")), nil, false},
+		{ann, binding("team", "b", "Role", "gone", user("x")), nil, false},
+		{ann, binding("", "b", "ClusterRole", "big", user("x")), binding("", "b", "ClusterRole", "big", user("x")), true},
+		{ann, binding("", "b", "ClusterRole", "big", user("y")), binding("", "b", "ClusterRole", "big", user("x")), false},
+		{eva, role(rule("", "secrets", "get")), nil, true},
+		{eva, binding("team", "b", "ClusterRole", "big", user("x")), nil, true},
+		{eva, binding("team", "b", "ClusterRole", "gone", user("x")), nil, false},
+		{eva, &rbacv1.ClusterRole{ObjectMeta: named("", "c"), Rules: everything()}, nil, false},
+		{api.User{Name: "root", Groups: []string{Masters}}, binding("", "b", "ClusterRole", "gone"), nil, true},
+		{ann, pod("p", ""), nil, true},
+	} {
+		if err := z.MayGrant(c.who, c.obj, c.old); (err == nil) != c.ok {
+			t.Errorf("%d: %s %T: %v", i, c.who.Name, c.obj, err)
+		}
+	}
+	labeled := everythingRole("c")
+	labeled.Labels = map[string]string{"rbac.authorization.k8s.io/aggregate-to-view": "true"}
+	if err := z.MayGrant(ann, labeled, everythingRole("c")); err == nil {
+		t.Error("a user added permissions to an aggregated role that the user does not have")
+	}
+	sameRules := everythingRole("c")
+	sameRules.ResourceVersion, sameRules.Finalizers = "7", []string{"x/y"}
+	sameRules.OwnerReferences, sameRules.ManagedFields = []metav1.OwnerReference{{Name: "o"}}, []metav1.ManagedFieldsEntry{{Manager: "m"}}
+	if err := z.MayGrant(ann, sameRules, everythingRole("c")); err != nil {
+		t.Errorf("a write of the garbage collector was refused: %v", err)
+	}
+	// Aggregated rules would become the role's own rules.
+	was := &rbacv1.ClusterRole{ObjectMeta: named("", "sum"), AggregationRule: &rbacv1.AggregationRule{},
+		Rules: []rbacv1.PolicyRule{rule("", "pods", "get")}}
+	alone := was.DeepCopy()
+	alone.AggregationRule = nil
+	if err := z.MayGrant(ann, alone, was); err == nil {
+		t.Error("the removal of an aggregationRule was allowed")
+	}
+	err := z.MayGrant(ann, role(rule("", "secrets pods", "get", "list", "watch")), nil)
+	want := `roles.rbac.authorization.k8s.io "r" is forbidden: user "ann" (groups=["g"]) is attempting to grant RBAC permissions not currently held:
+{APIGroups:[""], Resources:["pods"], Verbs:["watch"]}
+{APIGroups:[""], Resources:["secrets"], Verbs:["get" "list" "watch"]}`
+	if err == nil || err.Error() != want {
+		t.Errorf("%v\nwant\n%s", err, want)
+	}
+}
+
+func everythingRole(name string) *rbacv1.ClusterRole {
+	return &rbacv1.ClusterRole{ObjectMeta: named("", name), Rules: everything()}
+}
+
+// TestDefaults checks that the well-known roles exist and grant what their names
+// promise.
+func TestDefaults(t *testing.T) {
+	p := Defaults(builtin)
+	if err := p.Aggregate(); err != nil {
+		t.Fatal(err)
+	}
+	s := newState(t)
+	for _, r := range p.ClusterRoles {
+		s.put(r)
+	}
+	for _, b := range p.ClusterRoleBindings {
+		s.put(b)
+	}
+	for _, kind := range []string{"admin", "edit", "view"} {
+		s.put(binding("team", kind, "ClusterRole", kind, user(kind)))
+	}
+	z := authorizer(s)
+	someone := func(name string) api.User { return api.User{Name: name, Groups: []string{"system:authenticated"}} }
+	nobody := api.User{Name: "system:anonymous", Groups: []string{"system:unauthenticated"}}
+	bindings := api.Target{Group: Group, Resource: "rolebindings", Namespace: "team"}
+	self := api.Target{Group: "authorization.k8s.io", Resource: "selfsubjectaccessreviews"}
+	for i, c := range []struct {
+		who  api.User
+		verb string
+		what api.Target
+		path string
+		ok   bool
+	}{
+		{someone("view"), "list", core("pods", "", "team", ""), "", true},
+		{someone("view"), "get", core("secrets", "", "team", "s"), "", false},
+		{someone("view"), "create", core("pods", "", "team", ""), "", false},
+		{someone("view"), "list", core("pods", "", "other", ""), "", false},
+		{someone("view"), "get", api.Target{Group: "metrics.k8s.io", Resource: "pods", Namespace: "team", Name: "p"}, "", true},
+		{someone("edit"), "list", core("pods", "", "team", ""), "", true},
+		{someone("edit"), "get", core("secrets", "", "team", "s"), "", true},
+		{someone("edit"), "create", core("pods", "exec", "team", "p"), "", true},
+		{someone("edit"), "create", core("serviceaccounts", "token", "team", "default"), "", true},
+		{someone("edit"), "create", bindings, "", false},
+		{someone("edit"), "update", core("resourcequotas", "", "team", "q"), "", false},
+		{someone("admin"), "create", bindings, "", true},
+		{someone("admin"), "delete", api.Target{Group: "apps", Resource: "deployments", Namespace: "team", Name: "d"}, "", true},
+		{someone("admin"), "delete", core("namespaces", "", "", "team"), "", false},
+		{someone("x"), "create", self, "", true},
+		{someone("x"), "get", api.Target{}, "/apis/apps/v1", true},
+		{someone("x"), "get", api.Target{}, "/metrics", false},
+		{someone("x"), "get", api.Target{}, "/openid/v1/jwks", false},
+		{nobody, "get", api.Target{}, "/version", true},
+		{nobody, "get", api.Target{}, "/livez", true},
+		{nobody, "get", api.Target{}, "/api", false},
+		{nobody, "create", self, "", false},
+		{api.User{Name: "system:serviceaccount:a:b", Groups: []string{"system:serviceaccounts"}}, "get", api.Target{},
+			"/openid/v1/jwks", true},
+		{api.User{Name: Scheduler}, "create", core("pods", "binding", "team", "p"), "", true},
+	} {
+		if ok, why := z.Decide(Attributes{User: c.who, Verb: c.verb, Target: c.what, Path: c.path}); ok != c.ok {
+			t.Errorf("%d: %s %s %+v %s: %v %s", i, c.who.Name, c.verb, c.what, c.path, ok, why)
+		}
+	}
+	second := Defaults(builtin)
+	if err := second.Aggregate(); err != nil || len(second.ClusterRoles) != len(p.ClusterRoles) {
+		t.Errorf("%v, %d roles", err, len(second.ClusterRoles))
+	}
+}
+
+// TestDefaultRoles compares the default user roles with those of Kubernetes
+// 1.34. Each line has a group, resources, and the verbs that the role grants for
+// them.
+func TestDefaultRoles(t *testing.T) {
+	const (
+		reads     = "get list watch"
+		writes    = "create delete deletecollection patch update"
+		workloads = "daemonsets deployments deployments/scale replicasets replicasets/scale "
+		states    = "daemonsets/status deployments/status replicasets/status "
+	)
+	type grant struct{ group, resources, verbs string }
+	want := map[string][]grant{
+		"system:aggregate-to-admin": {
+			{"authorization.k8s.io", "localsubjectaccessreviews", "create"},
+			{"rbac.authorization.k8s.io", "rolebindings roles", reads + " " + writes},
+		},
+		"system:aggregate-to-edit": {
+			{"", "pods/attach pods/exec pods/portforward pods/proxy secrets services/proxy", reads + " " + writes},
+			{"", "serviceaccounts", "impersonate " + writes},
+			{"", "pods configmaps events persistentvolumeclaims replicationcontrollers replicationcontrollers/scale services", writes},
+			{"", "pods/eviction serviceaccounts/token", "create"},
+			{"apps", workloads + "deployments/rollback statefulsets statefulsets/scale", writes},
+			{"autoscaling", "horizontalpodautoscalers", writes},
+			{"batch", "cronjobs jobs", writes},
+			{"extensions", workloads + "deployments/rollback ingresses networkpolicies replicationcontrollers/scale", writes},
+			{"policy", "poddisruptionbudgets", writes},
+			{"networking.k8s.io", "ingresses networkpolicies", writes},
+			{"coordination.k8s.io", "leases", reads + " " + writes},
+			{"resource.k8s.io", "resourceclaims resourceclaimtemplates", writes},
+		},
+		"system:aggregate-to-view": {
+			{"",
+				"configmaps endpoints persistentvolumeclaims persistentvolumeclaims/status pods replicationcontrollers " +
+					"replicationcontrollers/scale serviceaccounts services services/status", reads},
+			{"",
+				"bindings events limitranges namespaces namespaces/status pods/log pods/status replicationcontrollers/status " +
+					"resourcequotas resourcequotas/status", reads},
+			{"discovery.k8s.io", "endpointslices", reads},
+			{"apps", workloads + states + "controllerrevisions statefulsets statefulsets/scale statefulsets/status", reads},
+			{"autoscaling", "horizontalpodautoscalers horizontalpodautoscalers/status", reads},
+			{"batch", "cronjobs cronjobs/status jobs jobs/status", reads},
+			{"extensions", workloads + states + "ingresses ingresses/status networkpolicies replicationcontrollers/scale", reads},
+			{"policy", "poddisruptionbudgets poddisruptionbudgets/status", reads},
+			{"networking.k8s.io", "ingresses ingresses/status networkpolicies", reads},
+			{"resource.k8s.io", "resourceclaims resourceclaims/status resourceclaimtemplates", reads},
+		},
+	}
+	single := func(all map[string]bool, groups, resources, verbs []string) {
+		for _, g := range groups {
+			for _, r := range resources {
+				for _, v := range verbs {
+					all[v+" "+r+"."+g] = true
+				}
+			}
+		}
+	}
+	for _, role := range Defaults(builtin).ClusterRoles {
+		grants, ok := want[role.Name]
+		if !ok {
+			continue
+		}
+		delete(want, role.Name)
+		expected, got := map[string]bool{}, map[string]bool{}
+		for _, g := range grants {
+			single(expected, []string{g.group}, strings.Fields(g.resources), strings.Fields(g.verbs))
+		}
+		for _, r := range role.Rules {
+			single(got, r.APIGroups, r.Resources, r.Verbs)
+		}
+		for one := range got {
+			if !expected[one] {
+				t.Errorf("%s may %s; in Kubernetes it may not", role.Name, one)
+			}
+		}
+		for one := range expected {
+			if !got[one] {
+				t.Errorf("%s may not %s; in Kubernetes it may", role.Name, one)
+			}
+		}
+	}
+	for name := range want {
+		t.Errorf("there is no role %s", name)
+	}
+}
