@@ -49,14 +49,16 @@ const keepaliveTimeout = 10 * time.Second
 // grpcServer returns the gRPC server with all its services.
 func (d *controld) grpcServer() *grpc.Server {
 	auditor := grpcapi.Auditor{Log: d.audit, Catalog: d.api.Codec().Catalog(), User: d.users.Call}
+	guard := grpcapi.Guard{Log: d.log} // first, and again behind the auditor, so that a call that panics is audited
 	s := grpc.NewServer(
 		grpc.Creds(credentials.NewTLS(d.keys.ServerConfig())),
 		grpc.ForceServerCodecV2(gateway.Codec(grpcapi.Codec())),
 		grpc.InTapHandle(d.flight.Tap),
-		grpc.ChainUnaryInterceptor(gateway.ArrivedUnary, apierr.ServerUnary, grpcapi.UnaryAction, d.flight.Answers(d.users.Call),
-			auditor.Unary, grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), d.flight.Unary(d.users.Call)),
-		grpc.ChainStreamInterceptor(gateway.ArrivedStream, apierr.ServerStream, auditor.Stream, d.users.ServerStream(openMethods()...),
-			grpcapi.StreamAction),
+		grpc.ChainUnaryInterceptor(gateway.ArrivedUnary, apierr.ServerUnary, guard.Unary, grpcapi.UnaryAction,
+			d.flight.Answers(d.users.Call), auditor.Unary, guard.Unary,
+			grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), d.flight.Unary(d.users.Call)),
+		grpc.ChainStreamInterceptor(gateway.ArrivedStream, apierr.ServerStream, guard.Stream, auditor.Stream, guard.Stream,
+			d.users.ServerStream(openMethods()...), grpcapi.StreamAction),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.ReadBufferSize(0), // TLS buffers already; the default would take 32 KiB more for each node
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: keepaliveTimeout}),

@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
+	"github.com/wherry-project/wherry/internal/apiserver/patch"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -92,6 +93,9 @@ func (s *Server) eventRecord(k *api.Kind, node string, e *corev1.Event) (*api.Re
 		if err := admission.RestrictNode(&admission.Request{Node: node, Kind: k, Operation: admission.Create, Object: e}); err != nil {
 			return nil, err
 		}
+	}
+	if err := patch.CheckValues(k, e); err != nil {
+		return nil, err
 	}
 	if errs := k.ValidateWrite(e, nil, ""); len(errs) > 0 {
 		return nil, apierr.Invalid("Event", e.Name, errs)

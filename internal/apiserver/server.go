@@ -50,7 +50,7 @@ type Config struct {
 	Tokens *authn.Accounts
 	// Webhooks calls admission webhooks. If it is nil, webhooks behind Services are unreachable.
 	Webhooks *webhook.Client
-	// Log receives webhook failures that failurePolicy ignores. If it is nil, nothing is logged.
+	// Log receives panics, and webhook failures that failurePolicy ignores. If it is nil, nothing is logged.
 	Log *slog.Logger
 }
 
@@ -63,6 +63,7 @@ type Server struct {
 	admit         admission.Chain
 	dynamic       *dynamic.Plugins
 	merge         *patch.Fields
+	log           *slog.Logger
 	now           func() time.Time
 	lastHeartbeat func(node string) (time.Time, bool)
 	// computed is immutable after New.
@@ -92,7 +93,7 @@ func New(cfg Config) *Server {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	s.authz = authz.New(cfg.Store, cfg.Roles)
+	s.log, s.authz = cfg.Log, authz.New(cfg.Store, cfg.Roles)
 	s.dynamic = dynamic.New(cfg.Webhooks, s.authz, s.merge, cfg.Log)
 	s.admit = s.chain(true)
 	s.tokens, s.computed = cfg.Tokens, s.authReviews()
@@ -110,6 +111,9 @@ func (s *Server) Kinds() *api.Kinds { return s.codec.Kinds() }
 
 // Codec returns the codec for the stored records.
 func (s *Server) Codec() *api.Codec { return s.codec }
+
+// Log returns the server's logger, which is never nil.
+func (s *Server) Log() *slog.Logger { return s.log }
 
 // resolve returns the kind of a target and checks that the target is valid for
 // the verb.

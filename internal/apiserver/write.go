@@ -17,8 +17,10 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
+	"github.com/wherry-project/wherry/internal/apiserver/patch"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -33,6 +35,7 @@ const maxTries = 300
 // result is final. Any other result (an error, or nothing to write) may be due to
 // stale state, so attempt repeats do on a linearizable snapshot.
 // key is the object of the write: errors about other objects are marked as foreign.
+// A panic of do fails the write, because controllers, sessions and deletions of collections write from goroutines of their own.
 func (s *Server) attempt(ctx context.Context, key api.Key, do func(snap *store.Snapshot) (settled bool, err error)) error {
 	at := store.At{Level: store.Any}
 	for try := range maxTries {
@@ -46,7 +49,11 @@ func (s *Server) attempt(ctx context.Context, key api.Key, do func(snap *store.S
 		if err != nil {
 			return err
 		}
-		settled, err := do(snap)
+		settled := true // a panic is not retried
+		err = guard.Call(s.log, func() (err error) {
+			settled, err = do(snap)
+			return err
+		})
 		var lost *store.CompareError
 		switch {
 		case errors.As(err, &lost) && lost.Current > snap.Revision():
@@ -119,6 +126,9 @@ func (s *Server) prepare(
 	k, obj := r.Kind, r.Object
 	if restore != nil {
 		restore(obj)
+	}
+	if err := patch.CheckValues(k, obj); err != nil {
+		return nil, err
 	}
 	if k.Default != nil {
 		k.Default(obj)

@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -142,7 +143,7 @@ func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.
 	defer cancel(nil)
 	// Both goroutines may block in the stream. They end with the stream, when the handler returns.
 	go func() { cancel(se.send(ctx)) }()
-	go func() { cancel(se.readMessages(ctx, silent)) }()
+	go func() { cancel(guard.Call(se.s.cfg.Log, func() error { return se.readMessages(ctx, silent) })) }()
 	cancel(se.sendAssignment(ctx))
 	se.status.wait()
 	if err := context.Cause(ctx); !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) {

@@ -15,6 +15,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/guard"
 )
 
 // Watch implements wherryv1.ResourcesServer.
@@ -49,7 +50,7 @@ func (g *Service) Watch(r *wherryv1.WatchRequest, out grpc.ServerStreamingServer
 	ended, unread := make(chan error, 1), make(chan struct{})
 	// Send blocks until the call ends if the client does not read. So the handler
 	// does not wait for this goroutine, which ends after the handler returns.
-	go func() { ended <- g.sendEvents(ctx, st, k, out, unread) }()
+	go func() { ended <- guard.Call(g.s.Log(), func() error { return g.sendEvents(ctx, st, k, out, unread) }) }()
 	select {
 	case err := <-ended:
 		return err

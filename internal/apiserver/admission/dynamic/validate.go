@@ -10,6 +10,7 @@ import (
 
 	own "github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/guard"
 )
 
 // validate runs the validating policies and then the validating webhooks.
@@ -45,7 +46,12 @@ func (p *Plugins) validateHooks(ctx context.Context, r *request) error {
 	}
 	var all sync.WaitGroup
 	for _, c := range calls {
-		all.Go(func() { c.answer, c.err = p.ask(ctx, c.hook, r, c.view, false) })
+		all.Go(func() {
+			c.err = guard.Call(p.log, func() (err error) {
+				c.answer, err = p.ask(ctx, c.hook, r, c.view, false)
+				return err
+			})
+		})
 	}
 	all.Wait()
 	var first error
