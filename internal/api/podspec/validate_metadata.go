@@ -163,7 +163,8 @@ func (v *checker) profiles(annotations map[string]string, path *field.Path) {
 		if p := own.SeccompProfile; p != nil {
 			same(corev1.SeccompContainerAnnotationKeyPrefix+c.Name, string(p.Type), p.LocalhostProfile, at.Child("seccompProfile"))
 		}
-		if own.AppArmorProfile == nil && v.in == InTemplate { // in a pod, the annotation overrides the pod's profile
+		// In a pod, an annotation that names a profile overrides the pod's profile.
+		if own.AppArmorProfile == nil && (v.in == InTemplate || annotations[appArmorPrefix+c.Name] == "") {
 			own.AppArmorProfile = pod.AppArmorProfile
 		}
 		if p := own.AppArmorProfile; p != nil {

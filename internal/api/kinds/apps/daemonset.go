@@ -67,6 +67,9 @@ func defaultDaemonSet(d *appsv1.DaemonSet) {
 	if u.Type == appsv1.RollingUpdateDaemonSetStrategyType {
 		api.SetDefault(&u.RollingUpdate, appsv1.RollingUpdateDaemonSet{})
 		api.SetDefault(&u.RollingUpdate.MaxUnavailable, intstr.FromInt32(1))
+	}
+	if u.RollingUpdate != nil { // also beside OnDelete, where Kubernetes stores 0
+		api.SetDefault(&u.RollingUpdate.MaxUnavailable, intstr.FromInt32(0))
 		api.SetDefault(&u.RollingUpdate.MaxSurge, intstr.FromInt32(0))
 	}
 	podspec.DefaultTemplate(&s.Template)
