@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 	"time"
 
@@ -24,7 +23,10 @@ func (b *bench) describeMachine() error {
 	if err != nil {
 		return fmt.Errorf("time of a sync: %w", err)
 	}
-	load := strings.Fields(firstLine("/proc/loadavg"))
+	busy, err := busyProcessors()
+	if err != nil {
+		return err
+	}
 	t := &table{title: "The machine", head: []string{"", ""}}
 	t.add("when", time.Now().UTC().Format("2006-01-02 15:04 UTC")+", "+b.version())
 	t.add("processors", fmt.Sprintf("%d × %s", runtime.NumCPU(), field("/proc/cpuinfo", "model name")))
@@ -34,12 +36,24 @@ func (b *bench) describeMachine() error {
 		strings.Trim(field("/etc/os-release", "PRETTY_NAME"), `"`), cgroups()))
 	t.add("disk", fmt.Sprintf("%s; fdatasync of a growing file p50 %s, p99 %s", fileSystem(b.dir), sync.p50(), sync.p99()))
 	t.add("Go", runtime.Version())
-	t.add("load before", strings.Join(load[:min(3, len(load))], " "))
-	if busy, err := strconv.ParseFloat(load[0], 64); err == nil && busy > 0.5 {
-		t.note("**The machine was not quiet** (load %s): other work was running, and the figures are worse than they would be.", load[0])
+	t.add("load before", fmt.Sprintf("%.2f processors", busy))
+	if busy > 0.25 {
+		t.note("**The machine was not quiet**: other work was running, and the figures are worse than they would be.")
 	}
 	b.out.show(t)
 	return nil
+}
+
+// busyProcessors returns how many processors work during the next seconds. The load average would still show the build.
+func busyProcessors() (float64, error) {
+	var up, idle [2]float64 // seconds
+	for i := range up {
+		time.Sleep(time.Duration(i) * 3 * time.Second)
+		if _, err := fmt.Sscan(firstLine("/proc/uptime"), &up[i], &idle[i]); err != nil {
+			return 0, fmt.Errorf("read /proc/uptime: %w", err)
+		}
+	}
+	return max(float64(runtime.NumCPU())-(idle[1]-idle[0])/(up[1]-up[0]), 0), nil
 }
 
 // version returns the output of controld --version.
