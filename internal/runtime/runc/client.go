@@ -43,6 +43,7 @@ func (r *Runtime) Exec(ctx context.Context, sandboxID, containerID string, cfg r
 	if err != nil {
 		return 0, err
 	}
+	r.wake()
 	if !cfg.TTY {
 		if code, err := r.run(ctx, sandboxID, containerID, raw, io); !errors.Is(err, errNoRunner) {
 			return code, err

@@ -251,7 +251,7 @@ func (r *Runtime) StartContainer(ctx context.Context, sandboxID string, cfg runt
 	return c, err
 }
 
-// wake prepares the kernel for the container that podrun will put into its cgroup a few
+// wake prepares the kernel for the process that podrun will put into a cgroup a few
 // milliseconds later. One call at a time is sufficient for all containers.
 func (r *Runtime) wake() {
 	if r.waking.CompareAndSwap(false, true) {
