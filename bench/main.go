@@ -48,7 +48,7 @@ type part struct {
 }
 
 // defaultParts are measured if no part is selected.
-const defaultParts = "pods,store,kubeapi,objects,memory,failover,start"
+const defaultParts = "store,kubeapi,objects,memory,failover,start"
 
 func parts() []part {
 	return []part{
