@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/apiserver/alloc"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -71,14 +72,6 @@ func balancerOwner(s *store.Snapshot, ip netip.Addr) string {
 		a, err := netip.ParseAddr(text)
 		return err == nil && a.Unmap() == ip
 	}
-	for r := range s.Scan("nodes", "", api.Key{}) {
-		n, err := store.Decode[*corev1.Node](s, r)
-		if err == nil && slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
-			return a.Type != corev1.NodeHostName && is(a.Address)
-		}) {
-			return "" // the load balancer uses a node's address
-		}
-	}
 	set, assigned := settings.Read(s), func(in corev1.LoadBalancerIngress) bool { return is(in.IP) }
 	for r := range s.Scan("services", "", api.Key{}) {
 		svc, err := store.Decode[*corev1.Service](s, r)
@@ -87,17 +80,35 @@ func balancerOwner(s *store.Snapshot, ip netip.Addr) string {
 		}
 		// Outside the pool, Wherry's own load balancer lists only addresses that nodes have just given up.
 		if svc.Spec.LoadBalancerClass != nil || set.LoadBalancer == settings.LoadBalancerNone || set.LoadBalancerAddresses.Contains(ip) {
+			if anyNodeHas(s, is) {
+				return "" // the load balancer uses a node's address
+			}
 			return "the load balancer of service " + svc.Namespace + "/" + svc.Name
 		}
 	}
 	return ""
 }
 
+// anyNodeHas reports whether a node has an address that matches. It may decode all nodes.
+func anyNodeHas(s *store.Snapshot, matches func(address string) bool) bool {
+	for r := range s.Scan("nodes", "", api.Key{}) {
+		n, err := store.Decode[*corev1.Node](s, r)
+		if err == nil && slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
+			return a.Type != corev1.NodeHostName && matches(a.Address)
+		}) {
+			return true
+		}
+	}
+	return false
+}
+
 // rangeOwner names the range of pod or Service addresses that contains ip, or returns "".
 func rangeOwner(s *store.Snapshot, ip netip.Addr) string {
-	for r := range s.Scan("nodes", "", api.Key{}) {
-		if n, err := store.Decode[*corev1.Node](s, r); err == nil && inRanges(n.Spec.PodCIDRs, ip) {
-			return "the pod range of node " + n.Name
+	if alloc.InPodRange(s, ip) { // only a refusal is worth decoding all nodes
+		for r := range s.Scan("nodes", "", api.Key{}) {
+			if n, err := store.Decode[*corev1.Node](s, r); err == nil && inRanges(n.Spec.PodCIDRs, ip) {
+				return "the pod range of node " + n.Name
+			}
 		}
 	}
 	for r := range s.Scan("servicecidrs.networking.k8s.io", "", api.Key{}) {

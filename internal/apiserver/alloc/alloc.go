@@ -48,8 +48,8 @@ func (c Config) Validate() error {
 		switch smallest := services.Addr().BitLen() - 4; {
 		case services.Bits() > smallest:
 			return fmt.Errorf("service range %s: must be /%d or larger", services, smallest)
-		case pods.Bits() > nodeBits(pods):
-			return fmt.Errorf("pod range %s: must be /%d or larger, since each node gets a /%[2]d", pods, nodeBits(pods))
+		case pods.Bits() > nodeBits(pods.Addr()):
+			return fmt.Errorf("pod range %s: must be /%d or larger, since each node gets a /%[2]d", pods, nodeBits(pods.Addr()))
 		case pods.Overlaps(services):
 			return fmt.Errorf("%s and %s overlap; choose separate ranges", pods, services)
 		}

@@ -13,9 +13,9 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// nodeBits returns the prefix length of each node's part of a pod range.
-func nodeBits(pods netip.Prefix) int {
-	if pods.Addr().Is4() {
+// nodeBits returns the prefix length of a node's pod range in the family of ip.
+func nodeBits(ip netip.Addr) int {
+	if ip.Is4() {
 		return 24
 	}
 	return 64
@@ -28,9 +28,10 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 	for _, text := range n.Spec.PodCIDRs {
 		p, err := netip.ParsePrefix(text)
 		i := max(0, slices.Index(a.cfg.Pods.Families(), api.FamilyOf(p.Addr())))
-		switch pods := a.cfg.Pods[i]; {
-		case err != nil || p.Bits() != nodeBits(pods) || !pods.Contains(p.Addr()) || p.Masked() != p:
-			return nil, field.ErrorList{field.Invalid(path, text, fmt.Sprintf("must be a /%d range within %s", nodeBits(pods), pods))}
+		pods := a.cfg.Pods[i]
+		switch bits := nodeBits(pods.Addr()); {
+		case err != nil || p.Bits() != bits || !pods.Contains(p.Addr()) || p.Masked() != p:
+			return nil, field.ErrorList{field.Invalid(path, text, fmt.Sprintf("must be a /%d range within %s", bits, pods))}
 		case own[i].IsValid():
 			return nil, field.ErrorList{field.Invalid(path, text, "may specify no more than one CIDR for each IP family")}
 		case !r.acquire(rangeKey(p.String())):
@@ -39,7 +40,7 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 		own[i] = p
 	}
 	for i, pods := range a.cfg.Pods {
-		bits := nodeBits(pods)
+		bits := nodeBits(pods.Addr())
 		all := count(pods, bits)
 		start := firstRange(s, all)
 		for j := uint64(0); !own[i].IsValid(); j++ {
@@ -53,6 +54,12 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 	}
 	n.Spec.PodCIDR, n.Spec.PodCIDRs = own[0].String(), own.Strings()
 	return r.changes, nil
+}
+
+// InPodRange reports whether ip is in the pod range of a node.
+func InPodRange(s *store.Snapshot, ip netip.Addr) bool {
+	_, taken := s.Get(rangeKey(netip.PrefixFrom(ip, nodeBits(ip)).Masked().String()))
+	return taken
 }
 
 func rangeKey(cidr string) api.Key {

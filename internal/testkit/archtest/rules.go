@@ -102,9 +102,10 @@ func Wherry() Rules {
 			// Engines.
 			`api/events api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/backup
-			apiserver/admission apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
+			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck node/devices node/plugins node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
+			`apiserver/admission`,
 			// Extensions of the engines.
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
 			api/ingresses/view reconcile/workload setup/doctor`,
