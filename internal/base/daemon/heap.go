@@ -15,7 +15,7 @@ type HeapConfig struct {
 	// Headroom is the minimum heap growth between collections, in bytes.
 	Headroom uint64
 	// Every is how often TuneHeap checks whether the program is idle. It is idle if it has allocated
-	// less than Rest bytes since the last check.
+	// less than Rest bytes, or an eighth of its live heap, since the last check.
 	Every time.Duration
 	Rest  uint64
 }
@@ -101,7 +101,8 @@ func (k *tuner) percentFor(live uint64) int {
 
 // idle reports whether the program is idle now but has worked since memory was last returned.
 func (k *tuner) idle(s heapSample) bool {
-	since := s.allocated - k.seen
+	since, worked := s.allocated-k.seen, s.allocated-k.freed
 	k.seen = s.allocated
-	return since < k.Rest && s.allocated-k.freed >= k.Rest
+	// In a large cluster, the heartbeats alone allocate more than Rest. A large heap is costly to collect, so that takes more work.
+	return since < k.Rest && worked >= k.Rest || since < s.live/8 && worked >= 2*s.live
 }

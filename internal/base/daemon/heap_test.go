@@ -58,6 +58,23 @@ func TestRests(t *testing.T) {
 	}
 }
 
+func TestLargeHeapRestsDespiteHeartbeats(t *testing.T) {
+	k := tuner{HeapConfig: HeapConfig{Rest: 8}}
+	s := heapSample{live: 240}
+	rests := func(checks int, each uint64) (n int) {
+		for range checks {
+			if s.allocated += each; k.idle(s) {
+				k.freed = s.allocated
+				n++
+			}
+		}
+		return n
+	}
+	if busy, after, later := rests(10, 500), rests(1, 12), rests(30, 12); busy != 0 || after != 1 || later != 0 {
+		t.Errorf("memory was returned %d times during the work, %d times after it and %d times later, want 0, 1, 0", busy, after, later)
+	}
+}
+
 // TestKeep checks that the room follows the live heap, and that memory is returned to the
 // machine.
 func TestKeep(t *testing.T) {
