@@ -66,6 +66,9 @@ func (k Kind[T]) untrack(o api.Object) {
 // dependent's former and new controller or, for an orphan, the objects that select the orphan.
 func (k Kind[T]) Children(resource string) reconcile.Input {
 	return reconcile.Input{Resource: resource, Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
+		if s.Count(k.Resource, e.Key().Namespace) == 0 {
+			return nil // spares decoding; an object that is created later is reconciled for its own event
+		}
 		var keys []reconcile.Key
 		for _, r := range []*api.Record{e.New, e.Old} {
 			if r == nil {
