@@ -60,6 +60,7 @@ func parts() []part {
 		{"custom", "custom resources: memory and documents of 1,000 definitions, creates beside ConfigMaps", (*bench).custom},
 		{"objects", "memory, disk and start with many objects, beside etcd", (*bench).manyObjects},
 		{"volumes", "claim created → pod running, beside an emptyDir; speed inside a volume, beside a directory", (*bench).volumes},
+		{"backup", "a backup of a volume of which 1 % has changed, beside bare restic", (*bench).backup},
 		{"net", "pod to service, beside a bare routed path; changes of the service rules", (*bench).services},
 		{"dns", "DNS queries per second, beside bare miekg/dns; memory of the records", (*bench).dns},
 		{"ingress", "requests per second and memory of ingressd, beside nginx and Traefik; changes of a route", (*bench).ingress},

@@ -45,8 +45,7 @@ spec:
 
 func newDisaster(t *testing.T) *disaster {
 	t.Helper()
-	return withBusybox(t, ownBed(t, "disaster", 3, 2,
-		"backup-dir: /var/lib/wherry/backups\nbackup-every: 5s\nbackup-keep: 2\nbackup-passphrase-file: /etc/wherry/passphrase\n"))
+	return withBusybox(t, ownBed(t, "disaster", 3, 2, ""))
 }
 
 // lose kills members and deletes their disks.
@@ -168,37 +167,15 @@ func (d *disaster) ahead() {
 	d.soon(testbed.Client, "", "sh", "-c", "wherry get service later || wherry create service clusterip later --tcp=80")
 }
 
-// backedUp waits until a scheduled backup has been written and a trial restore of it
-// has succeeded.
-func (d *disaster) backedUp() {
-	d.Helper()
-	eventually(d, func() error {
-		ctx, cancel := context.WithTimeout(d.Context(), attempt)
-		defer cancel()
-		m, err := d.kube.CoreV1().ConfigMaps("kube-system").Get(ctx, "cluster-backup", metav1.GetOptions{})
-		if err != nil {
-			return err
-		}
-		if c := m.Data["conditions"]; strings.Count(c, `"status": "True"`) != 2 {
-			return errors.New(c)
-		}
-		return nil
-	})
-}
-
 // TestDisaster loses two of three members permanently and continues with the third.
 // Then it loses all three with their disks and restores the cluster from a backup. The
 // pods must keep running in both cases.
 func TestDisaster(t *testing.T) {
 	d := newDisaster(t)
-	for _, c := range members {
-		d.on(c, "a passphrase\n", "sh", "-c", "umask 077; cat >/etc/wherry/passphrase")
-	}
 	d.soon(testbed.Client, secretPods, "wherry", "apply", "-f", "-")
 	before := d.pods()
 	pod := slices.Sorted(maps.Keys(before))[0]
 	d.words(pod)
-	d.backedUp()
 	d.hidden()
 	same := func() {
 		t.Helper()

@@ -145,7 +145,8 @@ func TestVolumeSafety(t *testing.T) {
 	}
 
 	const all = "/root/.kube/all.wherry"
-	d.on(testbed.Client, "a passphrase\n", "wherry", "cluster", "backup", all, "--volumes", secret)
+	d.on(testbed.Client, "a passphrase\n", "wherry", "cluster", "backup", all, secret)
+	volume("backup", "data-db-0", file, secret, "--force")
 	state, err := d.bed.ReadFile(testbed.Client, "/etc/wherry/kube/all.wherry")
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +174,7 @@ func TestVolumeSafety(t *testing.T) {
 	if err := d.bed.AwaitNodes(t.Context(), nodes...); err != nil {
 		t.Fatal(err)
 	}
-	d.soon(testbed.Client, "a passphrase\n", "wherry", "cluster", "restore-volumes", all, secret)
+	d.soon(testbed.Client, "a passphrase\n", "wherry", "volume", "restore", file, "data-db-0", secret)
 	d.has("db-0", "two")
 
 	// The claim's node is removed, and the other node has a copy.

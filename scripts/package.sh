@@ -106,12 +106,12 @@ nfpm_config() {
 	done
 	case $1 in
 	deb)
-		echo "recommends: [ca-certificates, nfs-common]"
+		echo "recommends: [ca-certificates, nfs-common, restic]"
 		echo "scripts: {postinstall: $work/deb-postinst, preremove: $work/deb-prerm, postremove: $work/deb-postrm}"
 		echo "deb: {compression: ${COMPRESSION:-gzip}}"
 		;;
 	rpm)
-		echo "recommends: [ca-certificates, nfs-utils]"
+		echo "recommends: [ca-certificates, nfs-utils, restic]"
 		echo "scripts: {preremove: $work/rpm-preun, postremove: $work/rpm-postun}"
 		echo "rpm: {buildhost: reproducible, scripts: {posttrans: $work/rpm-posttrans}}"
 		;;

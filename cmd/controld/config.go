@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -73,11 +72,6 @@ type config struct {
 	CacheMiB         int      `json:"cache-mib"`
 	Log              string   `json:"log"`
 
-	BackupDir            string   `json:"backup-dir"`
-	BackupEvery          duration `json:"backup-every"`
-	BackupKeep           int      `json:"backup-keep"`
-	BackupPassphraseFile string   `json:"backup-passphrase-file"`
-
 	AuditLog         string `json:"audit-log"`
 	AuditPolicy      string `json:"audit-policy"`
 	AuditLogMaxMiB   int    `json:"audit-log-max-mib"`
@@ -123,7 +117,6 @@ func defaults() config {
 		HTTPSPort: defaultHTTPSPort, GRPCPort: defaultGRPCPort,
 		RolloutHold:      duration(3 * time.Second),
 		HeartbeatTimeout: duration(450 * time.Millisecond), ElectionTimeout: duration(450 * time.Millisecond),
-		BackupEvery: duration(24 * time.Hour), BackupKeep: 7,
 		CacheMiB: 16, Log: raftstore.LogWherry, AuditLogMaxMiB: 100, AuditLogMaxFiles: 10, AuditLogMaxDays: 30,
 		LogLevel: "info", DebugSocket: "/run/wherry/controld-debug.sock",
 	}
@@ -167,11 +160,6 @@ func (c *config) flags(cmd *cobra.Command) {
 	f.DurationVar((*time.Duration)(&c.ElectionTimeout), "election-timeout", c.ElectionTimeout.std(),
 		"how long a candidate waits for votes before it starts another election")
 	f.IntVar(&c.CacheMiB, "cache-mib", c.CacheMiB, "size of the cache of decoded objects, in MiB")
-	f.StringVar(&c.BackupDir, "backup-dir", c.BackupDir, "directory for the leader's scheduled backups; empty disables them")
-	f.DurationVar((*time.Duration)(&c.BackupEvery), "backup-every", c.BackupEvery.std(), "interval between scheduled backups")
-	f.IntVar(&c.BackupKeep, "backup-keep", c.BackupKeep, "number of scheduled backups to keep")
-	f.StringVar(&c.BackupPassphraseFile, "backup-passphrase-file", c.BackupPassphraseFile,
-		"file whose first line is the passphrase for scheduled backups")
 	f.StringVar(&c.Log, "log", c.Log, "storage format of the Raft log: wherry (segment files) or bolt (a bbolt file); "+
 		"an existing bolt log is converted to wherry, but not the reverse")
 	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog,
@@ -248,15 +236,6 @@ func (c config) Validate() error {
 	case c.ElectionTimeout < c.HeartbeatTimeout:
 		return fmt.Errorf("election-timeout: %s: must not be less than heartbeat-timeout, %s",
 			c.ElectionTimeout.std(), c.HeartbeatTimeout.std())
-	case c.BackupDir != "" && c.BackupPassphraseFile == "":
-		return errors.New("backup-passphrase-file: must name a file with the passphrase for the backups in backup-dir; " +
-			"keep a copy of the file elsewhere")
-	case c.BackupDir != "" && !filepath.IsAbs(c.BackupDir):
-		return fmt.Errorf("backup-dir: %q: must be an absolute path", c.BackupDir)
-	case c.BackupEvery.std() < time.Second:
-		return fmt.Errorf("backup-every: %s: must be 1s or more", c.BackupEvery.std())
-	case c.BackupKeep < 1:
-		return fmt.Errorf("backup-keep: %d: must be 1 or more", c.BackupKeep)
 	case c.Log != raftstore.LogWherry && c.Log != raftstore.LogBolt:
 		return fmt.Errorf("log: %q: must be %s or %s", c.Log, raftstore.LogWherry, raftstore.LogBolt)
 	case c.AuditLogMaxMiB < 1:

@@ -19,7 +19,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
-	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backup"
@@ -32,28 +31,41 @@ func drillCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "drill FILE", Short: "Check that a backup can be restored", Args: cobra.ExactArgs(1),
 		Long: "Check that a backup can be restored: do everything that `controld restore` does, but in a temporary directory below the " +
-			"data directory, compare the result with the backup, and delete it. Nothing else is changed, and controld may be running.",
+			"data directory, compare the result with the backup, and delete it. Nothing else is changed, and controld may be running. " +
+			"With the FILE -, the command reads the output of `restic dump latest state.gz` from standard input.",
 	}
 	file := cmd.Flags().String("passphrase-file", "", "file with the backup's passphrase, or - for standard input; default: prompt for it")
 	withConfig(cmd, func(ctx context.Context, cfg config, args []string) error {
-		passphrase, err := backup.Passphrase(*file, os.Stdin, os.Stderr, false)
+		b, err := readBackup(args[0], *file)
 		if err != nil {
 			return err
 		}
-		return drill(ctx, cfg, args[0], passphrase, os.Stdout)
+		return drill(ctx, cfg, b, os.Stdout)
 	})
 	return cmd
+}
+
+// readBackup reads a backup file, or the state from a repository on standard input.
+func readBackup(file, passphraseFile string) (*backup.Backup, error) {
+	codec := api.NewCodec(kinds.Table(), 0)
+	if file == "-" {
+		return backup.ReadStream(os.Stdin, codec)
+	}
+	if _, err := backup.Peek(file); err != nil {
+		return nil, err
+	}
+	passphrase, err := backup.Passphrase(passphraseFile, os.Stdin, os.Stderr, false)
+	if err != nil {
+		return nil, err
+	}
+	return backup.ReadFile(file, passphrase, codec)
 }
 
 // drill performs a trial restore of a backup. If ctx ends, it stops after the
 // current step. It always removes its files, because they contain the cluster's
 // keys.
-func drill(ctx context.Context, cfg config, file string, passphrase []byte, out io.Writer) (err error) {
+func drill(ctx context.Context, cfg config, b *backup.Backup, out io.Writer) (err error) {
 	codec := api.NewCodec(kinds.Table(), 0)
-	b, err := backup.ReadFile(file, passphrase, codec)
-	if err != nil {
-		return err
-	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -66,7 +78,7 @@ func drill(ctx context.Context, cfg config, file string, passphrase []byte, out 
 	dir := filepath.Join(trial.dir, "member")
 	r, err := cfg.member(netip.MustParseAddr("192.0.2.1")).Restore(b, dir, true) // a documentation address, which is not in use
 	if err != nil {
-		return fmt.Errorf("backup %s: %w", file, err)
+		return err
 	}
 	if err := ctx.Err(); err != nil {
 		return err
@@ -89,10 +101,10 @@ func drill(ctx context.Context, cfg config, file string, passphrase []byte, out 
 	o.State().Use(keyring)
 	opened, err := same(before, o.State().Snapshot())
 	if err != nil {
-		return fmt.Errorf("backup %s: check the restored state: %w", file, err)
+		return fmt.Errorf("check the restored state: %w", err)
 	}
 	if _, err := cluster.Authority(o.State().Snapshot()); err != nil {
-		return fmt.Errorf("backup %s: check the restored state: %w", file, err)
+		return fmt.Errorf("check the restored state: %w", err)
 	}
 	_, err = fmt.Fprintf(out, "good: %d objects at revision %d of cluster %s, created %s; all %d encrypted ones can be decrypted\n",
 		b.Objects, b.Revision, b.Cluster, b.Created.Format(time.RFC3339), opened)
@@ -135,33 +147,6 @@ func same(before, after *store.Snapshot) (opened int, err error) {
 	return opened, nil
 }
 
-// backupPart returns scheduleBackups as a part, with extra time for a drill to
-// stop.
-func (d *controld) backupPart(e cluster.Recorder) daemon.Part {
-	p := daemon.Ready("backups", d.scheduleBackups(e))
-	p.Grace = daemon.Grace + drillStopTimeout
-	return p
-}
-
-// scheduleBackups returns the function that writes the scheduled backups. It
-// runs on the leader.
-func (d *controld) scheduleBackups(events cluster.Recorder) func(context.Context) error {
-	s := backup.Schedule{
-		Dir: d.cfg.BackupDir, Every: d.cfg.BackupEvery.std(), Keep: d.cfg.BackupKeep, Host: d.member.Name,
-		Passphrase: func() ([]byte, error) {
-			b, err := backup.Passphrase(d.cfg.BackupPassphraseFile, os.Stdin, io.Discard, false)
-			if err != nil {
-				err = fmt.Errorf("backup-passphrase-file: %w", err)
-			}
-			return b, err
-		},
-		Source: d.cluster.Source, Drill: d.drillInSubprocess,
-		StatusStore: &cluster.Report{Store: d.raft, APIWriter: d.api.As(d.self()), Events: events},
-		Metrics:     d.backups, Now: time.Now, Log: d.log,
-	}
-	return s.Run
-}
-
 // self returns this member's identity as a user.
 func (d *controld) self() api.User {
 	r := pki.MemberRequest(d.member.Name, nil, nil)
@@ -174,17 +159,13 @@ const drillStopTimeout = 10 * time.Second
 // drillInSubprocess runs a restore drill in a separate process, so that its memory is
 // freed afterwards. When ctx ends, the process is asked to stop rather than
 // killed, so that it can clean up.
-func (d *controld) drillInSubprocess(ctx context.Context, file string) (string, error) {
-	exe, err := os.Executable()
-	if err != nil {
-		return "", err
-	}
-	cmd := exec.CommandContext(ctx, exe, "drill", file, "--passphrase-file", d.cfg.BackupPassphraseFile, "--config", d.cfg.file,
-		"--name", d.cfg.Name, "--data-dir", d.cfg.DataDir)
+func (d *controld) drillInSubprocess(ctx context.Context, state io.Reader) (string, error) {
+	const exe = "/proc/self/exe" // also after an upgrade has replaced the file
+	cmd := exec.CommandContext(ctx, exe, "drill", "-", "--config", d.cfg.file, "--name", d.cfg.Name, "--data-dir", d.cfg.DataDir)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = drillStopTimeout
 	var out, problem bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &problem
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = state, &out, &problem
 	if err := cmd.Run(); err != nil {
 		text := strings.TrimPrefix(strings.TrimSpace(problem.String()), "controld: ")
 		return "", fmt.Errorf("%w: %s", err, text)

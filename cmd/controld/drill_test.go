@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -50,13 +52,20 @@ func TestDrillThatEndsEarly(t *testing.T) {
 	t.Setenv("TMPDIR", temporary)
 	t.Setenv(asControld, "1")
 	trial := filepath.Join(h.dataDir(), "drill")
-	d := &controld{cfg: config{Name: "c1", DataDir: h.dataDir(), file: filepath.Join(h.dir, "controld.yaml"),
-		BackupPassphraseFile: h.passphraseFile()}}
+	d := &controld{cfg: config{Name: "c1", DataDir: h.dataDir(), file: filepath.Join(h.dir, "controld.yaml")}}
+	b, err := readBackup(file, h.passphraseFile())
+	var state bytes.Buffer
+	if err == nil {
+		err = backup.Source{Cluster: b.Cluster, State: b.State.Snapshot().Raw(), Keys: b.Keys, Now: b.Created}.WriteStream(&state)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := d.drillInSubprocess(ctx, file)
+		_, err := d.drillInSubprocess(ctx, &state)
 		ended <- err
 	}()
 	testkit.Eventually(t, patience, func() error {

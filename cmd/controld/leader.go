@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -23,10 +22,9 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	}}
 	parts := []daemon.Part{grace, daemon.Ready("sealing", d.cluster.Reseal), daemon.Ready("removed members", d.cluster.RemoveFormerMembers),
 		daemon.Ready("token keys", d.maintainTokenKeys)}
-	if d.cfg.BackupDir != "" {
-		e := events.New(d.api.As(d.self()), d.api.Codec().Catalog(), "backup", d.member.Name, d.log)
-		parts = append(parts, daemon.Ready("events of backup", e.Run), d.backupPart(e))
-	}
+	backups := daemon.Ready("backups", d.backups.Run)
+	backups.Grace = daemon.Grace + drillStopTimeout
+	parts = append(parts, backups)
 	return append(parts, controllers.All(controllers.Config{
 		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated, RolloutHold: d.cfg.RolloutHold.std(),
 		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag,

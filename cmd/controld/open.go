@@ -31,7 +31,6 @@ import (
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/dispatch"
@@ -51,7 +50,7 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) 
 		metrics: telemetry.NewRegistry("controld", version)}
 	implemented := kubeversion.Info(version)
 	telemetry.KubernetesVersion(d.metrics, implemented.Major, implemented.Minor, implemented.GitVersion)
-	d.backups, d.queues, d.scheduler = backup.NewMetrics(d.metrics), reconcile.NewMetrics(d.metrics), scheduler.NewMetrics(d.metrics)
+	d.queues, d.scheduler = reconcile.NewMetrics(d.metrics), scheduler.NewMetrics(d.metrics)
 	if err := d.openMember(); err != nil {
 		return nil, err
 	}
@@ -178,6 +177,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Log: d.log,
 	})
 	d.nodes.Register(d.metrics)
+	d.backups = d.newArchiver()
 }
 
 // openTransports creates the HTTPS gateway and the gRPC server, which share the audit log and the request limits.

@@ -12,8 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/member"
@@ -22,48 +20,52 @@ import (
 
 func restoreCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "restore FILE", Short: "Restore a cluster from a backup, on a machine without data", Args: cobra.ExactArgs(1),
+		Use: "restore FILE | --repository REPOSITORY", Short: "Restore a cluster from a backup, on a machine without data",
+		Args: cobra.MaximumNArgs(1),
 		Long: "Restore a cluster from a backup of `wherry cluster backup` when all its controlds are lost. This machine becomes its only " +
 			"controld, with the state, the CA and the keys from the backup. The command does not start controld. " +
 			"Nodes reconnect automatically if this machine has the address or name of a former controld. " +
 			"The other controlds join again with `controld leave` and `controld join`. " +
 			"Run it on one machine only, and never while any controld of the cluster is running. " +
-			"It fails if the data directory already contains a cluster's data.",
+			"It fails if the data directory already contains a cluster's data.\n\n" +
+			"With --repository, the state comes from the scheduled backups, and the cluster restores its claims as their nodes join.",
 		Example: "  controld restore backup.wherry && controld\n  controld restore backup.wherry --passphrase-file -",
 	}
 	file := cmd.Flags().String("passphrase-file", "", "file with the backup's passphrase, or - for standard input; default: prompt for it")
-	withConfig(cmd, func(ctx context.Context, cfg config, args []string) error {
+	var from repositoryFlags
+	cmd.Flags().StringVar(&from.address, "repository", "", "repository of the scheduled backups; a directory must be on this machine")
+	cmd.Flags().StringVar(&from.loginFile, "login-file", "", "file with the login for the repository")
+	cmd.Flags().StringVar(&from.at, "at", "", "use the repository's last backups up to this time; default: the newest")
+	withConfig(cmd, func(ctx context.Context, cfg config, args []string) (err error) {
 		if err := member.RefuseData(cfg.DataDir); err != nil {
 			return err
 		}
-		if _, err := backup.Peek(args[0]); err != nil {
-			return err
+		var b *backup.Backup
+		var passphrase []byte
+		if len(args) == 1 && from == (repositoryFlags{}) {
+			b, err = readBackup(args[0], *file)
+		} else if len(args) == 1 || from.address == "" {
+			err = errors.New("name either a FILE, or a --repository with its flags")
+		} else if passphrase, err = backup.Passphrase(*file, os.Stdin, os.Stderr, false); err == nil {
+			b, err = from.read(ctx, cfg, passphrase)
 		}
-		passphrase, err := backup.Passphrase(*file, os.Stdin, os.Stderr, false)
 		if err != nil {
-			return err
+			return fmt.Errorf("%w; nothing was changed", err)
 		}
-		return restore(ctx, cfg, args[0], passphrase, os.Stdout)
+		return restore(cfg, b, os.Stdout)
 	})
 	return cmd
 }
 
 // restore creates the data of a single-member cluster from a backup.
-func restore(ctx context.Context, cfg config, file string, passphrase []byte, out io.Writer) error {
-	if err := member.RefuseData(cfg.DataDir); err != nil {
-		return err
-	}
-	b, err := backup.ReadFile(file, passphrase, api.NewCodec(kinds.Table(), 0))
-	if err != nil {
-		return fmt.Errorf("%w; nothing was changed", err)
-	}
+func restore(cfg config, b *backup.Backup, out io.Writer) error {
 	self, err := cfg.advertise()
 	if err != nil {
 		return err
 	}
 	r, err := cfg.member(self).Restore(b, member.PrepareDir(cfg.DataDir), false)
 	if err != nil {
-		return fmt.Errorf("backup %s: %w", file, err)
+		return err
 	}
 	admin := cfg.admin(self)
 	wrote, err := writeAdmin(admin, r.CA)

@@ -24,7 +24,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/archiver"
 	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/gateway"
@@ -45,7 +45,7 @@ type controld struct {
 	keys      *pki.KeyPair
 	dial      dialer // to the other members
 	keyring   *cluster.Keyring
-	backups   *backup.Metrics
+	backups   *archiver.Archiver
 	queues    *reconcile.Metrics
 	scheduler *scheduler.Metrics
 	own       netip.Addr // address at which members and nodes reach this machine

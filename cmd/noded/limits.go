@@ -17,6 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime/runc"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // The least that the settings must leave to the pods.
@@ -111,4 +112,15 @@ func sizeConntrack(ctx context.Context, setting int64, log *slog.Logger) error {
 	}
 	<-ctx.Done()
 	return nil
+}
+
+// background moves a process to a cgroup beside the pods' that gets a tenth of their processor time. With cgroup v2, a nice value
+// counts only among the processes of one cgroup.
+func (c config) background(pid int) error {
+	groups, err := shim.FindCgroups()
+	if err != nil || !groups.Unified() {
+		return err
+	}
+	group := filepath.Join(c.CgroupRoot, "backups")
+	return cmp.Or(groups.Create(group), groups.Set(group, shim.Limits{CPUShares: 50}), groups.Join(group, pid))
 }

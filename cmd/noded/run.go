@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -27,6 +28,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	kubeversion "github.com/wherry-project/wherry/internal/base/version"
 	"github.com/wherry-project/wherry/internal/node"
+	"github.com/wherry-project/wherry/internal/node/backups"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/disk"
 	"github.com/wherry-project/wherry/internal/node/kubelethttp"
@@ -114,6 +116,10 @@ func run(ctx context.Context, c config) (err error) {
 		}
 		log.Info("noded started", "node", c.Name, "version", version)
 	}
+	jobs := &backups.Worker{
+		Node: c.Name, Local: parts.Local, Volumes: n.Storage, Pods: n.Pods, Exec: n.RunHook, Background: c.background, Log: log,
+		CacheDir: filepath.Join(c.VolumeDir, ".backup-cache"), HooksFile: filepath.Join(c.RunDir, "backup-hooks.json"),
+	}
 	running := []daemon.Part{
 		daemon.Debug(filepath.Join(c.RunDir, "noded-debug.sock"), nil),
 		// The grace period lets the node finish removing a pod: the kernel may need 10 s to kill the pod's processes, and
@@ -121,7 +127,8 @@ func run(ctx context.Context, c config) (err error) {
 		{Name: "node", Run: n.Run, Grace: 25 * time.Second},
 		{Name: "plug-ins", Run: n.ServePlugins},
 		notify.Watchdog(log, n.Ping),
-		httpsPort(c, id, n, parts, inside, log),
+		{Name: "backups", Run: jobs.Run, Grace: 15 * time.Second},
+		httpsPort(c, id, n, parts, inside, jobs, log),
 		daemon.Ready("conntrack", func(ctx context.Context) error { return sizeConntrack(ctx, c.ConntrackMax, log) }),
 		daemon.Ready("certificate", func(ctx context.Context) error {
 			return renewCertificate(ctx, c.Name, addresses, id, n, metrics, log)
@@ -159,14 +166,14 @@ func atShutdown(notify *daemon.Notifier, log *slog.Logger, cfg shutdown.Config, 
 
 // httpsPort returns the part that serves health, metrics and stats.
 func httpsPort(
-	c config, id *pki.KeyPair, n *node.Node, parts node.Parts, inside *kubelethttp.Inside, log *slog.Logger,
+	c config, id *pki.KeyPair, n *node.Node, parts node.Parts, inside *kubelethttp.Inside, jobs http.Handler, log *slog.Logger,
 ) daemon.Part {
 	cfg := kubelethttp.Config{
 		Node: c.Name, Reviewer: n.Link, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy,
 		Metrics: telemetry.Handler(parts.Metrics), Probes: telemetry.Handler(parts.Probes), Pods: n.Pods, Usage: n.Meter,
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
 		Logs:     n.ContainerLogs, Volumes: n.Storage, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
-		Running: n.RunningPods, Log: log,
+		Running: n.RunningPods, Backups: jobs, Log: log,
 	}
 	if c.JournalQueries {
 		cfg.Journalctl = "journalctl"

@@ -113,7 +113,7 @@ func (c *command) root(version string, streams genericiooptions.IOStreams, args 
 	root.Long = "wherry controls a Wherry cluster: all of kubectl's commands, and the cluster's own."
 	c.flags = flags.WithWrapConfigFn(c.reach)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
-		c.cluster(), c.user(), c.doctor(), c.volume(), c.ingress(), c.net(), c.image(), c.testbed(),
+		c.cluster(), c.user(), c.doctor(), c.backups(), c.volume(), c.ingress(), c.net(), c.image(), c.testbed(),
 	}}}
 	for _, own := range groups[0].Commands {
 		c.showProgress(own)
@@ -128,7 +128,7 @@ func (c *command) root(version string, streams genericiooptions.IOStreams, args 
 }
 
 func own(name string) bool {
-	return slices.Contains([]string{"cluster", "user", "doctor", "volume", "ingress", "net", "image", "testbed"}, name)
+	return slices.Contains([]string{"cluster", "user", "doctor", "backup", "volume", "ingress", "net", "image", "testbed"}, name)
 }
 
 // command holds what Wherry's own commands share.

@@ -255,11 +255,6 @@ func TestCommands(t *testing.T) {
 	if err := os.WriteFile(archive, big, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	orphans := filepath.Join(t.TempDir(), "cluster.wherry")
-	if err := errors.Join(os.Mkdir(volumesDir(orphans), 0o700),
-		os.WriteFile(filepath.Join(volumesDir(orphans), "default.data.wherry"), nil, 0o600)); err != nil {
-		t.Fatal(err)
-	}
 	tests := []struct {
 		args, stdin   string
 		out, err      string
@@ -315,8 +310,6 @@ func TestCommands(t *testing.T) {
 		{args: "cluster nodes remove n1",
 			out: "node n1 removed; before it joins again, stop noded there and run `noded leave`, which keeps the data of its claims\n"},
 		{args: "cluster rotate-token-key", out: "new tokens are signed with key abc; tokens signed with 2 keys are accepted\n"},
-		{args: "cluster backup --volumes --force " + orphans, err: "is missing: choose another name"},
-		{args: "cluster backup " + orphans, err: "is missing: choose another name"},
 		{args: "image list",
 			alsoIn: "n1     web:latest      0123456789ab   3Mi    pulled\nn2     web@sha256:ff   ff             25Mi   pulled\n"},
 		{args: "image import " + archive, out: "imported web:1 (ab) on n1\nsent 640Ki\n"},

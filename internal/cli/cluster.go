@@ -27,7 +27,7 @@ func (c *command) cluster() *cobra.Command {
 	token.AddCommand(c.tokenCreate(&address), c.tokenList(&address), c.tokenDelete(&address))
 	root.AddCommand(c.clusterCreate(), c.clusterJoin(), token, c.members(&address), c.nodes(&address), c.kubeconfig(&address),
 		c.backup(&address),
-		c.restore(), c.restoreVolumes(), c.recover(), c.rotateSealingKey(&address), c.rotateTokenKey(&address),
+		c.restore(), c.recover(), c.rotateSealingKey(&address), c.rotateTokenKey(&address),
 		c.rotateCA(&address), c.upgrade(&address))
 	return root
 }

@@ -18,28 +18,21 @@ import (
 )
 
 func (c *command) backup(address *string) *cobra.Command {
-	var force, withVolumes bool
+	var force bool
 	cmd := &cobra.Command{
 		Use: "backup FILE", Short: "Back up the cluster to an encrypted file", Args: cobra.ExactArgs(1),
 		Long: "Write the cluster's state, its CA and its keys to one file, encrypted with a passphrase. Anyone who has both has full " +
 			"access to the cluster, so store the file and the passphrase separately, and not on the cluster's machines. " +
 			"`controld restore` restores the cluster from the file, and `controld drill` checks that this is possible.\n\n" +
-			"With --volumes, the data of all claims on the nodes' disks are backed up too, " +
-			"to one file each in the directory FILE.volumes. `wherry cluster restore-volumes` restores them. " +
-			"A file is replaced only by a sound backup of the same volume, and the files of deleted claims stay.\n\n" +
+			"The file has no data of claims. `wherry backup` backs up both, every night.\n\n" +
 			"The command prompts for the passphrase, or reads it from a file or from standard input. " +
 			"The passphrase never leaves this machine.",
-		Example: "  wherry cluster backup cluster.wherry\n  pass show cluster | wherry cluster backup cluster.wherry --passphrase-file " +
-			"-\n  wherry cluster backup cluster.wherry --volumes",
+		Example: "  wherry cluster backup cluster.wherry\n  pass show cluster | wherry cluster backup cluster.wherry --passphrase-file -",
 	}
-	file, pause := passphraseFlag(cmd.Flags()), pauseFlag(cmd.Flags())
+	file := passphraseFlag(cmd.Flags())
 	cmd.Flags().BoolVar(&force, "force", false, "replace the file if it exists")
-	cmd.Flags().BoolVar(&withVolumes, "volumes", false, "also back up the data of all claims of the class local")
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
 		if err := notThere(args[0], force); err != nil {
-			return err
-		}
-		if err := noOrphans(args[0]); err != nil {
 			return err
 		}
 		passphrase, err := c.passphrase(ctx, *file, true)
@@ -57,14 +50,7 @@ func (c *command) backup(address *string) *cobra.Command {
 		}
 		fmt.Fprintf(c.Out, "%s: %d objects of cluster %s at revision %d, as of %s\n",
 			args[0], m.Objects, m.Cluster, m.Revision, m.Created.Format(time.RFC3339))
-		if !withVolumes {
-			return nil
-		}
-		v, err := c.volumes()
-		if err != nil {
-			return err
-		}
-		return v.backupAll(ctx, volumesDir(args[0]), m.Revision, passphrase, *pause)
+		return nil
 	})
 	return cmd
 }

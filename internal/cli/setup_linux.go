@@ -18,9 +18,23 @@ import (
 
 func (c *command) runCreate(cmd *cobra.Command, m *machineFlags) error {
 	return c.onMachine(cmd, m, func(ctx context.Context, o setup.Options) error {
+		if m.restore != "" {
+			passphrase, err := c.passphrase(ctx, *m.passphraseFile, false)
+			if err != nil {
+				return err
+			}
+			o.Restore = []string{"--repository=" + m.restore, "--login-file=" + m.loginFile, "--at=" + m.at}
+			o.Passphrase = string(passphrase)
+		} else if m.loginFile+m.at+*m.passphraseFile != "" {
+			return errors.New("--login-file, --at and --passphrase-file need --restore")
+		}
 		invitation, err := setup.Create(ctx, o)
 		if err != nil {
 			return err
+		}
+		if m.restore != "" {
+			fmt.Fprintln(c.Out, "\nThe cluster is restored. Each claim follows when its node has joined, or a new node in its place: "+
+				"`wherry backup list` and `wherry volume list -A` show what is left.")
 		}
 		use := sudo() + "wherry"
 		if os.Getenv("KUBECONFIG") != invitation.Kubeconfig && fallback(os.Getenv, AdminKubeconfig) != invitation.Kubeconfig {

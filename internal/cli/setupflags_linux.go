@@ -14,6 +14,8 @@ type machineFlags struct {
 	name, advertiseAddress, advertiseInterface, volumeDir string
 	podCIDR, serviceCIDR, apiAddress                      string
 	labels, taints, skip                                  []string
+	restore, loginFile, at                                string
+	passphraseFile                                        *string
 }
 
 func (m *machineFlags) common(f *pflag.FlagSet) {
@@ -47,13 +49,20 @@ func (c *command) clusterCreate() *cobra.Command {
 		Use: "create", Short: "Create a cluster on this machine", Args: cobra.NoArgs,
 		Long: "Create a cluster with this machine as its first member and node. The command checks the machine like `wherry doctor`, " +
 			"starts the daemons, waits until the node is Ready, and prints the line with which further nodes join. " +
-			"It needs root and systemd, and may be repeated.",
+			"It needs root and systemd, and may be repeated.\n\n" +
+			"With --restore, the command brings back a cluster of which no member is left, from the repository of `wherry backup configure`. " +
+			"The claims are restored as the nodes join.",
 		Example: "  sudo wherry cluster create\n\n  # With one address for the API of all members\n" +
-			"  sudo wherry cluster create --api-address 192.168.1.250",
+			"  sudo wherry cluster create --api-address 192.168.1.250\n\n  # After all machines were lost\n" +
+			"  sudo wherry cluster create --restore /mnt/usb/wherry",
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runCreate(cmd, m) },
 	}
 	m.common(cmd.Flags())
 	m.creating(cmd.Flags())
+	cmd.Flags().StringVar(&m.restore, "restore", "", "repository from which the cluster is restored; a directory must be on this machine")
+	cmd.Flags().StringVar(&m.loginFile, "login-file", "", "file with the login for that repository")
+	cmd.Flags().StringVar(&m.at, "at", "", "restore the last backups up to this time; default: the newest")
+	m.passphraseFile = passphraseFlag(cmd.Flags())
 	return cmd
 }
 

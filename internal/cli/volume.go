@@ -24,13 +24,14 @@ import (
 
 func (c *command) volume() *cobra.Command {
 	root := &cobra.Command{
-		Use: "volume", Short: "Back up, restore, move and undelete the data of claims",
-		Long: "Back up, restore, move and undelete the data of PersistentVolumeClaims.\n\n" +
+		Use: "volume", Short: "Import, export, move and undelete the data of claims",
+		Long: "Import, export, move and undelete the data of PersistentVolumeClaims. `wherry backup` backs them up every night.\n\n" +
 			"These commands are for claims of the default class, local, whose data are on the disk of one node. " +
 			"They need the rights of an administrator. Other storage has tools of its own.",
-		Example: "  wherry volume list\n  wherry volume backup data data.wherry\n  wherry volume move data n2",
+		Example: "  wherry volume list\n  wherry volume import data /srv/data\n  wherry volume move data n2",
 	}
-	root.AddCommand(c.volumeList(), c.volumeBackup(), c.volumeRestore(), c.volumeMove(), c.volumeUndelete(), c.volumePurge())
+	root.AddCommand(c.volumeList(), c.volumeImport(), c.volumeExport(), c.volumeBackup(), c.volumeRestore(), c.volumeMove(),
+		c.volumeAdopt(), c.volumeUndelete(), c.volumePurge())
 	return root
 }
 
@@ -106,12 +107,6 @@ func (v *volumes) local(ctx context.Context, namespace, name string) (*corev1.Pe
 			name, claims.ClassOf(claim))
 	}
 	return claim, pv, nil
-}
-
-// forPod reports whether a claim is owned by a pod, as the claim of an ephemeral volume is.
-func forPod(claim *corev1.PersistentVolumeClaim) bool {
-	owner := metav1.GetControllerOf(claim)
-	return owner != nil && owner.Kind == "Pod"
 }
 
 // users returns the pods that use a claim.

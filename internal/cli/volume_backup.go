@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -105,9 +104,7 @@ func (c *command) volumeBackup() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		_, how, err := v.backup(ctx, claim, pv, passphrase, *pause, func(about *backup.Claim) (string, error) {
-			return args[1], replaceable(args[1], *about)
-		})
+		how, err := v.backup(ctx, claim, pv, passphrase, *pause, args[1])
 		if err != nil {
 			return err
 		}
@@ -135,25 +132,22 @@ func replaceable(file string, about backup.Claim) error {
 		"choose another name", file, about.Volume)
 }
 
-// errUnused means that a volume has never had data.
-var errUnused = errors.New("no pod has used it yet")
-
-// backup writes the data of a claim to the file that choose returns; choose may complete the description. backup returns
-// the file, and how the data were kept from changing meanwhile. A damaged file system is an error, after it has been written.
+// backup writes the data of a claim to a file, and returns how the data were kept from changing meanwhile.
+// A damaged file system is an error, after it has been written.
 func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume,
-	passphrase []byte, pause time.Duration, choose func(*backup.Claim) (string, error),
-) (file, said string, err error) {
+	passphrase []byte, pause time.Duration, file string,
+) (said string, err error) {
 	p := v.line.begin("back up claim " + claim.Namespace + "/" + claim.Name)
 	defer p.Done()
 	data, how, err := v.node(claims.Home(pv)).Read(ctx, pv.Name, pause)
 	if apierrors.IsNotFound(err) {
 		if !metav1.HasAnnotation(pv.ObjectMeta, claims.HasData) {
-			return "", "", fmt.Errorf("claim %s has no data: %w", claim.Name, errUnused)
+			return "", fmt.Errorf("claim %s has no data: no pod has used it yet", claim.Name)
 		}
-		return "", "", fmt.Errorf("the data of claim %s are missing on node %s: `wherry volume list` shows data in the trash or on "+
+		return "", fmt.Errorf("the data of claim %s are missing on node %s: `wherry volume list` shows data in the trash or on "+
 			"another node; otherwise restore a backup with `wherry volume restore`", claim.Name, claims.Home(pv))
 	} else if err != nil {
-		return "", "", err
+		return "", err
 	}
 	defer data.Close()
 	spec := claim.Spec.DeepCopy()
@@ -163,8 +157,8 @@ func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClai
 		Node: claims.Home(pv), Size: pv.Spec.Capacity.Storage().Value(), Created: time.Now().UTC().Truncate(time.Second),
 		Volume: pv.Name, Damaged: how == volumedata.Damaged,
 	}
-	if file, err = choose(&about); err != nil {
-		return "", "", err
+	if err := replaceable(file, about); err != nil {
+		return "", err
 	}
 	if err = backup.WriteClaim(file, passphrase, about, p.reading(data)); err == nil && about.Damaged {
 		err = fmt.Errorf("the file system of claim %s is damaged (noded's log on %s has the details): %s has it as it is, and "+
@@ -174,7 +168,7 @@ func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClai
 		"unused": "which no pod used", "snapshot": "from a snapshot while it was in use",
 		"frozen": "frozen while it was copied: pods that wrote had to wait",
 	}[how]
-	return file, said, err
+	return said, err
 }
 
 func (c *command) volumeRestore() *cobra.Command {
@@ -206,7 +200,6 @@ func (c *command) volumeRestore() *cobra.Command {
 			return err
 		}
 		defer b.Close()
-		v.noteNewer(args[0], b.Claim)
 		at, err := v.restore(ctx, b, v.namespace, args[1], node)
 		if apierrors.IsAlreadyExists(err) {
 			return fmt.Errorf("claim %s exists and has data: choose another name, or stop its pods and delete it first", args[1])
@@ -217,19 +210,6 @@ func (c *command) volumeRestore() *cobra.Command {
 		return err
 	})
 	return cmd
-}
-
-// noteNewer names the newer backups beside a file that belong to a later claim with the same name.
-func (v *volumes) noteNewer(file string, about backup.Claim) {
-	files, _ := backupsIn(filepath.Dir(file)) // only for the note
-	for _, other := range files {
-		c, err := backup.PeekClaim(other)
-		if err == nil && c.Namespace == about.Namespace && c.Name == about.Name && c.Volume != about.Volume &&
-			c.Created.After(about.Created) {
-			fmt.Fprintf(v.errOut, "%s is from %s; %s is a newer backup, of a later claim with that name\n",
-				file, about.Created.Format(time.RFC3339), other)
-		}
-	}
 }
 
 // restore restores a backup into a claim, and returns the node. If the claim has data, it returns an error of kind
@@ -367,11 +347,8 @@ func (v *volumes) update(ctx context.Context, name string, change func(*corev1.P
 	})
 }
 
-// bind creates a claim, and the volume that it names, on a node. Pods that use the claim wait until fill has provided its
-// data. If that fails, claim and volume are deleted again. retain overrides the reclaim policy of the claim's class.
-func (v *volumes) bind(
-	ctx context.Context, claim *corev1.PersistentVolumeClaim, node string, retain bool, fill func(*corev1.PersistentVolume) error,
-) error {
+// classOf returns the class of a claim. If there is none, the result has no provisioner, and retains its volumes.
+func (v *volumes) classOf(ctx context.Context, claim *corev1.PersistentVolumeClaim) *storagev1.StorageClass {
 	class, err := claims.FindClass(claims.ClassOf(claim), func(name string) (*storagev1.StorageClass, error) {
 		class, err := v.kube.StorageV1().StorageClasses().Get(ctx, name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
@@ -379,10 +356,19 @@ func (v *volumes) bind(
 		}
 		return class, err
 	})
-	if class == nil || err != nil { // without a class, the volume is retained
-		class = &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: claims.ClassOf(claim)}}
+	if class == nil || err != nil {
+		return &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: claims.ClassOf(claim)}}
 	}
-	claim, err = v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Create(ctx, claim, metav1.CreateOptions{})
+	return class
+}
+
+// bind creates a claim, and the volume that it names, on a node. Pods that use the claim wait until fill has provided its
+// data. If that fails, claim and volume are deleted again. retain overrides the reclaim policy of the claim's class.
+func (v *volumes) bind(
+	ctx context.Context, claim *corev1.PersistentVolumeClaim, node string, retain bool, fill func(*corev1.PersistentVolume) error,
+) error {
+	class := v.classOf(ctx, claim)
+	claim, err := v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Create(ctx, claim, metav1.CreateOptions{})
 	if err != nil {
 		return err
 	}

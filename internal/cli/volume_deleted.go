@@ -161,6 +161,46 @@ func (v *volumes) undelete(ctx context.Context, name string) (string, error) {
 	if last == nil {
 		return "", notFound("data of a deleted claim "+v.namespace+"/"+name, unlisted)
 	}
+	return v.adopt(ctx, last, name)
+}
+
+func (c *command) volumeAdopt() *cobra.Command {
+	return &cobra.Command{
+		Use: "adopt VOLUME CLAIM", Short: "Create a claim for data that no claim names", Args: cobra.ExactArgs(2),
+		Long: "Create a claim for a volume that `wherry volume list -A` shows without one: data from a former cluster, retained data, " +
+			"or data in the trash. The claim may have any name and namespace. Nothing is copied.",
+		Example: "  wherry volume adopt pvc-0b1c2d3e-… photos -n immich",
+		RunE: run(func(ctx context.Context, args []string) error {
+			v, err := c.volumes()
+			if err != nil {
+				return err
+			}
+			all, unlisted, err := v.deleted(ctx, "")
+			if err != nil {
+				return err
+			}
+			i := slices.IndexFunc(all, func(d deleted) bool { return d.Name == args[0] })
+			if i < 0 {
+				return notFound("a volume "+args[0]+" without a claim", unlisted)
+			}
+			if pv, err := v.kube.CoreV1().PersistentVolumes().Get(ctx, args[0], metav1.GetOptions{}); err == nil && !isReleased(pv) {
+				return fmt.Errorf("the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s` moves the data of node %[3]s "+
+					"to the trash, where they get a name of their own", args[0], claims.Home(pv), all[i].node)
+			}
+			node, err := v.adopt(ctx, &all[i], args[1])
+			if err == nil {
+				fmt.Fprintf(c.Out, "claim %s/%s has volume %s on node %s\n", v.namespace, args[1], args[0], node)
+			}
+			return err
+		}),
+	}
+}
+
+// adopt creates a claim of the own namespace for data without a claim, and returns their node.
+func (v *volumes) adopt(ctx context.Context, last *deleted, name string) (_ string, err error) {
+	if len(last.Spec.AccessModes) == 0 { // the description on the disk is lost
+		last.Spec.AccessModes, last.Spec.StorageClassName = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, claims.LocalClass
+	}
 	fill := func(*corev1.PersistentVolume) error {
 		if last.retained() {
 			return nil
@@ -207,6 +247,7 @@ func (v *volumes) rebind(ctx context.Context, claim *corev1.PersistentVolumeClai
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second) // an interrupt must not leave the claim unbound
 	defer cancel()
 	pv.Spec.ClaimRef.UID, pv.Spec.ClaimRef.ResourceVersion = claim.UID, ""
+	pv.Spec.ClaimRef.Namespace, pv.Spec.ClaimRef.Name = claim.Namespace, claim.Name
 	if _, err := v.kube.CoreV1().PersistentVolumes().Update(ctx, pv, metav1.UpdateOptions{}); err != nil {
 		return errors.Join(err, client.Delete(ctx, claim.Name, *metav1.NewPreconditionDeleteOptions(string(claim.UID))))
 	}

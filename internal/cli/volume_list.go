@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/claims"
 )
 
@@ -39,15 +40,39 @@ func (c *command) volumeList() *cobra.Command {
 				return nil
 			}
 			w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
-			fmt.Fprintln(w, "NAMESPACE\tCLAIM\tNODE\tSIZE\tSTATUS")
+			backups := c.lastBackups(ctx)
+			fmt.Fprintln(w, "NAMESPACE\tCLAIM\tNODE\tSIZE\tBACKUP\tDRILL\tSTATUS")
 			for _, r := range rows {
-				fmt.Fprintln(w, strings.Join(r[:], "\t"))
+				fmt.Fprintf(w, "%s\t%s\t%s\n", strings.Join(r[:4], "\t"), cmp.Or(backups[r[0]+"/"+r[1]], "-\t-"), r[4])
+				delete(backups, r[0]+"/"+r[1]) // a later row with the name is a deleted claim
 			}
 			return w.Flush()
 		}),
 	}
 	cmd.Flags().BoolVarP(&all, "all-namespaces", "A", false, "list the claims of all namespaces")
 	return cmd
+}
+
+// lastBackups returns the columns BACKUP and DRILL by NAMESPACE/CLAIM. The list is useful without them, so an error is only printed.
+func (c *command) lastBackups(ctx context.Context) map[string]string {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	var list *wherryv1.ListBackupsResponse
+	conn, err := c.connect("")
+	if err == nil {
+		defer conn.Close()
+		list, err = wherryv1.NewBackupsClient(conn).ListBackups(ctx, &wherryv1.ListBackupsRequest{})
+	}
+	if err != nil {
+		fmt.Fprintln(c.ErrOut, "the times of backups are missing here:", err)
+	}
+	columns := map[string]string{}
+	for _, s := range list.GetSeries() {
+		if s.GetCurrent() {
+			columns[s.GetNamespace()+"/"+s.GetClaim()] = ago(s.GetLastBackup()) + "\t" + ago(s.GetLastDrill())
+		}
+	}
+	return columns
 }
 
 // list returns the rows of the table: namespace, claim, node, size and status.
@@ -81,6 +106,8 @@ func (v *volumes) list(ctx context.Context) ([][5]string, error) {
 			}
 			if from := pv.Annotations[claims.MovedFrom]; from != "" {
 				row[4] = "moving from " + from
+			} else if state := claims.Arriving(pv); state != "" {
+				row[4] = state
 			}
 		}
 		rows = append(rows, row)
@@ -97,7 +124,7 @@ func (d *deleted) status() string {
 	if d.retained() {
 		return "retained, volume " + d.Name
 	}
-	until := d.DeletionTimestamp.Add(claims.KeepDeleted).Local().Format(time.DateTime)
+	until := d.DeletionTimestamp.Add(claims.KeepDeleted).Local().Format(time.DateTime) + ", volume " + d.Name
 	if _, name := d.claim(); strings.HasSuffix(name, claims.MovedSuffix) {
 		return "copy from before a move, kept until " + until
 	}

@@ -58,7 +58,7 @@ func (v *volumes) move(ctx context.Context, name, to string, evict bool, timeout
 	if err != nil {
 		return err
 	}
-	if forPod(claim) {
+	if claims.ForPod(claim) {
 		return fmt.Errorf("claim %s belongs to an ephemeral volume, which ends with its pod: delete the pod instead", name)
 	}
 	if claims.LocalNode(pv) == to && pv.Annotations[claims.MovedFrom] == "" {
@@ -145,13 +145,13 @@ func movable(claim string, pods []corev1.Pod, evict bool) error {
 		}
 	}
 	if len(names) > 0 && !evict {
-		return fmt.Errorf("claim %s is in use by %s: stop the pods first, or use --evict if their controllers may start them again on "+
-			"the new node", claim, strings.Join(names, ", "))
+		return fmt.Errorf("claim %s is in use by %s: stop the pods first, or use --evict if their controllers may start them again",
+			claim, strings.Join(names, ", "))
 	}
 	return nil
 }
 
-// evictFrom evicts the pods that use a claim, except on the destination node.
+// evictFrom evicts the pods that use a claim, except on the node to, which may be "".
 func (v *volumes) evictFrom(ctx context.Context, claim, to string) error {
 	pods, err := v.users(ctx, v.namespace, claim)
 	if err != nil {

@@ -145,15 +145,14 @@ func TestRestoreKeepsLineage(t *testing.T) {
 func TestBackupOfLostData(t *testing.T) {
 	claim, pv := boundClaim()
 	v, _, _ := cannedVolumes(t, map[string]any{"persistentvolumes/pvc-b": pv})
-	_, _, err := v.backupOne(t.Context(), claim, nil, time.Minute, nil)
+	_, err := v.backup(t.Context(), claim, pv, nil, time.Minute, "")
 	wantError(t, err, "the data of claim data are missing on node n1")
 
 	claim, pv = boundClaim()
 	delete(pv.Annotations, claims.HasData)
 	v, _, _ = cannedVolumes(t, map[string]any{"persistentvolumes/pvc-b": pv})
-	if file, _, err := v.backupOne(t.Context(), claim, nil, time.Minute, nil); file != "" || err != nil {
-		t.Errorf("a volume that was never used: %q, %v", file, err)
-	}
+	_, err = v.backup(t.Context(), claim, pv, nil, time.Minute, "")
+	wantError(t, err, "no pod has used it yet")
 }
 
 func TestUndeleteReleasedVolume(t *testing.T) {

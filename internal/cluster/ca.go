@@ -8,6 +8,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -96,7 +97,7 @@ func (s *Server) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*w
 		return nil, apierr.Internal(err)
 	}
 	resp.Trusted = trusted(signs, users)
-	write, err := put(authorityKey(), rec, store.Cond{Revision: revision})
+	write, err := record.Put(authorityKey(), rec, store.Cond{Revision: revision})
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +108,7 @@ func (s *Server) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*w
 // openAuthorities returns the CA that signs for members and nodes, and the CA that signs for users.
 // The two differ only during a rotation.
 func openAuthorities(snap *store.Snapshot) (signs, users *pki.Authority, revision uint64, err error) {
-	v, revision, err := read[authority](snap, authorityKey())
+	v, revision, err := record.Read[authority](snap, authorityKey())
 	if err != nil {
 		return nil, nil, 0, err
 	}

@@ -16,6 +16,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -117,7 +118,7 @@ func (s *Server) join(
 	if err != nil {
 		return nil, err
 	}
-	write, err := put(identityKey(role, name), id, pin.cond)
+	write, err := record.Put(identityKey(role, name), id, pin.cond)
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +150,7 @@ func (s *Server) pin(
 	ctx context.Context, snap *store.Snapshot, token pki.StoredToken, name string, csr pki.CSR,
 ) (pinning, identity, error) {
 	role := token.Role
-	now, revision, err := read[identity](snap, identityKey(role, name))
+	now, revision, err := record.Read[identity](snap, identityKey(role, name))
 	if err != nil {
 		return pinning{}, now, err
 	}
@@ -182,7 +183,7 @@ func (s *Server) pin(
 		p.cond, p.also = store.Cond{Revision: revision}, append(p.also, unchanged)
 	}
 	if revision != 0 && now.Key != csr.Key {
-		mark, err := put(removedKey(now.Key), removed{role, name}, store.Cond{})
+		mark, err := record.Put(removedKey(now.Key), removed{role, name}, store.Cond{})
 		if err != nil {
 			return p, now, err
 		}
@@ -249,7 +250,7 @@ func nodeNames(snap *store.Snapshot, name string, asked []netip.Addr) ([]string,
 		if !strings.HasPrefix(r.Name, string(pki.Member)+":") {
 			continue
 		}
-		m, err := decode[identity](r)
+		m, err := record.Decode[identity](r)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -315,7 +316,7 @@ func (s *Server) renew(ctx context.Context, p pki.Peer, csr pki.CSR) (cert, ca [
 	if err != nil {
 		return nil, nil, err
 	}
-	id, revision, err := read[identity](snap, identityKey(p.Role, p.Name))
+	id, revision, err := record.Read[identity](snap, identityKey(p.Role, p.Name))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -333,7 +334,7 @@ func (s *Server) renew(ctx context.Context, p pki.Peer, csr pki.CSR) (cert, ca [
 	if slices.Equal(before.Names, id.Names) && slices.Equal(before.Addresses, id.Addresses) {
 		return cert, ca, nil
 	}
-	write, err := put(identityKey(p.Role, p.Name), id, store.Cond{Revision: revision})
+	write, err := record.Put(identityKey(p.Role, p.Name), id, store.Cond{Revision: revision})
 	if err != nil {
 		return nil, nil, err
 	}

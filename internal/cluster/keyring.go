@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/seal"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -157,7 +158,7 @@ func (k *Keyring) learn(snap *store.Snapshot) {
 	if r.Revision <= k.from {
 		return
 	}
-	all, err := decode[dataKeys](r)
+	all, err := record.Decode[dataKeys](r)
 	if err != nil || len(all.Keys) == 0 {
 		return // records stay sealed, and reading them reports the error
 	}
@@ -211,12 +212,12 @@ func putKeys(
 		}
 		all.Keys = append(all.Keys, d)
 	}
-	return put(dataKeysKey(), all, cond)
+	return record.Put(dataKeysKey(), all, cond)
 }
 
 // keysAt returns all data keys in a snapshot and their wraps.
 func (k *Keyring) keysAt(snap *store.Snapshot) (keys []seal.Key, wraps map[uint32]map[string][]byte, revision uint64, err error) {
-	all, revision, err := read[dataKeys](snap, dataKeysKey())
+	all, revision, err := record.Read[dataKeys](snap, dataKeysKey())
 	if err != nil {
 		return nil, nil, 0, err
 	}
@@ -277,7 +278,7 @@ func (k *Keyring) wrapKeysFor(snap *store.Snapshot, id identity) (c store.Change
 	}
 	// If the member replaces an identity, the replaced key loses its wraps and a new data key takes
 	// over.
-	before, _, err := read[identity](snap, identityKey(id.Role, id.Name))
+	before, _, err := record.Read[identity](snap, identityKey(id.Role, id.Name))
 	if err != nil {
 		return c, false, err
 	}

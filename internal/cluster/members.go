@@ -12,6 +12,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -47,7 +48,7 @@ func (s *Server) Enter(ctx context.Context, r *wherryv1.EnterRequest) (*wherryv1
 	if err := checkLevel(snap, r.GetLevel()); err != nil {
 		return nil, err
 	}
-	id, revision, err := read[identity](snap, identityKey(pki.Member, p.Name))
+	id, revision, err := record.Read[identity](snap, identityKey(pki.Member, p.Name))
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +88,7 @@ func (s *Server) Enter(ctx context.Context, r *wherryv1.EnterRequest) (*wherryv1
 
 // note stores a member's identity.
 func (s *Server) note(ctx context.Context, id identity, revision uint64) (uint64, error) {
-	write, err := put(identityKey(pki.Member, id.Name), id, store.Cond{Revision: revision})
+	write, err := record.Put(identityKey(pki.Member, id.Name), id, store.Cond{Revision: revision})
 	if err != nil {
 		return 0, err
 	}
@@ -181,7 +182,7 @@ func memberNames(snap *store.Snapshot) (map[string]identity, error) {
 		if !strings.HasPrefix(r.Name, string(pki.Member)+":") {
 			continue
 		}
-		id, err := decode[identity](r)
+		id, err := record.Decode[identity](r)
 		if err != nil {
 			return nil, err
 		}
@@ -266,7 +267,7 @@ func (s *Server) unpin(ctx context.Context, id string) error {
 		}
 		key := identityKey(pki.Member, m.Name)
 		now, _ := snap.Get(key)
-		mark, err := put(removedKey(m.Key), removed{pki.Member, m.Name}, store.Cond{})
+		mark, err := record.Put(removedKey(m.Key), removed{pki.Member, m.Name}, store.Cond{})
 		if err != nil {
 			return err
 		}
@@ -304,7 +305,7 @@ func (s *Server) readRemoved(ctx context.Context) error {
 	}
 	var marks []*api.Record
 	for r := range snap.Scan(identities, "", removedKey("")) {
-		m, err := decode[removed](r)
+		m, err := record.Decode[removed](r)
 		if err != nil {
 			return err
 		}

@@ -14,6 +14,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api/registration"
 	clustersettings "github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/cluster/series"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -60,7 +62,7 @@ func (s *Server) CheckJoin(ctx context.Context, r *wherryv1.CheckJoinRequest) (*
 	if err := s.checkNodes(snap, role, r); err != nil {
 		return nil, err
 	}
-	if r.GetReplace() {
+	if r.GetReplace() && !s.awaited(snap, name) {
 		if resp.Volumes, err = volumesOn(snap, name); err != nil {
 			return nil, err
 		}
@@ -99,8 +101,8 @@ func (s *Server) checkNodes(snap *store.Snapshot, role pki.Role, r *wherryv1.Che
 	if err != nil {
 		return apierr.BadRequest("%w", err)
 	}
-	for record := range snap.Scan("nodes", "", api.Key{}) {
-		node, err := store.Decode[*corev1.Node](snap, record)
+	for stored := range snap.Scan("nodes", "", api.Key{}) {
+		node, err := store.Decode[*corev1.Node](snap, stored)
 		if err != nil {
 			return err
 		}
@@ -114,7 +116,8 @@ func (s *Server) checkNodes(snap *store.Snapshot, role pki.Role, r *wherryv1.Che
 				}
 			}
 		default:
-			if _, joined := snap.Get(identityKey(pki.Node, node.Name)); joined && !r.GetReplace() {
+			_, joined := snap.Get(identityKey(pki.Node, node.Name))
+			if joined && !r.GetReplace() && !s.awaited(snap, node.Name) {
 				return nameTaken(role, node.Name)
 			} else if joined && s.running(snap, node.Name, node) {
 				return stillRunning(snap, node.Name)
@@ -142,15 +145,15 @@ func (s *Server) memberGone(ctx context.Context, name, id string) error {
 func (s *Server) nodeGone(snap *store.Snapshot, name string, replace bool) (store.Change, error) {
 	unchanged := store.Change{Op: store.Check, If: store.Cond{Absent: true}, Key: api.Key{Resource: "nodes", Name: name}}
 	node := &corev1.Node{}
-	if record, there := snap.Get(unchanged.Key); there {
-		if !replace {
+	if stored, there := snap.Get(unchanged.Key); there {
+		if !replace && !s.awaited(snap, name) {
 			return unchanged, nameTaken(pki.Node, name)
 		}
 		var err error
-		if node, err = store.Decode[*corev1.Node](snap, record); err != nil {
+		if node, err = store.Decode[*corev1.Node](snap, stored); err != nil {
 			return unchanged, err
 		}
-		unchanged.If = store.Cond{Revision: record.Revision}
+		unchanged.If = store.Cond{Revision: stored.Revision}
 	}
 	if replace && s.running(snap, name, node) {
 		return unchanged, stillRunning(snap, name)
@@ -164,9 +167,15 @@ func (s *Server) running(snap *store.Snapshot, name string, node *corev1.Node) b
 	if at, ok := s.cfg.LastHeartbeat(name); ok && s.cfg.Now().Sub(at) < clustersettings.Read(snap).NodeMonitorGracePeriod {
 		return true
 	}
-	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+	return !s.awaited(snap, name) && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
 	})
+}
+
+// awaited reports whether a node is known only from the backup that the cluster was restored from, so that its name is free.
+func (s *Server) awaited(snap *store.Snapshot, name string) bool {
+	_, connected := s.cfg.LastHeartbeat(name)
+	return !connected && series.Awaited(snap, name)
 }
 
 func stillRunning(snap *store.Snapshot, name string) error {
@@ -190,7 +199,7 @@ func replaceCommand(role pki.Role, name string) string {
 
 // replaceableKey returns the key that a token for a role and name may replace. It is empty for a node that returns as a member.
 func replaceableKey(snap *store.Snapshot, role pki.Role, name string) (string, error) {
-	id, revision, err := read[identity](snap, identityKey(role, name))
+	id, revision, err := record.Read[identity](snap, identityKey(role, name))
 	if _, node := snap.Get(identityKey(pki.Node, name)); err == nil && revision == 0 && !node {
 		err = apierr.New(apierr.ErrNotFound, "replace: no %s is named %q; a machine with a new name needs no --replace", role, name)
 	}
@@ -200,8 +209,8 @@ func replaceableKey(snap *store.Snapshot, role pki.Role, name string) (string, e
 // volumesOn returns the claims with data on a node, by the handles of their volumes.
 func volumesOn(snap *store.Snapshot, node string) (map[string]string, error) {
 	out := map[string]string{}
-	for record := range snap.Scan("persistentvolumes", "", api.Key{}) {
-		v, err := store.Decode[*corev1.PersistentVolume](snap, record)
+	for stored := range snap.Scan("persistentvolumes", "", api.Key{}) {
+		v, err := store.Decode[*corev1.PersistentVolume](snap, stored)
 		if err != nil {
 			return nil, err
 		}

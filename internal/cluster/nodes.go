@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -52,11 +53,11 @@ func (s *Server) unpinNode(ctx context.Context, name string) (bool, error) {
 			return false, err
 		}
 		key := identityKey(pki.Node, name)
-		id, revision, err := read[identity](snap, key)
+		id, revision, err := record.Read[identity](snap, key)
 		if err != nil || revision == 0 {
 			return false, err
 		}
-		mark, err := put(removedKey(id.Key), removed{pki.Node, name}, store.Cond{})
+		mark, err := record.Put(removedKey(id.Key), removed{pki.Node, name}, store.Cond{})
 		if err != nil {
 			return false, err
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -115,7 +116,7 @@ func (p *Pins) currentCAs(fresh bool) *pki.CAs {
 	if raw, ok := snap.Raw().Get(authorityKey()); !ok || raw.Revision == p.casRev {
 		return p.cas
 	}
-	v, revision, err := read[authority](snap, authorityKey())
+	v, revision, err := record.Read[authority](snap, authorityKey())
 	if err != nil {
 		return p.cas // the record is sealed, and this member does not have the key yet
 	}
@@ -149,7 +150,7 @@ func (p *Pins) check(ctx context.Context, peer pki.Peer, at store.At) (bool, err
 	if _, gone := snap.Get(removedKey(peer.Key)); gone {
 		return false, pki.ErrRemoved
 	}
-	id, revision, err := read[identity](snap, identityKey(peer.Role, peer.Name))
+	id, revision, err := record.Read[identity](snap, identityKey(peer.Role, peer.Name))
 	if err != nil {
 		return false, fmt.Errorf("%w: %w", pki.ErrPinned, err)
 	}

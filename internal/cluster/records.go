@@ -2,14 +2,13 @@ package cluster
 
 import (
 	"crypto/ecdh"
-	"encoding/json"
-	"fmt"
 	"net/netip"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/seal"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -22,8 +21,6 @@ const (
 	identities  = seal.Identities
 	joinTokens  = "jointokens.internal.wherry"
 	theCluster  = "cluster"
-
-	recordFormat = 1
 )
 
 // Settings never change after the cluster was created.
@@ -76,12 +73,6 @@ type removed struct {
 	Name string   `json:"name"`
 }
 
-// stored is the encoding of all these records.
-type stored[T any] struct {
-	Format int `json:"format"`
-	Value  T   `json:"value"`
-}
-
 func authorityKey() api.Key { return api.Key{Resource: authorities, Name: theCluster} }
 func settingsKey() api.Key  { return api.Key{Resource: settings, Name: theCluster} }
 
@@ -92,41 +83,6 @@ func identityKey(role pki.Role, name string) api.Key {
 func tokenKey(id string) api.Key { return api.Key{Resource: joinTokens, Name: id} }
 
 func removedKey(hash string) api.Key { return api.Key{Resource: identities, Name: "removed:" + hash} }
-
-// put returns the change that writes a record.
-func put[T any](key api.Key, v T, cond store.Cond) (store.Change, error) {
-	b, err := json.Marshal(stored[T]{recordFormat, v})
-	if err != nil {
-		return store.Change{}, fmt.Errorf("encode %s: %w", key, err)
-	}
-	return store.Change{Op: store.Put, If: cond, Key: key, Record: &api.Record{Key: key, Bytes: b}}, nil
-}
-
-// read returns a record and its revision; revision 0 means that the record does not
-// exist.
-func read[T any](s *store.Snapshot, key api.Key) (v T, revision uint64, err error) {
-	r, ok := s.Get(key)
-	if !ok {
-		return v, 0, nil
-	}
-	v, err = decode[T](r)
-	return v, r.Revision, err
-}
-
-func decode[T any](r *api.Record) (T, error) {
-	var s stored[T]
-	if err := r.Readable(); err != nil {
-		return s.Value, err
-	}
-	if err := json.Unmarshal(r.Bytes, &s); err != nil {
-		return s.Value, apierr.Internal(fmt.Errorf("record %s cannot be read: %w", r.Key, err))
-	}
-	if s.Format != recordFormat {
-		return s.Value, apierr.Internal(fmt.Errorf("record %s has format %d, but this version supports only %d: upgrade this controld",
-			r.Key, s.Format, recordFormat))
-	}
-	return s.Value, nil
-}
 
 // Founder is the first member of a new cluster.
 type Founder struct {
@@ -156,15 +112,15 @@ func Found(a *pki.Authority, s Settings, first Founder) ([]store.Change, error) 
 		return nil, err
 	}
 	fresh := store.Cond{Absent: true}
-	ca, err := put(authorityKey(), own, fresh)
+	ca, err := record.Put(authorityKey(), own, fresh)
 	if err != nil {
 		return nil, err
 	}
-	set, err := put(settingsKey(), s, fresh)
+	set, err := record.Put(settingsKey(), s, fresh)
 	if err != nil {
 		return nil, err
 	}
-	pin, err := put(identityKey(pki.Member, first.Name), first.identity(), fresh)
+	pin, err := record.Put(identityKey(pki.Member, first.Name), first.identity(), fresh)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +134,7 @@ func Found(a *pki.Authority, s Settings, first Founder) ([]store.Change, error) 
 
 // ReadSettings returns the cluster's settings from its state.
 func ReadSettings(s *store.Snapshot) (Settings, error) {
-	v, revision, err := read[Settings](s, settingsKey())
+	v, revision, err := record.Read[Settings](s, settingsKey())
 	if err == nil && revision == 0 {
 		err = apierr.Unavailable("this controld has not received the cluster's state yet")
 	}

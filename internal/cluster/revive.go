@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/seal"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -45,14 +46,14 @@ func Alone(snap *store.Snapshot, k *Keyring, survivor Founder) (c store.Command,
 		if m.Name != survivor.Name { // the survivor's record is overwritten below
 			c.Changes = append(c.Changes, store.Change{Op: store.Delete, Key: identityKey(pki.Member, m.Name)})
 		}
-		mark, err := put(removedKey(m.Key), removed{pki.Member, m.Name}, store.Cond{})
+		mark, err := record.Put(removedKey(m.Key), removed{pki.Member, m.Name}, store.Cond{})
 		if err != nil {
 			return c, nil, err
 		}
 		c.Changes = append(c.Changes, mark)
 	}
 	slices.Sort(others)
-	pin, err := put(identityKey(pki.Member, survivor.Name), survivor.identity(), store.Cond{})
+	pin, err := record.Put(identityKey(pki.Member, survivor.Name), survivor.identity(), store.Cond{})
 	if err != nil {
 		return c, nil, err
 	}

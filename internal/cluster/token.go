@@ -7,6 +7,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -49,13 +50,13 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	if err != nil {
 		return nil, apierr.Internal(err)
 	}
-	record := token.Stored(role, s.cfg.Now().Add(life).Truncate(time.Second))
-	if record.Replace = r.GetReplace(); record.Replace != "" {
-		if record.ReplaceKey, err = replaceableKey(snap, role, record.Replace); err != nil {
+	stored := token.Stored(role, s.cfg.Now().Add(life).Truncate(time.Second))
+	if stored.Replace = r.GetReplace(); stored.Replace != "" {
+		if stored.ReplaceKey, err = replaceableKey(snap, role, stored.Replace); err != nil {
 			return nil, err
 		}
 	}
-	write, err := put(tokenKey(record.ID), record, store.Cond{Absent: true})
+	write, err := record.Put(tokenKey(stored.ID), stored, store.Cond{Absent: true})
 	if err != nil {
 		return nil, err
 	}
@@ -66,15 +67,15 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	if _, err := s.cfg.Store.Commit(ctx, store.Command{Changes: append(expired, write)}); err != nil {
 		return nil, err
 	}
-	s.cfg.Log.Info("join token created", "user", u.Name, "token", record.ID, "role", role, "expires", record.Expires,
-		"replace", record.Replace)
-	return &wherryv1.CreateTokenResponse{Token: token.String(), Expires: record.Expires.UTC().Format(time.RFC3339)}, nil
+	s.cfg.Log.Info("join token created", "user", u.Name, "token", stored.ID, "role", role, "expires", stored.Expires,
+		"replace", stored.Replace)
+	return &wherryv1.CreateTokenResponse{Token: token.String(), Expires: stored.Expires.UTC().Format(time.RFC3339)}, nil
 }
 
 // tokens returns the valid join tokens, and the changes that delete the expired tokens.
 func (s *Server) tokens(snap *store.Snapshot) (valid []pki.StoredToken, expired []store.Change, err error) {
 	for r := range snap.Scan(joinTokens, "", api.Key{}) {
-		t, err := decode[pki.StoredToken](r)
+		t, err := record.Decode[pki.StoredToken](r)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -135,15 +136,15 @@ func (s *Server) DeleteToken(ctx context.Context, r *wherryv1.DeleteTokenRequest
 // admit checks that a token admits a machine with a role and name. It returns the token's record, and a
 // change that makes the command fail if the token has been deleted since.
 func (s *Server) admit(snap *store.Snapshot, token pki.Token, role pki.Role, name string) (pki.StoredToken, store.Change, error) {
-	t, revision, err := read[pki.StoredToken](snap, tokenKey(token.ID))
+	t, revision, err := record.Read[pki.StoredToken](snap, tokenKey(token.ID))
 	if err != nil {
 		return t, store.Change{}, err
 	}
-	var record *pki.StoredToken
+	var stored *pki.StoredToken
 	if revision != 0 {
-		record = &t
+		stored = &t
 	}
-	if err := token.Check(record, role, s.cfg.Now()); err != nil {
+	if err := token.Check(stored, role, s.cfg.Now()); err != nil {
 		return t, store.Change{}, apierr.New(apierr.ErrUnauthorized, "%w", err)
 	}
 	if t.Replace != "" && t.Replace != name {

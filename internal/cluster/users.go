@@ -125,15 +125,15 @@ func (s *Server) RevokeUser(ctx context.Context, r *wherryv1.RevokeUserRequest) 
 	if err != nil {
 		return nil, err
 	}
-	record, ok := snap.Get(authn.LocalUserKey(r.GetName()))
+	stored, ok := snap.Get(authn.LocalUserKey(r.GetName()))
 	if !ok {
 		return nil, apierr.New(apierr.ErrNotFound, "user %q not found; `wherry user list` lists the users that can be revoked", r.GetName())
 	}
-	u, err := authn.DecodeLocalUser(record)
+	u, err := authn.DecodeLocalUser(stored)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.deleteUser(ctx, u.Name, record.Revision); err != nil {
+	if err := s.deleteUser(ctx, u.Name, stored.Revision); err != nil {
 		return nil, err
 	}
 	s.cfg.Log.Info("user revoked", "user", caller.Name, "name", u.Name, "uid", u.UID)

@@ -118,6 +118,20 @@ func (n *Node) Exec(ctx context.Context, uid string, start *wherryv1.ExecStart, 
 	return int32(code), streamError(err) //nolint:gosec // exit codes are 0-255
 }
 
+// RunHook runs a command in a container. It returns an error unless the command succeeds. The output is dropped, since users who
+// may not see it can read the error in Events.
+func (n *Node) RunHook(ctx context.Context, uid, container string, command []string) error {
+	info, err := n.info(ctx, uid, container)
+	if err != nil {
+		return err
+	}
+	code, err := n.parts.Runtime.Exec(ctx, uid, info.ID, runtime.ExecConfig{Args: command}, runtime.Streams{})
+	if err == nil && code != 0 {
+		err = fmt.Errorf("exit code %d", code)
+	}
+	return err
+}
+
 func streamError(err error) error {
 	var cannot *runtime.StartError
 	switch {

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -34,6 +35,9 @@ type Options struct {
 	Name, AdvertiseAddress, AdvertiseInterface, VolumeDir string
 	Labels, Taints                                        []string
 	PodCIDR, ServiceCIDR, APIAddress                      string
+	// Restore has the flags of `controld restore` that name a repository, and Passphrase opens it. Both are empty for a new cluster.
+	Restore    []string
+	Passphrase string
 	// Skip names checks of package doctor.
 	Skip []string
 
@@ -106,6 +110,13 @@ func (j *job) create(ctx context.Context) (none Invitation, err error) {
 	if len(j.member.cluster.Joined) > 0 {
 		return none, fmt.Errorf("this machine has joined a cluster as a member; to create another cluster, first %s", j.member.leave())
 	}
+	if j.Restore != nil && j.member.joined() {
+		return none, fmt.Errorf("this machine has a cluster already: if an earlier restore was interrupted, repeat the command without "+
+			"the flags for the repository; otherwise first %s", j.member.leave())
+	}
+	if _, err := os.Stat(j.member.AdminKubeconfig); j.Restore != nil && err == nil {
+		return none, fmt.Errorf("%s may contain the only credentials for another cluster: move it away first", j.member.AdminKubeconfig)
+	}
 	var skip []string
 	checkAPIAddress := func() error { return nil }
 	if j.member.joined() { // a member may hold the address, so only a new address is checked
@@ -114,7 +125,11 @@ func (j *job) create(ctx context.Context) (none Invitation, err error) {
 	if err := j.check(ctx, skip...); err != nil {
 		return none, err
 	}
-	a, err := j.startMember(ctx, "", "init")
+	args := []string{"init"}
+	if j.Restore != nil {
+		args = append([]string{"restore", "--passphrase-file=-"}, j.Restore...)
+	}
+	a, err := j.startMember(ctx, j.Passphrase, args...)
 	if err != nil {
 		return none, err
 	}

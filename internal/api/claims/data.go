@@ -1,6 +1,8 @@
 package claims
 
 import (
+	"crypto/rand"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -26,9 +28,40 @@ const (
 	// removed.
 	Copies          = LocalDriver + "/copies"
 	CopiesFinalizer = LocalDriver + "/copies"
+	// RestoreFrom requests a restore, as SERIES/SNAPSHOT/ANY-UNIQUE-TEXT. The leader removes the annotation when the volume has the
+	// data, or when it gives up. RestoreError then says why it gave up, and until then why the last attempt failed.
+	RestoreFrom  = LocalDriver + "/restore-from"
+	RestoreError = LocalDriver + "/restore-error"
+	// CopyOf names the volume whose data a new volume is to get, until they have arrived.
+	CopyOf = LocalDriver + "/copy-of"
 	// NoTrash is the Node annotation that says why the node would not keep the data of a deleted volume.
 	NoTrash = LocalDriver + "/no-trash"
 )
+
+// Arriving says which data a volume is waiting for, or returns "". No pod may start with the volume meanwhile.
+func Arriving(v *corev1.PersistentVolume) string {
+	switch a := v.Annotations; {
+	case a[MovedFrom] != "":
+		return fmt.Sprintf("being moved here from node %q", a[MovedFrom])
+	case a[RestoreFrom] != "":
+		return "being restored from a backup"
+	case a[CopyOf] != "":
+		return "being copied from its data source"
+	}
+	return ""
+}
+
+// Restoring returns a copy of v that is to be restored on a node. The node may differ from Home only if Home is lost.
+func Restoring(v *corev1.PersistentVolume, node, series, snapshot string) *corev1.PersistentVolume {
+	next := v.DeepCopy()
+	next.Spec.NodeAffinity = OnHost(node)
+	metav1.SetMetaDataAnnotation(&next.ObjectMeta, HasData, "true")
+	next.Annotations[RestoreFrom] = series + "/" + snapshot + "/" + rand.Text()
+	for _, obsolete := range []string{RestoreError, MovedFrom, CopyOf} {
+		delete(next.Annotations, obsolete)
+	}
+	return next
+}
 
 // Home returns the node that holds the data of a local volume, or "" for other volumes.
 func Home(v *corev1.PersistentVolume) string {

@@ -107,10 +107,18 @@ func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim
 			"use Filesystem, or a PersistentVolume with a disk of its own", class.Name)
 	case c.Spec.Selector != nil:
 		return fmt.Sprintf("spec.selector selects existing volumes, but class %q creates new ones: remove the selector", class.Name)
-	case c.Spec.DataSourceRef != nil || c.Spec.DataSource != nil:
-		return fmt.Sprintf("class %q does not support spec.dataSource: its volumes are empty at first", class.Name)
+	case (c.Spec.DataSourceRef != nil || c.Spec.DataSource != nil) && SourceOf(c) == "":
+		return fmt.Sprintf("class %q supports only a PersistentVolumeClaim of the same namespace as spec.dataSource", class.Name)
 	case ptr.Deref(c.Spec.VolumeAttributesClassName, "") != "":
 		return fmt.Sprintf("class %q does not support spec.volumeAttributesClassName", class.Name)
+	}
+	return ""
+}
+
+// SourceOf returns the name of the claim in the same namespace of which c is a copy, or "".
+func SourceOf(c *corev1.PersistentVolumeClaim) string {
+	if s := c.Spec.DataSource; s != nil && s.Kind == "PersistentVolumeClaim" && ptr.Deref(s.APIGroup, "") == "" {
+		return s.Name
 	}
 	return ""
 }

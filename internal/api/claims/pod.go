@@ -63,3 +63,15 @@ func InUse(c *corev1.PersistentVolumeClaim, p *corev1.Pod) bool {
 func ended(p *corev1.Pod) bool {
 	return p.DeletionTimestamp != nil && p.DeletionGracePeriodSeconds != nil && *p.DeletionGracePeriodSeconds == 0
 }
+
+// Uses reports whether a pod names the claim of a volume.
+func Uses(p *corev1.Pod, v *corev1.PersistentVolume) bool {
+	ref := v.Spec.ClaimRef
+	return ref != nil && ref.Namespace == p.Namespace && slices.ContainsFunc(OfPod(p), func(u Use) bool { return u.Claim == ref.Name })
+}
+
+// ForPod reports whether a claim is owned by a pod, as the claim of an ephemeral volume is.
+func ForPod(c *corev1.PersistentVolumeClaim) bool {
+	owner := metav1.GetControllerOf(c)
+	return owner != nil && owner.Kind == "Pod"
+}

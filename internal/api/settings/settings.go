@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -39,6 +40,7 @@ type Settings struct {
 	DefaultPodSecurityLevel             string
 	Ingress                             Ingress
 	Registries                          Registries
+	Backup                              Backup
 }
 
 // LoadBalancerNone is the value of LoadBalancer with which Wherry provides no load balancers.
@@ -109,6 +111,22 @@ var table = []setting{
 			_, err := to.Registries.Parse()
 			return err == nil
 		}},
+	{"backup-schedule", "0 3 * * *", claims.Schedules,
+		"When the cluster's state and the claims are backed up, by default in the leader's time zone ([backup.md](backup.md)).",
+		schedule(func(s *Settings) *string { return &s.Backup.Schedule })},
+	{"backup-drill-schedule", "0 5 * * 0", claims.Schedules, "When the backups are restored on trial.",
+		schedule(func(s *Settings) *string { return &s.Backup.DrillSchedule })},
+	{"backup-keep-daily", "7", "0 to 366", "The number of days whose last backup is kept.",
+		value(integer, func(s *Settings) *int64 { return &s.Backup.Daily })},
+	{"backup-keep-weekly", "4", "0 to 260", "The same for weeks.", value(integer, func(s *Settings) *int64 { return &s.Backup.Weekly })},
+	{"backup-keep-monthly", "12", "0 to 240", "The same for months.",
+		value(integer, func(s *Settings) *int64 { return &s.Backup.Monthly })},
+	{"backup-retention", "true", boolean, "Whether older backups are removed. Turn it off for an append-only server.",
+		flag(func(s *Settings) *bool { return &s.Backup.Retention })},
+	{"backup-max-pause", "30s", "1ms to 10m", "How long a backup may block the writes to a volume on a disk that cannot clone files.",
+		value(time.ParseDuration, func(s *Settings) *time.Duration { return &s.Backup.MaxPause })},
+	{"backup-memory-limit", "1Gi", "512Mi to 64Gi", "The memory that one restic process may take.",
+		value(size, func(s *Settings) *int64 { return &s.Backup.Memory })},
 	{"ingress", "true", boolean, "Whether Wherry serves Ingresses ([ingress.md](ingress.md)).",
 		flag(func(s *Settings) *bool { return &s.Ingress.Enabled })},
 	{"ingress-trusted-proxies", "", someNetworks, "The proxies in front of the ingress whose `X-Forwarded-*` headers are believed.",

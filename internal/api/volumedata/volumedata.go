@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -27,6 +28,7 @@ import (
 const (
 	Path        = "volumes"
 	DeletedPath = "deletedvolumes"
+	FilesPath   = "volumefiles"
 )
 
 // CopiedHeader is the response header that says how a volume's data was kept consistent
@@ -44,6 +46,14 @@ type Node struct {
 	Name      string
 	URL       *url.URL
 	Transport http.RoundTripper
+}
+
+// Through returns the client for a node whose noded is reached by dial.
+func Through(name string, dial func(context.Context) (net.Conn, error)) Node {
+	return Node{Name: name, URL: &url.URL{Scheme: "http", Host: name, Path: "/"}, Transport: &http.Transport{
+		DisableKeepAlives: true, DisableCompression: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+	}}
 }
 
 // Read returns a volume's data and the value of CopiedHeader. Pods that use the volume may be paused for up to
@@ -69,6 +79,31 @@ func (n Node) Write(ctx context.Context, v *corev1.PersistentVolume, size int64,
 		return err
 	}
 	return n.do(ctx, http.MethodPut, url.Values{"size": {strconv.FormatInt(size, 10)}, "volume": {string(about)}}, data, Path, v.Name)
+}
+
+// TarArgs returns the arguments with which GNU tar creates or extracts an archive on a standard stream, with owners, modes,
+// links, holes and extended attributes.
+func TarArgs(operation, dir string, more ...string) []string {
+	return append([]string{operation, "--file=-", "--format=posix", "--numeric-owner", "--preserve-permissions", "--sparse",
+		"--xattrs", "--xattrs-include=*", "--xattrs-exclude=security.selinux", "--directory=" + dir}, more...)
+}
+
+// Import gives a volume the files of a tar archive. Existing data move to the trash when the import is complete.
+func (n Node) Import(ctx context.Context, v *corev1.PersistentVolume, archive io.Reader) error {
+	about, err := json.Marshal(corev1.PersistentVolume{Spec: v.Spec})
+	if err != nil {
+		return err
+	}
+	return n.do(ctx, http.MethodPut, url.Values{"volume": {string(about)}}, archive, FilesPath, v.Name)
+}
+
+// Export is like Read, but returns the volume's files as a tar archive.
+func (n Node) Export(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, error) {
+	resp, err := n.send(ctx, http.MethodGet, url.Values{"pause": {pause.String()}}, nil, FilesPath, volume)
+	if err != nil {
+		return nil, err
+	}
+	return resp.Body, nil
 }
 
 // Discard moves data to the trash that belong to no volume of the node. v describes them there.

@@ -207,8 +207,12 @@ func Read(from io.Reader, passphrase []byte, codec *api.Codec) (*Backup, error) 
 	if err != nil {
 		return nil, err
 	}
-	b := &Backup{State: store.NewMem(codec, store.Limits{})}
-	if b.Manifest, err = manifest(r.About); err != nil {
+	return readContents(r.About, r, codec)
+}
+
+func readContents(about []byte, r io.Reader, codec *api.Codec) (b *Backup, err error) {
+	b = &Backup{State: store.NewMem(codec, store.Limits{})}
+	if b.Manifest, err = manifest(about); err != nil {
 		return nil, err
 	}
 	if b.Keys, err = readKeys(r); err != nil {

@@ -31,8 +31,6 @@ type Claim struct {
 	Volume string `json:"volume,omitempty"`
 	// Damaged says that the volume's file system was damaged.
 	Damaged bool `json:"damaged,omitempty"`
-	// Revision is that of the cluster's backup that was made with this file, or 0.
-	Revision uint64 `json:"revision,omitempty"`
 }
 
 // PeekClaim returns the unencrypted part of a claim's backup, without verifying it. For the backup of a cluster, the

@@ -13,11 +13,6 @@ func WriteCheaply(path string, passphrase []byte, m Manifest, contents func(io.W
 	return writeFile(path, passphrase, cheap, m, contents)
 }
 
-// WriteWith makes the schedule write its files with the given function instead of WriteFile.
-func (s *Schedule) WriteWith(write func(string, []byte, Manifest, func(io.Writer) error) error) {
-	s.write = write
-}
-
 // WriteClaimCheaply is WriteClaim with a minimal key derivation cost.
 func WriteClaimCheaply(path string, passphrase []byte, c Claim, data io.Reader) error {
 	return writeClaim(path, passphrase, cheap, c, data)

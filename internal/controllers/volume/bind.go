@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -150,7 +151,13 @@ func (c *controller) create(
 		_, err := c.annotate(ctx, claim, func(a map[string]string) { delete(a, claims.SelectedNode) })
 		return err
 	}
-	obj, err := c.write.Create(ctx, claims.LocalVolume("pvc-"+string(claim.UID), claim, class, node.Name))
+	v := claims.LocalVolume("pvc-"+string(claim.UID), claim, class, node.Name)
+	if source, refusal := dataSource(s, claim); refusal != "" {
+		return errors.New(refusal)
+	} else if source != "" {
+		v.Annotations[claims.CopyOf], v.Annotations[claims.HasData] = source, "true"
+	}
+	obj, err := c.write.Create(ctx, v)
 	if err != nil {
 		return fmt.Errorf("create the volume of claim %s/%s: %w", claim.Namespace, claim.Name, err)
 	}

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/store"
@@ -121,7 +122,7 @@ func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan,
 			return &claimPlan{class: ptr.Deref(name, "")}, err
 		}
 	}
-	switch {
+	switch _, noSource := dataSource(s, c); {
 	case name == "":
 		return pending(normal(failedBinding, "no persistent volumes available for this claim and no storage class is set")), nil
 	case class == nil:
@@ -129,6 +130,8 @@ func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan,
 	case class.Provisioner == claims.LocalDriver && claims.LocalRefusal(class, c) != "" &&
 		claims.Best(c, volumes, func(*corev1.PersistentVolume) bool { return true }) == nil:
 		return pending(warning(provisioningFailed, "%s", claims.LocalRefusal(class, c))), nil
+	case class.Provisioner == claims.LocalDriver && noSource != "":
+		return &claimPlan{phase: corev1.ClaimPending, event: warning(provisioningFailed, "%s", noSource), retry: true}, nil
 	case wait && c.Annotations[claims.SelectedNode] == "":
 		pods := consumers(s, c)
 		if i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return p.Spec.NodeName != "" }); i >= 0 {
@@ -142,6 +145,29 @@ func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan,
 		return pending(firstConsumer(pods)), nil
 	}
 	return planProvision(class), nil
+}
+
+// dataSource returns the local volume of which a claim is to be a copy, or why there is none. Both are empty for other claims.
+func dataSource(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (volume, refusal string) {
+	name := claims.SourceOf(c)
+	if name == "" {
+		return "", ""
+	}
+	source, _ := s.Lookup(api.Key{Resource: claimsResource, Namespace: c.Namespace, Name: name}).(*corev1.PersistentVolumeClaim)
+	if source == nil {
+		return "", fmt.Sprintf("spec.dataSource: claim %q not found", name)
+	}
+	v, _ := s.Lookup(volumeKey(source.Spec.VolumeName)).(*corev1.PersistentVolume)
+	switch {
+	case v == nil || v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID != source.UID: // a user can write any volumeName
+		return "", fmt.Sprintf("spec.dataSource: claim %q has no volume yet", name)
+	case claims.Handle(v) != v.Name:
+		return "", fmt.Sprintf("spec.dataSource: claim %q is not on the disk of a node", name)
+	case v.Spec.Capacity.Storage().Cmp(*c.Spec.Resources.Requests.Storage()) > 0:
+		return "", fmt.Sprintf("spec.resources.requests.storage: must be at least %s, the size of claim %q", v.Spec.Capacity.Storage(),
+			name)
+	}
+	return v.Name, ""
 }
 
 // planProvision selects the provisioner for a class.

@@ -1,4 +1,4 @@
-// Package volumemove copies the data of local volumes to another node.
+// Package volumemove copies the data of local volumes to another node, or to a new volume.
 //
 // A move begins with claims.Moved: the PersistentVolume gets the node affinity of the new node, and an
 // annotation that names the node with the data. From then on, pods are placed on the new node, where they
@@ -11,8 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -53,18 +51,21 @@ type controller struct {
 	write  reconcile.Writer
 	events reconcile.Recorder
 	nodes  Nodes
+	// tooLarge has the UIDs of the volumes whose source could not be copied while pods used it.
+	tooLarge sync.Map
 }
 
 // New returns the controller.
 func New(source store.Reader, w reconcile.Writer, events reconcile.Recorder, nodes Nodes) reconcile.Controller {
-	c := &controller{source, w, events, nodes}
+	c := &controller{source: source, write: w, events: events, nodes: nodes}
 	return reconcile.Controller{
 		Name: Identity.Name, Reconcile: c.reconcile, Workers: 2, Timeout: copyTimeout,
 		Inputs: []reconcile.Input{{Resource: "persistentvolumes", Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
 			if e.New == nil {
 				return nil
 			}
-			if v, err := store.Decode[*corev1.PersistentVolume](s, e.New); err != nil || len(claims.CopiesOf(v)) == 0 {
+			v, err := store.Decode[*corev1.PersistentVolume](s, e.New)
+			if err != nil || len(claims.CopiesOf(v)) == 0 && v.Annotations[claims.CopyOf] == "" {
 				return nil
 			}
 			return []reconcile.Key{reconcile.KeyOf(e.New)}
@@ -84,6 +85,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	var next *corev1.PersistentVolume
 	from := v.Annotations[claims.MovedFrom]
 	switch {
+	case v.Annotations[claims.CopyOf] != "" && v.DeletionTimestamp == nil:
+		next, err = c.clone(ctx, s, v)
 	case len(claims.CopiesOf(v)) == 0:
 		return 0, nil
 	case from != "" && v.DeletionTimestamp != nil:
@@ -114,7 +117,7 @@ func (c *controller) move(
 	err := apierr.NotFound("nodes", from)
 	_, exists := s.Get(api.Key{Resource: "nodes", Name: from})
 	if exists {
-		err = c.copy(ctx, v, from, claims.LocalNode(v))
+		err = c.copy(ctx, v, v, claims.LocalNode(v), 0)
 	}
 	switch {
 	case !errors.Is(err, apierr.ErrNotFound):
@@ -159,15 +162,48 @@ func user(s *store.Snapshot, v *corev1.PersistentVolume, node string) string {
 			continue
 		}
 		p, err := store.Decode[*corev1.Pod](s, r)
-		if err == nil && !podstate.Done(p) && slices.ContainsFunc(claims.OfPod(p), func(u claims.Use) bool { return u.Claim == ref.Name }) {
+		if err == nil && !podstate.Done(p) && claims.Uses(p, v) {
 			return p.Name
 		}
 	}
 	return ""
 }
 
-// copy copies the data, and aborts if the volume changes.
-func (c *controller) copy(ctx context.Context, v *corev1.PersistentVolume, from, to string) error {
+// clonePause is how long the pods of a data source may have to wait.
+const clonePause = time.Minute
+
+// clone gives a new volume the data of its source.
+func (c *controller) clone(ctx context.Context, s *store.Snapshot, v *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
+	next, pause := v.DeepCopy(), clonePause
+	delete(next.Annotations, claims.CopyOf)
+	if _, failed := c.tooLarge.Load(v.UID); failed { // do not pause its pods over and over
+		pause = 0
+	}
+	source, err := get(s, v.Annotations[claims.CopyOf])
+	if err == nil {
+		err = c.copy(ctx, source, v, claims.Home(v), pause)
+	}
+	switch {
+	case err == nil, errors.Is(err, apierr.ErrAlreadyExists): // a former leader has finished the copy
+	case errors.Is(err, apierr.ErrNotFound) && source != nil && !metav1.HasAnnotation(source.ObjectMeta, claims.HasData):
+		delete(next.Annotations, claims.HasData)
+	default:
+		if errors.Is(err, apierr.ErrInvalid) {
+			c.tooLarge.Store(v.UID, true)
+		}
+		message := "copy the data source: " + err.Error()
+		if ref := v.Spec.ClaimRef; ref != nil {
+			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: ref.Namespace, Name: ref.Name, UID: ref.UID}}
+			c.events.Event(claim, corev1.EventTypeWarning, "VolumeCopyFailed", message)
+		}
+		return nil, errors.New(message) // no conflict, so that the retries back off
+	}
+	c.tooLarge.Delete(v.UID)
+	return next, nil
+}
+
+// copy writes the data of source to v on a node, and aborts if v changes.
+func (c *controller) copy(ctx context.Context, source, v *corev1.PersistentVolume, to string, pause time.Duration) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var following sync.WaitGroup
 	following.Go(func() { c.follow(ctx, v, cancel) })
@@ -175,7 +211,7 @@ func (c *controller) copy(ctx context.Context, v *corev1.PersistentVolume, from,
 		cancel(nil)
 		following.Wait()
 	}()
-	data, _, err := c.node(from).Read(ctx, v.Name, 0)
+	data, _, err := c.node(claims.Home(source)).Read(ctx, source.Name, pause)
 	if err != nil {
 		return err
 	}
@@ -249,10 +285,7 @@ func (c *controller) checkHome(ctx context.Context, v *corev1.PersistentVolume) 
 
 // node returns a client for a node.
 func (c *controller) node(name string) volumedata.Node {
-	return volumedata.Node{Name: name, URL: &url.URL{Scheme: "http", Host: name, Path: "/"}, Transport: &http.Transport{
-		DisableKeepAlives: true, DisableCompression: true,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return c.nodes.DialBackend(ctx, api.Backend{Node: name, Noded: true})
-		},
-	}}
+	return volumedata.Through(name, func(ctx context.Context) (net.Conn, error) {
+		return c.nodes.DialBackend(ctx, api.Backend{Node: name, Noded: true})
+	})
 }

@@ -63,6 +63,8 @@ type Config struct {
 	Logs func(ctx context.Context, namespace, pod, container string, q url.Values, out io.Writer) error
 	// Volumes gives access to the volumes' data. If it is nil, the volume endpoints are not served.
 	Volumes Volumes
+	// Backups serves /backups/ to the node's sessions. It may be nil.
+	Backups http.Handler
 	// LogDir is the directory served at /logs/. If it is empty, /logs/ is not served.
 	LogDir string
 	// Journalctl is the program that answers queries of the journal at /logs/. If it is empty, they are refused.
@@ -84,7 +86,9 @@ func Run(ctx context.Context, cfg Config, ready func()) error {
 }
 
 func serve(ctx context.Context, cfg Config, l net.Listener) error {
-	outside := listening{server(ctx, cfg, new(guard).allowed), tls.NewListener(connlimit.Listener(l, maxConns), cfg.TLS)}
+	public := cfg
+	public.Backups = nil
+	outside := listening{server(ctx, public, new(guard).allowed), tls.NewListener(connlimit.Listener(l, maxConns), cfg.TLS)}
 	if cfg.Inside == nil {
 		return outside.run(ctx)
 	}
@@ -187,6 +191,9 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 	})
 	if cfg.Volumes != nil {
 		serveVolumes(cfg.Volumes, guarded)
+	}
+	if cfg.Backups != nil {
+		guarded("/backups/", cfg.Backups.ServeHTTP)
 	}
 	if cfg.NetCheck != nil {
 		serveNetCheck(cfg, guarded)

@@ -30,6 +30,9 @@ type Volumes interface {
 	OpenVolume(ctx context.Context, name string, pause time.Duration) (data io.WriterTo, how string, done func() error, err error)
 	// WriteVolume creates a volume of a size from such a copy.
 	WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error
+	// ImportVolume replaces a volume's files by the files of a tar archive, and ExportVolume writes such an archive.
+	ImportVolume(ctx context.Context, v *corev1.PersistentVolume, archive io.Reader) error
+	ExportVolume(ctx context.Context, name string, pause time.Duration, archive io.Writer) error
 	// DiscardVolume moves data to the trash that belong to no volume of this node.
 	DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error
 	// DeletedVolumes lists the volumes in the trash, and data without a volume. UndeleteVolume restores a volume from the
@@ -41,9 +44,29 @@ type Volumes interface {
 
 // serveVolumes adds the handlers for the volumes' data.
 func serveVolumes(v Volumes, handle func(pattern string, h http.HandlerFunc)) {
-	const volumes, deleted = "/" + volumedata.Path, "/" + volumedata.DeletedPath
-	handle("GET "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) { sendVolume(v, w, r) })
-	handle("PUT "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) { receiveVolume(v, w, r) })
+	const volumes, files, deleted = "/" + volumedata.Path, "/" + volumedata.FilesPath, "/" + volumedata.DeletedPath
+	handle("GET "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) {
+		sendVolume(w, r, func(ctx context.Context, name string, pause time.Duration, out io.Writer) error {
+			data, how, done, err := v.OpenVolume(ctx, name, pause)
+			if err != nil {
+				return err
+			}
+			w.Header().Set(volumedata.CopiedHeader, how)
+			_, err = data.WriteTo(out)
+			return errors.Join(err, done())
+		})
+	})
+	handle("PUT "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) {
+		receiveVolume(w, r, func(ctx context.Context, about *corev1.PersistentVolume, data io.Reader) error {
+			size, err := strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
+			if err != nil || size <= 0 {
+				return apierr.BadRequest("size %q: must be a number of bytes", r.URL.Query().Get("size"))
+			}
+			return v.WriteVolume(ctx, about, size, data)
+		})
+	})
+	handle("GET "+files+"/{name}", func(w http.ResponseWriter, r *http.Request) { sendVolume(w, r, v.ExportVolume) })
+	handle("PUT "+files+"/{name}", func(w http.ResponseWriter, r *http.Request) { receiveVolume(w, r, v.ImportVolume) })
 	handle("DELETE "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) {
 		about, err := described(r)
 		if err == nil {
@@ -69,7 +92,7 @@ func result(w http.ResponseWriter, err error) {
 }
 
 // sendVolume responds with a volume's data. Without the parameter pause, no pod may use the volume.
-func sendVolume(v Volumes, w http.ResponseWriter, r *http.Request) {
+func sendVolume(w http.ResponseWriter, r *http.Request, write func(context.Context, string, time.Duration, io.Writer) error) {
 	pause := time.Duration(0)
 	if text := r.URL.Query().Get("pause"); text != "" {
 		var err error
@@ -83,15 +106,11 @@ func sendVolume(v Volumes, w http.ResponseWriter, r *http.Request) {
 		refuse(w, apierr.Internal(err))
 		return
 	}
-	data, how, done, err := v.OpenVolume(r.Context(), r.PathValue("name"), pause)
-	if err != nil {
-		refuse(w, err)
-		return
-	}
 	w.Header().Set("Content-Type", "application/octet-stream")
-	w.Header().Set(volumedata.CopiedHeader, how)
-	_, err = data.WriteTo(steadyWriter{w, rc})
-	if err = errors.Join(err, done()); err != nil {
+	out := &steadyWriter{Writer: w, rc: rc}
+	if err := write(r.Context(), r.PathValue("name"), pause, out); err != nil && !out.begun {
+		refuse(w, err)
+	} else if err != nil {
 		panic(http.ErrAbortHandler) // break the connection, so that the client notices that the data are incomplete
 	}
 }
@@ -107,19 +126,15 @@ func described(r *http.Request) (*corev1.PersistentVolume, error) {
 }
 
 // receiveVolume creates a volume from the request's body.
-func receiveVolume(v Volumes, w http.ResponseWriter, r *http.Request) {
+func receiveVolume(w http.ResponseWriter, r *http.Request, create func(context.Context, *corev1.PersistentVolume, io.Reader) error) {
 	rc := http.NewResponseController(w)
 	if err := errors.Join(rc.EnableFullDuplex(), rc.SetWriteDeadline(time.Time{})); err != nil {
 		refuse(w, apierr.Internal(err))
 		return
 	}
-	var about *corev1.PersistentVolume
-	query := r.URL.Query()
-	size, err := strconv.ParseInt(query.Get("size"), 10, 64)
-	if err != nil || size <= 0 {
-		err = apierr.BadRequest("size %q: must be a number of bytes", query.Get("size"))
-	} else if about, err = described(r); err == nil {
-		err = v.WriteVolume(r.Context(), about, size, steadyReader{r.Body, rc})
+	about, err := described(r)
+	if err == nil {
+		err = create(r.Context(), about, steadyReader{r.Body, rc})
 	}
 	result(w, err)
 	if err != nil && rc.Flush() == nil && rc.SetReadDeadline(time.Now().Add(discardFor)) == nil {
@@ -130,11 +145,13 @@ func receiveVolume(v Volumes, w http.ResponseWriter, r *http.Request) {
 // steadyWriter fails when the client does not read for too long.
 type steadyWriter struct {
 	io.Writer
-	rc *http.ResponseController
+	rc    *http.ResponseController
+	begun bool
 }
 
 // Write implements io.Writer.
-func (s steadyWriter) Write(p []byte) (int, error) {
+func (s *steadyWriter) Write(p []byte) (int, error) {
+	s.begun = true
 	if err := s.rc.SetWriteDeadline(time.Now().Add(stalled)); err != nil {
 		return 0, err
 	}

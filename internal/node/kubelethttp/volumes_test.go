@@ -23,6 +23,7 @@ import (
 
 // disk has the data of one volume, data. The volume "torn" has an error in the middle of its data.
 type disk struct {
+	Volumes // e2e covers the other methods
 	data    []byte
 	pause   time.Duration
 	deleted []corev1.PersistentVolume

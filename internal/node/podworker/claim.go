@@ -34,8 +34,8 @@ func (w *Worker) claimed(v *corev1.Volume) (volumes.Volume, error) {
 		//nolint:staticcheck // as above
 		return volumes.Volume{}, fmt.Errorf("MountVolume.NodeAffinity check failed for volume %q : no matching NodeSelectorTerms", pv.Name)
 	}
-	if from := pv.Annotations[claims.MovedFrom]; from != "" {
-		return volumes.Volume{}, fmt.Errorf("volume %q is being moved here from node %q", pv.Name, from)
+	if state := claims.Arriving(pv); state != "" {
+		return volumes.Volume{}, fmt.Errorf("volume %q is %s", pv.Name, state)
 	}
 	out, err := w.source(pv, v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly)
 	out.Name = v.Name

@@ -103,6 +103,8 @@ func dataError(name string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return apierr.NotFound("persistentvolumes", name)
+	case errors.Is(err, local.ErrBusy):
+		return apierr.Conflict("persistentvolumes", name, err)
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, context.DeadlineExceeded), errors.Is(err, sparse.ErrBroken):
 		return apierr.New(apierr.ErrInvalid, "%w", err)
 	case err != nil:

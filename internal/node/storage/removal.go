@@ -26,6 +26,9 @@ func Described(stored local.Stored) *corev1.PersistentVolume {
 	if err := json.Unmarshal(stored.About, &about); err != nil {
 		about.Spec = corev1.PersistentVolumeSpec{}
 	}
+	if about.Spec.Capacity == nil {
+		about.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: *quantity(stored.Capacity)}
+	}
 	return &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: stored.Handle}, Spec: about.Spec}
 }
 

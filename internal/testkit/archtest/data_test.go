@@ -39,9 +39,10 @@ func TestOneFunctionRemovesData(t *testing.T) {
 	// allowed has the functions that may do so, and with which call. Only remove and rename touch the files of volumes.
 	allowed := map[string]string{
 		"remove": "Remove", "rename": "Rename", // which never replaces a directory
-		"reserve": "Truncate",                                     // back to the former size
-		"fill":    "Remove",                                       // the lost+found of a new file system
-		"freeze":  "Remove", "thaw": "Remove", "Retire": "Remove", // the driver's own notes
+		"reserve":     "Truncate",                                     // back to the former size
+		"Scratch":     "Truncate",                                     // a new file without a name
+		"prepareRoot": "Remove",                                       // the lost+found of a new file system
+		"Frozen":      "Remove", "thaw": "Remove", "Retire": "Remove", // the driver's own notes
 		"unbind": "Remove", "copyDevice": "Remove", // mount points and device files
 	}
 	eachFile(t, `^internal/(volumes/local/|node/storage/|cli/(cluster_)?volume)`, func(name string, f *ast.File) {

@@ -55,9 +55,10 @@ func Wherry() Rules {
 	)
 	return Rules{
 		Folders: map[string]Folder{
-			"base": {Shared, ""},
-			"api":  {Shared, "base"},
-			"pki":  {Shared, "base"},
+			"base":   {Shared, ""},
+			"api":    {Shared, "base"},
+			"pki":    {Shared, "base"},
+			"backup": {Shared, "base"},
 
 			"store":       {Control, "api base"},
 			"raftstore":   {Control, "store api base"},
@@ -67,9 +68,9 @@ func Wherry() Rules {
 			"scheduler":   {Control, "reconcile store api base"},
 			"controllers": {Control, "apiserver reconcile scheduler store pki api base"},
 			"dispatch":    {Control, "apiserver store api base"},
-			"cluster":     {Control, "raftstore apiserver store pki api base"},
+			"cluster":     {Control, "raftstore apiserver store backup pki api base"},
 
-			"node":    {Node, "runtime volumes network dns netns pki api base"},
+			"node":    {Node, "runtime volumes network dns netns backup pki api base"},
 			"runtime": {Node, "base"},
 			"volumes": {Node, "base"},
 			"network": {Node, "netns base"},
@@ -87,32 +88,32 @@ func Wherry() Rules {
 			`base/atomicfile base/beneath base/connlimit base/guard base/mounts base/wallclock base/wake base/writable api/routing`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki
-			apiserver/descriptors apiserver/satoken
+			apiserver/descriptors apiserver/satoken backup/directory backup/sandbox
 			netns network/link network/nft runtime/shim`,
 			// The model.
-			`base/configfile pki/join
+			`base/configfile pki/join backup/restic
 			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support api/volumedata
 			api/registration network/vip raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
-			`api/assignment api/catalog api/imports api/kinds/* api/settings
+			`api/assignment api/catalog api/imports api/kinds/* api/settings backup/job
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
 			runtime runtime/apparmor runtime/images volumes volumes/sparse`,
 			// Engines.
 			`api/events api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
-			raftstore reconcile cluster/backup
+			raftstore reconcile cluster/backup cluster/record
 			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck node/devices node/plugins node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			`apiserver/admission`,
 			// Extensions of the engines.
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
-			api/ingresses/view reconcile/workload setup/doctor`,
+			api/ingresses/view cluster/series reconcile/workload setup/doctor`,
 			// Components.
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
 			gateway/discovery gateway/openapi gateway/render gateway/streaming
-			node/kubelethttp node/netview node/nodelink
+			cluster/archiver node/backups node/kubelethttp node/netview node/nodelink
 			setup testbed`,
 			// Parts of the node.
 			`node/netsync node/storage`,

@@ -27,13 +27,8 @@ const (
 	Frozen = "frozen"
 )
 
-// frozenFile contains the path of the file system that is frozen now, so that a restarted noded can thaw it.
-const frozenFile = "frozen"
-
-const (
-	fiFreeze = 0xc0045877 // FIFREEZE
-	fiThaw   = 0xc0045878 // FITHAW
-)
+// ErrBusy means that a backup has mounted the volume.
+var ErrBusy = errors.New("a backup is reading it")
 
 // Read returns a consistent image of a volume, and how it was obtained (Unused, Snapshot or Frozen). mount is the
 // volume's mount point, or "" if no pod uses the volume; in that case the caller must keep pods away until the
@@ -46,32 +41,32 @@ func (d *Driver) Read(ctx context.Context, handle, mount string, pause time.Dura
 		return nil, "", err
 	}
 	from, err := os.Open(d.image(handle))
-	if err != nil || mount == "" {
+	if err != nil || mount == "" && !d.hasTree(handle) {
 		return from, Unused, err
 	}
 	defer from.Close()
-	if !isMount(mount) { // freezing it would freeze the node's own disk
+	if mount == "" && pause == 0 {
+		return nil, "", ErrBusy
+	} else if mount != "" && !isMount(mount) {
 		return nil, "", errors.New("the volume is assigned to pods but not mounted yet: see their Events")
 	}
-	to, err := os.OpenFile(filepath.Join(d.o.Dir, newDir), unix.O_TMPFILE|os.O_RDWR, 0o600) // unnamed, so it cannot outlive noded
+	t, err := d.Mount(ctx, handle, nil)
 	if err != nil {
-		return nil, "", fmt.Errorf("create a file for the copy: %w", err)
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, to.Close())
-		}
-	}()
-	d.freezing.Lock()
-	defer d.freezing.Unlock()
-	if err := d.freeze(mount); err != nil {
 		return nil, "", err
 	}
-	defer func() { err = errors.Join(err, d.thaw()) }()
-	if unix.IoctlFileClone(int(to.Fd()), int(from.Fd())) == nil {
-		return to, Snapshot, nil
+	defer t.Close()
+	_, err = d.Frozen([]*Tree{t}, func() (err error) {
+		if f, err = d.Clone(t); err == nil {
+			how = Snapshot
+		} else if f, err = d.temporary(); err == nil {
+			how, err = Frozen, d.copy(ctx, f, from, pause)
+		}
+		return err
+	})
+	if err != nil && f != nil {
+		return nil, "", errors.Join(err, f.Close())
 	}
-	return to, Frozen, d.copy(ctx, to, from, pause)
+	return f, how, err
 }
 
 // copy copies a frozen volume, if the disk has room for that.
@@ -98,46 +93,15 @@ func (d *Driver) copy(ctx context.Context, to, from *os.File, pause time.Duratio
 	return nil
 }
 
-// freeze writes everything in a mounted file system to its device, and blocks further writes.
-func (d *Driver) freeze(mount string) error {
-	if err := os.WriteFile(filepath.Join(d.o.Dir, frozenFile), []byte(mount), 0o600); err != nil {
-		return err
-	}
-	if err := ioctl(mount, fiFreeze); err != nil {
-		return errors.Join(fmt.Errorf("freeze the volume: %w", err), os.Remove(filepath.Join(d.o.Dir, frozenFile)))
-	}
-	return nil
-}
-
-// thaw undoes freeze, even a freeze by an earlier noded that was killed.
-func (d *Driver) thaw() error {
-	at := filepath.Join(d.o.Dir, frozenFile)
-	mount, err := os.ReadFile(at)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	err = ioctl(string(mount), fiThaw)
-	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, fs.ErrNotExist) { // not frozen, or unmounted by a reboot
-		return fmt.Errorf("thaw the volume at %s: %w", mount, err)
-	}
-	return os.Remove(at)
-}
-
-func ioctl(path string, request uint) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return unix.IoctlSetInt(int(f.Fd()), request, 0)
-}
-
 // Write creates a volume of at least size bytes from a stream of sparse.Send. Once the new data are synced, any
 // previous data of the volume move to the trash, under a new name and with about as their description. No pod may use
 // the volume meanwhile.
-func (d *Driver) Write(handle string, size int64, data io.Reader, about any) (err error) {
+func (d *Driver) Write(handle string, size int64, data io.Reader, about any) error {
+	return d.replace(handle, size, about, func(image *os.File) error { return sparse.Receive(data, image) })
+}
+
+// replace implements Write with a function that writes and syncs the image.
+func (d *Driver) replace(handle string, size int64, about any, write func(image *os.File) error) (err error) {
 	if !isName(handle) {
 		return fmt.Errorf("volumeHandle %q is not a file name", handle)
 	}
@@ -158,10 +122,13 @@ func (d *Driver) Write(handle string, size int64, data io.Reader, about any) (er
 		return err
 	}
 	defer f.Close()
+	if free, err := d.unused(); err == nil && free < round(size) {
+		_ = trim(d.image(handle)) // previous data, if any, need no reserve; their next use would renew it
+	}
 	if err := d.reserve(f.Name(), round(size)); err != nil {
 		return err
 	}
-	if err := sparse.Receive(data, f); err != nil {
+	if err := write(f); err != nil {
 		return err
 	}
 	if err := atomicfile.Sync(fresh); err != nil {

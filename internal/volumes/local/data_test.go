@@ -104,16 +104,26 @@ func TestFreeze(t *testing.T) {
 	b := newBed(t)
 	v := volumes.Persistent{Name: "pv", Handle: "pv", Size: 16 * mib}
 	b.use(v, volumes.User{})
-	b.no(b.d.freeze(b.dir))
-	wrote := make(chan error, 1)
-	go func() { wrote <- os.WriteFile(filepath.Join(b.target, "file"), []byte("text"), 0o600) }()
-	select {
-	case err := <-wrote:
-		t.Errorf("a frozen volume was written: %v", err)
-	case <-time.After(100 * time.Millisecond):
+	tree, err := b.d.Mount(t.Context(), "pv", nil)
+	b.no(err)
+	if _, _, err := b.d.Read(t.Context(), "pv", "", 0); !errors.Is(err, ErrBusy) {
+		t.Errorf("a move may copy a mounted image: %v", err)
 	}
-	b.reopen(b.d.o)
-	b.no(<-wrote)
+	_, err = b.d.Frozen([]*Tree{tree}, func() error {
+		wrote := make(chan error, 1)
+		go func() { wrote <- os.WriteFile(filepath.Join(b.target, "file"), []byte("text"), 0o600) }()
+		select {
+		case err := <-wrote:
+			t.Fatalf("a frozen volume was written: %v", err)
+		case <-time.After(100 * time.Millisecond):
+		}
+		b.reopen(b.d.o)
+		b.no(<-wrote)
+		return nil
+	})
+	if b.no(tree.Close()); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the second noded has not removed the list of frozen volumes: %v", err)
+	}
 	b.reopen(b.d.o) // which has nothing to thaw
 
 	ctx, cancel := context.WithCancel(t.Context())

@@ -6,6 +6,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,8 @@ type Driver struct {
 	prepared, tidied bool
 	// freezing is held while a volume is frozen.
 	freezing sync.Mutex
+	// trees maps each open *Tree of a volume to the volume's handle.
+	trees sync.Map
 }
 
 // Open returns a driver that keeps its volumes below o.Dir. A missing disk is no error: see Ready.
@@ -91,7 +94,7 @@ func (d *Driver) Stage(ctx context.Context, v volumes.Persistent, dir string, _ 
 	if errors.Is(err, fs.ErrNotExist) && v.HasData {
 		return fmt.Errorf("the volume's data are missing on this node: check that the right disk is mounted for %s (volume-dir). "+
 			"`wherry volume list` shows data in the trash or on another node, which `wherry volume undelete` or "+
-			"`wherry volume move` bring back; otherwise restore a backup with `wherry volume restore`", d.o.Dir)
+			"`wherry volume move` bring back; otherwise `wherry backup restore` restores a backup", d.o.Dir)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return d.create(ctx, v, dir)
@@ -189,13 +192,12 @@ func (d *Driver) fill(ctx context.Context, v volumes.Persistent, image, dir stri
 	if err := mountDevice(dev.Name(), dir, "ext4", v.Options); err != nil {
 		return err
 	}
-	if err := os.Remove(filepath.Join(dir, "lost+found")); err != nil { // programs such as PostgreSQL want an empty directory
-		return err
-	}
-	if err := os.Chmod(dir, 0o777); err != nil { //nolint:gosec // any user of the pod may write
-		return err
-	}
-	return syncFS(dir)
+	return cmp.Or(prepareRoot(dir), syncFS(dir))
+}
+
+// prepareRoot makes a new file system empty, as programs such as PostgreSQL require, and writable for any user of a pod.
+func prepareRoot(dir string) error {
+	return cmp.Or(os.Remove(filepath.Join(dir, "lost+found")), os.Chmod(dir, 0o777)) //nolint:gosec // see above
 }
 
 // Unstage implements volumes.Driver. The kernel detaches the loop device of a file system after the

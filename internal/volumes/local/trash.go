@@ -37,6 +37,8 @@ type Stored struct {
 	At time.Time
 	// Size is the space on the disk, in bytes. In the trash, that is only the space that has been written.
 	Size int64
+	// Capacity is the size of the volume, in bytes.
+	Capacity int64
 	// About is the description that was passed to Describe or Delete.
 	About json.RawMessage
 }
@@ -180,6 +182,8 @@ func (d *Driver) list(kind string) ([]Stored, error) {
 		one, dir := Stored{Handle: e.Name()}, d.dir(kind, e.Name())
 		if fi, err := os.Lstat(filepath.Join(dir, imageFile)); errors.Is(err, fs.ErrNotExist) || err == nil && !fi.Mode().IsRegular() {
 			continue
+		} else if err == nil {
+			one.Capacity = fi.Size()
 		}
 		if one.Size, err = reserved(filepath.Join(dir, imageFile)); err != nil {
 			return nil, err

@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -43,7 +44,7 @@ func PersistentVolumeClaim() *api.Kind {
 		}),
 		OnStatus: api.OnPair(func(c, old *corev1.PersistentVolumeClaim) { c.Spec = *old.Spec.DeepCopy() }),
 		Validate: api.Check(func(c *corev1.PersistentVolumeClaim) field.ErrorList {
-			return podspec.ValidateClaimSpec(&c.Spec, field.NewPath("spec"))
+			return append(podspec.ValidateClaimSpec(&c.Spec, field.NewPath("spec")), claims.ValidateSchedule(c.Annotations)...)
 		}),
 		ValidateUpdate: api.CheckPair(validateClaimUpdate),
 		ValidateStatus: api.CheckPair(validateClaimStatus),

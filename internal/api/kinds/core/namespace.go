@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 )
 
 // Namespace returns the definition of the Namespace kind.
@@ -50,8 +51,10 @@ func Namespace() *api.Kind {
 			n.Status.Phase = corev1.NamespaceTerminating
 			n.DeletionGracePeriodSeconds = nil // Kubernetes does not set it for namespaces
 		}),
-		HasFinalizers:  api.Of(func(n *corev1.Namespace) bool { return len(n.Spec.Finalizers) > 0 }),
-		Validate:       api.Check(validateNamespace),
+		HasFinalizers: api.Of(func(n *corev1.Namespace) bool { return len(n.Spec.Finalizers) > 0 }),
+		Validate: api.Check(func(n *corev1.Namespace) field.ErrorList {
+			return append(validateNamespace(n), claims.ValidateSchedule(n.Annotations)...)
+		}),
 		ValidateStatus: api.CheckPair(validateNamespaceStatus),
 		Columns: []metav1.TableColumnDefinition{
 			api.NameColumn(),

@@ -156,7 +156,7 @@ func validateVolumeUpdate(v, old *corev1.PersistentVolume) field.ErrorList {
 		errs = append(errs, field.Forbidden(field.NewPath("spec", "volumeAttributesClassName"), "may not be removed"))
 	}
 	// A volume of the built-in driver may be moved, but its annotations must still say where the data are.
-	moves := claims.LocalNode(v) != "" && claims.Home(v) == claims.Home(old)
+	moves := claims.LocalNode(v) != "" && (claims.Home(v) == claims.Home(old) || v.Annotations[claims.RestoreFrom] != "")
 	if old.Spec.NodeAffinity != nil && !moves && !sameAffinity(v.Spec.NodeAffinity, old.Spec.NodeAffinity) {
 		errs = append(errs, field.Invalid(field.NewPath("nodeAffinity"), v.Spec.NodeAffinity,
 			"field is immutable, except for updating from beta label to GA"))

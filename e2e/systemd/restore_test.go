@@ -1,0 +1,41 @@
+package systemd
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+)
+
+// TestOffsiteCreate brings a cluster back on blank machines, with one command on each.
+func TestOffsiteCreate(t *testing.T) {
+	if os.Getenv("WHERRY_OFFSITE") == "" {
+		t.Skip("`make test-backup` runs this test")
+	}
+	dir := t.TempDir()
+	hosts := startHosts(t, dir, os.Getenv("WHERRY_HOST_ROOT"), 2)
+	h1, h2 := hosts[0], hosts[1]
+	share(t, filepath.Join(dir, "share"))
+	if _, err := command(t, nil, "cp", "/usr/bin/restic", filepath.Join(dir, "share")); err != nil {
+		t.Fatal(err)
+	}
+	create := func(flags string) {
+		for _, h := range hosts {
+			h.booted()
+			h.run("cp /mnt/restic /usr/bin; /mnt/tree/install.sh install")
+		}
+		printed := h1.run("wherry cluster create " + flags)
+		t.Log(printed, h2.run(regexp.MustCompile(`wherry cluster join .*`).FindString(printed)))
+		h1.await("wherry image import /mnt/busybox.tar")
+	}
+	create("")
+	h1.await("wherry apply -f /mnt/counter.yaml; wherry exec counter -- sh -c 'echo saved >/data/file'")
+	t.Log(h1.run("mkdir /srv/usb; wherry backup configure h1:/srv/usb --passphrase-file - <<<secret; wherry backup now; wherry backup drill"))
+	for _, h := range hosts {
+		h.run("PURGE=all /mnt/tree/install.sh uninstall; [[ ! -e /var/lib/wherry && ! -e /etc/wherry ]]")
+	}
+	h1.run("mv /srv/usb /srv/elsewhere")
+	create("--restore /srv/elsewhere --passphrase-file - <<<secret")
+	h1.await("wherry exec counter -- grep saved /data/file")
+	t.Log(h1.await("wherry backup now; wherry backup list"))
+}

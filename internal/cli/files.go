@@ -1,0 +1,219 @@
+package cli
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
+)
+
+func (c *command) volumeImport() *cobra.Command {
+	var node string
+	var capacity resource.QuantityValue
+	cmd := &cobra.Command{
+		Use: "import CLAIM DIRECTORY|TAR", Short: "Fill a claim from a directory or a tar archive", Args: cobra.ExactArgs(2),
+		Long: "Fill a claim with the files of a directory on this machine, or of a tar archive, which may be compressed with gzip; " +
+			"- is standard input. Owners, modes, links, holes and extended attributes are preserved. A directory needs GNU tar.\n\n" +
+			"With --size, the command creates the claim if it is missing. No pod may use the claim meanwhile. " +
+			"Its former data go to the trash when the import is complete.",
+		Example:           "  sudo wherry volume import data /var/lib/docker/volumes/app_data/_data --size 10Gi",
+		ValidArgsFunction: c.complete(claimsResource, ""),
+		RunE: run(func(ctx context.Context, args []string) error {
+			v, err := c.volumes()
+			if err != nil {
+				return err
+			}
+			t, err := v.importTarget(ctx, args[0], capacity.Quantity, node)
+			if err != nil {
+				return err
+			}
+			p := c.progress("import " + args[1])
+			defer p.Done()
+			err = c.readArchive(ctx, args[1], func(r io.Reader) error { return v.node(t.node).Import(ctx, t.volume, p.reading(r)) })
+			if err == nil {
+				err = v.commit(ctx, t, func(pv *corev1.PersistentVolume) *corev1.PersistentVolume { return pv })
+			}
+			if err == nil {
+				v.done(t, "imported "+args[1])
+			}
+			return err
+		}),
+	}
+	cmd.Flags().Var(&capacity, "size", "size of the claim, if it has to be created, such as 10Gi")
+	cmd.Flags().StringVar(&node, "node", "", "node for a new volume; default: the node with the most free space")
+	return cmd
+}
+
+func (v *volumes) importTarget(ctx context.Context, name string, capacity resource.Quantity, node string) (target, error) {
+	t, err := v.target(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PersistentVolumeClaimSpec{
+		AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, StorageClassName: new(claims.LocalClass),
+		Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: capacity}},
+	}}, node, "")
+	switch {
+	case err != nil:
+	case t.claim.UID == "" && capacity.IsZero():
+		err = fmt.Errorf("claim %s does not exist: create it, or pass --size", name)
+	case t.claim.UID == "":
+		_, err = v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Create(ctx, t.claim, metav1.CreateOptions{DryRun: []string{"All"}})
+	case claims.Arriving(t.volume) != "":
+		err = fmt.Errorf("claim %s is %s", name, claims.Arriving(t.volume))
+	case t.node != claims.Home(t.volume):
+		err = fmt.Errorf("the node of claim %s is gone: delete the claim, and pass --size", name)
+	case t.inUse:
+		err = fmt.Errorf("claim %s is in use: stop its pods first, for example with `wherry scale --replicas=0`", name)
+	}
+	return t, err
+}
+
+// readArchive passes a directory, a file or standard input to send, as a tar archive.
+func (c *command) readArchive(ctx context.Context, source string, send func(io.Reader) error) error {
+	in := c.In
+	if info, err := os.Stat(source); source != "-" && err == nil && info.IsDir() {
+		from, to := io.Pipe()
+		var failed error
+		var running sync.WaitGroup
+		running.Go(func() {
+			failed = runTar(ctx, nil, to, volumedata.TarArgs("--create", source, "."))
+			to.CloseWithError(failed)
+		})
+		err := send(from)
+		from.Close()
+		running.Wait()
+		return cmp.Or(err, failed)
+	} else if source != "-" {
+		f, err := os.Open(source)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		in = f
+	}
+	r := bufio.NewReader(in)
+	if magic, _ := r.Peek(2); string(magic) == "\x1f\x8b" {
+		z, err := gzip.NewReader(r)
+		if err != nil {
+			return err
+		}
+		r = bufio.NewReader(z)
+	}
+	const magicAt, magic = 257, "ustar"
+	if head, _ := r.Peek(magicAt + len(magic)); !strings.HasSuffix(string(head), magic) {
+		return fmt.Errorf("%s is not a tar archive; only gzip is unpacked here, so pipe other formats through their program", source)
+	}
+	return send(&completeArchive{Reader: r})
+}
+
+// completeArchive fails unless a tar archive ends with its two blocks of zeros. tar accepts an archive that was cut between two files.
+type completeArchive struct {
+	io.Reader
+	zeros int
+}
+
+// Read implements io.Reader.
+func (a *completeArchive) Read(p []byte) (int, error) {
+	n, err := a.Reader.Read(p)
+	data := len(bytes.TrimRight(p[:n], "\x00"))
+	if data > 0 {
+		a.zeros = 0
+	}
+	if a.zeros += n - data; errors.Is(err, io.EOF) && a.zeros < 1024 {
+		err = errors.New("the archive is incomplete")
+	}
+	return n, err
+}
+
+func runTar(ctx context.Context, in io.Reader, out io.Writer, args []string) error {
+	program, err := exec.LookPath("gtar") // its name on macOS
+	if err != nil {
+		program = "tar"
+	}
+	var messages strings.Builder
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = in, out, &messages
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("GNU tar on this machine: %w: %.1000s", err, strings.TrimSpace(messages.String()))
+	}
+	return nil
+}
+
+func (c *command) volumeExport() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "export CLAIM DIRECTORY|TAR", Short: "Copy the files of a claim to a directory or a tar archive", Args: cobra.ExactArgs(2),
+		Long: "Copy the files of a claim to this machine, with owners, modes, links, holes and extended attributes. A name that ends in " +
+			".tar, .tar.gz or .tgz is a new archive, - is standard output, and any other name is a new or empty directory. " +
+			"A directory needs GNU tar, and root for the owners.\n\n" +
+			"The copy shows one moment, like that of `wherry volume backup`. It is not encrypted.",
+		Example:           "  wherry volume export data data.tar.gz\n  sudo wherry volume export data /srv/data",
+		ValidArgsFunction: c.complete(claimsResource, ""),
+	}
+	pause := pauseFlag(cmd.Flags())
+	cmd.RunE = run(func(ctx context.Context, args []string) error {
+		if entries, err := os.ReadDir(args[1]); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s already exists: choose another name", args[1])
+		}
+		v, err := c.volumes()
+		if err != nil {
+			return err
+		}
+		_, pv, err := v.local(ctx, v.namespace, args[0])
+		if err != nil {
+			return err
+		}
+		p := c.progress("export claim " + args[0])
+		defer p.Done()
+		archive, err := v.node(claims.Home(pv)).Export(ctx, pv.Name, *pause)
+		if err != nil {
+			return err
+		}
+		defer archive.Close()
+		if err = c.writeArchive(ctx, args[1], p.reading(archive)); err == nil && args[1] != "-" {
+			fmt.Fprintf(c.Out, "claim %s/%s exported to %s\n", v.namespace, args[0], args[1])
+		}
+		return err
+	})
+	return cmd
+}
+
+func (c *command) writeArchive(ctx context.Context, to string, archive io.Reader) error {
+	write := func(w io.Writer) error {
+		_, err := io.Copy(w, archive)
+		return err
+	}
+	switch file := (atomicfile.Options{TempDir: filepath.Dir(to)}); {
+	case to == "-":
+		return write(c.raw.Out)
+	case strings.HasSuffix(to, ".tar"):
+		return file.Stream(to, 0o600, write)
+	case strings.HasSuffix(to, ".tar.gz"), strings.HasSuffix(to, ".tgz"):
+		return file.Stream(to, 0o600, func(w io.Writer) error {
+			z := gzip.NewWriter(w)
+			return cmp.Or(write(z), z.Close())
+		})
+	}
+	if err := os.MkdirAll(to, 0o700); err != nil {
+		return err
+	}
+	if err := runTar(ctx, archive, nil, volumedata.TarArgs("--extract", to, "--ignore-zeros")); err != nil {
+		return fmt.Errorf("%s is incomplete: %w", to, err)
+	}
+	return nil
+}

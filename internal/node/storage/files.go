@@ -1,0 +1,93 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/backup/sandbox"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumes/local"
+)
+
+// MountVolume mounts a volume for reading. Pods can use the volume meanwhile.
+func (s *Storage) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (*local.Tree, error) {
+	h, err := s.hold(ctx, v.Name)
+	if err != nil {
+		return nil, err
+	}
+	defer h.Release()
+	return s.cfg.Local.Mount(ctx, claims.Handle(v), v.Spec.MountOptions)
+}
+
+// FillVolume gives a volume the files that write creates, and then moves its former data to the trash. It fails with a conflict while
+// pods use the former data. A second call with the same origin does nothing, unless origin is empty.
+func (s *Storage) FillVolume(ctx context.Context, v *corev1.PersistentVolume, origin string, write func(*local.Tree) error) error {
+	h, err := s.hold(ctx, v.Name)
+	if err != nil {
+		return err
+	}
+	defer h.Release()
+	handle := claims.Handle(v)
+	if origin != "" && s.cfg.Local.Origin(handle) == origin {
+		return nil
+	}
+	if s.cfg.Local.Has(handle) && len(h.Pods) > 0 { // without data, pods are only waiting
+		return s.used(v.Name, h.Pods)
+	}
+	about := &corev1.PersistentVolume{Spec: v.Spec}
+	err = s.cfg.Local.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, claims.Renamed(about, claims.ReplacedSuffix), write)
+	if err != nil {
+		return err
+	}
+	s.refreshPods(func(p *corev1.Pod, use *corev1.Volume) bool { return s.volumeName(p, use) == v.Name })
+	return s.cfg.Local.Describe(handle, about)
+}
+
+// tarMemory limits tar, in bytes.
+const tarMemory = 512 << 20
+
+// ImportVolume implements kubelethttp.Volumes.
+func (s *Storage) ImportVolume(ctx context.Context, v *corev1.PersistentVolume, archive io.Reader) error {
+	err := s.FillVolume(ctx, v, "", func(t *local.Tree) error {
+		return sandbox.Run(ctx, sandbox.Command{Program: "tar", Args: volumedata.TarArgs("--extract", sandbox.Data, "--ignore-zeros"),
+			Device: t.Device(), Writable: true, Memory: tarMemory, Stdin: archive})
+	})
+	switch {
+	case err == nil, errors.Is(err, apierr.ErrConflict):
+		return err
+	case strings.Contains(err.Error(), "No space left"), strings.Contains(err.Error(), "Wrote only"):
+		return apierr.New(apierr.ErrInvalid, "the files do not fit into %s: use a larger claim", v.Spec.Capacity.Storage())
+	}
+	return apierr.New(apierr.ErrInvalid, "%w", err)
+}
+
+// ExportVolume implements kubelethttp.Volumes.
+func (s *Storage) ExportVolume(ctx context.Context, name string, pause time.Duration, archive io.Writer) (err error) {
+	data, how, done, err := s.OpenVolume(ctx, name, pause)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, done()) }()
+	var t *local.Tree
+	switch how {
+	case volumedata.Damaged:
+		return apierr.New(apierr.ErrInvalid, "the volume's file system is damaged: `wherry volume backup` copies it as it is")
+	case local.Unused:
+		t, err = s.cfg.Local.Mount(ctx, name, nil)
+	default:
+		t, err = local.MountCopy(data.(image).File)
+	}
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	return sandbox.Run(ctx, sandbox.Command{Program: "tar", Args: volumedata.TarArgs("--create", sandbox.Data, "."),
+		Device: t.Device(), Memory: tarMemory, Stdout: archive})
+}
