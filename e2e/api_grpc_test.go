@@ -393,7 +393,7 @@ func TestGrpcurl(t *testing.T) {
 			at := member + ":7443"
 			services := strings.Fields(grpcurl(t, at, "list"))
 			for _, want := range []string{"wherry.v1.Resources", "wherry.v1.Pods", "wherry.v1.Nodes", "wherry.v1.Cluster",
-				"wherry.v1.Backups", "wherry.v1.Images", "wherry.v1.Raft",
+				"wherry.v1.Backups", "wherry.v1.Status", "wherry.v1.Images", "wherry.v1.Raft",
 				"grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection"} {
 				if !strings.Contains(" "+strings.Join(services, " ")+" ", " "+want+" ") {
 					t.Errorf("list shows %v, without %s", services, want)

@@ -1,13 +1,10 @@
 package e2e
 
 import (
-	"fmt"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/testbed"
 )
@@ -103,11 +100,8 @@ func exported(claim string) string {
 // filesInAndOut imports, copies, adopts and exports files with every attribute.
 func filesInAndOut(d *disaster) {
 	d.sh(testbed.Client, `mkdir in; cd in; echo imported >file; chown 70:71 file; chmod 4750 file; ln file hard; ln -s /nowhere soft
-		truncate -s 100M holes; echo end >>holes; mkfifo fifo`)
-	pid, err := d.bed.Pid(d.Context(), testbed.Client)
-	d.check(err)
-	dir := fmt.Sprintf("/proc/%d/root/var/tmp/", pid)
-	d.check(unix.Setxattr(dir+"in/file", "user.color", []byte("red"), 0))
+		truncate -s 100M holes; echo end >>holes; mkfifo fifo
+		touch tagged; tar -cf ../tagged.tar --format=pax --pax-option=SCHILY.xattr.user.color:=red tagged; tar -xf ../tagged.tar --xattrs`)
 	d.fails("pass --size", "wherry volume import files in")
 	d.prints("imported in", "wherry volume import files in --size 16Mi; "+exported("files"))
 	d.fails("incomplete", "tar -c in/file in/soft | head -c 1024 | wherry volume import files -")
@@ -131,8 +125,5 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 32Mi}}, dat
 	d.sh(testbed.Client, exported("adopted")+`; wherry volume export adopted out
 		list() { (cd $1; stat -c '%N %F %u %g %a %h %s %Y' *; cksum file holes); }; diff <(list in) <(list out)
 		(($(stat -c %b out/holes) < 1000))`)
-	value := make([]byte, 3)
-	if _, err := unix.Getxattr(dir+"out/file", "user.color", value); string(value) != "red" {
-		d.Errorf("the extended attribute is %q: %v", value, err)
-	}
+	d.prints("user.color=red", "tar -c --xattrs out/tagged")
 }

@@ -2,7 +2,7 @@
 # Installs the missing packages that Wherry needs for building and testing, and
 # prints why each is needed. If none is missing, it does not use the network.
 #
-# usage: scripts/deps.sh build|cross|test|bench|registry|vm|vagrant|conformance …
+# usage: scripts/deps.sh build|cross|test|bench|browser|registry|vm|vagrant|conformance …
 set -euo pipefail
 
 go_wanted=1.26
@@ -68,6 +68,11 @@ bench() {
 	need wrk wrk "sends their requests"
 }
 
+browser() {
+	need chromium chromium "shows the page of wherry ui"
+	need /usr/share/fonts/opentype/inter fonts-inter "its font in the screenshots"
+}
+
 registry() {
 	need docker-registry docker-registry "the registry that nodes pull from"
 }
@@ -105,9 +110,9 @@ fi
 
 for group in "$@"; do
 	case $group in
-	build | cross | test | bench | registry | vm | vagrant | conformance) "$group" ;;
+	build | cross | test | bench | browser | registry | vm | vagrant | conformance) "$group" ;;
 	*)
-		echo "usage: $0 build|cross|test|bench|registry|vm|vagrant|conformance …" >&2
+		echo "usage: $0 build|cross|test|bench|browser|registry|vm|vagrant|conformance …" >&2
 		exit 2
 		;;
 	esac

@@ -29,12 +29,24 @@ func (q diskReports) add(r raftstore.DiskReport) {
 // writable is the check for /readyz that fails while this member's disk is full or read-only.
 func (d *controld) writable(context.Context) error { return d.raft.Writable() }
 
+// diskState implements cluster.Config.Disk.
+func (d *controld) diskState() (unwritable, slow string) {
+	if err := d.raft.Writable(); err != nil {
+		unwritable = err.Error()
+	}
+	if r := d.lastDisk.Load(); r != nil && r.Slow {
+		slow = r.Message
+	}
+	return unwritable, slow
+}
+
 // recordDiskEvents records the replica's disk reports as Events.
 func (d *controld) recordDiskEvents(ctx context.Context) error {
 	record := daemon.Ready("disk reports", func(ctx context.Context) error {
 		for {
 			select {
 			case r := <-d.disk:
+				d.lastDisk.Store(&r)
 				kind, reason := diskEvent(r)
 				d.event(kind, reason, r.Message)
 			case <-ctx.Done():

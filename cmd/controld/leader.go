@@ -10,6 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/controllers"
+	"github.com/wherry-project/wherry/internal/health/alerts"
 )
 
 // leaderParts returns the parts that run only on the leader. It is called once per term.
@@ -24,7 +25,9 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 		daemon.Ready("token keys", d.maintainTokenKeys)}
 	backups := daemon.Ready("backups", d.backups.Run)
 	backups.Grace = daemon.Grace + drillStopTimeout
-	parts = append(parts, backups)
+	messages := daemon.Ready("alerts", d.status.Alerts().Run)
+	messages.Grace = daemon.Grace + alerts.StopTimeout
+	parts = append(parts, messages, backups)
 	return append(parts, controllers.All(controllers.Config{
 		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated, RolloutHold: d.cfg.RolloutHold.std(),
 		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag,

@@ -158,7 +158,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Peer: d.verifier.FromContext, Certificate: d.verifier.Certificate,
 		As: func(u api.User) cluster.APIWriter { return d.api.As(u) }, Ask: d.dial.ask, Now: time.Now, Log: d.log,
 		LastHeartbeat: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
-		FetchVersion:  d.dial.version, DataLevel: func() level.Level { return level.Level(d.level.Load()) },
+		FetchVersion:  d.dial.version, Disk: d.diskState, DataLevel: func() level.Level { return level.Level(d.level.Load()) },
 		RotateTokens: func(ctx context.Context, finish bool) (string, int, error) {
 			if finish {
 				return d.tokens.ForgetKeys(ctx, d.raft)
@@ -177,7 +177,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Log: d.log,
 	})
 	d.nodes.Register(d.metrics)
-	d.backups = d.newArchiver()
+	d.backups, d.status = d.newArchiver(), d.newStatus()
 }
 
 // openTransports creates the HTTPS gateway and the gRPC server, which share the audit log and the request limits.

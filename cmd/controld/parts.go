@@ -42,6 +42,7 @@ func (d *controld) parts() []daemon.Part {
 		daemon.Ready("aggregated APIs", d.aggregated.Run),
 		daemon.Ready("API address", d.followAPIAddress),
 		daemon.Ready("manifests", d.applyManifests),
+		daemon.Ready("survey of members", d.status.Run),
 		daemon.WhileLeading("controllers", d.log, d.leading, d.leaderParts),
 		d.notify.Watchdog(d.log, d.raft.Ping),
 	}

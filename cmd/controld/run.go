@@ -29,6 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/gateway"
 	"github.com/wherry-project/wherry/internal/gateway/openapi"
+	"github.com/wherry-project/wherry/internal/health"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -46,6 +47,7 @@ type controld struct {
 	dial      dialer // to the other members
 	keyring   *cluster.Keyring
 	backups   *archiver.Archiver
+	status    *health.Server
 	queues    *reconcile.Metrics
 	scheduler *scheduler.Metrics
 	own       netip.Addr // address at which members and nodes reach this machine
@@ -62,9 +64,10 @@ type controld struct {
 
 	adminChanged wake.Signal // wakes maintainAdmin
 
-	disk   diskReports
-	events *events.Recorder
-	raft   *raftstore.Store
+	disk     diskReports
+	lastDisk atomic.Pointer[raftstore.DiskReport]
+	events   *events.Recorder
+	raft     *raftstore.Store
 	// definitions keeps the served kinds up to date.
 	definitions *customresource.Definitions
 	openapi     *openapi.Documents

@@ -1,7 +1,7 @@
 // Demo demonstrates Wherry on this machine with the built programs and the commands
 // that a user would type. It creates a cluster of three members and two nodes, applies
 // a manifest, fetches a page by name from another node and through an Ingress, kills the
-// Raft leader, scales the Deployment through another member, and fetches the page again.
+// Raft leader, scales the Deployment through another member, fetches the page again, and shows the status.
 // It prints each step with its duration and removes everything at the end.
 package main
 
@@ -162,6 +162,13 @@ func (d *demo) play(ctx context.Context) error {
 				err = fmt.Errorf("%s was killed and still leads", now)
 			}
 			return now, err
+		}},
+		{"ask what is wrong", func() (string, error) {
+			out, err := d.output(ctx, "status") // its exit code is 1
+			if fmt.Print(indent(out)); !strings.Contains(out, "member "+leader+": MemberLost") {
+				return "", errors.Join(err, fmt.Errorf("the status does not name %s", leader))
+			}
+			return "member " + leader + " is lost", nil
 		}},
 	} {
 		if err := d.do(s.what, s.do); err != nil {

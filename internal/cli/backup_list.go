@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"k8s.io/apimachinery/pkg/util/duration"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/report"
 )
 
 func (b *backups) list() *cobra.Command {
@@ -57,7 +57,7 @@ func printSeries(w io.Writer, list []*wherryv1.BackupSeries) {
 			status = "no schedule"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", cmp.Or(s.GetNamespace(), "-"), cmp.Or(s.GetClaim(), "<cluster>"),
-			len(s.GetGenerations()), ago(s.GetLastBackup()), ago(s.GetLastDrill()), status)
+			len(s.GetGenerations()), report.Ago(s.GetLastBackup()), report.Ago(s.GetLastDrill()), status)
 	}
 }
 
@@ -71,15 +71,6 @@ func printGenerations(w io.Writer, list []*wherryv1.BackupSeries) {
 	}
 	slices.Sort(rows)
 	fmt.Fprint(w, "TIME\tID\tSIZE\tCONSISTENT\tSERIES\n", strings.Join(rows, ""))
-}
-
-// ago describes a time in RFC 3339, which may be empty.
-func ago(text string) string {
-	t, err := time.Parse(time.RFC3339, text)
-	if err != nil {
-		return "never"
-	}
-	return duration.HumanDuration(max(time.Since(t), 0)) + " ago"
 }
 
 func localTime(text string) string {

@@ -113,6 +113,7 @@ func (c *command) root(version string, streams genericiooptions.IOStreams, args 
 	root.Long = "wherry controls a Wherry cluster: all of kubectl's commands, and the cluster's own."
 	c.flags = flags.WithWrapConfigFn(c.reach)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
+		c.status(), c.why(), c.ui(), c.alerts(),
 		c.cluster(), c.user(), c.doctor(), c.backups(), c.volume(), c.ingress(), c.net(), c.image(), c.testbed(),
 	}}}
 	for _, own := range groups[0].Commands {
@@ -128,7 +129,7 @@ func (c *command) root(version string, streams genericiooptions.IOStreams, args 
 }
 
 func own(name string) bool {
-	return slices.Contains([]string{"cluster", "user", "doctor", "backup", "volume", "ingress", "net", "image", "testbed"}, name)
+	return slices.Contains(strings.Fields("status why ui alerts cluster user doctor backup volume ingress net image testbed"), name)
 }
 
 // command holds what Wherry's own commands share.
@@ -224,7 +225,7 @@ func rejectUnknown(group *cobra.Command) {
 // completeSuggestions rejects unknown subcommands where kubectl accepts them, and adds root's commands for
 // the words that other tools have there.
 func completeSuggestions(root *cobra.Command) {
-	moved := map[string]string{"join": "cluster join", "init": "cluster create", "status": "cluster members", "token": "cluster token"}
+	moved := map[string]string{"join": "cluster join", "init": "cluster create", "dashboard": "ui", "token": "cluster token"}
 	for word, meant := range moved {
 		root.AddCommand(&cobra.Command{Use: word, Hidden: true, DisableFlagParsing: true, RunE: func(*cobra.Command, []string) error {
 			return fmt.Errorf("unknown command %q for \"wherry\"\n\nDid you mean this?\n\twherry %s", word, meant)

@@ -24,8 +24,8 @@ func (c *command) ingress() *cobra.Command {
 	return root
 }
 
-// ingressClient returns a client without a rate limit, since listing routes reads many Secrets one by one.
-func (c *command) ingressClient() (kubernetes.Interface, error) {
+// kubeClient returns a client without a rate limit, since listing routes reads many Secrets one by one.
+func (c *command) kubeClient() (kubernetes.Interface, error) {
 	config, err := c.flags.ToRESTConfig()
 	if err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func (c *command) ingressCA() *cobra.Command {
 		Args:              cobra.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: run(func(ctx context.Context, _ []string) error {
-			kube, err := c.ingressClient()
+			kube, err := c.kubeClient()
 			if err != nil {
 				return err
 			}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"maps"
 	"slices"
@@ -36,7 +35,7 @@ func (c *command) ingressList() *cobra.Command {
 			if all {
 				namespace = metav1.NamespaceAll
 			}
-			kube, err := c.ingressClient()
+			kube, err := c.kubeClient()
 			if err != nil {
 				return err
 			}
@@ -112,14 +111,14 @@ type routeTable struct {
 // rows returns a row for each route of a namespace: by host, and then in the order in which routes are matched.
 func (t routeTable) rows(namespace string) (rows [][]string) {
 	shown := func(s routing.Source) bool { return namespace == metav1.NamespaceAll || s.Namespace == namespace }
-	expiries := t.managedExpiries()
+	managed := ingresses.Managed(pointers(t.objects.managed))
 	for _, name := range slices.Sorted(maps.Keys(t.Hosts)) {
 		h := t.Hosts[name]
 		for _, r := range append(slices.Clip(h.Routes), h.Default) {
 			if r == nil || !shown(r.Source) && (r.Canary == nil || !shown(r.Canary.Source)) {
 				continue
 			}
-			scheme, certificate := "https://", t.certificate(h, expiries)
+			scheme, certificate := "https://", t.certificate(h, managed)
 			if certificate == "" {
 				if certificate = "self-signed"; !r.RedirectToHTTPS {
 					scheme, certificate = "http://", "-"
@@ -177,11 +176,11 @@ func (t routeTable) canary(c *routing.Canary) string {
 }
 
 // certificate describes the certificate of a host; empty means that the host has none of its own.
-func (t routeTable) certificate(h *routing.Host, managed map[string]time.Time) string {
-	switch end, issued := managed[h.Managed]; {
+func (t routeTable) certificate(h *routing.Host, managed map[string]*x509.Certificate) string {
+	switch cert, issued := managed[h.Managed]; {
 	case h.KeyPair != "":
 		source := "Secret " + withoutNamespace(h.KeyPair)
-		if cert := leaf([]byte(t.KeyPairs[h.KeyPair].Certificate)); cert != nil {
+		if cert := ingresses.Leaf([]byte(t.KeyPairs[h.KeyPair].Certificate)); cert != nil {
 			return source + validity(cert.NotAfter)
 		}
 		return source + ", not readable"
@@ -190,36 +189,11 @@ func (t routeTable) certificate(h *routing.Host, managed map[string]time.Time) s
 	case ingresses.FromCA(t.Options, h.Managed):
 		return "ingress CA"
 	case issued:
-		return "ACME" + validity(end)
+		return "ACME" + validity(cert.NotAfter)
 	case t.objects.forbidden[managedCertificates]:
 		return "ACME"
 	}
 	return "ACME, not issued yet"
-}
-
-// managedExpiries returns the expiry of the newest managed certificate for each name.
-func (t routeTable) managedExpiries() map[string]time.Time {
-	out := map[string]time.Time{}
-	for i := range t.objects.managed {
-		if cert := leaf(t.objects.managed[i].Data["value"]); cert != nil {
-			for _, name := range cert.DNSNames {
-				if cert.NotAfter.After(out[name]) {
-					out[name] = cert.NotAfter
-				}
-			}
-		}
-	}
-	return out
-}
-
-// leaf returns the first certificate in PEM, or nil.
-func leaf(text []byte) *x509.Certificate {
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
-			return cert
-		}
-	}
-	return nil
 }
 
 func validity(end time.Time) string {

@@ -15,6 +15,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/report"
 )
 
 func (c *command) volumeList() *cobra.Command {
@@ -69,7 +70,7 @@ func (c *command) lastBackups(ctx context.Context) map[string]string {
 	columns := map[string]string{}
 	for _, s := range list.GetSeries() {
 		if s.GetCurrent() {
-			columns[s.GetNamespace()+"/"+s.GetClaim()] = ago(s.GetLastBackup()) + "\t" + ago(s.GetLastDrill())
+			columns[s.GetNamespace()+"/"+s.GetClaim()] = report.Ago(s.GetLastBackup()) + "\t" + report.Ago(s.GetLastDrill())
 		}
 	}
 	return columns

@@ -57,6 +57,8 @@ type Config struct {
 	Version string
 	// DataLevel returns the level of this member's data directory.
 	DataLevel func() level.Level
+	// Disk says why this member's disk accepts no writes, and why it is slow. It may be nil.
+	Disk func() (unwritable, slow string)
 	// Identify authenticates the calling user, Peer the calling member or node.
 	Identify func(ctx context.Context) (api.User, error)
 	Peer     func(ctx context.Context) (pki.Peer, error)

@@ -45,12 +45,17 @@ func (s *Server) Version(ctx context.Context, _ *wherryv1.VersionRequest) (*wher
 	if p.Role != pki.Member {
 		return nil, apierr.Forbidden("", "", errors.New("only members may request each other's versions"))
 	}
-	return s.version(), nil
+	return s.OwnVersion(), nil
 }
 
-func (s *Server) version() *wherryv1.VersionResponse {
-	return &wherryv1.VersionResponse{Version: version.String(s.cfg.Version), Level: uint32(level.Newest),
-		DataLevel: uint32(s.cfg.DataLevel())}
+// OwnVersion describes this member.
+func (s *Server) OwnVersion() *wherryv1.VersionResponse {
+	r := &wherryv1.VersionResponse{Version: version.String(s.cfg.Version), Level: uint32(level.Newest),
+		DataLevel: uint32(s.cfg.DataLevel()), Time: s.cfg.Now().Unix()}
+	if s.cfg.Disk != nil {
+		r.DiskUnwritable, r.DiskSlow = s.cfg.Disk()
+	}
+	return r
 }
 
 // Upgrade implements wherryv1.ClusterServer.
@@ -146,7 +151,7 @@ func (s *Server) versions(ctx context.Context, snap *store.Snapshot) (list []*wh
 // versionOf returns nil if the member does not answer.
 func (s *Server) versionOf(ctx context.Context, id, address string) *wherryv1.VersionResponse {
 	if id == s.cfg.Self {
-		return s.version()
+		return s.OwnVersion()
 	}
 	ctx, cancel := context.WithTimeout(ctx, decideTimeout)
 	defer cancel()

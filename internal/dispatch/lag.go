@@ -2,8 +2,12 @@ package dispatch
 
 import (
 	"cmp"
+	"maps"
 	"sync"
 	"time"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/assignment"
 )
 
 // lagValidFor is the time after a node's last sign of life for which its lag is known.
@@ -22,6 +26,7 @@ type lag struct {
 	computing time.Time
 	confirmed bool // the node has applied an awaited revision
 	problem   string
+	vitals    assignment.Vitals
 }
 
 // receiveLocked records a sign of life. The time for which the node was away does not count as lag.
@@ -88,4 +93,34 @@ func (s *Server) Lag(node string) (d time.Duration, cause string, known bool) {
 		}
 	}
 	return d, l.problem, l.confirmed
+}
+
+// recordVitals stores what a heartbeat says about the node. An older noded says nothing.
+func (l *lag) recordVitals(h *wherryv1.Heartbeat) {
+	if h.GetTime() == 0 || len(h.GetFullClaims()) > assignment.MaxFullClaims {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	skew := time.Until(time.Unix(h.GetTime(), 0))
+	if l.vitals.SkewSince.IsZero() || (skew-l.vitals.Skew).Abs() >= assignment.MaxSkew {
+		l.vitals.SkewSince = time.Now()
+	}
+	l.vitals.Skew, l.vitals.FullClaims = skew, h.GetFullClaims()
+}
+
+// Vitals returns the recent heartbeats, by node.
+func (s *Server) Vitals() map[string]assignment.Vitals {
+	s.mu.Lock()
+	all := maps.Clone(s.rules)
+	s.mu.Unlock()
+	out := map[string]assignment.Vitals{}
+	for node, r := range all {
+		r.lag.mu.Lock()
+		if time.Since(r.lag.heard) <= lagValidFor && !r.lag.vitals.SkewSince.IsZero() {
+			out[node] = r.lag.vitals
+		}
+		r.lag.mu.Unlock()
+	}
+	return out
 }

@@ -339,6 +339,7 @@ func (se *session) handle(ctx context.Context, m *wherryv1.SessionRequest) error
 	case *wherryv1.SessionRequest_Heartbeat:
 		se.s.recordHeartbeat(se.node)
 		se.rules.lag.heartbeat(m.Heartbeat.GetApplied(), m.Heartbeat.GetProblem())
+		se.rules.lag.recordVitals(m.Heartbeat)
 		se.rules.update(func() { se.rules.heard = time.Now() })
 		return se.push(ctx, &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_HeartbeatAck{HeartbeatAck: &wherryv1.HeartbeatAck{
 			Ca: se.changedCAs(), RemovedMembers: se.changedRemoved(), TokenKey: se.tokenKey(),

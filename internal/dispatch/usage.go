@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -27,9 +28,23 @@ const (
 
 // usage asks nodes for their resource usage and omits unreachable nodes.
 func (s *Server) usage(ctx context.Context, nodes []string) map[string]*wherryv1.UsageResponse {
+	out := map[string]*wherryv1.UsageResponse{}
+	askAll(ctx, s, nodes, &wherryv1.UsageRequest{}, func(node string, u *wherryv1.UsageResponse) { out[node] = u })
+	return out
+}
+
+// History calls visit with the answer of each node that can be reached, one at a time.
+func (s *Server) History(ctx context.Context, nodes []string, r *wherryv1.GetHistoryRequest,
+	visit func(string, *wherryv1.GetHistoryResponse)) {
+	askAll(ctx, s, nodes, r, visit)
+}
+
+func askAll[T any, P interface {
+	*T
+	proto.Message
+}](ctx context.Context, s *Server, nodes []string, request proto.Message, visit func(node string, answer P)) {
 	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
 	defer cancel()
-	out := map[string]*wherryv1.UsageResponse{}
 	places := make(chan struct{}, usageAtOnce)
 	var mu sync.Mutex
 	var group sync.WaitGroup
@@ -40,18 +55,17 @@ func (s *Server) usage(ctx context.Context, nodes []string) map[string]*wherryv1
 		places <- struct{}{}
 		group.Go(func() {
 			defer func() { <-places }()
-			u := &wherryv1.UsageResponse{}
-			if err := s.call(ctx, node, &wherryv1.UsageRequest{}, u); err != nil {
+			u := P(new(T))
+			if err := s.call(ctx, node, request, u); err != nil {
 				s.cfg.Log.Debug("node did not report its resource usage", "node", node, "err", err)
 				return
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			out[node] = u
+			visit(node, u)
 		})
 	}
 	group.Wait()
-	return out
 }
 
 // NodeMetrics returns the resource usage of one node.

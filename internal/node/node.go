@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/events"
@@ -188,8 +189,10 @@ func New(cfg Config, parts Parts) *Node {
 	n.Link = nodelink.New(nodelink.Config{
 		Node: cfg.Name, BootID: bootID(), Members: cfg.Members, Seeds: cfg.Seeds, Dial: parts.Dial,
 		Adopt: parts.Adopt, Removed: parts.Removed, Refused: parts.Refused, Describe: n.describe, Handler: n, Log: parts.Log,
-		TokenKey: func(id string) { n.tokens.signedBy(id) },
-		Applied:  func() (uint64, string) { return n.Net.Applied() },
+		TokenKey:   func(id string) { n.tokens.signedBy(id) },
+		Applied:    func() (uint64, string) { return n.Net.Applied() },
+		FullClaims: func() []*wherryv1.ClaimUsage { return n.Meter.FullClaims() },
+		History:    func(r *wherryv1.GetHistoryRequest) *wherryv1.GetHistoryResponse { return n.Meter.History(r) },
 	})
 	if parts.Images != nil {
 		parts.Images.FollowCluster(n.registries)
@@ -258,6 +261,7 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	if n.parts.Cgroups != nil {
 		n.group.Go(func() { n.measureUsage(ctx) })
 		n.group.Go(func() { n.Meter.Run(ctx) })
+		n.group.Go(func() { n.Meter.Record(ctx) })
 	}
 	errs := make(chan error, 2)
 	n.group.Go(func() { errs <- n.Link.Run(ctx) })

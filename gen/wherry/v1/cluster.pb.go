@@ -2391,7 +2391,12 @@ type VersionResponse struct {
 	Level uint32 `protobuf:"varint,2,opt,name=level,proto3" json:"level,omitempty"`
 	// The level of its data. Programs that do not understand this level refuse to start
 	// with the data.
-	DataLevel     uint32 `protobuf:"varint,3,opt,name=data_level,json=dataLevel,proto3" json:"data_level,omitempty"`
+	DataLevel uint32 `protobuf:"varint,3,opt,name=data_level,json=dataLevel,proto3" json:"data_level,omitempty"`
+	// Why the member's disk accepts no writes, and why it is slow; or empty.
+	DiskUnwritable string `protobuf:"bytes,4,opt,name=disk_unwritable,json=diskUnwritable,proto3" json:"disk_unwritable,omitempty"`
+	DiskSlow       string `protobuf:"bytes,5,opt,name=disk_slow,json=diskSlow,proto3" json:"disk_slow,omitempty"`
+	// The member's clock, in seconds since 1970.
+	Time          int64 `protobuf:"varint,6,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2443,6 +2448,27 @@ func (x *VersionResponse) GetLevel() uint32 {
 func (x *VersionResponse) GetDataLevel() uint32 {
 	if x != nil {
 		return x.DataLevel
+	}
+	return 0
+}
+
+func (x *VersionResponse) GetDiskUnwritable() string {
+	if x != nil {
+		return x.DiskUnwritable
+	}
+	return ""
+}
+
+func (x *VersionResponse) GetDiskSlow() string {
+	if x != nil {
+		return x.DiskSlow
+	}
+	return ""
+}
+
+func (x *VersionResponse) GetTime() int64 {
+	if x != nil {
+		return x.Time
 	}
 	return 0
 }
@@ -2768,12 +2794,15 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x10RotateCAResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x18\n" +
 	"\atrusted\x18\x02 \x01(\fR\atrusted\"\x10\n" +
-	"\x0eVersionRequest\"`\n" +
+	"\x0eVersionRequest\"\xba\x01\n" +
 	"\x0fVersionResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\rR\x05level\x12\x1d\n" +
 	"\n" +
-	"data_level\x18\x03 \x01(\rR\tdataLevel\"(\n" +
+	"data_level\x18\x03 \x01(\rR\tdataLevel\x12'\n" +
+	"\x0fdisk_unwritable\x18\x04 \x01(\tR\x0ediskUnwritable\x12\x1b\n" +
+	"\tdisk_slow\x18\x05 \x01(\tR\bdiskSlow\x12\x12\n" +
+	"\x04time\x18\x06 \x01(\x03R\x04time\"(\n" +
 	"\x0eUpgradeRequest\x12\x16\n" +
 	"\x06finish\x18\x01 \x01(\bR\x06finish\"\xa9\x01\n" +
 	"\x0fUpgradeResponse\x12\x14\n" +

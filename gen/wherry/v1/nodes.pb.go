@@ -767,7 +767,11 @@ type Heartbeat struct {
 	// applying fails.
 	Applied uint64 `protobuf:"varint,2,opt,name=applied,proto3" json:"applied,omitempty"`
 	// Why applying fails, if it does.
-	Problem       string `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	Problem string `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	// The node's clock, in seconds since 1970.
+	Time int64 `protobuf:"varint,4,opt,name=time,proto3" json:"time,omitempty"`
+	// The claims that are at least 90 % full.
+	FullClaims    []*ClaimUsage `protobuf:"bytes,5,rep,name=full_claims,json=fullClaims,proto3" json:"full_claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -821,6 +825,20 @@ func (x *Heartbeat) GetProblem() string {
 		return x.Problem
 	}
 	return ""
+}
+
+func (x *Heartbeat) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *Heartbeat) GetFullClaims() []*ClaimUsage {
+	if x != nil {
+		return x.FullClaims
+	}
+	return nil
 }
 
 // PodStatus is the newest status of one pod. The node repeats it until it is
@@ -3081,7 +3099,7 @@ var File_wherry_v1_nodes_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\n" +
-	"\x15wherry/v1/nodes.proto\x12\twherry.v1\x1a\x19google/protobuf/any.proto\x1a\x16wherry/v1/images.proto\x1a\x14wherry/v1/pods.proto\"H\n" +
+	"\x15wherry/v1/nodes.proto\x12\twherry.v1\x1a\x19google/protobuf/any.proto\x1a\x16wherry/v1/images.proto\x1a\x14wherry/v1/pods.proto\x1a\x16wherry/v1/status.proto\"H\n" +
 	"\x10FindImageRequest\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\x12\x16\n" +
 	"\x06logins\x18\x02 \x03(\tR\x06logins\"E\n" +
@@ -3125,11 +3143,14 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\aboot_id\x18\x04 \x01(\tR\x06bootId\x12\x1a\n" +
 	"\brevision\x18\x05 \x01(\x04R\brevision\x128\n" +
 	"\fregistration\x18\x06 \x01(\v2\x14.google.protobuf.AnyR\fregistration\x12\x14\n" +
-	"\x05level\x18\a \x01(\rR\x05level\"[\n" +
+	"\x05level\x18\a \x01(\rR\x05level\"\xa7\x01\n" +
 	"\tHeartbeat\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x18\n" +
-	"\aproblem\x18\x03 \x01(\tR\aproblem\"\xb9\x01\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x12\n" +
+	"\x04time\x18\x04 \x01(\x03R\x04time\x126\n" +
+	"\vfull_claims\x18\x05 \x03(\v2\x15.wherry.v1.ClaimUsageR\n" +
+	"fullClaims\"\xb9\x01\n" +
 	"\tPodStatus\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
@@ -3354,12 +3375,13 @@ var file_wherry_v1_nodes_proto_goTypes = []any{
 	(*ContainerUsage)(nil),        // 44: wherry.v1.ContainerUsage
 	nil,                           // 45: wherry.v1.NodeStatus.AnnotationsEntry
 	(*anypb.Any)(nil),             // 46: google.protobuf.Any
-	(*ArchivedImage)(nil),         // 47: wherry.v1.ArchivedImage
-	(*LogsRequest)(nil),           // 48: wherry.v1.LogsRequest
-	(*ExecStart)(nil),             // 49: wherry.v1.ExecStart
-	(*ExecResponse)(nil),          // 50: wherry.v1.ExecResponse
-	(*ExecRequest)(nil),           // 51: wherry.v1.ExecRequest
-	(*NodeImage)(nil),             // 52: wherry.v1.NodeImage
+	(*ClaimUsage)(nil),            // 47: wherry.v1.ClaimUsage
+	(*ArchivedImage)(nil),         // 48: wherry.v1.ArchivedImage
+	(*LogsRequest)(nil),           // 49: wherry.v1.LogsRequest
+	(*ExecStart)(nil),             // 50: wherry.v1.ExecStart
+	(*ExecResponse)(nil),          // 51: wherry.v1.ExecResponse
+	(*ExecRequest)(nil),           // 52: wherry.v1.ExecRequest
+	(*NodeImage)(nil),             // 53: wherry.v1.NodeImage
 }
 var file_wherry_v1_nodes_proto_depIdxs = []int32{
 	2,  // 0: wherry.v1.FindImageResponse.holders:type_name -> wherry.v1.ImageHolder
@@ -3373,57 +3395,58 @@ var file_wherry_v1_nodes_proto_depIdxs = []int32{
 	16, // 8: wherry.v1.SessionRequest.event:type_name -> wherry.v1.NodeEvent
 	33, // 9: wherry.v1.SessionRequest.images_reply:type_name -> wherry.v1.ImagesReply
 	46, // 10: wherry.v1.Hello.registration:type_name -> google.protobuf.Any
-	46, // 11: wherry.v1.PodStatus.status:type_name -> google.protobuf.Any
-	46, // 12: wherry.v1.NodeStatus.status:type_name -> google.protobuf.Any
-	45, // 13: wherry.v1.NodeStatus.annotations:type_name -> wherry.v1.NodeStatus.AnnotationsEntry
-	46, // 14: wherry.v1.NodeEvent.event:type_name -> google.protobuf.Any
-	18, // 15: wherry.v1.SessionResponse.welcome:type_name -> wherry.v1.Welcome
-	20, // 16: wherry.v1.SessionResponse.delta:type_name -> wherry.v1.Delta
-	23, // 17: wherry.v1.SessionResponse.status_ack:type_name -> wherry.v1.StatusAck
-	24, // 18: wherry.v1.SessionResponse.open_stream:type_name -> wherry.v1.OpenStream
-	19, // 19: wherry.v1.SessionResponse.heartbeat_ack:type_name -> wherry.v1.HeartbeatAck
-	32, // 20: wherry.v1.SessionResponse.images_call:type_name -> wherry.v1.ImagesCall
-	21, // 21: wherry.v1.Delta.put:type_name -> wherry.v1.NodeObject
-	22, // 22: wherry.v1.Delta.remove:type_name -> wherry.v1.ObjectName
-	46, // 23: wherry.v1.NodeObject.object:type_name -> google.protobuf.Any
-	27, // 24: wherry.v1.OpenStream.logs:type_name -> wherry.v1.LogsOpen
-	28, // 25: wherry.v1.OpenStream.exec:type_name -> wherry.v1.ExecOpen
-	29, // 26: wherry.v1.OpenStream.dial:type_name -> wherry.v1.DialOpen
-	25, // 27: wherry.v1.OpenStream.images:type_name -> wherry.v1.ImagesOpen
-	26, // 28: wherry.v1.OpenStream.blob:type_name -> wherry.v1.BlobOpen
-	47, // 29: wherry.v1.OpenStream.stage:type_name -> wherry.v1.ArchivedImage
-	48, // 30: wherry.v1.LogsOpen.request:type_name -> wherry.v1.LogsRequest
-	49, // 31: wherry.v1.ExecOpen.start:type_name -> wherry.v1.ExecStart
-	50, // 32: wherry.v1.StreamRequest.exec:type_name -> wherry.v1.ExecResponse
-	46, // 33: wherry.v1.StreamRequest.error:type_name -> google.protobuf.Any
-	46, // 34: wherry.v1.StreamRequest.result:type_name -> google.protobuf.Any
-	51, // 35: wherry.v1.StreamResponse.exec:type_name -> wherry.v1.ExecRequest
-	46, // 36: wherry.v1.ImagesCall.request:type_name -> google.protobuf.Any
-	46, // 37: wherry.v1.ImagesReply.response:type_name -> google.protobuf.Any
-	46, // 38: wherry.v1.ImagesReply.error:type_name -> google.protobuf.Any
-	47, // 39: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	52, // 40: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	42, // 41: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
-	43, // 42: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
-	44, // 43: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
-	42, // 44: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
-	10, // 45: wherry.v1.Nodes.Session:input_type -> wherry.v1.SessionRequest
-	30, // 46: wherry.v1.Nodes.Stream:input_type -> wherry.v1.StreamRequest
-	7,  // 47: wherry.v1.Nodes.Relay:input_type -> wherry.v1.RelayRequest
-	5,  // 48: wherry.v1.Nodes.LeaveServices:input_type -> wherry.v1.LeaveServicesRequest
-	0,  // 49: wherry.v1.Nodes.FindImage:input_type -> wherry.v1.FindImageRequest
-	3,  // 50: wherry.v1.Nodes.FetchBlob:input_type -> wherry.v1.FetchBlobRequest
-	17, // 51: wherry.v1.Nodes.Session:output_type -> wherry.v1.SessionResponse
-	31, // 52: wherry.v1.Nodes.Stream:output_type -> wherry.v1.StreamResponse
-	9,  // 53: wherry.v1.Nodes.Relay:output_type -> wherry.v1.RelayResponse
-	6,  // 54: wherry.v1.Nodes.LeaveServices:output_type -> wherry.v1.LeaveServicesResponse
-	1,  // 55: wherry.v1.Nodes.FindImage:output_type -> wherry.v1.FindImageResponse
-	4,  // 56: wherry.v1.Nodes.FetchBlob:output_type -> wherry.v1.FetchBlobResponse
-	51, // [51:57] is the sub-list for method output_type
-	45, // [45:51] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	47, // 11: wherry.v1.Heartbeat.full_claims:type_name -> wherry.v1.ClaimUsage
+	46, // 12: wherry.v1.PodStatus.status:type_name -> google.protobuf.Any
+	46, // 13: wherry.v1.NodeStatus.status:type_name -> google.protobuf.Any
+	45, // 14: wherry.v1.NodeStatus.annotations:type_name -> wherry.v1.NodeStatus.AnnotationsEntry
+	46, // 15: wherry.v1.NodeEvent.event:type_name -> google.protobuf.Any
+	18, // 16: wherry.v1.SessionResponse.welcome:type_name -> wherry.v1.Welcome
+	20, // 17: wherry.v1.SessionResponse.delta:type_name -> wherry.v1.Delta
+	23, // 18: wherry.v1.SessionResponse.status_ack:type_name -> wherry.v1.StatusAck
+	24, // 19: wherry.v1.SessionResponse.open_stream:type_name -> wherry.v1.OpenStream
+	19, // 20: wherry.v1.SessionResponse.heartbeat_ack:type_name -> wherry.v1.HeartbeatAck
+	32, // 21: wherry.v1.SessionResponse.images_call:type_name -> wherry.v1.ImagesCall
+	21, // 22: wherry.v1.Delta.put:type_name -> wherry.v1.NodeObject
+	22, // 23: wherry.v1.Delta.remove:type_name -> wherry.v1.ObjectName
+	46, // 24: wherry.v1.NodeObject.object:type_name -> google.protobuf.Any
+	27, // 25: wherry.v1.OpenStream.logs:type_name -> wherry.v1.LogsOpen
+	28, // 26: wherry.v1.OpenStream.exec:type_name -> wherry.v1.ExecOpen
+	29, // 27: wherry.v1.OpenStream.dial:type_name -> wherry.v1.DialOpen
+	25, // 28: wherry.v1.OpenStream.images:type_name -> wherry.v1.ImagesOpen
+	26, // 29: wherry.v1.OpenStream.blob:type_name -> wherry.v1.BlobOpen
+	48, // 30: wherry.v1.OpenStream.stage:type_name -> wherry.v1.ArchivedImage
+	49, // 31: wherry.v1.LogsOpen.request:type_name -> wherry.v1.LogsRequest
+	50, // 32: wherry.v1.ExecOpen.start:type_name -> wherry.v1.ExecStart
+	51, // 33: wherry.v1.StreamRequest.exec:type_name -> wherry.v1.ExecResponse
+	46, // 34: wherry.v1.StreamRequest.error:type_name -> google.protobuf.Any
+	46, // 35: wherry.v1.StreamRequest.result:type_name -> google.protobuf.Any
+	52, // 36: wherry.v1.StreamResponse.exec:type_name -> wherry.v1.ExecRequest
+	46, // 37: wherry.v1.ImagesCall.request:type_name -> google.protobuf.Any
+	46, // 38: wherry.v1.ImagesReply.response:type_name -> google.protobuf.Any
+	46, // 39: wherry.v1.ImagesReply.error:type_name -> google.protobuf.Any
+	48, // 40: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	53, // 41: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	42, // 42: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
+	43, // 43: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
+	44, // 44: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
+	42, // 45: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
+	10, // 46: wherry.v1.Nodes.Session:input_type -> wherry.v1.SessionRequest
+	30, // 47: wherry.v1.Nodes.Stream:input_type -> wherry.v1.StreamRequest
+	7,  // 48: wherry.v1.Nodes.Relay:input_type -> wherry.v1.RelayRequest
+	5,  // 49: wherry.v1.Nodes.LeaveServices:input_type -> wherry.v1.LeaveServicesRequest
+	0,  // 50: wherry.v1.Nodes.FindImage:input_type -> wherry.v1.FindImageRequest
+	3,  // 51: wherry.v1.Nodes.FetchBlob:input_type -> wherry.v1.FetchBlobRequest
+	17, // 52: wherry.v1.Nodes.Session:output_type -> wherry.v1.SessionResponse
+	31, // 53: wherry.v1.Nodes.Stream:output_type -> wherry.v1.StreamResponse
+	9,  // 54: wherry.v1.Nodes.Relay:output_type -> wherry.v1.RelayResponse
+	6,  // 55: wherry.v1.Nodes.LeaveServices:output_type -> wherry.v1.LeaveServicesResponse
+	1,  // 56: wherry.v1.Nodes.FindImage:output_type -> wherry.v1.FindImageResponse
+	4,  // 57: wherry.v1.Nodes.FetchBlob:output_type -> wherry.v1.FetchBlobResponse
+	52, // [52:58] is the sub-list for method output_type
+	46, // [46:52] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_nodes_proto_init() }
@@ -3433,6 +3456,7 @@ func file_wherry_v1_nodes_proto_init() {
 	}
 	file_wherry_v1_images_proto_init()
 	file_wherry_v1_pods_proto_init()
+	file_wherry_v1_status_proto_init()
 	file_wherry_v1_nodes_proto_msgTypes[10].OneofWrappers = []any{
 		(*SessionRequest_Hello)(nil),
 		(*SessionRequest_Heartbeat)(nil),

@@ -1,5 +1,11 @@
 package assignment
 
+import (
+	"time"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+)
+
 // PortsInUse is the Node annotation that lists the ports used by host programs and by pods' host ports, such
 // as 22/TCP,53/UDP. Load balancers do not use these ports.
 const PortsInUse = "wherry.dev/ports-in-use"
@@ -17,3 +23,17 @@ const RulesOmitted = "wherry.dev/rules-omitted"
 
 // CSINodeIDs is the Node annotation that maps each CSI driver to its ID for the node.
 const CSINodeIDs = "csi.volume.kubernetes.io/nodeid"
+
+// MaxSkew is the difference from which a clock counts as wrong.
+const MaxSkew = time.Minute
+
+// MaxFullClaims limits the claims in a heartbeat.
+const MaxFullClaims = 100
+
+// Vitals is what a node's heartbeats say about it.
+type Vitals struct {
+	// Skew is how far the node's clock is ahead of the member's, and SkewSince when that last changed by MaxSkew.
+	Skew       time.Duration
+	SkewSince  time.Time
+	FullClaims []*wherryv1.ClaimUsage
+}

@@ -41,6 +41,7 @@ type Settings struct {
 	Ingress                             Ingress
 	Registries                          Registries
 	Backup                              Backup
+	AlertGracePeriod                    time.Duration
 }
 
 // LoadBalancerNone is the value of LoadBalancer with which Wherry provides no load balancers.
@@ -111,6 +112,8 @@ var table = []setting{
 			_, err := to.Registries.Parse()
 			return err == nil
 		}},
+	{"alert-grace-period", "5m", "5s to 24h", "How long a problem must last before it causes an alert ([status.md](status.md#alerts)).",
+		value(time.ParseDuration, func(s *Settings) *time.Duration { return &s.AlertGracePeriod })},
 	{"backup-schedule", "0 3 * * *", claims.Schedules,
 		"When the cluster's state and the claims are backed up, by default in the leader's time zone ([backup.md](backup.md)).",
 		schedule(func(s *Settings) *string { return &s.Backup.Schedule })},

@@ -1,8 +1,10 @@
-// Package ttl deletes Events that are older than an hour.
+// Package ttl deletes Events that are older than an hour, and Warnings after a week.
 package ttl
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -19,6 +21,9 @@ var Identity = reconcile.NewIdentity("ttl").Allow("delete", "", "events")
 const (
 	// Life is how long an Event is kept after its last occurrence.
 	Life = time.Hour
+	// WarningLife is the same for a Warning, as long as all Warnings together have at most WarningBytes.
+	WarningLife  = 7 * 24 * time.Hour
+	WarningBytes = 2 << 20
 	// every is the interval of the clean-up.
 	every = time.Minute
 )
@@ -45,19 +50,51 @@ func New(w reconcile.Writer) reconcile.Controller {
 	}
 }
 
-// expired returns the Events that have expired at now.
-func expired(s *store.Snapshot, now time.Time) ([]*api.Record, error) {
-	var out []*api.Record
+// expired returns the Events that have expired at now. Old Warnings alone cause neither a write nor any decoding, so an idle
+// cluster keeps them longer.
+func expired(s *store.Snapshot, now time.Time) (out []*api.Record, _ error) {
+	var warnings []*api.Record
+	size := 0
 	for r := range s.Scan("events", "", api.Key{}) {
-		e, err := store.Decode[*corev1.Event](s, r)
-		if err != nil {
+		if r.Index.Fields.Get("type") == corev1.EventTypeWarning {
+			warnings, size = append(warnings, r), size+r.Len()
+		} else if age, err := ageOf(s, r, now); err != nil {
 			return nil, err
-		}
-		if now.Sub(last(e, now)) >= Life || wallclock.Ahead(e.CreationTimestamp.Time, now) {
+		} else if age >= Life {
 			out = append(out, r)
 		}
 	}
+	if len(out) == 0 && size <= WarningBytes {
+		return nil, nil
+	}
+	// Each namespace keeps its newest Warnings, so that a noisy namespace does not displace the Warnings of the others.
+	slices.SortStableFunc(warnings, func(a, b *api.Record) int { return cmp.Compare(b.Revision, a.Revision) })
+	used, depth := map[string]int{}, map[*api.Record]int{}
+	for _, r := range warnings {
+		used[r.Namespace] += r.Len()
+		depth[r] = used[r.Namespace]
+	}
+	slices.SortStableFunc(warnings, func(a, b *api.Record) int { return depth[b] - depth[a] })
+	for _, r := range warnings {
+		age, err := ageOf(s, r, now)
+		if err != nil {
+			return nil, err
+		}
+		if age >= WarningLife || age >= Life && size > WarningBytes {
+			out = append(out, r)
+		}
+		size -= r.Len()
+	}
 	return out, nil
+}
+
+// ageOf returns the time since an Event's last occurrence. An Event that was created with a wrong clock counts as old.
+func ageOf(s *store.Snapshot, r *api.Record, now time.Time) (time.Duration, error) {
+	e, err := store.Decode[*corev1.Event](s, r)
+	if err != nil || wallclock.Ahead(e.CreationTimestamp.Time, now) {
+		return WarningLife, err
+	}
+	return now.Sub(last(e, now)), nil
 }
 
 // last returns the time of an Event's last occurrence. It ignores the dates of a reporter whose clock is ahead.

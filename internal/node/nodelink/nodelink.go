@@ -122,6 +122,9 @@ type Config struct {
 	// Applied returns the revision up to which the node has applied its assignment, and why applying fails, if it does.
 	// It must not block. If it is nil, heartbeats report no revision.
 	Applied func() (revision uint64, problem string)
+	// FullClaims returns the claims that are nearly full, and History the past usage. They must not block, and may be nil.
+	FullClaims func() []*wherryv1.ClaimUsage
+	History    func(*wherryv1.GetHistoryRequest) *wherryv1.GetHistoryResponse
 	// Adopt is called with the cluster's CAs when a member sends them. It may be nil.
 	Adopt func(cas []byte) error
 	// Removed is called with the keys of members that were removed from the cluster, when a member

@@ -312,7 +312,10 @@ func (se *session) write(ctx context.Context) error {
 const maxProblem = 500
 
 func (l *Link) heartbeat(sequence uint64) *wherryv1.SessionRequest {
-	h := &wherryv1.Heartbeat{Sequence: sequence}
+	h := &wherryv1.Heartbeat{Sequence: sequence, Time: time.Now().Unix()}
+	if l.cfg.FullClaims != nil {
+		h.FullClaims = l.cfg.FullClaims()
+	}
 	if l.cfg.Applied != nil {
 		applied, problem := l.cfg.Applied()
 		h.Applied, h.Problem = applied, strings.ToValidUTF8(fmt.Sprintf("%.*s", maxProblem, problem), "?")

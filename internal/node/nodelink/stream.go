@@ -251,6 +251,9 @@ func (se *session) ask(ctx context.Context, request *anypb.Any) (proto.Message, 
 	if _, ok := m.(*wherryv1.UsageRequest); ok {
 		return h.Usage(ctx)
 	}
+	if r, ok := m.(*wherryv1.GetHistoryRequest); ok && se.l.cfg.History != nil {
+		return se.l.cfg.History(r), nil
+	}
 	if response, err := h.AnswerImages(ctx, m); response != nil || err != nil {
 		return response, err
 	}

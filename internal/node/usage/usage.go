@@ -1,5 +1,5 @@
 // Package usage reports the resource usage of a node and its pods in the kubelet's formats: /stats/summary,
-// /metrics/resource and /metrics/cadvisor. It measures only on request.
+// /metrics/resource and /metrics/cadvisor. It measures on request, and once a minute for the history of the last 24 hours.
 package usage
 
 import (
@@ -80,6 +80,7 @@ type Meter struct {
 	cfg     Config
 	started time.Time
 	wanted  wake.Signal // the sizes of directories
+	history history
 
 	mu       sync.Mutex
 	measured chan struct{} // closed when the directories have been measured; nil until a request waits for that

@@ -69,6 +69,7 @@ func Wherry() Rules {
 			"controllers": {Control, "apiserver reconcile scheduler store pki api base"},
 			"dispatch":    {Control, "apiserver store api base"},
 			"cluster":     {Control, "raftstore apiserver store backup pki api base"},
+			"health":      {Control, "cluster store api base"},
 
 			"node":    {Node, "runtime volumes network dns netns backup pki api base"},
 			"runtime": {Node, "base"},
@@ -79,7 +80,8 @@ func Wherry() Rules {
 
 			"ingress": {Workload, "api base"},
 
-			"cli":     {Tools, "setup testbed cluster network pki api base"},
+			"cli":     {Tools, "setup testbed ui cluster network pki api base"},
+			"ui":      {Tools, "api base"},
 			"setup":   {Tools, "network pki api base"},
 			"testbed": {Tools, "network netns base"},
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
@@ -93,7 +95,7 @@ func Wherry() Rules {
 			// The model.
 			`base/configfile pki/join backup/restic
 			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support api/volumedata
-			api/registration network/vip raftstore/raftlog reconcile/owner`,
+			api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/imports api/kinds/* api/settings backup/job
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
@@ -114,13 +116,13 @@ func Wherry() Rules {
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
 			gateway/discovery gateway/openapi gateway/render gateway/streaming
 			cluster/archiver node/backups node/kubelethttp node/netview node/nodelink
-			setup testbed`,
-			// Parts of the node.
-			`node/netsync node/storage`,
+			health/problems setup testbed ui`,
+			// Parts of the assemblies.
+			`health/alerts node/netsync node/storage`,
 			`node/podworker`,
 			`node/eviction`,
 			// Assemblies.
-			`apiserver/grpcapi cli cluster/member controllers gateway
+			`apiserver/grpcapi cli cluster/member controllers gateway health
 			node`,
 		},
 		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault`,

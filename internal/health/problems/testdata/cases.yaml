@@ -1,0 +1,145 @@
+# Each case is a merge patch for healthy.yaml. problems.txt has the one problem of each case; a case whose name begins with
+# "fine" has none.
+member lost:
+  facts:
+    members:
+    - &c1 {name: c1, voter: true, answers: true, version: v1}
+    - &c2 {name: c2, voter: true, answers: true, version: v1}
+    - &lost {name: c3, voter: true, address: "10.0.0.3:7443"}
+member with a full disk: {facts: {members: [{<<: *c1, unwritable: "its disk is full"}]}}
+member with a slow disk: {facts: {members: [{<<: *c1, slow: "its disk took 3s for a write"}]}}
+members are two: {facts: {members: [*c1, *c2]}}
+members without a majority: {facts: {noLeader: true, members: [*c1, {name: c2, voter: true}, *lost]}}
+members without a leader: {facts: {noLeader: true, members: [*c1, *c2, *lost]}}
+upgrade of only one member: {facts: {members: [*c1, *c2, {name: c3, voter: true, answers: true, version: v2}]}}
+upgrade not finished: {facts: {members: [{<<: *c1, level: 99}]}}
+receiver down: {facts: {receivers: {alerts-ntfy: {error: ntfy.example.com answers 502 Bad Gateway}}}}
+
+node lost: {n1: &off {status: {conditions: [{type: Ready, status: Unknown}]}}, slice: null}
+node lost that is a member: {n2: *off, facts: {members: [*c1, *c2, {name: n2, voter: true}]}}
+node not ready:
+  n2: {status: {conditions: [{type: Ready, status: "False", message: no pod network, lastTransitionTime: &earlier "2030-01-01T11:00:00Z"}]}}
+node with disk pressure: {n1: {status: {conditions: [&ready {type: Ready, status: "True"}, &full {type: DiskPressure, status: "True", message: 3 % free}]}}}
+node with memory pressure: {n1: {status: {conditions: [*ready, {type: MemoryPressure, status: "True", message: 50Mi free}]}}}
+node with too many processes: {n1: {status: {conditions: [*ready, {type: PIDPressure, status: "True", message: 9 free}]}}}
+node with a read-only disk: {n1: {status: {conditions: [*ready, {type: DiskUnwritable, status: "True", message: read-only file system}, *full]}}}
+node with a wrong clock: {facts: {nodes: {n1: {}, n2: {skew: 600000000000}}}}
+member with a wrong clock: {facts: {nodes: {n1: {skew: 600000000000}, n2: {skew: 600000000000}}}}
+
+container crashes:
+  slice: null
+  pod: &crashes
+    status:
+      conditions: null
+      containerStatuses:
+      - {name: main, restartCount: 5, state: &backoff {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 3, message: LOG}}}
+container runs between two crashes:
+  pod:
+    status:
+      containerStatuses:
+      - name: main
+        restartCount: 5
+        state: {running: {startedAt: &now "2030-01-01T12:00:00Z"}}
+        lastState: {terminated: {exitCode: 1, startedAt: *earlier, finishedAt: *earlier}}
+container out of memory:
+  pod: {status: {containerStatuses: [{name: main, state: *backoff, lastState: {terminated: {exitCode: 137, reason: OOMKilled}}}]}}
+container without its program:
+  pod: {status: {containerStatuses: [{name: main, state: *backoff, lastState: {terminated: {exitCode: 128, reason: StartError}}}]}}
+container without its image:
+  pod: {status: {conditions: null, containerStatuses: [{name: main, state: {waiting: {reason: ErrImagePull, message: "not\nfound\e[2J"}}}]}}
+container without its Secret:
+  pod:
+    status:
+      conditions: null
+      containerStatuses: [{name: main, state: {waiting: {reason: CreateContainerConfigError, message: secret "login" not found}}}]
+container not ready: {slice: null, pod: {status: &unready {conditions: null, containerStatuses: [{name: main, state: {running: {}}}]}}}
+pod without its ConfigMap:
+  pod: {status: {phase: Pending, conditions: null}}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: FailedMount, lastTimestamp: *now,
+    message: configmap "site" not found}
+pod failed: {bare: {kind: Pod, metadata: {name: bare}, status: &failed {phase: Failed, containerStatuses: [{name: main, state: {terminated: {exitCode: 2, reason: Error}}}]}}}
+pod too large:
+  pod:
+    spec: {nodeName: null}
+    status: {phase: Pending, conditions: [{type: PodScheduled, reason: Unschedulable, message: "0/2 nodes are available: 2 Insufficient cpu."}]}
+pod kept off by a taint:
+  n1: {spec: {taints: [{key: gpu, value: only, effect: NoSchedule}]}}
+  pod: &pending {spec: {nodeName: null}, status: &unplaced {phase: Pending, conditions: [{type: PodScheduled, reason: Unschedulable}]}}
+pod kept off by a cordon: {n1: {spec: {unschedulable: true}}, pod: *pending, slice: null}
+pod with a wrong nodeSelector: {pod: {spec: {nodeName: null, volumes: null, nodeSelector: {disk: ssd}}, status: *unplaced}}
+pod without its claim: {claim: null, pod: *pending}
+pod without any node: {n1: null, n2: null, claim: null, pod: {spec: {nodeName: null, volumes: null}, status: *unplaced}}
+pods refused: {pod: null, slice: null, deployment: {status: {conditions: [{type: ReplicaFailure, status: "True", message: "exceeded quota: small"}]}}}
+rollout without progress: {deployment: {status: {conditions: [{type: Progressing, reason: ProgressDeadlineExceeded}]}}}
+rollout of a crashing revision: {pod: *crashes, deployment: {status: {replicas: 2, readyReplicas: 1}}}
+job failed:
+  job: {kind: Job, metadata: {name: once}, status: &gaveUp {conditions: [{type: Failed, status: "True", message: Job has reached the specified backoff limit}]}}
+  run: {kind: Pod, metadata: {name: once-a, ownerReferences: [{uid: Job/once}]}, status: *failed}
+cronjob failed:
+  cron: {kind: CronJob, metadata: {name: nightly}, spec: &nightly {schedule: 0 3 * * *, timeZone: UTC}, status: {lastScheduleTime: *earlier}}
+  job: {kind: Job, metadata: {name: nightly-1, ownerReferences: [{kind: CronJob, name: nightly, uid: CronJob/nightly, controller: true}]}, status: *gaveUp}
+cronjob missed: {cron: {kind: CronJob, metadata: {name: nightly}, spec: *nightly}}
+cronjob blocked: {cron: {kind: CronJob, metadata: {name: nightly}, spec: {<<: *nightly, concurrencyPolicy: Forbid}, status: {active: [{name: nightly-1}]}}}
+deletion of a namespace held by a finalizer:
+  namespace: {metadata: {deletionTimestamp: *earlier}}
+  held:
+    kind: ConfigMap
+    metadata:
+      name: held
+      deletionTimestamp: *earlier
+      finalizers: [example.com/cleanup]
+      managedFields: [{manager: dns-operator, fieldsV1: {"f:metadata": {"f:finalizers": {'v:"example.com/cleanup"': {}}}}}]
+deletion of a claim in use: {claim: {metadata: {deletionTimestamp: *earlier, finalizers: [kubernetes.io/pvc-protection]}}}
+
+service with a wrong selector: {service: {spec: {selector: {app: wbe}}}, slice: null}
+service with a wrong port name: {slice: {ports: null}}
+service without an address: {service: {spec: {type: LoadBalancer}}}
+ingress of a stopped workload: {deployment: &stopped {spec: {replicas: 0}}, pod: null, slice: null}
+ingress without its Service: {service: null}
+ingress of an unknown class: {ingress: {spec: {ingressClassName: haproxy}}}
+ingress without an address: {ingress: {status: null}}
+certificate expires: {ingress: &tls {spec: {tls: [{hosts: [shop.example.com], secretName: tls}]}}, certificate: {days: 3}}
+certificate expired: {ingress: *tls, certificate: {days: -1}}
+certificate not issued: {ingress: *tls, settings: {data: {ingress-certificates: "true"}}}
+webhook without its Service:
+  hook: {kind: ValidatingWebhookConfiguration, metadata: {name: policy}, webhooks: [{name: p.example.com, clientConfig: {service: {namespace: shop, name: gone}}}]}
+  deployment: {status: {conditions: [{type: ReplicaFailure, status: "True", message: failed calling webhook "p.example.com"}]}}
+webhook crashes:
+  hook: {kind: MutatingWebhookConfiguration, metadata: {name: policy}, webhooks: [{name: p.example.com, clientConfig: {service: {namespace: shop, name: web}}}]}
+  pod: *crashes
+  slice: null
+api down:
+  api:
+    kind: APIService
+    metadata: {name: v1.example.com}
+    spec: {service: {namespace: shop, name: gone}}
+    status: {conditions: [{type: Available, status: "False", message: service/gone in "shop" is not present}]}
+
+claim of an unknown class: {claim: {spec: {volumeName: null, storageClassName: longhorn}, status: null}, pod: *pending, slice: null}
+claim without a volume: {claim: {spec: {volumeName: null, storageClassName: ""}, status: null}, pod: *pending}
+claim nearly full: {facts: {nodes: {n1: &nearly {fullClaims: [{namespace: shop, name: data, percent: 93}]}}}}
+claim so full that its pod crashes: {facts: {nodes: {n1: {fullClaims: [{namespace: shop, name: data, percent: 100}]}}}, pod: *crashes}
+claim whose volume was deleted: {volume: null, claim: {status: {phase: Lost}}}
+claim on a removed node: {n1: null, pod: *pending}
+backups not set up: {settings: null}
+backup of a claim failed:
+  settings: null
+  series: {state: &good {backup: {succeeded: *earlier}}, claim: &bad {backup: {failures: 1, error: the repository is full}}}
+backups all failed: {settings: null, series: {state: *bad, claim: *bad}}
+backups overdue: {settings: null, series: {state: {}, claim: {}}}
+backup not consistent: {settings: null, series: {state: *good, claim: {backup: {error: "not consistent: the pause of 30s was too short"}}}}
+backup fails its drill:
+  settings: null
+  series: {state: *good, claim: {<<: *good, generations: [{time: *earlier}], drill: {failures: 1, error: a pack is damaged}}}
+
+fine: {}
+fine with backups and a certificate: {settings: null, series: {state: *good, claim: *good}, ingress: *tls, certificate: {days: 30}}
+fine while a pod starts: {slice: null, pod: {metadata: {creationTimestamp: *now}, status: *unready}}
+fine while a pod ends: {pod: {metadata: {deletionTimestamp: *now}, status: *unready}}
+fine with a drained node: {n2: {spec: {unschedulable: true}}}
+fine with a stopped workload: {deployment: *stopped, pod: null, slice: null, ingress: null}
+fine with an unused claim: {spare: {kind: PersistentVolumeClaim, metadata: {name: spare}, spec: {storageClassName: local}}}
+fine although another node calls the claim full: {facts: {nodes: {n2: *nearly}}}
+fine with a silenced workload: {pod: *crashes, slice: null, deployment: {metadata: {annotations: {wherry.dev/silence: "true"}}}}
+fine with a silenced namespace: {pod: *crashes, namespace: {metadata: {annotations: {wherry.dev/silence: "ImagePull, CrashLoop"}}}}
+fine with two members on purpose: {facts: {members: [*c1, *c2]}, settings: {metadata: {annotations: {wherry.dev/silence: TwoMembers}}}}
