@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -46,6 +47,7 @@ type scaled struct {
 	stored            int64   // size of all nodes and pods as protobuf
 	cpu               float64 // controld's share of a processor while nothing changes
 	calls             samples // durations of API calls during the roll
+	status            samples // durations of `wherry status`
 }
 
 // scale measures the control plane with simulated nodes.
@@ -57,7 +59,7 @@ func (b *bench) scale(ctx context.Context) error {
 			"The simulated nodes and the clients use the same processors. Memory is the PSS of controld; "+
 			"beside it, the size of all nodes and pods as protobuf.", podsPerNode, replicas),
 		head: []string{"nodes", "pods", "all nodes Ready", "all pods Running", "roll", "API calls during the roll: p50, p99",
-			"memory", "objects alone", "processor, idle", "goal"},
+			"memory", "objects alone", "processor, idle", "`wherry status`", "goal"},
 	}
 	var all []scaled
 	for _, n := range b.nodes {
@@ -73,7 +75,7 @@ func (b *bench) scale(ctx context.Context) error {
 		}
 		seconds := func(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }
 		t.add(fmt.Sprint(s.nodes), fmt.Sprint(s.pods), seconds(s.joined), seconds(s.ran), seconds(s.roll), s.calls.p50()+", "+s.calls.p99(),
-			mebi(s.resident), mebi(s.stored), fmt.Sprintf("%.1f %%", 100*s.cpu), goals)
+			mebi(s.resident), mebi(s.stored), fmt.Sprintf("%.1f %%", 100*s.cpu), s.status.p50(), goals)
 	}
 	b.out.show(t)
 	if b.root == "" {
@@ -108,6 +110,13 @@ func (b *bench) scaleTo(ctx context.Context, n int) (s scaled, err error) {
 	}
 	if err := d.settled(ctx, &s); err != nil {
 		return s, err
+	}
+	for range 9 {
+		began := time.Now()
+		if out, err := d.Exec(ctx, testbed.Client, "wherry", "status"); !strings.Contains(out, fmt.Sprintf("of %d ready", s.pods)) {
+			return s, errors.Join(err, errors.New("wherry status does not count all pods: "+out))
+		}
+		s.status = append(s.status, time.Since(began))
 	}
 	s.roll, s.calls, err = d.rollOne(ctx)
 	return s, err
