@@ -14,10 +14,12 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/testbed"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // app returns a script that creates a Deployment of a shell script. container and spec are further fields, in YAML.
@@ -77,7 +79,7 @@ func TestRemedies(t *testing.T) {
 		{"JobFailed", "exit code 1", plain + "wherry create job once --image " + busyboxImage + " --dry-run=client -o yaml -- false | " +
 			"sed 's/^spec:/&\\n  backoffLimit: 0/' | wherry apply -f -"},
 		{"ClaimFull", "64Mi", plain + "wherry apply -f - <<'END'" + strings.Replace(database, `[sleep, "100000"]`,
-			`[sh, -c, "cat /dev/zero >/data/file; sleep 100000"]`, 1) + "END"},
+			`[sh, -c, "test -e /data/file || cat /dev/zero >/data/file; sleep 100000"]`, 1) + "END"},
 		{"StuckTerminating", "example.com/hold", plain + `wherry create configmap held
 			wherry patch configmap held -p '{"metadata":{"finalizers":["example.com/hold"]}}'; wherry delete configmap held --wait=false`},
 	}
@@ -102,6 +104,10 @@ func TestRemedies(t *testing.T) {
 			t.Errorf("the cause lacks %q", c.cause)
 		}
 		d.sh(testbed.Client, blanks.Replace(p.GetRemedy())+"\n"+inNamespace(namespace, rolled))
+		if c.reason == "ClaimFull" && !testkit.Capable(t, unix.CAP_SYS_RESOURCE) { // the volume cannot grow while it is mounted
+			d.sh(testbed.Client, inNamespace(namespace,
+				"wherry wait --timeout=5m --for=condition=FileSystemResizePending pvc/data-db-0; wherry delete pod/db-0"))
+		}
 	}
 	for i := range cases {
 		d.awaitProblem(fmt.Sprint("case", i), "")

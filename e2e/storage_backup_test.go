@@ -124,6 +124,6 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 32Mi}}, dat
 	d.soon(testbed.Client, "", "wherry", "volume", "adopt", volume, "adopted")
 	d.sh(testbed.Client, exported("adopted")+`; wherry volume export adopted out
 		list() { (cd $1; stat -c '%N %F %u %g %a %h %s %Y' *; cksum file holes); }; diff <(list in) <(list out)
-		(($(stat -c %b out/holes) < 1000))`)
+		(($(stat -c %b out/holes) < 1000 && $(stat -c %a out) == 700))`)
 	d.prints("user.color=red", "tar -c --xattrs out/tagged")
 }

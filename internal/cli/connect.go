@@ -30,6 +30,9 @@ func (c *command) connect(address string) (*grpc.ClientConn, error) {
 	if err != nil {
 		return nil, err
 	}
+	if config.Impersonate.UserName != "" {
+		return nil, errors.New("--as does not work with this command: use the other user's kubeconfig")
+	}
 	if address == "" {
 		if address, err = grpcAddress(config.Host); err != nil {
 			return nil, err

@@ -213,7 +213,18 @@ func (c *command) writeArchive(ctx context.Context, to string, archive io.Reader
 		return err
 	}
 	if err := runTar(ctx, archive, nil, volumedata.TarArgs("--extract", to, "--ignore-zeros")); err != nil {
-		return fmt.Errorf("%s is incomplete: %w", to, err)
+		return fmt.Errorf("%s is incomplete: %w", to, errors.Join(err, c.confine(to)))
 	}
-	return nil
+	return c.confine(to)
+}
+
+// confine closes a directory to other users if a pod has left a file in it that would give them privileges.
+func (c *command) confine(dir string) error {
+	return filepath.Walk(dir+"/", func(name string, info fs.FileInfo, err error) error {
+		if err == nil && (info.IsDir() || info.Mode()&(fs.ModeDevice|fs.ModeSetuid|fs.ModeSetgid) == 0) {
+			return nil
+		}
+		fmt.Fprintf(c.ErrOut, "Warning: only you may enter %s, because %q may be a device or a setuid program\n", dir, name)
+		return cmp.Or(os.Chown(dir, os.Geteuid(), -1), os.Chmod(dir, 0o700), fs.SkipAll)
+	})
 }

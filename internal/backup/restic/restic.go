@@ -30,7 +30,7 @@ var (
 	// ErrUnfinished means that the creation of the repository was cut off, or that its first files are damaged.
 	ErrUnfinished = errors.New("the repository is unusable")
 	// ErrIncomplete comes with a snapshot that lacks files, because they vanished or could not be read.
-	ErrIncomplete = errors.New("some files could not be read")
+	ErrIncomplete = errors.New("files are missing, because they could not be read or their paths exceed 4096 bytes")
 )
 
 // Repository is one restic repository, and how restic runs on it.

@@ -84,27 +84,30 @@ func (v view) backupVolumes(ctx context.Context, group []*series.Entry) (failed 
 			e, err = v.prepare(ctx, e)
 		}
 		if err != nil {
-			failed = errors.Join(failed, v.finishBackup(ctx, e, job.Result{}, err))
+			failed = errors.Join(failed, v.finishBackup(ctx, e, job.Result{}, v.now, err))
 			continue
 		}
 		ready, j.Volumes = append(ready, e), append(j.Volumes, v.volume(e.Volume, e, ""))
 	}
 	if len(ready) > 0 {
-		for i, r := range v.send(ctx, ready[0].Node, j) {
-			failed = errors.Join(failed, v.finishBackup(ctx, ready[i], r, failure(ready[i].Node, r)))
+		results, took := v.send(ctx, ready[0].Node, j), time.Since(v.now)
+		for i, r := range results {
+			moment := v.now.Add(took - min(max(r.Age, 0), took))
+			failed = errors.Join(failed, v.finishBackup(ctx, ready[i], r, moment, failure(ready[i].Node, r)))
 		}
 	}
 	return failed
 }
 
-func (v view) finishBackup(ctx context.Context, e *series.Entry, r job.Result, err error) error {
+// finishBackup records a result. The backup has no data from after moment, which `restore --at` relies on.
+func (v view) finishBackup(ctx context.Context, e *series.Entry, r job.Result, moment time.Time, err error) error {
 	return v.update(ctx, e, func(s *series.Series) {
 		s.Claim, s.Node, s.Full, s.Locked = e.Claim, e.Node, r.Full, s.Locked || r.Full
 		if err != nil || r.Snapshot.ID == "" {
 			s.Backup.Finish(e.Backup, v.now, r.Note, err)
 			return
 		}
-		s.Add(series.Generation{ID: r.Snapshot.ID, Time: v.now, Consistent: r.Inconsistent == "", Bytes: r.Used})
+		s.Add(series.Generation{ID: r.Snapshot.ID, Time: moment.Truncate(time.Second), Consistent: r.Inconsistent == "", Bytes: r.Used})
 		note := fmt.Sprintf("backup %s, %.1f MB new; %s", r.Snapshot.ID, float64(r.Snapshot.Added)/1e6, r.Note)
 		if r.Inconsistent == "" {
 			s.Backup.Finish(e.Backup, v.now, note, nil)
@@ -118,7 +121,7 @@ func (v view) finishBackup(ctx context.Context, e *series.Entry, r job.Result, e
 func (v view) backupState(ctx context.Context, e *series.Entry) error {
 	r, err := v.saveState(ctx, e)
 	r.Fail(err)
-	return v.finishBackup(ctx, e, r, err)
+	return v.finishBackup(ctx, e, r, time.Now(), err)
 }
 
 func (v view) saveState(ctx context.Context, e *series.Entry) (r job.Result, err error) {

@@ -92,10 +92,13 @@ func (w *Worker) capture(ctx context.Context, list []*volume, maxPause time.Dura
 		return err
 	}
 	if len(clones) == len(list) && w.Local.HasRoom() {
+		cloned := time.Now()
 		finishHooks()
-		if err := w.Local.WhileRoom(ctx, func(ctx context.Context) error {
-			return fromClones(ctx, list, clones, paused)
-		}); !errors.Is(err, local.ErrNoRoom) {
+		err := w.Local.WhileRoom(ctx, func(ctx context.Context) error { return fromClones(ctx, list, clones, paused) })
+		if age := time.Since(cloned); !errors.Is(err, local.ErrNoRoom) {
+			for _, v := range list {
+				v.result.Age = age
+			}
 			return err
 		}
 	}
