@@ -198,7 +198,8 @@ func TestStatusPage(t *testing.T) {
 	admin := d.page()
 	play := func(scene, address string) {
 		t.Helper()
-		d.sh(testbed.Client, fmt.Sprintf("mkdir -p shots; cd shots; HOME=/var/tmp %s %s %s %s", node, script, scene, address))
+		d.sh(testbed.Client, fmt.Sprintf("mkdir -p shots; cd shots; KUBECONFIG=~/.kube/config HOME=/var/tmp %s %s %s %s", node, script,
+			scene, address))
 		for name := range strings.FieldsSeq(d.sh(testbed.Client, "ls shots")) {
 			image := d.on(testbed.Client, "", "cat", "/var/tmp/shots/"+name)
 			d.check(os.WriteFile(filepath.Join(os.Getenv("WHERRY_SCREENSHOTS"), name), []byte(image), 0o644))

@@ -11,7 +11,8 @@ const page = await browser.newPage();
 page.setDefaultTimeout(180_000);
 const faults = [];
 page.on("pageerror", (e) => faults.push(e.message));
-page.on("console", (m) => m.type() === "error" && !m.text().startsWith("Failed to load") && faults.push(m.text()));
+// Chromium also logs the statuses that the scenes expect, and the foreign host.
+page.on("console", (m) => m.type() === "error" && !/^Failed to load|untrustworthy/.test(m.text()) && faults.push(m.text()));
 page.on("request", (r) => r.isNavigationRequest() || r.url().startsWith(root) || r.url().endsWith("favicon.ico") || faults.push(r.url()));
 
 const shows = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();

@@ -53,6 +53,7 @@ func draw(title string, values []float32, capacity float64, format func(float64)
 	top := max(1.2*peak, 0.01)
 	if capacity > 0 {
 		p.Capacity, top = format(capacity), max(capacity, peak)
+		p.Now = strings.TrimSuffix(p.Now, " "+strings.Fields(p.Capacity)[1]) // "1 of 2 GiB"
 	}
 	var points []string
 	step, start := (minutes+plotWidth-1)/plotWidth, 0.0

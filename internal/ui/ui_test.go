@@ -60,7 +60,7 @@ func TestAnnotations(t *testing.T) {
 
 func TestDraw(t *testing.T) {
 	p := draw("", []float32{0, 2048, -1, 1024}, 2048, formatBytes)
-	if p.Line != "M0.0,59.0 60.0,59.0 120.0,1.0M180.0,30.0 240.0,30.0" || p.Now != "1 KiB" || p.Peak != "2 KiB" || p.Span != "4m" {
+	if p.Line != "M0.0,59.0 60.0,59.0 120.0,1.0M180.0,30.0 240.0,30.0" || p.Now != "1" || p.Peak != "2 KiB" || p.Span != "4m" {
 		t.Errorf("%+v", p)
 	}
 	if p = draw("", make([]float32, 1440), 0, formatBytes); strings.Count(p.Line, " ") != plotWidth || p.Span != "24h" {

@@ -111,7 +111,7 @@ func (r *Result) sanitize() {
 		r.Error, r.Snapshot.ID = "the node names an invalid snapshot", ""
 	}
 	for _, text := range []*string{&r.Error, &r.Note, &r.Inconsistent} {
-		*text = fmt.Sprintf("%.*s", maxText, strings.Join(strings.Fields(*text), " "))
+		*text = fmt.Sprintf("%.*s", maxText, strings.Join(strings.Fields(strings.ReplaceAll(*text, "\n", "; ")), " "))
 	}
 }
 

@@ -5,9 +5,12 @@
 package job
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -46,6 +49,14 @@ const (
 	// FirstPass marks a snapshot of a volume that pods could write to.
 	FirstPass = "first-pass"
 )
+
+// ClusterTag and the cluster's ID are the tag of the state's snapshots.
+const ClusterTag = "cluster="
+
+// OwnTag reports whether a tag marks a snapshot that a cluster has made.
+func OwnTag(tag string) bool {
+	return tag == Consistent || tag == FirstPass || strings.HasPrefix(tag, ClusterTag)
+}
 
 // StateRepository is the name of the repository with the cluster's state.
 const StateRepository = "cluster"
@@ -115,4 +126,15 @@ func (j Job) Probe(ctx context.Context, node string) (r Result) {
 		}
 	}
 	return r
+}
+
+// Together marks the backups of one job as not consistent unless all of its claims, whose number is given, show the moment. A restore
+// then prefers an earlier moment for all of them.
+func Together(results []Result, claims int) []Result {
+	if len(results) < claims || slices.ContainsFunc(results, func(r Result) bool { return r.Error+r.Inconsistent != "" }) {
+		for i, r := range results {
+			results[i].Inconsistent = cmp.Or(r.Inconsistent, "another claim of its pod has no backup of the same moment")
+		}
+	}
+	return results
 }

@@ -222,7 +222,14 @@ func (r Repository) Forget(ctx context.Context, snapshots []string) error {
 	if len(snapshots) == 0 {
 		return nil
 	}
-	return r.locked(ctx, sandbox.Command{Args: append([]string{"forget", "--quiet"}, snapshots...)})
+	if err := r.locked(ctx, sandbox.Command{Args: append([]string{"forget", "--quiet"}, snapshots...)}); err != nil {
+		return err
+	}
+	left, err := r.Snapshots(ctx) // some versions ignore a refusal
+	if slices.ContainsFunc(left, func(s Snapshot) bool { return slices.Contains(snapshots, s.ID) }) {
+		return errors.New("the server refuses to delete backups; it may be append-only")
+	}
+	return err
 }
 
 // Prune removes the data that no snapshot needs. On a full repository it removes what it can without writing data.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -52,6 +53,7 @@ func (r Repository) run(ctx context.Context, c sandbox.Command) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	c.Program, c.Memory, c.Cache, c.Background, c.Files = "restic", r.Memory, r.Cache, r.Background, map[string]string{}
+	c.Filter = condense(cancel)
 	c.Env = []string{
 		"RESTIC_PASSWORD=" + strings.TrimSpace(r.Password), // as restic reads a password file
 		"RESTIC_KEY_HINT=" + r.KeyID, "RESTIC_CACHE_DIR=" + sandbox.Cache, fmt.Sprint("GOMAXPROCS=", min(runtime.NumCPU(), 4)),
@@ -78,6 +80,33 @@ func (r Repository) run(ctx context.Context, c sandbox.Command) (err error) {
 	return nil
 }
 
+// condense returns a filter that removes stack traces, JSON and repetitions from restic's messages. It calls giveUp if the repository
+// cannot be opened, which newer versions would retry for 15 minutes.
+func condense(giveUp func(error)) func(string) string {
+	const maxRetries = 4
+	retry, trace := regexp.MustCompile(`^(.*) returned error, retrying after \S+: `),
+		regexp.MustCompile(`^(\t|github.com/|main\.|runtime\.)`)
+	retries := 0
+	return func(line string) string {
+		var m struct{ Message string }
+		switch {
+		case trace.MatchString(line):
+			return ""
+		case json.Unmarshal([]byte(line), &m) == nil && m.Message != "":
+			return m.Message + "\n"
+		case retry.MatchString(line):
+			if line, retries = retry.ReplaceAllString(line, "$1: "), retries+1; retries >= maxRetries &&
+				strings.Contains(line, "<config/") {
+				giveUp(fmt.Errorf("restic: %.400s", strings.TrimSpace(line)))
+			}
+			if retries > 1 {
+				return ""
+			}
+		}
+		return line
+	}
+}
+
 // explain gives an error of restic its cause.
 func (r Repository) explain(err error) error {
 	says := func(pattern string) bool { return regexp.MustCompile("(?i)" + pattern).MatchString(err.Error()) }
@@ -96,7 +125,10 @@ func (r Repository) explain(err error) error {
 		return fmt.Errorf("%w: %w", ErrUnfinished, err)
 	case says("repository is already locked"):
 		return ErrLocked
-	case says("no space left|quota|insufficient storage|storage.*full"):
+	case says(`no space left|quota|insufficient storage|storage.*full|Write: sftp: "Failure"`): // SFTP has no code for a full disk
+		if says("unable to create lock") {
+			return fmt.Errorf("%w at %s, not even to remove backups: free a few megabytes there", ErrFull, r.Location.Address)
+		}
 		return fmt.Errorf("%w: %w", ErrFull, err)
 	case says(`(specified key|specified bucket|file|config/>|repository) does not exist`) && says("config"):
 		return fmt.Errorf("%w: %s has no %s; is its disk mounted?", ErrMissing, r.Location.Address, r.Name)

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/wherry-project/wherry/internal/backup/directory"
+	"github.com/wherry-project/wherry/internal/backup/sandbox"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -137,5 +138,21 @@ func serveSFTP(conn net.Conn, config *ssh.ServerConfig) {
 			_, _ = session.SendRequest("exit-status", false, make([]byte, 4))
 		}
 		session.Close()
+	}
+}
+
+func TestMessages(t *testing.T) {
+	var gaveUp error
+	filter, text := condense(func(err error) { gaveUp = err }), ""
+	const full = `Save(<data/1>) returned error, retrying after 1s: Write: sftp: "Failure" (SSH_FX_FAILURE)` + "\n"
+	for line := range strings.Lines(strings.Repeat(full, 9) + `{"message":"Fatal"}` + "\nmain.main\n\tmain.go:1\n") {
+		text += filter(line)
+	}
+	err := Repository{}.explain(&sandbox.ExitError{Program: "restic", Stderr: text})
+	if err.Error() != `no space left: restic: Save(<data/1>): Write: sftp: "Failure" (SSH_FX_FAILURE) Fatal` || gaveUp != nil {
+		t.Error(err, gaveUp)
+	}
+	if filter("Stat(<config/>) returned error, retrying after 9s: connection refused\n"); gaveUp == nil {
+		t.Error("restic may go on retrying")
 	}
 }

@@ -4,6 +4,7 @@
 package sandbox
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -61,6 +62,8 @@ type Command struct {
 	// If Stdin fails, the program is killed, so that it cannot take a part of its input for all of it.
 	Stdin  io.Reader
 	Stdout io.Writer
+	// Filter, if not nil, replaces each line of the program's messages.
+	Filter func(line string) string
 }
 
 // ExitError describes a program that has failed.
@@ -73,7 +76,8 @@ type ExitError struct {
 
 // Error implements error.
 func (e *ExitError) Error() string {
-	return e.Program + ": " + cmp.Or(strings.Join(strings.Fields(e.Stderr), " "), fmt.Sprint("exit code ", e.Code))
+	text := strings.TrimPrefix(strings.Join(strings.Fields(e.Stderr), " "), e.Program+": ")
+	return e.Program + ": " + cmp.Or(text, fmt.Sprint("exit code ", e.Code))
 }
 
 // Run runs the program. If ctx ends, Run kills the program, waits for its end, and returns the cause.
@@ -87,7 +91,7 @@ func Run(ctx context.Context, c Command) error {
 	defer helpers.Wait()
 	defer cancel(nil)
 
-	var messages ends
+	messages := ends{filter: c.Filter}
 	cmd := exec.CommandContext(ctx, programFile, c.Args...)
 	cmd.Args[0], cmd.Env = c.Program, append([]string{"PATH=/usr/bin:/bin", "HOME=/", "LC_ALL=C.UTF-8"}, c.Env...)
 	cmd.Stdout, cmd.Stderr = c.Stdout, &messages
@@ -206,16 +210,28 @@ func (i input) Read(p []byte) (int, error) {
 }
 
 // ends stores the beginning and the end of a text.
-type ends struct{ text []byte }
+type ends struct {
+	text, line []byte
+	filter     func(string) string
+}
 
 // Write implements io.Writer.
 func (e *ends) Write(p []byte) (int, error) {
-	const each = 400
-	if e.text = append(e.text, p...); len(e.text) > 2*each {
-		e.text = slices.Concat(e.text[:each], []byte(" ... "), e.text[len(e.text)-each:])
+	const each, maxLine = 400, 16 << 10
+	for part := range bytes.Lines(p) {
+		if e.line = append(e.line, part...); part[len(part)-1] != '\n' && len(e.line) < maxLine {
+			continue
+		} else if e.filter != nil {
+			e.line = []byte(e.filter(string(e.line)))
+		}
+		if e.text, e.line = append(e.text, e.line...), nil; len(e.text) > 2*each {
+			e.text = slices.Concat(e.text[:each], []byte(" ... "), e.text[len(e.text)-each:])
+		}
 	}
 	return len(p), nil
 }
 
 // String implements fmt.Stringer.
-func (e *ends) String() string { return strings.ToValidUTF8(string(e.text), "?") }
+func (e *ends) String() string {
+	return strings.ToValidUTF8(fmt.Sprintf("%s%.400s", e.text, e.line), "?")
+}

@@ -78,7 +78,7 @@ func (v view) open(ctx context.Context, r *wherryv1.ConfigureBackupsRequest, res
 	if probe.Exists = err == nil; err != nil && !errors.Is(err, restic.ErrMissing) {
 		return "", fmt.Errorf("open %s: %w", v.Location.Address, err)
 	}
-	if slices.ContainsFunc(list, func(s restic.Snapshot) bool { return !slices.Contains(s.Tags, clusterTag+v.Cluster) }) {
+	if slices.ContainsFunc(list, func(s restic.Snapshot) bool { return !slices.Contains(s.Tags, job.ClusterTag+v.Cluster) }) {
 		return "", fmt.Errorf("%s has the backups of another cluster: choose another directory or bucket, "+
 			"or bring that cluster back with `wherry cluster create --restore`", v.Location.Address)
 	}

@@ -16,11 +16,8 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/series"
 )
 
-// stateFile is the name of the state in its snapshots, whose tag is clusterTag and the cluster's ID.
-const (
-	stateFile  = "state.gz"
-	clusterTag = "cluster="
-)
+// stateFile is the name of the state in its snapshots.
+const stateFile = "state.gz"
 
 // verify returns an error unless the location still has the repository that was configured.
 func (v view) verify(ctx context.Context) error {
@@ -91,7 +88,7 @@ func (v view) backupVolumes(ctx context.Context, group []*series.Entry) (failed 
 	}
 	if len(ready) > 0 {
 		results, took := v.send(ctx, ready[0].Node, j), time.Since(v.now)
-		for i, r := range results {
+		for i, r := range job.Together(results, len(group)) {
 			moment := v.now.Add(took - min(max(r.Age, 0), took))
 			failed = errors.Join(failed, v.finishBackup(ctx, ready[i], r, moment, failure(ready[i].Node, r)))
 		}
@@ -140,7 +137,7 @@ func (v view) saveState(ctx context.Context, e *series.Entry) (r job.Result, err
 	defer writing.Wait()
 	defer from.Close()
 	writing.Go(func() { to.CloseWithError(src.WriteStream(to)) })
-	r.Snapshot, err = v.repository(e).Backup(ctx, restic.Source{Stream: from, File: stateFile, Tag: clusterTag + v.Cluster})
+	r.Snapshot, err = v.repository(e).Backup(ctx, restic.Source{Stream: from, File: stateFile, Tag: job.ClusterTag + v.Cluster})
 	r.Used, r.Note = r.Snapshot.Bytes, fmt.Sprint("revision ", src.State.Revision())
 	return r, err
 }

@@ -50,6 +50,7 @@ func Merge(known []Generation, snapshots []restic.Snapshot, now time.Time) (merg
 	for _, s := range slices.Backward(snapshots) {
 		switch first := slices.Contains(s.Tags, job.FirstPass); {
 		case slices.ContainsFunc(known, func(g Generation) bool { return g.ID == s.ID }):
+		case !slices.ContainsFunc(s.Tags, job.OwnTag): // somebody has added it by hand
 		case first && parents[s.ID]:
 			superseded = append(superseded, s.ID)
 		case len(merged) < maxGenerations && !wallclock.Ahead(s.Time, now):

@@ -62,6 +62,7 @@ func TestRetention(t *testing.T) {
 func TestMerge(t *testing.T) {
 	first, second := []string{job.FirstPass}, []string{job.Consistent}
 	merged, superseded := Merge([]Generation{{ID: "gone"}, {ID: "quiet"}, {ID: "second"}}, []restic.Snapshot{
+		{ID: "manual", Tags: []string{"mine"}},
 		{ID: "quiet", Tags: first}, {ID: "first", Tags: first, Parent: "quiet"}, {ID: "second", Tags: second, Parent: "first"},
 		{ID: "forged", Tags: second, Parent: "quiet", Time: start.AddDate(1, 0, 0)},
 		{ID: "cut", Tags: first, Parent: "second", Time: start},

@@ -63,7 +63,8 @@ func (s *Storage) ImportVolume(ctx context.Context, v *corev1.PersistentVolume, 
 	case err == nil, errors.Is(err, apierr.ErrConflict):
 		return err
 	case strings.Contains(err.Error(), "No space left"), strings.Contains(err.Error(), "Wrote only"):
-		return apierr.New(apierr.ErrInvalid, "the files do not fit into %s: use a larger claim", v.Spec.Capacity.Storage())
+		return apierr.New(apierr.ErrInvalid, "the files do not fit into %s, which holds one file for each 16 KiB: use a larger claim",
+			v.Spec.Capacity.Storage())
 	}
 	return apierr.New(apierr.ErrInvalid, "%w", err)
 }
