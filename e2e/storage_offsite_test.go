@@ -179,6 +179,11 @@ func TestOffsiteFaults(t *testing.T) {
 	}
 	d.prints("\nfirst$", "wherry backup drill; wherry backup restore data-db-0 --as old --at "+first+"; "+exported("old"))
 
+	d.sh(testbed.Client, "wherry exec db-0 -- truncate -s 1000G /data/holes; timeout 20 wherry backup now data-db-0 || true")
+	d.prints("data-db-0 .* running", "wherry backup list")
+	d.sh(testbed.Client, `wherry exec db-0 -- rm /data/holes; wherry annotate pvc/data-db-0 wherry.dev/backup-schedule=never
+		timeout 300 wherry backup now old; wherry annotate pvc/data-db-0 wherry.dev/backup-schedule-`)
+
 	count := func() string { return d.sh(testbed.Client, "wherry backup list data-db-0 2>/dev/null | tail -n 1") }
 	before := count()
 	d.sh(testbed.Client, "wherry -n kube-system create configmap wherry --from-literal=backup-schedule='* * * * *'")

@@ -48,9 +48,11 @@ func printSeries(w io.Writer, list []*wherryv1.BackupSeries) {
 	fmt.Fprintln(w, "NAMESPACE\tCLAIM\tGENERATIONS\tBACKUP\tDRILL\tSTATUS")
 	for _, s := range list {
 		status := "next at " + localTime(s.GetNextBackup())
-		switch {
+		switch next, err := time.Parse(time.RFC3339, s.GetNextBackup()); {
 		case !s.GetCurrent():
 			status = "ended; stays until `wherry backup forget`"
+		case err == nil && time.Until(next) <= 0:
+			status = "running, or waiting for its turn"
 		case len(s.GetProblems()) > 0:
 			status = "needs attention"
 		case s.GetNextBackup() == "":

@@ -281,7 +281,8 @@ func (c ContainerConfig) Validate() error {
 	}
 	for _, e := range c.Env {
 		if i := strings.IndexByte(e, '='); i < 1 || strings.IndexByte(e, 0) >= 0 {
-			return fmt.Errorf("environment entry %q is not NAME=value: %w", e, ErrInvalid)
+			name, _, _ := strings.Cut(e, "=") // the value may be secret
+			return fmt.Errorf("environment entry %q is not NAME=value, or contains a zero byte: %w", name, ErrInvalid)
 		}
 	}
 	if c.UnmaskedProc && c.FirstID == 0 {

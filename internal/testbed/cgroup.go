@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -198,6 +199,7 @@ func cgroupProcesses(all []hierarchy, rel string) []int {
 // killProcesses kills all processes of rel and waits until they have ended.
 func killProcesses(ctx context.Context, all []hierarchy, rel string) error {
 	thaw(all, rel)
+	began := time.Now()
 	retry := backoff.Backoff{First: time.Millisecond, Last: 50 * time.Millisecond}
 	for {
 		pids := cgroupProcesses(all, rel)
@@ -208,9 +210,29 @@ func killProcesses(ctx context.Context, all []hierarchy, rel string) error {
 			if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 				return fmt.Errorf("kill process %d: %w", pid, err)
 			}
+			if time.Since(began) > time.Second {
+				thawVolumes(pid)
+			}
 		}
 		if err := retry.Wait(ctx); err != nil {
 			return fmt.Errorf("processes %v do not exit: %w", pids, err)
+		}
+	}
+}
+
+// thawVolumes thaws the claims of a process, which cannot die while it writes to a volume that a killed noded has left frozen.
+func thawVolumes(pid int) {
+	const fiThaw = 0xc0045878                                     // FITHAW
+	mounts, _ := os.ReadFile(fmt.Sprintf("/proc/%d/mounts", pid)) // the process may have ended
+	for line := range strings.Lines(string(mounts)) {
+		f := strings.Fields(line)
+		if image, _ := os.ReadFile("/sys/block/" + filepath.Base(f[0]) + "/loop/backing_file"); !bytes.Contains(image,
+			[]byte("/volumes/")) {
+			continue
+		}
+		if fd, err := unix.Open(fmt.Sprintf("/proc/%d/root%s", pid, f[1]), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0); err == nil {
+			_ = unix.IoctlSetInt(fd, fiThaw, 0) // most volumes are not frozen
+			unix.Close(fd)
 		}
 	}
 }

@@ -29,8 +29,9 @@ const (
 	Copies          = LocalDriver + "/copies"
 	CopiesFinalizer = LocalDriver + "/copies"
 	// RestoreFrom requests a restore, as SERIES/SNAPSHOT/ANY-UNIQUE-TEXT. The leader removes the annotation when the volume has the
-	// data, or when it gives up. RestoreError then says why it gave up, and until then why the last attempt failed.
-	RestoreFrom  = LocalDriver + "/restore-from"
+	// data, or when it gives up.
+	RestoreFrom = LocalDriver + "/restore-from"
+	// RestoreError says why the last attempt of a restore failed.
 	RestoreError = LocalDriver + "/restore-error"
 	// CopyOf names the volume whose data a new volume is to get, until they have arrived.
 	CopyOf = LocalDriver + "/copy-of"

@@ -53,10 +53,11 @@ func Age(text string) string {
 	return duration.HumanDuration(max(time.Since(t), 0))
 }
 
-// A receiver of alerts is a Secret in kube-system whose label ReceiverLabel has its type, and whose key URLKey has its URL.
 const (
+	// ReceiverLabel makes a Secret in kube-system a receiver of alerts. Its value is the type.
 	ReceiverLabel = "wherry.dev/alerts"
-	URLKey        = "url"
+	// URLKey is the key of the receiver's URL in that Secret.
+	URLKey = "url"
 )
 
 // The types of receivers.
@@ -127,4 +128,14 @@ func Sentence(cause string) string {
 		cause = strings.ToUpper(cause[:1]) + cause[1:]
 	}
 	return strings.TrimSuffix(cause, ".") + "."
+}
+
+// WithoutValues cuts a node's message about a container where it quotes a command or a subPath, in which variables were expanded.
+func WithoutValues(message string) string {
+	for quote, rest := range map[string]string{`subPath "`: "a subPath cannot be used", `exec: "`: "the command cannot be started"} {
+		if before, _, found := strings.Cut(message, quote); found {
+			message = before + rest
+		}
+	}
+	return message
 }

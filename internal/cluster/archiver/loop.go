@@ -39,7 +39,9 @@ type task struct {
 	// urgent tasks cancel the other tasks that have what they need.
 	urgent bool
 	run    func(context.Context) error
-	cancel func()
+	// obsolete, if not nil, reports whether the running task is no longer wanted.
+	obsolete func(view) bool
+	cancel   func()
 }
 
 // loop is the state of Run.
@@ -95,6 +97,11 @@ func (l *loop) step(ctx context.Context, wakeUp func()) (view, time.Duration, er
 	maps.DeleteFunc(l.delays, func(id string, _ delay) bool {
 		return !slices.ContainsFunc(planned, func(t task) bool { return t.id == id })
 	})
+	for _, t := range l.running {
+		if t.obsolete != nil && t.obsolete(v) {
+			t.cancel()
+		}
+	}
 	reserved := map[string]bool{}
 	for _, t := range planned {
 		if wait := time.Until(l.delays[t.id].until); wait > 0 {

@@ -67,6 +67,12 @@ func (v view) planBackups() (tasks []task) {
 		group := v.group(e)
 		t := task{id: "backup " + e.Name, needs: []string{"backup on " + e.Node},
 			run: func(ctx context.Context) error { return v.backupVolumes(ctx, group) }}
+		t.obsolete = func(later view) bool { // a claim was deleted or has opted out
+			return slices.ContainsFunc(group, func(was *series.Entry) bool {
+				is := later.Find(was.Name)
+				return was.Current() && (is == nil || !is.Current() || is.OptedOut() && !was.OptedOut())
+			})
+		}
 		for _, member := range group {
 			planned[member], t.needs = true, append(t.needs, member.Name)
 		}

@@ -33,9 +33,11 @@ func (t Task) retry(first time.Duration, now time.Time) bool {
 // OptedOut reports whether an annotation turns the backups of a claim off.
 func (e *Entry) OptedOut() bool { return e.annotated && e.backups == nil }
 
-// NextBackup returns the next time on the schedule, or zero.
+// NextBackup returns the next time on the schedule, now while a backup is due or running, or zero.
 func (e *Entry) NextBackup(now time.Time) time.Time {
-	if e.backups == nil {
+	if e.Backup.Pending() || e.BackupDue(now) {
+		return now
+	} else if e.backups == nil {
 		return time.Time{}
 	}
 	return e.backups.Next(now.Local())

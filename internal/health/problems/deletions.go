@@ -18,7 +18,7 @@ import (
 // deletions finds the objects that stay Terminating.
 func (f *finder) deletions() {
 	var stuck []*Finding
-	// blocking has a stuck object for each namespace, resource and owner's UID. Their names cannot be confused.
+	// blocking has a stuck object for each namespace, resource and owner.
 	blocking := map[string]*Finding{}
 	for _, resource := range slices.Sorted(f.snap.Resources()) {
 		for r := range f.snap.Raw().Scan(resource, "", api.Key{}) {
@@ -28,8 +28,9 @@ func (f *finder) deletions() {
 			if obj := f.snap.Lookup(r.Key); obj != nil && obj.GetDeletionTimestamp() != nil {
 				one := f.deletion(r.Key, obj)
 				stuck = append(stuck, one)
-				for _, waiter := range append([]string{"namespaces/" + r.Namespace, definitions + "/" + resource}, r.Index.Owners...) {
-					blocking[waiter] = one
+				blocking["namespaces/"+r.Namespace], blocking[definitions+"/"+resource] = one, one
+				for _, uid := range r.Index.Owners {
+					blocking[r.Namespace+" "+uid] = one
 				}
 			}
 		}
@@ -37,7 +38,7 @@ func (f *finder) deletions() {
 	alike, apiDown := map[string]*Finding{}, slices.IndexFunc(f.Findings, func(o *Finding) bool { return o.Reason == "APIDown" })
 	for _, one := range stuck {
 		r, _ := f.snap.Get(one.Key)
-		if one.under(blocking[one.Resource+"/"+one.Name]).under(blocking[r.UID]); one.Resource == claimsKey {
+		if one.under(blocking[one.Resource+"/"+one.Name]).under(blocking[r.Namespace+" "+r.UID]); one.Resource == claimsKey {
 			f.heldClaim(one)
 		}
 		if one.Resource == "namespaces" && apiDown >= 0 { // its objects there cannot be deleted

@@ -1,6 +1,7 @@
 package problems
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -45,9 +46,10 @@ func (f *finder) webhook(key api.Key, name string, ref *admissionv1.ServiceRefer
 			victims = append(victims, other)
 		}
 	}
+	const reported = "calls to it fail"
 	why, since := "", time.Time{}
-	if len(victims) > 0 {
-		why, since = "calls to it fail", victims[0].Since
+	if slices.ContainsFunc(victims, func(v *Finding) bool { return len(v.sources) == 0 }) { // users can forge Events
+		why, since = reported, victims[0].Since
 	}
 	if ref != nil {
 		at := keyOf(services, ref.Namespace, ref.Name)
@@ -67,6 +69,9 @@ func (f *finder) webhook(key api.Key, name string, ref *admissionv1.ServiceRefer
 			map[bool]string{true: "are refused", false: "pass unchecked"}[refuses], why)
 		one.fix("Repair its server or, if that was uninstalled, delete it", "delete %s",
 			strings.ToLower(one.Kind)+"/"+key.Name).Critical = refuses
+		if why == reported {
+			one.fix("Check its address and its certificate", "describe %s", strings.ToLower(one.Kind)+"/"+key.Name)
+		}
 	}
 	for _, v := range victims { // first, since a webhook may refuse its own pods
 		v.under(one)

@@ -98,7 +98,7 @@ func (f *finder) nodes() {
 		if n.Annotations[claims.LocalCapacity] != "0" {
 			continue
 		}
-		if e := f.event(types.UID(n.Name), corev1.EventTypeWarning); e.Reason == "VolumeDirMissing" &&
+		if e := f.event(&metav1.ObjectMeta{UID: types.UID(n.Name)}, corev1.EventTypeWarning); e.Reason == "VolumeDirMissing" &&
 			f.recent(e.LastTimestamp.Time, time.Hour) {
 			f.add(key, e.Reason, e.FirstTimestamp.Time, "the disk with the data of its claims is not mounted").about("volumes").critical().
 				run("Mount it", "ssh %s sudo mount -a", n.Name)

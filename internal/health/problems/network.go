@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -33,10 +34,13 @@ func (f *finder) services() {
 		}
 		if s.Spec.Type == corev1.ServiceTypeLoadBalancer && len(s.Status.LoadBalancer.Ingress) == 0 {
 			one := f.add(key, "NoAddress", s.CreationTimestamp.Time, "it has no external address").about("address").critical().
-				quote(f.event(s.UID, corev1.EventTypeWarning)).
+				quote(f.event(s, corev1.EventTypeWarning)).
 				fix("Choose a free port, or give Services their own addresses by the setting load-balancer-addresses", "edit service/%s",
 					s.Name)
 			one.under(f.find(key, "")).Quiet = f.recent(one.Since, moment)
+			if class := s.Spec.LoadBalancerClass; class != nil {
+				one.Advice = clip("Start the controller of its loadBalancerClass " + *class + ", or do without that class")
+			}
 		}
 	}
 }
@@ -70,7 +74,8 @@ func (f *finder) noEndpoints(key api.Key, s *corev1.Service) {
 		}
 	}
 	for _, t := range f.templates[s.Namespace] {
-		if selector.Matches(t.labels) { // its pods come and go
+		if selector.Matches(t.labels) || strings.HasPrefix(s.Spec.Selector[appsv1.StatefulSetPodNameLabel],
+			t.key.Name+"-") { // its pods come and go
 			one.under(f.find(t.key, "")).fix("Look at its workload", "get %s", t.key.Resource+"/"+t.key.Name).Quiet = true
 			return
 		}
@@ -116,6 +121,7 @@ func (f *finder) ingresses() {
 		case invalid[ing.UID] != "":
 			one = f.add(key, "InvalidIngress", since, "%s", invalid[ing.UID]).fix("Create what is missing, or correct it",
 				"edit ingress/%s", ing.Name)
+			one.Critical = !ours || strings.Contains(one.Cause, "503")
 		case ours && entry != nil:
 			one = f.add(key, "NoAddress", entry.Since, "the cluster's ingress proxy cannot be reached").under(entry).critical()
 		case len(ing.Status.LoadBalancer.Ingress) == 0:
@@ -197,7 +203,7 @@ func (f *finder) certificate(key api.Key, host string, h *routing.Host, cert *x5
 		return one.fix("Replace it", "create secret tls %s --cert=CERT --key=KEY --dry-run=client -o yaml | wherry apply -f -",
 			path.Base(h.KeyPair))
 	}
-	if e := f.event(ing.UID, corev1.EventTypeWarning); e.Reason == "CertificateFailed" {
+	if e := f.event(ing, corev1.EventTypeWarning); e.Reason == "CertificateFailed" {
 		one.quote(e).Quiet = false
 	}
 	return one.fix("The cluster keeps trying. Check the name's DNS record and port 80", "describe ingress/%s", key.Name)

@@ -3,6 +3,7 @@ package problems
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/report"
 )
 
 // pods gives each workload with pods in trouble one finding, which is that of its worst pod.
@@ -151,9 +153,9 @@ func (f *finder) pod(key api.Key, p *corev1.Pod, owner, down *Finding) *Finding 
 	case down != nil:
 		return f.draft(key, "NodeUnavailable", down.Since, "its node is not available").under(down)
 	case p.Spec.NodeName == "":
-		return f.unscheduled(key, p, owner)
+		return f.unscheduled(key, p, owner).reach(p, owner)
 	}
-	one := f.unready(key, p, owner, since)
+	one := f.unready(key, p, owner, since).reach(p, owner)
 	if disk := f.find(nodeKey(p.Spec.NodeName), "disk"); disk != nil && disk.Critical {
 		one.under(disk)
 	}
@@ -207,7 +209,7 @@ func (f *finder) unready(key api.Key, p *corev1.Pod, owner *Finding, since time.
 			return one
 		}
 	}
-	e := f.event(p.UID, corev1.EventTypeWarning)
+	e := f.event(p, corev1.EventTypeWarning)
 	if e.LastTimestamp.Time.Before(since.Add(-time.Minute)) || e.Reason == "FailedScheduling" || e.Reason == "NodeNotReady" {
 		e = &corev1.Event{}
 	}
@@ -230,7 +232,7 @@ func (f *finder) unready(key api.Key, p *corev1.Pod, owner *Finding, since time.
 		one.fix("See what it waits for", "logs %s -c %s", p.Name, c.Name).Log = &wherryv1.ContainerLog{Pod: p.Name, Container: clip(c.Name)}
 	case p.Status.Phase == corev1.PodRunning && owner.Resource != jobs && owner.Resource != cronJobs:
 		one.Reason, one.Cause, wait = "NotReady", "it is not ready", patience
-	case e.Message != "" && e.Reason != "Unhealthy" && !strings.HasSuffix(e.Reason, "Hook") && e.Reason == f.event(p.UID, "").Reason:
+	case e.Message != "" && e.Reason != "Unhealthy" && !strings.HasSuffix(e.Reason, "Hook") && e.Reason == f.event(p, "").Reason:
 		createMissing(one.quote(e))
 	default:
 		one.Cause, wait = "it is still starting; perhaps its image is large", 10*patience
@@ -271,13 +273,14 @@ func (f *finder) container(key api.Key, p *corev1.Pod, c corev1.ContainerStatus,
 		return f.draft(key, "ImagePull", since, "the image %s cannot be pulled: %s", spec.Image, cmp.Or(detail, w.Message)).
 			fix("Check the registry and its login, or correct the name", "set image %s %s=IMAGE", owner.target(), c.Name)
 	case strings.HasPrefix(w.Reason, "CreateContainer"):
-		return createMissing(f.draft(key, "InvalidConfig", since, "container %s cannot be created: %s", c.Name, w.Message).
+		return createMissing(f.draft(key, "InvalidConfig", since, "container %s cannot be created: %s", c.Name,
+			report.WithoutValues(w.Message)).
 			fix("Correct the manifest", "edit %s", owner.target()))
 	case !f.crashing(c):
 		return nil
 	}
 	last := cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)
-	e := f.event(p.UID, corev1.EventTypeWarning)
+	e := f.event(p, corev1.EventTypeWarning)
 	if since = last.FinishedAt.Time; e.Reason == "BackOff" {
 		since = e.FirstTimestamp.Time
 	}
@@ -289,15 +292,16 @@ func (f *finder) container(key api.Key, p *corev1.Pod, c corev1.ContainerStatus,
 	case last.Reason == "OOMKilled" && !limit.IsZero():
 		one.Reason, one.Cause = "OutOfMemory", fmt.Sprintf("container %s was killed because it needed more than its %s of memory",
 			spec.Name, limit)
-		one.resize(owner, "Raise its limit", c.Name, "--limits=memory="+doubled(limit))
+		one.fix("Raise its limit", setResources, owner.target(), c.Name, "--limits=memory="+doubled(limit))
 	case last.Reason == "OOMKilled":
 		one.Reason, one.Cause = "OutOfMemory", "container "+spec.Name+" was killed because its pod or its node had no memory left"
-		one.resize(owner, "Reserve the memory that it needs", c.Name, "--requests=memory=SIZE")
+		one.fix("Reserve the memory that it needs", setResources, owner.target(), c.Name, "--requests=memory=SIZE")
 	case last.Reason == "StartError":
 		one.Cause, one.Log = "container "+spec.Name+" cannot start its program, which is missing or not executable", nil
 		one.fix("Correct the command or the image; the pod's Events have the details", "edit %s", owner.target())
-	case spec.LivenessProbe != nil && slices.Contains([]int32{0, 137, 143}, last.ExitCode):
-		one.Cause += ", probably because its liveness probe fails"
+	case killers(spec) != "" && slices.Contains([]int32{0, 137, 143}, last.ExitCode):
+		one.Cause += ", probably because its " + killers(spec) + " fails"
+		one.fix("The pod's Events have the details", "events --for pod/%s", p.Name)
 	case last.ExitCode == 0:
 		one.Cause += "; a program that is meant to end belongs in a Job"
 	}
@@ -305,10 +309,27 @@ func (f *finder) container(key api.Key, p *corev1.Pod, c corev1.ContainerStatus,
 	return one
 }
 
-// resize sets a remedy that changes the resources of a container. A pod and a Job cannot be changed in that way.
-func (f *Finding) resize(owner *Finding, advice, container, flag string) *Finding {
-	if owner.Resource == pods || owner.Resource == jobs {
-		return f.fix(advice+" in the manifest. Before you apply that again, delete the object", "delete %s", owner.target())
+// killers names the checks whose failure makes a node stop a container.
+func killers(c corev1.Container) string {
+	checks := map[string]bool{"liveness probe": c.LivenessProbe != nil, "startup probe": c.StartupProbe != nil,
+		"postStart hook": c.Lifecycle != nil && c.Lifecycle.PostStart != nil}
+	maps.DeleteFunc(checks, func(_ string, has bool) bool { return !has })
+	return strings.Join(slices.Sorted(maps.Keys(checks)), " or ")
+}
+
+const setResources = "set resources %s -c %s %s"
+
+// reach completes a remedy that changes the template of a pod's owner, if that alone would not replace the pod.
+func (f *Finding) reach(p *corev1.Pod, owner *Finding) *Finding {
+	wherry := "wherry -n " + f.Namespace
+	switch has := func(verb string) bool { return strings.HasPrefix(f.Remedy, wherry+" "+verb) }; {
+	case !has("set") && !has("edit"):
+	case owner.Resource == jobs, owner.Resource == pods && !has("set image"):
+		f.fix(f.Advice+". It cannot be changed, so delete it before you apply its manifest again", "delete %s", owner.target())
+	case owner.Resource == cronJobs:
+		f.Remedy += " && " + wherry + " delete job/" + metav1.GetControllerOf(p).Name
+	case owner.Resource == replicaSets, owner.Resource == statefulSets && !podstate.Ready(p):
+		f.Remedy += " && " + wherry + " delete pod/" + p.Name
 	}
-	return f.fix(advice, "set resources %s -c %s %s", owner.target(), container, flag)
+	return f
 }

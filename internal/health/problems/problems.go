@@ -15,12 +15,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/ingresses/view"
+	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
@@ -193,9 +193,9 @@ type finder struct {
 	*Report
 	snap *store.Snapshot
 	now  time.Time
-	// allNodes is sorted by name. events has the newest Event by UID, and the newest Warning by UID and type.
+	// allNodes is sorted by name. events has the newest Event by namespace, UID and type.
 	allNodes []*corev1.Node
-	events   map[[2]string]*api.Record
+	events   map[[3]string]*api.Record
 	// templates has the workloads of each namespace.
 	templates map[string][]template
 }
@@ -209,7 +209,7 @@ func Find(snap *store.Snapshot, facts Facts, now time.Time) *Report {
 		return f.Report
 	}
 	// Causes come before their consequences.
-	for _, check := range []func(){f.nodes, f.members, f.clocks, f.upgrade, f.claims, f.pods, f.workloads, f.jobs, f.services,
+	for _, check := range []func(){f.nodes, f.members, f.clocks, f.upgrade, f.claims, f.pods, f.workloads, f.jobs, f.quotas, f.services,
 		f.ingresses, f.extensions, f.deletions, f.backups, f.receivers} {
 		check()
 	}
@@ -280,29 +280,29 @@ func (f *finder) count(resource, namespace string, ready bool) {
 	}
 }
 
-// event returns the newest Event about a UID, or an empty Event. kind is a type, or "" for any type.
-func (f *finder) event(uid types.UID, kind string) *corev1.Event {
+// event returns the newest Event about an object from the object's own namespace, or an empty Event. kind is a type, or "" for any type.
+func (f *finder) event(obj metav1.Object, kind string) *corev1.Event {
 	if f.events == nil {
-		f.events = map[[2]string]*api.Record{}
+		f.events = map[[3]string]*api.Record{}
 		for r := range f.snap.Scan("events", "", api.Key{}) {
 			for _, kind := range []string{"", r.Index.Fields.Get("type")} {
-				if key := [2]string{r.Index.Fields.Get("involvedObject.uid"), kind}; f.events[key] == nil ||
+				if key := [3]string{r.Namespace, r.Index.Fields.Get("involvedObject.uid"), kind}; f.events[key] == nil ||
 					f.events[key].Revision <= r.Revision {
 					f.events[key] = r
 				}
 			}
 		}
 	}
-	if r := f.events[[2]string{string(uid), kind}]; r != nil {
+	if r := f.events[[3]string{cmp.Or(obj.GetNamespace(), metav1.NamespaceDefault), string(obj.GetUID()), kind}]; r != nil {
 		return cmp.Or(get[*corev1.Event](f, r.Key), &corev1.Event{})
 	}
 	return &corev1.Event{}
 }
 
-// quote adds the message of an Event to the cause, if the Event is from the object's namespace.
+// quote adds the message of an Event to the cause.
 func (f *Finding) quote(e *corev1.Event) *Finding {
-	if e.Message != "" && e.Namespace == cmp.Or(f.Namespace, metav1.NamespaceDefault) {
-		f.brief, f.Cause = f.Cause, clip(f.Cause+": "+e.Message)
+	if e.Message != "" {
+		f.brief, f.Cause = f.Cause, clip(f.Cause+": "+report.WithoutValues(e.Message))
 		f.sources = append(f.sources, api.Key{Resource: "events", Namespace: e.Namespace})
 	}
 	return f

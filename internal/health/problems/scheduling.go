@@ -80,6 +80,7 @@ func (f *finder) obstacle(one *Finding, p *corev1.Pod, owner *Finding, rules []p
 		}
 	}
 	switch m := insufficient.FindStringSubmatch(said); {
+	case m != nil && p.Spec.Resources != nil: // the scheduler's message names the resource
 	case m != nil:
 		request := func(c corev1.Container) *resource.Quantity {
 			return new(c.Resources.Requests[corev1.ResourceName(m[1])])
@@ -87,7 +88,10 @@ func (f *finder) obstacle(one *Finding, p *corev1.Pod, owner *Finding, rules []p
 		c := slices.MaxFunc(slices.Concat(p.Spec.Containers, p.Spec.InitContainers),
 			func(a, b corev1.Container) int { return request(a).Cmp(*request(b)) })
 		one.Cause = clip(fmt.Sprintf("no node has enough %s left: container %s requests %s", m[1], c.Name, request(c)))
-		one.resize(owner, "Add a node, or lower the request", c.Name, "--requests="+m[1]+"=AMOUNT")
+		one.fix("Add a node, or lower the request", setResources, owner.target(), c.Name, "--requests="+m[1]+"=AMOUNT")
+		if strings.Contains(m[1], "/") { // its request must equal its limit
+			one.fix("Start the device's plugin on a node, or remove the request", "edit %s", owner.target())
+		}
 	case tainted != nil:
 		t := ownTaint(tainted, p)
 		one.Cause = "it does not tolerate the taint " + t.ToString() + " of node " + tainted.Name

@@ -24,7 +24,7 @@ func (f *finder) claims() {
 		v := get[*corev1.PersistentVolume](f, keyOf(volumes, "", c.Spec.VolumeName))
 		switch f.count(claimsKey, c.Namespace, c.Status.Phase == corev1.ClaimBound); {
 		case c.Status.Phase == corev1.ClaimLost:
-			f.add(key, "ClaimLost", f.event(c.UID, "").FirstTimestamp.Time, "its PersistentVolume was deleted").critical().
+			f.add(key, "ClaimLost", f.event(c, "").FirstTimestamp.Time, "its PersistentVolume was deleted").critical().
 				fix("`wherry volume list` shows whether a node still has the data. Otherwise restore them", "backup restore %s", c.Name)
 		case c.Status.Phase != corev1.ClaimBound:
 			f.pendingClaim(key, c)
@@ -67,7 +67,7 @@ func (f *finder) fullClaim(key api.Key, c *corev1.PersistentVolumeClaim, u *wher
 			`{"spec":{"resources":{"requests":{"storage":"`+doubled(has)+`"}}}}`)
 	if one.Critical = u.GetPercent() >= 99; c.Spec.Resources.Requests.Storage().Cmp(*has) > 0 {
 		one.Cause += ", and it has not grown yet"
-		one.quote(f.event(c.UID, corev1.EventTypeWarning)).fix("Its Events say what it waits for", "describe %s", one.target())
+		one.quote(f.event(c, corev1.EventTypeWarning)).fix("Its Events say what it waits for", "describe %s", one.target())
 	}
 }
 
@@ -75,7 +75,7 @@ func (f *finder) pendingClaim(key api.Key, c *corev1.PersistentVolumeClaim) {
 	class, _ := claims.FindClass(claims.ClassOf(c), func(name string) (*storagev1.StorageClass, error) { // which cannot fail
 		return get[*storagev1.StorageClass](f, keyOf("storageclasses.storage.k8s.io", "", name)), nil
 	})
-	since, e := c.CreationTimestamp.Time, f.event(c.UID, "")
+	since, e := c.CreationTimestamp.Time, f.event(c, "")
 	switch {
 	case class == nil && claims.ClassOf(c) != "" && c.Spec.VolumeName == "":
 		f.add(key, "ClaimPending", since, "its StorageClass %q does not exist", claims.ClassOf(c)).
@@ -101,7 +101,7 @@ func (f *finder) localClaim(key api.Key, v *corev1.PersistentVolume) {
 		f.add(key, "ClaimLost", time.Time{}, "its data are on a node that has left the cluster").critical().
 			fix("Join that machine again, or restore the data on another node", "backup restore %s", key.Name)
 	case v.Annotations[claims.RestoreFrom] != "" && v.Annotations[claims.RestoreError] != "":
-		f.add(key, "RestoreFailed", time.Time{}, "its restore fails").quote(f.event(v.Spec.ClaimRef.UID,
+		f.add(key, "RestoreFailed", time.Time{}, "its restore fails").quote(f.event(f.snap.Lookup(key),
 			corev1.EventTypeWarning)).critical().
 			fix("Remove the cause, or choose another backup", "backup list %s", key.Name)
 	case claims.Arriving(v) != "":

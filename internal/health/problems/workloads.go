@@ -1,6 +1,8 @@
 package problems
 
 import (
+	"cmp"
+	"regexp"
 	"strings"
 	"time"
 
@@ -36,21 +38,42 @@ func (f *finder) workloads() {
 
 func (f *finder) workload(key api.Key, obj api.Object, pod *corev1.PodTemplateSpec, wanted, present int32) {
 	f.templates[key.Namespace] = append(f.templates[key.Namespace], template{key, pod.Labels})
-	switch {
-	case f.find(key, "") != nil:
+	_, exists := f.snap.Get(nodeKey(pod.Spec.NodeName))
+	switch one := f.find(key, ""); {
+	case pod.Spec.NodeName != "" && !exists && wanted > 0 && (one == nil || one.Parent == nil): // its pods are replaced all the time
+		if one == nil {
+			one = f.record(&Finding{Key: key})
+		}
+		*one = *f.draft(key, "Unschedulable", time.Time{}, "its nodeName %s is not a node", pod.Spec.NodeName)
+		one.critical().fix("Correct or remove it", "edit %s", one.target())
+	case one != nil:
 	case wanted == 0:
-		one := f.add(key, "ScaledToZero", f.event(obj.GetUID(), "").LastTimestamp.Time, "it is scaled to 0 replicas")
+		one := f.add(key, "ScaledToZero", f.event(obj, "").LastTimestamp.Time, "it is scaled to 0 replicas")
 		one.fix("Start it", "scale %s --replicas=1", one.target()).Quiet = true
 	case present < wanted:
-		if e := f.event(obj.GetUID(), ""); e.Reason == "FailedCreate" {
+		if e := f.event(obj, ""); e.Reason == "FailedCreate" {
 			refused(f.add(key, "PodsRefused", e.FirstTimestamp.Time, "its pods cannot be created").quote(e)).Critical = present == 0
+		}
+	}
+}
+
+var exceeded = regexp.MustCompile(`exceeded quota: [-.\w]+`)
+
+// quotas makes one problem of the workloads that exceed the same quota.
+func (f *finder) quotas() {
+	first := map[string]*Finding{}
+	for _, one := range f.Findings {
+		if one.Reason == "PodsRefused" && exceeded.MatchString(one.Cause) {
+			quota := one.Namespace + " " + exceeded.FindString(one.Cause)
+			first[quota] = cmp.Or(first[quota], one)
+			one.under(first[quota])
 		}
 	}
 }
 
 // refused sets the remedy for a workload whose pods the API refuses.
 func refused(one *Finding) *Finding {
-	if strings.Contains(one.Cause, "quota") {
+	if strings.Contains(one.Cause, " quota: ") {
 		return one.fix("Adapt the workload's resources, or raise the quota", "edit resourcequota")
 	}
 	return one.fix("Create what is missing, or correct the manifest", "edit %s", one.target())
@@ -156,8 +179,8 @@ func (f *finder) missed(key api.Key, c *batchv1.CronJob) {
 	}
 	if len(c.Status.Active) > 0 && c.Spec.ConcurrencyPolicy == batchv1.ForbidConcurrent {
 		one.Cause += ", because the previous run has not ended"
-		one.fix("If that run hangs, end it", "delete job/%s", c.Status.Active[0].Name)
-	} else if e := f.event(c.UID, ""); e.Reason == "FailedCreate" {
+		one.fix("If that run hangs, end it", "delete job/%s", c.Status.Active[0].Name).Quiet = f.now.Sub(due) < time.Hour
+	} else if e := f.event(c, ""); e.Reason == "FailedCreate" {
 		refused(one.quote(e))
 	} else {
 		one.fix("Let it start late", "patch cronjob/%s -p %s", c.Name, `{"spec":{"startingDeadlineSeconds":null}}`)

@@ -34,10 +34,22 @@ func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Durat
 	if list = healthy(list); len(list) == 0 {
 		return
 	}
+	ctx, cancel := withTimeLimit(ctx, list)
+	defer cancel()
 	err := w.withHooks(ctx, list, func(finishHooks func()) error { return w.capture(ctx, list, maxPause, finishHooks) })
 	for _, v := range healthy(list) {
 		v.result.Fail(err)
 	}
+}
+
+// withTimeLimit limits a backup by the size of its data. Otherwise a huge sparse file would hold up the node's other volumes for days.
+func withTimeLimit(ctx context.Context, list []*volume) (context.Context, context.CancelFunc) {
+	const slowest = 256 << 10 // bytes per second
+	limit := hooksTimeout + 30*time.Minute
+	for _, v := range list {
+		limit += time.Duration(v.result.Used/slowest) * time.Second
+	}
+	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("not finished after %v: the line is slow, or a sparse file is huge", limit))
 }
 
 // mount sets v.tree, unless no pod has used the volume yet.
@@ -118,7 +130,7 @@ func fromClones(ctx context.Context, list []*volume, clones []*os.File, paused t
 			err = errors.Join(err, t.Close(), clones[i].Close())
 		}
 		if ctx.Err() != nil {
-			return ctx.Err()
+			return context.Cause(ctx)
 		}
 		v.result.Note = "from a clone, writers paused for " + paused.Round(time.Millisecond).String()
 		v.result.Fail(err)

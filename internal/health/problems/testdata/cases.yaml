@@ -52,6 +52,12 @@ container without its Secret:
     status:
       conditions: null
       containerStatuses: [{name: main, state: {waiting: {reason: CreateContainerConfigError, message: secret "login" not found}}}]
+container with a Secret in its subPath:
+  pod: {status: {conditions: null, containerStatuses: [{name: main, state: {waiting: {reason: CreateContainerError, message: subPath "/LOG" is bad}}}]}}
+container fails its startup probe:
+  pod:
+    spec: {containers: [{name: main, startupProbe: {}}]}
+    status: {containerStatuses: [{name: main, state: *backoff, lastState: {terminated: {exitCode: 137}}}]}
 container not ready: {slice: null, pod: {status: &unready {conditions: null, containerStatuses: [{name: main, state: {running: {}}}]}}}
 pod without its ConfigMap:
   pod: {status: {phase: Pending, conditions: null}}
@@ -69,7 +75,23 @@ pod kept off by a cordon: {n1: {spec: {unschedulable: true}}, pod: *pending, sli
 pod with a wrong nodeSelector: {pod: {spec: {nodeName: null, volumes: null, nodeSelector: {disk: ssd}}, status: *unplaced}}
 pod without its claim: {claim: null, pod: *pending}
 pod without any node: {n1: null, n2: null, claim: null, pod: {spec: {nodeName: null, volumes: null}, status: *unplaced}}
-pods refused: {pod: null, slice: null, deployment: {status: {conditions: [{type: ReplicaFailure, status: "True", message: "exceeded quota: small"}]}}}
+pods refused:
+  pod: null
+  slice: null
+  deployment: {status: &quota {conditions: [{type: ReplicaFailure, status: "True", message: "exceeded quota: small"}]}}
+  another: {kind: Deployment, metadata: {name: worker}, status: *quota}
+pods for a node that does not exist: {deployment: {spec: {template: {spec: {nodeName: n9}}}}, pod: {status: {phase: Pending, conditions: null}}}
+pods refused by a forged Event:
+  hook: {kind: ValidatingWebhookConfiguration, metadata: {name: policy}, webhooks: [{name: p.example.com}]}
+  job: {kind: Job, metadata: {name: once}}
+  event: &forged {kind: Event, metadata: {name: e}, involvedObject: {uid: Job/once}, reason: FailedCreate, message: failed calling webhook "p.example.com"}
+job without its image:
+  job: {kind: Job, metadata: {name: once}}
+  run: &run
+    kind: Pod
+    metadata: {name: once-a, ownerReferences: [{kind: Job, name: once, uid: Job/once, controller: true}]}
+    spec: {nodeName: n1, containers: [{name: main, image: typo}]}
+    status: {containerStatuses: [{name: main, state: {waiting: {reason: ErrImagePull, message: not found}}}]}
 rollout without progress: {deployment: {status: {conditions: [{type: Progressing, reason: ProgressDeadlineExceeded}]}}}
 rollout of a crashing revision: {pod: *crashes, deployment: {status: {replicas: 2, readyReplicas: 1}}}
 job failed:
@@ -78,6 +100,10 @@ job failed:
 cronjob failed:
   cron: {kind: CronJob, metadata: {name: nightly}, spec: &nightly {schedule: 0 3 * * *, timeZone: UTC}, status: {lastScheduleTime: *earlier}}
   job: {kind: Job, metadata: {name: nightly-1, ownerReferences: [{kind: CronJob, name: nightly, uid: CronJob/nightly, controller: true}]}, status: *gaveUp}
+cronjob without its image:
+  cron: {kind: CronJob, metadata: {name: nightly}, spec: *nightly}
+  job: {kind: Job, metadata: {name: once, ownerReferences: [{kind: CronJob, name: nightly, uid: CronJob/nightly, controller: true}]}}
+  run: *run
 cronjob missed: {cron: {kind: CronJob, metadata: {name: nightly}, spec: *nightly}}
 cronjob blocked: {cron: {kind: CronJob, metadata: {name: nightly}, spec: {<<: *nightly, concurrencyPolicy: Forbid}, status: {active: [{name: nightly-1}]}}}
 deletion of a namespace held by a finalizer:
@@ -133,6 +159,7 @@ backup fails its drill:
   series: {state: *good, claim: {<<: *good, generations: [{time: *earlier}], drill: {failures: 1, error: a pack is damaged}}}
 
 fine: {}
+fine despite an Event from another namespace: {job: {kind: Job, metadata: {name: once, namespace: another}}, event: *forged}
 fine with backups and a certificate: {settings: null, series: {state: *good, claim: *good}, ingress: *tls, certificate: {days: 30}}
 fine while a pod starts: {slice: null, pod: {metadata: {creationTimestamp: *now}, status: *unready}}
 fine while a pod ends: {pod: {metadata: {deletionTimestamp: *now}, status: *unready}}
