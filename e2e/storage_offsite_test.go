@@ -179,7 +179,7 @@ func TestOffsiteFaults(t *testing.T) {
 	}
 	d.prints("\nfirst$", "wherry backup drill; wherry backup restore data-db-0 --as old --at "+first+"; "+exported("old"))
 
-	d.sh(testbed.Client, "wherry exec db-0 -- truncate -s 1000G /data/holes; timeout 20 wherry backup now data-db-0 || true")
+	d.sh(testbed.Client, "wherry exec db-0 -- dd of=/data/holes bs=1M seek=1000000; timeout 20 wherry backup now data-db-0 || true")
 	d.prints("data-db-0 .* running", "wherry backup list")
 	d.sh(testbed.Client, `wherry exec db-0 -- rm /data/holes; wherry annotate pvc/data-db-0 wherry.dev/backup-schedule=never
 		timeout 300 wherry backup now old; wherry annotate pvc/data-db-0 wherry.dev/backup-schedule-`)

@@ -12,6 +12,8 @@ import (
 	"github.com/robfig/cron/v3"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/base/crontab"
 )
 
 // BackupSchedule is the annotation of a claim or a namespace that overrides the cluster's schedule of backups.
@@ -25,10 +27,10 @@ const Schedules = Never + ", or a schedule like that of a CronJob, which may beg
 
 // ParseSchedule parses a schedule. The result for Never is nil.
 func ParseSchedule(text string) (_ cron.Schedule, ok bool) {
-	if text == Never || strings.Contains(text, "TZ=") && !strings.Contains(text, " ") { // the parser would panic
-		return nil, text == Never
+	if text == Never {
+		return nil, true
 	}
-	s, err := cron.ParseStandard(text)
+	s, err := crontab.Parse(text)
 	if err != nil || s.Next(time.Unix(0, 0)).IsZero() { // such as 30 February
 		return nil, false
 	}

@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/api/kinds/batch"
+	"github.com/wherry-project/wherry/internal/base/crontab"
 )
 
 // manyMissed is the number of missed runs above which something is probably wrong.
@@ -31,7 +31,7 @@ func (p *planner) schedule() (cron.Schedule, bool) {
 		}
 		text = "TZ=" + zone + " " + text
 	}
-	s, err := batch.ParseSchedule(text)
+	s, err := crontab.Parse(text)
 	if err != nil {
 		p.event(corev1.EventTypeWarning, "UnparseableSchedule", fmt.Sprintf("unparseable schedule: %q : %s", spec.Schedule, err))
 		return nil, false

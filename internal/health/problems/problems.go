@@ -229,7 +229,7 @@ func (f *finder) silenced(one *Finding) bool {
 	return slices.ContainsFunc(keys, func(key api.Key) bool {
 		obj := f.snap.Lookup(key)
 		return obj != nil && slices.ContainsFunc(strings.Split(obj.GetAnnotations()[Silence], ","), func(word string) bool {
-			return word == "true" || strings.TrimSpace(word) == one.Reason
+			return strings.EqualFold(word, "true") || strings.EqualFold(strings.TrimSpace(word), one.Reason)
 		})
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/robfig/cron/v3"
 	batchv1 "k8s.io/api/batch/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/crontab"
 )
 
 // The defaults for the history of a cron job, and the maximum length of its
@@ -98,7 +98,7 @@ func validateCronJob(c *batchv1.CronJob) field.ErrorList {
 	var errs field.ErrorList
 	if s.Schedule == "" {
 		errs = append(errs, field.Required(path.Child("schedule"), ""))
-	} else if _, err := ParseSchedule(s.Schedule); err != nil {
+	} else if _, err := crontab.Parse(s.Schedule); err != nil {
 		errs = append(errs, field.Invalid(path.Child("schedule"), s.Schedule, err.Error()))
 	}
 	errs = append(errs, notNegative(path, named{"startingDeadlineSeconds", number(s.StartingDeadlineSeconds)})...)
@@ -121,16 +121,6 @@ func validateCronJob(c *batchv1.CronJob) field.ErrorList {
 	}
 	return append(errs, notNegative(path, named{"successfulJobsHistoryLimit", number(s.SuccessfulJobsHistoryLimit)},
 		named{"failedJobsHistoryLimit", number(s.FailedJobsHistoryLimit)})...)
-}
-
-// ParseSchedule parses a schedule. The library panics on some invalid schedules.
-func ParseSchedule(schedule string) (s cron.Schedule, err error) {
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("invalid schedule format: %v", r)
-		}
-	}()
-	return cron.ParseStandard(schedule)
 }
 
 // validateZones checks the time zone, and that the schedule does not also
