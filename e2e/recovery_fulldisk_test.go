@@ -104,6 +104,7 @@ func TestFullAndFailingDisk(t *testing.T) {
 	d.diskIs("DiskWritable")
 
 	stopMember, stopNode := d.hog("c1"), d.hog("n1")
+	d.says(testbed.Client, "member c1: MemberDiskFull", "sh", "-c", "! wherry status")
 	maps, i := d.kube.CoreV1().ConfigMaps("default"), 0
 	eventually(t, func() error { // uses up the log's current segment
 		i++

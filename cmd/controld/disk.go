@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -31,8 +32,11 @@ func (d *controld) writable(context.Context) error { return d.raft.Writable() }
 
 // diskState implements cluster.Config.Disk.
 func (d *controld) diskState() (unwritable, slow string) {
+	var disk unix.Statfs_t
 	if err := d.raft.Writable(); err != nil {
 		unwritable = err.Error()
+	} else if unix.Statfs(d.cfg.DataDir, &disk) == nil && disk.Blocks > 0 && disk.Bavail*uint64(disk.Bsize) < 64<<20 {
+		unwritable = "the disk of " + d.cfg.DataDir + " is nearly full" // the log still has its allocated segments
 	}
 	if r := d.lastDisk.Load(); r != nil && r.Slow {
 		slow = r.Message

@@ -61,6 +61,7 @@ func compose(changes []Change, total int) *message {
 	}
 	m.Text, m.Title = strings.TrimSpace(m.Text), fmt.Sprintf("Wherry: %s, %d resolved",
 		report.Count(len(changes)-resolved, "new problem"), resolved)
+	m.Title = strings.NewReplacer(": 0 new problems,", ":", ", 0 resolved", "").Replace(m.Title)
 	if total == 1 {
 		m.Title = fmt.Sprintf("Wherry: %.150s: %s%s", changes[0].Object, changes[0].Reason, strings.Repeat(" is resolved", resolved))
 	}
