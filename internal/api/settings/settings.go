@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -201,9 +202,18 @@ func Read(snapshot interface{ Lookup(api.Key) api.Object }) Settings {
 // Of returns the settings in the ConfigMap. It ignores the same values as Read.
 func Of(m *corev1.ConfigMap) Settings { return of(m.Data) }
 
-func of(data map[string]string) (out Settings) {
+// defaults are parsed only once, since every heartbeat and every new pod reads the settings.
+var defaults = sync.OnceValue(func() (out Settings) {
 	for _, s := range table {
-		if !s.set(&out, s, data[s.name]) {
+		s.set(&out, s, s.usual)
+	}
+	return out
+})
+
+func of(data map[string]string) Settings {
+	out := defaults()
+	for _, s := range table {
+		if text, has := data[s.name]; has && !s.set(&out, s, text) {
 			s.set(&out, s, s.usual)
 		}
 	}
