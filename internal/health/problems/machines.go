@@ -128,7 +128,7 @@ func (f *finder) nodeCondition(key api.Key, c corev1.NodeCondition) {
 	switch {
 	case c.Type == assignment.DiskUnwritable:
 		add("disk", "it cannot write to its disk").critical().
-			run("Free some space if the disk is full, or reboot if it has errors. This shows both", "ssh %s 'df -h; sudo dmesg --level=err'", key.Name)
+			run("Free some space if the disk is full, or reboot if it has errors", "ssh %s 'df -h; sudo dmesg --level=err'", key.Name)
 	case c.Type == corev1.NodeDiskPressure:
 		add("disk", "its disk is nearly full, so it gets no new pods").run("Find out what fills it", "ssh %s sudo du -xh -t 1G /var",
 			key.Name)
