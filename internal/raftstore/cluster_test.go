@@ -135,6 +135,7 @@ type cluster struct {
 	disk    func(id string) raftlog.FS
 	net     *network
 	log     *slog.Logger
+	report  func(DiskReport) // for members that start later; may be nil
 
 	mu sync.Mutex
 	// resolves reports whether a member can look up the addresses of the others; see resolve.
@@ -205,7 +206,7 @@ func (c *cluster) config(id, address string) Config {
 		fs = c.disk(id)
 	}
 	return Config{
-		Log: c.kind, FS: fs,
+		Log: c.kind, FS: fs, DiskReport: c.report,
 		ID: id, Address: address, Cluster: c.id, Dir: filepath.Join(c.dir, id), Codec: storetest.Codec(),
 		Logger: c.log.With("member", id), Limits: c.limits, Timeouts: c.timeout,
 		Find: func(_ context.Context, other, _ string) []string {

@@ -261,6 +261,9 @@ func (s *Store) apply(batch []*proposal) (retry []*proposal) {
 
 // refuse fails a batch because the disk of this replica is full.
 func (s *Store) refuse(batch []*proposal) {
+	if len(batch) > 0 {
+		s.refused.Store(true)
+	}
 	for _, p := range answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_NO_ROOM) {
 		p.end(result{err: diskFull(s.cfg.ID, s.cfg.Dir)})
 	}

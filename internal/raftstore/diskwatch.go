@@ -197,10 +197,12 @@ func (s *Store) watchDisk() {
 			if s.disk.Log.Full() {
 				s.disk.Log.Prepare()
 			}
-			report, ok := state.look(now, s.watch.take(now), s.disk.Log.Full())
+			full := s.disk.Log.Full()
+			// A disk may fill up and recover between two checks.
+			report, ok := state.look(now, s.watch.take(now), s.refused.Swap(false) || full)
 			s.metrics.disk(state.now)
 			s.waitForVotes(now)
-			if state.now.Full && s.leads() && now.Sub(yielded) > yieldEvery {
+			if full && s.leads() && now.Sub(yielded) > yieldEvery {
 				yielded = now
 				s.spawn(s.leadElsewhere)
 			}

@@ -31,6 +31,7 @@ type Store struct {
 	fsm       *fsm
 	disk      *raftdisk.Disk
 	watch     diskWatch
+	refused   atomic.Bool // whether a full disk has failed a write since watchDisk's last check
 	transport *raftnet.Transport
 	abort     context.CancelFunc // aborts the transport's requests, and ends ctx
 	raft      *raft.Raft

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -307,4 +308,26 @@ func TestReserveIsRationed(t *testing.T) {
 	if err := c.leader().Writable(); err == nil || !strings.Contains(err.Error(), "is full") {
 		t.Errorf("Writable: %v", err)
 	}
+}
+
+// TestBrieflyFull checks that a refused write is reported although the disk has room whenever the replica checks it.
+func TestBrieflyFull(t *testing.T) {
+	c, _ := faultyCluster(t, 1, calm)
+	m := c.leader()
+	c.stop(m, true)
+	var full, recovered atomic.Bool
+	c.report = func(r DiskReport) {
+		if r.Full {
+			full.Store(true)
+		} else {
+			recovered.Store(full.Load())
+		}
+	}
+	c.restart(m).refuse([]*proposal{{ended: make(chan result, 1)}})
+	testkit.Eventually(t, patience, func() error {
+		if !recovered.Load() {
+			return fmt.Errorf("no report of the recovery; report of the full disk: %v", full.Load())
+		}
+		return nil
+	})
 }
