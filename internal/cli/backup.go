@@ -27,8 +27,7 @@ func (c *command) backups() *cobra.Command {
 		Example: "  wherry backup configure n1:/mnt/usb/wherry --passphrase-file passphrase\n  wherry backup now\n" +
 			"  wherry backup restore data --at 2030-01-02 --as old-data",
 	}
-	root.PersistentFlags().StringVar(&b.address, "grpc-address", "",
-		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
+	grpcAddressFlag(root.PersistentFlags(), &b.address)
 	root.AddCommand(b.configure(), b.list(), b.now(), b.drill(), b.restore(), b.forget())
 	return root
 }

@@ -21,8 +21,7 @@ func (c *command) cluster() *cobra.Command {
 		Long: "Create or join a cluster, and manage its members, nodes, keys and backups.\n\nMost of these commands connect to a controld over gRPC, " +
 			"by default on port 7443 of the kubeconfig's server, as the kubeconfig's user.",
 	}
-	root.PersistentFlags().StringVar(&address, "grpc-address", "",
-		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
+	grpcAddressFlag(root.PersistentFlags(), &address)
 	token := &cobra.Command{Use: "token", Short: "Manage join tokens"}
 	token.AddCommand(c.tokenCreate(&address), c.tokenList(&address), c.tokenDelete(&address))
 	root.AddCommand(c.clusterCreate(), c.clusterJoin(), token, c.members(&address), c.nodes(&address), c.kubeconfig(&address),

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"k8s.io/client-go/rest"
@@ -138,4 +139,9 @@ func (c *command) runOnCluster(
 		defer conn.Close()
 		return f(ctx, wherryv1.NewClusterClient(conn), args)
 	})
+}
+
+// grpcAddressFlag adds the flag for the address that connect takes.
+func grpcAddressFlag(flags *pflag.FlagSet, address *string) {
+	flags.StringVar(address, "grpc-address", "", "HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
 }

@@ -33,8 +33,7 @@ func (c *command) image() *cobra.Command {
 		Use: "image", Short: "Manage container images on the nodes",
 		Long: "Manage container images on the nodes, on all of them or on those given by --node.",
 	}
-	root.PersistentFlags().StringVar(&f.address, "grpc-address", "",
-		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
+	grpcAddressFlag(root.PersistentFlags(), &f.address)
 	root.PersistentFlags().StringSliceVar(&f.nodes, "node", nil, "only these nodes; default: all")
 	root.AddCommand(c.imageList(f), c.imageImport(f), c.imageExport(f), c.imageRemove(f), c.imagePull(f), c.imagePrune(f), c.imageVerify(f))
 	return root

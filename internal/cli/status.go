@@ -32,9 +32,10 @@ const (
 
 // onStatus completes a command that calls the Status service.
 func (c *command) onStatus(cmd *cobra.Command, f func(context.Context, wherryv1.StatusClient, []string) error) *cobra.Command {
-	address := grpcAddressFlag(cmd)
+	var address string
+	grpcAddressFlag(cmd.Flags(), &address)
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
-		conn, err := c.connect(*address)
+		conn, err := c.connect(address)
 		if err != nil {
 			return err
 		}
@@ -42,10 +43,6 @@ func (c *command) onStatus(cmd *cobra.Command, f func(context.Context, wherryv1.
 		return f(ctx, wherryv1.NewStatusClient(conn), args)
 	})
 	return cmd
-}
-
-func grpcAddressFlag(cmd *cobra.Command) *string {
-	return cmd.Flags().String("grpc-address", "", "HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
 }
 
 func (c *command) status() *cobra.Command {

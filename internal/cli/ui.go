@@ -25,7 +25,8 @@ func (c *command) ui() *cobra.Command {
 		Example:     "  wherry ui\n  ssh -t -L 8001:localhost:8001 n1 sudo wherry ui --port 8001",
 		Annotations: map[string]string{ownsTerminal: "true"},
 	}
-	address := grpcAddressFlag(cmd)
+	var address string
+	grpcAddressFlag(cmd.Flags(), &address)
 	port := cmd.Flags().Uint16("port", 0, "port on 127.0.0.1; default: any free port")
 	open := cmd.Flags().Bool("open", true, "open a browser")
 	cmd.RunE = run(func(ctx context.Context, _ []string) error {
@@ -36,7 +37,7 @@ func (c *command) ui() *cobra.Command {
 			if err != nil {
 				return nil, err
 			}
-			conn, err := c.connect(*address)
+			conn, err := c.connect(address)
 			return &ui.Clients{Kube: kube, Status: wherryv1.NewStatusClient(conn), Closer: conn}, err
 		})
 		if err != nil {

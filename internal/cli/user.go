@@ -19,8 +19,7 @@ func (c *command) user() *cobra.Command {
 		Use: "user", Short: "Give people access to the cluster, and revoke it",
 		Long: "Give people access to the cluster, and revoke it. These commands need the administrator's kubeconfig.",
 	}
-	root.PersistentFlags().StringVar(&address, "grpc-address", "",
-		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
+	grpcAddressFlag(root.PersistentFlags(), &address)
 	root.AddCommand(c.userAdd(&address), c.userList(&address), c.userRevoke(&address))
 	return root
 }
