@@ -29,12 +29,16 @@ func (d *disaster) fails(want, command string) {
 	d.prints(want, "! "+command)
 }
 
+// unscheduled turns the schedules off, so that a test has the same backups at every time of day.
+const unscheduled = "wherry -n kube-system create configmap wherry --from-literal=backup{,-drill}-schedule=never"
+
 // TestBackups backs up to a disk at another node, and restores in every way that needs no new cluster.
 func TestBackups(t *testing.T) {
 	d := withBusybox(t, ownBed(t, "backups", 1, 2, ""))
 	const configure, write = "wherry backup configure --passphrase-file - <<<secret ", "wherry exec db-0 -- sh -c 'echo $0 >/data/file' "
 	d.sh(testbed.Client, `wherry cordon n2; wherry create namespace shop; wherry config set-context --current --namespace shop
 		wherry create secret generic login --from-literal=word=hidden; wherry create service clusterip db --tcp=80`)
+	d.sh(testbed.Client, unscheduled)
 	d.wherry(database, "apply", "-f", "-")
 	d.soon(testbed.Client, "", "sh", "-c", write+"one")
 
@@ -118,6 +122,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 32Mi}}, dat
 		"apply", "-f", "-")
 	d.has("copy", "imported")
 	d.prints("\nimported$", exported("copy"))
+	d.prints(`^\./ ./fifo ./file ./hard ./holes ./soft ./tagged$`, "wherry volume export copy - 2>/dev/null | tar -t | xargs")
 	volume := d.sh(testbed.Client, "wherry get pvc copy -o jsonpath={.spec.volumeName}")
 	d.sh(testbed.Client, "wherry delete pod/copy pvc/copy")
 	d.says(testbed.Client, "volume "+volume, "wherry", "volume", "list")

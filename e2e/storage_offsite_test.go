@@ -70,7 +70,7 @@ func TestOffsiteRestore(t *testing.T) {
 	d.check(err)
 	defer stop()
 	newS3(d)
-	d.sh(testbed.Client, "wherry -n kube-system create configmap wherry --from-literal=backup-max-pause=10m")
+	d.sh(testbed.Client, unscheduled+" --from-literal=backup-max-pause=10m")
 	var databases []*postgres
 	for i, system := range []string{"ext4", "xfs"} {
 		d.check(d.bed.Stop(t.Context(), nodes[i], ""))
@@ -146,7 +146,7 @@ func TestOffsiteFaults(t *testing.T) {
 		d.soon(testbed.Client, "", "timeout", "60", "wherry", "exec", "db-0", "--", "sh", "-c", "echo "+text+" >/data/file")
 	}
 	write("first")
-	d.sh(testbed.Client, "wherry backup configure "+s3Address+s3Flags+"; wherry backup now")
+	d.sh(testbed.Client, unscheduled+"; wherry backup configure "+s3Address+s3Flags+"; wherry backup now")
 	first := d.sh(testbed.Client, "wherry backup list data-db-0 2>/dev/null | awk 'NR == 2 { print $3 }'")
 	// Each fault returns its repair.
 	for name, fault := range map[string]func() func(){
@@ -186,7 +186,7 @@ func TestOffsiteFaults(t *testing.T) {
 
 	count := func() string { return d.sh(testbed.Client, "wherry backup list data-db-0 2>/dev/null | tail -n 1") }
 	before := count()
-	d.sh(testbed.Client, "wherry -n kube-system create configmap wherry --from-literal=backup-schedule='* * * * *'")
+	d.sh(testbed.Client, `wherry -n kube-system patch configmap wherry -p 'data: {backup-schedule: "* * * * *"}'`)
 	eventually(t, func() error {
 		if count() == before {
 			return errors.New("the schedule has made no backup")

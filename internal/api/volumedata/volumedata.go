@@ -82,10 +82,11 @@ func (n Node) Write(ctx context.Context, v *corev1.PersistentVolume, size int64,
 }
 
 // TarArgs returns the arguments with which GNU tar creates or extracts an archive on a standard stream, with owners, modes,
-// links, holes and extended attributes.
+// links, holes and extended attributes. The order of an archive, which decides which of two hard links has the content, does not depend on
+// the file system.
 func TarArgs(operation, dir string, more ...string) []string {
 	return append([]string{operation, "--file=-", "--format=posix", "--numeric-owner", "--preserve-permissions", "--sparse",
-		"--xattrs", "--xattrs-include=*", "--xattrs-exclude=security.selinux", "--directory=" + dir}, more...)
+		"--xattrs", "--xattrs-include=*", "--xattrs-exclude=security.selinux", "--sort=name", "--directory=" + dir}, more...)
 }
 
 // Import gives a volume the files of a tar archive. Existing data move to the trash when the import is complete.
