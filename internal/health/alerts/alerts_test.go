@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"net/smtp"
 	"net/textproto"
 	"regexp"
 	"slices"
@@ -197,5 +198,23 @@ func TestFormats(t *testing.T) {
 		w.expect(w.pass(10*time.Minute, 1, false), slices.Repeat([]string{"^GET /ping "}, 10)...)
 		w.stop()
 		w.expect(w.pass(10*time.Minute, 1, false))
+	})
+}
+
+func TestMailLogin(t *testing.T) {
+	for offered, want := range map[string]string{"LOGIN PLAIN": "PLAIN \x00me\x00secret", "XOAUTH2 LOGIN": "LOGIN  me secret"} {
+		l := &login{"me", "secret"}
+		got, response, err := l.Start(&smtp.ServerInfo{TLS: true, Auth: strings.Fields(offered)})
+		for ; err == nil; response, err = l.Next(nil, true) {
+			got += " " + string(response)
+		}
+		if got != want {
+			t.Errorf("%s: %q, want %q", offered, got, want)
+		}
+	}
+	inWorld(t, report.Email, "smtp://me:secret@r?to=a@example.com", func(w *world) {
+		if got := strings.Join(w.pass(10*time.Minute, 1, false), ""); !strings.Contains(got, "EHLO") || strings.Contains(got, "AUTH") {
+			t.Errorf("a server without TLS has got %q", got)
+		}
 	})
 }

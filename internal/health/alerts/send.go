@@ -2,21 +2,13 @@ package alerts
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"crypto/rand"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"mime"
-	"mime/quotedprintable"
-	"net"
 	"net/http"
-	"net/smtp"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -123,50 +115,4 @@ func (s Sender) post(ctx context.Context, r report.Receiver, m *message) error {
 		return fmt.Errorf("%s answers %d %s", r.URL.Host, resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
 	return nil
-}
-
-// mail uses TLS if the server offers it. net/smtp refuses to send a password without TLS.
-func (s Sender) mail(ctx context.Context, r report.Receiver, m *message) error {
-	host, port := r.URL.Hostname(), map[string]string{"smtp": "587", "smtps": "465"}[r.URL.Scheme]
-	raw, err := s.Dial(ctx, "tcp", net.JoinHostPort(host, cmp.Or(r.URL.Port(), port)))
-	if err != nil {
-		return err
-	}
-	context.AfterFunc(ctx, func() { raw.Close() })
-	conn, secure := raw, &tls.Config{ServerName: host, MinVersion: tls.VersionTLS12}
-	if r.URL.Scheme == "smtps" {
-		conn = tls.Client(raw, secure)
-	}
-	c, err := smtp.NewClient(conn, host)
-	if err != nil {
-		return err
-	}
-	if offered, _ := c.Extension("STARTTLS"); offered && conn == raw {
-		err = c.StartTLS(secure)
-	}
-	if password, has := r.URL.User.Password(); has && err == nil {
-		err = c.Auth(smtp.PlainAuth("", r.URL.User.Username(), password, host))
-	}
-	if err == nil {
-		err = c.Mail(r.From)
-	}
-	for i := 0; i < len(r.To) && err == nil; i++ {
-		err = c.Rcpt(r.To[i])
-	}
-	if err != nil {
-		return err
-	}
-	w, err := c.Data()
-	if err != nil {
-		return err
-	}
-	fmt.Fprintf(w, "From: Wherry <%s>\nTo: %s\nSubject: %s\nDate: %s\nMessage-ID: <%s@wherry>\nMIME-Version: 1.0\n"+
-		"Content-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: quoted-printable\n\n",
-		r.From, strings.Join(r.To, ", "), mime.QEncoding.Encode("utf-8", m.Title), time.Now().Format(time.RFC1123Z), rand.Text())
-	text := quotedprintable.NewWriter(w)
-	_, err = io.WriteString(text, m.Text)
-	if err = cmp.Or(err, text.Close(), w.Close()); err == nil {
-		_ = c.Quit() // the server has accepted the message
-	}
-	return err
 }
