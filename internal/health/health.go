@@ -17,6 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/ingresses/view"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/guard"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -139,7 +140,11 @@ func (s *Server) find(ctx context.Context) (*problems.Report, time.Duration, err
 	}
 	facts.Receivers = state.Failures
 	now := time.Now()
-	r := problems.Find(snap, facts, now)
+	var r *problems.Report
+	// The alerts search on the leader, where a panic about one odd object would restart all controllers again and again.
+	if err := guard.Call(s.Log, func() error { r = problems.Find(snap, facts, now); return nil }); err != nil {
+		return nil, 0, err
+	}
 	r.Continue(s.last.Report, now)
 	s.last = search{r, began, time.Since(now)}
 	return r, s.last.took, nil

@@ -328,7 +328,7 @@ func (f *Finding) reach(p *corev1.Pod, owner *Finding) *Finding {
 		f.fix(f.Advice+". It cannot be changed, so delete it before you apply its manifest again", "delete %s", owner.target())
 	case owner.Resource == cronJobs:
 		f.Remedy += " && " + wherry + " delete job/" + metav1.GetControllerOf(p).Name
-	case owner.Resource == replicaSets, owner.Resource == statefulSets && !podstate.Ready(p):
+	case owner.Resource == replicaSets, owner.Resource == replicationControllers, owner.Resource == statefulSets && !podstate.Ready(p):
 		f.Remedy += " && " + wherry + " delete pod/" + p.Name
 	}
 	return f

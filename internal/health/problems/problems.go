@@ -155,11 +155,13 @@ const (
 	jobs         = "jobs.batch"
 	cronJobs     = "cronjobs.batch"
 	apiServices  = "apiservices.apiregistration.k8s.io"
+
+	replicationControllers = "replicationcontrollers"
 )
 
 var shortNames = map[string]string{pods: "pod", nodes: "node", services: "service", claimsKey: "pvc", volumes: "pv",
 	deployments: "deployment", statefulSets: "statefulset", daemonSets: "daemonset", jobs: "job", cronJobs: "cronjob",
-	view.Ingresses: "ingress"}
+	replicaSets: "replicaset", replicationControllers: "rc", view.Ingresses: "ingress"}
 
 // clip makes a text one line of limited length.
 func clip(text string) string {

@@ -180,3 +180,27 @@ func TestRights(t *testing.T) {
 		}
 	}
 }
+
+// FuzzFind combines three faults. Every problem needs a remedy, and every finding a chain to its root cause.
+func FuzzFind(f *testing.F) {
+	f.Add(uint8(1), uint8(30), uint8(60))
+	cases := read("cases.yaml")
+	names := slices.Sorted(maps.Keys(cases))
+	f.Fuzz(func(t *testing.T, a, b, c uint8) {
+		patch := map[string]any{}
+		for _, n := range []uint8{a, b, c} {
+			maps.Copy(patch, cases[names[int(n)%len(names)]].(map[string]any))
+		}
+		r := broken(t, patch)
+		for _, p := range slices.Concat(r.Problems(Everything, ""), r.Problems(inShop, "shop")) {
+			if p.Remedy == "" {
+				t.Errorf("no remedy: %v", p)
+			}
+		}
+		for _, one := range r.Findings {
+			if len(r.Explain(Everything, one.Key)) == 0 {
+				t.Errorf("no chain for %v", one.Key)
+			}
+		}
+	})
+}

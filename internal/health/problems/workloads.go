@@ -34,6 +34,17 @@ func (f *finder) workloads() {
 	for key, s := range each[*appsv1.DaemonSet](f, daemonSets, "") {
 		f.workload(key, s, &s.Spec.Template, max(s.Status.DesiredNumberScheduled, 1), s.Status.CurrentNumberScheduled)
 	}
+	for r := range f.snap.Scan(replicaSets, "", api.Key{}) {
+		if len(r.Index.Owners) > 0 || r.Index.Deleting { // most are revisions of Deployments, which need no decoding
+			continue
+		}
+		if s := get[*appsv1.ReplicaSet](f, r.Key); s != nil {
+			f.workload(r.Key, s, &s.Spec.Template, ptr.Deref(s.Spec.Replicas, 1), s.Status.Replicas)
+		}
+	}
+	for key, c := range each[*corev1.ReplicationController](f, replicationControllers, "") {
+		f.workload(key, c, cmp.Or(c.Spec.Template, &corev1.PodTemplateSpec{}), ptr.Deref(c.Spec.Replicas, 1), c.Status.Replicas)
+	}
 }
 
 func (f *finder) workload(key api.Key, obj api.Object, pod *corev1.PodTemplateSpec, wanted, present int32) {

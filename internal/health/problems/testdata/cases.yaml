@@ -81,6 +81,12 @@ pods refused:
   deployment: {status: &quota {conditions: [{type: ReplicaFailure, status: "True", message: "exceeded quota: small"}]}}
   another: {kind: Deployment, metadata: {name: worker}, status: *quota}
 pods for a node that does not exist: {deployment: {spec: {template: {spec: {nodeName: n9}}}}, pod: {status: {phase: Pending, conditions: null}}}
+pods refused for a ReplicaSet:
+  bare: {kind: ReplicaSet, metadata: {name: bare}}
+  event: &refusal {kind: Event, metadata: {name: e}, involvedObject: {uid: ReplicaSet/bare}, reason: FailedCreate, message: serviceaccount "app" not found}
+pods refused for a ReplicationController:
+  bare: {kind: ReplicationController, metadata: {name: bare}}
+  event: {<<: *refusal, involvedObject: {uid: ReplicationController/bare}}
 pods refused by a forged Event:
   hook: {kind: ValidatingWebhookConfiguration, metadata: {name: policy}, webhooks: [{name: p.example.com}]}
   job: {kind: Job, metadata: {name: once}}
