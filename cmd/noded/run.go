@@ -118,7 +118,7 @@ func run(ctx context.Context, c config) (err error) {
 	}
 	jobs := &backups.Worker{
 		Node: c.Name, Local: parts.Local, Volumes: n.Storage, Pods: n.Pods, Exec: n.RunHook, Background: c.background, Log: log,
-		CacheDir: filepath.Join(c.VolumeDir, ".backup-cache"), HooksFile: filepath.Join(c.RunDir, "backup-hooks.json"),
+		CacheDir: filepath.Join(c.VolumeDir, ".backup-cache"), HooksDir: filepath.Join(c.RunDir, "hooks"),
 	}
 	running := []daemon.Part{
 		daemon.Debug(filepath.Join(c.RunDir, "noded-debug.sock"), nil),

@@ -163,7 +163,9 @@ func (r Repository) Backup(ctx context.Context, s Source) (sum Summary, err erro
 	if s.Ready != nil {
 		c.Args = append(c.Args, "--exclude-file="+sandbox.GateFile)
 	}
-	if err = r.locked(ctx, c); err != nil && !errors.Is(err, ErrIncomplete) {
+	if err = r.locked(ctx, c); errors.Is(err, ErrFull) {
+		return sum, fmt.Errorf("write to the repository: %w", err)
+	} else if err != nil && !errors.Is(err, ErrIncomplete) {
 		return sum, err
 	}
 	for line := range bytes.Lines(out.text) {

@@ -20,8 +20,11 @@ import (
 )
 
 const (
-	// maxTasks limits the tasks that run at the same time, except for restores.
+	// maxTasks limits the tasks that run at the same time, except for restores and long tasks.
 	maxTasks = 4
+	// longAfter is when a task counts as long. Beside a long backup, such as a first upload that takes days, its node runs one backup
+	// of another namespace.
+	longAfter = 5 * time.Minute
 	// remindEvery is how often the Event about a lasting problem is repeated.
 	remindEvery = 50 * time.Minute
 	// waitInterval is the delay after errWaiting.
@@ -34,14 +37,17 @@ var errWaiting = errors.New("waiting")
 // task is one piece of work. It records its own result; an error means that it has to be repeated.
 type task struct {
 	id string
-	// needs names what the task needs for itself alone: series, and the turn on a node.
+	// needs names what the task needs for itself alone: series, and its turn among similar tasks.
 	needs []string
+	// node is set for the backups of volumes.
+	node string
 	// urgent tasks cancel the other tasks that have what they need.
 	urgent bool
 	run    func(context.Context) error
 	// obsolete, if not nil, reports whether the running task is no longer wanted.
 	obsolete func(view) bool
 	cancel   func()
+	began    time.Time
 }
 
 // loop is the state of Run.
@@ -120,7 +126,7 @@ func (l *loop) step(ctx context.Context, wakeUp func()) (view, time.Duration, er
 
 // freeLocked reports whether a task can start.
 func (l *loop) freeLocked(t task) bool {
-	free := t.urgent || len(l.running) < maxTasks
+	free := t.urgent || l.hasRoomLocked(t.node)
 	for _, other := range l.running {
 		if slices.ContainsFunc(t.needs, func(n string) bool { return slices.Contains(other.needs, n) }) {
 			// A restore that fails over and over must not keep cancelling the backups of its source.
@@ -132,7 +138,25 @@ func (l *loop) freeLocked(t task) bool {
 	return free
 }
 
+// hasRoomLocked reports whether the cluster and, unless it is "", a node can take another task.
+func (l *loop) hasRoomLocked(node string) bool {
+	recent, onNode := 0, 0
+	for _, t := range l.running {
+		long := time.Since(t.began) >= longAfter
+		if !long {
+			recent++
+		}
+		if node != "" && t.node == node {
+			if onNode++; !long || onNode > 1 {
+				return false
+			}
+		}
+	}
+	return recent < maxTasks
+}
+
 func (l *loop) startLocked(ctx context.Context, t task) {
+	t.began = time.Now()
 	ctx, t.cancel = context.WithCancel(ctx)
 	l.running[t.id] = t
 	l.tasks.Go(func() {

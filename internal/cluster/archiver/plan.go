@@ -65,7 +65,7 @@ func (v view) planBackups() (tasks []task) {
 			continue
 		}
 		group := v.group(e)
-		t := task{id: "backup " + e.Name, needs: []string{"backup on " + e.Node},
+		t := task{id: "backup " + e.Name, node: e.Node, needs: []string{"backup of " + e.Claim.Namespace + " on " + e.Node},
 			run: func(ctx context.Context) error { return v.backupVolumes(ctx, group) }}
 		t.obsolete = func(later view) bool { // a claim was deleted or has opted out
 			return slices.ContainsFunc(group, func(was *series.Entry) bool {

@@ -22,10 +22,17 @@ import (
 // maxTogether limits the restic processes that run at the same time while volumes are frozen.
 const maxTogether = 3
 
-// backup backs up volumes as of one moment. A volume that fails does not stop the others.
+// backup backs up volumes of one namespace as of one moment. A volume that fails does not stop the others.
 func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Duration) {
-	w.backingUp.Lock()
-	defer w.backingUp.Unlock()
+	namespace := list[0].Object.Spec.ClaimRef.Namespace
+	unlock, err := w.backingUp.Lock(ctx, namespace)
+	if err != nil {
+		for _, v := range list {
+			v.result.Fail(err)
+		}
+		return
+	}
+	defer unlock()
 	for _, v := range list {
 		if v.result.Fail(w.mount(ctx, v)); v.tree != nil {
 			defer v.tree.Close()
@@ -36,13 +43,13 @@ func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Durat
 	}
 	ctx, cancel := withTimeLimit(ctx, list)
 	defer cancel()
-	err := w.withHooks(ctx, list, func(finishHooks func()) error { return w.capture(ctx, list, maxPause, finishHooks) })
+	err = w.withHooks(ctx, namespace, list, func(finishHooks func()) error { return w.capture(ctx, list, maxPause, finishHooks) })
 	for _, v := range healthy(list) {
 		v.result.Fail(err)
 	}
 }
 
-// withTimeLimit limits a backup by the size of its data. Otherwise a huge sparse file would hold up the node's other volumes for days.
+// withTimeLimit limits a backup by the size of its data. Otherwise a huge sparse file would keep restic busy for days.
 func withTimeLimit(ctx context.Context, list []*volume) (context.Context, context.CancelFunc) {
 	const slowest = 256 << 10 // bytes per second
 	limit := hooksTimeout + 30*time.Minute

@@ -21,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
@@ -38,24 +39,22 @@ type Worker struct {
 	// Pods returns the node's pods with their status, and Exec runs a hook in a container.
 	Pods func() []*corev1.Pod
 	Exec func(ctx context.Context, podUID, container string, command []string) error
-	// CacheDir is on the disk of the volumes, and holds restic's cache during a job. HooksFile is in memory.
-	CacheDir, HooksFile string
+	// CacheDir is on the disk of the volumes, and holds restic's cache during a job. HooksDir is in memory, and has a file with
+	// the outstanding hooks of each namespace.
+	CacheDir, HooksDir string
 	// Background lowers the priority of restic, see sandbox.Command.
 	Background func(pid int) error
 	Log        *slog.Logger
 
-	// running is read-locked by each job. backingUp allows one backup at a time, also while the job of a former leader is ending.
+	// running is read-locked by each job. backingUp allows one backup per namespace, also while the job of a former leader is ending.
 	running   sync.RWMutex
-	backingUp sync.Mutex
+	backingUp keyed.Locks
 }
 
 // Run cleans up after a killed noded. When ctx ends, it waits for the jobs, so that no volume stays frozen.
 func (w *Worker) Run(ctx context.Context, ready func()) error {
-	w.backingUp.Lock()
 	w.removeCache(w.CacheDir)
-	ready()
-	w.resumeHooks(ctx)
-	w.backingUp.Unlock()
+	w.resumeHooks(ctx, ready)
 	<-ctx.Done()
 	w.running.Lock()
 	defer w.running.Unlock()
@@ -105,7 +104,7 @@ func (w *Worker) work(ctx context.Context, j job.Job, files http.Handler) []job.
 		list[i] = &volume{Volume: v, result: &results[i], repository: restic.Repository{Location: j.Location, Remote: files,
 			Name: v.Repository, Password: v.Password, KeyID: v.KeyID, Memory: j.Memory, Cache: cache, Background: w.Background}}
 	}
-	if j.Kind == job.Backup {
+	if j.Kind == job.Backup && len(list) > 0 {
 		w.backup(ctx, list, j.MaxPause)
 	}
 	for _, v := range list {

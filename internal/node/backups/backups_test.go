@@ -64,9 +64,9 @@ func newBed(t *testing.T, names ...string) *bed {
 	driver, err := local.Open(local.Options{Dir: disk.Path() + "/.", TrashSize: 1})
 	b.no(err)
 	b.Worker = &Worker{Local: driver, Volumes: b, Pods: func() []*corev1.Pod { return nil },
-		CacheDir: dir + "/cache", HooksFile: dir + "/hooks", Log: slog.New(slog.DiscardHandler)}
+		CacheDir: dir + "/cache", HooksDir: dir + "/hooks", Log: slog.New(slog.DiscardHandler)}
 	for _, name := range names {
-		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name}}
 		claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("16Mi")}
 		v := job.Volume{Object: claims.LocalVolume(name, claim, &storagev1.StorageClass{}, "n1"), Repository: name + "___", Password: name}
 		b.no(restic.Repository{Location: b.job.Location, Name: v.Repository, Password: v.Password}.Init(t.Context()))
@@ -201,7 +201,7 @@ func TestSparseFileLargerThanItsVolume(t *testing.T) {
 
 func TestHooks(t *testing.T) {
 	b := newBed(t, "a")
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db", Annotations: map[string]string{
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db", Annotations: map[string]string{
 		"pre.hook.backup.velero.io/command": `["dump", "all"]`, "post.hook.backup.wherry.dev/command": "unlock"}}}
 	pod.Spec.Containers, pod.Spec.Volumes = []corev1.Container{{Name: "main"}}, make([]corev1.Volume, 1)
 	pod.Spec.Volumes[0].PersistentVolumeClaim = &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "a"}
@@ -210,7 +210,7 @@ func TestHooks(t *testing.T) {
 	b.Pods = func() []*corev1.Pod { return []*corev1.Pod{pod} }
 	var owed []byte
 	b.Exec = func(_ context.Context, _, container string, command []string) (err error) {
-		owed, err = os.ReadFile(b.HooksFile)
+		owed, err = os.ReadFile(b.HooksDir + "/shop")
 		b.no(errors.Join(err, os.WriteFile(b.files[0]+"/hook", fmt.Append(nil, container, command), 0o600)))
 		return errors.New("exit code 1")
 	}
@@ -221,8 +221,26 @@ func TestHooks(t *testing.T) {
 	if b.run(job.Restore); b.read(0, "hook") != "main[dump all]" {
 		t.Errorf("in the backup: %s", b.read(0, "hook"))
 	}
-	b.no(os.WriteFile(b.HooksFile, owed, 0o600))
-	if b.resumeHooks(t.Context()); b.read(0, "hook") != "main[unlock]" {
+	b.no(os.WriteFile(b.HooksDir+"/shop", owed, 0o600))
+	if b.resumeHooks(t.Context(), func() {}); b.read(0, "hook") != "main[unlock]" {
 		t.Errorf("after a crash: %s", b.read(0, "hook"))
+	}
+}
+
+// TestNamespacesAreIndependent completes a backup while a backup of another namespace is running.
+func TestNamespacesAreIndependent(t *testing.T) {
+	b := newBed(t, "a", "b")
+	other := job.Job{Kind: job.Backup, Location: b.job.Location, Volumes: b.job.Volumes[1:]}
+	b.job.Volumes, other.Volumes[0].Object.Spec.ClaimRef.Namespace = b.job.Volumes[:1], "other"
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	var inner job.Result
+	b.Pods = func() []*corev1.Pod {
+		b.Pods = func() []*corev1.Pod { return nil }
+		inner = b.work(ctx, other, nil)[0]
+		return nil
+	}
+	if b.run(job.Backup); inner.Snapshot.ID == "" {
+		t.Errorf("%+v", inner)
 	}
 }

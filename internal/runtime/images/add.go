@@ -205,7 +205,7 @@ func (s *Store) lowers(chains []string) []string {
 // directories. During that wait, addLayer holds only its own layer's lock, so waits go only
 // downwards and cannot deadlock.
 func (s *Store) addLayer(ctx context.Context, src source, n naming, want layer, below func() ([]string, error)) (layer, error) {
-	unlock, err := s.locks.lock(ctx, s.layerDir(want.Chain))
+	unlock, err := s.locks.Lock(ctx, s.layerDir(want.Chain))
 	if err != nil {
 		return layer{}, err
 	}

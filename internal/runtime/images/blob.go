@@ -44,7 +44,7 @@ type resumer interface {
 // reader verifies it. For read, which may be nil, see tail.
 func (s *Store) fetch(ctx context.Context, src source, d descriptor, read func(context.Context, io.Reader)) (fresh bool, err error) {
 	// The prefix separates this lock from the lock of an uncompressed first layer, whose chain ID is the same digest.
-	unlock, err := s.locks.lock(ctx, "blob "+d.Digest)
+	unlock, err := s.locks.Lock(ctx, "blob "+d.Digest)
 	if err != nil {
 		return false, err
 	}

@@ -233,7 +233,7 @@ func neededKey(path string) string {
 // discard deletes a blob or layer unless it is needed, and returns its size. It deletes in place, since even a rename
 // can fail on a full disk. A layer's layer.json goes first, so that the rest is never taken for a layer.
 func (s *Store) discard(ctx context.Context, path string) (int64, error) {
-	unlock, ok := s.locks.tryLock(path)
+	unlock, ok := s.locks.TryLock(path)
 	if !ok {
 		return 0, nil
 	}

@@ -62,7 +62,7 @@ func (s *Store) Stage(ctx context.Context, manifest, config []byte, open func(di
 	defer s.hold(append(blobsOf(b), b.chains()...)...)()
 	src := &upload{open: open}
 	for i, chain := range b.chains() { // in add, layers that wait for their turn would count as stalled
-		unlock, err := s.locks.lock(ctx, s.layerDir(chain))
+		unlock, err := s.locks.Lock(ctx, s.layerDir(chain))
 		if err != nil {
 			return err
 		}
@@ -197,7 +197,7 @@ func (s *Store) fetchImport(ctx context.Context, ref string, thorough bool, chec
 	had := s.hasLocked(imp)
 	s.mu.Unlock()
 	if ok {
-		unlock, err := s.locks.lock(ctx, "import "+imp.Name)
+		unlock, err := s.locks.Lock(ctx, "import "+imp.Name)
 		if err != nil {
 			return Image{}, err
 		}
@@ -275,7 +275,7 @@ func (s *Store) importedAs(name string) *record {
 }
 
 func (s *Store) removeImport(ctx context.Context, name string, inUse func(Image) bool) error {
-	unlock, err := s.locks.lock(ctx, "import "+name)
+	unlock, err := s.locks.Lock(ctx, "import "+name)
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
@@ -27,7 +28,7 @@ type Store struct {
 	cluster func() (map[string]Registry, []Auth) // see FollowCluster; may be nil
 	work    *semaphore.Weighted                  // limits concurrent fetching and unpacking
 	tailing *semaphore.Weighted                  // limits the turns of work that wait for a transfer
-	locks   keyed                                // one worker per blob and per layer
+	locks   keyed.Locks                          // one worker per blob and per layer
 	commits sync.Mutex                           // held while the index on disk changes; acquired before mu
 	unsaved bool                                 // the index on disk is outdated; guarded by commits
 	pulls   sync.WaitGroup

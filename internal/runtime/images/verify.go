@@ -66,7 +66,7 @@ func (s *Store) sound(ctx context.Context, r *record, thorough bool) (bool, erro
 	_, err := s.readBundle(r.Manifest)
 	sound := err == nil
 	for _, l := range r.Layers {
-		unlock, err := s.locks.lock(ctx, s.layerDir(l.Chain))
+		unlock, err := s.locks.Lock(ctx, s.layerDir(l.Chain))
 		if err != nil {
 			return false, err
 		}
@@ -131,7 +131,7 @@ func (s *Store) convert(ctx context.Context) {
 	for _, r := range images {
 		for i := 0; !done && i < len(r.Layers); i++ {
 			l := r.Layers[i]
-			if unlock, ok := s.locks.tryLock(s.layerDir(l.Chain)); ok {
+			if unlock, ok := s.locks.TryLock(s.layerDir(l.Chain)); ok {
 				if s.keepsPacked(l) {
 					_ = writeRecipe(ctx, s.blobPath(l.Blob), s.layerDir(l.Chain), l.Diff)
 				}

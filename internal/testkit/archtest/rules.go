@@ -87,7 +87,7 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
 		Layers: []string{
-			`base/atomicfile base/beneath base/connlimit base/crontab
+			`base/atomicfile base/beneath base/connlimit base/crontab base/keyed
 			base/guard base/mounts base/wallclock base/wake base/writable api/routing`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki

@@ -1,18 +1,19 @@
-package images
+// Package keyed provides one lock per key.
+package keyed
 
 import (
 	"context"
 	"sync"
 )
 
-// keyed provides one lock per key.
-type keyed struct {
+// Locks stores only the locks that are held. The zero value is ready to use.
+type Locks struct {
 	mu     sync.Mutex
 	locked map[string]chan struct{} // closed by unlock
 }
 
-// lock acquires the lock of key, or fails when ctx ends.
-func (k *keyed) lock(ctx context.Context, key string) (unlock func(), err error) {
+// Lock acquires the lock of key, or fails when ctx ends.
+func (k *Locks) Lock(ctx context.Context, key string) (unlock func(), err error) {
 	for {
 		unlock, released := k.acquire(key)
 		if unlock != nil {
@@ -26,14 +27,14 @@ func (k *keyed) lock(ctx context.Context, key string) (unlock func(), err error)
 	}
 }
 
-// tryLock acquires the lock of key if it is free.
-func (k *keyed) tryLock(key string) (unlock func(), ok bool) {
+// TryLock acquires the lock of key if it is free.
+func (k *Locks) TryLock(key string) (unlock func(), ok bool) {
 	unlock, _ = k.acquire(key)
 	return unlock, unlock != nil
 }
 
 // acquire returns either the function that releases the lock, or a channel that is closed when its holder releases it.
-func (k *keyed) acquire(key string) (unlock func(), released <-chan struct{}) {
+func (k *Locks) acquire(key string) (unlock func(), released <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if c, ok := k.locked[key]; ok {
