@@ -80,6 +80,10 @@ func TestRemedies(t *testing.T) {
 			"sed 's/^spec:/&\\n  backoffLimit: 0/' | wherry apply -f -"},
 		{"ClaimFull", "64Mi", plain + "wherry apply -f - <<'END'" + strings.Replace(database, `[sleep, "100000"]`,
 			`[sh, -c, "test -e /data/file || cat /dev/zero >/data/file; sleep 100000"]`, 1) + "END"},
+		{"ClaimDamaged", "errors", plain + "wherry apply -f - <<'END'" + database + `END
+			wherry rollout status --timeout=5m statefulset/db
+			device=$(wherry exec db-0 -- cat /proc/mounts | sed -n 's,^/dev/\(loop[0-9]*\) /data .*,\1,p')
+			echo test >/sys/fs/ext4/$device/trigger_fs_error`},
 		{"StuckTerminating", "example.com/hold", plain + `wherry create configmap held
 			wherry patch configmap held -p '{"metadata":{"finalizers":["example.com/hold"]}}'; wherry delete configmap held --wait=false`},
 	}

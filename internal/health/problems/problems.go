@@ -195,7 +195,7 @@ type finder struct {
 	*Report
 	snap *store.Snapshot
 	now  time.Time
-	// allNodes is sorted by name. events has the newest Event by namespace, UID and type.
+	// allNodes is sorted by name. events has the newest Event by namespace, UID and kind.
 	allNodes []*corev1.Node
 	events   map[[3]string]*api.Record
 	// templates has the workloads of each namespace.
@@ -282,12 +282,13 @@ func (f *finder) count(resource, namespace string, ready bool) {
 	}
 }
 
-// event returns the newest Event about an object from the object's own namespace, or an empty Event. kind is a type, or "" for any type.
+// event returns the newest Event about an object from the object's own namespace, or an empty Event. kind is a type, a reason,
+// or "" for any Event.
 func (f *finder) event(obj metav1.Object, kind string) *corev1.Event {
 	if f.events == nil {
 		f.events = map[[3]string]*api.Record{}
 		for r := range f.snap.Scan("events", "", api.Key{}) {
-			for _, kind := range []string{"", r.Index.Fields.Get("type")} {
+			for _, kind := range []string{"", r.Index.Fields.Get("type"), r.Index.Fields.Get("reason")} {
 				if key := [3]string{r.Namespace, r.Index.Fields.Get("involvedObject.uid"), kind}; f.events[key] == nil ||
 					f.events[key].Revision <= r.Revision {
 					f.events[key] = r

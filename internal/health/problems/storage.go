@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -14,6 +15,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/cluster/series"
 	"github.com/wherry-project/wherry/internal/store"
@@ -29,7 +31,7 @@ func (f *finder) claims() {
 		case c.Status.Phase != corev1.ClaimBound:
 			f.pendingClaim(key, c)
 		case v != nil && claims.LocalNode(v) != "":
-			f.localClaim(key, v)
+			f.localClaim(key, c, v)
 		}
 	}
 	for _, node := range slices.Sorted(maps.Keys(f.Nodes)) {
@@ -91,7 +93,7 @@ func (f *finder) pendingClaim(key api.Key, c *corev1.PersistentVolumeClaim) {
 	}
 }
 
-func (f *finder) localClaim(key api.Key, v *corev1.PersistentVolume) {
+func (f *finder) localClaim(key api.Key, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
 	node := nodeKey(claims.Home(v))
 	_, exists := f.snap.Get(node)
 	switch down := cmp.Or(f.find(node, ""), f.find(node, "volumes")); {
@@ -101,12 +103,35 @@ func (f *finder) localClaim(key api.Key, v *corev1.PersistentVolume) {
 		f.add(key, "ClaimLost", time.Time{}, "its data are on a node that has left the cluster").critical().
 			fix("Join that machine again, or restore the data on another node", "backup restore %s", key.Name)
 	case v.Annotations[claims.RestoreFrom] != "" && v.Annotations[claims.RestoreError] != "":
-		f.add(key, "RestoreFailed", time.Time{}, "its restore fails").quote(f.event(f.snap.Lookup(key),
-			corev1.EventTypeWarning)).critical().
+		f.add(key, "RestoreFailed", time.Time{}, "its restore fails").quote(f.event(c, corev1.EventTypeWarning)).critical().
 			fix("Remove the cause, or choose another backup", "backup list %s", key.Name)
 	case claims.Arriving(v) != "":
 		one := f.add(key, "ClaimArriving", time.Time{}, "its data are being copied or restored").fix("Wait for the end", "volume list")
 		one.Routine = true
+	default:
+		f.damagedClaim(key, c, node)
+	}
+}
+
+// damagedClaim reports errors of a volume's file system, until the pods have ended that keep it mounted.
+func (f *finder) damagedClaim(key api.Key, c *corev1.PersistentVolumeClaim, node api.Key) {
+	e := f.event(c, "VolumeConditionAbnormal")
+	if !f.recent(e.LastTimestamp.Time, 15*time.Minute) { // the node repeats the Event at least every five minutes
+		return
+	}
+	var users []string
+	mounted := false
+	for _, p := range each[*corev1.Pod](f, pods, key.Namespace) {
+		if claims.InUse(c, p) && !podstate.Done(p) {
+			users, mounted = append(users, p.Name), mounted || p.Status.StartTime.Before(&e.LastTimestamp)
+		}
+	}
+	if mounted {
+		one := f.add(key, "ClaimDamaged", e.FirstTimestamp.Time, "its file system has had errors, and may refuse writes").critical().
+			run("Check the node's disk with `dmesg`. The node repairs the volume when all its pods have stopped",
+				"wherry cordon %[1]s; wherry -n %s delete pod "+strings.Join(users, " ")+"; wherry uncordon %[1]s", node.Name, key.Namespace)
+		one.brief, one.sources = one.Cause, []api.Key{node, keyOf(pods, key.Namespace, "")}
+		one.under(f.find(node, "disk"))
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // statsTimeout limits the measurement of all volumes for one request.
 const statsTimeout = 5 * time.Second
 
-// PodStats measures the claims that a pod uses. It omits volumes that cannot be measured.
+// PodStats measures the claims that a pod uses. It omits volumes that cannot be measured, and records an Event about a faulty volume.
 func (s *Storage) PodStats(ctx context.Context, pod *corev1.Pod) (out []statsapi.VolumeStats) {
 	if len(claims.OfPod(pod)) == 0 {
 		return nil
@@ -30,6 +30,9 @@ func (s *Storage) PodStats(ctx context.Context, pod *corev1.Pod) (out []statsapi
 	for _, v := range pod.Spec.Volumes {
 		if st, ok := found[s.volumeName(pod, &v)]; ok {
 			out = append(out, volumeStats(now, v.Name, statsapi.PVCReference{Name: claims.Of(pod, &v), Namespace: pod.Namespace}, st))
+			if c, ok := get[*corev1.PersistentVolumeClaim](s, pod.Namespace, claims.Of(pod, &v)); ok && st.Abnormal != "" {
+				s.cfg.Events.Event(c, corev1.EventTypeWarning, "VolumeConditionAbnormal", st.Abnormal)
+			}
 		}
 	}
 	return out

@@ -8,11 +8,13 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -123,6 +125,21 @@ func usage(path string) (volumes.Stats, error) {
 		Capacity: int64(st.Blocks) * st.Bsize, Available: int64(st.Bavail) * st.Bsize, Used: int64(st.Blocks-st.Bfree) * st.Bsize,
 		Inodes: int64(st.Files), InodesFree: int64(st.Ffree), InodesUsed: int64(st.Files - st.Ffree),
 	}, nil
+}
+
+// hasErrors reports whether the kernel has recorded an error of the file system at a path since its last repair, such as a failed write
+// to its journal.
+func hasErrors(path string) bool {
+	var st unix.Stat_t
+	if unix.Stat(path, &st) != nil {
+		return false
+	}
+	device, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev)))
+	if err != nil {
+		return false
+	}
+	count, err := os.ReadFile(beneath.Join("/sys/fs/ext4", filepath.Base(device), "errors_count"))
+	return err == nil && string(count) != "0\n"
 }
 
 // Damage checks the file system in an image that Read has returned, and returns what is wrong with it, or "". It changes

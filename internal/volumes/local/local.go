@@ -270,7 +270,11 @@ func (d *Driver) resize(v volumes.Persistent, dev *os.File, dir string, size int
 
 // Stats implements volumes.Driver.
 func (d *Driver) Stats(_ context.Context, _ volumes.Persistent, target string) (volumes.Stats, error) {
-	return usage(target)
+	s, err := usage(target)
+	if err == nil && hasErrors(target) {
+		s.Abnormal = "the file system has had errors, and may refuse writes until all its pods have stopped and the node has repaired it"
+	}
+	return s, err
 }
 
 // round returns the size of the file for a volume of a size.

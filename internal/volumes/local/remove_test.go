@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -289,4 +290,30 @@ func TestDamagedRecord(t *testing.T) {
 	if got, err := os.ReadFile(b.d.o.Record); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("the record is %q, %v; want %q", got, err, want)
 	}
+}
+
+// TestFullBtrfs overwrites a file in a volume on a full btrfs, after a backup has cloned the volume.
+func TestFullBtrfs(t *testing.T) {
+	b, disk, image := newBed(t), t.TempDir(), filepath.Join(t.TempDir(), "disk")
+	if known, _ := os.ReadFile("/proc/filesystems"); !bytes.Contains(known, []byte("btrfs")) {
+		t.Skip("the kernel has not loaded btrfs")
+	}
+	script := "PATH=$PATH:/usr/sbin; truncate -s 256M $0; mkfs.btrfs -q $0; mount -o loop $0 $1"
+	if out, err := exec.CommandContext(t.Context(), "sh", "-ec", script, image, disk).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	t.Cleanup(func() { b.no(unix.Unmount(disk, unix.MNT_DETACH)) })
+	b.reopen(Options{Dir: filepath.Join(disk, "data")})
+	b.use(volumes.Persistent{Handle: "pv", Size: 32 * mib}, volumes.User{})
+	_, err := b.fill(20 * mib)
+	b.no(err)
+	clone, how, err := b.d.Read(t.Context(), "pv", b.dir, time.Minute)
+	if b.no(errors.Join(err, clone.Close(), syncFS(disk))); how != Snapshot {
+		t.Errorf("the copy is %s", how)
+	}
+	if err := os.WriteFile(filepath.Join(disk, "other"), make([]byte, 256*mib), 0o600); !errors.Is(err, unix.ENOSPC) {
+		t.Fatal(err)
+	}
+	_, err = b.fill(20 * mib)
+	b.no(err)
 }

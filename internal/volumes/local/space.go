@@ -44,6 +44,9 @@ func (d *Driver) reserve(image string, size int64) error {
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
 		return err
 	}
+	if st.Size == 0 {
+		writeInPlace(f)
+	}
 	if missing := size - st.Blocks*512; missing > 0 {
 		if err := d.makeRoom(missing); err != nil {
 			return err
@@ -59,6 +62,15 @@ func (d *Driver) reserve(image string, size int64) error {
 		return fmt.Errorf("reserve %d bytes for the volume: %w", size, err)
 	}
 	return nil
+}
+
+// writeInPlace turns copy-on-write off for an empty file. On btrfs, only the first write to a block could otherwise use the reserved
+// space. Other file systems refuse the flag, and do not need it.
+func writeInPlace(f *os.File) {
+	const noCOW = 0x00800000 // FS_NOCOW_FL
+	if flags, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS); err == nil {
+		_ = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags|noCOW))
+	}
 }
 
 // makeRoom purges volumes from the trash until need bytes are free. It purges nothing if the whole trash would not free

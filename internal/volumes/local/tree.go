@@ -226,7 +226,11 @@ func (d *Driver) Clone(t *Tree) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.IoctlFileClone(int(to.Fd()), int(from.Fd())); err != nil {
+	if err = unix.IoctlFileClone(int(to.Fd()), int(from.Fd())); errors.Is(err, unix.EINVAL) { // btrfs needs the same flag on both files
+		writeInPlace(to)
+		err = unix.IoctlFileClone(int(to.Fd()), int(from.Fd()))
+	}
+	if err != nil {
 		return nil, errors.Join(err, to.Close())
 	}
 	return to, nil

@@ -151,6 +151,10 @@ claim of an unknown class: {claim: {spec: {volumeName: null, storageClassName: l
 claim without a volume: {claim: {spec: {volumeName: null, storageClassName: ""}, status: null}, pod: *pending}
 claim nearly full: {facts: {nodes: {n1: &nearly {fullClaims: [{namespace: shop, name: data, percent: 93}]}}}}
 claim so full that its pod crashes: {facts: {nodes: {n1: {fullClaims: [{namespace: shop, name: data, percent: 100}]}}}, pod: *crashes}
+claim with errors:
+  event: &abnormal {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, reason: VolumeConditionAbnormal, lastTimestamp: "2030-01-01T11:57:00Z"}
+  pod: {status: {startTime: *earlier}}
+fine after the repair of a claim: {event: *abnormal, pod: {status: {startTime: "2030-01-01T11:58:00Z"}}}
 claim whose volume was deleted: {volume: null, claim: {status: {phase: Lost}}}
 claim on a removed node: {n1: null, pod: *pending}
 backups not set up: {settings: null}
