@@ -120,16 +120,23 @@ func (a *Archiver) node(name string) volumedata.Node {
 }
 
 // remote returns the handler for a directory on one node, or nil for other locations.
-func (a *Archiver) remote(l restic.Location) http.Handler {
-	if node, dir := l.Directory(); node != "" {
-		return job.Directory(a.node(node).Transport, dir)
+func (v view) remote() http.Handler {
+	node, dir := v.Location.Directory()
+	if node == "" {
+		return nil
 	}
-	return nil
+	if _, exists := v.snap.Get(api.Key{Resource: "nodes", Name: node}); !exists {
+		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, node+" is not a node: mount the disk on a node, and run `wherry backup configure NODE:"+dir+"`",
+				http.StatusBadGateway)
+		})
+	}
+	return job.Directory(v.node(node).Transport, dir)
 }
 
 // withPassphrase returns a repository that is opened as a user opens it.
 func (v view) withPassphrase(name string) restic.Repository {
-	return restic.Repository{Location: v.Location, Remote: v.remote(v.Location), Name: name, Password: v.Passphrase,
+	return restic.Repository{Location: v.Location, Remote: v.remote(), Name: name, Password: v.Passphrase,
 		Memory: v.Settings.Memory, Background: func(int) error { return nil }}
 }
 
@@ -145,7 +152,7 @@ func (v view) send(ctx context.Context, node string, j job.Job) (results []job.R
 	j.Location, j.Memory, j.MaxPause = v.Location, v.Settings.Memory, v.Settings.MaxPause
 	conn, err := v.dial(ctx, node)
 	if err == nil {
-		results, err = job.Send(ctx, conn, j, v.remote(v.Location))
+		results, err = job.Send(ctx, conn, j, v.remote())
 	}
 	if err != nil {
 		return slices.Repeat([]job.Result{{Error: err.Error()}}, max(len(j.Volumes), 1))

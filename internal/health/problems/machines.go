@@ -86,6 +86,13 @@ func (f *finder) members() {
 func (f *finder) nodes() {
 	for key, n := range each[*corev1.Node](f, nodes, "") {
 		f.allNodes = append(f.allNodes, n)
+		if _, connected := f.Nodes[n.Name]; !connected && slices.Contains(f.recovery.Awaited, n.Name) {
+			f.count(nodes, "", false)
+			f.add(key, "NodeLost", time.Time{}, "it has not returned since the cluster was restored").critical().
+				fix("To do without it, run `wherry cluster nodes remove "+n.Name+"`. Otherwise join a machine in its place",
+					"cluster token create --role node --print-join-command")
+			continue
+		}
 		if f.count(nodes, "", placement.NodeReady(n)); !placement.NodeReady(n) {
 			f.nodeDown(key, n)
 			continue

@@ -107,6 +107,8 @@ func broken(t *testing.T, patch any) *Report {
 			convert(fields, &facts)
 		case "certificate":
 			changes = append(changes, put(keyPair(convert(fields, &struct{ Days int }{}).Days)))
+		case "recovery":
+			changes = append(changes, must(record.Put(series.RecoveryKey, fields, store.Cond{})))
 		case "series":
 			c, s := series.Config{ID: "id", Since: noon.AddDate(0, 0, -3)}, convert(fields, &struct{ State, Claim series.Series }{})
 			s.State.Name, s.Claim.Name, s.Claim.VolumeUID = job.StateRepository, "data", "PersistentVolume/v"

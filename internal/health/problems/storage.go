@@ -96,16 +96,17 @@ func (f *finder) pendingClaim(key api.Key, c *corev1.PersistentVolumeClaim) {
 func (f *finder) localClaim(key api.Key, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
 	node := nodeKey(claims.Home(v))
 	_, exists := f.snap.Get(node)
+	recovering, failure := slices.Contains(f.recovery.Volumes, v.Name), f.event(c, "RestoreFailed")
 	switch down := cmp.Or(f.find(node, ""), f.find(node, "volumes")); {
 	case down != nil:
 		f.add(key, "ClaimUnavailable", down.Since, "its data are on a node that is not available").under(down)
-	case !exists:
+	case !exists && !recovering:
 		f.add(key, "ClaimLost", time.Time{}, "its data are on a node that has left the cluster").critical().
 			fix("Join that machine again, or restore the data on another node", "backup restore %s", key.Name)
-	case v.Annotations[claims.RestoreFrom] != "" && v.Annotations[claims.RestoreError] != "":
-		f.add(key, "RestoreFailed", time.Time{}, "its restore fails").quote(f.event(c, corev1.EventTypeWarning)).critical().
-			fix("Remove the cause, or choose another backup", "backup list %s", key.Name)
-	case claims.Arriving(v) != "":
+	case recovering && failure.Message != "", v.Annotations[claims.RestoreFrom] != "" && v.Annotations[claims.RestoreError] != "":
+		f.add(key, "RestoreFailed", time.Time{}, "its restore fails").quote(failure).critical().
+			fix("The cluster keeps trying. Remove the cause, or choose another backup", "backup list %s", key.Name)
+	case recovering, claims.Arriving(v) != "":
 		one := f.add(key, "ClaimArriving", time.Time{}, "its data are being copied or restored").fix("Wait for the end", "volume list")
 		one.Routine = true
 	default:
@@ -129,7 +130,8 @@ func (f *finder) damagedClaim(key api.Key, c *corev1.PersistentVolumeClaim, node
 	if mounted {
 		one := f.add(key, "ClaimDamaged", e.FirstTimestamp.Time, "its file system has had errors, and may refuse writes").critical().
 			run("Check the node's disk with `dmesg`. The node repairs the volume when all its pods have stopped",
-				"wherry cordon %[1]s; wherry -n %s delete pod "+strings.Join(users, " ")+"; wherry uncordon %[1]s", node.Name, key.Namespace)
+				"wherry cordon %[1]s; wherry -n %s delete pod "+strings.Join(users, " ")+"; wherry uncordon %[1]s",
+				node.Name, key.Namespace)
 		one.brief, one.sources = one.Cause, []api.Key{node, keyOf(pods, key.Namespace, "")}
 		one.under(f.find(node, "disk"))
 	}

@@ -155,6 +155,10 @@ claim with errors:
   event: &abnormal {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, reason: VolumeConditionAbnormal, lastTimestamp: "2030-01-01T11:57:00Z"}
   pod: {status: {startTime: *earlier}}
 fine after the repair of a claim: {event: *abnormal, pod: {status: {startTime: "2030-01-01T11:58:00Z"}}}
+restored cluster without a node: {recovery: {awaited: [n1], volumes: [v]}}
+restored cluster without its repository:
+  recovery: {volumes: [v]}
+  event: {<<: *abnormal, reason: RestoreFailed, message: the repository is missing}
 claim whose volume was deleted: {volume: null, claim: {status: {phase: Lost}}}
 claim on a removed node: {n1: null, pod: *pending}
 backups not set up: {settings: null}
