@@ -2,7 +2,7 @@
 # Creates the disk images and the kernel for the virtual machines of e2e/vm. QEMU boots the
 # kernel without a boot loader. Existing files are not rebuilt.
 #
-#   stock    Debian 12 as installed with "SSH server" and "standard system utilities", and an NFS server
+#   stock    Debian 12 as installed with "SSH server" and "standard system utilities", an NFS server and restic
 #   crowded  stock with Docker and NetworkManager; like the NFS server, they do not start by themselves
 #   box      stock with the user and the network card that Vagrant expects
 #
@@ -81,7 +81,7 @@ initrd() {
 stock() {
 	rm -rf "$root"
 	bootstrap --variant=important \
-		--include=dbus,openssh-server,ca-certificates,bash-completion,apparmor,libpam-systemd,wget,nfs-kernel-server \
+		--include=dbus,openssh-server,ca-certificates,bash-completion,apparmor,libpam-systemd,wget,nfs-kernel-server,restic \
 		--dpkgopt=force-unsafe-io \
 		--dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
 		bookworm "$root"

@@ -22,12 +22,9 @@ spec:
 ---`, name, volume, busyboxImage)
 }
 
-// TestVolumeGrowsInUse grows the claim of a running pod. The kernel lets noded do so only on a real
-// machine.
-func TestVolumeGrowsInUse(t *testing.T) {
-	l := newLAN(t)
-	m := l.machines(1)[0]
-	cluster(m, m)
+// startWriter starts the pod "user", which writes to the claim "data".
+func (m *machine) startWriter() {
+	m.t.Helper()
 	m.apply(`
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -35,6 +32,44 @@ metadata: {name: data}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}
 ---` + writes("user", "persistentVolumeClaim: {claimName: data}"))
 	m.run("wherry wait --for=condition=Ready --timeout=5m pod/user")
+}
+
+// TestScheduledBackups lets the schedules back up and drill a claim, under the package's units and cgroup v2. The repository is an NFS
+// export that both machines have mounted, and on which root has no privileges.
+func TestScheduledBackups(t *testing.T) {
+	all := newLAN(t).machines(2)
+	member, node := all[0], all[1]
+	member.shares()
+	member.run("sed -i s/no_root_squash/root_squash/ /etc/exports && exportfs -r")
+	cluster(member, node)
+	for _, m := range all {
+		m.run("mkdir /nas && mount " + member.address() + ":/srv/data /nas")
+	}
+	member.startWriter()
+	set := func(data string) {
+		member.run(`wherry -n kube-system patch configmap wherry -p 'data: {` + data + `}'`)
+	}
+	set("backup-max-pause: 10m")
+	member.run("echo secret | wherry backup configure /nas --passphrase-file -")
+	const succeeded = `wherry get --raw /metrics | grep '%s_last_success.*claim="data"} [1-9]'`
+	set(`backup-schedule: "* * * * *"`)
+	member.is("data", fmt.Sprintf(succeeded, "backup"))
+	set(`backup-schedule: never, backup-drill-schedule: "* * * * *"`)
+	member.is("data", fmt.Sprintf(succeeded, "drill"))
+	set("backup-drill-schedule: never")
+	node.is("low", `cd "$(find /sys/fs/cgroup -type d -name backups)" && test "$(cat cpu.weight)" -lt 20 && echo low`)
+	member.run("wherry backup restore data --as old")
+	member.is("line", "wherry volume export old - | tar -xO ./user")
+	member.is("No problems", "wherry status")
+}
+
+// TestVolumeGrowsInUse grows the claim of a running pod. The kernel lets noded do so only on a real
+// machine.
+func TestVolumeGrowsInUse(t *testing.T) {
+	l := newLAN(t)
+	m := l.machines(1)[0]
+	cluster(m, m)
+	m.startWriter()
 	const fill = "wherry exec user -- dd if=/dev/zero of=/data/file bs=1M count=100 2>&1 || true"
 	m.is("No space left on device", fill)
 	m.run(`wherry patch pvc data -p '{"spec":{"resources":{"requests":{"storage":"256Mi"}}}}'`)
