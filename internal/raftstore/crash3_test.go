@@ -49,20 +49,28 @@ func TestCrashCluster(t *testing.T) {
 		slow.SetDelay(5 * time.Millisecond) // so that there are always writes that are not synced yet
 		return slow
 	})
-	rounds := max(3, *cuts/5)
-	for round := range rounds {
+	// On a busy machine, an election may fail the first write of every writer. Such a round does not count.
+	rounds, empty := max(3, *cuts/5), 0
+	for round := 0; round < rounds+empty; round++ {
 		c.leader()
 		c.compare(round)
-		stop := make(chan struct{})
+		ctx, stop := context.WithCancel(c.ctx())
 		var wg sync.WaitGroup
-		members := c.all()
+		members, before := c.all(), c.count()
+		var first sync.WaitGroup
 		for w := range 2 * len(members) {
-			wg.Go(func() { c.write(members[w%len(members)], fmt.Sprint("key", w), stop) })
+			first.Add(1)
+			wg.Go(func() { c.write(ctx, members[w%len(members)], fmt.Sprint("key", w), sync.OnceFunc(first.Done)) })
 		}
+		first.Wait()
 		c.cut(members)
-		close(stop)
 		c.killed(members)
-		wg.Wait()
+		stop()
+		if wg.Wait(); c.count() == before {
+			if empty++; empty > 3*rounds {
+				t.Fatalf("no write succeeded in %d rounds", empty)
+			}
+		}
 		for _, m := range members {
 			c.disks[m.id].Restart()
 		}
@@ -76,9 +84,6 @@ func TestCrashCluster(t *testing.T) {
 	c.compare(rounds)
 	same(t, c.cluster)
 	t.Logf("%d rounds, %d writes", rounds, c.writes)
-	if c.writes == 0 {
-		t.Error("no write succeeded")
-	}
 }
 
 // compare checks every key, each on a random member.
@@ -102,22 +107,15 @@ func (c *crash3) compare(round int) {
 	}
 }
 
-// write writes consecutive values until a write fails or stop is closed.
-func (c *crash3) write(m *member, key string, stop <-chan struct{}) {
+// write writes consecutive values until a write fails. It calls answered after each write.
+func (c *crash3) write(ctx context.Context, m *member, key string, answered func()) {
 	for {
-		select {
-		case <-stop:
-			return
-		default:
-		}
 		c.mu.Lock()
 		c.tried[key]++
 		value, padding := c.tried[key], c.writers.IntN(1000)
 		c.mu.Unlock()
-		ctx, cancel := context.WithTimeout(c.t.Context(), 3*time.Second)
 		_, err := m.Commit(ctx, storetest.Set(storetest.Key(key), fmt.Sprintf("%d %*d", value, padding, 0), store.Cond{}))
-		cancel()
-		if err != nil {
+		if answered(); err != nil {
 			return
 		}
 		c.mu.Lock()
