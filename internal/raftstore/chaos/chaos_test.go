@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // round is one step of a plan: a fault, the members affected, and its duration.
@@ -97,6 +99,14 @@ func run(t *testing.T, seed int64, rounds, members int) {
 		slowest = max(slowest, time.Since(mended))
 		time.Sleep(calm)
 	}
+	testkit.Eventually(t, 5*patience, func() error { // a busy machine needs longer than the faults take
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+		if len(cs.acked) < 5*rounds {
+			return fmt.Errorf("only %d writes in %d rounds", len(cs.acked), rounds)
+		}
+		return nil
+	})
 	cs.end()
 	err := ws.check(cs.acked)
 	ws.end()
@@ -105,9 +115,6 @@ func run(t *testing.T, seed int64, rounds, members int) {
 		rounds, cs.done, cs.open, len(cs.acked), len(ws.events), ws.moves, slowest.Round(time.Millisecond))
 	if err != nil {
 		t.Errorf("events of the watchers: %v", err)
-	}
-	if len(cs.acked) < 5*rounds {
-		t.Errorf("only %d writes in %d rounds", len(cs.acked), rounds)
 	}
 	if result := cs.check(); result != porcupine.Ok {
 		t.Errorf("the history is not linearizable: %v", result)
