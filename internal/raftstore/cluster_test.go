@@ -187,9 +187,7 @@ func newClusterOn(t testing.TB, size int, limits Limits, timeouts Timeouts, kind
 	c.leader()
 	for i := 2; i <= size; i++ {
 		m := c.start(fmt.Sprint("m", i), "")
-		if err := m1.AddMember(c.ctx(), m.id, m.cfg.Address); err != nil {
-			t.Fatal(err)
-		}
+		c.whileLed("add "+m.id, func() error { return m1.AddMember(c.ctx(), m.id, m.cfg.Address) })
 	}
 	return c
 }

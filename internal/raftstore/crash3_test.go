@@ -39,7 +39,9 @@ func TestCrashCluster(t *testing.T) {
 		disks: map[string]*diskfault.Mem{}, acked: map[string]int{}, tried: map[string]int{},
 		random: rand.New(rand.NewPCG(number, 4)), writers: rand.New(rand.NewPCG(number, 5)),
 	}
-	c.cluster = newClusterOn(t, 3, Limits{SnapshotEntries: 60, TrailingEntries: 20}, quick, "", func(id string) raftlog.FS {
+	// On a busy machine, these members would keep no leader with the quick timeouts.
+	timeouts := Timeouts{Heartbeat: 2 * time.Second, Election: 2 * time.Second, Lease: 1500 * time.Millisecond, Request: patience}
+	c.cluster = newClusterOn(t, 3, Limits{SnapshotEntries: 60, TrailingEntries: 20}, timeouts, "", func(id string) raftlog.FS {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.disks[id] == nil {
