@@ -53,7 +53,7 @@ test() {
 	need restic restic "stores the backups"
 	need mkfs.xfs xfsprogs "a disk that can clone the volumes for a backup"
 	need mkfs.btrfs btrfs-progs "a disk that copies on write"
-need ssh-keyscan openssh-client "backups by SFTP"
+	need ssh-keyscan openssh-client "backups by SFTP"
 	need /usr/lib/openssh/sftp-server openssh-sftp-server "their other end"
 	need losetup mount "finds the loop devices of those hosts"
 	need systemd-nspawn systemd-container "hosts with a real systemd, on which the package is tested"
