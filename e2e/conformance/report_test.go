@@ -6,8 +6,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // missing replaces the known exclusions, so that the tests do not depend on them.
@@ -160,7 +161,7 @@ Kubernetes v1.2.3, 2026-01-02, 1 minutes.
 // A run waits for the deletion of namespaces, and fails if a namespace stays.
 func TestTerminatingNamespaces(t *testing.T) {
 	for takes, want := range map[time.Duration][]string{cleanUp / 2: nil, time.Hour: {"a: a pod is left", "b: "}} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			begun := time.Now()
 			stuck, err := terminating(t.Context(), func(...string) (string, error) {
 				if time.Since(begun) > takes {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // documents returns the documents of the kinds' test files that match the
@@ -291,7 +291,7 @@ func manifests(t *testing.T, c *cluster) []document {
 // TestApplyTwice applies each example twice with server-side apply: the second
 // apply must not write anything, and a dry run must return the stored object.
 func TestApplyTwice(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		c := local(t)
 		for _, d := range manifests(t, c) {
 			applyTwice(t, c, d)

@@ -7,7 +7,6 @@ import (
 	"encoding/pem"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 type podRequest = certificatesv1.PodCertificateRequest
@@ -64,7 +64,7 @@ func TestBundlesOfSignersNeedAttest(t *testing.T) {
 
 // TestPodCertificateRequests checks what a node may ask for, and what a signer may answer.
 func TestPodCertificateRequests(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		c, ctx := local(t), t.Context()
 		c.trustJane("sign")
 		self, err := c.api.As(node("n1")).RegisterNode(ctx, wanted("n1", nil))

@@ -21,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // watcher formats the events of a watch as text: "ADDED a=v", "BOOKMARK",
@@ -268,7 +269,7 @@ func TestInitialEventsAreComplete(t *testing.T) {
 }
 
 func TestBookmarks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		c := local(t)
 		at := c.at("configmaps", "demo", "", "")
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // screen returns what a terminal shows after the given output.
@@ -25,7 +27,7 @@ func screen(output string) string {
 }
 
 func TestStatusLine(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var terminal strings.Builder
 		c := &command{line: statusLine{terminal: &terminal, width: func() int { return 24 }}}
 		out := c.line.above(&terminal)
@@ -74,7 +76,7 @@ func (s slowServer) RoundTrip(*http.Request) (*http.Response, error) {
 }
 
 func TestSlowRequestIsShown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var terminal strings.Builder
 		c := &command{line: statusLine{terminal: &terminal, width: func() int { return 80 }}}
 		shows := func(want string) {

@@ -26,6 +26,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/controllers"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
@@ -43,7 +44,7 @@ func TestContract(t *testing.T) {
 		for _, text := range strings.Split("\n"+string(must(os.ReadFile(file))), "\n== ")[1:] {
 			lines := strings.Split(strings.ReplaceAll(text, "\n  ", " "), "\n")
 			t.Run(strings.TrimSuffix(filepath.Base(file), ".txt")+"/"+lines[0], func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				faketime.Test(t, func(t *testing.T) {
 					s := &script{bases: bases, vars: map[string]string{}, began: time.Now()}
 					s.cluster = newCluster(t, func(cfg *controllers.Config) { cfg.Metrics = s })
 					s.sick["sick"], s.codes["ok"], s.codes["bad"] = true, 0, 1

@@ -32,6 +32,7 @@ import (
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
@@ -143,7 +144,7 @@ func stoppedCluster(t testing.TB, wrap func(store.Store) store.Store, more func(
 // inFakeTime runs a test on a cluster whose clock advances only while everything waits.
 func inFakeTime(t *testing.T, test func(*testing.T, *cluster)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { test(t, newCluster(t, nil)) })
+	faketime.Test(t, func(t *testing.T) { test(t, newCluster(t, nil)) })
 }
 
 // pass lets fake time pass, and waits until the control loops have done what is due.

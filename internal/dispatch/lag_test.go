@@ -2,8 +2,9 @@ package dispatch
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestLag(t *testing.T) {
@@ -31,7 +32,7 @@ func TestLag(t *testing.T) {
 			}
 		}, 0},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := New(Config{})
 			l := &s.rulesOf("n1").lag
 			l.hello()

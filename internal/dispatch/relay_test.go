@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // relayServer makes a server that leads or follows, called by user u.
@@ -23,7 +24,7 @@ func relayServer(leads bool, u api.User) *Server {
 }
 
 func TestNodesThatReachOnlyAFollowerAreHeardOf(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		leader := relayServer(true, api.User{Name: "system:wherry:member:c2", Groups: []string{authz.Members}})
 		follower := relayServer(false, api.User{})
 		leader.Lead()
@@ -61,7 +62,7 @@ func TestNodesThatReachOnlyAFollowerAreHeardOf(t *testing.T) {
 // TestNewLeaderKnowsHeartbeats checks that the grace period of a node continues when the member that takes over has received its
 // last heartbeats, and starts again otherwise.
 func TestNewLeaderKnowsHeartbeats(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := relayServer(false, api.User{})
 		s.recordHeartbeat("cut off from this member")
 		time.Sleep(time.Minute)

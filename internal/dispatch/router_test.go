@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func subscribed(t *testing.T, r *router) *inbox {
@@ -48,7 +49,7 @@ func podOn(name, node string) *corev1.Pod {
 }
 
 func TestRouterSkipsOtherNodes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		c := newTracked(t)
 		in := subscribed(t, &router{store: c.store, encoder: &assignment.Encoder{}})
 		node := func(name string, cordoned bool) *corev1.Node {
@@ -80,7 +81,7 @@ func TestRouterSkipsOtherNodes(t *testing.T) {
 
 // TestRouterExpires checks that a session learns that it has missed events, and can start over.
 func TestRouterExpires(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		c := newTracked(t)
 		r := &router{store: c.store, encoder: &assignment.Encoder{}}
 		old := subscribed(t, r)

@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // TestRecreatedPodIsGone checks that a pod is removed when only the deletion of its successor is sent: an update has just
@@ -47,7 +48,7 @@ func devicesAt(t *testing.T, dir string) *devices.Manager {
 // TestDeletedPodMakesRoom checks that a new pod gets the host port of a pod that the same update deletes.
 func TestDeletedPodMakesRoom(t *testing.T) {
 	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		imgs, err := images.Open(images.Config{Dir: filepath.Join(dir, "images")})
 		if err != nil {
 			t.Fatal(err)

@@ -31,6 +31,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -143,7 +144,7 @@ func block(text string) string {
 }
 
 func TestTrustBundlesAreProjected(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		bundle := func(name, signer, live, text string) api.Object {
 			return &certificatesv1.ClusterTrustBundle{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"live": live}},
 				Spec: certificatesv1.ClusterTrustBundleSpec{SignerName: signer, TrustBundle: text}}
@@ -167,7 +168,7 @@ func TestTrustBundlesAreProjected(t *testing.T) {
 }
 
 func TestPodCertificatesAreRenewed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		dir, source := t.TempDir(), corev1.VolumeProjection{PodCertificate: &corev1.PodCertificateProjection{
 			SignerName: "a.io/a", KeyType: "ECDSAP256", CredentialBundlePath: "both", KeyPath: "key", CertificateChainPath: "chain",
 		}}

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -20,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func cpuAndMemory(cpu, memory string) corev1.ResourceList {
@@ -56,7 +56,7 @@ func TestRoom(t *testing.T) {
 // TestDeferredResizes checks that waiting resizes take no room, and get it in their order as pods end or shrink.
 func TestDeferredResizes(t *testing.T) {
 	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		n := New(Config{Name: "n1", DataDir: dir}, Parts{Log: slog.New(slog.DiscardHandler)})
 		put := func(obj api.Object) {
 			time.Sleep(time.Second)

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -22,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
@@ -146,7 +146,7 @@ func TestLastTokensAreSaved(t *testing.T) {
 	ask := func(context.Context, string, string, *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 		return &authenticationv1.TokenRequest{Status: authenticationv1.TokenRequestStatus{Token: "last"}}, nil
 	}
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		imgs, err := images.Open(images.Config{Dir: filepath.Join(dir, "images")})
 		if err != nil {
 			t.Fatal(err)

@@ -14,8 +14,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // today is the start time of the tests' clusters.
@@ -345,7 +346,7 @@ func TestKeepFresh(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) { // the bubble's clock begins in 2000
+	faketime.Test(t, func(t *testing.T) { // the bubble's clock begins in 2000
 		ca, err := NewAuthority("test", time.Now())
 		if err != nil {
 			t.Fatal(err)

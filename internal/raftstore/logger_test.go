@@ -5,17 +5,18 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // TestWarningsRepeatSeldom checks that a member that is unreachable for a day does not flood the
 // log, and that new warnings are logged immediately.
 func TestWarningsRepeatSeldom(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		l := raftLogger{log: slog.New(slog.NewTextHandler(&out, nil)), quiet: newQuiet()}
 		warn := func(peer string) { l.Error("failed to heartbeat to", "peer", peer, "error", errors.New("no answer")) }

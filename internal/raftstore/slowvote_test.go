@@ -4,11 +4,11 @@ import (
 	"errors"
 	"flag"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // long enables the tests with the slowest supported disks.
@@ -64,7 +64,7 @@ func TestElectionTimeout(t *testing.T) {
 			t.Errorf("where a sync takes %s: %s, want %s", sync, got, want)
 		}
 	}
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var w diskWatch
 		do := func(d time.Duration) {
 			done := w.begin(true)

@@ -2,16 +2,16 @@ package reconcile
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestQueueMetrics(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		r := prometheus.NewRegistry()
 		q := newQueue(NewMetrics(r).of("test"))
 		q.addAll([]Key{{Name: "a"}, {Name: "b"}, {Name: "a"}})

@@ -7,12 +7,12 @@ import (
 	"log/slog"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func put(t *testing.T, st *store.Local, resource, name string) {
@@ -114,7 +114,7 @@ func TestOneKeyIsNeverWorkedOnTwiceAtOnce(t *testing.T) {
 }
 
 func TestFailuresAreRetriedWithBackOff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		st := newStore()
 		put(t, st, "things", "x")
 		var tries []time.Duration
@@ -138,7 +138,7 @@ func TestFailuresAreRetriedWithBackOff(t *testing.T) {
 }
 
 func TestAskedForAnotherLook(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		st := newStore()
 		put(t, st, "things", "x")
 		var looks []time.Duration
@@ -162,7 +162,7 @@ func TestAskedForAnotherLook(t *testing.T) {
 // TestFailureKeepsDeadline checks that the back-off after a failure is not longer
 // than the delay that the controller asked for.
 func TestFailureKeepsDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		st := newStore()
 		put(t, st, "things", "x")
 		last := time.Now()
@@ -205,7 +205,7 @@ func TestPanicIsAFailure(t *testing.T) {
 
 // TestLongDelaysAreRecomputed checks that a controller, such as that of CronJobs, notices a corrected clock.
 func TestLongDelaysAreRecomputed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		st := newStore()
 		put(t, st, "things", "x")
 		looks := 0

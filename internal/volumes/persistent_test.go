@@ -10,8 +10,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // driver is a Driver that records its calls; fail has the error of each method.
@@ -191,7 +192,7 @@ func TestVolumeThatHangs(t *testing.T) {
 
 // TestTimeoutNamesItsVolume checks the error for a pod whose first volume uses up the time for all of them.
 func TestTimeoutNamesItsVolume(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		cfg := claim("a", "slow")

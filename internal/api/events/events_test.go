@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/api/kinds/core"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // sink records the batches that it receives, and fails on request.
@@ -86,7 +87,7 @@ func recorder(t *testing.T, s *sink) (r *events.Recorder, log *bytes.Buffer, sto
 }
 
 func TestEventSaysWhatHappened(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := &sink{}
 		r, _, stop := recorder(t, s)
 		r.Event(pod("web"), corev1.EventTypeWarning, "BackOff", strings.Repeat("ä", 1000))
@@ -125,7 +126,7 @@ func TestEventSaysWhatHappened(t *testing.T) {
 }
 
 func TestSameThingsCountUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := &sink{}
 		r, _, stop := recorder(t, s)
 		r.Event(pod("web"), corev1.EventTypeNormal, "Pulled", "image a")
@@ -162,7 +163,7 @@ func TestSameThingsCountUp(t *testing.T) {
 }
 
 func TestObjectsAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := &sink{}
 		r, _, stop := recorder(t, s)
 		for i := range 100 {
@@ -189,7 +190,7 @@ func TestObjectsAreLimited(t *testing.T) {
 }
 
 func TestPendingIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := &sink{}
 		r, log, stop := recorder(t, s)
 		s.set(apierr.Unavailable("no leader"), false)
@@ -226,7 +227,7 @@ func TestFailedWritesAreRetried(t *testing.T) {
 		{"partly refused", fmt.Errorf("1 of 2 events dropped: %w", apierr.NotFound("namespaces", "x")), false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := &sink{fail: tt.fail}
 				r, log, stop := recorder(t, s)
 				r.Event(pod("a"), corev1.EventTypeNormal, "A", "x")
@@ -257,7 +258,7 @@ func TestFailedWritesAreRetried(t *testing.T) {
 // TestTheLastBatchIsStored stops a recorder while events are waiting, and while
 // a batch is being stored.
 func TestTheLastBatchIsStored(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := &sink{}
 		r, _, stop := recorder(t, s)
 		r.Event(pod("a"), corev1.EventTypeNormal, "A", "x")
@@ -268,7 +269,7 @@ func TestTheLastBatchIsStored(t *testing.T) {
 			t.Errorf("stored %q, want %q", got, want)
 		}
 	})
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := &sink{slow: true}
 		r, _, stop := recorder(t, s)
 		r.Event(pod("a"), corev1.EventTypeNormal, "A", "x")
@@ -285,7 +286,7 @@ func TestTheLastBatchIsStored(t *testing.T) {
 			t.Errorf("stored %q, want %q", got, want)
 		}
 	})
-	synctest.Test(t, func(t *testing.T) { // a sink that blocks must not delay the shutdown
+	faketime.Test(t, func(t *testing.T) { // a sink that blocks must not delay the shutdown
 		s := &sink{slow: true}
 		r, _, stop := recorder(t, s)
 		r.Event(pod("a"), corev1.EventTypeNormal, "A", "x")
@@ -304,7 +305,7 @@ func (s *sink) count() int {
 }
 
 func TestManyGoroutines(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := &sink{}
 		r, _, stop := recorder(t, s)
 		var all sync.WaitGroup

@@ -22,6 +22,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds/apiregistration"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func add(t *testing.T, st *store.Local, obj api.Object) {
@@ -39,7 +40,7 @@ func add(t *testing.T, st *store.Local, obj api.Object) {
 // TestChecksArePaced checks that API servers are checked regularly and soon after a change of an APIService,
 // but not because of changes that an earlier check has seen.
 func TestChecksArePaced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		st := store.NewLocal(api.NewCodec(kinds.Table(), 0))
 		add(t, st, apiregistration.Local("example.com", "v1", 1000, 1))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -86,7 +87,7 @@ func (p pipes) Close() error {
 // TestSlowServer checks that an API server that does not answer does not delay the discovery of
 // other servers.
 func TestSlowServer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = io.WriteString(w, `{"resources": []}`)
 		}))

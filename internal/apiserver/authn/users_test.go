@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -12,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // storeWithUser returns a store with the local user ann, and ann's token.
@@ -57,7 +57,7 @@ func TestRevocationDuringAuthentication(t *testing.T) {
 }
 
 func TestStreamEndsAnHourAfterItsToken(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		expires := map[string]time.Time{"provider": time.Now().Add(5 * time.Minute)}
 		a := authn.New(authn.Config{
 			StillValid: func(string) error { return nil },

@@ -27,6 +27,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 const (
@@ -134,7 +135,7 @@ func TestClaims(t *testing.T) {
 		{rules, object{"hd": "home", "roles": "a,root"}, "no root"},
 		{rules, object{"hd": "home"}, "claimMappings.groups"},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			u, ours, err := started(t, c.config, firstKey).User(t.Context(), sign(t, jose.EdDSA, key(1), c.claims))
 			if got := fmt.Sprintln(u.Name, u.UID, u.Groups, u.Extra, err); !ours || !strings.Contains(got, c.want) {
 				t.Errorf("%v: %v, %swant %s", c.claims, ours, got, c.want)
@@ -144,7 +145,7 @@ func TestClaims(t *testing.T) {
 }
 
 func TestForgedTokens(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := started(t, byEmail, firstKey)
 		good := strings.Split(sign(t, jose.EdDSA, key(1), nil), ".")
 		other := strings.Split(sign(t, jose.EdDSA, key(1), object{"sub": "8"}), ".")
@@ -168,7 +169,7 @@ func TestForgedTokens(t *testing.T) {
 
 // TestProviderComesAndGoes follows a provider that is down at first, replaces its key, and then stops answering.
 func TestProviderComesAndGoes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		current, fetches := byte(0), 0 // 0 means that the provider does not answer
 		serve := func(seed byte) (before int) {
@@ -226,7 +227,7 @@ func TestProviderComesAndGoes(t *testing.T) {
 }
 
 func TestEachNewCauseIsLogged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		causes := []string{"no endpoints", "reset at port 1", "reset at port 22", "unknown authority"}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -246,7 +247,7 @@ func TestEachNewCauseIsLogged(t *testing.T) {
 }
 
 func TestReload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var file atomic.Pointer[string]
 		var changes, fetches atomic.Int32
 		s, err := configure(byEmail)
@@ -296,7 +297,7 @@ func TestReload(t *testing.T) {
 }
 
 func TestExpiredTokenIsStillValid(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		if err := started(t, byEmail, firstKey).StillValid(t.Context(), sign(t, jose.EdDSA, key(1), object{"exp": 1})); err != nil {
 			t.Error(err)
 		}

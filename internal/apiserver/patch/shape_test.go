@@ -7,7 +7,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -16,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // settable returns the values in v that a test can replace, at any depth.
@@ -99,7 +99,7 @@ func TestShapeOfAZeroTime(t *testing.T) {
 }
 
 func TestKnownShape(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		table := kinds.Table()
 		k, _ := table.ByKey("pods")
 		f, n := NewFields(table), 0

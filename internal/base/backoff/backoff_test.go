@@ -5,8 +5,9 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestNext(t *testing.T) {
@@ -27,7 +28,7 @@ func TestNext(t *testing.T) {
 }
 
 func TestWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := Backoff{First: time.Second, Last: time.Minute}
 		start := time.Now()
 		for range 3 {

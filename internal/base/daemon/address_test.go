@@ -7,8 +7,9 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // TestStayAt checks that the daemon ends if the machine's address has changed
@@ -28,7 +29,7 @@ func TestStayAt(t *testing.T) {
 		{"a moment under another", "onono", false},
 		{"a cable that is out, then a new lease", "o---nn", true},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), addressEvery*time.Duration(len(tt.looks))+time.Second)
 			defer cancel()
 			looks := tt.looks

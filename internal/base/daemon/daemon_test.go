@@ -15,10 +15,10 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
@@ -58,7 +58,7 @@ func (d *diary) part(name string) Part {
 }
 
 func TestOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var d diary
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -95,7 +95,7 @@ func TestFailureStopsAllInOrder(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				var d diary
 				err := Run(t.Context(), quiet(), nil, d.part("a"), tt.part, d.part("b"))
 				if err == nil || !strings.HasPrefix(err.Error(), tt.says) || strings.Count(err.Error(), "boom") > 1 && tt.name != "panic" {
@@ -108,7 +108,7 @@ func TestFailureStopsAllInOrder(t *testing.T) {
 }
 
 func TestLatePartIsLeftBehind(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var d diary
 		hang := make(chan struct{})
 		defer close(hang)
@@ -133,7 +133,7 @@ func TestLatePartIsLeftBehind(t *testing.T) {
 }
 
 func TestStopsWhileStarting(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var d diary
 		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 		defer cancel()
@@ -167,7 +167,7 @@ func (c *crown) now() (uint64, bool, <-chan struct{}) {
 }
 
 func TestWhileLeading(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var d diary
 		c := &crown{changed: make(chan struct{})}
 		group := WhileLeading("group", quiet(), c.now, func(term uint64) []Part {
@@ -196,7 +196,7 @@ func TestWhileLeading(t *testing.T) {
 }
 
 func TestLeadersGroupIsRestarted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var tries []time.Duration
 		c := &crown{changed: make(chan struct{}), leads: true, term: 1}
 		begin := time.Now()
@@ -218,7 +218,7 @@ func TestLeadersGroupIsRestarted(t *testing.T) {
 }
 
 func TestLeadersGroupThatDoesNotStopEndsTheDaemon(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		hang := make(chan struct{})
 		defer close(hang)
 		c := &crown{changed: make(chan struct{}), leads: true, term: 1}
@@ -275,7 +275,7 @@ func TestAwait(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = sock.Close() }()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		n := &Notifier{addr: &net.UnixAddr{Name: path, Net: "unixgram"}}
 		began := time.Now()
 		try := func() (int, error) {

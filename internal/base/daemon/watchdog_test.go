@@ -6,8 +6,9 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // TestWatch checks the seconds at which the watchdog is fed if the second check blocks for 4.5 s.
@@ -19,7 +20,7 @@ func TestWatch(t *testing.T) {
 		"a hanging daemon": {false, []float64{10, 24.5, 34.5}},
 		"a slow disk":      {true, []float64{10, 21, 22, 23, 24, 24.5, 34.5}},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
 			defer cancel()
 			begin, checks := time.Now(), 0

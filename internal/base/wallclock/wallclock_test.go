@@ -2,8 +2,9 @@ package wallclock
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestSleepEndsWhenTheClockJumps(t *testing.T) {
@@ -11,7 +12,7 @@ func TestSleepEndsWhenTheClockJumps(t *testing.T) {
 	for jump, want := range map[time.Duration]time.Duration{
 		0: time.Hour, time.Second: time.Hour, year: time.Minute, -year: time.Minute,
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			began := time.Now()
 			sleep(t.Context(), time.Hour, nil, func() time.Time {
 				if time.Since(began) >= time.Minute {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,10 +12,11 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/series"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestLongBackupSharesItsNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := &loop{running: map[string]task{}, wake: func() {}}
 		start := func(want bool, node, namespace string) {
 			t.Helper()

@@ -2,7 +2,6 @@ package disruption
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -11,13 +10,14 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
 // TestStale checks that a pod loses the condition DisruptionTarget after two minutes, unless its node
 // set the condition.
 func TestStale(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t, walk.New(t, 0), 0)
 		for _, reason := range []string{"EvictionByEvictionAPI", corev1.PodReasonTerminationByKubelet} {
 			w.start()

@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
@@ -20,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // installed holds the answers of the API servers for metrics by the URL below /apis. A group version without an
@@ -140,7 +140,7 @@ func (m hanging) Get(ctx context.Context, u api.User, gv schema.GroupVersion, pa
 // TestHangingMetrics checks that metrics without an answer do not use up the time of the next
 // metric.
 func TestHangingMetrics(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const metric = "{type: External, external: {metric: {name: %s}, target: {type: Value, value: 1}}}"
 		h := hpaOf(t, fmt.Sprintf("metrics: ["+metric+","+metric+","+metric+"]", "a", "b", "rps"))
 		c := &controller{metrics: hanging{installed{

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -22,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
@@ -243,7 +243,7 @@ func TestWalk(t *testing.T) {
 // TestScaledMeanwhile checks that a decision does not override a change of the replicas that was made
 // after the pods were counted.
 func TestScaledMeanwhile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t, walk.New(t, 1))
 		w.load = 900
 		key := reconcile.Key{Namespace: "default", Name: "h"}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -22,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
@@ -321,7 +321,7 @@ func (noDeletes) Delete(context.Context, api.Key, metav1.DeleteOptions) error {
 // TestDeletedPodSucceeds lets a deleted pod complete its index after it was replaced.
 // The replacement runs until the controller has managed to delete it.
 func TestDeletedPodSucceeds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t, walk.New(t, 0), "{completions: 2, parallelism: 1, backoffLimitPerIndex: 2, completionMode: Indexed}")
 		expect := func(completed string, active int) {
 			t.Helper()

@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
@@ -61,7 +62,7 @@ func (w *world) lastSeen(node string) time.Time {
 
 // inWorld runs a test with nodes in the given zones: n0, n1 and so on, each with a pod of the same name.
 func inWorld(t *testing.T, zones []string, test func(w *world)) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		codec := api.NewCodec(kinds.Table(), 1<<20)
 		w := &world{t: t, st: store.NewLocal(codec), off: map[string]time.Time{}}
 		server := testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec, Roles: reconcile.Roles(Identity)})

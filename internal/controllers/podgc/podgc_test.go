@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -18,6 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // diary records the writes.
@@ -42,7 +42,7 @@ func (d *diary) Delete(_ context.Context, key api.Key, o metav1.DeleteOptions) e
 }
 
 func TestReconcile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		all := kinds.Table()
 		st := store.NewLocal(api.NewCodec(all, 1<<20))
 		put := func(obj api.Object) {

@@ -3,7 +3,6 @@ package quota_test
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,13 +16,14 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/quota"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
 // TestStatusFollowsUsage checks that the status gets the counted usage, and that wrong counters are
 // corrected within the interval of the recounts.
 func TestStatusFollowsUsage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		codec := api.NewCodec(kinds.Table(), 1<<20)
 		st := store.NewLocal(codec)
 		server := testcluster.New(t, apiserver.Config{Store: st, Codec: codec, Roles: reconcile.Roles(quota.Identity)})

@@ -24,6 +24,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // member is a store that can be cut off from the other members.
@@ -157,7 +158,7 @@ func (c *client) expect(what string, revision uint64, hosts, backends int) {
 }
 
 func TestExternalAuthFollowsNetworksAndPolicies(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := newMember(t)
 		m.service("a")
 		m.put(&corev1.Service{}, `{metadata: {name: sso, namespace: auth}, spec: {clusterIPs: [10.96.0.9]}}`)
@@ -189,7 +190,7 @@ func TestExternalAuthFollowsNetworksAndPolicies(t *testing.T) {
 }
 
 func TestChanges(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := newMember(t)
 		m.service("a")
 		m.ingress("a", 1, "/")
@@ -227,7 +228,7 @@ func TestChanges(t *testing.T) {
 // TestClients checks that clients share a watch, that a slow client delays nobody and skips states, and that a new client gets the
 // current state even if the watch is late.
 func TestClients(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := newMember(t)
 		m.service("a")
 		m.ingress("a", 1, "/")
@@ -270,7 +271,7 @@ func TestFailures(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				m := newMember(t)
 				m.ingress("a", 1, "/")
 				c := m.connect()

@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // TestIdleDocumentsAreDropped checks that only the hashes are kept after the
 // documents have been idle, and that rebuilt documents are identical.
 func TestIdleDocumentsAreDropped(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		d, err := New(kinds.Table())
 		if err != nil {
 			t.Fatal(err)

@@ -30,6 +30,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // world is a cluster with one receiver, in fake time.
@@ -48,7 +49,7 @@ var table = sync.OnceValue(kinds.Table)
 
 func inWorld(t *testing.T, kind, address string, f func(*world)) {
 	secrets, _ := table().ByKey("secrets")
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w := &world{T: t, stop: func() {}}
 		w.Sender = Sender{store.NewLocal(api.NewCodec(catalog.New(table()), 1<<20)), w.find, w.dial, slog.New(slog.DiscardHandler)}
 		r, err := secrets.Record(&corev1.Secret{Data: map[string][]byte{report.URLKey: []byte(address)},

@@ -18,6 +18,7 @@ import (
 	"github.com/libdns/cloudflare"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // noServer fails without using the network. Its Event shows that a replica was about to order.
@@ -38,7 +39,7 @@ func check(t *testing.T, err error) {
 }
 
 func TestSNI(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		cfg := routing.Config{
 			KeyPairs: map[string]*routing.KeyPair{"a/exact": keyPair("exact", day), "a/wild": keyPair("wild", day), "a/bad": {}},
 			Hosts: map[string]*routing.Host{
@@ -78,7 +79,7 @@ func caRoots(api *fakeAPI) *x509.CertPool {
 }
 
 func TestIngressCA(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		api, cfg := newAPI(), managed(noServer, "nas.home.arpa", "*.apps.lan")
 		var replicas []*replica
 		for range 3 {
@@ -138,7 +139,7 @@ func TestIngressCA(t *testing.T) {
 }
 
 func TestDeletedIngressCA(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		api, cfg := newAPI(), managed(noServer, "nas.home.arpa")
 		replicas := []*replica{newReplica(t, api, t.TempDir(), cfg).run(t), newReplica(t, api, t.TempDir(), cfg).run(t)}
 		feed := func() {
@@ -164,7 +165,7 @@ func TestDeletedIngressCA(t *testing.T) {
 }
 
 func TestLockOutlivesOnlyALivingHolder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		api, cfg := newAPI(), managed(noServer, "a.example")
 		holder := newReplica(t, api, t.TempDir(), cfg)
 		api.putLedger(ledger{Holder: holder.acme.id})
@@ -187,7 +188,7 @@ func TestLockOutlivesOnlyALivingHolder(t *testing.T) {
 }
 
 func TestRenewsAfterTwoThirdsAndCleansUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		api := newAPI()
 		api.put(stored("used.example", noServer.Server, 30*day+time.Hour))
 		api.put(stored("unused.example", noServer.Server, 30*time.Minute))
@@ -264,7 +265,7 @@ func TestLimits(t *testing.T) {
 }
 
 func TestFloodOfChallenges(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		api := newAPI()
 		r := newReplica(t, api, t.TempDir(), managed(noServer, "a.example", "b.example"))
 		handler := r.Challenges(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "route") }))

@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // world is the control plane, the disk and the proxy of a Feed. Its methods are called within a synctest bubble.
@@ -92,7 +93,7 @@ func (w *world) restart() {
 }
 
 func inWorld(t *testing.T, test func(*testing.T, *world)) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w := &world{t: t, stop: func() {}}
 		w.restart()
 		defer func() { w.stop() }()

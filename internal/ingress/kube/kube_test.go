@@ -7,8 +7,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 type transport func(*http.Request) (int, io.ReadCloser)
@@ -44,7 +45,7 @@ func TestOnlyTheAPIServerSaysNotFound(t *testing.T) {
 }
 
 func TestSilenceEndsAStream(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const lines, pause = 10, 10 * time.Second
 		body, err := client(func(req *http.Request) (int, io.ReadCloser) {
 			r, w := io.Pipe()

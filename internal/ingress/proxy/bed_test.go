@@ -22,7 +22,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -30,6 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/certs"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestMain(m *testing.M) { os.Exit(testkit.LeaksMain(m)) }
@@ -59,7 +59,7 @@ func newBed(t *testing.T) *bed { return startBed(t, loopback{}) }
 
 // withFakeClock runs a test of timeouts.
 func withFakeClock(t *testing.T, test func(*testing.T, *bed)) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Hour) }) // until everything has ended
 		test(t, startBed(t, &memory{listeners: map[string]*memoryListener{}}))
 	})

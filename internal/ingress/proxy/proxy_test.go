@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestSmuggledRequestsAreRefused(t *testing.T) {
@@ -203,7 +204,7 @@ func TestAccessLog(t *testing.T) {
 }
 
 func TestBlockedAccessLogDelaysNoRequest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		reader, blocked := io.Pipe()
 		defer reader.Close()
 		p := New(Config{Log: slog.New(slog.DiscardHandler), AccessLog: blocked})

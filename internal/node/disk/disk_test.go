@@ -9,12 +9,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 const mib = 1 << 20
@@ -128,7 +128,7 @@ func TestReadOnly(t *testing.T) {
 
 func TestFailedWrites(t *testing.T) {
 	b := newBed(t)
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := bed{t, b.Watch}
 		failure := fmt.Errorf("write checkpoint: %w", &fs.PathError{Op: "sync", Path: "temporary", Err: unix.EIO})
 		if b.Wrote(nil) || !b.Wrote(failure) || b.Wrote(errors.Join(failure)) || !b.Wrote(nil) {

@@ -7,10 +7,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // model is a resource with a threshold of 100 MiB, which notes what is done to it. Amounts are in MiB.
@@ -85,7 +86,7 @@ func (m *model) check(after time.Duration, steps, condition string) {
 }
 
 func TestOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := newModel(t, using("over", 0, 0, 30), using("within", 0, 41, 40), using("spared", 1, 50, 40))
 		m.check(0, "", "False fine")
 		m.free, m.garbage, m.trash = 90, 40, 20
@@ -103,7 +104,7 @@ func TestOrder(t *testing.T) {
 }
 
 func TestImpasse(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := newModel(t, using("small", 0, 0, 2))
 		m.free = 50
 		m.check(0, "measure ReclaimFailed", "True low: the host")
@@ -119,7 +120,7 @@ func TestImpasse(t *testing.T) {
 
 // TestCauseEndsByItself checks that no pod is evicted in the place of a pod that the kernel has just killed.
 func TestCauseEndsByItself(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := newModel(t, using("bystander", 0, 0, 50))
 		m.free, m.measured = 90, func() { m.free = 500 }
 		m.check(0, "measure", "True low")
@@ -127,7 +128,7 @@ func TestCauseEndsByItself(t *testing.T) {
 }
 
 func TestPodDoesNotEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := newModel(t, using("a", 0, 0, 50), using("b", 0, 0, 40))
 		m.free, m.stuck = 90, true
 		began := time.Now()

@@ -7,15 +7,15 @@ import (
 	"net"
 	"net/http"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // TestIdleConnectionsDoNotBlockThePort leaves more connections idle than the port allows.
 func TestIdleConnectionsDoNotBlockThePort(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		ca, err := pki.NewAuthority("test", time.Now())
 		if err != nil {
 			t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 const prom = "system:serviceaccount:monitoring:prom"
@@ -151,7 +152,7 @@ func TestReviews(t *testing.T) {
 // TestFollowingEndsWithTheRight checks that following a log ends when the reader loses access, but
 // continues while the control plane cannot be asked.
 func TestFollowingEndsWithTheRight(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		removed := time.Now().Add(2*reauthorizeEvery + time.Second)
 		ctx, end := whileAllowed(t.Context(), func() error {
 			if time.Now().Before(removed) {

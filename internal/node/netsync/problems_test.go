@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/netpolicy"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // troubled has policies that fail with err, or close demo/refused. It records Events.
@@ -49,7 +50,7 @@ func denyAll(name string) *networkingv1.NetworkPolicy {
 
 // TestEventsNamePolicies checks that an Event names each policy that is not applied, for as long as that lasts.
 func TestEventsNamePolicies(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		p := &troubled{}
 		s := New(Config{Policies: p, Events: p, Log: slog.New(slog.DiscardHandler),
 			Object: func(k api.Key) api.Object { return denyAll(k.Name) }})
@@ -73,7 +74,7 @@ func (anyNetwork) Apply(context.Context, network.Config) error { return nil }
 
 // TestEventNamesNodeWithTakenRange checks that an Event names a node whose pod range is left out of the pod network.
 func TestEventNamesNodeWithTakenRange(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		objects := assignment.Objects{}
 		for i, r := range []int{1, 2, 2} {
 			n := object[corev1.Node](t, `{metadata: {name: n%d}, spec: {podCIDR: 10.244.%d.0/24},

@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // slowProxy blocks in Apply until the test sends the result. It records the reported revisions.
@@ -33,7 +34,7 @@ func (noAnnouncer) Apply(context.Context, announce.Config) error { return nil }
 // TestReportedRevision checks that a revision is reported only once its rules are in the kernel. Terminating pods on other
 // nodes rely on the report.
 func TestReportedRevision(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		p := &slowProxy{result: make(chan error)}
 		s := New(Config{Proxy: p, Link: p, Announce: noAnnouncer{}, Log: slog.New(slog.DiscardHandler)})
 		s.SetCluster(nodelink.Cluster{})

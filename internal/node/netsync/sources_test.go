@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/netpolicy"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // twoTables records the frontends in the service rules and in the source ranges, and compares them after each commit.
@@ -86,7 +86,7 @@ func (p sourceTable) Apply(_ context.Context, cfg netpolicy.Config) error {
 // faster than the loop of the service rules, or does not get its turn.
 func TestBalancerIsNeverOpen(t *testing.T) {
 	for _, policyLoop := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			k := &twoTables{t: t}
 			s := New(Config{Proxy: k, Link: k, Policies: sourceTable{k: k}, Announce: noAnnouncer{}, Log: slog.New(slog.DiscardHandler)})
 			s.SetCluster(nodelink.Cluster{})

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -17,6 +16,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // diary is a handler that records its calls.
@@ -98,7 +98,7 @@ func (l *Link) sends(se *session, sent map[string]sending, node **wherryv1.NodeS
 }
 
 func TestStatusIsSaidUntilAcknowledged(t *testing.T) {
-	synctest.Test(t, statusIsSaid)
+	faketime.Test(t, statusIsSaid)
 }
 
 func statusIsSaid(t *testing.T) {
@@ -188,7 +188,7 @@ func (r *recorder) Send(m *wherryv1.SessionRequest) error {
 
 // TestHeartbeatInterval checks that a member can change the interval during a session.
 func TestHeartbeatInterval(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l, _ := newLink()
 		r := &recorder{begun: time.Now()}
 		se := &session{l: l, stream: r}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // bed is a node for workers: it has a real Fake runtime and keeps the rest in memory.
@@ -49,7 +50,7 @@ type bed struct {
 func inBubble(t *testing.T, f func(b *bed)) {
 	t.Helper()
 	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := newBed(t, dir)
 		f(b)
 		b.end()

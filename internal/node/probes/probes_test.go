@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -19,6 +18,7 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestRun(t *testing.T) {
@@ -42,7 +42,7 @@ func TestRun(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				tt.cfg.Delay, tt.cfg.Period, tt.cfg.Timeout = 5*time.Second, 10*time.Second, time.Second
@@ -85,7 +85,7 @@ func TestEager(t *testing.T) {
 		{"never", Config{}, never, 0, "0s failure 10s failure 20s failure+", 45},
 		{"a slow check", Config{}, never, 900 * ms, "0s failure 10s failure 20s failure+", 17},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute-ms)
 			defer cancel()
 			cfg, began := tt.cfg, time.Now()
@@ -112,7 +112,7 @@ func TestEager(t *testing.T) {
 }
 
 func TestRunTimesOutAndStops(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 25*time.Second)
 		defer cancel()
 		n := 0
@@ -291,7 +291,7 @@ func TestGRPC(t *testing.T) {
 }
 
 func TestStartWhileTheClockWasAhead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		began := time.Now()

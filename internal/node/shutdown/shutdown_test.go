@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // machine records what happens to its pods, with the time since the start.
@@ -54,7 +55,7 @@ func TestRun(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				m := &machine{began: time.Now()}
 				var pods []Pod
 				for _, p := range c.pods {
@@ -73,7 +74,7 @@ func TestRun(t *testing.T) {
 
 // A pod that cannot be killed does not prevent the machine from powering off.
 func TestRunIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		began := time.Now()
 		stuck := Pod{Stop: func(time.Duration) {}, Stopped: make(chan struct{})}
 		if Run(t.Context(), Config{Period: 20 * time.Second}, []Pod{stuck}) || time.Since(began) != 20*time.Second+killTimeout {

@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 type cgroups map[string]stats.Details
@@ -79,7 +80,7 @@ func meter(t *testing.T) *Meter {
 }
 
 func TestCadvisor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := meter(t)
 		time.Sleep(time.Hour)
 		if _, ok := m.cfg.Disks.Last(filepath.Join(m.cfg.DataDir, "upper")); ok {
@@ -113,7 +114,7 @@ func TestCadvisor(t *testing.T) {
 }
 
 func TestResource(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var text strings.Builder
 		if err := meter(t).Resource(t.Context(), &text); err != nil {
 			t.Fatal(err)
@@ -132,7 +133,7 @@ func TestResource(t *testing.T) {
 }
 
 func TestSummary(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := meter(t)
 		if s, err := m.Summary(t.Context(), false); err != nil || s.Node.Fs != nil || s.Pods[0].VolumeStats != nil {
 			t.Errorf("only CPU and memory: %+v, %v", s, err)
@@ -156,7 +157,7 @@ func TestSummary(t *testing.T) {
 }
 
 func TestSlowDirectoriesDoNotHoldUpRequests(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m, walks := meter(t), 0
 		pods := m.cfg.Pods
 		m.cfg.Pods = func(ctx context.Context) ([]Pod, error) {

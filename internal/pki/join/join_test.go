@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"google.golang.org/grpc"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // TestJoinMistakes checks that each common mistake in an address yields a one-line
@@ -58,7 +58,7 @@ func TestJoinDuringElection(t *testing.T) {
 		{"no leader for long", slices.Repeat([]error{none}, 1000), int(answerTimeout / retryAfter)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), answerTimeout-retryAfter/2)
 				defer cancel()
 				cluster := &electing{errs: tt.errs}

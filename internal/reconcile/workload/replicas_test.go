@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -13,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // now is the time at which the fake clock of synctest starts.
@@ -144,7 +145,7 @@ func TestScale(t *testing.T) {
 // TestReplicaStatus checks the numbers, the time of the next change, and the
 // condition ReplicaFailure.
 func TestReplicaStatus(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		other := pod("c", ready(2*time.Second))
 		other.Labels = map[string]string{"app": "web"}
 		ending, done := pod("ending"), pod("done")

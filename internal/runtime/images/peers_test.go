@@ -12,11 +12,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api/imagearchive"
 	"github.com/wherry-project/wherry/internal/api/imports"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
@@ -196,7 +196,7 @@ func TestHostilePeer(t *testing.T) {
 }
 
 func TestSlowPeerIsGivenUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		trickle := &peer{spoil: func(ctx context.Context, w io.Writer) error {
 			for i := 0; i < 1000 && ctx.Err() == nil; i++ {
 				w.Write([]byte("x"))

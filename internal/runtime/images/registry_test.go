@@ -20,10 +20,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
@@ -379,7 +379,7 @@ func TestSlowTransferIsLimitedByItsProgress(t *testing.T) {
 	b := newBench(t)
 	content := noise(4 << 20)
 	d := descriptor{Digest: digestOf(content), Size: int64(len(content))}
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		began := time.Now()
 		if _, err := b.fetch(t.Context(), slowLine{content, 1}, d, nil); !errors.Is(err, errBroken) || time.Since(began) > 5*time.Minute {
 			t.Errorf("a byte now and then: after %v: %v", time.Since(began), err)

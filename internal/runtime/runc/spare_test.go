@@ -6,12 +6,12 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestSpareShim(t *testing.T) {
@@ -76,7 +76,7 @@ func TestSpareShim(t *testing.T) {
 }
 
 func TestIdleHelperEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := spare{life: time.Minute}
 		put := func() (ended func() bool) {
 			f, err := os.Open(os.DevNull)

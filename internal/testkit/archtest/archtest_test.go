@@ -145,6 +145,7 @@ func TestRules(t *testing.T) {
 			"package network\nimport \"path/filepath\"\nvar p = filepath.Join(dir, \"a\", v.Driver)\n", "v.Driver could lead out"},
 		{"10: constants and entries", "internal/network/p.go",
 			"package network\nimport \"path\"\nconst sub = \"a\"\nvar p = path.Join(dir, sub, \"b\", e.Name())\n", ""},
+		{"12: a bare bubble", "internal/api/b_test.go", imports("testing/synctest") + "var f = synctest.Test\n", "use faketime.Test"},
 		{"8: a size that doubles", "internal/network/r.go",
 			"package network\nimport \"time\"\nfunc f() {\nfor n := 1; ; n = min(2*n, 64) {\ntime.Sleep(time.Second)\n}\n}\n", ""},
 	}

@@ -30,6 +30,20 @@ func (b *body) noInit() {
 	}
 }
 
+// bareBubbles checks rule 12.
+func (b *body) bareBubbles() {
+	if b.source.dir == "internal/testkit/faketime" {
+		return
+	}
+	name := b.nameOf("testing/synctest")
+	ast.Inspect(b.file, func(n ast.Node) bool {
+		if s, ok := n.(*ast.SelectorExpr); ok && selects(s, name) && s.Sel.Name == "Test" {
+			b.report(b.source, b.line(s), "synctest.Test can crash the race detector: use faketime.Test")
+		}
+		return true
+	})
+}
+
 // standardTerms maps words that were made up for this project, and must not come back as parts of
 // identifiers, to the standard terms.
 var standardTerms = map[string]string{

@@ -231,6 +231,7 @@ func (c *checker) body(f source) error {
 	b := &body{checker: c, source: f, fset: fset, file: file}
 	b.noInit()
 	b.terms()
+	b.bareBubbles()
 	if !f.test {
 		b.deterministic()
 		b.hidden()

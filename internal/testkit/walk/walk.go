@@ -10,12 +10,12 @@ import (
 	"math/rand/v2"
 	"testing"
 	"testing/cryptotest"
-	"testing/synctest"
 
 	names "k8s.io/apimachinery/pkg/util/rand"
 
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 var onlySeed = flag.Int64("seed", -1, "run each walk twice with this seed, and compare the writes")
@@ -64,7 +64,7 @@ func run(t *testing.T, seed uint64, tracing bool, walk func(*testing.T, *Walk)) 
 			t.Logf("to replay this walk, add -seed %d to go test", seed)
 		}
 	}()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w := New(t, seed)
 		w.tracing = tracing
 		walk(t, w)

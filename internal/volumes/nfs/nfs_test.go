@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -20,7 +21,7 @@ func TestMain(m *testing.M) { os.Exit(testkit.LeaksMain(m)) }
 
 // TestServerThatHangs uses processes that the kernel does not let exit.
 func TestServerThatHangs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		back := make(chan struct{}) // closed when the server responds again
 		var started atomic.Int32
 		h := newHelpers(func(_ context.Context, program string, _ ...string) ([]byte, error) {

@@ -8,10 +8,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestHashes(t *testing.T) {
@@ -52,7 +53,7 @@ func slowChecker(computed *atomic.Int32) *Checker {
 }
 
 func TestOnlyCorrectPasswordsAreRemembered(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var computed atomic.Int32
 		c, long := slowChecker(&computed), strings.Repeat("x", maxPassword+1)
 		for _, step := range []struct {
@@ -81,7 +82,7 @@ func TestOnlyCorrectPasswordsAreRemembered(t *testing.T) {
 }
 
 func TestGuessesNeitherBurnTheCPUNorLockOthersOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var computed, busy atomic.Int32
 		c, users := slowChecker(&computed), map[string]string{"ann": "right"}
 		queue := func(ip netip.Addr) uint64 {
