@@ -303,7 +303,7 @@ func (c *config) localVolumes() (*local.Driver, error) {
 		return nil, err
 	}
 	return local.Open(local.Options{
-		Dir: filepath.Clean(c.VolumeDir), Record: filepath.Join(c.DataDir, "volume-dir.json"),
+		Dir: filepath.Clean(c.VolumeDir), Record: filepath.Join(c.DataDir, "volume-dir.json"), RunDir: c.RunDir,
 		TrashFor: claims.KeepDeleted, TrashSize: size, FreePercent: eviction.MinFreeDisk, MarginPercent: eviction.ClaimMargin,
 	})
 }

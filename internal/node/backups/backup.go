@@ -64,6 +64,9 @@ func (w *Worker) mount(ctx context.Context, v *volume) (err error) {
 	v.tree, err = w.Volumes.MountVolume(ctx, v.Object)
 	switch {
 	case err == nil:
+		if err := v.tree.Sync(); err != nil { // the common freeze would fail for all volumes
+			return fmt.Errorf("the volume's file system has had errors; `wherry status` shows how to repair it: %w", err)
+		}
 		v.result.Used, err = v.tree.Used()
 	case !errors.Is(err, fs.ErrNotExist):
 	case metav1.HasAnnotation(v.Object.ObjectMeta, claims.HasData):

@@ -32,6 +32,7 @@ type bed struct {
 	*testing.T
 	*Worker
 	job   job.Job
+	disk  string   // the directory of the driver
 	files []string // the mount points of the job's volumes
 }
 
@@ -61,7 +62,8 @@ func newBed(t *testing.T, names ...string) *bed {
 	disk, err := outer.Mount(t.Context(), "disk", nil)
 	b.no(err)
 	t.Cleanup(func() { disk.Close() })
-	driver, err := local.Open(local.Options{Dir: disk.Path() + "/.", TrashSize: 1})
+	b.disk = disk.Path() + "/."
+	driver, err := local.Open(local.Options{Dir: b.disk, RunDir: t.TempDir(), TrashSize: 1})
 	b.no(err)
 	b.Worker = &Worker{Local: driver, Volumes: b, Pods: func() []*corev1.Pod { return nil },
 		CacheDir: dir + "/cache", HooksDir: dir + "/hooks", Log: slog.New(slog.DiscardHandler)}
@@ -160,6 +162,35 @@ func TestPauseTooShort(t *testing.T) {
 	r := b.run(job.Backup)
 	stop()
 	if b.run(job.Restore); !strings.Contains(r.Inconsistent, "backup-max-pause") || b.read(0, "file") != "text" {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestBackupFromFullDisk(t *testing.T) {
+	b := newBed(t, "a")
+	filler, err := os.Create(b.disk + "/filler")
+	b.no(err)
+	defer filler.Close()
+	for offset := int64(0); err == nil; offset += 1 << 10 {
+		err = unix.Fallocate(int(filler.Fd()), 0, offset, 1<<10)
+	}
+	if err := os.WriteFile(b.disk+"/more", []byte("x"), 0o600); !errors.Is(err, unix.ENOSPC) {
+		t.Fatalf("the disk is not full: %v", err)
+	}
+	if r := b.run(job.Backup); r.Snapshot.ID == "" {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestDamagedVolumeFailsAlone(t *testing.T) {
+	const ext4Shutdown, noLogFlush = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN
+	b := newBed(t, "a", "b")
+	root, err := os.Open(b.files[0])
+	b.no(err)
+	b.no(errors.Join(unix.IoctlSetPointerInt(int(root.Fd()), ext4Shutdown, noLogFlush), root.Close()))
+	b.job.Kind = job.Backup
+	// Older kernels do not report the damage to syncfs, so only the healthy volume has the same result everywhere.
+	if r := b.work(t.Context(), b.job, nil); r[1].Error != "" || r[1].Snapshot.ID == "" {
 		t.Errorf("%+v", r)
 	}
 }

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -32,7 +33,7 @@ func (d *Driver) Frozen(trees []*Tree, do func() error) (paused time.Duration, e
 	}
 	d.freezing.Lock()
 	defer d.freezing.Unlock()
-	note := filepath.Join(d.o.Dir, frozenFile)
+	note := filepath.Join(cmp.Or(d.o.RunDir, d.o.Dir), frozenFile)
 	if err := os.WriteFile(note, []byte(strings.Join(handles, "/")), 0o600); err != nil {
 		return 0, err
 	}
@@ -56,7 +57,7 @@ func (t *Tree) thaw() error {
 
 // thaw thaws the volumes that a killed noded has left frozen.
 func (d *Driver) thaw() error {
-	note := filepath.Join(d.o.Dir, frozenFile)
+	note := filepath.Join(cmp.Or(d.o.RunDir, d.o.Dir), frozenFile)
 	handles, err := os.ReadFile(note)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -18,6 +18,8 @@ type Options struct {
 	// Record is a file outside Dir in which the driver notes that Dir has been in use, and where its disk is mounted. Without
 	// a record, a missing Dir is always created.
 	Record string
+	// RunDir is an existing directory in memory, for notes that must be written even if the disk is full. The default is Dir.
+	RunDir string
 	// TrashFor is how long deleted volumes stay in the trash. TrashSize is the number of used bytes above which Oversized
 	// reports the trash; 0 turns the trash off.
 	TrashFor  time.Duration
