@@ -270,8 +270,16 @@ func (f *finder) container(key api.Key, p *corev1.Pod, c corev1.ContainerStatus,
 	switch w := ptr.Deref(c.State.Waiting, corev1.ContainerStateWaiting{}); {
 	case strings.Contains(w.Reason, "Image"):
 		_, detail, _ := strings.Cut(w.Message, "ErrImagePull: ")
-		return f.draft(key, "ImagePull", since, "the image %s cannot be pulled: %s", spec.Image, cmp.Or(detail, w.Message)).
-			fix("Check the registry and its login, or correct the name", "set image %s %s=IMAGE", owner.target(), c.Name)
+		detail = cmp.Or(detail, w.Message)
+		const advice = "Check the registry and its login, or correct the name"
+		for _, v := range p.Spec.Volumes {
+			if v.Image != nil && v.Image.Reference != spec.Image && strings.Contains(w.Message, `image "`+v.Image.Reference+`"`) {
+				return f.draft(key, "ImagePull", since, "the image %s of volume %s cannot be pulled: %s", v.Image.Reference, v.Name,
+					detail).fix(advice, "edit %s", owner.target())
+			}
+		}
+		return f.draft(key, "ImagePull", since, "the image %s cannot be pulled: %s", spec.Image, detail).
+			fix(advice, "set image %s %s=IMAGE", owner.target(), c.Name)
 	case strings.HasPrefix(w.Reason, "CreateContainer"):
 		return createMissing(f.draft(key, "InvalidConfig", since, "container %s cannot be created: %s", c.Name,
 			report.WithoutValues(w.Message)).

@@ -47,6 +47,13 @@ container without its program:
   pod: {status: {containerStatuses: [{name: main, state: *backoff, lastState: {terminated: {exitCode: 128, reason: StartError}}}]}}
 container without its image:
   pod: {status: {conditions: null, containerStatuses: [{name: main, state: {waiting: {reason: ErrImagePull, message: "not\nfound\e[2J"}}}]}}
+container without the image of its volume:
+  pod:
+    spec: {volumes: [{name: model, image: {reference: "model:1"}}]}
+    status:
+      conditions: null
+      containerStatuses:
+      - {name: main, state: {waiting: {reason: ImagePullBackOff, message: 'Back-off pulling image "model:1": ErrImagePull: not found'}}}
 container without its Secret:
   pod:
     status:
