@@ -6,6 +6,7 @@ import (
 	"os"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -114,6 +115,10 @@ func (s *server) takePodrun(tty, stdin bool) (*podrun, error) {
 	return s.startPodrun(s.pod.Podrun, tty, stdin)
 }
 
+// launchTimeout limits the start of a program, which hangs if a process of the pod stops the new process. The limit is
+// shorter than noded's, so that noded learns the cause.
+const launchTimeout = 55 * time.Second
+
 // launch makes a podrun start a program in a container and exit. Errors of podrun and of the
 // program's start are of type *shim.Error.
 func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *program, err error) {
@@ -139,11 +144,22 @@ func (s *server) launch(l *shim.Launch, tty, stdin bool) (_ *program, err error)
 	}
 	s.reaper.begin()
 	defer s.reaper.end()
+	deadline := time.Now().Add(launchTimeout)
+	if err := errors.Join(run.request.SetDeadline(deadline), run.result.SetDeadline(deadline)); err != nil {
+		return nil, err
+	}
 	_, werr := run.request.Write(b)
 	run.request.Close()
 	// Do not wait for podrun's exit, which takes a while. The program becomes a child of the shim even if it has ended by then.
 	err = json.NewDecoder(run.result).Decode(&run.launched)
 	run.result.Close()
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		if s.reaper.kill(run.pid, syscall.SIGSTOP) { // so that it starts no further child
+			shim.KillChildren(run.pid)
+			s.reaper.kill(run.pid, syscall.SIGKILL)
+		}
+		return nil, shim.Errorf(shim.KindInternal, "the program did not start within %v", launchTimeout)
+	}
 	if err != nil {
 		return nil, shim.Errorf(shim.KindInternal, "podrun exited (%s) without a result: %v", endText(run.wait()), errors.Join(werr, err))
 	}

@@ -216,7 +216,7 @@ func New(cfg Config, parts Parts) *Node {
 		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir, RunDir: cfg.RunDir,
 		Runtime: workers.Runtime(parts.Runtime), Network: n.Net, Images: parts.Images, Volumes: workers.Volumes(parts.Volumes),
 		Devices: parts.Devices, Metrics: workers, Probes: podworker.NewProbeMetrics(parts.Probes),
-		Slots: make(chan struct{}, max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending,
+		Slots: podworker.NewSlots(max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending,
 		Cgroups: parts.Cgroups, MaxRestartDelay: cfg.MaxRestartDelay,
 		Cluster: clusterFacts{n.Net, n}, Token: n.tokens.get, LeaveServices: n.leaveServices, Log: parts.Log,
 		Certificates: podCertificates{n, n.Link.RequestCertificate},

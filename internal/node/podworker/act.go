@@ -129,16 +129,6 @@ func (w *Worker) event(kind, reason, message string) {
 	}
 }
 
-// slot acquires one of the node's slots for expensive steps.
-func (w *Worker) slot(ctx context.Context) (release func(), err error) {
-	select {
-	case w.node.Slots <- struct{}{}:
-		return func() { <-w.node.Slots }, nil
-	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for other pods' starts: %w", ctx.Err())
-	}
-}
-
 // ask queries the runtime after a SandboxLost event, because the event may refer to an older
 // sandbox.
 func (w *Worker) ask(ctx context.Context) error {
@@ -185,7 +175,7 @@ func (w *Worker) attach(ctx context.Context) error {
 		w.state.attached, w.state.addresses = true, w.node.Addresses
 		return nil
 	}
-	release, err := w.slot(ctx)
+	release, err := w.node.Slots.acquire(ctx, w.pod.Namespace)
 	if err != nil {
 		return w.setUp(noSandbox, err)
 	}
@@ -227,7 +217,7 @@ func (w *Worker) startSandbox(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("Failed to create pod sandbox: %w", err) //nolint:staticcheck // the event's text
 	}
-	release, err := w.slot(ctx)
+	release, err := w.node.Slots.acquire(ctx, w.pod.Namespace)
 	if err != nil {
 		return err
 	}

@@ -68,7 +68,7 @@ func newBed(t *testing.T, dir string) *bed {
 	b.node = &Node{
 		Name: "n1", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Dir: filepath.Join(dir, "pods"),
 		LogDir:  filepath.Join(dir, "logs"),
-		Network: b.net, Images: b.imgs, Volumes: fakeVolumes{dir}, Slots: make(chan struct{}, 4), Cluster: b.cl,
+		Network: b.net, Images: b.imgs, Volumes: fakeVolumes{dir}, Slots: NewSlots(4), Cluster: b.cl,
 		Log: slog.New(slog.DiscardHandler), Report: b.report, Event: b.event,
 		Pending: func(*corev1.Pod) bool { b.mu.Lock(); defer b.mu.Unlock(); return b.pending },
 	}

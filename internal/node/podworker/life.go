@@ -45,7 +45,7 @@ func (w *Worker) start(ctx context.Context, c *container) error {
 		w.cannot(c, "CreateContainerError", err)
 		return err
 	}
-	release, err := w.slot(one)
+	release, err := w.node.Slots.acquire(one, w.pod.Namespace)
 	if err != nil {
 		w.cannot(c, "CreateContainerError", err)
 		return err

@@ -81,7 +81,7 @@ type Node struct {
 	// NoUserNamespaces is why pods cannot have user namespaces on this node, or nil.
 	NoUserNamespaces error
 	// Slots limits how many containers and sandboxes start at the same time.
-	Slots chan struct{}
+	Slots *Slots
 	// Report sends the newest status to the API. Terminated means that only the object is left,
 	// which may now be deleted.
 	Report func(pod *corev1.Pod, status *corev1.PodStatus, terminated bool)

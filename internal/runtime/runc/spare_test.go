@@ -1,10 +1,12 @@
 package runc
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -67,6 +69,20 @@ func TestSpareShim(t *testing.T) {
 	_, podrun = next()
 	must(t, podrun.Kill(patience))
 	start(runtime.SandboxConfig{ID: "killed-podrun", Hostname: "killed-podrun"})
+
+	// A start that hangs fails after 55 s, and can be repeated.
+	_, podrun = next()
+	must(t, syscall.Kill(podrun.PID, syscall.SIGSTOP))
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	defer cancel()
+	_, err := p.r.StartSandbox(ctx, runtime.SandboxConfig{ID: "hanging", Hostname: "hanging", LogDir: t.TempDir()})
+	must(t, err)
+	if _, err = p.r.StartContainer(ctx, "hanging", ctr(t, "c", "stubborn")); !strings.Contains(fmt.Sprint(err), "did not start within") {
+		t.Fatalf("with a stopped podrun: %v", err)
+	}
+	awaitEnd(t, podrun)
+	_, err = p.r.StartContainer(ctx, "hanging", ctr(t, "c", "stubborn"))
+	must(t, err)
 
 	// Close closes the socket, as noded's death does.
 	spare, podrun = next()
