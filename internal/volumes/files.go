@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+	"unique"
 
 	"golang.org/x/sys/unix"
 
@@ -35,7 +36,7 @@ type Files struct {
 func (f *Files) Size() int { return f.size }
 
 type file struct {
-	data []byte
+	data unique.Handle[string] // shared, because many pods can each name the same content thousands of times
 	mode os.FileMode
 	user *int64
 }
@@ -45,7 +46,7 @@ func (f *Files) Add(path string, data []byte, mode uint32) {
 	if f.files == nil {
 		f.files = map[string]file{}
 	}
-	f.files[path] = file{data: data, mode: os.FileMode(mode) & os.ModePerm}
+	f.files[path] = file{data: unique.Make(string(data)), mode: os.FileMode(mode) & os.ModePerm}
 	f.size += len(data)
 }
 
@@ -168,7 +169,7 @@ func (f *Files) fill(dir string, group *int64) error {
 		if err := root.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}
-		if err := root.WriteFile(path, one.data, one.mode); err != nil {
+		if err := root.WriteFile(path, []byte(one.data.Value()), one.mode); err != nil {
 			return err
 		}
 		mode := one.mode
@@ -226,7 +227,7 @@ func (f *Files) same(dir string) bool {
 		if err != nil {
 			return err
 		}
-		if !bytes.Equal(b, one.data) {
+		if string(b) != one.data.Value() {
 			return errDiffers
 		}
 		n++

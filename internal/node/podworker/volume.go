@@ -38,9 +38,12 @@ type Volumes interface {
 // volumes. A spec can refer to one object thousands of times.
 const maxFiles = 64 << 20
 
+var errTooLarge = fmt.Errorf("the pod's configMap, secret, downwardAPI and projected volumes would have more than %d bytes in total",
+	maxFiles)
+
 func checkSize(files int) error {
 	if files > maxFiles {
-		return fmt.Errorf("the pod's configMap, secret, downwardAPI and projected volumes would have more than %d bytes in total", maxFiles)
+		return errTooLarge
 	}
 	return nil
 }
@@ -113,6 +116,9 @@ func (w *Worker) makeVolumes(ctx context.Context, starting ...*corev1.Container)
 		if err != nil {
 			//nolint:staticcheck // the event's text
 			failed = errors.Join(failed, fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", name, err))
+			if errors.Is(err, errTooLarge) { // each further volume could cost as much work
+				break
+			}
 			continue
 		}
 		cfg.Volumes = append(cfg.Volumes, v)
@@ -227,6 +233,9 @@ func keyed(f *volumes.Files, data map[string][]byte, items []corev1.KeyToPath, a
 			return fmt.Errorf("references non-existent %s key: %s", what, it.Key)
 		}
 		f.Add(it.Path, v, mode(it.Mode, all))
+		if err := checkSize(f.Size()); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -268,6 +277,9 @@ func (w *Worker) downwardFiles(f *volumes.Files, items []corev1.DownwardAPIVolum
 			return err
 		}
 		f.Add(it.Path, []byte(value), mode(it.Mode, all))
+		if err := checkSize(f.Size()); err != nil {
+			return err
+		}
 	}
 	return nil
 }
