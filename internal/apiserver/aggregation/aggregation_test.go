@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -124,4 +125,13 @@ func TestSlowServer(t *testing.T) {
 			t.Errorf("served: %+v", apis.Served())
 		}
 	})
+}
+
+func TestPaddedNamesStayDistinct(t *testing.T) {
+	h, sent := http.Header{}, &strings.Builder{}
+	Identify(h, api.User{Name: "admin\t", Groups: []string{"dev team", " system:masters"}})
+	want := "X-Remote-Group: dev team\r\nX-Remote-Group: \" system:masters\"\r\nX-Remote-User: \"admin\\t\"\r\n"
+	if err := h.Write(sent); err != nil || sent.String() != want {
+		t.Errorf("%q, %v", sent, err)
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -93,18 +94,26 @@ func Identify(h http.Header, u api.User) {
 			delete(h, name)
 		}
 	}
-	h.Set("X-Remote-User", u.Name)
+	h.Set("X-Remote-User", exact(u.Name))
 	if u.UID != "" {
 		h.Set("X-Remote-Uid", u.UID)
 	}
 	for _, group := range u.Groups {
-		h.Add("X-Remote-Group", group)
+		h.Add("X-Remote-Group", exact(group))
 	}
 	for key, values := range u.Extra {
 		for _, v := range values {
 			h.Add("X-Remote-Extra-"+escape(key), v)
 		}
 	}
+}
+
+// exact quotes a name that HTTP would trim, so that " system:masters" does not arrive as another group.
+func exact(name string) string {
+	if name != strings.TrimSpace(name) {
+		return strconv.Quote(name)
+	}
+	return name
 }
 
 // escape percent-encodes the bytes of a key that are invalid in a header name.
