@@ -158,7 +158,9 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Peer: d.verifier.FromContext, Certificate: d.verifier.Certificate,
 		As: func(u api.User) cluster.APIWriter { return d.api.As(u) }, Ask: d.dial.ask, Now: time.Now, Log: d.log,
 		LastHeartbeat: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
-		FetchVersion:  d.dial.version, Disk: d.diskState, DataLevel: func() level.Level { return level.Level(d.level.Load()) },
+		FetchVersion:  d.dial.version, Disk: d.diskState,
+		DataLevel:             func() level.Level { return level.Level(d.level.Load()) },
+		AuthenticationInvalid: func() bool { return d.providers != nil && d.providers.Invalid() },
 		RotateTokens: func(ctx context.Context, finish bool) (string, int, error) {
 			if finish {
 				return d.tokens.ForgetKeys(ctx, d.raft)

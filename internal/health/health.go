@@ -99,11 +99,12 @@ func (s *Server) surveyLocked(ctx context.Context) []problems.Member {
 			v, err := s.Ask(ctx, m.Address)
 			m.Answers, m.Version, m.Level, m.Unwritable, m.Slow = err == nil, v.GetVersion(), level.Level(v.GetLevel()),
 				v.GetDiskUnwritable(), v.GetDiskSlow()
+			m.AuthenticationInvalid = v.GetAuthenticationInvalid()
 			if v.GetTime() != 0 {
 				m.Skew = time.Until(time.Unix(v.GetTime(), 0))
 			}
 			if m.Since = old.Since; !known || m.Version+m.Unwritable != old.Version+old.Unwritable || (m.Slow == "") != (old.Slow == "") ||
-				(m.Skew-old.Skew).Abs() >= assignment.MaxSkew {
+				(m.Skew-old.Skew).Abs() >= assignment.MaxSkew || m.AuthenticationInvalid != old.AuthenticationInvalid {
 				m.Since = time.Now()
 			}
 		})

@@ -2396,9 +2396,11 @@ type VersionResponse struct {
 	DiskUnwritable string `protobuf:"bytes,4,opt,name=disk_unwritable,json=diskUnwritable,proto3" json:"disk_unwritable,omitempty"`
 	DiskSlow       string `protobuf:"bytes,5,opt,name=disk_slow,json=diskSlow,proto3" json:"disk_slow,omitempty"`
 	// The member's clock, in seconds since 1970.
-	Time          int64 `protobuf:"varint,6,opt,name=time,proto3" json:"time,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Time int64 `protobuf:"varint,6,opt,name=time,proto3" json:"time,omitempty"`
+	// The member's authentication-config is invalid, so the member would not start again.
+	AuthenticationInvalid bool `protobuf:"varint,7,opt,name=authentication_invalid,json=authenticationInvalid,proto3" json:"authentication_invalid,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *VersionResponse) Reset() {
@@ -2471,6 +2473,13 @@ func (x *VersionResponse) GetTime() int64 {
 		return x.Time
 	}
 	return 0
+}
+
+func (x *VersionResponse) GetAuthenticationInvalid() bool {
+	if x != nil {
+		return x.AuthenticationInvalid
+	}
+	return false
 }
 
 type UpgradeRequest struct {
@@ -2794,7 +2803,7 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x10RotateCAResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x18\n" +
 	"\atrusted\x18\x02 \x01(\fR\atrusted\"\x10\n" +
-	"\x0eVersionRequest\"\xba\x01\n" +
+	"\x0eVersionRequest\"\xf1\x01\n" +
 	"\x0fVersionResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\rR\x05level\x12\x1d\n" +
@@ -2802,7 +2811,8 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"data_level\x18\x03 \x01(\rR\tdataLevel\x12'\n" +
 	"\x0fdisk_unwritable\x18\x04 \x01(\tR\x0ediskUnwritable\x12\x1b\n" +
 	"\tdisk_slow\x18\x05 \x01(\tR\bdiskSlow\x12\x12\n" +
-	"\x04time\x18\x06 \x01(\x03R\x04time\"(\n" +
+	"\x04time\x18\x06 \x01(\x03R\x04time\x125\n" +
+	"\x16authentication_invalid\x18\a \x01(\bR\x15authenticationInvalid\"(\n" +
 	"\x0eUpgradeRequest\x12\x16\n" +
 	"\x06finish\x18\x01 \x01(\bR\x06finish\"\xa9\x01\n" +
 	"\x0fUpgradeResponse\x12\x14\n" +

@@ -42,10 +42,14 @@ type Config struct {
 
 // Issuers are the configured providers. It is safe for concurrent use.
 type Issuers struct {
-	cfg   Config
-	byURL atomic.Pointer[map[string]*issuer]
-	file  []byte // the last text that was read, even if it is invalid; only New and Run use it
+	cfg     Config
+	byURL   atomic.Pointer[map[string]*issuer]
+	file    []byte // the last text that was read, even if it is invalid; only New and Run use it
+	invalid atomic.Bool
 }
+
+// Invalid reports whether the last reload has failed, as New would.
+func (s *Issuers) Invalid() bool { return s.invalid.Load() }
 
 // reloadEvery is how often the configuration is read.
 const reloadEvery = 10 * time.Second
@@ -91,7 +95,7 @@ func (s *Issuers) awaitChange(ctx context.Context) bool {
 		if s.file = file; err == nil {
 			err = s.load()
 		}
-		if err == nil {
+		if s.invalid.Store(err != nil); err == nil {
 			s.cfg.Log.Info("authentication-config reloaded", "providers", len(*s.byURL.Load()))
 			return true
 		}

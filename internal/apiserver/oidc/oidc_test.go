@@ -285,6 +285,9 @@ func TestReload(t *testing.T) {
 			time.Sleep(2 * reloadEvery)
 			synctest.Wait()
 			u, _, err := s.User(t.Context(), token)
+			if s.Invalid() != (step.changes == 0) {
+				t.Errorf("step %d: the file is invalid: %v", i, s.Invalid())
+			}
 			valid := s.StillValid(t.Context(), token) == nil
 			if u.Name != step.user || valid != (step.user != "") || valid && !u.Expires.Equal(expires) || changes.Load() != step.changes {
 				t.Errorf("step %d: %+v, %v; still valid: %v; %d changes", i, u, err, valid, changes.Load())

@@ -66,6 +66,9 @@ func (f *finder) members() {
 		case m.Unwritable != "":
 			f.add(key, "MemberDiskFull", m.Since, "%s", m.Unwritable).about("disk").critical().
 				run("Find out what fills the disk", "ssh %s sudo du -xh -t 1G /var", m.Name).under(f.find(nodeKey(m.Name), "disk"))
+		case m.AuthenticationInvalid:
+			f.add(key, "MemberConfigInvalid", m.Since, "its authentication-config is invalid, so it would not start again").about("config").
+				run("Correct the file; the log names the mistake", "ssh %s sudo journalctl -u controld -g authentication-config", m.Name)
 		case m.Slow != "":
 			f.add(key, "MemberDiskSlow", m.Since, "%s", m.Slow).about("disk").
 				run("Stop what keeps the disk busy, use an SSD, or look for disk errors", "ssh %s sudo dmesg --level=err,warn", m.Name)

@@ -230,7 +230,8 @@ func (f *finder) unready(key api.Key, p *corev1.Pod, owner *Finding, since time.
 		c := containers(p)[unready]
 		one.Cause, wait = "its init container "+clip(c.Name)+" has not finished", 5*patience
 		one.fix("See what it waits for", "logs %s -c %s", p.Name, c.Name).Log = &wherryv1.ContainerLog{Pod: p.Name, Container: clip(c.Name)}
-	case p.Status.Phase == corev1.PodRunning && owner.Resource != jobs && owner.Resource != cronJobs:
+	case p.Status.Phase == corev1.PodRunning && e.Reason != "FailedMount" && e.Reason != "FailedCreatePodSandBox" && // as after a reboot
+		owner.Resource != jobs && owner.Resource != cronJobs:
 		one.Reason, one.Cause, wait = "NotReady", "it is not ready", patience
 	case e.Message != "" && e.Reason != "Unhealthy" && !strings.HasSuffix(e.Reason, "Hook") && e.Reason == f.event(p, "").Reason:
 		createMissing(one.quote(e))

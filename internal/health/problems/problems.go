@@ -48,6 +48,8 @@ type Member struct {
 	Level                  level.Level
 	// Unwritable and Slow describe the trouble of its disk.
 	Unwritable, Slow string
+	// AuthenticationInvalid means that it cannot load its authentication-config.
+	AuthenticationInvalid bool
 	// Skew is how far its clock is ahead of the observer's.
 	Skew time.Duration
 	// Since is when the observer first saw the member in this state.

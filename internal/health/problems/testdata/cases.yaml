@@ -8,6 +8,7 @@ member lost:
     - &lost {name: c3, voter: true, address: "10.0.0.3:7443"}
 member with a full disk: {facts: {members: [{<<: *c1, unwritable: "its disk is full"}]}}
 member with a slow disk: {facts: {members: [{<<: *c1, slow: "its disk took 3s for a write"}]}}
+member with an invalid authentication-config: {facts: {members: [{<<: *c1, authenticationInvalid: true}]}}
 members are two: {facts: {members: [*c1, *c2]}}
 members without a majority: {facts: {noLeader: true, members: [*c1, {name: c2, voter: true}, *lost]}}
 members without a leader: {facts: {noLeader: true, members: [*c1, *c2, *lost]}}
@@ -68,6 +69,10 @@ container fails its startup probe:
 container not ready: {slice: null, pod: {status: &unready {conditions: null, containerStatuses: [{name: main, state: {running: {}}}]}}}
 pod without its ConfigMap:
   pod: {status: {phase: Pending, conditions: null}}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: FailedMount, lastTimestamp: *now,
+    message: configmap "site" not found}
+pod without its ConfigMap after a reboot:
+  pod: {status: {conditions: null, containerStatuses: [{name: main, state: {terminated: {exitCode: 137, reason: ContainerStatusUnknown}}}]}}
   event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: FailedMount, lastTimestamp: *now,
     message: configmap "site" not found}
 pod failed: {bare: {kind: Pod, metadata: {name: bare}, status: &failed {phase: Failed, containerStatuses: [{name: main, state: {terminated: {exitCode: 2, reason: Error}}}]}}}
