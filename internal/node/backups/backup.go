@@ -113,7 +113,7 @@ func (w *Worker) capture(ctx context.Context, list []*volume, maxPause time.Dura
 	if err != nil {
 		return err
 	}
-	if len(clones) == len(list) && w.Local.HasRoom() {
+	if len(clones) == len(list) {
 		cloned := time.Now()
 		finishHooks()
 		err := w.Local.WhileRoom(ctx, func(ctx context.Context) error { return fromClones(ctx, list, clones, paused) })

@@ -303,7 +303,7 @@ func TestFullBtrfs(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	t.Cleanup(func() { b.no(unix.Unmount(disk, unix.MNT_DETACH)) })
-	b.reopen(Options{Dir: filepath.Join(disk, "data")})
+	b.reopen(Options{Dir: filepath.Join(disk, "data"), RunDir: t.TempDir(), FreePercent: 10})
 	b.use(volumes.Persistent{Handle: "pv", Size: 32 * mib}, volumes.User{})
 	_, err := b.fill(20 * mib)
 	b.no(err)
@@ -313,6 +313,10 @@ func TestFullBtrfs(t *testing.T) {
 	}
 	if err := os.WriteFile(filepath.Join(disk, "other"), make([]byte, 256*mib), 0o600); !errors.Is(err, unix.ENOSPC) {
 		t.Fatal(err)
+	}
+	if clone, how, err = b.d.Read(t.Context(), "pv", b.dir, time.Minute); !errors.Is(err, unix.ENOSPC) {
+		defer clone.Close()
+		t.Errorf("on a full disk, the copy is %s: %v", how, err)
 	}
 	_, err = b.fill(20 * mib)
 	b.no(err)

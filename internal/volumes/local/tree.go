@@ -215,8 +215,12 @@ func (d *Driver) temporary() (*os.File, error) {
 }
 
 // Clone returns a snapshot of a frozen volume's image. It fails unless the disk's file system can clone files. While the clone
-// exists, writes to the volume take new space on the disk.
+// exists, writes to the volume take new space on the disk, and on btrfs also for a while afterwards. So without room,
+// Clone fails with ErrNoRoom.
 func (d *Driver) Clone(t *Tree) (*os.File, error) {
+	if !d.HasRoom() {
+		return nil, ErrNoRoom
+	}
 	from, err := os.Open(d.image(t.handle))
 	if err != nil {
 		return nil, err
