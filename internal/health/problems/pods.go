@@ -274,7 +274,7 @@ func (f *finder) container(key api.Key, p *corev1.Pod, c corev1.ContainerStatus,
 		detail = cmp.Or(detail, w.Message)
 		const advice = "Check the registry and its login, or correct the name"
 		for _, v := range p.Spec.Volumes {
-			if v.Image != nil && v.Image.Reference != spec.Image && strings.Contains(w.Message, `image "`+v.Image.Reference+`"`) {
+			if v.Image != nil && v.Image.Reference != spec.Image && strings.Contains(w.Message, `"`+v.Image.Reference+`"`) {
 				return f.draft(key, "ImagePull", since, "the image %s of volume %s cannot be pulled: %s", v.Image.Reference, v.Name,
 					detail).fix(advice, "edit %s", owner.target())
 			}
