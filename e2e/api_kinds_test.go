@@ -17,7 +17,7 @@ import (
 // documents.
 func TestKindsThatAreServed(t *testing.T) {
 	t.Parallel()
-	golden, err := os.ReadFile(filepath.Join("..", "internal", "gateway", "discovery", "testdata", "resources.golden"))
+	golden, err := os.ReadFile(filepath.Join("..", "internal", "kubeapi", "discovery", "testdata", "resources.golden"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/outbound"
-	"github.com/wherry-project/wherry/internal/gateway"
+	"github.com/wherry-project/wherry/internal/kubeapi"
 )
 
 // request holds the names and addresses for a certificate.
@@ -52,12 +52,12 @@ func (d *controld) grpcServer() *grpc.Server {
 	guard := grpcapi.Guard{Log: d.log} // first, and again behind the auditor, so that a call that panics is audited
 	s := grpc.NewServer(
 		grpc.Creds(credentials.NewTLS(d.keys.ServerConfig())),
-		grpc.ForceServerCodecV2(gateway.Codec(grpcapi.Codec())),
+		grpc.ForceServerCodecV2(kubeapi.Codec(grpcapi.Codec())),
 		grpc.InTapHandle(d.flight.Tap),
-		grpc.ChainUnaryInterceptor(gateway.ArrivedUnary, apierr.ServerUnary, guard.Unary, grpcapi.UnaryAction,
+		grpc.ChainUnaryInterceptor(kubeapi.ArrivedUnary, apierr.ServerUnary, guard.Unary, grpcapi.UnaryAction,
 			d.flight.Answers(d.users.Call), auditor.Unary, guard.Unary,
 			grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), d.flight.Unary(d.users.Call)),
-		grpc.ChainStreamInterceptor(gateway.ArrivedStream, apierr.ServerStream, guard.Stream, auditor.Stream, guard.Stream,
+		grpc.ChainStreamInterceptor(kubeapi.ArrivedStream, apierr.ServerStream, guard.Stream, auditor.Stream, guard.Stream,
 			d.users.ServerStream(openMethods()...), grpcapi.StreamAction),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.ReadBufferSize(0), // TLS buffers already; the default would take 32 KiB more for each node

@@ -35,8 +35,8 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
-	"github.com/wherry-project/wherry/internal/gateway"
-	"github.com/wherry-project/wherry/internal/gateway/openapi"
+	"github.com/wherry-project/wherry/internal/kubeapi"
+	"github.com/wherry-project/wherry/internal/kubeapi/openapi"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -182,7 +182,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 	d.backups, d.status = d.newArchiver(), d.newStatus()
 }
 
-// openTransports creates the HTTPS gateway and the gRPC server, which share the audit log and the request limits.
+// openTransports creates the HTTPS server and the gRPC server, which share the audit log and the request limits.
 func (d *controld) openTransports() (err error) {
 	if d.openapi, err = openapi.New(d.api.Codec().Catalog()); err != nil {
 		return err
@@ -194,13 +194,13 @@ func (d *controld) openTransports() (err error) {
 		Store: d.raft, Client: d.webhooks, Leader: d.raft.IsLeader, Registry: d.metrics, Log: d.log,
 		Report: d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}).UpdateStatus,
 	})
-	d.flight = gateway.NewFlight(gateway.Limits{})
-	d.gateway = gateway.New(gateway.Config{
+	d.flight = kubeapi.NewFlight(kubeapi.Limits{})
+	d.kubeapi = kubeapi.New(kubeapi.Config{
 		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight,
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
 		OpenID: d.tokens, Streams: d.nodes, Backends: d.nodes, OpenAPI: d.openapi, Routes: routefeed.New(d.raft).Serve,
-		Live:     []gateway.Check{{Name: "raft", Run: d.alive}},
-		Ready:    []gateway.Check{{Name: "data", Run: d.rebuilt}, {Name: "disk", Run: d.writable}, {Name: "quorum", Run: d.current}},
+		Live:     []kubeapi.Check{{Name: "raft", Run: d.alive}},
+		Ready:    []kubeapi.Check{{Name: "data", Run: d.rebuilt}, {Name: "disk", Run: d.writable}, {Name: "quorum", Run: d.current}},
 		Registry: d.metrics, Version: kubeversion.Info(version), Log: d.log,
 	})
 	d.grpc = d.grpcServer()

@@ -81,7 +81,7 @@ func (d *controld) closeRaft(ctx context.Context) error {
 func (d *controld) serveHTTPS(ctx context.Context, ready func()) error {
 	ready()
 	defer d.webhooks.Close()
-	return errors.Join(d.gateway.Run(ctx, d.http, d.keys.ServerConfig()), d.audit.Close())
+	return errors.Join(d.kubeapi.Run(ctx, d.http, d.keys.ServerConfig()), d.audit.Close())
 }
 
 // alive is the check for /livez.

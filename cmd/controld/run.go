@@ -27,9 +27,9 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/archiver"
 	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/dispatch"
-	"github.com/wherry-project/wherry/internal/gateway"
-	"github.com/wherry-project/wherry/internal/gateway/openapi"
 	"github.com/wherry-project/wherry/internal/health"
+	"github.com/wherry-project/wherry/internal/kubeapi"
+	"github.com/wherry-project/wherry/internal/kubeapi/openapi"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -79,8 +79,8 @@ type controld struct {
 	webhooks    *webhook.Client
 	aggregated  *aggregation.APIs
 	cluster     *cluster.Server
-	gateway     *gateway.Gateway
-	flight      *gateway.Flight // limits shared by HTTPS and gRPC
+	kubeapi     *kubeapi.Server
+	flight      *kubeapi.Flight // limits shared by HTTPS and gRPC
 	grpc        *grpc.Server
 	health      *grpcapi.Health
 	http, rpc   net.Listener

@@ -121,7 +121,7 @@ type Deletion struct {
 	UID  types.UID
 }
 
-// Resources is the API that the frontends use: both the HTTP gateway and the gRPC server translate
+// Resources is the API that the frontends use: both the HTTP server and the gRPC server translate
 // requests to it. Every method authorizes the user, so that there is a single entry point.
 type Resources interface {
 	Kinds() *Kinds

@@ -2,7 +2,7 @@
 // authorizes, defaults, admits and validates every write, whether by a user, a
 // node or a controller, under the writer's identity, and then commits it as one
 // compare-and-swap command of the store. Two transports call its methods:
-// package gateway for Kubernetes' REST API, and package grpcapi for gRPC.
+// package kubeapi for Kubernetes' REST API, and package grpcapi for gRPC.
 package apiserver
 
 import (
@@ -191,7 +191,7 @@ func (s *Server) AuthorizePath(u api.User, verb, path string) error {
 	return s.authz.Authorize(authz.Attributes{User: u, Verb: verb, Path: path})
 }
 
-// Authorize checks whether u may perform verb on t. The gateway uses it for
+// Authorize checks whether u may perform verb on t. Package kubeapi uses it for
 // verbs that only HTTP has, such as impersonate.
 func (s *Server) Authorize(u api.User, t api.Target, verb string) error {
 	return s.authz.Authorize(authz.Attributes{User: u, Verb: verb, Target: t})

@@ -71,7 +71,7 @@ func TestRows(t *testing.T) {
 		k, obj := read(t, table, text)
 		seen[k.GVK().String()] = true
 		if k.Cells == nil {
-			continue // internal/gateway/render adds the name and age
+			continue // internal/kubeapi/render adds the name and age
 		}
 		cells, _ := k.Cells(obj, now)
 		if len(cells) != len(k.Columns) {

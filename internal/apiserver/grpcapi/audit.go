@@ -32,7 +32,7 @@ func unaudited(method string) bool {
 	return false
 }
 
-// Auditor records gRPC calls in an audit log, as the gateway does for HTTP, so
+// Auditor records gRPC calls in an audit log, as package kubeapi does for HTTP, so
 // that one audit policy covers both. Calls of Resources and Pods are recorded
 // with the object and verb that they request; other calls with the path of their
 // method.

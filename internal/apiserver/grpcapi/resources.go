@@ -1,4 +1,4 @@
-// Package grpcapi serves the API over gRPC, as package gateway does over HTTP: it translates the calls of
+// Package grpcapi serves the API over gRPC, as package kubeapi does over HTTP: it translates the calls of
 // wherry.v1.Resources into those of an apiserver.Server, audits calls, and answers health checks.
 package grpcapi
 

@@ -21,7 +21,7 @@ const root = "../../.."
 var sections = []struct{ title, prefixes string }{
 	{"All programs", "internal/base/"},
 	{"controld: `/metrics` on port 6443", `cmd/controld/ internal/apiserver/ internal/cluster/ internal/controllers/ internal/dispatch/
-		internal/gateway/ internal/raftstore/ internal/reconcile/ internal/scheduler/ internal/store/`},
+		internal/kubeapi/ internal/raftstore/ internal/reconcile/ internal/scheduler/ internal/store/`},
 	{"noded: `/metrics` on port 10250", "cmd/noded/ internal/dns/ internal/network/ internal/node/ internal/runtime/ internal/volumes/"},
 	{"noded: `/metrics/cadvisor`", "internal/node/usage/cadvisor.go"},
 	{"noded: `/metrics/probes`", "internal/node/podworker/probemetrics.go"},

@@ -63,7 +63,7 @@ func Wherry() Rules {
 			"store":       {Control, "api base"},
 			"raftstore":   {Control, "store api base"},
 			"apiserver":   {Control, "store pki api base"},
-			"gateway":     {Control, "apiserver api base"},
+			"kubeapi":     {Control, "apiserver api base"},
 			"reconcile":   {Control, "store api base"},
 			"scheduler":   {Control, "reconcile store api base"},
 			"controllers": {Control, "apiserver reconcile scheduler store pki api base"},
@@ -115,7 +115,7 @@ func Wherry() Rules {
 			api/ingresses/view cluster/series reconcile/workload setup/doctor`,
 			// Components.
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
-			gateway/discovery gateway/openapi gateway/render gateway/streaming
+			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming
 			cluster/archiver node/backups node/kubelethttp node/netview node/nodelink
 			health/problems setup testbed ui`,
 			// Parts of the assemblies.
@@ -123,7 +123,7 @@ func Wherry() Rules {
 			`node/podworker`,
 			`node/eviction`,
 			// Assemblies.
-			`apiserver/grpcapi cli cluster/member controllers gateway health
+			`apiserver/grpcapi cli cluster/member controllers kubeapi health
 			node`,
 		},
 		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault`,

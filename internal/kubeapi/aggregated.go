@@ -1,0 +1,114 @@
+package kubeapi
+
+import (
+	"log"
+	"net/http"
+	"net/http/httputil"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
+	"github.com/wherry-project/wherry/internal/apiserver/webhook"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/kubeapi/streaming"
+)
+
+// aggregated returns the aggregated API server for a path below /apis, or nil if the path is
+// served locally.
+func (c *call) aggregated() (*webhook.Server, error) {
+	parts := strings.SplitN(c.r.URL.Path, "/", 5) // "", apis, GROUP, VERSION, …
+	if c.server.cfg.Aggregated == nil || len(parts) < 4 || parts[1] != "apis" || parts[3] == "" {
+		return nil, nil
+	}
+	return c.server.cfg.Aggregated.Find(c.r.Context(), parts[2], parts[3])
+}
+
+// longRunning reports whether the request has no time limit: watches and streams, whichever server serves them.
+func (c *call) longRunning() bool {
+	if c.path.longRunning() {
+		return true
+	}
+	switch c.subresource().Subresource {
+	case "attach", "exec", "log", "portforward", "proxy":
+	default:
+		if !streaming.Requested(c.r) {
+			return false
+		}
+	}
+	to, err := c.aggregated()
+	return err == nil && to != nil
+}
+
+// serveAggregated authorizes a request and forwards it to an aggregated API server.
+func (c *call) serveAggregated(to webhook.Server) error {
+	if strings.Contains(c.r.URL.Path, "//") {
+		return errNoPage // servers could interpret the path differently
+	}
+	c.path = c.subresource()
+	var err error
+	if c.path.resource {
+		err = c.server.cfg.Authorize(c.user, c.path.Target, c.path.verb)
+	} else {
+		err = c.mayPath(strings.TrimSuffix(c.r.URL.Path, "/"))
+	}
+	if err != nil {
+		return err
+	}
+	if !c.long {
+		leave, err := c.server.flight.enter(c.user, c.r.RemoteAddr, c.path.mutating())
+		if err != nil {
+			return err
+		}
+		defer leave()
+	}
+	// Clients that have reached a resource expect to find it in discovery.
+	if parts := strings.SplitN(c.r.URL.Path, "/", 5); !c.server.cfg.Aggregated.Listed(parts[2], parts[3]) {
+		return apierr.Unavailable("the API server of %s/%s has not answered yet", parts[2], parts[3])
+	}
+	return c.forward(to)
+}
+
+// subresource returns the request's path, cut off after the subresource. As in Kubernetes, longer paths need
+// the same permission as the subresource.
+func (c *call) subresource() path {
+	p, at := c.path, *c.r.URL
+	const longest = 10 // "", apis, GROUP, VERSION, watch, namespaces, NS, RESOURCE, NAME, SUBRESOURCE
+	parts := strings.SplitN(at.Path, "/", longest+1)
+	for parts = parts[:min(len(parts), longest)]; !p.resource && len(parts) > 4; parts = parts[:len(parts)-1] {
+		at.Path = strings.Join(parts, "/")
+		p = parsePath(c.r.Method, &at)
+	}
+	return p
+}
+
+// forward proxies the request to an aggregated API server, with headers that identify the user.
+func (c *call) forward(to webhook.Server) error {
+	at, err := to.Address()
+	if err != nil {
+		return err
+	}
+	transport, err := c.server.cfg.Aggregated.Transport(to)
+	if err != nil {
+		return err
+	}
+	at.Path, at.RawPath, at.RawQuery = c.r.URL.Path, c.r.URL.RawPath, c.r.URL.RawQuery
+	p := &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.Out.URL, r.Out.Host = at, at.Host
+			dropCredentials(r.Out.Header)
+			aggregation.Identify(r.Out.Header, c.user)
+		},
+		Transport: transport, FlushInterval: -1, ErrorLog: log.New(logWriter{c.server.cfg.Log}, "", 0),
+		ModifyResponse: refuseRedirect,
+		ErrorHandler:   func(_ http.ResponseWriter, _ *http.Request, err error) { c.fail(unreached(err)) },
+	}
+	p.ServeHTTP(c.w, c.r)
+	return nil
+}
+
+// served returns the group versions of the aggregated API servers.
+func (s *Server) served() []aggregation.Served {
+	if s.cfg.Aggregated == nil || s.cfg.Aggregated.Served() == nil {
+		return nil
+	}
+	return *s.cfg.Aggregated.Served()
+}

@@ -1,0 +1,71 @@
+package kubeapi
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/tap"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
+)
+
+// slowMessages is the number of unary calls that may wait for a slow message at
+// a time. gRPC reads the message before any interceptor runs, so the caller is
+// not authenticated yet, and each of a thousand calls on one connection may hold
+// 4 MiB. Most messages arrive together with their headers. Slow messages compete
+// for these places, which are shared fairly between client addresses.
+const slowMessages = 64
+
+// arrivalKey is the context key of the function to call when the message of a
+// call has arrived.
+type arrivalKey struct{}
+
+// Tap implements grpc.InTapHandle. It cancels calls whose message arrives slowly
+// if there are too many of them, and any call whose message has not arrived
+// within the time limit of a request.
+func (f *Flight) Tap(ctx context.Context, _ *tap.Info) (context.Context, error) {
+	ctx, cancel := context.WithCancel(ctx) // canceled with the call's own context
+	there := new(atomic.Bool)
+	end := func() {
+		if !there.Load() {
+			cancel()
+		}
+	}
+	slow := time.AfterFunc(f.time/12, func() {
+		address := ""
+		if p, ok := peer.FromContext(ctx); ok {
+			address = p.Addr.String()
+		}
+		place := f.slow.reservation(api.User{Name: authn.Anonymous}, address)
+		if ctx.Err() != nil || place.take(1) != nil {
+			end()
+			return
+		}
+		time.AfterFunc(f.time, end)
+		context.AfterFunc(ctx, place.leave)
+	})
+	return context.WithValue(ctx, arrivalKey{}, func() { there.Store(true); slow.Stop() }), nil
+}
+
+func arrived(ctx context.Context) {
+	if markArrived, ok := ctx.Value(arrivalKey{}).(func()); ok {
+		markArrived()
+	}
+}
+
+// ArrivedUnary must be the first interceptor of a server that uses Tap.
+func ArrivedUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	arrived(ctx)
+	return next(ctx, req)
+}
+
+// ArrivedStream is like ArrivedUnary, for streams. Streams are authenticated
+// before their first message is read.
+func ArrivedStream(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	arrived(s.Context())
+	return next(srv, s)
+}

@@ -1,0 +1,98 @@
+package kubeapi
+
+import (
+	"bytes"
+	"encoding/json"
+	"net"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/audit"
+	"github.com/wherry-project/wherry/internal/kubeapi/render"
+)
+
+// maxAgent bounds the User-Agent in the audit log, in bytes.
+const maxAgent = 1024
+
+// record starts the request's audit entry, once authentication has succeeded or
+// failed.
+func (c *call) record(began time.Time) {
+	if c.server.cfg.Audit == nil {
+		return
+	}
+	in := audit.Call{
+		ID: c.w.Header().Get("Audit-Id"), URI: c.r.URL.RequestURI(), Verb: strings.ToLower(c.r.Method),
+		User: c.user, Received: began, Path: c.r.URL.Path,
+	}
+	if c.path.resource {
+		in.Target = &c.path.Target
+		if c.path.verb != "" && !c.path.longRunning() || c.path.verb == "watch" {
+			in.Verb = c.path.verb
+		} else if in.Verb == "post" {
+			in.Verb = "create"
+		}
+	}
+	if host, _, err := net.SplitHostPort(c.r.RemoteAddr); err == nil {
+		in.SourceIPs = []string{host}
+	}
+	in.UserAgent = strings.ToValidUTF8(c.r.UserAgent()[:min(len(c.r.UserAgent()), maxAgent)], "")
+	c.entry = c.server.cfg.Audit.Begin(in)
+	c.r = c.r.WithContext(audit.NewContext(c.r.Context(), c.entry))
+	if c.entry != nil && c.path.longRunning() {
+		c.w.started = c.entry.Started
+	}
+}
+
+// recorded completes the audit entry.
+func (c *call) recorded() {
+	if c.entry == nil {
+		return
+	}
+	st := metav1.Status{Code: int32(c.w.status)} //nolint:gosec // an HTTP status
+	if c.refused != nil {
+		st = *c.refused
+		c.entry.Response(&st)
+	}
+	c.entry.Decided(int(st.Code))
+	c.entry.Complete(st)
+}
+
+// auditValue adds the returned object to the audit entry, if the policy asks for
+// it.
+func (c *call) auditValue(v api.Value) {
+	if !c.entry.Wants(audit.RequestResponse) {
+		return
+	}
+	if v.Object != nil {
+		c.entry.Response(v.Object)
+	} else if obj, err := c.server.cfg.API.Codec().Decode(v.Record); err == nil {
+		c.entry.Response(obj)
+	}
+}
+
+// auditPage adds the returned list to the audit entry, if the policy asks for
+// it.
+func (c *call) auditPage(p *api.Page) {
+	if !c.entry.Wants(audit.RequestResponse) {
+		return
+	}
+	var b bytes.Buffer
+	if c.server.render.Page(&b, render.Form{Media: api.MediaJSON, As: render.Unconverted}, p) == nil {
+		c.entry.Response(json.RawMessage(b.Bytes()))
+	}
+}
+
+// auditPatch adds a patch, which is JSON or YAML, to the audit entry, if the
+// policy asks for it.
+func (c *call) auditPatch(b []byte) {
+	if !c.entry.Wants(audit.Request) {
+		return
+	}
+	if j, err := yaml.YAMLToJSON(b); err == nil {
+		c.entry.Request(json.RawMessage(j))
+	}
+}

@@ -1,0 +1,161 @@
+package kubeapi_test
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+)
+
+const routes = `
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: routes.example.com}
+spec:
+  group: example.com
+  scope: Cluster
+  names: {plural: routes, kind: Route}
+  conversion: {strategy: Webhook, webhook: {conversionReviewVersions: [v1], clientConfig: {url: %s, caBundle: %s}}}
+  versions:
+  - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, properties: {
+      host: {type: string}, size: {type: integer}}}}}
+  - {name: v2, served: true, storage: false, selectableFields: [{jsonPath: .name}], schema: {openAPIV3Schema: {type: object, properties: {
+      name: {type: string}, port: {type: string},
+      spec: {type: object, properties: {size: {type: integer}}}}}},
+      subresources: {scale: {specReplicasPath: .spec.size, statusReplicasPath: .status.size}}}
+`
+
+// converter converts routes between v1, whose host is name:port, and v2.
+type converter struct {
+	calls atomic.Int32
+	fail  atomic.Bool
+	// empty is set if the webhook receives an object without a host, which must not happen.
+	empty atomic.Bool
+	hang  atomic.Bool
+}
+
+// ServeHTTP implements http.Handler.
+func (c *converter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	c.calls.Add(1)
+	review := &apiextensionsv1.ConversionReview{}
+	if err := json.NewDecoder(r.Body).Decode(review); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	if c.hang.Load() {
+		<-r.Context().Done()
+		return
+	}
+	out := &apiextensionsv1.ConversionResponse{UID: review.Request.UID, Result: metav1.Status{Status: metav1.StatusSuccess}}
+	if c.fail.Load() {
+		out.Result = metav1.Status{Status: metav1.StatusFailure, Message: "no route"}
+	}
+	for _, raw := range review.Request.Objects {
+		var obj map[string]any
+		if err := json.Unmarshal(raw.Raw, &obj); err != nil {
+			out.Result = metav1.Status{Status: metav1.StatusFailure, Message: err.Error()}
+			break
+		}
+		if obj["apiVersion"] = review.Request.DesiredAPIVersion; obj["apiVersion"] == "example.com/v2" {
+			host, ok := obj["host"].(string)
+			if !ok {
+				c.empty.Store(true)
+			}
+			obj["name"], obj["port"], _ = strings.Cut(host, ":")
+			if size := obj["size"]; size != nil {
+				obj["spec"] = map[string]any{"size": size}
+			}
+		} else {
+			obj["host"] = fmt.Sprint(obj["name"], ":", obj["port"])
+			spec, _ := obj["spec"].(map[string]any)
+			obj["size"] = spec["size"]
+		}
+		b, err := json.Marshal(obj)
+		if err != nil {
+			out.Result = metav1.Status{Status: metav1.StatusFailure, Message: err.Error()}
+		}
+		out.ConvertedObjects = append(out.ConvertedObjects, runtime.RawExtension{Raw: b})
+	}
+	review.Request, review.Response = nil, out
+	_ = json.NewEncoder(w).Encode(review) // the client reports it
+}
+
+// TestConversionWebhook writes and reads objects in two versions, also after the
+// storage version has changed.
+func TestConversionWebhook(t *testing.T) {
+	c, hook := start(t, options{}), &converter{}
+	server := httptest.NewTLSServer(hook)
+	defer server.Close()
+	ca := base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+	definition := "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+	yaml, merge := "Content-Type: application/yaml", "Content-Type: application/merge-patch+json"
+	one, two := "/apis/example.com/v1/routes", "/apis/example.com/v2/routes"
+	do := func(code int, want, method, path, body string, headers ...string) {
+		t.Helper()
+		if a := c.do(t, method, path, body, headers...); a.StatusCode != code || !strings.Contains(a.text, want) {
+			t.Errorf("%s %s: %d %s, want %d and %s", method, path, a.StatusCode, a.text, code, want)
+		}
+	}
+	do(201, "", "POST", definition, fmt.Sprintf(routes, server.URL, ca), yaml)
+	do(200, "", "PATCH", definition+"/routes.example.com/status", `{"status":{
+		"acceptedNames":{"plural":"routes","singular":"route","kind":"Route","listKind":"RouteList"},
+		"conditions":[{"type":"Established","status":"True","reason":"Test","message":"test"}]}}`, merge)
+	do(201, `"name":"a","port":"1"`, "POST", two, `{"metadata":{"name":"r1"},"name":"a","port":"1"}`)
+	do(201, `"host":"b:2"`, "POST", one, `{"metadata":{"name":"r2"},"host":"b:2"}`)
+	do(200, `"host":"a:1"`, "GET", one+"/r1", "")
+	before := hook.calls.Load()
+	do(200, `"name":"b","port":"2"`, "GET", two, "")
+	if n := hook.calls.Load() - before; n != 1 {
+		t.Errorf("%d calls for a list, want 1", n)
+	}
+	for i := range 3 {
+		do(201, "", "POST", one, fmt.Sprintf(`{"metadata":{"name":"other%d"},"host":"c:%[1]d"}`, i))
+	}
+	before = hook.calls.Load()
+	do(200, `"name":"b","port":"2"}]`, "GET", two+"?fieldSelector=name%3Db", "")
+	if n := hook.calls.Load() - before; n != 2 { // once for the managed fields, once for the result
+		t.Errorf("%d calls for a list by field, want 2", n)
+	}
+	do(200, `"port":"3"`, "PATCH", two+"/r1", `{"port":"3"}`, merge)
+	do(200, `"port":"4"`, "PATCH", two+"/r1?fieldManager=m&force=true", "{apiVersion: example.com/v2, kind: Route, port: '4'}",
+		"Content-Type: application/apply-patch+yaml")
+	// Only v2 can be scaled.
+	do(500, `the spec replicas field \".spec.size\" does not exist`, "GET", two+"/r1/scale", "")
+	do(400, "spec.replicas must be set", "PATCH", two+"/r1/scale", `{}`, merge)
+	do(200, `"spec":{"replicas":3}`, "PATCH", two+"/r1/scale", `{"spec":{"replicas":3}}`, merge)
+	do(200, `"spec":{"replicas":4}`, "PATCH", two+"/r1/scale?fieldManager=s&force=true",
+		"{apiVersion: autoscaling/v1, kind: Scale, spec: {replicas: 4}}", "Content-Type: application/apply-patch+yaml")
+	do(200, `"spec":{"replicas":4}`, "GET", two+"/r1/scale", "")
+	do(404, "", "GET", one+"/r1/scale", "")
+	do(200, `"size":4`, "GET", one+"/r1", "")
+	do(200, `"storedVersions":["v1","v2"]`, "PATCH", definition+"/routes.example.com",
+		`[{"op":"replace","path":"/spec/versions/0/storage","value":false},{"op":"replace","path":"/spec/versions/1/storage","value":true}]`,
+		"Content-Type: application/json-patch+json")
+	do(200, `"name":"a","port":"4"`, "GET", two+"/r1", "")
+	do(200, `"host":"b:2"`, "GET", one+"/r2", "")
+	do(200, "", "GET", "/apis", "") // waits until the new storage version is in effect
+	if hook.empty.Load() {
+		t.Error("an object without content was converted")
+	}
+	hook.hang.Store(true)
+	for _, path := range []string{one + "/r1?", one + "?fieldSelector=metadata.name%3Dr1&"} {
+		began := time.Now()
+		do(504, "", "GET", path+"timeout=100ms", "")
+		if took := time.Since(began); took > 25*time.Second { // a conversion may take 30 s
+			t.Errorf("%s took %v", path, took)
+		}
+	}
+	hook.hang.Store(false)
+	hook.fail.Store(true)
+	do(500, "conversion webhook for routes.example.com failed: no route", "POST", one, `{"metadata":{"name":"r3"},"host":"c:3"}`)
+}

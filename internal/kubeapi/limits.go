@@ -1,0 +1,162 @@
+package kubeapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// Limits bounds the load that clients can cause.
+type Limits struct {
+	// Reads and Writes bound the concurrent requests. Long-running requests do not
+	// count.
+	Reads, Writes int
+	// Bodies bounds the bytes of all request bodies together. A body counts from
+	// its first byte until the request is answered.
+	Bodies int64
+	// Answers bounds the bytes of large gRPC responses that are not sent yet.
+	Answers int64
+	// Time bounds the duration of a request that is not long-running.
+	Time time.Duration
+	// Unread is how long a write to a watcher or log reader may block because the
+	// client does not read.
+	Unread time.Duration
+	// Body bounds the bytes of one request body.
+	Body int64
+}
+
+func (l Limits) orDefault() Limits {
+	l.Reads = cmp.Or(l.Reads, 400)
+	l.Writes = cmp.Or(l.Writes, 200)
+	l.Bodies = cmp.Or(l.Bodies, 128<<20)
+	l.Answers = cmp.Or(l.Answers, 256<<20)
+	l.Time = cmp.Or(l.Time, time.Minute)
+	l.Unread = cmp.Or(l.Unread, time.Minute)
+	l.Body = cmp.Or(l.Body, 3<<20)
+	return l
+}
+
+// Flight bounds the concurrent requests over HTTPS and gRPC together, and the
+// bytes of request bodies over HTTPS. It divides both fairly between users. It
+// is safe for concurrent use.
+type Flight struct {
+	reads, writes, bodies, answers, slow *pool
+
+	time time.Duration
+}
+
+// NewFlight returns a Flight with the given limits. For gRPC calls it also
+// enforces the time limit.
+func NewFlight(l Limits) *Flight {
+	l = l.orDefault()
+	return &Flight{
+		reads: newPool(int64(l.Reads)), writes: newPool(int64(l.Writes)),
+		bodies: newPool(l.Bodies), answers: newPool(l.Answers), slow: newPool(slowMessages), time: l.Time,
+	}
+}
+
+// enter acquires a concurrency slot for a request and returns the function that releases it.
+func (f *Flight) enter(u api.User, address string, mutating bool) (leave func(), err error) {
+	places := f.reads
+	if mutating {
+		places = f.writes
+	}
+	place := places.reservation(u, address)
+	if err := place.take(1); err != nil {
+		return nil, err
+	}
+	return place.leave, nil
+}
+
+// bodyCost is the overhead that each request with a body counts against
+// Limits.Bodies, for its buffers and its reading goroutine.
+const bodyCost = 16 << 10
+
+// receive reads the request body. Its bytes count against the user's part of
+// Limits.Bodies until release is called.
+func (c *call) receive() (release func(), err error) {
+	room := c.server.flight.bodies.reservation(c.user, c.r.RemoteAddr)
+	defer func() {
+		if err != nil {
+			room.leave()
+		}
+	}()
+	limit := c.server.cfg.Limits.Body
+	if c.r.ContentLength > limit {
+		return nil, apierr.TooLarge("limit is %d", limit)
+	}
+	if err := room.take(bodyCost); err != nil {
+		return nil, err
+	}
+	c.sent, err = io.ReadAll(counted{http.MaxBytesReader(c.w, c.r.Body, limit), room})
+	var large *http.MaxBytesError
+	switch {
+	case errors.As(err, &large):
+		return nil, apierr.TooLarge("limit is %d", limit)
+	case errors.Is(err, apierr.ErrTooManyRequests):
+		return nil, err
+	case err != nil:
+		return nil, apierr.BadRequest("read the request's body: %w", err)
+	}
+	return room.leave, nil
+}
+
+// counted is a reader that counts the bytes read against a reservation.
+type counted struct {
+	io.Reader
+	room *reservation
+}
+
+// Read implements io.Reader.
+func (c counted) Read(p []byte) (int, error) {
+	n, err := c.Reader.Read(p)
+	if full := c.room.take(int64(n)); full != nil {
+		return n, full
+	}
+	return n, err
+}
+
+// Unary returns the interceptor that applies the limits of HTTPS requests, on
+// concurrency and time, to gRPC calls of Resources. It must run after the
+// interceptor that refuses anonymous calls.
+func (f *Flight) Unary(user func(context.Context) (api.User, error)) grpc.UnaryServerInterceptor {
+	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		if !strings.HasPrefix(info.FullMethod, resources) {
+			return next(ctx, req)
+		}
+		u, err := user(ctx)
+		if err != nil {
+			return nil, err
+		}
+		leave, err := f.enter(u, "", !reads(info.FullMethod))
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
+		ctx, cancel := context.WithTimeout(ctx, f.time)
+		defer cancel()
+		return next(ctx, req)
+	}
+}
+
+// resources is the prefix of the API's gRPC methods.
+const resources = "/wherry.v1.Resources/"
+
+// reads reports whether a method is read-only.
+func reads(method string) bool {
+	switch method {
+	case wherryv1.Resources_Kinds_FullMethodName, wherryv1.Resources_Get_FullMethodName, wherryv1.Resources_List_FullMethodName:
+		return true
+	}
+	return false
+}

@@ -1,0 +1,269 @@
+package kubeapi
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	utilnet "k8s.io/apimachinery/pkg/util/net"
+	"k8s.io/apimachinery/pkg/util/proxy"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/kubeapi/streaming"
+)
+
+const (
+	// maxPage and maxUnpacked bound the pages whose links are rewritten, in bytes,
+	// before and after decompression. Longer pages are passed on unchanged.
+	maxPage, maxUnpacked = 2 << 20, 8 << 20
+	// flushProxied is the longest delay before a backend's output is passed on.
+	flushProxied = 100 * time.Millisecond
+)
+
+// serveProxy serves the proxy subresource of pods, services and nodes by
+// forwarding the request to the backend.
+func (c *call) serveProxy() error {
+	t := c.path.Target
+	if (t.Resource == "nodes") != (t.Namespace == "") {
+		return errNotServed()
+	}
+	scheme, name, port, ok := utilnet.SplitSchemeNamePort(t.Name)
+	if !ok {
+		return apierr.BadRequest("invalid %s request %q", strings.TrimSuffix(t.Resource, "s"), t.Name)
+	}
+	if err := c.mayStream(c.path.verb); err != nil {
+		return err
+	}
+	if c.server.cfg.Backends == nil {
+		return apierr.Unavailable("this server has no connection to nodes, so it cannot serve %s/proxy", t.Resource)
+	}
+	if err := c.reviewed(api.ProxyOptions(t.Resource, c.path.rest)); err != nil {
+		return err
+	}
+	b, err := c.server.cfg.Backends.Backend(c.r.Context(), t.Resource, t.Namespace, name, port)
+	if err != nil {
+		return err
+	}
+	at := &url.URL{Scheme: scheme, Host: b.Address, Path: c.path.rest, RawPath: c.path.rawRest, RawQuery: c.r.URL.RawQuery}
+	if b.Noded || at.Scheme == "" {
+		at.Scheme = "http" // the session to noded is already encrypted
+	}
+	transport := c.transport(b)
+	defer transport.CloseIdleConnections()
+	switch {
+	case streaming.Requested(c.r):
+		return c.proxyUpgrade(at, transport)
+	case c.path.rest == "" && (c.r.Method == http.MethodGet || c.r.Method == http.MethodHead):
+		to := c.r.URL.EscapedPath() + "/"
+		if q := c.r.URL.RawQuery; q != "" {
+			to += "?" + q
+		}
+		c.w.Header().Set("Location", to)
+		c.w.WriteHeader(http.StatusMovedPermanently)
+		return nil
+	}
+	c.proxy(at, transport, b.Noded)
+	return nil
+}
+
+// transport returns a transport that connects to one backend, whatever the
+// address in the URL. Its connections are closed when the request ends.
+func (c *call) transport(b api.Backend) *http.Transport {
+	ctx := c.r.Context()
+	return &http.Transport{
+		DialContext: func(dial context.Context, _, _ string) (net.Conn, error) {
+			conn, err := c.server.cfg.Backends.DialBackend(dial, b)
+			if err != nil {
+				return nil, err
+			}
+			context.AfterFunc(ctx, func() { _ = conn.Close() }) // pending reads and writes then fail
+			return conn, nil
+		},
+		// Pods use self-signed certificates, if any. As in Kubernetes, these are not
+		// verified.
+		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see above
+		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 1 << 20,
+	}
+}
+
+// proxy forwards a request that is not an upgrade.
+func (c *call) proxy(at *url.URL, transport http.RoundTripper, noded bool) {
+	rewrite := &proxy.Transport{
+		Scheme: c.r.URL.Scheme, Host: c.r.URL.Host, PathPrepend: strings.TrimSuffix(c.r.URL.Path, c.path.rest),
+		RoundTripper: shortPages{transport},
+	}
+	p := &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.Out.URL = at
+			r.Out.Host = r.In.Host
+			r.Out.Header["X-Forwarded-For"] = r.In.Header["X-Forwarded-For"]
+			if host, _, err := net.SplitHostPort(r.In.RemoteAddr); err == nil {
+				r.Out.Header.Set("X-Forwarded-For", strings.Join(append(r.In.Header["X-Forwarded-For"], host), ", "))
+			}
+			dropCredentials(r.Out.Header)
+		},
+		Transport: rewrite, FlushInterval: flushProxied, ErrorLog: log.New(logWriter{c.server.cfg.Log}, "", 0),
+		ModifyResponse: func(r *http.Response) error {
+			if noded || !c.staysBelow(rewrite.PathPrepend, r.Header.Get("Location")) {
+				if err := refuseRedirect(r); err != nil {
+					return err
+				}
+			}
+			longPage(r.Header)
+			for name := range r.Header { // the backend must not set the CORS policy of this origin
+				if strings.HasPrefix(name, "Access-Control-Allow-") {
+					r.Header.Del(name)
+				}
+			}
+			return nil
+		},
+		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { c.fail(unreached(err)) },
+	}
+	p.ServeHTTP(c.w, c.r)
+}
+
+// refuseRedirect returns an error for a redirect. Clients follow redirects with their credentials, and repeat the method
+// and the body (CVE-2022-3172).
+func refuseRedirect(r *http.Response) error {
+	if r.StatusCode/100 != 3 || r.StatusCode == http.StatusNotModified {
+		return nil
+	}
+	return apierr.Unavailable("the backend attempted to redirect this request, which is not permitted")
+}
+
+// staysBelow reports whether a redirect of the request leads to a path of this server below prefix.
+func (c *call) staysBelow(prefix, location string) bool {
+	to, err := c.r.URL.Parse(location)
+	return err == nil && (to.Scheme == "" && to.Host == "" || to.Scheme == "https" && to.Host == c.r.Host) &&
+		strings.HasPrefix(to.Path+"/", prefix+"/") && !slices.Contains(strings.Split(to.Path, "/"), "..") &&
+		!strings.Contains(location, `\`)
+}
+
+// dropCredentials removes the user's credentials from a request, because a
+// backend could use them to act as the user.
+func dropCredentials(h http.Header) {
+	h.Del("Authorization")
+	for name := range h {
+		if strings.HasPrefix(name, "Impersonate-") {
+			h.Del(name)
+		}
+	}
+}
+
+// unreached returns the client's error when a backend could not be reached.
+func unreached(err error) error {
+	if apierr.KindOf(err) != apierr.ErrInternal {
+		return err
+	}
+	return apierr.Unavailable("error trying to reach service: %w", err)
+}
+
+// proxyUpgrade forwards an upgrade request and then copies bytes in both
+// directions.
+func (c *call) proxyUpgrade(at *url.URL, transport *http.Transport) error {
+	var failed error
+	if at.Path == "" {
+		at.Path = "/"
+	}
+	h := proxy.NewUpgradeAwareHandler(at, transport, false, true, responder(func(err error) { failed = unreached(err) }))
+	r := c.r.Clone(c.r.Context())
+	dropCredentials(r.Header)
+	h.ServeHTTP(&endsWith{recorder: c.w, ctx: c.r.Context()}, r)
+	return c.upgraded(failed)
+}
+
+// responder receives the errors of a proxy.
+type responder func(error)
+
+// Error implements proxy.ErrorResponder.
+func (f responder) Error(_ http.ResponseWriter, _ *http.Request, err error) { f(err) }
+
+// shortPages limits the rewriting of links to short pages: it hides the content
+// type of longer pages from the rewriting transport.
+type shortPages struct{ next http.RoundTripper }
+
+// pageType is the header that temporarily holds the content type of a long page.
+const pageType = "X-Wherry-Page-Type"
+
+// RoundTrip implements http.RoundTripper.
+func (s shortPages) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := s.next.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	resp.Header.Del(pageType)
+	kind, _, _ := strings.Cut(resp.Header.Get("Content-Type"), ";")
+	if strings.TrimSpace(kind) != "text/html" || r.Method == http.MethodHead {
+		return resp, nil
+	}
+	start, err := io.ReadAll(io.LimitReader(resp.Body, maxPage+1))
+	if err != nil {
+		return nil, errors.Join(err, resp.Body.Close())
+	}
+	resp.Body = joined{io.MultiReader(bytes.NewReader(start), resp.Body), resp.Body}
+	if len(start) > maxPage || !unpacks(resp.Header.Get("Content-Encoding"), start) {
+		resp.Header.Set(pageType, resp.Header.Get("Content-Type"))
+		resp.Header.Del("Content-Type")
+	}
+	return resp, nil
+}
+
+// unpacks reports whether a page can be decompressed and does not exceed
+// maxUnpacked.
+func unpacks(encoding string, page []byte) bool {
+	switch encoding {
+	case "":
+		return true
+	case "gzip":
+		z, err := gzip.NewReader(bytes.NewReader(page))
+		if err != nil {
+			return false
+		}
+		n, err := io.Copy(io.Discard, io.LimitReader(z, maxUnpacked+1))
+		return err == nil && n <= maxUnpacked
+	}
+	return false
+}
+
+// longPage restores the content type of a long page.
+func longPage(h http.Header) {
+	if kind := h.Get(pageType); kind != "" {
+		h.Set("Content-Type", kind)
+		h.Del(pageType)
+	}
+}
+
+// joined combines a Reader with the Closer of another value.
+type joined struct {
+	io.Reader
+	io.Closer
+}
+
+// endsWith is a ResponseWriter whose hijacked connection is closed when the
+// request ends.
+type endsWith struct {
+	*recorder
+	ctx context.Context
+}
+
+// Hijack implements http.Hijacker.
+func (w *endsWith) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, buf, err := w.recorder.Hijack()
+	if err == nil {
+		context.AfterFunc(w.ctx, func() { _ = conn.Close() }) // pending reads and writes then fail
+	}
+	return conn, buf, err
+}
