@@ -11,17 +11,17 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/archiver"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
-	"github.com/wherry-project/wherry/internal/cluster/series"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/backupscheduler"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
 // newArchiver connects the scheduled backups to the other parts.
-func (d *controld) newArchiver() *archiver.Archiver {
-	archiver.Register(d.metrics, d.raft)
-	return &archiver.Archiver{
+func (d *controld) newArchiver() *backupscheduler.Archiver {
+	backupscheduler.Register(d.metrics, d.raft)
+	return &backupscheduler.Archiver{
 		Cluster: d.member.Settings.ClusterID, Store: d.raft, Nodes: d.nodes, Event: d.events.Event, Log: d.log,
 		Writer: d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}),
 		Source: d.cluster.Source, Drill: d.drillInSubprocess, Identify: d.users.Call, Connect: d.dial.connect,
@@ -40,9 +40,9 @@ func (d *controld) newArchiver() *archiver.Archiver {
 type repositoryFlags struct{ address, loginFile, at string }
 
 // read reads the state from the repository, and changes it so that the cluster recovers its volumes from there.
-func (f repositoryFlags) read(ctx context.Context, cfg config, passphrase []byte) (*backup.Backup, error) {
-	at, invalid := backup.ParseTime(f.at, time.Now())
-	login, err := backup.Login(f.loginFile)
+func (f repositoryFlags) read(ctx context.Context, cfg config, passphrase []byte) (*statefile.Backup, error) {
+	at, invalid := statefile.ParseTime(f.at, time.Now())
+	login, err := statefile.Login(f.loginFile)
 	if err = cmp.Or(invalid, err); err != nil {
 		return nil, err
 	}
@@ -50,13 +50,13 @@ func (f repositoryFlags) read(ctx context.Context, cfg config, passphrase []byte
 	if err != nil {
 		return nil, err
 	}
-	b, err := archiver.ReadState(ctx, restic.Repository{Location: location, Password: string(passphrase)}, kinds.Table(), at, nil)
+	b, err := backupscheduler.ReadState(ctx, restic.Repository{Location: location, Password: string(passphrase)}, kinds.Table(), at, nil)
 	if err != nil {
 		return nil, err
 	}
 	keyring := cluster.OpenKeyring(b.Keys)
 	b.State.Use(keyring)
-	command, err := series.Restored(b.State.Snapshot(), at, func(former restic.Location) restic.Location {
+	command, err := backupcatalog.Restored(b.State.Snapshot(), at, func(former restic.Location) restic.Location {
 		// Unless all machines had the directory, only this machine has it now.
 		if strings.HasPrefix(location.Address, "/") && !strings.HasPrefix(former.Address, "/") {
 			location.Address = cfg.Name + ":" + location.Address

@@ -17,8 +17,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -57,14 +57,14 @@ func (h *host) offline() (*raftstore.Offline, *cluster.Keyring) {
 
 // offlineBackup writes a backup of a host whose daemon is not running. change
 // modifies the manifest, and more adds to the state.
-func offlineBackup(t *testing.T, h *host, file string, change func(*backup.Manifest), more ...func(*store.Mem)) {
+func offlineBackup(t *testing.T, h *host, file string, change func(*statefile.Manifest), more ...func(*store.Mem)) {
 	t.Helper()
 	o, keyring := h.offline()
 	defer o.Close()
 	for _, f := range more {
 		f(o.State())
 	}
-	src := backup.Source{Version: "test", State: o.State().Snapshot().Raw(), Keys: keyring.Keys(), Now: time.Now()}
+	src := statefile.Source{Version: "test", State: o.State().Snapshot().Raw(), Keys: keyring.Keys(), Now: time.Now()}
 	set, err := cluster.ReadSettings(o.State().Snapshot())
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func offlineBackup(t *testing.T, h *host, file string, change func(*backup.Manif
 	if change != nil {
 		change(&m)
 	}
-	if err := backup.WriteFile(file, []byte(passphrase), m, src.Write); err != nil {
+	if err := statefile.WriteFile(file, []byte(passphrase), m, src.Write); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -126,7 +126,7 @@ func TestRestoreRefuses(t *testing.T) {
 	flipped[len(b)/2] ^= 1
 	newer[len("wherrybackup")]++
 	future := filepath.Join(dir, "future")
-	offlineBackup(t, source, future, func(m *backup.Manifest) { m.Created = time.Now().Add(48 * time.Hour) })
+	offlineBackup(t, source, future, func(m *statefile.Manifest) { m.Created = time.Now().Add(48 * time.Hour) })
 	pass, wrong := blank.passphraseFile(), write(t, filepath.Join(dir, "wrong"), []byte("another\n"))
 	for _, tt := range []struct {
 		name string
@@ -238,24 +238,24 @@ func TestSame(t *testing.T) {
 	file := filepath.Join(dir, "good")
 	offlineBackup(t, h, file, nil)
 	codec := api.NewCodec(kinds.Table(), 0)
-	for name, change := range map[string]func(*backup.Backup) error{
-		"lost": func(b *backup.Backup) error {
+	for name, change := range map[string]func(*statefile.Backup) error{
+		"lost": func(b *statefile.Backup) error {
 			_,
 				err := b.State.Apply(store.Command{Changes: []store.Change{{Op: store.Delete,
 				Key: api.Key{Resource: "namespaces", Name: "default"}}}})
 			return err
 		},
-		"changed": func(b *backup.Backup) error {
+		"changed": func(b *statefile.Backup) error {
 			r, _ := b.State.Snapshot().Get(api.Key{Resource: "namespaces", Name: "default"})
 			_, err := b.State.Apply(store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}})
 			return err
 		},
-		"no keys": func(b *backup.Backup) error {
+		"no keys": func(b *statefile.Backup) error {
 			b.State.Use(cluster.OpenKeyring(nil))
 			return nil
 		},
 	} {
-		b, err := backup.ReadFile(file, []byte(passphrase), codec)
+		b, err := statefile.ReadFile(file, []byte(passphrase), codec)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -24,7 +24,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -169,11 +169,11 @@ func (h *host) join(c wherryv1.ClusterClient, at *host) {
 }
 
 // saveBackup downloads a backup from a host.
-func saveBackup(t *testing.T, rc *rest.Config, at *host) (string, backup.Manifest) {
+func saveBackup(t *testing.T, rc *rest.Config, at *host) (string, statefile.Manifest) {
 	t.Helper()
 	c := clusterClient(t, rc, at)
 	file := filepath.Join(at.dir, "backup.wherry")
-	m, err := backup.Fetch(t.Context(), c, file, []byte(passphrase))
+	m, err := statefile.Fetch(t.Context(), c, file, []byte(passphrase))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,9 +190,9 @@ func clusterClient(t *testing.T, rc *rest.Config, at *host) wherryv1.ClusterClie
 }
 
 // openBackup reads a backup and returns it with its CA.
-func openBackup(t *testing.T, file string) (*backup.Backup, *pki.Authority) {
+func openBackup(t *testing.T, file string) (*statefile.Backup, *pki.Authority) {
 	t.Helper()
-	b, err := backup.ReadFile(file, []byte(passphrase), api.NewCodec(kinds.Table(), 0))
+	b, err := statefile.ReadFile(file, []byte(passphrase), api.NewCodec(kinds.Table(), 0))
 	if err != nil {
 		t.Fatal(err)
 	}

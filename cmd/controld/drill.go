@@ -21,7 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/store"
@@ -46,25 +46,25 @@ func drillCommand() *cobra.Command {
 }
 
 // readBackup reads a backup file, or the state from a repository on standard input.
-func readBackup(file, passphraseFile string) (*backup.Backup, error) {
+func readBackup(file, passphraseFile string) (*statefile.Backup, error) {
 	codec := api.NewCodec(kinds.Table(), 0)
 	if file == "-" {
-		return backup.ReadStream(os.Stdin, codec)
+		return statefile.ReadStream(os.Stdin, codec)
 	}
-	if _, err := backup.Peek(file); err != nil {
+	if _, err := statefile.Peek(file); err != nil {
 		return nil, err
 	}
-	passphrase, err := backup.Passphrase(passphraseFile, os.Stdin, os.Stderr, false)
+	passphrase, err := statefile.Passphrase(passphraseFile, os.Stdin, os.Stderr, false)
 	if err != nil {
 		return nil, err
 	}
-	return backup.ReadFile(file, passphrase, codec)
+	return statefile.ReadFile(file, passphrase, codec)
 }
 
 // drill performs a trial restore of a backup. If ctx ends, it stops after the
 // current step. It always removes its files, because they contain the cluster's
 // keys.
-func drill(ctx context.Context, cfg config, b *backup.Backup, out io.Writer) (err error) {
+func drill(ctx context.Context, cfg config, b *statefile.Backup, out io.Writer) (err error) {
 	codec := api.NewCodec(kinds.Table(), 0)
 	if err := ctx.Err(); err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -56,7 +56,7 @@ func TestDrillThatEndsEarly(t *testing.T) {
 	b, err := readBackup(file, h.passphraseFile())
 	var state bytes.Buffer
 	if err == nil {
-		err = backup.Source{Cluster: b.Cluster, State: b.State.Snapshot().Raw(), Keys: b.Keys, Now: b.Created}.WriteStream(&state)
+		err = statefile.Source{Cluster: b.Cluster, State: b.State.Snapshot().Raw(), Keys: b.Keys, Now: b.Created}.WriteStream(&state)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
 )
@@ -22,11 +22,11 @@ func TestWriteFixtures(t *testing.T) {
 	if !*writeFixtures {
 		t.Skip("only with -fixtures")
 	}
-	file := fmt.Sprintf("testdata/backup-%d.wherry", backup.Format)
+	file := fmt.Sprintf("testdata/backup-%d.wherry", statefile.Format)
 	if _, err := os.Stat(file); err == nil {
 		t.Fatalf("%s exists already", file)
 	}
-	offlineBackup(t, initialised(t, "c1"), file, func(m *backup.Manifest) {
+	offlineBackup(t, initialised(t, "c1"), file, func(m *statefile.Manifest) {
 		m.Created = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) // earlier than any correct clock
 	}, func(m *store.Mem) {
 		for i := range 20 {

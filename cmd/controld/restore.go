@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/wherry-project/wherry/internal/cluster/backup"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -40,13 +40,13 @@ func restoreCommand() *cobra.Command {
 		if err := member.RefuseData(cfg.DataDir); err != nil {
 			return err
 		}
-		var b *backup.Backup
+		var b *statefile.Backup
 		var passphrase []byte
 		if len(args) == 1 && from == (repositoryFlags{}) {
 			b, err = readBackup(args[0], *file)
 		} else if len(args) == 1 || from.address == "" {
 			err = errors.New("name either a FILE, or a --repository with its flags")
-		} else if passphrase, err = backup.Passphrase(*file, os.Stdin, os.Stderr, false); err == nil {
+		} else if passphrase, err = statefile.Passphrase(*file, os.Stdin, os.Stderr, false); err == nil {
 			b, err = from.read(ctx, cfg, passphrase)
 		}
 		if err != nil {
@@ -58,7 +58,7 @@ func restoreCommand() *cobra.Command {
 }
 
 // restore creates the data of a single-member cluster from a backup.
-func restore(cfg config, b *backup.Backup, out io.Writer) error {
+func restore(cfg config, b *statefile.Backup, out io.Writer) error {
 	self, err := cfg.advertise()
 	if err != nil {
 		return err

@@ -24,7 +24,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/archiver"
+	"github.com/wherry-project/wherry/internal/cluster/backupscheduler"
 	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/health"
@@ -46,7 +46,7 @@ type controld struct {
 	keys      *pki.KeyPair
 	dial      dialer // to the other members
 	keyring   *cluster.Keyring
-	backups   *archiver.Archiver
+	backups   *backupscheduler.Archiver
 	status    *health.Server
 	queues    *reconcile.Metrics
 	scheduler *scheduler.Metrics

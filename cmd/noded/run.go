@@ -28,7 +28,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	kubeversion "github.com/wherry-project/wherry/internal/base/version"
 	"github.com/wherry-project/wherry/internal/node"
-	"github.com/wherry-project/wherry/internal/node/backups"
+	"github.com/wherry-project/wherry/internal/node/backupworker"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/disk"
 	"github.com/wherry-project/wherry/internal/node/kubelethttp"
@@ -116,7 +116,7 @@ func run(ctx context.Context, c config) (err error) {
 		}
 		log.Info("noded started", "node", c.Name, "version", version)
 	}
-	jobs := &backups.Worker{
+	jobs := &backupworker.Worker{
 		Node: c.Name, Local: parts.Local, Volumes: n.Storage, Pods: n.Pods, Exec: n.RunHook, Background: c.background, Log: log,
 		CacheDir: filepath.Join(c.VolumeDir, ".backup-cache"), HooksDir: filepath.Join(c.RunDir, "hooks"),
 	}

@@ -14,7 +14,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
 func (c *command) backups() *cobra.Command {
@@ -83,7 +83,7 @@ func (b *backups) configure() *cobra.Command {
 	file := passphraseFlag(cmd.Flags())
 	cmd.Flags().StringVar(&loginFile, "login-file", "", "file with the login for the repository: lines NAME=VALUE, or an SSH key")
 	cmd.RunE = b.connected(func(ctx context.Context, args []string) error {
-		login, err := backup.Login(loginFile)
+		login, err := statefile.Login(loginFile)
 		if err != nil {
 			return err
 		}

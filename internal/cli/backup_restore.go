@@ -17,7 +17,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/wake"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
 // restoreFlags holds the flags of `wherry backup restore`. at is in RFC 3339 once it has been parsed.
@@ -42,7 +42,7 @@ func (b *backups) restore() *cobra.Command {
 			if regexp.MustCompile(`^[0-9a-f]{8}$`).MatchString(f.at) && len(args) > 0 {
 				f.at, f.id = "", f.at
 			}
-			if at, err := backup.ParseTime(f.at, time.Now()); err != nil {
+			if at, err := statefile.ParseTime(f.at, time.Now()); err != nil {
 				return err
 			} else if f.at != "" {
 				f.at = at.Format(time.RFC3339)

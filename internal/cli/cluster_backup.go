@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
 func (c *command) backup(address *string) *cobra.Command {
@@ -44,7 +44,7 @@ func (c *command) backup(address *string) *cobra.Command {
 			return err
 		}
 		defer conn.Close()
-		m, err := backup.Fetch(ctx, wherryv1.NewClusterClient(conn), args[0], passphrase)
+		m, err := statefile.Fetch(ctx, wherryv1.NewClusterClient(conn), args[0], passphrase)
 		if err != nil {
 			return err
 		}

@@ -21,7 +21,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
 // passphraseFlag adds the flag --passphrase-file.
@@ -46,7 +46,7 @@ func (c *command) passphrase(ctx context.Context, file string, fresh bool) ([]by
 	read := make(chan error, 1)
 	go func() {
 		var err error
-		passphrase, err = backup.Passphrase(file, in, c.ErrOut, fresh)
+		passphrase, err = statefile.Passphrase(file, in, c.ErrOut, fresh)
 		read <- err
 	}()
 	select {
@@ -115,11 +115,11 @@ func (c *command) volumeBackup() *cobra.Command {
 }
 
 // replaceable returns an error if a file exists that the given backup must not replace.
-func replaceable(file string, about backup.Claim) error {
+func replaceable(file string, about statefile.Claim) error {
 	if fi, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() == 0 {
 		return nil
 	}
-	switch old, err := backup.PeekClaim(file); {
+	switch old, err := statefile.PeekClaim(file); {
 	case err != nil:
 		return fmt.Errorf("%s may be a backup of another volume: choose another name: %w", file, err)
 	case about.Supersedes(old):
@@ -152,7 +152,7 @@ func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClai
 	defer data.Close()
 	spec := claim.Spec.DeepCopy()
 	spec.VolumeName = ""
-	about := backup.Claim{
+	about := statefile.Claim{
 		Namespace: claim.Namespace, Name: claim.Name, Labels: claim.Labels, Spec: *spec,
 		Node: claims.Home(pv), Size: pv.Spec.Capacity.Storage().Value(), Created: time.Now().UTC().Truncate(time.Second),
 		Volume: pv.Name, Damaged: how == volumedata.Damaged,
@@ -160,7 +160,7 @@ func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClai
 	if err := replaceable(file, about); err != nil {
 		return "", err
 	}
-	if err = backup.WriteClaim(file, passphrase, about, p.reading(data)); err == nil && about.Damaged {
+	if err = statefile.WriteClaim(file, passphrase, about, p.reading(data)); err == nil && about.Damaged {
 		err = fmt.Errorf("the file system of claim %s is damaged (noded's log on %s has the details): %s has it as it is, and "+
 			"earlier backups are unchanged", claim.Name, about.Node, file)
 	}
@@ -195,7 +195,7 @@ func (c *command) volumeRestore() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		b, err := backup.OpenClaim(args[0], passphrase)
+		b, err := statefile.OpenClaim(args[0], passphrase)
 		if err != nil {
 			return err
 		}
@@ -214,7 +214,7 @@ func (c *command) volumeRestore() *cobra.Command {
 
 // restore restores a backup into a claim, and returns the node. If the claim has data, it returns an error of kind
 // AlreadyExists and changes nothing.
-func (v *volumes) restore(ctx context.Context, b *backup.ClaimFile, namespace, name, node string) (string, error) {
+func (v *volumes) restore(ctx context.Context, b *statefile.ClaimFile, namespace, name, node string) (string, error) {
 	existing, pv, err := v.local(ctx, namespace, name)
 	switch {
 	case err == nil:
@@ -234,14 +234,14 @@ func (v *volumes) restore(ctx context.Context, b *backup.ClaimFile, namespace, n
 }
 
 // write sends a backup to a node, as the data of a volume of size bytes.
-func (v *volumes) write(ctx context.Context, node string, pv *corev1.PersistentVolume, size int64, b *backup.ClaimFile) error {
+func (v *volumes) write(ctx context.Context, node string, pv *corev1.PersistentVolume, size int64, b *statefile.ClaimFile) error {
 	p := v.line.begin("restore claim " + b.Namespace + "/" + b.Name)
 	defer p.Done()
 	return v.node(node).Write(ctx, pv, size, p.reading(b))
 }
 
 // refill restores a backup into an existing volume that has lost its data.
-func (v *volumes) refill(ctx context.Context, b *backup.ClaimFile, pv *corev1.PersistentVolume, node string) (string, error) {
+func (v *volumes) refill(ctx context.Context, b *statefile.ClaimFile, pv *corev1.PersistentVolume, node string) (string, error) {
 	size := max(b.Size, pv.Spec.Capacity.Storage().Value())
 	lost, err := v.lost(ctx, claims.Home(pv))
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
 // cannedAPI answers a GET with the object or error for its path below /api/v1/, and otherwise with NotFound. It records
@@ -131,7 +131,7 @@ func TestRestoreKeepsLineage(t *testing.T) {
 			v, api, _ := cannedVolumes(t, map[string]any{
 				"namespaces/default/persistentvolumeclaims/data": claim, "persistentvolumes/pvc-b": pv, "nodes/n1": tt.node, data: tt.data,
 			})
-			_, err := v.restore(t.Context(), &backup.ClaimFile{Claim: backup.Claim{Volume: "pvc-a"}}, "default", "data", "")
+			_, err := v.restore(t.Context(), &statefile.ClaimFile{Claim: statefile.Claim{Volume: "pvc-a"}}, "default", "data", "")
 			if !tt.hasData {
 				wantError(t, err, "not a backup of the claim's volume pvc-b")
 			}

@@ -8,22 +8,22 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
 // Source collects the content of a backup from the current, linearizable state of the
 // cluster.
-func (s *Server) Source(ctx context.Context) (backup.Source, error) {
+func (s *Server) Source(ctx context.Context) (statefile.Source, error) {
 	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
-		return backup.Source{}, err
+		return statefile.Source{}, err
 	}
 	set, err := ReadSettings(snap)
 	if err != nil {
-		return backup.Source{}, err
+		return statefile.Source{}, err
 	}
-	src := backup.Source{Cluster: set.ClusterID, Version: s.cfg.Version, State: snap.Raw(), Now: s.cfg.Now()}
+	src := statefile.Source{Cluster: set.ClusterID, Version: s.cfg.Version, State: snap.Raw(), Now: s.cfg.Now()}
 	src.Keys, _, _, err = s.cfg.Keyring.keysAt(snap)
 	return src, err
 }

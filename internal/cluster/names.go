@@ -14,8 +14,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api/registration"
 	clustersettings "github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
-	"github.com/wherry-project/wherry/internal/cluster/series"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -175,7 +175,7 @@ func (s *Server) running(snap *store.Snapshot, name string, node *corev1.Node) b
 // awaited reports whether a node is known only from the backup that the cluster was restored from, so that its name is free.
 func (s *Server) awaited(snap *store.Snapshot, name string) bool {
 	_, connected := s.cfg.LastHeartbeat(name)
-	return !connected && series.Awaited(snap, name)
+	return !connected && backupcatalog.Awaited(snap, name)
 }
 
 func stillRunning(snap *store.Snapshot, name string) error {

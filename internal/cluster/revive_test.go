@@ -13,7 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -35,11 +35,11 @@ func TestRevivedClusterHasAnotherKey(t *testing.T) {
 		t.Fatal("the old member lacks the old key")
 	}
 	file := filepath.Join(t.TempDir(), "backup")
-	if _, err := backup.Fetch(t.Context(), b.admin(), file, []byte("word")); err != nil {
+	if _, err := statefile.Fetch(t.Context(), b.admin(), file, []byte("word")); err != nil {
 		t.Fatal(err)
 	}
 	codec := api.NewCodec(kinds.Table(), 0)
-	got, err := backup.ReadFile(file, []byte("word"), codec)
+	got, err := statefile.ReadFile(file, []byte("word"), codec)
 	if err != nil {
 		t.Fatal(err)
 	}

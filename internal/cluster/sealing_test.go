@@ -23,7 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/store"
@@ -244,11 +244,11 @@ func TestBackupStream(t *testing.T) {
 	b := newBed(t)
 	b.secret("a", "value-1")
 	file := filepath.Join(t.TempDir(), "backup")
-	m, err := backup.Fetch(t.Context(), b.admin(), file, []byte("word"))
+	m, err := statefile.Fetch(t.Context(), b.admin(), file, []byte("word"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := backup.ReadFile(file, []byte("word"), api.NewCodec(kinds.Table(), 0))
+	got, err := statefile.ReadFile(file, []byte("word"), api.NewCodec(kinds.Table(), 0))
 	if err != nil || got.Manifest != m || m.Cluster != "test" || m.Version != "v1" {
 		t.Fatalf("%+v, %v", m, err)
 	}
@@ -274,25 +274,26 @@ func TestBackupStream(t *testing.T) {
 		!strings.Contains(err.Error(), "removed") {
 		t.Errorf("a member from before the restore was accepted: %v", err)
 	}
-	if _, err := backup.Fetch(t.Context(), b.as(pki.Request{User: "joe"}), file+"2", []byte("word")); !errors.Is(err, apierr.ErrForbidden) {
+	if _, err := statefile.Fetch(t.Context(), b.as(pki.Request{User: "joe"}), file+"2",
+		[]byte("word")); !errors.Is(err, apierr.ErrForbidden) {
 		t.Errorf("joe gets a backup: %v", err)
 	}
-	foreign := backup.Manifest{Format: backup.Format, Cluster: "foreign"}
-	if err := backup.WriteFile(file, []byte("word"), foreign, func(io.Writer) error { return nil }); err != nil {
+	foreign := statefile.Manifest{Format: statefile.Format, Cluster: "foreign"}
+	if err := statefile.WriteFile(file, []byte("word"), foreign, func(io.Writer) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	_, err = backup.Fetch(t.Context(), b.admin(), file, []byte("word"))
+	_, err = statefile.Fetch(t.Context(), b.admin(), file, []byte("word"))
 	if err == nil || !strings.Contains(err.Error(), "another cluster, foreign") {
 		t.Errorf("replace the backup of another cluster: %v", err)
 	}
-	if manifest, err := backup.Peek(file); err != nil || manifest != foreign {
+	if manifest, err := statefile.Peek(file); err != nil || manifest != foreign {
 		t.Errorf("the backup of the other cluster is %+v, %v", manifest, err)
 	}
 	foreign.Format++
-	if err := backup.WriteFile(file, []byte("word"), foreign, func(io.Writer) error { return nil }); err != nil {
+	if err := statefile.WriteFile(file, []byte("word"), foreign, func(io.Writer) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := backup.Fetch(t.Context(), b.admin(), file, []byte("word")); !errors.Is(err, seal.ErrNewerArchive) {
+	if _, err := statefile.Fetch(t.Context(), b.admin(), file, []byte("word")); !errors.Is(err, seal.ErrNewerArchive) {
 		t.Errorf("replace a backup that may be of another cluster: %v", err)
 	}
 }

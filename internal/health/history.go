@@ -9,7 +9,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/cluster/series"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -64,8 +64,8 @@ func (s *Server) overview(ctx context.Context, may problems.MayRead, snap *store
 			}
 		}
 	})
-	backups, err := series.Load(snap)
-	for _, e := range cmp.Or(backups, &series.Catalog{}).Entries {
+	backups, err := backupcatalog.Load(snap)
+	for _, e := range cmp.Or(backups, &backupcatalog.Catalog{}).Entries {
 		if n := len(e.Generations); n > 0 && e.Volume != nil && claims[keyOf(e.Claim.Namespace, e.Claim.Name)] != nil {
 			claims[keyOf(e.Claim.Namespace, e.Claim.Name)].LastBackup = formatTime(e.Generations[n-1].Time)
 		}

@@ -20,7 +20,8 @@ func (c *call) get() error {
 	if err != nil {
 		return err
 	}
-	v, err := c.server.cfg.API.Get(c.r.Context(), c.user, c.path.Target, api.GetOptions{ResourceVersion: c.r.URL.Query().Get("resourceVersion")})
+	v, err := c.server.cfg.API.Get(c.r.Context(), c.user, c.path.Target,
+		api.GetOptions{ResourceVersion: c.r.URL.Query().Get("resourceVersion")})
 	if err != nil {
 		return err
 	}

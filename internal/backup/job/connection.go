@@ -21,8 +21,8 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"github.com/wherry-project/wherry/internal/backup/directory"
 	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/backup/restserver"
 )
 
 const (
@@ -50,7 +50,7 @@ func Send(ctx context.Context, conn net.Conn, j Job, files http.Handler) ([]Resu
 		for _, v := range j.Volumes {
 			names = append(names, v.Repository)
 		}
-		mux.Handle("/", directory.AppendOnly(files, names...))
+		mux.Handle("/", restserver.AppendOnly(files, names...))
 	}
 	var once sync.Once
 	mux.HandleFunc("POST "+resultPath, func(_ http.ResponseWriter, r *http.Request) {

@@ -15,15 +15,15 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/backup/directory"
 	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/backup/restserver"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // The paths of noded's endpoints.
 const (
 	Path = "/backups/job"
-	// DirectoryPath is followed by a path of package directory. DirectoryHeader names the directory.
+	// DirectoryPath is followed by a path of package restserver. DirectoryHeader names the directory.
 	DirectoryPath   = "/backups/directory"
 	DirectoryHeader = "X-Wherry-Directory"
 )
@@ -120,7 +120,7 @@ func (j Job) Probe(ctx context.Context, node string) (r Result) {
 			r.Fail(err)
 		}
 	case host == "" || host == node:
-		onRoot, err := directory.Server(dir).Check(j.Marker)
+		onRoot, err := restserver.Server(dir).Check(j.Marker)
 		if r.Fail(err); err == nil && onRoot {
 			r.Note = dir + " is on the disk of the system, so the backups would be lost with that disk: is another disk not mounted yet?"
 		}

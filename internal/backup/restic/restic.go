@@ -18,7 +18,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/backup/directory"
+	"github.com/wherry-project/wherry/internal/backup/restserver"
 	"github.com/wherry-project/wherry/internal/backup/sandbox"
 )
 
@@ -65,7 +65,7 @@ func (r Repository) run(ctx context.Context, c sandbox.Command) (err error) {
 		c.Args = append(c.Args, "--no-cache")
 	}
 	if _, dir := r.Location.Directory(); dir != "" {
-		address, stop, err := serve(cmp.Or[http.Handler](r.Remote, directory.Server(dir)), cancel)
+		address, stop, err := serve(cmp.Or[http.Handler](r.Remote, restserver.Server(dir)), cancel)
 		if err != nil {
 			return err
 		}

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"github.com/wherry-project/wherry/internal/backup/directory"
+	"github.com/wherry-project/wherry/internal/backup/restserver"
 	"github.com/wherry-project/wherry/internal/backup/sandbox"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -78,7 +78,7 @@ func roundTrip(t *testing.T, address, login string, spoil func(login string) str
 }
 
 func TestREST(t *testing.T) {
-	files := directory.Server(t.TempDir())
+	files := restserver.Server(t.TempDir())
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user != "me" || password != "p@ss/word" {
 			w.WriteHeader(http.StatusUnauthorized)

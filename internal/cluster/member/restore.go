@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/backup"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
 )
@@ -22,7 +22,7 @@ type Restored struct {
 // Restore creates a member in dir from a backup: a new identity from the cluster's
 // CA, and a Raft group of one member with the state. In a trial, the identity is
 // from a CA that nobody trusts.
-func (n New) Restore(b *backup.Backup, dir string, trial bool) (r Restored, err error) {
+func (n New) Restore(b *statefile.Backup, dir string, trial bool) (r Restored, err error) {
 	now := time.Now()
 	keyring := cluster.OpenKeyring(b.Keys)
 	b.State.Use(keyring)

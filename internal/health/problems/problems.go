@@ -24,8 +24,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
-	"github.com/wherry-project/wherry/internal/cluster/series"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -205,7 +205,7 @@ type finder struct {
 	// templates has the workloads of each namespace.
 	templates map[string][]template
 	// recovery is empty unless the cluster is being restored from its repository.
-	recovery series.Recovery
+	recovery backupcatalog.Recovery
 }
 
 // Find returns the findings in a snapshot.
@@ -216,7 +216,7 @@ func Find(snap *store.Snapshot, facts Facts, now time.Time) *Report {
 		f.noLeader()
 		return f.Report
 	}
-	f.recovery, _, _ = record.Read[series.Recovery](snap, series.RecoveryKey) // f.backups reports an error
+	f.recovery, _, _ = record.Read[backupcatalog.Recovery](snap, backupcatalog.RecoveryKey) // f.backups reports an error
 	// Causes come before their consequences.
 	for _, check := range []func(){f.nodes, f.members, f.clocks, f.upgrade, f.claims, f.pods, f.workloads, f.jobs, f.quotas, f.services,
 		f.ingresses, f.extensions, f.deletions, f.backups, f.receivers} {

@@ -30,8 +30,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
-	"github.com/wherry-project/wherry/internal/cluster/series"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -108,11 +108,14 @@ func broken(t *testing.T, patch any) *Report {
 		case "certificate":
 			changes = append(changes, put(keyPair(convert(fields, &struct{ Days int }{}).Days)))
 		case "recovery":
-			changes = append(changes, must(record.Put(series.RecoveryKey, fields, store.Cond{})))
+			changes = append(changes, must(record.Put(backupcatalog.RecoveryKey, fields, store.Cond{})))
 		case "series":
-			c, s := series.Config{ID: "id", Since: noon.AddDate(0, 0, -3)}, convert(fields, &struct{ State, Claim series.Series }{})
+			c, s := backupcatalog.Config{ID: "id", Since: noon.AddDate(0, 0, -3)}, convert(fields, &struct {
+				State,
+				Claim backupcatalog.Series
+			}{})
 			s.State.Name, s.Claim.Name, s.Claim.VolumeUID = job.StateRepository, "data", "PersistentVolume/v"
-			for key, value := range map[api.Key]any{series.ConfigKey: c, c.Key(s.State.Name): s.State, c.Key("data"): s.Claim} {
+			for key, value := range map[api.Key]any{backupcatalog.ConfigKey: c, c.Key(s.State.Name): s.State, c.Key("data"): s.Claim} {
 				changes = append(changes, must(record.Put(key, value, store.Cond{})))
 			}
 		default:

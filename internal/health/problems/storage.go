@@ -17,7 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/settings"
-	"github.com/wherry-project/wherry/internal/cluster/series"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -138,7 +138,7 @@ func (f *finder) damagedClaim(key api.Key, c *corev1.PersistentVolumeClaim, node
 }
 
 func (f *finder) backups() {
-	c, err := series.Load(f.snap)
+	c, err := backupcatalog.Load(f.snap)
 	if err != nil {
 		f.add(theCluster, "BackupFailed", time.Time{}, "the catalog of backups cannot be read: %v", err).about("backup").
 			fix("Check the members' versions", "cluster upgrade")

@@ -91,7 +91,7 @@ func Wherry() Rules {
 			base/guard base/mounts base/wallclock base/wake base/writable api/routing`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki
-			apiserver/descriptors apiserver/satoken backup/directory backup/sandbox
+			apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox
 			netns network/link network/nft runtime/shim`,
 			// The model.
 			`base/configfile pki/join backup/restic
@@ -105,18 +105,18 @@ func Wherry() Rules {
 			runtime runtime/apparmor runtime/images volumes volumes/sparse`,
 			// Engines.
 			`api/events api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
-			raftstore reconcile cluster/backup cluster/record
+			raftstore reconcile cluster/statefile cluster/record
 			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck node/devices node/plugins node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			`apiserver/admission`,
 			// Extensions of the engines.
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
-			api/ingresses/view cluster/series reconcile/workload setup/doctor`,
+			api/ingresses/view cluster/backupcatalog reconcile/workload setup/doctor`,
 			// Components.
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming
-			cluster/archiver node/backups node/kubelethttp node/netview node/nodelink
+			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink
 			health/problems setup testbed ui`,
 			// Parts of the assemblies.
 			`health/alerts node/netsync node/storage`,

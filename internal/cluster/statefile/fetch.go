@@ -1,0 +1,69 @@
+package statefile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"time"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+)
+
+// Fetch requests a backup from a controld and writes it to an encrypted file, which appears only
+// when it is complete. It does not replace a backup of another cluster.
+func Fetch(ctx context.Context, c wherryv1.ClusterClient, file string, passphrase []byte) (Manifest, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := c.Backup(ctx, &wherryv1.BackupRequest{})
+	if err != nil {
+		return Manifest{}, err
+	}
+	first, err := stream.Recv()
+	if err != nil {
+		return Manifest{}, err
+	}
+	m, err := manifestOf(first.GetManifest())
+	if err != nil {
+		return m, err
+	}
+	switch old, err := Peek(file); {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return m, fmt.Errorf("%s may be a backup of another cluster: choose another name: %w",
+			file, err)
+	case old.Cluster != m.Cluster:
+		return m, fmt.Errorf("%s is a backup of another cluster, %s: choose another name", file, old.Cluster)
+	}
+	return m, WriteFile(file, passphrase, m, func(w io.Writer) error {
+		var n int64
+		for {
+			part, err := stream.Recv()
+			if errors.Is(err, io.EOF) {
+				break
+			} else if err != nil {
+				return err
+			}
+			n += int64(len(part.GetData()))
+			if _, err := w.Write(part.GetData()); err != nil {
+				return err
+			}
+		}
+		if n <= m.Bytes {
+			return fmt.Errorf("the controld sent only %d of the %d bytes of its state: nothing was written, try again", n, m.Bytes)
+		}
+		return nil
+	})
+}
+
+func manifestOf(m *wherryv1.BackupManifest) (Manifest, error) {
+	created, err := time.Parse(time.RFC3339, m.GetCreated())
+	if err != nil || m.GetClusterId() == "" {
+		return Manifest{}, errors.New("the controld's response is not a backup: is controld a newer version?")
+	}
+	return Manifest{
+		Format: int(m.GetFormat()), Cluster: m.GetClusterId(), Revision: m.GetRevision(), Created: created,
+		Version: m.GetVersion(), Objects: int(m.GetObjects()), Bytes: m.GetBytes(), SHA256: m.GetSha256(),
+	}, nil
+}

@@ -1,0 +1,58 @@
+package backupworker
+
+import (
+	"errors"
+	"io"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/volumes/local"
+)
+
+const (
+	// clockTick is more than the time by which the timestamps of files lag behind the clock.
+	clockTick = 25 * time.Millisecond
+	// maxDepth limits the open directories. restic cannot reach deeper files either.
+	maxDepth = 2048
+)
+
+// touchChanged reports whether a volume may have changed since a time, and gives the changed files a new ctime. A write sets
+// the ctime before it changes the data, and a mapped page sets it only once. So restic may have stored such a file with outdated data
+// under its final ctime, and would never read the file again.
+func touchChanged(t *local.Tree, since time.Time) bool {
+	clockSetBack := time.Since(since) - time.Since(since.Round(0))
+	return touchBelow(unix.AT_FDCWD, t.Path()+"/.", since.Add(-clockTick-max(clockSetBack, 0)).UnixNano(), maxDepth)
+}
+
+// touchBelow implements touchChanged for one file. An error counts as a change. Pods may replace the file at any time, so no
+// symbolic link is followed.
+func touchBelow(parent int, name string, since int64, depth int) (changed bool) {
+	var st unix.Stat_t
+	if depth == 0 || unix.Fstatat(parent, name, &st, unix.AT_SYMLINK_NOFOLLOW) != nil {
+		return true
+	}
+	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		if changed = st.Ctim.Nano() > since; changed && st.Ctim.Nano() <= time.Now().UnixNano() {
+			// This fails only for a file that is gone, or whose data cannot be overwritten.
+			_ = unix.UtimesNanoAt(parent, name, []unix.Timespec{st.Atim, {Nsec: unix.UTIME_OMIT}}, unix.AT_SYMLINK_NOFOLLOW)
+		}
+		return changed
+	}
+	fd, err := unix.Openat(parent, name, unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return true
+	}
+	dir := os.NewFile(uintptr(fd), name)
+	defer dir.Close()
+	for err == nil {
+		var names []string
+		names, err = dir.Readdirnames(256)
+		for _, child := range names {
+			changed = touchBelow(fd, child, since, depth-1) || changed
+		}
+	}
+	// The directory comes last, so that it shows a changed file that was removed during the walk.
+	return changed || !errors.Is(err, io.EOF) || unix.Fstat(fd, &st) != nil || st.Ctim.Nano() > since
+}
