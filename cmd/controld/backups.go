@@ -18,11 +18,12 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// newArchiver connects the scheduled backups to the other parts.
-func (d *controld) newArchiver() *backupscheduler.Archiver {
+// newBackupScheduler connects the scheduled backups to the other parts.
+func (d *controld) newBackupScheduler() *backupscheduler.Scheduler {
 	backupscheduler.Register(d.metrics, d.raft)
-	return &backupscheduler.Archiver{
-		Cluster: d.member.Settings.ClusterID, Store: d.raft, Nodes: d.nodes, Event: d.events.Event, Log: d.log,
+	return &backupscheduler.Scheduler{
+		Cluster: d.member.Settings.ClusterID, Store: d.raft, Event: d.events.Event, Log: d.log,
+		Transport: backupscheduler.Tunnels{Dial: d.nodes.DialBackend}, LastHeartbeat: d.nodes.LastHeartbeat,
 		Writer: d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}),
 		Source: d.cluster.Source, Drill: d.drillInSubprocess, Identify: d.users.Call, Connect: d.dial.connect,
 		Keyring: func(keys []seal.Key) store.Sealer { return cluster.OpenKeyring(keys) },

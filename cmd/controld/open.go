@@ -179,7 +179,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Log: d.log,
 	})
 	d.nodes.Register(d.metrics)
-	d.backups, d.status = d.newArchiver(), d.newStatus()
+	d.backups, d.status = d.newBackupScheduler(), d.newStatus()
 }
 
 // openTransports creates the HTTPS server and the gRPC server, which share the audit log and the request limits.

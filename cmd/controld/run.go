@@ -46,7 +46,7 @@ type controld struct {
 	keys      *pki.KeyPair
 	dial      dialer // to the other members
 	keyring   *cluster.Keyring
-	backups   *backupscheduler.Archiver
+	backups   *backupscheduler.Scheduler
 	status    *health.Server
 	queues    *reconcile.Metrics
 	scheduler *scheduler.Metrics

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -23,7 +22,6 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -36,27 +34,23 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Nodes is what the archiver needs of dispatch.Server.
-type Nodes interface {
-	DialBackend(ctx context.Context, b api.Backend) (net.Conn, error)
-	LastHeartbeat(node string) (time.Time, bool)
-}
-
 // Writer changes PersistentVolumes and deletes Nodes.
 type Writer interface {
 	Update(ctx context.Context, obj api.Object) (api.Object, error)
 	Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error
 }
 
-// Archiver holds the dependencies of the leader's loop and of the service.
-type Archiver struct {
+// Scheduler holds the dependencies of the leader's loop and of the service.
+type Scheduler struct {
 	wherryv1.UnimplementedBackupsServer
 
 	Cluster string // the cluster's ID
 	Store   store.Store
-	Nodes   Nodes
-	Writer  Writer
-	Event   func(about api.Object, eventType, reason, message string)
+	// Transport reaches the nodes. LastHeartbeat reports whether a node has a session with this member.
+	Transport     Transport
+	LastHeartbeat func(node string) (time.Time, bool)
+	Writer        Writer
+	Event         func(about api.Object, eventType, reason, message string)
 	// Source returns the current state. Drill checks a stream of statefile.Source.WriteStream, and describes the result.
 	Source func(context.Context) (statefile.Source, error)
 	Drill  func(ctx context.Context, state io.Reader) (string, error)
@@ -69,9 +63,9 @@ type Archiver struct {
 	Log      *slog.Logger
 }
 
-// view is the archiver with the state at one time.
+// view is the scheduler with the state at one time.
 type view struct {
-	*Archiver
+	*Scheduler
 	*backupcatalog.Catalog
 	snap *store.Snapshot
 	now  time.Time
@@ -80,8 +74,8 @@ type view struct {
 var errNotConfigured = apierr.BadRequest("backups are not set up: run `wherry backup configure REPOSITORY`")
 
 // view returns errNotConfigured together with a view that has no catalog.
-func (a *Archiver) view(ctx context.Context, at store.At) (v view, err error) {
-	v = view{Archiver: a, now: time.Now().Truncate(time.Second)}
+func (a *Scheduler) view(ctx context.Context, at store.At) (v view, err error) {
+	v = view{Scheduler: a, now: time.Now().Truncate(time.Second)}
 	if v.snap, err = a.Store.Snapshot(ctx, at); err == nil {
 		v.Catalog, err = backupcatalog.Load(v.snap)
 	}
@@ -111,14 +105,6 @@ func (v view) update(ctx context.Context, e *backupcatalog.Entry, change func(*b
 	return record.Update(ctx, v.Store, v.Key(e.Name), e.Series, change)
 }
 
-func (a *Archiver) dial(ctx context.Context, node string) (net.Conn, error) {
-	return a.Nodes.DialBackend(ctx, api.Backend{Node: node, Noded: true})
-}
-
-func (a *Archiver) node(name string) volumedata.Node {
-	return volumedata.Through(name, func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, name) })
-}
-
 // remote returns the handler for a directory on one node, or nil for other locations.
 func (v view) remote() http.Handler {
 	node, dir := v.Location.Directory()
@@ -131,7 +117,7 @@ func (v view) remote() http.Handler {
 				http.StatusBadGateway)
 		})
 	}
-	return job.Directory(v.node(node).Transport, dir)
+	return v.Transport.Directory(node, dir)
 }
 
 // withPassphrase returns a repository that is opened as a user opens it.
@@ -150,10 +136,7 @@ func (v view) repository(e *backupcatalog.Entry) restic.Repository {
 // send runs a job on a node. A failure of the job as a whole becomes the result of each volume.
 func (v view) send(ctx context.Context, node string, j job.Job) (results []job.Result) {
 	j.Location, j.Memory, j.MaxPause = v.Location, v.Settings.Memory, v.Settings.MaxPause
-	conn, err := v.dial(ctx, node)
-	if err == nil {
-		results, err = job.Send(ctx, conn, j, v.remote())
-	}
+	results, err := v.Transport.RunJob(ctx, node, j, v.remote())
 	if err != nil {
 		return slices.Repeat([]job.Result{{Error: err.Error()}}, max(len(j.Volumes), 1))
 	}

@@ -30,7 +30,7 @@ import (
 )
 
 // ConfigureBackups implements wherryv1.BackupsServer.
-func (a *Archiver) ConfigureBackups(ctx context.Context, r *wherryv1.ConfigureBackupsRequest) (*wherryv1.ConfigureBackupsResponse, error) {
+func (a *Scheduler) ConfigureBackups(ctx context.Context, r *wherryv1.ConfigureBackupsRequest) (*wherryv1.ConfigureBackupsResponse, error) {
 	v, err := a.enter(ctx)
 	if err != nil && err != errNotConfigured { //nolint:errorlint // errors.Is would compare only the kinds
 		return nil, err
@@ -144,7 +144,7 @@ func (v view) probeAll(ctx context.Context, probe job.Job, resp *wherryv1.Config
 
 const notTried = "it is down, so it has not tried the repository"
 
-func (a *Archiver) probeMember(ctx context.Context, address string, probe job.Job) job.Result {
+func (a *Scheduler) probeMember(ctx context.Context, address string, probe job.Job) job.Result {
 	text, err := json.Marshal(probe)
 	if err != nil {
 		return job.Result{Error: err.Error()}
@@ -164,7 +164,7 @@ func (a *Archiver) probeMember(ctx context.Context, address string, probe job.Jo
 }
 
 // ProbeLocation implements wherryv1.BackupsServer.
-func (a *Archiver) ProbeLocation(ctx context.Context, r *wherryv1.ProbeLocationRequest) (*wherryv1.ProbeLocationResponse, error) {
+func (a *Scheduler) ProbeLocation(ctx context.Context, r *wherryv1.ProbeLocationRequest) (*wherryv1.ProbeLocationResponse, error) {
 	if err := a.authorize(ctx, authz.Members); err != nil {
 		return nil, err
 	}

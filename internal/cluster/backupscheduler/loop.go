@@ -52,7 +52,7 @@ type task struct {
 
 // loop is the state of Run.
 type loop struct {
-	*Archiver
+	*Scheduler
 	tasks    sync.WaitGroup
 	reminded map[string]time.Time
 
@@ -68,8 +68,8 @@ type delay struct {
 }
 
 // Run runs the tasks until ctx ends. Call it only on the leader.
-func (a *Archiver) Run(ctx context.Context) error {
-	l := &loop{Archiver: a, running: map[string]task{}, delays: map[string]delay{}}
+func (a *Scheduler) Run(ctx context.Context) error {
+	l := &loop{Scheduler: a, running: map[string]task{}, delays: map[string]delay{}}
 	defer l.tasks.Wait()
 	for ctx.Err() == nil {
 		waiting, stop := context.WithCancel(ctx)

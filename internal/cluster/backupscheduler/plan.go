@@ -3,7 +3,6 @@ package backupscheduler
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -102,21 +101,4 @@ func (v view) group(first *backupcatalog.Entry) []*backupcatalog.Entry {
 		}
 	}
 	return group
-}
-
-func (v view) planRestores() (tasks []task) {
-	if v.Recovery != nil {
-		tasks = append(tasks, task{id: "recovery", needs: []string{"recovery"}, urgent: true, run: v.recover})
-	}
-	for _, e := range v.Entries {
-		if e.Volume == nil || e.Volume.Annotations[claims.RestoreFrom] == "" {
-			continue
-		}
-		request := e.Volume.Annotations[claims.RestoreFrom]
-		source, rest, _ := strings.Cut(request, "/")
-		snapshot, _, _ := strings.Cut(rest, "/")
-		tasks = append(tasks, task{id: "restore " + request, needs: []string{"restore on " + e.Node, source, e.Name}, urgent: true,
-			run: func(ctx context.Context) error { return v.restore(ctx, e, v.Find(source), snapshot) }})
-	}
-	return tasks
 }

@@ -32,7 +32,7 @@ func (v view) recover(ctx context.Context) error {
 	var usable, lost []*corev1.Node
 	newcomers := 0
 	for _, n := range nodes {
-		switch _, connected := v.Nodes.LastHeartbeat(n.Name); {
+		switch _, connected := v.LastHeartbeat(n.Name); {
 		case !connected && slices.Contains(v.Recovery.Awaited, n.Name):
 			if next.Awaited = append(next.Awaited, n.Name); !placement.NodeReady(n) {
 				lost = append(lost, n)
@@ -105,13 +105,7 @@ func (v view) recoverVolume(ctx context.Context, e *backupcatalog.Entry, p *plac
 func (v view) hasData(ctx context.Context, e *backupcatalog.Entry) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	data, _, err := v.node(e.Node).Read(ctx, claims.Handle(e.Volume), 0)
-	if err == nil {
-		return true, data.Close()
-	} else if errors.Is(err, apierr.ErrConflict) { // pods are using the data
-		return true, nil
-	}
-	return false, apierr.IgnoreNotFound(err)
+	return v.Transport.HasData(ctx, e.Node, claims.Handle(e.Volume))
 }
 
 // placer selects nodes for the volumes of lost nodes.

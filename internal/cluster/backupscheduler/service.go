@@ -21,7 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-func (a *Archiver) authorize(ctx context.Context, group string) error {
+func (a *Scheduler) authorize(ctx context.Context, group string) error {
 	u, err := a.Identify(ctx)
 	if err == nil && !u.Has(group) {
 		err = apierr.Forbidden("", "", fmt.Errorf("user %q may not manage backups: only the group %s may", u.Name, group))
@@ -30,7 +30,7 @@ func (a *Archiver) authorize(ctx context.Context, group string) error {
 }
 
 // enter returns the current view if the caller is an administrator.
-func (a *Archiver) enter(ctx context.Context) (view, error) {
+func (a *Scheduler) enter(ctx context.Context) (view, error) {
 	if err := a.authorize(ctx, authz.Masters); err != nil {
 		return view{}, err
 	}
@@ -57,7 +57,7 @@ func describe(g backupcatalog.Generation) *wherryv1.BackupGeneration {
 }
 
 // ListBackups implements wherryv1.BackupsServer.
-func (a *Archiver) ListBackups(ctx context.Context, _ *wherryv1.ListBackupsRequest) (*wherryv1.ListBackupsResponse, error) {
+func (a *Scheduler) ListBackups(ctx context.Context, _ *wherryv1.ListBackupsRequest) (*wherryv1.ListBackupsResponse, error) {
 	v, err := a.enter(ctx)
 	if err == errNotConfigured { //nolint:errorlint // errors.Is would compare only the kinds
 		return &wherryv1.ListBackupsResponse{}, nil
@@ -87,7 +87,7 @@ func (a *Archiver) ListBackups(ctx context.Context, _ *wherryv1.ListBackupsReque
 }
 
 // RunBackups implements wherryv1.BackupsServer.
-func (a *Archiver) RunBackups(r *wherryv1.RunBackupsRequest, out grpc.ServerStreamingServer[wherryv1.RunBackupsResponse]) error {
+func (a *Scheduler) RunBackups(r *wherryv1.RunBackupsRequest, out grpc.ServerStreamingServer[wherryv1.RunBackupsResponse]) error {
 	ctx := out.Context()
 	waiting, err := a.request(ctx, r)
 	for tries := 0; tries < 20 && errors.As(err, new(*store.CompareError)); tries++ {
@@ -127,7 +127,7 @@ func taskOf(e *backupcatalog.Entry, kind wherryv1.BackupTask) *backupcatalog.Tas
 }
 
 // request records a request in all its series at once, so that the claims of a pod need only one backup.
-func (a *Archiver) request(ctx context.Context, r *wherryv1.RunBackupsRequest) (requested []*backupcatalog.Entry, err error) {
+func (a *Scheduler) request(ctx context.Context, r *wherryv1.RunBackupsRequest) (requested []*backupcatalog.Entry, err error) {
 	v, err := a.enter(ctx)
 	if err != nil || len(r.GetSeries()) == 0 {
 		return nil, err
@@ -202,7 +202,7 @@ func (v view) choose(
 }
 
 // FindBackup implements wherryv1.BackupsServer.
-func (a *Archiver) FindBackup(ctx context.Context, r *wherryv1.FindBackupRequest) (*wherryv1.FindBackupResponse, error) {
+func (a *Scheduler) FindBackup(ctx context.Context, r *wherryv1.FindBackupRequest) (*wherryv1.FindBackupResponse, error) {
 	v, err := a.enter(ctx)
 	at, invalid := parseTime(r.GetAt())
 	if err = cmp.Or(err, invalid); err != nil {
@@ -231,7 +231,7 @@ func (a *Archiver) FindBackup(ctx context.Context, r *wherryv1.FindBackupRequest
 }
 
 // ReadNamespace implements wherryv1.BackupsServer.
-func (a *Archiver) ReadNamespace(r *wherryv1.ReadNamespaceRequest, out grpc.ServerStreamingServer[wherryv1.ReadNamespaceResponse]) error {
+func (a *Scheduler) ReadNamespace(r *wherryv1.ReadNamespaceRequest, out grpc.ServerStreamingServer[wherryv1.ReadNamespaceResponse]) error {
 	v, err := a.enter(out.Context())
 	at, invalid := parseTime(r.GetAt())
 	if err = cmp.Or(err, invalid); err != nil {

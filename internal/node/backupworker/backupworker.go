@@ -5,13 +5,11 @@ package backupworker
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"os"
 	"sync"
-	"time"
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
@@ -19,7 +17,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
-	"github.com/wherry-project/wherry/internal/backup/restserver"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/volumes/local"
@@ -61,25 +58,6 @@ func (w *Worker) Run(ctx context.Context, ready func()) error {
 	return nil
 }
 
-// fileTimeout limits the transfer of one file of a repository.
-const fileTimeout = 15 * time.Minute
-
-// ServeHTTP serves the endpoints of package job.
-func (w *Worker) ServeHTTP(out http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == job.Path && r.Method == http.MethodPost {
-		if err := job.Serve(out, r, w.work); err != nil {
-			w.Log.Warn("serve a backup job failed", "err", err)
-		}
-		return
-	}
-	rc, end := http.NewResponseController(out), time.Now().Add(fileTimeout)
-	if err := errors.Join(rc.SetReadDeadline(end), rc.SetWriteDeadline(end)); err != nil {
-		http.Error(out, err.Error(), http.StatusInternalServerError)
-		return
-	}
-	http.StripPrefix(job.DirectoryPath, restserver.Server(r.Header.Get(job.DirectoryHeader))).ServeHTTP(out, r)
-}
-
 // volume is a volume during a job.
 type volume struct {
 	job.Volume
@@ -88,7 +66,9 @@ type volume struct {
 	tree       *local.Tree
 }
 
-func (w *Worker) work(ctx context.Context, j job.Job, files http.Handler) []job.Result {
+// RunJob runs a job, and returns one result for each volume, or one result for a probe. Each volume must
+// have an Object with a claimRef. files serves the repositories if they are in a directory of another node.
+func (w *Worker) RunJob(ctx context.Context, j job.Job, files http.Handler) []job.Result {
 	w.running.RLock()
 	defer w.running.RUnlock()
 	if j.Kind == job.Probe {

@@ -93,7 +93,7 @@ func (b *bed) mountAll() {
 func (b *bed) run(kind job.Kind) job.Result {
 	b.Helper()
 	b.job.Kind = kind
-	results := b.work(b.Context(), b.job, nil)
+	results := b.RunJob(b.Context(), b.job, nil)
 	for i, r := range results {
 		if b.job.Volumes[i].Snapshot = cmp.Or(r.Snapshot.ID, b.job.Volumes[i].Snapshot); r.Error != "" {
 			b.Fatalf("%s: %s", kind, r.Error)
@@ -190,7 +190,7 @@ func TestDamagedVolumeFailsAlone(t *testing.T) {
 	b.no(errors.Join(unix.IoctlSetPointerInt(int(root.Fd()), ext4Shutdown, noLogFlush), root.Close()))
 	b.job.Kind = job.Backup
 	// Older kernels do not report the damage to syncfs, so only the healthy volume has the same result everywhere.
-	if r := b.work(t.Context(), b.job, nil); r[1].Error != "" || r[1].Snapshot.ID == "" {
+	if r := b.RunJob(t.Context(), b.job, nil); r[1].Error != "" || r[1].Snapshot.ID == "" {
 		t.Errorf("%+v", r)
 	}
 }
@@ -268,7 +268,7 @@ func TestNamespacesAreIndependent(t *testing.T) {
 	var inner job.Result
 	b.Pods = func() []*corev1.Pod {
 		b.Pods = func() []*corev1.Pod { return nil }
-		inner = b.work(ctx, other, nil)[0]
+		inner = b.RunJob(ctx, other, nil)[0]
 		return nil
 	}
 	if b.run(job.Backup); inner.Snapshot.ID == "" {
