@@ -19,7 +19,11 @@ import (
 	"github.com/wherry-project/wherry/internal/api/report"
 )
 
-func (c *command) alerts() *cobra.Command {
+// alertCommands holds what the commands below `wherry alerts` share.
+type alertCommands struct{ *session }
+
+func alertsCommand(s *session) *cobra.Command {
+	c := &alertCommands{session: s}
 	root := &cobra.Command{
 		Use: "alerts", Short: "Get a message when a problem begins, and when it ends",
 		Long: "Manage the receivers of messages about the problems that `wherry status` shows. Each receiver is a Secret in kube-system.",
@@ -29,7 +33,7 @@ func (c *command) alerts() *cobra.Command {
 }
 
 // onReceivers is run for a command that needs the Secrets of the receivers.
-func (c *command) onReceivers(
+func (c *alertCommands) onReceivers(
 	f func(context.Context, typedcorev1.SecretInterface, []corev1.Secret, []string) error,
 ) func(*cobra.Command, []string) error {
 	return run(func(ctx context.Context, args []string) error {
@@ -46,7 +50,7 @@ func (c *command) onReceivers(
 	})
 }
 
-func (c *command) alertsAdd() *cobra.Command {
+func (c *alertCommands) alertsAdd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "add URL", Short: "Add a receiver", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
 		Long: "Add a receiver of alerts, or a heartbeat URL that is called every minute while the cluster has a leader. " +
@@ -85,7 +89,7 @@ func (c *command) alertsAdd() *cobra.Command {
 
 var errNoReceivers = errors.New("there are no receivers: add one with `wherry alerts add URL`")
 
-func (c *command) alertsList() *cobra.Command {
+func (c *alertCommands) alertsList() *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Short: "List the receivers", Args: cobra.NoArgs, ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: c.onReceivers(func(_ context.Context, _ typedcorev1.SecretInterface, have []corev1.Secret, _ []string) error {
@@ -107,7 +111,7 @@ func (c *command) alertsList() *cobra.Command {
 	}
 }
 
-func (c *command) alertsRemove() *cobra.Command {
+func (c *alertCommands) alertsRemove() *cobra.Command {
 	return &cobra.Command{
 		Use: "remove NAME", Aliases: []string{"rm"}, Short: "Remove a receiver", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -124,7 +128,7 @@ func (c *command) alertsRemove() *cobra.Command {
 	}
 }
 
-func (c *command) alertsTest() *cobra.Command {
+func (c *alertCommands) alertsTest() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "test", Short: "Let the cluster send a message to each receiver", Args: cobra.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,

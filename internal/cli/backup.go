@@ -17,8 +17,8 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
-func (c *command) backups() *cobra.Command {
-	b := &backups{command: c}
+func backupCommand(s *session) *cobra.Command {
+	b := &backups{session: s}
 	root := &cobra.Command{
 		Use: "backup", Short: "Back up the cluster and its claims every night, and restore them",
 		Long: "Back up the cluster's state and all local claims every night, with restic, and restore them. " +
@@ -34,7 +34,7 @@ func (c *command) backups() *cobra.Command {
 
 // backups holds what the commands below `wherry backup` share.
 type backups struct {
-	*command
+	*session
 	address string
 	client  wherryv1.BackupsClient
 	v       *volumes

@@ -13,7 +13,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -84,21 +83,18 @@ func fallback(getenv func(string) string, admin string) string {
 
 // New returns the root command for args; args[0] is the program's name.
 func New(version string, streams genericiooptions.IOStreams, args []string) *cobra.Command {
-	c := &command{raw: streams, places: defaultPlaces()}
-	c.line.attach(streams.ErrOut)
-	above := genericiooptions.IOStreams{In: streams.In, Out: c.line.above(streams.Out), ErrOut: c.line.above(streams.ErrOut)}
-	c.In, c.Out, c.ErrOut = streams.In, printableWriter{above.Out}, printableWriter{above.ErrOut}
-	root := c.root(version, streams, args)
+	c := newConsole(streams)
+	root := rootCommand(c, version, streams, args)
 	if sub, _, err := root.Find(args[1:]); err == nil && c.line.terminal != nil && slices.Contains(waiting, sub.CommandPath()) {
-		root = c.root(version, above, args) // other commands, such as exec, need the terminal itself
+		root = rootCommand(c, version, c.aboveLine(), args) // other commands, such as exec, need the terminal itself
 		sub, _, _ = root.Find(args[1:])
 		c.showWaiting(sub)
 	}
 	return root
 }
 
-// root returns all commands. kubectl's commands write to streams.
-func (c *command) root(version string, streams genericiooptions.IOStreams, args []string) *cobra.Command {
+// rootCommand returns all commands. kubectl's commands write to streams.
+func rootCommand(c *console, version string, streams genericiooptions.IOStreams, args []string) *cobra.Command {
 	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag().
 		WithDiscoveryBurst(300).WithDiscoveryQPS(50).WithWarningPrinter(streams)
 	options := cmd.KubectlOptions{Arguments: args, ConfigFlags: flags, IOStreams: streams}
@@ -111,10 +107,11 @@ func (c *command) root(version string, streams genericiooptions.IOStreams, args 
 	root.Use = "wherry"
 	root.Short = "wherry controls a Wherry cluster"
 	root.Long = "wherry controls a Wherry cluster: all of kubectl's commands, and the cluster's own."
-	c.flags = flags.WithWrapConfigFn(c.reach)
+	s := newSession(c, flags)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
-		c.status(), c.why(), c.ui(), c.alerts(),
-		c.cluster(), c.user(), c.doctor(), c.backups(), c.volume(), c.ingress(), c.net(), c.image(), c.testbed(),
+		statusCommand(s), whyCommand(s), uiCommand(s), alertsCommand(s),
+		clusterCommand(s), userCommand(s), doctorCommand(s), backupCommand(s), volumeCommand(s),
+		ingressCommand(s), netCommand(s), imageCommand(s), testbedCommand(c),
 	}}}
 	for _, own := range groups[0].Commands {
 		c.showProgress(own)
@@ -130,19 +127,6 @@ func (c *command) root(version string, streams genericiooptions.IOStreams, args 
 
 func own(name string) bool {
 	return slices.Contains(strings.Fields("status why ui alerts cluster user doctor backup volume ingress net image testbed"), name)
-}
-
-// command holds what Wherry's own commands share.
-type command struct {
-	genericiooptions.IOStreams
-	raw    genericiooptions.IOStreams // for data; the embedded streams replace control characters
-	flags  *genericclioptions.ConfigFlags
-	places places
-	line   statusLine
-
-	warned  sync.Once // of the certificate's expiry
-	reached sync.Once
-	server  string // the reachable server, set by reached
 }
 
 // run returns a cobra RunE function whose ctx is cancelled by an interrupt. main does not do this

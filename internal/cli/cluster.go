@@ -14,24 +14,27 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 )
 
-func (c *command) cluster() *cobra.Command {
-	var address string
+// clusterCommands holds what the commands below `wherry cluster` share.
+type clusterCommands struct{ clusterService }
+
+func clusterCommand(s *session) *cobra.Command {
+	c := &clusterCommands{clusterService{session: s}}
 	root := &cobra.Command{
 		Use: "cluster", Short: "Create or join a cluster, and manage its members, nodes, keys and backups",
 		Long: "Create or join a cluster, and manage its members, nodes, keys and backups.\n\nMost of these commands connect to a controld over gRPC, " +
 			"by default on port 7443 of the kubeconfig's server, as the kubeconfig's user.",
 	}
-	grpcAddressFlag(root.PersistentFlags(), &address)
+	grpcAddressFlag(root.PersistentFlags(), &c.address)
 	token := &cobra.Command{Use: "token", Short: "Manage join tokens"}
-	token.AddCommand(c.tokenCreate(&address), c.tokenList(&address), c.tokenDelete(&address))
-	root.AddCommand(c.clusterCreate(), c.clusterJoin(), token, c.members(&address), c.nodes(&address), c.kubeconfig(&address),
-		c.backup(&address),
-		c.restore(), c.recover(), c.rotateSealingKey(&address), c.rotateTokenKey(&address),
-		c.rotateCA(&address), c.upgrade(&address))
+	token.AddCommand(c.tokenCreate(), c.tokenList(), c.tokenDelete())
+	root.AddCommand(createCommand(s), joinMachineCommand(s), token,
+		c.members(), c.nodes(), c.kubeconfig(),
+		c.backup(), c.restore(), c.recover(), c.upgrade(),
+		c.rotateSealingKey(), c.rotateTokenKey(), c.rotateCA())
 	return root
 }
 
-func (c *command) tokenCreate(address *string) *cobra.Command {
+func (c *clusterCommands) tokenCreate() *cobra.Command {
 	var role, replace string
 	var printCommand bool
 	var ttl time.Duration
@@ -51,7 +54,7 @@ func (c *command) tokenCreate(address *string) *cobra.Command {
 			if ttl < time.Second {
 				return fmt.Errorf("--ttl must be a duration such as 30m or 24h, not %v", ttl)
 			}
-			conn, err := c.connect(*address)
+			conn, err := c.connect(c.address)
 			if err != nil {
 				return err
 			}
@@ -101,11 +104,11 @@ func joinCommandFor(ctx context.Context, client wherryv1.ClusterClient, role whe
 	return joinCommand(strings.Join(addresses, ","), flags, token), nil
 }
 
-func (c *command) tokenList(address *string) *cobra.Command {
+func (c *clusterCommands) tokenList() *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List the valid join tokens", Args: cobra.NoArgs,
 		Long: "List the valid join tokens. Their secrets are not shown, because the cluster stores only hashes.",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
 			l, err := client.ListTokens(ctx, &wherryv1.ListTokensRequest{})
 			if err != nil {
 				return err
@@ -124,13 +127,13 @@ func (c *command) tokenList(address *string) *cobra.Command {
 	}
 }
 
-func (c *command) tokenDelete(address *string) *cobra.Command {
+func (c *clusterCommands) tokenDelete() *cobra.Command {
 	return &cobra.Command{
 		Use: "delete ID", Short: "Delete a join token before it expires", Args: cobra.ExactArgs(1),
 		Long: "Delete a join token before it expires, so that no other machine can join with it. " +
 			"Machines that have already joined are not affected.",
 		Example: "  wherry cluster token list\n  wherry cluster token delete abcdefgh",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 			if _, err := client.DeleteToken(ctx, &wherryv1.DeleteTokenRequest{Id: args[0]}); err != nil {
 				return err
 			}

@@ -17,7 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
-func (c *command) backup(address *string) *cobra.Command {
+func (c *clusterCommands) backup() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use: "backup FILE", Short: "Back up the cluster to an encrypted file", Args: cobra.ExactArgs(1),
@@ -39,7 +39,7 @@ func (c *command) backup(address *string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		conn, err := c.connect(*address)
+		conn, err := c.connect(c.address)
 		if err != nil {
 			return err
 		}
@@ -57,7 +57,7 @@ func (c *command) backup(address *string) *cobra.Command {
 
 // local returns a command that runs controld on this machine's data, because it is
 // needed when no API server is available.
-func (c *command) local(name, use, short, long string) *cobra.Command {
+func (c *clusterCommands) local(name, use, short, long string) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, DisableFlagParsing: true,
 		Long: long + fmt.Sprintf("\n\nThe command works without an API server, on the data of this machine: "+
@@ -90,23 +90,23 @@ func controld() (string, error) {
 	return exe, nil
 }
 
-func (c *command) restore() *cobra.Command {
+func (c *clusterCommands) restore() *cobra.Command {
 	return c.local("restore", "restore FILE", "Restore the cluster from a backup, on a machine without data",
 		"Restore a cluster from a backup when all its controlds are lost. This machine becomes its only controld.")
 }
 
-func (c *command) recover() *cobra.Command {
+func (c *clusterCommands) recover() *cobra.Command {
 	return c.local("recover", "recover", "Continue with one controld after a permanent loss of the majority",
 		"Continue the cluster with this machine's controld alone when so many others are permanently lost that there is no majority. "+
 			"The command shows what may be lost, and asks for confirmation.")
 }
 
-func (c *command) rotateSealingKey(address *string) *cobra.Command {
+func (c *clusterCommands) rotateSealingKey() *cobra.Command {
 	return &cobra.Command{
 		Use: "rotate-sealing-key", Short: "Replace the key that encrypts Secrets at rest", Args: cobra.NoArgs,
 		Long: "Create a new key that encrypts Secrets and the CA's key at rest: in the log, in snapshots and in their copies. " +
 			"The leader then re-encrypts what was encrypted with an older key. Removing a controld replaces the key automatically.",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
 			r, err := client.RotateSealingKey(ctx, &wherryv1.RotateSealingKeyRequest{})
 			if err != nil {
 				return err
@@ -115,4 +115,12 @@ func (c *command) rotateSealingKey(address *string) *cobra.Command {
 			return err
 		}),
 	}
+}
+
+// notThere returns an error if a file exists that the command would replace.
+func notThere(file string, force bool) error {
+	if _, err := os.Lstat(file); err == nil && !force {
+		return fmt.Errorf("%s already exists: choose another name, or use --force to replace it", file)
+	}
+	return nil
 }

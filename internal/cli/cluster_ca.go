@@ -13,7 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
-func (c *command) rotateCA(address *string) *cobra.Command {
+func (c *clusterCommands) rotateCA() *cobra.Command {
 	var finish bool
 	cmd := &cobra.Command{
 		Use: "rotate-ca [--finish]", Short: "Replace the cluster's CA, in two steps", Args: cobra.NoArgs,
@@ -27,7 +27,7 @@ func (c *command) rotateCA(address *string) *cobra.Command {
 			"Controlds and nodes get new certificates automatically; a machine that is off gets its certificate when it returns. " +
 			"In an emergency, run both steps in direct succession.",
 		Example: "  wherry cluster rotate-ca\n  wherry cluster rotate-ca --finish",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
 			r, err := client.RotateCA(ctx, &wherryv1.RotateCARequest{Finish: finish})
 			if err != nil {
 				return err
@@ -52,7 +52,7 @@ func (c *command) rotateCA(address *string) *cobra.Command {
 
 // renewKubeconfig writes the CAs and the user's new certificate to the current
 // kubeconfig and returns its path.
-func (c *command) renewKubeconfig(r *wherryv1.RotateCAResponse) (string, error) {
+func (c *clusterCommands) renewKubeconfig(r *wherryv1.RotateCAResponse) (string, error) {
 	loader := c.flags.ToRawKubeConfigLoader()
 	config, err := loader.RawConfig()
 	if err != nil {

@@ -9,18 +9,18 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 )
 
-func (c *command) nodes(address *string) *cobra.Command {
+func (c *clusterCommands) nodes() *cobra.Command {
 	root := &cobra.Command{
 		Use: "nodes", Short: "Remove nodes from the cluster",
 		Long: "Remove nodes from the cluster. `wherry get nodes` lists them, " +
 			"and new ones join with a token from `wherry cluster token create --role node`.",
 		Example: "  wherry cluster nodes remove n3",
 	}
-	root.AddCommand(c.nodesRemove(address))
+	root.AddCommand(c.nodesRemove())
 	return root
 }
 
-func (c *command) nodesRemove(address *string) *cobra.Command {
+func (c *clusterCommands) nodesRemove() *cobra.Command {
 	return &cobra.Command{
 		Use: "remove NAME", Short: "Remove a node from the cluster permanently", Args: cobra.ExactArgs(1),
 		Long: "Remove a node from the cluster permanently: its certificate is no longer accepted, its connection is closed, " +
@@ -29,7 +29,7 @@ func (c *command) nodesRemove(address *string) *cobra.Command {
 			"`wherry delete node` deletes only the Node object: the machine is still trusted, and registers again as soon as it can.",
 		Example: "  # Decommission n3\n  wherry drain n3 --ignore-daemonsets\n  wherry cluster nodes remove n3\n\n  # n4 was stolen\n" +
 			"  wherry cluster nodes remove n4",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 			if _, err := client.RemoveNode(ctx, &wherryv1.RemoveNodeRequest{Name: args[0]}); err != nil {
 				return err
 			}
@@ -40,7 +40,7 @@ func (c *command) nodesRemove(address *string) *cobra.Command {
 	}
 }
 
-func (c *command) rotateTokenKey(address *string) *cobra.Command {
+func (c *clusterCommands) rotateTokenKey() *cobra.Command {
 	var finish bool
 	cmd := &cobra.Command{
 		Use: "rotate-token-key [--finish]", Short: "Replace the key that signs service account tokens", Args: cobra.NoArgs,
@@ -52,7 +52,7 @@ func (c *command) rotateTokenKey(address *string) *cobra.Command {
 			"Wait two minutes after the first step: within one, pods receive tokens signed with the new key, and within another, " +
 			"programs read them. Tokens from `wherry create token` must be created again.",
 		Example: "  wherry cluster rotate-token-key\n  wherry cluster rotate-token-key --finish",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
 			r, err := client.RotateTokenKey(ctx, &wherryv1.RotateTokenKeyRequest{Finish: finish})
 			if err != nil {
 				return err

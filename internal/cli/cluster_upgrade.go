@@ -11,7 +11,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 )
 
-func (c *command) upgrade(address *string) *cobra.Command {
+func (c *clusterCommands) upgrade() *cobra.Command {
 	var finish bool
 	var output string
 	cmd := &cobra.Command{
@@ -27,7 +27,7 @@ func (c *command) upgrade(address *string) *cobra.Command {
 			if output != "" && output != "json" {
 				return fmt.Errorf("--output must be json or empty, not %q", output)
 			}
-			conn, err := c.connect(*address)
+			conn, err := c.connect(c.address)
 			if err != nil {
 				return err
 			}
@@ -47,7 +47,7 @@ func (c *command) upgrade(address *string) *cobra.Command {
 	return cmd
 }
 
-func (c *command) printVersions(r *wherryv1.UpgradeResponse) error {
+func (c *clusterCommands) printVersions(r *wherryv1.UpgradeResponse) error {
 	newest := r.GetLevel()
 	for _, m := range r.GetMembers() {
 		newest = max(newest, m.GetLevel())

@@ -26,8 +26,8 @@ const grpcPort = "7443"
 
 // connect opens a gRPC connection to the server in the kubeconfig, with its user's
 // credentials. If the server's name has several addresses, it uses one that responds.
-func (c *command) connect(address string) (*grpc.ClientConn, error) {
-	config, err := c.flags.ToRESTConfig()
+func (s *session) connect(address string) (*grpc.ClientConn, error) {
+	config, err := s.flags.ToRESTConfig()
 	if err != nil {
 		return nil, err
 	}
@@ -44,8 +44,8 @@ func (c *command) connect(address string) (*grpc.ClientConn, error) {
 		return nil, fmt.Errorf("read the user's certificate from the kubeconfig: %w", err)
 	}
 	if tlsConfig == nil {
-		if raw, err := c.flags.ToRawKubeConfigLoader().RawConfig(); err == nil && c.unconfigured(config, raw) {
-			return nil, c.places.whyNone(os.Getenv)
+		if raw, err := s.flags.ToRawKubeConfigLoader().RawConfig(); err == nil && s.unconfigured(config, raw) {
+			return nil, s.places.whyNone(os.Getenv)
 		}
 		return nil, fmt.Errorf("the kubeconfig's server %s does not use TLS: choose another with --kubeconfig or --context", config.Host)
 	}
@@ -127,12 +127,18 @@ func (b bearer) GetRequestMetadata(ctx context.Context, _ ...string) (map[string
 // RequireTransportSecurity returns true, so that the token is never sent unencrypted.
 func (b bearer) RequireTransportSecurity() bool { return true }
 
-// runOnCluster is run for a command that calls the Cluster service at *address.
-func (c *command) runOnCluster(
-	address *string, f func(context.Context, wherryv1.ClusterClient, []string) error,
+// clusterService calls the Cluster service, for the commands below `wherry cluster` and `wherry user`.
+type clusterService struct {
+	*session
+	address string // --grpc-address
+}
+
+// connected is run for a command that calls the service.
+func (c *clusterService) connected(
+	f func(context.Context, wherryv1.ClusterClient, []string) error,
 ) func(*cobra.Command, []string) error {
 	return run(func(ctx context.Context, args []string) error {
-		conn, err := c.connect(*address)
+		conn, err := c.connect(c.address)
 		if err != nil {
 			return err
 		}

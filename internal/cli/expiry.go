@@ -17,7 +17,7 @@ const expiryNotice = 30 * 24 * time.Hour
 
 // warnOfExpiry prints a warning about the dates of the user's certificate. The request is still
 // sent, because this machine's clock may be the wrong one.
-func (c *command) warnOfExpiry(r *rest.Config) {
+func (s *session) warnOfExpiry(r *rest.Config) {
 	text := r.CertData
 	if len(text) == 0 && r.CertFile != "" {
 		text, _ = os.ReadFile(r.CertFile) // the client reports an unreadable or invalid certificate
@@ -28,7 +28,7 @@ func (c *command) warnOfExpiry(r *rest.Config) {
 	}
 	if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
 		if warning := expiry(cert, time.Now()); warning != "" {
-			c.warned.Do(func() { fmt.Fprintln(c.ErrOut, "Warning:", warning) })
+			s.warned.Do(func() { fmt.Fprintln(s.ErrOut, "Warning:", warning) })
 		}
 	}
 }

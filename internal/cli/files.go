@@ -26,7 +26,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
-func (c *command) volumeImport() *cobra.Command {
+func (c *volumeCommands) volumeImport() *cobra.Command {
 	var node string
 	var capacity resource.QuantityValue
 	cmd := &cobra.Command{
@@ -85,7 +85,7 @@ func (v *volumes) importTarget(ctx context.Context, name string, capacity resour
 }
 
 // readArchive passes a directory, a file or standard input to send, as a tar archive.
-func (c *command) readArchive(ctx context.Context, source string, send func(io.Reader) error) error {
+func (c *volumeCommands) readArchive(ctx context.Context, source string, send func(io.Reader) error) error {
 	in := c.In
 	if info, err := os.Stat(source); source != "-" && err == nil && info.IsDir() {
 		from, to := io.Pipe()
@@ -155,7 +155,7 @@ func runTar(ctx context.Context, in io.Reader, out io.Writer, args []string) err
 	return nil
 }
 
-func (c *command) volumeExport() *cobra.Command {
+func (c *volumeCommands) volumeExport() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "export CLAIM DIRECTORY|TAR", Short: "Copy the files of a claim to a directory or a tar archive", Args: cobra.ExactArgs(2),
 		Long: "Copy the files of a claim to this machine, with owners, modes, links, holes and extended attributes. A name that ends in " +
@@ -193,7 +193,7 @@ func (c *command) volumeExport() *cobra.Command {
 	return cmd
 }
 
-func (c *command) writeArchive(ctx context.Context, to string, archive io.Reader) error {
+func (c *volumeCommands) writeArchive(ctx context.Context, to string, archive io.Reader) error {
 	write := func(w io.Writer) error {
 		_, err := io.Copy(w, archive)
 		return err
@@ -219,7 +219,7 @@ func (c *command) writeArchive(ctx context.Context, to string, archive io.Reader
 }
 
 // confine closes a directory to other users if a pod has left a file in it that would give them privileges.
-func (c *command) confine(dir string) error {
+func (c *volumeCommands) confine(dir string) error {
 	return filepath.Walk(dir+"/", func(name string, info fs.FileInfo, err error) error {
 		if err == nil && (info.IsDir() || info.Mode()&(fs.ModeDevice|fs.ModeSetuid|fs.ModeSetgid) == 0) {
 			return nil

@@ -21,27 +21,28 @@ import (
 
 const chunk = 256 << 10 // bytes of an archive per message
 
-// imageFlags are the flags that all image commands share.
-type imageFlags struct {
-	address string
-	nodes   []string
+// imageCommands holds what the commands below `wherry image` share.
+type imageCommands struct {
+	*session
+	address string   // --grpc-address
+	nodes   []string // --node
 }
 
-func (c *command) image() *cobra.Command {
-	f := &imageFlags{}
+func imageCommand(s *session) *cobra.Command {
+	c := &imageCommands{session: s}
 	root := &cobra.Command{
 		Use: "image", Short: "Manage container images on the nodes",
 		Long: "Manage container images on the nodes, on all of them or on those given by --node.",
 	}
-	grpcAddressFlag(root.PersistentFlags(), &f.address)
-	root.PersistentFlags().StringSliceVar(&f.nodes, "node", nil, "only these nodes; default: all")
-	root.AddCommand(c.imageList(f), c.imageImport(f), c.imageExport(f), c.imageRemove(f), c.imagePull(f), c.imagePrune(f), c.imageVerify(f))
+	grpcAddressFlag(root.PersistentFlags(), &c.address)
+	root.PersistentFlags().StringSliceVar(&c.nodes, "node", nil, "only these nodes; default: all")
+	root.AddCommand(c.list(), c.importArchives(), c.export(), c.remove(), c.pull(), c.prune(), c.verify())
 	return root
 }
 
 // images runs fn with a client of the Images service.
-func (c *command) images(f *imageFlags, fn func(wherryv1.ImagesClient) error) error {
-	conn, err := c.connect(f.address)
+func (c *imageCommands) images(fn func(wherryv1.ImagesClient) error) error {
+	conn, err := c.connect(c.address)
 	if err != nil {
 		return err
 	}
@@ -49,13 +50,13 @@ func (c *command) images(f *imageFlags, fn func(wherryv1.ImagesClient) error) er
 	return fn(wherryv1.NewImagesClient(conn))
 }
 
-func (c *command) imageList(f *imageFlags) *cobra.Command {
+func (c *imageCommands) list() *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Short: "List the images on the nodes", Args: cobra.NoArgs,
 		RunE: run(func(ctx context.Context, _ []string) error {
-			return c.images(f, func(api wherryv1.ImagesClient) error {
-				r, err := api.ListImages(ctx, &wherryv1.ListImagesRequest{Nodes: f.nodes})
+			return c.images(func(api wherryv1.ImagesClient) error {
+				r, err := api.ListImages(ctx, &wherryv1.ListImagesRequest{Nodes: c.nodes})
 				if err != nil {
 					return err
 				}
@@ -74,7 +75,7 @@ func (c *command) imageList(f *imageFlags) *cobra.Command {
 	return cmd
 }
 
-func (c *command) printImages(images []*wherryv1.NodeImage) error {
+func (c *imageCommands) printImages(images []*wherryv1.NodeImage) error {
 	if len(images) == 0 {
 		fmt.Fprintln(c.ErrOut, "No images found")
 		return nil
@@ -109,12 +110,6 @@ func describeImage(i *wherryv1.NodeImage) string {
 	return fmt.Sprintf("%s (%s)", strings.Join(imageNames(i), ", "), shortID(i.GetId()))
 }
 
-func (c *command) warnAll(warnings []string) {
-	for _, w := range warnings {
-		fmt.Fprintln(c.ErrOut, "Warning:", w)
-	}
-}
-
 func shortID(id string) string {
 	_, hex, ok := strings.Cut(id, ":")
 	if !ok {
@@ -132,7 +127,7 @@ func size(n int64) string {
 	return q.String()
 }
 
-func (c *command) imageImport(f *imageFlags) *cobra.Command {
+func (c *imageCommands) importArchives() *cobra.Command {
 	return &cobra.Command{
 		Use: "import FILE…", Short: "Load images from archives onto the nodes", Args: cobra.MinimumNArgs(1),
 		Long: "Load images from archives (an OCI layout in a tar file, or what `docker save` writes; all tags in it) onto the nodes. " +
@@ -140,9 +135,9 @@ func (c *command) imageImport(f *imageFlags) *cobra.Command {
 			"Nodes that are off, or join later, get the images from the others.",
 		Example: "  docker save web:1 | wherry image import -\n  wherry image import web.tar --node n1,n2",
 		RunE: run(func(ctx context.Context, files []string) error {
-			return c.images(f, func(api wherryv1.ImagesClient) error {
+			return c.images(func(api wherryv1.ImagesClient) error {
 				for _, name := range files {
-					if err := c.importFile(ctx, api, f.nodes, name); err != nil {
+					if err := c.importFile(ctx, api, c.nodes, name); err != nil {
 						return err
 					}
 				}
@@ -152,7 +147,7 @@ func (c *command) imageImport(f *imageFlags) *cobra.Command {
 	}
 }
 
-func (c *command) importFile(ctx context.Context, api wherryv1.ImagesClient, nodes []string, name string) error {
+func (c *imageCommands) importFile(ctx context.Context, api wherryv1.ImagesClient, nodes []string, name string) error {
 	in, source := c.In, "standard input"
 	if name != "-" {
 		file, err := os.Open(name)
@@ -251,20 +246,20 @@ func load(ctx context.Context, api wherryv1.ImagesClient, nodes []string, archiv
 	return nil, sent, err
 }
 
-func (c *command) imageExport(f *imageFlags) *cobra.Command {
+func (c *imageCommands) export() *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use: "export IMAGE --node NODE -o FILE", Short: "Write an image of a node to an archive", Args: cobra.ExactArgs(1),
 		Example: "  wherry image export web:1 --node n1 -o web.tar",
 		RunE: run(func(ctx context.Context, args []string) error {
-			if len(f.nodes) != 1 {
+			if len(c.nodes) != 1 {
 				return errors.New("an image is exported from one node: give --node once")
 			}
 			if output == "" {
 				return errors.New("-o is missing: name the file to write, or - for standard output")
 			}
-			return c.images(f, func(api wherryv1.ImagesClient) error {
-				stream, err := api.ExportImage(ctx, &wherryv1.ExportImageRequest{Node: f.nodes[0], Reference: args[0]})
+			return c.images(func(api wherryv1.ImagesClient) error {
+				stream, err := api.ExportImage(ctx, &wherryv1.ExportImageRequest{Node: c.nodes[0], Reference: args[0]})
 				if err != nil {
 					return err
 				}
@@ -299,15 +294,15 @@ func receiveFile(stream grpc.ServerStreamingClient[wherryv1.ExportImageResponse]
 	return atomicfile.Options{TempDir: filepath.Dir(path)}.Stream(path, 0o644, func(w io.Writer) error { return receive(stream, w) })
 }
 
-func (c *command) imageRemove(f *imageFlags) *cobra.Command {
+func (c *imageCommands) remove() *cobra.Command {
 	return &cobra.Command{
 		Use: "remove IMAGE…", Aliases: []string{"rm"}, Short: "Remove images from the nodes", Args: cobra.MinimumNArgs(1),
 		Long: "Remove images from the nodes, by name or by the ID that `wherry image list` prints. An imported image is also " +
 			"removed from the nodes that are off, when they return.",
 		RunE: run(func(ctx context.Context, images []string) error {
-			return c.images(f, func(api wherryv1.ImagesClient) error {
+			return c.images(func(api wherryv1.ImagesClient) error {
 				for _, image := range images {
-					r, err := api.RemoveImage(ctx, &wherryv1.RemoveImageRequest{Nodes: f.nodes, Reference: image})
+					r, err := api.RemoveImage(ctx, &wherryv1.RemoveImageRequest{Nodes: c.nodes, Reference: image})
 					if err != nil {
 						return err
 					}
@@ -320,13 +315,13 @@ func (c *command) imageRemove(f *imageFlags) *cobra.Command {
 	}
 }
 
-func (c *command) imagePull(f *imageFlags) *cobra.Command {
+func (c *imageCommands) pull() *cobra.Command {
 	return &cobra.Command{
 		Use: "pull IMAGE…", Short: "Pull images onto the nodes", Args: cobra.MinimumNArgs(1),
 		RunE: run(func(ctx context.Context, images []string) error {
-			return c.images(f, func(api wherryv1.ImagesClient) error {
+			return c.images(func(api wherryv1.ImagesClient) error {
 				for _, image := range images {
-					r, err := api.PullImage(ctx, &wherryv1.PullImageRequest{Nodes: f.nodes, Reference: image})
+					r, err := api.PullImage(ctx, &wherryv1.PullImageRequest{Nodes: c.nodes, Reference: image})
 					if err != nil {
 						return err
 					}
@@ -341,14 +336,14 @@ func (c *command) imagePull(f *imageFlags) *cobra.Command {
 	}
 }
 
-func (c *command) imagePrune(f *imageFlags) *cobra.Command {
+func (c *imageCommands) prune() *cobra.Command {
 	return &cobra.Command{
 		Use: "prune", Short: "Remove the pulled images that no pod uses", Args: cobra.NoArgs,
 		Long: "Remove the pulled images that no pod uses, the images that an import has replaced, and the remains of failed pulls. " +
 			"Imported images stay.",
 		RunE: run(func(ctx context.Context, _ []string) error {
-			return c.images(f, func(api wherryv1.ImagesClient) error {
-				r, err := api.PruneImages(ctx, &wherryv1.PruneImagesRequest{Nodes: f.nodes})
+			return c.images(func(api wherryv1.ImagesClient) error {
+				r, err := api.PruneImages(ctx, &wherryv1.PruneImagesRequest{Nodes: c.nodes})
 				if err != nil {
 					return err
 				}
@@ -363,14 +358,14 @@ func (c *command) imagePrune(f *imageFlags) *cobra.Command {
 	}
 }
 
-func (c *command) imageVerify(f *imageFlags) *cobra.Command {
+func (c *imageCommands) verify() *cobra.Command {
 	return &cobra.Command{
 		Use: "verify [IMAGE…]", Short: "Check images against their digests and repair them",
 		Long: "Read all files of the given images, or of all images, and compare them with their digests. " +
 			"A damaged layer is fetched again, from another node or from the registry.",
 		RunE: run(func(ctx context.Context, images []string) error {
-			return c.images(f, func(api wherryv1.ImagesClient) error {
-				r, err := api.VerifyImages(ctx, &wherryv1.VerifyImagesRequest{Nodes: f.nodes, References: images})
+			return c.images(func(api wherryv1.ImagesClient) error {
+				r, err := api.VerifyImages(ctx, &wherryv1.VerifyImagesRequest{Nodes: c.nodes, References: images})
 				if err != nil {
 					return err
 				}

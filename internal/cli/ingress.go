@@ -9,33 +9,24 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
-func (c *command) ingress() *cobra.Command {
+// ingressCommands holds what the commands below `wherry ingress` share.
+type ingressCommands struct{ *session }
+
+func ingressCommand(s *session) *cobra.Command {
+	c := &ingressCommands{session: s}
 	root := &cobra.Command{
 		Use: "ingress", Short: "Show the URLs that Ingresses serve, and the ingress CA",
 		Example: "  wherry ingress list -A\n  wherry ingress ca > wherry-ingress-ca.crt",
 	}
-	root.AddCommand(c.ingressList(), c.ingressCA())
+	root.AddCommand(c.list(), c.ca())
 	return root
 }
 
-// kubeClient returns a client without a rate limit, since listing routes reads many Secrets one by one.
-func (c *command) kubeClient() (kubernetes.Interface, error) {
-	config, err := c.flags.ToRESTConfig()
-	if err != nil {
-		return nil, err
-	}
-	config = rest.CopyConfig(config)
-	config.QPS = -1
-	return kubernetes.NewForConfig(config)
-}
-
-func (c *command) ingressCA() *cobra.Command {
+func (c *ingressCommands) ca() *cobra.Command {
 	return &cobra.Command{
 		Use: "ca", Short: "Print the root certificate of the ingress CA",
 		Long: "Print the root certificate of the ingress CA, in PEM.\n\n" +

@@ -21,7 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/settings"
 )
 
-func (c *command) ingressList() *cobra.Command {
+func (c *ingressCommands) list() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Short: "List URLs with their backends, ready endpoints, canaries and certificates",
@@ -82,7 +82,7 @@ func (o *ingressObjects) unrouted(enabled bool) (out []ingresses.Problem) {
 	return out
 }
 
-func (c *command) printRoutes(rows [][]string, problems []ingresses.Problem, namespace string) error {
+func (c *ingressCommands) printRoutes(rows [][]string, problems []ingresses.Problem, namespace string) error {
 	w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
 	if len(rows) == 0 {
 		fmt.Fprintln(c.ErrOut, "No URLs are served")

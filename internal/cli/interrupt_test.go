@@ -17,7 +17,7 @@ func TestInterrupt(t *testing.T) {
 	defer writer.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	c := &command{}
+	c := &imageCommands{session: &session{console: &console{}}}
 	c.In = silent
 	if err := c.importFile(ctx, nil, nil, "-"); !errors.Is(err, context.Canceled) {
 		t.Errorf("import: the error is %v, want %v", err, context.Canceled)

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -25,7 +26,7 @@ const memberTLSName = "kubernetes"
 const fetchKubeconfig = "(umask 077; ssh root@MEMBER wherry --kubeconfig " + AdminKubeconfig +
 	" cluster kubeconfig >~/.kube/new && mv ~/.kube/new ~/.kube/config)"
 
-func (c *command) kubeconfig(address *string) *cobra.Command {
+func (c *clusterCommands) kubeconfig() *cobra.Command {
 	return &cobra.Command{
 		Use: "kubeconfig", Short: "Print a kubeconfig for other machines", Args: cobra.NoArgs,
 		Long: "Print a kubeconfig for other machines, with the current user. It has a cluster and a context for each controld: " +
@@ -33,7 +34,7 @@ func (c *command) kubeconfig(address *string) *cobra.Command {
 			"With the cluster setting api-address, the current context uses that address, so that kubectl survives the loss of a controld.",
 		Example: "  # Use the cluster from here\n  " + fetchKubeconfig + "\n" +
 			"  # c1 is down\n  kubectl --context wherry-c2 get nodes",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
 			config, err := c.loadedConfig()
 			if err != nil {
 				return err
@@ -48,20 +49,8 @@ func (c *command) kubeconfig(address *string) *cobra.Command {
 	}
 }
 
-// loadedConfig returns the client's configuration with the contents of the files that it names.
-func (c *command) loadedConfig() (*rest.Config, error) {
-	config, err := c.flags.ToRESTConfig()
-	if err != nil {
-		return nil, err
-	}
-	if err := rest.LoadTLSFiles(config); err != nil {
-		return nil, fmt.Errorf("read the files that the kubeconfig refers to: %w", err)
-	}
-	return config, nil
-}
-
 // kubeconfigOf returns a kubeconfig for this cluster with the given user.
-func (c *command) kubeconfigOf(
+func (c *clusterService) kubeconfigOf(
 	ctx context.Context, client wherryv1.ClusterClient, user string, credentials *clientcmdapi.AuthInfo,
 ) (*clientcmdapi.Config, error) {
 	config, err := c.loadedConfig()
@@ -133,4 +122,13 @@ func kubeconfigFor(config *rest.Config, user string, members []*wherryv1.Member,
 		add(out.CurrentContext, shared)
 	}
 	return out, nil
+}
+
+func (c *console) printKubeconfig(config *clientcmdapi.Config) error {
+	text, err := clientcmd.Write(*config)
+	if err != nil {
+		return err
+	}
+	_, err = c.Out.Write(text)
+	return err
 }

@@ -11,18 +11,18 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 )
 
-func (c *command) members(address *string) *cobra.Command {
+func (c *clusterCommands) members() *cobra.Command {
 	// Without a subcommand it lists the members too.
-	root := c.membersList(address, "members", "List the controlds, remove one, or transfer the leadership")
+	root := c.membersList("members", "List the controlds, remove one, or transfer the leadership")
 	root.Example = "  wherry cluster members\n  wherry cluster members -o json\n  wherry cluster members remove c3\n" +
 		"  wherry cluster members transfer-leadership c2"
-	list := c.membersList(address, "list", "List the controlds and their roles")
+	list := c.membersList("list", "List the controlds and their roles")
 	list.Example = "  wherry cluster members list\n  wherry cluster members list -o json"
-	root.AddCommand(list, c.membersRemove(address), c.membersTransfer(address))
+	root.AddCommand(list, c.membersRemove(), c.membersTransfer())
 	return root
 }
 
-func (c *command) membersList(address *string, use, short string) *cobra.Command {
+func (c *clusterCommands) membersList(use, short string) *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs,
@@ -31,7 +31,7 @@ func (c *command) membersList(address *string, use, short string) *cobra.Command
 			if output != "" && output != "json" {
 				return fmt.Errorf("--output must be json or empty, not %q", output)
 			}
-			conn, err := c.connect(*address)
+			conn, err := c.connect(c.address)
 			if err != nil {
 				return err
 			}
@@ -89,7 +89,7 @@ func memberID(ctx context.Context, client wherryv1.ClusterClient, name string) (
 	return "", fmt.Errorf("no controld is named %q; there are %s", name, strings.Join(names, ", "))
 }
 
-func (c *command) membersRemove(address *string) *cobra.Command {
+func (c *clusterCommands) membersRemove() *cobra.Command {
 	return &cobra.Command{
 		Use: "remove NAME", Short: "Remove a controld from the cluster", Args: cobra.ExactArgs(1),
 		Long: "Remove a controld from the cluster. Its certificate is no longer accepted, and it no longer has a vote. " +
@@ -97,7 +97,7 @@ func (c *command) membersRemove(address *string) *cobra.Command {
 			"The command fails if the remaining controlds would have no majority.\n\n" +
 			"A machine whose disk was lost need not be removed: `controld join` with the same name replaces it.",
 		Example: "  # c3 is permanently lost\n  wherry cluster members remove c3",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 			id, err := memberID(ctx, client, args[0])
 			if err != nil {
 				return err
@@ -113,14 +113,14 @@ func (c *command) membersRemove(address *string) *cobra.Command {
 	}
 }
 
-func (c *command) membersTransfer(address *string) *cobra.Command {
+func (c *clusterCommands) membersTransfer() *cobra.Command {
 	return &cobra.Command{
 		Use: "transfer-leadership [NAME]", Short: "Transfer the leadership to another controld", Args: cobra.MaximumNArgs(1),
 		Long: "Transfer the leadership to the named controld, or to any other. " +
 			"A controld that is shut down cleanly does this automatically.",
 		Example: "  # Before maintenance of the leader\n  wherry cluster members transfer-leadership\n" +
 			"\n  # To a specific controld\n  wherry cluster members transfer-leadership c2",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 			r := &wherryv1.TransferLeadershipRequest{}
 			to := "another controld"
 			if len(args) == 1 {

@@ -14,16 +14,20 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-func (c *command) net() *cobra.Command {
+// netCommands holds what the commands below `wherry net` share.
+type netCommands struct{ *session }
+
+func netCommand(s *session) *cobra.Command {
+	c := &netCommands{session: s}
 	root := &cobra.Command{
 		Use: "net", Short: "Look at the network as the nodes see it",
 		Example: "  wherry net check\n  wherry net services --node n1",
 	}
-	root.AddCommand(c.netCheck(), c.netServices())
+	root.AddCommand(c.check(), c.services())
 	return root
 }
 
-func (c *command) netServices() *cobra.Command {
+func (c *netCommands) services() *cobra.Command {
 	var node string
 	cmd := &cobra.Command{
 		Use: "services", Short: "List the addresses and ports of services, with the endpoints behind them", Args: cobra.NoArgs,

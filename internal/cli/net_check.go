@@ -22,7 +22,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/netcheck"
 )
 
-func (c *command) netCheck() *cobra.Command {
+func (c *netCommands) check() *cobra.Command {
 	var plan netcheck.Plan
 	cmd := &cobra.Command{
 		Use: "check", Short: "Probe the network from every node, and name the likely cause of a failure", Args: cobra.NoArgs,

@@ -18,7 +18,7 @@ func linuxOnly(name string) *cobra.Command {
 	}
 }
 
-func (c *command) testbed() *cobra.Command       { return linuxOnly("testbed") }
-func (c *command) doctor() *cobra.Command        { return linuxOnly("doctor") }
-func (c *command) clusterCreate() *cobra.Command { return linuxOnly("create") }
-func (c *command) clusterJoin() *cobra.Command   { return linuxOnly("join") }
+func testbedCommand(*console) *cobra.Command     { return linuxOnly("testbed") }
+func doctorCommand(*session) *cobra.Command      { return linuxOnly("doctor") }
+func createCommand(*session) *cobra.Command      { return linuxOnly("create") }
+func joinMachineCommand(*session) *cobra.Command { return linuxOnly("join") }

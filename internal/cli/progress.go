@@ -86,7 +86,7 @@ type progress struct {
 }
 
 // progress shows work on the status line until Done is called. Work that begins later hides earlier work.
-func (c *command) progress(label string) *progress { return c.line.begin(label) }
+func (c *console) progress(label string) *progress { return c.line.begin(label) }
 
 func (l *statusLine) begin(label string) *progress {
 	l.mu.Lock()
@@ -161,7 +161,7 @@ const ownsTerminal = "owns-terminal"
 
 // showProgress makes every command below group show its summary on the status line, since each can be delayed by the
 // cluster or the network.
-func (c *command) showProgress(group *cobra.Command) {
+func (c *console) showProgress(group *cobra.Command) {
 	for _, sub := range group.Commands() {
 		c.showProgress(sub)
 	}
@@ -179,7 +179,7 @@ func (c *command) showProgress(group *cobra.Command) {
 var waiting = []string{"wherry cp", "wherry delete", "wherry drain", "wherry wait"}
 
 // showWaiting is showProgress for one of kubectl's commands, which exit the process after an error.
-func (c *command) showWaiting(cmd *cobra.Command) {
+func (c *console) showWaiting(cmd *cobra.Command) {
 	run := cmd.Run
 	cmd.Run = func(cmd *cobra.Command, args []string) {
 		p := c.progress(cmd.CommandPath())
@@ -193,12 +193,12 @@ func (c *command) showWaiting(cmd *cobra.Command) {
 }
 
 // showRequests shows each request on the status line until its response begins.
-func (c *command) showRequests(next http.RoundTripper) http.RoundTripper {
+func (c *console) showRequests(next http.RoundTripper) http.RoundTripper {
 	return shownTransport{c, next}
 }
 
 type shownTransport struct {
-	c    *command
+	c    *console
 	next http.RoundTripper
 }
 

@@ -29,7 +29,7 @@ func screen(output string) string {
 func TestStatusLine(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		var terminal strings.Builder
-		c := &command{line: statusLine{terminal: &terminal, width: func() int { return 24 }}}
+		c := &console{line: statusLine{terminal: &terminal, width: func() int { return 24 }}}
 		out := c.line.above(&terminal)
 		after := func(d time.Duration, want string) {
 			t.Helper()
@@ -78,7 +78,7 @@ func (s slowServer) RoundTrip(*http.Request) (*http.Response, error) {
 func TestSlowRequestIsShown(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		var terminal strings.Builder
-		c := &command{line: statusLine{terminal: &terminal, width: func() int { return 80 }}}
+		c := &console{line: statusLine{terminal: &terminal, width: func() int { return 80 }}}
 		shows := func(want string) {
 			c.line.mu.Lock()
 			defer c.line.mu.Unlock()

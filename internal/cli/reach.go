@@ -51,33 +51,33 @@ func members(file string) []string {
 // fail with an error that explains what to do, instead of trying kubectl's default
 // server on localhost. If the cluster has several servers, reach selects one that is
 // reachable.
-func (c *command) reach(r *rest.Config) *rest.Config {
-	c.warnOfExpiry(r)
-	if c.line.terminal != nil {
-		r.Wrap(c.showRequests)
+func (s *session) reach(r *rest.Config) *rest.Config {
+	s.warnOfExpiry(r)
+	if s.line.terminal != nil {
+		r.Wrap(s.showRequests)
 	}
-	raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
+	raw, err := s.flags.ToRawKubeConfigLoader().RawConfig()
 	if err != nil {
 		return r
 	}
-	if c.unconfigured(r, raw) {
-		why := c.places.whyNone(os.Getenv)
+	if s.unconfigured(r, raw) {
+		why := s.places.whyNone(os.Getenv)
 		r.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, why }
 		return r
 	}
-	all := c.places.servers(r.Host, raw)
+	all := s.places.servers(r.Host, raw)
 	if len(all) < 2 || proxied(r) {
 		return r
 	}
-	c.reached.Do(func() { c.server = answering(all) })
-	r.Host = c.server
+	s.reached.Do(func() { s.server = answering(all) })
+	r.Host = s.server
 	return r
 }
 
 // unconfigured reports whether r uses kubectl's default server only because no other is
 // configured.
-func (c *command) unconfigured(r *rest.Config, raw clientcmdapi.Config) bool {
-	if r.Host != clientcmd.ClusterDefaults.Server || *c.flags.APIServer != "" || os.Getenv("KUBERNETES_MASTER") != "" {
+func (s *session) unconfigured(r *rest.Config, raw clientcmdapi.Config) bool {
+	if r.Host != clientcmd.ClusterDefaults.Server || *s.flags.APIServer != "" || os.Getenv("KUBERNETES_MASTER") != "" {
 		return false
 	}
 	for _, one := range raw.Clusters {

@@ -7,8 +7,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// machineFlags holds the arguments of the commands that set this machine up.
-type machineFlags struct {
+// machineCommand is a command that sets this machine up or checks it, with its arguments.
+type machineCommand struct {
+	*session
 	join, tokenFile                                       string
 	member, controlOnly, replace                          bool
 	name, advertiseAddress, advertiseInterface, volumeDir string
@@ -18,7 +19,7 @@ type machineFlags struct {
 	passphraseFile                                        *string
 }
 
-func (m *machineFlags) common(f *pflag.FlagSet) {
+func (m *machineCommand) common(f *pflag.FlagSet) {
 	f.BoolVar(&m.controlOnly, "control-only", false, "make this machine a member that runs no pods")
 	f.StringVar(&m.name, "name", "", "name of this machine in the cluster, which cannot change; default: the host name")
 	f.StringVar(&m.advertiseInterface, "advertise-interface", "",
@@ -31,20 +32,20 @@ func (m *machineFlags) common(f *pflag.FlagSet) {
 	f.StringSliceVar(&m.skip, "skip", nil, "checks to skip, by the names that their findings show")
 }
 
-func (m *machineFlags) creating(f *pflag.FlagSet) {
+func (m *machineCommand) creating(f *pflag.FlagSet) {
 	f.StringVar(&m.podCIDR, "pod-cidr", "", "range of the pods' addresses, which cannot change; default: 10.244.0.0/16")
 	f.StringVar(&m.serviceCIDR, "service-cidr", "", "range of the Services' addresses, which cannot change; default: 10.96.0.0/16")
 	f.StringVar(&m.apiAddress, "api-address", "", "free address of the local network at which a ready member serves the API")
 }
 
-func (m *machineFlags) joining(f *pflag.FlagSet) {
+func (m *machineCommand) joining(f *pflag.FlagSet) {
 	f.BoolVar(&m.member, "member", false, "make this machine a member of the control plane too; needs a control token")
 	f.BoolVar(&m.replace, "replace", false, "take the place of the machine with this name; needs a token that was created for the name")
 	f.StringVar(&m.tokenFile, "token-file", "-", "file with the join token; - is standard input")
 }
 
-func (c *command) clusterCreate() *cobra.Command {
-	m := &machineFlags{}
+func createCommand(s *session) *cobra.Command {
+	m := &machineCommand{session: s}
 	cmd := &cobra.Command{
 		Use: "create", Short: "Create a cluster on this machine", Args: cobra.NoArgs,
 		Long: "Create a cluster with this machine as its first member and node. The command checks the machine like `wherry doctor`, " +
@@ -55,7 +56,7 @@ func (c *command) clusterCreate() *cobra.Command {
 		Example: "  sudo wherry cluster create\n\n  # With one address for the API of all members\n" +
 			"  sudo wherry cluster create --api-address 192.168.1.250\n\n  # After all machines were lost\n" +
 			"  sudo wherry cluster create --restore /mnt/usb/wherry",
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.runCreate(cmd, m) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return m.runCreate(cmd) },
 	}
 	m.common(cmd.Flags())
 	m.creating(cmd.Flags())
@@ -66,8 +67,8 @@ func (c *command) clusterCreate() *cobra.Command {
 	return cmd
 }
 
-func (c *command) clusterJoin() *cobra.Command {
-	m := &machineFlags{}
+func joinMachineCommand(s *session) *cobra.Command {
+	m := &machineCommand{session: s}
 	cmd := &cobra.Command{
 		Use: "join MEMBER[:PORT][,MEMBER…]", Short: "Join this machine to a cluster",
 		Long: "Join this machine to a cluster as a node, and with --member also as a member. The command reads a join token from " +
@@ -85,7 +86,7 @@ func (c *command) clusterJoin() *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			m.join = args[0]
-			return c.runJoin(cmd, m)
+			return m.runJoin(cmd)
 		},
 	}
 	m.common(cmd.Flags())
@@ -93,8 +94,8 @@ func (c *command) clusterJoin() *cobra.Command {
 	return cmd
 }
 
-func (c *command) doctor() *cobra.Command {
-	m := &machineFlags{}
+func doctorCommand(s *session) *cobra.Command {
+	m := &machineCommand{session: s}
 	cmd := &cobra.Command{
 		Use: "doctor [MEMBER[:PORT]]", Short: "Check whether this machine can run Wherry", Args: cobra.MaximumNArgs(1),
 		Long: "Check this machine, and print one line for each finding, with its remedy. The command changes nothing, and fails " +
@@ -106,7 +107,7 @@ func (c *command) doctor() *cobra.Command {
 			if len(args) == 1 {
 				m.join = args[0]
 			}
-			return c.runDoctor(cmd, m)
+			return m.runDoctor(cmd)
 		},
 	}
 	m.common(cmd.Flags())

@@ -31,11 +31,11 @@ const (
 )
 
 // onStatus completes a command that calls the Status service.
-func (c *command) onStatus(cmd *cobra.Command, f func(context.Context, wherryv1.StatusClient, []string) error) *cobra.Command {
+func (s *session) onStatus(cmd *cobra.Command, f func(context.Context, wherryv1.StatusClient, []string) error) *cobra.Command {
 	var address string
 	grpcAddressFlag(cmd.Flags(), &address)
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
-		conn, err := c.connect(address)
+		conn, err := s.connect(address)
 		if err != nil {
 			return err
 		}
@@ -45,7 +45,11 @@ func (c *command) onStatus(cmd *cobra.Command, f func(context.Context, wherryv1.
 	return cmd
 }
 
-func (c *command) status() *cobra.Command {
+// statusCommands holds what `wherry status` and `wherry why` share.
+type statusCommands struct{ *session }
+
+func statusCommand(s *session) *cobra.Command {
+	c := &statusCommands{session: s}
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show what is wrong with the cluster, and what to do", Args: cobra.NoArgs,
 		Long: "Show the problems of the cluster with their causes and remedies, in all namespaces unless -n names one. " +
@@ -90,7 +94,7 @@ func unreachable(err error) *wherryv1.GetStatusResponse {
 	}}}
 }
 
-func (c *command) printProblems(ctx context.Context, s *wherryv1.GetStatusResponse, wide bool) {
+func (c *statusCommands) printProblems(ctx context.Context, s *wherryv1.GetStatusResponse, wide bool) {
 	list, n := s.GetProblems(), int(s.GetProblemCount())
 	heading := report.Count(n, "problem")
 	if n == 0 {
@@ -131,7 +135,7 @@ func lasting(p *wherryv1.Problem) string {
 }
 
 // printRemedy prints what follows the cause of a problem.
-func (c *command) printRemedy(ctx context.Context, p *wherryv1.Problem) {
+func (c *statusCommands) printRemedy(ctx context.Context, p *wherryv1.Problem) {
 	if p.GetLog() != nil {
 		for line := range strings.Lines(c.logTail(ctx, p.GetObject().GetNamespace(), p.GetLog())) {
 			fmt.Fprintf(c.Out, "  | %.200s\n", strings.TrimRight(line, "\r\n"))
@@ -144,7 +148,7 @@ func (c *command) printRemedy(ctx context.Context, p *wherryv1.Problem) {
 }
 
 // logTail returns the last lines of a log, or "" if the user cannot get them. The remedy leads to the reason.
-func (c *command) logTail(ctx context.Context, namespace string, l *wherryv1.ContainerLog) string {
+func (c *statusCommands) logTail(ctx context.Context, namespace string, l *wherryv1.ContainerLog) string {
 	kube, err := c.kubeClient()
 	if err != nil {
 		return ""
@@ -192,7 +196,8 @@ func printSummary(w io.Writer, s *wherryv1.GetStatusResponse) {
 	}
 }
 
-func (c *command) why() *cobra.Command {
+func whyCommand(s *session) *cobra.Command {
+	c := &statusCommands{session: s}
 	cmd := &cobra.Command{
 		Use: "why KIND/NAME", Short: "Follow the trouble of an object to its root cause", Args: cobra.RangeArgs(1, 2),
 		Long:    "Follow the trouble of an object to its root cause, and show the remedy. The exit code is 1 if the object has a problem.",
@@ -227,7 +232,7 @@ func (c *command) why() *cobra.Command {
 }
 
 // subject resolves KIND/NAME, or KIND/NAMESPACE/NAME as `wherry status` names an object.
-func (c *command) subject(arg string) (r *wherryv1.ExplainRequest, err error) {
+func (c *statusCommands) subject(arg string) (r *wherryv1.ExplainRequest, err error) {
 	kind, name, _ := strings.Cut(arg, "/")
 	switch r = (&wherryv1.ExplainRequest{Resource: "members", Name: name}); {
 	case arg == "cluster", (kind == "member" || kind == "members") && name != "":

@@ -22,14 +22,15 @@ import (
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 
-// testbedFlags are the flags that all testbed commands share.
-type testbedFlags struct {
+// testbedCommands holds what the commands below `wherry testbed` share.
+type testbedCommands struct {
+	*console
 	name, dir string
 	quiet     bool
 }
 
-func (c *command) testbed() *cobra.Command {
-	f := &testbedFlags{}
+func testbedCommand(streams *console) *cobra.Command {
+	c := &testbedCommands{console: streams}
 	root := &cobra.Command{
 		Use: "testbed", Short: "Create a test cluster on this machine, and inject faults",
 		Long: `Create a test cluster on this machine, and inject faults.
@@ -57,50 +58,50 @@ does not touch this machine's network, and down removes all of it. Needs root.`,
   wherry testbed down`,
 	}
 	flags := root.PersistentFlags()
-	flags.StringVar(&f.name, "name", testbed.DefaultName, "the testbed's name")
-	flags.StringVar(&f.dir, "testbed-dir", defaultDir(), "directory of the testbeds ($WHERRY_TESTBED_DIR)")
-	flags.BoolVarP(&f.quiet, "quiet", "q", false, "do not print progress")
+	flags.StringVar(&c.name, "name", testbed.DefaultName, "the testbed's name")
+	flags.StringVar(&c.dir, "testbed-dir", defaultDir(), "directory of the testbeds ($WHERRY_TESTBED_DIR)")
+	flags.BoolVarP(&c.quiet, "quiet", "q", false, "do not print progress")
 	root.AddCommand(
-		c.testbedUp(f), c.testbedDown(f), c.testbedStatus(f), c.testbedExec(f), c.testbedLogs(f),
-		c.onDaemon(f, "start", "Start a host's daemon and wait until it is ready", (*testbed.Testbed).Start),
-		c.onDaemon(f, "stop", "Stop a host's daemon with SIGTERM and wait until it exits", (*testbed.Testbed).Stop),
-		c.onDaemon(f, "kill", "Kill a host's daemon with SIGKILL", (*testbed.Testbed).Kill),
-		c.onHost(f, "power-off", "Cut a host's power: all its processes are killed at once", (*testbed.Testbed).PowerOff),
-		c.onHost(f, "power-on", "Power on a host and start its daemon", (*testbed.Testbed).PowerOn),
-		c.onHost(f, "cut", "Disconnect a host from the network", (*testbed.Testbed).Cut),
-		c.onHost(f, "heal", "Reconnect a host to the network", (*testbed.Testbed).Heal),
-		c.onHost(f, "renumber", "Change a host's IP address, as a new DHCP lease can", (*testbed.Testbed).Renumber),
-		c.testbedAdd(f), c.testbedLoad(f),
+		c.up(), c.down(), c.status(), c.exec(), c.logs(),
+		c.onDaemon("start", "Start a host's daemon and wait until it is ready", (*testbed.Testbed).Start),
+		c.onDaemon("stop", "Stop a host's daemon with SIGTERM and wait until it exits", (*testbed.Testbed).Stop),
+		c.onDaemon("kill", "Kill a host's daemon with SIGKILL", (*testbed.Testbed).Kill),
+		c.onHost("power-off", "Cut a host's power: all its processes are killed at once", (*testbed.Testbed).PowerOff),
+		c.onHost("power-on", "Power on a host and start its daemon", (*testbed.Testbed).PowerOn),
+		c.onHost("cut", "Disconnect a host from the network", (*testbed.Testbed).Cut),
+		c.onHost("heal", "Reconnect a host to the network", (*testbed.Testbed).Heal),
+		c.onHost("renumber", "Change a host's IP address, as a new DHCP lease can", (*testbed.Testbed).Renumber),
+		c.add(), c.load(),
 	)
 	return root
 }
 
 // open opens the testbed, which reports its progress on stderr.
-func (c *command) open(f *testbedFlags) (*testbed.Testbed, error) {
-	t, err := testbed.Open(f.dir, f.name)
+func (c *testbedCommands) open() (*testbed.Testbed, error) {
+	t, err := testbed.Open(c.dir, c.name)
 	if err != nil {
 		return nil, err
 	}
-	return t.WithProgress(c.steps(f)), nil
+	return t.WithProgress(c.steps()), nil
 }
 
-func (c *command) steps(f *testbedFlags) func(string) {
+func (c *testbedCommands) steps() func(string) {
 	begun := time.Now()
 	return func(step string) {
-		if !f.quiet {
+		if !c.quiet {
 			fmt.Fprintf(c.ErrOut, "%6.2fs  %s\n", time.Since(begun).Seconds(), step)
 		}
 	}
 }
 
-func (c *command) testbedUp(f *testbedFlags) *cobra.Command {
+func (c *testbedCommands) up() *cobra.Command {
 	o := testbed.Options{}
 	var disk resource.QuantityValue
 	cmd := &cobra.Command{
 		Use: "up", Short: "Create a testbed and wait until all its nodes are Ready", Args: cobra.NoArgs,
 		Example: "  wherry testbed up\n  wherry testbed up --name small --members 1 --nodes 1",
 		RunE: run(func(ctx context.Context, _ []string) error {
-			o.Name, o.Dir, o.Progress, o.Disk = f.name, f.dir, c.steps(f), disk.Value()
+			o.Name, o.Dir, o.Progress, o.Disk = c.name, c.dir, c.steps(), disk.Value()
 			self, err := os.Executable()
 			if err != nil {
 				return err
@@ -110,11 +111,11 @@ func (c *command) testbedUp(f *testbedFlags) *cobra.Command {
 			if err != nil {
 				if t != nil {
 					return fmt.Errorf("%w\nThe incomplete testbed is kept for inspection; `wherry testbed down --name %s` removes it",
-						err, f.name)
+						err, c.name)
 				}
 				return err
 			}
-			fmt.Fprintf(c.Out, "testbed %s is up: `wherry testbed exec %sclient -- wherry get nodes`\n", f.name, sameFlags(f))
+			fmt.Fprintf(c.Out, "testbed %s is up: `wherry testbed exec %sclient -- wherry get nodes`\n", c.name, c.sameFlags())
 			return nil
 		}),
 	}
@@ -130,40 +131,40 @@ func (c *command) testbedUp(f *testbedFlags) *cobra.Command {
 }
 
 // sameFlags returns the flags with which other commands find the same testbed.
-func sameFlags(f *testbedFlags) string {
+func (c *testbedCommands) sameFlags() string {
 	flags := ""
-	if f.dir != defaultDir() {
-		flags = "--testbed-dir " + f.dir + " "
+	if c.dir != defaultDir() {
+		flags = "--testbed-dir " + c.dir + " "
 	}
-	if f.name != testbed.DefaultName {
-		flags += "--name " + f.name + " "
+	if c.name != testbed.DefaultName {
+		flags += "--name " + c.name + " "
 	}
 	return flags
 }
 
 func defaultDir() string { return cmp.Or(os.Getenv("WHERRY_TESTBED_DIR"), testbed.DefaultDir) }
 
-func (c *command) testbedDown(f *testbedFlags) *cobra.Command {
+func (c *testbedCommands) down() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use: "down", Short: "Remove a testbed and everything in it, in any state", Args: cobra.NoArgs,
 		RunE: run(func(ctx context.Context, _ []string) error {
-			known, err := testbed.Names(f.dir)
+			known, err := testbed.Names(c.dir)
 			if err != nil {
 				return err
 			}
-			names := []string{f.name}
+			names := []string{c.name}
 			if all {
 				names = known
 			}
 			for _, name := range names {
-				if err := testbed.Down(ctx, f.dir, name); err != nil {
+				if err := testbed.Down(ctx, c.dir, name); err != nil {
 					return err
 				}
 				if slices.Contains(known, name) {
 					fmt.Fprintf(c.Out, "testbed %s is down\n", name)
 				} else { // its directory may have been lost, so Down has searched for remains anyway
-					fmt.Fprintf(c.Out, "there was no testbed %q in %s; there are: %v\n", name, f.dir, known)
+					fmt.Fprintf(c.Out, "there was no testbed %q in %s; there are: %v\n", name, c.dir, known)
 				}
 			}
 			return nil
@@ -173,12 +174,12 @@ func (c *command) testbedDown(f *testbedFlags) *cobra.Command {
 	return cmd
 }
 
-func (c *command) testbedStatus(f *testbedFlags) *cobra.Command {
+func (c *testbedCommands) status() *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show the hosts and their daemons", Args: cobra.NoArgs,
 		RunE: run(func(ctx context.Context, _ []string) error {
-			t, err := c.open(f)
+			t, err := c.open()
 			if err != nil {
 				return err
 			}
@@ -199,7 +200,7 @@ func (c *command) testbedStatus(f *testbedFlags) *cobra.Command {
 	return cmd
 }
 
-func (c *command) printHosts(hosts []testbed.HostStatus) error {
+func (c *testbedCommands) printHosts(hosts []testbed.HostStatus) error {
 	w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
 	fmt.Fprintln(w, "HOST\tADDRESS\tPOWER\tNETWORK\tDAEMON\tPID\tPROCESSES")
 	for _, h := range hosts {
@@ -234,7 +235,7 @@ func daemonState(h testbed.HostStatus) string {
 	return strings.Join(out, "; ")
 }
 
-func (c *command) testbedExec(f *testbedFlags) *cobra.Command {
+func (c *testbedCommands) exec() *cobra.Command {
 	return &cobra.Command{
 		Use: "exec HOST -- COMMAND…", Short: "Run a command on a host", Args: cobra.MinimumNArgs(2),
 		Annotations: map[string]string{ownsTerminal: "true"},
@@ -242,7 +243,7 @@ func (c *command) testbedExec(f *testbedFlags) *cobra.Command {
 			"Input, output, terminal and exit code are passed through; the environment is the host's.",
 		Example: "  wherry testbed exec client -- wherry apply -f web.yaml\n  wherry testbed exec n1 -- bash",
 		RunE: func(_ *cobra.Command, args []string) error {
-			t, err := c.open(f)
+			t, err := c.open()
 			if err != nil {
 				return err
 			}
@@ -284,11 +285,11 @@ func (exitCode) Exited() bool { return true }
 // ExitStatus returns the exit code.
 func (e exitCode) ExitStatus() int { return int(e) }
 
-func (c *command) testbedLogs(f *testbedFlags) *cobra.Command {
+func (c *testbedCommands) logs() *cobra.Command {
 	return &cobra.Command{
 		Use: "logs HOST", Short: "Print the log of a host's daemon", Args: cobra.ExactArgs(1),
 		RunE: run(func(_ context.Context, args []string) error {
-			t, err := c.open(f)
+			t, err := c.open()
 			if err != nil {
 				return err
 			}
@@ -297,13 +298,13 @@ func (c *command) testbedLogs(f *testbedFlags) *cobra.Command {
 	}
 }
 
-func (c *command) onDaemon(
-	f *testbedFlags, verb, short string, do func(*testbed.Testbed, context.Context, string, string) error,
+func (c *testbedCommands) onDaemon(
+	verb, short string, do func(*testbed.Testbed, context.Context, string, string) error,
 ) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " HOST [controld|noded]", Short: short, Args: cobra.RangeArgs(1, 2),
 		RunE: run(func(ctx context.Context, args []string) error {
-			t, err := c.open(f)
+			t, err := c.open()
 			if err != nil {
 				return err
 			}
@@ -312,11 +313,11 @@ func (c *command) onDaemon(
 	}
 }
 
-func (c *command) onHost(f *testbedFlags, verb, short string, do func(*testbed.Testbed, context.Context, string) error) *cobra.Command {
+func (c *testbedCommands) onHost(verb, short string, do func(*testbed.Testbed, context.Context, string) error) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " HOST…", Short: short, Args: cobra.MinimumNArgs(1),
 		RunE: run(func(ctx context.Context, hosts []string) error {
-			t, err := c.open(f)
+			t, err := c.open()
 			if err != nil {
 				return err
 			}
@@ -330,7 +331,7 @@ func (c *command) onHost(f *testbedFlags, verb, short string, do func(*testbed.T
 	}
 }
 
-func (c *command) testbedAdd(f *testbedFlags) *cobra.Command {
+func (c *testbedCommands) add() *cobra.Command {
 	return &cobra.Command{
 		Use: "add member|node", Short: "Create another host and join it to the cluster", Args: cobra.ExactArgs(1),
 		ValidArgs: []string{string(testbed.RoleMember), string(testbed.RoleNode)},
@@ -339,7 +340,7 @@ func (c *command) testbedAdd(f *testbedFlags) *cobra.Command {
 			if role.Daemon() == "" {
 				return fmt.Errorf("a host's role must be member or node, not %q", args[0])
 			}
-			t, err := c.open(f)
+			t, err := c.open()
 			if err != nil {
 				return err
 			}
@@ -353,12 +354,12 @@ func (c *command) testbedAdd(f *testbedFlags) *cobra.Command {
 	}
 }
 
-func (c *command) testbedLoad(f *testbedFlags) *cobra.Command {
+func (c *testbedCommands) load() *cobra.Command {
 	return &cobra.Command{
 		Use: "load IMAGE.tar…", Short: "Load images from archives onto every node", Args: cobra.MinimumNArgs(1),
 		Long: "Load images from archives (an OCI layout in a tar file, or what `docker save` writes; all tags in it) onto every node.",
 		RunE: run(func(ctx context.Context, files []string) error {
-			t, err := c.open(f)
+			t, err := c.open()
 			if err != nil {
 				return err
 			}

@@ -17,7 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/ui"
 )
 
-func (c *command) ui() *cobra.Command {
+func uiCommand(s *session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ui", Short: "Open a read-only web page about the cluster", Args: cobra.NoArgs, ValidArgsFunction: cobra.NoFileCompletions,
 		Long: "Serve a read-only web page on localhost until this command is interrupted, and open it in a browser. " +
@@ -30,14 +30,14 @@ func (c *command) ui() *cobra.Command {
 	port := cmd.Flags().Uint16("port", 0, "port on 127.0.0.1; default: any free port")
 	open := cmd.Flags().Bool("open", true, "open a browser")
 	cmd.RunE = run(func(ctx context.Context, _ []string) error {
-		c.line.terminal = nil // the page shows slow requests
-		site, err := ui.New(ctx, *c.flags.Namespace, func() (*ui.Clients, error) {
-			c.reached = sync.Once{} // another member may answer now
-			kube, err := c.kubeClient()
+		s.line.terminal = nil // the page shows slow requests
+		site, err := ui.New(ctx, *s.flags.Namespace, func() (*ui.Clients, error) {
+			s.reached = sync.Once{} // another member may answer now
+			kube, err := s.kubeClient()
 			if err != nil {
 				return nil, err
 			}
-			conn, err := c.connect(address)
+			conn, err := s.connect(address)
 			return &ui.Clients{Kube: kube, Status: wherryv1.NewStatusClient(conn), Closer: conn}, err
 		})
 		if err != nil {
@@ -49,8 +49,8 @@ func (c *command) ui() *cobra.Command {
 		}
 		server := &http.Server{Handler: site, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
 		context.AfterFunc(ctx, func() { server.Close() })
-		fmt.Fprintf(c.Out, "http://%s%s\n", l.Addr(), site.Root)
-		fmt.Fprintln(c.ErrOut, "Serving the page at this address. Press Ctrl-C to stop.")
+		fmt.Fprintf(s.Out, "http://%s%s\n", l.Addr(), site.Root)
+		fmt.Fprintln(s.ErrOut, "Serving the page at this address. Press Ctrl-C to stop.")
 		if browser := browserCommand(); *open && browser != "" {
 			_ = exec.Command(browser, "http://"+l.Addr().String()+site.Ticket()).Start() // otherwise the user opens the address
 		}

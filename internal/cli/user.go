@@ -7,24 +7,26 @@ import (
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
-	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 )
 
-func (c *command) user() *cobra.Command {
-	var address string
+// userCommands holds what the commands below `wherry user` share.
+type userCommands struct{ clusterService }
+
+func userCommand(s *session) *cobra.Command {
+	c := &userCommands{clusterService{session: s}}
 	root := &cobra.Command{
 		Use: "user", Short: "Give people access to the cluster, and revoke it",
 		Long: "Give people access to the cluster, and revoke it. These commands need the administrator's kubeconfig.",
 	}
-	grpcAddressFlag(root.PersistentFlags(), &address)
-	root.AddCommand(c.userAdd(&address), c.userList(&address), c.userRevoke(&address))
+	grpcAddressFlag(root.PersistentFlags(), &c.address)
+	root.AddCommand(c.add(), c.list(), c.revoke())
 	return root
 }
 
-func (c *command) userAdd(address *string) *cobra.Command {
+func (c *userCommands) add() *cobra.Command {
 	var role string
 	cmd := &cobra.Command{
 		Use: "add NAME --role view|edit|admin [-n NAMESPACE]", Short: "Add a user and print its kubeconfig", Args: cobra.ExactArgs(1),
@@ -32,7 +34,7 @@ func (c *command) userAdd(address *string) *cobra.Command {
 			"The kubeconfig is valid until the user is revoked. Keep it secret; it cannot be printed again.",
 		Example: "  (umask 077; wherry user add alice --role edit -n shop >alice.kubeconfig)",
 	}
-	cmd.RunE = c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+	cmd.RunE = c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 		name, namespace := args[0], *c.flags.Namespace
 		if namespace == "" && cmd.Flags().Changed("namespace") { // an unset variable in a script must not grant every namespace
 			return fmt.Errorf("the namespace is empty; omit -n to give %s the role in all namespaces", name)
@@ -61,20 +63,11 @@ func (c *command) userAdd(address *string) *cobra.Command {
 	return cmd
 }
 
-func (c *command) printKubeconfig(config *clientcmdapi.Config) error {
-	text, err := clientcmd.Write(*config)
-	if err != nil {
-		return err
-	}
-	_, err = c.Out.Write(text)
-	return err
-}
-
-func (c *command) userList(address *string) *cobra.Command {
+func (c *userCommands) list() *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List the users that were added", Args: cobra.NoArgs,
 		Long: "List the users that were added, with the roles that they got then. Rights from other bindings are not shown.",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
 			l, err := client.ListUsers(ctx, &wherryv1.ListUsersRequest{})
 			if err != nil {
 				return err
@@ -93,13 +86,13 @@ func (c *command) userList(address *string) *cobra.Command {
 	}
 }
 
-func (c *command) userRevoke(address *string) *cobra.Command {
+func (c *userCommands) revoke() *cobra.Command {
 	return &cobra.Command{
 		Use: "revoke NAME", Short: "End a user's access at once", Args: cobra.ExactArgs(1),
 		Long: "End a user's access at once, including open watches, shells and forwarded ports, and delete the binding of its role. " +
 			"Objects that the user has created remain.",
 		Example: "  wherry user revoke alice",
-		RunE: c.runOnCluster(address, func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 			if _, err := client.RevokeUser(ctx, &wherryv1.RevokeUserRequest{Name: args[0]}); err != nil {
 				return err
 			}

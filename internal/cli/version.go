@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -23,11 +22,4 @@ func addVersion(root *cobra.Command, version string, streams genericiooptions.IO
 			kubectl(c, args)
 		}
 	}
-}
-
-// printJSON prints v for -o json.
-func (c *command) printJSON(v any) error {
-	e := json.NewEncoder(c.Out)
-	e.SetIndent("", "  ")
-	return e.Encode(v)
 }

@@ -14,15 +14,17 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
-	cmdutil "k8s.io/kubectl/pkg/cmd/util"
-	utilcompletion "k8s.io/kubectl/pkg/util/completion"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
 )
 
-func (c *command) volume() *cobra.Command {
+// volumeCommands holds what the commands below `wherry volume` share.
+type volumeCommands struct{ *session }
+
+func volumeCommand(s *session) *cobra.Command {
+	c := &volumeCommands{session: s}
 	root := &cobra.Command{
 		Use: "volume", Short: "Import, export, move and undelete the data of claims",
 		Long: "Import, export, move and undelete the data of PersistentVolumeClaims. `wherry backup` backs them up every night.\n\n" +
@@ -33,20 +35,6 @@ func (c *command) volume() *cobra.Command {
 	root.AddCommand(c.volumeList(), c.volumeImport(), c.volumeExport(), c.volumeBackup(), c.volumeRestore(), c.volumeMove(),
 		c.volumeAdopt(), c.volumeUndelete(), c.volumePurge())
 	return root
-}
-
-// complete returns a function that completes the names of claims and nodes. kinds has the resource for each argument;
-// "" stands for a file.
-func (c *command) complete(kinds ...string) func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	return func(cmd *cobra.Command, args []string, text string) ([]string, cobra.ShellCompDirective) {
-		if len(args) >= len(kinds) {
-			return nil, cobra.ShellCompDirectiveNoFileComp
-		}
-		if kinds[len(args)] == "" {
-			return nil, cobra.ShellCompDirectiveDefault
-		}
-		return utilcompletion.ResourceNameCompletionFunc(cmdutil.NewFactory(c.flags), kinds[len(args)])(cmd, nil, text)
-	}
 }
 
 const (
@@ -64,13 +52,13 @@ type volumes struct {
 	line        *statusLine
 }
 
-func (c *command) volumes() (*volumes, error) {
-	config, err := c.flags.ToRESTConfig()
+func (s *session) volumes() (*volumes, error) {
+	config, err := s.flags.ToRESTConfig()
 	if err != nil {
 		return nil, err
 	}
-	v := &volumes{out: c.Out, errOut: c.ErrOut, line: &c.line}
-	if v.namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+	v := &volumes{out: s.Out, errOut: s.ErrOut, line: &s.line}
+	if v.namespace, _, err = s.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
 		return nil, err
 	}
 	if v.kube, err = kubernetes.NewForConfig(config); err != nil {

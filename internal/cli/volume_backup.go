@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/term"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -24,52 +23,13 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
-// passphraseFlag adds the flag --passphrase-file.
-func passphraseFlag(f *pflag.FlagSet) *string {
-	return f.String("passphrase-file", "", "file whose first line is the passphrase, or - for standard input; default: prompt for it")
-}
-
 // pauseFlag adds the flag --max-pause.
 func pauseFlag(f *pflag.FlagSet) *time.Duration {
 	return f.Duration("max-pause", time.Minute,
 		"how long pods that use a volume may wait when they write, while it is copied on the disk of its node")
 }
 
-// passphrase reads the passphrase from the file of the flag, or asks for it; twice if it is for a new file.
-func (c *command) passphrase(ctx context.Context, file string, fresh bool) ([]byte, error) {
-	in, ok := c.In.(*os.File)
-	if !ok {
-		in = os.Stdin
-	}
-	terminal, _ := term.GetState(int(in.Fd())) // nil without a terminal
-	var passphrase []byte
-	read := make(chan error, 1)
-	go func() {
-		var err error
-		passphrase, err = statefile.Passphrase(file, in, c.ErrOut, fresh)
-		read <- err
-	}()
-	select {
-	case err := <-read:
-		return passphrase, err
-	case <-ctx.Done():
-		if terminal != nil { // the prompt has turned the echo off
-			fmt.Fprintln(c.ErrOut)
-			return nil, errors.Join(ctx.Err(), term.Restore(int(in.Fd()), terminal))
-		}
-		return nil, ctx.Err()
-	}
-}
-
-// notThere returns an error if a file exists that the command would replace.
-func notThere(file string, force bool) error {
-	if _, err := os.Lstat(file); err == nil && !force {
-		return fmt.Errorf("%s already exists: choose another name, or use --force to replace it", file)
-	}
-	return nil
-}
-
-func (c *command) volumeBackup() *cobra.Command {
+func (c *volumeCommands) volumeBackup() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use: "backup CLAIM FILE", Short: "Back up the data of a claim to an encrypted file", Args: cobra.ExactArgs(2),
@@ -171,7 +131,7 @@ func (v *volumes) backup(ctx context.Context, claim *corev1.PersistentVolumeClai
 	return said, err
 }
 
-func (c *command) volumeRestore() *cobra.Command {
+func (c *volumeCommands) volumeRestore() *cobra.Command {
 	var node string
 	cmd := &cobra.Command{
 		Use: "restore FILE CLAIM", Short: "Restore the data of a claim from a backup", Args: cobra.ExactArgs(2),

@@ -129,7 +129,7 @@ func (v *volumes) moving(ctx context.Context, d deleted) (bool, error) {
 	return err == nil && slices.Contains(claims.CopiesOf(pv), d.node), err
 }
 
-func (c *command) volumeUndelete() *cobra.Command {
+func (c *volumeCommands) volumeUndelete() *cobra.Command {
 	return &cobra.Command{
 		Use: "undelete CLAIM", Short: "Bring back a deleted claim with its data", Args: cobra.ExactArgs(1),
 		Long: "Create a deleted claim again, with the data that it had. The node keeps the data of a deleted claim for seven days, " +
@@ -164,7 +164,7 @@ func (v *volumes) undelete(ctx context.Context, name string) (string, error) {
 	return v.adopt(ctx, last, name)
 }
 
-func (c *command) volumeAdopt() *cobra.Command {
+func (c *volumeCommands) volumeAdopt() *cobra.Command {
 	return &cobra.Command{
 		Use: "adopt VOLUME CLAIM", Short: "Create a claim for data that no claim names", Args: cobra.ExactArgs(2),
 		Long: "Create a claim for a volume that `wherry volume list -A` shows without one: data from a former cluster, retained data, " +
@@ -254,7 +254,7 @@ func (v *volumes) rebind(ctx context.Context, claim *corev1.PersistentVolumeClai
 	return nil
 }
 
-func (c *command) volumePurge() *cobra.Command {
+func (c *volumeCommands) volumePurge() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use: "purge [CLAIM|VOLUME…]", Short: "Remove the data of deleted claims for good",

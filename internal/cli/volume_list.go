@@ -18,7 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/report"
 )
 
-func (c *command) volumeList() *cobra.Command {
+func (c *volumeCommands) volumeList() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Short: "List claims, where their data are, and deleted ones that can be restored",
@@ -55,7 +55,7 @@ func (c *command) volumeList() *cobra.Command {
 }
 
 // lastBackups returns the columns BACKUP and DRILL by NAMESPACE/CLAIM. The list is useful without them, so an error is only printed.
-func (c *command) lastBackups(ctx context.Context) map[string]string {
+func (c *volumeCommands) lastBackups(ctx context.Context) map[string]string {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	var list *wherryv1.ListBackupsResponse

@@ -18,7 +18,7 @@ import (
 // lookEvery is the interval at which a command checks whether a volume has moved.
 const lookEvery = time.Second
 
-func (c *command) volumeMove() *cobra.Command {
+func (c *volumeCommands) volumeMove() *cobra.Command {
 	var evict bool
 	var timeout time.Duration
 	cmd := &cobra.Command{

@@ -1,0 +1,49 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+)
+
+// console is the input and output of Wherry's own commands. The embedded streams replace control characters,
+// and write above the status line.
+type console struct {
+	genericiooptions.IOStreams
+	raw  genericiooptions.IOStreams // the process's own streams, for data
+	line statusLine
+}
+
+func newConsole(streams genericiooptions.IOStreams) *console {
+	c := &console{raw: streams}
+	c.line.attach(streams.ErrOut)
+	c.IOStreams = genericiooptions.IOStreams{
+		In:     streams.In,
+		Out:    printableWriter{c.line.above(streams.Out)},
+		ErrOut: printableWriter{c.line.above(streams.ErrOut)},
+	}
+	return c
+}
+
+// aboveLine returns streams that write above the status line, and keep control characters.
+func (c *console) aboveLine() genericiooptions.IOStreams {
+	return genericiooptions.IOStreams{
+		In:     c.raw.In,
+		Out:    c.line.above(c.raw.Out),
+		ErrOut: c.line.above(c.raw.ErrOut),
+	}
+}
+
+// printJSON prints v for -o json.
+func (c *console) printJSON(v any) error {
+	e := json.NewEncoder(c.Out)
+	e.SetIndent("", "  ")
+	return e.Encode(v)
+}
+
+func (c *console) warnAll(warnings []string) {
+	for _, w := range warnings {
+		fmt.Fprintln(c.ErrOut, "Warning:", w)
+	}
+}
