@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"time"
@@ -13,7 +14,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/testbed"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
@@ -21,12 +21,13 @@ import (
 // podImage is available on every node of a bed.
 const podImage = "bench.test/hello:1"
 
+const protobufMedia = "application/vnd.kubernetes.protobuf"
+
 // bed is a cluster in a testbed, with connections to it.
 type bed struct {
 	*testbed.Testbed
 	name, dir string
 	kube      *kubernetes.Clientset
-	members   []testbed.Machine
 	conns     map[string]*grpc.ClientConn // by member
 }
 
@@ -91,7 +92,6 @@ func (b *bench) newBedWith(ctx context.Context, o testbed.Options) (_ *bed, err 
 		if m.Role != testbed.RoleMember {
 			continue
 		}
-		d.members = append(d.members, m)
 		if d.conns[m.Name], err = d.dial(m); err != nil {
 			return nil, err
 		}
@@ -100,7 +100,8 @@ func (b *bench) newBedWith(ctx context.Context, o testbed.Options) (_ *bed, err 
 	if err != nil {
 		return nil, err
 	}
-	config.ContentType, config.AcceptContentTypes = "application/vnd.kubernetes.protobuf", "application/vnd.kubernetes.protobuf"
+	config.ContentType = protobufMedia
+	config.AcceptContentTypes = protobufMedia
 	d.kube, err = kubernetes.NewForConfig(config)
 	return d, err
 }
@@ -121,9 +122,7 @@ func (d *bed) importImage(ctx context.Context, name string, image *testimage.Ima
 	return errors.Join(d.Load(ctx, file), os.Remove(file))
 }
 
-// dial opens a gRPC connection to a member as the administrator, from the member's
-// own host: like the clients of the other stores, it uses loopback, not the network
-// between hosts.
+// dial opens a gRPC connection to a member as the administrator, from the member's own host.
 func (d *bed) dial(m testbed.Machine) (*grpc.ClientConn, error) {
 	config, err := d.RESTConfig(testbed.Client, "")
 	if err != nil {
@@ -134,31 +133,14 @@ func (d *bed) dial(m testbed.Machine) (*grpc.ClientConn, error) {
 		return nil, err
 	}
 	tls.ServerName, tls.NextProtos = testbed.ServerName, nil
-	return grpc.NewClient("passthrough:///"+m.Name+":7443", grpc.WithTransportCredentials(credentials.NewTLS(tls)), quickBackOff(),
+	return grpc.NewClient("passthrough:///"+m.Name+":7443", grpc.WithTransportCredentials(credentials.NewTLS(tls)),
 		grpc.WithContextDialer(from(d.Testbed, m.Name)))
 }
 
-// leader returns the name of the leader.
-func (d *bed) leader(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
-	defer cancel()
-	for {
-		for _, conn := range d.conns {
-			one, cancel := context.WithTimeout(ctx, time.Second)
-			r, err := wherryv1.NewClusterClient(conn).Members(one, &wherryv1.MembersRequest{})
-			cancel()
-			if err != nil {
-				continue
-			}
-			for _, m := range r.GetMembers() {
-				if m.GetLeader() && d.conns[m.GetName()] != nil {
-					return m.GetName(), nil
-				}
-			}
-		}
-		if err := pause(ctx, 20*time.Millisecond); err != nil {
-			return "", fmt.Errorf("no member knows the leader: %w", err)
-		}
+// from returns a function that connects from within a testbed's host.
+func from(t *testbed.Testbed, host string) func(context.Context, string) (net.Conn, error) {
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		return t.Dial(ctx, host, "tcp", address)
 	}
 }
 

@@ -13,6 +13,9 @@ import (
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 
+// settle is how long a daemon is left alone before it is considered idle.
+const settle = 15 * time.Second
+
 // cpuTime returns the CPU time used by a testbed's hosts, by role. Unlike elapsed time,
 // it is hardly affected by other work on the machine.
 func (d *bed) cpuTime(ctx context.Context) (map[testbed.Role]time.Duration, error) {
@@ -110,4 +113,17 @@ func usageV2(file string) (time.Duration, error) {
 		}
 	}
 	return 0, errors.New(file + " has no usage_usec")
+}
+
+// awaitIdle waits until the controllers have dealt with the new objects.
+func (d *bed) awaitIdle(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	var before time.Duration
+	return until(ctx, func() (bool, error) {
+		now, err := d.cpuTime(ctx)
+		used := now[testbed.RoleMember] - before
+		before += used
+		return used < 40*time.Millisecond, errors.Join(err, pause(ctx, time.Second))
+	})
 }

@@ -39,7 +39,7 @@ func (b *bench) ingress(ctx context.Context) error {
 			"on the same node, a LoadBalancer Service, the same backend (nginx) and a buffered access log. The CPU time of ingressd "+
 			"includes the podshim that writes its log, and a round with TLS includes its handshakes. "+
 			"Medians of %d rounds of %s, in turn; ratios are the medians of each round's ratio.",
-			ingressHosts, ingressClients, r.turns(), r.duration()),
+			ingressHosts, ingressClients, r.rounds, r.duration()),
 		head: []string{"response", "proxy", "requests", "CPU a request", "ingressd's rate ÷ this", "goal"},
 	}
 	r.memory = table{
@@ -68,8 +68,6 @@ func (b *bench) ingress(ctx context.Context) error {
 	}
 	return nil
 }
-
-func (r *ingressRun) turns() int { return (r.rounds + 1) / 2 }
 
 // duration returns the time of a round in whole seconds, as wrk needs it.
 func (r *ingressRun) duration() time.Duration { return max(r.cell.Truncate(time.Second), time.Second) }
@@ -122,7 +120,7 @@ func (r *ingressRun) measure(ctx context.Context, secure bool) (err error) {
 // compare loads the proxies in turn with responses of one size.
 func (r *ingressRun) compare(ctx context.Context, d *ingressBed, size int) error {
 	costs := make([][]float64, len(d.proxies))
-	rates, err := inTurn(r.turns(), len(d.proxies), func(i int) (float64, error) {
+	rates, err := inTurn(r.rounds, len(d.proxies), func(i int) (float64, error) {
 		p := d.proxies[i]
 		before, err := p.cpuTime()
 		if err != nil {

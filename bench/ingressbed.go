@@ -27,6 +27,9 @@ import (
 // hostDir has the benchmark's files on the disk of a testbed's host.
 const hostDir = "/var/lib/wherry/bench"
 
+// backendPort is the port of the backend behind all proxies.
+const backendPort = 8080
+
 // ingressBed is a cluster whose node has ingressd, its peers and their backend. The peers and the backend are programs of this
 // machine, which run in the network namespaces of sleeping pods.
 type ingressBed struct {
@@ -114,7 +117,7 @@ func (d *ingressBed) startBackend(ctx context.Context, w *podWatch, procs *spawn
 		return nil, err
 	}
 	for name, data := range map[string][]byte{
-		"nginx.conf":              fmt.Appendf(nil, backendConfig, sinkPort),
+		"nginx.conf":              fmt.Appendf(nil, backendConfig, backendPort),
 		fmt.Sprint(smallResponse): make([]byte, smallResponse), fmt.Sprint(largeResponse): make([]byte, largeResponse),
 	} {
 		if err := os.WriteFile(filepath.Join(d.dir, name), data, 0o644); err != nil {
@@ -169,7 +172,7 @@ func (d *ingressBed) createHost(ctx context.Context, i int) error {
 
 func newService(name, app string, port int) *corev1.Service {
 	return &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
-		Selector: map[string]string{"app": app}, Ports: []corev1.ServicePort{{Port: int32(port), TargetPort: intstr.FromInt32(sinkPort)}},
+		Selector: map[string]string{"app": app}, Ports: []corev1.ServicePort{{Port: int32(port), TargetPort: intstr.FromInt32(backendPort)}},
 	}}
 }
 

@@ -23,22 +23,18 @@ import (
 
 // bench is one run.
 type bench struct {
-	bin    string // the built programs
-	dir    string // all files are written below it
-	cell   time.Duration
-	rounds int
-	procs  *spawner
-	out    *report
-	beds   map[[2]int]*bed // by the numbers of members and nodes
-	// The parameters of the store benchmarks.
-	sizes, clients, members []int
-	objects                 int
-	idleFor                 time.Duration
-	nodes                   []int  // numbers of simulated nodes
-	root                    string // of the repository, if its pages and charts are to be written
-	upstream                string // directory of Kubernetes' programs
-	quick                   bool
-	traefik                 string // the program; "" if it is not installed
+	bin      string // the built programs
+	dir      string // all files are written below it
+	cell     time.Duration
+	rounds   int
+	procs    *spawner
+	out      *report
+	beds     map[[2]int]*bed // by the numbers of members and nodes
+	nodes    []int           // numbers of simulated nodes
+	root     string          // of the repository, if its pages and charts are to be written
+	upstream string          // directory of Kubernetes' programs
+	quick    bool
+	traefik  string // the program; "" if it is not installed
 }
 
 // part is one group of measurements.
@@ -48,44 +44,20 @@ type part struct {
 }
 
 // defaultParts are measured if no part is selected.
-const defaultParts = "store,kubeapi,objects,memory,failover,start"
+const defaultParts = "pods,scale,ingress"
 
 func parts() []part {
 	return []part{
 		{"kubernetes", "what users wait for, and memory, beside Kubernetes on one node; needs -kubernetes", (*bench).kubernetes},
 		{"pods", "pod created → Running, beside the kernel's and libcontainer's floor", (*bench).pods},
-		{"userns", "pod created → Running with a user namespace, beside a pod without", (*bench).userNamespaces},
-		{"store", "writes/s and reads/s of the bare store and of the API, beside etcd", (*bench).store},
-		{"kubeapi", "the Kubernetes API: create, get, patch, list, fan-out to watchers, memory of a pod", (*bench).kubeAPI},
-		{"custom", "custom resources: memory and documents of 1,000 definitions, creates beside ConfigMaps", (*bench).custom},
-		{"objects", "memory, disk and start with many objects, beside etcd", (*bench).manyObjects},
-		{"volumes", "claim created → pod running, beside an emptyDir; speed inside a volume, beside a directory", (*bench).volumes},
-		{"backup", "a backup of a volume of which 1 % has changed, beside bare restic", (*bench).backup},
-		{"net", "pod to service, beside a bare routed path; changes of the service rules", (*bench).services},
-		{"dns", "DNS queries per second, beside bare miekg/dns; memory of the records", (*bench).dns},
 		{"ingress", "requests per second and memory of ingressd, beside nginx and Traefik; changes of a route", (*bench).ingress},
-		{"idle", "what an idle cluster writes, the processor time of an idle node and of a scrape", (*bench).idle},
 		{"scale", "the control plane with simulated nodes and their pods", (*bench).scale},
-		{"scheduler", "pods bound per second, with the store in memory", (*bench).schedule},
-		{"memory", "resident memory of the daemons, idle and with pods", (*bench).memory},
-		{"failover", "leader killed → next successful write, beside etcd", (*bench).failover},
-		{"start", "start of each daemon to serving", (*bench).start},
 	}
 }
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	var err error
-	switch {
-	case len(os.Args) > 1 && os.Args[1] == memberCommand:
-		err = runMember(ctx, os.Args[2:])
-	case len(os.Args) > 1 && os.Args[1] == httpCommand:
-		err = httpFloor(ctx, os.Args[2:])
-	case len(os.Args) == 4 && os.Args[1] == dnsCommand:
-		err = serveDNS(ctx, os.Args[2], os.Args[3])
-	default:
-		err = run(ctx)
-	}
+	err := run(ctx)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
@@ -95,24 +67,21 @@ func main() {
 
 func run(ctx context.Context) (err error) {
 	b := &bench{
-		bin: os.Getenv("WHERRY_BIN"), out: &report{to: os.Stdout}, beds: map[[2]int]*bed{},
-		sizes: []int{256, 1024, 8192}, clients: []int{1, 16, 100, 1000}, members: []int{1, 3}, nodes: []int{100, 300, 1000},
+		bin:   os.Getenv("WHERRY_BIN"),
+		out:   &report{to: os.Stdout},
+		beds:  map[[2]int]*bed{},
+		nodes: []int{100, 300, 1000},
 	}
 	var only, write, parent string
 	flag.StringVar(&only, "only", "", "parts to measure, separated by commas; default "+defaultParts)
 	flag.StringVar(&parent, "dir", "/var/tmp", "directory for all data, on the disk to be measured")
 	flag.StringVar(&write, "write", "", "path of bench/results.md, to replace the results of these parts in the repository")
-	flag.DurationVar(&b.cell, "cell", 3*time.Second, "duration of each measurement of the store and of the ingress")
-	flag.IntVar(&b.rounds, "rounds", 10, "rounds of fail-over, of starts and of the part net; the part ingress makes half as many")
+	flag.DurationVar(&b.cell, "cell", 3*time.Second, "duration of each measurement of the ingress")
+	flag.IntVar(&b.rounds, "rounds", 5, "rounds of the part ingress")
 	installed, _ := exec.LookPath("traefik") // Traefik is optional
 	flag.StringVar(&b.traefik, "traefik", installed, "absolute path of Traefik, a peer in the part ingress")
 	flag.StringVar(&b.upstream, "kubernetes", "", "directory with "+upstreamPrograms)
 	flag.BoolVar(&b.quick, "quick", false, "use tiny counts in the part kubernetes, to try it out")
-	flag.Func("sizes", "sizes of the store's values, separated by commas; default 256,1024,8192", numbers(&b.sizes))
-	flag.Func("clients", "numbers of the store's clients, separated by commas; default 1,16,100,1000", numbers(&b.clients))
-	flag.Func("members", "numbers of the store's members, separated by commas; default 1,3", numbers(&b.members))
-	flag.IntVar(&b.objects, "objects", 100_000, "number of objects that the part objects writes")
-	flag.DurationVar(&b.idleFor, "idle-for", 10*time.Minute, "how long the part idle measures an idle cluster")
 	flag.Func("nodes", "numbers of simulated nodes, separated by commas; default 100,300,1000", numbers(&b.nodes))
 	flag.Usage = func() {
 		fmt.Fprintln(os.Stderr, "usage: bench [flags]    (make bench builds what it needs)")
@@ -131,6 +100,8 @@ func run(ctx context.Context) (err error) {
 		return fmt.Errorf("%q is not a flag; see -help", flag.Arg(0))
 	case b.rounds < 1 || b.cell < 100*time.Millisecond:
 		return errors.New("-rounds must be 1 or more, -cell 100ms or more")
+	case write != "" && len(chosen) > 1:
+		return errors.New("-write needs a single part in -only")
 	case os.Geteuid() != 0:
 		return errors.New("the benchmarks create pods, namespaces and cgroups: run them as root")
 	case b.bin == "":

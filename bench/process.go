@@ -9,7 +9,6 @@ import (
 	"slices"
 	"sync"
 	"syscall"
-	"time"
 )
 
 // spawner starts processes that the kernel kills when this process exits for any
@@ -86,18 +85,3 @@ func (p *process) kill() error {
 	}
 	return err
 }
-
-// stop terminates a process, and kills it if it does not exit.
-func (p *process) stop() error {
-	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return err
-	}
-	select {
-	case <-p.done:
-		return nil
-	case <-time.After(10 * time.Second):
-		return p.kill()
-	}
-}
-
-func (p *process) pid() int { return p.cmd.Process.Pid }

@@ -57,12 +57,12 @@ func nginxCommand(dir string) []string {
 // startPeers starts nginx, and Traefik unless its path is empty.
 func (d *ingressBed) startPeers(ctx context.Context, w *podWatch, backend *corev1.Pod, traefik string) error {
 	type object = map[string]any
-	address := fmt.Sprint(backend.Status.PodIP, ":", sinkPort)
+	address := fmt.Sprint(backend.Status.PodIP, ":", backendPort)
 	files, routers, services := map[string][]byte{}, object{}, object{}
 	var servers strings.Builder
 	var certificates []object
 	for i := range ingressHosts {
-		name, listen := fmt.Sprint("s", i), fmt.Sprint(sinkPort)
+		name, listen := fmt.Sprint("s", i), fmt.Sprint(backendPort)
 		router := object{"rule": "Host(`" + hostName(i) + "`)", "service": name}
 		routers[name], services[name] = router, object{"loadBalancer": object{"servers": []object{{"url": "http://" + address}}}}
 		if i == 0 {
@@ -97,7 +97,7 @@ func (d *ingressBed) startPeers(ctx context.Context, w *podWatch, backend *corev
 	if err := d.startPeer(ctx, w, nginxCommand(hostDir)...); err != nil || traefik == "" {
 		return err
 	}
-	return d.startPeer(ctx, w, hostDir+"/traefik", fmt.Sprint("--entrypoints.web.address=:", sinkPort),
+	return d.startPeer(ctx, w, hostDir+"/traefik", fmt.Sprint("--entrypoints.web.address=:", backendPort),
 		"--providers.file.filename="+hostDir+"/traefik.yaml", "--providers.file.watch=false", "--global.checknewversion=false",
 		"--accesslog.filepath="+hostDir+"/traefik.log", "--accesslog.bufferingsize=1000")
 }

@@ -92,11 +92,7 @@ const endMark = "<!-- end of figures -->"
 // around returns a file's text before and after the results of the parts in only. The line
 // that begins their section names the command that writes it.
 func around(file, only string) (before, after string, err error) {
-	command := "make bench WRITE=1"
-	if only != "" {
-		command += " ONLY=" + only
-	}
-	beginMark := "<!-- figures: written by " + command + " -->"
+	beginMark := "<!-- figures: written by make bench WRITE=1 ONLY=" + only + " -->"
 	b, err := os.ReadFile(file)
 	if err != nil {
 		return "", "", err

@@ -46,3 +46,32 @@ func perSecond(r float64) string {
 
 // mebi formats an amount of memory.
 func mebi(bytes int64) string { return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20)) }
+
+func median(s []float64) float64 {
+	s = slices.Sorted(slices.Values(s))
+	return (s[(len(s)-1)/2] + s[len(s)/2]) / 2
+}
+
+// inTurn measures each of n cases once per round, and returns the results by case.
+func inTurn(rounds, n int, measure func(i int) (float64, error)) ([][]float64, error) {
+	results := make([][]float64, n)
+	for range rounds {
+		for i := range n {
+			r, err := measure(i)
+			if err != nil {
+				return nil, err
+			}
+			results[i] = append(results[i], r)
+		}
+	}
+	return results, nil
+}
+
+// medianRatio compares two cases of inTurn round by round.
+func medianRatio(a, b []float64) float64 {
+	var ratios []float64
+	for i := range a {
+		ratios = append(ratios, a[i]/b[i])
+	}
+	return median(ratios)
+}

@@ -342,7 +342,11 @@ func (d *bed) rollOne(ctx context.Context) (time.Duration, samples, error) {
 
 func probe(ctx context.Context, kube *kubernetes.Clientset, end <-chan struct{}) (samples, error) {
 	maps := kube.CoreV1().ConfigMaps(scaleSpace)
-	if _, err := maps.Create(ctx, apiMap("probe"), metav1.CreateOptions{}); err != nil {
+	object := &corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Name: "probe"},
+		Data:       map[string]string{"v": fmt.Sprintf("%0256d", 0)},
+	}
+	if _, err := maps.Create(ctx, object, metav1.CreateOptions{}); err != nil {
 		return nil, err
 	}
 	calls := []func(i int) error{

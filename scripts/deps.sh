@@ -63,8 +63,7 @@ test() {
 }
 
 bench() {
-	need etcd etcd-server "the peer beside which writes are measured"
-	need fio fio "measures volumes"
+	need etcd etcd-server "the store of Kubernetes' own API server"
 	need nginx nginx "the peer beside which the ingress is measured, and the backend of both"
 	need wrk wrk "sends their requests"
 }
