@@ -147,7 +147,7 @@ func (p *postgres) replace(hostUsers bool) {
 
 // TestPostgres runs PostgreSQL on a claim, under write load. Its pod is killed, gets a user namespace and loses it again, its claim
 // grows, its node loses the power, and its volume moves to the other node.
-// Then a backup that was made under load is restored in a new cluster. The database
+// Then an export that was made under load is imported in a new cluster. The database
 // never loses a row that it has acknowledged.
 func TestPostgres(t *testing.T) {
 	needsPrograms(t)
@@ -182,13 +182,13 @@ func TestPostgres(t *testing.T) {
 	db.check("the move")
 	says(t, "n2", "-n", ns, "get", "pod", "postgres-0", "-o", "jsonpath={.spec.nodeName}")
 
-	const file, secret = "/root/.kube/postgres.wherry", "--passphrase-file=-"
+	const file = "/root/.kube/postgres.tar.gz"
 	rows, err := db.sh("", acknowledged)
 	if err != nil {
 		t.Fatal(err)
 	}
-	db.on(testbed.Client, "a passphrase\n", "wherry", "volume", "-n", ns, "backup", "data-postgres-0", file, secret, "--max-pause=5m")
-	saved, err := suite.ReadFile(testbed.Client, "/etc/wherry/kube/postgres.wherry")
+	db.on(testbed.Client, "", "wherry", "volume", "-n", ns, "export", "data-postgres-0", file, "--max-pause=5m")
+	saved, err := suite.ReadFile(testbed.Client, "/etc/wherry/kube/postgres.tar.gz")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -200,11 +200,11 @@ func TestPostgres(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stop()
-	if err := bed.WriteFile(testbed.Client, "/etc/wherry/kube/postgres.wherry", saved, 0o600); err != nil {
+	if err := bed.WriteFile(testbed.Client, "/etc/wherry/kube/postgres.tar.gz", saved, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	blank := &postgres{disaster: &disaster{T: t, bed: bed}, namespace: "default", rows: strings.Count(rows, "\n")}
-	blank.soon(testbed.Client, "a passphrase\n", "wherry", "volume", "restore", file, "data-postgres-0", secret)
+	blank.soon(testbed.Client, "", "wherry", "volume", "import", "data-postgres-0", file, "--size=512Mi")
 	blank.start("n1", rows)
-	blank.check("the restore")
+	blank.check("the import")
 }

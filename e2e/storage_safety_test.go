@@ -33,7 +33,7 @@ spec:
 // refuses runs a command of wherry that must fail with the given words.
 func (d *disaster) refuses(words string, args ...string) {
 	d.Helper()
-	out, err := d.try(testbed.Client, "a passphrase\n", append([]string{"wherry", "volume"}, args...)...)
+	out, err := d.try(testbed.Client, "", append([]string{"wherry", "volume"}, args...)...)
 	if err == nil || !strings.Contains(err.Error(), words) {
 		d.Errorf("%q: %v %s, want %q", args, err, out, words)
 	}
@@ -51,32 +51,30 @@ func (d *disaster) has(pod, want string) {
 	})
 }
 
-// TestVolumeSafety backs up, restores, moves, deletes and undeletes the data of a claim, while machines fail. Then the
-// cluster and all volumes are lost, and restored from a backup. Finally, a node is removed while another node has a copy of its data.
+// TestVolumeSafety exports, imports, moves, deletes and undeletes the data of a claim, while machines fail. Then the
+// cluster and all volumes are lost, and restored from a backup and an export. Finally, a node is removed while another node has a
+// copy of its data.
 func TestVolumeSafety(t *testing.T) {
 	d := withBusybox(t, ownBed(t, "safety", 1, 2, ""))
 	volume := func(args ...string) string {
 		t.Helper()
-		return d.on(testbed.Client, "a passphrase\n", append([]string{"wherry", "volume"}, args...)...)
+		return d.on(testbed.Client, "", append([]string{"wherry", "volume"}, args...)...)
 	}
 	write := func(text string) {
 		t.Helper()
 		d.soon(testbed.Client, "", "wherry", "exec", "db-0", "--", "sh", "-c", "echo "+text+" >/data/file")
 	}
-	const file, secret = "/root/.kube/data.wherry", "--passphrase-file=-"
+	const file = "/root/.kube/data.tar"
 	d.on(testbed.Client, database, "wherry", "apply", "-f", "-")
 	write("one")
-	if out := volume("backup", "data-db-0", file, secret); !strings.Contains(out, "while it was") {
-		t.Errorf("the backup of a volume in use says %q", out)
-	}
+	volume("export", "data-db-0", file)
 	write("two")
 	from := strings.TrimSpace(d.on(testbed.Client, "", "wherry", "get", "pod", "db-0", "-o", "jsonpath={.spec.nodeName}"))
 	to := map[string]string{"n1": "n2", "n2": "n1"}[from]
 
-	d.refuses("already exists", "backup", "data-db-0", file, secret)
-	d.refuses("exists and has data", "restore", file, "data-db-0", secret)
-	d.refuses(`nodes "n9" not found`, "restore", file, "old", secret, "--node=n9")
-	d.refuses("wrong passphrase", "restore", file, "old", "--passphrase-file=/etc/hostname")
+	d.refuses("already exists", "export", "data-db-0", file)
+	d.refuses("is in use", "import", "data-db-0", file)
+	d.refuses(`nodes "n9" not found`, "import", "old", file, "--size=64Mi", "--node=n9")
 	d.refuses("in use by db-0", "move", "data-db-0", to)
 	d.refuses(`nodes "n9" not found`, "move", "data-db-0", "n9", "--evict")
 	d.refuses("no node has data", "undelete", "old")
@@ -94,7 +92,7 @@ func TestVolumeSafety(t *testing.T) {
 		d.says(testbed.Client, "retained, volume "+pv, "wherry", "volume", "list")
 		return pv
 	}
-	volume("restore", file, "old", secret, "--node="+to)
+	volume("import", "old", file, "--size=64Mi", "--node="+to)
 	released := strings.TrimSpace(d.on(testbed.Client, "", "wherry", "get", "pvc", "old", "-o", "jsonpath={.spec.volumeName}"))
 	setPolicy(released, "Retain")
 	d.on(testbed.Client, "", "wherry", "delete", "pvc/old")
@@ -144,9 +142,13 @@ func TestVolumeSafety(t *testing.T) {
 		t.Errorf("the list is\n%s", out)
 	}
 
-	const all = "/root/.kube/all.wherry"
+	const (
+		all    = "/root/.kube/all.wherry"
+		latest = "/root/.kube/latest.tar"
+		secret = "--passphrase-file=-"
+	)
 	d.on(testbed.Client, "a passphrase\n", "wherry", "cluster", "backup", all, secret)
-	volume("backup", "data-db-0", file, secret, "--force")
+	volume("export", "data-db-0", latest)
 	state, err := d.bed.ReadFile(testbed.Client, "/etc/wherry/kube/all.wherry")
 	if err != nil {
 		t.Fatal(err)
@@ -174,7 +176,7 @@ func TestVolumeSafety(t *testing.T) {
 	if err := d.bed.AwaitNodes(t.Context(), nodes...); err != nil {
 		t.Fatal(err)
 	}
-	d.soon(testbed.Client, "a passphrase\n", "wherry", "volume", "restore", file, "data-db-0", secret)
+	d.soon(testbed.Client, "", "wherry", "volume", "import", "data-db-0", latest)
 	d.has("db-0", "two")
 
 	// The claim's node is removed, and the other node has a copy.
@@ -182,7 +184,7 @@ func TestVolumeSafety(t *testing.T) {
 	to = map[string]string{"n1": "n2", "n2": "n1"}[from]
 	d.on(to, d.on(from, "", "sh", "-c", "sync; cat "+dir+"/image"), "sh", "-c", "mkdir "+dir+"; cat >"+dir+"/image")
 	d.on(testbed.Client, "", "wherry", "cluster", "nodes", "remove", from)
-	d.refuses("node "+to+" has data of the volume", "restore", file, "data-db-0", secret)
+	d.refuses("the node of claim data-db-0 is gone", "import", "data-db-0", latest)
 	out := d.on(testbed.Client, "", "sh", "-c", "wherry volume move data-db-0 "+to+" --evict 2>&1")
 	if !strings.Contains(out, "which may be older") {
 		t.Errorf("the move says %q", out)

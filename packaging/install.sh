@@ -89,7 +89,7 @@ uninstall_all() {
 	*) fail "PURGE=$PURGE: must be 1, or all to remove the data of claims too" ;;
 	esac
 	if [[ $PURGE == 1 && -n $(claims_in "$DESTDIR/var/lib/wherry") ]]; then
-		fail "/var/lib/wherry has the data of claims, so nothing was changed: back them up (wherry volume backup)," \
+		fail "/var/lib/wherry has the data of claims, so nothing was changed: back them up (wherry volume export)," \
 			"then \`make uninstall PURGE=all\` removes them for good"
 	fi
 	if [[ -n $DESTDIR ]]; then

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
@@ -161,11 +162,15 @@ func (c *volumeCommands) volumeExport() *cobra.Command {
 		Long: "Copy the files of a claim to this machine, with owners, modes, links, holes and extended attributes. A name that ends in " +
 			".tar, .tar.gz or .tgz is a new archive, - is standard output, and any other name is a new or empty directory. " +
 			"A directory needs GNU tar, and root for the owners.\n\n" +
-			"The copy shows one moment, like that of `wherry volume backup`. It is not encrypted.",
+			"The copy is crash-consistent, also while pods use the claim. If the node keeps its volumes on xfs or btrfs, it is made " +
+			"from a snapshot. Otherwise the node copies the volume on its disk first, and pods that write wait meanwhile, for at most " +
+			"--max-pause. If that is too short, or if the disk has no room for the copy, stop the pods first.\n\n" +
+			"The copy is not encrypted; those of `wherry backup` are.",
 		Example:           "  wherry volume export data data.tar.gz\n  sudo wherry volume export data /srv/data",
 		ValidArgsFunction: c.complete(claimsResource, ""),
 	}
-	pause := pauseFlag(cmd.Flags())
+	pause := cmd.Flags().Duration("max-pause", time.Minute,
+		"how long pods that use a volume may wait when they write, while it is copied on the disk of its node")
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
 		if entries, err := os.ReadDir(args[1]); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s already exists: choose another name", args[1])

@@ -32,7 +32,7 @@ func volumeCommand(s *session) *cobra.Command {
 			"They need the rights of an administrator. Other storage has tools of its own.",
 		Example: "  wherry volume list\n  wherry volume import data /srv/data\n  wherry volume move data n2",
 	}
-	root.AddCommand(c.volumeList(), c.volumeImport(), c.volumeExport(), c.volumeBackup(), c.volumeRestore(), c.volumeMove(),
+	root.AddCommand(c.volumeList(), c.volumeImport(), c.volumeExport(), c.volumeMove(),
 		c.volumeAdopt(), c.volumeUndelete(), c.volumePurge())
 	return root
 }

@@ -3,12 +3,16 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
+	"k8s.io/client-go/util/retry"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 )
@@ -99,4 +103,86 @@ func (v *volumes) done(t target, what string) {
 		what += "; its former data are in the trash, as " + t.claim.Name + claims.ReplacedSuffix
 	}
 	fmt.Fprintf(v.out, "claim %s/%s on node %s: %s\n", v.namespace, t.claim.Name, t.node, what)
+}
+
+// lost reports whether a node no longer belongs to the cluster.
+func (v *volumes) lost(ctx context.Context, node string) (bool, error) {
+	_, err := v.kube.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return true, nil
+	}
+	return false, err
+}
+
+// look returns an error if a node has no data of a volume, or if pods use the volume.
+func (v *volumes) look(ctx context.Context, node, volume string) error {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	data, _, err := v.node(node).Read(ctx, volume, 0)
+	if err != nil {
+		return err
+	}
+	return data.Close()
+}
+
+// update changes a volume, retrying on conflict.
+func (v *volumes) update(ctx context.Context, name string, change func(*corev1.PersistentVolume) *corev1.PersistentVolume) error {
+	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+		pv, err := v.kube.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
+		if err == nil {
+			_, err = v.kube.CoreV1().PersistentVolumes().Update(ctx, change(pv), metav1.UpdateOptions{})
+		}
+		return err
+	})
+}
+
+// classOf returns the class of a claim. If there is none, the result has no provisioner, and retains its volumes.
+func (v *volumes) classOf(ctx context.Context, claim *corev1.PersistentVolumeClaim) *storagev1.StorageClass {
+	class, err := claims.FindClass(claims.ClassOf(claim), func(name string) (*storagev1.StorageClass, error) {
+		class, err := v.kube.StorageV1().StorageClasses().Get(ctx, name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			return nil, nil
+		}
+		return class, err
+	})
+	if class == nil || err != nil {
+		return &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: claims.ClassOf(claim)}}
+	}
+	return class
+}
+
+// bind creates a claim, and the volume that it names, on a node. Pods that use the claim wait until fill has provided its
+// data. If that fails, claim and volume are deleted again. retain overrides the reclaim policy of the claim's class.
+func (v *volumes) bind(
+	ctx context.Context, claim *corev1.PersistentVolumeClaim, node string, retain bool, fill func(*corev1.PersistentVolume) error,
+) error {
+	class := v.classOf(ctx, claim)
+	claim, err := v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Create(ctx, claim, metav1.CreateOptions{})
+	if err != nil {
+		return err
+	}
+	pv := claims.LocalVolume(claim.Spec.VolumeName, claim, class, node)
+	if retain {
+		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+	}
+	metav1.SetMetaDataAnnotation(&pv.ObjectMeta, claims.HasData, "true")
+	pv, err = v.kube.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
+	if err == nil {
+		err = fill(pv)
+	}
+	if err == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second) // the command may have been interrupted
+	defer cancel()
+	undo := v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name,
+		*metav1.NewPreconditionDeleteOptions(string(claim.UID)))
+	if pv.UID != "" {
+		undo = errors.Join(undo,
+			v.kube.CoreV1().PersistentVolumes().Delete(ctx, pv.Name, *metav1.NewPreconditionDeleteOptions(string(pv.UID))))
+	}
+	if undo != nil {
+		return fmt.Errorf("%w (and then: delete claim %s again: %w)", err, claim.Name, undo)
+	}
+	return err
 }

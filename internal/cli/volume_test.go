@@ -15,7 +15,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
@@ -23,7 +22,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
 // cannedAPI answers a GET with the object or error for its path below /api/v1/, and otherwise with NotFound. It records
@@ -111,48 +109,6 @@ func wantError(t *testing.T, err error, words string) {
 	if err == nil || !strings.Contains(err.Error(), words) {
 		t.Errorf("error %v, want %q", err, words)
 	}
-}
-
-// TestRestoreKeepsLineage checks that the data of another volume never get the name of a volume that has lost its data.
-func TestRestoreKeepsLineage(t *testing.T) {
-	claim, pv := boundClaim()
-	const data = "nodes/n1/proxy/volumes/pvc-b"
-	notFound := apierr.NotFound("persistentvolumes", "pvc-b")
-	for name, tt := range map[string]struct {
-		node, data any
-		hasData    bool
-	}{
-		"lost data": {data: notFound},
-		"lost node": {node: apierr.NotFound("nodes", "n1"), data: "unreachable"},
-		"unused":    {data: "data", hasData: true},
-		"in use":    {data: apierr.Conflict("persistentvolumes", "pvc-b", nil), hasData: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			v, api, _ := cannedVolumes(t, map[string]any{
-				"namespaces/default/persistentvolumeclaims/data": claim, "persistentvolumes/pvc-b": pv, "nodes/n1": tt.node, data: tt.data,
-			})
-			_, err := v.restore(t.Context(), &statefile.ClaimFile{Claim: statefile.Claim{Volume: "pvc-a"}}, "default", "data", "")
-			if !tt.hasData {
-				wantError(t, err, "not a backup of the claim's volume pvc-b")
-			}
-			if apierrors.IsAlreadyExists(err) != tt.hasData || api.written() != "" {
-				t.Errorf("error %v, written: %s", err, api.written())
-			}
-		})
-	}
-}
-
-func TestBackupOfLostData(t *testing.T) {
-	claim, pv := boundClaim()
-	v, _, _ := cannedVolumes(t, map[string]any{"persistentvolumes/pvc-b": pv})
-	_, err := v.backup(t.Context(), claim, pv, nil, time.Minute, "")
-	wantError(t, err, "the data of claim data are missing on node n1")
-
-	claim, pv = boundClaim()
-	delete(pv.Annotations, claims.HasData)
-	v, _, _ = cannedVolumes(t, map[string]any{"persistentvolumes/pvc-b": pv})
-	_, err = v.backup(t.Context(), claim, pv, nil, time.Minute, "")
-	wantError(t, err, "no pod has used it yet")
 }
 
 func TestUndeleteReleasedVolume(t *testing.T) {

@@ -12,8 +12,3 @@ var cheap = seal.Cost{Passes: 1, Memory: 64}
 func WriteCheaply(path string, passphrase []byte, m Manifest, contents func(io.Writer) error) error {
 	return writeFile(path, passphrase, cheap, m, contents)
 }
-
-// WriteClaimCheaply is WriteClaim with a minimal key derivation cost.
-func WriteClaimCheaply(path string, passphrase []byte, c Claim, data io.Reader) error {
-	return writeClaim(path, passphrase, cheap, c, data)
-}

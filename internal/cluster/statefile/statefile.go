@@ -129,8 +129,8 @@ func WriteFile(path string, passphrase []byte, m Manifest, contents func(io.Writ
 	return writeFile(path, passphrase, seal.ProperCost(), m, contents)
 }
 
-func writeFile(path string, passphrase []byte, cost seal.Cost, manifest any, contents func(io.Writer) error) error {
-	about, err := json.Marshal(manifest)
+func writeFile(path string, passphrase []byte, cost seal.Cost, m Manifest, contents func(io.Writer) error) error {
+	about, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
@@ -191,8 +191,6 @@ func manifest(about []byte) (Manifest, error) {
 	switch err := json.Unmarshal(about, &m); {
 	case err != nil:
 		return m, seal.ErrArchiveBroken
-	case m.Format == 0 && m.Cluster == "":
-		return m, errors.New("it is a backup of a claim's data: restore it with `wherry volume restore`")
 	case m.Format > Format:
 		return m, seal.ErrNewerArchive
 	case m.Format != Format:

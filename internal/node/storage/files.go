@@ -79,7 +79,8 @@ func (s *Storage) ExportVolume(ctx context.Context, name string, pause time.Dura
 	var t *local.Tree
 	switch how {
 	case volumedata.Damaged:
-		return apierr.New(apierr.ErrInvalid, "the volume's file system is damaged: `wherry volume backup` copies it as it is")
+		return apierr.New(apierr.ErrInvalid, "the volume's file system is damaged (noded's log has the details): "+
+			"`wherry backup restore` restores a backup, and keeps the damaged data in the trash")
 	case local.Unused:
 		t, err = s.cfg.Local.Mount(ctx, name, nil)
 	default:

@@ -157,7 +157,7 @@ func (e *exam) volumes() {
 	}
 	if slices.Sort(missing); len(missing) > 0 {
 		e.warn("%s lacks the data of the claims %s, whose pods will wait: mount their disk there, or set volume-dir in "+
-			"/etc/wherry/noded.yaml and restart noded; if the disk is lost, use `wherry volume restore`", e.VolumeDir,
+			"/etc/wherry/noded.yaml and restart noded; if the disk is lost, use `wherry backup restore`", e.VolumeDir,
 			strings.Join(missing, ", "))
 	}
 }
