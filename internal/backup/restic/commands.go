@@ -109,6 +109,9 @@ type Snapshot struct {
 	Parent string
 }
 
+// ParentID returns Parent in the short form of ID.
+func (s Snapshot) ParentID() string { return s.Parent[:min(len(s.Parent), IDLength)] }
+
 // Snapshots lists the backups, the oldest first.
 func (r Repository) Snapshots(ctx context.Context) (list []Snapshot, err error) {
 	err = r.query(ctx, &list, "", "snapshots", "--json", "--no-lock")

@@ -48,35 +48,62 @@ func Load(s *store.Snapshot) (*Catalog, error) {
 	if err != nil || revision == 0 {
 		return nil, err
 	}
-	c := &Catalog{Config: config, Settings: settings.Read(s).Backup}
-	if c.Recovery, _, err = record.Read[*Recovery](s, RecoveryKey); err != nil {
+	recovery, _, err := record.Read[*Recovery](s, RecoveryKey)
+	if err != nil {
 		return nil, err
 	}
+	c := &Catalog{Config: config, Settings: settings.Read(s).Backup, Recovery: recovery}
+	if err := c.loadSeries(s); err != nil {
+		return nil, err
+	}
+	err = c.attachVolumes(s)
+	slices.SortFunc(c.Claims(), func(a, b *Entry) int { return strings.Compare(a.Name, b.Name) })
+	return c, err
+}
+
+// loadSeries adds an entry for the state, and for each stored series of the location.
+func (c *Catalog) loadSeries(s *store.Snapshot) error {
 	state := &Entry{Series: Series{Name: job.StateRepository}, since: c.Since}
 	state.backups, _ = claims.ParseSchedule(c.Settings.Schedule)
 	state.drill, _ = claims.ParseSchedule(c.Settings.DrillSchedule)
 	c.Entries = []*Entry{state}
-	open := map[types.UID]*Entry{}
 	for r := range s.Scan(Resource, c.ID, api.Key{}) {
-		e := state
-		if r.Name != state.Name {
-			e = &Entry{}
-			c.Entries = append(c.Entries, e)
+		series, err := record.Decode[Series](r)
+		if err != nil {
+			return err
 		}
-		if e.Series, err = record.Decode[Series](r); err != nil {
-			return nil, err
-		} else if !e.Closed {
+		if r.Name == job.StateRepository {
+			state.Series = series
+		} else {
+			c.Entries = append(c.Entries, &Entry{Series: series})
+		}
+	}
+	return nil
+}
+
+// attachVolumes connects each volume that is backed up with its open series, or with a new series.
+func (c *Catalog) attachVolumes(s *store.Snapshot) error {
+	open := map[types.UID]*Entry{}
+	for _, e := range c.Claims() {
+		if !e.Closed {
 			open[e.VolumeUID] = e
 		}
 	}
 	volumes, err := store.List[*corev1.PersistentVolume](s, "persistentvolumes", "")
 	for _, v := range volumes {
-		if claim := claimOf(s, v); claim != nil {
-			c.attach(s, open[v.UID], v, claim)
+		claim := claimOf(s, v)
+		if claim == nil {
+			continue
 		}
+		e := open[v.UID]
+		if e == nil {
+			e = &Entry{Series: Series{Name: c.unusedName(s, v, claim), VolumeUID: v.UID}}
+			c.Entries = append(c.Entries, e)
+		}
+		c.attach(e, v, claim)
+		e.overrideSchedule(annotatedSchedule(s, claim))
 	}
-	slices.SortFunc(c.Entries[1:], func(a, b *Entry) int { return strings.Compare(a.Name, b.Name) })
-	return c, err
+	return err
 }
 
 // claimOf returns the claim of a local volume, or nil if the volume is not backed up.
@@ -85,43 +112,86 @@ func claimOf(s *store.Snapshot, v *corev1.PersistentVolume) *corev1.PersistentVo
 	if ref == nil || claims.LocalNode(v) == "" {
 		return nil
 	}
-	claim, _ := s.Lookup(api.Key{Resource: "persistentvolumeclaims", Namespace: ref.Namespace,
-		Name: ref.Name}).(*corev1.PersistentVolumeClaim)
+	key := api.Key{Resource: "persistentvolumeclaims", Namespace: ref.Namespace, Name: ref.Name}
+	claim, _ := s.Lookup(key).(*corev1.PersistentVolumeClaim)
 	if claim == nil || claim.UID != ref.UID || claims.ForPod(claim) {
 		return nil
 	}
 	return claim
 }
 
-// attach connects a volume with its series e, or with a new series if e is nil.
-func (c *Catalog) attach(s *store.Snapshot, e *Entry, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) {
-	for n := 1; e == nil; n++ {
+// unusedName returns the name for the next series of a volume.
+func (c *Catalog) unusedName(
+	s *store.Snapshot, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim,
+) string {
+	for n := 1; ; n++ {
 		name := fmt.Sprintf("%s_%.100s_%s_%d", claim.Namespace, claim.Name, v.UID, n)
 		if _, taken := s.Get(c.Key(name)); !taken {
-			e = &Entry{Series: Series{Name: name, VolumeUID: v.UID}}
-			c.Entries = append(c.Entries, e)
-		}
-	}
-	e.Volume, e.Node, e.backups, e.drill = v, claims.Home(v), c.Entries[0].backups, c.Entries[0].drill
-	if e.since = c.Since; v.CreationTimestamp.After(e.since) {
-		e.since = v.CreationTimestamp.Time
-	}
-	e.Claim = &corev1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID, Labels: claim.Labels,
-			Annotations: claims.OwnAnnotations(claim)},
-		Spec: corev1.PersistentVolumeClaimSpec{AccessModes: claim.Spec.AccessModes, StorageClassName: new(claims.ClassOf(claim)),
-			Resources: corev1.VolumeResourceRequirements{Requests: v.Spec.Capacity}},
-	}
-	text := claim.Annotations[claims.BackupSchedule]
-	if ns := s.Lookup(api.Key{Resource: "namespaces", Name: claim.Namespace}); text == "" && ns != nil {
-		text = ns.GetAnnotations()[claims.BackupSchedule]
-	}
-	if own, ok := claims.ParseSchedule(text); ok {
-		if e.backups, e.annotated = own, true; own == nil {
-			e.drill = nil
+			return name
 		}
 	}
 }
+
+// attach makes e the current series of a volume, with the cluster's schedules.
+func (c *Catalog) attach(e *Entry, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) {
+	e.Volume = v
+	e.Node = claims.Home(v)
+	e.Claim = template(claim, v)
+	e.backups = c.State().backups
+	e.drill = c.State().drill
+	e.since = c.Since
+	if v.CreationTimestamp.After(c.Since) {
+		e.since = v.CreationTimestamp.Time
+	}
+}
+
+// template returns what is needed to create a claim again, with the capacity of its volume.
+func template(claim *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
+	return &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace:   claim.Namespace,
+			Name:        claim.Name,
+			UID:         claim.UID,
+			Labels:      claim.Labels,
+			Annotations: claims.OwnAnnotations(claim),
+		},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes:      claim.Spec.AccessModes,
+			StorageClassName: new(claims.ClassOf(claim)),
+			Resources:        corev1.VolumeResourceRequirements{Requests: v.Spec.Capacity},
+		},
+	}
+}
+
+// annotatedSchedule returns the schedule in the annotation of a claim or else of its namespace, or "".
+func annotatedSchedule(s *store.Snapshot, claim *corev1.PersistentVolumeClaim) string {
+	if text := claim.Annotations[claims.BackupSchedule]; text != "" {
+		return text
+	}
+	if namespace := s.Lookup(api.Key{Resource: "namespaces", Name: claim.Namespace}); namespace != nil {
+		return namespace.GetAnnotations()[claims.BackupSchedule]
+	}
+	return ""
+}
+
+// overrideSchedule replaces the schedule of backups, unless text is empty or invalid.
+func (e *Entry) overrideSchedule(text string) {
+	schedule, ok := claims.ParseSchedule(text)
+	if !ok {
+		return
+	}
+	e.backups = schedule
+	e.annotated = true
+	if schedule == nil {
+		e.drill = nil
+	}
+}
+
+// State returns the entry of the cluster's state.
+func (c *Catalog) State() *Entry { return c.Entries[0] }
+
+// Claims returns the entries of the present and former claims, ordered by name.
+func (c *Catalog) Claims() []*Entry { return c.Entries[1:] }
 
 // Find returns the entry with a name, or nil.
 func (c *Catalog) Find(name string) *Entry {

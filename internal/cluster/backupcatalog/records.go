@@ -1,6 +1,7 @@
-// Package backupcatalog is the catalog of the scheduled backups. A series is one restic repository, with the generations of one volume
-// or of the cluster's state. The catalog is stored in the Raft state beside the objects, so it is itself a part of each backup of the
-// state. The package also has the rules for when tasks are due, and which generations stay.
+// Package backupcatalog is the catalog of the scheduled backups. A series is one restic repository, with the
+// generations of one volume or of the cluster's state. The catalog is stored in the Raft state beside the
+// objects, so it is itself a part of each backup of the state. The package also has the rules for when tasks
+// are due, and which generations stay.
 package backupcatalog
 
 import (
@@ -8,8 +9,6 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -19,8 +18,6 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/seal"
-	"github.com/wherry-project/wherry/internal/cluster/record"
-	"github.com/wherry-project/wherry/internal/store"
 )
 
 // The resources of the records. No API serves them.
@@ -57,7 +54,8 @@ func (c Config) Password(name string) string {
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-// Key returns the key of a series. Each location has its own series, so a cluster can return to a former location.
+// Key returns the key of a series. Each location has its own series, so a cluster can return to a former
+// location.
 func (c Config) Key(name string) api.Key {
 	return api.Key{Resource: Resource, Namespace: c.ID, Name: name}
 }
@@ -67,16 +65,18 @@ type Series struct {
 	// Name is job.StateRepository, or NAMESPACE_CLAIM_VOLUMEUID_NUMBER.
 	Name      string    `json:"name"`
 	VolumeUID types.UID `json:"volumeUID,omitempty"`
-	// Claim has what is needed to create the claim again, and Node is where its data were. Claim is nil for the state.
+	// Claim has what is needed to create the claim again, and Node is where its data were. Claim is nil for
+	// the state.
 	Claim *corev1.PersistentVolumeClaim `json:"claim,omitempty"`
 	Node  string                        `json:"node,omitempty"`
 	// KeyID names the key for Config.Password. It is empty until the repository exists.
 	KeyID string `json:"keyID,omitempty"`
 	// Closed means that the volume continues in another series.
 	Closed bool `json:"closed,omitempty"`
-	// Locked means that a restic of this cluster may have died with a lock. Full means that the last backup found no space.
+	// Locked means that a restic of this cluster may have died with a lock.
 	Locked bool `json:"locked,omitempty"`
-	Full   bool `json:"full,omitempty"`
+	// Full means that the last backup found no space.
+	Full bool `json:"full,omitempty"`
 	// Generations are in the order of their creation, whatever the clock said.
 	Generations []Generation `json:"generations,omitempty"`
 	Backup      Task         `json:"backup,omitzero"`
@@ -98,7 +98,8 @@ type Task struct {
 	// Requested counts the requests of users. Done is its value when the last finished attempt began.
 	Requested uint64 `json:"requested,omitempty"`
 	Done      uint64 `json:"done,omitempty"`
-	// Tried and Succeeded are when the last attempt and the last success began. Failing is when the first attempt since then began.
+	// Tried and Succeeded are when the last attempt and the last success began. Failing is when the first
+	// attempt since then began.
 	Tried     time.Time `json:"tried,omitzero"`
 	Succeeded time.Time `json:"succeeded,omitzero"`
 	Failing   time.Time `json:"failing,omitzero"`
@@ -113,46 +114,17 @@ func (t Task) Pending() bool { return t.Requested > t.Done }
 
 // Finish records an attempt. before is the task when the attempt began.
 func (t *Task) Finish(before Task, began time.Time, note string, err error) {
-	t.Done, t.Tried, t.Note = before.Requested, began, note
-	if err == nil {
-		t.Succeeded, t.Failing, t.Failures, t.Error = began, time.Time{}, 0, ""
-	} else {
-		t.Failing, t.Failures, t.Error = cmp.Or(t.Failing, began), t.Failures+1, err.Error()
-	}
-}
-
-// Recovery is the remaining work after the cluster was restored from its repository.
-type Recovery struct {
-	// Nodes are the nodes in the backup. Awaited have not connected since: a blank machine may join under such a name.
-	Nodes   []string `json:"nodes"`
-	Awaited []string `json:"awaited"`
-	// Volumes names the volumes whose data may be lost.
-	Volumes []string `json:"volumes"`
-	// At is the time that the user asked for, or zero.
-	At time.Time `json:"at,omitzero"`
-}
-
-// Awaited reports whether a restored cluster is still waiting for a node.
-func Awaited(s *store.Snapshot, node string) bool {
-	r, _, err := record.Read[Recovery](s, RecoveryKey)
-	return err == nil && slices.Contains(r.Awaited, node)
-}
-
-// Restored returns the command that makes a restored state use a location, and recover the data of its volumes.
-func Restored(s *store.Snapshot, at time.Time, locate func(former restic.Location) restic.Location) (store.Command, error) {
-	c, _, err := record.Read[Config](s, ConfigKey)
+	t.Done = before.Requested
+	t.Tried = began
+	t.Note = note
 	if err != nil {
-		return store.Command{}, err
+		t.Failing = cmp.Or(t.Failing, began)
+		t.Failures++
+		t.Error = err.Error()
+		return
 	}
-	c.Location = locate(c.Location)
-	r := Recovery{At: at}
-	for n := range s.Scan("nodes", "", api.Key{}) {
-		r.Nodes, r.Awaited = append(r.Nodes, n.Name), append(r.Awaited, n.Name)
-	}
-	for v := range s.Scan("persistentvolumes", "", api.Key{}) {
-		r.Volumes = append(r.Volumes, v.Name)
-	}
-	config, err1 := record.Put(ConfigKey, c, store.Cond{})
-	recovery, err2 := record.Put(RecoveryKey, r, store.Cond{})
-	return store.Command{Changes: []store.Change{config, recovery}}, errors.Join(err1, err2)
+	t.Succeeded = began
+	t.Failing = time.Time{}
+	t.Failures = 0
+	t.Error = ""
 }

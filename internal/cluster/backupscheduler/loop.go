@@ -4,15 +4,11 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
@@ -22,11 +18,9 @@ import (
 const (
 	// maxTasks limits the tasks that run at the same time, except for restores and long tasks.
 	maxTasks = 4
-	// longAfter is when a task counts as long. Beside a long backup, such as a first upload that takes days, its node runs one backup
-	// of another namespace.
+	// longAfter is when a task counts as long. Beside a long backup, such as a first upload that takes days,
+	// its node runs one backup of another namespace.
 	longAfter = 5 * time.Minute
-	// remindEvery is how often the Event about a lasting problem is repeated.
-	remindEvery = 50 * time.Minute
 	// waitInterval is the delay after errWaiting.
 	waitInterval = 2 * time.Second
 )
@@ -37,7 +31,7 @@ var errWaiting = errors.New("waiting")
 // task is one piece of work. It records its own result; an error means that it has to be repeated.
 type task struct {
 	id string
-	// needs names what the task needs for itself alone: series, and its turn among similar tasks.
+	// needs names what the task needs exclusively: series, and its turn among similar tasks.
 	needs []string
 	// node is set for the backups of volumes.
 	node string
@@ -46,22 +40,30 @@ type task struct {
 	run    func(context.Context) error
 	// obsolete, if not nil, reports whether the running task is no longer wanted.
 	obsolete func(view) bool
-	cancel   func()
-	began    time.Time
+
+	// The loop sets cancel and began when it starts the task.
+	cancel func()
+	began  time.Time
+}
+
+func (t task) conflictsWith(other task) bool {
+	return slices.ContainsFunc(t.needs, func(need string) bool { return slices.Contains(other.needs, need) })
 }
 
 // loop is the state of Run.
 type loop struct {
 	*Scheduler
-	tasks    sync.WaitGroup
-	reminded map[string]time.Time
+	tasks sync.WaitGroup
 
-	mu      sync.Mutex // held from reading the state until its tasks have started, so that no task starts from an outdated state
+	// mu is held from reading the state until its tasks have started, so that no task starts from an
+	// outdated state.
+	mu      sync.Mutex
 	running map[string]task
 	delays  map[string]delay
 	wake    func()
 }
 
+// delay holds back a task that has failed or has to wait.
 type delay struct {
 	failures int
 	until    time.Time
@@ -71,16 +73,18 @@ type delay struct {
 func (a *Scheduler) Run(ctx context.Context) error {
 	l := &loop{Scheduler: a, running: map[string]task{}, delays: map[string]delay{}}
 	defer l.tasks.Wait()
+	var sent reminders
 	for ctx.Err() == nil {
 		waiting, stop := context.WithCancel(ctx)
-		switch v, next, err := l.step(ctx, stop); {
-		case err == errNotConfigured: //nolint:errorlint // errors.Is would compare only the kinds
-			v.await(waiting, backupcatalog.ConfigResource)
+		v, next, err := l.step(ctx, stop)
+		switch {
 		case err != nil:
 			a.Log.Warn("read the catalog of backups failed", "err", err)
 			wake.Sleep(ctx, 10*time.Second)
+		case v.Catalog == nil:
+			v.await(waiting, backupcatalog.ConfigResource)
 		default:
-			l.remind(v)
+			sent = sent.send(v)
 			timer := time.AfterFunc(next, stop)
 			v.await(waiting, backupcatalog.ConfigResource, backupcatalog.Resource, "persistentvolumes")
 			timer.Stop()
@@ -90,69 +94,90 @@ func (a *Scheduler) Run(ctx context.Context) error {
 	return nil
 }
 
-// step starts the tasks that can start, and returns the time until the next step. The end of a task calls wakeUp.
+// step starts the tasks that can start, and returns the time until the next step. The end of a task calls
+// wakeUp.
 func (l *loop) step(ctx context.Context, wakeUp func()) (view, time.Duration, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.wake = wakeUp
-	v, err := l.view(ctx, store.At{Level: store.Any})
-	if err != nil {
+	v, err := l.load(ctx, store.Any)
+	if err != nil || v.Catalog == nil {
 		return v, 0, err
 	}
-	next, planned := v.now.Truncate(time.Minute).Add(time.Minute).Sub(v.now), v.plan()
-	maps.DeleteFunc(l.delays, func(id string, _ delay) bool {
-		return !slices.ContainsFunc(planned, func(t task) bool { return t.id == id })
-	})
 	for _, t := range l.running {
 		if t.obsolete != nil && t.obsolete(v) {
 			t.cancel()
 		}
 	}
-	reserved := map[string]bool{}
+	nextMinute := v.now.Truncate(time.Minute).Add(time.Minute).Sub(v.now)
+	return v, min(nextMinute, l.scheduleLocked(ctx, plan(v))), nil
+}
+
+// scheduleLocked starts the planned tasks that can start, and returns the time until the first delay ends.
+func (l *loop) scheduleLocked(ctx context.Context, planned []task) time.Duration {
+	maps.DeleteFunc(l.delays, func(id string, _ delay) bool {
+		return !slices.ContainsFunc(planned, func(t task) bool { return t.id == id })
+	})
+	next := time.Duration(math.MaxInt64)
+	var urgent []task // later tasks must not take what these are waiting for
 	for _, t := range planned {
 		if wait := time.Until(l.delays[t.id].until); wait > 0 {
 			next = min(next, wait)
 			continue
 		}
-		if !slices.ContainsFunc(t.needs, func(n string) bool { return reserved[n] }) && l.freeLocked(t) {
-			l.startLocked(ctx, t)
+		if !slices.ContainsFunc(urgent, t.conflictsWith) {
+			l.admitLocked(ctx, t)
 		}
-		for _, n := range t.needs {
-			reserved[n] = reserved[n] || t.urgent
+		if t.urgent {
+			urgent = append(urgent, t)
 		}
 	}
-	return v, next, nil
+	return next
 }
 
-// freeLocked reports whether a task can start.
-func (l *loop) freeLocked(t task) bool {
-	free := t.urgent || l.hasRoomLocked(t.node)
-	for _, other := range l.running {
-		if slices.ContainsFunc(t.needs, func(n string) bool { return slices.Contains(other.needs, n) }) {
-			// A restore that fails over and over must not keep cancelling the backups of its source.
-			if free = false; t.urgent && !other.urgent && l.delays[t.id].failures == 0 {
+// admitLocked starts a task if nothing is in its way. An urgent task cancels the ordinary tasks in its way.
+func (l *loop) admitLocked(ctx context.Context, t task) {
+	blockers := l.conflictingLocked(t)
+	// A restore that fails over and over must not keep cancelling the backups of its source.
+	if t.urgent && l.delays[t.id].failures == 0 {
+		for _, other := range blockers {
+			if !other.urgent {
 				other.cancel()
 			}
 		}
 	}
-	return free
+	if len(blockers) == 0 && (t.urgent || l.hasRoomLocked(t.node)) {
+		l.startLocked(ctx, t)
+	}
+}
+
+func (l *loop) conflictingLocked(t task) []task {
+	var conflicting []task
+	for _, other := range l.running {
+		if t.conflictsWith(other) {
+			conflicting = append(conflicting, other)
+		}
+	}
+	return conflicting
 }
 
 // hasRoomLocked reports whether the cluster and, unless it is "", a node can take another task.
 func (l *loop) hasRoomLocked(node string) bool {
-	recent, onNode := 0, 0
+	var recent, onNode, recentOnNode int
 	for _, t := range l.running {
-		long := time.Since(t.began) >= longAfter
-		if !long {
+		isRecent := time.Since(t.began) < longAfter
+		isOnNode := node != "" && t.node == node
+		if isRecent {
 			recent++
 		}
-		if node != "" && t.node == node {
-			if onNode++; !long || onNode > 1 {
-				return false
-			}
+		if isOnNode {
+			onNode++
+		}
+		if isRecent && isOnNode {
+			recentOnNode++
 		}
 	}
-	return recent < maxTasks
+	return recent < maxTasks && recentOnNode == 0 && onNode <= 1
 }
 
 func (l *loop) startLocked(ctx context.Context, t task) {
@@ -161,36 +186,23 @@ func (l *loop) startLocked(ctx context.Context, t task) {
 	l.running[t.id] = t
 	l.tasks.Go(func() {
 		defer t.cancel()
-		err := t.run(ctx)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.running, t.id)
-		switch n := l.delays[t.id].failures; {
-		case errors.Is(err, errWaiting):
-			l.delays[t.id] = delay{n, time.Now().Add(waitInterval)}
-		case err != nil && ctx.Err() == nil:
-			l.delays[t.id] = delay{n + 1, time.Now().Add(backoff.Delay(time.Second, 5*time.Minute, n))}
-			l.Log.Warn("backup task failed; retrying", "task", t.id, "err", err)
-		}
-		l.wake()
+		l.finish(ctx, t, t.run(ctx))
 	})
 }
 
-// remind records an Event for each problem that is new, or has lasted since its last Event.
-func (l *loop) remind(v view) {
-	reminded := map[string]time.Time{}
-	for _, e := range v.Entries {
-		var about api.Object = e.Claim
-		if e.Claim == nil {
-			about = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: settings.Key.Namespace, Name: settings.Key.Name}}
-		}
-		for _, p := range v.Problems(e, v.now) {
-			if reminded[p.Message] = l.reminded[p.Message]; time.Since(reminded[p.Message]) >= remindEvery {
-				reminded[p.Message] = time.Now()
-				l.Event(about, corev1.EventTypeWarning, p.Reason, p.Message)
-				l.Log.Warn("backups need attention", "problem", p.Message)
-			}
-		}
+// finish notes the end of a task, and delays its repetition.
+func (l *loop) finish(ctx context.Context, t task, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.running, t.id)
+	failures := l.delays[t.id].failures
+	switch {
+	case errors.Is(err, errWaiting):
+		l.delays[t.id] = delay{failures: failures, until: time.Now().Add(waitInterval)}
+	case err != nil && ctx.Err() == nil:
+		wait := backoff.Delay(time.Second, 5*time.Minute, failures)
+		l.delays[t.id] = delay{failures: failures + 1, until: time.Now().Add(wait)}
+		l.Log.Warn("backup task failed; retrying", "task", t.id, "err", err)
 	}
-	l.reminded = reminded
+	l.wake()
 }

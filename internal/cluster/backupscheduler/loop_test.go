@@ -26,14 +26,13 @@ func TestLongBackupSharesItsNode(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			next := view{snap: snap, Catalog: &backupcatalog.Catalog{Entries: []*backupcatalog.Entry{{}, e}}}.planBackups()[0]
+			next := planBackups(view{snap: snap, Catalog: &backupcatalog.Catalog{Entries: []*backupcatalog.Entry{{}, e}}})[0]
 			next.run = func(ctx context.Context) error { <-ctx.Done(); return nil }
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			if free := l.freeLocked(next); free != want {
-				t.Fatalf("a backup of %s on %s can start: %v", namespace, node, free)
-			} else if free {
-				l.startLocked(t.Context(), next)
+			l.admitLocked(t.Context(), next)
+			if _, started := l.running[next.id]; started != want {
+				t.Fatalf("a backup of %s on %s has started: %v", namespace, node, started)
 			}
 		}
 		start(true, "n1", "photos")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -21,129 +20,134 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// recover takes the next steps after the cluster was restored from its repository. A volume is restored when its node is back
-// without its data, or on another node when its node has left the cluster.
+// recovery is one step of the work after the cluster was restored from its repository. A volume is restored
+// when its node is back without its data, or on another node when its node has left the cluster.
+type recovery struct {
+	view
+	// usable are the ready nodes. awaited are the nodes of the backup that have not connected since.
+	usable, awaited []*corev1.Node
+	placer          *placer
+}
+
+// recover takes the next steps of the recovery. It returns nil only when the recovery is complete.
 func (v view) recover(ctx context.Context) error {
-	nodes, err := store.List[*corev1.Node](v.snap, "nodes", "")
+	r, err := newRecovery(v)
 	if err != nil {
 		return err
 	}
+	var errs []error
+	if r.allReplaced() {
+		errs = append(errs, r.deleteAwaited(ctx))
+	}
 	next := backupcatalog.Recovery{Nodes: v.Recovery.Nodes, At: v.Recovery.At}
-	var usable, lost []*corev1.Node
-	newcomers := 0
-	for _, n := range nodes {
-		switch _, connected := v.LastHeartbeat(n.Name); {
-		case !connected && slices.Contains(v.Recovery.Awaited, n.Name):
-			if next.Awaited = append(next.Awaited, n.Name); !placement.NodeReady(n) {
-				lost = append(lost, n)
-			}
-		case placement.NodeReady(n):
-			if usable = append(usable, n); !slices.Contains(next.Nodes, n.Name) {
-				newcomers++
-			}
-		}
+	for _, n := range r.awaited {
+		next.Awaited = append(next.Awaited, n.Name)
 	}
-	if len(lost) == len(next.Awaited) && newcomers >= len(lost) { // each missing node has a successor under another name
-		for _, n := range lost {
-			v.Event(n, corev1.EventTypeWarning, "NodeReplaced",
-				"the node has not returned to the restored cluster, and a new node has joined")
-			err = errors.Join(err, apierr.IgnoreNotFound(v.Writer.Delete(ctx, api.Key{Resource: "nodes", Name: n.Name},
-				metav1.DeleteOptions{})))
-		}
-	}
-	p := v.newPlacer(usable)
-	for _, e := range v.Entries {
-		if e.Volume == nil || !slices.Contains(v.Recovery.Volumes, e.Volume.Name) {
+	for _, e := range v.Claims() {
+		if !v.Recovering(e) {
 			continue
 		}
-		failed := v.recoverVolume(ctx, e, p)
-		if failed != nil {
-			next.Volumes = append(next.Volumes, e.Volume.Name)
+		err := r.recoverVolume(ctx, e)
+		if err == nil {
+			continue
 		}
-		if failed != nil && !errors.Is(failed, errWaiting) {
-			v.Event(e.Claim, corev1.EventTypeWarning, "RestoreFailed", failed.Error())
-			err = errors.Join(err, failed)
+		next.Volumes = append(next.Volumes, e.Volume.Name)
+		if !errors.Is(err, errWaiting) {
+			v.Event(e.Claim, corev1.EventTypeWarning, "RestoreFailed", err.Error())
+			errs = append(errs, err)
 		}
 	}
-	if left := len(next.Awaited) + len(next.Volumes); left == 0 {
+	if next.Remaining() == 0 {
 		return record.Delete(ctx, v.Store, backupcatalog.RecoveryKey)
-	} else if left < len(v.Recovery.Awaited)+len(v.Recovery.Volumes) {
-		err = errors.Join(err, record.Update(ctx, v.Store, backupcatalog.RecoveryKey, next, func(r *backupcatalog.Recovery) { *r = next }))
 	}
-	return cmp.Or(err, errWaiting)
+	if next.Remaining() < v.Recovery.Remaining() {
+		replace := func(stored *backupcatalog.Recovery) { *stored = next }
+		errs = append(errs, record.Update(ctx, v.Store, backupcatalog.RecoveryKey, next, replace))
+	}
+	return cmp.Or(errors.Join(errs...), errWaiting)
+}
+
+func newRecovery(v view) (*recovery, error) {
+	nodes, err := store.List[*corev1.Node](v.snap, "nodes", "")
+	if err != nil {
+		return nil, err
+	}
+	r := &recovery{view: v}
+	for _, n := range nodes {
+		_, connected := v.LastHeartbeat(n.Name)
+		switch {
+		case !connected && slices.Contains(v.Recovery.Awaited, n.Name):
+			r.awaited = append(r.awaited, n)
+		case placement.NodeReady(n):
+			r.usable = append(r.usable, n)
+		}
+	}
+	r.placer = newPlacer(v, r.usable)
+	return r, nil
+}
+
+// allReplaced reports whether every awaited node is down, and has a successor under another name.
+func (r *recovery) allReplaced() bool {
+	newcomers := 0
+	for _, n := range r.usable {
+		if !slices.Contains(r.Recovery.Nodes, n.Name) {
+			newcomers++
+		}
+	}
+	return newcomers >= len(r.awaited) && !slices.ContainsFunc(r.awaited, placement.NodeReady)
+}
+
+func (r *recovery) deleteAwaited(ctx context.Context) error {
+	var errs []error
+	for _, n := range r.awaited {
+		r.Event(n, corev1.EventTypeWarning, "NodeReplaced",
+			"the node has not returned to the restored cluster, and a new node has joined")
+		err := r.Writer.Delete(ctx, api.Key{Resource: "nodes", Name: n.Name}, metav1.DeleteOptions{})
+		errs = append(errs, apierr.IgnoreNotFound(err))
+	}
+	return errors.Join(errs...)
 }
 
 // recoverVolume requests the restore of a volume if its data are lost.
-func (v view) recoverVolume(ctx context.Context, e *backupcatalog.Entry, p *placer) error {
-	node := e.Node
-	switch _, exists := v.snap.Get(api.Key{Resource: "nodes", Name: node}); {
-	case !exists:
-		if node = p.place(e); node == "" {
-			return fmt.Errorf("node %s is gone, and no other node has %s free: join another node", e.Node, e.Volume.Spec.Capacity.Storage())
+func (r *recovery) recoverVolume(ctx context.Context, e *backupcatalog.Entry) error {
+	if !r.hasNode(e.Node) {
+		successor := r.placer.place(e)
+		if successor == "" {
+			return fmt.Errorf("node %s is gone, and no other node has %s free: join another node",
+				e.Node, e.Volume.Spec.Capacity.Storage())
 		}
-	case !slices.ContainsFunc(p.nodes, func(n *corev1.Node) bool { return n.Name == node }):
-		return errWaiting
-	case e.Volume.Annotations[claims.RestoreFrom] != "":
-		return nil
-	default:
-		if has, err := v.hasData(ctx, e); has || err != nil {
-			return err
-		}
+		return r.requestRestore(ctx, e, successor)
 	}
-	source, g, err := v.choose(ctx, v.Recovery.At, "", func(o *backupcatalog.Entry) bool { return o.VolumeUID == e.VolumeUID })
+	if !slices.ContainsFunc(r.usable, func(n *corev1.Node) bool { return n.Name == e.Node }) {
+		return errWaiting
+	}
+	if e.Volume.Annotations[claims.RestoreFrom] != "" {
+		return nil
+	}
+	if has, err := r.hasData(ctx, e); has || err != nil {
+		return err
+	}
+	return r.requestRestore(ctx, e, e.Node)
+}
+
+func (r *recovery) hasData(ctx context.Context, e *backupcatalog.Entry) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return r.Transport.HasData(ctx, e.Node, claims.Handle(e.Volume))
+}
+
+// requestRestore marks a volume to be restored on a node from its newest backup, if it has any.
+func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry, node string) error {
+	sameVolume := func(other *backupcatalog.Entry) bool { return other.VolumeUID == e.VolumeUID }
+	source, g, err := r.choose(ctx, r.Recovery.At, "", sameVolume)
 	if errors.Is(err, apierr.ErrNotFound) {
-		v.Event(e.Claim, corev1.EventTypeWarning, "RestoreFailed", "the volume has no backup: delete the claim and its pods to begin "+
-			"with an empty volume, or use `wherry backup restore` or `wherry volume import`")
+		r.Event(e.Claim, corev1.EventTypeWarning, "RestoreFailed",
+			"the volume has no backup: delete the claim and its pods to begin with an empty volume, "+
+				"or use `wherry backup restore` or `wherry volume import`")
 		return nil
 	} else if err != nil {
 		return err
 	}
-	_, err = v.Writer.Update(ctx, claims.Restoring(e.Volume, node, source.Name, g.ID))
+	_, err = r.Writer.Update(ctx, claims.Restoring(e.Volume, node, source.Name, g.ID))
 	return err
-}
-
-func (v view) hasData(ctx context.Context, e *backupcatalog.Entry) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	return v.Transport.HasData(ctx, e.Node, claims.Handle(e.Volume))
-}
-
-// placer selects nodes for the volumes of lost nodes.
-type placer struct {
-	nodes []*corev1.Node
-	used  map[string]int64
-	// successors maps lost nodes to the nodes that get their volumes, which pods may need together.
-	successors map[string]string
-}
-
-func (v view) newPlacer(nodes []*corev1.Node) *placer {
-	p := &placer{nodes, map[string]int64{}, map[string]string{}}
-	for _, e := range v.Entries {
-		if e.Volume == nil {
-			continue
-		}
-		p.used[e.Node] += e.Volume.Spec.Capacity.Storage().Value()
-		if stored, _, err := record.Read[backupcatalog.Series](v.snap, v.Key(e.Name)); err == nil && stored.Node != e.Node {
-			p.successors[stored.Node] = e.Node // placed by an earlier step
-		}
-	}
-	return p
-}
-
-// place returns a node with room for a volume, or "".
-func (p *placer) place(e *backupcatalog.Entry) (best string) {
-	size := e.Volume.Spec.Capacity.Storage().Value()
-	most := size
-	for _, n := range p.nodes {
-		room, _ := claims.LocalRoom(n, p.used[n.Name])
-		if room >= size && n.Name == p.successors[e.Node] {
-			room = math.MaxInt64
-		}
-		if room >= most && !n.Spec.Unschedulable {
-			best, most = n.Name, room
-		}
-	}
-	p.used[best] += size
-	p.successors[e.Node] = cmp.Or(p.successors[e.Node], best)
-	return best
 }

@@ -2,10 +2,10 @@ package backupscheduler
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -17,38 +17,84 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// generations returns the generations that the repository of a series has now.
-func (v view) generations(ctx context.Context, e *backupcatalog.Entry) ([]backupcatalog.Generation, error) {
-	list, err := v.withPassphrase(e.Name).Snapshots(ctx)
-	if errors.Is(err, restic.ErrMissing) { // only this series is missing, or the disk
-		err = v.verify(ctx)
-	}
-	all, _ := backupcatalog.Merge(e.Generations, list, v.now)
-	return all, err
+// stateFile is the name of the state in its snapshots.
+const stateFile = "state.gz"
+
+// backupState backs up the cluster's state, and records the result.
+func (v view) backupState(ctx context.Context, e *backupcatalog.Entry) error {
+	r, err := v.saveState(ctx, e)
+	r.Fail(err)
+	return v.finishBackup(ctx, e, r, v.clock(), err)
 }
 
-// ReadState reads a backup of the state: the newest up to a time that accept, if not nil, accepts. A zero time means no limit.
+func (v view) saveState(ctx context.Context, e *backupcatalog.Entry) (job.Result, error) {
+	if err := v.verify(ctx); err != nil {
+		return job.Result{}, err
+	}
+	if _, err := v.prepare(ctx, e); err != nil {
+		return job.Result{}, err
+	}
+	src, err := v.Source(ctx)
+	if err != nil {
+		return job.Result{}, err
+	}
+	from, to := io.Pipe()
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	defer from.Close()
+	writing.Go(func() { to.CloseWithError(src.WriteStream(to)) })
+	stream := restic.Source{Stream: from, File: stateFile, Tag: job.ClusterTag + v.Cluster}
+	summary, err := v.withOwnKey(e).Backup(ctx, stream)
+	return job.Result{
+		Snapshot: summary,
+		Used:     summary.Bytes,
+		Note:     fmt.Sprint("revision ", src.State.Revision()),
+	}, err
+}
+
+// ReadState reads a backup of the state: the newest up to a time that accept, if not nil, accepts. A zero
+// time means no limit.
 func ReadState(
 	ctx context.Context, r restic.Repository, kinds api.Catalog, at time.Time, accept func(*store.Snapshot) bool,
-) (b *statefile.Backup, err error) {
+) (*statefile.Backup, error) {
 	r.Name = job.StateRepository
-	list, err := r.Snapshots(ctx)
+	return states{repository: r, address: r.Location.Address, kinds: kinds}.newest(ctx, at, accept)
+}
+
+// states reads the backups in the state's repository.
+type states struct {
+	repository repository
+	address    string
+	kinds      api.Catalog
+}
+
+// newest implements ReadState.
+func (s states) newest(ctx context.Context, at time.Time, accept func(*store.Snapshot) bool) (*statefile.Backup, error) {
+	list, err := s.repository.Snapshots(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range slices.Backward(list) {
-		if !at.IsZero() && s.Time.Truncate(time.Second).After(at) {
+	for _, snapshot := range slices.Backward(list) {
+		if !at.IsZero() && snapshot.Time.Truncate(time.Second).After(at) {
 			continue
 		}
-		if err := r.Dump(ctx, s.ID, "/"+stateFile, func(state io.Reader) (err error) {
-			b, err = statefile.ReadStream(state, api.NewCodec(kinds, 0))
-			return err
-		}); err != nil {
-			return nil, fmt.Errorf("read the state of %s (--at selects an earlier backup): %w", s.Time.Format(time.RFC3339), err)
+		b, err := s.read(ctx, snapshot.ID)
+		if err != nil {
+			date := snapshot.Time.Format(time.RFC3339)
+			return nil, fmt.Errorf("read the state of %s (--at selects an earlier backup): %w", date, err)
 		}
 		if accept == nil || accept(b.State.Snapshot()) {
 			return b, nil
 		}
 	}
-	return nil, apierr.New(apierr.ErrNotFound, "%s has no such backup of the cluster's state", r.Location.Address)
+	return nil, apierr.New(apierr.ErrNotFound, "%s has no such backup of the cluster's state", s.address)
+}
+
+func (s states) read(ctx context.Context, snapshot string) (*statefile.Backup, error) {
+	var b *statefile.Backup
+	err := s.repository.Dump(ctx, snapshot, "/"+stateFile, func(state io.Reader) (err error) {
+		b, err = statefile.ReadStream(state, api.NewCodec(s.kinds, 0))
+		return err
+	})
+	return b, err
 }

@@ -1,0 +1,68 @@
+package backupcatalog
+
+import (
+	"slices"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// Recovery is the remaining work after the cluster was restored from its repository.
+type Recovery struct {
+	// Nodes are the nodes in the backup.
+	Nodes []string `json:"nodes"`
+	// Awaited are the Nodes that have not connected since: a blank machine may join under such a name.
+	Awaited []string `json:"awaited"`
+	// Volumes names the volumes whose data may be lost.
+	Volumes []string `json:"volumes"`
+	// At is the time that the user asked for, or zero.
+	At time.Time `json:"at,omitzero"`
+}
+
+// Remaining returns the number of nodes and volumes that the recovery is waiting for.
+func (r Recovery) Remaining() int { return len(r.Awaited) + len(r.Volumes) }
+
+// Recovering reports whether the data of a series' volume may have been lost with the former cluster.
+func (c *Catalog) Recovering(e *Entry) bool {
+	return c.Recovery != nil && e.Volume != nil && slices.Contains(c.Recovery.Volumes, e.Volume.Name)
+}
+
+// Awaited reports whether a restored cluster is still waiting for a node.
+func Awaited(s *store.Snapshot, node string) bool {
+	r, _, err := record.Read[Recovery](s, RecoveryKey)
+	return err == nil && slices.Contains(r.Awaited, node)
+}
+
+// Restored returns the command that makes a restored state use a location, and recover the data of its
+// volumes.
+func Restored(
+	s *store.Snapshot, at time.Time, locate func(former restic.Location) restic.Location,
+) (store.Command, error) {
+	config, _, err := record.Read[Config](s, ConfigKey)
+	if err != nil {
+		return store.Command{}, err
+	}
+	config.Location = locate(config.Location)
+	putConfig, err := record.Put(ConfigKey, config, store.Cond{})
+	if err != nil {
+		return store.Command{}, err
+	}
+	nodes := namesOf(s, "nodes")
+	recovery := Recovery{Nodes: nodes, Awaited: nodes, Volumes: namesOf(s, "persistentvolumes"), At: at}
+	putRecovery, err := record.Put(RecoveryKey, recovery, store.Cond{})
+	if err != nil {
+		return store.Command{}, err
+	}
+	return store.Command{Changes: []store.Change{putConfig, putRecovery}}, nil
+}
+
+func namesOf(s *store.Snapshot, resource string) []string {
+	var names []string
+	for r := range s.Scan(resource, "", api.Key{}) {
+		names = append(names, r.Name)
+	}
+	return names
+}

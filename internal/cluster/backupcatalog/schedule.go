@@ -1,0 +1,80 @@
+package backupcatalog
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/robfig/cron/v3"
+
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
+)
+
+const (
+	// minInterval limits how often the annotation of a user can cause a backup.
+	minInterval = 30 * time.Minute
+	// retentionInterval is the least time between two removals of old generations.
+	retentionInterval = 12 * time.Hour
+)
+
+// due reports whether a task is to start. Retries begin after firstRetry, and become rarer until the schedule
+// comes first.
+func (t Task) due(schedule cron.Schedule, since time.Time, firstRetry time.Duration, now time.Time) bool {
+	if schedule == nil {
+		return false
+	}
+	last := cmp.Or(t.Tried, since)
+	scheduled := !schedule.Next(last.Local()).After(now)
+	return scheduled || wallclock.Ahead(last, now) || t.retryDue(firstRetry, now)
+}
+
+func (t Task) retryDue(first time.Duration, now time.Time) bool {
+	return t.Failures > 0 && now.Sub(t.Tried).Abs() >= backoff.Delay(first, 64*first, t.Failures-1)
+}
+
+// OptedOut reports whether an annotation turns the backups of a claim off.
+func (e *Entry) OptedOut() bool { return e.annotated && e.backups == nil }
+
+// NextBackup returns the next time on the schedule, now while a backup is due or running, or zero.
+func (e *Entry) NextBackup(now time.Time) time.Time {
+	switch {
+	case e.Backup.Pending() || e.BackupDue(now):
+		return now
+	case e.backups == nil:
+		return time.Time{}
+	default:
+		return e.backups.Next(now.Local())
+	}
+}
+
+// BackupDue reports whether the schedule or a failure calls for a backup.
+func (e *Entry) BackupDue(now time.Time) bool {
+	tooSoon := e.annotated && now.Sub(e.Backup.Tried).Abs() < minInterval
+	return !tooSoon && e.Backup.due(e.backups, e.since, 5*time.Minute, now)
+}
+
+// DrillDue is like BackupDue for a drill.
+func (e *Entry) DrillDue(now time.Time) bool {
+	return len(e.Generations) > 0 && e.Drill.due(e.drill, e.Generations[0].Time, time.Hour, now)
+}
+
+// MayExpire reports whether generations may be removed: not after a failed backup or drill, when an old
+// generation may be the only good copy, and not after the end of the series.
+func (e *Entry) MayExpire() bool { return e.Current() && e.Backup.Failures == 0 && e.Drill.Error == "" }
+
+// RetentionDue reports whether old generations are to be removed, or the remains of a backup that has filled
+// the location.
+func (e *Entry) RetentionDue(now time.Time) bool {
+	hasWork := e.Full || e.MayExpire() && len(e.Generations) > 0
+	switch {
+	case !hasWork:
+		return false
+	case e.Retention.Failures > 0:
+		return e.Retention.retryDue(20*time.Minute, now)
+	case e.Full:
+		return true
+	default:
+		last := e.Retention.Tried
+		return e.Backup.Tried.Sub(last).Abs() >= retentionInterval && now.Sub(last).Abs() >= retentionInterval
+	}
+}

@@ -1,0 +1,79 @@
+package backupscheduler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+)
+
+// backupVolumes backs up volumes of one node together, and records the result of each.
+func (v view) backupVolumes(ctx context.Context, group []*backupcatalog.Entry) error {
+	var errs []error
+	var ready []*backupcatalog.Entry
+	j := job.Job{Kind: job.Backup}
+	for _, e := range group {
+		prepared, err := v.prepareVolume(ctx, e)
+		if err != nil {
+			errs = append(errs, v.finishBackup(ctx, e, job.Result{}, v.now, err))
+			continue
+		}
+		ready = append(ready, prepared)
+		j.Volumes = append(j.Volumes, v.volume(e.Volume, prepared, ""))
+	}
+	if len(ready) == 0 {
+		return errors.Join(errs...)
+	}
+	node := ready[0].Node
+	results := job.Together(v.send(ctx, node, j), len(group))
+	took := v.clock().Sub(v.now)
+	for i, r := range results {
+		age := min(max(r.Age, 0), took) // a node cannot date its backup outside the job
+		errs = append(errs, v.finishBackup(ctx, ready[i], r, v.now.Add(took-age), failure(node, r)))
+	}
+	return errors.Join(errs...)
+}
+
+// prepareVolume is prepare for a volume that has to be fit for a backup.
+func (v view) prepareVolume(ctx context.Context, e *backupcatalog.Entry) (*backupcatalog.Entry, error) {
+	switch {
+	case e.Volume == nil:
+		return nil, errors.New("the claim was deleted")
+	case !v.settled(e):
+		return nil, errors.New("its data are still on their way: `wherry volume list` shows them")
+	default:
+		return v.prepare(ctx, e)
+	}
+}
+
+// finishBackup records a result. The backup has no data from after moment, which `restore --at` relies on.
+func (v view) finishBackup(
+	ctx context.Context, e *backupcatalog.Entry, r job.Result, moment time.Time, failed error,
+) error {
+	return v.update(ctx, e, func(s *backupcatalog.Series) {
+		s.Claim = e.Claim
+		s.Node = e.Node
+		s.Full = r.Full
+		s.Locked = s.Locked || r.Full
+		if failed != nil || r.Snapshot.ID == "" {
+			s.Backup.Finish(e.Backup, v.now, r.Note, failed)
+			return
+		}
+		s.Add(backupcatalog.Generation{
+			ID:         r.Snapshot.ID,
+			Time:       moment.Truncate(time.Second),
+			Consistent: r.Inconsistent == "",
+			Bytes:      r.Used,
+		})
+		note := fmt.Sprintf("backup %s, %.1f MB new; %s", r.Snapshot.ID, float64(r.Snapshot.Added)/1e6, r.Note)
+		if r.Inconsistent == "" {
+			s.Backup.Finish(e.Backup, v.now, note, nil)
+			return
+		}
+		s.Backup.Finish(e.Backup, v.now, note, errors.New("saved, but not consistent: "+r.Inconsistent))
+		s.Backup.Failures = 0 // a retry would pause the pods in vain
+	})
+}

@@ -1,0 +1,49 @@
+package backupscheduler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+)
+
+// drill restores the newest backup of a series on trial, and records the result.
+func (v view) drill(ctx context.Context, e *backupcatalog.Entry) error {
+	note, err := v.tryRestore(ctx, e)
+	return v.update(ctx, e, func(s *backupcatalog.Series) { s.Drill.Finish(e.Drill, v.now, note, err) })
+}
+
+func (v view) tryRestore(ctx context.Context, e *backupcatalog.Entry) (note string, err error) {
+	g, ok := backupcatalog.Pick(e.Generations, time.Time{})
+	if !ok {
+		return "", errors.New("there is no backup yet")
+	}
+	repo := v.withPassphrase(e.Name) // a user's restic must be able to open it too
+	list, err := repo.Snapshots(ctx)
+	if err != nil {
+		return "", err
+	}
+	if !slices.ContainsFunc(list, func(s restic.Snapshot) bool { return s.ID == g.ID }) {
+		return "", fmt.Errorf("backup %s is missing or damaged", g.ID)
+	}
+	switch {
+	case e.Volume != nil:
+		j := job.Job{Kind: job.Drill, Volumes: []job.Volume{v.volume(e.Volume, e, g.ID)}}
+		r := v.send(ctx, e.Node, j)[0]
+		return r.Note, failure(e.Node, r)
+	case e.Claim != nil: // the series has ended, so it has no node
+		return "read back and compared with its checksums", repo.Check(ctx)
+	default:
+		err = repo.Dump(ctx, g.ID, "/"+stateFile, func(state io.Reader) (err error) {
+			note, err = v.Drill(ctx, state)
+			return err
+		})
+		return note, err
+	}
+}

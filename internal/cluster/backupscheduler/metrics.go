@@ -1,0 +1,57 @@
+package backupscheduler
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/base/telemetry"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// Register adds the metrics of the backups in a store. They are the same on all members.
+func Register(r *prometheus.Registry, state store.Reader) {
+	gauge := func(name, help string, value func(*backupcatalog.Catalog, *backupcatalog.Entry) int64) {
+		telemetry.Gauge(name, "namespace persistentvolumeclaim", help).Read(r, func(emit telemetry.Emit) {
+			c := localCatalog(state)
+			if c == nil {
+				return
+			}
+			for _, e := range c.Entries {
+				if e.Current() && !e.OptedOut() {
+					claim := cmp.Or(e.Claim, &corev1.PersistentVolumeClaim{})
+					emit(float64(max(value(c, e), 0)), claim.Namespace, claim.Name)
+				}
+			}
+		})
+	}
+	gauge("wherry_backup_last_success_timestamp_seconds",
+		"Unix time of the last consistent backup of a claim or, with empty labels, of the state; "+
+			"0 if there was none.",
+		func(_ *backupcatalog.Catalog, e *backupcatalog.Entry) int64 { return e.Backup.Succeeded.Unix() })
+	gauge("wherry_restore_drill_last_success_timestamp_seconds",
+		"Unix time of the last successful drill of a claim or of the state; 0 if there was none.",
+		func(_ *backupcatalog.Catalog, e *backupcatalog.Entry) int64 { return e.Drill.Succeeded.Unix() })
+	gauge("wherry_backup_problems",
+		"Backups, drills and removals of old backups that have failed or are overdue.",
+		func(c *backupcatalog.Catalog, e *backupcatalog.Entry) int64 {
+			return int64(len(c.Problems(e, time.Now())))
+		})
+}
+
+// localCatalog returns this member's catalog without waiting, or nil. The loop logs an unreadable catalog.
+func localCatalog(state store.Reader) *backupcatalog.Catalog {
+	snap, err := state.Snapshot(context.Background(), store.At{Level: store.Any})
+	if err != nil {
+		return nil
+	}
+	c, err := backupcatalog.Load(snap)
+	if err != nil {
+		return nil
+	}
+	return c
+}

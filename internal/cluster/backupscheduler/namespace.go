@@ -1,0 +1,87 @@
+package backupscheduler
+
+import (
+	"encoding/json"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// ReadNamespace implements wherryv1.BackupsServer. It sends a namespace and its objects from the newest
+// backup of the state in which the namespace was not being deleted.
+func (a *Scheduler) ReadNamespace(
+	r *wherryv1.ReadNamespaceRequest, out grpc.ServerStreamingServer[wherryv1.ReadNamespaceResponse],
+) error {
+	ctx := out.Context()
+	v, err := a.enter(ctx)
+	if err != nil {
+		return err
+	}
+	at, err := parseTime(r.GetAt())
+	if err != nil {
+		return err
+	}
+	key := api.Key{Resource: "namespaces", Name: r.GetNamespace()}
+	saved := states{
+		repository: v.withPassphrase(job.StateRepository),
+		address:    v.Location.Address,
+		kinds:      v.snap.Codec().Kinds(),
+	}
+	b, err := saved.newest(ctx, at, func(s *store.Snapshot) bool {
+		namespace, found := s.Get(key)
+		return found && !namespace.Index.Deleting
+	})
+	if err != nil {
+		return apierr.BadRequest("namespace %q: %v", key.Name, err)
+	}
+	b.State.Use(a.Keyring(b.Keys))
+	snap := b.State.Snapshot()
+	for _, stored := range namespaceRecords(snap, key) {
+		resp, err := describeRecord(snap, stored)
+		if err != nil {
+			return err
+		}
+		resp.Time = formatTime(b.Created)
+		if err := out.Send(resp); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// namespaceRecords returns the record of an existing namespace, and then all records in it.
+func namespaceRecords(snap *store.Snapshot, key api.Key) []*api.Record {
+	namespace, _ := snap.Get(key)
+	records := []*api.Record{namespace}
+	for name := range snap.Resources() {
+		records = slices.AppendSeq(records, snap.Scan(name, key.Name, api.Key{}))
+	}
+	return records
+}
+
+// describeRecord returns a record as JSON, or only its resource if the cluster no longer serves its kind.
+func describeRecord(snap *store.Snapshot, stored *api.Record) (*wherryv1.ReadNamespaceResponse, error) {
+	kind, served := snap.Codec().Kinds().ByKey(stored.Resource)
+	if !served {
+		return &wherryv1.ReadNamespaceResponse{Resource: stored.Resource}, nil
+	}
+	obj, err := store.Decode[api.Object](snap, stored)
+	if err != nil {
+		return nil, err
+	}
+	typed := obj.DeepCopyObject()
+	if typed.GetObjectKind().GroupVersionKind().Empty() {
+		typed.GetObjectKind().SetGroupVersionKind(kind.GVK())
+	}
+	text, err := json.Marshal(typed)
+	if err != nil {
+		return nil, err
+	}
+	return &wherryv1.ReadNamespaceResponse{Resource: kind.GroupResource().Resource, Object: text}, nil
+}

@@ -1,0 +1,171 @@
+package backupscheduler
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// maxConflicts limits the attempts to record a request while tasks change the same series.
+const maxConflicts = 20
+
+// request is a user's request for a task on one series.
+type request struct {
+	kind            wherryv1.BackupTask
+	series, subject string
+	// number is the value of Task.Requested after this request.
+	number uint64
+}
+
+// RunBackups implements wherryv1.BackupsServer. It records the requests, and sends the result of each.
+func (a *Scheduler) RunBackups(
+	r *wherryv1.RunBackupsRequest, out grpc.ServerStreamingServer[wherryv1.RunBackupsResponse],
+) error {
+	ctx := out.Context()
+	open, err := a.submit(ctx, r)
+	if err != nil {
+		return err
+	}
+	for ctx.Err() == nil {
+		v, err := a.current(ctx)
+		if errors.Is(err, apierr.ErrUnavailable) { // an election; the next leader continues the task
+			wake.Sleep(ctx, time.Second)
+			continue
+		} else if err != nil {
+			return err
+		}
+		open, err = sendOutcomes(v, open, out.Send)
+		if err != nil || len(open) == 0 {
+			return err
+		}
+		v.await(ctx, backupcatalog.ConfigResource, backupcatalog.Resource)
+	}
+	return ctx.Err()
+}
+
+// sendOutcomes sends the results that a view has, and returns the requests that are still open.
+func sendOutcomes(v view, requests []request, send func(*wherryv1.RunBackupsResponse) error) ([]request, error) {
+	var open []request
+	for _, r := range requests {
+		resp := r.outcome(v)
+		if resp == nil {
+			open = append(open, r)
+		} else if err := send(resp); err != nil {
+			return nil, err
+		}
+	}
+	return open, nil
+}
+
+// submit records the requests of an administrator, and retries on conflict.
+func (a *Scheduler) submit(ctx context.Context, r *wherryv1.RunBackupsRequest) ([]request, error) {
+	for conflicts := 0; ; conflicts++ {
+		v, err := a.enter(ctx)
+		if err != nil {
+			return nil, err
+		}
+		requests, err := commitRequests(ctx, v, r.GetTask(), r.GetSeries())
+		if _, conflict := errors.AsType[*store.CompareError](err); !conflict || conflicts == maxConflicts {
+			return requests, err
+		}
+	}
+}
+
+// commitRequests changes all series at once, so that the claims of a pod need only one backup.
+func commitRequests(ctx context.Context, v view, kind wherryv1.BackupTask, names []string) ([]request, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	var requests []request
+	var command store.Command
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		e := v.Find(name)
+		if e == nil {
+			return nil, apierr.NotFound("series", name)
+		}
+		series := e.Series
+		r, err := addRequest(&series, kind)
+		if err != nil {
+			return nil, err
+		}
+		unchanged := store.Cond{Absent: true}
+		if stored, ok := v.snap.Get(v.Key(name)); ok {
+			unchanged = store.Cond{Revision: stored.Revision}
+		}
+		write, err := record.Put(v.Key(name), series, unchanged)
+		if err != nil {
+			return nil, err
+		}
+		requests = append(requests, r)
+		command.Changes = append(command.Changes, write)
+	}
+	_, err := v.Store.Commit(ctx, command)
+	return requests, err
+}
+
+// addRequest notes a request in a series. The state's series can be neither closed nor forgotten.
+func addRequest(s *backupcatalog.Series, kind wherryv1.BackupTask) (request, error) {
+	r := request{kind: kind, series: s.Name, subject: s.Subject()}
+	isState := s.Claim == nil
+	if kind == wherryv1.BackupTask_BACKUP_TASK_CLOSE && !isState {
+		s.Closed = true
+		return r, nil
+	}
+	t := taskOf(s, kind)
+	if t == nil || kind == wherryv1.BackupTask_BACKUP_TASK_FORGET && isState {
+		return r, apierr.BadRequest("task: %v is not possible for %s", kind, s.Subject())
+	}
+	t.Requested++
+	r.number = t.Requested
+	return r, nil
+}
+
+// taskOf returns nil for a kind that needs no work of the leader, or is unknown.
+func taskOf(s *backupcatalog.Series, kind wherryv1.BackupTask) *backupcatalog.Task {
+	switch kind {
+	case wherryv1.BackupTask_BACKUP_TASK_BACKUP:
+		return &s.Backup
+	case wherryv1.BackupTask_BACKUP_TASK_DRILL:
+		return &s.Drill
+	case wherryv1.BackupTask_BACKUP_TASK_FORGET:
+		return &s.Forget
+	default:
+		return nil
+	}
+}
+
+// outcome returns the result of a request, or nil while the request is open.
+func (r request) outcome(v view) *wherryv1.RunBackupsResponse {
+	resp := &wherryv1.RunBackupsResponse{Subject: r.subject}
+	if r.kind == wherryv1.BackupTask_BACKUP_TASK_CLOSE {
+		resp.Note = "the backups in " + r.series + " stay, but get no further generations"
+		return resp
+	}
+	var t backupcatalog.Task
+	if e := v.Find(r.series); e != nil {
+		t = *taskOf(&e.Series, r.kind)
+	}
+	recordGone := t.Requested < r.number
+	switch {
+	case recordGone && r.kind == wherryv1.BackupTask_BACKUP_TASK_FORGET:
+		resp.Note = "the backups in " + r.series + " were removed"
+	case recordGone:
+		resp.Error = "its backups were removed or configured anew meanwhile"
+	case t.Done < r.number:
+		return nil
+	default:
+		resp.Note = t.Note
+		resp.Error = t.Error
+	}
+	return resp
+}
