@@ -32,7 +32,7 @@ import (
 
 const ingressNamespace = "wherry-ingress"
 
-// TestIngress follows ingressd from the first Ingress of a cluster to the last. With $WHERRY_QUIET, as in `make test-rollout`, it
+// TestIngress follows ingressd from the first Ingress of a cluster to the last. With $WHERRY_QUIET, as in `make suite NAME=rollout`, it
 // makes more rollouts and changes.
 func TestIngress(t *testing.T) {
 	b := newIngressBed(t)
@@ -71,7 +71,9 @@ type ingressBed struct {
 }
 
 func newIngressBed(t *testing.T) *ingressBed {
-	b := &ingressBed{disaster: &disaster{T: t, bed: ownBed(t, "ingress", 1, 2, "")}}
+	t.Parallel()
+	bed := newBedWith(t, testbed.Options{Name: "ingress", Members: 1, Nodes: 2, NodeConfig: "leave-services-timeout: 30s\n"})
+	b := &ingressBed{disaster: &disaster{T: t, bed: bed}}
 	b.address, b.roots, b.quiet = map[string]string{}, x509.NewCertPool(), os.Getenv("WHERRY_QUIET") != ""
 	b.connect()
 	machines, err := b.bed.Machines()
@@ -338,8 +340,8 @@ func (b *ingressBed) times(usually, ifQuiet int) int {
 	return usually
 }
 
-// rollouts replaces the pods of the backend, and then those of ingressd, under load. A pod waits for at most 5 s until it gets no
-// more requests, and a busy machine can stall for longer. There, a rollout with failures is repeated, since a fault would recur.
+// rollouts replaces the pods of the backend, and then those of ingressd, under load. No request may fail. The grace period and the
+// testbed's leave-services-timeout let a pod wait for 30 s until it gets no more requests, which a busy machine does not need.
 func (b *ingressBed) rollouts() {
 	b.wherry("", "-n", "demo", "patch", "deployment", "hello", "-p", `{"spec": {"template": {"spec": {"terminationGracePeriodSeconds": 120,
 		"containers": [{"name": "hello", "readinessProbe": {"timeoutSeconds": 60}}]}}}}`)
@@ -348,14 +350,12 @@ func (b *ingressBed) rollouts() {
 		namespace, name string
 		times           int
 	}{{"demo", "deployment/hello", b.times(1, 10)}, {ingressNamespace, "daemonset/ingressd", b.times(1, 3)}} {
-		for done, spare := 0, b.times(3, 0); done < r.times; {
+		for range r.times {
 			answers, err := b.underLoad(func() { b.replacePods(r.namespace, r.name) })
-			b.Logf("%s: %d answers; failures: %v", r.name, answers, err)
-			if err == nil && answers > 0 {
-				done++
-			} else if spare--; spare < 0 {
-				b.Fatalf("requests fail during rollouts of %s", r.name)
+			if err != nil || answers == 0 {
+				b.Fatalf("rollout of %s: %d answers, and these failures: %v", r.name, answers, err)
 			}
+			b.Logf("rollout of %s: %d answers", r.name, answers)
 		}
 	}
 }

@@ -76,6 +76,7 @@ type config struct {
 	DNSUpstream        []string `json:"dns-upstream"`
 	MaxPods            int      `json:"max-pods"`
 	MaxRestartDelay    string   `json:"max-restart-delay"`
+	LeaveTimeout       string   `json:"leave-services-timeout"`
 	LogLevel           string   `json:"log-level"`
 	JournalQueries     bool     `json:"journal-queries"`
 
@@ -133,6 +134,8 @@ func (c *config) flags(f *pflag.FlagSet) {
 		"upstream DNS servers for names outside the cluster, as ADDRESS or ADDRESS:PORT (default: those in --resolv-conf)")
 	f.IntVar(&c.MaxPods, "max-pods", 110, "maximum number of pods on this node, 1 to 1000")
 	f.StringVar(&c.MaxRestartDelay, "max-restart-delay", "5m", "longest wait before a container that keeps failing is restarted, 1s to 5m")
+	f.StringVar(&c.LeaveTimeout, "leave-services-timeout", "5s",
+		"longest wait of a deleted pod until Services and the ingress send it nothing new, 1s to 30s")
 	f.StringVar(&c.ReservedMemory, "reserved-memory", "", "memory that the pods must leave to the system, noded and controld, "+
 		"such as 512Mi (default: 256Mi plus 2 % of the machine's memory, at most a third of it)")
 	f.Int64Var(&c.ReservedPIDs, "reserved-pids", 0,
@@ -258,6 +261,9 @@ func (c *config) validate() error {
 	}
 	if c.MaxPods < 1 || c.MaxPods > 1000 {
 		return fmt.Errorf("max-pods %d: must be 1 to 1000", c.MaxPods)
+	}
+	if _, err := c.leaveTimeout(); err != nil {
+		return err
 	}
 	if _, err := c.maxRestartDelay(); err != nil {
 		return err

@@ -66,6 +66,14 @@ func (c *config) limitsFor(memory, pids int64) (podLimits, error) {
 	return l, nil
 }
 
+func (c *config) leaveTimeout() (time.Duration, error) {
+	d, err := time.ParseDuration(c.LeaveTimeout)
+	if err != nil || d < time.Second || d > 30*time.Second {
+		return 0, fmt.Errorf("leave-services-timeout %q: must be a duration of 1s to 30s, such as 5s", c.LeaveTimeout)
+	}
+	return d, nil
+}
+
 func (c *config) maxRestartDelay() (time.Duration, error) {
 	d, err := time.ParseDuration(c.MaxRestartDelay)
 	if err != nil || d < time.Second || d > 5*time.Minute {

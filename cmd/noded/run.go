@@ -94,6 +94,10 @@ func run(ctx context.Context, c config) (err error) {
 	if err != nil {
 		return err
 	}
+	leaveTimeout, err := c.leaveTimeout()
+	if err != nil {
+		return err
+	}
 	restartDelay, err := c.maxRestartDelay()
 	if err != nil {
 		return err
@@ -104,7 +108,7 @@ func run(ctx context.Context, c config) (err error) {
 		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Members: member.Members, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
 		RunDir: filepath.Join(c.RunDir, "status"), MaxPods: c.MaxPods, Parallel: parallel(), Eviction: watched, Initial: initial,
-		SystemCgroups: system, MaxRestartDelay: restartDelay,
+		SystemCgroups: system, MaxRestartDelay: restartDelay, LeaveTimeout: leaveTimeout,
 	}, parts)
 	end, err := c.shutdown()
 	if err != nil {

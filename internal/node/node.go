@@ -70,6 +70,8 @@ type Config struct {
 	MaxPods   int
 	// MaxRestartDelay caps the back-off of containers; 0 means 5 minutes.
 	MaxRestartDelay time.Duration
+	// LeaveTimeout limits the time in which a terminating pod leaves its services; 0 means 5 seconds.
+	LeaveTimeout time.Duration
 	// Eviction says which resources to watch. If it is nil, the node is never under pressure, and pods may take all memory.
 	Eviction *eviction.Options
 	// Parallel limits how many containers start at the same time.
@@ -217,7 +219,7 @@ func New(cfg Config, parts Parts) *Node {
 		Runtime: workers.Runtime(parts.Runtime), Network: n.Net, Images: parts.Images, Volumes: workers.Volumes(parts.Volumes),
 		Devices: parts.Devices, Metrics: workers, Probes: podworker.NewProbeMetrics(parts.Probes),
 		Slots: podworker.NewSlots(max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending,
-		Cgroups: parts.Cgroups, MaxRestartDelay: cfg.MaxRestartDelay,
+		Cgroups: parts.Cgroups, MaxRestartDelay: cfg.MaxRestartDelay, LeaveTimeout: cfg.LeaveTimeout,
 		Cluster: clusterFacts{n.Net, n}, Token: n.tokens.get, LeaveServices: n.leaveServices, Log: parts.Log,
 		Certificates: podCertificates{n, n.Link.RequestCertificate},
 		Event:        func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },

@@ -62,6 +62,27 @@ func TestLeaveServices(t *testing.T) {
 	}
 }
 
+// TestLeaveTimeout checks that the node's setting replaces the default limit.
+func TestLeaveTimeout(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		b.node.LeaveTimeout = 20 * time.Second
+		b.node.LeaveServices = func(ctx context.Context, _ *corev1.Pod) { <-ctx.Done() }
+		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		w := b.run(p)
+		synctest.Wait()
+		w.Want(deleted(b.stored(p), 120))
+		time.Sleep(19 * time.Second)
+		if b.had("down a") {
+			t.Error("SIGTERM came before the limit of 20s")
+		}
+		time.Sleep(2 * time.Second)
+		if !b.had("down a") {
+			t.Error("no SIGTERM came after the limit of 20s")
+		}
+		b.removed(p, w)
+	})
+}
+
 // TestOrphanEndsAtOnce checks that a pod that the API no longer has does not wait for its services.
 func TestOrphanEndsAtOnce(t *testing.T) {
 	inBubble(t, func(b *bed) {

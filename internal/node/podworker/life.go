@@ -295,7 +295,8 @@ func (w *Worker) leaveServices(ctx context.Context, grace time.Duration) <-chan 
 		w.state.left = left
 		w.group.Go(func() {
 			defer close(left)
-			ctx, cancel := context.WithTimeout(ctx, min(leaveWithin, grace/2))
+			limit := cmp.Or(w.node.LeaveTimeout, leaveWithin)
+			ctx, cancel := context.WithTimeout(ctx, min(limit, grace/2))
 			defer cancel()
 			w.node.LeaveServices(ctx, pod)
 		})

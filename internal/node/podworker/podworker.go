@@ -74,6 +74,8 @@ type Node struct {
 	Cgroups Cgroups
 	// MaxRestartDelay caps the back-off of containers; 0 means lastBackOff.
 	MaxRestartDelay time.Duration
+	// LeaveTimeout limits the time in which a terminating pod leaves its services; 0 means 5 seconds.
+	LeaveTimeout time.Duration
 	// Disks measures the pods' directories.
 	Disks stats.Disks
 	// AppArmor is nil if the node cannot apply AppArmor profiles.
