@@ -78,7 +78,7 @@ func list(b *strings.Builder, title string, items []string) {
 }
 
 // columns are the states in the order of the table.
-var columns = [...]state{passed, failed, excluded, skipped}
+var columns = [...]state{passed, flaky, failed, excluded, skipped}
 
 // row has the number of tests in each of the columns.
 type row [len(columns)]int
@@ -94,14 +94,21 @@ func (r report) counts() map[string]row {
 	return rows
 }
 
+// move counts one test in another state.
+func (n row) move(from, to state) row {
+	n[slices.Index(columns[:], from)]--
+	n[slices.Index(columns[:], to)]++
+	return n
+}
+
 // table returns the rows and their sum.
 func table(rows map[string]row) string {
-	const format = "| %-19s | %6v | %6v | %8v | %7v | %5v |\n"
+	const format = "| %-19s | %6v | %5v | %6v | %8v | %7v | %5v |\n"
 	line := func(area string, n row) string {
-		return fmt.Sprintf(format, area, n[0], n[1], n[2], n[3], n[0]+n[1]+n[2]+n[3])
+		return fmt.Sprintf(format, area, n[0], n[1], n[2], n[3], n[4], n[0]+n[1]+n[2]+n[3]+n[4])
 	}
-	text := fmt.Sprintf(format, "area", passed, failed, excluded, skipped, "tests") +
-		fmt.Sprintf(format, "---", "---:", "---:", "---:", "---:", "---:")
+	text := fmt.Sprintf(format, "area", passed, flaky, failed, excluded, skipped, "tests") +
+		fmt.Sprintf(format, "---", "---:", "---:", "---:", "---:", "---:", "---:")
 	var sum row
 	for _, area := range slices.Sorted(maps.Keys(rows)) {
 		text += line(area, rows[area])
@@ -112,15 +119,16 @@ func table(rows map[string]row) string {
 	return text + line("all", sum)
 }
 
-// merged returns the report of the whole suite, in which this run replaces the former results of its area. If the run
-// had not the whole area, it changes only the results of tests that had failed, and now pass or are excluded.
-func (r report) merged(old, area string, complete bool) string {
-	rows, notes := map[string]row{}, map[string]string{}
+// parseAreas returns the rows and the notes of each area in the report of the whole suite.
+func parseAreas(text string) (map[string]row, map[string]string) {
+	rows := map[string]row{}
+	notes := map[string]string{}
 	var current string
-	for line := range strings.Lines(old) {
+	for line := range strings.Lines(text) {
 		var name string
 		var n row
-		if _, err := fmt.Sscanf(line, "| %s | %d | %d | %d | %d |", &name, &n[0], &n[1], &n[2], &n[3]); err == nil && name != "all" {
+		_, err := fmt.Sscanf(line, "| %s | %d | %d | %d | %d | %d |", &name, &n[0], &n[1], &n[2], &n[3], &n[4])
+		if err == nil && name != "all" {
 			rows[name] = n
 		}
 		if name, ok := strings.CutPrefix(line, "### "); ok {
@@ -129,19 +137,29 @@ func (r report) merged(old, area string, complete bool) string {
 			notes[current] += line
 		}
 	}
+	return rows, notes
+}
+
+// merged returns the report of the whole suite, in which this run replaces the former results of its area.
+// A run of only some tests changes only the tests that had failed: a test that now passes counts as flaky.
+func (r report) merged(old, area string, complete bool) string {
+	rows, notes := parseAreas(old)
 	if complete {
-		rows[area], notes[area] = r.counts()[area], r.notes()
+		rows[area] = r.counts()[area]
+		notes[area] = r.notes()
 	}
 	for _, t := range r.tests {
-		note := map[state]string{
-			passed: "- Failed, and passed in a later run: " + t.name, excluded: "- Excluded: " + t.why + " (1)",
-		}[t.state]
-		if line := failedNote + t.name + "\n"; !complete && note != "" && strings.Contains(notes[area], line) {
-			notes[area] = strings.Replace(notes[area], line, note+"\n", 1)
-			n := rows[area]
-			n[slices.Index(columns[:], failed)]--
-			n[slices.Index(columns[:], t.state)]++
-			rows[area] = n
+		failure := failedNote + t.name + "\n"
+		if complete || !strings.Contains(notes[area], failure) {
+			continue
+		}
+		switch t.state {
+		case passed:
+			rows[area] = rows[area].move(failed, flaky)
+			notes[area] = strings.Replace(notes[area], failure, flakyNote+t.name+"\n", 1)
+		case excluded:
+			rows[area] = rows[area].move(failed, excluded)
+			notes[area] = strings.Replace(notes[area], failure, "- Excluded: "+t.why+" (1)\n", 1)
 		}
 	}
 	text := table(rows)
@@ -151,7 +169,11 @@ func (r report) merged(old, area string, complete bool) string {
 	return text
 }
 
-const failedNote = "- **Failed:** "
+// These notes precede the name of a test.
+const (
+	failedNote = "- **Failed:** "
+	flakyNote  = "- **Flaky:** "
+)
 
 // notes returns the text about an area below the table of the whole suite.
 func (r report) notes() string {

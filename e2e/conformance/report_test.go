@@ -33,11 +33,11 @@ In [It] at: pods.go:1
 
 const want = `**2 of 7 tests pass.** Kubernetes v1.2.3, labels ` + "`Conformance`" + `, 2026-01-02, 65 minutes.
 
-| area                | passed | failed | excluded | skipped | tests |
-| ---                 |   ---: |   ---: |     ---: |    ---: |  ---: |
-| sig-apps            |      2 |      0 |        1 |       0 |     3 |
-| sig-node            |      0 |      3 |        0 |       1 |     4 |
-| all                 |      2 |      3 |        1 |       1 |     7 |
+| area                | passed | flaky | failed | excluded | skipped | tests |
+| ---                 |   ---: |  ---: |   ---: |     ---: |    ---: |  ---: |
+| sig-apps            |      2 |     0 |      0 |        1 |       0 |     3 |
+| sig-node            |      0 |     0 |      3 |        0 |       1 |     4 |
+| all                 |      2 |     0 |      3 |        1 |       1 |     7 |
 
 ### Failed
 
@@ -122,11 +122,11 @@ func TestAreasAreMerged(t *testing.T) {
 	got = run(got, "sig-apps", []string{"job-1: a pod is left"}, passed, failed, excluded, excluded, skipped)
 	got = run(got, "sig-node", nil, passed, passed)
 	const want = `
-| area                | passed | failed | excluded | skipped | tests |
-| ---                 |   ---: |   ---: |     ---: |    ---: |  ---: |
-| sig-apps            |      1 |      1 |        2 |       1 |     5 |
-| sig-node            |      2 |      0 |        0 |       0 |     2 |
-| all                 |      3 |      1 |        2 |       1 |     7 |
+| area                | passed | flaky | failed | excluded | skipped | tests |
+| ---                 |   ---: |  ---: |   ---: |     ---: |    ---: |  ---: |
+| sig-apps            |      1 |     0 |      1 |        2 |       1 |     5 |
+| sig-node            |      2 |     0 |      0 |        0 |       0 |     2 |
+| all                 |      3 |     0 |      1 |        2 |       1 |     7 |
 
 ### sig-apps
 
@@ -151,8 +151,8 @@ Kubernetes v1.2.3, 2026-01-02, 1 minutes.
 	if rerun("[sig-apps] works", failed) != want || rerun("[sig-apps] work", passed) != want {
 		t.Error("a run of some tests has changed the results, although no failed test has passed")
 	}
-	mended := strings.NewReplacer("|      1 |      1 |", "|      2 |      0 |", "|      3 |      1 |", "|      4 |      0 |",
-		"**Failed:**", "Failed, and passed in a later run:").Replace(want)
+	// A test that failed once is flaky, not passed.
+	mended := strings.NewReplacer("|     0 |      1 |", "|     1 |      0 |", "**Failed:**", "**Flaky:**").Replace(want)
 	if got := rerun("[sig-apps] works", passed); got != mended {
 		t.Errorf("got%swant%s", got, mended)
 	}

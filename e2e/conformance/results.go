@@ -13,6 +13,7 @@ type state string
 const (
 	passed   state = "passed"
 	failed   state = "failed"
+	flaky    state = "flaky"    // it failed in the run of its area, and passed in a later run of fewer tests
 	excluded state = "excluded" // it failed or did not run, for a known reason
 	skipped  state = "skipped"  // by the test itself
 )
