@@ -1,4 +1,4 @@
-# The gRPC API. `make lint-proto` lints it and holds it against the image in
+# The gRPC API. `make check` lints it and holds it against the image in
 # proto/wherry.binpb, which `make api-image` moves on when an addition is meant.
 version: v2
 modules:

@@ -18,7 +18,7 @@ func operatorFile(t *testing.T, path ...string) string {
 	t.Helper()
 	dir := os.Getenv("WHERRY_OPERATORS")
 	if dir == "" {
-		t.Skip("$WHERRY_OPERATORS is not set; `make test-operators` builds the programs and sets it")
+		t.Skip("$WHERRY_OPERATORS is not set; `make suite NAME=operators` builds the programs and sets it")
 	}
 	return filepath.Join(dir, filepath.Join(path...))
 }

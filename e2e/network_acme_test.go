@@ -48,7 +48,7 @@ var (
 func TestACME(t *testing.T) {
 	programs := os.Getenv("WHERRY_ACME")
 	if programs == "" {
-		t.Skip("$WHERRY_ACME is not set; `make test-acme` gets the servers and sets it")
+		t.Skip("$WHERRY_ACME is not set; `make suite NAME=acme` gets the servers and sets it")
 	}
 	b := &acmeBed{disaster: withBusybox(t, ownBed(t, "acme", 1, len(acmeNodes), ""))}
 	b.startServers(programs)

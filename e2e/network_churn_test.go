@@ -107,7 +107,7 @@ func (s *senders) leave(t *testing.T, pod string) (last time.Time) {
 }
 
 // TestEndpointChurn deletes and adds pods of a Service under traffic. New traffic must leave a pod that terminates, and
-// its connections must continue. `make test-network` runs this test for five minutes, and allows one second for each change.
+// its connections must continue. `make suite NAME=network` runs this test for five minutes, and allows one second for each change.
 func TestEndpointChurn(t *testing.T) {
 	t.Parallel()
 	ns, length := namespace(t), time.Duration(setting(t, "WHERRY_CHURN_SECONDS", 0))*time.Second
@@ -165,7 +165,7 @@ func (s *senders) remove(t *testing.T, ns, pod string, ways map[string]string) t
 	return last.Sub(deleted)
 }
 
-// TestFirstPacket starts pods whose first act is to send packets that a policy forbids. `make test-network` starts 1,000.
+// TestFirstPacket starts pods whose first act is to send packets that a policy forbids. `make suite NAME=network` starts 1,000.
 func TestFirstPacket(t *testing.T) {
 	t.Parallel()
 	ns, starts := namespace(t), setting(t, "WHERRY_POLICY_STARTS", 8)

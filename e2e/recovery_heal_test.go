@@ -314,7 +314,7 @@ func (d *disaster) grows() {
 		(time.Since(begun) - joined).Seconds())
 }
 
-// inTime checks a promised time if $WHERRY_QUIET says that the machine has no other work, as in `make test-healing`.
+// inTime checks a promised time if $WHERRY_QUIET says that the machine has no other work, as in `make suite NAME=healing`.
 func (d *disaster) inTime(what string, took, limit time.Duration) {
 	d.Helper()
 	if os.Getenv("WHERRY_QUIET") != "" && took > limit {

@@ -126,7 +126,7 @@ func (d *disaster) page(flags ...string) string {
 // needsQuiet skips a test that counts on nothing else going wrong, which a busy machine cannot promise.
 func needsQuiet(t *testing.T) {
 	if os.Getenv("WHERRY_SCREENSHOTS") == "" {
-		t.Skip("`make test-status` runs this test")
+		t.Skip("`make suite NAME=status` runs this test")
 	}
 }
 

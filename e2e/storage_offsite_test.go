@@ -55,7 +55,7 @@ func (s *s3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func needsOffsite(t *testing.T) {
 	if os.Getenv("WHERRY_OFFSITE") == "" {
-		t.Skip("`make test-backup` runs this test")
+		t.Skip("`make suite NAME=backup` runs this test")
 	}
 }
 

@@ -220,7 +220,7 @@ func TestDashboards(t *testing.T) {
 func installPrometheus(t *testing.T) {
 	file := os.Getenv("WHERRY_PROMETHEUS")
 	if file == "" {
-		t.Skip("$WHERRY_PROMETHEUS is not set; `make test-dashboards` downloads Prometheus and sets it")
+		t.Skip("$WHERRY_PROMETHEUS is not set; `make suite NAME=dashboards` downloads Prometheus and sets it")
 	}
 	base, err := testimage.FromTar(file)
 	if err != nil {

@@ -109,7 +109,7 @@ type registryBed struct {
 func newRegistryBed(t *testing.T, name string, nodes int) *registryBed {
 	program := os.Getenv("WHERRY_REGISTRY")
 	if program == "" {
-		t.Skip("$WHERRY_REGISTRY is not set; `make test-registry` installs docker-registry and sets it")
+		t.Skip("$WHERRY_REGISTRY is not set; `make suite NAME=registry` installs docker-registry and sets it")
 	}
 	b := &registryBed{disaster: &disaster{T: t, bed: ownBed(t, name, 1, nodes, "")}}
 	b.connect()

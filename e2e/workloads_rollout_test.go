@@ -37,7 +37,7 @@ spec:
 `
 
 // TestRollingUpdate replaces all pods of a Deployment again and again while its Service is under load.
-// The program stops listening on SIGTERM, and still no request may fail. `make test-rollout` makes 20
+// The program stops listening on SIGTERM, and still no request may fail. `make suite NAME=rollout` makes 20
 // updates under 2,000 requests per second.
 func TestRollingUpdate(t *testing.T) {
 	t.Parallel()

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Puts the servers that `make test-acme` runs into a directory: pebble, in the version of go.mod, and Debian's Knot with
+# Puts the servers that `make suite NAME=acme` runs into a directory: pebble, in the version of go.mod, and Debian's Knot with
 # the libraries that this machine lacks. It installs nothing, so no server starts on this machine.
 #
 # usage: scripts/acme.sh DIRECTORY

@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
-# Builds the programs of an older revision, once, and prints their directory.
+# Builds the programs of an older revision, once, and prints their directory. The default is the previous release.
 #
-# usage: scripts/older.sh REVISION
+# usage: scripts/older.sh [REVISION]
 set -euo pipefail
 cd "$(dirname "$0")/.."
-revision=${1:?usage: scripts/older.sh REVISION}
+
+# Until there is a release, upgrades start from this commit. Older ones speak other protocols.
+oldest=HEAD
+revision=${1:-$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ 2>/dev/null || echo "$oldest")}
 
 if ! commit=$(git rev-parse --verify --quiet "$revision^{commit}"); then
 	echo "there is no revision $revision in this clone" >&2

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the programs of other projects that `make test-operators` runs, and
+# Builds the programs of other projects that `make suite NAME=operators` runs, and
 # collects their manifests and CustomResourceDefinitions.
 #
 # usage: scripts/operators.sh DIRECTORY

@@ -10,7 +10,7 @@ import (
 // TestOffsiteCreate brings a cluster back on blank machines, with one command on each.
 func TestOffsiteCreate(t *testing.T) {
 	if os.Getenv("WHERRY_OFFSITE") == "" {
-		t.Skip("`make test-backup` runs this test")
+		t.Skip("`make suite NAME=backup` runs this test")
 	}
 	dir := t.TempDir()
 	hosts := startHosts(t, dir, os.Getenv("WHERRY_HOST_ROOT"), 2)

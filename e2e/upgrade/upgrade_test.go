@@ -81,7 +81,7 @@ func TestUpgrade(t *testing.T) {
 func newBed(t *testing.T) *bed {
 	b := &bed{t: t, old: os.Getenv("WHERRY_OLD_BIN"), new: os.Getenv("WHERRY_BIN")}
 	if b.old == "" || b.new == "" {
-		t.Skip("$WHERRY_OLD_BIN and $WHERRY_BIN must name the programs of two versions; `make test-upgrade` builds them and sets both")
+		t.Skip("$WHERRY_OLD_BIN and $WHERRY_BIN must name the programs of two versions; `make suite NAME=upgrade` sets both")
 	}
 	dir, err := os.MkdirTemp(os.Getenv("WHERRY_E2E_DIR"), "wherry-upgrade-")
 	if err != nil {

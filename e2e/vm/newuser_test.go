@@ -82,7 +82,7 @@ func TestNewUser(t *testing.T) {
 func TestARM64(t *testing.T) {
 	deb := os.Getenv("WHERRY_PACKAGE_ARM64")
 	if deb == "" {
-		t.Skip("needs $WHERRY_PACKAGE_ARM64; `make test-vm` sets it")
+		t.Skip("needs $WHERRY_PACKAGE_ARM64; `make suite NAME=vm` sets it")
 	}
 	dir := filepath.Join(images, "arm64")
 	program, err := os.ReadFile(filepath.Join(dir, "kernel", "bin", "busybox"))

@@ -63,7 +63,7 @@ func (s sizer) shows(want, pod, template string) {
 func TestResources(t *testing.T) {
 	suite := filepath.Join(os.Getenv("WHERRY_SUITE"), "e2e.test")
 	if _, err := os.Stat(suite); err != nil {
-		t.Fatalf("$WHERRY_SUITE must name the directory of Kubernetes' suite; `make test-vm` sets it: %v", err)
+		t.Fatalf("$WHERRY_SUITE must name the directory of Kubernetes' suite; `make suite NAME=vm` sets it: %v", err)
 	}
 	sys := installed
 	sys.counted = true // the suite's pods have to start with a hundredth of a processor

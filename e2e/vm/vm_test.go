@@ -1,6 +1,6 @@
 // Package vm contains tests that need a real machine: systemd, cgroup v2, DHCP, booting
 // and power failures. The machines are stock Debian 12 under QEMU, without KVM, in
-// their own network. `make test-vm` builds their disk images and runs the tests;
+// their own network. `make suite NAME=vm` builds their disk images and runs the tests;
 // without $WHERRY_VM they are skipped.
 package vm
 
@@ -42,7 +42,7 @@ type system struct {
 
 func TestMain(m *testing.M) {
 	if images = os.Getenv("WHERRY_VM"); images == "" {
-		fmt.Println("e2e/vm: nothing to do without $WHERRY_VM; `make test-vm` sets it")
+		fmt.Println("e2e/vm: nothing to do without $WHERRY_VM; `make suite NAME=vm` sets it")
 		return
 	}
 	code, err := runSuite(m)
@@ -69,7 +69,7 @@ func runSuite(m *testing.M) (code int, err error) {
 	}
 	deb := os.Getenv("WHERRY_PACKAGE")
 	if deb == "" {
-		return 1, errors.New("$WHERRY_PACKAGE must name the Debian package; `make test-vm` builds the package and sets the variable")
+		return 1, errors.New("$WHERRY_PACKAGE must name the Debian package; `make suite NAME=vm` builds the package and sets the variable")
 	}
 	busybox, err := testimage.Busybox()
 	if err != nil {

@@ -19,7 +19,7 @@ const (
 	highest = Base
 )
 
-// testLevel is set by the linker for `make test-upgrade`, and empty in every other build.
+// testLevel is set by the linker for `make suite NAME=upgrade`, and empty in every other build.
 var testLevel string
 
 // Newest is the highest level that this program supports. New clusters start with it. Tests of

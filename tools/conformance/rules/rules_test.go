@@ -1,4 +1,4 @@
-// Package rules compares Wherry's defaults, validation and warnings with Kubernetes' own: `make test-rules`.
+// Package rules compares Wherry's defaults, validation and warnings with Kubernetes' own: `make suite NAME=rules`.
 package rules
 
 import (
@@ -69,7 +69,7 @@ func start(t *testing.T) (wherry, []schema.GroupVersionKind) {
 		t.Fatal(err)
 	}
 	if err := cmd.Start(); err != nil {
-		t.Fatalf("%v; run `make test-rules`", err)
+		t.Fatalf("%v; run `make suite NAME=rules`", err)
 	}
 	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context has killed the program
 	w := wherry{json.NewEncoder(in), json.NewDecoder(out)}
@@ -96,7 +96,7 @@ func TestRules(t *testing.T) {
 	}
 	reported := map[string]bool{}
 	for _, gvk := range kinds {
-		if gvk.Kind == "CustomResourceDefinition" { // Wherry calls Kubernetes' validation; `make test-operators` compares the servers
+		if gvk.Kind == "CustomResourceDefinition" { // Wherry calls Kubernetes' validation; `make suite NAME=operators` compares the servers
 			continue
 		}
 		name := strings.TrimSuffix(gvk.Kind+"."+gvk.Version+"."+gvk.Group, ".")

@@ -1,0 +1,223 @@
+#!/usr/bin/env bash
+# Runs the long suites, which are not part of `make test`. `make suite NAME=…` calls this script with Go's flags
+# and the paths of the tests' inputs. To add a suite, add a row to the table and a function suite_NAME.
+#
+# usage: scripts/suite.sh              prints the table
+#        scripts/suite.sh NAME         runs one suite
+#        scripts/suite.sh all|NAME…    runs several, also after a failure, with their logs in .cache/suites
+set -euo pipefail
+cd "$(dirname "$0")/.."
+trap 'exit 130' INT
+cache=$PWD/.cache
+
+# The name, the variables with their defaults, and the subject of each suite.
+table='
+demo       |                             | the demo of the README
+package    |                             | the packages for all architectures
+fuzz       | FUZZTIME=10s RUN=           | each fuzz target in turn
+chaos      | ROUNDS=200 SEED=            | faults in the Raft cluster, under checked clients
+crash      | CUTS=1000 SEED=0            | power cuts under the log, a replica and a cluster; elections on very slow disks
+soak       | LENGTH=1200                 | full load on all processors for LENGTH seconds: no election may be needed
+faults     | ROUNDS=100 SEED=            | faults on a testbed of 3 members and 2 nodes, under clients that count their writes
+rollout    | ROLLOUTS=20 RATE=2000       | rolling updates under load, also behind an Ingress: no request may fail
+healing    |                             | on a quiet machine: an address moves within 3 s, and pods are replaced within 20 s
+backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores
+status     | RUN=                        | alerts over a power cut and a change of leader; the web page in Chromium
+network    | LENGTH=300 PODS=1000        | endpoints that change under traffic; pods whose first packet is forbidden
+acme       |                             | certificates from pebble, by HTTP-01 and by DNS-01 with Knot
+dashboards |                             | Prometheus in a pod: the series of the usual dashboards have plausible values
+registry   |                             | pulls from docker-registry: over a line that is cut, and with the registry off
+operators  | RUN=                        | helm, operators, metrics-server and kube-state-metrics; custom resources beside Kubernetes
+upgrade    | FROM=                       | an upgrade from the previous release or the revision FROM, and back, under load
+vm         | VM=.cache/vm RUN=           | the package on virtual machines, whose images are in VM: boots, power cuts, Docker, arm64
+vagrant    | VM=.cache/vm                | the Vagrantfile with libvirt, on emulated machines
+rules      | RUN= MUTATIONS= SEED= V=    | defaults, validation and warnings of the kind RUN beside Kubernetes; V=1 prints the objects
+'
+
+# gotest TIMEOUT PATTERN PACKAGE… [FLAG…]
+gotest() {
+	"$GO" test -count=1 -v -p 1 -timeout "$1" -run "$2" "${@:3}"
+}
+
+suite_demo() {
+	$MAKE demo
+}
+
+suite_package() {
+	$MAKE package
+}
+
+suite_fuzz() {
+	scripts/fuzz.sh "$FUZZTIME" "$RUN"
+}
+
+suite_chaos() {
+	scripts/wallclock.sh .cache/wallclock
+	WHERRY_CHAOS_ROUNDS=$ROUNDS WHERRY_CHAOS_SEED=${SEED:-$RANDOM} \
+		gotest 60m . -tags "$TAGS,wallclock" -overlay .cache/wallclock/overlay.json ./internal/raftstore/chaos
+}
+
+suite_crash() {
+	gotest 30m TestCrash ./internal/raftstore/raftlog -cuts "$CUTS" -seed "$SEED"
+	gotest 60m TestCrash ./internal/raftstore -cuts "$CUTS" -seed "$SEED"
+	gotest 60m TestBoltPowerCut ./internal/raftstore -boltcuts "$CUTS" -seed "$SEED"
+	gotest 10m TestSlowElection ./internal/raftstore -long
+}
+
+suite_soak() {
+	WHERRY_SOAK=$LENGTH gotest 60m TestSoak ./internal/raftstore/chaos
+}
+
+suite_faults() {
+	$MAKE deps-test build
+	WHERRY_FAULT_ROUNDS=$ROUNDS WHERRY_FAULT_SEED=$SEED gotest 120m '^TestFaults$' ./e2e
+}
+
+suite_rollout() {
+	$MAKE deps-test build
+	WHERRY_ROLLOUTS=$ROLLOUTS WHERRY_ROLLOUT_RATE=$RATE gotest 30m '^TestRollingUpdate$' ./e2e
+	WHERRY_QUIET=1 gotest 30m '^TestIngress$' ./e2e
+}
+
+suite_healing() {
+	$MAKE deps-test build
+	WHERRY_QUIET=1 gotest 30m '^TestSelfHealing$' ./e2e
+}
+
+suite_backup() {
+	$MAKE deps-test build .cache/programs.tar.gz .cache/tools/nfpm .cache/host-root.tar
+	WHERRY_OFFSITE=1 gotest 60m "$RUN" ./e2e ./e2e/systemd
+}
+
+suite_status() {
+	$MAKE deps-test deps-browser build e2e/ui/node_modules/.package-lock.json
+	mkdir -p .cache/screenshots
+	for test in ${RUN:-TestStatusAlerts TestStatusPage}; do
+		WHERRY_SCREENSHOTS=$cache/screenshots gotest 30m "$test" ./e2e
+	done
+}
+
+suite_network() {
+	$MAKE deps-test build
+	WHERRY_CHURN_SECONDS=$LENGTH gotest 30m '^TestEndpointChurn$' ./e2e
+	WHERRY_POLICY_STARTS=$PODS gotest 30m '^TestFirstPacket$' ./e2e
+}
+
+suite_acme() {
+	$MAKE deps-test build
+	scripts/acme.sh "$cache/acme"
+	WHERRY_ACME=$cache/acme gotest 30m '^TestACME$' ./e2e
+}
+
+suite_dashboards() {
+	$MAKE deps-test build
+	[[ -e $cache/prometheus.tar.gz ]] || scripts/programs.sh "$cache/prometheus.tar.gz" prometheus
+	WHERRY_PROMETHEUS=$cache/prometheus.tar.gz gotest 30m '^TestDashboards$' ./e2e
+}
+
+suite_registry() {
+	$MAKE deps-test deps-registry build
+	WHERRY_REGISTRY=docker-registry gotest 30m TestRegistry ./e2e
+}
+
+suite_operators() {
+	$MAKE deps-test deps-bench build
+	scripts/operators.sh "$cache/operators"
+	local all='^Test(Operator|SampleController|Helm|KubeStateMetrics|MetricsServer|LikeUpstream)$'
+	WHERRY_OPERATORS=$cache/operators gotest 60m "${RUN:-$all}" ./e2e
+}
+
+# The newer daemons get a level that exists only in tests: see docs/upgrade.md.
+suite_upgrade() {
+	local old
+	$MAKE deps-test build BIN=.cache/newer MORE_LDFLAGS="-X $("$GO" list -m)/internal/base/level.testLevel=on"
+	old=$(scripts/older.sh "$FROM")
+	WHERRY_BIN=$cache/newer WHERRY_OLD_BIN=$old gotest 30m . ./e2e/upgrade
+}
+
+# deb PROGRAMS prints the path of a package for emulated machines. They unpack slowly, so it is not compressed.
+deb() {
+	VERSION=$(scripts/version.sh) NATIVE=bin COMPRESSION=none scripts/package.sh "$1" "$VM/packages" deb
+}
+
+suite_vm() {
+	local amd64 arm64
+	VM=$(realpath -m "$VM")
+	$MAKE deps-test deps-vm deps-cross build .cache/tools/nfpm .cache/conformance/e2e.test
+	scripts/vm-image.sh "$VM" crowded
+	ARCH=arm64 scripts/vm-image.sh "$VM" stock
+	scripts/cross.sh arm64 .cache/cross/libseccomp-arm64 $MAKE build BIN=.cache/cross/linux-arm64
+	rm -rf "$VM/packages"
+	amd64=$(deb bin)
+	arm64=$(deb .cache/cross/linux-arm64)
+	WHERRY_PACKAGE=$amd64 WHERRY_PACKAGE_ARM64=$arm64 WHERRY_VM=$VM WHERRY_SUITE=$cache/conformance gotest 3h "$RUN" ./e2e/vm
+}
+
+suite_vagrant() {
+	local package
+	VM=$(realpath -m "$VM")
+	$MAKE deps-test deps-vm deps-vagrant build .cache/tools/nfpm
+	scripts/vm-image.sh "$VM" box
+	rm -rf "$VM/packages"
+	package=$(deb bin)
+	WHERRY_PACKAGE=$package scripts/test-vagrant.sh "$VM"
+}
+
+suite_rules() {
+	local api
+	"$GO" build -o "$cache/tools/" ./internal/testkit/kindrules
+	"$GO" -C tools/conformance mod download k8s.io/api
+	api=$("$GO" -C tools/conformance list -m -f '{{.Dir}}' k8s.io/api)
+	"$GO" -C tools/conformance test -count=1 -timeout 60m ${V:+-v} -run "TestRules/$RUN" ./rules \
+		-kindrules "$cache/tools/kindrules" -api "$api" ${MUTATIONS:+-mutations "$MUTATIONS"} ${SEED:+-seed "$SEED"}
+}
+
+# field NAME N prints column N of a suite's row.
+field() {
+	awk -F ' *[|] *' -v name="$1" -v n="$2" '$1 == name { print $n }' <<<"$table"
+}
+
+# run NAME runs a suite. Variables that are not set get their defaults.
+run() {
+	printf '\033[1m== %s: %s\033[0m\n' "$1" "$(field "$1" 3)"
+	for default in $(field "$1" 2); do
+		[[ -v ${default%%=*} ]] || declare "$default"
+	done
+	"suite_$1"
+}
+
+# run_each NAME… runs each suite in a process of its own, and prints a table of the results.
+run_each() {
+	local rows=(suite result time log) code=0 log result
+	mkdir -p .cache/suites
+	for name; do
+		log=.cache/suites/$name.log
+		result=ok
+		SECONDS=0
+		echo "== $name >$log"
+		if ! scripts/suite.sh "$name" >"$log" 2>&1; then
+			result=FAILED
+			code=1
+		fi
+		rows+=("$name" "$result" "$(printf '%dm%02ds' $((SECONDS / 60)) $((SECONDS % 60)))" "$log")
+	done
+	echo
+	printf '%-11s %-7s %8s  %s\n' "${rows[@]}"
+	return $code
+}
+
+if [[ $* == all ]]; then
+	mapfile -t names < <(awk 'NF { print $1 }' <<<"$table")
+	set -- "${names[@]}"
+fi
+for name; do
+	if [[ -z $(field "$name" 1) ]]; then
+		echo "there is no suite named $name; \`make suite\` lists them" >&2
+		exit 2
+	fi
+done
+case $# in
+0) printf 'make suite NAME=… [VARIABLE=VALUE…]\n%s' "$table" ;;
+1) run "$1" ;;
+*) run_each "$@" ;;
+esac
