@@ -1,11 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -15,7 +16,6 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/member"
-	"github.com/wherry-project/wherry/internal/pki"
 )
 
 // advertise returns the address at which members and nodes reach this machine.
@@ -80,19 +80,6 @@ func checkFamily(self netip.Addr, s cluster.Settings) error {
 	return nil
 }
 
-// certified reports whether the certificate covers all wanted names and
-// addresses.
-func certified(keys *pki.KeyPair, names []string, addrs []netip.Addr, s cluster.Settings) bool {
-	names, addrs = pki.ServerNames(names, addrs, s.FirstService(), s.Domain)
-	leaf := keys.Leaf()
-	for _, n := range names {
-		if leaf.VerifyHostname(n) != nil {
-			return false
-		}
-	}
-	return !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return leaf.VerifyHostname(a.String()) != nil })
-}
-
 // servers returns the servers for the administrator's kubeconfig. The first server is
 // loopback or the name shared by all members, and so survives a change of address.
 // The second server is this machine's address, for copies of the file on other machines.
@@ -106,4 +93,10 @@ func (c config) servers(self netip.Addr) []bootstrap.Server {
 		here = c.ServerNames[0]
 	}
 	return []bootstrap.Server{{Name: "wherry", URL: url(here)}, {Name: "wherry-" + c.Name, URL: url(self.String())}}
+}
+
+// admin returns the administrator's kubeconfig on this machine.
+func (c config) admin(self netip.Addr) bootstrap.Admin {
+	beside := filepath.Join(filepath.Dir(c.file), "admin.kubeconfig")
+	return bootstrap.Admin{File: cmp.Or(c.AdminKubeconfig, beside), Servers: c.servers(self)}
 }

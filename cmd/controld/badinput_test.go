@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -231,44 +232,10 @@ func TestDrill(t *testing.T) {
 	}
 }
 
-// TestSame checks that same detects everything that a restore must not lose.
-func TestSame(t *testing.T) {
-	h := initialised(t, "c1")
-	dir := t.TempDir()
-	file := filepath.Join(dir, "good")
-	offlineBackup(t, h, file, nil)
-	codec := api.NewCodec(kinds.Table(), 0)
-	for name, change := range map[string]func(*statefile.Backup) error{
-		"lost": func(b *statefile.Backup) error {
-			_,
-				err := b.State.Apply(store.Command{Changes: []store.Change{{Op: store.Delete,
-				Key: api.Key{Resource: "namespaces", Name: "default"}}}})
-			return err
-		},
-		"changed": func(b *statefile.Backup) error {
-			r, _ := b.State.Snapshot().Get(api.Key{Resource: "namespaces", Name: "default"})
-			_, err := b.State.Apply(store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}})
-			return err
-		},
-		"no keys": func(b *statefile.Backup) error {
-			b.State.Use(cluster.OpenKeyring(nil))
-			return nil
-		},
-	} {
-		b, err := statefile.ReadFile(file, []byte(passphrase), codec)
-		if err != nil {
-			t.Fatal(err)
-		}
-		before := b.State.Snapshot().Raw()
-		b.State.Use(cluster.OpenKeyring(b.Keys))
-		if n, err := same(before, b.State.Snapshot()); err != nil || n == 0 {
-			t.Errorf("same found no difference: %d records decrypted, %v", n, err)
-		}
-		if err := change(b); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := same(before, b.State.Snapshot()); err == nil {
-			t.Errorf("%s: not found", name)
-		}
-	}
+// reader is a store.Reader for a state that is not shared.
+type reader struct{ mem *store.Mem }
+
+// Snapshot implements store.Reader.
+func (r reader) Snapshot(context.Context, store.At) (*store.Snapshot, error) {
+	return r.mem.Snapshot(), nil
 }

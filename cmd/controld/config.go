@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -253,14 +254,14 @@ func (c config) Validate() error {
 // settings returns the settings of a cluster that is created with this
 // configuration.
 func (c config) settings() (cluster.Settings, error) {
-	s := cluster.Settings{Domain: or(c.ClusterDomain, defaultDomain)}
+	s := cluster.Settings{Domain: cmp.Or(c.ClusterDomain, defaultDomain)}
 	if bad := validation.IsDNS1123Subdomain(s.Domain); len(bad) > 0 {
 		return s, fmt.Errorf("cluster-domain: %q: %s", s.Domain, bad[0])
 	}
 	for _, r := range []struct {
 		key, text string
 		into      *alloc.Ranges
-	}{{"pod-cidr", or(c.PodCIDR, defaultPods), &s.PodCIDR}, {"service-cidr", or(c.ServiceCIDR, defaultServices), &s.ServiceCIDR}} {
+	}{{"pod-cidr", cmp.Or(c.PodCIDR, defaultPods), &s.PodCIDR}, {"service-cidr", cmp.Or(c.ServiceCIDR, defaultServices), &s.ServiceCIDR}} {
 		p, err := alloc.ParseRanges(r.text)
 		if err != nil {
 			return s, fmt.Errorf("%s: %q: %w", r.key, r.text, err)
@@ -297,13 +298,6 @@ func (c config) fixed(s cluster.Settings) error {
 func canonical(text string) string {
 	r, _ := alloc.ParseRanges(text) // an empty text stays empty
 	return r.String()
-}
-
-func or(v, otherwise string) string {
-	if v == "" {
-		return otherwise
-	}
-	return v
 }
 
 // writeIfMissing writes the configuration file for the daemon, unless it exists.

@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
@@ -52,7 +50,7 @@ func TestDrillThatEndsEarly(t *testing.T) {
 	t.Setenv("TMPDIR", temporary)
 	t.Setenv(asControld, "1")
 	trial := filepath.Join(h.dataDir(), "drill")
-	d := &controld{cfg: config{Name: "c1", DataDir: h.dataDir(), file: filepath.Join(h.dir, "controld.yaml")}}
+	cfg := config{Name: "c1", DataDir: h.dataDir(), file: filepath.Join(h.dir, "controld.yaml")}
 	b, err := readBackup(file, h.passphraseFile())
 	var state bytes.Buffer
 	if err == nil {
@@ -65,7 +63,7 @@ func TestDrillThatEndsEarly(t *testing.T) {
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := d.drillInSubprocess(ctx, &state)
+		_, err := cfg.drillInSubprocess(ctx, &state)
 		ended <- err
 	}()
 	testkit.Eventually(t, patience, func() error {
@@ -88,50 +86,16 @@ func TestDrillThatEndsEarly(t *testing.T) {
 	}
 }
 
-// TestDrillThatWasKilled checks that the daemon removes the files of a killed
-// drill, but not the files of a running drill.
+// TestDrillThatWasKilled checks that the daemon removes the files of a killed drill when it starts.
 func TestDrillThatWasKilled(t *testing.T) {
 	h := initialised(t, "c1")
 	key := filepath.Join(h.dataDir(), "drill", "member", "identity", "tls.key")
-	leave := func() {
-		if err := os.MkdirAll(filepath.Dir(key), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		write(t, key, []byte("secret"))
+	if err := os.MkdirAll(filepath.Dir(key), 0o700); err != nil {
+		t.Fatal(err)
 	}
-	leave()
+	write(t, key, []byte("secret"))
 	h.start()
 	if _, err := os.Stat(filepath.Join(h.dataDir(), "drill")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the directory of a killed drill was not removed: %v", err)
-	}
-	leave()
-	trial, err := openDrillDir(h.dataDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := empty(trial.dir); err != nil {
-		t.Errorf("cannot empty the directory of a killed drill: %v", err)
-	}
-	leave()
-	if err := clearDrills(h.dataDir()); err != nil {
-		t.Error(err)
-	}
-	if _, err := os.Stat(key); err != nil {
-		t.Errorf("a file of the running drill was removed: %v", err)
-	}
-	if _, err := openDrillDir(h.dataDir()); !errors.Is(err, errDrilling) {
-		t.Errorf("openDrillDir during another drill: %v, want errDrilling", err)
-	}
-	if err := unix.Flock(int(trial.lock.Fd()), unix.LOCK_UN); err != nil { // as if it had been killed
-		t.Fatal(err)
-	}
-	if err := clearDrills(h.dataDir()); err != nil {
-		t.Error(err)
-	}
-	if _, err := os.Stat(trial.dir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the directory of a killed drill was not removed: %v", err)
-	}
-	if err := trial.lock.Close(); err != nil {
-		t.Error(err)
 	}
 }

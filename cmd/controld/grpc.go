@@ -2,15 +2,11 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
-	"net/netip"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -19,16 +15,8 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/descriptors"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/level"
-	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/kubeapi"
 )
-
-// request holds the names and addresses for a certificate.
-type request struct {
-	names []string
-	addrs []netip.Addr
-}
 
 // openMethods returns the methods and services that need no client certificate,
 // and the Raft service, which authenticates its callers itself.
@@ -97,93 +85,4 @@ func (d *controld) serveGRPC(ctx context.Context, ready func()) error {
 		return err
 	}
 	return nil
-}
-
-// dialer connects to other members.
-type dialer struct{ tls *tls.Config }
-
-// connect returns a connection without waiting until it is established.
-func (d dialer) connect(address string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+address, append([]grpc.DialOption{
-		grpc.WithContextDialer(outbound.DialTCP),
-		grpc.WithTransportCredentials(credentials.NewTLS(d.tls.Clone())),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second},
-			MinConnectTimeout: 2 * time.Second,
-		}),
-		grpc.WithDisableServiceConfig(),
-	}, more...)...)
-}
-
-// member connects to another member for Raft.
-func (d dialer) member(_ context.Context, address string) (grpc.ClientConnInterface, error) {
-	return d.connect(address, grpc.WithContextDialer(dialNoLinger))
-}
-
-// dialNoLinger returns a connection that discards undelivered data when it is
-// closed: after a network partition ends, a write that the sender has given up
-// must not reach the leader.
-func dialNoLinger(ctx context.Context, address string) (net.Conn, error) {
-	conn, err := outbound.DialTCP(ctx, address)
-	if err != nil {
-		return nil, err
-	}
-	if tcp, ok := conn.(*net.TCPConn); ok {
-		err = tcp.SetLinger(0)
-	}
-	return conn, err
-}
-
-// ask checks whether a member is serving.
-func (d dialer) ask(ctx context.Context, address string) error {
-	conn, err := d.connect(address)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	resp, err := healthv1.NewHealthClient(conn).Check(ctx, &healthv1.HealthCheckRequest{})
-	if err == nil && resp.GetStatus() != healthv1.HealthCheckResponse_SERVING {
-		err = apierr.Unavailable("%s: %s", address, resp.GetStatus())
-	}
-	return err
-}
-
-// version asks the controld at an address for its version and level.
-func (d dialer) version(ctx context.Context, address string) (*wherryv1.VersionResponse, error) {
-	conn, err := d.connect(address)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	v, err := wherryv1.NewClusterClient(conn).Version(ctx, &wherryv1.VersionRequest{})
-	return v, apierr.FromGRPC(err)
-}
-
-// requestAdmission asks the known members to add this member to the cluster.
-func (d *controld) requestAdmission(ctx context.Context) error {
-	all := errors.New("no member responded")
-	for _, address := range d.member.Others(d.address) {
-		err := d.requestAdmissionAt(ctx, address)
-		if err == nil {
-			return nil
-		}
-		all = errors.Join(all, fmt.Errorf("ask %s to admit this member: %w", address, err))
-	}
-	return all
-}
-
-func (d *controld) requestAdmissionAt(ctx context.Context, address string) error {
-	conn, err := d.dial.connect(address)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	r := &wherryv1.EnterRequest{Address: d.address, Level: uint32(level.Newest)}
-	if d.member.Rebuilding != "" {
-		r.MemberId = d.member.ID
-	}
-	_, err = wherryv1.NewClusterClient(conn).Enter(ctx, r)
-	return apierr.FromGRPC(err)
 }

@@ -3,12 +3,11 @@ package main
 import (
 	"context"
 	"net/netip"
-	"time"
 
-	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/daemon"
-	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
+	"github.com/wherry-project/wherry/internal/cluster/restore"
+	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/health/alerts"
 )
@@ -24,7 +23,7 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	parts := []daemon.Part{grace, daemon.Ready("sealing", d.cluster.Reseal), daemon.Ready("removed members", d.cluster.RemoveFormerMembers),
 		daemon.Ready("token keys", d.maintainTokenKeys)}
 	backups := daemon.Ready("backups", d.backups.Run)
-	backups.Grace = daemon.Grace + drillStopTimeout
+	backups.Grace = daemon.Grace + restore.DrillStopTimeout
 	messages := daemon.Ready("alerts", d.status.Alerts().Run)
 	messages.Grace = daemon.Grace + alerts.StopTimeout
 	parts = append(parts, messages, backups)
@@ -37,28 +36,8 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	})...)
 }
 
-// tokenKeyInterval is the interval of the check for expired signing keys.
-const tokenKeyInterval = 24 * time.Hour
-
-// maintainTokenKeys ensures that the cluster has a key for signing tokens, and
-// removes expired keys.
 func (d *controld) maintainTokenKeys(ctx context.Context) error {
-	retry := backoff.Backoff{First: 100 * time.Millisecond, Last: 10 * time.Second}
-	for {
-		wait := tokenKeyInterval
-		err := d.tokens.MaintainKeys(ctx, d.raft)
-		if err != nil {
-			wait = retry.Next()
-		} else {
-			retry.Reset()
-		}
-		if !wake.Sleep(ctx, wait) {
-			return nil
-		}
-		if err != nil {
-			d.log.Warn("check token signing keys failed; retrying", "err", err)
-		}
-	}
+	return upkeep.TokenKeys(ctx, d.log, func(ctx context.Context) error { return d.tokens.MaintainKeys(ctx, d.raft) })
 }
 
 // serving returns the HTTPS addresses of the members that currently respond. The

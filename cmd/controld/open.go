@@ -28,10 +28,12 @@ import (
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	kubeversion "github.com/wherry-project/wherry/internal/base/version"
-	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/peers"
+	"github.com/wherry-project/wherry/internal/cluster/restore"
+	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
@@ -46,7 +48,7 @@ import (
 
 // open creates all parts. Only Raft is active before daemon.Run starts them.
 func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) {
-	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: newDiskReports(), adminChanged: wake.New(),
+	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: upkeep.NewDisk(cfg.DataDir),
 		metrics: telemetry.NewRegistry("controld", version)}
 	implemented := kubeversion.Info(version)
 	telemetry.KubernetesVersion(d.metrics, implemented.Major, implemented.Minor, implemented.GitVersion)
@@ -63,6 +65,7 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) 
 		return nil, errors.Join(err, d.http.Close(), d.rpc.Close())
 	}
 	d.openServices(served, codec)
+	d.openUpkeep()
 	if err := d.openTransports(); err != nil {
 		return nil, errors.Join(err, d.closeRaft(ctx), d.http.Close(), d.rpc.Close())
 	}
@@ -77,11 +80,10 @@ func (d *controld) openMember() (err error) {
 	if d.member, d.keys, err = member.Open(d.cfg.DataDir); err != nil {
 		return err
 	}
-	d.level.Store(uint32(d.member.Level))
 	if err := d.cfg.fixed(d.member.Settings); err != nil {
 		return err
 	}
-	if err := clearDrills(d.cfg.DataDir); err != nil {
+	if err := restore.ClearDrills(d.cfg.DataDir); err != nil {
 		return err
 	}
 	if d.static, err = d.cfg.staticTokens(); err != nil {
@@ -94,7 +96,6 @@ func (d *controld) openMember() (err error) {
 		return err
 	}
 	d.address = d.cfg.grpcAddress(d.own)
-	d.wanted.names, d.wanted.addrs = d.cfg.wanted(d.own)
 	return nil
 }
 
@@ -113,18 +114,16 @@ func (d *controld) openStore(codec *api.Codec) error {
 		v.CAs = func(bool) *pki.CAs { return d.keys.Trusted() } // until the replica has the cluster's CAs
 		pins.Follow(v)
 	}
-	d.dial = dialer{tls: d.keys.ClientConfig(pins.CheckRaft)}
+	d.dial = peers.Dialer{TLS: d.keys.ClientConfig(pins.CheckRaft)}
+	finder := peers.Finder{SharedNames: d.cfg.ServerNames, Joined: d.member.Joined}
 	d.raft, err = d.member.OpenRaft(d.cfg.DataDir, raftstore.Config{
 		Address: d.address, Cluster: d.member.Settings.ClusterID, Codec: codec, Sealer: d.keyring,
-		Dial: d.dial.member, Find: d.find, Authorize: onlyMembers(members), Logger: d.log, Metrics: d.metrics,
+		Dial: d.dial.ConnectRaft, Find: finder.Find, Authorize: onlyMembers(members), Logger: d.log, Metrics: d.metrics,
 		Timeouts: raftstore.Timeouts{Heartbeat: d.cfg.HeartbeatTimeout.std(), Election: d.cfg.ElectionTimeout.std()},
-		Log:      d.cfg.Log, DiskReport: d.disk.add, FS: d.cfg.fs,
+		Log:      d.cfg.Log, DiskReport: d.disk.Report, FS: d.cfg.fs,
 	})
 	if err != nil {
 		return err
-	}
-	if why := d.member.Rebuilding; why != "" {
-		d.rebuilding.Store(&why)
 	}
 	pins.Use(d.raft)
 	d.keyring.Use(d.raft)
@@ -156,10 +155,10 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 	d.cluster = cluster.New(cluster.Config{
 		Store: d.raft, Members: d.raft, Self: d.member.ID, Keyring: d.keyring, Version: version, Identify: d.users.Call,
 		Peer: d.verifier.FromContext, Certificate: d.verifier.Certificate,
-		As: func(u api.User) cluster.APIWriter { return d.api.As(u) }, Ask: d.dial.ask, Now: time.Now, Log: d.log,
+		As: func(u api.User) cluster.APIWriter { return d.api.As(u) }, Ask: d.dial.CheckHealth, Now: time.Now, Log: d.log,
 		LastHeartbeat: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
-		FetchVersion:  d.dial.version, Disk: d.diskState,
-		DataLevel:             func() level.Level { return level.Level(d.level.Load()) },
+		FetchVersion:  d.dial.Version, Disk: d.diskState,
+		DataLevel:             func() level.Level { return d.membership.DataLevel() },
 		AuthenticationInvalid: func() bool { return d.providers != nil && d.providers.Invalid() },
 		RotateTokens: func(ctx context.Context, finish bool) (string, int, error) {
 			if finish {
@@ -199,8 +198,12 @@ func (d *controld) openTransports() (err error) {
 		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight,
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
 		OpenID: d.tokens, Streams: d.nodes, Backends: d.nodes, OpenAPI: d.openapi, Routes: routefeed.New(d.raft).Serve,
-		Live:     []kubeapi.Check{{Name: "raft", Run: d.alive}},
-		Ready:    []kubeapi.Check{{Name: "data", Run: d.rebuilt}, {Name: "disk", Run: d.writable}, {Name: "quorum", Run: d.current}},
+		Live: []kubeapi.Check{{Name: "raft", Run: d.alive}},
+		Ready: []kubeapi.Check{
+			{Name: "data", Run: d.membership.CheckData},
+			{Name: "disk", Run: d.writable},
+			{Name: "quorum", Run: d.current},
+		},
 		Registry: d.metrics, Version: kubeversion.Info(version), Log: d.log,
 	})
 	d.grpc = d.grpcServer()

@@ -3,23 +3,10 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/daemon"
-	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/store"
-)
-
-const (
-	// quorumTimeout is how long a health check may wait for a quorum.
-	quorumTimeout = 2 * time.Second
-	// startupTimeout is how long the startup waits until this member has the current
-	// state. After that, the daemon reports readiness to the service manager even without
-	// a quorum, because the other members may be waiting to be started.
-	startupTimeout = 10 * time.Second
+	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 )
 
 // parts returns the parts of the daemon in the order in which they start. They
@@ -30,17 +17,17 @@ func (d *controld) parts() []daemon.Part {
 		{Name: "raft", Run: d.runRaft, Grace: 15 * time.Second},
 		daemon.Ready("custom resources", func(ctx context.Context) error { return d.definitions.Run(ctx, d.log) }),
 		{Name: "HTTPS", Run: d.serveHTTPS, Grace: 15 * time.Second},
-		{Name: "membership", Run: d.enter},
-		daemon.Ready("certificate", d.renewCertificate),
+		{Name: "membership", Run: d.membership.Enter},
+		daemon.Ready("certificate", d.certificate.Run),
 		daemon.Ready("pinned keys", d.recheck),
 		daemon.Ready("users", d.followUsers),
 		daemon.Ready("CA", d.followCA),
-		daemon.Ready("administrator's kubeconfig", d.maintainAdmin),
-		daemon.Ready("member.json", d.maintainMember),
+		daemon.Ready("administrator's kubeconfig", d.kubeconfig.Run),
+		daemon.Ready("member.json", d.membership.Maintain),
 		daemon.Ready("relay of heartbeats", d.relay),
 		daemon.Ready("events of the disk", d.recordDiskEvents),
 		daemon.Ready("aggregated APIs", d.aggregated.Run),
-		daemon.Ready("API address", d.followAPIAddress),
+		daemon.Ready("API address", d.apiAddress.Run),
 		daemon.Ready("manifests", d.applyManifests),
 		daemon.Ready("survey of members", d.status.Run),
 		daemon.WhileLeading("controllers", d.log, d.leading, d.leaderParts),
@@ -89,78 +76,15 @@ func (d *controld) alive(context.Context) error { return d.raft.Err() }
 
 // current is the check for /readyz: it succeeds if this member has the current
 // state.
-func (d *controld) current(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
-	defer cancel()
-	_, err := d.raft.Snapshot(ctx, store.At{Level: store.Linearizable})
-	return err
-}
+func (d *controld) current(ctx context.Context) error { return upkeep.CheckQuorum(ctx, d.raft) }
 
-// enter joins the Raft group unless this member already votes. It calls ready
-// when the member has the current state.
-func (d *controld) enter(ctx context.Context, ready func()) error {
-	retry := backoff.Backoff{First: 100 * time.Millisecond, Last: 5 * time.Second}
-	for !d.votes() {
-		err := d.requestAdmission(ctx)
-		if err == nil {
-			break
-		} else if cluster.Removed(err) {
-			return d.removed(err)
-		}
-		if err := d.notify.Extend(time.Minute, "waiting to be admitted to the cluster: "+err.Error()); err != nil {
-			d.log.Warn("sd_notify failed", "err", err)
-		}
-		if retry.Wait(ctx) != nil {
-			return nil
-		}
-		d.log.Warn("request admission to the cluster failed; retrying", "err", err)
-	}
-	within, cancel := context.WithTimeout(ctx, startupTimeout)
-	_, err := d.raft.Snapshot(within, store.At{Level: store.Linearizable})
-	cancel()
-	if err != nil && ctx.Err() == nil {
-		d.log.Warn("serving without a majority of the members", "err", err)
-	}
-	ready()
-	<-ctx.Done()
-	return nil
-}
-
-// votes reports whether this member has a vote, according to its own replica.
-func (d *controld) votes() bool {
-	for _, m := range d.raft.Members() {
-		if m.ID == d.member.ID {
-			return m.Voter
-		}
-	}
-	return false
-}
+// writable is the check for /readyz that fails while this member's disk is full or read-only.
+func (d *controld) writable(context.Context) error { return d.raft.Writable() }
 
 // leading reports the leadership to daemon.WhileLeading.
 func (d *controld) leading() (uint64, bool, <-chan struct{}) {
 	now, changed := d.raft.Leadership()
 	return now.Term, now.Ready, changed
-}
-
-// renewCertificate renews this member's certificate before it expires, and
-// immediately if it does not cover the current names and addresses.
-func (d *controld) renewCertificate(ctx context.Context) error {
-	failed := func(err error) { d.log.Warn("renew certificate failed", "err", err) }
-	retry := backoff.Backoff{First: time.Second, Last: time.Minute}
-	for !certified(d.keys, d.wanted.names, d.wanted.addrs, d.member.Settings) {
-		cert, err := d.renew(ctx)
-		if err == nil {
-			if err = d.keys.Replace(cert); err == nil {
-				d.log.Info("certificate renewed for changed names or addresses")
-				break
-			}
-		}
-		if retry.Wait(ctx) != nil {
-			return nil
-		}
-		failed(fmt.Errorf("renew certificate: %w", err))
-	}
-	return d.keys.RenewCertificate(ctx, d.renew, failed)
 }
 
 // recheck closes the connections of members and nodes as soon as their keys are
@@ -178,25 +102,7 @@ func (d *controld) followCA(ctx context.Context) error {
 			d.log.Warn("adopt the cluster's CA failed; retrying", "err", err)
 		}
 		d.users.Recheck()
-		d.adminChanged.Send()
+		d.kubeconfig.Changed.Send()
 		return err
 	})
-}
-
-// renew obtains a certificate from the cluster's CA, which every member can use.
-func (d *controld) renew(ctx context.Context) ([]byte, error) {
-	address, err := d.apiAddress(ctx)
-	if err != nil {
-		return nil, err
-	}
-	addrs := d.wanted.addrs
-	if address.IsValid() {
-		addrs = append(slices.Clip(addrs), address)
-	}
-	csr, err := d.keys.CSR(d.wanted.names, addrs)
-	if err != nil {
-		return nil, err
-	}
-	cert, _, err := d.cluster.RenewFor(ctx, d.keys.Self(), csr)
-	return cert, err
 }

@@ -4,40 +4,26 @@ import (
 	"context"
 	"errors"
 
-	"google.golang.org/grpc"
-
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/cluster/peers"
 )
 
-// relay forwards the heartbeats that this member receives from nodes to the
-// leader. It uses one connection per leader.
-func (d *controld) relay(ctx context.Context) (err error) {
-	var conn *grpc.ClientConn
-	var address string
-	defer func() {
-		if conn != nil {
-			err = errors.Join(err, conn.Close())
+// relay forwards the heartbeats that this member receives from nodes to the leader.
+func (d *controld) relay(ctx context.Context) error {
+	leader := &peers.Leader{
+		Dialer: d.dial,
+		Address: func() string {
+			now, _ := d.raft.Leadership()
+			return now.Address
+		},
+	}
+	err := d.nodes.RelayHeartbeats(ctx, func(ctx context.Context, r *wherryv1.RelayRequest) error {
+		conn, err := leader.Conn()
+		if err != nil {
+			return err
 		}
-	}()
-	return d.nodes.RelayHeartbeats(ctx, func(ctx context.Context, r *wherryv1.RelayRequest) error {
-		now, _ := d.raft.Leadership()
-		if now.Address == "" {
-			return errors.New("no leader is known")
-		}
-		if conn == nil || address != now.Address {
-			fresh, err := d.dial.connect(now.Address)
-			if err != nil {
-				return err
-			}
-			if conn != nil {
-				err = conn.Close()
-			}
-			conn, address = fresh, now.Address
-			if err != nil {
-				return err
-			}
-		}
-		_, err := wherryv1.NewNodesClient(conn).Relay(ctx, r)
+		_, err = wherryv1.NewNodesClient(conn).Relay(ctx, r)
 		return err
 	})
+	return errors.Join(err, leader.Close())
 }

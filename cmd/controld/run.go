@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -22,10 +21,11 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
-	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backupscheduler"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/peers"
+	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/health"
 	"github.com/wherry-project/wherry/internal/kubeapi"
@@ -44,7 +44,7 @@ type controld struct {
 	metrics   *prometheus.Registry
 	member    member.Member
 	keys      *pki.KeyPair
-	dial      dialer // to the other members
+	dial      peers.Dialer // to the other members
 	keyring   *cluster.Keyring
 	backups   *backupscheduler.Scheduler
 	status    *health.Server
@@ -52,22 +52,20 @@ type controld struct {
 	scheduler *scheduler.Metrics
 	own       netip.Addr // address at which members and nodes reach this machine
 	address   string     // gRPC address at own
-	// wanted holds the names and addresses that the certificate must cover.
-	wanted request
 
-	static     authn.Tokens  // from the configured token file
-	providers  *oidc.Issuers // nil if none are configured
-	verifier   *pki.Verifier // of clients' certificates
-	pins       cluster.Pins
-	rebuilding atomic.Pointer[string] // why this member is being rebuilt, or nil
-	level      atomic.Uint32          // level in member.json
+	static    authn.Tokens  // from the configured token file
+	providers *oidc.Issuers // nil if none are configured
+	verifier  *pki.Verifier // of clients' certificates
+	pins      cluster.Pins
 
-	adminChanged wake.Signal // wakes maintainAdmin
+	membership  *upkeep.Membership
+	certificate *upkeep.Certificate
+	kubeconfig  *upkeep.Kubeconfig
+	apiAddress  *upkeep.APIAddress
+	disk        *upkeep.Disk
 
-	disk     diskReports
-	lastDisk atomic.Pointer[raftstore.DiskReport]
-	events   *events.Recorder
-	raft     *raftstore.Store
+	events *events.Recorder
+	raft   *raftstore.Store
 	// definitions keeps the served kinds up to date.
 	definitions *customresource.Definitions
 	openapi     *openapi.Documents

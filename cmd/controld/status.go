@@ -26,7 +26,7 @@ func (d *controld) newStatus() *health.Server {
 			if address == d.address {
 				return d.cluster.OwnVersion(), nil
 			}
-			return d.dial.version(ctx, address)
+			return d.dial.Version(ctx, address)
 		},
 	}
 }

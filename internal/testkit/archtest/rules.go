@@ -119,11 +119,11 @@ func Wherry() Rules {
 			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink
 			health/problems setup testbed ui`,
 			// Parts of the assemblies.
-			`health/alerts node/netsync node/storage`,
+			`cluster/member cluster/peers health/alerts node/netsync node/storage`,
 			`node/podworker`,
 			`node/eviction`,
 			// Assemblies.
-			`apiserver/grpcapi cli cluster/member controllers kubeapi health
+			`apiserver/grpcapi cli cluster/restore cluster/upkeep controllers kubeapi health
 			node`,
 		},
 		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault`,

@@ -1,4 +1,4 @@
-package main
+package peers
 
 import (
 	"context"
@@ -10,24 +10,34 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster"
 )
 
-// find returns other addresses to try if a member does not respond at its listed
-// address. It resolves the member's name, the names shared by all members, and the
-// names given to `controld join`.
-func (d *controld) find(ctx context.Context, id, listed string) []string {
+// Finder finds a member whose address has changed.
+type Finder struct {
+	// SharedNames are the DNS names that all members share.
+	SharedNames []string
+	// Joined holds the addresses that were given to `controld join`.
+	Joined []string
+}
+
+// Find returns other addresses to try if a member does not respond at its listed address. It resolves the
+// member's name, SharedNames and Joined.
+func (f Finder) Find(ctx context.Context, id, listed string) []string {
 	_, port, err := net.SplitHostPort(listed)
 	if err != nil {
 		return nil
 	}
 	names := []string{net.JoinHostPort(cluster.MemberName(id), port)}
-	for _, n := range d.cfg.ServerNames {
+	for _, n := range f.SharedNames {
 		names = append(names, net.JoinHostPort(n, port))
 	}
-	return resolve(ctx, net.DefaultResolver.LookupNetIP, append(names, d.member.Joined...))
+	return resolve(ctx, net.DefaultResolver.LookupNetIP, append(names, f.Joined...))
 }
+
+// lookupFunc is net.Resolver.LookupNetIP.
+type lookupFunc func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 // resolve looks up a list of HOST:PORT concurrently, so that one name that
 // cannot be resolved does not delay the others.
-func resolve(ctx context.Context, lookup func(ctx context.Context, network, host string) ([]netip.Addr, error), names []string) []string {
+func resolve(ctx context.Context, lookup lookupFunc, names []string) []string {
 	found := make([][]string, len(names))
 	var wg sync.WaitGroup
 	for i, name := range names {

@@ -1,8 +1,7 @@
-package main
+package upkeep
 
 import (
 	"context"
-	"log/slog"
 	"net"
 	"path/filepath"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/peers"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -72,11 +72,14 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	commit(store.Command{Changes: found})
-	d := &controld{keys: c1, address: "127.0.0.1:1", log: slog.New(slog.DiscardHandler)}
-	d.dial = dialer{c1.ClientConfig(d.pins.CheckRaft)}
-	d.pins.Use(state)
-	m := member.Member{Members: []string{d.address, l.Addr().String()}}
-	if err := d.requestAdmissionAt(t.Context(), l.Addr().String()); !cluster.Removed(err) {
+	var pins cluster.Pins
+	pins.Use(state)
+	m := NewMembership(MembershipConfig{
+		Member:  member.Member{Members: []string{"127.0.0.1:1", l.Addr().String()}},
+		Address: "127.0.0.1:1",
+		Enter:   peers.Dialer{TLS: c1.ClientConfig(pins.CheckRaft)}.Enter,
+	})
+	if err := m.requestAdmissionAt(t.Context(), l.Addr().String(), admissionTimeout); !cluster.Removed(err) {
 		t.Errorf("the response of a member was ignored: %v", err)
 	}
 
@@ -89,7 +92,7 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	commit(removal)
-	if err := d.checkRemoved(t.Context(), m); err != nil {
+	if err := m.checkRemoved(t.Context()); err != nil {
 		t.Errorf("the response of a removed member was not ignored: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package member_test
 
 import (
 	"errors"
@@ -7,11 +7,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
-	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // TestLeaveKeepsData checks that `controld leave` makes room for a join, removes nothing, and waits for controld to stop.
@@ -25,15 +23,17 @@ func TestLeaveKeepsData(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := leave(dir, io.Discard); err == nil || !strings.Contains(err.Error(), "stop it first") || member.RefuseData(dir) == nil {
+	err = member.Leave(dir, io.Discard)
+	if err == nil || !strings.Contains(err.Error(), "stop it first") || member.RefuseData(dir) == nil {
 		t.Errorf("while controld runs: %v", err)
 	}
 	if err := running.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// A process that another test is starting may hold a copy of the lock for a moment.
-	testkit.Eventually(t, time.Minute, func() error { return leave(dir, io.Discard) })
-	if err := errors.Join(leave(dir, io.Discard), member.RefuseData(dir)); err != nil {
+	if err := member.Leave(dir, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(member.Leave(dir, io.Discard), member.RefuseData(dir)); err != nil {
 		t.Error(err)
 	}
 	if found, err := filepath.Glob(filepath.Join(dir, "former-*/member/raft/log")); err != nil || len(found) != 1 {

@@ -1,4 +1,4 @@
-package main
+package restore
 
 import (
 	"errors"
@@ -76,9 +76,9 @@ func (r *drillDir) remove() error {
 	return errors.Join(os.RemoveAll(r.dir), r.lock.Close())
 }
 
-// clearDrills removes the files of a killed drill. It leaves the files of a
+// ClearDrills removes the files of a killed drill. It leaves the files of a
 // running drill alone.
-func clearDrills(dataDir string) error {
+func ClearDrills(dataDir string) error {
 	if _, err := os.Stat(filepath.Join(dataDir, "drill")); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

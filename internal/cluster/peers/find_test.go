@@ -1,4 +1,4 @@
-package main
+package peers
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/member"
 )
 
 // TestResolve looks up names of which one is unknown and one never gets an
@@ -50,8 +49,8 @@ func TestFind(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &controld{cfg: config{ServerNames: []string{"10.0.5.100"}}, member: member.Member{Joined: []string{"10.0.5.1:7000"}}}
-	got := d.find(t.Context(), id, "10.0.0.2:7443")
+	f := Finder{SharedNames: []string{"10.0.5.100"}, Joined: []string{"10.0.5.1:7000"}}
+	got := f.Find(t.Context(), id, "10.0.0.2:7443")
 	if want := []string{"10.0.5.2:7443", "10.0.5.100:7443", "10.0.5.1:7000"}; !slices.Equal(got, want) {
 		t.Errorf("found %v, want %v", got, want)
 	}

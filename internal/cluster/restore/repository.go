@@ -1,0 +1,70 @@
+package restore
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/cluster"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/backupscheduler"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
+)
+
+// Repository selects a backup of the state among the scheduled backups.
+type Repository struct {
+	Address string
+	// LoginFile has the credentials for the repository, if it needs any.
+	LoginFile string
+	// At is the time of the latest backup to use, as statefile.ParseTime takes it. Empty means the newest.
+	At string
+}
+
+// Read reads the state from the repository, and changes it so that the cluster recovers its volumes from
+// there. machine is the name of the member that restores.
+func (r Repository) Read(ctx context.Context, machine string, passphrase []byte) (*statefile.Backup, error) {
+	at, err := statefile.ParseTime(r.At, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	login, err := statefile.Login(r.LoginFile)
+	if err != nil {
+		return nil, err
+	}
+	location, _, err := restic.Resolve(ctx, r.Address, login)
+	if err != nil {
+		return nil, err
+	}
+	repository := restic.Repository{Location: location, Password: string(passphrase)}
+	b, err := backupscheduler.ReadState(ctx, repository, kinds.Table(), at, nil)
+	if err != nil {
+		return nil, err
+	}
+	keyring := cluster.OpenKeyring(b.Keys)
+	b.State.Use(keyring)
+	command, err := backupcatalog.Restored(b.State.Snapshot(), at, func(former restic.Location) restic.Location {
+		return relocate(former, location, machine)
+	})
+	if err != nil {
+		return nil, err
+	}
+	sealed, err := command.Sealed(keyring)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := b.State.Apply(sealed); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// relocate returns the location that the restored cluster uses, given where the machine has found the
+// repository. Unless all machines had the former directory, only this machine has a directory now.
+func relocate(former, found restic.Location, machine string) restic.Location {
+	if strings.HasPrefix(found.Address, "/") && !strings.HasPrefix(former.Address, "/") {
+		found.Address = machine + ":" + found.Address
+	}
+	return found
+}
