@@ -10,42 +10,58 @@ import (
 )
 
 func TestChooseAddress(t *testing.T) {
-	const nat, two = "eth0=10.0.2.15/24 eth1=192.168.56.11/24", "eth0=192.168.1.5/24 eth1=10.1.0.5/24"
+	const nat = "eth0=10.0.2.15/24 eth1=192.168.56.11/24"
+	const two = "eth0=192.168.1.5/24 eth1=10.1.0.5/24"
 	for _, tt := range []struct {
-		what, cards, toInternet, toMember string
-		vagrant                           bool
-		given                             advertised
-		want                              string // the address and the stored settings, or the error
+		name, interfaces, toInternet, toMember string
+		vagrant                                bool
+		given                                  advertised
+		want                                   string // the address and the stored settings, or the error
 	}{
-		{what: "one card", cards: "eth0=192.168.1.5/24 eth0=fd00::5/64", want: "192.168.1.5 { }"},
-		{what: "bridges", cards: "docker0=172.17.0.1/16 virbr0=192.168.122.1/24 eth0=192.168.1.5/24", want: "192.168.1.5 { }"},
-		{what: "only bridges", cards: "docker0=172.17.0.1/16", want: "no IPv4 address"},
-		{what: "VirtualBox", cards: nat, toInternet: "10.0.2.15", want: "192.168.56.11 { eth1}"},
-		{what: "only NAT", cards: "eth0=10.0.2.15/24", toInternet: "10.0.2.15", toMember: "10.0.2.15", want: "10.0.2.15 { }"},
-		{what: "a member behind NAT", cards: nat, toMember: "10.0.2.15", want: "192.168.56.11 { eth1}"},
-		{what: "libvirt", cards: "eth0=192.168.121.7/24 eth1=10.1.0.5/24", toInternet: "192.168.121.7", want: "10.1.0.5 { eth1}"},
-		{what: "another Vagrant box", cards: two, toInternet: "192.168.1.5", vagrant: true, want: "10.1.0.5 { eth1}"},
-		{what: "two cards", cards: two, toInternet: "192.168.1.5", want: "192.168.1.5 { eth0}"},
-		{what: "two cards and a member", cards: two, toInternet: "192.168.1.5", toMember: "10.1.0.5", want: "10.1.0.5 { eth1}"},
-		{what: "a member on loopback", cards: two, toInternet: "192.168.1.5", toMember: "127.0.0.1", want: "192.168.1.5 { eth0}"},
-		{what: "two cards without a route", cards: two, want: "one of eth0 (192.168.1.5), eth1 (10.1.0.5)"},
-		{what: "a VPN", cards: "eth0=192.168.1.5/24 wg0=100.64.0.5/32", toMember: "100.64.0.5", want: "100.64.0.5 { wg0}"},
-		{what: "a second address", cards: "eth0=192.168.1.5/24 eth0=10.1.0.5/24", toMember: "10.1.0.5", want: "10.1.0.5 {10.1.0.5 }"},
-		{what: "a named card", cards: nat, given: advertised{Interface: "eth0"}, want: "10.0.2.15 { eth0}"},
-		{what: "a card without an address", cards: "eth0=10.0.2.15/24", given: advertised{Interface: "eth1"}, want: "eth1 has no IPv4"},
-		{what: "two families", given: advertised{Address: "10.1.0.5,fd00::5"}, want: "10.1.0.5 {10.1.0.5,fd00::5 }"},
+		{name: "one interface", interfaces: "eth0=192.168.1.5/24 eth0=fd00::5/64", want: "192.168.1.5 { }"},
+		{name: "bridges", interfaces: "docker0=172.17.0.1/16 virbr0=192.168.122.1/24 eth0=192.168.1.5/24",
+			want: "192.168.1.5 { }"},
+		{name: "only bridges", interfaces: "docker0=172.17.0.1/16", want: "no IPv4 address"},
+		{name: "VirtualBox", interfaces: nat, toInternet: "10.0.2.15", want: "192.168.56.11 { eth1}"},
+		{name: "only NAT", interfaces: "eth0=10.0.2.15/24", toInternet: "10.0.2.15", toMember: "10.0.2.15",
+			want: "10.0.2.15 { }"},
+		{name: "a member behind NAT", interfaces: nat, toMember: "10.0.2.15", want: "192.168.56.11 { eth1}"},
+		{name: "libvirt", interfaces: "eth0=192.168.121.7/24 eth1=10.1.0.5/24", toInternet: "192.168.121.7",
+			want: "10.1.0.5 { eth1}"},
+		{name: "another Vagrant box", interfaces: two, toInternet: "192.168.1.5", vagrant: true,
+			want: "10.1.0.5 { eth1}"},
+		{name: "two interfaces", interfaces: two, toInternet: "192.168.1.5", want: "192.168.1.5 { eth0}"},
+		{name: "two interfaces and a member", interfaces: two, toInternet: "192.168.1.5", toMember: "10.1.0.5",
+			want: "10.1.0.5 { eth1}"},
+		{name: "a member on loopback", interfaces: two, toInternet: "192.168.1.5", toMember: "127.0.0.1",
+			want: "192.168.1.5 { eth0}"},
+		{name: "two interfaces without a route", interfaces: two, want: "one of eth0 (192.168.1.5), eth1 (10.1.0.5)"},
+		{name: "a VPN", interfaces: "eth0=192.168.1.5/24 wg0=100.64.0.5/32", toMember: "100.64.0.5",
+			want: "100.64.0.5 { wg0}"},
+		{name: "a second address", interfaces: "eth0=192.168.1.5/24 eth0=10.1.0.5/24", toMember: "10.1.0.5",
+			want: "10.1.0.5 {10.1.0.5 }"},
+		{name: "a named interface", interfaces: nat, given: advertised{Interface: "eth0"},
+			want: "10.0.2.15 { eth0}"},
+		{name: "a interface without an address", interfaces: "eth0=10.0.2.15/24", given: advertised{Interface: "eth1"},
+			want: "eth1 has no IPv4"},
+		{name: "two families", given: advertised{Address: "10.1.0.5,fd00::5"},
+			want: "10.1.0.5 {10.1.0.5,fd00::5 }"},
 	} {
-		c := cards{vagrant: tt.vagrant}
+		c := network{vagrant: tt.vagrant}
 		c.toInternet, _ = netip.ParseAddr(tt.toInternet)
 		c.toMember, _ = netip.ParseAddr(tt.toMember)
-		for card := range strings.FieldsSeq(tt.cards) {
-			name, prefix, _ := strings.Cut(card, "=")
-			c.all = append(c.all,
-				daemon.Address{Interface: name, Prefix: netip.MustParsePrefix(prefix), Internal: name == "docker0" || name == "virbr0"})
+		for entry := range strings.FieldsSeq(tt.interfaces) {
+			link, prefix, _ := strings.Cut(entry, "=")
+			c.all = append(c.all, daemon.Address{
+				Interface: link,
+				Prefix:    netip.MustParsePrefix(prefix),
+				Internal:  link == "docker0" || link == "virbr0",
+			})
 		}
 		address, stored, err := c.choose(tt.given)
-		if got := fmt.Sprint(address, " ", stored); err == nil && got != tt.want || err != nil && !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%s: %s, %v; want %s", tt.what, got, err, tt.want)
+		got := fmt.Sprint(address, " ", stored)
+		if err == nil && got != tt.want || err != nil && !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%s: %s, %v; want %s", tt.name, got, err, tt.want)
 		}
 	}
 }

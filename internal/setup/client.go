@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -26,20 +25,30 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/outbound"
+	"github.com/wherry-project/wherry/internal/pki"
 )
 
-// waitTimeout limits each wait for the cluster.
-const waitTimeout = 2 * time.Minute
+const (
+	// waitTimeout limits each wait for the cluster.
+	waitTimeout = 2 * time.Minute
+	// requestTimeout limits one attempt.
+	requestTimeout = 10 * time.Second
+)
 
-// retry calls try until it succeeds or says that its error is final. After waitTimeout it returns the last error.
+// retry calls try until it succeeds or says that its error is final. After waitTimeout it returns the last
+// error.
 func retry(ctx context.Context, try func(context.Context) (final bool, err error)) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	for pause := (backoff.Backoff{First: 20 * time.Millisecond, Last: 100 * time.Millisecond}); ; {
-		one, cancel := context.WithTimeout(ctx, 10*time.Second)
-		final, err := try(one)
+	pause := backoff.Backoff{First: 20 * time.Millisecond, Last: 100 * time.Millisecond}
+	for {
+		attempt, cancel := context.WithTimeout(ctx, requestTimeout)
+		final, err := try(attempt)
 		cancel()
-		if err == nil || final || pause.Wait(ctx) != nil {
+		if err == nil || final {
+			return err
+		}
+		if pause.Wait(ctx) != nil {
 			return err
 		}
 	}
@@ -70,13 +79,15 @@ type kubeconfig struct {
 	}
 }
 
-func readKubeconfig(file string) (k kubeconfig, err error) {
-	text, err := os.ReadFile(file)
+func (in *installation) readKubeconfig() (kubeconfig, error) {
+	var k kubeconfig
+	text, err := os.ReadFile(in.host.path(in.AdminKubeconfig))
 	if err != nil {
 		return k, err
 	}
 	if yaml.Unmarshal(text, &k) != nil || len(k.Users) == 0 { // the error may quote a key
-		return k, fmt.Errorf("%s is not a kubeconfig: move it away, and controld writes a new file", file)
+		return k, fmt.Errorf("%s is not a kubeconfig: move it away, and controld writes a new file",
+			in.AdminKubeconfig)
 	}
 	return k, nil
 }
@@ -96,15 +107,17 @@ func (k kubeconfig) trusts(check func(*x509.Certificate) error) bool {
 // admin is the administrator's connection to this machine's controld.
 type admin struct{ *grpc.ClientConn }
 
-// admin connects to the running controld. A member that has just joined may not have written its kubeconfig yet.
+// admin connects to the running controld. A member that has just joined may not have written its
+// kubeconfig yet.
 func (in *installation) admin(ctx context.Context) (admin, error) {
 	var k kubeconfig
 	err := retry(ctx, func(context.Context) (_ bool, err error) {
-		k, err = readKubeconfig(in.AdminKubeconfig)
+		k, err = in.readKubeconfig()
 		return !errors.Is(err, os.ErrNotExist), err
 	})
 	if err != nil {
-		return admin{}, fmt.Errorf("read the administrator's kubeconfig, which controld writes when it starts: %w", err)
+		return admin{}, fmt.Errorf(
+			"read the administrator's kubeconfig, which controld writes when it starts: %w", err)
 	}
 	user, err := tls.X509KeyPair(k.Users[0].User.Certificate, k.Users[0].User.Key)
 	if err != nil {
@@ -117,38 +130,56 @@ func (in *installation) admin(ctx context.Context) (admin, error) {
 }
 
 // token creates a node token.
-func (a admin) token(ctx context.Context, life time.Duration, replace string) (t *wherryv1.CreateTokenResponse, err error) {
+func (a admin) token(ctx context.Context, life time.Duration, replace string) (token string, err error) {
+	r := &wherryv1.CreateTokenRequest{
+		Role:       wherryv1.Role_ROLE_NODE,
+		TtlSeconds: int64(life / time.Second),
+		Replace:    replace,
+	}
 	err = retry(ctx, func(ctx context.Context) (bool, error) {
-		t, err = wherryv1.NewClusterClient(a).CreateToken(ctx,
-			&wherryv1.CreateTokenRequest{Role: wherryv1.Role_ROLE_NODE, TtlSeconds: int64(life / time.Second), Replace: replace})
+		created, err := wherryv1.NewClusterClient(a).CreateToken(ctx, r)
+		token = created.GetToken()
 		return !temporary(err), err
 	})
-	return t, err
+	return token, err
 }
 
-// awaitFormerSelf reports whether a Node was registered by this very system, which has lost the node's key since, as after
-// a purge of the package. In that case it first waits until the cluster has declared the node lost.
-func (a admin) awaitFormerSelf(ctx context.Context, name string) (same bool, err error) {
-	id, _ := os.ReadFile("/etc/machine-id") // without it, no Node is this machine's
+// discardToken tries once to delete a token. If that fails, the token expires.
+func (a admin) discardToken(ctx context.Context, token pki.Token) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	_, _ = wherryv1.NewClusterClient(a).DeleteToken(ctx, &wherryv1.DeleteTokenRequest{Id: token.ID})
+}
+
+// awaitFormerSelf reports whether a Node was registered by the system with machineID, which has lost the
+// node's key since, as after a purge of the package. In that case it first waits until the cluster has
+// declared the node lost.
+func (a admin) awaitFormerSelf(ctx context.Context, name, machineID string) (same bool, err error) {
 	err = retry(ctx, func(ctx context.Context) (bool, error) {
 		node, err := getNode(ctx, wherryv1.NewResourcesClient(a), name)
 		if err != nil {
 			return !temporary(err), apierr.IgnoreNotFound(err)
 		}
-		registered := node.Status.NodeInfo.MachineID
-		same = registered != "" && registered == strings.TrimSpace(string(id))
-		if same && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
-		}) {
-			return false, fmt.Errorf("node %s has this machine's /etc/machine-id, and is still running: switch that machine off", name)
+		same = machineID != "" && node.Status.NodeInfo.MachineID == machineID
+		if same && isReporting(node) {
+			return false, fmt.Errorf(
+				"node %s has this machine's /etc/machine-id, and is still running: switch that machine off", name)
 		}
 		return true, nil
 	})
 	return same, err
 }
 
+// isReporting reports whether a node has reported its state, and is not lost.
+func isReporting(node *corev1.Node) bool {
+	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
+	})
+}
+
 func getNode(ctx context.Context, resources wherryv1.ResourcesClient, name string) (*corev1.Node, error) {
-	got, err := resources.Get(ctx, &wherryv1.GetRequest{Target: &wherryv1.Target{Version: "v1", Resource: "nodes", Name: name}})
+	target := &wherryv1.Target{Version: "v1", Resource: "nodes", Name: name}
+	got, err := resources.Get(ctx, &wherryv1.GetRequest{Target: target})
 	if err != nil {
 		return nil, err
 	}
@@ -156,43 +187,72 @@ func getNode(ctx context.Context, resources wherryv1.ResourcesClient, name strin
 	return node, api.FromAny(got.GetObject(), node)
 }
 
-// configure creates the cluster's settings, unless they exist. If apiAddress is new, configure calls check and sets it.
+// configure creates the cluster's settings, unless they exist. If apiAddress is new, configure calls check
+// and sets it.
 func (a admin) configure(ctx context.Context, apiAddress string, check func() error) error {
-	key, resources := clustersettings.Key, wherryv1.NewResourcesClient(a)
-	target := &wherryv1.Target{Version: "v1", Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}
+	resources := wherryv1.NewResourcesClient(a)
 	return retry(ctx, func(ctx context.Context) (bool, error) {
-		m := &corev1.ConfigMap{}
-		got, err := resources.Get(ctx, &wherryv1.GetRequest{Target: target})
-		if errors.Is(err, apierr.ErrNotFound) {
-			err = createSettings(ctx, resources)
-		} else if err == nil {
-			err = api.FromAny(got.GetObject(), m)
-		}
-		if err != nil || apiAddress == "" || m.Data["api-address"] == apiAddress {
+		current, err := ensureSettings(ctx, resources)
+		if err != nil {
 			return !temporary(err), err
+		}
+		if apiAddress == "" || current["api-address"] == apiAddress {
+			return true, nil
 		}
 		if err := check(); err != nil {
 			return true, err
 		}
-		patch, err := json.Marshal(map[string]any{"data": map[string]string{"api-address": apiAddress}})
-		if err == nil {
-			_, err = resources.Patch(ctx, &wherryv1.PatchRequest{Target: target, Type: wherryv1.PatchType_PATCH_TYPE_MERGE, Patch: patch})
-		}
+		err = setAPIAddress(ctx, resources, apiAddress)
 		return !temporary(err), err
 	})
 }
 
-func createSettings(ctx context.Context, resources wherryv1.ResourcesClient) error {
+// settingsTarget returns the Target of the ConfigMap with the cluster's settings.
+func settingsTarget() *wherryv1.Target {
+	key := clustersettings.Key
+	return &wherryv1.Target{Version: "v1", Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}
+}
+
+// ensureSettings returns the cluster's settings, which it creates if they are missing.
+func ensureSettings(ctx context.Context, resources wherryv1.ResourcesClient) (map[string]string, error) {
+	got, err := resources.Get(ctx, &wherryv1.GetRequest{Target: settingsTarget()})
+	if errors.Is(err, apierr.ErrNotFound) {
+		initial := map[string]string{"node-monitor-grace-period": "10s"}
+		return initial, createSettings(ctx, resources, initial)
+	} else if err != nil {
+		return nil, err
+	}
+	m := &corev1.ConfigMap{}
+	if err := api.FromAny(got.GetObject(), m); err != nil {
+		return nil, err
+	}
+	return m.Data, nil
+}
+
+func setAPIAddress(ctx context.Context, resources wherryv1.ResourcesClient, address string) error {
+	patch, err := json.Marshal(map[string]any{"data": map[string]string{"api-address": address}})
+	if err != nil {
+		return err
+	}
+	_, err = resources.Patch(ctx, &wherryv1.PatchRequest{
+		Target: settingsTarget(),
+		Type:   wherryv1.PatchType_PATCH_TYPE_MERGE,
+		Patch:  patch,
+	})
+	return err
+}
+
+func createSettings(ctx context.Context, resources wherryv1.ResourcesClient, data map[string]string) error {
 	key := clustersettings.Key
 	object, err := api.ToAny(&corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name},
-		Data:       map[string]string{"node-monitor-grace-period": "10s"},
+		Data:       data,
 	})
 	if err != nil {
 		return err
 	}
-	_, err = resources.Create(ctx,
-		&wherryv1.CreateRequest{Target: &wherryv1.Target{Version: "v1", Resource: key.Resource, Namespace: key.Namespace}, Object: object})
+	target := &wherryv1.Target{Version: "v1", Resource: key.Resource, Namespace: key.Namespace}
+	_, err = resources.Create(ctx, &wherryv1.CreateRequest{Target: target, Object: object})
 	return err
 }
 
@@ -207,9 +267,12 @@ func (in *installation) awaitReady(ctx context.Context, addresses []string) (*co
 		defer conn.Close()
 		members = append(members, wherryv1.NewResourcesClient(conn))
 	}
-	name, node, next := in.keys.Self().Name, &corev1.Node{}, 0
+	name := in.keys.Self().Name
+	var node *corev1.Node
+	next := 0
 	err := retry(ctx, func(ctx context.Context) (_ bool, err error) {
-		if node, err = getNode(ctx, members[next%len(members)], name); temporary(err) {
+		node, err = getNode(ctx, members[next%len(members)], name)
+		if temporary(err) {
 			next++
 		}
 		if err == nil && !placement.NodeReady(node) {
@@ -218,8 +281,8 @@ func (in *installation) awaitReady(ctx context.Context, addresses []string) (*co
 		return errors.Is(err, apierr.ErrUnauthorized), err
 	})
 	if errors.Is(err, apierr.ErrUnauthorized) {
-		return nil, fmt.Errorf("the cluster refuses the key of node %s, which was removed or replaced: to join anew, %s, "+
-			"and repeat this command", name, in.leave())
+		return nil, fmt.Errorf("the cluster refuses the key of node %s, which was removed or replaced: "+
+			"to join anew, %s, and repeat this command", name, in.leave())
 	} else if err != nil {
 		return nil, fmt.Errorf("node %s has joined, but is not Ready: %s", name, in.diagnosis(ctx, err))
 	}

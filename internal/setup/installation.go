@@ -10,16 +10,14 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"sigs.k8s.io/yaml"
 
+	"github.com/wherry-project/wherry/internal/base/configfile"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -39,54 +37,105 @@ type settings struct {
 	Taints          []string `json:"node-taints"`
 }
 
+// record has the fields that matter here of the file in which a daemon describes its cluster.
+type record struct {
+	Joined, Members []string
+	Settings        struct{ PodCIDR, ServiceCIDR string }
+}
+
 // installation is one of the two daemons on this machine.
 type installation struct {
+	host    *host
 	program string
-	// record and identity are below the data directory. The daemon's join creates the record last.
-	record, identity string
+	// recordFile and identityDir are below the data directory. The daemon's join creates the record last.
+	recordFile, identityDir string
 
 	settings
-	// configured means that the file has a key. It is lost when the system is installed anew, even if the data survive.
+	// configured means that the file has a key. The file is lost when the system is reinstalled, even if
+	// the data survive.
 	configured bool
 	// keys is nil until the daemon has joined a cluster.
-	keys *pki.KeyPair
-	// cluster has the fields of the record that matter here.
-	cluster struct {
-		Joined, Members []string
-		Settings        struct{ PodCIDR, ServiceCIDR string }
-	}
+	keys    *pki.KeyPair
+	cluster record
 }
 
 func (in *installation) file() string { return "/etc/wherry/" + in.program + ".yaml" }
 
 // load reads the daemon's configuration and identity.
 func (in *installation) load() error {
-	in.settings = settings{
-		DataDir: "/var/lib/wherry/" + in.program, HTTPSPort: 6443, GRPCPort: defaultPort, AdminKubeconfig: "/etc/wherry/admin.kubeconfig",
-	}
-	text, err := os.ReadFile(in.file())
-	if err == nil {
-		var keys map[string]any
-		err = cmp.Or(yaml.Unmarshal(text, &in.settings), yaml.Unmarshal(text, &keys))
-		in.configured = len(keys) > 0
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := in.loadSettings(); err != nil {
 		return fmt.Errorf("read %s: %w", in.file(), err)
 	}
-	text, err = os.ReadFile(filepath.Join(in.DataDir, in.record))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err == nil {
-		err = json.Unmarshal(text, &in.cluster)
-	}
-	if err == nil {
-		in.keys, err = pki.OpenKeyPair(filepath.Join(in.DataDir, in.identity))
-	}
-	if err != nil {
+	if err := in.loadIdentity(); err != nil {
 		return fmt.Errorf("%s has joined a cluster, but its data in %s cannot be read (%w); to join anew, %s",
 			in.program, in.DataDir, err, in.leave())
 	}
 	return nil
+}
+
+func (in *installation) loadSettings() error {
+	in.settings = settings{
+		DataDir:         "/var/lib/wherry/" + in.program,
+		HTTPSPort:       6443,
+		GRPCPort:        defaultPort,
+		AdminKubeconfig: "/etc/wherry/admin.kubeconfig",
+	}
+	text, err := os.ReadFile(in.host.path(in.file()))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := yaml.Unmarshal(text, &in.settings); err != nil {
+		return err
+	}
+	var keys map[string]any
+	if err := yaml.Unmarshal(text, &keys); err != nil {
+		return err
+	}
+	in.configured = len(keys) > 0
+	return nil
+}
+
+func (in *installation) loadIdentity() error {
+	dir := in.host.path(in.DataDir)
+	text, err := os.ReadFile(filepath.Join(dir, in.recordFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(text, &in.cluster); err != nil {
+		return err
+	}
+	in.keys, err = pki.OpenKeyPair(filepath.Join(dir, in.identityDir))
+	return err
+}
+
+// enroll writes keys into the daemon's file, and runs the subcommand that gives the daemon its identity.
+// If that fails, the file is restored. A daemon with an identity keeps its file, unless the file was lost.
+func (in *installation) enroll(ctx context.Context, keys map[string]any, stdin string, args ...string) error {
+	if in.joined() && in.configured {
+		return nil
+	}
+	undo, err := configfile.Set(in.host.path(in.file()), keys)
+	if err != nil {
+		return err
+	}
+	var failed error
+	if !in.joined() {
+		_, failed = in.host.execute(ctx, stdin, filepath.Join(in.host.Programs, in.program), args...)
+	}
+	if err := in.load(); err != nil {
+		return cmp.Or(failed, err)
+	}
+	if in.joined() {
+		return failed // the file belongs to the identity, even if a later step has failed
+	}
+	if failed == nil {
+		failed = fmt.Errorf("%s has stored no identity in %s", in.program, in.DataDir)
+	}
+	return errors.Join(failed, undo())
 }
 
 func (in *installation) joined() bool { return in.keys != nil }
@@ -116,10 +165,11 @@ const startTimeout = 3 * time.Minute
 func (in *installation) start(ctx context.Context) error {
 	within, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if err := execute(within, "", "systemctl", "enable", "--quiet", in.program+".service"); err != nil {
+	unit := in.program + ".service"
+	if _, err := in.host.execute(within, "", "systemctl", "enable", "--quiet", unit); err != nil {
 		return fmt.Errorf("enable %s: %w", in.program, err)
 	}
-	if err := execute(within, "", "systemctl", "start", in.program+".service"); err != nil {
+	if _, err := in.host.execute(within, "", "systemctl", "start", unit); err != nil {
 		if within.Err() != nil && ctx.Err() == nil {
 			err = fmt.Errorf("it is not ready after %v", startTimeout)
 		}
@@ -132,45 +182,12 @@ func (in *installation) start(ctx context.Context) error {
 func (in *installation) diagnosis(ctx context.Context, cause error) string {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	last, err := exec.CommandContext(ctx, "journalctl", "--quiet", "--boot", "--lines=1", "--output=cat",
-		"_SYSTEMD_UNIT="+in.program+".service").Output()
+	last, err := in.host.execute(ctx, "", "journalctl", "--quiet", "--boot", "--lines=1", "--output=cat",
+		"_SYSTEMD_UNIT="+in.program+".service")
 	why := cause.Error()
-	if err == nil && len(last) > 0 {
-		why = "its last message is: " + string(last)
+	if err == nil && last != "" {
+		why = "its last message is: " + last
 	}
-	return fmt.Sprintf("%s; see `journalctl -u %s`, and then repeat this command", strings.Join(strings.Fields(why), " "), in.program)
-}
-
-// execute runs a program, which ends with this process. The error is what the program has printed.
-func execute(ctx context.Context, stdin, program string, args ...string) error {
-	cmd := exec.CommandContext(ctx, program, args...)
-	var complaint strings.Builder
-	cmd.Stdin, cmd.Stderr, cmd.WaitDelay = strings.NewReader(stdin), &complaint, time.Second
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	err := cmd.Run()
-	if text := strings.TrimSpace(complaint.String()); err != nil && text != "" {
-		return errors.New(text)
-	} else if err != nil {
-		return fmt.Errorf("%s: %w", filepath.Base(program), err)
-	}
-	return nil
-}
-
-// lockFile exists while a command changes the machine.
-const lockFile = "/run/wherry-setup.lock"
-
-// lock keeps a second command from changing the machine at the same time.
-func lock() (unlock func(), err error) {
-	f, err := os.OpenFile(lockFile, os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		f.Close()
-		return nil, fmt.Errorf("another `wherry cluster create` or `join` is running on this machine: wait for it (%w)", err)
-	}
-	return func() {
-		_ = os.Remove(lockFile) // a leftover does no harm
-		f.Close()
-	}, nil
+	why = strings.Join(strings.Fields(why), " ")
+	return fmt.Sprintf("%s; see `journalctl -u %s`, and then repeat this command", why, in.program)
 }

@@ -7,18 +7,14 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/registration"
-	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/pki/join"
 	"github.com/wherry-project/wherry/internal/setup/doctor"
 )
@@ -31,59 +27,105 @@ const (
 	defaultServices = "10.96.0.0/16"
 )
 
-// job is one run of a command.
-type job struct {
-	Options
-	member, node installation
-	machine      doctor.Machine
-	plan         doctor.Plan
-	members      []string // the addresses in Options.Join
-	advertised   advertised
-	initial      registration.Initial
-	otherMembers int
-}
-
-// open reads the machine's state and validates the options.
-func open(o Options) (j *job, err error) {
-	j = &job{
+// newJob reads the machine's state and validates the options.
+func newJob(h *host, o Options) (*job, error) {
+	j := &job{
 		Options: o,
-		member:  installation{program: "controld", record: "member/member.json", identity: "member/identity"},
-		node:    installation{program: "noded", record: "cluster.json", identity: "pki"},
+		host:    h,
+		member: installation{
+			host:        h,
+			program:     "controld",
+			recordFile:  "member/member.json",
+			identityDir: "member/identity",
+		},
+		node: installation{
+			host:        h,
+			program:     "noded",
+			recordFile:  "cluster.json",
+			identityDir: "pki",
+		},
 	}
 	if err := errors.Join(j.member.load(), j.node.load()); err != nil {
 		return nil, err
 	}
-	if j.machine, err = doctor.Local(); err != nil {
-		return nil, err
-	}
-	if j.Join != "" {
-		if j.members, err = addresses(j.Join); err != nil {
-			return nil, err
-		}
-	}
-	j.plan = doctor.Plan{
-		Member: doctor.Role{Wanted: j.Join == "" || j.Member || j.ControlOnly, Joined: j.member.joined(), DataDir: j.member.DataDir,
-			Ports: []uint16{j.member.HTTPSPort, j.member.GRPCPort}},
-		Node:      doctor.Role{Wanted: !j.ControlOnly, Joined: j.node.joined(), DataDir: j.node.DataDir, Ports: []uint16{nodePort}},
-		VolumeDir: cmp.Or(j.VolumeDir, j.node.volumeDir()),
-		Joining:   j.Join != "" || j.member.joined(),
-	}
-	for _, step := range []func() error{j.planName, j.planNode, j.planRanges} {
+	j.planRoles()
+	steps := []func() error{j.planMembers, j.planName, j.planNode, j.planRanges, j.checkSkip, j.planAPIAddress}
+	for _, step := range steps {
 		if err := step(); err != nil {
 			return nil, err
 		}
 	}
+	return j, nil
+}
+
+// joinedDaemons returns the daemons that have an identity.
+func (j *job) joinedDaemons() []*installation {
+	var joined []*installation
+	for _, in := range []*installation{&j.member, &j.node} {
+		if in.joined() {
+			joined = append(joined, in)
+		}
+	}
+	return joined
+}
+
+func (j *job) planRoles() {
+	j.plan.Member = doctor.Role{
+		Wanted:  j.Join == "" || j.Member || j.ControlOnly,
+		Joined:  j.member.joined(),
+		DataDir: j.member.DataDir,
+		Ports:   []uint16{j.member.HTTPSPort, j.member.GRPCPort},
+	}
+	j.plan.Node = doctor.Role{
+		Wanted:  !j.ControlOnly,
+		Joined:  j.node.joined(),
+		DataDir: j.node.DataDir,
+		Ports:   []uint16{nodePort},
+	}
+	j.plan.VolumeDir = cmp.Or(j.VolumeDir, j.node.volumeDir())
+	j.plan.Joining = j.Join != "" || j.member.joined()
+}
+
+// planInstalled limits the plan of a machine in a cluster to the daemons that it has.
+func (j *job) planInstalled() {
+	if len(j.joinedDaemons()) == 0 {
+		return
+	}
+	j.plan.Member.Wanted = j.member.joined()
+	j.plan.Node.Wanted = j.node.joined()
+	if !j.member.joined() { // only the running noded knows the ranges
+		j.plan.PodCIDR = nil
+		j.plan.ServiceCIDR = nil
+	}
+}
+
+func (j *job) planMembers() (err error) {
+	if j.Join == "" {
+		return nil
+	}
+	j.members, err = addresses(j.Join)
+	return err
+}
+
+func (j *job) checkSkip() error {
 	for _, name := range j.Skip {
 		if !slices.Contains(doctor.Checks(), name) {
-			return nil, fmt.Errorf("--skip %q: the checks are %s", name, strings.Join(doctor.Checks(), ", "))
+			return fmt.Errorf("--skip %q: the checks are %s", name, strings.Join(doctor.Checks(), ", "))
 		}
 	}
-	if j.APIAddress != "" {
-		if j.plan.APIAddress, err = netip.ParseAddr(j.APIAddress); err != nil {
-			return nil, fmt.Errorf("--api-address %q: must be a free IP address of the members' network", j.APIAddress)
-		}
+	return nil
+}
+
+func (j *job) planAPIAddress() error {
+	if j.APIAddress == "" {
+		return nil
 	}
-	return j, nil
+	address, err := netip.ParseAddr(j.APIAddress)
+	if err != nil {
+		return fmt.Errorf("--api-address %q: must be a free IP address of the members' network", j.APIAddress)
+	}
+	j.plan.APIAddress = address
+	return nil
 }
 
 // addresses parses HOST[:PORT][,HOST[:PORT]…].
@@ -98,27 +140,27 @@ func addresses(list string) ([]string, error) {
 }
 
 func (j *job) planName() error {
-	host, _ := os.Hostname() // an empty name is refused below
-	j.plan.Name = cmp.Or(j.Name, j.node.Name, j.member.Name, strings.ToLower(host))
-	for _, in := range []*installation{&j.member, &j.node} {
-		if !in.joined() {
-			continue
-		}
-		if j.plan.Name = in.keys.Self().Name; j.Name != "" && j.Name != j.plan.Name {
+	name := cmp.Or(j.Name, j.node.Name, j.member.Name, strings.ToLower(j.host.hostname))
+	for _, in := range j.joinedDaemons() {
+		name = in.keys.Self().Name
+		if j.Name != "" && j.Name != name {
 			return fmt.Errorf("--name %s: this machine has joined as %s, which cannot change; to join anew, %s",
-				j.Name, j.plan.Name, in.leave())
+				j.Name, name, in.leave())
 		}
 	}
-	if len(j.plan.Name) > 63 || len(validation.IsDNS1123Subdomain(j.plan.Name)) > 0 {
-		return fmt.Errorf("the name %q is invalid: pass --name with at most 63 lower case letters, digits, dots and dashes", j.plan.Name)
+	if len(name) > 63 || len(validation.IsDNS1123Subdomain(name)) > 0 {
+		return fmt.Errorf("the name %q is invalid: "+
+			"pass --name with at most 63 lower case letters, digits, dots and dashes", name)
 	}
+	j.plan.Name = name
 	return nil
 }
 
 func (j *job) planNode() (err error) {
 	switch {
 	case j.ControlOnly && (len(j.Labels)+len(j.Taints) > 0 || j.VolumeDir != ""):
-		return errors.New("--label, --taint and --volume-dir describe a node, but with --control-only this machine runs no pods")
+		return errors.New("--label, --taint and --volume-dir describe a node, " +
+			"but with --control-only this machine runs no pods")
 	case j.VolumeDir != "" && !filepath.IsAbs(j.VolumeDir):
 		return fmt.Errorf("--volume-dir %q: must be an absolute path", j.VolumeDir)
 	case j.node.joined() && j.VolumeDir != "" && j.node.configured && j.VolumeDir != j.node.volumeDir():
@@ -141,21 +183,27 @@ func (j *job) planRanges() (err error) {
 		return nil
 	}
 	fixed := j.member.cluster.Settings
-	for _, r := range []struct {
-		key, given, fixed, otherwise string
-		into                         *[]netip.Prefix
-	}{
-		{"pod-cidr", j.PodCIDR, fixed.PodCIDR, cmp.Or(j.member.PodCIDR, defaultPods), &j.plan.PodCIDR},
-		{"service-cidr", j.ServiceCIDR, fixed.ServiceCIDR, cmp.Or(j.member.ServiceCIDR, defaultServices), &j.plan.ServiceCIDR},
-	} {
-		if *r.into, err = prefixes(cmp.Or(r.given, r.fixed, r.otherwise)); err != nil {
-			return fmt.Errorf("%s: must be a range such as 10.42.0.0/16, or one of each IP family with a comma: %w", r.key, err)
-		}
-		if was, err := prefixes(r.fixed); err == nil && !slices.Equal(was, *r.into) {
-			return fmt.Errorf("--%s: this cluster was created with %s, which cannot change", r.key, r.fixed)
-		}
+	pods := cmp.Or(j.PodCIDR, fixed.PodCIDR, j.member.PodCIDR, defaultPods)
+	j.plan.PodCIDR, err = parseRanges("pod-cidr", pods, fixed.PodCIDR)
+	if err != nil {
+		return err
 	}
-	return nil
+	services := cmp.Or(j.ServiceCIDR, fixed.ServiceCIDR, j.member.ServiceCIDR, defaultServices)
+	j.plan.ServiceCIDR, err = parseRanges("service-cidr", services, fixed.ServiceCIDR)
+	return err
+}
+
+// parseRanges parses the value of a setting. fixed is the value of an existing cluster, or "".
+func parseRanges(key, value, fixed string) ([]netip.Prefix, error) {
+	ranges, err := prefixes(value)
+	if err != nil {
+		return nil, fmt.Errorf(
+			"%s: must be a range such as 10.42.0.0/16, or one of each IP family with a comma: %w", key, err)
+	}
+	if was, err := prefixes(fixed); err == nil && !slices.Equal(was, ranges) {
+		return nil, fmt.Errorf("--%s: this cluster was created with %s, which cannot change", key, fixed)
+	}
+	return ranges, nil
 }
 
 func prefixes(list string) (out []netip.Prefix, err error) {
@@ -174,94 +222,32 @@ func fresh(r doctor.Role) bool { return r.Wanted && !r.Joined }
 
 // planAddress chooses the address. Flags come first, then the configuration files, then the routes.
 func (j *job) planAddress(ctx context.Context) (err error) {
-	passwd, _ := os.ReadFile("/etc/passwd") // only a hint
-	c := cards{all: j.machine.Addresses, toInternet: daemon.DefaultSource(), vagrant: strings.Contains(string(passwd), "\nvagrant:")}
+	n := network{
+		all:        j.host.Addresses,
+		toInternet: j.host.defaultSource,
+		vagrant:    strings.Contains(j.host.read("/etc/passwd"), "\nvagrant:"),
+	}
 	if j.Join != "" && (fresh(j.plan.Member) || fresh(j.plan.Node)) {
-		if c.toMember, err = join.Source(ctx, j.members); err != nil {
+		n.toMember, err = join.Source(ctx, j.members)
+		if err != nil {
 			return err
 		}
 	}
-	flags, stored := advertised{j.AdvertiseAddress, j.AdvertiseInterface}, cmp.Or(j.node.advertised, j.member.advertised)
-	for _, in := range []*installation{&j.member, &j.node} {
-		if !in.joined() || !in.configured {
+	flags := advertised{Address: j.AdvertiseAddress, Interface: j.AdvertiseInterface}
+	stored := cmp.Or(j.node.advertised, j.member.advertised)
+	for _, in := range j.joinedDaemons() {
+		if !in.configured {
 			continue
 		}
 		if flags != (advertised{}) && flags != stored {
-			return fmt.Errorf("this machine has joined already: to change its address, edit %s and restart %s", in.file(), in.program)
+			return fmt.Errorf("this machine has joined already: to change its address, edit %s and restart %s",
+				in.file(), in.program)
 		}
 		if stored == (advertised{}) {
-			j.plan.Address, err = daemon.OwnAddress("")
+			j.plan.Address, err = j.host.ownAddress()
 			return err
 		}
 	}
-	j.plan.Address, j.advertised, err = c.choose(cmp.Or(flags, stored))
+	j.plan.Address, j.advertised, err = n.choose(cmp.Or(flags, stored))
 	return err
-}
-
-// checkCluster asks the cluster whether it would admit the machine, and adds the answer to the plan.
-func (j *job) checkCluster(ctx context.Context) error {
-	for _, in := range []*installation{&j.member, &j.node} {
-		if in.joined() && j.Token.CheckCA(in.keys.CA()) != nil {
-			return fmt.Errorf("this machine belongs to another cluster than the token; to leave that cluster, %s", in.leave())
-		}
-	}
-	r := &wherryv1.CheckJoinRequest{
-		Role: wherryv1.Role_ROLE_NODE, Name: j.plan.Name, Node: fresh(j.plan.Node), Replace: j.Replace,
-		Addresses: []string{j.plan.Address.String()}, Labels: j.Labels, Taints: j.Taints,
-	}
-	switch {
-	case fresh(j.plan.Member):
-		r.Role = wherryv1.Role_ROLE_CONTROL
-		if k, err := readKubeconfig(j.member.AdminKubeconfig); !errors.Is(err, os.ErrNotExist) && !k.trusts(j.Token.CheckCA) {
-			return fmt.Errorf("%s may contain the only credentials for another cluster: move it away first", j.member.AdminKubeconfig)
-		}
-	case j.plan.Member.Wanted || !r.Node:
-		return nil // the token has done its work, and may have expired since
-	}
-	answer, err := join.Check(ctx, j.members, j.Token, r)
-	if err != nil {
-		return err
-	}
-	j.plan.Ahead = time.Since(time.UnixMilli(answer.GetUnixMillis()))
-	j.otherMembers = int(answer.GetOtherMembers())
-	if r.Node {
-		j.plan.Volumes = answer.GetVolumes()
-	}
-	if j.plan.PodCIDR, err = prefixes(answer.GetPodCidr()); err != nil {
-		return fmt.Errorf("the cluster's pod-cidr: %w", err)
-	}
-	if j.plan.ServiceCIDR, err = prefixes(answer.GetServiceCidr()); err != nil {
-		return fmt.Errorf("the cluster's service-cidr: %w", err)
-	}
-	return nil
-}
-
-// check completes the plan and runs the checks, except for those in skip.
-func (j *job) check(ctx context.Context, skip ...string) error {
-	defer j.Progress("checking this machine")()
-	err := j.planAddress(ctx)
-	if err == nil && j.Join != "" {
-		err = j.checkCluster(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	return j.examine(slices.DeleteFunc(doctor.Checks(), func(name string) bool { return slices.Contains(skip, name) })...)
-}
-
-// examine prints the findings of checks, and returns an error if there is a problem among them.
-func (j *job) examine(checks ...string) error {
-	var failed []string
-	checks = slices.DeleteFunc(checks, func(name string) bool { return slices.Contains(j.Skip, name) })
-	for _, f := range doctor.Run(j.machine, j.plan, checks) {
-		fmt.Fprintln(j.Warnings, f)
-		if f.Problem {
-			failed = append(failed, f.Check)
-		}
-	}
-	if len(failed) > 0 {
-		return fmt.Errorf("solve the problems above, and repeat this command; to overrule the checks, pass --skip %s",
-			strings.Join(slices.Compact(failed), ","))
-	}
-	return nil
 }

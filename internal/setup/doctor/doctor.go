@@ -25,7 +25,8 @@ type Machine struct {
 	Synchronized bool
 	// Disk describes the file system of an existing path below Root.
 	Disk func(path string) (Disk, error)
-	// Holder returns the MAC address of another machine that has the target address, or "". It asks on the link of own.
+	// Holder returns the MAC address of another machine that has the target address, or "". It asks on
+	// the link of own.
 	Holder func(own, target netip.Addr) (string, error)
 }
 
@@ -82,10 +83,20 @@ type check struct {
 
 func checks() []check {
 	return []check{
-		{"systemd", (*exam).systemd}, {"programs", (*exam).programs}, {"cgroups", (*exam).cgroups}, {"kernel", (*exam).kernel},
-		{"others", (*exam).others}, {"ports", (*exam).ports}, {"firewall", (*exam).firewall}, {"disk", (*exam).disk},
-		{"volumes", (*exam).volumes}, {"clock", (*exam).clock}, {"name", (*exam).name}, {"address", (*exam).address},
-		{"api-address", (*exam).apiAddress}, {"ranges", (*exam).ranges},
+		{"systemd", (*exam).systemd},
+		{"programs", (*exam).programs},
+		{"cgroups", (*exam).cgroups},
+		{"kernel", (*exam).kernel},
+		{"others", (*exam).others},
+		{"ports", (*exam).ports},
+		{"firewall", (*exam).firewall},
+		{"disk", (*exam).disk},
+		{"volumes", (*exam).volumes},
+		{"clock", (*exam).clock},
+		{"name", (*exam).name},
+		{"address", (*exam).address},
+		{"api-address", (*exam).apiAddress},
+		{"ranges", (*exam).ranges},
 	}
 }
 
@@ -118,7 +129,7 @@ type exam struct {
 }
 
 func (e *exam) report(problem bool, format string, args ...any) {
-	e.findings = append(e.findings, Finding{e.check, problem, fmt.Sprintf(format, args...)})
+	e.findings = append(e.findings, Finding{Check: e.check, Problem: problem, Text: fmt.Sprintf(format, args...)})
 }
 
 func (e *exam) problem(format string, args ...any) { e.report(true, format, args...) }

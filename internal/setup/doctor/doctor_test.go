@@ -77,22 +77,28 @@ func (f files) write(t *testing.T) (root string) {
 }
 
 func TestFindings(t *testing.T) {
-	const controllers, modules = "sys/fs/cgroup/cgroup.controllers", "lib/modules/6.1.0/modules.dep"
-	ip, cidr := netip.MustParseAddr, netip.MustParsePrefix
+	const controllers = "sys/fs/cgroup/cgroup.controllers"
+	const modules = "lib/modules/6.1.0/modules.dep"
+	ip := netip.MustParseAddr
+	cidr := netip.MustParsePrefix
 	disk := func(d Disk) func(*Machine, *Plan) {
 		return func(m *Machine, _ *Plan) { m.Disk = func(string) (Disk, error) { return d, nil } }
 	}
 	api := func(a string) func(*Machine, *Plan) { return func(_ *Machine, p *Plan) { p.APIAddress = ip(a) } }
-	card := func(name, prefix string) func(*Machine, *Plan) {
+	link := func(name, prefix string) func(*Machine, *Plan) {
 		return func(m *Machine, _ *Plan) {
 			m.Addresses = append(m.Addresses, daemon.Address{Interface: name, Prefix: cidr(prefix)})
 		}
 	}
-	joined := func(_ *Machine, p *Plan) { p.Member.Joined, p.Node.Joined, p.Joining = true, true, true }
+	joined := func(_ *Machine, p *Plan) {
+		p.Member.Joined = true
+		p.Node.Joined = true
+		p.Joining = true
+	}
 	controlOnly := func(_ *Machine, p *Plan) { p.Node.Wanted = false }
 	vpn := files{"proc/net/route": "tun0 0000F40A 00000000 0001 0 0 0 00FFFFFF\n"}
 	for _, tt := range []struct {
-		what   string
+		name   string
 		files  files
 		change func(*Machine, *Plan)
 		want   string // the only finding, with … for any text
@@ -124,11 +130,19 @@ func TestFindings(t *testing.T) {
 		{"loop is built in", files{"sys/module/loop/x": gone, "proc/config.gz": compressed("#\nCONFIG_BLK_DEV_LOOP=y\n")}, nil, ""},
 		{"an upgraded kernel", files{modules: gone}, nil, "problem (kernel)…reboot"},
 
+		{"a container with a module on its host", files{"sys/module/loop/x": gone, "run/systemd/container": "",
+			"boot/config-6.1.0": "#\nCONFIG_BLK_DEV_LOOP=m\n"}, nil, ""},
+		{"a module that is not installed", files{"sys/module/loop/x": gone,
+			"boot/config-6.1.0": "#\nCONFIG_BLK_DEV_LOOP=m\n"}, nil, "warning (kernel)…module loop"},
+
+		{"a member beside k3s", process("k3s", "1", "", ""), controlOnly, "warning (others): k3s…stop it"},
+		{"firewalld", files{"etc/systemd/system/multi-user.target.wants/firewalld.service": "->x",
+			"etc/firewalld/zones/public.xml": "7443"}, nil, "warning (firewall)…--permanent --add-port=6443/tcp`"},
 		{"k3s", process("k3s-server", "1", "", ""), nil, "problem (others): k3s"},
 		{"a stopped k3s", files{"etc/systemd/system/multi-user.target.wants/k3s-agent.service": "->x"}, nil,
 			"problem (others)…disable --now k3s-agent`"},
 		{"a kubelet in a container", process("kubelet", "2", "", ""), nil, ""},
-		{"Docker", process("dockerd", "1", "", ""), card("docker0", "172.17.0.1/16"), "warning (others): Docker"},
+		{"Docker", process("dockerd", "1", "", ""), link("docker0", "172.17.0.1/16"), "warning (others): Docker"},
 
 		{"a port in use", process("nginx", "1", "tcp6", "00000000000000000000000000000000:192B 0A"), joined,
 			"problem (ports): nginx…6443"},
@@ -145,7 +159,8 @@ func TestFindings(t *testing.T) {
 		{"a nearly full disk", nil, disk(Disk{Free: 5 << 30, Size: 1 << 40}), "warning (disk)"},
 		{"tmpfs", nil, disk(Disk{Free: 1 << 40, Type: "tmpfs"}), "warning (disk)…tmpfs"},
 		{"a missing volume", files{"data/volumes/h1/image": ""}, func(_ *Machine, p *Plan) {
-			p.VolumeDir, p.Volumes = "/data", map[string]string{"h1": "demo/here", "h2": "demo/lost"}
+			p.VolumeDir = "/data"
+			p.Volumes = map[string]string{"h1": "demo/here", "h2": "demo/lost"}
 		}, "warning (volumes)…claims demo/lost, whose"},
 
 		{"a clock without a battery", nil, func(m *Machine, _ *Plan) { m.Now = time.Unix(0, 0) }, "problem (clock)…1970-01-01"},
@@ -155,20 +170,22 @@ func TestFindings(t *testing.T) {
 		{"no host name", nil, func(_ *Machine, p *Plan) { p.Name = "localhost.localdomain" }, "problem (name)"},
 
 		{"a duplicate address", nil, func(m *Machine, p *Plan) {
-			m.Addresses[0].Prefix, p.Address = cidr("192.168.1.77/24"), ip("192.168.1.77")
+			m.Addresses[0].Prefix = cidr("192.168.1.77/24")
+			p.Address = ip("192.168.1.77")
 		}, "problem (address)…02:00:00:00:00:77"},
 		{"another machine's address", nil, func(_ *Machine, p *Plan) { p.Address = ip("192.168.1.6") }, "warning (address)"},
 		{"a free API address", nil, api("192.168.1.250"), ""},
 		{"an API address elsewhere", nil, api("192.168.2.250"), "problem (api-address)…192.168.1.0/24"},
 		{"the broadcast address", nil, api("192.168.1.255"), "problem (api-address)…not a host address"},
+		{"the network's address", nil, api("192.168.1.0"), "problem (api-address)…not a host address"},
 		{"the machine's address", nil, api("192.168.1.5"), "problem (api-address)…own address"},
 		{"an API address in use", nil, api("192.168.1.77"), "problem (api-address)…in use"},
 
-		{"a LAN in the Service range", nil, card("eth1", "10.96.3.4/24"), "problem (ranges)…10.96.3.0/24 of eth1…--service-cidr"},
-		{"a joining machine's LAN", nil, func(m *Machine, p *Plan) { card("eth1", "10.244.3.4/24")(m, p); p.Joining = true },
+		{"a LAN in the Service range", nil, link("eth1", "10.96.3.4/24"), "problem (ranges)…10.96.3.0/24 of eth1…--service-cidr"},
+		{"a joining machine's LAN", nil, func(m *Machine, p *Plan) { link("eth1", "10.244.3.4/24")(m, p); p.Joining = true },
 			"problem (ranges)…cannot change"},
 		{"a VPN's route", vpn, nil, "warning (ranges)…10.244.0.0/24 through tun0"},
-		{"a node's own routes", vpn, func(m *Machine, p *Plan) { card("wherry-vxlan", "10.244.1.0/32")(m, p); joined(m, p) }, ""},
+		{"a node's own routes", vpn, func(m *Machine, p *Plan) { link("wherry-vxlan", "10.244.1.0/32")(m, p); joined(m, p) }, ""},
 	} {
 		f := healthy()
 		maps.Copy(f, tt.files)
@@ -185,15 +202,16 @@ func TestFindings(t *testing.T) {
 			Node:    Role{Wanted: true, DataDir: "/var/lib/wherry/noded", Ports: []uint16{10250}},
 			PodCIDR: []netip.Prefix{cidr("10.244.0.0/16")}, ServiceCIDR: []netip.Prefix{cidr("10.96.0.0/16")},
 		}
-		if disk(Disk{Free: 20 << 30, Size: 30 << 30})(&m, &p); tt.change != nil {
+		disk(Disk{Free: 20 << 30, Size: 30 << 30})(&m, &p)
+		if tt.change != nil {
 			tt.change(&m, &p)
 		}
 		got := Run(m, p, Checks())
 		if len(got) != min(len(tt.want), 1) || len(got) == 1 && !matches(got[0].String(), tt.want) {
-			t.Errorf("%s: %q, want %q", tt.what, got, tt.want)
+			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
 		}
 		if skipped := Run(m, p, nil); len(skipped) > 0 {
-			t.Errorf("%s: skipped checks have found %q", tt.what, skipped)
+			t.Errorf("%s: skipped checks have found %q", tt.name, skipped)
 		}
 	}
 }

@@ -9,30 +9,40 @@ import (
 	"time"
 )
 
+// localUnits is the directory of units that were installed without a package.
+const localUnits = "/usr/local/lib/systemd/system"
+
 // unitDirs returns the directories of systemd's units. An earlier directory takes precedence.
 func unitDirs() []string {
-	return []string{"/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"}
+	return []string{"/etc/systemd/system", localUnits, "/usr/lib/systemd/system", "/lib/systemd/system"}
 }
 
 // wanted returns the programs and units that the plan needs.
 func (e *exam) wanted() (programs, units []string) {
 	if e.Member.Wanted {
-		programs, units = []string{"controld"}, []string{"controld.service"}
+		programs = append(programs, "controld")
+		units = append(units, "controld.service")
 	}
 	if e.Node.Wanted {
-		programs, units = append(programs, "noded", "podshim", "podrun", "ingressd"), append(units, "noded.service", "wherry-pods.service")
+		programs = append(programs, "noded", "podshim", "podrun", "ingressd")
+		units = append(units, "noded.service", "wherry-pods.service")
 	}
 	return programs, units
 }
 
-// find returns the first directory's file with a name, or "".
-func (e *exam) find(name string, dirs ...string) string {
-	for _, dir := range dirs {
-		if file := filepath.Join(dir, name); e.exists(file) {
-			return file
-		}
-	}
-	return ""
+// has reports whether one of the directories has a file with the name.
+func (e *exam) has(name string, dirs ...string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return e.exists(filepath.Join(dir, name)) })
+}
+
+// missing returns the names that are in none of the directories.
+func (e *exam) missing(names []string, dirs ...string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return e.has(name, dirs...) })
+}
+
+// enabled reports whether a service starts with the machine.
+func (e *exam) enabled(service string) bool {
+	return e.link("/etc/systemd/system/multi-user.target.wants/"+service+".service") != ""
 }
 
 func (e *exam) systemd() {
@@ -42,42 +52,48 @@ func (e *exam) systemd() {
 		return
 	}
 	_, units := e.wanted()
-	units = slices.DeleteFunc(units, func(unit string) bool { return e.find(unit, unitDirs()...) != "" })
-	if len(units) > 0 {
-		e.problem("the units %s are missing: install Wherry's package", strings.Join(units, ", "))
+	if missing := e.missing(units, unitDirs()...); len(missing) > 0 {
+		e.problem("the units %s are missing: install Wherry's package", strings.Join(missing, ", "))
 	}
 }
 
 func (e *exam) programs() {
-	missing, _ := e.wanted()
-	if missing = slices.DeleteFunc(missing, func(name string) bool { return e.find(name, e.Programs) != "" }); len(missing) > 0 {
+	programs, _ := e.wanted()
+	if missing := e.missing(programs, e.Programs); len(missing) > 0 {
 		e.problem("%s lacks %s: install Wherry's package", e.Programs, strings.Join(missing, ", "))
 	}
-	var copies []string
-	for _, name := range []string{"wherry", "controld", "noded", "podshim", "podrun", "ingressd"} {
-		own, err1 := os.Stat(e.path("/usr/local/bin/" + name))
-		packaged, err2 := os.Stat(e.path("/usr/bin/" + name))
-		if err1 == nil && err2 == nil && !os.SameFile(own, packaged) {
-			copies = append(copies, "/usr/local/bin/"+name)
-		}
+	if copies := e.localCopies(); len(copies) > 0 {
+		e.problem("copies in /usr/local hide the package, also after its upgrades: "+
+			"run `rm %s; hash -r; systemctl daemon-reload`", strings.Join(copies, " "))
 	}
-	for _, unit := range []string{"controld.service", "noded.service", "wherry-pods.service"} {
-		if own := e.find(unit, unitDirs()[1]); own != "" && e.find(unit, unitDirs()[2:]...) != "" {
-			copies = append(copies, own)
-		}
-	}
-	if len(copies) > 0 {
-		e.problem("copies in /usr/local hide the package, also after its upgrades: run `rm %s; hash -r; systemctl daemon-reload`",
-			strings.Join(copies, " "))
-	}
-	if e.Node.Wanted && e.find("mkfs.ext4", "/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin") == "" {
+	if e.Node.Wanted && !e.has("mkfs.ext4", "/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin") {
 		e.warn("mkfs.ext4 is missing, which claims of the class local need: install e2fsprogs")
 	}
 }
 
-// processes returns the directories in /proc of the processes that share this network namespace, with their names.
+// localCopies returns the programs and units in /usr/local that hide those of the package.
+func (e *exam) localCopies() []string {
+	var copies []string
+	for _, name := range []string{"wherry", "controld", "noded", "podshim", "podrun", "ingressd"} {
+		local, localErr := os.Stat(e.path("/usr/local/bin/" + name))
+		packaged, packagedErr := os.Stat(e.path("/usr/bin/" + name))
+		if localErr == nil && packagedErr == nil && !os.SameFile(local, packaged) {
+			copies = append(copies, "/usr/local/bin/"+name)
+		}
+	}
+	for _, unit := range []string{"controld.service", "noded.service", "wherry-pods.service"} {
+		if e.has(unit, localUnits) && e.has(unit, "/usr/lib/systemd/system", "/lib/systemd/system") {
+			copies = append(copies, filepath.Join(localUnits, unit))
+		}
+	}
+	return copies
+}
+
+// processes returns the directories in /proc of the processes that share this network namespace, with their
+// names.
 func (e *exam) processes() map[string]string {
-	out, own := map[string]string{}, e.link("/proc/self/ns/net")
+	out := map[string]string{}
+	own := e.link("/proc/self/ns/net")
 	for _, dir := range e.glob("/proc/[0-9]*") {
 		if e.link(dir+"/ns/net") == own {
 			out[dir] = strings.TrimSpace(e.read(dir + "/comm"))
@@ -86,17 +102,27 @@ func (e *exam) processes() map[string]string {
 	return out
 }
 
+// distribution is another Kubernetes distribution, which cannot share a machine with a node.
+type distribution struct {
+	name                string
+	processes, services []string
+}
+
+func distributions() []distribution {
+	return []distribution{
+		{"k3s", []string{"k3s", "k3s-server", "k3s-agent"}, []string{"k3s", "k3s-agent"}},
+		{"k0s", []string{"k0s"}, []string{"k0scontroller", "k0sworker"}},
+		{"RKE2", []string{"rke2"}, []string{"rke2-server", "rke2-agent"}},
+		{"MicroK8s", []string{"kubelite"}, []string{"snap.microk8s.daemon-kubelite"}},
+		{"a kubelet", []string{"kubelet"}, []string{"kubelet"}},
+	}
+}
+
 func (e *exam) others() {
 	running := slices.Collect(maps.Values(e.processes()))
-	for _, k := range []struct{ name, processes, units string }{
-		{"k3s", "k3s k3s-server k3s-agent", "k3s k3s-agent"}, {"k0s", "k0s", "k0scontroller k0sworker"},
-		{"RKE2", "rke2", "rke2-server rke2-agent"}, {"MicroK8s", "kubelite", "snap.microk8s.daemon-kubelite"},
-		{"a kubelet", "kubelet", "kubelet"},
-	} {
-		runs := slices.ContainsFunc(strings.Fields(k.processes), func(name string) bool { return slices.Contains(running, name) })
-		enabled := slices.DeleteFunc(strings.Fields(k.units), func(unit string) bool {
-			return e.link("/etc/systemd/system/multi-user.target.wants/"+unit+".service") == ""
-		})
+	for _, d := range distributions() {
+		runs := slices.ContainsFunc(d.processes, func(name string) bool { return slices.Contains(running, name) })
+		enabled := slices.DeleteFunc(d.services, func(service string) bool { return !e.enabled(service) })
 		if !runs && len(enabled) == 0 {
 			continue
 		}
@@ -104,13 +130,13 @@ func (e *exam) others() {
 		if len(enabled) > 0 {
 			remedy = "run `systemctl disable --now " + strings.Join(enabled, " ") + "`"
 		}
-		e.report(e.Node.Wanted, "%s runs on this machine or starts with it, and needs the same ports, rules and directories: "+
-			"%s and reboot, or uninstall it", k.name, remedy)
-		break // its kubelet is no second finding
+		e.report(e.Node.Wanted, "%s runs on this machine or starts with it, and needs the same ports, rules and "+
+			"directories: %s and reboot, or uninstall it", d.name, remedy)
+		break // its kubelet is not a second finding
 	}
 	if e.Node.Wanted && slices.Contains(running, "dockerd") {
-		e.warn("Docker runs on this machine and may stay, but pods do not see its images: copy them with `docker save` and " +
-			"`wherry image import`")
+		e.warn("Docker runs on this machine and may stay, but pods do not see its images: " +
+			"copy them with `docker save` and `wherry image import`")
 	}
 }
 
@@ -121,29 +147,39 @@ const (
 )
 
 func (e *exam) disk() {
-	seen := map[string]bool{} // both directories usually have the same parent
+	var dirs []string
 	for _, r := range []Role{e.Node, e.Member} {
-		dir := r.DataDir
-		for dir != filepath.Dir(dir) && !e.exists(dir) {
-			dir = filepath.Dir(dir)
+		if r.Wanted {
+			dirs = append(dirs, e.existingParent(r.DataDir))
 		}
-		if !r.Wanted || seen[dir] {
-			continue
-		}
-		seen[dir] = true
-		d, err := e.Disk(dir)
-		switch {
-		case err != nil:
-			e.problem("cannot examine %s: %v", dir, err)
-		case d.Free < minFree:
-			e.problem("%s has only %d MiB free: make room, or set data-dir to another disk", dir, d.Free>>20)
-		case d.Free < lowFree || d.Free < d.Size/10:
-			e.warn("%s has only %d of %d MiB free: make room for images and volumes, or set data-dir to another disk",
-				dir, d.Free>>20, d.Size>>20)
-		}
-		if d.Type != "" {
-			e.warn("%s is on %s, but the data need a local disk: mount ext4, xfs or btrfs there, or set data-dir", dir, d.Type)
-		}
+	}
+	for _, dir := range slices.Compact(dirs) { // both directories usually have the same parent
+		e.diskOf(dir)
+	}
+}
+
+// existingParent returns dir, or its closest parent that exists.
+func (e *exam) existingParent(dir string) string {
+	for dir != filepath.Dir(dir) && !e.exists(dir) {
+		dir = filepath.Dir(dir)
+	}
+	return dir
+}
+
+func (e *exam) diskOf(dir string) {
+	d, err := e.Disk(dir)
+	switch {
+	case err != nil:
+		e.problem("cannot examine %s: %v", dir, err)
+	case d.Free < minFree:
+		e.problem("%s has only %d MiB free: make room, or set data-dir to another disk", dir, d.Free>>20)
+	case d.Free < lowFree || d.Free < d.Size/10:
+		e.warn("%s has only %d of %d MiB free: make room for images and volumes, or set data-dir to another disk",
+			dir, d.Free>>20, d.Size>>20)
+	}
+	if d.Type != "" {
+		e.warn("%s is on %s, but the data need a local disk: mount ext4, xfs or btrfs there, or set data-dir",
+			dir, d.Type)
 	}
 }
 
@@ -155,25 +191,30 @@ func (e *exam) volumes() {
 			missing = append(missing, claim)
 		}
 	}
-	if slices.Sort(missing); len(missing) > 0 {
-		e.warn("%s lacks the data of the claims %s, whose pods will wait: mount their disk there, or set volume-dir in "+
-			"/etc/wherry/noded.yaml and restart noded; if the disk is lost, use `wherry backup restore`", e.VolumeDir,
-			strings.Join(missing, ", "))
+	if len(missing) == 0 {
+		return
 	}
+	slices.Sort(missing)
+	e.warn("%s lacks the data of the claims %s, whose pods will wait: mount their disk there, or set volume-dir "+
+		"in /etc/wherry/noded.yaml and restart noded; if the disk is lost, use `wherry backup restore`",
+		e.VolumeDir, strings.Join(missing, ", "))
 }
 
 // maxSkew is half of the clock skew that certificates tolerate.
 const maxSkew = 5 * time.Minute
 
 func (e *exam) clock() {
-	const remedy = "run `timedatectl set-ntp true`, which needs systemd-timesyncd or chrony, or set the time with `date -s`"
+	const remedy = "run `timedatectl set-ntp true`, which needs systemd-timesyncd or chrony, " +
+		"or set the time with `date -s`"
 	program, err := os.Stat(e.path(filepath.Join(e.Programs, "wherry")))
 	switch {
 	case e.Ahead.Abs() > 5*time.Second:
-		e.report(e.Ahead.Abs() > maxSkew, "the clock differs from the member's by %v: on the machine that is wrong, %s",
+		e.report(e.Ahead.Abs() > maxSkew,
+			"the clock differs from the member's by %v: on the machine that is wrong, %s",
 			e.Ahead.Abs().Round(time.Second), remedy)
 	case err == nil && program.ModTime().Sub(e.Now) > 24*time.Hour:
-		e.problem("the clock shows %s, which is before this program was built: %s", e.Now.UTC().Format(time.DateOnly), remedy)
+		e.problem("the clock shows %s, which is before this program was built: %s",
+			e.Now.UTC().Format(time.DateOnly), remedy)
 	case !e.Synchronized && !e.container():
 		e.warn("the clock is not synchronized, and certificates depend on it: %s", remedy)
 	}
@@ -181,6 +222,7 @@ func (e *exam) clock() {
 
 func (e *exam) name() {
 	if first, _, _ := strings.Cut(e.Name, "."); first == "localhost" {
-		e.problem("the name %s does not identify this machine: run `hostnamectl set-hostname NAME`, or pass --name", e.Name)
+		e.problem("the name %s does not identify this machine: run `hostnamectl set-hostname NAME`, or pass --name",
+			e.Name)
 	}
 }

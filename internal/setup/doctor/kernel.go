@@ -8,32 +8,39 @@ import (
 )
 
 func (e *exam) cgroups() {
-	if !e.Node.Wanted {
+	missing := slices.DeleteFunc([]string{"cpu", "memory", "pids"}, e.hasController)
+	if !e.Node.Wanted || len(missing) == 0 {
 		return
 	}
-	missing, unified := []string{"cpu", "memory", "pids"}, e.exists("/sys/fs/cgroup/cgroup.controllers")
-	missing = slices.DeleteFunc(missing, func(name string) bool {
-		if unified {
-			return slices.Contains(strings.Fields(e.read("/sys/fs/cgroup/cgroup.controllers")), name)
-		}
-		return e.exists("/sys/fs/cgroup/" + name + "/cgroup.procs")
-	})
 	list := strings.Join(missing, ", ")
+	raspberryPi := strings.Contains(e.read("/proc/device-tree/model"), "Raspberry Pi")
 	switch {
-	case len(missing) == 0:
 	case e.container():
-		e.warn("this container lacks the cgroup controllers %s, so the pods' limits have no effect: delegate them on its host", list)
-	case slices.Contains(missing, "memory") && strings.Contains(e.read("/proc/device-tree/model"), "Raspberry Pi"):
+		e.warn("this container lacks the cgroup controllers %s, so the pods' limits have no effect: "+
+			"delegate them on its host", list)
+	case raspberryPi && slices.Contains(missing, "memory"):
 		file := "/boot/firmware/cmdline.txt"
 		if !e.exists(file) {
 			file = "/boot/cmdline.txt"
 		}
-		e.problem("the memory cgroup is off: add `cgroup_memory=1 cgroup_enable=memory` to the end of the one line in %s, and reboot", file)
+		e.problem("the memory cgroup is off: "+
+			"add `cgroup_memory=1 cgroup_enable=memory` to the end of the one line in %s, and reboot", file)
 	case strings.Contains(e.read("/proc/cmdline"), "cgroup_disable="):
-		e.problem("the cgroup controllers %s are off: remove cgroup_disable from the kernel's command line, and reboot", list)
+		e.problem("the cgroup controllers %s are off: "+
+			"remove cgroup_disable from the kernel's command line, and reboot", list)
 	default:
-		e.problem("/sys/fs/cgroup lacks the controllers %s: boot a kernel that has them, such as your distribution's default", list)
+		e.problem("/sys/fs/cgroup lacks the controllers %s: "+
+			"boot a kernel that has them, such as your distribution's default", list)
 	}
+}
+
+// hasController reports whether a cgroup controller is available, in version 2 or 1.
+func (e *exam) hasController(name string) bool {
+	const unified = "/sys/fs/cgroup/cgroup.controllers"
+	if e.exists(unified) {
+		return slices.Contains(strings.Fields(e.read(unified)), name)
+	}
+	return e.exists("/sys/fs/cgroup/" + name + "/cgroup.procs")
 }
 
 // feature is a part of the kernel, which is built in or a module.
@@ -63,26 +70,35 @@ func (e *exam) kernel() {
 	}
 	release := strings.TrimSpace(e.read("/proc/sys/kernel/osrelease"))
 	config := e.kernelConfig(release)
-	modules := e.read("/lib/modules/"+release+"/modules.dep") + e.read("/lib/modules/"+release+"/modules.builtin")
+	dir := "/lib/modules/" + release
+	modules := e.read(dir+"/modules.dep") + e.read(dir+"/modules.builtin")
 	if config == "" && modules == "" && e.container() {
 		return // nothing describes the host's kernel
 	}
-	var missing []feature
-	for _, f := range features() {
-		option := "\nCONFIG_" + f.option + "="
-		if !e.exists("/sys/module/"+f.module) && !strings.Contains(modules, "/"+f.module+".ko") && !strings.Contains(config, option+"y") &&
-			!(e.container() && strings.Contains(config, option+"m")) {
-			missing = append(missing, f)
-		}
-	}
-	if len(missing) > 0 && modules == "" && !e.container() && (config == "" || strings.Contains(config, "\nCONFIG_MODULES=y")) {
+	missing := slices.DeleteFunc(features(), func(f feature) bool { return e.hasFeature(f, config, modules) })
+	modular := config == "" || strings.Contains(config, "\nCONFIG_MODULES=y")
+	if len(missing) > 0 && modular && modules == "" && !e.container() {
 		e.problem("the running kernel has no modules in /lib/modules/%s, usually after an upgrade: reboot", release)
 		return
 	}
 	for _, f := range missing {
-		e.report(f.required, "the kernel lacks the module %s, which is needed for %s: install your distribution's further modules "+
-			"(on Ubuntu, linux-modules-extra-%s), or boot its default kernel", f.module, f.purpose, release)
+		e.report(f.required, "the kernel lacks the module %s, which is needed for %s: install your distribution's "+
+			"further modules (on Ubuntu, linux-modules-extra-%s), or boot its default kernel",
+			f.module, f.purpose, release)
 	}
+}
+
+// hasFeature reports whether a feature is loaded, built in, or can be loaded. config has the kernel's
+// options, and modules the list of its module files.
+func (e *exam) hasFeature(f feature, config, modules string) bool {
+	if e.exists("/sys/module/"+f.module) || strings.Contains(modules, "/"+f.module+".ko") {
+		return true
+	}
+	option := "\nCONFIG_" + f.option + "="
+	if strings.Contains(config, option+"y") {
+		return true
+	}
+	return e.container() && strings.Contains(config, option+"m") // the module files are on the host
 }
 
 // kernelConfig returns the options with which the kernel was built, or "".

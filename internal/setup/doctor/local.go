@@ -35,7 +35,11 @@ func Local() (Machine, error) {
 func statDisk(path string) (Disk, error) {
 	var s unix.Statfs_t
 	err := unix.Statfs(path, &s)
-	types := map[int64]string{unix.TMPFS_MAGIC: "tmpfs", unix.OVERLAYFS_SUPER_MAGIC: "overlay", unix.NFS_SUPER_MAGIC: "nfs"}
+	types := map[int64]string{
+		unix.TMPFS_MAGIC:           "tmpfs",
+		unix.OVERLAYFS_SUPER_MAGIC: "overlay",
+		unix.NFS_SUPER_MAGIC:       "nfs",
+	}
 	return Disk{Free: s.Bavail * uint64(s.Bsize), Size: s.Blocks * uint64(s.Bsize), Type: types[s.Type]}, err
 }
 
@@ -47,7 +51,7 @@ const maxPackets = 10_000
 
 // holder sends a probe (RFC 5227), which changes no machine's ARP table.
 func holder(own, target netip.Addr) (string, error) {
-	cards, err := net.Interfaces()
+	interfaces, err := net.Interfaces()
 	if err != nil {
 		return "", err
 	}
@@ -68,14 +72,17 @@ func holder(own, target netip.Addr) (string, error) {
 	if err := conn.Send(probe, link.Broadcast); err != nil {
 		return "", err
 	}
-	time.Sleep(probeTimeout) // with a deadline for reading, a busy machine would miss an answer that came in time
+	// With a deadline for reading, a busy machine would miss an answer that came in time.
+	time.Sleep(probeTimeout)
 	for range maxPackets {
 		p, err := conn.Pending()
 		if err != nil {
 			break
 		}
-		// A second card of this machine in the same network answers too.
-		mine := slices.ContainsFunc(cards, func(c net.Interface) bool { return bytes.Equal(c.HardwareAddr, p.SenderMAC[:]) })
+		// A second interface of this machine in the same network answers too.
+		mine := slices.ContainsFunc(interfaces, func(c net.Interface) bool {
+			return bytes.Equal(c.HardwareAddr, p.SenderMAC[:])
+		})
 		if p.Sender == target && !mine {
 			return p.SenderMAC.String(), nil
 		}

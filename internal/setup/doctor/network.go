@@ -19,29 +19,36 @@ const (
 )
 
 func (e *exam) ports() {
-	for _, d := range []struct {
-		program string
-		Role
-	}{{"controld", e.Member}, {"noded", e.Node}} {
-		for _, port := range d.Ports {
-			if by, used := e.listener("tcp", port, false); d.Wanted && used && (!d.Joined || by != d.program) {
-				e.problem("%s listens on TCP port %d, which %s needs: stop that program, or give it another port", by, port, d.program)
-			}
-		}
-	}
+	e.daemonPorts("controld", e.Member)
+	e.daemonPorts("noded", e.Node)
 	if !e.Node.Wanted {
 		return
 	}
-	if by, used := e.listener("udp", vxlanPort, false); used && !strings.Contains(e.read("/proc/net/dev"), "wherry-vxlan:") {
-		e.problem("%s has UDP port %d, which the pod network needs: stop it; `ip link show type vxlan` lists devices with such a port, "+
-			"which `ip link delete` removes", by, vxlanPort)
+	ownDevice := strings.Contains(e.read("/proc/net/dev"), "wherry-vxlan:")
+	if by, used := e.listener("udp", vxlanPort, false); used && !ownDevice {
+		e.problem("%s has UDP port %d, which the pod network needs: stop it; `ip link show type vxlan` "+
+			"lists devices with such a port, which `ip link delete` removes", by, vxlanPort)
 	}
 	for _, protocol := range []string{"udp", "tcp"} {
 		if by, used := e.listener(protocol, dnsPort, true); used {
-			e.problem("%s listens on port 53 of all addresses, so the cluster's DNS cannot listen on its own: make that program listen "+
-				"only on this machine's addresses (dnsmasq and Pi-hole: bind-interfaces)", by)
+			e.problem("%s listens on port 53 of all addresses, so the cluster's DNS cannot listen on its own: make "+
+				"that program listen only on this machine's addresses (dnsmasq and Pi-hole: bind-interfaces)", by)
 			break
 		}
+	}
+}
+
+func (e *exam) daemonPorts(program string, r Role) {
+	if !r.Wanted {
+		return
+	}
+	for _, port := range r.Ports {
+		by, used := e.listener("tcp", port, false)
+		if !used || r.Joined && by == program {
+			continue
+		}
+		e.problem("%s listens on TCP port %d, which %s needs: stop that program, or give it another port",
+			by, port, program)
 	}
 }
 
@@ -57,14 +64,21 @@ func (e *exam) listener(protocol string, port uint16, wildcard bool) (program st
 		if !ok || wildcard && strings.Trim(address, "0") != "" {
 			continue
 		}
-		for dir, name := range e.processes() {
-			if slices.ContainsFunc(e.glob(dir+"/fd/*"), func(fd string) bool { return e.link(fd) == "socket:["+f[9]+"]" }) {
-				return name, true
-			}
-		}
-		return "the kernel or another program", true
+		return e.socketOwner(f[9]), true
 	}
 	return "", false
+}
+
+// socketOwner returns the name of the process that has the socket with an inode number.
+func (e *exam) socketOwner(inode string) string {
+	for dir, name := range e.processes() {
+		for _, fd := range e.glob(dir + "/fd/*") {
+			if e.link(fd) == "socket:["+inode+"]" {
+				return name
+			}
+		}
+	}
+	return "the kernel or another program"
 }
 
 func (e *exam) firewall() {
@@ -72,7 +86,7 @@ func (e *exam) firewall() {
 		return
 	}
 	ufw := strings.Contains("\n"+e.read("/etc/ufw/ufw.conf"), "\nENABLED=yes")
-	firewalld := e.link("/etc/systemd/system/multi-user.target.wants/firewalld.service") != ""
+	firewalld := e.enabled("firewalld")
 	rules := e.read("/etc/ufw/user.rules")
 	for _, zone := range e.glob("/etc/firewalld/zones/*.xml") {
 		rules += e.read(zone)
@@ -84,7 +98,8 @@ func (e *exam) firewall() {
 		case ufw:
 			commands = append(commands, fmt.Sprintf("ufw allow %d/tcp", port))
 		case firewalld:
-			commands = append(commands, fmt.Sprintf("firewall-cmd --add-port=%d/tcp; firewall-cmd --permanent --add-port=%[1]d/tcp", port))
+			commands = append(commands,
+				fmt.Sprintf("firewall-cmd --add-port=%d/tcp; firewall-cmd --permanent --add-port=%[1]d/tcp", port))
 		}
 	}
 	if len(commands) > 0 {
@@ -107,25 +122,27 @@ func (e *exam) address() {
 		return
 	}
 	if _, ok := e.own(); !ok {
-		e.warn("this machine does not have the address %s: correct advertise-address, unless a router forwards it", e.Address)
+		e.warn("this machine does not have the address %s: correct advertise-address, unless a router forwards it",
+			e.Address)
 		return
 	}
 	// Links such as tunnels cannot be asked, and have no neighbours that could take the address.
 	if mac, err := e.Holder(e.Address, e.Address); err == nil && mac != "" {
-		e.problem("the machine with the MAC address %s also has the address %s: give one of them another address", mac, e.Address)
+		e.problem("the machine with the MAC address %s also has the address %s: give one of them another address",
+			mac, e.Address)
 	}
 }
 
 func (e *exam) apiAddress() {
 	a := e.APIAddress
-	own, ok := e.own()
 	if !a.IsValid() {
 		return
 	}
+	own, ok := e.own()
 	lan := own.Prefix.Masked()
 	remedy := "choose a free address of that network, which the router's DHCP server does not assign"
 	switch {
-	case !ok || !lan.Contains(a) || a == lan.Addr() || a.Is4() && !lan.Contains(a.Next()):
+	case !ok || !isHostAddress(lan, a):
 		e.problem("%s is not a host address in the network of %s (%s): %s", a, e.Address, lan, remedy)
 	case slices.ContainsFunc(e.Addresses, func(o daemon.Address) bool { return o.Prefix.Addr() == a }):
 		e.problem("%s is this machine's own address in %s: %s", a, lan, remedy)
@@ -138,40 +155,61 @@ func (e *exam) apiAddress() {
 	}
 }
 
+// isHostAddress reports whether a is in the network, and is neither its own nor its broadcast address.
+func isHostAddress(network netip.Prefix, a netip.Addr) bool {
+	broadcast := a.Is4() && !network.Contains(a.Next())
+	return network.Contains(a) && a != network.Addr() && !broadcast
+}
+
 func (e *exam) ranges() {
-	for _, r := range []struct {
-		key    string
-		ranges []netip.Prefix
-	}{{"pod-cidr", e.PodCIDR}, {"service-cidr", e.ServiceCIDR}} {
-		remedy := "pass another range with --" + r.key
-		if e.Joining {
-			remedy = "a cluster's ranges cannot change, so give that network other addresses"
-		}
-		for _, p := range r.ranges {
-			if i := slices.IndexFunc(e.Addresses, func(a daemon.Address) bool {
-				return a.Prefix.Overlaps(p) && !strings.HasPrefix(a.Interface, "wherry-")
-			}); i >= 0 {
-				a := e.Addresses[i]
-				e.problem("%s %s overlaps the network %s of %s: %s", r.key, p, a.Prefix.Masked(), a.Interface, remedy)
-			} else if route, link := e.route(p); link != "" && !e.Node.Joined { // a node has routes to the other nodes' pods
-				e.warn("%s %s overlaps the route to %s through %s, so pods cannot reach the common addresses there: "+
-					"if they are in use, %s", r.key, p, route, link, remedy)
-			}
-		}
+	for _, p := range e.PodCIDR {
+		e.overlaps("pod-cidr", p)
+	}
+	for _, p := range e.ServiceCIDR {
+		e.overlaps("service-cidr", p)
 	}
 }
 
-// route returns an IPv4 route that overlaps p, and its interface. It ignores default routes, and the halves of them that VPNs add.
+// overlaps checks a range of the setting key against the machine's networks and routes.
+func (e *exam) overlaps(key string, p netip.Prefix) {
+	remedy := "pass another range with --" + key
+	if e.Joining {
+		remedy = "a cluster's ranges cannot change, so give that network other addresses"
+	}
+	for _, a := range e.Addresses {
+		if a.Prefix.Overlaps(p) && !strings.HasPrefix(a.Interface, "wherry-") {
+			e.problem("%s %s overlaps the network %s of %s: %s", key, p, a.Prefix.Masked(), a.Interface, remedy)
+			return
+		}
+	}
+	if e.Node.Joined {
+		return // a node has routes to the other nodes' pods
+	}
+	if route, link := e.route(p); link != "" {
+		e.warn("%s %s overlaps the route to %s through %s, so pods cannot reach the common addresses there: "+
+			"if they are in use, %s", key, p, route, link, remedy)
+	}
+}
+
+// route returns an IPv4 route that overlaps p, and its interface. It ignores default routes, and the
+// halves of them that VPNs add.
 func (e *exam) route(p netip.Prefix) (route netip.Prefix, link string) {
 	for line := range strings.Lines(e.read("/proc/net/route")) {
 		f := strings.Fields(line) // interface, destination, …, mask
 		if len(f) < 8 {
 			continue
 		}
-		destination, err1 := strconv.ParseUint(f[1], 16, 32)
-		mask, err2 := strconv.ParseUint(f[7], 16, 32)
+		destination, err := strconv.ParseUint(f[1], 16, 32)
+		if err != nil {
+			continue
+		}
+		mask, err := strconv.ParseUint(f[7], 16, 32)
+		if err != nil {
+			continue
+		}
 		to := netip.AddrFrom4([4]byte(binary.NativeEndian.AppendUint32(nil, uint32(destination))))
-		if route = netip.PrefixFrom(to, bits.OnesCount64(mask)); err1 == nil && err2 == nil && route.Bits() > 1 && route.Overlaps(p) {
+		route = netip.PrefixFrom(to, bits.OnesCount64(mask))
+		if route.Bits() > 1 && route.Overlaps(p) {
 			return route, f[0]
 		}
 	}
