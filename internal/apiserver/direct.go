@@ -7,6 +7,7 @@ import (
 
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -103,6 +104,20 @@ func (d *Direct) UpdateSubresource(ctx context.Context, obj api.Object, sub stri
 		return nil, err
 	}
 	return d.object(d.s.Update(ctx, d.user, t, obj, api.WriteOptions{}))
+}
+
+// Evict evicts a pod, unless a PodDisruptionBudget forbids it. It fails with a conflict if another pod has the name.
+func (d *Direct) Evict(ctx context.Context, pod *corev1.Pod) error {
+	t, err := d.target(pod, "eviction")
+	if err != nil {
+		return err
+	}
+	eviction := &policyv1.Eviction{
+		ObjectMeta:    metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name},
+		DeleteOptions: metav1.NewPreconditionDeleteOptions(string(pod.UID)),
+	}
+	_, err = d.s.Create(ctx, d.user, t, eviction, api.WriteOptions{})
+	return err
 }
 
 // Rescale sets the number of replicas of an object through its scale subresource. It fails with a

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 	batchv1 "k8s.io/api/batch/v1"
@@ -17,7 +17,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/claims"
@@ -30,99 +32,204 @@ type saved struct {
 	client dynamic.ResourceInterface
 	// former is the object as it was in the backup.
 	former *unstructured.Unstructured
+	// created means that this command has created the object.
+	created bool
 }
 
 func (s *saved) String() string { return strings.ToLower(s.GetKind()) + "/" + s.GetName() }
 
-// restoreNamespace checks all claims first. Then it creates the namespace, the claims, and the other objects.
-func (b *backups) restoreNamespace(ctx context.Context, f restoreFlags) (failed error) {
-	objects, err := b.readNamespace(ctx, f.at)
+// requestTimeout limits the requests for the restores of a namespace.
+const requestTimeout = 5 * time.Minute
+
+// dynamicClient returns a client for objects of any kind, without a rate limit.
+func dynamicClient(flags *genericclioptions.ConfigFlags) (dynamic.Interface, error) {
+	config, err := flags.ToRESTConfig()
+	if err != nil {
+		return nil, err
+	}
+	config = rest.CopyConfig(config)
+	config.QPS = -1
+	return dynamic.NewForConfig(config)
+}
+
+// restoreNamespace checks all claims first. Then it creates the namespace, requests the restores, and creates the
+// other objects. No pod is created before its claims wait for their data, so the command may be killed and repeated.
+func (r *restorer) restoreNamespace(ctx context.Context, client dynamic.Interface) error {
+	objects, err := r.readNamespace(ctx, client)
 	if err != nil {
 		return err
 	}
-	var restores []restoration
-	successors := map[string]string{}
-	for _, o := range objects {
-		if o.GetKind() != "PersistentVolumeClaim" {
-			continue
-		}
-		switch r, err := b.planRestore(ctx, o.GetName(), f, successors); {
-		case err == nil:
-			restores = append(restores, r)
-		case r.from == nil && errors.Is(err, apierr.ErrNotFound):
-			b.warn("claim " + o.GetName() + " has no backup; if it is missing, it gets an empty volume")
-		default:
-			return fmt.Errorf("%w; nothing was changed", err)
-		}
+	if len(objects) == 0 || objects[0].GetKind() != "Namespace" {
+		return fmt.Errorf("the backup does not have namespace %s", r.volumes.namespace)
 	}
-	uids := map[types.UID]types.UID{}
-	var created []*saved
-	for i, o := range objects {
-		fresh, err := o.create(ctx)
-		if fresh {
-			fmt.Fprintln(b.Out, o, "created")
-			created = append(created, o)
-		}
-		if i == 0 && err == nil {
-			err = b.beginRestore(ctx, restores...)
-		}
-		if uids[o.former.GetUID()] = o.GetUID(); err != nil && (i == 0 || ctx.Err() != nil) {
+	restores, err := r.planAll(ctx, objects)
+	if err != nil {
+		return fmt.Errorf("%w; nothing was changed", err)
+	}
+	if err := r.create(ctx, objects[0]); err != nil {
+		return err
+	}
+	if err := r.requestAll(ctx, restores); err != nil {
+		return err
+	}
+	var failed error
+	for _, o := range objects[1:] {
+		err := r.create(ctx, o)
+		if err != nil && ctx.Err() != nil {
 			return err
-		} else if err != nil {
-			failed = errors.Join(failed, fmt.Errorf("%v: %w", o, err))
 		}
+		failed = errors.Join(failed, err)
 	}
-	for _, o := range created {
-		failed = errors.Join(failed, o.setOwners(ctx, uids))
-	}
-	for _, r := range restores {
-		failed = errors.Join(failed, b.awaitRestore(ctx, r))
+	failed = errors.Join(failed, restoreOwners(ctx, objects))
+	for _, requested := range restores {
+		failed = errors.Join(failed, r.await(ctx, requested))
 	}
 	return failed
 }
 
+// planAll checks the restores of all claims that have a backup.
+func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoration, error) {
+	var restores []*restoration
+	for _, o := range objects {
+		if o.GetKind() != "PersistentVolumeClaim" {
+			continue
+		}
+		from, err := r.find(ctx, o.GetName())
+		if errors.Is(err, apierr.ErrNotFound) {
+			r.warn("claim " + o.GetName() + " has no backup; if it is missing, it gets an empty volume")
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		planned, err := r.plan(ctx, from)
+		if err != nil {
+			return nil, err
+		}
+		restores = append(restores, planned)
+	}
+	return restores, nil
+}
+
+// requestAll requests the restores, and returns when all their claims exist and their pods have been evicted. A claim
+// that was created with the other objects could get an empty volume instead.
+func (r *restorer) requestAll(ctx context.Context, restores []*restoration) error {
+	// The claims of an application belong together, so an interrupt does not stop the requests halfway.
+	steady, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
+	defer cancel()
+	for _, planned := range restores {
+		if err := r.request(steady, planned); err != nil {
+			return err
+		}
+	}
+	begun := func(t claims.Transfer) bool { return t.State == claims.Restoring }
+	for _, requested := range restores {
+		err := r.volumes.follow(ctx, requested.receipt, begun)
+		if errors.Is(err, errGivenUp) && requested.claim.UID != "" { // the claim is as it was, and await says why
+			continue
+		}
+		if err != nil {
+			return transferError(ctx, "the restore of claim "+requested.claim.Name, err)
+		}
+	}
+	return nil
+}
+
+func (r *restorer) create(ctx context.Context, o *saved) error {
+	err := o.create(ctx)
+	if o.created {
+		fmt.Fprintln(r.volumes.out, o, "created")
+	}
+	if err != nil {
+		return fmt.Errorf("%v: %w", o, err)
+	}
+	return nil
+}
+
+// restoreOwners gives the objects that were created their former owners.
+func restoreOwners(ctx context.Context, objects []*saved) error {
+	uids := map[types.UID]types.UID{}
+	for _, o := range objects {
+		uids[o.former.GetUID()] = o.GetUID()
+	}
+	var failed error
+	for _, o := range objects {
+		if o.created {
+			failed = errors.Join(failed, o.setOwners(ctx, uids))
+		}
+	}
+	return failed
+}
+
+// maxSavedObject limits one message with an object, in bytes.
+const maxSavedObject = 64 << 20
+
 // readNamespace returns the namespace and its objects, in the order of their creation.
-func (b *backups) readNamespace(ctx context.Context, at string) (objects []*saved, err error) {
-	config, err := b.flags.ToRESTConfig()
+func (r *restorer) readNamespace(ctx context.Context, client dynamic.Interface) ([]*saved, error) {
+	request := &wherryv1.ReadNamespaceRequest{Namespace: r.volumes.namespace, At: r.flags.at}
+	stream, err := r.backups.ReadNamespace(ctx, request, grpc.MaxCallRecvMsgSize(maxSavedObject))
 	if err != nil {
 		return nil, err
 	}
-	config.QPS = -1
-	client, err := dynamic.NewForConfig(config)
-	if err != nil {
-		return nil, err
-	}
-	stream, err := b.client.ReadNamespace(ctx, &wherryv1.ReadNamespaceRequest{Namespace: b.v.namespace, At: at},
-		grpc.MaxCallRecvMsgSize(64<<20))
-	for warned := ""; err == nil; {
-		var r *wherryv1.ReadNamespaceResponse
-		if r, err = stream.Recv(); err != nil {
-			break
+	var objects []*saved
+	var leftOut string
+	for {
+		message, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			slices.SortStableFunc(objects, func(a, b *saved) int { return rank(a.GetKind()) - rank(b.GetKind()) })
+			return objects, nil
+		}
+		if err != nil {
+			return nil, err
 		}
 		if len(objects) == 0 {
-			fmt.Fprintln(b.Out, "objects as of", localTime(r.GetTime()))
+			fmt.Fprintln(r.volumes.out, "objects as of", localTime(message.GetTime()))
 		}
-		if o := (&saved{}); len(r.GetObject()) > 0 {
-			if err = o.UnmarshalJSON(r.GetObject()); err == nil && !derived(&o.Unstructured) {
-				o.client = client.Resource(o.GroupVersionKind().GroupVersion().WithResource(r.GetResource())).Namespace(o.GetNamespace())
-				o.former, objects = o.DeepCopy(), append(objects, o)
-				unbind(&o.Unstructured)
+		if len(message.GetObject()) == 0 {
+			if leftOut != message.GetResource() {
+				leftOut = message.GetResource()
+				r.warn(leftOut + " are left out: install their CustomResourceDefinition, and repeat the command")
 			}
-		} else if warned != r.GetResource() {
-			warned = r.GetResource()
-			b.warn(warned + " are left out: install their CustomResourceDefinition, and repeat the command")
+			continue
+		}
+		o, err := decodeSaved(message, client)
+		if err != nil {
+			return nil, err
+		}
+		if !derived(o.former) {
+			objects = append(objects, o)
 		}
 	}
-	if !errors.Is(err, io.EOF) {
-		return nil, err
+}
+
+func decodeSaved(message *wherryv1.ReadNamespaceResponse, client dynamic.Interface) (*saved, error) {
+	o := &saved{}
+	if err := o.UnmarshalJSON(message.GetObject()); err != nil {
+		return nil, fmt.Errorf("read %s from the backup: %w", message.GetResource(), err)
 	}
-	// What pods and operators need comes before them, or an operator would generate new passwords. Quotas come last.
-	order := strings.Fields("Namespace LimitRange NetworkPolicy ServiceAccount Secret ConfigMap PersistentVolumeClaim Role RoleBinding Service")
-	rank := func(o *saved) int {
-		return cmp.Or(slices.Index(order, o.GetKind())+1, map[string]int{"ResourceQuota": len(order) + 2}[o.GetKind()], len(order)+1)
+	resource := o.GroupVersionKind().GroupVersion().WithResource(message.GetResource())
+	o.client = client.Resource(resource).Namespace(o.GetNamespace())
+	o.former = o.DeepCopy()
+	unbind(&o.Unstructured)
+	return o, nil
+}
+
+// createdFirst has the kinds that pods and operators need, in order. An operator that came before them would
+// generate new passwords.
+var createdFirst = []string{
+	"Namespace", "LimitRange", "NetworkPolicy", "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim",
+	"Role", "RoleBinding", "Service",
+}
+
+// rank returns the position of a kind in the order of creation. Quotas come last, so that they refuse nothing.
+func rank(kind string) int {
+	if i := slices.Index(createdFirst, kind); i >= 0 {
+		return i
 	}
-	slices.SortStableFunc(objects, func(a, b *saved) int { return rank(a) - rank(b) })
-	return objects, nil
+	if kind == "ResourceQuota" {
+		return len(createdFirst) + 1
+	}
+	return len(createdFirst)
 }
 
 // derived reports whether an object is not to be restored, because it has ended or a controller creates it.
@@ -148,60 +255,74 @@ func derived(o *unstructured.Unstructured) bool {
 
 // unbind removes what ties an object to its former life.
 func unbind(o *unstructured.Unstructured) {
-	fields := "status metadata>uid metadata>resourceVersion metadata>ownerReferences metadata>deletionTimestamp"
+	remove := func(path ...string) { unstructured.RemoveNestedField(o.Object, path...) }
+	remove("status")
+	for _, field := range []string{"uid", "resourceVersion", "ownerReferences", "deletionTimestamp"} {
+		remove("metadata", field)
+	}
 	switch o.GroupVersionKind().GroupKind().String() {
 	case "Pod":
-		fields += " spec>nodeName spec>priority spec>ephemeralContainers"
+		remove("spec", "nodeName")
+		remove("spec", "priority")
+		remove("spec", "ephemeralContainers")
 	case "PersistentVolumeClaim":
-		fields += " spec>volumeName spec>dataSource spec>dataSourceRef"
+		remove("spec", "volumeName")
+		remove("spec", "dataSource")
+		remove("spec", "dataSourceRef")
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Annotations: o.GetAnnotations()}}
 		o.SetAnnotations(claims.OwnAnnotations(claim))
 	case "Secret":
 		if o.Object["type"] == string(corev1.SecretTypeServiceAccountToken) {
-			fields += " data metadata>annotations>" + corev1.ServiceAccountUIDKey
+			remove("data")
+			remove("metadata", "annotations", corev1.ServiceAccountUIDKey)
 		}
 	case "Job.batch":
 		if manual, _, _ := unstructured.NestedBool(o.Object, "spec", "manualSelector"); !manual {
-			fields += " spec>selector spec>template>metadata>labels>controller-uid spec>template>metadata>labels>" +
-				batchv1.ControllerUidLabel
+			remove("spec", "selector")
+			remove("spec", "template", "metadata", "labels", "controller-uid")
+			remove("spec", "template", "metadata", "labels", batchv1.ControllerUidLabel)
 		}
-	}
-	for f := range strings.FieldsSeq(fields) {
-		unstructured.RemoveNestedField(o.Object, strings.Split(f, ">")...)
 	}
 }
 
 // create creates the object unless it exists, and sets its UID.
-func (s *saved) create(ctx context.Context) (created bool, err error) {
+func (s *saved) create(ctx context.Context) error {
 	now, err := s.client.Get(ctx, s.GetName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		now, err = s.client.Create(ctx, &s.Unstructured, metav1.CreateOptions{})
-		if s.GetKind() == "Service" && apierrors.IsInvalid(err) { // another Service may have got its address
-			unstructured.RemoveNestedField(s.Object, "spec", "clusterIP")
-			unstructured.RemoveNestedField(s.Object, "spec", "clusterIPs")
-			now, err = s.client.Create(ctx, &s.Unstructured, metav1.CreateOptions{})
-		}
-		created = err == nil
+		now, err = s.post(ctx)
+		s.created = err == nil
 	}
 	if apierrors.IsAlreadyExists(err) {
 		now, err = s.client.Get(ctx, s.GetName(), metav1.GetOptions{})
 	}
 	if err != nil {
-		return false, err
+		return err
 	}
 	s.SetUID(now.GetUID())
 	const pulls = "imagePullSecrets" // a controller creates the account "default" at once, without them
 	if s.GetKind() == "ServiceAccount" && s.Object[pulls] != nil && now.Object[pulls] == nil {
-		err = s.patch(ctx, map[string]any{pulls: s.Object[pulls]})
+		return s.patch(ctx, map[string]any{pulls: s.Object[pulls]})
 	}
-	return created, err
+	return nil
+}
+
+func (s *saved) post(ctx context.Context) (*unstructured.Unstructured, error) {
+	created, err := s.client.Create(ctx, &s.Unstructured, metav1.CreateOptions{})
+	if s.GetKind() != "Service" || !apierrors.IsInvalid(err) {
+		return created, err
+	}
+	// Another Service may have got its address.
+	unstructured.RemoveNestedField(s.Object, "spec", "clusterIP")
+	unstructured.RemoveNestedField(s.Object, "spec", "clusterIPs")
+	return s.client.Create(ctx, &s.Unstructured, metav1.CreateOptions{})
 }
 
 // setOwners gives the object its former owners, as far as they exist. uids maps former UIDs to present UIDs.
 func (s *saved) setOwners(ctx context.Context, uids map[types.UID]types.UID) error {
 	var owners []metav1.OwnerReference
 	for _, o := range s.former.GetOwnerReferences() {
-		if o.UID = uids[o.UID]; o.UID != "" {
+		o.UID = uids[o.UID]
+		if o.UID != "" {
 			owners = append(owners, o)
 		}
 	}
@@ -213,8 +334,9 @@ func (s *saved) setOwners(ctx context.Context, uids map[types.UID]types.UID) err
 
 func (s *saved) patch(ctx context.Context, change map[string]any) error {
 	text, err := json.Marshal(change)
-	if err == nil {
-		_, err = s.client.Patch(ctx, s.GetName(), types.MergePatchType, text, metav1.PatchOptions{})
+	if err != nil {
+		return err
 	}
+	_, err = s.client.Patch(ctx, s.GetName(), types.MergePatchType, text, metav1.PatchOptions{})
 	return err
 }

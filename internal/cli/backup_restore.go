@@ -11,12 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
@@ -24,6 +22,23 @@ import (
 type restoreFlags struct {
 	at, id, as, node string
 	evict            bool
+}
+
+var backupID = regexp.MustCompile(`^[0-9a-f]{8}$`)
+
+// parse returns the flags with --at as a time in RFC 3339 or, for a claim, as the ID of a backup.
+func (f restoreFlags) parse(forClaim bool, now time.Time) (restoreFlags, error) {
+	if f.at == "" {
+		return f, nil
+	}
+	if forClaim && backupID.MatchString(f.at) {
+		f.id = f.at
+		f.at = ""
+		return f, nil
+	}
+	at, err := statefile.ParseTime(f.at, now)
+	f.at = at.Format(time.RFC3339)
+	return f, err
 }
 
 func (b *backups) restore() *cobra.Command {
@@ -39,27 +54,22 @@ func (b *backups) restore() *cobra.Command {
 			"  wherry backup restore --namespace shop",
 		ValidArgsFunction: b.complete(claimsResource),
 		RunE: b.connected(func(ctx context.Context, args []string) error {
-			if regexp.MustCompile(`^[0-9a-f]{8}$`).MatchString(f.at) && len(args) > 0 {
-				f.at, f.id = "", f.at
-			}
-			if at, err := statefile.ParseTime(f.at, time.Now()); err != nil {
-				return err
-			} else if f.at != "" {
-				f.at = at.Format(time.RFC3339)
-			}
 			if len(args) == 0 && (*b.flags.Namespace == "" || f.as != "") {
 				return errors.New("name a claim, or a namespace with --namespace; --as is only for a claim")
-			} else if len(args) == 0 {
-				return b.restoreNamespace(ctx, f)
 			}
-			r, err := b.planRestore(ctx, args[0], f, map[string]string{})
-			if err == nil {
-				err = b.beginRestore(ctx, r)
-			}
+			parsed, err := f.parse(len(args) > 0, time.Now())
 			if err != nil {
 				return err
 			}
-			return b.awaitRestore(ctx, r)
+			r := newRestorer(b.v, b.client, parsed)
+			if len(args) > 0 {
+				return r.restoreClaim(ctx, args[0])
+			}
+			objects, err := dynamicClient(b.flags)
+			if err != nil {
+				return err
+			}
+			return r.restoreNamespace(ctx, objects)
 		}),
 	}
 	cmd.Flags().StringVar(&f.at, "at", "",
@@ -70,89 +80,107 @@ func (b *backups) restore() *cobra.Command {
 	return cmd
 }
 
+// restorer is one run of `wherry backup restore`.
+type restorer struct {
+	volumes *volumes
+	backups wherryv1.BackupsClient
+	flags   restoreFlags
+	// successors maps former nodes to the nodes that get their volumes, which pods may need together.
+	successors map[string]string
+}
+
+func newRestorer(v *volumes, backups wherryv1.BackupsClient, f restoreFlags) *restorer {
+	return &restorer{volumes: v, backups: backups, flags: f, successors: map[string]string{}}
+}
+
 // restoration is a backup and the claim that is to get it.
 type restoration struct {
 	target
 	from *wherryv1.FindBackupResponse
+	// receipt is set once the restore has been requested.
+	receipt receipt
 }
 
-// planRestore checks a restore, and changes nothing. successors keeps the volumes of a lost node together.
-func (b *backups) planRestore(ctx context.Context, claim string, f restoreFlags, successors map[string]string) (r restoration, err error) {
-	if r.from, err = b.client.FindBackup(ctx, &wherryv1.FindBackupRequest{Namespace: b.v.namespace, Claim: claim, At: f.at,
-		Id: f.id}); err != nil {
-		return r, err
+func (r *restorer) warn(warning string) { fmt.Fprintln(r.volumes.errOut, "Warning:", warning) }
+
+func (r *restorer) restoreClaim(ctx context.Context, claim string) error {
+	from, err := r.find(ctx, claim)
+	if err != nil {
+		return err
 	}
+	planned, err := r.plan(ctx, from)
+	if err != nil {
+		return err
+	}
+	if err := r.request(ctx, planned); err != nil {
+		return err
+	}
+	return r.await(ctx, planned)
+}
+
+func (r *restorer) find(ctx context.Context, claim string) (*wherryv1.FindBackupResponse, error) {
+	return r.backups.FindBackup(ctx, &wherryv1.FindBackupRequest{
+		Namespace: r.volumes.namespace,
+		Claim:     claim,
+		At:        r.flags.at,
+		Id:        r.flags.id,
+	})
+}
+
+// plan checks a restore, and changes nothing.
+func (r *restorer) plan(ctx context.Context, from *wherryv1.FindBackupResponse) (*restoration, error) {
 	want := &corev1.PersistentVolumeClaim{}
-	if err := json.Unmarshal(r.from.GetClaim(), want); err != nil {
-		return r, err
+	if err := json.Unmarshal(from.GetClaim(), want); err != nil {
+		return nil, fmt.Errorf("read the claim of the backup: %w", err)
 	}
-	if f.as != "" { // the copy does not belong to the application, which may delete its claims by their labels
-		want.ObjectMeta = metav1.ObjectMeta{Name: f.as}
+	if r.flags.as != "" { // the copy does not belong to the application, which may delete its claims by their labels
+		want.ObjectMeta = metav1.ObjectMeta{Name: r.flags.as}
 	}
-	if r.target, err = b.v.target(ctx, want, f.node, cmp.Or(successors[r.from.GetNode()], r.from.GetNode())); err != nil {
-		return r, err
+	former := from.GetNode()
+	t, err := r.volumes.target(ctx, want, r.flags.node, cmp.Or(r.successors[former], former))
+	if err != nil {
+		return nil, err
 	}
-	successors[r.from.GetNode()] = r.node
-	b.warn(r.from.GetWarnings()...)
-	if err := r.fit(r.from.GetGeneration().GetBytes()); err != nil || !r.replaces {
-		return r, err
+	r.successors[former] = t.node
+	for _, warning := range from.GetWarnings() {
+		r.warn(warning)
 	}
-	pods, err := b.v.users(ctx, b.v.namespace, want.Name)
-	r.inUse = len(pods) > 0
-	return r, cmp.Or(err, movable(want.Name, pods, f.evict))
+	if err := cmp.Or(t.accepts(claims.Restore), t.fit(from.GetGeneration().GetBytes())); err != nil {
+		return nil, err
+	}
+	if t.replaces { // without data, pods are only waiting
+		pods, err := r.volumes.users(ctx, want.Name)
+		if err != nil {
+			return nil, err
+		}
+		if err := movable(want.Name, pods, r.flags.evict); err != nil {
+			return nil, err
+		}
+	}
+	return &restoration{target: t, from: from}, nil
 }
 
-func (b *backups) beginRestore(ctx context.Context, list ...restoration) (err error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Minute) // an interrupt must not leave half a request
-	defer cancel()
-	for _, r := range list {
-		if err == nil {
-			err = b.v.commit(ctx, r.target, func(pv *corev1.PersistentVolume) *corev1.PersistentVolume {
-				return claims.Restoring(pv, r.node, r.from.GetSeries(), r.from.GetGeneration().GetId())
-			})
-		}
-	}
-	for _, r := range list {
-		if r.inUse && err == nil {
-			err = b.v.evictFrom(ctx, r.claim.Name, "")
-		}
-	}
-	for _, r := range list {
-		if r.inUse && err != nil { // otherwise the restore would take place whenever the pods stop next
-			err = errors.Join(err, b.v.update(ctx, r.volume.Name, func(pv *corev1.PersistentVolume) *corev1.PersistentVolume {
-				delete(pv.Annotations, claims.RestoreFrom)
-				return pv
-			}))
-		}
-	}
+func (r *restorer) request(ctx context.Context, planned *restoration) (err error) {
+	planned.receipt, err = r.volumes.submit(ctx, planned.target, claims.Transfer{
+		Kind:     claims.Restore,
+		Series:   planned.from.GetSeries(),
+		Snapshot: planned.from.GetGeneration().GetId(),
+		Evict:    r.flags.evict && planned.replaces,
+	})
 	return err
 }
 
-func (b *backups) awaitRestore(ctx context.Context, r restoration) error {
-	defer b.progress("restore claim " + r.claim.Name).Done()
-	for said := ""; wake.Sleep(ctx, lookEvery/4); {
-		pv, err := b.v.kube.CoreV1().PersistentVolumes().Get(ctx, r.volume.Name, metav1.GetOptions{})
-		var problem string
-		if err == nil {
-			problem = pv.Annotations[claims.RestoreError]
-		}
-		switch g := r.from.GetGeneration(); {
-		case apierrors.IsNotFound(err):
-			return fmt.Errorf("claim %s was deleted meanwhile", r.claim.Name)
-		case err != nil:
-			problem = err.Error()
-		case pv.Annotations[claims.RestoreFrom] != "":
-		case problem != "":
-			return fmt.Errorf("claim %s keeps its present data: %s", r.claim.Name, problem)
-		default:
-			b.v.done(r.target, "restored backup "+g.GetId()+" of "+localTime(g.GetTime()))
-			return nil
-		}
-		if problem != said && problem != "" && ctx.Err() == nil {
-			fmt.Fprintf(b.ErrOut, "%s; trying again\n", problem)
-			said = problem
-		}
+func (r *restorer) await(ctx context.Context, requested *restoration) error {
+	name := requested.claim.Name
+	defer r.volumes.line.begin("restore claim " + name).Done()
+	err := r.volumes.await(ctx, requested.receipt)
+	if requested.replaces && errors.Is(err, errGivenUp) {
+		return fmt.Errorf("claim %s keeps its present data: the restore has %w", name, err)
 	}
-	return fmt.Errorf("the restore of claim %s continues without this command, and `wherry volume list` shows it: %w", r.claim.Name,
-		ctx.Err())
+	if err != nil {
+		return transferError(ctx, "the restore of claim "+name, err)
+	}
+	g := requested.from.GetGeneration()
+	r.volumes.done(requested.target, "restored backup "+g.GetId()+" of "+localTime(g.GetTime()))
+	return nil
 }

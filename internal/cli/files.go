@@ -18,9 +18,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
@@ -49,40 +47,17 @@ func (c *volumeCommands) volumeImport() *cobra.Command {
 			}
 			p := c.progress("import " + args[1])
 			defer p.Done()
-			err = c.readArchive(ctx, args[1], func(r io.Reader) error { return v.node(t.node).Import(ctx, t.volume, p.reading(r)) })
-			if err == nil {
-				err = v.commit(ctx, t, func(pv *corev1.PersistentVolume) *corev1.PersistentVolume { return pv })
+			err = c.readArchive(ctx, args[1], func(r io.Reader) error { return v.upload(ctx, t, p.reading(r)) })
+			if err != nil {
+				return err
 			}
-			if err == nil {
-				v.done(t, "imported "+args[1])
-			}
-			return err
+			v.done(t, "imported "+args[1])
+			return nil
 		}),
 	}
 	cmd.Flags().Var(&capacity, "size", "size of the claim, if it has to be created, such as 10Gi")
 	cmd.Flags().StringVar(&node, "node", "", "node for a new volume; default: the node with the most free space")
 	return cmd
-}
-
-func (v *volumes) importTarget(ctx context.Context, name string, capacity resource.Quantity, node string) (target, error) {
-	t, err := v.target(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PersistentVolumeClaimSpec{
-		AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, StorageClassName: new(claims.LocalClass),
-		Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: capacity}},
-	}}, node, "")
-	switch {
-	case err != nil:
-	case t.claim.UID == "" && capacity.IsZero():
-		err = fmt.Errorf("claim %s does not exist: create it, or pass --size", name)
-	case t.claim.UID == "":
-		_, err = v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Create(ctx, t.claim, metav1.CreateOptions{DryRun: []string{"All"}})
-	case claims.Arriving(t.volume) != "":
-		err = fmt.Errorf("claim %s is %s", name, claims.Arriving(t.volume))
-	case t.node != claims.Home(t.volume):
-		err = fmt.Errorf("the node of claim %s is gone: delete the claim, and pass --size", name)
-	case t.inUse:
-		err = fmt.Errorf("claim %s is in use: stop its pods first, for example with `wherry scale --replicas=0`", name)
-	}
-	return t, err
 }
 
 // readArchive passes a directory, a file or standard input to send, as a tar archive.
@@ -136,7 +111,8 @@ func (a *completeArchive) Read(p []byte) (int, error) {
 	if data > 0 {
 		a.zeros = 0
 	}
-	if a.zeros += n - data; errors.Is(err, io.EOF) && a.zeros < 1024 {
+	a.zeros += n - data
+	if errors.Is(err, io.EOF) && a.zeros < 1024 {
 		err = errors.New("the archive is incomplete")
 	}
 	return n, err
@@ -149,7 +125,9 @@ func runTar(ctx context.Context, in io.Reader, out io.Writer, args []string) err
 	}
 	var messages strings.Builder
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = in, out, &messages
+	cmd.Stdin = in
+	cmd.Stdout = out
+	cmd.Stderr = &messages
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("GNU tar on this machine: %w: %.1000s", err, strings.TrimSpace(messages.String()))
 	}
@@ -179,7 +157,7 @@ func (c *volumeCommands) volumeExport() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		_, pv, err := v.local(ctx, v.namespace, args[0])
+		_, pv, err := v.local(ctx, args[0])
 		if err != nil {
 			return err
 		}
@@ -190,10 +168,13 @@ func (c *volumeCommands) volumeExport() *cobra.Command {
 			return err
 		}
 		defer archive.Close()
-		if err = c.writeArchive(ctx, args[1], p.reading(archive)); err == nil && args[1] != "-" {
+		if err := c.writeArchive(ctx, args[1], p.reading(archive)); err != nil {
+			return err
+		}
+		if args[1] != "-" {
 			fmt.Fprintf(c.Out, "claim %s/%s exported to %s\n", v.namespace, args[0], args[1])
 		}
-		return err
+		return nil
 	})
 	return cmd
 }
@@ -203,7 +184,8 @@ func (c *volumeCommands) writeArchive(ctx context.Context, to string, archive io
 		_, err := io.Copy(w, archive)
 		return err
 	}
-	switch file := (atomicfile.Options{TempDir: filepath.Dir(to)}); {
+	file := atomicfile.Options{TempDir: filepath.Dir(to)}
+	switch {
 	case to == "-":
 		return write(c.raw.Out)
 	case strings.HasSuffix(to, ".tar"):

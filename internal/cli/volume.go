@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -10,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
-
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
@@ -58,13 +59,16 @@ func (s *session) volumes() (*volumes, error) {
 		return nil, err
 	}
 	v := &volumes{out: s.Out, errOut: s.ErrOut, line: &s.line}
-	if v.namespace, _, err = s.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+	v.namespace, _, err = s.flags.ToRawKubeConfigLoader().Namespace()
+	if err != nil {
 		return nil, err
 	}
-	if v.kube, err = kubernetes.NewForConfig(config); err != nil {
+	v.kube, err = kubernetes.NewForConfig(config)
+	if err != nil {
 		return nil, err
 	}
-	if v.api, _, err = rest.DefaultServerUrlFor(config); err != nil {
+	v.api, _, err = rest.DefaultServerUrlFor(config)
+	if err != nil {
 		return nil, err
 	}
 	v.transport, err = rest.TransportFor(config)
@@ -76,20 +80,20 @@ func (v *volumes) node(name string) volumedata.Node {
 	return volumedata.Node{Name: name, URL: v.api.JoinPath("api/v1/nodes", name, "proxy"), Transport: v.transport}
 }
 
-// local returns a claim and its volume, which must be of the built-in driver.
-func (v *volumes) local(ctx context.Context, namespace, name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume, error) {
-	claim, err := v.kube.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
+// local returns a claim and its volume, which must be of the built-in driver. If only the volume is the
+// reason for an error, it returns the claim too.
+func (v *volumes) local(ctx context.Context, name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume, error) {
+	claim, err := v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, nil, err
 	}
-	if !claims.Bound(claim) {
-		return claim, nil, fmt.Errorf("claim %s has no volume yet: it gets one when a pod uses it", name)
-	}
-	pv, err := v.kube.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
-	if err != nil {
-		return claim, nil, err
-	}
-	if claims.LocalNode(pv) == "" || pv.Spec.CSI.VolumeHandle != pv.Name {
+	pv, err := claims.VolumeOf(claim, func(name string) (*corev1.PersistentVolume, error) { return v.volume(ctx, name) })
+	switch {
+	case errors.Is(err, claims.ErrNoVolume):
+		return claim, nil, fmt.Errorf("claim %s: %w: it gets one when a pod uses it", name, err)
+	case err != nil:
+		return claim, nil, fmt.Errorf("claim %s: %w", name, err)
+	case claims.Handle(pv) != pv.Name:
 		return claim, nil, fmt.Errorf(
 			"claim %s is not on the disk of a node, but on other storage (class %q): use the tools of that storage",
 			name, claims.ClassOf(claim))
@@ -97,9 +101,33 @@ func (v *volumes) local(ctx context.Context, namespace, name string) (*corev1.Pe
 	return claim, pv, nil
 }
 
+func (v *volumes) volume(ctx context.Context, name string) (*corev1.PersistentVolume, error) {
+	return v.kube.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
+}
+
+// lost reports whether a node no longer belongs to the cluster.
+func (v *volumes) lost(ctx context.Context, node string) (bool, error) {
+	_, err := v.kube.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return true, nil
+	}
+	return false, err
+}
+
+// look returns an error if a node has no data of a volume, or if pods use the volume.
+func (v *volumes) look(ctx context.Context, node, volume string) error {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	data, _, err := v.node(node).Read(ctx, volume, 0)
+	if err != nil {
+		return err
+	}
+	return data.Close()
+}
+
 // users returns the pods that use a claim.
-func (v *volumes) users(ctx context.Context, namespace, claim string) ([]corev1.Pod, error) {
-	pods, err := v.kube.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
+func (v *volumes) users(ctx context.Context, claim string) ([]corev1.Pod, error) {
+	pods, err := v.kube.CoreV1().Pods(v.namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +164,8 @@ func (v *volumes) place(ctx context.Context, given, preferred string, bytes int6
 	if err != nil {
 		return "", err
 	}
-	best, most := "", int64(0)
+	var best string
+	var most int64
 	for i := range nodes.Items {
 		n := &nodes.Items[i]
 		free, _ := claims.LocalRoom(n, used[n.Name])
@@ -145,7 +174,8 @@ func (v *volumes) place(ctx context.Context, given, preferred string, bytes int6
 		case n.Name == preferred:
 			return preferred, nil
 		case free > most:
-			best, most = n.Name, free
+			best = n.Name
+			most = free
 		}
 	}
 	if best == "" {

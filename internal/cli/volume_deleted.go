@@ -38,17 +38,23 @@ func (d *deleted) claim() (namespace, name string) {
 func (d *deleted) retained() bool { return d.DeletionTimestamp == nil }
 
 // lastOf returns the data of a claim that were deleted last, otherwise its retained data, otherwise nil.
-func lastOf(all []deleted, claim string) (last *deleted) {
+func lastOf(all []deleted, claim string) *deleted {
+	var last *deleted
 	for i := range all {
 		d := &all[i]
-		if _, name := d.claim(); name != claim {
-			continue
-		}
-		if last == nil || !d.retained() && (last.retained() || last.DeletionTimestamp.Before(d.DeletionTimestamp)) {
+		if _, name := d.claim(); name == claim && (last == nil || d.preferredTo(last)) {
 			last = d
 		}
 	}
 	return last
+}
+
+// preferredTo reports whether undelete takes d rather than other.
+func (d *deleted) preferredTo(other *deleted) bool {
+	if d.retained() {
+		return false
+	}
+	return other.retained() || other.DeletionTimestamp.Before(d.DeletionTimestamp)
 }
 
 // deleted returns the deleted volumes of a namespace, or of all namespaces if namespace is empty, the oldest of each
@@ -58,33 +64,41 @@ func (v *volumes) deleted(ctx context.Context, namespace string) (out []deleted,
 	if err != nil {
 		return nil, nil, err
 	}
-	if out, err = v.released(ctx, namespace); err != nil {
+	out, err = v.released(ctx, namespace)
+	if err != nil {
 		return nil, nil, err
 	}
 	for i := range nodes.Items {
-		name := nodes.Items[i].Name
-		short, cancel := context.WithTimeout(ctx, nodeTimeout)
-		list, err := v.node(name).Deleted(short)
-		cancel()
-		if ctx.Err() != nil || apierrors.IsForbidden(err) {
+		node := nodes.Items[i].Name
+		list, err := v.deletedOn(ctx, node)
+		if err != nil && (ctx.Err() != nil || apierrors.IsForbidden(err)) {
 			return nil, nil, err
-		} else if err != nil {
-			failed = append(failed, name)
-			fmt.Fprintf(v.errOut, "deleted volumes on node %s are missing here: %v\n", name, err)
+		}
+		if err != nil {
+			failed = append(failed, node)
+			fmt.Fprintf(v.errOut, "deleted volumes on node %s are missing here: %v\n", node, err)
 		}
 		for _, pv := range list {
-			d := deleted{PersistentVolume: pv, node: name}
+			d := deleted{PersistentVolume: pv, node: node}
 			if ns, _ := d.claim(); namespace != "" && ns != "" && ns != namespace {
 				continue
 			}
-			if moving, err := v.moving(ctx, d); err != nil {
+			moving, err := v.moving(ctx, d)
+			if err != nil {
 				return nil, nil, err
-			} else if !moving {
+			}
+			if !moving {
 				out = append(out, d)
 			}
 		}
 	}
 	return out, failed, nil
+}
+
+func (v *volumes) deletedOn(ctx context.Context, node string) ([]corev1.PersistentVolume, error) {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	return v.node(node).Deleted(ctx)
 }
 
 // released returns the local volumes that outlive their claims because of their reclaim policy.
@@ -122,7 +136,7 @@ func (v *volumes) moving(ctx context.Context, d deleted) (bool, error) {
 	if !d.retained() {
 		return false, nil
 	}
-	pv, err := v.kube.CoreV1().PersistentVolumes().Get(ctx, d.Name, metav1.GetOptions{})
+	pv, err := v.volume(ctx, d.Name)
 	if apierrors.IsNotFound(err) {
 		return false, nil
 	}
@@ -161,7 +175,7 @@ func (v *volumes) undelete(ctx context.Context, name string) (string, error) {
 	if last == nil {
 		return "", notFound("data of a deleted claim "+v.namespace+"/"+name, unlisted)
 	}
-	return v.adopt(ctx, last, name)
+	return last.node, v.adopt(ctx, last, name)
 }
 
 func (c *volumeCommands) volumeAdopt() *cobra.Command {
@@ -183,75 +197,89 @@ func (c *volumeCommands) volumeAdopt() *cobra.Command {
 			if i < 0 {
 				return notFound("a volume "+args[0]+" without a claim", unlisted)
 			}
-			if pv, err := v.kube.CoreV1().PersistentVolumes().Get(ctx, args[0], metav1.GetOptions{}); err == nil && !isReleased(pv) {
+			if pv, err := v.volume(ctx, args[0]); err == nil && !isReleased(pv) {
 				return fmt.Errorf("the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s` moves the data of node %[3]s "+
 					"to the trash, where they get a name of their own", args[0], claims.Home(pv), all[i].node)
 			}
-			node, err := v.adopt(ctx, &all[i], args[1])
-			if err == nil {
-				fmt.Fprintf(c.Out, "claim %s/%s has volume %s on node %s\n", v.namespace, args[1], args[0], node)
+			if err := v.adopt(ctx, &all[i], args[1]); err != nil {
+				return err
 			}
+			_, err = fmt.Fprintf(c.Out, "claim %s/%s has volume %s on node %s\n", v.namespace, args[1], args[0], all[i].node)
 			return err
 		}),
 	}
 }
 
-// adopt creates a claim of the own namespace for data without a claim, and returns their node.
-func (v *volumes) adopt(ctx context.Context, last *deleted, name string) (_ string, err error) {
-	if len(last.Spec.AccessModes) == 0 { // the description on the disk is lost
-		last.Spec.AccessModes, last.Spec.StorageClassName = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, claims.LocalClass
-	}
-	fill := func(*corev1.PersistentVolume) error {
-		if last.retained() {
-			return nil
-		}
-		return v.node(last.node).Undelete(ctx, last.Name)
-	}
-	// A cluster that was restored from a backup may still have the claim.
-	if _, pv, err := v.local(ctx, v.namespace, name); err == nil && pv.Name == last.Name && claims.Home(pv) == last.node {
-		return last.node, fill(pv)
-	}
-	claim := &corev1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Namespace: v.namespace, Name: name},
-		Spec: corev1.PersistentVolumeClaimSpec{
-			AccessModes: last.Spec.AccessModes, StorageClassName: &last.Spec.StorageClassName, VolumeMode: last.Spec.VolumeMode,
-			VolumeName: last.Name, Resources: corev1.VolumeResourceRequirements{Requests: last.Spec.Capacity},
-		},
-	}
-	var noRoom error
-	if !last.retained() { // the trash has released the volume's unused space
-		_, noRoom = v.place(ctx, last.node, "", last.Spec.Capacity.Storage().Value())
-	}
-	if last.released {
-		err = v.rebind(ctx, claim, &last.PersistentVolume)
-	} else {
-		err = v.bind(ctx, claim, last.node, last.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain, fill)
-	}
-	if apierrors.IsAlreadyExists(err) {
-		return "", fmt.Errorf("claim %s exists: stop its pods and delete it first, and its data can be brought back as well", name)
-	}
-	if err == nil && noRoom != nil { // no reason to refuse: the data are safer outside the trash
-		fmt.Fprintf(v.errOut, "Warning: pods may be unable to mount the claim: %v; free space there, or use `wherry volume move %s NODE`\n",
-			noRoom, name)
-	}
-	return last.node, err
-}
-
-// rebind creates a claim, and gives it a released volume. If the volume has changed meanwhile, the claim is deleted again.
-func (v *volumes) rebind(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) error {
-	client := v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace)
-	claim, err := client.Create(ctx, claim, metav1.CreateOptions{})
+// adopt gives data without a claim a claim of the own namespace.
+func (v *volumes) adopt(ctx context.Context, data *deleted, name string) error {
+	t, err := v.adoptionTarget(ctx, data, name)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second) // an interrupt must not leave the claim unbound
-	defer cancel()
-	pv.Spec.ClaimRef.UID, pv.Spec.ClaimRef.ResourceVersion = claim.UID, ""
-	pv.Spec.ClaimRef.Namespace, pv.Spec.ClaimRef.Name = claim.Namespace, claim.Name
-	if _, err := v.kube.CoreV1().PersistentVolumes().Update(ctx, pv, metav1.UpdateOptions{}); err != nil {
-		return errors.Join(err, client.Delete(ctx, claim.Name, *metav1.NewPreconditionDeleteOptions(string(claim.UID))))
+	var noRoom error
+	if t.volume.UID == "" && !data.retained() { // the trash has released the volume's unused space
+		_, noRoom = v.place(ctx, data.node, "", data.Spec.Capacity.Storage().Value())
+	}
+	r, err := v.submit(ctx, t, claims.Transfer{Kind: claims.Undelete, Trash: !data.retained()})
+	if err != nil {
+		return err
+	}
+	if err := v.await(ctx, r); err != nil {
+		return transferError(ctx, "the return of claim "+name, err)
+	}
+	if noRoom != nil { // no reason to refuse: the data are safer outside the trash
+		fmt.Fprintf(v.errOut,
+			"Warning: pods may be unable to mount the claim: %v; free space there, or use `wherry volume move %s NODE`\n",
+			noRoom, name)
 	}
 	return nil
+}
+
+// adoptionTarget checks that a claim can get the data, and changes nothing.
+func (v *volumes) adoptionTarget(ctx context.Context, data *deleted, name string) (target, error) {
+	claim, pv, err := v.local(ctx, name)
+	switch {
+	case err == nil && pv.Name == data.Name && claims.Home(pv) == data.node:
+		// A cluster that was restored from a backup may still have the claim.
+		return target{claim: claim, volume: pv, node: data.node}, nil
+	case claim != nil:
+		return target{}, fmt.Errorf(
+			"claim %s exists: stop its pods and delete it first, and its data can be brought back as well", name)
+	case !apierrors.IsNotFound(err):
+		return target{}, err
+	}
+	claim = data.newClaim(v.namespace, name)
+	if data.released {
+		return target{claim: claim, volume: &data.PersistentVolume, node: data.node}, nil
+	}
+	class, err := v.classOf(ctx, claim)
+	if err != nil {
+		return target{}, err
+	}
+	pv = claims.LocalVolume(data.Name, claim, class, data.node)
+	if data.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
+		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+	}
+	return target{claim: claim, volume: pv, node: data.node}, nil
+}
+
+// newClaim returns a claim that fits the data.
+func (d *deleted) newClaim(namespace, name string) *corev1.PersistentVolumeClaim {
+	claim := &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes:      d.Spec.AccessModes,
+			StorageClassName: new(d.Spec.StorageClassName),
+			VolumeMode:       d.Spec.VolumeMode,
+			VolumeName:       d.Name,
+			Resources:        corev1.VolumeResourceRequirements{Requests: d.Spec.Capacity},
+		},
+	}
+	if len(d.Spec.AccessModes) == 0 { // the description on the disk is lost
+		claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+		claim.Spec.StorageClassName = new(claims.LocalClass)
+	}
+	return claim
 }
 
 func (c *volumeCommands) volumePurge() *cobra.Command {
@@ -285,39 +313,59 @@ func (v *volumes) purge(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
-	missing := map[string]bool{}
-	for _, name := range names {
-		missing[name] = true
-	}
 	var failed error
+	var found []string
 	for _, d := range all {
-		namespace, name := d.claim()
-		if slices.Contains(names, d.Name) && d.retained() {
-			missing[d.Name] = false
-			if d.released {
-				failed = errors.Join(failed, fmt.Errorf("volume %s still exists: run `wherry delete pv %[1]s` first", d.Name))
-				continue
-			}
-			err := v.node(d.node).Discard(ctx, &d.PersistentVolume)
-			if failed = errors.Join(failed, err); err == nil {
-				fmt.Fprintf(v.out, "volume %s moved to the trash of node %s\n", d.Name, d.node)
-			}
+		_, claim := d.claim()
+		switch {
+		case d.retained() && slices.Contains(names, d.Name):
+			found = append(found, d.Name)
+			failed = errors.Join(failed, v.discard(ctx, d))
+		case d.purgedBy(v.namespace, names):
+			found = append(found, d.Name, claim)
+			failed = errors.Join(failed, v.removeForGood(ctx, d))
 		}
-		named := slices.Contains(names, name) || slices.Contains(names, d.Name)
-		if d.retained() || !named && (len(names) > 0 || v.namespace != "" && namespace != v.namespace) {
-			continue
-		}
-		missing[name], missing[d.Name] = false, false
-		if err := v.node(d.node).Purge(ctx, d.Name); err != nil {
-			failed = errors.Join(failed, err)
-			continue
-		}
-		fmt.Fprintf(v.out, "claim %s/%s: %s removed from node %s\n", namespace, name, d.Spec.Capacity.Storage(), d.node)
 	}
 	for _, name := range names {
-		if missing[name] {
-			failed = errors.Join(failed, notFound("data of a deleted claim "+v.namespace+"/"+name+" in the trash", unlisted))
+		if !slices.Contains(found, name) {
+			what := "data of a deleted claim " + v.namespace + "/" + name + " in the trash"
+			failed = errors.Join(failed, notFound(what, unlisted))
 		}
 	}
 	return failed
+}
+
+// purgedBy reports whether a purge removes the data for good. An empty namespace stands for all namespaces, and
+// no names for all claims.
+func (d *deleted) purgedBy(namespace string, names []string) bool {
+	claimNamespace, claim := d.claim()
+	switch {
+	case d.retained():
+		return false
+	case len(names) > 0:
+		return slices.Contains(names, claim) || slices.Contains(names, d.Name)
+	default:
+		return namespace == "" || namespace == claimNamespace
+	}
+}
+
+// discard moves retained data to the trash.
+func (v *volumes) discard(ctx context.Context, d deleted) error {
+	if d.released {
+		return fmt.Errorf("volume %s still exists: run `wherry delete pv %[1]s` first", d.Name)
+	}
+	if err := v.node(d.node).Discard(ctx, &d.PersistentVolume); err != nil {
+		return err
+	}
+	fmt.Fprintf(v.out, "volume %s moved to the trash of node %s\n", d.Name, d.node)
+	return nil
+}
+
+func (v *volumes) removeForGood(ctx context.Context, d deleted) error {
+	if err := v.node(d.node).Purge(ctx, d.Name); err != nil {
+		return err
+	}
+	namespace, claim := d.claim()
+	fmt.Fprintf(v.out, "claim %s/%s: %s removed from node %s\n", namespace, claim, d.Spec.Capacity.Storage(), d.node)
+	return nil
 }

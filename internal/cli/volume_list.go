@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -40,18 +41,27 @@ func (c *volumeCommands) volumeList() *cobra.Command {
 				fmt.Fprintln(c.ErrOut, "No claims found")
 				return nil
 			}
-			w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
-			backups := c.lastBackups(ctx)
-			fmt.Fprintln(w, "NAMESPACE\tCLAIM\tNODE\tSIZE\tBACKUP\tDRILL\tSTATUS")
-			for _, r := range rows {
-				fmt.Fprintf(w, "%s\t%s\t%s\n", strings.Join(r[:4], "\t"), cmp.Or(backups[r[0]+"/"+r[1]], "-\t-"), r[4])
-				delete(backups, r[0]+"/"+r[1]) // a later row with the name is a deleted claim
-			}
-			return w.Flush()
+			return printVolumes(c.Out, rows, c.lastBackups(ctx))
 		}),
 	}
 	cmd.Flags().BoolVarP(&all, "all-namespaces", "A", false, "list the claims of all namespaces")
 	return cmd
+}
+
+// volumeRow is a line of `wherry volume list`.
+type volumeRow struct{ namespace, claim, node, size, status string }
+
+// printVolumes prints the table. backups is the result of lastBackups.
+func printVolumes(out io.Writer, rows []volumeRow, backups map[string]string) error {
+	w := tabwriter.NewWriter(out, 0, 8, 3, ' ', 0)
+	fmt.Fprintln(w, "NAMESPACE\tCLAIM\tNODE\tSIZE\tBACKUP\tDRILL\tSTATUS")
+	for _, r := range rows {
+		key := r.namespace + "/" + r.claim
+		times := cmp.Or(backups[key], "-\t-")
+		delete(backups, key) // a later row with the name is a deleted claim
+		fmt.Fprintln(w, strings.Join([]string{r.namespace, r.claim, r.node, r.size, times, r.status}, "\t"))
+	}
+	return w.Flush()
 }
 
 // lastBackups returns the columns BACKUP and DRILL by NAMESPACE/CLAIM. The list is useful without them, so an error is only printed.
@@ -76,8 +86,8 @@ func (c *volumeCommands) lastBackups(ctx context.Context) map[string]string {
 	return columns
 }
 
-// list returns the rows of the table: namespace, claim, node, size and status.
-func (v *volumes) list(ctx context.Context) ([][5]string, error) {
+// list returns the rows of the claims, and then those of the data without a claim.
+func (v *volumes) list(ctx context.Context) ([]volumeRow, error) {
 	core := v.kube.CoreV1()
 	list, err := core.PersistentVolumeClaims(v.namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -95,29 +105,51 @@ func (v *volumes) list(ctx context.Context) ([][5]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	var rows [][5]string
+	var rows []volumeRow
 	for i := range list.Items {
-		claim := &list.Items[i]
-		row := [5]string{claim.Namespace, claim.Name, "-", claim.Spec.Resources.Requests.Storage().String(), useOf(claim, pods.Items)}
-		if at := slices.IndexFunc(pvs.Items, func(pv corev1.PersistentVolume) bool { return pv.Name == claim.Spec.VolumeName }); at >= 0 {
-			pv := &pvs.Items[at]
-			row[3] = pv.Spec.Capacity.Storage().String()
-			if host := claims.LocalNode(pv); host != "" {
-				row[2] = host
-			}
-			if from := pv.Annotations[claims.MovedFrom]; from != "" {
-				row[4] = "moving from " + from
-			} else if state := claims.Arriving(pv); state != "" {
-				row[4] = state
-			}
-		}
-		rows = append(rows, row)
+		rows = append(rows, claimRow(&list.Items[i], pvs.Items, pods.Items))
 	}
 	for _, d := range gone {
-		ns, name := d.claim()
-		rows = append(rows, [5]string{cmp.Or(ns, "-"), cmp.Or(name, "-"), d.node, d.Spec.Capacity.Storage().String(), d.status()})
+		namespace, name := d.claim()
+		rows = append(rows, volumeRow{
+			namespace: cmp.Or(namespace, "-"),
+			claim:     cmp.Or(name, "-"),
+			node:      d.node,
+			size:      d.Spec.Capacity.Storage().String(),
+			status:    d.status(),
+		})
 	}
 	return rows, nil
+}
+
+func claimRow(claim *corev1.PersistentVolumeClaim, pvs []corev1.PersistentVolume, pods []corev1.Pod) volumeRow {
+	row := volumeRow{
+		namespace: claim.Namespace,
+		claim:     claim.Name,
+		node:      "-",
+		size:      claim.Spec.Resources.Requests.Storage().String(),
+		status:    "no volume yet",
+	}
+	pv, err := claims.VolumeOf(claim, func(name string) (*corev1.PersistentVolume, error) {
+		i := slices.IndexFunc(pvs, func(pv corev1.PersistentVolume) bool { return pv.Name == name })
+		if i < 0 {
+			return nil, claims.ErrNoVolume
+		}
+		return &pvs[i], nil
+	})
+	if err != nil {
+		if claims.Bound(claim) {
+			row.status = "its volume is lost"
+		}
+		return row
+	}
+	row.node = cmp.Or(claims.LocalNode(pv), "-")
+	row.size = pv.Spec.Capacity.Storage().String()
+	row.status = cmp.Or(claims.Arriving(pv), useOf(claim, pods))
+	if from := claims.MovingFrom(pv); from != "" {
+		row.status = "moving from " + from
+	}
+	return row
 }
 
 // status says how long the data stay.
@@ -140,11 +172,8 @@ func useOf(claim *corev1.PersistentVolumeClaim, pods []corev1.Pod) string {
 			names = append(names, pods[i].Name)
 		}
 	}
-	switch {
-	case !claims.Bound(claim):
-		return "no volume yet"
-	case len(names) > 0:
-		return "used by " + strings.Join(names, ", ")
+	if len(names) == 0 {
+		return "unused"
 	}
-	return "unused"
+	return "used by " + strings.Join(names, ", ")
 }

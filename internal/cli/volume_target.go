@@ -5,21 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
-	"k8s.io/client-go/util/retry"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 )
 
-// target is a claim that is to get other data.
+// target is a claim that is to get data, as it was when a command checked its request.
 type target struct {
-	// claim and volume have no UID until they are created.
+	// claim and volume have no UID if they do not exist yet.
 	claim  *corev1.PersistentVolumeClaim
 	volume *corev1.PersistentVolume
 	node   string
@@ -27,74 +26,139 @@ type target struct {
 	replaces, inUse bool
 }
 
-// target finds the claim with the name of want, or prepares its creation. It changes nothing. given and preferred select the node, as
-// for place.
-func (v *volumes) target(ctx context.Context, want *corev1.PersistentVolumeClaim, given, preferred string) (t target, err error) {
-	t.claim, t.volume, err = v.local(ctx, v.namespace, want.Name)
+// target finds the claim with the name of want, or describes a new one. It changes nothing. given and preferred
+// select the node, as for place.
+func (v *volumes) target(ctx context.Context, want *corev1.PersistentVolumeClaim, given, preferred string) (target, error) {
+	claim, pv, err := v.local(ctx, want.Name)
 	switch {
-	case t.claim != nil && (t.claim.DeletionTimestamp != nil || claims.ForPod(t.claim)):
-		return t, fmt.Errorf("claim %s is being deleted, or ends with its pod: choose another name", want.Name)
-	case err == nil:
-		return t, v.inspect(ctx, &t, given, preferred)
-	case t.claim == nil && apierrors.IsNotFound(err):
-		t.claim = want.DeepCopy()
-		t.claim.Namespace, t.claim.UID, t.claim.Spec.VolumeName = v.namespace, "", "pvc-"+string(uuid.NewUUID())
-	case t.claim == nil, claims.Bound(t.claim) && !apierrors.IsNotFound(err):
-		return t, err
+	case claim == nil && apierrors.IsNotFound(err):
+		claim = want.DeepCopy()
+		claim.Namespace = v.namespace
+		claim.UID = ""
+		claim.Spec.VolumeName = "pvc-" + string(uuid.NewUUID())
+		return v.newVolume(ctx, claim, given, preferred)
+	case claim == nil:
+		return target{}, err
+	case claim.DeletionTimestamp != nil || claims.ForPod(claim):
+		return target{}, fmt.Errorf("claim %s is being deleted, or ends with its pod: choose another name", want.Name)
+	case errors.Is(err, claims.ErrNoVolume), apierrors.IsNotFound(err):
+		return v.newVolume(ctx, claim, given, preferred)
+	case err != nil:
+		return target{}, err
+	default:
+		return v.existingVolume(ctx, claim, pv, given, preferred)
 	}
-	class := v.classOf(ctx, t.claim)
-	if class.Provisioner != "" && class.Provisioner != claims.LocalDriver {
-		return t, fmt.Errorf("claim %s has the class %q, whose volumes are not on the disk of a node", want.Name, class.Name)
-	}
-	t.node, err = v.place(ctx, given, preferred, claims.Bytes(t.claim.Spec.Resources.Requests.Storage()))
-	t.volume = claims.LocalVolume(cmp.Or(t.claim.Spec.VolumeName, "pvc-"+string(t.claim.UID)), t.claim, class, t.node)
-	t.volume.Annotations[claims.HasData] = "true"
-	return t, err
 }
 
-// inspect completes a target whose volume exists.
-func (v *volumes) inspect(ctx context.Context, t *target, given, preferred string) error {
-	t.node = claims.Home(t.volume)
-	switch lost, err := v.lost(ctx, t.node); {
+// newVolume returns the target for a claim without a volume.
+func (v *volumes) newVolume(ctx context.Context, claim *corev1.PersistentVolumeClaim, given, preferred string) (target, error) {
+	class, err := v.classOf(ctx, claim)
+	if err != nil {
+		return target{}, err
+	}
+	if class.Provisioner != "" && class.Provisioner != claims.LocalDriver {
+		return target{}, fmt.Errorf("claim %s has the class %q, whose volumes are not on the disk of a node",
+			claim.Name, class.Name)
+	}
+	node, err := v.place(ctx, given, preferred, claims.Bytes(claim.Spec.Resources.Requests.Storage()))
+	if err != nil {
+		return target{}, err
+	}
+	pv := claims.LocalVolume(cmp.Or(claim.Spec.VolumeName, "pvc-"+string(claim.UID)), claim, class, node)
+	if claims.Bound(claim) || claims.SourceOf(claim) != "" { // its pods expect data, also if the request fails
+		pv.Annotations[claims.HasData] = "true"
+	}
+	return target{claim: claim, volume: pv, node: node}, nil
+}
+
+// existingVolume returns the target for a claim that has a volume.
+func (v *volumes) existingVolume(
+	ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, given, preferred string,
+) (target, error) {
+	t := target{claim: claim, volume: pv, node: claims.Home(pv)}
+	lost, err := v.lost(ctx, t.node)
+	switch {
 	case err != nil:
-		return err
+		return t, err
 	case lost:
-		t.node, err = v.place(ctx, given, preferred, t.volume.Spec.Capacity.Storage().Value())
-		return err
-	case t.volume.Annotations[claims.MovedFrom] != "":
-		return fmt.Errorf("claim %s is being moved: wait for the end of the move", t.claim.Name)
+		t.node, err = v.place(ctx, given, preferred, pv.Spec.Capacity.Storage().Value())
+		return t, err
+	case claims.MovingFrom(pv) != "":
+		return t, fmt.Errorf("claim %s is being moved: wait for the end of the move", claim.Name)
 	case given != "" && given != t.node:
-		return fmt.Errorf("claim %s is on node %s: leave out --node, and use `wherry volume move` afterwards", t.claim.Name, t.node)
+		return t, fmt.Errorf("claim %s is on node %s: leave out --node, and use `wherry volume move` afterwards",
+			claim.Name, t.node)
 	}
-	err := v.look(ctx, t.node, t.volume.Name)
-	if t.inUse = apierrors.IsConflict(err); err != nil && !t.inUse && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("%w; if the machine is lost for good, run `wherry cluster nodes remove %s` first", err, t.node)
+	err = v.look(ctx, t.node, pv.Name)
+	t.inUse = apierrors.IsConflict(err)
+	t.replaces = err == nil || t.inUse
+	if !t.replaces && !apierrors.IsNotFound(err) {
+		return t, fmt.Errorf("%w; if the machine is lost for good, run `wherry cluster nodes remove %s` first", err, t.node)
 	}
-	t.replaces = !apierrors.IsNotFound(err)
+	return t, nil
+}
+
+// importTarget checks an import, and changes nothing. capacity is for a claim that does not exist.
+func (v *volumes) importTarget(ctx context.Context, name string, capacity resource.Quantity, node string) (target, error) {
+	want := &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes:      []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+			StorageClassName: new(claims.LocalClass),
+			Resources:        corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: capacity}},
+		},
+	}
+	t, err := v.target(ctx, want, node, "")
+	if err != nil {
+		return t, err
+	}
+	if err := t.accepts(claims.Import); err != nil {
+		return t, err
+	}
+	switch {
+	case t.claim.UID == "" && capacity.IsZero():
+		return t, fmt.Errorf("claim %s does not exist: create it, or pass --size", name)
+	case t.node != claims.Home(t.volume):
+		return t, fmt.Errorf("the node of claim %s is gone: delete the claim, and pass --size", name)
+	case t.inUse:
+		return t, fmt.Errorf("claim %s is in use: stop its pods first, for example with `wherry scale --replicas=0`", name)
+	default:
+		return t, nil
+	}
+}
+
+// accepts returns an error if an unfinished transfer stands in the way of a request.
+func (t target) accepts(kind claims.TransferKind) error {
+	if _, err := claims.Begin(t.volume, t.node, claims.Transfer{Kind: kind}); err != nil {
+		return fmt.Errorf("claim %s: %w", t.claim.Name, err)
+	}
 	return nil
 }
 
 // fit returns an error if the claim is certainly too small for files that take a number of bytes.
 func (t target) fit(bytes int64) error {
 	if has := t.volume.Spec.Capacity.Storage(); bytes > has.Value() {
-		return fmt.Errorf("claim %s has %s, but the data need more than %s: enlarge the claim, or choose another name", t.claim.Name, has,
-			size(bytes))
+		return fmt.Errorf("claim %s has %s, but the data need more than %s: enlarge the claim, or choose another name",
+			t.claim.Name, has, size(bytes))
 	}
 	return nil
 }
 
-// commit creates what is missing of a target, and changes its volume.
-func (v *volumes) commit(ctx context.Context, t target, change func(*corev1.PersistentVolume) *corev1.PersistentVolume) (err error) {
-	if t.volume.UID != "" {
-		return v.update(ctx, t.volume.Name, change)
+// classOf returns the class of a claim. If there is none, the result has no provisioner, and retains its volumes.
+func (v *volumes) classOf(ctx context.Context, claim *corev1.PersistentVolumeClaim) (*storagev1.StorageClass, error) {
+	name := claims.ClassOf(claim)
+	none := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}}
+	if name == "" {
+		return none, nil
 	}
-	if t.claim.UID == "" {
-		if t.claim, err = v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Create(ctx, t.claim, metav1.CreateOptions{}); err != nil {
-			return err
+	class, err := claims.FindClass(name, func(name string) (*storagev1.StorageClass, error) {
+		class, err := v.kube.StorageV1().StorageClasses().Get(ctx, name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			return nil, nil
 		}
-	}
-	_, err = v.kube.CoreV1().PersistentVolumes().Create(ctx, change(claims.Claimed(t.volume, t.claim)), metav1.CreateOptions{})
-	return err
+		return class, err
+	})
+	return cmp.Or(class, none), err
 }
 
 // done says that the claim has its data.
@@ -103,86 +167,4 @@ func (v *volumes) done(t target, what string) {
 		what += "; its former data are in the trash, as " + t.claim.Name + claims.ReplacedSuffix
 	}
 	fmt.Fprintf(v.out, "claim %s/%s on node %s: %s\n", v.namespace, t.claim.Name, t.node, what)
-}
-
-// lost reports whether a node no longer belongs to the cluster.
-func (v *volumes) lost(ctx context.Context, node string) (bool, error) {
-	_, err := v.kube.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return true, nil
-	}
-	return false, err
-}
-
-// look returns an error if a node has no data of a volume, or if pods use the volume.
-func (v *volumes) look(ctx context.Context, node, volume string) error {
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
-	defer cancel()
-	data, _, err := v.node(node).Read(ctx, volume, 0)
-	if err != nil {
-		return err
-	}
-	return data.Close()
-}
-
-// update changes a volume, retrying on conflict.
-func (v *volumes) update(ctx context.Context, name string, change func(*corev1.PersistentVolume) *corev1.PersistentVolume) error {
-	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
-		pv, err := v.kube.CoreV1().PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
-		if err == nil {
-			_, err = v.kube.CoreV1().PersistentVolumes().Update(ctx, change(pv), metav1.UpdateOptions{})
-		}
-		return err
-	})
-}
-
-// classOf returns the class of a claim. If there is none, the result has no provisioner, and retains its volumes.
-func (v *volumes) classOf(ctx context.Context, claim *corev1.PersistentVolumeClaim) *storagev1.StorageClass {
-	class, err := claims.FindClass(claims.ClassOf(claim), func(name string) (*storagev1.StorageClass, error) {
-		class, err := v.kube.StorageV1().StorageClasses().Get(ctx, name, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) {
-			return nil, nil
-		}
-		return class, err
-	})
-	if class == nil || err != nil {
-		return &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: claims.ClassOf(claim)}}
-	}
-	return class
-}
-
-// bind creates a claim, and the volume that it names, on a node. Pods that use the claim wait until fill has provided its
-// data. If that fails, claim and volume are deleted again. retain overrides the reclaim policy of the claim's class.
-func (v *volumes) bind(
-	ctx context.Context, claim *corev1.PersistentVolumeClaim, node string, retain bool, fill func(*corev1.PersistentVolume) error,
-) error {
-	class := v.classOf(ctx, claim)
-	claim, err := v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Create(ctx, claim, metav1.CreateOptions{})
-	if err != nil {
-		return err
-	}
-	pv := claims.LocalVolume(claim.Spec.VolumeName, claim, class, node)
-	if retain {
-		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
-	}
-	metav1.SetMetaDataAnnotation(&pv.ObjectMeta, claims.HasData, "true")
-	pv, err = v.kube.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
-	if err == nil {
-		err = fill(pv)
-	}
-	if err == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second) // the command may have been interrupted
-	defer cancel()
-	undo := v.kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name,
-		*metav1.NewPreconditionDeleteOptions(string(claim.UID)))
-	if pv.UID != "" {
-		undo = errors.Join(undo,
-			v.kube.CoreV1().PersistentVolumes().Delete(ctx, pv.Name, *metav1.NewPreconditionDeleteOptions(string(pv.UID))))
-	}
-	if undo != nil {
-		return fmt.Errorf("%w (and then: delete claim %s again: %w)", err, claim.Name, undo)
-	}
-	return err
 }

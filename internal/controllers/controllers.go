@@ -47,7 +47,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/token"
 	"github.com/wherry-project/wherry/internal/controllers/ttl"
 	"github.com/wherry-project/wherry/internal/controllers/volume"
-	"github.com/wherry-project/wherry/internal/controllers/volumemove"
+	"github.com/wherry-project/wherry/internal/controllers/volumetransfer"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/scheduler"
@@ -66,7 +66,7 @@ type Config struct {
 	// Lag returns how far a node is behind its assignment: dispatch.Server.Lag.
 	Lag nodelife.Lag
 	// Nodes connects to the nodes: dispatch.Server.
-	Nodes volumemove.Nodes
+	Nodes volumetransfer.Nodes
 	// Metrics reads metrics from the API servers of extensions: aggregation.APIs.
 	Metrics hpa.Metrics
 	// EmptyAggregated deletes the objects that aggregated API servers store in a namespace:
@@ -165,7 +165,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{volume.Identity, func(w writer, r recorder) { add(volume.New(w, r)) }},
 		{volume.EphemeralIdentity, func(w writer, r recorder) { add(volume.Ephemeral(w, r)) }},
 		{attachdetach.Identity, func(w writer, r recorder) { add(attachdetach.New(w, r)) }},
-		{volumemove.Identity, func(w writer, r recorder) { add(volumemove.New(cfg.Source, w, r, cfg.Nodes)) }},
+		{volumetransfer.Identity, func(w writer, r recorder) { add(volumetransfer.New(cfg.Source, w, r, cfg.Nodes)) }},
 		{endpoints.Identity, func(w writer, _ recorder) { add(endpoints.New(w)) }},
 		{endpoints.ObjectsIdentity, func(w writer, _ recorder) { add(endpoints.Objects(w)) }},
 		{endpoints.MirrorIdentity, func(w writer, _ recorder) { add(endpoints.Mirror(w)) }},

@@ -33,7 +33,7 @@ const (
 //
 // Backups manages the scheduled backups of the cluster's state and of its local claims.
 // Only administrators may call it. A restore is requested by the annotation
-// local.wherry.dev/restore-from of a PersistentVolume. All times are in RFC 3339.
+// local.wherry.dev/transfer of a PersistentVolume. All times are in RFC 3339.
 type BackupsClient interface {
 	// ConfigureBackups tries a location from every machine, creates the repository if
 	// there is none, and uses it from then on.
@@ -143,7 +143,7 @@ func (c *backupsClient) ProbeLocation(ctx context.Context, in *ProbeLocationRequ
 //
 // Backups manages the scheduled backups of the cluster's state and of its local claims.
 // Only administrators may call it. A restore is requested by the annotation
-// local.wherry.dev/restore-from of a PersistentVolume. All times are in RFC 3339.
+// local.wherry.dev/transfer of a PersistentVolume. All times are in RFC 3339.
 type BackupsServer interface {
 	// ConfigureBackups tries a location from every machine, creates the repository if
 	// there is none, and uses it from then on.

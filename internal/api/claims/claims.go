@@ -1,9 +1,10 @@
 // Package claims holds the rules for PersistentVolumeClaims and PersistentVolumes that the volume
 // controller, the scheduler, admission and the nodes share: which volume fits a claim, when the two are
-// bound, and which claims a pod uses.
+// bound, which claims a pod uses, and the states through which a volume gets its data.
 package claims
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -54,6 +55,30 @@ func ClassOfVolume(v *corev1.PersistentVolume) string {
 // Bound reports whether a claim's binding is complete, so that pods can use it.
 func Bound(c *corev1.PersistentVolumeClaim) bool {
 	return c.Spec.VolumeName != "" && metav1.HasAnnotation(c.ObjectMeta, BindCompleted)
+}
+
+// The errors of VolumeOf.
+var (
+	ErrNoVolume      = errors.New("the claim has no volume yet")
+	ErrForeignVolume = errors.New("the claim names a volume that is not bound to it")
+)
+
+// VolumeOf leads from a claim to its volume, which get reads. The author of a claim can write any volumeName
+// and any annotation, so the volume counts only if its claimRef has the claim's UID.
+func VolumeOf(
+	c *corev1.PersistentVolumeClaim, get func(name string) (*corev1.PersistentVolume, error),
+) (*corev1.PersistentVolume, error) {
+	if c.Spec.VolumeName == "" {
+		return nil, ErrNoVolume
+	}
+	v, err := get(c.Spec.VolumeName)
+	if err != nil {
+		return nil, err
+	}
+	if c.UID == "" || v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID != c.UID {
+		return nil, ErrForeignVolume
+	}
+	return v, nil
 }
 
 // Reserved reports whether v's claimRef points to c. A claimRef without a UID, as users write it to

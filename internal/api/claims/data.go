@@ -1,8 +1,6 @@
 package claims
 
 import (
-	"crypto/rand"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -20,53 +18,18 @@ const (
 	// HasData marks a volume that has been used. If the data is missing, the node must not create
 	// an empty volume instead.
 	HasData = LocalDriver + "/has-data"
-	// MovedFrom names the source node of a volume that is being moved; the volume's node affinity names
-	// the target. Pods on the target wait until the annotation is removed.
-	MovedFrom = LocalDriver + "/moved-from"
 	// Copies lists, comma-separated, the nodes that may hold a copy of the data after a move. Every copy
 	// outside Home is obsolete. CopiesFinalizer blocks the volume's deletion until the obsolete copies are
 	// removed.
 	Copies          = LocalDriver + "/copies"
 	CopiesFinalizer = LocalDriver + "/copies"
-	// RestoreFrom requests a restore, as SERIES/SNAPSHOT/ANY-UNIQUE-TEXT. The leader removes the annotation when the volume has the
-	// data, or when it gives up.
-	RestoreFrom = LocalDriver + "/restore-from"
-	// RestoreError says why the last attempt of a restore failed.
-	RestoreError = LocalDriver + "/restore-error"
-	// CopyOf names the volume whose data a new volume is to get, until they have arrived.
-	CopyOf = LocalDriver + "/copy-of"
 	// NoTrash is the Node annotation that says why the node would not keep the data of a deleted volume.
 	NoTrash = LocalDriver + "/no-trash"
 )
 
-// Arriving says which data a volume is waiting for, or returns "". No pod may start with the volume meanwhile.
-func Arriving(v *corev1.PersistentVolume) string {
-	switch a := v.Annotations; {
-	case a[MovedFrom] != "":
-		return fmt.Sprintf("being moved here from node %q", a[MovedFrom])
-	case a[RestoreFrom] != "":
-		return "being restored from a backup"
-	case a[CopyOf] != "":
-		return "being copied from its data source"
-	}
-	return ""
-}
-
-// Restoring returns a copy of v that is to be restored on a node. The node may differ from Home only if Home is lost.
-func Restoring(v *corev1.PersistentVolume, node, series, snapshot string) *corev1.PersistentVolume {
-	next := v.DeepCopy()
-	next.Spec.NodeAffinity = OnHost(node)
-	metav1.SetMetaDataAnnotation(&next.ObjectMeta, HasData, "true")
-	next.Annotations[RestoreFrom] = series + "/" + snapshot + "/" + rand.Text()
-	for _, obsolete := range []string{RestoreError, MovedFrom, CopyOf} {
-		delete(next.Annotations, obsolete)
-	}
-	return next
-}
-
 // Home returns the node that holds the data of a local volume, or "" for other volumes.
 func Home(v *corev1.PersistentVolume) string {
-	if from := v.Annotations[MovedFrom]; from != "" {
+	if from := MovingFrom(v); from != "" {
 		return from
 	}
 	return LocalNode(v)
@@ -105,27 +68,16 @@ func OnHost(node string) *corev1.VolumeNodeAffinity {
 	}}
 }
 
-// Moved returns a copy of v that starts a move to the node to. Moving a volume to its Home cancels an unfinished
-// move.
-func Moved(v *corev1.PersistentVolume, to string) *corev1.PersistentVolume {
-	next := v.DeepCopy()
-	home := Home(v)
-	next.Spec.NodeAffinity = OnHost(to)
-	delete(next.Annotations, MovedFrom)
-	if to != home {
-		metav1.SetMetaDataAnnotation(&next.ObjectMeta, MovedFrom, home)
+// SetCopies sets the nodes that may have copies of a volume's data, and the finalizer that goes with them.
+func SetCopies(v *corev1.PersistentVolume, nodes []string) {
+	delete(v.Annotations, Copies)
+	v.Finalizers = slices.DeleteFunc(v.Finalizers, func(f string) bool { return f == CopiesFinalizer })
+	if len(nodes) == 0 {
+		return
 	}
-	nodes := CopiesOf(v)
-	for _, node := range []string{home, to} {
-		if !slices.Contains(nodes, node) {
-			nodes = append(nodes, node)
-		}
-	}
-	metav1.SetMetaDataAnnotation(&next.ObjectMeta, Copies, strings.Join(nodes, ","))
-	if !slices.Contains(next.Finalizers, CopiesFinalizer) {
-		next.Finalizers = append(next.Finalizers, CopiesFinalizer)
-	}
-	return next
+	nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
+	metav1.SetMetaDataAnnotation(&v.ObjectMeta, Copies, strings.Join(nodes, ","))
+	v.Finalizers = append(v.Finalizers, CopiesFinalizer)
 }
 
 // CopiesOf returns the nodes that may have copies of a volume's data because of a move.

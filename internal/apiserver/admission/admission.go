@@ -97,6 +97,7 @@ func BuiltIn() Chain {
 		{Name: "DefaultStorageClass", Admit: Only(defaultStorageClass)},
 		{Name: "StorageObjectInUseProtection", Admit: Only(protectVolumes)},
 		{Name: "PersistentVolumeClaimResize", Admit: Only(growClaim)},
+		{Name: "VolumeTransfer", Admit: Only(authorizeTransfer)},
 		{Name: "DefaultIngressClass", Admit: Only(defaultIngressClass)},
 		{Name: "ClusterSettings", Admit: Only(clusterSettings)},
 		{Name: "CertificateRequester", Admit: Only(requester)},

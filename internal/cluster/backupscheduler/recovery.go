@@ -121,7 +121,7 @@ func (r *recovery) recoverVolume(ctx context.Context, e *backupcatalog.Entry) er
 	if !slices.ContainsFunc(r.usable, func(n *corev1.Node) bool { return n.Name == e.Node }) {
 		return errWaiting
 	}
-	if e.Volume.Annotations[claims.RestoreFrom] != "" {
+	if claims.TransferOf(e.Volume).State == claims.Restoring {
 		return nil
 	}
 	if has, err := r.hasData(ctx, e); has || err != nil {
@@ -148,6 +148,11 @@ func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry, n
 	} else if err != nil {
 		return err
 	}
-	_, err = r.Writer.Update(ctx, claims.Restoring(e.Volume, node, source.Name, g.ID))
+	request := claims.Transfer{Kind: claims.Restore, Series: source.Name, Snapshot: g.ID}
+	volume, err := claims.Begin(e.Volume, node, request)
+	if err != nil {
+		return err
+	}
+	_, err = r.Writer.Update(ctx, volume)
 	return err
 }

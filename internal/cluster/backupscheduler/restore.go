@@ -1,7 +1,6 @@
 package backupscheduler
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -17,64 +16,105 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// restore gives a volume the data of a snapshot. After a failure it gives up if the volume still has other data, so that its pods
-// can run. Otherwise the pods have to wait anyway, and it tries again.
-func (v view) restore(ctx context.Context, e, source *backupcatalog.Entry, snapshot string) error {
-	if source == nil || source.Claim == nil || len(snapshot) != restic.IDLength || strings.Trim(snapshot, "0123456789abcdef") != "" {
-		return v.finishRestore(ctx, e, true, errors.New("there is no such backup: `wherry backup list` shows the backups"))
-	}
-	if source.KeyID == "" { // the state is older than the series
-		var err error
-		if source, err = v.prepare(ctx, source); err != nil {
-			return errors.Join(err, v.finishRestore(ctx, e, false, err))
-		}
-	}
-	r := v.send(ctx, e.Node, job.Job{Kind: job.Restore, Volumes: []job.Volume{v.volume(e.Volume, source, snapshot)}})[0]
-	if r.Busy {
-		return errWaiting
-	}
-	err := failure(e.Node, r)
-	if err == nil {
-		v.Event(e.Claim, corev1.EventTypeNormal, "Restored", "restored backup "+snapshot+" of "+source.Subject())
-	}
-	return errors.Join(err, v.finishRestore(ctx, e, err == nil || r.HasData, err))
-}
-
-// finishRestore records the result of an attempt, unless the request has changed meanwhile.
-func (v view) finishRestore(ctx context.Context, e *backupcatalog.Entry, final bool, failed error) error {
-	snap, err := v.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
-	if err = cmp.Or(ctx.Err(), err); err != nil {
-		return err
-	}
-	volume, err := store.Get[*corev1.PersistentVolume](snap, api.Key{Resource: "persistentvolumes", Name: e.Volume.Name})
-	if err != nil || volume.Annotations[claims.RestoreFrom] != e.Volume.Annotations[claims.RestoreFrom] {
-		return apierr.IgnoreNotFound(err)
-	}
-	volume = volume.DeepCopy()
-	if delete(volume.Annotations, claims.RestoreError); failed != nil {
-		volume.Annotations[claims.RestoreError] = failed.Error()
-		v.Event(e.Claim, corev1.EventTypeWarning, "RestoreFailed", failed.Error())
-	}
-	if final {
-		delete(volume.Annotations, claims.RestoreFrom)
-	}
-	_, err = v.Writer.Update(ctx, volume)
-	return err
-}
-
+// planRestores returns a task for each transfer that is in the state Restoring. Package volumetransfer takes the
+// steps before it.
 func (v view) planRestores() (tasks []task) {
 	if v.Recovery != nil {
 		tasks = append(tasks, task{id: "recovery", needs: []string{"recovery"}, urgent: true, run: v.recover})
 	}
 	for _, e := range v.Entries {
-		if e.Volume == nil || e.Volume.Annotations[claims.RestoreFrom] == "" {
+		if e.Volume == nil {
 			continue
 		}
-		request := e.Volume.Annotations[claims.RestoreFrom]
-		source, rest, _ := strings.Cut(request, "/")
-		snapshot, _, _ := strings.Cut(rest, "/")
-		tasks = append(tasks, task{id: "restore " + request, needs: []string{"restore on " + e.Node, source, e.Name}, urgent: true,
-			run: func(ctx context.Context) error { return v.restore(ctx, e, v.Find(source), snapshot) }})
+		request := claims.TransferOf(e.Volume)
+		if request.State != claims.Restoring {
+			continue
+		}
+		tasks = append(tasks, task{
+			id:     "restore " + request.ID,
+			needs:  []string{"restore on " + e.Node, request.Series, e.Name},
+			urgent: true,
+			run:    func(ctx context.Context) error { return v.restore(ctx, e, request) },
+			obsolete: func(later view) bool {
+				volume, err := getVolume(later.snap, e.Volume.Name)
+				return err != nil || claims.TransferOf(volume).ID != request.ID
+			},
+		})
 	}
 	return tasks
+}
+
+func getVolume(s *store.Snapshot, name string) (*corev1.PersistentVolume, error) {
+	return store.Get[*corev1.PersistentVolume](s, api.Key{Resource: "persistentvolumes", Name: name})
+}
+
+var errNoSuchBackup = errors.New("there is no such backup: `wherry backup list` shows the backups")
+
+// restore gives a volume the data of a snapshot. After a failure it gives up if the volume still has other data,
+// so that its pods can run. Otherwise the pods have to wait anyway, and it tries again.
+func (v view) restore(ctx context.Context, e *backupcatalog.Entry, request claims.Transfer) error {
+	source := v.Find(request.Series)
+	if source == nil || source.Claim == nil || !isSnapshotID(request.Snapshot) {
+		return v.failRestore(ctx, e, claims.GiveUp, errNoSuchBackup)
+	}
+	if source.KeyID == "" { // the state is older than the series
+		prepared, err := v.prepare(ctx, source)
+		if err != nil {
+			return errors.Join(err, v.failRestore(ctx, e, claims.Delay, err))
+		}
+		source = prepared
+	}
+	volumes := []job.Volume{v.volume(e.Volume, source, request.Snapshot)}
+	result := v.send(ctx, e.Node, job.Job{Kind: job.Restore, Volumes: volumes})[0]
+	err := failure(e.Node, result)
+	switch {
+	case result.Busy:
+		return errWaiting
+	case err == nil:
+		v.Event(e.Claim, corev1.EventTypeNormal, "Restored", "restored backup "+request.Snapshot+" of "+source.Subject())
+		return v.recordRestore(ctx, e, claims.Advance)
+	case result.HasData:
+		return errors.Join(err, v.failRestore(ctx, e, claims.GiveUp, err))
+	default:
+		return errors.Join(err, v.failRestore(ctx, e, claims.Delay, err))
+	}
+}
+
+// isSnapshotID reports whether text is the ID of a snapshot, and so cannot be an option or a name such as "latest".
+func isSnapshotID(text string) bool {
+	return len(text) == restic.IDLength && strings.Trim(text, "0123456789abcdef") == ""
+}
+
+// failRestore records a failed attempt. outcome is claims.Delay or claims.GiveUp.
+func (v view) failRestore(
+	ctx context.Context, e *backupcatalog.Entry,
+	outcome func(*corev1.PersistentVolume, string) *corev1.PersistentVolume, failed error,
+) error {
+	return v.recordRestore(ctx, e, func(volume *corev1.PersistentVolume) *corev1.PersistentVolume {
+		v.Event(e.Claim, corev1.EventTypeWarning, "RestoreFailed", failed.Error())
+		return outcome(volume, failed.Error())
+	})
+}
+
+// recordRestore records the result of an attempt, unless the attempt was cut off or the request has changed.
+func (v view) recordRestore(
+	ctx context.Context, e *backupcatalog.Entry, change func(*corev1.PersistentVolume) *corev1.PersistentVolume,
+) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	snap, err := v.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	if err != nil {
+		return err
+	}
+	volume, err := getVolume(snap, e.Volume.Name)
+	if err != nil {
+		return apierr.IgnoreNotFound(err)
+	}
+	now := claims.TransferOf(volume)
+	if now.ID != claims.TransferOf(e.Volume).ID || now.State != claims.Restoring {
+		return nil
+	}
+	_, err = v.Writer.Update(ctx, change(volume))
+	return err
 }

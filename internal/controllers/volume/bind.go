@@ -152,10 +152,15 @@ func (c *controller) create(
 		return err
 	}
 	v := claims.LocalVolume("pvc-"+string(claim.UID), claim, class, node.Name)
-	if source, refusal := dataSource(s, claim); refusal != "" {
+	source, refusal := dataSource(s, claim)
+	if refusal != "" {
 		return errors.New(refusal)
-	} else if source != "" {
-		v.Annotations[claims.CopyOf], v.Annotations[claims.HasData] = source, "true"
+	}
+	if source != "" {
+		v, err = claims.Begin(v, node.Name, claims.Transfer{Kind: claims.Copy, Source: source})
+		if err != nil {
+			return err
+		}
 	}
 	obj, err := c.write.Create(ctx, v)
 	if err != nil {

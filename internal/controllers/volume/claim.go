@@ -157,9 +157,11 @@ func dataSource(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (volume, ref
 	if source == nil {
 		return "", fmt.Sprintf("spec.dataSource: claim %q not found", name)
 	}
-	v, _ := s.Lookup(volumeKey(source.Spec.VolumeName)).(*corev1.PersistentVolume)
+	v, err := claims.VolumeOf(source, func(name string) (*corev1.PersistentVolume, error) {
+		return store.Get[*corev1.PersistentVolume](s, volumeKey(name))
+	})
 	switch {
-	case v == nil || v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID != source.UID: // a user can write any volumeName
+	case err != nil:
 		return "", fmt.Sprintf("spec.dataSource: claim %q has no volume yet", name)
 	case claims.Handle(v) != v.Name:
 		return "", fmt.Sprintf("spec.dataSource: claim %q is not on the disk of a node", name)

@@ -95,6 +95,7 @@ func (f *finder) pendingClaim(key api.Key, c *corev1.PersistentVolumeClaim) {
 
 func (f *finder) localClaim(key api.Key, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
 	node := nodeKey(claims.Home(v))
+	transfer := claims.TransferOf(v)
 	_, exists := f.snap.Get(node)
 	recovering, failure := slices.Contains(f.recovery.Volumes, v.Name), f.event(c, "RestoreFailed")
 	switch down := cmp.Or(f.find(node, ""), f.find(node, "volumes")); {
@@ -103,7 +104,7 @@ func (f *finder) localClaim(key api.Key, c *corev1.PersistentVolumeClaim, v *cor
 	case !exists && !recovering:
 		f.add(key, "ClaimLost", time.Time{}, "its data are on a node that has left the cluster").critical().
 			fix("Join that machine again, or restore the data on another node", "backup restore %s", key.Name)
-	case recovering && failure.Message != "", v.Annotations[claims.RestoreFrom] != "" && v.Annotations[claims.RestoreError] != "":
+	case recovering && failure.Message != "", transfer.State == claims.Restoring && transfer.Problem != "":
 		f.add(key, "RestoreFailed", time.Time{}, "its restore fails").quote(failure).critical().
 			fix("The cluster keeps trying. Remove the cause, or choose another backup", "backup list %s", key.Name)
 	case recovering, claims.Arriving(v) != "":

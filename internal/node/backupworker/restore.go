@@ -23,7 +23,7 @@ import (
 // restore replaces a volume's data. It has a normal priority, because pods wait for it.
 func (w *Worker) restore(ctx context.Context, v *volume) error {
 	v.repository.Background = nil
-	return w.Volumes.FillVolume(ctx, v.Object, v.Object.Annotations[claims.RestoreFrom], func(t *local.Tree) error {
+	return w.Volumes.FillVolume(ctx, v.Object, claims.TransferOf(v.Object).ID, func(t *local.Tree) error {
 		return v.restoreTo(ctx, t)
 	})
 }

@@ -37,6 +37,7 @@ func validateVolume(v *corev1.PersistentVolume) field.ErrorList {
 		}
 	}
 	c.add(validateVolumeSource(s, at)...)
+	c.add(claims.ValidateTransfer(v)...)
 	if s.HostPath != nil && path.Clean(s.HostPath.Path) == "/" && s.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRecycle {
 		c.add(field.Forbidden(at.Child("persistentVolumeReclaimPolicy"), "may not be 'recycle' for a hostPath mount of '/'"))
 	}
@@ -156,7 +157,9 @@ func validateVolumeUpdate(v, old *corev1.PersistentVolume) field.ErrorList {
 		errs = append(errs, field.Forbidden(field.NewPath("spec", "volumeAttributesClassName"), "may not be removed"))
 	}
 	// A volume of the built-in driver may be moved, but its annotations must still say where the data are.
-	moves := claims.LocalNode(v) != "" && (claims.Home(v) == claims.Home(old) || v.Annotations[claims.RestoreFrom] != "")
+	transfer := claims.TransferOf(v)
+	restores := transfer.Kind == claims.Restore && transfer.Active()
+	moves := claims.LocalNode(v) != "" && (claims.Home(v) == claims.Home(old) || restores)
 	if old.Spec.NodeAffinity != nil && !moves && !sameAffinity(v.Spec.NodeAffinity, old.Spec.NodeAffinity) {
 		errs = append(errs, field.Invalid(field.NewPath("nodeAffinity"), v.Spec.NodeAffinity,
 			"field is immutable, except for updating from beta label to GA"))

@@ -33,7 +33,7 @@ type disks struct {
 	served sync.WaitGroup
 }
 
-// DialBackend implements volumemove.Nodes.
+// DialBackend implements volumetransfer.Nodes.
 func (d *disks) DialBackend(_ context.Context, b api.Backend) (net.Conn, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -113,7 +113,7 @@ func TestVolumeMove(t *testing.T) {
 	move := func(to string) {
 		t.Helper()
 		testkit.Eventually(t, patience, func() error {
-			_, err := c.admin.Update(t.Context(), claims.Moved(volume(), to))
+			_, err := c.admin.Update(t.Context(), must(claims.Begin(volume(), to, claims.Transfer{Kind: claims.Move})))
 			return err
 		})
 	}
@@ -131,7 +131,7 @@ func TestVolumeMove(t *testing.T) {
 
 	move(to)
 	time.Sleep(300 * time.Millisecond) // enough for a copy, which must not happen while the pod uses the volume
-	if v := volume(); v.Annotations[claims.MovedFrom] != from || d.String() != old {
+	if v := volume(); claims.MovingFrom(v) != from || d.String() != old {
 		t.Errorf("a volume in use was moved: %v, %s", v.Annotations, d)
 	}
 	d.set(true)

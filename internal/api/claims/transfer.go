@@ -1,0 +1,312 @@
+package claims
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+)
+
+// TransferAnnotation holds the last request for a volume's data (move, copy, import, restore or undelete)
+// and its state, as JSON. Pods wait until the state is Done or Failed.
+const TransferAnnotation = LocalDriver + "/transfer"
+
+// TransferKind says where the data of a transfer come from.
+type TransferKind string
+
+// The kinds of transfers.
+const (
+	Move     TransferKind = "Move"     // from another node
+	Copy     TransferKind = "Copy"     // from another volume
+	Import   TransferKind = "Import"   // from an archive that a client uploads
+	Restore  TransferKind = "Restore"  // from a backup
+	Undelete TransferKind = "Undelete" // from the node's trash, or from retained data
+)
+
+// TransferState is the step at which a transfer is.
+type TransferState string
+
+// The states of transfers.
+const (
+	Claiming   TransferState = "Claiming"   // the claim is created and bound to the volume
+	Evicting   TransferState = "Evicting"   // the pods that use the claim are evicted
+	Moving     TransferState = "Moving"     // the data are copied from the former node
+	Copying    TransferState = "Copying"    // the data are copied from the source volume
+	Receiving  TransferState = "Receiving"  // the client uploads an archive to the node
+	Restoring  TransferState = "Restoring"  // the backup scheduler has the node restore a snapshot
+	Undeleting TransferState = "Undeleting" // the node takes the data out of its trash
+	Removing   TransferState = "Removing"   // a new volume got no data, and is deleted
+	Done       TransferState = "Done"
+	Failed     TransferState = "Failed"
+)
+
+// transition is a row of the table of states.
+type transition struct {
+	kind  TransferKind
+	state TransferState
+	// next follows when the step is complete, and undo when it is given up.
+	next, undo TransferState
+}
+
+// transitions is the table of states. A transfer begins at the first row of its kind. Every step can be
+// repeated, so it does not matter who is killed between a step and the write that records it.
+var transitions = []transition{
+	{Move, Evicting, Moving, Failed},
+	{Move, Moving, Done, Failed},
+
+	{Copy, Copying, Done, Failed},
+
+	{Import, Receiving, Claiming, Removing},
+	{Import, Claiming, Done, Failed},
+
+	{Restore, Claiming, Evicting, Removing},
+	{Restore, Evicting, Restoring, Failed},
+	{Restore, Restoring, Done, Failed},
+
+	{Undelete, Undeleting, Claiming, Removing},
+	{Undelete, Claiming, Done, Failed},
+}
+
+// replaceable lists, for each kind of request, the kinds of unfinished transfers that it may replace.
+var replaceable = map[TransferKind][]TransferKind{
+	Move:     {Move},
+	Import:   {Import},
+	Restore:  {Move, Copy, Restore, Undelete},
+	Undelete: {Copy, Restore, Undelete},
+}
+
+// maxProblem limits Transfer.Problem, which may quote a node, in bytes.
+const maxProblem = 2000
+
+// Transfer is a request to give a local volume data, together with its progress. A client makes the request
+// with one write of the result of Begin; package volumetransfer carries it out.
+type Transfer struct {
+	// ID tells a request from all others. Begin sets it.
+	ID   string       `json:"id"`
+	Kind TransferKind `json:"kind"`
+
+	// From is the node that has the data during a Move. Begin sets it.
+	From string `json:"from,omitempty"`
+	// Source is the volume that a Copy reads.
+	Source string `json:"source,omitempty"`
+	// Series and Snapshot name the backup of a Restore.
+	Series   string `json:"series,omitempty"`
+	Snapshot string `json:"snapshot,omitempty"`
+	// Trash means that the data of an Undelete are in the trash.
+	Trash bool `json:"trash,omitempty"`
+	// Evict lets a Move or a Restore evict the pods that use the claim.
+	Evict bool `json:"evict,omitempty"`
+	// Claim describes the claim to create. Its name and namespace are those of the volume's claimRef.
+	Claim *corev1.PersistentVolumeClaimTemplate `json:"claim,omitempty"`
+
+	State TransferState `json:"state"`
+	// Problem says why the last attempt has failed, or why the transfer was given up.
+	Problem string `json:"problem,omitempty"`
+}
+
+// TransferOf returns the last transfer of a volume, or the zero value.
+func TransferOf(v *corev1.PersistentVolume) Transfer {
+	t, _ := parseTransfer(v) // validation refuses what cannot be parsed
+	return t
+}
+
+func parseTransfer(v *corev1.PersistentVolume) (Transfer, error) {
+	var t Transfer
+	text, has := v.Annotations[TransferAnnotation]
+	if !has {
+		return t, nil
+	}
+	err := json.Unmarshal([]byte(text), &t)
+	return t, err
+}
+
+// ValidateTransfer checks the annotation TransferAnnotation.
+func ValidateTransfer(v *corev1.PersistentVolume) field.ErrorList {
+	if !metav1.HasAnnotation(v.ObjectMeta, TransferAnnotation) {
+		return nil
+	}
+	t, err := parseTransfer(v)
+	_, known := t.transition()
+	var problem string
+	switch {
+	case err != nil:
+		problem = "must be a JSON object: " + err.Error()
+	case LocalNode(v) == "":
+		problem = "is only for volumes of the driver " + LocalDriver
+	case t.ID == "":
+		problem = "must have an id"
+	case !known && t.Active() && t.State != Removing:
+		problem = fmt.Sprintf("a transfer of kind %q has no state %q", t.Kind, t.State)
+	default:
+		return nil
+	}
+	at := field.NewPath("metadata", "annotations").Key(TransferAnnotation)
+	return field.ErrorList{field.Invalid(at, field.OmitValueType{}, problem)}
+}
+
+// Active reports whether the transfer has begun and not ended.
+func (t Transfer) Active() bool { return t.ID != "" && t.State != Done && t.State != Failed }
+
+func (t Transfer) transition() (transition, bool) {
+	for _, row := range transitions {
+		if row.kind == t.Kind && row.state == t.State {
+			return row, true
+		}
+	}
+	return transition{}, false
+}
+
+// skips reports whether the request leaves nothing to do in the present state.
+func (t Transfer) skips() bool {
+	switch t.State {
+	case Claiming:
+		return t.Claim == nil
+	case Evicting:
+		return !t.Evict
+	case Moving:
+		return t.From == ""
+	case Undeleting:
+		return !t.Trash
+	default:
+		return false
+	}
+}
+
+// enter returns the transfer in a state, or in the first state after it that has something to do.
+func (t Transfer) enter(state TransferState) Transfer {
+	t.State = state
+	for t.skips() {
+		row, _ := t.transition()
+		t.State = row.next
+	}
+	if !t.Active() {
+		t.Claim = nil
+	}
+	return t
+}
+
+// with returns a copy of v that has the transfer t.
+func with(v *corev1.PersistentVolume, t Transfer) *corev1.PersistentVolume {
+	text, _ := json.Marshal(t) // strings and API types always marshal
+	next := v.DeepCopy()
+	metav1.SetMetaDataAnnotation(&next.ObjectMeta, TransferAnnotation, string(text))
+	return next
+}
+
+// Begin returns a copy of v with a new transfer, which brings the data to a node. Only a Move, and a Restore
+// of a volume whose node is lost, may name another node than Home. A Move to Home cancels an unfinished Move.
+func Begin(v *corev1.PersistentVolume, node string, t Transfer) (*corev1.PersistentVolume, error) {
+	if state := Arriving(v); state != "" {
+		if old := TransferOf(v); old.State == Removing || !slices.Contains(replaceable[t.Kind], old.Kind) {
+			return nil, fmt.Errorf("volume %s is %s", v.Name, state)
+		}
+	}
+	first := slices.IndexFunc(transitions, func(row transition) bool { return row.kind == t.Kind })
+	if first < 0 {
+		return nil, fmt.Errorf("unknown kind of transfer %q", t.Kind)
+	}
+	home := Home(v)
+	t.ID = rand.Text()
+	if t.Kind == Move && node != home {
+		t.From = home
+	}
+	next := with(v, t.enter(transitions[first].state))
+	next.Spec.NodeAffinity = OnHost(node)
+	switch t.Kind {
+	case Move:
+		SetCopies(next, append(CopiesOf(v), home, node))
+	case Copy, Restore, Undelete: // whatever becomes of the request, pods must not get an empty volume
+		next.Annotations[HasData] = "true"
+	case Import: // if it fails, the volume is as it was
+	}
+	return next, nil
+}
+
+// Advance returns a copy of v whose transfer has completed its present step.
+func Advance(v *corev1.PersistentVolume) *corev1.PersistentVolume {
+	t := TransferOf(v)
+	row, ok := t.transition()
+	if !ok {
+		return v.DeepCopy()
+	}
+	t.Problem = ""
+	next := with(v, t.enter(row.next))
+	if row.state == Receiving {
+		next.Annotations[HasData] = "true"
+	}
+	return next
+}
+
+// Delay returns a copy of v whose transfer has to repeat its present step.
+func Delay(v *corev1.PersistentVolume, problem string) *corev1.PersistentVolume {
+	t := TransferOf(v)
+	t.Problem = shorten(problem)
+	return with(v, t)
+}
+
+// GiveUp returns a copy of v whose transfer has failed. A moving volume returns to the node with its data.
+// A volume that was waiting for a new claim is released and retained, so its data never go to the trash.
+func GiveUp(v *corev1.PersistentVolume, problem string) *corev1.PersistentVolume {
+	t := TransferOf(v)
+	row, ok := t.transition()
+	if !ok {
+		return v.DeepCopy()
+	}
+	unclaimed := t.Claim != nil && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == ""
+	state := Failed
+	if unclaimed {
+		state = row.undo
+	}
+	t.Problem = shorten(problem)
+	next := with(v, t.enter(state))
+	next.Spec.NodeAffinity = OnHost(Home(v))
+	if unclaimed {
+		next.Spec.ClaimRef.UID = types.UID(t.ID) // no claim has this UID, so none is bound to the volume
+		next.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+	}
+	return next
+}
+
+func shorten(problem string) string {
+	return strings.ToValidUTF8(problem[:min(len(problem), maxProblem)], "")
+}
+
+// Arriving says which data a volume is waiting for, or returns "". No pod may start with the volume meanwhile.
+func Arriving(v *corev1.PersistentVolume) string {
+	t := TransferOf(v)
+	if !t.Active() {
+		return ""
+	}
+	if t.State == Removing {
+		return "being removed after a failed transfer"
+	}
+	switch t.Kind {
+	case Move:
+		if t.From == "" { // the move was cancelled
+			return ""
+		}
+		return fmt.Sprintf("being moved here from node %q", t.From)
+	case Copy:
+		return "being copied from its data source"
+	case Import:
+		return "being imported"
+	case Restore:
+		return "being restored from a backup"
+	default:
+		return "being undeleted"
+	}
+}
+
+// MovingFrom returns the node from which a volume is being moved, or "".
+func MovingFrom(v *corev1.PersistentVolume) string {
+	if t := TransferOf(v); t.Kind == Move && t.Active() {
+		return t.From
+	}
+	return ""
+}

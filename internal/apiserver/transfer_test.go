@@ -1,0 +1,72 @@
+package apiserver_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// TestTransferNeedsRights checks that the right to write volumes does not lend the controller's other rights.
+func TestTransferNeedsRights(t *testing.T) {
+	c := local(t)
+	const rbac = ".rbac.authorization.k8s.io"
+	grant := func(name, verbs, resource string) {
+		c.must(c.create("clusterroles"+rbac, "", fmt.Sprintf(
+			`{metadata: {name: %s}, rules: [{apiGroups: [""], verbs: [%s], resources: [%s]}]}`, name, verbs, resource)))
+		c.must(c.create("clusterrolebindings"+rbac, "", fmt.Sprintf(`{metadata: {name: %s},
+roleRef: {kind: ClusterRole, name: %[1]s}, subjects: [{kind: User, name: jane}]}`, name)))
+	}
+	grant("volumes", "create, update", "persistentvolumes")
+	claim := c.read("persistentvolumeclaims", `{metadata: {namespace: demo, name: data},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`).(*corev1.PersistentVolumeClaim)
+	template := &corev1.PersistentVolumeClaimTemplate{Spec: claim.Spec}
+
+	for _, tt := range []struct {
+		name    string
+		request claims.Transfer
+		needs   string
+	}{
+		{"eviction", claims.Transfer{Kind: claims.Restore, Evict: true}, "pods/eviction"},
+		{"claim", claims.Transfer{Kind: claims.Restore, Claim: template}, "persistentvolumeclaims"},
+		{"trash", claims.Transfer{Kind: claims.Undelete, Trash: true}, "nodes/proxy"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			refused := func(err error) {
+				t.Helper()
+				if !errors.Is(err, apierr.ErrForbidden) || !strings.Contains(err.Error(), `create resource "`+tt.needs) {
+					t.Errorf("error %v, want a refusal that names %s", err, tt.needs)
+				}
+			}
+			request := func() *corev1.PersistentVolume {
+				v, err := claims.Begin(claims.LocalVolume(tt.name, claim, &storagev1.StorageClass{}, "n1"), "n1", tt.request)
+				wants(t, err, nil, "")
+				return v
+			}
+			_, err := c.api.As(jane).Create(t.Context(), request())
+			refused(err)
+
+			// The user may change other things of an administrator's request, but not whom it concerns.
+			created, err := c.api.As(admin).Create(t.Context(), request())
+			wants(t, err, nil, "")
+			labelled := created.(*corev1.PersistentVolume).DeepCopy()
+			labelled.Labels = map[string]string{"color": "red"}
+			updated, err := c.api.As(jane).Update(t.Context(), labelled)
+			wants(t, err, nil, "")
+			redirected := updated.(*corev1.PersistentVolume).DeepCopy()
+			redirected.Spec.ClaimRef.Name = "other"
+			_, err = c.api.As(jane).Update(t.Context(), redirected.DeepCopy())
+			refused(err)
+
+			grant(tt.name, "create", tt.needs)
+			_, err = c.api.As(jane).Update(t.Context(), redirected)
+			wants(t, err, nil, "")
+		})
+	}
+}

@@ -1,0 +1,196 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/util/retry"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/wake"
+)
+
+const (
+	// followInterval is how often a command reads the state of its transfer.
+	followInterval = 250 * time.Millisecond
+	// reportTimeout limits the report of an upload's end.
+	reportTimeout = 30 * time.Second
+)
+
+// receipt identifies a transfer that has been requested.
+type receipt struct{ volume, id string }
+
+// submit requests a transfer. That takes a single write, so there is never anything to undo: the cluster does
+// the rest, whatever becomes of the command.
+func (v *volumes) submit(ctx context.Context, t target, request claims.Transfer) (receipt, error) {
+	if t.claim.UID == "" {
+		dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
+		if _, err := v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Create(ctx, t.claim, dryRun); err != nil {
+			return receipt{}, err
+		}
+		request.Claim = &corev1.PersistentVolumeClaimTemplate{
+			ObjectMeta: metav1.ObjectMeta{Labels: t.claim.Labels, Annotations: t.claim.Annotations},
+			Spec:       t.claim.Spec,
+		}
+	}
+	pv, err := v.writeRequest(ctx, t, request)
+	if apierrors.IsAlreadyExists(err) {
+		return receipt{}, fmt.Errorf("volume %s exists: if it is being deleted, try again in a moment", t.volume.Name)
+	}
+	if err != nil {
+		return receipt{}, err
+	}
+	return receipt{volume: pv.Name, id: claims.TransferOf(pv).ID}, nil
+}
+
+// writeRequest writes the PersistentVolume that carries a request.
+func (v *volumes) writeRequest(ctx context.Context, t target, request claims.Transfer) (*corev1.PersistentVolume, error) {
+	if t.volume.UID == "" {
+		pv, err := claims.Begin(t.volume, t.node, request)
+		if err != nil {
+			return nil, err
+		}
+		return v.kube.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
+	}
+	return v.update(ctx, t.volume.Name, func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
+		if !samePlace(pv, t.volume) {
+			return nil, fmt.Errorf("volume %s has changed meanwhile: repeat the command", pv.Name)
+		}
+		return claims.Begin(claims.Claimed(pv, t.claim), t.node, request)
+	})
+}
+
+// samePlace reports whether a and b are the same volume, for the same claim, with its data on the same node.
+func samePlace(a, b *corev1.PersistentVolume) bool {
+	if a.Spec.ClaimRef == nil || b.Spec.ClaimRef == nil {
+		return false
+	}
+	return a.UID == b.UID && a.Spec.ClaimRef.UID == b.Spec.ClaimRef.UID && claims.Home(a) == claims.Home(b)
+}
+
+// update changes a volume, retrying on conflict.
+func (v *volumes) update(
+	ctx context.Context, name string, change func(*corev1.PersistentVolume) (*corev1.PersistentVolume, error),
+) (written *corev1.PersistentVolume, err error) {
+	err = retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+		pv, err := v.volume(ctx, name)
+		if err != nil {
+			return err
+		}
+		pv, err = change(pv)
+		if err != nil {
+			return err
+		}
+		written, err = v.kube.CoreV1().PersistentVolumes().Update(ctx, pv, metav1.UpdateOptions{})
+		return err
+	})
+	return written, err
+}
+
+// The ways in which a transfer ends without its data.
+var (
+	errGivenUp  = errors.New("failed")
+	errReplaced = errors.New("the request was cancelled, or another has replaced it")
+	errRemoved  = errors.New("the volume was deleted meanwhile: `wherry get events` may have the reason")
+)
+
+// await waits for the end of a transfer.
+func (v *volumes) await(ctx context.Context, r receipt) error {
+	return v.follow(ctx, r, func(claims.Transfer) bool { return false })
+}
+
+// follow waits until a transfer is done, or has come far enough. It prints the problems that delay the transfer.
+func (v *volumes) follow(ctx context.Context, r receipt, enough func(claims.Transfer) bool) error {
+	var printed string
+	for {
+		pv, err := v.volume(ctx, r.volume)
+		var problem string
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case apierrors.IsNotFound(err):
+			return errRemoved
+		case err != nil:
+			problem = err.Error()
+		default:
+			t := claims.TransferOf(pv)
+			if ended, err := r.outcome(t); ended || enough(t) {
+				return err
+			}
+			problem = t.Problem
+		}
+		if problem != "" && problem != printed {
+			fmt.Fprintf(v.errOut, "%s; trying again\n", problem)
+			printed = problem
+		}
+		wake.Sleep(ctx, followInterval)
+	}
+}
+
+// outcome reports whether the transfer of a receipt has ended, and how. t is the volume's last transfer.
+func (r receipt) outcome(t claims.Transfer) (ended bool, err error) {
+	switch {
+	case t.ID != r.id:
+		return true, errReplaced
+	case t.State == claims.Failed, t.State == claims.Removing:
+		return true, fmt.Errorf("%w: %s", errGivenUp, t.Problem)
+	default:
+		return t.State == claims.Done, nil
+	}
+}
+
+// transferError adds the subject to an error of follow.
+func transferError(ctx context.Context, subject string, err error) error {
+	switch {
+	case errors.Is(err, errGivenUp):
+		return fmt.Errorf("%s %w", subject, err)
+	case ctx.Err() != nil:
+		return fmt.Errorf("%s continues without this command, and `wherry volume list` shows it: %w", subject, err)
+	default:
+		return fmt.Errorf("%s: %w", subject, err)
+	}
+}
+
+// upload imports an archive. Sending it is the one step of a transfer that the command has to take itself. If the
+// command is killed before it has reported the end of that step, the controller asks the node.
+func (v *volumes) upload(ctx context.Context, t target, archive io.Reader) error {
+	r, err := v.submit(ctx, t, claims.Transfer{Kind: claims.Import})
+	if err != nil {
+		return err
+	}
+	failure := v.node(t.node).Import(ctx, t.volume, archive)
+	if err := errors.Join(failure, v.reportUpload(ctx, r, failure)); err != nil {
+		return err
+	}
+	if err := v.await(ctx, r); err != nil {
+		return transferError(ctx, "the import into claim "+t.claim.Name, err)
+	}
+	return nil
+}
+
+// reportUpload records the end of an upload, also after an interrupt.
+func (v *volumes) reportUpload(ctx context.Context, r receipt, failure error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
+	defer cancel()
+	_, err := v.update(ctx, r.volume, func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
+		t := claims.TransferOf(pv)
+		switch {
+		case t.ID != r.id || t.State != claims.Receiving:
+			return pv, nil
+		case failure != nil:
+			return claims.GiveUp(pv, failure.Error()), nil
+		default:
+			return claims.Advance(pv), nil
+		}
+	})
+	if err != nil {
+		return fmt.Errorf("report the end of the upload, which the cluster will find out by itself: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,375 @@
+package volumetransfer
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
+)
+
+// existing creates the claim with a volume on the node home. The volume has data unless they are "".
+func (w *world) existing(data string) {
+	claim := w.create(newClaim(w.name, w.name)).(*corev1.PersistentVolumeClaim)
+	v := claims.LocalVolume(w.name, claim, localClass, w.home)
+	if data != "" {
+		v.Annotations[claims.HasData] = "true"
+		w.disks[w.home].live[w.name] = data
+		w.precious = append(w.precious, data)
+	}
+	w.create(v)
+	w.bind()
+}
+
+// request makes a request as a client does, with one write.
+func (w *world) request(node string, t claims.Transfer) {
+	if v := w.volume(); v != nil {
+		next, err := claims.Begin(v, node, t)
+		w.check(err)
+		w.update(next)
+		return
+	}
+	claim := newClaim(w.name, w.name)
+	t.Claim = &corev1.PersistentVolumeClaimTemplate{Spec: claim.Spec}
+	v, err := claims.Begin(claims.LocalVolume(w.name, claim, localClass, node), node, t)
+	w.check(err)
+	w.create(v)
+}
+
+// upload uploads data for longer than the controller would wait for an idle node.
+func (w *world) upload(data string) {
+	d := w.disks[w.home]
+	d.uploading = true
+	for range 5 {
+		w.round()
+	}
+	d.uploading = false
+	d.replace(w.name, data)
+	w.precious = append(w.precious, data)
+	w.round()
+}
+
+// runPod starts a pod on the node home. If protected is set, a budget forbids its eviction.
+func (w *world) runPod(protected bool) {
+	pod := newPod(w.name, w.home, w.name)
+	pod.Labels = map[string]string{"app": w.name}
+	pod = w.create(pod).(*corev1.Pod).DeepCopy()
+	pod.Status.Phase = corev1.PodRunning
+	pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+	_, err := w.admin.UpdateStatus(w.t.Context(), pod)
+	w.check(err)
+	if protected {
+		w.create(&policyv1.PodDisruptionBudget{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: w.name},
+			Spec: policyv1.PodDisruptionBudgetSpec{
+				MinAvailable: new(intstr.FromInt32(1)),
+				Selector:     &metav1.LabelSelector{MatchLabels: pod.Labels},
+			},
+		})
+	}
+}
+
+func (w *world) delete(key api.Key) {
+	w.check(w.admin.Delete(w.t.Context(), key, metav1.DeleteOptions{}))
+}
+
+// outcome is how a transfer has ended.
+type outcome struct {
+	State claims.TransferState
+	// Mounted has the data with which a pod starts. Home and Other have the volume's data on the two nodes.
+	Mounted, Home, Other string
+	Claim, Pod           bool
+	// Retained means that the volume's data would not go to the trash.
+	Retained bool
+}
+
+func (w *world) outcome() outcome {
+	v := w.volume()
+	return outcome{
+		State:    claims.TransferOf(v).State,
+		Mounted:  w.mounted(),
+		Home:     w.disks[w.home].live[w.name],
+		Other:    w.disks[w.other].live[w.name],
+		Claim:    w.claim() != nil,
+		Pod:      w.pod() != nil,
+		Retained: v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain,
+	}
+}
+
+var (
+	moveRequest     = claims.Transfer{Kind: claims.Move, Evict: true}
+	importRequest   = claims.Transfer{Kind: claims.Import}
+	restoreRequest  = claims.Transfer{Kind: claims.Restore, Snapshot: "new", Evict: true}
+	undeleteRequest = claims.Transfer{Kind: claims.Undelete, Trash: true}
+)
+
+// scenarios has what clients do. Each client is killed when its function returns.
+var scenarios = []struct {
+	name      string
+	client    func(w *world)
+	mountable []string
+	want      outcome
+}{
+	{
+		"move of a volume in use to a node with stale data",
+		func(w *world) {
+			w.existing("old")
+			w.runPod(false)
+			w.disks[w.other].live[w.name] = "stale"
+			w.request(w.other, moveRequest)
+		},
+		[]string{"old"},
+		outcome{State: claims.Done, Mounted: "old", Other: "old", Claim: true},
+	},
+	{
+		"move of an unused volume",
+		func(w *world) {
+			w.existing("")
+			w.request(w.other, moveRequest)
+		},
+		[]string{empty},
+		outcome{State: claims.Done, Mounted: empty, Claim: true},
+	},
+	{
+		"move back, at any stage of a move",
+		func(w *world) {
+			w.existing("old")
+			w.request(w.other, moveRequest)
+			w.round()
+			w.round()
+			w.request(w.home, moveRequest)
+		},
+		[]string{"old"},
+		outcome{State: claims.Done, Mounted: "old", Home: "old", Claim: true},
+	},
+	{
+		"move from a lost node to a node with a copy",
+		func(w *world) {
+			w.existing("old")
+			w.disks[w.other].live[w.name] = "older"
+			w.delete(api.Key{Resource: "nodes", Name: w.home})
+			w.request(w.other, moveRequest)
+		},
+		[]string{"older"},
+		outcome{State: claims.Done, Mounted: "older", Home: "old", Other: "older", Claim: true},
+	},
+	{
+		"deletion of a volume that is to move",
+		func(w *world) {
+			w.existing("old")
+			w.request(w.other, moveRequest)
+			w.delete(api.Key{Resource: volumesResource, Name: w.name})
+			for range 4 {
+				w.round()
+			}
+		},
+		[]string{"old"},
+		outcome{State: claims.Failed, Mounted: "old", Home: "old", Claim: true},
+	},
+	{
+		"the only copy seems obsolete",
+		func(w *world) {
+			w.existing("old")
+			v := w.volume().DeepCopy()
+			claims.SetCopies(v, []string{w.home, w.other})
+			w.update(v)
+			w.disks[w.other].live, w.disks[w.home].live = w.disks[w.home].live, w.disks[w.other].live
+			w.round()
+			w.request(w.other, moveRequest)
+		},
+		[]string{"old"},
+		outcome{State: claims.Done, Mounted: "old", Other: "old", Claim: true},
+	},
+	{
+		"copy",
+		func(w *world) {
+			name := w.name + "-source"
+			source := claims.LocalVolume(name, newClaim(name, name), localClass, w.other)
+			source.Annotations[claims.HasData] = "true"
+			w.create(source)
+			w.disks[w.other].live[name] = "new"
+			w.existing("")
+			w.request(w.home, claims.Transfer{Kind: claims.Copy, Source: name})
+		},
+		[]string{"new"},
+		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
+	},
+	{
+		"import for a new claim",
+		func(w *world) {
+			w.request(w.home, importRequest)
+			w.upload("new")
+			w.update(claims.Advance(w.volume()))
+		},
+		[]string{"new"},
+		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
+	},
+	{
+		"import for a new claim, killed after the upload",
+		func(w *world) {
+			w.request(w.home, importRequest)
+			w.upload("new")
+		},
+		[]string{"new"},
+		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
+	},
+	{
+		"import for a new claim, killed before the upload",
+		func(w *world) { w.request(w.home, importRequest) },
+		nil,
+		outcome{State: claims.Removing, Retained: true},
+	},
+	{
+		"import over data",
+		func(w *world) {
+			w.existing("old")
+			w.request(w.home, importRequest)
+			w.upload("new")
+			w.update(claims.Advance(w.volume()))
+		},
+		[]string{"new"},
+		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
+	},
+	{
+		"import over data, killed after the upload",
+		func(w *world) {
+			w.existing("old")
+			w.request(w.home, importRequest)
+			w.upload("new")
+		},
+		[]string{"new"},
+		outcome{State: claims.Failed, Mounted: "new", Home: "new", Claim: true},
+	},
+	{
+		"import over data, killed before the upload",
+		func(w *world) {
+			w.existing("old")
+			w.request(w.home, importRequest)
+		},
+		[]string{"old"},
+		outcome{State: claims.Failed, Mounted: "old", Home: "old", Claim: true},
+	},
+	{
+		"restore of a volume in use",
+		func(w *world) {
+			w.existing("old")
+			w.runPod(false)
+			w.request(w.home, restoreRequest)
+		},
+		[]string{"new"},
+		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
+	},
+	{
+		"restore whose eviction is refused",
+		func(w *world) {
+			w.existing("old")
+			w.runPod(true)
+			w.request(w.home, restoreRequest)
+		},
+		[]string{"old"},
+		outcome{State: claims.Failed, Mounted: "old", Home: "old", Claim: true, Pod: true},
+	},
+	{
+		"restore on another node after a loss",
+		func(w *world) {
+			w.existing("old")
+			w.delete(api.Key{Resource: "nodes", Name: w.home})
+			w.request(w.other, restoreRequest)
+		},
+		[]string{"new"},
+		outcome{State: claims.Done, Mounted: "new", Home: "old", Other: "new", Claim: true},
+	},
+	{
+		"restore for a new claim",
+		func(w *world) { w.request(w.home, restoreRequest) },
+		[]string{"new"},
+		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
+	},
+	{
+		"restore for a claim that a chart creates meanwhile",
+		func(w *world) {
+			w.request(w.home, restoreRequest)
+			w.create(newClaim(w.name, ""))
+		},
+		[]string{"new"},
+		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
+	},
+	{
+		"undelete",
+		func(w *world) {
+			w.disks[w.home].trash[w.name] = "old"
+			w.precious = []string{"old"}
+			w.request(w.home, undeleteRequest)
+		},
+		[]string{"old"},
+		outcome{State: claims.Done, Mounted: "old", Home: "old", Claim: true},
+	},
+	{
+		"undelete of data that have expired",
+		func(w *world) { w.request(w.home, undeleteRequest) },
+		nil,
+		outcome{State: claims.Removing, Retained: true},
+	},
+	{
+		"undelete beside other data of the volume",
+		func(w *world) {
+			w.disks[w.home].trash[w.name] = "old"
+			w.disks[w.home].live[w.name] = "other"
+			w.precious = []string{"old", "other"}
+			w.request(w.home, undeleteRequest)
+		},
+		nil,
+		outcome{State: claims.Removing, Home: "other", Retained: true},
+	},
+	{
+		"undelete while the claim's name is taken",
+		func(w *world) {
+			w.disks[w.home].trash[w.name] = "old"
+			w.precious = []string{"old"}
+			w.request(w.home, undeleteRequest)
+			w.create(newClaim(w.name, "another"))
+		},
+		nil,
+		outcome{State: claims.Failed, Home: "old", Claim: true, Retained: true},
+	},
+}
+
+// TestKilledAtEveryStep runs each scenario with each fault before and after each effect of the controller. The
+// last copy of the data must never go, no pod may start with wrong data, and the outcome must be the same.
+func TestKilledAtEveryStep(t *testing.T) {
+	for _, tt := range scenarios {
+		t.Run(tt.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				c := newCluster(t)
+				// run returns the number of points. With faultAt 0, there is no fault.
+				run := func(f fault, faultAt int) int {
+					w := c.newWorld(t)
+					w.fault = f
+					w.faultAt = faultAt
+					w.mountable = tt.mountable
+					tt.client(w)
+					w.settle()
+					if diff := cmp.Diff(tt.want, w.outcome()); diff != "" {
+						w.fail("outcome (-want +got):\n%s", diff)
+					}
+					return w.points
+				}
+				points := run("no fault", 0)
+				if points == 0 {
+					t.Fatal("the controller has done nothing")
+				}
+				for at := 1; at <= points; at++ {
+					run(leaderKilled, at)
+					run(callFails, at)
+				}
+				t.Logf("%d points", points)
+			})
+		})
+	}
+}

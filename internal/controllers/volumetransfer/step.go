@@ -1,0 +1,197 @@
+package volumetransfer
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// facts is what the cluster's state says about a volume.
+type facts struct {
+	volume   *corev1.PersistentVolume
+	transfer claims.Transfer
+	// claim has the name in the volume's claimRef, but need not be bound to the volume. It may be nil.
+	claim *corev1.PersistentVolumeClaim
+	// pods are the unfinished pods on nodes that use the volume.
+	pods []*corev1.Pod
+	// homeLost means that the node with the data has left the cluster.
+	homeLost bool
+}
+
+func gather(s *store.Snapshot, v *corev1.PersistentVolume) facts {
+	f := facts{volume: v, transfer: claims.TransferOf(v), homeLost: !nodeExists(s, claims.Home(v))}
+	ref := v.Spec.ClaimRef
+	if ref == nil {
+		return f
+	}
+	key := api.Key{Resource: claimsResource, Namespace: ref.Namespace, Name: ref.Name}
+	f.claim, _ = s.Lookup(key).(*corev1.PersistentVolumeClaim)
+	if f.claim != nil && f.claim.UID != ref.UID { // the pods use another volume
+		return f
+	}
+	for r := range s.Scan("pods", ref.Namespace, api.Key{}) {
+		pod, err := store.Decode[*corev1.Pod](s, r)
+		if err == nil && pod.Spec.NodeName != "" && !podstate.Done(pod) && claims.Uses(pod, v) {
+			f.pods = append(f.pods, pod)
+		}
+	}
+	return f
+}
+
+func nodeExists(s *store.Snapshot, name string) bool {
+	_, exists := s.Get(api.Key{Resource: "nodes", Name: name})
+	return exists
+}
+
+// action is what the controller does next.
+type action string
+
+const (
+	rest        action = "rest"    // nothing, until the volume changes
+	wait        action = "wait"    // nothing, for pollInterval
+	advance     action = "advance" // only record that the step is complete
+	giveUp      action = "give up"
+	createClaim action = "create the claim"
+	evictAll    action = "evict the pods"
+	evictLate   action = "evict the pods that have come late"
+	move        action = "copy the data from the former node"
+	clone       action = "copy the data from the source"
+	undelete    action = "take the data out of the trash"
+	awaitUpload action = "watch the upload"
+	remove      action = "delete the volume"
+	clean       action = "discard obsolete copies"
+)
+
+// plan is an action with its arguments.
+type plan struct {
+	action action
+	// reason says why the transfer is given up.
+	reason string
+	// pods are to be evicted.
+	pods []*corev1.Pod
+	// retryWithin, if not 0, limits the back-off after a failure.
+	retryWithin time.Duration
+}
+
+// evictionRetry is how soon an eviction that was refused is tried again.
+const evictionRetry = 5 * time.Second
+
+func givingUp(format string, args ...any) plan {
+	return plan{action: giveUp, reason: fmt.Sprintf(format, args...)}
+}
+
+// step returns the next action for a volume.
+func step(f facts) plan {
+	v := f.volume
+	t := f.transfer
+	switch {
+	case t.State == claims.Removing && v.DeletionTimestamp == nil:
+		return plan{action: remove}
+	case t.State == claims.Removing, !t.Active():
+		if hasCopies(v) {
+			return plan{action: clean}
+		}
+		return plan{action: rest}
+	case isDeleted(v, t):
+		return givingUp("the volume was deleted")
+	case f.homeLost && (t.State == claims.Receiving || t.State == claims.Undeleting):
+		return givingUp("node %s has left the cluster", claims.Home(v))
+	}
+	switch t.State {
+	case claims.Claiming:
+		return stepClaiming(f)
+	case claims.Evicting:
+		return stepEvicting(f)
+	case claims.Moving:
+		return stepMoving(f)
+	case claims.Copying:
+		return plan{action: clone}
+	case claims.Receiving:
+		return plan{action: awaitUpload}
+	case claims.Undeleting:
+		return plan{action: undelete}
+	default: // Restoring is the step of the backup scheduler
+		return plan{action: rest}
+	}
+}
+
+func stepClaiming(f facts) plan {
+	switch {
+	case f.volume.Spec.ClaimRef == nil || f.transfer.Claim == nil:
+		return givingUp("the request describes no claim")
+	case isBound(f.volume):
+		return plan{action: advance}
+	case f.claim == nil:
+		return plan{action: createClaim}
+	case f.claim.DeletionTimestamp != nil:
+		return givingUp("claim %s exists, and is being deleted", f.claim.Name)
+	case f.claim.Spec.VolumeName == f.volume.Name:
+		return plan{action: wait}
+	case f.claim.Spec.VolumeName == "" && claims.Mismatch(f.volume, f.claim) == "":
+		return plan{action: wait} // someone else has created the claim, which gets the volume that is reserved for it
+	default:
+		return givingUp("claim %s exists, and cannot get this volume", f.claim.Name)
+	}
+}
+
+// stepEvicting evicts each pod once. Its successor waits for the data, so it may stay.
+func stepEvicting(f facts) plan {
+	var pods []*corev1.Pod
+	for _, pod := range f.pods {
+		switch {
+		case pod.DeletionTimestamp != nil:
+		case f.transfer.Kind == claims.Move && pod.Spec.NodeName == claims.LocalNode(f.volume):
+		case metav1.GetControllerOf(pod) != nil:
+			pods = append(pods, pod)
+		case f.transfer.Kind == claims.Restore:
+			return givingUp("pod %s uses the claim, and has no controller that would start it again", pod.Name)
+		}
+	}
+	return plan{action: evictAll, pods: pods, retryWithin: evictionRetry}
+}
+
+// stepMoving waits for the pods on the former node. That node refuses pods that were bound after the move began,
+// but pods that were bound earlier may not have started yet, so it cannot tell by itself that the volume is unused.
+func stepMoving(f facts) plan {
+	var late []*corev1.Pod
+	inUse := false
+	for _, pod := range f.pods {
+		if pod.Spec.NodeName != f.transfer.From {
+			continue
+		}
+		inUse = true
+		if f.transfer.Evict && pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) != nil {
+			late = append(late, pod)
+		}
+	}
+	switch {
+	case len(late) > 0:
+		return plan{action: evictLate, pods: late, retryWithin: evictionRetry}
+	case inUse:
+		return plan{action: wait}
+	default:
+		return plan{action: move}
+	}
+}
+
+func isBound(v *corev1.PersistentVolume) bool {
+	return v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != ""
+}
+
+// isDeleted reports whether the deletion of a volume ends its transfer. A deleted volume stays usable while it
+// is bound, but it does not move.
+func isDeleted(v *corev1.PersistentVolume, t claims.Transfer) bool {
+	return v.DeletionTimestamp != nil && (t.Kind == claims.Move || v.Status.Phase != corev1.VolumeBound)
+}
+
+func hasCopies(v *corev1.PersistentVolume) bool {
+	return len(claims.CopiesOf(v)) > 0 || slices.Contains(v.Finalizers, claims.CopiesFinalizer)
+}

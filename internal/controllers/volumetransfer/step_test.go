@@ -1,0 +1,147 @@
+package volumetransfer
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+)
+
+func newClaim(name, volume string) *corev1.PersistentVolumeClaim {
+	return &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes:      []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+			StorageClassName: new(claims.LocalClass),
+			VolumeName:       volume,
+			Resources: corev1.VolumeResourceRequirements{
+				Requests: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("32Mi")},
+			},
+		},
+	}
+}
+
+var localClass = &storagev1.StorageClass{
+	ObjectMeta:    metav1.ObjectMeta{Name: claims.LocalClass},
+	ReclaimPolicy: new(corev1.PersistentVolumeReclaimDelete),
+}
+
+// newPod returns a pod that has a controller and uses a claim.
+func newPod(name, node, claim string) *corev1.Pod {
+	owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "db", UID: "db", Controller: new(true)}
+	source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+	return &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, OwnerReferences: []metav1.OwnerReference{owner}},
+		Spec: corev1.PodSpec{
+			NodeName:   node,
+			Containers: []corev1.Container{{Name: "main", Image: "db"}},
+			Volumes:    []corev1.Volume{{Name: "data", VolumeSource: source}},
+		},
+	}
+}
+
+func TestStep(t *testing.T) {
+	type edit = func(*facts)
+	now := new(metav1.Now())
+	pod := func(name, node string) edit {
+		return func(f *facts) { f.pods = append(f.pods, newPod(name, node, "data")) }
+	}
+	claim := func(volume string) edit { return func(f *facts) { f.claim = newClaim("data", volume) } }
+	bare := func(f *facts) { f.pods[0].OwnerReferences = nil }
+	stopping := func(f *facts) { f.pods[0].DeletionTimestamp = now }
+	bound := func(f *facts) {
+		f.volume.Spec.ClaimRef.UID = "uid"
+		f.volume.Status.Phase = corev1.VolumeBound
+	}
+	deleted := func(f *facts) { f.volume.DeletionTimestamp = now }
+	claimDeleted := func(f *facts) { f.claim.DeletionTimestamp = now }
+	otherClass := func(f *facts) { f.claim.Spec.StorageClassName = new("nfs") }
+	noClaimRef := func(f *facts) { f.volume.Spec.ClaimRef = nil }
+	copies := func(f *facts) { claims.SetCopies(f.volume, []string{"n1", "n2"}) }
+	finalizer := func(f *facts) { f.volume.Finalizers = []string{claims.CopiesFinalizer} }
+	homeLost := func(f *facts) { f.homeLost = true }
+	evicts := func(f *facts) { f.transfer.Evict = true }
+
+	// The volume's node is n2. A move comes from n1.
+	for _, tt := range []struct {
+		name    string
+		kind    claims.TransferKind
+		state   claims.TransferState
+		edits   []edit
+		want    action
+		evicted []string
+	}{
+		{"an ended transfer", claims.Move, claims.Done, nil, rest, nil},
+		{"copies after a move", claims.Move, claims.Done, []edit{copies}, clean, nil},
+		{"copies after a failed restore", claims.Restore, claims.Failed, []edit{copies}, clean, nil},
+		{"a finalizer without copies", claims.Move, claims.Done, []edit{finalizer}, clean, nil},
+		{"copies stay during a restore", claims.Restore, claims.Restoring, []edit{copies}, rest, nil},
+
+		{"an unused volume moves", claims.Move, claims.Moving, []edit{copies}, move, nil},
+		{"a pod on the target only waits", claims.Move, claims.Moving, []edit{pod("a", "n2")}, move, nil},
+		{"a pod on the source", claims.Move, claims.Moving, []edit{pod("a", "n1")}, wait, nil},
+		{"a late pod is evicted", claims.Move, claims.Moving, []edit{evicts, pod("a", "n1")}, evictLate, []string{"a"}},
+		{"a stopping pod may write", claims.Move, claims.Moving, []edit{evicts, pod("a", "n1"), stopping}, wait, nil},
+		{"a bare pod is not evicted", claims.Move, claims.Moving, []edit{evicts, pod("a", "n1"), bare}, wait, nil},
+		{"a lost source", claims.Move, claims.Moving, []edit{homeLost}, move, nil},
+		{"a deleted volume does not move", claims.Move, claims.Moving, []edit{bound, deleted}, giveUp, nil},
+
+		{"a move spares pods on its target", claims.Move, claims.Evicting,
+			[]edit{pod("a", "n1"), pod("b", "n2"), pod("c", "n3")}, evictAll, []string{"a", "c"}},
+		{"a move leaves a bare pod alone", claims.Move, claims.Evicting, []edit{pod("a", "n1"), bare}, evictAll, nil},
+		{"a restore evicts on its own node", claims.Restore, claims.Evicting,
+			[]edit{pod("a", "n2"), pod("b", "n2"), stopping}, evictAll, []string{"b"}},
+		{"a bare pod ends a restore", claims.Restore, claims.Evicting, []edit{pod("a", "n2"), bare}, giveUp, nil},
+
+		{"no claim yet", claims.Undelete, claims.Claiming, nil, createClaim, nil},
+		{"the claim is not bound yet", claims.Undelete, claims.Claiming, []edit{claim("pv")}, wait, nil},
+		{"the claim is bound", claims.Undelete, claims.Claiming, []edit{claim("pv"), bound}, advance, nil},
+		{"a chart's claim came first", claims.Restore, claims.Claiming, []edit{claim("")}, wait, nil},
+		{"a claim of another class", claims.Restore, claims.Claiming, []edit{claim(""), otherClass}, giveUp, nil},
+		{"a claim of another volume", claims.Import, claims.Claiming, []edit{claim("other")}, giveUp, nil},
+		{"a claim that is going", claims.Import, claims.Claiming, []edit{claim("pv"), claimDeleted}, giveUp, nil},
+		{"no claimRef", claims.Import, claims.Claiming, []edit{noClaimRef}, giveUp, nil},
+
+		{"a copy", claims.Copy, claims.Copying, nil, clone, nil},
+		{"a deleted volume that is bound is usable", claims.Copy, claims.Copying, []edit{bound, deleted}, clone, nil},
+		{"a deleted volume without a claim", claims.Restore, claims.Restoring, []edit{deleted}, giveUp, nil},
+		{"an upload", claims.Import, claims.Receiving, nil, awaitUpload, nil},
+		{"an upload to a lost node", claims.Import, claims.Receiving, []edit{homeLost}, giveUp, nil},
+		{"the trash", claims.Undelete, claims.Undeleting, nil, undelete, nil},
+		{"the trash of a lost node", claims.Undelete, claims.Undeleting, []edit{homeLost}, giveUp, nil},
+		{"a volume that got no data", claims.Import, claims.Removing, nil, remove, nil},
+		{"its node has yet to release it", claims.Import, claims.Removing, []edit{deleted}, rest, nil},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			f := facts{
+				volume: claims.LocalVolume("pv", newClaim("data", "pv"), localClass, "n2"),
+				transfer: claims.Transfer{
+					ID:    "id",
+					Kind:  tt.kind,
+					State: tt.state,
+					From:  "n1",
+					Claim: &corev1.PersistentVolumeClaimTemplate{},
+				},
+			}
+			for _, apply := range tt.edits {
+				apply(&f)
+			}
+			got := step(f)
+			if got.action != tt.want {
+				t.Errorf("%s in state %s: action %q, want %q", tt.kind, tt.state, got.action, tt.want)
+			}
+			var evicted []string
+			for _, p := range got.pods {
+				evicted = append(evicted, p.Name)
+			}
+			if diff := cmp.Diff(tt.evicted, evicted); diff != "" {
+				t.Errorf("evicted pods (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
