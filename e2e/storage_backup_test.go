@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -41,6 +42,8 @@ func TestBackups(t *testing.T) {
 	d.sh(testbed.Client, unscheduled)
 	d.wherry(database, "apply", "-f", "-")
 	d.soon(testbed.Client, "", "sh", "-c", write+"one")
+
+	checkKilledImport := killImport(d)
 
 	d.fails("not set up", "wherry backup now")
 	d.fails("node n2: .*mount its disk", configure+"n2:/var/usb")
@@ -93,6 +96,24 @@ func TestBackups(t *testing.T) {
 	d.sh(testbed.Client, "wherry backup now data-db-0 --new; wherry backup drill data-db-0")
 
 	filesInAndOut(d)
+	checkKilledImport()
+}
+
+// killImport kills an import in the middle of its upload. It returns the check that nothing is left of it, which
+// takes the cluster a while.
+func killImport(d *disaster) (check func()) {
+	d.sh(testbed.Client, `mkfifo upload; wherry volume import killed - --size 16Mi <upload & client=$!
+		exec 3>upload; tar -c /etc/hostname >&3
+		timeout 300 sh -c 'until wherry get pv -o yaml | grep -q Receiving; do sleep 0.2; done'
+		kill -KILL $client`)
+	return func() {
+		eventually(d, func() error {
+			if left := d.sh(testbed.Client, "wherry get pv,pvc -A; wherry volume list -A"); strings.Contains(left, "killed") {
+				return fmt.Errorf("the killed import has left:\n%s", left)
+			}
+			return nil
+		})
+	}
 }
 
 // exported returns a script that prints the file of a claim.
@@ -111,6 +132,20 @@ func filesInAndOut(d *disaster) {
 	d.fails("incomplete", "tar -c in/file in/soft | head -c 1024 | wherry volume import files -")
 	d.fails("do not fit", "tar -c in/holes | wherry volume import files -")
 	d.fails("is in use", "wherry volume import data-db-0 in")
+	d.fails("do not fit", "tar -c in/holes | wherry volume import tiny - --size 16Mi")
+	d.fails("not found", "wherry get pvc tiny")
+
+	// A claim that only names a volume does not lead to its data.
+	d.wherry(`
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: forged, namespace: default, annotations: {pv.kubernetes.io/bind-completed: "yes"}}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources: {requests: {storage: 16Mi}}
+  volumeName: `+d.sh(testbed.Client, "wherry get pvc files -o jsonpath={.spec.volumeName}"), "create", "-f", "-")
+	d.fails("not bound to it", "wherry -n default volume export forged -")
+	d.fails("not bound to it", "wherry -n default volume import forged in")
 
 	d.sh(testbed.Client, "wherry uncordon n2")
 	d.wherry(podYAML("copy", "n2", busyboxImage, "command: [sleep, '100000']", "volumeMounts: [{name: data, mountPath: /data}]",
