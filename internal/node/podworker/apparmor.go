@@ -37,9 +37,10 @@ func wantedProfile(pod *corev1.Pod, spec *corev1.Container) *corev1.AppArmorProf
 }
 
 // checkAppArmor returns an error if the pod names a profile for a container, and the node cannot apply any.
-func (w *Worker) checkAppArmor(list ...*corev1.Container) error {
+func checkAppArmor(host AppArmor, pod *corev1.Pod, list ...*corev1.Container) error {
 	for _, spec := range list {
-		if p := wantedProfile(w.pod, spec); p != nil && p.Type != corev1.AppArmorProfileTypeUnconfined && w.node.AppArmor == nil {
+		p := wantedProfile(pod, spec)
+		if p != nil && p.Type != corev1.AppArmorProfileTypeUnconfined && host == nil {
 			//nolint:staticcheck // begins with the kubelet's text
 			return fmt.Errorf("Cannot enforce AppArmor: AppArmor is not enabled on the host, or apparmor_parser is missing; "+
 				"install the package apparmor and restart noded, or remove the appArmorProfile of container %q", spec.Name)
@@ -49,18 +50,21 @@ func (w *Worker) checkAppArmor(list ...*corev1.Container) error {
 }
 
 // appArmorProfile returns the name of a container's profile, which the kernel has, or "" for none.
-func (w *Worker) appArmorProfile(ctx context.Context, spec *corev1.Container, privileged bool) (string, error) {
-	if w.node.AppArmor == nil {
-		return "", w.checkAppArmor(spec)
+func appArmorProfile(
+	ctx context.Context, host AppArmor, pod *corev1.Pod, spec *corev1.Container, privileged bool,
+) (string, error) {
+	if host == nil {
+		return "", checkAppArmor(host, pod, spec)
 	}
 	name := apparmor.Default
-	switch p := ptr.Deref(wantedProfile(w.pod, spec), corev1.AppArmorProfile{}); {
+	switch p := ptr.Deref(wantedProfile(pod, spec), corev1.AppArmorProfile{}); {
 	case p.Type == corev1.AppArmorProfileTypeLocalhost:
-		if name = ptr.Deref(p.LocalhostProfile, ""); name == "" {
+		name = ptr.Deref(p.LocalhostProfile, "")
+		if name == "" {
 			return "", errors.New("the AppArmor profile of the type Localhost has no name")
 		}
 	case p.Type == corev1.AppArmorProfileTypeUnconfined, privileged:
 		return "", nil
 	}
-	return name, w.node.AppArmor.Prepare(ctx, name)
+	return name, host.Prepare(ctx, name)
 }

@@ -302,7 +302,8 @@ func podOf(policy corev1.RestartPolicy, list ...corev1.Container) *corev1.Pod {
 func deleted(p *corev1.Pod, grace int64) *corev1.Pod {
 	out := p.DeepCopy()
 	now := metav1.Now()
-	out.DeletionTimestamp, out.DeletionGracePeriodSeconds = &now, &grace
+	out.DeletionTimestamp = &now
+	out.DeletionGracePeriodSeconds = &grace
 	out.Generation++
 	return out
 }

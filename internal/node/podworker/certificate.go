@@ -20,19 +20,24 @@ import (
 
 // Certificates provides the trust bundles and the pods' own certificates.
 type Certificates interface {
-	// Bundle returns a ClusterTrustBundle, or false if it is missing. Bundles returns the bundles of a signer.
+	// Bundle returns a ClusterTrustBundle, or false if it is missing. Bundles returns the bundles of a
+	// signer.
 	Bundle(name string) (*certificatesv1.ClusterTrustBundle, bool)
 	Bundles(signer string) []*certificatesv1.ClusterTrustBundle
-	// Certificate returns the key and the chain (PEM) for a source of a projected volume; source identifies it within the pod.
-	// Without a chain, the error says why the pod waits. With a chain, the error says why the certificate has not been renewed.
-	Certificate(ctx context.Context, pod *corev1.Pod, source string, want *corev1.PodCertificateProjection) (key, chain string, err error)
+	// Certificate returns the key and the chain (PEM) for a source of a projected volume; source identifies
+	// it within the pod. Without a chain, the error says why the pod waits. With a chain, the error says
+	// why the certificate has not been renewed.
+	Certificate(
+		ctx context.Context, pod *corev1.Pod, source string, want *corev1.PodCertificateProjection,
+	) (key, chain string, err error)
 }
 
 var errNoCertificates = errors.New("this node cannot provide certificates")
 
-// bundleFile adds the certificates of the selected bundles, without duplicates and in an order that depends only on them.
-func (w *Worker) bundleFile(f *volumes.Files, p *corev1.ClusterTrustBundleProjection, all *int32) error {
-	bundles, err := w.selectBundles(p)
+// bundleFile adds the certificates of the selected bundles, without duplicates and in an order that depends
+// only on them.
+func (j projector) bundleFile(f *volumes.Files, p *corev1.ClusterTrustBundleProjection, all *int32) error {
+	bundles, err := j.selectBundles(p)
 	if err != nil {
 		return err
 	}
@@ -42,16 +47,18 @@ func (w *Worker) bundleFile(f *volumes.Files, p *corev1.ClusterTrustBundleProjec
 			anchors[block] = true
 		}
 	}
-	w.addCredential(f, p.Path, strings.Join(slices.Sorted(maps.Keys(anchors)), ""), all)
+	j.addCredential(f, p.Path, strings.Join(slices.Sorted(maps.Keys(anchors)), ""), all)
 	return nil
 }
 
-func (w *Worker) selectBundles(p *corev1.ClusterTrustBundleProjection) ([]*certificatesv1.ClusterTrustBundle, error) {
-	if w.node.Certificates == nil {
+func (j projector) selectBundles(
+	p *corev1.ClusterTrustBundleProjection,
+) ([]*certificatesv1.ClusterTrustBundle, error) {
+	if j.certificates == nil {
 		return nil, errNoCertificates
 	}
 	if p.Name != nil {
-		if b, ok := w.node.Certificates.Bundle(*p.Name); ok {
+		if b, ok := j.certificates.Bundle(*p.Name); ok {
 			return []*certificatesv1.ClusterTrustBundle{b}, nil
 		}
 		return nil, unless(p.Optional, fmt.Errorf("ClusterTrustBundle %q not found", *p.Name))
@@ -61,9 +68,10 @@ func (w *Worker) selectBundles(p *corev1.ClusterTrustBundleProjection) ([]*certi
 		return nil, err
 	}
 	signer := ptr.Deref(p.SignerName, "")
-	bundles := slices.DeleteFunc(w.node.Certificates.Bundles(signer), func(b *certificatesv1.ClusterTrustBundle) bool {
-		return !selector.Matches(labels.Set(b.Labels))
-	})
+	bundles := slices.DeleteFunc(j.certificates.Bundles(signer),
+		func(b *certificatesv1.ClusterTrustBundle) bool {
+			return !selector.Matches(labels.Set(b.Labels))
+		})
 	if len(bundles) == 0 {
 		return nil, unless(p.Optional,
 			fmt.Errorf("no ClusterTrustBundle of the signer %q matches the labelSelector; {} selects all its bundles", signer))
@@ -80,22 +88,26 @@ func pemBlocks(text string) (all []string) {
 }
 
 // certificateFiles adds the pod's key and certificate.
-func (w *Worker) certificateFiles(
+func (j projector) certificateFiles(
 	ctx context.Context, f *volumes.Files, source string, p *corev1.PodCertificateProjection, all *int32,
 ) error {
-	if w.node.Certificates == nil {
+	if j.certificates == nil {
 		return errNoCertificates
 	}
-	key, chain, err := w.node.Certificates.Certificate(ctx, w.pod, source, p)
+	key, chain, err := j.certificates.Certificate(ctx, j.pod, source, p)
 	if chain == "" {
 		return err
 	} else if err != nil {
-		w.event(corev1.EventTypeWarning, "CertificateNotRenewed", err.Error())
+		j.event(corev1.EventTypeWarning, "CertificateNotRenewed", err.Error())
 	}
 	chain = strings.Join(pemBlocks(chain), "")
-	for path, text := range map[string]string{p.CredentialBundlePath: key + chain, p.KeyPath: key, p.CertificateChainPath: chain} {
+	for path, text := range map[string]string{
+		p.CredentialBundlePath: key + chain,
+		p.KeyPath:              key,
+		p.CertificateChainPath: chain,
+	} {
 		if path != "" {
-			w.addCredential(f, path, text, all)
+			j.addCredential(f, path, text, all)
 		}
 	}
 	return nil

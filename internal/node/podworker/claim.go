@@ -18,15 +18,15 @@ import (
 const failedMap = "FailedMapVolume"
 
 // claimed returns the volume to which a pod's claim is bound. Errors have the kubelet's texts.
-func (w *Worker) claimed(v *corev1.Volume) (volumes.Volume, error) {
-	pv, err := w.bound(v)
+func (t volumeTranslator) claimed(v *corev1.Volume) (volumes.Volume, error) {
+	pv, err := t.bound(v)
 	if err != nil {
 		//nolint:staticcheck // the event's text
 		return volumes.Volume{}, fmt.Errorf(
 			"Unable to attach or mount volumes: unmounted volumes=[%s], unattached volumes=[], failed to process volumes=[%[1]s]: %w",
 			v.Name, err)
 	}
-	self := w.node.Cluster.Self()
+	self := t.cluster.Self()
 	if self == nil {
 		return volumes.Volume{}, errors.New("this node does not know its own labels yet")
 	}
@@ -37,22 +37,23 @@ func (w *Worker) claimed(v *corev1.Volume) (volumes.Volume, error) {
 	if state := claims.Arriving(pv); state != "" {
 		return volumes.Volume{}, fmt.Errorf("volume %q is %s", pv.Name, state)
 	}
-	out, err := w.source(pv, v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly)
+	out, err := t.source(pv, v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly)
 	out.Name = v.Name
 	return out, err
 }
 
-func (w *Worker) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {
-	name := claims.Of(w.pod, v)
+func (t volumeTranslator) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {
+	name := claims.Of(t.pod, v)
 	fail := func(format string, args ...any) error {
-		return fmt.Errorf("error processing PVC %s/%s: "+format, append([]any{w.pod.Namespace, name}, args...)...)
+		return fmt.Errorf("error processing PVC %s/%s: "+format,
+			append([]any{t.pod.Namespace, name}, args...)...)
 	}
-	claim, ok := w.node.Cluster.Claim(w.pod.Namespace, name)
+	claim, ok := t.cluster.Claim(t.pod.Namespace, name)
 	if !ok {
 		return nil, fail("failed to fetch PVC from API server: persistentvolumeclaims %q not found", name)
 	}
 	if v.Ephemeral != nil {
-		if err := claims.CheckOwner(claim, w.pod); err != nil {
+		if err := claims.CheckOwner(claim, t.pod); err != nil {
 			return nil, err
 		}
 	}
@@ -62,7 +63,7 @@ func (w *Worker) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {
 	case claim.Status.Phase != corev1.ClaimBound || claim.Spec.VolumeName == "":
 		return nil, fail("PVC is not bound")
 	}
-	pv, ok := w.node.Cluster.PersistentVolume(claim.Spec.VolumeName)
+	pv, ok := t.cluster.PersistentVolume(claim.Spec.VolumeName)
 	switch {
 	case !ok:
 		return nil, fail("failed to fetch PV %s from API server: persistentvolumes %q not found",
@@ -71,25 +72,30 @@ func (w *Worker) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {
 		return nil, fail("found PV object %s but its pv.Spec.ClaimRef does not point to the claim", pv.Name)
 	}
 	mode := claims.ModeOf(pv.Spec.VolumeMode)
-	for _, c := range everyContainer(w.pod) {
-		switch {
-		case mode != corev1.PersistentVolumeFilesystem && slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool {
+	for _, c := range everyContainer(t.pod) {
+		mounted := slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool {
 			return m.Name == v.Name
-		}):
-			return nil, fmt.Errorf("volume %s has volumeMode %s, but is specified in volumeMounts", v.Name, mode)
-		case mode != corev1.PersistentVolumeBlock && slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool {
+		})
+		if mounted && mode != corev1.PersistentVolumeFilesystem {
+			return nil, fmt.Errorf("volume %s has volumeMode %s, but is specified in volumeMounts",
+				v.Name, mode)
+		}
+		mapped := slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool {
 			return d.Name == v.Name
-		}):
-			return nil, fmt.Errorf("volume %s has volumeMode %s, but is specified in volumeDevices", v.Name, mode)
+		})
+		if mapped && mode != corev1.PersistentVolumeBlock {
+			return nil, fmt.Errorf("volume %s has volumeMode %s, but is specified in volumeDevices",
+				v.Name, mode)
 		}
 	}
 	return pv, nil
 }
 
 // source translates a PersistentVolume.
-func (w *Worker) source(pv *corev1.PersistentVolume, readOnly bool) (volumes.Volume, error) {
+func (t volumeTranslator) source(pv *corev1.PersistentVolume, readOnly bool) (volumes.Volume, error) {
 	if h := pv.Spec.HostPath; h != nil {
-		if claims.ModeOf(pv.Spec.VolumeMode) == corev1.PersistentVolumeBlock { // only the devices of drivers are checked
+		// Only the devices of drivers are checked.
+		if claims.ModeOf(pv.Spec.VolumeMode) == corev1.PersistentVolumeBlock {
 			return volumes.Volume{}, fmt.Errorf("volume %s: hostPath does not support volumeMode Block: use the type local", pv.Name)
 		}
 		if len(pv.Spec.MountOptions) > 0 {
@@ -107,24 +113,26 @@ func (w *Worker) source(pv *corev1.PersistentVolume, readOnly bool) (volumes.Vol
 	}
 	p.ReadOnly = p.ReadOnly || readOnly
 	if s := pv.Spec.CSI; s != nil {
-		p.Secrets.Stage, err = storage.SecretData(w.node.Cluster.Secret, s.NodeStageSecretRef)
+		p.Secrets.Stage, err = storage.SecretData(t.cluster.Secret, s.NodeStageSecretRef)
 		if err == nil {
-			p.Secrets.Publish, err = storage.SecretData(w.node.Cluster.Secret, s.NodePublishSecretRef)
+			p.Secrets.Publish, err = storage.SecretData(t.cluster.Secret, s.NodePublishSecretRef)
 		}
 	}
 	return volumes.Volume{Persistent: p}, err
 }
 
 // blockDevices returns the block volumes that a container uses.
-func (w *Worker) blockDevices(spec *corev1.Container) ([]runtime.Device, error) {
+func blockDevices(
+	pod *corev1.Pod, spec *corev1.Container, volumePaths map[string]string,
+) ([]runtime.Device, error) {
 	var out []runtime.Device
 	for _, d := range spec.VolumeDevices {
-		source, ok := w.state.volumes[d.Name]
+		source, ok := volumePaths[d.Name]
 		if !ok {
 			return nil, fmt.Errorf("volumeDevices %q: volume not found", d.Name)
 		}
 		access := "rwm"
-		if w.claimReadOnly(d.Name) {
+		if claimReadOnly(pod, d.Name) {
 			access = "r"
 		}
 		out = append(out, runtime.Device{Source: source, Target: absolute(d.DevicePath), Access: access})
@@ -133,8 +141,8 @@ func (w *Worker) blockDevices(spec *corev1.Container) ([]runtime.Device, error) 
 }
 
 // claimReadOnly reports whether the pod uses a claim only for reading.
-func (w *Worker) claimReadOnly(volume string) bool {
-	return slices.ContainsFunc(w.pod.Spec.Volumes, func(v corev1.Volume) bool {
+func claimReadOnly(pod *corev1.Pod, volume string) bool {
+	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
 		return v.Name == volume && v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
 	})
 }

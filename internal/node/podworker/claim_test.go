@@ -48,14 +48,16 @@ func TestClaims(t *testing.T) {
 		"old type": {claim, with(csi, "csi: {driver: d, volumeHandle: h}", "iscsi: {iqn: x}"), mounts, "install the driver"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p, c, v := &corev1.Pod{}, &corev1.PersistentVolumeClaim{}, &corev1.PersistentVolume{}
+			p := &corev1.Pod{}
+			c := &corev1.PersistentVolumeClaim{}
+			v := &corev1.PersistentVolume{}
 			read(`{metadata: {namespace: demo, name: p}, `+fmt.Sprintf(own, tt.container)+`}`, p)
 			read(tt.claim, c)
 			read(strings.ReplaceAll(tt.volume, "\t", " "), v)
 			w, cl := lone(t, p)
 			cl.claims = map[string]*corev1.PersistentVolumeClaim{c.Namespace + "/" + c.Name: c}
 			cl.persistent = map[string]*corev1.PersistentVolume{v.Name: v}
-			out, err := w.volume(t.Context(), &p.Spec.Volumes[0])
+			out, err := w.volumes.translator(w.record).volume(t.Context(), &p.Spec.Volumes[0])
 			got := fmt.Sprint(err)
 			if out.Host != nil {
 				got = out.Host.Path
@@ -69,13 +71,18 @@ func TestClaims(t *testing.T) {
 	}
 }
 
-// TestForeignEphemeralClaim checks that a pod cannot mount a claim that only has the name of its ephemeral volume's claim.
+// TestForeignEphemeralClaim checks that a pod cannot mount a claim that only has the name of its ephemeral
+// volume's claim.
 func TestForeignEphemeralClaim(t *testing.T) {
-	p, c := &corev1.Pod{}, &corev1.PersistentVolumeClaim{}
-	p.Namespace, p.Name, c.Namespace, c.Name = "demo", "web", "demo", "web-v"
+	p := &corev1.Pod{}
+	c := &corev1.PersistentVolumeClaim{}
+	p.Namespace = "demo"
+	p.Name = "web"
+	c.Namespace = "demo"
+	c.Name = "web-v"
 	w, cl := lone(t, p)
 	cl.claims = map[string]*corev1.PersistentVolumeClaim{"demo/web-v": c}
-	_, err := w.volume(t.Context(),
+	_, err := w.volumes.translator(w.record).volume(t.Context(),
 		&corev1.Volume{Name: "v", VolumeSource: corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{}}})
 	if want := "PVC demo/web-v was not created for pod demo/web (pod is not owner)"; !strings.HasSuffix(fmt.Sprint(err), want) {
 		t.Errorf("error %v, want %s", err, want)

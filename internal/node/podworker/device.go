@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -39,49 +38,57 @@ func wantsDevices(pod *corev1.Pod) bool {
 	})
 }
 
-// allocateDevices assigns the devices that the pod requests. If they are unavailable, a new pod fails, as
+// podDevices manages the devices of one pod.
+type podDevices struct {
+	manager Devices // nil if the node has no device manager
+	uid     string
+}
+
+// allocate assigns the devices that the pod requests. If they are unavailable, a new pod fails, as
 // in Kubernetes, while a pod that has started before keeps retrying.
-func (w *Worker) allocateDevices(ctx context.Context) error {
+func (d podDevices) allocate(ctx context.Context, p *podRecord) error {
 	var list []devices.Container
-	for _, c := range allContainers(w.pod) {
-		one := devices.Container{Name: c.Name, Ends: isInit(w.pod, c.Name) && !sidecar(c), Requests: map[string]int64{}}
-		for name, q := range c.Resources.Limits {
-			one.Requests[string(name)] = q.Value()
+	for _, c := range allContainers(p.pod) {
+		wants := devices.Container{
+			Name:     c.Name,
+			Ends:     isInit(p.pod, c.Name) && !sidecar(c),
+			Requests: map[string]int64{},
 		}
-		list = append(list, one)
+		for name, q := range c.Resources.Limits {
+			wants.Requests[string(name)] = q.Value()
+		}
+		list = append(list, wants)
 	}
 	var err error
-	if w.node.Devices != nil {
-		err = w.node.Devices.Allocate(ctx, string(w.pod.UID), list)
+	if d.manager != nil {
+		err = d.manager.Allocate(ctx, d.uid, list)
 	}
-	if err != nil && !errors.Is(err, devices.ErrWaiting) && !w.state.sandbox && !w.state.ran() {
-		w.state.refused = &problem{
-			reason: "UnexpectedAdmissionError", message: fmt.Sprintf("Pod was rejected: Allocate failed due to %v, which is unexpected",
+	if err != nil && !errors.Is(err, devices.ErrWaiting) && !p.state.sandbox && !p.state.ran() {
+		p.state.refused = &problem{
+			reason: "UnexpectedAdmissionError",
+			message: fmt.Sprintf("Pod was rejected: Allocate failed due to %v, which is unexpected",
 				err),
 		}
 		return nil
 	}
-	w.state.devicesDone = err == nil
-	return w.setUp("FailedAllocateDevices", err)
+	p.state.devicesDone = err == nil
+	return p.setUp("FailedAllocateDevices", err)
 }
 
-// freeDevices releases the devices of a pod that has ended. It is called before the terminal phase is reported,
-// because the scheduler then counts the devices as free.
-func (w *Worker) freeDevices(phase corev1.PodPhase) {
-	if w.node.Devices == nil || !podstate.TerminalPhase(phase) {
-		return
-	}
-	if err := w.node.Devices.Free(string(w.pod.UID)); err != nil {
-		w.node.Log.Warn("free devices failed", "pod", w.pod.Namespace+"/"+w.pod.Name, "err", err)
-	}
-}
-
-// addDevices gives a container its devices. Variables and mounts of the pod's spec override the plug-in's.
-func (w *Worker) addDevices(ctx context.Context, spec *corev1.Container, cfg *runtime.ContainerConfig) error {
-	if w.node.Devices == nil || len(spec.Resources.Limits) == 0 {
+// free releases the devices of a pod that has ended. It may run in the background.
+func (d podDevices) free() error {
+	if d.manager == nil {
 		return nil
 	}
-	o, err := w.node.Devices.Prepare(ctx, string(w.pod.UID), spec.Name)
+	return d.manager.Free(d.uid)
+}
+
+// addTo gives a container its devices. Variables and mounts of the pod's spec override the plug-in's.
+func (d podDevices) addTo(ctx context.Context, spec *corev1.Container, cfg *runtime.ContainerConfig) error {
+	if d.manager == nil || len(spec.Resources.Limits) == 0 {
+		return nil
+	}
+	o, err := d.manager.Prepare(ctx, d.uid, spec.Name)
 	if err != nil {
 		return err
 	}
@@ -93,19 +100,30 @@ func (w *Worker) addDevices(ctx context.Context, spec *corev1.Container, cfg *ru
 	for _, m := range o.Mounts {
 		if !mounts(spec, m.Target) {
 			cfg.Mounts = append(cfg.Mounts,
-				runtime.Mount{Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly, Type: m.Type, Options: m.Options})
+				runtime.Mount{
+					Source:   m.Source,
+					Target:   m.Target,
+					ReadOnly: m.ReadOnly,
+					Type:     m.Type,
+					Options:  m.Options,
+				})
 		}
 	}
-	for _, d := range o.Devices {
-		cfg.Devices = append(cfg.Devices, runtime.Device{Source: d.Source, Target: d.Target, Access: d.Access})
+	for _, dev := range o.Devices {
+		cfg.Devices = append(cfg.Devices, runtime.Device{
+			Source: dev.Source,
+			Target: dev.Target,
+			Access: dev.Access,
+		})
 	}
-	cfg.Hooks, cfg.User.Groups = o.Hooks, append(slices.Clip(cfg.User.Groups), o.Groups...)
+	cfg.Hooks = o.Hooks
+	cfg.User.Groups = append(slices.Clip(cfg.User.Groups), o.Groups...)
 	return nil
 }
 
-// addDeviceHealth adds the health of their devices to the statuses of running containers.
-func (w *Worker) addDeviceHealth(st *corev1.PodStatus) {
-	if w.node.Devices == nil || !wantsDevices(w.pod) {
+// addHealth adds the health of their devices to the statuses of running containers.
+func (d podDevices) addHealth(pod *corev1.Pod, st *corev1.PodStatus) {
+	if d.manager == nil || !wantsDevices(pod) {
 		return
 	}
 	for _, list := range [][]corev1.ContainerStatus{st.InitContainerStatuses, st.ContainerStatuses} {
@@ -114,14 +132,17 @@ func (w *Worker) addDeviceHealth(st *corev1.PodStatus) {
 			if c.State.Running == nil {
 				continue
 			}
-			all := w.node.Devices.Health(string(w.pod.UID), c.Name)
+			all := d.manager.Health(d.uid, c.Name)
 			for _, name := range sortedKeys(all) {
-				one := corev1.ResourceStatus{Name: corev1.ResourceName(name)}
+				health := corev1.ResourceStatus{Name: corev1.ResourceName(name)}
 				for _, id := range sortedKeys(all[name]) {
-					one.Resources = append(one.Resources,
-						corev1.ResourceHealth{ResourceID: corev1.ResourceID(id), Health: corev1.ResourceHealthStatus(all[name][id])})
+					health.Resources = append(health.Resources,
+						corev1.ResourceHealth{
+							ResourceID: corev1.ResourceID(id),
+							Health:     corev1.ResourceHealthStatus(all[name][id]),
+						})
 				}
-				c.AllocatedResourcesStatus = append(c.AllocatedResourcesStatus, one)
+				c.AllocatedResourcesStatus = append(c.AllocatedResourcesStatus, health)
 			}
 		}
 	}

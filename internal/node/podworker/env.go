@@ -1,19 +1,13 @@
 package podworker
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
-	"math"
-	"net/netip"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
-
-	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // maxArguments limits the total size in bytes of a container's environment and arguments. With
@@ -36,14 +30,16 @@ func newEnvironment() *environment {
 
 // grow adds n bytes to the total size. what names the variable or argument in the error.
 func (e *environment) grow(what string, n int) error {
-	if e.size += n; e.size > maxArguments {
+	e.size += n
+	if e.size > maxArguments {
 		return tooLong(what)
 	}
 	return nil
 }
 
 func tooLong(what string) error {
-	return fmt.Errorf("%s makes the container's environment and arguments longer than %d bytes", what, maxArguments)
+	return fmt.Errorf("%s makes the container's environment and arguments longer than %d bytes",
+		what, maxArguments)
 }
 
 // base sets a variable that the program gets but $(NAME) cannot refer to.
@@ -123,15 +119,20 @@ func (e *environment) expandAll(field string, texts []string) ([]string, error) 
 	return out, nil
 }
 
-// environment returns the container's variables from the host name, the image, the services, envFrom and env, in
-// this order; later ones override earlier ones.
-func (w *Worker) environment(spec *corev1.Container, image []string) (*environment, error) {
+// envSources has the sources of the variables in one version of a pod.
+type envSources struct {
+	pod         *corev1.Pod
+	hostname    string
+	cluster     Cluster
+	downward    downwardAPI
+	volumePaths map[string]string
+}
+
+// environment returns the container's variables from the host name, the image, the services, envFrom and
+// env, in this order; later ones override earlier ones.
+func (s envSources) environment(spec *corev1.Container, image []string) (*environment, error) {
 	e := newEnvironment()
-	host, err := w.hostname()
-	if err != nil {
-		return nil, err
-	}
-	if err := e.base("HOSTNAME", host); err != nil {
+	if err := e.base("HOSTNAME", s.hostname); err != nil {
 		return nil, err
 	}
 	for _, kv := range image {
@@ -141,13 +142,13 @@ func (w *Worker) environment(spec *corev1.Container, image []string) (*environme
 			}
 		}
 	}
-	for _, v := range w.node.Cluster.ServiceEnv(w.pod) {
+	for _, v := range s.cluster.ServiceEnv(s.pod) {
 		if err := e.set(v.Name, v.Value); err != nil {
 			return nil, err
 		}
 	}
 	for _, from := range spec.EnvFrom {
-		values, err := w.envFrom(from)
+		values, err := s.envFrom(from)
 		if err != nil {
 			return nil, err
 		}
@@ -158,7 +159,7 @@ func (w *Worker) environment(spec *corev1.Container, image []string) (*environme
 		}
 	}
 	for _, v := range spec.Env {
-		value, ok, err := w.variable(spec, v, e)
+		value, ok, err := s.variable(spec, v, e)
 		if err == nil && ok {
 			err = e.set(v.Name, value)
 		}
@@ -167,18 +168,18 @@ func (w *Worker) environment(spec *corev1.Container, image []string) (*environme
 		}
 	}
 	if _, ok := e.values["PATH"]; !ok {
-		err = e.base("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+		return e, e.base("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
 	}
-	return e, err
+	return e, nil
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-func (w *Worker) envFrom(from corev1.EnvFromSource) (map[string]string, error) {
+func (s envSources) envFrom(from corev1.EnvFromSource) (map[string]string, error) {
 	out := map[string]string{}
 	switch {
 	case from.ConfigMapRef != nil:
-		cm, ok := w.node.Cluster.ConfigMap(w.pod.Namespace, from.ConfigMapRef.Name)
+		cm, ok := s.cluster.ConfigMap(s.pod.Namespace, from.ConfigMapRef.Name)
 		if !ok && !ptr.Deref(from.ConfigMapRef.Optional, false) {
 			return nil, fmt.Errorf("configmap %q not found", from.ConfigMapRef.Name)
 		}
@@ -186,12 +187,12 @@ func (w *Worker) envFrom(from corev1.EnvFromSource) (map[string]string, error) {
 			out = cm.Data
 		}
 	case from.SecretRef != nil:
-		s, ok := w.node.Cluster.Secret(w.pod.Namespace, from.SecretRef.Name)
+		secret, ok := s.cluster.Secret(s.pod.Namespace, from.SecretRef.Name)
 		if !ok && !ptr.Deref(from.SecretRef.Optional, false) {
 			return nil, fmt.Errorf("secret %q not found", from.SecretRef.Name)
 		}
 		if ok {
-			for k, v := range s.Data {
+			for k, v := range secret.Data {
 				out[k] = string(v)
 			}
 		}
@@ -200,40 +201,44 @@ func (w *Worker) envFrom(from corev1.EnvFromSource) (map[string]string, error) {
 }
 
 // variable returns the value of one entry of env; ok is false if an optional source is missing.
-func (w *Worker) variable(spec *corev1.Container, v corev1.EnvVar, known *environment) (string, bool, error) {
+func (s envSources) variable(
+	spec *corev1.Container, v corev1.EnvVar, known *environment,
+) (string, bool, error) {
 	from := v.ValueFrom
 	switch {
 	case from == nil:
 		value, err := known.expand(fmt.Sprintf("env %q", v.Name), v.Value)
 		return value, true, err
 	case from.FieldRef != nil:
-		value, err := w.field(from.FieldRef.FieldPath)
+		value, err := s.downward.field(from.FieldRef.FieldPath)
 		return value, true, err
 	case from.ResourceFieldRef != nil:
-		value, err := w.resource(spec, from.ResourceFieldRef)
+		value, err := s.downward.resource(spec, from.ResourceFieldRef)
 		return value, true, err
 	case from.FileKeyRef != nil:
-		return w.fileVariable(from.FileKeyRef, known)
+		return s.fileVariable(from.FileKeyRef, known)
 	case from.ConfigMapKeyRef != nil:
 		r := from.ConfigMapKeyRef
-		cm, ok := w.node.Cluster.ConfigMap(w.pod.Namespace, r.Name)
+		cm, ok := s.cluster.ConfigMap(s.pod.Namespace, r.Name)
 		if !ok {
 			return "", false, unless(r.Optional, fmt.Errorf("configmap %q not found", r.Name))
 		}
 		value, ok := cm.Data[r.Key]
 		if !ok {
-			return "", false, unless(r.Optional, fmt.Errorf("couldn't find key %s in ConfigMap %s/%s", r.Key, w.pod.Namespace, r.Name))
+			return "", false, unless(r.Optional,
+				fmt.Errorf("couldn't find key %s in ConfigMap %s/%s", r.Key, s.pod.Namespace, r.Name))
 		}
 		return value, true, nil
 	case from.SecretKeyRef != nil:
 		r := from.SecretKeyRef
-		s, ok := w.node.Cluster.Secret(w.pod.Namespace, r.Name)
+		secret, ok := s.cluster.Secret(s.pod.Namespace, r.Name)
 		if !ok {
 			return "", false, unless(r.Optional, fmt.Errorf("secret %q not found", r.Name))
 		}
-		value, ok := s.Data[r.Key]
+		value, ok := secret.Data[r.Key]
 		if !ok {
-			return "", false, unless(r.Optional, fmt.Errorf("couldn't find key %s in Secret %s/%s", r.Key, w.pod.Namespace, r.Name))
+			return "", false, unless(r.Optional,
+				fmt.Errorf("couldn't find key %s in Secret %s/%s", r.Key, s.pod.Namespace, r.Name))
 		}
 		return string(value), true, nil
 	}
@@ -245,112 +250,4 @@ func unless(optional *bool, err error) error {
 		return nil
 	}
 	return err
-}
-
-// field returns a field of the pod for the downward API.
-func (w *Worker) field(path string) (string, error) {
-	p := w.pod
-	if key, ok := subscript(path, "metadata.labels"); ok {
-		return p.Labels[key], nil
-	}
-	if key, ok := subscript(path, "metadata.annotations"); ok {
-		return p.Annotations[key], nil
-	}
-	switch path {
-	case "metadata.name":
-		return p.Name, nil
-	case "metadata.namespace":
-		return p.Namespace, nil
-	case "metadata.uid":
-		return string(p.UID), nil
-	case "metadata.labels":
-		return pairs(p.Labels), nil
-	case "metadata.annotations":
-		return pairs(p.Annotations), nil
-	case "spec.nodeName":
-		return p.Spec.NodeName, nil
-	case "spec.serviceAccountName":
-		return p.Spec.ServiceAccountName, nil
-	case "status.podIPs":
-		return cmp.Or(commaList(w.state.addresses), w.address()), nil
-	case "status.podIP":
-		return w.address(), nil
-	case "status.hostIPs":
-		return commaList(w.node.Addresses), nil
-	case "status.hostIP":
-		if len(w.node.Addresses) > 0 {
-			return w.node.Addresses[0].String(), nil
-		}
-		return "", nil
-	}
-	return "", fmt.Errorf("unsupported fieldPath: %v", path)
-}
-
-// subscript returns KEY of a path such as metadata.labels['KEY'].
-func subscript(path, field string) (string, bool) {
-	rest, ok := strings.CutPrefix(path, field+"['")
-	if !ok {
-		return "", false
-	}
-	return strings.CutSuffix(rest, "']")
-}
-
-// pairs formats a map as in the files of the downward API.
-func pairs(m map[string]string) string {
-	var lines []string
-	for _, k := range sortedKeys(m) {
-		lines = append(lines, fmt.Sprintf("%s=%q", k, m[k]))
-	}
-	return strings.Join(lines, "\n")
-}
-
-// resource returns a request or limit for the downward API in units of its divisor, rounded up. A
-// limit that is not set defaults to that of the pod, or else to what the node can allocate.
-func (w *Worker) resource(spec *corev1.Container, ref *corev1.ResourceFieldSelector) (string, error) {
-	if ref.ContainerName != "" {
-		spec = w.spec(ref.ContainerName)
-	}
-	list, name, ok := strings.Cut(ref.Resource, ".")
-	if !ok || list != "limits" && list != "requests" {
-		return "", fmt.Errorf("unsupported container resource: %v", ref.Resource)
-	}
-	from := spec.Resources.Limits
-	if list == "requests" {
-		from = spec.Resources.Requests
-	}
-	q := from[corev1.ResourceName(name)]
-	if q.IsZero() && list == "limits" {
-		var err error
-		if q, err = w.defaultLimit(corev1.ResourceName(name)); err != nil {
-			return "", err
-		}
-	}
-	divisor := ref.Divisor
-	if divisor.IsZero() {
-		divisor = resource.MustParse("1")
-	}
-	if name == "cpu" {
-		return fmt.Sprint(int64(math.Ceil(float64(q.MilliValue()) / float64(divisor.MilliValue())))), nil
-	}
-	return fmt.Sprint(int64(math.Ceil(float64(q.Value()) / float64(divisor.Value())))), nil
-}
-
-func (w *Worker) defaultLimit(name corev1.ResourceName) (resource.Quantity, error) {
-	if q := effective(corev1.ResourceRequirements{}, w.pod.Spec.Resources).Limits[name]; !q.IsZero() || podspec.PageSize(name) > 0 {
-		return q, nil
-	}
-	if self := w.node.Cluster.Self(); self != nil {
-		if q, ok := self.Status.Allocatable[name]; ok {
-			return q, nil
-		}
-	}
-	return resource.Quantity{}, fmt.Errorf("limits.%s: the node has not reported its allocatable resources yet", name)
-}
-
-func commaList(addresses []netip.Addr) string {
-	texts := make([]string, len(addresses))
-	for i, a := range addresses {
-		texts[i] = a.String()
-	}
-	return strings.Join(texts, ",")
 }

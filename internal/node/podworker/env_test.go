@@ -3,6 +3,7 @@ package podworker
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -68,7 +69,7 @@ func FuzzExpand(f *testing.F) {
 func TestExpansionsAreBounded(t *testing.T) {
 	big := strings.Repeat("x", 1<<20)
 	w, cl := lone(t, podOf(corev1.RestartPolicyAlways))
-	w.state.volumes = map[string]string{"v": t.TempDir()}
+	w.volumes.setPaths(map[string]string{"v": t.TempDir()})
 	cl.maps["demo/big"] = &corev1.ConfigMap{Data: map[string]string{"k": big}}
 	var doubling, from []corev1.EnvVar
 	doubling = append(doubling, corev1.EnvVar{Name: "A0", Value: "0123456789"})
@@ -95,7 +96,7 @@ func TestExpansionsAreBounded(t *testing.T) {
 	} {
 		c.Name = "c"
 		img := images.Image{Config: images.ContainerConfig{Cmd: []string{"run"}}}
-		_, err := w.containerConfig(t.Context(), &c, &container{name: "c", image: &img})
+		_, err := w.starter.configs.container(t.Context(), w.record, &c, &container{name: "c", image: &img})
 		if err == nil || !strings.Contains(err.Error(), names) {
 			t.Errorf("want an error that names %s, got %v", names, err)
 		}
@@ -124,7 +125,8 @@ func TestFilesOfVolumesAreBounded(t *testing.T) {
 		mountAll(pod)
 		w, cl := lone(t, pod)
 		cl.maps["demo/big"] = &corev1.ConfigMap{Data: map[string]string{"k": strings.Repeat("x", 1<<20)}}
-		if err := w.makeVolumes(t.Context()); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q : the pod's", name)) {
+		err := w.volumes.apply(t.Context(), w.record)
+		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q : the pod's", name)) {
 			t.Errorf("want an error that names volume %s, got %v", name, err)
 		}
 	}
@@ -139,10 +141,20 @@ func lone(t *testing.T, p *corev1.Pod) (*Worker, *fakeCluster) {
 		Name: "n1", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Dir: filepath.Join(dir, "pods"),
 		LogDir:  filepath.Join(dir, "logs"),
 		Cluster: cl, Volumes: fakeVolumes{dir}, Event: func(*corev1.Pod, string, string, string) {},
+		Log: slog.New(slog.DiscardHandler),
 	}
 	w := New(n, p, nil)
-	w.state.addresses = []netip.Addr{netip.MustParseAddr("10.244.0.7")}
+	w.record.state.addresses = []netip.Addr{netip.MustParseAddr("10.244.0.7")}
 	return w, cl
+}
+
+func sourcesOf(t *testing.T, w *Worker) envSources {
+	t.Helper()
+	sources, err := w.starter.configs.envSources(w.record)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return sources
 }
 
 func TestEnvironment(t *testing.T) {
@@ -229,8 +241,10 @@ func TestEnvironment(t *testing.T) {
 			`! env "A": unsupported valueFrom source`},
 	}
 	p := podOf(corev1.RestartPolicyAlways, c)
-	p.Labels, p.Annotations = map[string]string{"app.kubernetes.io/x": "l"}, map[string]string{"y": "n"}
-	p.Spec.NodeName, p.Spec.ServiceAccountName = "n1", "sa"
+	p.Labels = map[string]string{"app.kubernetes.io/x": "l"}
+	p.Annotations = map[string]string{"y": "n"}
+	p.Spec.NodeName = "n1"
+	p.Spec.ServiceAccountName = "sa"
 	w, cl := lone(t, p)
 	cl.env = []corev1.EnvVar{{Name: "WEB_SERVICE_HOST", Value: "10.96.0.5"}}
 	cl.maps["demo/cm"] = &corev1.ConfigMap{Data: map[string]string{"k": "v", "z": "w"}}
@@ -239,8 +253,9 @@ func TestEnvironment(t *testing.T) {
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			c.Env, c.EnvFrom = tt.env, tt.from
-			e, err := w.environment(&c, []string{"IMG=i", "odd", "=x"})
+			c.Env = tt.env
+			c.EnvFrom = tt.from
+			e, err := sourcesOf(t, w).environment(&c, []string{"IMG=i", "odd", "=x"})
 			if err != nil {
 				if "! "+err.Error() != tt.want {
 					t.Errorf("error %v, want %q", err, tt.want)
@@ -253,8 +268,9 @@ func TestEnvironment(t *testing.T) {
 			}
 		})
 	}
-	c.Env, c.EnvFrom = nil, nil
-	if e, err := w.environment(&c, []string{"PATH=/mine"}); err != nil || !slices.Contains(e.list(), "PATH=/mine") {
+	c.Env = nil
+	c.EnvFrom = nil
+	if e, err := sourcesOf(t, w).environment(&c, []string{"PATH=/mine"}); err != nil || !slices.Contains(e.list(), "PATH=/mine") {
 		t.Errorf("%v, %v: the image's PATH is lost", e, err)
 	}
 }
@@ -266,7 +282,8 @@ func TestPairs(t *testing.T) {
 }
 
 func TestHostnames(t *testing.T) {
-	yes, other := true, "over.ride"
+	yes := true
+	other := "over.ride"
 	long := strings.Repeat("a", 62) + "-b"
 	tests := []struct {
 		name   string
@@ -276,19 +293,27 @@ func TestHostnames(t *testing.T) {
 		{"name", func(*corev1.Pod) {}, "p"},
 		{"cut", func(p *corev1.Pod) { p.Name = long }, strings.Repeat("a", 62)},
 		{"hostname", func(p *corev1.Pod) { p.Spec.Hostname = "h" }, "h"},
-		{"override", func(p *corev1.Pod) { p.Spec.Hostname, p.Spec.HostnameOverride = "h", &other }, "over.ride"},
+		{"override", func(p *corev1.Pod) {
+			p.Spec.Hostname = "h"
+			p.Spec.HostnameOverride = &other
+		}, "over.ride"},
 		{"host network", func(p *corev1.Pod) { p.Spec.HostNetwork = true }, "n1"},
-		{"FQDN", func(p *corev1.Pod) { p.Spec.SetHostnameAsFQDN, p.Spec.Subdomain = &yes, "sub" }, "p.sub.demo.svc.cluster.local"},
+		{"FQDN", func(p *corev1.Pod) {
+			p.Spec.SetHostnameAsFQDN = &yes
+			p.Spec.Subdomain = "sub"
+		}, "p.sub.demo.svc.cluster.local"},
 		{"FQDN without subdomain", func(p *corev1.Pod) { p.Spec.SetHostnameAsFQDN = &yes }, "p"},
 		{"FQDN too long", func(p *corev1.Pod) {
-			p.Name, p.Spec.SetHostnameAsFQDN, p.Spec.Subdomain = strings.Repeat("a", 60), &yes, "sub"
+			p.Name = strings.Repeat("a", 60)
+			p.Spec.SetHostnameAsFQDN = &yes
+			p.Spec.Subdomain = "sub"
 		}, "! failed to construct FQDN"},
 	}
 	for _, tt := range tests {
 		p := podOf(corev1.RestartPolicyAlways)
 		tt.change(p)
 		w, _ := lone(t, p)
-		got, err := w.hostname()
+		got, err := w.sandbox.configs.hostname(p)
 		if err != nil {
 			got = "! " + err.Error()
 		}
@@ -327,18 +352,19 @@ func TestTerminationMessage(t *testing.T) {
 		{"log of a success", "", &fallback, 0, ""},
 	}
 	for _, tt := range tests {
-		if err := os.MkdirAll(filepath.Dir(w.terminationFile("a-0")), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Dir(w.files.terminationFile("a-0")), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(w.terminationFile("a-0"), []byte(tt.file), 0o600); err != nil {
+		if err := os.WriteFile(w.files.terminationFile("a-0"), []byte(tt.file), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		r := &run{Container: runtime.Container{ID: "a-0", ExitCode: tt.code, LogPath: log}}
-		if got := w.terminationMessage(tt.spec, r); got != tt.want {
+		if got := w.files.terminationMessage(tt.spec, r); got != tt.want {
 			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
 		}
 	}
-	if got := w.terminationMessage(&fallback, &run{Container: runtime.Container{ID: "b-0", ExitCode: 1, LogPath: "/none"}}); got != "" {
+	withoutLog := &run{Container: runtime.Container{ID: "b-0", ExitCode: 1, LogPath: "/none"}}
+	if got := w.files.terminationMessage(&fallback, withoutLog); got != "" {
 		t.Errorf("a missing log returned %q", got)
 	}
 	if got := lastWords([]byte(strings.Repeat("2026-01-02T03:04:05Z stderr F "+strings.Repeat("ä", 100)+"\n", 50))); len(got) > 2051 {
@@ -347,7 +373,8 @@ func TestTerminationMessage(t *testing.T) {
 }
 
 func TestVolumeTranslation(t *testing.T) {
-	mode, yes := int32(0o400), true
+	mode := int32(0o400)
+	yes := true
 	ref := corev1.LocalObjectReference{Name: "cm"}
 	tests := []struct {
 		name string
@@ -402,7 +429,7 @@ func TestVolumeTranslation(t *testing.T) {
 	cl.maps["demo/cm"] = &corev1.ConfigMap{Data: map[string]string{"k": "v"}, BinaryData: map[string][]byte{"b": {0}}}
 	cl.secrets["demo/s"] = &corev1.Secret{Data: map[string][]byte{"k": []byte("hush")}}
 	for _, tt := range tests {
-		v, err := w.volume(t.Context(), &corev1.Volume{Name: "v", VolumeSource: tt.src})
+		v, err := w.volumes.translator(w.record).volume(t.Context(), &corev1.Volume{Name: "v", VolumeSource: tt.src})
 		if tt.fail == "" && (err != nil || v.Empty == nil && v.Host == nil && v.Files == nil && v.Persistent == nil) ||
 			tt.fail != "" && (err == nil || !strings.Contains(err.Error(), tt.fail)) {
 			t.Errorf("%s: %+v, %v; want %q", tt.name, v, err, tt.fail)
@@ -412,7 +439,9 @@ func TestVolumeTranslation(t *testing.T) {
 
 // TestTokenFile: the token file belongs to the user that the pod's programs run as.
 func TestTokenFile(t *testing.T) {
-	user, other, group := int64(1000), int64(1001), int64(2000)
+	user := int64(1000)
+	other := int64(1001)
+	group := int64(2000)
 	as := func(u *int64) corev1.Container {
 		c := con("a")
 		if u != nil {
@@ -441,14 +470,14 @@ func TestTokenFile(t *testing.T) {
 		pod := podOf(corev1.RestartPolicyAlways, tt.list...)
 		pod.Spec.SecurityContext = tt.pod
 		w, _ := lone(t, pod)
-		w.node.Token = func(_ context.Context, p *corev1.Pod, src *corev1.ServiceAccountTokenProjection) (string, error) {
+		w.volumes.token = func(_ context.Context, p *corev1.Pod, src *corev1.ServiceAccountTokenProjection) (string, error) {
 			if p.UID != pod.UID || src.Audience != "vault" {
 				t.Errorf("%s: asked for %s, %v", name, p.UID, src)
 			}
 			return "T", nil
 		}
 		mode := int32(0o444)
-		v, err := w.volume(t.Context(), &corev1.Volume{Name: "v",
+		v, err := w.volumes.translator(w.record).volume(t.Context(), &corev1.Volume{Name: "v",
 			VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
 				DefaultMode: &mode,
 				Sources: []corev1.VolumeProjection{{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token",

@@ -15,18 +15,22 @@ import (
 const (
 	// maxEnvFile limits the size of a file with variables.
 	maxEnvFile = 1 << 20
-	// maxEnvRead limits the bytes that are read for one container. Each variable reads its file, and a spec can have thousands.
+	// maxEnvRead limits the bytes that are read for one container. Each variable reads its file, and a spec
+	// can have thousands.
 	maxEnvRead = 64 << 20
 )
 
 // fileVariable returns a value from a file in an emptyDir; ok is false if an optional file or key is missing.
-func (w *Worker) fileVariable(r *corev1.FileKeySelector, e *environment) (value string, ok bool, err error) {
-	dir, known := w.state.volumes[r.VolumeName]
+func (s envSources) fileVariable(
+	r *corev1.FileKeySelector, e *environment,
+) (value string, ok bool, err error) {
+	dir, known := s.volumePaths[r.VolumeName]
 	if !known {
 		return "", false, fmt.Errorf("fileKeyRef: volume %q not found", r.VolumeName)
 	}
 	text, err := readInside(dir, r.Path)
-	if e.read += len(text); e.read > maxEnvRead {
+	e.read += len(text)
+	if e.read > maxEnvRead {
 		err = fmt.Errorf("the container's variables would read more than %d bytes in total; use smaller files", maxEnvRead)
 	}
 	if err == nil {
@@ -38,13 +42,14 @@ func (w *Worker) fileVariable(r *corev1.FileKeySelector, e *environment) (value 
 		err = unless(r.Optional, err)
 	}
 	if err != nil {
-		return "", false, fmt.Errorf("fileKeyRef: key %q of %s in volume %q: %w", r.Key, r.Path, r.VolumeName, err)
+		return "", false, fmt.Errorf("fileKeyRef: key %q of %s in volume %q: %w",
+			r.Key, r.Path, r.VolumeName, err)
 	}
 	return strings.Clone(value), ok, nil // a substring would keep the whole file in memory
 }
 
-// readInside reads a file that a container has written in dir. Links cannot lead out of dir. Only a regular file is opened: a pipe
-// would block, and a device file would give access to any device of the node.
+// readInside reads a file that a container has written in dir. Links cannot lead out of dir. Only a regular
+// file is opened: a pipe would block, and a device file would give access to any device of the node.
 func readInside(dir, name string) (string, error) {
 	root, err := os.Open(dir)
 	if err != nil {
@@ -52,7 +57,8 @@ func readInside(dir, name string) (string, error) {
 	}
 	defer root.Close()
 	fd, err := unix.Openat2(int(root.Fd()), name, &unix.OpenHow{
-		Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS | unix.RESOLVE_NO_XDEV,
+		Flags:   unix.O_PATH | unix.O_CLOEXEC,
+		Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS | unix.RESOLVE_NO_XDEV,
 	})
 	if err != nil {
 		return "", err
@@ -65,7 +71,8 @@ func readInside(dir, name string) (string, error) {
 	if st.Mode&unix.S_IFMT != unix.S_IFREG || st.Size > maxEnvFile {
 		return "", fmt.Errorf("must be a regular file of at most %d bytes", maxEnvFile)
 	}
-	f, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_RDONLY|unix.O_NONBLOCK, 0) // a lease must not block either
+	// A lease must not block either.
+	f, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return "", err
 	}
@@ -74,11 +81,12 @@ func readInside(dir, name string) (string, error) {
 	return string(b), err
 }
 
-// envValue returns the first value of key in a text of assignments such as KEY='value'. Errors quote nothing, since values may be
-// secret.
+// envValue returns the first value of key in a text of assignments such as KEY='value'. Errors quote
+// nothing, since values may be secret.
 func envValue(text, key string) (value string, ok bool, _ error) {
 	for rest := text; ; {
-		if rest = strings.TrimLeft(rest, " \t\r\n"); rest == "" {
+		rest = strings.TrimLeft(rest, " \t\r\n")
+		if rest == "" {
 			return "", false, nil
 		}
 		start := len(text) - len(rest)
@@ -97,10 +105,12 @@ func envValue(text, key string) (value string, ok bool, _ error) {
 			after = strings.TrimSpace(after)
 			valid = valid && (after == "" || after[0] == '#')
 		default: // as in a shell, a blank after = assigns nothing
-			value, valid = "", after != strings.TrimLeft(after, " \t")
+			value = ""
+			valid = after != strings.TrimLeft(after, " \t")
 		}
 		if !valid {
-			return "", false, fmt.Errorf("line %d must have the form KEY='value'", strings.Count(text[:start], "\n")+1)
+			return "", false, fmt.Errorf("line %d must have the form KEY='value'",
+				strings.Count(text[:start], "\n")+1)
 		}
 		if name == key {
 			return value, true, nil

@@ -36,14 +36,14 @@ func isEphemeral(pod *corev1.Pod, name string) bool {
 	return false
 }
 
-// join makes an ephemeral container share the process namespace of its target.
-func (w *Worker) join(spec *corev1.Container, cfg *runtime.ContainerConfig) error {
-	for i := range w.pod.Spec.EphemeralContainers {
-		e := &w.pod.Spec.EphemeralContainers[i]
+// joinTarget makes an ephemeral container share the process namespace of its target.
+func joinTarget(p *podRecord, spec *corev1.Container, cfg *runtime.ContainerConfig) error {
+	for i := range p.pod.Spec.EphemeralContainers {
+		e := &p.pod.Spec.EphemeralContainers[i]
 		if e.Name != spec.Name || e.TargetContainerName == "" {
 			continue
 		}
-		c := w.state.containers[e.TargetContainerName]
+		c := p.state.containers[e.TargetContainerName]
 		if c == nil || !c.current.running() {
 			return fmt.Errorf("unable to find target container %q", e.TargetContainerName)
 		}

@@ -27,26 +27,34 @@ const (
 	probeAgent = "kube-probe/1.37"
 )
 
+// hookRunner runs the lifecycle hooks of containers.
+type hookRunner struct {
+	runtime runtime.Runtime
+	tasks   *tasks
+}
+
 // postStart runs the postStart hook, if there is one, in the background. The container counts as
 // started only after the hook has ended. If the hook fails, the container is stopped, and
 // restarted according to its policy.
-func (w *Worker) postStart(ctx context.Context, spec *corev1.Container, c *container) {
+func (r hookRunner) postStart(ctx context.Context, p *podRecord, spec *corev1.Container, c *container) {
 	if spec.Lifecycle == nil || spec.Lifecycle.PostStart == nil {
 		return
 	}
-	id, run := c.current.ID, w.hook(spec.Lifecycle.PostStart, spec, c.current.ID)
+	id := c.current.ID
+	run := r.hook(p, spec.Lifecycle.PostStart, spec, id)
 	c.hooking = true
-	w.background(ctx, func(ctx context.Context) func(*Worker) {
+	r.tasks.background(ctx, func(ctx context.Context) func() {
 		ctx, cancel := context.WithTimeout(ctx, hookTimeout)
 		defer cancel()
 		err := run(ctx)
-		return func(w *Worker) {
+		return func() {
 			if c.current == nil || c.current.ID != id || !c.current.running() {
 				return
 			}
 			c.hooking = false
 			if err != nil {
-				w.event(corev1.EventTypeWarning, "FailedPostStartHook", fmt.Sprintf("PostStartHook failed: %v", err))
+				p.event(corev1.EventTypeWarning, "FailedPostStartHook",
+					fmt.Sprintf("PostStartHook failed: %v", err))
 				c.kill = &kill{message: "FailedPostStartHook"}
 			}
 		}
@@ -55,18 +63,19 @@ func (w *Worker) postStart(ctx context.Context, spec *corev1.Container, c *conta
 
 // preStop returns the preStop hook of a running container, or nil. The hook must end within the
 // grace period.
-func (w *Worker) preStop(c *container) func(ctx context.Context, grace time.Duration) {
-	spec := w.spec(c.name)
+func (r hookRunner) preStop(p *podRecord, c *container) func(ctx context.Context, grace time.Duration) {
+	spec := p.spec(c.name)
 	if spec.Lifecycle == nil || spec.Lifecycle.PreStop == nil {
 		return nil
 	}
-	run, ended := w.hook(spec.Lifecycle.PreStop, spec, c.current.ID), c.current.end()
+	run := r.hook(p, spec.Lifecycle.PreStop, spec, c.current.ID)
+	ended := c.current.end()
 	return func(parent context.Context, grace time.Duration) {
 		ctx, cancel := context.WithTimeout(parent, grace)
 		defer cancel()
 		gone := make(chan struct{})
 		defer close(gone)
-		w.group.Go(func() { // a container that has ended needs no hook
+		r.tasks.group.Go(func() { // a container that has ended needs no hook
 			select {
 			case <-ended:
 				cancel()
@@ -77,18 +86,20 @@ func (w *Worker) preStop(c *container) func(ctx context.Context, grace time.Dura
 		if err == nil || errors.Is(err, runtime.ErrNotRunning) || errors.Is(err, context.Canceled) {
 			return
 		}
-		w.send(parent, func(w *Worker) {
-			w.event(corev1.EventTypeWarning, "FailedPreStopHook", fmt.Sprintf("PreStopHook failed: %v", err))
+		r.tasks.send(parent, func() {
+			p.event(corev1.EventTypeWarning, "FailedPreStopHook", fmt.Sprintf("PreStopHook failed: %v", err))
 		})
 	}
 }
 
-// hook returns a function that runs a hook; it reads nothing of the worker that may change.
-func (w *Worker) hook(h *corev1.LifecycleHandler, spec *corev1.Container, id string) func(context.Context) error {
-	address := w.address()
+// hook returns a function that runs a hook; it reads nothing of the record.
+func (r hookRunner) hook(
+	p *podRecord, h *corev1.LifecycleHandler, spec *corev1.Container, id string,
+) func(context.Context) error {
+	address := p.address()
 	switch {
 	case h.Exec != nil:
-		run := w.command(id, h.Exec.Command, maxHookOutput)
+		run := command(r.runtime, p.uid(), id, h.Exec.Command, maxHookOutput)
 		return func(ctx context.Context) error {
 			code, text, err := run(ctx)
 			if err == nil && code != 0 {
@@ -119,11 +130,13 @@ func (w *Worker) hook(h *corev1.LifecycleHandler, spec *corev1.Container, id str
 
 // command returns a function that runs a command in a container and returns the beginning of its
 // output.
-func (w *Worker) command(id string, args []string, limit int) func(context.Context) (int, string, error) {
-	pod, rt := string(w.pod.UID), w.node.Runtime
+func command(
+	rt runtime.Runtime, pod, id string, args []string, limit int,
+) func(context.Context) (int, string, error) {
 	return func(ctx context.Context) (int, string, error) {
 		out := &head{limit: limit}
-		code, err := rt.Exec(ctx, pod, id, runtime.ExecConfig{Args: args}, runtime.Streams{Stdout: out, Stderr: out})
+		streams := runtime.Streams{Stdout: out, Stderr: out}
+		code, err := rt.Exec(ctx, pod, id, runtime.ExecConfig{Args: args}, streams)
 		return code, out.String(), err
 	}
 }
@@ -134,13 +147,20 @@ func httpTarget(h *corev1.HTTPGetAction, spec *corev1.Container, host, agent str
 	if err != nil {
 		return probes.HTTP{}, err
 	}
-	out := probes.HTTP{Scheme: "http", Host: h.Host, Port: port, Path: h.Path, Header: http.Header{}, Agent: agent}
+	out := probes.HTTP{
+		Scheme: "http",
+		Host:   h.Host,
+		Port:   port,
+		Path:   h.Path,
+		Header: http.Header{},
+		Agent:  agent,
+	}
 	out.Host = cmp.Or(out.Host, host)
 	if h.Scheme == corev1.URISchemeHTTPS {
 		out.Scheme = "https"
 	}
-	for _, one := range h.HTTPHeaders {
-		out.Header.Add(one.Name, one.Value)
+	for _, header := range h.HTTPHeaders {
+		out.Header.Add(header.Name, header.Value)
 	}
 	return out, nil
 }

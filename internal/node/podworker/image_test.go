@@ -15,11 +15,13 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
-// puller returns a pod with the image app.
-func puller(name string, policy corev1.PullPolicy, secrets ...string) *corev1.Pod {
+// pullingPod returns a pod with the image app.
+func pullingPod(name string, policy corev1.PullPolicy, secrets ...string) *corev1.Pod {
 	p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-	p.Name, p.UID = name, types.UID("uid-"+name)
-	p.Spec.Containers[0].Image, p.Spec.Containers[0].ImagePullPolicy = "app", policy
+	p.Name = name
+	p.UID = types.UID("uid-" + name)
+	p.Spec.Containers[0].Image = "app"
+	p.Spec.Containers[0].ImagePullPolicy = policy
 	for _, s := range secrets {
 		p.Spec.ImagePullSecrets = append(p.Spec.ImagePullSecrets, corev1.LocalObjectReference{Name: s})
 	}
@@ -38,7 +40,8 @@ func (b *bed) pullSecret(key, uid, password string) {
 func (b *bed) runs(what string, p *corev1.Pod, want string) {
 	b.t.Helper()
 	time.Sleep(30 * time.Second)
-	st, got := b.status(p).ContainerStatuses[0], ""
+	st := b.status(p).ContainerStatuses[0]
+	got := ""
 	if st.State.Running != nil {
 		got = st.ImageID
 	}
@@ -50,14 +53,18 @@ func (b *bed) runs(what string, p *corev1.Pod, want string) {
 func TestBootNeedsNoRegistry(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		b.pullSecret("demo/login", "s1", "pass")
-		first, second := puller("first", corev1.PullAlways, "login"), puller("second", corev1.PullAlways, "login")
+		first := pullingPod("first", corev1.PullAlways, "login")
+		second := pullingPod("second", corev1.PullAlways, "login")
 		b.run(first)
 		b.runs("online", first, "app@sha256:1")
 		b.imgs.change(func() { b.imgs.version = "2" })
 		b.run(second)
 		b.runs("after the tag has moved", second, "app@sha256:12")
 
-		b.imgs.change(func() { b.imgs.fail, b.imgs.version = apierr.Unavailable("no route to host"), "3" })
+		b.imgs.change(func() {
+			b.imgs.fail = apierr.Unavailable("no route to host")
+			b.imgs.version = "3"
+		})
 		b.reboot(first)
 		b.runs("the same pod", first, "app@sha256:1")
 		if !b.had("as it ran on this machine before (app@sha256:1), is used because its registry cannot be reached: no route to host") {
@@ -71,13 +78,13 @@ func TestBootNeedsNoRegistry(t *testing.T) {
 			"namespace": {func(p *corev1.Pod) { p.Namespace = "other" }, ""},
 			"secrets":   {func(p *corev1.Pod) { p.Spec.ImagePullSecrets = nil }, ""},
 		} {
-			p := puller(what, corev1.PullAlways, "login")
+			p := pullingPod(what, corev1.PullAlways, "login")
 			tt.change(p)
 			b.run(p)
 			b.runs(what, p, tt.want)
 		}
 		b.pullSecret("demo/login", "s2", "guess")
-		heir := puller("heir", corev1.PullAlways, "login")
+		heir := pullingPod("heir", corev1.PullAlways, "login")
 		b.run(heir)
 		b.runs("another Secret of the same name", heir, "")
 
@@ -88,7 +95,8 @@ func TestBootNeedsNoRegistry(t *testing.T) {
 }
 
 func TestPrivateImageNeedsItsLogin(t *testing.T) {
-	down, refused := apierr.Unavailable("no route to host"), apierr.New(apierr.ErrUnauthorized, "denied")
+	down := apierr.Unavailable("no route to host")
+	refused := apierr.New(apierr.ErrUnauthorized, "denied")
 	for what, tt := range map[string]struct {
 		policy   corev1.PullPolicy
 		password string
@@ -105,9 +113,11 @@ func TestPrivateImageNeedsItsLogin(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			inBubble(t, func(b *bed) {
-				b.imgs.have["app"], b.imgs.private, b.imgs.fail = true, map[string]string{"app": "pass"}, tt.registry
+				b.imgs.have["app"] = true
+				b.imgs.private = map[string]string{"app": "pass"}
+				b.imgs.fail = tt.registry
 				b.pullSecret("demo/login", "s1", tt.password)
-				p := puller("p", tt.policy, "login")
+				p := pullingPod("p", tt.policy, "login")
 				b.run(p)
 				b.is(p, tt.want)
 				if tt.password == "pass" { // the pod starts again even if its Secret has changed
@@ -123,7 +133,7 @@ func TestPrivateImageNeedsItsLogin(t *testing.T) {
 func TestPullReportsProgress(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		b.imgs.takes = 2 * time.Hour
-		p := puller("p", corev1.PullAlways)
+		p := pullingPod("p", corev1.PullAlways)
 		b.run(p)
 		time.Sleep(time.Minute)
 		b.happened(`0s Normal Pulling: Pulling image "app"`,
@@ -138,7 +148,7 @@ func TestPullReportsProgress(t *testing.T) {
 
 func TestClusterSettingsEndTheBackOff(t *testing.T) {
 	inBubble(t, func(b *bed) {
-		p := puller("p", corev1.PullAlways)
+		p := pullingPod("p", corev1.PullAlways)
 		b.imgs.fail = apierr.Unavailable("unknown authority")
 		w := b.run(p)
 		time.Sleep(35 * time.Second)
@@ -154,10 +164,10 @@ func TestClusterSettingsEndTheBackOff(t *testing.T) {
 func TestImageConfiguration(t *testing.T) {
 	p := podOf(corev1.RestartPolicyAlways, corev1.Container{Name: "a", Image: "img"})
 	w, _ := lone(t, p)
-	w.state.containers["a"].image = &images.Image{Config: images.ContainerConfig{
+	w.record.state.containers["a"].image = &images.Image{Config: images.ContainerConfig{
 		Entrypoint: []string{""}, Cmd: []string{"run"}, Env: []string{"HOSTNAME=0.0.0.0"}, WorkingDir: "srv",
 	}}
-	cfg, err := w.containerConfig(t.Context(), &p.Spec.Containers[0], w.state.containers["a"])
+	cfg, err := w.starter.configs.container(t.Context(), w.record, &p.Spec.Containers[0], w.record.state.containers["a"])
 	if err != nil || !slices.Equal(cfg.Args, []string{"run"}) || !slices.Contains(cfg.Env, "HOSTNAME=0.0.0.0") || cfg.Cwd != "/srv" {
 		t.Errorf("got %q with %q in %q: %v", cfg.Args, cfg.Env, cfg.Cwd, err)
 	}

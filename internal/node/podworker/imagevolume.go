@@ -9,19 +9,22 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
-// An image volume gets its image the way a container does, so the state has a container for it that never runs. All
-// containers of the pod share the image, which stays the same as long as the sandbox exists.
+// An image volume gets its image the way a container does, so the state has a container for it that never
+// runs. All containers of the pod share the image, which stays the same as long as the sandbox exists.
 
-// imageVolumePrefix precedes the name of an image volume. The result names the volume's container in the state, and the
-// label with the image's ID on the containers that mount the volume. No container's name has a slash.
+// imageVolumePrefix precedes the name of an image volume. The result names the volume's container in the
+// state, and the label with the image's ID on the containers that mount the volume. No container's name has
+// a slash.
 const imageVolumePrefix = "volume/"
 
-// imageVolumeSpec returns the spec from which the image of a volume is pulled. It has no image for other names.
+// imageVolumeSpec returns the spec from which the image of a volume is pulled. It has no image for other
+// names.
 func imageVolumeSpec(pod *corev1.Pod, name string) *corev1.Container {
 	spec := &corev1.Container{Name: name}
 	if volume, ok := strings.CutPrefix(name, imageVolumePrefix); ok {
 		if source := imageSource(pod, volume); source != nil {
-			spec.Image, spec.ImagePullPolicy = source.Reference, source.PullPolicy
+			spec.Image = source.Reference
+			spec.ImagePullPolicy = source.PullPolicy
 		}
 	}
 	return spec
@@ -58,8 +61,10 @@ func (s *state) addImageVolumes(pod *corev1.Pod) {
 
 // imageVolume returns the state of an image volume, or nil for other volumes.
 func (s *state) imageVolume(name string) *container {
-	if i := slices.IndexFunc(s.imageVolumes, func(v *container) bool { return v.name == imageVolumePrefix+name }); i >= 0 {
-		return s.imageVolumes[i]
+	for _, v := range s.imageVolumes {
+		if v.name == imageVolumePrefix+name {
+			return v
+		}
 	}
 	return nil
 }
@@ -73,23 +78,29 @@ func (s *state) pullers() []*container {
 	return all
 }
 
-// nextPull returns the first of c and its image volumes that has no image yet. If all have their images, it returns c.
+// nextPull returns the first of c and its image volumes that has no image yet. If all have their images, it
+// returns c.
 func (c *container) nextPull() *container {
-	if i := slices.IndexFunc(c.imageVolumes, func(v *container) bool { return v.image == nil }); i >= 0 && c.image != nil {
-		return c.imageVolumes[i]
+	if c.image == nil {
+		return c
+	}
+	for _, v := range c.imageVolumes {
+		if v.image == nil {
+			return v
+		}
 	}
 	return c
 }
 
 // adoptImageVolumes gives the volumes the images that the containers of an earlier noded mounted.
-func (w *Worker) adoptImageVolumes(found *runtime.Sandbox) {
-	if !w.state.sandbox {
+func (l *puller) adoptImageVolumes(s *state, found *runtime.Sandbox) {
+	if !s.sandbox {
 		return
 	}
-	for _, v := range w.state.imageVolumes {
+	for _, v := range s.imageVolumes {
 		for _, c := range found.Containers {
 			if id := c.Labels[v.name]; id != "" {
-				if img, ok := w.node.Images.Lookup(id); ok {
+				if img, ok := l.images.Lookup(id); ok {
 					v.image = &img
 				}
 			}

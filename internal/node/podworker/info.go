@@ -23,21 +23,22 @@ type Info struct {
 	NetNS string
 }
 
-// Info returns the state of a container; if the name is empty, only the pod's fields are set. It waits for the
-// worker's current step, such as the start of another container, which can take long on a busy node.
+// Info returns the state of a container; if the name is empty, only the pod's fields are set. It waits for
+// the worker's current step, such as the start of another container, which can take long on a busy node.
 func (w *Worker) Info(ctx context.Context, container string) (Info, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
 	defer cancel()
 	got := make(chan *Info, 1)
-	w.send(ctx, func(w *Worker) { got <- w.info(container) })
+	w.tasks.send(ctx, func() { got <- w.record.info(container) })
 	gone := apierr.New(apierr.ErrNotFound, "the pod is no longer on this node")
 	select {
 	case info := <-got:
 		if info == nil {
-			return Info{}, apierr.New(apierr.ErrBadRequest, "container %s is not valid for this pod", container)
+			return Info{}, apierr.New(apierr.ErrBadRequest, "container %s is not valid for this pod",
+				container)
 		}
 		return *info, nil
-	case <-w.done:
+	case <-w.tasks.done:
 		return Info{}, gone
 	case <-ctx.Done():
 		return Info{}, fmt.Errorf("query the pod's worker: %w", ctx.Err())
@@ -45,22 +46,25 @@ func (w *Worker) Info(ctx context.Context, container string) (Info, error) {
 }
 
 // info returns nil if there is no such container.
-func (w *Worker) info(container string) *Info {
-	info := &Info{Pod: w.pod, NetNS: w.state.netns, Newest: -1, Previous: -1}
-	c := w.state.containers[container]
+func (p *podRecord) info(container string) *Info {
+	info := &Info{Pod: p.pod, NetNS: p.state.netns, Newest: -1, Previous: -1}
+	c := p.state.containers[container]
 	if c == nil {
 		if container == "" {
 			return info
 		}
 		return nil
 	}
-	info.Newest, info.Previous = c.starts-1, c.starts-2
+	info.Newest = c.starts - 1
+	info.Previous = c.starts - 2
 	if c.current == nil {
 		info.Previous = c.starts - 1 // it ended and will run again
 		return info
 	}
-	info.ID, info.Running, info.Ended = c.current.ID, c.current.running(), c.current.end()
-	if c.current.ended() && willRestart(w.pod, w.spec(container), c) && !ending(w.pod, &w.state) {
+	info.ID = c.current.ID
+	info.Running = c.current.running()
+	info.Ended = c.current.end()
+	if c.current.ended() && willRestart(p.pod, p.spec(container), c) && !p.ending() {
 		info.Previous = c.starts - 1 // a restart is due: the logs of this run are the previous ones
 	}
 	return info

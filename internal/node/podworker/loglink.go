@@ -11,10 +11,27 @@ import (
 	"strings"
 	"syscall"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
-// fileName joins two parts of a file's name. If the result is too long, it shortens head: tail makes the name unique.
+// LogDir returns the directory of a pod's logs below root.
+func LogDir(root string, pod *corev1.Pod) string {
+	return beneath.Join(root, fileName(pod.Namespace+"_"+pod.Name, "_"+string(pod.UID)))
+}
+
+// LogPath returns the log file of a container's run; n counts runs from 0.
+func LogPath(root string, pod *corev1.Pod, container string, n int) string {
+	return runLog(LogDir(root, pod), container, n)
+}
+
+func runLog(logDir, container string, n int) string {
+	return beneath.Join(logDir, container, fmt.Sprintf("%d.log", n))
+}
+
+// fileName joins two parts of a file's name. If the result is too long, it shortens head: tail makes the
+// name unique.
 func fileName(head, tail string) string {
 	return head[:min(len(head), max(beneath.MaxName-len(tail), 0))] + tail
 }
@@ -22,19 +39,20 @@ func fileName(head, tail string) string {
 // logLinks is the directory in which log collectors look for the containers' logs: /var/log/containers.
 func logLinks(logs string) string { return filepath.Join(filepath.Dir(logs), "containers") }
 
-// logLink returns the link to the log of a container's run. Its name has the kubelet's format, which tells log
-// collectors the pod, namespace and container.
-func (w *Worker) logLink(container string, n int) string {
-	id := sha256.Sum256(fmt.Appendf(nil, "%s/%s-%d", w.pod.UID, container, n))
-	return beneath.Join(logLinks(w.node.LogDir), fileName(w.pod.Name, fmt.Sprintf("_%s_%s-%x.log", w.pod.Namespace, container, id)))
+// logLink returns the link to the log of a container's run. Its name has the kubelet's format, which tells
+// log collectors the pod, namespace and container.
+func (f podFiles) logLink(container string, n int) string {
+	id := sha256.Sum256(fmt.Appendf(nil, "%s/%s-%d", f.uid, container, n))
+	return beneath.Join(logLinks(f.logRoot),
+		fileName(f.name, fmt.Sprintf("_%s_%s-%x.log", f.namespace, container, id)))
 }
 
 // linkLog links the log of a container's next run.
-func (w *Worker) linkLog(container string, n int) error {
-	if err := os.MkdirAll(logLinks(w.node.LogDir), 0o755); err != nil { //nolint:gosec // logs are for the machine's users
+func (f podFiles) linkLog(container string, n int) error {
+	if err := os.MkdirAll(logLinks(f.logRoot), 0o755); err != nil { //nolint:gosec // logs are for the machine's users
 		return err
 	}
-	err := os.Symlink(LogPath(w.node.LogDir, w.pod, container, n), w.logLink(container, n))
+	err := os.Symlink(runLog(f.logDir, container, n), f.logLink(container, n))
 	if errors.Is(err, fs.ErrExist) {
 		return nil
 	}
@@ -71,7 +89,8 @@ func logsOf(root, uid string) ([]string, error) {
 	return dirs, nil
 }
 
-// CleanLogs removes the logs of all pods that have a directory in pods. Other logs, such as a kubelet's, stay.
+// CleanLogs removes the logs of all pods that have a directory in pods. Other logs, such as a kubelet's,
+// stay.
 func CleanLogs(root, pods string) error {
 	entries, err := os.ReadDir(pods)
 	if err != nil {

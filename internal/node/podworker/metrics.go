@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -28,7 +27,8 @@ func NewMetrics(r *prometheus.Registry) *Metrics {
 	return &Metrics{
 		operations: telemetry.Counter("kubelet_runtime_operations_total", "operation_type",
 			"Operations on sandboxes, containers and images.").Counters(r),
-		errors: telemetry.Counter("kubelet_runtime_operations_errors_total", "operation_type", "Operations that failed.").Counters(r),
+		errors: telemetry.Counter("kubelet_runtime_operations_errors_total", "operation_type",
+			"Operations that failed.").Counters(r),
 		durations: telemetry.Histogram("kubelet_runtime_operations_duration_seconds", "operation_type",
 			"Duration of operations on sandboxes, containers and images.").Histograms(r, telemetry.Seconds()),
 		steps: telemetry.Histogram("kubelet_pod_worker_duration_seconds", "operation_type",
@@ -43,7 +43,8 @@ func NewMetrics(r *prometheus.Registry) *Metrics {
 		storage: telemetry.Histogram("storage_operation_duration_seconds", storage+" status",
 			"Duration of volume_mount and volume_unmount. One operation covers all volumes of a pod, so the plug-in is `all`.",
 		).Histograms(r, telemetry.Seconds()),
-		storageErrors: telemetry.Counter("storage_operation_errors_total", storage, "Operations on volumes that failed.").Counters(r),
+		storageErrors: telemetry.Counter("storage_operation_errors_total",
+			storage, "Operations on volumes that failed.").Counters(r),
 	}
 }
 
@@ -58,28 +59,23 @@ func (m *Metrics) operation(name string, began time.Time, err *error) {
 }
 
 // step records a step that a worker has taken.
-func (m *Metrics) step(w *Worker, began time.Time) {
+func (m *Metrics) step(p *podRecord, began time.Time) {
 	if m == nil {
 		return
 	}
 	kind := "sync"
-	if ending(w.pod, &w.state) {
+	if p.ending() {
 		kind = "kill"
-	} else if !w.state.ran() {
+	} else if !p.state.ran() {
 		kind = "create"
 	}
 	m.steps.WithLabelValues(kind).Observe(time.Since(began).Seconds())
 }
 
-// reported records the start of a pod. A pod that ran before this noded does not count: its first status is not Pending.
-func (m *Metrics) reported(w *Worker, next *corev1.PodStatus) {
-	was := &w.pod.Status
-	if w.reported != nil {
-		was = w.reported
-	}
-	if m != nil && !w.arrived.IsZero() && was.Phase == corev1.PodPending && next.Phase == corev1.PodRunning {
-		m.starts.Observe(time.Since(w.arrived).Seconds())
-		w.arrived = time.Time{}
+// podStarted records the start of a pod that came to the node at the given time.
+func (m *Metrics) podStarted(arrived time.Time) {
+	if m != nil {
+		m.starts.Observe(time.Since(arrived).Seconds())
 	}
 }
 
@@ -93,15 +89,7 @@ type Measured struct {
 
 // Measured returns at once, even while the worker is busy.
 func (w *Worker) Measured() Measured {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.measured
-}
-
-func (w *Worker) note(change func(*Measured)) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	change(&w.measured)
+	return Measured{Volumes: w.volumes.paths(), OOMKills: w.starter.oomKills.Load()}
 }
 
 // Runtime returns rt with its operations recorded, under the names of the Container Runtime Interface.
@@ -112,7 +100,9 @@ type timedRuntime struct {
 	m *Metrics
 }
 
-func (r timedRuntime) StartSandbox(ctx context.Context, cfg runtime.SandboxConfig) (_ runtime.Sandbox, err error) {
+func (r timedRuntime) StartSandbox(
+	ctx context.Context, cfg runtime.SandboxConfig,
+) (_ runtime.Sandbox, err error) {
 	defer r.m.operation("run_podsandbox", time.Now(), &err)
 	sb, err := r.Runtime.StartSandbox(ctx, cfg)
 	if r.m != nil && cfg.FirstID != 0 {
@@ -127,7 +117,9 @@ func (r timedRuntime) RemoveSandbox(ctx context.Context, id string) (err error) 
 	return r.Runtime.RemoveSandbox(ctx, id)
 }
 
-func (r timedRuntime) StartContainer(ctx context.Context, pod string, cfg runtime.ContainerConfig) (_ runtime.Container, err error) {
+func (r timedRuntime) StartContainer(
+	ctx context.Context, pod string, cfg runtime.ContainerConfig,
+) (_ runtime.Container, err error) {
 	defer r.m.operation("start_container", time.Now(), &err)
 	c, err := r.Runtime.StartContainer(ctx, pod, cfg)
 	if r.m != nil && cfg.FirstID != 0 && cfg.Attempt == 0 && err != nil {
@@ -148,12 +140,16 @@ func (r timedRuntime) RemoveContainer(ctx context.Context, pod, id string) (err 
 	return r.Runtime.RemoveContainer(ctx, pod, id)
 }
 
-func (r timedRuntime) UpdateContainer(ctx context.Context, pod, id string, limits runtime.Resources) (err error) {
+func (r timedRuntime) UpdateContainer(
+	ctx context.Context, pod, id string, limits runtime.Resources,
+) (err error) {
 	defer r.m.operation("update_container", time.Now(), &err)
 	return r.Runtime.UpdateContainer(ctx, pod, id, limits)
 }
 
-func (r timedRuntime) Exec(ctx context.Context, pod, id string, cfg runtime.ExecConfig, io runtime.Streams) (_ int, err error) {
+func (r timedRuntime) Exec(
+	ctx context.Context, pod, id string, cfg runtime.ExecConfig, io runtime.Streams,
+) (_ int, err error) {
 	defer r.m.operation("exec_sync", time.Now(), &err)
 	return r.Runtime.Exec(ctx, pod, id, cfg, io)
 }

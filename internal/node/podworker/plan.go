@@ -267,7 +267,10 @@ func outdated(spec *corev1.Container, c *container) bool {
 
 // willRestart reports whether an ended container is restarted.
 func willRestart(pod *corev1.Pod, spec *corev1.Container, c *container) bool {
-	if c.current.restartDue || ruleAction(spec, c.current.ExitCode) != "" && (c.current.failed() || !isInit(pod, spec.Name)) {
+	if c.current.restartDue {
+		return true
+	}
+	if ruleAction(spec, c.current.ExitCode) != "" && (c.current.failed() || !isInit(pod, spec.Name)) {
 		return true
 	}
 	switch restartPolicy(pod, spec) {
@@ -283,8 +286,12 @@ func willRestart(pod *corev1.Pod, spec *corev1.Container, c *container) bool {
 // ruleAction returns the action of the first restart rule that matches an exit code, or "".
 func ruleAction(spec *corev1.Container, code int) corev1.ContainerRestartRuleAction {
 	for _, r := range spec.RestartPolicyRules {
-		on := r.ExitCodes
-		if on != nil && slices.Contains(on.Values, int32(code)) == (on.Operator == corev1.ContainerRestartRuleOnExitCodesOpIn) {
+		if r.ExitCodes == nil {
+			continue
+		}
+		listed := slices.Contains(r.ExitCodes.Values, int32(code))
+		wantListed := r.ExitCodes.Operator == corev1.ContainerRestartRuleOnExitCodesOpIn
+		if listed == wantListed {
 			return r.Action
 		}
 	}
@@ -302,7 +309,9 @@ func restartPolicy(pod *corev1.Pod, spec *corev1.Container) corev1.RestartPolicy
 }
 
 func isInit(pod *corev1.Pod, name string) bool {
-	return slices.ContainsFunc(pod.Spec.InitContainers, func(c corev1.Container) bool { return c.Name == name })
+	return slices.ContainsFunc(pod.Spec.InitContainers, func(c corev1.Container) bool {
+		return c.Name == name
+	})
 }
 
 // started reports whether the following containers may start: c runs, its postStart hook has ended
@@ -341,7 +350,8 @@ func initFailed(pod *corev1.Pod, s *state) bool {
 	for i := range pod.Spec.InitContainers {
 		spec := &pod.Spec.InitContainers[i]
 		c := s.containers[spec.Name]
-		if !sidecar(spec) && !s.begun && c.current.ended() && c.current.failed() && !willRestart(pod, spec, c) {
+		if !sidecar(spec) && !s.begun && c.current.ended() && c.current.failed() &&
+			!willRestart(pod, spec, c) {
 			return true
 		}
 	}

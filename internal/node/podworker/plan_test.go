@@ -24,7 +24,9 @@ func planned(change func(p *corev1.Pod, s *state)) (*corev1.Pod, *state) {
 	p := podOf(corev1.RestartPolicyAlways, con("a", "serve"), con("b", "serve"))
 	p.Spec.InitContainers = []corev1.Container{side("s", "serve"), con("i", "true")}
 	s := newState(p, &p.Status, nil, lastBackOff, now)
-	s.volumesDone, s.attached, s.sandbox = true, true, true
+	s.volumesDone = true
+	s.attached = true
+	s.sandbox = true
 	s.addresses = []netip.Addr{netip.MustParseAddr("10.244.0.7")}
 	for _, c := range s.containers {
 		c.image = &images.Image{}
@@ -40,7 +42,10 @@ func up(c *container) {
 
 func down(c *container, code int) {
 	up(c)
-	c.current.State, c.current.ExitCode, c.current.FinishedAt, c.current.reason = runtime.Exited, code, now, "Error"
+	c.current.State = runtime.Exited
+	c.current.ExitCode = code
+	c.current.FinishedAt = now
+	c.current.reason = "Error"
 	if code == 0 {
 		c.current.reason = "Completed"
 	}
@@ -58,21 +63,38 @@ func allUp(s *state) {
 func TestPlan(t *testing.T) {
 	deadline := func(p *corev1.Pod, seconds int64) { p.Spec.ActiveDeadlineSeconds = &seconds }
 	remove := func(p *corev1.Pod, grace int64) {
-		p.DeletionTimestamp, p.DeletionGracePeriodSeconds = &metav1.Time{Time: now}, &grace
+		p.DeletionTimestamp = &metav1.Time{Time: now}
+		p.DeletionGracePeriodSeconds = &grace
 	}
 	tests := []struct {
 		name   string
 		change func(p *corev1.Pod, s *state)
 		want   string
 	}{
-		{"volumes first", func(_ *corev1.Pod, s *state) { s.volumesDone, s.attached, s.sandbox = false, false, false }, "volumes"},
-		{"then the network", func(_ *corev1.Pod, s *state) { s.attached, s.sandbox = false, false }, "attach"},
+		{"volumes first", func(_ *corev1.Pod, s *state) {
+			s.volumesDone = false
+			s.attached = false
+			s.sandbox = false
+		}, "volumes"},
+		{"then the network", func(_ *corev1.Pod, s *state) {
+			s.attached = false
+			s.sandbox = false
+		}, "attach"},
 		{"then the sandbox", func(_ *corev1.Pod, s *state) { s.sandbox = false }, "sandbox"},
-		{"a problem waits", func(_ *corev1.Pod, s *state) { s.sandbox, s.problem = false, &problem{retryAt: later(7)} }, "wait 7s"},
-		{"and is tried again", func(_ *corev1.Pod, s *state) { s.sandbox, s.problem = false, &problem{retryAt: now} }, "sandbox"},
+		{"a problem waits", func(_ *corev1.Pod, s *state) {
+			s.sandbox = false
+			s.problem = &problem{retryAt: later(7)}
+		}, "wait 7s"},
+		{"and is tried again", func(_ *corev1.Pod, s *state) {
+			s.sandbox = false
+			s.problem = &problem{retryAt: now}
+		}, "sandbox"},
 		{"an unknown state asks", func(_ *corev1.Pod, s *state) { allUp(s); s.unsure = true }, "ask"},
 		{"an unknown state waits after a problem",
-			func(_ *corev1.Pod, s *state) { s.unsure, s.problem = true, &problem{retryAt: later(2)} }, "wait 2s"},
+			func(_ *corev1.Pod, s *state) {
+				s.unsure = true
+				s.problem = &problem{retryAt: later(2)}
+			}, "wait 2s"},
 		{"the sidecar starts first", func(*corev1.Pod, *state) {}, "start s"},
 		{"the next waits for its startup probe", func(p *corev1.Pod, s *state) {
 			p.Spec.InitContainers[0].StartupProbe = &corev1.Probe{}
@@ -96,7 +118,8 @@ func TestPlan(t *testing.T) {
 		{"containers in order", func(_ *corev1.Pod, s *state) { up(s.containers["s"]); down(s.containers["i"], 0) }, "start a"},
 		{"the second waits for the hook of the first", func(_ *corev1.Pod, s *state) {
 			allUp(s)
-			s.containers["a"].hooking, s.containers["b"].current = true, nil
+			s.containers["a"].hooking = true
+			s.containers["b"].current = nil
 		}, "wait"},
 		{"and then starts", func(_ *corev1.Pod, s *state) { allUp(s); s.containers["b"].current = nil }, "start b"},
 		{"all up", func(_ *corev1.Pod, s *state) { allUp(s) }, "wait"},
@@ -119,48 +142,60 @@ func TestPlan(t *testing.T) {
 			down(s.containers["b"], 1)
 		}, "start b"},
 		{"image", func(_ *corev1.Pod, s *state) { s.containers["s"].image = nil }, "pull s"},
-		{"pulling", func(_ *corev1.Pod, s *state) { s.containers["s"].image, s.containers["s"].pulling = nil, true }, "wait"},
+		{"pulling", func(_ *corev1.Pod, s *state) {
+			s.containers["s"].image = nil
+			s.containers["s"].pulling = true
+		}, "wait"},
 		{"a failed pull shows its error", func(_ *corev1.Pod, s *state) {
-			s.containers["s"].image, s.containers["s"].pullFail = nil, &problem{reason: errImagePull, at: now, retryAt: later(10)}
+			s.containers["s"].image = nil
+			s.containers["s"].pullFail = &problem{reason: errImagePull, at: now, retryAt: later(10)}
 		}, "wait 1s"},
 		{"then its back-off", func(_ *corev1.Pod, s *state) {
-			s.containers["s"].image, s.containers["s"].pullFail = nil, &problem{reason: errImagePull, at: later(-1), retryAt: later(9)}
+			s.containers["s"].image = nil
+			s.containers["s"].pullFail = &problem{reason: errImagePull, at: later(-1), retryAt: later(9)}
 		}, "pull later s"},
 		{"and waits", func(_ *corev1.Pod, s *state) {
-			s.containers["s"].image, s.containers["s"].pullFail = nil,
-				&problem{reason: errImagePull, at: later(-2), retryAt: later(8), reported: true}
+			s.containers["s"].image = nil
+			s.containers["s"].pullFail = &problem{reason: errImagePull, at: later(-2), retryAt: later(8), reported: true}
 		}, "wait 8s"},
 		{"and is tried again", func(_ *corev1.Pod, s *state) {
-			s.containers["s"].image, s.containers["s"].pullFail = nil,
-				&problem{reason: errImagePull, at: later(-10), retryAt: now, reported: true}
+			s.containers["s"].image = nil
+			s.containers["s"].pullFail = &problem{reason: errImagePull, at: later(-10), retryAt: now, reported: true}
 		}, "pull s"},
 		{"a bad name only waits", func(_ *corev1.Pod, s *state) {
-			s.containers["s"].image, s.containers["s"].pullFail = nil, &problem{reason: "InvalidImageName", at: now, retryAt: later(10)}
+			s.containers["s"].image = nil
+			s.containers["s"].pullFail = &problem{reason: "InvalidImageName", at: now, retryAt: later(10)}
 		}, "wait 10s"},
 		{"a bad configuration waits", func(_ *corev1.Pod, s *state) { s.containers["s"].config = &problem{retryAt: later(3)} }, "wait 3s"},
 		{"kill", func(_ *corev1.Pod, s *state) { allUp(s); s.containers["b"].kill = &kill{} }, "stop b"},
 		{"killing", func(_ *corev1.Pod, s *state) {
 			allUp(s)
-			s.containers["b"].kill, s.containers["b"].stopping = &kill{}, &stopping{}
+			s.containers["b"].kill = &kill{}
+			s.containers["b"].stopping = &stopping{}
 		}, "wait"},
 		{"another image", func(p *corev1.Pod, s *state) {
 			allUp(s)
-			p.Spec.Containers[0].Image, s.containers["a"].imageChanged, s.containers["a"].image = "new", now, nil
+			p.Spec.Containers[0].Image = "new"
+			s.containers["a"].imageChanged = now
+			s.containers["a"].image = nil
 		}, "wait 1s"},
 		{"is pulled first", func(p *corev1.Pod, s *state) {
 			allUp(s)
-			p.Spec.Containers[0].Image, s.containers["a"].image = "new", nil
+			p.Spec.Containers[0].Image = "new"
+			s.containers["a"].image = nil
 		}, "pull a"},
 		{"then the container restarts", func(p *corev1.Pod, s *state) { allUp(s); p.Spec.Containers[0].Image = "new" }, "stop a"},
 		{"or it shows why not", func(p *corev1.Pod, s *state) {
 			allUp(s)
-			p.Spec.Containers[0].Image, s.containers["a"].image, s.containers["a"].pullFail = "new", nil, &problem{reason: errImagePull}
+			p.Spec.Containers[0].Image = "new"
+			s.containers["a"].image = nil
+			s.containers["a"].pullFail = &problem{reason: errImagePull}
 		}, "stop a"},
 		{"stale files", func(_ *corev1.Pod, s *state) { allUp(s); s.stale = true }, "refresh files"},
 		{"stale files after a problem", func(_ *corev1.Pod, s *state) {
 			allUp(s)
-			s.stale, s.staleFail = true,
-				&problem{retryAt: later(4)}
+			s.stale = true
+			s.staleFail = &problem{retryAt: later(4)}
 		}, "wait 4s"},
 		{"starts before stale files", func(_ *corev1.Pod, s *state) { s.stale = true }, "start s"},
 		{"time is not up", func(p *corev1.Pod, s *state) { allUp(s); deadline(p, 60) }, "wait 1m0s"},
@@ -171,7 +206,10 @@ func TestPlan(t *testing.T) {
 			p.Status.Phase = corev1.PodFailed
 			s.cleaned = true
 		}, "wait"},
-		{"refused", func(_ *corev1.Pod, s *state) { s.sandbox, s.refused = false, &problem{reason: "NodePorts"} }, "refuse"},
+		{"refused", func(_ *corev1.Pod, s *state) {
+			s.sandbox = false
+			s.refused = &problem{reason: "NodePorts"}
+		}, "refuse"},
 		{"not refused once it runs", func(_ *corev1.Pod, s *state) { allUp(s); s.refused = &problem{reason: "NodePorts"} }, "wait"},
 		{"end: the containers first", func(p *corev1.Pod, s *state) { allUp(s); remove(p, 30) }, "stop a"},
 		{"end: at the same time", func(p *corev1.Pod, s *state) {
@@ -182,7 +220,8 @@ func TestPlan(t *testing.T) {
 		{"end: the sidecar waits", func(p *corev1.Pod, s *state) {
 			allUp(s)
 			remove(p, 30)
-			s.containers["a"].stopping, s.containers["b"].stopping = &stopping{grace: 30 * time.Second}, &stopping{grace: 30 * time.Second}
+			s.containers["a"].stopping = &stopping{grace: 30 * time.Second}
+			s.containers["b"].stopping = &stopping{grace: 30 * time.Second}
 		}, "wait"},
 		{"end: in a hurry", func(p *corev1.Pod, s *state) {
 			allUp(s)
@@ -212,8 +251,17 @@ func TestPlan(t *testing.T) {
 		}, "stop a"},
 		{"end: then everything else", func(p *corev1.Pod, _ *state) { remove(p, 30) }, "tear down"},
 		{"end: the object stays", func(p *corev1.Pod, s *state) { remove(p, 30); s.cleaned = true }, "wait"},
-		{"end: until it is gone", func(p *corev1.Pod, s *state) { remove(p, 30); s.cleaned, s.orphan = true, true }, "sweep"},
-		{"end: finished", func(p *corev1.Pod, s *state) { remove(p, 30); s.cleaned, s.orphan, s.swept = true, true, true }, "finish"},
+		{"end: until it is gone", func(p *corev1.Pod, s *state) {
+			remove(p, 30)
+			s.cleaned = true
+			s.orphan = true
+		}, "sweep"},
+		{"end: finished", func(p *corev1.Pod, s *state) {
+			remove(p, 30)
+			s.cleaned = true
+			s.orphan = true
+			s.swept = true
+		}, "finish"},
 		{"over: sidecars are stopped", func(p *corev1.Pod, s *state) {
 			allUp(s)
 			p.Spec.RestartPolicy = corev1.RestartPolicyNever
@@ -315,7 +363,9 @@ func TestStatus(t *testing.T) {
 		{"back-off", func(_ *corev1.Pod, s *state) {
 			allUp(s)
 			down(s.containers["b"], 1)
-			s.containers["b"].fails, s.containers["b"].retryAt, s.containers["b"].starts = 2, later(10), 2
+			s.containers["b"].fails = 2
+			s.containers["b"].retryAt = later(10)
+			s.containers["b"].starts = 2
 		}, "Running | s Running ready | i Completed/0 ready | a Running ready | b CrashLoopBackOff last Error/1 #1", "True",
 			"ContainersNotReady containers with unready status: [b]"},
 		{"ended just now", func(_ *corev1.Pod, s *state) { allUp(s); down(s.containers["b"], 1) },
@@ -341,7 +391,8 @@ func TestStatus(t *testing.T) {
 		}, "Failed(Evicted) | s Completed/0 | i Completed/0 ready | a Completed/0 | b Completed/0", "True", "PodFailed"},
 		{"a final phase stays, with its reason", func(p *corev1.Pod, s *state) {
 			allUp(s)
-			p.Status.Phase, p.Status.Reason = corev1.PodFailed, "NodeLost"
+			p.Status.Phase = corev1.PodFailed
+			p.Status.Reason = "NodeLost"
 		}, "Failed(NodeLost) | s Running ready | i Completed/0 ready | a Running ready | b Running ready", "True", "PodFailed"},
 		{"readiness gates", func(p *corev1.Pod, s *state) {
 			allUp(s)
@@ -415,7 +466,8 @@ func TestRemember(t *testing.T) {
 		{Name: "b", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}, ContainerID: "wherry://uid-1/b-0", Ready: true},
 	}}
 	s := newState(p, known, nil, lastBackOff, now)
-	a, b := s.containers["a"], s.containers["b"]
+	a := s.containers["a"]
+	b := s.containers["b"]
 	if a.starts != 5 || a.current.ExitCode != 3 || a.current.ID != "a-4" || !a.retryAt.Equal(later(-5).Add(80*time.Second)) {
 		t.Errorf("a: %+v %+v", a, a.current)
 	}
@@ -428,7 +480,8 @@ func TestRemember(t *testing.T) {
 		{ID: "b-0", Name: "b", State: runtime.Running}, {ID: "x-0", Name: "x"},
 	}}
 	s = newState(p, known, found, lastBackOff, now)
-	a, b = s.containers["a"], s.containers["b"]
+	a = s.containers["a"]
+	b = s.containers["b"]
 	if !s.sandbox || !s.begun || a.current.ID != "a-4" || !b.current.running() || !b.probeReady || b.starts != 1 {
 		t.Errorf("a: %+v, b: %+v", a.current, b.current)
 	}
@@ -440,31 +493,44 @@ func TestRemember(t *testing.T) {
 }
 
 func TestPowerCutIsADisruption(t *testing.T) {
-	for reason, want := range map[string]bool{lostReason: true, nodeShutdown: true, "Error": false, "OOMKilled": false} {
-		p, s := planned(func(p *corev1.Pod, s *state) {
-			p.Spec.RestartPolicy = corev1.RestartPolicyNever
-			allUp(s)
-			down(s.containers["s"], 0)
-			down(s.containers["a"], 0)
-			down(s.containers["b"], 137)
-			s.containers["b"].current.reason = reason
+	for _, tt := range []struct {
+		name   string
+		reason string
+		want   bool
+	}{
+		{"power cut", lostReason, true},
+		{"shutdown", nodeShutdown, true},
+		{"error", "Error", false},
+		{"out of memory", "OOMKilled", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			p, s := planned(func(p *corev1.Pod, s *state) {
+				p.Spec.RestartPolicy = corev1.RestartPolicyNever
+				allUp(s)
+				down(s.containers["s"], 0)
+				down(s.containers["a"], 0)
+				down(s.containers["b"], 137)
+				s.containers["b"].current.reason = tt.reason
+			})
+			p.Status = *status(p, s, nil, now)
+			if got := podstate.Condition(p, corev1.DisruptionTarget) != nil; got != tt.want || p.Status.Phase != corev1.PodFailed {
+				t.Errorf("%s: phase %s, disrupted: %v", tt.reason, p.Status.Phase, got)
+			}
 		})
-		p.Status = *status(p, s, nil, now)
-		if got := podstate.Condition(p, corev1.DisruptionTarget) != nil; got != want || p.Status.Phase != corev1.PodFailed {
-			t.Errorf("%s: phase %s, disrupted: %v", reason, p.Status.Phase, got)
-		}
 	}
 }
 
 func TestStatusShowsWhetherThePodWasEverReady(t *testing.T) {
 	p, s := planned(func(*corev1.Pod, *state) {})
-	if p.Status = *status(p, s, nil, later(3)); !podstate.NeverReady(p) {
+	p.Status = *status(p, s, nil, later(3))
+	if !podstate.NeverReady(p) {
 		t.Error("a pod whose first status is late counts as once ready")
 	}
 	allUp(s)
 	p.Status = *status(p, s, nil, later(4))
 	down(s.containers["a"], 1)
-	if p.Status = *status(p, s, nil, later(5)); podstate.NeverReady(p) {
+	p.Status = *status(p, s, nil, later(5))
+	if podstate.NeverReady(p) {
 		t.Error("a pod that lost its readiness counts as never ready")
 	}
 }
@@ -472,10 +538,19 @@ func TestStatusShowsWhetherThePodWasEverReady(t *testing.T) {
 func TestDeadlineOfAPodOfAnEarlierNoded(t *testing.T) {
 	p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
 	p.Spec.ActiveDeadlineSeconds = new(int64(60))
-	for started, want := range map[time.Time]time.Time{later(-20): later(40), now.AddDate(1, 0, 0): later(60)} {
-		s := newState(p, &corev1.PodStatus{StartTime: &metav1.Time{Time: started}}, nil, lastBackOff, now)
-		if got := deadline(p, &s); !got.Equal(want) {
-			t.Errorf("started at %v: the deadline is %v, want %v", started, got, want)
-		}
+	for _, tt := range []struct {
+		name    string
+		started time.Time
+		want    time.Time
+	}{
+		{"started in the past", later(-20), later(40)},
+		{"the clock was set back", now.AddDate(1, 0, 0), later(60)},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s := newState(p, &corev1.PodStatus{StartTime: &metav1.Time{Time: tt.started}}, nil, lastBackOff, now)
+			if got := deadline(p, &s); !got.Equal(tt.want) {
+				t.Errorf("started at %v: the deadline is %v, want %v", tt.started, got, tt.want)
+			}
+		})
 	}
 }

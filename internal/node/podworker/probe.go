@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/node/probes"
+	"github.com/wherry-project/wherry/internal/runtime"
 )
 
 type probeKind string
@@ -26,38 +27,48 @@ const (
 // maxProbeOutput limits how much of a probe's output is kept.
 const maxProbeOutput = 10 << 10
 
-// watchProbes starts the probes that should run and stops the rest. The startup probe runs alone
-// until it has succeeded, and a terminating pod has only readiness probes.
-func (w *Worker) watchProbes(ctx context.Context) {
-	for _, spec := range allContainers(w.pod) {
-		c := w.state.containers[spec.Name]
-		want := w.wantedProbes(spec, c)
-		for k, cancel := range c.probing {
-			if want[k] == nil {
+// prober runs the probes of a pod's containers.
+type prober struct {
+	runtime runtime.Runtime
+	tasks   *tasks
+	metrics *ProbeMetrics
+
+	running map[probeKey]context.CancelFunc
+}
+
+type probeKey struct {
+	container string
+	kind      probeKind
+}
+
+// sync starts the probes that should run and stops the rest.
+func (r *prober) sync(ctx context.Context, p *podRecord) {
+	for _, spec := range allContainers(p.pod) {
+		c := p.state.containers[spec.Name]
+		want := wantedProbes(p, spec, c)
+		for _, kind := range []probeKind{startup, liveness, readiness} {
+			key := probeKey{c.name, kind}
+			switch cancel := r.running[key]; {
+			case want[kind] == nil && cancel != nil:
 				cancel()
-				delete(c.probing, k)
+				delete(r.running, key)
+			case want[kind] != nil && cancel == nil:
+				probeCtx, cancel := context.WithCancel(ctx)
+				r.running[key] = cancel
+				r.start(probeCtx, p, c, kind, want[kind])
 			}
-		}
-		for k, p := range want {
-			if c.probing[k] != nil {
-				continue
-			}
-			if c.probing == nil {
-				c.probing = map[probeKind]context.CancelFunc{}
-			}
-			one, cancel := context.WithCancel(ctx)
-			c.probing[k] = cancel
-			w.probe(one, spec, c, k, p)
 		}
 	}
 }
 
-func (w *Worker) wantedProbes(spec *corev1.Container, c *container) map[probeKind]*corev1.Probe {
-	if !c.current.running() || c.hooking || !w.state.attached || isInit(w.pod, c.name) && !sidecar(spec) {
+// wantedProbes returns the probes that should run. The startup probe runs alone until it has succeeded, and
+// a terminating pod has only readiness probes.
+func wantedProbes(p *podRecord, spec *corev1.Container, c *container) map[probeKind]*corev1.Probe {
+	if !c.current.running() || c.hooking || !p.state.attached || isInit(p.pod, c.name) && !sidecar(spec) {
 		return nil
 	}
 	want := map[probeKind]*corev1.Probe{}
-	ends := ending(w.pod, &w.state) || c.stopping != nil
+	ends := p.ending() || c.stopping != nil
 	if spec.StartupProbe != nil && !c.probeStarted {
 		if !ends && c.kill == nil {
 			want[startup] = spec.StartupProbe
@@ -73,20 +84,24 @@ func (w *Worker) wantedProbes(spec *corev1.Container, c *container) map[probeKin
 	return want
 }
 
-// probe runs one probe in the background until ctx ends.
-func (w *Worker) probe(ctx context.Context, spec *corev1.Container, c *container, k probeKind, p *corev1.Probe) {
+// start runs one probe in the background until ctx ends.
+func (r *prober) start(ctx context.Context, p *podRecord, c *container, k probeKind, probe *corev1.Probe) {
 	seconds := func(n int32, least int32) time.Duration { return time.Duration(max(n, least)) * time.Second }
 	cfg := probes.Config{
-		Delay: seconds(p.InitialDelaySeconds, 0), Period: seconds(p.PeriodSeconds, 1), Timeout: seconds(p.TimeoutSeconds, 1),
-		Successes: int(max(p.SuccessThreshold, 1)), Failures: int(max(p.FailureThreshold, 1)),
-		Eager: k == startup || k == readiness && !c.probeReady,
+		Delay:     seconds(probe.InitialDelaySeconds, 0),
+		Period:    seconds(probe.PeriodSeconds, 1),
+		Timeout:   seconds(probe.TimeoutSeconds, 1),
+		Successes: int(max(probe.SuccessThreshold, 1)),
+		Failures:  int(max(probe.FailureThreshold, 1)),
+		Eager:     k == startup || k == readiness && !c.probeReady,
 	}
-	check, began := w.check(spec, c, p), c.current.StartedAt
-	w.group.Go(func() {
+	check := r.check(p, p.spec(c.name), c, probe)
+	began := c.current.StartedAt
+	r.tasks.group.Go(func() {
 		probes.Run(ctx, cfg, began, check, func(o probes.Outcome) {
-			w.send(ctx, func(w *Worker) {
+			r.tasks.send(ctx, func() {
 				if ctx.Err() == nil {
-					w.probed(c, k, p, o)
+					r.recordOutcome(p, c, k, probe, o)
 				}
 			})
 		})
@@ -94,63 +109,58 @@ func (w *Worker) probe(ctx context.Context, spec *corev1.Container, c *container
 }
 
 // check translates a probe's action.
-func (w *Worker) check(spec *corev1.Container, c *container, p *corev1.Probe) probes.Check {
+func (r *prober) check(p *podRecord, spec *corev1.Container, c *container, probe *corev1.Probe) probes.Check {
 	broken := func(err error) probes.Check {
 		return func(context.Context) (probes.Result, string) { return probes.Unknown, err.Error() }
 	}
 	address := func(host string, port int) string {
 		if host == "" {
-			host = w.address()
+			host = p.address()
 		}
 		return net.JoinHostPort(host, strconv.Itoa(port))
 	}
 	switch {
-	case p.Exec != nil:
-		return probes.Exec(w.command(c.current.ID, p.Exec.Command, maxProbeOutput))
-	case p.HTTPGet != nil:
-		target, err := httpTarget(p.HTTPGet, spec, w.address(), probeAgent)
+	case probe.Exec != nil:
+		return probes.Exec(command(r.runtime, p.uid(), c.current.ID, probe.Exec.Command, maxProbeOutput))
+	case probe.HTTPGet != nil:
+		target, err := httpTarget(probe.HTTPGet, spec, p.address(), probeAgent)
 		if err != nil {
 			return broken(err)
 		}
 		return target.Check()
-	case p.TCPSocket != nil:
-		port, err := portOf(spec, p.TCPSocket.Port)
+	case probe.TCPSocket != nil:
+		port, err := portOf(spec, probe.TCPSocket.Port)
 		if err != nil {
 			return broken(err)
 		}
-		return probes.TCP(address(p.TCPSocket.Host, port))
-	case p.GRPC != nil:
-		port, err := portOf(spec, intstr.FromInt32(p.GRPC.Port))
+		return probes.TCP(address(probe.TCPSocket.Host, port))
+	case probe.GRPC != nil:
+		port, err := portOf(spec, intstr.FromInt32(probe.GRPC.Port))
 		if err != nil {
 			return broken(err)
 		}
 		service := ""
-		if p.GRPC.Service != nil {
-			service = *p.GRPC.Service
+		if probe.GRPC.Service != nil {
+			service = *probe.GRPC.Service
 		}
 		return probes.GRPC(address("", port), service, probeAgent)
 	}
 	return broken(fmt.Errorf("a probe without exec, httpGet, tcpSocket or grpc"))
 }
 
-// address returns the pod's address for hooks and probes.
-func (w *Worker) address() string {
-	if len(w.state.addresses) > 0 {
-		return w.state.addresses[0].String()
-	}
-	return w.pod.Status.PodIP
-}
-
-// probed handles the outcome of a probe.
-func (w *Worker) probed(c *container, k probeKind, p *corev1.Probe, o probes.Outcome) {
-	w.node.Probes.count(w.pod, c.name, k, o)
+// recordOutcome handles the outcome of a probe.
+func (r *prober) recordOutcome(
+	p *podRecord, c *container, k probeKind, probe *corev1.Probe, o probes.Outcome,
+) {
+	r.metrics.count(p.pod, c.name, k, o)
 	switch o.Result {
 	case probes.Failure:
-		w.event(corev1.EventTypeWarning, "Unhealthy", fmt.Sprintf("%s probe failed: %s", k, o.Output))
+		p.event(corev1.EventTypeWarning, "Unhealthy", fmt.Sprintf("%s probe failed: %s", k, o.Output))
 	case probes.Warning:
-		w.event(corev1.EventTypeWarning, "ProbeWarning", fmt.Sprintf("%s probe warning: %s", k, o.Output))
+		p.event(corev1.EventTypeWarning, "ProbeWarning", fmt.Sprintf("%s probe warning: %s", k, o.Output))
 	case probes.Unknown:
-		w.event(corev1.EventTypeWarning, "Unhealthy", fmt.Sprintf("%s probe errored and resulted in %s state: %s", k, o.Result, o.Output))
+		p.event(corev1.EventTypeWarning, "Unhealthy",
+			fmt.Sprintf("%s probe errored and resulted in %s state: %s", k, o.Result, o.Output))
 	}
 	if !o.Settled {
 		return
@@ -163,12 +173,12 @@ func (w *Worker) probed(c *container, k probeKind, p *corev1.Probe, o probes.Out
 		c.probeStarted = true
 	case !good:
 		message := fmt.Sprintf("Container %s failed %s probe", c.name, strings.ToLower(string(k)))
-		if restartPolicy(w.pod, w.spec(c.name)) != corev1.RestartPolicyNever {
+		if restartPolicy(p.pod, p.spec(c.name)) != corev1.RestartPolicyNever {
 			message += ", will be restarted"
 		}
 		c.kill = &kill{message: message}
-		if p.TerminationGracePeriodSeconds != nil {
-			c.kill.grace = new(time.Duration(max(*p.TerminationGracePeriodSeconds, 1)) * time.Second)
+		if probe.TerminationGracePeriodSeconds != nil {
+			c.kill.grace = new(time.Duration(max(*probe.TerminationGracePeriodSeconds, 1)) * time.Second)
 		}
 	}
 }

@@ -30,9 +30,13 @@ func (m *ProbeMetrics) count(pod *corev1.Pod, container string, kind probeKind, 
 		return
 	}
 	label := [...]string{
-		probes.Unknown: "unknown", probes.Success: "successful", probes.Warning: "successful", probes.Failure: "failed",
+		probes.Unknown: "unknown",
+		probes.Success: "successful",
+		probes.Warning: "successful",
+		probes.Failure: "failed",
 	}
-	m.total.WithLabelValues(string(kind), container, pod.Name, pod.Namespace, string(pod.UID), label[o.Result]).Inc()
+	m.total.WithLabelValues(string(kind), container, pod.Name, pod.Namespace, string(pod.UID),
+		label[o.Result]).Inc()
 	m.duration.WithLabelValues(string(kind), container, pod.Name, pod.Namespace).Observe(o.Took.Seconds())
 }
 

@@ -7,24 +7,33 @@ import (
 )
 
 func TestUnsupportedFields(t *testing.T) {
-	for want, change := range map[string]func(*corev1.Pod){
-		"Failed(UnsupportedField)":  func(p *corev1.Pod) { p.Annotations = map[string]string{"kubernetes.io/egress-bandwidth": "1M"} },
-		"Failed(PodOSNotSupported)": func(p *corev1.Pod) { p.Spec.OS = &corev1.PodOS{Name: corev1.Windows} },
+	for _, tt := range []struct {
+		name   string
+		want   string
+		change func(*corev1.Pod)
+	}{
+		{"bandwidth annotation", "Failed(UnsupportedField)", func(p *corev1.Pod) {
+			p.Annotations = map[string]string{"kubernetes.io/egress-bandwidth": "1M"}
+		}},
+		{"Windows", "Failed(PodOSNotSupported)", func(p *corev1.Pod) { p.Spec.OS = &corev1.PodOS{Name: corev1.Windows} }},
 	} {
-		inBubble(t, func(b *bed) {
-			p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-			change(p)
-			b.run(p)
-			b.is(p, want)
-			b.restart(b.stored(p))
-			b.is(p, want)
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+				tt.change(p)
+				b.run(p)
+				b.is(p, tt.want)
+				b.restart(b.stored(p))
+				b.is(p, tt.want)
+			})
 		})
 	}
 }
 
 func TestUnsupportedEphemeralContainer(t *testing.T) {
 	inBubble(t, func(b *bed) {
-		p, debug := podOf(corev1.RestartPolicyAlways, con("a", "serve")), con("look", "serve")
+		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		debug := con("look", "serve")
 		w := b.run(p)
 		b.is(p, "Running Ready | a Running ready")
 		debug.SecurityContext = &corev1.SecurityContext{AppArmorProfile: &corev1.AppArmorProfile{Type: "RuntimeDefault"}}
@@ -36,33 +45,50 @@ func TestUnsupportedEphemeralContainer(t *testing.T) {
 }
 
 func TestAllowedUnsafeSysctls(t *testing.T) {
-	for allowed, want := range map[string]string{"kernel.msg*": "Failed(SysctlForbidden)",
-		"net.ipv4.*": "Running Ready | a Running ready"} {
-		inBubble(t, func(b *bed) {
-			b.cl.maps["kube-system/wherry"] = &corev1.ConfigMap{Data: map[string]string{"allowed-unsafe-sysctls": allowed}}
-			p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-			p.Spec.SecurityContext = &corev1.PodSecurityContext{Sysctls: []corev1.Sysctl{{Name: "net.ipv4.ip_forward", Value: "1"}}}
-			b.run(p)
-			b.is(p, want)
+	for _, tt := range []struct {
+		name    string
+		allowed string
+		want    string
+	}{
+		{"others are allowed", "kernel.msg*", "Failed(SysctlForbidden)"},
+		{"allowed", "net.ipv4.*", "Running Ready | a Running ready"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				b.cl.maps["kube-system/wherry"] = &corev1.ConfigMap{Data: map[string]string{"allowed-unsafe-sysctls": tt.allowed}}
+				p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+				p.Spec.SecurityContext = &corev1.PodSecurityContext{Sysctls: []corev1.Sysctl{{Name: "net.ipv4.ip_forward", Value: "1"}}}
+				b.run(p)
+				b.is(p, tt.want)
+			})
 		})
 	}
 }
 
 func TestRestartRules(t *testing.T) {
-	for operator, restarts := range map[corev1.ContainerRestartRuleOnExitCodesOperator]bool{"In": true, "NotIn": false} {
-		inBubble(t, func(b *bed) {
-			c := con("a", "false")
-			c.RestartPolicy = new(corev1.ContainerRestartPolicyNever)
-			c.RestartPolicyRules = []corev1.ContainerRestartRule{{
-				Action: "Restart", ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: operator, Values: []int32{1}},
-			}}
-			p := podOf(corev1.RestartPolicyNever, c)
-			b.run(p)
-			if restarts {
-				b.is(p, "Running | a CrashLoopBackOff last Error/1 #1")
-			} else {
-				b.is(p, "Failed | a Error/1")
-			}
+	for _, tt := range []struct {
+		name     string
+		operator corev1.ContainerRestartRuleOnExitCodesOperator
+		restarts bool
+	}{
+		{"the rule matches", "In", true},
+		{"no rule matches", "NotIn", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				c := con("a", "false")
+				c.RestartPolicy = new(corev1.ContainerRestartPolicyNever)
+				c.RestartPolicyRules = []corev1.ContainerRestartRule{{
+					Action: "Restart", ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: tt.operator, Values: []int32{1}},
+				}}
+				p := podOf(corev1.RestartPolicyNever, c)
+				b.run(p)
+				if tt.restarts {
+					b.is(p, "Running | a CrashLoopBackOff last Error/1 #1")
+				} else {
+					b.is(p, "Failed | a Error/1")
+				}
+			})
 		})
 	}
 }

@@ -17,14 +17,14 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
-// A resize has three stages. The API's spec has the desired resources. The node grants them when it has room; Worker.pod has the
-// granted resources. The step resize then applies these to the cgroups.
+// A resize has three stages. The API's spec has the desired resources. The node grants them when it has
+// room; podRecord.pod has the granted resources. The step resize then applies these to the cgroups.
 
 const (
 	firstResize = 100 * time.Millisecond
 	lastResize  = 30 * time.Second
-	// quietResizes is the number of failures that are not reported. Cgroup v1 refuses to lower a pod's CPU limit until the cgroup of
-	// a container that has ended is gone.
+	// quietResizes is the number of failures that are not reported. Cgroup v1 refuses to lower a pod's CPU
+	// limit until the cgroup of a container that has ended is gone.
 	quietResizes = 4
 )
 
@@ -37,7 +37,8 @@ type resizing struct {
 	failed   *problem
 }
 
-// allocated returns the pod with the resources that its last status shows, or pod itself if they are the same.
+// allocated returns the pod with the resources that its last status shows, or pod itself if they are the
+// same.
 func allocated(pod *corev1.Pod, known *corev1.PodStatus) *corev1.Pod {
 	was := podspec.WithResources(pod, &pod.Spec)
 	if podLevel(pod) && len(known.AllocatedResources) > 0 { // an older noded reported no pod-level resources
@@ -71,20 +72,24 @@ func withoutOverhead(pod *corev1.Pod) *corev1.Pod {
 	return out
 }
 
-// podTotals returns the pod-level resources, or else the containers' totals of CPU and memory, or nil if there are none.
+// podTotals returns the pod-level resources, or else the containers' totals of CPU and memory, or nil if
+// there are none.
 func podTotals(pod *corev1.Pod) *corev1.ResourceRequirements {
 	if podLevel(pod) {
 		return pod.Spec.Resources
 	}
 	r := totals(withoutOverhead(pod))
-	maps.DeleteFunc(r.Requests, func(name corev1.ResourceName, _ resource.Quantity) bool { return !podspec.Resizable(name) })
+	maps.DeleteFunc(r.Requests, func(name corev1.ResourceName, _ resource.Quantity) bool {
+		return !podspec.Resizable(name)
+	})
 	if len(r.Requests)+len(r.Limits) == 0 {
 		return nil
 	}
 	return &r
 }
 
-// podResources returns the status' total of the granted requests, and the resources of the whole pod that are in effect.
+// podResources returns the status' total of the granted requests, and the resources of the whole pod that
+// are in effect.
 func podResources(pod *corev1.Pod, s *state) (corev1.ResourceList, *corev1.ResourceRequirements) {
 	inEffect := podTotals(pod)
 	if s.resize != nil {
@@ -98,7 +103,8 @@ func changedResources(pod *corev1.Pod, spec *corev1.Container, c *container) (ou
 	if !c.current.running() {
 		return nil
 	}
-	is, was := effective(spec.Resources, pod.Spec.Resources), effective(*c.has, c.bounds)
+	is := effective(spec.Resources, pod.Spec.Resources)
+	was := effective(*c.has, c.bounds)
 	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
 		if !is.Requests[name].Equal(was.Requests[name]) || !is.Limits[name].Equal(was.Limits[name]) {
 			out = append(out, name)
@@ -123,54 +129,73 @@ func resizeStep(pod *corev1.Pod, s *state, now time.Time) step {
 	return step{kind: resize}
 }
 
+// resizer applies a pod's granted resources to its cgroups.
+type resizer struct {
+	runtime runtime.Runtime
+	cgroups Cgroups // nil on a node that measures nothing
+}
+
 // resize applies the granted resources as far as possible, and records the result.
-func (w *Worker) resize(ctx context.Context) (err error) {
-	r := w.state.resize
-	if r.restarts, err = w.applyResources(ctx); err != nil {
-		if r.failed = worse(r.failed, corev1.PodReasonError, err.Error(), firstResize, lastResize); r.failed.times <= quietResizes {
+func (r resizer) resize(ctx context.Context, p *podRecord) error {
+	progress := p.state.resize
+	restarts, err := r.applyResources(ctx, p)
+	progress.restarts = restarts
+	if err != nil {
+		progress.failed = worse(progress.failed, corev1.PodReasonError, err.Error(), firstResize, lastResize)
+		if progress.failed.times <= quietResizes {
 			return nil
 		}
-		w.event(corev1.EventTypeWarning, "ResizeError", err.Error())
+		p.event(corev1.EventTypeWarning, "ResizeError", err.Error())
 		return err
 	}
-	if r.failed = nil; !r.restarts {
-		w.state.resize = nil
-		w.event(corev1.EventTypeNormal, "ResizeCompleted", "Pod resize completed")
+	progress.failed = nil
+	if !restarts {
+		p.state.resize = nil
+		p.event(corev1.EventTypeNormal, "ResizeCompleted", "Pod resize completed")
 	}
 	return nil
 }
 
-// applyResources raises the pod's limits, resizes the containers, and then lowers the pod's limits: cgroup v1 refuses a CPU limit
-// above that of the parent. It reports whether the last part has to wait for containers that restart.
-func (w *Worker) applyResources(ctx context.Context) (restarts bool, _ error) {
-	want, has := podLimits(w.pod), w.state.limits
+// applyResources raises the pod's limits, resizes the containers, and then lowers the pod's limits: cgroup
+// v1 refuses a CPU limit above that of the parent. It reports whether the last part has to wait for
+// containers that restart.
+func (r resizer) applyResources(ctx context.Context, p *podRecord) (restarts bool, _ error) {
+	want := podLimits(p.pod)
+	has := p.state.limits
 	both := want
-	both.CPUQuota, both.Memory = wider(want.CPUQuota, has.CPUQuota), wider(want.Memory, has.Memory)
-	if err := w.limitSandbox(ctx, both); err != nil {
+	both.CPUQuota = wider(want.CPUQuota, has.CPUQuota)
+	both.Memory = wider(want.Memory, has.Memory)
+	if err := r.limitSandbox(ctx, p, both); err != nil {
 		return false, err
 	}
 	var failed error
-	for _, spec := range allContainers(w.pod) {
-		c := w.state.containers[spec.Name]
-		changed := changedResources(w.pod, spec, c)
+	for _, spec := range allContainers(p.pod) {
+		c := p.state.containers[spec.Name]
+		changed := changedResources(p.pod, spec, c)
 		switch {
 		case !c.current.running():
-		case len(changed) > 0 && (c.current.restartDue || slices.ContainsFunc(spec.ResizePolicy, func(p corev1.ContainerResizePolicy) bool {
-			return p.RestartPolicy == corev1.RestartContainer && slices.Contains(changed, p.ResourceName)
-		})):
+		case len(changed) > 0 && (c.current.restartDue || needsRestart(spec, changed)):
 			c.kill = cmp.Or(c.kill, &kill{message: fmt.Sprintf("Container %s resize requires restart", c.name)})
-			c.current.restartDue, restarts = true, true
+			c.current.restartDue = true
+			restarts = true
 		default:
-			failed = errors.Join(failed, w.resizeContainer(ctx, spec, c))
+			failed = errors.Join(failed, r.resizeContainer(ctx, p, spec, c))
 		}
 	}
 	if failed != nil || restarts {
 		return restarts && failed == nil, failed
 	}
-	if err := w.checkUsage("the pod", w.state.cgroup, want.Memory, both.Memory); err != nil {
+	if err := r.checkUsage("the pod", p.state.cgroup, want.Memory, both.Memory); err != nil {
 		return false, err
 	}
-	return false, w.limitSandbox(ctx, want)
+	return false, r.limitSandbox(ctx, p, want)
+}
+
+// needsRestart reports whether a container's resize policy asks for a restart when the resources change.
+func needsRestart(spec *corev1.Container, changed []corev1.ResourceName) bool {
+	return slices.ContainsFunc(spec.ResizePolicy, func(p corev1.ContainerResizePolicy) bool {
+		return p.RestartPolicy == corev1.RestartContainer && slices.Contains(changed, p.ResourceName)
+	})
 }
 
 // wider returns the larger of two limits, of which 0 is none.
@@ -183,38 +208,44 @@ func wider(a, b int64) int64 {
 
 // replacing returns limits for an update, in which 0 would keep the former limit.
 func replacing(r runtime.Resources) runtime.Resources {
-	r.CPUQuota, r.Memory = cmp.Or(r.CPUQuota, -1), cmp.Or(r.Memory, -1)
+	r.CPUQuota = cmp.Or(r.CPUQuota, -1)
+	r.Memory = cmp.Or(r.Memory, -1)
 	return r
 }
 
-func (w *Worker) limitSandbox(ctx context.Context, r runtime.Resources) error {
-	if err := w.node.Runtime.UpdateSandbox(ctx, string(w.pod.UID), replacing(r)); err != nil {
+func (r resizer) limitSandbox(ctx context.Context, p *podRecord, limits runtime.Resources) error {
+	if err := r.runtime.UpdateSandbox(ctx, p.uid(), replacing(limits)); err != nil {
 		return fmt.Errorf("resize the pod: %w", err)
 	}
-	w.state.limits = r
+	p.state.limits = limits
 	return nil
 }
 
-func (w *Worker) resizeContainer(ctx context.Context, spec *corev1.Container, c *container) error {
-	want, has := limits(effective(spec.Resources, w.pod.Spec.Resources)), limits(effective(*c.has, c.bounds))
+func (r resizer) resizeContainer(
+	ctx context.Context, p *podRecord, spec *corev1.Container, c *container,
+) error {
+	want := limits(effective(spec.Resources, p.pod.Spec.Resources))
+	has := limits(effective(*c.has, c.bounds))
 	if !equality.Semantic.DeepEqual(want, has) {
-		if err := w.checkUsage("container "+c.name, c.current.Cgroup, want.Memory, has.Memory); err != nil {
+		if err := r.checkUsage("container "+c.name, c.current.Cgroup, want.Memory, has.Memory); err != nil {
 			return err
 		}
-		if err := w.node.Runtime.UpdateContainer(ctx, string(w.pod.UID), c.current.ID, replacing(want)); err != nil {
+		if err := r.runtime.UpdateContainer(ctx, p.uid(), c.current.ID, replacing(want)); err != nil {
 			return fmt.Errorf("resize container %s: %w", c.name, err)
 		}
 	}
-	c.has, c.bounds = spec.Resources.DeepCopy(), w.pod.Spec.Resources
+	c.has = spec.Resources.DeepCopy()
+	c.bounds = p.pod.Spec.Resources
 	return nil
 }
 
-// checkUsage refuses to lower a memory limit below what a cgroup uses. With cgroup v2 the kernel would kill its processes.
-func (w *Worker) checkUsage(what, cgroup string, limit, former int64) error {
-	if wider(limit, former) == limit || w.node.Cgroups == nil {
+// checkUsage refuses to lower a memory limit below what a cgroup uses. With cgroup v2 the kernel would kill
+// its processes.
+func (r resizer) checkUsage(what, cgroup string, limit, former int64) error {
+	if wider(limit, former) == limit || r.cgroups == nil {
 		return nil
 	}
-	u, err := w.node.Cgroups.Cgroup(cgroup)
+	u, err := r.cgroups.Cgroup(cgroup)
 	if err != nil {
 		return fmt.Errorf("resize %s: %w", what, err)
 	}
@@ -229,12 +260,18 @@ func (w *Worker) checkUsage(what, cgroup string, limit, former int64) error {
 func resizeConditions(s *state) (out []corev1.PodCondition) {
 	if p := s.pending; p.Reason != "" {
 		out = append(out,
-			corev1.PodCondition{Type: corev1.PodResizePending, Status: corev1.ConditionTrue, Reason: p.Reason, Message: p.Message})
+			corev1.PodCondition{
+				Type:    corev1.PodResizePending,
+				Status:  corev1.ConditionTrue,
+				Reason:  p.Reason,
+				Message: p.Message,
+			})
 	}
 	if r := s.resize; r != nil {
 		c := corev1.PodCondition{Type: corev1.PodResizeInProgress, Status: corev1.ConditionTrue}
 		if r.failed != nil && r.failed.times > quietResizes {
-			c.Reason, c.Message = r.failed.reason, r.failed.message
+			c.Reason = r.failed.reason
+			c.Message = r.failed.message
 		}
 		out = append(out, c)
 	}

@@ -22,8 +22,8 @@ import (
 // quantities parses a list such as "cpu=1 memory=1Gi".
 func quantities(text string) corev1.ResourceList {
 	out := corev1.ResourceList{}
-	for one := range strings.FieldsSeq(text) {
-		name, value, _ := strings.Cut(one, "=")
+	for pair := range strings.FieldsSeq(text) {
+		name, value, _ := strings.Cut(pair, "=")
 		out[corev1.ResourceName(name)] = resource.MustParse(value)
 	}
 	return out
@@ -52,7 +52,8 @@ func resizedTo(p *corev1.Pod, sizes ...string) *corev1.Pod {
 	return p
 }
 
-// cgroups is a runtime for one pod that enforces the rule of cgroup v1: no container has more CPU than its pod.
+// cgroups is a runtime for one pod that enforces the rule of cgroup v1: no container has more CPU than its
+// pod.
 type cgroups struct {
 	runtime.Runtime
 	mu     sync.Mutex
@@ -62,7 +63,8 @@ type cgroups struct {
 
 func withCgroups(b *bed) *cgroups {
 	g := &cgroups{Runtime: b.rt, limits: map[string]runtime.Resources{}}
-	b.node.Runtime, b.node.Cgroups = g, g
+	b.node.Runtime = g
+	b.node.Cgroups = g
 	b.hook = func(rt runtime.Runtime) runtime.Runtime { g.Runtime = rt; return g }
 	return g
 }
@@ -302,13 +304,17 @@ func TestHugePages(t *testing.T) {
 
 func TestPodLevelDefaults(t *testing.T) {
 	p := podOf(corev1.RestartPolicyAlways, sized(con("a"), "memory=100Mi"), con("b"))
-	p.Spec.Resources, p.Status.QOSClass = new(amounts("memory=300Mi")), corev1.PodQOSBurstable
-	if a, b := oomScore(p, &p.Spec.Containers[0], 1000<<20), oomScore(p, &p.Spec.Containers[1], 1000<<20); a != 800 || b != 900 {
+	p.Spec.Resources = new(amounts("memory=300Mi"))
+	p.Status.QOSClass = corev1.PodQOSBurstable
+	a := oomScore(p, &p.Spec.Containers[0], 1000<<20)
+	b := oomScore(p, &p.Spec.Containers[1], 1000<<20)
+	if a != 800 || b != 900 {
 		t.Errorf("the scores are %d and %d", a, b)
 	}
 	w, _ := lone(t, p)
 	for name, want := range map[string]string{"memory": "314572800", "cpu": "4", "ephemeral-storage": "21474836480", "hugepages-2Mi": "0"} {
-		if got, err := w.resource(&p.Spec.Containers[1], &corev1.ResourceFieldSelector{Resource: "limits." + name}); got != want {
+		ref := &corev1.ResourceFieldSelector{Resource: "limits." + name}
+		if got, err := sourcesOf(t, w).downward.resource(&p.Spec.Containers[1], ref); got != want {
 			t.Errorf("limits.%s: %q, %v; want %s", name, got, err, want)
 		}
 	}

@@ -42,7 +42,8 @@ func TestRestartAll(t *testing.T) {
 			t.Errorf("conditions %v, events %v", b.status(p).Conditions, b.events)
 		}
 		time.Sleep(time.Hour)
-		if list, err := b.rt.List(b.ctx); err != nil || len(list[0].Containers) > 2*6+6 { // two of each, and one that the restart of noded has left
+		// Two of each, and one that the restart of noded has left.
+		if list, err := b.rt.List(b.ctx); err != nil || len(list[0].Containers) > 2*6+6 {
 			t.Errorf("old runs are left: %v, %v", list, err)
 		}
 	})

@@ -13,10 +13,12 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
-// TestSizeLimit evicts a pod when the files in its emptyDir take too much space. Links and holes do not count.
+// TestSizeLimit evicts a pod when the files in its emptyDir take too much space. Links and holes do not
+// count.
 func TestSizeLimit(t *testing.T) {
 	inBubble(t, func(b *bed) {
-		p, limit := podOf(corev1.RestartPolicyAlways, con("a", "serve")), resource.MustParse("1Mi")
+		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+		limit := resource.MustParse("1Mi")
 		p.Spec.Volumes = []corev1.Volume{{Name: "tmp"}}
 		p.Spec.Volumes[0].EmptyDir = &corev1.EmptyDirVolumeSource{SizeLimit: &limit}
 		mountAll(p)
@@ -58,7 +60,8 @@ func TestEphemeralStorageLimit(t *testing.T) {
 	})
 }
 
-// TestEvict checks that an eviction does not wait for the pod's grace period, and that only the node's shortage is a disruption.
+// TestEvict checks that an eviction does not wait for the pod's grace period, and that only the node's
+// shortage is a disruption.
 func TestEvict(t *testing.T) {
 	for _, disrupted := range []bool{true, false} {
 		inBubble(t, func(b *bed) {

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// slowStart is how long a start may keep other namespaces waiting. A pod can make its own start hang, for example by
-// stopping the new process in a shared process namespace.
+// slowStart is how long a start may keep other namespaces waiting. A pod can make its own start hang, for
+// example by stopping the new process in a shared process namespace.
 const slowStart = 3 * time.Second
 
-// Slots limits how many containers and sandboxes start at the same time. A start needs a slot of its namespace and, for at
-// most slowStart, a slot of the node.
+// Slots limits how many containers and sandboxes start at the same time. A start needs a slot of its
+// namespace and, for at most slowStart, a slot of the node.
 type Slots struct {
 	node chan struct{}
 
@@ -30,8 +30,8 @@ func NewSlots(n int) *Slots {
 	return &Slots{node: make(chan struct{}, n), namespaces: map[string]*namespaceSlots{}}
 }
 
-// count changes the number of users of a namespace's slots, and returns the slots.
-func (s *Slots) count(namespace string, change int) chan struct{} {
+// addUsers changes the number of users of a namespace's slots, and returns the slots.
+func (s *Slots) addUsers(namespace string, change int) chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	own := s.namespaces[namespace]
@@ -39,14 +39,15 @@ func (s *Slots) count(namespace string, change int) chan struct{} {
 		own = &namespaceSlots{taken: make(chan struct{}, cap(s.node))}
 		s.namespaces[namespace] = own
 	}
-	if own.users += change; own.users == 0 {
+	own.users += change
+	if own.users == 0 {
 		delete(s.namespaces, namespace)
 	}
 	return own.taken
 }
 
 func (s *Slots) acquire(ctx context.Context, namespace string) (release func(), err error) {
-	own := s.count(namespace, 1)
+	own := s.addUsers(namespace, 1)
 	select {
 	case own <- struct{}{}:
 		select {
@@ -57,13 +58,13 @@ func (s *Slots) acquire(ctx context.Context, namespace string) (release func(), 
 					<-s.node
 				}
 				<-own
-				s.count(namespace, -1)
+				s.addUsers(namespace, -1)
 			}, nil
 		case <-ctx.Done():
 			<-own
 		}
 	case <-ctx.Done():
 	}
-	s.count(namespace, -1)
+	s.addUsers(namespace, -1)
 	return nil, fmt.Errorf("wait for other pods' starts: %w", ctx.Err())
 }

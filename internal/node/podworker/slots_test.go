@@ -13,7 +13,8 @@ import (
 
 func TestHangingStartsDelayOnlyTheirNamespace(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		s, began := NewSlots(2), time.Now()
+		s := NewSlots(2)
+		began := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), stepTimeout)
 		defer cancel()
 		var hanging atomic.Int32

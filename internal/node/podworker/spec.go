@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/netip"
 	"path"
 	"slices"
 	"strconv"
@@ -32,18 +33,36 @@ const (
 	labelImageConfig = "imageConfig"
 )
 
-func (w *Worker) sandboxConfig() (runtime.SandboxConfig, error) {
-	spec := w.pod.Spec
+// configBuilder translates a pod's spec into what the runtime takes.
+type configBuilder struct {
+	nodeName      string
+	nodeAddresses []netip.Addr
+	cluster       Cluster
+	cgroups       Cgroups  // nil on a node that measures nothing
+	appArmor      AppArmor // nil if the node cannot apply profiles
+	files         podFiles
+	volumes       *podVolumes
+	devices       podDevices
+}
+
+// sandbox translates the part of the spec that all containers share.
+func (b configBuilder) sandbox(p *podRecord) (runtime.SandboxConfig, error) {
+	spec := p.pod.Spec
 	cfg := runtime.SandboxConfig{
-		ID: string(w.pod.UID), Name: w.pod.Namespace + "/" + w.pod.Name, NetNS: w.state.netns, FirstID: w.state.firstID,
-		HostIPC: spec.HostIPC, HostPID: spec.HostPID, SharePID: ptr.Deref(spec.ShareProcessNamespace, false),
-		LogDir:    w.logDir(),
-		Labels:    map[string]string{"namespace": w.pod.Namespace, "name": w.pod.Name},
-		Resources: podLimits(w.pod),
+		ID:        p.uid(),
+		Name:      p.pod.Namespace + "/" + p.pod.Name,
+		NetNS:     p.state.netns,
+		FirstID:   p.state.firstID,
+		HostIPC:   spec.HostIPC,
+		HostPID:   spec.HostPID,
+		SharePID:  ptr.Deref(spec.ShareProcessNamespace, false),
+		LogDir:    b.files.logDir,
+		Labels:    map[string]string{"namespace": p.pod.Namespace, "name": p.pod.Name},
+		Resources: podLimits(p.pod),
 	}
-	cfg.Resources.HugePages = w.hugePages(podspec.Limits(&spec))
+	cfg.Resources.HugePages = b.hugePages(podspec.Limits(&spec))
 	if !spec.HostNetwork {
-		host, err := w.hostname()
+		host, err := b.hostname(p.pod)
 		if err != nil {
 			return cfg, err
 		}
@@ -55,7 +74,7 @@ func (w *Worker) sandboxConfig() (runtime.SandboxConfig, error) {
 			"net.ipv4.ping_group_range":           "0 2147483647",
 		}
 	}
-	switch w.pod.Status.QOSClass {
+	switch p.pod.Status.QOSClass {
 	case corev1.PodQOSBurstable:
 		cfg.CgroupParent = "burstable"
 	case corev1.PodQOSBestEffort:
@@ -75,10 +94,11 @@ func (w *Worker) sandboxConfig() (runtime.SandboxConfig, error) {
 // podLimits returns the settings of the pod's cgroup.
 func podLimits(pod *corev1.Pod) runtime.Resources { return limits(totals(pod)) }
 
-// totals returns the requests of the whole pod, and its limits of CPU and memory. Without a pod-level limit, a resource is limited
-// only if every container has a limit for it.
+// totals returns the requests of the whole pod, and its limits of CPU and memory. Without a pod-level
+// limit, a resource is limited only if every container has a limit for it.
 func totals(pod *corev1.Pod) corev1.ResourceRequirements {
-	requests, all := podspec.Requests(&pod.Spec), podspec.Limits(&pod.Spec)
+	requests := podspec.Requests(&pod.Spec)
+	all := podspec.Limits(&pod.Spec)
 	r := corev1.ResourceRequirements{Requests: requests, Limits: corev1.ResourceList{}}
 	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
 		bounded := true
@@ -97,15 +117,18 @@ func totals(pod *corev1.Pod) corev1.ResourceRequirements {
 	return r
 }
 
-// effective returns a container's resources within the pod-level resources, which may be nil. The pod's limit replaces a limit
-// that is missing or higher, so that programs find it in their own cgroup.
-func effective(own corev1.ResourceRequirements, pod *corev1.ResourceRequirements) corev1.ResourceRequirements {
+// effective returns a container's resources within the pod-level resources, which may be nil. The pod's
+// limit replaces a limit that is missing or higher, so that programs find it in their own cgroup.
+func effective(
+	own corev1.ResourceRequirements, pod *corev1.ResourceRequirements,
+) corev1.ResourceRequirements {
 	if pod == nil {
 		return own
 	}
 	own.Limits = podspec.WithDefaults(own.Limits.DeepCopy(), pod.Limits)
 	for name, bound := range pod.Limits {
-		if q := own.Limits[name]; podspec.Resizable(name) && !bound.IsZero() && (q.IsZero() || q.Cmp(bound) > 0) {
+		q := own.Limits[name]
+		if podspec.Resizable(name) && !bound.IsZero() && (q.IsZero() || q.Cmp(bound) > 0) {
 			own.Limits[name] = bound
 		}
 	}
@@ -113,12 +136,12 @@ func effective(own corev1.ResourceRequirements, pod *corev1.ResourceRequirements
 }
 
 // hugePages returns a limit for each size of huge pages that the machine has; 0 unless the list has one.
-func (w *Worker) hugePages(list corev1.ResourceList) map[int64]int64 {
-	if w.node.Cgroups == nil {
+func (b configBuilder) hugePages(list corev1.ResourceList) map[int64]int64 {
+	if b.cgroups == nil {
 		return nil
 	}
 	out := map[int64]int64{}
-	for page := range w.node.Cgroups.HugePages() {
+	for page := range b.cgroups.HugePages() {
 		out[page] = 0
 	}
 	for name, q := range list {
@@ -129,34 +152,54 @@ func (w *Worker) hugePages(list corev1.ResourceList) map[int64]int64 {
 	return out
 }
 
-// containerConfig translates a container's spec. Its error says which part of the spec, or which
+// container translates a container's spec. Its error says which part of the spec, or which
 // object that it refers to, prevents the container's creation.
-func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c *container) (runtime.ContainerConfig, error) {
-	if err := w.checkFields(); err != nil { // the pod may have changed, or have started under another noded
+func (b configBuilder) container(
+	ctx context.Context, p *podRecord, spec *corev1.Container, c *container,
+) (runtime.ContainerConfig, error) {
+	// The pod may have changed, or have started under another noded.
+	if err := checkFields(p.pod); err != nil {
 		return runtime.ContainerConfig{}, err
 	}
 	img := c.image
 	id := fmt.Sprintf("%s-%d", c.name, c.starts)
-	env, err := w.environment(spec, img.Config.Env)
+	sources, err := b.envSources(p)
+	if err != nil {
+		return runtime.ContainerConfig{}, err
+	}
+	env, err := sources.environment(spec, img.Config.Env)
 	if err != nil {
 		return runtime.ContainerConfig{}, err
 	}
 	cfg := runtime.ContainerConfig{
-		ID: id, Name: c.name, Attempt: c.starts, Layers: img.Layers, Env: env.list(),
-		Labels: map[string]string{labelImage: spec.Image, labelImageID: img.PinnedName(), labelImageConfig: img.ID},
-		TTY:    spec.TTY, Stdin: spec.Stdin, StdinOnce: spec.StdinOnce,
-		LogPath: LogPath(w.node.LogDir, w.pod, c.name, c.starts),
-		Cwd:     spec.WorkingDir,
+		ID:      id,
+		Name:    c.name,
+		Attempt: c.starts,
+		Layers:  img.Layers,
+		Env:     env.list(),
+		Labels: map[string]string{
+			labelImage:       spec.Image,
+			labelImageID:     img.PinnedName(),
+			labelImageConfig: img.ID,
+		},
+		TTY:       spec.TTY,
+		Stdin:     spec.Stdin,
+		StdinOnce: spec.StdinOnce,
+		LogPath:   runLog(b.files.logDir, c.name, c.starts),
+		Cwd:       spec.WorkingDir,
+		FirstID:   p.state.firstID,
 	}
 	if cfg.Cwd == "" && img.Config.WorkingDir != "" {
 		cfg.Cwd = absolute(img.Config.WorkingDir)
 	}
 	for _, v := range img.Config.Volumes {
-		if v = absolute(v); v != "/" && !mounts(spec, v) {
+		v = absolute(v)
+		if v != "/" && !mounts(spec, v) {
 			cfg.Volumes = append(cfg.Volumes, v)
 		}
 	}
-	if cfg.Args, err = arguments(spec, img.Config, env); err != nil {
+	cfg.Args, err = arguments(spec, img.Config, env)
+	if err != nil {
 		return cfg, err
 	}
 	if len(cfg.Args) == 0 {
@@ -167,34 +210,51 @@ func (w *Worker) containerConfig(ctx context.Context, spec *corev1.Container, c 
 		return cfg, err
 	}
 	own := spec.Resources
-	if !isEphemeral(w.pod, spec.Name) {
-		own = effective(own, w.pod.Spec.Resources)
+	if !isEphemeral(p.pod, spec.Name) {
+		own = effective(own, p.pod.Spec.Resources)
 	}
 	cfg.Resources = limits(own)
-	cfg.Resources.HugePages = w.hugePages(own.Limits)
-	adj := oomScore(w.pod, spec, stats.MemoryTotal())
+	cfg.Resources.HugePages = b.hugePages(own.Limits)
+	adj := oomScore(p.pod, spec, stats.MemoryTotal())
 	cfg.OOMScoreAdj = &adj
-	if err := w.security(spec, *img, &cfg); err != nil {
+	if err := applySecurity(p.pod, spec, *img, &cfg); err != nil {
 		return cfg, err
 	}
-	if cfg.AppArmor, err = w.appArmorProfile(ctx, spec, cfg.Privileged); err != nil {
+	cfg.AppArmor, err = appArmorProfile(ctx, b.appArmor, p.pod, spec, cfg.Privileged)
+	if err != nil {
 		return cfg, err
 	}
-	if err := w.mount(ctx, spec, id, env, &cfg); err != nil {
+	if err := b.mount(ctx, p, spec, env, &cfg); err != nil {
 		return cfg, err
 	}
-	blocks, err := w.blockDevices(spec)
+	blocks, err := blockDevices(p.pod, spec, b.volumes.paths())
 	if err != nil {
 		return cfg, err
 	}
 	cfg.Devices = append(cfg.Devices, blocks...)
-	if err := w.addDevices(ctx, spec, &cfg); err != nil {
+	if err := b.devices.addTo(ctx, spec, &cfg); err != nil {
 		return cfg, err
 	}
-	return cfg, w.mountpoints(spec, *img, &cfg)
+	return cfg, b.mountpoints(p, spec, *img, &cfg)
 }
 
-// absolute returns the clean form of a path in a container. A relative path starts at the root, as with the kubelet.
+// envSources returns the sources of variables for the current version of the pod.
+func (b configBuilder) envSources(p *podRecord) (envSources, error) {
+	host, err := b.hostname(p.pod)
+	if err != nil {
+		return envSources{}, err
+	}
+	return envSources{
+		pod:         p.pod,
+		hostname:    host,
+		cluster:     b.cluster,
+		downward:    newDownwardAPI(p, b.nodeAddresses, b.cluster),
+		volumePaths: b.volumes.paths(),
+	}, nil
+}
+
+// absolute returns the clean form of a path in a container. A relative path starts at the root, as with the
+// kubelet.
 func absolute(name string) string { return path.Clean("/" + name) }
 
 // arguments combines command and args of the spec and the image as Kubernetes does, with
@@ -209,7 +269,8 @@ func arguments(spec *corev1.Container, img images.ContainerConfig, env *environm
 		return nil, err
 	}
 	if len(command) == 0 {
-		if !slices.Equal(img.Entrypoint, []string{""}) { // Docker's way to remove the entrypoint of a base image
+		// Docker's way to remove the entrypoint of a base image
+		if !slices.Equal(img.Entrypoint, []string{""}) {
 			command = img.Entrypoint
 		}
 		if len(args) == 0 {
@@ -228,11 +289,16 @@ func stopSignal(name string) (syscall.Signal, error) {
 	if s := unix.SignalNum("SIG" + short); s != 0 || name == "" {
 		return s, nil
 	}
-	base, least := 0, 1
+	base := 0
+	least := 1
 	if rest, ok := strings.CutPrefix(short, "RTMIN"); ok {
-		base, least, short = firstRealTime, firstRealTime, cmp.Or(rest, "0")
+		base = firstRealTime
+		least = firstRealTime
+		short = cmp.Or(rest, "0")
 	} else if rest, ok := strings.CutPrefix(short, "RTMAX"); ok {
-		base, least, short = lastRealTime, firstRealTime, cmp.Or(rest, "0")
+		base = lastRealTime
+		least = firstRealTime
+		short = cmp.Or(rest, "0")
 	}
 	if n, err := strconv.Atoi(short); err == nil && base+n >= least && base+n <= lastRealTime {
 		return syscall.Signal(base + n), nil
@@ -282,7 +348,10 @@ func oomScore(pod *corev1.Pod, spec *corev1.Container, total int64) int {
 		request = max(request, least)
 	}
 	if r := pod.Spec.Resources; r != nil { // the containers share the rest of the pod's request equally
-		sum := podspec.Requests(&corev1.PodSpec{InitContainers: pod.Spec.InitContainers, Containers: pod.Spec.Containers})
+		sum := podspec.Requests(&corev1.PodSpec{
+			InitContainers: pod.Spec.InitContainers,
+			Containers:     pod.Spec.Containers,
+		})
 		request += max(r.Requests.Memory().Value()-sum.Memory().Value(), 0) / int64(len(allContainers(pod)))
 	}
 	return scoreFor(request, total)
@@ -295,13 +364,15 @@ func scoreFor(request, total int64) int {
 	return int(min(max(1000-1000*request/total, 3), 999))
 }
 
-// security applies the security contexts of pod and container.
-func (w *Worker) security(spec *corev1.Container, img images.Image, cfg *runtime.ContainerConfig) error {
+// applySecurity applies the security contexts of pod and container.
+func applySecurity(
+	pod *corev1.Pod, spec *corev1.Container, img images.Image, cfg *runtime.ContainerConfig,
+) error {
 	sc := spec.SecurityContext
 	if sc == nil {
 		sc = &corev1.SecurityContext{}
 	}
-	psc := w.pod.Spec.SecurityContext
+	psc := pod.Spec.SecurityContext
 	if psc == nil {
 		psc = &corev1.PodSecurityContext{}
 	}
@@ -316,10 +387,11 @@ func (w *Worker) security(spec *corev1.Container, img images.Image, cfg *runtime
 		name = cmp.Or(name, "0")
 		cfg.User.Name = name + ":" + strconv.FormatInt(*group, 10)
 	}
-	if err := nonRoot(cmp.Or(sc.RunAsNonRoot, psc.RunAsNonRoot), user, img, spec.Name, w.pod); err != nil {
+	if err := nonRoot(cmp.Or(sc.RunAsNonRoot, psc.RunAsNonRoot), user, img, spec.Name, pod); err != nil {
 		return err
 	}
-	cfg.User.OnlyGroups = psc.SupplementalGroupsPolicy != nil && *psc.SupplementalGroupsPolicy == corev1.SupplementalGroupsPolicyStrict
+	cfg.User.OnlyGroups = psc.SupplementalGroupsPolicy != nil &&
+		*psc.SupplementalGroupsPolicy == corev1.SupplementalGroupsPolicyStrict
 	for _, g := range psc.SupplementalGroups {
 		cfg.User.Groups = append(cfg.User.Groups, int(g))
 	}
@@ -335,7 +407,7 @@ func (w *Worker) security(spec *corev1.Container, img images.Image, cfg *runtime
 		}
 	}
 	cfg.Privileged = ptr.Deref(sc.Privileged, false)
-	cfg.FirstID, cfg.UnmaskedProc = w.state.firstID, ptr.Deref(sc.ProcMount, "") == corev1.UnmaskedProcMount
+	cfg.UnmaskedProc = ptr.Deref(sc.ProcMount, "") == corev1.UnmaskedProcMount
 	cfg.ReadOnlyRoot = ptr.Deref(sc.ReadOnlyRootFilesystem, false)
 	cfg.NoNewPrivileges = sc.AllowPrivilegeEscalation != nil && !*sc.AllowPrivilegeEscalation
 	profile := sc.SeccompProfile
@@ -345,7 +417,8 @@ func (w *Worker) security(spec *corev1.Container, img images.Image, cfg *runtime
 	if profile != nil && profile.Type == corev1.SeccompProfileTypeUnconfined {
 		cfg.Seccomp = runtime.SeccompUnconfined
 	}
-	if profile != nil && profile.Type == corev1.SeccompProfileTypeLocalhost && profile.LocalhostProfile != nil {
+	if profile != nil && profile.Type == corev1.SeccompProfileTypeLocalhost &&
+		profile.LocalhostProfile != nil {
 		cfg.Seccomp = beneath.Path(seccompDir, *profile.LocalhostProfile)
 	}
 	return nil
@@ -371,120 +444,6 @@ func nonRoot(must *bool, user *int64, img images.Image, name string, pod *corev1
 		return fmt.Errorf("container has runAsNonRoot and image has non-numeric user (%s), cannot verify user is non-root %s", id, where)
 	}
 	return nil
-}
-
-// mount adds the mounts of the container's files and volumes.
-func (w *Worker) mount(ctx context.Context, spec *corev1.Container, id string, env *environment, cfg *runtime.ContainerConfig) error {
-	cfg.Mounts = append(cfg.Mounts, w.fileMounts(spec)...)
-	if spec.TerminationMessagePath != "" {
-		m, err := w.terminationMount(spec, id)
-		if err != nil {
-			return err
-		}
-		cfg.Mounts = append(cfg.Mounts, m)
-	}
-	for i, vm := range spec.VolumeMounts {
-		sub := vm.SubPath
-		if vm.SubPathExpr != "" {
-			var err error
-			if sub, err = env.expand(fmt.Sprintf("subPathExpr of volumeMount %q", vm.Name), vm.SubPathExpr); err != nil {
-				return err
-			}
-		}
-		if v := w.state.imageVolume(vm.Name); v != nil {
-			cfg.Labels[v.name] = v.image.ID
-			cfg.Mounts = append(cfg.Mounts,
-				runtime.Mount{Type: runtime.MountImage, Layers: v.image.Layers, SubPath: sub, Target: absolute(vm.MountPath)})
-			continue
-		}
-		source, ok := w.state.volumes[vm.Name]
-		if !ok {
-			return fmt.Errorf("volumeMounts %q: volume not found", vm.Name)
-		}
-		if sub != "" {
-			var err error
-			if source, err = w.node.Volumes.SubPath(ctx, string(w.pod.UID), fmt.Sprintf("%s-%d", spec.Name, i),
-				source, sub, w.readOnly(vm.Name)); err != nil {
-				return fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w", vm.Name, spec.Name, err)
-			}
-		}
-		m := runtime.Mount{Source: source, Target: absolute(vm.MountPath), ReadOnly: vm.ReadOnly ||
-			w.readOnly(vm.Name) || w.claimReadOnly(vm.Name)}
-		m.Shifted, m.RecursiveReadOnly = w.state.firstID != 0 && inMemory(w.pod, vm.Name), recursive(&vm)
-		if vm.MountPropagation != nil {
-			switch *vm.MountPropagation {
-			case corev1.MountPropagationHostToContainer:
-				m.Propagation = runtime.PropagationFromHost
-			case corev1.MountPropagationBidirectional:
-				m.Propagation = runtime.PropagationBoth
-			}
-		}
-		cfg.Mounts = append(cfg.Mounts, m)
-	}
-	return nil
-}
-
-// recursive reports whether the mounts below a volume are read-only too.
-func recursive(vm *corev1.VolumeMount) bool {
-	return vm.ReadOnly && ptr.Deref(vm.RecursiveReadOnly, corev1.RecursiveReadOnlyDisabled) != corev1.RecursiveReadOnlyDisabled
-}
-
-// place is a mount target, with the image's symbolic links resolved.
-type place struct {
-	at, source string
-	filled     bool // with files from the API
-}
-
-// mountpoints creates the targets of mounts inside volumes with files from the API, because the
-// container sees these volumes read-only.
-func (w *Worker) mountpoints(spec *corev1.Container, img images.Image, cfg *runtime.ContainerConfig) error {
-	filled := map[string]bool{}
-	for _, vm := range spec.VolumeMounts {
-		filled[absolute(vm.MountPath)] = w.readOnly(vm.Name)
-	}
-	mounts := slices.Clone(cfg.Mounts)
-	for _, v := range cfg.Volumes {
-		mounts = append(mounts, runtime.Mount{Target: v})
-	}
-	var places []place
-	for _, m := range mounts {
-		at, err := img.Path(m.Target)
-		if err != nil {
-			return fmt.Errorf("mount %s: %w", m.Target, err)
-		}
-		places = append(places, place{at: at, source: m.Source, filled: filled[m.Target]})
-	}
-	for _, inner := range places {
-		outer := enclosing(places, inner.at)
-		if !outer.filled {
-			continue
-		}
-		if err := w.node.Volumes.Mountpoint(outer.source, strings.TrimPrefix(inner.at, outer.at+"/"), inner.source); err != nil {
-			return fmt.Errorf("mount %s below %s: %w", inner.at, outer.at, err)
-		}
-	}
-	return nil
-}
-
-// enclosing returns the innermost of the places that contain the path, if any.
-func enclosing(places []place, at string) place {
-	var outer place
-	for _, p := range places {
-		if strings.HasPrefix(at, p.at+"/") && len(p.at) > len(outer.at) {
-			outer = p
-		}
-	}
-	return outer
-}
-
-// readOnly reports whether a volume holds files from the API, which containers cannot change.
-func (w *Worker) readOnly(volume string) bool {
-	for _, v := range w.pod.Spec.Volumes {
-		if v.Name == volume {
-			return v.ConfigMap != nil || v.Secret != nil || v.DownwardAPI != nil || v.Projected != nil
-		}
-	}
-	return false
 }
 
 // seccompDir holds the seccomp profiles that pods name with the type Localhost.

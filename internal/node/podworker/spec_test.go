@@ -45,12 +45,12 @@ func TestGoldenSpecs(t *testing.T) {
 			}
 			w, cl := lone(t, p)
 			cl.env = []corev1.EnvVar{{Name: "KUBERNETES_SERVICE_HOST", Value: "10.96.0.1"}}
-			if err := w.makeVolumes(t.Context()); err != nil {
+			if err := w.volumes.apply(t.Context(), w.record); err != nil {
 				t.Fatal(err)
 			}
-			w.state.netns = "/run/netns/uid-1"
+			w.record.state.netns = "/run/netns/uid-1"
 			out := []any{}
-			sb, err := w.sandboxConfig()
+			sb, err := w.sandbox.configs.sandbox(w.record)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -59,8 +59,8 @@ func TestGoldenSpecs(t *testing.T) {
 			}
 			out = append(out, sb)
 			for _, c := range allContainers(p) {
-				w.state.containers[c.Name].image = &img
-				cfg, err := w.containerConfig(t.Context(), c, w.state.containers[c.Name])
+				w.record.state.containers[c.Name].image = &img
+				cfg, err := w.starter.configs.container(t.Context(), w.record, c, w.record.state.containers[c.Name])
 				if err != nil {
 					out = append(out, c.Name+": "+err.Error())
 					continue
@@ -79,7 +79,7 @@ func TestGoldenSpecs(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			root := filepath.Dir(w.node.Dir)
+			root := filepath.Dir(w.files.root)
 			got := strings.ReplaceAll(string(text), root, "DIR") + "\n"
 			name := strings.TrimSuffix(file, ".yaml") + ".golden"
 			if *update {
@@ -120,23 +120,30 @@ func TestOOMScore(t *testing.T) {
 	}
 	const total = 1000
 	tests := []struct {
+		name  string
 		qos   corev1.PodQOSClass
 		class string
 		spec  corev1.Container
 		want  int
 	}{
-		{corev1.PodQOSGuaranteed, "", con("a"), -997}, {corev1.PodQOSBestEffort, "", con("a"), 1000},
-		{corev1.PodQOSBestEffort, "system-node-critical", con("a"), -997},
-		{corev1.PodQOSBurstable, "", con("a"), 999}, {corev1.PodQOSBurstable, "", with(con("a"), "250"), 750},
-		{corev1.PodQOSBurstable, "", with(con("a"), "5000"), 3}, {corev1.PodQOSBurstable, "", with(side("s"), "250"), 600},
-		{corev1.PodQOSBurstable, "", with(side("s"), "450"), 550},
+		{"guaranteed", corev1.PodQOSGuaranteed, "", con("a"), -997},
+		{"best effort", corev1.PodQOSBestEffort, "", con("a"), 1000},
+		{"critical", corev1.PodQOSBestEffort, "system-node-critical", con("a"), -997},
+		{"no request", corev1.PodQOSBurstable, "", con("a"), 999},
+		{"a quarter of the memory", corev1.PodQOSBurstable, "", with(con("a"), "250"), 750},
+		{"more than all memory", corev1.PodQOSBurstable, "", with(con("a"), "5000"), 3},
+		{"sidecar below the app containers", corev1.PodQOSBurstable, "", with(side("s"), "250"), 600},
+		{"sidecar above an app container", corev1.PodQOSBurstable, "", with(side("s"), "450"), 550},
 	}
 	for _, tt := range tests {
-		p := podOf(corev1.RestartPolicyAlways, with(con("x"), "400"), with(con("y"), "900"))
-		p.Status.QOSClass, p.Spec.PriorityClassName = tt.qos, tt.class
-		if got := oomScore(p, &tt.spec, total); got != tt.want {
-			t.Errorf("%s %s: %d, want %d", tt.qos, tt.spec.Name, got, tt.want)
-		}
+		t.Run(tt.name, func(t *testing.T) {
+			p := podOf(corev1.RestartPolicyAlways, with(con("x"), "400"), with(con("y"), "900"))
+			p.Status.QOSClass = tt.qos
+			p.Spec.PriorityClassName = tt.class
+			if got := oomScore(p, &tt.spec, total); got != tt.want {
+				t.Errorf("%s %s: %d, want %d", tt.qos, tt.spec.Name, got, tt.want)
+			}
+		})
 	}
 	if got := scoreFor(1, 0); got != 999 {
 		t.Errorf("without a total: %d", got)
@@ -159,7 +166,7 @@ func TestSysctls(t *testing.T) {
 		p.Spec.HostNetwork = tt.host
 		p.Spec.SecurityContext = &corev1.PodSecurityContext{Sysctls: tt.own}
 		w, _ := lone(t, p)
-		cfg, err := w.sandboxConfig()
+		cfg, err := w.sandbox.configs.sandbox(w.record)
 		if err != nil || !maps.Equal(cfg.Sysctls, tt.want) {
 			t.Errorf("%s: %v, %v; want %v", name, cfg.Sysctls, err, tt.want)
 		}
@@ -167,36 +174,49 @@ func TestSysctls(t *testing.T) {
 }
 
 func TestNonRoot(t *testing.T) {
-	yes, no, root, user := true, false, int64(0), int64(7)
+	yes := true
+	no := false
+	root := int64(0)
+	user := int64(7)
 	p := podOf(corev1.RestartPolicyAlways)
 	for _, tt := range []struct {
+		name string
 		must *bool
 		user *int64
 		img  string
 		want string
 	}{
-		{nil, nil, "", ""}, {&no, &root, "", ""}, {&yes, &user, "", ""}, {&yes, nil, "7", ""}, {&yes, nil, "7:root", ""},
-		{&yes, &root, "7", `container's runAsUser breaks non-root policy (pod: "p_demo(uid-1)", container: a)`},
-		{&yes, nil, "", `container has runAsNonRoot and image will run as root (pod: "p_demo(uid-1)", container: a)`},
-		{&yes, nil, "0", `container has runAsNonRoot and image will run as root (pod: "p_demo(uid-1)", container: a)`},
-		{&yes, nil, "web",
+		{"not required", nil, nil, "", ""},
+		{"root allowed", &no, &root, "", ""},
+		{"user in the spec", &yes, &user, "", ""},
+		{"user in the image", &yes, nil, "7", ""},
+		{"user with group root", &yes, nil, "7:root", ""},
+		{"root in the spec", &yes, &root, "7",
+			`container's runAsUser breaks non-root policy (pod: "p_demo(uid-1)", container: a)`},
+		{"image without a user", &yes, nil, "",
+			`container has runAsNonRoot and image will run as root (pod: "p_demo(uid-1)", container: a)`},
+		{"root in the image", &yes, nil, "0",
+			`container has runAsNonRoot and image will run as root (pod: "p_demo(uid-1)", container: a)`},
+		{"user by name", &yes, nil, "web",
 			`container has runAsNonRoot and image has non-numeric user (web), cannot verify user is non-root (pod: ` +
 				`"p_demo(uid-1)", container: a)`},
 	} {
-		err := nonRoot(tt.must, tt.user, images.Image{Config: images.ContainerConfig{User: tt.img}}, "a", p)
-		if err == nil {
-			err = errors.New("")
-		}
-		if err.Error() != tt.want {
-			t.Errorf("%v %v %q: %v, want %q", tt.must, tt.user, tt.img, err, tt.want)
-		}
+		t.Run(tt.name, func(t *testing.T) {
+			err := nonRoot(tt.must, tt.user, images.Image{Config: images.ContainerConfig{User: tt.img}}, "a", p)
+			if err == nil {
+				err = errors.New("")
+			}
+			if err.Error() != tt.want {
+				t.Errorf("%v %v %q: %v, want %q", tt.must, tt.user, tt.img, err, tt.want)
+			}
+		})
 	}
 }
 
 func TestPullSecrets(t *testing.T) {
 	p := podOf(corev1.RestartPolicyAlways, con("a"))
 	p.Spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: "new"}, {Name: "old"}, {Name: "none"}, {Name: "bad"}}
-	w, cl := lone(t, p)
+	_, cl := lone(t, p)
 	cl.secrets["demo/new"] = &corev1.Secret{Data: map[string][]byte{
 		corev1.DockerConfigJsonKey: []byte(`{"auths":{"one.test":{"auth":"dTpw"},"two.test":{"username":"x","password":"y"}}}`),
 	}}
@@ -204,7 +224,7 @@ func TestPullSecrets(t *testing.T) {
 		Data: map[string][]byte{corev1.DockerConfigKey: []byte(`{"https://one.test/v2/":{"username":"o","password":"p"}}`)},
 	}
 	cl.secrets["demo/bad"] = &corev1.Secret{Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte(`{`)}}
-	got, problems := w.pullSecrets()
+	got, problems := pullSecrets(cl, p)
 	want := []images.Auth{
 		{For: "one.test", Username: "u", Password: "p"}, {For: "two.test", Username: "x", Password: "y"},
 		{For: "https://one.test/v2/", Username: "o", Password: "p"},
@@ -241,8 +261,8 @@ func TestPlacesForMounts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.node.Volumes = store
-	for _, err := range []error{w.makeVolumes(t.Context()), w.writeFiles()} {
+	w.volumes.store = store
+	for _, err := range []error{w.volumes.apply(t.Context(), w.record), w.sandbox.writeFiles(w.record)} {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -252,16 +272,16 @@ func TestPlacesForMounts(t *testing.T) {
 		os.Symlink("/run", filepath.Join(layer, "var/run"))); err != nil {
 		t.Fatal(err)
 	}
-	w.state.containers["a"].image = &images.Image{Layers: []string{layer},
+	w.record.state.containers["a"].image = &images.Image{Layers: []string{layer},
 		Config: images.ContainerConfig{Cmd: []string{"run"}, Volumes: []string{"/etc/cfg/data", "var/lib/", "/srv", "/"}}}
-	cfg, err := w.containerConfig(t.Context(), &c, w.state.containers["a"])
+	cfg, err := w.starter.configs.container(t.Context(), w.record, &c, w.record.state.containers["a"])
 	if err != nil {
 		t.Fatal(err)
 	}
 	if want := []string{"/etc/cfg/data", "/var/lib"}; !slices.Equal(cfg.Volumes, want) {
 		t.Errorf("volumes of the image: %q, want %q", cfg.Volumes, want)
 	}
-	entries, err := os.ReadDir(w.state.volumes["cm"])
+	entries, err := os.ReadDir(w.volumes.paths()["cm"])
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package podworker
 import (
 	"cmp"
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -32,10 +33,9 @@ type state struct {
 	firstID uint32
 	// devicesDone means that the containers have the devices that they request.
 	devicesDone bool
-	// volumesDone means that the volumes exist, at the paths in volumes. stale means that their
+	// volumesDone means that the volumes exist. stale means that their
 	// files may be outdated; staleFail is why the last update failed.
 	volumesDone bool
-	volumes     map[string]string
 	stale       bool
 	staleFail   *problem
 	sandbox     bool
@@ -50,11 +50,6 @@ type state struct {
 	startedAt time.Time
 	// activeSince is startedAt on the monotonic clock. The active deadline counts from here.
 	activeSince time.Time
-	// ending is when the pod's containers were first stopped.
-	ending time.Time
-	// left is closed when the pod has left its services or that wait has timed out. It is nil until the
-	// pod terminates.
-	left chan struct{}
 	// halt is the grace period of a machine shutdown, or nil. While it is set, no container starts.
 	halt *time.Duration
 	// problem is why the set-up failed; it is retried.
@@ -75,7 +70,8 @@ type state struct {
 	// cgroup is the sandbox's cgroup, and limits are its limits.
 	cgroup string
 	limits runtime.Resources
-	// restartingAll means that the containers are being stopped because of a rule with the action RestartAllContainers.
+	// restartingAll means that the containers are being stopped because of a rule with the action
+	// RestartAllContainers.
 	restartingAll bool
 	// maxBackOff caps the back-off of containers.
 	maxBackOff time.Duration
@@ -99,16 +95,8 @@ type container struct {
 	image        *images.Image
 	imageChanged time.Time
 	pulling      bool
-	fetched      bool // the last attempt to find the image asked other nodes for an import
 	pullFail     *problem
-	// endPull cancels the pull in progress. present means that the image was on the node when the
-	// pull began or failed; came is when the image first appeared afterwards.
-	endPull context.CancelFunc
-	present bool
-	came    time.Time
-	// pullErr is the error of the last pull; logins identifies the pull secrets and the settings that it used.
-	pullErr error
-	logins  string
+	pullErr      error // of the last pull
 	// imageVolumes are the state's image volumes that the container mounts.
 	imageVolumes []*container
 	// current is the newest run, running or ended. It is nil before the first run, and when an
@@ -135,8 +123,6 @@ type container struct {
 	stopping *stopping
 	// halted means that the newest run was stopped because the machine shuts down.
 	halted bool
-	// probing has the cancel functions of the running probes, which belong to run number probed.
-	probing map[probeKind]context.CancelFunc
 	// probeReady and probeStarted are the results of the probes; they are ignored for a container
 	// without such a probe.
 	probeReady, probeStarted bool
@@ -182,7 +168,8 @@ func (c *container) done() bool {
 	return c.current.ended() && !c.current.failed() && !c.current.restartDue
 }
 
-// restartingAll is the reason of a run that was killed, and of a container that waits, because all containers restart.
+// restartingAll is the reason of a run that was killed, and of a container that waits, because all
+// containers restart.
 const restartingAll = "RestartingAllContainers"
 
 // lostReason is the kubelet's reason for a container whose end was not observed.
@@ -193,8 +180,15 @@ const lostMessage = "The container could not be located when the pod was termina
 
 // newState returns the state of a pod that is new on the node or that an earlier noded managed:
 // it starts from the newest known status and then applies what the runtime found.
-func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, maxBackOff time.Duration, now time.Time) state {
-	s := state{containers: map[string]*container{}, startedAt: now, conditions: known.Conditions, devicesDone: !wantsDevices(pod)}
+func newState(
+	pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, maxBackOff time.Duration, now time.Time,
+) state {
+	s := state{
+		containers:  map[string]*container{},
+		startedAt:   now,
+		conditions:  known.Conditions,
+		devicesDone: !wantsDevices(pod),
+	}
 	s.maxBackOff = maxBackOff
 	if known.StartTime != nil {
 		s.startedAt = known.StartTime.Time
@@ -222,11 +216,13 @@ func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, 
 			r := s.containers[spec.Name].current
 			s.begun = s.begun || s.sandbox && (r.running() || r != nil && !initializing)
 		}
-		s.cgroup, s.limits = found.Cgroup, podLimits(pod)
+		s.cgroup = found.Cgroup
+		s.limits = podLimits(pod)
 	}
 	for _, spec := range allContainers(pod) {
 		if c := s.containers[spec.Name]; c.current.running() {
-			c.has, c.bounds = spec.Resources.DeepCopy(), pod.Spec.Resources
+			c.has = spec.Resources.DeepCopy()
+			c.bounds = pod.Spec.Resources
 		}
 	}
 	for _, c := range s.containers {
@@ -242,7 +238,9 @@ func newState(pod *corev1.Pod, known *corev1.PodStatus, found *runtime.Sandbox, 
 }
 
 func hasCondition(st *corev1.PodStatus, t corev1.PodConditionType, is corev1.ConditionStatus) bool {
-	return slices.ContainsFunc(st.Conditions, func(c corev1.PodCondition) bool { return c.Type == t && c.Status == is })
+	return slices.ContainsFunc(st.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == t && c.Status == is
+	})
 }
 
 // remember restores the earlier runs from a status.
@@ -261,13 +259,22 @@ func (s *state) remember(known *corev1.PodStatus, now time.Time) {
 		case st.State.Terminated != nil:
 			c.current = ended(st.State.Terminated, &st)
 		case st.State.Running != nil:
-			c.current = &run{imageID: st.ImageID, image: st.Image, Container: runtime.Container{
-				ID: runID(st.ContainerID), Name: st.Name, State: runtime.Lost, ExitCode: runtime.ExitLost,
-				StartedAt: st.State.Running.StartedAt.Time, FinishedAt: now,
-			}}
-			c.probeReady, c.probeStarted = st.Ready, st.Started != nil && *st.Started
+			c.current = &run{
+				imageID: st.ImageID,
+				image:   st.Image,
+				Container: runtime.Container{
+					ID:         runID(st.ContainerID),
+					Name:       st.Name,
+					State:      runtime.Lost,
+					ExitCode:   runtime.ExitLost,
+					StartedAt:  st.State.Running.StartedAt.Time,
+					FinishedAt: now,
+				},
+			}
+			c.probeReady = st.Ready
+			c.probeStarted = st.Started != nil && *st.Started
 		case c.last != nil && (c.last.ExitCode != 0 || i >= len(known.InitContainerStatuses)): // a restart was due
-			c.due()
+			c.markRestartDue()
 		}
 		c.rememberUser(st.User)
 		if c.current != nil || c.last != nil {
@@ -276,22 +283,29 @@ func (s *state) remember(known *corev1.PodStatus, now time.Time) {
 	}
 }
 
-// due makes the last run the newest, with a restart due.
-func (c *container) due() {
-	c.current, c.last = c.last, nil
+// markRestartDue makes the last run the newest, with a restart due.
+func (c *container) markRestartDue() {
+	c.current = c.last
+	c.last = nil
 	c.current.restartDue = true
 }
 
 // ended returns a run from its terminated state in a status.
 func ended(t *corev1.ContainerStateTerminated, st *corev1.ContainerStatus) *run {
-	reason := t.Reason
-	reason = cmp.Or(reason, "Error")
+	reason := cmp.Or(t.Reason, "Error")
 	return &run{
 		Container: runtime.Container{
-			ID: runID(t.ContainerID), Name: st.Name, State: runtime.Exited, ExitCode: int(t.ExitCode),
-			StartedAt: t.StartedAt.Time, FinishedAt: t.FinishedAt.Time,
+			ID:         runID(t.ContainerID),
+			Name:       st.Name,
+			State:      runtime.Exited,
+			ExitCode:   int(t.ExitCode),
+			StartedAt:  t.StartedAt.Time,
+			FinishedAt: t.FinishedAt.Time,
 		},
-		reason: reason, message: t.Message, imageID: st.ImageID, image: st.Image,
+		reason:  reason,
+		message: t.Message,
+		imageID: st.ImageID,
+		image:   st.Image,
 	}
 }
 
@@ -301,8 +315,9 @@ func (s *state) adopt(rc runtime.Container) {
 	if c == nil || rc.Attempt < c.starts-1 {
 		return
 	}
-	if c.current == nil && c.last != nil && c.last.ID == rc.ID { // an init container that has to run again in this sandbox
-		c.due()
+	// An init container that has to run again in this sandbox.
+	if c.current == nil && c.last != nil && c.last.ID == rc.ID {
+		c.markRestartDue()
 	}
 	r := &run{Container: rc, imageID: rc.Labels[labelImageID], image: rc.Labels[labelImage]}
 	switch {
@@ -311,12 +326,16 @@ func (s *state) adopt(rc runtime.Container) {
 			c.last = c.current
 		}
 		c.starts = rc.Attempt + 1
-		c.probeReady, c.probeStarted = false, false
+		c.probeReady = false
+		c.probeStarted = false
 	case c.current != nil && r.ended(): // its end was handled already if it has a reason
-		r.reason, r.message, r.restartDue = c.current.reason, c.current.message, c.current.restartDue && c.current.ID == r.ID
+		r.reason = c.current.reason
+		r.message = c.current.message
+		r.restartDue = c.current.restartDue && c.current.ID == r.ID
 	}
 	if r.running() && c.current != nil && c.current.ID != r.ID {
-		c.probeReady, c.probeStarted = false, false
+		c.probeReady = false
+		c.probeStarted = false
 	}
 	c.current = r
 }
@@ -344,9 +363,10 @@ func (s *state) observe(e runtime.Event) {
 	}
 }
 
-// seen applies the runtime's view of the sandbox; nil means that the sandbox does not exist.
-func (s *state) seen(sb *runtime.Sandbox, now time.Time) {
-	s.unsure, s.sandbox = false, sb != nil && sb.State == runtime.SandboxReady
+// applySandbox applies the runtime's view of the sandbox; nil means that the sandbox does not exist.
+func (s *state) applySandbox(sb *runtime.Sandbox, now time.Time) {
+	s.unsure = false
+	s.sandbox = sb != nil && sb.State == runtime.SandboxReady
 	for _, c := range s.containers {
 		if !c.current.running() {
 			continue
@@ -363,12 +383,15 @@ func (s *state) seen(sb *runtime.Sandbox, now time.Time) {
 
 // lose records that a run ended in an unknown way.
 func (r *run) lose(now time.Time) {
-	r.State, r.ExitCode, r.FinishedAt = runtime.Lost, runtime.ExitLost, now
+	r.State = runtime.Lost
+	r.ExitCode = runtime.ExitLost
+	r.FinishedAt = now
 }
 
 // refresh ends the back-off of steps that failed because a ConfigMap, Secret or RuntimeClass was missing.
 func (s *state) refresh() {
-	s.stale, s.staleFail = true, nil
+	s.stale = true
+	s.staleFail = nil
 	if s.problem != nil && slices.Contains([]string{failedMount, failedMap, noSandbox}, s.problem.reason) {
 		s.problem.retryAt = time.Time{}
 	}
@@ -379,9 +402,9 @@ func (s *state) refresh() {
 	}
 }
 
-// changed applies a new spec: a container whose image changed starts over, and volumes are
+// applySpec applies a new spec: a container whose image changed starts over, and volumes are
 // updated with new labels and annotations.
-func (s *state) changed(old, pod *corev1.Pod, now time.Time) {
+func (s *state) applySpec(old, pod *corev1.Pod, now time.Time) {
 	was := map[string]string{}
 	for _, c := range everyContainer(old) {
 		was[c.Name] = c.Image
@@ -391,7 +414,12 @@ func (s *state) changed(old, pod *corev1.Pod, now time.Time) {
 		if c == nil {
 			s.containers[spec.Name] = &container{name: spec.Name}
 		} else if was[spec.Name] != spec.Image {
-			c.image, c.pullFail, c.pullErr, c.config, c.retryAt, c.fails = nil, nil, nil, nil, time.Time{}, 0
+			c.image = nil
+			c.pullFail = nil
+			c.pullErr = nil
+			c.config = nil
+			c.retryAt = time.Time{}
+			c.fails = 0
 			c.imageChanged = now
 		}
 	}
@@ -401,21 +429,10 @@ func (s *state) changed(old, pod *corev1.Pod, now time.Time) {
 		if s.resize != nil {
 			from = s.resize.from
 		}
-		s.resize, s.stale = &resizing{from: from}, true
+		s.resize = &resizing{from: from}
+		s.stale = true
 	}
-	s.stale = s.stale || !sameMap(old.Labels, pod.Labels) || !sameMap(old.Annotations, pod.Annotations)
-}
-
-func sameMap(a, b map[string]string) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for k, v := range a {
-		if w, ok := b[k]; !ok || v != w {
-			return false
-		}
-	}
-	return true
+	s.stale = s.stale || !maps.Equal(old.Labels, pod.Labels) || !maps.Equal(old.Annotations, pod.Annotations)
 }
 
 // rerun prepares for a new sandbox, in which the init containers run again.
@@ -424,7 +441,9 @@ func (s *state) rerun(pod *corev1.Pod) {
 	for i := range pod.Spec.InitContainers {
 		spec := &pod.Spec.InitContainers[i]
 		if c := s.containers[spec.Name]; !sidecar(spec) && c.current.ended() {
-			c.last, c.current, c.retryAt = c.current, nil, time.Time{}
+			c.last = c.current
+			c.current = nil
+			c.retryAt = time.Time{}
 		}
 	}
 }

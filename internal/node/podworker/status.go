@@ -38,7 +38,8 @@ func status(pod *corev1.Pod, s *state, node []netip.Addr, now time.Time) *corev1
 			st.PodIPs = append(st.PodIPs, corev1.PodIP{IP: a.String()})
 		}
 	case s.sandbox || s.cleaned || over(pod, s): // not attached yet by this noded, or no longer
-		st.PodIP, st.PodIPs = pod.Status.PodIP, pod.Status.PodIPs
+		st.PodIP = pod.Status.PodIP
+		st.PodIPs = pod.Status.PodIPs
 	}
 	initialized := len(s.awaits) == 0
 	for i := range pod.Spec.InitContainers {
@@ -50,36 +51,49 @@ func status(pod *corev1.Pod, s *state, node []netip.Addr, now time.Time) *corev1
 	initialized = initialized || s.begun
 	for i := range pod.Spec.Containers {
 		spec := &pod.Spec.Containers[i]
-		st.ContainerStatuses = append(st.ContainerStatuses, containerStatus(pod, s, spec, s.containers[spec.Name], now))
+		st.ContainerStatuses = append(st.ContainerStatuses,
+			containerStatus(pod, s, spec, s.containers[spec.Name], now))
 	}
 	for _, spec := range ephemeral(pod) {
-		one := containerStatus(pod, s, spec, s.containers[spec.Name], now)
-		one.Ready, one.Started, one.Resources, one.AllocatedResources = false, nil, nil, nil
-		st.EphemeralContainerStatuses = append(st.EphemeralContainerStatuses, one)
+		cs := containerStatus(pod, s, spec, s.containers[spec.Name], now)
+		cs.Ready = false
+		cs.Started = nil
+		cs.Resources = nil
+		cs.AllocatedResources = nil
+		st.EphemeralContainerStatuses = append(st.EphemeralContainerStatuses, cs)
 	}
 	st.AllocatedResources, st.Resources = podResources(pod, s)
 	st.Phase = phase(pod, s, initialized)
 	switch {
 	case !podstate.TerminalPhase(st.Phase):
 	case s.failed != nil:
-		st.Reason, st.Message = s.failed.reason, s.failed.message
+		st.Reason = s.failed.reason
+		st.Message = s.failed.message
 	case podstate.Done(pod):
-		st.Reason, st.Message = pod.Status.Reason, pod.Status.Message
+		st.Reason = pod.Status.Reason
+		st.Message = pod.Status.Message
 	}
 	st.Conditions = conditions(pod, s, st, initialized, now)
-	if s.failed != nil && s.failed == s.refused || podstate.Done(pod) && !s.ran() && len(pod.Status.ContainerStatuses) == 0 {
+	refusedNow := s.failed != nil && s.failed == s.refused
+	refusedEarlier := podstate.Done(pod) && !s.ran() && len(pod.Status.ContainerStatuses) == 0
+	if refusedNow || refusedEarlier {
 		// A rejected pod has no containers, so clients show the pod's reason.
-		st.InitContainerStatuses, st.ContainerStatuses = nil, nil
+		st.InitContainerStatuses = nil
+		st.ContainerStatuses = nil
 	}
 	return st
 }
 
 // containerStatus returns the status of one container.
-func containerStatus(pod *corev1.Pod, s *state, spec *corev1.Container, c *container, now time.Time) corev1.ContainerStatus {
+func containerStatus(
+	pod *corev1.Pod, s *state, spec *corev1.Container, c *container, now time.Time,
+) corev1.ContainerStatus {
 	//nolint:gosec // counts of restarts fit
 	st := corev1.ContainerStatus{Name: c.name, Image: spec.Image, RestartCount: int32(max(c.starts-1, 0))}
 	if img := cmp.Or(c.current, c.last); img != nil {
-		st.ImageID, st.ContainerID, st.User = img.imageID, containerID(pod, img), containerUser(img)
+		st.ImageID = img.imageID
+		st.ContainerID = containerID(pod, img)
+		st.User = containerUser(img)
 		if img.image != "" {
 			st.Image = img.image
 		}
@@ -95,10 +109,15 @@ func containerStatus(pod *corev1.Pod, s *state, spec *corev1.Container, c *conta
 	case c.current.ended():
 		st.State.Terminated = terminated(pod, c.current)
 		if w := pause(pod, s, spec, c, now); w != nil {
-			st.LastTerminationState.Terminated, st.State.Terminated, st.State.Waiting = st.State.Terminated, nil, w
+			st.LastTerminationState.Terminated = st.State.Terminated
+			st.State.Terminated = nil
+			st.State.Waiting = w
 		}
 	case len(s.awaits) > 0:
-		st.State.Waiting = &corev1.ContainerStateWaiting{Reason: waitingForServices, Message: cut(awaited(s.awaits), messageLimit(pod))}
+		st.State.Waiting = &corev1.ContainerStateWaiting{
+			Reason:  waitingForServices,
+			Message: cut(awaited(s.awaits), messageLimit(pod)),
+		}
 	default:
 		st.State.Waiting = waiting(c, pod)
 	}
@@ -132,16 +151,21 @@ func mountStatuses(spec *corev1.Container) (out []corev1.VolumeMountStatus) {
 }
 
 // pause returns why an ended container has not been restarted yet, or nil.
-func pause(pod *corev1.Pod, s *state, spec *corev1.Container, c *container, now time.Time) *corev1.ContainerStateWaiting {
+func pause(
+	pod *corev1.Pod, s *state, spec *corev1.Container, c *container, now time.Time,
+) *corev1.ContainerStateWaiting {
 	switch {
 	case !willRestart(pod, spec, c) || ending(pod, s) || over(pod, s):
 		return nil
 	case s.restartingAll:
 		return &corev1.ContainerStateWaiting{Reason: restartingAll}
 	case now.Before(c.retryAt):
-		return &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff", Message: fmt.Sprintf(
-			"back-off %s restarting failed container=%s pod=%s_%s(%s)",
-			min(backOff(c.fails-1), s.maxBackOff), c.name, pod.Name, pod.Namespace, pod.UID)}
+		return &corev1.ContainerStateWaiting{
+			Reason: "CrashLoopBackOff",
+			Message: fmt.Sprintf(
+				"back-off %s restarting failed container=%s pod=%s_%s(%s)",
+				min(backOff(c.fails-1), s.maxBackOff), c.name, pod.Name, pod.Namespace, pod.UID),
+		}
 	}
 	if w := waiting(c, pod); c.config != nil || c.nextPull().pullFail != nil || c.current.restartDue {
 		return w
@@ -162,8 +186,12 @@ func waiting(c *container, pod *corev1.Pod) *corev1.ContainerStateWaiting {
 	case c.config != nil:
 		return &corev1.ContainerStateWaiting{Reason: c.config.reason, Message: c.config.message}
 	case p.pullFail != nil && p.pullFail.reported:
-		return &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff", Message: fmt.Sprintf(
-			"Back-off pulling image %q: ErrImagePull: %s", imageOf(pod, p.name), p.pullFail.message)}
+		return &corev1.ContainerStateWaiting{
+			Reason: "ImagePullBackOff",
+			Message: fmt.Sprintf(
+				"Back-off pulling image %q: ErrImagePull: %s", containerSpec(pod,
+					p.name).Image, p.pullFail.message),
+		}
 	case p.pullFail != nil:
 		return &corev1.ContainerStateWaiting{Reason: p.pullFail.reason, Message: p.pullFail.message}
 	case len(pod.Spec.InitContainers) > 0:
@@ -172,19 +200,13 @@ func waiting(c *container, pod *corev1.Pod) *corev1.ContainerStateWaiting {
 	return &corev1.ContainerStateWaiting{Reason: "ContainerCreating"}
 }
 
-func imageOf(pod *corev1.Pod, name string) string {
-	for _, c := range everyContainer(pod) {
-		if c.Name == name {
-			return c.Image
-		}
-	}
-	return imageVolumeSpec(pod, name).Image
-}
-
 func terminated(pod *corev1.Pod, r *run) *corev1.ContainerStateTerminated {
 	return &corev1.ContainerStateTerminated{
-		ExitCode: int32(r.ExitCode), Reason: r.reason, Message: cut(r.message, messageLimit(pod)), //nolint:gosec // exit codes are 0-255
-		StartedAt: metav1.Time{Time: r.StartedAt.Truncate(time.Second)}, FinishedAt: metav1.Time{Time: r.FinishedAt.Truncate(time.Second)},
+		ExitCode:    int32(r.ExitCode),
+		Reason:      r.reason,
+		Message:     cut(r.message, messageLimit(pod)), //nolint:gosec // exit codes are 0-255
+		StartedAt:   metav1.Time{Time: r.StartedAt.Truncate(time.Second)},
+		FinishedAt:  metav1.Time{Time: r.FinishedAt.Truncate(time.Second)},
 		ContainerID: containerID(pod, r),
 	}
 }
@@ -209,7 +231,8 @@ func phase(pod *corev1.Pod, s *state, initialized bool) corev1.PodPhase {
 		return pod.Status.Phase
 	}
 	dead := !s.anyRunning() && (ending(pod, s) || over(pod, s))
-	never, bad := 0, 0
+	never := 0
+	bad := 0
 	for i := range pod.Spec.Containers {
 		spec := &pod.Spec.Containers[i]
 		c := s.containers[spec.Name]
@@ -232,10 +255,13 @@ func phase(pod *corev1.Pod, s *state, initialized bool) corev1.PodPhase {
 }
 
 // conditions returns the conditions that the node manages.
-func conditions(pod *corev1.Pod, s *state, st *corev1.PodStatus, initialized bool, now time.Time) []corev1.PodCondition {
+func conditions(
+	pod *corev1.Pod, s *state, st *corev1.PodStatus, initialized bool, now time.Time,
+) []corev1.PodCondition {
 	var unready, uninitialized []string
 	for i := range st.InitContainerStatuses {
-		c, spec := &st.InitContainerStatuses[i], &pod.Spec.InitContainers[i]
+		c := &st.InitContainerStatuses[i]
+		spec := &pod.Spec.InitContainers[i]
 		if sidecar(spec) && !c.Ready {
 			unready = append(unready, spec.Name)
 		}
@@ -260,7 +286,11 @@ func conditions(pod *corev1.Pod, s *state, st *corev1.PodStatus, initialized boo
 		ready = condition(corev1.ContainersReady, false, "PodFailed", "")
 	case corev1.PodSucceeded:
 		ready = condition(corev1.ContainersReady, false, "PodCompleted", "")
-		init = corev1.PodCondition{Type: corev1.PodInitialized, Status: corev1.ConditionTrue, Reason: "PodCompleted"}
+		init = corev1.PodCondition{
+			Type:   corev1.PodInitialized,
+			Status: corev1.ConditionTrue,
+			Reason: "PodCompleted",
+		}
 	}
 	podReady := ready
 	podReady.Type = corev1.PodReady
@@ -279,13 +309,17 @@ func conditions(pod *corev1.Pod, s *state, st *corev1.PodStatus, initialized boo
 	if podspec.MayRestartAll(&pod.Spec) {
 		all := condition(corev1.AllContainersRestarting, s.restartingAll && !ending(pod, s), "", "")
 		if all.Status == corev1.ConditionTrue {
-			all.Reason, all.Message = "RestartAllContainersStarted", "The exit code of a container matches a rule that restarts all"
+			all.Reason = "RestartAllContainersStarted"
+			all.Message = "The exit code of a container matches a rule that restarts all"
 		}
 		list = append(list, all)
 	}
 	if why := disruption(s, st); why != "" {
 		list = append(list, corev1.PodCondition{
-			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet, Message: why,
+			Type:    corev1.DisruptionTarget,
+			Status:  corev1.ConditionTrue,
+			Reason:  corev1.PodReasonTerminationByKubelet,
+			Message: why,
 		})
 	}
 	for i := range list {
@@ -317,10 +351,13 @@ func interrupted(c corev1.ContainerStatus) bool {
 func gates(pod *corev1.Pod) []string {
 	var bad []string
 	for _, g := range pod.Spec.ReadinessGates {
-		i := slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == g.ConditionType })
+		i := slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+			return c.Type == g.ConditionType
+		})
 		switch {
 		case i < 0:
-			bad = append(bad, fmt.Sprintf("corresponding condition of pod readiness gate %q does not exist.", g.ConditionType))
+			bad = append(bad, fmt.Sprintf("corresponding condition of pod readiness gate %q does not exist.",
+				g.ConditionType))
 		case pod.Status.Conditions[i].Status != corev1.ConditionTrue:
 			bad = append(bad, fmt.Sprintf("the status of pod readiness gate %q is not \"True\", but %v",
 				g.ConditionType, pod.Status.Conditions[i].Status))

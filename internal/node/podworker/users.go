@@ -10,15 +10,14 @@ import (
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
-// Pods with a user namespace get their IDs from 0x70000000 to 0x7ffdffff: above the ranges of useradd and of systemd's
-// containers, and below 2^31, from which on some programs see negative numbers.
+// Pods with a user namespace get their IDs from 0x70000000 to 0x7ffdffff: above the ranges of useradd and
+// of systemd's containers, and below 2^31, from which on some programs see negative numbers.
 const (
 	lowestID = 0x70000000
 	idRanges = 4094
@@ -44,7 +43,8 @@ func (r *ranges) acquire(dir, pod string) (uint32, error) {
 			return first, nil
 		}
 	}
-	// The search begins at a hash, so that a pod rarely gets the IDs of its predecessor, or of a pod on another node.
+	// The search begins at a hash, so that a pod rarely gets the IDs of its predecessor, or of a pod on
+	// another node.
 	h := fnv.New32a()
 	h.Write([]byte(pod))
 	for i := range uint32(idRanges) {
@@ -52,8 +52,11 @@ func (r *ranges) acquire(dir, pod string) (uint32, error) {
 		if r.owners[first] != "" {
 			continue
 		}
-		// If a power failure loses the file, the pod may get other IDs. No file that outlasts a boot has them.
-		if err := (atomicfile.Options{NoSync: true}).Write(beneath.Join(dir, pod, usersFile), fmt.Append(nil, first), 0o600); err != nil {
+		// If a power failure loses the file, the pod may get other IDs. No file that outlasts a boot has
+		// them.
+		err := atomicfile.Options{NoSync: true}.Write(beneath.Join(dir, pod, usersFile),
+			fmt.Append(nil, first), 0o600)
+		if err != nil {
 			return 0, err
 		}
 		r.owners[first] = pod
@@ -79,7 +82,8 @@ func (r *ranges) loadLocked(dir string) error {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if first, err := strconv.ParseUint(string(text), 10, 31); err == nil && first >= lowestID && first%runtime.IDs == 0 {
+		first, err := strconv.ParseUint(string(text), 10, 31)
+		if err == nil && first >= lowestID && first%runtime.IDs == 0 {
 			owners[uint32(first)] = pod.Name()
 		}
 	}
@@ -106,31 +110,13 @@ func (r *ranges) release(dir, pod string) error {
 	return nil
 }
 
-// acquireIDs gives a pod with hostUsers: false its range.
-func (w *Worker) acquireIDs() error {
-	if w.state.firstID != 0 || ptr.Deref(w.pod.Spec.HostUsers, true) {
-		return nil
-	}
-	err := w.node.NoUserNamespaces
-	if err == nil {
-		err = w.mkdir(w.dir())
-	}
-	if err == nil {
-		w.state.firstID, err = w.node.ranges.acquire(w.node.Dir, string(w.pod.UID))
-	}
-	if err != nil {
-		//nolint:staticcheck // the event's text
-		return fmt.Errorf("Failed to create pod sandbox: user namespace (hostUsers: false): %w", err)
-	}
-	return nil
-}
-
-// inMemory reports whether a volume is a file system in memory that belongs to the pod alone. Its files get the host's IDs
-// of the pod's users, because tmpfs has id-mapped mounts only since Linux 6.3.
+// inMemory reports whether a volume is a file system in memory that belongs to the pod alone. Its files get
+// the host's IDs of the pod's users, because tmpfs has id-mapped mounts only since Linux 6.3.
 func inMemory(pod *corev1.Pod, volume string) bool {
 	for i := range pod.Spec.Volumes {
 		if v := &pod.Spec.Volumes[i]; v.Name == volume {
-			return v.Secret != nil || v.Projected != nil || v.EmptyDir != nil && v.EmptyDir.Medium != corev1.StorageMediumDefault
+			return v.Secret != nil || v.Projected != nil ||
+				v.EmptyDir != nil && v.EmptyDir.Medium != corev1.StorageMediumDefault
 		}
 	}
 	return false
@@ -153,7 +139,8 @@ func (c *container) rememberUser(user *corev1.ContainerUser) {
 	if c.current == nil || user == nil || user.Linux == nil {
 		return
 	}
-	c.current.UID, c.current.GID = int(user.Linux.UID), int(user.Linux.GID)
+	c.current.UID = int(user.Linux.UID)
+	c.current.GID = int(user.Linux.GID)
 	for _, g := range user.Linux.SupplementalGroups {
 		c.current.Groups = append(c.current.Groups, int(g))
 	}

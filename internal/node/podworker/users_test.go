@@ -31,8 +31,10 @@ func TestRangesDoNotOverlap(t *testing.T) {
 		return first
 	}
 	const a, b = "costarring", "liquid" // they have the same hash
-	before, after := &ranges{}, &ranges{}
-	first, second := acquire(before, a), acquire(before, b)
+	before := &ranges{}
+	after := &ranges{}
+	first := acquire(before, a)
+	second := acquire(before, b)
 	if second != first+runtime.IDs || first < lowestID {
 		t.Fatalf("the ranges begin at %d and %d", first, second)
 	}
@@ -78,7 +80,7 @@ func TestUserNamespace(t *testing.T) {
 		w.Want(deleted(b.stored(p), 1))
 		time.Sleep(time.Minute)
 		<-w.Freed()
-		if _, err := os.Stat(filepath.Join(w.node.Dir, string(p.UID), usersFile)); !errors.Is(err, os.ErrNotExist) {
+		if _, err := os.Stat(filepath.Join(w.files.root, string(p.UID), usersFile)); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the pod has ended, but keeps its range: %v", err)
 		}
 	})
@@ -109,38 +111,43 @@ func (p profiles) Prepare(_ context.Context, name string) error {
 func TestAppArmor(t *testing.T) {
 	const runs = "Running Ready | a Running ready"
 	kernel := profiles{apparmor.Default, "mine"}
-	usual, free := &corev1.AppArmorProfile{Type: "RuntimeDefault"}, &corev1.AppArmorProfile{Type: "Unconfined"}
+	usual := &corev1.AppArmorProfile{Type: "RuntimeDefault"}
+	free := &corev1.AppArmorProfile{Type: "Unconfined"}
 	mine := &corev1.AppArmorProfile{Type: "Localhost", LocalhostProfile: new("mine")}
-	for i, tt := range []struct {
+	for _, tt := range []struct {
+		name            string
 		node            AppArmor
 		pod, container  *corev1.AppArmorProfile
 		annotation      string
 		privileged      bool
 		status, profile string
 	}{
-		{status: runs},
-		{pod: usual, container: free, status: runs},
-		{pod: usual, status: "Failed(AppArmor)"},
-		{annotation: "localhost/mine", status: "Failed(AppArmor)"},
-		{node: kernel, status: runs, profile: apparmor.Default},
-		{node: kernel, privileged: true, status: runs},
-		{node: kernel, privileged: true, pod: mine, status: runs, profile: "mine"},
-		{node: kernel, pod: mine, annotation: "unconfined", status: runs},
-		{node: kernel, container: usual, annotation: "unconfined", status: runs, profile: apparmor.Default},
-		{node: kernel, annotation: "localhost/other", status: "Pending | a CreateContainerConfigError"},
+		{name: "no AppArmor, no profile", status: runs},
+		{name: "no AppArmor, unconfined container", pod: usual, container: free, status: runs},
+		{name: "no AppArmor, profile of the pod", pod: usual, status: "Failed(AppArmor)"},
+		{name: "no AppArmor, annotation", annotation: "localhost/mine", status: "Failed(AppArmor)"},
+		{name: "default", node: kernel, status: runs, profile: apparmor.Default},
+		{name: "privileged", node: kernel, privileged: true, status: runs},
+		{name: "privileged with a local profile", node: kernel, privileged: true, pod: mine, status: runs, profile: "mine"},
+		{name: "annotation before the pod", node: kernel, pod: mine, annotation: "unconfined", status: runs},
+		{name: "container before the annotation", node: kernel, container: usual, annotation: "unconfined",
+			status: runs, profile: apparmor.Default},
+		{name: "unknown profile", node: kernel, annotation: "localhost/other", status: "Pending | a CreateContainerConfigError"},
 	} {
-		inBubble(t, func(b *bed) {
-			started := b.recordStarts()
-			b.node.AppArmor = tt.node
-			p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-			p.Annotations = map[string]string{corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix + "a": tt.annotation}
-			p.Spec.SecurityContext = &corev1.PodSecurityContext{AppArmorProfile: tt.pod}
-			p.Spec.Containers[0].SecurityContext = &corev1.SecurityContext{AppArmorProfile: tt.container, Privileged: &tt.privileged}
-			b.run(p)
-			b.is(p, tt.status)
-			if got := started.last().AppArmor; got != tt.profile {
-				t.Errorf("case %d: profile %q, want %q", i, got, tt.profile)
-			}
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				started := b.recordStarts()
+				b.node.AppArmor = tt.node
+				p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+				p.Annotations = map[string]string{corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix + "a": tt.annotation}
+				p.Spec.SecurityContext = &corev1.PodSecurityContext{AppArmorProfile: tt.pod}
+				p.Spec.Containers[0].SecurityContext = &corev1.SecurityContext{AppArmorProfile: tt.container, Privileged: &tt.privileged}
+				b.run(p)
+				b.is(p, tt.status)
+				if got := started.last().AppArmor; got != tt.profile {
+					t.Errorf("profile %q, want %q", got, tt.profile)
+				}
+			})
 		})
 	}
 }

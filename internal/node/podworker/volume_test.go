@@ -25,7 +25,8 @@ func withSecret() *corev1.Pod {
 
 func TestUnmountedVolumeIsNotSetUp(t *testing.T) {
 	inBubble(t, func(b *bed) {
-		p, debug := withSecret(), con("look", "serve")
+		p := withSecret()
+		debug := con("look", "serve")
 		b.run(p)
 		b.is(p, "Running Ready | a Running ready")
 		debug.VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}
@@ -47,7 +48,8 @@ func TestRelativePathsStartAtTheRoot(t *testing.T) {
 		b.cl.secrets["demo/s"] = &corev1.Secret{}
 		p := withSecret()
 		c := &p.Spec.Containers[0]
-		c.VolumeMounts, c.TerminationMessagePath = []corev1.VolumeMount{{Name: "v", MountPath: "data"}}, "message"
+		c.VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "data"}}
+		c.TerminationMessagePath = "message"
 		b.run(p)
 		b.is(p, "Running Ready | a Running ready")
 	})

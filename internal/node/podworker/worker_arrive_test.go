@@ -37,17 +37,25 @@ func TestImageIsCollectedWhileTheContainerWaits(t *testing.T) {
 }
 
 func TestImportedImageIsFetchedFirst(t *testing.T) {
-	for image, want := range map[string]string{
-		"listed/app": "Running Ready | a Running ready", "listed/lost": "Pending | a ErrImageNeverPull",
+	for _, tt := range []struct {
+		name  string
+		image string
+		want  string
+	}{
+		{"another node has it", "listed/app", "Running Ready | a Running ready"},
+		{"no node has it", "listed/lost", "Pending | a ErrImageNeverPull"},
 	} {
-		inBubble(t, func(b *bed) {
-			p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-			p.Spec.Containers[0].Image, p.Spec.Containers[0].ImagePullPolicy = image, corev1.PullNever
-			b.run(p)
-			b.is(p, want)
-			if b.had("no node has it") != (image == "listed/lost") {
-				t.Errorf("%s: wrong Events", image)
-			}
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+				p.Spec.Containers[0].Image = tt.image
+				p.Spec.Containers[0].ImagePullPolicy = corev1.PullNever
+				b.run(p)
+				b.is(p, tt.want)
+				if b.had("no node has it") != (tt.image == "listed/lost") {
+					t.Errorf("%s: wrong Events", tt.image)
+				}
+			})
 		})
 	}
 }
@@ -83,9 +91,11 @@ func TestImageArrives(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(b *bed) {
-				b.imgs.fail, b.imgs.takes = tt.fail, tt.takes
+				b.imgs.fail = tt.fail
+				b.imgs.takes = tt.takes
 				p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-				p.Spec.Containers[0].Image, p.Spec.Containers[0].ImagePullPolicy = "no/such", tt.policy
+				p.Spec.Containers[0].Image = "no/such"
+				p.Spec.Containers[0].ImagePullPolicy = tt.policy
 				w := b.run(p)
 				time.Sleep(35 * time.Second) // the next pull is due at 70 s
 				b.forget()
@@ -105,7 +115,8 @@ func TestImageArrives(t *testing.T) {
 		b.imgs.fail = unreachable
 		b.imgs.put("no/such", true)
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-		p.Spec.Containers[0].Image, p.Spec.Containers[0].ImagePullPolicy = "no/such", corev1.PullAlways
+		p.Spec.Containers[0].Image = "no/such"
+		p.Spec.Containers[0].ImagePullPolicy = corev1.PullAlways
 		b.run(p)
 		b.is(p, "Running Ready | a Running ready")
 	})
@@ -115,7 +126,8 @@ func TestImageArrives(t *testing.T) {
 		b.imgs.fail = unreachable
 		b.imgs.put("no/such", false)
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-		p.Spec.Containers[0].Image, p.Spec.Containers[0].ImagePullPolicy = "no/such", corev1.PullAlways
+		p.Spec.Containers[0].Image = "no/such"
+		p.Spec.Containers[0].ImagePullPolicy = corev1.PullAlways
 		w := b.run(p)
 		time.Sleep(35 * time.Second)
 		b.is(p, "Pending | a ImagePullBackOff")

@@ -38,7 +38,8 @@ func TestEndOnFullDisk(t *testing.T) {
 		b.node.RunDir = filepath.Join(filepath.Dir(b.node.Dir), "run")
 		b.run(p)
 		synctest.Wait()
-		running, makeRoom = b.stored(p), b.failSaves(p)
+		running = b.stored(p)
+		makeRoom = b.failSaves(p)
 		time.Sleep(6 * time.Second)
 		b.is(p, failed)
 		if list, err := b.rt.List(b.ctx); len(list) != 0 || err != nil {

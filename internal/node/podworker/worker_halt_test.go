@@ -11,7 +11,9 @@ import (
 // A shutdown of the machine ends the containers but not the pods: after the reboot they run again
 // according to their restart policy, whatever their exit code was.
 func TestHaltAndReboot(t *testing.T) {
-	always, onFailure, never := corev1.RestartPolicyAlways, corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever
+	always := corev1.RestartPolicyAlways
+	onFailure := corev1.RestartPolicyOnFailure
+	never := corev1.RestartPolicyNever
 	hooked := con("a", "serve")
 	hooked.Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"run", "4s"}}}}
 	sidecar := podOf(always, con("a", "serve"))

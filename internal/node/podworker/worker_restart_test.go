@@ -98,8 +98,8 @@ func TestEndIsSavedBeforeTheRuntimeForgetsIt(t *testing.T) {
 		saved := ""
 		b.hook = func(r runtime.Runtime) runtime.Runtime {
 			return blind{r, func() {
-				w := &Worker{node: b.node, pod: podOf(corev1.RestartPolicyAlways)}
-				if st, err := w.lastStatus(); err == nil && st != nil {
+				store := statusStore{files: newPodFiles(b.node.Dir, b.node.LogDir, podOf(corev1.RestartPolicyAlways))}
+				if st, err := store.load(); err == nil && st != nil {
 					saved = words(st)
 				}
 			}}
@@ -117,18 +117,24 @@ func TestEndIsSavedBeforeTheRuntimeForgetsIt(t *testing.T) {
 }
 
 func TestReboot(t *testing.T) {
-	for policy, want := range map[corev1.RestartPolicy]string{
-		corev1.RestartPolicyAlways: "Running Ready | i Completed/0 last Completed/0 #1 ready | a Running last ContainerStatusUnknown/137 " +
-			"#1 ready",
-		corev1.RestartPolicyNever: "Failed | i Completed/0 ready | a ContainerStatusUnknown/137",
+	for _, tt := range []struct {
+		name   string
+		policy corev1.RestartPolicy
+		want   string
+	}{
+		{"restarts", corev1.RestartPolicyAlways,
+			"Running Ready | i Completed/0 last Completed/0 #1 ready | a Running last ContainerStatusUnknown/137 #1 ready"},
+		{"never restarts", corev1.RestartPolicyNever, "Failed | i Completed/0 ready | a ContainerStatusUnknown/137"},
 	} {
-		inBubble(t, func(b *bed) {
-			p := podOf(policy, con("a", "serve"))
-			p.Spec.InitContainers = []corev1.Container{con("i", "true")}
-			b.run(p)
-			b.is(p, "Running Ready | i Completed/0 ready | a Running ready")
-			b.reboot(p)
-			b.is(p, want)
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				p := podOf(tt.policy, con("a", "serve"))
+				p.Spec.InitContainers = []corev1.Container{con("i", "true")}
+				b.run(p)
+				b.is(p, "Running Ready | i Completed/0 ready | a Running ready")
+				b.reboot(p)
+				b.is(p, tt.want)
+			})
 		})
 	}
 }

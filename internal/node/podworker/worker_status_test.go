@@ -95,7 +95,8 @@ func TestOverwrittenStatusIsResent(t *testing.T) {
 		lost := b.stored(p)
 		lost.Status.Conditions = nil
 		b.mu.Lock()
-		b.last, b.pending = map[string]*corev1.PodStatus{}, true
+		b.last = map[string]*corev1.PodStatus{}
+		b.pending = true
 		b.mu.Unlock()
 		w.Want(lost)
 		synctest.Wait()
@@ -116,8 +117,8 @@ func TestOverwrittenStatusIsResent(t *testing.T) {
 	})
 }
 
-// TestImageChange changes the image of a running container. The container must keep running until the new image is
-// pulled.
+// TestImageChange changes the image of a running container. The container must keep running until the new
+// image is pulled.
 func TestImageChange(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		b.imgs.takes = 20 * time.Second
@@ -190,7 +191,9 @@ func probe(name string, failures int32) *corev1.Probe {
 func TestProbes(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		c := con("a", "serve")
-		c.StartupProbe, c.LivenessProbe, c.ReadinessProbe = probe("up", 3), probe("live", 2), probe("ready", 1)
+		c.StartupProbe = probe("up", 3)
+		c.LivenessProbe = probe("live", 2)
+		c.ReadinessProbe = probe("ready", 1)
 		p := podOf(corev1.RestartPolicyAlways, c)
 		b.set("live", true)
 		w := b.run(p)
@@ -232,7 +235,9 @@ func TestProbes(t *testing.T) {
 func TestReadyWhenTheProgramIs(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		c := con("a", "serve")
-		c.StartupProbe, c.LivenessProbe, c.ReadinessProbe = probe("up", 2), probe("live", 2), probe("ready", 1)
+		c.StartupProbe = probe("up", 2)
+		c.LivenessProbe = probe("live", 2)
+		c.ReadinessProbe = probe("ready", 1)
 		p := podOf(corev1.RestartPolicyAlways, c)
 		b.run(p)
 		b.is(p, "Running | a Running")
@@ -258,7 +263,8 @@ func TestReadyWhenTheProgramIs(t *testing.T) {
 func TestReadinessWhileEnding(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		c := con("a", "deaf")
-		c.LivenessProbe, c.ReadinessProbe = probe("live", 1), probe("ready", 1)
+		c.LivenessProbe = probe("live", 1)
+		c.ReadinessProbe = probe("ready", 1)
 		p := podOf(corev1.RestartPolicyAlways, c)
 		b.set("live", true)
 		b.set("ready", true)
@@ -291,13 +297,15 @@ func TestInfo(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		<-info.Ended
 		time.Sleep(5 * time.Second)
-		if info, err = w.Info(b.ctx, "b"); err != nil || info.Running || info.Newest != 1 || info.Previous != 1 { // in back-off
+		info, err = w.Info(b.ctx, "b")
+		if err != nil || info.Running || info.Newest != 1 || info.Previous != 1 { // in back-off
 			t.Errorf("%+v, %v", info, err)
 		}
 		if _, err := w.Info(b.ctx, "c"); !errors.Is(err, apierr.ErrBadRequest) {
 			t.Errorf("container c: %v", err)
 		}
-		if info, err = w.Info(b.ctx, ""); err != nil || info.Pod == nil {
+		info, err = w.Info(b.ctx, "")
+		if err != nil || info.Pod == nil {
 			t.Errorf("%+v, %v", info, err)
 		}
 		w.Want(nil)
@@ -391,23 +399,29 @@ func TestRuntimeFails(t *testing.T) {
 
 func TestOOMKilledEvent(t *testing.T) {
 	limit := corev1.ResourceRequirements{Limits: corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("64Mi")}}
-	for want, change := range map[string]func(*corev1.PodSpec){
-		"its limit is 64Mi":                                         func(s *corev1.PodSpec) { s.Containers[0].Resources = limit },
-		"the limit of its pod is 64Mi":                              func(s *corev1.PodSpec) { s.Resources = &limit },
-		"it has no limit, and the node had no memory left for pods": func(*corev1.PodSpec) {},
+	for _, tt := range []struct {
+		name   string
+		want   string
+		change func(*corev1.PodSpec)
+	}{
+		{"limit of the container", "its limit is 64Mi", func(s *corev1.PodSpec) { s.Containers[0].Resources = limit }},
+		{"limit of the pod", "the limit of its pod is 64Mi", func(s *corev1.PodSpec) { s.Resources = &limit }},
+		{"no limit", "it has no limit, and the node had no memory left for pods", func(*corev1.PodSpec) {}},
 	} {
-		inBubble(t, func(b *bed) {
-			p := podOf(corev1.RestartPolicyNever, con("a", "serve"))
-			change(&p.Spec)
-			w := b.run(p)
-			b.is(p, "Running Ready | a Running ready")
-			w.Event(runtime.Event{Kind: runtime.ContainerExited, Container: runtime.Container{
-				ID: "a-0", Name: "a", State: runtime.Exited, ExitCode: 137, OOMKilled: true,
-			}})
-			b.is(p, "Failed | a OOMKilled/137")
-			if !b.had("Container a was killed because it ran out of memory; " + want) {
-				t.Errorf("no Event says %q", want)
-			}
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				p := podOf(corev1.RestartPolicyNever, con("a", "serve"))
+				tt.change(&p.Spec)
+				w := b.run(p)
+				b.is(p, "Running Ready | a Running ready")
+				w.Event(runtime.Event{Kind: runtime.ContainerExited, Container: runtime.Container{
+					ID: "a-0", Name: "a", State: runtime.Exited, ExitCode: 137, OOMKilled: true,
+				}})
+				b.is(p, "Failed | a OOMKilled/137")
+				if !b.had("Container a was killed because it ran out of memory; " + tt.want) {
+					t.Errorf("no Event says %q", tt.want)
+				}
+			})
 		})
 	}
 }

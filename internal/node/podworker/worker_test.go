@@ -98,19 +98,20 @@ func TestGoodRunEndsBackOff(t *testing.T) {
 
 func TestRestartPolicies(t *testing.T) {
 	tests := []struct {
+		name   string
 		policy corev1.RestartPolicy
 		args   []string
 		want   string
 	}{
-		{corev1.RestartPolicyAlways, []string{"true"}, "Running | a CrashLoopBackOff last Completed/0 #1"},
-		{corev1.RestartPolicyOnFailure, []string{"true"}, "Succeeded | a Completed/0"},
-		{corev1.RestartPolicyOnFailure, []string{"false"}, "Running | a CrashLoopBackOff last Error/1 #1"},
-		{corev1.RestartPolicyNever, []string{"true"}, "Succeeded | a Completed/0"},
-		{corev1.RestartPolicyNever, []string{"false"}, "Failed | a Error/1"},
-		{corev1.RestartPolicyNever, []string{"absent"}, "Failed | a StartError/128"},
+		{"Always, success", corev1.RestartPolicyAlways, []string{"true"}, "Running | a CrashLoopBackOff last Completed/0 #1"},
+		{"OnFailure, success", corev1.RestartPolicyOnFailure, []string{"true"}, "Succeeded | a Completed/0"},
+		{"OnFailure, failure", corev1.RestartPolicyOnFailure, []string{"false"}, "Running | a CrashLoopBackOff last Error/1 #1"},
+		{"Never, success", corev1.RestartPolicyNever, []string{"true"}, "Succeeded | a Completed/0"},
+		{"Never, failure", corev1.RestartPolicyNever, []string{"false"}, "Failed | a Error/1"},
+		{"Never, missing program", corev1.RestartPolicyNever, []string{"absent"}, "Failed | a StartError/128"},
 	}
 	for _, tt := range tests {
-		t.Run(fmt.Sprint(tt.policy, tt.args), func(t *testing.T) {
+		t.Run(tt.name, func(t *testing.T) {
 			inBubble(t, func(b *bed) {
 				p := podOf(tt.policy, con("a", tt.args...))
 				b.run(p)
@@ -168,7 +169,8 @@ func TestStartError(t *testing.T) {
 
 func TestPullErrors(t *testing.T) {
 	inBubble(t, func(b *bed) {
-		b.imgs.fail, b.imgs.takes = errors.New("registry says: manifest unknown"), 2*time.Second
+		b.imgs.fail = errors.New("registry says: manifest unknown")
+		b.imgs.takes = 2 * time.Second
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
 		p.Spec.Containers[0].Image = "no/such"
 		b.run(p)
@@ -205,23 +207,27 @@ func TestPullErrors(t *testing.T) {
 
 func TestOtherImageProblems(t *testing.T) {
 	tests := []struct {
+		name   string
 		policy corev1.PullPolicy
 		err    error
 		want   string
 	}{
-		{corev1.PullNever, nil, "Pending | a ErrImageNeverPull"},
-		{corev1.PullAlways, fmt.Errorf("%w: bad", images.ErrInvalidName), "Pending | a InvalidImageName"},
-		{corev1.PullIfNotPresent, nil, "Running Ready | a Running ready"},
+		{"never pulled", corev1.PullNever, nil, "Pending | a ErrImageNeverPull"},
+		{"invalid name", corev1.PullAlways, fmt.Errorf("%w: bad", images.ErrInvalidName), "Pending | a InvalidImageName"},
+		{"pulled", corev1.PullIfNotPresent, nil, "Running Ready | a Running ready"},
 	}
 	for _, tt := range tests {
-		inBubble(t, func(b *bed) {
-			b.imgs.fail = tt.err
-			p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
-			p.Spec.Containers[0].Image, p.Spec.Containers[0].ImagePullPolicy = "other", tt.policy
-			b.run(p)
-			b.is(p, tt.want)
-			time.Sleep(time.Minute)
-			b.is(p, tt.want)
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				b.imgs.fail = tt.err
+				p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
+				p.Spec.Containers[0].Image = "other"
+				p.Spec.Containers[0].ImagePullPolicy = tt.policy
+				b.run(p)
+				b.is(p, tt.want)
+				time.Sleep(time.Minute)
+				b.is(p, tt.want)
+			})
 		})
 	}
 }
@@ -246,15 +252,21 @@ func TestInitContainersAndSidecars(t *testing.T) {
 }
 
 func TestInitFailure(t *testing.T) {
-	for policy, want := range map[corev1.RestartPolicy]string{
-		corev1.RestartPolicyNever:  "Failed | i Error/1 | a PodInitializing",
-		corev1.RestartPolicyAlways: "Pending | i CrashLoopBackOff last Error/1 #1 | a PodInitializing",
+	for _, tt := range []struct {
+		name   string
+		policy corev1.RestartPolicy
+		want   string
+	}{
+		{"the pod fails", corev1.RestartPolicyNever, "Failed | i Error/1 | a PodInitializing"},
+		{"the init container restarts", corev1.RestartPolicyAlways, "Pending | i CrashLoopBackOff last Error/1 #1 | a PodInitializing"},
 	} {
-		inBubble(t, func(b *bed) {
-			p := podOf(policy, con("a", "serve"))
-			p.Spec.InitContainers = []corev1.Container{con("i", "false")}
-			b.run(p)
-			b.is(p, want)
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				p := podOf(tt.policy, con("a", "serve"))
+				p.Spec.InitContainers = []corev1.Container{con("i", "false")}
+				b.run(p)
+				b.is(p, tt.want)
+			})
 		})
 	}
 }

@@ -1,0 +1,74 @@
+package podworker
+
+import (
+	"fmt"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/runtime/images"
+)
+
+// loginVersions identifies the current contents of the pod's pull secrets, and of the cluster's settings
+// and logins.
+func loginVersions(cluster Cluster, pod *corev1.Pod) string {
+	var b strings.Builder
+	secret := func(namespace, name string) {
+		if s, ok := cluster.Secret(namespace, name); ok {
+			fmt.Fprintf(&b, "%s %s %s,", name, s.UID, s.ResourceVersion)
+		}
+	}
+	for _, ref := range pod.Spec.ImagePullSecrets {
+		secret(pod.Namespace, ref.Name)
+	}
+	secret(settings.LoginsKey.Namespace, settings.LoginsKey.Name)
+	if m, ok := cluster.ConfigMap(settings.Key.Namespace, settings.Key.Name); ok {
+		fmt.Fprintf(&b, "%s %s", m.UID, m.ResourceVersion)
+	}
+	return b.String()
+}
+
+// pullSecrets returns the logins in the pod's imagePullSecrets, and messages about the Secrets that cannot
+// be used.
+func pullSecrets(cluster Cluster, pod *corev1.Pod) (logins []images.Auth, problems []string) {
+	for _, ref := range pod.Spec.ImagePullSecrets {
+		if ref.Name == "" {
+			continue // the API server warned the author
+		}
+		s, ok := cluster.Secret(pod.Namespace, ref.Name)
+		if !ok {
+			problems = append(problems,
+				fmt.Sprintf("Unable to retrieve some image pull secrets (%s); attempting to pull the image may not succeed.", ref.Name))
+			continue
+		}
+		auths, err := Logins(s)
+		if err != nil {
+			problems = append(problems, fmt.Sprintf("Image pull secret %s: %v", ref.Name, err))
+		}
+		logins = append(logins, auths...)
+	}
+	return logins, problems
+}
+
+// template identifies the containers that get the same image from a registry, such as those of a
+// Deployment's pods. It has the UIDs of the pull secrets, so that a pod cannot inherit an image by using
+// the names of another pod's Secrets.
+func template(cluster Cluster, pod *corev1.Pod, spec *corev1.Container) string {
+	parts := []string{pod.Namespace, spec.Name, spec.Image}
+	for _, ref := range pod.Spec.ImagePullSecrets {
+		if s, ok := cluster.Secret(pod.Namespace, ref.Name); ok {
+			parts = append(parts, string(s.UID))
+		}
+	}
+	return fmt.Sprintf("%q", parts)
+}
+
+// Logins returns the logins for registries in a Secret. With an error, it returns those that are well-formed.
+func Logins(s *corev1.Secret) ([]images.Auth, error) {
+	config, ok := s.Data[corev1.DockerConfigJsonKey]
+	if !ok {
+		config = s.Data[corev1.DockerConfigKey]
+	}
+	return images.ParseLogins(config, string(s.UID))
+}

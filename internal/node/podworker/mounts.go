@@ -1,0 +1,146 @@
+package podworker
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/images"
+)
+
+// mount adds the mounts of the container's files and volumes.
+func (b configBuilder) mount(
+	ctx context.Context, p *podRecord, spec *corev1.Container, env *environment, cfg *runtime.ContainerConfig,
+) error {
+	cfg.Mounts = append(cfg.Mounts, b.files.etcMounts(spec)...)
+	if spec.TerminationMessagePath != "" {
+		m, err := b.files.terminationMount(spec, cfg.ID)
+		if err != nil {
+			return err
+		}
+		cfg.Mounts = append(cfg.Mounts, m)
+	}
+	for i, vm := range spec.VolumeMounts {
+		sub := vm.SubPath
+		if vm.SubPathExpr != "" {
+			var err error
+			sub, err = env.expand(fmt.Sprintf("subPathExpr of volumeMount %q", vm.Name), vm.SubPathExpr)
+			if err != nil {
+				return err
+			}
+		}
+		if v := p.state.imageVolume(vm.Name); v != nil {
+			cfg.Labels[v.name] = v.image.ID
+			cfg.Mounts = append(cfg.Mounts, runtime.Mount{
+				Type:    runtime.MountImage,
+				Layers:  v.image.Layers,
+				SubPath: sub,
+				Target:  absolute(vm.MountPath),
+			})
+			continue
+		}
+		source, ok := b.volumes.paths()[vm.Name]
+		if !ok {
+			return fmt.Errorf("volumeMounts %q: volume not found", vm.Name)
+		}
+		if sub != "" {
+			var err error
+			source, err = b.volumes.store.SubPath(ctx, p.uid(), fmt.Sprintf("%s-%d", spec.Name, i),
+				source, sub, readOnly(p.pod, vm.Name))
+			if err != nil {
+				return fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w",
+					vm.Name, spec.Name, err)
+			}
+		}
+		m := runtime.Mount{
+			Source:            source,
+			Target:            absolute(vm.MountPath),
+			ReadOnly:          vm.ReadOnly || readOnly(p.pod, vm.Name) || claimReadOnly(p.pod, vm.Name),
+			RecursiveReadOnly: recursive(&vm),
+			Shifted:           p.state.firstID != 0 && inMemory(p.pod, vm.Name),
+		}
+		if vm.MountPropagation != nil {
+			switch *vm.MountPropagation {
+			case corev1.MountPropagationHostToContainer:
+				m.Propagation = runtime.PropagationFromHost
+			case corev1.MountPropagationBidirectional:
+				m.Propagation = runtime.PropagationBoth
+			}
+		}
+		cfg.Mounts = append(cfg.Mounts, m)
+	}
+	return nil
+}
+
+// recursive reports whether the mounts below a volume are read-only too.
+func recursive(vm *corev1.VolumeMount) bool {
+	mode := ptr.Deref(vm.RecursiveReadOnly, corev1.RecursiveReadOnlyDisabled)
+	return vm.ReadOnly && mode != corev1.RecursiveReadOnlyDisabled
+}
+
+// place is a mount target, with the image's symbolic links resolved.
+type place struct {
+	at, source string
+	filled     bool // with files from the API
+}
+
+// mountpoints creates the targets of mounts inside volumes with files from the API, because the
+// container sees these volumes read-only.
+func (b configBuilder) mountpoints(
+	p *podRecord, spec *corev1.Container, img images.Image, cfg *runtime.ContainerConfig,
+) error {
+	filled := map[string]bool{}
+	for _, vm := range spec.VolumeMounts {
+		filled[absolute(vm.MountPath)] = readOnly(p.pod, vm.Name)
+	}
+	mounts := slices.Clone(cfg.Mounts)
+	for _, v := range cfg.Volumes {
+		mounts = append(mounts, runtime.Mount{Target: v})
+	}
+	var places []place
+	for _, m := range mounts {
+		at, err := img.Path(m.Target)
+		if err != nil {
+			return fmt.Errorf("mount %s: %w", m.Target, err)
+		}
+		places = append(places, place{at: at, source: m.Source, filled: filled[m.Target]})
+	}
+	for _, inner := range places {
+		outer := enclosing(places, inner.at)
+		if !outer.filled {
+			continue
+		}
+		err := b.volumes.store.Mountpoint(outer.source, strings.TrimPrefix(inner.at, outer.at+"/"),
+			inner.source)
+		if err != nil {
+			return fmt.Errorf("mount %s below %s: %w", inner.at, outer.at, err)
+		}
+	}
+	return nil
+}
+
+// enclosing returns the innermost of the places that contain the path, if any.
+func enclosing(places []place, at string) place {
+	var outer place
+	for _, p := range places {
+		if strings.HasPrefix(at, p.at+"/") && len(p.at) > len(outer.at) {
+			outer = p
+		}
+	}
+	return outer
+}
+
+// readOnly reports whether a volume holds files from the API, which containers cannot change.
+func readOnly(pod *corev1.Pod, volume string) bool {
+	for _, v := range pod.Spec.Volumes {
+		if v.Name == volume {
+			return v.ConfigMap != nil || v.Secret != nil || v.DownwardAPI != nil || v.Projected != nil
+		}
+	}
+	return false
+}
