@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,10 +35,9 @@ func (p *Pins) Use(r store.Reader) { p.reader.Store(&r) }
 // offline while the CA was replaced. Call Remember before the Pins are used.
 func (p *Pins) Remember(keys []string) { p.before = keys }
 
-// Removed reports whether an error from another member says that this member was
-// removed. It compares the text, which is the same in all versions.
+// Removed reports whether an error from another member says that this member was removed.
 func Removed(answer error) bool {
-	return errors.Is(answer, apierr.ErrUnauthorized) && strings.Contains(answer.Error(), pki.ErrRemoved.Error())
+	return errors.Is(answer, apierr.ErrUnauthorized) && errors.Is(answer, pki.ErrRemoved)
 }
 
 // pinWait is how long a call waits for this replica to catch up if the caller's key is

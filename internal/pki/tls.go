@@ -20,9 +20,18 @@ var (
 	ErrExpired = errors.New("certificate has expired")
 	ErrPinned  = errors.New("key is not the one the cluster has pinned")
 	// ErrRemoved means that the key was removed from the cluster. That is permanent: to
-	// join again, a machine needs a new key. The text is the same in all versions.
-	ErrRemoved = fmt.Errorf("%w: it was removed from the cluster", ErrPinned)
+	// join again, a machine needs a new key. errors.Is also finds it in a member's answer.
+	ErrRemoved error = removedError{}
 )
+
+type removedError struct{}
+
+func (removedError) Error() string { return ErrPinned.Error() + ": it was removed from the cluster" }
+
+func (removedError) Unwrap() error { return ErrPinned }
+
+// CauseType implements apierr.Cause.
+func (removedError) CauseType() string { return "KeyRemoved" }
 
 // maxVerified is the number of verified certificates that a Verifier caches.
 const maxVerified = 4096

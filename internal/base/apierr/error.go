@@ -30,8 +30,19 @@ func (e *Error) Error() string { return e.status.Message }
 // k8s.io/apimachinery, such as IsNotFound, work with the error too.
 func (e *Error) Status() metav1.Status { return e.status }
 
-// Is reports whether target is the kind of e.
+// Cause is a sentinel error that survives a call. [New] records it among the causes of the Status,
+// where errors.Is finds it at the client.
+type Cause interface {
+	error
+	// CauseType returns the name of the error in a Status.
+	CauseType() string
+}
+
+// Is reports whether target is the kind of e, or a [Cause] that its Status records.
 func (e *Error) Is(target error) bool {
+	if cause, ok := target.(Cause); ok {
+		return apierrors.HasStatusCause(e, metav1.CauseType(cause.CauseType()))
+	}
 	k, ok := target.(Kind)
 	return ok && k == statusKind(e.status)
 }
@@ -49,12 +60,18 @@ func (e *Error) Unwrap() error {
 // %w.
 func New(kind Kind, format string, args ...any) error {
 	said := fmt.Errorf(format, args...)
-	return &Error{cause: errors.Unwrap(said), status: metav1.Status{
+	e := &Error{cause: errors.Unwrap(said), status: metav1.Status{
 		Status:  metav1.StatusFailure,
 		Code:    int32(kind.HTTP()),
 		Reason:  metav1.StatusReason(kind),
 		Message: said.Error(),
 	}}
+	if cause, ok := errors.AsType[Cause](said); ok {
+		e.status.Details = &metav1.StatusDetails{
+			Causes: []metav1.StatusCause{{Type: metav1.CauseType(cause.CauseType())}},
+		}
+	}
+	return e
 }
 
 // The constructors take a resource as its plural name with its group, "pods" or "deployments.apps",

@@ -163,3 +163,29 @@ func TestForeignErrors(t *testing.T) {
 		t.Errorf("message %q is not UTF-8", st.Message())
 	}
 }
+
+type namedCause string
+
+func (c namedCause) Error() string     { return "the same text" }
+func (c namedCause) CauseType() string { return string(c) }
+
+func TestCauseSurvivesCall(t *testing.T) {
+	const sent = namedCause("Sent")
+	tests := []struct {
+		name string
+		err  error
+		want bool
+	}{
+		{"wrapped", apierr.New(apierr.ErrUnauthorized, "no: %w", fmt.Errorf("key: %w", sent)), true},
+		{"only its text", apierr.New(apierr.ErrUnauthorized, "no: %v", sent), false},
+		{"another cause", apierr.New(apierr.ErrUnauthorized, "no: %w", namedCause("Other")), false},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			_, err := serve(t, &failing{err: tt.err}).Check(t.Context(), &healthpb.HealthCheckRequest{})
+			if got := errors.Is(err, sent); got != tt.want {
+				t.Errorf("errors.Is(%q, cause) = %v at the client, want %v", err, got, tt.want)
+			}
+		})
+	}
+}

@@ -65,7 +65,7 @@ func (l *Link) runSessions(ctx, linkCtx context.Context, addr string) {
 		if ctx.Err() != nil {
 			return
 		}
-		if errors.Is(err, apierr.ErrUnauthorized) && strings.Contains(err.Error(), pki.ErrRemoved.Error()) {
+		if errors.Is(err, apierr.ErrUnauthorized) && errors.Is(err, pki.ErrRemoved) {
 			l.cfg.Handler.Removed()
 		}
 		if time.Since(began) > 10*time.Second {
