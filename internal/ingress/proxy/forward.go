@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/http/httputil"
 	"net/url"
 	"slices"
@@ -122,23 +123,42 @@ func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
 			body = &requestBody{x: x, from: out.Body}
 			attempt.Body = body
 		}
+		request := &attempt
+		var progress *sendProgress
+		if body == nil && !isSafe(out.Method) {
+			request, progress = traceSend(request)
+		}
 		var res *http.Response
-		if res, err = x.proxy.transport(x.endpoint, x.route.Protocol).RoundTrip(&attempt); err == nil {
+		if res, err = x.proxy.transport(x.endpoint, x.route.Protocol).RoundTrip(request); err == nil {
 			return res, nil
 		}
-		if len(tried) == maxAttempts || out.Context().Err() != nil || !mayRepeat(out.Method, body, err) {
+		if len(tried) == maxAttempts || out.Context().Err() != nil || !mayRepeat(out.Method, body, progress) {
 			return nil, err
 		}
 	}
 }
 
 // mayRepeat reports whether a failed request was not sent, or does no harm if it arrives twice.
-func mayRepeat(method string, body *requestBody, err error) bool {
+func mayRepeat(method string, body *requestBody, progress *sendProgress) bool {
 	if body != nil {
 		return body.state.CompareAndSwap(bodyUnread, bodyWithdrawn)
 	}
-	return errors.Is(err, errConnect) || err.Error() == "http: server closed idle connection" || // net/http does not export it
-		method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
+	return isSafe(method) || !progress.begun.Load()
+}
+
+func isSafe(method string) bool {
+	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
+}
+
+// sendProgress records whether the transport has begun to write a request. It has not if the connection could
+// not be made, or if the endpoint had just closed the idle connection that the transport chose.
+type sendProgress struct{ begun atomic.Bool }
+
+// traceSend returns a copy of r whose progress is recorded.
+func traceSend(r *http.Request) (*http.Request, *sendProgress) {
+	progress := &sendProgress{}
+	trace := &httptrace.ClientTrace{WroteHeaderField: func(string, []string) { progress.begun.Store(true) }}
+	return r.WithContext(httptrace.WithClientTrace(r.Context(), trace)), progress
 }
 
 // The states of a requestBody.
