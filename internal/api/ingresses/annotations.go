@@ -183,10 +183,10 @@ func (in *ingress) readAnnotations() {
 			in.route.RedirectToHTTPS = true
 		case mightProtect(lower, value):
 			fault := "annotation " + key + " is not supported and might protect the application"
-			failures = append(failures, failure{closed, reasonUnsupported, fault, remedy(lower, closed)})
+			failures = append(failures, failure{closed, ReasonUnsupported, fault, remedy(lower, closed)})
 		default:
 			fault := "annotation " + key + " is not supported"
-			failures = append(failures, failure{ignored, reasonUnsupported, fault, remedy(lower, ignored)})
+			failures = append(failures, failure{ignored, ReasonUnsupported, fault, remedy(lower, ignored)})
 		}
 	}
 	if err := in.combineAuth(auth); err != nil && !slices.ContainsFunc(failures, func(f failure) bool { return f.effect == closed }) {
@@ -195,7 +195,8 @@ func (in *ingress) readAnnotations() {
 	// The list of findings is limited, and must have those that explain an outage.
 	slices.SortStableFunc(failures, func(a, b failure) int { return cmp.Compare(b.effect, a.effect) })
 	for _, f := range failures {
-		in.findings.add(f.reason, "%s, so %s; %s", f.fault, in.apply(f.effect, f.fault), f.remedy)
+		outage := f.effect == closed && !in.isCanary
+		in.findings.record(f.reason, outage, "%s, so %s; %s", f.fault, in.apply(f.effect, f.fault), f.remedy)
 	}
 	if canary != "" && !in.isCanary {
 		in.findings.add(reasonCanary, `annotation %s is ignored, and the Ingress is served like any other; set %scanary: "true"`,

@@ -42,7 +42,7 @@ func (b *build) addAuthService(in *ingress, r *routing.Route) int {
 		slices.ContainsFunc(b.objects.Policies(svc.Namespace), limitsIngress) {
 		r.Unavailable = "auth-url names the Service " + in.authService.String() + ", whose namespace has a NetworkPolicy"
 		if !in.isCanary {
-			b.problem(in, reasonAuthServer, "%s, so the Ingress's routes answer 503; have that Service annotated with %s: %s",
+			b.outage(in, reasonAuthServer, "%s, so the Ingress's routes answer 503; have that Service annotated with %s: %s",
 				r.Unavailable, shareAuth, in.Namespace)
 		}
 		return 0

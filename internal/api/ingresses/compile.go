@@ -47,11 +47,15 @@ type Result struct {
 type Problem struct {
 	Ingress         *networkingv1.Ingress
 	Reason, Message string
+	// Outage means that requests are answered with 503 because of the problem.
+	Outage bool
 }
 
-// The reasons of Problems.
+// ReasonUnsupported is the reason of a Problem with an annotation that Wherry does not implement.
+const ReasonUnsupported = "UnsupportedAnnotation"
+
+// The other reasons of Problems.
 const (
-	reasonUnsupported = "UnsupportedAnnotation"
 	reasonInvalid     = "InvalidAnnotation"
 	reasonPath        = "InvalidPath"
 	reasonConflict    = "PathConflict"
@@ -183,17 +187,31 @@ func (b *build) options() routing.Options {
 }
 
 // finding is a Problem without its Ingress.
-type finding struct{ reason, message string }
+type finding struct {
+	reason, message string
+	outage          bool
+}
 
 type findings []finding
 
 func (l *findings) add(reason, format string, args ...any) {
+	l.record(reason, false, format, args...)
+}
+
+func (l *findings) record(reason string, outage bool, format string, args ...any) {
 	if len(*l) >= maxProblems {
 		return
 	}
-	if f := (finding{reason, fmt.Sprintf(format, args...)}); !slices.Contains(*l, f) {
+	if f := (finding{reason, fmt.Sprintf(format, args...), outage}); !slices.Contains(*l, f) {
 		*l = append(*l, f)
 	}
+}
+
+// outage records a problem because of which requests are answered with 503.
+func (b *build) outage(in *ingress, reason, format string, args ...any) {
+	list := b.problems[in]
+	list.record(reason, true, format, args...)
+	b.problems[in] = list
 }
 
 func (b *build) problem(in *ingress, reason, format string, args ...any) {
@@ -205,7 +223,7 @@ func (b *build) problem(in *ingress, reason, format string, args ...any) {
 func (b *build) sortedProblems(list []*ingress) (out []Problem) {
 	for _, in := range list {
 		for _, f := range slices.Concat(in.findings, b.problems[in]) {
-			out = append(out, Problem{in.Ingress, f.reason, f.message})
+			out = append(out, Problem{in.Ingress, f.reason, f.message, f.outage})
 		}
 	}
 	slices.SortFunc(out, func(a, b Problem) int {

@@ -201,6 +201,9 @@ func (c *cluster) expectProblems(r Result, problems ...string) {
 	ok := len(r.Problems) == len(problems)
 	for i, p := range r.Problems {
 		got = append(got, string(p.Ingress.UID)+": "+p.Message)
+		if want := strings.Contains(p.Message, "answer 503"); p.Outage != want {
+			c.Errorf("problem %q: Outage = %v, want %v", p.Message, p.Outage, want)
+		}
 		if ok {
 			name, part, _ := strings.Cut(problems[i], ": ")
 			ok = name == string(p.Ingress.UID) && strings.Contains(p.Message, part)

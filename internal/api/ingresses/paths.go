@@ -120,7 +120,7 @@ func (in *ingress) addBroken(r rule, fault, remedy string) {
 	}
 	start := literalStart(r.path)
 	r.match, r.pattern, r.unavailable = routing.Regexp, regexp.QuoteMeta(start), fault
-	in.findings.add(reasonPath, "%s and is protected, so paths that begin with %.200q answer 503; %s", fault, start, remedy)
+	in.findings.record(reasonPath, true, "%s and is protected, so paths that begin with %.200q answer 503; %s", fault, start, remedy)
 	in.rules = append(in.rules, r)
 }
 

@@ -85,7 +85,7 @@ func (b *build) sharedRoute(in *ingress) (*routing.Route, int) {
 	}
 	r.Unavailable = "the Secret " + in.authSecret + " for basic authentication " + p.fault
 	if !in.isCanary {
-		b.problem(in, reasonAuth, "%s, so the Ingress's routes answer 503; create the Secret from a file that `htpasswd -B` wrote",
+		b.outage(in, reasonAuth, "%s, so the Ingress's routes answer 503; create the Secret from a file that `htpasswd -B` wrote",
 			r.Unavailable)
 	}
 	return &r, size
@@ -97,7 +97,7 @@ func (b *build) refuse(in *ingress) {
 		b.problem(in, reasonLimit, "the Ingress is not served: %s; remove some", tooLarge)
 		return
 	}
-	b.problem(in, reasonLimit, "the Ingress is protected and cannot be served, so its hosts answer 503: %s; remove some", tooLarge)
+	b.outage(in, reasonLimit, "the Ingress is protected and cannot be served, so its hosts answer 503: %s; remove some", tooLarge)
 	for _, name := range in.hosts {
 		if h := b.admitted(in, name); h != nil && !h.blocks(in.Namespace) {
 			h.blocked = append(h.blocked, in.Namespace)
@@ -158,7 +158,7 @@ func (b *build) route(h *host, in *ingress, shared *routing.Route, rule *rule, r
 	if in.authAtHost && !isExact(h.name) {
 		const fault = "$host in auth-url lets the client choose the server, since the route is not for one host"
 		fail(fault)
-		b.problem(in, reasonInvalid, "%s, so the routes of %s answer 503; name the server in auth-url", fault, describe(h.name))
+		b.outage(in, reasonInvalid, "%s, so the routes of %s answer 503; name the server in auth-url", fault, describe(h.name))
 	}
 	if r.Redirect != nil {
 		return &r // manifests name any Service here, often a missing one
@@ -166,7 +166,7 @@ func (b *build) route(h *host, in *ingress, shared *routing.Route, rule *rule, r
 	target := b.backend(in.Namespace, ref)
 	r.Backend, r.Affinity = target.key, in.affinityFor(&r)
 	if fail(target.fault); target.fault != "" {
-		b.problem(in, reasonBackend, "%s, so its routes answer 503; %s", target.fault, target.remedy)
+		b.outage(in, reasonBackend, "%s, so its routes answer 503; %s", target.fault, target.remedy)
 	}
 	return &r
 }
