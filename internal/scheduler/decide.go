@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // Decision is the selected node, or the reason why no node fits.
@@ -77,7 +78,8 @@ func decide(v *View, w *podInfo) Decision {
 	}
 	if missing != "" {
 		d := a.preempt(nil)
-		d.Message, d.helpedBy = fmt.Sprintf("0/%d nodes are available: %s.%s", len(v.order), missing, d.Message), helpsVolumes
+		d.Message = messages.NoNodeAvailable(len(v.order), missing) + d.Message
+		d.helpedBy = helpsVolumes
 		return d
 	}
 	if a.needs != nil {
@@ -148,7 +150,7 @@ func (v *View) explain(reasons map[string]int) string {
 		parts = append(parts, fmt.Sprintf("%d %s", n, r))
 	}
 	slices.Sort(parts)
-	return fmt.Sprintf("0/%d nodes are available: %s.", len(v.order), strings.Join(parts, ", "))
+	return messages.NoNodeAvailable(len(v.order), strings.Join(parts, ", "))
 }
 
 // attempt is the state of one decision: the pod, and the effects of other pods on it.

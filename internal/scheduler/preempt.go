@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // The reasons why preemption does not help on a node.
@@ -26,11 +27,11 @@ func (a *attempt) preempt(solvable []*nodeState) Decision {
 		now = p.node
 	}
 	if p := a.pod.Spec.PreemptionPolicy; p != nil && *p == corev1.PreemptNever {
-		return Decision{Nominated: now, Message: " preemption: not eligible due to preemptionPolicy=Never."}
+		return Decision{Nominated: now, Message: messages.Preemption("not eligible due to preemptionPolicy=Never.")}
 	}
 	for _, n := range solvable {
 		if n.name == now && slices.ContainsFunc(n.pods, func(p *placed) bool { return p.preempted && p.priority < a.priority }) {
-			return Decision{Nominated: now, Message: " preemption: not eligible due to a terminating pod on the nominated node."}
+			return Decision{Nominated: now, Message: messages.Preemption("not eligible due to a terminating pod on the nominated node.")}
 		}
 	}
 	found, reasons := a.candidates(solvable)
@@ -41,7 +42,7 @@ func (a *attempt) preempt(solvable []*nodeState) Decision {
 	if n := len(a.v.order) - len(solvable); n > 0 {
 		reasons[reasonNoHelp] = n
 	}
-	return Decision{Message: " preemption: " + a.v.explain(reasons)}
+	return Decision{Message: messages.Preemption(a.v.explain(reasons))}
 }
 
 // candidates returns the nodes on which evictions help. For the other nodes it returns the reasons, with

@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // The requests assumed for a container that has no requests. They are used only for scoring, so
@@ -68,7 +69,7 @@ func (a *amounts) lacking(used, want *amounts) []string {
 	var out []string
 	lacks := func(name string, has, used, want int64) {
 		if want > 0 && want > has-used {
-			out = append(out, "Insufficient "+name)
+			out = append(out, messages.Insufficient(name))
 		}
 	}
 	lacks("cpu", a.cpu, used.cpu, want.cpu)

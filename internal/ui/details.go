@@ -17,7 +17,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // maxEvents limits the Events on a page.
@@ -187,7 +187,7 @@ func (v *view) revisions(ctx context.Context, d *details, o metav1.ListOptions) 
 func (v *view) events(ctx context.Context, namespace string, about func(corev1.ObjectReference) bool) (out []corev1.Event) {
 	for _, e := range list(ctx, v, v.clients.Kube.CoreV1().Events(namespace).List, metav1.ListOptions{}).Items {
 		if e.LastTimestamp = cmp.Or(e.LastTimestamp, e.CreationTimestamp); about(e.InvolvedObject) {
-			e.Message = report.WithoutValues(e.Message)
+			e.Message = messages.WithoutValues(e.Message)
 			out = append(out, e)
 		}
 	}

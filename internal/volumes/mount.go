@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
@@ -28,7 +29,7 @@ func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string, fil
 		return "", fmt.Errorf("mount of a subPath: %w", err)
 	}
 	if filepath.IsAbs(sub) || !filepath.IsLocal(sub) {
-		return "", fmt.Errorf("subPath %q must be relative and must not contain ..", sub)
+		return "", fmt.Errorf("%s must be relative and must not contain ..", messages.SubPath(sub))
 	}
 	target := beneath.Join(s.pod(podID), subPaths, mount)
 	err := clearAt(target)
@@ -36,7 +37,7 @@ func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string, fil
 		err = showAt(target, volume, sub, files)
 	}
 	if err != nil {
-		return "", fmt.Errorf("subPath %q: %w", sub, err)
+		return "", fmt.Errorf("%s: %w", messages.SubPath(sub), err)
 	}
 	return target, nil
 }

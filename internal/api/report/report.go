@@ -129,13 +129,3 @@ func Sentence(cause string) string {
 	}
 	return strings.TrimSuffix(cause, ".") + "."
 }
-
-// WithoutValues cuts a node's message about a container where it quotes a command or a subPath, in which variables were expanded.
-func WithoutValues(message string) string {
-	for quote, rest := range map[string]string{`subPath "`: "a subPath cannot be used", `exec: "`: "the command cannot be started"} {
-		if before, _, found := strings.Cut(message, quote); found {
-			message = before + rest
-		}
-	}
-	return message
-}

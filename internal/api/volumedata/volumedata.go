@@ -89,6 +89,12 @@ func TarArgs(operation, dir string, more ...string) []string {
 		"--xattrs", "--xattrs-include=*", "--xattrs-exclude=security.selinux", "--sort=name", "--directory=" + dir}, more...)
 }
 
+// TarOutOfSpace reports whether tar's standard error says that the file system is full. tar has one exit code
+// for all failures.
+func TarOutOfSpace(stderr string) bool {
+	return strings.Contains(stderr, "No space left") || strings.Contains(stderr, "Wrote only")
+}
+
 // Import gives a volume the files of a tar archive. Existing data move to the trash when the import is complete.
 func (n Node) Import(ctx context.Context, v *corev1.PersistentVolume, archive io.Reader) error {
 	about, err := json.Marshal(corev1.PersistentVolume{Spec: v.Spec})

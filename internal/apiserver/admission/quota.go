@@ -1,17 +1,18 @@
 package admission
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -97,7 +98,7 @@ func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, bef
 	pod, isPod := r.Object.(*corev1.Pod)
 	if isPod && r.Old == nil && inScope(q, pod) {
 		if missing := unspecified(q, pod); missing != "" {
-			return nil, fmt.Errorf("failed quota: %s: must specify %s", q.Name, missing)
+			return nil, errors.New(messages.QuotaUnspecified(q.Name, missing))
 		}
 	}
 	var add []store.Amount
@@ -121,8 +122,7 @@ func charge(r *Request, q *corev1.ResourceQuota, used map[string]int64, now, bef
 		add = append(add, store.Amount{Counter: string(name), Add: n, Max: most})
 	}
 	if len(requested) > 0 {
-		return nil, fmt.Errorf("exceeded quota: %s, requested: %s, used: %s, limited: %s",
-			q.Name, strings.Join(requested, ","), strings.Join(has, ","), strings.Join(limited, ","))
+		return nil, errors.New(messages.QuotaExceeded(q.Name, requested, has, limited))
 	}
 	return add, nil
 }

@@ -31,11 +31,16 @@ func Load(file string, required bool, config any, flags *pflag.FlagSet) error {
 	}
 	restore := given(flags)
 	if err := yaml.UnmarshalStrict(text, config); err != nil {
-		text := strings.TrimPrefix(err.Error(), "error unmarshaling JSON: while decoding JSON: json: ")
-		return fmt.Errorf("%s: %s; --help lists the keys", file, strings.Replace(text, "unknown field", "unknown key", 1))
+		return fmt.Errorf("%s: %s; --help lists the keys", file, yamlTerms.Replace(err.Error()))
 	}
 	return restore()
 }
+
+// yamlTerms rewords the decoder's errors for a reader who has written YAML, not JSON.
+var yamlTerms = strings.NewReplacer(
+	"error unmarshaling JSON: while decoding JSON: json: ", "",
+	"unknown field", "unknown key",
+)
 
 // given returns a function that restores the current values of the flags set on the command line.
 func given(flags *pflag.FlagSet) (restore func() error) {

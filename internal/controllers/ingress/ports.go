@@ -1,31 +1,25 @@
 package ingress
 
 import (
-	"fmt"
-	"slices"
-	"strings"
-
 	corev1 "k8s.io/api/core/v1"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// heldCondition is the condition in which the controller loadbalancer lists the ports of the nodes that belong to a Service.
-const heldCondition = "wherry.dev/PortsHeld"
-
 // blockedPort returns a port of the nodes that belongs to holder and that another Service asks for, or 0.
 func blockedPort(holder, other *corev1.Service) int32 {
-	condition := apimeta.FindStatusCondition(holder.Status.Conditions, heldCondition)
+	condition := apimeta.FindStatusCondition(holder.Status.Conditions, messages.PortsHeldCondition)
 	if condition == nil || holder.UID == other.UID || !balanced(holder) || !balanced(other) {
 		return 0
 	}
-	held := strings.Split(condition.Message, ", ")
+	held := messages.ParsePortsHeld(condition.Message)
 	for _, p := range other.Spec.Ports {
 		for _, f := range other.Spec.IPFamilies {
-			if slices.Contains(held, fmt.Sprintf("%d/%s (%s)", p.Port, p.Protocol, f)) {
+			if held[messages.HeldPort{Number: p.Port, Protocol: string(p.Protocol), Family: string(f)}] {
 				return p.Port
 			}
 		}

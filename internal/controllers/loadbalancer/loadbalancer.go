@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -69,7 +70,7 @@ func serviceChanged(e store.Event, s *store.Snapshot) bool {
 // relevant reports whether a service has ports on nodes, their record or the finalizer.
 func relevant(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort ||
-		slices.Contains(s.Finalizers, finalizer) || meta.FindStatusCondition(s.Status.Conditions, heldCondition) != nil
+		slices.Contains(s.Finalizers, finalizer) || meta.FindStatusCondition(s.Status.Conditions, messages.PortsHeldCondition) != nil
 }
 
 func nodeChanged(e store.Event, s *store.Snapshot) bool {

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // node is a node that can receive traffic from outside.
@@ -33,9 +34,10 @@ type result struct {
 }
 
 // familyPort is a port, such as 80/TCP, on the nodes' addresses of one family.
-type familyPort struct {
-	family corev1.IPFamily
-	port   string
+type familyPort = messages.HeldPort
+
+func portIn(family corev1.IPFamily, protocol corev1.Protocol, number int32) familyPort {
+	return familyPort{Number: number, Protocol: string(protocol), Family: string(family)}
 }
 
 // portOwners maps the ports of the nodes' addresses to their services.
@@ -43,7 +45,7 @@ type portOwners map[familyPort]*corev1.Service
 
 func (o portOwners) claim(s *corev1.Service, protocol corev1.Protocol, port int32, families ...corev1.IPFamily) {
 	for _, f := range families {
-		if key := (familyPort{f, portName(protocol, port)}); port != 0 && o[key] == nil {
+		if key := portIn(f, protocol, port); port != 0 && o[key] == nil {
 			o[key] = s
 		}
 	}
@@ -116,7 +118,7 @@ func assign(s *corev1.Service, nodes []node, owners portOwners, serves func(*cor
 	for _, p := range requested(s) {
 		if owner := owners[p]; owner != nil && owner != s {
 			return result{problems: []string{fmt.Sprintf("port %s belongs to service %s/%s: %s",
-				p.port, owner.Namespace, owner.Name, portAdvice)}}
+				portName(corev1.Protocol(p.Protocol), p.Number), owner.Namespace, owner.Name, portAdvice)}}
 		}
 	}
 	want := requestOf(s)

@@ -72,9 +72,9 @@ func TestHeldPorts(t *testing.T) {
 	services := parse(t, "{ipFamilies: [IPv4, IPv6], ports: [{port: 80}]}; {ports: [{port: 81}, {port: 82}]} = 10.0.0.9:82; "+
 		"{ipFamilies: [IPv6], ports: [{port: 80}]}; {ports: [{port: 81}]}; {ports: [{port: 83}]} = 10.0.0.1:83; {ports: [{port: 84}]}")
 	slices.Reverse(services)
-	hold(&services[0].Status, []familyPort{{"IPv4", "80/TCP"}, {"IPv4", "79/TCP"}})
-	hold(&services[2].Status, []familyPort{{"IPv6", "80/TCP"}})
-	hold(&services[3].Status, []familyPort{{"IPv4", "81/TCP"}})
+	hold(&services[0].Status, []familyPort{portIn("IPv4", "TCP", 80), portIn("IPv4", "TCP", 79)})
+	hold(&services[2].Status, []familyPort{portIn("IPv6", "TCP", 80)})
+	hold(&services[3].Status, []familyPort{portIn("IPv4", "TCP", 81)})
 	results := plan(services, nil, nil)
 	for i, want := range []string{"[80/TCP (IPv4)]", "[]", "[80/TCP (IPv6)]", "[81/TCP (IPv4)]", "[83/TCP (IPv4)]", "[]"} {
 		if got := fmt.Sprint(results[keyOf(services[i])].held); got != want {

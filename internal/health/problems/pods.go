@@ -18,7 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // pods gives each workload with pods in trouble one finding, which is that of its worst pod.
@@ -283,7 +283,7 @@ func (f *finder) container(key api.Key, p *corev1.Pod, c corev1.ContainerStatus,
 			fix(advice, "set image %s %s=IMAGE", owner.target(), c.Name)
 	case strings.HasPrefix(w.Reason, "CreateContainer"):
 		return createMissing(f.draft(key, "InvalidConfig", since, "container %s cannot be created: %s", c.Name,
-			report.WithoutValues(w.Message)).
+			messages.WithoutValues(w.Message)).
 			fix("Correct the manifest", "edit %s", owner.target()))
 	case !f.crashing(c):
 		return nil

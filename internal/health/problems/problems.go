@@ -20,9 +20,9 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/ingresses/view"
-	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
@@ -312,7 +312,7 @@ func (f *finder) event(obj metav1.Object, kind string) *corev1.Event {
 // quote adds the message of an Event to the cause.
 func (f *Finding) quote(e *corev1.Event) *Finding {
 	if e.Message != "" {
-		f.brief, f.Cause = f.Cause, clip(f.Cause+": "+report.WithoutValues(e.Message))
+		f.brief, f.Cause = f.Cause, clip(f.Cause+": "+messages.WithoutValues(e.Message))
 		f.sources = append(f.sources, api.Key{Resource: "events", Namespace: e.Namespace})
 	}
 	return f

@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // maxArguments limits the total size in bytes of a container's environment and arguments. With
@@ -181,7 +183,7 @@ func (s envSources) envFrom(from corev1.EnvFromSource) (map[string]string, error
 	case from.ConfigMapRef != nil:
 		cm, ok := s.cluster.ConfigMap(s.pod.Namespace, from.ConfigMapRef.Name)
 		if !ok && !ptr.Deref(from.ConfigMapRef.Optional, false) {
-			return nil, fmt.Errorf("configmap %q not found", from.ConfigMapRef.Name)
+			return nil, messages.MissingConfig(messages.ConfigMap, from.ConfigMapRef.Name)
 		}
 		if ok {
 			out = cm.Data
@@ -189,7 +191,7 @@ func (s envSources) envFrom(from corev1.EnvFromSource) (map[string]string, error
 	case from.SecretRef != nil:
 		secret, ok := s.cluster.Secret(s.pod.Namespace, from.SecretRef.Name)
 		if !ok && !ptr.Deref(from.SecretRef.Optional, false) {
-			return nil, fmt.Errorf("secret %q not found", from.SecretRef.Name)
+			return nil, messages.MissingConfig(messages.Secret, from.SecretRef.Name)
 		}
 		if ok {
 			for k, v := range secret.Data {
@@ -221,7 +223,7 @@ func (s envSources) variable(
 		r := from.ConfigMapKeyRef
 		cm, ok := s.cluster.ConfigMap(s.pod.Namespace, r.Name)
 		if !ok {
-			return "", false, unless(r.Optional, fmt.Errorf("configmap %q not found", r.Name))
+			return "", false, unless(r.Optional, messages.MissingConfig(messages.ConfigMap, r.Name))
 		}
 		value, ok := cm.Data[r.Key]
 		if !ok {
@@ -233,7 +235,7 @@ func (s envSources) variable(
 		r := from.SecretKeyRef
 		secret, ok := s.cluster.Secret(s.pod.Namespace, r.Name)
 		if !ok {
-			return "", false, unless(r.Optional, fmt.Errorf("secret %q not found", r.Name))
+			return "", false, unless(r.Optional, messages.MissingConfig(messages.Secret, r.Name))
 		}
 		value, ok := secret.Data[r.Key]
 		if !ok {

@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -143,7 +144,7 @@ func (l *puller) fetchImport(ctx context.Context, p *podRecord, c *container, re
 // lacks.
 func (l *puller) neverPull(p *podRecord, c *container) {
 	ref := p.spec(c.name).Image
-	message := fmt.Sprintf("Container image %q is not present with pull policy of Never", ref)
+	message := messages.NeverPull(ref)
 	if l.attempts[c.name].present {
 		if img, ok := l.formerImage(p, c); ok {
 			l.useImage(p, c, img, fmt.Sprintf("Container image %q already present on machine", ref))

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -60,7 +61,7 @@ func (j projector) configMapFiles(
 ) error {
 	cm, ok := j.cluster.ConfigMap(j.pod.Namespace, name)
 	if !ok {
-		return unless(optional, fmt.Errorf("configmap %q not found", name))
+		return unless(optional, messages.MissingConfig(messages.ConfigMap, name))
 	}
 	data := map[string][]byte{}
 	for k, v := range cm.Data {
@@ -77,7 +78,7 @@ func (j projector) secretFiles(
 ) error {
 	s, ok := j.cluster.Secret(j.pod.Namespace, name)
 	if !ok {
-		return unless(optional, fmt.Errorf("secret %q not found", name))
+		return unless(optional, messages.MissingConfig(messages.Secret, name))
 	}
 	return keyed(f, s.Data, items, all, optional, "secret")
 }

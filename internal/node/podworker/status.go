@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // maxMessages limits the total size of the messages of a pod's containers.
@@ -187,10 +188,8 @@ func waiting(c *container, pod *corev1.Pod) *corev1.ContainerStateWaiting {
 		return &corev1.ContainerStateWaiting{Reason: c.config.reason, Message: c.config.message}
 	case p.pullFail != nil && p.pullFail.reported:
 		return &corev1.ContainerStateWaiting{
-			Reason: "ImagePullBackOff",
-			Message: fmt.Sprintf(
-				"Back-off pulling image %q: ErrImagePull: %s", containerSpec(pod,
-					p.name).Image, p.pullFail.message),
+			Reason:  "ImagePullBackOff",
+			Message: messages.PullBackOff(containerSpec(pod, p.name).Image, p.pullFail.message),
 		}
 	case p.pullFail != nil:
 		return &corev1.ContainerStateWaiting{Reason: p.pullFail.reason, Message: p.pullFail.message}

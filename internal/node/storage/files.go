@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -59,10 +58,11 @@ func (s *Storage) ImportVolume(ctx context.Context, v *corev1.PersistentVolume, 
 		return sandbox.Run(ctx, sandbox.Command{Program: "tar", Args: volumedata.TarArgs("--extract", sandbox.Data, "--ignore-zeros"),
 			Device: t.Device(), Writable: true, Memory: tarMemory, Stdin: archive})
 	})
+	exit, exited := errors.AsType[*sandbox.ExitError](err)
 	switch {
 	case err == nil, errors.Is(err, apierr.ErrConflict):
 		return err
-	case strings.Contains(err.Error(), "No space left"), strings.Contains(err.Error(), "Wrote only"):
+	case exited && volumedata.TarOutOfSpace(exit.Stderr):
 		return apierr.New(apierr.ErrInvalid, "the files do not fit into %s, which holds one file for each 16 KiB: use a larger claim",
 			v.Spec.Capacity.Storage())
 	}

@@ -88,7 +88,7 @@ func Wherry() Rules {
 		},
 		Layers: []string{
 			`base/atomicfile base/beneath base/connlimit base/crontab base/keyed
-			base/guard base/mounts base/wallclock base/wake base/writable api/routing`,
+			base/guard base/messages base/mounts base/wallclock base/wake base/writable api/routing`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki
 			apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox

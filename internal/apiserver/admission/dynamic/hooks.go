@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/expression"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 const (
@@ -142,7 +143,7 @@ type failure struct {
 }
 
 func (f *failure) Error() string {
-	return fmt.Sprintf("failed calling webhook %q: %v", f.name, f.cause)
+	return messages.WebhookFailed(f.name, f.cause)
 }
 func (f *failure) Unwrap() error { return f.cause }
 

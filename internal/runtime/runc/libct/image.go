@@ -10,6 +10,7 @@ import (
 	securejoin "github.com/cyphar/filepath-securejoin"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -31,10 +32,10 @@ func mountImages(dir string, mounts []runtime.Mount, users userNS) error {
 		}
 		source, err := securejoin.SecureJoin(root, m.SubPath) // nobody can change the image's links afterwards
 		if err != nil {
-			return shim.Errorf(shim.KindInvalid, "subPath %q of the image at %s: %v", m.SubPath, m.Target, err)
+			return shim.Errorf(shim.KindInvalid, "%s of the image at %s: %v", messages.SubPath(m.SubPath), m.Target, err)
 		}
 		if info, err := os.Lstat(source); err != nil || !info.IsDir() && !info.Mode().IsRegular() {
-			return shim.Errorf(shim.KindInvalid, "subPath %q: the image at %s has no such directory or file", m.SubPath, m.Target)
+			return shim.Errorf(shim.KindInvalid, "%s: the image at %s has no such directory or file", messages.SubPath(m.SubPath), m.Target)
 		}
 		mounts[i] = runtime.Mount{Source: source, Target: m.Target, ReadOnly: true, Shifted: true, Options: []string{"nodev"}}
 	}

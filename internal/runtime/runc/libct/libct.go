@@ -15,7 +15,6 @@ import (
 	"io"
 	"os"
 	goruntime "runtime"
-	"strings"
 
 	"github.com/opencontainers/cgroups"
 	_ "github.com/opencontainers/cgroups/devices" // lets libcontainer set device rules
@@ -23,6 +22,7 @@ import (
 	_ "github.com/opencontainers/runc/libcontainer/nsenter" // C code that runs before Go in `init`
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -116,9 +116,7 @@ func startError(err error) error {
 		return known
 	}
 	kind := shim.KindStart
-	// The lookup of the program is the last step. It is done by os/exec in the init, whose errors
-	// arrive as text through a pipe.
-	if strings.Contains(err.Error(), `exec: "`) {
+	if messages.CommandNotFound(err.Error()) {
 		kind = shim.KindNoCommand
 	}
 	return shim.Errorf(kind, "%v", err)

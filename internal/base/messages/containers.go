@@ -1,0 +1,89 @@
+package messages
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+const pullErrorMark = "ErrImagePull: "
+
+// PullBackOff is the message of a container in the state ImagePullBackOff.
+func PullBackOff(image, cause string) string {
+	return fmt.Sprintf("Back-off pulling image %q: %s%s", image, pullErrorMark, cause)
+}
+
+// NeverPull is the message of a container in the state ErrImageNeverPull.
+func NeverPull(image string) string {
+	return fmt.Sprintf("Container image %q is not present with pull policy of Never", image)
+}
+
+// PullCause returns the cause from a [PullBackOff], and any other message unchanged.
+func PullCause(message string) string {
+	if _, cause, _ := strings.Cut(message, pullErrorMark); cause != "" {
+		return cause
+	}
+	return message
+}
+
+// NamesImage reports whether the message of a waiting container is about an image. The container may wait for
+// its own image, or for that of a volume.
+func NamesImage(message, image string) bool {
+	return strings.Contains(message, strconv.Quote(image))
+}
+
+// The kinds of a [Config], as kubectl spells them.
+const (
+	ConfigMap = "configmap"
+	Secret    = "secret"
+)
+
+// Config is a ConfigMap or a Secret that a pod refers to.
+type Config struct {
+	Kind string
+	Name string
+}
+
+// MissingConfig returns the error of a pod that needs a ConfigMap or a Secret that does not exist.
+func MissingConfig(kind, name string) error {
+	return errors.New(kind + " " + strconv.Quote(name) + " not found")
+}
+
+var missingConfig = regexp.MustCompile(`(configmap|secret) "([a-z0-9][-a-z0-9.]*)" not found`)
+
+// ParseMissingConfig returns the object of a [MissingConfig], and reports whether the message has such an error.
+func ParseMissingConfig(message string) (Config, bool) {
+	match := missingConfig.FindStringSubmatch(message)
+	if match == nil {
+		return Config{}, false
+	}
+	return Config{Kind: match[1], Name: match[2]}, true
+}
+
+// SubPath names the subPath of a mount in an error, so that [WithoutValues] can remove it.
+func SubPath(path string) string {
+	return "subPath " + strconv.Quote(path)
+}
+
+// commandMark begins the text of an [os/exec.Error].
+const commandMark = `exec: "`
+
+// CommandNotFound reports whether a message of libcontainer says that a container's program is missing or not
+// executable. The program is looked up in the container's init process, whose errors arrive only as text.
+func CommandNotFound(message string) bool {
+	return strings.Contains(message, commandMark)
+}
+
+// WithoutValues cuts a node's message about a container where it quotes a command or a subPath. Variables have
+// been expanded in both, so they may contain the value of a Secret.
+func WithoutValues(message string) string {
+	if before, _, found := strings.Cut(message, `subPath "`); found {
+		message = before + "a subPath cannot be used"
+	}
+	if before, _, found := strings.Cut(message, commandMark); found {
+		message = before + "the command cannot be started"
+	}
+	return message
+}

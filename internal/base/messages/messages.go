@@ -1,0 +1,7 @@
+// Package messages writes and reads the messages of Kubernetes' API that carry facts for which the API has no
+// field: those of conditions, Events and container states. No other package takes such a message apart, so a
+// change of wording stays within this package.
+//
+// The wording is that of Kubernetes, since people search for it and other programs match it. A message may
+// reach its reader within a longer text, and anyone who may write the object can forge it.
+package messages

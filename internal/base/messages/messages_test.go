@@ -1,0 +1,151 @@
+package messages
+
+import (
+	"errors"
+	"fmt"
+	"os/exec"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func TestUnschedulableRoundTrip(t *testing.T) {
+	tests := []struct {
+		name    string
+		message string
+		want    Unschedulable
+	}{
+		{
+			name:    "a resource is insufficient",
+			message: NoNodeAvailable(2, "2 "+Insufficient("cpu")),
+			want:    Unschedulable{Summary: "0/2 nodes are available: 2 Insufficient cpu", Insufficient: "cpu"},
+		},
+		{
+			name:    "the period is not part of a device's name",
+			message: NoNodeAvailable(1, "1 "+Insufficient("a.io/gpu-1")) + Preemption("never."),
+			want: Unschedulable{
+				Summary:      "0/1 nodes are available: 1 Insufficient a.io/gpu-1",
+				Insufficient: "a.io/gpu-1",
+			},
+		},
+		{
+			name:    "the reasons against preemption do not count",
+			message: NoNodeAvailable(1, "1 Too many pods") + Preemption(NoNodeAvailable(1, Insufficient("cpu"))),
+			want:    Unschedulable{Summary: "0/1 nodes are available: 1 Too many pods"},
+		},
+		{name: "another scheduler's message", message: "No.", want: Unschedulable{Summary: "No"}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			if diff := cmp.Diff(tt.want, ParseUnschedulable(tt.message)); diff != "" {
+				t.Errorf("ParseUnschedulable(%q) (-want +got):\n%s", tt.message, diff)
+			}
+		})
+	}
+}
+
+func TestRefusalRoundTrip(t *testing.T) {
+	cpu := []string{"cpu=1"}
+	tests := []struct {
+		name    string
+		message string
+		want    Refusal
+	}{
+		{"quota exceeded", QuotaExceeded("team-a.v1", cpu, cpu, cpu), Refusal{Quota: "team-a.v1", Exceeded: true}},
+		{"request not specified", QuotaUnspecified("small", "cpu for: main"), Refusal{Quota: "small"}},
+		{"webhook down", WebhookFailed("p.example.com", errors.New(`Post "/"`)), Refusal{Webhook: "p.example.com"}},
+		{"webhook denies", `admission webhook "p.example.com" denied the request`, Refusal{}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			event := `Error creating: pods "web-" is forbidden: ` + tt.message
+			if diff := cmp.Diff(tt.want, ParseRefusal(event)); diff != "" {
+				t.Errorf("ParseRefusal(%q) (-want +got):\n%s", event, diff)
+			}
+		})
+	}
+}
+
+func TestPullRoundTrip(t *testing.T) {
+	const image = "web:1"
+	tests := []struct {
+		name      string
+		message   string
+		wantCause string
+		wantNamed bool
+	}{
+		{"back-off", PullBackOff(image, "not found"), "not found", true},
+		{"back-off of a similar image", PullBackOff(image+"0", "not found"), "not found", false},
+		{"policy Never", NeverPull(image), NeverPull(image), true},
+		{"first failure", "not found", "not found", false},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			if got := PullCause(tt.message); got != tt.wantCause {
+				t.Errorf("PullCause(%q) = %q, want %q", tt.message, got, tt.wantCause)
+			}
+			if got := NamesImage(tt.message, image); got != tt.wantNamed {
+				t.Errorf("NamesImage(%q, %q) = %v, want %v", tt.message, image, got, tt.wantNamed)
+			}
+		})
+	}
+}
+
+func TestMissingConfigRoundTrip(t *testing.T) {
+	tests := []struct {
+		name string
+		err  error
+		want Config
+	}{
+		{"ConfigMap", MissingConfig(ConfigMap, "site.v2"), Config{ConfigMap, "site.v2"}},
+		{"Secret", MissingConfig(Secret, "db-1"), Config{Secret, "db-1"}},
+		{"a name that no object can have", MissingConfig(Secret, "a; reboot"), Config{}},
+		{"another kind", errors.New(`serviceaccount "app" not found`), Config{}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			event := fmt.Sprintf(`MountVolume.SetUp failed for volume "v" : %v`, tt.err)
+			got, ok := ParseMissingConfig(event)
+			if got != tt.want || ok != (tt.want != Config{}) {
+				t.Errorf("ParseMissingConfig(%q) = %v, %v, want %v", event, got, ok, tt.want)
+			}
+		})
+	}
+}
+
+func TestValuesAreRemoved(t *testing.T) {
+	_, lookup := exec.LookPath("/no/such/SECRET")
+	tests := []struct {
+		name          string
+		message       string
+		want          string
+		wantNoCommand bool
+	}{
+		{"subPath", "mount: " + SubPath("SECRET") + ": is a link", "mount: a subPath cannot be used", false},
+		{"command", fmt.Sprint("start: ", lookup), "start: the command cannot be started", true},
+		{"subPath in a command", fmt.Sprint(lookup, SubPath("SECRET")), "the command cannot be started", true},
+		{"no value", "no space left", "no space left", false},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			if got := WithoutValues(tt.message); got != tt.want {
+				t.Errorf("WithoutValues(%q) = %q, want %q", tt.message, got, tt.want)
+			}
+			if got := CommandNotFound(tt.message); got != tt.wantNoCommand {
+				t.Errorf("CommandNotFound(%q) = %v, want %v", tt.message, got, tt.wantNoCommand)
+			}
+		})
+	}
+}
+
+func TestPortsHeldRoundTrip(t *testing.T) {
+	http := HeldPort{Number: 80, Protocol: "TCP", Family: "IPv4"}
+	dns := HeldPort{Number: 53, Protocol: "UDP", Family: "IPv6"}
+	message := PortsHeld([]HeldPort{http, dns})
+	if want := "80/TCP (IPv4), 53/UDP (IPv6)"; message != want {
+		t.Errorf("PortsHeld = %q, want %q", message, want)
+	}
+	if diff := cmp.Diff(map[HeldPort]bool{http: true, dns: true}, ParsePortsHeld(message)); diff != "" {
+		t.Errorf("ParsePortsHeld(%q) (-want +got):\n%s", message, diff)
+	}
+}

@@ -1,0 +1,44 @@
+package messages
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+const preemptionMark = " preemption:"
+
+// NoNodeAvailable begins the message of the condition PodScheduled. total is the number of nodes.
+func NoNodeAvailable(total int, reasons string) string {
+	return fmt.Sprintf("0/%d nodes are available: %s.", total, reasons)
+}
+
+// Insufficient is the reason for which a node with too little of a resource refuses a pod.
+func Insufficient(resource string) string {
+	return "Insufficient " + resource
+}
+
+// Preemption follows [NoNodeAvailable], and says why evicting other pods does not help.
+func Preemption(why string) string {
+	return preemptionMark + " " + why
+}
+
+// Unschedulable is the content of the message of the condition PodScheduled.
+type Unschedulable struct {
+	// Summary is the message without the part about preemption, and without the final period.
+	Summary string
+	// Insufficient is the first resource of which some node has too little, if any.
+	Insufficient string
+}
+
+var insufficient = regexp.MustCompile(`Insufficient ([-\w./]*\w)`)
+
+// ParseUnschedulable reads the message of the condition PodScheduled.
+func ParseUnschedulable(message string) Unschedulable {
+	summary, _, _ := strings.Cut(message, preemptionMark)
+	u := Unschedulable{Summary: strings.TrimSuffix(summary, ".")}
+	if match := insufficient.FindStringSubmatch(summary); match != nil {
+		u.Insufficient = match[1]
+	}
+	return u
+}
