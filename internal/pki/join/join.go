@@ -13,10 +13,14 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/dialerr"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -103,8 +107,10 @@ func send(ctx context.Context, address string, token pki.Token, c call) error {
 	if _, err := reach(ctx, address); err != nil {
 		return err
 	}
-	conn, err := grpc.NewClient("dns:///"+address, grpc.WithTransportCredentials(credentials.NewTLS(pki.JoinConfig(token))),
-		grpc.WithContextDialer(outbound.DialTCP), grpc.WithUnaryInterceptor(apierr.ClientUnary), grpc.WithDisableServiceConfig())
+	options := dialerr.Options(credentials.NewTLS(pki.JoinConfig(token)), outbound.DialTCP)
+	options = append(options, grpc.WithChainUnaryInterceptor(apierr.ClientUnary, requireGRPC))
+	options = append(options, grpc.WithDisableServiceConfig())
+	conn, err := grpc.NewClient("dns:///"+address, options...)
 	if err != nil {
 		return err
 	}
@@ -120,27 +126,49 @@ func send(ctx context.Context, address string, token pki.Token, c call) error {
 func request(ctx context.Context, cluster wherryv1.ClusterClient, c call) error {
 	for {
 		err := c(ctx, cluster)
-		leaderless := errors.Is(err, apierr.ErrTimeout) ||
-			errors.Is(err, apierr.ErrUnavailable) && !strings.Contains(err.Error(), "connection error: ")
-		if !leaderless || !wake.Sleep(ctx, retryAfter) {
+		if !leaderless(err) || !wake.Sleep(ctx, retryAfter) {
 			return err
 		}
 	}
 }
 
-// explain replaces the errors for which gRPC has no code, only a text: the server is no controld's
-// gRPC server, or belongs to another cluster.
-func explain(err error) error {
-	switch {
-	case err == nil:
-	case strings.Contains(err.Error(), "unexpected content-type"):
-		return errors.New("the server there does not speak gRPC: 6443 is the port of the Kubernetes API, and machines join at 7443, " +
-			"or at the configured grpc-port")
-	case strings.Contains(err.Error(), pki.ErrTokenWrongCA.Error()):
-		return apierr.Unavailable("%w, or for a CA that was replaced: check the address, or create a token there with "+
-			"`wherry cluster token create`", pki.ErrTokenWrongCA)
+// leaderless reports whether a member was reached, but could not serve the request.
+func leaderless(err error) bool {
+	if _, unreached := errors.AsType[*dialerr.Error](err); unreached {
+		return false
+	}
+	return errors.Is(err, apierr.ErrTimeout) || errors.Is(err, apierr.ErrUnavailable)
+}
+
+var errNotGRPC = errors.New("the server there does not speak gRPC: 6443 is the port of the Kubernetes API, " +
+	"and machines join at 7443, or at the configured grpc-port")
+
+// requireGRPC returns errNotGRPC for the answer of another HTTP server. gRPC derives a code from the HTTP
+// status of such an answer, and delivers no metadata, whereas that of a gRPC server has the content type.
+func requireGRPC(
+	ctx context.Context, method string, request, reply any,
+	cc *grpc.ClientConn, next grpc.UnaryInvoker, options ...grpc.CallOption,
+) error {
+	var header, trailer metadata.MD
+	err := next(ctx, method, request, reply, cc, append(options, grpc.Header(&header), grpc.Trailer(&trailer))...)
+	if len(header) > 0 || len(trailer) > 0 {
+		return err
+	}
+	switch status.Code(err) {
+	case codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented, codes.Unknown, codes.Internal:
+		return errNotGRPC
 	}
 	return err
+}
+
+// explain says what to do if the server belongs to another cluster.
+func explain(err error) error {
+	failure, ok := errors.AsType[*dialerr.Error](err)
+	if !ok || !errors.Is(failure.Cause, pki.ErrTokenWrongCA) {
+		return err
+	}
+	return apierr.Unavailable("%w, or for a CA that was replaced: check the address, or create a token there with "+
+		"`wherry cluster token create`", pki.ErrTokenWrongCA)
 }
 
 // reach connects, and returns the local address of the connection, or an error that says what to check.

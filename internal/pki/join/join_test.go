@@ -2,14 +2,19 @@ package join
 
 import (
 	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/dialerr"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
@@ -54,7 +59,7 @@ func TestJoinDuringElection(t *testing.T) {
 	}{
 		{"no leader", []error{none, lost, none}, 4},
 		{"refused", []error{apierr.New(apierr.ErrForbidden, "unknown join token")}, 1},
-		{"no connection", []error{apierr.Unavailable(`connection error: desc = "transport: authentication handshake failed"`)}, 1},
+		{"no connection", []error{errors.Join(none, &dialerr.Error{Stage: dialerr.Handshake})}, 1},
 		{"no leader for long", slices.Repeat([]error{none}, 1000), int(answerTimeout / retryAfter)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -83,5 +88,40 @@ func TestAddresses(t *testing.T) {
 	}
 	if got, err := Addresses("c1:7443,[fd00::1]:7443"); err != nil || len(got) != 2 {
 		t.Errorf("%v, %v", got, err)
+	}
+}
+
+func TestOtherHTTPServer(t *testing.T) {
+	refusing := grpc.NewServer(grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
+		return apierr.Unauthorized("")
+	}))
+	tests := []struct {
+		name    string
+		handler http.Handler
+		want    bool
+	}{
+		{"an HTTP server", http.NotFoundHandler(), true},
+		{"a gRPC server that refuses", refusing, false},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			server := httptest.NewUnstartedServer(tt.handler)
+			server.EnableHTTP2 = true
+			server.StartTLS()
+			defer server.Close()
+			creds := credentials.NewTLS(server.Client().Transport.(*http.Transport).TLSClientConfig)
+			conn, err := grpc.NewClient(server.Listener.Addr().String(),
+				grpc.WithTransportCredentials(creds), grpc.WithUnaryInterceptor(requireGRPC))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+
+			_, err = wherryv1.NewClusterClient(conn).Join(t.Context(), &wherryv1.JoinRequest{})
+
+			if got := errors.Is(err, errNotGRPC); err == nil || got != tt.want {
+				t.Errorf("Join returned %v; is errNotGRPC: %v, want %v", err, got, tt.want)
+			}
+		})
 	}
 }

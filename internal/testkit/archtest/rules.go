@@ -90,7 +90,7 @@ func Wherry() Rules {
 			`base/atomicfile base/beneath base/connlimit base/crontab base/keyed
 			base/guard base/messages base/mounts base/wallclock base/wake base/writable api/routing`,
 			// Foundations.
-			`base/apierr base/backoff base/daemon base/level base/outbound base/seal base/telemetry base/version pki
+			`base/apierr base/backoff base/daemon base/dialerr base/level base/outbound base/seal base/telemetry base/version pki
 			apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox
 			netns network/link network/nft runtime/shim`,
 			// The model.
