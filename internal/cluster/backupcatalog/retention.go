@@ -19,6 +19,7 @@ func Retain(all []Generation, rule settings.Backup) (retained []Generation, expi
 	stay := map[string]bool{}
 	for _, grade := range []func(Generation) bool{
 		func(Generation) bool { return true },
+		func(g Generation) bool { return g.Consistent },
 		func(g Generation) bool { return !g.Found },
 		func(g Generation) bool { return !g.Found && g.Consistent },
 	} {
