@@ -28,14 +28,22 @@ const (
 	preferConsistent = 50 * time.Hour
 )
 
-// Add adds the newest generation. A full record drops its oldest generation, which Merge finds again.
+// Add adds the newest generation. A full record drops its oldest generation, which Merge finds again later.
+// It never drops the newest good generation, because only the record knows for certain which one that is.
 func (s *Series) Add(g Generation) {
 	list := append(slices.Clone(s.Generations), g)
 	if len(list) > maxGenerations {
-		list = list[1:]
+		drop := 0
+		if list[0].good() && !slices.ContainsFunc(list[1:], Generation.good) {
+			drop = 1
+		}
+		list = slices.Delete(list, drop, drop+1)
 	}
 	s.Generations = list
 }
+
+// good reports whether a leader has recorded the generation as consistent.
+func (g Generation) good() bool { return g.Consistent && !g.Found }
 
 // Merge returns the generations that the repository really has, and the IDs of first passes whose second pass
 // was completed. Snapshots that somebody has added by hand are in neither list.

@@ -21,7 +21,7 @@ func Retain(all []Generation, rule settings.Backup) (retained []Generation, expi
 		func(Generation) bool { return true },
 		func(g Generation) bool { return g.Consistent },
 		func(g Generation) bool { return !g.Found },
-		func(g Generation) bool { return !g.Found && g.Consistent },
+		Generation.good,
 	} {
 		for _, g := range selected(filter(all, grade), rule) {
 			stay[g.ID] = true
