@@ -56,7 +56,33 @@ func Restored(
 	if err != nil {
 		return store.Command{}, err
 	}
-	return store.Command{Changes: []store.Change{putConfig, putRecovery}}, nil
+	withdrawals, err := withdrawForgetRequests(s)
+	if err != nil {
+		return store.Command{}, err
+	}
+	return store.Command{Changes: append(withdrawals, putConfig, putRecovery)}, nil
+}
+
+// withdrawForgetRequests returns the changes that end the open requests to forget a series. The former
+// cluster may have carried them out, and then have made new backups under the same name.
+func withdrawForgetRequests(s *store.Snapshot) ([]store.Change, error) {
+	var changes []store.Change
+	for r := range s.Scan(Resource, "", api.Key{}) {
+		series, err := record.Decode[Series](r)
+		if err != nil {
+			return nil, err
+		}
+		if !series.Forget.Pending() {
+			continue
+		}
+		series.Forget.Done = series.Forget.Requested
+		put, err := record.Put(r.Key, series, store.Cond{})
+		if err != nil {
+			return nil, err
+		}
+		changes = append(changes, put)
+	}
+	return changes, nil
 }
 
 func namesOf(s *store.Snapshot, resource string) []string {
