@@ -2,49 +2,165 @@ package backupscheduler
 
 import (
 	"context"
-	"crypto/rand"
+	"log/slog"
+	"maps"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
-	"github.com/wherry-project/wherry/internal/store"
-	"github.com/wherry-project/wherry/internal/store/storetest"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
+func newTestLoop(t *testing.T) *loop {
+	l := &loop{
+		Scheduler: &Scheduler{Log: slog.New(slog.DiscardHandler)},
+		running:   map[string]task{},
+		delays:    map[string]delay{},
+		wake:      func() {},
+	}
+	t.Cleanup(l.tasks.Wait)
+	return l
+}
+
+// offer plans tasks, and returns the IDs of the tasks that run afterwards.
+func offer(t *testing.T, l *loop, planned ...task) []string {
+	l.mu.Lock()
+	l.scheduleLocked(t.Context(), planned)
+	l.mu.Unlock()
+	synctest.Wait()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Sorted(maps.Keys(l.running))
+}
+
+func endless(ctx context.Context) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
 func TestLongBackupSharesItsNode(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		l := &loop{running: map[string]task{}, wake: func() {}}
-		start := func(want bool, node, namespace string) {
-			t.Helper()
-			e := &backupcatalog.Entry{Series: backupcatalog.Series{Name: rand.Text(), Node: node, Backup: backupcatalog.Task{Requested: 1},
-				Claim: &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: namespace}}}}
-			snap, err := store.NewLocal(storetest.Codec()).Snapshot(t.Context(), store.At{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			next := planBackups(view{snap: snap, Catalog: &backupcatalog.Catalog{Entries: []*backupcatalog.Entry{{}, e}}})[0]
-			next.run = func(ctx context.Context) error { <-ctx.Done(); return nil }
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			l.admitLocked(t.Context(), next)
-			if _, started := l.running[next.id]; started != want {
-				t.Fatalf("a backup of %s on %s has started: %v", namespace, node, started)
+		l := newTestLoop(t)
+		for _, step := range []struct {
+			name            string
+			after           time.Duration
+			node, namespace string
+			starts          bool
+		}{
+			{"the first backup", 0, "n1", "photos", true},
+			{"a second backup on its node", 0, "n1", "shop", false},
+			{"a second node", 0, "n2", "photos", true},
+			{"a third node", 0, "n3", "photos", true},
+			{"a fourth node", 0, "n4", "photos", true},
+			{"a fifth node", 0, "n5", "photos", false},
+			{"the same namespace beside a long backup", longAfter, "n1", "photos", false},
+			{"another namespace beside a long backup", 0, "n1", "shop", true},
+			{"a fifth node beside long backups", 0, "n5", "photos", true},
+			{"a third backup on a node", longAfter, "n1", "mail", false},
+		} {
+			time.Sleep(step.after)
+			e := &backupcatalog.Entry{Series: backupcatalog.Series{
+				Name:   step.name,
+				Node:   step.node,
+				Claim:  &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: step.namespace}},
+				Backup: backupcatalog.Task{Requested: 1},
+			}}
+			next := planBackups(view{Catalog: &backupcatalog.Catalog{Entries: []*backupcatalog.Entry{{}, e}}})[0]
+			next.run = endless
+			if started := slices.Contains(offer(t, l, next), next.id); started != step.starts {
+				t.Fatalf("%s: started is %v, want %v", step.name, started, step.starts)
 			}
 		}
-		start(true, "n1", "photos")
-		start(false, "n1", "shop")
-		for _, node := range []string{"n2", "n3", "n4", "n5"} {
-			start(node != "n5", node, "photos")
-		}
-		time.Sleep(longAfter)
-		start(false, "n1", "photos")
-		start(true, "n1", "shop")
-		start(true, "n5", "photos")
-		time.Sleep(longAfter)
-		start(false, "n1", "mail")
+	})
+}
+
+func TestUrgentTasks(t *testing.T) {
+	backup := task{id: "backup", needs: []string{"a"}, run: endless}
+	drill := task{id: "drill", needs: []string{"b"}, run: endless}
+	restore := task{id: "restore", needs: []string{"a", "b"}, urgent: true, run: endless}
+	second := task{id: "second", needs: []string{"a"}, urgent: true, run: endless}
+	for _, c := range []struct {
+		name     string
+		running  task
+		failures int // of restore
+		want     []string
+	}{
+		{name: "cancel ordinary tasks", running: backup, want: []string{"restore"}},
+		{name: "wait for other urgent tasks, and keep their place", running: second, want: []string{"second"}},
+		{name: "cancel nothing after a failure", running: backup, failures: 1, want: []string{"backup"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				l := newTestLoop(t)
+				offer(t, l, c.running)
+				l.delays[restore.id] = delay{failures: c.failures}
+				offer(t, l, restore, drill)
+				if diff := cmp.Diff(c.want, offer(t, l, restore, drill)); diff != "" {
+					t.Errorf("running tasks (-want +got):\n%s", diff)
+				}
+			})
+		})
+	}
+}
+
+func TestRepetitions(t *testing.T) {
+	for _, c := range []struct {
+		name        string
+		err         error
+		least, most int
+	}{
+		{"a waiting task polls", errWaiting, 30, 30},
+		{"a failing task backs off", errInjected, 4, 8},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				l := newTestLoop(t)
+				runs := 0
+				repeated := task{id: "task", run: func(context.Context) error {
+					runs++
+					return c.err
+				}}
+				for range 60 {
+					offer(t, l, repeated)
+					time.Sleep(time.Second)
+				}
+				if runs < c.least || runs > c.most {
+					t.Errorf("%d runs in a minute, want %d to %d", runs, c.least, c.most)
+				}
+			})
+		})
+	}
+}
+
+func TestWithdrawnBackupIsCancelled(t *testing.T) {
+	run(t, "when its claim is deleted", func(b *bed) {
+		series := fourNights(b)
+		b.request(wherryv1.BackupTask_BACKUP_TASK_BACKUP, series)
+		b.lead()
+		pass(stepTime / 2)
+		b.deleteClaim(series)
+		pass(time.Minute)
+		b.equal("snapshots", b.stored(series), "1 2 3 4")
+		b.says("the result", b.entry(series).Backup.Error, "the claim was deleted")
+	})
+}
+
+func TestLastingProblemIsRepeated(t *testing.T) {
+	run(t, "as an Event", func(b *bed) {
+		series := b.addClaim("data", "n1")
+		b.loseNode("n1")
+		b.backUp(series, "text", fromClone)
+		b.lead()
+		pass(remindEvery - time.Minute)
+		b.equal("Events at first", b.events("BackupFailed"), 1)
+		pass(3 * time.Minute)
+		b.equal("Events later", b.events("BackupFailed"), 2)
 	})
 }

@@ -1,0 +1,163 @@
+package backupscheduler
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+)
+
+func TestFirstBackupCreatesRepository(t *testing.T) {
+	for _, c := range []struct {
+		name      string
+		operation string
+		fault     fault
+	}{
+		{name: "without a fault"},
+		{name: "after init has failed", operation: "init", fault: fault{err: errInjected}},
+		{name: "after init was cut off", operation: "init", fault: fault{err: errInjected, afterEffect: true}},
+		{name: "after adding the key has failed", operation: "add key", fault: fault{err: errInjected}},
+		{name: "after adding the key was cut off", operation: "add key", fault: fault{err: errInjected, afterEffect: true}},
+	} {
+		run(t, c.name, func(b *bed) {
+			series := b.addClaim("data", "n1")
+			b.inject(c.operation, c.fault)
+			b.backUp(series, "first", fromClone)
+			b.says("the first attempt", b.entry(series).Backup.Error, messageOf(c.fault.err))
+			b.inject(c.operation, fault{})
+			b.backUp(series, "second", fromClone)
+			b.says("the second attempt", b.entry(series).Backup.Error, "")
+			want := []string{passphrase, b.view().Password(series)}
+			if diff := cmp.Diff(want, b.repositories[series].passwords); diff != "" {
+				b.Errorf("passwords (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestRepositoryIsNotCreated(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		arrange func(b *bed, series string)
+		failure string
+	}{
+		{"on a disk that is not mounted", func(b *bed, _ string) { b.unmounted = true }, "is missing"},
+		{
+			"on another disk",
+			func(b *bed, _ string) { b.repositories[job.StateRepository].passwords = []string{"other"} },
+			"has another repository than before",
+		},
+		{
+			"again after it has had backups",
+			func(b *bed, series string) {
+				b.backUp(series, "first", fromClone)
+				delete(b.repositories, series)
+			},
+			"is missing",
+		},
+	} {
+		run(t, c.name, func(b *bed) {
+			series := b.addClaim("data", "n1")
+			c.arrange(b, series)
+			b.backUp(series, "text", fromClone)
+			b.says("the backup", b.entry(series).Backup.Error, c.failure)
+			b.equal("the repository exists", b.repositories[series] != nil, false)
+		})
+	}
+}
+
+func TestUnusableRepositoryIsAbandoned(t *testing.T) {
+	run(t, "for the next name", func(b *bed) {
+		series := b.addClaim("data", "n1")
+		b.inject("init", fault{err: restic.ErrUnfinished})
+		b.backUp(series, "text", fromClone)
+		b.equal("the series is current", b.entry(series).Current(), false)
+		b.equal("the next series is current", b.entry(strings.TrimSuffix(series, "1")+"2").Current(), true)
+	})
+}
+
+func TestTimeOfGeneration(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		cloneAge time.Duration
+		// want is the time from the start of the task, which takes two steps.
+		want time.Duration
+	}{
+		{"without a clone it is the end", 0, 2 * stepTime},
+		{"with a clone it is the time of the clone", stepTime, stepTime},
+		{"a node cannot date it back", 100 * day, 0},
+		{"a node cannot date it ahead", -100 * day, 2 * stepTime},
+	} {
+		run(t, c.name, func(b *bed) {
+			series := fourNights(b)
+			b.cloneAge = c.cloneAge
+			b.backUp(series, "text", fromClone)
+			e := b.entry(series)
+			b.equal("time after the start", e.Generations[4].Time.Sub(e.Backup.Tried), c.want)
+		})
+	}
+}
+
+func TestGroupIsConsistentOnlyAsAWhole(t *testing.T) {
+	run(t, "one volume has no data", func(b *bed) {
+		lost := b.addClaim("lost", "n1")
+		b.addNode("n1", "10Gi")
+		healthy := b.addClaim("healthy", "n1")
+		b.no(b.view().backupVolumes(b.Context(), []*backupcatalog.Entry{b.entry(lost), b.entry(healthy)}))
+		b.says("the lost volume", b.entry(lost).Backup.Error, "node n1: the volume's data are missing")
+		e := b.entry(healthy)
+		b.says("the healthy volume", e.Backup.Error, "saved, but not consistent: another claim")
+		b.equal("its generation is consistent", e.Generations[0].Consistent, false)
+		b.equal("its failures that call for a retry", e.Backup.Failures, 0)
+	})
+}
+
+func TestDrill(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		state   bool
+		arrange func(b *bed, series string)
+		failure string
+	}{
+		{name: "a volume", arrange: backingUp()},
+		{name: "the node fails", arrange: injecting("node drill", fault{err: errInjected}), failure: "node n1: injected"},
+		{name: "the backup is missing", arrange: backingUp(lostSnapshot), failure: "00000005 is missing"},
+		{
+			name:    "the passphrase no longer opens the repository",
+			arrange: func(b *bed, series string) { b.repositories[series].passwords[0] = "other" },
+			failure: restic.ErrPassword.Error(),
+		},
+		{
+			name: "the leader checks the backups of a deleted claim",
+			arrange: func(b *bed, series string) {
+				b.deleteClaim(series)
+				b.inject("check", fault{err: errInjected})
+			},
+			failure: "injected",
+		},
+		{name: "the state", state: true, arrange: backingUp()},
+		{
+			name: "the state is damaged", state: true,
+			arrange: func(b *bed, series string) { b.repositories[series].snapshots[0].content = "this is no gzip" },
+			failure: "gzip",
+		},
+	} {
+		run(t, c.name, func(b *bed) {
+			series := fourNights(b)
+			if c.state {
+				series = job.StateRepository
+				b.do(view.backupState, series)
+			}
+			c.arrange(b, series)
+			b.do(view.drill, series)
+			t := b.entry(series).Drill
+			b.says("the drill", t.Error, c.failure)
+			b.equal("it has succeeded", !t.Succeeded.IsZero(), c.failure == "")
+		})
+	}
+}

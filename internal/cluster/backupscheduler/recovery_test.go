@@ -1,0 +1,256 @@
+package backupscheduler
+
+import (
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// beforeDisaster returns the series of the claims a and b on n1. The state's backup lists their first
+// backups, but not the second backup of a.
+func beforeDisaster(b *bed) (first, second string) {
+	first = b.addClaim("a", "n1")
+	second = b.addClaim("b", "n1")
+	b.backUp(first, "a1", fromClone)
+	b.backUp(second, "b1", fromClone)
+	b.do(view.backupState, job.StateRepository)
+	b.backUp(first, "a2", fromClone)
+	b.write(first, "a3")
+	b.write(second, "b2")
+	return first, second
+}
+
+func TestRecovery(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		// ago is the age that the user asks for, or 0.
+		ago     time.Duration
+		arrange func(*bed)
+		// data are the contents of the two claims. nodes are the nodes that remain.
+		data, nodes string
+		unfinished  bool
+		event       string
+	}{
+		{name: "a node that has its data keeps them", arrange: func(*bed) {}, data: "n1:a3 n1:b2", nodes: "n1"},
+		{
+			name:    "a blank node gets the newest backups, also those that the state does not list",
+			arrange: func(b *bed) { b.addNode("n1", "10Gi") },
+			data:    "n1:a2 n1:b1", nodes: "n1", event: "Restored",
+		},
+		{
+			name: "a time limits the backups", ago: time.Hour,
+			arrange: func(b *bed) { b.addNode("n1", "10Gi") },
+			data:    "n1:a1 n1:b1", nodes: "n1",
+		},
+		{
+			name:    "a missing node is awaited",
+			arrange: func(b *bed) { b.loseNode("n1") },
+			data:    "n1:a3 n1:b2", nodes: "n1", unfinished: true,
+		},
+		{
+			name: "a missing node that still counts as ready is not replaced",
+			arrange: func(b *bed) {
+				b.down["n1"] = true
+				b.addNode("n2", "10Gi")
+			},
+			data: "n1:a3 n1:b2", nodes: "n1 n2", unfinished: true,
+		},
+		{
+			name: "a node with a new name replaces the missing node",
+			arrange: func(b *bed) {
+				b.loseNode("n1")
+				b.addNode("n2", "10Gi")
+			},
+			data: "n2:a2 n2:b1", nodes: "n2", event: "NodeReplaced",
+		},
+		{
+			name: "the claims of a node stay together",
+			arrange: func(b *bed) {
+				b.loseNode("n1")
+				b.addNode("n2", "10Gi")
+				b.addNode("n3", "10200Mi")
+			},
+			data: "n2:a2 n2:b1", nodes: "n2 n3",
+		},
+		{
+			name: "a cordoned node gets nothing",
+			arrange: func(b *bed) {
+				b.loseNode("n1")
+				b.addNode("n2", "20Gi")
+				b.changeNode("n2", func(n *corev1.Node) { n.Spec.Unschedulable = true })
+				b.addNode("n3", "10Gi")
+			},
+			data: "n3:a2 n3:b1", nodes: "n2 n3",
+		},
+		{
+			name: "a claim waits for a node with room",
+			arrange: func(b *bed) {
+				b.loseNode("n1")
+				b.addNode("n2", "1500Mi")
+			},
+			data: "n2:a2 n1:b2", nodes: "n2", unfinished: true, event: "RestoreFailed",
+		},
+		{
+			name:    "nothing is restored while a node cannot say what it has",
+			arrange: func(b *bed) { b.inject("has data", fault{err: errInjected}) },
+			data:    "n1:a3 n1:b2", nodes: "n1", unfinished: true, event: "RestoreFailed",
+		},
+		{
+			name: "a disk that is not mounted is not taken for missing backups",
+			arrange: func(b *bed) {
+				b.addNode("n1", "10Gi")
+				b.unmounted = true
+			},
+			data: "n1: n1:", nodes: "n1", unfinished: true, event: "RestoreFailed",
+		},
+		{
+			name: "volumes without backups are reported",
+			arrange: func(b *bed) {
+				b.addNode("n1", "10Gi")
+				maps.DeleteFunc(b.repositories, func(name string, _ *fakeRepository) bool {
+					return name != job.StateRepository
+				})
+			},
+			data: "n1: n1:", nodes: "n1", event: "RestoreFailed",
+		},
+	} {
+		run(t, c.name, func(b *bed) {
+			first, second := beforeDisaster(b)
+			var at time.Time
+			if c.ago != 0 {
+				at = b.clock().Add(-c.ago)
+			}
+			b.no(b.restoreControlPlane(at))
+			c.arrange(b)
+			b.lead()
+			pass(3 * time.Minute)
+			var nodes []string
+			for n := range b.snapshot().Scan("nodes", "", api.Key{}) {
+				nodes = append(nodes, n.Name)
+			}
+			b.equal("data", b.read(first)+" "+b.read(second), c.data)
+			b.equal("nodes", strings.Join(nodes, " "), c.nodes)
+			b.equal("the recovery is unfinished", b.view().Recovery != nil, c.unfinished)
+			if c.event != "" && b.events(c.event) == 0 {
+				b.Errorf("Events: got %v, want %s among them", b.reasons, c.event)
+			}
+		})
+	}
+}
+
+func TestRecoverySurvivesChangeOfLeader(t *testing.T) {
+	for cut := stepTime / 2; cut < 14*stepTime; cut += stepTime {
+		run(t, cut.String(), func(b *bed) {
+			first, second := beforeDisaster(b)
+			b.no(b.restoreControlPlane(time.Time{}))
+			b.loseNode("n1")
+			b.addNode("n2", "10Gi")
+			b.addNode("n3", "10200Mi")
+			b.lead()
+			pass(cut)
+			b.lead()
+			pass(2 * time.Minute)
+			b.equal("data", b.read(first)+" "+b.read(second), "n2:a2 n2:b1")
+			b.equal("the recovery is unfinished", b.view().Recovery != nil, false)
+		})
+	}
+}
+
+func TestRecoveryOfSeriesThatTheStateLacks(t *testing.T) {
+	run(t, "the first backup is younger than the state", func(b *bed) {
+		series := b.addClaim("data", "n1")
+		b.do(view.backupState, job.StateRepository)
+		b.backUp(series, "saved", fromClone)
+		b.no(b.restoreControlPlane(time.Time{}))
+		b.addNode("n1", "10Gi")
+		b.lead()
+		pass(2 * time.Minute)
+		b.equal("data", b.read(series), "n1:saved")
+	})
+}
+
+// The series of an existing claim begins again under the same name after it has been forgotten.
+func TestRestoredStateDoesNotRepeatForget(t *testing.T) {
+	run(t, "the state was saved during the request", func(b *bed) {
+		series := fourNights(b)
+		b.request(wherryv1.BackupTask_BACKUP_TASK_FORGET, series)
+		b.do(view.backupState, job.StateRepository)
+		b.do(view.forget, series)
+		b.backUp(series, "the only copy", fromClone)
+		b.no(b.restoreControlPlane(time.Time{}))
+		b.addNode("n1", "10Gi")
+		b.lead()
+		pass(2 * time.Minute)
+		b.equal("snapshots", b.stored(series), "5")
+		b.equal("data", b.read(series), "n1:the only copy")
+	})
+}
+
+func TestRestore(t *testing.T) {
+	loseData := func(b *bed, _ string) { b.addNode("n1", "10Gi") }
+	for _, c := range []struct {
+		name     string
+		snapshot string
+		arrange  func(b *bed, series string)
+		data     string
+		waiting  bool
+		event    string
+	}{
+		{name: "an older backup", snapshot: snapshotID(2), arrange: backingUp(), data: "night 2", event: "Restored"},
+		{name: "onto a blank disk", snapshot: snapshotID(4), arrange: loseData, data: "night 4", event: "Restored"},
+		{name: "an invalid ID", snapshot: "--help", arrange: backingUp(), data: "present", event: "RestoreFailed"},
+		{
+			name: "after a failure the pods get the former data", snapshot: snapshotID(9),
+			arrange: backingUp(), data: "present", event: "RestoreFailed",
+		},
+		{
+			name: "without former data it keeps trying", snapshot: snapshotID(9),
+			arrange: loseData, waiting: true, event: "RestoreFailed",
+		},
+		{
+			name: "it waits for the pods to end", snapshot: snapshotID(2),
+			arrange: injecting("node restore", fault{err: apierr.New(apierr.ErrConflict, "in use")}),
+			data:    "present", waiting: true,
+		},
+		{
+			name: "it waits for a node that is down", snapshot: snapshotID(2),
+			arrange: func(b *bed, _ string) { b.loseNode("n1") },
+			data:    "present", waiting: true, event: "RestoreFailed",
+		},
+	} {
+		run(t, c.name, func(b *bed) {
+			series := fourNights(b)
+			b.write(series, "present")
+			c.arrange(b, series)
+			b.requestRestore(series, series, c.snapshot)
+			b.lead()
+			pass(time.Minute)
+			b.equal("data", b.read(series), "n1:"+c.data)
+			b.equal("the volume is waiting", b.arriving(series), c.waiting)
+			for _, reason := range []string{"Restored", "RestoreFailed"} {
+				b.equal("there is an Event "+reason, b.events(reason) > 0, reason == c.event)
+			}
+		})
+	}
+}
+
+func TestRestoreCancelsRetention(t *testing.T) {
+	run(t, "that would remove its snapshot", func(b *bed) {
+		series := fourNights(b)
+		target := b.addClaim("old", "n1")
+		b.lead()
+		pass(stepTime * 3 / 2)
+		b.requestRestore(target, series, snapshotID(1))
+		pass(time.Minute)
+		b.equal("data", b.read(target), "n1:night 1")
+		b.equal("snapshots after the restore", b.stored(series), "3 4")
+	})
+}

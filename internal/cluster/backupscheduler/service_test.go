@@ -1,0 +1,234 @@
+package backupscheduler
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
+)
+
+// runBackups calls RunBackups, and returns its results as lines.
+func runBackups(b *bed, a *Scheduler, kind wherryv1.BackupTask, series ...string) (string, error) {
+	out := &stream[wherryv1.RunBackupsResponse]{ctx: b.Context()}
+	err := a.RunBackups(&wherryv1.RunBackupsRequest{Task: kind, Series: series}, out)
+	var text string
+	for _, r := range out.sent {
+		text += r.GetSubject() + ": " + r.GetNote() + r.GetError() + "\n"
+	}
+	return text, err
+}
+
+func TestOnlyAdministratorsMayCall(t *testing.T) {
+	run(t, "a user without the group", func(b *bed) {
+		b.user = api.User{Name: "editor"}
+		_, configure := b.scheduler.ConfigureBackups(b.Context(), nil)
+		_, list := b.scheduler.ListBackups(b.Context(), nil)
+		_, find := b.scheduler.FindBackup(b.Context(), nil)
+		_, probe := b.scheduler.ProbeLocation(b.Context(), nil)
+		_, start := runBackups(b, b.scheduler, wherryv1.BackupTask_BACKUP_TASK_BACKUP, job.StateRepository)
+		read := b.scheduler.ReadNamespace(nil, &stream[wherryv1.ReadNamespaceResponse]{ctx: b.Context()})
+		for call, err := range map[string]error{
+			"ConfigureBackups": configure, "ListBackups": list, "FindBackup": find,
+			"ProbeLocation": probe, "RunBackups": start, "ReadNamespace": read,
+		} {
+			if !errors.Is(err, apierr.ErrForbidden) {
+				b.Errorf("%s: got %v, want Forbidden", call, err)
+			}
+		}
+	})
+}
+
+func TestRunBackups(t *testing.T) {
+	const (
+		backup = wherryv1.BackupTask_BACKUP_TASK_BACKUP
+		forget = wherryv1.BackupTask_BACKUP_TASK_FORGET
+		end    = wherryv1.BackupTask_BACKUP_TASK_CLOSE
+	)
+	for _, c := range []struct {
+		name string
+		kind wherryv1.BackupTask
+		// series is "" for the claim.
+		series                  string
+		result, refusal, stored string
+	}{
+		{name: "back up", kind: backup, result: "claim shop/data: backup 00000005", stored: "1 2 3 4 5"},
+		{name: "forget", kind: forget, result: "were removed"},
+		{name: "close", kind: end, result: "stay, but get no further generations", stored: "1 2 3 4"},
+		{name: "forget the state", kind: forget, series: "cluster", refusal: "not possible", stored: "1 2 3 4"},
+		{name: "close the state", kind: end, series: "cluster", refusal: "not possible", stored: "1 2 3 4"},
+		{name: "an unknown task", kind: 99, refusal: "not possible", stored: "1 2 3 4"},
+		{name: "an unknown series", kind: forget, series: "other", refusal: "not found", stored: "1 2 3 4"},
+	} {
+		run(t, c.name, func(b *bed) {
+			series := fourNights(b)
+			b.set("backup-retention", "false")
+			b.lead()
+			result, err := runBackups(b, b.scheduler, c.kind, cmp.Or(c.series, series))
+			b.says("result", result, c.result)
+			b.says("error", messageOf(err), c.refusal)
+			b.equal("snapshots", b.stored(series), c.stored)
+		})
+	}
+}
+
+func TestRequestOutlastsItsLeader(t *testing.T) {
+	run(t, "the result of the first attempt is lost", func(b *bed) {
+		series := b.addClaim("data", "n1")
+		b.backUp(series, "text", fromClone)
+		b.set("backup-retention", "false")
+		b.lead()
+		member := b.newScheduler()
+		var result string
+		var err error
+		var waiting sync.WaitGroup
+		waiting.Go(func() { result, err = runBackups(b, member, wherryv1.BackupTask_BACKUP_TASK_BACKUP, series) })
+		pass(stepTime * 3 / 2)
+		b.lead()
+		waiting.Wait()
+		b.no(err)
+		b.says("result", result, "backup 00000003")
+	})
+}
+
+func TestFindBackup(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		arrange func(b *bed, series string)
+		id      string
+		ago     time.Duration
+		// want is the number of the backup.
+		want, warning, refusal string
+	}{
+		{name: "the newest", arrange: backingUp(), want: "4"},
+		{name: "by time", arrange: backingUp(), ago: 36 * time.Hour, want: "2"},
+		{name: "by ID", arrange: backingUp(), id: snapshotID(1), want: "1"},
+		{name: "before the first", arrange: backingUp(), ago: 9 * day, refusal: "no such backup"},
+		{name: "a slightly older consistent backup", arrange: backingUp(firstPassOnly), want: "4"},
+		{
+			name:    "no much older consistent backup",
+			arrange: backingUp(firstPassOnly, firstPassOnly, firstPassOnly),
+			want:    "7", warning: "may not show one moment",
+		},
+		{name: "not a backup that is lost", arrange: backingUp(lostSnapshot), want: "4"},
+		{name: "a backup that no leader has recorded", arrange: losingResults([]backupMode{fromClone}), want: "5"},
+		{name: "of a deleted claim", arrange: (*bed).deleteClaim, want: "4"},
+		{
+			name: "of the newer volume of a claim",
+			arrange: func(b *bed, series string) {
+				b.deleteClaim(series)
+				b.backUp(b.addClaim("data", "n1"), "new", fromClone)
+			},
+			want: "1", warning: "earlier volumes",
+		},
+		{
+			name:    "the disk is not mounted",
+			arrange: func(b *bed, _ string) { b.unmounted = true },
+			refusal: "read the backups of claim shop/data",
+		},
+	} {
+		run(t, c.name, func(b *bed) {
+			c.arrange(b, fourNights(b))
+			b.backUp(b.addClaim("other", "n1"), "other", fromClone)
+			r := &wherryv1.FindBackupRequest{Namespace: shop, Claim: "data", Id: c.id}
+			if c.ago != 0 {
+				r.At = formatTime(b.clock().Add(-day - c.ago))
+			}
+			resp, err := b.scheduler.FindBackup(b.Context(), r)
+			b.says("error", messageOf(err), c.refusal)
+			b.equal("backup", numbers([]string{resp.GetGeneration().GetId()}), c.want)
+			b.says("warnings", strings.Join(resp.GetWarnings(), "; "), c.warning)
+		})
+	}
+}
+
+func TestReadNamespace(t *testing.T) {
+	run(t, "from the last backup before its deletion", func(b *bed) {
+		namespace := &corev1.Namespace{ObjectMeta: b.meta("", shop)}
+		b.put("namespaces", namespace)
+		b.put("configmaps", &corev1.ConfigMap{ObjectMeta: b.meta(shop, "wanted")})
+		b.do(view.backupState, job.StateRepository)
+		namespace.DeletionTimestamp = new(metav1.Now())
+		b.put("namespaces", namespace)
+		b.delete("configmaps", shop, "wanted")
+		b.do(view.backupState, job.StateRepository)
+
+		out := &stream[wherryv1.ReadNamespaceResponse]{ctx: b.Context()}
+		b.no(b.scheduler.ReadNamespace(&wherryv1.ReadNamespaceRequest{Namespace: shop}, out))
+		var objects []string
+		for _, r := range out.sent {
+			var obj metav1.PartialObjectMetadata
+			b.no(json.Unmarshal(r.GetObject(), &obj))
+			objects = append(objects, obj.Kind+"/"+obj.Name)
+		}
+		b.equal("objects", strings.Join(objects, " "), "Namespace/shop ConfigMap/wanted")
+		err := b.scheduler.ReadNamespace(&wherryv1.ReadNamespaceRequest{Namespace: "other"}, out)
+		b.says("another namespace", messageOf(err), "has no such backup")
+	})
+}
+
+func TestConfigureRefuses(t *testing.T) {
+	existing := func(password, tag string) func(*bed) {
+		return func(b *bed) {
+			r := &fakeRepository{id: "id", passwords: []string{password}}
+			r.add(time.Now(), tag, "", true)
+			b.repositories[job.StateRepository] = r
+		}
+	}
+	for _, c := range []struct {
+		name                string
+		address, passphrase string
+		arrange             func(*bed)
+		refusal             string
+	}{
+		{"an empty passphrase", address, " ", func(*bed) {}, "one line of text"},
+		{"an unknown node", "n9:/mnt", passphrase, func(*bed) {}, `no node is named "n9"`},
+		{"a wrong passphrase", address, passphrase, existing("other", "cluster=home"), "wrong passphrase"},
+		{"another cluster", address, passphrase, existing(passphrase, "cluster=office"), "another cluster"},
+		{
+			"a node that cannot use the location", address, passphrase,
+			func(b *bed) { b.inject("probe", fault{err: errInjected}) }, "node n1: injected",
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				b := newBed(t)
+				c.arrange(b)
+				before := len(b.repositories)
+				r := &wherryv1.ConfigureBackupsRequest{Address: c.address, Passphrase: c.passphrase}
+				_, err := b.scheduler.ConfigureBackups(b.Context(), r)
+				b.says("error", messageOf(err), c.refusal)
+				b.equal("repositories", len(b.repositories), before)
+				list, err := b.scheduler.ListBackups(b.Context(), nil)
+				b.no(err)
+				b.equal("configured address", list.GetAddress(), "")
+			})
+		})
+	}
+}
+
+func TestAlternatingDisks(t *testing.T) {
+	run(t, "each has its own catalog", func(b *bed) {
+		series := fourNights(b)
+		firstDisk := b.repositories
+		b.repositories = map[string]*fakeRepository{}
+		b.configure()
+		b.backUp(series, "on the second disk", fromClone)
+		b.equal("generations on the second disk", b.listed(series), "1")
+		b.repositories = firstDisk
+		b.configure()
+		b.backUp(series, "on the first disk", fromClone)
+		b.equal("generations on the first disk", b.listed(series), "1 2 3 4 5")
+	})
+}
