@@ -1,14 +1,10 @@
 package apiserver_test
 
 import (
-	"errors"
 	"fmt"
-	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 func TestDefaultUserNamespaces(t *testing.T) {
@@ -50,17 +46,7 @@ func TestDefaultUserNamespaces(t *testing.T) {
 		check("demo", spec, "", "unset")
 	}
 	check("demo", "", "resources: {limits: {example.com/gpu: 1}},", "unset")
-
-	c.must(c.create("nodes", "",
-		`{metadata: {name: old, annotations: {internal.wherry/level: "1"}}, status: {nodeInfo: {kubeletVersion: v1.34.0}}}`))
-	check("demo", "", "", "false")
-	check("demo", "nodeName: new,", "", "false")
-	check("demo", "nodeName: old, hostUsers: true, os: {name: linux},", "", "true")
-	for _, spec := range []string{"hostUsers: false,", "nodeName: old,", "os: {name: windows},"} {
-		if _, err := create("demo", spec, ""); !errors.Is(err, apierr.ErrForbidden) || !strings.Contains(err.Error(), "node old") {
-			t.Errorf("%s with a node that would ignore the field: %v", spec, err)
-		}
-	}
+	check("demo", "os: {name: windows},", "", "unset")
 }
 
 func TestDefaultPodSecurityLevel(t *testing.T) {

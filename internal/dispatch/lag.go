@@ -95,7 +95,7 @@ func (s *Server) Lag(node string) (d time.Duration, cause string, known bool) {
 	return d, l.problem, l.confirmed
 }
 
-// recordVitals stores what a heartbeat says about the node. An older noded says nothing.
+// recordVitals stores what a heartbeat says about the node. It ignores a heartbeat without a time.
 func (l *lag) recordVitals(h *wherryv1.Heartbeat) {
 	if h.GetTime() == 0 || len(h.GetFullClaims()) > assignment.MaxFullClaims {
 		return

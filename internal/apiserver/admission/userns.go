@@ -1,7 +1,6 @@
 package admission
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -10,49 +9,29 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/settings"
-	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
 // UserNamespaces returns the plug-in that applies the setting default-user-namespaces. It must run after the last mutation,
 // which may add a container that needs the host's users.
-//
-// While the cluster has a node of the first version (placement.FirstVersion), pods that set a field which that node ignores are
-// refused, because the scheduler may be as old. The default still applies, so that no node can switch it off by claiming to be old.
 func UserNamespaces() Plugin {
 	return Plugin{Name: "UserNamespaces", Admit: Only(func(r *Request) error {
 		pod, ok := r.Object.(*corev1.Pod)
 		if !ok || r.Operation != Create || r.Subresource != "" {
 			return nil
 		}
-		switch s := &pod.Spec; {
-		case s.OS != nil && s.OS.Name != corev1.Linux:
-			return refuseIgnored(r, "spec.os", "")
-		case !ptr.Deref(s.HostUsers, true):
-			return refuseIgnored(r, "spec.hostUsers", "")
-		case s.HostUsers != nil || pod.Namespace == metav1.NamespaceSystem || !settings.Read(r.Snapshot).DefaultUserNamespaces ||
-			needsHostUsers(r.Snapshot, pod):
+		if pod.Spec.HostUsers != nil || pod.Namespace == metav1.NamespaceSystem {
 			return nil
 		}
-		if pod.Spec.HostUsers = new(false); pod.Spec.NodeName != "" {
-			return refuseIgnored(r, "spec.hostUsers", pod.Spec.NodeName)
+		if os := pod.Spec.OS; os != nil && os.Name != corev1.Linux {
+			return nil
+		}
+		if settings.Read(r.Snapshot).DefaultUserNamespaces && !needsHostUsers(r.Snapshot, pod) {
+			pod.Spec.HostUsers = new(false)
 		}
 		return nil
 	})}
-}
-
-// refuseIgnored returns an error about a field if a node is of the first version; "" means any node.
-func refuseIgnored(r *Request, field, node string) error {
-	nodes, err := store.List[*corev1.Node](r.Snapshot, "nodes", "")
-	for _, n := range nodes {
-		if (node == "" || n.Name == node) && placement.FirstVersion(n) {
-			return apierr.Forbidden("pods", r.Object.GetName(),
-				fmt.Errorf("%s: the version of node %s ignores this field; upgrade or remove the node", field, n.Name))
-		}
-	}
-	return err
 }
 
 // needsHostUsers reports whether a pod asks for something that a user namespace forbids, or that may not work in one.

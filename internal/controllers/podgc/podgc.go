@@ -1,8 +1,7 @@
 // Package podgc deletes pods that no node will report on: pods bound to a node
 // that no longer exists, deleted pods that were never bound or whose node is out
 // of service, the oldest finished pods above a limit, and all but the newest
-// evicted pods of a ReplicaSet or DaemonSet. It also deletes the pods that a downgraded
-// node would run without their user namespace.
+// evicted pods of a ReplicaSet or DaemonSet.
 package podgc
 
 import (
@@ -64,8 +63,7 @@ func New(w reconcile.Writer) reconcile.Controller {
 		Name: Identity.Name, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{{Resource: "namespaces", Keys: gone},
 			{Resource: "nodes", Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
-				if e.New != nil && e.Old != nil &&
-					(outOfService(s, e.New) && !outOfService(s, e.Old) || firstVersion(s, e.New) && !firstVersion(s, e.Old)) {
+				if e.New != nil && e.Old != nil && outOfService(s, e.New) && !outOfService(s, e.Old) {
 					return []reconcile.Key{{}}
 				}
 				return gone(e, s)
@@ -94,19 +92,11 @@ func outOfService(s *store.Snapshot, r *api.Record) bool {
 	return !placement.NodeReady(n)
 }
 
-func firstVersion(s *store.Snapshot, r *api.Record) bool {
-	n, err := store.Decode[*corev1.Node](s, r)
-	return err == nil && placement.FirstVersion(n)
-}
-
 func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconcile.Key) (time.Duration, error) {
 	now := time.Now()
 	var failed error
 	var finished []*corev1.Pod
-	still, downgraded := map[string]bool{}, map[string]bool{}
-	for r := range s.Scan("nodes", "", api.Key{}) {
-		downgraded[r.Name] = firstVersion(s, r)
-	}
+	still := map[string]bool{}
 	for r := range s.Scan("pods", "", api.Key{}) {
 		node, phase := r.Index.Fields.Get("spec.nodeName"), corev1.PodPhase(r.Index.Fields.Get("status.phase"))
 		at, there := s.Get(api.Key{Resource: "nodes", Name: node})
@@ -127,8 +117,6 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 				return 0, err
 			}
 			finished = append(finished, p)
-		case downgraded[node] && !r.Index.Deleting:
-			failed = errors.Join(failed, c.endUserNamespace(ctx, s, r))
 		}
 	}
 	maps.DeleteFunc(c.missing, func(n string, _ time.Time) bool { return !still[n] })
@@ -189,20 +177,6 @@ func (c *controller) remove(ctx context.Context, s *store.Snapshot, r *api.Recor
 		}
 	}
 	return c.delete(ctx, p)
-}
-
-// endUserNamespace deletes a pod with hostUsers: false, with its grace period. Its node would start its next container as the
-// node's root, but starts no container of a deleted pod.
-func (c *controller) endUserNamespace(ctx context.Context, s *store.Snapshot, r *api.Record) error {
-	p, err := store.Decode[*corev1.Pod](s, r)
-	if err != nil || p.Spec.HostUsers == nil || *p.Spec.HostUsers {
-		return err
-	}
-	next := p.DeepCopy()
-	podstate.SetDisrupted(next, "DeletionByPodGC", "PodGC: the version of the node has no user namespaces", time.Now())
-	_, marked := c.write.UpdateStatus(ctx, next)
-	err = c.write.Delete(ctx, r.Key, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(p.UID))})
-	return errors.Join(apierr.IgnoreNotFound(marked), apierr.IgnoreNotFound(err))
 }
 
 func (c *controller) delete(ctx context.Context, p *corev1.Pod) error {

@@ -14,7 +14,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
-	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
@@ -196,37 +195,5 @@ func TestOldest(t *testing.T) {
 	}
 	if oldest(list[:10]) != nil {
 		t.Error("few finished pods are removed")
-	}
-}
-
-func TestDowngradedNodeLosesPodsWithUserNamespaces(t *testing.T) {
-	all := kinds.Table()
-	st := store.NewLocal(api.NewCodec(all, 1<<20))
-	put := func(obj api.Object) {
-		k, _ := all.Of(obj)
-		r, err := k.Record(obj)
-		if err == nil {
-			_, err = st.Commit(t.Context(), store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}})
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	for name, version := range map[string]string{"old": "v1.34.0+wherry.1", "new": "v1.37.0+wherry.2"} {
-		put(&corev1.Node{
-			ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{level.Annotation: "1"}},
-			Status:     corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{KubeletVersion: version}},
-		})
-		for suffix, hostUsers := range map[string]*bool{"-unset": nil, "-host": new(true), "-own": new(false)} {
-			put(&corev1.Pod{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name + suffix, UID: "u"},
-				Spec:       corev1.PodSpec{NodeName: name, HostUsers: hostUsers}, Status: corev1.PodStatus{Phase: corev1.PodRunning},
-			})
-		}
-	}
-	d := &diary{}
-	_, err := New(d).Reconcile(t.Context(), st.Mem().Snapshot(), reconcile.Key{})
-	if got := strings.Join(d.lines, "; "); err != nil || got != "old-own is Running DeletionByPodGC; delete old-own -1 u" {
-		t.Errorf("%s; %v", got, err)
 	}
 }

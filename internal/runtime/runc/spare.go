@@ -27,7 +27,6 @@ func startHelper(start func(files []uintptr) (int, error)) (*helper, error) {
 		return nil, os.NewSyscallError("socketpair", err)
 	}
 	defer syscall.Close(pair[1])
-	// A program of an older release, which has no jobs, finds no request and exits.
 	files := make([]uintptr, shim.JobFD, shim.JobFD+1)
 	for i := range files {
 		files[i] = null.Fd()

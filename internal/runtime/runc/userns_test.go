@@ -106,7 +106,7 @@ func TestUserNamespaceWithSharedProcesses(t *testing.T) {
 	}
 }
 
-// A pod that an older version has attached has a network namespace of the host's user namespace.
+// A network namespace that belongs to the host's user namespace is refused.
 func TestUserNamespaceMustOwnTheNetwork(t *testing.T) {
 	p := newPod(t, runtime.SandboxConfig{NetNS: testkit.ScratchNetNS(t).Path, FirstID: firstID})
 	cfg := ctr(t, "x", "id")
