@@ -70,13 +70,12 @@ func (m *missing) Error() string {
 // user, its object and its result.
 func TestAudit(t *testing.T) {
 	log := &auditLog{}
-	rules := []audit.Rule{
-		{Level: audit.None, Verbs: []string{"delete"}},
-		{Level: audit.RequestResponse, Resources: []audit.Resources{{Resources: []string{"configmaps"}}}},
-		{Level: audit.Metadata},
-	}
+	policy := auditPolicy(t, `
+- {level: None, verbs: [delete]}
+- {level: RequestResponse, resources: [{resources: [configmaps]}]}
+- {level: Metadata}`)
 	c := start(t, options{config: func(cfg *kubeapi.Config) {
-		cfg.Audit = audit.New(log, &audit.Policy{Rules: rules}, slog.New(slog.DiscardHandler))
+		cfg.Audit = audit.New(log, policy, slog.New(slog.DiscardHandler))
 	}})
 	client := c.client(t, nil)
 	maps := client.CoreV1().ConfigMaps("demo")
@@ -139,4 +138,14 @@ func TestAudit(t *testing.T) {
 	if all := log.b.String(); strings.Contains(all, "hush") || strings.Contains(all, `"verb":"delete"`) {
 		t.Errorf("the log contains requests that the policy excludes:\n%s", all)
 	}
+}
+
+// auditPolicy returns the policy with a YAML list of rules.
+func auditPolicy(t *testing.T, rules string) *audit.Policy {
+	t.Helper()
+	p, err := audit.ParsePolicy([]byte("apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:" + rules))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
 }

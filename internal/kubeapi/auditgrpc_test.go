@@ -95,7 +95,7 @@ func (k *auditLog) lines(t *testing.T) []string {
 		if err := json.Unmarshal([]byte(line), &e); err != nil {
 			t.Fatal(err)
 		}
-		if e.Stage != audit.ResponseComplete {
+		if e.Stage != "ResponseComplete" {
 			continue
 		}
 		r := e.ObjectRef
@@ -109,16 +109,12 @@ func (k *auditLog) lines(t *testing.T) []string {
 // TestAuditOfStreams checks that one audit policy has the same effect over HTTP
 // and gRPC, also for streams.
 func TestAuditOfStreams(t *testing.T) {
-	rules := []audit.Rule{
-		{Level: audit.None, Verbs: []string{"get"}, Resources: []audit.Resources{{Resources: []string{"pods/log"}}},
-			Namespaces: []string{"quiet"}},
-		{Level: audit.RequestResponse,
-			Resources: []audit.Resources{{Resources: []string{"pods/exec", "pods/attach"}, ResourceNames: []string{"p"}}}},
-		{Level: audit.Request, Resources: []audit.Resources{{Resources: []string{"pods/*", "*/proxy"}}}},
-		{Level: audit.None, Verbs: []string{"create"}, Resources: []audit.Resources{{Resources: []string{"namespaces"}}}},
-		{Level: audit.Metadata, Resources: []audit.Resources{{Group: "apps"}, {}}},
-	}
-	policy := &audit.Policy{Rules: rules}
+	policy := auditPolicy(t, `
+- {level: None, verbs: [get], resources: [{resources: [pods/log]}], namespaces: [quiet]}
+- {level: RequestResponse, resources: [{resources: [pods/exec, pods/attach], resourceNames: [p]}]}
+- {level: Request, resources: [{resources: ["pods/*", "*/proxy"]}]}
+- {level: None, verbs: [create], resources: [{resources: [namespaces]}]}
+- {level: Metadata, resources: [{group: apps}, {}]}`)
 	want := []string{
 		"Metadata watch /v1 demo/configmaps./",
 		"Metadata watch apps/v1 demo/deployments./",

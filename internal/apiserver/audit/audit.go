@@ -15,6 +15,8 @@ import (
 
 	"gopkg.in/natefinch/lumberjack.v2"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	auditapi "k8s.io/apiserver/pkg/apis/audit"
+	kubeaudit "k8s.io/apiserver/pkg/audit"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -75,7 +77,7 @@ type Call struct {
 // not safe for concurrent use.
 type Entry struct {
 	l     *Log
-	d     decision
+	d     kubeaudit.RequestAuditConfig
 	event event
 }
 
@@ -98,7 +100,7 @@ type event struct {
 	APIVersion       string            `json:"apiVersion"`
 	Level            Level             `json:"level"`
 	AuditID          string            `json:"auditID"`
-	Stage            string            `json:"stage"`
+	Stage            auditapi.Stage    `json:"stage"`
 	RequestURI       string            `json:"requestURI"`
 	Verb             string            `json:"verb"`
 	User             userInfo          `json:"user"`
@@ -147,11 +149,11 @@ func (l *Log) Begin(c Call) *Entry {
 	}
 	real := ptr.Deref(c.User.By, c.User)
 	d := l.policy.decide(real, c.Verb, c.Target, c.Path)
-	if d.level == None {
+	if d.Level == None {
 		return nil
 	}
 	e := &Entry{l: l, d: d, event: event{
-		Kind: "Event", APIVersion: Group, Level: d.level, AuditID: c.ID, RequestURI: c.URI, Verb: c.Verb,
+		Kind: "Event", APIVersion: Group, Level: d.Level, AuditID: c.ID, RequestURI: c.URI, Verb: c.Verb,
 		User: infoOf(real), SourceIPs: c.SourceIPs, UserAgent: c.UserAgent, Received: metav1.NewMicroTime(c.Received),
 	}}
 	if c.User.By != nil {
@@ -163,12 +165,12 @@ func (l *Log) Begin(c Call) *Entry {
 	if t := c.Target; t != nil {
 		e.event.ObjectRef = &objectRef{t.Resource, t.Namespace, t.Name, t.Group, t.Version, t.Subresource}
 	}
-	e.write(RequestReceived)
+	e.write(auditapi.StageRequestReceived)
 	return e
 }
 
 // Wants reports whether the entry is recorded at level l or higher.
-func (e *Entry) Wants(l Level) bool { return e != nil && e.d.level.Least(l) }
+func (e *Entry) Wants(l Level) bool { return e != nil && e.d.Level.GreaterOrEqual(l) }
 
 // Request records the object in the request, if the level includes it.
 func (e *Entry) Request(obj any) {
@@ -198,7 +200,7 @@ func (e *Entry) encode(obj any) json.RawMessage {
 	if !json.Valid(b) || len(b) > maxObject {
 		return nil
 	}
-	if e.d.dropManaged {
+	if e.d.OmitManagedFields {
 		b = withoutManaged(b)
 	}
 	return b
@@ -262,7 +264,7 @@ func (e *Entry) Decided(code int) {
 func (e *Entry) Started(code int) {
 	if e != nil {
 		e.event.ResponseStatus = &metav1.Status{Code: int32(code)} //nolint:gosec // an HTTP status
-		e.write(ResponseStarted)
+		e.write(auditapi.StageResponseStarted)
 	}
 }
 
@@ -273,11 +275,11 @@ func (e *Entry) Complete(st metav1.Status) {
 	if e == nil {
 		return
 	}
-	if e.secret() && !e.d.level.Least(Request) {
+	if e.secret() && !e.d.Level.GreaterOrEqual(Request) {
 		st = withoutText(st)
 	}
 	e.event.ResponseStatus = &st
-	e.write(ResponseComplete)
+	e.write(auditapi.StageResponseComplete)
 }
 
 // secret reports whether the request is about confidential data.
@@ -306,15 +308,16 @@ func (e *Entry) Panicked(what string) {
 	if e != nil {
 		e.event.ResponseStatus = &metav1.Status{Status: metav1.StatusFailure, Reason: metav1.StatusReasonInternalError,
 			Code: 500, Message: what}
-		e.write(Panic)
+		e.write(auditapi.StagePanic)
 	}
 }
 
-func (e *Entry) write(stage string) {
-	if slices.Contains(e.d.omit, stage) {
+func (e *Entry) write(stage auditapi.Stage) {
+	if slices.Contains(e.d.OmitStages, stage) {
 		return
 	}
-	e.event.Stage, e.event.StageAt = stage, metav1.NewMicroTime(e.l.now())
+	e.event.Stage = stage
+	e.event.StageAt = metav1.NewMicroTime(e.l.now())
 	b, err := json.Marshal(&e.event)
 	if err == nil {
 		_, err = e.l.out.Write(append(b, '\n'))

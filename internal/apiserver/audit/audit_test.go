@@ -40,6 +40,16 @@ func policyOf(t *testing.T, text string) (*Policy, error) {
 	return ReadPolicy(file)
 }
 
+// mustParse returns the policy with the given fields.
+func mustParse(t *testing.T, fields string) *Policy {
+	t.Helper()
+	p, err := ParsePolicy([]byte(head + fields))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
 const head = "apiVersion: audit.k8s.io/v1\nkind: Policy\n"
 
 func TestPolicy(t *testing.T) {
@@ -79,12 +89,12 @@ rules:
 		{api.User{}, "get", at("", "configmaps", "", "default", "one"), "", None},
 		{api.User{}, "get", at("apps", "deployments", "scale", "default", "d"), "", RequestResponse},
 		{api.User{}, "create", at("", "pods", "exec", "default", "d"), "", RequestResponse},
-		{api.User{}, "create", at("", "pods", "", "default", "d"), "", None},
+		{api.User{}, "create", at("", "pods", "", "default", "d"), "", RequestResponse}, // as in Kubernetes, pods/* includes pods
 		{api.User{}, "get", nil, "/healthz/ping", None},
 		{api.User{}, "get", nil, "/version", None},
 		{api.User{}, "get", nil, "/metrics", Metadata},
 	} {
-		if got := p.decide(c.u, c.verb, c.t, c.path).level; got != c.want {
+		if got := p.decide(c.u, c.verb, c.t, c.path).Level; got != c.want {
 			t.Errorf("%d: %s, want %s", i, got, c.want)
 		}
 	}
@@ -95,15 +105,15 @@ func TestBadPolicies(t *testing.T) {
 		"":                                    "must be audit.k8s.io/v1 Policy",
 		"kind: Policy":                        "must be audit.k8s.io/v1 Policy",
 		head:                                  "rules: there must be at least one",
-		head + "rules: [{level: Everything}]": `rules[0].level: "Everything": must be`,
-		head + "rules: [{}]":                  `rules[0].level: "": must be`,
+		head + "rules: [{level: Everything}]": `rules[0].level: Unsupported value: "Everything"`,
+		head + "rules: [{}]":                  `rules[0].level: Required value`,
 		head + "rules: [{level: None, nonResourceURLs: [/a], namespaces: [b]}]": "rules[0].nonResourceURLs",
-		head + "rules: [{level: None, nonResourceURLs: [a]}]":                   `nonResourceURLs[0]: "a"`,
-		head + "rules: [{level: None, nonResourceURLs: [/a*b]}]":                `nonResourceURLs[0]: "/a*b"`,
-		head + "rules: [{level: None, resources: [{group: apps/v1}]}]":          "rules[0].resources[0].group",
-		head + "rules: [{level: None, resources: [{resourceNames: [a]}]}]":      "rules[0].resources[0].resourceNames",
-		head + "omitStages: [Later]\nrules: [{level: None}]":                    `omitStages: "Later"`,
-		head + "rules: [{level: None, omitStages: [Later]}]":                    `rules[0].omitStages: "Later"`,
+		head + "rules: [{level: None, nonResourceURLs: [a]}]":                   `nonResourceURLs[0]: Invalid value: "a"`,
+		head + "rules: [{level: None, nonResourceURLs: [/a*b]}]":                `nonResourceURLs[0]: Invalid value: "/a*b"`,
+		head + "rules: [{level: None, resources: [{group: apps/v1}]}]":          "rules[0].resources.group",
+		head + "rules: [{level: None, resources: [{resourceNames: [a]}]}]":      "rules[0].resources.resourceNames",
+		head + "omitStages: [Later]\nrules: [{level: None}]":                    `omitStages[0]: Invalid value: "Later"`,
+		head + "rules: [{level: None, omitStages: [Later]}]":                    `rules[0].omitStages[0]: Invalid value: "Later"`,
 		head + "rulez: []": "unknown field",
 	} {
 		if _, err := policyOf(t, text); err == nil || !strings.Contains(err.Error(), want) {
@@ -127,7 +137,7 @@ func events(t *testing.T, s *sink) []map[string]any {
 
 func TestEvents(t *testing.T) {
 	s := &sink{}
-	l := New(s, &Policy{Rules: []Rule{{Level: RequestResponse}}, OmitManagedFields: true}, slog.New(slog.DiscardHandler))
+	l := New(s, mustParse(t, "rules: [{level: RequestResponse}]\nomitManagedFields: true"), slog.New(slog.DiscardHandler))
 	real := api.User{Name: "root", Groups: []string{"system:masters"}}
 	e := l.Begin(Call{ID: "id", URI: "/api/v1/pods?x=y", Verb: "create", User: api.User{Name: "jane", By: &real}, Received: time.Now(),
 		Target: &api.Target{Version: "v1", Resource: "pods", Namespace: "ns", Name: "p"}, SourceIPs: []string{"192.0.2.1"},
@@ -158,7 +168,7 @@ func TestEvents(t *testing.T) {
 		}
 	}
 	s.Reset()
-	none := New(s, &Policy{Rules: []Rule{{Level: None}}}, nil).Begin(Call{})
+	none := New(s, mustParse(t, "rules: [{level: None}]"), nil).Begin(Call{})
 	none.Request(1)
 	none.Started(200)
 	none.Complete(metav1.Status{})
@@ -194,7 +204,7 @@ func TestTextOfSecrets(t *testing.T) {
 		{api.Target{Group: "example.com", Resource: "secrets"}, Metadata, true},
 	} {
 		s := &sink{}
-		New(s, &Policy{Rules: []Rule{{Level: c.level}}, OmitStages: []string{RequestReceived}},
+		New(s, mustParse(t, "omitStages: [RequestReceived]\nrules: [{level: "+string(c.level)+"}]"),
 			nil).Begin(Call{Target: &c.at}).Complete(said)
 		if got := strings.Contains(s.String(), "hush"); got != c.logged || !strings.Contains(s.String(), `"reason":"Invalid"`) {
 			t.Errorf("%+v at %s: %s", c.at, c.level, s)
