@@ -1,7 +1,9 @@
 package e2e
 
 import (
-	"crypto/ed25519"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/tls"
 	"encoding/json"
 	"fmt"
@@ -28,7 +30,8 @@ const noProviders = "apiVersion: apiserver.config.k8s.io/v1\nkind: Authenticatio
 func TestProviderInTheCluster(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t)
-	host, key := "login."+ns+".svc", ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	host := "login." + ns + ".svc"
+	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 	ca, serverKey, err := certutil.GenerateSelfSignedCertKey(host, nil, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +57,7 @@ func TestProviderInTheCluster(t *testing.T) {
 	configure(fmt.Sprintf("jwt: [{issuer: {url: 'https://%s', audiences: [wherry], certificateAuthority: %q}, "+
 		"claimMappings: {username: {claim: sub, prefix: 'oidc:'}}}]", host, ca))
 	defer configure("")
-	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: key}, nil))(t)
+	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: key}, nil))(t)
 	token := must(jwt.Signed(signer).Claims(map[string]any{
 		"iss": "https://" + host, "aud": "wherry", "sub": "eve", "exp": time.Now().Add(24 * time.Hour).Unix(),
 	}).Serialize())(t)

@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
-	"crypto/ed25519"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
@@ -61,12 +63,12 @@ type logins struct {
 	anonymous     wherryv1.ResourcesClient
 	issuer        string
 	config, audit string // files
-	key           ed25519.PrivateKey
+	key           *ecdsa.PrivateKey
 	up            atomic.Bool
 }
 
 func TestLogins(t *testing.T) {
-	l := &logins{key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}
+	l := &logins{key: checked(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)}
 	provider := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !l.up.Load() {
 			panic(http.ErrAbortHandler)
@@ -271,7 +273,7 @@ func (l *logins) impersonation(t *testing.T) {
 }
 
 func (l *logins) openID(t *testing.T) {
-	signer := checked(jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: l.key}, nil))(t)
+	signer := checked(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: l.key}, nil))(t)
 	token := func(audience, group string) string {
 		return checked(jwt.Signed(signer).Claims(map[string]any{
 			"iss": l.issuer, "aud": audience, "exp": time.Now().Add(24 * time.Hour).Unix(), "email": "eve@example.org", "groups": group,

@@ -1,11 +1,14 @@
 package oidc
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"sync"
 
+	"github.com/google/cel-go/cel"
+	"github.com/google/cel-go/common/types"
+	"github.com/google/cel-go/common/types/ref"
 	"k8s.io/apiserver/pkg/apis/apiserver"
 	apiserverv1 "k8s.io/apiserver/pkg/apis/apiserver/v1"
 	"k8s.io/apiserver/pkg/apis/apiserver/validation"
@@ -26,7 +29,7 @@ func New(cfg Config) (s *Issuers, err error) {
 	return s, nil
 }
 
-// load applies s.file, or changes nothing. A provider with the same addresses and CA keeps its keys, because it may be down.
+// load applies s.file, or changes nothing.
 func (s *Issuers) load() error {
 	file, err := decode(s.file)
 	if err != nil {
@@ -38,19 +41,25 @@ func (s *Issuers) load() error {
 	}
 	all := map[string]*issuer{}
 	for _, a := range file.JWT {
-		compiled, errs := validation.CompileAndValidateJWTAuthenticator(expressions, a, nil)
-		if len(errs) > 0 {
-			return errs.ToAggregate()
-		}
-		i := &issuer{a, compiled, newKeys(a.Issuer.URL, newProvider(a.Issuer, s.cfg).fetch, s.cfg.Log)}
-		if was, ok := (*s.byURL.Load())[a.Issuer.URL]; ok && was.Issuer.DiscoveryURL == a.Issuer.DiscoveryURL &&
-			was.Issuer.CertificateAuthority == a.Issuer.CertificateAuthority {
-			i.keys = was.keys
+		i, err := newIssuer(a, s.keysOf(a.Issuer), expressions)
+		if err != nil {
+			return err
 		}
 		all[a.Issuer.URL] = i
 	}
 	s.byURL.Store(&all)
 	return nil
+}
+
+// keysOf returns the keys of a provider. With the same addresses and CA it keeps its keys, because it may be down.
+func (s *Issuers) keysOf(want apiserver.Issuer) *keys {
+	if old, ok := (*s.byURL.Load())[want.URL]; ok {
+		was := old.config.Issuer
+		if was.DiscoveryURL == want.DiscoveryURL && was.CertificateAuthority == want.CertificateAuthority {
+			return old.keys
+		}
+	}
+	return newKeys(want.URL, newProvider(want, s.cfg).fetch, s.cfg.Log)
 }
 
 func decode(text []byte) (*apiserver.AuthenticationConfiguration, error) {
@@ -74,24 +83,36 @@ type compiler struct{ get func() authcel.Compiler }
 
 // CompileClaimsExpression implements authcel.Compiler.
 func (c compiler) CompileClaimsExpression(e authcel.ExpressionAccessor) (authcel.CompilationResult, error) {
-	if err := refuseEscapes(e); err != nil {
-		return authcel.CompilationResult{}, err
+	result, err := c.get().CompileClaimsExpression(e)
+	if err != nil {
+		return result, err
 	}
-	return c.get().CompileClaimsExpression(e)
+	result.Program = plainLists{result.Program}
+	return result, nil
 }
 
 // CompileUserExpression implements authcel.Compiler.
 func (c compiler) CompileUserExpression(e authcel.ExpressionAccessor) (authcel.CompilationResult, error) {
-	if err := refuseEscapes(e); err != nil {
-		return authcel.CompilationResult{}, err
-	}
 	return c.get().CompileUserExpression(e)
 }
 
-// refuseEscapes refuses escaped names such as a__dot__b. They would match no claim, so a rule that forbids a claim would pass.
-func refuseEscapes(e authcel.ExpressionAccessor) error {
-	if escape := regexp.MustCompile(`__[a-z]+__`).FindString(e.GetExpression()); escape != "" {
-		return fmt.Errorf("the escape %s is not supported; write the name as an index, such as claims['a.b']", escape)
+// plainLists returns lists of strings in a form that Kubernetes' authenticator accepts. It would refuse the
+// result of a mapping such as claims.roles.split(',').
+type plainLists struct{ cel.Program }
+
+// ContextEval implements cel.Program.
+func (p plainLists) ContextEval(ctx context.Context, input any) (ref.Val, *cel.EvalDetails, error) {
+	result, details, err := p.Program.ContextEval(ctx, input)
+	if err != nil {
+		return result, details, err
 	}
-	return nil
+	texts, ok := result.Value().([]string)
+	if !ok {
+		return result, details, nil
+	}
+	items := make([]ref.Val, len(texts))
+	for i, text := range texts {
+		items[i] = types.String(text)
+	}
+	return types.NewRefValList(types.DefaultTypeAdapter, items), details, nil
 }

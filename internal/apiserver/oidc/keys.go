@@ -5,12 +5,11 @@ import (
 	"crypto"
 	"errors"
 	"log/slog"
-	"strings"
 	"sync/atomic"
 	"time"
-	"unicode"
 
-	gooidc "github.com/coreos/go-oidc/v3/oidc"
+	"github.com/go-jose/go-jose/v4"
+	kubeoidc "k8s.io/apiserver/plugin/pkg/authenticator/token/oidc"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
@@ -26,6 +25,8 @@ const (
 	refreshWait = 2 * time.Second
 	// longestRetry is the longest delay between attempts to reach a provider that is down.
 	longestRetry = 30 * time.Second
+	// warnEvery is the shortest time between two warnings about a provider that stays down.
+	warnEvery = time.Minute
 )
 
 // keys holds the signing keys of one provider. While the provider is down, the last keys stay valid.
@@ -38,7 +39,7 @@ type keys struct {
 
 // fetched is the immutable state after one attempt to fetch the keys.
 type fetched struct {
-	set      gooidc.StaticKeySet
+	set      keySet
 	err      error // why the attempt failed; set then has the former keys
 	at       time.Time
 	outdated wake.Signal   // requests the next attempt
@@ -54,6 +55,7 @@ func newKeys(issuer string, fetch func(context.Context) ([]crypto.PublicKey, err
 // run fetches the keys until ctx ends.
 func (k *keys) run(ctx context.Context) {
 	retry := backoff.Backoff{First: time.Second, Last: longestRetry}
+	var warned time.Time
 	for {
 		set, err := k.fetch(ctx)
 		if ctx.Err() != nil {
@@ -61,9 +63,9 @@ func (k *keys) run(ctx context.Context) {
 		}
 		last := k.latest.Load()
 		next := &fetched{set: last.set, err: err, at: time.Now(), outdated: wake.New(), replaced: make(chan struct{})}
-		wait, first := refreshEvery, last.at.IsZero()
+		wait := refreshEvery
 		if err == nil {
-			next.set = gooidc.StaticKeySet{PublicKeys: set}
+			next.set = set
 			retry.Reset()
 		} else {
 			wait = retry.Next()
@@ -71,7 +73,8 @@ func (k *keys) run(ctx context.Context) {
 		switch {
 		case err == nil && last.err != nil:
 			k.log.Info("keys of the OpenID provider fetched", "issuer", k.issuer, "keys", len(set))
-		case err != nil && (last.err == nil || first || cause(err) != cause(last.err)):
+		case err != nil && (last.err == nil || time.Since(warned) >= warnEvery):
+			warned = time.Now()
 			k.log.Warn("fetch keys of the OpenID provider failed; retrying", "issuer", k.issuer, "err", err)
 		}
 		k.latest.Store(next)
@@ -82,16 +85,32 @@ func (k *keys) run(ctx context.Context) {
 	}
 }
 
-// cause returns the text of an error without its digits, which differ between attempts: ports, times.
-func cause(err error) string {
-	return strings.Join(strings.FieldsFunc(err.Error(), unicode.IsDigit), "")
+// keySet is a provider's public keys.
+type keySet []crypto.PublicKey
+
+// verify returns the payload of a token that one of the keys has signed.
+func (s keySet) verify(token string) ([]byte, error) {
+	var algorithms []jose.SignatureAlgorithm
+	for _, name := range kubeoidc.AllValidSigningAlgorithms() {
+		algorithms = append(algorithms, jose.SignatureAlgorithm(name))
+	}
+	signed, err := jose.ParseSignedCompact(token, algorithms)
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range s {
+		if payload, err := signed.Verify(key); err == nil {
+			return payload, nil
+		}
+	}
+	return nil, errors.New("none of the provider's keys has signed the token")
 }
 
 // verify returns the payload of a token that one of the keys has signed. If no key fits, the provider may have a new key: verify
 // then waits for a fetch, unless the provider is known to be down or has just been asked.
 func (k *keys) verify(ctx context.Context, token string) ([]byte, error) {
 	known := k.latest.Load()
-	payload, err := known.set.VerifySignature(ctx, token)
+	payload, err := known.set.verify(token)
 	if err != nil && known.err == nil && time.Since(known.at) >= refreshAfter {
 		known.outdated.Send()
 		wait, cancel := context.WithTimeout(ctx, refreshWait)
@@ -102,7 +121,7 @@ func (k *keys) verify(ctx context.Context, token string) ([]byte, error) {
 			return nil, k.unavailable()
 		}
 		known = k.latest.Load()
-		payload, err = known.set.VerifySignature(ctx, token)
+		payload, err = known.set.verify(token)
 	}
 	if err != nil && known.err != nil {
 		return nil, k.unavailable()

@@ -11,15 +11,10 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	gooidc "github.com/coreos/go-oidc/v3/oidc"
-	"k8s.io/apiserver/pkg/apis/apiserver"
-	authcel "k8s.io/apiserver/pkg/authentication/cel"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -54,17 +49,12 @@ func (s *Issuers) Invalid() bool { return s.invalid.Load() }
 // reloadEvery is how often the configuration is read.
 const reloadEvery = 10 * time.Second
 
-type issuer struct {
-	apiserver.JWTAuthenticator
-	expressions authcel.CELMapper
-	keys        *keys
-}
-
 // Run follows the configuration and the keys of its providers until ctx ends.
 func (s *Issuers) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for stops := (map[*keys]context.CancelFunc{}); ; s.cfg.Changed() {
+	stops := map[*keys]context.CancelFunc{}
+	for {
 		all := *s.byURL.Load()
 		for k, stop := range stops {
 			if i, ok := all[k.issuer]; !ok || i.keys != k {
@@ -82,20 +72,23 @@ func (s *Issuers) Run(ctx context.Context) error {
 		if !s.awaitChange(ctx) {
 			return nil
 		}
+		s.cfg.Changed()
 	}
 }
 
-// awaitChange reports whether a new configuration was applied before ctx ended.
+// awaitChange reads the configuration until it has applied a new one. It returns false if ctx ends first.
 func (s *Issuers) awaitChange(ctx context.Context) bool {
 	for wake.Wait(ctx, nil, time.After(reloadEvery)) {
 		file, err := s.cfg.Read()
 		if bytes.Equal(file, s.file) { // also keeps an error from being logged again
 			continue
 		}
-		if s.file = file; err == nil {
+		s.file = file
+		if err == nil {
 			err = s.load()
 		}
-		if s.invalid.Store(err != nil); err == nil {
+		s.invalid.Store(err != nil)
+		if err == nil {
 			s.cfg.Log.Info("authentication-config reloaded", "providers", len(*s.byURL.Load()))
 			return true
 		}
@@ -112,73 +105,41 @@ func (s *Issuers) User(ctx context.Context, token string) (u api.User, ours bool
 	if !ok {
 		return api.User{}, false, nil
 	}
-	if u, err = i.verify(ctx, token, false); err != nil {
-		return api.User{}, true, fmt.Errorf("token of %s: %w", i.Issuer.URL, err)
+	if u, err = i.authenticate(ctx, token, false); err != nil {
+		return api.User{}, true, fmt.Errorf("token of %s: %w", i.config.Issuer.URL, err)
 	}
 	return u, true, nil
 }
 
 // StillValid checks a token that User has accepted against the current configuration. It checks neither the signature nor the
-// dates again, and does not block.
+// expiry again, and does not block.
 func (s *Issuers) StillValid(ctx context.Context, token string) error {
 	i, ok := (*s.byURL.Load())[claimedIssuer(token)]
 	if !ok {
 		return errors.New("the provider was removed")
 	}
-	_, err := i.verify(ctx, token, true)
+	_, err := i.authenticate(ctx, token, true)
 	return err
 }
 
 // claimedIssuer returns the issuer that a JSON web token names, without verifying anything, or "".
 func claimedIssuer(token string) string {
-	_, rest, _ := strings.Cut(token, ".")
-	payload, _, _ := strings.Cut(rest, ".")
+	payload, err := unverifiedPayload(token)
+	if err != nil {
+		return ""
+	}
 	var claims struct {
 		Issuer string `json:"iss"`
 	}
-	if b, err := base64.RawURLEncoding.DecodeString(payload); err != nil || json.Unmarshal(b, &claims) != nil {
+	if json.Unmarshal(payload, &claims) != nil {
 		return ""
 	}
 	return claims.Issuer
 }
 
-// verify checks a token's signature, issuer, dates and audience, and returns its user. If the token was accepted before, it
-// skips the signature and the dates.
-func (i *issuer) verify(ctx context.Context, token string, accepted bool) (u api.User, err error) {
-	check := &signatureCheck{keys: i.keys}
-	verified, err := gooidc.NewVerifier(i.Issuer.URL, check, &gooidc.Config{
-		SkipClientIDCheck: true, // the library accepts only one audience
-		SkipExpiryCheck:   accepted, InsecureSkipSignatureCheck: accepted,
-		SupportedSigningAlgs: []string{
-			gooidc.RS256, gooidc.RS384, gooidc.RS512, gooidc.PS256, gooidc.PS384, gooidc.PS512,
-			gooidc.ES256, gooidc.ES384, gooidc.ES512, gooidc.EdDSA,
-		},
-	}).Verify(ctx, token)
-	switch {
-	case check.err != nil:
-		return u, check.err
-	case err != nil:
-		return u, err
-	case !slices.ContainsFunc(verified.Audience, func(a string) bool { return slices.Contains(i.Issuer.Audiences, a) }):
-		return u, fmt.Errorf("the audience is %q, not one of %q", verified.Audience, i.Issuer.Audiences)
-	}
-	var claims map[string]any
-	if err := verified.Claims(&claims); err != nil {
-		return u, err
-	}
-	u, err = i.user(ctx, claims)
-	u.Expires = verified.Expiry
-	return u, err
-}
-
-// signatureCheck is the key set for one token. It retains its error, whose kind the library would drop.
-type signatureCheck struct {
-	keys *keys
-	err  error
-}
-
-// VerifySignature implements gooidc.KeySet.
-func (c *signatureCheck) VerifySignature(ctx context.Context, token string) (payload []byte, _ error) {
-	payload, c.err = c.keys.verify(ctx, token)
-	return payload, c.err
+// unverifiedPayload returns the claims of a JSON web token as JSON.
+func unverifiedPayload(token string) ([]byte, error) {
+	_, rest, _ := strings.Cut(token, ".")
+	payload, _, _ := strings.Cut(rest, ".")
+	return base64.RawURLEncoding.DecodeString(payload)
 }

@@ -3,7 +3,8 @@ package oidc
 import (
 	"context"
 	"crypto"
-	"crypto/ed25519"
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
@@ -38,7 +39,13 @@ const (
 
 type object = map[string]any
 
-func key(seed byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed([]byte{31: seed}) }
+func key(seed byte) *ecdsa.PrivateKey {
+	k, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), []byte{31: seed})
+	if err != nil {
+		panic(err)
+	}
+	return k
+}
 
 func fileWith(rest string) string {
 	return head + "jwt: [{issuer: {url: " + issuerURL + ", audiences: [a, b], audienceMatchPolicy: MatchAny}, " + rest + "}]"
@@ -101,6 +108,7 @@ func TestClaims(t *testing.T) {
 			claimMappings: {username: {expression: "'u' + claims.sub"}, groups: {expression: "claims.roles.split(',')"},
 				uid: {expression: claims.sub}, extra: [{key: example.org/team, valueExpression: "claims.?team.orValue('')"}]},
 			userValidationRules: [{expression: "!('root' in user.groups)", message: no root}]`
+		escaped = `claimValidationRules: [{expression: "!has(claims.a__dot__b)", message: is escaped}], ` + byEmail
 	)
 	if _, err := configure(rules); err != nil { // creates CEL's shared environments outside the bubbles
 		t.Fatal(err)
@@ -112,31 +120,35 @@ func TestClaims(t *testing.T) {
 	}{
 		{byEmail, nil, "oidc:ann@example.org  [] map[]"},
 		{byEmail, object{"groups": []string{"dev", "system:masters"}, "email_verified": true}, "[oidc:dev oidc:system:masters]"},
-		{byEmail, object{"groups": "dev", "jti": "x", "aud": []string{"c", "a"}}, "[oidc:dev] map[" + extraCredential + ":[JTI=x]]"},
-		{byEmail, object{"groups": []int{1}}, "claimMappings.groups: the value must be a string"},
-		{byEmail, object{"aud": "c"}, "the audience is"},
-		{byEmail, object{"aud": nil}, "the audience is"},
+		{byEmail, object{"groups": "dev", "jti": "x", "aud": []string{"c", "a"}}, "[oidc:dev] map[authentication.kubernetes.io/credential-id:[JTI=x]]"},
+		{byEmail, object{"groups": []int{1}}, "parse groups claim"},
+		{byEmail, object{"groups": []string{"", "dev"}}, "[oidc:dev]"},
+		{byEmail, object{"aud": "c"}, "expected audience"},
+		{byEmail, object{"aud": nil}, "expected audience"},
 		{byEmail, object{"exp": 1}, "expired"},
-		{byEmail, object{"exp": nil}, "expired"},
+		{byEmail, object{"exp": nil}, "exp must be a number"},
 		{byEmail, object{"nbf": 1 << 32}, "not before"},
-		{byEmail, object{"email": nil}, "claimMappings.username: the value must be a string"},
+		{byEmail, object{"email": nil}, "claim not present"},
 		{byEmail, object{"email": ""}, "the value is empty"},
-		{byEmail, object{"email_verified": false}, "has not verified"},
-		{byEmail, object{"email_verified": "true"}, "has not verified"},
+		{byEmail, object{"email_verified": false}, "email not verified"},
+		{byEmail, object{"email_verified": "true"}, "parse 'email_verified' claim"},
 		{byEmail, object{"_claim_names": object{"groups": "s"}, "_claim_sources": object{"s": object{}}}, "distributed"},
 		{bare, object{"id": "i"}, "7 i [] map[]"},
-		{bare, nil, "claimMappings.uid"},
+		{bare, nil, "parse uid claim"},
 		{bare, object{"id": "i", "groups": "system:masters"}, `"system:masters" is reserved`},
 		{bare, object{"id": "i", "sub": "system:kube-scheduler"}, "is reserved"},
 		{rules, object{"hd": "home", "roles": "a,b", "team": "t"}, "u7 7 [a b] map[example.org/team:[t]]"},
 		{rules, object{"hd": "home", "roles": ""}, "u7 7 [] map[]"},
-		{rules, object{"hd": []string{"home"}, "roles": "a"}, `the claim hd must be "home"`},
+		{rules, object{"hd": []string{"home"}, "roles": "a"}, "parse claim hd"},
+		{rules, object{"hd": "away", "roles": "a"}, "required claim hd value does not match"},
 		{rules, object{"hd": "home", "roles": "a", "blocked": 1}, "is blocked"},
 		{rules, object{"hd": "home", "roles": "a,root"}, "no root"},
-		{rules, object{"hd": "home"}, "claimMappings.groups"},
+		{rules, object{"hd": "home"}, "group claim expression"},
+		{escaped, nil, "oidc:ann@example.org"},
+		{escaped, object{"a.b": 1}, "is escaped"},
 	} {
 		faketime.Test(t, func(t *testing.T) {
-			u, ours, err := started(t, c.config, firstKey).User(t.Context(), sign(t, jose.EdDSA, key(1), c.claims))
+			u, ours, err := started(t, c.config, firstKey).User(t.Context(), sign(t, jose.ES256, key(1), c.claims))
 			if got := fmt.Sprintln(u.Name, u.UID, u.Groups, u.Extra, err); !ours || !strings.Contains(got, c.want) {
 				t.Errorf("%v: %v, %swant %s", c.claims, ours, got, c.want)
 			}
@@ -147,11 +159,15 @@ func TestClaims(t *testing.T) {
 func TestForgedTokens(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := started(t, byEmail, firstKey)
-		good := strings.Split(sign(t, jose.EdDSA, key(1), nil), ".")
-		other := strings.Split(sign(t, jose.EdDSA, key(1), object{"sub": "8"}), ".")
+		public, err := key(1).PublicKey.Bytes()
+		if err != nil {
+			t.Fatal(err)
+		}
+		good := strings.Split(sign(t, jose.ES256, key(1), nil), ".")
+		other := strings.Split(sign(t, jose.ES256, key(1), object{"sub": "8"}), ".")
 		for name, token := range map[string]string{
-			"another key":              sign(t, jose.EdDSA, key(2), nil),
-			"the public key as secret": sign(t, jose.HS256, []byte(key(1).Public().(ed25519.PublicKey)), nil),
+			"another key":              sign(t, jose.ES256, key(2), nil),
+			"the public key as secret": sign(t, jose.HS256, public, nil),
 			"no signature":             base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + good[1] + ".",
 			"other claims":             good[0] + "." + other[1] + "." + good[2],
 		} {
@@ -159,7 +175,7 @@ func TestForgedTokens(t *testing.T) {
 				t.Errorf("%s: %v, %v", name, u, err)
 			}
 		}
-		for _, token := range []string{"", "a.b.c", sign(t, jose.EdDSA, key(1), object{"iss": issuerURL + "/"})} {
+		for _, token := range []string{"", "a.b.c", sign(t, jose.ES256, key(1), object{"iss": issuerURL + "/"})} {
 			if _, ours, err := s.User(t.Context(), token); ours || err != nil {
 				t.Errorf("%q: %v, %v", token, ours, err)
 			}
@@ -195,7 +211,7 @@ func TestProviderComesAndGoes(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			began := time.Now()
-			_, _, err := s.User(t.Context(), sign(t, jose.EdDSA, key(seed), nil))
+			_, _, err := s.User(t.Context(), sign(t, jose.ES256, key(seed), nil))
 			if apierr.KindOf(err) != want || time.Since(began) != takes {
 				t.Errorf("%s: %v after %v, want %q after %v", when, err, time.Since(began), want, takes)
 			}
@@ -226,22 +242,24 @@ func TestProviderComesAndGoes(t *testing.T) {
 	})
 }
 
-func TestEachNewCauseIsLogged(t *testing.T) {
+func TestFailedFetchesAreLoggedOnceAMinute(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		var log strings.Builder
-		causes := []string{"no endpoints", "reset at port 1", "reset at port 22", "unknown authority"}
-		ctx, cancel := context.WithCancel(t.Context())
+		const downFor = 10 * warnEvery
+		ctx, cancel := context.WithTimeout(t.Context(), downFor)
 		defer cancel()
-		newKeys(issuerURL, func(context.Context) (_ []crypto.PublicKey, err error) {
-			if len(causes) == 0 {
-				cancel()
-				return nil, ctx.Err()
+		began := time.Now()
+		fetch := func(context.Context) ([]crypto.PublicKey, error) {
+			if time.Since(began) < warnEvery/2 {
+				return nil, errors.New("no endpoints")
 			}
-			err, causes = errors.New(causes[0]), causes[1:]
-			return nil, err
-		}, slog.New(slog.NewTextHandler(&log, nil))).run(ctx)
-		if strings.Count(log.String(), "\n") != 3 || !strings.Contains(log.String(), "unknown authority") {
-			t.Error(log.String())
+			return nil, errors.New("unknown authority")
+		}
+		var log strings.Builder
+		newKeys(issuerURL, fetch, slog.New(slog.NewTextHandler(&log, nil))).run(ctx)
+		first := strings.Count(log.String(), "no endpoints")
+		later := strings.Count(log.String(), "unknown authority")
+		if first != 1 || later < 5 || later > 10 {
+			t.Errorf("the log after %v:\n%swant the first cause once, and the second 5 to 10 times", downFor, &log)
 		}
 	})
 }
@@ -269,7 +287,7 @@ func TestReload(t *testing.T) {
 		running.Go(func() { _ = s.Run(t.Context()) })
 		t.Cleanup(running.Wait)
 		expires := time.Now().Add(time.Hour)
-		token := sign(t, jose.EdDSA, key(1), nil)
+		token := sign(t, jose.ES256, key(1), nil)
 		for i, step := range []struct {
 			file    *string
 			user    string // "" if the token is refused
@@ -299,10 +317,21 @@ func TestReload(t *testing.T) {
 	})
 }
 
-func TestExpiredTokenIsStillValid(t *testing.T) {
+func TestRulesApplyToExpiredTokens(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		if err := started(t, byEmail, firstKey).StillValid(t.Context(), sign(t, jose.EdDSA, key(1), object{"exp": 1})); err != nil {
-			t.Error(err)
+		s := started(t, `claimValidationRules: [{claim: hd, requiredValue: home}], `+byEmail, firstKey)
+		for _, c := range []struct {
+			name  string
+			hd    string
+			valid bool
+		}{
+			{"the rule holds", "home", true},
+			{"the rule is broken", "away", false},
+		} {
+			err := s.StillValid(t.Context(), sign(t, jose.ES256, key(1), object{"exp": 1, "hd": c.hd}))
+			if (err == nil) != c.valid {
+				t.Errorf("%s: StillValid = %v, want valid: %v", c.name, err, c.valid)
+			}
 		}
 	})
 }
@@ -314,13 +343,12 @@ func TestBadConfigurations(t *testing.T) {
 		"":                                   "apiVersion, kind",
 		head + "jwts: []":                    `unknown field "jwts"`,
 		head + "anonymous: {enabled: false}": "anonymous: not supported",
-		jwt("url: http://a, audiences: [a]", byEmail):                          "jwt[0].issuer.url",
-		jwt("url: https://own, audiences: [a]", byEmail):                       "disallowed issuers",
-		jwt("url: https://a", byEmail):                                         "jwt[0].issuer.audiences",
-		jwt(good+", certificateAuthority: x", byEmail):                         "certificateAuthority",
-		jwt(good, "claimMappings: {username: {claim: sub}}"):                   "username.prefix",
-		jwt(good, "claimMappings: {username: {expression: claims.email}}"):     "email_verified",
-		jwt(good, "claimMappings: {username: {expression: claims.a__dot__b}}"): "the escape __dot__",
+		jwt("url: http://a, audiences: [a]", byEmail):                      "jwt[0].issuer.url",
+		jwt("url: https://own, audiences: [a]", byEmail):                   "disallowed issuers",
+		jwt("url: https://a", byEmail):                                     "jwt[0].issuer.audiences",
+		jwt(good+", certificateAuthority: x", byEmail):                     "certificateAuthority",
+		jwt(good, "claimMappings: {username: {claim: sub}}"):               "username.prefix",
+		jwt(good, "claimMappings: {username: {expression: claims.email}}"): "email_verified",
 	} {
 		if _, err := open(file); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", file, err, want)

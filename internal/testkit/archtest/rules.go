@@ -138,7 +138,7 @@ func Wherry() Rules {
 			"github.com/vishvananda/netlink":        "netns network/link",
 			"github.com/miekg/dns":                  "dns ingress/certs ingress/zone",
 			"github.com/caddyserver/certmagic":      "ingress/certs",
-			"github.com/coreos/go-oidc":             "apiserver/oidc",
+			"k8s.io/apiserver/plugin":               "apiserver/oidc",
 			"github.com/hashicorp/raft":             "raftstore raftstore/raftdisk raftstore/raftnet",
 			"github.com/opencontainers/runc":        "runtime/runc/libct",
 			"sigs.k8s.io/structured-merge-diff":     "apiserver/patch",
