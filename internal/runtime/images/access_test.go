@@ -70,7 +70,7 @@ func TestImageNeedsTheLoginThatPulledIt(t *testing.T) {
 	permits("a login that the registry refused", false, login("wrong", "other"))
 	permits("the same login in another Secret", true, login("old", "second"))
 	permits("another password in the same Secret", true, login("new", "first"))
-	if index := must(os.ReadFile(b.path(indexFile)))(t); bytes.Contains(index, []byte(`old`)) {
+	if index := must(os.ReadFile(b.disk.path(indexFile)))(t); bytes.Contains(index, []byte(`old`)) {
 		t.Errorf("the index contains the password: %s", index)
 	}
 	for _, ref := range []string{name, img.PinnedName(), img.ID} {
@@ -98,7 +98,7 @@ func TestImageNeedsTheLoginThatPulledIt(t *testing.T) {
 	permits("the node's login", true)
 	b.cfg.Logins = nil
 
-	if err := errors.Join(b.Close(), os.Remove(b.path(indexFile)), os.Remove(b.path(indexCopy))); err != nil {
+	if err := errors.Join(b.Close(), os.Remove(b.disk.path(indexFile)), os.Remove(b.disk.path(indexCopy))); err != nil {
 		t.Fatal(err)
 	}
 	b.open(t)
@@ -116,18 +116,19 @@ func TestRemember(t *testing.T) {
 	b := newBench(t)
 	b.push(t, "app:1", two())
 	b.push(t, "app:2", testimage.Spec{Layers: two().Layers[:1]})
-	one, other := must(b.Pull(t.Context(), b.host+"/app:1"))(t), must(b.Pull(t.Context(), b.host+"/app:2"))(t)
-	if err := errors.Join(b.Remember("web", one), b.Remember("dns", one), b.Remember("web", other)); err != nil {
+	first := must(b.Pull(t.Context(), b.host+"/app:1"))(t)
+	other := must(b.Pull(t.Context(), b.host+"/app:2"))(t)
+	if err := errors.Join(b.Remember("web", first), b.Remember("dns", first), b.Remember("web", other)); err != nil {
 		t.Fatal(err)
 	}
 	b.reopen(t)
-	for template, want := range map[string]string{"web": other.ID, "dns": one.ID, "new": ""} {
+	for template, want := range map[string]string{"web": other.ID, "dns": first.ID, "new": ""} {
 		if got, _ := b.Remembered(template); got.ID != want {
 			t.Errorf("%s: got %q, want %q", template, got.ID, want)
 		}
 	}
-	before := must(os.Stat(b.path(indexFile)))(t)
-	if err := b.Remember("web", other); err != nil || !os.SameFile(before, must(os.Stat(b.path(indexFile)))(t)) {
+	before := must(os.Stat(b.disk.path(indexFile)))(t)
+	if err := b.Remember("web", other); err != nil || !os.SameFile(before, must(os.Stat(b.disk.path(indexFile)))(t)) {
 		t.Errorf("the index was written again: %v", err)
 	}
 	var list []string

@@ -16,7 +16,8 @@ import (
 func TestImport(t *testing.T) {
 	img := must(testimage.Build(two()))(t)
 	spec := two()
-	spec.Env, spec.Plain = []string{"B=c"}, true
+	spec.Env = []string{"B=c"}
+	spec.Plain = true
 	other := must(testimage.Build(spec))(t)
 	names := map[string]*testimage.Image{"example.test/a:1": img, "example.test/a:2": img, "b": other}
 	for kind, write := range map[string]func(io.Writer, map[string]*testimage.Image) error{
@@ -156,7 +157,7 @@ func TestRemove(t *testing.T) {
 	if _, ok := b.Lookup(img.ID); ok {
 		t.Error("the image still exists without tags")
 	}
-	if n := len(must(os.ReadDir(b.path("layers")))(t)); n != 1 {
+	if n := len(must(os.ReadDir(b.disk.path("layers")))(t)); n != 1 {
 		t.Errorf("%d layers left, want the base's", n)
 	}
 	base, _ := b.Lookup(b.host + "/base:1")
@@ -167,7 +168,7 @@ func TestRemove(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, d := range []string{"layers", "blobs", "tmp"} {
-		if e := must(os.ReadDir(b.path(d)))(t); len(e) > 0 {
+		if e := must(os.ReadDir(b.disk.path(d)))(t); len(e) > 0 {
 			t.Errorf("%s still holds %d entries", d, len(e))
 		}
 	}
@@ -186,17 +187,17 @@ func TestCollectSparesPullsUnderWay(t *testing.T) {
 	b := newBench(t)
 	img := must(testimage.Build(two()))(t)
 	layers := must(img.LayerDigests())(t)
-	release := b.hold(layers...)
-	if err := os.WriteFile(b.blobPath(layers[0]), []byte("x"), 0o600); err != nil {
+	release := b.catalog.hold(layers...)
+	if err := os.WriteFile(b.disk.blobPath(layers[0]), []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	must(b.Collect(t.Context(), Collection{}))(t)
-	if _, err := os.Stat(b.blobPath(layers[0])); err != nil {
+	if _, err := os.Stat(b.disk.blobPath(layers[0])); err != nil {
 		t.Errorf("collected under way: %v", err)
 	}
 	release()
 	must(b.Collect(t.Context(), Collection{}))(t)
-	if _, err := os.Stat(b.blobPath(layers[0])); err == nil {
+	if _, err := os.Stat(b.disk.blobPath(layers[0])); err == nil {
 		t.Error("an unreferenced blob was never removed")
 	}
 }

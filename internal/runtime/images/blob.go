@@ -11,6 +11,8 @@ import (
 	"os"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
@@ -39,18 +41,45 @@ type resumer interface {
 	blobFrom(ctx context.Context, d descriptor, offset int64) (body io.ReadCloser, start int64, err error)
 }
 
+// fetcher transfers blobs to the disk, and limits the work that all images cause at once.
+type fetcher struct {
+	cfg     *Config
+	disk    *disk
+	work    *semaphore.Weighted // see inTurn
+	tailing *semaphore.Weighted // limits the turns of work that wait for a transfer
+}
+
+func newFetcher(cfg *Config, d *disk) *fetcher {
+	return &fetcher{
+		cfg:     cfg,
+		disk:    d,
+		work:    semaphore.NewWeighted(int64(cfg.Parallel)),
+		tailing: semaphore.NewWeighted(int64(cfg.Parallel - 1)),
+	}
+}
+
+// inTurn runs work that takes processor time or much disk space, of which the store allows Config.Parallel at once. One turn is
+// never given to work that waits for a registry: one slow registry would hold up all other images.
+func (f *fetcher) inTurn(ctx context.Context, work func() error) error {
+	if err := f.work.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer f.work.Release(1)
+	return work()
+}
+
 // fetch makes the blob d present and reports whether it had to be transferred. A blob gets its final name only after
 // its size and digest have been verified. It is not synced, because it is only needed until it is unpacked, and every
 // reader verifies it. For read, which may be nil, see tail.
-func (s *Store) fetch(ctx context.Context, src source, d descriptor, read func(context.Context, io.Reader)) (fresh bool, err error) {
+func (f *fetcher) fetch(ctx context.Context, src source, d descriptor, read func(context.Context, io.Reader)) (fresh bool, err error) {
 	// The prefix separates this lock from the lock of an uncompressed first layer, whose chain ID is the same digest.
-	unlock, err := s.locks.Lock(ctx, "blob "+d.Digest)
+	unlock, err := f.disk.locks.Lock(ctx, "blob "+d.Digest)
 	if err != nil {
 		return false, err
 	}
 	defer unlock()
-	path := s.blobPath(d.Digest)
-	if fi, err := os.Stat(path); err == nil && fi.Size() == d.Size && s.intact(d.Digest) {
+	path := f.disk.blobPath(d.Digest)
+	if fi, err := os.Stat(path); err == nil && fi.Size() == d.Size && f.disk.intact(d.Digest) {
 		return false, nil
 	}
 	p, err := openPart(path+partSuffix, d)
@@ -58,9 +87,10 @@ func (s *Store) fetch(ctx context.Context, src source, d descriptor, read func(c
 		return true, err
 	}
 	defer p.file.Close()
-	end := s.tail(ctx, p, read)
-	err = s.fill(ctx, src, p)
-	if end(err == nil); err == nil {
+	end := f.tail(ctx, p, read)
+	err = f.fill(ctx, src, p)
+	end(err == nil)
+	if err == nil {
 		return true, os.Rename(p.file.Name(), path)
 	}
 	if p.size == 0 || isDamage(err) || p.failed != nil { // a full disk needs the space
@@ -70,14 +100,18 @@ func (s *Store) fetch(ctx context.Context, src source, d descriptor, read func(c
 }
 
 // fill completes p. It goes on as long as the attempts get further, so the blob's size limits their number.
-func (s *Store) fill(ctx context.Context, src source, p *part) error {
+func (f *fetcher) fill(ctx context.Context, src source, p *part) error {
 	delay := backoff.Backoff{First: 200 * time.Millisecond, Last: 2 * time.Second}
-	furthest, fruitless, restarted := p.size, 0, false
+	furthest := p.size
+	fruitless := 0
+	restarted := false
 	for {
-		err := s.transfer(ctx, src, p)
+		err := f.transfer(ctx, src, p)
 		switch {
 		case isDamage(err) && p.resumed && !restarted: // the older bytes may be from a power failure or a bad source
-			furthest, fruitless, restarted = 0, 0, true
+			furthest = 0
+			fruitless = 0
+			restarted = true
 			if err := p.reset(); err != nil {
 				return err
 			}
@@ -85,7 +119,8 @@ func (s *Store) fill(ctx context.Context, src source, p *part) error {
 		case err == nil, isDamage(err), p.failed != nil, ctx.Err() != nil, !src.retryable(err):
 			return err
 		case p.size >= furthest+minProgress:
-			furthest, fruitless = p.size, 0
+			furthest = p.size
+			fruitless = 0
 			delay.Reset()
 		default:
 			fruitless++
@@ -97,13 +132,14 @@ func (s *Store) fill(ctx context.Context, src source, p *part) error {
 }
 
 // transfer makes one attempt to get the rest of p from its source.
-func (s *Store) transfer(ctx context.Context, src source, p *part) error {
-	if p.resumed = p.size > 0; p.resumed && p.size >= p.want.Size {
+func (f *fetcher) transfer(ctx context.Context, src source, p *part) error {
+	p.resumed = p.size > 0
+	if p.resumed && p.size >= p.want.Size {
 		return p.verify()
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stall := time.AfterFunc(s.cfg.Stall, func() { cancel(fmt.Errorf("less than %d KiB in %v", minProgress>>10, s.cfg.Stall)) })
+	stall := time.AfterFunc(f.cfg.Stall, func() { cancel(fmt.Errorf("less than %d KiB in %v", minProgress>>10, f.cfg.Stall)) })
 	defer stall.Stop()
 	var body io.ReadCloser
 	var start int64
@@ -126,9 +162,10 @@ func (s *Store) transfer(ctx context.Context, src source, p *part) error {
 	recent := 0
 	_, err = io.Copy(p, io.LimitReader(readerFunc(func(b []byte) (int, error) {
 		n, err := body.Read(b)
-		if recent += n; recent >= minProgress {
+		recent += n
+		if recent >= minProgress {
 			recent = 0
-			stall.Reset(s.cfg.Stall)
+			stall.Reset(f.cfg.Stall)
 		}
 		return n, err
 	}), p.want.Size-p.size+1))
@@ -162,7 +199,8 @@ func openPart(path string, d descriptor) (*part, error) {
 		return nil, err
 	}
 	p := &part{want: d, file: f, hash: sha256.New(), grown: wake.New()}
-	if p.size, err = io.Copy(p.hash, f); err != nil {
+	p.size, err = io.Copy(p.hash, f)
+	if err != nil {
 		return nil, errors.Join(err, f.Close(), os.Remove(path))
 	}
 	return p, nil
@@ -178,7 +216,9 @@ func (p *part) Write(b []byte) (n int, _ error) {
 
 func (p *part) reset() error {
 	p.hash.Reset()
-	p.size, p.resumed, p.failed = 0, false, p.file.Truncate(0)
+	p.size = 0
+	p.resumed = false
+	p.failed = p.file.Truncate(0)
 	return p.failed
 }
 

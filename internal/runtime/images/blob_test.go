@@ -40,7 +40,7 @@ func TestCorruptedBlobIsRefused(t *testing.T) {
 		if _, err := b.Pull(t.Context(), b.host+"/app:1"); err == nil || !strings.Contains(err.Error(), layer) {
 			t.Errorf("%s blob: %v", what, err)
 		}
-		if _, err := os.Stat(b.blobPath(layer)); !errors.Is(err, os.ErrNotExist) {
+		if _, err := os.Stat(b.disk.blobPath(layer)); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s blob was kept", what)
 		}
 		if _, ok := b.Lookup(b.host + "/app:1"); ok {
@@ -61,7 +61,7 @@ func TestCorruptedBlobIsRefused(t *testing.T) {
 func TestRottenBlobIsFetchedAnew(t *testing.T) {
 	b := newBench(t)
 	img := b.push(t, "app:1", two())
-	put(t, b.blobPath(must(img.LayerDigests())(t)[1]), "rotten")
+	put(t, b.disk.blobPath(must(img.LayerDigests())(t)[1]), "rotten")
 	got := must(b.Pull(t.Context(), b.host+"/app:1"))(t)
 	if err := os.RemoveAll(filepath.Dir(got.Layers[0])); err != nil {
 		t.Fatal(err)
@@ -83,7 +83,7 @@ func TestWrongDiffIDIsRefused(t *testing.T) {
 	bundle := must(newBundle(a.Images[0].Manifest, a.Images[0].Config, "linux", ""))(t)
 	bundle.config.RootFS.DiffIDs[0] = digestOf(nil)
 	src := &upload{open: func(digest string, _ int64) (io.Reader, error) { return a.Layer(digest) }}
-	if _, err := b.add(t.Context(), src, bundle, naming{}); !errors.Is(err, errDamaged) {
+	if _, err := b.installer.add(t.Context(), src, bundle, naming{}); !errors.Is(err, errDamaged) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -111,7 +111,7 @@ func TestInterruptedPull(t *testing.T) {
 	go func() { _, err := b.Pull(ctx, b.host+"/app:1"); pulled <- err }()
 	<-reached
 	testkit.Eventually(t, time.Minute, func() error { // the other layer is transferred at the same time
-		if there := must(os.ReadDir(b.path("layers")))(t); len(there) != 1 {
+		if there := must(os.ReadDir(b.disk.path("layers")))(t); len(there) != 1 {
 			return fmt.Errorf("%d layers are finished", len(there))
 		}
 		return nil
@@ -120,7 +120,7 @@ func TestInterruptedPull(t *testing.T) {
 	if err := <-pulled; !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v", err)
 	}
-	b.pulls.Wait()
+	b.puller.flights.running.Wait()
 	if l := b.leftovers(t); len(l) > 0 {
 		t.Errorf("left in tmp: %v", l)
 	}
@@ -138,7 +138,7 @@ func TestInterruptedPull(t *testing.T) {
 
 func TestStalledTransferIsGivenUp(t *testing.T) {
 	b := newBench(t)
-	b.Store.cfg.Stall = 100 * time.Millisecond
+	b.cfg.Stall = 100 * time.Millisecond
 	img := b.push(t, "app:1", two())
 	layer := must(img.LayerDigests())(t)[0]
 	b.reg.SetFault(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -162,7 +162,8 @@ type shared struct {
 }
 
 func (s *shared) blob(context.Context, descriptor) (io.ReadCloser, error) {
-	if s.fails--; s.fails >= 0 {
+	s.fails--
+	if s.fails >= 0 {
 		return nil, io.ErrUnexpectedEOF
 	}
 	return io.NopCloser(bytes.NewReader(s.give)), nil
@@ -175,17 +176,17 @@ func TestBlobsAreVerified(t *testing.T) {
 	want := []byte("the blob")
 	d := descriptor{Digest: digestOf(want), Size: int64(len(want))}
 	for what, give := range map[string]string{"changed": "the glob", "short": "the blo", "long": "the blobs", "none": ""} {
-		if _, err := b.fetch(t.Context(), &shared{give: []byte(give)}, d, nil); !errors.Is(err, errDamaged) {
+		if _, err := b.installer.fetcher.fetch(t.Context(), &shared{give: []byte(give)}, d, nil); !errors.Is(err, errDamaged) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	if e := must(os.ReadDir(b.path("blobs")))(t); len(e) > 0 {
+	if e := must(os.ReadDir(b.disk.path("blobs")))(t); len(e) > 0 {
 		t.Errorf("kept %v", e)
 	}
-	if fresh, err := b.fetch(t.Context(), &shared{give: want, fails: 1}, d, nil); err != nil || !fresh {
+	if fresh, err := b.installer.fetcher.fetch(t.Context(), &shared{give: want, fails: 1}, d, nil); err != nil || !fresh {
 		t.Errorf("after one broken transfer: %v", err)
 	}
-	if fresh, err := b.fetch(t.Context(), &shared{fails: 9}, d, nil); err != nil || fresh {
+	if fresh, err := b.installer.fetcher.fetch(t.Context(), &shared{fails: 9}, d, nil); err != nil || fresh {
 		t.Errorf("a blob that is here: fresh %v, %v", fresh, err)
 	}
 	if l := b.leftovers(t); len(l) > 0 {
@@ -197,8 +198,8 @@ func TestBlobsAreVerified(t *testing.T) {
 func TestBlobOfAPowerCutIsNotTrusted(t *testing.T) {
 	b := newBench(t)
 	d := descriptor{Digest: digestOf([]byte("the blob")), Size: 8}
-	put(t, b.blobPath(d.Digest), string(make([]byte, d.Size)))
-	if fresh := must(b.fetch(t.Context(), &shared{give: []byte("the blob")}, d, nil))(t); !fresh || !b.intact(d.Digest) {
+	put(t, b.disk.blobPath(d.Digest), string(make([]byte, d.Size)))
+	if fresh := must(b.installer.fetcher.fetch(t.Context(), &shared{give: []byte("the blob")}, d, nil))(t); !fresh || !b.disk.intact(d.Digest) {
 		t.Error("the blob was not transferred again")
 	}
 }
@@ -206,9 +207,10 @@ func TestBlobOfAPowerCutIsNotTrusted(t *testing.T) {
 // TestLayerIsUnpackedWhileItArrives holds the last byte of a blob back. It belongs to gzip's trailer, and may be wrong.
 func TestLayerIsUnpackedWhileItArrives(t *testing.T) {
 	b := newBench(t)
-	b.Store.cfg.Stall = time.Hour
+	b.cfg.Stall = time.Hour
 	img := b.push(t, "app:1", testimage.Spec{Layers: []testimage.Layer{{{Name: "first"}, {Name: "rest", Body: noise(4 * aheadChunk)}}}})
-	layer, last := must(img.LayerDigests())(t)[0], make(chan byte)
+	layer := must(img.LayerDigests())(t)[0]
+	last := make(chan byte)
 	b.reg.SetFault(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if !strings.HasSuffix(r.URL.Path, layer) {
 			next.ServeHTTP(w, r)
@@ -228,13 +230,14 @@ func TestLayerIsUnpackedWhileItArrives(t *testing.T) {
 		pulled := make(chan error, 1)
 		go func() { _, err := b.Pull(t.Context(), b.host+"/app:1"); pulled <- err }()
 		testkit.Eventually(t, time.Minute, func() error {
-			if len(must(filepath.Glob(b.path("tmp/*/fs/first")))(t)) == 0 {
+			if len(must(filepath.Glob(b.disk.path("tmp/*/fs/first")))(t)) == 0 {
 				return errors.New("nothing is unpacked")
 			}
 			return nil
 		})
 		last <- flip
-		err, layers := <-pulled, must(os.ReadDir(b.path("layers")))(t)
+		err := <-pulled
+		layers := must(os.ReadDir(b.disk.path("layers")))(t)
 		if isDamage(err) != (flip == 1) || len(layers) != 1-int(flip) || len(b.List()) != len(layers) || len(b.leftovers(t)) > 0 {
 			t.Fatalf("flip %d: %v; layers %v, left %v", flip, err, layers, b.leftovers(t))
 		}
@@ -243,7 +246,7 @@ func TestLayerIsUnpackedWhileItArrives(t *testing.T) {
 
 func TestRepeatedLayerIsTransferredOnce(t *testing.T) {
 	b := newBench(t)
-	b.Store.cfg.Parallel = 1
+	b.cfg.Parallel = 1
 	layer := testimage.Layer{{Name: "file", Body: noise(100)}}
 	img := b.push(t, "app:1", testimage.Spec{Layers: []testimage.Layer{layer, layer, layer, layer}})
 	before := b.layerRequests(t, img)

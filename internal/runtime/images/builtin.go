@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"os"
 	"syscall"
-	"time"
 )
 
 // Builtin describes an image that Pull makes from a static program on this machine, instead of asking a registry. When
@@ -95,7 +94,7 @@ func (b Builtin) blob(context.Context, descriptor) (io.ReadCloser, error) {
 func (Builtin) retryable(error) bool { return false }
 
 // build makes the current version of a built-in image present.
-func (s *Store) build(ctx context.Context, name string, b Builtin) (Image, error) {
+func (in *installer) build(ctx context.Context, name string, b Builtin) (Image, error) {
 	if _, err := os.Stat(b.Program); errors.Is(err, fs.ErrNotExist) {
 		return Image{}, fmt.Errorf(
 			"the image is made from the program %s, which is missing on this node: install it, as `make install` does", b.Program)
@@ -116,7 +115,7 @@ func (s *Store) build(ctx context.Context, name string, b Builtin) (Image, error
 		return Image{}, err
 	}
 	config, err := json.Marshal(map[string]any{
-		"os": s.cfg.OS, "architecture": s.cfg.Arch,
+		"os": in.cfg.OS, "architecture": in.cfg.Arch,
 		"config": map[string]any{"Entrypoint": []string{b.Entrypoint}, "User": b.User},
 		"rootfs": map[string]any{"type": "layers", "diff_ids": []string{layer.Digest}},
 	})
@@ -130,39 +129,16 @@ func (s *Store) build(ctx context.Context, name string, b Builtin) (Image, error
 	if err != nil {
 		return Image{}, err
 	}
-	documents, err := newBundle(doc, config, s.cfg.OS, s.cfg.Arch)
+	documents, err := newBundle(doc, config, in.cfg.OS, in.cfg.Arch)
 	if err != nil {
 		return Image{}, err
 	}
-	return s.add(ctx, b, documents, naming{tags: []string{name}, stamp: stamp})
+	return in.add(ctx, b, documents, naming{tags: []string{name}, stamp: stamp})
 }
 
 // builtin returns the built-in image that ref names, if any.
-func (s *Store) builtin(ref string) (Builtin, bool) {
+func (c *Config) builtin(ref string) (Builtin, bool) {
 	name, err := ParseReference(ref)
-	b, ok := s.cfg.Builtin[name.tagged()]
+	b, ok := c.Builtin[name.tagged()]
 	return b, ok && err == nil
-}
-
-// RemoveOldBuiltins removes the versions of built-in images that were replaced, except those for which inUse is true and
-// those that were looked up within minAge, since a container may be about to start from them.
-func (s *Store) RemoveOldBuiltins(ctx context.Context, minAge time.Duration, inUse func(Image) bool) error {
-	var old []lastUse
-	s.mu.Lock()
-	for id, r := range s.images {
-		if r.Stamp != "" && len(r.Tags)+len(r.Digests) == 0 && time.Since(s.used[id]) >= minAge {
-			old = append(old, lastUse{id, s.used[id]})
-		}
-	}
-	images := s.images
-	s.mu.Unlock()
-	for _, u := range old {
-		if inUse(s.image(images[u.id])) {
-			continue
-		}
-		if err := s.drop(ctx, u, minAge, &Collected{}); err != nil {
-			return err
-		}
-	}
-	return s.flush()
 }

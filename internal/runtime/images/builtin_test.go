@@ -14,7 +14,9 @@ import (
 // withBuiltin adds a built-in image to the store, with a name at the bench's registry. Its files do not exist yet.
 func (b *bench) withBuiltin(t *testing.T) (name, program, bundle string) {
 	dir := t.TempDir()
-	name, program, bundle = b.host+"/own:node", filepath.Join(dir, "program"), filepath.Join(dir, "bundle")
+	name = b.host + "/own:node"
+	program = filepath.Join(dir, "program")
+	bundle = filepath.Join(dir, "bundle")
 	b.cfg.Builtin = map[string]Builtin{
 		name: {Program: program, Entrypoint: "/own", User: "7", CABundles: []string{filepath.Join(dir, "other"), bundle}},
 	}

@@ -52,7 +52,7 @@ func TestCollect(t *testing.T) {
 	b.collect(t, Collection{Enough: func() bool { return len(b.List()) == 4 }}, ids[1])
 	startsMeanwhile := func(i Image) bool { b.Lookup(b.host + "/d:1"); return i.ID == ids[2] }
 	b.collect(t, Collection{Enough: never, InUse: startsMeanwhile}, ids[0])
-	if n := len(must(os.ReadDir(b.path("layers")))(t)); n != 4 {
+	if n := len(must(os.ReadDir(b.disk.path("layers")))(t)); n != 4 {
 		t.Errorf("%d layers are left, want 2 shared ones and those of c and d", n)
 	}
 	if u := must(b.Usage())(t); u.Images == 0 || u.Total == 0 || u.Free > u.Total {
@@ -75,7 +75,7 @@ func TestLastUseSurvivesRestartsWithoutWrites(t *testing.T) {
 	b := newBench(t)
 	ids := b.pullSome(t, "running:1", "old:1", "recent:1", "future:1")
 	for i, hours := range []time.Duration{-100, -100, -10, 1000} {
-		b.used[ids[i]] = time.Now().Add(hours * time.Hour)
+		b.catalog.used[ids[i]] = time.Now().Add(hours * time.Hour)
 	}
 	b.collect(t, Collection{InUse: is(ids[0])})
 	before := b.changeTimes(t)
@@ -99,8 +99,8 @@ func TestFullAndReadOnlyDisk(t *testing.T) {
 	b.open(t)
 	ids := b.pullSome(t, "a:1", "b:1", "c:1")
 	must(0, b.Close())(t)
-	must(0, os.Remove(b.path("tmp")))(t) // as the former version left a full disk
-	must(0, os.Remove(b.path(indexCopy)))(t)
+	must(0, os.Remove(b.disk.path("tmp")))(t) // Open cannot create it on this disk
+	must(0, os.Remove(b.disk.path(indexCopy)))(t)
 
 	must(0, unix.Mount("", b.dir, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))(t)
 	b.open(t)
@@ -114,7 +114,7 @@ func TestFullAndReadOnlyDisk(t *testing.T) {
 	fill := func() {
 		for range 300 {
 			files++
-			os.WriteFile(b.path(fmt.Sprint("filler", files)), make([]byte, 64<<10), 0o600) // fails once the disk is full
+			os.WriteFile(b.disk.path(fmt.Sprint("filler", files)), make([]byte, 64<<10), 0o600) // fails once the disk is full
 		}
 	}
 	fill()
@@ -130,7 +130,7 @@ func TestFullAndReadOnlyDisk(t *testing.T) {
 	if l := b.List(); len(l) != 1 || l[0].ID != ids[2] {
 		t.Errorf("left: %+v", l)
 	}
-	for _, path := range must(filepath.Glob(b.path("filler*")))(t) {
+	for _, path := range must(filepath.Glob(b.disk.path("filler*")))(t) {
 		must(0, os.Remove(path))(t)
 	}
 	b.pullSome(t, "a:1")
@@ -141,8 +141,9 @@ func TestIndexIsRebuilt(t *testing.T) {
 	id := b.pullSome(t, "a:1")[0]
 	for _, damage := range []string{"", `{"for`, "null", `{"format":1,"images":{"../x":{"id":"../x"}}}`} {
 		for _, file := range []string{indexCopy, indexFile} {
-			if put(t, b.path(file), damage); damage == "" {
-				must(0, os.Remove(b.path(file)))(t)
+			put(t, b.disk.path(file), damage)
+			if damage == "" {
+				must(0, os.Remove(b.disk.path(file)))(t)
 			}
 			b.reopen(t)
 			if img, _ := b.Lookup(b.host + "/a:1"); img.ID != id {
@@ -150,8 +151,8 @@ func TestIndexIsRebuilt(t *testing.T) {
 			}
 		}
 	}
-	put(t, b.path(indexFile), "")
-	put(t, b.path(indexCopy), "")
+	put(t, b.disk.path(indexFile), "")
+	put(t, b.disk.path(indexCopy), "")
 	b.reopen(t)
 	b.collect(t, Collection{Enough: never, InUse: is(id)})
 	if l := b.List(); len(l) != 1 || l[0].ID != id || !exists(l[0].Layers[0]) {

@@ -53,7 +53,8 @@ func ParseLogins(dockerConfig []byte, secret string) ([]Auth, error) {
 		if err != nil {
 			failed = fmt.Errorf("parse Docker configuration: %s: %w", key, err)
 		} else if key != "" && !auth.anonymous() {
-			auth.For, auth.Secret = key, secret
+			auth.For = key
+			auth.Secret = secret
 			out = append(out, auth)
 		}
 	}
@@ -73,7 +74,8 @@ func (l login) auth() (Auth, error) {
 	if !ok {
 		return a, fmt.Errorf("auth is not user:password")
 	}
-	a.Username, a.Password = user, password
+	a.Username = user
+	a.Password = password
 	return a, nil
 }
 
@@ -108,7 +110,8 @@ func matches(key string, name Reference) bool {
 }
 
 func usualHost(host string) string {
-	if host = strings.ToLower(host); host == "index.docker.io" || host == dockerHubHost {
+	host = strings.ToLower(host)
+	if host == "index.docker.io" || host == dockerHubHost {
 		return dockerHub
 	}
 	return host
@@ -124,7 +127,8 @@ func hostMatches(pattern, host string) bool {
 	if patternPort != hostPort {
 		return false
 	}
-	a, b := strings.Split(pattern, "."), strings.Split(host, ".")
+	a := strings.Split(pattern, ".")
+	b := strings.Split(host, ".")
 	if len(a) != len(b) {
 		return false
 	}

@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-
-	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // Annotations of an image in an OCI layout.
@@ -21,26 +19,9 @@ const (
 	annotationDigest = "dev.wherry.image.digest"
 )
 
-// Export writes the named images as a tar archive that is an OCI layout and that docker load can read. Layers are
-// uncompressed. An image given by name is exported with that name only, an image given by ID with all its tags.
-func (s *Store) Export(ctx context.Context, w io.Writer, refs ...string) error {
-	e := exporter{s: s, tw: tar.NewWriter(w), done: map[string]bool{}, entries: map[string]int{}}
-	for _, ref := range refs {
-		r, release := s.holdImage(ref)
-		if r == nil {
-			return apierr.New(apierr.ErrNotFound, "image %s is not on this node", ref)
-		}
-		err := e.image(ctx, r, ref)
-		if release(); err != nil {
-			return fmt.Errorf("export image %s: %w", ref, err)
-		}
-	}
-	return e.close()
-}
-
 // exporter writes one archive.
 type exporter struct {
-	s       *Store
+	disk    *disk
 	tw      *tar.Writer
 	index   ociIndex
 	docker  []dockerEntry
@@ -48,8 +29,17 @@ type exporter struct {
 	done    map[string]bool // blobs
 }
 
+func newExporter(d *disk, w io.Writer) *exporter {
+	return &exporter{
+		disk:    d,
+		tw:      tar.NewWriter(w),
+		entries: map[string]int{},
+		done:    map[string]bool{},
+	}
+}
+
 func (e *exporter) image(ctx context.Context, r *record, ref string) error {
-	config, err := e.s.readDocument(r.ID)
+	config, err := e.disk.readDocument(r.ID)
 	if err != nil {
 		return err
 	}
@@ -109,7 +99,7 @@ func (e *exporter) name(r *record, names []string, d descriptor, entry dockerEnt
 
 // layer writes a layer's tar and returns its size.
 func (e *exporter) layer(ctx context.Context, l layer) (int64, error) {
-	size, err := e.s.tarSize(ctx, l)
+	size, err := e.disk.tarSize(ctx, l)
 	if err != nil || e.done[l.Diff] {
 		return size, err
 	}
@@ -117,7 +107,7 @@ func (e *exporter) layer(ctx context.Context, l layer) (int64, error) {
 	if err := e.tw.WriteHeader(&tar.Header{Name: blobFile(l.Diff), Mode: 0o644, Size: size}); err != nil {
 		return 0, err
 	}
-	return size, e.s.writeTar(ctx, e.tw, l)
+	return size, e.disk.writeTar(ctx, e.tw, l)
 }
 
 // blobFile returns the name of a blob in an OCI layout.
@@ -144,7 +134,8 @@ func (e *exporter) write(name string, data []byte) error {
 
 // close writes the indexes and completes the archive.
 func (e *exporter) close() error {
-	e.index.SchemaVersion, e.index.MediaType = 2, typeIndex
+	e.index.SchemaVersion = 2
+	e.index.MediaType = typeIndex
 	index, err := json.Marshal(e.index)
 	if err != nil {
 		return err

@@ -82,7 +82,8 @@ func newRefusal(resp *http.Response, what, login string) *refusal {
 }
 
 func (e *refusal) Error() string {
-	who, remedy := "without a login", "see the registry's log"
+	who := "without a login"
+	remedy := "see the registry's log"
 	if e.login != "" {
 		who = "to " + e.login
 	}

@@ -9,7 +9,9 @@
 package images
 
 import (
+	"cmp"
 	"errors"
+	"runtime"
 	"slices"
 	"time"
 )
@@ -32,6 +34,20 @@ type Config struct {
 	Parallel   int                 // layers unpacked at once, and fetched at once for each image; default 4
 	Stall      time.Duration       // a transfer that receives next to nothing for this long is broken off; default 1 minute
 }
+
+func (c *Config) setDefaults() {
+	c.OS = cmp.Or(c.OS, "linux")
+	c.Arch = cmp.Or(c.Arch, runtime.GOARCH)
+	if c.Parallel <= 0 {
+		c.Parallel = 4
+	}
+	if c.Stall <= 0 {
+		c.Stall = time.Minute
+	}
+}
+
+// platform returns the platform of the store's images.
+func (c *Config) platform() platform { return platform{OS: c.OS, Architecture: c.Arch} }
 
 // Registry configures the access to one registry.
 type Registry struct {
@@ -122,4 +138,10 @@ type Usage struct {
 	Images                int64 // bytes of all blobs and layers kept
 	Free, Total           uint64
 	FreeInodes, AllInodes uint64
+}
+
+// Offered describes an image to the control plane, which decides who may fetch it.
+type Offered struct {
+	ID     string
+	Logins []string // hashes of the logins that give access; none if the image needs no login
 }

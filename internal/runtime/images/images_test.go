@@ -107,7 +107,8 @@ func TestPull(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	id, digest := must(pushed.ID())(t), must(pushed.Digest())(t)
+	id := must(pushed.ID())(t)
+	digest := must(pushed.Digest())(t)
 	if img.ID != id || !slices.Equal(img.RepoTags, []string{name}) || img.PinnedName() != b.host+"/team/app@"+digest {
 		t.Errorf("got %+v", img)
 	}
@@ -180,16 +181,19 @@ func TestPullErrors(t *testing.T) {
 		!strings.Contains(err.Error(), "app:none") {
 		t.Errorf("missing tag: %v", err)
 	}
-	if _, err = b.Pull(t.Context(), b.host+"/nothing/here"); !errors.Is(err, apierr.ErrNotFound) ||
+	_, err = b.Pull(t.Context(), b.host+"/nothing/here")
+	if !errors.Is(err, apierr.ErrNotFound) ||
 		!strings.Contains(err.Error(), "NAME_UNKNOWN") {
 		t.Errorf("missing repository: %v", err)
 	}
-	if _, err = b.Pull(t.Context(), "Not:A:Name"); !errors.Is(err, ErrInvalidName) {
+	_, err = b.Pull(t.Context(), "Not:A:Name")
+	if !errors.Is(err, ErrInvalidName) {
 		t.Errorf("bad name: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if _, err = b.Pull(ctx, "127.0.0.1:1/app"); !errors.Is(err, apierr.ErrUnavailable) ||
+	_, err = b.Pull(ctx, "127.0.0.1:1/app")
+	if !errors.Is(err, apierr.ErrUnavailable) ||
 		!strings.Contains(err.Error(), "connection refused") {
 		t.Errorf("pull from an unreachable registry: %v", err)
 	}
@@ -214,9 +218,9 @@ func TestLogin(t *testing.T) {
 
 func TestSlowRegistryHoldsUpNoOtherImage(t *testing.T) {
 	b := newBench(t)
-	b.Store.cfg.Stall = time.Hour
+	b.cfg.Stall = time.Hour
 	var layers []testimage.Layer
-	for i := range b.Store.cfg.Parallel {
+	for i := range b.cfg.Parallel {
 		layers = append(layers, testimage.Layer{{Name: "file", Body: []byte{byte(i)}}})
 	}
 	slow := must(b.push(t, "slow:1", testimage.Spec{Layers: layers}).LayerDigests())(t)
@@ -262,7 +266,7 @@ func TestConcurrentPullsShareWork(t *testing.T) {
 			t.Errorf("layer transferred %d times: %v", len(gets), gets)
 		}
 	}
-	if n := len(must(os.ReadDir(b.path("layers")))(t)); n != 2 {
+	if n := len(must(os.ReadDir(b.disk.path("layers")))(t)); n != 2 {
 		t.Errorf("%d layers unpacked, want the 2 that the images share", n)
 	}
 	if n := len(b.List()); n != 2 {
@@ -354,14 +358,14 @@ func TestCallersShareOnePull(t *testing.T) {
 	gaveUp := make(chan error, 1)
 	go func() { _, err := b.Pull(ctx, b.host+"/app:1"); gaveUp <- err }()
 	testkit.Eventually(t, time.Minute, func() error {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		for _, f := range b.flights {
-			if len(b.flights) == 1 && f.waiters == 9 && asked.Load() > 0 {
+		b.puller.flights.mu.Lock()
+		defer b.puller.flights.mu.Unlock()
+		for _, f := range b.puller.flights.byKey {
+			if len(b.puller.flights.byKey) == 1 && f.waiters == 9 && asked.Load() > 0 {
 				return nil
 			}
 		}
-		return fmt.Errorf("%d pulls, asked %d times", len(b.flights), asked.Load())
+		return fmt.Errorf("%d pulls, asked %d times", len(b.puller.flights.byKey), asked.Load())
 	})
 	cancel()
 	if err := <-gaveUp; !errors.Is(err, context.Canceled) { // before the pull has finished

@@ -2,17 +2,10 @@ package images
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"os"
-	"reflect"
 	"slices"
 	"time"
-
-	"golang.org/x/sys/unix"
-
-	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 const (
@@ -24,8 +17,8 @@ const (
 // index is the contents of the index file, which lists the images. An image exists as soon as the
 // index contains it.
 type index struct {
-	Format int                `json:"format"`
-	Images map[string]*record `json:"images"`
+	Format int     `json:"format"`
+	Images records `json:"images"`
 }
 
 // record is one image in the index.
@@ -68,108 +61,57 @@ func (r *record) called(name Reference) bool {
 // documents returns the digests of the config, manifests and indexes of r.
 func (r *record) documents() []string { return append([]string{r.ID, r.Manifest}, r.Documents...) }
 
+// chains returns the chain IDs of the layers of r, bottom first.
+func (r *record) chains() []string {
+	chains := make([]string, len(r.Layers))
+	for i, l := range r.Layers {
+		chains[i] = l.Chain
+	}
+	return chains
+}
+
 // without returns a copy of r without a complete name.
 func (r *record) without(name string) *record {
-	c, gone := *r, []string{name}
-	c.Tags, c.Digests, c.Imported = without(r.Tags, gone), without(r.Digests, gone), without(r.Imported, gone)
+	gone := []string{name}
+	c := *r
+	c.Tags = without(r.Tags, gone)
+	c.Digests = without(r.Digests, gone)
+	c.Imported = without(r.Imported, gone)
 	return &c
+}
+
+// named reports whether r has a tag or the name of an import.
+func (r *record) named() bool { return len(r.Tags) > 0 || len(r.Imported) > 0 }
+
+// records are images by ID. Once the catalog has published them, neither the map nor a record changes.
+type records map[string]*record
+
+// find returns the record that ref refers to, or nil. ref is a name, a name with digest, or an ID.
+func (all records) find(ref string) *record {
+	if r, ok := all[ref]; ok {
+		return r
+	}
+	name, err := ParseReference(ref)
+	if err != nil {
+		return nil
+	}
+	return all.findFunc(func(r *record) bool { return r.called(name) })
+}
+
+// findFunc returns a record for which match is true, or nil.
+func (all records) findFunc(match func(*record) bool) *record {
+	for _, r := range all {
+		if match(r) {
+			return r
+		}
+	}
+	return nil
 }
 
 // errNewer is wrapped by the error about a file of a newer version.
 var errNewer = fmt.Errorf("this version supports only format %d", indexFormat)
 
-// load reads the index, else its copy, and else finds the images without their names. It drops images whose config or
-// layers are missing.
-func (s *Store) load() error {
-	images, err := readIndex(s.path(indexFile))
-	if errors.Is(err, errNewer) {
-		return err
-	}
-	copied, copyErr := readIndex(s.path(indexCopy))
-	s.unsaved = err != nil || !reflect.DeepEqual(images, copied)
-	if err != nil {
-		if images = copied; copyErr != nil {
-			images = s.scan()
-		}
-	}
-	now := time.Now()
-	for id, r := range images {
-		config, err := os.Stat(s.blobPath(id))
-		if err != nil || slices.ContainsFunc(r.Layers, func(l layer) bool { return !exists(s.layerDir(l.Chain)) }) {
-			delete(images, id)
-			s.unsaved = true
-			continue
-		}
-		s.used[id], s.busy[id] = now, config.ModTime().Equal(stillUsed)
-		if !s.busy[id] && config.ModTime().Before(now) {
-			s.used[id] = config.ModTime()
-		}
-	}
-	s.images = images
-	return nil
-}
-
-func exists(path string) bool { _, err := os.Lstat(path); return err == nil }
-
-// scan returns the images whose manifest, config and layers are on disk. They have no names, but their layers stay for the
-// containers that run from them, and for the next pull.
-func (s *Store) scan() map[string]*record {
-	images := map[string]*record{}
-	entries, _ := os.ReadDir(s.path("blobs")) // unreadable blobs belong to no image
-	for _, e := range entries {
-		b, err := s.readBundle("sha256:" + e.Name())
-		if err != nil {
-			continue // not a manifest
-		}
-		var layers []layer
-		for _, chain := range b.chains() {
-			if l, err := s.readLayer(chain); err == nil && l != nil {
-				layers = append(layers, *l)
-			}
-		}
-		if r := b.record(layers); len(layers) == len(b.manifest.Layers) {
-			r.Logins = []string{"unknown"} // until a registry has given the image again
-			images[r.ID] = r
-		}
-	}
-	return images
-}
-
-// readBundle returns the stored documents of the image with a manifest.
-func (s *Store) readBundle(digest string) (*bundle, error) {
-	raw, err := s.readDocument(digest)
-	if err != nil {
-		return nil, err
-	}
-	var m manifest
-	if err := json.Unmarshal(raw, &m); err != nil {
-		return nil, fmt.Errorf("parse manifest: %w", err)
-	}
-	config, err := s.readDocument(m.Config.Digest)
-	if err != nil {
-		return nil, err
-	}
-	return newBundle(raw, config, s.cfg.OS, "")
-}
-
-// readDocument returns a stored manifest, index or config, after verifying it.
-func (s *Store) readDocument(digest string) ([]byte, error) {
-	if !validDigest(digest) {
-		return nil, fmt.Errorf("%q is not a sha256 digest", digest)
-	}
-	f, err := os.Open(s.blobPath(digest))
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	raw, err := io.ReadAll(io.LimitReader(f, maxDocument))
-	if err == nil && digestOf(raw) != digest {
-		return nil, fmt.Errorf("%s: %w", f.Name(), errDamaged)
-	}
-	return raw, err
-}
-
-func readIndex(path string) (map[string]*record, error) {
+func readIndex(path string) (records, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -192,41 +134,38 @@ func readIndex(path string) (map[string]*record, error) {
 	return x.Images, nil
 }
 
-// writeIndex writes the index and its copy. The caller holds commits.
-func (s *Store) writeIndex(images map[string]*record) error {
-	data, err := json.Marshal(index{Format: indexFormat, Images: images})
-	for _, name := range []string{indexCopy, indexFile} {
-		if err == nil {
-			err = atomicfile.Write(s.path(name), data, 0o600)
+// scan returns the images whose manifest, config and layers are on disk. They have no names, but their layers stay for the
+// containers that run from them, and for the next pull.
+func (d *disk) scan() records {
+	images := records{}
+	entries, _ := os.ReadDir(d.path("blobs")) // unreadable blobs belong to no image
+	for _, e := range entries {
+		b, err := d.readBundle("sha256:" + e.Name())
+		if err != nil {
+			continue // not a manifest
+		}
+		var layers []layer
+		for _, chain := range b.chains() {
+			if l, err := d.readLayer(chain); err == nil && l != nil {
+				layers = append(layers, *l)
+			}
+		}
+		if r := b.record(layers); len(layers) == len(b.manifest.Layers) {
+			r.Logins = []string{"unknown"} // until a registry has given the image again
+			images[r.ID] = r
 		}
 	}
-	if s.unsaved = err != nil; err != nil {
-		return fmt.Errorf("write image index: %w", err)
-	}
-	return nil
+	return images
 }
 
-// flush writes the index if it is outdated. If the disk takes no writes, that is left to the next call.
-func (s *Store) flush() error {
-	s.commits.Lock()
-	defer s.commits.Unlock()
-	if !s.unsaved {
-		return nil
-	}
-	if err := s.writeIndex(s.images); !unwritable(err) { // images changes only under commits
-		return err
-	}
-	return nil
+func union(a, b []string) []string {
+	out := slices.Concat(a, b)
+	slices.Sort(out)
+	return slices.Compact(out)
 }
 
-// syncTree makes all files below dir durable by syncing the whole file system.
-func syncTree(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	if err = unix.Syncfs(int(d.Fd())); err != nil {
-		err = fmt.Errorf("sync file system of %s: %w", dir, err)
-	}
-	return errors.Join(err, d.Close())
+func without(a, drop []string) []string {
+	return slices.DeleteFunc(slices.Clone(a), func(s string) bool { return slices.Contains(drop, s) })
 }
+
+func containsAll(list, wanted []string) bool { return len(without(wanted, list)) == 0 }

@@ -33,13 +33,13 @@ const layerFile = "layer.json"
 const replacedSuffix = ".replaced-"
 
 // replacedDir returns the path, without its extension, of the directories of a layer that were replaced during this boot.
-func (s *Store) replacedDir(chain string) string {
-	return s.layerDir(chain) + replacedSuffix + s.cfg.BootID
+func (d *disk) replacedDir(chain string) string {
+	return d.layerDir(chain) + replacedSuffix + d.cfg.BootID
 }
 
 // readLayer returns the unpacked layer with a chain ID, or nil if its description is missing or damaged.
-func (s *Store) readLayer(chain string) (*layer, error) {
-	path := filepath.Join(s.layerDir(chain), layerFile)
+func (d *disk) readLayer(chain string) (*layer, error) {
+	path := filepath.Join(d.layerDir(chain), layerFile)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -61,7 +61,7 @@ func (s *Store) readLayer(chain string) (*layer, error) {
 }
 
 // publishLayer renames the unpacked layer in tmp to its final name, after all of it is on disk.
-func (s *Store) publishLayer(tmp string, l layer) error {
+func (d *disk) publishLayer(tmp string, l layer) error {
 	data, err := json.Marshal(l)
 	if err != nil {
 		return err
@@ -76,14 +76,14 @@ func (s *Store) publishLayer(tmp string, l layer) error {
 		return err
 	}
 	// Containers may still run from a damaged layer.
-	aside := fmt.Sprint(s.replacedDir(l.Chain), ".", time.Now().UnixNano())
-	if err := os.Rename(s.layerDir(l.Chain), aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	aside := fmt.Sprint(d.replacedDir(l.Chain), ".", time.Now().UnixNano())
+	if err := os.Rename(d.layerDir(l.Chain), aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := os.Rename(tmp, s.layerDir(l.Chain)); err != nil {
+	if err := os.Rename(tmp, d.layerDir(l.Chain)); err != nil {
 		return err
 	}
-	return atomicfile.Sync(s.path("layers"))
+	return atomicfile.Sync(d.path("layers"))
 }
 
 // unpackFile unpacks the blob at path; see unpack.

@@ -101,11 +101,11 @@ type bundle struct {
 
 // assemble returns this platform's image from a manifest or an index. get returns the documents that these refer to,
 // which assemble verifies.
-func (s *Store) assemble(ctx context.Context, raw []byte, get func(context.Context, descriptor) ([]byte, error)) (*bundle, error) {
+func (p platform) assemble(ctx context.Context, raw []byte, get func(context.Context, descriptor) ([]byte, error)) (*bundle, error) {
 	var indexes [][]byte
-	arch := s.cfg.Arch
+	arch := p.Architecture
 	for {
-		next, isIndex, err := s.follow(raw)
+		next, isIndex, err := p.follow(raw)
 		if err != nil {
 			return nil, err
 		}
@@ -117,7 +117,7 @@ func (s *Store) assemble(ctx context.Context, raw []byte, get func(context.Conte
 			return nil, fmt.Errorf("%w: wanted %s, got %s", errDamaged, next.Digest, got)
 		}
 		if !isIndex {
-			b, err := newBundle(raw, doc, s.cfg.OS, arch)
+			b, err := newBundle(raw, doc, p.OS, arch)
 			if err != nil {
 				return nil, err
 			}
@@ -127,26 +127,29 @@ func (s *Store) assemble(ctx context.Context, raw []byte, get func(context.Conte
 		if next.Platform != nil && next.Platform.Architecture != "" {
 			arch = "" // the index knows better: cross-built images often have the builder's architecture in their config
 		}
-		if indexes, raw = append(indexes, raw), doc; len(indexes) > maxIndexes {
+		indexes = append(indexes, raw)
+		raw = doc
+		if len(indexes) > maxIndexes {
 			return nil, errors.New("indexes are nested too deep")
 		}
 	}
 }
 
 // follow returns this platform's entry of an index, or the config of a manifest.
-func (s *Store) follow(raw []byte) (next descriptor, isIndex bool, err error) {
+func (p platform) follow(raw []byte) (next descriptor, isIndex bool, err error) {
 	var m manifest
 	if err := json.Unmarshal(raw, &m); err != nil {
 		return next, false, fmt.Errorf("parse manifest: %w", err)
 	}
-	next, isIndex = m.Config, len(m.Manifests) > 0
+	next = m.Config
+	isIndex = len(m.Manifests) > 0
 	switch {
 	case m.SchemaVersion == 1:
 		err = errors.New("image has Docker's obsolete format (schema 1): push it again with a current tool")
 	case isIndex && (len(m.Layers) > 0 || m.Config.Digest != ""):
 		err = errors.New("the document is both an index and a manifest")
 	case isIndex:
-		next, err = choose(m.Manifests, s.cfg.OS, s.cfg.Arch)
+		next, err = choose(m.Manifests, p.OS, p.Architecture)
 	case next.MediaType == "":
 		next.MediaType = typeConfig
 	case !next.isConfig():
@@ -165,9 +168,7 @@ func newBundle(manifestRaw, configRaw []byte, wantOS, wantArch string) (*bundle,
 	if err := json.Unmarshal(manifestRaw, &b.manifest); err != nil {
 		return nil, fmt.Errorf("parse manifest: %w", err)
 	}
-	if b.mediaType = b.manifest.MediaType; b.mediaType == "" {
-		b.mediaType = typeManifest
-	}
+	b.mediaType = cmp.Or(b.manifest.MediaType, typeManifest)
 	if got := digestOf(configRaw); got != b.manifest.Config.Digest {
 		return nil, fmt.Errorf("config has digest %s, but the manifest names %s", got, b.manifest.Config.Digest)
 	}
@@ -186,7 +187,8 @@ func (b *bundle) check(wantOS, wantArch string) error {
 	if on.rank(wantOS, wantArch) == unfit {
 		return wrongPlatform(c.OS+"/"+c.Architecture, wantOS, cmp.Or(wantArch, runtime.GOARCH))
 	}
-	layers, diffs := b.manifest.Layers, c.RootFS.DiffIDs
+	layers := b.manifest.Layers
+	diffs := c.RootFS.DiffIDs
 	switch {
 	case len(layers) == 0:
 		return errors.New("image has no layers; is it an artifact of another kind?")

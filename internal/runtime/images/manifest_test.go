@@ -7,14 +7,15 @@ import (
 
 func TestBundlesThatCannotBe(t *testing.T) {
 	digest := "sha256:" + strings.Repeat("ab", 32)
-	one := func() *bundle {
+	valid := func() *bundle {
 		b := &bundle{}
 		b.manifest.Layers = []descriptor{{Digest: digest, Size: 1}}
 		b.config.RootFS.DiffIDs = []string{digest}
-		b.config.OS, b.config.Architecture = "linux", "amd64"
+		b.config.OS = "linux"
+		b.config.Architecture = "amd64"
 		return b
 	}
-	if err := one().check("linux", "amd64"); err != nil {
+	if err := valid().check("linux", "amd64"); err != nil {
 		t.Fatal(err)
 	}
 	for want, change := range map[string]func(*bundle){
@@ -33,7 +34,7 @@ func TestBundlesThatCannotBe(t *testing.T) {
 		"or diff ID":          func(b *bundle) { b.config.RootFS.DiffIDs[0] = "sha512:00" },
 		"size -1":             func(b *bundle) { b.manifest.Layers[0].Size = -1 },
 	} {
-		b := one()
+		b := valid()
 		change(b)
 		if err := b.check("linux", "amd64"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v", want, err)

@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -33,16 +34,17 @@ const (
 	maxRatio, ratioSlack = 16, 16 << 20
 )
 
-// SetPeers lets the store fetch layers from other nodes.
-func (s *Store) SetPeers(p Peers) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.peers = p
+// peerClient fetches images from other nodes.
+type peerClient struct {
+	cfg   *Config
+	disk  *disk
+	peers atomic.Pointer[Peers] // nil until Store.SetPeers
 }
 
 // swarm is the set of nodes that have one image. It asks for them when it first needs a blob.
 type swarm struct {
-	s         *Store
+	cfg       *Config
+	disk      *disk
 	peers     Peers
 	reference string
 	logins    []string
@@ -54,20 +56,25 @@ type swarm struct {
 	err      error    // why there are no nodes
 }
 
-func (s *Store) swarm(reference string, auths []Auth) *swarm {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return &swarm{
-		s: s, peers: s.peers, reference: reference, logins: proofs(slices.Concat(auths, s.cfg.Logins)...),
-		asked: s.peers == nil, err: errors.New("no connected node has the image"),
+func (c *peerClient) swarm(reference string, auths []Auth) *swarm {
+	w := &swarm{
+		cfg:       c.cfg,
+		disk:      c.disk,
+		reference: reference,
+		logins:    proofs(slices.Concat(auths, c.cfg.Logins)...),
+		err:       errors.New("no connected node has the image"),
 	}
+	if peers := c.peers.Load(); peers != nil {
+		w.peers = *peers
+	}
+	return w
 }
 
 // find returns the nodes that are worth asking.
 func (w *swarm) find(ctx context.Context) ([]string, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.asked {
+	if !w.asked && w.peers != nil {
 		w.asked = true
 		found, err := w.peers.Find(ctx, w.reference, w.logins)
 		if err != nil {
@@ -75,7 +82,8 @@ func (w *swarm) find(ctx context.Context) ([]string, error) {
 		}
 		for node, logins := range found { // in random order, which spreads the load
 			if len(w.nodes) < maxPeers {
-				w.nodes, w.required = append(w.nodes, node), union(w.required, logins)
+				w.nodes = append(w.nodes, node)
+				w.required = union(w.required, logins)
 			}
 		}
 	}
@@ -94,12 +102,15 @@ func (w *swarm) fetch(ctx context.Context, digest string, limit int64, open func
 		if openErr != nil {
 			return openErr
 		}
-		if err = w.fetchFrom(ctx, out, node, digest, limit); err == nil || ctx.Err() != nil {
+		err = w.fetchFrom(ctx, out, node, digest, limit)
+		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		if err = fmt.Errorf("fetch from node %s: %w", node, err); !errors.Is(err, apierr.ErrNotFound) {
+		err = fmt.Errorf("fetch from node %s: %w", node, err)
+		if !errors.Is(err, apierr.ErrNotFound) {
 			w.mu.Lock()
-			w.nodes, w.err = without(w.nodes, []string{node}), err
+			w.nodes = without(w.nodes, []string{node})
+			w.err = err
 			w.mu.Unlock()
 		}
 	}
@@ -109,13 +120,15 @@ func (w *swarm) fetch(ctx context.Context, digest string, limit int64, open func
 func (w *swarm) fetchFrom(ctx context.Context, out io.Writer, node, digest string, limit int64) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	window := w.s.cfg.Stall
+	window := w.cfg.Stall
 	slow := time.AfterFunc(window, func() { cancel(fmt.Errorf("less than %d MiB in %v", peerProgress>>20, window)) })
 	defer slow.Stop()
-	h, got := sha256.New(), int64(0)
+	h := sha256.New()
+	got := int64(0)
 	err := w.peers.Fetch(ctx, writerFunc(func(p []byte) (int, error) {
 		before := got
-		if got += int64(len(p)); got > limit {
+		got += int64(len(p))
+		if got > limit {
 			return 0, fmt.Errorf("%s is larger than the %d bytes that it may take on this node's disk", digest, limit)
 		}
 		if got/peerProgress > before/peerProgress {
@@ -132,7 +145,7 @@ func (w *swarm) fetchFrom(ctx context.Context, out io.Writer, node, digest strin
 
 // document returns a verified index, manifest or config, from this node if possible.
 func (w *swarm) document(ctx context.Context, digest string) ([]byte, error) {
-	if raw, err := w.s.readDocument(digest); err == nil {
+	if raw, err := w.disk.readDocument(digest); err == nil {
 		return raw, nil
 	}
 	var raw bytes.Buffer
@@ -143,7 +156,7 @@ func (w *swarm) document(ctx context.Context, digest string) ([]byte, error) {
 // layer writes the verified tar of a layer to path.
 func (w *swarm) layer(ctx context.Context, l layer, path string) (err error) {
 	var f *os.File
-	u, err := w.s.Usage()
+	u, err := w.disk.usage()
 	if err != nil {
 		return err
 	}
@@ -152,7 +165,7 @@ func (w *swarm) layer(ctx context.Context, l layer, path string) (err error) {
 	if l.Blob != l.Diff {
 		limit = min(limit, room)*maxRatio + ratioSlack
 		if imported := validDigest(w.reference); imported { // it has no other source
-			limit = max(limit, room/int64(w.s.cfg.Parallel))
+			limit = max(limit, room/int64(w.cfg.Parallel))
 		}
 	}
 	err = w.fetch(ctx, l.Diff, min(limit, room), func() (_ io.Writer, err error) {
@@ -163,77 +176,20 @@ func (w *swarm) layer(ctx context.Context, l layer, path string) (err error) {
 		return f, err
 	})
 	if f != nil {
-		if err = errors.Join(err, f.Close()); err != nil {
+		err = errors.Join(err, f.Close())
+		if err != nil {
 			err = errors.Join(err, os.Remove(path))
 		}
 	}
 	return err
 }
 
-// bundleFrom returns the documents of the image whose manifest or index has a digest.
-func (s *Store) bundleFrom(ctx context.Context, w *swarm, digest string) (*bundle, error) {
+// bundle returns the documents of the image whose manifest or index has a digest.
+func (w *swarm) bundle(ctx context.Context, digest string) (*bundle, error) {
 	raw, err := w.document(ctx, digest)
 	if err != nil {
 		return nil, err
 	}
-	return s.assemble(ctx, raw, func(ctx context.Context, d descriptor) ([]byte, error) { return w.document(ctx, d.Digest) })
-}
-
-// pullFromPeers gets an image that is named by digest from other nodes alone, and reports whether it succeeded.
-func (s *Store) pullFromPeers(ctx context.Context, name Reference, auths []Auth) (Image, bool) {
-	if _, present := s.Offer(name.String()); name.Digest == "" || present {
-		return Image{}, false
-	}
-	w := s.swarm(name.String(), auths)
-	if nodes, _ := w.find(ctx); len(nodes) == 0 { // even if all blobs are here: they may belong to a private image
-		return Image{}, false
-	}
-	b, err := s.bundleFrom(ctx, w, name.Digest)
-	if err != nil {
-		return Image{}, false
-	}
-	logins := w.required
-	if old, ok := s.Offer(b.manifest.Config.Digest); ok { // a peer's word must not open an image that needs a login here
-		if logins = old.Logins; !s.Permits(Image{ID: old.ID}, auths...) {
-			return Image{}, false
-		}
-	}
-	img, err := s.add(ctx, nil, b, naming{digests: []string{name.Name() + "@" + name.Digest}, logins: logins, peers: w})
-	return img, err == nil
-}
-
-// Offered describes an image to the control plane, which decides who may fetch it.
-type Offered struct {
-	ID     string
-	Logins []string // hashes of the logins that give access; none if the image needs no login
-}
-
-// Offer reports whether the store has the image ref. It does not count as a use.
-func (s *Store) Offer(ref string) (Offered, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r := s.findLocked(ref); r != nil {
-		return Offered{ID: r.ID, Logins: r.Logins}, true
-	}
-	return Offered{}, false
-}
-
-// Serve writes the part of an image that has a digest: a document, or the uncompressed tar of a layer.
-func (s *Store) Serve(ctx context.Context, w io.Writer, id, digest string) error {
-	r, release := s.holdImage(id)
-	if r == nil {
-		return apierr.New(apierr.ErrNotFound, "image %s is not on this node", id)
-	}
-	defer release()
-	if i := slices.IndexFunc(r.Layers, func(l layer) bool { return l.Diff == digest }); i >= 0 {
-		return s.writeTar(ctx, w, r.Layers[i])
-	}
-	if !slices.Contains(r.documents(), digest) {
-		return apierr.New(apierr.ErrNotFound, "image %s has no part %s", id, digest)
-	}
-	raw, err := s.readDocument(digest)
-	if err == nil {
-		_, err = w.Write(raw)
-	}
-	return err
+	get := func(ctx context.Context, d descriptor) ([]byte, error) { return w.document(ctx, d.Digest) }
+	return w.cfg.platform().assemble(ctx, raw, get)
 }

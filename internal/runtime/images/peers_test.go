@@ -37,7 +37,8 @@ func (b *bench) Import(ctx context.Context, r io.Reader) (out []Image, _ error) 
 		c, describeErr := imagearchive.Describe(i.Manifest, i.Config)
 		name, pinned, nameErr := imports.Names(i.Name, i.Digest)
 		_, err := b.Missing(name, i.Manifest, i.Config)
-		if err = errors.Join(err, describeErr, nameErr); err == nil {
+		err = errors.Join(err, describeErr, nameErr)
+		if err == nil {
 			err = b.Stage(ctx, i.Manifest, i.Config, func(digest string, _ int64) (io.Reader, error) { return a.Layer(digest) })
 		}
 		if err != nil {
@@ -54,7 +55,7 @@ func (b *bench) Import(ctx context.Context, r io.Reader) (out []Image, _ error) 
 }
 
 func (b *bench) listed() (list []Import) {
-	for _, imp := range b.imports {
+	for _, imp := range b.importer.list() {
 		list = append(list, imp)
 	}
 	return list
@@ -75,7 +76,8 @@ func (p *peer) Find(_ context.Context, reference string, _ []string) (map[string
 }
 
 func (p *peer) Fetch(ctx context.Context, w io.Writer, _, reference string, _ []string, digest string) error {
-	if p.fetches.Add(1); p.spoil != nil {
+	p.fetches.Add(1)
+	if p.spoil != nil {
 		return p.spoil(ctx, w)
 	}
 	offer, _ := p.store.Offer(reference)
@@ -84,8 +86,10 @@ func (p *peer) Fetch(ctx context.Context, w io.Writer, _, reference string, _ []
 
 // neighbor returns a store whose peer is b, and which uses b's registry.
 func (b *bench) neighbor(t *testing.T) (*bench, *peer) {
-	c, p := newBench(t), &peer{store: b.Store}
-	c.reg, c.host = b.reg, b.host
+	c := newBench(t)
+	p := &peer{store: b.Store}
+	c.reg = b.reg
+	c.host = b.host
 	c.SetPeers(p)
 	return c, p
 }
@@ -187,7 +191,7 @@ func TestHostilePeer(t *testing.T) {
 	} {
 		c, p := b.neighbor(t)
 		p.spoil = spoil
-		c.work.TryAcquire(3) // one layer at a time
+		c.installer.fetcher.work.TryAcquire(3) // one layer at a time
 		got := must(c.Pull(t.Context(), b.host+"/app:1"))(t)
 		if !exists(filepath.Join(got.Layers[0], "app")) || p.fetches.Load() != 1 || sent.Load() > 17 || len(c.leftovers(t)) > 0 {
 			t.Errorf("%s: asked %d times, took %d MiB, left %v", name, p.fetches.Load(), sent.Load(), c.leftovers(t))
@@ -204,7 +208,8 @@ func TestSlowPeerIsGivenUp(t *testing.T) {
 			}
 			return ctx.Err()
 		}}
-		w, began := &swarm{s: &Store{cfg: Config{}.withDefaults()}, peers: trickle}, time.Now()
+		w := &swarm{cfg: &Config{Stall: time.Minute}, peers: trickle}
+		began := time.Now()
 		if err := w.fetchFrom(t.Context(), io.Discard, "peer", digestOf(nil), 1<<30); err == nil || time.Since(began) > 2*time.Minute {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
@@ -221,7 +226,8 @@ func TestImportsFollowTheList(t *testing.T) {
 		for _, img := range c.List() {
 			got = append(got, strings.Join(img.RepoTags, "")+img.ID)
 		}
-		if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		slices.Sort(got)
+		if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 			t.Fatalf("the node has %v, want %v", got, want)
 		}
 	}

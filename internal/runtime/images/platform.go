@@ -19,7 +19,8 @@ func (p platform) String() string {
 
 // processor returns the architecture under Go's name, with the variant unless it is the usual one.
 func (p platform) processor() string {
-	arch, variant := strings.ToLower(p.Architecture), strings.TrimPrefix(strings.ToLower(p.Variant), "v")
+	arch := strings.ToLower(p.Architecture)
+	variant := strings.TrimPrefix(strings.ToLower(p.Variant), "v")
 	switch arch {
 	case "x86_64", "x86-64":
 		arch = "amd64"
@@ -28,9 +29,11 @@ func (p platform) processor() string {
 	case "i386":
 		arch = "386"
 	case "armhf":
-		arch, variant = "arm", "7"
+		arch = "arm"
+		variant = "7"
 	case "armel":
-		arch, variant = "arm", "6"
+		arch = "arm"
+		variant = "6"
 	}
 	if variant == "" || slices.Contains([]string{"amd64 1", "arm64 8", "arm64 8.0", "arm 7"}, arch+" "+variant) {
 		return arch
@@ -77,7 +80,9 @@ func choose(all []descriptor, wantOS, wantArch string) (descriptor, error) {
 		}
 		has = append(has, on.String())
 		if rank := on.rank(wantOS, wantArch); rank < bestRank || rank == bestRank && on.processor() < bestOn.processor() {
-			best, bestOn, bestRank = d, on, rank
+			best = d
+			bestOn = on
+			bestRank = rank
 		}
 	}
 	if bestRank == unfit {

@@ -59,11 +59,12 @@ func TestAssemble(t *testing.T) {
 		d.Platform = on
 		return string(must(json.Marshal(ociIndex{SchemaVersion: 2, Manifests: []descriptor{d}}))(t))
 	}
-	good, foreign := image("arm64", typeConfig, typeLayer), image("amd64", typeConfig, typeLayer)
+	good := image("arm64", typeConfig, typeLayer)
+	foreign := image("amd64", typeConfig, typeLayer)
 	swapped := index(nil, good+" ")
 	docs[digestOf([]byte(good+" "))] = []byte(good)
 	get := func(_ context.Context, d descriptor) ([]byte, error) { return docs[d.Digest], nil }
-	s := &Store{cfg: Config{OS: "linux", Arch: "arm64"}}
+	s := platform{OS: "linux", Architecture: "arm64"}
 	for what, tt := range map[string]struct {
 		doc     string
 		indexes int

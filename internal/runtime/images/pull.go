@@ -3,44 +3,43 @@ package images
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"os"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// flight is a pull that several callers can share.
-type flight struct {
-	ref      string
-	image    atomic.Pointer[bundle] // set when the name has been resolved
-	done     chan struct{}          // closed when img and err are set
-	cancel   context.CancelFunc
-	waiters  int   // guarded by Store.mu
-	reported int64 // by Progress; guarded by Store.mu
-	img      Image
-	err      error
+// puller gets images by name: from registries and their mirrors, from other nodes, or from a built-in program.
+type puller struct {
+	cfg       *Config
+	disk      *disk
+	catalog   *catalog
+	collector *collector
+	installer *installer
+	peers     *peerClient
+	cluster   func() (map[string]Registry, []Auth) // see Store.FollowCluster; may be nil
+	flights   flights
 }
 
-// Pull makes the image that ref names present and returns it. It always asks the registry, but does
-// not transfer blobs that are already present. It tries the registry's mirrors and then the registry;
-// at each, the logins that belong to it: creds, the node's, the cluster's, then none. Concurrent calls
-// for the same image share one pull, which continues as long as it makes progress and a caller waits.
-func (s *Store) Pull(ctx context.Context, ref string, creds ...Auth) (Image, error) {
-	name, err := s.pullName(ref)
+// pull implements Store.Pull.
+func (p *puller) pull(ctx context.Context, ref string, creds []Auth) (Image, error) {
+	// An ID stands for a name under which the image was pulled, so that a registry can check a login.
+	if img, ok := p.catalog.lookup(ref); ok && img.ID == ref && len(img.RepoDigests) > 0 {
+		ref = img.RepoDigests[0]
+	}
+	name, err := ParseReference(ref)
 	if err != nil {
 		return Image{}, err
 	}
-	f, leave, err := s.join(ctx, name, creds)
+	f, err := p.flights.join(ctx, name, creds, func(ctx context.Context, f *flight) (Image, error) {
+		return p.run(ctx, f, name, creds)
+	})
 	if err != nil {
 		return Image{}, err
 	}
-	defer leave()
+	defer p.flights.leave(f)
 	select {
 	case <-f.done:
 		return f.img, f.err
@@ -49,107 +48,45 @@ func (s *Store) Pull(ctx context.Context, ref string, creds ...Auth) (Image, err
 	}
 }
 
-// pullName parses ref. An ID stands for a name under which the image was pulled, so that a registry can check a login.
-func (s *Store) pullName(ref string) (Reference, error) {
-	if img, ok := s.Lookup(ref); ok && img.ID == ref && len(img.RepoDigests) > 0 {
-		ref = img.RepoDigests[0]
-	}
-	return ParseReference(ref)
-}
-
-// Progress returns how many bytes of the layers of an image that is being pulled are on the node, and their total size.
-// Both are 0 while the layers are unknown.
-func (s *Store) Progress(ref string) (done, total int64) {
+// progress implements Store.Progress.
+func (p *puller) progress(ref string) (done, total int64) {
 	name, err := ParseReference(ref)
 	if err != nil {
 		return 0, 0
 	}
-	var b *bundle
-	var of *flight
-	s.mu.Lock()
-	for _, f := range s.flights {
-		if f.ref == name.String() && b == nil {
-			b, of = f.image.Load(), f
-		}
-	}
-	s.mu.Unlock()
-	if b == nil {
+	f := p.flights.resolved(name)
+	if f == nil {
 		return 0, 0
 	}
+	b := f.image.Load()
 	for i, chain := range b.chains() {
 		d := b.manifest.Layers[i]
+		blob := p.disk.blobPath(d.Digest)
 		total += d.Size
-		if fi, err := os.Stat(s.blobPath(d.Digest) + partSuffix); err == nil {
+		if fi, err := os.Stat(blob + partSuffix); err == nil {
 			done += min(fi.Size(), d.Size)
-		} else if exists(s.blobPath(d.Digest)) || exists(s.layerDir(chain)) {
+		} else if exists(blob) || exists(p.disk.layerDir(chain)) {
 			done += d.Size
 		}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	of.reported = max(of.reported, done) // a layer has neither blob nor directory while it is synced
-	return of.reported, total
+	return p.flights.advance(f, done), total
 }
 
-// join returns the flight for name and creds and starts it if necessary. The flight is cancelled
-// when the last caller leaves.
-func (s *Store) join(ctx context.Context, name Reference, creds []Auth) (*flight, func(), error) {
-	secret, err := json.Marshal(creds)
-	if err != nil {
-		return nil, nil, err
+// run does the work of a flight.
+func (p *puller) run(ctx context.Context, f *flight, name Reference, creds []Auth) (Image, error) {
+	if b, ok := p.cfg.Builtin[name.tagged()]; ok {
+		return p.installer.build(ctx, name.tagged(), b)
 	}
-	key := fmt.Sprintf("%s %x", name, sha256.Sum256(secret))
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		return nil, nil, errClosed
-	}
-	f := s.flights[key]
-	if f == nil {
-		f = &flight{ref: name.String(), done: make(chan struct{})}
-		var all context.Context
-		all, f.cancel = context.WithCancel(context.WithoutCancel(ctx))
-		s.flights[key] = f
-		s.pulls.Go(func() {
-			defer f.cancel()
-			f.img, f.err = s.pull(all, f, name, creds)
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			if s.flights[key] == f {
-				delete(s.flights, key)
-			}
-			close(f.done)
-		})
-	}
-	f.waiters++
-	leave := sync.OnceFunc(func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if f.waiters--; f.waiters == 0 {
-			f.cancel()
-			if s.flights[key] == f {
-				delete(s.flights, key)
-			}
-		}
-	})
-	return f, leave, nil
-}
-
-// pull does the work of a flight.
-func (s *Store) pull(ctx context.Context, f *flight, name Reference, creds []Auth) (Image, error) {
-	if b, ok := s.cfg.Builtin[name.tagged()]; ok {
-		return s.build(ctx, name.tagged(), b)
-	}
-	registries, logins := s.access(creds)
+	registries, logins := p.access(creds)
 	places, err := endpoints(name, registries)
 	if err != nil {
 		return Image{}, err
 	}
-	p := puller{Store: s, flight: f, name: name, registries: registries, logins: logins}
+	job := pullJob{flight: f, name: name, registries: registries, logins: logins}
 	var all error
 	var kind apierr.Kind
 	for _, at := range places {
-		img, err := p.from(ctx, at)
+		img, err := p.fromEndpoint(ctx, job, at)
 		if err == nil {
 			return img, nil
 		}
@@ -162,66 +99,69 @@ func (s *Store) pull(ctx context.Context, f *flight, name Reference, creds []Aut
 		if all != nil {
 			err = fmt.Errorf("%w; then %w", all, err)
 		}
-		if all = err; ctx.Err() != nil {
+		all = err
+		if ctx.Err() != nil {
 			break
 		}
 	}
 	if kind != apierr.ErrUnauthorized {
-		if img, ok := s.pullFromPeers(ctx, name, creds); ok {
+		if img, ok := p.fromPeers(ctx, name, creds); ok {
 			return img, nil
 		}
 	}
 	return Image{}, apierr.New(kind, "pull %s: %w", name, all)
 }
 
-// puller pulls one image with the settings that applied at the start.
-type puller struct {
-	*Store
+// pullJob is the pull of one image, with the settings that applied at its start.
+type pullJob struct {
 	flight     *flight
 	name       Reference
 	registries map[string]Registry
 	logins     []Auth
 }
 
-// from tries the logins in order until the endpoint accepts one. If it denies all, from reports the first denial, which
-// concerns the most specific login.
-func (p puller) from(ctx context.Context, at endpoint) (Image, error) {
+// fromEndpoint tries the logins in order until the endpoint accepts one. If it denies all, fromEndpoint
+// returns the first denial, which concerns the most specific login.
+func (p *puller) fromEndpoint(ctx context.Context, job pullJob, at endpoint) (Image, error) {
 	var first error
-	for _, auth := range loginsFor(at, p.logins) {
-		repo := newRepository(at, auth, p.registries)
-		img, err := p.as(ctx, repo)
+	for _, auth := range loginsFor(at, job.logins) {
+		repo := newRepository(at, auth, job.registries)
+		img, err := p.fromRepository(ctx, job, repo)
 		repo.client.close()
 		if !denied(err) {
 			return img, err
 		}
-		if first = cmp.Or(first, err); !repo.usedLogin() {
+		first = cmp.Or(first, err)
+		if !repo.usedLogin() {
 			break
 		}
 	}
 	return Image{}, first
 }
 
-func (p puller) as(ctx context.Context, repo *repository) (Image, error) {
-	var n naming
-	b, digest, err := p.unchanged(ctx, repo, &n)
-	if b == nil && err == nil {
-		b, digest, err = p.resolve(ctx, repo)
+func (p *puller) fromRepository(ctx context.Context, job pullJob, repo *repository) (Image, error) {
+	found, err := p.unchanged(ctx, job, repo)
+	if found == nil && err == nil {
+		found, err = p.resolve(ctx, job.name, repo)
 	}
 	if err != nil {
 		return Image{}, err
 	}
-	if repo.auth.shared && repo.usedLogin() {
-		n.logins = nil
-	} else if repo.usedLogin() {
+	n := naming{
+		digests: []string{job.name.Name() + "@" + found.digest},
+		peers:   p.peers.swarm(job.name.String(), job.logins),
+	}
+	switch {
+	case !repo.usedLogin():
+		n.logins = found.logins
+	case !repo.auth.shared:
 		n.logins = proofs(repo.auth)
 	}
-	if t := p.name.tagged(); t != "" {
-		n.tags = []string{t}
+	if tag := job.name.tagged(); tag != "" {
+		n.tags = []string{tag}
 	}
-	n.digests = []string{p.name.Name() + "@" + digest}
-	n.peers = p.swarm(p.name.String(), p.logins)
-	p.flight.image.Store(b)
-	return p.add(ctx, repo, b, n)
+	job.flight.image.Store(found.image)
+	return p.installer.add(ctx, repo, found.image, n)
 }
 
 const (
@@ -231,41 +171,73 @@ const (
 	resolveTimeout = 3 * time.Minute
 )
 
-// unchanged returns the image from the node's disk, with its digest, if the registry says that the name still has this
-// digest. It returns nil unless the caller may use the image already: naming a digest is no proof of access.
-func (p puller) unchanged(ctx context.Context, repo *repository, n *naming) (*bundle, string, error) {
-	p.mu.Lock()
-	r := p.findLocked(p.name.String())
-	p.mu.Unlock()
-	if r == nil || !p.permits(r, p.logins) {
-		return nil, "", nil
+// resolution is what a name refers to.
+type resolution struct {
+	image  *bundle
+	digest string   // of the image's manifest, or of an index
+	logins []string // that the image needs so far, if it is on the node
+}
+
+// unchanged returns the image from the node's disk if the registry says that the name still has its digest. It
+// returns nil unless the caller may use the image already: naming a digest is no proof of access.
+func (p *puller) unchanged(ctx context.Context, job pullJob, repo *repository) (*resolution, error) {
+	r := p.catalog.snapshot().find(job.name.String())
+	if r == nil || !p.cfg.permits(r, job.logins) {
+		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	digest, err := repo.digest(ctx)
-	if err != nil || !slices.Contains(r.Digests, p.name.Name()+"@"+digest) {
-		return nil, "", err
+	if err != nil || !slices.Contains(r.Digests, job.name.Name()+"@"+digest) {
+		return nil, err
 	}
-	b, err := p.readBundle(r.Manifest)
+	b, err := p.disk.readBundle(r.Manifest)
 	if err != nil {
-		return nil, "", nil // the registry's documents replace the damaged ones
+		return nil, nil // the registry's documents replace the damaged ones
 	}
-	n.logins = r.Logins
-	return b, digest, nil
+	return &resolution{image: b, digest: digest, logins: r.Logins}, nil
 }
 
-// resolve asks the registry for this platform's image, and for the digest of the name, which may refer to an index.
-func (p puller) resolve(ctx context.Context, repo *repository) (*bundle, string, error) {
+// resolve asks the registry for this platform's image.
+func (p *puller) resolve(ctx context.Context, name Reference, repo *repository) (*resolution, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	raw, err := repo.manifest(ctx, cmp.Or(p.name.Digest, p.name.Tag))
+	raw, err := repo.manifest(ctx, cmp.Or(name.Digest, name.Tag))
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	digest := digestOf(raw)
-	if p.name.Digest != "" && digest != p.name.Digest {
-		return nil, "", fmt.Errorf("%w: %s sent a manifest with the digest %s", errDamaged, repo.host, digest)
+	if name.Digest != "" && digest != name.Digest {
+		return nil, fmt.Errorf("%w: %s sent a manifest with the digest %s", errDamaged, repo.host, digest)
 	}
-	b, err := p.assemble(ctx, raw, repo.document)
-	return b, digest, err
+	b, err := p.cfg.platform().assemble(ctx, raw, repo.document)
+	if err != nil {
+		return nil, err
+	}
+	return &resolution{image: b, digest: digest}, nil
+}
+
+// fromPeers gets an image that is named by digest from other nodes alone. It returns false if that fails.
+func (p *puller) fromPeers(ctx context.Context, name Reference, creds []Auth) (Image, bool) {
+	if name.Digest == "" || p.catalog.snapshot().find(name.String()) != nil {
+		return Image{}, false
+	}
+	w := p.peers.swarm(name.String(), creds)
+	if nodes, _ := w.find(ctx); len(nodes) == 0 { // even if all blobs are here: they may belong to a private image
+		return Image{}, false
+	}
+	b, err := w.bundle(ctx, name.Digest)
+	if err != nil {
+		return Image{}, false
+	}
+	n := naming{digests: []string{name.exact()}, logins: w.required, peers: w}
+	if old := p.catalog.snapshot()[b.manifest.Config.Digest]; old != nil {
+		// A peer's word must not open an image that needs a login here.
+		if !p.cfg.permits(old, creds) {
+			return Image{}, false
+		}
+		n.logins = old.Logins
+	}
+	img, err := p.installer.add(ctx, nil, b, n)
+	return img, err == nil
 }

@@ -24,7 +24,7 @@ import (
 )
 
 // recipeFile, in a layer's directory, says how to reproduce the layer's uncompressed tar from the unpacked files, so the
-// packed layer need not be kept. It contains pieces as gzipped JSON. Layers of the first version have no recipe.
+// packed layer need not be kept. It contains pieces as gzipped JSON.
 const recipeFile = "tar.json.gz"
 
 // piece stands for the next bytes of a tar: Raw, followed by a part of an unpacked file.
@@ -45,10 +45,9 @@ const (
 	maxHeaders = 8 << 20
 )
 
-// writeRecipe writes the recipe of the layer in dir, which was unpacked from the file packed. A tar can contain bytes that
-// are in no unpacked file, for example if it has a name twice. These go into the recipe, unless diff is set: then the files
-// are not trusted, any difference counts as damage, and the tar must have that digest.
-func writeRecipe(ctx context.Context, packed, dir, diff string) error {
+// writeRecipe writes the recipe of the layer in dir, which was unpacked from the file packed. A tar can contain
+// bytes that are in no unpacked file, for example if it has a name twice. These go into the recipe.
+func writeRecipe(ctx context.Context, packed, dir string) error {
 	f, err := os.Open(packed)
 	if err != nil {
 		return err
@@ -59,30 +58,20 @@ func writeRecipe(ctx context.Context, packed, dir, diff string) error {
 		return err
 	}
 	defer plain.Close()
-	in, h := cancelable(ctx, plain), sha256.New()
-	if diff != "" {
-		in = io.TeeReader(in, h)
-	}
-	return encodeRecipe(dir, diff != "", func(root *os.Root, out *json.Encoder) error {
-		s := splitter{root: root, out: out, strict: diff != "", chunk: make([]byte, compareChunk)}
-		if err := s.split(in); err != nil {
-			return err
-		}
-		if diff != "" && fmt.Sprintf("sha256:%x", h.Sum(nil)) != diff {
-			return errDamaged
-		}
-		return nil
+	return encodeRecipe(dir, func(root *os.Root, out *json.Encoder) error {
+		s := splitter{root: root, out: out, chunk: make([]byte, compareChunk)}
+		return s.split(cancelable(ctx, plain))
 	})
 }
 
-// encodeRecipe replaces the recipe of the layer in dir with the pieces that encode writes.
-func encodeRecipe(dir string, durable bool, encode func(*os.Root, *json.Encoder) error) error {
+// encodeRecipe writes the pieces that encode produces as the recipe of the layer in dir. publishLayer syncs it.
+func encodeRecipe(dir string, encode func(*os.Root, *json.Encoder) error) error {
 	root, err := os.OpenRoot(filepath.Join(dir, "fs"))
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	return atomicfile.Options{NoSync: !durable}.Stream(filepath.Join(dir, recipeFile), 0o600, func(w io.Writer) error {
+	return atomicfile.Options{NoSync: true}.Stream(filepath.Join(dir, recipeFile), 0o600, func(w io.Writer) error {
 		buffered := bufio.NewWriterSize(w, 32<<10) // gzip writes a few hundred bytes at a time
 		z := gzip.NewWriter(buffered)
 		return errors.Join(encode(root, json.NewEncoder(z)), z.Close(), buffered.Flush())
@@ -91,11 +80,10 @@ func encodeRecipe(dir string, durable bool, encode func(*os.Root, *json.Encoder)
 
 // splitter splits a tar into pieces.
 type splitter struct {
-	root   *os.Root
-	out    *json.Encoder
-	strict bool
-	read   bytes.Buffer // bytes of the tar that are in no piece yet
-	chunk  []byte
+	root  *os.Root
+	out   *json.Encoder
+	read  bytes.Buffer // bytes of the tar that are in no piece yet
+	chunk []byte
 }
 
 func (s *splitter) split(in io.Reader) error {
@@ -130,16 +118,14 @@ func (s *splitter) split(in io.Reader) error {
 
 // entry writes the pieces of the entry whose header was just read.
 func (s *splitter) entry(h *tar.Header, body io.Reader) error {
-	name, base := pieceName(h.Name), path.Base(path.Clean("/"+h.Name))
+	name := pieceName(h.Name)
 	p := piece{Raw: bytes.Clone(s.read.Next(s.read.Len())), Name: []byte(name)}
-	var err error
-	if p.Attributes, p.Modified, err = attributes(s.root, name); err != nil && s.strict && !strings.HasPrefix(base, whiteoutMeta) {
-		return err
-	}
+	p.Attributes, p.Modified, _ = attributes(s.root, name) // an entry may have no file
 	var file *os.File
 	if h.Size > 0 {
-		if file, err = openRegular(s.root, name); err == nil {
-			defer file.Close()
+		if f, err := openRegular(s.root, name); err == nil {
+			defer f.Close()
+			file = f
 		}
 	}
 	for offset := int64(0); ; {
@@ -159,9 +145,6 @@ func (s *splitter) entry(h *tar.Header, body io.Reader) error {
 		if same {
 			p.Size += int64(n)
 			continue
-		}
-		if s.strict {
-			return fmt.Errorf("%s: %w", name, errDamaged)
 		}
 		if err := s.out.Encode(p); err != nil {
 			return err
@@ -235,26 +218,22 @@ func eachPiece(ctx context.Context, dir string, do func(*os.Root, piece) error) 
 }
 
 // writeTar writes the uncompressed tar of a layer, and fails at the end unless the tar has the layer's diff ID.
-func (s *Store) writeTar(ctx context.Context, w io.Writer, l layer) (err error) {
+func (d *disk) writeTar(ctx context.Context, w io.Writer, l layer) error {
 	h := sha256.New()
 	w = io.MultiWriter(w, h)
-	if s.keepsPacked(l) {
-		err = copyUncompressed(ctx, w, s.blobPath(l.Blob))
-	} else {
-		buffer := make([]byte, 32<<10)
-		err = eachPiece(ctx, s.layerDir(l.Chain), func(root *os.Root, p piece) error {
-			if _, err := w.Write(p.Raw); err != nil || p.Size == 0 {
-				return err
-			}
-			f, err := openRegular(root, string(p.Name))
-			if err != nil {
-				return err
-			}
-			defer f.Close()
-			_, err = io.CopyBuffer(w, cancelable(ctx, io.NewSectionReader(f, p.Offset, p.Size)), buffer)
+	buffer := make([]byte, 32<<10)
+	err := eachPiece(ctx, d.layerDir(l.Chain), func(root *os.Root, p piece) error {
+		if _, err := w.Write(p.Raw); err != nil || p.Size == 0 {
 			return err
-		})
-	}
+		}
+		f, err := openRegular(root, string(p.Name))
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		_, err = io.CopyBuffer(w, cancelable(ctx, io.NewSectionReader(f, p.Offset, p.Size)), buffer)
+		return err
+	})
 	if err == nil && fmt.Sprintf("sha256:%x", h.Sum(nil)) != l.Diff {
 		err = errDamaged
 	}
@@ -265,34 +244,13 @@ func (s *Store) writeTar(ctx context.Context, w io.Writer, l layer) (err error) 
 }
 
 // tarSize returns the number of bytes that writeTar writes.
-func (s *Store) tarSize(ctx context.Context, l layer) (size int64, err error) {
-	if s.keepsPacked(l) {
-		count := writerFunc(func(p []byte) (int, error) { size += int64(len(p)); return len(p), nil })
-		err = copyUncompressed(ctx, count, s.blobPath(l.Blob))
-		return size, err
-	}
-	err = eachPiece(ctx, s.layerDir(l.Chain), func(_ *os.Root, p piece) error { size += int64(len(p.Raw)) + p.Size; return nil })
+func (d *disk) tarSize(ctx context.Context, l layer) (int64, error) {
+	var size int64
+	err := eachPiece(ctx, d.layerDir(l.Chain), func(_ *os.Root, p piece) error {
+		size += int64(len(p.Raw)) + p.Size
+		return nil
+	})
 	return size, err
-}
-
-// keepsPacked reports whether a layer has no recipe, and therefore needs its blob.
-func (s *Store) keepsPacked(l layer) bool {
-	return !exists(filepath.Join(s.layerDir(l.Chain), recipeFile))
-}
-
-func copyUncompressed(ctx context.Context, w io.Writer, path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	plain, err := decompress(f)
-	if err != nil {
-		return err
-	}
-	defer plain.Close()
-	_, err = io.Copy(w, cancelable(ctx, plain))
-	return err
 }
 
 // cancelable returns a reader that fails once ctx has ended.

@@ -55,14 +55,18 @@ func newRecorder(in io.Reader, root string) (*recorder, error) {
 // Read relies on tar.Reader, which reads no further than it must.
 func (r *recorder) Read(p []byte) (n int, err error) {
 	if r.body > 0 {
-		if n = int(min(int64(len(p)), r.body)); !r.written {
+		n = int(min(int64(len(p)), r.body))
+		if !r.written {
 			n, err = r.in.Read(p[:n])
 		}
 		r.body -= int64(n)
 		return n, err
 	}
 	n, err = r.in.Read(p)
-	if r.irregular = r.irregular || len(r.raw) > compareChunk; !r.irregular {
+	if len(r.raw) > compareChunk {
+		r.irregular = true
+	}
+	if !r.irregular {
 		r.raw = append(r.raw, p[:n]...)
 	}
 	return n, err
@@ -72,10 +76,14 @@ func (r *recorder) Read(p []byte) (n int, err error) {
 func (r *recorder) entry(h *tar.Header) (left bool, err error) {
 	r.name = path.Clean("." + path.Clean("/"+h.Name))
 	file := h.Typeflag == tar.TypeReg && !strings.HasPrefix(path.Base(r.name), whiteoutPrefix)
-	if r.irregular = r.irregular || hasRecord(h, "GNU.sparse.") || file && r.name == "."; r.irregular {
+	if hasRecord(h, "GNU.sparse.") || file && r.name == "." {
+		r.irregular = true
+	}
+	if r.irregular {
 		return true, nil
 	}
-	if r.written = false; file {
+	r.written = false
+	if file {
 		r.body = h.Size
 	}
 	r.note(pieceName(h.Name), r.body)
@@ -142,7 +150,8 @@ func (r *recorder) enter(dir string) error {
 		return err
 	}
 	r.at.Close() // only a path, or nil
-	r.dir, r.at = dir, os.NewFile(uintptr(fd), dir)
+	r.dir = dir
+	r.at = os.NewFile(uintptr(fd), dir)
 	return nil
 }
 
@@ -150,7 +159,9 @@ func (r *recorder) enter(dir string) error {
 func (r *recorder) resolved(h *tar.Header, p string) {
 	fi, err := os.Lstat(p)
 	replaces := !errors.Is(err, fs.ErrNotExist) && (err != nil || !fi.IsDir() || h.Typeflag != tar.TypeDir)
-	r.irregular = r.irregular || replaces || p != filepath.Join(r.root, r.name)
+	if replaces || p != filepath.Join(r.root, r.name) {
+		r.irregular = true
+	}
 }
 
 // close completes the notes, or removes them if the tar is irregular.
@@ -168,12 +179,12 @@ func (r *recorder) close() error {
 func completeRecipe(ctx context.Context, packed, dir string) error {
 	notes, err := os.Open(filepath.Join(dir, "fs") + notesSuffix)
 	if errors.Is(err, fs.ErrNotExist) {
-		return writeRecipe(ctx, packed, dir, "")
+		return writeRecipe(ctx, packed, dir)
 	} else if err != nil {
 		return err
 	}
 	defer notes.Close()
-	return errors.Join(os.Remove(notes.Name()), encodeRecipe(dir, false, func(root *os.Root, out *json.Encoder) error {
+	return errors.Join(os.Remove(notes.Name()), encodeRecipe(dir, func(root *os.Root, out *json.Encoder) error {
 		return encodeNotes(bufio.NewReaderSize(cancelable(ctx, notes), 32<<10), root, out)
 	}))
 }

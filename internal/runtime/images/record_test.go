@@ -32,8 +32,9 @@ func tarOf(t *testing.T, entries ...tar.Header) []byte {
 }
 
 // unpackTar unpacks a layer into a new store, and reports whether the recorder has kept its notes.
-func unpackTar(t *testing.T, content []byte) (s *Store, l layer, regular bool) {
-	s, l = &Store{cfg: Config{Dir: t.TempDir()}}, layer{Chain: digestOf(content), Diff: digestOf(content)}
+func unpackTar(t *testing.T, content []byte) (s *disk, l layer, regular bool) {
+	s = &disk{cfg: &Config{Dir: t.TempDir()}}
+	l = layer{Chain: digestOf(content), Diff: digestOf(content)}
 	root := filepath.Join(s.layerDir(l.Chain), "fs")
 	put(t, s.path("packed"), string(content))
 	must(0, os.MkdirAll(s.layerDir(l.Chain), 0o700))(t)
@@ -72,7 +73,8 @@ func TestRecorderAgreesWithApplyAndSplitter(t *testing.T) {
 	dir := s.layerDir(l.Chain)
 	files := func(root string) (out []string) {
 		for line := range strings.Lines(outline(t, root)) {
-			if line = strings.TrimPrefix(line, root); line[0] == '/' && !strings.HasPrefix(line, "/gone") {
+			line = strings.TrimPrefix(line, root)
+			if line[0] == '/' && !strings.HasPrefix(line, "/gone") {
 				out = append(out, line)
 			}
 		}
@@ -91,7 +93,7 @@ func TestRecorderAgreesWithApplyAndSplitter(t *testing.T) {
 		return out
 	}
 	noted := pieces()
-	must(0, writeRecipe(t.Context(), s.path("packed"), dir, ""))(t)
+	must(0, writeRecipe(t.Context(), s.path("packed"), dir))(t)
 	if split := pieces(); !reflect.DeepEqual(noted, split) {
 		t.Errorf("noted\n%v\nsplit\n%v", noted, split)
 	}

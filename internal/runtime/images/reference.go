@@ -60,3 +60,11 @@ func (r Reference) tagged() string {
 	}
 	return r.Name() + ":" + r.Tag
 }
+
+// exact returns the name with its digest if it has one, and otherwise with its tag.
+func (r Reference) exact() string {
+	if r.Digest != "" {
+		return r.Name() + "@" + r.Digest
+	}
+	return r.tagged()
+}

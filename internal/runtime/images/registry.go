@@ -47,7 +47,8 @@ func endpoints(name Reference, registries map[string]Registry) ([]endpoint, erro
 		}
 		there := name
 		prefix := strings.TrimPrefix(path.Clean("/"+u.Path)+"/", "/v2/") // other runtimes want this part in the URL
-		there.Registry, there.Repository = u.Host, path.Join("/", prefix, name.Repository)[1:]
+		there.Registry = u.Host
+		there.Repository = path.Join("/", prefix, name.Repository)[1:]
 		out = append(out, endpoint{name: there, host: u.Host, scheme: u.Scheme, upstream: name.Registry})
 	}
 	own := endpoint{name: name, host: name.Registry}

@@ -113,7 +113,8 @@ func TestTokenServiceAndRedirectAtPrivateAddresses(t *testing.T) {
 	if got := tokens.logins(); len(got) > 0 {
 		t.Errorf("a registry made the node connect to loopback: %q", got)
 	}
-	b.cfg.Registries[tokens.host], b.cfg.Registries[storage.host] = Registry{SkipVerify: true}, Registry{}
+	b.cfg.Registries[tokens.host] = Registry{SkipVerify: true}
+	b.cfg.Registries[storage.host] = Registry{}
 	_, err = b.Pull(t.Context(), name)
 	failsWith(t, err, apierr.ErrUnauthorized, tokens.host+" refused a token for "+reg.host+"/team/app without a login", "imagePullSecrets")
 	_, err = b.Pull(t.Context(), name, Auth{Username: "me", Password: "wrong"})
@@ -188,7 +189,8 @@ func TestMirrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.push(t, "rare:1", two())
-	theirs, ours := Auth{For: b.host, Username: "me", Password: "pass"}, Auth{Username: "node", Password: "mirror"}
+	theirs := Auth{For: b.host, Username: "me", Password: "pass"}
+	ours := Auth{Username: "node", Password: "mirror"}
 	b.reg.RequireLogin("me", "pass")
 	cache.RequireLogin("node", "mirror")
 	mirror := serve(t, false, func(w http.ResponseWriter, r *http.Request) {
@@ -278,9 +280,11 @@ type cutLine struct {
 }
 
 func (l *cutLine) serve(w http.ResponseWriter, r *http.Request, next http.Handler) {
-	full, all := r.Clone(r.Context()), httptest.NewRecorder()
+	full := r.Clone(r.Context())
+	all := httptest.NewRecorder()
 	full.Header.Del("Range")
-	if next.ServeHTTP(all, full); int64(all.Body.Len()) < l.every {
+	next.ServeHTTP(all, full)
+	if int64(all.Body.Len()) < l.every {
 		next.ServeHTTP(w, full)
 		return
 	}
@@ -304,10 +308,11 @@ func TestBrokenTransferResumes(t *testing.T) {
 	const size, every = 1 << 20, 200 << 10
 	setUp := func(t *testing.T) (b *bench, line *cutLine, name, part string) {
 		t.Parallel()
-		b, line = newBench(t), &cutLine{every: every}
+		b = newBench(t)
+		line = &cutLine{every: every}
 		img := b.push(t, "big:1", testimage.Spec{Layers: []testimage.Layer{{{Name: "data", Body: noise(size)}}}})
 		b.reg.SetFault(line.serve)
-		return b, line, b.host + "/big:1", b.blobPath(must(img.LayerDigests())(t)[0]) + partSuffix
+		return b, line, b.host + "/big:1", b.disk.blobPath(must(img.LayerDigests())(t)[0]) + partSuffix
 	}
 	t.Run("in one pull", func(t *testing.T) {
 		b, line, name, part := setUp(t)
@@ -315,7 +320,7 @@ func TestBrokenTransferResumes(t *testing.T) {
 		b.reg.SetFault(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			if done, total := b.Progress(name); line.sent.Load() == 2*every && total > size {
 				reported.Store(done)
-				if _, err := b.sweep(r.Context(), 0); err != nil {
+				if _, err := b.collector.sweep(r.Context(), 0); err != nil {
 					t.Error(err)
 				}
 			}
@@ -381,10 +386,10 @@ func TestSlowTransferIsLimitedByItsProgress(t *testing.T) {
 	d := descriptor{Digest: digestOf(content), Size: int64(len(content))}
 	faketime.Test(t, func(t *testing.T) {
 		began := time.Now()
-		if _, err := b.fetch(t.Context(), slowLine{content, 1}, d, nil); !errors.Is(err, errBroken) || time.Since(began) > 5*time.Minute {
+		if _, err := b.installer.fetcher.fetch(t.Context(), slowLine{content, 1}, d, nil); !errors.Is(err, errBroken) || time.Since(began) > 5*time.Minute {
 			t.Errorf("a byte now and then: after %v: %v", time.Since(began), err)
 		}
-		if _, err := b.fetch(t.Context(), slowLine{content, 10 << 10}, d, nil); err != nil || time.Since(began) < time.Hour {
+		if _, err := b.installer.fetcher.fetch(t.Context(), slowLine{content, 10 << 10}, d, nil); err != nil || time.Since(began) < time.Hour {
 			t.Errorf("1 KiB/s: after %v: %v", time.Since(began), err)
 		}
 	})

@@ -23,7 +23,13 @@ const (
 // Path resolves all symbolic links in a path of the image. The end of the path need not exist.
 func (i Image) Path(name string) (string, error) {
 	links := 0
-	at, done, todo := i.Layers, []string{}, elements(name)
+	var at, done, todo []string // the directories that done leads to, and the elements before and after
+	restart := func(parts ...[]string) {
+		todo = slices.Concat(parts...)
+		done = nil
+		at = i.Layers
+	}
+	restart(elements(name))
 	for n := 0; len(todo) > 0; n++ {
 		if n > maxElements {
 			return "", fmt.Errorf("%s in image: path is too long", name)
@@ -31,7 +37,7 @@ func (i Image) Path(name string) (string, error) {
 		el := todo[0]
 		todo = todo[1:]
 		if el == ".." {
-			at, done, todo = i.Layers, nil, slices.Concat(done[:max(0, len(done)-1)], todo)
+			restart(done[:max(0, len(done)-1)], todo)
 			continue
 		}
 		file, below, err := step(at, el)
@@ -40,16 +46,18 @@ func (i Image) Path(name string) (string, error) {
 		}
 		target, err := os.Readlink(file)
 		if err != nil { // a directory, a file, or missing
-			at, done = below, append(done, el)
+			at = below
+			done = append(done, el)
 			continue
 		}
-		if links++; links > maxLinks {
+		links++
+		if links > maxLinks {
 			return "", fmt.Errorf("%s in image: too many symbolic links", name)
 		}
 		if path.IsAbs(target) {
 			done = nil
 		}
-		at, done, todo = i.Layers, nil, slices.Concat(done, elements(target), todo)
+		restart(done, elements(target), todo)
 	}
 	return "/" + path.Join(done...), nil
 }
@@ -90,7 +98,8 @@ func step(at []string, el string) (file string, below []string, err error) {
 			}
 			return p, nil, nil
 		}
-		if below = append(below, p); isOpaque(p) {
+		below = append(below, p)
+		if isOpaque(p) {
 			return "", below, nil
 		}
 	}

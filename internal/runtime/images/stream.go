@@ -11,7 +11,7 @@ import (
 // tail calls read, in the background, with the content of p while it arrives. Nothing of this content is verified, and a
 // transfer that starts again may even change it. read is not called if the transfer ends before a turn is free.
 // The returned function must be called when the transfer has ended. It waits for read, which it cancels unless p is complete.
-func (s *Store) tail(ctx context.Context, p *part, read func(context.Context, io.Reader)) (end func(complete bool)) {
+func (f *fetcher) tail(ctx context.Context, p *part, read func(context.Context, io.Reader)) (end func(complete bool)) {
 	ctx, cancel := context.WithCancel(ctx)
 	arriving, arrived := context.WithCancel(ctx)
 	var offset int64
@@ -19,7 +19,8 @@ func (s *Store) tail(ctx context.Context, p *part, read func(context.Context, io
 		for {
 			last := arriving.Err() != nil
 			n, err := p.file.ReadAt(b, offset)
-			if offset += int64(n); n > 0 {
+			offset += int64(n)
+			if n > 0 {
 				return n, nil
 			} else if err != io.EOF || last {
 				return 0, err
@@ -29,11 +30,11 @@ func (s *Store) tail(ctx context.Context, p *part, read func(context.Context, io
 	})
 	var reader sync.WaitGroup
 	reader.Go(func() {
-		if read == nil || s.tailing.Acquire(arriving, 1) != nil {
+		if read == nil || f.tailing.Acquire(arriving, 1) != nil {
 			return
 		}
-		defer s.tailing.Release(1)
-		_ = s.inTurn(ctx, func() error { read(ctx, content); return nil }) // fails only if ctx ends
+		defer f.tailing.Release(1)
+		_ = f.inTurn(ctx, func() error { read(ctx, content); return nil }) // fails only if ctx ends
 	})
 	return func(complete bool) {
 		defer cancel()
@@ -54,7 +55,8 @@ const (
 // readAhead reads r in a goroutine of g, so that the work of r and of its reader can use two processors. The goroutine
 // ends with r or with ctx.
 func readAhead(ctx context.Context, g *sync.WaitGroup, r io.Reader) io.Reader {
-	full, free := make(chan []byte, aheadChunks), make(chan []byte, aheadChunks)
+	full := make(chan []byte, aheadChunks)
+	free := make(chan []byte, aheadChunks)
 	for range aheadChunks {
 		free <- nil // most layers need only one
 	}
@@ -72,8 +74,10 @@ func readAhead(ctx context.Context, g *sync.WaitGroup, r io.Reader) io.Reader {
 			if chunk == nil {
 				chunk = make([]byte, 0, aheadChunk)
 			}
-			for n := 0; len(chunk) < aheadChunk && err == nil; chunk = chunk[:len(chunk)+n] {
+			for len(chunk) < aheadChunk && err == nil {
+				var n int
 				n, err = r.Read(chunk[len(chunk):aheadChunk]) // io.ReadFull would hide how r has ended
+				chunk = chunk[:len(chunk)+n]
 			}
 			full <- chunk
 		}
@@ -84,7 +88,8 @@ func readAhead(ctx context.Context, g *sync.WaitGroup, r io.Reader) io.Reader {
 			if chunk != nil {
 				free <- chunk[:0]
 			}
-			if chunk = <-full; chunk == nil {
+			chunk = <-full
+			if chunk == nil {
 				return 0, err
 			}
 			rest = chunk

@@ -68,7 +68,8 @@ func (a Auth) basic() string {
 func bearerChallenge(header http.Header) (map[string]string, bool) {
 	// A word is a parameter if a value follows, and otherwise the scheme of the next challenge.
 	word := regexp.MustCompile(`([\w-]+)(\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,]*)))?`)
-	params, scheme := map[string]string{}, ""
+	params := map[string]string{}
+	scheme := ""
 	for _, m := range word.FindAllStringSubmatch(strings.Join(header.Values("WWW-Authenticate"), ","), 100) {
 		if name := strings.ToLower(m[1]); m[2] == "" {
 			scheme = name

@@ -45,7 +45,8 @@ func (c *client) do(req *http.Request) (*http.Response, error) {
 		}
 		resp.Body.Close()
 		next := req.Clone(req.Context())
-		next.URL, next.Host = to, ""
+		next.URL = to
+		next.Host = ""
 		if origin(to) != origin(req.URL) {
 			next.Header.Del("Authorization")
 		}
@@ -132,7 +133,8 @@ func (c *client) transport(req *http.Request) (*http.Transport, error) {
 	conf := &tls.Config{InsecureSkipVerify: entry.SkipVerify}
 	if len(entry.CA) > 0 {
 		var err error
-		if conf.RootCAs, err = x509.SystemCertPool(); err != nil {
+		conf.RootCAs, err = x509.SystemCertPool()
+		if err != nil {
 			conf.RootCAs = x509.NewCertPool()
 		}
 		if !conf.RootCAs.AppendCertsFromPEM(entry.CA) {

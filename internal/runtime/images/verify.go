@@ -2,6 +2,7 @@ package images
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,131 +13,127 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// Verify reads all of an image and reports whether it was damaged. It repairs the image from other nodes or from the
-// registry, with the given logins. If that fails, it returns the error, and the next pull or import
-// tries again. Containers that run from a damaged layer keep it until they restart.
-func (s *Store) Verify(ctx context.Context, id string, logins []Auth) (damaged bool, err error) {
-	r, release := s.holdImage(id)
-	if r == nil {
-		return false, apierr.New(apierr.ErrNotFound, "image %s is not on this node", id)
+// verify implements Store.Verify.
+func (p *puller) verify(ctx context.Context, id string, logins []Auth) (damaged bool, err error) {
+	r, release, err := p.catalog.holdImage(id)
+	if err != nil {
+		return false, err
 	}
 	defer func() {
 		release()
-		if b, err := s.readBundle(r.Manifest); err == nil {
-			s.dropPacked(ctx, b)
+		if b, err := p.disk.readBundle(r.Manifest); err == nil {
+			p.collector.dropPacked(ctx, b)
 		}
 	}()
-	if ok, err := s.sound(ctx, r, true); ok || err != nil {
+	damaged, err = p.disk.inspectImage(ctx, r)
+	if err != nil || !damaged {
 		return false, err
 	}
+	return true, p.repair(ctx, r, logins)
+}
+
+// repair replaces the damaged parts of an image from other nodes, or else by a pull.
+func (p *puller) repair(ctx context.Context, r *record, logins []Auth) error {
+	var failed error
 	for _, ref := range slices.Concat([]string{r.ID}, r.Tags, r.Digests) {
-		peers := s.swarm(ref, logins)
-		b, peerErr := s.bundleFrom(ctx, peers, r.Manifest)
-		if peerErr == nil {
-			_, peerErr = s.storeParts(ctx, nil, b, naming{peers: peers})
-		}
-		if peerErr == nil {
-			return true, nil
+		peers := p.peers.swarm(ref, logins)
+		b, err := peers.bundle(ctx, r.Manifest)
+		if err == nil {
+			_, err = p.installer.storeParts(ctx, nil, b, naming{peers: peers})
 		}
 		if err == nil {
-			err = peerErr
+			return nil
 		}
+		failed = cmp.Or(failed, err)
 	}
 	if len(r.Imported) > 0 {
-		return true, fmt.Errorf("%w; import the image again", err)
+		return fmt.Errorf("%w; import the image again", failed)
 	}
 	names := r.Digests // a tag may have moved
 	if r.Stamp != "" {
 		names = r.Tags
 	}
 	for _, ref := range names {
-		if _, err = s.Pull(ctx, ref, logins...); err == nil {
+		_, failed = p.pull(ctx, ref, logins)
+		if failed == nil {
 			break
 		}
 	}
-	return true, err
+	return failed
 }
 
-// sound reports whether the documents and layers of an image are undamaged.
-func (s *Store) sound(ctx context.Context, r *record, thorough bool) (bool, error) {
-	_, err := s.readBundle(r.Manifest)
-	sound := err == nil
+// inspectImage reads all documents and layers of an image, and marks the damaged layers; see inspect.
+func (d *disk) inspectImage(ctx context.Context, r *record) (damaged bool, _ error) {
+	_, err := d.readBundle(r.Manifest)
+	damaged = err != nil
 	for _, l := range r.Layers {
-		unlock, err := s.locks.Lock(ctx, s.layerDir(l.Chain))
+		unlock, err := d.locks.Lock(ctx, d.layerDir(l.Chain))
 		if err != nil {
 			return false, err
 		}
-		have, err := s.inspect(ctx, l.Chain, thorough)
+		have, err := d.inspect(ctx, l.Chain, true)
 		unlock()
 		if err != nil {
 			return false, err
 		}
-		sound = sound && have != nil
+		if have == nil {
+			damaged = true
+		}
 	}
-	return sound, nil
+	return damaged, nil
 }
 
-// inspect returns a layer, or nil if it is missing or damaged. It compares the attributes of all files, and their contents
-// if thorough is set or a file was modified. A damaged layer loses its layer.json, so that later calls know at once. The
-// caller holds the layer's lock.
-func (s *Store) inspect(ctx context.Context, chain string, thorough bool) (*layer, error) {
-	l, err := s.readLayer(chain)
+// inspect returns a layer, or nil if it is missing or damaged. It compares the attributes of all files, and
+// their contents if thorough is set or a file was modified. A damaged layer loses its layer.json, so that
+// later calls know at once. The caller holds the layer's lock.
+func (d *disk) inspect(ctx context.Context, chain string, thorough bool) (*layer, error) {
+	l, err := d.readLayer(chain)
 	if l == nil {
 		return nil, err
 	}
-	dir := s.layerDir(chain)
-	if s.keepsPacked(*l) {
-		if thorough {
-			err = writeRecipe(ctx, s.blobPath(l.Blob), dir, l.Diff)
-		}
-	} else {
-		err = eachPiece(ctx, dir, func(root *os.Root, p piece) error {
-			if p.Attributes == nil {
-				return nil
-			}
-			text, modified, err := attributes(root, string(p.Name))
-			if err == nil && !bytes.Equal(text, p.Attributes) {
-				return errDamaged
-			}
-			thorough = thorough || modified != p.Modified
-			return err
-		})
-		if err == nil && thorough {
-			err = s.writeTar(ctx, io.Discard, *l)
-		}
+	dir := d.layerDir(chain)
+	modified, err := compareAttributes(ctx, dir)
+	if err == nil && (thorough || modified) {
+		err = d.writeTar(ctx, io.Discard, *l)
 	}
-	switch {
-	case err == nil:
+	if err == nil {
 		return l, nil
-	case ctx.Err() != nil, unwritable(err) && !errors.Is(err, unix.EIO), errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENOMEM):
+	}
+	if ctx.Err() != nil || lacksResources(err) {
 		return nil, err
 	}
-	if err := os.Remove(filepath.Join(dir, layerFile)); err != nil && !errors.Is(err, fs.ErrNotExist) && !unwritable(err) {
+	err = os.Remove(filepath.Join(dir, layerFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !unwritable(err) {
 		return nil, err
 	}
 	return nil, nil
 }
 
-// convert gives the layers of the first version a recipe, so that the next sweep deletes their blobs. It runs once. A
-// layer for which it fails keeps its blob, which Verify can unpack again.
-func (s *Store) convert(ctx context.Context) {
-	s.mu.Lock()
-	images, done := s.images, s.converted
-	s.converted = true
-	s.mu.Unlock()
-	for _, r := range images {
-		for i := 0; !done && i < len(r.Layers); i++ {
-			l := r.Layers[i]
-			if unlock, ok := s.locks.TryLock(s.layerDir(l.Chain)); ok {
-				if s.keepsPacked(l) {
-					_ = writeRecipe(ctx, s.blobPath(l.Blob), s.layerDir(l.Chain), l.Diff)
-				}
-				unlock()
-			}
+// compareAttributes fails unless the files of the layer in dir have the attributes in its recipe.
+// modified means that a file has another modification time.
+func compareAttributes(ctx context.Context, dir string) (modified bool, err error) {
+	err = eachPiece(ctx, dir, func(root *os.Root, p piece) error {
+		if p.Attributes == nil {
+			return nil
 		}
-	}
+		text, at, err := attributes(root, string(p.Name))
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(text, p.Attributes) {
+			return errDamaged
+		}
+		if at != p.Modified {
+			modified = true
+		}
+		return nil
+	})
+	return modified, err
+}
+
+// lacksResources reports whether err is about the machine, and so says nothing about the state of a layer.
+func lacksResources(err error) bool {
+	return unwritable(err) && !errors.Is(err, unix.EIO) || errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENOMEM)
 }

@@ -38,15 +38,17 @@ func TestRecipeReproducesAnyTar(t *testing.T) {
 		{tar.Header{Name: "root/through"}, "a link"},
 		{tar.Header{Name: ".wh.gone"}, "content of a whiteout"},
 	} {
-		e.h.Size, e.h.Mode = int64(len(e.body)), 0o755
+		e.h.Size = int64(len(e.body))
+		e.h.Mode = 0o755
 		must(0, w.WriteHeader(&e.h))(t)
 		must(io.WriteString(w, e.body))(t)
 	}
 	must(0, w.Close())(t)
 	file.WriteString("after the end")
-	s := &Store{cfg: Config{Dir: t.TempDir()}}
+	s := &disk{cfg: &Config{Dir: t.TempDir()}}
 	l := layer{Chain: digestOf(file.Bytes()), Diff: digestOf(file.Bytes())}
-	packed, dir := s.path("packed"), s.layerDir(l.Chain)
+	packed := s.path("packed")
+	dir := s.layerDir(l.Chain)
 	put(t, packed, file.String())
 	must(0, os.MkdirAll(dir, 0o700))(t)
 	if _, _, err := unpackFile(t.Context(), packed, filepath.Join(dir, "fs"), l.Diff); err != nil {
@@ -67,7 +69,7 @@ func TestRecipeReproducesAnyTar(t *testing.T) {
 
 func (b *bench) packedLayers(t *testing.T, img *testimage.Image) (n int) {
 	for _, l := range must(img.LayerDigests())(t) {
-		if exists(b.blobPath(l)) {
+		if exists(b.disk.blobPath(l)) {
 			n++
 		}
 	}
@@ -109,7 +111,7 @@ func TestDamagedLayerIsRepaired(t *testing.T) {
 		{func() { put(t, app, "pr0gram") }, pull},
 		{func() { put(t, filepath.Join(img.Layers[0], "..", layerFile), "{"); rot() }, pull},
 		{func() { put(t, filepath.Join(img.Layers[0], "..", recipeFile), "x") }, verify},
-		{func() { put(t, b.blobPath(img.ID), "x") }, verify},
+		{func() { put(t, b.disk.blobPath(img.ID), "x") }, verify},
 		{rot, verify},
 		{rot, failAndPull},
 		{rot, load},
@@ -129,7 +131,7 @@ func TestDamagedLayerIsRepaired(t *testing.T) {
 		load()
 		b.cfg.BootID = step.boot
 		b.collect(t, Collection{InUse: step.inUse})
-		if replaced := must(filepath.Glob(b.path("layers/*" + replacedSuffix + "*")))(t); len(replaced) > 0 != step.stay {
+		if replaced := must(filepath.Glob(b.disk.path("layers/*" + replacedSuffix + "*")))(t); len(replaced) > 0 != step.stay {
 			t.Errorf("the image is in use: %v; replaced layers: %v", step.stay, replaced)
 		}
 	}
@@ -147,7 +149,7 @@ func TestImportReadsSharedLayersOnce(t *testing.T) {
 		want   string
 	}{{time.Now(), "damaged"}, {time.Now().Add(-stagedFor), "program"}} {
 		put(t, app, "damaged")
-		b.staged[img.ID] = step.staged
+		b.catalog.staged[img.ID] = step.staged
 		must(b.Import(t.Context(), archiveOf(t, "app:2", pushed)))(t)
 		if got := string(must(os.ReadFile(app))(t)); got != step.want {
 			t.Errorf("the file has %q, want %q", got, step.want)
@@ -155,45 +157,26 @@ func TestImportReadsSharedLayersOnce(t *testing.T) {
 	}
 }
 
-// TestStoreOfTheFirstVersion uses layers that have a blob and no recipe.
-func TestStoreOfTheFirstVersion(t *testing.T) {
+// A layer without its recipe cannot be exported or checked, so it counts as damaged.
+func TestLayerWithoutRecipeIsRepaired(t *testing.T) {
 	b := newBench(t)
-	pushed := b.push(t, "app:1", two())
+	b.push(t, "app:1", two())
 	img := must(b.Pull(t.Context(), b.host+"/app:1"))(t)
-	var want, got bytes.Buffer
-	must(0, b.Export(t.Context(), &want, img.ID))(t)
-	repo := newRepository(must(endpoints(must(ParseReference(b.host+"/app:1"))(t), nil))(t)[0], Auth{}, nil)
-	defer repo.client.close()
-	for _, l := range b.images[img.ID].Layers {
-		must(0, os.Remove(filepath.Join(b.layerDir(l.Chain), recipeFile)))(t)
-		must(b.fetch(t.Context(), repo, descriptor{Digest: l.Blob, Size: l.BlobSize}, nil))(t)
+	must(0, os.Remove(filepath.Join(img.Layers[0], "..", recipeFile)))(t)
+	if damaged, err := b.Verify(t.Context(), img.ID, nil); !damaged || err != nil {
+		t.Fatalf("Verify = %v, %v; want true, nil", damaged, err)
 	}
-	must(0, os.Remove(b.path(indexCopy)))(t)
-	b.registryOff()
-	b.reopen(t)
-	app := filepath.Join(img.Layers[0], "app")
-	put(t, app, "pr0gram")
-	for packed := 2; packed >= 0; packed-- {
-		got.Reset()
-		must(0, b.Export(t.Context(), &got, img.ID))(t)
-		if n := b.packedLayers(t, pushed); n != packed || !bytes.Equal(got.Bytes(), want.Bytes()) {
-			t.Fatalf("%d layers are packed, want %d; or the export differs", n, packed)
-		}
-		if packed == 1 && !must(b.Verify(t.Context(), img.ID, nil))(t) {
-			t.Error("the damage was not reported")
-		}
-		b.collect(t, Collection{})
-	}
-	if got := must(os.ReadFile(app))(t); string(got) != "program" {
-		t.Errorf("the file has %q", got)
+	if err := b.Export(t.Context(), io.Discard, img.ID); err != nil {
+		t.Errorf("Export after the repair: %v", err)
 	}
 }
 
 // TestEndlessHeadersAreRefused uses long names, of which any number may precede an entry, and which compress to almost nothing.
 func TestEndlessHeadersAreRefused(t *testing.T) {
-	var one bytes.Buffer
-	must(0, tar.NewWriter(&one).WriteHeader(&tar.Header{Name: strings.Repeat("x", 512<<10), Format: tar.FormatGNU}))(t)
-	name, entry := one.Bytes()[:one.Len()-512], one.Bytes()[one.Len()-512:]
+	var headers bytes.Buffer
+	must(0, tar.NewWriter(&headers).WriteHeader(&tar.Header{Name: strings.Repeat("x", 512<<10), Format: tar.FormatGNU}))(t)
+	name := headers.Bytes()[:headers.Len()-512]
+	entry := headers.Bytes()[headers.Len()-512:]
 	root := must(os.OpenRoot(t.TempDir()))(t)
 	defer root.Close()
 	s := splitter{root: root, out: json.NewEncoder(io.Discard)}
@@ -203,7 +186,8 @@ func TestEndlessHeadersAreRefused(t *testing.T) {
 }
 
 func TestNamesOfALayerAreLimited(t *testing.T) {
-	u, long := newUnpacker("/layer"), strings.Repeat("x", 4000)
+	u := newUnpacker("/layer")
+	long := strings.Repeat("x", 4000)
 	if _, err := u.filter(&tar.Header{Name: long + "/" + long}); err == nil {
 		t.Error("a name that no path can have was accepted")
 	}

@@ -72,7 +72,8 @@ func (u *unpacker) filter(h *tar.Header) (bool, error) {
 // whiteout marks opaque directories and records other whiteouts for finish. It reports whether the
 // entry is an ordinary file. The path p has just been resolved beneath root.
 func (u *unpacker) whiteout(_ *tar.Header, p string) (bool, error) {
-	dir, base := filepath.Dir(p), filepath.Base(p)
+	dir := filepath.Dir(p)
+	base := filepath.Base(p)
 	switch {
 	case base == whiteoutOpaque:
 		return false, setOpaque(dir)
@@ -145,10 +146,10 @@ func setOpaque(dir string) error {
 func inherit(root string, bare, lowers []string) error {
 	for _, dir := range bare {
 		own, err := findDir([]string{root}, dir)
-		if err != nil || own == "" {
-			if err != nil {
-				return err
-			}
+		if err != nil {
+			return err
+		}
+		if own == "" {
 			continue // a link, or replaced by something else
 		}
 		from, err := findDir(lowers, dir)
