@@ -44,7 +44,12 @@ type Log struct {
 
 // Open returns a Log that writes to a file.
 func Open(f File, p *Policy, log *slog.Logger) *Log {
-	return New(&lumberjack.Logger{Filename: f.Path, MaxSize: f.MaxMiB, MaxBackups: f.MaxFiles, MaxAge: f.MaxDays}, p, log)
+	return New(&lumberjack.Logger{
+		Filename:   f.Path,
+		MaxSize:    f.MaxMiB,
+		MaxBackups: f.MaxFiles,
+		MaxAge:     f.MaxDays,
+	}, p, log)
 }
 
 // New returns a Log that writes to out.
@@ -154,7 +159,10 @@ func (l *Log) Begin(c Call) *Entry {
 	}
 	e := &Entry{l: l, d: d, event: event{
 		Kind: "Event", APIVersion: Group, Level: d.Level, AuditID: c.ID, RequestURI: c.URI, Verb: c.Verb,
-		User: infoOf(real), SourceIPs: c.SourceIPs, UserAgent: c.UserAgent, Received: metav1.NewMicroTime(c.Received),
+		User:      infoOf(real),
+		SourceIPs: c.SourceIPs,
+		UserAgent: c.UserAgent,
+		Received:  metav1.NewMicroTime(c.Received),
 	}}
 	if c.User.By != nil {
 		e.event.ImpersonatedUser = new(infoOf(c.User))
@@ -193,7 +201,8 @@ func (e *Entry) encode(obj any) json.RawMessage {
 	b, raw := obj.(json.RawMessage)
 	if !raw {
 		var err error
-		if b, err = json.Marshal(obj); err != nil {
+		b, err = json.Marshal(obj)
+		if err != nil {
 			return nil
 		}
 	}
@@ -298,7 +307,13 @@ func (e *Entry) secret() bool {
 func withoutText(st metav1.Status) metav1.Status {
 	st.Message = ""
 	if d := st.Details; d != nil {
-		st.Details = &metav1.StatusDetails{Name: d.Name, Group: d.Group, Kind: d.Kind, UID: d.UID, RetryAfterSeconds: d.RetryAfterSeconds}
+		st.Details = &metav1.StatusDetails{
+			Name:              d.Name,
+			Group:             d.Group,
+			Kind:              d.Kind,
+			UID:               d.UID,
+			RetryAfterSeconds: d.RetryAfterSeconds,
+		}
 	}
 	return st
 }

@@ -17,13 +17,14 @@ import (
 )
 
 // New validates the configuration and returns its providers. It contacts no provider; see Run.
-func New(cfg Config) (s *Issuers, err error) {
-	s = &Issuers{cfg: cfg}
-	s.byURL.Store(&map[string]*issuer{})
-	if s.file, err = cfg.Read(); err == nil {
-		err = s.load()
-	}
+func New(cfg Config) (*Issuers, error) {
+	file, err := cfg.Read()
 	if err != nil {
+		return nil, err
+	}
+	s := &Issuers{cfg: cfg, file: file}
+	s.byURL.Store(&map[string]*issuer{})
+	if err := s.load(); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -51,7 +52,8 @@ func (s *Issuers) load() error {
 	return nil
 }
 
-// keysOf returns the keys of a provider. With the same addresses and CA it keeps its keys, because it may be down.
+// keysOf returns the keys of a provider. With the same addresses and CA it keeps its keys, because it may
+// be down.
 func (s *Issuers) keysOf(want apiserver.Issuer) *keys {
 	if old, ok := (*s.byURL.Load())[want.URL]; ok {
 		was := old.config.Issuer

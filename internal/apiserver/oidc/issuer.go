@@ -21,7 +21,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 )
 
-// reserved begins the names of the cluster's own users and groups, which a provider must not be able to assign.
+// reserved begins the names of the cluster's own users and groups, which a provider must not be able to
+// assign.
 const reserved = "system:"
 
 // issuer authenticates the tokens of one provider. Kubernetes' authenticator checks a token's claims and maps

@@ -19,7 +19,8 @@ import (
 const (
 	// refreshEvery bounds how long a key that the provider has withdrawn stays valid.
 	refreshEvery = 10 * time.Minute
-	// refreshAfter is the shortest time between two fetches that tokens cause. Anyone can send a token with an unknown key.
+	// refreshAfter is the shortest time between two fetches that tokens cause. Anyone can send a token
+	// with an unknown key.
 	refreshAfter = 10 * time.Second
 	// refreshWait is how long such a token waits for the fetch.
 	refreshWait = 2 * time.Second
@@ -48,7 +49,10 @@ type fetched struct {
 
 func newKeys(issuer string, fetch func(context.Context) ([]crypto.PublicKey, error), log *slog.Logger) *keys {
 	k := &keys{issuer: issuer, fetch: fetch, log: log}
-	k.latest.Store(&fetched{err: errors.New("the provider has not answered yet"), replaced: make(chan struct{})})
+	k.latest.Store(&fetched{
+		err:      errors.New("the provider has not answered yet"),
+		replaced: make(chan struct{}),
+	})
 	return k
 }
 
@@ -62,7 +66,13 @@ func (k *keys) run(ctx context.Context) {
 			return
 		}
 		last := k.latest.Load()
-		next := &fetched{set: last.set, err: err, at: time.Now(), outdated: wake.New(), replaced: make(chan struct{})}
+		next := &fetched{
+			set:      last.set,
+			err:      err,
+			at:       time.Now(),
+			outdated: wake.New(),
+			replaced: make(chan struct{}),
+		}
 		wait := refreshEvery
 		if err == nil {
 			next.set = set
@@ -106,8 +116,9 @@ func (s keySet) verify(token string) ([]byte, error) {
 	return nil, errors.New("none of the provider's keys has signed the token")
 }
 
-// verify returns the payload of a token that one of the keys has signed. If no key fits, the provider may have a new key: verify
-// then waits for a fetch, unless the provider is known to be down or has just been asked.
+// verify returns the payload of a token that one of the keys has signed. If no key fits, the provider may
+// have a new key: verify then waits for a fetch, unless the provider is known to be down or has just been
+// asked.
 func (k *keys) verify(ctx context.Context, token string) ([]byte, error) {
 	known := k.latest.Load()
 	payload, err := known.set.verify(token)

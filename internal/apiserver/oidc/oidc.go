@@ -1,5 +1,6 @@
-// Package oidc authenticates users by the ID tokens of OpenID Connect providers, as Kubernetes' AuthenticationConfiguration
-// describes them. The providers' keys are fetched in the background, so a provider that is down delays no other request.
+// Package oidc authenticates users by the ID tokens of OpenID Connect providers, as Kubernetes'
+// AuthenticationConfiguration describes them. The providers' keys are fetched in the background, so a
+// provider that is down delays no other request.
 package oidc
 
 import (
@@ -98,21 +99,22 @@ func (s *Issuers) awaitChange(ctx context.Context) bool {
 	return false
 }
 
-// User returns the user of a token. ours is false if the token names none of the providers. An error of the kind Unavailable
-// means that the token may be valid, but the provider's keys cannot be fetched.
+// User returns the user of a token. ours is false if the token names none of the providers. An error of
+// the kind Unavailable means that the token may be valid, but the provider's keys cannot be fetched.
 func (s *Issuers) User(ctx context.Context, token string) (u api.User, ours bool, err error) {
 	i, ok := (*s.byURL.Load())[claimedIssuer(token)]
 	if !ok {
 		return api.User{}, false, nil
 	}
-	if u, err = i.authenticate(ctx, token, false); err != nil {
+	u, err = i.authenticate(ctx, token, false)
+	if err != nil {
 		return api.User{}, true, fmt.Errorf("token of %s: %w", i.config.Issuer.URL, err)
 	}
 	return u, true, nil
 }
 
-// StillValid checks a token that User has accepted against the current configuration. It checks neither the signature nor the
-// expiry again, and does not block.
+// StillValid checks a token that User has accepted against the current configuration. It checks neither
+// the signature nor the expiry again, and does not block.
 func (s *Issuers) StillValid(ctx context.Context, token string) error {
 	i, ok := (*s.byURL.Load())[claimedIssuer(token)]
 	if !ok {

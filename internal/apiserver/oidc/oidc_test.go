@@ -187,11 +187,14 @@ func TestForgedTokens(t *testing.T) {
 func TestProviderComesAndGoes(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
-		current, fetches := byte(0), 0 // 0 means that the provider does not answer
+		var current byte // 0 means that the provider does not answer
+		fetches := 0
 		serve := func(seed byte) (before int) {
 			mu.Lock()
 			defer mu.Unlock()
-			before, current, fetches = fetches, seed, 0
+			before = fetches
+			current = seed
+			fetches = 0
 			return before
 		}
 		s := started(t, byEmail, func(ctx context.Context) ([]crypto.PublicKey, error) {
@@ -311,7 +314,8 @@ func TestReload(t *testing.T) {
 				t.Errorf("step %d: %+v, %v; still valid: %v; %d changes", i, u, err, valid, changes.Load())
 			}
 		}
-		if time.Sleep(2 * refreshEvery); fetches.Load() != 1 {
+		time.Sleep(2 * refreshEvery)
+		if fetches.Load() != 1 {
 			t.Errorf("%d fetches; a provider must keep its keys, and not be asked after its removal", fetches.Load())
 		}
 	})

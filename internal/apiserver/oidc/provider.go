@@ -40,7 +40,9 @@ type provider struct {
 
 func newProvider(i apiserver.Issuer, cfg Config) *provider {
 	p := &provider{
-		issuer: i.URL, discovery: cmp.Or(i.DiscoveryURL, strings.TrimSuffix(i.URL, "/")+"/.well-known/openid-configuration"), cfg: cfg,
+		issuer:    i.URL,
+		discovery: cmp.Or(i.DiscoveryURL, strings.TrimSuffix(i.URL, "/")+"/.well-known/openid-configuration"),
+		cfg:       cfg,
 	}
 	p.transport = &http.Transport{
 		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12}, DialContext: p.dial, Proxy: p.proxy,
@@ -48,7 +50,8 @@ func newProvider(i apiserver.Issuer, cfg Config) *provider {
 	}
 	if i.CertificateAuthority != "" {
 		p.transport.TLSClientConfig.RootCAs = x509.NewCertPool()
-		p.transport.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(i.CertificateAuthority)) // validated; an empty pool accepts nothing
+		// The certificates were validated, and an empty pool accepts nothing.
+		p.transport.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(i.CertificateAuthority))
 	}
 	return p
 }
@@ -71,7 +74,8 @@ func (p *provider) proxy(r *http.Request) (*url.URL, error) {
 
 // dial reaches Services through the nodes' sessions, because a member need not be a node.
 func (p *provider) dial(ctx context.Context, _, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout) // the transport does not pass the request's deadline on
+	// The transport does not pass the request's deadline on.
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 // maxProofs limits the logins, and the templates, that an image's record holds. The oldest are dropped.
 const maxProofs = 128
 
-// access returns the registries' settings and all logins of a pod that has creds, in the order in which they are tried.
+// access returns the registries' settings and all logins of a pod that has creds, in the order in which
+// they are tried.
 func (p *puller) access(creds []Auth) (map[string]Registry, []Auth) {
 	registries := map[string]Registry{}
 	logins := slices.Concat(creds, p.cfg.Logins)
@@ -40,7 +41,8 @@ func proofs(auths ...Auth) []string {
 	return out
 }
 
-// permits reports whether a pod with the given logins, or the node's, may use an image without asking a registry.
+// permits reports whether a pod with the given logins, or the node's, may use an image without asking a
+// registry.
 func (c *Config) permits(r *record, creds []Auth) bool {
 	if len(r.Logins) == 0 {
 		return true
@@ -49,8 +51,8 @@ func (c *Config) permits(r *record, creds []Auth) bool {
 	return slices.ContainsFunc(proofs(slices.Concat(creds, c.Logins)...), known)
 }
 
-// admit returns the logins of an image that was obtained with the given proofs. old is its former record, or nil. An
-// image that was once obtained without a login stays open to all pods.
+// admit returns the logins of an image that was obtained with the given proofs. old is its former record,
+// or nil. An image that was once obtained without a login stays open to all pods.
 func admit(old *record, proofs []string) []string {
 	switch {
 	case old == nil:

@@ -26,12 +26,13 @@ func isDamage(err error) bool { return errors.Is(err, errDamaged) }
 var errBroken = errors.New("the transfer broke off")
 
 const (
-	// minProgress is the number of bytes that count as progress. An attempt ends if it makes none for Config.Stall,
-	// and a transfer ends after fruitlessTries attempts in a row that made none.
+	// minProgress is the number of bytes that count as progress. An attempt ends if it makes none for
+	// Config.Stall, and a transfer ends after fruitlessTries attempts in a row that made none.
 	minProgress    = 16 << 10
 	fruitlessTries = 4
 
-	// partSuffix follows the path of a blob that is incomplete. The file outlasts a failed pull and a restart.
+	// partSuffix follows the path of a blob that is incomplete. The file outlasts a failed pull and a
+	// restart.
 	partSuffix = ".part"
 )
 
@@ -58,8 +59,9 @@ func newFetcher(cfg *Config, d *disk) *fetcher {
 	}
 }
 
-// inTurn runs work that takes processor time or much disk space, of which the store allows Config.Parallel at once. One turn is
-// never given to work that waits for a registry: one slow registry would hold up all other images.
+// inTurn runs work that takes processor time or much disk space, of which the store allows Config.Parallel
+// at once. One turn is never given to work that waits for a registry: one slow registry would hold up all
+// other images.
 func (f *fetcher) inTurn(ctx context.Context, work func() error) error {
 	if err := f.work.Acquire(ctx, 1); err != nil {
 		return err
@@ -68,11 +70,14 @@ func (f *fetcher) inTurn(ctx context.Context, work func() error) error {
 	return work()
 }
 
-// fetch makes the blob d present and reports whether it had to be transferred. A blob gets its final name only after
-// its size and digest have been verified. It is not synced, because it is only needed until it is unpacked, and every
-// reader verifies it. For read, which may be nil, see tail.
-func (f *fetcher) fetch(ctx context.Context, src source, d descriptor, read func(context.Context, io.Reader)) (fresh bool, err error) {
-	// The prefix separates this lock from the lock of an uncompressed first layer, whose chain ID is the same digest.
+// fetch makes the blob d present and reports whether it had to be transferred. A blob gets its final name
+// only after its size and digest have been verified. It is not synced, because it is only needed until it
+// is unpacked, and every reader verifies it. For read, which may be nil, see tail.
+func (f *fetcher) fetch(
+	ctx context.Context, src source, d descriptor, read func(context.Context, io.Reader),
+) (fresh bool, err error) {
+	// The prefix separates this lock from the lock of an uncompressed first layer, whose chain ID is the
+	// same digest.
 	unlock, err := f.disk.locks.Lock(ctx, "blob "+d.Digest)
 	if err != nil {
 		return false, err
@@ -169,7 +174,8 @@ func (f *fetcher) transfer(ctx context.Context, src source, p *part) error {
 		}
 		return n, err
 	}), p.want.Size-p.size+1))
-	if err == nil && resumes && p.size < p.want.Size { // an answer without a length ends like this when the line is cut
+	// An answer without a length ends like this when the line is cut.
+	if err == nil && resumes && p.size < p.want.Size {
 		err = io.ErrUnexpectedEOF
 	}
 	switch {

@@ -199,7 +199,8 @@ func TestBlobOfAPowerCutIsNotTrusted(t *testing.T) {
 	b := newBench(t)
 	d := descriptor{Digest: digestOf([]byte("the blob")), Size: 8}
 	put(t, b.disk.blobPath(d.Digest), string(make([]byte, d.Size)))
-	if fresh := must(b.installer.fetcher.fetch(t.Context(), &shared{give: []byte("the blob")}, d, nil))(t); !fresh || !b.disk.intact(d.Digest) {
+	fresh := must(b.installer.fetcher.fetch(t.Context(), &shared{give: []byte("the blob")}, d, nil))(t)
+	if !fresh || !b.disk.intact(d.Digest) {
 		t.Error("the blob was not transferred again")
 	}
 }

@@ -12,14 +12,16 @@ import (
 	"syscall"
 )
 
-// Builtin describes an image that Pull makes from a static program on this machine, instead of asking a registry. When
-// the program or the CA bundle changes, Lookup no longer finds the image, and the next Pull makes a new version.
+// Builtin describes an image that Pull makes from a static program on this machine, instead of asking a
+// registry. When the program or the CA bundle changes, Lookup no longer finds the image, and the next Pull
+// makes a new version.
 type Builtin struct {
 	Program string // path on this machine
 	// Entrypoint is the program's path in the image, directly below the root.
 	Entrypoint string
 	User       string
-	// CABundles lists the paths at which this machine may have its trusted CAs. The image gets the first that exists.
+	// CABundles lists the paths at which this machine may have its trusted CAs. The image gets the first
+	// that exists.
 	CABundles []string
 }
 

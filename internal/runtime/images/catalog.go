@@ -20,6 +20,7 @@ import (
 // catalog knows which images exist, when each was used last, and which files must not be deleted.
 // It keeps the index in memory and on disk.
 type catalog struct {
+	cfg  *Config
 	disk *disk
 
 	commits sync.Mutex // held while the index changes; acquired before mu
@@ -35,13 +36,14 @@ type catalog struct {
 
 // loadCatalog reads the index, else its copy, and else finds the images without their names. It drops images
 // whose config or layers are missing.
-func loadCatalog(d *disk) (*catalog, error) {
+func loadCatalog(cfg *Config, d *disk) (*catalog, error) {
 	images, err := readIndex(d.path(indexFile))
 	if errors.Is(err, errNewer) {
 		return nil, err
 	}
 	copied, copyErr := readIndex(d.path(indexCopy))
 	c := &catalog{
+		cfg:     cfg,
 		disk:    d,
 		unsaved: err != nil || !reflect.DeepEqual(images, copied),
 		used:    map[string]time.Time{},
@@ -110,8 +112,9 @@ func (c *catalog) change(edit func(records)) error {
 	return nil
 }
 
-// shrink calls edit, under mu, with a copy of the index from which to remove images or names. It writes nothing: an
-// image is removed for good by deleting its config, without which load ignores the image. flush writes the index.
+// shrink calls edit, under mu, with a copy of the index from which to remove images or names. It writes
+// nothing: an image is removed for good by deleting its config, without which load ignores the image.
+// flush writes the index.
 func (c *catalog) shrink(edit func(records) error) error {
 	c.commits.Lock()
 	defer c.commits.Unlock()

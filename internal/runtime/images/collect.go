@@ -81,8 +81,9 @@ func (c *collector) finishRemoval(ctx context.Context) error {
 	return errors.Join(err, c.catalog.flush())
 }
 
-// sweep deletes blobs and layers that no image refers to and no operation holds, and returns their size in bytes. It
-// keeps everything newer than minAge, so that a pull that failed recently can be repeated with its layers.
+// sweep deletes blobs and layers that no image refers to and no operation holds, and returns their size in
+// bytes. It keeps everything newer than minAge, so that a pull that failed recently can be repeated with
+// its layers.
 func (c *collector) sweep(ctx context.Context, minAge time.Duration) (bytes int64, err error) {
 	for _, dir := range []string{"blobs", "layers"} {
 		entries, readErr := os.ReadDir(c.disk.path(dir))
@@ -109,8 +110,9 @@ func (c *collector) sweep(ctx context.Context, minAge time.Duration) (bytes int6
 	return bytes, nil
 }
 
-// discard deletes a blob or layer unless it is needed, and returns its size. It deletes in place, since even a rename
-// can fail on a full disk. A layer's layer.json goes first, so that the rest is never taken for a layer.
+// discard deletes a blob or layer unless it is needed, and returns its size. It deletes in place, since
+// even a rename can fail on a full disk. A layer's layer.json goes first, so that the rest is never taken
+// for a layer.
 func (c *collector) discard(ctx context.Context, path string) (int64, error) {
 	unlock, ok := c.disk.locks.TryLock(path)
 	if !ok {
@@ -135,7 +137,8 @@ func (c *collector) discard(ctx context.Context, path string) (int64, error) {
 	return bytes, os.RemoveAll(path)
 }
 
-// dropPacked deletes the blobs of the layers of b that are unpacked. After an error, that is left to the next sweep.
+// dropPacked deletes the blobs of the layers of b that are unpacked. After an error, that is left to the
+// next sweep.
 func (c *collector) dropPacked(ctx context.Context, b *bundle) {
 	for i, chain := range b.chains() {
 		blob := c.disk.blobPath(b.manifest.Layers[i].Digest)

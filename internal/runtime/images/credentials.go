@@ -26,9 +26,10 @@ const (
 	dockerHubHost = "registry-1.docker.io"
 )
 
-// ParseLogins returns the logins in a .dockerconfigjson (or .dockercfg), the most specific first. A key is a host, in
-// which * matches a part of the name, with optional scheme, port and path. secret is the UID of the Secret that holds
-// the file. If an entry is malformed, ParseLogins returns the other entries and an error.
+// ParseLogins returns the logins in a .dockerconfigjson (or .dockercfg), the most specific first. A key is
+// a host, in which * matches a part of the name, with optional scheme, port and path. secret is the UID of
+// the Secret that holds the file. If an entry is malformed, ParseLogins returns the other entries and an
+// error.
 func ParseLogins(dockerConfig []byte, secret string) ([]Auth, error) {
 	var file struct {
 		Auths map[string]login `json:"auths"`
@@ -62,7 +63,12 @@ func ParseLogins(dockerConfig []byte, secret string) ([]Auth, error) {
 }
 
 func (l login) auth() (Auth, error) {
-	a := Auth{Username: l.Username, Password: l.Password, IdentityToken: l.IdentityToken, RegistryToken: l.RegistryToken}
+	a := Auth{
+		Username:      l.Username,
+		Password:      l.Password,
+		IdentityToken: l.IdentityToken,
+		RegistryToken: l.RegistryToken,
+	}
 	if a.Username != "" || l.Auth == "" {
 		return a, nil
 	}

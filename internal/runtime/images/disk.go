@@ -24,7 +24,8 @@ type disk struct {
 	locks keyed.Locks // one worker per blob and per layer
 }
 
-// open locks the directory against other stores, and removes the remains of a crash. Closing the file unlocks it.
+// open locks the directory against other stores, and removes the remains of a crash. Closing the file
+// unlocks it.
 func (d *disk) open() (*os.File, error) {
 	if err := os.MkdirAll(d.cfg.Dir, 0o711); err != nil {
 		return nil, err

@@ -15,7 +15,8 @@ import (
 const (
 	annotationName = "io.containerd.image.name"
 	annotationRef  = "org.opencontainers.image.ref.name"
-	// annotationDigest keeps the digest of the image, which uncompressed layers change. An import restores it.
+	// annotationDigest keeps the digest of the image, which uncompressed layers change. An import restores
+	// it.
 	annotationDigest = "dev.wherry.image.digest"
 )
 
@@ -44,7 +45,9 @@ func (e *exporter) image(ctx context.Context, r *record, ref string) error {
 		return err
 	}
 	m := manifest{
-		SchemaVersion: 2, MediaType: typeManifest, Config: descriptor{MediaType: typeConfig, Digest: r.ID, Size: int64(len(config))},
+		SchemaVersion: 2,
+		MediaType:     typeManifest,
+		Config:        descriptor{MediaType: typeConfig, Digest: r.ID, Size: int64(len(config))},
 	}
 	entry := dockerEntry{Config: blobFile(r.ID)}
 	for _, l := range r.Layers {

@@ -61,11 +61,17 @@ type refusal struct {
 	after      time.Duration // from Retry-After
 }
 
-// newRefusal reads and closes the answer. Only errors in a registry's format are retained, because the author of a
-// pod sees the message, and a redirect may have led to any server.
+// newRefusal reads and closes the answer. Only errors in a registry's format are retained, because the
+// author of a pod sees the message, and a redirect may have led to any server.
 func newRefusal(resp *http.Response, what, login string) *refusal {
 	defer resp.Body.Close()
-	e := &refusal{host: resp.Request.URL.Host, what: what, login: login, status: resp.StatusCode, said: http.StatusText(resp.StatusCode)}
+	e := &refusal{
+		host:   resp.Request.URL.Host,
+		what:   what,
+		login:  login,
+		status: resp.StatusCode,
+		said:   http.StatusText(resp.StatusCode),
+	}
 	var body struct {
 		Errors []struct{ Code, Message string }
 	}

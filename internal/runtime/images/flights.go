@@ -38,7 +38,8 @@ type flight struct {
 // pullFunc does the work of a flight.
 type pullFunc func(context.Context, *flight) (Image, error)
 
-// join returns the flight for name and creds, and starts it with pull if necessary. The caller must call leave.
+// join returns the flight for name and creds, and starts it with pull if necessary. The caller must call
+// leave.
 func (s *flights) join(ctx context.Context, name Reference, creds []Auth, pull pullFunc) (*flight, error) {
 	secret, err := json.Marshal(creds)
 	if err != nil {

@@ -123,7 +123,8 @@ type Collection struct {
 	Enough func() bool
 	// MaxAge is the time after which an unused image goes although there is enough space; 0 means never.
 	MaxAge time.Duration
-	// MinAge protects images that were pulled or looked up more recently, since a container may be about to start from them.
+	// MinAge protects images that were pulled or looked up more recently, since a container may be about
+	// to start from them.
 	MinAge time.Duration
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/keyed"
 )
 
-// An import has two steps. One node stages the image, which gets no name yet. Then the cluster's list of imports names the
-// image, and every node fetches what it lacks from the others.
+// An import has two steps. One node stages the image, which gets no name yet. Then the cluster's list of
+// imports names the image, and every node fetches what it lacks from the others.
 
 // Import is an entry of the cluster's list of imported images.
 type Import struct {
@@ -54,7 +54,8 @@ func (all records) hasImport(imp Import) bool {
 	return imp.Pinned == "" || slices.Contains(r.Digests, imp.Pinned)
 }
 
-// importedAs returns the image that was imported under a name, or nil. A pull may have given the name to another image.
+// importedAs returns the image that was imported under a name, or nil. A pull may have given the name to
+// another image.
 func (all records) importedAs(name string) *record {
 	return all.findFunc(func(r *record) bool { return slices.Contains(r.Imported, name) })
 }
@@ -115,7 +116,9 @@ func (m *importer) awaits(ref string) bool {
 
 // fetch implements Store.FetchImport. It accepts the layers in checked as they are, and adds the image's
 // layers to checked.
-func (m *importer) fetch(ctx context.Context, ref string, thorough bool, checked map[string]bool) (Image, error) {
+func (m *importer) fetch(
+	ctx context.Context, ref string, thorough bool, checked map[string]bool,
+) (Image, error) {
 	notImported := apierr.New(apierr.ErrNotFound, "image %s is not imported for %s", ref, m.cfg.Arch)
 	imp, ok := m.list().find(ref)
 	if !ok {

@@ -134,8 +134,8 @@ func readIndex(path string) (records, error) {
 	return x.Images, nil
 }
 
-// scan returns the images whose manifest, config and layers are on disk. They have no names, but their layers stay for the
-// containers that run from them, and for the next pull.
+// scan returns the images whose manifest, config and layers are on disk. They have no names, but their
+// layers stay for the containers that run from them, and for the next pull.
 func (d *disk) scan() records {
 	images := records{}
 	entries, _ := os.ReadDir(d.path("blobs")) // unreadable blobs belong to no image

@@ -83,7 +83,8 @@ func (in *installer) add(ctx context.Context, src source, b *bundle, n naming) (
 	return in.disk.image(r), nil
 }
 
-// hold protects the blobs and layers of b. release also deletes the blobs of the layers that are unpacked by then.
+// hold protects the blobs and layers of b. release also deletes the blobs of the layers that are unpacked
+// by then.
 func (in *installer) hold(ctx context.Context, b *bundle) (release func()) {
 	unhold := in.catalog.hold(append(blobsOf(b), b.chains()...)...)
 	return func() {
@@ -241,7 +242,9 @@ func (in *installer) addLayers(ctx context.Context, src source, b *bundle, n nam
 // addLayer makes one layer present. below waits for the layers under it and returns their
 // directories. During that wait, addLayer holds only its own layer's lock, so waits go only
 // downwards and cannot deadlock.
-func (in *installer) addLayer(ctx context.Context, src source, n naming, want layer, below func() ([]string, error)) (layer, error) {
+func (in *installer) addLayer(
+	ctx context.Context, src source, n naming, want layer, below func() ([]string, error),
+) (layer, error) {
 	unlock, err := in.disk.locks.Lock(ctx, in.disk.layerDir(want.Chain))
 	if err != nil {
 		return layer{}, err
@@ -292,9 +295,11 @@ type unpacked struct {
 	bytes   int64
 }
 
-// fetchAndUnpack unpacks the layer into dir: from its blob if that is on disk and intact, else from a peer's tar, which it
-// writes to fromPeer, else from the source, if possible while the blob arrives.
-func (in *installer) fetchAndUnpack(ctx context.Context, src source, n naming, want layer, fromPeer, dir string) (got unpacked, err error) {
+// fetchAndUnpack unpacks the layer into dir: from its blob if that is on disk and intact, else from a
+// peer's tar, which it writes to fromPeer, else from the source, if possible while the blob arrives.
+func (in *installer) fetchAndUnpack(
+	ctx context.Context, src source, n naming, want layer, fromPeer, dir string,
+) (got unpacked, err error) {
 	if err := n.transfers.Acquire(ctx, 1); err != nil {
 		return got, err
 	}

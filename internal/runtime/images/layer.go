@@ -25,14 +25,16 @@ import (
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
-// layerFile describes the layer in whose directory it lies. A directory without it is the rest of a deleted layer.
+// layerFile describes the layer in whose directory it lies. A directory without it is the rest of a
+// deleted layer.
 const layerFile = "layer.json"
 
-// replacedSuffix follows the name of the directory of a layer that was replaced. The directory stays while its images are in
-// use, but only until the next boot.
+// replacedSuffix follows the name of the directory of a layer that was replaced. The directory stays while
+// its images are in use, but only until the next boot.
 const replacedSuffix = ".replaced-"
 
-// replacedDir returns the path, without its extension, of the directories of a layer that were replaced during this boot.
+// replacedDir returns the path, without its extension, of the directories of a layer that were replaced
+// during this boot.
 func (d *disk) replacedDir(chain string) string {
 	return d.layerDir(chain) + replacedSuffix + d.cfg.BootID
 }
@@ -96,8 +98,9 @@ func unpackFile(ctx context.Context, path, dir, diff string) (bare []string, byt
 	return unpack(ctx, f, dir, diff)
 }
 
-// unpack unpacks a blob, whose uncompressed digest must be diff, into the new directory dir, which it removes after an
-// error. It returns the directories without an entry in the blob, and the total size of all files.
+// unpack unpacks a blob, whose uncompressed digest must be diff, into the new directory dir, which it
+// removes after an error. It returns the directories without an entry in the blob, and the total size of
+// all files.
 func unpack(ctx context.Context, blob io.Reader, dir, diff string) (bare []string, bytes int64, err error) {
 	plain, err := decompress(blob)
 	if err != nil {
@@ -113,7 +116,8 @@ func unpack(ctx context.Context, blob io.Reader, dir, diff string) (bare []strin
 			err = errors.Join(fmt.Errorf("unpack: %w", err), os.RemoveAll(dir))
 		}
 	}()
-	if err := errors.Join(os.Mkdir(dir, 0o755), os.Chmod(dir, 0o755)); err != nil { // independent of the umask
+	// Chmod makes the mode independent of the umask.
+	if err := errors.Join(os.Mkdir(dir, 0o755), os.Chmod(dir, 0o755)); err != nil {
 		return nil, 0, err
 	}
 	h := sha256.New()

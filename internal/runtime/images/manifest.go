@@ -99,9 +99,11 @@ type bundle struct {
 	config                 configFile
 }
 
-// assemble returns this platform's image from a manifest or an index. get returns the documents that these refer to,
-// which assemble verifies.
-func (p platform) assemble(ctx context.Context, raw []byte, get func(context.Context, descriptor) ([]byte, error)) (*bundle, error) {
+// assemble returns this platform's image from a manifest or an index. get returns the documents that these
+// refer to, which assemble verifies.
+func (p platform) assemble(
+	ctx context.Context, raw []byte, get func(context.Context, descriptor) ([]byte, error),
+) (*bundle, error) {
 	var indexes [][]byte
 	arch := p.Architecture
 	for {
@@ -125,7 +127,8 @@ func (p platform) assemble(ctx context.Context, raw []byte, get func(context.Con
 			return b, nil
 		}
 		if next.Platform != nil && next.Platform.Architecture != "" {
-			arch = "" // the index knows better: cross-built images often have the builder's architecture in their config
+			// The index knows better: a cross-built image's config often has the builder's architecture.
+			arch = ""
 		}
 		indexes = append(indexes, raw)
 		raw = doc

@@ -16,10 +16,11 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// Peers reaches the other nodes of the cluster. Nothing that they send is trusted. reference is the ID of an imported
-// image or the complete name of a pod's image, and logins are the hashes of the pod's logins.
+// Peers reaches the other nodes of the cluster. Nothing that they send is trusted. reference is the ID of
+// an imported image or the complete name of a pod's image, and logins are the hashes of the pod's logins.
 type Peers interface {
-	// Find returns nodes that have the image. It maps each to the logins that give access; none if the image needs no login.
+	// Find returns nodes that have the image. It maps each to the logins that give access; none if the
+	// image needs no login.
 	Find(ctx context.Context, reference string, logins []string) (map[string][]string, error)
 	// Fetch copies a document, or the uncompressed tar of a layer, from a node.
 	Fetch(ctx context.Context, w io.Writer, node, reference string, logins []string, digest string) error
@@ -90,8 +91,8 @@ func (w *swarm) find(ctx context.Context) ([]string, error) {
 	return w.nodes, w.err
 }
 
-// fetch copies the content with a digest from the first node that delivers it in at most limit bytes. It calls open for
-// each attempt. A node that is slow or sends wrong data is not asked again.
+// fetch copies the content with a digest from the first node that delivers it in at most limit bytes. It
+// calls open for each attempt. A node that is slow or sends wrong data is not asked again.
 func (w *swarm) fetch(ctx context.Context, digest string, limit int64, open func() (io.Writer, error)) error {
 	nodes, err := w.find(ctx)
 	for _, node := range nodes {

@@ -44,8 +44,9 @@ func (p platform) processor() string {
 // unfit is the rank of an image that cannot run.
 const unfit = 100
 
-// rank tells how well an image for p suits a node; the lowest rank is the best. A variant for newer processors comes
-// after the usual one, because the node's processor may lack its instructions. Images with 32 bits are the last resort.
+// rank tells how well an image for p suits a node; the lowest rank is the best. A variant for newer
+// processors comes after the usual one, because the node's processor may lack its instructions. Images
+// with 32 bits are the last resort.
 func (p platform) rank(wantOS, wantArch string) int {
 	have := p.processor()
 	older := map[string][]string{"amd64": {"386"}, "arm64": {"arm/v8", "arm", "arm/v6", "arm/v5"}}[wantArch]

@@ -11,7 +11,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// puller gets images by name: from registries and their mirrors, from other nodes, or from a built-in program.
+// puller gets images by name: from registries and their mirrors, from other nodes, or from a built-in
+// program.
 type puller struct {
 	cfg       *Config
 	disk      *disk
@@ -90,7 +91,8 @@ func (p *puller) run(ctx context.Context, f *flight, name Reference, creds []Aut
 		if err == nil {
 			return img, nil
 		}
-		if all == nil || kind == apierr.ErrNotFound || kind == apierr.ErrUnauthorized { // a denial counts only if all deny
+		// A denial counts only if all endpoints deny.
+		if all == nil || kind == apierr.ErrNotFound || kind == apierr.ErrUnauthorized {
 			kind = kindOf(err)
 		}
 		if at.upstream != "" {
@@ -165,7 +167,8 @@ func (p *puller) fromRepository(ctx context.Context, job pullJob, repo *reposito
 }
 
 const (
-	// askTimeout limits the check of an image that is on the node, and so the delay of a boot without the registry.
+	// askTimeout limits the check of an image that is on the node, and so the delay of a boot without the
+	// registry.
 	askTimeout = 20 * time.Second
 	// resolveTimeout limits the transfer of an image's index, manifest and config.
 	resolveTimeout = 3 * time.Minute
@@ -178,8 +181,9 @@ type resolution struct {
 	logins []string // that the image needs so far, if it is on the node
 }
 
-// unchanged returns the image from the node's disk if the registry says that the name still has its digest. It
-// returns nil unless the caller may use the image already: naming a digest is no proof of access.
+// unchanged returns the image from the node's disk if the registry says that the name still has its
+// digest. It returns nil unless the caller may use the image already: naming a digest is no proof of
+// access.
 func (p *puller) unchanged(ctx context.Context, job pullJob, repo *repository) (*resolution, error) {
 	r := p.catalog.snapshot().find(job.name.String())
 	if r == nil || !p.cfg.permits(r, job.logins) {
@@ -223,7 +227,8 @@ func (p *puller) fromPeers(ctx context.Context, name Reference, creds []Auth) (I
 		return Image{}, false
 	}
 	w := p.peers.swarm(name.String(), creds)
-	if nodes, _ := w.find(ctx); len(nodes) == 0 { // even if all blobs are here: they may belong to a private image
+	// A peer is needed even if all blobs are here, because they may belong to a private image.
+	if nodes, _ := w.find(ctx); len(nodes) == 0 {
 		return Image{}, false
 	}
 	b, err := w.bundle(ctx, name.Digest)

@@ -23,8 +23,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
-// recipeFile, in a layer's directory, says how to reproduce the layer's uncompressed tar from the unpacked files, so the
-// packed layer need not be kept. It contains pieces as gzipped JSON.
+// recipeFile, in a layer's directory, says how to reproduce the layer's uncompressed tar from the unpacked
+// files, so the packed layer need not be kept. It contains pieces as gzipped JSON.
 const recipeFile = "tar.json.gz"
 
 // piece stands for the next bytes of a tar: Raw, followed by a part of an unpacked file.
@@ -45,8 +45,9 @@ const (
 	maxHeaders = 8 << 20
 )
 
-// writeRecipe writes the recipe of the layer in dir, which was unpacked from the file packed. A tar can contain
-// bytes that are in no unpacked file, for example if it has a name twice. These go into the recipe.
+// writeRecipe writes the recipe of the layer in dir, which was unpacked from the file packed. A tar can
+// contain bytes that are in no unpacked file, for example if it has a name twice. These go into the
+// recipe.
 func writeRecipe(ctx context.Context, packed, dir string) error {
 	f, err := os.Open(packed)
 	if err != nil {
@@ -64,7 +65,8 @@ func writeRecipe(ctx context.Context, packed, dir string) error {
 	})
 }
 
-// encodeRecipe writes the pieces that encode produces as the recipe of the layer in dir. publishLayer syncs it.
+// encodeRecipe writes the pieces that encode produces as the recipe of the layer in dir. publishLayer
+// syncs it.
 func encodeRecipe(dir string, encode func(*os.Root, *json.Encoder) error) error {
 	root, err := os.OpenRoot(filepath.Join(dir, "fs"))
 	if err != nil {
@@ -217,7 +219,8 @@ func eachPiece(ctx context.Context, dir string, do func(*os.Root, piece) error) 
 	return ctx.Err()
 }
 
-// writeTar writes the uncompressed tar of a layer, and fails at the end unless the tar has the layer's diff ID.
+// writeTar writes the uncompressed tar of a layer, and fails at the end unless the tar has the layer's
+// diff ID.
 func (d *disk) writeTar(ctx context.Context, w io.Writer, l layer) error {
 	h := sha256.New()
 	w = io.MultiWriter(w, h)

@@ -24,9 +24,10 @@ const notesSuffix = ".notes"
 // note describes an entry in that file. The bytes of Raw and Name follow it; see piece.
 type note struct{ Raw, Name, Size int64 }
 
-// recorder passes a tar to archive.Apply and notes the pieces of its recipe, so that the layer is decompressed only once.
-// That requires a regular tar: the content of each entry ends up in the file of its name, and stays there. As long as
-// the tar is regular, the recorder also writes most files itself, with a third of Apply's system calls.
+// recorder passes a tar to archive.Apply and notes the pieces of its recipe, so that the layer is
+// decompressed only once. That requires a regular tar: the content of each entry ends up in the file of
+// its name, and stays there. As long as the tar is regular, the recorder also writes most files itself,
+// with a third of Apply's system calls.
 type recorder struct {
 	in     io.Reader
 	root   string
@@ -49,7 +50,13 @@ func newRecorder(in io.Reader, root string) (*recorder, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &recorder{in: in, root: root, notes: notes, out: bufio.NewWriterSize(notes, 32<<10), buffer: make([]byte, compareChunk)}, nil
+	return &recorder{
+		in:     in,
+		root:   root,
+		notes:  notes,
+		out:    bufio.NewWriterSize(notes, 32<<10),
+		buffer: make([]byte, compareChunk),
+	}, nil
 }
 
 // Read relies on tar.Reader, which reads no further than it must.
@@ -110,7 +117,8 @@ func (r *recorder) note(name string, size int64) {
 	r.raw = r.raw[:0]
 }
 
-// write creates a regular file as Apply would, and reports whether it did. It follows no link and replaces nothing.
+// write creates a regular file as Apply would, and reports whether it did. It follows no link and replaces
+// nothing.
 func (r *recorder) write(h *tar.Header) (bool, error) {
 	dir, base := path.Split(r.name)
 	if r.at == nil || dir != r.dir {
@@ -144,7 +152,8 @@ func (r *recorder) enter(dir string) error {
 	}
 	defer unix.Close(root)
 	fd, err := unix.Openat2(root, "./"+dir, &unix.OpenHow{
-		Flags: unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
+		Flags:   unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC,
+		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
 	})
 	if err != nil {
 		return err
@@ -189,7 +198,8 @@ func completeRecipe(ctx context.Context, packed, dir string) error {
 	}))
 }
 
-// encodeNotes turns notes into pieces. It reads the attributes only now, since a later hard link can change them.
+// encodeNotes turns notes into pieces. It reads the attributes only now, since a later hard link can
+// change them.
 func encodeNotes(notes io.Reader, root *os.Root, out *json.Encoder) error {
 	var parent *os.Root // of the last entry, which the next one usually shares
 	closeParent := func() {

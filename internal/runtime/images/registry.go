@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// requestTries is the maximum number of attempts of one request, and maxRetryAfter the longest wait between them.
+	// requestTries is the maximum number of attempts of one request, and maxRetryAfter the longest wait
+	// between them.
 	requestTries  = 3
 	maxRetryAfter = 20 * time.Second
 
@@ -46,7 +47,8 @@ func endpoints(name Reference, registries map[string]Registry) ([]endpoint, erro
 			return nil, fmt.Errorf("mirror of %s: %w", name.Registry, err)
 		}
 		there := name
-		prefix := strings.TrimPrefix(path.Clean("/"+u.Path)+"/", "/v2/") // other runtimes want this part in the URL
+		// Other runtimes want /v2 in the URL.
+		prefix := strings.TrimPrefix(path.Clean("/"+u.Path)+"/", "/v2/")
 		there.Registry = u.Host
 		there.Repository = path.Join("/", prefix, name.Repository)[1:]
 		out = append(out, endpoint{name: there, host: u.Host, scheme: u.Scheme, upstream: name.Registry})
@@ -76,7 +78,8 @@ func newRepository(at endpoint, auth Auth, registries map[string]Registry) *repo
 	own.PlainHTTP = own.PlainHTTP || at.scheme == "http"
 	c := &client{listed: map[string]Registry{}, own: own, transports: map[string]*http.Transport{}}
 	maps.Copy(c.listed, registries)
-	if listed || at.upstream != "" || isLoopback(at.host) { // localhost:PORT is the usual name of a registry in the cluster
+	// The usual name of a registry in the cluster is localhost:PORT.
+	if listed || at.upstream != "" || isLoopback(at.host) {
 		c.listed[at.host] = own
 	}
 	r := &repository{endpoint: at, client: c, auth: auth}
@@ -91,8 +94,8 @@ type request struct {
 	offset           int64
 }
 
-// get returns the successful answer to a request. It logs in when the registry asks, also after a token has expired,
-// and repeats the request after a temporary error.
+// get returns the successful answer to a request. It logs in when the registry asks, also after a token
+// has expired, and repeats the request after a temporary error.
 func (r *repository) get(ctx context.Context, q request) (*http.Response, error) {
 	delay := backoff.Backoff{First: 200 * time.Millisecond, Last: time.Second}
 	answered := false
@@ -116,14 +119,19 @@ func (r *repository) get(ctx context.Context, q request) (*http.Response, error)
 			}
 		}
 		wait, ok := retryAfter(err, delay.Next())
-		if end, limited := ctx.Deadline(); !ok || try == requestTries || limited && time.Until(end) < wait || !wake.Sleep(ctx, wait) {
+		end, limited := ctx.Deadline()
+		if !ok || try == requestTries || limited && time.Until(end) < wait {
+			return nil, err
+		}
+		if !wake.Sleep(ctx, wait) {
 			return nil, err
 		}
 	}
 }
 
-// retryAfter returns when to repeat a request that failed, and reports whether to do so at all. A host that does not
-// answer is not asked again, because the next mirror or an image on the node may serve instead.
+// retryAfter returns when to repeat a request that failed, and reports whether to do so at all. A host
+// that does not answer is not asked again, because the next mirror or an image on the node may serve
+// instead.
 func retryAfter(err error, usual time.Duration) (time.Duration, bool) {
 	if said, ok := errors.AsType[*refusal](err); ok {
 		return max(usual, said.after), said.temporary() && said.after <= maxRetryAfter
@@ -150,7 +158,8 @@ func (r *repository) url(q request) *url.URL {
 	return u
 }
 
-// send sends a request once. If the registry has no HTTPS and plain HTTP is allowed for it, send changes to HTTP.
+// send sends a request once. If the registry has no HTTPS and plain HTTP is allowed for it, send changes
+// to HTTP.
 func (r *repository) send(ctx context.Context, q request) (*http.Response, error) {
 	u := r.url(q)
 	req, err := http.NewRequestWithContext(ctx, q.method, u.String(), nil)
@@ -183,8 +192,8 @@ func (r *repository) send(ctx context.Context, q request) (*http.Response, error
 	return resp, err
 }
 
-// digest asks for the digest of the name without transferring the manifest, which Docker Hub would count as a pull.
-// It returns "" if the registry does not tell.
+// digest asks for the digest of the name without transferring the manifest, which Docker Hub would count
+// as a pull. It returns "" if the registry does not tell.
 func (r *repository) digest(ctx context.Context) (string, error) {
 	resp, err := r.get(ctx, request{method: http.MethodHead, kind: "manifests", id: cmp.Or(r.name.Digest, r.name.Tag)})
 	if said, ok := errors.AsType[*refusal](err); ok && !said.temporary() {
@@ -247,7 +256,8 @@ func (r *repository) blobFrom(ctx context.Context, d descriptor, offset int64) (
 	return resp.Body, offset, nil
 }
 
-// retryable implements source. A refusal is final, because get has already repeated the request if that could help.
+// retryable implements source. A refusal is final, because get has already repeated the request if that
+// could help.
 func (r *repository) retryable(err error) bool {
 	return !wraps[*refusal](err) && !errors.Is(err, errForbidden)
 }

@@ -386,10 +386,12 @@ func TestSlowTransferIsLimitedByItsProgress(t *testing.T) {
 	d := descriptor{Digest: digestOf(content), Size: int64(len(content))}
 	faketime.Test(t, func(t *testing.T) {
 		began := time.Now()
-		if _, err := b.installer.fetcher.fetch(t.Context(), slowLine{content, 1}, d, nil); !errors.Is(err, errBroken) || time.Since(began) > 5*time.Minute {
+		_, err := b.installer.fetcher.fetch(t.Context(), slowLine{content, 1}, d, nil)
+		if !errors.Is(err, errBroken) || time.Since(began) > 5*time.Minute {
 			t.Errorf("a byte now and then: after %v: %v", time.Since(began), err)
 		}
-		if _, err := b.installer.fetcher.fetch(t.Context(), slowLine{content, 10 << 10}, d, nil); err != nil || time.Since(began) < time.Hour {
+		_, err = b.installer.fetcher.fetch(t.Context(), slowLine{content, 10 << 10}, d, nil)
+		if err != nil || time.Since(began) < time.Hour {
 			t.Errorf("1 KiB/s: after %v: %v", time.Since(began), err)
 		}
 	})

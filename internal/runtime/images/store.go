@@ -53,7 +53,7 @@ func open(cfg *Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.catalog, err = loadCatalog(s.disk)
+	s.catalog, err = loadCatalog(cfg, s.disk)
 	if err != nil {
 		return nil, errors.Join(err, s.lock.Close())
 	}
@@ -92,8 +92,8 @@ func (s *Store) Close() error {
 	return errors.Join(s.catalog.flush(), s.lock.Close())
 }
 
-// FollowCluster makes every pull call f for the registries and logins of the cluster's settings. The node's own, in
-// Config, take precedence. It must be called before the first pull.
+// FollowCluster makes every pull call f for the registries and logins of the cluster's settings. The
+// node's own, in Config, take precedence. It must be called before the first pull.
 func (s *Store) FollowCluster(f func() (map[string]Registry, []Auth)) { s.puller.cluster = f }
 
 // SetPeers lets the store fetch layers from other nodes.
@@ -129,15 +129,15 @@ func (s *Store) Imported(ref string) (Image, bool) {
 	})
 }
 
-// Permits reports whether a pod with the given logins may use an image without asking a registry. As in Kubernetes
-// (KEP-2535), an image that was pulled with a login needs the same login, or the same Secret.
+// Permits reports whether a pod with the given logins may use an image without asking a registry. As in
+// Kubernetes (KEP-2535), an image that was pulled with a login needs the same login, or the same Secret.
 func (s *Store) Permits(img Image, creds ...Auth) bool {
 	r := s.catalog.snapshot()[img.ID]
 	return r != nil && s.cfg.permits(r, creds)
 }
 
-// Remember records that the pods of a template run an image. A template is any text that identifies such pods; it
-// refers to one image at a time. Remember writes only if the image has changed.
+// Remember records that the pods of a template run an image. A template is any text that identifies such
+// pods; it refers to one image at a time. Remember writes only if the image has changed.
 func (s *Store) Remember(template string, img Image) error {
 	if last, ok := s.Remembered(template); ok && last.ID == img.ID {
 		return nil
@@ -145,7 +145,8 @@ func (s *Store) Remember(template string, img Image) error {
 	return s.catalog.change(func(images records) { images.remember(template, img.ID) })
 }
 
-// Remembered returns the image that the pods of a template ran last, and reports whether it is still on the node.
+// Remembered returns the image that the pods of a template ran last, and reports whether it is still on
+// the node.
 func (s *Store) Remembered(template string) (Image, bool) {
 	r := s.catalog.snapshot().remembered(template)
 	if r == nil {
@@ -162,13 +163,13 @@ func (s *Store) Pull(ctx context.Context, ref string, creds ...Auth) (Image, err
 	return s.puller.pull(ctx, ref, creds)
 }
 
-// Progress returns how many bytes of the layers of an image that is being pulled are on the node, and their total size.
-// Both are 0 while the layers are unknown.
+// Progress returns how many bytes of the layers of an image that is being pulled are on the node, and
+// their total size. Both are 0 while the layers are unknown.
 func (s *Store) Progress(ref string) (done, total int64) { return s.puller.progress(ref) }
 
-// Verify reads all of an image and reports whether it was damaged. It repairs the image from other nodes or from the
-// registry, with the given logins. If that fails, it returns the error, and the next pull or import
-// tries again. Containers that run from a damaged layer keep it until they restart.
+// Verify reads all of an image and reports whether it was damaged. It repairs the image from other nodes
+// or from the registry, with the given logins. If that fails, it returns the error, and the next pull or
+// import tries again. Containers that run from a damaged layer keep it until they restart.
 func (s *Store) Verify(ctx context.Context, id string, logins []Auth) (damaged bool, err error) {
 	return s.puller.verify(ctx, id, logins)
 }
@@ -203,8 +204,9 @@ func (s *Store) Serve(ctx context.Context, w io.Writer, id, digest string) error
 	return err
 }
 
-// Export writes the named images as a tar archive that is an OCI layout and that docker load can read. Layers are
-// uncompressed. An image given by name is exported with that name only, an image given by ID with all its tags.
+// Export writes the named images as a tar archive that is an OCI layout and that docker load can read.
+// Layers are uncompressed. An image given by name is exported with that name only, an image given by ID
+// with all its tags.
 func (s *Store) Export(ctx context.Context, w io.Writer, refs ...string) error {
 	e := newExporter(s.disk, w)
 	for _, ref := range refs {
@@ -221,12 +223,14 @@ func (s *Store) Export(ctx context.Context, w io.Writer, refs ...string) error {
 	return e.close()
 }
 
-// Missing checks that an image can be imported under a name, and returns the digests of the layers that the store lacks.
+// Missing checks that an image can be imported under a name, and returns the digests of the layers that
+// the store lacks.
 func (s *Store) Missing(name string, manifest, config []byte) ([]string, error) {
 	return s.importer.missing(name, manifest, config)
 }
 
-// Stage stores an image without a name. It calls open for each layer that is missing or damaged, one at a time.
+// Stage stores an image without a name. It calls open for each layer that is missing or damaged, one at a
+// time.
 func (s *Store) Stage(
 	ctx context.Context, manifest, config []byte, open func(digest string, size int64) (io.Reader, error),
 ) error {
@@ -243,13 +247,14 @@ func (s *Store) SetImports(list []Import) { s.importer.setList(list) }
 // Awaits reports whether ref is imported in the cluster, and the store does not have that import yet.
 func (s *Store) Awaits(ref string) bool { return s.importer.awaits(ref) }
 
-// FetchImport makes an image of the cluster's list present under its name. It fetches missing and damaged layers from
-// other nodes. If thorough is set, it reads all of the layers that it has.
+// FetchImport makes an image of the cluster's list present under its name. It fetches missing and damaged
+// layers from other nodes. If thorough is set, it reads all of the layers that it has.
 func (s *Store) FetchImport(ctx context.Context, ref string, thorough bool) (Image, error) {
 	return s.importer.fetch(ctx, ref, thorough, map[string]bool{})
 }
 
-// FetchImports is FetchImport for several names, and returns the IDs of their images. It reads a shared layer once.
+// FetchImports is FetchImport for several names, and returns the IDs of their images. It reads a shared
+// layer once.
 func (s *Store) FetchImports(ctx context.Context, refs []string, thorough bool) (map[string]bool, error) {
 	ids := map[string]bool{}
 	checked := map[string]bool{}
@@ -263,8 +268,9 @@ func (s *Store) FetchImports(ctx context.Context, refs []string, thorough bool) 
 	return ids, nil
 }
 
-// ApplyImports removes the names that the cluster's list says were removed, and their images unless they are in use. Then
-// it fetches the images that are wanted here or that replace an earlier import, while room returns true.
+// ApplyImports removes the names that the cluster's list says were removed, and their images unless they
+// are in use. Then it fetches the images that are wanted here or that replace an earlier import, while
+// room returns true.
 func (s *Store) ApplyImports(ctx context.Context, inUse func(Image) bool, room func() bool) error {
 	return s.importer.apply(ctx, inUse, room)
 }
@@ -286,8 +292,9 @@ func (s *Store) Collect(ctx context.Context, c Collection) (Collected, error) {
 	return done, errors.Join(err, s.catalog.flush())
 }
 
-// RemoveOldBuiltins removes the versions of built-in images that were replaced, except those for which inUse is true and
-// those that were looked up within minAge, since a container may be about to start from them.
+// RemoveOldBuiltins removes the versions of built-in images that were replaced, except those for which
+// inUse is true and those that were looked up within minAge, since a container may be about to start from
+// them.
 func (s *Store) RemoveOldBuiltins(ctx context.Context, minAge time.Duration, inUse func(Image) bool) error {
 	return s.collector.collectBuiltins(ctx, minAge, inUse)
 }

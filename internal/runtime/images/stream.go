@@ -8,10 +8,13 @@ import (
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
-// tail calls read, in the background, with the content of p while it arrives. Nothing of this content is verified, and a
-// transfer that starts again may even change it. read is not called if the transfer ends before a turn is free.
-// The returned function must be called when the transfer has ended. It waits for read, which it cancels unless p is complete.
-func (f *fetcher) tail(ctx context.Context, p *part, read func(context.Context, io.Reader)) (end func(complete bool)) {
+// tail calls read, in the background, with the content of p while it arrives. Nothing of this content is
+// verified, and a transfer that starts again may even change it. read is not called if the transfer ends
+// before a turn is free. The returned function must be called when the transfer has ended. It waits for
+// read, which it cancels unless p is complete.
+func (f *fetcher) tail(
+	ctx context.Context, p *part, read func(context.Context, io.Reader),
+) (end func(complete bool)) {
 	ctx, cancel := context.WithCancel(ctx)
 	arriving, arrived := context.WithCancel(ctx)
 	var offset int64
@@ -52,8 +55,8 @@ const (
 	aheadChunks = 4
 )
 
-// readAhead reads r in a goroutine of g, so that the work of r and of its reader can use two processors. The goroutine
-// ends with r or with ctx.
+// readAhead reads r in a goroutine of g, so that the work of r and of its reader can use two processors.
+// The goroutine ends with r or with ctx.
 func readAhead(ctx context.Context, g *sync.WaitGroup, r io.Reader) io.Reader {
 	full := make(chan []byte, aheadChunks)
 	free := make(chan []byte, aheadChunks)

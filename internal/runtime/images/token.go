@@ -21,7 +21,8 @@ func (r *repository) authorization() string {
 	return r.granted
 }
 
-// usedLogin reports whether the registry has asked for the login. If not, its answers are the same for everyone.
+// usedLogin reports whether the registry has asked for the login. If not, its answers are the same for
+// everyone.
 func (r *repository) usedLogin() bool { return r.asked.Load() && !r.auth.anonymous() }
 
 // login describes the login that the registry has seen, for messages.

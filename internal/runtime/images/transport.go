@@ -22,8 +22,9 @@ const maxRedirects = 10
 // errForbidden is wrapped by errors about requests that the node does not send.
 var errForbidden = errors.New("not allowed")
 
-// client sends the requests of one pull to a registry, its token service and the hosts to which they redirect. Any
-// author of a pod can choose the registry, so the client uses plain HTTP and local addresses only for listed hosts.
+// client sends the requests of one pull to a registry, its token service and the hosts to which they
+// redirect. Any author of a pod can choose the registry, so the client uses plain HTTP and local addresses
+// only for listed hosts.
 type client struct {
 	listed map[string]Registry // by host[:port]
 	own    Registry            // the registry's entry, whose TLS settings also apply to hosts that are not listed
@@ -32,7 +33,8 @@ type client struct {
 	transports map[string]*http.Transport // by host[:port]
 }
 
-// do sends a request and follows redirects. Credentials and the body go only to the request's own scheme, host and port.
+// do sends a request and follows redirects. Credentials and the body go only to the request's own scheme,
+// host and port.
 func (c *client) do(req *http.Request) (*http.Response, error) {
 	for range maxRedirects {
 		resp, err := c.send(req)
@@ -70,7 +72,8 @@ func (c *client) send(req *http.Request) (*http.Response, error) {
 	if req.URL.Scheme != "https" && !c.allowsPlain(host) {
 		return nil, fmt.Errorf("plain HTTP to %s is %w: set plain-http for this host in the setting registries", host, errForbidden)
 	}
-	if err := c.checkAddress(host, req.URL.Hostname()); err != nil { // a proxy would hide the address from the dialer
+	// A proxy would hide the address from the dialer.
+	if err := c.checkAddress(host, req.URL.Hostname()); err != nil {
 		return nil, err
 	}
 	t, err := c.transport(req)
@@ -91,8 +94,8 @@ func (c *client) allowsPlain(host string) bool {
 	return entry.PlainHTTP || listed && isLoopback(host)
 }
 
-// checkAddress returns an error if a host that is not listed has an address of the machine's own services, or of a
-// cloud's metadata service.
+// checkAddress returns an error if a host that is not listed has an address of the machine's own services,
+// or of a cloud's metadata service.
 func (c *client) checkAddress(host, address string) error {
 	if _, listed := c.listed[host]; listed {
 		return nil
@@ -117,8 +120,8 @@ func isLoopback(host string) bool {
 	return name == "localhost" || err == nil && a.IsLoopback()
 }
 
-// transport returns the transport for the request's host. It speaks only HTTP/1.1: with HTTP/2, the next attempt of
-// a stalled transfer would share the dead connection.
+// transport returns the transport for the request's host. It speaks only HTTP/1.1: with HTTP/2, the next
+// attempt of a stalled transfer would share the dead connection.
 func (c *client) transport(req *http.Request) (*http.Transport, error) {
 	host := req.URL.Host
 	c.mu.Lock()
@@ -148,15 +151,18 @@ func (c *client) transport(req *http.Request) (*http.Transport, error) {
 	dialer := outbound.Dialer()
 	dialer.Timeout = 15 * time.Second
 	if mark := dialer.Control; proxy == nil {
-		dialer.Control = func(network, address string, conn syscall.RawConn) error { // after DNS, which may lie
+		// Check the address again after DNS, which may lie.
+		dialer.Control = func(network, address string, conn syscall.RawConn) error {
 			ip, _, err := net.SplitHostPort(address)
 			return errors.Join(err, c.checkAddress(host, ip), mark(network, address, conn))
 		}
 	}
 	t := &http.Transport{
 		Proxy: http.ProxyURL(proxy), DialContext: dialer.DialContext, TLSClientConfig: conf,
-		TLSHandshakeTimeout: 15 * time.Second, ResponseHeaderTimeout: time.Minute, MaxResponseHeaderBytes: 1 << 20,
-		IdleConnTimeout: 30 * time.Second, MaxIdleConnsPerHost: 8,
+		TLSHandshakeTimeout:    15 * time.Second,
+		ResponseHeaderTimeout:  time.Minute,
+		MaxResponseHeaderBytes: 1 << 20,
+		IdleConnTimeout:        30 * time.Second, MaxIdleConnsPerHost: 8,
 	}
 	c.transports[host] = t
 	return t, nil

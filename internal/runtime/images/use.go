@@ -14,8 +14,9 @@ import (
 
 // This file has the catalog's records of use, which decide what garbage collection may delete.
 
-// stillUsed is the modification time of the config of an image that is in use. The config of another image has the
-// time of the last use. A running container thus causes no writes, and a full disk can record a use.
+// stillUsed is the modification time of the config of an image that is in use. The config of another image
+// has the time of the last use. A running container thus causes no writes, and a full disk can record a
+// use.
 var stillUsed = time.Unix(0, 0)
 
 // lastUse is the time at which an image was last used.
@@ -39,7 +40,7 @@ func (c *catalog) use(ref string, accept func(*record) bool) (Image, bool) {
 
 // lookup implements Store.Lookup. It does not find a built-in image whose program has changed.
 func (c *catalog) lookup(ref string) (Image, bool) {
-	b, builtin := c.disk.cfg.builtin(ref)
+	b, builtin := c.cfg.builtin(ref)
 	if !builtin {
 		return c.use(ref, nil)
 	}
@@ -107,7 +108,8 @@ func (c *catalog) updateUses(inUse func(Image) bool) []lastUse {
 func (c *catalog) removeUnused(u lastUse) (removed bool, err error) {
 	err = c.shrink(func(images records) error {
 		r := images[u.id]
-		if r == nil || len(r.Imported) > 0 || c.held[u.id] > 0 || c.stagedLocked(u.id) || !c.used[u.id].Equal(u.at) {
+		usedSince := !c.used[u.id].Equal(u.at)
+		if r == nil || len(r.Imported) > 0 || c.held[u.id] > 0 || c.stagedLocked(u.id) || usedSince {
 			return nil
 		}
 		delete(images, u.id)
@@ -251,8 +253,8 @@ func (c *catalog) deleteUnlessNeeded(path, file string) (deleted bool, err error
 	return true, nil
 }
 
-// dropFetched deletes a blob before its layer is synced, so that the disk need not write both, unless another layer or
-// operation holds the blob. dropPacked deletes the blobs that stay.
+// dropFetched deletes a blob before its layer is synced, so that the disk need not write both, unless
+// another layer or operation holds the blob. dropPacked deletes the blobs that stay.
 func (c *catalog) dropFetched(digest string) {
 	f, err := os.Open(c.disk.blobPath(digest))
 	if err != nil {
