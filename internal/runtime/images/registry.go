@@ -61,6 +61,11 @@ func endpoints(name Reference, registries map[string]Registry) ([]endpoint, erro
 }
 
 // repository is a source: one repository at one endpoint, accessed with one login.
+//
+// containerd's remotes/docker (v2.4) would add only 0.8 MiB to noded, but it trusts the registry, which here
+// any author of a pod chooses. It reads a token of any size, sends a request five times at once despite
+// Retry-After, sends the password to a registry that offers Basic and Bearer in one header, and keeps an
+// expired token unless the challenge names an error. Guarding against that takes most of this code.
 type repository struct {
 	endpoint
 	client *client
