@@ -271,10 +271,7 @@ func (l *puller) formerImage(p *podRecord, c *container) (images.Image, bool) {
 func Uses(sandboxes []runtime.Sandbox, img images.Image) bool {
 	return slices.ContainsFunc(sandboxes, func(sb runtime.Sandbox) bool {
 		return slices.ContainsFunc(sb.Containers, func(c runtime.Container) bool {
-			name := c.Labels[labelImageID] // the only label on the containers of the former version
-			return c.Labels[labelImageConfig] == img.ID || name == img.ID ||
-				slices.Contains(img.RepoDigests, name) ||
-				mountsImage(c, img.ID)
+			return c.Labels[labelImageConfig] == img.ID || mountsImage(c, img.ID)
 		})
 	})
 }

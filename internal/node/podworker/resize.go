@@ -41,7 +41,7 @@ type resizing struct {
 // same.
 func allocated(pod *corev1.Pod, known *corev1.PodStatus) *corev1.Pod {
 	was := podspec.WithResources(pod, &pod.Spec)
-	if podLevel(pod) && len(known.AllocatedResources) > 0 { // an older noded reported no pod-level resources
+	if podLevel(pod) && len(known.AllocatedResources) > 0 { // empty until the node has reported the pod
 		was.Spec.Resources = known.Resources
 	}
 	specs := allContainers(was)
