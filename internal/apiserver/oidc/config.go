@@ -1,14 +1,10 @@
 package oidc
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"sync"
 
-	"github.com/google/cel-go/cel"
-	"github.com/google/cel-go/common/types"
-	"github.com/google/cel-go/common/types/ref"
 	"k8s.io/apiserver/pkg/apis/apiserver"
 	apiserverv1 "k8s.io/apiserver/pkg/apis/apiserver/v1"
 	"k8s.io/apiserver/pkg/apis/apiserver/validation"
@@ -78,43 +74,4 @@ func decode(text []byte) (*apiserver.AuthenticationConfiguration, error) {
 	}
 	out := &apiserver.AuthenticationConfiguration{}
 	return out, apiserverv1.Convert_v1_AuthenticationConfiguration_To_apiserver_AuthenticationConfiguration(&file, out, nil)
-}
-
-// compiler creates the CEL environments only if the configuration has an expression, because they are large.
-type compiler struct{ get func() authcel.Compiler }
-
-// CompileClaimsExpression implements authcel.Compiler.
-func (c compiler) CompileClaimsExpression(e authcel.ExpressionAccessor) (authcel.CompilationResult, error) {
-	result, err := c.get().CompileClaimsExpression(e)
-	if err != nil {
-		return result, err
-	}
-	result.Program = plainLists{result.Program}
-	return result, nil
-}
-
-// CompileUserExpression implements authcel.Compiler.
-func (c compiler) CompileUserExpression(e authcel.ExpressionAccessor) (authcel.CompilationResult, error) {
-	return c.get().CompileUserExpression(e)
-}
-
-// plainLists returns lists of strings in a form that Kubernetes' authenticator accepts. It would refuse the
-// result of a mapping such as claims.roles.split(',').
-type plainLists struct{ cel.Program }
-
-// ContextEval implements cel.Program.
-func (p plainLists) ContextEval(ctx context.Context, input any) (ref.Val, *cel.EvalDetails, error) {
-	result, details, err := p.Program.ContextEval(ctx, input)
-	if err != nil {
-		return result, details, err
-	}
-	texts, ok := result.Value().([]string)
-	if !ok {
-		return result, details, nil
-	}
-	items := make([]ref.Val, len(texts))
-	for i, text := range texts {
-		items[i] = types.String(text)
-	}
-	return types.NewRefValList(types.DefaultTypeAdapter, items), details, nil
 }

@@ -108,7 +108,8 @@ func TestClaims(t *testing.T) {
 			claimMappings: {username: {expression: "'u' + claims.sub"}, groups: {expression: "claims.roles.split(',')"},
 				uid: {expression: claims.sub}, extra: [{key: example.org/team, valueExpression: "claims.?team.orValue('')"}]},
 			userValidationRules: [{expression: "!('root' in user.groups)", message: no root}]`
-		escaped = `claimValidationRules: [{expression: "!has(claims.a__dot__b)", message: is escaped}], ` + byEmail
+		escaped = `claimValidationRules: [{expression: "!has(claims.a__dot__b)", message: is escaped},
+			{expression: "claims.?nested.orValue({})[?'c.d'].orValue('') == '' && claims[?'e.f'].orValue('') == ''", message: is indexed}], ` + byEmail
 	)
 	if _, err := configure(rules); err != nil { // creates CEL's shared environments outside the bubbles
 		t.Fatal(err)
@@ -120,7 +121,8 @@ func TestClaims(t *testing.T) {
 	}{
 		{byEmail, nil, "oidc:ann@example.org  [] map[]"},
 		{byEmail, object{"groups": []string{"dev", "system:masters"}, "email_verified": true}, "[oidc:dev oidc:system:masters]"},
-		{byEmail, object{"groups": "dev", "jti": "x", "aud": []string{"c", "a"}}, "[oidc:dev] map[authentication.kubernetes.io/credential-id:[JTI=x]]"},
+		{byEmail, object{"groups": "dev", "jti": "x", "aud": []string{"c", "a"}},
+			"[oidc:dev] map[authentication.kubernetes.io/credential-id:[JTI=x]]"},
 		{byEmail, object{"groups": []int{1}}, "parse groups claim"},
 		{byEmail, object{"groups": []string{"", "dev"}}, "[oidc:dev]"},
 		{byEmail, object{"aud": "c"}, "expected audience"},
@@ -146,6 +148,8 @@ func TestClaims(t *testing.T) {
 		{rules, object{"hd": "home"}, "group claim expression"},
 		{escaped, nil, "oidc:ann@example.org"},
 		{escaped, object{"a.b": 1}, "is escaped"},
+		{escaped, object{"e.f": "x"}, "is indexed"},
+		{escaped, object{"nested": object{"c.d": "x"}}, "is indexed"},
 	} {
 		faketime.Test(t, func(t *testing.T) {
 			u, ours, err := started(t, c.config, firstKey).User(t.Context(), sign(t, jose.ES256, key(1), c.claims))
