@@ -14,7 +14,7 @@ func (d *controld) newBackupScheduler() *backupscheduler.Scheduler {
 	backupscheduler.Register(d.metrics, d.raft)
 	return &backupscheduler.Scheduler{
 		Cluster: d.member.Settings.ClusterID, Store: d.raft, Event: d.events.Event, Log: d.log,
-		Transport: backupscheduler.Tunnels{Dial: d.nodes.DialBackend}, LastHeartbeat: d.nodes.LastHeartbeat,
+		Transport: d.calls.Backups, LastHeartbeat: d.nodes.LastHeartbeat,
 		Writer: d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}),
 		Source: d.cluster.Source, Drill: d.cfg.drillInSubprocess, Identify: d.users.Call, Connect: d.dial.Connect,
 		Keyring: func(keys []seal.Key) store.Sealer { return cluster.OpenKeyring(keys) },

@@ -9,24 +9,24 @@ import (
 )
 
 // computed returns the handlers for kinds that are computed from the nodes'
-// answers. The handlers access d.nodes only when called, because the node sessions are
+// answers. The handlers access d.calls only when called, because the node sessions are
 // created after the API server.
 func (d *controld) computed() map[string]apiserver.Computed {
 	all := map[string]apiserver.Computed{
 		"nodes.metrics.k8s.io": {
 			Get: func(ctx context.Context, u api.User, t api.Target) (api.Object, error) {
-				return d.nodes.NodeMetrics(ctx, u, t)
+				return d.calls.Usage.NodeMetrics(ctx, u, t)
 			},
 			List: func(ctx context.Context, u api.User, t api.Target, sel api.Selection) ([]api.Object, error) {
-				return d.nodes.ListNodeMetrics(ctx, u, t, sel)
+				return d.calls.Usage.ListNodeMetrics(ctx, u, t, sel)
 			},
 		},
 		"pods.metrics.k8s.io": {
 			Get: func(ctx context.Context, u api.User, t api.Target) (api.Object, error) {
-				return d.nodes.PodMetrics(ctx, u, t)
+				return d.calls.Usage.PodMetrics(ctx, u, t)
 			},
 			List: func(ctx context.Context, u api.User, t api.Target, sel api.Selection) ([]api.Object, error) {
-				return d.nodes.ListPodMetrics(ctx, u, t, sel)
+				return d.calls.Usage.ListPodMetrics(ctx, u, t, sel)
 			},
 		},
 	}

@@ -46,7 +46,7 @@ func (d *controld) readProviders() (*oidc.Issuers, error) {
 
 // dialService connects to a Service through the nodes' sessions, which are created after its users.
 func (d *controld) dialService(ctx context.Context, namespace, name string, port int32) (net.Conn, error) {
-	return d.nodes.DialService(ctx, namespace, name, port)
+	return d.calls.Streams.DialService(ctx, namespace, name, port)
 }
 
 // followUsers ends the watches and streams of local users as soon as they are revoked.

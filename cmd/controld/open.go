@@ -39,6 +39,7 @@ import (
 	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
 	"github.com/wherry-project/wherry/internal/kubeapi"
 	"github.com/wherry-project/wherry/internal/kubeapi/openapi"
+	"github.com/wherry-project/wherry/internal/nodecalls"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -170,7 +171,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 	d.webhooks.Certificate = d.cluster.FrontProxyCertificate
 	d.nodes = dispatch.New(dispatch.Config{
 		Store: d.raft, As: func(u api.User) dispatch.APIWriter { return d.api.As(u) },
-		Identify: d.users.Call, Authorize: d.api.Authorize, Connect: d.api.Connect, Leader: d.raft.IsLeader,
+		Identify: d.users.Call, AwaitIngress: d.awaitIngress, Leader: d.raft.IsLeader,
 		Members: d.cluster.Addresses, CAs: d.keys.CAs, Removed: d.cluster.Removed, TokenKey: d.tokens.SigningKey,
 		Cluster: dispatch.Cluster{Domain: set.Domain, DNS: set.DNS().String(), PodCIDR: set.PodCIDR.String(),
 			ServiceCIDR: set.ServiceCIDR.String()},
@@ -178,7 +179,21 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Log: d.log,
 	})
 	d.nodes.Register(d.metrics)
+	d.calls = nodecalls.New(nodecalls.Config{
+		Store:     d.raft,
+		Nodes:     d.nodes,
+		Writer:    d.api.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}),
+		Identify:  d.users.Call,
+		Authorize: d.api.Authorize,
+		Admit:     d.api.Connect,
+		Log:       d.log,
+	})
 	d.backups, d.status = d.newBackupScheduler(), d.newStatus()
+}
+
+// awaitIngress waits for the ingressd pods. It calls the nodes, so it is created after their sessions.
+func (d *controld) awaitIngress(ctx context.Context, namespace string, revision uint64, present func(string) bool) error {
+	return d.calls.Ingress.Await(ctx, namespace, revision, present)
 }
 
 // openTransports creates the HTTPS server and the gRPC server, which share the audit log and the request limits.
@@ -197,7 +212,8 @@ func (d *controld) openTransports() (err error) {
 	d.kubeapi = kubeapi.New(kubeapi.Config{
 		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight,
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
-		OpenID: d.tokens, Streams: d.nodes, Backends: d.nodes, OpenAPI: d.openapi, Routes: routefeed.New(d.raft).Serve,
+		OpenID: d.tokens, Streams: d.calls.Streams, Backends: d.calls.Streams,
+		OpenAPI: d.openapi, Routes: routefeed.New(d.raft).Serve,
 		Live: []kubeapi.Check{{Name: "raft", Run: d.alive}},
 		Ready: []kubeapi.Check{
 			{Name: "data", Run: d.membership.CheckData},

@@ -30,6 +30,7 @@ import (
 	"github.com/wherry-project/wherry/internal/health"
 	"github.com/wherry-project/wherry/internal/kubeapi"
 	"github.com/wherry-project/wherry/internal/kubeapi/openapi"
+	"github.com/wherry-project/wherry/internal/nodecalls"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -74,6 +75,7 @@ type controld struct {
 	tokens      *authn.Accounts
 	audit       *audit.Log // nil if disabled
 	nodes       *dispatch.Server
+	calls       *nodecalls.Parts
 	webhooks    *webhook.Client
 	aggregated  *aggregation.APIs
 	cluster     *cluster.Server

@@ -33,6 +33,8 @@ import (
 	"github.com/wherry-project/wherry/internal/node"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/nodeservice"
+	"github.com/wherry-project/wherry/internal/nodecalls"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -76,6 +78,7 @@ type testMember struct {
 	addr   string
 	leader atomic.Bool
 	nodes  *dispatch.Server
+	calls  *nodecalls.Parts
 	grpc   *grpc.Server
 	done   chan struct{}
 }
@@ -195,17 +198,19 @@ func (d faultyWriter) ReportPod(ctx context.Context, ns, name, uid string, st *c
 	return d.Direct.ReportPod(ctx, ns, name, uid, st)
 }
 
+// identify takes every caller for the node.
+func (c *cluster) identify(context.Context) (api.User, error) {
+	if c.removed.Load() {
+		return api.User{}, apierr.New(apierr.ErrUnauthorized, "Unauthorized: %w", pki.ErrRemoved)
+	}
+	return api.User{Name: authz.NodePrefix + "n1", Groups: []string{authz.Nodes}}, nil
+}
+
 func (m *testMember) start() {
 	c := m.c
 	m.nodes = dispatch.New(dispatch.Config{
 		Store: c.store, As: func(u api.User) dispatch.APIWriter { return faultyWriter{c.api.As(u), c} },
-		Identify: func(ctx context.Context) (api.User, error) {
-			if c.removed.Load() {
-				return api.User{}, apierr.New(apierr.ErrUnauthorized, "Unauthorized: %w", pki.ErrRemoved)
-			}
-			return api.User{Name: authz.NodePrefix + "n1", Groups: []string{authz.Nodes}}, nil
-		},
-		Authorize: func(api.User, api.Target, string) error { return nil }, Leader: m.leader.Load,
+		Identify: c.identify, Leader: m.leader.Load,
 		Members: func() []string {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -218,6 +223,14 @@ func (m *testMember) start() {
 		Cluster: dispatch.Cluster{Domain: "cluster.local", DNS: c.dns.String(), PodCIDR: "10.244.0.0/16", ServiceCIDR: "10.96.0.0/16"},
 		Wait:    within, Heartbeat: func() time.Duration { return 100 * time.Millisecond }, Log: slog.New(slog.DiscardHandler),
 	})
+	m.calls = nodecalls.New(nodecalls.Config{
+		Store:     c.store,
+		Nodes:     m.nodes,
+		Writer:    c.api.As(testcluster.Admin),
+		Identify:  c.identify,
+		Authorize: func(api.User, api.Target, string) error { return nil },
+		Log:       slog.New(slog.DiscardHandler),
+	})
 	var l net.Listener
 	testkit.Eventually(c.t, within, func() (err error) {
 		l, err = net.Listen("tcp", m.addr)
@@ -228,8 +241,7 @@ func (m *testMember) start() {
 	wherryv1.RegisterResourcesServer(m.grpc, grpcapi.NewService(c.api, func(context.Context) (api.User, error) {
 		return api.User{Name: authz.NodePrefix + "n1", Groups: []string{authz.Nodes}}, nil
 	}))
-	wherryv1.RegisterPodsServer(m.grpc, m.nodes.Pods())
-	wherryv1.RegisterImagesServer(m.grpc, m.nodes.Images())
+	m.calls.Register(m.grpc)
 	m.done = make(chan struct{})
 	go func() {
 		defer close(m.done)
@@ -298,6 +310,7 @@ func (c *cluster) start() {
 		},
 		Log: log,
 	})
+	n.Service.Backups = nodeservice.NewBackups(readConfig)
 	c.node = n
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx, func() {}) }()

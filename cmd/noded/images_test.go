@@ -28,7 +28,7 @@ func TestWhoGetsBlobs(t *testing.T) {
 	}
 	conn := c.client(0)
 	fetch := func(reference, digest string, logins ...string) error {
-		stream, err := wherryv1.NewNodesClient(conn).FetchBlob(t.Context(), &wherryv1.FetchBlobRequest{
+		stream, err := wherryv1.NewPeerImagesClient(conn).FetchBlob(t.Context(), &wherryv1.FetchBlobRequest{
 			Node: "n1", Digest: digest, Image: &wherryv1.FindImageRequest{Reference: reference, Logins: logins},
 		})
 		for err == nil {

@@ -60,7 +60,7 @@ func (m *fakeMember) Session(s grpc.BidiStreamingServer[wherryv1.SessionRequest,
 }
 
 // idle is a node that does nothing.
-type idle struct{ nodelink.Streams }
+type idle struct{}
 
 func (idle) Joined(nodelink.Cluster) {}
 func (idle) Apply(nodelink.Update)   {}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -32,6 +31,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/disk"
 	"github.com/wherry-project/wherry/internal/node/kubelethttp"
+	"github.com/wherry-project/wherry/internal/node/nodeservice"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -121,9 +121,11 @@ func run(ctx context.Context, c config) (err error) {
 		log.Info("noded started", "node", c.Name, "version", version)
 	}
 	jobs := &backupworker.Worker{
-		Node: c.Name, Local: parts.Local, Volumes: n.Storage, Pods: n.Pods, Exec: n.RunHook, Background: c.background, Log: log,
+		Node: c.Name, Local: parts.Local, Volumes: n.Storage, Pods: n.Pods, Exec: n.Service.RunHook,
+		Background: c.background, Log: log,
 		CacheDir: filepath.Join(c.VolumeDir, ".backup-cache"), HooksDir: filepath.Join(c.RunDir, "hooks"),
 	}
+	n.Service.Backups = nodeservice.NewBackups(jobs.RunJob)
 	running := []daemon.Part{
 		daemon.Debug(filepath.Join(c.RunDir, "noded-debug.sock"), nil),
 		// The grace period lets the node finish removing a pod: the kernel may need 10 s to kill the pod's processes, and
@@ -132,7 +134,8 @@ func run(ctx context.Context, c config) (err error) {
 		{Name: "plug-ins", Run: n.ServePlugins},
 		notify.Watchdog(log, n.Ping),
 		{Name: "backups", Run: jobs.Run, Grace: 15 * time.Second},
-		httpsPort(c, id, n, parts, inside, jobs, log),
+		daemon.Ready("backup calls", n.Service.Backups.Run),
+		httpsPort(c, id, n, parts, inside, log),
 		daemon.Ready("conntrack", func(ctx context.Context) error { return sizeConntrack(ctx, c.ConntrackMax, log) }),
 		daemon.Ready("certificate", func(ctx context.Context) error {
 			return renewCertificate(ctx, c.Name, addresses, id, n, metrics, log)
@@ -170,14 +173,14 @@ func atShutdown(notify *daemon.Notifier, log *slog.Logger, cfg shutdown.Config, 
 
 // httpsPort returns the part that serves health, metrics and stats.
 func httpsPort(
-	c config, id *pki.KeyPair, n *node.Node, parts node.Parts, inside *kubelethttp.Inside, jobs http.Handler, log *slog.Logger,
+	c config, id *pki.KeyPair, n *node.Node, parts node.Parts, inside *kubelethttp.Inside, log *slog.Logger,
 ) daemon.Part {
 	cfg := kubelethttp.Config{
 		Node: c.Name, Reviewer: n.Link, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy,
 		Metrics: telemetry.Handler(parts.Metrics), Probes: telemetry.Handler(parts.Probes), Pods: n.Pods, Usage: n.Meter,
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
-		Logs:     n.ContainerLogs, Volumes: n.Storage, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
-		Running: n.RunningPods, Backups: jobs, Log: log,
+		Logs:     n.Service.ContainerLogs, Volumes: n.Storage, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
+		Running: n.RunningPods, Log: log,
 	}
 	if c.JournalQueries {
 		cfg.Journalctl = "journalctl"

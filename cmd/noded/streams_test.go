@@ -26,7 +26,7 @@ func TestStreams(t *testing.T) {
 	c.is("p", corev1.PodRunning, true)
 	for n, m := range c.members { // through each member, including those that are not the leader
 		c.eventually(func() error { // a running program may not have written anything yet
-			log, err := m.nodes.Logs(t.Context(), testcluster.Admin, "demo", "p", &corev1.PodLogOptions{})
+			log, err := m.calls.Streams.Logs(t.Context(), testcluster.Admin, "demo", "p", &corev1.PodLogOptions{})
 			if err != nil {
 				return err
 			}
@@ -37,19 +37,19 @@ func TestStreams(t *testing.T) {
 			return nil
 		})
 		var out, errs bytes.Buffer
-		code, err := m.nodes.Exec(t.Context(), testcluster.Admin, api.ExecRequest{
+		code, err := m.calls.Streams.Exec(t.Context(), testcluster.Admin, api.ExecRequest{
 			Namespace: "demo", Pod: "p", Command: []string{"echo"}, Stdin: strings.NewReader("hello"), Stdout: &out, Stderr: &errs,
 		})
 		if err != nil || code != 3 || out.String() != "out hello" || errs.String() != "err" {
 			t.Errorf("member %d: exec %d %q %q, %v", n, code, out.String(), errs.String(), err)
 		}
-		if _, err := m.nodes.Exec(t.Context(), testcluster.Admin,
+		if _, err := m.calls.Streams.Exec(t.Context(), testcluster.Admin,
 			api.ExecRequest{Namespace: "demo", Pod: "p", Command: []string{"absent"}, Stdout: &out}); err == nil ||
 			!strings.Contains(err.Error(), "executable file not found") {
 			t.Errorf("member %d: exec of a missing program: %v", n, err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		if _, err := m.nodes.Exec(ctx, testcluster.Admin,
+		if _, err := m.calls.Streams.Exec(ctx, testcluster.Admin,
 			api.ExecRequest{Namespace: "demo", Pod: "p", Command: []string{"hang"}, Stdout: &out}); err == nil {
 			t.Errorf("member %d: a command that hangs returned no error", n)
 		}
@@ -57,7 +57,7 @@ func TestStreams(t *testing.T) {
 		t.Run("dial", func(t *testing.T) { dials(t, c, m) })
 	}
 	// A followed log ends with the container.
-	log, err := c.members[0].nodes.Logs(t.Context(), testcluster.Admin, "demo", "p", &corev1.PodLogOptions{Follow: true})
+	log, err := c.members[0].calls.Streams.Logs(t.Context(), testcluster.Admin, "demo", "p", &corev1.PodLogOptions{Follow: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestStreams(t *testing.T) {
 	if b, err := io.ReadAll(log); err != nil || string(b) != "down\n" {
 		t.Errorf("the followed log continued with %q, %v", b, err)
 	}
-	if _, err := c.members[0].nodes.Logs(t.Context(), testcluster.Admin, "demo", "none",
+	if _, err := c.members[0].calls.Streams.Logs(t.Context(), testcluster.Admin, "demo", "none",
 		&corev1.PodLogOptions{}); !errors.Is(err, apierr.ErrNotFound) {
 		t.Errorf("log of a missing pod: %v", err)
 	}
@@ -98,7 +98,7 @@ func dials(t *testing.T, c *cluster, m *testMember) {
 		}
 		served <- err
 	}()
-	conn, err := m.nodes.Dial(t.Context(), testcluster.Admin, "demo", "p", port)
+	conn, err := m.calls.Streams.Dial(t.Context(), testcluster.Admin, "demo", "p", port)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func dials(t *testing.T, c *cluster, m *testMember) {
 		t.Error(err)
 	}
 	l.Close()
-	if _, err := m.nodes.Dial(t.Context(), testcluster.Admin, "demo", "p", port); !errors.Is(err, apierr.ErrUnavailable) ||
+	if _, err := m.calls.Streams.Dial(t.Context(), testcluster.Admin, "demo", "p", port); !errors.Is(err, apierr.ErrUnavailable) ||
 		!strings.Contains(err.Error(), "connection refused") {
 		t.Errorf("dial a closed port: %v", err)
 	}

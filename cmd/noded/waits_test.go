@@ -79,7 +79,7 @@ func TestPodForAMissingRuntime(t *testing.T) {
 func TestLogsOfAWaitingPod(t *testing.T) {
 	c := up(t, 1)
 	logs := func(pod string) error {
-		log, err := c.members[0].nodes.Logs(t.Context(), testcluster.Admin, "demo", pod, &corev1.PodLogOptions{})
+		log, err := c.members[0].calls.Streams.Logs(t.Context(), testcluster.Admin, "demo", pod, &corev1.PodLogOptions{})
 		if err == nil {
 			err = log.Close()
 		}

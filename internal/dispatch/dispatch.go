@@ -1,6 +1,6 @@
 // Package dispatch is the control plane's end of the node sessions. It sends each node its
-// assignment, receives heartbeats and status, and runs pod streams (logs, exec, port-forward, image
-// archives) over connections that the node dialled.
+// assignment, and receives heartbeats and status. Server.Client calls a node through the tunnel of its
+// session; the packages in nodecalls use it.
 //
 // Invariants: a node always receives the state at one revision, either in full or as a delta from
 // the previous revision of the same session. A status is acknowledged after its commit, or when it
@@ -18,12 +18,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
-	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -60,10 +58,9 @@ type Config struct {
 	As func(api.User) APIWriter
 	// Identify authenticates the caller.
 	Identify func(ctx context.Context) (api.User, error)
-	// Authorize returns an error unless the user may perform verb on the target.
-	Authorize func(u api.User, t api.Target, verb string) error
-	// Connect runs admission webhooks and policies for a stream. If it is nil, streams are not reviewed.
-	Connect func(ctx context.Context, u api.User, t api.Target, options runtime.Object) error
+	// AwaitIngress waits until the ingressd pods on the nodes that present accepts have applied the endpoint
+	// slices of a namespace up to a revision. It may be nil.
+	AwaitIngress func(ctx context.Context, namespace string, revision uint64, present func(node string) bool) error
 	// Leader reports whether this member leads. Members returns host:port of all members.
 	Leader  func() bool
 	Members func() []string
@@ -74,7 +71,7 @@ type Config struct {
 	Removed func() []string
 	// TokenKey returns the id of the key that signs service account tokens.
 	TokenKey func() string
-	// Wait is how long a request waits for a node without a session. After a controld restart, all
+	// Wait is how long a call waits for a node without a session. After a controld restart, all
 	// nodes reconnect within a few seconds.
 	Wait time.Duration
 	// Heartbeat returns the interval at which nodes should send heartbeats; nil means 4 seconds.
@@ -82,11 +79,12 @@ type Config struct {
 	// Slow is how long a node may leave its messages unread before its session is closed; 0 means 30
 	// seconds.
 	Slow time.Duration
+	// Idle is how long a tunnel stays open without a call; 0 means 30 seconds.
+	Idle time.Duration
 	Log  *slog.Logger
 }
 
-// Server implements wherryv1.NodesServer, PodsServer and ImagesServer, and
-// api.PodStreams.
+// Server implements wherryv1.NodesServer.
 type Server struct {
 	wherryv1.UnimplementedNodesServer
 	cfg     Config
@@ -99,8 +97,7 @@ type Server struct {
 	sessions map[string]*session
 	entered  chan struct{} // closed and replaced when a session starts
 	seen     map[string]time.Time
-	since    time.Time // when this member became the leader
-	waiting  map[string]chan *tunnel
+	since    time.Time         // when this member became the leader
 	rules    map[string]*rules // by node
 }
 
@@ -111,8 +108,7 @@ func New(cfg Config) *Server {
 	}
 	s := &Server{
 		cfg: cfg, sessions: map[string]*session{}, entered: make(chan struct{}), seen: map[string]time.Time{},
-		waiting: map[string]chan *tunnel{},
-		rules:   map[string]*rules{},
+		rules: map[string]*rules{},
 	}
 	s.router = &router{store: cfg.Store, encoder: &s.encoder}
 	return s
@@ -158,41 +154,15 @@ func (s *Server) recordHeartbeat(node string) {
 	s.seen[node] = time.Now()
 }
 
-// session returns the session of a node.
-func (s *Server) session(node string) (*session, error) {
+// session returns the session of a node, or nil.
+func (s *Server) session(node string) *session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if se := s.sessions[node]; se != nil {
-		return se, nil
-	}
-	return nil, noSession(node)
+	return s.sessions[node]
 }
 
-func noSession(node string) error {
-	return apierr.Unavailable(
-		"node %q has no session with this control plane member; is noded running there and can it reach this machine?", node)
-}
-
-// await returns the session of a node, waiting up to Config.Wait for it.
-func (s *Server) await(ctx context.Context, node string) (*session, error) {
-	late := time.NewTimer(s.cfg.Wait)
-	defer late.Stop()
-	for {
-		s.mu.Lock()
-		se, entered := s.sessions[node], s.entered
-		s.mu.Unlock()
-		if se != nil {
-			return se, nil
-		}
-		select {
-		case <-entered:
-			continue
-		case <-ctx.Done():
-		case <-late.C:
-		}
-		return nil, noSession(node)
-	}
-}
+// Connected reports whether a node has a session with this member.
+func (s *Server) Connected(node string) bool { return s.session(node) != nil }
 
 // Nodes lists the nodes that have a session with this member.
 func (s *Server) Nodes() []string {
@@ -215,6 +185,7 @@ func (s *Server) enter(se *session) {
 }
 
 func (s *Server) leave(se *session) {
+	defer se.endCalls()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sessions[se.node] == se {

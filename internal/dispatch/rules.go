@@ -130,10 +130,25 @@ func (s *Server) LeaveServices(ctx context.Context, r *wherryv1.LeaveServicesReq
 			return nil, err
 		}
 	}
-	if err := s.awaitIngress(ctx, r.GetPodNamespace(), revision); err != nil {
-		return nil, err
+	if s.cfg.AwaitIngress != nil {
+		if err := s.cfg.AwaitIngress(ctx, r.GetPodNamespace(), revision, s.present); err != nil {
+			return nil, err
+		}
 	}
 	return &wherryv1.LeaveServicesResponse{}, nil
+}
+
+// present reports whether LeaveServices waits for a node.
+func (s *Server) present(node string) bool {
+	s.mu.Lock()
+	r := s.rules[node]
+	s.mu.Unlock()
+	if r == nil {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Since(r.heard) <= absentAfter
 }
 
 // notOffered waits until no endpoint slice offers a pod for new connections. It returns the revision

@@ -54,10 +54,9 @@ type session struct {
 	cas     []byte   // the cluster's CAs as last sent to the node; used by the reader only
 	gone    []string // the keys of removed members, likewise
 
-	mu    sync.Mutex
-	calls map[string]chan *wherryv1.ImagesReply
-	// The slots for the blobs that the node fetches from other nodes, and serves to them.
-	fetching, serving chan struct{}
+	mu     sync.Mutex
+	tunnel *tunnel // nil while the node is not being called
+	ended  bool
 }
 
 // Session implements wherryv1.NodesServer.
@@ -85,8 +84,7 @@ func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest
 	se := &session{
 		s: s, node: node, user: u, writer: s.cfg.As(u), stream: stream, cancel: cancel,
 		rules: s.rulesOf(node),
-		down:  make(chan *wherryv1.SessionResponse, downQueue), calls: map[string]chan *wherryv1.ImagesReply{}, ignored: map[string]bool{},
-		fetching: make(chan struct{}, maxFetching), serving: make(chan struct{}, maxServing),
+		down:  make(chan *wherryv1.SessionResponse, downQueue), ignored: map[string]bool{},
 	}
 	se.status = newReports(se)
 	return se.run(ctx, hello, silent)
@@ -132,10 +130,10 @@ func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.
 		return err
 	}
 	se.down <- &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_Welcome{Welcome: se.welcome(node)}}
+	se.s.recordHeartbeat(se.node) // first, so that no call takes the new session for a silent one
 	se.s.enter(se)
 	se.rules.begin()
 	defer se.s.leave(se)
-	se.s.recordHeartbeat(se.node)
 	se.s.cfg.Log.Info("node connected", "node", se.node)
 	defer se.s.cfg.Log.Info("node disconnected", "node", se.node)
 
@@ -362,8 +360,6 @@ func (se *session) handle(ctx context.Context, m *wherryv1.SessionRequest) error
 		se.status.putEvent(ctx, e)
 	case *wherryv1.SessionRequest_RulesApplied:
 		se.rules.update(func() { se.rules.applied = m.RulesApplied.GetRevision() })
-	case *wherryv1.SessionRequest_ImagesReply:
-		se.reply(m.ImagesReply)
 	}
 	return nil
 }

@@ -68,23 +68,25 @@ func (l *logBuffer) String() string {
 
 func newMember(t *testing.T, user api.User) *member {
 	t.Helper()
-	return newMemberWith(t, user, 0)
+	return newMemberWith(t, user, func(*dispatch.Config) {})
 }
 
-// newMemberWith is newMember with a limit on how long a node may leave its messages unread.
-func newMemberWith(t *testing.T, user api.User, slow time.Duration) *member {
+// newMemberWith is newMember with a changed configuration.
+func newMemberWith(t *testing.T, user api.User, change func(*dispatch.Config)) *member {
 	t.Helper()
 	testkit.Leaks(t)
 	codec := api.NewCodec(kinds.Table(), 1<<20)
 	m := &member{t: t, codec: codec, store: store.NewLocal(codec), log: &logBuffer{}}
 	m.removed.Store(new([]string))
-	m.nodes = dispatch.New(dispatch.Config{
+	cfg := dispatch.Config{
 		Store: m.store, As: func(api.User) dispatch.APIWriter { return noAPIWriter{} },
 		Identify: func(context.Context) (api.User, error) { return user, nil },
 		Leader:   func() bool { return true }, Members: func() []string { return []string{"c1:7443"} },
 		Removed: func() []string { return *m.removed.Load() },
-		Cluster: dispatch.Cluster{Domain: "cluster.local"}, Slow: slow, Log: slog.New(slog.NewTextHandler(m.log, nil)),
-	})
+		Cluster: dispatch.Cluster{Domain: "cluster.local"}, Log: slog.New(slog.NewTextHandler(m.log, nil)),
+	}
+	change(&cfg)
+	m.nodes = dispatch.New(cfg)
 	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterNodesServer(srv, m.nodes) })
 	m.node = wherryv1.NewNodesClient(conn)
 	return m
@@ -400,7 +402,7 @@ func TestNewerNode(t *testing.T) {
 // TestSlowNodeIsCutOff checks that a node that reads nothing loses its session without affecting
 // other nodes.
 func TestSlowNodeIsCutOff(t *testing.T) {
-	m := newMemberWith(t, n1(), 500*time.Millisecond)
+	m := newMemberWith(t, n1(), func(c *dispatch.Config) { c.Slow = 500 * time.Millisecond })
 	m.welcomed() // the node reads nothing after this
 	big := strings.Repeat("x", 200_000)
 	began := time.Now()
@@ -477,48 +479,6 @@ func TestRemovedMembers(t *testing.T) {
 		if got := m.next(s).GetHeartbeatAck().GetRemovedMembers(); !slices.Equal(got, step.want) {
 			t.Errorf("with %q removed, the node received %q, want %q", step.now, got, step.want)
 		}
-	}
-}
-
-func TestStreamThatNobodyAskedFor(t *testing.T) {
-	m := newMember(t, n1())
-	s, err := m.node.Stream(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Send(&wherryv1.StreamRequest{Id: "x"}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.Recv(); !errors.Is(err, apierr.ErrNotFound) {
-		t.Errorf("answered %v", err)
-	}
-}
-
-// TestStreamThatIsNeverOpened checks that callers stop waiting when a node disconnects before it
-// opens the requested stream.
-func TestStreamThatIsNeverOpened(t *testing.T) {
-	m := newMember(t, n1())
-	m.write(onNode("p", "n1"))
-	s := m.welcomed()
-	m.delta(s)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	dialled := make(chan error, 1)
-	go func() { _, err := m.nodes.Dial(ctx, api.User{}, "demo", "p", 80); dialled <- err }()
-	open := m.next(s).GetOpenStream()
-	cancel()
-	if err := <-dialled; !errors.Is(err, apierr.ErrUnavailable) {
-		t.Errorf("answered %v", err)
-	}
-	late, err := m.node.Stream(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := late.Send(&wherryv1.StreamRequest{Id: open.GetId()}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := late.Recv(); !errors.Is(err, apierr.ErrNotFound) {
-		t.Errorf("a late stream: %v", err)
 	}
 }
 

@@ -1,239 +1,215 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/anypb"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/uuid"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials/insecure"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/bytestream"
 )
 
-// openTimeout bounds how long a node may take to open a requested stream.
-const openTimeout = 10 * time.Second
+const (
+	// openTimeout bounds how long a node may take to open a tunnel and to begin serving.
+	openTimeout = 10 * time.Second
+	// idleTimeout is the default of Config.Idle. It is longer than the interval at which autoscalers read
+	// the usage.
+	idleTimeout = 30 * time.Second
+	// maxCalls bounds the concurrent calls in a tunnel.
+	maxCalls = 512
+	// maxAnswer bounds each message of a node, and maxTrailer its errors, in bytes.
+	maxAnswer  = 4 << 20
+	maxTrailer = 1 << 20
+)
 
-// tunnel is a stream that a node opened at this member's request.
+// tunnel is a gRPC connection to a node, inside a stream that the node opens at this member's request. It
+// connects once; after its end, the session makes a new tunnel for the next call.
 type tunnel struct {
-	stream grpc.BidiStreamingServer[wherryv1.StreamRequest, wherryv1.StreamResponse]
-	node   string
-	once   sync.Once
-	closed chan struct{}
-	send   sync.Mutex
+	se       *session
+	client   *grpc.ClientConn
+	dialed   atomic.Bool
+	attached atomic.Bool
+	arrived  chan net.Conn // has room for the node's stream
+
+	once  sync.Once
+	ended chan struct{}
+	cause error // set before ended is closed
+
+	// Guarded by session.mu.
+	calls int
+	idle  *time.Timer // runs while there is no call
 }
 
-// Stream implements wherryv1.NodesServer: it hands the stream to the caller that requested it and
-// returns when that caller closes it.
-func (s *Server) Stream(stream grpc.BidiStreamingServer[wherryv1.StreamRequest, wherryv1.StreamResponse]) error {
+// newTunnel returns a tunnel that connects at its first call.
+func newTunnel(se *session) (*tunnel, error) {
+	t := &tunnel{se: se, arrived: make(chan net.Conn, 1), ended: make(chan struct{})}
+	var err error
+	t.client, err = grpc.NewClient("passthrough:///node",
+		grpc.WithContextDialer(t.dial),
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // the session's connection has TLS
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: openTimeout}),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)),
+		grpc.WithMaxHeaderListSize(maxTrailer),
+		grpc.WithReadBufferSize(0), // the bytes are in memory already
+		grpc.WithDisableServiceConfig(),
+		grpc.WithDisableRetry(),
+	)
+	return t, err
+}
+
+// dial asks the node for the stream, and waits for it.
+func (t *tunnel) dial(ctx context.Context, _ string) (net.Conn, error) {
+	if t.dialed.Swap(true) {
+		t.disconnect()
+		return nil, t.cause
+	}
+	request := &wherryv1.SessionResponse_OpenTunnel{OpenTunnel: &wherryv1.OpenTunnel{}}
+	if t.se.push(ctx, &wherryv1.SessionResponse{Message: request}) == nil {
+		select {
+		case conn := <-t.arrived:
+			return conn, nil
+		case <-t.ended:
+		case <-ctx.Done():
+		}
+	}
+	t.end(notConnected("node %q did not open a tunnel within %s", t.se.node, openTimeout))
+	return nil, t.cause
+}
+
+// end closes the tunnel. Its calls fail with the first cause.
+func (t *tunnel) end(cause error) {
+	t.once.Do(func() {
+		t.cause = cause
+		close(t.ended)
+		go func() { // gRPC's own goroutines call end, and Close waits for them
+			t.se.forget(t)
+			_ = t.client.Close() // fails only if it is closed already
+		}()
+	})
+}
+
+func (t *tunnel) disconnect() {
+	t.end(notConnected("the connection to node %q was lost", t.se.node))
+}
+
+func (t *tunnel) hasEnded() bool {
+	select {
+	case <-t.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// Tunnel implements wherryv1.NodesServer. It passes the stream to the tunnel that waits for it.
+func (s *Server) Tunnel(stream wherryv1.Nodes_TunnelServer) error {
 	u, err := s.cfg.Identify(stream.Context())
 	if err != nil {
 		return err
 	}
 	node, ok := authz.NodeName(u)
 	if !ok {
-		return apierr.Forbidden("nodes", "", fmt.Errorf("streams are for nodes, and %q is not a node", u.Name))
+		return apierr.Forbidden("nodes", "", fmt.Errorf("tunnels are for nodes, and %q is not a node", u.Name))
 	}
-	first, err := stream.Recv()
-	if err != nil {
-		return err
+	t := s.tunnelTo(node)
+	if t == nil || t.attached.Swap(true) {
+		return apierr.New(apierr.ErrNotFound, "no call is waiting for a tunnel to node %q", node)
 	}
-	c := &tunnel{stream: stream, node: node, closed: make(chan struct{})}
-	if !s.deliver(node+"/"+first.GetId(), c) {
-		return apierr.New(apierr.ErrNotFound, "no caller is waiting for stream %q", first.GetId())
-	}
+	defer t.disconnect()
+	send := func(b []byte) error { return stream.Send(&wherryv1.TunnelResponse{Data: b}) }
+	t.arrived <- bytestream.NewConn(node, bytestream.Payloads(stream.Recv), send, t.disconnect)
 	select {
-	case <-c.closed:
+	case <-t.ended:
 		return nil
 	case <-stream.Context().Done():
 		return stream.Context().Err()
 	}
 }
 
-// deliver hands a stream to its waiting caller, and reports whether a caller was waiting. open
-// stops waiting under the same lock, so no stream is lost in between.
-func (s *Server) deliver(key string, c *tunnel) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	asked, ok := s.waiting[key]
-	if ok {
-		delete(s.waiting, key)
-		asked <- c // buffered: never blocks
+// tunnelTo returns the tunnel of a node's session, or nil.
+func (s *Server) tunnelTo(node string) *tunnel {
+	se := s.session(node)
+	if se == nil {
+		return nil
 	}
-	return ok
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	return se.tunnel
 }
 
-// open asks a node to open a stream and waits for it.
-func (s *Server) open(ctx context.Context, node string, m *wherryv1.OpenStream) (*tunnel, error) {
-	se, err := s.await(ctx, node)
-	if err != nil {
-		return nil, err
+// acquire returns the session's tunnel, which stays open until release is called.
+func (se *session) acquire() (*tunnel, error) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	if se.ended {
+		return nil, notConnected("node %q disconnected", se.node)
 	}
-	m.Id = string(uuid.NewUUID())
-	key := node + "/" + m.GetId()
-	asked := make(chan *tunnel, 1)
-	s.mu.Lock()
-	s.waiting[key] = asked
-	s.mu.Unlock()
-	defer func() {
-		s.mu.Lock()
-		delete(s.waiting, key)
-		s.mu.Unlock()
-		select {
-		case late := <-asked:
-			late.close()
-		default:
+	if se.tunnel == nil || se.tunnel.hasEnded() {
+		t, err := newTunnel(se)
+		if err != nil {
+			return nil, fmt.Errorf("connect to node %q: %w", se.node, err)
 		}
-	}()
-	ctx, cancel := context.WithTimeout(ctx, openTimeout)
-	defer cancel()
-	if err := se.push(ctx, &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_OpenStream{OpenStream: m}}); err != nil {
-		return nil, err
+		se.tunnel = t
 	}
-	select {
-	case c := <-asked:
-		return c, nil
-	case <-ctx.Done():
-		return nil, apierr.Unavailable("node %q did not open a stream within %s", node, openTimeout)
+	t := se.tunnel
+	if t.calls >= maxCalls {
+		return nil, apierr.Unavailable("node %q already serves %d calls and streams for this member", se.node, maxCalls)
+	}
+	t.calls++
+	t.stopIdleLocked()
+	return t, nil
+}
+
+// release ends a call. After the last call, the tunnel is closed unless another call begins in time.
+func (t *tunnel) release() {
+	t.se.mu.Lock()
+	defer t.se.mu.Unlock()
+	t.calls--
+	if t.calls == 0 && !t.hasEnded() {
+		t.idle = time.AfterFunc(cmp.Or(t.se.s.cfg.Idle, idleTimeout), t.closeIfIdle)
 	}
 }
 
-func (c *tunnel) close() { c.once.Do(func() { close(c.closed) }) }
-
-func (c *tunnel) write(m *wherryv1.StreamResponse) error {
-	c.send.Lock()
-	defer c.send.Unlock()
-	select {
-	case <-c.closed:
-		return net.ErrClosed
-	default:
+func (t *tunnel) closeIfIdle() {
+	t.se.mu.Lock()
+	defer t.se.mu.Unlock()
+	if t.calls == 0 {
+		t.disconnect()
 	}
-	return c.stream.Send(m)
 }
 
-// read returns the next message. An error that the node sent is returned as an API error.
-func (c *tunnel) read() (*wherryv1.StreamRequest, error) {
-	m, err := c.stream.Recv()
-	if err != nil {
-		// Not wrapped: a complete stream ends with a message, so even io.EOF means that data is missing.
-		return nil, apierr.Unavailable("the connection to node %q was lost: %v", c.node, err)
+func (t *tunnel) stopIdleLocked() {
+	if t.idle != nil {
+		t.idle.Stop()
 	}
-	if e := m.GetError(); e != nil {
-		return nil, remoteError(e)
+}
+
+// forget drops a tunnel that has ended.
+func (se *session) forget(t *tunnel) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	t.stopIdleLocked()
+	if se.tunnel == t {
+		se.tunnel = nil
 	}
-	return m, nil
 }
 
-// remoteError returns the Status that a node sent, as an error.
-func remoteError(a *anypb.Any) error {
-	st := metav1.Status{}
-	if err := api.FromAny(a, &st); err != nil {
-		return apierr.Internal(fmt.Errorf("decode the node's error: %w", err))
+// endCalls ends the session's calls, and refuses further calls.
+func (se *session) endCalls() {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	se.ended = true
+	if se.tunnel != nil {
+		se.tunnel.disconnect()
 	}
-	return apierr.FromStatus(st)
 }
-
-// bytesReader reads the bytes that arrive through a tunnel until it ends.
-type bytesReader struct {
-	c    *tunnel
-	rest []byte
-	err  error
-}
-
-// Read implements io.Reader.
-func (r *bytesReader) Read(p []byte) (int, error) {
-	for len(r.rest) == 0 {
-		if r.err != nil {
-			return 0, r.err
-		}
-		m, err := r.c.read()
-		switch {
-		case err != nil:
-			r.err = err
-		case m.GetEnd():
-			r.err = io.EOF
-		default:
-			r.rest = m.GetBytes()
-		}
-	}
-	n := copy(p, r.rest)
-	r.rest = r.rest[n:]
-	return n, nil
-}
-
-// begin waits for the first bytes or the end of the stream. If an error arrives first, it can still
-// be returned as a Status, because nothing has been sent to the client yet.
-func (r *bytesReader) begin() error {
-	if _, err := r.Read(nil); !errors.Is(err, io.EOF) {
-		return err
-	}
-	return nil
-}
-
-// Close implements io.Closer.
-func (r *bytesReader) Close() error {
-	r.c.close()
-	return nil
-}
-
-// conn is a connection tunnelled through a node. It supports no deadlines; the request's context
-// ends it.
-type conn struct {
-	bytesReader
-	name string
-}
-
-const maxChunk = 32 << 10
-
-// Write implements net.Conn.
-func (c *conn) Write(p []byte) (int, error) {
-	n := 0
-	for len(p) > 0 {
-		k := min(len(p), maxChunk)
-		if err := c.c.write(&wherryv1.StreamResponse{
-			Data: &wherryv1.StreamResponse_Bytes{Bytes: append([]byte(nil), p[:k]...)},
-		}); err != nil {
-			return n, err
-		}
-		n += k
-		p = p[k:]
-	}
-	return n, nil
-}
-
-// CloseWrite tells the other side that no more data follows.
-func (c *conn) CloseWrite() error {
-	return c.c.write(&wherryv1.StreamResponse{Data: &wherryv1.StreamResponse_End{End: true}})
-}
-
-type tunnelAddr string
-
-// Network implements net.Addr.
-func (tunnelAddr) Network() string { return "wherry" }
-
-// String implements net.Addr.
-func (a tunnelAddr) String() string { return string(a) }
-
-// LocalAddr implements net.Conn.
-func (c *conn) LocalAddr() net.Addr { return tunnelAddr("member") }
-
-// RemoteAddr implements net.Conn.
-func (c *conn) RemoteAddr() net.Addr { return tunnelAddr(c.name) }
-
-// SetDeadline implements net.Conn. Deadlines are not supported.
-func (c *conn) SetDeadline(time.Time) error { return nil }
-
-// SetReadDeadline implements net.Conn. Deadlines are not supported.
-func (c *conn) SetReadDeadline(time.Time) error { return nil }
-
-// SetWriteDeadline implements net.Conn. Deadlines are not supported.
-func (c *conn) SetWriteDeadline(time.Time) error { return nil }

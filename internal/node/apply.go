@@ -59,7 +59,6 @@ func (n *Node) Apply(u nodelink.Update) {
 	if first {
 		n.removeOrphansLocked()
 		n.sweepNow.Send()
-		n.imports.changed.Send()
 	}
 	n.saveChanged.Send()
 }
@@ -82,7 +81,8 @@ func (n *Node) applyLocked(u nodelink.Update) {
 		changed[key] = true
 		bundles = bundles || key.Resource == assignment.TrustBundles
 	}
-	n.noteImportsLocked()
+	n.imports.SetList(n.objects[imports.Key])
+	n.imports.Reached(n.revision, n.synced)
 	n.noteUnsavedLocked(changed)
 	n.resizeLocked()
 	changed[anyBundle] = bundles
@@ -132,7 +132,7 @@ func (n *Node) setLocked(key api.Key, obj api.Object) {
 		n.workLocked(o)
 	case *corev1.ConfigMap:
 		if key == imports.Key { // before the pods of the same update
-			n.noteImportsLocked()
+			n.imports.SetList(obj)
 		}
 	case *certificatesv1.PodCertificateRequest:
 		if w := n.workers[string(o.Spec.PodUID)]; w != nil && len(o.Status.Conditions) > 0 {

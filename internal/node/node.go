@@ -32,8 +32,10 @@ import (
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/disk"
 	"github.com/wherry-project/wherry/internal/node/eviction"
+	"github.com/wherry-project/wherry/internal/node/imagesync"
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/node/nodeservice"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/node/storage"
@@ -140,6 +142,8 @@ type Node struct {
 	Storage *storage.Storage
 	// Meter reports the resource usage of the node and its pods.
 	Meter *usage.Meter
+	// Service answers the members' calls. Set its Backups before Run.
+	Service nodeservice.Service
 
 	cfg     Config
 	parts   Parts
@@ -149,7 +153,8 @@ type Node struct {
 	tokens  *tokens
 	metrics metrics
 	monitor *eviction.Monitor // nil without Config.Eviction
-	sampler stats.Sampler     // resource usage of the machine and of containers
+	sampler *usage.Sampler
+	imports *imagesync.Syncer
 
 	mu           sync.Mutex
 	cluster      nodelink.Cluster
@@ -164,13 +169,10 @@ type Node struct {
 	workers      map[string]*worker
 	found        map[string]*runtime.Sandbox // left by an earlier noded; no worker yet
 	synced       bool                        // the control plane has sent a full update
-	sampled      []runtime.Sandbox           // the sandboxes at the last measurement
 	ready        bool                        // the pod network is ready
 	shuttingDown bool                        // the machine is shutting down: no pod is started
 	diskProblem  disk.Problem                // why the node cannot write
 	running      context.Context             //nolint:containedctx // ends the workers, which are started as pods are assigned
-
-	imports importState
 
 	saveChanged wake.Signal
 	nodeChanged wake.Signal
@@ -186,15 +188,22 @@ func New(cfg Config, parts Parts) *Node {
 		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, workers: map[string]*worker{},
 		found:       map[string]*runtime.Sandbox{},
 		saveChanged: wake.New(), nodeChanged: wake.New(), diskChanged: wake.New(), sweepNow: wake.New(),
-		imports: importState{changed: wake.New()},
 	}
+	n.imports = imagesync.New(imagesync.Config{
+		Node:      cfg.Name,
+		Store:     parts.Images,
+		Sandboxes: n.sandboxList,
+		Pods:      n.Pods,
+		Changed:   n.nodeChanged,
+		Log:       parts.Log,
+	})
 	n.Link = nodelink.New(nodelink.Config{
 		Node: cfg.Name, BootID: bootID(), Members: cfg.Members, Seeds: cfg.Seeds, Dial: parts.Dial,
 		Adopt: parts.Adopt, Removed: parts.Removed, Refused: parts.Refused, Describe: n.describe, Handler: n, Log: parts.Log,
 		TokenKey:   func(id string) { n.tokens.signedBy(id) },
 		Applied:    func() (uint64, string) { return n.Net.Applied() },
 		FullClaims: func() []*wherryv1.ClaimUsage { return n.Meter.FullClaims() },
-		History:    func(r *wherryv1.GetHistoryRequest) *wherryv1.GetHistoryResponse { return n.Meter.History(r) },
+		Service:    &n.Service,
 	})
 	if parts.Images != nil {
 		parts.Images.FollowCluster(n.registries)
@@ -228,7 +237,10 @@ func New(cfg Config, parts Parts) *Node {
 	if host := apparmor.Find(); host != nil {
 		n.shared.AppArmor = host
 	}
-	n.Meter, n.metrics = n.newMeter(), n.newMetrics(parts.Metrics)
+	n.metrics = n.newMetrics(parts.Metrics)
+	n.sampler = n.newSampler()
+	n.Meter = n.newMeter()
+	n.Service = n.newService()
 	n.monitor = n.newMonitor()
 	return n
 }
@@ -259,9 +271,9 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	if n.monitor != nil {
 		n.group.Go(func() { n.monitor.Run(ctx) })
 	}
-	n.group.Go(func() { n.applyImports(ctx) })
+	n.group.Go(func() { n.imports.Run(ctx) })
 	if n.parts.Cgroups != nil {
-		n.group.Go(func() { n.measureUsage(ctx) })
+		n.group.Go(func() { n.sampler.Run(ctx) })
 		n.group.Go(func() { n.Meter.Run(ctx) })
 		n.group.Go(func() { n.Meter.Record(ctx) })
 	}

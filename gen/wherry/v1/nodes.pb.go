@@ -510,7 +510,6 @@ type SessionRequest struct {
 	//	*SessionRequest_NodeStatus
 	//	*SessionRequest_RulesApplied
 	//	*SessionRequest_Event
-	//	*SessionRequest_ImagesReply
 	Message       isSessionRequest_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -607,15 +606,6 @@ func (x *SessionRequest) GetEvent() *NodeEvent {
 	return nil
 }
 
-func (x *SessionRequest) GetImagesReply() *ImagesReply {
-	if x != nil {
-		if x, ok := x.Message.(*SessionRequest_ImagesReply); ok {
-			return x.ImagesReply
-		}
-	}
-	return nil
-}
-
 type isSessionRequest_Message interface {
 	isSessionRequest_Message()
 }
@@ -644,10 +634,6 @@ type SessionRequest_Event struct {
 	Event *NodeEvent `protobuf:"bytes,6,opt,name=event,proto3,oneof"`
 }
 
-type SessionRequest_ImagesReply struct {
-	ImagesReply *ImagesReply `protobuf:"bytes,7,opt,name=images_reply,json=imagesReply,proto3,oneof"`
-}
-
 func (*SessionRequest_Hello) isSessionRequest_Message() {}
 
 func (*SessionRequest_Heartbeat) isSessionRequest_Message() {}
@@ -659,8 +645,6 @@ func (*SessionRequest_NodeStatus) isSessionRequest_Message() {}
 func (*SessionRequest_RulesApplied) isSessionRequest_Message() {}
 
 func (*SessionRequest_Event) isSessionRequest_Message() {}
-
-func (*SessionRequest_ImagesReply) isSessionRequest_Message() {}
 
 // Hello opens a session. The server refuses a format that it does not know.
 type Hello struct {
@@ -1085,9 +1069,8 @@ type SessionResponse struct {
 	//	*SessionResponse_Welcome
 	//	*SessionResponse_Delta
 	//	*SessionResponse_StatusAck
-	//	*SessionResponse_OpenStream
+	//	*SessionResponse_OpenTunnel
 	//	*SessionResponse_HeartbeatAck
-	//	*SessionResponse_ImagesCall
 	Message       isSessionResponse_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1157,10 +1140,10 @@ func (x *SessionResponse) GetStatusAck() *StatusAck {
 	return nil
 }
 
-func (x *SessionResponse) GetOpenStream() *OpenStream {
+func (x *SessionResponse) GetOpenTunnel() *OpenTunnel {
 	if x != nil {
-		if x, ok := x.Message.(*SessionResponse_OpenStream); ok {
-			return x.OpenStream
+		if x, ok := x.Message.(*SessionResponse_OpenTunnel); ok {
+			return x.OpenTunnel
 		}
 	}
 	return nil
@@ -1170,15 +1153,6 @@ func (x *SessionResponse) GetHeartbeatAck() *HeartbeatAck {
 	if x != nil {
 		if x, ok := x.Message.(*SessionResponse_HeartbeatAck); ok {
 			return x.HeartbeatAck
-		}
-	}
-	return nil
-}
-
-func (x *SessionResponse) GetImagesCall() *ImagesCall {
-	if x != nil {
-		if x, ok := x.Message.(*SessionResponse_ImagesCall); ok {
-			return x.ImagesCall
 		}
 	}
 	return nil
@@ -1200,16 +1174,12 @@ type SessionResponse_StatusAck struct {
 	StatusAck *StatusAck `protobuf:"bytes,3,opt,name=status_ack,json=statusAck,proto3,oneof"`
 }
 
-type SessionResponse_OpenStream struct {
-	OpenStream *OpenStream `protobuf:"bytes,4,opt,name=open_stream,json=openStream,proto3,oneof"`
+type SessionResponse_OpenTunnel struct {
+	OpenTunnel *OpenTunnel `protobuf:"bytes,4,opt,name=open_tunnel,json=openTunnel,proto3,oneof"`
 }
 
 type SessionResponse_HeartbeatAck struct {
 	HeartbeatAck *HeartbeatAck `protobuf:"bytes,5,opt,name=heartbeat_ack,json=heartbeatAck,proto3,oneof"`
-}
-
-type SessionResponse_ImagesCall struct {
-	ImagesCall *ImagesCall `protobuf:"bytes,6,opt,name=images_call,json=imagesCall,proto3,oneof"`
 }
 
 func (*SessionResponse_Welcome) isSessionResponse_Message() {}
@@ -1218,11 +1188,9 @@ func (*SessionResponse_Delta) isSessionResponse_Message() {}
 
 func (*SessionResponse_StatusAck) isSessionResponse_Message() {}
 
-func (*SessionResponse_OpenStream) isSessionResponse_Message() {}
+func (*SessionResponse_OpenTunnel) isSessionResponse_Message() {}
 
 func (*SessionResponse_HeartbeatAck) isSessionResponse_Message() {}
-
-func (*SessionResponse_ImagesCall) isSessionResponse_Message() {}
 
 // Welcome answers hello.
 type Welcome struct {
@@ -1711,37 +1679,27 @@ func (x *StatusAck) GetSequence() uint64 {
 	return 0
 }
 
-// OpenStream asks the node to call Stream with this id.
-type OpenStream struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Types that are valid to be assigned to Open:
-	//
-	//	*OpenStream_Logs
-	//	*OpenStream_Exec
-	//	*OpenStream_Dial
-	//	*OpenStream_Images
-	//	*OpenStream_Blob
-	//	*OpenStream_Stage
-	Open          isOpenStream_Open `protobuf_oneof:"open"`
+// OpenTunnel asks the node to call Tunnel.
+type OpenTunnel struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *OpenStream) Reset() {
-	*x = OpenStream{}
+func (x *OpenTunnel) Reset() {
+	*x = OpenTunnel{}
 	mi := &file_wherry_v1_nodes_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *OpenStream) String() string {
+func (x *OpenTunnel) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*OpenStream) ProtoMessage() {}
+func (*OpenTunnel) ProtoMessage() {}
 
-func (x *OpenStream) ProtoReflect() protoreflect.Message {
+func (x *OpenTunnel) ProtoReflect() protoreflect.Message {
 	mi := &file_wherry_v1_nodes_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1753,145 +1711,32 @@ func (x *OpenStream) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use OpenStream.ProtoReflect.Descriptor instead.
-func (*OpenStream) Descriptor() ([]byte, []int) {
+// Deprecated: Use OpenTunnel.ProtoReflect.Descriptor instead.
+func (*OpenTunnel) Descriptor() ([]byte, []int) {
 	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{24}
 }
 
-func (x *OpenStream) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
+type TunnelRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
-func (x *OpenStream) GetOpen() isOpenStream_Open {
-	if x != nil {
-		return x.Open
-	}
-	return nil
-}
-
-func (x *OpenStream) GetLogs() *LogsOpen {
-	if x != nil {
-		if x, ok := x.Open.(*OpenStream_Logs); ok {
-			return x.Logs
-		}
-	}
-	return nil
-}
-
-func (x *OpenStream) GetExec() *ExecOpen {
-	if x != nil {
-		if x, ok := x.Open.(*OpenStream_Exec); ok {
-			return x.Exec
-		}
-	}
-	return nil
-}
-
-func (x *OpenStream) GetDial() *DialOpen {
-	if x != nil {
-		if x, ok := x.Open.(*OpenStream_Dial); ok {
-			return x.Dial
-		}
-	}
-	return nil
-}
-
-func (x *OpenStream) GetImages() *ImagesOpen {
-	if x != nil {
-		if x, ok := x.Open.(*OpenStream_Images); ok {
-			return x.Images
-		}
-	}
-	return nil
-}
-
-func (x *OpenStream) GetBlob() *BlobOpen {
-	if x != nil {
-		if x, ok := x.Open.(*OpenStream_Blob); ok {
-			return x.Blob
-		}
-	}
-	return nil
-}
-
-func (x *OpenStream) GetStage() *ArchivedImage {
-	if x != nil {
-		if x, ok := x.Open.(*OpenStream_Stage); ok {
-			return x.Stage
-		}
-	}
-	return nil
-}
-
-type isOpenStream_Open interface {
-	isOpenStream_Open()
-}
-
-type OpenStream_Logs struct {
-	Logs *LogsOpen `protobuf:"bytes,2,opt,name=logs,proto3,oneof"`
-}
-
-type OpenStream_Exec struct {
-	Exec *ExecOpen `protobuf:"bytes,3,opt,name=exec,proto3,oneof"`
-}
-
-type OpenStream_Dial struct {
-	Dial *DialOpen `protobuf:"bytes,4,opt,name=dial,proto3,oneof"`
-}
-
-type OpenStream_Images struct {
-	Images *ImagesOpen `protobuf:"bytes,5,opt,name=images,proto3,oneof"`
-}
-
-type OpenStream_Blob struct {
-	Blob *BlobOpen `protobuf:"bytes,6,opt,name=blob,proto3,oneof"`
-}
-
-type OpenStream_Stage struct {
-	// The node stores the image without its name. It asks for each missing layer with
-	// want, and gets its bytes.
-	Stage *ArchivedImage `protobuf:"bytes,7,opt,name=stage,proto3,oneof"`
-}
-
-func (*OpenStream_Logs) isOpenStream_Open() {}
-
-func (*OpenStream_Exec) isOpenStream_Open() {}
-
-func (*OpenStream_Dial) isOpenStream_Open() {}
-
-func (*OpenStream_Images) isOpenStream_Open() {}
-
-func (*OpenStream_Blob) isOpenStream_Open() {}
-
-func (*OpenStream_Stage) isOpenStream_Open() {}
-
-// ImagesOpen asks the node for an archive.
-type ImagesOpen struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The image to export. A controld of the first version leaves it empty to send an
-	// archive.
-	ExportReference string `protobuf:"bytes,1,opt,name=export_reference,json=exportReference,proto3" json:"export_reference,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
-}
-
-func (x *ImagesOpen) Reset() {
-	*x = ImagesOpen{}
+func (x *TunnelRequest) Reset() {
+	*x = TunnelRequest{}
 	mi := &file_wherry_v1_nodes_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ImagesOpen) String() string {
+func (x *TunnelRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ImagesOpen) ProtoMessage() {}
+func (*TunnelRequest) ProtoMessage() {}
 
-func (x *ImagesOpen) ProtoReflect() protoreflect.Message {
+func (x *TunnelRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_wherry_v1_nodes_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1903,41 +1748,39 @@ func (x *ImagesOpen) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ImagesOpen.ProtoReflect.Descriptor instead.
-func (*ImagesOpen) Descriptor() ([]byte, []int) {
+// Deprecated: Use TunnelRequest.ProtoReflect.Descriptor instead.
+func (*TunnelRequest) Descriptor() ([]byte, []int) {
 	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{25}
 }
 
-func (x *ImagesOpen) GetExportReference() string {
+func (x *TunnelRequest) GetData() []byte {
 	if x != nil {
-		return x.ExportReference
+		return x.Data
 	}
-	return ""
+	return nil
 }
 
-// BlobOpen asks the node for a part of an image, for another node.
-type BlobOpen struct {
+type TunnelResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	ImageId       string                 `protobuf:"bytes,1,opt,name=image_id,json=imageId,proto3" json:"image_id,omitempty"`
-	Digest        string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *BlobOpen) Reset() {
-	*x = BlobOpen{}
+func (x *TunnelResponse) Reset() {
+	*x = TunnelResponse{}
 	mi := &file_wherry_v1_nodes_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *BlobOpen) String() string {
+func (x *TunnelResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*BlobOpen) ProtoMessage() {}
+func (*TunnelResponse) ProtoMessage() {}
 
-func (x *BlobOpen) ProtoReflect() protoreflect.Message {
+func (x *TunnelResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_wherry_v1_nodes_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1949,1148 +1792,14 @@ func (x *BlobOpen) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use BlobOpen.ProtoReflect.Descriptor instead.
-func (*BlobOpen) Descriptor() ([]byte, []int) {
+// Deprecated: Use TunnelResponse.ProtoReflect.Descriptor instead.
+func (*TunnelResponse) Descriptor() ([]byte, []int) {
 	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{26}
 }
 
-func (x *BlobOpen) GetImageId() string {
-	if x != nil {
-		return x.ImageId
-	}
-	return ""
-}
-
-func (x *BlobOpen) GetDigest() string {
-	if x != nil {
-		return x.Digest
-	}
-	return ""
-}
-
-type LogsOpen struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	PodUid        string                 `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
-	Request       *LogsRequest           `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LogsOpen) Reset() {
-	*x = LogsOpen{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[27]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LogsOpen) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LogsOpen) ProtoMessage() {}
-
-func (x *LogsOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[27]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LogsOpen.ProtoReflect.Descriptor instead.
-func (*LogsOpen) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{27}
-}
-
-func (x *LogsOpen) GetPodUid() string {
-	if x != nil {
-		return x.PodUid
-	}
-	return ""
-}
-
-func (x *LogsOpen) GetRequest() *LogsRequest {
-	if x != nil {
-		return x.Request
-	}
-	return nil
-}
-
-type ExecOpen struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	PodUid        string                 `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
-	Start         *ExecStart             `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ExecOpen) Reset() {
-	*x = ExecOpen{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[28]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ExecOpen) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ExecOpen) ProtoMessage() {}
-
-func (x *ExecOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[28]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ExecOpen.ProtoReflect.Descriptor instead.
-func (*ExecOpen) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{28}
-}
-
-func (x *ExecOpen) GetPodUid() string {
-	if x != nil {
-		return x.PodUid
-	}
-	return ""
-}
-
-func (x *ExecOpen) GetStart() *ExecStart {
-	if x != nil {
-		return x.Start
-	}
-	return nil
-}
-
-// DialOpen connects to a port inside a pod, or from the node to an address.
-type DialOpen struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty to connect from the node itself.
-	PodUid string `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
-	// host:port. For a pod, the host is 127.0.0.1.
-	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// Connect to noded's own API (port 10250) over plain HTTP. The caller has already
-	// authorized the user. Pod and address are empty.
-	Noded         bool `protobuf:"varint,3,opt,name=noded,proto3" json:"noded,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DialOpen) Reset() {
-	*x = DialOpen{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[29]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DialOpen) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DialOpen) ProtoMessage() {}
-
-func (x *DialOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[29]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DialOpen.ProtoReflect.Descriptor instead.
-func (*DialOpen) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{29}
-}
-
-func (x *DialOpen) GetPodUid() string {
-	if x != nil {
-		return x.PodUid
-	}
-	return ""
-}
-
-func (x *DialOpen) GetAddress() string {
-	if x != nil {
-		return x.Address
-	}
-	return ""
-}
-
-func (x *DialOpen) GetNoded() bool {
-	if x != nil {
-		return x.Noded
-	}
-	return false
-}
-
-type StreamRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only in the first message.
-	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Types that are valid to be assigned to Data:
-	//
-	//	*StreamRequest_Bytes
-	//	*StreamRequest_Exec
-	//	*StreamRequest_Error
-	//	*StreamRequest_End
-	//	*StreamRequest_Result
-	//	*StreamRequest_Want
-	Data          isStreamRequest_Data `protobuf_oneof:"data"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StreamRequest) Reset() {
-	*x = StreamRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[30]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StreamRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StreamRequest) ProtoMessage() {}
-
-func (x *StreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[30]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StreamRequest.ProtoReflect.Descriptor instead.
-func (*StreamRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{30}
-}
-
-func (x *StreamRequest) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *StreamRequest) GetData() isStreamRequest_Data {
+func (x *TunnelResponse) GetData() []byte {
 	if x != nil {
 		return x.Data
-	}
-	return nil
-}
-
-func (x *StreamRequest) GetBytes() []byte {
-	if x != nil {
-		if x, ok := x.Data.(*StreamRequest_Bytes); ok {
-			return x.Bytes
-		}
-	}
-	return nil
-}
-
-func (x *StreamRequest) GetExec() *ExecResponse {
-	if x != nil {
-		if x, ok := x.Data.(*StreamRequest_Exec); ok {
-			return x.Exec
-		}
-	}
-	return nil
-}
-
-func (x *StreamRequest) GetError() *anypb.Any {
-	if x != nil {
-		if x, ok := x.Data.(*StreamRequest_Error); ok {
-			return x.Error
-		}
-	}
-	return nil
-}
-
-func (x *StreamRequest) GetEnd() bool {
-	if x != nil {
-		if x, ok := x.Data.(*StreamRequest_End); ok {
-			return x.End
-		}
-	}
-	return false
-}
-
-func (x *StreamRequest) GetResult() *anypb.Any {
-	if x != nil {
-		if x, ok := x.Data.(*StreamRequest_Result); ok {
-			return x.Result
-		}
-	}
-	return nil
-}
-
-func (x *StreamRequest) GetWant() string {
-	if x != nil {
-		if x, ok := x.Data.(*StreamRequest_Want); ok {
-			return x.Want
-		}
-	}
-	return ""
-}
-
-type isStreamRequest_Data interface {
-	isStreamRequest_Data()
-}
-
-type StreamRequest_Bytes struct {
-	Bytes []byte `protobuf:"bytes,2,opt,name=bytes,proto3,oneof"`
-}
-
-type StreamRequest_Exec struct {
-	Exec *ExecResponse `protobuf:"bytes,3,opt,name=exec,proto3,oneof"`
-}
-
-type StreamRequest_Error struct {
-	// The stream failed; a k8s.io.apimachinery.pkg.apis.meta.v1.Status.
-	Error *anypb.Any `protobuf:"bytes,4,opt,name=error,proto3,oneof"`
-}
-
-type StreamRequest_End struct {
-	// The sender has no more data.
-	End bool `protobuf:"varint,5,opt,name=end,proto3,oneof"`
-}
-
-type StreamRequest_Result struct {
-	// The outcome of an import, from a node of the first version.
-	Result *anypb.Any `protobuf:"bytes,6,opt,name=result,proto3,oneof"`
-}
-
-type StreamRequest_Want struct {
-	// The digest of a layer that the node needs.
-	Want string `protobuf:"bytes,7,opt,name=want,proto3,oneof"`
-}
-
-func (*StreamRequest_Bytes) isStreamRequest_Data() {}
-
-func (*StreamRequest_Exec) isStreamRequest_Data() {}
-
-func (*StreamRequest_Error) isStreamRequest_Data() {}
-
-func (*StreamRequest_End) isStreamRequest_Data() {}
-
-func (*StreamRequest_Result) isStreamRequest_Data() {}
-
-func (*StreamRequest_Want) isStreamRequest_Data() {}
-
-type StreamResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Types that are valid to be assigned to Data:
-	//
-	//	*StreamResponse_Bytes
-	//	*StreamResponse_Exec
-	//	*StreamResponse_End
-	Data          isStreamResponse_Data `protobuf_oneof:"data"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StreamResponse) Reset() {
-	*x = StreamResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[31]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StreamResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StreamResponse) ProtoMessage() {}
-
-func (x *StreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[31]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StreamResponse.ProtoReflect.Descriptor instead.
-func (*StreamResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{31}
-}
-
-func (x *StreamResponse) GetData() isStreamResponse_Data {
-	if x != nil {
-		return x.Data
-	}
-	return nil
-}
-
-func (x *StreamResponse) GetBytes() []byte {
-	if x != nil {
-		if x, ok := x.Data.(*StreamResponse_Bytes); ok {
-			return x.Bytes
-		}
-	}
-	return nil
-}
-
-func (x *StreamResponse) GetExec() *ExecRequest {
-	if x != nil {
-		if x, ok := x.Data.(*StreamResponse_Exec); ok {
-			return x.Exec
-		}
-	}
-	return nil
-}
-
-func (x *StreamResponse) GetEnd() bool {
-	if x != nil {
-		if x, ok := x.Data.(*StreamResponse_End); ok {
-			return x.End
-		}
-	}
-	return false
-}
-
-type isStreamResponse_Data interface {
-	isStreamResponse_Data()
-}
-
-type StreamResponse_Bytes struct {
-	Bytes []byte `protobuf:"bytes,1,opt,name=bytes,proto3,oneof"`
-}
-
-type StreamResponse_Exec struct {
-	Exec *ExecRequest `protobuf:"bytes,2,opt,name=exec,proto3,oneof"`
-}
-
-type StreamResponse_End struct {
-	// The sender has no more data.
-	End bool `protobuf:"varint,3,opt,name=end,proto3,oneof"`
-}
-
-func (*StreamResponse_Bytes) isStreamResponse_Data() {}
-
-func (*StreamResponse_Exec) isStreamResponse_Data() {}
-
-func (*StreamResponse_End) isStreamResponse_Data() {}
-
-// ImagesCall is a request to the node: one of the service Images, or one of the
-// requests below.
-type ImagesCall struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Request       *anypb.Any             `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ImagesCall) Reset() {
-	*x = ImagesCall{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[32]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ImagesCall) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ImagesCall) ProtoMessage() {}
-
-func (x *ImagesCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[32]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ImagesCall.ProtoReflect.Descriptor instead.
-func (*ImagesCall) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{32}
-}
-
-func (x *ImagesCall) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *ImagesCall) GetRequest() *anypb.Any {
-	if x != nil {
-		return x.Request
-	}
-	return nil
-}
-
-type ImagesReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Response      *anypb.Any             `protobuf:"bytes,2,opt,name=response,proto3" json:"response,omitempty"`
-	Error         *anypb.Any             `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ImagesReply) Reset() {
-	*x = ImagesReply{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[33]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ImagesReply) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ImagesReply) ProtoMessage() {}
-
-func (x *ImagesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[33]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ImagesReply.ProtoReflect.Descriptor instead.
-func (*ImagesReply) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{33}
-}
-
-func (x *ImagesReply) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *ImagesReply) GetResponse() *anypb.Any {
-	if x != nil {
-		return x.Response
-	}
-	return nil
-}
-
-func (x *ImagesReply) GetError() *anypb.Any {
-	if x != nil {
-		return x.Error
-	}
-	return nil
-}
-
-// HasImageRequest asks whether the node has an image, by name or ID.
-type HasImageRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *HasImageRequest) Reset() {
-	*x = HasImageRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[34]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *HasImageRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*HasImageRequest) ProtoMessage() {}
-
-func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[34]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use HasImageRequest.ProtoReflect.Descriptor instead.
-func (*HasImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{34}
-}
-
-func (x *HasImageRequest) GetReference() string {
-	if x != nil {
-		return x.Reference
-	}
-	return ""
-}
-
-type HasImageResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty if the node lacks the image.
-	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The hashes of the logins that give access to the image; empty if it needs no login.
-	Logins        []string `protobuf:"bytes,2,rep,name=logins,proto3" json:"logins,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *HasImageResponse) Reset() {
-	*x = HasImageResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[35]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *HasImageResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*HasImageResponse) ProtoMessage() {}
-
-func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[35]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use HasImageResponse.ProtoReflect.Descriptor instead.
-func (*HasImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{35}
-}
-
-func (x *HasImageResponse) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *HasImageResponse) GetLogins() []string {
-	if x != nil {
-		return x.Logins
-	}
-	return nil
-}
-
-// MissingLayersRequest checks the images for the node's platform before an import.
-type MissingLayersRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Images        []*ArchivedImage       `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *MissingLayersRequest) Reset() {
-	*x = MissingLayersRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[36]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *MissingLayersRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*MissingLayersRequest) ProtoMessage() {}
-
-func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[36]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use MissingLayersRequest.ProtoReflect.Descriptor instead.
-func (*MissingLayersRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{36}
-}
-
-func (x *MissingLayersRequest) GetImages() []*ArchivedImage {
-	if x != nil {
-		return x.Images
-	}
-	return nil
-}
-
-type MissingLayersResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Architecture  string                 `protobuf:"bytes,1,opt,name=architecture,proto3" json:"architecture,omitempty"`
-	Digests       []string               `protobuf:"bytes,2,rep,name=digests,proto3" json:"digests,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *MissingLayersResponse) Reset() {
-	*x = MissingLayersResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[37]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *MissingLayersResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*MissingLayersResponse) ProtoMessage() {}
-
-func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[37]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use MissingLayersResponse.ProtoReflect.Descriptor instead.
-func (*MissingLayersResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{37}
-}
-
-func (x *MissingLayersResponse) GetArchitecture() string {
-	if x != nil {
-		return x.Architecture
-	}
-	return ""
-}
-
-func (x *MissingLayersResponse) GetDigests() []string {
-	if x != nil {
-		return x.Digests
-	}
-	return nil
-}
-
-// FetchImportsRequest asks the node to get imported images, and to verify the layers
-// that it has.
-type FetchImportsRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The revision at which the cluster's list of imports has the names.
-	Revision uint64   `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	Names    []string `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`
-	// The node has just staged the images, which verified their layers.
-	Staged        bool `protobuf:"varint,3,opt,name=staged,proto3" json:"staged,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *FetchImportsRequest) Reset() {
-	*x = FetchImportsRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[38]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *FetchImportsRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*FetchImportsRequest) ProtoMessage() {}
-
-func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[38]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use FetchImportsRequest.ProtoReflect.Descriptor instead.
-func (*FetchImportsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{38}
-}
-
-func (x *FetchImportsRequest) GetRevision() uint64 {
-	if x != nil {
-		return x.Revision
-	}
-	return 0
-}
-
-func (x *FetchImportsRequest) GetNames() []string {
-	if x != nil {
-		return x.Names
-	}
-	return nil
-}
-
-func (x *FetchImportsRequest) GetStaged() bool {
-	if x != nil {
-		return x.Staged
-	}
-	return false
-}
-
-type FetchImportsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Images        []*NodeImage           `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *FetchImportsResponse) Reset() {
-	*x = FetchImportsResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[39]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *FetchImportsResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*FetchImportsResponse) ProtoMessage() {}
-
-func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[39]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use FetchImportsResponse.ProtoReflect.Descriptor instead.
-func (*FetchImportsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{39}
-}
-
-func (x *FetchImportsResponse) GetImages() []*NodeImage {
-	if x != nil {
-		return x.Images
-	}
-	return nil
-}
-
-// UsageRequest asks for the resource usage of the node and its pods.
-type UsageRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UsageRequest) Reset() {
-	*x = UsageRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[40]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UsageRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UsageRequest) ProtoMessage() {}
-
-func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[40]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
-func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{40}
-}
-
-// UsageResponse contains the node's latest measurements. It lacks pods that have not
-// been measured for a whole window yet.
-type UsageResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          *Usage                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Pods          []*PodUsage            `protobuf:"bytes,2,rep,name=pods,proto3" json:"pods,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UsageResponse) Reset() {
-	*x = UsageResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[41]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UsageResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UsageResponse) ProtoMessage() {}
-
-func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[41]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
-func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{41}
-}
-
-func (x *UsageResponse) GetNode() *Usage {
-	if x != nil {
-		return x.Node
-	}
-	return nil
-}
-
-func (x *UsageResponse) GetPods() []*PodUsage {
-	if x != nil {
-		return x.Pods
-	}
-	return nil
-}
-
-// Usage is the average CPU usage during a window, and the memory usage at its end.
-type Usage struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The end of the window, in nanoseconds since 1970.
-	TimeUnixNano          int64  `protobuf:"varint,1,opt,name=time_unix_nano,json=timeUnixNano,proto3" json:"time_unix_nano,omitempty"`
-	WindowNanos           int64  `protobuf:"varint,2,opt,name=window_nanos,json=windowNanos,proto3" json:"window_nanos,omitempty"`
-	CpuNanoCores          uint64 `protobuf:"varint,3,opt,name=cpu_nano_cores,json=cpuNanoCores,proto3" json:"cpu_nano_cores,omitempty"`
-	MemoryWorkingSetBytes uint64 `protobuf:"varint,4,opt,name=memory_working_set_bytes,json=memoryWorkingSetBytes,proto3" json:"memory_working_set_bytes,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
-}
-
-func (x *Usage) Reset() {
-	*x = Usage{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[42]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Usage) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Usage) ProtoMessage() {}
-
-func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[42]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Usage.ProtoReflect.Descriptor instead.
-func (*Usage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{42}
-}
-
-func (x *Usage) GetTimeUnixNano() int64 {
-	if x != nil {
-		return x.TimeUnixNano
-	}
-	return 0
-}
-
-func (x *Usage) GetWindowNanos() int64 {
-	if x != nil {
-		return x.WindowNanos
-	}
-	return 0
-}
-
-func (x *Usage) GetCpuNanoCores() uint64 {
-	if x != nil {
-		return x.CpuNanoCores
-	}
-	return 0
-}
-
-func (x *Usage) GetMemoryWorkingSetBytes() uint64 {
-	if x != nil {
-		return x.MemoryWorkingSetBytes
-	}
-	return 0
-}
-
-// PodUsage is the usage of one pod's running containers.
-type PodUsage struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Uid           string                 `protobuf:"bytes,3,opt,name=uid,proto3" json:"uid,omitempty"`
-	Containers    []*ContainerUsage      `protobuf:"bytes,4,rep,name=containers,proto3" json:"containers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PodUsage) Reset() {
-	*x = PodUsage{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[43]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PodUsage) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PodUsage) ProtoMessage() {}
-
-func (x *PodUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[43]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PodUsage.ProtoReflect.Descriptor instead.
-func (*PodUsage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{43}
-}
-
-func (x *PodUsage) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
-}
-
-func (x *PodUsage) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *PodUsage) GetUid() string {
-	if x != nil {
-		return x.Uid
-	}
-	return ""
-}
-
-func (x *PodUsage) GetContainers() []*ContainerUsage {
-	if x != nil {
-		return x.Containers
-	}
-	return nil
-}
-
-type ContainerUsage struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Usage         *Usage                 `protobuf:"bytes,2,opt,name=usage,proto3" json:"usage,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ContainerUsage) Reset() {
-	*x = ContainerUsage{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[44]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ContainerUsage) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ContainerUsage) ProtoMessage() {}
-
-func (x *ContainerUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[44]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ContainerUsage.ProtoReflect.Descriptor instead.
-func (*ContainerUsage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{44}
-}
-
-func (x *ContainerUsage) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *ContainerUsage) GetUsage() *Usage {
-	if x != nil {
-		return x.Usage
 	}
 	return nil
 }
@@ -3099,7 +1808,7 @@ var File_wherry_v1_nodes_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\n" +
-	"\x15wherry/v1/nodes.proto\x12\twherry.v1\x1a\x19google/protobuf/any.proto\x1a\x16wherry/v1/images.proto\x1a\x14wherry/v1/pods.proto\x1a\x16wherry/v1/status.proto\"H\n" +
+	"\x15wherry/v1/nodes.proto\x12\twherry.v1\x1a\x19google/protobuf/any.proto\x1a\x16wherry/v1/status.proto\"H\n" +
 	"\x10FindImageRequest\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\x12\x16\n" +
 	"\x06logins\x18\x02 \x03(\tR\x06logins\"E\n" +
@@ -3124,7 +1833,7 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
 	"age_millis\x18\x02 \x01(\x03R\tageMillis\"\x0f\n" +
-	"\rRelayResponse\"\x97\x03\n" +
+	"\rRelayResponse\"\xda\x02\n" +
 	"\x0eSessionRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.wherry.v1.HelloH\x00R\x05hello\x124\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x14.wherry.v1.HeartbeatH\x00R\theartbeat\x125\n" +
@@ -3133,8 +1842,7 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\vnode_status\x18\x04 \x01(\v2\x15.wherry.v1.NodeStatusH\x00R\n" +
 	"nodeStatus\x12>\n" +
 	"\rrules_applied\x18\x05 \x01(\v2\x17.wherry.v1.RulesAppliedH\x00R\frulesApplied\x12,\n" +
-	"\x05event\x18\x06 \x01(\v2\x14.wherry.v1.NodeEventH\x00R\x05event\x12;\n" +
-	"\fimages_reply\x18\a \x01(\v2\x16.wherry.v1.ImagesReplyH\x00R\vimagesReplyB\t\n" +
+	"\x05event\x18\x06 \x01(\v2\x14.wherry.v1.NodeEventH\x00R\x05eventB\t\n" +
 	"\amessage\"\xd3\x01\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
@@ -3170,17 +1878,15 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\fRulesApplied\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\"7\n" +
 	"\tNodeEvent\x12*\n" +
-	"\x05event\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x05event\"\xe1\x02\n" +
+	"\x05event\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x05event\"\xa7\x02\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.wherry.v1.WelcomeH\x00R\awelcome\x12(\n" +
 	"\x05delta\x18\x02 \x01(\v2\x10.wherry.v1.DeltaH\x00R\x05delta\x125\n" +
 	"\n" +
 	"status_ack\x18\x03 \x01(\v2\x14.wherry.v1.StatusAckH\x00R\tstatusAck\x128\n" +
-	"\vopen_stream\x18\x04 \x01(\v2\x15.wherry.v1.OpenStreamH\x00R\n" +
-	"openStream\x12>\n" +
-	"\rheartbeat_ack\x18\x05 \x01(\v2\x17.wherry.v1.HeartbeatAckH\x00R\fheartbeatAck\x128\n" +
-	"\vimages_call\x18\x06 \x01(\v2\x15.wherry.v1.ImagesCallH\x00R\n" +
-	"imagesCallB\t\n" +
+	"\vopen_tunnel\x18\x04 \x01(\v2\x15.wherry.v1.OpenTunnelH\x00R\n" +
+	"openTunnel\x12>\n" +
+	"\rheartbeat_ack\x18\x05 \x01(\v2\x17.wherry.v1.HeartbeatAckH\x00R\fheartbeatAckB\t\n" +
 	"\amessage\"\xf5\x02\n" +
 	"\aWelcome\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
@@ -3222,95 +1928,20 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\x03uid\x18\x04 \x01(\tR\x03uid\"9\n" +
 	"\tStatusAck\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\tR\x03uid\x12\x1a\n" +
-	"\bsequence\x18\x02 \x01(\x04R\bsequence\"\xb3\x02\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\"\f\n" +
 	"\n" +
-	"OpenStream\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12)\n" +
-	"\x04logs\x18\x02 \x01(\v2\x13.wherry.v1.LogsOpenH\x00R\x04logs\x12)\n" +
-	"\x04exec\x18\x03 \x01(\v2\x13.wherry.v1.ExecOpenH\x00R\x04exec\x12)\n" +
-	"\x04dial\x18\x04 \x01(\v2\x13.wherry.v1.DialOpenH\x00R\x04dial\x12/\n" +
-	"\x06images\x18\x05 \x01(\v2\x15.wherry.v1.ImagesOpenH\x00R\x06images\x12)\n" +
-	"\x04blob\x18\x06 \x01(\v2\x13.wherry.v1.BlobOpenH\x00R\x04blob\x120\n" +
-	"\x05stage\x18\a \x01(\v2\x18.wherry.v1.ArchivedImageH\x00R\x05stageB\x06\n" +
-	"\x04open\"7\n" +
-	"\n" +
-	"ImagesOpen\x12)\n" +
-	"\x10export_reference\x18\x01 \x01(\tR\x0fexportReference\"=\n" +
-	"\bBlobOpen\x12\x19\n" +
-	"\bimage_id\x18\x01 \x01(\tR\aimageId\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\tR\x06digest\"U\n" +
-	"\bLogsOpen\x12\x17\n" +
-	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x120\n" +
-	"\arequest\x18\x02 \x01(\v2\x16.wherry.v1.LogsRequestR\arequest\"O\n" +
-	"\bExecOpen\x12\x17\n" +
-	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12*\n" +
-	"\x05start\x18\x02 \x01(\v2\x14.wherry.v1.ExecStartR\x05start\"S\n" +
-	"\bDialOpen\x12\x17\n" +
-	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05noded\x18\x03 \x01(\bR\x05noded\"\xf6\x01\n" +
-	"\rStreamRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x05bytes\x18\x02 \x01(\fH\x00R\x05bytes\x12-\n" +
-	"\x04exec\x18\x03 \x01(\v2\x17.wherry.v1.ExecResponseH\x00R\x04exec\x12,\n" +
-	"\x05error\x18\x04 \x01(\v2\x14.google.protobuf.AnyH\x00R\x05error\x12\x12\n" +
-	"\x03end\x18\x05 \x01(\bH\x00R\x03end\x12.\n" +
-	"\x06result\x18\x06 \x01(\v2\x14.google.protobuf.AnyH\x00R\x06result\x12\x14\n" +
-	"\x04want\x18\a \x01(\tH\x00R\x04wantB\x06\n" +
-	"\x04data\"r\n" +
-	"\x0eStreamResponse\x12\x16\n" +
-	"\x05bytes\x18\x01 \x01(\fH\x00R\x05bytes\x12,\n" +
-	"\x04exec\x18\x02 \x01(\v2\x16.wherry.v1.ExecRequestH\x00R\x04exec\x12\x12\n" +
-	"\x03end\x18\x03 \x01(\bH\x00R\x03endB\x06\n" +
-	"\x04data\"L\n" +
-	"\n" +
-	"ImagesCall\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
-	"\arequest\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\arequest\"{\n" +
-	"\vImagesReply\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
-	"\bresponse\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\bresponse\x12*\n" +
-	"\x05error\x18\x03 \x01(\v2\x14.google.protobuf.AnyR\x05error\"/\n" +
-	"\x0fHasImageRequest\x12\x1c\n" +
-	"\treference\x18\x01 \x01(\tR\treference\":\n" +
-	"\x10HasImageResponse\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x06logins\x18\x02 \x03(\tR\x06logins\"H\n" +
-	"\x14MissingLayersRequest\x120\n" +
-	"\x06images\x18\x01 \x03(\v2\x18.wherry.v1.ArchivedImageR\x06images\"U\n" +
-	"\x15MissingLayersResponse\x12\"\n" +
-	"\farchitecture\x18\x01 \x01(\tR\farchitecture\x12\x18\n" +
-	"\adigests\x18\x02 \x03(\tR\adigests\"_\n" +
-	"\x13FetchImportsRequest\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
-	"\x05names\x18\x02 \x03(\tR\x05names\x12\x16\n" +
-	"\x06staged\x18\x03 \x01(\bR\x06staged\"D\n" +
-	"\x14FetchImportsResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"\x0e\n" +
-	"\fUsageRequest\"^\n" +
-	"\rUsageResponse\x12$\n" +
-	"\x04node\x18\x01 \x01(\v2\x10.wherry.v1.UsageR\x04node\x12'\n" +
-	"\x04pods\x18\x02 \x03(\v2\x13.wherry.v1.PodUsageR\x04pods\"\xaf\x01\n" +
-	"\x05Usage\x12$\n" +
-	"\x0etime_unix_nano\x18\x01 \x01(\x03R\ftimeUnixNano\x12!\n" +
-	"\fwindow_nanos\x18\x02 \x01(\x03R\vwindowNanos\x12$\n" +
-	"\x0ecpu_nano_cores\x18\x03 \x01(\x04R\fcpuNanoCores\x127\n" +
-	"\x18memory_working_set_bytes\x18\x04 \x01(\x04R\x15memoryWorkingSetBytes\"\x89\x01\n" +
-	"\bPodUsage\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
-	"\x03uid\x18\x03 \x01(\tR\x03uid\x129\n" +
-	"\n" +
-	"containers\x18\x04 \x03(\v2\x19.wherry.v1.ContainerUsageR\n" +
-	"containers\"L\n" +
-	"\x0eContainerUsage\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
-	"\x05usage\x18\x02 \x01(\v2\x10.wherry.v1.UsageR\x05usage2\xb2\x03\n" +
+	"OpenTunnel\"#\n" +
+	"\rTunnelRequest\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"$\n" +
+	"\x0eTunnelResponse\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data2\xa0\x02\n" +
 	"\x05Nodes\x12D\n" +
 	"\aSession\x12\x19.wherry.v1.SessionRequest\x1a\x1a.wherry.v1.SessionResponse(\x010\x01\x12A\n" +
-	"\x06Stream\x12\x18.wherry.v1.StreamRequest\x1a\x19.wherry.v1.StreamResponse(\x010\x01\x12:\n" +
+	"\x06Tunnel\x12\x18.wherry.v1.TunnelRequest\x1a\x19.wherry.v1.TunnelResponse(\x010\x01\x12:\n" +
 	"\x05Relay\x12\x17.wherry.v1.RelayRequest\x1a\x18.wherry.v1.RelayResponse\x12R\n" +
-	"\rLeaveServices\x12\x1f.wherry.v1.LeaveServicesRequest\x1a .wherry.v1.LeaveServicesResponse\x12F\n" +
+	"\rLeaveServices\x12\x1f.wherry.v1.LeaveServicesRequest\x1a .wherry.v1.LeaveServicesResponse2\x9e\x01\n" +
+	"\n" +
+	"PeerImages\x12F\n" +
 	"\tFindImage\x12\x1b.wherry.v1.FindImageRequest\x1a\x1c.wherry.v1.FindImageResponse\x12H\n" +
 	"\tFetchBlob\x12\x1b.wherry.v1.FetchBlobRequest\x1a\x1c.wherry.v1.FetchBlobResponse0\x01B9Z7github.com/wherry-project/wherry/gen/wherry/v1;wherryv1b\x06proto3"
 
@@ -3326,7 +1957,7 @@ func file_wherry_v1_nodes_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_nodes_proto_rawDescData
 }
 
-var file_wherry_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_wherry_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_wherry_v1_nodes_proto_goTypes = []any{
 	(*FindImageRequest)(nil),      // 0: wherry.v1.FindImageRequest
 	(*FindImageResponse)(nil),     // 1: wherry.v1.FindImageResponse
@@ -3352,36 +1983,12 @@ var file_wherry_v1_nodes_proto_goTypes = []any{
 	(*NodeObject)(nil),            // 21: wherry.v1.NodeObject
 	(*ObjectName)(nil),            // 22: wherry.v1.ObjectName
 	(*StatusAck)(nil),             // 23: wherry.v1.StatusAck
-	(*OpenStream)(nil),            // 24: wherry.v1.OpenStream
-	(*ImagesOpen)(nil),            // 25: wherry.v1.ImagesOpen
-	(*BlobOpen)(nil),              // 26: wherry.v1.BlobOpen
-	(*LogsOpen)(nil),              // 27: wherry.v1.LogsOpen
-	(*ExecOpen)(nil),              // 28: wherry.v1.ExecOpen
-	(*DialOpen)(nil),              // 29: wherry.v1.DialOpen
-	(*StreamRequest)(nil),         // 30: wherry.v1.StreamRequest
-	(*StreamResponse)(nil),        // 31: wherry.v1.StreamResponse
-	(*ImagesCall)(nil),            // 32: wherry.v1.ImagesCall
-	(*ImagesReply)(nil),           // 33: wherry.v1.ImagesReply
-	(*HasImageRequest)(nil),       // 34: wherry.v1.HasImageRequest
-	(*HasImageResponse)(nil),      // 35: wherry.v1.HasImageResponse
-	(*MissingLayersRequest)(nil),  // 36: wherry.v1.MissingLayersRequest
-	(*MissingLayersResponse)(nil), // 37: wherry.v1.MissingLayersResponse
-	(*FetchImportsRequest)(nil),   // 38: wherry.v1.FetchImportsRequest
-	(*FetchImportsResponse)(nil),  // 39: wherry.v1.FetchImportsResponse
-	(*UsageRequest)(nil),          // 40: wherry.v1.UsageRequest
-	(*UsageResponse)(nil),         // 41: wherry.v1.UsageResponse
-	(*Usage)(nil),                 // 42: wherry.v1.Usage
-	(*PodUsage)(nil),              // 43: wherry.v1.PodUsage
-	(*ContainerUsage)(nil),        // 44: wherry.v1.ContainerUsage
-	nil,                           // 45: wherry.v1.NodeStatus.AnnotationsEntry
-	(*anypb.Any)(nil),             // 46: google.protobuf.Any
-	(*ClaimUsage)(nil),            // 47: wherry.v1.ClaimUsage
-	(*ArchivedImage)(nil),         // 48: wherry.v1.ArchivedImage
-	(*LogsRequest)(nil),           // 49: wherry.v1.LogsRequest
-	(*ExecStart)(nil),             // 50: wherry.v1.ExecStart
-	(*ExecResponse)(nil),          // 51: wherry.v1.ExecResponse
-	(*ExecRequest)(nil),           // 52: wherry.v1.ExecRequest
-	(*NodeImage)(nil),             // 53: wherry.v1.NodeImage
+	(*OpenTunnel)(nil),            // 24: wherry.v1.OpenTunnel
+	(*TunnelRequest)(nil),         // 25: wherry.v1.TunnelRequest
+	(*TunnelResponse)(nil),        // 26: wherry.v1.TunnelResponse
+	nil,                           // 27: wherry.v1.NodeStatus.AnnotationsEntry
+	(*anypb.Any)(nil),             // 28: google.protobuf.Any
+	(*ClaimUsage)(nil),            // 29: wherry.v1.ClaimUsage
 }
 var file_wherry_v1_nodes_proto_depIdxs = []int32{
 	2,  // 0: wherry.v1.FindImageResponse.holders:type_name -> wherry.v1.ImageHolder
@@ -3393,60 +2000,37 @@ var file_wherry_v1_nodes_proto_depIdxs = []int32{
 	14, // 6: wherry.v1.SessionRequest.node_status:type_name -> wherry.v1.NodeStatus
 	15, // 7: wherry.v1.SessionRequest.rules_applied:type_name -> wherry.v1.RulesApplied
 	16, // 8: wherry.v1.SessionRequest.event:type_name -> wherry.v1.NodeEvent
-	33, // 9: wherry.v1.SessionRequest.images_reply:type_name -> wherry.v1.ImagesReply
-	46, // 10: wherry.v1.Hello.registration:type_name -> google.protobuf.Any
-	47, // 11: wherry.v1.Heartbeat.full_claims:type_name -> wherry.v1.ClaimUsage
-	46, // 12: wherry.v1.PodStatus.status:type_name -> google.protobuf.Any
-	46, // 13: wherry.v1.NodeStatus.status:type_name -> google.protobuf.Any
-	45, // 14: wherry.v1.NodeStatus.annotations:type_name -> wherry.v1.NodeStatus.AnnotationsEntry
-	46, // 15: wherry.v1.NodeEvent.event:type_name -> google.protobuf.Any
-	18, // 16: wherry.v1.SessionResponse.welcome:type_name -> wherry.v1.Welcome
-	20, // 17: wherry.v1.SessionResponse.delta:type_name -> wherry.v1.Delta
-	23, // 18: wherry.v1.SessionResponse.status_ack:type_name -> wherry.v1.StatusAck
-	24, // 19: wherry.v1.SessionResponse.open_stream:type_name -> wherry.v1.OpenStream
-	19, // 20: wherry.v1.SessionResponse.heartbeat_ack:type_name -> wherry.v1.HeartbeatAck
-	32, // 21: wherry.v1.SessionResponse.images_call:type_name -> wherry.v1.ImagesCall
-	21, // 22: wherry.v1.Delta.put:type_name -> wherry.v1.NodeObject
-	22, // 23: wherry.v1.Delta.remove:type_name -> wherry.v1.ObjectName
-	46, // 24: wherry.v1.NodeObject.object:type_name -> google.protobuf.Any
-	27, // 25: wherry.v1.OpenStream.logs:type_name -> wherry.v1.LogsOpen
-	28, // 26: wherry.v1.OpenStream.exec:type_name -> wherry.v1.ExecOpen
-	29, // 27: wherry.v1.OpenStream.dial:type_name -> wherry.v1.DialOpen
-	25, // 28: wherry.v1.OpenStream.images:type_name -> wherry.v1.ImagesOpen
-	26, // 29: wherry.v1.OpenStream.blob:type_name -> wherry.v1.BlobOpen
-	48, // 30: wherry.v1.OpenStream.stage:type_name -> wherry.v1.ArchivedImage
-	49, // 31: wherry.v1.LogsOpen.request:type_name -> wherry.v1.LogsRequest
-	50, // 32: wherry.v1.ExecOpen.start:type_name -> wherry.v1.ExecStart
-	51, // 33: wherry.v1.StreamRequest.exec:type_name -> wherry.v1.ExecResponse
-	46, // 34: wherry.v1.StreamRequest.error:type_name -> google.protobuf.Any
-	46, // 35: wherry.v1.StreamRequest.result:type_name -> google.protobuf.Any
-	52, // 36: wherry.v1.StreamResponse.exec:type_name -> wherry.v1.ExecRequest
-	46, // 37: wherry.v1.ImagesCall.request:type_name -> google.protobuf.Any
-	46, // 38: wherry.v1.ImagesReply.response:type_name -> google.protobuf.Any
-	46, // 39: wherry.v1.ImagesReply.error:type_name -> google.protobuf.Any
-	48, // 40: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	53, // 41: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	42, // 42: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
-	43, // 43: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
-	44, // 44: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
-	42, // 45: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
-	10, // 46: wherry.v1.Nodes.Session:input_type -> wherry.v1.SessionRequest
-	30, // 47: wherry.v1.Nodes.Stream:input_type -> wherry.v1.StreamRequest
-	7,  // 48: wherry.v1.Nodes.Relay:input_type -> wherry.v1.RelayRequest
-	5,  // 49: wherry.v1.Nodes.LeaveServices:input_type -> wherry.v1.LeaveServicesRequest
-	0,  // 50: wherry.v1.Nodes.FindImage:input_type -> wherry.v1.FindImageRequest
-	3,  // 51: wherry.v1.Nodes.FetchBlob:input_type -> wherry.v1.FetchBlobRequest
-	17, // 52: wherry.v1.Nodes.Session:output_type -> wherry.v1.SessionResponse
-	31, // 53: wherry.v1.Nodes.Stream:output_type -> wherry.v1.StreamResponse
-	9,  // 54: wherry.v1.Nodes.Relay:output_type -> wherry.v1.RelayResponse
-	6,  // 55: wherry.v1.Nodes.LeaveServices:output_type -> wherry.v1.LeaveServicesResponse
-	1,  // 56: wherry.v1.Nodes.FindImage:output_type -> wherry.v1.FindImageResponse
-	4,  // 57: wherry.v1.Nodes.FetchBlob:output_type -> wherry.v1.FetchBlobResponse
-	52, // [52:58] is the sub-list for method output_type
-	46, // [46:52] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	28, // 9: wherry.v1.Hello.registration:type_name -> google.protobuf.Any
+	29, // 10: wherry.v1.Heartbeat.full_claims:type_name -> wherry.v1.ClaimUsage
+	28, // 11: wherry.v1.PodStatus.status:type_name -> google.protobuf.Any
+	28, // 12: wherry.v1.NodeStatus.status:type_name -> google.protobuf.Any
+	27, // 13: wherry.v1.NodeStatus.annotations:type_name -> wherry.v1.NodeStatus.AnnotationsEntry
+	28, // 14: wherry.v1.NodeEvent.event:type_name -> google.protobuf.Any
+	18, // 15: wherry.v1.SessionResponse.welcome:type_name -> wherry.v1.Welcome
+	20, // 16: wherry.v1.SessionResponse.delta:type_name -> wherry.v1.Delta
+	23, // 17: wherry.v1.SessionResponse.status_ack:type_name -> wherry.v1.StatusAck
+	24, // 18: wherry.v1.SessionResponse.open_tunnel:type_name -> wherry.v1.OpenTunnel
+	19, // 19: wherry.v1.SessionResponse.heartbeat_ack:type_name -> wherry.v1.HeartbeatAck
+	21, // 20: wherry.v1.Delta.put:type_name -> wherry.v1.NodeObject
+	22, // 21: wherry.v1.Delta.remove:type_name -> wherry.v1.ObjectName
+	28, // 22: wherry.v1.NodeObject.object:type_name -> google.protobuf.Any
+	10, // 23: wherry.v1.Nodes.Session:input_type -> wherry.v1.SessionRequest
+	25, // 24: wherry.v1.Nodes.Tunnel:input_type -> wherry.v1.TunnelRequest
+	7,  // 25: wherry.v1.Nodes.Relay:input_type -> wherry.v1.RelayRequest
+	5,  // 26: wherry.v1.Nodes.LeaveServices:input_type -> wherry.v1.LeaveServicesRequest
+	0,  // 27: wherry.v1.PeerImages.FindImage:input_type -> wherry.v1.FindImageRequest
+	3,  // 28: wherry.v1.PeerImages.FetchBlob:input_type -> wherry.v1.FetchBlobRequest
+	17, // 29: wherry.v1.Nodes.Session:output_type -> wherry.v1.SessionResponse
+	26, // 30: wherry.v1.Nodes.Tunnel:output_type -> wherry.v1.TunnelResponse
+	9,  // 31: wherry.v1.Nodes.Relay:output_type -> wherry.v1.RelayResponse
+	6,  // 32: wherry.v1.Nodes.LeaveServices:output_type -> wherry.v1.LeaveServicesResponse
+	1,  // 33: wherry.v1.PeerImages.FindImage:output_type -> wherry.v1.FindImageResponse
+	4,  // 34: wherry.v1.PeerImages.FetchBlob:output_type -> wherry.v1.FetchBlobResponse
+	29, // [29:35] is the sub-list for method output_type
+	23, // [23:29] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_nodes_proto_init() }
@@ -3454,8 +2038,6 @@ func file_wherry_v1_nodes_proto_init() {
 	if File_wherry_v1_nodes_proto != nil {
 		return
 	}
-	file_wherry_v1_images_proto_init()
-	file_wherry_v1_pods_proto_init()
 	file_wherry_v1_status_proto_init()
 	file_wherry_v1_nodes_proto_msgTypes[10].OneofWrappers = []any{
 		(*SessionRequest_Hello)(nil),
@@ -3464,36 +2046,13 @@ func file_wherry_v1_nodes_proto_init() {
 		(*SessionRequest_NodeStatus)(nil),
 		(*SessionRequest_RulesApplied)(nil),
 		(*SessionRequest_Event)(nil),
-		(*SessionRequest_ImagesReply)(nil),
 	}
 	file_wherry_v1_nodes_proto_msgTypes[17].OneofWrappers = []any{
 		(*SessionResponse_Welcome)(nil),
 		(*SessionResponse_Delta)(nil),
 		(*SessionResponse_StatusAck)(nil),
-		(*SessionResponse_OpenStream)(nil),
+		(*SessionResponse_OpenTunnel)(nil),
 		(*SessionResponse_HeartbeatAck)(nil),
-		(*SessionResponse_ImagesCall)(nil),
-	}
-	file_wherry_v1_nodes_proto_msgTypes[24].OneofWrappers = []any{
-		(*OpenStream_Logs)(nil),
-		(*OpenStream_Exec)(nil),
-		(*OpenStream_Dial)(nil),
-		(*OpenStream_Images)(nil),
-		(*OpenStream_Blob)(nil),
-		(*OpenStream_Stage)(nil),
-	}
-	file_wherry_v1_nodes_proto_msgTypes[30].OneofWrappers = []any{
-		(*StreamRequest_Bytes)(nil),
-		(*StreamRequest_Exec)(nil),
-		(*StreamRequest_Error)(nil),
-		(*StreamRequest_End)(nil),
-		(*StreamRequest_Result)(nil),
-		(*StreamRequest_Want)(nil),
-	}
-	file_wherry_v1_nodes_proto_msgTypes[31].OneofWrappers = []any{
-		(*StreamResponse_Bytes)(nil),
-		(*StreamResponse_Exec)(nil),
-		(*StreamResponse_End)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3501,9 +2060,9 @@ func file_wherry_v1_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_nodes_proto_rawDesc), len(file_wherry_v1_nodes_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   46,
+			NumMessages:   28,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_wherry_v1_nodes_proto_goTypes,
 		DependencyIndexes: file_wherry_v1_nodes_proto_depIdxs,

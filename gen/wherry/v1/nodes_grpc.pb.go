@@ -20,11 +20,9 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Nodes_Session_FullMethodName       = "/wherry.v1.Nodes/Session"
-	Nodes_Stream_FullMethodName        = "/wherry.v1.Nodes/Stream"
+	Nodes_Tunnel_FullMethodName        = "/wherry.v1.Nodes/Tunnel"
 	Nodes_Relay_FullMethodName         = "/wherry.v1.Nodes/Relay"
 	Nodes_LeaveServices_FullMethodName = "/wherry.v1.Nodes/LeaveServices"
-	Nodes_FindImage_FullMethodName     = "/wherry.v1.Nodes/FindImage"
-	Nodes_FetchBlob_FullMethodName     = "/wherry.v1.Nodes/FetchBlob"
 )
 
 // NodesClient is the client API for Nodes service.
@@ -37,10 +35,10 @@ type NodesClient interface {
 	// Session carries heartbeats and status to controld, and desired state to the node.
 	// The node sends hello first, and controld answers with welcome.
 	Session(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[SessionRequest, SessionResponse], error)
-	// Stream answers an OpenStream that the node has received in its session. The node
-	// calls it with the stream's ID; data flows in both directions until one side
-	// ends.
-	Stream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamRequest, StreamResponse], error)
+	// Tunnel answers an OpenTunnel. It carries the bytes of one HTTP/2 connection, on
+	// which the node serves the service Node to the member. The member ends it when it
+	// has made no call for a while.
+	Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[TunnelRequest, TunnelResponse], error)
 	// Relay reports to the leader which nodes have sent heartbeats to another member,
 	// because a node may reach a follower but not the leader. Only members may call
 	// it.
@@ -48,11 +46,6 @@ type NodesClient interface {
 	// LeaveServices returns when no connected node sends new connections for a
 	// Service to a pod that ends. Its containers may then be stopped.
 	LeaveServices(ctx context.Context, in *LeaveServicesRequest, opts ...grpc.CallOption) (*LeaveServicesResponse, error)
-	// FindImage returns other nodes that have an image which the caller may use.
-	FindImage(ctx context.Context, in *FindImageRequest, opts ...grpc.CallOption) (*FindImageResponse, error)
-	// FetchBlob streams a part of such an image from one of these nodes. The caller
-	// must verify it.
-	FetchBlob(ctx context.Context, in *FetchBlobRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FetchBlobResponse], error)
 }
 
 type nodesClient struct {
@@ -76,18 +69,18 @@ func (c *nodesClient) Session(ctx context.Context, opts ...grpc.CallOption) (grp
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Nodes_SessionClient = grpc.BidiStreamingClient[SessionRequest, SessionResponse]
 
-func (c *nodesClient) Stream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamRequest, StreamResponse], error) {
+func (c *nodesClient) Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[TunnelRequest, TunnelResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Nodes_ServiceDesc.Streams[1], Nodes_Stream_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Nodes_ServiceDesc.Streams[1], Nodes_Tunnel_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	x := &grpc.GenericClientStream[StreamRequest, StreamResponse]{ClientStream: stream}
+	x := &grpc.GenericClientStream[TunnelRequest, TunnelResponse]{ClientStream: stream}
 	return x, nil
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Nodes_StreamClient = grpc.BidiStreamingClient[StreamRequest, StreamResponse]
+type Nodes_TunnelClient = grpc.BidiStreamingClient[TunnelRequest, TunnelResponse]
 
 func (c *nodesClient) Relay(ctx context.Context, in *RelayRequest, opts ...grpc.CallOption) (*RelayResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -109,35 +102,6 @@ func (c *nodesClient) LeaveServices(ctx context.Context, in *LeaveServicesReques
 	return out, nil
 }
 
-func (c *nodesClient) FindImage(ctx context.Context, in *FindImageRequest, opts ...grpc.CallOption) (*FindImageResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(FindImageResponse)
-	err := c.cc.Invoke(ctx, Nodes_FindImage_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *nodesClient) FetchBlob(ctx context.Context, in *FetchBlobRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FetchBlobResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Nodes_ServiceDesc.Streams[2], Nodes_FetchBlob_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[FetchBlobRequest, FetchBlobResponse]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Nodes_FetchBlobClient = grpc.ServerStreamingClient[FetchBlobResponse]
-
 // NodesServer is the server API for Nodes service.
 // All implementations must embed UnimplementedNodesServer
 // for forward compatibility.
@@ -148,10 +112,10 @@ type NodesServer interface {
 	// Session carries heartbeats and status to controld, and desired state to the node.
 	// The node sends hello first, and controld answers with welcome.
 	Session(grpc.BidiStreamingServer[SessionRequest, SessionResponse]) error
-	// Stream answers an OpenStream that the node has received in its session. The node
-	// calls it with the stream's ID; data flows in both directions until one side
-	// ends.
-	Stream(grpc.BidiStreamingServer[StreamRequest, StreamResponse]) error
+	// Tunnel answers an OpenTunnel. It carries the bytes of one HTTP/2 connection, on
+	// which the node serves the service Node to the member. The member ends it when it
+	// has made no call for a while.
+	Tunnel(grpc.BidiStreamingServer[TunnelRequest, TunnelResponse]) error
 	// Relay reports to the leader which nodes have sent heartbeats to another member,
 	// because a node may reach a follower but not the leader. Only members may call
 	// it.
@@ -159,11 +123,6 @@ type NodesServer interface {
 	// LeaveServices returns when no connected node sends new connections for a
 	// Service to a pod that ends. Its containers may then be stopped.
 	LeaveServices(context.Context, *LeaveServicesRequest) (*LeaveServicesResponse, error)
-	// FindImage returns other nodes that have an image which the caller may use.
-	FindImage(context.Context, *FindImageRequest) (*FindImageResponse, error)
-	// FetchBlob streams a part of such an image from one of these nodes. The caller
-	// must verify it.
-	FetchBlob(*FetchBlobRequest, grpc.ServerStreamingServer[FetchBlobResponse]) error
 	mustEmbedUnimplementedNodesServer()
 }
 
@@ -177,20 +136,14 @@ type UnimplementedNodesServer struct{}
 func (UnimplementedNodesServer) Session(grpc.BidiStreamingServer[SessionRequest, SessionResponse]) error {
 	return status.Error(codes.Unimplemented, "method Session not implemented")
 }
-func (UnimplementedNodesServer) Stream(grpc.BidiStreamingServer[StreamRequest, StreamResponse]) error {
-	return status.Error(codes.Unimplemented, "method Stream not implemented")
+func (UnimplementedNodesServer) Tunnel(grpc.BidiStreamingServer[TunnelRequest, TunnelResponse]) error {
+	return status.Error(codes.Unimplemented, "method Tunnel not implemented")
 }
 func (UnimplementedNodesServer) Relay(context.Context, *RelayRequest) (*RelayResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Relay not implemented")
 }
 func (UnimplementedNodesServer) LeaveServices(context.Context, *LeaveServicesRequest) (*LeaveServicesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method LeaveServices not implemented")
-}
-func (UnimplementedNodesServer) FindImage(context.Context, *FindImageRequest) (*FindImageResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method FindImage not implemented")
-}
-func (UnimplementedNodesServer) FetchBlob(*FetchBlobRequest, grpc.ServerStreamingServer[FetchBlobResponse]) error {
-	return status.Error(codes.Unimplemented, "method FetchBlob not implemented")
 }
 func (UnimplementedNodesServer) mustEmbedUnimplementedNodesServer() {}
 func (UnimplementedNodesServer) testEmbeddedByValue()               {}
@@ -220,12 +173,12 @@ func _Nodes_Session_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Nodes_SessionServer = grpc.BidiStreamingServer[SessionRequest, SessionResponse]
 
-func _Nodes_Stream_Handler(srv interface{}, stream grpc.ServerStream) error {
-	return srv.(NodesServer).Stream(&grpc.GenericServerStream[StreamRequest, StreamResponse]{ServerStream: stream})
+func _Nodes_Tunnel_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(NodesServer).Tunnel(&grpc.GenericServerStream[TunnelRequest, TunnelResponse]{ServerStream: stream})
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Nodes_StreamServer = grpc.BidiStreamingServer[StreamRequest, StreamResponse]
+type Nodes_TunnelServer = grpc.BidiStreamingServer[TunnelRequest, TunnelResponse]
 
 func _Nodes_Relay_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RelayRequest)
@@ -263,35 +216,6 @@ func _Nodes_LeaveServices_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Nodes_FindImage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(FindImageRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(NodesServer).FindImage(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Nodes_FindImage_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(NodesServer).FindImage(ctx, req.(*FindImageRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Nodes_FetchBlob_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(FetchBlobRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(NodesServer).FetchBlob(m, &grpc.GenericServerStream[FetchBlobRequest, FetchBlobResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Nodes_FetchBlobServer = grpc.ServerStreamingServer[FetchBlobResponse]
-
 // Nodes_ServiceDesc is the grpc.ServiceDesc for Nodes service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -307,10 +231,6 @@ var Nodes_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "LeaveServices",
 			Handler:    _Nodes_LeaveServices_Handler,
 		},
-		{
-			MethodName: "FindImage",
-			Handler:    _Nodes_FindImage_Handler,
-		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
@@ -320,14 +240,163 @@ var Nodes_ServiceDesc = grpc.ServiceDesc{
 			ClientStreams: true,
 		},
 		{
-			StreamName:    "Stream",
-			Handler:       _Nodes_Stream_Handler,
+			StreamName:    "Tunnel",
+			Handler:       _Nodes_Tunnel_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},
+	},
+	Metadata: "wherry/v1/nodes.proto",
+}
+
+const (
+	PeerImages_FindImage_FullMethodName = "/wherry.v1.PeerImages/FindImage"
+	PeerImages_FetchBlob_FullMethodName = "/wherry.v1.PeerImages/FetchBlob"
+)
+
+// PeerImagesClient is the client API for PeerImages service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// PeerImages is served by controld. Nodes get images from one another through it.
+type PeerImagesClient interface {
+	// FindImage returns other nodes that have an image which the caller may use.
+	FindImage(ctx context.Context, in *FindImageRequest, opts ...grpc.CallOption) (*FindImageResponse, error)
+	// FetchBlob streams a part of such an image from one of these nodes. The caller
+	// must verify it.
+	FetchBlob(ctx context.Context, in *FetchBlobRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FetchBlobResponse], error)
+}
+
+type peerImagesClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewPeerImagesClient(cc grpc.ClientConnInterface) PeerImagesClient {
+	return &peerImagesClient{cc}
+}
+
+func (c *peerImagesClient) FindImage(ctx context.Context, in *FindImageRequest, opts ...grpc.CallOption) (*FindImageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindImageResponse)
+	err := c.cc.Invoke(ctx, PeerImages_FindImage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *peerImagesClient) FetchBlob(ctx context.Context, in *FetchBlobRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FetchBlobResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &PeerImages_ServiceDesc.Streams[0], PeerImages_FetchBlob_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[FetchBlobRequest, FetchBlobResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type PeerImages_FetchBlobClient = grpc.ServerStreamingClient[FetchBlobResponse]
+
+// PeerImagesServer is the server API for PeerImages service.
+// All implementations must embed UnimplementedPeerImagesServer
+// for forward compatibility.
+//
+// PeerImages is served by controld. Nodes get images from one another through it.
+type PeerImagesServer interface {
+	// FindImage returns other nodes that have an image which the caller may use.
+	FindImage(context.Context, *FindImageRequest) (*FindImageResponse, error)
+	// FetchBlob streams a part of such an image from one of these nodes. The caller
+	// must verify it.
+	FetchBlob(*FetchBlobRequest, grpc.ServerStreamingServer[FetchBlobResponse]) error
+	mustEmbedUnimplementedPeerImagesServer()
+}
+
+// UnimplementedPeerImagesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedPeerImagesServer struct{}
+
+func (UnimplementedPeerImagesServer) FindImage(context.Context, *FindImageRequest) (*FindImageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindImage not implemented")
+}
+func (UnimplementedPeerImagesServer) FetchBlob(*FetchBlobRequest, grpc.ServerStreamingServer[FetchBlobResponse]) error {
+	return status.Error(codes.Unimplemented, "method FetchBlob not implemented")
+}
+func (UnimplementedPeerImagesServer) mustEmbedUnimplementedPeerImagesServer() {}
+func (UnimplementedPeerImagesServer) testEmbeddedByValue()                    {}
+
+// UnsafePeerImagesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to PeerImagesServer will
+// result in compilation errors.
+type UnsafePeerImagesServer interface {
+	mustEmbedUnimplementedPeerImagesServer()
+}
+
+func RegisterPeerImagesServer(s grpc.ServiceRegistrar, srv PeerImagesServer) {
+	// If the following call panics, it indicates UnimplementedPeerImagesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&PeerImages_ServiceDesc, srv)
+}
+
+func _PeerImages_FindImage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindImageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PeerImagesServer).FindImage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PeerImages_FindImage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PeerImagesServer).FindImage(ctx, req.(*FindImageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _PeerImages_FetchBlob_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FetchBlobRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(PeerImagesServer).FetchBlob(m, &grpc.GenericServerStream[FetchBlobRequest, FetchBlobResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type PeerImages_FetchBlobServer = grpc.ServerStreamingServer[FetchBlobResponse]
+
+// PeerImages_ServiceDesc is the grpc.ServiceDesc for PeerImages service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var PeerImages_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "wherry.v1.PeerImages",
+	HandlerType: (*PeerImagesServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "FindImage",
+			Handler:    _PeerImages_FindImage_Handler,
+		},
+	},
+	Streams: []grpc.StreamDesc{
 		{
 			StreamName:    "FetchBlob",
-			Handler:       _Nodes_FetchBlob_Handler,
+			Handler:       _PeerImages_FetchBlob_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -135,15 +135,26 @@ func (n Node) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(&list); err != nil {
 		return nil, fmt.Errorf("node %s: decode its deleted volumes: %w", n.Name, err)
 	}
-	var invalid error
-	return slices.DeleteFunc(list.Items, func(v corev1.PersistentVolume) bool {
+	return validOnly(n.Name, list.Items)
+}
+
+// validOnly removes the volumes with invalid names from a node's list, and reports one of them.
+func validOnly(node string, list []corev1.PersistentVolume) (valid []corev1.PersistentVolume, err error) {
+	for _, v := range list {
 		ref := ptr.Deref(v.Spec.ClaimRef, corev1.ObjectReference{})
-		bad := !validName(v.Name) || !validName(cmp.Or(ref.Namespace, v.Name)) || !validName(cmp.Or(ref.Name, v.Name))
-		if bad {
-			invalid = fmt.Errorf("node %s lists an invalid name: volume %q of claim %q", n.Name, v.Name, ref.Namespace+"/"+ref.Name)
+		if validName(v.Name) && validName(cmp.Or(ref.Namespace, v.Name)) && validName(cmp.Or(ref.Name, v.Name)) {
+			valid = append(valid, v)
+		} else {
+			err = fmt.Errorf("node %s lists an invalid name: volume %q of claim %q", node, v.Name, ref.Namespace+"/"+ref.Name)
 		}
-		return bad
-	}), invalid
+	}
+	return valid, err
+}
+
+// missesSomethingElse reports whether a Status says that something other than a volume is missing, such as
+// the node. That says nothing about the volume.
+func missesSomethingElse(st metav1.Status) bool {
+	return st.Reason == metav1.StatusReasonNotFound && (st.Details == nil || st.Details.Kind != "persistentvolumes")
 }
 
 // validName reports whether a name is safe to print, and as one segment of a URL's path.
@@ -193,8 +204,7 @@ func (n Node) send(ctx context.Context, method string, query url.Values, body io
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(&st); err != nil || st.Message == "" {
 		return nil, fmt.Errorf("node %s: %s", n.Name, resp.Status)
 	}
-	if st.Reason == metav1.StatusReasonNotFound && (st.Details == nil || st.Details.Kind != "persistentvolumes") {
-		// The node is missing, which says nothing about the volume.
+	if missesSomethingElse(st) {
 		return nil, fmt.Errorf("node %s: %s", n.Name, st.Message)
 	}
 	return nil, fmt.Errorf("node %s: %w", n.Name, apierr.FromStatus(st))

@@ -22,9 +22,11 @@ import (
 )
 
 // unaudited reports whether a method is left out of the audit log: it belongs to an
-// internal service (Raft, Nodes) or to a public service (health, reflection).
+// internal service of members and nodes, or to a public service (health, reflection).
 func unaudited(method string) bool {
-	for _, service := range []string{"/wherry.v1.Raft/", "/wherry.v1.Nodes/", "/grpc."} {
+	for _, service := range []string{
+		"/wherry.v1.Raft/", "/wherry.v1.Nodes/", "/wherry.v1.PeerImages/", "/wherry.v1.JobRepositories/", "/grpc.",
+	} {
 		if strings.HasPrefix(method, service) {
 			return true
 		}

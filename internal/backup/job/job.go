@@ -1,7 +1,7 @@
 // Package job is the protocol by which the control plane lets a node back up, restore and drill its volumes.
 //
-// The control plane posts a Job through the node's session. The connection then changes direction: the node sends HTTP/2
-// requests for the files of a directory on another node, and finally its Result. A job ends when its connection ends.
+// A job is one call of Node.RunBackupJob, and ends with that call. If the repositories are in a directory of
+// another node, restic's requests go to the member that sent the job, and from there to that node.
 package job
 
 import (
@@ -18,14 +18,6 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/backup/restserver"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-)
-
-// The paths of noded's endpoints.
-const (
-	Path = "/backups/job"
-	// DirectoryPath is followed by a path of package restserver. DirectoryHeader names the directory.
-	DirectoryPath   = "/backups/directory"
-	DirectoryHeader = "X-Wherry-Directory"
 )
 
 // Kind says what a job does.

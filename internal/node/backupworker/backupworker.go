@@ -1,5 +1,5 @@
-// Package backupworker runs the jobs of package job on a node: it backs up, restores and drills the node's volumes, and serves a
-// directory of the node to the control plane. It has no schedule and stores no key.
+// Package backupworker runs the jobs of package job on a node: it backs up, restores and drills the
+// node's volumes. It has no schedule and stores no key.
 package backupworker
 
 import (

@@ -1,8 +1,8 @@
 // Package kubelethttp serves a node's HTTPS port, 10250. The node's health and logs, and its
 // pods, their logs and their resource usage are available to users whom the control plane
 // authorizes, and so are the data of its volumes. Exec and similar streams use the node's own sessions.
-// The control plane sends the same requests over a session (Inside), so it does not need to reach the
-// port.
+// The same requests arrive through the API's proxy subresource of the node (Inside), so users need not reach
+// the port. The control plane's own calls go to package nodeservice.
 package kubelethttp
 
 import (
@@ -63,8 +63,6 @@ type Config struct {
 	Logs func(ctx context.Context, namespace, pod, container string, q url.Values, out io.Writer) error
 	// Volumes gives access to the volumes' data. If it is nil, the volume endpoints are not served.
 	Volumes Volumes
-	// Backups serves /backups/ to the node's sessions. It may be nil.
-	Backups http.Handler
 	// LogDir is the directory served at /logs/. If it is empty, /logs/ is not served.
 	LogDir string
 	// Journalctl is the program that answers queries of the journal at /logs/. If it is empty, they are refused.
@@ -86,9 +84,7 @@ func Run(ctx context.Context, cfg Config, ready func()) error {
 }
 
 func serve(ctx context.Context, cfg Config, l net.Listener) error {
-	public := cfg
-	public.Backups = nil
-	outside := listening{server(ctx, public, new(guard).allowed), tls.NewListener(connlimit.Listener(l, maxConns), cfg.TLS)}
+	outside := listening{server(ctx, cfg, new(guard).allowed), tls.NewListener(connlimit.Listener(l, maxConns), cfg.TLS)}
 	if cfg.Inside == nil {
 		return outside.run(ctx)
 	}
@@ -191,9 +187,6 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 	})
 	if cfg.Volumes != nil {
 		serveVolumes(cfg.Volumes, guarded)
-	}
-	if cfg.Backups != nil {
-		guarded("/backups/", cfg.Backups.ServeHTTP)
 	}
 	if cfg.NetCheck != nil {
 		serveNetCheck(cfg, guarded)

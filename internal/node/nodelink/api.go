@@ -101,7 +101,7 @@ func (l *Link) Find(ctx context.Context, reference string, logins []string) (map
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	r, err := wherryv1.NewNodesClient(conn).FindImage(ctx, &wherryv1.FindImageRequest{Reference: reference, Logins: logins})
+	r, err := wherryv1.NewPeerImagesClient(conn).FindImage(ctx, &wherryv1.FindImageRequest{Reference: reference, Logins: logins})
 	found := map[string][]string{}
 	for _, h := range r.GetHolders() {
 		found[h.GetNode()] = h.GetLogins()
@@ -117,7 +117,7 @@ func (l *Link) Fetch(ctx context.Context, w io.Writer, node, reference string, l
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := wherryv1.NewNodesClient(conn).FetchBlob(ctx, &wherryv1.FetchBlobRequest{
+	stream, err := wherryv1.NewPeerImagesClient(conn).FetchBlob(ctx, &wherryv1.FetchBlobRequest{
 		Image: &wherryv1.FindImageRequest{Reference: reference, Logins: logins}, Node: node, Digest: digest,
 	})
 	for err == nil {

@@ -1,6 +1,6 @@
 // Package nodelink is noded's end of the node sessions. It dials every control plane member,
-// receives the node's assignment, and sends heartbeats, status and streams. A node behind NAT needs
-// only outgoing connections.
+// receives the node's assignment, sends heartbeats and status, and serves the members' calls in tunnels.
+// A node behind NAT needs only outgoing connections.
 //
 // Invariants: updates are applied in order of revision, and an update that is not newer than the
 // applied state is ignored, whichever member sent it. A pod's newest status is repeated until a
@@ -9,16 +9,13 @@ package nodelink
 
 import (
 	"context"
-	"io"
 	"iter"
 	"log/slog"
 	"maps"
-	"net"
 	"slices"
 	"sync"
 
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -81,28 +78,6 @@ type Handler interface {
 	Removed()
 	// Members is called when the list of members has changed.
 	Members(addresses []string)
-	Streams
-}
-
-// Streams are the requests that members make of a node.
-type Streams interface {
-	Logs(ctx context.Context, podUID string, r *wherryv1.LogsRequest, out io.Writer) error
-	// Exec runs a command until it ends. next returns the input, and io.EOF when the client has gone;
-	// send sends the output.
-	Exec(ctx context.Context, podUID string, start *wherryv1.ExecStart, next func() (*wherryv1.ExecRequest, error),
-		send func(*wherryv1.ExecResponse) error) (int32, error)
-	Dial(ctx context.Context, podUID, address string) (net.Conn, error)
-	// DialNoded connects to noded's HTTP server.
-	DialNoded(ctx context.Context) (net.Conn, error)
-	// Usage returns the resource usage of the node and its pods.
-	Usage(ctx context.Context) (*wherryv1.UsageResponse, error)
-	// AnswerImages answers a request about images. It returns nil and no error if it does not know the request.
-	AnswerImages(ctx context.Context, request proto.Message) (proto.Message, error)
-	// StageImage stores an image that is being imported. open returns the layers that it lacks.
-	StageImage(ctx context.Context, image *wherryv1.ArchivedImage, open func(digest string, size int64) (io.Reader, error)) error
-	// ServeBlob writes a part of an image for another node.
-	ServeBlob(ctx context.Context, r *wherryv1.BlobOpen, out io.Writer) error
-	ExportImage(ctx context.Context, reference string, archive io.Writer) error
 }
 
 // Config configures a Link.
@@ -119,12 +94,13 @@ type Config struct {
 	// Describe returns the current Node, with labels and status.
 	Describe func() *corev1.Node
 	Handler  Handler
+	// Service answers the members' calls.
+	Service wherryv1.NodeServer
 	// Applied returns the revision up to which the node has applied its assignment, and why applying fails, if it does.
 	// It must not block. If it is nil, heartbeats report no revision.
 	Applied func() (revision uint64, problem string)
-	// FullClaims returns the claims that are nearly full, and History the past usage. They must not block, and may be nil.
+	// FullClaims returns the claims that are nearly full. It must not block, and may be nil.
 	FullClaims func() []*wherryv1.ClaimUsage
-	History    func(*wherryv1.GetHistoryRequest) *wherryv1.GetHistoryResponse
 	// Adopt is called with the cluster's CAs when a member sends them. It may be nil.
 	Adopt func(cas []byte) error
 	// Removed is called with the keys of members that were removed from the cluster, when a member

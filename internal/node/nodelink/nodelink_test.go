@@ -21,7 +21,6 @@ import (
 
 // diary is a handler that records its calls.
 type diary struct {
-	Streams
 	lines []string
 }
 

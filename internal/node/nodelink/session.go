@@ -44,15 +44,11 @@ type session struct {
 	send   sync.Mutex
 	// whole collects the messages of one delta.
 	partial *Update
-	slots   chan struct{} // bounds the streams of one session
 	// ignored records the unknown parts of a newer member's messages, so that each is logged once.
 	ignored map[string]bool
 	every   atomic.Int64 // heartbeat interval in milliseconds that the member asked for, or 0
 	rules   uint64       // the revision of the service rules that the member knows; guarded by the link
 }
-
-// maxStreams bounds the concurrent requests of a member, per session.
-const maxStreams = 256
 
 // runSessions runs sessions with one member, one after another, until ctx ends. Only the first of
 // several consecutive failures is logged as a warning.
@@ -99,7 +95,7 @@ func (l *Link) session(ctx, linkCtx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
-	se := &session{l: l, addr: addr, conn: conn, stream: stream, slots: make(chan struct{}, maxStreams), ignored: map[string]bool{}}
+	se := &session{l: l, addr: addr, conn: conn, stream: stream, ignored: map[string]bool{}}
 	if err := se.hello(); err != nil {
 		return err
 	}
@@ -182,10 +178,8 @@ func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionRespo
 		return se.delta(m.Delta)
 	case *wherryv1.SessionResponse_StatusAck:
 		se.l.acknowledged(m.StatusAck)
-	case *wherryv1.SessionResponse_OpenStream:
-		se.serve(ctx, func(ctx context.Context) { se.open(ctx, m.OpenStream) })
-	case *wherryv1.SessionResponse_ImagesCall:
-		se.serve(ctx, func(ctx context.Context) { se.answer(ctx, m.ImagesCall) })
+	case *wherryv1.SessionResponse_OpenTunnel:
+		se.l.group.Go(func() { se.serveTunnel(ctx) }) // the next session does not wait for it
 	}
 	return nil
 }
@@ -216,21 +210,6 @@ func (l *Link) signs(tokenKey string) {
 	if tokenKey != "" && l.cfg.TokenKey != nil {
 		l.cfg.TokenKey(tokenKey)
 	}
-}
-
-// serve runs a member's request concurrently with the session. Requests beyond the limit get no
-// answer and end at the member's own deadline.
-func (se *session) serve(ctx context.Context, do func(context.Context)) {
-	select {
-	case se.slots <- struct{}{}:
-	default:
-		se.l.cfg.Log.Warn("too many streams at once", "member", se.addr, "limit", maxStreams)
-		return
-	}
-	se.l.group.Go(func() { // the next session does not wait for it
-		defer func() { <-se.slots }()
-		do(ctx)
-	})
 }
 
 // Decode returns the update in one delta message, without objects of unknown kinds.

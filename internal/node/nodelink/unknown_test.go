@@ -2,20 +2,16 @@ package nodelink
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"log/slog"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // TestNewerMember checks that a node skips what only newer versions know, and logs it once.
@@ -50,12 +46,4 @@ func TestNewerMember(t *testing.T) {
 			t.Errorf("%q was logged %d times, want once:\n%s", what, n, &log)
 		}
 	}
-	for _, request := range []*anypb.Any{{TypeUrl: "type.googleapis.com/wherry.v1.NewRequest"},
-		{TypeUrl: "type.googleapis.com/wherry.v1.JoinRequest"}} {
-		if _, err := se.ask(t.Context(), request); !errors.Is(err, apierr.ErrMethodNotAllowed) {
-			t.Errorf("a request of type %s is answered with %v", request.GetTypeUrl(), err)
-		}
-	}
 }
-
-func (*diary) AnswerImages(context.Context, proto.Message) (proto.Message, error) { return nil, nil }

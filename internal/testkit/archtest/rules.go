@@ -58,7 +58,7 @@ func Wherry() Rules {
 			"base":   {Shared, ""},
 			"api":    {Shared, "base"},
 			"pki":    {Shared, "base"},
-			"backup": {Shared, "base"},
+			"backup": {Shared, "api base"},
 
 			"store":       {Control, "api base"},
 			"raftstore":   {Control, "store api base"},
@@ -68,6 +68,7 @@ func Wherry() Rules {
 			"scheduler":   {Control, "reconcile store api base"},
 			"controllers": {Control, "apiserver reconcile scheduler store pki api base"},
 			"dispatch":    {Control, "apiserver store api base"},
+			"nodecalls":   {Control, "dispatch apiserver store backup api base"},
 			"cluster":     {Control, "raftstore apiserver store backup pki api base"},
 			"health":      {Control, "cluster store api base"},
 
@@ -87,7 +88,7 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
 		Layers: []string{
-			`base/atomicfile base/beneath base/connlimit base/crontab base/keyed
+			`base/atomicfile base/beneath base/bytestream base/connlimit base/crontab base/keyed
 			base/guard base/messages base/mounts base/wallclock base/wake base/writable api/routing`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/level base/outbound base/seal base/telemetry base/version pki
@@ -95,10 +96,10 @@ func Wherry() Rules {
 			netns network/link network/nft runtime/shim`,
 			// The model.
 			`base/configfile pki/join backup/restic
-			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support api/volumedata
+			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support
 			api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
-			`api/assignment api/catalog api/imports api/kinds/* api/settings backup/job
+			`api/assignment api/catalog api/imports api/kinds/* api/settings api/volumedata backup/job
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
@@ -119,12 +120,13 @@ func Wherry() Rules {
 			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink
 			health/problems setup testbed ui`,
 			// Parts of the assemblies.
-			`cluster/member cluster/peers health/alerts node/netsync node/storage`,
+			`cluster/member cluster/peers health/alerts node/netsync node/storage nodecalls/*`,
 			`node/podworker`,
-			`node/eviction`,
+			`node/eviction node/imagesync`,
+			`node/nodeservice`,
 			// Assemblies.
 			`apiserver/grpcapi cli cluster/restore cluster/upkeep controllers kubeapi health
-			node`,
+			node nodecalls`,
 		},
 		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault`,
 		Mechanisms: `dns network network/announce network/netpolicy network/svcproxy network/vip

@@ -1,0 +1,138 @@
+package volumedata
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"google.golang.org/protobuf/types/known/anypb"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/bytestream"
+)
+
+// Client is how the control plane reaches the data of the volumes on one node. Its errors name the node, and
+// are of kind NotFound only if the node lacks the volume.
+type Client struct {
+	Name string
+	Node wherryv1.NodeClient
+}
+
+// Read returns a volume's data, and how they are kept consistent. Pods that use the volume may be paused for
+// up to pause; if pods use it and pause is 0, Read returns an error of kind Conflict. Only io.EOF means that
+// the data are complete.
+func (c Client) Read(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, string, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	stream, err := c.Node.ReadVolume(ctx, &wherryv1.ReadVolumeRequest{Name: volume, PauseNanos: int64(pause)})
+	var first *wherryv1.ReadVolumeResponse
+	if err == nil {
+		first, err = stream.Recv()
+	}
+	if err != nil {
+		cancel()
+		return nil, "", c.failed(err)
+	}
+	data := bytestream.NewReader(func() ([]byte, error) {
+		m, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil, io.EOF
+		}
+		return m.GetData(), apierr.Foreign(c.failed(err)) // the reader's caller may be asking about another node
+	})
+	return bytestream.ReadCloser{Reader: data, Cancel: cancel}, first.GetConsistency(), nil
+}
+
+// Write creates a volume of the given size from data that Read returned. Existing data is replaced, and moved
+// to the trash, only if the volume belongs to another node.
+func (c Client) Write(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error {
+	volume, err := describe(v)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // unless the stream was closed, the node sees an error instead of the end of the data
+	stream, err := c.Node.WriteVolume(ctx)
+	if err != nil {
+		return c.failed(err)
+	}
+	err = stream.Send(&wherryv1.WriteVolumeRequest{Volume: volume, SizeBytes: size})
+	if err == nil {
+		send := func(b []byte) error { return stream.Send(&wherryv1.WriteVolumeRequest{Data: b}) }
+		_, err = io.Copy(bytestream.Writer(send), data)
+	}
+	switch {
+	case err == nil:
+		_, err = stream.CloseAndRecv()
+	case errors.Is(err, io.EOF): // the node has ended the call; never signal the end of incomplete data
+		err = stream.RecvMsg(&wherryv1.WriteVolumeResponse{})
+	}
+	return c.failed(err)
+}
+
+// Discard moves data to the trash that belong to no volume of the node. v describes them there.
+func (c Client) Discard(ctx context.Context, v *corev1.PersistentVolume) error {
+	volume, err := describe(v)
+	if err != nil {
+		return err
+	}
+	_, err = c.Node.DiscardVolume(ctx, &wherryv1.DiscardVolumeRequest{Volume: volume})
+	return c.failed(err)
+}
+
+// Deleted returns the volumes whose data can be restored, as Node.Deleted does.
+func (c Client) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := c.Node.ListDeletedVolumes(ctx, &wherryv1.ListDeletedVolumesRequest{})
+	if err != nil {
+		return nil, c.failed(err)
+	}
+	var list []corev1.PersistentVolume
+	for size := 0; size <= maxAnswer && len(list) <= maxDeleted; {
+		m, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return validOnly(c.Name, list)
+		}
+		if err != nil {
+			return nil, c.failed(err)
+		}
+		var v corev1.PersistentVolume
+		if err := api.FromAny(m.GetVolume(), &v); err != nil {
+			return nil, c.failed(err)
+		}
+		list = append(list, v)
+		size += len(m.GetVolume().GetValue())
+	}
+	return nil, fmt.Errorf("node %s: its list of deleted volumes is too long", c.Name)
+}
+
+// maxDeleted limits the deleted volumes of a node.
+const maxDeleted = 50_000
+
+// Undelete restores the data of a deleted volume.
+func (c Client) Undelete(ctx context.Context, volume string) error {
+	_, err := c.Node.UndeleteVolume(ctx, &wherryv1.UndeleteVolumeRequest{Name: volume})
+	return c.failed(err)
+}
+
+// describe returns what a node gets to know of a volume: its name and its spec.
+func describe(v *corev1.PersistentVolume) (*anypb.Any, error) {
+	return api.ToAny(&corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: v.Name}, Spec: v.Spec})
+}
+
+// failed adds the node's name to an error. It returns nil for nil.
+func (c Client) failed(err error) error {
+	if err == nil {
+		return nil
+	}
+	if missesSomethingElse(apierr.StatusOf(err)) {
+		err = apierr.Foreign(err)
+	}
+	return fmt.Errorf("node %s: %w", c.Name, err)
+}

@@ -1,0 +1,196 @@
+package nodeservice
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/imports"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/node/imagesync"
+	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/runtime/images"
+)
+
+// Images serves the node's images.
+type Images struct {
+	Node    string
+	Store   *images.Store
+	Imports *imagesync.Syncer
+	// Pods returns the node's pods, and Object an object of its assignment or nil.
+	Pods   func() []*corev1.Pod
+	Object func(api.Key) api.Object
+	// Changed is sent when the images, which the node's status lists, may have changed.
+	Changed wake.Signal
+	Log     *slog.Logger
+}
+
+// failed adds the node's name to an error, since one command goes to many nodes. It returns nil for nil.
+func (s Images) failed(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("node %s: %w", s.Node, err)
+}
+
+// HasImage implements wherryv1.NodeServer.
+func (s Images) HasImage(_ context.Context, r *wherryv1.HasImageRequest) (*wherryv1.HasImageResponse, error) {
+	offer, _ := s.Store.Offer(r.GetReference())
+	return &wherryv1.HasImageResponse{Id: offer.ID, Logins: offer.Logins}, nil
+}
+
+// ListImages implements wherryv1.NodeServer.
+func (s Images) ListImages(context.Context, *wherryv1.NodeListImagesRequest) (*wherryv1.NodeListImagesResponse, error) {
+	return &wherryv1.NodeListImagesResponse{Images: nodeImages(s.Store.List()...)}, nil
+}
+
+// nodeImages returns images in their API form.
+func nodeImages(list ...images.Image) []*wherryv1.NodeImage {
+	var out []*wherryv1.NodeImage
+	for _, img := range list {
+		out = append(out, &wherryv1.NodeImage{
+			Id: img.ID, Tags: img.RepoTags, Digests: img.RepoDigests, Size: img.Size, Imported: img.Imported,
+		})
+	}
+	return out
+}
+
+// findImage returns the image that ref, a name or the start of an ID, refers to, and the name or the whole ID. If there is
+// no such image, it returns "".
+func (s Images) findImage(ref string) (found images.Image, exact string, err error) {
+	for _, img := range s.Store.List() {
+		switch {
+		case img.Called(ref):
+			return img, ref, nil
+		case !imports.HasID(img.ID, ref):
+		case exact != "":
+			err = apierr.BadRequest("%s is the start of several IDs: give more digits", ref)
+		default:
+			found = img
+			exact = img.ID
+		}
+	}
+	return found, exact, err
+}
+
+// PullImage implements wherryv1.NodeServer.
+func (s Images) PullImage(ctx context.Context, r *wherryv1.NodePullImageRequest) (*wherryv1.NodePullImageResponse, error) {
+	defer s.Changed.Send()
+	ref := r.GetReference()
+	_, had := s.Store.Offer(ref)
+	img, err := s.Store.Pull(ctx, ref)
+	if err == nil && had { // a pull does not read the files that it has
+		_, err = s.Store.Verify(ctx, img.ID, s.loginsFor(img))
+	}
+	return &wherryv1.NodePullImageResponse{Images: nodeImages(img)}, s.failed(err)
+}
+
+// RemoveImage implements wherryv1.NodeServer.
+func (s Images) RemoveImage(ctx context.Context, r *wherryv1.NodeRemoveImageRequest) (*wherryv1.NodeRemoveImageResponse, error) {
+	defer s.Changed.Send()
+	img, ref, err := s.findImage(r.GetReference())
+	if ref == "" || err != nil {
+		return &wherryv1.NodeRemoveImageResponse{}, s.failed(err)
+	}
+	user, err := s.Imports.Users(ctx)
+	if err != nil {
+		return nil, s.failed(err)
+	}
+	if pod := user(img); pod != nil {
+		return nil, apierr.Conflict("images", r.GetReference(),
+			fmt.Errorf("it is used by pod %s/%s on node %s", pod.Namespace, pod.Name, s.Node))
+	}
+	if !r.GetDryRun() {
+		err = apierr.IgnoreNotFound(s.Store.Remove(ctx, ref)) // the Syncer may have been faster
+	}
+	return &wherryv1.NodeRemoveImageResponse{Found: true}, s.failed(err)
+}
+
+// PruneImages implements wherryv1.NodeServer.
+func (s Images) PruneImages(ctx context.Context, _ *wherryv1.NodePruneImagesRequest) (*wherryv1.NodePruneImagesResponse, error) {
+	defer s.Changed.Send()
+	user, err := s.Imports.Users(ctx)
+	if err != nil {
+		return nil, s.failed(err)
+	}
+	before := s.Store.List()
+	done, err := s.Store.Collect(ctx, images.Collection{
+		InUse: func(img images.Image) bool { return user(img) != nil }, Enough: func() bool { return false },
+	})
+	removed := slices.DeleteFunc(before, func(img images.Image) bool { return !slices.Contains(done.Images, img.ID) })
+	return &wherryv1.NodePruneImagesResponse{Images: nodeImages(removed...), FreedBytes: done.Bytes}, s.failed(err)
+}
+
+// VerifyImages implements wherryv1.NodeServer.
+func (s Images) VerifyImages(ctx context.Context, r *wherryv1.NodeVerifyImagesRequest) (*wherryv1.NodeVerifyImagesResponse, error) {
+	defer s.Changed.Send()
+	refs := r.GetReferences()
+	out := &wherryv1.NodeVerifyImagesResponse{}
+	for _, img := range s.Store.List() {
+		if len(refs) > 0 && !slices.ContainsFunc(refs, func(ref string) bool { return img.Called(ref) || imports.HasID(img.ID, ref) }) {
+			continue
+		}
+		damaged, err := s.Store.Verify(ctx, img.ID, s.loginsFor(img))
+		v := &wherryv1.VerifiedImage{Image: nodeImages(img)[0], Damaged: damaged}
+		switch {
+		case damaged && err != nil:
+			v.RepairError = err.Error()
+		case errors.Is(err, apierr.ErrNotFound):
+			continue // removed meanwhile
+		case err != nil:
+			return nil, s.failed(err)
+		}
+		if damaged {
+			s.Log.Warn("image was damaged; check the disk", "image", img.PinnedName(), "repaired", err == nil)
+		}
+		out.Images = append(out.Images, v)
+	}
+	return out, nil
+}
+
+// loginsFor returns the logins of the pods that name an image.
+func (s Images) loginsFor(img images.Image) (logins []images.Auth) {
+	for _, pod := range s.Pods() {
+		if !slices.ContainsFunc(podstate.Images(pod), img.Called) {
+			continue
+		}
+		for _, ref := range pod.Spec.ImagePullSecrets {
+			if secret, ok := s.Object(api.Key{Resource: "secrets", Namespace: pod.Namespace, Name: ref.Name}).(*corev1.Secret); ok {
+				auths, _ := podworker.Logins(secret) // the pod's Events report a malformed Secret
+				logins = append(logins, slices.DeleteFunc(auths, func(a images.Auth) bool { return slices.Contains(logins, a) })...)
+			}
+		}
+	}
+	return logins
+}
+
+// ExportImage implements wherryv1.NodeServer.
+func (s Images) ExportImage(r *wherryv1.NodeExportImageRequest, stream wherryv1.Node_ExportImageServer) error {
+	_, exact, err := s.findImage(r.GetReference())
+	if err != nil {
+		return err
+	}
+	send := func(b []byte) error { return stream.Send(&wherryv1.NodeExportImageResponse{Data: b}) }
+	return s.Store.Export(stream.Context(), bytestream.Writer(send), cmp.Or(exact, r.GetReference()))
+}
+
+// ReadBlob implements wherryv1.NodeServer.
+func (s Images) ReadBlob(r *wherryv1.ReadBlobRequest, stream wherryv1.Node_ReadBlobServer) error {
+	send := func(b []byte) error { return stream.Send(&wherryv1.ReadBlobResponse{Data: b}) }
+	out := bufio.NewWriterSize(bytestream.Writer(send), bytestream.MaxChunk) // each write is a message
+	if err := s.Store.Serve(stream.Context(), out, r.GetImageId(), r.GetDigest()); err != nil {
+		return err
+	}
+	return out.Flush()
+}

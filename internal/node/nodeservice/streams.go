@@ -1,0 +1,109 @@
+package nodeservice
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/url"
+	"os"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/node/logs"
+	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/runtime"
+)
+
+// Streams serves the logs of pods, commands in their containers, and connections.
+type Streams struct {
+	Runtime runtime.Runtime
+	// Info asks the worker of the pod with a UID about a container.
+	Info func(ctx context.Context, uid, container string) (podworker.Info, error)
+	// Pods returns the node's pods.
+	Pods   func() []*corev1.Pod
+	LogDir string
+	// Inside connects to noded's own HTTP server; it may be nil.
+	Inside func(ctx context.Context) (net.Conn, error)
+}
+
+// Logs implements wherryv1.NodeServer.
+func (s Streams) Logs(r *wherryv1.NodeLogsRequest, stream wherryv1.Node_LogsServer) error {
+	send := func(b []byte) error { return stream.Send(&wherryv1.NodeLogsResponse{Data: b}) }
+	return s.writeLog(stream.Context(), r.GetPodUid(), r.GetRequest(), bytestream.Writer(send))
+}
+
+func (s Streams) writeLog(ctx context.Context, uid string, r *wherryv1.LogsRequest, out io.Writer) error {
+	info, err := s.Info(ctx, uid, r.GetContainer())
+	if err != nil {
+		return err
+	}
+	run := info.Newest
+	ended := info.Ended
+	if r.GetPrevious() {
+		run = info.Previous
+		ended = nil
+	}
+	if run < 0 && r.GetPrevious() {
+		return apierr.BadRequest("previous terminated container %q in pod %q not found", r.GetContainer(), r.GetPod())
+	} else if run < 0 {
+		return apierr.BadRequest("container %q in pod %q is waiting to start: ContainerCreating", r.GetContainer(), r.GetPod())
+	}
+	if ended == nil {
+		over := make(chan struct{})
+		close(over)
+		ended = over
+	}
+	o := logs.Options{Follow: r.GetFollow(), Timestamps: r.GetTimestamps(), Tail: -1, Limit: -1}
+	if r.TailLines != nil {
+		o.Tail = r.GetTailLines()
+	}
+	if r.LimitBytes != nil {
+		o.Limit = r.GetLimitBytes()
+	}
+	switch {
+	case r.SinceSeconds != nil:
+		o.Since = time.Now().Add(-time.Duration(r.GetSinceSeconds()) * time.Second)
+	case r.GetSinceTime() != "":
+		if o.Since, err = time.Parse(time.RFC3339, r.GetSinceTime()); err != nil {
+			return apierr.BadRequest("sinceTime %q is not RFC 3339: %v", r.GetSinceTime(), err)
+		}
+	}
+	err = logs.Logs(ctx, podworker.LogPath(s.LogDir, info.Pod, r.GetContainer(), run), ended, o, out)
+	if errors.Is(err, os.ErrNotExist) {
+		return apierr.New(apierr.ErrNotFound,
+			"the log of container %q in pod %q does not exist: the container never started, or its logs were removed",
+			r.GetContainer(), r.GetPod())
+	}
+	return err
+}
+
+// ContainerLogs writes a container's log to out. q holds the options of the kubelet's /containerLogs endpoint.
+func (s Streams) ContainerLogs(ctx context.Context, namespace, pod, container string, q url.Values, out io.Writer) error {
+	r := &wherryv1.LogsRequest{
+		Namespace: namespace, Pod: pod, Container: container, Follow: q.Get("follow") == "true", Previous: q.Get("previous") == "true",
+		Timestamps: q.Get("timestamps") == "true", SinceTime: q.Get("sinceTime"),
+	}
+	for name, into := range map[string]**int64{"tailLines": &r.TailLines, "limitBytes": &r.LimitBytes, "sinceSeconds": &r.SinceSeconds} {
+		text := q.Get(name)
+		if text == "" {
+			continue
+		}
+		v, err := strconv.ParseInt(text, 10, 64)
+		if err != nil || v < 0 {
+			return apierr.BadRequest("%s: %q is not a number of 0 or more", name, text)
+		}
+		*into = &v
+	}
+	for _, p := range s.Pods() {
+		if p.Namespace == namespace && p.Name == pod {
+			return s.writeLog(ctx, string(p.UID), r, out)
+		}
+	}
+	return apierr.New(apierr.ErrNotFound, "pod %q does not exist", pod)
+}

@@ -1,0 +1,132 @@
+package nodeservice
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"google.golang.org/protobuf/types/known/anypb"
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/bytestream"
+)
+
+// stalled is how long a transfer of a volume may make no progress. The volume is locked meanwhile.
+const stalled = time.Minute
+
+// VolumeData gives access to the data of the volumes on the node's disk. Package storage provides it.
+type VolumeData interface {
+	OpenVolume(ctx context.Context, name string, pause time.Duration) (data io.WriterTo, how string, done func() error, err error)
+	WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error
+	DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error
+	DeletedVolumes() (*corev1.PersistentVolumeList, error)
+	UndeleteVolume(name string) error
+}
+
+// Volumes serves the data of the volumes on the node's disk. volumedata.Client is its client.
+type Volumes struct {
+	Data VolumeData
+}
+
+// ReadVolume implements wherryv1.NodeServer.
+func (v Volumes) ReadVolume(r *wherryv1.ReadVolumeRequest, stream wherryv1.Node_ReadVolumeServer) error {
+	data, how, done, err := v.Data.OpenVolume(stream.Context(), r.GetName(), time.Duration(r.GetPauseNanos()))
+	if err != nil {
+		return err
+	}
+	send := func(b []byte) error {
+		_, err := unlessStalled(func() ([]byte, error) { return nil, stream.Send(&wherryv1.ReadVolumeResponse{Data: b}) })
+		return err
+	}
+	err = stream.Send(&wherryv1.ReadVolumeResponse{Consistency: how})
+	if err == nil {
+		_, err = data.WriteTo(bytestream.Writer(send))
+	}
+	return errors.Join(err, done())
+}
+
+// WriteVolume implements wherryv1.NodeServer.
+func (v Volumes) WriteVolume(stream wherryv1.Node_WriteVolumeServer) error {
+	first, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	volume, err := decodeVolume(first.GetVolume())
+	if err != nil {
+		return err
+	}
+	size := first.GetSizeBytes()
+	if size <= 0 {
+		return apierr.BadRequest("size_bytes %d: must be positive", size)
+	}
+	next := bytestream.Payloads(stream.Recv)
+	data := bytestream.NewReader(func() ([]byte, error) { return unlessStalled(next) })
+	if err := v.Data.WriteVolume(stream.Context(), volume, size, data); err != nil {
+		return err
+	}
+	return stream.SendAndClose(&wherryv1.WriteVolumeResponse{})
+}
+
+// DiscardVolume implements wherryv1.NodeServer.
+func (v Volumes) DiscardVolume(ctx context.Context, r *wherryv1.DiscardVolumeRequest) (*wherryv1.DiscardVolumeResponse, error) {
+	volume, err := decodeVolume(r.GetVolume())
+	if err != nil {
+		return nil, err
+	}
+	return &wherryv1.DiscardVolumeResponse{}, v.Data.DiscardVolume(ctx, volume)
+}
+
+// ListDeletedVolumes implements wherryv1.NodeServer.
+func (v Volumes) ListDeletedVolumes(_ *wherryv1.ListDeletedVolumesRequest, stream wherryv1.Node_ListDeletedVolumesServer) error {
+	list, err := v.Data.DeletedVolumes()
+	if err != nil {
+		return err
+	}
+	for i := range list.Items {
+		volume, err := api.ToAny(&list.Items[i])
+		if err != nil {
+			return err
+		}
+		if err := stream.Send(&wherryv1.ListDeletedVolumesResponse{Volume: volume}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// UndeleteVolume implements wherryv1.NodeServer.
+func (v Volumes) UndeleteVolume(_ context.Context, r *wherryv1.UndeleteVolumeRequest) (*wherryv1.UndeleteVolumeResponse, error) {
+	return &wherryv1.UndeleteVolumeResponse{}, v.Data.UndeleteVolume(r.GetName())
+}
+
+func decodeVolume(a *anypb.Any) (*corev1.PersistentVolume, error) {
+	volume := &corev1.PersistentVolume{}
+	if err := api.FromAny(a, volume); err != nil {
+		return nil, apierr.BadRequest("volume: %v", err)
+	}
+	return volume, nil
+}
+
+// unlessStalled sends or receives one message, and gives up if that takes too long. The handler must then
+// return, which ends the transfer.
+func unlessStalled(transfer func() ([]byte, error)) ([]byte, error) {
+	type result struct {
+		data []byte
+		err  error
+	}
+	done := make(chan result, 1)
+	go func() {
+		data, err := transfer()
+		done <- result{data, err}
+	}()
+	select {
+	case r := <-done:
+		return r.data, r.err
+	case <-time.After(stalled):
+		return nil, apierr.New(apierr.ErrTimeout, "the transfer has made no progress for %s", stalled)
+	}
+}

@@ -1,0 +1,205 @@
+package nodeservice
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
+)
+
+// disk has the data of the volume "data". The volume "torn" has an error at the end of its data.
+type disk struct {
+	mu      sync.Mutex
+	data    []byte
+	deleted []corev1.PersistentVolume
+	// written receives the result of each write that has begun.
+	written chan error
+}
+
+type contents struct {
+	data []byte
+	err  error
+}
+
+func (c contents) WriteTo(w io.Writer) (int64, error) {
+	n, err := w.Write(c.data)
+	return int64(n), errors.Join(err, c.err)
+}
+
+func (d *disk) OpenVolume(_ context.Context, name string, pause time.Duration) (io.WriterTo, string, func() error, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	done := func() error { return nil }
+	how := fmt.Sprint("frozen for ", pause)
+	switch name {
+	case "data":
+		return contents{data: d.data}, how, done, nil
+	case "torn":
+		return contents{d.data, errors.New("the disk is broken")}, how, done, nil
+	case "unmounted":
+		return nil, "", nil, apierr.New(apierr.ErrNotFound, "the directory of the volumes is missing")
+	}
+	return nil, "", nil, apierr.NotFound("persistentvolumes", name)
+}
+
+func (d *disk) WriteVolume(_ context.Context, v *corev1.PersistentVolume, _ int64, from io.Reader) error {
+	if v.Name != "data" || v.Spec.StorageClassName != "local" {
+		return apierr.AlreadyExists("persistentvolumes", v.Name)
+	}
+	d.written <- nil
+	data, err := io.ReadAll(from)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err == nil {
+		d.data = data
+	}
+	d.written <- err
+	return err
+}
+
+func (d *disk) DiscardVolume(_ context.Context, v *corev1.PersistentVolume) error {
+	return apierr.Conflict("persistentvolumes", v.Name, errors.New("pod p uses it"))
+}
+
+func (d *disk) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
+	return &corev1.PersistentVolumeList{Items: d.deleted}, nil
+}
+
+func (d *disk) UndeleteVolume(name string) error {
+	if name != "old" {
+		return apierr.NotFound("persistentvolumes", name)
+	}
+	return nil
+}
+
+func serveDisk(t *testing.T, d *disk) volumedata.Client {
+	t.Helper()
+	testkit.Leaks(t)
+	d.written = make(chan error, 2)
+	conn := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodeServer(s, &Service{Volumes: Volumes{Data: d}}) })
+	return volumedata.Client{Name: "n1", Node: wherryv1.NewNodeClient(conn)}
+}
+
+func volume(name string) *corev1.PersistentVolume {
+	return &corev1.PersistentVolume{
+		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Spec:       corev1.PersistentVolumeSpec{StorageClassName: "local"},
+	}
+}
+
+func TestVolumeIsCopied(t *testing.T) {
+	c := serveDisk(t, &disk{})
+	large := bytes.Repeat([]byte("rows"), 2<<20) // larger than a message may be
+	if err := c.Write(t.Context(), volume("data"), int64(len(large)), bytes.NewReader(large)); err != nil {
+		t.Fatal(err)
+	}
+	data, how, err := c.Read(t.Context(), "data", time.Minute)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer data.Close()
+	if want := "frozen for 1m0s"; how != want {
+		t.Errorf("the copy is %q, want %q", how, want)
+	}
+	if got, err := io.ReadAll(data); err != nil || !bytes.Equal(got, large) {
+		t.Errorf("received %d of %d bytes, %v", len(got), len(large), err)
+	}
+}
+
+func TestIncompleteDataNeverLookComplete(t *testing.T) {
+	d := &disk{data: []byte("rows")}
+	c := serveDisk(t, d)
+	torn, _, err := c.Read(t.Context(), "torn", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer torn.Close()
+	begun := bytestream.NewReader(func() ([]byte, error) {
+		<-d.written
+		return nil, io.EOF
+	})
+	if err := c.Write(t.Context(), volume("data"), 100, io.MultiReader(begun, torn)); err == nil {
+		t.Error("a copy of a torn volume succeeded")
+	}
+	if err := <-d.written; err == nil {
+		t.Error("the receiving node saw a regular end of the data")
+	}
+}
+
+func TestVolumeErrors(t *testing.T) {
+	c := serveDisk(t, &disk{})
+	ctx := t.Context()
+	read := func(name string) error {
+		_, _, err := c.Read(ctx, name, 0)
+		return err
+	}
+	endless := bytestream.NewReader(func() ([]byte, error) { return make([]byte, 1024), nil })
+	for _, tt := range []struct {
+		name string
+		got  error
+		want apierr.Kind
+	}{
+		{"read a missing volume", read("other"), apierr.ErrNotFound},
+		{"a refusal while the data are being sent", c.Write(ctx, volume("other"), 1, endless), apierr.ErrAlreadyExists},
+		{"write without a size", c.Write(ctx, volume("data"), 0, endless), apierr.ErrBadRequest},
+		{"discard a volume in use", c.Discard(ctx, volume("data")), apierr.ErrConflict},
+		{"undelete a missing volume", c.Undelete(ctx, "other"), apierr.ErrNotFound},
+	} {
+		if !errors.Is(tt.got, tt.want) {
+			t.Errorf("%s: got %v, want %s", tt.name, tt.got, tt.want)
+		}
+	}
+	if err := read("unmounted"); err == nil || errors.Is(err, apierr.ErrNotFound) {
+		t.Errorf("something else is missing: got %v, want an error that does not mean that the volume is missing", err)
+	}
+}
+
+func TestDeletedVolumes(t *testing.T) {
+	c := serveDisk(t, &disk{deleted: []corev1.PersistentVolume{*volume("../a"), *volume("old")}})
+	list, err := c.Deleted(t.Context())
+	if err == nil || len(list) != 1 || list[0].Name != "old" {
+		t.Errorf("got %v, %v; want the volume old, and an error for the invalid name", list, err)
+	}
+	if err := c.Undelete(t.Context(), "old"); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestListOfDeletedVolumesIsLimited(t *testing.T) {
+	large := volume("old")
+	large.Annotations = map[string]string{"a": strings.Repeat("x", 1<<20)}
+	c := serveDisk(t, &disk{deleted: slices.Repeat([]corev1.PersistentVolume{*large}, 40)})
+	if list, err := c.Deleted(t.Context()); err == nil {
+		t.Errorf("accepted %d volumes of 1 MiB each", len(list))
+	}
+}
+
+func TestStalledTransferEnds(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		began := time.Now()
+		_, err := unlessStalled(func() ([]byte, error) {
+			<-t.Context().Done()
+			return nil, nil
+		})
+		if took := time.Since(began); !errors.Is(err, apierr.ErrTimeout) || took != stalled {
+			t.Errorf("got %v after %s, want a timeout after %s", err, took, stalled)
+		}
+	})
+}

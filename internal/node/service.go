@@ -1,0 +1,59 @@
+package node
+
+import (
+	"context"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/node/nodeservice"
+	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/runtime"
+)
+
+// newService connects the service that the members call to the node's parts. The caller of New adds the
+// backups.
+func (n *Node) newService() nodeservice.Service {
+	return nodeservice.Service{
+		Streams: nodeservice.Streams{
+			Runtime: n.parts.Runtime,
+			Info:    n.info,
+			Pods:    n.Pods,
+			LogDir:  n.cfg.LogDir,
+			Inside:  n.parts.Inside,
+		},
+		Meters: nodeservice.Meters{Sampler: n.sampler, Meter: n.Meter},
+		Images: nodeservice.Images{
+			Node:    n.cfg.Name,
+			Store:   n.parts.Images,
+			Imports: n.imports,
+			Pods:    n.Pods,
+			Object:  n.object,
+			Changed: n.nodeChanged,
+			Log:     n.log,
+		},
+		Volumes: nodeservice.Volumes{Data: n.Storage},
+	}
+}
+
+// info asks a pod's worker about a container.
+func (n *Node) info(ctx context.Context, uid, container string) (podworker.Info, error) {
+	n.mu.Lock()
+	w := n.workers[uid]
+	n.mu.Unlock()
+	if w == nil {
+		return podworker.Info{}, apierr.New(apierr.ErrNotFound, "pod %s is not on node %s", uid, n.cfg.Name)
+	}
+	return w.Info(ctx, container)
+}
+
+// pod returns the assigned pod with a UID, or nil.
+func (n *Node) pod(uid string) *corev1.Pod {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.pods[uid]
+}
+
+func (n *Node) sandboxList(ctx context.Context) ([]runtime.Sandbox, error) {
+	return n.parts.Runtime.List(ctx)
+}

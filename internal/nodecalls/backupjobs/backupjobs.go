@@ -1,0 +1,117 @@
+// Package backupjobs sends backup jobs to the nodes. If the repositories are in a directory of one node, it
+// forwards the requests of the other nodes there, for as long as their jobs run.
+package backupjobs
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
+	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/backup/restserver"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// maxRequests bounds the concurrent requests of one job for its repositories. Further requests wait.
+const maxRequests = 32
+
+// Transport implements backupscheduler.Transport and wherryv1.JobRepositoriesServer.
+type Transport struct {
+	wherryv1.UnimplementedJobRepositoriesServer
+
+	// Client returns the client of a node, see dispatch.Server.
+	Client func(node string) wherryv1.NodeClient
+	// Identify authenticates the caller.
+	Identify func(ctx context.Context) (api.User, error)
+
+	running sync.Map // the grant of each job, by its ID
+}
+
+// grant lets a node access repositories during a job.
+type grant struct {
+	node   string
+	answer func(wherryv1.JobRepositories_AccessRepositoryServer, *wherryv1.AccessRepositoryRequest) error
+}
+
+// RunJob runs a job on a node. files, if not nil, serves the repositories to the node during the job. The
+// node may only read the repositories of the job's volumes and add to them.
+func (t *Transport) RunJob(ctx context.Context, node string, j job.Job, files http.Handler) ([]job.Result, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	id := rand.Text()
+	if files != nil {
+		var names []string
+		for _, v := range j.Volumes {
+			names = append(names, v.Repository)
+		}
+		t.running.Store(id, newGrant(ctx, node, restserver.AppendOnly(files, names...)))
+		defer t.running.Delete(id)
+	}
+	return job.Run(ctx, t.Client(node), id, j)
+}
+
+// newGrant returns a grant whose requests are canceled when jobCtx ends.
+func newGrant(jobCtx context.Context, node string, files http.Handler) grant {
+	slots := make(chan struct{}, maxRequests)
+	answer := func(stream wherryv1.JobRepositories_AccessRepositoryServer, first *wherryv1.AccessRepositoryRequest) error {
+		ctx, cancel := context.WithCancel(stream.Context())
+		defer cancel()
+		stop := context.AfterFunc(jobCtx, cancel)
+		defer stop()
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		return job.Answer(ctx, stream, first, files)
+	}
+	return grant{node: node, answer: answer}
+}
+
+// AccessRepository implements wherryv1.JobRepositoriesServer.
+func (t *Transport) AccessRepository(stream wherryv1.JobRepositories_AccessRepositoryServer) error {
+	u, err := t.Identify(stream.Context())
+	if err != nil {
+		return err
+	}
+	node, ok := authz.NodeName(u)
+	if !ok {
+		return apierr.Forbidden("", "", fmt.Errorf("only nodes run backup jobs, and %q is not a node", u.Name))
+	}
+	first, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	found, _ := t.running.Load(first.GetTarget())
+	g, ok := found.(grant)
+	if !ok || g.node != node {
+		return apierr.Forbidden("", "", fmt.Errorf("node %q runs no such backup job for this member", node))
+	}
+	return g.answer(stream, first)
+}
+
+// Directory returns a handler that serves the repositories in a directory of a node.
+func (t *Transport) Directory(node, dir string) http.Handler {
+	return job.Forward(t.Client(node).AccessRepository, dir)
+}
+
+// HasData reports whether a node's disk has the data of the volume with the given handle.
+func (t *Transport) HasData(ctx context.Context, node, handle string) (bool, error) {
+	data, _, err := volumedata.Client{Name: node, Node: t.Client(node)}.Read(ctx, handle, 0)
+	switch {
+	case err == nil:
+		return true, data.Close()
+	case errors.Is(err, apierr.ErrConflict): // pods are using the data
+		return true, nil
+	default:
+		return false, apierr.IgnoreNotFound(err)
+	}
+}
