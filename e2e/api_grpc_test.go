@@ -128,7 +128,7 @@ func (g grpcTest) objects() {
 			g.Errorf("kinds has no %s", want)
 		}
 	}
-	collection, one := g.target("", "configmaps", "", ""), g.target("", "configmaps", "a", "")
+	collection, single := g.target("", "configmaps", "", ""), g.target("", "configmaps", "a", "")
 	list := must(g.resources.List(ctx, &wherryv1.ListRequest{Target: collection}))(g)
 	watch := must(g.resources.Watch(ctx, &wherryv1.WatchRequest{Target: collection, ResourceVersion: list.GetResourceVersion(),
 		Selection: &wherryv1.Selection{Labels: "watched"}}))(g)
@@ -141,9 +141,9 @@ func (g grpcTest) objects() {
 	if c.UID == "" || c.ResourceVersion == "" || c.Namespace != g.ns {
 		g.Errorf("created %+v", c.ObjectMeta)
 	}
-	unwrap(g, must(g.resources.Get(ctx, &wherryv1.GetRequest{Target: one}))(g).GetObject(), "api.core.v1.ConfigMap", &c)
+	unwrap(g, must(g.resources.Get(ctx, &wherryv1.GetRequest{Target: single}))(g).GetObject(), "api.core.v1.ConfigMap", &c)
 	c.Data["x"] = "2"
-	updated := must(g.resources.Update(ctx, &wherryv1.UpdateRequest{Target: one, Object: wrap(g, "core.v1.ConfigMap", &c)}))(g)
+	updated := must(g.resources.Update(ctx, &wherryv1.UpdateRequest{Target: single, Object: wrap(g, "core.v1.ConfigMap", &c)}))(g)
 	c = corev1.ConfigMap{}
 	if unwrap(g, updated.GetObject(), "api.core.v1.ConfigMap", &c); c.Data["x"] != "2" || updated.GetCreated() {
 		g.Errorf("updated to %v", c.Data)
@@ -154,13 +154,13 @@ func (g grpcTest) objects() {
 		wherryv1.PatchType_PATCH_TYPE_STRATEGIC: `{"data":{"strategic":"1"}}`,
 		wherryv1.PatchType_PATCH_TYPE_APPLY:     "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {apply: '1'}\n",
 	} {
-		if _, err := g.resources.Patch(ctx, &wherryv1.PatchRequest{Target: one, Type: kind, Patch: []byte(patch),
+		if _, err := g.resources.Patch(ctx, &wherryv1.PatchRequest{Target: single, Type: kind, Patch: []byte(patch),
 			Options: &wherryv1.WriteOptions{FieldManager: "e2e"}}); err != nil {
 			g.Errorf("%v: %v", kind, err)
 		}
 	}
 	c = corev1.ConfigMap{}
-	unwrap(g, must(g.resources.Get(ctx, &wherryv1.GetRequest{Target: one}))(g).GetObject(), "api.core.v1.ConfigMap", &c)
+	unwrap(g, must(g.resources.Get(ctx, &wherryv1.GetRequest{Target: single}))(g).GetObject(), "api.core.v1.ConfigMap", &c)
 	if len(c.Data) != 5 {
 		g.Errorf("after four patches, the data is %v", c.Data)
 	}
@@ -168,7 +168,7 @@ func (g grpcTest) objects() {
 	if len(list.GetItems()) != 1 {
 		g.Errorf("listed %d", len(list.GetItems()))
 	}
-	deleted := must(g.resources.Delete(ctx, &wherryv1.DeleteRequest{Target: one, Options: &wherryv1.DeleteOptions{Uid: string(c.UID)}}))(g)
+	deleted := must(g.resources.Delete(ctx, &wherryv1.DeleteRequest{Target: single, Options: &wherryv1.DeleteOptions{Uid: string(c.UID)}}))(g)
 	if !deleted.GetGone() {
 		g.Error("the deletion did not report the object as gone")
 	}

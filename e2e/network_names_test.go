@@ -43,9 +43,9 @@ spec: {type: ExternalName, externalName: there.example.test}
 	ip := func(kind, name, path string) string {
 		return wherry(t, "-n", ns, "get", kind, name, "-o", "jsonpath={"+path+"}")
 	}
-	one, two, hosted := ip("pod", "one", ".status.podIP"), ip("pod", "two", ".status.podIP"), ip("pod", "hosted", ".status.podIP")
+	podOne, podTwo, hosted := ip("pod", "one", ".status.podIP"), ip("pod", "two", ".status.podIP"), ip("pod", "hosted", ".status.podIP")
 	named := ip("service", "named", ".spec.clusterIP")
-	dashed := strings.ReplaceAll(one, ".", "-")
+	dashed := strings.ReplaceAll(podOne, ".", "-")
 	full := ns + ".svc.cluster.local"
 	for _, c := range []struct {
 		name, kind string
@@ -57,9 +57,9 @@ spec: {type: ExternalName, externalName: there.example.test}
 		{"named." + full, "A", []string{named}},
 		{"named." + full + ".", "A", []string{named}},
 		{"NAMED." + full, "A", []string{named}},
-		{"none." + full, "A", []string{one, two, hosted}},
+		{"none." + full, "A", []string{podOne, podTwo, hosted}},
 		{"db-0.none." + full, "A", []string{hosted}},
-		{dashed + "." + ns + ".pod.cluster.local", "A", []string{one}},
+		{dashed + "." + ns + ".pod.cluster.local", "A", []string{podOne}},
 		{"_http._tcp.named." + full, "SRV", []string{"0 100 80 named." + full + "."}},
 		{named, "PTR", []string{"named." + full + "."}},
 		{"kubernetes.default", "HOST", []string{"10.96.0.1"}},

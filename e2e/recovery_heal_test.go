@@ -182,9 +182,9 @@ func (d *disaster) connects() (stop func() time.Duration) {
 	var all sync.WaitGroup
 	last := time.Now()
 	dial := func() {
-		one, end := context.WithTimeout(ctx, time.Second)
+		limited, end := context.WithTimeout(ctx, time.Second)
 		defer end()
-		c, err := d.bed.Dial(one, testbed.Client, "tcp", "10.99.9.1:80")
+		c, err := d.bed.Dial(limited, testbed.Client, "tcp", "10.99.9.1:80")
 		if err != nil {
 			return
 		}

@@ -49,8 +49,8 @@ func startWriter(t *testing.T, ns, name string) *writer {
 func (w *writer) run(ctx context.Context) {
 	w.last.Store(time.Now().UnixNano())
 	for i := 1; ctx.Err() == nil; i++ {
-		one, cancel := context.WithTimeout(ctx, attempt)
-		_, err := w.k.CoreV1().ConfigMaps(w.ns).Create(one,
+		limited, cancel := context.WithTimeout(ctx, attempt)
+		_, err := w.k.CoreV1().ConfigMaps(w.ns).Create(limited,
 			&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: w.name + "-" + strconv.Itoa(i)}}, metav1.CreateOptions{})
 		cancel()
 		if err != nil {

@@ -68,14 +68,14 @@ func TestUserNamespaces(t *testing.T) {
 		})
 		return found
 	}
-	one, uid := pid("one"), wherry(t, "-n", ns, "get", "pod", "one", "-o", "jsonpath={.metadata.uid}")
+	firstPID, uid := pid("one"), wherry(t, "-n", ns, "get", "pod", "one", "-o", "jsonpath={.metadata.uid}")
 	for _, c := range []struct{ who, enter, want string }{
 		{"the node's root", "env", "signal environment secret files network volume end"},
-		{"its own root", "busybox nsenter -U -t " + one, "signal environment secret files network end"},
+		{"its own root", "busybox nsenter -U -t " + firstPID, "signal environment secret files network end"},
 		{"another pod's root", "busybox nsenter -U -t " + pid("two"), "end"},
 	} {
 		out, err := on(t.Context(), "n1", string(must(os.ReadFile("testdata/neighbour.sh"))(t)),
-			append(strings.Fields(c.enter), "sh", "-s", one, uid)...)
+			append(strings.Fields(c.enter), "sh", "-s", firstPID, uid)...)
 		if got := strings.Join(strings.Fields(out), " "); err != nil || got != c.want {
 			t.Errorf("pod one is open to %s by: %s, want %s (%v)", c.who, got, c.want, err)
 		}

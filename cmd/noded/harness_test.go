@@ -352,8 +352,8 @@ func (c *cluster) ready() {
 		if err != nil {
 			return err
 		}
-		for _, one := range n.Status.Conditions {
-			if one.Type == corev1.NodeReady && one.Status == corev1.ConditionTrue && n.Spec.PodCIDR != "" {
+		for _, cond := range n.Status.Conditions {
+			if cond.Type == corev1.NodeReady && cond.Status == corev1.ConditionTrue && n.Spec.PodCIDR != "" {
 				return nil
 			}
 		}

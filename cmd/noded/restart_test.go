@@ -98,8 +98,8 @@ func TestRestartWithoutCheckpoint(t *testing.T) {
 		list, err := rt.List(t.Context())
 		n := 0
 		for _, sb := range list {
-			for _, one := range sb.Containers {
-				if one.State == runtime.Running {
+			for _, container := range sb.Containers {
+				if container.State == runtime.Running {
 					n++
 				}
 			}

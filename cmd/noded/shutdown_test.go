@@ -41,8 +41,8 @@ func TestPodsOutliveShutdown(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		for _, one := range n.Status.Conditions {
-			if one.Type == corev1.NodeReady && one.Status == corev1.ConditionFalse && one.Message == "node is shutting down" {
+		for _, cond := range n.Status.Conditions {
+			if cond.Type == corev1.NodeReady && cond.Status == corev1.ConditionFalse && cond.Message == "node is shutting down" {
 				return nil
 			}
 		}

@@ -82,9 +82,9 @@ func TestStaleNode(t *testing.T) {
 	}
 	health := func(n *corev1.Node) string {
 		var list []string
-		for _, one := range n.Status.Conditions {
-			if one.Status == corev1.ConditionTrue && !strings.HasSuffix(string(one.Type), "Pressure") { // of the test's machine
-				list = append(list, string(one.Type))
+		for _, cond := range n.Status.Conditions {
+			if cond.Status == corev1.ConditionTrue && !strings.HasSuffix(string(cond.Type), "Pressure") { // of the test's machine
+				list = append(list, string(cond.Type))
 			}
 		}
 		for _, taint := range n.Spec.Taints {

@@ -83,8 +83,8 @@ func (c *cluster) is(name string, phase corev1.PodPhase, ready bool) *corev1.Pod
 			return err
 		}
 		is := false
-		for _, one := range p.Status.Conditions {
-			is = is || one.Type == corev1.PodReady && one.Status == corev1.ConditionTrue
+		for _, cond := range p.Status.Conditions {
+			is = is || cond.Type == corev1.PodReady && cond.Status == corev1.ConditionTrue
 		}
 		if p.Status.Phase != phase || is != ready {
 			return fmt.Errorf("pod %s is %s, ready %v: %+v", name, p.Status.Phase, is, p.Status.ContainerStatuses)

@@ -289,8 +289,8 @@ func startWriter(t *testing.T, kube *kubernetes.Clientset) *writer {
 
 func (w *writer) run(ctx context.Context) {
 	for i := 1; ctx.Err() == nil; i++ {
-		one, cancel := context.WithTimeout(ctx, 5*time.Second)
-		_, err := w.kube.CoreV1().ConfigMaps("default").Create(one,
+		limited, cancel := context.WithTimeout(ctx, 5*time.Second)
+		_, err := w.kube.CoreV1().ConfigMaps("default").Create(limited,
 			&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "w-" + strconv.Itoa(i)}}, metav1.CreateOptions{})
 		cancel()
 		if err == nil {

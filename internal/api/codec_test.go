@@ -62,16 +62,16 @@ func TestCodecCacheComparesContents(t *testing.T) {
 
 func TestCodecShares(t *testing.T) {
 	k := pods()
-	one := podRecord(t, k, "p", "x", 7)
-	same := *one
-	same.Bytes = append([]byte(nil), one.Bytes...) // as after replication by Raft
+	podRec := podRecord(t, k, "p", "x", 7)
+	same := *podRec
+	same.Bytes = append([]byte(nil), podRec.Bytes...) // as after replication by Raft
 	for _, tt := range []struct {
 		name  string
 		limit int
 		want  bool
 	}{{"kept", 1 << 20, true}, {"too large for the cache", 100, false}, {"no cache", 0, false}} {
 		codec := api.NewCodec(api.NewKinds(k), tt.limit)
-		a, err := codec.Decode(one)
+		a, err := codec.Decode(podRec)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,10 +83,10 @@ func TestCodecShares(t *testing.T) {
 			t.Errorf("%s: shared is %v", tt.name, a == b)
 		}
 	}
-	if _, err := api.NewCodec(api.NewKinds(), 1<<20).Decode(one); err == nil {
+	if _, err := api.NewCodec(api.NewKinds(), 1<<20).Decode(podRec); err == nil {
 		t.Error("a kind that is not served was decoded")
 	}
-	broken := *one
+	broken := *podRec
 	broken.Bytes = []byte{0xff}
 	if _, err := api.NewCodec(api.NewKinds(k), 1<<20).Decode(&broken); err == nil {
 		t.Error("invalid bytes were decoded")

@@ -29,10 +29,10 @@ func BenchmarkWrites(b *testing.B) {
 	b.Run("patch a ConfigMap", func(b *testing.B) {
 		c.must(c.api.Create(b.Context(), admin, maps, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "one"}, Data: data},
 			api.WriteOptions{}))
-		one := c.at("configmaps", "demo", "one", "")
+		target := c.at("configmaps", "demo", "one", "")
 		for b.Loop() {
 			n++
-			c.must(c.api.Patch(b.Context(), admin, one, types.MergePatchType, fmt.Appendf(nil, `{"data":{"n":"%d"}}`, n),
+			c.must(c.api.Patch(b.Context(), admin, target, types.MergePatchType, fmt.Appendf(nil, `{"data":{"n":"%d"}}`, n),
 				api.WriteOptions{}))
 		}
 	})

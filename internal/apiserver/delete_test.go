@@ -51,8 +51,8 @@ func TestDelete(t *testing.T) {
 			{name: "revision", object: `metadata: {name: a}`,
 				o: func(o *metav1.DeleteOptions) { o.Preconditions = &metav1.Preconditions{ResourceVersion: &rv} }},
 			{name: "another revision", object: `metadata: {name: a}`, o: func(o *metav1.DeleteOptions) {
-				one := "1"
-				o.Preconditions = &metav1.Preconditions{ResourceVersion: &one}
+				firstRevision := "1"
+				o.Preconditions = &metav1.Preconditions{ResourceVersion: &firstRevision}
 			}, kind: apierr.ErrConflict,
 				text: `Operation cannot be fulfilled on configmaps "a": the ResourceVersion in the precondition (1) does not match the ` +
 					`ResourceVersion in record (`},

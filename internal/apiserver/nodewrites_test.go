@@ -133,7 +133,10 @@ func TestNodeWrites(t *testing.T) {
 	c, ctx := local(t), t.Context()
 	const pvs, pvcs, csiNodes = "persistentvolumes", "persistentvolumeclaims", "csinodes.storage.k8s.io"
 	patch := func(u api.User, resource, name, sub, body string) error {
-		namespace := map[bool]string{true: corev1.NamespaceNodeLease, false: "demo"}[resource == leases]
+		namespace := "demo"
+		if resource == leases {
+			namespace = corev1.NamespaceNodeLease
+		}
 		_, err := c.api.Patch(ctx, u, c.at(resource, namespace, name, sub), types.MergePatchType, []byte(body), api.WriteOptions{})
 		return err
 	}

@@ -30,7 +30,7 @@ func TestManyIncrement(t *testing.T) {
 		ways := []struct {
 			name string
 			many int
-			one  func(ctx context.Context, who int) error
+			call func(ctx context.Context, who int) error
 		}{
 			{"with a revision", 100, func(ctx context.Context, _ int) error { return c.increment(ctx) }},
 			{"each a field of its own", 100, func(ctx context.Context, who int) error {
@@ -66,7 +66,7 @@ func TestManyIncrement(t *testing.T) {
 				for who := range way.many {
 					all.Go(func() {
 						for range times {
-							if err := way.one(ctx, who); err != nil {
+							if err := way.call(ctx, who); err != nil {
 								t.Error(err)
 								return
 							}

@@ -277,16 +277,16 @@ func TestOldRevisions(t *testing.T) {
 	both(t, func(t *testing.T, c *cluster) {
 		ctx, at := t.Context(), c.at("configmaps", "demo", "", "")
 		c.must(c.create("configmaps", "demo", `metadata: {name: a}`))
-		one := c.snapshot().Revision()
+		firstRevision := c.snapshot().Revision()
 		c.must(c.create("configmaps", "demo", `metadata: {name: b}`))
 		list := func(o api.ListOptions) string {
 			p, err := c.api.List(ctx, admin, at, o)
 			if err != nil {
 				return err.Error()
 			}
-			return fmt.Sprint(names(p), p.Revision-one)
+			return fmt.Sprint(names(p), p.Revision-firstRevision)
 		}
-		rv := strconv.FormatUint(one, 10)
+		rv := strconv.FormatUint(firstRevision, 10)
 		for _, tt := range []struct {
 			name string
 			o    api.ListOptions

@@ -372,18 +372,18 @@ func (c *cluster) churn(ctx context.Context, rng *rand.Rand, name, value string)
 	at := api.Target{Version: "v1", Resource: "configmaps", Namespace: "demo"}
 	label := []string{"odd", "even"}[rng.IntN(2)]
 	var err error
-	switch one := at; rng.IntN(4) {
+	switch target := at; rng.IntN(4) {
 	case 0:
 		m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"is": label}},
 			Data: map[string]string{"k": value}}
 		_, err = c.api.Create(ctx, admin, at, m, api.WriteOptions{})
 	case 1:
-		one.Name = name
-		_, err = c.api.Delete(ctx, admin, one, metav1.DeleteOptions{})
+		target.Name = name
+		_, err = c.api.Delete(ctx, admin, target, metav1.DeleteOptions{})
 	default:
-		one.Name = name
+		target.Name = name
 		patch := fmt.Sprintf(`{"metadata":{"labels":{"is":%q}},"data":{"k":%q}}`, label, value)
-		_, err = c.api.Patch(ctx, admin, one, types.MergePatchType, []byte(patch), api.WriteOptions{})
+		_, err = c.api.Patch(ctx, admin, target, types.MergePatchType, []byte(patch), api.WriteOptions{})
 	}
 	if errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrAlreadyExists) {
 		return nil

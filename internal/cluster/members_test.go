@@ -51,8 +51,8 @@ func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 	if err != nil || len(m.GetMembers()) != 2 || m.GetRevision() != 7 {
 		t.Fatalf("members: %v, %v", m, err)
 	}
-	if one, two := m.GetMembers()[0], m.GetMembers()[1]; one.GetName() != "c1" || !one.GetReachable() || two.GetName() != "c2" ||
-		two.GetReachable() || two.GetId() != id {
+	if c1, c2 := m.GetMembers()[0], m.GetMembers()[1]; c1.GetName() != "c1" || !c1.GetReachable() || c2.GetName() != "c2" ||
+		c2.GetReachable() || c2.GetId() != id {
 		t.Errorf("members: %v", m)
 	}
 	for range 2 { // removal is idempotent
@@ -139,41 +139,41 @@ func TestReplace(t *testing.T) {
 		return out
 	}
 	first := newJoiner(token, asMember, "c2")
-	one, err := b.join(token, first)
+	joined, err := b.join(token, first)
 	if err != nil {
 		t.Fatal(err)
 	}
-	enter(first, one, "")
+	enter(first, joined, "")
 	b.raft.answers(address)
 	wiped := newJoiner(token, asMember, "c2")
 	if _, err := b.join(token, wiped); !errors.Is(err, apierr.ErrConflict) || !strings.Contains(err.Error(), "is running at "+address) {
 		t.Errorf("another machine joined with the name of a running member: %v", err)
 	}
 	b.raft.there = nil
-	two, err := b.join(token, wiped)
+	rejoined, err := b.join(token, wiped)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if repeated, err := b.join(token, wiped); err != nil || repeated.GetMemberId() != two.GetMemberId() {
+	if repeated, err := b.join(token, wiped); err != nil || repeated.GetMemberId() != rejoined.GetMemberId() {
 		t.Errorf("joining again: %v, %v", repeated, err)
 	}
-	own := must(pki.SaveKeyPair(t.TempDir(), first.key, one.GetCertificate(), one.GetCa())).Self()
+	own := must(pki.SaveKeyPair(t.TempDir(), first.key, joined.GetCertificate(), joined.GetCa())).Self()
 	if err := b.pins.Check(own); !errors.Is(err, pki.ErrPinned) {
 		t.Errorf("the old key was accepted: %v", err)
 	}
-	enter(wiped, two, "")
-	if got := ids(); len(got) != 2 || got[1] != two.GetMemberId() || got[1] == one.GetMemberId() {
-		t.Errorf("members %v, want the new one of %s", got, two.GetMemberId())
+	enter(wiped, rejoined, "")
+	if got := ids(); len(got) != 2 || got[1] != rejoined.GetMemberId() || got[1] == joined.GetMemberId() {
+		t.Errorf("members %v, want the new one of %s", got, rejoined.GetMemberId())
 	}
 	const anew = "c2-anew"
 	for range 2 {
-		enter(wiped, two, anew)
+		enter(wiped, rejoined, anew)
 		b.raft.members = slices.Compact(b.raft.members) // the fake adds duplicates
 	}
 	if got := ids(); len(got) != 2 || got[1] != anew {
 		t.Errorf("members %v, want %s", got, anew)
 	}
-	if _, err := b.with(wiped.key, two.GetCertificate()).Enter(t.Context(),
+	if _, err := b.with(wiped.key, rejoined.GetCertificate()).Enter(t.Context(),
 		&wherryv1.EnterRequest{Level: 1, Address: address, MemberId: "c1-0"}); !errors.Is(err, apierr.ErrBadRequest) {
 		t.Errorf("a member entered with another member's ID: %v", err)
 	}
@@ -189,11 +189,11 @@ func TestRemoveFormerMembers(t *testing.T) {
 		t.Fatal(err)
 	}
 	wiped := newJoiner(token, asMember, "c2") // its former ID stays until the new one enters
-	two, err := b.join(token, wiped)
+	rejoined, err := b.join(token, wiped)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, id := range []string{"c2-stray", r.GetMemberId(), two.GetMemberId()} {
+	for _, id := range []string{"c2-stray", r.GetMemberId(), rejoined.GetMemberId()} {
 		if err := b.raft.AddMember(t.Context(), id, id); err != nil {
 			t.Fatal(err)
 		}
@@ -217,12 +217,12 @@ func TestRemoveFormerMembers(t *testing.T) {
 	if got := b.raft.Members(); len(got) != 3 {
 		t.Errorf("members %v", got)
 	}
-	b.raft.answers(two.GetMemberId())
+	b.raft.answers(rejoined.GetMemberId())
 	b.raft.answers(r.GetMemberId())
-	if _, err := b.admin().RemoveMember(t.Context(), &wherryv1.RemoveMemberRequest{Id: two.GetMemberId()}); err != nil {
+	if _, err := b.admin().RemoveMember(t.Context(), &wherryv1.RemoveMemberRequest{Id: rejoined.GetMemberId()}); err != nil {
 		t.Fatal(err)
 	}
-	gone(two.GetMemberId())
+	gone(rejoined.GetMemberId())
 	gone(r.GetMemberId())
 	cancel()
 	if err := <-done; err != nil {

@@ -262,10 +262,10 @@ func TestOldRequests(t *testing.T) {
 		{"issued", 30 * day, conds{cond(approved, time.Minute)}, signed(day)},
 		{"unsigned", 30 * day, conds{cond(approved, 2*time.Hour)}, nil},
 	} {
-		one := r.DeepCopy()
-		one.Name, one.CreationTimestamp = tt.name, ago(tt.age)
-		one.Status = certificatesv1.CertificateSigningRequestStatus{Conditions: tt.have, Certificate: tt.cert}
-		c.put(one)
+		copied := r.DeepCopy()
+		copied.Name, copied.CreationTimestamp = tt.name, ago(tt.age)
+		copied.Status = certificatesv1.CertificateSigningRequestStatus{Conditions: tt.have, Certificate: tt.cert}
+		c.put(copied)
 	}
 	testkit.Eventually(t, patience, func() error {
 		var left []string

@@ -93,8 +93,8 @@ func TestDisruptionBudget(t *testing.T) {
 		t.Errorf("the eviction ended with %+v", st)
 	}
 	change(c, "poddisruptionbudgets.policy", "default", "web", func(b *policyv1.PodDisruptionBudget) {
-		one := intstr.FromInt32(1)
-		b.Spec.MaxUnavailable = &one
+		single := intstr.FromInt32(1)
+		b.Spec.MaxUnavailable = &single
 	})
 	status("3 of 3 healthy, 2 needed, 1 allowed, SufficientPods")
 	if err := evict(); err != nil {

@@ -121,11 +121,11 @@ func TestMirroredEndpoints(t *testing.T) {
 					s.Labels[discoveryv1.LabelManagedBy] != "endpointslicemirroring-controller.k8s.io" {
 					continue
 				}
-				one := string(s.AddressType)
+				sliceText := string(s.AddressType)
 				for _, e := range s.Endpoints {
-					one += fmt.Sprintf(" %s=%v", e.Addresses[0], *e.Conditions.Ready)
+					sliceText += fmt.Sprintf(" %s=%v", e.Addresses[0], *e.Conditions.Ready)
 				}
-				out = append(out, one+fmt.Sprintf(":%d", *s.Ports[0].Port))
+				out = append(out, sliceText+fmt.Sprintf(":%d", *s.Ports[0].Port))
 			}
 			slices.Sort(out)
 			if got := strings.Join(out, ";"); got != text {

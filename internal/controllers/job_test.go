@@ -63,9 +63,9 @@ func (c *cluster) wantEvents(name string, want ...string) {
 				seen[fmt.Sprintf("%s %s %s", e.Type, e.Reason, e.Message)] = true
 			}
 		}
-		for _, one := range want {
-			if !seen[one] {
-				return fmt.Errorf("no Event %s among %v", one, seen)
+		for _, wanted := range want {
+			if !seen[wanted] {
+				return fmt.Errorf("no Event %s among %v", wanted, seen)
 			}
 		}
 		return nil

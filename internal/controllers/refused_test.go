@@ -94,9 +94,9 @@ func TestRefusedPods(t *testing.T) {
 
 // condition returns a condition of a Deployment, or an empty one.
 func (c *cluster) condition(name string, of appsv1.DeploymentConditionType) appsv1.DeploymentCondition {
-	for _, one := range must(get[*appsv1.Deployment](c, "deployments.apps", "default", name)).Status.Conditions {
-		if one.Type == of {
-			return one
+	for _, cond := range must(get[*appsv1.Deployment](c, "deployments.apps", "default", name)).Status.Conditions {
+		if cond.Type == of {
+			return cond
 		}
 	}
 	return appsv1.DeploymentCondition{}

@@ -89,8 +89,8 @@ func TestStatefulSet(t *testing.T) {
 		}
 		return nil
 	})
-	one := int32(1)
-	changeSet(c, func(s *appsv1.StatefulSetSpec) { s.Replicas = &one })
+	single := int32(1)
+	changeSet(c, func(s *appsv1.StatefulSetSpec) { s.Replicas = &single })
 	settled(c, "db-0=db:1")
 	testkit.Eventually(t, patience, func() error {
 		var seen []string

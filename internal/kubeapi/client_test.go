@@ -110,9 +110,9 @@ func TestTypedClient(t *testing.T) {
 		if len(names) != 8 {
 			t.Errorf("pages held %q", names)
 		}
-		one, err := maps.List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=n3"})
-		if err != nil || len(one.Items) != 1 {
-			t.Errorf("%d by field, %v", len(one.Items), err)
+		selected, err := maps.List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=n3"})
+		if err != nil || len(selected.Items) != 1 {
+			t.Errorf("%d by field, %v", len(selected.Items), err)
 		}
 
 		uid := made.UID
@@ -151,11 +151,11 @@ func expect(t *testing.T, w watch.Interface, typ watch.EventType, revision strin
 }
 
 func deployment(name string) *appsv1.Deployment {
-	one := int32(1)
+	single := int32(1)
 	l := map[string]string{"app": name}
 	return &appsv1.Deployment{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec: appsv1.DeploymentSpec{Replicas: &one, Selector: &metav1.LabelSelector{MatchLabels: l}, Template: corev1.PodTemplateSpec{
+		Spec: appsv1.DeploymentSpec{Replicas: &single, Selector: &metav1.LabelSelector{MatchLabels: l}, Template: corev1.PodTemplateSpec{
 			ObjectMeta: metav1.ObjectMeta{Labels: l},
 			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "a", Image: "a:1"}}},
 		}},

@@ -99,7 +99,7 @@ func TestConversionWebhook(t *testing.T) {
 	ca := base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	definition := "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 	yaml, merge := "Content-Type: application/yaml", "Content-Type: application/merge-patch+json"
-	one, two := "/apis/example.com/v1/routes", "/apis/example.com/v2/routes"
+	pathV1, pathV2 := "/apis/example.com/v1/routes", "/apis/example.com/v2/routes"
 	do := func(code int, want, method, path, body string, headers ...string) {
 		t.Helper()
 		if a := c.do(t, method, path, body, headers...); a.StatusCode != code || !strings.Contains(a.text, want) {
@@ -110,45 +110,45 @@ func TestConversionWebhook(t *testing.T) {
 	do(200, "", "PATCH", definition+"/routes.example.com/status", `{"status":{
 		"acceptedNames":{"plural":"routes","singular":"route","kind":"Route","listKind":"RouteList"},
 		"conditions":[{"type":"Established","status":"True","reason":"Test","message":"test"}]}}`, merge)
-	do(201, `"name":"a","port":"1"`, "POST", two, `{"metadata":{"name":"r1"},"name":"a","port":"1"}`)
-	do(201, `"host":"b:2"`, "POST", one, `{"metadata":{"name":"r2"},"host":"b:2"}`)
-	do(200, `"host":"a:1"`, "GET", one+"/r1", "")
+	do(201, `"name":"a","port":"1"`, "POST", pathV2, `{"metadata":{"name":"r1"},"name":"a","port":"1"}`)
+	do(201, `"host":"b:2"`, "POST", pathV1, `{"metadata":{"name":"r2"},"host":"b:2"}`)
+	do(200, `"host":"a:1"`, "GET", pathV1+"/r1", "")
 	before := hook.calls.Load()
-	do(200, `"name":"b","port":"2"`, "GET", two, "")
+	do(200, `"name":"b","port":"2"`, "GET", pathV2, "")
 	if n := hook.calls.Load() - before; n != 1 {
 		t.Errorf("%d calls for a list, want 1", n)
 	}
 	for i := range 3 {
-		do(201, "", "POST", one, fmt.Sprintf(`{"metadata":{"name":"other%d"},"host":"c:%[1]d"}`, i))
+		do(201, "", "POST", pathV1, fmt.Sprintf(`{"metadata":{"name":"other%d"},"host":"c:%[1]d"}`, i))
 	}
 	before = hook.calls.Load()
-	do(200, `"name":"b","port":"2"}]`, "GET", two+"?fieldSelector=name%3Db", "")
+	do(200, `"name":"b","port":"2"}]`, "GET", pathV2+"?fieldSelector=name%3Db", "")
 	if n := hook.calls.Load() - before; n != 2 { // once for the managed fields, once for the result
 		t.Errorf("%d calls for a list by field, want 2", n)
 	}
-	do(200, `"port":"3"`, "PATCH", two+"/r1", `{"port":"3"}`, merge)
-	do(200, `"port":"4"`, "PATCH", two+"/r1?fieldManager=m&force=true", "{apiVersion: example.com/v2, kind: Route, port: '4'}",
+	do(200, `"port":"3"`, "PATCH", pathV2+"/r1", `{"port":"3"}`, merge)
+	do(200, `"port":"4"`, "PATCH", pathV2+"/r1?fieldManager=m&force=true", "{apiVersion: example.com/v2, kind: Route, port: '4'}",
 		"Content-Type: application/apply-patch+yaml")
 	// Only v2 can be scaled.
-	do(500, `the spec replicas field \".spec.size\" does not exist`, "GET", two+"/r1/scale", "")
-	do(400, "spec.replicas must be set", "PATCH", two+"/r1/scale", `{}`, merge)
-	do(200, `"spec":{"replicas":3}`, "PATCH", two+"/r1/scale", `{"spec":{"replicas":3}}`, merge)
-	do(200, `"spec":{"replicas":4}`, "PATCH", two+"/r1/scale?fieldManager=s&force=true",
+	do(500, `the spec replicas field \".spec.size\" does not exist`, "GET", pathV2+"/r1/scale", "")
+	do(400, "spec.replicas must be set", "PATCH", pathV2+"/r1/scale", `{}`, merge)
+	do(200, `"spec":{"replicas":3}`, "PATCH", pathV2+"/r1/scale", `{"spec":{"replicas":3}}`, merge)
+	do(200, `"spec":{"replicas":4}`, "PATCH", pathV2+"/r1/scale?fieldManager=s&force=true",
 		"{apiVersion: autoscaling/v1, kind: Scale, spec: {replicas: 4}}", "Content-Type: application/apply-patch+yaml")
-	do(200, `"spec":{"replicas":4}`, "GET", two+"/r1/scale", "")
-	do(404, "", "GET", one+"/r1/scale", "")
-	do(200, `"size":4`, "GET", one+"/r1", "")
+	do(200, `"spec":{"replicas":4}`, "GET", pathV2+"/r1/scale", "")
+	do(404, "", "GET", pathV1+"/r1/scale", "")
+	do(200, `"size":4`, "GET", pathV1+"/r1", "")
 	do(200, `"storedVersions":["v1","v2"]`, "PATCH", definition+"/routes.example.com",
 		`[{"op":"replace","path":"/spec/versions/0/storage","value":false},{"op":"replace","path":"/spec/versions/1/storage","value":true}]`,
 		"Content-Type: application/json-patch+json")
-	do(200, `"name":"a","port":"4"`, "GET", two+"/r1", "")
-	do(200, `"host":"b:2"`, "GET", one+"/r2", "")
+	do(200, `"name":"a","port":"4"`, "GET", pathV2+"/r1", "")
+	do(200, `"host":"b:2"`, "GET", pathV1+"/r2", "")
 	do(200, "", "GET", "/apis", "") // waits until the new storage version is in effect
 	if hook.empty.Load() {
 		t.Error("an object without content was converted")
 	}
 	hook.hang.Store(true)
-	for _, path := range []string{one + "/r1?", one + "?fieldSelector=metadata.name%3Dr1&"} {
+	for _, path := range []string{pathV1 + "/r1?", pathV1 + "?fieldSelector=metadata.name%3Dr1&"} {
 		began := time.Now()
 		do(504, "", "GET", path+"timeout=100ms", "")
 		if took := time.Since(began); took > 25*time.Second { // a conversion may take 30 s
@@ -157,5 +157,5 @@ func TestConversionWebhook(t *testing.T) {
 	}
 	hook.hang.Store(false)
 	hook.fail.Store(true)
-	do(500, "conversion webhook for routes.example.com failed: no route", "POST", one, `{"metadata":{"name":"r3"},"host":"c:3"}`)
+	do(500, "conversion webhook for routes.example.com failed: no route", "POST", pathV1, `{"metadata":{"name":"r3"},"host":"c:3"}`)
 }

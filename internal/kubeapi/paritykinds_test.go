@@ -71,7 +71,7 @@ type life struct {
 	frontend frontend
 	kind     *api.Kind
 	all      string // the collection
-	one      string
+	object   string
 	// last is the object as last returned, initially its manifest.
 	last *unstructured.Unstructured
 	// revisions holds all returned revisions.
@@ -84,7 +84,7 @@ type life struct {
 func (l *life) do(name string, s step) outcome {
 	l.t.Helper()
 	if s.at == "" {
-		s.at = l.one
+		s.at = l.object
 	}
 	if s.write.FieldManager == "" {
 		s.write.FieldManager = "tester"
@@ -100,7 +100,7 @@ func (l *life) do(name string, s step) outcome {
 		l.t.Fatal(err)
 	}
 	got.SetGroupVersionKind(l.kind.GVK())
-	if got.GetName() == l.last.GetName() && strings.Count(s.at, "/") == strings.Count(l.one, "/") {
+	if got.GetName() == l.last.GetName() && strings.Count(s.at, "/") == strings.Count(l.object, "/") {
 		l.last = got
 		if r := got.GetResourceVersion(); !slices.Contains(l.revisions, r) {
 			l.revisions = append(l.revisions, r)
@@ -191,10 +191,10 @@ func (l *life) status(sample *unstructured.Unstructured) {
 		l.last.Object["status"] = given
 	}
 	if _, ok := l.kind.Subresource("approval"); ok { // /status must not add a decision
-		l.must("approve", step{verb: "update", at: l.one + "/approval", object: l.changed("approved")})
+		l.must("approve", step{verb: "update", at: l.object + "/approval", object: l.changed("approved")})
 		l.must("get what is approved", step{verb: "get"})
 	}
-	at := l.one + "/status"
+	at := l.object + "/status"
 	was := l.last
 	l.must("update the status", step{verb: "update", at: at, object: l.changed("status")})
 	l.must("get the status", step{verb: "get", at: at})
@@ -212,7 +212,7 @@ func (l *life) subresources() {
 			slices.Contains([]string{"log", "exec", "attach", "portforward", "proxy"}, sub.Name) {
 			continue
 		}
-		at := l.one + "/" + sub.Name
+		at := l.object + "/" + sub.Name
 		o := l.do("get "+sub.Name, step{verb: "get", at: at})
 		if o.object == "" || !slices.Contains(sub.Verbs, "update") {
 			continue
@@ -249,7 +249,7 @@ func walk(t *testing.T, f frontend, kinds *api.Kinds) (out []*life) {
 			continue
 		}
 		all := k.Group + "/" + k.Version + "/" + k.Resource + "/" + sample.GetNamespace()
-		l := &life{t: t, frontend: f, kind: k, all: all, one: all + "/" + sample.GetName(), answers: map[string]string{}}
+		l := &life{t: t, frontend: f, kind: k, all: all, object: all + "/" + sample.GetName(), answers: map[string]string{}}
 		l.live(sample)
 		out = append(out, l)
 	}

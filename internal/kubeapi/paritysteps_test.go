@@ -38,7 +38,7 @@ func paritySteps() []step {
 	const web = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {replicas: 2, selector: {matchLabels: {app: " +
 		"web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: b}]}}}"
 	const applied = "apiVersion: v1\nkind: ConfigMap\n"
-	zero, minus, one, uid := int64(0), int64(-1), "1", types.UID("x")
+	zero, minus, firstRevision, uid := int64(0), int64(-1), "1", types.UID("x")
 	back, fore, side := metav1.DeletePropagationBackground, metav1.DeletePropagationForeground, metav1.DeletionPropagation("Sideways")
 	me := api.WriteOptions{FieldManager: "me"}
 	return []step{
@@ -220,7 +220,7 @@ func paritySteps() []step {
 		{name: "delete with another uid", verb: "delete", at: cms + "/a",
 			delete: metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid}}, reason: conflict},
 		{name: "delete at another revision", verb: "delete", at: cms + "/a",
-			delete: metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &one}}, reason: conflict},
+			delete: metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &firstRevision}}, reason: conflict},
 		{name: "delete sideways", verb: "delete", at: cms + "/a", delete: metav1.DeleteOptions{PropagationPolicy: &side}, reason: invalid},
 		{name: "delete dry", verb: "delete", at: cms + "/a", delete: metav1.DeleteOptions{DryRun: []string{"All"}}},
 		{name: "delete by nobody special", verb: "delete", user: "jane", at: cms + "/a", reason: forbidden},

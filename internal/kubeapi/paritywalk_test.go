@@ -20,23 +20,23 @@ func walkSteps(kinds *api.Kinds) (out []step) {
 			ns = "demo"
 		}
 		all := k.Group + "/" + k.Version + "/" + k.Resource + "/" + ns
-		one := all + "/none"
+		missing := all + "/none"
 		merge := func(at string) step {
 			return step{verb: "patch", at: at, patch: types.MergePatchType, body: `{"metadata":{"labels":{"a":"b"}}}`}
 		}
 		steps := []step{
-			{verb: "get", at: one}, {verb: "delete", at: one}, merge(one),
+			{verb: "get", at: missing}, {verb: "delete", at: missing}, merge(missing),
 			{verb: "list", at: all, list: metav1.ListOptions{LabelSelector: "nobody=has"}},
 			{verb: "list", at: all, list: metav1.ListOptions{FieldSelector: "spec.nothing=x"}},
 			{verb: "list", at: all, list: metav1.ListOptions{ResourceVersionMatch: "Exact"}},
 			{verb: "deletecollection", at: all, list: metav1.ListOptions{LabelSelector: "nobody=has"}},
-			{verb: "get", at: one, user: "jane"}, {verb: "list", at: all, user: "jane"}, {verb: "delete", at: one, user: "jane"},
-			{verb: "patch", at: one, patch: types.ApplyPatchType, body: "a: 1"}, // without a field manager
+			{verb: "get", at: missing, user: "jane"}, {verb: "list", at: all, user: "jane"}, {verb: "delete", at: missing, user: "jane"},
+			{verb: "patch", at: missing, patch: types.ApplyPatchType, body: "a: 1"}, // without a field manager
 		}
 		for _, sub := range k.Subresources {
 			if !streams[sub.Name] {
-				steps = append(steps, step{verb: "get", at: one + "/" + sub.Name}, merge(one+"/"+sub.Name),
-					step{verb: "get", at: one + "/" + sub.Name, user: "jane"})
+				steps = append(steps, step{verb: "get", at: missing + "/" + sub.Name}, merge(missing+"/"+sub.Name),
+					step{verb: "get", at: missing + "/" + sub.Name, user: "jane"})
 			}
 		}
 		out = append(out, steps...)

@@ -101,7 +101,10 @@ func TestFirewall(t *testing.T) {
 			l.wantSeen(a.NetNS, "10.0.0.9:80", "10.0.0.1")
 			l.serve(ns1, ":53")
 			l.wantSeen(a.NetNS, "10.96.0.10:53", a.Addresses[0].String()) // the cluster's DNS
-			from := map[bool]string{true: "10.244.2.0", false: "10.0.0.2"}[encap == EncapAlways]
+			from := "10.0.0.2"
+			if encap == EncapAlways {
+				from = "10.244.2.0"
+			}
 			l.wantSeen(ns2, at(a), from) // the other node
 			for _, closed := range []struct{ ns, address string }{
 				{a.NetNS, "10.0.0.1:80"}, {a.NetNS, "10.96.0.10:80"}, {out, "10.0.0.1:80"}, {c.NetNS, "10.244.1.0:80"},

@@ -32,7 +32,7 @@ func on(t testing.TB, at, name string, priority, cpu int, more string) *corev1.P
 
 func TestPreempt(t *testing.T) {
 	a, b := node(t, "a", `{metadata: {labels: {zone: x}}}`), node(t, "b", `{metadata: {labels: {zone: y}}}`)
-	one, two := []*corev1.Node{a}, []*corev1.Node{a, b}
+	oneNode, twoNodes := []*corev1.Node{a}, []*corev1.Node{a, b}
 	const (
 		wants   = `{spec: {priority: 10, containers: [{name: c, image: i, resources: {requests: {cpu: %d}}}]}}`
 		ending  = `{metadata: {deletionTimestamp: "2030-01-01T00:00:00Z"}}`
@@ -57,67 +57,67 @@ func TestPreempt(t *testing.T) {
 		text    string
 		want    string // the node and the victims, or a message
 	}{
-		{name: "one victim", nodes: one, pods: []*corev1.Pod{at("a", "low", 1, 3)}, text: fmt.Sprintf(wants, 2), want: "a: low"},
-		{name: "equal priority", nodes: one, pods: []*corev1.Pod{at("a", "same", 10, 3)}, text: fmt.Sprintf(wants, 2),
+		{name: "one victim", nodes: oneNode, pods: []*corev1.Pod{at("a", "low", 1, 3)}, text: fmt.Sprintf(wants, 2), want: "a: low"},
+		{name: "equal priority", nodes: oneNode, pods: []*corev1.Pod{at("a", "same", 10, 3)}, text: fmt.Sprintf(wants, 2),
 			want: none + "0/1 nodes are available: 1 No preemption victims found for incoming pod."},
-		{name: "larger than the node", nodes: one, pods: []*corev1.Pod{at("a", "low", 1, 3)}, text: fmt.Sprintf(wants, 5),
+		{name: "larger than the node", nodes: oneNode, pods: []*corev1.Pod{at("a", "low", 1, 3)}, text: fmt.Sprintf(wants, 5),
 			want: none + "0/1 nodes are available: 1 Preemption is not helpful for scheduling."},
-		{name: "not enough", nodes: one, pods: []*corev1.Pod{at("a", "low", 1, 1), at("a", "same", 10, 3)}, text: fmt.Sprintf(wants, 2),
+		{name: "not enough", nodes: oneNode, pods: []*corev1.Pod{at("a", "low", 1, 1), at("a", "same", 10, 3)}, text: fmt.Sprintf(wants, 2),
 			want: none + "0/1 nodes are available: 1 Insufficient cpu."},
-		{name: "never", nodes: one, pods: []*corev1.Pod{at("a", "low", 1, 3)},
+		{name: "never", nodes: oneNode, pods: []*corev1.Pod{at("a", "low", 1, 3)},
 			text: strings.Replace(fmt.Sprintf(wants, 2), "spec: {", "spec: {preemptionPolicy: Never, ", 1),
 			want: none + "not eligible due to preemptionPolicy=Never."},
 		{name: "a taint stays", nodes: []*corev1.Node{node(t, "a", `{spec: {taints: [{key: k, effect: NoSchedule}]}}`), b},
 			pods: []*corev1.Pod{at("a", "low", 1, 3), at("b", "same", 10, 3)}, text: fmt.Sprintf(wants, 2),
 			want: "0/2 nodes are available: 1 Insufficient cpu, 1 node(s) had untolerated taint(s). preemption: " +
 				"0/2 nodes are available: 1 No preemption victims found for incoming pod, 1 Preemption is not helpful for scheduling."},
-		{name: "a missing claim stays", nodes: one, pods: []*corev1.Pod{at("a", "low", 1, 3)},
+		{name: "a missing claim stays", nodes: oneNode, pods: []*corev1.Pod{at("a", "low", 1, 3)},
 			text: `{spec: {priority: 10, volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}}`,
 			want: `0/1 nodes are available: persistentvolumeclaim "data" not found. preemption: ` +
 				"0/1 nodes are available: 1 Preemption is not helpful for scheduling."},
-		{name: "the higher ones stay", nodes: one,
+		{name: "the higher ones stay", nodes: oneNode,
 			pods: []*corev1.Pod{at("a", "p1", 1, 1), at("a", "p2", 2, 1), at("a", "p3", 3, 2)},
 			text: fmt.Sprintf(wants, 2), want: "a: p2 p1"},
-		{name: "the older ones stay", nodes: one, pods: []*corev1.Pod{at("a", "new", 1, 2, fmt.Sprintf(started, 5)),
+		{name: "the older ones stay", nodes: oneNode, pods: []*corev1.Pod{at("a", "new", 1, 2, fmt.Sprintf(started, 5)),
 			at("a", "old", 1, 2, fmt.Sprintf(started, 1))}, text: fmt.Sprintf(wants, 2), want: "a: new"},
-		{name: "not started yet is the newest", nodes: one, pods: []*corev1.Pod{at("a", "fresh", 1, 2),
+		{name: "not started yet is the newest", nodes: oneNode, pods: []*corev1.Pod{at("a", "fresh", 1, 2),
 			at("a", "old", 1, 2, fmt.Sprintf(started, 1))}, text: fmt.Sprintf(wants, 2), want: "a: fresh"},
-		{name: "lowest of the highest priorities", nodes: two,
+		{name: "lowest of the highest priorities", nodes: twoNodes,
 			pods: []*corev1.Pod{at("a", "a1", 5, 4), at("b", "b1", 4, 2), at("b", "b2", 4, 2)},
 			text: fmt.Sprintf(wants, 3), want: "b: b1 b2"},
-		{name: "lowest sum of priorities", nodes: two, pods: []*corev1.Pod{at("a", "a1", 4, 2), at("a", "a2", 3, 2), at("b", "b1", 4, 2),
+		{name: "lowest sum of priorities", nodes: twoNodes, pods: []*corev1.Pod{at("a", "a1", 4, 2), at("a", "a2", 3, 2), at("b", "b1", 4, 2),
 			at("b", "b2", 2, 2)}, text: fmt.Sprintf(wants, 3), want: "b: b1 b2"},
-		{name: "fewest victims, negative priorities", nodes: two,
+		{name: "fewest victims, negative priorities", nodes: twoNodes,
 			pods: []*corev1.Pod{at("a", "a1", -4, 2), at("a", "a2", -4, 2), at("b", "b1", -4, 4)},
 			text: fmt.Sprintf(wants, 3), want: "b: b1"},
-		{name: "latest start", nodes: two, pods: []*corev1.Pod{at("a", "a1", 1, 4, fmt.Sprintf(started, 1)),
+		{name: "latest start", nodes: twoNodes, pods: []*corev1.Pod{at("a", "a1", 1, 4, fmt.Sprintf(started, 1)),
 			at("b", "b1", 1, 4, fmt.Sprintf(started, 2))}, text: fmt.Sprintf(wants, 3), want: "b: b1"},
-		{name: "fewest violated budgets", nodes: two, pods: []*corev1.Pod{at("a", "web", 1, 4), at("b", "b1", 5, 4)},
+		{name: "fewest violated budgets", nodes: twoNodes, pods: []*corev1.Pod{at("a", "web", 1, 4), at("b", "b1", 5, 4)},
 			budgets: map[string]int32{"web": 0}, text: fmt.Sprintf(wants, 3), want: "b: b1"},
-		{name: "a budget allows one", nodes: two, pods: []*corev1.Pod{at("a", "web", 1, 4), at("b", "b1", 5, 4)},
+		{name: "a budget allows one", nodes: twoNodes, pods: []*corev1.Pod{at("a", "web", 1, 4), at("b", "b1", 5, 4)},
 			budgets: map[string]int32{"web": 1}, text: fmt.Sprintf(wants, 3), want: "a: web"},
-		{name: "budgets protect pods of a lower priority", nodes: one, pods: []*corev1.Pod{at("a", "web", 1, 2), at("a", "other", 5, 2)},
+		{name: "budgets protect pods of a lower priority", nodes: oneNode, pods: []*corev1.Pod{at("a", "web", 1, 2), at("a", "other", 5, 2)},
 			budgets: map[string]int32{"web": 0}, text: fmt.Sprintf(wants, 2), want: "a: other"},
-		{name: "a budget is violated if nothing else helps", nodes: one, pods: []*corev1.Pod{at("a", "web", 1, 4)},
+		{name: "a budget is violated if nothing else helps", nodes: oneNode, pods: []*corev1.Pod{at("a", "web", 1, 4)},
 			budgets: map[string]int32{"web": 0}, text: fmt.Sprintf(wants, 2), want: "a: web"},
-		{name: "a host port", nodes: one, pods: []*corev1.Pod{at("a", "other", 1, 1), at("a", "low", 1, 1, fmt.Sprintf(port, 1))},
+		{name: "a host port", nodes: oneNode, pods: []*corev1.Pod{at("a", "other", 1, 1), at("a", "low", 1, 1, fmt.Sprintf(port, 1))},
 			text: fmt.Sprintf(port, 10), want: "a: low"},
-		{name: "its anti-affinity", nodes: one, pods: []*corev1.Pod{at("a", "other", 1, 1), at("a", "web", 1, 1)},
+		{name: "its anti-affinity", nodes: oneNode, pods: []*corev1.Pod{at("a", "other", 1, 1), at("a", "web", 1, 1)},
 			text: `{spec: {priority: 10, ` + apart + `}}`, want: "a: web"},
 		{name: "anti-affinity to a pod of another node", nodes: []*corev1.Node{a, node(t, "c", `{metadata: {labels: {zone: x}}}`)},
 			pods: []*corev1.Pod{at("a", "low", 1, 1), at("a", "web", 1, 1), at("c", "web2", 1, 1, web)},
 			text: `{spec: {priority: 10, ` + apart + `}}`, want: "0/2 nodes are available: " +
 				"2 node(s) didn't match pod anti-affinity rules. " +
 				"preemption: 0/2 nodes are available: 2 node(s) didn't match pod anti-affinity rules."},
-		{name: "anti-affinity of another", nodes: one,
+		{name: "anti-affinity of another", nodes: oneNode,
 			pods: []*corev1.Pod{at("a", "other", 1, 1), at("a", "alone", 1, 1, `{spec: {`+apart+`}}`)},
 			text: `{metadata: {labels: {app: web}}, spec: {priority: 10}}`, want: "a: alone"},
-		{name: "affinity to a victim", nodes: one, pods: []*corev1.Pod{at("a", "web", 1, 4)},
+		{name: "affinity to a victim", nodes: oneNode, pods: []*corev1.Pod{at("a", "web", 1, 4)},
 			text: strings.Replace(fmt.Sprintf(wants, 2), "spec: {", "spec: {"+strings.Replace(apart, "podAnti", "pod", 1)+", ", 1),
 			want: none + "0/1 nodes are available: 1 node(s) didn't match pod affinity rules."},
 		{
 			// Resources alone would need one victim, and the spread needs another.
-			name: "spread", nodes: two, pods: []*corev1.Pod{
+			name: "spread", nodes: twoNodes, pods: []*corev1.Pod{
 				at("a", "high", 20, 4, web), at("b", "low1", 1, 1, web),
 				at("b", "low2", 1, 1, web), at("b", "low3", 1, 1, web),
 			},
@@ -126,23 +126,23 @@ func TestPreempt(t *testing.T) {
 				`{matchLabels: {app: web}}}]}}`,
 			want: "b: low2 low3",
 		},
-		{name: "a pod that is ending anyway", nodes: two, pods: []*corev1.Pod{at("a", "low", 1, 4), at("b", "ending", 5, 4, ending)},
+		{name: "a pod that is ending anyway", nodes: twoNodes, pods: []*corev1.Pod{at("a", "low", 1, 4), at("b", "ending", 5, 4, ending)},
 			text: fmt.Sprintf(wants, 2), want: "b:"},
-		{name: "not again", nodes: two, pods: []*corev1.Pod{at("a", "low", 1, 4), at("b", "victim", 5, 4, evicted)},
+		{name: "not again", nodes: twoNodes, pods: []*corev1.Pod{at("a", "low", 1, 4), at("b", "victim", 5, 4, evicted)},
 			waiting: []*corev1.Pod{on(t, "b", "new", 10, 2, "")}, text: fmt.Sprintf(wants, 2),
 			want: "b:0/2 nodes are available: 2 Insufficient cpu. preemption: not eligible due to a terminating pod on the nominated node."},
 		{name: "again if the nominated node is cordoned", nodes: []*corev1.Node{a, node(t, "b", `{spec: {unschedulable: true}}`)},
 			pods:    []*corev1.Pod{at("a", "low", 1, 4), at("b", "victim", 5, 4, evicted)},
 			waiting: []*corev1.Pod{on(t, "b", "new", 10, 2, "")}, text: fmt.Sprintf(wants, 2), want: "a: low"},
-		{name: "room is reserved for the same priority", nodes: one, waiting: []*corev1.Pod{on(t, "a", "first", 10, 3, "")},
+		{name: "room is reserved for the same priority", nodes: oneNode, waiting: []*corev1.Pod{on(t, "a", "first", 10, 3, "")},
 			text: fmt.Sprintf(wants, 2), want: none + "0/1 nodes are available: 1 No preemption victims found for incoming pod."},
-		{name: "not for a lower one", nodes: one, waiting: []*corev1.Pod{on(t, "a", "first", 9, 3, "")},
+		{name: "not for a lower one", nodes: oneNode, waiting: []*corev1.Pod{on(t, "a", "first", 9, 3, "")},
 			text: fmt.Sprintf(wants, 2), want: "a"},
-		{name: "affinity to a nominated pod", nodes: one, waiting: []*corev1.Pod{on(t, "a", "web", 10, 1, "")},
+		{name: "affinity to a nominated pod", nodes: oneNode, waiting: []*corev1.Pod{on(t, "a", "web", 10, 1, "")},
 			text: strings.Replace(fmt.Sprintf(wants, 2), "spec: {", "spec: {"+strings.Replace(apart, "podAnti", "pod", 1)+", ", 1),
 			want: "0/1 nodes are available: 1 node(s) didn't match pod affinity rules. preemption: " +
 				"0/1 nodes are available: 1 Preemption is not helpful for scheduling."},
-		{name: "the nominated node first", nodes: two, pods: []*corev1.Pod{at("b", "same", 10, 2)},
+		{name: "the nominated node first", nodes: twoNodes, pods: []*corev1.Pod{at("b", "same", 10, 2)},
 			waiting: []*corev1.Pod{on(t, "b", "new", 10, 2, "")}, text: fmt.Sprintf(wants, 2), want: "b"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

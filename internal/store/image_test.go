@@ -54,8 +54,8 @@ func TestSameLogSameImage(t *testing.T) {
 			if errA != nil || errB != nil {
 				t.Fatalf("seed %d, revision %d: %v, %v", seed, revision, errA, errB)
 			}
-			var one, two bytes.Buffer
-			if err := errors.Join(a.Persist(&one), b.Persist(&two)); err != nil || !bytes.Equal(one.Bytes(), two.Bytes()) {
+			var first, second bytes.Buffer
+			if err := errors.Join(a.Persist(&first), b.Persist(&second)); err != nil || !bytes.Equal(first.Bytes(), second.Bytes()) {
 				t.Fatalf("seed %d: the snapshot of revision %d differs (%v)", seed, revision, err)
 			}
 		}
@@ -63,7 +63,7 @@ func TestSameLogSameImage(t *testing.T) {
 }
 
 // sameEvents compares the events that two states return from the oldest revision on.
-func sameEvents(t *testing.T, one, two *Mem) {
+func sameEvents(t *testing.T, first, second *Mem) {
 	t.Helper()
 	read := func(m *Mem) (all []Event) {
 		w, err := m.Watch(Filter{}, m.ring.floor)
@@ -83,7 +83,7 @@ func sameEvents(t *testing.T, one, two *Mem) {
 	equal := func(a, b *api.Record) bool {
 		return (a == nil) == (b == nil) && (a == nil || a.Key == b.Key && a.Revision == b.Revision && bytes.Equal(a.Bytes, b.Bytes))
 	}
-	if !slices.EqualFunc(read(one), read(two), func(a, b Event) bool {
+	if !slices.EqualFunc(read(first), read(second), func(a, b Event) bool {
 		return a.Revision == b.Revision && equal(a.New, b.New) && equal(a.Old, b.Old)
 	}) {
 		t.Error("watches see other events after a restart")

@@ -62,12 +62,12 @@ func persisted(t testing.TB, m *Mem) []byte {
 func TestSameLogSameSnapshot(t *testing.T) {
 	for seed := range int64(5) {
 		log := randomLog(t, seed, 800)
-		one, two := NewMem(nil, Limits{}), NewMem(nil, Limits{RingEvents: 10})
-		replay(t, one, log[:500])
+		first, second := NewMem(nil, Limits{}), NewMem(nil, Limits{RingEvents: 10})
+		replay(t, first, log[:500])
 		// The other replica restarts from a snapshot in between, and is read.
-		replay(t, two, log[:300])
+		replay(t, second, log[:300])
 		third := NewMem(nil, Limits{})
-		if err := third.Restore(bytes.NewReader(persisted(t, two))); err != nil {
+		if err := third.Restore(bytes.NewReader(persisted(t, second))); err != nil {
 			t.Fatal(err)
 		}
 		for i, b := range log[300:500] {
@@ -76,7 +76,7 @@ func TestSameLogSameSnapshot(t *testing.T) {
 				third.Snapshot()
 			}
 		}
-		a, b := persisted(t, one), persisted(t, third)
+		a, b := persisted(t, first), persisted(t, third)
 		if !bytes.Equal(a, b) {
 			t.Fatalf("seed %d: snapshots differ", seed)
 		}

@@ -95,17 +95,17 @@ func TestSealed(t *testing.T) {
 	}
 	got, _ := snap.Get(r.Key)
 	isOpen(t, "Get", got)
-	for one := range snap.Scan("secrets", "", api.Key{}) {
-		isOpen(t, "Scan", one)
-		if one != got {
+	for record := range snap.Scan("secrets", "", api.Key{}) {
+		isOpen(t, "Scan", record)
+		if record != got {
 			t.Error("readers do not share the decrypted record")
 		}
 	}
-	for one := range snap.OwnedBy("owner", "") {
-		isOpen(t, "OwnedBy", one)
+	for record := range snap.OwnedBy("owner", "") {
+		isOpen(t, "OwnedBy", record)
 	}
-	for one := range snap.ByField("secrets", "type", "Opaque") {
-		isOpen(t, "ByField", one)
+	for record := range snap.ByField("secrets", "type", "Opaque") {
+		isOpen(t, "ByField", record)
 	}
 	secret, err := store.Get[*corev1.Secret](snap, r.Key)
 	if err != nil || string(secret.Data["k"]) != hidden+"-2" {

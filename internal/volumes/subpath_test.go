@@ -105,14 +105,14 @@ func TestSubPathOfAMissingKey(t *testing.T) {
 	}
 	for _, key := range []string{"key", "deep/key"} {
 		vol := apply(t, s, Volume{Name: "v", Files: files("other", "x")})["v"]
-		one, two := sub("a-0", vol, key), sub("b-0", vol, key)
-		if mode(t, one) != 0o755 || mode(t, two) != 0o755 {
-			t.Errorf("%s: modes %v, %v", key, mode(t, one), mode(t, two))
+		first, second := sub("a-0", vol, key), sub("b-0", vol, key)
+		if mode(t, first) != 0o755 || mode(t, second) != 0o755 {
+			t.Errorf("%s: modes %v, %v", key, mode(t, first), mode(t, second))
 		}
-		if err := s.Mountpoint(one, "point", ""); err != nil {
+		if err := s.Mountpoint(first, "point", ""); err != nil {
 			t.Fatal(err)
 		}
-		if entries, err := os.ReadDir(two); err != nil || len(entries) != 0 {
+		if entries, err := os.ReadDir(second); err != nil || len(entries) != 0 {
 			t.Errorf("%s: a mount sees what is for another one: %v, %v", key, entries, err)
 		}
 		if got := shows(t, vol); got != "other=x" {

@@ -58,11 +58,11 @@ func (s *sink) summary() string {
 	defer s.mu.Unlock()
 	var out []string
 	for _, b := range s.batches {
-		var one []string
+		var fields []string
 		for _, e := range b {
-			one = append(one, fmt.Sprintf("%s×%d", e.Reason, e.Count))
+			fields = append(fields, fmt.Sprintf("%s×%d", e.Reason, e.Count))
 		}
-		out = append(out, strings.Join(one, " "))
+		out = append(out, strings.Join(fields, " "))
 	}
 	return strings.Join(out, " | ")
 }

@@ -54,7 +54,11 @@ func TestClasses(t *testing.T) {
 			if r := c.compile(); Ours(ing, classes) != tt.ours || (len(r.Served)+len(r.Config.Hosts)+len(r.Problems) > 0) != tt.ours {
 				t.Errorf("%+v: ours is %v, %d served", tt, Ours(ing, classes), len(r.Served))
 			}
-			for enabled, want := range map[bool]string{true: tt.on, false: tt.off} {
+			for _, enabled := range []bool{true, false} {
+				want := tt.off
+				if enabled {
+					want = tt.on
+				}
 				if got := Warnings(ing, classes, enabled); len(got) != min(len(want), 1) || !strings.Contains(fmt.Sprint(got), want) {
 					t.Errorf("%+v, %v: %q", tt, enabled, got)
 				}

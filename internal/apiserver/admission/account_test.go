@@ -88,9 +88,9 @@ func TestServiceAccountAndRuntimeClass(t *testing.T) {
 			pulls += s.Name
 		}
 		for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
-			for _, one := range list {
-				if n := len(one.VolumeMounts); n > 0 && strings.HasPrefix(one.VolumeMounts[n-1].Name, accessVolume) &&
-					one.VolumeMounts[n-1].ReadOnly {
+			for _, item := range list {
+				if n := len(item.VolumeMounts); n > 0 && strings.HasPrefix(item.VolumeMounts[n-1].Name, accessVolume) &&
+					item.VolumeMounts[n-1].ReadOnly {
 					mounts += "+"
 				} else {
 					mounts += "-"

@@ -242,10 +242,10 @@ func TestTypeChangesTakeAndFree(t *testing.T) {
 func TestTwoWritersCannotBeGivenTheSame(t *testing.T) {
 	b := newBed(t)
 	snap := b.snapshot() // both allocations use the same snapshot
-	one, two := service("one", func(s *corev1.Service) { s.Spec.ClusterIP = "10.96.0.30" }),
+	serviceOne, serviceTwo := service("one", func(s *corev1.Service) { s.Spec.ClusterIP = "10.96.0.30" }),
 		service("two", func(s *corev1.Service) { s.Spec.ClusterIP = "10.96.0.30" })
-	c1, errs1 := b.a.Service(snap, one, nil)
-	c2, errs2 := b.a.Service(snap, two, nil)
+	c1, errs1 := b.a.Service(snap, serviceOne, nil)
+	c2, errs2 := b.a.Service(snap, serviceTwo, nil)
 	if len(errs1)+len(errs2) > 0 {
 		t.Fatal(errs1, errs2)
 	}

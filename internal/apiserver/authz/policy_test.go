@@ -28,8 +28,8 @@ func TestGrants(t *testing.T) {
 	role := func(rules ...rbacv1.PolicyRule) api.Object {
 		return &rbacv1.Role{ObjectMeta: named("team", "r"), Rules: rules}
 	}
-	one := rule("", "pods", "get")
-	one.ResourceNames = []string{"x"}
+	getPods := rule("", "pods", "get")
+	getPods.ResourceNames = []string{"x"}
 	sum := &rbacv1.ClusterRole{ObjectMeta: named("", "sum"), AggregationRule: &rbacv1.AggregationRule{}}
 	for i, c := range []struct {
 		who      api.User
@@ -37,7 +37,7 @@ func TestGrants(t *testing.T) {
 		ok       bool
 	}{
 		{ann, role(rule("", "pods", "get")), nil, true},
-		{ann, role(one), nil, true},
+		{ann, role(getPods), nil, true},
 		{ann, role(rule("", "pods", "get", "watch")), nil, false},
 		{ann, role(rule("", "*", "get")), nil, false},
 		{ann, role(rule("apps", "deployments/scale", "patch")), nil, true},
@@ -229,14 +229,14 @@ func TestDefaultRoles(t *testing.T) {
 		for _, r := range role.Rules {
 			single(got, r.APIGroups, r.Resources, r.Verbs)
 		}
-		for one := range got {
-			if !expected[one] {
-				t.Errorf("%s may %s; in Kubernetes it may not", role.Name, one)
+		for permission := range got {
+			if !expected[permission] {
+				t.Errorf("%s may %s; in Kubernetes it may not", role.Name, permission)
 			}
 		}
-		for one := range expected {
-			if !got[one] {
-				t.Errorf("%s may not %s; in Kubernetes it may", role.Name, one)
+		for permission := range expected {
+			if !got[permission] {
+				t.Errorf("%s may not %s; in Kubernetes it may", role.Name, permission)
 			}
 		}
 	}

@@ -126,13 +126,13 @@ func TestDeleteCollection(t *testing.T) {
 			c.create(m)
 		}
 		req := &wherryv1.DeleteCollectionRequest{Target: maps(""), Limit: 3, ReturnItems: give}
-		one, err := r.DeleteCollection(t.Context(), req)
-		if err != nil || one.GetDeleted() != 3 || one.GetRemainingItems() != n-3 || one.GetContinueToken() == "" ||
-			one.GetResourceVersion() == "" {
-			t.Errorf("a page of three: %d deleted, %d remaining, %v", one.GetDeleted(), one.GetRemainingItems(), err)
+		response, err := r.DeleteCollection(t.Context(), req)
+		if err != nil || response.GetDeleted() != 3 || response.GetRemainingItems() != n-3 || response.GetContinueToken() == "" ||
+			response.GetResourceVersion() == "" {
+			t.Errorf("a page of three: %d deleted, %d remaining, %v", response.GetDeleted(), response.GetRemainingItems(), err)
 		}
-		req.Limit, req.ContinueToken = 0, one.GetContinueToken()
-		items, calls := len(one.GetItems()), 1
+		req.Limit, req.ContinueToken = 0, response.GetContinueToken()
+		items, calls := len(response.GetItems()), 1
 		for req.ContinueToken != "" {
 			p, err := r.DeleteCollection(t.Context(), req)
 			if err != nil {

@@ -69,11 +69,11 @@ func nodesOf(names string) []*corev1.Node {
 // podsOf returns pods from descriptions like "a/new ready, b/old failed". Earlier pods are older.
 func podsOf(t *testing.T, text string) []*corev1.Pod {
 	var out []*corev1.Pod
-	for i, one := range strings.Split(text, ", ") {
-		if one == "" {
+	for i, entry := range strings.Split(text, ", ") {
+		if entry == "" {
 			continue
 		}
-		name, state, _ := strings.Cut(one, " ")
+		name, state, _ := strings.Cut(entry, " ")
 		node, revision, _ := strings.Cut(name, "/")
 		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(fmt.Sprint(i)), Labels: map[string]string{},
 			CreationTimestamp: metav1.Time{Time: epoch.Add(time.Duration(i-1000) * time.Second)}}}

@@ -20,8 +20,8 @@ var epoch = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 // there is one, and the state.
 func podsOf(text string) []*corev1.Pod {
 	var out []*corev1.Pod
-	for one := range strings.SplitSeq(text, ", ") {
-		words := strings.Fields(one)
+	for entry := range strings.SplitSeq(text, ", ") {
+		words := strings.Fields(entry)
 		if len(words) == 0 {
 			continue
 		}

@@ -58,11 +58,11 @@ func show(groups []group) string {
 			if *e.Conditions.Terminating {
 				flags += "t"
 			}
-			one := e.Addresses[0] + "[" + flags + "]"
+			text := e.Addresses[0] + "[" + flags + "]"
 			if e.Hostname != nil {
-				one += "=" + *e.Hostname
+				text += "=" + *e.Hostname
 			}
-			list = append(list, one)
+			list = append(list, text)
 		}
 		out = append(out, strings.Join(portKeys(g.ports), ",")+": "+strings.Join(list, " "))
 	}

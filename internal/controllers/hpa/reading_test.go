@@ -50,11 +50,11 @@ func (m installed) Get(_ context.Context, u api.User, gv schema.GroupVersion, pa
 // the status and the texts.
 func TestOtherMetrics(t *testing.T) {
 	const (
-		custom = "custom.metrics.k8s.io/v1beta2/namespaces/default/"
-		two    = `{"items": [{"describedObject": {"name": "p0"}, "value": "30"}, {"describedObject": {"name": "p1"}, "value": "10"}]}`
-		one    = `{"items": [{"value": "400"}]}`
-		sum    = `{"items": [{"value": "400"}, {"value": "200500m"}]}`
-		pods   = "{type: Pods, pods: {metric: {name: rps, selector: {matchLabels: {a: b}}}, target: {type: " +
+		custom  = "custom.metrics.k8s.io/v1beta2/namespaces/default/"
+		two     = `{"items": [{"describedObject": {"name": "p0"}, "value": "30"}, {"describedObject": {"name": "p1"}, "value": "10"}]}`
+		oneItem = `{"items": [{"value": "400"}]}`
+		sum     = `{"items": [{"value": "400"}, {"value": "200500m"}]}`
+		pods    = "{type: Pods, pods: {metric: {name: rps, selector: {matchLabels: {a: b}}}, target: {type: " +
 			"AverageValue, averageValue: 10}}}"
 		object = "{type: Object, object: {metric: {name: rps}, describedObject: {apiVersion: v1, kind: Service, name: web}, target: "
 		queue  = "{type: External, external: {metric: {name: rps, selector: {matchLabels: {a: b}}}, target: "
@@ -73,18 +73,18 @@ func TestOtherMetrics(t *testing.T) {
 			"the HPA was able to successfully calculate a replica count from pods metric rps"},
 		{"older API", pods, installed{"custom.metrics.k8s.io/v1beta1/namespaces/default/pods/*/rps?" +
 			"labelSelector=app%3Dweb&metricLabelSelector=a%3Db": two}, 4, `"averageValue":"20"`, "the HPA was able"},
-		{"object", object + "{type: Value, value: 100}}}", installed{custom + "services/web/rps": one}, 6, // 8 with the policies' limit
+		{"object", object + "{type: Value, value: 100}}}", installed{custom + "services/web/rps": oneItem}, 6, // 8 with the policies' limit
 			`{"object":{"metric":{"name":"rps"},"current":{"value":"400"},"describedObject":{"kind":"Service","name":"web","apiVersion":"v1"}}`,
 			"the HPA was able to successfully calculate a replica count from Service metric rps"},
-		{"object per pod", object + "{type: AverageValue, averageValue: 100}}}", installed{custom + "services/web/rps": one}, 4,
+		{"object per pod", object + "{type: AverageValue, averageValue: 100}}}", installed{custom + "services/web/rps": oneItem}, 4,
 			`"current":{"averageValue":"200"}`, "the HPA was able"},
 		{"object with both targets", object + "{type: Value, value: 400, averageValue: 100}}}",
-			installed{custom + "services/web/rps": one}, 2, `"current":{"value":"400"}`, "the HPA was able"},
+			installed{custom + "services/web/rps": oneItem}, 2, `"current":{"value":"400"}`, "the HPA was able"},
 		{"object in another group",
 			strings.Replace(object, "v1, kind: Service", "networking.k8s.io/v1, kind: Ingress", 1) + "{type: Value, value: 400}}}",
-			installed{custom + "ingresses.networking.k8s.io/web/rps": one}, 2, `"value":"400"`, "the HPA was able"},
+			installed{custom + "ingresses.networking.k8s.io/web/rps": oneItem}, 2, `"value":"400"`, "the HPA was able"},
 		{"namespace", strings.Replace(object, "Service, name: web", "Namespace, name: foreign", 1) + "{type: Value, value: 400}}}",
-			installed{custom + "metrics/rps": one}, 2, `"value":"400"`, "the HPA was able"},
+			installed{custom + "metrics/rps": oneItem}, 2, `"value":"400"`, "the HPA was able"},
 		{"external", queue + "{type: AverageValue, averageValue: 200}}}",
 			installed{rps: sum}, 4,
 			`{"external":{"metric":{"name":"rps","selector":{"matchLabels":{"a":"b"}}},"current":{"averageValue":"300250m"}}`,
@@ -100,7 +100,7 @@ func TestOtherMetrics(t *testing.T) {
 		{"no external API", strings.Replace(queue, ", selector: {matchLabels: {a: b}}", "", 1) + "{type: Value, value: 1}}}", nil, 2, "",
 			none + "unable to get external metric default/rps/nil: " +
 				"unable to fetch metrics from external metrics API: no external metrics API (external.metrics.k8s.io) registered"},
-		{"no such metric", object + "{type: Value, value: 100}}}", installed{custom + "services/web/x": one}, 2, "",
+		{"no such metric", object + "{type: Value, value: 100}}}", installed{custom + "services/web/x": oneItem}, 2, "",
 			none + "unable to get metric rps on Service default/web: " +
 				"unable to fetch metrics from custom metrics API: the server could not find " + custom + "services/web/rps"},
 		{"no values", pods, installed{custom + "pods/*/rps?labelSelector=app%3Dweb&metricLabelSelector=a%3Db": `{"items": []}`}, 2, "",

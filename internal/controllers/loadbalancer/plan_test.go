@@ -195,7 +195,7 @@ func TestPlanOwnPerFamily(t *testing.T) {
 
 // TestUsable checks which nodes receive traffic from outside.
 func TestUsable(t *testing.T) {
-	one := func(name string, ready corev1.ConditionStatus, change func(*corev1.Node)) *corev1.Node {
+	newNode := func(name string, ready corev1.ConditionStatus, change func(*corev1.Node)) *corev1.Node {
 		n := &corev1.Node{}
 		n.Name, n.Annotations = name, map[string]string{"wherry.dev/ports-in-use": "22/TCP,53/UDP"}
 		n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready}}
@@ -210,10 +210,10 @@ func TestUsable(t *testing.T) {
 	}
 	now := metav1.NewTime(time.Unix(1, 0))
 	got := usable([]*corev1.Node{
-		one("good", corev1.ConditionTrue, nil), one("lost", corev1.ConditionUnknown, nil),
-		one("leaving", corev1.ConditionTrue, func(n *corev1.Node) { n.DeletionTimestamp = &now }),
-		one("excluded", corev1.ConditionTrue, func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: ""} }),
-		one("new", corev1.ConditionTrue, func(n *corev1.Node) { n.Status.Addresses = nil }),
+		newNode("good", corev1.ConditionTrue, nil), newNode("lost", corev1.ConditionUnknown, nil),
+		newNode("leaving", corev1.ConditionTrue, func(n *corev1.Node) { n.DeletionTimestamp = &now }),
+		newNode("excluded", corev1.ConditionTrue, func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: ""} }),
+		newNode("new", corev1.ConditionTrue, func(n *corev1.Node) { n.Status.Addresses = nil }),
 	})
 	if text := fmt.Sprint(got); text != "[{good [10.0.0.1 fd00::1] [22/TCP 53/UDP]}]" {
 		t.Errorf("usable nodes: %s", text)

@@ -25,11 +25,11 @@ func node(ready corev1.ConditionStatus, taints ...corev1.Taint) *corev1.Node {
 func text(list []corev1.Taint) string {
 	var out []string
 	for _, t := range list {
-		one := strings.TrimPrefix(t.Key, "node.kubernetes.io/") + ":" + string(t.Effect)
+		taintText := strings.TrimPrefix(t.Key, "node.kubernetes.io/") + ":" + string(t.Effect)
 		if t.TimeAdded != nil {
-			one += t.TimeAdded.Format("@5")
+			taintText += t.TimeAdded.Format("@5")
 		}
-		out = append(out, one)
+		out = append(out, taintText)
 	}
 	return strings.Join(out, " ")
 }

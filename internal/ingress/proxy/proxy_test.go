@@ -86,7 +86,11 @@ func TestSlowClientsAreDropped(t *testing.T) {
 				}
 			}))
 			b.apply(&routing.Route{Path: "/endless", Target: endless}, &routing.Route{Target: b.echo("web")})
-			b.open(map[bool]string{false: b.plain, true: b.secure}[c.secure]).write(c.sent)
+			address := b.plain
+			if c.secure {
+				address = b.secure
+			}
+			b.open(address).write(c.sent)
 			time.Sleep(c.want - time.Second)
 			equal(t, name+": connections before the limit", b.server.Connections(), 1)
 			time.Sleep(2 * time.Second)

@@ -126,11 +126,11 @@ func walk(v any, visit func(map[string]any)) {
 func TestFieldValidationIsOffered(t *testing.T) {
 	doc := read3(t, documents(t), "apis/apps/v1")
 	item := doc.Paths.Paths["/apis/apps/v1/namespaces/{namespace}/deployments"]
-	one := doc.Paths.Paths["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"]
-	if item == nil || one == nil || item.Post == nil || one.Patch == nil || one.Put == nil {
+	named := doc.Paths.Paths["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"]
+	if item == nil || named == nil || item.Post == nil || named.Patch == nil || named.Put == nil {
 		t.Fatal("operations are missing")
 	}
-	for name, op := range map[string]*spec3.Operation{"post": item.Post, "put": one.Put, "patch": one.Patch} {
+	for name, op := range map[string]*spec3.Operation{"post": item.Post, "put": named.Put, "patch": named.Patch} {
 		params := map[string]bool{}
 		for _, p := range op.Parameters {
 			params[p.Name] = true

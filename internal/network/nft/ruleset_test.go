@@ -87,10 +87,10 @@ func testRuleset(t *testing.T, r ruleset) {
 			t.Fatalf("Intact = %v, %v", got, err)
 		}
 	}
-	one := example()
+	original := example()
 	keys := func(set int) (out []Data) {
 		t.Helper()
-		err := r.DropElements(ctx, IPv4, "wherry-test", &one.Sets[set], func(e Element) bool {
+		err := r.DropElements(ctx, IPv4, "wherry-test", &original.Sets[set], func(e Element) bool {
 			out = append(out, e.Key)
 			return false
 		})
@@ -101,26 +101,26 @@ func testRuleset(t *testing.T, r ruleset) {
 		return out
 	}
 	intact(false)
-	must(Diff(nil, one))
-	must(Diff(nil, one)) // replaces the existing table
+	must(Diff(nil, original))
+	must(Diff(nil, original)) // replaces the existing table
 	intact(true)
 	if got, want := keys(0), []Data{key("10.0.0.1", 80), key("10.0.0.2", 80)}; !slices.Equal(got, want) {
 		t.Errorf("elements %q, want %q", got, want)
 	}
 
 	// Transactions are atomic: a valid change together with an invalid one changes nothing.
-	good := Elements{&one.Sets[0], []Element{{Key: key("10.0.0.3", 80), Verdict: Verdict{Action: Accept}}}}
+	good := Elements{&original.Sets[0], []Element{{Key: key("10.0.0.3", 80), Verdict: Verdict{Action: Accept}}}}
 	bad := map[string]Changes{
-		"missing element": {DelElements: []Elements{{&one.Sets[0], []Element{{Key: key("10.9.9.9", 1)}}}}},
-		"missing chain":   {SetRules: []Chain{{Name: "nobody", Rules: one.Chains[0].Rules}}},
+		"missing element": {DelElements: []Elements{{&original.Sets[0], []Element{{Key: key("10.9.9.9", 1)}}}}},
+		"missing chain":   {SetRules: []Chain{{Name: "nobody", Rules: original.Chains[0].Rules}}},
 		"chain in use":    {DelChains: []string{"pick"}},
 		"set in use":      {DelSets: []string{"frontends"}},
-		"unknown target": {AddElements: []Elements{{&one.Sets[0],
+		"unknown target": {AddElements: []Elements{{&original.Sets[0],
 			[]Element{{Key: key("10.0.0.4", 80), Verdict: Verdict{Action: GoTo, Chain: "nobody"}}}}}},
-		"other value": {AddElements: []Elements{{&one.Sets[1],
-			[]Element{{Key: one.Sets[1].Elements[0].Key, Value: Endpoint(netip.MustParseAddrPort("10.1.0.9:1"))}}}}},
+		"other value": {AddElements: []Elements{{&original.Sets[1],
+			[]Element{{Key: original.Sets[1].Elements[0].Key, Value: Endpoint(netip.MustParseAddrPort("10.1.0.9:1"))}}}}},
 		"too many":  {AddSets: []Set{{Name: "one", Key: []Type{TypeMark}, Size: 1, Elements: []Element{{Key: Mark(1)}, {Key: Mark(2)}}}}},
-		"short key": {AddElements: []Elements{{&one.Sets[0], []Element{{Key: "x"}}}}},
+		"short key": {AddElements: []Elements{{&original.Sets[0], []Element{{Key: "x"}}}}},
 	}
 	for name, c := range bad {
 		c.Family, c.Table = IPv4, "wherry-test"
@@ -134,32 +134,32 @@ func testRuleset(t *testing.T, r ruleset) {
 	}
 
 	// From one table to another, and back.
-	two := example()
-	two.Sets[0].Elements = []Element{{Key: key("10.0.0.2", 80), Verdict: Verdict{Action: Jump, Chain: "new"}}}
-	two.Sets = slices.Delete(two.Sets, 3, 4)
-	two.Chains = slices.Delete(two.Chains, 1, 2)
-	two.Chains[0].Rules = two.Chains[0].Rules[:1]
-	two.Chains = append(two.Chains, Chain{Name: "new", Rules: []Rule{{Do(Verdict{Action: Accept})}}})
-	two.Sets = append(two.Sets, Set{Name: "more", Key: []Type{TypeMark}, Elements: []Element{{Key: Mark(1)}}})
-	must(Diff(one, two))
+	changed := example()
+	changed.Sets[0].Elements = []Element{{Key: key("10.0.0.2", 80), Verdict: Verdict{Action: Jump, Chain: "new"}}}
+	changed.Sets = slices.Delete(changed.Sets, 3, 4)
+	changed.Chains = slices.Delete(changed.Chains, 1, 2)
+	changed.Chains[0].Rules = changed.Chains[0].Rules[:1]
+	changed.Chains = append(changed.Chains, Chain{Name: "new", Rules: []Rule{{Do(Verdict{Action: Accept})}}})
+	changed.Sets = append(changed.Sets, Set{Name: "more", Key: []Type{TypeMark}, Elements: []Element{{Key: Mark(1)}}})
+	must(Diff(original, changed))
 	if got := keys(0); !slices.Equal(got, []Data{key("10.0.0.2", 80)}) {
 		t.Errorf("elements after the change: %q", got)
 	}
-	must(Diff(two, one))
+	must(Diff(changed, original))
 	if got := keys(0); len(got) != 2 {
 		t.Errorf("elements after the way back: %q", got)
 	}
-	if c := Diff(one, example()); !c.Empty() {
+	if c := Diff(original, example()); !c.Empty() {
 		t.Errorf("equal tables differ by %+v", c)
 	}
 
-	err := r.DropElements(ctx, IPv4, "wherry-test", &one.Sets[0], func(e Element) bool { return e.Key == key("10.0.0.1", 80) })
+	err := r.DropElements(ctx, IPv4, "wherry-test", &original.Sets[0], func(e Element) bool { return e.Key == key("10.0.0.1", 80) })
 	if got := keys(0); err != nil || !slices.Equal(got, []Data{key("10.0.0.2", 80)}) {
 		t.Errorf("DropElements left %q (%v)", got, err)
 	}
 
 	// More elements than fit in one message to the kernel.
-	many := Elements{Set: &one.Sets[0]}
+	many := Elements{Set: &original.Sets[0]}
 	for i := range 5000 {
 		many.List = append(many.List, Element{Key: key("10.2.0.1", uint16(i+1)), Verdict: Verdict{Action: GoTo, Chain: "pick"}})
 	}
@@ -167,13 +167,13 @@ func testRuleset(t *testing.T, r ruleset) {
 	if got := keys(0); len(got) != 5001 {
 		t.Errorf("%d elements, want 5001", len(got))
 	}
-	must(Diff(one, nil))
-	must(Diff(one, nil))
+	must(Diff(original, nil))
+	must(Diff(original, nil))
 	intact(false)
 
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
-	if err := r.Commit(ended, Diff(nil, one)); err == nil {
+	if err := r.Commit(ended, Diff(nil, original)); err == nil {
 		t.Error("commits after its context ended")
 	}
 }

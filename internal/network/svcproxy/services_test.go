@@ -12,8 +12,8 @@ import (
 func TestServices(t *testing.T) {
 	content := func(s Services) map[string]int64 {
 		out := map[string]int64{}
-		for one := range s.All() {
-			out[one.Name] = one.Created
+		for service := range s.All() {
+			out[service.Name] = service.Created
 		}
 		return out
 	}

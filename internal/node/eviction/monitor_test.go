@@ -196,8 +196,14 @@ func TestCgroups(t *testing.T) {
 			}})
 		}
 		set("/pods/hog", 800, 1, 500, 0)
-		set("/pods/bomb", 50, 480, 500, map[bool]int{true: 7}[v2])
-		set("/pods/bomb/main", 50, 480, 500, map[bool]int{false: 7}[v2])
+		var ofPod, ofContainer int
+		if v2 {
+			ofPod = 7
+		} else {
+			ofContainer = 7
+		}
+		set("/pods/bomb", 50, 480, 500, ofPod)
+		set("/pods/bomb/main", 50, 480, 500, ofContainer)
 		set("/pods/busy", 10, 499, 500, 0)
 		set("/pods/refused", 10, 20, 500, 3)
 		set("/pods/critical", 10, 500, 500, 3)

@@ -163,7 +163,11 @@ func TestPortInUse(t *testing.T) {
 type someUsage struct{}
 
 func (someUsage) Summary(_ context.Context, all bool) (*statsapi.Summary, error) {
-	return &statsapi.Summary{Node: statsapi.NodeStats{NodeName: map[bool]string{true: "n1", false: "less"}[all]}}, nil
+	name := "less"
+	if all {
+		name = "n1"
+	}
+	return &statsapi.Summary{Node: statsapi.NodeStats{NodeName: name}}, nil
 }
 
 func (someUsage) Resource(_ context.Context, w io.Writer) error {

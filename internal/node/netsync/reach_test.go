@@ -64,7 +64,11 @@ func (s labService) objects(t *testing.T, i int) []api.Object {
 
 func (s labService) servers() (out []string) {
 	for _, node := range s.on {
-		out = append(out, fmt.Sprint(map[bool]string{false: "pod", true: "host"}[s.hosted], node))
+		kind := "pod"
+		if s.hosted {
+			kind = "host"
+		}
+		out = append(out, fmt.Sprint(kind, node))
 	}
 	return out
 }

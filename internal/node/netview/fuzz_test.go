@@ -32,9 +32,9 @@ func (c *choices) below(n int) int {
 func oneOf[T any](c *choices, list ...T) T { return list[c.below(len(list))] }
 
 // several returns a list that is mostly short, and sometimes long.
-func several[T any](c *choices, one func() T) (out []T) {
+func several[T any](c *choices, generate func() T) (out []T) {
 	for n := oneOf(c, 0, 1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 4, 4, 5, 45, 250); n > 0 && c.Len() > 0; n-- {
-		out = append(out, one())
+		out = append(out, generate())
 	}
 	return out
 }

@@ -253,10 +253,10 @@ func TestUnchangedServicesAreShared(t *testing.T) {
 	v.putService(service("a", "10.96.0.5"))
 	v.putSlice(slice("x", "a", "10.1.0.1"))
 	v.putService(service("b", "10.96.0.6"))
-	one := v.Proxy(svcproxy.Config{})
+	before := v.Proxy(svcproxy.Config{})
 	v.putSlice(slice("y", "b", "10.1.0.2"))
-	two := v.Proxy(svcproxy.Config{})
-	if one.Services.Get("demo/a") != two.Services.Get("demo/a") || one.Services.Get("demo/b") == two.Services.Get("demo/b") {
+	after := v.Proxy(svcproxy.Config{})
+	if before.Services.Get("demo/a") != after.Services.Get("demo/a") || before.Services.Get("demo/b") == after.Services.Get("demo/b") {
 		t.Error("an unchanged service was rebuilt, or a changed one was not")
 	}
 }

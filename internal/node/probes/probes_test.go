@@ -55,7 +55,11 @@ func TestRun(t *testing.T) {
 					n++
 					return seen[n-1], "text"
 				}, func(o Outcome) {
-					got += map[bool]string{true: "+", false: "-"}[o.Settled]
+					if o.Settled {
+						got += "+"
+					} else {
+						got += "-"
+					}
 					if n == len(seen) {
 						cancel()
 					}
@@ -101,7 +105,11 @@ func TestEager(t *testing.T) {
 				return Success, ""
 			}, func(o Outcome) {
 				if at := time.Since(began) - o.Took; at < 25*time.Second {
-					counted = append(counted, fmt.Sprint(at.Round(ms), " ", o.Result, map[bool]string{true: "+"}[o.Settled]))
+					text := fmt.Sprint(at.Round(ms), " ", o.Result)
+					if o.Settled {
+						text += "+"
+					}
+					counted = append(counted, text)
 				}
 			})
 			if got := strings.Join(counted, " "); got != tt.counted || checks != tt.checks {

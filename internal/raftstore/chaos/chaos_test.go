@@ -38,13 +38,13 @@ func plan(seed int64, rounds, members int) []round {
 	r := rand.New(rand.NewSource(seed))
 	var all []round
 	for range rounds {
-		one := round{fault: faults[r.Intn(len(faults))], hold: time.Duration(150+r.Intn(700)) * time.Millisecond, size: 1 + r.Intn(5)}
+		planned := round{fault: faults[r.Intn(len(faults))], hold: time.Duration(150+r.Intn(700)) * time.Millisecond, size: 1 + r.Intn(5)}
 		some := r.Perm(members)
-		one.slots = some[:1+r.Intn(members-1)]
-		if one.fault == "replace" {
-			one.slots = some[:1]
+		planned.slots = some[:1+r.Intn(members-1)]
+		if planned.fault == "replace" {
+			planned.slots = some[:1]
 		}
-		all = append(all, one)
+		all = append(all, planned)
 	}
 	return all
 }
@@ -88,12 +88,12 @@ func run(t *testing.T, seed int64, rounds, members int) {
 	defer ws.end()
 	begun := time.Now()
 	slowest := time.Duration(0)
-	for i, one := range plan(seed, rounds, members) {
+	for i, planned := range plan(seed, rounds, members) {
 		if i%3 == 0 {
 			cs.epoch.Add(1)
 		}
-		t.Logf("%6.1fs round %d: %s", time.Since(begun).Seconds(), i, one)
-		c.carryOut(one)
+		t.Logf("%6.1fs round %d: %s", time.Since(begun).Seconds(), i, planned)
+		c.carryOut(planned)
 		mended := time.Now()
 		c.awaitHealthy(cs.works)
 		slowest = max(slowest, time.Since(mended))
@@ -122,22 +122,22 @@ func run(t *testing.T, seed int64, rounds, members int) {
 }
 
 // carryOut injects the fault of a round and removes it afterwards.
-func (c *cluster) carryOut(one round) {
+func (c *cluster) carryOut(planned round) {
 	c.t.Helper()
 	var chosen []*slot
-	for _, n := range one.slots {
+	for _, n := range planned.slots {
 		chosen = append(chosen, c.slots[n])
 	}
-	if strings.HasSuffix(one.fault, "leader") {
+	if strings.HasSuffix(planned.fault, "leader") {
 		chosen = nil
 		if l := c.leader(); l != nil {
 			chosen = []*slot{l}
 		}
 	}
-	hold := func() { time.Sleep(one.hold) } // the duration of the fault
-	switch one.fault {
+	hold := func() { time.Sleep(planned.hold) } // the duration of the fault
+	switch planned.fault {
 	case "kill all", "kill", "kill leader":
-		if one.fault == "kill all" {
+		if planned.fault == "kill all" {
 			chosen = c.slots
 		}
 		for _, s := range chosen {
@@ -156,24 +156,24 @@ func (c *cluster) carryOut(one round) {
 			s.signal(syscall.SIGCONT)
 		}
 	case "partition", "cut off":
-		c.partition(chosen, one.fault == "cut off")
+		c.partition(chosen, planned.fault == "cut off")
 		hold()
 		for _, s := range c.slots {
 			s.breakIt(Faults{})
 		}
 	case "slow disk":
-		c.faulty(chosen, Faults{Slow: time.Duration(one.size) * 40 * time.Millisecond}, hold)
+		c.faulty(chosen, Faults{Slow: time.Duration(planned.size) * 40 * time.Millisecond}, hold)
 	case "full disk":
 		c.faulty(chosen, Faults{Full: true}, hold)
 	case "clock":
-		by := time.Duration(one.size-3) * time.Hour
+		by := time.Duration(planned.size-3) * time.Hour
 		c.faulty(chosen, Faults{Clock: by - time.Minute}, hold)
 	case "transfer":
 		_ = chosen[0].ask("Transfer", time.Second, &struct{}{}, 2*time.Second) // fails if there is no leader at the moment
 	case "replace":
 		c.wipe(chosen[0])
 	default:
-		c.t.Fatalf("unknown fault %q", one.fault)
+		c.t.Fatalf("unknown fault %q", planned.fault)
 	}
 }
 

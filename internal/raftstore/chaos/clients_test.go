@@ -64,8 +64,8 @@ func (cs *clients) pair(which any) [2]string {
 // random generates an operation on a pair of keys; seen holds the revisions that the client has
 // read.
 func random(r *rand.Rand, pair [2]string, value string, seen map[string]uint64) Op {
-	one := r.Intn(2)
-	key, other, at := pair[one], pair[1-one], seen[pair[one]]
+	chosen := r.Intn(2)
+	key, other, at := pair[chosen], pair[1-chosen], seen[pair[chosen]]
 	kind := []string{"read", "read", "read", "set", "set", "cas", "create", "delete", "both", "both"}[r.Intn(10)]
 	if at == 0 && (kind == "cas" || kind == "both") {
 		kind = "read"

@@ -58,11 +58,11 @@ func (c *cables) dial(ctx context.Context, to string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	one := &cable{Conn: conn, of: c, to: to, closed: make(chan struct{})}
+	link := &cable{Conn: conn, of: c, to: to, closed: make(chan struct{})}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.conns[one] = true
-	return one, nil
+	c.conns[link] = true
+	return link, nil
 }
 
 // Write implements net.Conn.

@@ -386,8 +386,8 @@ func TestProcessOneOfThePodIsEmpty(t *testing.T) {
 		}
 	}
 	for _, kind := range []string{"net", "ipc", "uts", "pid"} {
-		if one, own := look("link", "/proc/1/ns/"+kind), look("link", "/proc/self/ns/"+kind); one != own {
-			t.Errorf("process 1 has the %s namespace %s, the containers %s", kind, one, own)
+		if ofInit, own := look("link", "/proc/1/ns/"+kind), look("link", "/proc/self/ns/"+kind); ofInit != own {
+			t.Errorf("process 1 has the %s namespace %s, the containers %s", kind, ofInit, own)
 		}
 	}
 	// Without the capability, the container cannot inspect process 1.
@@ -449,11 +449,11 @@ func TestFrozenContainerCanBeRemoved(t *testing.T) {
 func TestProcessOneOfThePodEnds(t *testing.T) {
 	p := newPod(t, runtime.SandboxConfig{SharePID: true})
 	p.start(nil, "stubborn")
-	var one int
-	if _, err := fmt.Sscanf(p.r.sandboxes["p"].pidns, "/proc/%d/ns/pid", &one); err != nil {
+	var number int
+	if _, err := fmt.Sscanf(p.r.sandboxes["p"].pidns, "/proc/%d/ns/pid", &number); err != nil {
 		t.Fatal(err)
 	}
-	must(t, syscall.Kill(one, syscall.SIGKILL))
+	must(t, syscall.Kill(number, syscall.SIGKILL))
 	p.awaitLoss()
 }
 

@@ -107,9 +107,9 @@ func took[T proto.Message](b *bed) T {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i, r := range b.requests {
-		if one, ok := r.(T); ok {
+		if typed, ok := r.(T); ok {
 			b.requests = slices.Delete(b.requests, i, i+1)
-			return one
+			return typed
 		}
 	}
 	var none T

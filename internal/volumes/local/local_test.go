@@ -224,8 +224,8 @@ func TestTrash(t *testing.T) {
 		list, err := b.d.Trash()
 		b.no(err)
 		var names []string
-		for _, one := range list {
-			names = append(names, one.Handle+string(one.About))
+		for _, stored := range list {
+			names = append(names, stored.Handle+string(stored.About))
 		}
 		return strings.Join(names, " ")
 	}

@@ -179,13 +179,13 @@ func TestUpdate(t *testing.T) {
 func TestStatus(t *testing.T) {
 	k := apps.Deployment()
 	old := made(t, k, object(`replicas: 2`)).(*appsv1.Deployment)
-	two, one := int32(2), int32(1)
+	two, single := int32(2), int32(1)
 	old.Status.CollisionCount = &two
 	obj := old.DeepCopy()
 	*obj.Spec.Replicas = 9
 	obj.Labels = map[string]string{"a": "b"}
 	obj.Status = appsv1.DeploymentStatus{Replicas: 1, UpdatedReplicas: 2, ReadyReplicas: 3, AvailableReplicas: 4, UnavailableReplicas: -1,
-		CollisionCount: &one}
+		CollisionCount: &single}
 	k.OnStatus(obj, old)
 	if *obj.Spec.Replicas != 2 || len(obj.Labels) > 0 {
 		t.Error("a write of the status changed more")

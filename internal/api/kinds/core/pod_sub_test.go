@@ -138,22 +138,22 @@ func TestClaimUpdate(t *testing.T) {
 	claim := func(spec string) string {
 		return `{metadata: {name: c}, spec: {accessModes: [ReadWriteOnce], ` + spec + `}}`
 	}
-	const one, two = `resources: {requests: {storage: 1Gi}}`, `resources: {requests: {storage: 2Gi}}`
+	const oneGi, twoGi = `resources: {requests: {storage: 1Gi}}`, `resources: {requests: {storage: 2Gi}}`
 	const fixed = "spec: Forbidden: spec is immutable after creation except resources.requests and volumeAttributesClassName for " +
 		"bound claims"
 	updates{
-		{"same", claim(one), claim(one), nil},
-		{"bind", claim(one), claim(one + `, volumeName: v`), nil},
-		{"class given later", claim(one), claim(one + `, storageClassName: s`), nil},
-		{"class changed", claim(one + `, storageClassName: s`), claim(one + `, storageClassName: r`), []string{fixed}},
-		{"grow before it is bound", claim(one), claim(two), []string{fixed}},
-		{"attributes taken away", claim(one + `, volumeAttributesClassName: s`), claim(one),
+		{"same", claim(oneGi), claim(oneGi), nil},
+		{"bind", claim(oneGi), claim(oneGi + `, volumeName: v`), nil},
+		{"class given later", claim(oneGi), claim(oneGi + `, storageClassName: s`), nil},
+		{"class changed", claim(oneGi + `, storageClassName: s`), claim(oneGi + `, storageClassName: r`), []string{fixed}},
+		{"grow before it is bound", claim(oneGi), claim(twoGi), []string{fixed}},
+		{"attributes taken away", claim(oneGi + `, volumeAttributesClassName: s`), claim(oneGi),
 			[]string{fixed}},
 	}.run(t, core.PersistentVolumeClaim())
 	k := core.PersistentVolumeClaim()
-	old := made(t, k, claim(one+`, volumeName: v`)).(*corev1.PersistentVolumeClaim)
+	old := made(t, k, claim(oneGi+`, volumeName: v`)).(*corev1.PersistentVolumeClaim)
 	old.Status.Phase = corev1.ClaimBound
-	obj := made(t, k, claim(two+`, volumeName: v`)).(*corev1.PersistentVolumeClaim)
+	obj := made(t, k, claim(twoGi+`, volumeName: v`)).(*corev1.PersistentVolumeClaim)
 	match(t, k.ValidateUpdate(obj, old))
 	match(t, k.ValidateUpdate(old, obj), fixed)
 }
