@@ -54,7 +54,7 @@ func TestHelm(t *testing.T) {
 				killLeaderDuring(t, member, delay, run)
 			}
 			if err != nil || !strings.Contains(out, s.prints) {
-				t.Fatalf("%s: %v\n%s", s.args[0], err, out)
+				t.Fatalf("%q: %v, want %q in\n%s", s.args, err, s.prints, out)
 			}
 			var history []struct{ Status string }
 			if out, err = helm(member, "history", "r", "--output=json"); err == nil {

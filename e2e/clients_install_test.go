@@ -206,7 +206,7 @@ func TestNodeCleaned(t *testing.T) {
 		}
 		_, err := bed.ReadFile("n1", "/var/lib/wherry/noded/cluster.json")
 		if tt.keepsData && err != nil || !tt.keepsData && !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("%v: the node's identity: %v", tt.args, err)
+			t.Errorf("%v: the node's identity: %v, want it kept: %v", tt.args, err, tt.keepsData)
 		}
 		if tt.keepsData {
 			d.start("n1")

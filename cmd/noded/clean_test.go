@@ -93,7 +93,8 @@ func TestCleanKeepsClaims(t *testing.T) {
 			}
 		}
 		if err != nil || strings.Join(left, " ") != tt.left || !strings.Contains(out.String(), tt.says) {
-			t.Errorf("%+v left %q, and said %q, %v", tt.also, left, &out, err)
+			t.Errorf("%+v left %q and said %q, %v; want %q and %q",
+				tt.also, left, &out, err, tt.left, tt.says)
 		}
 	}
 }

@@ -126,7 +126,7 @@ func TestJoinAddresses(t *testing.T) {
 	c := config{DataDir: t.TempDir()}
 	for _, list := range []string{"c1", "c1:7443,c2", ""} {
 		if err := joinCluster(t.Context(), c, list, "no such file"); err == nil || !strings.Contains(err.Error(), "must be HOST:PORT") {
-			t.Errorf("%q: %v", list, err)
+			t.Errorf("join %q: %v, want an error that asks for HOST:PORT", list, err)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestLostIdentityNamesFileAndCommand(t *testing.T) {
 		_, _, err := loadIdentity(c)
 		if err == nil || !strings.Contains(err.Error(), filepath.Join(c.DataDir, tt.file)) ||
 			!strings.Contains(err.Error(), "--replace n1") {
-			t.Errorf("%+v: %v", tt, err)
+			t.Errorf("%+v: %v, want an error that names the file and --replace", tt, err)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestRegistryOfTheNode(t *testing.T) {
 		"set both": {Username: "ann"}, "password-file: open": {Username: "ann", PasswordFile: file + "x"},
 	} {
 		if err := r.addTo(&cfg, "a.test"); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("got %v, want %s", err, want)
+			t.Errorf("%+v: got %v, want %q", r, err, want)
 		}
 	}
 }

@@ -80,7 +80,7 @@ func TestCodecShares(t *testing.T) {
 			t.Fatal(err)
 		}
 		if (a == b) != tt.want {
-			t.Errorf("%s: shared is %v", tt.name, a == b)
+			t.Errorf("%s: shared is %v, want %v", tt.name, a == b, tt.want)
 		}
 	}
 	if _, err := api.NewCodec(api.NewKinds(), 1<<20).Decode(podRec); err == nil {

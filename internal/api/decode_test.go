@@ -35,7 +35,8 @@ func TestDecodeGivesBackWhatWasEncoded(t *testing.T) {
 		warnings, err := api.Decode(media, b, podKind(), &got, api.ValidateStrict)
 		if err != nil || len(warnings) > 0 || got.Name != "p" || got.Labels["a"] != "<b>" || got.Spec.Containers[0].Image != "i" ||
 			got.Kind != "Pod" {
-			t.Errorf("%s: %+v, %q, %v", media, got, warnings, err)
+			t.Errorf("%s: decoded %+v, warnings %q, %v; want the original pod and no warning",
+				media, got, warnings, err)
 		}
 	}
 }
@@ -85,10 +86,10 @@ func TestDecodeWarns(t *testing.T) {
 	for media, want := range map[string]string{api.MediaJSON: `unknown field "spec.foo"`, api.MediaYAML: `unknown field "spec.foo"`} {
 		w, err := api.Decode(media, []byte(`{"spec":{"foo":1}}`), podKind(), &corev1.Pod{}, api.ValidateWarn)
 		if err != nil || !slices.Equal(w, []string{want}) {
-			t.Errorf("%s: %q, %v", media, w, err)
+			t.Errorf("%s: warnings %q, %v; want %q", media, w, err, want)
 		}
 		if w, err := api.Decode(media, []byte(`{"spec":{"foo":1}}`), podKind(), &corev1.Pod{}, api.ValidateIgnore); err != nil || w != nil {
-			t.Errorf("%s: %q, %v", media, w, err)
+			t.Errorf("%s, without validation: warnings %q, %v; want none", media, w, err)
 		}
 	}
 }

@@ -42,11 +42,11 @@ func TestNestedTooDeep(t *testing.T) {
 		msg := nested(depth)
 		err := crd.CheckDepth(api.MediaProtobuf, api.WrapProtobuf(crd.GVK(), msg))
 		if bad != errors.Is(err, apierr.ErrBadRequest) {
-			t.Errorf("%d deep (%d bytes): %v", depth, len(msg), err)
+			t.Errorf("%d deep (%d bytes): %v, want a refusal: %v", depth, len(msg), err, bad)
 		}
 		obj, err := kinds.ObjectOf(&anypb.Any{TypeUrl: "type.googleapis.com/" + api.MessageName(crd.New()), Value: msg})
 		if bad != errors.Is(err, apierr.ErrBadRequest) || bad == (obj != nil) {
-			t.Errorf("%d deep in an Any: %v", depth, err)
+			t.Errorf("%d deep in an Any: %v, want a refusal: %v", depth, err, bad)
 		}
 	}
 	if err := pod.CheckDepth(api.MediaProtobuf, api.WrapProtobuf(pod.GVK(), nested(2000))); err != nil {

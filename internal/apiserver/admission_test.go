@@ -98,13 +98,13 @@ func TestOtherServersAreAskedOnce(t *testing.T) {
 		calls, s.before = 0, step.before
 		v, err := step.do()
 		if calls != step.calls || !errors.Is(err, step.refused) || s.before != nil {
-			t.Errorf("%s: %d calls, want %d; %v", step.name, calls, step.calls, err)
+			t.Errorf("%s: %d calls, %v; want %d, %v", step.name, calls, err, step.calls, step.refused)
 		}
 		if v.Record == nil {
 			continue
 		}
 		if got := c.object(v).GetAnnotations()["call"]; got != fmt.Sprint(step.calls) {
-			t.Errorf("%s: the object has the result of call %q", step.name, got)
+			t.Errorf("%s: the object has the result of call %q, want %d", step.name, got, step.calls)
 		}
 	}
 }

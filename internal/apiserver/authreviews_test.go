@@ -269,7 +269,7 @@ func TestBadTokenReviews(t *testing.T) {
 			fmt.Sprintf(`{spec: {token: %q}, status: {authenticated: true, user: {username: x}}}`, token))
 		if err != nil || r.Status.Authenticated || r.Status.User.Username != "" ||
 			!strings.HasPrefix(r.Status.Error, "[invalid bearer token, ") {
-			t.Errorf("%.40s: %+v %v", token, r.Status, err)
+			t.Errorf("token %.40s: status %+v, %v; want it rejected as invalid", token, r.Status, err)
 		}
 		if _, err := tokens.User(t.Context(), token); err == nil {
 			t.Errorf("the API accepted the token %.40s", token)
@@ -292,7 +292,7 @@ func TestAccessReviews(t *testing.T) {
 		`{metadata: {name: b}, roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: r}, subjects: [{kind: `+
 			`Group, apiGroup: rbac.authorization.k8s.io, name: g}]}`))
 	u := api.User{Name: "ugo", Groups: []string{"g", "system:authenticated"}}
-	for i, q := range []struct {
+	for _, q := range []struct {
 		resource, namespace, text string
 		allowed                   bool
 	}{
@@ -329,7 +329,7 @@ func TestAccessReviews(t *testing.T) {
 		}
 		if err != nil || status.Allowed != q.allowed ||
 			status.Allowed != strings.HasPrefix(status.Reason, "RBAC: allowed by ClusterRoleBinding") {
-			t.Errorf("%d: %+v %v", i, status, err)
+			t.Errorf("%s %s: status %+v, %v; want allowed: %v", q.resource, q.text, status, err, q.allowed)
 		}
 	}
 	r, err := ask(c, u, review("selfsubjectrulesreviews", ""), &authorizationv1.SelfSubjectRulesReview{}, `spec: {namespace: demo}`)
@@ -447,7 +447,7 @@ func TestEscalation(t *testing.T) {
 	for _, dry := range []bool{true, false} {
 		if _, err := c.api.Patch(t.Context(), jane, at, "application/merge-patch+json", []byte(patch),
 			api.WriteOptions{DryRun: dry}); !errors.Is(err, apierr.ErrForbidden) {
-			t.Error(err)
+			t.Errorf("patch with dry run %v: %v, want Forbidden", dry, err)
 		}
 	}
 	if _, err := c.api.Patch(t.Context(), jane, at, "application/merge-patch+json", []byte(`{"metadata":{"labels":{"a":"b"}}}`),
@@ -469,11 +469,11 @@ func TestListOfOneName(t *testing.T) {
 	for text, ok := range map[string]bool{"metadata.name=m": true, "metadata.name=n": false, "metadata.name!=m": false, "": false} {
 		sel := api.Selection{Fields: fields.ParseSelectorOrDie(text)}
 		if _, err := c.api.List(t.Context(), jane, at, api.ListOptions{Selection: sel}); (err == nil) != ok {
-			t.Errorf("list %q: %v", text, err)
+			t.Errorf("list %q: %v, want allowed: %v", text, err, ok)
 		}
 		w, err := c.api.Watch(t.Context(), jane, at, api.WatchOptions{Selection: sel})
 		if (err == nil) != ok {
-			t.Errorf("watch %q: %v", text, err)
+			t.Errorf("watch %q: %v, want allowed: %v", text, err, ok)
 		}
 		if err == nil {
 			w.Stop()

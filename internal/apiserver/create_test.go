@@ -122,7 +122,7 @@ func TestCreate(t *testing.T) {
 					t.Errorf("revision %d, want %d", v.Record.Revision, before+1)
 				}
 				if tt.generated != "" && (!strings.HasPrefix(obj.GetName(), tt.generated) || len(obj.GetName()) != len(tt.generated)+5) {
-					t.Errorf("name %q", obj.GetName())
+					t.Errorf("name %q, want %q and five more characters", obj.GetName(), tt.generated)
 				}
 				if stored, err := c.get(tt.target.Resource, tt.target.Namespace, obj.GetName()); err != nil ||
 					stored.GetUID() != obj.GetUID() {

@@ -34,7 +34,7 @@ func TestJobDeletedWithoutPolicy(t *testing.T) {
 		}
 		if obj, err := c.get("jobs.batch", "demo", name); err != nil ||
 			!slices.Contains(obj.GetFinalizers(), metav1.FinalizerOrphanDependents) {
-			t.Errorf("%s: %+v, %v", name, obj, err)
+			t.Errorf("%s: %+v, %v; want the orphan finalizer", name, obj, err)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func TestSuspendedJobsChange(t *testing.T) {
 		j = c.must(c.update("jobs.batch", j, "status")).(*batchv1.Job).DeepCopy()
 		j.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{"cpu": resource.MustParse("1")}
 		if _, err := c.update("jobs.batch", j, ""); (err == nil) != tt.may {
-			t.Errorf("%+v: %v", tt, err)
+			t.Errorf("%+v: update: %v, want allowed: %v", tt, err, tt.may)
 		}
 	}
 }

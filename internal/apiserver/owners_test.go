@@ -129,7 +129,7 @@ func TestScaleOwners(t *testing.T) {
 			`{apiVersion: autoscaling/v1, kind: Scale, metadata: {managedFields: [{}]}}`} {
 			if _, err := c.api.Patch(t.Context(), admin, at, types.ApplyPatchType, []byte(bad),
 				api.WriteOptions{FieldManager: "x"}); apierr.KindOf(err) != apierr.ErrBadRequest {
-				t.Errorf("%s: %v", bad, err)
+				t.Errorf("apply %s: %v, want BadRequest", bad, err)
 			}
 		}
 	})

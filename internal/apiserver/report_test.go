@@ -237,7 +237,7 @@ func TestReportNode(t *testing.T) {
 			"example.com/removed": resource.MustParse("3"),
 		}
 		c.must(c.update("nodes", others, "status"))
-		for i, s := range []struct {
+		for _, s := range []struct {
 			report            corev1.NodeCondition
 			writes            bool
 			setHeartbeatTimes int64
@@ -258,7 +258,7 @@ func TestReportNode(t *testing.T) {
 				t.Fatal(err)
 			}
 			if wrote := c.snapshot().Revision() != before; wrote != s.writes {
-				t.Errorf("step %d: wrote %v", i, wrote)
+				t.Errorf("report %+v: wrote %v, want %v", s.report, wrote, s.writes)
 			}
 			obj, err := c.get("nodes", "", "n1")
 			if err != nil {
@@ -266,15 +266,17 @@ func TestReportNode(t *testing.T) {
 			}
 			if got := obj.(*corev1.Node).Status.Capacity; len(got) != 2 || got.Name("example.com/dongle", "").Value() != 2 ||
 				!got.Name("example.com/removed", "").IsZero() {
-				t.Errorf("capacity %v", got)
+				t.Errorf("report %+v: capacity %v, want 2 dongles and 0 of the removed resource",
+					s.report, got)
 			}
 			if got := obj.(*corev1.Node).Status.Allocatable; got.Name("example.com/dongle", "").Value() != 2 {
-				t.Errorf("allocatable %v", got)
+				t.Errorf("report %+v: allocatable %v, want 2 dongles", s.report, got)
 			}
 			got := obj.(*corev1.Node).Status.Conditions
 			if len(got) != 2 || got[0].Reason != "Others" || got[1].LastHeartbeatTime.Unix() != s.setHeartbeatTimes ||
 				got[1].LastTransitionTime.Unix() != s.change {
-				t.Errorf("step %d: %+v", i, got)
+				t.Errorf("report %+v: conditions %+v, want the heartbeat at %d and the transition at %d",
+					s.report, got, s.setHeartbeatTimes, s.change)
 			}
 		}
 		for _, s := range []struct{ value, want string }{{"1", "map[user:kept wherry.dev/ports-in-use:1]"}, {"", "map[user:kept]"}} {

@@ -262,7 +262,8 @@ func TestPatch(t *testing.T) {
 				}
 				if got := c.object(v).(*corev1.ConfigMap).Data["k"]; got != tt.data || v.Created != tt.created ||
 					len(v.Warnings) != tt.warnings {
-					t.Errorf("k is %q, created %v, warnings %q", got, v.Created, v.Warnings)
+					t.Errorf("k is %q, created %v, warnings %q; want %q, %v, %d warnings",
+						got, v.Created, v.Warnings, tt.data, tt.created, tt.warnings)
 				}
 			})
 		}
@@ -312,7 +313,7 @@ func TestScale(t *testing.T) {
 			v, err = c.api.Update(ctx, admin, at, s, api.WriteOptions{})
 			wants(t, err, tt.kind, tt.text)
 			if err == nil && v.Object.(*autoscalingv1.Scale).Spec.Replicas != want {
-				t.Errorf("%s: %+v", tt.name, v.Object)
+				t.Errorf("%s: scale %+v, want %d replicas", tt.name, v.Object, want)
 			}
 		}
 		v, err = c.api.Patch(ctx, admin, at, types.MergePatchType, []byte(`{"spec":{"replicas":7}}`), api.WriteOptions{})

@@ -56,11 +56,12 @@ func TestDefaultPodSecurityLevel(t *testing.T) {
 	const spec = `spec: {hostPID: true, containers: [{name: c, image: i}]}`
 	for namespace, allowed := range map[string]bool{"demo": false, "open": true, "kube-system": true} {
 		if _, err := c.create("pods", namespace, `{metadata: {name: a}, `+spec+`}`); (err == nil) != allowed {
-			t.Errorf("a pod in %s: %v", namespace, err)
+			t.Errorf("a pod in %s: %v, want allowed: %v", namespace, err, allowed)
 		}
 		if v, err := c.create("podtemplates", namespace, `{metadata: {name: a}, template: {`+spec+`}}`); err != nil ||
 			(len(v.Warnings) == 0) != allowed {
-			t.Errorf("a template in %s: %q, %v", namespace, v.Warnings, err)
+			t.Errorf("a template in %s: warnings %q, %v; want a warning: %v",
+				namespace, v.Warnings, err, !allowed)
 		}
 	}
 	pod := c.must(c.create("pods", "demo", `{metadata: {name: b}, spec: {hostUsers: false, `+

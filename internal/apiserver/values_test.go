@@ -49,22 +49,28 @@ func TestValuesWithoutJSONAreRefused(t *testing.T) {
 	}
 	const port = "spec.template.spec.containers[0].readinessProbe.tcpSocket.port: Invalid value: type must be 0"
 	for _, tt := range []struct {
+		name string
 		obj  api.Object
 		want string
 	}{
-		{deployment(probe), port},
-		{deployment(func(d *appsv1.Deployment) { probe(d); d.ManagedFields = []metav1.ManagedFieldsEntry{{}} }), port},
-		{deployment(func(d *appsv1.Deployment) {
+		{"port of a probe", deployment(probe), port},
+		{"port of a probe, with managed fields",
+			deployment(func(d *appsv1.Deployment) { probe(d); d.ManagedFields = []metav1.ManagedFieldsEntry{{}} }), port},
+		{"managed fields that are not JSON", deployment(func(d *appsv1.Deployment) {
 			d.Spec.Template.ManagedFields = []metav1.ManagedFieldsEntry{{FieldsV1: &metav1.FieldsV1{Raw: []byte("{")}}}
 		}), "spec.template.metadata.managedFields[0].fieldsV1: Invalid value: must be valid JSON"},
-		{deployment(func(d *appsv1.Deployment) { d.ManagedFields = []metav1.ManagedFieldsEntry{{Time: &far}} }),
+		{"time of managed fields",
+			deployment(func(d *appsv1.Deployment) { d.ManagedFields = []metav1.ManagedFieldsEntry{{Time: &far}} }),
 			"metadata.managedFields[0].time: Invalid value: must be in the years"},
-		{revision(`{} x`), "data: Invalid value: must be valid JSON,"},
-		{revision(` {}`), "data: Invalid value: must be valid JSON,"},
-		{revision(`{"a":1e999}`), "data: Invalid value: must be valid JSON,"},
-		{&corev1.Event{EventTime: metav1.MicroTime(far)}, "eventTime: Invalid value: must be in the years"},
-		{definition(apiextensionsv1.JSONSchemaProps{Maximum: new(math.NaN())}), "properties[n].maximum: Invalid value: must be a finite"},
-		{definition(apiextensionsv1.JSONSchemaProps{Default: &apiextensionsv1.JSON{Raw: []byte("{")}}), "properties[n].default: Invalid"},
+		{"JSON with trailing text", revision(`{} x`), "data: Invalid value: must be valid JSON,"},
+		{"JSON with a leading blank", revision(` {}`), "data: Invalid value: must be valid JSON,"},
+		{"JSON with a huge number", revision(`{"a":1e999}`), "data: Invalid value: must be valid JSON,"},
+		{"time of an event",
+			&corev1.Event{EventTime: metav1.MicroTime(far)}, "eventTime: Invalid value: must be in the years"},
+		{"maximum that is not a number",
+			definition(apiextensionsv1.JSONSchemaProps{Maximum: new(math.NaN())}), "properties[n].maximum: Invalid value: must be a finite"},
+		{"default that is not JSON",
+			definition(apiextensionsv1.JSONSchemaProps{Default: &apiextensionsv1.JSON{Raw: []byte("{")}}), "properties[n].default: Invalid"},
 	} {
 		tt.obj.SetName("a")
 		if k, _ := c.codec.Kinds().Of(tt.obj); k.Namespaced {
@@ -72,7 +78,7 @@ func TestValuesWithoutJSONAreRefused(t *testing.T) {
 		}
 		_, err := c.api.As(admin).Create(t.Context(), tt.obj)
 		if apierr.KindOf(err) != apierr.ErrInvalid || !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("got %v, want %s", err, tt.want)
+			t.Errorf("%s: got %v, want %s", tt.name, err, tt.want)
 		}
 	}
 

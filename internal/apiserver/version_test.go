@@ -72,7 +72,8 @@ func TestEventsInTwoGroups(t *testing.T) {
 				api.ListOptions{Selection: api.Selection{Fields: sel}})
 			wants(t, err, nil, "")
 			if len(p.Records) != want || p.Kind.Group != "events.k8s.io" {
-				t.Errorf("%s finds %d of %s", field, len(p.Records), p.Kind.GVK())
+				t.Errorf("%s finds %d of %s, want %d of events.k8s.io",
+					field, len(p.Records), p.Kind.GVK(), want)
 			}
 		}
 		_, err = c.api.List(t.Context(), admin, c.at(newEvents, "demo", "", ""),

@@ -197,7 +197,7 @@ func TestWebhookRefuses(t *testing.T) {
 			t.Errorf("status %d %q, want %d %q", st.Code, st.Message, tt.code, tt.want)
 		}
 		if got := h.calls(); len(got) != 1 {
-			t.Errorf("%d calls for one request", len(got))
+			t.Errorf("the request that ends with %q made %d calls, want 1", tt.want, len(got))
 		}
 	}
 }

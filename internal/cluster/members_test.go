@@ -281,7 +281,7 @@ func TestPins(t *testing.T) {
 		"member with another key": {wrong, false}} {
 		err := b.pins.Check(tt.peer)
 		if (err == nil) != tt.ok || err != nil && !errors.Is(err, pki.ErrPinned) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want success: %v (or else ErrPinned)", name, err, tt.ok)
 		}
 	}
 	if err := b.pins.CheckRaft(behind); err != nil {

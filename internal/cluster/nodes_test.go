@@ -184,7 +184,7 @@ func TestRemovedMemberJoinsAsNode(t *testing.T) {
 			t.Errorf("a removed key joins as %v %s: %v", c.role, c.name, err)
 		}
 		if err := renew(); !errors.Is(err, apierr.ErrUnauthorized) {
-			t.Errorf("the old certificate was accepted after that: %v", err)
+			t.Errorf("renewal after the join as %v %s: %v, want Unauthorized", c.role, c.name, err)
 		}
 	}
 	if _, err := b.join(members, newJoiner(members, asMember, "c2")); err != nil {

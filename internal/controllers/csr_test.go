@@ -185,7 +185,7 @@ func TestReservedSubjects(t *testing.T) {
 		other := r.DeepCopy()
 		other.Name, other.Spec.SignerName = "example-"+name, "example.com/users"
 		if _, err := c.admin.Create(t.Context(), other); err != nil {
-			t.Errorf("of another signer: %v", err)
+			t.Errorf("group %s with another signer: %v, want success", group, err)
 		}
 		r.CreationTimestamp = metav1.Now()
 		r.Status.Conditions = []certificatesv1.CertificateSigningRequestCondition{{Type: certificatesv1.CertificateApproved,

@@ -186,7 +186,7 @@ func TestDefinitionsOfTheClustersRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := c.admin.Create(t.Context(), crd); !errors.Is(err, apierr.ErrInvalid) || !strings.Contains(err.Error(), "spec.group") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want an invalid spec.group", name, err)
 		}
 	}
 }

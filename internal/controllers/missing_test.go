@@ -42,7 +42,7 @@ func TestReplicaSetRetriesAfterMissingObjects(t *testing.T) {
 			continue
 		}
 		if keys := inputs[i].Keys(store.Event{New: r}, snap); !slices.Equal(keys, []reconcile.Key{{Namespace: "default", Name: "web"}}) {
-			t.Errorf("%s concerns %v", r.Key, keys)
+			t.Errorf("%s concerns %v, want default/web", r.Key, keys)
 		}
 	}
 	testkit.Eventually(t, patience, func() error {

@@ -86,7 +86,7 @@ func TestRefusedPods(t *testing.T) {
 			pass(2 * time.Minute)
 			c.wantPods("", 4)
 			if got := c.condition("web", appsv1.DeploymentReplicaFailure); got.Reason != "" {
-				t.Errorf("the condition stays: %+v", got)
+				t.Errorf("the condition stays after %q has ended: %+v", tt.text, got)
 			}
 		})
 	}

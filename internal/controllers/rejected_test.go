@@ -41,7 +41,8 @@ func TestRejectedPodsBackOff(t *testing.T) {
 				made := c.rejected
 				c.mu.Unlock()
 				if failed := len(list[*corev1.Pod](c, "pods", "default")); made < 5 || made > 15 || failed > tt.failed {
-					t.Errorf("%d pods were created, and %d are left", made, failed)
+					t.Errorf("%d pods were created, and %d are left; want 5 to 15, and at most %d",
+						made, failed, tt.failed)
 				}
 				pass(6 * time.Minute)
 				running := 0

@@ -73,7 +73,8 @@ func TestProgressDeadline(t *testing.T) {
 			change(c, "deployments.apps", "default", "web", func(d *appsv1.Deployment) { d.Spec.Paused = step.paused })
 			pass(step.seconds * time.Second)
 			if got := c.condition("web", appsv1.DeploymentProgressing).Reason; got != step.want {
-				t.Errorf("reason %s, want %s", got, step.want)
+				t.Errorf("after %d s with paused %v: reason %s, want %s",
+					step.seconds, step.paused, got, step.want)
 			}
 		}
 		c.wantPods("web", 3)

@@ -277,7 +277,7 @@ func TestBeforeTheFirstRecords(t *testing.T) {
 	s := serve(t, Config{}, nil)
 	for _, n := range []string{"web.default.svc.cluster.local.", "1.1.96.10.in-addr.arpa."} {
 		if m := ask(t, s, n, dns.TypePTR); m.Rcode != dns.RcodeServerFailure {
-			t.Errorf("%s: %s", n, words(m))
+			t.Errorf("PTR %s: %s, want SERVFAIL", n, words(m))
 		}
 	}
 	s.SetRecords(nil)
@@ -290,7 +290,7 @@ func TestPodModes(t *testing.T) {
 	for mode, want := range map[PodNames]string{Verified: "NOERROR: 5 IN A 10.244.1.5", Disabled: "NXDOMAIN SOA"} {
 		s := serve(t, Config{Pods: mode}, cluster())
 		if got := words(ask(t, s, "10-244-1-5.default.pod.cluster.local.", dns.TypeA)); got != want {
-			t.Errorf("mode %d: %s", mode, got)
+			t.Errorf("mode %d: %s, want %s", mode, got, want)
 		}
 		if got := words(ask(t, s, "10-244-1-9.default.pod.cluster.local.", dns.TypeA)); got != "NXDOMAIN SOA" {
 			t.Errorf("mode %d, no such pod: %s", mode, got)
@@ -326,7 +326,8 @@ func TestSizes(t *testing.T) {
 		}
 		got := exchange(t, s, c.network, m)
 		if got.Truncated != c.truncated || (c.answers >= 0 && len(got.Answer) != c.answers) {
-			t.Errorf("%s %d: truncated %v, %d answers", c.network, c.edns, got.Truncated, len(got.Answer))
+			t.Errorf("%s %d: truncated %v, %d answers; want %v, %d",
+				c.network, c.edns, got.Truncated, len(got.Answer), c.truncated, c.answers)
 		}
 		got.Compress = true
 		if limit := max(512, int(c.edns)); c.network == "udp" && got.Len() > limit {
@@ -461,7 +462,7 @@ func FuzzRespond(f *testing.F) {
 				t.Errorf("%v: the answer cannot be sent: %v", req.Question, err)
 			}
 			if !tcp && len(out) > maxUDP {
-				t.Errorf("%d bytes", len(out))
+				t.Errorf("%v: %d bytes over UDP, want at most %d", req.Question, len(out), maxUDP)
 			}
 		}
 	})

@@ -131,10 +131,10 @@ func TestDashedNames(t *testing.T) {
 		"::ffff:10.1.2.3": "10-1-2-3"} {
 		a := netip.MustParseAddr(addr).Unmap()
 		if got := dashed(a); got != want {
-			t.Errorf("dashed(%s) = %s", addr, got)
+			t.Errorf("dashed(%s) = %s, want %s", addr, got, want)
 		}
 		if back, ok := undashed(want); !ok || back != a {
-			t.Errorf("undashed(%s) = %v", want, back)
+			t.Errorf("undashed(%s) = %v, %v; want %v", want, back, ok, a)
 		}
 	}
 	for _, s := range []string{"", "a", "1-2-3", "1-2-3-4-5", "256-1-1-1", "web-0", "1--2-3"} {

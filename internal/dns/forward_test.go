@@ -244,7 +244,7 @@ func TestCache(t *testing.T) {
 			t.Errorf("%s: first %s, then %s", name, first, second)
 		}
 		if cached := up.asked.Load() == before; cached != c.cached {
-			t.Errorf("%s: cached %v", name, cached)
+			t.Errorf("%s: cached is %v, want %v", name, cached, c.cached)
 		}
 	}
 }

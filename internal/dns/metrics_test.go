@@ -22,7 +22,7 @@ func TestMetrics(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := testing.AllocsPerRun(99, func() { m.observe(fastAnswered(time.Now(), from, msg, reply)) }); n > 0 {
-			t.Errorf("counting a query allocates %v times", n)
+			t.Errorf("counting the query %v allocates %v times, want 0", q, n)
 		}
 	}
 	m.observe(answered{from: netip.IPv6Loopback(), tcp: true, qtype: 4711, rcode: dns.RcodeBadVers})

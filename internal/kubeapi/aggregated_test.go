@@ -97,7 +97,7 @@ func TestAggregatedAPIs(t *testing.T) {
 			"groupPriorityMinimum": 2000, "versionPriority": 200, "caBundle": %[2]s, "service": {"namespace": "demo", "name": "%[1]s"}}}`
 		got := c.do(t, "POST", "/apis/apiregistration.k8s.io/v1/apiservices", fmt.Sprintf(group, name, quoted(t, ca)))
 		if got.StatusCode != http.StatusCreated {
-			t.Fatal(got.text)
+			t.Fatalf("create %s: %d %s, want 201", name, got.StatusCode, got.text)
 		}
 	}
 	const flunder = "/apis/wardle.example.com/v1/namespaces/demo/flunders/a"

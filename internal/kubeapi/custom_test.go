@@ -165,7 +165,7 @@ func TestKindComesAndGoes(t *testing.T) {
 		{"PATCH", definitions + "/widgets.example.com", `{"metadata":{"finalizers":null}}`},
 	} {
 		if a := c.do(t, step.method, step.path, step.body, merge); a.StatusCode != http.StatusOK {
-			t.Fatal(a.text)
+			t.Fatalf("%s %s: %d %s, want 200", step.method, step.path, a.StatusCode, a.text)
 		}
 		if a := c.do(t, "POST", path, `{"metadata":{"name":"late"},"spec":{}}`); a.StatusCode < 400 {
 			t.Errorf("created after %s: %s", step.method, a.text)

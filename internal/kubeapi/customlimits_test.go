@@ -33,7 +33,7 @@ func TestCostlyCustomResources(t *testing.T) {
 			a := c.do(t, "PATCH", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/widgets.example.com", patch,
 				"Content-Type: application/json-patch+json")
 			if err := c.kinds.Sync(t.Context()); err != nil || a.StatusCode != http.StatusOK {
-				t.Fatalf("%v %d %.500s", err, a.StatusCode, a.text)
+				t.Fatalf("add the schema: %d %.500s, sync: %v", a.StatusCode, a.text, err)
 			}
 			a = c.do(t, "POST", "/apis/example.com/v1/namespaces/demo/widgets", `{"metadata": {"name": "a"}, "costly": `+tt.value+"}")
 			if a.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(a.text, tt.want) {

@@ -58,7 +58,7 @@ func TestAgentName(t *testing.T) {
 		"ääääääääääääääääääääääääääääääääääääääääääääääääääääääääääääääääx": "ääääääääääääääääääääääääääääääääääääääääääääääääääääääääääääääää",
 	} {
 		if got := agentName(agent); got != want {
-			t.Errorf("%q is %q", agent, got)
+			t.Errorf("agentName(%q) = %q, want %q", agent, got, want)
 		}
 	}
 }

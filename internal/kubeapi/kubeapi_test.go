@@ -272,7 +272,7 @@ func TestHealth(t *testing.T) {
 	}
 	for _, tt := range tests {
 		if a := c.do(t, "GET", tt.path, ""); a.StatusCode != tt.code || a.text != tt.text {
-			t.Errorf("%s: %d %q", tt.path, a.StatusCode, a.text)
+			t.Errorf("%s: %d %q, want %d %q", tt.path, a.StatusCode, a.text, tt.code, tt.text)
 		}
 	}
 }
@@ -368,7 +368,7 @@ func TestDiscovery(t *testing.T) {
 		a := c.do(t, "GET", path, "")
 		var got metav1.TypeMeta
 		if err := json.Unmarshal([]byte(a.text), &got); err != nil || got.Kind != kind {
-			t.Errorf("%s is %s", path, a.text)
+			t.Errorf("%s is %s, want a %s", path, a.text, kind)
 		}
 	}
 	if a := c.do(t, "GET", "/apis/nothing.example/v1", ""); a.StatusCode != 404 {
@@ -411,7 +411,8 @@ func TestOpenAPI(t *testing.T) {
 		a := c.do(t, "GET", tt.path, "", "Accept: "+tt.accept)
 		name, value, _ := strings.Cut(tt.header, ": ")
 		if a.StatusCode != tt.code || !strings.Contains(a.text, tt.text) || a.Header.Get(name) != value {
-			t.Errorf("%s %s: %d %s %v", tt.path, tt.accept, a.StatusCode, a.text, a.Header)
+			t.Errorf("%s %s: %d %s %v; want %d %q, and %s: %s",
+				tt.path, tt.accept, a.StatusCode, a.text, a.Header, tt.code, tt.text, name, value)
 		}
 	}
 }

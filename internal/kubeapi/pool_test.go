@@ -39,7 +39,7 @@ func (c *cluster) editors(t *testing.T, users ...string) {
 		"clusterrolebindings": `{"metadata":{"name":"editors"},"roleRef":{"apiGroup":"rbac.authorization.k8s.io","kind":"ClusterRole","name":"editor"},"subjects":[` + strings.Join(subjects, ",") + `]}`,
 	} {
 		if a := c.do(t, "POST", "/apis/rbac.authorization.k8s.io/v1/"+resource, body); a.StatusCode != 201 {
-			t.Fatal(a.text)
+			t.Fatalf("create %s: %d %s, want 201", resource, a.StatusCode, a.text)
 		}
 	}
 }

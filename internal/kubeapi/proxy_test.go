@@ -115,7 +115,7 @@ func TestProxy(t *testing.T) {
 			t.Errorf("%s: %d %q, want %q", method, resp.StatusCode, text, want)
 		}
 		if got := <-b.asked; got != "services demo web 80" {
-			t.Errorf("asked for %q", got)
+			t.Errorf("%s: asked for %q, want port 80 of the Service demo/web", method, got)
 		}
 	}
 	if resp, _ := ask("HEAD", svc+"/x", ""); resp.StatusCode != 200 {
@@ -132,7 +132,7 @@ func TestProxy(t *testing.T) {
 		}
 		resp, text := ask("GET", path, "")
 		if resp.StatusCode != 200 || !strings.HasPrefix(text, "GET "+path[strings.Index(path, "/proxy")+6:]) {
-			t.Errorf("%s: %d %q", path, resp.StatusCode, text)
+			t.Errorf("%s: %d %q, want 200 and the path after /proxy", path, resp.StatusCode, text)
 		}
 		if got := <-b.asked; got != want {
 			t.Errorf("%s asked for %q, want %q", path, got, want)
@@ -173,7 +173,7 @@ func TestProxy(t *testing.T) {
 		"/api/v1/namespaces/demo/nodes/a/proxy/": 404, "/api/v1/pods/a/proxy/": 404,
 	} {
 		if resp, text := ask("GET", path, ""); resp.StatusCode != want {
-			t.Errorf("%s: %d %s", path, resp.StatusCode, text)
+			t.Errorf("%s: %d %s, want %d", path, resp.StatusCode, text, want)
 		}
 	}
 	b.fail = apierr.Unavailable("no endpoints available for service %q", "web")
@@ -262,7 +262,8 @@ func TestProxyRedirects(t *testing.T) {
 	} {
 		got := c.do(t, "DELETE", tt.path+"?to="+url.QueryEscape(tt.to), "")
 		if passes := got.StatusCode == http.StatusTemporaryRedirect; passes != tt.passes || !passes && got.Header.Get("Location") != "" {
-			t.Errorf("%s to %s: %d %v", tt.path, tt.to, got.StatusCode, got.Header)
+			t.Errorf("%s to %s: %d %v; want the redirect to pass: %v",
+				tt.path, tt.to, got.StatusCode, got.Header, tt.passes)
 		}
 	}
 }

@@ -56,12 +56,12 @@ func TestRoutes(t *testing.T) {
 		}
 		body := bufio.NewReader(response.Body)
 		if line, err := body.ReadString('\n'); line != "first\n" {
-			t.Fatalf("%s: %s, %q, %v", tt.name, response.Status, line, err)
+			t.Fatalf("%s: %s, first line %q, %v; want %q", tt.name, response.Status, line, err, "first\n")
 		}
 		tt.ends.Store(true)
 		more <- struct{}{}
 		if rest, err := io.ReadAll(body); err != nil || string(rest) != tt.rest {
-			t.Errorf("%s: the rest is %q, %v", tt.name, rest, err)
+			t.Errorf("%s: the rest is %q, %v; want %q", tt.name, rest, err, tt.rest)
 		}
 		tt.ends.Store(false)
 	}

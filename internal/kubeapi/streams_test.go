@@ -94,7 +94,7 @@ func TestStreams(t *testing.T) {
 	}
 	for query, want := range map[string]int{"tailLines=x": 400, "sinceTime=x": 400, "stream=Stdin": 422} {
 		if a := c.do(t, "GET", "/api/v1/namespaces/demo/pods/p/log?"+query, ""); a.StatusCode != want {
-			t.Errorf("%s: %d %s", query, a.StatusCode, a.text)
+			t.Errorf("%s: %d %s, want %d", query, a.StatusCode, a.text, want)
 		}
 	}
 	if a := c.do(t, "GET", "/api/v1/namespaces/demo/pods/q/exec?command=a&stdout=1", ""); a.StatusCode != 404 {
@@ -129,7 +129,8 @@ func TestStreams(t *testing.T) {
 		err := e.StreamWithContext(t.Context(), remotecommand.StreamOptions{Stdin: strings.NewReader("input"), Stdout: &out})
 		var exit utilexec.CodeExitError
 		if !errors.As(err, &exit) || exit.Code != 7 || out.String() != `c ["cat" "-"] input` {
-			t.Errorf("%s: %q, %v", name, out.String(), err)
+			t.Errorf("%s: output %q, %v; want the command, its input, and exit code 7",
+				name, out.String(), err)
 		}
 	}
 	if a := c.do(t, "POST", "/api/v1/namespaces/demo/pods/p/exec?stdout=true", ""); a.StatusCode != 422 {

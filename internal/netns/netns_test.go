@@ -18,7 +18,7 @@ func TestLife(t *testing.T) {
 	t.Cleanup(func() { Delete(path) })
 	for i, want := range []bool{true, false} {
 		if made, err := Make(path); made != want || err != nil {
-			t.Fatalf("Make %d: %v, %v", i, made, err)
+			t.Fatalf("call %d of Make = %v, %v; want %v", i+1, made, err, want)
 		}
 	}
 	if ok, err := isCurrent(path); ok || err != nil {

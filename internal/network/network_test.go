@@ -433,7 +433,7 @@ func TestValidate(t *testing.T) {
 		cfg := config(1, 2)
 		change(&cfg)
 		if err := cfg.Validate(); !errors.Is(err, apierr.ErrBadRequest) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Validate = %v, want BadRequest", name, err)
 		}
 	}
 	if err := config(1, 2).Validate(); err != nil {

@@ -38,7 +38,7 @@ func TestFrontProxy(t *testing.T) {
 			}
 			v := NewVerifier(ca.Certificate(), func(Peer) error { return nil }, func() time.Time { return now })
 			if p, err := v.Certificate(leaf); err == nil {
-				t.Errorf("the cluster accepts the certificate as %s", p.User)
+				t.Errorf("after %v, the cluster accepts the certificate as %s", after, p.User)
 			}
 		}
 	}

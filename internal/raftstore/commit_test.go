@@ -50,7 +50,7 @@ func TestRepeatable(t *testing.T) {
 		"and a write that cannot but do it": {[]store.Change{putIf("a", at), putIf("b", store.Cond{})}, true},
 	} {
 		if got := repeatable(store.Command{Changes: tt.c}, 7); got != tt.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: repeatable = %v, want %v", name, got, tt.want)
 		}
 	}
 }

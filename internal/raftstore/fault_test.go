@@ -140,13 +140,13 @@ func TestFollowerCutOff(t *testing.T) {
 		snap, err := follower.Snapshot(ctx, store.At{})
 		if err == nil {
 			value, _ := storetest.Value(snap, storetest.Key("a"))
-			t.Errorf("a follower that is cut off reads %q", value)
+			t.Errorf("deadline %v: a follower that is cut off reads %q", deadline, value)
 		} else if !errors.Is(err, apierr.ErrTimeout) && !errors.Is(err, apierr.ErrUnavailable) {
-			t.Errorf("read: %v", err)
+			t.Errorf("deadline %v: read: %v, want Timeout or Unavailable", deadline, err)
 		}
 		_, err = follower.Commit(ctx, storetest.Set(storetest.Key("b"), "x", store.Cond{}))
 		if !errors.Is(err, apierr.ErrTimeout) && !errors.Is(err, apierr.ErrUnavailable) {
-			t.Errorf("write: %v", err)
+			t.Errorf("deadline %v: write: %v, want Timeout or Unavailable", deadline, err)
 		}
 		if took := time.Since(began); took > deadline+patience { // less than the default timeout
 			t.Errorf("the error was returned after %v with a deadline of %v", took, deadline)

@@ -166,7 +166,7 @@ func TestBoltDirectory(t *testing.T) {
 			}
 			_, err := os.Stat(filepath.Join(c.dir, "m1", "log.db"))
 			if there := err == nil; there != (kind == LogBolt) {
-				t.Errorf("a bolt file: %v", there)
+				t.Errorf("log %v: there is a bolt file: %v, want %v", kind, there, kind == LogBolt)
 			}
 			// A segmented log is kept, whatever kind is configured.
 			c.kind = LogBolt

@@ -133,11 +133,12 @@ func TestNotBeforeDurable(t *testing.T) {
 		time.Sleep(600 * time.Millisecond) // a premature answer would come with the next heartbeat
 		for _, m := range c.all() {
 			if got := c.get(m, "a"); got != value {
-				t.Errorf("round %d: %s has %q, which is not stored", i, m.id, got)
+				t.Errorf("%d disks are blocked: %s has %q, which is not durable; want %q",
+					len(held), m.id, got, value)
 			}
 		}
 		if len(done) > 0 {
-			t.Errorf("round %d: acknowledged, and not stored", i)
+			t.Errorf("%d disks are blocked: a write was acknowledged before it was durable", len(held))
 		}
 		for _, m := range held {
 			disks[m.id].SetDelay(0)
@@ -178,7 +179,8 @@ func TestDiskReports(t *testing.T) {
 			t.Errorf("it takes twice as long, %s: %+v, %v", took, report, ok)
 		}
 		if _, ok := step(time.Second, took*3/2, false); ok {
-			t.Error("not twice as long, but reported")
+			t.Errorf("a sync of %v after one of %v was reported, although it is not twice as long",
+				took*3/2, took)
 		}
 	}
 	for _, full := range []bool{true, false} {
@@ -187,7 +189,7 @@ func TestDiskReports(t *testing.T) {
 			t.Errorf("a slow disk that is full, %v: %+v, %v", full, report, ok)
 		}
 		if _, ok := step(time.Second, 5*time.Millisecond, full); ok {
-			t.Error("a fast sync was reported")
+			t.Errorf("full %v: a fast sync was reported", full)
 		}
 	}
 	at = at.Add(-4 * time.Second)

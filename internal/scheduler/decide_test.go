@@ -89,7 +89,7 @@ func TestInfeasibleResize(t *testing.T) {
 	v := viewOf([]*corev1.Node{node(t, "a", "")}, p)
 	for cpu, want := range map[string]string{"3": "a", "4": ""} {
 		if d := Decide(v, pod(t, "new", fmt.Sprintf(asks, cpu, ""))); d.Node != want {
-			t.Errorf("a pod that requests %s: %+v", cpu, d)
+			t.Errorf("a pod that requests %s: %+v, want the node %q", cpu, d, want)
 		}
 	}
 }

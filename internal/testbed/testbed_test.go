@@ -275,7 +275,7 @@ func TestExec(t *testing.T) {
 	for _, name := range []string{"no-such-program", "/no/such/program"} {
 		if _, err := bed.Exec(t.Context(), "n1", name); !errors.As(err, &exit) || exit.Code != 127 ||
 			!strings.Contains(err.Error(), name+": command not found on n1") {
-			t.Errorf("a missing program: %v", err)
+			t.Errorf("the missing program %s: %v, want exit code 127", name, err)
 		}
 	}
 	if _, err := bed.Exec(t.Context(), "n9", "true"); err == nil || !strings.Contains(err.Error(), "client, n1") {

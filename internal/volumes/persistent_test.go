@@ -128,7 +128,7 @@ func TestPersistentVolumes(t *testing.T) {
 	} {
 		d.fail = map[string]error{st.fails: broken}
 		if err := st.do(); errors.Is(err, broken) != (st.fails != "") || err != nil && st.fails == "" {
-			t.Fatalf("%s: %v", st.name, err)
+			t.Fatalf("%s: %v, want a failure at %q", st.name, err, st.fails)
 		}
 		if got := d.took(); got != st.calls {
 			t.Errorf("%s: calls %q, want %q", st.name, got, st.calls)

@@ -63,7 +63,7 @@ func TestSubPath(t *testing.T) {
 			t.Fatal(err)
 		}
 		if b, err := os.ReadFile(got); err != nil || string(b) != "content" {
-			t.Errorf("%s: %q, %v", sub, b, err)
+			t.Errorf("%s contains %q, %v; want %q", sub, b, err, "content")
 		}
 	}
 	for _, sub := range []string{"out", "out/x", "up", "up/x", "..", "../x", "/etc", "x/y", "fifo", "file/x"} {
@@ -161,7 +161,7 @@ func TestSubPathOfADirectoryOutlivesUpdates(t *testing.T) {
 				t.Errorf("it had %s and shows %s", was, got)
 			}
 			if got := shows(t, vol); got != "d/a="+now {
-				t.Errorf("the volume shows %q", got)
+				t.Errorf("the volume shows %q, want d/a=%s", got, now)
 			}
 			if sets, err := filepath.Glob(filepath.Join(vol, "..2*")); err != nil || len(sets) != 2 {
 				t.Errorf("sets of files: %q, %v; want the newest and the one that is shown", sets, err)

@@ -115,7 +115,7 @@ func TestFiles(t *testing.T) {
 		}
 		hidden, err := filepath.Glob(filepath.Join(dir, "..*"))
 		if err != nil || len(hidden) != 2 {
-			t.Errorf("%s: %q, %v", st.name, hidden, err)
+			t.Errorf("%s: hidden files %q, %v; want two", st.name, hidden, err)
 		}
 		// Applying again changes nothing.
 		apply(t, s, Volume{Name: "v", Files: st.files})
@@ -123,7 +123,7 @@ func TestFiles(t *testing.T) {
 			t.Errorf("%s: applied again, ..data is %q, %v; was %q", st.name, second, err, link)
 		}
 		if mode(t, dir) != 0o755 {
-			t.Errorf("mode %v", mode(t, dir))
+			t.Errorf("%s: mode %v, want 0755", st.name, mode(t, dir))
 		}
 	}
 	if got := mode(t, filepath.Join(s.pod("pod-1"), "v", "b")); got != 0o640 {
@@ -328,7 +328,7 @@ func TestMemoryAndGroups(t *testing.T) {
 				t.Fatal(err)
 			}
 			if is := st.Type == unix.TMPFS_MAGIC; is != memory {
-				t.Errorf("%s is in RAM: %v", name, is)
+				t.Errorf("%s is in RAM: %v, want %v", name, is, memory)
 			}
 			if name == "m" && int64(st.Blocks)*st.Bsize != 1<<20 {
 				t.Errorf("size %d", int64(st.Blocks)*st.Bsize)

@@ -80,7 +80,7 @@ func TestSmallCommands(t *testing.T) {
 	} {
 		code, out := output(t, c.ctx, strings.Fields(c.args)...)
 		if code != c.code || !strings.HasPrefix(strings.TrimPrefix(out, "::1\n"), c.out) && !strings.HasPrefix(out, c.out) {
-			t.Errorf("%s: %d %q", c.args, code, out)
+			t.Errorf("%s: exit code %d, output %q; want %d, %q", c.args, code, out, c.code, c.out)
 		}
 	}
 }

@@ -20,7 +20,7 @@ func TestList(t *testing.T) {
 		"app:1": {gone(arm), gone(amd)}, "abababababab": {arm, gone(amd)}, pinned: {arm, gone(amd)}, "app": {arm, amd}, "abab": {arm, amd},
 	} {
 		if got := l.Without(ref, nil); !reflect.DeepEqual(got, want) {
-			t.Errorf("without %s: %+v", ref, got)
+			t.Errorf("without %s: %+v, want %+v", ref, got, want)
 		}
 	}
 	if e := l.Without("app:1", []string{"n1"})[0]; e.Removed || e.WantedOn("n1") || !e.WantedOn("n2") {

@@ -52,7 +52,8 @@ func TestClasses(t *testing.T) {
 				ing.Annotations["kubernetes.io/ingress.class"] = tt.class
 			}
 			if r := c.compile(); Ours(ing, classes) != tt.ours || (len(r.Served)+len(r.Config.Hosts)+len(r.Problems) > 0) != tt.ours {
-				t.Errorf("%+v: ours is %v, %d served", tt, Ours(ing, classes), len(r.Served))
+				t.Errorf("%+v, by field %v: ours is %v, %d served",
+					tt, byField, Ours(ing, classes), len(r.Served))
 			}
 			for _, enabled := range []bool{true, false} {
 				want := tt.off
@@ -60,7 +61,7 @@ func TestClasses(t *testing.T) {
 					want = tt.on
 				}
 				if got := Warnings(ing, classes, enabled); len(got) != min(len(want), 1) || !strings.Contains(fmt.Sprint(got), want) {
-					t.Errorf("%+v, %v: %q", tt, enabled, got)
+					t.Errorf("%+v, enabled %v: warnings %q, want %q", tt, enabled, got, want)
 				}
 			}
 		}

@@ -98,7 +98,7 @@ func TestBackends(t *testing.T) {
 	} {
 		c.service("a/web", texts[0], texts[1:]...)
 		if got := strings.Join(c.expect("x[a] />a/web").Config.Backends["a/web:80"].Endpoints, " "); got != want {
-			t.Errorf("endpoints %s, want %s", got, want)
+			t.Errorf("%q: endpoints %s, want %s", texts, got, want)
 		}
 	}
 	c.settings("{}")
@@ -325,7 +325,7 @@ func TestSolverOfCertManager(t *testing.T) {
 		c.expectProblems(r, "a/app: app does not exist")
 		if s := r.Config.Hosts["x"].Routes[0]; s.Path != token || s.Backend != "a/api:80" || s.Unavailable != "" || s.ExternalAuth != nil ||
 			!slices.Equal(s.Allow, prefixes("0.0.0.0/0,::/0")) {
-			t.Errorf("%s: %+v", kind, s)
+			t.Errorf("%s: the first route is %+v, want an open route from %s to a/api:80", kind, s, token)
 		}
 	}
 }

@@ -51,7 +51,8 @@ func TestPlacement(t *testing.T) {
 		rules := RulesOf(&spec)
 		allowed, start, stay := rules.Allow(n), Untolerated(n, spec.Tolerations) == nil, Evicting(n, spec.Tolerations) == nil
 		if allowed != tt.allowed || start != tt.start || stay != tt.stay {
-			t.Errorf("%s: allowed %v, start %v, stay %v", tt.name, allowed, start, stay)
+			t.Errorf("%s: allowed %v, start %v, stay %v; want %v, %v, %v",
+				tt.name, allowed, start, stay, tt.allowed, tt.start, tt.stay)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestCheckSysctls(t *testing.T) {
 		s := &corev1.PodSpec{HostNetwork: tt.host, HostIPC: tt.host,
 			SecurityContext: &corev1.PodSecurityContext{Sysctls: []corev1.Sysctl{{Name: tt.name}}}}
 		if got := fmt.Sprint(CheckSysctls(s, tt.allowed)); !strings.Contains(got, tt.want) {
-			t.Errorf("%+v: %s", tt, got)
+			t.Errorf("%+v: got %s, want %q", tt, got, tt.want)
 		}
 	}
 	for list, want := range map[Sysctls]bool{

@@ -35,7 +35,7 @@ func TestAvailableIn(t *testing.T) {
 		"unknown status": {pod("Running", "Unknown", 0), 0, 0, false},
 	} {
 		if left, ok := AvailableIn(tt.pod, tt.min, now); left != tt.left || ok != tt.ok {
-			t.Errorf("%s: %v %v", name, left, ok)
+			t.Errorf("%s: got %v, %v; want %v, %v", name, left, ok, tt.left, tt.ok)
 		}
 	}
 }
@@ -81,7 +81,8 @@ func TestSetDisrupted(t *testing.T) {
 	p, now := &corev1.Pod{}, time.Unix(1e9, 5)
 	for _, reason := range []string{"PreemptionByScheduler", "DeletionByPodGC"} {
 		if !SetDisrupted(p, reason, "", now) || len(p.Status.Conditions) != 1 || p.Status.Conditions[0].Reason != reason {
-			t.Errorf("%s: %+v", reason, p.Status.Conditions)
+			t.Errorf("%s: conditions %+v, want one new condition with this reason",
+				reason, p.Status.Conditions)
 		}
 	}
 	if SetDisrupted(p, "DeletionByPodGC", "", now.Add(time.Hour)) {

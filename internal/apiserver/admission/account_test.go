@@ -99,7 +99,8 @@ func TestServiceAccountAndRuntimeClass(t *testing.T) {
 		}
 		if err != nil || pod.Spec.ServiceAccountName != c.account || pod.Spec.DeprecatedServiceAccount != c.account || pulls != c.pulls ||
 			mounts != c.mounts {
-			t.Errorf("%s: %v, account %q, pull secrets %q, mounts %q", name, err, pod.Spec.ServiceAccountName, pulls, mounts)
+			t.Errorf("%s: %v, account %q, pull secrets %q, mounts %q; want %q, %q, %q",
+				name, err, pod.Spec.ServiceAccountName, pulls, mounts, c.account, c.pulls, c.mounts)
 		}
 		if want := strings.Contains(c.mounts, "+"); (len(pod.Spec.Volumes) == 1) != want {
 			t.Errorf("%s: volumes %v", name, pod.Spec.Volumes)

@@ -96,7 +96,7 @@ func TestClusterSettings(t *testing.T) {
 			_, err := admission.BuiltIn().Admit(t.Context(), r)
 			if refused != (err != nil) ||
 				refused && !strings.Contains(err.Error(), `ConfigMap "wherry" is invalid: data[node-monitor-grace-period]`) {
-				t.Errorf("%s of %s: %v", op, text, err)
+				t.Errorf("%s of %s: %v, want a refusal: %v", op, text, err, refused)
 			}
 		}
 	}

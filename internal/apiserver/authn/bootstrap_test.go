@@ -72,13 +72,13 @@ func TestBootstrapTokens(t *testing.T) {
 		u, err := a.User(t.Context(), c.token)
 		if c.refused != "" {
 			if err == nil || !strings.Contains(err.Error(), c.refused) {
-				t.Errorf("%s: %+v, %v", name, u, err)
+				t.Errorf("%s: user %+v, %v; want the error %q", name, u, err, c.refused)
 			}
 			continue
 		}
 		if err != nil || u.Name != "system:bootstrap:abcdef" ||
 			!slices.Equal(u.Groups, []string{"system:bootstrappers", "system:bootstrappers:nodes", "system:bootstrappers:a:b"}) {
-			t.Errorf("%s: %+v, %v", name, u, err)
+			t.Errorf("%s: user %+v, %v; want system:bootstrap:abcdef with its three groups", name, u, err)
 		}
 	}
 	put(func(*corev1.Secret) {})

@@ -67,7 +67,7 @@ func TestConstrainedImpersonation(t *testing.T) {
 		}
 		pods := api.Target{Version: "v1", Resource: "pods"}
 		if got := groups(authn.WithAction(t.Context(), authn.Action{Verb: "list", Target: pods})); got != c.want {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("%+v: groups %s, want %s", c, got, c.want)
 		}
 		if got := groups(authn.WithAction(t.Context(), authn.Action{Verb: "delete", Target: pods})); got != refused {
 			t.Errorf("%+v, for another verb: %s", c, got)

@@ -37,7 +37,7 @@ func TestStaticTokens(t *testing.T) {
 		"def": {Name: "ops", UID: "8", Groups: []string{"admins", "dev"}},
 	} {
 		if u, err := a.User(t.Context(), token); err != nil || !reflect.DeepEqual(u, want) {
-			t.Errorf("%s: %+v, %v", token, u, err)
+			t.Errorf("token %s: user %+v, %v; want %+v", token, u, err, want)
 		}
 		if _, meant, err := a.Review(t.Context(), token, []string{"x", "https://issuer"}); err != nil ||
 			!slices.Equal(meant, []string{"https://issuer"}) {

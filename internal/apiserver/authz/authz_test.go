@@ -210,7 +210,7 @@ func TestRefusalText(t *testing.T) {
 	} {
 		a.User = api.User{Name: "u"}
 		if err := z.Authorize(a); err == nil || err.Error() != want {
-			t.Errorf("%v; want %s", err, want)
+			t.Errorf("Authorize(%+v) = %v, want %s", a, err, want)
 		}
 	}
 }
@@ -251,7 +251,7 @@ func TestRBAC(t *testing.T) {
 	deploy := func(namespace, sub string) api.Target {
 		return api.Target{Group: "apps", Version: "v1", Resource: "deployments", Subresource: sub, Namespace: namespace, Name: "d"}
 	}
-	for i, c := range []struct {
+	for _, c := range []struct {
 		who  api.User
 		verb string
 		what api.Target
@@ -296,7 +296,8 @@ func TestRBAC(t *testing.T) {
 	} {
 		ok, reason := z.Decide(Attributes{User: c.who, Verb: c.verb, Target: c.what, Path: c.path})
 		if ok != c.ok {
-			t.Errorf("%d: %s %s %+v %s: %v %q", i, c.who.Name, c.verb, c.what, c.path, ok, reason)
+			t.Errorf("%s %s %+v %s: allowed is %v (%q), want %v",
+				c.who.Name, c.verb, c.what, c.path, ok, reason, c.ok)
 		}
 	}
 	_, reason := z.Decide(Attributes{User: tina, Verb: "delete", Target: deploy("team", "")})

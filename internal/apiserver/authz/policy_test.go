@@ -31,36 +31,47 @@ func TestGrants(t *testing.T) {
 	getPods := rule("", "pods", "get")
 	getPods.ResourceNames = []string{"x"}
 	sum := &rbacv1.ClusterRole{ObjectMeta: named("", "sum"), AggregationRule: &rbacv1.AggregationRule{}}
-	for i, c := range []struct {
+	for _, c := range []struct {
+		name     string
 		who      api.User
 		obj, old api.Object
 		ok       bool
 	}{
-		{ann, role(rule("", "pods", "get")), nil, true},
-		{ann, role(getPods), nil, true},
-		{ann, role(rule("", "pods", "get", "watch")), nil, false},
-		{ann, role(rule("", "*", "get")), nil, false},
-		{ann, role(rule("apps", "deployments/scale", "patch")), nil, true},
-		{ann, role(rule("*", "deployments", "get")), nil, false},
-		{ann, role(rule("", "secrets", "get")), role(rule("", "secrets", "get")), true}, // grants nothing new
-		{ann, role(rule("", "secrets", "get", "list")), role(rule("", "secrets", "get")), false},
-		{ann, &rbacv1.ClusterRole{ObjectMeta: named("", "c"), Rules: []rbacv1.PolicyRule{paths("/metrics/x")}}, nil, true},
-		{ann, &rbacv1.ClusterRole{ObjectMeta: named("", "c"), Rules: []rbacv1.PolicyRule{paths("/metrics")}}, nil, false},
-		{ann, sum, nil, false},
-		{ann, binding("", "b", "ClusterRole", "small", user("x")), nil, true},
-		{ann, binding("", "b", "ClusterRole", "big", user("x")), nil, false},
-		{ann, binding("team", "b", "Role", "gone", user("x")), nil, false},
-		{ann, binding("", "b", "ClusterRole", "big", user("x")), binding("", "b", "ClusterRole", "big", user("x")), true},
-		{ann, binding("", "b", "ClusterRole", "big", user("y")), binding("", "b", "ClusterRole", "big", user("x")), false},
-		{eva, role(rule("", "secrets", "get")), nil, true},
-		{eva, binding("team", "b", "ClusterRole", "big", user("x")), nil, true},
-		{eva, binding("team", "b", "ClusterRole", "gone", user("x")), nil, false},
-		{eva, &rbacv1.ClusterRole{ObjectMeta: named("", "c"), Rules: everything()}, nil, false},
-		{api.User{Name: "root", Groups: []string{Masters}}, binding("", "b", "ClusterRole", "gone"), nil, true},
-		{ann, pod("p", ""), nil, true},
+		{"a verb that ann has", ann, role(rule("", "pods", "get")), nil, true},
+		{"a single named pod", ann, role(getPods), nil, true},
+		{"one verb too many", ann, role(rule("", "pods", "get", "watch")), nil, false},
+		{"all resources", ann, role(rule("", "*", "get")), nil, false},
+		{"a subresource that ann has", ann, role(rule("apps", "deployments/scale", "patch")), nil, true},
+		{"all API groups", ann, role(rule("*", "deployments", "get")), nil, false},
+		{"an update that grants nothing new",
+			ann, role(rule("", "secrets", "get")), role(rule("", "secrets", "get")), true},
+		{"an update that adds a verb",
+			ann, role(rule("", "secrets", "get", "list")), role(rule("", "secrets", "get")), false},
+		{"a path below a prefix that ann has",
+			ann, &rbacv1.ClusterRole{ObjectMeta: named("", "c"), Rules: []rbacv1.PolicyRule{paths("/metrics/x")}}, nil, true},
+		{"the prefix itself",
+			ann, &rbacv1.ClusterRole{ObjectMeta: named("", "c"), Rules: []rbacv1.PolicyRule{paths("/metrics")}}, nil, false},
+		{"an aggregated role", ann, sum, nil, false},
+		{"binding to a role within her rights",
+			ann, binding("", "b", "ClusterRole", "small", user("x")), nil, true},
+		{"binding to a role beyond her rights",
+			ann, binding("", "b", "ClusterRole", "big", user("x")), nil, false},
+		{"binding to a missing role", ann, binding("team", "b", "Role", "gone", user("x")), nil, false},
+		{"an unchanged binding",
+			ann, binding("", "b", "ClusterRole", "big", user("x")), binding("", "b", "ClusterRole", "big", user("x")), true},
+		{"a binding gets another subject",
+			ann, binding("", "b", "ClusterRole", "big", user("y")), binding("", "b", "ClusterRole", "big", user("x")), false},
+		{"eva may escalate roles", eva, role(rule("", "secrets", "get")), nil, true},
+		{"eva may bind this role", eva, binding("team", "b", "ClusterRole", "big", user("x")), nil, true},
+		{"eva may not bind another role", eva, binding("team", "b", "ClusterRole", "gone", user("x")), nil, false},
+		{"eva may not escalate cluster roles",
+			eva, &rbacv1.ClusterRole{ObjectMeta: named("", "c"), Rules: everything()}, nil, false},
+		{"an administrator binds a missing role",
+			api.User{Name: "root", Groups: []string{Masters}}, binding("", "b", "ClusterRole", "gone"), nil, true},
+		{"not an RBAC object", ann, pod("p", ""), nil, true},
 	} {
 		if err := z.MayGrant(c.who, c.obj, c.old); (err == nil) != c.ok {
-			t.Errorf("%d: %s %T: %v", i, c.who.Name, c.obj, err)
+			t.Errorf("%s: %v, want allowed: %v", c.name, err, c.ok)
 		}
 	}
 	labeled := everythingRole("c")
@@ -117,7 +128,7 @@ func TestDefaults(t *testing.T) {
 	nobody := api.User{Name: "system:anonymous", Groups: []string{"system:unauthenticated"}}
 	bindings := api.Target{Group: Group, Resource: "rolebindings", Namespace: "team"}
 	self := api.Target{Group: "authorization.k8s.io", Resource: "selfsubjectaccessreviews"}
-	for i, c := range []struct {
+	for _, c := range []struct {
 		who  api.User
 		verb string
 		what api.Target
@@ -151,7 +162,8 @@ func TestDefaults(t *testing.T) {
 		{api.User{Name: Scheduler}, "create", core("pods", "binding", "team", "p"), "", true},
 	} {
 		if ok, why := z.Decide(Attributes{User: c.who, Verb: c.verb, Target: c.what, Path: c.path}); ok != c.ok {
-			t.Errorf("%d: %s %s %+v %s: %v %s", i, c.who.Name, c.verb, c.what, c.path, ok, why)
+			t.Errorf("%s %s %+v %s: allowed is %v (%q), want %v",
+				c.who.Name, c.verb, c.what, c.path, ok, why, c.ok)
 		}
 	}
 	second := Defaults(builtin)

@@ -97,14 +97,15 @@ func TestListFitsMessages(t *testing.T) {
 				t.Fatal(err)
 			}
 			if size := proto.Size(p); size > 4<<20 {
-				t.Errorf("a page of %d bytes", size)
+				t.Errorf("limit %d: a page of %d bytes, want at most 4 MiB", limit, size)
 			}
 			got, pages = got+len(p.GetItems()), pages+1
 			if req.ContinueToken = p.GetContinueToken(); req.ContinueToken == "" {
 				break
 			}
 			if p.GetRemainingItems() != int64(n-got) {
-				t.Errorf("remaining %d after %d", p.GetRemainingItems(), got)
+				t.Errorf("limit %d: %d items remain after %d, want %d",
+					limit, p.GetRemainingItems(), got, n-got)
 			}
 		}
 		if got != n || pages < 3 || pages > 6 {
@@ -129,7 +130,8 @@ func TestDeleteCollection(t *testing.T) {
 		response, err := r.DeleteCollection(t.Context(), req)
 		if err != nil || response.GetDeleted() != 3 || response.GetRemainingItems() != n-3 || response.GetContinueToken() == "" ||
 			response.GetResourceVersion() == "" {
-			t.Errorf("a page of three: %d deleted, %d remaining, %v", response.GetDeleted(), response.GetRemainingItems(), err)
+			t.Errorf("ReturnItems %v: %d deleted, %d remaining, %v; want 3 and %d",
+				give, response.GetDeleted(), response.GetRemainingItems(), err, n-3)
 		}
 		req.Limit, req.ContinueToken = 0, response.GetContinueToken()
 		items, calls := len(response.GetItems()), 1
@@ -142,7 +144,7 @@ func TestDeleteCollection(t *testing.T) {
 			req.ContinueToken = p.GetContinueToken()
 		}
 		if left := c.store.Mem().Snapshot().Count("configmaps", "demo"); left != 0 {
-			t.Errorf("%d left", left)
+			t.Errorf("ReturnItems %v: %d objects are left, want 0", give, left)
 		}
 		if !give && (items != 0 || calls != 2) || give && (items != n || calls < 3) {
 			t.Errorf("giving back %v: %d objects in %d calls", give, items, calls)

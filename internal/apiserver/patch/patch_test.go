@@ -132,7 +132,7 @@ func TestPatchScale(t *testing.T) {
 	} {
 		got, _, err := f.PatchScale(now, typ, []byte(body), "")
 		if err != nil || got.Spec.Replicas != 3 || now.Spec.Replicas != 1 {
-			t.Errorf("%s: %+v, %v", typ, got, err)
+			t.Errorf("%s: patched to %+v, %v; want 3 replicas and an unchanged original", typ, got, err)
 		}
 	}
 }

@@ -21,7 +21,8 @@ func TestVeryWideIsNotTracked(t *testing.T) {
 			obj.Annotations[fmt.Sprint("a", i)] = ""
 		}
 		if err := f.Update(k, nil, obj, "me", ""); err != nil || (len(obj.ManagedFields) > 0) != tracked {
-			t.Errorf("%d annotations: %d managed fields, %v", n, len(obj.ManagedFields), err)
+			t.Errorf("%d annotations: %d managed fields, %v; want tracking: %v",
+				n, len(obj.ManagedFields), err, tracked)
 		}
 		if tracked {
 			continue

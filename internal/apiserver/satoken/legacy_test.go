@@ -45,7 +45,7 @@ func TestLegacy(t *testing.T) {
 		"no token": {other, "abc", false}, "none": {other, "", false},
 	} {
 		if got := tt.set.Forgotten(tt.token); got != tt.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: Forgotten = %v, want %v", name, got, tt.want)
 		}
 	}
 }

@@ -89,7 +89,7 @@ func TestWrongTokens(t *testing.T) {
 		"not UTF-8":       "\xff.\xff.\xff",
 	} {
 		if _, err := s.Verify(token, issuer, now); !errors.Is(err, ErrInvalid) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: Verify = %v, want ErrInvalid", what, err)
 		}
 	}
 	if _, err := s.Verify(good, issuer, now.Add(time.Hour+leeway+time.Second)); !errors.Is(err, ErrExpired) {

@@ -163,7 +163,7 @@ func TestDeadline(t *testing.T) {
 			t.Errorf("error %v, want %s", err, want)
 		}
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v is not a DeadlineExceeded", err)
+			t.Errorf("%s: %v, want DeadlineExceeded", path, err)
 		}
 	}
 }

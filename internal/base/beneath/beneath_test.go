@@ -30,7 +30,7 @@ func TestMkdirAll(t *testing.T) {
 	for path, ok := range map[string]bool{root: true, root + "/a/b": true, root + "/link/a": false, outside + "/a": false} {
 		err := MkdirAll(root, path, 0o700)
 		if _, missing := os.Stat(path); (err == nil) != ok || (missing == nil) != ok {
-			t.Errorf("%s: %v, %v", path, err, missing)
+			t.Errorf("%s: %v, stat: %v; want success: %v", path, err, missing, ok)
 		}
 	}
 }

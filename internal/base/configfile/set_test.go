@@ -23,14 +23,15 @@ func TestSet(t *testing.T) {
 		undo, err := Set(file, keys)
 		if got, _ := os.ReadFile(file); tt.want == "" && (err == nil || string(got) != tt.old) ||
 			tt.want != "" && (err != nil || string(got) != tt.want) {
-			t.Errorf("%s: %q, %v", tt.what, got, err)
+			t.Errorf("%s: the file is %q, %v; want %q (if empty, an error and no change)",
+				tt.what, got, err, tt.want)
 		}
 		if err := undo(); err != nil {
 			t.Fatal(err)
 		}
 		info, err := os.Stat(file)
 		if got, _ := os.ReadFile(file); err != nil || string(got) != tt.old || info.Mode().Perm() != 0o600 {
-			t.Errorf("%s: after undo %q, %v", tt.what, got, err)
+			t.Errorf("%s: after undo %q, %v; want %q with mode 0600", tt.what, got, err, tt.old)
 		}
 	}
 

@@ -54,7 +54,7 @@ func TestStayAt(t *testing.T) {
 				return all()
 			})
 			if ended := err != nil; ended != tt.ends || ended && !strings.Contains(err.Error(), "from 192.0.2.1 to 192.0.2.7") {
-				t.Errorf("%s: it ends with %v", tt.name, err)
+				t.Errorf("%s: it ends with %v, want an error: %v", tt.name, err, tt.ends)
 			}
 		})
 	}

@@ -339,7 +339,7 @@ func TestDebugListener(t *testing.T) {
 			}
 			body, err := io.ReadAll(resp.Body)
 			if err != nil || resp.Body.Close() != nil || !strings.Contains(string(body), says) {
-				t.Errorf("%s: %v %.100q", url, err, body)
+				t.Errorf("%s: %v, body %.100q; want %q in it", url, err, body, says)
 			}
 		}
 		cancel()

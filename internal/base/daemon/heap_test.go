@@ -50,7 +50,7 @@ func TestRests(t *testing.T) {
 	} {
 		got := k.idle(heapSample{allocated: c.allocated})
 		if got != c.idle {
-			t.Errorf("step %d: %v", i, got)
+			t.Errorf("step %d, %d bytes allocated: idle is %v, want %v", i, c.allocated, got, c.idle)
 		}
 		if got {
 			k.freed = c.allocated

@@ -62,7 +62,8 @@ func TestFirstObjects(t *testing.T) {
 		if svc.Spec.ClusterIP != tt.address || !slices.Equal(svc.Spec.ClusterIPs, []string{tt.address}) ||
 			len(svc.Spec.Ports) != tt.ports ||
 			svc.Spec.SessionAffinity != corev1.ServiceAffinityNone {
-			t.Errorf("%s: %+v", tt.name, svc.Spec)
+			t.Errorf("%s: spec %+v, want the address %s and %d ports",
+				tt.name, svc.Spec, tt.address, tt.ports)
 		}
 		if _, ok := snap.Get(api.Key{Resource: "addresses.internal.wherry", Name: tt.address}); !ok {
 			t.Errorf("the address %s is not allocated", tt.address)
@@ -75,7 +76,7 @@ func TestWhereAClusterIs(t *testing.T) {
 	s := store.NewLocal(api.NewCodec(table, 0))
 	for i, want := range []error{nil, apierr.ErrConflict, apierr.ErrConflict} {
 		if err := bootstrap.Write(t.Context(), s, testcluster.Bootstrap(table)); !errors.Is(err, want) {
-			t.Errorf("time %d: %v", i+1, err)
+			t.Errorf("Write number %d: %v, want %v", i+1, err, want)
 		}
 	}
 	if r := s.Mem().Revision(); r != 1 {

@@ -137,7 +137,8 @@ func TestRolloutOnConfig(t *testing.T) {
 				}
 				now := template(get("web")).Annotations["wherry.dev/config-hash"]
 				if (now != was) != step.restart || (reported == before+1) != step.restart {
-					t.Errorf("%s: the template had the hash %q and has %q, with %d Events", step.name, was, now, reported-before)
+					t.Errorf("%s: the template had the hash %q and has %q, with %d Events; want a restart: %v",
+						step.name, was, now, reported-before, step.restart)
 				}
 			}
 			if get("plain").GetResourceVersion() != plain {
@@ -153,7 +154,7 @@ func TestRolloutOnConfig(t *testing.T) {
 				for name, want := range map[string][]reconcile.Key{"key": {{Namespace: "default", Name: "web"}}, "login": nil} {
 					r, ok := snap.Get(api.Key{Resource: "secrets", Namespace: "default", Name: name})
 					if got := in.Keys(store.Event{New: r}, snap); !ok || in.Resource == "secrets" && !slices.Equal(got, want) {
-						t.Errorf("a change of Secret %s concerns %v", name, got)
+						t.Errorf("a change of Secret %s concerns %v, want %v", name, got, want)
 					}
 				}
 			}

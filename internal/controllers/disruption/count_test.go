@@ -90,7 +90,7 @@ func TestCount(t *testing.T) {
 		} else if c := s.Conditions[0]; s.ObservedGeneration != 4 || c.Type != "DisruptionAllowed" || c.ObservedGeneration != 4 ||
 			(c.Status == metav1.ConditionTrue) != (s.DisruptionsAllowed > 0) ||
 			(c.Reason == "SufficientPods") != (s.DisruptionsAllowed > 0) {
-			t.Errorf("%s: %+v", tt.name, s)
+			t.Errorf("%s: status %+v, want generation 4 and a condition that matches it", tt.name, s)
 		}
 		if out.unmanaged {
 			got += ", unmanaged pods"

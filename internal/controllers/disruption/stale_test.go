@@ -47,7 +47,7 @@ func TestStale(t *testing.T) {
 				keys += len(c.Inputs[0].Keys(store.Event{New: r}, w.st.Mem().Snapshot()))
 			}
 			if targets != [2]int{want.evicted, want.ended} || keys != want.keys {
-				t.Errorf("the conditions are %v, %d pods are watched", targets, keys)
+				t.Errorf("the conditions are %v, %d pods are watched; want %+v", targets, keys, want)
 			}
 			time.Sleep(want.requeueAfter)
 		}

@@ -222,7 +222,7 @@ func TestStatus(t *testing.T) {
 			t.Errorf("event %+v\nwant %s", last, c.events)
 		}
 		if d.replicas != 2 || d.status.DesiredReplicas != 3 || d.measured {
-			t.Errorf("%+v: want no change", d)
+			t.Errorf("%s: %+v, want no change", c.message, d)
 		}
 	}
 }

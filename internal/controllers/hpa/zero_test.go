@@ -29,7 +29,8 @@ func TestZero(t *testing.T) {
 			want     int32
 		}{{0, "20", 0}, {1, "0", 0}, {0, "0", 0}, {0, "10", 1}, {0, "20", 0}, {2, "0", 0}, {0, "25", 3}} {
 			if got := decide(step.replicas, step.value); got != step.want {
-				t.Errorf("%s, step %d: %d replicas, want %d", to, i, got, step.want)
+				t.Errorf("%s, step %d: %d replicas with the value %s become %d, want %d",
+					to, i, step.replicas, step.value, got, step.want)
 			}
 		}
 	}

@@ -52,7 +52,7 @@ func TestReplacementKnowsFailures(t *testing.T) {
 		n.complete(j, p)
 		if f, i := p.Annotations[batchv1.JobIndexFailureCountAnnotation], p.Annotations[batchv1.JobIndexIgnoredFailureCountAnnotation]; f !=
 			tt.failed || i != tt.ignored {
-			t.Errorf("after %q: failed %s, ignored %s", tt.last, f, i)
+			t.Errorf("after %q: failed %s, ignored %s; want %s, %s", tt.last, f, i, tt.failed, tt.ignored)
 		}
 	}
 }
@@ -101,7 +101,7 @@ func TestEndTime(t *testing.T) {
 		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{CreationTimestamp: at(1)}}
 		tt.change(p)
 		if got := endTime(p); !got.Equal(at(tt.want).Time) {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: endTime = %v, want %v", name, got, at(tt.want).Time)
 		}
 	}
 }

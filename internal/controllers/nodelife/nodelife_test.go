@@ -70,7 +70,7 @@ func TestTaints(t *testing.T) {
 		}
 		c.node.Spec.Taints = got
 		if second := taints(c.node, at(10), c.evict); text(second) != c.want {
-			t.Errorf("%s: the second call returned %s", name, text(second))
+			t.Errorf("%s: the second call returned %s, want %s", name, text(second), c.want)
 		}
 	}
 }

@@ -244,7 +244,7 @@ func TestIdentity(t *testing.T) {
 	for name, n := range map[string]int{"web-0": 0, "web-12": 12, "web-01": -1, "web--1": -1, "web-": -1, "web": -1,
 		"web-a-1": -1, "other-1": -1, "1": -1, "web-99999999999": -1} {
 		if got := ordinal(set, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}}); got != n {
-			t.Errorf("ordinal of %s is %d", name, got)
+			t.Errorf("ordinal of %s is %d, want %d", name, got, n)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestLast(t *testing.T) {
 	} {
 		change()
 		if got := last(e, at(5).Time); !got.Equal(at(i + 1).Time) {
-			t.Errorf("%d: %v", i, got)
+			t.Errorf("with the times of %+v: last = %v, want %v", e, got, at(i+1).Time)
 		}
 	}
 	e.LastTimestamp = at(365 * 24 * 60)

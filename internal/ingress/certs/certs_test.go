@@ -259,7 +259,7 @@ func TestLimits(t *testing.T) {
 	} {
 		due, _ := r.acme.due(t.Context(), c.w, ledger{Failures: maps.Clone(l.Failures), Hours: maps.Clone(l.Hours)}, c.now)
 		if slices.Contains(due, "home.example") != c.due {
-			t.Errorf("after %s, due: %v", what, due)
+			t.Errorf("after %s, due: %v; want home.example among them: %v", what, due, c.due)
 		}
 	}
 }
@@ -301,7 +301,7 @@ func TestProviders(t *testing.T) {
 	}
 	for provider, want := range map[string]string{"cloudflare": `unknown field "token"`, "other": "supported: cloudflare, rfc2136"} {
 		if _, err := newProvider(map[string]string{"provider": provider, "token": "x"}); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%s: %v", provider, err)
+			t.Errorf("%s: %v, want %q", provider, err, want)
 		}
 	}
 	for name, want := range map[string]string{"a.com": "a.com", "*.a.com": "a.com", "x.in.a.com": "in.a.com", "xa.com": ""} {

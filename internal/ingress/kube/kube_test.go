@@ -39,7 +39,8 @@ func TestOnlyTheAPIServerSaysNotFound(t *testing.T) {
 		api := client(func(*http.Request) (int, io.ReadCloser) { return c.code, io.NopCloser(strings.NewReader(c.body)) })
 		_, err := api.Secret(t.Context(), "a")
 		if err == nil || errors.Is(err, ErrNotFound) != c.notFound || errors.Is(err, ErrConflict) != c.conflict {
-			t.Errorf("%d %s: %v", c.code, c.body, err)
+			t.Errorf("%d %s: %v; want ErrNotFound: %v, ErrConflict: %v",
+				c.code, c.body, err, c.notFound, c.conflict)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func TestNegotiate(t *testing.T) {
 			continue
 		}
 		if err != nil || f.Media != tt.media || f.As != tt.as {
-			t.Errorf("%q: %+v, %v", tt.accept, f, err)
+			t.Errorf("%q: %+v, %v; want %s as %q", tt.accept, f, err, tt.media, tt.as)
 		}
 	}
 }
@@ -249,7 +249,7 @@ func TestValueFromObject(t *testing.T) {
 		{Media: api.MediaJSON, As: render.Table}, {Media: api.MediaProtobuf, As: render.Partial}, {Media: api.MediaJSON, Pretty: true}} {
 		var b bytes.Buffer
 		if err := r.Value(&b, f, k, api.Value{Object: cm}); err != nil || !strings.Contains(b.String(), "dry") {
-			t.Errorf("%+v: %s, %v", f, b.String(), err)
+			t.Errorf("%+v: rendered %s, %v; want the object dry", f, b.String(), err)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func TestLogOverWebSocket(t *testing.T) {
 			}
 			if protocol == "base64.binary.k8s.io" {
 				if b, err = base64.StdEncoding.DecodeString(string(b)); err != nil || kind != websocket.MessageText {
-					t.Fatalf("%v, %v", err, kind)
+					t.Fatalf("%s: a message of type %v, %v; want base64 text", protocol, kind, err)
 				}
 			}
 			got.Write(b)

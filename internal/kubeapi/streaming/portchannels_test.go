@@ -71,7 +71,7 @@ func TestPortForwardOverChannels(t *testing.T) {
 	}
 	for _, query := range []string{"", "?ports=0", "?ports=65536", "?ports=80,", "?ports=1" + strings.Repeat("&ports=1", 32)} {
 		if _, err := dial("v4.channel.k8s.io", query); err == nil || !strings.Contains(err.Error(), "400") {
-			t.Errorf("%q: %v", query, err)
+			t.Errorf("query %q: %v, want status 400", query, err)
 		}
 	}
 }

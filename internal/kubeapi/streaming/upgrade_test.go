@@ -212,7 +212,7 @@ func TestOldWebSocketProtocols(t *testing.T) {
 			}
 			defer c.CloseNow()
 			if resp.Header.Get("Sec-WebSocket-Protocol") != protocol {
-				t.Errorf("chose %q", resp.Header.Get("Sec-WebSocket-Protocol"))
+				t.Errorf("chose %q, want %q", resp.Header.Get("Sec-WebSocket-Protocol"), protocol)
 			}
 			in, want, kind := []byte("\x00hi"), "\x01hi", websocket.MessageBinary
 			if strings.HasPrefix(protocol, "base64") {
@@ -234,7 +234,7 @@ func TestOldWebSocketProtocols(t *testing.T) {
 			}
 			if protocol == "v4.channel.k8s.io" &&
 				(len(got) != 3 || got[2] != "\x03"+`{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Success"}`) {
-				t.Errorf("messages %q", got)
+				t.Errorf("%s: messages %q, want three, the last with the status Success", protocol, got)
 			}
 		})
 	}
@@ -255,7 +255,7 @@ func TestRefusesWhatIsNoUpgrade(t *testing.T) {
 		}
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusBadRequest {
-			t.Errorf("%v: %s", h, resp.Status)
+			t.Errorf("headers %v: %s, want 400", h, resp.Status)
 		}
 	}
 	http.DefaultTransport.(*http.Transport).CloseIdleConnections()

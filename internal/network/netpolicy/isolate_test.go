@@ -210,7 +210,7 @@ func TestRevokedFlows(t *testing.T) {
 		client, server := n.flow(0, 1)
 		n.must(rules.Apply(t.Context(), tt.after))
 		if got := n.continues(client, server, 1, tt.survives); got != tt.survives {
-			t.Errorf("%s: the flow survives: %v", name, got)
+			t.Errorf("%s: the flow survives: %v, want %v", name, got, tt.survives)
 		}
 		client.Close()
 		server.Close()

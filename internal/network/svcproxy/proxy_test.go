@@ -239,13 +239,19 @@ func TestFailedCommit(t *testing.T) {
 	if after := fake.Text(nft.IPv4, tableName); after != before {
 		t.Errorf("failed commit changed\n%s\ninto\n%s", before, after)
 	}
-	for _, spoil := range []func(){func() {}, func() { fake.Lose(nft.IPv4, tableName) }} {
-		spoil()
+	for _, tt := range []struct {
+		name  string
+		spoil func()
+	}{
+		{"table still there", func() {}},
+		{"table lost", func() { fake.Lose(nft.IPv4, tableName) }},
+	} {
+		tt.spoil()
 		if err := p.Apply(t.Context(), cfg); err != nil {
 			t.Fatal(err)
 		}
 		if after := fake.Text(nft.IPv4, tableName); after != before {
-			t.Errorf("recovered to\n%s\nwant\n%s", after, before)
+			t.Errorf("%s: recovered to\n%s\nwant\n%s", tt.name, after, before)
 		}
 	}
 	if err := p.Remove(t.Context()); err != nil || fake.Text(nft.IPv4, tableName) != "" {
@@ -294,7 +300,7 @@ func TestStale(t *testing.T) {
 		{"10.96.1.1:53", "10.96.1.1:53", false},
 	} {
 		if got := s.drops(conn(c.to, c.server)); got != c.want {
-			t.Errorf("drops %s answered by %s: %v", c.to, c.server, got)
+			t.Errorf("drops %s answered by %s: %v, want %v", c.to, c.server, got, c.want)
 		}
 	}
 	affinity := func(ep string) nft.Element {
@@ -311,7 +317,7 @@ func TestStale(t *testing.T) {
 	for to, want := range map[string]bool{"10.96.1.1:53": true, "10.96.7.7:53": true, "10.96.0.10:53": false, "8.8.8.8:53": false,
 		"10.0.0.1:30053": true, "10.0.0.1:500": false} {
 		if got := misdirected(conn(to, "10.244.2.1:53")); got != want {
-			t.Errorf("stray %s: %v", to, got)
+			t.Errorf("misdirected(%s) = %v, want %v", to, got, want)
 		}
 	}
 }

@@ -40,7 +40,7 @@ func TestClaims(t *testing.T) {
 	} {
 		c := Claim{Held: true, steps: tt.steps}
 		if by := (link.MAC{low[0] + high[0] - tt.own[0]}); c.Answered(by, tt.own) != tt.lost || c.Held == tt.lost {
-			t.Errorf("%s: held %v", name, c.Held)
+			t.Errorf("%s: held is %v, want the address lost: %v", name, c.Held, tt.lost)
 		}
 	}
 }

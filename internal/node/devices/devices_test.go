@@ -230,7 +230,7 @@ func TestRefusedPlugins(t *testing.T) {
 	} {
 		if err := b.Register(t.Context(), tt.name, "/nowhere.sock", []string{tt.version}); err == nil ||
 			!strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func TestFilesFollowPlugging(t *testing.T) {
 	plug("usb-a")
 	for pod, fits := range []bool{true, true, false} {
 		if err := m.Allocate(ctx, []string{"one", "two", "three"}[pod], []Container{want("app", 1)}); (err == nil) != fits {
-			t.Errorf("pod %d: %v", pod, err)
+			t.Errorf("pod %d: %v, want success: %v", pod, err, fits)
 		}
 	}
 	has(fmt.Sprintf("[{%s/usb-a %[1]s/usb-a rw} {/dev/zero /dev/zero rw}]", byID))

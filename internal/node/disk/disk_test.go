@@ -119,7 +119,7 @@ func TestReadOnly(t *testing.T) {
 	for _, dir := range []string{b.cfg.DataDir, b.cfg.LogDir, b.cfg.VolumeDir} {
 		b.no(unix.Mount("", dir, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""))
 		if p := b.is(ReadOnly, true); !strings.Contains(p.Message, dir+" accepts no writes: read-only file system") {
-			t.Error(p.Message)
+			t.Errorf("the message is %q, want it to say that %s is read-only", p.Message, dir)
 		}
 		b.no(unix.Mount("", dir, "", unix.MS_REMOUNT|unix.MS_BIND, ""))
 		b.is("", true)

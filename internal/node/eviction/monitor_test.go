@@ -221,7 +221,7 @@ func TestCgroups(t *testing.T) {
 			}
 		}
 		if left := b.SetAside(200 * mib); left != 1000*mib {
-			t.Errorf("%d bytes are left to the pods", left)
+			t.Errorf("cgroup v2 %v: %d bytes are left to the pods, want 1000 MiB", v2, left)
 		}
 		for _, c := range []struct {
 			memory, tasks int

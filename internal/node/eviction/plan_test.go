@@ -79,7 +79,7 @@ func TestMessage(t *testing.T) {
 		pidsAvailable: "The node was low on resource: pids. Threshold quantity: 104857600, available: 1049601. ",
 	} {
 		if got := plan(s, level{mib + 1025, 100 * mib}, []usage{using("a", 0, 64, 300)}, 0).message; got != want {
-			t.Errorf("%q, want %q", got, want)
+			t.Errorf("signal %v: message %q, want %q", s, got, want)
 		}
 	}
 }

@@ -116,7 +116,7 @@ func TestNoLog(t *testing.T) {
 			o := all()
 			o.Follow = follow
 			if err := Logs(t.Context(), path, nil, o, &bytes.Buffer{}); !errors.Is(err, os.ErrNotExist) {
-				t.Errorf("%s: %v, want ErrNotExist", path, err)
+				t.Errorf("%s, follow %v: %v, want ErrNotExist", path, follow, err)
 			}
 		}
 	}

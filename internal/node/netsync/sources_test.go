@@ -118,7 +118,8 @@ func TestBalancerIsNeverOpen(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				k.mu.Lock()
 				if fmt.Sprint(k.served) != step.want || policyLoop && fmt.Sprint(k.restricted) != step.want {
-					t.Errorf("step %d: %s are served and %s are restricted, want %s", i, k.served, k.restricted, step.want)
+					t.Errorf("step %d %+v, policy loop %v: %s are served and %s are restricted",
+						i, step, policyLoop, k.served, k.restricted)
 				}
 				k.mu.Unlock()
 			}

@@ -394,7 +394,7 @@ func TestHasEndpoint(t *testing.T) {
 	}{{"demo", "10.244.0.5", true}, {"demo", "10.244.0.6", false}, {"demo", "", false}, {"other", "10.244.0.5", false}} {
 		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: c.namespace}, Status: corev1.PodStatus{PodIP: c.address}}
 		if got := v.HasEndpoint(p); got != c.want {
-			t.Errorf("%s %q: %v", c.namespace, c.address, got)
+			t.Errorf("%s %q: HasEndpoint = %v, want %v", c.namespace, c.address, got, c.want)
 		}
 	}
 }
@@ -463,7 +463,7 @@ func TestServiceReady(t *testing.T) {
 		"ready": true, "manual": true, "starting": false, "published": false, "outside": true, "deleted": false, "unknown": false,
 	} {
 		if got := v.ServiceReady("demo", name); got != want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("ServiceReady(%s) = %v, want %v", name, got, want)
 		}
 	}
 }

@@ -42,7 +42,8 @@ func TestCgroups(t *testing.T) {
 		}
 		u, err := r.Cgroup("/p")
 		if err != nil || u.CPU != 1500000 || u.Memory != 4096 || u.WorkingSet != 3072 || u.Time.IsZero() {
-			t.Errorf("%s: %+v, %v", name, u, err)
+			t.Errorf("%s: usage %+v, %v; want CPU 1500000, memory 4096, working set 3072 and a time",
+				name, u, err)
 		}
 		if _, err := r.Cgroup("/q"); !Gone(err) {
 			t.Errorf("%s: a cgroup that is gone: %v", name, err)

@@ -83,7 +83,7 @@ func TestJoinDuringElection(t *testing.T) {
 func TestAddresses(t *testing.T) {
 	for _, list := range []string{"c1", "c1:7443,c2", "", ":7443", "https://c1:7443"} {
 		if got, err := Addresses(list); err == nil || !strings.Contains(err.Error(), "must be HOST:PORT") {
-			t.Errorf("%q: %v, %v", list, got, err)
+			t.Errorf("Addresses(%q) = %v, %v; want an error that asks for HOST:PORT", list, got, err)
 		}
 	}
 	if got, err := Addresses("c1:7443,[fd00::1]:7443"); err != nil || len(got) != 2 {

@@ -29,7 +29,8 @@ func TestAppendIsCutIntoMessages(t *testing.T) {
 			}
 		}
 		if len(got.Entries) != test.entries || got.Term != 7 || got.PrevLogEntry != 40 || got.PrevLogTerm != 6 {
-			t.Errorf("%+v: %+v", test, got)
+			t.Errorf("%+v: got %+v, want %d entries in term 7 after entry 40 of term 6",
+				test, got, test.entries)
 		}
 		for i, l := range got.Entries {
 			if l.Index != uint64(41+i) || len(l.Data) != test.size {

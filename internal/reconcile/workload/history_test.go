@@ -103,7 +103,8 @@ func TestHistory(t *testing.T) {
 	} {
 		got, collisions, writes, err := a.history(tt.image, nil)
 		if err != nil || show(t, got) != tt.want || writes != tt.writes || collisions != nil {
-			t.Errorf("template %s: %s after %d writes, %v", tt.image, show(t, got), writes, err)
+			t.Errorf("template %s: %s after %d writes, %v; want %s after %d",
+				tt.image, show(t, got), writes, err, tt.want, tt.writes)
 		}
 	}
 	got, _, _, _ := a.history("a", nil)
@@ -210,7 +211,7 @@ func TestTruncate(t *testing.T) {
 	} {
 		s, w := syncOf(set(1, 0), tt.pods...)
 		if err := s.Truncate(t.Context(), history, tt.limit, tt.current...); err != nil || strings.Join(w.deleted, " ") != tt.want {
-			t.Errorf("%s: deleted %v, %v", tt.name, w.deleted, err)
+			t.Errorf("%s: deleted %v, %v; want %q", tt.name, w.deleted, err, tt.want)
 		}
 	}
 	s, _ := syncOf(set(1, 0))

@@ -137,15 +137,16 @@ func TestRefusedPods(t *testing.T) {
 		err := s.Create(t.Context(), 100, func(int) *corev1.Pod { return s.NewPod() })
 		var f *Failure
 		if errors.As(err, &f) != (tt.reason != "") || f != nil && (f.Reason != tt.reason || f.Message() != quota.Error()) {
-			t.Errorf("%s: error %v", tt.name, err)
+			t.Errorf("%s: error %v, want the reason %q", tt.name, err, tt.reason)
 		}
 		if w.created != tt.attempts || len(s.Pods) != tt.pods {
-			t.Errorf("%s: %d attempts, %d pods", tt.name, w.created, len(s.Pods))
+			t.Errorf("%s: %d attempts, %d pods; want %d, %d",
+				tt.name, w.created, len(s.Pods), tt.attempts, tt.pods)
 		}
 		warnings := slices.DeleteFunc(w.events,
 			func(e string) bool { return strings.HasPrefix(e, "Normal SuccessfulCreate Created pod: web-") })
 		if strings.Join(warnings, "\n") != tt.warning {
-			t.Errorf("%s: events %q", tt.name, warnings)
+			t.Errorf("%s: events %q, want %q", tt.name, warnings, tt.warning)
 		}
 	}
 }
@@ -176,7 +177,7 @@ func TestPodEvents(t *testing.T) {
 	for _, name := range []string{"poor", "silent"} {
 		var f *Failure
 		if err := try(name); !errors.As(err, &f) || f.Message() != "needs more" {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want the failure %q", name, err, "needs more")
 		}
 	}
 	if got, want := strings.Join(w.events, ", "), "Normal SuccessfulCreate create new of web, Normal SuccessfulDelete delete old of web, "+

@@ -128,7 +128,8 @@ func TestScale(t *testing.T) {
 		}
 		slices.Sort(w.deleted)
 		if w.created != tt.create || strings.Join(w.deleted, " ") != tt.remove {
-			t.Errorf("%s: created %d, deleted %v", tt.name, w.created, w.deleted)
+			t.Errorf("%s: created %d, deleted %v; want %d, %q",
+				tt.name, w.created, w.deleted, tt.create, tt.remove)
 		}
 		if got := len(s.Active()); got != min(tt.n, 500) {
 			t.Errorf("%s: %d pods are active afterwards", tt.name, got)

@@ -172,7 +172,7 @@ func TestSeccompAndCapabilities(t *testing.T) {
 	c := p.start(nil, "stubborn")
 	for field, want := range map[string]string{"Seccomp": "2", "CapEff": "00000000a80425fb"} {
 		if got := p.exec(c.ID, runtime.ExecConfig{Args: args("status", field)}); got != want {
-			t.Errorf("exec has %s %s", field, got)
+			t.Errorf("exec has %s %s, want %s", field, got, want)
 		}
 	}
 	cfg := ctr(t, "x", "id")

@@ -319,7 +319,7 @@ func TestHalfAStartIsRemoved(t *testing.T) {
 			defer r.Close()
 			all, err := r.List(t.Context())
 			if err != nil || len(all) != 1 || all[0].ID != "half" {
-				t.Fatalf("%+v, %v", all, err)
+				t.Fatalf("List = %+v, %v; want only the sandbox half", all, err)
 			}
 			for range 2 {
 				if err := r.RemoveSandbox(t.Context(), "half"); err != nil {

@@ -98,7 +98,7 @@ func TestImageVolumes(t *testing.T) {
 			}
 			for _, file := range []string{"/srv/data/seed", "/new/deep/x", "/link/x"} {
 				if got, c := p.run(all, "write", file, "x"); c.ExitCode != 0 {
-					t.Errorf("read-only root %v: %s", readOnly, got)
+					t.Errorf("read-only root %v: write %s: %s", readOnly, file, got)
 				}
 			}
 		}

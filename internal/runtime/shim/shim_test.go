@@ -72,7 +72,7 @@ func TestForeignMessagesAreRefused(t *testing.T) {
 			io.Writer
 		}{strings.NewReader(test.sent), io.Discard}).ReadRequest()
 		if err == nil || !strings.Contains(err.Error(), test.want) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want %q", name, err, test.want)
 		}
 	}
 }
@@ -128,7 +128,7 @@ func TestParseLine(t *testing.T) {
 		b := AppendLine(nil, l)
 		got, err := ParseLine(b)
 		if err != nil || !got.Time.Equal(l.Time) || got.Stream != l.Stream || got.Partial != l.Partial || !bytes.Equal(got.Text, l.Text) {
-			t.Errorf("%q: %+v, %v", b, got, err)
+			t.Errorf("%q is parsed as %+v, %v; want %+v", b, got, err, l)
 		}
 	}
 	if got := string(AppendLine(nil, Line{Time: at, Stream: Stdout,
@@ -203,7 +203,7 @@ func TestLogRotates(t *testing.T) {
 	}
 	for f, want := range map[string]int{files[0]: 80, files[1]: 80, path: 40} {
 		if b, err := os.ReadFile(f); err != nil || len(b) != want {
-			t.Errorf("%s: %d bytes, %v", f, len(b), err)
+			t.Errorf("%s: %d bytes, %v; want %d", f, len(b), err, want)
 		}
 	}
 	l.Close()

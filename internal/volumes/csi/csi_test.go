@@ -296,7 +296,7 @@ func TestGroups(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := st.Sys().(*syscall.Stat_t).Gid == group; got != tt.changes {
-				t.Errorf("the group was changed: %v", got)
+				t.Errorf("the group was changed: %v, want %v", got, tt.changes)
 			}
 		})
 	}

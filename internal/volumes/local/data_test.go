@@ -68,7 +68,7 @@ func TestData(t *testing.T) {
 			t.Errorf("%s: a file from after the copy: %v", name, err)
 		}
 		if s, err := other.d.Stats(t.Context(), w, other.target); err != nil || s.Capacity < 40*mib {
-			t.Errorf("%s: %+v, %v", name, s, err)
+			t.Errorf("%s: stats %+v, %v; want a capacity of at least 40 MiB", name, s, err)
 		}
 		other.release(w)
 	}
@@ -148,12 +148,15 @@ func TestUndelete(t *testing.T) {
 	v := volumes.Persistent{Name: "pv", Handle: "pv", Size: 16 * mib}
 	b.use(v, volumes.User{})
 	b.release(v)
-	for _, do := range []func(string) error{b.d.Undelete, b.d.Purge} {
-		if err := do("pv"); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("a volume that is not in the trash: %v", err)
+	for _, tt := range []struct {
+		name string
+		do   func(string) error
+	}{{"Undelete", b.d.Undelete}, {"Purge", b.d.Purge}} {
+		if err := tt.do("pv"); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s of a volume that is not in the trash: %v, want ErrNotExist", tt.name, err)
 		}
-		if err := do("../new"); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("a path: %v", err)
+		if err := tt.do("../new"); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s of a path: %v, want ErrNotExist", tt.name, err)
 		}
 	}
 	b.no(b.d.Delete("pv", "about"))

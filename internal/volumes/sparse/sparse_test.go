@@ -69,7 +69,7 @@ func TestCopy(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n, err := sparse.Size(from); err != nil || n < 8192 || n > 1<<20 || stream.Len() > int(n)+1000 {
-			t.Errorf("%d bytes of data became a stream of %d, %v", n, stream.Len(), err)
+			t.Errorf("full %v: %d bytes of data became a stream of %d, %v", full, n, stream.Len(), err)
 		}
 		if err := sparse.Receive(&stream, received); err != nil {
 			t.Fatal(err)
