@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -16,20 +15,10 @@ func TestUsers(t *testing.T) {
 	name, file := "alice-"+ns, filepath.Join(t.TempDir(), "kubeconfig")
 	apply(t, ns, podYAML("box", "n1", busyboxImage, `command: [sleep, "3600"]`))
 	refused(t, "", []string{"user", "add", name, "--role", "edit", "-n", ""}, "the namespace is empty")
-	revoke := func() error {
-		_, err := tryWherry(t, "", "user", "revoke", name, "--grpc-address", members[len(members)-1]+":7443")
-		if err != nil && strings.Contains(err.Error(), "not found") { // an election may have taken away an earlier answer
-			return nil
-		}
-		return err
+	kubeconfig := wherry(t, "user", "add", name, "--role", "edit", "-n", ns)
+	if err := os.WriteFile(file, []byte(kubeconfig), 0o600); err != nil {
+		t.Fatal(err)
 	}
-	eventually(t, func() error {
-		kubeconfig, err := tryWherry(t, "", "user", "add", name, "--role", "edit", "-n", ns)
-		if err != nil {
-			return errors.Join(err, revoke())
-		}
-		return os.WriteFile(file, []byte(kubeconfig), 0o600)
-	})
 	if list := strings.Join(strings.Fields(wherry(t, "user", "list")), " "); !strings.Contains(list, name+" edit "+ns) {
 		t.Errorf("the list lacks %s: %s", name, list)
 	}
@@ -67,7 +56,7 @@ func TestUsers(t *testing.T) {
 		})
 	}
 	shellRuns(true)
-	eventually(t, revoke)
+	wherry(t, "user", "revoke", name, "--grpc-address", members[len(members)-1]+":7443")
 	refused(t, "", as("get", "--raw", "/api"), "logged in")
 	shellRuns(false)
 	t.Logf("the shell ended with %v", <-ended)

@@ -155,7 +155,7 @@ spec:
 func TestNodeCleaned(t *testing.T) {
 	d := withBusybox(t, ownBed(t, "clean", 1, 1, ""))
 	bed := d.bed
-	d.soon(testbed.Client, scratchPod, "wherry", "apply", "-f", "-") // the new cluster may have no service account yet
+	d.wherry(scratchPod, "apply", "-f", "-")
 	// ready waits until the pod runs on the node and its volumes are there. The pod's
 	// status may be from before a restart of noded.
 	ready := func() {

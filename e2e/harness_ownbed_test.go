@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -16,7 +17,7 @@ import (
 )
 
 // ownBed creates a separate cluster for one test, which runs in parallel with others;
-// config is added to the controlds' configuration.
+// config, unless it is empty, replaces memberConfig.
 func ownBed(t *testing.T, name string, members, nodes int, config string) *testbed.Testbed {
 	t.Helper()
 	t.Parallel()
@@ -32,7 +33,8 @@ func newBed(t *testing.T, name string, members, nodes int, config string) *testb
 func newBedWith(t *testing.T, o testbed.Options) *testbed.Testbed {
 	t.Helper()
 	o.Dir, o.Bin, o.ReadyTimeout = suite.Dir(), os.Getenv("WHERRY_BIN"), patience
-	o.MemberConfig, o.NodeConfig = memberConfig+o.MemberConfig, nodeConfig+o.NodeConfig
+	o.MemberConfig = cmp.Or(o.MemberConfig, memberConfig)
+	o.NodeConfig = nodeConfig + o.NodeConfig
 	var bed *testbed.Testbed
 	t.Cleanup(func() {
 		if t.Failed() && bed != nil {
@@ -50,6 +52,8 @@ func newBedWith(t *testing.T, o testbed.Options) *testbed.Testbed {
 	if bed, err = testbed.Up(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
+	// Pods are refused until a controller has created their service account.
+	(&disaster{T: t, bed: bed}).soon(testbed.Client, "", "wherry", "get", "serviceaccount", "default")
 	return bed
 }
 
@@ -113,8 +117,8 @@ func (d *disaster) within(ctx context.Context, host, stdin string, argv ...strin
 	return out.String(), err
 }
 
-// soon repeats a command on a host until it succeeds, which may need a leader election
-// first.
+// soon repeats a command on a host until it succeeds. It is for commands that wait for a condition, or for
+// the recovery from a fault that the test has caused. All other commands must succeed the first time.
 func (d *disaster) soon(host, stdin string, argv ...string) (out string) {
 	d.Helper()
 	eventually(d, func() (err error) {

@@ -69,7 +69,7 @@ func TestDualStack(t *testing.T) {
 	// The connections to a pod that terminates continue, also if its node holds the address and has no other pod.
 	holder := d.holder("10.99.9.1")
 	pod := map[string]string{"n1": "a", "n2": "b"}[holder]
-	d.soon(testbed.Client, "", "wherry", "delete", "pod", pod, "--grace-period=3600", "--wait=false")
+	d.wherry("", "delete", "pod", pod, "--grace-period=3600", "--wait=false")
 	eventually(t, func() error {
 		for range 20 {
 			c, err := d.bed.Dial(t.Context(), testbed.Client, "tcp", "10.99.9.1:8080")
@@ -91,8 +91,8 @@ func TestIPv6Only(t *testing.T) {
 	d := familiesBed(t, testbed.IPv6, "")
 	d.hasIPv6()
 	d.spreads("[fd00:99::9:1]:8080", "[fd00:98::2]:")
-	d.soon(testbed.Client, `{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "web"},
-		"spec": {"podSelector": {}, "ingress": [{"from": [{"podSelector": {}}]}]}}`, "wherry", "apply", "-f", "-")
+	d.wherry(`{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "web"},
+		"spec": {"podSelector": {}, "ingress": [{"from": [{"podSelector": {}}]}]}}`, "apply", "-f", "-")
 	eventually(t, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -118,9 +118,9 @@ func familiesBed(t *testing.T, f testbed.Families, config string) *disaster {
 		t.Fatal(err)
 	}
 	server := []string{"args: [answer]", "ports: [{containerPort: 8080, hostPort: 8090}]"}
-	d.soon(testbed.Client, familiesYAML+podYAML("a", "n1", helloImage, server...)+podYAML("b", "n2", helloImage, server...)+
-		podYAML("client", "n1", helloImage, "args: [sleep]"), "wherry", "apply", "-f", "-")
-	d.soon(testbed.Client, "", "wherry", "label", "pod", "a", "b", "role=web")
+	d.wherry(familiesYAML+podYAML("a", "n1", helloImage, server...)+podYAML("b", "n2", helloImage, server...)+
+		podYAML("client", "n1", helloImage, "args: [sleep]"), "apply", "-f", "-")
+	d.wherry("", "label", "pod", "a", "b", "role=web")
 	d.soon(testbed.Client, "", "wherry", "wait", "--for=condition=Ready", "pod", "--all")
 	return d
 }
@@ -133,9 +133,9 @@ func (d *disaster) holderUsesItsAddress() {
 	}
 	d.Cleanup(must(serveRegistry(d.Context(), d.bed, registry))(d.T))
 	serveNames(d.T, d.bed)
-	d.soon(testbed.Client, toolsYAML, "wherry", "apply", "-f", "-")
+	d.wherry(toolsYAML, "apply", "-f", "-")
 	pod := podYAML("puller", d.holder("10.99.9.2"), "10.99.9.2:5000/hello:1", "args: [sleep]")
-	d.soon(testbed.Client, pod, "wherry", "apply", "-f", "-")
+	d.wherry(pod, "apply", "-f", "-")
 	d.says(testbed.Client, "192.0.2.77", "wherry", "exec", "puller", "--", "/hello", "lookup", "there.example.test.", "A")
 }
 

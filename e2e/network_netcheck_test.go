@@ -12,15 +12,18 @@ import (
 
 // TestNetCheck causes one fault after the other. `wherry net check` must name the hop and the cause.
 func TestNetCheck(t *testing.T) {
-	breaks(t)
-	serveNames(t, suite.Testbed)
-	sh := func(t *testing.T, host, script string) {
-		t.Helper()
-		if out, err := suite.Exec(t.Context(), host, "sh", "-ec", script); err != nil {
-			t.Fatalf("%s: %s, %v", script, out, err)
-		}
-	}
-	n2 := wherry(t, "get", "node", "n2", "-o", `jsonpath={.status.addresses[?(@.type=="InternalIP")].address}`)
+	t.Parallel()
+	bed := newBedWith(t, testbed.Options{
+		Name: "netcheck", Members: 1, Nodes: 2, NodeConfig: "dns-upstream: [" + upstream + "]\n",
+	})
+	d := &disaster{T: t, bed: bed}
+	serveNames(t, bed)
+	// Wait until the nodes of the new cluster know each other. After that, the first verdict counts.
+	d.soon(testbed.Client, "", "wherry", "net", "check")
+	d.netCheck(0, []string{`n1 +pod to pod +n2 \S+ +ok`, `n2 +service .* ok`, `n2 +DNS .* ok`, `n2 +outside +resolver .* ok`})
+	d.netCheck(1, []string{`n1 +outside .* FAILED: route: .* 192.0.2.77`}, "--outside=there.example.test:80")
+	n2 := d.on(testbed.Client, "", "wherry", "get", "node", "n2", "-o",
+		`jsonpath={.status.addresses[?(@.type=="InternalIP")].address}`)
 	n2 = strings.Fields(n2)[0]
 	for _, c := range []struct {
 		name, host, do, undo string
@@ -38,18 +41,14 @@ func TestNetCheck(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			sh(t, c.host, c.do)
-			defer sh(t, c.host, c.undo)
-			awaitNetCheck(t, 1, c.rows)
+			d := &disaster{T: t, bed: bed}
+			d.on(c.host, "", "sh", "-ec", c.do)
+			defer d.on(c.host, "", "sh", "-ec", c.undo)
+			d.netCheck(1, c.rows)
 		})
 	}
-	for _, host := range append([]string{"n1"}, members...) {
-		sh(t, host, "ip neighbour flush to "+n2)
-	}
-	awaitNetCheck(t, 0, []string{`n1 +pod to pod +n2 \S+ +ok`, `n2 +service .* ok`, `n2 +DNS .* ok`, `n2 +outside +resolver .* ok`})
-	awaitNetCheck(t, 1, []string{`n1 +outside .* FAILED: route: .* 192.0.2.77`}, "--outside=there.example.test:80")
 	eventually(t, func() error {
-		out, err := suite.Exec(t.Context(), "n1", "ls", "/run/wherry/netns")
+		out, err := d.try("n1", "", "ls", "/run/wherry/netns")
 		if strings.Contains(out, "netcheck") {
 			return fmt.Errorf("probe pods are left: %s", out)
 		}
@@ -57,22 +56,22 @@ func TestNetCheck(t *testing.T) {
 	})
 }
 
-// awaitNetCheck repeats the check until it has the exit code and the rows. On a busy machine probes time
-// out, so each attempt gives them more time.
-func awaitNetCheck(t *testing.T, code int, rows []string, flags ...string) {
-	t.Helper()
-	timeout := 250
-	eventually(t, func() error {
-		timeout = min(2*timeout, 8000)
-		out, err := tryWherry(t, "", append([]string{"net", "check", fmt.Sprintf("--timeout=%dms", timeout)}, flags...)...)
-		if exit, ok := errors.AsType[*testbed.ExitError](err); (err != nil || code != 0) && (!ok || exit.Code != code) {
-			return fmt.Errorf("want exit code %d, got %w:\n%s", code, err, out)
+// netCheck runs the check once, and expects the exit code and the rows. The timeout allows for a busy machine.
+func (d *disaster) netCheck(code int, rows []string, flags ...string) {
+	d.Helper()
+	out, err := d.try(testbed.Client, "", append([]string{"wherry", "net", "check", "--timeout=10s"}, flags...)...)
+	got := 0
+	if exit, ok := errors.AsType[*testbed.ExitError](err); ok {
+		got = exit.Code
+	} else if err != nil {
+		d.Fatal(err)
+	}
+	if got != code {
+		d.Errorf("net check %q: exit code %d, want %d: %v\n%s", flags, got, code, err, out)
+	}
+	for _, row := range rows {
+		if !regexp.MustCompile(row).MatchString(out) {
+			d.Errorf("net check %q: no row matches %q:\n%s", flags, row, out)
 		}
-		for _, row := range rows {
-			if !regexp.MustCompile(row).MatchString(out) {
-				return fmt.Errorf("no row matches %q:\n%s", row, out)
-			}
-		}
-		return nil
-	})
+	}
 }

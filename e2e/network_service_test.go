@@ -139,13 +139,9 @@ spec:
 	// Nodes must reach pods and Services too.
 	ip := wherry(t, "-n", ns, "get", "service", "pair", "-o", "jsonpath={.spec.clusterIP}")
 	for _, node := range nodes {
-		if out, err := on(t.Context(), node, "", "curl", "--version"); err != nil {
-			t.Logf("no curl on this machine: %v %s", err, out)
-			break
-		}
 		eventually(t, func() error { // each node applies a change of the endpoints after a short delay
-			out, err := on(t.Context(), node, "", "curl", "-sS", "-m", "120", "http://"+ip+"/hostname")
-			if err != nil || out != "one\n" && out != "two\n" {
+			out, err := hostnameAt(node, ip+":80")
+			if err != nil || out != "one" && out != "two" {
 				return fmt.Errorf("from %s: %q, %w", node, out, err)
 			}
 			return nil

@@ -172,7 +172,7 @@ func (d *disaster) ahead() {
 // pods must keep running in both cases.
 func TestDisaster(t *testing.T) {
 	d := newDisaster(t)
-	d.soon(testbed.Client, secretPods, "wherry", "apply", "-f", "-")
+	d.wherry(secretPods, "apply", "-f", "-")
 	before := d.pods()
 	pod := slices.Sorted(maps.Keys(before))[0]
 	d.words(pod)
@@ -205,7 +205,7 @@ func TestDisaster(t *testing.T) {
 	same()
 	d.hidden()
 
-	d.soon(testbed.Client, "a passphrase\n", "wherry", "cluster", "backup", "/root/.kube/backup", "--passphrase-file", "-")
+	d.wherry("a passphrase\n", "cluster", "backup", "/root/.kube/backup", "--passphrase-file", "-")
 	b, err := d.bed.ReadFile(testbed.Client, "/etc/wherry/kube/backup")
 	if err != nil {
 		t.Fatal(err)

@@ -64,7 +64,9 @@ func TestFaults(t *testing.T) {
 	apply(t, ns, faultsYAML+podYAML("near", "n1", helloImage, "args: [sleep]")+podYAML("far", "n2", helloImage, "args: [sleep]"))
 	wherry(t, "-n", ns, "rollout", "status", "deployment", "web", "--timeout=230s")
 	writers := []*writer{startWriter(t, ns, "a"), startWriter(t, ns, "b"), startWriter(t, ns, "c")}
-	replicas, slowest := 4, time.Duration(0)
+	var slowest time.Duration
+	replicas := 4        // of the last scale that was acknowledged
+	var unanswered []int // of the scales that failed, which may have taken effect
 	for round := range rounds {
 		faults := breakSome(t.Context(), r)
 		time.Sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
@@ -73,6 +75,8 @@ func TestFaults(t *testing.T) {
 			n := r.IntN(8)
 			if _, err := kubectlSoon("-n", ns, "scale", "deployment", "web", "--replicas="+strconv.Itoa(n)); err == nil {
 				replicas = n
+			} else {
+				unanswered = append(unanswered, n)
 			}
 		case 1:
 			_, _ = kubectlSoon("-n", ns, "set", "env", "deployment/web", "ROUND="+strconv.Itoa(r.Int()))
@@ -90,7 +94,9 @@ func TestFaults(t *testing.T) {
 		t.Logf("round %d: %s; repaired and writable after %v", round, strings.Join(faults, ", "), took.Round(time.Millisecond))
 		awaitRecovery(t, ns)
 		if round%10 == 9 || round == rounds-1 {
-			replicas = checkService(t, ns, replicas)
+			checkReplicas(t, ns, replicas, unanswered)
+			replicas = checkService(t, ns)
+			unanswered = nil
 		}
 	}
 	acked, unsure := 0, 0
@@ -131,13 +137,19 @@ func awaitRecovery(t *testing.T, ns string) {
 	}
 }
 
+// checkReplicas checks that the Deployment has the size of the last acknowledged scale, or of one without a response.
+func checkReplicas(t *testing.T, ns string, acked int, unanswered []int) {
+	t.Helper()
+	got, err := strconv.Atoi(says(t, "", "-n", ns, "get", "deployment", "web", "-o", "jsonpath={.spec.replicas}"))
+	if err != nil || got != acked && !slices.Contains(unanswered, got) {
+		t.Errorf("the Deployment has %d replicas, %v; want %d or one of %v", got, err, acked, unanswered)
+	}
+}
+
 // checkService scales the Deployment to four pods and waits until exactly these are
 // running and respond on both nodes. It returns the number of replicas.
-func checkService(t *testing.T, ns string, replicas int) int {
+func checkService(t *testing.T, ns string) int {
 	t.Helper()
-	if got := says(t, "", "-n", ns, "get", "deployment", "web", "-o", "jsonpath={.spec.replicas}"); got != strconv.Itoa(replicas) {
-		t.Logf("the last acknowledged scale was to %d, but the size is %s: a scale without a response took effect", replicas, got)
-	}
 	says(t, "scaled", "-n", ns, "scale", "deployment", "web", "--replicas=4")
 	wherry(t, "-n", ns, "rollout", "status", "deployment", "web", "--timeout=230s")
 	awaitReady(t, ns, "near", "far")

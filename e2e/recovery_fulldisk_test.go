@@ -70,7 +70,11 @@ func TestFullAndFailingDisk(t *testing.T) {
 	d := withBusybox(t, newBedWith(t, testbed.Options{Name: "full", Members: 1, Nodes: 1, Disk: 128 << 20}))
 	wherry := func(args ...string) string {
 		t.Helper()
-		return d.soon(testbed.Client, "", append([]string{"wherry"}, args...)...)
+		return d.on(testbed.Client, "", append([]string{"wherry"}, args...)...)
+	}
+	awaitExec := func(pod string) {
+		t.Helper()
+		d.soon(testbed.Client, "", "wherry", "exec", pod, "--", "true")
 	}
 	says := func(want string, args ...string) {
 		t.Helper()
@@ -98,9 +102,10 @@ func TestFullAndFailingDisk(t *testing.T) {
 	d.on(testbed.Client, criticalPodWithClaim("kept")+criticalPodWithClaim("gone")+
 		criticalPod("job", "until [ -e /dev/shm/end ]; do sleep 0.2; done; exit 7", "spec.restartPolicy: Never"),
 		"wherry", "apply", "-f", "-")
+	for _, pod := range []string{"kept", "gone", "job"} {
+		awaitExec(pod)
+	}
 	wherry("exec", "kept", "--", "sh", "-c", "echo before >/data/file")
-	wherry("exec", "gone", "--", "true")
-	wherry("exec", "job", "--", "true")
 	d.diskIs("DiskWritable")
 
 	stopMember, stopNode := d.hog("c1"), d.hog("n1")
@@ -125,6 +130,7 @@ func TestFullAndFailingDisk(t *testing.T) {
 	d.diskIs("DiskFull: the file system of /var/lib/wherry/noded is full")
 	restart("n1", "test ! -e /var/lib/wherry/noded/reserve")
 
+	awaitExec("kept")
 	wherry("exec", "kept", "--", "sh", "-c", "head -c 8000000 /dev/zero >/data/more && sync /data/more /data/file")
 	d.on("n1", "", "sh", "-c", "touch /proc/$(pgrep -of '^sh -c until')/root/dev/shm/end")
 	says("Failed 7", "get", "pod", "job", "-o", "jsonpath={.status.phase} {.status.containerStatuses[0].state.terminated.exitCode}")
@@ -139,7 +145,7 @@ func TestFullAndFailingDisk(t *testing.T) {
 	says("ok", "get", "--raw", "/readyz")
 	d.diskIs("DiskWritable")
 	d.on("n1", "", "test", "-s", "/var/lib/wherry/noded/reserve/space")
-	d.soon(testbed.Client, criticalPod("after", "true", "spec.restartPolicy: Never"), "wherry", "apply", "-f", "-")
+	d.wherry(criticalPod("after", "true", "spec.restartPolicy: Never"), "apply", "-f", "-")
 	says("Succeeded", "get", "pod", "after", "-o", "jsonpath={.status.phase}")
 	if out := wherry("image", "list"); strings.Contains(out, "spare") {
 		t.Errorf("the removed image is back:\n%s", out)

@@ -75,7 +75,7 @@ func TestSelfHealing(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(stop)
-	d.soon(testbed.Client, healYAML, "wherry", "apply", "-f", "-")
+	d.wherry(healYAML, "apply", "-f", "-")
 	d.awaitPods(patience, "web", 2)
 	d.awaitPods(patience, "agent", 2)
 

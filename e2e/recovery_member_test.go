@@ -298,8 +298,8 @@ func TestNoMajority(t *testing.T) {
 	created(t, "", "--server", "https://c1:6443", "-n", ns, "create", "configmap", "y")
 }
 
-// TestMemberStopped stops a member with SIGTERM, as an upgrade does: another member must
-// become leader at once.
+// TestMemberStopped stops a member with SIGTERM, as an upgrade does: writes must continue, and no
+// acknowledged write may be lost. raftstore's TestCloseHandsOver checks that no election timeout passes.
 func TestMemberStopped(t *testing.T) {
 	breaks(t)
 	ns := namespace(t)

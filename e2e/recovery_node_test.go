@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/testbed"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -222,65 +224,50 @@ func TestNodeCutOff(t *testing.T) {
 // TestNodeCutOffFromLeader disconnects a node from the leader only. Through the
 // followers it must stay Ready, and its pods must start and stop.
 func TestNodeCutOffFromLeader(t *testing.T) {
-	breaks(t)
-	ns := namespace(t)
-	// The attempt is void if the leader has changed or a heartbeat was late, which can
-	// happen on a busy machine.
-	for try := range 5 {
-		if err := suite.AwaitNodes(t.Context(), "n1"); err != nil {
-			t.Fatal(err)
-		}
-		if first := leader(t); throughFollowers(t, ns, fmt.Sprint("try", try), first) {
-			return
-		}
+	// With these limits, a busy machine causes no election and makes no node NotReady.
+	const grace = 30 * time.Second
+	d := withBusybox(t, ownBed(t, "followers", 3, 1, "heartbeat-timeout: 20s\nelection-timeout: 20s\n"))
+	d.wherry("", "-n", "kube-system", "create", "configmap", "wherry",
+		"--from-literal=node-monitor-grace-period="+grace.String())
+	readiness := func() string {
+		return d.on(testbed.Client, "", "wherry", "get", "node", "n1", "-o",
+			`jsonpath={.status.conditions[?(@.type=="Ready")]['status', 'lastTransitionTime']}`)
 	}
-	t.Fatal("n1 does not stay Ready, or the leader keeps changing")
+	runPod := func(name string) {
+		d.wherry(podYAML(name, "n1", busyboxImage, "command: [sleep, '1000']"), "apply", "-f", "-")
+		d.wherry("", "wait", "--for=condition=Ready", "pod/"+name, "--timeout=230s")
+		d.wherry("", "delete", "pod", name, "--timeout=230s")
+	}
+	first := d.leader()
+	before := readiness()
+
+	d.on("n1", "", "ip", "route", "add", "blackhole", "10.99.1."+strings.TrimPrefix(first, "c"))
+	pastGrace := time.After(grace * 3 / 2)
+	runPod("early")
+	<-pastGrace
+	runPod("late")
+
+	if after := readiness(); after != before || !strings.HasPrefix(after, "True ") {
+		t.Errorf("the Ready condition of n1 and its last transition were %q and are %q, want True and no change", before, after)
+	}
+	if now := d.leader(); now != first {
+		t.Errorf("the leader changed from %s to %s, which n1 can reach", first, now)
+	}
 }
 
-// throughFollowers creates and deletes pods for a while on a node that cannot reach the
-// leader. It reports whether the leader has stayed the same, and the node Ready.
-func throughFollowers(t *testing.T, ns, prefix, first string) bool {
-	t.Helper()
-	address := "10.99.1." + strings.TrimPrefix(first, "c")
-	route := func(ctx context.Context, what string) error {
-		out, err := suite.Exec(ctx, "n1", "ip", "route", what, "blackhole", address)
-		if err != nil {
-			return fmt.Errorf("%w %s", err, out)
+// leader returns the name of the leader, which must exist.
+func (d *disaster) leader() string {
+	d.Helper()
+	out := d.on(testbed.Client, "", "wherry", "cluster", "members", "-o", "json")
+	var list struct{ Members []memberStatus }
+	d.check(json.Unmarshal([]byte(out), &list))
+	for _, m := range list.Members {
+		if m.Leader {
+			return m.Name
 		}
-		return nil
 	}
-	if err := route(t.Context(), "add"); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := route(context.Background(), "del"); err != nil {
-			t.Error(err)
-		}
-	}()
-	begun, n := time.Now(), 0
-	for ; time.Since(begun) < 2*nodeGrace; n++ {
-		name := fmt.Sprintf("%s-p%d", prefix, n)
-		apply(t, ns, podYAML(name, "n1", busyboxImage, waits(name+"-"+ns, 0), "spec.restartPolicy: Never"))
-		awaitReady(t, ns, name)
-		var c corev1.NodeCondition
-		eventually(t, func() (err error) {
-			c, err = nodeReady(t.Context(), t, "n1")
-			return err
-		})
-		if c.Status != corev1.ConditionTrue {
-			t.Logf("n1, %v after it lost the leader: %+v", time.Since(begun), c)
-			return false
-		}
-		end(t, "n1", name+"-"+ns)
-		awaitPod(t, ns, name, patience, func(p *corev1.Pod) error {
-			if p.Status.Phase != corev1.PodSucceeded {
-				return fmt.Errorf("pod %s is %s", name, p.Status.Phase)
-			}
-			return nil
-		})
-	}
-	t.Logf("%d pods were created and deleted through the followers", n)
-	return leader(t) == first
+	d.Fatalf("there is no leader:\n%s", out)
+	return ""
 }
 
 // awaitEndpoints waits until a Service's ready endpoints are exactly these pods.

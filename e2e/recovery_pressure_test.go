@@ -52,7 +52,7 @@ type pressured struct {
 
 func (n pressured) apply(manifests string) {
 	n.Helper()
-	n.soon(testbed.Client, manifests, "wherry", "apply", "-f", "-")
+	n.wherry(manifests, "apply", "-f", "-")
 }
 
 func (n pressured) shows(object, jsonpath, want string) {

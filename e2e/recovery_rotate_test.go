@@ -25,18 +25,13 @@ func TestRotateCA(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, node := range nodes {
-		eventually(t, func() error { // the new cluster may have no service account yet
-			_, err := d.kube.CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{
-				ObjectMeta: metav1.ObjectMeta{Name: node},
-				Spec: corev1.PodSpec{NodeName: node, Containers: []corev1.Container{
-					{Name: "main", Image: busyboxImage, Command: []string{"sleep", "100000"}},
-				}},
-			}, metav1.CreateOptions{})
-			if apierrors.IsAlreadyExists(err) {
-				err = nil
-			}
-			return err
-		})
+		_, err := d.kube.CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Name: node},
+			Spec: corev1.PodSpec{NodeName: node, Containers: []corev1.Container{
+				{Name: "main", Image: busyboxImage, Command: []string{"sleep", "100000"}},
+			}},
+		}, metav1.CreateOptions{})
+		d.check(err)
 	}
 	// runs returns the container ID of a node's pod, or an error unless both node and
 	// pod are ready.

@@ -122,6 +122,6 @@ func (d *disaster) archiveSaying(name, word string) string {
 // runsSaying starts a pod on a node and waits until it has printed word.
 func (d *disaster) runsSaying(pod, node, image, word string) {
 	d.Helper()
-	d.soon(testbed.Client, podYAML(pod, node, image), "wherry", "apply", "-f", "-")
+	d.wherry(podYAML(pod, node, image), "apply", "-f", "-")
 	d.says(testbed.Client, word, "wherry", "logs", pod)
 }

@@ -234,13 +234,13 @@ func (b *registryBed) pod(name, image, policy, secret string) {
 	if secret != "" {
 		secret = "{name: " + secret + "}"
 	}
-	b.soon(testbed.Client, fmt.Sprintf(`apiVersion: v1
+	b.wherry(fmt.Sprintf(`apiVersion: v1
 kind: Pod
 metadata: {name: %s}
 spec:
   imagePullSecrets: [%s]
   containers: [{name: main, image: %q, imagePullPolicy: %s, command: [sleep, "3600"]}]
-`, name, secret, image, policy), "wherry", "apply", "-f", "-")
+`, name, secret, image, policy), "apply", "-f", "-")
 }
 
 // awaitPod waits until the pod's container runs after the given number of restarts, as in "Running 1".
