@@ -72,18 +72,6 @@ func get(url string) string {
 	return fmt.Sprintf("status %d: %s (%v)", resp.StatusCode, body, err)
 }
 
-// getOnce is get for a request whose first answer counts. It repeats only a request that was slow enough to exceed one of the
-// proxy's timeouts, the shortest of which is 5 s.
-func getOnce(url string) (got string) {
-	for range 5 {
-		began := time.Now()
-		if got = get(url); time.Since(began) < 5*time.Second {
-			break
-		}
-	}
-	return got
-}
-
 func await(t *testing.T, url, want string) {
 	t.Helper()
 	testkit.Eventually(t, 2*time.Minute, func() error {
@@ -108,16 +96,17 @@ func TestServesAndComesBackAlone(t *testing.T) {
 	updates <- routing.Update{Revision: 1, Full: true}
 	await(t, status+"/readyz", "status 200")
 	await(t, status+"/metrics", "wherry_ingress_connected 1")
+	route := &routing.Route{Target: routing.Target{Backend: "web"}, ConnectTimeout: time.Minute}
 	time.AfterFunc(100*time.Millisecond, func() { // the request below has to wait for this update
 		updates <- routing.Update{
 			Revision: 2,
-			Hosts:    map[string]*routing.Host{routing.AnyHost: {Default: &routing.Route{Target: routing.Target{Backend: "web"}}}},
+			Hosts:    map[string]*routing.Host{routing.AnyHost: {Default: route}},
 			Backends: map[string]*routing.Backend{"web": {Endpoints: []string{backend.Listener.Addr().String()}}},
 		}
 	})
 	await(t, status+routing.AppliedPath+"?revision=2", "status 200")
 	for _, url := range []string{"http://" + cfg.HTTP, "https://" + cfg.HTTPS} {
-		if got := getOnce(url); !strings.Contains(got, "status 200: page") {
+		if got := get(url); !strings.Contains(got, "status 200: page") {
 			t.Errorf("%s, once the revision is applied: %s", url, got)
 		}
 	}
@@ -125,7 +114,7 @@ func TestServesAndComesBackAlone(t *testing.T) {
 
 	start(t, &cfg, nil)
 	await(t, "http://"+cfg.Status+"/livez", "status 200")
-	if got := getOnce("http://" + cfg.HTTP); !strings.Contains(got, "status 200: page") {
+	if got := get("http://" + cfg.HTTP); !strings.Contains(got, "status 200: page") {
 		t.Errorf("the first request after a start without the control plane: %s", got)
 	}
 }

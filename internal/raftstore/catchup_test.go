@@ -1,7 +1,6 @@
 package raftstore
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -153,26 +152,20 @@ func TestUnknownFormatStops(t *testing.T) {
 	t.Log(m.Err())
 }
 
-// TestFollowersApplyAtOnce checks that followers of an idle cluster learn of a commit at once, not
-// with the next request, which comes much later here.
+// TestFollowersApplyAtOnce checks that the follower of an idle cluster learns of every commit at once, not
+// with the next request, which comes much later here. With two members, each commit needs this follower, so
+// the commit cannot overtake the entry.
 func TestFollowersApplyAtOnce(t *testing.T) {
 	timeouts := calm
 	timeouts.Commit = time.Hour
-	c := newClusterWith(t, 3, Limits{}, timeouts)
+	c := newClusterWith(t, 2, Limits{}, timeouts)
 	leader := c.leader()
-	late := 0
-	for i := range 10 {
+	follower := c.but(leader)[0]
+	c.set(leader, "a", "first") // only a pipeline announces commits, and it opens after a successful request
+	for i := range 20 {
 		revision := c.set(leader, "a", strconv.Itoa(i))
-		for _, f := range c.but(leader) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience/4)
-			if _, err := f.Snapshot(ctx, store.At{Level: store.AtLeast, Revision: revision}); err != nil {
-				t.Logf("write %d on %s: %v", i, f.id, err)
-				late++
-			}
-			cancel()
+		if _, err := follower.Snapshot(c.ctx(), store.At{Level: store.AtLeast, Revision: revision}); err != nil {
+			t.Fatalf("the commit of write %d was not announced: %v", i, err)
 		}
-	}
-	if late > 4 { // the first commit after a lost connection is announced late
-		t.Errorf("%d of 20 commits were not announced", late)
 	}
 }

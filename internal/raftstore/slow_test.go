@@ -40,74 +40,68 @@ func faultyCluster(t *testing.T, size int, timeouts Timeouts) (*cluster, map[str
 	return c, disks
 }
 
-// TestSlowDisk slows down the syncs of one member after another and then of all: leadership must
-// not change, reads must continue, and writes must be acknowledged when they are durable, not
-// before.
+// TestSlowDisk slows down the syncs of some members: leadership must not change, and reads and
+// writes must continue.
 func TestSlowDisk(t *testing.T) {
-	// A sync takes longer than the heartbeat timeout. A very busy machine may delay heartbeats and
-	// reads as much, so the next attempt takes longer.
-	var err error
-	for _, delay := range []time.Duration{2 * time.Second, 8 * time.Second, 20 * time.Second} {
-		if err = slowDisks(t, delay); err == nil {
-			return
-		}
-		t.Logf("with syncs of %v: %v", delay, err)
+	testkit.Leaks(t)
+	var cases sync.WaitGroup // they mostly wait, so all run at once, whatever -parallel says
+	defer cases.Wait()
+	for _, tt := range []struct {
+		name string
+		slow func(c *cluster) []*member
+	}{
+		{"leader", func(c *cluster) []*member { return []*member{c.leader()} }},
+		{"follower", func(c *cluster) []*member { return c.but(c.leader())[:1] }},
+		{"all", (*cluster).all},
+	} {
+		cases.Go(func() {
+			t.Run(tt.name, func(t *testing.T) { slowDisks(t, tt.slow) })
+		})
 	}
-	t.Error(err)
 }
 
-func slowDisks(t *testing.T, delay time.Duration) error {
+func slowDisks(t *testing.T, slow func(*cluster) []*member) {
+	// A sync takes longer than the heartbeat timeout, which is longer than a busy machine delays a heartbeat.
+	const delay = 8 * time.Second
 	c, disks := faultyCluster(t, 3, Timeouts{Heartbeat: delay * 3 / 4, Request: patience})
-	defer c.close()
-	var errs []error
-	var mu sync.Mutex
-	failed := func(format string, args ...any) {
-		mu.Lock()
-		defer mu.Unlock()
-		errs = append(errs, fmt.Errorf(format, args...))
-	}
 	leader := c.leader()
 	c.set(leader, "a", "1")
 	before, _ := leader.Leadership()
-	for _, slow := range [][]*member{{leader}, c.but(leader)[:1], c.all()} {
-		var names []string
-		for _, m := range slow {
-			disks[m.id].SetDelay(delay)
-			names = append(names, m.id)
-		}
-		// Write for longer than a sync takes, and read at the same time.
-		until := time.Now().Add(delay * 3 / 2)
-		var wg sync.WaitGroup
-		for _, m := range c.all() {
-			wg.Go(func() {
-				for time.Now().Before(until) {
-					if _, err := m.Commit(c.ctx(), storetest.Set(storetest.Key("a"), "2", store.Cond{})); err != nil {
-						failed("%v slow: write on %s: %w", names, m.id, err)
-					}
-					time.Sleep(5 * time.Millisecond) // a moderate load
+	for _, m := range slow(c) {
+		disks[m.id].SetDelay(delay)
+	}
+	// Write for longer than a sync takes, and read at the same time.
+	until := time.Now().Add(delay * 3 / 2)
+	var writers sync.WaitGroup
+	for _, m := range c.all() {
+		writers.Go(func() {
+			for time.Now().Before(until) {
+				_, err := m.Commit(t.Context(), storetest.Set(storetest.Key("a"), "2", store.Cond{}))
+				if err != nil {
+					t.Errorf("write on %s: %v", m.id, err)
+					return
 				}
-			})
-		}
-		reads := 0
-		for time.Now().Before(until) {
-			for _, m := range c.all() {
-				c.get(m, "a")
-				reads++
+				time.Sleep(20 * time.Millisecond) // a moderate load
+			}
+		})
+	}
+	rounds := 0
+	for time.Now().Before(until) && !t.Failed() {
+		for _, m := range c.all() {
+			if _, err := m.Snapshot(t.Context(), store.At{}); err != nil {
+				t.Errorf("read on %s: %v", m.id, err)
 			}
 		}
-		wg.Wait()
-		for _, m := range slow {
-			disks[m.id].SetDelay(0)
-		}
-		t.Logf("%v slow: %d reads", names, reads)
-		if reads <= 3 { // as if each had waited for a sync
-			failed("%v slow: only %d reads", names, reads)
-		}
+		rounds++
+		time.Sleep(20 * time.Millisecond)
+	}
+	writers.Wait()
+	if rounds < 2 {
+		t.Errorf("%d rounds of reads, as if each read waited for a sync; want at least 2", rounds)
 	}
 	if now, _ := c.leader().Leadership(); now.Term != before.Term {
-		failed("term %d became %d: leadership was lost", before.Term, now.Term)
+		t.Errorf("term %d became %d: leadership was lost", before.Term, now.Term)
 	}
-	return errors.Join(errs...)
 }
 
 // TestNotBeforeDurable blocks disks: no write that needs them may be acknowledged or become

@@ -232,13 +232,27 @@ func TestFrame(t *testing.T) {
 	}
 }
 
+// TestFramesAreBounded checks that watchers share a recent frame, and that newer frames displace it.
 func TestFramesAreBounded(t *testing.T) {
 	r, k, rec := setup(t)
-	for i := range uint64(20000) {
-		if _, err := r.Frame(render.Form{Media: api.MediaProtobuf}, k,
-			api.WatchEvent{Type: api.Added, Record: rec, Revision: i}); err != nil {
+	frame := func(revision uint64) []byte {
+		event := api.WatchEvent{Type: api.Added, Record: rec, Revision: revision}
+		b, err := r.Frame(render.Form{Media: api.MediaProtobuf}, k, event)
+		if err != nil {
 			t.Fatal(err)
 		}
+		return b
+	}
+	first := frame(1)
+	if again := frame(1); &again[0] != &first[0] {
+		t.Error("the newest frame was encoded twice, want it cached")
+	}
+	const twiceTheCache = 2 << 20
+	for revision, size := uint64(2), 0; size < twiceTheCache; revision++ {
+		size += len(frame(revision))
+	}
+	if again := frame(1); &again[0] == &first[0] {
+		t.Errorf("the first frame is still cached after %d bytes of newer frames", twiceTheCache)
 	}
 }
 

@@ -105,7 +105,8 @@ func (ps *probes) expect(from place, addresses []netip.Addr, port int, servers .
 					limit = labPatience / 2
 				}
 				got, err := from.ask(proto, ps.sourcePort(), to, limit)
-				if err != nil && len(servers) > 0 { // on a busy machine, a pool address may have moved
+				// A holder that stalls for some seconds loses its pool address, and its connections with it.
+				if err != nil && len(servers) > 0 && inPool(a) {
 					got, err = from.ask(proto, ps.sourcePort(), to, limit)
 				}
 				if len(servers) == 0 && got != "" || len(servers) > 0 && !slices.Contains(servers, got) {
@@ -114,6 +115,17 @@ func (ps *probes) expect(from place, addresses []netip.Addr, port int, servers .
 			})
 		}
 	}
+}
+
+// inPool reports whether an address is one of the load-balancer-addresses of labSettings.
+func inPool(a netip.Addr) bool {
+	first, last := bothFamilies("10.0.0.100"), bothFamilies("10.0.0.120")
+	for family := range first {
+		if a.Compare(first[family]) >= 0 && a.Compare(last[family]) <= 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // onlyIf returns the servers, or nil.

@@ -75,9 +75,12 @@ func write(s *slot, key string, patience time.Duration) bool {
 }
 
 // TestSoak puts three members under the machine's full load and counts the elections: there must be
-// none. $WHERRY_SOAK is the duration in seconds.
+// none. $WHERRY_SOAK is the duration in seconds. The machine must have no other load.
 func TestSoak(t *testing.T) {
-	length := time.Duration(number(t, "WHERRY_SOAK", 2)) * time.Second
+	length := time.Duration(number(t, "WHERRY_SOAK", 0)) * time.Second
+	if length == 0 {
+		t.Skip("`make suite NAME=soak` runs this test")
+	}
 	c := newCluster(t, 3)
 	c.awaitHealthy(func(s *slot) bool { return write(s, "before", time.Second) })
 	began := c.state(t)
@@ -108,7 +111,7 @@ func TestSoak(t *testing.T) {
 	}
 	for until := time.Now().Add(length); time.Now().Before(until); {
 		time.Sleep(min(30*time.Second, time.Until(until)))
-		if now := c.state(t); now.Term != began.Term && length > time.Minute {
+		if now := c.state(t); now.Term != began.Term {
 			t.Logf("term %d after %v", now.Term, length-time.Until(until))
 		}
 	}
@@ -116,8 +119,7 @@ func TestSoak(t *testing.T) {
 	wg.Wait()
 	ended := c.state(t)
 	t.Logf("%v of load: %d writes (%d failed), %d elections", length, writes.Load(), failed.Load(), ended.Term-began.Term)
-	// A short run on a machine with other load proves nothing.
-	if length >= time.Minute && ended.Term != began.Term {
+	if ended.Term != began.Term {
 		t.Errorf("the term changed from %d to %d", began.Term, ended.Term)
 	}
 }

@@ -14,12 +14,11 @@ func TestProgramsAndArchives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	images := map[string]*Image{"hello.test/hello:1": hello}
-	if box, err := Busybox(); err != nil {
-		t.Log(err)
-	} else {
-		images["hello.test/busybox:1"] = box
+	box, err := Busybox()
+	if err != nil {
+		t.Fatal(err)
 	}
+	images := map[string]*Image{"hello.test/hello:1": hello, "hello.test/busybox:1": box}
 	for file, write := range map[string]func(io.Writer, map[string]*Image) error{"index.json": WriteOCI, "manifest.json": WriteDocker} {
 		var b bytes.Buffer
 		if err := write(&b, images); err != nil {
