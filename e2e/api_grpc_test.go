@@ -168,7 +168,8 @@ func (g grpcTest) objects() {
 	if len(list.GetItems()) != 1 {
 		g.Errorf("listed %d", len(list.GetItems()))
 	}
-	deleted := must(g.resources.Delete(ctx, &wherryv1.DeleteRequest{Target: single, Options: &wherryv1.DeleteOptions{Uid: string(c.UID)}}))(g)
+	deleted := must(g.resources.Delete(ctx, &wherryv1.DeleteRequest{Target: single,
+		Options: &wherryv1.DeleteOptions{Uid: string(c.UID)}}))(g)
 	if !deleted.GetGone() {
 		g.Error("the deletion did not report the object as gone")
 	}

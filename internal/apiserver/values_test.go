@@ -68,9 +68,11 @@ func TestValuesWithoutJSONAreRefused(t *testing.T) {
 		{"time of an event",
 			&corev1.Event{EventTime: metav1.MicroTime(far)}, "eventTime: Invalid value: must be in the years"},
 		{"maximum that is not a number",
-			definition(apiextensionsv1.JSONSchemaProps{Maximum: new(math.NaN())}), "properties[n].maximum: Invalid value: must be a finite"},
+			definition(apiextensionsv1.JSONSchemaProps{Maximum: new(math.NaN())}),
+			"properties[n].maximum: Invalid value: must be a finite"},
 		{"default that is not JSON",
-			definition(apiextensionsv1.JSONSchemaProps{Default: &apiextensionsv1.JSON{Raw: []byte("{")}}), "properties[n].default: Invalid"},
+			definition(apiextensionsv1.JSONSchemaProps{Default: &apiextensionsv1.JSON{Raw: []byte("{")}}),
+			"properties[n].default: Invalid"},
 	} {
 		tt.obj.SetName("a")
 		if k, _ := c.codec.Kinds().Of(tt.obj); k.Namespaced {

@@ -212,7 +212,9 @@ func TestUsable(t *testing.T) {
 	got := usable([]*corev1.Node{
 		newNode("good", corev1.ConditionTrue, nil), newNode("lost", corev1.ConditionUnknown, nil),
 		newNode("leaving", corev1.ConditionTrue, func(n *corev1.Node) { n.DeletionTimestamp = &now }),
-		newNode("excluded", corev1.ConditionTrue, func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: ""} }),
+		newNode("excluded", corev1.ConditionTrue, func(n *corev1.Node) {
+			n.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: ""}
+		}),
 		newNode("new", corev1.ConditionTrue, func(n *corev1.Node) { n.Status.Addresses = nil }),
 	})
 	if text := fmt.Sprint(got); text != "[{good [10.0.0.1 fd00::1] [22/TCP 53/UDP]}]" {

@@ -244,14 +244,14 @@ func TestFramesAreBounded(t *testing.T) {
 		return b
 	}
 	first := frame(1)
-	if again := frame(1); &again[0] != &first[0] {
+	if second := frame(1); &second[0] != &first[0] {
 		t.Error("the newest frame was encoded twice, want it cached")
 	}
 	const twiceTheCache = 2 << 20
 	for revision, size := uint64(2), 0; size < twiceTheCache; revision++ {
 		size += len(frame(revision))
 	}
-	if again := frame(1); &again[0] == &first[0] {
+	if second := frame(1); &second[0] == &first[0] {
 		t.Errorf("the first frame is still cached after %d bytes of newer frames", twiceTheCache)
 	}
 }
