@@ -11,17 +11,26 @@ import (
 	"github.com/wherry-project/wherry/internal/api/ingresses"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
+	"github.com/wherry-project/wherry/internal/apiserver/admission/dynamic"
+	"github.com/wherry-project/wherry/internal/apiserver/alloc"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
+// serverPlugins holds the admission plug-ins that need the state of the server.
+type serverPlugins struct {
+	authz   *authz.Authorizer
+	alloc   *alloc.Allocator
+	dynamic *dynamic.Plugins
+}
+
 // chain returns the steps that every write passes: the plug-ins that may modify
 // the object, validation, and the plug-ins that reserve quota or addresses. If
 // reviewed is false, the chain omits webhooks and policies: they review a client's
 // request, not the writes with which the server carries the request out.
-func (s *Server) chain(reviewed bool) admission.Chain {
+func (s *serverPlugins) chain(reviewed bool) admission.Chain {
 	c := admission.BuiltIn()
 	if reviewed {
 		c = append(c, s.dynamic.Mutating())
@@ -46,7 +55,7 @@ func (s *Server) chain(reviewed bool) admission.Chain {
 }
 
 // mayGrant prevents users from granting permissions that they do not have.
-func (s *Server) mayGrant(r *admission.Request) error {
+func (s *serverPlugins) mayGrant(r *admission.Request) error {
 	if r.Object == nil || r.Kind.Group != authz.Group {
 		return nil
 	}
@@ -92,7 +101,7 @@ func invalid(r *admission.Request, results field.ErrorList) error {
 
 // families completes the address families of a Service, so that validating
 // webhooks and policies see them.
-func (s *Server) families(r *admission.Request) error {
+func (s *serverPlugins) families(r *admission.Request) error {
 	if svc, ok := r.Object.(*corev1.Service); ok && r.Subresource == "" {
 		return invalid(r, s.alloc.Families(svc))
 	}
@@ -114,7 +123,7 @@ func warnIngress(r *admission.Request) error {
 }
 
 // allocate reserves the addresses, ports and ranges of an object.
-func (s *Server) allocate(r *admission.Request) ([]store.Change, error) {
+func (s *serverPlugins) allocate(r *admission.Request) ([]store.Change, error) {
 	if r.Object == nil {
 		return nil, nil
 	}
@@ -122,6 +131,6 @@ func (s *Server) allocate(r *admission.Request) ([]store.Change, error) {
 	return changes, invalid(r, errs)
 }
 
-func (s *Server) release(r *admission.Request) ([]store.Change, error) {
+func (s *serverPlugins) release(r *admission.Request) ([]store.Change, error) {
 	return s.alloc.Release(r.Snapshot, r.Old), nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -18,9 +19,16 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
+// reviewServer answers questions about authentication and authorization.
+type reviewServer struct {
+	authz  *authz.Authorizer
+	tokens *authn.Accounts // may be nil
+	now    func() time.Time
+}
+
 // authReviews returns the handlers of TokenReview, SubjectAccessReview and their
 // variants, which the server answers without storing them.
-func (s *Server) authReviews() map[string]Computed {
+func (s *reviewServer) authReviews() map[string]Computed {
 	ask := func(f func(ctx context.Context, u api.User, obj api.Object) (api.Object, error)) Computed {
 		return Computed{Create: func(ctx context.Context, u api.User, _ api.Target, obj api.Object,
 			_ api.WriteOptions,
@@ -39,7 +47,7 @@ func (s *Server) authReviews() map[string]Computed {
 }
 
 // tokenReview authenticates the token in a TokenReview.
-func (s *Server) tokenReview(ctx context.Context, _ api.User, obj api.Object) (api.Object, error) {
+func (s *reviewServer) tokenReview(ctx context.Context, _ api.User, obj api.Object) (api.Object, error) {
 	r := obj.(*authenticationv1.TokenReview)
 	if r.Spec.Token == "" {
 		return nil, apierr.BadRequest("token is required for TokenReview in authentication")
@@ -73,15 +81,15 @@ func userInfo(u api.User) authenticationv1.UserInfo {
 }
 
 // whoAmI answers a SelfSubjectReview with the caller's identity.
-func (s *Server) whoAmI(_ context.Context, u api.User, obj api.Object) (api.Object, error) {
+func (s *reviewServer) whoAmI(_ context.Context, u api.User, obj api.Object) (api.Object, error) {
 	r := obj.(*authenticationv1.SelfSubjectReview)
-	r.CreationTimestamp = s.timestamp()
+	r.CreationTimestamp = timestamp(s.now())
 	r.Status.UserInfo = userInfo(u)
 	return r, nil
 }
 
 // accessReview answers whether a user may perform an action.
-func (s *Server) accessReview(_ context.Context, u api.User, obj api.Object) (api.Object, error) {
+func (s *reviewServer) accessReview(_ context.Context, u api.User, obj api.Object) (api.Object, error) {
 	var spec authorizationv1.SubjectAccessReviewSpec
 	var status *authorizationv1.SubjectAccessReviewStatus
 	switch r := obj.(type) {
@@ -108,7 +116,7 @@ func (s *Server) accessReview(_ context.Context, u api.User, obj api.Object) (ap
 }
 
 // rulesReview lists what the caller may do in a namespace.
-func (s *Server) rulesReview(_ context.Context, u api.User, obj api.Object) (api.Object, error) {
+func (s *reviewServer) rulesReview(_ context.Context, u api.User, obj api.Object) (api.Object, error) {
 	r := obj.(*authorizationv1.SelfSubjectRulesReview)
 	if r.Spec.Namespace == "" {
 		return nil, apierr.BadRequest("no namespace on request")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -17,8 +18,15 @@ import (
 // post handles the creation of a subresource: a binding, an eviction or a token.
 type post func(ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions) (api.Value, error)
 
+// podBinder assigns pods to nodes.
+type podBinder struct {
+	writer *storeWriter
+	codec  *api.Codec
+	now    func() time.Time
+}
+
 // bindPod assigns a pod to a node.
-func (s *Server) bindPod(
+func (p *podBinder) bindPod(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions,
 ) (api.Value, error) {
 	binding, ok := obj.(*corev1.Binding)
@@ -28,10 +36,10 @@ func (s *Server) bindPod(
 	if err := checkBinding(binding, t); err != nil {
 		return api.Value{}, err
 	}
-	_, err := s.modify(ctx, u, k, write{target: t, options: o, change: func(old api.Object) (api.Object, []string, error) {
+	_, err := p.writer.modify(ctx, u, k, write{target: t, options: o, change: func(old api.Object) (api.Object, []string, error) {
 		pod, err := bound(old, binding)
 		if err == nil {
-			setScheduled(pod, s.timestamp())
+			setScheduled(pod, timestamp(p.now()))
 		}
 		return pod, nil, err
 	}})
@@ -50,16 +58,16 @@ func created() *metav1.Status {
 }
 
 // bind handles a Binding that is posted to a namespace rather than to a pod.
-func (s *Server) bind(ctx context.Context, u api.User, t api.Target, obj api.Object, o api.WriteOptions) (api.Object, error) {
+func (p *podBinder) bind(ctx context.Context, u api.User, t api.Target, obj api.Object, o api.WriteOptions) (api.Object, error) {
 	if obj.GetName() == "" {
 		return nil, apierr.BadRequest("name is required")
 	}
 	t.Resource, t.Name, t.Subresource = "pods", obj.GetName(), "binding"
-	k, err := s.resolve(t, "create")
+	k, err := resolve(p.codec.Kinds(), t, "create")
 	if err != nil {
 		return nil, err
 	}
-	_, err = s.bindPod(ctx, u, k, t, obj, o)
+	_, err = p.bindPod(ctx, u, k, t, obj, o)
 	return obj, err
 }
 

@@ -49,11 +49,11 @@ func (s *Server) admitBody(
 		return nil, nil // the handler refuses a body of the wrong type
 	}
 	body.GetObjectKind().SetGroupVersionKind(k.Body(way))
-	r := s.request(u, k, op, t.Subresource, o)
+	r := s.writer.request(u, k, op, t.Subresource, o)
 	r.Body, r.Namespace, r.Name, r.Snapshot = body, t.Namespace, t.Name, snap
 	if op == admission.Create {
 		r.Options = createOptions(o)
 	}
-	_, err = s.admitted(ctx, s.dynamic.Reviews(), r)
+	_, err = admitted(ctx, s.dynamic.Reviews(), r)
 	return r.Warnings, err
 }

@@ -19,20 +19,20 @@ const componentWait = 3 * time.Second
 // plane components. The components are parts of controld, and the controllers and
 // the scheduler run on the leader. So all count as healthy if a majority confirms
 // the leader.
-func (s *Server) components() Computed {
+func components(st store.Store) Computed {
 	names := []string{"controller-manager", "etcd-0", "scheduler"}
 	return Computed{
 		Get: func(ctx context.Context, _ api.User, t api.Target) (api.Object, error) {
 			for _, name := range names {
 				if name == t.Name {
-					return s.component(ctx, name), nil
+					return component(ctx, st, name), nil
 				}
 			}
 			return nil, apierr.NotFound("componentstatuses", t.Name)
 		},
 		List: func(ctx context.Context, _ api.User, _ api.Target, _ api.Selection) ([]api.Object, error) {
 			out := make([]api.Object, len(names))
-			first := s.component(ctx, names[0])
+			first := component(ctx, st, names[0])
 			for i, name := range names {
 				c := first.DeepCopy()
 				c.Name = name
@@ -43,11 +43,11 @@ func (s *Server) components() Computed {
 	}
 }
 
-func (s *Server) component(ctx context.Context, name string) *corev1.ComponentStatus {
+func component(ctx context.Context, st store.Store, name string) *corev1.ComponentStatus {
 	ctx, cancel := context.WithTimeout(ctx, componentWait)
 	defer cancel()
 	c := corev1.ComponentCondition{Type: corev1.ComponentHealthy, Status: corev1.ConditionTrue, Message: "ok"}
-	if _, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable}); err != nil {
+	if _, err := st.Snapshot(ctx, store.At{Level: store.Linearizable}); err != nil {
 		c.Status, c.Message, c.Error = corev1.ConditionFalse, "", err.Error()
 	}
 	return &corev1.ComponentStatus{ObjectMeta: metav1.ObjectMeta{Name: name}, Conditions: []corev1.ComponentCondition{c}}

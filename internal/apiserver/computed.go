@@ -50,9 +50,15 @@ func (c Computed) Converted(convert func(api.Object) api.Object) Computed {
 	}
 }
 
+// computedSet serves the kinds that are not stored.
+type computedSet struct {
+	handlers map[string]Computed // by resource and group
+	reader   *storeReader
+}
+
 // computedOf returns the handler of a kind that is not stored.
-func (s *Server) computedOf(k *api.Kind) (Computed, error) {
-	v, ok := s.computed[k.KeyResource()]
+func (s *computedSet) computedOf(k *api.Kind) (Computed, error) {
+	v, ok := s.handlers[k.KeyResource()]
 	if !ok {
 		return v, apierr.Unavailable("%s are not served by this server", k.KeyResource())
 	}
@@ -60,7 +66,7 @@ func (s *Server) computedOf(k *api.Kind) (Computed, error) {
 }
 
 // createComputed handles the creation of a kind that is not stored.
-func (s *Server) createComputed(
+func (s *computedSet) createComputed(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj api.Object, o api.WriteOptions,
 ) (api.Value, error) {
 	v, err := s.computedOf(k)
@@ -85,7 +91,7 @@ func (s *Server) createComputed(
 	return computedValue(k, out, err)
 }
 
-func (s *Server) getComputed(ctx context.Context, u api.User, k *api.Kind, t api.Target) (api.Value, error) {
+func (s *computedSet) getComputed(ctx context.Context, u api.User, k *api.Kind, t api.Target) (api.Value, error) {
 	v, err := s.computedOf(k)
 	if err != nil {
 		return api.Value{}, err
@@ -107,7 +113,7 @@ func computedValue(k *api.Kind, obj api.Object, err error) (api.Value, error) {
 
 // listComputed lists a kind that is not stored: always the complete list, without
 // a revision.
-func (s *Server) listComputed(ctx context.Context, u api.User, k *api.Kind, t api.Target, o api.ListOptions) (*api.Page, error) {
+func (s *computedSet) listComputed(ctx context.Context, u api.User, k *api.Kind, t api.Target, o api.ListOptions) (*api.Page, error) {
 	if err := checkList(o); err != nil {
 		return nil, err
 	}
@@ -118,7 +124,7 @@ func (s *Server) listComputed(ctx context.Context, u api.User, k *api.Kind, t ap
 	if v.List == nil {
 		return nil, apierr.MethodNotAllowed(k.KeyResource(), "list")
 	}
-	sel, err := s.selection(ctx, k, t, o.Selection)
+	sel, err := s.reader.selection(ctx, k, t, o.Selection)
 	if err != nil {
 		return nil, err
 	}

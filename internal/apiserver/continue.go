@@ -63,7 +63,7 @@ func decodeContinue(text string) (continueToken, error) {
 
 // expired adds a new continue token to the 410 error of a page. With that token, the
 // client can continue from the same key in the current state.
-func (s *Server) expired(ctx context.Context, err error, o api.ListOptions, after api.Key) error {
+func (s *storeReader) expired(ctx context.Context, err error, o api.ListOptions, after api.Key) error {
 	if o.Continue == "" || apierr.KindOf(err) != apierr.ErrExpired {
 		return err
 	}

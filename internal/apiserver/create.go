@@ -50,19 +50,19 @@ func (s *Server) Create(ctx context.Context, u api.User, t api.Target, obj runti
 		return api.Value{}, errNames(object.GetName(), t.Name)
 	}
 	if k.Computed {
-		return s.createComputed(ctx, u, k, t, object, o)
+		return s.computed.createComputed(ctx, u, k, t, object, o)
 	}
 	if object, err = stored(ctx, k, object, nil); err != nil {
 		return api.Value{}, err
 	}
-	v, err := s.insert(ctx, u, k, object, o, false)
+	v, err := s.writer.insert(ctx, u, k, object, o, false)
 	return s.toRequestVersion(ctx, k, v, err)
 }
 
 // insert stores a new object. given has the storage version; requested is the
 // kind in the request version. applied means that given already has managed fields.
 // All attempts use the same UID, and the same generated name unless that name is taken.
-func (s *Server) insert(
+func (s *storeWriter) insert(
 	ctx context.Context, u api.User, requested *api.Kind, given api.Object, o api.WriteOptions, applied bool,
 ) (v api.Value, err error) {
 	k := requested.Stored()
@@ -119,9 +119,9 @@ func (s *Server) insert(
 }
 
 // freshMeta sets the metadata of a new object that only the server may set.
-func (s *Server) freshMeta(k *api.Kind, obj api.Object) {
+func (s *storeWriter) freshMeta(k *api.Kind, obj api.Object) {
 	obj.SetUID(uuid.NewUUID())
-	obj.SetCreationTimestamp(s.timestamp())
+	obj.SetCreationTimestamp(timestamp(s.now()))
 	obj.SetDeletionTimestamp(nil)
 	obj.SetDeletionGracePeriodSeconds(nil)
 	obj.SetSelfLink("")

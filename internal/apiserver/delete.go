@@ -25,7 +25,7 @@ func (s *Server) Delete(ctx context.Context, u api.User, t api.Target, o metav1.
 	if err := checkDelete(o); err != nil {
 		return api.Deletion{}, err
 	}
-	d, err := s.delete(ctx, u, k, t, o)
+	d, err := s.writer.delete(ctx, u, k, t, o)
 	if err == nil {
 		d.Warnings = append(d.Warnings, deleteWarnings(k, o)...)
 		d.Value, err = s.toRequestVersion(ctx, k, d.Value, nil)
@@ -46,7 +46,7 @@ func deleteWarnings(k *api.Kind, o metav1.DeleteOptions) []string {
 }
 
 // delete deletes an object. requested is the kind in the request version.
-func (s *Server) delete(
+func (s *storeWriter) delete(
 	ctx context.Context, u api.User, requested *api.Kind, t api.Target, o metav1.DeleteOptions,
 ) (d api.Deletion, err error) {
 	k := requested.Stored()
@@ -68,7 +68,7 @@ func (s *Server) delete(
 			return false, err
 		}
 		asked.Old, asked.Snapshot = old, snap
-		changes, err := s.admitted(ctx, s.admit, asked)
+		changes, err := admitted(ctx, s.admit, asked)
 		if err != nil {
 			return false, err
 		}
@@ -117,7 +117,7 @@ func deletable(k *api.Kind, r *api.Record, o metav1.DeleteOptions) error {
 
 // mark sets the deletion metadata of obj and reports whether that changed
 // anything.
-func (s *Server) mark(k *api.Kind, obj api.Object, o metav1.DeleteOptions) bool {
+func (s *storeWriter) mark(k *api.Kind, obj api.Object, o metav1.DeleteOptions) bool {
 	changed := propagate(k, obj, o)
 	if obj.GetDeletionTimestamp() != nil {
 		return s.shorten(obj, o.GracePeriodSeconds) || changed
@@ -126,7 +126,7 @@ func (s *Server) mark(k *api.Kind, obj api.Object, o metav1.DeleteOptions) bool 
 	if k.Grace != nil {
 		grace = k.Grace(obj, o.GracePeriodSeconds)
 	}
-	due := metav1.Time{Time: s.timestamp().Add(time.Duration(grace) * time.Second)}
+	due := metav1.Time{Time: timestamp(s.now()).Add(time.Duration(grace) * time.Second)}
 	obj.SetDeletionTimestamp(&due)
 	obj.SetDeletionGracePeriodSeconds(&grace)
 	if k.OnDelete != nil {
@@ -140,7 +140,7 @@ func (s *Server) mark(k *api.Kind, obj api.Object, o metav1.DeleteOptions) bool 
 
 // shorten handles a repeated delete: it can only shorten the grace period, and
 // only if the request sets one.
-func (s *Server) shorten(obj api.Object, asked *int64) bool {
+func (s *storeWriter) shorten(obj api.Object, asked *int64) bool {
 	had := obj.GetDeletionGracePeriodSeconds()
 	if had == nil || *had == 0 || asked == nil {
 		return false
@@ -154,7 +154,7 @@ func (s *Server) shorten(obj api.Object, asked *int64) bool {
 	}
 	// The new deadline counts from the start of the deletion, but is never in the
 	// past.
-	now := s.timestamp()
+	now := timestamp(s.now())
 	due := metav1.Time{Time: obj.GetDeletionTimestamp().Add(time.Duration(grace-*had) * time.Second)}
 	if due.Before(&now) {
 		due = now
@@ -217,7 +217,7 @@ func releasable(k *api.Kind, obj api.Object) bool {
 // remove deletes the record was, which holds asked.Old, and releases the quota and
 // addresses of the stored object. obj is the final state for the response; obj is
 // not stored and reserves nothing.
-func (s *Server) remove(
+func (s *storeWriter) remove(
 	ctx context.Context, asked *admission.Request, obj api.Object, last, was *api.Record, o api.WriteOptions,
 ) (api.Value, error) {
 	changes, err := s.admit.Release(asked)
@@ -252,7 +252,7 @@ func (s *Server) DeleteCollectionWithin(
 	if err := checkDelete(o); err != nil {
 		return nil, err
 	}
-	p, err := s.list(ctx, k, t, l, limit)
+	p, err := s.reader.list(ctx, k, t, l, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -264,7 +264,7 @@ func (s *Server) DeleteCollectionWithin(
 			break
 		}
 		group.Go(func() (err error) {
-			deleted[i], warned[i], err = s.deleteListed(gctx, u, k.Stored(), t, r, o)
+			deleted[i], warned[i], err = s.writer.deleteListed(gctx, u, k.Stored(), t, r, o)
 			return err
 		})
 	}
@@ -278,12 +278,12 @@ func (s *Server) DeleteCollectionWithin(
 		}
 	}
 	p.Records, p.Warnings = gone, append(deleteWarnings(k, o), slices.Concat(warned...)...)
-	return s.shownPage(ctx, k, p)
+	return s.reader.shownPage(ctx, k, p)
 }
 
 // deleteListed deletes an object of a list and reports whether it did. It skips
 // an object that was deleted, or deleted and recreated, since the list was read.
-func (s *Server) deleteListed(
+func (s *storeWriter) deleteListed(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, r *api.Record, o metav1.DeleteOptions,
 ) (deleted bool, warned []string, err error) {
 	t.Namespace, t.Name = r.Namespace, r.Name

@@ -77,7 +77,7 @@ func (d *Direct) modify(
 	if err != nil {
 		return nil, err
 	}
-	return d.object(d.s.modify(ctx, d.user, k, write{target: t, applied: owned, change: func(old api.Object) (api.Object, []string, error) {
+	change := func(old api.Object) (api.Object, []string, error) {
 		next, err := stored(ctx, k, obj.DeepCopyObject().(api.Object), old)
 		if err != nil {
 			return nil, nil, err
@@ -88,7 +88,8 @@ func (d *Direct) modify(
 			err = d.s.merge.Restore(k, old, next)
 		}
 		return next, nil, err
-	}}))
+	}
+	return d.object(d.s.writer.modify(ctx, d.user, k, write{target: t, applied: owned, change: change}))
 }
 
 // UpdateStatus implements reconcile.Writer. It writes the status alone: a
@@ -132,13 +133,14 @@ func (d *Direct) Rescale(ctx context.Context, obj api.Object, replicas int32) er
 		return err
 	}
 	read := k.ScaleOf(obj)
-	_, err = d.s.rescale(ctx, d.user, k, t, api.WriteOptions{}, func(now *autoscalingv1.Scale) (*autoscalingv1.Scale, []string, error) {
+	change := func(now *autoscalingv1.Scale) (*autoscalingv1.Scale, []string, error) {
 		if now.UID != read.UID || now.Spec != read.Spec {
 			return nil, nil, apierr.Conflict(k.KeyResource(), t.Name, nil)
 		}
 		now.Spec.Replicas = replicas
 		return now, nil, nil
-	})
+	}
+	_, err = d.s.scaler.rescale(ctx, d.user, k, t, api.WriteOptions{}, change)
 	return err
 }
 

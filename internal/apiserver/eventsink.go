@@ -25,7 +25,7 @@ const eventBytes = 256 << 10
 // error; the remaining events are stored.
 func (d *Direct) PutEvents(ctx context.Context, events []*corev1.Event) error {
 	s := d.s
-	k, err := s.resolve(api.Target{Version: "v1", Resource: "events"}, "create")
+	k, err := resolve(s.Kinds(), api.Target{Version: "v1", Resource: "events"}, "create")
 	if err != nil {
 		return err
 	}
@@ -36,12 +36,12 @@ func (d *Direct) PutEvents(ctx context.Context, events []*corev1.Event) error {
 	var batch []*api.Record
 	size := 0
 	commit := func() error {
-		failed, err := s.putEvents(ctx, nodeOf(d.user), batch)
+		failed, err := s.writer.putEvents(ctx, nodeOf(d.user), batch)
 		refused, batch, size = append(refused, failed...), nil, 0
 		return err
 	}
 	for _, e := range newest(events) {
-		r, err := s.eventRecord(k, nodeOf(d.user), e)
+		r, err := s.writer.eventRecord(k, nodeOf(d.user), e)
 		if err != nil {
 			refused = append(refused, err)
 			continue
@@ -79,7 +79,7 @@ func newest(events []*corev1.Event) []*corev1.Event {
 }
 
 // eventRecord checks and encodes an Event. node is its sender, or "" if that is not a node.
-func (s *Server) eventRecord(k *api.Kind, node string, e *corev1.Event) (*api.Record, error) {
+func (s *storeWriter) eventRecord(k *api.Kind, node string, e *corev1.Event) (*api.Record, error) {
 	if e.UID == "" {
 		s.freshMeta(k, e)
 		generateName(e)
@@ -105,7 +105,7 @@ func (s *Server) eventRecord(k *api.Kind, node string, e *corev1.Event) (*api.Re
 
 // putEvents commits a batch and returns an error for each event that was
 // refused.
-func (s *Server) putEvents(ctx context.Context, node string, batch []*api.Record) (refused []error, err error) {
+func (s *storeWriter) putEvents(ctx context.Context, node string, batch []*api.Record) (refused []error, err error) {
 	if len(batch) == 0 {
 		return nil, nil
 	}

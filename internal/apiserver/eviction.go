@@ -35,8 +35,16 @@ const (
 	violates = "Cannot evict pod as it would violate the pod's disruption budget."
 )
 
+// podEvictor deletes pods as far as their PodDisruptionBudgets allow.
+type podEvictor struct {
+	store  store.Store
+	writer *storeWriter
+	codec  *api.Codec
+	now    func() time.Time
+}
+
 // evict deletes a pod unless a disruption budget forbids it.
-func (s *Server) evict(
+func (p *podEvictor) evict(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions,
 ) (api.Value, error) {
 	e, ok := obj.(*policyv1.Eviction)
@@ -48,7 +56,7 @@ func (s *Server) evict(
 		return api.Value{}, err
 	}
 	for try := 0; ; try++ {
-		err := s.evictNow(ctx, u, k, t, d)
+		err := p.evictNow(ctx, u, k, t, d)
 		if !errors.Is(err, errPodChanged) {
 			if err != nil {
 				return api.Value{}, err
@@ -96,8 +104,8 @@ func evictionOptions(e *policyv1.Eviction, t api.Target, o api.WriteOptions) (me
 }
 
 // evictNow checks the pod's current state and deletes it if eviction is allowed.
-func (s *Server) evictNow(ctx context.Context, u api.User, k *api.Kind, t api.Target, d metav1.DeleteOptions) error {
-	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
+func (p *podEvictor) evictNow(ctx context.Context, u api.User, k *api.Kind, t api.Target, d metav1.DeleteOptions) error {
+	snap, err := p.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return err
 	}
@@ -112,12 +120,12 @@ func (s *Server) evictNow(ctx context.Context, u api.User, k *api.Kind, t api.Ta
 	if err := deletable(k, r, d); err != nil {
 		return err
 	}
-	pdb, pinned, err := s.allowEviction(ctx, u, snap, pod, len(d.DryRun) > 0)
+	pdb, pinned, err := p.allowEviction(ctx, u, snap, pod, len(d.DryRun) > 0)
 	if err != nil {
 		return err
 	}
 	ours := pinned && (d.Preconditions == nil || d.Preconditions.ResourceVersion == nil)
-	err = s.disrupt(ctx, u, k, t, r, d, pinned)
+	err = p.disrupt(ctx, u, k, t, r, d, pinned)
 	if errors.Is(err, apierr.ErrConflict) && ours {
 		if pdb != "" {
 			return unprocessed(pdb)
@@ -130,7 +138,7 @@ func (s *Server) evictNow(ctx context.Context, u api.User, k *api.Kind, t api.Ta
 // allowEviction decides whether a pod may be evicted, and counts the disruption in
 // the pod's budget. It returns the budget's name. pinned means that the decision
 // holds only while the pod is unchanged.
-func (s *Server) allowEviction(
+func (p *podEvictor) allowEviction(
 	ctx context.Context, u api.User, snap *store.Snapshot, pod *corev1.Pod, dryRun bool,
 ) (name string, pinned bool, err error) {
 	switch {
@@ -150,7 +158,7 @@ func (s *Server) allowEviction(
 			return pdb.Name, true, nil
 		}
 	}
-	return pdb.Name, false, s.spend(ctx, u, pdb, pod.Name, dryRun)
+	return pdb.Name, false, p.spend(ctx, u, pdb, pod.Name, dryRun)
 }
 
 // budgetOf returns the disruption budget that selects a pod, or nil.
@@ -179,8 +187,8 @@ func budgetOf(snap *store.Snapshot, pod *corev1.Pod) (*policyv1.PodDisruptionBud
 }
 
 // spend uses up one of the disruptions that a budget allows.
-func (s *Server) spend(ctx context.Context, u api.User, pdb *policyv1.PodDisruptionBudget, pod string, dryRun bool) error {
-	k, ok := s.Kinds().ByKey(budgets)
+func (p *podEvictor) spend(ctx context.Context, u api.User, pdb *policyv1.PodDisruptionBudget, pod string, dryRun bool) error {
+	k, ok := p.codec.Kinds().ByKey(budgets)
 	if !ok {
 		return apierr.Unavailable("%s are not served by this server", budgets)
 	}
@@ -193,10 +201,10 @@ func (s *Server) spend(ctx context.Context, u api.User, pdb *policyv1.PodDisrupt
 			if !ok {
 				return nil, nil, fmt.Errorf("the budget %s is a %T", pdb.Name, old)
 			}
-			return now, nil, grant(now, pod, s.timestamp())
+			return now, nil, grant(now, pod, timestamp(p.now()))
 		},
 	}
-	_, err := s.modify(ctx, u, k, w)
+	_, err := p.writer.modify(ctx, u, k, w)
 	if errors.Is(err, apierr.ErrNotFound) {
 		return nil // the budget was deleted, so it no longer restricts evictions
 	}
@@ -252,7 +260,7 @@ func disruption(cause string, after time.Duration) error {
 }
 
 // disrupt sets the pod's DisruptionTarget condition and deletes the pod.
-func (s *Server) disrupt(
+func (p *podEvictor) disrupt(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, r *api.Record, d metav1.DeleteOptions, pinned bool,
 ) error {
 	if pinned && d.Preconditions == nil {
@@ -263,11 +271,11 @@ func (s *Server) disrupt(
 		d.Preconditions.ResourceVersion = cmp.Or(d.Preconditions.ResourceVersion, &rv)
 	}
 	if len(d.DryRun) > 0 {
-		_, err := s.delete(ctx, u, k, t, d)
+		_, err := p.writer.delete(ctx, u, k, t, d)
 		return err
 	}
 	t.Subresource = "status"
-	v, err := s.modify(ctx, u, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
+	v, err := p.writer.modify(ctx, u, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
 		pod := old.DeepCopyObject().(*corev1.Pod)
 		if d.Preconditions != nil {
 			if rv := d.Preconditions.ResourceVersion; rv != nil {
@@ -279,7 +287,7 @@ func (s *Server) disrupt(
 			uid = *d.Preconditions.UID
 		}
 		pod.UID = uid
-		podstate.SetDisrupted(pod, "EvictionByEvictionAPI", "Eviction API: evicting", s.timestamp().Time)
+		podstate.SetDisrupted(pod, "EvictionByEvictionAPI", "Eviction API: evicting", timestamp(p.now()).Time)
 		return pod, nil, nil
 	}})
 	if err != nil {
@@ -290,6 +298,6 @@ func (s *Server) disrupt(
 		d.Preconditions.ResourceVersion = &rv
 	}
 	t.Subresource = ""
-	_, err = s.delete(ctx, u, k, t, d)
+	_, err = p.writer.delete(ctx, u, k, t, d)
 	return err
 }

@@ -8,6 +8,6 @@ import (
 
 // Plug adds a plug-in before the validation.
 func (s *Server) Plug(p admission.Plugin) {
-	at := slices.IndexFunc(s.admit, func(p admission.Plugin) bool { return p.Name == "Validation" })
-	s.admit = slices.Insert(s.admit, at, p)
+	at := slices.IndexFunc(s.writer.admit, func(p admission.Plugin) bool { return p.Name == "Validation" })
+	s.writer.admit = slices.Insert(s.writer.admit, at, p)
 }

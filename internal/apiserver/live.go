@@ -25,7 +25,7 @@ const leaseSeconds = 40
 
 // withHeartbeat fills the latest heartbeat into the record of a Node or a node's
 // Lease. It returns other records unchanged.
-func (s *Server) withHeartbeat(r *api.Record) *api.Record {
+func (s *storeReader) withHeartbeat(r *api.Record) *api.Record {
 	nodes := r.Resource == "nodes"
 	if s.lastHeartbeat == nil || !nodes && (r.Resource != "leases.coordination.k8s.io" || r.Namespace != corev1.NamespaceNodeLease) {
 		return r
@@ -47,7 +47,7 @@ func (s *Server) withHeartbeat(r *api.Record) *api.Record {
 			o.Spec.RenewTime = &metav1.MicroTime{Time: at.Truncate(time.Microsecond)}
 		}
 	}
-	k, _ := s.Kinds().Of(shown)
+	k, _ := s.codec.Kinds().Of(shown)
 	next, err := k.Record(shown)
 	if err != nil {
 		return r
@@ -93,9 +93,9 @@ func (d *Direct) keepLease(ctx context.Context, node *corev1.Node) error {
 		return err
 	}
 	owners := []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}}
-	_, err = d.s.insert(ctx, d.user, k, newLease(node.Name, owners, d.s.now()), api.WriteOptions{}, false)
+	_, err = d.s.writer.insert(ctx, d.user, k, newLease(node.Name, owners, d.s.now()), api.WriteOptions{}, false)
 	if errors.Is(err, apierr.ErrAlreadyExists) {
-		_, err = d.s.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
+		_, err = d.s.writer.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
 			lease := old.DeepCopyObject().(*coordinationv1.Lease)
 			lease.OwnerReferences = owners
 			return lease, nil, nil

@@ -29,7 +29,7 @@ func (s *Server) Get(ctx context.Context, u api.User, t api.Target, o api.GetOpt
 
 func (s *Server) get(ctx context.Context, u api.User, k *api.Kind, t api.Target, o api.GetOptions) (api.Value, error) {
 	if k.Computed {
-		return s.getComputed(ctx, u, k, t)
+		return s.computed.getComputed(ctx, u, k, t)
 	}
 	switch t.Subresource {
 	case "", "status", "scale":
@@ -42,7 +42,7 @@ func (s *Server) get(ctx context.Context, u api.User, k *api.Kind, t api.Target,
 	if err != nil {
 		return api.Value{}, err
 	}
-	snap, err := s.snapshot(ctx, at)
+	snap, err := s.reader.snapshot(ctx, at)
 	if err != nil {
 		return api.Value{}, err
 	}
@@ -64,7 +64,7 @@ func (s *Server) get(ctx context.Context, u api.User, k *api.Kind, t api.Target,
 		}
 		return api.Value{Object: k.ScaleOf(obj)}, nil
 	}
-	return s.toRequestVersion(ctx, k, api.Value{Record: s.withHeartbeat(r)}, nil)
+	return s.toRequestVersion(ctx, k, api.Value{Record: s.reader.withHeartbeat(r)}, nil)
 }
 
 // readAt returns the consistency level for the resourceVersion of a get or list.
@@ -89,9 +89,17 @@ func readAt(rv string, match metav1.ResourceVersionMatch, limit int64) (store.At
 // yet.
 const tooNewAfter = 3 * time.Second
 
+// storeReader reads and selects stored objects. Its callers authorize.
+type storeReader struct {
+	store         store.Store
+	codec         *api.Codec
+	now           func() time.Time
+	lastHeartbeat func(node string) (time.Time, bool) // see Config.LiveNode
+}
+
 // snapshot returns a snapshot of the store. It waits at most tooNewAfter for a
 // future revision.
-func (s *Server) snapshot(ctx context.Context, at store.At) (*store.Snapshot, error) {
+func (s *storeReader) snapshot(ctx context.Context, at store.At) (*store.Snapshot, error) {
 	if at.Level != store.AtLeast && at.Level != store.Exactly {
 		return s.store.Snapshot(ctx, at)
 	}
@@ -126,9 +134,9 @@ func (s *Server) ListWithin(ctx context.Context, u api.User, t api.Target, o api
 	}
 	var p *api.Page
 	if k.Computed {
-		p, err = s.listComputed(ctx, u, k, t, o)
-	} else if p, err = s.list(ctx, k, t, o, limit); err == nil {
-		p, err = s.shownPage(ctx, k, p)
+		p, err = s.computed.listComputed(ctx, u, k, t, o)
+	} else if p, err = s.reader.list(ctx, k, t, o, limit); err == nil {
+		p, err = s.reader.shownPage(ctx, k, p)
 	}
 	if err == nil && k.Deprecated != "" {
 		p.Warnings = append(p.Warnings, k.Deprecated)
@@ -137,7 +145,7 @@ func (s *Server) ListWithin(ctx context.Context, u api.User, t api.Target, o api
 }
 
 // shownPage converts a page to the request version.
-func (s *Server) shownPage(ctx context.Context, k *api.Kind, p *api.Page) (_ *api.Page, err error) {
+func (s *storeReader) shownPage(ctx context.Context, k *api.Kind, p *api.Page) (_ *api.Page, err error) {
 	for i, r := range p.Records {
 		p.Records[i] = s.withHeartbeat(r)
 	}
@@ -146,7 +154,7 @@ func (s *Server) shownPage(ctx context.Context, k *api.Kind, p *api.Page) (_ *ap
 	return p, err
 }
 
-func (s *Server) list(ctx context.Context, k *api.Kind, t api.Target, o api.ListOptions, limit int) (*api.Page, error) {
+func (s *storeReader) list(ctx context.Context, k *api.Kind, t api.Target, o api.ListOptions, limit int) (*api.Page, error) {
 	if err := checkList(o); err != nil {
 		return nil, err
 	}

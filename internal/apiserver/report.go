@@ -30,7 +30,7 @@ func (d *Direct) RegisterNode(ctx context.Context, want *corev1.Node) (api.Objec
 	if err := d.s.Authorize(d.user, t, "create"); err != nil {
 		return nil, err
 	}
-	k, err := d.s.resolve(t, "create")
+	k, err := resolve(d.s.Kinds(), t, "create")
 	if err != nil {
 		return nil, err
 	}
@@ -41,12 +41,12 @@ func (d *Direct) RegisterNode(ctx context.Context, want *corev1.Node) (api.Objec
 	if node, err := d.registered(ctx, want); err != nil || node != nil {
 		return node, err
 	}
-	obj, err := d.object(d.s.insert(ctx, d.user, k, fresh, api.WriteOptions{}, false))
+	obj, err := d.object(d.s.writer.insert(ctx, d.user, k, fresh, api.WriteOptions{}, false))
 	if err != nil && !errors.Is(err, apierr.ErrAlreadyExists) {
 		return nil, err
 	}
 	if err != nil {
-		obj, err = d.object(d.s.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
+		obj, err = d.object(d.s.writer.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
 			node := old.DeepCopyObject().(*corev1.Node)
 			if node.Labels == nil {
 				node.Labels = map[string]string{}
@@ -101,7 +101,7 @@ func (d *Direct) ReportNode(ctx context.Context, report *corev1.Node) error {
 	if err != nil {
 		return err
 	}
-	_, err = d.s.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
+	_, err = d.s.writer.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
 		node := old.DeepCopyObject().(*corev1.Node)
 		was := *node
 		node.Annotations = maps.Clone(was.Annotations)
@@ -183,7 +183,7 @@ func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, sta
 	if err != nil {
 		return err
 	}
-	_, err = d.s.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
+	_, err = d.s.writer.modify(ctx, d.user, k, write{target: t, change: func(old api.Object) (api.Object, []string, error) {
 		pod := old.DeepCopyObject().(*corev1.Pod)
 		if string(pod.UID) != uid {
 			return nil, nil, apierr.Conflict("pods", name,

@@ -10,10 +10,18 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/apiserver/patch"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-func (s *Server) updateScale(
+// scaler writes the subresource scale.
+type scaler struct {
+	writer *storeWriter
+	codec  *api.Codec
+	merge  *patch.Fields
+}
+
+func (s *scaler) updateScale(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions,
 ) (api.Value, error) {
 	scale, ok := obj.(*autoscalingv1.Scale)
@@ -29,7 +37,7 @@ func (s *Server) updateScale(
 	return s.rescale(ctx, u, k, t, o, func(*autoscalingv1.Scale) (*autoscalingv1.Scale, []string, error) { return scale, nil, nil })
 }
 
-func (s *Server) patchScale(
+func (s *scaler) patchScale(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions,
 ) (api.Value, error) {
 	if pt == types.ApplyPatchType {
@@ -41,12 +49,12 @@ func (s *Server) patchScale(
 }
 
 // applyScale handles server-side apply of a Scale.
-func (s *Server) applyScale(
+func (s *scaler) applyScale(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, body []byte, o api.WriteOptions,
 ) (api.Value, error) {
 	parent := t
 	parent.Subresource = ""
-	v, err := s.modify(ctx, u, k,
+	v, err := s.writer.modify(ctx, u, k,
 		write{target: parent, options: o, scale: true, applied: true, change: func(old api.Object) (api.Object, []string, error) {
 			obj, err := s.merge.ApplyScale(k, old, body, o.FieldManager, o.Force)
 			if err == nil {
@@ -72,7 +80,7 @@ func checkReplicas(k *api.Kind, obj api.Object, t api.Target) error {
 }
 
 // scaleValue returns the Scale of the written object.
-func (s *Server) scaleValue(ctx context.Context, k *api.Kind, v api.Value, err error) (api.Value, error) {
+func (s *scaler) scaleValue(ctx context.Context, k *api.Kind, v api.Value, err error) (api.Value, error) {
 	if err != nil {
 		return v, err
 	}
@@ -89,12 +97,12 @@ func (s *Server) scaleValue(ctx context.Context, k *api.Kind, v api.Value, err e
 }
 
 // rescale updates the desired number of replicas through a Scale. If the object has no replicas field, a patch must set the number.
-func (s *Server) rescale(ctx context.Context, u api.User, k *api.Kind, t api.Target, o api.WriteOptions,
+func (s *scaler) rescale(ctx context.Context, u api.User, k *api.Kind, t api.Target, o api.WriteOptions,
 	change func(*autoscalingv1.Scale) (*autoscalingv1.Scale, []string, error),
 ) (api.Value, error) {
 	parent := t
 	parent.Subresource = ""
-	v, err := s.modify(ctx, u, k,
+	v, err := s.writer.modify(ctx, u, k,
 		write{target: parent, options: o, scale: true, manages: "scale", change: func(old api.Object) (api.Object, []string, error) {
 			const unset = math.MinInt32
 			obj, err := k.FromStored(ctx, old)

@@ -22,7 +22,7 @@ type matcher struct {
 }
 
 // selection validates a selection: the kind must support its fields.
-func (s *Server) selection(ctx context.Context, k *api.Kind, t api.Target, sel api.Selection) (matcher, error) {
+func (s *storeReader) selection(ctx context.Context, k *api.Kind, t api.Target, sel api.Selection) (matcher, error) {
 	m := matcher{labels: sel.Labels, fields: sel.Fields, name: t.Name, namespace: t.Namespace}
 	if m.fields == nil {
 		return m, nil
@@ -62,7 +62,7 @@ func (c *customFields) load(records []*api.Record) {
 }
 
 // fieldsOf returns the fields of custom resources in the version k.
-func (s *Server) fieldsOf(ctx context.Context, k *api.Kind, records []*api.Record) (map[*api.Record]fields.Set, error) {
+func (s *storeReader) fieldsOf(ctx context.Context, k *api.Kind, records []*api.Record) (map[*api.Record]fields.Set, error) {
 	objects := make([]api.Object, len(records))
 	for i, r := range records {
 		var err error

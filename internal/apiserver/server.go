@@ -54,56 +54,89 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// Server implements api.Resources over a store.
+// Server implements api.Resources over a store. It authorizes a request and passes it to one of its parts.
 type Server struct {
-	store         store.Store
-	codec         *api.Codec
-	alloc         *alloc.Allocator
-	authz         *authz.Authorizer
-	admit         admission.Chain
-	dynamic       *dynamic.Plugins
-	merge         *patch.Fields
-	log           *slog.Logger
-	now           func() time.Time
-	lastHeartbeat func(node string) (time.Time, bool)
-	// computed is immutable after New.
-	computed map[string]Computed
+	store   store.Store
+	codec   *api.Codec
+	authz   *authz.Authorizer
+	dynamic *dynamic.Plugins
+	merge   *patch.Fields
+	log     *slog.Logger
+	now     func() time.Time
+
+	reader   *storeReader
+	writer   *storeWriter
+	scaler   *scaler
+	computed *computedSet
 	// posts holds the handlers of the subresources that clients create, by
 	// resource and subresource.
-	posts  map[string]post
-	tokens *authn.Accounts
+	posts map[string]post
 }
 
 var _ api.Resources = (*Server)(nil)
 
 // New returns a Server with the given configuration.
 func New(cfg Config) *Server {
+	cfg = cfg.withDefaults()
 	s := &Server{
-		store: cfg.Store, codec: cfg.Codec, alloc: cfg.Alloc, now: cfg.Now, lastHeartbeat: cfg.LiveNode,
+		store: cfg.Store,
+		codec: cfg.Codec,
+		authz: authz.New(cfg.Store, cfg.Roles),
 		merge: patch.NewFields(cfg.Codec.Catalog()),
+		log:   cfg.Log,
+		now:   cfg.Now,
 	}
-	if s.now == nil {
-		s.now = time.Now
+	s.dynamic = dynamic.New(cfg.Webhooks, s.authz, s.merge, cfg.Log)
+	plugins := &serverPlugins{authz: s.authz, alloc: cfg.Alloc, dynamic: s.dynamic}
+	s.reader = &storeReader{store: s.store, codec: s.codec, now: s.now, lastHeartbeat: cfg.LiveNode}
+	s.writer = s.newWriter(plugins.chain(true))
+	s.scaler = &scaler{writer: s.writer, codec: s.codec, merge: s.merge}
+
+	// Webhooks have already seen the body of a binding or an eviction.
+	unreviewed := s.newWriter(plugins.chain(false))
+	binder := &podBinder{writer: unreviewed, codec: s.codec, now: s.now}
+	evictor := &podEvictor{store: s.store, writer: unreviewed, codec: s.codec, now: s.now}
+	issuer := &tokenIssuer{reader: s.reader, authz: s.authz, tokens: cfg.Tokens, now: s.now}
+	s.posts = map[string]post{
+		"pods/binding":          binder.bindPod,
+		"pods/eviction":         evictor.evict,
+		"serviceaccounts/token": issuer.requestToken,
 	}
-	if cfg.Webhooks == nil {
-		cfg.Webhooks = webhook.New(func(context.Context, string, string, int32) (net.Conn, error) {
+
+	reviews := &reviewServer{authz: s.authz, tokens: cfg.Tokens, now: s.now}
+	handlers := reviews.authReviews()
+	handlers["componentstatuses"] = components(s.store)
+	handlers["bindings"] = Computed{Create: binder.bind, AnswersStatus: true}
+	maps.Copy(handlers, cfg.Computed)
+	s.computed = &computedSet{handlers: handlers, reader: s.reader}
+	return s
+}
+
+func (c Config) withDefaults() Config {
+	if c.Now == nil {
+		c.Now = time.Now
+	}
+	if c.Webhooks == nil {
+		c.Webhooks = webhook.New(func(context.Context, string, string, int32) (net.Conn, error) {
 			return nil, apierr.Unavailable("this server has no connection to nodes")
 		})
 	}
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
 	}
-	s.log, s.authz = cfg.Log, authz.New(cfg.Store, cfg.Roles)
-	s.dynamic = dynamic.New(cfg.Webhooks, s.authz, s.merge, cfg.Log)
-	s.admit = s.chain(true)
-	s.tokens, s.computed = cfg.Tokens, s.authReviews()
-	s.computed["componentstatuses"] = s.components()
-	inner := *s // makes the writes of bindings and evictions, whose bodies webhooks have already seen
-	inner.admit = inner.chain(false)
-	s.computed["bindings"] = Computed{Create: inner.bind, AnswersStatus: true}
-	maps.Copy(s.computed, cfg.Computed)
-	s.posts = map[string]post{"pods/binding": inner.bindPod, "pods/eviction": inner.evict, "serviceaccounts/token": inner.requestToken}
-	return s
+	return c
+}
+
+func (s *Server) newWriter(admit admission.Chain) *storeWriter {
+	return &storeWriter{
+		store: s.store,
+		codec: s.codec,
+		authz: s.authz,
+		admit: admit,
+		merge: s.merge,
+		now:   s.now,
+		log:   s.log,
+	}
 }
 
 // Kinds returns the served kinds.
@@ -117,8 +150,8 @@ func (s *Server) Log() *slog.Logger { return s.log }
 
 // resolve returns the kind of a target and checks that the target is valid for
 // the verb.
-func (s *Server) resolve(t api.Target, verb string) (*api.Kind, error) {
-	k, ok := s.Kinds().Resource(t.Group, t.Version, t.Resource)
+func resolve(kinds *api.Kinds, t api.Target, verb string) (*api.Kind, error) {
+	k, ok := kinds.Resource(t.Group, t.Version, t.Resource)
 	if !ok || t.Namespace != "" && !k.Namespaced {
 		return nil, NoResource()
 	}
@@ -168,7 +201,7 @@ func (s *Server) authorizedKind(u api.User, t api.Target, verb string) (*api.Kin
 	if err := s.Authorize(u, t, verb); err != nil {
 		return nil, err
 	}
-	return s.resolve(t, verb)
+	return resolve(s.Kinds(), t, verb)
 }
 
 // authorizedKindOfList is authorizedKind for a collection. A list whose field selector requires one
@@ -183,7 +216,7 @@ func (s *Server) authorizedKindOfList(u api.User, t api.Target, sel api.Selectio
 	if err := s.Authorize(u, asked, verb); err != nil {
 		return nil, err
 	}
-	return s.resolve(t, verb)
+	return resolve(s.Kinds(), t, verb)
 }
 
 // AuthorizePath checks whether u may perform verb on a non-resource path.
@@ -197,4 +230,5 @@ func (s *Server) Authorize(u api.User, t api.Target, verb string) error {
 	return s.authz.Authorize(authz.Attributes{User: u, Verb: verb, Target: t})
 }
 
-func (s *Server) timestamp() metav1.Time { return metav1.Time{Time: s.now().Truncate(time.Second)} }
+// timestamp returns a time as objects store it.
+func timestamp(t time.Time) metav1.Time { return metav1.Time{Time: t.Truncate(time.Second)} }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -13,13 +14,22 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds/authentication"
+	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
+// tokenIssuer answers TokenRequests.
+type tokenIssuer struct {
+	reader *storeReader
+	authz  *authz.Authorizer
+	tokens *authn.Accounts // may be nil
+	now    func() time.Time
+}
+
 // requestToken serves serviceaccounts/NAME/token.
-func (s *Server) requestToken(
+func (i *tokenIssuer) requestToken(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, obj runtime.Object, o api.WriteOptions,
 ) (api.Value, error) {
 	r, ok := obj.(*authenticationv1.TokenRequest)
@@ -27,7 +37,7 @@ func (s *Server) requestToken(
 		sub, _ := k.Subresource(t.Subresource)
 		return api.Value{}, errBody(obj, k.Body(sub))
 	}
-	if s.tokens == nil {
+	if i.tokens == nil {
 		return api.Value{}, apierr.Unavailable("this server has no keys for service account tokens")
 	}
 	if r.Name != "" && r.Name != t.Name {
@@ -41,7 +51,7 @@ func (s *Server) requestToken(
 	if errs := authentication.ValidateTokenRequest(r); len(errs) > 0 {
 		return api.Value{}, apierr.Invalid("TokenRequest.authentication.k8s.io", "", errs)
 	}
-	snap, err := s.snapshot(ctx, store.At{Level: store.Linearizable})
+	snap, err := i.reader.snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return api.Value{}, err
 	}
@@ -49,16 +59,16 @@ func (s *Server) requestToken(
 	if err != nil {
 		return api.Value{}, err
 	}
-	if err := s.ownPod(snap, u, t, r); err != nil {
+	if err := i.ownPod(snap, u, t, r); err != nil {
 		return api.Value{}, err
 	}
-	if err := s.tokens.Issue(snap, account, r); err != nil {
+	if err := i.tokens.Issue(snap, account, r); err != nil {
 		return api.Value{}, err
 	}
 	if o.DryRun {
 		r.Status.Token = ""
 	}
-	r.CreationTimestamp = s.timestamp()
+	r.CreationTimestamp = timestamp(i.now())
 	sub, _ := k.Subresource(t.Subresource)
 	r.GetObjectKind().SetGroupVersionKind(k.Body(sub))
 	return api.Value{Object: r}, nil
@@ -66,7 +76,7 @@ func (s *Server) requestToken(
 
 // ownPod restricts a node to tokens that are bound to its own pods and to the
 // audiences that these pods use.
-func (s *Server) ownPod(snap *store.Snapshot, u api.User, t api.Target, r *authenticationv1.TokenRequest) error {
+func (i *tokenIssuer) ownPod(snap *store.Snapshot, u api.User, t api.Target, r *authenticationv1.TokenRequest) error {
 	node := nodeOf(u)
 	if node == "" {
 		return nil
@@ -95,7 +105,7 @@ func (s *Server) ownPod(snap *store.Snapshot, u api.User, t api.Target, r *authe
 	if err != nil {
 		return err
 	}
-	if err := s.podAudience(snap, u, t, r, pod); err != nil {
+	if err := i.podAudience(snap, u, t, r, pod); err != nil {
 		return apierr.Forbidden("serviceaccounts", t.Name, err)
 	}
 	return nil
@@ -105,7 +115,7 @@ func (s *Server) ownPod(snap *store.Snapshot, u api.User, t api.Target, r *authe
 // a token. With a token for any other audience, the node could impersonate the
 // pod at services that the pod itself does not use. RBAC may grant nodes further
 // audiences.
-func (s *Server) podAudience(snap *store.Snapshot, u api.User, t api.Target, r *authenticationv1.TokenRequest, pod *corev1.Pod) error {
+func (i *tokenIssuer) podAudience(snap *store.Snapshot, u api.User, t api.Target, r *authenticationv1.TokenRequest, pod *corev1.Pod) error {
 	want := ""
 	switch len(r.Spec.Audiences) {
 	case 0:
@@ -124,7 +134,7 @@ func (s *Server) podAudience(snap *store.Snapshot, u api.User, t api.Target, r *
 		}
 	}
 	ask := api.Target{Version: "v1", Resource: want, Namespace: t.Namespace, Name: t.Name}
-	if ok, _ := s.authz.Decide(authz.Attributes{User: u, Verb: "request-serviceaccounts-token-audience", Target: ask}); ok {
+	if ok, _ := i.authz.Decide(authz.Attributes{User: u, Verb: "request-serviceaccounts-token-audience", Target: ask}); ok {
 		return nil
 	}
 	return fmt.Errorf("audience %q not found in pod spec volume, %s is not authorized to request tokens for this audience", want, u.Name)

@@ -50,7 +50,7 @@ func (s *Server) Update(ctx context.Context, u api.User, t api.Target, obj runti
 		return api.Value{}, err
 	}
 	if t.Subresource == "scale" {
-		return s.updateScale(ctx, u, k, t, obj, o)
+		return s.scaler.updateScale(ctx, u, k, t, obj, o)
 	}
 	object, err := typed(k, obj)
 	if err != nil {
@@ -72,7 +72,7 @@ func (s *Server) Update(ctx context.Context, u api.User, t api.Target, obj runti
 	if k.CreateOnUpdate && t.Subresource == "" {
 		w.absent = func() (api.Object, error) { return s.put(ctx, u, k, t, object) }
 	}
-	v, err := s.modify(ctx, u, k, w)
+	v, err := s.writer.modify(ctx, u, k, w)
 	return s.toRequestVersion(ctx, k, v, err)
 }
 
@@ -117,7 +117,7 @@ func (s *Server) patch(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions,
 ) (api.Value, error) {
 	if t.Subresource == "scale" {
-		return s.patchScale(ctx, u, k, t, pt, body, o)
+		return s.scaler.patchScale(ctx, u, k, t, pt, body, o)
 	}
 	w := write{target: t, options: o, applied: pt == types.ApplyPatchType, change: func(old api.Object) (api.Object, []string, error) {
 		return s.patched(ctx, k, old, t, pt, body, o)
@@ -137,7 +137,7 @@ func (s *Server) patch(
 			return checked(ctx, k, obj, nil)
 		}
 	}
-	v, err := s.modify(ctx, u, k, w)
+	v, err := s.writer.modify(ctx, u, k, w)
 	return s.toRequestVersion(ctx, k, v, err)
 }
 
@@ -190,7 +190,7 @@ func checked(ctx context.Context, k *api.Kind, obj, old api.Object) (api.Object,
 // modify changes an object and retries on conflict. requested is the kind in the
 // request version; the object is read, changed and returned in the storage
 // version.
-func (s *Server) modify(ctx context.Context, u api.User, requested *api.Kind, w write) (v api.Value, err error) {
+func (s *storeWriter) modify(ctx context.Context, u api.User, requested *api.Kind, w write) (v api.Value, err error) {
 	k := requested.Stored()
 	key := k.Key(w.target.Namespace, w.target.Name)
 	asked := s.request(u, requested, admission.Update, w.target.Subresource, w.options)
@@ -235,7 +235,7 @@ func (s *Server) modify(ctx context.Context, u api.User, requested *api.Kind, w 
 }
 
 // replace replaces asked.Old, whose record is r, with asked.Object.
-func (s *Server) replace(
+func (s *storeWriter) replace(
 	ctx context.Context, asked *admission.Request, requested *api.Kind, r *api.Record, w write,
 ) (api.Value, bool, error) {
 	k, obj, old := asked.Kind, asked.Object, asked.Old

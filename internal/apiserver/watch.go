@@ -26,7 +26,7 @@ func (s *Server) Watch(ctx context.Context, u api.User, t api.Target, o api.Watc
 	if err := checkWatch(o); err != nil {
 		return nil, err
 	}
-	sel, err := s.selection(ctx, k, t, o.Selection)
+	sel, err := s.reader.selection(ctx, k, t, o.Selection)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (s *Server) Watch(ctx context.Context, u api.User, t api.Target, o api.Watc
 	if o.SendInitialEvents != nil {
 		list = *o.SendInitialEvents
 	}
-	snap, err := s.snapshot(ctx, at)
+	snap, err := s.reader.snapshot(ctx, at)
 	if err != nil {
 		return nil, err
 	}

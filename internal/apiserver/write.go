@@ -3,6 +3,7 @@ package apiserver
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -30,13 +31,24 @@ import (
 // enough for hundreds of concurrent writers of one object.
 const maxTries = 300
 
+// storeWriter admits and commits writes. Its callers authorize the request itself.
+type storeWriter struct {
+	store store.Store
+	codec *api.Codec
+	authz *authz.Authorizer
+	admit admission.Chain
+	merge *patch.Fields
+	now   func() time.Time
+	log   *slog.Logger
+}
+
 // attempt runs do on this replica's possibly stale state, and retries on conflict.
 // do returns settled if it has committed: the store compared revisions, so the
 // result is final. Any other result (an error, or nothing to write) may be due to
 // stale state, so attempt repeats do on a linearizable snapshot.
 // key is the object of the write: errors about other objects are marked as foreign.
 // A panic of do fails the write, because controllers, sessions and deletions of collections write from goroutines of their own.
-func (s *Server) attempt(ctx context.Context, key api.Key, do func(snap *store.Snapshot) (settled bool, err error)) error {
+func (s *storeWriter) attempt(ctx context.Context, key api.Key, do func(snap *store.Snapshot) (settled bool, err error)) error {
 	at := store.At{Level: store.Any}
 	for try := range maxTries {
 		if err := pause(ctx, try); err != nil {
@@ -107,10 +119,12 @@ func unanswered(err error) bool {
 }
 
 // request returns the admission request for a write. requested is the kind in the request version.
-func (s *Server) request(u api.User, requested *api.Kind, op, sub string, o api.WriteOptions) *admission.Request {
+func (s *storeWriter) request(u api.User, requested *api.Kind, op, sub string, o api.WriteOptions) *admission.Request {
 	return &admission.Request{
 		User: u, Node: nodeOf(u), Kind: requested.Stored(), Requested: requested, Operation: op, Subresource: sub, DryRun: o.DryRun,
-		Authorize: func(t api.Target, verb string) error { return s.Authorize(u, t, verb) },
+		Authorize: func(t api.Target, verb string) error {
+			return s.authz.Authorize(authz.Attributes{User: u, Verb: verb, Target: t})
+		},
 	}
 }
 
@@ -120,7 +134,7 @@ func (s *Server) request(u api.User, requested *api.Kind, op, sub string, o api.
 // Kubernetes, track runs after defaulting but before the server and admission add
 // fields; otherwise the manager would own the added fields, and a later
 // server-side apply would remove them.
-func (s *Server) prepare(
+func (s *storeWriter) prepare(
 	ctx context.Context, r *admission.Request, restore func(api.Object), track func(api.Object) error,
 ) ([]store.Change, error) {
 	k, obj := r.Kind, r.Object
@@ -152,11 +166,11 @@ func (s *Server) prepare(
 	if r.Operation == admission.Create && k.OnCreate != nil {
 		r.Settle(obj)
 	}
-	return s.admitted(ctx, s.admit, r)
+	return admitted(ctx, s.admit, r)
 }
 
 // admitted runs the plug-ins of a chain and passes their annotations to the audit log.
-func (s *Server) admitted(ctx context.Context, c admission.Chain, r *admission.Request) ([]store.Change, error) {
+func admitted(ctx context.Context, c admission.Chain, r *admission.Request) ([]store.Change, error) {
 	changes, err := c.Admit(ctx, r)
 	for key, value := range r.Annotations {
 		audit.FromContext(ctx).Annotate(key, value)
@@ -191,7 +205,7 @@ func manager(u api.User, o api.WriteOptions) string {
 
 // commit commits the changes, unless this is a dry run, and returns the object
 // as stored.
-func (s *Server) commit(
+func (s *storeWriter) commit(
 	ctx context.Context, k *api.Kind, obj api.Object, r *api.Record, changes []store.Change, o api.WriteOptions,
 ) (api.Value, error) {
 	obj.GetObjectKind().SetGroupVersionKind(k.GVK())
