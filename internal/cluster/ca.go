@@ -32,7 +32,7 @@ func (s *Server) RotateCA(ctx context.Context, r *wherryv1.RotateCARequest) (*wh
 		return nil, apierr.New(apierr.ErrUnauthorized, "%w", err)
 	}
 	for range joinTries {
-		resp, err := s.rotateCA(ctx, caller, r.GetFinish())
+		resp, err := s.signer.rotateCA(ctx, caller, r.GetFinish())
 		if _, ok := errors.AsType[*store.CompareError](err); ok {
 			continue
 		}
@@ -44,8 +44,8 @@ func (s *Server) RotateCA(ctx context.Context, r *wherryv1.RotateCARequest) (*wh
 	return nil, apierr.ServerTimeout("members", "rotate", 0)
 }
 
-func (s *Server) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*wherryv1.RotateCAResponse, error) {
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+func (s *signer) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*wherryv1.RotateCAResponse, error) {
+	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (s *Server) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*w
 			if err != nil {
 				return nil, err
 			}
-			if users, err = pki.NewAuthority(set.ClusterID, s.cfg.Now()); err != nil {
+			if users, err = pki.NewAuthority(set.ClusterID, s.now()); err != nil {
 				return nil, apierr.Internal(err)
 			}
 		}
@@ -90,7 +90,7 @@ func (s *Server) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*w
 		}
 		if err == nil && caller.Role == pki.User {
 			resp.Certificate, err = users.Sign(caller.Certificate.PublicKey,
-				pki.Request{User: caller.User, Groups: caller.Groups, Life: pki.UserLife}, s.cfg.Now())
+				pki.Request{User: caller.User, Groups: caller.Groups, Life: pki.UserLife}, s.now())
 		}
 	}
 	if err != nil {
@@ -101,7 +101,7 @@ func (s *Server) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*w
 	if err != nil {
 		return nil, err
 	}
-	_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: append(changes, write)})
+	_, err = s.store.Commit(ctx, store.Command{Changes: append(changes, write)})
 	return resp, err
 }
 
@@ -139,7 +139,7 @@ func trusted(signs, users *pki.Authority) []byte {
 // TrustedCAs returns the CA certificates (PEM) that clients must trust to verify the
 // API server.
 func (s *Server) TrustedCAs(snap *store.Snapshot) (string, error) {
-	signs, users, err := s.authorities(snap)
+	signs, users, err := s.cas.authorities(snap)
 	if err != nil {
 		return "", err
 	}
@@ -153,7 +153,7 @@ func (s *Server) Authorities(ctx context.Context) (hosts, users *pki.Authority, 
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	if hosts, users, err = s.authorities(snap); err != nil {
+	if hosts, users, err = s.cas.authorities(snap); err != nil {
 		return nil, nil, nil, err
 	}
 	return hosts, users, trusted(hosts, users), nil
@@ -161,7 +161,7 @@ func (s *Server) Authorities(ctx context.Context) (hosts, users *pki.Authority, 
 
 // UserAuthority returns the CA that signs users' certificates.
 func (s *Server) UserAuthority(snap *store.Snapshot) (*pki.Authority, error) {
-	_, users, err := s.authorities(snap)
+	_, users, err := s.cas.authorities(snap)
 	return users, err
 }
 
@@ -173,7 +173,7 @@ func (s *Server) FollowCA(ctx context.Context, changed func(cas []byte) error) e
 		if err != nil {
 			return err
 		}
-		ca, err := s.authority(snap)
+		ca, err := s.cas.authority(snap)
 		if err != nil {
 			return err
 		}
@@ -187,7 +187,7 @@ func (s *Server) FrontProxyCertificate() (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	ca, err := s.authority(snap)
+	ca, err := s.cas.authority(snap)
 	if err != nil {
 		return nil, err
 	}

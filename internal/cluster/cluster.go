@@ -84,48 +84,87 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// Server implements wherryv1.ClusterServer.
+// Server implements wherryv1.ClusterServer. It authorizes a call and passes it to its parts.
 type Server struct {
 	wherryv1.UnimplementedClusterServer
 	cfg Config
 
-	mu      sync.Mutex // guards the cached values below
-	ca      *pki.Authority
-	users   *pki.Authority
-	caFrom  uint64
-	removed []string // keys of removed members
-
+	cas        *authorityCache
+	identities *identityStore
+	roster     *roster
+	names      *nameChecker
+	signer     *signer
+	resealer   *resealer
+	survey     *versionSurvey
 	frontProxy pki.FrontProxy
 }
 
 // New returns a Server.
-func New(cfg Config) *Server { return &Server{cfg: cfg} }
+func New(cfg Config) *Server {
+	s := &Server{cfg: cfg, cas: &authorityCache{}}
+	s.identities = &identityStore{store: cfg.Store, keyring: cfg.Keyring, members: cfg.Members}
+	s.roster = &roster{store: cfg.Store, members: cfg.Members, self: cfg.Self, ask: cfg.Ask, log: cfg.Log}
+	s.names = &nameChecker{
+		members:       cfg.Members,
+		roster:        s.roster,
+		lastHeartbeat: cfg.LastHeartbeat,
+		now:           cfg.Now,
+	}
+	s.signer = &signer{
+		store:   cfg.Store,
+		keyring: cfg.Keyring,
+		cas:     s.cas,
+		names:   s.names,
+		members: cfg.Members,
+		now:     cfg.Now,
+	}
+	s.resealer = &resealer{store: cfg.Store, keyring: cfg.Keyring, log: cfg.Log}
+	s.survey = &versionSurvey{
+		store:        cfg.Store,
+		members:      cfg.Members,
+		self:         cfg.Self,
+		own:          s.OwnVersion,
+		fetchVersion: cfg.FetchVersion,
+		log:          cfg.Log,
+	}
+	return s
+}
 
 // Addresses returns the host:port of every member.
-func (s *Server) Addresses() []string {
+func (s *Server) Addresses() []string { return memberAddresses(s.cfg.Members) }
+
+func memberAddresses(members Members) []string {
 	var out []string
-	for _, m := range s.cfg.Members.Members() {
+	for _, m := range members.Members() {
 		out = append(out, m.Address)
 	}
 	return out
 }
 
+// authorityCache holds the opened CAs.
+type authorityCache struct {
+	mu     sync.Mutex
+	ca     *pki.Authority
+	users  *pki.Authority
+	caFrom uint64 // the revision of their record
+}
+
 // authority returns the CA that signs for members and nodes.
-func (s *Server) authority(snap *store.Snapshot) (*pki.Authority, error) {
-	ca, _, err := s.authorities(snap)
+func (c *authorityCache) authority(snap *store.Snapshot) (*pki.Authority, error) {
+	ca, _, err := c.authorities(snap)
 	return ca, err
 }
 
 // authorities is openAuthorities, cached until the record changes.
-func (s *Server) authorities(snap *store.Snapshot) (signs, users *pki.Authority, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r, ok := snap.Raw().Get(authorityKey()); ok && s.ca != nil && s.caFrom == r.Revision {
-		return s.ca, s.users, nil
+func (c *authorityCache) authorities(snap *store.Snapshot) (signs, users *pki.Authority, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r, ok := snap.Raw().Get(authorityKey()); ok && c.ca != nil && c.caFrom == r.Revision {
+		return c.ca, c.users, nil
 	}
 	signs, users, revision, err := openAuthorities(snap)
 	if err == nil {
-		s.ca, s.users, s.caFrom = signs, users, revision
+		c.ca, c.users, c.caFrom = signs, users, revision
 	}
 	return signs, users, err
 }

@@ -16,11 +16,11 @@ const formerMembersEvery = 30 * time.Second
 // leader until ctx ends.
 func (s *Server) RemoveFormerMembers(ctx context.Context) error {
 	for ctx.Err() == nil {
-		from, err := s.removeFormerMembers(ctx)
+		from, err := s.roster.removeFormerMembers(ctx)
 		if err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("removed member is still in the Raft configuration; retrying", "err", err)
 		}
-		s.awaitIdentities(ctx, from)
+		s.roster.awaitIdentities(ctx, from)
 	}
 	return nil
 }
@@ -28,9 +28,9 @@ func (s *Server) RemoveFormerMembers(ctx context.Context) error {
 // removeFormerMembers makes one pass and returns the revision of the identities that it read. It
 // lists the members before it reads the identities: a member has an identity before it enters, so a
 // new member is never mistaken for a former member.
-func (s *Server) removeFormerMembers(ctx context.Context) (uint64, error) {
-	members := s.cfg.Members.Members()
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+func (r *roster) removeFormerMembers(ctx context.Context) (uint64, error) {
+	members := r.members.Members()
+	snap, err := r.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return 0, err
 	}
@@ -46,22 +46,22 @@ func (s *Server) removeFormerMembers(ctx context.Context) (uint64, error) {
 		}
 	}
 	for _, m := range members {
-		if stays[m.ID] || m.ID == s.cfg.Self {
+		if stays[m.ID] || m.ID == r.self {
 			continue
 		}
-		if err := s.cfg.Members.RemoveMember(ctx, m.ID); err != nil {
+		if err := r.members.RemoveMember(ctx, m.ID); err != nil {
 			return snap.Revision(), err
 		}
-		s.cfg.Log.Info("member without an identity removed from the Raft configuration", "member", m.ID)
+		r.log.Info("member without an identity removed from the Raft configuration", "member", m.ID)
 	}
 	return snap.Revision(), nil
 }
 
 // awaitIdentities waits until an identity changes, for at most formerMembersEvery.
-func (s *Server) awaitIdentities(ctx context.Context, from uint64) {
+func (r *roster) awaitIdentities(ctx context.Context, from uint64) {
 	ctx, cancel := context.WithTimeout(ctx, formerMembersEvery)
 	defer cancel()
-	w, err := s.cfg.Store.Watch(ctx, store.Filter{Resource: identities}, from)
+	w, err := r.store.Watch(ctx, store.Filter{Resource: identities}, from)
 	if err != nil {
 		<-ctx.Done()
 		return

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -49,7 +50,7 @@ func (s *Server) Join(ctx context.Context, r *wherryv1.JoinRequest) (*wherryv1.J
 		}
 	}
 	for range joinTries {
-		resp, err := s.join(ctx, role, r, token, csr)
+		resp, err := s.signer.join(ctx, role, r, token, csr)
 		if _, ok := errors.AsType[*store.CompareError](err); ok {
 			continue
 		}
@@ -90,12 +91,22 @@ func checkAddress(address string) error {
 	return nil
 }
 
+// signer checks join tokens, pins keys and issues certificates.
+type signer struct {
+	store   store.Store
+	keyring *Keyring
+	cas     *authorityCache
+	names   *nameChecker
+	members Members
+	now     func() time.Time
+}
+
 // join makes one attempt: it reads one snapshot and commits one command.
-func (s *Server) join(
+func (s *signer) join(
 	ctx context.Context, role pki.Role, r *wherryv1.JoinRequest, token pki.Token, csr pki.CSR,
 ) (*wherryv1.JoinResponse, error) {
 	name := r.GetName()
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return nil, err
 	}
@@ -123,17 +134,17 @@ func (s *Server) join(
 		return nil, err
 	}
 	changes := append([]store.Change{pass, write}, pin.also...)
-	wrapped, ok, err := s.cfg.Keyring.wrapKeysFor(snap, id)
+	wrapped, ok, err := s.keyring.wrapKeysFor(snap, id)
 	if err != nil {
 		return nil, err
 	} else if ok {
 		changes = append(changes, wrapped)
 	}
-	if _, err := s.cfg.Store.Commit(ctx, store.Command{Changes: changes}); err != nil {
+	if _, err := s.store.Commit(ctx, store.Command{Changes: changes}); err != nil {
 		return nil, err
 	}
 	return &wherryv1.JoinResponse{
-		Certificate: cert, Ca: ca, Members: s.Addresses(), MemberId: id.Member,
+		Certificate: cert, Ca: ca, Members: memberAddresses(s.members), MemberId: id.Member,
 		ClusterId: cluster.ClusterID, ClusterDomain: cluster.Domain,
 		PodCidr: cluster.PodCIDR.String(), ServiceCidr: cluster.ServiceCIDR.String(), Level: uint32(snap.Level()),
 	}, nil
@@ -146,7 +157,7 @@ type pinning struct {
 }
 
 // pin decides whether the key of a request may be pinned for a name.
-func (s *Server) pin(
+func (s *signer) pin(
 	ctx context.Context, snap *store.Snapshot, token pki.StoredToken, name string, csr pki.CSR,
 ) (pinning, identity, error) {
 	role := token.Role
@@ -170,13 +181,13 @@ func (s *Server) pin(
 	case now.Key == csr.Key:
 		p.cond, fresh.Member, fresh.Replaces = store.Cond{Revision: revision}, now.Member, now.Replaces
 	case role == pki.Member:
-		if err := s.memberGone(ctx, name, now.Member); err != nil {
+		if err := s.names.memberGone(ctx, name, now.Member); err != nil {
 			return p, now, err
 		}
 		p.cond = store.Cond{Revision: revision}
 		fresh.Replaces = append(slices.Clone(now.Replaces), now.Member)
 	default:
-		unchanged, err := s.nodeGone(snap, name, token.Replace != "")
+		unchanged, err := s.names.nodeGone(snap, name, token.Replace != "")
 		if err != nil {
 			return p, now, err
 		}
@@ -216,8 +227,8 @@ func MemberName(id string) string { return id[:max(0, strings.LastIndexByte(id, 
 // sign issues the certificate of an identity and records in the identity the names and addresses
 // that the certificate is valid for. A member gets the names and addresses that it requests. A node
 // never gets a member's name or address, with which it could impersonate that member.
-func (s *Server) sign(snap *store.Snapshot, c Settings, id *identity, csr pki.CSR) (cert, ca []byte, err error) {
-	a, err := s.authority(snap)
+func (s *signer) sign(snap *store.Snapshot, c Settings, id *identity, csr pki.CSR) (cert, ca []byte, err error) {
+	a, err := s.cas.authority(snap)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -233,7 +244,7 @@ func (s *Server) sign(snap *store.Snapshot, c Settings, id *identity, csr pki.CS
 		}
 		req = pki.NodeRequest(id.Name, names, addresses)
 	}
-	cert, err = a.Sign(csr.Public, req, s.cfg.Now())
+	cert, err = a.Sign(csr.Public, req, s.now())
 	if err != nil {
 		return nil, nil, apierr.Internal(err)
 	}
@@ -302,7 +313,7 @@ func (s *Server) RenewFor(ctx context.Context, p pki.Peer, request []byte) (cert
 		return nil, nil, apierr.Forbidden("", "", errors.New("a certificate can be renewed only for the same key"))
 	}
 	for range joinTries {
-		cert, ca, err = s.renew(ctx, p, csr)
+		cert, ca, err = s.signer.renew(ctx, p, csr)
 		var lost *store.CompareError
 		if !errors.As(err, &lost) {
 			return cert, ca, err
@@ -311,8 +322,8 @@ func (s *Server) RenewFor(ctx context.Context, p pki.Peer, request []byte) (cert
 	return nil, nil, apierr.ServerTimeout("members", "renew", 0)
 }
 
-func (s *Server) renew(ctx context.Context, p pki.Peer, csr pki.CSR) (cert, ca []byte, err error) {
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+func (s *signer) renew(ctx context.Context, p pki.Peer, csr pki.CSR) (cert, ca []byte, err error) {
+	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -338,6 +349,6 @@ func (s *Server) renew(ctx context.Context, p pki.Peer, csr pki.CSR) (cert, ca [
 	if err != nil {
 		return nil, nil, err
 	}
-	_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{write}})
+	_, err = s.store.Commit(ctx, store.Command{Changes: []store.Change{write}})
 	return cert, ca, err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -63,7 +64,7 @@ func (s *Server) Enter(ctx context.Context, r *wherryv1.EnterRequest) (*wherryv1
 		}
 		s.cfg.Log.Warn("a member lost its data and is being rebuilt", "name", p.Name, "was", id.Member, "member", newID)
 		id.Replaces, id.Member = append(id.Replaces, id.Member), newID
-		if revision, err = s.note(ctx, id, revision); err != nil {
+		if revision, err = s.identities.note(ctx, id, revision); err != nil {
 			return nil, err
 		}
 	}
@@ -78,7 +79,7 @@ func (s *Server) Enter(ctx context.Context, r *wherryv1.EnterRequest) (*wherryv1
 	if len(id.Replaces) > 0 {
 		s.cfg.Log.Info("member replaced", "name", p.Name, "was", id.Replaces, "member", id.Member)
 		id.Replaces = nil
-		if _, err := s.note(ctx, id, revision); err != nil {
+		if _, err := s.identities.note(ctx, id, revision); err != nil {
 			return nil, err
 		}
 	}
@@ -86,13 +87,23 @@ func (s *Server) Enter(ctx context.Context, r *wherryv1.EnterRequest) (*wherryv1
 	return &wherryv1.EnterResponse{}, nil
 }
 
+// identityStore changes the pinned keys of members, nodes and users.
+type identityStore struct {
+	store   store.Store
+	keyring *Keyring
+	members Members
+
+	mu      sync.Mutex
+	removed []string // keys of removed members
+}
+
 // note stores a member's identity.
-func (s *Server) note(ctx context.Context, id identity, revision uint64) (uint64, error) {
+func (s *identityStore) note(ctx context.Context, id identity, revision uint64) (uint64, error) {
 	write, err := record.Put(identityKey(pki.Member, id.Name), id, store.Cond{Revision: revision})
 	if err != nil {
 		return 0, err
 	}
-	return s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{write}})
+	return s.store.Commit(ctx, store.Command{Changes: []store.Change{write}})
 }
 
 // Members implements wherryv1.ClusterServer.
@@ -114,7 +125,7 @@ func (s *Server) Members(ctx context.Context, _ *wherryv1.MembersRequest) (*wher
 		one := &wherryv1.Member{Id: m.ID, Name: names[m.ID].Name, Address: m.Address, Leader: m.Leader,
 			Voter: m.Voter, Replaces: strings.Join(names[m.ID].Replaces, ",")}
 		resp.Members = append(resp.Members, one)
-		asked.Go(func() { one.Reachable = s.reachable(ctx, askTimeout, m.ID, m.Address) })
+		asked.Go(func() { one.Reachable = s.roster.reachable(ctx, askTimeout, m.ID, m.Address) })
 	}
 	asked.Wait()
 	return resp, nil
@@ -126,7 +137,7 @@ func (s *Server) Answering(ctx context.Context) []string {
 	there := make([]bool, len(all))
 	var asked sync.WaitGroup
 	for i, m := range all {
-		asked.Go(func() { there[i] = s.reachable(ctx, askTimeout, m.ID, m.Address) })
+		asked.Go(func() { there[i] = s.roster.reachable(ctx, askTimeout, m.ID, m.Address) })
 	}
 	asked.Wait()
 	var out []string
@@ -138,23 +149,32 @@ func (s *Server) Answering(ctx context.Context) []string {
 	return out
 }
 
+// roster finds out which members answer, and which may or must leave Raft.
+type roster struct {
+	store   store.Store
+	members Members
+	self    string
+	ask     func(ctx context.Context, address string) error
+	log     *slog.Logger
+}
+
 // answers reports whether a member is reachable at the address that Raft lists for it.
-func (s *Server) answers(ctx context.Context, id string) (address string, yes bool) {
-	for _, m := range s.cfg.Members.Members() {
+func (r *roster) answers(ctx context.Context, id string) (address string, yes bool) {
+	for _, m := range r.members.Members() {
 		if m.ID == id {
-			return m.Address, s.reachable(ctx, decideTimeout, m.ID, m.Address)
+			return m.Address, r.reachable(ctx, decideTimeout, m.ID, m.Address)
 		}
 	}
 	return "", false
 }
 
-func (s *Server) reachable(ctx context.Context, within time.Duration, id, address string) bool {
-	if id == s.cfg.Self {
+func (r *roster) reachable(ctx context.Context, within time.Duration, id, address string) bool {
+	if id == r.self {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	return s.cfg.Ask(ctx, address) == nil
+	return r.ask(ctx, address) == nil
 }
 
 // MemberKeys returns the pinned keys of all members, for [Pins.Remember].
@@ -198,10 +218,10 @@ func (s *Server) RemoveMember(ctx context.Context, r *wherryv1.RemoveMemberReque
 	if _, err := s.master(ctx, "remove members"); err != nil {
 		return nil, err
 	}
-	if err := s.removable(ctx, r.GetId()); err != nil {
+	if err := s.roster.removable(ctx, r.GetId()); err != nil {
 		return nil, err
 	}
-	if err := s.unpin(ctx, r.GetId()); err != nil {
+	if err := s.identities.unpin(ctx, r.GetId()); err != nil {
 		return nil, err
 	}
 	if r.GetId() == s.cfg.Self {
@@ -218,8 +238,8 @@ func (s *Server) RemoveMember(ctx context.Context, r *wherryv1.RemoveMemberReque
 
 // removable returns an error if removing the member would leave no member or no
 // majority. If the member leads, removable transfers leadership first.
-func (s *Server) removable(ctx context.Context, id string) error {
-	all := s.cfg.Members.Members()
+func (r *roster) removable(ctx context.Context, id string) error {
+	all := r.members.Members()
 	var there, leads, votes bool
 	var rest, answer int
 	var missing []string
@@ -232,7 +252,7 @@ func (s *Server) removable(ctx context.Context, id string) error {
 			continue
 		}
 		rest++
-		if s.reachable(ctx, decideTimeout, m.ID, m.Address) {
+		if r.reachable(ctx, decideTimeout, m.ID, m.Address) {
 			answer++
 		} else {
 			missing = append(missing, m.ID)
@@ -245,15 +265,15 @@ func (s *Server) removable(ctx context.Context, id string) error {
 		return apierr.New(apierr.ErrConflict, "without %s, only %d of %d members would be reachable, which is not a majority, "+
 			"and the cluster would stop accepting writes: repair or remove %s first", id, answer, rest, strings.Join(missing, ", "))
 	case there && leads:
-		return s.cfg.Members.TransferLeadership(ctx, "")
+		return r.members.TransferLeadership(ctx, "")
 	}
 	return nil
 }
 
 // unpin deletes a member's pinned key and marks the key as removed.
-func (s *Server) unpin(ctx context.Context, id string) error {
+func (s *identityStore) unpin(ctx context.Context, id string) error {
 	for range joinTries {
-		snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+		snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 		if err != nil {
 			return err
 		}
@@ -272,12 +292,12 @@ func (s *Server) unpin(ctx context.Context, id string) error {
 			return err
 		}
 		// Later writes are sealed with a key that the removed member never had.
-		keys, err := s.cfg.Keyring.rotate(snap, m.Key)
+		keys, err := s.keyring.rotate(snap, m.Key)
 		if err != nil {
 			return err
 		}
 		changes := []store.Change{{Op: store.Delete, Key: key, If: store.Cond{Revision: now.Revision}}, mark, keys}
-		_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: changes})
+		_, err = s.store.Commit(ctx, store.Command{Changes: changes})
 		var lost *store.CompareError
 		if !errors.As(err, &lost) {
 			return err
@@ -291,15 +311,17 @@ const maxRemoved = 256
 
 // Removed returns the keys of removed members, oldest removal first. Nodes refuse these keys.
 // [Server.FollowIdentities] keeps the list up to date.
-func (s *Server) Removed() []string {
+func (s *Server) Removed() []string { return s.identities.removedKeys() }
+
+func (s *identityStore) removedKeys() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.removed
 }
 
 // readRemoved updates the result of Removed.
-func (s *Server) readRemoved(ctx context.Context) error {
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
+func (s *identityStore) readRemoved(ctx context.Context) error {
+	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
 		return err
 	}
@@ -325,8 +347,8 @@ func (s *Server) readRemoved(ctx context.Context) error {
 }
 
 // unknown returns an error if neither the identities nor Raft contain the ID.
-func (s *Server) unknown(id string) error {
-	for _, m := range s.cfg.Members.Members() {
+func (s *identityStore) unknown(id string) error {
+	for _, m := range s.members.Members() {
 		if m.ID == id {
 			return nil
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -39,7 +40,7 @@ func (s *Server) CheckJoin(ctx context.Context, r *wherryv1.CheckJoinRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	switch grant, _, err := s.admit(snap, token, role, name); {
+	switch grant, _, err := s.signer.admit(snap, token, role, name); {
 	case err != nil:
 		return nil, err
 	case r.GetReplace() && grant.Replace == "":
@@ -56,13 +57,13 @@ func (s *Server) CheckJoin(ctx context.Context, r *wherryv1.CheckJoinRequest) (*
 		return nil, err
 	}
 	resp := &wherryv1.CheckJoinResponse{PodCidr: set.PodCIDR.String(), ServiceCidr: set.ServiceCIDR.String()}
-	if resp.OtherMembers, err = s.checkMembers(ctx, role, r); err != nil {
+	if resp.OtherMembers, err = s.names.checkMembers(ctx, role, r); err != nil {
 		return nil, err
 	}
-	if err := s.checkNodes(snap, role, r); err != nil {
+	if err := s.names.checkNodes(snap, role, r); err != nil {
 		return nil, err
 	}
-	if r.GetReplace() && !s.awaited(snap, name) {
+	if r.GetReplace() && !s.names.awaited(snap, name) {
 		if resp.Volumes, err = volumesOn(snap, name); err != nil {
 			return nil, err
 		}
@@ -71,10 +72,18 @@ func (s *Server) CheckJoin(ctx context.Context, r *wherryv1.CheckJoinRequest) (*
 	return resp, nil
 }
 
+// nameChecker decides whether a machine may take a name and an address.
+type nameChecker struct {
+	members       Members
+	roster        *roster
+	lastHeartbeat func(node string) (time.Time, bool)
+	now           func() time.Time
+}
+
 // checkMembers returns an error if a member has the machine's name or address, and otherwise the number of members with
 // other names. A node may have both, because it may run on the member's machine.
-func (s *Server) checkMembers(ctx context.Context, role pki.Role, r *wherryv1.CheckJoinRequest) (others int32, err error) {
-	for _, m := range s.cfg.Members.Members() {
+func (n *nameChecker) checkMembers(ctx context.Context, role pki.Role, r *wherryv1.CheckJoinRequest) (others int32, err error) {
+	for _, m := range n.members.Members() {
 		host, _, _ := net.SplitHostPort(m.Address)
 		switch name := MemberName(m.ID); {
 		case name != r.GetName():
@@ -87,7 +96,7 @@ func (s *Server) checkMembers(ctx context.Context, role pki.Role, r *wherryv1.Ch
 		case !r.GetReplace():
 			return 0, nameTaken(role, name)
 		default:
-			if err := s.memberGone(ctx, name, m.ID); err != nil {
+			if err := n.memberGone(ctx, name, m.ID); err != nil {
 				return 0, err
 			}
 		}
@@ -96,7 +105,7 @@ func (s *Server) checkMembers(ctx context.Context, role pki.Role, r *wherryv1.Ch
 }
 
 // checkNodes returns an error if a Node has the machine's name or address, or lacks its labels and taints.
-func (s *Server) checkNodes(snap *store.Snapshot, role pki.Role, r *wherryv1.CheckJoinRequest) error {
+func (n *nameChecker) checkNodes(snap *store.Snapshot, role pki.Role, r *wherryv1.CheckJoinRequest) error {
 	initial, err := registration.Parse(r.GetLabels(), r.GetTaints())
 	if err != nil {
 		return apierr.BadRequest("%w", err)
@@ -110,16 +119,16 @@ func (s *Server) checkNodes(snap *store.Snapshot, role pki.Role, r *wherryv1.Che
 		case !r.GetNode():
 		case node.Name != r.GetName():
 			for _, a := range node.Status.Addresses {
-				if a.Type == corev1.NodeInternalIP && slices.Contains(r.GetAddresses(), a.Address) && s.running(snap, node.Name, node) {
+				if a.Type == corev1.NodeInternalIP && slices.Contains(r.GetAddresses(), a.Address) && n.running(snap, node.Name, node) {
 					return apierr.New(apierr.ErrConflict, "the address %s belongs to node %s: give this machine another address, "+
 						"or name the right network card with --advertise-interface", a.Address, node.Name)
 				}
 			}
 		default:
 			_, joined := snap.Get(identityKey(pki.Node, node.Name))
-			if joined && !r.GetReplace() && !s.awaited(snap, node.Name) {
+			if joined && !r.GetReplace() && !n.awaited(snap, node.Name) {
 				return nameTaken(role, node.Name)
-			} else if joined && s.running(snap, node.Name, node) {
+			} else if joined && n.running(snap, node.Name, node) {
 				return stillRunning(snap, node.Name)
 			}
 			if commands := initial.Missing(node); commands != "" {
@@ -132,8 +141,8 @@ func (s *Server) checkNodes(snap *store.Snapshot, role pki.Role, r *wherryv1.Che
 }
 
 // memberGone returns an error while the member with an ID is running.
-func (s *Server) memberGone(ctx context.Context, name, id string) error {
-	if at, answers := s.answers(ctx, id); answers {
+func (n *nameChecker) memberGone(ctx context.Context, name, id string) error {
+	if at, answers := n.roster.answers(ctx, id); answers {
 		return apierr.New(apierr.ErrConflict, "the name %q is in use by member %s, which is running at %s: "+
 			"choose another --name, or stop that controld first if this machine is to replace it", name, id, at)
 	}
@@ -142,11 +151,11 @@ func (s *Server) memberGone(ctx context.Context, name, id string) error {
 
 // nodeGone returns an error unless a new key may take over a node's name: the Node was deleted, or it is not
 // running and is to be replaced. The change makes the command fail if the Node has changed since.
-func (s *Server) nodeGone(snap *store.Snapshot, name string, replace bool) (store.Change, error) {
+func (n *nameChecker) nodeGone(snap *store.Snapshot, name string, replace bool) (store.Change, error) {
 	unchanged := store.Change{Op: store.Check, If: store.Cond{Absent: true}, Key: api.Key{Resource: "nodes", Name: name}}
 	node := &corev1.Node{}
 	if stored, there := snap.Get(unchanged.Key); there {
-		if !replace && !s.awaited(snap, name) {
+		if !replace && !n.awaited(snap, name) {
 			return unchanged, nameTaken(pki.Node, name)
 		}
 		var err error
@@ -155,7 +164,7 @@ func (s *Server) nodeGone(snap *store.Snapshot, name string, replace bool) (stor
 		}
 		unchanged.If = store.Cond{Revision: stored.Revision}
 	}
-	if replace && s.running(snap, name, node) {
+	if replace && n.running(snap, name, node) {
 		return unchanged, stillRunning(snap, name)
 	}
 	return unchanged, nil
@@ -163,18 +172,18 @@ func (s *Server) nodeGone(snap *store.Snapshot, name string, replace bool) (stor
 
 // running reports whether a node may have a session. This member's heartbeats alone do not show that, because the
 // node may reach only other members. So the leader must also have declared the node lost.
-func (s *Server) running(snap *store.Snapshot, name string, node *corev1.Node) bool {
-	if at, ok := s.cfg.LastHeartbeat(name); ok && s.cfg.Now().Sub(at) < clustersettings.Read(snap).NodeMonitorGracePeriod {
+func (n *nameChecker) running(snap *store.Snapshot, name string, node *corev1.Node) bool {
+	if at, ok := n.lastHeartbeat(name); ok && n.now().Sub(at) < clustersettings.Read(snap).NodeMonitorGracePeriod {
 		return true
 	}
-	return !s.awaited(snap, name) && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+	return !n.awaited(snap, name) && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
 	})
 }
 
 // awaited reports whether a node is known only from the backup that the cluster was restored from, so that its name is free.
-func (s *Server) awaited(snap *store.Snapshot, name string) bool {
-	_, connected := s.cfg.LastHeartbeat(name)
+func (n *nameChecker) awaited(snap *store.Snapshot, name string) bool {
+	_, connected := n.lastHeartbeat(name)
 	return !connected && backupcatalog.Awaited(snap, name)
 }
 

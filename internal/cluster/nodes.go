@@ -29,7 +29,7 @@ func (s *Server) RemoveNode(ctx context.Context, r *wherryv1.RemoveNodeRequest) 
 		return nil, err
 	}
 	name := r.GetName()
-	known, err := s.unpinNode(ctx, name)
+	known, err := s.identities.unpinNode(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -46,9 +46,9 @@ func (s *Server) RemoveNode(ctx context.Context, r *wherryv1.RemoveNodeRequest) 
 
 // unpinNode deletes a node's pinned key and marks the key as removed. It reports whether the node
 // had a pinned key.
-func (s *Server) unpinNode(ctx context.Context, name string) (bool, error) {
+func (s *identityStore) unpinNode(ctx context.Context, name string) (bool, error) {
 	for range joinTries {
-		snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+		snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 		if err != nil {
 			return false, err
 		}
@@ -61,7 +61,7 @@ func (s *Server) unpinNode(ctx context.Context, name string) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{
+		_, err = s.store.Commit(ctx, store.Command{Changes: []store.Change{
 			{Op: store.Delete, Key: key, If: store.Cond{Revision: revision}}, mark,
 		}})
 		if _, lost := errors.AsType[*store.CompareError](err); !lost {
@@ -76,7 +76,7 @@ func (s *Server) unpinNode(ctx context.Context, name string) (bool, error) {
 func (s *Server) FollowIdentities(ctx context.Context, changed func()) error {
 	return s.Follow(ctx, store.Filter{Resource: identities}, func() error {
 		changed()
-		return s.readRemoved(ctx)
+		return s.identities.readRemoved(ctx)
 	})
 }
 
@@ -84,7 +84,7 @@ func (s *Server) FollowIdentities(ctx context.Context, changed func()) error {
 // watch fails, Follow retries after followRetry.
 func (s *Server) Follow(ctx context.Context, f store.Filter, changed func() error) error {
 	for ctx.Err() == nil {
-		if err := s.followOnce(ctx, f, changed); err != nil && ctx.Err() == nil {
+		if err := followOnce(ctx, s.cfg.Store, f, changed); err != nil && ctx.Err() == nil {
 			s.cfg.Log.Debug("watch ended; restarting", "resource", f.Resource, "err", err)
 		}
 	}
@@ -92,19 +92,19 @@ func (s *Server) Follow(ctx context.Context, f store.Filter, changed func() erro
 }
 
 // followOnce returns when its watch ends.
-func (s *Server) followOnce(ctx context.Context, f store.Filter, changed func() error) error {
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
+func followOnce(ctx context.Context, st store.Store, f store.Filter, changed func() error) error {
+	snap, err := st.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
-		return s.pause(ctx, err)
+		return pause(ctx, err)
 	}
-	w, err := s.cfg.Store.Watch(ctx, f, snap.Revision())
+	w, err := st.Watch(ctx, f, snap.Revision())
 	if err != nil {
-		return s.pause(ctx, err)
+		return pause(ctx, err)
 	}
 	defer w.Stop()
 	for {
 		if err := changed(); err != nil { // the first call covers changes from before the watch
-			return s.pause(ctx, err)
+			return pause(ctx, err)
 		}
 		if _, _, err := w.Next(ctx); err != nil {
 			return err
@@ -114,7 +114,7 @@ func (s *Server) followOnce(ctx context.Context, f store.Filter, changed func() 
 
 // pause waits for followRetry, so that an unreadable state is not polled in a tight
 // loop.
-func (s *Server) pause(ctx context.Context, err error) error {
+func pause(ctx context.Context, err error) error {
 	wake.Sleep(ctx, followRetry)
 	return err
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -27,24 +28,31 @@ const (
 func (s *Server) Reseal(ctx context.Context) error {
 	for ctx.Err() == nil {
 		next := resealInterval
-		from, err := s.sealAll(ctx)
+		from, err := s.resealer.sealAll(ctx)
 		if err != nil {
 			s.cfg.Log.Warn("reseal state failed; retrying", "err", err, "retry", resealRetry)
 			next = resealRetry
 		}
-		if err := s.awaitKeys(ctx, from, next); err != nil {
+		if err := s.resealer.awaitKeys(ctx, from, next); err != nil {
 			s.cfg.Log.Debug("watch of the data keys ended", "err", err)
 		}
 	}
 	return nil
 }
 
+// resealer seals all records with the newest key, and drops the older keys.
+type resealer struct {
+	store   store.Store
+	keyring *Keyring
+	log     *slog.Logger
+}
+
 // awaitKeys waits until the data keys change, for at most d.
-func (s *Server) awaitKeys(ctx context.Context, from uint64, d time.Duration) error {
+func (s *resealer) awaitKeys(ctx context.Context, from uint64, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	key := dataKeysKey()
-	w, err := s.cfg.Store.Watch(ctx, store.Filter{Resource: key.Resource, Name: key.Name}, from)
+	w, err := s.store.Watch(ctx, store.Filter{Resource: key.Resource, Name: key.Name}, from)
 	if err != nil {
 		<-ctx.Done()
 		return err
@@ -58,14 +66,14 @@ func (s *Server) awaitKeys(ctx context.Context, from uint64, d time.Duration) er
 }
 
 // sealAll makes one pass over the state and returns the revision that it has read.
-func (s *Server) sealAll(ctx context.Context) (uint64, error) {
+func (s *resealer) sealAll(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, resealTimeout)
 	defer cancel()
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return 0, err
 	}
-	keys, _, _, err := s.cfg.Keyring.keysAt(snap)
+	keys, _, _, err := s.keyring.keysAt(snap)
 	if err != nil {
 		return snap.Revision(), err
 	}
@@ -80,7 +88,7 @@ func (s *Server) sealAll(ctx context.Context) (uint64, error) {
 		if total += n; err != nil {
 			return snap.Revision(), err
 		}
-		if snap, err = s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable}); err != nil {
+		if snap, err = s.store.Snapshot(ctx, store.At{Level: store.Linearizable}); err != nil {
 			return 0, err
 		}
 		if !more {
@@ -88,7 +96,7 @@ func (s *Server) sealAll(ctx context.Context) (uint64, error) {
 		}
 	}
 	if total > 0 {
-		s.cfg.Log.Info("records resealed with the newest key", "records", total, "key", newest)
+		s.log.Info("records resealed with the newest key", "records", total, "key", newest)
 	}
 	if len(keys) > 1 {
 		return snap.Revision(), s.dropOld(ctx, snap)
@@ -127,9 +135,9 @@ func stale(snap *store.Snapshot, newest uint32) (out []*api.Record, more bool) {
 
 // reseal writes records back unchanged, which seals them with the newest key. It skips records that
 // were written in the meantime, because that write has used the newest key.
-func (s *Server) reseal(ctx context.Context, records []*api.Record) (n int, err error) {
+func (s *resealer) reseal(ctx context.Context, records []*api.Record) (n int, err error) {
 	for _, r := range records {
-		_, err := s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{
+		_, err := s.store.Commit(ctx, store.Command{Changes: []store.Change{
 			{Op: store.Put, If: store.Cond{Revision: r.Revision}, Key: r.Key, Record: r},
 		}})
 		var lost *store.CompareError
@@ -145,8 +153,8 @@ func (s *Server) reseal(ctx context.Context, records []*api.Record) (n int, err 
 
 // dropOld deletes data keys that no record is sealed with. It always keeps the two newest keys,
 // because a lagging member may still seal with the previous key.
-func (s *Server) dropOld(ctx context.Context, snap *store.Snapshot) error {
-	keys, wraps, revision, err := s.cfg.Keyring.keysAt(snap)
+func (s *resealer) dropOld(ctx context.Context, snap *store.Snapshot) error {
+	keys, wraps, revision, err := s.keyring.keysAt(snap)
 	if err != nil || len(keys) < 3 {
 		return err
 	}
@@ -174,7 +182,7 @@ func (s *Server) dropOld(ctx context.Context, snap *store.Snapshot) error {
 	if err != nil {
 		return err
 	}
-	_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{change}})
+	_, err = s.store.Commit(ctx, store.Command{Changes: []store.Change{change}})
 	if _, ok := errors.AsType[*store.CompareError](err); ok {
 		return nil
 	}

@@ -42,7 +42,7 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	if err != nil {
 		return nil, err
 	}
-	ca, err := s.authority(snap)
+	ca, err := s.cas.authority(snap)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	if err != nil {
 		return nil, err
 	}
-	_, expired, err := s.tokens(snap)
+	_, expired, err := s.signer.tokens(snap)
 	if err != nil {
 		return nil, err
 	}
@@ -73,13 +73,13 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 }
 
 // tokens returns the valid join tokens, and the changes that delete the expired tokens.
-func (s *Server) tokens(snap *store.Snapshot) (valid []pki.StoredToken, expired []store.Change, err error) {
+func (s *signer) tokens(snap *store.Snapshot) (valid []pki.StoredToken, expired []store.Change, err error) {
 	for r := range snap.Scan(joinTokens, "", api.Key{}) {
 		t, err := record.Decode[pki.StoredToken](r)
 		if err != nil {
 			return nil, nil, err
 		}
-		if s.cfg.Now().Before(t.Expires) {
+		if s.now().Before(t.Expires) {
 			valid = append(valid, t)
 		} else {
 			expired = append(expired, store.Change{Op: store.Delete, Key: r.Key})
@@ -97,7 +97,7 @@ func (s *Server) ListTokens(ctx context.Context, _ *wherryv1.ListTokensRequest) 
 	if err != nil {
 		return nil, err
 	}
-	valid, _, err := s.tokens(snap)
+	valid, _, err := s.signer.tokens(snap)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (s *Server) DeleteToken(ctx context.Context, r *wherryv1.DeleteTokenRequest
 
 // admit checks that a token admits a machine with a role and name. It returns the token's record, and a
 // change that makes the command fail if the token has been deleted since.
-func (s *Server) admit(snap *store.Snapshot, token pki.Token, role pki.Role, name string) (pki.StoredToken, store.Change, error) {
+func (s *signer) admit(snap *store.Snapshot, token pki.Token, role pki.Role, name string) (pki.StoredToken, store.Change, error) {
 	t, revision, err := record.Read[pki.StoredToken](snap, tokenKey(token.ID))
 	if err != nil {
 		return t, store.Change{}, err
@@ -144,7 +144,7 @@ func (s *Server) admit(snap *store.Snapshot, token pki.Token, role pki.Role, nam
 	if revision != 0 {
 		stored = &t
 	}
-	if err := token.Check(stored, role, s.cfg.Now()); err != nil {
+	if err := token.Check(stored, role, s.now()); err != nil {
 		return t, store.Change{}, apierr.New(apierr.ErrUnauthorized, "%w", err)
 	}
 	if t.Replace != "" && t.Replace != name {

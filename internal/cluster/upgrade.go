@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"time"
@@ -70,7 +71,7 @@ func (s *Server) Upgrade(ctx context.Context, r *wherryv1.UpgradeRequest) (*wher
 		return nil, err
 	}
 	resp := &wherryv1.UpgradeResponse{Level: uint32(snap.Level())}
-	if resp.Members, _, err = s.versions(ctx, snap); err != nil {
+	if resp.Members, _, err = s.survey.versions(ctx, snap); err != nil {
 		return nil, err
 	}
 	if resp.Nodes, err = nodeVersions(snap); err != nil {
@@ -95,7 +96,7 @@ func (s *Server) Upgrade(ctx context.Context, r *wherryv1.UpgradeRequest) (*wher
 		resp.Level, resp.Possible = uint32(newest), uint32(newest)
 		s.cfg.Log.Info("the cluster's level was raised; older versions can no longer be used", "user", u.Name, "level", newest)
 	}
-	return resp, s.marked(ctx, newest)
+	return resp, s.survey.marked(ctx, newest)
 }
 
 // survey sets r.Possible. It returns the highest level that any member supports, and describes the
@@ -126,13 +127,25 @@ func survey(r *wherryv1.UpgradeResponse) (newest level.Level, old []string) {
 	return newest, old
 }
 
+// versionSurvey asks the members for their versions and levels.
+type versionSurvey struct {
+	store        store.Store
+	members      Members
+	self         string
+	own          func() *wherryv1.VersionResponse
+	fetchVersion func(ctx context.Context, address string) (*wherryv1.VersionResponse, error)
+	log          *slog.Logger
+}
+
 // versions returns the versions of all members, and the lowest level of their data directories.
-func (s *Server) versions(ctx context.Context, snap *store.Snapshot) (list []*wherryv1.ProgramVersion, data level.Level, err error) {
+func (s *versionSurvey) versions(
+	ctx context.Context, snap *store.Snapshot,
+) (list []*wherryv1.ProgramVersion, data level.Level, err error) {
 	names, err := memberNames(snap)
 	if err != nil {
 		return nil, 0, err
 	}
-	members := s.cfg.Members.Members()
+	members := s.members.Members()
 	answers := make([]*wherryv1.VersionResponse, len(members))
 	var asked sync.WaitGroup
 	for i, m := range members {
@@ -150,15 +163,15 @@ func (s *Server) versions(ctx context.Context, snap *store.Snapshot) (list []*wh
 }
 
 // versionOf returns nil if the member does not answer.
-func (s *Server) versionOf(ctx context.Context, id, address string) *wherryv1.VersionResponse {
-	if id == s.cfg.Self {
-		return s.OwnVersion()
+func (s *versionSurvey) versionOf(ctx context.Context, id, address string) *wherryv1.VersionResponse {
+	if id == s.self {
+		return s.own()
 	}
 	ctx, cancel := context.WithTimeout(ctx, decideTimeout)
 	defer cancel()
-	v, err := s.cfg.FetchVersion(ctx, address)
+	v, err := s.fetchVersion(ctx, address)
 	if err != nil {
-		s.cfg.Log.Info("a member did not report its version", "member", id, "address", address, "err", err)
+		s.log.Info("a member did not report its version", "member", id, "address", address, "err", err)
 		return nil
 	}
 	return v
@@ -181,11 +194,11 @@ func nodeVersions(snap *store.Snapshot) ([]*wherryv1.ProgramVersion, error) {
 
 // marked waits until all members have marked their data directories with the level, so that no
 // older version opens them.
-func (s *Server) marked(ctx context.Context, l level.Level) error {
+func (s *versionSurvey) marked(ctx context.Context, l level.Level) error {
 	ctx, cancel := context.WithTimeout(ctx, markTimeout)
 	defer cancel()
 	for {
-		snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
+		snap, err := s.store.Snapshot(ctx, store.At{Level: store.Any})
 		if err != nil {
 			return err
 		}

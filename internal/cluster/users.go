@@ -58,7 +58,7 @@ func (s *Server) AddUser(ctx context.Context, r *wherryv1.AddUserRequest) (*wher
 	case apierr.ErrUnavailable, apierr.ErrTimeout, apierr.ErrServerTimeout: // the binding may exist
 		return nil, apierr.New(kind, "grant the role %s: %w; run `wherry user revoke %s`, and add the user again", u.Role, err, u.Name)
 	default:
-		return nil, apierr.New(kind, "grant the role %s: %w", u.Role, errors.Join(err, s.deleteUser(ctx, u.Name, revision)))
+		return nil, apierr.New(kind, "grant the role %s: %w", u.Role, errors.Join(err, s.identities.deleteUser(ctx, u.Name, revision)))
 	}
 	s.cfg.Log.Info("user added", "user", caller.Name, "name", u.Name, "uid", u.UID, "role", u.Role, "namespace", u.Namespace)
 	return &wherryv1.AddUserResponse{Token: token}, nil
@@ -83,8 +83,8 @@ func binding(u authn.LocalUser) api.Object {
 	return &rbacv1.RoleBinding{ObjectMeta: meta, RoleRef: role, Subjects: subjects}
 }
 
-func (s *Server) deleteUser(ctx context.Context, name string, revision uint64) error {
-	_, err := s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{
+func (s *identityStore) deleteUser(ctx context.Context, name string, revision uint64) error {
+	_, err := s.store.Commit(ctx, store.Command{Changes: []store.Change{
 		{Op: store.Delete, Key: authn.LocalUserKey(name), If: store.Cond{Revision: revision}},
 	}})
 	if _, lost := errors.AsType[*store.CompareError](err); lost {
@@ -133,7 +133,7 @@ func (s *Server) RevokeUser(ctx context.Context, r *wherryv1.RevokeUserRequest) 
 	if err != nil {
 		return nil, err
 	}
-	if err := s.deleteUser(ctx, u.Name, stored.Revision); err != nil {
+	if err := s.identities.deleteUser(ctx, u.Name, stored.Revision); err != nil {
 		return nil, err
 	}
 	s.cfg.Log.Info("user revoked", "user", caller.Name, "name", u.Name, "uid", u.UID)
