@@ -1,7 +1,6 @@
 package health
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -15,75 +14,141 @@ import (
 )
 
 const (
-	// maxHistories limits the nodes in a response, and maxValues the length of a history.
+	// maxHistories limits the nodes in a response.
 	maxHistories = 50
-	maxValues    = 24 * 60
+	// maxValues limits the length of a history, which has one value a minute.
+	maxValues = 24 * 60
+	// gap is the value of a minute without a measurement.
+	gap = -1
+
+	claimsResource = "persistentvolumeclaims"
 )
 
 // GetHistory implements wherryv1.StatusServer.
-func (s *Server) GetHistory(ctx context.Context, request *wherryv1.GetHistoryRequest) (*wherryv1.GetHistoryResponse, error) {
-	of, nodes := request.GetOf(), s.Nodes.Nodes()
-	key := api.Key{Resource: podstate.WorkloadResource(of.GetKind()), Namespace: of.GetNamespace(), Name: of.GetName()}
-	if of.GetKind() == "Node" && key.Namespace == "" {
-		key.Resource, nodes = "nodes", []string{key.Name}
-	} else if of != nil && (key.Resource == "" || key.Namespace == "") {
-		return nil, apierr.BadRequest("of: must be a Node, or a workload with its namespace")
-	}
-	may, snap, err := s.readable(ctx, key)
+func (s *Server) GetHistory(
+	ctx context.Context, request *wherryv1.GetHistoryRequest,
+) (*wherryv1.GetHistoryResponse, error) {
+	may, err := s.rights(ctx)
 	if err != nil {
 		return nil, err
-	} else if of == nil {
-		return s.overview(ctx, may, snap, nodes)
+	}
+	if request.GetOf() == nil {
+		return s.overview(ctx, may)
+	}
+	key, err := historyKey(request.GetOf())
+	if err != nil {
+		return nil, err
+	}
+	if !may(key) {
+		return nil, errUnreadable(key)
+	}
+	nodes := s.Nodes.Nodes()
+	if key.Resource == "nodes" {
+		nodes = []string{key.Name}
 	}
 	sum := &wherryv1.History{Name: key.Name}
-	s.Nodes.History(ctx, nodes, request, func(_ string, r *wherryv1.GetHistoryResponse) { add(sum, r) })
+	s.Nodes.History(ctx, nodes, request, func(_ string, r *wherryv1.GetHistoryResponse) { addHistory(sum, r) })
 	return &wherryv1.GetHistoryResponse{Histories: []*wherryv1.History{sum}}, nil
 }
 
-// overview returns the histories of the nodes, and the claims.
-func (s *Server) overview(ctx context.Context, may problems.MayRead, snap *store.Snapshot, nodes []string) (*wherryv1.GetHistoryResponse,
-	error) {
-	resp, claims := &wherryv1.GetHistoryResponse{}, map[api.Key]*wherryv1.ClaimUsage{}
-	keyOf := func(namespace, name string) api.Key {
-		return api.Key{Resource: "persistentvolumeclaims", Namespace: namespace, Name: name}
+// historyKey returns the key of an object that has a history.
+func historyKey(of *wherryv1.Subject) (api.Key, error) {
+	if of.GetKind() == "Node" && of.GetNamespace() == "" {
+		return api.Key{Resource: "nodes", Name: of.GetName()}, nil
 	}
-	for r := range snap.Scan("persistentvolumeclaims", "", api.Key{}) {
+	resource := podstate.WorkloadResource(of.GetKind())
+	if resource == "" || of.GetNamespace() == "" {
+		return api.Key{}, apierr.BadRequest("of: must be a Node, or a workload with its namespace")
+	}
+	return api.Key{Resource: resource, Namespace: of.GetNamespace(), Name: of.GetName()}, nil
+}
+
+// overview returns the histories of the first nodes, and the usage of the claims.
+func (s *Server) overview(ctx context.Context, may problems.MayRead) (*wherryv1.GetHistoryResponse, error) {
+	snap, err := s.localSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp := &wherryv1.GetHistoryResponse{}
+	claims := claimUsages{}
+	for r := range snap.Scan(claimsResource, "", api.Key{}) {
 		if may(r.Key) {
 			claims[r.Key] = &wherryv1.ClaimUsage{Namespace: r.Namespace, Name: r.Name}
 			resp.Claims = append(resp.Claims, claims[r.Key])
 		}
 	}
-	nodes = slices.Sorted(slices.Values(nodes))
+	if err := claims.addBackups(snap); err != nil {
+		return nil, err
+	}
+	nodes := slices.Sorted(slices.Values(s.Nodes.Nodes()))
+	plotted := nodes[:min(len(nodes), maxHistories)]
 	s.Nodes.History(ctx, nodes, &wherryv1.GetHistoryRequest{}, func(node string, r *wherryv1.GetHistoryResponse) {
-		if slices.Index(nodes, node) < maxHistories && may(api.Key{Resource: "nodes", Name: node}) {
-			resp.Histories = append(resp.Histories, add(&wherryv1.History{Name: node}, r))
-		}
-		for _, u := range r.GetClaims() {
-			if key := keyOf(u.GetNamespace(), u.GetName()); claims[key] != nil && problems.UsedOn(snap, key, node) {
-				claims[key].UsedBytes, claims[key].Percent, claims[key].FullSince = u.GetUsedBytes(), u.GetPercent(), u.GetFullSince()
-			}
+		claims.addMeasurements(snap, node, r.GetClaims())
+		if slices.Contains(plotted, node) && may(api.Key{Resource: "nodes", Name: node}) {
+			history := &wherryv1.History{Name: node}
+			addHistory(history, r)
+			resp.Histories = append(resp.Histories, history)
 		}
 	})
-	backups, err := backupcatalog.Load(snap)
-	for _, e := range cmp.Or(backups, &backupcatalog.Catalog{}).Entries {
-		if n := len(e.Generations); n > 0 && e.Volume != nil && claims[keyOf(e.Claim.Namespace, e.Claim.Name)] != nil {
-			claims[keyOf(e.Claim.Namespace, e.Claim.Name)].LastBackup = formatTime(e.Generations[n-1].Time)
-		}
-	}
-	return resp, err
+	return resp, nil
 }
 
-// add adds a node's history to a sum. Both end now. Values that no machine can measure are left out.
-func add(sum *wherryv1.History, r *wherryv1.GetHistoryResponse) *wherryv1.History {
-	h := append(r.GetHistories(), nil)[0]
-	for to, from := range map[*[]float32][]float32{&sum.Cores: h.GetCores(), &sum.MemoryBytes: h.GetMemoryBytes(),
-		&sum.DiskBytes: h.GetDiskBytes(), &sum.NetworkBytesPerSecond: h.GetNetworkBytesPerSecond()} {
-		from = from[max(len(from)-maxValues, 0):]
-		*to = append(slices.Repeat([]float32{-1}, max(len(from)-len(*to), 0)), *to...)
-		for i, value := range from {
-			if at := &(*to)[len(*to)-len(from)+i]; value >= 0 && value < 1e18 {
-				*at = max(*at, 0) + value
-			}
+// claimUsages has the claims that the caller may read.
+type claimUsages map[api.Key]*wherryv1.ClaimUsage
+
+// addMeasurements takes what a node reports about the claims that its pods use, and ignores the rest.
+func (c claimUsages) addMeasurements(snap *store.Snapshot, node string, reported []*wherryv1.ClaimUsage) {
+	for _, measured := range reported {
+		key := api.Key{Resource: claimsResource, Namespace: measured.GetNamespace(), Name: measured.GetName()}
+		if usage := c[key]; usage != nil && problems.UsedOn(snap, key, node) {
+			usage.UsedBytes = measured.GetUsedBytes()
+			usage.Percent = measured.GetPercent()
+			usage.FullSince = measured.GetFullSince()
+		}
+	}
+}
+
+// addBackups sets the time of each claim's last backup.
+func (c claimUsages) addBackups(snap *store.Snapshot) error {
+	catalog, err := backupcatalog.Load(snap)
+	if err != nil || catalog == nil {
+		return err
+	}
+	for _, entry := range catalog.Entries {
+		if entry.Volume == nil || len(entry.Generations) == 0 {
+			continue
+		}
+		key := api.Key{Resource: claimsResource, Namespace: entry.Claim.Namespace, Name: entry.Claim.Name}
+		if usage := c[key]; usage != nil {
+			usage.LastBackup = formatTime(entry.Generations[len(entry.Generations)-1].Time)
+		}
+	}
+	return nil
+}
+
+// addHistory adds the history in a node's answer to a sum.
+func addHistory(sum *wherryv1.History, r *wherryv1.GetHistoryResponse) {
+	if len(r.GetHistories()) == 0 {
+		return
+	}
+	h := r.GetHistories()[0]
+	sum.Cores = addSeries(sum.Cores, h.GetCores())
+	sum.MemoryBytes = addSeries(sum.MemoryBytes, h.GetMemoryBytes())
+	sum.DiskBytes = addSeries(sum.DiskBytes, h.GetDiskBytes())
+	sum.NetworkBytesPerSecond = addSeries(sum.NetworkBytesPerSecond, h.GetNetworkBytesPerSecond())
+}
+
+// addSeries adds values to a sum, and returns the sum. Both end now, so the sum grows at its
+// beginning. Values that no machine can measure are left out.
+func addSeries(sum, values []float32) []float32 {
+	values = values[max(len(values)-maxValues, 0):]
+	if missing := len(values) - len(sum); missing > 0 {
+		sum = append(slices.Repeat([]float32{gap}, missing), sum...)
+	}
+	tail := sum[len(sum)-len(values):]
+	for i, value := range values {
+		if value >= 0 && value < 1e18 {
+			tail[i] = max(tail[i], 0) + value
 		}
 	}
 	return sum

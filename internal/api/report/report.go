@@ -1,14 +1,9 @@
-// Package report holds what the command line, the web page and the control plane share about problems: their wording, and the
-// receivers of alerts.
+// Package report holds what the command line, the web page and the control plane share about problems: their
+// wording, and the receivers of alerts.
 package report
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
-	"net/mail"
-	"net/url"
-	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -18,22 +13,42 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 )
 
+// The severities of problems.
+const (
+	// Critical means that something does not work.
+	Critical = "critical"
+	// Warning is the severity of all other problems.
+	Warning = "warning"
+)
+
+// maxAffected limits the consequences that Affected names.
+const maxAffected = 3
+
 // Name returns a subject as people write it, such as "deployment shop/web".
 func Name(s *wherryv1.Subject) string {
-	kind := strings.ToLower(strings.Replace(s.GetKind(), "PersistentVolumeClaim", "claim", 1))
-	return strings.TrimSpace(kind + " " + strings.TrimPrefix(s.GetNamespace()+"/"+s.GetName(), "/"))
+	kind := strings.ToLower(s.GetKind())
+	if s.GetKind() == "PersistentVolumeClaim" {
+		kind = "claim"
+	}
+	name := s.GetName()
+	if s.GetNamespace() != "" {
+		name = s.GetNamespace() + "/" + name
+	}
+	return strings.TrimSpace(kind + " " + name)
 }
 
 // Affected names the first consequences of a problem, or returns "".
 func Affected(p *wherryv1.Problem) string {
+	consequences := p.GetConsequences()
 	var names []string
-	for _, s := range p.GetConsequences()[:min(len(p.GetConsequences()), 3)] {
+	for _, s := range consequences[:min(len(consequences), maxAffected)] {
 		names = append(names, Name(s))
 	}
+	text := strings.Join(names, ", ")
 	if more := int(p.GetConsequenceCount()) - len(names); more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), more)
+		return fmt.Sprintf("%s and %d more", text, more)
 	}
-	return strings.Join(names, ", ")
+	return text
 }
 
 // Count returns a number with its noun.
@@ -53,67 +68,6 @@ func Age(text string) string {
 	return duration.HumanDuration(max(time.Since(t), 0))
 }
 
-const (
-	// ReceiverLabel makes a Secret in kube-system a receiver of alerts. Its value is the type.
-	ReceiverLabel = "wherry.dev/alerts"
-	// URLKey is the key of the receiver's URL in that Secret.
-	URLKey = "url"
-)
-
-// The types of receivers.
-const (
-	Ntfy      = "ntfy"
-	Slack     = "slack"
-	Discord   = "discord"
-	Webhook   = "webhook"
-	Email     = "email"
-	Heartbeat = "heartbeat"
-)
-
-// Receiver is where alerts go.
-type Receiver struct {
-	Type string
-	URL  *url.URL
-	// From and To are the addresses of an e-mail.
-	From string
-	To   []string
-}
-
-// ParseReceiver checks a receiver. If kind is empty, the URL decides. The errors do not quote the URL, which is secret.
-func ParseReceiver(kind, address string) (r Receiver, err error) {
-	r.URL, err = url.Parse(strings.TrimSpace(address))
-	if err != nil || r.URL.Hostname() == "" || !slices.Contains([]string{"http", "https", "smtp", "smtps"}, r.URL.Scheme) {
-		return r, errors.New("the URL must be https://HOST/PATH, or smtp://USER:PASSWORD@HOST?to=ADDRESS with special characters as %XX")
-	}
-	isMail, guess := strings.HasPrefix(r.URL.Scheme, "smtp"), Webhook
-	for _, service := range []string{Ntfy, Slack, Discord} {
-		if strings.Contains(r.URL.Hostname(), service) {
-			guess = service
-		}
-	}
-	if r.Type = cmp.Or(kind, map[bool]string{true: Email}[isMail], guess); isMail != (r.Type == Email) ||
-		!slices.Contains([]string{Ntfy, Slack, Discord, Webhook, Email, Heartbeat}, r.Type) {
-		return r, errors.New("the type must be ntfy, slack, discord, webhook or heartbeat for an HTTP URL, and email for an SMTP URL")
-	}
-	if !isMail {
-		return r, nil
-	}
-	query, _ := url.ParseQuery(strings.ReplaceAll(r.URL.RawQuery, "+", "%2B")) // what is malformed is missing below
-	to, err := mail.ParseAddressList(strings.Join(query["to"], ","))
-	if err != nil || len(to) == 0 {
-		return r, errors.New("the URL must end with ?to=ADDRESS")
-	}
-	for _, a := range to {
-		r.To = append(r.To, a.Address)
-	}
-	for _, from := range []string{r.To[0], r.URL.User.Username(), query.Get("from")} {
-		if a, err := mail.ParseAddress(from); err == nil {
-			r.From = a.Address
-		}
-	}
-	return r, nil
-}
-
 // Ago is like Age for an event that may never have happened.
 func Ago(text string) string {
 	if text == "" {
@@ -124,7 +78,9 @@ func Ago(text string) string {
 
 // Sentence turns a cause into a sentence. A cause that begins with a host name keeps its case.
 func Sentence(cause string) string {
-	if word, _, _ := strings.Cut(cause, " "); word != "" && word[0] < utf8.RuneSelf && !strings.Contains(word, ".") {
+	word, _, _ := strings.Cut(cause, " ")
+	isHost := strings.Contains(word, ".")
+	if word != "" && word[0] < utf8.RuneSelf && !isHost {
 		cause = strings.ToUpper(cause[:1]) + cause[1:]
 	}
 	return strings.TrimSuffix(cause, ".") + "."

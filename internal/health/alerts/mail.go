@@ -20,83 +20,127 @@ import (
 	"github.com/wherry-project/wherry/internal/api/report"
 )
 
+// The ports for submitting mail (RFC 8314).
+const (
+	implicitTLSPort = "465"
+	startTLSPort    = "587"
+)
+
 // mail sends a message by SMTP. The connection ends with ctx.
 func (s Sender) mail(ctx context.Context, r report.Receiver, m *message) error {
 	c, err := s.connectSMTP(ctx, r.URL)
-	if err == nil {
-		err = c.Mail(r.From)
-	}
-	for i := 0; i < len(r.To) && err == nil; i++ {
-		err = c.Rcpt(r.To[i])
-	}
 	if err != nil {
 		return err
+	}
+	if err := c.Mail(r.From); err != nil {
+		return err
+	}
+	for _, to := range r.To {
+		if err := c.Rcpt(to); err != nil {
+			return err
+		}
 	}
 	w, err := c.Data()
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "From: Wherry <%s>\nTo: %s\nSubject: %s\nDate: %s\nMessage-ID: <%s@wherry>\nMIME-Version: 1.0\n"+
-		"Content-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: quoted-printable\n\n",
-		r.From, strings.Join(r.To, ", "), mime.QEncoding.Encode("utf-8", m.Title), time.Now().Format(time.RFC1123Z), rand.Text())
-	text := quotedprintable.NewWriter(w)
-	_, err = io.WriteString(text, m.Text)
-	if err = cmp.Or(err, text.Close(), w.Close()); err == nil {
-		_ = c.Quit() // the server has accepted the message
+	if err := writeMail(w, r, m); err != nil {
+		return err
 	}
-	return err
+	if err := w.Close(); err != nil {
+		return err
+	}
+	_ = c.Quit() // the server has accepted the message
+	return nil
+}
+
+func writeMail(w io.Writer, r report.Receiver, m *message) error {
+	header := []string{
+		"From: Wherry <" + r.From + ">",
+		"To: " + strings.Join(r.To, ", "),
+		"Subject: " + mime.QEncoding.Encode("utf-8", m.Title),
+		"Date: " + time.Now().Format(time.RFC1123Z),
+		"Message-ID: <" + rand.Text() + "@wherry>",
+		"MIME-Version: 1.0",
+		"Content-Type: text/plain; charset=utf-8",
+		"Content-Transfer-Encoding: quoted-printable",
+	}
+	if _, err := io.WriteString(w, strings.Join(header, "\n")+"\n\n"); err != nil {
+		return err
+	}
+	body := quotedprintable.NewWriter(w)
+	if _, err := io.WriteString(body, m.Text); err != nil {
+		return err
+	}
+	return body.Close()
 }
 
 // connectSMTP uses TLS if the server offers it, and logs in if the URL has a password.
 func (s Sender) connectSMTP(ctx context.Context, u *url.URL) (*smtp.Client, error) {
-	const tlsPort = "465" // RFC 8314
-	port := cmp.Or(u.Port(), map[string]string{"smtp": "587", "smtps": tlsPort}[u.Scheme])
-	raw, err := s.Dial(ctx, "tcp", net.JoinHostPort(u.Hostname(), port))
+	implicitTLS := u.Scheme == "smtps" || u.Port() == implicitTLSPort
+	defaultPort := startTLSPort
+	if implicitTLS {
+		defaultPort = implicitTLSPort
+	}
+	raw, err := s.Dial(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), defaultPort)))
 	if err != nil {
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { raw.Close() })
-	conn, secure := raw, &tls.Config{ServerName: u.Hostname(), MinVersion: tls.VersionTLS12}
-	if u.Scheme == "smtps" || port == tlsPort {
-		conn = tls.Client(raw, secure)
+
+	config := &tls.Config{ServerName: u.Hostname(), MinVersion: tls.VersionTLS12}
+	conn := raw
+	if implicitTLS {
+		conn = tls.Client(raw, config)
 	}
 	c, err := smtp.NewClient(conn, u.Hostname())
-	if errors.As(err, new(tls.RecordHeaderError)) {
-		return nil, fmt.Errorf("%s does not begin with TLS: use smtp://, which upgrades the connection by STARTTLS", u.Host)
-	} else if err != nil {
+	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
+		const advice = "use smtp://, which upgrades the connection by STARTTLS"
+		return nil, fmt.Errorf("%s does not begin with TLS: %s", u.Host, advice)
+	}
+	if err != nil {
 		return nil, err
 	}
-	if offered, _ := c.Extension("STARTTLS"); offered && conn == raw {
-		err = c.StartTLS(secure)
+	if offered, _ := c.Extension("STARTTLS"); offered && !implicitTLS {
+		if err := c.StartTLS(config); err != nil {
+			return nil, err
+		}
 	}
-	if password, has := u.User.Password(); has && err == nil {
-		err = c.Auth(&login{u.User.Username(), password})
+	if password, ok := u.User.Password(); ok {
+		if err := c.Auth(&login{u.User.Username(), password}); err != nil {
+			return nil, err
+		}
 	}
-	return c, err
+	return c, nil
 }
 
-// login is the user and the password, as far as they have not been sent. It uses the mechanism PLAIN (RFC 4616), or LOGIN for servers
-// that have no PLAIN, such as Microsoft's.
+// login is the user and the password, as far as they have not been sent. It uses the mechanism PLAIN
+// (RFC 4616), or LOGIN for servers that have no PLAIN, such as Microsoft's.
 type login []string
 
 // Start implements smtp.Auth.
 func (l *login) Start(server *smtp.ServerInfo) (mechanism string, response []byte, err error) {
-	switch {
-	case !server.TLS:
-		return "", nil, fmt.Errorf("%s offers no TLS, so the password was not sent: use port 587 or 465, or no login", server.Name)
-	case slices.Contains(server.Auth, "LOGIN") && !slices.Contains(server.Auth, "PLAIN"):
+	if !server.TLS {
+		const advice = "use port 587 or 465, or no login"
+		return "", nil, fmt.Errorf("%s offers no TLS, so the password was not sent: %s", server.Name, advice)
+	}
+	if slices.Contains(server.Auth, "LOGIN") && !slices.Contains(server.Auth, "PLAIN") {
 		return "LOGIN", nil, nil
 	}
-	response, *l = []byte("\x00"+strings.Join(*l, "\x00")), nil
+	response = []byte("\x00" + strings.Join(*l, "\x00"))
+	*l = nil
 	return "PLAIN", response, nil
 }
 
 // Next implements smtp.Auth.
-func (l *login) Next(_ []byte, more bool) (response []byte, err error) {
-	if more && len(*l) == 0 {
-		err = errors.New("the server asks for more than a user and a password")
-	} else if more {
-		response, *l = []byte((*l)[0]), (*l)[1:]
+func (l *login) Next(_ []byte, more bool) ([]byte, error) {
+	if !more {
+		return nil, nil
 	}
-	return response, err
+	if len(*l) == 0 {
+		return nil, errors.New("the server asks for more than a user and a password")
+	}
+	response := []byte((*l)[0])
+	*l = (*l)[1:]
+	return response, nil
 }

@@ -2,8 +2,8 @@ package problems
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,95 +13,151 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/store"
 )
 
-// deletions finds the objects that stay Terminating.
-func (f *finder) deletions() {
+// checkDeletions reports the objects that stay Terminating.
+func checkDeletions(s *search) {
 	var stuck []*Finding
-	// blocking has a stuck object for each namespace, resource and owner.
-	blocking := map[string]*Finding{}
-	for _, resource := range slices.Sorted(f.snap.Resources()) {
-		for r := range f.snap.Raw().Scan(resource, "", api.Key{}) {
-			if !r.Index.Deleting {
-				continue
-			}
-			if obj := f.snap.Lookup(r.Key); obj != nil && obj.GetDeletionTimestamp() != nil {
-				one := f.deletion(r.Key, obj)
-				stuck = append(stuck, one)
-				blocking["namespaces/"+r.Namespace], blocking[definitions+"/"+resource] = one, one
-				for _, uid := range r.Index.Owners {
-					blocking[r.Namespace+" "+uid] = one
+	// A namespace, a definition and an owner each wait for other objects. These maps have one such object.
+	contents := map[api.Key]*Finding{}
+	dependents := map[ownerID]*Finding{}
+	for r, obj := range terminating(s.snap) {
+		f := s.add(stuckDeletion(s, r.Key, obj))
+		stuck = append(stuck, f)
+		contents[namespaceKey(r.Namespace)] = f
+		contents[keyOf(definitions, "", r.Resource)] = f
+		for _, uid := range r.Index.Owners {
+			dependents[ownerID{r.Namespace, uid}] = f
+		}
+	}
+	apiDown := firstWithReason(s, reasonAPIDown)
+	alike := firstOfGroup[[2]string]{} // one missing controller holds many objects
+	for _, f := range stuck {
+		r, _ := s.snap.Get(f.Key)
+		f.blame(contents[f.Key])
+		f.blame(dependents[ownerID{r.Namespace, r.UID}])
+		switch f.Resource {
+		case volumeClaims:
+			explainHeldClaim(s, f)
+		case namespaces:
+			f.blame(apiDown) // the namespace's objects in that API cannot be deleted
+		}
+		if !f.Quiet && f.Parent == nil {
+			alike.add([2]string{f.Namespace, f.Cause}, f)
+		}
+	}
+}
+
+// ownerID is an owner as the objects of one namespace refer to it.
+type ownerID struct {
+	namespace string
+	uid       string
+}
+
+// terminating yields the objects of all resources that are being deleted.
+func terminating(snap *store.Snapshot) iter.Seq2[*api.Record, api.Object] {
+	return func(yield func(*api.Record, api.Object) bool) {
+		for _, resource := range slices.Sorted(snap.Resources()) {
+			for r := range snap.Raw().Scan(resource, "", api.Key{}) {
+				if !r.Index.Deleting {
+					continue
+				}
+				obj := snap.Lookup(r.Key)
+				if obj == nil || obj.GetDeletionTimestamp() == nil {
+					continue
+				}
+				if !yield(r, obj) {
+					return
 				}
 			}
 		}
 	}
-	alike, apiDown := map[string]*Finding{}, slices.IndexFunc(f.Findings, func(o *Finding) bool { return o.Reason == "APIDown" })
-	for _, one := range stuck {
-		r, _ := f.snap.Get(one.Key)
-		if one.under(blocking[one.Resource+"/"+one.Name]).under(blocking[r.Namespace+" "+r.UID]); one.Resource == claimsKey {
-			f.heldClaim(one)
+}
+
+func firstWithReason(s *search, reason string) *Finding {
+	for _, f := range s.Findings {
+		if f.Reason == reason {
+			return f
 		}
-		if one.Resource == "namespaces" && apiDown >= 0 { // its objects there cannot be deleted
-			one.under(f.Findings[apiDown])
+	}
+	return nil
+}
+
+func stuckDeletion(s *search, key api.Key, obj api.Object) *Finding {
+	since := obj.GetDeletionTimestamp().Time
+	f := &Finding{
+		Key:    key,
+		Aspect: aspectDeletion,
+		Reason: "StuckTerminating",
+		Since:  since,
+		Cause:  "it was deleted, but does not go away",
+		Advice: "See what it waits for",
+		Remedy: wherry(key, "describe %s", target(key)),
+		Quiet:  s.now.Sub(since) < patience,
+	}
+	switch o := obj.(type) {
+	case *corev1.Pod:
+		f.blame(s.failure(nodeKey(o.Spec.NodeName)))
+	case *corev1.PersistentVolume:
+		f.blame(s.failure(nodeKey(claims.Home(o))))
+	}
+	explainFinalizers(f, obj)
+	return f
+}
+
+// explainFinalizers names the first finalizer of another controller, or else the last of the cluster's own.
+func explainFinalizers(f *Finding, obj api.Object) {
+	const waits = "it was deleted, but waits for the finalizer %s, which %s"
+	for i, name := range obj.GetFinalizers() {
+		if removal, ok := builtinFinalizers[name]; ok {
+			f.Cause = fmt.Sprintf(waits, name, removal)
+			continue
 		}
-		if same := one.Namespace + one.Cause; !one.Quiet && one.Parent == nil { // one missing controller holds many objects
-			alike[same] = cmp.Or(alike[same], one)
-			one.under(alike[same])
-		}
+		patch := fmt.Sprintf(`[{"op":"remove","path":"/metadata/finalizers/%d"}]`, i)
+		f.Cause = fmt.Sprintf(waits, name, controllerOfFinalizer(obj, name)+" should remove")
+		f.Advice = "Start that controller. If it is gone for good, skip its clean-up"
+		f.Remedy = wherry(f.Key, "patch %s --type=json -p %s", target(f.Key), patch)
+		return
 	}
 }
 
-const definitions = "customresourcedefinitions.apiextensions.k8s.io"
-
-func (f *finder) deletion(key api.Key, obj api.Object) *Finding {
-	since := obj.GetDeletionTimestamp().Time
-	one := f.add(key, "StuckTerminating", since, "it was deleted, but does not go away").about("deletion")
-	one.fix("See what it waits for", "describe %s", one.target()).Quiet = f.now.Sub(since) < patience
-	switch o := obj.(type) {
-	case *corev1.Pod:
-		one.under(f.find(nodeKey(o.Spec.NodeName), ""))
-	case *corev1.PersistentVolume:
-		one.under(f.find(nodeKey(claims.Home(o)), ""))
-	}
-	for i, name := range obj.GetFinalizers() {
-		one.Cause = clip("it was deleted, but waits for the finalizer " + name + ", which ")
-		if who := builtinFinalizers[name]; who != "" {
-			one.Cause += " " + who
-			continue
+// controllerOfFinalizer names the controller that has added a finalizer, as far as the managed fields
+// show it.
+func controllerOfFinalizer(obj api.Object, finalizer string) string {
+	entry := []byte(`v:\"` + finalizer + `\"`)
+	for _, m := range slices.Backward(obj.GetManagedFields()) {
+		byPerson := strings.HasPrefix(m.Manager, "kubectl")
+		if m.FieldsV1 != nil && !byPerson && bytes.Contains(m.FieldsV1.GetRawBytes(), entry) {
+			return "the controller " + strconv.Quote(m.Manager)
 		}
-		who := "the controller that added it"
-		for _, m := range obj.GetManagedFields() {
-			if m.FieldsV1 != nil && bytes.Contains(m.FieldsV1.GetRawBytes(), []byte(`v:\"`+name+`\"`)) &&
-				!strings.HasPrefix(m.Manager, "kubectl") {
-				who = "the controller " + strconv.Quote(m.Manager)
-			}
-		}
-		one.Cause = clip(one.Cause + " " + who + " should remove")
-		return one.fix("Start that controller. If it is gone for good, skip its clean-up", "patch %s --type=json -p %s", one.target(),
-			fmt.Sprintf(`[{"op":"remove","path":"/metadata/finalizers/%d"}]`, i))
 	}
-	return one
+	return "the controller that added it"
 }
 
 // builtinFinalizers says when the cluster removes its own finalizers.
 var builtinFinalizers = map[string]string{
-	claims.Finalizer:                             "the cluster removes when no pod uses the claim",
-	claims.VolumeFinalizer:                       "the cluster removes when the volume's claim is deleted",
-	claims.DataFinalizer:                         "its node removes when the data are in the trash",
-	claims.CopiesFinalizer:                       "the cluster removes when all nodes of its move are back",
-	metav1.FinalizerDeleteDependents:             "the cluster removes when the objects that it owns are gone",
+	claims.Finalizer:                 "the cluster removes when no pod uses the claim",
+	claims.VolumeFinalizer:           "the cluster removes when the volume's claim is deleted",
+	claims.DataFinalizer:             "its node removes when the data are in the trash",
+	claims.CopiesFinalizer:           "the cluster removes when all nodes of its move are back",
+	metav1.FinalizerDeleteDependents: "the cluster removes when the objects that it owns are gone",
+
 	"customresourcecleanup.apiextensions.k8s.io": "the cluster removes when the objects of its kind are gone",
 }
 
-// heldClaim names the pod that keeps a deleted claim.
-func (f *finder) heldClaim(one *Finding) {
-	claim := get[*corev1.PersistentVolumeClaim](f, one.Key)
-	for r := range f.snap.Scan(pods, one.Namespace, api.Key{}) {
-		if p := get[*corev1.Pod](f, r.Key); p != nil && claims.InUse(claim, p) {
-			one.brief, one.Cause, one.sources = one.Cause, one.Cause+"; pod "+p.Name+" uses it", []api.Key{r.Key}
-			one.under(f.find(r.Key, "deletion")).fix("The claim's data are deleted as soon as that pod ends. If you want that",
-				"delete pod/%s", p.Name)
-			return
+// explainHeldClaim names the pod that keeps a deleted claim.
+func explainHeldClaim(s *search, f *Finding) {
+	claim := get[*corev1.PersistentVolumeClaim](s, f.Key)
+	for r := range s.snap.Scan(pods, f.Namespace, api.Key{}) {
+		p := get[*corev1.Pod](s, r.Key)
+		if p == nil || !claims.InUse(claim, p) {
+			continue
 		}
+		f.refine(f.Cause+"; pod "+p.Name+" uses it", r.Key)
+		f.blame(s.find(r.Key, aspectDeletion))
+		f.Advice = "The claim's data are deleted as soon as that pod ends. If you want that"
+		f.Remedy = wherry(f.Key, "delete pod/%s", p.Name)
+		return
 	}
 }

@@ -3,7 +3,6 @@ package problems
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -12,121 +11,192 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
-
-var insufficient = regexp.MustCompile(`Insufficient ([-\w./]*\w)`)
-
-// unscheduled says why a pod has no node.
-func (f *finder) unscheduled(key api.Key, p *corev1.Pod, owner *Finding) *Finding {
-	since, c := p.CreationTimestamp.Time, podstate.Condition(p, corev1.PodScheduled)
-	if c == nil || c.Reason != corev1.PodReasonUnschedulable {
-		one := f.draft(key, "Unschedulable", since, "the scheduler %q has not placed it", p.Spec.SchedulerName).
-			fix("Check its schedulerName and schedulingGates", "edit %s", owner.target())
-		one.Quiet = f.recent(since, patience) || len(p.Spec.SchedulingGates) > 0
-		return one
-	}
-	said, _, _ := strings.Cut(c.Message, " preemption:")
-	one := f.draft(key, "Unschedulable", since, "no node can take it: %s", strings.TrimSuffix(said, ".")).
-		fix("Relax its demands, or add a node", "edit %s", owner.target())
-	one.Quiet, one.brief = p.Status.NominatedNodeName != "" && f.recent(since, patience), one.Cause
-	rules := []placement.Rules{placement.RulesOf(&p.Spec)}
-	for _, u := range claims.OfPod(p) {
-		claim := get[*corev1.PersistentVolumeClaim](f, keyOf(claimsKey, p.Namespace, u.Claim))
-		if claim == nil && !u.Ephemeral {
-			one.Reason, one.Cause = "MissingClaim", clip("its claim "+u.Claim+" does not exist")
-			return one.fix("Create the claim or, if it was deleted, bring it back", "volume undelete %s", u.Claim)
-		} else if claim == nil {
-			continue
-		}
-		if v := get[*corev1.PersistentVolume](f, keyOf(volumes, "", claim.Spec.VolumeName)); v != nil {
-			rules = append(rules, placement.RulesOfVolume(v))
-		}
-	}
-	return f.obstacle(one, p, owner, rules, said)
-}
 
 // maxCandidates limits the nodes that are examined for one pod.
 const maxCandidates = 100
 
-// obstacle looks for the simplest change that would give a pod a node.
-func (f *finder) obstacle(one *Finding, p *corev1.Pod, owner *Finding, rules []placement.Rules, said string) *Finding {
-	if len(f.allNodes) == 0 {
-		if f.find(theCluster, "nodes") == nil {
-			f.add(theCluster, "NoNodes", one.Since, "it has no node that could run pods").about("nodes").
-				fix("Join a node", "cluster token create --role node --print-join-command")
-		}
-		return one.under(f.find(theCluster, "nodes"))
+// unscheduled says why a pod has no node.
+func (t troubledPod) unscheduled() *Finding {
+	s := t.search
+	f := &Finding{Key: t.key, Reason: "Unschedulable", Since: t.pod.CreationTimestamp.Time}
+	condition := podstate.Condition(t.pod, corev1.PodScheduled)
+	if condition == nil || condition.Reason != corev1.PodReasonUnschedulable {
+		f.Cause = fmt.Sprintf("the scheduler %q has not placed it", t.pod.Spec.SchedulerName)
+		f.Quiet = s.recent(f.Since, patience) || len(t.pod.Spec.SchedulingGates) > 0
+		t.suggestEdit(f, "Check its schedulerName and schedulingGates")
+		return f
 	}
-	candidates, tainted := 0, (*corev1.Node)(nil)
-	for _, n := range f.allNodes {
-		if slices.ContainsFunc(rules, func(r placement.Rules) bool { return !r.Allow(n) }) {
-			continue
-		} else if candidates++; candidates > maxCandidates {
-			break
+	verdict := messages.ParseUnschedulable(condition.Message)
+	f.Cause = "no node can take it: " + verdict.Summary
+	f.brief = clip(f.Cause)
+	f.Quiet = t.pod.Status.NominatedNodeName != "" && s.recent(f.Since, patience)
+	t.suggestEdit(f, "Relax its demands, or add a node")
+
+	switch claim := t.missingClaim(); {
+	case claim != "":
+		f.Reason = "MissingClaim"
+		f.Cause = "its claim " + claim + " does not exist"
+		f.Advice = "Create the claim or, if it was deleted, bring it back"
+		f.Remedy = wherry(t.key, "volume undelete %s", claim)
+	case len(s.allNodes) == 0:
+		f.blame(reportNoNodes(s, f.Since))
+	default:
+		t.explainObstacle(f, verdict)
+	}
+	return f
+}
+
+// missingClaim returns the name of a claim that the pod needs and that nothing will create, or "".
+func (t troubledPod) missingClaim() string {
+	for _, use := range claims.OfPod(t.pod) {
+		claim := get[*corev1.PersistentVolumeClaim](t.search, claimKey(t.pod.Namespace, use.Claim))
+		if claim == nil && !use.Ephemeral {
+			return use.Claim
 		}
+	}
+	return ""
+}
+
+// reportNoNodes returns the finding about a cluster without nodes. The first call adds it.
+func reportNoNodes(s *search, since time.Time) *Finding {
+	if f := s.find(clusterKey, aspectNodes); f != nil {
+		return f
+	}
+	return s.add(&Finding{
+		Key:    clusterKey,
+		Aspect: aspectNodes,
+		Reason: "NoNodes",
+		Since:  since,
+		Cause:  "it has no node that could run pods",
+		Advice: "Join a node",
+		Remedy: joinNode,
+	})
+}
+
+// explainObstacle looks for the simplest change that would give the pod a node.
+func (t troubledPod) explainObstacle(f *Finding, verdict messages.Unschedulable) {
+	volumeRules := t.volumeRules()
+	candidates := allowedNodes(t.search, append(volumeRules, placement.RulesOf(&t.pod.Spec)))
+	var tainted *corev1.Node
+	for _, n := range candidates {
 		switch {
-		case !largeEnough(n, p):
-		case ownTaint(n, p) != nil:
+		case !largeEnough(n, t.pod):
+		case manualTaint(n, t.pod) != nil:
 			tainted = cmp.Or(tainted, n)
-		case placement.Untolerated(n, p.Spec.Tolerations) != nil, n.Spec.Unschedulable:
-			if cause := f.closed(n, one.Since); cause != nil {
-				one.Cause = "the nodes that could take it are not available"
-				return one.under(cause)
+		case placement.Untolerated(n, t.pod.Spec.Tolerations) != nil, n.Spec.Unschedulable:
+			if cause := reportClosedNode(t.search, n, f.Since); cause != nil {
+				f.Cause = "the nodes that could take it are not available"
+				f.blame(cause)
+				return
 			}
 		}
 	}
-	switch m := insufficient.FindStringSubmatch(said); {
-	case m != nil && p.Spec.Resources != nil: // the scheduler's message names the resource
-	case m != nil:
-		request := func(c corev1.Container) *resource.Quantity {
-			return new(c.Resources.Requests[corev1.ResourceName(m[1])])
-		}
-		c := slices.MaxFunc(slices.Concat(p.Spec.Containers, p.Spec.InitContainers),
-			func(a, b corev1.Container) int { return request(a).Cmp(*request(b)) })
-		one.Cause = clip(fmt.Sprintf("no node has enough %s left: container %s requests %s", m[1], c.Name, request(c)))
-		one.fix("Add a node, or lower the request", setResources, owner.target(), c.Name, "--requests="+m[1]+"=AMOUNT")
-		if strings.Contains(m[1], "/") { // its request must equal its limit
-			one.fix("Start the device's plugin on a node, or remove the request", "edit %s", owner.target())
-		}
+	onlySelector := len(t.pod.Spec.NodeSelector) > 0 && len(volumeRules) == 0 && t.pod.Spec.Affinity == nil
+	switch {
+	case verdict.Insufficient != "":
+		t.explainInsufficient(f, corev1.ResourceName(verdict.Insufficient))
 	case tainted != nil:
-		t := ownTaint(tainted, p)
-		one.Cause = "it does not tolerate the taint " + t.ToString() + " of node " + tainted.Name
-		one.sources = []api.Key{nodeKey(tainted.Name)}
-		one.run("Give the pod a toleration, or remove the taint", "wherry taint node %s %s", tainted.Name, t.Key+":"+string(t.Effect)+"-")
-	case candidates == 0 && len(p.Spec.NodeSelector) > 0 && len(rules) == 1 && p.Spec.Affinity == nil:
-		wanted := strings.Split(labels.Set(p.Spec.NodeSelector).String(), ",")
-		one.Cause = clip("no node has the labels of its nodeSelector, " + strings.Join(wanted, " "))
-		one.run("Correct the selector, or label a node", "wherry label node NODE"+strings.Repeat(" %s", min(len(wanted), 5)),
-			wanted[:min(len(wanted), 5)]...)
+		t.explainTaint(f, tainted)
+	case len(candidates) == 0 && onlySelector:
+		t.explainSelector(f)
 	}
-	return one
 }
 
-// closed returns why the cluster keeps new pods away from a node, or nil.
-func (f *finder) closed(n *corev1.Node, since time.Time) *Finding {
-	for _, aspect := range []string{"", "disk", "memory", "processes", "network", "cordon"} {
-		if cause := f.find(nodeKey(n.Name), aspect); cause != nil {
-			return cause
+// volumeRules returns the rules by which the pod's volumes restrict its nodes.
+func (t troubledPod) volumeRules() []placement.Rules {
+	var rules []placement.Rules
+	for _, use := range claims.OfPod(t.pod) {
+		claim := get[*corev1.PersistentVolumeClaim](t.search, claimKey(t.pod.Namespace, use.Claim))
+		if claim == nil {
+			continue
+		}
+		if v := get[*corev1.PersistentVolume](t.search, volumeKey(claim.Spec.VolumeName)); v != nil {
+			rules = append(rules, placement.RulesOfVolume(v))
 		}
 	}
-	if !n.Spec.Unschedulable {
-		return nil
-	}
-	one := f.add(nodeKey(n.Name), "NodeCordoned", since, "it is cordoned, and pods wait that cannot run elsewhere").about("cordon")
-	one.fix("When its maintenance is over", "uncordon %s", n.Name).Routine = true
-	return one
+	return rules
 }
 
-// ownTaint returns a taint that a person has set, and that keeps a pod away.
-func ownTaint(n *corev1.Node, p *corev1.Pod) *corev1.Taint {
-	own := slices.DeleteFunc(slices.Clone(n.Spec.Taints), func(t corev1.Taint) bool {
+// allowedNodes returns the first maxCandidates nodes that all rules allow.
+func allowedNodes(s *search, rules []placement.Rules) []*corev1.Node {
+	var allowed []*corev1.Node
+	for _, n := range s.allNodes {
+		refuses := func(r placement.Rules) bool { return !r.Allow(n) }
+		if !slices.ContainsFunc(rules, refuses) {
+			allowed = append(allowed, n)
+		}
+		if len(allowed) == maxCandidates {
+			break
+		}
+	}
+	return allowed
+}
+
+// reportClosedNode returns why the cluster keeps new pods away from a node, or nil. A cordon is a
+// problem only once a pod waits for the node, so its finding is added here.
+func reportClosedNode(s *search, n *corev1.Node, since time.Time) *Finding {
+	key := nodeKey(n.Name)
+	cause := s.find(key, aspectWorking, aspectDisk, aspectMemory, aspectProcesses, aspectNetwork, aspectCordon)
+	if cause != nil || !n.Spec.Unschedulable {
+		return cause
+	}
+	return s.add(&Finding{
+		Key:     key,
+		Aspect:  aspectCordon,
+		Reason:  "NodeCordoned",
+		Since:   since,
+		Cause:   "it is cordoned, and pods wait that cannot run elsewhere",
+		Advice:  "When its maintenance is over",
+		Remedy:  wherry(key, "uncordon %s", n.Name),
+		Routine: true,
+	})
+}
+
+// explainInsufficient names the container with the largest request for a resource.
+func (t troubledPod) explainInsufficient(f *Finding, name corev1.ResourceName) {
+	if t.pod.Spec.Resources != nil {
+		return // the request is the pod's, and the scheduler's message names the resource
+	}
+	request := func(c corev1.Container) *resource.Quantity { return new(c.Resources.Requests[name]) }
+	all := slices.Concat(t.pod.Spec.Containers, t.pod.Spec.InitContainers)
+	c := slices.MaxFunc(all, func(a, b corev1.Container) int { return request(a).Cmp(*request(b)) })
+	f.Cause = fmt.Sprintf("no node has enough %s left: container %s requests %s", name, c.Name, request(c))
+	if isDevice := strings.Contains(string(name), "/"); isDevice { // its request must equal its limit
+		t.suggestEdit(f, "Start the device's plugin on a node, or remove the request")
+		return
+	}
+	t.suggestResources(f, "Add a node, or lower the request", c.Name, "--requests="+string(name)+"=AMOUNT")
+}
+
+func (t troubledPod) explainTaint(f *Finding, n *corev1.Node) {
+	taint := manualTaint(n, t.pod)
+	f.refine("it does not tolerate the taint "+taint.ToString()+" of node "+n.Name, nodeKey(n.Name))
+	f.Advice = "Give the pod a toleration, or remove the taint"
+	f.Remedy = shell("wherry taint node %s %s", n.Name, taint.Key+":"+string(taint.Effect)+"-")
+}
+
+func (t troubledPod) explainSelector(f *Finding) {
+	const maxLabels = 5
+	wanted := strings.Split(labels.Set(t.pod.Spec.NodeSelector).String(), ",")
+	f.Cause = "no node has the labels of its nodeSelector, " + strings.Join(wanted, " ")
+	f.Advice = "Correct the selector, or label a node"
+	f.Remedy = "wherry label node NODE"
+	for _, label := range wanted[:min(len(wanted), maxLabels)] {
+		f.Remedy += " " + shellQuote(label)
+	}
+}
+
+// manualTaint returns a taint that a person has set and that keeps a pod away, or nil.
+func manualTaint(n *corev1.Node, p *corev1.Pod) *corev1.Taint {
+	manual := slices.DeleteFunc(slices.Clone(n.Spec.Taints), func(t corev1.Taint) bool {
 		return strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.Contains(t.Key, "wherry.dev/")
 	})
-	return placement.Untolerated(&corev1.Node{Spec: corev1.NodeSpec{Taints: own}}, p.Spec.Tolerations)
+	return placement.Untolerated(&corev1.Node{Spec: corev1.NodeSpec{Taints: manual}}, p.Spec.Tolerations)
 }
 
 // largeEnough reports whether each container of a pod would fit on an empty node.

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 func TestParseReference(t *testing.T) {
@@ -29,6 +31,15 @@ func TestParseReference(t *testing.T) {
 		strings.Repeat("0a", 32), "app@sha512:" + strings.Repeat("0a", 64), "a..b/c"} {
 		if got, err := ParseReference(in); !errors.Is(err, ErrInvalidName) {
 			t.Errorf("ParseReference(%q) = %v, %v", in, got, err)
+		}
+	}
+}
+
+// TestInvalidNameIsNamed checks the text by which `wherry status` tells a volume's image from a container's.
+func TestInvalidNameIsNamed(t *testing.T) {
+	for _, name := range []string{"Web:1", "web@sha512:" + strings.Repeat("0", 128)} {
+		if _, err := ParseReference(name); err == nil || !messages.NamesImage(err.Error(), name) {
+			t.Errorf("ParseReference(%q): error %v, want an error that names the image", name, err)
 		}
 	}
 }

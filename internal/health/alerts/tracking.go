@@ -1,0 +1,156 @@
+package alerts
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/health/problems"
+)
+
+const (
+	// routineFactor multiplies the grace period of a state that is normal during maintenance.
+	routineFactor = 48
+	// memory is how long a problem that has ended is remembered, and the longest wait before a
+	// flapping problem counts as ended.
+	memory = 6 * time.Hour
+	// maxTracked limits the tracked problems. Further problems wait until others have ended, unless
+	// they belong to no namespace.
+	maxTracked = 500
+	// maxPerNamespace keeps one namespace from using up maxTracked.
+	maxPerNamespace = maxTracked / 10
+)
+
+// tracked is a problem that is present, or was present recently.
+type tracked struct {
+	Namespace string `json:"namespace,omitempty"`
+	// Present is the last observation, and Changed is since when. Lasted sums the earlier times of presence.
+	Present bool          `json:"present,omitempty"`
+	Changed time.Time     `json:"changed"`
+	Lasted  time.Duration `json:"lasted,omitempty"`
+	// Alert is the message about its beginning, until the message about its end.
+	Alert *Change `json:"alert,omitempty"`
+	// Rounds counts the messages about its end.
+	Rounds int `json:"rounds,omitempty"`
+}
+
+// idOf returns the key of a finding in State.Problems.
+func idOf(f *problems.Finding) string {
+	return f.Key.String() + " " + string(f.Aspect)
+}
+
+// observe compares the current problems with the tracked problems, and appends the changes that are due.
+func (s *State) observe(found *problems.Report, grace time.Duration, now time.Time) {
+	current := found.Problems(problems.Everything, "")
+	s.track(current)
+	present := map[string]bool{}
+	for _, p := range current {
+		id := idOf(p.Root)
+		present[id] = true
+		if t := s.Problems[id]; t != nil {
+			s.observePresent(t, p, grace, now)
+		}
+	}
+	// A problem that people know of has not ended if it is now a consequence, or if its pods only start anew.
+	for _, f := range found.Findings {
+		t := s.Problems[idOf(f)]
+		if t != nil && t.Alert != nil && f.Root().Reason != problems.ReasonScaledToZero {
+			present[idOf(f)] = true
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(s.Problems)) {
+		if !present[id] {
+			s.observeAbsent(id, grace, now)
+		}
+	}
+}
+
+// track begins to track new problems as far as the limits allow, and forgets those that were silenced.
+func (s *State) track(current []problems.Problem) {
+	perNamespace := map[string]int{}
+	for _, t := range s.Problems {
+		perNamespace[t.Namespace]++
+	}
+	for _, p := range current {
+		id := idOf(p.Root)
+		namespace := p.Root.Namespace
+		hasRoom := (len(s.Problems) < maxTracked || namespace == "") && perNamespace[namespace] < maxPerNamespace
+		switch {
+		case p.Silenced:
+			delete(s.Problems, id)
+		case s.Problems[id] == nil && hasRoom:
+			s.Problems[id] = &tracked{Namespace: namespace}
+			perNamespace[namespace]++
+		}
+	}
+}
+
+// observePresent announces a problem once it has been present for the grace period in total.
+func (s *State) observePresent(t *tracked, p problems.Problem, grace time.Duration, now time.Time) {
+	clockWentBack := t.Changed.After(now)
+	if !t.Present || clockWentBack {
+		t.Present = true
+		t.Changed = now
+		if t.Alert != nil {
+			t.Alert.Returns++
+		}
+	}
+	if p.Root.Routine {
+		grace *= routineFactor
+	}
+	if t.Alert != nil || t.Lasted+now.Sub(t.Changed) < grace {
+		return
+	}
+	t.Alert = &Change{
+		Object:   report.Name(p.Object),
+		Severity: p.Severity,
+		Reason:   p.Reason,
+		Since:    p.Since,
+		Cause:    p.Cause,
+	}
+	beginning := *t.Alert
+	beginning.Affects = report.Affected(p.Problem)
+	beginning.Advice = p.Advice
+	beginning.Remedy = p.Remedy
+	s.append(beginning)
+}
+
+// observeAbsent ends a problem that has stayed away for a while. The more often it has ended, the
+// longer that takes.
+func (s *State) observeAbsent(id string, grace time.Duration, now time.Time) {
+	t := s.Problems[id]
+	clockWentBack := t.Changed.After(now)
+	if t.Present || clockWentBack {
+		presence := max(now.Sub(t.Changed), 0)
+		t.Lasted += min(presence, routineFactor*grace)
+		t.Present = false
+		t.Changed = now
+	}
+	away := now.Sub(t.Changed)
+	if t.Alert != nil {
+		if away >= backoff.Delay(grace/2, memory, 4*t.Rounds) {
+			s.resolve(t, now)
+		}
+		return
+	}
+	if away < grace/2 {
+		return
+	}
+	t.Lasted = 0
+	if t.Rounds == 0 || away >= memory {
+		delete(s.Problems, id)
+	}
+}
+
+// resolve announces the end of a problem.
+func (s *State) resolve(t *tracked, now time.Time) {
+	end := *t.Alert
+	end.Resolved = true
+	s.append(end)
+	t.Alert = nil
+	t.Changed = now
+	t.Lasted = 0
+	t.Rounds++
+}

@@ -1,0 +1,136 @@
+package alerts
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/health/problems"
+)
+
+const testGrace = 5 * time.Minute
+
+var noon = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+
+func finding(namespace, name string) *problems.Finding {
+	return &problems.Finding{Key: api.Key{Resource: "pods", Namespace: namespace, Name: name}, Kind: "Pod"}
+}
+
+func reportOf(findings ...*problems.Finding) *problems.Report {
+	return &problems.Report{Findings: findings}
+}
+
+func TestObserve(t *testing.T) {
+	with := func(change func(*problems.Finding)) *problems.Report {
+		f := finding("a", "p")
+		change(f)
+		return reportOf(f)
+	}
+	absent := reportOf()
+	present := reportOf(finding("a", "p"))
+	routine := with(func(f *problems.Finding) { f.Routine = true })
+	silenced := with(func(f *problems.Finding) { f.Silenced = true })
+	restarting := with(func(f *problems.Finding) { f.Quiet = true })
+	stopped := with(func(f *problems.Finding) {
+		f.Quiet = true
+		f.Reason = "ScaledToZero"
+	})
+	// A phase is observed once a minute.
+	type phase struct {
+		minutes int
+		found   *problems.Report
+	}
+	tests := []struct {
+		name   string
+		phases []phase
+		want   []string
+	}{
+		{"shorter than the grace period", []phase{{4, present}, {60, absent}}, nil},
+		{"begins and ends", []phase{{10, present}, {60, absent}}, []string{"begins at 5", "ends at 13"}},
+		{"short gaps do not reset the time", []phase{{3, present}, {1, absent}, {9, present}}, []string{"begins at 6"}},
+		{"a long gap resets the time", []phase{{3, present}, {9, absent}, {9, present}}, []string{"begins at 17"}},
+		{"a routine state takes hours", []phase{{300, routine}}, []string{"begins at 240"}},
+		{"silenced from the start", []phase{{60, silenced}}, nil},
+		{"silenced later, it never ends", []phase{{10, present}, {1, silenced}, {60, absent}}, []string{"begins at 5"}},
+		{"new pods do not end it", []phase{{10, present}, {60, restarting}}, []string{"begins at 5"}},
+		{"scaling to zero ends it", []phase{{10, present}, {60, stopped}}, []string{"begins at 5", "ends at 13"}},
+		{
+			name:   "the second end takes longer",
+			phases: []phase{{10, present}, {10, absent}, {10, present}, {60, absent}},
+			want:   []string{"begins at 5", "ends at 13", "begins at 25", "ends at 70"},
+		},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			s := State{Problems: map[string]*tracked{}}
+			var got []string
+			minute := 0
+			for _, p := range tt.phases {
+				for range p.minutes {
+					s.observe(p.found, testGrace, noon.Add(time.Duration(minute)*time.Minute))
+					for _, c := range s.Changes[len(got):] {
+						verb := "begins"
+						if c.Resolved {
+							verb = "ends"
+						}
+						got = append(got, fmt.Sprintf("%s at %d", verb, minute))
+					}
+					minute++
+				}
+			}
+			if diff := cmp.Diff(tt.want, got); diff != "" {
+				t.Errorf("changes by minute (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestTrackedProblemsAreLimited(t *testing.T) {
+	tests := []struct {
+		name         string
+		namespaces   int
+		perNamespace int
+		want         int
+	}{
+		{"one namespace gets a tenth", 1, maxTracked, maxTracked / 10},
+		{"all namespaces together", 30, 30, maxTracked},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			found := reportOf()
+			for i := range tt.namespaces * tt.perNamespace {
+				found.Findings = append(found.Findings, finding(fmt.Sprint(i%tt.namespaces), fmt.Sprint(i)))
+			}
+			node := finding("", "n1")
+			found.Findings = append(found.Findings, node)
+			s := State{Problems: map[string]*tracked{}}
+
+			s.observe(found, testGrace, noon)
+			s.observe(found, testGrace, noon.Add(testGrace))
+
+			if s.Problems[idOf(node)] == nil {
+				t.Error("the problem of a node is not tracked")
+			}
+			if got := len(s.Problems) - 1; got != tt.want {
+				t.Errorf("%d problems of namespaces are tracked, want %d", got, tt.want)
+			}
+			if len(s.Changes) > maxChanges || s.Count != tt.want+1 {
+				t.Errorf("%d of %d changes are stored, want at most %d of %d", len(s.Changes), s.Count, maxChanges, tt.want+1)
+			}
+		})
+	}
+}
+
+func TestClockThatWentBackDelaysNoAlert(t *testing.T) {
+	found := reportOf(finding("a", "p"))
+	s := State{Problems: map[string]*tracked{}}
+	for _, now := range []time.Time{noon.AddDate(1, 0, 0), noon, noon.Add(testGrace)} {
+		s.observe(found, testGrace, now)
+	}
+	if s.Count != 1 {
+		t.Errorf("%d changes after the grace period, want 1", s.Count)
+	}
+}

@@ -1,0 +1,47 @@
+package health
+
+import (
+	"context"
+	"slices"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/health/problems"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// Explain implements wherryv1.StatusServer.
+func (s *Server) Explain(ctx context.Context, request *wherryv1.ExplainRequest) (*wherryv1.ExplainResponse, error) {
+	key := api.Key{Resource: request.GetResource(), Namespace: request.GetNamespace(), Name: request.GetName()}
+	may, err := s.rights(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !may(key) {
+		return nil, errUnreadable(key)
+	}
+	found, _, err := s.find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	snap, err := s.localSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !exists(snap, found.Members, key) {
+		return nil, apierr.NotFound(key.Resource, key.Name)
+	}
+	return &wherryv1.ExplainResponse{Chains: found.Explain(may, key)}, nil
+}
+
+// exists reports whether a key is that of the cluster, of a member, or of an object that the API serves.
+func exists(snap *store.Snapshot, members []problems.Member, key api.Key) bool {
+	if key.Resource == problems.Members {
+		named := func(m problems.Member) bool { return m.Name == key.Name }
+		return key.Name == "" || slices.ContainsFunc(members, named)
+	}
+	_, served := snap.Codec().Kinds().ByKey(key.Resource)
+	_, stored := snap.Raw().Get(key)
+	return served && stored
+}

@@ -1,0 +1,115 @@
+package problems
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+)
+
+// checkBackups reports the problems that the catalog of backups records, or that backups are not set up.
+func checkBackups(s *search) {
+	catalog, err := backupcatalog.Load(s.snap)
+	if err != nil {
+		s.add(&Finding{
+			Key:    clusterKey,
+			Aspect: aspectBackup,
+			Reason: "BackupFailed",
+			Cause:  fmt.Sprintf("the catalog of backups cannot be read: %v", err),
+			Advice: "Check the members' versions",
+			Remedy: "wherry cluster upgrade",
+		})
+		return
+	}
+	if catalog == nil {
+		checkNoBackups(s)
+		return
+	}
+	s.LastBackup = catalog.Entries[0].Backup.Succeeded // the first entry is the cluster's state
+	host, _ := catalog.Location.Directory()
+	for _, entry := range catalog.Entries {
+		key := clusterKey
+		name := entry.Name
+		if entry.Claim != nil {
+			key = claimKey(entry.Claim.Namespace, entry.Claim.Name)
+			name = entry.Claim.Name
+		}
+		for _, p := range catalog.Problems(entry, s.now) {
+			f := s.add(&Finding{Key: key, Reason: p.Reason, Since: p.Since, Cause: p.Message})
+			classifyBackupProblem(f, name)
+			if f.Reason != "BackupNotConsistent" {
+				blameBackupProblem(s, f, nodeKey(host))
+			}
+		}
+	}
+}
+
+// classifyBackupProblem sets the aspect and the remedy by the reason. name is the backup in commands.
+func classifyBackupProblem(f *Finding, name string) {
+	switch f.Reason {
+	case "DrillFailed", "DrillOverdue":
+		f.Aspect = aspectDrill
+		f.Advice = "If data are damaged, first run `wherry backup now CLAIM --new`. Try again"
+		f.Remedy = wherry(f.Key, "backup drill %s", name)
+	case "RetentionFailed":
+		f.Aspect = aspectRetention
+		f.Advice = "For an append-only server, set backup-retention to false"
+		f.Remedy = wherry(f.Key, "backup list %s", name)
+	default:
+		f.Aspect = aspectBackup
+		f.Advice = "Remove the cause, and try again"
+		f.Remedy = wherry(f.Key, "backup now %s", name)
+		if f.Key == clusterKey {
+			f.Remedy = "wherry backup now"
+		}
+	}
+}
+
+// blameBackupProblem looks for a common cause. host is the node that has the repository, if any.
+func blameBackupProblem(s *search, f *Finding, host api.Key) {
+	f.blame(s.failure(host))
+	// If the cluster's state fails too, the repository is the cause.
+	f.blame(s.find(clusterKey, aspectBackup))
+	f.blame(s.find(clusterKey, f.Aspect))
+	if f.Key != clusterKey {
+		f.blame(s.failure(f.Key))
+	}
+}
+
+// checkNoBackups reports missing backups once there are data to lose.
+func checkNoBackups(s *search) {
+	var created []time.Time
+	for _, c := range each[*corev1.PersistentVolumeClaim](s, volumeClaims, "") {
+		if v := localVolume(s, c); v != nil && wantsBackups(s, c) {
+			created = append(created, v.CreationTimestamp.Time)
+		}
+	}
+	if len(created) == 0 || settings.Read(s.snap).Backup.Schedule == claims.Never {
+		return
+	}
+	s.add(&Finding{
+		Key:     clusterKey,
+		Aspect:  aspectBackup,
+		Reason:  "NoBackups",
+		Since:   slices.MinFunc(created, time.Time.Compare),
+		Cause:   "no backups are set up, so the data of its claims would be lost with a disk",
+		Advice:  "Set them up",
+		Remedy:  "wherry backup configure REPOSITORY",
+		Routine: true,
+	})
+}
+
+// wantsBackups reports whether a claim outlives its pods, and neither it nor its namespace has opted out.
+func wantsBackups(s *search, c *corev1.PersistentVolumeClaim) bool {
+	schedule := c.Annotations[claims.BackupSchedule]
+	if ns := get[*corev1.Namespace](s, namespaceKey(c.Namespace)); ns != nil && schedule == "" {
+		schedule = ns.Annotations[claims.BackupSchedule]
+	}
+	return !claims.ForPod(c) && schedule != claims.Never
+}

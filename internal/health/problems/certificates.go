@@ -1,0 +1,162 @@
+package problems
+
+import (
+	"crypto/x509"
+	"maps"
+	"path"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/ingresses"
+	"github.com/wherry-project/wherry/internal/api/ingresses/view"
+	"github.com/wherry-project/wherry/internal/api/routing"
+)
+
+// hostCertificate is the certificate with which ingressd serves a host.
+type hostCertificate struct {
+	host    string
+	ingress api.Key
+	// leaf is nil if the host has no certificate yet.
+	leaf *x509.Certificate
+	// issuer says for people where the certificate comes from.
+	issuer string
+	// secret is the name of the user's Secret, or "" if the cluster manages the certificate.
+	secret string
+	// source is the same for the hosts that share a certificate.
+	source string
+}
+
+// checkCertificates lists the certificate of each host, and reports those that are missing or expire.
+func checkCertificates(s *search, config routing.Config) {
+	groups := firstOfGroup[string]{}
+	for _, c := range hostCertificates(s, config) {
+		s.Certificates = append(s.Certificates, c.served())
+		f := certificateTrouble(s, c)
+		if f == nil {
+			continue
+		}
+		suggestCertificate(s, f, c)
+		f.blame(s.find(c.ingress, aspectCertificate))
+		groups.add(c.source, f)
+		s.add(f)
+	}
+}
+
+// hostCertificates returns the certificates of the hosts that are served with TLS, sorted by host.
+func hostCertificates(s *search, config routing.Config) []hostCertificate {
+	managed := managedCertificates(s)
+	var list []hostCertificate
+	for _, name := range slices.Sorted(maps.Keys(config.Hosts)) {
+		host := config.Hosts[name]
+		route := host.Default
+		if len(host.Routes) > 0 {
+			route = host.Routes[0]
+		}
+		if route == nil {
+			continue
+		}
+		c := hostCertificate{host: name, ingress: keyOf(view.Ingresses, route.Source.Namespace, route.Source.Name)}
+		switch {
+		case host.KeyPair != "":
+			c.leaf = ingresses.Leaf([]byte(config.KeyPairs[host.KeyPair].Certificate))
+			c.secret = path.Base(host.KeyPair)
+			c.issuer = "Secret " + c.secret
+			c.source = host.KeyPair
+		case host.Managed == "":
+			continue
+		case ingresses.FromCA(config.Options, host.Managed):
+			c.leaf = ingressCA(s) // its certificates are issued on demand, and last while it does
+			c.issuer = "ingress CA"
+		default:
+			c.leaf = managed[host.Managed]
+			c.issuer = "ACME"
+			c.source = host.Managed
+		}
+		list = append(list, c)
+	}
+	return list
+}
+
+// managedCertificates returns the certificates that ingressd has obtained by ACME.
+func managedCertificates(s *search) map[string]*x509.Certificate {
+	var stored []*corev1.Secret
+	for _, secret := range each[*corev1.Secret](s, secrets, routing.Namespace) {
+		if secret.Labels[routing.CertificateLabel] == "true" {
+			stored = append(stored, secret)
+		}
+	}
+	return ingresses.Managed(stored)
+}
+
+// ingressCA returns the root certificate of the ingress CA, or nil.
+func ingressCA(s *search) *x509.Certificate {
+	secret := get[*corev1.Secret](s, keyOf(secrets, routing.Namespace, routing.CASecret))
+	if secret == nil {
+		return nil
+	}
+	return ingresses.Leaf(secret.Data[corev1.TLSCertKey])
+}
+
+func (c hostCertificate) served() *wherryv1.ServedCertificate {
+	served := &wherryv1.ServedCertificate{
+		Host:    c.host,
+		Ingress: &wherryv1.Subject{Kind: "Ingress", Namespace: c.ingress.Namespace, Name: c.ingress.Name},
+		Issuer:  c.issuer,
+	}
+	if c.leaf != nil {
+		served.Expires = c.leaf.NotAfter.Format(time.RFC3339)
+	}
+	return served
+}
+
+// certificateTrouble returns a finding without a remedy, or nil if a certificate is in order.
+func certificateTrouble(s *search, c hostCertificate) *Finding {
+	f := &Finding{Key: c.ingress, Aspect: aspectCertificate}
+	switch {
+	case c.leaf == nil:
+		f.Reason = "CertificateMissing"
+		f.Since = s.past(get[*networkingv1.Ingress](s, c.ingress).CreationTimestamp.Time)
+		f.Cause = c.host + " has no certificate yet, so browsers warn"
+		f.Quiet = s.recent(f.Since, 5*patience)
+		f.blame(s.failure(proxyKey))
+	case s.now.Before(expiryNotice(c.leaf)):
+		return nil
+	case s.now.Before(c.leaf.NotAfter):
+		f.Reason = "CertificateExpiring"
+		f.Since = expiryNotice(c.leaf)
+		f.Cause = "the certificate of " + c.host + " expires on " + c.leaf.NotAfter.Format(time.DateOnly)
+	default:
+		f.Reason = "CertificateExpired"
+		f.Since = c.leaf.NotAfter
+		f.Cause = "the certificate of " + c.host + " expired on " + c.leaf.NotAfter.Format(time.DateOnly)
+		f.Critical = true
+	}
+	return f
+}
+
+// expiryNotice returns when a certificate should have been renewed: two weeks before it expires, or
+// when a fifth of its lifetime remains if that is later.
+func expiryNotice(leaf *x509.Certificate) time.Time {
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	return leaf.NotAfter.Add(-min(14*24*time.Hour, lifetime/5))
+}
+
+// suggestCertificate sets the remedy, and quotes why the cluster cannot obtain a certificate.
+func suggestCertificate(s *search, f *Finding, c hostCertificate) {
+	if c.secret != "" {
+		const replace = "create secret tls %s --cert=CERT --key=KEY --dry-run=client -o yaml | wherry apply -f -"
+		f.suggest("Replace it", wherry(c.ingress, replace, c.secret))
+		return
+	}
+	f.Advice = "The cluster keeps trying. Check the name's DNS record and port 80"
+	f.Remedy = wherry(c.ingress, "describe ingress/%s", c.ingress.Name)
+	if e := s.warning(get[*networkingv1.Ingress](s, c.ingress)); e.Reason == "CertificateFailed" {
+		f.quote(e)
+		f.Quiet = false
+	}
+}

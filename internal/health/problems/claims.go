@@ -1,0 +1,225 @@
+package problems
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/utils/ptr"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// checkClaims counts the claims, and reports those whose data pods cannot use.
+func checkClaims(s *search) {
+	for key, c := range each[*corev1.PersistentVolumeClaim](s, volumeClaims, "") {
+		s.count(volumeClaims, c.Namespace, c.Status.Phase == corev1.ClaimBound)
+		switch v := localVolume(s, c); {
+		case c.Status.Phase == corev1.ClaimLost:
+			s.add(&Finding{
+				Key:      key,
+				Reason:   "ClaimLost",
+				Since:    s.event(c, anyEvent).FirstTimestamp.Time,
+				Cause:    "its PersistentVolume was deleted",
+				Advice:   "`wherry volume list` shows whether a node still has the data. Otherwise restore them",
+				Remedy:   wherry(key, "backup restore %s", c.Name),
+				Critical: true,
+			})
+		case c.Status.Phase != corev1.ClaimBound:
+			checkPendingClaim(s, key, c)
+		case v != nil:
+			checkLocalClaim(s, key, c, v)
+		}
+	}
+}
+
+// localVolume returns the volume of a claim if a node stores it, and otherwise nil.
+func localVolume(s *search, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
+	v := get[*corev1.PersistentVolume](s, volumeKey(c.Spec.VolumeName))
+	if v == nil || claims.LocalNode(v) == "" {
+		return nil
+	}
+	return v
+}
+
+func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) {
+	className := claims.ClassOf(c)
+	class, _ := claims.FindClass(className, func(name string) (*storagev1.StorageClass, error) { // never fails
+		return get[*storagev1.StorageClass](s, keyOf(storageClasses, "", name)), nil
+	})
+	f := &Finding{Key: key, Reason: "ClaimPending", Since: c.CreationTimestamp.Time}
+	switch e := s.event(c, anyEvent); {
+	case class == nil && className != "" && c.Spec.VolumeName == "":
+		f.Cause = fmt.Sprintf("its StorageClass %q does not exist", className)
+		f.Advice = "It has no data yet. Remove storageClassName from its manifest. " +
+			"Before you apply that again, delete it"
+		f.Remedy = wherry(key, "delete pvc/%s", c.Name)
+	case e.Type == corev1.EventTypeWarning:
+		f.Cause = "it gets no volume"
+		f.quote(e)
+		f.Advice = "It has no data yet. Correct its manifest. Before you apply that again, delete it"
+		f.Remedy = wherry(key, "delete pvc/%s", c.Name)
+	case waitsForPod(c, class):
+		return
+	default:
+		f.Cause = "no PersistentVolume fits it, and no driver has created a volume"
+		f.Advice = "Create a volume, or check the driver of its class"
+		f.Remedy = wherry(key, "describe pvc/%s", c.Name)
+		f.Quiet = s.recent(f.Since, patience)
+	}
+	s.add(f)
+}
+
+// waitsForPod reports whether a claim gets its volume only when a pod needs it. class may be nil.
+func waitsForPod(c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) bool {
+	if class == nil || c.Spec.VolumeName != "" {
+		return false
+	}
+	if ptr.Deref(class.VolumeBindingMode, "") != storagev1.VolumeBindingWaitForFirstConsumer {
+		return false
+	}
+	return class.Provisioner == claims.LocalDriver || c.Annotations[claims.SelectedNode] == ""
+}
+
+func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
+	node := nodeKey(claims.Home(v))
+	nodeDown := s.find(node, aspectWorking, aspectVolumes)
+	recovering := slices.Contains(s.recovery.Volumes, v.Name)
+	restoreEvent := s.event(c, "RestoreFailed")
+	transfer := claims.TransferOf(v)
+	restoreFails := transfer.State == claims.Restoring && transfer.Problem != ""
+	switch {
+	case nodeDown != nil:
+		s.add(&Finding{
+			Key:    key,
+			Reason: "ClaimUnavailable",
+			Since:  nodeDown.Since,
+			Cause:  "its data are on a node that is not available",
+			Parent: nodeDown,
+		})
+	case !s.exists(node) && !recovering:
+		s.add(&Finding{
+			Key:      key,
+			Reason:   "ClaimLost",
+			Cause:    "its data are on a node that has left the cluster",
+			Advice:   "Join that machine again, or restore the data on another node",
+			Remedy:   wherry(key, "backup restore %s", key.Name),
+			Critical: true,
+		})
+	case restoreFails, recovering && restoreEvent.Message != "":
+		f := s.add(&Finding{
+			Key:      key,
+			Reason:   "RestoreFailed",
+			Cause:    "its restore fails",
+			Advice:   "The cluster keeps trying. Remove the cause, or choose another backup",
+			Remedy:   wherry(key, "backup list %s", key.Name),
+			Critical: true,
+		})
+		f.quote(restoreEvent)
+	case recovering, claims.Arriving(v) != "":
+		s.add(&Finding{
+			Key:     key,
+			Reason:  "ClaimArriving",
+			Cause:   "its data are being copied or restored",
+			Advice:  "Wait for the end",
+			Remedy:  wherry(key, "volume list"),
+			Routine: true,
+		})
+	default:
+		checkFileSystem(s, key, c, node)
+	}
+}
+
+// checkFileSystem reports errors of a volume's file system, until the pods that keep it mounted have ended.
+func checkFileSystem(s *search, key api.Key, c *corev1.PersistentVolumeClaim, node api.Key) {
+	e := s.event(c, "VolumeConditionAbnormal")
+	if !s.recent(e.LastTimestamp.Time, 15*time.Minute) { // the node repeats the Event at least every five minutes
+		return
+	}
+	var users []string
+	stillMounted := false
+	for _, p := range each[*corev1.Pod](s, pods, key.Namespace) {
+		if claims.InUse(c, p) && !podstate.Done(p) {
+			users = append(users, p.Name)
+			stillMounted = stillMounted || p.Status.StartTime.Before(&e.LastTimestamp)
+		}
+	}
+	if !stillMounted {
+		return
+	}
+	const cause = "its file system has had errors, and may refuse writes"
+	steps := []string{
+		wherry(node, "cordon %s", node.Name),
+		wherry(key, "delete pod ") + strings.Join(users, " "),
+		wherry(node, "uncordon %s", node.Name),
+	}
+	s.add(&Finding{
+		Key:      key,
+		Reason:   "ClaimDamaged",
+		Since:    e.FirstTimestamp.Time,
+		Cause:    cause,
+		Advice:   "Check the node's disk with `dmesg`. The node repairs the volume when all its pods have stopped",
+		Remedy:   strings.Join(steps, "; "),
+		Parent:   s.find(node, aspectDisk),
+		Critical: true,
+		sources:  []api.Key{node, keyOf(pods, key.Namespace, "")},
+		brief:    cause,
+	})
+}
+
+// checkClaimSpace reports the claims that their nodes call nearly full.
+func checkClaimSpace(s *search) {
+	for _, node := range slices.Sorted(maps.Keys(s.Nodes)) {
+		for _, usage := range s.Nodes[node].FullClaims {
+			key := claimKey(usage.GetNamespace(), usage.GetName())
+			c := get[*corev1.PersistentVolumeClaim](s, key)
+			if c != nil && s.find(key, aspectSpace) == nil && UsedOn(s.snap, key, node) {
+				s.add(fullClaim(s, key, c, usage))
+			}
+		}
+	}
+}
+
+func fullClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, usage *wherryv1.ClaimUsage) *Finding {
+	size := c.Status.Capacity.Storage()
+	patch := `{"spec":{"resources":{"requests":{"storage":"` + doubled(size) + `"}}}}`
+	f := &Finding{
+		Key:      key,
+		Aspect:   aspectSpace,
+		Reason:   "ClaimFull",
+		Since:    time.Unix(usage.GetFullSince(), 0),
+		Cause:    fmt.Sprintf("it is %d %% full (size: %s)", usage.GetPercent(), size),
+		Advice:   "Delete files, or enlarge it",
+		Remedy:   wherry(key, "patch pvc/%s -p %s", c.Name, patch),
+		Critical: usage.GetPercent() >= 99,
+	}
+	if c.Spec.Resources.Requests.Storage().Cmp(*size) > 0 {
+		f.Cause += ", and it has not grown yet"
+		f.quote(s.warning(c))
+		f.suggest("Its Events say what it waits for", wherry(key, "describe %s", target(key)))
+	}
+	return f
+}
+
+// UsedOn reports whether a pod of a node uses a claim, so that the node may speak for the claim.
+func UsedOn(snap *store.Snapshot, claim api.Key, node string) bool {
+	isClaim := func(use claims.Use) bool { return use.Claim == claim.Name }
+	for r := range snap.ByField(pods, "spec.nodeName", node) {
+		if r.Namespace != claim.Namespace {
+			continue
+		}
+		p, err := store.Decode[*corev1.Pod](snap, r)
+		if err == nil && slices.ContainsFunc(claims.OfPod(p), isClaim) {
+			return true
+		}
+	}
+	return false
+}

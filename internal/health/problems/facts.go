@@ -1,0 +1,41 @@
+package problems
+
+import (
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/base/level"
+)
+
+// Facts is what the state does not contain.
+type Facts struct {
+	Members []Member
+	// NoLeader means that the snapshot may be outdated.
+	NoLeader bool
+	// Nodes has the last heartbeats, by node.
+	Nodes map[string]assignment.Vitals
+	// Receivers has the receivers of alerts that fail, by the names of their Secrets.
+	Receivers map[string]Failure
+}
+
+// Member is what a member says about itself.
+type Member struct {
+	Name, Address          string
+	Leader, Voter, Answers bool
+	Version                string
+	Level                  level.Level
+	// Unwritable and Slow describe the trouble of its disk.
+	Unwritable, Slow string
+	// AuthenticationInvalid means that it cannot load its authentication-config.
+	AuthenticationInvalid bool
+	// Skew is how far its clock is ahead of the observer's.
+	Skew time.Duration
+	// Since is when the observer first saw the member in this state.
+	Since time.Time
+}
+
+// Failure is a lasting error.
+type Failure struct {
+	Error string    `json:"error"`
+	Since time.Time `json:"since"`
+}

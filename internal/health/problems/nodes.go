@@ -1,0 +1,156 @@
+package problems
+
+import (
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/placement"
+)
+
+const (
+	listLargeDirectories = "ssh %s sudo du -xh -t 1G /var"
+	readNodedLog         = "ssh %s journalctl -u noded -e"
+)
+
+// checkNodes counts the nodes, and reports those that are down or short of something.
+func checkNodes(s *search) {
+	for _, n := range s.allNodes {
+		_, connected := s.Nodes[n.Name]
+		awaited := !connected && slices.Contains(s.recovery.Awaited, n.Name)
+		ready := placement.NodeReady(n)
+		s.count(nodes, "", ready && !awaited)
+		switch {
+		case awaited:
+			s.add(awaitedNode(n))
+		case !ready:
+			s.add(downNode(s, n))
+		default:
+			checkNodeConditions(s, n)
+			checkVolumeDir(s, n)
+		}
+	}
+}
+
+func awaitedNode(n *corev1.Node) *Finding {
+	return &Finding{
+		Key:    nodeKey(n.Name),
+		Reason: "NodeLost",
+		Cause:  "it has not returned since the cluster was restored",
+		Advice: "To do without it, run `wherry cluster nodes remove " + n.Name + "`. " +
+			"Otherwise join a machine in its place",
+		Remedy:   joinNode,
+		Critical: true,
+	}
+}
+
+func downNode(s *search, n *corev1.Node) *Finding {
+	ready := readyCondition(n)
+	since := ready.LastTransitionTime.Time
+	if ready.Status == corev1.ConditionFalse {
+		return &Finding{
+			Key:      nodeKey(n.Name),
+			Reason:   "NodeNotReady",
+			Since:    since,
+			Cause:    "it is not ready: " + ready.Message,
+			Advice:   "Read its log",
+			Remedy:   shell(readNodedLog, n.Name),
+			Critical: true,
+			Quiet:    s.recent(since, moment),
+		}
+	}
+	return &Finding{
+		Key:    nodeKey(n.Name),
+		Reason: "NodeLost",
+		Since:  since,
+		Cause:  "it does not answer: the machine is off or cut off, or noded has stopped",
+		Advice: "If it is lost for good, run `wherry cluster nodes remove " + n.Name + "`. " +
+			"Otherwise switch it on, or start its daemon",
+		Remedy:   shell("ssh %s sudo systemctl restart noded", n.Name),
+		Critical: true,
+	}
+}
+
+// readyCondition returns the condition Ready. If the node has never reported, its status is empty.
+func readyCondition(n *corev1.Node) corev1.NodeCondition {
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady {
+			return c
+		}
+	}
+	return corev1.NodeCondition{LastTransitionTime: n.CreationTimestamp}
+}
+
+func checkNodeConditions(s *search, n *corev1.Node) {
+	for _, c := range n.Status.Conditions {
+		if f := conditionFinding(n.Name, c); f != nil {
+			f.blame(s.find(f.Key, f.Aspect)) // two conditions about one disk are one problem
+			s.add(f)
+		}
+	}
+}
+
+// conditionFinding returns nil unless a condition of a node means trouble.
+func conditionFinding(node string, c corev1.NodeCondition) *Finding {
+	f := &Finding{Key: nodeKey(node), Reason: string(c.Type), Since: c.LastTransitionTime.Time}
+	switch {
+	case c.Status != corev1.ConditionTrue:
+		return nil
+	case c.Type == assignment.DiskUnwritable:
+		f.Aspect = aspectDisk
+		f.Cause = "it cannot write to its disk: " + c.Message
+		f.Advice = "Free some space if the disk is full, or reboot if it has errors"
+		f.Remedy = shell("ssh %s 'df -h; sudo dmesg --level=err'", node)
+		f.Critical = true
+	case c.Type == corev1.NodeDiskPressure:
+		f.Aspect = aspectDisk
+		f.Cause = "its disk is nearly full, so it gets no new pods: " + c.Message
+		f.Advice = "Find out what fills it"
+		f.Remedy = shell(listLargeDirectories, node)
+	case c.Type == corev1.NodeMemoryPressure:
+		f.Aspect = aspectMemory
+		f.Cause = "it is short of memory, and may evict pods: " + c.Message
+		f.Advice = "Limit or move the largest pods"
+		f.Remedy = "wherry top pods -A --sort-by=memory"
+	case c.Type == corev1.NodePIDPressure:
+		f.Aspect = aspectProcesses
+		f.Cause = "it is short of process IDs: " + c.Message
+		f.Advice = "Find the pod with the most processes"
+		f.Remedy = shell("ssh %s systemd-cgtop -t -n 1", node)
+	case c.Type == corev1.NodeNetworkUnavailable, c.Reason == "AssignmentStale":
+		f.Aspect = aspectNetwork
+		f.Cause = "it cannot apply changes: " + c.Message
+		f.Advice = "Read its log"
+		f.Remedy = shell(readNodedLog, node)
+		f.Critical = true
+	default:
+		return nil
+	}
+	return f
+}
+
+// checkVolumeDir reports a node that has no room for volumes because their disk is not mounted.
+func checkVolumeDir(s *search, n *corev1.Node) {
+	if n.Annotations[claims.LocalCapacity] != "0" {
+		return
+	}
+	e := s.warning(&metav1.ObjectMeta{UID: types.UID(n.Name)}) // a node's Events have its name as the UID
+	if e.Reason != "VolumeDirMissing" || !s.recent(e.LastTimestamp.Time, time.Hour) {
+		return
+	}
+	s.add(&Finding{
+		Key:      nodeKey(n.Name),
+		Aspect:   aspectVolumes,
+		Reason:   e.Reason,
+		Since:    e.FirstTimestamp.Time,
+		Cause:    "the disk with the data of its claims is not mounted",
+		Advice:   "Mount it",
+		Remedy:   shell("ssh %s sudo mount -a", n.Name),
+		Critical: true,
+	})
+}

@@ -1,0 +1,35 @@
+package problems
+
+import (
+	"time"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+)
+
+// Report is the result of Find.
+type Report struct {
+	Facts
+	Findings     []*Finding
+	Certificates []*wherryv1.ServedCertificate
+	// Counts has the numbers of nodes, pods and claims, by keys without a name.
+	Counts     map[api.Key]*wherryv1.Count
+	LastBackup time.Time
+	// of has the findings by object.
+	of map[api.Key][]*Finding
+}
+
+// Continue dates the findings whose beginning no object records: they keep their time from the
+// previous report, which may be nil. now is the time that was passed to Find.
+func (r *Report) Continue(previous *Report, now time.Time) {
+	if previous == nil {
+		return
+	}
+	for _, f := range r.Findings {
+		for _, old := range previous.of[f.Key] {
+			if f.Since.Equal(now) && old.Reason == f.Reason && old.Since.Before(now) {
+				f.Since = old.Since
+			}
+		}
+	}
+}

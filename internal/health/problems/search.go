@@ -1,0 +1,157 @@
+package problems
+
+import (
+	"iter"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// The times for which a state may last before it is a problem: if its cause is known, and otherwise.
+const (
+	moment   = 15 * time.Second
+	patience = 2 * time.Minute
+)
+
+// search is what the rules read, and the report that they fill.
+type search struct {
+	*Report
+	snap *store.Snapshot
+	now  time.Time
+	// allNodes is sorted by name.
+	allNodes []*corev1.Node
+	// recovery is empty unless the cluster is being restored from its repository.
+	recovery backupcatalog.Recovery
+	// events reads the Events at its first call. Most searches in a healthy cluster need none.
+	events func() eventIndex
+	// templates has the workloads that the rules have visited, by namespace.
+	templates map[string][]template
+}
+
+func newSearch(snap *store.Snapshot, facts Facts, now time.Time) *search {
+	s := &search{
+		Report: &Report{
+			Facts:  facts,
+			Counts: map[api.Key]*wherryv1.Count{},
+			of:     map[api.Key][]*Finding{},
+		},
+		snap:      snap,
+		now:       now,
+		events:    sync.OnceValue(func() eventIndex { return indexEvents(snap) }),
+		templates: map[string][]template{},
+	}
+	for _, n := range each[*corev1.Node](s, nodes, "") {
+		s.allNodes = append(s.allNodes, n)
+	}
+	// checkBackups reports an unreadable catalog.
+	s.recovery, _, _ = record.Read[backupcatalog.Recovery](snap, backupcatalog.RecoveryKey)
+	return s
+}
+
+// add completes a finding, adds it to the report, and returns it.
+func (s *search) add(f *Finding) *Finding {
+	s.complete(f)
+	s.Findings = append(s.Findings, f)
+	s.of[f.Key] = append(s.of[f.Key], f)
+	return f
+}
+
+// complete sets the kind of a finding, and limits its cause and its time.
+func (s *search) complete(f *Finding) {
+	f.Kind = s.kindOf(f.Key)
+	f.Cause = clip(f.Cause)
+	f.Since = s.past(f.Since)
+}
+
+func (s *search) kindOf(key api.Key) string {
+	if kind, ok := s.snap.Codec().Kinds().ByKey(key.Resource); ok {
+		return kind.Kind
+	}
+	if key.Name == "" {
+		return "Cluster"
+	}
+	return "Member"
+}
+
+// past returns t, or the present if t is unknown or in the future.
+func (s *search) past(t time.Time) time.Time {
+	if t.IsZero() || t.After(s.now) {
+		return s.now
+	}
+	return t
+}
+
+// recent reports whether a time is less than d ago. A time from a clock that is far ahead is not.
+func (s *search) recent(t time.Time, d time.Duration) bool {
+	return s.now.Sub(t) < d && !wallclock.Ahead(t, s.now)
+}
+
+// find returns the first finding about an object for the first of the aspects that has one, or nil.
+func (s *search) find(key api.Key, aspects ...Aspect) *Finding {
+	for _, aspect := range aspects {
+		for _, f := range s.of[key] {
+			if f.Aspect == aspect {
+				return f
+			}
+		}
+	}
+	return nil
+}
+
+// failure returns why an object does not work at all, or nil.
+func (s *search) failure(key api.Key) *Finding {
+	return s.find(key, aspectWorking)
+}
+
+func (s *search) exists(key api.Key) bool {
+	_, ok := s.snap.Get(key)
+	return ok
+}
+
+// count adds an object to the numbers in the report.
+func (s *search) count(resource, namespace string, ready bool) {
+	key := keyOf(resource, namespace, "")
+	if s.Counts[key] == nil {
+		s.Counts[key] = &wherryv1.Count{}
+	}
+	s.Counts[key].Total++
+	if ready {
+		s.Counts[key].Ready++
+	}
+}
+
+// get returns an object, or nil.
+func get[T api.Object](s *search, key api.Key) T {
+	obj, _ := s.snap.Lookup(key).(T)
+	return obj
+}
+
+// each yields the objects of a resource that are not being deleted.
+func each[T api.Object](s *search, resource, namespace string) iter.Seq2[api.Key, T] {
+	return func(yield func(api.Key, T) bool) {
+		for r := range s.snap.Scan(resource, namespace, api.Key{}) {
+			obj, err := store.Decode[T](s.snap, r)
+			if err != nil || r.Index.Deleting {
+				continue
+			}
+			if !yield(r.Key, obj) {
+				return
+			}
+		}
+	}
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

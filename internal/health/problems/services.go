@@ -1,0 +1,133 @@
+package problems
+
+import (
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+)
+
+// checkServices reports Services without a ready endpoint, and load balancers without an address.
+func checkServices(s *search) {
+	for key, svc := range each[*corev1.Service](s, services, "") {
+		selectsPods := len(svc.Spec.Selector) > 0 && svc.Spec.Type != corev1.ServiceTypeExternalName
+		if selectsPods && !hasEndpoints(s, svc) {
+			s.add(noEndpoints(s, key, svc))
+		}
+		if svc.Spec.Type == corev1.ServiceTypeLoadBalancer && len(svc.Status.LoadBalancer.Ingress) == 0 {
+			s.add(noAddress(s, key, svc))
+		}
+	}
+}
+
+func hasEndpoints(s *search, svc *corev1.Service) bool {
+	ready := func(e discoveryv1.Endpoint) bool { return ptr.Deref(e.Conditions.Ready, true) }
+	for r := range s.snap.EndpointSlices(svc.Namespace, svc.Name) {
+		slice := get[*discoveryv1.EndpointSlice](s, r.Key)
+		if slice == nil {
+			continue
+		}
+		hasPorts := len(slice.Ports) > 0 || len(svc.Spec.Ports) == 0
+		if hasPorts && slices.ContainsFunc(slice.Endpoints, ready) {
+			return true
+		}
+	}
+	return false
+}
+
+// noEndpoints says why a Service has no ready endpoint.
+func noEndpoints(s *search, key api.Key, svc *corev1.Service) *Finding {
+	f := &Finding{
+		Key:    key,
+		Reason: "NoEndpoints",
+		Since:  s.past(svc.CreationTimestamp.Time),
+		Cause:  "it has no ready pod",
+	}
+	selector := labels.ValidatedSetSelector(svc.Spec.Selector)
+	podKey, pod := selectedPod(s, svc.Namespace, selector)
+	if pod != nil && s.failure(podKey) != nil {
+		f.Critical = true
+		f.blame(s.failure(workloadOf(s, podKey, pod)))
+		return f
+	}
+	if pod != nil {
+		f.Cause = "its pods are ready, but have no port with the name of its targetPort"
+		f.Critical = true
+		f.Quiet = s.recent(later(f.Since, podstate.ReadySince(pod).Time), moment)
+		f.suggest("Correct the targetPort", wherry(key, "edit service/%s", svc.Name))
+		return f
+	}
+	if workload, ok := selectedWorkload(s, svc, selector); ok { // its pods come and go
+		f.Quiet = true
+		f.blame(s.failure(workload))
+		f.suggest("Look at its workload", wherry(key, "get %s", workload.Resource+"/"+workload.Name))
+		return f
+	}
+	f.Cause = "no pod has the labels of its selector, " + selector.String()
+	f.Advice = "`wherry get pods --show-labels` shows the labels. Correct the selector"
+	f.Remedy = wherry(key, "set selector service/%s KEY=VALUE", svc.Name)
+	f.Quiet = s.recent(f.Since, moment)
+	return f
+}
+
+// selectedPod returns the first pod with matching labels that is active or in trouble, or nil.
+func selectedPod(s *search, namespace string, selector labels.Selector) (api.Key, *corev1.Pod) {
+	for r := range s.snap.Scan(pods, namespace, api.Key{}) {
+		if !selector.Matches(labels.Set(r.Index.Labels)) {
+			continue
+		}
+		p := get[*corev1.Pod](s, r.Key)
+		if p != nil && (s.failure(r.Key) != nil || podstate.Active(p)) {
+			return r.Key, p
+		}
+	}
+	return api.Key{}, nil
+}
+
+// selectedWorkload returns the first workload whose pods a Service would select, and reports whether
+// there is one.
+func selectedWorkload(s *search, svc *corev1.Service, selector labels.Selector) (api.Key, bool) {
+	statefulPod := svc.Spec.Selector[appsv1.StatefulSetPodNameLabel]
+	for _, t := range s.templates[svc.Namespace] {
+		if selector.Matches(t.labels) || strings.HasPrefix(statefulPod, t.workload.Name+"-") {
+			return t.workload, true
+		}
+	}
+	return api.Key{}, false
+}
+
+func noAddress(s *search, key api.Key, svc *corev1.Service) *Finding {
+	since := s.past(svc.CreationTimestamp.Time)
+	f := &Finding{
+		Key:      key,
+		Aspect:   aspectAddress,
+		Reason:   "NoAddress",
+		Since:    since,
+		Cause:    "it has no external address",
+		Advice:   "Choose a free port, or give Services their own addresses by the setting load-balancer-addresses",
+		Remedy:   wherry(key, "edit service/%s", svc.Name),
+		Parent:   s.failure(key),
+		Critical: true,
+		Quiet:    s.recent(since, moment),
+	}
+	f.quote(s.warning(svc))
+	if class := svc.Spec.LoadBalancerClass; class != nil {
+		f.Advice = clip("Start the controller of its loadBalancerClass " + *class + ", or do without that class")
+	}
+	return f
+}
+
+// markNeeded records that an Ingress, a webhook or an API depends on a Service. A stopped workload behind the
+// Service is then a problem. failure is the Service's finding, or nil.
+func markNeeded(failure *Finding) {
+	if failure != nil && failure.Root().Reason == ReasonScaledToZero {
+		failure.Root().Quiet = false
+	}
+}

@@ -1,0 +1,143 @@
+# The rarer branches of the rules. Each case is a merge patch for healthy.yaml, after the patch of the case in
+# cases.yaml that "like" names. edges.txt has all findings of each case, including the quiet ones.
+member that is no voter is lost without a leader:
+  facts: {noLeader: true, members: [{name: c1, voter: true, answers: true}, {name: c2}]}
+member shares the full disk of its node:
+  like: node with disk pressure
+  facts: {members: [{name: n1, voter: true, answers: true, unwritable: its disk is full}]}
+node has just become not ready:
+  n2: {status: {conditions: [{type: Ready, status: "False", lastTransitionTime: &now "2030-01-01T12:00:00Z"}]}}
+node has never reported: {n2: {status: {conditions: null}}}
+node with a stale assignment:
+  n2: {status: {conditions: [&ready {type: Ready, status: "True"}, {type: AssignmentStale, reason: AssignmentStale, status: "True", message: behind}]}}
+node without its volume directory:
+  n1: {metadata: {annotations: {local.wherry.dev/capacity: "0"}}}
+  event: {kind: Event, metadata: {name: e, namespace: default}, involvedObject: {uid: n1}, type: Warning, reason: VolumeDirMissing, lastTimestamp: *now}
+node with another version:
+  n2: {metadata: {annotations: {internal.wherry/level: "1"}}, status: {nodeInfo: {kubeletVersion: v0}}}
+node with a clock that is behind: {facts: {nodes: {n1: {}, n2: {skew: -600000000000}}}}
+
+container out of memory without a limit:
+  like: container out of memory
+  pod: {spec: {containers: [{name: main}]}}
+container was out of memory long ago:
+  pod: {status: {containerStatuses: [{name: main, state: {running: {}}, lastState: {terminated: {reason: OOMKilled, finishedAt: "2030-01-01T10:00:00Z"}}}]}}
+container was lost in reboots:
+  pod: {status: {containerStatuses: [{name: main, restartCount: 5, state: {running: {startedAt: *now}}, lastState: {terminated: {reason: ContainerStatusUnknown}}}]}}
+container ends successfully:
+  pod: {status: {containerStatuses: [{name: main, state: &backoff {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 0}}}]}}
+container is stopped by one of three checks:
+  like: container fails its startup probe
+  pod: {spec: {containers: [{name: main, startupProbe: {}, livenessProbe: {}, lifecycle: {postStart: {}}}]}}
+container crashes since its first back-off:
+  like: container crashes
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: BackOff, firstTimestamp: &earlier "2030-01-01T11:00:00Z"}
+container crashes on a disk that cannot be written:
+  like: container crashes
+  n1: {status: {conditions: [*ready, {type: DiskUnwritable, status: "True", message: full}]}}
+container with an invalid image name:
+  pod: {status: {conditions: null, containerStatuses: [{name: main, state: {waiting: {reason: InvalidImageName, message: invalid}}}]}}
+container may not pull its image:
+  pod: {status: {conditions: null, containerStatuses: [{name: main, state: {waiting: {reason: ErrImageNeverPull, message: never}}}]}}
+container fails its HTTP probe:
+  like: container not ready
+  event: &unhealthy {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: Unhealthy, lastTimestamp: *now, message: status 500}
+container fails its exec probe:
+  like: container not ready
+  pod: {spec: {containers: [{name: main, readinessProbe: {exec: {}}}]}}
+  event: *unhealthy
+container within the time of its startup probe:
+  pod:
+    metadata: {creationTimestamp: *earlier}
+    spec: {containers: [{name: main, startupProbe: {failureThreshold: 60, periodSeconds: 60}}]}
+    status: {conditions: null, containerStatuses: [{name: main, started: false, state: {running: {}}}]}
+init container does not finish:
+  pod: {status: {phase: Pending, conditions: null, initContainerStatuses: [{name: init, state: {running: {}}}]}}
+pod with a readiness gate: {pod: {status: {conditions: null}}}
+pod starts slowly: {pod: {status: {phase: Pending, conditions: null}}}
+pod whose hook has failed:
+  like: pod without its ConfigMap
+  event: {reason: FailedPostStartHook, message: output of the hook}
+pod with an outdated Event:
+  like: pod without its ConfigMap
+  event: {lastTimestamp: "2029-01-01T00:00:00Z"}
+pod without an owner cannot be resized:
+  like: container out of memory
+  pod: {metadata: {ownerReferences: null}}
+pod without an owner gets another image:
+  like: container without its image
+  pod: {metadata: {ownerReferences: null}}
+pod of a ReplicaSet without an owner:
+  like: container without its image
+  set: {metadata: {ownerReferences: null}}
+pod of a StatefulSet:
+  like: container without its image
+  db: {kind: StatefulSet, metadata: {name: db}}
+  pod: {metadata: {ownerReferences: [{kind: StatefulSet, name: db, uid: StatefulSet/db, controller: true}]}}
+pods crash but one serves:
+  like: container out of memory
+  pod: {status: {conditions: null}}
+  second: {kind: Pod, metadata: &sibling {name: web-1-b, ownerReferences: [{kind: ReplicaSet, name: web-1, uid: ReplicaSet/web-1, controller: true}]}, spec: {nodeName: n2}, status: {phase: Running, conditions: [*ready]}}
+pods with an own cause come before those of a lost node:
+  like: container crashes
+  n2: {status: {conditions: [{type: Ready, status: Unknown, lastTransitionTime: *earlier}]}}
+  second: {kind: Pod, metadata: *sibling, spec: {nodeName: n2}, status: {phase: Running}}
+
+pod for another scheduler: {pod: {spec: {nodeName: null, schedulerName: other}, status: {phase: Pending, conditions: null}}}
+pod with a scheduling gate: {pod: {spec: {nodeName: null, schedulingGates: [{name: g}]}, status: {phase: Pending, conditions: null}}}
+pod without its device:
+  like: pod too large
+  pod:
+    spec: {containers: [{name: main, resources: {requests: {example.com/tpu: 1}}}]}
+    status: {conditions: [{type: PodScheduled, reason: Unschedulable, message: "0/2 nodes are available: 2 Insufficient example.com/tpu. preemption: no."}]}
+pod too large as a whole: {like: pod too large, pod: {spec: {resources: {}}}}
+pod has just been nominated: {like: pod too large, pod: {metadata: {creationTimestamp: *now}, status: {nominatedNodeName: n1}}}
+pod kept off by disk pressure:
+  like: pod kept off by a taint
+  n1:
+    spec: {taints: [{key: node.kubernetes.io/disk-pressure, effect: NoSchedule}]}
+    status: {conditions: [*ready, {type: DiskPressure, status: "True"}]}
+
+pods lack the requests that a quota counts:
+  deployment: {status: &unspecified {conditions: [{type: ReplicaFailure, status: "True", message: "failed quota: small: must specify cpu"}]}}
+  another: {kind: Deployment, metadata: {name: worker}, status: *unspecified}
+pods exceed two quotas:
+  like: pods refused
+  another: {status: {conditions: [{type: ReplicaFailure, status: "True", message: "exceeded quota: other"}]}}
+cronjob exceeds a quota:
+  like: cronjob missed
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: CronJob/nightly}, reason: FailedCreate, message: "exceeded quota: jobs"}
+cronjob is suspended: {like: cronjob failed, cron: {spec: {suspend: true}}}
+cronjob has succeeded since: {like: cronjob failed, cron: {status: {lastSuccessfulTime: *earlier}}}
+job exceeds its deadline:
+  like: job failed
+  job: {status: {conditions: [{type: Failed, status: "True", reason: DeadlineExceeded, message: too long}]}}
+
+deletion has just begun: {claim: {metadata: {deletionTimestamp: *now, finalizers: [example.com/a]}}}
+deletion of two objects by one finalizer:
+  a: {kind: ConfigMap, metadata: {name: a, deletionTimestamp: *earlier, finalizers: [foregroundDeletion, example.com/a]}}
+  b: {kind: ConfigMap, metadata: {name: b, deletionTimestamp: *earlier, finalizers: [example.com/a]}}
+deletion of a namespace while an API is down: {like: api down, namespace: {metadata: {deletionTimestamp: *earlier}}}
+deletion of a pod on a lost node: {like: node lost, pod: {metadata: {deletionTimestamp: *earlier}}}
+
+service of another load balancer: {service: {spec: {type: LoadBalancer, loadBalancerClass: example.com/lb}}}
+service whose pods come and go: {pod: null, slice: null}
+ingress with a harmless mistake: {ingress: {metadata: {annotations: {nginx.ingress.kubernetes.io/proxy-read-timeout: soon}}}}
+ingress behind a proxy without an address:
+  proxy: {kind: Service, metadata: {name: ingressd, namespace: wherry-ingress}, spec: {type: LoadBalancer}}
+certificate fails:
+  like: certificate not issued
+  ingress: {metadata: {creationTimestamp: *now}}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Ingress/web}, type: Warning, reason: CertificateFailed, message: no DNS record}
+webhook that is ignored:
+  hook: {kind: ValidatingWebhookConfiguration, metadata: {name: policy}, webhooks: [{name: p.example.com, failurePolicy: Ignore, clientConfig: {service: {namespace: shop, name: gone}}}]}
+webhook at a URL fails:
+  like: webhook without its Service
+  hook: {webhooks: [{name: p.example.com}]}
+
+claim is full and does not grow: {like: claim nearly full, claim: {spec: {resources: {requests: {storage: 2Gi}}}}}
+claim gets no volume:
+  claim: {spec: {volumeName: null}, status: null}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning, reason: ProvisioningFailed, message: too large}
+claim is being restored: {recovery: {volumes: [v]}}
+backups are not wanted for the namespace: {settings: null, namespace: {metadata: {annotations: {wherry.dev/backup-schedule: never}}}}

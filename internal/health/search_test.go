@@ -1,0 +1,122 @@
+package health
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/health/alerts"
+	"github.com/wherry-project/wherry/internal/health/problems"
+)
+
+func TestTroubleOfMemberKeepsItsBeginning(t *testing.T) {
+	slow := &wherryv1.VersionResponse{Version: "v1", DiskSlow: "a write took 2s"}
+	slower := &wherryv1.VersionResponse{Version: "v1", DiskSlow: "a write took 9s"}
+	full := &wherryv1.VersionResponse{Version: "v1", DiskUnwritable: "its disk is full"}
+	invalid := &wherryv1.VersionResponse{Version: "v1", AuthenticationInvalid: true}
+	tests := []struct {
+		name          string
+		first, second *wherryv1.VersionResponse
+		reason        string
+		// wantSince is the minute of the survey that first saw the trouble.
+		wantSince time.Duration
+	}{
+		{name: "it stays lost", reason: "MemberLost", wantSince: 1},
+		{name: "its disk gets even slower", first: slow, second: slower, reason: "MemberDiskSlow", wantSince: 1},
+		{name: "its slow disk fills up", first: slow, second: full, reason: "MemberDiskFull", wantSince: 11},
+		{name: "it returns with a mistake", second: invalid, reason: "MemberConfigInvalid", wantSince: 11},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			inCluster(t, func(c *cluster) {
+				start := time.Now()
+				ctx, cancel := context.WithCancel(c.t.Context())
+				var running sync.WaitGroup
+				defer running.Wait()
+				defer cancel()
+				running.Go(func() { _ = c.Run(ctx) })
+
+				c.answer(tt.first)
+				time.Sleep(10*time.Minute + 30*time.Second)
+				c.answer(tt.second)
+				time.Sleep(10*time.Minute + 15*time.Second) // not during a survey, which holds a lock
+
+				since, err := time.Parse(time.RFC3339, c.problem(tt.reason).GetSince())
+				if got := since.Sub(start) / time.Minute; err != nil || got != tt.wantSince {
+					c.t.Errorf("%s began in minute %d (%v), want %d", tt.reason, got, err, tt.wantSince)
+				}
+			})
+		})
+	}
+}
+
+func TestLostMemberDelaysOnlyTheFirstCallFully(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.answer(nil)
+		for _, want := range []time.Duration{askTimeout, lostTimeout, lostTimeout} {
+			began := time.Now()
+			c.status()
+			if took := time.Since(began).Round(time.Second); took != want {
+				c.t.Errorf("the call took %v, want %v", took, want)
+			}
+		}
+	})
+}
+
+func TestCallerThatLeavesMakesNoMemberLookLost(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		ctx, leave := context.WithCancel(c.t.Context())
+		c.Ask = func(ctx context.Context, address string) (*wherryv1.VersionResponse, error) {
+			leave()
+			return c.ask(ctx, address)
+		}
+
+		found, _, err := c.find(ctx)
+
+		if err != nil || !found.Members[0].Answers {
+			c.t.Errorf("find = %+v, %v, want a member that answers", found, err)
+		}
+	})
+}
+
+func TestSearchIsSharedOnlyIfItBeganAfterTheCall(t *testing.T) {
+	tests := []struct {
+		name       string
+		began      time.Duration
+		wantShared bool
+	}{
+		{"began while the caller waited for the lock", time.Second, true},
+		{"began before the call", -time.Second, false},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			inCluster(t, func(c *cluster) {
+				first, _, err := c.find(c.t.Context())
+				if err != nil {
+					c.t.Fatal(err)
+				}
+				c.last.began = time.Now().Add(tt.began)
+
+				second, _, err := c.find(c.t.Context())
+
+				if shared := first == second; err != nil || shared != tt.wantShared {
+					c.t.Errorf("the search was shared: %v (%v), want %v", shared, err, tt.wantShared)
+				}
+			})
+		})
+	}
+}
+
+func TestProblemWithoutRecordedBeginningKeepsItsAge(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.putRecord(alerts.Key, alerts.State{Failures: map[string]problems.Failure{"r": {Error: "refused"}}})
+		first := c.problem("AlertsFailing").GetSince()
+		time.Sleep(time.Hour)
+
+		if second := c.problem("AlertsFailing").GetSince(); first == "" || second != first {
+			c.t.Errorf("the problem began at %q, and an hour later at %q", first, second)
+		}
+	})
+}

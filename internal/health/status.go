@@ -1,0 +1,148 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/ingresses/view"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/health/problems"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// maxProblems limits the problems in a response, and also the certificates.
+const maxProblems = 500
+
+// GetStatus implements wherryv1.StatusServer.
+func (s *Server) GetStatus(
+	ctx context.Context, request *wherryv1.GetStatusRequest,
+) (*wherryv1.GetStatusResponse, error) {
+	may, err := s.rights(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found, _, err := s.find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	snap, err := s.localSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v := statusView{report: found, may: may, namespace: request.GetNamespace()}
+	namespaces, err := v.namespaces(snap)
+	if err != nil {
+		return nil, err
+	}
+	resp := &wherryv1.GetStatusResponse{
+		HasLeader:    !found.NoLeader,
+		Nodes:        v.count("nodes"),
+		Pods:         v.count("pods"),
+		Claims:       v.count(claimsResource),
+		Certificates: v.certificates(),
+		Namespaces:   namespaces,
+	}
+	resp.Problems, resp.ProblemCount = v.problems()
+	if may(api.Key{Resource: problems.Members}) {
+		resp.Members = v.members()
+		resp.LastBackup = formatTime(found.LastBackup)
+	}
+	return resp, nil
+}
+
+// statusView is a report as one user sees it.
+type statusView struct {
+	report *problems.Report
+	may    problems.MayRead
+	// namespace is "" for all namespaces.
+	namespace string
+}
+
+// shows reports whether the view includes the objects of a resource in a namespace.
+func (v statusView) shows(resource, namespace string) bool {
+	selected := v.namespace == "" || namespace == "" || namespace == v.namespace
+	return selected && v.may(api.Key{Resource: resource, Namespace: namespace})
+}
+
+// problems returns the first problems, and the number of all that are not silenced.
+func (v statusView) problems() (first []*wherryv1.Problem, count int32) {
+	for _, p := range v.report.Problems(v.may, v.namespace) {
+		if len(first) < maxProblems {
+			first = append(first, p.Problem)
+		}
+		if !p.Silenced {
+			count++
+		}
+	}
+	return first, count
+}
+
+func (v statusView) count(resource string) *wherryv1.Count {
+	sum := &wherryv1.Count{}
+	for key, c := range v.report.Counts {
+		if key.Resource == resource && v.shows(resource, key.Namespace) {
+			sum.Ready += c.GetReady()
+			sum.Total += c.GetTotal()
+		}
+	}
+	return sum
+}
+
+func (v statusView) members() []*wherryv1.MemberState {
+	var members []*wherryv1.MemberState
+	for _, m := range v.report.Members {
+		members = append(members, &wherryv1.MemberState{
+			Name:    m.Name,
+			Address: m.Address,
+			Leader:  m.Leader && !v.report.NoLeader,
+			Answers: m.Answers,
+		})
+	}
+	return members
+}
+
+func (v statusView) certificates() []*wherryv1.ServedCertificate {
+	var shown []*wherryv1.ServedCertificate
+	for _, c := range v.report.Certificates {
+		if len(shown) < maxProblems && v.shows(view.Ingresses, c.GetIngress().GetNamespace()) {
+			shown = append(shown, c)
+		}
+	}
+	return shown
+}
+
+// namespaces returns the namespaces whose pods the user may list; "" stands for all. It refuses a
+// namespace that is missing or unreadable, since that would seem to have no problems.
+func (v statusView) namespaces(snap *store.Snapshot) ([]string, error) {
+	mayListPods := func(namespace string) bool { return v.may(api.Key{Resource: "pods", Namespace: namespace}) }
+	if v.namespace != "" {
+		if !mayListPods(v.namespace) {
+			return nil, apierr.Forbidden("namespaces", v.namespace, errors.New("you may not list its pods"))
+		}
+		if _, exists := snap.Get(api.Key{Resource: "namespaces", Name: v.namespace}); !exists {
+			return nil, apierr.NotFound("namespaces", v.namespace)
+		}
+		return []string{v.namespace}, nil
+	}
+	if mayListPods("") {
+		return []string{""}, nil
+	}
+	var names []string
+	for r := range snap.Scan("namespaces", "", api.Key{}) {
+		if mayListPods(r.Name) {
+			names = append(names, r.Name)
+		}
+	}
+	return names, nil
+}
+
+// formatTime returns "" for the zero time.
+func formatTime(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.UTC().Format(time.RFC3339)
+}
