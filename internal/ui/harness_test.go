@@ -1,0 +1,205 @@
+package ui
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"sigs.k8s.io/yaml"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
+)
+
+// fakeCluster is the API and the Status service of a cluster with the objects in testdata/cluster.yaml.
+type fakeCluster struct {
+	wherryv1.StatusClient
+	t       *testing.T
+	site    *Site
+	objects map[string][]map[string]any
+	status  *wherryv1.GetStatusResponse
+	// codes has the HTTP status of the resources that fail.
+	codes map[string]int
+	// truncated is a resource with more objects than a list returns.
+	truncated string
+	// statusFailures is the number of the next calls of GetStatus that fail.
+	statusFailures int
+	connections    int
+	closed         int
+}
+
+func inCluster(t *testing.T, test func(*fakeCluster)) {
+	t.Helper()
+	faketime.Test(t, func(t *testing.T) {
+		c := &fakeCluster{t: t, objects: readObjects(t), status: sampleStatus(), codes: map[string]int{}}
+		site, err := New(t.Context(), "", c.connect)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.site = site
+		test(c)
+	})
+}
+
+func readObjects(t *testing.T) map[string][]map[string]any {
+	text, err := os.ReadFile("testdata/cluster.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var objects map[string][]map[string]any
+	if err := yaml.Unmarshal(text, &objects); err != nil {
+		t.Fatal(err)
+	}
+	for resource, list := range objects {
+		for _, object := range list {
+			meta := object["metadata"].(map[string]any)
+			meta["uid"] = fmt.Sprint(resource, "/", meta["name"])
+			meta["creationTimestamp"] = hourAgo()
+			if meta["namespace"] == nil && resource != "nodes" {
+				meta["namespace"] = "shop"
+			}
+		}
+	}
+	return objects
+}
+
+func hourAgo() string { return time.Now().Add(-time.Hour).UTC().Format(time.RFC3339) }
+
+func crashLoop() *wherryv1.Problem {
+	return &wherryv1.Problem{
+		Object:   &wherryv1.Subject{Kind: "Deployment", Namespace: "shop", Name: "web"},
+		Severity: "critical",
+		Reason:   "CrashLoop",
+		Since:    hourAgo(),
+		Cause:    "container <script> keeps ending",
+		Advice:   "`wherry logs` says why",
+		Remedy:   "wherry logs web-2-b",
+	}
+}
+
+func sampleStatus() *wherryv1.GetStatusResponse {
+	silenced := &wherryv1.Problem{
+		Object:   &wherryv1.Subject{Kind: "StatefulSet", Namespace: "shop", Name: "db"},
+		Severity: "warning",
+		Reason:   "NotReady",
+		Silenced: true,
+	}
+	return &wherryv1.GetStatusResponse{
+		HasLeader:    true,
+		Namespaces:   []string{""},
+		Problems:     []*wherryv1.Problem{crashLoop(), silenced},
+		ProblemCount: 1,
+		Nodes:        &wherryv1.Count{Ready: 2, Total: 3},
+		Members: []*wherryv1.MemberState{
+			{Name: "n1", Address: "10.0.0.1:7443", Leader: true, Answers: true},
+			{Name: "c2", Address: "[fd00::2]:7443", Answers: true},
+			{Name: "c3", Address: "10.0.0.3:7443"},
+		},
+	}
+}
+
+// get requests a path below the site's root, and returns the body with "/" in place of the root.
+func (c *fakeCluster) get(path string) (code int, body string) {
+	w := httptest.NewRecorder()
+	c.site.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+c.site.Root+path, nil))
+	return w.Code, strings.ReplaceAll(w.Body.String(), c.site.Root, "/")
+}
+
+func (c *fakeCluster) connect() (*Clients, error) {
+	c.connections++
+	kube, err := kubernetes.NewForConfigAndClient(&rest.Config{Host: "http://api", QPS: -1}, &http.Client{Transport: c})
+	return &Clients{Kube: kube, Status: c, Closer: c}, err
+}
+
+func (c *fakeCluster) Close() error {
+	c.closed++
+	return nil
+}
+
+func (c *fakeCluster) GetStatus(
+	context.Context, *wherryv1.GetStatusRequest, ...grpc.CallOption,
+) (*wherryv1.GetStatusResponse, error) {
+	if c.statusFailures > 0 {
+		c.statusFailures--
+		return nil, errors.New("the member is down")
+	}
+	return c.status, nil
+}
+
+func (c *fakeCluster) Explain(
+	_ context.Context, r *wherryv1.ExplainRequest, _ ...grpc.CallOption,
+) (*wherryv1.ExplainResponse, error) {
+	resp := &wherryv1.ExplainResponse{}
+	if r.GetResource() == "deployments.apps" && r.GetName() == "web" {
+		resp.Chains = []*wherryv1.Chain{{Steps: []*wherryv1.Problem{crashLoop()}}}
+	}
+	return resp, nil
+}
+
+func (c *fakeCluster) GetHistory(
+	_ context.Context, r *wherryv1.GetHistoryRequest, _ ...grpc.CallOption,
+) (*wherryv1.GetHistoryResponse, error) {
+	resp := &wherryv1.GetHistoryResponse{
+		Claims: []*wherryv1.ClaimUsage{{Namespace: "shop", Name: "data", UsedBytes: 512 << 20, Percent: 50}},
+	}
+	if r.GetOf() == nil || r.GetOf().GetName() == "web" {
+		resp.Histories = []*wherryv1.History{{Name: "n1", Cores: []float32{1, 0.5}, MemoryBytes: []float32{1 << 30}}}
+	}
+	return resp, nil
+}
+
+// RoundTrip answers the requests for lists and logs.
+func (c *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	switch resource := path.Base(r.URL.Path); {
+	case c.codes[resource] != 0:
+		w.WriteHeader(c.codes[resource])
+	case resource == "log":
+		fmt.Fprintf(w, "<script> %s?%s", r.URL.Path, r.URL.RawQuery)
+	default:
+		list := map[string]any{"items": c.selected(resource, r.URL)}
+		if resource == c.truncated {
+			list["metadata"] = map[string]any{"continue": "more"}
+		}
+		w.Header().Set("Content-Type", "application/json")
+		if err := json.NewEncoder(w).Encode(list); err != nil {
+			return nil, err
+		}
+	}
+	return w.Result(), nil
+}
+
+// selected returns the objects that match the namespace and the selectors of a request.
+func (c *fakeCluster) selected(resource string, u *url.URL) []map[string]any {
+	byLabels, err := labels.Parse(u.Query().Get("labelSelector"))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	byFields := fields.ParseSelectorOrDie(u.Query().Get("fieldSelector"))
+	var matches []map[string]any
+	for _, object := range c.objects[resource] {
+		o := unstructured.Unstructured{Object: object}
+		node, _, _ := unstructured.NestedString(object, "spec", "nodeName")
+		values := fields.Set{"metadata.name": o.GetName(), "spec.nodeName": node}
+		elsewhere := strings.Contains(u.Path, "/namespaces/") && path.Base(path.Dir(u.Path)) != o.GetNamespace()
+		if !elsewhere && byLabels.Matches(labels.Set(o.GetLabels())) && byFields.Matches(values) {
+			matches = append(matches, object)
+		}
+	}
+	return matches
+}
