@@ -136,8 +136,8 @@ func run(f func(ctx context.Context, args []string) error) func(*cobra.Command, 
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
 		err := explain(f(ctx, args))
-		if canceled := context.Canceled.Error(); ctx.Err() != nil && err != nil && strings.Contains(err.Error(), canceled) {
-			return errors.New(strings.ReplaceAll(err.Error(), canceled, "interrupted"))
+		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+			return errors.New(strings.ReplaceAll(err.Error(), context.Canceled.Error(), "interrupted"))
 		}
 		return err
 	}

@@ -8,9 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"regexp"
-	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -20,6 +17,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/dialerr"
 )
 
 const grpcPort = "7443"
@@ -49,12 +47,11 @@ func (s *session) connect(address string) (*grpc.ClientConn, error) {
 		}
 		return nil, fmt.Errorf("the kubeconfig's server %s does not use TLS: choose another with --kubeconfig or --context", config.Host)
 	}
-	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(credentials.NewTLS(tlsConfig)),
+	options := append(dialerr.Options(credentials.NewTLS(tlsConfig), directDialer(address)),
 		grpc.WithDisableServiceConfig(), // avoids a DNS query at every start
 		grpc.WithChainUnaryInterceptor(apierr.ClientUnary),
 		grpc.WithChainStreamInterceptor(apierr.ClientStream),
-	}
+	)
 	headers, err := rest.HTTPWrappersForConfig(config, echoHeaders{})
 	if err != nil {
 		return nil, fmt.Errorf("read the user's credentials from the kubeconfig: %w", err)
@@ -72,26 +69,34 @@ func grpcAddress(server string) (string, error) {
 	return net.JoinHostPort(u.Hostname(), grpcPort), nil
 }
 
+// directDialer returns nil if the environment names a proxy for an address, which only gRPC's own dialer uses.
+func directDialer(address string) dialerr.Dialer {
+	proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: address}})
+	if proxy != nil || err != nil {
+		return nil
+	}
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", address)
+	}
+}
+
+// stagePrefixes has gRPC's names of the stages of a connection.
+var stagePrefixes = map[dialerr.Stage]string{
+	dialerr.Dial:      "transport: Error while dialing",
+	dialerr.Handshake: "transport: authentication handshake failed",
+	dialerr.Preface:   "error reading server preface",
+}
+
 // explain replaces gRPC's error for an unreachable server with the error that an HTTPS
 // request would return, so that it is reported as kubectl reports it.
 func explain(err error) error {
-	if !errors.Is(err, apierr.ErrUnavailable) || !strings.Contains(err.Error(), "connection error: ") {
+	failure, ok := errors.AsType[*dialerr.Error](err)
+	if !ok {
 		return err
 	}
-	what := err.Error()
-	if _, quoted, ok := strings.Cut(what, "desc = "); ok {
-		if text, err := strconv.Unquote(quoted); err == nil {
-			what = text
-		}
-	}
-	server := "of the kubeconfig"
-	if m := dialed.FindStringSubmatch(what); m != nil {
-		server = m[1]
-	}
-	return &url.Error{Op: "dial", URL: "https://" + server, Err: errors.New(what)}
+	cause := fmt.Errorf("%s: %w", stagePrefixes[failure.Stage], failure.Cause)
+	return &url.Error{Op: "dial", URL: "https://" + failure.Address, Err: cause}
 }
-
-var dialed = regexp.MustCompile(`dial tcp (\S+:\d+): `)
 
 // echoHeaders answers a request with the request's own headers, without sending it.
 type echoHeaders struct{}

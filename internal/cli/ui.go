@@ -17,55 +17,89 @@ import (
 	"github.com/wherry-project/wherry/internal/ui"
 )
 
+// uiServer is `wherry ui` with its flags.
+type uiServer struct {
+	*session
+	grpcAddress string
+	port        uint16
+	openBrowser bool
+}
+
 func uiCommand(s *session) *cobra.Command {
+	u := &uiServer{session: s}
 	cmd := &cobra.Command{
-		Use: "ui", Short: "Open a read-only web page about the cluster", Args: cobra.NoArgs, ValidArgsFunction: cobra.NoFileCompletions,
-		Long: "Serve a read-only web page on localhost until this command is interrupted, and open it in a browser. " +
-			"The page shows what your kubeconfig may read, in all namespaces unless -n names one. Its address contains a secret token.",
-		Example:     "  wherry ui\n  ssh -t -L 8001:localhost:8001 n1 sudo wherry ui --port 8001",
-		Annotations: map[string]string{ownsTerminal: "true"},
+		Use:   "ui",
+		Short: "Open a read-only web page about the cluster",
+		Long: "Serve a read-only web page on localhost until this command is interrupted, and open it in a " +
+			"browser. The page shows what your kubeconfig may read, in all namespaces unless -n names one. " +
+			"Its address contains a secret token.",
+		Example:           "  wherry ui\n  ssh -t -L 8001:localhost:8001 n1 sudo wherry ui --port 8001",
+		Annotations:       map[string]string{ownsTerminal: "true"},
+		Args:              cobra.NoArgs,
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE:              run(u.serve),
 	}
-	var address string
-	grpcAddressFlag(cmd.Flags(), &address)
-	port := cmd.Flags().Uint16("port", 0, "port on 127.0.0.1; default: any free port")
-	open := cmd.Flags().Bool("open", true, "open a browser")
-	cmd.RunE = run(func(ctx context.Context, _ []string) error {
-		s.line.terminal = nil // the page shows slow requests
-		site, err := ui.New(ctx, *s.flags.Namespace, func() (*ui.Clients, error) {
-			s.reached = sync.Once{} // another member may answer now
-			kube, err := s.kubeClient()
-			if err != nil {
-				return nil, err
-			}
-			conn, err := s.connect(address)
-			return &ui.Clients{Kube: kube, Status: wherryv1.NewStatusClient(conn), Closer: conn}, err
-		})
-		if err != nil {
-			return err
-		}
-		l, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprint("127.0.0.1:", *port))
-		if err != nil {
-			return fmt.Errorf("%w: choose another --port", err)
-		}
-		server := &http.Server{Handler: site, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
-		context.AfterFunc(ctx, func() { server.Close() })
-		fmt.Fprintf(s.Out, "http://%s%s\n", l.Addr(), site.Root)
-		fmt.Fprintln(s.ErrOut, "Serving the page at this address. Press Ctrl-C to stop.")
-		if browser := browserCommand(); *open && browser != "" {
-			_ = exec.Command(browser, "http://"+l.Addr().String()+site.Ticket()).Start() // otherwise the user opens the address
-		}
-		if err := server.Serve(l); ctx.Err() == nil {
-			return err
-		}
-		return nil
-	})
+	grpcAddressFlag(cmd.Flags(), &u.grpcAddress)
+	cmd.Flags().Uint16Var(&u.port, "port", 0, "port on 127.0.0.1; default: any free port")
+	cmd.Flags().BoolVar(&u.openBrowser, "open", true, "open a browser")
 	return cmd
 }
 
-// browserCommand returns the program that opens a URL, or "" without a desktop. A browser must not run as root.
+// serve serves the page until ctx ends.
+func (u *uiServer) serve(ctx context.Context, _ []string) error {
+	u.line.terminal = nil // the page shows slow requests
+	site, err := ui.New(ctx, *u.flags.Namespace, u.clients)
+	if err != nil {
+		return err
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprint("127.0.0.1:", u.port))
+	if err != nil {
+		return fmt.Errorf("%w: choose another --port", err)
+	}
+	server := &http.Server{Handler: site, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
+	context.AfterFunc(ctx, func() { server.Close() })
+
+	origin := "http://" + listener.Addr().String()
+	fmt.Fprintln(u.Out, origin+site.Root)
+	fmt.Fprintln(u.ErrOut, "Serving the page at this address. Press Ctrl-C to stop.")
+	if browser := browserCommand(); u.openBrowser && browser != "" {
+		_ = exec.Command(browser, origin+site.Ticket()).Start() // otherwise the user opens the address
+	}
+	err = server.Serve(listener)
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// clients connects to a member that answers now, which may be another than before.
+func (u *uiServer) clients() (*ui.Clients, error) {
+	u.reached = sync.Once{}
+	kube, err := u.kubeClient()
+	if err != nil {
+		return nil, err
+	}
+	conn, err := u.connect(u.grpcAddress)
+	if err != nil {
+		return nil, err
+	}
+	return &ui.Clients{Kube: kube, Status: wherryv1.NewStatusClient(conn), Closer: conn}, nil
+}
+
+// browserCommand returns the program that opens a URL, or "" without a desktop. A browser must not run
+// as root.
 func browserCommand() string {
-	if os.Geteuid() == 0 || runtime.GOOS == "linux" && os.Getenv("DISPLAY")+os.Getenv("WAYLAND_DISPLAY") == "" {
+	hasDisplay := os.Getenv("DISPLAY") != "" || os.Getenv("WAYLAND_DISPLAY") != ""
+	switch {
+	case os.Geteuid() == 0:
+		return ""
+	case runtime.GOOS == "linux" && hasDisplay:
+		return "xdg-open"
+	case runtime.GOOS == "darwin":
+		return "open"
+	case runtime.GOOS == "windows":
+		return "explorer"
+	default:
 		return ""
 	}
-	return map[string]string{"linux": "xdg-open", "darwin": "open", "windows": "explorer"}[runtime.GOOS]
 }

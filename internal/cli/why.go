@@ -1,0 +1,100 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/cli-runtime/pkg/genericclioptions"
+	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+	utilcompletion "k8s.io/kubectl/pkg/util/completion"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+)
+
+func whyCommand(s *session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "why KIND/NAME",
+		Short: "Follow the trouble of an object to its root cause",
+		Long: "Follow the trouble of an object to its root cause, and show the remedy. " +
+			"The exit code is 1 if the object has a problem.",
+		Example:           "  wherry why ingress/photos -n home\n  wherry why node/n2\n  wherry why member/c1",
+		Args:              cobra.RangeArgs(1, 2),
+		ValidArgsFunction: utilcompletion.ResourceTypeAndNameCompletionFunc(cmdutil.NewFactory(s.flags)),
+	}
+	return s.onStatus(cmd, func(ctx context.Context, client wherryv1.StatusClient, args []string) error {
+		subject := strings.Join(args, "/")
+		request, err := explainRequest(s.flags, subject)
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
+		resp, err := client.Explain(ctx, request)
+		if err != nil {
+			return err
+		}
+		return showChains(ctx, newProblemPrinter(s), subject, resp.GetChains())
+	})
+}
+
+// showChains prints the chains of an object. It returns cmdutil.ErrExit if a root cause is a problem.
+func showChains(ctx context.Context, p problemPrinter, subject string, chains []*wherryv1.Chain) error {
+	if len(chains) == 0 {
+		fmt.Fprintln(p.out, subject, "has no problem.")
+	}
+	var err error
+	for _, chain := range chains {
+		steps := chain.GetSteps()
+		if len(steps) == 0 {
+			continue
+		}
+		p.printChain(ctx, steps)
+		if root := steps[len(steps)-1]; root.GetSeverity() != "" {
+			err = cmdutil.ErrExit
+		}
+	}
+	return err
+}
+
+// explainRequest resolves KIND/NAME, or KIND/NAMESPACE/NAME as `wherry status` names an object.
+func explainRequest(config genericclioptions.RESTClientGetter, subject string) (*wherryv1.ExplainRequest, error) {
+	kind, name, _ := strings.Cut(subject, "/")
+	switch {
+	case subject == "cluster":
+		return &wherryv1.ExplainRequest{Resource: "members"}, nil
+	case kind == "" || name == "":
+		return nil, fmt.Errorf("%q is not KIND/NAME, such as deployment/web", subject)
+	case kind == "member" || kind == "members":
+		return &wherryv1.ExplainRequest{Resource: "members", Name: name}, nil
+	case kind == "claim":
+		kind = claimsResource
+	}
+	mapping, err := mappingOfKind(config, kind)
+	if err != nil {
+		return nil, err
+	}
+	request := &wherryv1.ExplainRequest{Resource: mapping.Resource.GroupResource().String(), Name: name}
+	if strings.Contains(name, "/") {
+		request.Namespace, request.Name, _ = strings.Cut(name, "/")
+	} else if mapping.Scope.Name() == meta.RESTScopeNameNamespace {
+		request.Namespace, _, err = config.ToRawKubeConfigLoader().Namespace()
+	}
+	return request, err
+}
+
+// mappingOfKind resolves a kind or a resource in any spelling that kubectl accepts.
+func mappingOfKind(config genericclioptions.RESTClientGetter, kind string) (*meta.RESTMapping, error) {
+	mapper, err := config.ToRESTMapper()
+	if err != nil {
+		return nil, err
+	}
+	gvk, err := mapper.KindFor(schema.ParseGroupResource(strings.ToLower(kind)).WithVersion(""))
+	if err != nil {
+		return nil, err
+	}
+	return mapper.RESTMapping(gvk.GroupKind(), gvk.Version)
+}
