@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 )
@@ -128,7 +129,7 @@ func copyLog(fs raftlog.FS, dir string, from boltLog) (err error) {
 			if err := stable.Set(key, v); err != nil {
 				return err
 			}
-		} else if err.Error() != errNoKey.Error() {
+		} else if !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 			return err
 		}
 	}
