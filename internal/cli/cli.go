@@ -85,11 +85,13 @@ func fallback(getenv func(string) string, admin string) string {
 func New(version string, streams genericiooptions.IOStreams, args []string) *cobra.Command {
 	c := newConsole(streams)
 	root := rootCommand(c, version, streams, args)
-	if sub, _, err := root.Find(args[1:]); err == nil && c.line.terminal != nil && slices.Contains(waiting, sub.CommandPath()) {
-		root = rootCommand(c, version, c.aboveLine(), args) // other commands, such as exec, need the terminal itself
-		sub, _, _ = root.Find(args[1:])
-		c.showWaiting(sub)
+	sub, _, err := root.Find(args[1:])
+	if err != nil || c.line.terminal == nil || !slices.Contains(waiting, sub.CommandPath()) {
+		return root // other commands, such as exec, need the terminal itself
 	}
+	root = rootCommand(c, version, c.aboveLine(), args)
+	sub, _, _ = root.Find(args[1:])
+	c.showWaiting(sub)
 	return root
 }
 
@@ -98,9 +100,11 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag().
 		WithDiscoveryBurst(300).WithDiscoveryQPS(50).WithWarningPrinter(streams)
 	options := cmd.KubectlOptions{Arguments: args, ConfigFlags: flags, IOStreams: streams}
-	// Plugins must not replace Wherry's own commands. A plugin's name comes first, but an own command may follow a flag.
-	if len(args) > 1 && !own(args[1]) && !strings.HasPrefix(args[1], "-") {
-		options.PluginHandler = cmd.NewDefaultPluginHandler(append([]string{"wherry"}, plugin.ValidPluginFilenamePrefixes...))
+	// Plugins must not replace Wherry's own commands. A plugin's name comes first, but an own command may
+	// follow a flag.
+	if len(args) > 1 && !isOwn(args[1]) && !strings.HasPrefix(args[1], "-") {
+		prefixes := append([]string{"wherry"}, plugin.ValidPluginFilenamePrefixes...)
+		options.PluginHandler = cmd.NewDefaultPluginHandler(prefixes)
 	}
 	root := cmd.NewDefaultKubectlCommandWithArgs(options)
 	rebrand(root)
@@ -125,8 +129,10 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 	return root
 }
 
-func own(name string) bool {
-	return slices.Contains(strings.Fields("status why ui alerts cluster user doctor backup volume ingress net image testbed"), name)
+// isOwn reports whether name is one of Wherry's own commands.
+func isOwn(name string) bool {
+	const names = "status why ui alerts cluster user doctor backup volume ingress net image testbed"
+	return slices.Contains(strings.Fields(names), name)
 }
 
 // run returns a cobra RunE function whose ctx is cancelled by an interrupt. main does not do this
@@ -166,7 +172,8 @@ func showInherited(root *cobra.Command) {
 	for _, sub := range root.Commands() {
 		sub.DisableFlagsInUseLine = true // the template prints [options] itself
 		root.PersistentFlags().VisitAll(func(f *pflag.Flag) {
-			if shown := *f; sub.HasSubCommands() {
+			shown := *f
+			if sub.HasSubCommands() {
 				sub.PersistentFlags().AddFlag(&shown)
 			} else {
 				sub.Flags().AddFlag(&shown)
@@ -202,18 +209,30 @@ func rejectUnknown(group *cobra.Command) {
 		if meant := suggest(c, args[0]); meant != "" {
 			suggestion = "\n\nDid you mean this?\n\t" + meant
 		}
-		return fmt.Errorf("unknown command %q for %q: use one of %s%s", args[0], c.CommandPath(), strings.Join(names, ", "), suggestion)
+		return fmt.Errorf("unknown command %q for %q: use one of %s%s",
+			args[0], c.CommandPath(), strings.Join(names, ", "), suggestion)
 	}
 }
 
 // completeSuggestions rejects unknown subcommands where kubectl accepts them, and adds root's commands for
 // the words that other tools have there.
 func completeSuggestions(root *cobra.Command) {
-	moved := map[string]string{"join": "cluster join", "init": "cluster create", "dashboard": "ui", "token": "cluster token"}
+	moved := map[string]string{
+		"join":      "cluster join",
+		"init":      "cluster create",
+		"dashboard": "ui",
+		"token":     "cluster token",
+	}
 	for word, meant := range moved {
-		root.AddCommand(&cobra.Command{Use: word, Hidden: true, DisableFlagParsing: true, RunE: func(*cobra.Command, []string) error {
-			return fmt.Errorf("unknown command %q for \"wherry\"\n\nDid you mean this?\n\twherry %s", word, meant)
-		}})
+		root.AddCommand(&cobra.Command{
+			Use:                word,
+			Hidden:             true,
+			DisableFlagParsing: true,
+			RunE: func(*cobra.Command, []string) error {
+				return fmt.Errorf("unknown command %q for \"wherry\"\n\nDid you mean this?\n\twherry %s",
+					word, meant)
+			},
+		})
 	}
 	for _, group := range root.Commands() {
 		if group.Name() == "certificate" {
@@ -235,7 +254,8 @@ func showUsage(leaf *cobra.Command) {
 	}
 }
 
-// suggest returns the subcommand of group that a user probably means by name: a misspelling, or the word of another tool.
+// suggest returns the subcommand of group that a user probably means by name: a misspelling, or the word of
+// another tool.
 func suggest(group *cobra.Command, name string) string {
 	synonyms := map[string]string{
 		"load": "import", "save": "export", "delete": "remove", "rmi": "remove", "get": "list", "show": "list",
@@ -243,8 +263,10 @@ func suggest(group *cobra.Command, name string) string {
 	}
 	group.SuggestionsMinimumDistance = 2
 	for _, candidate := range append([]string{synonyms[name]}, group.SuggestionsFor(name)...) {
-		if slices.ContainsFunc(group.Commands(), func(sub *cobra.Command) bool { return sub.Name() == candidate }) {
-			return group.CommandPath() + " " + candidate
+		for _, sub := range group.Commands() {
+			if sub.Name() == candidate {
+				return sub.CommandPath()
+			}
 		}
 	}
 	return ""
@@ -268,9 +290,11 @@ func showFirst(root *cobra.Command, groups templates.CommandGroups) {
 			}
 		}
 		var kubectl strings.Builder
-		root.Long, root.Short = "", ""
+		root.Long = ""
+		root.Short = ""
 		root.SetOut(&kubectl)
 		help(root, args)
-		fmt.Fprintf(out, "\n%s\n", strings.TrimSpace(strings.Replace(kubectl.String(), "Subcommands provided by plugins:\n\n", "", 1)))
+		text := strings.Replace(kubectl.String(), "Subcommands provided by plugins:\n\n", "", 1)
+		fmt.Fprintf(out, "\n%s\n", strings.TrimSpace(text))
 	})
 }

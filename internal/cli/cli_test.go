@@ -28,9 +28,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
-	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
-
 	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -44,7 +43,9 @@ type server struct {
 	wherryv1.UnimplementedImagesServer
 	imported []byte
 	nodes    []string
-	suffix   string // of the tag of an imported image
+	users    map[string]*wherryv1.AddUserRequest
+	images   []string // the references that were pulled and not removed
+	suffix   string   // of the tag of an imported image
 }
 
 func (s *server) CreateToken(_ context.Context, r *wherryv1.CreateTokenRequest) (*wherryv1.CreateTokenResponse, error) {
@@ -126,7 +127,8 @@ func (s *server) LoadImages(stream grpc.BidiStreamingServer[wherryv1.LoadImagesR
 	if err != nil {
 		return err
 	}
-	if s.nodes = m.GetNodes(); len(s.nodes) == 1 {
+	s.nodes = m.GetNodes()
+	if len(s.nodes) == 1 {
 		return apierr.NotFound("nodes", s.nodes[0])
 	}
 	var manifest struct{ Layers []struct{ Digest string } }
@@ -186,7 +188,7 @@ func serve(t *testing.T) (s *server, address, kubeconfig string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = &server{}
+	s = &server{users: map[string]*wherryv1.AddUserRequest{}}
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(certPEM)
 	g := grpc.NewServer(
@@ -242,13 +244,15 @@ func execute(stdin string, args ...string) (out, errOut string, err error) {
 	root.SetArgs(args[1:])
 	root.SetOut(&o)
 	root.SetErr(&e)
-	root.SilenceErrors, root.SilenceUsage = true, true
+	root.SilenceErrors = true
+	root.SilenceUsage = true
 	err = root.Execute()
 	return o.String(), e.String(), err
 }
 
 func TestCommands(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
+	t.Setenv("SUDO_USER", "")
 	s, address, kubeconfig := serve(t)
 	archive := filepath.Join(t.TempDir(), "web.tar")
 	big := imageArchive(t)
@@ -262,6 +266,15 @@ func TestCommands(t *testing.T) {
 	}{
 		{args: "cluster token create --role node", out: "token-ROLE_NODE-86400\n"},
 		{args: "cluster token create --role control --ttl 90s", out: "token-ROLE_CONTROL-90\n"},
+		{args: "cluster token create --role node --ttl 0s", err: "--ttl must be a duration"},
+		{args: "cluster token create --role node --print-join-command",
+			out: "wherry cluster join 10.0.0.1:7443 <<<token-ROLE_NODE-86400\n"},
+		{args: "cluster token create --role control --replace c2 --print-join-command",
+			out: "wherry cluster join 10.0.0.1:7443 --member --replace --name c2 <<<token-ROLE_CONTROL-86400\n"},
+		{args: "cluster backup " + archive, err: "already exists: choose another name, or use --force"},
+		{args: "cluster rotate-token-key --finish", out: "only tokens signed with key abc are accepted\n"},
+		{args: "cluster members --as alice", err: "--as does not work with this command"},
+		{args: "image list -o wide", err: "--output must be json or empty"},
 		{args: "cluster token create --ttl 90s", err: `--role must be node or control, not ""`},
 		{args: "cluster token create --role node --ttl 2s", err: "a token lives a minute at least"},
 		{args: "cluster members",
@@ -327,7 +340,8 @@ func TestCommands(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.args, func(t *testing.T) {
-			s.imported, s.nodes = nil, nil
+			s.imported = nil
+			s.nodes = nil
 			out, _, err := execute(tt.stdin, append(strings.Fields(tt.args), "--kubeconfig", kubeconfig, "--grpc-address", address)...)
 			if tt.err != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.err) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,8 +19,10 @@ type clusterCommands struct{ clusterService }
 func clusterCommand(s *session) *cobra.Command {
 	c := &clusterCommands{clusterService{session: s}}
 	root := &cobra.Command{
-		Use: "cluster", Short: "Create or join a cluster, and manage its members, nodes, keys and backups",
-		Long: "Create or join a cluster, and manage its members, nodes, keys and backups.\n\nMost of these commands connect to a controld over gRPC, " +
+		Use:   "cluster",
+		Short: "Create or join a cluster, and manage its members, nodes, keys and backups",
+		Long: "Create or join a cluster, and manage its members, nodes, keys and backups.\n\n" +
+			"Most of these commands connect to a controld over gRPC, " +
 			"by default on port 7443 of the kubeconfig's server, as the kubeconfig's user.",
 	}
 	grpcAddressFlag(root.PersistentFlags(), &c.address)
@@ -34,93 +35,123 @@ func clusterCommand(s *session) *cobra.Command {
 	return root
 }
 
+// tokenFlags are the flags of `wherry cluster token create`.
+type tokenFlags struct {
+	role, replace string
+	printCommand  bool
+	ttl           time.Duration
+}
+
+func (f tokenFlags) validate() error {
+	if f.role != "node" && f.role != "control" {
+		return fmt.Errorf("--role must be node or control, not %q", f.role)
+	}
+	if f.ttl < time.Second {
+		return fmt.Errorf("--ttl must be a duration such as 30m or 24h, not %v", f.ttl)
+	}
+	return nil
+}
+
+// joinFlags returns the flags with which a machine uses the token.
+func (f tokenFlags) joinFlags() string {
+	flags := ""
+	if f.role == "control" {
+		flags = " --member"
+	}
+	if f.replace != "" {
+		flags += " --replace --name " + f.replace
+	}
+	return flags
+}
+
 func (c *clusterCommands) tokenCreate() *cobra.Command {
-	var role, replace string
-	var printCommand bool
-	var ttl time.Duration
+	var f tokenFlags
 	cmd := &cobra.Command{
-		Use: "create --role node|control", Short: "Create a join token and print it", Args: cobra.NoArgs,
-		Long: "Create a token with which machines of one role can join until it expires. It contains the hash of the cluster's CA, so " +
-			"that a joining machine can verify that it is connected to the right cluster. " +
-			"Keep it secret: anyone who has it can join machines.",
-		Example: "  # The line that joins a machine as a node\n  wherry cluster token create --role node --print-join-command\n\n" +
-			"  # n3 was installed anew\n  wherry cluster token create --role node --replace n3 --print-join-command",
-		RunE: run(func(ctx context.Context, _ []string) error {
-			roles := map[string]wherryv1.Role{"node": wherryv1.Role_ROLE_NODE, "control": wherryv1.Role_ROLE_CONTROL}
-			r, ok := roles[role]
-			if !ok {
-				return fmt.Errorf("--role must be node or control, not %q", role)
-			}
-			if ttl < time.Second {
-				return fmt.Errorf("--ttl must be a duration such as 30m or 24h, not %v", ttl)
-			}
-			conn, err := c.connect(c.address)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			t, err := wherryv1.NewClusterClient(conn).CreateToken(ctx,
-				&wherryv1.CreateTokenRequest{Role: r, TtlSeconds: int64(ttl / time.Second), Replace: replace})
-			if err != nil {
-				return err
-			}
-			text := t.GetToken()
-			if printCommand {
-				if text, err = joinCommandFor(ctx, wherryv1.NewClusterClient(conn), r, replace, text); err != nil {
-					return err
-				}
-			}
-			fmt.Fprintln(c.Out, text)
-			fmt.Fprintf(c.ErrOut, "token for the role %s, valid until %s\n", role, t.GetExpires())
-			return nil
+		Use:   "create --role node|control",
+		Short: "Create a join token and print it",
+		Args:  cobra.NoArgs,
+		Long: "Create a token with which machines of one role can join until it expires. It contains the " +
+			"hash of the cluster's CA, so that a joining machine can verify that it is connected to the " +
+			"right cluster. Keep it secret: anyone who has it can join machines.",
+		Example: "  # The line that joins a machine as a node\n" +
+			"  wherry cluster token create --role node --print-join-command\n\n" +
+			"  # n3 was installed anew\n" +
+			"  wherry cluster token create --role node --replace n3 --print-join-command",
+		PreRunE: func(*cobra.Command, []string) error { return f.validate() },
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+			return c.createToken(ctx, client, f)
 		}),
 	}
-	cmd.Flags().StringVar(&role, "role", "", "role of the joining machines: node or control")
-	cmd.Flags().DurationVar(&ttl, "ttl", 24*time.Hour, "how long the token is valid")
-	cmd.Flags().StringVar(&replace, "replace", "", "name of a machine; the token admits only one machine, which takes its place")
-	cmd.Flags().BoolVar(&printCommand, "print-join-command", false, "print the complete line for the joining machine")
+	cmd.Flags().StringVar(&f.role, "role", "", "role of the joining machines: node or control")
+	cmd.Flags().DurationVar(&f.ttl, "ttl", 24*time.Hour, "how long the token is valid")
+	cmd.Flags().StringVar(&f.replace, "replace", "",
+		"name of a machine; the token admits only one machine, which takes its place")
+	cmd.Flags().BoolVar(&f.printCommand, "print-join-command", false,
+		"print the complete line for the joining machine")
 	return cmd
 }
 
-// joinCommandFor returns the line that uses a token at the members that are reachable now.
-func joinCommandFor(ctx context.Context, client wherryv1.ClusterClient, role wherryv1.Role, replace, token string) (string, error) {
-	m, err := client.Members(ctx, &wherryv1.MembersRequest{})
+func (c *clusterCommands) createToken(ctx context.Context, client wherryv1.ClusterClient, f tokenFlags) error {
+	r := &wherryv1.CreateTokenRequest{
+		Role:       wherryv1.Role_ROLE_NODE,
+		TtlSeconds: int64(f.ttl / time.Second),
+		Replace:    f.replace,
+	}
+	if f.role == "control" {
+		r.Role = wherryv1.Role_ROLE_CONTROL
+	}
+	created, err := client.CreateToken(ctx, r)
 	if err != nil {
-		return "", err
+		return err
+	}
+	text := created.GetToken()
+	if f.printCommand {
+		addresses, err := reachableMembers(ctx, client)
+		if err != nil {
+			return err
+		}
+		text = joinCommand(strings.Join(addresses, ","), f.joinFlags(), text)
+	}
+	fmt.Fprintln(c.Out, text)
+	fmt.Fprintf(c.ErrOut, "token for the role %s, valid until %s\n", f.role, created.GetExpires())
+	return nil
+}
+
+// reachableMembers returns the gRPC addresses of the members that are reachable now.
+func reachableMembers(ctx context.Context, client wherryv1.ClusterClient) ([]string, error) {
+	list, err := client.Members(ctx, &wherryv1.MembersRequest{})
+	if err != nil {
+		return nil, err
 	}
 	var addresses []string
-	for _, one := range m.GetMembers() {
-		if one.GetReachable() {
-			addresses = append(addresses, one.GetAddress())
+	for _, m := range list.GetMembers() {
+		if m.GetReachable() {
+			addresses = append(addresses, m.GetAddress())
 		}
 	}
-	flags := ""
-	if role == wherryv1.Role_ROLE_CONTROL {
-		flags = " --member"
-	}
-	if replace != "" {
-		flags += " --replace --name " + replace
-	}
-	return joinCommand(strings.Join(addresses, ","), flags, token), nil
+	return addresses, nil
 }
 
 func (c *clusterCommands) tokenList() *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "List the valid join tokens", Args: cobra.NoArgs,
-		Long: "List the valid join tokens. Their secrets are not shown, because the cluster stores only hashes.",
+		Use:   "list",
+		Short: "List the valid join tokens",
+		Args:  cobra.NoArgs,
+		Long: "List the valid join tokens. Their secrets are not shown, because the cluster stores only " +
+			"hashes.",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
 			l, err := client.ListTokens(ctx, &wherryv1.ListTokensRequest{})
 			if err != nil {
 				return err
 			}
-			w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
+			w := newTable(c.Out)
 			fmt.Fprintln(w, "ID\tROLE\tEXPIRES\tREPLACES")
 			for _, t := range l.GetTokens() {
 				role := "node"
 				if t.GetRole() == wherryv1.Role_ROLE_CONTROL {
 					role = "control"
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", t.GetId(), role, t.GetExpires(), cmp.Or(t.GetReplace(), "<none>"))
+				printRow(w, t.GetId(), role, t.GetExpires(), cmp.Or(t.GetReplace(), "<none>"))
 			}
 			return w.Flush()
 		}),
@@ -129,7 +160,9 @@ func (c *clusterCommands) tokenList() *cobra.Command {
 
 func (c *clusterCommands) tokenDelete() *cobra.Command {
 	return &cobra.Command{
-		Use: "delete ID", Short: "Delete a join token before it expires", Args: cobra.ExactArgs(1),
+		Use:   "delete ID",
+		Short: "Delete a join token before it expires",
+		Args:  cobra.ExactArgs(1),
 		Long: "Delete a join token before it expires, so that no other machine can join with it. " +
 			"Machines that have already joined are not affected.",
 		Example: "  wherry cluster token list\n  wherry cluster token delete abcdefgh",
@@ -151,7 +184,8 @@ func sudo() string {
 	return ""
 }
 
-// joinCommand returns the line that joins a machine. Unlike a pipe, a here-string still works with sudo in front of the line.
+// joinCommand returns the line that joins a machine. Unlike a pipe, a here-string still works with sudo in
+// front of the line.
 func joinCommand(members, flags, token string) string {
 	if strings.Contains(members, "[") { // the brackets of an IPv6 address are a pattern to the shell
 		members = "'" + members + "'"

@@ -16,15 +16,18 @@ import (
 func (c *clusterCommands) rotateCA() *cobra.Command {
 	var finish bool
 	cmd := &cobra.Command{
-		Use: "rotate-ca [--finish]", Short: "Replace the cluster's CA, in two steps", Args: cobra.NoArgs,
-		Long: "Replace the cluster's CA, so that its key is useless to anyone who has the disk of a removed controld.\n\n" +
-			"The first step creates a new CA, which signs users' certificates from then on, " +
-			"and writes a new certificate to this kubeconfig. Both CAs are trusted until the second step. " +
-			"In the meantime, replace other copies of this kubeconfig, issue new certificates to other users, " +
-			"and restart programs in pods that read ca.crt only at startup.\n\n" +
-			"The second step, --finish, ends the trust in the old CA: user certificates that it signed are rejected. " +
-			"Join tokens are deleted, because they refer to the old CA. " +
-			"Controlds and nodes get new certificates automatically; a machine that is off gets its certificate when it returns. " +
+		Use:   "rotate-ca [--finish]",
+		Short: "Replace the cluster's CA, in two steps",
+		Args:  cobra.NoArgs,
+		Long: "Replace the cluster's CA, so that its key is useless to anyone who has the disk of a " +
+			"removed controld.\n\n" +
+			"The first step creates a new CA, which signs users' certificates from then on, and writes a " +
+			"new certificate to this kubeconfig. Both CAs are trusted until the second step. In the " +
+			"meantime, replace other copies of this kubeconfig, issue new certificates to other users, and " +
+			"restart programs in pods that read ca.crt only at startup.\n\n" +
+			"The second step, --finish, ends the trust in the old CA: user certificates that it signed are " +
+			"rejected. Join tokens are deleted, because they refer to the old CA. Controlds and nodes get " +
+			"new certificates automatically; a machine that is off gets its certificate when it returns. " +
 			"In an emergency, run both steps in direct succession.",
 		Example: "  wherry cluster rotate-ca\n  wherry cluster rotate-ca --finish",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
@@ -42,7 +45,8 @@ func (c *clusterCommands) rotateCA() *cobra.Command {
 			}
 			fmt.Fprintf(c.Out, "a new CA signs users' certificates from now on; %s is up to date\n"+
 				"next: replace other copies of it and the certificates of other users, "+
-				"restart programs that read ca.crt only at startup, and run `wherry cluster rotate-ca --finish`\n", file)
+				"restart programs that read ca.crt only at startup, "+
+				"and run `wherry cluster rotate-ca --finish`\n", file)
 			return nil
 		}),
 	}
@@ -50,8 +54,8 @@ func (c *clusterCommands) rotateCA() *cobra.Command {
 	return cmd
 }
 
-// renewKubeconfig writes the CAs and the user's new certificate to the current
-// kubeconfig and returns its path.
+// renewKubeconfig writes the CAs and the user's new certificate to the current kubeconfig and returns its
+// path. It also updates the other entries for the same cluster.
 func (c *clusterCommands) renewKubeconfig(r *wherryv1.RotateCAResponse) (string, error) {
 	loader := c.flags.ToRawKubeConfigLoader()
 	config, err := loader.RawConfig()
@@ -63,18 +67,22 @@ func (c *clusterCommands) renewKubeconfig(r *wherryv1.RotateCAResponse) (string,
 	if !ok {
 		return "", fmt.Errorf("it has no context %q", name)
 	}
-	cluster, user := config.Clusters[cmp.Or(*c.flags.ClusterName, at.Cluster)], config.AuthInfos[cmp.Or(*c.flags.AuthInfoName, at.AuthInfo)]
+	cluster := config.Clusters[cmp.Or(*c.flags.ClusterName, at.Cluster)]
+	user := config.AuthInfos[cmp.Or(*c.flags.AuthInfoName, at.AuthInfo)]
 	if cluster == nil || user == nil {
 		return "", fmt.Errorf("its context %q names a cluster or user that it does not have", name)
 	}
 	former := cluster.CertificateAuthorityData
-	for _, one := range config.Clusters { // also update other entries for the same cluster
-		if one == cluster || len(former) > 0 && bytes.Equal(one.CertificateAuthorityData, former) {
-			one.CertificateAuthority, one.CertificateAuthorityData = "", r.GetTrusted()
+	for _, entry := range config.Clusters {
+		sameCA := len(former) > 0 && bytes.Equal(entry.CertificateAuthorityData, former)
+		if entry == cluster || sameCA {
+			entry.CertificateAuthority = ""
+			entry.CertificateAuthorityData = r.GetTrusted()
 		}
 	}
 	if len(r.GetCertificate()) > 0 {
-		user.ClientCertificate, user.ClientCertificateData = "", pki.EncodeCertificate(r.GetCertificate())
+		user.ClientCertificate = ""
+		user.ClientCertificateData = pki.EncodeCertificate(r.GetCertificate())
 	}
 	return cluster.LocationOfOrigin, clientcmd.ModifyConfig(loader.ConfigAccess(), config, false)
 }

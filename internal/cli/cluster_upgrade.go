@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"text/tabwriter"
+	"io"
 
 	"github.com/spf13/cobra"
 
@@ -13,61 +13,47 @@ import (
 
 func (c *clusterCommands) upgrade() *cobra.Command {
 	var finish bool
-	var output string
+	var output outputFormat
 	cmd := &cobra.Command{
-		Use: "upgrade [--finish]", Short: "Show the versions of all controlds and nodes, and finish an upgrade", Args: cobra.NoArgs,
+		Use:   "upgrade [--finish]",
+		Short: "Show the versions of all controlds and nodes, and finish an upgrade",
+		Args:  cobra.NoArgs,
 		Long: "Show the versions of all controlds and nodes, and the cluster's level.\n\n" +
-			"Nothing newer than the level is written, so until an upgrade is finished you can go back to the former version, " +
-			"machine by machine. " +
-			"With --finish, the level rises to the newest one that the controlds understand. " +
-			"Older versions can no longer be used after that. " +
-			"The command fails while a controld or node is too old, or a controld does not respond.",
+			"Nothing newer than the level is written, so until an upgrade is finished you can go back to " +
+			"the former version, machine by machine. With --finish, the level rises to the newest one that " +
+			"the controlds understand. Older versions can no longer be used after that. The command fails " +
+			"while a controld or node is too old, or a controld does not respond.",
 		Example: "  wherry cluster upgrade\n  wherry cluster upgrade --finish",
-		RunE: run(func(ctx context.Context, _ []string) error {
-			if output != "" && output != "json" {
-				return fmt.Errorf("--output must be json or empty, not %q", output)
-			}
-			conn, err := c.connect(c.address)
+		PreRunE: func(*cobra.Command, []string) error { return output.validate() },
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+			r, err := client.Upgrade(ctx, &wherryv1.UpgradeRequest{Finish: finish})
 			if err != nil {
 				return err
 			}
-			defer conn.Close()
-			r, err := wherryv1.NewClusterClient(conn).Upgrade(ctx, &wherryv1.UpgradeRequest{Finish: finish})
-			if err != nil {
-				return err
-			}
-			if output == "json" {
+			if output.isJSON() {
 				return c.printJSON(r)
 			}
-			return c.printVersions(r)
+			return printVersions(c.Out, r)
 		}),
 	}
-	cmd.Flags().BoolVar(&finish, "finish", false, "raise the cluster's level; older versions can then no longer be used")
-	cmd.Flags().StringVarP(&output, "output", "o", "", "output format: json; default: a table")
+	cmd.Flags().BoolVar(&finish, "finish", false,
+		"raise the cluster's level; older versions can then no longer be used")
+	output.addFlag(cmd)
 	return cmd
 }
 
-func (c *clusterCommands) printVersions(r *wherryv1.UpgradeResponse) error {
+func printVersions(out io.Writer, r *wherryv1.UpgradeResponse) error {
 	newest := r.GetLevel()
 	for _, m := range r.GetMembers() {
 		newest = max(newest, m.GetLevel())
 	}
-	w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
+	w := newTable(out)
 	fmt.Fprintln(w, "PROGRAM\tNAME\tVERSION\tLEVEL")
-	for _, p := range []struct {
-		program string
-		list    []*wherryv1.ProgramVersion
-	}{{"controld", r.GetMembers()}, {"noded", r.GetNodes()}} {
-		for _, one := range p.list {
-			version, level := cmp.Or(one.GetVersion(), "(unknown)"), fmt.Sprint(one.GetLevel())
-			switch {
-			case one.GetLevel() == 0:
-				version, level = "(does not respond)", "?"
-			case one.GetLevel() < newest:
-				level += " (too old for " + fmt.Sprint(newest) + ")"
-			}
-			printRow(w, p.program, one.GetName(), version, level)
-		}
+	for _, v := range r.GetMembers() {
+		printVersion(w, "controld", v, newest)
+	}
+	for _, v := range r.GetNodes() {
+		printVersion(w, "noded", v, newest)
 	}
 	if err := w.Flush(); err != nil {
 		return err
@@ -79,6 +65,19 @@ func (c *clusterCommands) printVersions(r *wherryv1.UpgradeResponse) error {
 	case newest > r.GetLevel():
 		next = fmt.Sprintf("; it can rise to %d when all of them understand it", newest)
 	}
-	_, err := fmt.Fprintf(c.Out, "\nThe cluster has level %d%s.\n", r.GetLevel(), next)
+	_, err := fmt.Fprintf(out, "\nThe cluster has level %d%s.\n", r.GetLevel(), next)
 	return err
+}
+
+// printVersion prints the row of one daemon. newest is the highest level that a member supports.
+func printVersion(w io.Writer, program string, v *wherryv1.ProgramVersion, newest uint32) {
+	if v.GetLevel() == 0 {
+		printRow(w, program, v.GetName(), "(does not respond)", "?")
+		return
+	}
+	level := fmt.Sprint(v.GetLevel())
+	if v.GetLevel() < newest {
+		level += fmt.Sprintf(" (too old for %d)", newest)
+	}
+	printRow(w, program, v.GetName(), cmp.Or(v.GetVersion(), "(unknown)"), level)
 }

@@ -42,10 +42,12 @@ func (s *session) connect(address string) (*grpc.ClientConn, error) {
 		return nil, fmt.Errorf("read the user's certificate from the kubeconfig: %w", err)
 	}
 	if tlsConfig == nil {
-		if raw, err := s.flags.ToRawKubeConfigLoader().RawConfig(); err == nil && s.unconfigured(config, raw) {
+		raw, err := s.flags.ToRawKubeConfigLoader().RawConfig()
+		if err == nil && s.unconfigured(config, raw) {
 			return nil, s.places.whyNone(os.Getenv)
 		}
-		return nil, fmt.Errorf("the kubeconfig's server %s does not use TLS: choose another with --kubeconfig or --context", config.Host)
+		return nil, fmt.Errorf("the kubeconfig's server %s does not use TLS: "+
+			"choose another with --kubeconfig or --context", config.Host)
 	}
 	options := append(dialerr.Options(credentials.NewTLS(tlsConfig), directDialer(address)),
 		grpc.WithDisableServiceConfig(), // avoids a DNS query at every start
@@ -106,7 +108,8 @@ func (echoHeaders) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Header: r.Header, Body: http.NoBody}, nil
 }
 
-// bearer gives gRPC calls the token that an HTTPS request would have: from the kubeconfig, a file, or a login plug-in.
+// bearer gives gRPC calls the token that an HTTPS request would have: from the kubeconfig, a file, or a login
+// plug-in.
 type bearer struct {
 	headers http.RoundTripper // client-go's wrappers around echoHeaders
 	server  string
@@ -154,5 +157,6 @@ func (c *clusterService) connected(
 
 // grpcAddressFlag adds the flag for the address that connect takes.
 func grpcAddressFlag(flags *pflag.FlagSet, address *string) {
-	flags.StringVar(address, "grpc-address", "", "HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
+	flags.StringVar(address, "grpc-address", "",
+		"HOST:PORT of a controld's gRPC endpoint; default: port 7443 of the kubeconfig's server")
 }

@@ -3,7 +3,10 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"io"
+	"text/tabwriter"
 
+	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 )
 
@@ -47,3 +50,22 @@ func (c *console) warnAll(warnings []string) {
 		fmt.Fprintln(c.ErrOut, "Warning:", w)
 	}
 }
+
+// newTable returns a writer that aligns columns as kubectl does.
+func newTable(w io.Writer) *tabwriter.Writer { return tabwriter.NewWriter(w, 0, 8, 3, ' ', 0) }
+
+// outputFormat is the flag --output of a command that prints a table or JSON.
+type outputFormat string
+
+func (o *outputFormat) addFlag(cmd *cobra.Command) {
+	cmd.Flags().StringVarP((*string)(o), "output", "o", "", "output format: json; default: a table")
+}
+
+func (o *outputFormat) validate() error {
+	if *o != "" && !o.isJSON() {
+		return fmt.Errorf("--output must be json or empty, not %q", string(*o))
+	}
+	return nil
+}
+
+func (o *outputFormat) isJSON() bool { return *o == "json" }

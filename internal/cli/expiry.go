@@ -36,20 +36,23 @@ func (s *session) warnOfExpiry(r *rest.Config) {
 // expiry returns what is wrong with a certificate's dates and the remedy, or "".
 func expiry(cert *x509.Certificate, now time.Time) string {
 	const layout = "2006-01-02 15:04 MST"
+	life := cert.NotAfter.Sub(cert.NotBefore)
 	var problem string
 	switch {
 	case now.After(cert.NotAfter):
 		problem = "expired on " + cert.NotAfter.Format(layout)
 	case now.Before(cert.NotBefore):
 		problem = "is not valid before " + cert.NotBefore.Format(layout) + ", so a clock is or was wrong"
-	case cert.NotAfter.Sub(now) < min(expiryNotice, cert.NotAfter.Sub(cert.NotBefore)/4): // some are meant to be short-lived
+	case cert.NotAfter.Sub(now) < min(expiryNotice, life/4): // some are meant to be short-lived
 		problem = "expires on " + cert.NotAfter.Format(layout)
 	default:
 		return ""
 	}
 	remedy := "ask the cluster's administrator for a new certificate"
 	if cert.Subject.CommonName == pki.AdminUser {
-		remedy = "every running controld renews its own " + AdminKubeconfig + "; to replace a copy, run `" + fetchKubeconfig + "`"
+		remedy = "every running controld renews its own " + AdminKubeconfig +
+			"; to replace a copy, run `" + fetchKubeconfig + "`"
 	}
-	return fmt.Sprintf("the certificate of %s in this kubeconfig %s: %s", cert.Subject.CommonName, problem, remedy)
+	return fmt.Sprintf("the certificate of %s in this kubeconfig %s: %s",
+		cert.Subject.CommonName, problem, remedy)
 }

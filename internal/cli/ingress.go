@@ -19,7 +19,8 @@ type ingressCommands struct{ *session }
 func ingressCommand(s *session) *cobra.Command {
 	c := &ingressCommands{session: s}
 	root := &cobra.Command{
-		Use: "ingress", Short: "Show the URLs that Ingresses serve, and the ingress CA",
+		Use:     "ingress",
+		Short:   "Show the URLs that Ingresses serve, and the ingress CA",
 		Example: "  wherry ingress list -A\n  wherry ingress ca > wherry-ingress-ca.crt",
 	}
 	root.AddCommand(c.list(), c.ca())
@@ -28,9 +29,11 @@ func ingressCommand(s *session) *cobra.Command {
 
 func (c *ingressCommands) ca() *cobra.Command {
 	return &cobra.Command{
-		Use: "ca", Short: "Print the root certificate of the ingress CA",
+		Use:   "ca",
+		Short: "Print the root certificate of the ingress CA",
 		Long: "Print the root certificate of the ingress CA, in PEM.\n\n" +
-			"Install it on the devices that visit hosts in the domains of the cluster's setting ingress-ca-domains.",
+			"Install it on the devices that visit hosts in the domains of the cluster's setting " +
+			"ingress-ca-domains.",
 		Args:              cobra.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: run(func(ctx context.Context, _ []string) error {
@@ -41,15 +44,17 @@ func (c *ingressCommands) ca() *cobra.Command {
 			secret, err := kube.CoreV1().Secrets(routing.Namespace).Get(ctx, routing.CASecret, metav1.GetOptions{})
 			switch {
 			case apierrors.IsNotFound(err):
-				return errors.New("the ingress CA does not exist yet: it is created when an Ingress with the annotation " +
-					`wherry.dev/certificates: "true" lists a host such as app.home.arpa in spec.tls (see the setting ingress-ca-domains)`)
+				return errors.New("the ingress CA does not exist yet: it is created when an Ingress with the " +
+					`annotation wherry.dev/certificates: "true" lists a host such as app.home.arpa in spec.tls ` +
+					"(see the setting ingress-ca-domains)")
 			case apierrors.IsForbidden(err):
-				return fmt.Errorf("ask an administrator for the output of `wherry ingress ca`: you may not read the Secret %s/%s",
-					routing.Namespace, routing.CASecret)
+				return fmt.Errorf("ask an administrator for the output of `wherry ingress ca`: "+
+					"you may not read the Secret %s/%s", routing.Namespace, routing.CASecret)
 			case err != nil:
 				return err
 			case len(secret.Data[corev1.TLSCertKey]) == 0:
-				return fmt.Errorf("the Secret %s/%s has no %s", routing.Namespace, routing.CASecret, corev1.TLSCertKey)
+				return fmt.Errorf("the Secret %s/%s has no %s",
+					routing.Namespace, routing.CASecret, corev1.TLSCertKey)
 			}
 			_, err = c.Out.Write(secret.Data[corev1.TLSCertKey])
 			return err

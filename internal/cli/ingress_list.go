@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,7 +23,9 @@ import (
 func (c *ingressCommands) list() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
-		Use: "list", Aliases: []string{"ls"}, Short: "List URLs with their backends, ready endpoints, canaries and certificates",
+		Use:               "list",
+		Aliases:           []string{"ls"},
+		Short:             "List URLs with their backends, ready endpoints, canaries and certificates",
 		Args:              cobra.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: run(func(ctx context.Context, _ []string) error {
@@ -43,24 +44,33 @@ func (c *ingressCommands) list() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if objects.partial {
-				fmt.Fprintln(c.ErrOut, "Warning: you may not read the cluster's settings, IngressClasses or other namespaces, "+
-					"which can change this list; the Events of an Ingress are exact")
-			}
 			enabled := settings.Read(objects).Ingress.Enabled
-			if !enabled {
-				fmt.Fprintf(c.ErrOut, "Warning: the ingress is off; to turn it on, remove ingress: \"false\" from the ConfigMap %s/%s\n",
-					settings.Key.Namespace, settings.Key.Name)
-			} else if len(result.Served) > 0 && !slices.ContainsFunc(result.Served, hasAddress) {
-				fmt.Fprintf(c.ErrOut, "Warning: the Service %s/%s has no address, so no request from outside arrives; if that lasts, "+
-					"the Events of an Ingress say why: wherry describe ingress\n", routing.Namespace, routing.Name)
-			}
+			c.warnAll(routeWarnings(objects, result, enabled))
 			problems := slices.Concat(result.Problems, objects.unrouted(enabled))
 			return c.printRoutes(routeTable{result.Config, objects}.rows(namespace), problems, namespace)
 		}),
 	}
 	cmd.Flags().BoolVarP(&all, "all-namespaces", "A", false, "list the URLs of all namespaces")
 	return cmd
+}
+
+// routeWarnings returns the reasons why a list of routes may mislead. enabled is the setting ingress.
+func routeWarnings(objects *ingressObjects, result ingresses.Result, enabled bool) []string {
+	var warnings []string
+	if objects.partial {
+		warnings = append(warnings, "you may not read the cluster's settings, IngressClasses or other "+
+			"namespaces, which can change this list; the Events of an Ingress are exact")
+	}
+	switch {
+	case !enabled:
+		const format = `the ingress is off; to turn it on, remove ingress: "false" from the ConfigMap %s/%s`
+		warnings = append(warnings, fmt.Sprintf(format, settings.Key.Namespace, settings.Key.Name))
+	case len(result.Served) > 0 && !slices.ContainsFunc(result.Served, hasAddress):
+		const format = "the Service %s/%s has no address, so no request from outside arrives; " +
+			"if that lasts, the Events of an Ingress say why: wherry describe ingress"
+		warnings = append(warnings, fmt.Sprintf(format, routing.Namespace, routing.Name))
+	}
+	return warnings
 }
 
 // hasAddress reads the copy of the Service's addresses that every reader of an Ingress may see.
@@ -74,7 +84,8 @@ func (o *ingressObjects) unrouted(enabled bool) (out []ingresses.Problem) {
 		}
 		for _, message := range ingresses.Warnings(ing, o.classes, enabled) {
 			if o.forbidden[ingressClasses] {
-				message = "not listed, since you may not read the IngressClass that says who serves it; check spec.ingressClassName"
+				message = "not listed, since you may not read the IngressClass that says who serves it; " +
+					"check spec.ingressClassName"
 			}
 			out = append(out, ingresses.Problem{Ingress: ing, Message: message})
 		}
@@ -83,7 +94,7 @@ func (o *ingressObjects) unrouted(enabled bool) (out []ingresses.Problem) {
 }
 
 func (c *ingressCommands) printRoutes(rows [][]string, problems []ingresses.Problem, namespace string) error {
-	w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
+	w := newTable(c.Out)
 	if len(rows) == 0 {
 		fmt.Fprintln(c.ErrOut, "No URLs are served")
 	} else {
@@ -108,7 +119,8 @@ type routeTable struct {
 	objects *ingressObjects
 }
 
-// rows returns a row for each route of a namespace: by host, and then in the order in which routes are matched.
+// rows returns a row for each route of a namespace: by host, and then in the order in which routes are
+// matched.
 func (t routeTable) rows(namespace string) (rows [][]string) {
 	shown := func(s routing.Source) bool { return namespace == metav1.NamespaceAll || s.Namespace == namespace }
 	managed := ingresses.Managed(pointers(t.objects.managed))
@@ -118,23 +130,34 @@ func (t routeTable) rows(namespace string) (rows [][]string) {
 			if r == nil || !shown(r.Source) && (r.Canary == nil || !shown(r.Canary.Source)) {
 				continue
 			}
-			scheme, certificate := "https://", t.certificate(h, managed)
-			if certificate == "" {
-				if certificate = "self-signed"; !r.RedirectToHTTPS {
-					scheme, certificate = "http://", "-"
-				}
-			}
+			scheme, certificate := t.transport(h, r, managed)
+			address := scheme + cmp.Or(name, "*") + routePath(r)
 			backend, ready := t.backend(r)
-			rows = append(rows, []string{r.Source.Namespace, r.Source.Name, scheme + cmp.Or(name, "*") + routePath(r), backend, ready,
-				t.canary(r.Canary), certificate})
+			rows = append(rows, []string{
+				r.Source.Namespace, r.Source.Name, address, backend, ready, t.canary(r.Canary), certificate,
+			})
 		}
 	}
 	return rows
 }
 
+// transport returns the scheme of a route's URL, and describes its certificate.
+func (t routeTable) transport(
+	h *routing.Host, r *routing.Route, managed map[string]*x509.Certificate,
+) (scheme, certificate string) {
+	if own := t.certificate(h, managed); own != "" {
+		return "https://", own
+	}
+	if r.RedirectToHTTPS {
+		return "https://", "self-signed"
+	}
+	return "http://", "-"
+}
+
 func routePath(r *routing.Route) string {
 	path := strconv.Quote(r.Path) // a tab or a line break would forge cells
-	switch path = path[1 : len(path)-1]; r.Match {
+	path = path[1 : len(path)-1]
+	switch r.Match {
 	case routing.Prefix:
 		return path
 	case routing.Exact:
@@ -145,7 +168,8 @@ func routePath(r *routing.Route) string {
 	return " (default)"
 }
 
-// backend returns where a route's requests go, and the number of ready endpoints. The reason of a 503 is a Problem.
+// backend returns where a route's requests go, and the number of ready endpoints. The reason of a 503 is a
+// Problem.
 func (t routeTable) backend(r *routing.Route) (backend, ready string) {
 	switch {
 	case r.Unavailable != "":
@@ -172,7 +196,8 @@ func (t routeTable) canary(c *routing.Canary) string {
 	if len(c.SourceRanges) > 0 {
 		share += ", source range"
 	}
-	return fmt.Sprintf("%s to %s (%d ready)", share, withoutNamespace(c.Backend), len(t.Backends[c.Backend].Endpoints))
+	return fmt.Sprintf("%s to %s (%d ready)",
+		share, withoutNamespace(c.Backend), len(t.Backends[c.Backend].Endpoints))
 }
 
 // certificate describes the certificate of a host; empty means that the host has none of its own.

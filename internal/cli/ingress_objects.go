@@ -41,7 +41,8 @@ func (o *ingressObjects) Slices(namespace, service string) []*discoveryv1.Endpoi
 func (o *ingressObjects) Policies(namespace string) []*networkingv1.NetworkPolicy {
 	list, read := o.policies[namespace]
 	if !read {
-		o.policies[namespace], o.wanted = nil, append(o.wanted, api.Key{Resource: "networkpolicies", Namespace: namespace})
+		o.policies[namespace] = nil
+		o.wanted = append(o.wanted, api.Key{Resource: "networkpolicies", Namespace: namespace})
 	}
 	return list
 }
@@ -49,36 +50,26 @@ func (o *ingressObjects) Policies(namespace string) []*networkingv1.NetworkPolic
 func (o *ingressObjects) Lookup(key api.Key) api.Object {
 	obj, read := o.objects[key]
 	if !read && key.Resource != "services" {
-		o.objects[key], o.wanted = nil, append(o.wanted, key)
+		o.objects[key] = nil
+		o.wanted = append(o.wanted, key)
 	}
 	return obj
 }
 
 // compileRoutes compiles the routes of all namespaces or, if the user may not list these, of namespace.
-func compileRoutes(ctx context.Context, kube kubernetes.Interface, namespace string) (*ingressObjects, ingresses.Result, error) {
-	o := &ingressObjects{objects: map[api.Key]api.Object{}, forbidden: map[api.Key]bool{},
-		policies: map[string][]*networkingv1.NetworkPolicy{}}
-	err := o.list(ctx, kube, metav1.NamespaceAll)
-	if apierrors.IsForbidden(err) && namespace != metav1.NamespaceAll {
-		o.partial, err = true, o.list(ctx, kube, namespace)
+func compileRoutes(
+	ctx context.Context, kube kubernetes.Interface, namespace string,
+) (*ingressObjects, ingresses.Result, error) {
+	o := &ingressObjects{
+		objects:   map[api.Key]api.Object{},
+		forbidden: map[api.Key]bool{},
+		policies:  map[string][]*networkingv1.NetworkPolicy{},
 	}
-	if err != nil {
+	if err := o.listAll(ctx, kube, namespace); err != nil {
 		return nil, ingresses.Result{}, err
 	}
-	classes, err := kube.NetworkingV1().IngressClasses().List(ctx, metav1.ListOptions{})
-	if err == nil {
-		o.classes = pointers(classes.Items)
-	} else if o.partial, o.forbidden[ingressClasses] = true, true; !apierrors.IsForbidden(err) {
-		return nil, ingresses.Result{}, err
-	}
-	labelled := metav1.ListOptions{LabelSelector: routing.CertificateLabel + "=true"}
-	managed, err := kube.CoreV1().Secrets(routing.Namespace).List(ctx, labelled)
-	if err == nil {
-		o.managed = managed.Items
-	} else if o.forbidden[managedCertificates] = true; !apierrors.IsForbidden(err) {
-		return nil, ingresses.Result{}, err
-	}
-	// Only the Secrets that Compile asks for are read. Each round reads at least one of the objects that the Ingresses name.
+	// Only the Secrets that Compile asks for are read. Each round reads at least one of the objects that the
+	// Ingresses name.
 	compiler := ingresses.Compiler{Unreadable: func(key api.Key) bool { return o.forbidden[key] }}
 	for {
 		result := compiler.Compile(o)
@@ -100,6 +91,39 @@ var (
 	ingressClasses      = api.Key{Resource: "ingressclasses"}
 )
 
+// listAll reads the lists that the user may read.
+func (o *ingressObjects) listAll(ctx context.Context, kube kubernetes.Interface, namespace string) error {
+	err := o.list(ctx, kube, metav1.NamespaceAll)
+	if apierrors.IsForbidden(err) && namespace != metav1.NamespaceAll {
+		o.partial = true
+		err = o.list(ctx, kube, namespace)
+	}
+	if err != nil {
+		return err
+	}
+	classes, err := kube.NetworkingV1().IngressClasses().List(ctx, metav1.ListOptions{})
+	switch {
+	case apierrors.IsForbidden(err):
+		o.partial = true
+		o.forbidden[ingressClasses] = true
+	case err != nil:
+		return err
+	default:
+		o.classes = pointers(classes.Items)
+	}
+	labelled := metav1.ListOptions{LabelSelector: routing.CertificateLabel + "=true"}
+	managed, err := kube.CoreV1().Secrets(routing.Namespace).List(ctx, labelled)
+	switch {
+	case apierrors.IsForbidden(err):
+		o.forbidden[managedCertificates] = true
+	case err != nil:
+		return err
+	default:
+		o.managed = managed.Items
+	}
+	return nil
+}
+
 func (o *ingressObjects) list(ctx context.Context, kube kubernetes.Interface, namespace string) error {
 	list, err := kube.NetworkingV1().Ingresses(namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -113,7 +137,8 @@ func (o *ingressObjects) list(ctx context.Context, kube kubernetes.Interface, na
 	if err != nil {
 		return err
 	}
-	o.ingresses, o.slices = pointers(list.Items), map[[2]string][]*discoveryv1.EndpointSlice{}
+	o.ingresses = pointers(list.Items)
+	o.slices = map[[2]string][]*discoveryv1.EndpointSlice{}
 	for _, svc := range pointers(services.Items) {
 		o.objects[api.Key{Resource: "services", Namespace: svc.Namespace, Name: svc.Name}] = svc
 	}
@@ -130,7 +155,8 @@ func (o *ingressObjects) get(ctx context.Context, kube kubernetes.Interface, key
 	switch key.Resource {
 	case "networkpolicies":
 		var list *networkingv1.NetworkPolicyList
-		if list, err = kube.NetworkingV1().NetworkPolicies(key.Namespace).List(ctx, metav1.ListOptions{}); err == nil {
+		list, err = kube.NetworkingV1().NetworkPolicies(key.Namespace).List(ctx, metav1.ListOptions{})
+		if err == nil {
 			o.policies[key.Namespace] = pointers(list.Items)
 		}
 	case "secrets":

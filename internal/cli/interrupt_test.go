@@ -19,7 +19,7 @@ func TestInterrupt(t *testing.T) {
 	cancel()
 	c := &imageCommands{session: &session{console: &console{}}}
 	c.In = silent
-	if err := c.importFile(ctx, nil, nil, "-"); !errors.Is(err, context.Canceled) {
+	if err := c.importFile(ctx, nil, "-"); !errors.Is(err, context.Canceled) {
 		t.Errorf("import: the error is %v, want %v", err, context.Canceled)
 	}
 	if _, err := c.passphrase(ctx, "-", false); !errors.Is(err, context.Canceled) {

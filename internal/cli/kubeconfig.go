@@ -28,10 +28,13 @@ const fetchKubeconfig = "(umask 077; ssh root@MEMBER wherry --kubeconfig " + Adm
 
 func (c *clusterCommands) kubeconfig() *cobra.Command {
 	return &cobra.Command{
-		Use: "kubeconfig", Short: "Print a kubeconfig for other machines", Args: cobra.NoArgs,
-		Long: "Print a kubeconfig for other machines, with the current user. It has a cluster and a context for each controld: " +
-			"wherry selects one that is reachable, kubectl uses the current context or that of --context. " +
-			"With the cluster setting api-address, the current context uses that address, so that kubectl survives the loss of a controld.",
+		Use:   "kubeconfig",
+		Short: "Print a kubeconfig for other machines",
+		Args:  cobra.NoArgs,
+		Long: "Print a kubeconfig for other machines, with the current user. It has a cluster and a " +
+			"context for each controld: wherry selects one that is reachable, kubectl uses the current " +
+			"context or that of --context. With the cluster setting api-address, the current context uses " +
+			"that address, so that kubectl survives the loss of a controld.",
 		Example: "  # Use the cluster from here\n  " + fetchKubeconfig + "\n" +
 			"  # c1 is down\n  kubectl --context wherry-c2 get nodes",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
@@ -39,8 +42,11 @@ func (c *clusterCommands) kubeconfig() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out, err := c.kubeconfigOf(ctx, client, "admin",
-				&clientcmdapi.AuthInfo{ClientCertificateData: config.CertData, ClientKeyData: config.KeyData, Token: config.BearerToken})
+			out, err := c.kubeconfigOf(ctx, client, "admin", &clientcmdapi.AuthInfo{
+				ClientCertificateData: config.CertData,
+				ClientKeyData:         config.KeyData,
+				Token:                 config.BearerToken,
+			})
 			if err != nil {
 				return err
 			}
@@ -63,7 +69,8 @@ func (c *clusterService) kubeconfigOf(
 	}
 	shared, err := apiAddress(ctx, config)
 	if err != nil {
-		fmt.Fprintf(c.ErrOut, "Warning: the kubeconfig names only the controlds, not the setting api-address: %v\n", err)
+		fmt.Fprintf(c.ErrOut,
+			"Warning: the kubeconfig names only the controlds, not the setting api-address: %v\n", err)
 	}
 	out, err := kubeconfigFor(config, user, m.GetMembers(), shared)
 	if err != nil {
@@ -90,7 +97,9 @@ func apiAddress(ctx context.Context, config *rest.Config) (string, error) {
 
 // kubeconfigFor returns a kubeconfig without credentials. It has a context for every member. The current
 // context uses the shared address if there is one, and otherwise a reachable member.
-func kubeconfigFor(config *rest.Config, user string, members []*wherryv1.Member, shared string) (*clientcmdapi.Config, error) {
+func kubeconfigFor(
+	config *rest.Config, user string, members []*wherryv1.Member, shared string,
+) (*clientcmdapi.Config, error) {
 	u, err := url.Parse(config.Host)
 	if err != nil {
 		return nil, fmt.Errorf("the kubeconfig's server: %w", err)
@@ -98,7 +107,8 @@ func kubeconfigFor(config *rest.Config, user string, members []*wherryv1.Member,
 	out := clientcmdapi.NewConfig()
 	add := func(name, host string) {
 		out.Clusters[name] = &clientcmdapi.Cluster{
-			Server: "https://" + net.JoinHostPort(host, cmp.Or(u.Port(), "443")), TLSServerName: memberTLSName,
+			Server:                   "https://" + net.JoinHostPort(host, cmp.Or(u.Port(), "443")),
+			TLSServerName:            memberTLSName,
 			CertificateAuthorityData: config.CAData,
 		}
 		out.Contexts[name] = &clientcmdapi.Context{Cluster: name, AuthInfo: user}

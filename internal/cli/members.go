@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -14,7 +13,9 @@ import (
 func (c *clusterCommands) members() *cobra.Command {
 	// Without a subcommand it lists the members too.
 	root := c.membersList("members", "List the controlds, remove one, or transfer the leadership")
-	root.Example = "  wherry cluster members\n  wherry cluster members -o json\n  wherry cluster members remove c3\n" +
+	root.Example = "  wherry cluster members\n" +
+		"  wherry cluster members -o json\n" +
+		"  wherry cluster members remove c3\n" +
 		"  wherry cluster members transfer-leadership c2"
 	list := c.membersList("list", "List the controlds and their roles")
 	list.Example = "  wherry cluster members list\n  wherry cluster members list -o json"
@@ -23,36 +24,31 @@ func (c *clusterCommands) members() *cobra.Command {
 }
 
 func (c *clusterCommands) membersList(use, short string) *cobra.Command {
-	var output string
+	var output outputFormat
 	cmd := &cobra.Command{
-		Use: use, Short: short, Args: cobra.NoArgs,
-		Long: short + ".\n\nA learner has no vote yet. It becomes a voter automatically when it has caught up with the others.",
-		RunE: run(func(ctx context.Context, _ []string) error {
-			if output != "" && output != "json" {
-				return fmt.Errorf("--output must be json or empty, not %q", output)
-			}
-			conn, err := c.connect(c.address)
+		Use:   use,
+		Short: short,
+		Args:  cobra.NoArgs,
+		Long: short + ".\n\nA learner has no vote yet. " +
+			"It becomes a voter automatically when it has caught up with the others.",
+		PreRunE: func(*cobra.Command, []string) error { return output.validate() },
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
+			list, err := client.Members(ctx, &wherryv1.MembersRequest{})
 			if err != nil {
 				return err
 			}
-			defer conn.Close()
-			m, err := wherryv1.NewClusterClient(conn).Members(ctx, &wherryv1.MembersRequest{})
-			if err != nil {
-				return err
+			if output.isJSON() {
+				return c.printJSON(list)
 			}
-			if output == "json" {
-				return c.printJSON(m)
-			}
-			w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
+			w := newTable(c.Out)
 			fmt.Fprintln(w, "NAME\tSTATUS\tROLE\tADDRESS\tID")
-			for _, one := range m.GetMembers() {
-				fmt.Fprintln(w,
-					strings.Join([]string{one.GetName(), memberStatus(one), memberRole(one), one.GetAddress(), one.GetId()}, "\t"))
+			for _, m := range list.GetMembers() {
+				printRow(w, m.GetName(), memberStatus(m), memberRole(m), m.GetAddress(), m.GetId())
 			}
 			return w.Flush()
 		}),
 	}
-	cmd.Flags().StringVarP(&output, "output", "o", "", "output format: json; default: a table")
+	output.addFlag(cmd)
 	return cmd
 }
 
@@ -75,27 +71,30 @@ func memberRole(m *wherryv1.Member) string {
 
 // memberID returns the ID of the member with the given name or ID.
 func memberID(ctx context.Context, client wherryv1.ClusterClient, name string) (string, error) {
-	m, err := client.Members(ctx, &wherryv1.MembersRequest{})
+	list, err := client.Members(ctx, &wherryv1.MembersRequest{})
 	if err != nil {
 		return "", err
 	}
 	var names []string
-	for _, one := range m.GetMembers() {
-		if one.GetName() == name || one.GetId() == name {
-			return one.GetId(), nil
+	for _, m := range list.GetMembers() {
+		if m.GetName() == name || m.GetId() == name {
+			return m.GetId(), nil
 		}
-		names = append(names, one.GetName())
+		names = append(names, m.GetName())
 	}
 	return "", fmt.Errorf("no controld is named %q; there are %s", name, strings.Join(names, ", "))
 }
 
 func (c *clusterCommands) membersRemove() *cobra.Command {
 	return &cobra.Command{
-		Use: "remove NAME", Short: "Remove a controld from the cluster", Args: cobra.ExactArgs(1),
-		Long: "Remove a controld from the cluster. Its certificate is no longer accepted, and it no longer has a vote. " +
-			"If it is the leader, another controld takes over first. " +
-			"The command fails if the remaining controlds would have no majority.\n\n" +
-			"A machine whose disk was lost need not be removed: `controld join` with the same name replaces it.",
+		Use:   "remove NAME",
+		Short: "Remove a controld from the cluster",
+		Args:  cobra.ExactArgs(1),
+		Long: "Remove a controld from the cluster. Its certificate is no longer accepted, and it no " +
+			"longer has a vote. If it is the leader, another controld takes over first. The command fails " +
+			"if the remaining controlds would have no majority.\n\n" +
+			"A machine whose disk was lost need not be removed: `controld join` with the same name " +
+			"replaces it.",
 		Example: "  # c3 is permanently lost\n  wherry cluster members remove c3",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
 			id, err := memberID(ctx, client, args[0])
@@ -105,9 +104,11 @@ func (c *clusterCommands) membersRemove() *cobra.Command {
 			if _, err := client.RemoveMember(ctx, &wherryv1.RemoveMemberRequest{Id: id}); err != nil {
 				return err
 			}
-			fmt.Fprintf(c.Out, "controld %s removed; before it joins again, stop it and run `controld leave` there\n"+
-				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, run `wherry cluster rotate-ca` and "+
-				"`wherry cluster rotate-token-key`, both also with --finish, and change the Secrets\n", args[0])
+			fmt.Fprintf(c.Out, "controld %s removed; "+
+				"before it joins again, stop it and run `controld leave` there\n"+
+				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, "+
+				"run `wherry cluster rotate-ca` and `wherry cluster rotate-token-key`, both also with --finish, "+
+				"and change the Secrets\n", args[0])
 			return nil
 		}),
 	}
@@ -115,7 +116,9 @@ func (c *clusterCommands) membersRemove() *cobra.Command {
 
 func (c *clusterCommands) membersTransfer() *cobra.Command {
 	return &cobra.Command{
-		Use: "transfer-leadership [NAME]", Short: "Transfer the leadership to another controld", Args: cobra.MaximumNArgs(1),
+		Use:   "transfer-leadership [NAME]",
+		Short: "Transfer the leadership to another controld",
+		Args:  cobra.MaximumNArgs(1),
 		Long: "Transfer the leadership to the named controld, or to any other. " +
 			"A controld that is shut down cleanly does this automatically.",
 		Example: "  # Before maintenance of the leader\n  wherry cluster members transfer-leadership\n" +
@@ -125,10 +128,11 @@ func (c *clusterCommands) membersTransfer() *cobra.Command {
 			to := "another controld"
 			if len(args) == 1 {
 				to = args[0]
-				var err error
-				if r.Id, err = memberID(ctx, client, to); err != nil {
+				id, err := memberID(ctx, client, to)
+				if err != nil {
 					return err
 				}
+				r.Id = id
 			}
 			if _, err := client.TransferLeadership(ctx, r); err != nil {
 				return err

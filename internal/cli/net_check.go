@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/netip"
 	"sync"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,8 +24,11 @@ import (
 func (c *netCommands) check() *cobra.Command {
 	var plan netcheck.Plan
 	cmd := &cobra.Command{
-		Use: "check", Short: "Probe the network from every node, and name the likely cause of a failure", Args: cobra.NoArgs,
-		Long: "Probe the network from every node: its own address, node to node, pod to pod, a service, DNS and outside.\n\n" +
+		Use:   "check",
+		Short: "Probe the network from every node, and name the likely cause of a failure",
+		Args:  cobra.NoArgs,
+		Long: "Probe the network from every node: its own address, node to node, pod to pod, a service, " +
+			"DNS and outside.\n\n" +
 			"The check needs no image and creates no objects. The exit code is 1 if a probe fails.",
 		Example:           "  wherry net check\n  wherry net check --outside example.org:443",
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -58,12 +60,15 @@ func (c *netCommands) check() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&plan.Outside, "outside", "",
 		"HOST:PORT of a TCP server outside the cluster; by default the nodes' resolvers are probed")
-	cmd.Flags().DurationVar(&plan.Timeout, "timeout", 3*time.Second, "how long each probe waits for an answer")
+	cmd.Flags().DurationVar(&plan.Timeout, "timeout", 3*time.Second,
+		"how long each probe waits for an answer")
 	return cmd
 }
 
 // apiService returns the addresses and the endpoints of the one service that every cluster has.
-func apiService(ctx context.Context, kube kubernetes.Interface) (addresses, endpoints []netip.AddrPort, err error) {
+func apiService(
+	ctx context.Context, kube kubernetes.Interface,
+) (addresses, endpoints []netip.AddrPort, err error) {
 	s, err := kube.CoreV1().Services("default").Get(ctx, "kubernetes", metav1.GetOptions{})
 	if err != nil {
 		return nil, nil, err
@@ -126,16 +131,18 @@ func checkNodes(ctx context.Context, kube kubernetes.Interface, plan netcheck.Pl
 	}
 	all.Wait()
 	for i := range checks {
-		c, plan := &checks[i], plan
+		c := &checks[i]
 		if c.err != nil {
 			continue
 		}
+		plan := plan // each node gets its own targets
 		for j := range min(len(checks), netcheck.MaxTargets) {
 			plan.Targets = append(plan.Targets, checks[(i+j)%len(checks)].target)
 		}
 		// After a failure, a node runs several probes in turn to find the cause.
+		timeout := roundTrip + 6*plan.Timeout
 		all.Go(func() {
-			c.err = postToNode(ctx, kube, c.target.Node, netcheck.RunPath, plan, &c.results, roundTrip+6*plan.Timeout)
+			c.err = postToNode(ctx, kube, c.target.Node, netcheck.RunPath, plan, &c.results, timeout)
 		})
 	}
 	all.Wait()
@@ -158,8 +165,11 @@ const maxNodeAnswer = 8 << 20
 
 // postToNode sends in, unless it is nil, and decodes the first value of the response into out. The
 // request stays open until ctx ends.
-func postToNode(ctx context.Context, kube kubernetes.Interface, node, path string, in, out any, timeout time.Duration) error {
-	req := kube.CoreV1().RESTClient().Post().Resource(nodesResource).Name(node).SubResource("proxy").Suffix(path).MaxRetries(0)
+func postToNode(
+	ctx context.Context, kube kubernetes.Interface, node, path string, in, out any, timeout time.Duration,
+) error {
+	req := kube.CoreV1().RESTClient().Post().
+		Resource(nodesResource).Name(node).SubResource("proxy").Suffix(path).MaxRetries(0)
 	if in != nil {
 		b, err := json.Marshal(in)
 		if err != nil {
@@ -179,13 +189,16 @@ func postToNode(ctx context.Context, kube kubernetes.Interface, node, path strin
 
 // printChecks prints a row for each probe, and returns an error if one has failed.
 func printChecks(out io.Writer, checks []nodeCheck) error {
-	w := tabwriter.NewWriter(out, 0, 8, 3, ' ', 0)
+	w := newTable(out)
 	fmt.Fprintln(w, "NODE\tHOP\tTO\tRESULT")
-	total, failed := 0, 0
+	var total, failed int
 	for _, c := range checks {
 		if c.err != nil {
-			c.results = []netcheck.Result{{Hop: "API to node", To: c.target.Node,
-				Verdict: netcheck.Verdict{Status: netcheck.Failed, Cause: c.err.Error()}}}
+			c.results = []netcheck.Result{{
+				Hop:     "API to node",
+				To:      c.target.Node,
+				Verdict: netcheck.Verdict{Status: netcheck.Failed, Cause: c.err.Error()},
+			}}
 		}
 		for _, r := range c.results {
 			text := string(r.Status)
@@ -193,7 +206,8 @@ func printChecks(out io.Writer, checks []nodeCheck) error {
 				text += ": " + r.Cause
 			}
 			printRow(w, c.target.Node, r.Hop, r.To, text)
-			if total++; r.Status == netcheck.Failed {
+			total++
+			if r.Status == netcheck.Failed {
 				failed++
 			}
 		}

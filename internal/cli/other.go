@@ -11,9 +11,12 @@ import (
 // linuxOnly stands for a command that works on a machine of the cluster.
 func linuxOnly(name string) *cobra.Command {
 	return &cobra.Command{
-		Use: name, Short: "Only on Linux", DisableFlagParsing: true,
+		Use:                name,
+		Short:              "Only on Linux",
+		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return fmt.Errorf("%s works only on Linux: run it on a machine with the package", cmd.CommandPath())
+			return fmt.Errorf("%s works only on Linux: run it on a machine with the package",
+				cmd.CommandPath())
 		},
 	}
 }

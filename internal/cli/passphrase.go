@@ -14,7 +14,8 @@ import (
 
 // passphraseFlag adds the flag --passphrase-file.
 func passphraseFlag(f *pflag.FlagSet) *string {
-	return f.String("passphrase-file", "", "file whose first line is the passphrase, or - for standard input; default: prompt for it")
+	return f.String("passphrase-file", "",
+		"file whose first line is the passphrase, or - for standard input; default: prompt for it")
 }
 
 // passphrase reads the passphrase from the file of the flag, or asks for it; twice if it is for a new file.

@@ -134,8 +134,10 @@ func (p *progress) draw() {
 	if p.detail != "" {
 		text += ": " + p.detail
 	}
-	line := []rune(fmt.Sprintf("[%v] %s", time.Since(p.began).Truncate(time.Second), strings.Join(strings.Fields(printable(text)), " ")))
-	fmt.Fprint(l.terminal, eraseLine+string(line[:min(len(line), l.width()-1)])) // a wrapped line could not be erased
+	text = strings.Join(strings.Fields(printable(text)), " ")
+	line := []rune(fmt.Sprintf("[%v] %s", time.Since(p.began).Truncate(time.Second), text))
+	line = line[:min(len(line), l.width()-1)] // a wrapped line could not be erased
+	fmt.Fprint(l.terminal, eraseLine+string(line))
 	l.drawn = true
 }
 
@@ -159,8 +161,8 @@ func (r *progressReader) Read(b []byte) (int, error) {
 // ownsTerminal is the annotation of a command that hands the terminal to another program.
 const ownsTerminal = "owns-terminal"
 
-// showProgress makes every command below group show its summary on the status line, since each can be delayed by the
-// cluster or the network.
+// showProgress makes every command below group show its summary on the status line, since each can be delayed
+// by the cluster or the network.
 func (c *console) showProgress(group *cobra.Command) {
 	for _, sub := range group.Commands() {
 		c.showProgress(sub)

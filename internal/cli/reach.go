@@ -34,7 +34,11 @@ type places struct {
 }
 
 func defaultPlaces() places {
-	return places{admin: AdminKubeconfig, member: "/var/lib/wherry/controld/member/member.json", node: "/var/lib/wherry/noded/cluster.json"}
+	return places{
+		admin:  AdminKubeconfig,
+		member: "/var/lib/wherry/controld/member/member.json",
+		node:   "/var/lib/wherry/noded/cluster.json",
+	}
 }
 
 // members returns the controlds' gRPC addresses that a daemon's file contains.
@@ -77,11 +81,12 @@ func (s *session) reach(r *rest.Config) *rest.Config {
 // unconfigured reports whether r uses kubectl's default server only because no other is
 // configured.
 func (s *session) unconfigured(r *rest.Config, raw clientcmdapi.Config) bool {
-	if r.Host != clientcmd.ClusterDefaults.Server || *s.flags.APIServer != "" || os.Getenv("KUBERNETES_MASTER") != "" {
+	named := *s.flags.APIServer != "" || os.Getenv("KUBERNETES_MASTER") != ""
+	if named || r.Host != clientcmd.ClusterDefaults.Server {
 		return false
 	}
-	for _, one := range raw.Clusters {
-		if one.Server == r.Host {
+	for _, cluster := range raw.Clusters {
+		if cluster.Server == r.Host {
 			return false
 		}
 	}
@@ -97,14 +102,20 @@ func (p places) whyNone(getenv func(string) string) error {
 	}
 	const fetch = "save the output of `sudo wherry cluster kubeconfig` on a member as ~/.kube/config here"
 	remedy := "create a cluster with `sudo wherry cluster create`, or " + fetch
-	_, unreadable := os.ReadFile(p.admin)
-	if _, err := os.Stat(p.member); err == nil && errors.Is(unreadable, fs.ErrNotExist) {
-		remedy = "controld on this machine writes " + p.admin + " again within an hour, or at once after `systemctl restart controld`"
-	} else if at := members(p.node); len(at) > 0 {
-		host, _, _ := net.SplitHostPort(at[0])
-		remedy = fmt.Sprintf("this machine is only a node: run wherry on %s, or %s", cmp.Or(host, at[0]), fetch)
-	} else if errors.Is(unreadable, fs.ErrPermission) {
-		looked, remedy = "only root can read "+p.admin, "use sudo, or "+fetch
+	_, adminErr := os.ReadFile(p.admin)
+	_, memberErr := os.Stat(p.member)
+	knownToNode := members(p.node)
+	switch {
+	case memberErr == nil && errors.Is(adminErr, fs.ErrNotExist):
+		remedy = "controld on this machine writes " + p.admin +
+			" again within an hour, or at once after `systemctl restart controld`"
+	case len(knownToNode) > 0:
+		host, _, _ := net.SplitHostPort(knownToNode[0])
+		host = cmp.Or(host, knownToNode[0])
+		remedy = fmt.Sprintf("this machine is only a node: run wherry on %s, or %s", host, fetch)
+	case errors.Is(adminErr, fs.ErrPermission):
+		looked = "only root can read " + p.admin
+		remedy = "use sudo, or " + fetch
 	}
 	return fmt.Errorf("no kubeconfig found: %s; %s", looked, remedy)
 }
@@ -112,33 +123,46 @@ func (p places) whyNone(getenv func(string) string) error {
 // servers returns the URLs under which the cluster of host can be reached: the URLs of equivalent
 // clusters in the kubeconfig and, for a controld's own kubeconfig, the URLs of the known members.
 func (p places) servers(host string, raw clientcmdapi.Config) []string {
-	out := []string{host}
-	for _, own := range raw.Clusters {
-		if own.Server != host || own.TLSServerName == "" {
-			continue // verified by its own name, so no other server can replace it
-		}
-		for _, name := range slices.Sorted(maps.Keys(raw.Clusters)) {
-			other := raw.Clusters[name]
-			if other.TLSServerName == own.TLSServerName && bytes.Equal(other.CertificateAuthorityData, own.CertificateAuthorityData) {
-				out = append(out, other.Server)
-			}
-		}
-		u, err := url.Parse(host)
-		if err != nil || own.LocationOfOrigin != p.admin {
-			break
-		}
-		for _, at := range members(p.member) {
-			if member, _, err := net.SplitHostPort(at); err == nil {
-				out = append(out, "https://"+net.JoinHostPort(member, u.Port()))
-			}
-		}
-		break
+	urls := []string{host}
+	current := sharedNameCluster(host, raw)
+	if current == nil {
+		return urls
 	}
-	seen := map[string]bool{}
-	return slices.DeleteFunc(out, func(s string) bool {
-		defer func() { seen[s] = true }()
-		return seen[s]
-	})
+	for _, name := range slices.Sorted(maps.Keys(raw.Clusters)) {
+		other := raw.Clusters[name]
+		sameCA := bytes.Equal(other.CertificateAuthorityData, current.CertificateAuthorityData)
+		if sameCA && other.TLSServerName == current.TLSServerName {
+			urls = appendNew(urls, other.Server)
+		}
+	}
+	u, err := url.Parse(host)
+	if err != nil || current.LocationOfOrigin != p.admin {
+		return urls
+	}
+	for _, address := range members(p.member) {
+		if member, _, err := net.SplitHostPort(address); err == nil {
+			urls = appendNew(urls, "https://"+net.JoinHostPort(member, u.Port()))
+		}
+	}
+	return urls
+}
+
+// sharedNameCluster returns the kubeconfig's entry for host if it sets tls-server-name, and otherwise nil.
+// No other server can replace a server that is verified by its own name.
+func sharedNameCluster(host string, raw clientcmdapi.Config) *clientcmdapi.Cluster {
+	for _, cluster := range raw.Clusters {
+		if cluster.Server == host && cluster.TLSServerName != "" {
+			return cluster
+		}
+	}
+	return nil
+}
+
+func appendNew(list []string, s string) []string {
+	if slices.Contains(list, s) {
+		return list
+	}
+	return append(list, s)
 }
 
 // proxied reports whether connections to the server use a proxy.

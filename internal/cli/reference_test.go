@@ -41,7 +41,7 @@ func TestReference(t *testing.T) {
 	}
 	var kubectl []string
 	for _, c := range New("", genericiooptions.NewTestIOStreamsDiscard(), []string{"wherry"}).Commands() {
-		if own(c.Name()) {
+		if isOwn(c.Name()) {
 			describe(c)
 		} else if c.IsAvailableCommand() {
 			kubectl = append(kubectl, "`"+c.Name()+"`")

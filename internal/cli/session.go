@@ -53,8 +53,8 @@ func (s *session) loadedConfig() (*rest.Config, error) {
 	return config, nil
 }
 
-// complete returns a function that completes the names of claims and nodes. kinds has the resource for each argument;
-// "" stands for a file.
+// complete returns a function that completes the names of claims and nodes. kinds has the resource for each
+// argument; "" stands for a file.
 func (s *session) complete(kinds ...string) func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return func(cmd *cobra.Command, args []string, text string) ([]string, cobra.ShellCompDirective) {
 		if len(args) >= len(kinds) {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,33 +19,60 @@ import (
 
 func (m *machineCommand) runCreate(cmd *cobra.Command) error {
 	return m.onMachine(cmd, func(ctx context.Context, o setup.Options) error {
-		if m.restore != "" {
-			passphrase, err := m.passphrase(ctx, *m.passphraseFile, false)
-			if err != nil {
-				return err
-			}
-			o.Restore = []string{"--repository=" + m.restore, "--login-file=" + m.loginFile, "--at=" + m.at}
-			o.Passphrase = string(passphrase)
-		} else if m.loginFile+m.at+*m.passphraseFile != "" {
-			return errors.New("--login-file, --at and --passphrase-file need --restore")
+		if err := m.addRestore(ctx, &o); err != nil {
+			return err
 		}
 		invitation, err := setup.Create(ctx, o)
 		if err != nil {
 			return err
 		}
-		if m.restore != "" {
-			fmt.Fprintln(m.Out, "\nThe cluster is restored. Each claim follows when its node has joined, or a new node in its place: "+
-				"`wherry backup list` and `wherry volume list -A` show what is left.")
-		}
-		use := sudo() + "wherry"
-		if os.Getenv("KUBECONFIG") != invitation.Kubeconfig && fallback(os.Getenv, AdminKubeconfig) != invitation.Kubeconfig {
-			use += " --kubeconfig " + invitation.Kubeconfig // another kubeconfig takes precedence
-		}
-		fmt.Fprintf(m.Out, "\nTo add a node, run this there as root within 24 hours, and keep it secret:\n\n  %s\n\n"+
-			"For a later node, or with `--role control` for a member:\n\n  %s cluster token create --role node --print-join-command\n\n"+
-			"To use the cluster:\n\n  %[2]s get nodes\n", joinCommand(invitation.Address, "", invitation.Token), use)
+		m.printInvitation(invitation, cmp.Or(os.Getenv("KUBECONFIG"), fallback(os.Getenv, AdminKubeconfig)))
 		return nil
 	})
+}
+
+// addRestore adds the repository and its passphrase to o, if the user has asked for a restore.
+func (m *machineCommand) addRestore(ctx context.Context, o *setup.Options) error {
+	if m.restore == "" {
+		if m.loginFile != "" || m.at != "" || *m.passphraseFile != "" {
+			return errors.New("--login-file, --at and --passphrase-file need --restore")
+		}
+		return nil
+	}
+	passphrase, err := m.passphrase(ctx, *m.passphraseFile, false)
+	if err != nil {
+		return err
+	}
+	o.Restore = []string{"--repository=" + m.restore, "--login-file=" + m.loginFile, "--at=" + m.at}
+	o.Passphrase = string(passphrase)
+	return nil
+}
+
+// printInvitation says how to go on with a new cluster. inUse is the kubeconfig that wherry would use.
+func (m *machineCommand) printInvitation(invitation setup.Invitation, inUse string) {
+	if m.restore != "" {
+		fmt.Fprintln(m.Out, "\nThe cluster is restored. "+
+			"Each claim follows when its node has joined, or a new node in its place: "+
+			"`wherry backup list` and `wherry volume list -A` show what is left.")
+	}
+	wherry := sudo() + "wherry"
+	if inUse != invitation.Kubeconfig {
+		wherry += " --kubeconfig " + invitation.Kubeconfig
+	}
+	const text = `
+To add a node, run this there as root within 24 hours, and keep it secret:
+
+  %s
+
+For a later node, or with ` + "`--role control`" + ` for a member:
+
+  %s cluster token create --role node --print-join-command
+
+To use the cluster:
+
+  %[2]s get nodes
+`
+	fmt.Fprintf(m.Out, text, joinCommand(invitation.Address, "", invitation.Token), wherry)
 }
 
 func (m *machineCommand) runJoin(cmd *cobra.Command) error {
@@ -59,25 +87,45 @@ func (m *machineCommand) runDoctor(cmd *cobra.Command) error {
 }
 
 // onMachine runs f as root, with the options of the command line.
-func (m *machineCommand) onMachine(cmd *cobra.Command, f func(context.Context, setup.Options) error) (err error) {
+func (m *machineCommand) onMachine(cmd *cobra.Command, f func(context.Context, setup.Options) error) error {
 	if os.Geteuid() != 0 {
 		return fmt.Errorf("`%s` needs root: put sudo in front of it", cmd.CommandPath())
 	}
 	if *m.flags.BearerToken != "" {
-		return errors.New("--token: other users can read a command line, so pass the join token on standard input or with --token-file")
+		return errors.New("--token: other users can read a command line, " +
+			"so pass the join token on standard input or with --token-file")
 	}
-	o := setup.Options{
-		Join: m.join, Member: m.member, ControlOnly: m.controlOnly, Replace: m.replace,
-		Name: m.name, AdvertiseAddress: m.advertiseAddress, AdvertiseInterface: m.advertiseInterface, VolumeDir: m.volumeDir,
-		Labels: m.labels, Taints: m.taints, PodCIDR: m.podCIDR, ServiceCIDR: m.serviceCIDR, APIAddress: m.apiAddress, Skip: m.skip,
-		Out: m.Out, Warnings: m.ErrOut, Progress: func(step string) func() { return m.progress(step).Done },
-	}
+	o := m.options()
 	if m.join != "" { // before run takes over the signals, so that an interrupt ends the prompt
-		if o.Token, err = m.joinToken(m.tokenFile); err != nil {
+		token, err := m.joinToken(m.tokenFile)
+		if err != nil {
 			return err
 		}
+		o.Token = token
 	}
 	return run(func(ctx context.Context, _ []string) error { return f(ctx, o) })(cmd, nil)
+}
+
+func (m *machineCommand) options() setup.Options {
+	return setup.Options{
+		Join:               m.join,
+		Member:             m.member,
+		ControlOnly:        m.controlOnly,
+		Replace:            m.replace,
+		Name:               m.name,
+		AdvertiseAddress:   m.advertiseAddress,
+		AdvertiseInterface: m.advertiseInterface,
+		VolumeDir:          m.volumeDir,
+		Labels:             m.labels,
+		Taints:             m.taints,
+		PodCIDR:            m.podCIDR,
+		ServiceCIDR:        m.serviceCIDR,
+		APIAddress:         m.apiAddress,
+		Skip:               m.skip,
+		Out:                m.Out,
+		Warnings:           m.ErrOut,
+		Progress:           func(step string) func() { return m.progress(step).Done },
+	}
 }
 
 // joinToken reads the first line of a file, or of standard input for "-".
@@ -100,7 +148,8 @@ func (m *machineCommand) joinToken(file string) (pki.Token, error) {
 	}
 	if strings.TrimSpace(line) == "" {
 		return pki.Token{}, errors.New("the join token is missing: " +
-			"`wherry cluster token create --role node --print-join-command` on a member prints the complete line")
+			"`wherry cluster token create --role node --print-join-command` " +
+			"on a member prints the complete line")
 	}
 	return pki.ParseToken(line)
 }

@@ -8,8 +8,8 @@ import (
 	"unicode"
 )
 
-// printable replaces the control characters of a text, except line breaks and tabs. Texts of nodes and extensions could
-// otherwise send commands to the terminal.
+// printable replaces the control characters of a text, except line breaks and tabs. Texts of nodes and
+// extensions could otherwise send commands to the terminal.
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) && r != '\n' && r != '\t' {

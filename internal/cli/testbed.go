@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -32,7 +31,8 @@ type testbedCommands struct {
 func testbedCommand(streams *console) *cobra.Command {
 	c := &testbedCommands{console: streams}
 	root := &cobra.Command{
-		Use: "testbed", Short: "Create a test cluster on this machine, and inject faults",
+		Use:   "testbed",
+		Short: "Create a test cluster on this machine, and inject faults",
 		Long: `Create a test cluster on this machine, and inject faults.
 
 A host is a set of namespaces with its own /run, /etc, /var and /root/.kube, and with a
@@ -66,11 +66,13 @@ does not touch this machine's network, and down removes all of it. Needs root.`,
 		c.onDaemon("start", "Start a host's daemon and wait until it is ready", (*testbed.Testbed).Start),
 		c.onDaemon("stop", "Stop a host's daemon with SIGTERM and wait until it exits", (*testbed.Testbed).Stop),
 		c.onDaemon("kill", "Kill a host's daemon with SIGKILL", (*testbed.Testbed).Kill),
-		c.onHost("power-off", "Cut a host's power: all its processes are killed at once", (*testbed.Testbed).PowerOff),
+		c.onHost("power-off", "Cut a host's power: all its processes are killed at once",
+			(*testbed.Testbed).PowerOff),
 		c.onHost("power-on", "Power on a host and start its daemon", (*testbed.Testbed).PowerOn),
 		c.onHost("cut", "Disconnect a host from the network", (*testbed.Testbed).Cut),
 		c.onHost("heal", "Reconnect a host to the network", (*testbed.Testbed).Heal),
-		c.onHost("renumber", "Change a host's IP address, as a new DHCP lease can", (*testbed.Testbed).Renumber),
+		c.onHost("renumber", "Change a host's IP address, as a new DHCP lease can",
+			(*testbed.Testbed).Renumber),
 		c.add(), c.load(),
 	)
 	return root
@@ -98,24 +100,30 @@ func (c *testbedCommands) up() *cobra.Command {
 	o := testbed.Options{}
 	var disk resource.QuantityValue
 	cmd := &cobra.Command{
-		Use: "up", Short: "Create a testbed and wait until all its nodes are Ready", Args: cobra.NoArgs,
+		Use:     "up",
+		Short:   "Create a testbed and wait until all its nodes are Ready",
+		Args:    cobra.NoArgs,
 		Example: "  wherry testbed up\n  wherry testbed up --name small --members 1 --nodes 1",
 		RunE: run(func(ctx context.Context, _ []string) error {
-			o.Name, o.Dir, o.Progress, o.Disk = c.name, c.dir, c.steps(), disk.Value()
+			o.Name = c.name
+			o.Dir = c.dir
+			o.Progress = c.steps()
+			o.Disk = disk.Value()
 			self, err := os.Executable()
 			if err != nil {
 				return err
 			}
-			o.Init, o.Bin = self, cmp.Or(o.Bin, filepath.Dir(self))
+			o.Init = self
+			o.Bin = cmp.Or(o.Bin, filepath.Dir(self))
 			t, err := testbed.Up(ctx, o)
-			if err != nil {
-				if t != nil {
-					return fmt.Errorf("%w\nThe incomplete testbed is kept for inspection; `wherry testbed down --name %s` removes it",
-						err, c.name)
-				}
+			if err != nil && t != nil {
+				return fmt.Errorf("%w\nThe incomplete testbed is kept for inspection; "+
+					"`wherry testbed down --name %s` removes it", err, c.name)
+			} else if err != nil {
 				return err
 			}
-			fmt.Fprintf(c.Out, "testbed %s is up: `wherry testbed exec %sclient -- wherry get nodes`\n", c.name, c.sameFlags())
+			fmt.Fprintf(c.Out, "testbed %s is up: `wherry testbed exec %sclient -- wherry get nodes`\n",
+				c.name, c.sameFlags())
 			return nil
 		}),
 	}
@@ -123,9 +131,12 @@ func (c *testbedCommands) up() *cobra.Command {
 	cmd.Flags().IntVar(&o.Nodes, "nodes", 2, "number of hosts that run noded")
 	cmd.Flags().StringVar((*string)(&o.Families), "families", string(testbed.IPv4),
 		"address families of hosts, pods and services: ipv4, ipv6 or dual")
-	cmd.Flags().Var(&disk, "disk", "size of a separate file system for /var of each member and node, such as 512Mi")
-	cmd.Flags().StringVar(&o.Bin, "bin", "", "directory of the programs (controld, noded, ingressd, …); default: that of this program")
-	cmd.Flags().DurationVar(&o.ReadyTimeout, "timeout", 90*time.Second, "how long to wait for each daemon and for the nodes")
+	cmd.Flags().Var(&disk, "disk",
+		"size of a separate file system for /var of each member and node, such as 512Mi")
+	cmd.Flags().StringVar(&o.Bin, "bin", "",
+		"directory of the programs (controld, noded, ingressd, …); default: that of this program")
+	cmd.Flags().DurationVar(&o.ReadyTimeout, "timeout", 90*time.Second,
+		"how long to wait for each daemon and for the nodes")
 	cmd.Flags().BoolVar(&o.HostsOnly, "hosts-only", false, "create the hosts, but no cluster on them")
 	return cmd
 }
@@ -147,7 +158,9 @@ func defaultDir() string { return cmp.Or(os.Getenv("WHERRY_TESTBED_DIR"), testbe
 func (c *testbedCommands) down() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
-		Use: "down", Short: "Remove a testbed and everything in it, in any state", Args: cobra.NoArgs,
+		Use:   "down",
+		Short: "Remove a testbed and everything in it, in any state",
+		Args:  cobra.NoArgs,
 		RunE: run(func(ctx context.Context, _ []string) error {
 			known, err := testbed.Names(c.dir)
 			if err != nil {
@@ -175,9 +188,12 @@ func (c *testbedCommands) down() *cobra.Command {
 }
 
 func (c *testbedCommands) status() *cobra.Command {
-	var output string
+	var output outputFormat
 	cmd := &cobra.Command{
-		Use: "status", Short: "Show the hosts and their daemons", Args: cobra.NoArgs,
+		Use:     "status",
+		Short:   "Show the hosts and their daemons",
+		Args:    cobra.NoArgs,
+		PreRunE: func(*cobra.Command, []string) error { return output.validate() },
 		RunE: run(func(ctx context.Context, _ []string) error {
 			t, err := c.open()
 			if err != nil {
@@ -187,35 +203,34 @@ func (c *testbedCommands) status() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			switch output {
-			case "json":
+			if output.isJSON() {
 				return c.printJSON(hosts)
-			case "":
-				return c.printHosts(hosts)
 			}
-			return fmt.Errorf("--output must be json or empty, not %q", output)
+			return c.printHosts(hosts)
 		}),
 	}
-	cmd.Flags().StringVarP(&output, "output", "o", "", "output format: json; default: a table")
+	output.addFlag(cmd)
 	return cmd
 }
 
 func (c *testbedCommands) printHosts(hosts []testbed.HostStatus) error {
-	w := tabwriter.NewWriter(c.Out, 0, 8, 3, ' ', 0)
+	w := newTable(c.Out)
 	fmt.Fprintln(w, "HOST\tADDRESS\tPOWER\tNETWORK\tDAEMON\tPID\tPROCESSES")
 	for _, h := range hosts {
-		power, network := "on", "joined"
+		power := "on"
 		if !h.On {
 			power = "off"
 		}
+		network := "joined"
 		if h.Cut {
 			network = "cut"
 		}
-		daemon, pid := daemonState(h), ""
+		pid := ""
 		if h.MachinePid != 0 {
 			pid = fmt.Sprint(h.MachinePid)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\n", h.Name, h.Address, power, network, daemon, pid, h.Processes)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\n",
+			h.Name, h.Address, power, network, daemonState(h), pid, h.Processes)
 	}
 	return w.Flush()
 }
@@ -237,11 +252,14 @@ func daemonState(h testbed.HostStatus) string {
 
 func (c *testbedCommands) exec() *cobra.Command {
 	return &cobra.Command{
-		Use: "exec HOST -- COMMAND…", Short: "Run a command on a host", Args: cobra.MinimumNArgs(2),
+		Use:         "exec HOST -- COMMAND…",
+		Short:       "Run a command on a host",
+		Args:        cobra.MinimumNArgs(2),
 		Annotations: map[string]string{ownsTerminal: "true"},
 		Long: "Run a command on a host, in the current directory if it exists there. " +
 			"Input, output, terminal and exit code are passed through; the environment is the host's.",
-		Example: "  wherry testbed exec client -- wherry apply -f web.yaml\n  wherry testbed exec n1 -- bash",
+		Example: "  wherry testbed exec client -- wherry apply -f web.yaml\n" +
+			"  wherry testbed exec n1 -- bash",
 		RunE: func(_ *cobra.Command, args []string) error {
 			t, err := c.open()
 			if err != nil {
@@ -259,9 +277,16 @@ func (c *testbedCommands) exec() *cobra.Command {
 			if term := os.Getenv("TERM"); term != "" {
 				env = append(env, "TERM="+term)
 			}
-			err = t.Run(ctx, args[0],
-				testbed.Command{Argv: args[1:], Env: env, Dir: dir, Stdin: c.In, Stdout: c.raw.Out, Stderr: c.raw.ErrOut})
-			if exit := (*testbed.ExitError)(nil); errors.As(err, &exit) {
+			err = t.Run(ctx, args[0], testbed.Command{
+				Argv:   args[1:],
+				Env:    env,
+				Dir:    dir,
+				Stdin:  c.In,
+				Stdout: c.raw.Out,
+				Stderr: c.raw.ErrOut,
+			})
+			var exit *testbed.ExitError
+			if errors.As(err, &exit) {
 				return exitCode(exit.Code) // the command has printed the reason
 			}
 			return err
@@ -287,7 +312,9 @@ func (e exitCode) ExitStatus() int { return int(e) }
 
 func (c *testbedCommands) logs() *cobra.Command {
 	return &cobra.Command{
-		Use: "logs HOST", Short: "Print the log of a host's daemon", Args: cobra.ExactArgs(1),
+		Use:   "logs HOST",
+		Short: "Print the log of a host's daemon",
+		Args:  cobra.ExactArgs(1),
 		RunE: run(func(_ context.Context, args []string) error {
 			t, err := c.open()
 			if err != nil {
@@ -302,7 +329,9 @@ func (c *testbedCommands) onDaemon(
 	verb, short string, do func(*testbed.Testbed, context.Context, string, string) error,
 ) *cobra.Command {
 	return &cobra.Command{
-		Use: verb + " HOST [controld|noded]", Short: short, Args: cobra.RangeArgs(1, 2),
+		Use:   verb + " HOST [controld|noded]",
+		Short: short,
+		Args:  cobra.RangeArgs(1, 2),
 		RunE: run(func(ctx context.Context, args []string) error {
 			t, err := c.open()
 			if err != nil {
@@ -313,9 +342,13 @@ func (c *testbedCommands) onDaemon(
 	}
 }
 
-func (c *testbedCommands) onHost(verb, short string, do func(*testbed.Testbed, context.Context, string) error) *cobra.Command {
+func (c *testbedCommands) onHost(
+	verb, short string, do func(*testbed.Testbed, context.Context, string) error,
+) *cobra.Command {
 	return &cobra.Command{
-		Use: verb + " HOST…", Short: short, Args: cobra.MinimumNArgs(1),
+		Use:   verb + " HOST…",
+		Short: short,
+		Args:  cobra.MinimumNArgs(1),
 		RunE: run(func(ctx context.Context, hosts []string) error {
 			t, err := c.open()
 			if err != nil {
@@ -333,7 +366,9 @@ func (c *testbedCommands) onHost(verb, short string, do func(*testbed.Testbed, c
 
 func (c *testbedCommands) add() *cobra.Command {
 	return &cobra.Command{
-		Use: "add member|node", Short: "Create another host and join it to the cluster", Args: cobra.ExactArgs(1),
+		Use:       "add member|node",
+		Short:     "Create another host and join it to the cluster",
+		Args:      cobra.ExactArgs(1),
 		ValidArgs: []string{string(testbed.RoleMember), string(testbed.RoleNode)},
 		RunE: run(func(ctx context.Context, args []string) error {
 			role := testbed.Role(args[0])
@@ -356,8 +391,11 @@ func (c *testbedCommands) add() *cobra.Command {
 
 func (c *testbedCommands) load() *cobra.Command {
 	return &cobra.Command{
-		Use: "load IMAGE.tar…", Short: "Load images from archives onto every node", Args: cobra.MinimumNArgs(1),
-		Long: "Load images from archives (an OCI layout in a tar file, or what `docker save` writes; all tags in it) onto every node.",
+		Use:   "load IMAGE.tar…",
+		Short: "Load images from archives onto every node",
+		Args:  cobra.MinimumNArgs(1),
+		Long: "Load images from archives (an OCI layout in a tar file, or what `docker save` writes; all " +
+			"tags in it) onto every node.",
 		RunE: run(func(ctx context.Context, files []string) error {
 			t, err := c.open()
 			if err != nil {

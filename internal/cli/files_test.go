@@ -1,0 +1,136 @@
+package cli
+
+import (
+	"archive/tar"
+	"compress/gzip"
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/iotest"
+)
+
+// tarOf returns a tar archive with the file "data".
+func tarOf(t *testing.T, mode int64) string {
+	t.Helper()
+	var out strings.Builder
+	w := tar.NewWriter(&out)
+	checkError(t, w.WriteHeader(&tar.Header{Name: "./", Typeflag: tar.TypeDir, Mode: 0o755}), "")
+	checkError(t, w.WriteHeader(&tar.Header{Name: "./data", Mode: mode, Size: 512}), "")
+	_, err := io.WriteString(w, strings.Repeat("x", 512))
+	checkError(t, errors.Join(err, w.Close()), "")
+	return out.String()
+}
+
+func gzipOf(t *testing.T, text string) string {
+	t.Helper()
+	var out strings.Builder
+	z := gzip.NewWriter(&out)
+	_, err := io.WriteString(z, text)
+	checkError(t, errors.Join(err, z.Close()), "")
+	return out.String()
+}
+
+func testVolumeCommands(stdin string) (*volumeCommands, *strings.Builder) {
+	c, out := testConsole(stdin)
+	return &volumeCommands{session: &session{console: c}}, out
+}
+
+// TestReadArchive checks that only a complete archive can replace a claim's data.
+func TestReadArchive(t *testing.T) {
+	archive := tarOf(t, 0o644)
+	compressed := gzipOf(t, archive)
+	for _, tt := range []struct{ name, input, err string }{
+		{name: "tar", input: archive},
+		{name: "gzip", input: compressed},
+		{name: "cut between two files", input: archive[:len(archive)-1024], err: "the archive is incomplete"},
+		{name: "half of the end", input: archive[:len(archive)-512], err: "the archive is incomplete"},
+		{name: "gzip without its checksum", input: compressed[:len(compressed)-4], err: "unexpected EOF"},
+		{name: "another format", input: strings.Repeat("zip", 500), err: "is not a tar archive"},
+		{name: "nothing", err: "is not a tar archive"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			for _, source := range []string{"-", write(t, filepath.Join(t.TempDir(), "archive"), tt.input)} {
+				c, _ := testVolumeCommands(tt.input)
+				var got strings.Builder
+				err := c.readArchive(t.Context(), source, func(r io.Reader) error {
+					_, err := io.Copy(&got, r)
+					return err
+				})
+				checkError(t, err, tt.err)
+				if err == nil && got.String() != archive {
+					t.Errorf("from %s came %d bytes, want the %d of the archive", source, got.Len(), len(archive))
+				}
+			}
+		})
+	}
+}
+
+func TestWriteArchiveToFile(t *testing.T) {
+	archive := tarOf(t, 0o644)
+	for _, tt := range []struct{ name, want string }{
+		{"data.tar", archive},
+		{"data.tar.gz", gzipOf(t, archive)},
+		{"data.tgz", gzipOf(t, archive)},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c, _ := testVolumeCommands("")
+			dir := t.TempDir()
+			file := filepath.Join(dir, tt.name)
+			cut := io.MultiReader(strings.NewReader(archive[:600]), iotest.ErrReader(errors.New("node lost")))
+			checkError(t, c.writeArchive(t.Context(), file, cut), "node lost")
+			checkEqual(t, "files after a failure", filesIn(t, dir), map[string]string{})
+
+			checkError(t, c.writeArchive(t.Context(), file, strings.NewReader(archive)), "")
+			checkEqual(t, "files", filesIn(t, dir), map[string]string{tt.name: tt.want})
+			info, err := os.Stat(file)
+			checkError(t, err, "")
+			checkEqual(t, "mode", info.Mode(), fs.FileMode(0o600))
+		})
+	}
+}
+
+// TestConfine checks that a pod cannot hand a setuid program to the users of the exporting machine.
+func TestConfine(t *testing.T) {
+	for _, tt := range []struct {
+		name       string
+		file, want fs.FileMode
+	}{
+		{"an ordinary program", 0o755, 0o755},
+		{"setuid", 0o755 | fs.ModeSetuid, 0o700},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c, out := testVolumeCommands("")
+			dir := t.TempDir()
+			checkError(t, os.Mkdir(filepath.Join(dir, "bin"), 0o755), "")
+			program := write(t, filepath.Join(dir, "bin", "sh"), "")
+			checkError(t, errors.Join(os.Chmod(dir, 0o755), os.Chmod(program, tt.file)), "")
+			checkError(t, c.confine(dir), "")
+			info, err := os.Stat(dir)
+			checkError(t, err, "")
+			checkEqual(t, "mode of the directory", info.Mode().Perm(), tt.want)
+			checkEqual(t, "a warning", strings.Contains(out.String(), "only you may enter"), tt.want == 0o700)
+		})
+	}
+}
+
+func TestExportOverwritesNothing(t *testing.T) {
+	server := fixedAPI(t, http.StatusNotFound, nil)
+	dir := t.TempDir()
+	file := write(t, filepath.Join(dir, "data.tar"), "mine")
+	for _, tt := range []struct{ name, to, err string }{
+		{"a file", file, "already exists"},
+		{"a directory with files", dir, "already exists"},
+		{"an empty directory is accepted", t.TempDir(), "could not find the requested resource"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			_, _, err := execute("", "volume", "export", "data", tt.to, server)
+			checkError(t, err, tt.err)
+			checkEqual(t, "files", filesIn(t, dir), map[string]string{"data.tar": "mine"})
+		})
+	}
+}
