@@ -52,7 +52,8 @@ func (c config) listen(port uint16) string {
 
 // wanted returns the names and addresses for this member's certificate.
 func (c config) wanted(self netip.Addr) (names []string, addrs []netip.Addr) {
-	names, addrs = []string{c.Name}, []netip.Addr{self}
+	names = []string{c.Name}
+	addrs = []netip.Addr{self}
 	for _, n := range c.ServerNames {
 		if a, err := netip.ParseAddr(n); err == nil {
 			addrs = append(addrs, a)

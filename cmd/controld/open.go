@@ -53,7 +53,8 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) 
 		metrics: telemetry.NewRegistry("controld", version)}
 	implemented := kubeversion.Info(version)
 	telemetry.KubernetesVersion(d.metrics, implemented.Major, implemented.Minor, implemented.GitVersion)
-	d.queues, d.scheduler = reconcile.NewMetrics(d.metrics), scheduler.NewMetrics(d.metrics)
+	d.queues = reconcile.NewMetrics(d.metrics)
+	d.scheduler = scheduler.NewMetrics(d.metrics)
 	if err := d.openMember(); err != nil {
 		return nil, err
 	}
@@ -188,7 +189,8 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Admit:     d.api.Connect,
 		Log:       d.log,
 	})
-	d.backups, d.status = d.newBackupScheduler(), d.newStatus()
+	d.backups = d.newBackupScheduler()
+	d.status = d.newStatus()
 }
 
 // awaitIngress waits for the ingressd pods. It calls the nodes, so it is created after their sessions.
@@ -239,7 +241,8 @@ func (d *controld) listen(ctx context.Context) error {
 	if d.rpc, err = lc.Listen(ctx, "tcp", d.cfg.listen(d.cfg.GRPCPort)); err != nil {
 		return fmt.Errorf("grpc-port: %w", errors.Join(taken(err), d.http.Close()))
 	}
-	d.http, d.rpc = connlimit.Listener(d.http, maxConns), connlimit.Listener(d.rpc, maxConns)
+	d.http = connlimit.Listener(d.http, maxConns)
+	d.rpc = connlimit.Listener(d.rpc, maxConns)
 	return nil
 }
 

@@ -474,7 +474,8 @@ func TestRotateCA(t *testing.T) {
 }
 
 func TestFallback(t *testing.T) {
-	home, admin := t.TempDir(), filepath.Join(t.TempDir(), "admin.kubeconfig")
+	home := t.TempDir()
+	admin := filepath.Join(t.TempDir(), "admin.kubeconfig")
 	env := map[string]string{"HOME": home}
 	check := func(what, want string) {
 		t.Helper()

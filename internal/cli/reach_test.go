@@ -105,7 +105,8 @@ func TestAnswering(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	dead, alive := "https://"+testkit.Refusing(t), "https://"+l.Addr().String()
+	dead := "https://" + testkit.Refusing(t)
+	alive := "https://" + l.Addr().String()
 	if got := answering([]string{dead, alive}); got != alive {
 		t.Errorf("%s answers, not %s", alive, got)
 	}

@@ -45,7 +45,8 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 		}
 		return keys
 	}
-	c1, c3 := identity("c1"), identity("c3")
+	c1 := identity("c1")
+	c3 := identity("c3")
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -26,9 +26,10 @@ func healthy() files {
 		"proc/self/status":                 "Name:\twherry\nSeccomp:\t0\n",
 		"proc/self/ns/net":                 "->net:[1]",
 		"proc/sys/kernel/osrelease":        "6.1.0\n",
-		"lib/modules/6.1.0/modules.dep":    "a/overlay.ko.xz:\na/veth.ko:\na/nf_tables.ko:\na/nf_conntrack.ko:\na/nft_nat.ko:\na/vxlan.ko:\n",
-		"sys/module/loop/x":                "",
-		"proc/net/route":                   "eth0 00000000 0101A8C0 0003 0 0 0 00000000\ntun0 00000000 00000000 0001 0 0 0 00000080\n",
+		"lib/modules/6.1.0/modules.dep": "a/overlay.ko.xz:\na/veth.ko:\n" +
+			"a/nf_tables.ko:\na/nf_conntrack.ko:\na/nft_nat.ko:\na/vxlan.ko:\n",
+		"sys/module/loop/x": "",
+		"proc/net/route":    "eth0 00000000 0101A8C0 0003 0 0 0 00000000\ntun0 00000000 00000000 0001 0 0 0 00000080\n",
 	}
 	for _, name := range []string{"wherry", "controld", "noded", "podshim", "podrun", "ingressd"} {
 		f["usr/bin/"+name] = ""
