@@ -75,6 +75,9 @@ func (l *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	}
 	l.last = &last
 	l.announced = max(l.announced, min(req.LeaderCommitIndex, last.PrevLogEntry, durable))
+	if l.t.committed.Load() > l.announced { // other followers have committed these entries before they were sent here
+		l.wake.Send()
+	}
 	return future{c}, nil
 }
 
