@@ -1,23 +1,19 @@
-// Package backupworker runs the jobs of package job on a node: it backs up, restores and drills the
-// node's volumes. It has no schedule and stores no key.
+// Package backupworker runs the jobs of package job on a node: it backs up, restores and drills the node's
+// volumes. It has no schedule and stores no key.
 package backupworker
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"log/slog"
 	"net/http"
-	"os"
 	"sync"
 
-	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
-	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
@@ -36,15 +32,17 @@ type Worker struct {
 	// Pods returns the node's pods with their status, and Exec runs a hook in a container.
 	Pods func() []*corev1.Pod
 	Exec func(ctx context.Context, podUID, container string, command []string) error
-	// CacheDir is on the disk of the volumes, and holds restic's cache during a job. HooksDir is in memory, and has a file with
-	// the outstanding hooks of each namespace.
-	CacheDir, HooksDir string
+	// CacheDir is on the disk of the volumes, and holds restic's cache during a job.
+	CacheDir string
+	// HooksDir is in memory, and has a file with the outstanding hooks of each namespace.
+	HooksDir string
 	// Background lowers the priority of restic, see sandbox.Command.
 	Background func(pid int) error
 	Log        *slog.Logger
 
-	// running is read-locked by each job. backingUp allows one backup per namespace, also while the job of a former leader is ending.
-	running   sync.RWMutex
+	// running is read-locked by each job.
+	running sync.RWMutex
+	// backingUp allows one backup per namespace, also while the job of a former leader is ending.
 	backingUp keyed.Locks
 }
 
@@ -63,7 +61,8 @@ type volume struct {
 	job.Volume
 	repository restic.Repository
 	result     *job.Result
-	tree       *local.Tree
+	// tree is set while a backup has the volume mounted.
+	tree *local.Tree
 }
 
 // RunJob runs a job, and returns one result for each volume, or one result for a probe. Each volume must
@@ -79,41 +78,49 @@ func (w *Worker) RunJob(ctx context.Context, j job.Job, files http.Handler) []jo
 	}
 	cache := w.newCache()
 	defer w.removeCache(cache)
-	results, list := make([]job.Result, len(j.Volumes)), make([]*volume, len(j.Volumes))
+	results := make([]job.Result, len(j.Volumes))
+	var list []*volume
 	for i, v := range j.Volumes {
-		list[i] = &volume{Volume: v, result: &results[i], repository: restic.Repository{Location: j.Location, Remote: files,
-			Name: v.Repository, Password: v.Password, KeyID: v.KeyID, Memory: j.Memory, Cache: cache, Background: w.Background}}
-	}
-	if j.Kind == job.Backup && len(list) > 0 {
-		w.backup(ctx, list, j.MaxPause)
-	}
-	for _, v := range list {
-		switch j.Kind {
-		case job.Backup:
-		case job.Restore:
-			v.result.Fail(w.restore(ctx, v))
-		case job.Drill:
-			v.result.Fail(w.drill(ctx, v))
-		default:
-			v.result.Fail(fmt.Errorf("unknown kind of job %q: upgrade noded", j.Kind))
+		repository := restic.Repository{
+			Location:   j.Location,
+			Remote:     files,
+			Name:       v.Repository,
+			Password:   v.Password,
+			KeyID:      v.KeyID,
+			Memory:     j.Memory,
+			Cache:      cache,
+			Background: w.Background,
 		}
+		list = append(list, &volume{Volume: v, repository: repository, result: &results[i]})
+	}
+	w.dispatch(ctx, j, list)
+	for _, v := range list {
 		v.result.HasData = w.Local.Has(claims.Handle(v.Object))
 	}
 	return results
 }
 
-// newCache returns a new directory, or "" if the disk has no room. Without a cache, restic only needs more requests.
-func (w *Worker) newCache() string {
-	dir := beneath.Join(w.CacheDir, rand.Text())
-	if w.Local.Ready() != nil || !w.Local.HasRoom() || os.MkdirAll(dir, 0o700) != nil {
-		return ""
+// dispatch does the work that the job's kind names, and fills in the volumes' results.
+func (w *Worker) dispatch(ctx context.Context, j job.Job, list []*volume) {
+	switch j.Kind {
+	case job.Backup:
+		w.backup(ctx, list, j.MaxPause)
+	case job.Restore:
+		for _, v := range list {
+			v.result.Fail(w.restore(ctx, v))
+		}
+	case job.Drill:
+		for _, v := range list {
+			v.result.Fail(w.drill(ctx, v))
+		}
+	default:
+		failAll(list, fmt.Errorf("unknown kind of job %q: upgrade noded", j.Kind))
 	}
-	return dir
 }
 
-func (w *Worker) removeCache(dir string) {
-	if err := os.RemoveAll(dir); err != nil {
-		w.Log.Warn("remove the cache of a backup failed", "err", err)
+// failAll records an error in the results of volumes, unless err is nil.
+func failAll(list []*volume, err error) {
+	for _, v := range list {
+		v.result.Fail(err)
 	}
-	_ = unix.Rmdir(w.CacheDir) // fails, as intended, while other jobs run
 }

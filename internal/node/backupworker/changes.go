@@ -18,41 +18,57 @@ const (
 	maxDepth = 2048
 )
 
-// touchChanged reports whether a volume may have changed since a time, and gives the changed files a new ctime. A write sets
-// the ctime before it changes the data, and a mapped page sets it only once. So restic may have stored such a file with outdated data
-// under its final ctime, and would never read the file again.
-func touchChanged(t *local.Tree, since time.Time) bool {
+// touchChanged gives the files that have changed since a time a new ctime, and returns whether the volume may
+// have changed. A write sets the ctime before it changes the data, and a mapped page sets it only once. So
+// restic may have stored such a file with outdated data under its final ctime, and would never read it again.
+func touchChanged(t *local.Tree, since time.Time) (changed bool) {
 	clockSetBack := time.Since(since) - time.Since(since.Round(0))
-	return touchBelow(unix.AT_FDCWD, t.Path()+"/.", since.Add(-clockTick-max(clockSetBack, 0)).UnixNano(), maxDepth)
+	limit := since.Add(-clockTick - max(clockSetBack, 0))
+	return touchBelow(unix.AT_FDCWD, t.Path()+"/.", limit.UnixNano(), maxDepth)
 }
 
-// touchBelow implements touchChanged for one file. An error counts as a change. Pods may replace the file at any time, so no
-// symbolic link is followed.
+// touchBelow implements touchChanged for one file. An error counts as a change. Pods may replace the file at
+// any time, so no symbolic link is followed.
 func touchBelow(parent int, name string, since int64, depth int) (changed bool) {
 	var st unix.Stat_t
-	if depth == 0 || unix.Fstatat(parent, name, &st, unix.AT_SYMLINK_NOFOLLOW) != nil {
+	if err := unix.Fstatat(parent, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || depth == 0 {
 		return true
 	}
-	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
-		if changed = st.Ctim.Nano() > since; changed && st.Ctim.Nano() <= time.Now().UnixNano() {
-			// This fails only for a file that is gone, or whose data cannot be overwritten.
-			_ = unix.UtimesNanoAt(parent, name, []unix.Timespec{st.Atim, {Nsec: unix.UTIME_OMIT}}, unix.AT_SYMLINK_NOFOLLOW)
-		}
-		return changed
+	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
+		return touchDirectory(parent, name, since, depth)
 	}
+	if st.Ctim.Nano() <= since {
+		return false
+	}
+	if st.Ctim.Nano() <= time.Now().UnixNano() {
+		times := []unix.Timespec{st.Atim, {Nsec: unix.UTIME_OMIT}}
+		// This fails only for a file that is gone, or whose data cannot be overwritten.
+		_ = unix.UtimesNanoAt(parent, name, times, unix.AT_SYMLINK_NOFOLLOW)
+	}
+	return true
+}
+
+func touchDirectory(parent int, name string, since int64, depth int) (changed bool) {
 	fd, err := unix.Openat(parent, name, unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return true
 	}
 	dir := os.NewFile(uintptr(fd), name)
 	defer dir.Close()
-	for err == nil {
-		var names []string
-		names, err = dir.Readdirnames(256)
+	for {
+		names, err := dir.Readdirnames(256)
 		for _, child := range names {
-			changed = touchBelow(fd, child, since, depth-1) || changed
+			childChanged := touchBelow(fd, child, since, depth-1)
+			changed = changed || childChanged
+		}
+		if errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return true
 		}
 	}
 	// The directory comes last, so that it shows a changed file that was removed during the walk.
-	return changed || !errors.Is(err, io.EOF) || unix.Fstat(fd, &st) != nil || st.Ctim.Nano() > since
+	var st unix.Stat_t
+	err = unix.Fstat(fd, &st)
+	return changed || err != nil || st.Ctim.Nano() > since
 }

@@ -28,41 +28,51 @@ type hook struct {
 	Pod, UID string
 }
 
-// hooks returns the hooks of the running containers whose pods use the volumes.
-func (w *Worker) hooks(list []*volume, phase string) (out []hook, failed error) {
+// hooks returns the hooks of the running containers whose pods use the volumes, and the errors of invalid
+// hooks.
+func (w *Worker) hooks(list []*volume, phase string) ([]hook, error) {
+	var found []hook
+	var errs []error
 	for _, p := range w.Pods() {
 		if !slices.ContainsFunc(list, func(v *volume) bool { return claims.Uses(p, v.Object) }) {
 			continue
 		}
 		h, err := claims.HookOf(p, phase)
 		if err != nil {
-			failed = errors.Join(failed, fmt.Errorf("pod %s: %w", p.Name, err))
-		} else if h != nil && slices.ContainsFunc(slices.Concat(p.Status.ContainerStatuses, p.Status.InitContainerStatuses),
-			func(s corev1.ContainerStatus) bool { return s.Name == h.Container && s.State.Running != nil }) {
-			out = append(out, hook{*h, p.Name, string(p.UID)})
+			errs = append(errs, fmt.Errorf("pod %s: %w", p.Name, err))
+		} else if h != nil && isRunning(p, h.Container) {
+			found = append(found, hook{Hook: *h, Pod: p.Name, UID: string(p.UID)})
 		}
 	}
-	return out, failed
+	return found, errors.Join(errs...)
 }
 
-// withHooks calls backup between the pods' hooks. backup may run the later hooks early. A hook that fails makes the backup count as
-// not consistent, which is better than no backup.
-func (w *Worker) withHooks(ctx context.Context, namespace string, list []*volume, backup func(finishHooks func()) error) error {
-	file := beneath.Join(w.HooksDir, namespace)
-	before, invalidBefore := w.hooks(list, claims.PreHook)
-	after, invalidAfter := w.hooks(list, claims.PostHook)
-	if len(after) > 0 {
-		text, err := json.Marshal(after)
-		if err = cmp.Or(err, os.MkdirAll(w.HooksDir, 0o700), atomicfile.Write(file, text, 0o600)); err != nil {
-			return err
-		}
-	}
-	failed := errors.Join(invalidBefore, invalidAfter, w.runHooks(ctx, before))
-	finish := sync.OnceFunc(func() {
-		failed = errors.Join(failed, w.runHooks(context.WithoutCancel(ctx), after), os.RemoveAll(file))
+func isRunning(p *corev1.Pod, container string) bool {
+	statuses := slices.Concat(p.Status.ContainerStatuses, p.Status.InitContainerStatuses)
+	return slices.ContainsFunc(statuses, func(s corev1.ContainerStatus) bool {
+		return s.Name == container && s.State.Running != nil
 	})
-	err := backup(finish)
-	if finish(); failed != nil {
+}
+
+// withHooks calls backup between the pods' hooks. backup may run the post hooks early. A hook that fails
+// makes the backup count as not consistent, which is better than no backup.
+func (w *Worker) withHooks(
+	ctx context.Context, namespace string, list []*volume, backup func(finishHooks func()) error,
+) error {
+	pre, invalidPre := w.hooks(list, claims.PreHook)
+	post, invalidPost := w.hooks(list, claims.PostHook)
+	file := beneath.Join(w.HooksDir, namespace)
+	if err := w.saveHooks(file, post); err != nil {
+		return err
+	}
+	preErr := w.runHooks(ctx, pre)
+	runPost := sync.OnceValue(func() error {
+		err := w.runHooks(context.WithoutCancel(ctx), post)
+		return errors.Join(err, os.RemoveAll(file))
+	})
+	err := backup(func() { _ = runPost() }) // the next line gets the same error
+	postErr := runPost()
+	if failed := errors.Join(invalidPre, invalidPost, preErr, postErr); failed != nil {
 		for _, v := range list {
 			v.result.Inconsistent = failed.Error()
 		}
@@ -70,47 +80,85 @@ func (w *Worker) withHooks(ctx context.Context, namespace string, list []*volume
 	return err
 }
 
-func (w *Worker) runHooks(ctx context.Context, list []hook) (failed error) {
-	ctx, cancel := context.WithTimeout(ctx, hooksTimeout)
-	defer cancel()
-	for _, h := range list {
-		ctx, cancel := context.WithTimeoutCause(ctx, h.Timeout, fmt.Errorf("not finished after %v: raise its timeout", h.Timeout))
-		if err := w.Exec(ctx, h.UID, h.Container, h.Command); err != nil && !h.Optional {
-			failed = errors.Join(failed, fmt.Errorf("the %s hook of pod %s: %w", h.Phase, h.Pod, cmp.Or(context.Cause(ctx), err)))
-		}
-		cancel()
+// saveHooks writes the hooks that resumeHooks runs if noded is killed.
+func (w *Worker) saveHooks(file string, list []hook) error {
+	if len(list) == 0 {
+		return nil
 	}
-	return failed
+	text, err := json.Marshal(list)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(w.HooksDir, 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Write(file, text, 0o600)
 }
 
-// resumeHooks runs the hooks that a killed noded owes its pods, which may be holding locks. It calls ready as soon as no new backup
-// can overtake these hooks.
-func (w *Worker) resumeHooks(ctx context.Context, ready func()) {
-	files, err := os.ReadDir(w.HooksDir)
-	var running errgroup.Group
-	for _, f := range files {
-		if unlock, free := w.backingUp.TryLock(f.Name()); free {
-			running.Go(func() error {
-				defer unlock()
-				return w.runHooksOf(ctx, beneath.Join(w.HooksDir, f.Name()))
-			})
+// runHooks runs all hooks, and returns the errors of those that are not optional.
+func (w *Worker) runHooks(ctx context.Context, list []hook) error {
+	ctx, cancel := context.WithTimeout(ctx, hooksTimeout)
+	defer cancel()
+	var errs []error
+	for _, h := range list {
+		if err := w.runHook(ctx, h); err != nil && !h.Optional {
+			errs = append(errs, fmt.Errorf("the %s hook of pod %s: %w", h.Phase, h.Pod, err))
 		}
 	}
+	return errors.Join(errs...)
+}
+
+func (w *Worker) runHook(ctx context.Context, h hook) error {
+	tooSlow := fmt.Errorf("not finished after %v: raise its timeout", h.Timeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, h.Timeout, tooSlow)
+	defer cancel()
+	err := w.Exec(ctx, h.UID, h.Container, h.Command)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// resumeHooks runs the hooks that a killed noded owes its pods, which may be holding locks. It calls ready as
+// soon as no new backup can overtake these hooks.
+func (w *Worker) resumeHooks(ctx context.Context, ready func()) {
+	files, readErr := os.ReadDir(w.HooksDir)
+	var running errgroup.Group
+	for _, f := range files {
+		unlock, free := w.backingUp.TryLock(f.Name())
+		if !free {
+			continue
+		}
+		running.Go(func() error {
+			defer unlock()
+			return w.runSavedHooks(ctx, beneath.Join(w.HooksDir, f.Name()))
+		})
+	}
 	ready()
-	if err = cmp.Or(err, running.Wait()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	hooksErr := running.Wait()
+	if err := cmp.Or(readErr, hooksErr); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		w.Log.Warn("run the hooks of an interrupted backup failed", "err", err)
 	}
 }
 
-// runHooksOf runs the hooks in a file, and removes the file unless ctx has ended.
-func (w *Worker) runHooksOf(ctx context.Context, file string) error {
-	var list []hook
-	text, err := os.ReadFile(file)
-	if err = cmp.Or(err, json.Unmarshal(text, &list)); err == nil {
+// runSavedHooks runs the hooks in a file, and removes the file unless ctx has ended.
+func (w *Worker) runSavedHooks(ctx context.Context, file string) error {
+	list, err := readHooks(file)
+	if err == nil {
 		err = w.runHooks(ctx, list)
 	}
-	if ctx.Err() == nil {
-		err = errors.Join(err, os.Remove(file))
+	if ctx.Err() != nil {
+		return err
 	}
-	return err
+	return errors.Join(err, os.Remove(file))
+}
+
+func readHooks(file string) ([]hook, error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	var list []hook
+	err = json.Unmarshal(text, &list)
+	return list, err
 }
