@@ -6,8 +6,6 @@ package job
 
 import (
 	"cmp"
-	"context"
-	"crypto/rand"
 	"errors"
 	"slices"
 	"strings"
@@ -16,7 +14,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/backup/restic"
-	"github.com/wherry-project/wherry/internal/backup/restserver"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -61,8 +58,9 @@ type Job struct {
 	Memory   int64
 	MaxPause time.Duration
 	Volumes  []Volume
-	// Marker is a file that a probe must find in a shared directory. Exists says whether it must find a repository on a server.
+	// Marker is a file that a probe must find in a shared directory.
 	Marker string
+	// Exists says whether a probe must find a repository on a server.
 	Exists bool
 }
 
@@ -76,17 +74,19 @@ type Volume struct {
 
 // Result is the outcome for one volume, or of a probe.
 type Result struct {
-	// Error is empty after a success. Full means that the repository has no space, and Busy that pods still use the volume.
-	Error      string
+	// Error is empty after a success.
+	Error string
+	// Full means that the repository has no space, and Busy that pods still use the volume.
 	Full, Busy bool
 	// HasData says whether the node has data of the volume.
 	HasData bool
 	// Note describes what was done.
 	Note string
-	// Snapshot is the new backup. Inconsistent says why it does not show one moment, or is empty.
+	// Snapshot is the new backup. Inconsistent says why it is not crash-consistent, or is empty.
 	Snapshot     restic.Summary
 	Inconsistent string
-	// Age is how long before the end of the job the volume was cloned. Without a clone, a backup may have data up to that end.
+	// Age is how long before the end of the job the volume was cloned. Without a clone, a backup may have data
+	// up to that end.
 	Age time.Duration
 	// Used is the space that the files take in the volume, in bytes.
 	Used int64
@@ -94,39 +94,23 @@ type Result struct {
 
 // Fail records an error, unless err is nil.
 func (r *Result) Fail(err error) {
-	if err != nil {
-		r.Error, r.Full, r.Busy = err.Error(), errors.Is(err, restic.ErrFull), errors.Is(err, apierr.ErrConflict)
+	if err == nil {
+		return
 	}
+	r.Error = err.Error()
+	r.Full = errors.Is(err, restic.ErrFull)
+	r.Busy = errors.Is(err, apierr.ErrConflict)
 }
 
-// Probe runs a job of that kind on this machine. node is the name of its node, or "" on a member.
-func (j Job) Probe(ctx context.Context, node string) (r Result) {
-	host, dir := j.Location.Directory()
-	switch err := restic.CheckVersion(ctx); {
-	case err != nil:
-		r.Fail(err)
-	case dir == "":
-		// A node has no key for this repository. But a refusal of the key shows that the address and the login work.
-		_, err := restic.Repository{Location: j.Location, Name: StateRepository, Password: rand.Text(), Memory: j.Memory}.ID(ctx)
-		if !errors.Is(err, restic.ErrPassword) && (j.Exists || !errors.Is(err, restic.ErrMissing)) {
-			r.Fail(err)
-		}
-	case host == "" || host == node:
-		onRoot, err := restserver.Server(dir).Check(j.Marker)
-		if r.Fail(err); err == nil && onRoot {
-			r.Note = dir + " is on the disk of the system, so the backups would be lost with that disk: is another disk not mounted yet?"
-		}
-	}
-	return r
-}
-
-// Together marks the backups of one job as not consistent unless all of its claims, whose number is given, show the moment. A restore
-// then prefers an earlier moment for all of them.
+// Together marks the backups of one job as not consistent unless all of its claims, whose number is given,
+// have a consistent backup. A restore then prefers an earlier moment for all of them.
 func Together(results []Result, claims int) []Result {
-	if len(results) < claims || slices.ContainsFunc(results, func(r Result) bool { return r.Error+r.Inconsistent != "" }) {
-		for i, r := range results {
-			results[i].Inconsistent = cmp.Or(r.Inconsistent, "another claim of its pod has no backup of the same moment")
-		}
+	flawed := func(r Result) bool { return r.Error != "" || r.Inconsistent != "" }
+	if len(results) == claims && !slices.ContainsFunc(results, flawed) {
+		return results
+	}
+	for i, r := range results {
+		results[i].Inconsistent = cmp.Or(r.Inconsistent, "another claim of its pod has no backup of the same moment")
 	}
 	return results
 }

@@ -2,55 +2,135 @@ package restserver
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sys/unix"
 )
 
+// id is the name of a file with the content "text".
+var id = fmt.Sprintf("%x", sha256.Sum256([]byte("text")))
+
+// send sends a request such as "GET /path".
+func send(h http.Handler, request, body string) *httptest.ResponseRecorder {
+	method, path, _ := strings.Cut(request, " ")
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest(method, path, strings.NewReader(body)))
+	return w
+}
+
 func TestAccess(t *testing.T) {
-	dir, id := t.TempDir(), fmt.Sprintf("%x", sha256.Sum256([]byte("text")))
-	all, unmounted := Server(dir), Server(filepath.Join(dir, "unmounted"))
+	dir := t.TempDir()
+	all := Server(dir)
+	unmounted := Server(filepath.Join(dir, "unmounted"))
 	node := AppendOnly(all, "a_b_c_1")
+	index := "/a_b_c_1/index/" + id
 	for _, step := range []struct {
+		name          string
 		server        http.Handler
 		request, body string
-		want          int
+		status        int
+		answer        string
 	}{
-		{unmounted, "POST /a_b_c_1/", "", 500},
-		{unmounted, "GET /a_b_c_1/snapshots/", "", 500}, // not an empty list
-		{node, "POST /a_b_c_1/index/" + id, "text", 500},
-		{node, "POST /a_b_c_1/", "", 403},
-		{all, "POST /a_b_c_1/", "", 200},
-		{all, "POST /a_b_c_1/config", "one", 200},
-		{all, "POST /a_b_c_1/config", "two", 500},
-		{all, "GET /kube/config", "", 400},
-		{all, "GET /a_b_c_1/index/../../x", "", 400},
-		{node, "POST /a_b_c_1/index/" + id, "text", 200},
-		{node, "POST /a_b_c_1/index/" + id, "other", 500},
-		{node, "DELETE /a_b_c_1/index/" + id, "", 403},
-		{node, "GET /a_b_c_1/index/" + id, "", 200},
-		{node, "POST /a_b_c_1/keys/" + id, "text", 403},
-		{node, "POST /a_b_c_1/locks/" + id, "text", 200},
-		{node, "DELETE /a_b_c_1/locks/" + id, "", 200},
-		{node, "GET /cluster/keys/", "", 403},
-		{all, "DELETE /a_b_c_1/index/" + id, "", 200},
+		{"create without the disk", unmounted, "POST /a_b_c_1/", "", 500, ""},
+		{"no empty list without the disk", unmounted, "GET /a_b_c_1/snapshots/", "", 500, ""},
+		{"a relative directory", Server("dir"), "POST /a_b_c_1/", "", 400, ""},
+		{"add to a missing repository", node, "POST " + index, "text", 500, ""},
+		{"a node creates a repository", node, "POST /a_b_c_1/", "", 403, ""},
+		{"create", all, "POST /a_b_c_1/", "", 200, ""},
+		{"write the config", all, "POST /a_b_c_1/config", "first", 200, ""},
+		{"replace the config", all, "POST /a_b_c_1/config", "second", 500, ""},
+		{"delete the config", all, "DELETE /a_b_c_1/config", "", 405, ""},
+		{"the config is unchanged", all, "GET /a_b_c_1/config", "", 200, "first"},
+		{"another program's file", all, "GET /kube/config", "", 400, ""},
+		{"a path that leads out", all, "GET /a_b_c_1/index/../../x", "", 400, ""},
+		{"a node adds a file", node, "POST " + index, "text", 200, ""},
+		{"a node replaces it", node, "POST " + index, "other", 500, ""},
+		{"a node deletes it", node, "DELETE " + index, "", 403, ""},
+		{"the file is unchanged", node, "GET " + index, "", 200, "text"},
+		{"the list has it", node, "GET /a_b_c_1/index/", "", 200, `[{"name":"` + id + `","size":4}]`},
+		{"a node adds a key", node, "POST /a_b_c_1/keys/" + id, "text", 403, ""},
+		{"a node locks", node, "POST /a_b_c_1/locks/" + id, "text", 200, ""},
+		{"a node unlocks", node, "DELETE /a_b_c_1/locks/" + id, "", 200, ""},
+		{"a node reads another repository", node, "GET /cluster/keys/", "", 403, ""},
+		{"delete a directory", all, "DELETE /a_b_c_1/index/", "", 405, ""},
+		{"delete the repository", all, "DELETE /a_b_c_1/", "", 405, ""},
+		{"delete a file", all, "DELETE " + index, "", 200, ""},
+		{"delete it again", all, "DELETE " + index, "", 404, ""},
+		{"the list is empty", all, "GET /a_b_c_1/index/", "", 200, "[]"},
 	} {
-		method, path, _ := strings.Cut(step.request, " ")
-		w := httptest.NewRecorder()
-		if step.server.ServeHTTP(w, httptest.NewRequest(method, path, strings.NewReader(step.body))); w.Code != step.want {
-			t.Errorf("%s: %d %s, want %d", step.request, w.Code, w.Body, step.want)
+		w := send(step.server, step.request, step.body)
+		if w.Code != step.status || !strings.HasPrefix(w.Body.String(), step.answer) {
+			t.Errorf("%s: %s: got %d %q, want %d %q", step.name, step.request, w.Code, w.Body, step.status, step.answer)
+		}
+	}
+}
+
+func TestSnapshotRemovesOnlyOldTemporaryFiles(t *testing.T) {
+	dir := t.TempDir()
+	s := Server(dir)
+	send(s, "POST /cluster/", "")
+	send(s, "POST /cluster/index/"+id, "text")
+	old := time.Now().Add(-25 * time.Hour)
+	err := errors.Join(
+		os.WriteFile(dir+"/cluster/tmp/old", nil, 0o600),
+		os.WriteFile(dir+"/cluster/tmp/new", nil, 0o600),
+		os.Chtimes(dir+"/cluster/tmp/old", old, old),
+		os.Chtimes(dir+"/cluster/index/"+id, old, old),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	send(s, "POST /cluster/snapshots/"+id, "text")
+	got, err := fs.Glob(os.DirFS(dir), "cluster/*/*")
+	want := []string{"cluster/index/" + id, "cluster/snapshots/" + id, "cluster/tmp/new"}
+	if diff := cmp.Diff(want, got); diff != "" || err != nil {
+		t.Errorf("files, with the error %v (-want +got):\n%s", err, diff)
+	}
+}
+
+func TestReserve(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		// All sizes are in MiB.
+		total, free uint64
+		size        int64
+		want        bool
+	}{
+		{"a twentieth of a small disk stays free", 100, 10, 5, true},
+		{"more than that", 100, 10, 6, false},
+		{"256 MiB of a large disk stay free", 1 << 20, 300, 44, true},
+		{"more than that on a large disk", 1 << 20, 300, 45, false},
+		{"a file system without a size", 0, 0, 45, true},
+	} {
+		if got := fits(c.size<<20, unix.Statfs_t{Bsize: 1 << 20, Blocks: c.total, Bavail: c.free}); got != c.want {
+			t.Errorf("%s: %d MiB fit into %d of %d: %v, want %v", c.name, c.size, c.free, c.total, got, c.want)
 		}
 	}
 }
 
 func TestCheckNoticesAnotherDirectory(t *testing.T) {
-	here, there := Server(t.TempDir()), Server(t.TempDir())
+	here := Server(t.TempDir())
 	marker, err := here.Mark()
-	_, same := here.Check(marker)
-	if _, other := there.Check(marker); err != nil || same != nil || other == nil {
-		t.Error(err, same, other)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := here.Check(marker); err != nil {
+		t.Errorf("the same directory: %v", err)
+	}
+	if _, err := Server(t.TempDir()).Check(marker); err == nil {
+		t.Error("another directory has passed the check")
+	}
+	if files, err := os.ReadDir(string(here)); len(files) != 1 {
+		t.Errorf("the directory has %v (%v), want only the marker", files, err)
 	}
 }

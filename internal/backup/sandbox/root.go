@@ -1,9 +1,9 @@
 package sandbox
 
 import (
-	"cmp"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,13 +13,16 @@ import (
 )
 
 const (
-	// newRoot is where the root directory is assembled: a directory that every machine has and no sandbox needs.
+	// newRoot is where the root directory is assembled: a directory that every machine has and no sandbox
+	// needs.
 	newRoot     = "/sys"
 	programFile = "/program"
 	// shared lists what a sandbox may read of the machine: programs, and the files for name resolution and TLS.
 	shared = "/usr /bin /lib /lib64 /dev/null /dev/urandom /etc/ld.so.cache /etc/resolv.conf /etc/hosts " +
 		"/etc/ssl/certs /etc/pki/tls/certs /etc/pki/ca-trust /var/lib/ca-certificates"
 	restricted = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
+	// hostname is the name by which restic finds the previous backup.
+	hostname = "wherry"
 )
 
 // enter moves the calling thread into the sandbox, and returns a reference to GateFile.
@@ -34,7 +37,7 @@ func (c Command) enter(program string) (*os.File, error) {
 		func() error { return unix.Chdir(newRoot) },
 		func() error { return unix.PivotRoot(".", ".") },
 		func() error { return unix.Unmount(".", unix.MNT_DETACH) },
-		func() error { return unix.Sethostname([]byte("wherry")) }, // restic finds the previous backup by this name
+		func() error { return unix.Sethostname([]byte(hostname)) },
 		func() error { return unix.Mkfifo(GateFile, 0o600) },
 		c.dropCapabilities,
 	} {
@@ -52,27 +55,33 @@ func (c Command) populate() error {
 			return err
 		}
 	}
-	err := errors.Join(os.Mkdir(newRoot+"/tmp", 0o700), create("/etc/passwd", "root:x:0:0::/:/bin/false\n"))
-	for name, text := range c.Files {
-		err = errors.Join(err, create(name, text))
+	if err := os.Mkdir(newRoot+"/tmp", 0o700); err != nil {
+		return err
 	}
-	if c.Cache != "" {
-		err = errors.Join(err, bind(c.Cache, Cache, restricted))
+	files := map[string]string{"/etc/passwd": "root:x:0:0::/:/bin/false\n"}
+	maps.Copy(files, c.Files)
+	for name, text := range files {
+		if err := create(name, text); err != nil {
+			return err
+		}
 	}
-	return err
+	if c.Cache == "" {
+		return nil
+	}
+	return bind(c.Cache, Cache, restricted)
 }
 
+// create writes a file of the sandbox.
 func create(name, text string) error {
-	return cmp.Or(os.MkdirAll(filepath.Dir(newRoot+name), 0o700), os.WriteFile(newRoot+name, []byte(text), 0o600))
+	if err := os.MkdirAll(filepath.Dir(newRoot+name), 0o700); err != nil {
+		return err
+	}
+	return os.WriteFile(newRoot+name, []byte(text), 0o600)
 }
 
+// bind mounts a file or a directory of the machine in the sandbox.
 func bind(from, to string, flags uintptr) error {
-	info, err := os.Stat(from)
-	if err == nil && info.IsDir() {
-		err = os.MkdirAll(newRoot+to, 0o700)
-	} else if err == nil {
-		err = create(to, "")
-	}
+	err := createMountPoint(from, to)
 	if err == nil {
 		err = unix.Mount(from, newRoot+to, "", unix.MS_BIND, "")
 	}
@@ -80,6 +89,17 @@ func bind(from, to string, flags uintptr) error {
 		err = unix.Mount("", newRoot+to, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_NOSUID|flags, "")
 	}
 	return os.NewSyscallError("mount "+from, err)
+}
+
+func createMountPoint(from, to string) error {
+	info, err := os.Stat(from)
+	if err != nil {
+		return err
+	}
+	if info.IsDir() {
+		return os.MkdirAll(newRoot+to, 0o700)
+	}
+	return create(to, "")
 }
 
 // mountVolume shares the file system with the device's other mounts, whose mode it therefore has to match.
@@ -100,7 +120,8 @@ func (c Command) mountVolume() error {
 	return os.NewSyscallError("mount "+c.Device, err)
 }
 
-// dropCapabilities limits the programs that the thread starts. CAP_DAC_READ_SEARCH would open files outside the sandbox.
+// dropCapabilities limits the programs that the thread starts. CAP_DAC_READ_SEARCH would open files outside
+// the sandbox.
 func (c Command) dropCapabilities() error {
 	needed := []uintptr{unix.CAP_DAC_OVERRIDE, unix.CAP_FOWNER}
 	if c.Writable {
@@ -110,14 +131,25 @@ func (c Command) dropCapabilities() error {
 		if slices.Contains(needed, n) {
 			continue
 		}
-		if err := unix.Prctl(unix.PR_CAPBSET_DROP, n, 0, 0, 0); err != nil && !errors.Is(err, unix.EINVAL) { // no such capability
+		err := unix.Prctl(unix.PR_CAPBSET_DROP, n, 0, 0, 0)
+		if err != nil && !errors.Is(err, unix.EINVAL) { // no such capability
 			return os.NewSyscallError("drop a capability", err)
 		}
 	}
-	header, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
+	if err := clearInheritable(); err != nil {
+		return err
+	}
+	return os.NewSyscallError("set no_new_privs", unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
+}
+
+func clearInheritable() error {
+	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+	var sets [2]unix.CapUserData
 	if err := unix.Capget(&header, &sets[0]); err != nil {
 		return os.NewSyscallError("capget", err)
 	}
-	sets[0].Inheritable, sets[1].Inheritable = 0, 0
-	return cmp.Or(unix.Capset(&header, &sets[0]), unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
+	for i := range sets {
+		sets[i].Inheritable = 0
+	}
+	return os.NewSyscallError("capset", unix.Capset(&header, &sets[0]))
 }

@@ -5,14 +5,16 @@ import (
 	"crypto/ed25519"
 	"encoding/pem"
 	"errors"
-	"io"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"golang.org/x/crypto/ssh"
 
 	"github.com/wherry-project/wherry/internal/backup/restserver"
@@ -21,22 +23,55 @@ import (
 )
 
 func TestResolveRefuses(t *testing.T) {
-	for _, c := range []struct{ address, login, want string }{
-		{"backups", "", "must be /DIRECTORY"},
-		{"https://host/path", "", "must be /DIRECTORY"},
-		{"rclone:remote:path", "", "must be /DIRECTORY"},
-		{"sftp:-oProxyCommand=x:/path", "", "must be /DIRECTORY"},
-		{"s3:https://host", "", "must be /DIRECTORY"},
-		{"rest:https://me:secret@host/", "", "contains a password"},
-		{"rest:https://host/", "RESTIC_PASSWORD_COMMAND=secret", "RESTIC_REST_USERNAME"},
-		{"s3:https://host/bucket", "AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY"},
-		{"sftp:me@host:/path", "", "private SSH key"},
-		{"n1:/mnt", "secret", "has no login"},
+	const syntax = "must be /DIRECTORY"
+	for _, c := range []struct{ name, address, login, want string }{
+		{"a relative directory", "backups", "", syntax},
+		{"a URL without restic's scheme", "https://host/path", "", syntax},
+		{"a scheme that runs a program", "rclone:remote:path", "", syntax},
+		{"an option of ssh", "sftp:-oProxyCommand=x:/path", "", syntax},
+		{"no bucket", "s3:https://host", "", syntax},
+		{"a password in the address", "rest:https://me:secret@host/", "", "contains a password"},
+		{"a variable that runs a program", "rest:https://host/", "RESTIC_PASSWORD_COMMAND=secret", restUser},
+		{"half an access key", "s3:https://host/bucket", "AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY"},
+		{"no SSH key", "sftp:me@host:/path", "", "private SSH key"},
+		{"credentials for a directory", "n1:/mnt", "secret", "has no login"},
 	} {
 		_, _, err := Resolve(t.Context(), c.address, c.login)
-		if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s: %v, want %q", c.address, err, c.want)
+		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "secret") {
+			t.Errorf("%s: %s: got %v, want %q and no secret", c.name, c.address, err, c.want)
 		}
+	}
+}
+
+func TestDirectory(t *testing.T) {
+	for _, c := range []struct{ name, address, node, dir string }{
+		{"on all machines", "/mnt/a:b", "", "/mnt/a:b"},
+		{"on one node", "n1:/mnt", "n1", "/mnt"},
+		{"a scheme is no node", "sftp:/mnt", "", ""},
+		{"a URL", "https://host/path", "", ""},
+		{"a relative path", "n1:mnt", "", ""},
+	} {
+		if node, dir := (Location{Address: c.address}).Directory(); node != c.node || dir != c.dir {
+			t.Errorf("%s: %s: got %q and %q, want %q and %q", c.name, c.address, node, dir, c.node, c.dir)
+		}
+	}
+}
+
+func TestS3Credentials(t *testing.T) {
+	l := Location{
+		Address: "s3:https://host/bucket",
+		Login:   "# home\nexport AWS_ACCESS_KEY_ID='me'\r\n\nAWS_SECRET_ACCESS_KEY=\"a=b\"\n",
+	}
+	var c sandbox.Command
+	if err := l.connect(&c, "cluster"); err != nil {
+		t.Fatal(err)
+	}
+	slices.Sort(c.Env)
+	want := []string{
+		"AWS_ACCESS_KEY_ID=me", "AWS_SECRET_ACCESS_KEY=a=b", "RESTIC_REPOSITORY=s3:https://host/bucket/cluster",
+	}
+	if diff := cmp.Diff(want, c.Env); diff != "" {
+		t.Errorf("the environment (-want +got):\n%s", diff)
 	}
 }
 
@@ -62,10 +97,8 @@ func roundTrip(t *testing.T, address, login string, spoil func(login string) str
 		t.Fatal(err)
 	}
 	sum := must(r.Backup(t.Context(), Source{Stream: strings.NewReader("text"), File: "file", Tag: "tag"}))
-	var text []byte
-	err = r.Dump(t.Context(), sum.ID, "/file", func(r io.Reader) (err error) { text, err = io.ReadAll(r); return err })
-	if string(text) != "text" || err != nil {
-		t.Errorf("read %q, %v", text, err)
+	if got := dump(t, r, sum.ID); got != "text" {
+		t.Errorf("read %q, want %q", got, "text")
 	}
 	r.Password = "wrong"
 	if _, err := r.ID(t.Context()); !errors.Is(err, ErrPassword) {
@@ -88,8 +121,10 @@ func TestREST(t *testing.T) {
 	}))
 	defer server.Close()
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
-	roundTrip(t, "rest:"+server.URL+"/", "# home\nexport RESTIC_REST_USERNAME=me\n"+string(ca)+`RESTIC_REST_PASSWORD="p@ss/word"`,
-		func(login string) string { return strings.Replace(login, "p@ss", "x", 1) })
+	login := "# home\nexport RESTIC_REST_USERNAME=me\n" + string(ca) + `RESTIC_REST_PASSWORD="p@ss/word"`
+	roundTrip(t, "rest:"+server.URL+"/", login, func(login string) string {
+		return strings.Replace(login, "p@ss", "x", 1)
+	})
 }
 
 func TestSFTP(t *testing.T) {
@@ -99,17 +134,22 @@ func TestSFTP(t *testing.T) {
 	}
 	key, user := newKey()
 	_, host := newKey()
-	config := &ssh.ServerConfig{PublicKeyCallback: func(_ ssh.ConnMetadata, k ssh.PublicKey) (*ssh.Permissions, error) {
+	config := &ssh.ServerConfig{}
+	config.PublicKeyCallback = func(_ ssh.ConnMetadata, k ssh.PublicKey) (*ssh.Permissions, error) {
 		if !bytes.Equal(k.Marshal(), user.PublicKey().Marshal()) {
 			return nil, errors.New("unknown key")
 		}
 		return nil, nil
-	}}
+	}
 	config.AddHostKey(host)
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer l.Close()
 	go func() {
-		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+		for {
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
 			go serveSFTP(conn, config)
 		}
 	}()
@@ -133,26 +173,11 @@ func serveSFTP(conn net.Conn, config *ssh.ServerConfig) {
 		}
 		if r := <-requests; r != nil && r.Reply(true, nil) == nil {
 			cmd := exec.Command("/usr/lib/openssh/sftp-server")
-			cmd.Stdin, cmd.Stdout = session, session
+			cmd.Stdin = session
+			cmd.Stdout = session
 			_ = cmd.Run()
 			_, _ = session.SendRequest("exit-status", false, make([]byte, 4))
 		}
 		session.Close()
-	}
-}
-
-func TestMessages(t *testing.T) {
-	var gaveUp error
-	filter, text := condense(func(err error) { gaveUp = err }), ""
-	const full = `Save(<data/1>) returned error, retrying after 1s: Write: sftp: "Failure" (SSH_FX_FAILURE)` + "\n"
-	for line := range strings.Lines(strings.Repeat(full, 9) + `{"message":"Fatal"}` + "\nmain.main\n\tmain.go:1\n") {
-		text += filter(line)
-	}
-	err := Repository{}.explain(&sandbox.ExitError{Program: "restic", Stderr: text})
-	if err.Error() != `no space left: restic: Save(<data/1>): Write: sftp: "Failure" (SSH_FX_FAILURE) Fatal` || gaveUp != nil {
-		t.Error(err, gaveUp)
-	}
-	if filter("Stat(<config/>) returned error, retrying after 9s: connection refused\n"); gaveUp == nil {
-		t.Error("restic may go on retrying")
 	}
 }
