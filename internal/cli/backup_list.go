@@ -18,57 +18,73 @@ import (
 
 func (b *backups) list() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "list [CLAIM…]", Aliases: []string{"ls"}, Short: "List the backups", ValidArgsFunction: b.complete(claimsResource),
+		Use:               "list [CLAIM…]",
+		Aliases:           []string{"ls"},
+		Short:             "List the backups",
+		ValidArgsFunction: b.complete(claimsResource),
 		Long: "List the last backup and drill of the cluster's state and of each claim, and what has failed. " +
 			"With the name of a claim, or with `cluster` for the state, list its generations.",
-		RunE: b.connected(func(ctx context.Context, args []string) error {
-			list, err := b.selected(ctx, args)
-			if err != nil {
-				return err
-			}
-			w := tabwriter.NewWriter(b.Out, 0, 8, 3, ' ', 0)
-			if len(args) == 0 {
-				printSeries(w, list.GetSeries())
-			} else {
-				printGenerations(w, list.GetSeries())
-			}
-			err = w.Flush()
-			fmt.Fprintln(b.ErrOut, "\nRepository:", list.GetAddress())
-			for _, s := range list.GetSeries() {
-				b.warn(s.GetProblems()...)
-			}
-			return err
-		}),
+		RunE: b.connected(b.printList),
 	}
 	cmd.Flags().BoolP("all-namespaces", "A", true, "list all namespaces, unless -n names one")
 	return cmd
 }
 
+// printList prints the series, or the generations of the named series.
+func (b *backups) printList(ctx context.Context, names []string) error {
+	list, err := b.selected(ctx, names)
+	if err != nil {
+		return err
+	}
+	w := tabwriter.NewWriter(b.Out, 0, 8, 3, ' ', 0)
+	if len(names) == 0 {
+		printSeries(w, list.GetSeries())
+	} else {
+		printGenerations(w, list.GetSeries())
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	fmt.Fprintln(b.ErrOut, "\nRepository:", list.GetAddress())
+	for _, s := range list.GetSeries() {
+		b.warnAll(s.GetProblems())
+	}
+	return nil
+}
+
 func printSeries(w io.Writer, list []*wherryv1.BackupSeries) {
 	fmt.Fprintln(w, "NAMESPACE\tCLAIM\tGENERATIONS\tBACKUP\tDRILL\tSTATUS")
 	for _, s := range list {
-		status := "next at " + localTime(s.GetNextBackup())
-		switch next, err := time.Parse(time.RFC3339, s.GetNextBackup()); {
-		case !s.GetCurrent():
-			status = "ended; stays until `wherry backup forget`"
-		case err == nil && time.Until(next) <= 0:
-			status = "running, or waiting for its turn"
-		case len(s.GetProblems()) > 0:
-			status = "needs attention"
-		case s.GetNextBackup() == "":
-			status = "no schedule"
-		}
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", cmp.Or(s.GetNamespace(), "-"), cmp.Or(s.GetClaim(), "<cluster>"),
-			len(s.GetGenerations()), report.Ago(s.GetLastBackup()), report.Ago(s.GetLastDrill()), status)
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n",
+			cmp.Or(s.GetNamespace(), "-"), cmp.Or(s.GetClaim(), "<cluster>"), len(s.GetGenerations()),
+			report.Ago(s.GetLastBackup()), report.Ago(s.GetLastDrill()), seriesStatus(s, time.Now()))
 	}
 }
 
+func seriesStatus(s *wherryv1.BackupSeries, now time.Time) string {
+	next, err := time.Parse(time.RFC3339, s.GetNextBackup())
+	scheduled := err == nil
+	switch {
+	case !s.GetCurrent():
+		return "ended; stays until `wherry backup forget`"
+	case scheduled && !next.After(now):
+		return "running, or waiting for its turn"
+	case len(s.GetProblems()) > 0:
+		return "needs attention"
+	case !scheduled:
+		return "no schedule"
+	default:
+		return "next at " + localTime(s.GetNextBackup())
+	}
+}
+
+// printGenerations prints the generations of all series, the oldest first.
 func printGenerations(w io.Writer, list []*wherryv1.BackupSeries) {
 	var rows []string
 	for _, s := range list {
 		for _, g := range s.GetGenerations() {
-			rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%v\t%s\n", localTime(g.GetTime()), g.GetId(), size(g.GetBytes()),
-				g.GetConsistent(), s.GetName()))
+			rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%v\t%s\n",
+				localTime(g.GetTime()), g.GetId(), size(g.GetBytes()), g.GetConsistent(), s.GetName()))
 		}
 	}
 	slices.Sort(rows)
