@@ -135,45 +135,97 @@ func TestOffsiteRestore(t *testing.T) {
 	d.sh(testbed.Client, "wherry backup now")
 }
 
+// faultBed is a cluster of three members that backs up a busy volume to S3. Each of its faults returns its repair.
+type faultBed struct {
+	*s3
+	// frozen is a script that succeeds on the node while a backup holds up the writes to the volume.
+	frozen string
+}
+
+func newFaultBed(t *testing.T, bed *testbed.Testbed) *faultBed {
+	b := &faultBed{s3: newS3(withBusybox(t, bed)), frozen: "test -e /var/lib/wherry/noded/persistent/frozen"}
+	if _, err := b.try("n1", "", "sh", "-c", "cd /var/lib/wherry && echo >a && cp --reflink=always a b"); err == nil {
+		b.frozen = "true" // the disk clones files, so no upload happens during a freeze
+	}
+	const busy = `[sh, -c, "while echo x >>/data/log; do usleep 10000; done"]`
+	b.wherry(strings.Replace(database, `[sleep, "100000"]`, busy, 1), "apply", "-f", "-")
+	return b
+}
+
+// write waits until the pod runs and its volume is not frozen.
+func (b *faultBed) write(text string) {
+	b.Helper()
+	b.soon(testbed.Client, "", "timeout", "60", "wherry", "exec", "db-0", "--", "sh", "-c", "echo "+text+" >/data/file")
+}
+
+func (b *faultBed) killNoded() (repair func()) {
+	b.check(b.bed.Kill(b.Context(), "n1", ""))
+	b.start("n1")
+	return func() {}
+}
+
+func (b *faultBed) cutPower() (repair func()) {
+	b.check(b.bed.PowerOff(b.Context(), "n1"))
+	b.check(b.bed.PowerOn(b.Context(), "n1"))
+	return func() {}
+}
+
+func (b *faultBed) killLeader() (repair func()) {
+	host := b.soon(testbed.Client, "", "sh", "-c", "wherry cluster members | grep -i '^c.*leader'")[:2]
+	b.check(b.bed.Kill(b.Context(), host, ""))
+	return func() { b.start(host) }
+}
+
+func (b *faultBed) stopRepository() (repair func()) {
+	b.check(b.server.Close())
+	return b.listen
+}
+
+// duringBackup causes a fault while the volume is frozen, and then writes a text to the volume.
+func (b *faultBed) duringBackup(fault func() func(), text string) {
+	b.Helper()
+	b.during("backup now data-db-0", "PUT", b.frozen, fault, func() { b.write(text) })
+}
+
+// duringRestore causes a fault while the node fills a new volume.
+func (b *faultBed) duringRestore(fault func() func()) {
+	b.Helper()
+	const filling = "ls /var/lib/wherry/noded/persistent/new/*/image"
+	b.during("backup restore data-db-0 --evict", "GET", filling, fault, func() {})
+}
+
+// TestBackupFaults is the short form of TestOffsiteFaults. Each fault is tied to a request of restic, not to a time.
+func TestBackupFaults(t *testing.T) {
+	b := newFaultBed(t, ownBed(t, "backupfaults", 3, 1, ""))
+	// The pause is so long that only the handling of a fault can thaw the volume.
+	b.sh(testbed.Client, unscheduled+" --from-literal=backup-max-pause=10m --from-literal=backup-retention=false")
+	b.sh(testbed.Client, "wherry backup configure "+s3Address+s3Flags)
+	b.write("first")
+	b.duringBackup(b.killNoded, "second")
+	b.duringBackup(b.killLeader, "saved")
+	b.soon(testbed.Client, "", "wherry", "backup", "list") // the cluster has a leader again
+	b.sh(testbed.Client, "wherry backup now data-db-0")
+	b.write("unsaved")
+	b.duringRestore(b.killNoded)
+	b.has("db-0", "saved")
+}
+
 // TestOffsiteFaults kills the node, the leader and the repository while a volume is frozen for a backup, and during a restore.
 func TestOffsiteFaults(t *testing.T) {
 	needsOffsite(t)
-	d := withBusybox(t, newBed(t, "offsitefaults", 3, 1, ""))
-	s := newS3(d)
-	d.wherry(strings.Replace(database, `[sleep, "100000"]`, `[sh, -c, "while echo x >>/data/log; do usleep 10000; done"]`, 1), "apply",
-		"-f", "-")
-	write := func(text string) {
-		d.soon(testbed.Client, "", "timeout", "60", "wherry", "exec", "db-0", "--", "sh", "-c", "echo "+text+" >/data/file")
-	}
-	write("first")
+	b := newFaultBed(t, newBed(t, "offsitefaults", 3, 1, ""))
+	d := b.disaster
+	b.write("first")
 	d.sh(testbed.Client, unscheduled+"; wherry backup configure "+s3Address+s3Flags+"; wherry backup now")
 	first := d.sh(testbed.Client, "wherry backup list data-db-0 2>/dev/null | awk 'NR == 2 { print $3 }'")
-	// Each fault returns its repair.
 	for name, fault := range map[string]func() func(){
-		"noded": func() func() {
-			d.check(d.bed.Kill(t.Context(), "n1", ""))
-			d.start("n1")
-			return func() {}
-		},
-		"power": func() func() {
-			d.check(errors.Join(d.bed.PowerOff(t.Context(), "n1"), d.bed.PowerOn(t.Context(), "n1")))
-			return func() {}
-		},
-		"leader": func() func() {
-			host := d.soon(testbed.Client, "", "sh", "-c", "wherry cluster members | grep -i '^c.*leader'")[:2]
-			d.check(d.bed.Kill(t.Context(), host, ""))
-			return func() { d.start(host) }
-		},
-		"repository": func() func() {
-			d.check(s.server.Close())
-			return s.listen
-		},
+		"noded": b.killNoded, "power": b.cutPower, "leader": b.killLeader, "repository": b.stopRepository,
 	} {
 		t.Log(name)
-		s.during("backup now data-db-0", "PUT", "test -e /var/lib/wherry/noded/persistent/frozen", fault, func() { write(name) })
+		b.duringBackup(fault, name)
 		d.soon(testbed.Client, "", "wherry", "backup", "now", "data-db-0")
-		write("unsaved")
-		s.during("backup restore data-db-0 --evict", "GET", "ls /var/lib/wherry/noded/persistent/new/*/image", fault, func() {})
+		b.write("unsaved")
+		b.duringRestore(fault)
 		d.soon(testbed.Client, "", "wherry", "backup", "restore", "data-db-0", "--evict")
 		d.has("db-0", name)
 	}
