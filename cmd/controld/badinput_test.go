@@ -123,9 +123,10 @@ func TestRestoreRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	flipped, newer := bytes.Clone(b), bytes.Clone(b)
+	flipped := bytes.Clone(b)
 	flipped[len(b)/2] ^= 1
-	newer[len("wherrybackup")]++
+	newer := filepath.Join(dir, "newer")
+	offlineBackup(t, source, newer, func(m *statefile.Manifest) { m.Format++ })
 	future := filepath.Join(dir, "future")
 	offlineBackup(t, source, future, func(m *statefile.Manifest) { m.Created = time.Now().Add(48 * time.Hour) })
 	pass, wrong := blank.passphraseFile(), write(t, filepath.Join(dir, "wrong"), []byte("another\n"))
@@ -143,7 +144,7 @@ func TestRestoreRefuses(t *testing.T) {
 		{"truncated", blank, []string{write(t, filepath.Join(dir, "cut"), b[:len(b)-1000]), "--passphrase-file", pass}, "use another copy"},
 		{"truncated in the head", blank, []string{write(t, filepath.Join(dir, "head"), b[:30]), "--passphrase-file", pass}, "truncated"},
 		{"flipped byte", blank, []string{write(t, filepath.Join(dir, "flipped"), flipped), "--passphrase-file", pass}, "it is damaged"},
-		{"newer format", blank, []string{write(t, filepath.Join(dir, "newer"), newer), "--passphrase-file", pass},
+		{"newer format", blank, []string{newer, "--passphrase-file", pass},
 			"its format is newer than this version supports"},
 		{"not a backup", blank, []string{write(t, filepath.Join(dir, "text"), []byte("hello")), "--passphrase-file", pass},
 			"not a Wherry backup"},

@@ -39,7 +39,7 @@ func readBackup(file, passphraseFile string) (*statefile.Backup, error) {
 	if file == "-" {
 		return statefile.ReadStream(os.Stdin, codec)
 	}
-	if _, err := statefile.Peek(file); err != nil {
+	if err := statefile.CheckFile(file); err != nil {
 		return nil, err
 	}
 	passphrase, err := statefile.Passphrase(passphraseFile, os.Stdin, os.Stderr, false)

@@ -286,14 +286,17 @@ func TestBackupStream(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "another cluster, foreign") {
 		t.Errorf("replace the backup of another cluster: %v", err)
 	}
-	if manifest, err := statefile.Peek(file); err != nil || manifest != foreign {
+	if _, err := statefile.Fetch(t.Context(), b.admin(), file, []byte("other")); !errors.Is(err, statefile.ErrPassphrase) {
+		t.Errorf("replace a backup with another passphrase: %v", err)
+	}
+	if manifest, err := statefile.ReadManifest(file, []byte("word")); err != nil || manifest != foreign {
 		t.Errorf("the backup of the other cluster is %+v, %v", manifest, err)
 	}
 	foreign.Format++
 	if err := statefile.WriteFile(file, []byte("word"), foreign, func(io.Writer) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := statefile.Fetch(t.Context(), b.admin(), file, []byte("word")); !errors.Is(err, seal.ErrNewerArchive) {
+	if _, err := statefile.Fetch(t.Context(), b.admin(), file, []byte("word")); !errors.Is(err, statefile.ErrNewerFormat) {
 		t.Errorf("replace a backup that may be of another cluster: %v", err)
 	}
 }

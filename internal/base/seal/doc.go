@@ -4,8 +4,7 @@
 // A [Key] seals records with AES-256-GCM, using a random nonce and the record's name as additional
 // data. Keys are numbered, so that a new key can be introduced while records sealed with an old key
 // remain readable. A key is stored wrapped for the public key of each member that may use it
-// ([Wrap], [Unwrap]). An archive ([NewWriter], [NewReader]) is a file encrypted with a passphrase
-// in chunks; truncation and modification are detected.
+// ([Wrap], [Unwrap]).
 //
 // Invariants: errors never contain secrets. Data that was not written by this package or was
 // modified since is rejected, and never partially decrypted.

@@ -8,9 +8,6 @@ import (
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
-	"encoding/binary"
-	"errors"
-	"io"
 	"strings"
 	"testing"
 
@@ -153,125 +150,6 @@ func TestCovers(t *testing.T) {
 	} {
 		if seal.Covers(resource) != want {
 			t.Errorf("%q: %v", resource, !want)
-		}
-	}
-}
-
-const word = "correct horse"
-
-// cheap is a cost for tests only.
-var cheap = seal.Cost{Passes: 1, Memory: 64}
-
-func archive(t *testing.T, contents []byte, cost seal.Cost) []byte {
-	t.Helper()
-	var out bytes.Buffer
-	w, err := seal.NewWriter(&out, []byte(word), []byte("about it"), cost)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for b := contents; len(b) > 0; { // in parts of varying size
-		n := min(len(b), 10007)
-		if _, err := w.Write(b[:n]); err != nil {
-			t.Fatal(err)
-		}
-		b = b[n:]
-	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return out.Bytes()
-}
-
-func unarchive(b []byte, passphrase string) ([]byte, []byte, error) {
-	r, err := seal.NewReader(bytes.NewReader(b), []byte(passphrase))
-	if err != nil {
-		return nil, nil, err
-	}
-	out, err := io.ReadAll(r)
-	return out, r.About, err
-}
-
-func TestArchive(t *testing.T) {
-	const chunk = 64 << 10
-	for _, n := range []int{0, 1, chunk - 1, chunk, chunk + 1, 3 * chunk} {
-		contents := bytes.Repeat([]byte("0123456789abcdef"), n/16+1)[:n]
-		b := archive(t, contents, cheap)
-		got, about, err := unarchive(b, word)
-		if err != nil || !bytes.Equal(got, contents) || string(about) != "about it" {
-			t.Errorf("%d bytes were read as %d about %q, %v", n, len(got), about, err)
-		}
-		if n > 0 && bytes.Contains(b, contents[:min(n, 16)]) && n >= 16 {
-			t.Errorf("%d bytes are not encrypted", n)
-		}
-	}
-}
-
-func TestArchiveRefuses(t *testing.T) {
-	const chunk = 64<<10 + 16
-	contents := bytes.Repeat([]byte("abcdefgh"), 20000) // three chunks
-	good := archive(t, contents, cheap)
-	body := len(good) - len(contents) - 3*16 // offset of the first chunk
-	changed := func(at int) []byte {
-		b := bytes.Clone(good)
-		b[at] ^= 0x20
-		return b
-	}
-	swapped := bytes.Clone(good)
-	copy(swapped[body:], good[body+chunk:body+2*chunk])
-	copy(swapped[body+chunk:], good[body:body+chunk])
-	newer := bytes.Clone(good)
-	newer[len("wherrybackup")] = 9
-	for name, tt := range map[string]struct {
-		b    []byte
-		word string
-		want error
-	}{
-		"wrong passphrase":              {good, "wrong horse", seal.ErrPassphrase},
-		"no passphrase":                 {good, "", seal.ErrPassphrase},
-		"nothing":                       {nil, word, seal.ErrArchiveCut},
-		"another file":                  {[]byte("PK\x03\x04 something else"), word, seal.ErrNotArchive},
-		"cut in the magic word":         {good[:5], word, seal.ErrArchiveCut},
-		"cut in the head":               {good[:40], word, seal.ErrArchiveCut},
-		"cut before the chunks":         {good[:body], word, seal.ErrArchiveCut},
-		"cut in the first chunk":        {good[:body+100], word, seal.ErrArchiveBroken},
-		"cut between chunks":            {good[:body+chunk], word, seal.ErrArchiveCut},
-		"cut between later chunks":      {good[:body+2*chunk], word, seal.ErrArchiveCut},
-		"cut by one byte":               {good[:len(good)-1], word, seal.ErrArchiveBroken},
-		"longer":                        {append(bytes.Clone(good), 0), word, seal.ErrArchiveBroken},
-		"chunks swapped":                {swapped, word, seal.ErrArchiveBroken},
-		"a chunk left out":              {append(bytes.Clone(good[:body]), good[body+chunk:]...), word, seal.ErrArchiveBroken},
-		"newer format":                  {newer, word, seal.ErrNewerArchive},
-		"changed salt":                  {changed(20), word, seal.ErrArchiveBroken},
-		"changed cost":                  {changed(30), word, seal.ErrArchiveBroken},
-		"changed in what it says":       {changed(45), word, seal.ErrArchiveBroken},
-		"changed tag of the passphrase": {changed(body - 1), word, seal.ErrPassphrase},
-		"changed first chunk":           {changed(body + 5), word, seal.ErrArchiveBroken},
-		"changed last byte":             {changed(len(good) - 1), word, seal.ErrArchiveBroken},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if _, _, err := unarchive(tt.b, tt.word); !errors.Is(err, tt.want) {
-				t.Errorf("got %v, want %v", err, tt.want)
-			}
-		})
-	}
-	if _, err := seal.NewWriter(io.Discard, nil, nil, cheap); err == nil {
-		t.Error("an empty passphrase was accepted")
-	}
-}
-
-// TestArchiveCost checks that archives have the proper cost in their header, and that a cost that
-// readers would reject cannot be written.
-func TestArchiveCost(t *testing.T) {
-	b := archive(t, []byte("contents"), seal.ProperCost())
-	if passes, memory := binary.BigEndian.Uint32(b[29:]), binary.BigEndian.Uint32(b[33:]); passes != 3 || memory != 32<<10 {
-		t.Errorf("%d passes over %d KiB", passes, memory)
-	}
-	if got, _, err := unarchive(b, word); err != nil || string(got) != "contents" {
-		t.Errorf("the archive was read as %q, %v", got, err)
-	}
-	for _, bad := range []seal.Cost{{}, {Passes: 1}, {Memory: 64}, {Passes: 101, Memory: 64}, {Passes: 1, Memory: 1<<20 + 1}} {
-		if _, err := seal.NewWriter(io.Discard, []byte(word), nil, bad); err == nil {
-			t.Errorf("the invalid cost %+v was accepted", bad)
 		}
 	}
 }

@@ -11,8 +11,8 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 )
 
-// Fetch requests a backup from a controld and writes it to an encrypted file, which appears only
-// when it is complete. It does not replace a backup of another cluster.
+// Fetch requests a backup from a controld and writes it to an encrypted file, which appears only when it is
+// complete. It replaces only a backup of the same cluster with the same passphrase.
 func Fetch(ctx context.Context, c wherryv1.ClusterClient, file string, passphrase []byte) (Manifest, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -28,33 +28,47 @@ func Fetch(ctx context.Context, c wherryv1.ClusterClient, file string, passphras
 	if err != nil {
 		return m, err
 	}
-	switch old, err := Peek(file); {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return m, fmt.Errorf("%s may be a backup of another cluster: choose another name: %w",
-			file, err)
-	case old.Cluster != m.Cluster:
-		return m, fmt.Errorf("%s is a backup of another cluster, %s: choose another name", file, old.Cluster)
+	if err := checkReplaceable(file, passphrase, m.Cluster); err != nil {
+		return m, err
 	}
-	return m, WriteFile(file, passphrase, m, func(w io.Writer) error {
-		var n int64
-		for {
-			part, err := stream.Recv()
-			if errors.Is(err, io.EOF) {
-				break
-			} else if err != nil {
-				return err
-			}
-			n += int64(len(part.GetData()))
-			if _, err := w.Write(part.GetData()); err != nil {
-				return err
-			}
-		}
-		if n <= m.Bytes {
-			return fmt.Errorf("the controld sent only %d of the %d bytes of its state: nothing was written, try again", n, m.Bytes)
-		}
+	return m, WriteFile(file, passphrase, m, func(w io.Writer) error { return receive(w, stream, m) })
+}
+
+// checkReplaceable returns an error if a file exists, and is not known to be a backup of a cluster.
+func checkReplaceable(file string, passphrase []byte, cluster string) error {
+	old, err := ReadManifest(file, passphrase)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	})
+	case err != nil:
+		return fmt.Errorf("%s may be a backup of another cluster: choose another name: %w", file, err)
+	case old.Cluster != cluster:
+		return fmt.Errorf("%s is a backup of another cluster, %s: choose another name", file, old.Cluster)
+	default:
+		return nil
+	}
+}
+
+// receive copies the contents that follow the manifest.
+func receive(w io.Writer, stream wherryv1.Cluster_BackupClient, m Manifest) error {
+	var received int64
+	for {
+		part, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return err
+		}
+		received += int64(len(part.GetData()))
+		if _, err := w.Write(part.GetData()); err != nil {
+			return err
+		}
+	}
+	if received <= m.Bytes {
+		return fmt.Errorf("the controld sent only %d of the %d bytes of its state: nothing was written, try again",
+			received, m.Bytes)
+	}
+	return nil
 }
 
 func manifestOf(m *wherryv1.BackupManifest) (Manifest, error) {

@@ -31,15 +31,15 @@ func Passphrase(file string, in *os.File, prompt io.Writer, fresh bool) ([]byte,
 		return nil, errors.New("a passphrase is required, but there is no terminal to prompt for it: " +
 			"use --passphrase-file FILE, or --passphrase-file - to read it from standard input")
 	}
-	one, err := ask(in, prompt, "Passphrase: ")
+	passphrase, err := ask(in, prompt, "Passphrase: ")
 	if err != nil || !fresh {
-		return one, err
+		return passphrase, err
 	}
-	two, err := ask(in, prompt, "Repeat the passphrase: ")
-	if err == nil && !bytes.Equal(one, two) {
+	repeated, err := ask(in, prompt, "Repeat the passphrase: ")
+	if err == nil && !bytes.Equal(passphrase, repeated) {
 		err = errors.New("the two passphrases differ; nothing was done")
 	}
-	return one, err
+	return passphrase, err
 }
 
 func ask(in *os.File, prompt io.Writer, text string) ([]byte, error) {

@@ -80,9 +80,9 @@ func TestFile(t *testing.T) {
 	if err := errors.Join(src.State.Persist(&was), b.State.Snapshot().Persist(&is)); err != nil || !bytes.Equal(was.Bytes(), is.Bytes()) {
 		t.Errorf("the state that was read differs, %v", err)
 	}
-	m, err := statefile.Peek(file)
+	m, err := statefile.ReadManifest(file, []byte(word))
 	if err != nil || m != b.Manifest {
-		t.Errorf("Peek returned %+v, %v", m, err)
+		t.Errorf("ReadManifest returned %+v, %v", m, err)
 	}
 }
 
