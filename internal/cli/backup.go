@@ -71,7 +71,8 @@ func (b *backups) selected(ctx context.Context, names []string) (*wherryv1.ListB
 	})
 	var missing []string
 	for _, name := range names {
-		if !slices.ContainsFunc(list.GetSeries(), func(s *wherryv1.BackupSeries) bool { return b.isNamed(s, name) }) {
+		named := func(s *wherryv1.BackupSeries) bool { return b.isNamed(s, name) }
+		if !slices.ContainsFunc(list.GetSeries(), named) {
 			missing = append(missing, name)
 		}
 	}

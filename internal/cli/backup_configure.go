@@ -68,7 +68,8 @@ func (b *backups) setUp(ctx context.Context, r *wherryv1.ConfigureBackupsRequest
 	if err := b.runTask(ctx, taskBackup, stateSeries); err != nil {
 		return fmt.Errorf("backups are set up, but the first has failed: %w", err)
 	}
-	fmt.Fprintln(b.Out, "\nBackups are set up. `wherry backup now` backs up the claims without waiting for the night.")
+	fmt.Fprintln(b.Out, "\nBackups are set up. "+
+		"`wherry backup now` backs up the claims without waiting for the night.")
 	fmt.Fprintln(b.Out, keepCredentials)
 	return nil
 }

@@ -22,8 +22,8 @@ func (b *backups) list() *cobra.Command {
 		Aliases:           []string{"ls"},
 		Short:             "List the backups",
 		ValidArgsFunction: b.complete(claimsResource),
-		Long: "List the last backup and drill of the cluster's state and of each claim, and what has failed. " +
-			"With the name of a claim, or with `cluster` for the state, list its generations.",
+		Long: "List the last backup and drill of the cluster's state and of each claim, " +
+			"and what has failed. With the name of a claim, or with `cluster` for the state, list its generations.",
 		RunE: b.connected(b.printList),
 	}
 	cmd.Flags().BoolP("all-namespaces", "A", true, "list all namespaces, unless -n names one")

@@ -26,10 +26,12 @@ func (b *backups) now() *cobra.Command {
 	var anew bool
 	cmd := &cobra.Command{
 		Use: "now [CLAIM…]", Short: "Back up now", ValidArgsFunction: b.complete(claimsResource),
-		Long: "Back up the named claims, the claims of the namespace given by -n, or else all claims and the " +
-			"cluster's state. Claims that a pod uses together are always backed up together. " +
+		Long: "Back up the named claims, the claims of the namespace given by -n, or else all claims " +
+			"and the cluster's state. Claims that a pod uses together are always backed up together. " +
 			"The backup continues if the command is interrupted.",
-		RunE: b.connected(func(ctx context.Context, args []string) error { return b.backUp(ctx, args, anew) }),
+		RunE: b.connected(func(ctx context.Context, args []string) error {
+			return b.backUp(ctx, args, anew)
+		}),
 	}
 	cmd.Flags().BoolVar(&anew, "new", false,
 		"begin a new series that shares no data with earlier backups, because they are damaged")
@@ -109,7 +111,8 @@ func (b *backups) runOnSelected(ctx context.Context, task wherryv1.BackupTask, a
 		}
 	}
 	if len(names) == 0 && !withState {
-		return errors.New("the claims were deleted, or are not backed up: `wherry backup list` shows their state")
+		return errors.New("the claims were deleted, or are not backed up: " +
+			"`wherry backup list` shows their state")
 	}
 	err = b.runTask(ctx, task, names...)
 	if !withState || ctx.Err() != nil {

@@ -30,13 +30,19 @@ func (*fakeCatalog) ListBackups(
 	}
 	return &wherryv1.ListBackupsResponse{Address: "n1:/mnt", Series: []*wherryv1.BackupSeries{
 		{Name: stateSeries, Current: true},
-		{Name: "data_2", Namespace: "shop", Claim: "data", Current: true, Generations: saved("new", "2030-02-02")},
+		{
+			Name: "data_2", Namespace: "shop", Claim: "data", Current: true,
+			Generations: saved("new", "2030-02-02"),
+		},
 		{Name: "data_1", Namespace: "shop", Claim: "data", Generations: saved("old", "2030-01-02")},
 		{Name: "fresh_1", Namespace: "shop", Claim: "fresh", Current: true},
 		{Name: "cache_1", Namespace: "shop", Claim: "cache", Current: true, OptedOut: true},
 		{Name: "gone_1", Namespace: "shop", Claim: "gone", Generations: saved("last", "2030-01-02")},
 		{Name: "mail_1", Namespace: "mail", Claim: "data", Generations: saved("last", "2030-01-02")},
-		{Name: "broken", Namespace: "mail", Claim: "spool", Current: true, Problems: []string{"it has failed"}},
+		{
+			Name: "broken", Namespace: "mail", Claim: "spool", Current: true,
+			Problems: []string{"it has failed"},
+		},
 	}}, nil
 }
 
@@ -112,8 +118,14 @@ func TestBackupTasks(t *testing.T) {
 		{name: "drill what has backups", namespace: "shop", action: drill(), requests: "drill data_2"},
 		{name: "drill an ended series", action: drill("data_1"), requests: "drill data_1"},
 		{name: "forget only the former volume", action: forget("data"), requests: "forget data_1"},
-		{name: "forget only in the namespace", namespace: "mail", action: forget("data"), requests: "forget mail_1"},
-		{name: "forget an existing claim", action: forget("fresh"), failure: "`wherry backup forget fresh_1`"},
+		{
+			name: "forget only in the namespace", namespace: "mail", action: forget("data"),
+			requests: "forget mail_1",
+		},
+		{
+			name: "forget an existing claim", action: forget("fresh"),
+			failure: "`wherry backup forget fresh_1`",
+		},
 		{name: "forget a series by its name", action: forget("data_2"), requests: "forget data_2"},
 		{name: "forget a claim of another namespace", action: forget("spool"), failure: "has no claim spool"},
 	} {

@@ -85,8 +85,8 @@ type Result struct {
 	// Snapshot is the new backup. Inconsistent says why it is not crash-consistent, or is empty.
 	Snapshot     restic.Summary
 	Inconsistent string
-	// Age is how long before the end of the job the volume was cloned. Without a clone, a backup may have data
-	// up to that end.
+	// Age is how long before the end of the job the volume was cloned. Without a clone, a backup may have
+	// data up to that end.
 	Age time.Duration
 	// Used is the space that the files take in the volume, in bytes.
 	Used int64

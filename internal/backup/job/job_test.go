@@ -40,7 +40,10 @@ func TestFail(t *testing.T) {
 		want Result
 	}{
 		{"no error keeps the result", nil, Result{Error: "earlier"}},
-		{"a full repository", fmt.Errorf("write: %w", restic.ErrFull), Result{Error: "write: no space left", Full: true}},
+		{
+			"a full repository", fmt.Errorf("write: %w", restic.ErrFull),
+			Result{Error: "write: no space left", Full: true},
+		},
 		{"a volume in use", apierr.New(apierr.ErrConflict, "in use"), Result{Error: "in use", Busy: true}},
 	} {
 		got := Result{Error: "earlier"}

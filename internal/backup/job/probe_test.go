@@ -24,9 +24,15 @@ func TestProbe(t *testing.T) {
 		{"a directory of this node", Job{Location: at("n1:" + dir)}, ""},
 		{"a missing directory of this node", Job{Location: at("n1:" + dir + "/missing")}, "mount its disk"},
 		{"a directory of another node", Job{Location: at("n2:" + dir + "/missing")}, ""},
-		{"a shared directory without the marker", Job{Location: at(dir), Marker: "marker"}, "is not the directory"},
+		{
+			"a shared directory without the marker", Job{Location: at(dir), Marker: "marker"},
+			"is not the directory",
+		},
 		{"a new server", Job{Location: at("rest:" + empty.URL)}, ""},
-		{"a server that lacks the repository", Job{Location: at("rest:" + empty.URL), Exists: true}, "is missing"},
+		{
+			"a server that lacks the repository", Job{Location: at("rest:" + empty.URL), Exists: true},
+			"is missing",
+		},
 	} {
 		got := c.job.Probe(t.Context(), "n1").Error
 		if !strings.Contains(got, c.failure) || c.failure == "" && got != "" {

@@ -15,8 +15,8 @@ import (
 type Location struct {
 	// Address is /DIRECTORY, NODE:/DIRECTORY, or an address of restic that begins with sftp:, s3: or rest:.
 	Address string `json:"address"`
-	// Login is the text of a login file: lines NAME=VALUE, and PEM blocks with an SSH key or with certificates
-	// of CAs.
+	// Login is the text of a login file: lines NAME=VALUE, and PEM blocks with an SSH key or with
+	// certificates of CAs.
 	Login string `json:"login,omitempty"`
 }
 

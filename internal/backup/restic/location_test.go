@@ -155,7 +155,9 @@ func TestSFTP(t *testing.T) {
 	}()
 	login := string(pem.EncodeToMemory(must(ssh.MarshalPrivateKey(key, ""))))
 	roundTrip(t, "sftp://me@"+l.Addr().String()+"/"+t.TempDir(), login,
-		func(string) string { return login + hostKey + "=" + string(ssh.MarshalAuthorizedKey(user.PublicKey())) })
+		func(string) string {
+			return login + hostKey + "=" + string(ssh.MarshalAuthorizedKey(user.PublicKey()))
+		})
 }
 
 // serveSFTP ignores errors, which the client reports.

@@ -17,7 +17,8 @@ var (
 	ErrPassword = errors.New("wrong passphrase")
 	ErrLocked   = errors.New("another restic has locked the repository, or was killed less than 30 minutes ago")
 	ErrFull     = errors.New("no space left")
-	// ErrUnfinished means that the creation of the repository was cut off, or that its first files are damaged.
+	// ErrUnfinished means that the creation of the repository was cut off, or that its first files are
+	// damaged.
 	ErrUnfinished = errors.New("the repository is unusable")
 	// ErrIncomplete comes with a snapshot that lacks files, because they vanished or could not be read.
 	ErrIncomplete = errors.New("files are missing, because they could not be read or their paths exceed 4096 bytes")

@@ -20,13 +20,25 @@ func TestExplain(t *testing.T) {
 		cause error
 		text  string
 	}{
-		{"a wrong password", exit(1, "Fatal: wrong password or no key found"), ErrPassword, "wrong passphrase"},
+		{
+			"a wrong password", exit(1, "Fatal: wrong password or no key found"), ErrPassword,
+			"wrong passphrase",
+		},
 		{"a lock", exit(1, "repository is already locked by PID 1"), ErrLocked, "another restic"},
 		{"unreadable files", exit(3, "error: open /data/quota"), ErrIncomplete, "/data/quota"},
-		{"an interrupted init", exit(1, "Fatal: repository already contains keys"), ErrUnfinished, "contains keys"},
+		{
+			"an interrupted init", exit(1, "Fatal: repository already contains keys"), ErrUnfinished,
+			"contains keys",
+		},
 		{"a full SFTP server", exit(1, `Save(<data/1>): Write: sftp: "Failure"`), ErrFull, "sftp"},
-		{"no space for a lock", exit(1, "unable to create lock:\nno space left on device"), ErrFull, "a few megabytes"},
-		{"a full directory", &abortError{"the directory", "no space left on device"}, ErrFull, "the directory"},
+		{
+			"no space for a lock", exit(1, "unable to create lock:\nno space left on device"), ErrFull,
+			"a few megabytes",
+		},
+		{
+			"a full directory", &abortError{"the directory", "no space left on device"}, ErrFull,
+			"the directory",
+		},
 		{
 			"no repository",
 			exit(1, "unable to open config file: <config/> does not exist\nIs there a repository at\nrest:me:secret@nas"),
@@ -37,9 +49,15 @@ func TestExplain(t *testing.T) {
 			exit(1, "unable to open config file: 401\nIs there a repository at\nrest:me:secret@nas"),
 			nil, "401",
 		},
-		{"a missing pack is not a missing repository", exit(1, "Load(<data/1>): file does not exist"), nil, "data/1"},
+		{
+			"a missing pack is not a missing repository", exit(1, "Load(<data/1>): file does not exist"), nil,
+			"data/1",
+		},
 		{"too little memory", exit(2, "fatal error: runtime: out of memory"), nil, "backup-memory-limit"},
-		{"an error that is not restic's", errors.New("create the sandbox: no space left on device"), nil, "sandbox"},
+		{
+			"an error that is not restic's", errors.New("create the sandbox: no space left on device"), nil,
+			"sandbox",
+		},
 	} {
 		got := Repository{Location: Location{Address: "/mnt"}, Name: "cluster"}.explain(c.err)
 		for _, cause := range causes {
@@ -67,7 +85,10 @@ func TestCondenser(t *testing.T) {
 		{name: "a stack trace", messages: "why\nmain.main\n\tmain.go:1\nruntime.goexit\n", want: "why\n"},
 		{name: "JSON", messages: `{"message":"Fatal"}` + "\n", want: "Fatal\n"},
 		{name: "retries of a write", messages: strings.Repeat(save, 9), want: "Save(<data/1>): full\n"},
-		{name: "a few retries to open", messages: strings.Repeat(open, 3), want: "Stat(<config/>): connection refused\n"},
+		{
+			name: "a few retries to open", messages: strings.Repeat(open, 3),
+			want: "Stat(<config/>): connection refused\n",
+		},
 		{
 			name: "many retries to open", messages: strings.Repeat(open, 4),
 			want: "Stat(<config/>): connection refused\n", givesUp: true,
@@ -80,7 +101,8 @@ func TestCondenser(t *testing.T) {
 			got += short.filter(line)
 		}
 		if got != c.want || (cause != nil) != c.givesUp {
-			t.Errorf("%s: got %q and the cause %v, want %q and a cause: %v", c.name, got, cause, c.want, c.givesUp)
+			t.Errorf("%s: got %q and the cause %v, want %q and a cause: %v",
+				c.name, got, cause, c.want, c.givesUp)
 		}
 	}
 }

@@ -70,7 +70,8 @@ func TestAccess(t *testing.T) {
 	} {
 		w := send(step.server, step.request, step.body)
 		if w.Code != step.status || !strings.HasPrefix(w.Body.String(), step.answer) {
-			t.Errorf("%s: %s: got %d %q, want %d %q", step.name, step.request, w.Code, w.Body, step.status, step.answer)
+			t.Errorf("%s: %s: got %d %q, want %d %q",
+				step.name, step.request, w.Code, w.Body, step.status, step.answer)
 		}
 	}
 }
@@ -113,7 +114,8 @@ func TestReserve(t *testing.T) {
 		{"a file system without a size", 0, 0, 45, true},
 	} {
 		if got := fits(c.size<<20, unix.Statfs_t{Bsize: 1 << 20, Blocks: c.total, Bavail: c.free}); got != c.want {
-			t.Errorf("%s: %d MiB fit into %d of %d: %v, want %v", c.name, c.size, c.free, c.total, got, c.want)
+			t.Errorf("%s: %d MiB fit into %d of %d: %v, want %v",
+				c.name, c.size, c.free, c.total, got, c.want)
 		}
 	}
 }

@@ -17,7 +17,8 @@ const (
 	// needs.
 	newRoot     = "/sys"
 	programFile = "/program"
-	// shared lists what a sandbox may read of the machine: programs, and the files for name resolution and TLS.
+	// shared lists what a sandbox may read of the machine: programs, and the files for name resolution and
+	// TLS.
 	shared = "/usr /bin /lib /lib64 /dev/null /dev/urandom /etc/ld.so.cache /etc/resolv.conf /etc/hosts " +
 		"/etc/ssl/certs /etc/pki/tls/certs /etc/pki/ca-trust /var/lib/ca-certificates"
 	restricted = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC

@@ -97,7 +97,10 @@ func TestExcerpt(t *testing.T) {
 			[]string{strings.Repeat("a\n", 300), strings.Repeat("b\n", 300)},
 			strings.Repeat("a\n", 200) + " ... " + strings.Repeat("b\n", 200),
 		},
-		{"an endless line", []string{strings.Repeat("a", maxLine)}, strings.Repeat("a", 400) + " ... " + strings.Repeat("a", 400)},
+		{
+			"an endless line", []string{strings.Repeat("a", maxLine)},
+			strings.Repeat("a", 400) + " ... " + strings.Repeat("a", 400),
+		},
 	} {
 		var e excerpt
 		for _, text := range c.writes {

@@ -47,7 +47,9 @@ func (g Generation) good() bool { return g.Consistent && !g.Found }
 
 // Merge returns the generations that the repository really has, and the IDs of first passes whose second pass
 // was completed. Snapshots that somebody has added by hand are in neither list.
-func Merge(known []Generation, snapshots []restic.Snapshot, now time.Time) (merged []Generation, superseded []string) {
+func Merge(
+	known []Generation, snapshots []restic.Snapshot, now time.Time,
+) (merged []Generation, superseded []string) {
 	present := map[string]bool{}
 	hasSecondPass := map[string]bool{}
 	for _, s := range snapshots {

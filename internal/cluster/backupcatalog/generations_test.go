@@ -52,13 +52,18 @@ func TestRetentionOverYears(t *testing.T) {
 		mayLose int
 	}{
 		{name: "800 inconsistent backups", years: 3, days: 800},
-		{name: "800 backups that were only found", years: 3, days: 800, like: Generation{Consistent: true, Found: true}},
+		{
+			name: "800 backups that were only found", years: 3, days: 800,
+			like: Generation{Consistent: true, Found: true},
+		},
 		{name: "a clock in the past", years: -60, days: 1, like: Generation{Consistent: true}, mayLose: 3},
 		{name: "a clock in the future", years: 60, days: 1, like: Generation{Consistent: true}, mayLose: 3},
 	} {
 		later := s
 		nightly(&later, start.AddDate(c.years, 0, 0), c.days, c.like)
-		lost := filter(s.Generations, func(g Generation) bool { return !slices.Contains(later.Generations, g) })
+		lost := filter(s.Generations, func(g Generation) bool {
+			return !slices.Contains(later.Generations, g)
+		})
 		if len(lost) > c.mayLose || len(later.Generations) > 46 {
 			t.Errorf("%s: lost %s and has %d generations, want at most %d lost and 46 generations",
 				c.name, ids(lost), len(later.Generations), c.mayLose)
@@ -156,7 +161,8 @@ func TestFullRecordKeepsNewestConsistentGeneration(t *testing.T) {
 		s.Add(Generation{ID: fmt.Sprint(n)})
 	}
 	if got := ids(s.Generations[:2]); got != "good 6" || len(s.Generations) != maxGenerations {
-		t.Errorf("%d generations that begin with %q, want %d and %q", len(s.Generations), got, maxGenerations, "good 6")
+		t.Errorf("%d generations that begin with %q, want %d and %q",
+			len(s.Generations), got, maxGenerations, "good 6")
 	}
 }
 
@@ -174,7 +180,10 @@ func TestMerge(t *testing.T) {
 	}{
 		{name: "a lost generation goes", known: []Generation{recorded}},
 		{name: "a user's snapshot is ignored", snapshots: []restic.Snapshot{snapshot("a", "mine", "", 0)}},
-		{name: "a snapshot from the future is ignored", snapshots: []restic.Snapshot{snapshot("a", job.Consistent, "", 9*day)}},
+		{
+			name:      "a snapshot from the future is ignored",
+			snapshots: []restic.Snapshot{snapshot("a", job.Consistent, "", 9*day)},
+		},
 		{
 			name:  "unknown snapshots are found, in the order of their times",
 			known: []Generation{recorded},

@@ -36,7 +36,10 @@ func TestBackupsInTwoDays(t *testing.T) {
 			name: "retries become rarer", schedule: "0 3 * * *", err: errors.New("down"),
 			runs: 11, problem: "BackupFailed", later: "BackupFailed",
 		},
-		{name: "an annotation is limited", schedule: "* * * * *", annotated: true, runs: 96, later: "BackupOverdue"},
+		{
+			name: "an annotation is limited", schedule: "* * * * *", annotated: true, runs: 96,
+			later: "BackupOverdue",
+		},
 		{name: "opted out", schedule: claims.Never, annotated: true},
 	} {
 		e := &Entry{since: start, annotated: c.annotated}
@@ -58,7 +61,8 @@ func TestBackupsInTwoDays(t *testing.T) {
 			t.Errorf("%s: later problem %q, want %q", c.name, got, c.later)
 		}
 		if due := e.BackupDue(start.AddDate(-1, 0, 0)); due != (c.runs > 0) {
-			t.Errorf("%s: after the clock was set back, a backup is due: %v, want %v", c.name, due, c.runs > 0)
+			t.Errorf("%s: after the clock was set back, a backup is due: %v, want %v",
+				c.name, due, c.runs > 0)
 		}
 	}
 }
@@ -78,7 +82,10 @@ func TestRetentionDue(t *testing.T) {
 		{"without a new backup", func(e *Entry) { e.Backup.Tried = e.Retention.Tried }, false},
 		{"after a removal in the future", func(e *Entry) { e.Retention.Tried = start.Add(900 * day) }, true},
 		{"just after a failure", func(e *Entry) { e.Retention = Task{Tried: start, Failures: 1} }, false},
-		{"an hour after a failure", func(e *Entry) { e.Retention = Task{Tried: start.Add(-time.Hour), Failures: 1} }, true},
+		{
+			"an hour after a failure",
+			func(e *Entry) { e.Retention = Task{Tried: start.Add(-time.Hour), Failures: 1} }, true,
+		},
 		{
 			"at once if the location is full",
 			func(e *Entry) {
@@ -110,7 +117,10 @@ func TestProblems(t *testing.T) {
 	}{
 		{"healthy", Series{}, ""},
 		{"not consistent", Series{Backup: Task{Error: "too slow"}}, "BackupNotConsistent"},
-		{"two failures", Series{Backup: failed, Drill: failed, Generations: []Generation{{}}}, "BackupFailed DrillFailed"},
+		{
+			"two failures", Series{Backup: failed, Drill: failed, Generations: []Generation{{}}},
+			"BackupFailed DrillFailed",
+		},
 		{"retention may meet a stale lock", Series{Retention: Task{Failures: 2}}, ""},
 		{"retention keeps failing", Series{Retention: Task{Failures: 3}}, "RetentionFailed"},
 		{"the series has ended", Series{Backup: failed, Claim: &corev1.PersistentVolumeClaim{}}, ""},

@@ -20,9 +20,15 @@ func TestFirstBackupCreatesRepository(t *testing.T) {
 	}{
 		{name: "without a fault"},
 		{name: "after init has failed", operation: "init", fault: fault{err: errInjected}},
-		{name: "after init was cut off", operation: "init", fault: fault{err: errInjected, afterEffect: true}},
+		{
+			name: "after init was cut off", operation: "init",
+			fault: fault{err: errInjected, afterEffect: true},
+		},
 		{name: "after adding the key has failed", operation: "add key", fault: fault{err: errInjected}},
-		{name: "after adding the key was cut off", operation: "add key", fault: fault{err: errInjected, afterEffect: true}},
+		{
+			name: "after adding the key was cut off", operation: "add key",
+			fault: fault{err: errInjected, afterEffect: true},
+		},
 	} {
 		run(t, c.name, func(b *bed) {
 			series := b.addClaim("data", "n1")
@@ -125,7 +131,10 @@ func TestDrill(t *testing.T) {
 		failure string
 	}{
 		{name: "a volume", arrange: backingUp()},
-		{name: "the node fails", arrange: injecting("node drill", fault{err: errInjected}), failure: "node n1: injected"},
+		{
+			name: "the node fails", arrange: injecting("node drill", fault{err: errInjected}),
+			failure: "node n1: injected",
+		},
 		{name: "the backup is missing", arrange: backingUp(lostSnapshot), failure: "00000005 is missing"},
 		{
 			name:    "the passphrase no longer opens the repository",
@@ -143,7 +152,9 @@ func TestDrill(t *testing.T) {
 		{name: "the state", state: true, arrange: backingUp()},
 		{
 			name: "the state is damaged", state: true,
-			arrange: func(b *bed, series string) { b.repositories[series].snapshots[0].content = "this is no gzip" },
+			arrange: func(b *bed, series string) {
+				b.repositories[series].snapshots[0].content = "this is no gzip"
+			},
 			failure: "gzip",
 		},
 	} {

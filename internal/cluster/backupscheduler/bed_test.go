@@ -281,7 +281,8 @@ func (b *bed) listed(series string) string {
 	return numbers(ids)
 }
 
-// restoreControlPlane replaces the state by its newest backup, as `controld restore` does, and stops the loop.
+// restoreControlPlane replaces the state by its newest backup, as `controld restore` does, and stops the
+// loop.
 func (b *bed) restoreControlPlane(at time.Time) error {
 	b.Helper()
 	b.stopLeader()
@@ -294,7 +295,9 @@ func (b *bed) restoreControlPlane(at time.Time) error {
 	b.no(saved.State.Snapshot().Persist(&persisted))
 	b.store = store.NewLocal(api.NewCodec(kindTable(), 1<<20))
 	b.no(b.store.Mem().Restore(&persisted))
-	command, err := backupcatalog.Restored(b.snapshot(), at, func(l restic.Location) restic.Location { return l })
+	command, err := backupcatalog.Restored(b.snapshot(), at, func(l restic.Location) restic.Location {
+		return l
+	})
 	b.no(err)
 	_, err = b.store.Commit(b.Context(), command)
 	b.no(err)

@@ -71,7 +71,9 @@ func (r *fakeRepository) content(id string) (string, error) {
 }
 
 func (r *fakeRepository) drop(ids ...string) {
-	r.snapshots = slices.DeleteFunc(r.snapshots, func(s fakeSnapshot) bool { return slices.Contains(ids, s.ID) })
+	r.snapshots = slices.DeleteFunc(r.snapshots, func(s fakeSnapshot) bool {
+		return slices.Contains(ids, s.ID)
+	})
 }
 
 // operate runs an effect with the bed's lock held, between two waits, and injects the operation's fault.

@@ -93,7 +93,10 @@ func TestUrgentTasks(t *testing.T) {
 		want     []string
 	}{
 		{name: "cancel ordinary tasks", running: backup, want: []string{"restore"}},
-		{name: "wait for other urgent tasks, and keep their place", running: second, want: []string{"second"}},
+		{
+			name: "wait for other urgent tasks, and keep their place", running: second,
+			want: []string{"second"},
+		},
 		{name: "cancel nothing after a failure", running: backup, failures: 1, want: []string{"backup"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -40,7 +40,9 @@ func plan(v view) []task {
 }
 
 // seriesTask returns a task on one series. One task of each kind runs at a time.
-func seriesTask(kind string, e *backupcatalog.Entry, run func(context.Context, *backupcatalog.Entry) error) task {
+func seriesTask(
+	kind string, e *backupcatalog.Entry, run func(context.Context, *backupcatalog.Entry) error,
+) task {
 	return task{
 		id:    kind + " " + e.Name,
 		needs: []string{kind, e.Name},
@@ -121,7 +123,9 @@ func groupOf(v view, first *backupcatalog.Entry) []*backupcatalog.Entry {
 }
 
 func usedTogether(pods []*corev1.Pod, a, b *corev1.PersistentVolume) bool {
-	return slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return claims.Uses(p, a) && claims.Uses(p, b) })
+	return slices.ContainsFunc(pods, func(p *corev1.Pod) bool {
+		return claims.Uses(p, a) && claims.Uses(p, b)
+	})
 }
 
 // activePods returns the readable pods of a namespace on a node that have not ended.

@@ -39,7 +39,10 @@ func TestRecovery(t *testing.T) {
 		unfinished  bool
 		event       string
 	}{
-		{name: "a node that has its data keeps them", arrange: func(*bed) {}, data: "n1:a3 n1:b2", nodes: "n1"},
+		{
+			name: "a node that has its data keeps them", arrange: func(*bed) {}, data: "n1:a3 n1:b2",
+			nodes: "n1",
+		},
 		{
 			name:    "a blank node gets the newest backups, also those that the state does not list",
 			arrange: func(b *bed) { b.addNode("n1", "10Gi") },
@@ -204,9 +207,18 @@ func TestRestore(t *testing.T) {
 		waiting  bool
 		event    string
 	}{
-		{name: "an older backup", snapshot: snapshotID(2), arrange: backingUp(), data: "night 2", event: "Restored"},
-		{name: "onto a blank disk", snapshot: snapshotID(4), arrange: loseData, data: "night 4", event: "Restored"},
-		{name: "an invalid ID", snapshot: "--help", arrange: backingUp(), data: "present", event: "RestoreFailed"},
+		{
+			name: "an older backup", snapshot: snapshotID(2), arrange: backingUp(), data: "night 2",
+			event: "Restored",
+		},
+		{
+			name: "onto a blank disk", snapshot: snapshotID(4), arrange: loseData, data: "night 4",
+			event: "Restored",
+		},
+		{
+			name: "an invalid ID", snapshot: "--help", arrange: backingUp(), data: "present",
+			event: "RestoreFailed",
+		},
 		{
 			name: "after a failure the pods get the former data", snapshot: snapshotID(9),
 			arrange: backingUp(), data: "present", event: "RestoreFailed",

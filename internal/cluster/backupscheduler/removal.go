@@ -36,7 +36,9 @@ func (v view) forget(ctx context.Context, e *backupcatalog.Entry) error {
 	if e.KeyID != "" {
 		err := v.remove(ctx, e, expireAll)
 		if err != nil && !errors.Is(err, errGone) {
-			return v.update(ctx, e, func(s *backupcatalog.Series) { s.Forget.Finish(e.Forget, v.now, "", err) })
+			return v.update(ctx, e, func(s *backupcatalog.Series) {
+				s.Forget.Finish(e.Forget, v.now, "", err)
+			})
 		}
 	}
 	return record.Delete(ctx, v.Store, v.Key(e.Name))

@@ -126,7 +126,10 @@ func TestRetain(t *testing.T) {
 			},
 			stored: all, listed: all,
 		},
-		{name: "nothing expires after the claim was deleted", arrange: (*bed).deleteClaim, stored: all, listed: all},
+		{
+			name: "nothing expires after the claim was deleted", arrange: (*bed).deleteClaim, stored: all,
+			listed: all,
+		},
 		{
 			name:    "the disk is not mounted",
 			arrange: func(b *bed, _ string) { b.unmounted = true },

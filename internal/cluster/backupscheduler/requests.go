@@ -54,7 +54,9 @@ func (a *Scheduler) RunBackups(
 }
 
 // sendOutcomes sends the results that a view has, and returns the requests that are still open.
-func sendOutcomes(v view, requests []request, send func(*wherryv1.RunBackupsResponse) error) ([]request, error) {
+func sendOutcomes(
+	v view, requests []request, send func(*wherryv1.RunBackupsResponse) error,
+) ([]request, error) {
 	var open []request
 	for _, r := range requests {
 		resp := r.outcome(v)
@@ -82,7 +84,9 @@ func (a *Scheduler) submit(ctx context.Context, r *wherryv1.RunBackupsRequest) (
 }
 
 // commitRequests changes all series at once, so that the claims of a pod need only one backup.
-func commitRequests(ctx context.Context, v view, kind wherryv1.BackupTask, names []string) ([]request, error) {
+func commitRequests(
+	ctx context.Context, v view, kind wherryv1.BackupTask, names []string,
+) ([]request, error) {
 	if len(names) == 0 {
 		return nil, nil
 	}

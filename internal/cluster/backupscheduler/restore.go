@@ -16,8 +16,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// planRestores returns a task for each transfer that is in the state Restoring. Package volumetransfer takes the
-// steps before it.
+// planRestores returns a task for each transfer that is in the state Restoring. Package volumetransfer takes
+// the steps before it.
 func (v view) planRestores() (tasks []task) {
 	if v.Recovery != nil {
 		tasks = append(tasks, task{id: "recovery", needs: []string{"recovery"}, urgent: true, run: v.recover})
@@ -50,8 +50,8 @@ func getVolume(s *store.Snapshot, name string) (*corev1.PersistentVolume, error)
 
 var errNoSuchBackup = errors.New("there is no such backup: `wherry backup list` shows the backups")
 
-// restore gives a volume the data of a snapshot. After a failure it gives up if the volume still has other data,
-// so that its pods can run. Otherwise the pods have to wait anyway, and it tries again.
+// restore gives a volume the data of a snapshot. After a failure it gives up if the volume still has other
+// data, so that its pods can run. Otherwise the pods have to wait anyway, and it tries again.
 func (v view) restore(ctx context.Context, e *backupcatalog.Entry, request claims.Transfer) error {
 	source := v.Find(request.Series)
 	if source == nil || source.Claim == nil || !isSnapshotID(request.Snapshot) {
@@ -80,7 +80,8 @@ func (v view) restore(ctx context.Context, e *backupcatalog.Entry, request claim
 	}
 }
 
-// isSnapshotID reports whether text is the ID of a snapshot, and so cannot be an option or a name such as "latest".
+// isSnapshotID reports whether text is the ID of a snapshot, and so cannot be an option or a name such as
+// "latest".
 func isSnapshotID(text string) bool {
 	return len(text) == restic.IDLength && strings.Trim(text, "0123456789abcdef") == ""
 }

@@ -66,7 +66,10 @@ func TestRunBackups(t *testing.T) {
 		{name: "back up", kind: backup, result: "claim shop/data: backup 00000005", stored: "1 2 3 4 5"},
 		{name: "forget", kind: forget, result: "were removed"},
 		{name: "close", kind: end, result: "stay, but get no further generations", stored: "1 2 3 4"},
-		{name: "forget the state", kind: forget, series: "cluster", refusal: "not possible", stored: "1 2 3 4"},
+		{
+			name: "forget the state", kind: forget, series: "cluster", refusal: "not possible",
+			stored: "1 2 3 4",
+		},
 		{name: "close the state", kind: end, series: "cluster", refusal: "not possible", stored: "1 2 3 4"},
 		{name: "an unknown task", kind: 99, refusal: "not possible", stored: "1 2 3 4"},
 		{name: "an unknown series", kind: forget, series: "other", refusal: "not found", stored: "1 2 3 4"},
@@ -93,7 +96,9 @@ func TestRequestOutlastsItsLeader(t *testing.T) {
 		var result string
 		var err error
 		var waiting sync.WaitGroup
-		waiting.Go(func() { result, err = runBackups(b, member, wherryv1.BackupTask_BACKUP_TASK_BACKUP, series) })
+		waiting.Go(func() {
+			result, err = runBackups(b, member, wherryv1.BackupTask_BACKUP_TASK_BACKUP, series)
+		})
 		pass(stepTime * 3 / 2)
 		b.lead()
 		waiting.Wait()
@@ -122,7 +127,10 @@ func TestFindBackup(t *testing.T) {
 			want:    "7", warning: "may not show one moment",
 		},
 		{name: "not a backup that is lost", arrange: backingUp(lostSnapshot), want: "4"},
-		{name: "a backup that no leader has recorded", arrange: losingResults([]backupMode{fromClone}), want: "5"},
+		{
+			name: "a backup that no leader has recorded", arrange: losingResults([]backupMode{fromClone}),
+			want: "5",
+		},
 		{name: "of a deleted claim", arrange: (*bed).deleteClaim, want: "4"},
 		{
 			name: "of the newer volume of a claim",

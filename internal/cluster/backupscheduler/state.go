@@ -69,7 +69,9 @@ type states struct {
 }
 
 // newest implements ReadState.
-func (s states) newest(ctx context.Context, at time.Time, accept func(*store.Snapshot) bool) (*statefile.Backup, error) {
+func (s states) newest(
+	ctx context.Context, at time.Time, accept func(*store.Snapshot) bool,
+) (*statefile.Backup, error) {
 	list, err := s.repository.Snapshots(ctx)
 	if err != nil {
 		return nil, err

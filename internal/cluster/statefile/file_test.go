@@ -68,10 +68,16 @@ func TestChangedFileIsRefused(t *testing.T) {
 		{"cut between chunks", good[:payload+2*chunk], word, statefile.ErrTruncated},
 		{"cut by one byte", good[:len(good)-1], word, statefile.ErrDamaged},
 		{"longer", append(bytes.Clone(good), 0), word, statefile.ErrDamaged},
-		{"a chunk is left out", slices.Concat(good[:payload+chunk], good[payload+2*chunk:]), word, statefile.ErrDamaged},
+		{
+			"a chunk is left out", slices.Concat(good[:payload+chunk], good[payload+2*chunk:]), word,
+			statefile.ErrDamaged,
+		},
 		{"a changed first chunk", flipped(payload + 5), word, statefile.ErrDamaged},
 		{"a changed last byte", flipped(len(good) - 1), word, statefile.ErrDamaged},
-		{"a work factor of 4 GiB", bytes.Replace(good, []byte(" 1\n"), []byte(" 22\n"), 1), word, statefile.ErrDamaged},
+		{
+			"a work factor of 4 GiB", bytes.Replace(good, []byte(" 1\n"), []byte(" 22\n"), 1), word,
+			statefile.ErrDamaged,
+		},
 	} {
 		file := filepath.Join(t.TempDir(), "file")
 		if err := os.WriteFile(file, c.content, 0o600); err != nil {

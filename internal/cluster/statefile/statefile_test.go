@@ -142,7 +142,9 @@ func TestReadRefuses(t *testing.T) {
 			"its format is newer"},
 		{"no state", with("nostate", m, func(w io.Writer) error { _, err := w.Write([]byte("\x01\x00\x00\x00\x02{}")); return err }),
 			"truncated"},
-		{"more behind", with("behind", m, func(w io.Writer) error { return errors.Join(src.Write(w), src.State.Persist(w)) }),
+		{"more behind", with("behind", m, func(w io.Writer) error {
+			return errors.Join(src.Write(w), src.State.Persist(w))
+		}),
 			"differs from what was backed up"},
 		{"no file", filepath.Join(dir, "nothing"), "no such file"},
 	} {

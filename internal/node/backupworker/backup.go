@@ -105,7 +105,9 @@ func trees(list []*volume) []*local.Tree {
 }
 
 // capture backs up clones of the volumes, or else the volumes themselves.
-func (w *Worker) capture(ctx context.Context, list []*volume, maxPause time.Duration, finishHooks func()) error {
+func (w *Worker) capture(
+	ctx context.Context, list []*volume, maxPause time.Duration, finishHooks func(),
+) error {
 	c, err := w.freezeAndClone(list)
 	defer c.close()
 	if err != nil {

@@ -26,9 +26,15 @@ func TestTouchBelow(t *testing.T) {
 		changed, touched bool
 	}{
 		{name: "nothing", change: func(_, _ string) error { return nil }, depth: 3},
-		{name: "a write", change: func(file, _ string) error { return write(file) }, depth: 3, changed: true, touched: true},
+		{
+			name: "a write", change: func(file, _ string) error { return write(file) }, depth: 3,
+			changed: true, touched: true,
+		},
 		{name: "a new file that is gone", change: createAndRemove, depth: 3, changed: true},
-		{name: "a write behind a link", change: func(_, outside string) error { return write(outside) }, depth: 3},
+		{
+			name: "a write behind a link", change: func(_, outside string) error { return write(outside) },
+			depth: 3,
+		},
 		{name: "too deep to tell", change: func(_, _ string) error { return nil }, depth: 2, changed: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -89,7 +89,10 @@ func TestExtract(t *testing.T) {
 			entries: []entry{{tar.TypeReg, "data/file", "first"}, {tar.TypeReg, "data/file", "second"}},
 			fails:   true,
 		},
-		{name: "a truncated archive", entries: []entry{{tar.TypeReg, "data/file", zeros}}, cut: 4608, fails: true},
+		{
+			name: "a truncated archive", entries: []entry{{tar.TypeReg, "data/file", zeros}}, cut: 4608,
+			fails: true,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()

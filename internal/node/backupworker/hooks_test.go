@@ -108,8 +108,14 @@ func TestHooks(t *testing.T) {
 			steps:        "backup unlock",
 			inconsistent: "pod db: annotation " + preHook + "container: must name a container of the pod",
 		},
-		{name: "the container is not running", change: func(p *corev1.Pod) { p.Status = corev1.PodStatus{} }, steps: "backup"},
-		{name: "the pod is of another namespace", change: func(p *corev1.Pod) { p.Namespace = "other" }, steps: "backup"},
+		{
+			name:   "the container is not running",
+			change: func(p *corev1.Pod) { p.Status = corev1.PodStatus{} }, steps: "backup",
+		},
+		{
+			name: "the pod is of another namespace", change: func(p *corev1.Pod) { p.Namespace = "other" },
+			steps: "backup",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

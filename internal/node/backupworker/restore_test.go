@@ -45,7 +45,8 @@ func TestSparseFileLargerThanItsVolume(t *testing.T) {
 		t.Error("the restored file has another content")
 	}
 	if st := stat(t, b.files[0]+"/link"); st.Uid != 7 || st.Gid != 8 || st.Mode&0o777 != 0o640 {
-		t.Errorf("the restored file has owner %d:%d and mode %o, want 7:8 and 640", st.Uid, st.Gid, st.Mode&0o777)
+		t.Errorf("the restored file has owner %d:%d and mode %o, want 7:8 and 640",
+			st.Uid, st.Gid, st.Mode&0o777)
 	}
 	b.job.Volumes[0].Object.Spec.Capacity[corev1.ResourceStorage] = resource.MustParse("64Mi")
 	if r := b.run(job.Drill); !strings.HasPrefix(r.Note, "read back") {
