@@ -59,14 +59,14 @@ func recent(list []Generation) []Generation {
 
 // lastOfPeriods returns the last generation of each of the newest n periods that have a generation.
 func lastOfPeriods(list []Generation, n int64, periodOf func(time.Time) string) []Generation {
-	var kept []Generation
+	var retained []Generation
 	var previous string
 	for _, g := range slices.Backward(list) {
 		period := periodOf(g.Time.Local())
-		if period != previous && int64(len(kept)) < n {
-			kept = append(kept, g)
+		if period != previous && int64(len(retained)) < n {
+			retained = append(retained, g)
 		}
 		previous = period
 	}
-	return kept
+	return retained
 }

@@ -109,7 +109,7 @@ func TestTimeOfGeneration(t *testing.T) {
 	}
 }
 
-func TestGroupIsConsistentOnlyAsAWhole(t *testing.T) {
+func TestGroupIsConsistentOnlyTogether(t *testing.T) {
 	run(t, "one volume has no data", func(b *bed) {
 		lost := b.addClaim("lost", "n1")
 		b.addNode("n1", "10Gi")

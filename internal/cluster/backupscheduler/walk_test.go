@@ -314,7 +314,8 @@ func (w *walker) finish() {
 			w.Fatalf("the last backup of %s: %+v", e.Name, saved.Backup)
 		}
 		w.write(e.Name, "a mistake")
-		w.requestRestore(e.Name, e.Name, saved.Generations[len(saved.Generations)-1].ID)
+		recorded := slices.DeleteFunc(saved.Generations, func(g backupcatalog.Generation) bool { return g.Found })
+		w.requestRestore(e.Name, e.Name, recorded[len(recorded)-1].ID)
 		pass(time.Minute)
 		w.equal("the restored data of "+e.Name, w.read(e.Name), e.Node+":the last data")
 	}
