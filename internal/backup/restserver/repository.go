@@ -70,8 +70,14 @@ func (r repository) save(t target, content io.Reader, size int64) error {
 		return unix.ENOSPC
 	}
 	temporary := filepath.Join(string(r), "tmp")
-	if err := errors.Join(mkdir(filepath.Dir(file)), mkdir(temporary)); err != nil {
-		return err
+	dirs := []string{temporary}
+	if t.id != "" { // a copy of a repository may lack empty directories
+		dirs = append(dirs, r.path(target{kind: t.kind}), filepath.Dir(file))
+	}
+	for _, dir := range dirs {
+		if err := mkdir(dir); err != nil {
+			return err
+		}
 	}
 	if t.kind == "snapshots" {
 		removeOld(temporary)

@@ -76,6 +76,18 @@ func TestAccess(t *testing.T) {
 	}
 }
 
+func TestCopyWithoutEmptyDirectories(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Mkdir(dir+"/cluster", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, request := range []string{"GET /cluster/locks/", "POST /cluster/locks/" + id, "POST /cluster/data/" + id} {
+		if w := send(Server(dir), request, "text"); w.Code != http.StatusOK {
+			t.Errorf("%s: got %d %q, want 200", request, w.Code, w.Body)
+		}
+	}
+}
+
 func TestSnapshotRemovesOnlyOldTemporaryFiles(t *testing.T) {
 	dir := t.TempDir()
 	s := Server(dir)
