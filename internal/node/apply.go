@@ -1,13 +1,11 @@
 package node
 
 import (
-	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/imports"
-	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 )
 
@@ -15,12 +13,12 @@ import (
 func (n *Node) Joined(c nodelink.Cluster) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.joined && n.cluster == c {
+	if n.replica.hasCluster(c) {
 		return
 	}
-	n.cluster, n.joined = c, true
+	n.replica.setCluster(c)
 	n.Net.SetCluster(c)
-	n.saveChanged.Send()
+	n.checkpointer.changed.Send()
 }
 
 // Removed implements nodelink.Handler. The API no longer has the node's pods, so they are
@@ -35,18 +33,18 @@ func (n *Node) Removed() {
 	n.log.Warn("node was removed from the cluster: stopping its pods and removing its service rules; "+
 		"to join again, stop noded and run `noded leave`", "node", n.cfg.Name)
 	n.Net.Removed()
-	n.applyLocked(nodelink.Update{Full: true, Revision: n.revision})
-	n.removeOrphansLocked()
-	n.saveChanged.Send()
+	n.applyLocked(nodelink.Update{Full: true, Revision: n.replica.currentRevision()})
+	n.pods.removeOrphans()
+	n.checkpointer.changed.Send()
 }
 
 // Members implements nodelink.Handler.
 func (n *Node) Members(addresses []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.members = addresses
+	n.replica.setMembers(addresses)
 	n.Net.SetMembers(addresses)
-	n.saveChanged.Send()
+	n.checkpointer.changed.Send()
 }
 
 // Apply implements nodelink.Handler.
@@ -57,103 +55,59 @@ func (n *Node) Apply(u nodelink.Update) {
 	n.synced = n.synced || first
 	n.applyLocked(u)
 	if first {
-		n.removeOrphansLocked()
-		n.sweepNow.Send()
+		n.pods.removeOrphans()
+		n.sweeper.due.Send()
 	}
-	n.saveChanged.Send()
+	n.checkpointer.changed.Send()
 }
 
-// applyLocked passes an update to the network, the storage and the workers, in that order. A worker that the update
-// starts or wakes therefore finds all of the update in place, including its pod's network policies.
+// applyLocked passes an update to the parts, and last to the pods. A worker that the update starts or wakes
+// therefore finds all of the update in place.
 func (n *Node) applyLocked(u nodelink.Update) {
-	servicesChanged := n.Net.Apply(u, n.localLocked)
-	changed := map[api.Key]bool{}
+	changed := map[api.Key]bool{anyBundle: u.Full} // a full update does not list the deleted objects
 	for _, key := range n.Storage.Apply(u, n.synced) {
 		changed[key] = true
 	}
-	n.revision = u.Revision
-	if u.Full {
-		n.resetLocked(u)
-	}
-	bundles := u.Full // which does not list the deleted objects
+	n.replica.apply(u)
+	n.imports.SetList(n.replica.object(imports.Key))
+	n.imports.Reached(u.Revision, n.synced)
 	for key, obj := range u.Changes() {
-		n.setLocked(key, obj)
 		changed[key] = true
-		bundles = bundles || key.Resource == assignment.TrustBundles
-	}
-	n.imports.SetList(n.objects[imports.Key])
-	n.imports.Reached(n.revision, n.synced)
-	n.noteUnsavedLocked(changed)
-	n.resizeLocked()
-	changed[anyBundle] = bundles
-	for _, w := range n.workers {
-		if servicesChanged && w.pod.Annotations[podspec.StartAfter] != "" {
-			w.ServicesChanged()
+		if key.Resource == assignment.TrustBundles {
+			changed[anyBundle] = true
 		}
-		if w.names(changed) {
-			w.named = n.namedLocked(w.pod)
-			w.Refresh()
+		if self, ok := obj.(*corev1.Node); ok && self.Name == n.cfg.Name {
+			n.statusChanged.Send()
 		}
 	}
+	n.pods.apply(u, changed, n.synced)
 }
 
-// resetLocked drops all objects that are missing from a full update.
-func (n *Node) resetLocked(u nodelink.Update) {
-	keep := map[string]bool{}
-	for _, obj := range u.Put {
-		if p, ok := obj.(*corev1.Pod); ok {
-			keep[string(p.UID)] = true
-		}
+// restore applies the checkpoint, if there is one.
+func (n *Node) restore() error {
+	saved, err := n.checkpointer.load()
+	if err != nil || saved == nil {
+		return err
 	}
-	for uid := range n.pods {
-		if !keep[uid] {
-			n.podGoneLocked(uid)
-		}
+	w := saved.welcome
+	cluster := nodelink.Cluster{
+		NodeUID:     w.GetNodeUid(),
+		Domain:      w.GetClusterDomain(),
+		DNS:         w.GetClusterDns(),
+		PodCIDR:     w.GetPodCidr(),
+		ServiceCIDR: w.GetServiceCidr(),
 	}
-	clear(n.objects)
-	n.unsaved = nil
-}
-
-// setLocked stores an object, or removes the object at key if obj is nil.
-func (n *Node) setLocked(key api.Key, obj api.Object) {
-	// Pods are compared by name: an update has only the newest change of each name, so it omits the deletion of a pod
-	// that has been recreated since.
-	if old, ok := n.objects[key].(*corev1.Pod); ok && (obj == nil || obj.GetUID() != old.UID) {
-		n.podGoneLocked(string(old.UID))
+	members := w.GetMembers()
+	if len(members) == 0 {
+		members = n.cfg.Members
 	}
-	if obj == nil {
-		delete(n.objects, key)
-		return
-	}
-	n.objects[key] = obj
-	switch o := obj.(type) {
-	case *corev1.Pod:
-		n.pods[string(o.UID)] = o
-		n.workLocked(o)
-	case *corev1.ConfigMap:
-		if key == imports.Key { // before the pods of the same update
-			n.imports.SetList(obj)
-		}
-	case *certificatesv1.PodCertificateRequest:
-		if w := n.workers[string(o.Spec.PodUID)]; w != nil && len(o.Status.Conditions) > 0 {
-			w.Refresh()
-		}
-	case *corev1.Node:
-		if o.Name == n.cfg.Name {
-			n.nodeChanged.Send()
-		}
-	}
-}
-
-// object returns an object of the assignment, or nil.
-func (n *Node) object(key api.Key) api.Object {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.objects[key]
-}
-
-// selfLocked returns the node's own Node object, or nil if it has not arrived yet.
-func (n *Node) selfLocked() *corev1.Node {
-	self, _ := assignment.Get[*corev1.Node](n.objects, "", n.cfg.Name)
-	return self
+	n.replica.setCluster(cluster)
+	n.replica.setMembers(members)
+	n.Net.SetCluster(cluster)
+	n.Net.SetMembers(members)
+	n.Link.Know(w.GetMembers(), saved.update.Revision)
+	n.applyLocked(saved.update)
+	return nil
 }

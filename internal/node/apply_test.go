@@ -21,18 +21,18 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
-// TestRecreatedPodIsGone checks that a pod is removed when only the deletion of its successor is sent: an update has just
-// the newest change of each name.
+// TestRecreatedPodIsGone checks that a pod is removed when only the deletion of its successor is sent: an
+// update has just the newest change of each name.
 func TestRecreatedPodIsGone(t *testing.T) {
 	n := New(Config{Name: "n1"}, Parts{Log: slog.New(slog.DiscardHandler)})
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "web", UID: "first"}}
 	n.Apply(nodelink.Update{Revision: 1, Put: []api.Object{pod}})
-	if n.pods["first"] == nil {
+	if n.pods.pods["first"] == nil {
 		t.Fatal("the pod was not added")
 	}
 	n.Apply(nodelink.Update{Revision: 4, Remove: []*wherryv1.ObjectName{{Resource: "pods", Namespace: "demo", Name: "web", Uid: "second"}}})
-	if len(n.pods)+len(n.objects) != 0 {
-		t.Errorf("the node still has %v", n.objects)
+	if len(n.pods.pods)+len(n.replica.objects) != 0 {
+		t.Errorf("the node still has %v", n.replica.objects)
 	}
 }
 
@@ -58,7 +58,7 @@ func TestDeletedPodMakesRoom(t *testing.T) {
 			Runtime: rt, Images: imgs, Devices: devicesAt(t, dir), Log: slog.New(slog.DiscardHandler),
 		})
 		ctx, cancel := context.WithCancel(t.Context())
-		n.running = ctx
+		n.pods.running = ctx
 		pod := func(name string) *corev1.Pod {
 			return &corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: name, UID: types.UID(name)},
@@ -70,15 +70,17 @@ func TestDeletedPodMakesRoom(t *testing.T) {
 		}
 		phase := func(name string) corev1.PodPhase {
 			synctest.Wait()
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			if st := n.statuses[name]; st != nil {
+			n.pods.mu.Lock()
+			defer n.pods.mu.Unlock()
+			if st := n.pods.statuses[name]; st != nil {
 				return st.Phase
 			}
 			return ""
 		}
 		n.Apply(nodelink.Update{Revision: 1, Put: []api.Object{pod("a"), pod("b")}})
-		if a, b := phase("a"), phase("b"); a != corev1.PodPending || b != corev1.PodFailed {
+		a := phase("a")
+		b := phase("b")
+		if a != corev1.PodPending || b != corev1.PodFailed {
 			t.Errorf("two pods with the same port are %q and %q", a, b)
 		}
 		gone := &wherryv1.ObjectName{Resource: "pods", Namespace: "demo", Name: "a", Uid: "a"}
@@ -87,7 +89,7 @@ func TestDeletedPodMakesRoom(t *testing.T) {
 			t.Errorf("the pod that replaces the deleted one is %q", c)
 		}
 		cancel()
-		n.group.Wait()
+		n.pods.group.Wait()
 		if err := errors.Join(rt.Close(), imgs.Close()); err != nil {
 			t.Error(err)
 		}

@@ -23,8 +23,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api/assignment"
 )
 
-// certificateRetry is how often a missing or overdue certificate is looked after, and how long a new request may take to
-// arrive in the assignment.
+// certificateRetry is how often a missing or overdue certificate is looked after, and how long a new
+// request may take to arrive in the assignment.
 const certificateRetry = time.Minute
 
 // anyBundle stands for all ClusterTrustBundles among the objects that a pod refers to.
@@ -36,8 +36,8 @@ type certificateName struct {
 	Source string `json:"source"`
 }
 
-// heldCertificate is a pod's key and chain in PEM format, and the request for their successors. Its times have no monotonic
-// reading, so that a jump of the clock is noticed.
+// heldCertificate is a pod's key and chain in PEM format, and the request for their successors. Its times
+// have no monotonic reading, so that a jump of the clock is noticed.
 type heldCertificate struct {
 	certificateName
 	Key     string    `json:"key,omitempty"`
@@ -66,38 +66,35 @@ func (c *heldCertificate) due(now time.Time) bool {
 
 // podCertificates implements podworker.Certificates. The certificates are stored with the tokens.
 type podCertificates struct {
-	n      *Node
-	create func(context.Context, *certificatesv1.PodCertificateRequest) (*certificatesv1.PodCertificateRequest, error)
+	replica *replica
+	tokens  *tokens
+	create  func(context.Context, *certificatesv1.PodCertificateRequest) (*certificatesv1.PodCertificateRequest, error)
 }
 
 func (p podCertificates) Bundle(name string) (*certificatesv1.ClusterTrustBundle, bool) {
-	return get[*certificatesv1.ClusterTrustBundle](p.n, "", name)
+	return get[*certificatesv1.ClusterTrustBundle](p.replica, "", name)
 }
 
-func (p podCertificates) Bundles(signer string) (all []*certificatesv1.ClusterTrustBundle) {
-	p.n.mu.Lock()
-	defer p.n.mu.Unlock()
-	for _, obj := range p.n.objects {
-		if b, ok := obj.(*certificatesv1.ClusterTrustBundle); ok && b.Spec.SignerName == signer {
-			all = append(all, b)
-		}
-	}
-	return all
+func (p podCertificates) Bundles(signer string) []*certificatesv1.ClusterTrustBundle {
+	return p.replica.bundles(signer)
 }
 
 // Certificate never waits for the signer: its answer arrives in the assignment, and wakes the pod's worker.
 func (p podCertificates) Certificate(
 	ctx context.Context, pod *corev1.Pod, source string, want *corev1.PodCertificateProjection,
 ) (key, chain string, err error) {
-	t, name := p.n.tokens, certificateName{string(pod.UID), source}
+	t := p.tokens
+	name := certificateName{string(pod.UID), source}
 	t.mu.Lock()
 	was := t.certificates[name]
 	t.mu.Unlock()
-	c, now := was, t.now().Round(0)
+	c := was
+	now := t.now().Round(0)
 	if now.Before(c.Refresh) {
 		return c.Key, c.Chain, nil
 	}
-	c.certificateName, c.checked = name, now
+	c.certificateName = name
+	c.checked = now
 	err = p.renew(ctx, &c, pod, want)
 	t.mu.Lock()
 	t.certificates[name] = c
@@ -109,19 +106,27 @@ func (p podCertificates) Certificate(
 	case now.Sub(c.Refresh) < certificateRetry: // the signer has had no time yet
 		err = nil
 	default:
-		err = fmt.Errorf("the certificate of %s expires at %s: %w", source, c.Expires.UTC().Format(time.RFC3339), err)
+		err = fmt.Errorf("the certificate of %s expires at %s: %w",
+			source, c.Expires.UTC().Format(time.RFC3339), err)
 	}
 	return c.Key, c.Chain, err
 }
 
-// renew takes the signer's answer, or makes a request if there is none. It returns nil if c has a new certificate. A refused
-// request is repeated once the control plane has deleted it.
-func (p podCertificates) renew(ctx context.Context, c *heldCertificate, pod *corev1.Pod, want *corev1.PodCertificateProjection) error {
-	r, ok := get[*certificatesv1.PodCertificateRequest](p.n, pod.Namespace, c.Next.Request)
-	switch ok = ok && r.UID == c.Next.UID; {
+// renew takes the signer's answer, or makes a request if there is none. It returns nil if c has a new
+// certificate. A refused request is repeated once the control plane has deleted it.
+func (p podCertificates) renew(
+	ctx context.Context, c *heldCertificate, pod *corev1.Pod, want *corev1.PodCertificateProjection,
+) error {
+	r, ok := get[*certificatesv1.PodCertificateRequest](p.replica, pod.Namespace, c.Next.Request)
+	ok = ok && r.UID == c.Next.UID
+	switch {
 	case ok && r.Status.CertificateChain != "":
 		s := &r.Status // the API has checked the times, and that the chain is for the key
-		c.Key, c.Chain, c.Expires, c.Refresh, c.Next = c.Next.Key, s.CertificateChain, s.NotAfter.Time, s.BeginRefreshAt.Time, nextKey{}
+		c.Key = c.Next.Key
+		c.Chain = s.CertificateChain
+		c.Expires = s.NotAfter.Time
+		c.Refresh = s.BeginRefreshAt.Time
+		c.Next = nextKey{}
 		return nil
 	case ok && len(r.Status.Conditions) > 0:
 		answer := r.Status.Conditions[0]
@@ -132,13 +137,16 @@ func (p podCertificates) renew(ctx context.Context, c *heldCertificate, pod *cor
 			return fmt.Errorf("request a certificate from %s: %w", want.SignerName, err)
 		}
 	}
-	return fmt.Errorf("waiting for the signer %s to answer PodCertificateRequest %q", want.SignerName, c.Next.Request)
+	return fmt.Errorf("waiting for the signer %s to answer PodCertificateRequest %q",
+		want.SignerName, c.Next.Request)
 }
 
-func (p podCertificates) request(ctx context.Context, c *heldCertificate, pod *corev1.Pod, want *corev1.PodCertificateProjection) error {
-	node, ok := get[*corev1.Node](p.n, "", p.n.cfg.Name)
-	account, ok2 := get[*corev1.ServiceAccount](p.n, pod.Namespace, pod.Spec.ServiceAccountName)
-	if !ok || !ok2 {
+func (p podCertificates) request(
+	ctx context.Context, c *heldCertificate, pod *corev1.Pod, want *corev1.PodCertificateProjection,
+) error {
+	node := p.replica.self()
+	account, ok := get[*corev1.ServiceAccount](p.replica, pod.Namespace, pod.Spec.ServiceAccountName)
+	if node == nil || !ok {
 		return fmt.Errorf("the Node or the service account %q is missing", pod.Spec.ServiceAccountName)
 	}
 	if c.Next.Key == "" { // further attempts keep the key: an RSA key takes seconds
@@ -152,17 +160,32 @@ func (p podCertificates) request(ctx context.Context, c *heldCertificate, pod *c
 	}
 	r, err := p.create(ctx, &certificatesv1.PodCertificateRequest{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: pod.Namespace, GenerateName: "req-",
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: pod.Name, UID: pod.UID}},
+			Namespace:    pod.Namespace,
+			GenerateName: "req-",
+			OwnerReferences: []metav1.OwnerReference{{
+				APIVersion: "v1",
+				Kind:       "Pod",
+				Name:       pod.Name,
+				UID:        pod.UID,
+			}},
 		},
 		Spec: certificatesv1.PodCertificateRequestSpec{
-			SignerName: want.SignerName, MaxExpirationSeconds: want.MaxExpirationSeconds, UnverifiedUserAnnotations: want.UserAnnotations,
-			PodName: pod.Name, PodUID: pod.UID, ServiceAccountName: account.Name, ServiceAccountUID: account.UID,
-			NodeName: types.NodeName(node.Name), NodeUID: node.UID, StubPKCS10Request: stub.Bytes,
+			SignerName:                want.SignerName,
+			MaxExpirationSeconds:      want.MaxExpirationSeconds,
+			UnverifiedUserAnnotations: want.UserAnnotations,
+			PodName:                   pod.Name,
+			PodUID:                    pod.UID,
+			ServiceAccountName:        account.Name,
+			ServiceAccountUID:         account.UID,
+			NodeName:                  types.NodeName(node.Name),
+			NodeUID:                   node.UID,
+			StubPKCS10Request:         stub.Bytes,
 		},
 	})
 	if err == nil {
-		c.Next.Request, c.Next.UID, c.Next.Asked = r.Name, r.UID, p.n.tokens.now().Round(0)
+		c.Next.Request = r.Name
+		c.Next.UID = r.UID
+		c.Next.Asked = p.tokens.now().Round(0)
 	}
 	return err
 }
@@ -170,7 +193,11 @@ func (p podCertificates) request(ctx context.Context, c *heldCertificate, pod *c
 // generate makes a key and its request.
 func (k *nextKey) generate(keyType string) (err error) {
 	var key crypto.Signer
-	curves := map[string]elliptic.Curve{"ECDSAP256": elliptic.P256(), "ECDSAP384": elliptic.P384(), "ECDSAP521": elliptic.P521()}
+	curves := map[string]elliptic.Curve{
+		"ECDSAP256": elliptic.P256(),
+		"ECDSAP384": elliptic.P384(),
+		"ECDSAP521": elliptic.P521(),
+	}
 	switch bits := map[string]int{"RSA3072": 3072, "RSA4096": 4096}[keyType]; {
 	case bits > 0:
 		key, err = rsa.GenerateKey(rand.Reader, bits)

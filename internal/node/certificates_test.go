@@ -54,7 +54,8 @@ func project(t *testing.T, dir string, sources ...corev1.VolumeProjection) *proj
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, rt := &projection{t: t}, runtime.NewMachine(nil).Open()
+	p := &projection{t: t}
+	rt := runtime.NewMachine(nil).Open()
 	p.n = New(Config{Name: "n1", DataDir: t.TempDir(), LogDir: t.TempDir()}, Parts{
 		Runtime: rt, Images: imgs, Devices: devicesAt(t, t.TempDir()), Tokens: tokenFileAt(t, filepath.Join(dir, "tokens")),
 		Log: slog.New(slog.DiscardHandler),
@@ -62,11 +63,13 @@ func project(t *testing.T, dir string, sources ...corev1.VolumeProjection) *proj
 	if err := p.n.tokens.load(); err != nil {
 		t.Fatal(err)
 	}
-	p.n.shared.Volumes, p.n.shared.Certificates, p.n.shared.Event = p, podCertificates{p.n, p.create}, p.event
-	p.n.running = t.Context()
-	p.n.group.Go(func() { p.n.maintainTokens(t.Context()) })
+	p.n.shared.Volumes = p
+	p.n.shared.Certificates = podCertificates{p.n.replica, p.n.tokens, p.create}
+	p.n.shared.Event = p.event
+	p.n.pods.running = t.Context()
+	p.n.pods.group.Go(func() { p.n.tokens.maintain(t.Context(), p.n.pods, p.n.log) })
 	t.Cleanup(func() {
-		p.n.group.Wait()
+		p.n.pods.group.Wait()
 		if err := errors.Join(rt.Close(), imgs.Close()); err != nil {
 			t.Error(err)
 		}
@@ -122,7 +125,8 @@ func (p *projection) remove(obj api.Object) {
 	synctest.Wait()
 }
 
-// want checks the number of requests, a part of the Events since the last call, and the files as pairs of name and text.
+// want checks the number of requests, a part of the Events since the last call, and the files as pairs of
+// name and text.
 func (p *projection) want(requests int, warning string, files ...string) {
 	p.t.Helper()
 	synctest.Wait()
@@ -169,7 +173,8 @@ func TestTrustBundlesAreProjected(t *testing.T) {
 
 func TestPodCertificatesAreRenewed(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		dir, source := t.TempDir(), corev1.VolumeProjection{PodCertificate: &corev1.PodCertificateProjection{
+		dir := t.TempDir()
+		source := corev1.VolumeProjection{PodCertificate: &corev1.PodCertificateProjection{
 			SignerName: "a.io/a", KeyType: "ECDSAP256", CredentialBundlePath: "both", KeyPath: "key", CertificateChainPath: "chain",
 		}}
 		p := project(t, dir, source)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -22,108 +23,77 @@ import (
 // saveEvery is the minimum interval between two checkpoints.
 const saveEvery = time.Second
 
-// saveCheckpoints saves the state after it has changed. Changes that arrive within saveEvery are
-// saved together.
-func (n *Node) saveCheckpoints(ctx context.Context) {
+// checkpointer saves the replica, so that the node can start without the control plane.
+type checkpointer struct {
+	file    *checkpoint.Store
+	replica *replica
+	wrote   func(error) // gets the result of each save by run
+	changed wake.Signal
+	log     *slog.Logger
+}
+
+// run saves the replica after it has changed. Changes that arrive within saveEvery are saved together.
+func (c *checkpointer) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		select { // wake.Wait may consume the signal and still return false, and then saveLast would miss the change
-		case <-n.saveChanged:
+		// wake.Wait may consume the signal and still return false, and then saveLast would miss the change.
+		select {
+		case <-c.changed:
 		case <-ctx.Done():
 			return
 		}
-		err := n.save()
-		if n.wrote(err); err != nil {
-			n.saveChanged.Send()
+		err := c.save()
+		c.wrote(err)
+		if err != nil {
+			c.changed.Send()
 		}
-		wake.Wait(ctx, nil, time.After(saveEvery))
+		wake.Sleep(ctx, saveEvery)
 	}
 }
 
 // saveLast saves what changed while the node was stopping, so that the state is complete if the
 // machine boots without a control plane.
-func (n *Node) saveLast() {
-	if len(n.saveChanged) > 0 {
-		if err := n.saveAll(); err != nil {
-			n.log.Error("save checkpoint failed", "err", err)
-		}
+func (c *checkpointer) saveLast() {
+	if len(c.changed) == 0 {
+		return
 	}
-	if err := n.tokens.store(); err != nil {
-		n.log.Error("save tokens failed", "err", err)
-	}
-}
-
-// noteUnsavedLocked records the objects that the next checkpoint has to include. Only objects that all nodes get,
-// such as services, go to the journal. A change of the node's own objects replaces the checkpoint: an old Secret must
-// leave the disk, and a deleted pod must not start again if the journal is lost.
-func (n *Node) noteUnsavedLocked(changed map[api.Key]bool) {
-	for key := range changed {
-		if k := assignment.KindOf(key.Resource); k == nil || k.To != assignment.Everyone {
-			n.unsaved = nil
-		}
-	}
-	if n.unsaved != nil {
-		maps.Copy(n.unsaved, changed)
+	if err := c.saveAll(); err != nil {
+		c.log.Error("save checkpoint failed", "err", err)
 	}
 }
 
 // save appends the changes to the checkpoint's journal. If that is not possible, it saves everything.
-func (n *Node) save() error {
-	n.mu.Lock()
-	if n.unsaved == nil {
-		n.mu.Unlock()
-		return n.saveAll()
+func (c *checkpointer) save() error {
+	changes := c.replica.takeChanges()
+	if changes == nil {
+		return c.saveAll()
 	}
-	w, u := n.welcomeLocked(), nodelink.Update{Revision: n.revision}
-	for key := range n.unsaved {
-		if obj, ok := n.objects[key]; ok {
-			u.Put = append(u.Put, obj)
-		} else {
-			u.Remove = append(u.Remove, &wherryv1.ObjectName{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name})
-		}
-	}
-	n.unsaved = map[api.Key]bool{}
-	n.mu.Unlock()
-	data, err := encodeState(w, u)
+	data, err := encodeState(changes.welcome, changes.update)
 	if err == nil {
-		err = n.parts.Checkpoint.Append(data)
+		err = c.file.Append(data)
 	}
 	if err == nil {
 		return nil
 	}
 	if !errors.Is(err, checkpoint.ErrJournalFull) {
-		n.log.Warn("append to the checkpoint's journal failed; saving everything", "err", err)
+		c.log.Warn("append to the checkpoint's journal failed; saving everything", "err", err)
 	}
-	return n.saveAll()
+	return c.saveAll()
 }
 
 // saveAll replaces the checkpoint.
-func (n *Node) saveAll() error {
-	n.mu.Lock()
-	if !n.joined || n.revision == 0 {
-		n.mu.Unlock()
+func (c *checkpointer) saveAll() error {
+	all := c.replica.takeAll()
+	if all == nil {
 		return nil
 	}
-	w, u := n.welcomeLocked(), nodelink.Update{Revision: n.revision, Full: true, Put: slices.Collect(maps.Values(n.objects))}
-	n.unsaved = map[api.Key]bool{}
-	n.mu.Unlock()
-	data, err := encodeState(w, u) // without the lock: it takes long in a large cluster
+	data, err := encodeState(all.welcome, all.update)
 	if err == nil {
-		err = n.parts.Checkpoint.Save(data)
+		err = c.file.Save(data)
 	}
 	if err != nil {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		n.unsaved = nil
+		c.replica.markUnsaved()
 	}
 	return err
-}
-
-// welcomeLocked returns the cluster's settings and members, in the form in which they are saved.
-func (n *Node) welcomeLocked() *wherryv1.Welcome {
-	return &wherryv1.Welcome{
-		Format: nodelink.Format, NodeUid: n.cluster.NodeUID, Members: n.members, ClusterDomain: n.cluster.Domain,
-		ClusterDns: n.cluster.DNS, PodCidr: n.cluster.PodCIDR, ServiceCidr: n.cluster.ServiceCIDR,
-	}
 }
 
 // encodeState returns a checkpoint, or an entry of its journal if the update is not full.
@@ -162,13 +132,14 @@ func decodeState(data []byte) (*wherryv1.Welcome, *nodelink.Update, error) {
 	return &w, u, err
 }
 
-// load returns the state in the checkpoint and its journal as one full update, or nil if there is no checkpoint.
-func (n *Node) load() (*nodelink.Update, error) {
-	first, err := n.parts.Checkpoint.Load()
+// load returns the state in the checkpoint and its journal as one full update, or nil if there is no
+// checkpoint.
+func (c *checkpointer) load() (*snapshot, error) {
+	first, err := c.file.Load()
 	if err != nil || first == nil {
 		return nil, err
 	}
-	entries, err := n.parts.Checkpoint.Journal()
+	entries, err := c.file.Journal()
 	if err != nil {
 		return nil, err
 	}
@@ -176,25 +147,20 @@ func (n *Node) load() (*nodelink.Update, error) {
 	var u *nodelink.Update
 	objects := assignment.Objects{}
 	for _, data := range append([][]byte{first}, entries...) {
-		if w, u, err = decodeState(data); err != nil {
+		w, u, err = decodeState(data)
+		if err != nil {
 			return nil, err
 		}
 		for key, obj := range u.Changes() {
-			if objects[key] = obj; obj == nil {
+			if obj == nil {
 				delete(objects, key)
+			} else {
+				objects[key] = obj
 			}
 		}
 	}
-	n.cluster = nodelink.Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(),
-		PodCIDR: w.GetPodCidr(), ServiceCIDR: w.GetServiceCidr()}
-	n.joined = true
-	if len(w.GetMembers()) > 0 {
-		n.members = w.GetMembers()
-	}
-	n.Net.SetCluster(n.cluster)
-	n.Net.SetMembers(n.members)
-	n.Link.Know(w.GetMembers(), u.Revision)
-	return &nodelink.Update{Revision: u.Revision, Full: true, Put: slices.Collect(maps.Values(objects))}, nil
+	full := nodelink.Update{Revision: u.Revision, Full: true, Put: slices.Collect(maps.Values(objects))}
+	return &snapshot{welcome: w, update: full}, nil
 }
 
 // join packs two messages into one; split reverses it.

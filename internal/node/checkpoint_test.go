@@ -26,13 +26,8 @@ func savingNode(t *testing.T, path string) *Node {
 		t.Fatal(err)
 	}
 	n := New(Config{Name: "n1"}, Parts{Log: slog.New(slog.DiscardHandler), Checkpoint: file})
-	n.tokens = newTokens(nil, nil)
-	u, err := n.load()
-	if err != nil {
+	if err := n.restore(); err != nil {
 		t.Fatal(err)
-	}
-	if u != nil {
-		n.applyLocked(*u)
 	}
 	return n
 }
@@ -62,7 +57,7 @@ func applyAndSave(t *testing.T, n *Node, path string, u nodelink.Update) (replac
 	t.Helper()
 	before, _ := os.ReadFile(path) // missing at first
 	n.Apply(u)
-	if err := n.save(); err != nil {
+	if err := n.checkpointer.save(); err != nil {
 		t.Fatal(err)
 	}
 	after, err := os.ReadFile(path)
@@ -75,7 +70,8 @@ func applyAndSave(t *testing.T, n *Node, path string, u nodelink.Update) (replac
 // TestSavedChanges restarts a node after each random change. Most changes must go to the journal.
 func TestSavedChanges(t *testing.T) {
 	n, path := withServices(t)
-	r, replaced := rand.New(rand.NewPCG(1, 2)), 0
+	r := rand.New(rand.NewPCG(1, 2))
+	replaced := 0
 	for step := range 100 {
 		u := nodelink.Update{Revision: uint64(2 + step), Put: []api.Object{numberedService(r.IntN(100), step)}}
 		if r.IntN(2) == 0 {
@@ -86,8 +82,9 @@ func TestSavedChanges(t *testing.T) {
 			replaced++
 		}
 		next := savingNode(t, path)
-		if !reflect.DeepEqual(next.objects, n.objects) || next.revision != n.revision || next.members[0] != n.members[0] {
-			t.Fatalf("step %d: a restart finds another state, at revision %d", step, next.revision)
+		if !reflect.DeepEqual(next.replica.objects, n.replica.objects) ||
+			next.replica.revision != n.replica.revision || next.replica.members[0] != n.replica.members[0] {
+			t.Fatalf("step %d: a restart finds another state, at revision %d", step, next.replica.revision)
 		}
 	}
 	if replaced == 0 || replaced > 5 {
@@ -107,13 +104,13 @@ func TestWhatReplacesTheCheckpoint(t *testing.T) {
 		t.Error("one service replaces the checkpoint")
 	}
 	n.Apply(nodelink.Update{Revision: 4, Put: []api.Object{numberedService(1, 82)}})
-	n.saveLast()
-	if next := savingNode(t, path); next.revision != 4 {
-		t.Errorf("a node that has stopped saved revision %d", next.revision)
+	n.checkpointer.saveLast()
+	if next := savingNode(t, path); next.replica.revision != 4 {
+		t.Errorf("a node that has stopped saved revision %d", next.replica.revision)
 	}
 	n.synced = true // there are no orphans to look for
 	applyAndSave(t, n, path, nodelink.Update{Revision: 5, Full: true})
-	if left := savingNode(t, path).objects; len(left) > 0 {
+	if left := savingNode(t, path).replica.objects; len(left) > 0 {
 		t.Errorf("%d objects outlive a full update", len(left))
 	}
 }

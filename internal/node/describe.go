@@ -1,9 +1,9 @@
 package node
 
 import (
-	"context"
-	"fmt"
+	"log/slog"
 	"maps"
+	"net/netip"
 	"os"
 	goruntime "runtime"
 	"slices"
@@ -19,7 +19,13 @@ import (
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/eviction"
+	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/stats"
+	"github.com/wherry-project/wherry/internal/node/storage"
+	"github.com/wherry-project/wherry/internal/runtime/images"
+	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
 const (
@@ -29,7 +35,8 @@ const (
 	kubeletPort = 10250
 	// maxImages limits how many images the status lists.
 	maxImages = 50
-	// maxPorts limits how many ports in use the node reports. The API refuses a Node with more than 256 KiB of annotations.
+	// maxPorts limits how many ports in use the node reports. The API refuses a Node with more than 256 KiB
+	// of annotations.
 	maxPorts = 10_000
 	// statusEvery is how often the node checks its own status; it reports only changes.
 	statusEvery = 10 * time.Second
@@ -47,57 +54,92 @@ func line(path string) string {
 	return strings.TrimSpace(first)
 }
 
+// describer puts the node's status together from the machine and from the other parts.
+type describer struct {
+	cfg            Config
+	userNamespaces bool // pods can have them
+	devices        *devices.Manager
+	cgroups        Cgroups // may be nil
+	images         *images.Store
+	proxy          netsync.Proxy
+	local          *local.Driver
+	macs           func([]netip.Addr) ([]string, error) // may be nil
+	storage        *storage.Storage
+	hasCSI         bool
+	monitor        *eviction.Monitor // may be nil
+	disk           *diskMonitor
+	readiness      func() (networkReady, shuttingDown bool)
+	log            *slog.Logger
+}
+
 // describe returns the Node object with which the node registers.
-func (n *Node) describe() *corev1.Node {
+func (d *describer) describe() *corev1.Node {
 	node := &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: n.cfg.Name, Labels: map[string]string{
-			corev1.LabelHostname: n.cfg.Name, corev1.LabelOSStable: goruntime.GOOS, corev1.LabelArchStable: goruntime.GOARCH,
-			"beta.kubernetes.io/os": goruntime.GOOS, "beta.kubernetes.io/arch": goruntime.GOARCH,
-		}},
-		Spec:   corev1.NodeSpec{Taints: n.cfg.Initial.Taints},
-		Status: *n.status(),
+		ObjectMeta: metav1.ObjectMeta{
+			Name: d.cfg.Name,
+			Labels: map[string]string{
+				corev1.LabelHostname:      d.cfg.Name,
+				corev1.LabelOSStable:      goruntime.GOOS,
+				corev1.LabelArchStable:    goruntime.GOARCH,
+				"beta.kubernetes.io/os":   goruntime.GOOS,
+				"beta.kubernetes.io/arch": goruntime.GOARCH,
+			},
+		},
+		Spec:   corev1.NodeSpec{Taints: d.cfg.Initial.Taints},
+		Status: *d.status(),
 	}
-	maps.Copy(node.Labels, n.cfg.Initial.Labels)
+	maps.Copy(node.Labels, d.cfg.Initial.Labels)
 	return node
 }
 
 // status returns the node's current status.
-func (n *Node) status() *corev1.NodeStatus {
+func (d *describer) status() *corev1.NodeStatus {
 	memory := stats.MemoryTotal()
 	capacity := corev1.ResourceList{
 		corev1.ResourceCPU:              *resource.NewQuantity(int64(goruntime.NumCPU()), resource.DecimalSI),
 		corev1.ResourceMemory:           *resource.NewQuantity(memory, resource.BinarySI),
-		corev1.ResourcePods:             *resource.NewQuantity(int64(n.cfg.MaxPods), resource.DecimalSI),
-		corev1.ResourceEphemeralStorage: *resource.NewQuantity(diskTotal(n.cfg.DataDir), resource.BinarySI),
+		corev1.ResourcePods:             *resource.NewQuantity(int64(d.cfg.MaxPods), resource.DecimalSI),
+		corev1.ResourceEphemeralStorage: *resource.NewQuantity(diskTotal(d.cfg.DataDir), resource.BinarySI),
 	}
 	allocatable := capacity.DeepCopy()
-	for name, count := range n.parts.Devices.Counts() {
+	for name, count := range d.devices.Counts() {
 		capacity[corev1.ResourceName(name)] = *resource.NewQuantity(count.Capacity, resource.DecimalSI)
 		allocatable[corev1.ResourceName(name)] = *resource.NewQuantity(count.Allocatable, resource.DecimalSI)
 	}
-	n.reserve(allocatable)
-	if n.parts.Cgroups != nil {
-		addHugePages(capacity, allocatable, n.parts.Cgroups.HugePages())
+	reserve(allocatable, d.cfg.Eviction)
+	if d.cgroups != nil {
+		addHugePages(capacity, allocatable, d.cgroups.HugePages())
 	}
 	st := &corev1.NodeStatus{
-		Capacity: capacity, Allocatable: allocatable, DeclaredFeatures: podspec.DeclaredFeatures(),
-		DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: kubeletPort}},
+		Capacity:         capacity,
+		Allocatable:      allocatable,
+		DeclaredFeatures: podspec.DeclaredFeatures(),
+		DaemonEndpoints:  corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: kubeletPort}},
 		NodeInfo: corev1.NodeSystemInfo{
-			MachineID: line("/etc/machine-id"), SystemUUID: line("/sys/class/dmi/id/product_uuid"), BootID: bootID(),
-			KernelVersion: line("/proc/sys/kernel/osrelease"), OSImage: osImage(), ContainerRuntimeVersion: "wherry://" + n.cfg.Version,
-			KubeletVersion: n.cfg.Version, OperatingSystem: goruntime.GOOS, Architecture: goruntime.GOARCH,
+			MachineID:               line("/etc/machine-id"),
+			SystemUUID:              line("/sys/class/dmi/id/product_uuid"),
+			BootID:                  bootID(),
+			KernelVersion:           line("/proc/sys/kernel/osrelease"),
+			OSImage:                 osImage(),
+			ContainerRuntimeVersion: "wherry://" + d.cfg.Version,
+			KubeletVersion:          d.cfg.Version,
+			OperatingSystem:         goruntime.GOOS,
+			Architecture:            goruntime.GOARCH,
 		},
-		Conditions: n.conditions(),
+		Conditions: d.conditions(),
 	}
-	n.describeRuntime(st)
-	for _, a := range n.cfg.Addresses {
-		st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a.String()})
+	describeRuntime(st, d.userNamespaces)
+	for _, a := range d.cfg.Addresses {
+		st.Addresses = append(st.Addresses, corev1.NodeAddress{
+			Type:    corev1.NodeInternalIP,
+			Address: a.String(),
+		})
 	}
-	st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: n.cfg.Name})
-	if n.parts.CSI != nil {
-		st.VolumesInUse = n.Storage.VolumesInUse()
+	st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: d.cfg.Name})
+	if d.hasCSI {
+		st.VolumesInUse = d.storage.VolumesInUse()
 	}
-	for i, img := range n.parts.Images.List() {
+	for i, img := range d.images.List() {
 		if i == maxImages {
 			break
 		}
@@ -106,126 +148,67 @@ func (n *Node) status() *corev1.NodeStatus {
 	return st
 }
 
-// addHugePages offers huge pages, given in bytes by page size. Their memory is not available for other requests.
+// addHugePages offers huge pages, given in bytes by page size. Their memory is not available for other
+// requests.
 func addHugePages(capacity, allocatable corev1.ResourceList, pages map[int64]int64) {
 	bytes := func(n int64) *resource.Quantity { return resource.NewQuantity(n, resource.BinarySI) }
 	for page, size := range pages {
 		name := corev1.ResourceName(corev1.ResourceHugePagesPrefix + bytes(page).String())
-		capacity[name], allocatable[name] = *bytes(size), *bytes(size)
+		capacity[name] = *bytes(size)
+		allocatable[name] = *bytes(size)
 		allocatable[corev1.ResourceMemory] = *bytes(max(allocatable.Memory().Value()-size, 0))
 	}
 }
 
 // annotations returns the Node annotations that noded maintains. An empty value removes the annotation.
-func (n *Node) annotations() map[string]string {
+func (d *describer) annotations() map[string]string {
 	var ports []string
-	for _, p := range n.parts.Proxy.PortsInUse() {
+	for _, p := range d.proxy.PortsInUse() {
 		ports = append(ports, p.String())
 	}
 	out := map[string]string{assignment.PortsInUse: strings.Join(ports[:min(len(ports), maxPorts)], ",")}
-	out[claims.NoTrash] = n.parts.Local.NoTrash()
-	if n.parts.MACs != nil {
-		if macs, err := n.parts.MACs(n.cfg.Addresses); err != nil {
-			n.log.Warn("read the node's MAC addresses failed", "err", err)
+	out[claims.NoTrash] = d.local.NoTrash()
+	if d.macs != nil {
+		if macs, err := d.macs(d.cfg.Addresses); err != nil {
+			d.log.Warn("read the node's MAC addresses failed", "err", err)
 		} else {
 			out[assignment.MACAddresses] = strings.Join(macs, ",")
 		}
 	}
-	if size, err := n.Storage.Capacity(); err != nil {
-		n.log.Warn("measure the space for volumes failed", "err", err)
+	if size, err := d.storage.Capacity(); err != nil {
+		d.log.Warn("measure the space for volumes failed", "err", err)
 	} else {
 		out[claims.LocalCapacity] = strconv.FormatInt(size, 10)
 	}
 	return out
 }
 
-func (n *Node) conditions() []corev1.NodeCondition {
+func (d *describer) conditions() []corev1.NodeCondition {
 	now := metav1.Time{Time: time.Now().Truncate(time.Second)}
-	n.mu.Lock()
-	up, shuttingDown := n.ready, n.shuttingDown
-	n.mu.Unlock()
-	ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady",
-		Message: "kubelet is posting ready status"}
+	up, shuttingDown := d.readiness()
+	ready := corev1.NodeCondition{
+		Type:    corev1.NodeReady,
+		Status:  corev1.ConditionTrue,
+		Reason:  "KubeletReady",
+		Message: "kubelet is posting ready status",
+	}
 	if !up {
-		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", "the pod network is not set up yet"
+		ready.Status = corev1.ConditionFalse
+		ready.Reason = "KubeletNotReady"
+		ready.Message = "the pod network is not set up yet"
 	}
 	if shuttingDown {
-		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", "node is shutting down"
+		ready.Status = corev1.ConditionFalse
+		ready.Reason = "KubeletNotReady"
+		ready.Message = "node is shutting down"
 	}
-	list := append(n.monitor.Conditions(), ready)
-	list = slices.Insert(list, 0, n.diskCondition()) // tools expect Ready to be last
+	list := append(d.monitor.Conditions(), ready)
+	list = slices.Insert(list, 0, d.disk.condition()) // tools expect Ready to be last
 	for i := range list {
-		list[i].LastHeartbeatTime, list[i].LastTransitionTime = now, now
+		list[i].LastHeartbeatTime = now
+		list[i].LastTransitionTime = now
 	}
 	return list
-}
-
-// reportStatus reports the node's status when it has changed.
-func (n *Node) reportStatus(ctx context.Context) {
-	t := time.NewTicker(statusEvery)
-	defer t.Stop()
-	var huge int64
-	for last := ""; ; {
-		st, notes := n.status(), n.annotations()
-		huge = n.setAside(st.Capacity, huge)
-		if sum := summary(st) + fmt.Sprint(notes); sum != last || n.outdated(st) {
-			if err := n.Link.ReportNode(st, notes); err != nil {
-				n.log.Error("report node status failed", "err", err)
-			} else {
-				last = sum
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		case <-n.nodeChanged:
-		case <-n.parts.Devices.Changed():
-			n.devicesChanged()
-		}
-	}
-}
-
-// outdated reports whether the Node in the API has other conditions than st, or lacks an address. The control plane overwrites
-// the conditions when it considers the node lost, may fail to store a report, and refuses an address while a load balancer has it.
-// A report also makes the extended resources allocatable that an administrator has added.
-func (n *Node) outdated(st *corev1.NodeStatus) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	self := n.selfLocked()
-	if self == nil {
-		return false
-	}
-	differs := func(want corev1.NodeCondition) bool {
-		return !slices.ContainsFunc(self.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == want.Type && c.Status == want.Status
-		})
-	}
-	return slices.ContainsFunc(st.Conditions, differs) || extendedChanged(&self.Status, st.Capacity) ||
-		!slices.Equal(self.Status.DeclaredFeatures, st.DeclaredFeatures) ||
-		slices.ContainsFunc(st.Addresses, func(a corev1.NodeAddress) bool { return !slices.Contains(self.Status.Addresses, a) })
-}
-
-// extendedChanged reports whether the capacity of an extended resource differs from its allocatable amount. It ignores the
-// resources in own, which the node reports itself.
-func extendedChanged(stored *corev1.NodeStatus, own corev1.ResourceList) bool {
-	for _, list := range []corev1.ResourceList{stored.Capacity, stored.Allocatable} {
-		for name := range list {
-			if _, mine := own[name]; !mine && podspec.Extended(name) && !stored.Capacity[name].Equal(stored.Allocatable[name]) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// summary formats a status without its timestamps, for comparison.
-func summary(st *corev1.NodeStatus) string {
-	c := st.DeepCopy()
-	for i := range c.Conditions {
-		c.Conditions[i].LastHeartbeatTime, c.Conditions[i].LastTransitionTime = metav1.Time{}, metav1.Time{}
-	}
-	return c.String()
 }
 
 func diskTotal(dir string) int64 {

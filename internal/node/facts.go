@@ -1,62 +1,55 @@
 package node
 
 import (
+	"log/slog"
 	"net/netip"
 	"os"
 
 	corev1 "k8s.io/api/core/v1"
 	nodev1 "k8s.io/api/node/v1"
 
-	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 )
 
-// clusterFacts provides the cluster's objects and settings to the pods' workers. The Syncer provides services and DNS.
+// clusterFacts provides the cluster's objects and settings to the pods' workers. The Syncer provides
+// services and DNS.
 type clusterFacts struct {
 	*netsync.Syncer
-	n *Node
-}
-
-// get returns an object of the assignment, or false if it is missing.
-func get[T api.Object](n *Node, namespace, name string) (T, bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return assignment.Get[T](n.objects, namespace, name)
+	replica   *replica
+	hostsFile string // the machine's
+	log       *slog.Logger
 }
 
 // ConfigMap implements podworker.Cluster.
 func (f clusterFacts) ConfigMap(namespace, name string) (*corev1.ConfigMap, bool) {
-	return get[*corev1.ConfigMap](f.n, namespace, name)
+	return get[*corev1.ConfigMap](f.replica, namespace, name)
 }
 
 // Secret implements podworker.Cluster.
 func (f clusterFacts) Secret(namespace, name string) (*corev1.Secret, bool) {
-	return get[*corev1.Secret](f.n, namespace, name)
+	return get[*corev1.Secret](f.replica, namespace, name)
 }
 
 // Claim implements podworker.Cluster.
 func (f clusterFacts) Claim(namespace, name string) (*corev1.PersistentVolumeClaim, bool) {
-	return get[*corev1.PersistentVolumeClaim](f.n, namespace, name)
+	return get[*corev1.PersistentVolumeClaim](f.replica, namespace, name)
 }
 
 // PersistentVolume implements podworker.Cluster.
 func (f clusterFacts) PersistentVolume(name string) (*corev1.PersistentVolume, bool) {
-	return get[*corev1.PersistentVolume](f.n, "", name)
+	return get[*corev1.PersistentVolume](f.replica, "", name)
 }
 
 // Self implements podworker.Cluster.
 func (f clusterFacts) Self() *corev1.Node {
-	f.n.mu.Lock()
-	defer f.n.mu.Unlock()
-	return f.n.selfLocked()
+	return f.replica.self()
 }
 
 // RuntimeHandler implements podworker.Cluster.
 func (f clusterFacts) RuntimeHandler(class string) (string, bool) {
-	c, ok := get[*nodev1.RuntimeClass](f.n, "", class)
+	c, ok := get[*nodev1.RuntimeClass](f.replica, "", class)
 	if !ok {
 		return "", false
 	}
@@ -66,16 +59,20 @@ func (f clusterFacts) RuntimeHandler(class string) (string, bool) {
 // Hosts implements podworker.Cluster.
 func (f clusterFacts) Hosts(pod *corev1.Pod, addresses []netip.Addr) string {
 	cfg := dns.HostsConfig{
-		HostNetwork: pod.Spec.HostNetwork, Addresses: addresses, Hostname: podworker.Hostname(pod),
-		Subdomain: pod.Spec.Subdomain, Namespace: pod.Namespace, Domain: f.Domain(),
+		HostNetwork: pod.Spec.HostNetwork,
+		Addresses:   addresses,
+		Hostname:    podworker.Hostname(pod),
+		Subdomain:   pod.Spec.Subdomain,
+		Namespace:   pod.Namespace,
+		Domain:      f.Domain(),
 	}
 	if pod.Spec.HostnameOverride != nil {
 		cfg.Subdomain = "" // the name is complete
 	}
 	if pod.Spec.HostNetwork {
-		b, err := os.ReadFile(f.n.cfg.Hosts)
+		b, err := os.ReadFile(f.hostsFile)
 		if err != nil {
-			f.n.log.Warn("read the node's hosts file failed", "err", err)
+			f.log.Warn("read the node's hosts file failed", "err", err)
 		}
 		cfg.NodeFile = string(b)
 	}

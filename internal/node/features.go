@@ -14,8 +14,8 @@ func kernelAtLeast(release string, major, minor int) bool {
 	return err == nil && (a > major || a == major && b >= minor)
 }
 
-// checkUserNamespaces returns why the kernel cannot give pods user namespaces, or nil. limit is the value of the sysctl
-// user.max_user_namespaces, or "" if the kernel lacks it.
+// checkUserNamespaces returns why the kernel cannot give pods user namespaces, or nil. limit is the value
+// of the sysctl user.max_user_namespaces, or "" if the kernel lacks it.
 func checkUserNamespaces(release, limit string) error {
 	switch {
 	case !kernelAtLeast(release, 5, 19):
@@ -26,13 +26,17 @@ func checkUserNamespaces(release, limit string) error {
 	return nil
 }
 
-// describeRuntime adds the runtime's features to a status. The handler without a name is that of pods without a RuntimeClass.
-func (n *Node) describeRuntime(st *corev1.NodeStatus) {
+// describeRuntime adds the runtime's features to a status. The handler without a name is that of pods
+// without a RuntimeClass.
+func describeRuntime(st *corev1.NodeStatus, userNamespaces bool) {
 	st.Features = &corev1.NodeFeatures{SupplementalGroupsPolicy: new(true)}
 	for _, name := range []string{"", "runc"} {
-		st.RuntimeHandlers = append(st.RuntimeHandlers, corev1.NodeRuntimeHandler{Name: name, Features: &corev1.NodeRuntimeHandlerFeatures{
-			RecursiveReadOnlyMounts: new(kernelAtLeast(st.NodeInfo.KernelVersion, 5, 12)),
-			UserNamespaces:          new(n.shared.NoUserNamespaces == nil),
-		}})
+		st.RuntimeHandlers = append(st.RuntimeHandlers, corev1.NodeRuntimeHandler{
+			Name: name,
+			Features: &corev1.NodeRuntimeHandlerFeatures{
+				RecursiveReadOnlyMounts: new(kernelAtLeast(st.NodeInfo.KernelVersion, 5, 12)),
+				UserNamespaces:          new(userNamespaces),
+			},
+		})
 	}
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,23 +21,27 @@ type metrics struct {
 }
 
 func (n *Node) newMetrics(r *prometheus.Registry) metrics {
+	counts := census{runtime: n.parts.Runtime, pods: n.pods, log: n.log}
 	telemetry.Gauge("wherry_node_pods", "", "Pods that are assigned to this node.").
 		Read(r, func(emit telemetry.Emit) { emit(float64(len(n.Pods()))) })
 	telemetry.Gauge("wherry_node_connected", "", "1 while a control plane member can be reached.").
 		Read(r, func(emit telemetry.Emit) { emit(telemetry.Bool(n.Link.Connected())) })
 	telemetry.Gauge("kubelet_node_name", "node", "Always 1; the label is the node's name.").
 		Read(r, func(emit telemetry.Emit) { emit(1, n.cfg.Name) })
-	telemetry.Gauge("kubelet_node_config_error", "", "Always 0: noded does not start with an invalid configuration.").
+	telemetry.Gauge("kubelet_node_config_error", "",
+		"Always 0: noded does not start with an invalid configuration.").
 		Read(r, func(emit telemetry.Emit) { emit(0) })
-	telemetry.Gauge("kubelet_running_pods", "", "Pods that have a sandbox.").Read(r, n.countPods)
-	telemetry.Gauge("kubelet_running_containers", "container_state", "Containers: running, exited or unknown.").Read(r, n.countContainers)
+	telemetry.Gauge("kubelet_running_pods", "", "Pods that have a sandbox.").Read(r, counts.countPods)
+	telemetry.Gauge("kubelet_running_containers", "container_state",
+		"Containers: running, exited or unknown.").Read(r, counts.countContainers)
 	telemetry.Gauge("volume_manager_total_volumes", "plugin_name state",
-		"Volumes that pods have (desired_state_of_world), and that are set up (actual_state_of_world).").Read(r, n.countVolumes)
+		"Volumes that pods have (desired_state_of_world), and that are set up (actual_state_of_world).").Read(r, counts.countVolumes)
 	if r != nil {
 		r.MustRegister(n.Storage)
 	}
 	m := metrics{
-		evictions: telemetry.Counter("kubelet_evictions", "eviction_signal", "Pods that were evicted because the node was under pressure.").
+		evictions: telemetry.Counter("kubelet_evictions", "eviction_signal",
+			"Pods that were evicted because the node was under pressure.").
 			Counters(r),
 		relist: telemetry.Histogram("kubelet_pleg_relist_duration_seconds", "",
 			"Time to list all containers and read their usage.").Histograms(r, telemetry.Seconds()).WithLabelValues(),
@@ -52,19 +57,26 @@ func (n *Node) newMetrics(r *prometheus.Registry) metrics {
 	return m
 }
 
+// census counts pods, containers and volumes for a scrape.
+type census struct {
+	runtime runtime.Runtime
+	pods    *podSet
+	log     *slog.Logger
+}
+
 // sandboxes lists the sandboxes for a scrape.
-func (n *Node) sandboxes() (list []runtime.Sandbox, ok bool) {
+func (c census) sandboxes() (list []runtime.Sandbox, ok bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second) // a collector has no context
 	defer cancel()
-	list, err := n.parts.Runtime.List(ctx)
+	list, err := c.runtime.List(ctx)
 	if err != nil {
-		n.log.Warn("list sandboxes for the metrics failed", "err", err)
+		c.log.Warn("list sandboxes for the metrics failed", "err", err)
 	}
 	return list, err == nil
 }
 
-func (n *Node) countPods(emit telemetry.Emit) {
-	if list, ok := n.sandboxes(); ok {
+func (c census) countPods(emit telemetry.Emit) {
+	if list, ok := c.sandboxes(); ok {
 		var ready float64
 		for _, sb := range list {
 			ready += telemetry.Bool(sb.State == runtime.SandboxReady)
@@ -73,12 +85,12 @@ func (n *Node) countPods(emit telemetry.Emit) {
 	}
 }
 
-func (n *Node) countContainers(emit telemetry.Emit) {
-	if list, ok := n.sandboxes(); ok {
+func (c census) countContainers(emit telemetry.Emit) {
+	if list, ok := c.sandboxes(); ok {
 		counts := map[runtime.ContainerState]float64{}
 		for _, sb := range list {
-			for _, c := range sb.Containers {
-				counts[c.State]++
+			for _, container := range sb.Containers {
+				counts[container.State]++
 			}
 		}
 		emit(counts[runtime.Running], "running")
@@ -87,13 +99,14 @@ func (n *Node) countContainers(emit telemetry.Emit) {
 	}
 }
 
-func (n *Node) countVolumes(emit telemetry.Emit) {
-	desired, actual := map[string]float64{}, map[string]float64{}
-	for _, p := range n.Pods() {
+func (c census) countVolumes(emit telemetry.Emit) {
+	desired := map[string]float64{}
+	actual := map[string]float64{}
+	for _, p := range c.pods.list() {
 		if podstate.TerminalPhase(p.Status.Phase) {
 			continue
 		}
-		paths := n.measured(p).Volumes
+		paths := c.pods.measured(p).Volumes
 		for _, v := range p.Spec.Volumes {
 			_, ok := paths[v.Name]
 			desired[pluginOf(p, &v)]++

@@ -1,9 +1,10 @@
 // Package node combines the parts of a node: the session to the control plane, a worker per pod, the network
-// (netsync), the persistent volumes (storage), and the checkpoint from which the node can start without the control
-// plane.
+// (netsync), the persistent volumes (storage), and the checkpoint from which the node can start without the
+// control plane.
 //
-// Node, netsync.Syncer and storage.Storage each have a lock. Node calls the other two while it holds its lock; they
-// call Node only while they hold no lock.
+// Node only connects its parts, and passes the control plane's updates to them. Each part has its own lock.
+// Locks are taken in the order Node, tokens, podSet, and then at most one of replica, nodelink.Link,
+// imagesync.Syncer, netsync.Syncer and storage.Storage; these call other parts only while they hold no lock.
 package node
 
 import (
@@ -13,19 +14,16 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/events"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
@@ -41,7 +39,6 @@ import (
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/node/usage"
 	"github.com/wherry-project/wherry/internal/runtime"
-	"github.com/wherry-project/wherry/internal/runtime/apparmor"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/volumes/csi"
 	"github.com/wherry-project/wherry/internal/volumes/local"
@@ -67,14 +64,16 @@ type Config struct {
 	KubeletDir string
 	// ResolvConf and Hosts are the paths of the machine's resolv.conf and hosts file.
 	ResolvConf, Hosts string
-	// Upstreams are the resolvers for names outside the cluster. The default is the name servers in ResolvConf.
+	// Upstreams are the resolvers for names outside the cluster. The default is the name servers in
+	// ResolvConf.
 	Upstreams []netip.AddrPort
 	MaxPods   int
 	// MaxRestartDelay caps the back-off of containers; 0 means 5 minutes.
 	MaxRestartDelay time.Duration
 	// LeaveTimeout limits the time in which a terminating pod leaves its services; 0 means 5 seconds.
 	LeaveTimeout time.Duration
-	// Eviction says which resources to watch. If it is nil, the node is never under pressure, and pods may take all memory.
+	// Eviction says which resources to watch. If it is nil, the node is never under pressure, and pods may
+	// take all memory.
 	Eviction *eviction.Options
 	// Parallel limits how many containers start at the same time.
 	Parallel int
@@ -150,136 +149,61 @@ type Node struct {
 	log     *slog.Logger
 	events  *events.Recorder
 	shared  *podworker.Node
-	tokens  *tokens
 	metrics metrics
-	monitor *eviction.Monitor // nil without Config.Eviction
-	sampler *usage.Sampler
-	imports *imagesync.Syncer
 
-	mu           sync.Mutex
-	cluster      nodelink.Cluster
-	joined       bool // cluster is set
-	removed      bool // the node was removed from the cluster
-	members      []string
-	revision     uint64
-	objects      assignment.Objects
-	pods         map[string]*corev1.Pod       // the pods in objects, by UID
-	statuses     map[string]*corev1.PodStatus // the workers' latest reports, by UID
-	unsaved      map[api.Key]bool             // the objects that changed since the last checkpoint; nil means all
-	workers      map[string]*worker
-	found        map[string]*runtime.Sandbox // left by an earlier noded; no worker yet
-	synced       bool                        // the control plane has sent a full update
-	ready        bool                        // the pod network is ready
-	shuttingDown bool                        // the machine is shutting down: no pod is started
-	diskProblem  disk.Problem                // why the node cannot write
-	running      context.Context             //nolint:containedctx // ends the workers, which are started as pods are assigned
+	replica      *replica
+	pods         *podSet
+	tokens       *tokens
+	checkpointer *checkpointer
+	imports      *imagesync.Syncer
+	sweeper      *sweeper
+	disk         *diskMonitor
+	status       *statusReporter
+	monitor      *eviction.Monitor // nil without Config.Eviction
+	sampler      *usage.Sampler
 
-	saveChanged wake.Signal
-	nodeChanged wake.Signal
-	diskChanged wake.Signal
-	sweepNow    wake.Signal
-	group       sync.WaitGroup
+	statusChanged wake.Signal
+
+	mu      sync.Mutex // held while an update is passed to the parts
+	synced  bool       // the control plane has sent a full update
+	removed bool       // the node was removed from the cluster
 }
 
-// New returns a node that is not running yet.
-func New(cfg Config, parts Parts) *Node {
-	n := &Node{
-		cfg: cfg, parts: parts, log: parts.Log, members: cfg.Members, objects: assignment.Objects{},
-		pods: map[string]*corev1.Pod{}, statuses: map[string]*corev1.PodStatus{}, workers: map[string]*worker{},
-		found:       map[string]*runtime.Sandbox{},
-		saveChanged: wake.New(), nodeChanged: wake.New(), diskChanged: wake.New(), sweepNow: wake.New(),
-	}
-	n.imports = imagesync.New(imagesync.Config{
-		Node:      cfg.Name,
-		Store:     parts.Images,
-		Sandboxes: n.sandboxList,
-		Pods:      n.Pods,
-		Changed:   n.nodeChanged,
-		Log:       parts.Log,
-	})
-	n.Link = nodelink.New(nodelink.Config{
-		Node: cfg.Name, BootID: bootID(), Members: cfg.Members, Seeds: cfg.Seeds, Dial: parts.Dial,
-		Adopt: parts.Adopt, Removed: parts.Removed, Refused: parts.Refused, Describe: n.describe, Handler: n, Log: parts.Log,
-		TokenKey:   func(id string) { n.tokens.signedBy(id) },
-		Applied:    func() (uint64, string) { return n.Net.Applied() },
-		FullClaims: func() []*wherryv1.ClaimUsage { return n.Meter.FullClaims() },
-		Service:    &n.Service,
-	})
-	if parts.Images != nil {
-		parts.Images.FollowCluster(n.registries)
-		parts.Images.SetPeers(n.Link)
-	}
-	n.events = events.New(n.Link, nil, "kubelet", cfg.Name, parts.Log)
-	n.tokens = newTokens(n.Link.RequestToken, parts.Tokens)
-	n.Net = netsync.New(netsync.Config{
-		Node: cfg.Name, Addresses: cfg.Addresses, Members: cfg.Members,
-		ResolvConf: cfg.ResolvConf, Upstreams: cfg.Upstreams, DNSPort: cfg.DNSPort,
-		Network: parts.Network, Proxy: parts.Proxy, Policies: parts.Policies, Announce: parts.Announce,
-		Link: n.Link, Events: n.events, Object: n.object, Ready: n.networkReady, StatusChanged: n.nodeChanged, Log: parts.Log,
-		Metrics: parts.Metrics,
-	})
-	n.Storage = storage.New(storage.Config{
-		Node: cfg.Name, Volumes: parts.Volumes, Local: parts.Local, CSI: parts.CSI,
-		Link: n.Link, Events: n.events, Refresh: n.refresh, StatusChanged: n.nodeChanged, Log: parts.Log,
-	})
-	workers := podworker.NewMetrics(parts.Metrics)
-	n.shared = &podworker.Node{
-		Name: cfg.Name, Addresses: cfg.Addresses, Dir: filepath.Join(cfg.DataDir, "pods"), LogDir: cfg.LogDir, RunDir: cfg.RunDir,
-		Runtime: workers.Runtime(parts.Runtime), Network: n.Net, Images: parts.Images, Volumes: workers.Volumes(parts.Volumes),
-		Devices: parts.Devices, Metrics: workers, Probes: podworker.NewProbeMetrics(parts.Probes),
-		Slots: podworker.NewSlots(max(cfg.Parallel, 1)), Report: n.report, Pending: n.pending,
-		Cgroups: parts.Cgroups, MaxRestartDelay: cfg.MaxRestartDelay, LeaveTimeout: cfg.LeaveTimeout,
-		Cluster: clusterFacts{n.Net, n}, Token: n.tokens.get, LeaveServices: n.leaveServices, Log: parts.Log,
-		Certificates: podCertificates{n, n.Link.RequestCertificate},
-		Event:        func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
-	}
-	n.shared.NoUserNamespaces = checkUserNamespaces(line("/proc/sys/kernel/osrelease"), line("/proc/sys/user/max_user_namespaces"))
-	if host := apparmor.Find(); host != nil {
-		n.shared.AppArmor = host
-	}
-	n.metrics = n.newMetrics(parts.Metrics)
-	n.sampler = n.newSampler()
-	n.Meter = n.newMeter()
-	n.Service = n.newService()
-	n.monitor = n.newMonitor()
-	return n
-}
-
-// Run runs the node until ctx ends; the containers keep running after that. Run calls ready once it has taken over what an
-// earlier noded left and has started the pods in the checkpoint.
+// Run runs the node until ctx ends; the containers keep running after that. Run calls ready once it has
+// taken over what an earlier noded left and has started the pods in the checkpoint.
 func (n *Node) Run(ctx context.Context, ready func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	n.running = ctx
 	if n.parts.Disk != nil {
-		n.checkDisk() // first, since the pods may need the reserve
+		n.disk.check() // first, since the pods may need the reserve
 	}
 	if err := n.recover(ctx); err != nil {
 		return err
 	}
+	var group sync.WaitGroup
 	if n.parts.Disk != nil {
-		n.group.Go(func() { n.watchDisk(ctx) })
+		group.Go(func() { n.disk.run(ctx) })
 	}
-	n.group.Go(func() { n.followRuntime(ctx) })
-	n.group.Go(func() { n.Net.Run(ctx) })
-	n.group.Go(func() { n.Storage.Run(ctx) })
-	n.group.Go(func() { n.saveCheckpoints(ctx) })
-	n.group.Go(func() { n.reportStatus(ctx) })
-	n.group.Go(func() { n.removeLeftovers(ctx) })
-	n.group.Go(func() { n.maintainTokens(ctx) })
-	n.group.Go(func() { n.followImages(ctx) })
+	group.Go(func() { n.pods.followRuntime(ctx, n.parts.Runtime.Events()) })
+	group.Go(func() { n.Net.Run(ctx) })
+	group.Go(func() { n.Storage.Run(ctx) })
+	group.Go(func() { n.checkpointer.run(ctx) })
+	group.Go(func() { n.status.run(ctx) })
+	group.Go(func() { n.sweeper.run(ctx) })
+	group.Go(func() { n.tokens.maintain(ctx, n.pods, n.log) })
+	group.Go(func() { n.followImages(ctx) })
 	if n.monitor != nil {
-		n.group.Go(func() { n.monitor.Run(ctx) })
+		group.Go(func() { n.monitor.Run(ctx) })
 	}
-	n.group.Go(func() { n.imports.Run(ctx) })
+	group.Go(func() { n.imports.Run(ctx) })
 	if n.parts.Cgroups != nil {
-		n.group.Go(func() { n.sampler.Run(ctx) })
-		n.group.Go(func() { n.Meter.Run(ctx) })
-		n.group.Go(func() { n.Meter.Record(ctx) })
+		group.Go(func() { n.sampler.Run(ctx) })
+		group.Go(func() { n.Meter.Run(ctx) })
+		group.Go(func() { n.Meter.Record(ctx) })
 	}
 	errs := make(chan error, 2)
-	n.group.Go(func() { errs <- n.Link.Run(ctx) })
-	n.group.Go(func() { errs <- n.events.Run(ctx) })
+	group.Go(func() { errs <- n.Link.Run(ctx) })
+	group.Go(func() { errs <- n.events.Run(ctx) })
 	ready()
 	var err error
 	select {
@@ -287,8 +211,12 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	case err = <-errs:
 	}
 	cancel()
-	n.group.Wait()
-	n.saveLast()
+	group.Wait()
+	n.pods.group.Wait()
+	n.checkpointer.saveLast()
+	if err := n.tokens.store(); err != nil {
+		n.log.Error("save tokens failed", "err", err)
+	}
 	return err
 }
 
@@ -300,58 +228,24 @@ func (n *Node) recover(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list running sandboxes: %w", err)
 	}
-	for i := range list {
-		n.found[list[i].ID] = &list[i]
-	}
+	n.pods.begin(ctx, list)
 	if err := n.Net.Recover(ctx); err != nil {
 		return err
 	}
 	if err := n.tokens.load(); err != nil {
 		n.log.Warn("load service account tokens failed; requesting new tokens", "err", err)
 	}
-	u, err := n.load()
-	if err != nil {
+	if err := n.restore(); err != nil {
 		n.log.Error("load checkpoint failed; starting without it", "err", err)
-		return nil
-	}
-	if u != nil {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		n.applyLocked(*u)
 	}
 	return nil
 }
 
-// followRuntime passes the runtime's events to the pods' workers. For a pod without a worker it updates
-// the sandbox in found.
-func (n *Node) followRuntime(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case e, ok := <-n.parts.Runtime.Events():
-			if !ok {
-				return
-			}
-			n.mu.Lock()
-			if w := n.workers[e.SandboxID]; w != nil {
-				w.Event(e)
-			} else if sb := n.found[e.SandboxID]; sb != nil {
-				applyEvent(sb, e)
-			}
-			n.mu.Unlock()
-		}
-	}
-}
-
-// followImages notifies the pods' workers when images have been added, and removes the images that they replace.
+// followImages notifies the pods' workers when images have been added, and removes the images that they
+// replace.
 func (n *Node) followImages(ctx context.Context) {
 	for wake.Wait(ctx, n.parts.Images.Added(), nil) {
-		n.mu.Lock()
-		for _, w := range n.workers {
-			w.ImagesCame()
-		}
-		n.mu.Unlock()
+		n.pods.each((*podworker.Worker).ImagesCame)
 		err := n.parts.Images.RemoveOldBuiltins(ctx, 10*time.Minute, func(img images.Image) bool {
 			list, err := n.parts.Runtime.List(ctx)
 			return err != nil || podworker.Uses(list, img)
@@ -362,33 +256,9 @@ func (n *Node) followImages(ctx context.Context) {
 	}
 }
 
-// applyEvent applies an event to a sandbox that has no worker yet.
-func applyEvent(sb *runtime.Sandbox, e runtime.Event) {
-	if e.Kind == runtime.SandboxLost {
-		sb.State = runtime.SandboxGone
-	}
-	for i := range sb.Containers {
-		c := &sb.Containers[i]
-		switch {
-		case e.Kind == runtime.ContainerExited && c.ID == e.Container.ID:
-			*c = e.Container
-		case e.Kind == runtime.SandboxLost && c.State == runtime.Running:
-			c.State, c.ExitCode, c.FinishedAt = runtime.Lost, runtime.ExitLost, time.Now()
-		}
-	}
-}
-
 // report passes a pod's status to the network, the storage and the control plane.
 func (n *Node) report(pod *corev1.Pod, status *corev1.PodStatus, terminated bool) {
-	n.mu.Lock()
-	if uid := string(pod.UID); n.pods[uid] != nil {
-		n.statuses[uid] = status
-		n.Net.PodChanged(n.localLocked(n.pods[uid])) // under the lock, or it could undo the pod's deletion
-		if podstate.TerminalPhase(status.Phase) {
-			n.resizeLocked()
-		}
-	}
-	n.mu.Unlock()
+	n.pods.setStatus(string(pod.UID), status)
 	n.Storage.PodChanged(pod, terminated)
 	if status.Size() > nodelink.MaxStatus {
 		n.events.Event(pod, corev1.EventTypeWarning, "StatusTooLarge",
@@ -402,48 +272,44 @@ func (n *Node) report(pod *corev1.Pod, status *corev1.PodStatus, terminated bool
 func (n *Node) pending(pod *corev1.Pod) bool { return n.Link.Pending(string(pod.UID)) }
 
 func (n *Node) leaveServices(ctx context.Context, pod *corev1.Pod) {
-	n.mu.Lock()
-	pod = n.localLocked(pod)
-	n.mu.Unlock()
-	n.Net.LeaveServices(ctx, pod)
+	n.Net.LeaveServices(ctx, n.pods.local(pod))
 }
 
-// localLocked returns a pod with the status that the node sees.
-func (n *Node) localLocked(pod *corev1.Pod) *corev1.Pod {
-	st := n.statuses[string(pod.UID)]
-	if st == nil {
-		return pod
-	}
-	local := *pod
-	local.Status = *st
-	return &local
+// networkReady starts the pods that have waited for the pod network.
+func (n *Node) networkReady() {
+	n.pods.setNetworkReady()
+	n.statusChanged.Send()
 }
 
-// Ping returns when the node, its session, its network and its runtime have all responded. It waits for no other process.
+// event records an Event of the Node.
+func (n *Node) event(kind, reason, message string) {
+	self := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.cfg.Name, UID: types.UID(n.cfg.Name)}}
+	n.events.Event(self, kind, reason, message)
+}
+
+// Ping returns when the node, its session, its network and its runtime have all responded. It waits for no
+// other process.
 func (n *Node) Ping(ctx context.Context) {
+	n.awaitUpdate()
 	_ = n.Healthy()
 	n.Link.Connected()
 	n.Net.Applied()
 	_, _ = n.parts.Runtime.List(ctx)
 }
 
-// Healthy returns an error if the node cannot run pods yet.
-func (n *Node) Healthy() error {
+// awaitUpdate returns when the update in progress, if any, has been passed to all parts.
+func (n *Node) awaitUpdate() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !n.ready {
+}
+
+// Healthy returns an error if the node cannot run pods yet.
+func (n *Node) Healthy() error {
+	if ready, _ := n.pods.readiness(); !ready {
 		return errors.New("the pod network is not set up yet")
 	}
 	return nil
 }
 
 // Pods returns the node's pods with the status that the node sees.
-func (n *Node) Pods() []*corev1.Pod {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	out := make([]*corev1.Pod, 0, len(n.pods))
-	for _, p := range n.pods {
-		out = append(out, n.localLocked(p))
-	}
-	return out
-}
+func (n *Node) Pods() []*corev1.Pod { return n.pods.list() }

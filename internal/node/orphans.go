@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"slices"
 
@@ -12,78 +13,99 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
-// removeOrphansLocked removes the sandboxes of pods that are not assigned to the node. Call it only after a full update.
-func (n *Node) removeOrphansLocked() {
-	for uid, sb := range n.found {
-		if n.pods[uid] == nil {
-			n.log.Info("removing orphaned pod", "pod", sb.Name, "uid", uid)
-			n.removeOrphanLocked(uid, sb)
+// removeOrphans removes the sandboxes of pods that are not assigned to the node. Call it only after a full
+// update.
+func (s *podSet) removeOrphans() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for uid, sb := range s.found {
+		if s.pods[uid] == nil {
+			s.log.Info("removing orphaned pod", "pod", sb.Name, "uid", uid)
+			s.removeOrphanLocked(uid, sb)
 		}
 	}
 }
 
 // removeOrphanLocked starts a worker that tears down an orphaned pod. sb is nil if the pod has no sandbox.
-func (n *Node) removeOrphanLocked(uid string, sb *runtime.Sandbox) {
+func (s *podSet) removeOrphanLocked(uid string, sb *runtime.Sandbox) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: types.UID(uid)}}
 	if sb != nil {
-		delete(n.found, uid)
-		pod.Namespace, pod.Name = sb.Labels["namespace"], sb.Labels["name"]
+		delete(s.found, uid)
+		pod.Namespace = sb.Labels["namespace"]
+		pod.Name = sb.Labels["name"]
 		for _, c := range sb.Containers {
 			if !slices.ContainsFunc(pod.Spec.Containers, func(o corev1.Container) bool { return o.Name == c.Name }) {
 				pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: c.Name})
 			}
 		}
 	}
-	pw := podworker.New(n.shared, pod, sb)
+	pw := podworker.New(s.shared, pod, sb)
 	pw.Want(nil)
-	n.startLocked(pod, pw)
+	s.startLocked(pod, pw)
 }
 
-// removeLeftovers removes what earlier nodeds left of deleted pods: directories, volumes,
-// devices and addresses. It starts after the first full update from the control plane.
-func (n *Node) removeLeftovers(ctx context.Context) {
-	for wake.Wait(ctx, n.sweepNow, nil) {
-		left, err := n.leftovers(ctx)
+// removeRemains starts workers that tear down those of the pods that are neither assigned nor have a worker.
+func (s *podSet) removeRemains(uids map[string]bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for uid := range uids {
+		if s.pods[uid] == nil && s.workers[uid] == nil {
+			s.log.Info("removing the remains of a deleted pod", "uid", uid)
+			s.removeOrphanLocked(uid, nil)
+		}
+	}
+}
+
+// sweeper finds what earlier nodeds left of deleted pods: directories, volumes, devices and addresses.
+type sweeper struct {
+	podsDir string
+	volumes Volumes
+	devices *devices.Manager
+	network netsync.Network
+	remove  func(uids map[string]bool) // must skip the pods that are on the node
+	due     wake.Signal                // sent after the first full update from the control plane
+	log     *slog.Logger
+}
+
+func (s *sweeper) run(ctx context.Context) {
+	for wake.Wait(ctx, s.due, nil) {
+		left, err := s.leftovers(ctx)
 		if err != nil {
-			n.log.Error("list the remains of deleted pods failed", "err", err)
-			n.sweepNow.Retry()
+			s.log.Error("list the remains of deleted pods failed", "err", err)
+			s.due.Retry()
+			continue
 		}
-		n.mu.Lock()
-		for uid := range left {
-			if n.pods[uid] == nil && n.workers[uid] == nil {
-				n.log.Info("removing the remains of a deleted pod", "uid", uid)
-				n.removeOrphanLocked(uid, nil)
-			}
-		}
-		n.mu.Unlock()
+		s.remove(left)
 	}
 }
 
 // leftovers returns the UIDs of the pods that have resources on the node.
-func (n *Node) leftovers(ctx context.Context) (map[string]bool, error) {
+func (s *sweeper) leftovers(ctx context.Context) (map[string]bool, error) {
 	out := map[string]bool{}
-	dirs, err := os.ReadDir(n.shared.Dir)
+	dirs, err := os.ReadDir(s.podsDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	for _, d := range dirs {
 		out[d.Name()] = true
 	}
-	vols, err := n.parts.Volumes.List()
+	vols, err := s.volumes.List()
 	if err != nil {
 		return nil, err
 	}
 	for _, uid := range vols {
 		out[uid] = true
 	}
-	for _, uid := range n.parts.Devices.Pods() {
+	for _, uid := range s.devices.Pods() {
 		out[uid] = true
 	}
-	attached, err := n.parts.Network.List(ctx)
+	attached, err := s.network.List(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"log/slog"
 	"path/filepath"
 	"sync"
 	"time"
@@ -17,9 +18,9 @@ func (n *Node) ServePlugins(ctx context.Context, ready func()) error {
 	ready()
 	var group sync.WaitGroup
 	group.Go(func() { n.Storage.RunDrivers(ctx) })
-	group.Go(func() { n.repeat(ctx, "register plug-ins", n.registerPlugins) })
-	group.Go(func() { n.repeat(ctx, "serve device plug-ins", n.parts.Devices.Run) })
-	group.Go(func() { n.repeat(ctx, "watch device files", n.parts.Devices.WatchFiles) })
+	group.Go(func() { repeat(ctx, n.log, "register plug-ins", n.registerPlugins) })
+	group.Go(func() { repeat(ctx, n.log, "serve device plug-ins", n.parts.Devices.Run) })
+	group.Go(func() { repeat(ctx, n.log, "watch device files", n.parts.Devices.WatchFiles) })
 	group.Wait()
 	return nil
 }
@@ -27,19 +28,20 @@ func (n *Node) ServePlugins(ctx context.Context, ready func()) error {
 // registerPlugins registers CSI drivers and device plug-ins.
 func (n *Node) registerPlugins(ctx context.Context) error {
 	return plugins.Watch(ctx, filepath.Join(n.cfg.KubeletDir, "plugins_registry"), map[string]plugins.Handler{
-		registerapi.CSIPlugin: n.parts.CSI, registerapi.DevicePlugin: n.parts.Devices,
+		registerapi.CSIPlugin:    n.parts.CSI,
+		registerapi.DevicePlugin: n.parts.Devices,
 	}, n.log)
 }
 
 // repeat restarts run with exponential back-off until ctx ends.
-func (n *Node) repeat(ctx context.Context, what string, run func(context.Context) error) {
+func repeat(ctx context.Context, log *slog.Logger, what string, run func(context.Context) error) {
 	retry := backoff.Backoff{First: time.Second, Last: time.Minute}
 	for {
 		err := run(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		n.log.Error(what+" failed", "err", err)
+		log.Error(what+" failed", "err", err)
 		if retry.Wait(ctx) != nil {
 			return
 		}

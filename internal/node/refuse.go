@@ -16,15 +16,15 @@ type refusal struct{ reason, message string }
 
 // refusalLocked returns why the node rejects a new pod, or nil. The scheduler checks the same
 // rules, but a pod that is created with spec.nodeName bypasses the scheduler.
-func (n *Node) refusalLocked(pod *corev1.Pod) *refusal {
+func (s *podSet) refusalLocked(pod *corev1.Pod) *refusal {
 	var others []*corev1.Pod
-	for uid := range n.workers {
-		if other := n.pods[uid]; other != nil && !podstate.Done(n.localLocked(other)) {
-			others = append(others, n.allocatedLocked(other))
+	for uid := range s.workers {
+		if other := s.pods[uid]; other != nil && !podstate.Done(s.localLocked(other)) {
+			others = append(others, s.allocatedLocked(other))
 		}
 	}
-	if self := n.selfLocked(); self != nil {
-		if r := refusedBy(self, pod, others, n.isDevice); r != nil {
+	if self := s.replica.self(); self != nil {
+		if r := refusedBy(self, pod, others, s.isDevice); r != nil {
 			return r
 		}
 	}
@@ -38,15 +38,12 @@ func predicate(name, why string) *refusal {
 	return &refusal{name, fmt.Sprintf("Predicate %s failed: %s", name, why)}
 }
 
-// isDevice reports whether the node's device manager knows a resource.
-func (n *Node) isDevice(name corev1.ResourceName) bool {
-	_, ok := n.parts.Devices.Counts()[string(name)]
-	return ok
-}
-
-// refusedBy returns why a node that already runs others rejects pod, or nil. The messages match the kubelet's. Devices are checked
-// when they are assigned. An extended resource that the node does not have is the business of another scheduler.
-func refusedBy(node *corev1.Node, pod *corev1.Pod, others []*corev1.Pod, isDevice func(corev1.ResourceName) bool) *refusal {
+// refusedBy returns why a node that already runs others rejects pod, or nil. The messages match the
+// kubelet's. Devices are checked when they are assigned. An extended resource that the node does not have
+// is the business of another scheduler.
+func refusedBy(
+	node *corev1.Node, pod *corev1.Pod, others []*corev1.Pod, isDevice func(corev1.ResourceName) bool,
+) *refusal {
 	lacks := func(name corev1.ResourceName, want, used, has int64) *refusal {
 		return &refusal{"OutOf" + string(name), shortage(name, want, used, has)}
 	}

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"log/slog"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/settings"
@@ -8,26 +10,32 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
-// registries returns the cluster's settings and logins for registries. They are part of the assignment, and so of the
-// checkpoint.
-func (n *Node) registries() (map[string]images.Registry, []images.Auth) {
+// registries returns the cluster's settings and logins for registries. They are part of the assignment, and
+// so of the checkpoint.
+func registries(assigned *replica, log *slog.Logger) (map[string]images.Registry, []images.Auth) {
 	out := map[string]images.Registry{}
-	if m, ok := n.object(settings.Key).(*corev1.ConfigMap); ok {
+	if m, ok := assigned.object(settings.Key).(*corev1.ConfigMap); ok {
 		all, err := settings.Of(m).Registries.Parse()
 		if err != nil {
-			n.log.Warn("read the cluster's setting registries failed", "err", err)
+			log.Warn("read the cluster's setting registries failed", "err", err)
 		}
 		for host, r := range all {
-			out[host] = images.Registry{Mirrors: r.Mirrors, PlainHTTP: r.PlainHTTP, SkipVerify: r.SkipVerify, CA: []byte(r.CA)}
+			out[host] = images.Registry{
+				Mirrors:    r.Mirrors,
+				PlainHTTP:  r.PlainHTTP,
+				SkipVerify: r.SkipVerify,
+				CA:         []byte(r.CA),
+			}
 		}
 	}
-	s, ok := n.object(settings.LoginsKey).(*corev1.Secret)
+	s, ok := assigned.object(settings.LoginsKey).(*corev1.Secret)
 	if !ok {
 		return out, nil
 	}
 	logins, err := podworker.Logins(s)
 	if err != nil {
-		n.log.Warn("read the cluster's logins for registries failed", "secret", s.Namespace+"/"+s.Name, "err", err)
+		log.Warn("read the cluster's logins for registries failed", "secret", s.Namespace+"/"+s.Name, "err",
+			err)
 	}
 	return out, logins
 }

@@ -22,7 +22,8 @@ type resize struct {
 	told podworker.Pending
 }
 
-// update passes a new version of the pod to its worker. If the pod has other resources, that is left to resizeLocked.
+// update passes a new version of the pod to its worker. If the pod has other resources, that is left to
+// resizeLocked.
 func (w *worker) update() {
 	if podspec.SameResources(&w.pod.Spec, &w.allocated.Spec) {
 		w.grant()
@@ -38,23 +39,24 @@ func (w *worker) update() {
 }
 
 func (w *worker) grant() {
-	w.allocated, w.resize = w.pod, nil
+	w.allocated = w.pod
+	w.resize = nil
 	w.Want(w.pod)
 }
 
-// resizeLocked grants the resizes for which the node has room, and tells the other workers why they wait. It must be called when
-// pods have changed or ended.
-func (n *Node) resizeLocked() {
+// resizeLocked grants the resizes for which the node has room, and tells the other workers why they wait.
+// It must be called when pods have changed or ended.
+func (s *podSet) resizeLocked() {
 	var waiting []*worker
-	for uid, w := range n.workers {
-		if w.resize != nil && n.pods[uid] != nil {
+	for uid, w := range s.workers {
+		if w.resize != nil && s.pods[uid] != nil {
 			waiting = append(waiting, w)
 		}
 	}
 	slices.SortFunc(waiting, resizeOrder)
 	// A resize that is granted may free one resource, so the search starts over.
 	for {
-		i := slices.IndexFunc(waiting, func(w *worker) bool { return n.obstacleLocked(w).Reason == "" })
+		i := slices.IndexFunc(waiting, func(w *worker) bool { return s.obstacleLocked(w).Reason == "" })
 		if i < 0 {
 			break
 		}
@@ -62,8 +64,9 @@ func (n *Node) resizeLocked() {
 		waiting = slices.Delete(waiting, i, i+1)
 	}
 	for _, w := range waiting {
-		if why := n.obstacleLocked(w); why != w.resize.told {
-			w.resize.told, w.allocated = why, podspec.WithResources(w.pod, &w.allocated.Spec)
+		if why := s.obstacleLocked(w); why != w.resize.told {
+			w.resize.told = why
+			w.allocated = podspec.WithResources(w.pod, &w.allocated.Spec)
 			w.WantPending(w.allocated, why)
 		}
 	}
@@ -78,48 +81,59 @@ func resizeOrder(a, b *worker) int {
 		return 1
 	}
 	return cmp.Or(cmp.Compare(ptr.Deref(b.pod.Spec.Priority, 0), ptr.Deref(a.pod.Spec.Priority, 0)),
-		cmp.Compare(class(a), class(b)), a.resize.since.Compare(b.resize.since), cmp.Compare(a.pod.UID, b.pod.UID))
+		cmp.Compare(class(a), class(b)), a.resize.since.Compare(b.resize.since), cmp.Compare(a.pod.UID,
+			b.pod.UID))
 }
 
 // obstacleLocked returns why the node cannot grant a resize now, or the zero value.
-func (n *Node) obstacleLocked(w *worker) podworker.Pending {
-	self := n.selfLocked()
+func (s *podSet) obstacleLocked(w *worker) podworker.Pending {
+	self := s.replica.self()
 	if self == nil {
 		return podworker.Pending{}
 	}
 	var others []*corev1.Pod
-	for _, p := range n.pods {
-		if p.UID != w.pod.UID && !podstate.Done(n.localLocked(p)) {
-			others = append(others, n.allocatedLocked(p))
+	for _, p := range s.pods {
+		if p.UID != w.pod.UID && !podstate.Done(s.localLocked(p)) {
+			others = append(others, s.allocatedLocked(p))
 		}
 	}
 	return room(w.pod, w.allocated, others, self.Status.Allocatable)
 }
 
 // allocatedLocked returns a version of the pod with the resources that the node has granted.
-func (n *Node) allocatedLocked(pod *corev1.Pod) *corev1.Pod {
-	if w := n.workers[string(pod.UID)]; w != nil && w.resize != nil {
+func (s *podSet) allocatedLocked(pod *corev1.Pod) *corev1.Pod {
+	if w := s.workers[string(pod.UID)]; w != nil && w.resize != nil {
 		return w.allocated
 	}
 	return pod
 }
 
-// room returns why a pod that has the resources of old cannot get its new requests: Infeasible if they exceed what the node has,
-// Deferred if other pods use them.
-func room(pod, old *corev1.Pod, others []*corev1.Pod, allocatable corev1.ResourceList) (why podworker.Pending) {
-	want, had := podspec.Requests(&pod.Spec), podspec.Requests(&old.Spec)
+// room returns why a pod that has the resources of old cannot get its new requests: Infeasible if they
+// exceed what the node has, Deferred if other pods use them.
+func room(
+	pod, old *corev1.Pod, others []*corev1.Pod, allocatable corev1.ResourceList,
+) (why podworker.Pending) {
+	want := podspec.Requests(&pod.Spec)
+	had := podspec.Requests(&old.Spec)
 	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
 		has, known := allocatable[name]
-		need, all := amount(name, want[name]), amount(name, has)
+		need := amount(name, want[name])
+		all := amount(name, has)
 		if !known || need <= amount(name, had[name]) {
 			continue
 		}
 		if need > all {
-			return podworker.Pending{Reason: corev1.PodReasonInfeasible,
-				Message: fmt.Sprintf("Node didn't have enough capacity: %s, requested: %d, capacity: %d", name, need, all)}
+			return podworker.Pending{
+				Reason: corev1.PodReasonInfeasible,
+				Message: fmt.Sprintf("Node didn't have enough capacity: %s, requested: %d, capacity: %d",
+					name, need, all),
+			}
 		}
 		if used := requested(name, others); used+need > all && why.Reason == "" {
-			why = podworker.Pending{Reason: corev1.PodReasonDeferred, Message: shortage(name, need, used, all)}
+			why = podworker.Pending{
+				Reason:  corev1.PodReasonDeferred,
+				Message: shortage(name, need, used, all),
+			}
 		}
 	}
 	return why
@@ -134,7 +148,8 @@ func requested(name corev1.ResourceName, pods []*corev1.Pod) (sum int64) {
 }
 
 func shortage(name corev1.ResourceName, need, used, all int64) string {
-	return fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", name, need, used, all)
+	return fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d",
+		name, need, used, all)
 }
 
 // amount returns a quantity in the unit that messages use: millicores for CPU, otherwise bytes.

@@ -37,23 +37,29 @@ func requesting(name, cpu, memory string) *corev1.Pod {
 
 func TestRoom(t *testing.T) {
 	others := []*corev1.Pod{requesting("a", "500m", "100Mi"), requesting("b", "200m", "0")}
-	for _, tt := range []struct{ had, cpu, memory, reason, text string }{
-		{"0", "1", "100Mi", "", ""},
-		{"0", "1300m", "924Mi", "", ""},
-		{"0", "1301m", "1Mi", "Deferred", "cpu, requested: 1301, used: 700, capacity: 2000"},
-		{"0", "1", "925Mi", "Deferred", "memory, requested: "},
-		{"0", "2001m", "1Mi", "Infeasible", "capacity: cpu, requested: 2001, capacity: 2000"},
-		{"0", "2", "2Gi", "Infeasible", "capacity: memory"},
-		{"4", "3", "1Mi", "", ""},
+	for _, tt := range []struct {
+		name                           string
+		had, cpu, memory, reason, text string
+	}{
+		{"fits", "0", "1", "100Mi", "", ""},
+		{"fits exactly", "0", "1300m", "924Mi", "", ""},
+		{"processors in use", "0", "1301m", "1Mi", "Deferred", "cpu, requested: 1301, used: 700, capacity: 2000"},
+		{"memory in use", "0", "1", "925Mi", "Deferred", "memory, requested: "},
+		{"more processors than the node has", "0", "2001m", "1Mi", "Infeasible", "capacity: cpu, requested: 2001, capacity: 2000"},
+		{"more memory than the node has", "0", "2", "2Gi", "Infeasible", "capacity: memory"},
+		{"shrinks", "4", "3", "1Mi", "", ""},
 	} {
-		got := room(requesting("p", tt.cpu, tt.memory), requesting("p", tt.had, "0"), others, cpuAndMemory("2", "1Gi"))
-		if got.Reason != tt.reason || !strings.Contains(got.Message, tt.text) {
-			t.Errorf("%s, %s: %+v", tt.cpu, tt.memory, got)
-		}
+		t.Run(tt.name, func(t *testing.T) {
+			got := room(requesting("p", tt.cpu, tt.memory), requesting("p", tt.had, "0"), others, cpuAndMemory("2", "1Gi"))
+			if got.Reason != tt.reason || !strings.Contains(got.Message, tt.text) {
+				t.Errorf("cpu %s, memory %s: %+v, want %q with %q", tt.cpu, tt.memory, got, tt.reason, tt.text)
+			}
+		})
 	}
 }
 
-// TestDeferredResizes checks that waiting resizes take no room, and get it in their order as pods end or shrink.
+// TestDeferredResizes checks that waiting resizes take no room, and get it in their order as pods end or
+// shrink.
 func TestDeferredResizes(t *testing.T) {
 	dir := t.TempDir()
 	faketime.Test(t, func(t *testing.T) {
@@ -66,7 +72,7 @@ func TestDeferredResizes(t *testing.T) {
 			t.Helper()
 			got := ""
 			for _, name := range strings.Split("abcde", "") {
-				got += n.workers[name].allocated.Spec.Containers[0].Resources.Requests.Cpu().String()
+				got += n.pods.workers[name].allocated.Spec.Containers[0].Resources.Requests.Cpu().String()
 			}
 			if got != want {
 				t.Errorf("the pods have %s processors, want %s", got, want)
@@ -76,15 +82,17 @@ func TestDeferredResizes(t *testing.T) {
 		for name, cpu := range map[string]string{"a": "8", "b": "1", "c": "1", "d": "1", "e": "1"} {
 			p := requesting(name, cpu, "2")
 			put(p)
-			n.workers[name] = &worker{Worker: podworker.New(n.shared, p, nil), pod: p, allocated: p}
+			n.pods.workers[name] = &worker{Worker: podworker.New(n.shared, p, nil), pod: p, allocated: p}
 		}
-		guaranteed, important := requesting("d", "8", "2"), requesting("e", "8", "2")
-		guaranteed.Status.QOSClass, important.Spec.Priority = corev1.PodQOSGuaranteed, new(int32(1))
+		guaranteed := requesting("d", "8", "2")
+		important := requesting("e", "8", "2")
+		guaranteed.Status.QOSClass = corev1.PodQOSGuaranteed
+		important.Spec.Priority = new(int32(1))
 		for _, p := range []*corev1.Pod{requesting("c", "8", "2"), requesting("b", "8", "2"), guaranteed, important} {
 			put(p)
 		}
 		granted("81111")
-		n.report(n.pods["a"], &corev1.PodStatus{Phase: corev1.PodSucceeded}, false)
+		n.report(n.pods.pods["a"], &corev1.PodStatus{Phase: corev1.PodSucceeded}, false)
 		granted("81118")
 		put(requesting("e", "1", "2"))
 		granted("81181")
@@ -104,31 +112,43 @@ func TestResourcesOfTheNode(t *testing.T) {
 		t.Errorf("allocatable %s", got)
 	}
 	for _, tt := range []struct {
+		name                  string
 		capacity, allocatable string
 		own, want             bool
-	}{{"2", "2", false, false}, {"2", "0", false, true}, {"2", "1", true, false}} {
-		st.Capacity["example.com/x"], st.Allocatable["example.com/x"] = resource.MustParse(tt.capacity), resource.MustParse(tt.allocatable)
-		if got := extendedChanged(st, map[bool]corev1.ResourceList{true: st.Capacity}[tt.own]); got != tt.want {
-			t.Errorf("%+v: %v", tt, got)
-		}
+	}{
+		{"all is allocatable", "2", "2", false, false},
+		{"added by an administrator", "2", "0", false, true},
+		{"reported by the node", "2", "1", true, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			st.Capacity["example.com/x"] = resource.MustParse(tt.capacity)
+			st.Allocatable["example.com/x"] = resource.MustParse(tt.allocatable)
+			var own corev1.ResourceList
+			if tt.own {
+				own = st.Capacity
+			}
+			if got := extendedChanged(st, own); got != tt.want {
+				t.Errorf("capacity %s, allocatable %s: %v, want %v", tt.capacity, tt.allocatable, got, tt.want)
+			}
+		})
 	}
 }
 
 // The memory limit of all pods follows the huge pages, also after a failure.
 func TestHugePagesAreSetAside(t *testing.T) {
 	var limits []int64
-	n := &Node{log: slog.New(slog.DiscardHandler), parts: Parts{LimitMemory: func(bytes int64) error {
-		if limits = append(limits, bytes>>20); len(limits) == 1 {
+	r := &hugePageReserve{log: slog.New(slog.DiscardHandler), limitMemory: func(bytes int64) error {
+		limits = append(limits, bytes>>20)
+		if len(limits) == 1 {
 			return errors.New("busy")
 		}
 		return nil
-	}}}
-	n.monitor = eviction.New(eviction.Options{PodsMemory: 1000 << 20, Meter: stats.NewMeter(shim.Cgroups{})}, eviction.Node{Log: n.log})
-	var done int64
+	}}
+	r.monitor = eviction.New(eviction.Options{PodsMemory: 1000 << 20, Meter: stats.NewMeter(shim.Cgroups{})}, eviction.Node{Log: r.log})
 	for _, pages := range []string{"0", "200Mi", "200Mi", "200Mi", "2Gi", "0"} {
 		capacity := cpuAndMemory("2", "4Gi")
 		capacity["hugepages-2Mi"] = resource.MustParse(pages)
-		done = n.setAside(capacity, done)
+		r.setAside(capacity)
 	}
 	if got := fmt.Sprint(limits); got != "[800 800 100 1000]" {
 		t.Errorf("the limits were %s MiB", got)

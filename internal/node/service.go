@@ -3,8 +3,6 @@ package node
 import (
 	"context"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/node/nodeservice"
 	"github.com/wherry-project/wherry/internal/node/podworker"
@@ -28,8 +26,8 @@ func (n *Node) newService() nodeservice.Service {
 			Store:   n.parts.Images,
 			Imports: n.imports,
 			Pods:    n.Pods,
-			Object:  n.object,
-			Changed: n.nodeChanged,
+			Object:  n.replica.object,
+			Changed: n.statusChanged,
 			Log:     n.log,
 		},
 		Volumes: nodeservice.Volumes{Data: n.Storage},
@@ -38,20 +36,11 @@ func (n *Node) newService() nodeservice.Service {
 
 // info asks a pod's worker about a container.
 func (n *Node) info(ctx context.Context, uid, container string) (podworker.Info, error) {
-	n.mu.Lock()
-	w := n.workers[uid]
-	n.mu.Unlock()
+	w := n.pods.worker(uid)
 	if w == nil {
 		return podworker.Info{}, apierr.New(apierr.ErrNotFound, "pod %s is not on node %s", uid, n.cfg.Name)
 	}
 	return w.Info(ctx, container)
-}
-
-// pod returns the assigned pod with a UID, or nil.
-func (n *Node) pod(uid string) *corev1.Pod {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.pods[uid]
 }
 
 func (n *Node) sandboxList(ctx context.Context) ([]runtime.Sandbox, error) {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
-	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
 )
 
@@ -16,14 +15,8 @@ const lastReports = 2 * time.Second
 // Shutdown stops the containers of all pods because the machine is shutting down. Run must still
 // be running. The pods stay assigned to the node, which starts them again after the reboot.
 func (n *Node) Shutdown(ctx context.Context, cfg shutdown.Config) {
-	n.mu.Lock()
-	n.shuttingDown = true
-	pods := make([]shutdown.Pod, 0, len(n.workers))
-	for _, w := range n.workers {
-		pods = append(pods, shutdown.Pod{Critical: eviction.Critical(w.pod), Stop: w.Halt, Stopped: w.Halted()})
-	}
-	n.mu.Unlock()
-	n.nodeChanged.Send()
+	pods := n.pods.beginShutdown()
+	n.statusChanged.Send()
 	n.log.Info("the machine is shutting down; terminating the pods", "pods", len(pods), "within", cfg.Period)
 	if shutdown.Run(ctx, cfg, pods) {
 		n.log.Info("the pods have terminated")
@@ -32,7 +25,8 @@ func (n *Node) Shutdown(ctx context.Context, cfg shutdown.Config) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastReports)
 	defer cancel()
-	for poll := time.Tick(20 * time.Millisecond); n.Link.Connected() && slices.ContainsFunc(n.Pods(), n.pending); {
+	poll := time.Tick(20 * time.Millisecond)
+	for n.Link.Connected() && slices.ContainsFunc(n.Pods(), n.pending) {
 		if !wake.Wait(ctx, nil, poll) {
 			return
 		}

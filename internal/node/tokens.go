@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -50,10 +51,15 @@ type heldToken struct {
 	Asked time.Time `json:"asked"`
 }
 
+// tokenRequester asks the control plane for a token of a service account.
+type tokenRequester func(
+	ctx context.Context, namespace, account string, want *authenticationv1.TokenRequest,
+) (*authenticationv1.TokenRequest, error)
+
 // tokens holds the tokens and certificates of the node's pods. They are stored in an encrypted file, so
 // that a node that boots without the control plane can start its pods with their previous credentials.
 type tokens struct {
-	ask  func(ctx context.Context, namespace, account string, want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
+	ask  tokenRequester
 	file *checkpoint.Store // nil keeps tokens in memory only
 	now  func() time.Time
 
@@ -65,14 +71,21 @@ type tokens struct {
 	save         wake.Signal
 }
 
-func newTokens(ask func(ctx context.Context, namespace, account string,
-	want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error), file *checkpoint.Store) *tokens {
-	return &tokens{ask: ask, file: file, now: time.Now, held: map[tokenName]heldToken{},
-		certificates: map[certificateName]heldCertificate{}, save: wake.New()}
+func newTokens(ask tokenRequester, file *checkpoint.Store) *tokens {
+	return &tokens{
+		ask:          ask,
+		file:         file,
+		now:          time.Now,
+		held:         map[tokenName]heldToken{},
+		certificates: map[certificateName]heldCertificate{},
+		save:         wake.New(),
+	}
 }
 
 // get returns a pod's token. It requests a new token if the cached token is missing or due for replacement.
-func (t *tokens) get(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceAccountTokenProjection) (string, error) {
+func (t *tokens) get(
+	ctx context.Context, pod *corev1.Pod, want *corev1.ServiceAccountTokenProjection,
+) (string, error) {
 	name := tokenName{Pod: string(pod.UID), Audience: want.Audience, Seconds: 3600}
 	if want.ExpirationSeconds != nil {
 		name.Seconds = *want.ExpirationSeconds
@@ -87,7 +100,12 @@ func (t *tokens) get(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceA
 	}
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 		ExpirationSeconds: &name.Seconds,
-		BoundObjectRef:    &authenticationv1.BoundObjectReference{Kind: "Pod", APIVersion: "v1", Name: pod.Name, UID: pod.UID},
+		BoundObjectRef: &authenticationv1.BoundObjectReference{
+			Kind:       "Pod",
+			APIVersion: "v1",
+			Name:       pod.Name,
+			UID:        pod.UID,
+		},
 	}}
 	if name.Audience != "" {
 		request.Spec.Audiences = []string{name.Audience}
@@ -100,7 +118,8 @@ func (t *tokens) get(ctx context.Context, pod *corev1.Pod, want *corev1.ServiceA
 	case err != nil && !ok:
 		return "", err
 	case err != nil: // keep using the old token
-		have.Asked, have.Refresh = now, now.Add(tokenRetryDelay)
+		have.Asked = now
+		have.Refresh = now.Add(tokenRetryDelay)
 	case got.Status.ExpirationTimestamp.Sub(now) > time.Duration(name.Seconds)*time.Second+tokenSkew:
 		// The member's clock may be ahead. If so, the token is "not yet valid" once that clock is right.
 		have = heldToken{name, got.Status.Token, now.Add(tokenSkew), now}
@@ -146,35 +165,37 @@ func keyOf(token string) string {
 	return h.Key
 }
 
-// due returns the pods whose tokens or certificates should be replaced, and drops those of pods that
-// are no longer on the node.
-func (t *tokens) due(here func(pod string) bool) []string {
+// prune drops the tokens and certificates of pods that are no longer on the node.
+func (t *tokens) prune(here func(pod string) bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before := len(t.held) + len(t.certificates)
+	maps.DeleteFunc(t.held, func(name tokenName, _ heldToken) bool { return !here(name.Pod) })
+	maps.DeleteFunc(t.certificates, func(name certificateName, _ heldCertificate) bool {
+		return !here(name.Pod)
+	})
+	if len(t.held)+len(t.certificates) < before {
+		t.dirty = true
+	}
+}
+
+// due returns the pods whose tokens or certificates should be replaced.
+func (t *tokens) due() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.now()
-	seen := map[string]bool{}
-	var pods []string
+	pods := map[string]bool{}
 	for name, have := range t.held {
-		switch {
-		case !here(name.Pod):
-			delete(t.held, name)
-			t.dirty = true
-		case t.dueLocked(have, now) && !seen[name.Pod]:
-			seen[name.Pod] = true
-			pods = append(pods, name.Pod)
+		if t.dueLocked(have, now) {
+			pods[name.Pod] = true
 		}
 	}
 	for name, have := range t.certificates {
-		switch {
-		case !here(name.Pod):
-			delete(t.certificates, name)
-			t.dirty = true
-		case have.due(now) && !seen[name.Pod]:
-			seen[name.Pod] = true
-			pods = append(pods, name.Pod)
+		if have.due(now) {
+			pods[name.Pod] = true
 		}
 	}
-	return pods
+	return slices.Collect(maps.Keys(pods))
 }
 
 // tokenFile is the content of the token file.
@@ -198,7 +219,8 @@ func (t *tokens) load() error {
 		return fmt.Errorf("read the tokens of an earlier noded: %w", err)
 	}
 	if f.Format != tokensFormat {
-		return fmt.Errorf("the tokens of an earlier noded have format %d, this noded reads %d", f.Format, tokensFormat)
+		return fmt.Errorf("the tokens of an earlier noded have format %d, this noded reads %d",
+			f.Format, tokensFormat)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -239,33 +261,28 @@ func (t *tokens) store() error {
 	return err
 }
 
-// maintainTokens triggers the replacement of due tokens, and saves the tokens after each change.
-func (n *Node) maintainTokens(ctx context.Context) {
+// tokenUsers is what the maintenance of tokens needs of the podSet.
+type tokenUsers interface {
+	mayHave(uid string) bool
+	refresh(uid string)
+}
+
+// maintain triggers the replacement of due tokens, and saves the tokens after each change.
+func (t *tokens) maintain(ctx context.Context, pods tokenUsers, log *slog.Logger) {
 	tick := time.NewTicker(tokenCheckInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
-			n.refreshDueTokens()
-		case <-n.tokens.save:
+			t.prune(pods.mayHave)
+			for _, uid := range t.due() {
+				pods.refresh(uid)
+			}
+		case <-t.save:
 		}
-		if err := n.tokens.store(); err != nil {
-			n.log.Error("save tokens failed", "err", err)
-		}
-	}
-}
-
-// refreshDueTokens notifies the workers whose tokens are due for replacement.
-func (n *Node) refreshDueTokens() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	// A pod may not have a worker until the pod network is ready, and may be unknown until the
-	// first full update from the control plane.
-	here := func(uid string) bool { return !n.synced || n.pods[uid] != nil || n.workers[uid] != nil }
-	for _, uid := range n.tokens.due(here) {
-		if w := n.workers[uid]; w != nil {
-			w.Refresh()
+		if err := t.store(); err != nil {
+			log.Error("save tokens failed", "err", err)
 		}
 	}
 }

@@ -36,7 +36,8 @@ func tokenFileAt(t *testing.T, path string) *checkpoint.Store {
 
 func TestTokensAreReplacedInTime(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	asked, down := 0, false
+	asked := 0
+	down := false
 	ask := func(_ context.Context, namespace, account string, want *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 		if down {
 			return nil, errors.New("no member responds")
@@ -55,7 +56,8 @@ func TestTokensAreReplacedInTime(t *testing.T) {
 	s.now = func() time.Time { return now }
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "p", UID: "u1"},
 		Spec: corev1.PodSpec{ServiceAccountName: "app"}}
-	hour, year := int64(3600), int64(365*24*3600)
+	hour := int64(3600)
+	year := int64(365 * 24 * 3600)
 	want := func(s *tokens, seconds int64, audience, token string) {
 		t.Helper()
 		got, err := s.get(t.Context(), pod, &corev1.ServiceAccountTokenProjection{Audience: audience, ExpirationSeconds: &seconds})
@@ -65,7 +67,7 @@ func TestTokensAreReplacedInTime(t *testing.T) {
 	}
 	due := func(n int) {
 		t.Helper()
-		if got := s.due(func(string) bool { return true }); len(got) != n {
+		if got := s.due(); len(got) != n {
 			t.Errorf("due %v, want %d", got, n)
 		}
 	}
@@ -101,7 +103,8 @@ func TestTokensAreReplacedInTime(t *testing.T) {
 	down = true
 	want(next, hour, "", "[]#3")
 	want(next, year, "vault", "[vault]#4")
-	if got := next.due(func(string) bool { return false }); len(got) > 0 || len(next.held) > 0 {
+	next.prune(func(string) bool { return false })
+	if got := next.due(); len(got) > 0 || len(next.held) > 0 {
 		t.Errorf("for a deleted pod, %v are due and %d tokens are stored", got, len(next.held))
 	}
 }
@@ -110,16 +113,18 @@ func TestTokensAreReplacedInTime(t *testing.T) {
 // tokens.
 func TestWaitingPodsKeepTheirTokens(t *testing.T) {
 	n := New(Config{}, Parts{Log: slog.New(slog.DiscardHandler)})
-	waits, gone := tokenName{Pod: "waits"}, tokenName{Pod: "gone"}
+	waits := tokenName{Pod: "waits"}
+	gone := tokenName{Pod: "gone"}
 	later := time.Now().Add(time.Hour)
 	n.tokens.held[waits] = heldToken{tokenName: waits, Token: "a", Refresh: later}
 	n.tokens.held[gone] = heldToken{tokenName: gone, Token: "b", Refresh: later}
-	n.refreshDueTokens()
+	n.tokens.prune(n.pods.mayHave)
 	if len(n.tokens.held) != 2 {
 		t.Errorf("before the control plane has said which pods there are: %d tokens, want 2", len(n.tokens.held))
 	}
-	n.pods["waits"], n.synced = &corev1.Pod{}, true
-	n.refreshDueTokens()
+	n.pods.pods["waits"] = &corev1.Pod{}
+	n.pods.synced = true
+	n.tokens.prune(n.pods.mayHave)
 	if _, ok := n.tokens.held[waits]; !ok || len(n.tokens.held) != 1 {
 		t.Errorf("held %v, want the token of the pod that waits", n.tokens.held)
 	}
@@ -166,7 +171,7 @@ func TestLastTokensAreSaved(t *testing.T) {
 		})
 		n.tokens.ask = ask
 		ctx, cancel := context.WithCancel(t.Context())
-		n.group.Go(func() { // a slow worker
+		n.pods.group.Go(func() { // a slow worker
 			<-ctx.Done()
 			time.Sleep(time.Second)
 			if _, err := n.tokens.get(t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "u1"}},
@@ -201,7 +206,7 @@ func TestTokensFollowTheKey(t *testing.T) {
 			t.Errorf("token %q, %v", got, err)
 		}
 		s.signedBy(next)
-		due := s.due(func(string) bool { return true })
+		due := s.due()
 		if (len(due) == 1) != (next != key) {
 			t.Errorf("with the key %s, due are %v", next, due)
 		}
@@ -226,7 +231,7 @@ func TestTokenOfAWrongClockIsReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 		now = right.Add(tokenSkew)
-		if len(s.due(func(string) bool { return true })) != 1 {
+		if len(s.due()) != 1 {
 			t.Errorf("%s: the token stays", name)
 		}
 	}

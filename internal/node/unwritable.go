@@ -2,11 +2,11 @@ package node
 
 import (
 	"context"
+	"log/slog"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -16,54 +16,71 @@ import (
 // The condition's reason and message while the node can write.
 const writableReason, writableMessage = "DiskWritable", "the node's disks accept writes"
 
-// watchDisk checks whether the node can write, regularly and after a write has failed. It has its own goroutine, so that
-// a disk that hangs does not hold up the reports of the status.
-func (n *Node) watchDisk(ctx context.Context) {
-	for tick := time.Tick(statusEvery); wake.Wait(ctx, n.diskChanged, tick); {
-		n.checkDisk()
+// diskMonitor knows whether the node can write.
+type diskMonitor struct {
+	watch         *disk.Watch                        // nil if the node always counts as writable
+	event         func(kind, reason, message string) // records an Event of the Node
+	statusChanged wake.Signal
+	checkNow      wake.Signal
+	log           *slog.Logger
+
+	mu      sync.Mutex
+	problem disk.Problem // why the node cannot write
+}
+
+// run checks whether the node can write, regularly and after a write has failed. It has its own goroutine,
+// so that a disk that hangs does not hold up the reports of the status.
+func (m *diskMonitor) run(ctx context.Context) {
+	for tick := time.Tick(statusEvery); wake.Wait(ctx, m.checkNow, tick); {
+		m.check()
 	}
 }
 
-func (n *Node) checkDisk() {
-	now := n.parts.Disk.Check()
-	n.mu.Lock()
-	was := n.diskProblem
-	n.diskProblem = now
-	n.mu.Unlock()
+func (m *diskMonitor) check() {
+	now := m.watch.Check()
+	m.mu.Lock()
+	was := m.problem
+	m.problem = now
+	m.mu.Unlock()
 	if now == was {
 		return
 	}
-	n.nodeChanged.Send()
-	self := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.cfg.Name, UID: types.UID(n.cfg.Name)}}
+	m.statusChanged.Send()
 	if now == (disk.Problem{}) {
-		n.log.Info(writableMessage)
-		n.events.Event(self, corev1.EventTypeNormal, writableReason, writableMessage)
+		m.log.Info(writableMessage)
+		m.event(corev1.EventTypeNormal, writableReason, writableMessage)
 		return
 	}
-	n.log.Error("the node cannot write", "reason", now.Reason, "problem", now.Message)
-	n.events.Event(self, corev1.EventTypeWarning, now.Reason, now.Message)
+	m.log.Error("the node cannot write", "reason", now.Reason, "problem", now.Message)
+	m.event(corev1.EventTypeWarning, now.Reason, now.Message)
 }
 
-// wrote passes on the result of saving the checkpoint. Every change of the node's pods causes such a write, so it serves
-// as the test of the disk.
-func (n *Node) wrote(err error) {
-	if n.parts.Disk != nil && !n.parts.Disk.Wrote(err) {
+// wrote passes on the result of saving the checkpoint. Every change of the node's pods causes such a write,
+// so it serves as the test of the disk.
+func (m *diskMonitor) wrote(err error) {
+	if m.watch != nil && !m.watch.Wrote(err) {
 		return // a lasting error is logged once
 	}
-	n.diskChanged.Send()
+	m.checkNow.Send()
 	if err != nil {
-		n.log.Error("save checkpoint failed", "err", err)
+		m.log.Error("save checkpoint failed", "err", err)
 	}
 }
 
-// diskCondition returns the condition for which the control plane taints the node.
-func (n *Node) diskCondition() corev1.NodeCondition {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	c := corev1.NodeCondition{Type: assignment.DiskUnwritable, Status: corev1.ConditionFalse, Reason: writableReason,
-		Message: writableMessage}
-	if p := n.diskProblem; p != (disk.Problem{}) {
-		c.Status, c.Reason, c.Message = corev1.ConditionTrue, p.Reason, p.Message
+// condition returns the condition for which the control plane taints the node.
+func (m *diskMonitor) condition() corev1.NodeCondition {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	c := corev1.NodeCondition{
+		Type:    assignment.DiskUnwritable,
+		Status:  corev1.ConditionFalse,
+		Reason:  writableReason,
+		Message: writableMessage,
+	}
+	if p := m.problem; p != (disk.Problem{}) {
+		c.Status = corev1.ConditionTrue
+		c.Reason = p.Reason
+		c.Message = p.Message
 	}
 	return c
 }

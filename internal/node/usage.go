@@ -3,8 +3,6 @@ package node
 import (
 	"context"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/node/usage"
@@ -24,7 +22,7 @@ func (n *Node) newSampler() *usage.Sampler {
 		Cgroup:    func(path string) (stats.Usage, error) { return n.parts.Cgroups.Cgroup(path) },
 		System:    n.cfg.SystemCgroups,
 		Sandboxes: n.sandboxList,
-		Pod:       n.pod,
+		Pod:       n.pods.get,
 		Duration:  n.metrics.relist,
 		Interval:  n.metrics.interval,
 		Log:       n.log,
@@ -33,9 +31,18 @@ func (n *Node) newSampler() *usage.Sampler {
 
 func (n *Node) newMeter() *usage.Meter {
 	return usage.New(usage.Config{
-		Node: n.cfg.Name, DataDir: n.cfg.DataDir, System: n.cfg.SystemCgroups,
-		MachineID: line("/etc/machine-id"), SystemUUID: line("/sys/class/dmi/id/product_uuid"), BootID: bootID(),
-		Cgroups: n.parts.Cgroups, Disks: &n.shared.Disks, Pods: n.podsInUse, Rate: n.sampler.Rate, Claims: n.Storage.PodStats, Log: n.log,
+		Node:       n.cfg.Name,
+		DataDir:    n.cfg.DataDir,
+		System:     n.cfg.SystemCgroups,
+		MachineID:  line("/etc/machine-id"),
+		SystemUUID: line("/sys/class/dmi/id/product_uuid"),
+		BootID:     bootID(),
+		Cgroups:    n.parts.Cgroups,
+		Disks:      &n.shared.Disks,
+		Pods:       n.podsInUse,
+		Rate:       n.sampler.Rate,
+		Claims:     n.Storage.PodStats,
+		Log:        n.log,
 		Images: func() (int64, error) {
 			u, err := n.parts.Images.Usage()
 			return u.Images, err
@@ -47,23 +54,17 @@ func (n *Node) newMeter() *usage.Meter {
 func (n *Node) podsInUse(ctx context.Context) (out []usage.Pod, _ error) {
 	list, err := n.parts.Runtime.List(ctx)
 	for _, sb := range list {
-		pod := n.pod(sb.ID)
+		pod := n.pods.get(sb.ID)
 		if pod != nil && sb.State == runtime.SandboxReady {
-			m := n.measured(pod)
+			m := n.pods.measured(pod)
 			out = append(out, usage.Pod{
-				Pod: pod, Sandbox: sb, LogDir: podworker.LogDir(n.cfg.LogDir, pod), Volumes: m.Volumes, OOMKills: m.OOMKills,
+				Pod:      pod,
+				Sandbox:  sb,
+				LogDir:   podworker.LogDir(n.cfg.LogDir, pod),
+				Volumes:  m.Volumes,
+				OOMKills: m.OOMKills,
 			})
 		}
 	}
 	return out, err
-}
-
-// measured returns what a pod's worker knows.
-func (n *Node) measured(pod *corev1.Pod) podworker.Measured {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if w := n.workers[string(pod.UID)]; w != nil {
-		return w.Measured()
-	}
-	return podworker.Measured{}
 }

@@ -2,15 +2,15 @@ package node
 
 import (
 	"context"
-	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/node/shutdown"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -18,9 +18,10 @@ import (
 type worker struct {
 	*podworker.Worker
 	pod    *corev1.Pod
-	named  map[api.Key]bool // see namedLocked
+	named  map[api.Key]bool // see replica.namedBy
 	cancel context.CancelFunc
-	// allocated is a version of pod with the resources that the node has granted. resize is set while pod has other resources.
+	// allocated is a version of pod with the resources that the node has granted. resize is set while pod
+	// has other resources.
 	allocated *corev1.Pod
 	resize    *resize
 }
@@ -35,96 +36,157 @@ func (w *worker) names(objects map[api.Key]bool) bool {
 	return false
 }
 
-// namedLocked returns the objects that a pod refers to, directly or indirectly, such as its claims and their volumes.
-func (n *Node) namedLocked(pod *corev1.Pod) map[api.Key]bool {
-	named := map[api.Key]bool{settings.Key: true, settings.LoginsKey: true} // a change retries failed pulls
-	assignment.Reach(named, assignment.PodNames(pod), func(key api.Key) api.Object { return n.objects[key] })
-	if slices.ContainsFunc(podspec.Projections(&pod.Spec), func(p corev1.VolumeProjection) bool { return p.ClusterTrustBundle != nil }) {
-		named[anyBundle] = true
-	}
-	return named
-}
-
-// podGoneLocked stops a pod that was deleted from the API.
-func (n *Node) podGoneLocked(uid string) {
-	delete(n.pods, uid)
-	delete(n.statuses, uid)
-	n.Link.Forget(uid)
-	if w := n.workers[uid]; w != nil {
-		w.Want(nil)
-	}
-}
-
 // workLocked passes a pod to its worker, which it starts if necessary. Until the pod network is
-// ready, only hostNetwork pods and pods that already run get a worker. The caller must call resizeLocked afterwards.
-func (n *Node) workLocked(pod *corev1.Pod) {
+// ready, only hostNetwork pods and pods that already run get a worker. The caller must call resizeLocked
+// afterwards.
+func (s *podSet) workLocked(pod *corev1.Pod) {
 	uid := string(pod.UID)
-	if w := n.workers[uid]; w != nil {
-		w.pod, w.named = pod, n.namedLocked(pod)
+	if w := s.workers[uid]; w != nil {
+		w.pod = pod
+		w.named = s.replica.namedBy(pod)
 		w.update()
 		return
 	}
-	found := n.found[uid]
+	found := s.found[uid]
 	runs := found != nil && found.State == runtime.SandboxReady
-	if n.running == nil || n.shuttingDown || !n.ready && !runs && !pod.Spec.HostNetwork {
+	if s.running == nil || s.shuttingDown || !s.ready && !runs && !pod.Spec.HostNetwork {
 		return
 	}
-	delete(n.found, uid)
-	pw := podworker.New(n.shared, pod, found)
-	if r := n.refusalLocked(pod); r != nil {
+	delete(s.found, uid)
+	pw := podworker.New(s.shared, pod, found)
+	if r := s.refusalLocked(pod); r != nil {
 		pw.Refuse(r.reason, r.message)
 	}
-	n.startLocked(pod, pw)
+	s.startLocked(pod, pw)
 }
 
-// networkReady starts the pods that have waited for the pod network.
-func (n *Node) networkReady() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.ready = true
-	for _, p := range n.pods {
-		n.workLocked(p)
+// setNetworkReady starts the pods that have waited for the pod network.
+func (s *podSet) setNetworkReady() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ready = true
+	for _, p := range s.pods {
+		s.workLocked(p)
 	}
-	n.resizeLocked()
-	n.nodeChanged.Send()
+	s.resizeLocked()
 }
 
 // refresh makes a pod's worker set up the pod's volumes again.
-func (n *Node) refresh(uid string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if w := n.workers[uid]; w != nil {
+func (s *podSet) refresh(uid string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if w := s.workers[uid]; w != nil {
 		w.Refresh()
 	}
 }
 
-// devicesChanged makes the workers report the health of their devices.
-func (n *Node) devicesChanged() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, w := range n.workers {
-		w.DevicesChanged()
+// each calls notify for every worker. notify must not block.
+func (s *podSet) each(notify func(*podworker.Worker)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, w := range s.workers {
+		notify(w.Worker)
 	}
 }
 
-func (n *Node) startLocked(pod *corev1.Pod, pw *podworker.Worker) {
+// worker returns a pod's worker, or nil.
+func (s *podSet) worker(uid string) *podworker.Worker {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if w := s.workers[uid]; w != nil {
+		return w.Worker
+	}
+	return nil
+}
+
+// measured returns what a pod's worker knows.
+func (s *podSet) measured(pod *corev1.Pod) podworker.Measured {
+	if w := s.worker(string(pod.UID)); w != nil {
+		return w.Measured()
+	}
+	return podworker.Measured{}
+}
+
+// beginShutdown keeps further pods from starting, and returns the pods that have a worker.
+func (s *podSet) beginShutdown() []shutdown.Pod {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.shuttingDown = true
+	pods := make([]shutdown.Pod, 0, len(s.workers))
+	for _, w := range s.workers {
+		pods = append(pods, shutdown.Pod{
+			Critical: eviction.Critical(w.pod),
+			Stop:     w.Halt,
+			Stopped:  w.Halted(),
+		})
+	}
+	return pods
+}
+
+// followRuntime passes the runtime's events to the pods' workers. For a pod without a worker it updates
+// the sandbox in found.
+func (s *podSet) followRuntime(ctx context.Context, events <-chan runtime.Event) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case e, ok := <-events:
+			if !ok {
+				return
+			}
+			s.mu.Lock()
+			if w := s.workers[e.SandboxID]; w != nil {
+				w.Event(e)
+			} else if sb := s.found[e.SandboxID]; sb != nil {
+				applyEvent(sb, e)
+			}
+			s.mu.Unlock()
+		}
+	}
+}
+
+// applyEvent applies an event to a sandbox that has no worker yet.
+func applyEvent(sb *runtime.Sandbox, e runtime.Event) {
+	if e.Kind == runtime.SandboxLost {
+		sb.State = runtime.SandboxGone
+	}
+	for i := range sb.Containers {
+		c := &sb.Containers[i]
+		switch {
+		case e.Kind == runtime.ContainerExited && c.ID == e.Container.ID:
+			*c = e.Container
+		case e.Kind == runtime.SandboxLost && c.State == runtime.Running:
+			c.State = runtime.Lost
+			c.ExitCode = runtime.ExitLost
+			c.FinishedAt = time.Now()
+		}
+	}
+}
+
+func (s *podSet) startLocked(pod *corev1.Pod, pw *podworker.Worker) {
 	uid := string(pod.UID)
-	ctx, cancel := context.WithCancel(n.running)
-	w := &worker{Worker: pw, pod: pod, named: n.namedLocked(pod), cancel: cancel, allocated: pw.Allocated()}
+	ctx, cancel := context.WithCancel(s.running)
+	w := &worker{
+		Worker:    pw,
+		pod:       pod,
+		named:     s.replica.namedBy(pod),
+		cancel:    cancel,
+		allocated: pw.Allocated(),
+	}
 	if !podspec.SameResources(&pod.Spec, &w.allocated.Spec) {
 		w.update()
 	}
-	n.workers[uid] = w
-	n.group.Go(func() {
+	s.workers[uid] = w
+	s.group.Go(func() {
 		defer cancel()
 		w.Run(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if n.workers[uid] == w {
-			delete(n.workers, uid)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.workers[uid] == w {
+			delete(s.workers, uid)
 		}
 	})
 }

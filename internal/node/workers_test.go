@@ -30,12 +30,12 @@ func TestPortsTaken(t *testing.T) {
 		{"a pod that came later", corev1.ContainerPort{HostPort: 80, Protocol: "TCP"}, "Pending", false, false},
 	} {
 		n := New(Config{Name: "n1"}, Parts{Log: slog.New(slog.DiscardHandler)})
-		n.pods["other"] = pod("other", tt.has)
-		n.statuses["other"] = &corev1.PodStatus{Phase: tt.phase}
+		n.pods.pods["other"] = pod("other", tt.has)
+		n.pods.statuses["other"] = &corev1.PodStatus{Phase: tt.phase}
 		if tt.works {
-			n.workers["other"] = &worker{}
+			n.pods.workers["other"] = &worker{}
 		}
-		if got := n.refusalLocked(pod("new", corev1.ContainerPort{HostPort: 80, Protocol: "TCP"})); (got != nil) != tt.taken {
+		if got := n.pods.refusalLocked(pod("new", corev1.ContainerPort{HostPort: 80, Protocol: "TCP"})); (got != nil) != tt.taken {
 			t.Errorf("%s: %+v", tt.name, got)
 		}
 	}
