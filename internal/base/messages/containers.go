@@ -53,7 +53,8 @@ func MissingConfig(kind, name string) error {
 
 var missingConfig = regexp.MustCompile(`(configmap|secret) "([a-z0-9][-a-z0-9.]*)" not found`)
 
-// ParseMissingConfig returns the object of a [MissingConfig], and reports whether the message has such an error.
+// ParseMissingConfig returns the object of a [MissingConfig], and reports whether the message has such
+// an error.
 func ParseMissingConfig(message string) (Config, bool) {
 	match := missingConfig.FindStringSubmatch(message)
 	if match == nil {
@@ -76,8 +77,8 @@ func CommandNotFound(message string) bool {
 	return strings.Contains(message, commandMark)
 }
 
-// WithoutValues cuts a node's message about a container where it quotes a command or a subPath. Variables have
-// been expanded in both, so they may contain the value of a Secret.
+// WithoutValues cuts a node's message about a container where it quotes a command or a subPath.
+// Variables have been expanded in both, so they may contain the value of a Secret.
 func WithoutValues(message string) string {
 	if before, _, found := strings.Cut(message, `subPath "`); found {
 		message = before + "a subPath cannot be used"

@@ -237,6 +237,7 @@ func (c *checker) body(f source) error {
 		b.hidden()
 		b.ownBackoff()
 		b.ownFileCode()
+		b.parsedTexts()
 		if err := b.joinedPaths(); err != nil {
 			return err
 		}

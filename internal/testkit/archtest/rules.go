@@ -18,6 +18,8 @@ type Rules struct {
 	Mechanisms string
 	// OwnPaths lists the packages of the node that build their paths without base/beneath.
 	OwnPaths string
+	// MessageReaders lists the packages that may search a field Message.
+	MessageReaders string
 	// Sole maps a module, or one of our packages, to the only packages that may import it.
 	Sole map[string]string
 	// Programs maps each folder of cmd/ to the packages that the program must not link, even indirectly.
@@ -135,6 +137,8 @@ func Wherry() Rules {
 		// The shim uses only the standard library, and gets IDs that package runtime has validated. Package images names
 		// its files by digests, and resolves the paths in a layer itself.
 		OwnPaths: `runtime/shim runtime/images`,
+		// libct passes its system call filter through a debug message of libcontainer.
+		MessageReaders: `base/messages runtime/runc/libct`,
 		Sole: map[string]string{
 			"github.com/google/nftables":            "network/nft",
 			"github.com/vishvananda/netlink":        "netns network/link",
