@@ -20,7 +20,9 @@ type loggedSecrets struct {
 	writes []string
 }
 
-func (l *loggedSecrets) Create(_ context.Context, s *corev1.Secret, _ metav1.CreateOptions) (*corev1.Secret, error) {
+func (l *loggedSecrets) Create(
+	_ context.Context, s *corev1.Secret, _ metav1.CreateOptions,
+) (*corev1.Secret, error) {
 	l.writes = append(l.writes, "create "+s.Labels[report.ReceiverLabel]+" "+s.StringData[report.URLKey])
 	return &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: s.GenerateName + "x"}}, nil
 }
@@ -86,8 +88,9 @@ func TestAlertReceivers(t *testing.T) {
 			streams, in, out, _ := genericiooptions.NewTestIOStreams()
 			in.WriteString("https://stdin.example\n")
 			secrets := &loggedSecrets{}
+			r := alertReceivers{IOStreams: streams, secrets: secrets, existing: []corev1.Secret{existing}}
 
-			err := tt.command(alertReceivers{IOStreams: streams, secrets: secrets, existing: []corev1.Secret{existing}})
+			err := tt.command(r)
 
 			if diff := cmp.Diff(tt.want, result{out.String(), secrets.writes, err != nil}); diff != "" {
 				t.Errorf("error %v (-want +got):\n%s", err, diff)
@@ -112,7 +115,8 @@ func TestShowAlertResults(t *testing.T) {
 			var out strings.Builder
 			err := showAlertResults(&out, tt.results)
 			if out.String() != tt.want || (err != nil) != tt.wantFailed {
-				t.Errorf("%v: printed %q, %v, want %q, failure: %v", tt.results, &out, err, tt.want, tt.wantFailed)
+				t.Errorf("%v: printed %q, %v, want %q, failure: %v",
+					tt.results, &out, err, tt.want, tt.wantFailed)
 			}
 		})
 	}

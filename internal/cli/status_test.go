@@ -66,7 +66,8 @@ func TestShowStatus(t *testing.T) {
 	silenced.Silenced = true
 	onlySilenced := &wherryv1.GetStatusResponse{Problems: []*wherryv1.Problem{silenced}}
 	repeated := func(n int, p *wherryv1.Problem) *wherryv1.GetStatusResponse {
-		return &wherryv1.GetStatusResponse{ProblemCount: int32(n), Problems: slices.Repeat([]*wherryv1.Problem{p}, n)}
+		problems := slices.Repeat([]*wherryv1.Problem{p}, n)
+		return &wherryv1.GetStatusResponse{ProblemCount: int32(n), Problems: problems}
 	}
 	tests := []struct {
 		name    string
@@ -82,7 +83,8 @@ func TestShowStatus(t *testing.T) {
 				Members:   []*wherryv1.MemberState{{Name: "c1", Answers: true, Leader: true}, {Name: "c2"}},
 				Pods:      &wherryv1.Count{Ready: 1, Total: 2},
 			},
-			want: "No problems\n\nMembers  c1 leads, c2 does not answer\nPods     1 of 2 ready\nBackup   never\n",
+			want: "No problems\n\nMembers  c1 leads, c2 does not answer\n" +
+				"Pods     1 of 2 ready\nBackup   never\n",
 		},
 		{
 			name:   "healthy, for a tenant",
@@ -97,15 +99,17 @@ func TestShowStatus(t *testing.T) {
 			want:   "No problems (1 silenced)\n\nSILENCED pod a/p: CrashLoop\n" + details,
 		},
 		{
-			name:    "with the end of a log",
-			status:  repeated(1, podProblem("readable")),
-			want:    "1 problem\n\nWARNING  pod a/readable: CrashLoop\n  It ends.\n  | first\n  | last\n  Run:\n    fix\n",
+			name:   "with the end of a log",
+			status: repeated(1, podProblem("readable")),
+			want: "1 problem\n\nWARNING  pod a/readable: CrashLoop\n" +
+				"  It ends.\n  | first\n  | last\n  Run:\n    fix\n",
 			wantErr: cmdutil.ErrExit,
 		},
 		{
 			name:   "more than one screen",
 			status: repeated(12, podProblem("p")),
-			want: "12 problems\n" + strings.Repeat("\n"+headline+details, 4) + "\n" + strings.Repeat(headline, 6) +
+			want: "12 problems\n" + strings.Repeat("\n"+headline+details, 4) +
+				"\n" + strings.Repeat(headline, 6) +
 				"and 2 more\n`wherry status -o wide` shows all details.\n",
 			wantErr: cmdutil.ErrExit,
 		},
@@ -179,7 +183,8 @@ func TestShowChains(t *testing.T) {
 			var out strings.Builder
 			err := showChains(t.Context(), printerTo(&out), "pod/p", tt.chains)
 			if !errors.Is(err, tt.wantErr) || out.String() != tt.want {
-				t.Errorf("showChains(%v) printed %q, %v, want %q, %v", tt.chains, &out, err, tt.want, tt.wantErr)
+				t.Errorf("showChains(%v) printed %q, %v, want %q, %v",
+					tt.chains, &out, err, tt.want, tt.wantErr)
 			}
 		})
 	}
@@ -200,7 +205,8 @@ func (fixedKinds) ToRESTMapper() (meta.RESTMapper, error) {
 func (fixedKinds) ToRawKubeConfigLoader() clientcmd.ClientConfig {
 	var overrides clientcmd.ConfigOverrides
 	overrides.Context.Namespace = "home"
-	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(&clientcmd.ClientConfigLoadingRules{}, &overrides)
+	var noFiles clientcmd.ClientConfigLoadingRules
+	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(&noFiles, &overrides)
 }
 
 func TestExplainRequest(t *testing.T) {

@@ -99,7 +99,8 @@ func TestInvalidReceiverIsNotQuoted(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := ParseReceiver(tt.kind, tt.address)
 			if err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "SECRET") {
-				t.Errorf("ParseReceiver(%q, %q): error %v, want %q and no secret", tt.kind, tt.address, err, tt.want)
+				t.Errorf("ParseReceiver(%q, %q): error %v, want %q and no secret",
+					tt.kind, tt.address, err, tt.want)
 			}
 		})
 	}
