@@ -143,7 +143,7 @@ type faultBed struct {
 }
 
 func newFaultBed(t *testing.T, bed *testbed.Testbed) *faultBed {
-	b := &faultBed{s3: newS3(withBusybox(t, bed)), frozen: "test -e /var/lib/wherry/noded/persistent/frozen"}
+	b := &faultBed{s3: newS3(withBusybox(t, bed)), frozen: "test -e /run/wherry/frozen"}
 	if _, err := b.try("n1", "", "sh", "-c", "cd /var/lib/wherry && echo >a && cp --reflink=always a b"); err == nil {
 		b.frozen = "true" // the disk clones files, so no upload happens during a freeze
 	}
