@@ -10,6 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
 func TestFirstBackupCreatesRepository(t *testing.T) {
@@ -155,7 +156,7 @@ func TestDrill(t *testing.T) {
 			arrange: func(b *bed, series string) {
 				b.repositories[series].snapshots[0].content = "this is no gzip"
 			},
-			failure: "gzip",
+			failure: statefile.ErrNotBackup.Error(),
 		},
 	} {
 		run(t, c.name, func(b *bed) {
