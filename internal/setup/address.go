@@ -27,13 +27,13 @@ type network struct {
 	vagrant bool
 }
 
-// isVirtualBoxNAT reports whether ip is the address that VirtualBox gives to every machine behind its NAT.
-func isVirtualBoxNAT(ip netip.Addr) bool { return ip == netip.MustParseAddr("10.0.2.15") }
+// isSharedNAT reports whether ip is the address that VirtualBox gives to every machine behind its NAT.
+func isSharedNAT(ip netip.Addr) bool { return ip == netip.MustParseAddr("10.0.2.15") }
 
 // isManagement reports whether an address is on the interface through which Vagrant manages a machine.
 func (n network) isManagement(a daemon.Address) bool {
 	ip := a.Prefix.Addr()
-	if isVirtualBoxNAT(ip) {
+	if isSharedNAT(ip) {
 		return true
 	}
 	libvirt := netip.MustParsePrefix("192.168.121.0/24")
@@ -75,7 +75,7 @@ func (n network) choose(given advertised) (netip.Addr, advertised, error) {
 func (n network) best(candidates []daemon.Address) (daemon.Address, error) {
 	preferred := slices.DeleteFunc(slices.Clone(candidates), n.isManagement)
 	// The interface that reaches the member is right, even a VPN's, unless it is behind VirtualBox's NAT.
-	if a, ok := findIPv4(n.all, n.toMember); ok && (!isVirtualBoxNAT(n.toMember) || len(preferred) == 0) {
+	if a, ok := findIPv4(n.all, n.toMember); ok && (!isSharedNAT(n.toMember) || len(preferred) == 0) {
 		return a, nil
 	}
 	if len(preferred) == 0 {
