@@ -221,7 +221,7 @@ func (c *checker) plainImport(f source, im imported) {
 
 // body checks the rules that need more than a file's imports.
 func (c *checker) body(f source) error {
-	if generated(f.dir) {
+	if generated(f.dir) && !strings.HasPrefix(path.Base(f.name), "nodes") {
 		return nil
 	}
 	fset, file, err := parse(c.root, f.name, parser.SkipObjectResolution)
@@ -229,6 +229,10 @@ func (c *checker) body(f source) error {
 		return err
 	}
 	b := &body{checker: c, source: f, fset: fset, file: file}
+	if generated(f.dir) {
+		b.sessionProtocol()
+		return nil
+	}
 	b.noInit()
 	b.terms()
 	b.bareBubbles()
@@ -238,6 +242,7 @@ func (c *checker) body(f source) error {
 		b.ownBackoff()
 		b.ownFileCode()
 		b.parsedTexts()
+		b.oneTransport()
 		if err := b.joinedPaths(); err != nil {
 			return err
 		}
