@@ -184,6 +184,13 @@ func TestNodeCutOff(t *testing.T) {
 		return err
 	})
 	says(t, " NotReady ", "get", "node", "n2")
+	eventually(t, func() error { // the member that answers may not have the condition yet
+		out, err := on(t.Context(), testbed.Client, "", "sh", "-c", "wherry volume list 2>&1")
+		if want := `node "n2" is lost`; err == nil && !strings.Contains(out, want) {
+			err = fmt.Errorf("volume list prints\n%s\nwithout %q, so it has waited for the node", out, want)
+		}
+		return err
+	})
 	awaitPod(t, ns, "two", patience, func(p *corev1.Pod) error {
 		if c := condition(p, corev1.PodReady); c.Status != corev1.ConditionFalse {
 			return fmt.Errorf("pod two's Ready is %+v", c)

@@ -28,7 +28,7 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	messages.Grace = daemon.Grace + alerts.StopTimeout
 	parts = append(parts, messages, backups)
 	return append(parts, controllers.All(controllers.Config{
-		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.calls.Streams, Metrics: d.aggregated,
+		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated,
 		RolloutHold:     d.cfg.RolloutHold.std(),
 		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag,
 		Serving: d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())),

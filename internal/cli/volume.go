@@ -118,11 +118,7 @@ func (v *volumes) lost(ctx context.Context, node string) (bool, error) {
 func (v *volumes) look(ctx context.Context, node, volume string) error {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	data, _, err := v.node(node).Read(ctx, volume, 0)
-	if err != nil {
-		return err
-	}
-	return data.Close()
+	return v.node(node).Check(ctx, volume)
 }
 
 // users returns the pods that use a claim.

@@ -2,22 +2,24 @@ package controllers_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"net"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -26,58 +28,82 @@ import (
 type disks struct {
 	mu   sync.Mutex
 	data map[string]string
-	// broken makes writes fail when half of the data have arrived.
+	// broken makes writes fail after the data have arrived.
 	broken bool
 	// gone is a node that does not respond.
-	gone   string
-	served sync.WaitGroup
+	gone string
+	// clients reach the nodes, by name.
+	clients map[string]wherryv1.NodeClient
 }
 
-// DialBackend implements volumetransfer.Nodes.
-func (d *disks) DialBackend(_ context.Context, b api.Backend) (net.Conn, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if b.Node == d.gone {
-		return nil, apierr.Unavailable("node %s is not connected", b.Node)
+func newDisks(t *testing.T, nodes ...string) *disks {
+	d := &disks{data: map[string]string{}, clients: map[string]wherryv1.NodeClient{}}
+	for _, name := range nodes {
+		conn := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodeServer(s, nodeDisk{disks: d, node: name}) })
+		d.clients[name] = wherryv1.NewNodeClient(conn)
 	}
-	here, there := net.Pipe()
-	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		at := b.Node + r.URL.Path
-		text, ok := d.data[at]
-		switch {
-		case r.Method == http.MethodPut:
-			body, err := io.ReadAll(r.Body)
-			if d.broken || err != nil {
-				panic(http.ErrAbortHandler)
-			}
-			d.data[at] = string(body)
-		case r.Method == http.MethodDelete:
-			delete(d.data, at)
-		case !ok:
-			w.WriteHeader(http.StatusNotFound)
-			fmt.Fprint(w, `{"status": "Failure", "reason": "NotFound", "message": "no data", "details": {"kind": "persistentvolumes"}}`)
-		default:
-			fmt.Fprint(w, text)
+	return d
+}
+
+// Client implements volumetransfer.Nodes.
+func (d *disks) Client(node string) wherryv1.NodeClient { return d.clients[node] }
+
+// nodeDisk serves the volumes of one node.
+type nodeDisk struct {
+	wherryv1.UnimplementedNodeServer
+	*disks
+	node string
+}
+
+// access calls use with the key of a volume's data, under the lock.
+func (n nodeDisk) access(volume string, use func(key string) error) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.node == n.gone {
+		return apierr.Unavailable("node %s is not connected", n.node)
+	}
+	return use(n.node + "/volumes/" + volume)
+}
+
+func (n nodeDisk) ReadVolume(r *wherryv1.ReadVolumeRequest, stream wherryv1.Node_ReadVolumeServer) error {
+	return n.access(r.GetName(), func(key string) error {
+		text, ok := n.data[key]
+		if !ok {
+			return apierr.NotFound("persistentvolumes", r.GetName())
 		}
-	})}
-	d.served.Go(func() { _ = srv.Serve(&single{conn: there}) })
-	return here, nil
+		return errors.Join(stream.Send(&wherryv1.ReadVolumeResponse{}), stream.Send(&wherryv1.ReadVolumeResponse{Data: []byte(text)}))
+	})
 }
 
-// single is a listener with one connection.
-type single struct{ conn net.Conn }
-
-func (s *single) Accept() (net.Conn, error) {
-	conn := s.conn
-	if s.conn = nil; conn == nil {
-		return nil, net.ErrClosed
+func (n nodeDisk) WriteVolume(stream wherryv1.Node_WriteVolumeServer) error {
+	first, err := stream.Recv()
+	if err != nil {
+		return err
 	}
-	return conn, nil
+	var v corev1.PersistentVolume
+	data, err := io.ReadAll(bytestream.NewReader(bytestream.Payloads(stream.Recv)))
+	if err := errors.Join(err, api.FromAny(first.GetVolume(), &v)); err != nil {
+		return err
+	}
+	return n.access(v.Name, func(key string) error {
+		if n.broken {
+			return apierr.Unavailable("the disk is broken")
+		}
+		n.data[key] = string(data)
+		return stream.SendAndClose(&wherryv1.WriteVolumeResponse{})
+	})
 }
-func (*single) Close() error   { return nil }
-func (*single) Addr() net.Addr { return &net.UnixAddr{} }
+
+func (n nodeDisk) DiscardVolume(_ context.Context, r *wherryv1.DiscardVolumeRequest) (*wherryv1.DiscardVolumeResponse, error) {
+	var v corev1.PersistentVolume
+	if err := api.FromAny(r.GetVolume(), &v); err != nil {
+		return nil, err
+	}
+	return &wherryv1.DiscardVolumeResponse{}, n.access(v.Name, func(key string) error {
+		delete(n.data, key)
+		return nil
+	})
+}
 
 func (d *disks) set(broken bool) {
 	d.mu.Lock()
@@ -95,8 +121,7 @@ func (d *disks) String() string {
 // whatever fails.
 func TestVolumeMove(t *testing.T) {
 	testkit.Leaks(t)
-	d := &disks{data: map[string]string{}}
-	t.Cleanup(d.served.Wait)
+	d := newDisks(t, "n1", "n2")
 	c := newCluster(t, func(cfg *controllers.Config) { cfg.Nodes = d })
 	c.node("n1")
 	c.node("n2")

@@ -1,5 +1,6 @@
-// Package volumedata is the client of the HTTP endpoints at which nodes give access to the data of the
-// volumes on their disks. Package kubelethttp serves them.
+// Package volumedata gives access to the data of the volumes on the nodes' disks. The control plane uses
+// Client, which calls wherry.v1.Node. The command wherry uses Node, which sends HTTP requests to the API's
+// proxy subresource of a node; package kubelethttp serves them.
 package volumedata
 
 import (
@@ -8,11 +9,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -31,54 +30,23 @@ const (
 	FilesPath   = "volumefiles"
 )
 
-// CopiedHeader is the response header that says how a volume's data was kept consistent
-// during a copy.
-const CopiedHeader = "X-Wherry-Copied"
-
-// Damaged is the value of CopiedHeader if the volume's file system is damaged. Only reads with a pause check that.
+// Damaged says of a copy that the volume's file system is damaged. Only reads with a pause check that.
 const Damaged = "damaged"
 
 // maxAnswer limits the responses that are kept in memory, in bytes.
 const maxAnswer = 32 << 20
 
-// Node sends requests to one node. URL is noded's, or that of the API's proxy to it.
+// Node sends a user's requests to one node. URL is that of the node's proxy subresource.
 type Node struct {
 	Name      string
 	URL       *url.URL
 	Transport http.RoundTripper
 }
 
-// Through returns the client for a node whose noded is reached by dial.
-func Through(name string, dial func(context.Context) (net.Conn, error)) Node {
-	return Node{Name: name, URL: &url.URL{Scheme: "http", Host: name, Path: "/"}, Transport: &http.Transport{
-		DisableKeepAlives: true, DisableCompression: true,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
-	}}
-}
-
-// Read returns a volume's data and the value of CopiedHeader. Pods that use the volume may be paused for up to
-// pause; if pods use it and pause is 0, Read returns an error of kind Conflict. Only io.EOF means that the data are
-// complete.
-func (n Node) Read(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, string, error) {
-	query := url.Values{}
-	if pause > 0 {
-		query.Set("pause", pause.String())
-	}
-	resp, err := n.send(ctx, http.MethodGet, query, nil, Path, volume)
-	if err != nil {
-		return nil, "", err
-	}
-	return resp.Body, resp.Header.Get(CopiedHeader), nil
-}
-
-// Write creates a volume of the given size from data that Read returned. Existing data is replaced, and moved to
-// the trash, only if the volume belongs to another node.
-func (n Node) Write(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error {
-	about, err := json.Marshal(corev1.PersistentVolume{Spec: v.Spec})
-	if err != nil {
-		return err
-	}
-	return n.do(ctx, http.MethodPut, url.Values{"size": {strconv.FormatInt(size, 10)}, "volume": {string(about)}}, data, Path, v.Name)
+// Check returns an error of kind NotFound if the node lacks a volume's data, and of kind Conflict if they are
+// in use.
+func (n Node) Check(ctx context.Context, volume string) error {
+	return n.do(ctx, http.MethodGet, nil, nil, Path, volume)
 }
 
 // TarArgs returns the arguments with which GNU tar creates or extracts an archive on a standard stream, with owners, modes,
@@ -104,7 +72,8 @@ func (n Node) Import(ctx context.Context, v *corev1.PersistentVolume, archive io
 	return n.do(ctx, http.MethodPut, url.Values{"volume": {string(about)}}, archive, FilesPath, v.Name)
 }
 
-// Export is like Read, but returns the volume's files as a tar archive.
+// Export returns a volume's files as a tar archive. Pods that use the volume may be paused for up to pause.
+// Only io.EOF means that the archive is complete.
 func (n Node) Export(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, error) {
 	resp, err := n.send(ctx, http.MethodGet, url.Values{"pause": {pause.String()}}, nil, FilesPath, volume)
 	if err != nil {
@@ -161,11 +130,6 @@ func missesSomethingElse(st metav1.Status) bool {
 func validName(name string) bool {
 	return name != "" && name != "." && name != ".." &&
 		!strings.ContainsFunc(name, func(r rune) bool { return r == '/' || r == '%' || !unicode.IsPrint(r) })
-}
-
-// Undelete restores the data of a deleted volume.
-func (n Node) Undelete(ctx context.Context, volume string) error {
-	return n.do(ctx, http.MethodPost, nil, nil, DeletedPath, volume)
 }
 
 // Purge removes the data of a deleted volume.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -13,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/api"
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -34,12 +33,12 @@ const (
 	uploadGrace = 30 * time.Second
 )
 
-// Nodes connects to the nodes. api.Backends provides it.
+// Nodes connects to the nodes. dispatch.Server provides it.
 type Nodes interface {
-	DialBackend(ctx context.Context, b api.Backend) (net.Conn, error)
+	Client(node string) wherryv1.NodeClient
 }
 
-// disk gives access to the volumes of one node. volumedata.Node provides it.
+// disk gives access to the volumes of one node. volumedata.Client provides it.
 type disk interface {
 	Read(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, string, error)
 	Write(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error
@@ -49,11 +48,7 @@ type disk interface {
 }
 
 func disksOf(nodes Nodes) func(string) disk {
-	return func(name string) disk {
-		return volumedata.Through(name, func(ctx context.Context) (net.Conn, error) {
-			return nodes.DialBackend(ctx, api.Backend{Node: name, Noded: true})
-		})
-	}
+	return func(name string) disk { return volumedata.Client{Name: name, Node: nodes.Client(name)} }
 }
 
 // presence says whether a node has the data of a volume.

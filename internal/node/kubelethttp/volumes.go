@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -28,17 +27,14 @@ type Volumes interface {
 	// OpenVolume returns a copy of a volume's data, and how it was made. It fails if pods use the volume, unless
 	// they may be paused.
 	OpenVolume(ctx context.Context, name string, pause time.Duration) (data io.WriterTo, how string, done func() error, err error)
-	// WriteVolume creates a volume of a size from such a copy.
-	WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error
 	// ImportVolume replaces a volume's files by the files of a tar archive, and ExportVolume writes such an archive.
 	ImportVolume(ctx context.Context, v *corev1.PersistentVolume, archive io.Reader) error
 	ExportVolume(ctx context.Context, name string, pause time.Duration, archive io.Writer) error
 	// DiscardVolume moves data to the trash that belong to no volume of this node.
 	DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error
-	// DeletedVolumes lists the volumes in the trash, and data without a volume. UndeleteVolume restores a volume from the
-	// trash, and PurgeVolume removes it for good.
+	// DeletedVolumes lists the volumes in the trash, and data without a volume. PurgeVolume removes a
+	// volume from the trash for good.
 	DeletedVolumes() (*corev1.PersistentVolumeList, error)
-	UndeleteVolume(name string) error
 	PurgeVolume(name string) error
 }
 
@@ -46,24 +42,11 @@ type Volumes interface {
 func serveVolumes(v Volumes, handle func(pattern string, h http.HandlerFunc)) {
 	const volumes, files, deleted = "/" + volumedata.Path, "/" + volumedata.FilesPath, "/" + volumedata.DeletedPath
 	handle("GET "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) {
-		sendVolume(w, r, func(ctx context.Context, name string, pause time.Duration, out io.Writer) error {
-			data, how, done, err := v.OpenVolume(ctx, name, pause)
-			if err != nil {
-				return err
-			}
-			w.Header().Set(volumedata.CopiedHeader, how)
-			_, err = data.WriteTo(out)
-			return errors.Join(err, done())
-		})
-	})
-	handle("PUT "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) {
-		receiveVolume(w, r, func(ctx context.Context, about *corev1.PersistentVolume, data io.Reader) error {
-			size, err := strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
-			if err != nil || size <= 0 {
-				return apierr.BadRequest("size %q: must be a number of bytes", r.URL.Query().Get("size"))
-			}
-			return v.WriteVolume(ctx, about, size, data)
-		})
+		_, _, done, err := v.OpenVolume(r.Context(), r.PathValue("name"), 0) // only to check that this works
+		if err == nil {
+			err = done()
+		}
+		result(w, err)
 	})
 	handle("GET "+files+"/{name}", func(w http.ResponseWriter, r *http.Request) { sendVolume(w, r, v.ExportVolume) })
 	handle("PUT "+files+"/{name}", func(w http.ResponseWriter, r *http.Request) { receiveVolume(w, r, v.ImportVolume) })
@@ -82,7 +65,6 @@ func serveVolumes(v Volumes, handle func(pattern string, h http.HandlerFunc)) {
 		}
 		answer(w, http.StatusOK, list)
 	})
-	handle("POST "+deleted+"/{name}", func(w http.ResponseWriter, r *http.Request) { result(w, v.UndeleteVolume(r.PathValue("name"))) })
 	handle("DELETE "+deleted+"/{name}", func(w http.ResponseWriter, r *http.Request) { result(w, v.PurgeVolume(r.PathValue("name"))) })
 }
 

@@ -21,40 +21,37 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-// disk has the data of one volume, data. The volume "torn" has an error in the middle of its data.
+// disk has the data of one volume, data. The volume "torn" has an error at the end of its data.
 type disk struct {
-	Volumes // e2e covers the other methods
 	data    []byte
 	pause   time.Duration
 	deleted []corev1.PersistentVolume
 }
 
-type contents struct {
-	data []byte
-	err  error
-}
-
-func (c contents) WriteTo(w io.Writer) (int64, error) {
-	n, err := w.Write(c.data)
-	return int64(n), errors.Join(err, c.err)
-}
-
-func (d *disk) OpenVolume(_ context.Context, name string, pause time.Duration) (io.WriterTo, string, func() error, error) {
-	d.pause = pause
-	if name == "torn" {
-		return contents{d.data, errors.New("the disk is broken")}, "frozen", func() error { return nil }, nil
-	}
+func (d *disk) OpenVolume(_ context.Context, name string, _ time.Duration) (io.WriterTo, string, func() error, error) {
 	if name != "data" {
 		return nil, "", nil, apierr.NotFound("persistentvolumes", name)
 	}
-	return contents{data: d.data}, "frozen", func() error { return nil }, nil
+	return nil, "", func() error { return nil }, nil
 }
 
-func (d *disk) WriteVolume(_ context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) (err error) {
+func (d *disk) ExportVolume(_ context.Context, name string, pause time.Duration, archive io.Writer) error {
+	d.pause = pause
+	if name != "data" && name != "torn" {
+		return apierr.NotFound("persistentvolumes", name)
+	}
+	_, err := archive.Write(d.data)
+	if name == "torn" {
+		return errors.New("the disk is broken")
+	}
+	return err
+}
+
+func (d *disk) ImportVolume(_ context.Context, v *corev1.PersistentVolume, archive io.Reader) (err error) {
 	if v.Name != "data" || v.Spec.StorageClassName != "local" {
 		return apierr.AlreadyExists("persistentvolumes", v.Name)
 	}
-	d.data, err = io.ReadAll(io.LimitReader(data, size))
+	d.data, err = io.ReadAll(archive)
 	return err
 }
 
@@ -66,7 +63,6 @@ func (d *disk) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 	return &corev1.PersistentVolumeList{Items: d.deleted}, nil
 }
 
-func (d *disk) UndeleteVolume(name string) error { return d.PurgeVolume(name) }
 func (d *disk) PurgeVolume(name string) error {
 	if len(d.deleted) == 0 || d.deleted[0].Name != name {
 		return apierr.NotFound("persistentvolumes", name)
@@ -75,7 +71,7 @@ func (d *disk) PurgeVolume(name string) error {
 	return nil
 }
 
-// TestVolumes sends and receives volumes over the connection that the node's sessions use.
+// TestVolumes sends and receives volumes over the connection that the API's proxy uses.
 func TestVolumes(t *testing.T) {
 	testkit.Leaks(t)
 	d := &disk{deleted: []corev1.PersistentVolume{{ObjectMeta: metav1.ObjectMeta{Name: "old"}}}}
@@ -99,42 +95,40 @@ func TestVolumes(t *testing.T) {
 		return &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}
 	}
 	large := bytes.Repeat([]byte("rows"), 4<<20)
-	if err := n.Write(t.Context(), volume("data"), int64(len(large)), bytes.NewReader(large)); err != nil {
+	if err := n.Import(t.Context(), volume("data"), bytes.NewReader(large)); err != nil {
 		t.Fatal(err)
 	}
-	read := func(name string, pause time.Duration) ([]byte, error) {
-		data, how, err := n.Read(t.Context(), name, pause)
+	read := func(name string) ([]byte, error) {
+		data, err := n.Export(t.Context(), name, time.Minute)
 		if err != nil {
 			return nil, err
 		}
 		defer data.Close()
-		if how != "frozen" || d.pause != pause {
-			t.Errorf("%q after a pause of %v", how, d.pause)
-		}
 		return io.ReadAll(data)
 	}
-	for _, pause := range []time.Duration{0, 90 * time.Second} {
-		if got, err := read("data", pause); err != nil || !bytes.Equal(got, large) {
-			t.Errorf("received %d of %d bytes, %v", len(got), len(large), err)
-		}
+	if got, err := read("data"); err != nil || !bytes.Equal(got, large) || d.pause != time.Minute {
+		t.Errorf("received %d of %d bytes after a pause of %v, %v", len(got), len(large), d.pause, err)
 	}
-	if _, err := read("torn", 0); err == nil {
+	if err := n.Check(t.Context(), "data"); err != nil {
+		t.Errorf("check an existing volume: %v", err)
+	}
+	if err := n.Check(t.Context(), "other"); !errors.Is(err, apierr.ErrNotFound) {
+		t.Errorf("check a missing volume: %v", err)
+	}
+	if _, err := read("torn"); err == nil {
 		t.Error("incomplete data look complete")
 	}
-	if _, err := read("other", 0); !errors.Is(err, apierr.ErrNotFound) {
+	if _, err := read("other"); !errors.Is(err, apierr.ErrNotFound) {
 		t.Errorf("a missing volume: %v", err)
 	}
 	unknown := n
 	unknown.URL = &url.URL{Scheme: "http", Host: "n1", Path: "/unknown/"}
-	if _, _, err := unknown.Read(t.Context(), "data", 0); err == nil || errors.Is(err, apierr.ErrNotFound) {
+	if err := unknown.Check(t.Context(), "data"); err == nil || errors.Is(err, apierr.ErrNotFound) {
 		t.Errorf("an unknown path counts as a missing volume: %v", err)
 	}
 	// The reason of a refusal arrives although the client is still sending.
-	if err := n.Write(t.Context(), volume("other"), 1, bytes.NewReader(large)); !errors.Is(err, apierr.ErrAlreadyExists) {
+	if err := n.Import(t.Context(), volume("other"), bytes.NewReader(large)); !errors.Is(err, apierr.ErrAlreadyExists) {
 		t.Errorf("an existing volume: %v", err)
-	}
-	if err := n.Write(t.Context(), volume("data"), 0, bytes.NewReader(large)); err == nil || !strings.Contains(err.Error(), `size "0"`) {
-		t.Errorf("without a size: %v", err)
 	}
 	used := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "data"}}
 	if err := n.Discard(t.Context(), used); !errors.Is(err, apierr.ErrConflict) || !strings.Contains(err.Error(), "pod p uses it") {
@@ -143,7 +137,7 @@ func TestVolumes(t *testing.T) {
 	if list, err := n.Deleted(t.Context()); err != nil || len(list) != 1 || list[0].Name != "old" {
 		t.Errorf("deleted: %v, %v", list, err)
 	}
-	if err := n.Undelete(t.Context(), "old"); err != nil {
+	if err := n.Purge(t.Context(), "old"); err != nil {
 		t.Error(err)
 	}
 	if err := n.Purge(t.Context(), "old"); !errors.Is(err, apierr.ErrNotFound) {

@@ -20,10 +20,16 @@ const stalled = time.Minute
 
 // VolumeData gives access to the data of the volumes on the node's disk. Package storage provides it.
 type VolumeData interface {
+	// OpenVolume returns a copy of a volume's data, and how it was made. It fails if pods use the volume,
+	// unless they may be paused.
 	OpenVolume(ctx context.Context, name string, pause time.Duration) (data io.WriterTo, how string, done func() error, err error)
+	// WriteVolume creates a volume of a size from such a copy.
 	WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error
+	// DiscardVolume moves data to the trash that belong to no volume of this node.
 	DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error
+	// DeletedVolumes lists the volumes in the trash, and data without a volume.
 	DeletedVolumes() (*corev1.PersistentVolumeList, error)
+	// UndeleteVolume restores a volume from the trash.
 	UndeleteVolume(name string) error
 }
 

@@ -49,7 +49,7 @@ type image struct{ *os.File }
 // WriteTo implements io.WriterTo.
 func (i image) WriteTo(w io.Writer) (int64, error) { return 0, sparse.Send(w, i.File) }
 
-// OpenVolume implements kubelethttp.Volumes.
+// OpenVolume implements nodeservice.VolumeData and kubelethttp.Volumes.
 func (s *Storage) OpenVolume(ctx context.Context, name string, pause time.Duration) (io.WriterTo, string, func() error, error) {
 	if err := s.cfg.Local.Ready(); err != nil {
 		return nil, "", nil, dataError(name, err)
@@ -113,7 +113,7 @@ func dataError(name string, err error) error {
 	return nil
 }
 
-// WriteVolume implements kubelethttp.Volumes. It never replaces the data of a volume that belongs to this node. Any other
+// WriteVolume implements nodeservice.VolumeData. It never replaces the data of a volume that belongs to this node. Any other
 // existing data moves to the trash: it may be the newer copy if the control plane was restored from a backup.
 func (s *Storage) WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error {
 	name := v.Name
@@ -190,7 +190,7 @@ func (s *Storage) orphans() ([]local.Stored, error) {
 	return slices.DeleteFunc(live, func(v local.Stored) bool { return s.home(v.Handle) }), err
 }
 
-// UndeleteVolume implements kubelethttp.Volumes.
+// UndeleteVolume implements nodeservice.VolumeData.
 func (s *Storage) UndeleteVolume(name string) error {
 	if err := s.cfg.Local.Undelete(name); err != nil {
 		return dataError(name, err)

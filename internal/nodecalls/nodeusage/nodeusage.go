@@ -225,9 +225,7 @@ func span(u *wherryv1.Usage) (metav1.Time, metav1.Duration) {
 
 func amounts(u *wherryv1.Usage) corev1.ResourceList {
 	return corev1.ResourceList{
-		//nolint:gosec // no machine has that many
-		corev1.ResourceCPU: *resource.NewScaledQuantity(int64(u.GetCpuNanoCores()), resource.Nano),
-		//nolint:gosec // nor that much
+		corev1.ResourceCPU:    *resource.NewScaledQuantity(int64(u.GetCpuNanoCores()), resource.Nano),
 		corev1.ResourceMemory: *resource.NewQuantity(int64(u.GetMemoryWorkingSetBytes()), resource.BinarySI),
 	}
 }
