@@ -155,9 +155,10 @@ nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernet
 			name, host)))
 	}
 	for claim, volume := range map[string]string{"data": "data", "far": "far", "ask": "far"} {
-		c.must(c.create(pvcs, "demo", fmt.Sprintf(`{metadata: {name: %s}, spec: {volumeName: %s, accessModes: [ReadWriteOnce],
+		created := c.must(c.create(pvcs, "demo", fmt.Sprintf(`{metadata: {name: %s}, spec: {volumeName: %s, accessModes: [ReadWriteOnce],
 resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
 		if claim == volume {
+			wants(t, patch(admin, pvs, volume, "", `{"spec": {"claimRef": {"uid": "`+string(created.GetUID())+`"}}}`), nil, "")
 			wants(t, patch(admin, pvcs, claim, "status", `{"status": {"phase": "Bound", "capacity": {"storage": "1Gi"},
 "conditions": [{"type": "FileSystemResizePending", "status": "True"}]}}`), nil, "")
 		}

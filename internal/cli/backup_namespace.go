@@ -52,8 +52,9 @@ func dynamicClient(flags *genericclioptions.ConfigFlags) (dynamic.Interface, err
 	return dynamic.NewForConfig(config)
 }
 
-// restoreNamespace checks all claims first. Then it creates the namespace, requests the restores, and creates the
-// other objects. No pod is created before its claims wait for their data, so the command may be killed and repeated.
+// restoreNamespace checks all claims first. Then it creates the namespace, requests the restores, and
+// creates the other objects. No pod is created before its claims wait for their data, so the command may be
+// killed and repeated.
 func (r *restorer) restoreNamespace(ctx context.Context, client dynamic.Interface) error {
 	objects, err := r.readNamespace(ctx, client)
 	if err != nil {
@@ -111,8 +112,8 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 	return restores, nil
 }
 
-// requestAll requests the restores, and returns when all their claims exist and their pods have been evicted. A claim
-// that was created with the other objects could get an empty volume instead.
+// requestAll requests the restores, and returns when all their claims exist and their pods have been
+// evicted. A claim that was created with the other objects could get an empty volume instead.
 func (r *restorer) requestAll(ctx context.Context, restores []*restoration) error {
 	// The claims of an application belong together, so an interrupt does not stop the requests halfway.
 	steady, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
@@ -221,7 +222,8 @@ var createdFirst = []string{
 	"Role", "RoleBinding", "Service",
 }
 
-// rank returns the position of a kind in the order of creation. Quotas come last, so that they refuse nothing.
+// rank returns the position of a kind in the order of creation. Quotas come last, so that they refuse
+// nothing.
 func rank(kind string) int {
 	if i := slices.Index(createdFirst, kind); i >= 0 {
 		return i

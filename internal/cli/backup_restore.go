@@ -44,13 +44,18 @@ func (f restoreFlags) parse(forClaim bool, now time.Time) (restoreFlags, error) 
 func (b *backups) restore() *cobra.Command {
 	var f restoreFlags
 	cmd := &cobra.Command{
-		Use: "restore CLAIM | --namespace NAMESPACE", Short: "Restore a claim or a namespace", Args: cobra.MaximumNArgs(1),
-		Long: "Restore a claim, also a deleted one. Its present data go to the trash when the backup has been restored and verified. " +
-			"Pods wait meanwhile. The restore continues if the command is interrupted.\n\n" +
-			"Without a claim, restore a namespace: create its missing objects, and restore all its claims. " +
-			"Other objects that exist are left as they are.",
-		Example: "  # Look at last week's data beside the present data\n  wherry backup restore data --at 2030-01-02 --as old-data\n\n" +
-			"  # Go back to the newest backup, and restart the pods\n  wherry backup restore data --evict\n\n" +
+		Use:   "restore CLAIM | --namespace NAMESPACE",
+		Short: "Restore a claim or a namespace",
+		Args:  cobra.MaximumNArgs(1),
+		Long: "Restore a claim, also a deleted one. Its present data go to the trash when the backup " +
+			"has been restored and verified. Pods wait meanwhile. The restore continues if the command " +
+			"is interrupted.\n\n" +
+			"Without a claim, restore a namespace: create its missing objects, and restore all its " +
+			"claims. Other objects that exist are left as they are.",
+		Example: "  # Look at last week's data beside the present data\n" +
+			"  wherry backup restore data --at 2030-01-02 --as old-data\n\n" +
+			"  # Go back to the newest backup, and restart the pods\n" +
+			"  wherry backup restore data --evict\n\n" +
 			"  wherry backup restore --namespace shop",
 		ValidArgsFunction: b.complete(claimsResource),
 		RunE: b.connected(func(ctx context.Context, args []string) error {
@@ -73,10 +78,13 @@ func (b *backups) restore() *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&f.at, "at", "",
-		`use the last backup up to a time, such as 2030-01-02, "2030-01-02 15:04" or 36h (ago), or the backup with an ID`)
+		`use the last backup up to a time, such as 2030-01-02, "2030-01-02 15:04" or 36h (ago), `+
+			`or the backup with an ID`)
 	cmd.Flags().StringVar(&f.as, "as", "", "restore into the claim with this name")
-	cmd.Flags().StringVar(&f.node, "node", "", "node for a new volume; default: the former node, or the node with the most free space")
-	cmd.Flags().BoolVar(&f.evict, "evict", false, "evict the pods that use the claim, so that their controllers start them again")
+	cmd.Flags().StringVar(&f.node, "node", "",
+		"node for a new volume; default: the former node, or the node with the most free space")
+	cmd.Flags().BoolVar(&f.evict, "evict", false,
+		"evict the pods that use the claim, so that their controllers start them again")
 	return cmd
 }
 
@@ -133,7 +141,8 @@ func (r *restorer) plan(ctx context.Context, from *wherryv1.FindBackupResponse) 
 	if err := json.Unmarshal(from.GetClaim(), want); err != nil {
 		return nil, fmt.Errorf("read the claim of the backup: %w", err)
 	}
-	if r.flags.as != "" { // the copy does not belong to the application, which may delete its claims by their labels
+	if r.flags.as != "" {
+		// The copy does not belong to the application, which may delete its claims by their labels.
 		want.ObjectMeta = metav1.ObjectMeta{Name: r.flags.as}
 	}
 	former := from.GetNode()

@@ -29,11 +29,14 @@ func (c *volumeCommands) volumeImport() *cobra.Command {
 	var node string
 	var capacity resource.QuantityValue
 	cmd := &cobra.Command{
-		Use: "import CLAIM DIRECTORY|TAR", Short: "Fill a claim from a directory or a tar archive", Args: cobra.ExactArgs(2),
-		Long: "Fill a claim with the files of a directory on this machine, or of a tar archive, which may be compressed with gzip; " +
-			"- is standard input. Owners, modes, links, holes and extended attributes are preserved. A directory needs GNU tar.\n\n" +
-			"With --size, the command creates the claim if it is missing. No pod may use the claim meanwhile. " +
-			"Its former data go to the trash when the import is complete.",
+		Use:   "import CLAIM DIRECTORY|TAR",
+		Short: "Fill a claim from a directory or a tar archive",
+		Args:  cobra.ExactArgs(2),
+		Long: "Fill a claim with the files of a directory on this machine, or of a tar archive, which " +
+			"may be compressed with gzip; - is standard input. Owners, modes, links, holes and extended " +
+			"attributes are preserved. A directory needs GNU tar.\n\n" +
+			"With --size, the command creates the claim if it is missing. No pod may use the claim " +
+			"meanwhile. Its former data go to the trash when the import is complete.",
 		Example:           "  sudo wherry volume import data /var/lib/docker/volumes/app_data/_data --size 10Gi",
 		ValidArgsFunction: c.complete(claimsResource, ""),
 		RunE: run(func(ctx context.Context, args []string) error {
@@ -56,7 +59,8 @@ func (c *volumeCommands) volumeImport() *cobra.Command {
 		}),
 	}
 	cmd.Flags().Var(&capacity, "size", "size of the claim, if it has to be created, such as 10Gi")
-	cmd.Flags().StringVar(&node, "node", "", "node for a new volume; default: the node with the most free space")
+	cmd.Flags().StringVar(&node, "node", "",
+		"node for a new volume; default: the node with the most free space")
 	return cmd
 }
 
@@ -93,12 +97,14 @@ func (c *volumeCommands) readArchive(ctx context.Context, source string, send fu
 	}
 	const magicAt, magic = 257, "ustar"
 	if head, _ := r.Peek(magicAt + len(magic)); !strings.HasSuffix(string(head), magic) {
-		return fmt.Errorf("%s is not a tar archive; only gzip is unpacked here, so pipe other formats through their program", source)
+		return fmt.Errorf("%s is not a tar archive; only gzip is unpacked here, so pipe other formats "+
+			"through their program", source)
 	}
 	return send(&completeArchive{Reader: r})
 }
 
-// completeArchive fails unless a tar archive ends with its two blocks of zeros. tar accepts an archive that was cut between two files.
+// completeArchive fails unless a tar archive ends with its two blocks of zeros. tar accepts an archive that
+// was cut between two files.
 type completeArchive struct {
 	io.Reader
 	zeros int
@@ -136,19 +142,25 @@ func runTar(ctx context.Context, in io.Reader, out io.Writer, args []string) err
 
 func (c *volumeCommands) volumeExport() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "export CLAIM DIRECTORY|TAR", Short: "Copy the files of a claim to a directory or a tar archive", Args: cobra.ExactArgs(2),
-		Long: "Copy the files of a claim to this machine, with owners, modes, links, holes and extended attributes. A name that ends in " +
-			".tar, .tar.gz or .tgz is a new archive, - is standard output, and any other name is a new or empty directory. " +
-			"A directory needs GNU tar, and root for the owners.\n\n" +
-			"The copy is crash-consistent, also while pods use the claim. If the node keeps its volumes on xfs or btrfs, it is made " +
-			"from a snapshot. Otherwise the node copies the volume on its disk first, and pods that write wait meanwhile, for at most " +
-			"--max-pause. If that is too short, or if the disk has no room for the copy, stop the pods first.\n\n" +
+		Use:   "export CLAIM DIRECTORY|TAR",
+		Short: "Copy the files of a claim to a directory or a tar archive",
+		Args:  cobra.ExactArgs(2),
+		Long: "Copy the files of a claim to this machine, with owners, modes, links, holes and " +
+			"extended attributes. A name that ends in .tar, .tar.gz or .tgz is a new archive, - is " +
+			"standard output, and any other name is a new or empty directory. A directory needs GNU tar, " +
+			"and root for the owners.\n\n" +
+			"The copy is crash-consistent, also while pods use the claim. If the node keeps its volumes " +
+			"on xfs or btrfs, it is made from a snapshot. Otherwise the node copies the volume on its " +
+			"disk first, and pods that write wait meanwhile, for at most --max-pause. If that is too " +
+			"short, or if the disk has no room for the copy, stop the pods first.\n\n" +
 			"The copy is not encrypted; those of `wherry backup` are.",
-		Example:           "  wherry volume export data data.tar.gz\n  sudo wherry volume export data /srv/data",
+		Example: "  wherry volume export data data.tar.gz\n" +
+			"  sudo wherry volume export data /srv/data",
 		ValidArgsFunction: c.complete(claimsResource, ""),
 	}
 	pause := cmd.Flags().Duration("max-pause", time.Minute,
-		"how long pods that use a volume may wait when they write, while it is copied on the disk of its node")
+		"how long pods that use a volume may wait when they write, while it is copied on the disk of its "+
+			"node")
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
 		if entries, err := os.ReadDir(args[1]); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s already exists: choose another name", args[1])
@@ -211,7 +223,8 @@ func (c *volumeCommands) confine(dir string) error {
 		if err == nil && (info.IsDir() || info.Mode()&(fs.ModeDevice|fs.ModeSetuid|fs.ModeSetgid) == 0) {
 			return nil
 		}
-		fmt.Fprintf(c.ErrOut, "Warning: only you may enter %s, because %q may be a device or a setuid program\n", dir, name)
+		fmt.Fprintf(c.ErrOut, "Warning: only you may enter %s, because %q may be a device or a setuid "+
+			"program\n", dir, name)
 		return cmp.Or(os.Chown(dir, os.Geteuid(), -1), os.Chmod(dir, 0o700), fs.SkipAll)
 	})
 }

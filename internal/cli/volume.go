@@ -27,10 +27,12 @@ type volumeCommands struct{ *session }
 func volumeCommand(s *session) *cobra.Command {
 	c := &volumeCommands{session: s}
 	root := &cobra.Command{
-		Use: "volume", Short: "Import, export, move and undelete the data of claims",
-		Long: "Import, export, move and undelete the data of PersistentVolumeClaims. `wherry backup` backs them up every night.\n\n" +
-			"These commands are for claims of the default class, local, whose data are on the disk of one node. " +
-			"They need the rights of an administrator. Other storage has tools of its own.",
+		Use:   "volume",
+		Short: "Import, export, move and undelete the data of claims",
+		Long: "Import, export, move and undelete the data of PersistentVolumeClaims. `wherry backup` " +
+			"backs them up every night.\n\n" +
+			"These commands are for claims of the default class, local, whose data are on the disk of " +
+			"one node. They need the rights of an administrator. Other storage has tools of its own.",
 		Example: "  wherry volume list\n  wherry volume import data /srv/data\n  wherry volume move data n2",
 	}
 	root.AddCommand(c.volumeList(), c.volumeImport(), c.volumeExport(), c.volumeMove(),
@@ -82,12 +84,16 @@ func (v *volumes) node(name string) volumedata.Node {
 
 // local returns a claim and its volume, which must be of the built-in driver. If only the volume is the
 // reason for an error, it returns the claim too.
-func (v *volumes) local(ctx context.Context, name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume, error) {
+func (v *volumes) local(
+	ctx context.Context, name string,
+) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume, error) {
 	claim, err := v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, nil, err
 	}
-	pv, err := claims.VolumeOf(claim, func(name string) (*corev1.PersistentVolume, error) { return v.volume(ctx, name) })
+	pv, err := claims.VolumeOf(claim, func(name string) (*corev1.PersistentVolume, error) {
+		return v.volume(ctx, name)
+	})
 	switch {
 	case errors.Is(err, claims.ErrNoVolume):
 		return claim, nil, fmt.Errorf("claim %s: %w: it gets one when a pod uses it", name, err)
@@ -95,7 +101,8 @@ func (v *volumes) local(ctx context.Context, name string) (*corev1.PersistentVol
 		return claim, nil, fmt.Errorf("claim %s: %w", name, err)
 	case claims.Handle(pv) != pv.Name:
 		return claim, nil, fmt.Errorf(
-			"claim %s is not on the disk of a node, but on other storage (class %q): use the tools of that storage",
+			"claim %s is not on the disk of a node, but on other storage (class %q): use the tools of that "+
+				"storage",
 			name, claims.ClassOf(claim))
 	}
 	return claim, pv, nil
@@ -131,11 +138,12 @@ func (v *volumes) users(ctx context.Context, claim string) ([]corev1.Pod, error)
 }
 
 func uses(p *corev1.Pod, claim string) bool {
-	return !podstate.Done(p) && slices.ContainsFunc(claims.OfPod(p), func(u claims.Use) bool { return u.Claim == claim })
+	named := func(u claims.Use) bool { return u.Claim == claim }
+	return !podstate.Done(p) && slices.ContainsFunc(claims.OfPod(p), named)
 }
 
-// place returns the node for a new volume: given if it is set, else preferred if that node has room, else the node with
-// the most free space.
+// place returns the node for a new volume: given if it is set, else preferred if that node has room, else
+// the node with the most free space.
 func (v *volumes) place(ctx context.Context, given, preferred string, bytes int64) (string, error) {
 	pvs, err := v.kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -188,7 +196,8 @@ func fits(n *corev1.Node, free, need int64) error {
 		return fmt.Errorf("node %s is not ready", n.Name)
 	}
 	if free < need {
-		return fmt.Errorf("node %s has only %s free for volumes, and the volume needs %s", n.Name, size(max(free, 0)), size(need))
+		return fmt.Errorf("node %s has only %s free for volumes, and the volume needs %s",
+			n.Name, size(max(free, 0)), size(need))
 	}
 	return nil
 }

@@ -34,7 +34,8 @@ func (d *deleted) claim() (namespace, name string) {
 	return d.Spec.ClaimRef.Namespace, d.Spec.ClaimRef.Name
 }
 
-// retained reports whether the data are outside the trash, and so stay until they are purged by the volume's name.
+// retained reports whether the data are outside the trash, and so stay until they are purged by the
+// volume's name.
 func (d *deleted) retained() bool { return d.DeletionTimestamp == nil }
 
 // lastOf returns the data of a claim that were deleted last, otherwise its retained data, otherwise nil.
@@ -57,8 +58,8 @@ func (d *deleted) preferredTo(other *deleted) bool {
 	return other.retained() || other.DeletionTimestamp.Before(d.DeletionTimestamp)
 }
 
-// deleted returns the deleted volumes of a namespace, or of all namespaces if namespace is empty, the oldest of each
-// node first. Nodes that fail to list their volumes are reported, and returned as failed.
+// deleted returns the deleted volumes of a namespace, or of all namespaces if namespace is empty, the
+// oldest of each node first. Nodes that fail to list their volumes are reported, and returned as failed.
 func (v *volumes) deleted(ctx context.Context, namespace string) (out []deleted, failed []string, err error) {
 	nodes, err := v.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -109,7 +110,8 @@ func (v *volumes) released(ctx context.Context, namespace string) (out []deleted
 	}
 	for _, pv := range pvs.Items {
 		d := deleted{PersistentVolume: pv, node: claims.Home(&pv), released: true}
-		if ns, _ := d.claim(); isReleased(&pv) && claims.LocalNode(&pv) != "" && (namespace == "" || ns == namespace) {
+		ns, _ := d.claim()
+		if isReleased(&pv) && claims.LocalNode(&pv) != "" && (namespace == "" || ns == namespace) {
 			out = append(out, d)
 		}
 	}
@@ -118,14 +120,16 @@ func (v *volumes) released(ctx context.Context, namespace string) (out []deleted
 
 // isReleased reports whether a volume has lost its claim, and is not about to be deleted.
 func isReleased(pv *corev1.PersistentVolume) bool {
-	return (pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeFailed) && pv.DeletionTimestamp == nil &&
+	unclaimed := pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeFailed
+	return unclaimed && pv.DeletionTimestamp == nil &&
 		pv.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete
 }
 
 // notFound returns the error for data that no node has listed; failed are the nodes without a list.
 func notFound(what string, failed []string) error {
 	if len(failed) > 0 {
-		return fmt.Errorf("%s may be on node %s, whose deleted volumes cannot be listed: fix the error above, and try again",
+		return fmt.Errorf("%s may be on node %s, whose deleted volumes cannot be listed: fix the error "+
+			"above, and try again",
 			what, strings.Join(failed, " or "))
 	}
 	return fmt.Errorf("no node has %s: `wherry volume list` shows the data of deleted claims", what)
@@ -145,11 +149,14 @@ func (v *volumes) moving(ctx context.Context, d deleted) (bool, error) {
 
 func (c *volumeCommands) volumeUndelete() *cobra.Command {
 	return &cobra.Command{
-		Use: "undelete CLAIM", Short: "Bring back a deleted claim with its data", Args: cobra.ExactArgs(1),
-		Long: "Create a deleted claim again, with the data that it had. The node keeps the data of a deleted claim for seven days, " +
-			"unless their space is needed before. `wherry volume list` shows what can be brought back. " +
-			"Of several claims with the same name, the one that was deleted last comes back. " +
-			"Retained data come back in the same way, with or without their PersistentVolume.",
+		Use:   "undelete CLAIM",
+		Short: "Bring back a deleted claim with its data",
+		Args:  cobra.ExactArgs(1),
+		Long: "Create a deleted claim again, with the data that it had. The node keeps the data of a " +
+			"deleted claim for seven days, unless their space is needed before. `wherry volume list` " +
+			"shows what can be brought back. Of several claims with the same name, the one that was " +
+			"deleted last comes back. Retained data come back in the same way, with or without their " +
+			"PersistentVolume.",
 		RunE: run(func(ctx context.Context, args []string) error {
 			v, err := c.volumes()
 			if err != nil {
@@ -180,9 +187,12 @@ func (v *volumes) undelete(ctx context.Context, name string) (string, error) {
 
 func (c *volumeCommands) volumeAdopt() *cobra.Command {
 	return &cobra.Command{
-		Use: "adopt VOLUME CLAIM", Short: "Create a claim for data that no claim names", Args: cobra.ExactArgs(2),
-		Long: "Create a claim for a volume that `wherry volume list -A` shows without one: data from a former cluster, retained data, " +
-			"or data in the trash. The claim may have any name and namespace. Nothing is copied.",
+		Use:   "adopt VOLUME CLAIM",
+		Short: "Create a claim for data that no claim names",
+		Args:  cobra.ExactArgs(2),
+		Long: "Create a claim for a volume that `wherry volume list -A` shows without one: data from a " +
+			"former cluster, retained data, or data in the trash. The claim may have any name and " +
+			"namespace. Nothing is copied.",
 		Example: "  wherry volume adopt pvc-0b1c2d3e-… photos -n immich",
 		RunE: run(func(ctx context.Context, args []string) error {
 			v, err := c.volumes()
@@ -198,13 +208,15 @@ func (c *volumeCommands) volumeAdopt() *cobra.Command {
 				return notFound("a volume "+args[0]+" without a claim", unlisted)
 			}
 			if pv, err := v.volume(ctx, args[0]); err == nil && !isReleased(pv) {
-				return fmt.Errorf("the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s` moves the data of node %[3]s "+
-					"to the trash, where they get a name of their own", args[0], claims.Home(pv), all[i].node)
+				return fmt.Errorf("the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s` "+
+					"moves the data of node %[3]s to the trash, where they get a name of their own",
+					args[0], claims.Home(pv), all[i].node)
 			}
 			if err := v.adopt(ctx, &all[i], args[1]); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(c.Out, "claim %s/%s has volume %s on node %s\n", v.namespace, args[1], args[0], all[i].node)
+			_, err = fmt.Fprintf(c.Out, "claim %s/%s has volume %s on node %s\n",
+				v.namespace, args[1], args[0], all[i].node)
 			return err
 		}),
 	}
@@ -229,7 +241,8 @@ func (v *volumes) adopt(ctx context.Context, data *deleted, name string) error {
 	}
 	if noRoom != nil { // no reason to refuse: the data are safer outside the trash
 		fmt.Fprintf(v.errOut,
-			"Warning: pods may be unable to mount the claim: %v; free space there, or use `wherry volume move %s NODE`\n",
+			"Warning: pods may be unable to mount the claim: %v; free space there, or use `wherry volume "+
+				"move %s NODE`\n",
 			noRoom, name)
 	}
 	return nil
@@ -285,10 +298,13 @@ func (d *deleted) newClaim(namespace, name string) *corev1.PersistentVolumeClaim
 func (c *volumeCommands) volumePurge() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
-		Use: "purge [CLAIM|VOLUME…]", Short: "Remove the data of deleted claims for good",
+		Use:   "purge [CLAIM|VOLUME…]",
+		Short: "Remove the data of deleted claims for good",
 		Long: "Remove the data of deleted claims now, instead of seven days after their deletion: " +
-			"those of the given claims, or of all deleted claims of the namespace. The data cannot be brought back afterwards.\n\n" +
-			"Retained data are never included. The name of their volume, which `wherry volume list` shows, moves them to the trash.",
+			"those of the given claims, or of all deleted claims of the namespace. The data cannot be " +
+			"brought back afterwards.\n\n" +
+			"Retained data are never included. The name of their volume, which `wherry volume list` " +
+			"shows, moves them to the trash.",
 		RunE: run(func(ctx context.Context, args []string) error {
 			if all && len(args) > 0 {
 				return errors.New("claims cannot be given by name with --all-namespaces")
@@ -335,8 +351,8 @@ func (v *volumes) purge(ctx context.Context, names []string) error {
 	return failed
 }
 
-// purgedBy reports whether a purge removes the data for good. An empty namespace stands for all namespaces, and
-// no names for all claims.
+// purgedBy reports whether a purge removes the data for good. An empty namespace stands for all namespaces,
+// and no names for all claims.
 func (d *deleted) purgedBy(namespace string, names []string) bool {
 	claimNamespace, claim := d.claim()
 	switch {
@@ -366,6 +382,7 @@ func (v *volumes) removeForGood(ctx context.Context, d deleted) error {
 		return err
 	}
 	namespace, claim := d.claim()
-	fmt.Fprintf(v.out, "claim %s/%s: %s removed from node %s\n", namespace, claim, d.Spec.Capacity.Storage(), d.node)
+	fmt.Fprintf(v.out, "claim %s/%s: %s removed from node %s\n",
+		namespace, claim, d.Spec.Capacity.Storage(), d.node)
 	return nil
 }

@@ -22,7 +22,9 @@ import (
 func (c *volumeCommands) volumeList() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
-		Use: "list", Aliases: []string{"ls"}, Short: "List claims, where their data are, and deleted ones that can be restored",
+		Use:               "list",
+		Aliases:           []string{"ls"},
+		Short:             "List claims, where their data are, and deleted ones that can be restored",
 		Args:              cobra.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: run(func(ctx context.Context, _ []string) error {
@@ -64,7 +66,8 @@ func printVolumes(out io.Writer, rows []volumeRow, backups map[string]string) er
 	return w.Flush()
 }
 
-// lastBackups returns the columns BACKUP and DRILL by NAMESPACE/CLAIM. The list is useful without them, so an error is only printed.
+// lastBackups returns the columns BACKUP and DRILL by NAMESPACE/CLAIM. The list is useful without them, so
+// an error is only printed.
 func (c *volumeCommands) lastBackups(ctx context.Context) map[string]string {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
@@ -80,7 +83,8 @@ func (c *volumeCommands) lastBackups(ctx context.Context) map[string]string {
 	columns := map[string]string{}
 	for _, s := range list.GetSeries() {
 		if s.GetCurrent() {
-			columns[s.GetNamespace()+"/"+s.GetClaim()] = report.Ago(s.GetLastBackup()) + "\t" + report.Ago(s.GetLastDrill())
+			key := s.GetNamespace() + "/" + s.GetClaim()
+			columns[key] = report.Ago(s.GetLastBackup()) + "\t" + report.Ago(s.GetLastDrill())
 		}
 	}
 	return columns
@@ -122,7 +126,9 @@ func (v *volumes) list(ctx context.Context) ([]volumeRow, error) {
 	return rows, nil
 }
 
-func claimRow(claim *corev1.PersistentVolumeClaim, pvs []corev1.PersistentVolume, pods []corev1.Pod) volumeRow {
+func claimRow(
+	claim *corev1.PersistentVolumeClaim, pvs []corev1.PersistentVolume, pods []corev1.Pod,
+) volumeRow {
 	row := volumeRow{
 		namespace: claim.Namespace,
 		claim:     claim.Name,

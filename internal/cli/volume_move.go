@@ -18,12 +18,15 @@ func (c *volumeCommands) volumeMove() *cobra.Command {
 	var evict bool
 	var timeout time.Duration
 	cmd := &cobra.Command{
-		Use: "move CLAIM NODE", Short: "Move the data of a claim to another node", Args: cobra.ExactArgs(2),
-		Long: "Move the data of a claim to another node. From then on, pods that use the claim are placed there. " +
-			"They wait until the data have arrived.\n\n" +
-			"No pod may use the claim during the move: stop its pods, or let --evict replace them. The former node keeps its copy until " +
-			"the new one is complete, so a failure of a node or of the control plane only delays the move. " +
-			"The move continues when the command is interrupted; moving the claim back to its former node cancels it.",
+		Use:   "move CLAIM NODE",
+		Short: "Move the data of a claim to another node",
+		Args:  cobra.ExactArgs(2),
+		Long: "Move the data of a claim to another node. From then on, pods that use the claim are " +
+			"placed there. They wait until the data have arrived.\n\n" +
+			"No pod may use the claim during the move: stop its pods, or let --evict replace them. The " +
+			"former node keeps its copy until the new one is complete, so a failure of a node or of the " +
+			"control plane only delays the move. The move continues when the command is interrupted; " +
+			"moving the claim back to its former node cancels it.",
 		Example: "  wherry volume move data n2\n\n  # The StatefulSet db starts the pod again on n2\n" +
 			"  wherry volume move data-db-0 n2 --evict",
 		ValidArgsFunction: c.complete(claimsResource, nodesResource),
@@ -44,7 +47,8 @@ func (c *volumeCommands) volumeMove() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&evict, "evict", false,
 		"evict the pods that use the claim, so that their controllers start them again on the new node")
-	cmd.Flags().DurationVar(&timeout, "timeout", 24*time.Hour, "how long the command waits for the end of the move")
+	cmd.Flags().DurationVar(&timeout, "timeout", 24*time.Hour,
+		"how long the command waits for the end of the move")
 	return cmd
 }
 
@@ -127,7 +131,8 @@ func (v *volumes) warnOfMissingSource(ctx context.Context, t target) error {
 	}
 	if lost || apierrors.IsNotFound(v.look(ctx, home, t.volume.Name)) {
 		fmt.Fprintf(v.errOut,
-			"node %s does not have the data of claim %s: the move uses the copy on node %s, which may be older\n",
+			"node %s does not have the data of claim %s: the move uses the copy on node %s, which may be "+
+				"older\n",
 			home, t.claim.Name, t.node)
 	}
 	return nil
@@ -139,12 +144,14 @@ func movable(claim string, pods []corev1.Pod, evict bool) error {
 	for i := range pods {
 		names = append(names, pods[i].Name)
 		if evict && metav1.GetControllerOf(&pods[i]) == nil {
-			return fmt.Errorf("pod %s uses claim %s, and has no controller that would start it again: delete it yourself",
+			return fmt.Errorf("pod %s uses claim %s, and has no controller that would start it again: "+
+				"delete it yourself",
 				pods[i].Name, claim)
 		}
 	}
 	if len(names) > 0 && !evict {
-		return fmt.Errorf("claim %s is in use by %s: stop the pods first, or use --evict if their controllers may start them again",
+		return fmt.Errorf("claim %s is in use by %s: stop the pods first, or use --evict if their "+
+			"controllers may start them again",
 			claim, strings.Join(names, ", "))
 	}
 	return nil

@@ -26,9 +26,11 @@ type target struct {
 	replaces, inUse bool
 }
 
-// target finds the claim with the name of want, or describes a new one. It changes nothing. given and preferred
-// select the node, as for place.
-func (v *volumes) target(ctx context.Context, want *corev1.PersistentVolumeClaim, given, preferred string) (target, error) {
+// target finds the claim with the name of want, or describes a new one. It changes nothing. given and
+// preferred select the node, as for place.
+func (v *volumes) target(
+	ctx context.Context, want *corev1.PersistentVolumeClaim, given, preferred string,
+) (target, error) {
 	claim, pv, err := v.local(ctx, want.Name)
 	switch {
 	case claim == nil && apierrors.IsNotFound(err):
@@ -40,7 +42,8 @@ func (v *volumes) target(ctx context.Context, want *corev1.PersistentVolumeClaim
 	case claim == nil:
 		return target{}, err
 	case claim.DeletionTimestamp != nil || claims.ForPod(claim):
-		return target{}, fmt.Errorf("claim %s is being deleted, or ends with its pod: choose another name", want.Name)
+		return target{}, fmt.Errorf("claim %s is being deleted, or ends with its pod: choose another name",
+			want.Name)
 	case errors.Is(err, claims.ErrNoVolume), apierrors.IsNotFound(err):
 		return v.newVolume(ctx, claim, given, preferred)
 	case err != nil:
@@ -51,7 +54,9 @@ func (v *volumes) target(ctx context.Context, want *corev1.PersistentVolumeClaim
 }
 
 // newVolume returns the target for a claim without a volume.
-func (v *volumes) newVolume(ctx context.Context, claim *corev1.PersistentVolumeClaim, given, preferred string) (target, error) {
+func (v *volumes) newVolume(
+	ctx context.Context, claim *corev1.PersistentVolumeClaim, given, preferred string,
+) (target, error) {
 	class, err := v.classOf(ctx, claim)
 	if err != nil {
 		return target{}, err
@@ -86,26 +91,32 @@ func (v *volumes) existingVolume(
 	case claims.MovingFrom(pv) != "":
 		return t, fmt.Errorf("claim %s is being moved: wait for the end of the move", claim.Name)
 	case given != "" && given != t.node:
-		return t, fmt.Errorf("claim %s is on node %s: leave out --node, and use `wherry volume move` afterwards",
+		return t, fmt.Errorf("claim %s is on node %s: leave out --node, and use `wherry volume move` "+
+			"afterwards",
 			claim.Name, t.node)
 	}
 	err = v.look(ctx, t.node, pv.Name)
 	t.inUse = apierrors.IsConflict(err)
 	t.replaces = err == nil || t.inUse
 	if !t.replaces && !apierrors.IsNotFound(err) {
-		return t, fmt.Errorf("%w; if the machine is lost for good, run `wherry cluster nodes remove %s` first", err, t.node)
+		return t, fmt.Errorf("%w; if the machine is lost for good, run `wherry cluster nodes remove %s` "+
+			"first", err, t.node)
 	}
 	return t, nil
 }
 
 // importTarget checks an import, and changes nothing. capacity is for a claim that does not exist.
-func (v *volumes) importTarget(ctx context.Context, name string, capacity resource.Quantity, node string) (target, error) {
+func (v *volumes) importTarget(
+	ctx context.Context, name string, capacity resource.Quantity, node string,
+) (target, error) {
 	want := &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec: corev1.PersistentVolumeClaimSpec{
 			AccessModes:      []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
 			StorageClassName: new(claims.LocalClass),
-			Resources:        corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: capacity}},
+			Resources: corev1.VolumeResourceRequirements{
+				Requests: corev1.ResourceList{corev1.ResourceStorage: capacity},
+			},
 		},
 	}
 	t, err := v.target(ctx, want, node, "")
@@ -121,7 +132,8 @@ func (v *volumes) importTarget(ctx context.Context, name string, capacity resour
 	case t.node != claims.Home(t.volume):
 		return t, fmt.Errorf("the node of claim %s is gone: delete the claim, and pass --size", name)
 	case t.inUse:
-		return t, fmt.Errorf("claim %s is in use: stop its pods first, for example with `wherry scale --replicas=0`", name)
+		return t, fmt.Errorf("claim %s is in use: stop its pods first, for example with `wherry scale "+
+			"--replicas=0`", name)
 	default:
 		return t, nil
 	}
@@ -138,14 +150,18 @@ func (t target) accepts(kind claims.TransferKind) error {
 // fit returns an error if the claim is certainly too small for files that take a number of bytes.
 func (t target) fit(bytes int64) error {
 	if has := t.volume.Spec.Capacity.Storage(); bytes > has.Value() {
-		return fmt.Errorf("claim %s has %s, but the data need more than %s: enlarge the claim, or choose another name",
+		return fmt.Errorf("claim %s has %s, but the data need more than %s: enlarge the claim, or choose "+
+			"another name",
 			t.claim.Name, has, size(bytes))
 	}
 	return nil
 }
 
-// classOf returns the class of a claim. If there is none, the result has no provisioner, and retains its volumes.
-func (v *volumes) classOf(ctx context.Context, claim *corev1.PersistentVolumeClaim) (*storagev1.StorageClass, error) {
+// classOf returns the class of a claim. If there is none, the result has no provisioner, and retains its
+// volumes.
+func (v *volumes) classOf(
+	ctx context.Context, claim *corev1.PersistentVolumeClaim,
+) (*storagev1.StorageClass, error) {
 	name := claims.ClassOf(claim)
 	none := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	if name == "" {

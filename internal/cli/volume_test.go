@@ -41,7 +41,8 @@ const (
 	trashPath  = "nodes/n1/proxy/deletedvolumes"
 )
 
-// answers has the objects or errors for GET requests by path, and the errors for other requests by method and path.
+// answers has the objects or errors for GET requests by path, and the errors for other requests by method
+// and path.
 type answers map[string]any
 
 // fakeAPI stands in for the API and the nodes behind it. It stores what is written, and logs the writes.
@@ -161,8 +162,8 @@ func readyNode(name string, mebibytes int) corev1.Node {
 	}
 }
 
-// fakeVolumes returns a client of a cluster whose nodes n1 and n2 have 100 and 200 MiB for volumes, and everything
-// that the client prints. Later answers override earlier ones.
+// fakeVolumes returns a client of a cluster whose nodes n1 and n2 have 100 and 200 MiB for volumes, and
+// everything that the client prints. Later answers override earlier ones.
 func fakeVolumes(t *testing.T, more ...answers) (*volumes, *fakeAPI, *strings.Builder) {
 	t.Helper()
 	nodes := []corev1.Node{readyNode("n1", 100), readyNode("n2", 200)}

@@ -41,7 +41,8 @@ func (v *volumes) submit(ctx context.Context, t target, request claims.Transfer)
 	}
 	pv, err := v.writeRequest(ctx, t, request)
 	if apierrors.IsAlreadyExists(err) {
-		return receipt{}, fmt.Errorf("volume %s exists: if it is being deleted, try again in a moment", t.volume.Name)
+		return receipt{}, fmt.Errorf("volume %s exists: if it is being deleted, try again in a moment",
+			t.volume.Name)
 	}
 	if err != nil {
 		return receipt{}, err
@@ -50,7 +51,9 @@ func (v *volumes) submit(ctx context.Context, t target, request claims.Transfer)
 }
 
 // writeRequest writes the PersistentVolume that carries a request.
-func (v *volumes) writeRequest(ctx context.Context, t target, request claims.Transfer) (*corev1.PersistentVolume, error) {
+func (v *volumes) writeRequest(
+	ctx context.Context, t target, request claims.Transfer,
+) (*corev1.PersistentVolume, error) {
 	if t.volume.UID == "" {
 		pv, err := claims.Begin(t.volume, t.node, request)
 		if err != nil {
@@ -105,7 +108,8 @@ func (v *volumes) await(ctx context.Context, r receipt) error {
 	return v.follow(ctx, r, func(claims.Transfer) bool { return false })
 }
 
-// follow waits until a transfer is done, or has come far enough. It prints the problems that delay the transfer.
+// follow waits until a transfer is done, or has come far enough. It prints the problems that delay the
+// transfer.
 func (v *volumes) follow(ctx context.Context, r receipt, enough func(claims.Transfer) bool) error {
 	var printed string
 	for {
@@ -151,14 +155,15 @@ func transferError(ctx context.Context, subject string, err error) error {
 	case errors.Is(err, errGivenUp):
 		return fmt.Errorf("%s %w", subject, err)
 	case ctx.Err() != nil:
-		return fmt.Errorf("%s continues without this command, and `wherry volume list` shows it: %w", subject, err)
+		return fmt.Errorf("%s continues without this command, and `wherry volume list` shows it: %w",
+			subject, err)
 	default:
 		return fmt.Errorf("%s: %w", subject, err)
 	}
 }
 
-// upload imports an archive. Sending it is the one step of a transfer that the command has to take itself. If the
-// command is killed before it has reported the end of that step, the controller asks the node.
+// upload imports an archive. Sending it is the one step of a transfer that the command has to take itself.
+// If the command is killed before it has reported the end of that step, the controller asks the node.
 func (v *volumes) upload(ctx context.Context, t target, archive io.Reader) error {
 	r, err := v.submit(ctx, t, claims.Transfer{Kind: claims.Import})
 	if err != nil {

@@ -16,7 +16,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/crontab"
 )
 
-// BackupSchedule is the annotation of a claim or a namespace that overrides the cluster's schedule of backups.
+// BackupSchedule is the annotation of a claim or a namespace that overrides the cluster's schedule of
+// backups.
 const BackupSchedule = "wherry.dev/backup-schedule"
 
 // Never is the schedule that turns backups or drills off.
@@ -66,7 +67,8 @@ type Hook struct {
 	Optional bool
 }
 
-// HookOf returns a pod's hook, or nil. It also reads Velero's annotations (https://velero.io/docs/main/backup-hooks/).
+// HookOf returns a pod's hook, or nil. It also reads Velero's annotations
+// (https://velero.io/docs/main/backup-hooks/).
 func HookOf(p *corev1.Pod, phase string) (*Hook, error) {
 	prefixes := []string{phase + ".hook.backup.wherry.dev/", phase + ".hook.backup.velero.io/"}
 	if phase == PreHook {

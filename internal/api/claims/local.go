@@ -27,12 +27,13 @@ const (
 const (
 	// LocalClass is the StorageClass that every new cluster has.
 	LocalClass = "local"
-	// LocalPathClass is the default class of k3s, which many manifests name. While it does not exist, it stands for LocalClass.
+	// LocalPathClass is the default class of k3s, which many manifests name. While it does not exist, it
+	// stands for LocalClass.
 	LocalPathClass = "local-path"
 )
 
-// FindClass returns the StorageClass that serves a class name, or nil. get returns a stored class, or nil if it does not
-// exist.
+// FindClass returns the StorageClass that serves a class name, or nil. get returns a stored class, or nil
+// if it does not exist.
 func FindClass(name string, get func(name string) (*storagev1.StorageClass, error)) (*storagev1.StorageClass, error) {
 	class, err := get(name)
 	if class != nil || err != nil || name != LocalPathClass {
@@ -46,8 +47,8 @@ func FindClass(name string, get func(name string) (*storagev1.StorageClass, erro
 	return &alias, nil
 }
 
-// LocalNode returns the node in a local volume's node affinity, or "" for other volumes. During a move, the data is
-// still on another node: see Home.
+// LocalNode returns the node in a local volume's node affinity, or "" for other volumes. During a move, the
+// data is still on another node: see Home.
 func LocalNode(v *corev1.PersistentVolume) string {
 	if v.Spec.CSI == nil || v.Spec.CSI.Driver != LocalDriver || v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil {
 		return ""
@@ -73,7 +74,8 @@ func LocalUsage(volumes iter.Seq[*corev1.PersistentVolume]) map[string]int64 {
 	return used
 }
 
-// Bytes returns a size in bytes, but at most 4Pi, so that sums of the sizes that users request do not overflow.
+// Bytes returns a size in bytes, but at most 4Pi, so that sums of the sizes that users request do not
+// overflow.
 func Bytes(size *resource.Quantity) int64 {
 	const most = 1 << 52
 	if size.AsApproximateFloat64() > most {
@@ -82,8 +84,8 @@ func Bytes(size *resource.Quantity) int64 {
 	return size.Value()
 }
 
-// LocalRoom returns the bytes that a node has left for local volumes if used bytes are taken. It returns false if
-// the node has not reported its capacity.
+// LocalRoom returns the bytes that a node has left for local volumes if used bytes are taken. It returns
+// false if the node has not reported its capacity.
 func LocalRoom(n *corev1.Node, used int64) (int64, bool) {
 	size, err := strconv.ParseInt(n.Annotations[LocalCapacity], 10, 64)
 	return size - used, err == nil
@@ -125,7 +127,9 @@ func SourceOf(c *corev1.PersistentVolumeClaim) string {
 
 // LocalVolume returns a local volume on node, bound to c. The node creates the data when a pod first uses the
 // volume.
-func LocalVolume(name string, c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, node string) *corev1.PersistentVolume {
+func LocalVolume(
+	name string, c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, node string,
+) *corev1.PersistentVolume {
 	v := &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: name, Annotations: map[string]string{ProvisionedBy: LocalDriver}, Finalizers: []string{DataFinalizer},

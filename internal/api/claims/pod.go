@@ -51,8 +51,8 @@ func CheckOwner(c *corev1.PersistentVolumeClaim, p *corev1.Pod) error {
 	return nil
 }
 
-// InUse reports whether p blocks the deletion of c. An unscheduled pod does not, because it cannot start once the
-// claim is being deleted. A terminated pod still blocks its claims, except its ephemeral claims.
+// InUse reports whether p blocks the deletion of c. An unscheduled pod does not, because it cannot start
+// once the claim is being deleted. A terminated pod still blocks its claims, except its ephemeral claims.
 func InUse(c *corev1.PersistentVolumeClaim, p *corev1.Pod) bool {
 	return p.Namespace == c.Namespace && p.Spec.NodeName != "" && slices.ContainsFunc(OfPod(p), func(u Use) bool {
 		return u.Claim == c.Name && (!u.Ephemeral || !ended(p) && metav1.IsControlledBy(c, p))

@@ -277,7 +277,8 @@ func shorten(problem string) string {
 	return strings.ToValidUTF8(problem[:min(len(problem), maxProblem)], "")
 }
 
-// Arriving says which data a volume is waiting for, or returns "". No pod may start with the volume meanwhile.
+// Arriving says which data a volume is waiting for, or returns "". No pod may start with the volume
+// meanwhile.
 func Arriving(v *corev1.PersistentVolume) string {
 	t := TransferOf(v)
 	if !t.Active() {

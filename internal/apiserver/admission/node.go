@@ -173,8 +173,8 @@ func ownVolume(r *Request) error {
 // ownClaim lets a node report that it has grown a claim's file system, at most to the size of the volume.
 func ownClaim(r *Request) error {
 	c, old := r.Object.(*corev1.PersistentVolumeClaim), r.Old.(*corev1.PersistentVolumeClaim)
-	v, ok := r.Snapshot.Lookup(api.Key{Resource: "persistentvolumes", Name: old.Spec.VolumeName}).(*corev1.PersistentVolume)
-	if !ok || old.Status.Phase != corev1.ClaimBound || !claims.Reserved(v, old) {
+	v, err := VolumeOf(r.Snapshot, old)
+	if err != nil || old.Status.Phase != corev1.ClaimBound {
 		return errors.New("modify claims that are not bound")
 	}
 	if home := claims.Home(v); home != "" && home != r.Node {

@@ -44,7 +44,7 @@ func protectVolumes(r *Request) error {
 func warnOfLoss(r *Request) {
 	warn := func(claim *corev1.PersistentVolumeClaim) {
 		v, err := store.Get[*corev1.PersistentVolume](r.Snapshot, api.Key{Resource: "persistentvolumes", Name: claim.Spec.VolumeName})
-		if err != nil || !claims.Reserved(v, claim) {
+		if err != nil || !claims.Reserved(v, claim) { // a volume that is about to be bound counts too
 			return
 		}
 		if why := loss(r.Snapshot, v); why != "" {
@@ -89,6 +89,13 @@ func addFinalizer(obj api.Object, name string) {
 	if have := obj.GetFinalizers(); !slices.Contains(have, name) {
 		obj.SetFinalizers(append(have, name))
 	}
+}
+
+// VolumeOf is claims.VolumeOf for a snapshot.
+func VolumeOf(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*corev1.PersistentVolume, error) {
+	return claims.VolumeOf(c, func(name string) (*corev1.PersistentVolume, error) {
+		return store.Get[*corev1.PersistentVolume](s, api.Key{Resource: "persistentvolumes", Name: name})
+	})
 }
 
 // UsersOf returns the names of the pods that use a claim.

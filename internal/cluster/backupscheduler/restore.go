@@ -16,8 +16,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// planRestores returns a task for each transfer that is in the state Restoring. Package volumetransfer takes
-// the steps before it.
+// planRestores returns a task for each transfer that is in the state Restoring. Package volumetransfer
+// takes the steps before it.
 func (v view) planRestores() (tasks []task) {
 	if v.Recovery != nil {
 		tasks = append(tasks, task{id: "recovery", needs: []string{"recovery"}, urgent: true, run: v.recover})
@@ -71,7 +71,8 @@ func (v view) restore(ctx context.Context, e *backupcatalog.Entry, request claim
 	case result.Busy:
 		return errWaiting
 	case err == nil:
-		v.Event(e.Claim, corev1.EventTypeNormal, "Restored", "restored backup "+request.Snapshot+" of "+source.Subject())
+		v.Event(e.Claim, corev1.EventTypeNormal, "Restored",
+			"restored backup "+request.Snapshot+" of "+source.Subject())
 		return v.recordRestore(ctx, e, claims.Advance)
 	case result.HasData:
 		return errors.Join(err, v.failRestore(ctx, e, claims.GiveUp, err))

@@ -157,9 +157,7 @@ func dataSource(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (volume, ref
 	if source == nil {
 		return "", fmt.Sprintf("spec.dataSource: claim %q not found", name)
 	}
-	v, err := claims.VolumeOf(source, func(name string) (*corev1.PersistentVolume, error) {
-		return store.Get[*corev1.PersistentVolume](s, volumeKey(name))
-	})
+	v, err := admission.VolumeOf(s, source)
 	switch {
 	case err != nil:
 		return "", fmt.Sprintf("spec.dataSource: claim %q has no volume yet", name)

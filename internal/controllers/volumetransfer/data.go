@@ -149,8 +149,8 @@ func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (cha
 	return nil, fmt.Errorf("copy the data source: %w", err)
 }
 
-// copy writes the data of source to the node of v. It returns errWaiting if too many copies are running, or if
-// the transfer changes meanwhile.
+// copy writes the data of source to the node of v. It returns errWaiting if too many copies are running, or
+// if the transfer changes meanwhile.
 func (c *controller) copy(ctx context.Context, source, v *volume, pause time.Duration) error {
 	select {
 	case c.copies <- struct{}{}:
@@ -193,7 +193,9 @@ func (c *controller) undelete(ctx context.Context, v *volume) error {
 	if err != nil && deleted == nil { // with a list, the error is about other volumes
 		return err
 	}
-	inTrash := slices.ContainsFunc(deleted, func(d volume) bool { return d.Name == v.Name && d.DeletionTimestamp != nil })
+	inTrash := slices.ContainsFunc(deleted, func(d volume) bool {
+		return d.Name == v.Name && d.DeletionTimestamp != nil
+	})
 	found, err := c.look(ctx, node, v.Name, callTimeout)
 	switch {
 	case err != nil:
@@ -228,16 +230,17 @@ func (c *controller) awaitUpload(ctx context.Context, f facts) error {
 	case !idle || time.Since(noted.idleSince) < uploadGrace:
 		return errWaiting
 	case found == absent:
-		return finalError{errors.New("the import was interrupted before its end, and has changed nothing")}
+		return finalError{errors.New("the import was interrupted before its end")}
 	case f.transfer.Claim == nil:
-		return finalError{errors.New("the import was interrupted: the claim has its former data, or all of the new data")}
+		return finalError{errors.New(
+			"the import was interrupted: the claim has its former data, or all of the new data")}
 	default: // a new volume had no data before
 		return nil
 	}
 }
 
-// clean moves the obsolete copies of a volume to the trash of their nodes. After a restore of the control plane,
-// or a cancelled move, a copy that seems obsolete may be the newest.
+// clean moves the obsolete copies of a volume to the trash of their nodes. After a restore of the control
+// plane, or a cancelled move, a copy that seems obsolete may be the newest.
 func (c *controller) clean(ctx context.Context, s *store.Snapshot, v *volume) error {
 	if err := c.checkHome(ctx, v); err != nil {
 		return err
@@ -263,7 +266,8 @@ func (c *controller) discard(ctx context.Context, node string, v *volume) error 
 	return c.node(node).Discard(ctx, claims.Renamed(v, claims.MovedSuffix))
 }
 
-// checkHome returns an error if the data of a volume are missing on its node, so that a copy may be the only one.
+// checkHome returns an error if the data of a volume are missing on its node, so that a copy may be the
+// only one.
 func (c *controller) checkHome(ctx context.Context, v *volume) error {
 	if v.DeletionTimestamp != nil || !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
 		return nil

@@ -340,8 +340,9 @@ var scenarios = []struct {
 	},
 }
 
-// TestKilledAtEveryStep runs each scenario with each fault before and after each effect of the controller. The
-// last copy of the data must never go, no pod may start with wrong data, and the outcome must be the same.
+// TestKilledAtEveryStep runs each scenario with each fault before and after each effect of the controller.
+// The last copy of the data must never go, no pod may start with wrong data, and the outcome must be the
+// same.
 func TestKilledAtEveryStep(t *testing.T) {
 	for _, tt := range scenarios {
 		t.Run(tt.name, func(t *testing.T) {
@@ -372,4 +373,29 @@ func TestKilledAtEveryStep(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestMoveBackAtEveryStep moves a volume back while the controller is at each point of the first move. The
+// result of a step must not count for the request that has replaced it.
+func TestMoveBackAtEveryStep(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		for at := 1; ; at++ {
+			w := c.newWorld(t)
+			w.fault = clientActs
+			w.faultAt = at
+			w.act = func() { w.request(w.home, moveRequest) }
+			w.mountable = []string{"old"}
+			w.existing("old")
+			w.request(w.other, moveRequest)
+			w.settle()
+			if w.points < at { // the first move has ended before this point
+				return
+			}
+			want := outcome{State: claims.Done, Mounted: "old", Home: "old", Claim: true}
+			if diff := cmp.Diff(want, w.outcome()); diff != "" {
+				w.fail("outcome (-want +got):\n%s", diff)
+			}
+		}
+	})
 }

@@ -136,7 +136,8 @@ func stepClaiming(f facts) plan {
 	case f.claim.Spec.VolumeName == f.volume.Name:
 		return plan{action: wait}
 	case f.claim.Spec.VolumeName == "" && claims.Mismatch(f.volume, f.claim) == "":
-		return plan{action: wait} // someone else has created the claim, which gets the volume that is reserved for it
+		// Someone else has created the claim, which gets the volume that is reserved for it.
+		return plan{action: wait}
 	default:
 		return givingUp("claim %s exists, and cannot get this volume", f.claim.Name)
 	}
@@ -158,8 +159,9 @@ func stepEvicting(f facts) plan {
 	return plan{action: evictAll, pods: pods, retryWithin: evictionRetry}
 }
 
-// stepMoving waits for the pods on the former node. That node refuses pods that were bound after the move began,
-// but pods that were bound earlier may not have started yet, so it cannot tell by itself that the volume is unused.
+// stepMoving waits for the pods on the former node. That node refuses pods that were bound after the move
+// began, but pods that were bound earlier may not have started yet, so it cannot tell by itself that the
+// volume is unused.
 func stepMoving(f facts) plan {
 	var late []*corev1.Pod
 	inUse := false
@@ -186,8 +188,8 @@ func isBound(v *corev1.PersistentVolume) bool {
 	return v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != ""
 }
 
-// isDeleted reports whether the deletion of a volume ends its transfer. A deleted volume stays usable while it
-// is bound, but it does not move.
+// isDeleted reports whether the deletion of a volume ends its transfer. A deleted volume stays usable while
+// it is bound, but it does not move.
 func isDeleted(v *corev1.PersistentVolume, t claims.Transfer) bool {
 	return v.DeletionTimestamp != nil && (t.Kind == claims.Move || v.Status.Phase != corev1.VolumeBound)
 }

@@ -78,8 +78,16 @@ func New(source store.Reader, w Writer, events reconcile.Recorder, nodes Nodes) 
 	}
 }
 
-func newController(source store.Reader, w Writer, events reconcile.Recorder, node func(string) disk) *controller {
-	return &controller{source: source, write: w, events: events, node: node, copies: make(chan struct{}, maxCopies)}
+func newController(
+	source store.Reader, w Writer, events reconcile.Recorder, node func(string) disk,
+) *controller {
+	return &controller{
+		source: source,
+		write:  w,
+		events: events,
+		node:   node,
+		copies: make(chan struct{}, maxCopies),
+	}
 }
 
 // progress is what a step depends on, of the volume. It leaves the transfer's problem out: recording a
@@ -123,7 +131,9 @@ var errWaiting = errors.New("waiting")
 // finalError is a failure of a step that no retry mends.
 type finalError struct{ error }
 
-func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
+func (c *controller) reconcile(
+	ctx context.Context, s *store.Snapshot, key reconcile.Key,
+) (time.Duration, error) {
 	v, err := getVolume(s, key.Name)
 	if err != nil {
 		c.notes.forget(key.Name)
@@ -280,13 +290,13 @@ func (c *controller) createClaim(ctx context.Context, f facts) error {
 	}
 }
 
-// evict evicts pods. A refusal, as by a PodDisruptionBudget, ends a restore, which would otherwise replace the
-// data whenever the pods stop next.
+// evict evicts pods. A refusal, as by a PodDisruptionBudget, ends a restore, which would otherwise replace
+// the data whenever the pods stop next.
 func (c *controller) evict(ctx context.Context, f facts, pods []*corev1.Pod) error {
 	for _, pod := range pods {
 		err := c.write.Evict(ctx, pod)
-		if err == nil || errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrConflict) { // the pod is gone
-			continue
+		if err == nil || errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrConflict) {
+			continue // the pod is gone
 		}
 		err = fmt.Errorf("evict pod %s: %w", pod.Name, err)
 		if f.transfer.Kind == claims.Restore && !errors.Is(err, apierr.ErrUnavailable) {

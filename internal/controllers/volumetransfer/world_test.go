@@ -52,10 +52,11 @@ type fault string
 const (
 	leaderKilled fault = "the leader is killed"
 	callFails    fault = "the call fails" // as when a node or a member is killed
+	clientActs   fault = "another client acts"
 )
 
-// world has one claim, its volume and two nodes. It runs the controller, the real binder, and stand-ins for the
-// nodes and the backup scheduler in turns, so that a fault can be put between any two effects.
+// world has one claim, its volume and two nodes. It runs the controller, the real binder, and stand-ins for
+// the nodes and the backup scheduler in turns, so that a fault can be put between any two effects.
 type world struct {
 	*cluster
 	t *testing.T
@@ -69,8 +70,9 @@ type world struct {
 	fault fault
 	// points counts the places at which the fault could happen. It happens at faultAt.
 	points, faultAt int
-	kill            func()
-	controller      *controller
+	// kill kills the leader, and act is what another client does.
+	kill, act  func()
+	controller *controller
 }
 
 // empty stands for the data of a volume that the node creates anew.
@@ -156,6 +158,9 @@ func (w *world) point(ctx context.Context) error {
 	case w.fault == leaderKilled:
 		w.kill()
 		return ctx.Err()
+	case w.fault == clientActs:
+		w.act()
+		return nil
 	default:
 		return apierr.Unavailable("the connection is lost")
 	}

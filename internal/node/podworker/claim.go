@@ -63,13 +63,18 @@ func (t volumeTranslator) bound(v *corev1.Volume) (*corev1.PersistentVolume, err
 	case claim.Status.Phase != corev1.ClaimBound || claim.Spec.VolumeName == "":
 		return nil, fail("PVC is not bound")
 	}
-	pv, ok := t.cluster.PersistentVolume(claim.Spec.VolumeName)
-	switch {
-	case !ok:
-		return nil, fail("failed to fetch PV %s from API server: persistentvolumes %q not found",
-			claim.Spec.VolumeName, claim.Spec.VolumeName)
-	case pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID:
-		return nil, fail("found PV object %s but its pv.Spec.ClaimRef does not point to the claim", pv.Name)
+	pv, err := claims.VolumeOf(claim, func(name string) (*corev1.PersistentVolume, error) {
+		if pv, ok := t.cluster.PersistentVolume(name); ok {
+			return pv, nil
+		}
+		return nil, fail("failed to fetch PV %s from API server: persistentvolumes %q not found", name, name)
+	})
+	if errors.Is(err, claims.ErrForeignVolume) {
+		return nil, fail("found PV object %s but its pv.Spec.ClaimRef does not point to the claim",
+			claim.Spec.VolumeName)
+	}
+	if err != nil {
+		return nil, err
 	}
 	mode := claims.ModeOf(pv.Spec.VolumeMode)
 	for _, c := range everyContainer(t.pod) {

@@ -37,10 +37,12 @@ func (s *Storage) hold(ctx context.Context, name string) (*volumes.Held, error) 
 func (s *Storage) used(name string, uids []string) error {
 	for _, p := range list[*corev1.Pod](s) {
 		if slices.Contains(uids, string(p.UID)) {
-			return apierr.Conflict("persistentvolumes", name, fmt.Errorf("pod %s uses it on node %s", p.Name, s.cfg.Node))
+			return apierr.Conflict("persistentvolumes", name,
+				fmt.Errorf("pod %s uses it on node %s", p.Name, s.cfg.Node))
 		}
 	}
-	return apierr.Conflict("persistentvolumes", name, fmt.Errorf("a deleted pod still uses it on node %s", s.cfg.Node))
+	return apierr.Conflict("persistentvolumes", name,
+		fmt.Errorf("a deleted pod still uses it on node %s", s.cfg.Node))
 }
 
 // image is a volume's data.
@@ -50,7 +52,9 @@ type image struct{ *os.File }
 func (i image) WriteTo(w io.Writer) (int64, error) { return 0, sparse.Send(w, i.File) }
 
 // OpenVolume implements nodeservice.VolumeData and kubelethttp.Volumes.
-func (s *Storage) OpenVolume(ctx context.Context, name string, pause time.Duration) (io.WriterTo, string, func() error, error) {
+func (s *Storage) OpenVolume(
+	ctx context.Context, name string, pause time.Duration,
+) (io.WriterTo, string, func() error, error) {
 	if err := s.cfg.Local.Ready(); err != nil {
 		return nil, "", nil, dataError(name, err)
 	}
@@ -84,7 +88,7 @@ func (s *Storage) OpenVolume(ctx context.Context, name string, pause time.Durati
 			return f.Close()
 		}
 	}
-	if pause == 0 { // a move, which replaces no backup
+	if pause == 0 { // a move takes the file system as it is
 		return image{f}, how, done, nil
 	}
 	damage, err := local.Damage(ctx, f)
@@ -113,9 +117,12 @@ func dataError(name string, err error) error {
 	return nil
 }
 
-// WriteVolume implements nodeservice.VolumeData. It never replaces the data of a volume that belongs to this node. Any other
-// existing data moves to the trash: it may be the newer copy if the control plane was restored from a backup.
-func (s *Storage) WriteVolume(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error {
+// WriteVolume implements nodeservice.VolumeData. It never replaces the data of a volume that belongs to
+// this node. Any other existing data moves to the trash: it may be the newer copy if the control plane was
+// restored from a backup.
+func (s *Storage) WriteVolume(
+	ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader,
+) error {
 	name := v.Name
 	h, err := s.hold(ctx, name)
 	if err != nil {
@@ -131,15 +138,22 @@ func (s *Storage) WriteVolume(ctx context.Context, v *corev1.PersistentVolume, s
 	if err := s.cfg.Local.Write(name, size, data, claims.Renamed(v, claims.ReplacedSuffix)); err != nil {
 		return dataError(name, err)
 	}
-	s.refreshPods(func(p *corev1.Pod, v *corev1.Volume) bool { return s.volumeName(p, v) == name }) // pods may be waiting for the data
+	s.dataArrived(name)
 	return nil
 }
 
-// home reports whether a volume's data belongs to this node. Until the first full update, it assumes so for every volume.
+// dataArrived wakes the pods that may be waiting for the data of a volume.
+func (s *Storage) dataArrived(name string) {
+	s.refreshPods(func(p *corev1.Pod, v *corev1.Volume) bool { return s.volumeName(p, v) == name })
+}
+
+// home reports whether a volume's data belongs to this node. Until the first full update, it assumes so for
+// every volume.
 func (s *Storage) home(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.synced || slices.ContainsFunc(all[*corev1.PersistentVolume](s.objects), func(v *corev1.PersistentVolume) bool {
+	assigned := all[*corev1.PersistentVolume](s.objects)
+	return !s.synced || slices.ContainsFunc(assigned, func(v *corev1.PersistentVolume) bool {
 		return claims.Handle(v) == name && claims.Home(v) == s.cfg.Node
 	})
 }
@@ -171,20 +185,23 @@ func (s *Storage) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 	if err != nil {
 		return nil, apierr.Unavailable("%w", err)
 	}
-	out := &corev1.PersistentVolumeList{TypeMeta: metav1.TypeMeta{Kind: "PersistentVolumeList", APIVersion: "v1"},
-		Items: []corev1.PersistentVolume{}}
+	out := &corev1.PersistentVolumeList{
+		TypeMeta: metav1.TypeMeta{Kind: "PersistentVolumeList", APIVersion: "v1"},
+		Items:    []corev1.PersistentVolume{},
+	}
 	for _, t := range trash {
 		v := Described(t)
 		v.DeletionTimestamp = &metav1.Time{Time: cmp.Or(t.At, time.Now())}
 		out.Items = append(out.Items, *v)
 	}
-	for _, one := range orphans {
-		out.Items = append(out.Items, *Described(one))
+	for _, orphan := range orphans {
+		out.Items = append(out.Items, *Described(orphan))
 	}
 	return out, nil
 }
 
-// orphans returns the data that belong to no volume of this node: retained data, and data that the cluster has forgotten.
+// orphans returns the data that belong to no volume of this node: retained data, and data that the cluster
+// has forgotten.
 func (s *Storage) orphans() ([]local.Stored, error) {
 	live, err := s.cfg.Local.Volumes()
 	return slices.DeleteFunc(live, func(v local.Stored) bool { return s.home(v.Handle) }), err
@@ -195,15 +212,15 @@ func (s *Storage) UndeleteVolume(name string) error {
 	if err := s.cfg.Local.Undelete(name); err != nil {
 		return dataError(name, err)
 	}
-	s.refreshPods(func(p *corev1.Pod, v *corev1.Volume) bool { return s.volumeName(p, v) == name })
+	s.dataArrived(name)
 	return nil
 }
 
 // PurgeVolume implements kubelethttp.Volumes.
 func (s *Storage) PurgeVolume(name string) error { return dataError(name, s.cfg.Local.Purge(name)) }
 
-// markUsed annotates the volumes that now have data, so that lost data is never replaced by an empty volume. It also
-// describes the data on the disk, in case the cluster forgets the volume.
+// markUsed annotates the volumes that now have data, so that lost data is never replaced by an empty
+// volume. It also describes the data on the disk, in case the cluster forgets the volume.
 func (s *Storage) markUsed(ctx context.Context) (failed error) {
 	for _, v := range list[*corev1.PersistentVolume](s) {
 		if v.DeletionTimestamp != nil || claims.Home(v) != s.cfg.Node || !s.cfg.Local.Has(claims.Handle(v)) {
@@ -213,12 +230,16 @@ func (s *Storage) markUsed(ctx context.Context) (failed error) {
 		if metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
-		err := s.cfg.Link.Patch(ctx, &wherryv1.Target{Version: "v1", Resource: "persistentvolumes", Name: v.Name},
-			wherryv1.PatchType_PATCH_TYPE_MERGE,
-			map[string]any{"metadata": map[string]any{"uid": v.UID, "annotations": map[string]string{claims.HasData: "true"}}})
-		failed = errors.Join(failed, apierr.IgnoreNotFound(err))
-		cancel()
+		failed = errors.Join(failed, s.reportData(ctx, v))
 	}
 	return failed
+}
+
+func (s *Storage) reportData(ctx context.Context, v *corev1.PersistentVolume) error {
+	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+	defer cancel()
+	target := &wherryv1.Target{Version: "v1", Resource: "persistentvolumes", Name: v.Name}
+	metadata := map[string]any{"uid": v.UID, "annotations": map[string]string{claims.HasData: "true"}}
+	err := s.cfg.Link.Patch(ctx, target, wherryv1.PatchType_PATCH_TYPE_MERGE, map[string]any{"metadata": metadata})
+	return apierr.IgnoreNotFound(err)
 }

@@ -25,9 +25,12 @@ func (s *Storage) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (
 	return s.cfg.Local.Mount(ctx, claims.Handle(v), v.Spec.MountOptions)
 }
 
-// FillVolume gives a volume the files that write creates, and then moves its former data to the trash. It fails with a conflict while
-// pods use the former data. A second call with the same origin does nothing, unless origin is empty.
-func (s *Storage) FillVolume(ctx context.Context, v *corev1.PersistentVolume, origin string, write func(*local.Tree) error) error {
+// FillVolume gives a volume the files that write creates, and then moves its former data to the trash. It
+// fails with a conflict while pods use the former data. A second call with the same origin does nothing,
+// unless origin is empty.
+func (s *Storage) FillVolume(
+	ctx context.Context, v *corev1.PersistentVolume, origin string, write func(*local.Tree) error,
+) error {
 	h, err := s.hold(ctx, v.Name)
 	if err != nil {
 		return err
@@ -41,11 +44,12 @@ func (s *Storage) FillVolume(ctx context.Context, v *corev1.PersistentVolume, or
 		return s.used(v.Name, h.Pods)
 	}
 	about := &corev1.PersistentVolume{Spec: v.Spec}
-	err = s.cfg.Local.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, claims.Renamed(about, claims.ReplacedSuffix), write)
+	replaced := claims.Renamed(about, claims.ReplacedSuffix)
+	err = s.cfg.Local.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, replaced, write)
 	if err != nil {
 		return err
 	}
-	s.refreshPods(func(p *corev1.Pod, use *corev1.Volume) bool { return s.volumeName(p, use) == v.Name })
+	s.dataArrived(v.Name)
 	return s.cfg.Local.Describe(handle, about)
 }
 
@@ -70,7 +74,9 @@ func (s *Storage) ImportVolume(ctx context.Context, v *corev1.PersistentVolume, 
 }
 
 // ExportVolume implements kubelethttp.Volumes.
-func (s *Storage) ExportVolume(ctx context.Context, name string, pause time.Duration, archive io.Writer) (err error) {
+func (s *Storage) ExportVolume(
+	ctx context.Context, name string, pause time.Duration, archive io.Writer,
+) (err error) {
 	data, how, done, err := s.OpenVolume(ctx, name, pause)
 	if err != nil {
 		return err

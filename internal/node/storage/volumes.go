@@ -75,10 +75,17 @@ type growth struct {
 }
 
 func grownClaims(objects assignment.Objects) []growth {
+	getVolume := func(name string) (*corev1.PersistentVolume, error) {
+		if v, ok := assignment.Get[*corev1.PersistentVolume](objects, "", name); ok {
+			return v, nil
+		}
+		return nil, apierr.NotFound("persistentvolumes", name)
+	}
 	var out []growth
 	for _, c := range all[*corev1.PersistentVolumeClaim](objects) {
-		v, ok := assignment.Get[*corev1.PersistentVolume](objects, "", c.Spec.VolumeName)
-		if ok && c.Status.Phase == corev1.ClaimBound && hasCondition(c, corev1.PersistentVolumeClaimFileSystemResizePending) {
+		v, err := claims.VolumeOf(c, getVolume)
+		pending := hasCondition(c, corev1.PersistentVolumeClaimFileSystemResizePending)
+		if err == nil && c.Status.Phase == corev1.ClaimBound && pending {
 			out = append(out, growth{c, v})
 		}
 	}
