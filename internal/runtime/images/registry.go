@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"net/http"
 	"net/url"
 	"path"
@@ -16,6 +17,12 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/containerd/containerd/v2/core/remotes"
+	"github.com/containerd/log"
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"github.com/sirupsen/logrus"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -61,11 +68,7 @@ func endpoints(name Reference, registries map[string]Registry) ([]endpoint, erro
 }
 
 // repository is a source: one repository at one endpoint, accessed with one login.
-//
-// containerd's remotes/docker (v2.4) would add only 0.8 MiB to noded, but it trusts the registry, which here
-// any author of a pod chooses. It reads a token of any size, sends a request five times at once despite
-// Retry-After, sends the password to a registry that offers Basic and Bearer in one header, and keeps an
-// expired token unless the challenge names an error. Guarding against that takes most of this code.
+// The requests are made by containerd's remotes/docker; see exchange.
 type repository struct {
 	endpoint
 	client *client
@@ -93,45 +96,87 @@ func newRepository(at endpoint, auth Auth, registries map[string]Registry) *repo
 	return r
 }
 
+// The kinds of content in a repository.
+const (
+	kindManifest = "manifest" // or index
+	kindBlob     = "blob"
+)
+
 // request is a request for a manifest or a blob.
 type request struct {
-	method, kind, id string // GET, manifests, latest
-	offset           int64
+	kind   string
+	id     string // a digest, or the tag of a manifest
+	offset int64
 }
 
-// get returns the successful answer to a request. It logs in when the registry asks, also after a token
-// has expired, and repeats the request after a temporary error.
-func (r *repository) get(ctx context.Context, q request) (*http.Response, error) {
+// locator returns the repository's name for containerd, which tells a mirror the registry in this name.
+func (r *repository) locator() string {
+	return cmp.Or(r.upstream, r.name.Registry) + "/" + r.name.Repository
+}
+
+// call lets use make the request q with containerd's resolver, and repeats it after a temporary error.
+func (r *repository) call(ctx context.Context, q request, use func(context.Context, remotes.Resolver) error) error {
+	ctx = log.WithLogger(ctx, logrus.NewEntry(&logrus.Logger{Out: io.Discard, Level: logrus.PanicLevel}))
 	delay := backoff.Backoff{First: 200 * time.Millisecond, Last: time.Second}
-	answered := false
 	for try := 1; ; try++ {
-		resp, err := r.send(ctx, q)
-		if err == nil && resp.StatusCode/100 == 2 {
-			return resp, nil
-		}
+		e := &exchange{repo: r, request: q}
+		err := use(ctx, e.resolver())
 		if err == nil {
-			// A host to which the registry redirects gets no login, and cannot name a token service.
-			challenged := resp.StatusCode == http.StatusUnauthorized && origin(resp.Request.URL) == origin(r.url(q))
-			err = newRefusal(resp, r.describe(q), r.login())
-			if challenged && !answered {
-				retry, failed := r.answer(ctx, resp.Header)
-				if retry {
-					answered = true
-					try--
-					continue
-				}
-				err = cmp.Or(failed, err)
-			}
+			return nil
 		}
+		err = cmp.Or(e.err, err)
 		wait, ok := retryAfter(err, delay.Next())
 		end, limited := ctx.Deadline()
 		if !ok || try == requestTries || limited && time.Until(end) < wait {
-			return nil, err
+			return err
 		}
 		if !wake.Sleep(ctx, wait) {
-			return nil, err
+			return err
 		}
 	}
+}
+
+// open returns the content that q asks for.
+func (r *repository) open(ctx context.Context, q request) (io.ReadCloser, error) {
+	want := ocispec.Descriptor{
+		Digest: digest.Digest(q.id), // a tag works too, and saves the HEAD request of Resolve
+		Size:   math.MaxInt64,       // the callers limit and verify the size
+	}
+	if q.kind == kindManifest {
+		want.MediaType = typeManifest
+	}
+	var content io.ReadCloser
+	err := r.call(ctx, q, func(ctx context.Context, resolver remotes.Resolver) error {
+		remote, err := resolver.Fetcher(ctx, r.locator())
+		if err != nil {
+			return err
+		}
+		content, err = remote.Fetch(ctx, want)
+		if err != nil {
+			return err
+		}
+		if err := begin(content, q.offset); err != nil {
+			return errors.Join(err, content.Close())
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return content, nil
+}
+
+// begin sends the request for content from offset, which containerd puts off until the first read.
+func begin(content io.Reader, offset int64) error {
+	seeker, ok := content.(io.Seeker)
+	if !ok {
+		return fmt.Errorf("%T cannot seek", content)
+	}
+	if _, err := seeker.Seek(offset, io.SeekStart); err != nil {
+		return err
+	}
+	_, err := content.Read(nil)
+	return err
 }
 
 // retryAfter returns when to repeat a request that failed, and reports whether to do so at all. A host
@@ -149,36 +194,15 @@ func (r *repository) describe(q request) string {
 	if validDigest(q.id) {
 		separator = "@"
 	}
-	return "the " + strings.TrimSuffix(q.kind, "s") + " " + r.name.Repository + separator + q.id
-}
-
-func (r *repository) url(q request) *url.URL {
-	u := &url.URL{Scheme: "https", Host: r.host, Path: "/v2/" + r.name.Repository + "/" + q.kind + "/" + q.id}
-	if r.plain.Load() {
-		u.Scheme = "http"
-	}
-	if r.upstream != "" { // for a mirror of several registries
-		u.RawQuery = url.Values{"ns": {r.upstream}}.Encode()
-	}
-	return u
+	return "the " + q.kind + " " + r.name.Repository + separator + q.id
 }
 
 // send sends a request once. If the registry has no HTTPS and plain HTTP is allowed for it, send changes
-// to HTTP.
-func (r *repository) send(ctx context.Context, q request) (*http.Response, error) {
-	u := r.url(q)
-	req, err := http.NewRequestWithContext(ctx, q.method, u.String(), nil)
-	if err != nil {
-		return nil, err
-	}
-	if q.kind == "manifests" {
-		req.Header.Set("Accept", acceptManifests)
-	}
-	if q.offset > 0 {
-		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", q.offset))
-	}
-	if granted := r.authorization(); granted != "" {
-		req.Header.Set("Authorization", granted)
+// the request's URL to HTTP.
+func (r *repository) send(req *http.Request) (*http.Response, error) {
+	u := req.URL
+	if r.plain.Load() {
+		u.Scheme = "http"
 	}
 	resp, err := r.client.do(req)
 	if u.Scheme == "http" {
@@ -188,48 +212,58 @@ func (r *repository) send(ctx context.Context, q request) (*http.Response, error
 	switch {
 	case silent == nil || silent.host != r.host:
 		r.secure.Store(true)
-	case r.secure.Load(), !r.client.allowsPlain(r.host), ctx.Err() != nil:
+	case r.secure.Load(), !r.client.allowsPlain(r.host), req.Context().Err() != nil:
 	case wraps[*tls.CertificateVerificationError](err), notConnected(err) && u.Port() != "": // HTTP would fail too
 	default:
 		r.plain.Store(true)
-		return r.send(ctx, q)
+		return r.send(req)
 	}
 	return resp, err
 }
 
-// digest asks for the digest of the name without transferring the manifest, which Docker Hub would count
-// as a pull. It returns "" if the registry does not tell.
+// digest asks for the digest of the name with a HEAD request, which Docker Hub does not count as a pull. It
+// returns "" if the registry does not tell.
 func (r *repository) digest(ctx context.Context) (string, error) {
-	resp, err := r.get(ctx, request{method: http.MethodHead, kind: "manifests", id: cmp.Or(r.name.Digest, r.name.Tag)})
+	ref := r.locator() + ":" + r.name.Tag
+	if r.name.Digest != "" {
+		ref = r.locator() + "@" + r.name.Digest
+	}
+	q := request{kind: kindManifest, id: cmp.Or(r.name.Digest, r.name.Tag)}
+	var found ocispec.Descriptor
+	err := r.call(ctx, q, func(ctx context.Context, resolver remotes.Resolver) (err error) {
+		_, found, err = resolver.Resolve(ctx, ref)
+		if !errors.Is(err, errEnded) {
+			return nil // if only containerd rejects the answer, as for a manifest over 4 MiB, a GET decides
+		}
+		return err
+	})
 	if said, ok := errors.AsType[*refusal](err); ok && !said.temporary() {
 		return "", nil // only the answer to a GET has the reason, and some registries know no HEAD
-	} else if err != nil {
-		return "", err
 	}
-	return cmp.Or(r.name.Digest, resp.Header.Get("Docker-Content-Digest")), resp.Body.Close()
+	return found.Digest.String(), err
 }
 
 // manifest returns a manifest or an index by tag or digest.
 func (r *repository) manifest(ctx context.Context, id string) ([]byte, error) {
-	return r.read(ctx, request{method: http.MethodGet, kind: "manifests", id: id})
+	return r.read(ctx, request{kind: kindManifest, id: id})
 }
 
 // document returns a document that an index or a manifest refers to.
 func (r *repository) document(ctx context.Context, d descriptor) ([]byte, error) {
 	if d.isConfig() {
-		return r.read(ctx, request{method: http.MethodGet, kind: "blobs", id: d.Digest})
+		return r.read(ctx, request{kind: kindBlob, id: d.Digest})
 	}
 	return r.manifest(ctx, d.Digest)
 }
 
 func (r *repository) read(ctx context.Context, q request) ([]byte, error) {
 	for try := 1; ; try++ {
-		resp, err := r.get(ctx, q)
+		body, err := r.open(ctx, q)
 		if err != nil {
 			return nil, err
 		}
-		doc, err := io.ReadAll(io.LimitReader(resp.Body, maxDocument+1))
-		resp.Body.Close()
+		doc, err := io.ReadAll(io.LimitReader(body, maxDocument+1))
+		body.Close()
 		switch {
 		case len(doc) > maxDocument:
 			return nil, fmt.Errorf("%s has more than %d bytes", r.describe(q), maxDocument)
@@ -249,19 +283,16 @@ func (r *repository) blob(ctx context.Context, d descriptor) (io.ReadCloser, err
 
 // blobFrom implements resumer.
 func (r *repository) blobFrom(ctx context.Context, d descriptor, offset int64) (io.ReadCloser, int64, error) {
-	resp, err := r.get(ctx, request{method: http.MethodGet, kind: "blobs", id: d.Digest, offset: offset})
-	if said, ok := errors.AsType[*refusal](err); ok && said.status == http.StatusRequestedRangeNotSatisfiable && offset > 0 {
+	body, err := r.open(ctx, request{kind: kindBlob, id: d.Digest, offset: offset})
+	said, refused := errors.AsType[*refusal](err)
+	badRange := refused && said.status == http.StatusRequestedRangeNotSatisfiable
+	if offset > 0 && (badRange || errors.Is(err, errNoRanges)) {
 		return r.blobFrom(ctx, d, 0)
-	} else if err != nil {
-		return nil, 0, err
 	}
-	if resp.StatusCode != http.StatusPartialContent { // the server knows no ranges
-		offset = 0
-	}
-	return resp.Body, offset, nil
+	return body, offset, err
 }
 
-// retryable implements source. A refusal is final, because get has already repeated the request if that
+// retryable implements source. A refusal is final, because call has already repeated the request if that
 // could help.
 func (r *repository) retryable(err error) bool {
 	return !wraps[*refusal](err) && !errors.Is(err, errForbidden)

@@ -223,7 +223,14 @@ func TestShortNamesGoToDockerHub(t *testing.T) {
 	places := must(endpoints(must(ParseReference("nginx"))(t), map[string]Registry{"docker.io": {Mirrors: []string{"https://m.test/"}}}))(t)
 	var got []string
 	for _, at := range places {
-		got = append(got, newRepository(at, Auth{}, nil).url(request{kind: "manifests", id: at.name.Tag}).String())
+		repo := newRepository(at, Auth{}, nil)
+		repo.client.transports[at.host] = &http.Transport{Proxy: func(r *http.Request) (*url.URL, error) {
+			got = append(got, r.URL.String())
+			return nil, errForbidden
+		}}
+		if _, err := repo.manifest(t.Context(), at.name.Tag); !errors.Is(err, errForbidden) {
+			t.Errorf("%s: got %v, want the transport's error", at.host, err)
+		}
 	}
 	want := []string{
 		"https://m.test/v2/library/nginx/manifests/latest?ns=docker.io", "https://registry-1.docker.io/v2/library/nginx/manifests/latest",

@@ -1,18 +1,19 @@
 package images
 
 import (
-	"cmp"
 	"context"
 	"encoding/base64"
-	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
-	"net/url"
 	"regexp"
-	"slices"
 	"strings"
+
+	"github.com/containerd/containerd/v2/core/remotes/docker"
+	"github.com/containerd/containerd/v2/core/remotes/docker/auth"
 )
+
+// maxTokenResponse limits the response of a token service, in bytes.
+const maxTokenResponse = 1 << 20
 
 // authorization returns the value of the Authorization header for the next request.
 func (r *repository) authorization() string {
@@ -40,11 +41,13 @@ func (r *repository) login() string {
 func (r *repository) answer(ctx context.Context, header http.Header) (bool, error) {
 	r.asked.Store(true)
 	var granted string
-	switch params, bearer := bearerChallenge(header); {
+	switch challenge, bearer := bearerChallenge(header); {
 	case r.auth.RegistryToken != "":
 		granted = "Bearer " + r.auth.RegistryToken
+	case bearer && challenge.Parameters["realm"] == "":
+		return false, nil
 	case bearer:
-		token, err := r.token(ctx, params)
+		token, err := r.token(ctx, challenge)
 		if err != nil {
 			return false, err
 		}
@@ -65,79 +68,87 @@ func (a Auth) basic() string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(a.Username+":"+a.Password))
 }
 
-// bearerChallenge returns the parameters of the challenge for a token, and reports whether there is one.
-func bearerChallenge(header http.Header) (map[string]string, bool) {
-	// A word is a parameter if a value follows, and otherwise the scheme of the next challenge.
-	word := regexp.MustCompile(`([\w-]+)(\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,]*)))?`)
-	params := map[string]string{}
-	scheme := ""
-	for _, m := range word.FindAllStringSubmatch(strings.Join(header.Values("WWW-Authenticate"), ","), 100) {
-		if name := strings.ToLower(m[1]); m[2] == "" {
-			scheme = name
-		} else if scheme == "bearer" {
-			params[name] = strings.ReplaceAll(m[3], `\`, "") + m[4]
+// bearerChallenge returns the challenge for a token, and reports whether there is one.
+func bearerChallenge(header http.Header) (auth.Challenge, bool) {
+	// containerd reads only the first challenge of a line, so "Basic …, Bearer …" becomes two lines.
+	quotedOrBearer := regexp.MustCompile(`(?i)"(?:[^"\\]|\\.)*"|,\s*bearer\s`)
+	all := strings.Join(header.Values("WWW-Authenticate"), ",")
+	lines := quotedOrBearer.ReplaceAllStringFunc(all, func(match string) string {
+		if strings.HasPrefix(match, ",") {
+			return "\nBearer "
+		}
+		return match
+	})
+	for _, c := range auth.ParseAuthHeader(http.Header{"Www-Authenticate": strings.SplitN(lines, "\n", 10)}) {
+		if c.Scheme == auth.BearerAuth {
+			return c, true
 		}
 	}
-	return params, params["realm"] != ""
+	return auth.Challenge{}, false
 }
 
 // token gets a token for the repository from the service that the registry itself has named.
-func (r *repository) token(ctx context.Context, challenge map[string]string) (string, error) {
-	req, err := r.tokenRequest(ctx, challenge)
+func (r *repository) token(ctx context.Context, challenge auth.Challenge) (string, error) {
+	options, err := auth.GenerateTokenOptions(ctx, r.host, "", r.auth.IdentityToken, challenge)
 	if err != nil {
 		return "", fmt.Errorf("token service of %s: %w", r.host, err)
 	}
-	resp, err := r.client.do(req)
+	options.Scopes = docker.GetTokenScopes(ctx, options.Scopes)
+	service := &tokenService{repo: r}
+	token, err := service.fetch(ctx, options)
+	switch {
+	case service.err != nil:
+		return "", service.err
+	case err != nil:
+		return "", fmt.Errorf("%w: the token service %s of %s sent no token", errBroken, service.host, r.host)
+	}
+	return token, nil
+}
+
+// tokenService is the transport for one request for a token.
+type tokenService struct {
+	repo *repository
+	host string
+	err  error // of the request, without the URL that http.Client adds
+}
+
+// fetch uses OAuth2 for an identity token, and otherwise the GET request that all token services support.
+func (s *tokenService) fetch(ctx context.Context, options auth.TokenOptions) (string, error) {
+	via := &http.Client{Transport: s}
+	if s.repo.auth.IdentityToken != "" {
+		resp, err := auth.FetchTokenWithOAuth(ctx, via, nil, "wherry", options)
+		if err != nil {
+			return "", err
+		}
+		return resp.AccessToken, nil
+	}
+	header := http.Header{}
+	if basic := s.repo.auth.basic(); basic != "" {
+		header.Set("Authorization", basic)
+	}
+	resp, err := auth.FetchToken(ctx, via, header, options)
 	if err != nil {
-		return "", fmt.Errorf("token service of %s: %w", r.host, err)
+		return "", err
+	}
+	return resp.Token, nil
+}
+
+// RoundTrip implements http.RoundTripper. It returns only successful responses, with a limited body.
+func (s *tokenService) RoundTrip(req *http.Request) (*http.Response, error) {
+	s.host = req.URL.Host
+	resp, err := s.repo.client.do(req.Clone(req.Context()))
+	if err != nil {
+		s.err = fmt.Errorf("token service of %s: %w", s.repo.host, err)
+		return nil, s.err
 	}
 	if resp.StatusCode != http.StatusOK {
-		refused := newRefusal(resp, "a token for "+r.name.Name(), r.login())
+		refused := newRefusal(resp, "a token for "+s.repo.name.Name(), s.repo.login())
 		if refused.status == http.StatusBadRequest { // OAuth2's status for a wrong or expired login
 			refused.status = http.StatusUnauthorized
 		}
-		return "", refused
+		s.err = refused
+		return nil, s.err
 	}
-	defer resp.Body.Close()
-	var body struct {
-		Token  string `json:"token"`
-		Access string `json:"access_token"`
-	}
-	if json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&body) != nil || body.Token+body.Access == "" {
-		return "", fmt.Errorf("%w: the token service %s of %s sent no token", errBroken, req.URL.Host, r.host)
-	}
-	return cmp.Or(body.Access, body.Token), nil
-}
-
-func (r *repository) tokenRequest(ctx context.Context, challenge map[string]string) (*http.Request, error) {
-	realm, err := url.Parse(challenge["realm"])
-	if err != nil {
-		return nil, err
-	}
-	scopes := strings.Fields(challenge["scope"])
-	if own := "repository:" + r.name.Repository + ":pull"; !slices.Contains(scopes, own) {
-		scopes = append(scopes, own)
-	}
-	values := realm.Query()
-	if service := challenge["service"]; service != "" {
-		values.Set("service", service)
-	}
-	if r.auth.IdentityToken != "" {
-		values.Set("scope", strings.Join(scopes, " "))
-		values.Set("client_id", "wherry")
-		values.Set("grant_type", "refresh_token")
-		values.Set("refresh_token", r.auth.IdentityToken)
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, realm.String(), strings.NewReader(values.Encode()))
-		if err == nil {
-			req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-		}
-		return req, err
-	}
-	values["scope"] = scopes
-	realm.RawQuery = values.Encode()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, realm.String(), nil)
-	if basic := r.auth.basic(); err == nil && basic != "" {
-		req.Header.Set("Authorization", basic)
-	}
-	return req, err
+	resp.Body = http.MaxBytesReader(nil, resp.Body, maxTokenResponse)
+	return resp, nil
 }

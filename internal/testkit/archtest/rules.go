@@ -167,8 +167,11 @@ func Wherry() Rules {
 					// Imported by Kubernetes' validation of CustomResourceDefinitions.
 					`k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1beta1 k8s.io/apiserver/pkg/apis/apiserver`,
 			},
-			"noded": {Forbidden: `github.com/google/cel-go cel.dev k8s.io/apiserver k8s.io/client-go go.opentelemetry.io
-				github.com/hashicorp/raft github.com/google/go-containerregistry ` + kubectl + runc},
+			"noded": {
+				Forbidden: `github.com/google/cel-go cel.dev k8s.io/apiserver k8s.io/client-go github.com/hashicorp/raft
+					go.opentelemetry.io/otel/(sdk|exporters) go.opentelemetry.io/proto
+					github.com/google/go-containerregistry ` + kubectl + runc,
+			},
 			"wherry":   {Forbidden: `k8s.io/pod-security-admission github.com/containerd/containerd ` + runc},
 			"ingressd": {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc go.opentelemetry.io`},
 			"podrun":   {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc github.com/prometheus go.opentelemetry.io`},
