@@ -81,13 +81,13 @@ func v1Options(super string) string {
 
 // cgroupBase is the testbed's subtree in every hierarchy. It is derived from the directory, so that
 // Down finds it without any other record.
-func (t *Testbed) cgroupBase() string {
-	sum := sha256.Sum256([]byte(t.dir))
-	return fmt.Sprintf("wherry-testbed/%s-%x", t.name, sum[:4])
+func (b *bedFiles) cgroupBase() string {
+	sum := sha256.Sum256([]byte(b.dir))
+	return fmt.Sprintf("wherry-testbed/%s-%x", b.name, sum[:4])
 }
 
-func (t *Testbed) hostCgroup(host string) string {
-	return t.cgroupBase() + "/" + host
+func (b *bedFiles) hostCgroup(host string) string {
+	return b.cgroupBase() + "/" + host
 }
 
 // makeCgroup makes rel below base in every hierarchy. With handDown, it also enables the available

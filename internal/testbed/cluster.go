@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -21,48 +23,65 @@ const (
 	httpsPort       = "6443"
 )
 
+// hostCommands is what a user can do on the hosts. Testbed provides it.
+type hostCommands interface {
+	Exec(ctx context.Context, host string, argv ...string) (string, error)
+	Start(ctx context.Context, host, daemon string) error
+	ReadFile(host, path string) ([]byte, error)
+	WriteFile(host, path string, b []byte, mode os.FileMode) error
+	AwaitNodes(ctx context.Context, names ...string) error
+}
+
+// clusterBuilder creates a cluster on running hosts, and joins further hosts.
+type clusterBuilder struct {
+	hosts    hostCommands
+	files    *bedFiles
+	progress func(string)
+	stateMu  sync.Mutex // guards the state while nodes join concurrently
+}
+
 // makeCluster creates a cluster on running hosts with the same commands that a user would run on
 // real machines.
-func (t *Testbed) makeCluster(ctx context.Context, s *state) error {
+func (b *clusterBuilder) makeCluster(ctx context.Context, s *state) error {
 	members := s.ofRole(RoleMember)
 	first := members[0]
-	if err := t.configure(s, first); err != nil {
+	if err := b.configure(s, first); err != nil {
 		return err
 	}
-	t.progress("create a cluster on " + first.Name)
-	if _, err := t.Exec(ctx, first.Name, Controld, "init"); err != nil {
+	b.progress("create a cluster on " + first.Name)
+	if _, err := b.hosts.Exec(ctx, first.Name, Controld, "init"); err != nil {
 		return err
 	}
-	if err := t.joined(s, first); err != nil {
+	if err := b.joined(s, first); err != nil {
 		return err
 	}
-	if err := t.giveKubeconfig(first.Name); err != nil {
+	if err := b.giveKubeconfig(first.Name); err != nil {
 		return err
 	}
-	if err := t.Start(ctx, first.Name, Controld); err != nil {
+	if err := b.hosts.Start(ctx, first.Name, Controld); err != nil {
 		return err
 	}
 	var others []Machine
 	for _, h := range append(members[1:], s.ofRole(RoleNode)...) {
 		others = append(others, h.Machine)
 	}
-	if err := t.joinAll(ctx, s, others...); err != nil {
+	if err := b.joinAll(ctx, s, others...); err != nil {
 		return err
 	}
 	s.Cluster = true
-	return t.writeState(s)
+	return b.files.writeState(s)
 }
 
 // joinAll joins hosts to the cluster: members one after another, because each changes the Raft
 // quorum, then all nodes concurrently.
-func (t *Testbed) joinAll(ctx context.Context, s *state, hosts ...Machine) error {
+func (b *clusterBuilder) joinAll(ctx context.Context, s *state, hosts ...Machine) error {
 	tokens := map[Role]string{}
 	for _, h := range hosts {
 		if tokens[h.Role] != "" {
 			continue
 		}
-		t.progress("create a join token for a " + string(h.Role))
-		token, err := t.token(ctx, s, h.Role)
+		b.progress("create a join token for a " + string(h.Role))
+		token, err := b.token(ctx, s, h.Role)
 		if err != nil {
 			return err
 		}
@@ -72,7 +91,7 @@ func (t *Testbed) joinAll(ctx context.Context, s *state, hosts ...Machine) error
 	g, nctx := errgroup.WithContext(ctx)
 	for _, h := range hosts {
 		if h.Role == RoleMember {
-			if err := t.join(ctx, s, h.Name, tokens[h.Role]); err != nil {
+			if err := b.join(ctx, s, h.Name, tokens[h.Role]); err != nil {
 				return errors.Join(err, g.Wait())
 			}
 		}
@@ -80,23 +99,23 @@ func (t *Testbed) joinAll(ctx context.Context, s *state, hosts ...Machine) error
 	for _, h := range hosts {
 		if h.Role == RoleNode {
 			nodes = append(nodes, h.Name)
-			g.Go(func() error { return t.join(nctx, s, h.Name, tokens[h.Role]) })
+			g.Go(func() error { return b.join(nctx, s, h.Name, tokens[h.Role]) })
 		}
 	}
 	if err := g.Wait(); err != nil || len(nodes) == 0 {
 		return err
 	}
-	return t.AwaitNodes(ctx, nodes...)
+	return b.hosts.AwaitNodes(ctx, nodes...)
 }
 
 // token creates a join token. It repeats the request, because the cluster may elect a leader after
 // another member was added.
-func (t *Testbed) token(ctx context.Context, s *state, r Role) (string, error) {
+func (b *clusterBuilder) token(ctx context.Context, s *state, r Role) (string, error) {
 	role := map[Role]string{RoleMember: "control", RoleNode: "node"}[r]
 	ctx, cancel := context.WithTimeout(ctx, s.ReadyTimeout)
 	defer cancel()
 	for {
-		out, err := t.Exec(ctx, Client, "wherry", "cluster", "token", "create", "--role", role)
+		out, err := b.hosts.Exec(ctx, Client, "wherry", "cluster", "token", "create", "--role", role)
 		if err == nil {
 			return strings.TrimSpace(out), nil
 		}
@@ -107,31 +126,31 @@ func (t *Testbed) token(ctx context.Context, s *state, r Role) (string, error) {
 }
 
 // join joins one host and starts its daemon.
-func (t *Testbed) join(ctx context.Context, s *state, host, token string) error {
-	h, to, err := t.joiner(s, host)
+func (b *clusterBuilder) join(ctx context.Context, s *state, host, token string) error {
+	h, to, err := b.joiner(s, host)
 	if err != nil {
 		return err
 	}
-	t.progress(fmt.Sprintf("join %s to the cluster", host))
-	if err := t.configure(s, h); err != nil {
+	b.progress(fmt.Sprintf("join %s to the cluster", host))
+	if err := b.configure(s, h); err != nil {
 		return err
 	}
-	if err := t.WriteFile(host, tokenFile, []byte(token+"\n"), 0o600); err != nil {
+	if err := b.hosts.WriteFile(host, tokenFile, []byte(token+"\n"), 0o600); err != nil {
 		return err
 	}
-	if _, err := t.Exec(ctx, host, h.Role.Daemon(), "join", strings.Join(to, ","), "--token-file", tokenFile); err != nil {
+	if _, err := b.hosts.Exec(ctx, host, h.Role.Daemon(), "join", strings.Join(to, ","), "--token-file", tokenFile); err != nil {
 		return err
 	}
-	if err := t.joined(s, h); err != nil {
+	if err := b.joined(s, h); err != nil {
 		return err
 	}
-	return t.Start(ctx, host, h.Role.Daemon())
+	return b.hosts.Start(ctx, host, h.Role.Daemon())
 }
 
 // joiner returns the host and the addresses through which it joins.
-func (t *Testbed) joiner(s *state, host string) (h hostState, to []string, err error) {
-	t.stateMu.Lock()
-	defer t.stateMu.Unlock()
+func (b *clusterBuilder) joiner(s *state, host string) (h hostState, to []string, err error) {
+	b.stateMu.Lock()
+	defer b.stateMu.Unlock()
 	if h, err = s.host(host); err != nil {
 		return h, nil, err
 	}
@@ -145,19 +164,19 @@ func (t *Testbed) joiner(s *state, host string) (h hostState, to []string, err e
 
 // joined records that the host's daemon has its data, so that from now on the daemon starts with
 // the host.
-func (t *Testbed) joined(s *state, h hostState) error {
-	t.stateMu.Lock()
-	defer t.stateMu.Unlock()
+func (b *clusterBuilder) joined(s *state, h hostState) error {
+	b.stateMu.Lock()
+	defer b.stateMu.Unlock()
 	for i := range s.Hosts {
 		if s.Hosts[i].Name == h.Name {
 			s.Hosts[i].Joined = true
 		}
 	}
-	return t.writeState(s)
+	return b.files.writeState(s)
 }
 
 // configure writes the daemon's configuration file.
-func (t *Testbed) configure(s *state, h hostState) error {
+func (b *clusterBuilder) configure(s *state, h hostState) error {
 	own := h.Address.String()
 	if h.Role == RoleNode && s.Families == DualStack {
 		own += "," + Address6(h.Address).String()
@@ -171,5 +190,5 @@ func (t *Testbed) configure(s *state, h hostState) error {
 	if more != "" {
 		c += strings.TrimRight(more, "\n") + "\n"
 	}
-	return t.WriteFile(h.Name, "/etc/wherry/"+h.Role.Daemon()+".yaml", []byte(c), 0o600)
+	return b.hosts.WriteFile(h.Name, "/etc/wherry/"+h.Role.Daemon()+".yaml", []byte(c), 0o600)
 }

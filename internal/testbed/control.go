@@ -48,13 +48,13 @@ func shortPath(dir, name string) (path string, done func(), err error) {
 	return fmt.Sprintf("/proc/self/fd/%d/%s", fd, name), func() { unix.Close(fd) }, nil
 }
 
-func (t *Testbed) listen(host string) (*os.File, error) {
-	path, done, err := shortPath(t.hostPath(host), "control")
+func (e *emulator) listen(host string) (*os.File, error) {
+	path, done, err := shortPath(e.files.hostPath(host), "control")
 	if err != nil {
 		return nil, err
 	}
 	defer done()
-	if err := os.Remove(t.hostPath(host, "control")); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.Remove(e.files.hostPath(host, "control")); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path})
@@ -67,8 +67,8 @@ func (t *Testbed) listen(host string) (*os.File, error) {
 }
 
 // ask sends a request to the init of a running host.
-func (t *Testbed) ask(ctx context.Context, host string, r request) (reply, error) {
-	path, done, err := shortPath(t.hostPath(host), "control")
+func (e *emulator) ask(ctx context.Context, host string, r request) (reply, error) {
+	path, done, err := shortPath(e.files.hostPath(host), "control")
 	if err != nil {
 		return reply{}, err
 	}
@@ -77,7 +77,7 @@ func (t *Testbed) ask(ctx context.Context, host string, r request) (reply, error
 	conn, err := d.DialContext(ctx, "unix", path)
 	if err != nil {
 		if ctx.Err() == nil {
-			return reply{}, t.offError(host)
+			return reply{}, e.files.offError(host)
 		}
 		return reply{}, err
 	}
@@ -99,6 +99,6 @@ func (t *Testbed) ask(ctx context.Context, host string, r request) (reply, error
 	return answer, nil
 }
 
-func (t *Testbed) offError(host string) error {
+func (b *bedFiles) offError(host string) error {
 	return fmt.Errorf("host %s is off; `wherry testbed power-on %s` starts it", host, host)
 }

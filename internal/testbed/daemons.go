@@ -23,7 +23,7 @@ func (t *Testbed) Launch(ctx context.Context, host, daemon string) error {
 }
 
 func (t *Testbed) start(ctx context.Context, host, daemon string, wait bool) error {
-	s, h, err := t.machine(host)
+	s, h, err := t.files.machine(host)
 	if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (t *Testbed) start(ctx context.Context, host, daemon string, wait bool) err
 	ctx, cancel := context.WithTimeout(ctx, s.ReadyTimeout)
 	defer cancel()
 	// No lock is needed: the host's init handles one request at a time.
-	_, err = t.ask(ctx, host, request{Op: "start", Daemon: daemon, Argv: s.daemon(h), Wait: wait})
+	_, err = t.emulator.ask(ctx, host, request{Op: "start", Daemon: daemon, Argv: s.daemon(h), Wait: wait})
 	if err != nil && wait {
 		return fmt.Errorf("%w\n%s", err, t.tail(host, daemon, 2<<10))
 	}
@@ -44,12 +44,12 @@ func (t *Testbed) start(ctx context.Context, host, daemon string, wait bool) err
 // Install makes a host's daemon start from the programs in another directory, from its next start
 // on.
 func (t *Testbed) Install(ctx context.Context, host, bin string) error {
-	unlock, err := t.lockAll(ctx)
+	unlock, err := t.locks.lockAll(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	s, err := t.readState()
+	s, err := t.files.readState()
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (t *Testbed) Install(ctx context.Context, host, bin string) error {
 			s.Hosts[i].Bin = bin
 		}
 	}
-	return t.writeState(s)
+	return t.files.writeState(s)
 }
 
 // Stop sends SIGTERM to a host's daemon and waits for it to end.
@@ -75,7 +75,7 @@ func (t *Testbed) Kill(ctx context.Context, host, daemon string) error {
 }
 
 func (t *Testbed) signal(ctx context.Context, host, daemon, verb string, sig unix.Signal) error {
-	s, h, err := t.machine(host)
+	s, h, err := t.files.machine(host)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (t *Testbed) signal(ctx context.Context, host, daemon, verb string, sig uni
 	t.progress(fmt.Sprintf("%s %s on %s", verb, daemon, host))
 	ctx, cancel := context.WithTimeout(ctx, s.ReadyTimeout)
 	defer cancel()
-	_, err = t.ask(ctx, host, request{Op: "signal", Daemon: daemon, Signal: int(sig), Wait: true})
+	_, err = t.emulator.ask(ctx, host, request{Op: "signal", Daemon: daemon, Signal: int(sig), Wait: true})
 	return err
 }
 
@@ -103,7 +103,7 @@ func (h hostState) daemon(name string) (string, error) {
 
 // Logs writes the log of a host's daemon, which covers all its starts.
 func (t *Testbed) Logs(host string, w io.Writer) error {
-	_, h, err := t.machine(host)
+	_, h, err := t.files.machine(host)
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (t *Testbed) Logs(host string, w io.Writer) error {
 // LogFile returns the path, on this machine, of a daemon's log. It remains available while the host
 // is off. Within the host the log is /var/log/wherry/DAEMON.log.
 func (t *Testbed) LogFile(host, daemon string) string {
-	return t.hostPath(host, "log", daemon+".log")
+	return t.files.hostPath(host, "log", daemon+".log")
 }
 
 // tail returns the last whole lines of a log, at most n bytes.
@@ -141,7 +141,7 @@ func (t *Testbed) tail(host, daemon string, n int) string {
 
 // Pid returns the process id, on this machine, of a host's daemon.
 func (t *Testbed) Pid(ctx context.Context, host string) (int, error) {
-	_, h, err := t.machine(host)
+	_, h, err := t.files.machine(host)
 	if err != nil {
 		return 0, err
 	}
@@ -149,7 +149,7 @@ func (t *Testbed) Pid(ctx context.Context, host string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	st, err := t.hostStatus(ctx, h)
+	st, err := t.emulator.hostStatus(ctx, h)
 	if err != nil {
 		return 0, err
 	}

@@ -15,7 +15,7 @@ import (
 // Dial connects from within a host. It resolves the names of hosts, and ServerName, whose addresses
 // it tries in turn as a Kubernetes client does.
 func (t *Testbed) Dial(ctx context.Context, host, network, address string) (net.Conn, error) {
-	s, ns, err := t.network(host)
+	s, ns, err := t.emulator.network(host)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (t *Testbed) Dial(ctx context.Context, host, network, address string) (net.
 
 // Listen listens within a host, so that a test can run a server there.
 func (t *Testbed) Listen(ctx context.Context, host, network, address string) (net.Listener, error) {
-	_, ns, err := t.network(host)
+	_, ns, err := t.emulator.network(host)
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func (t *Testbed) Listen(ctx context.Context, host, network, address string) (ne
 
 // ListenPacket is Listen for datagrams.
 func (t *Testbed) ListenPacket(ctx context.Context, host, network, address string) (net.PacketConn, error) {
-	_, ns, err := t.network(host)
+	_, ns, err := t.emulator.network(host)
 	if err != nil {
 		return nil, err
 	}
@@ -69,17 +69,17 @@ func (t *Testbed) ListenPacket(ctx context.Context, host, network, address strin
 	return p, err
 }
 
-func (t *Testbed) network(host string) (*state, string, error) {
-	s, _, err := t.machine(host)
+func (e *emulator) network(host string) (*state, string, error) {
+	s, _, err := e.files.machine(host)
 	if err != nil {
 		return nil, "", err
 	}
-	p, err := t.readPower(host)
+	p, err := e.files.readPower(host)
 	if err != nil {
 		return nil, "", err
 	}
 	if !alive(p) {
-		return nil, "", t.offError(host)
+		return nil, "", e.files.offError(host)
 	}
 	return s, fmt.Sprintf("/proc/%d/ns/net", p.Pid), nil
 }
@@ -100,7 +100,7 @@ func (s *state) lookup(name string) []string {
 
 // ReadFile reads a file of a running host.
 func (t *Testbed) ReadFile(host, path string) ([]byte, error) {
-	root, err := t.root(host)
+	root, err := t.emulator.root(host)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func (t *Testbed) ReadFile(host, path string) ([]byte, error) {
 
 // WriteFile atomically writes a file of a running host.
 func (t *Testbed) WriteFile(host, path string, b []byte, mode os.FileMode) error {
-	root, err := t.root(host)
+	root, err := t.emulator.root(host)
 	if err != nil {
 		return err
 	}
@@ -127,11 +127,11 @@ func (t *Testbed) WriteFile(host, path string, b []byte, mode os.FileMode) error
 
 // root opens a host's file tree. os.Root rejects symbolic links that lead out of it, into the
 // machine's files.
-func (t *Testbed) root(host string) (*os.Root, error) {
-	if _, _, err := t.network(host); err != nil {
+func (e *emulator) root(host string) (*os.Root, error) {
+	if _, _, err := e.network(host); err != nil {
 		return nil, err
 	}
-	p, err := t.readPower(host)
+	p, err := e.files.readPower(host)
 	if err != nil {
 		return nil, err
 	}

@@ -23,8 +23,8 @@ const diskImage = "disk.img"
 
 // makeDisk creates a host's file system unless it exists. No blocks are reserved for root: the daemons run as root,
 // and would never find the disk full.
-func (t *Testbed) makeDisk(ctx context.Context, host string, size int64) error {
-	image := t.hostPath(host, diskImage)
+func (e *emulator) makeDisk(ctx context.Context, host string, size int64) error {
+	image := e.files.hostPath(host, diskImage)
 	if _, err := os.Stat(image); err == nil {
 		return awaitUnmounted(ctx, image)
 	}

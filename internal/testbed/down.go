@@ -31,52 +31,52 @@ func (t *Testbed) Down(ctx context.Context) error {
 	if os.Geteuid() != 0 {
 		return errors.New("a testbed can be removed only by root")
 	}
-	unlock, err := t.lockAll(ctx)
+	unlock, err := t.locks.lockAll(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if err := t.remove(ctx); err != nil {
-		return fmt.Errorf("remove testbed %s: %w; run `wherry testbed down --name %s` again", t.name, err, t.name)
+	if err := t.emulator.remove(ctx); err != nil {
+		return fmt.Errorf("remove testbed %s: %w; run `wherry testbed down --name %s` again", t.files.name, err, t.files.name)
 	}
-	if err := os.Remove(t.lockFile()); err != nil {
+	if err := os.Remove(t.files.lockFile()); err != nil {
 		return err
 	}
-	_ = os.Remove(filepath.Dir(t.dir)) // succeeds only for the last testbed
+	_ = os.Remove(filepath.Dir(t.files.dir)) // succeeds only for the last testbed
 	return nil
 }
 
-func (t *Testbed) remove(ctx context.Context) error {
+func (e *emulator) remove(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, offTimeout)
 	defer cancel()
 	// Remove this file first: without it, no other command uses the testbed during removal.
-	if err := os.Remove(t.path("testbed.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(e.files.path("testbed.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	trees, err := hierarchies()
 	if err != nil {
 		return err
 	}
-	hosts, _ := os.ReadDir(t.path("hosts"))
-	for _, e := range hosts { // the inits first: each ends all processes of its host
-		if p, err := t.readPower(e.Name()); err == nil && alive(p) {
+	hosts, _ := os.ReadDir(e.files.path("hosts"))
+	for _, entry := range hosts { // the inits first: each ends all processes of its host
+		if p, err := e.files.readPower(entry.Name()); err == nil && alive(p) {
 			_ = unix.Kill(p.Pid, unix.SIGKILL)
 		}
 	}
-	if err := killProcesses(ctx, trees, t.cgroupBase()); err != nil {
+	if err := killProcesses(ctx, trees, e.files.cgroupBase()); err != nil {
 		return err
 	}
-	if err := removeCgroup(ctx, trees, t.cgroupBase()); err != nil {
+	if err := removeCgroup(ctx, trees, e.files.cgroupBase()); err != nil {
 		return err
 	}
 	for _, h := range trees {
-		_ = unix.Rmdir(filepath.Join(h.Mount, filepath.Dir(t.cgroupBase()))) // fails while another testbed exists
+		_ = unix.Rmdir(filepath.Join(h.Mount, filepath.Dir(e.files.cgroupBase()))) // fails while another testbed exists
 	}
-	if err := netns.Delete(t.switchPin()); err != nil {
+	if err := netns.Delete(e.files.switchPin()); err != nil {
 		return err
 	}
-	if err := mounts.Detach(t.dir); err != nil {
+	if err := mounts.Detach(e.files.dir); err != nil {
 		return err
 	}
-	return os.RemoveAll(t.dir)
+	return os.RemoveAll(e.files.dir)
 }

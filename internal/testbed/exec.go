@@ -60,14 +60,14 @@ func (t *Testbed) Exec(ctx context.Context, host string, argv ...string) (string
 // Run runs a command in a host and waits for it to end, or kills it when ctx ends. A failed command
 // gives an *ExitError; as in a shell, the code is 127 if the program does not exist.
 func (t *Testbed) Run(ctx context.Context, host string, c Command) error {
-	s, _, err := t.machine(host)
+	s, _, err := t.files.machine(host)
 	if err != nil {
 		return err
 	}
 	if len(c.Argv) == 0 {
 		return errors.New("no command given: `wherry testbed exec HOST -- COMMAND…`")
 	}
-	p, err := t.readPower(host)
+	p, err := t.files.readPower(host)
 	if err != nil {
 		return err
 	}
@@ -77,13 +77,13 @@ func (t *Testbed) Run(ctx context.Context, host string, c Command) error {
 	}
 	enter, done, err := entrance(p, trees)
 	if err != nil {
-		return t.offError(host)
+		return t.files.offError(host)
 	}
 	defer done()
 	cmd := exec.CommandContext(ctx, "/bin/false") // replaced by the path found within the host
 	cmd.Args, cmd.Env = c.Argv, hostEnv(s.searchPath(), c.Env...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.Stdin, c.Stdout, c.Stderr
-	err = startIn(cmd, trees, t.hostCgroup(host)+"/"+execCgroup, func() (err error) {
+	err = startIn(cmd, trees, t.files.hostCgroup(host)+"/"+execCgroup, func() (err error) {
 		if err := enter(); err != nil {
 			return err
 		}

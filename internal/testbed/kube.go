@@ -20,22 +20,22 @@ import (
 
 // giveKubeconfig copies the admin's kubeconfig from the first member to the client and sets its
 // server to the name that all members share.
-func (t *Testbed) giveKubeconfig(from string) error {
-	b, err := t.ReadFile(from, adminKubeconfig)
+func (b *clusterBuilder) giveKubeconfig(from string) error {
+	data, err := b.hosts.ReadFile(from, adminKubeconfig)
 	if err != nil {
 		return fmt.Errorf("read the admin's kubeconfig on %s: %w", from, err)
 	}
-	c, err := clientcmd.Load(b)
+	c, err := clientcmd.Load(data)
 	if err != nil {
 		return fmt.Errorf("read the admin's kubeconfig: %w", err)
 	}
 	for _, cluster := range c.Clusters {
 		cluster.Server = "https://" + net.JoinHostPort(ServerName, httpsPort)
 	}
-	if b, err = clientcmd.Write(*c); err != nil {
+	if data, err = clientcmd.Write(*c); err != nil {
 		return err
 	}
-	return t.WriteFile(Client, kubeconfig, b, 0o600)
+	return b.hosts.WriteFile(Client, kubeconfig, data, 0o600)
 }
 
 // Kubeconfig returns the admin's kubeconfig from the client host.
@@ -65,7 +65,7 @@ func (t *Testbed) RESTConfig(host, server string) (*rest.Config, error) {
 
 // AwaitNodes waits until the Kubernetes API shows the nodes as Ready.
 func (t *Testbed) AwaitNodes(ctx context.Context, names ...string) error {
-	s, err := t.readState()
+	s, err := t.files.readState()
 	if err != nil {
 		return err
 	}

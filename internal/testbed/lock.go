@@ -12,22 +12,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// locker makes conflicting commands wait for each other.
+type locker struct {
+	files    *bedFiles
+	progress func(string)
+}
+
 // lockAll takes the exclusive lock on the testbed. The lock file is next to the testbed's
 // directory, so that it outlives the directory.
-func (t *Testbed) lockAll(ctx context.Context) (unlock func(), err error) {
-	if err := os.MkdirAll(filepath.Dir(t.dir), 0o755); err != nil {
+func (k *locker) lockAll(ctx context.Context) (unlock func(), err error) {
+	if err := os.MkdirAll(filepath.Dir(k.files.dir), 0o755); err != nil {
 		return nil, err
 	}
-	return t.lock(ctx, t.lockFile(), unix.LOCK_EX)
+	return k.lock(ctx, k.files.lockFile(), unix.LOCK_EX)
 }
 
 // lockHost takes the exclusive lock on one host. Commands on different hosts can run concurrently.
-func (t *Testbed) lockHost(ctx context.Context, host string) (unlock func(), err error) {
-	shared, err := t.lock(ctx, t.lockFile(), unix.LOCK_SH)
+func (k *locker) lockHost(ctx context.Context, host string) (unlock func(), err error) {
+	shared, err := k.lock(ctx, k.files.lockFile(), unix.LOCK_SH)
 	if err != nil {
 		return nil, err
 	}
-	own, err := t.lock(ctx, t.hostPath(host, "lock"), unix.LOCK_EX)
+	own, err := k.lock(ctx, k.files.hostPath(host, "lock"), unix.LOCK_EX)
 	if err != nil {
 		shared()
 		return nil, err
@@ -35,12 +41,12 @@ func (t *Testbed) lockHost(ctx context.Context, host string) (unlock func(), err
 	return func() { own(); shared() }, nil
 }
 
-func (t *Testbed) lockFile() string {
-	return filepath.Join(filepath.Dir(t.dir), "."+t.name+".lock")
+func (b *bedFiles) lockFile() string {
+	return filepath.Join(filepath.Dir(b.dir), "."+b.name+".lock")
 }
 
 // lock takes a flock, which the kernel releases when the process ends. It waits until ctx ends.
-func (t *Testbed) lock(ctx context.Context, path string, how int) (func(), error) {
+func (k *locker) lock(ctx context.Context, path string, how int) (func(), error) {
 	logged := false
 	for {
 		f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
@@ -61,12 +67,12 @@ func (t *Testbed) lock(ctx context.Context, path string, how int) (func(), error
 			return nil, fmt.Errorf("lock %s: %w", path, err)
 		}
 		if !logged {
-			t.progress(fmt.Sprintf("waiting for another command on testbed %s: %s", t.name, holder))
+			k.progress(fmt.Sprintf("waiting for another command on testbed %s: %s", k.files.name, holder))
 			logged = true
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("testbed %s is in use by another command: %s: %w", t.name, holder, ctx.Err())
+			return nil, fmt.Errorf("testbed %s is in use by another command: %s: %w", k.files.name, holder, ctx.Err())
 		case <-time.After(20 * time.Millisecond): // flock has no timeout
 		}
 	}

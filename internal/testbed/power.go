@@ -27,23 +27,23 @@ const (
 	offTimeout = 2 * time.Minute // for the kernel to end a host's processes
 )
 
-func (t *Testbed) switchPin() string { return t.path("switch") }
+func (b *bedFiles) switchPin() string { return b.path("switch") }
 
 // PowerOn starts a host that is off, together with its daemon. It does not wait for the daemon to
 // be ready, which may depend on other hosts. It does nothing if the host is on.
 func (t *Testbed) PowerOn(ctx context.Context, host string) error {
 	return t.withHost(ctx, host, func(s *state, h hostState) error {
-		if t.isOn(host) {
+		if t.files.isOn(host) {
 			return nil
 		}
 		t.progress("power on " + host)
-		if err := t.boot(ctx, s, h); err != nil {
+		if err := t.emulator.boot(ctx, s, h); err != nil {
 			return err
 		}
 		if !h.Joined {
 			return nil
 		}
-		_, err := t.ask(ctx, host, request{Op: "start", Daemon: h.Role.Daemon(), Argv: s.daemon(h)})
+		_, err := t.emulator.ask(ctx, host, request{Op: "start", Daemon: h.Role.Daemon(), Argv: s.daemon(h)})
 		return err
 	})
 }
@@ -53,40 +53,45 @@ func (t *Testbed) PowerOn(ctx context.Context, host string) error {
 func (t *Testbed) PowerOff(ctx context.Context, host string) error {
 	return t.withHost(ctx, host, func(*state, hostState) error {
 		t.progress("power off " + host)
-		return t.halt(ctx, host)
+		return t.emulator.halt(ctx, host)
 	})
 }
 
 func (t *Testbed) withHost(ctx context.Context, host string, fn func(*state, hostState) error) error {
-	if _, err := t.readState(); err != nil {
+	if _, err := t.files.readState(); err != nil {
 		return err
 	}
-	if _, _, err := t.machine(host); err != nil {
+	if _, _, err := t.files.machine(host); err != nil {
 		return err
 	}
-	unlock, err := t.lockHost(ctx, host)
+	unlock, err := t.locks.lockHost(ctx, host)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	s, h, err := t.machine(host)
+	s, h, err := t.files.machine(host)
 	if err != nil {
 		return err
 	}
 	return fn(s, h)
 }
 
+// emulator makes hosts of namespaces, cgroups and disks, and reaches into them. Its callers hold the locks.
+type emulator struct {
+	files *bedFiles
+}
+
 // boot starts a host's init and connects it to the switch. It first removes the remains of a failed
 // boot.
-func (t *Testbed) boot(ctx context.Context, s *state, h hostState) error {
-	if err := t.halt(ctx, h.Name); err != nil {
+func (e *emulator) boot(ctx context.Context, s *state, h hostState) error {
+	if err := e.halt(ctx, h.Name); err != nil {
 		return err
 	}
 	trees, err := hierarchies()
 	if err != nil {
 		return err
 	}
-	own := t.hostCgroup(h.Name)
+	own := e.files.hostCgroup(h.Name)
 	if err := makeCgroup(trees, "", own, true); err != nil {
 		return err
 	}
@@ -95,33 +100,33 @@ func (t *Testbed) boot(ctx context.Context, s *state, h hostState) error {
 			return err
 		}
 	}
-	if err := os.MkdirAll(t.hostPath(h.Name, "log"), 0o755); err != nil {
+	if err := os.MkdirAll(e.files.hostPath(h.Name, "log"), 0o755); err != nil {
 		return err
 	}
 	if s.Disk != 0 && h.Role != RoleClient {
-		if err := t.makeDisk(ctx, h.Name, s.Disk); err != nil {
+		if err := e.makeDisk(ctx, h.Name, s.Disk); err != nil {
 			return err
 		}
 	}
 	spec := hostSpec{
-		Name: h.Name, MachineID: h.MachineID, Disk: t.hostPath(h.Name),
-		HostsFile: s.hostsFile(), Path: s.searchPath(), Cgroup: t.hostCgroup(h.Name), Hierarchies: trees,
+		Name: h.Name, MachineID: h.MachineID, Disk: e.files.hostPath(h.Name),
+		HostsFile: s.hostsFile(), Path: s.searchPath(), Cgroup: e.files.hostCgroup(h.Name), Hierarchies: trees,
 	}
-	pid, ready, err := t.startInit(s, spec)
+	pid, ready, err := e.startInit(s, spec)
 	if err != nil {
 		return fmt.Errorf("start host %s: %w", h.Name, err)
 	}
 	defer ready.Close()
-	p, err := t.readPower(h.Name)
+	p, err := e.files.readPower(h.Name)
 	if err == nil {
 		p.Pid = pid
 		p.Start, err = startTime(pid)
 	}
 	if err == nil {
-		err = t.writePower(h.Name, p)
+		err = e.files.writePower(h.Name, p)
 	}
 	if err == nil {
-		err = t.plug(h, s.Families, pid, p.Cut)
+		err = e.plug(h, s.Families, pid, p.Cut)
 	}
 	if err == nil {
 		err = awaitReady(ctx, ready)
@@ -129,7 +134,7 @@ func (t *Testbed) boot(ctx context.Context, s *state, h hostState) error {
 	if err != nil {
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), offTimeout)
 		defer cancel()
-		return errors.Join(fmt.Errorf("start host %s: %w", h.Name, err), t.halt(undo, h.Name))
+		return errors.Join(fmt.Errorf("start host %s: %w", h.Name, err), e.halt(undo, h.Name))
 	}
 	return nil
 }
@@ -152,12 +157,12 @@ func awaitReady(ctx context.Context, ready *os.File) error {
 }
 
 // startInit forks the init into new namespaces and the host's cgroup.
-func (t *Testbed) startInit(s *state, spec hostSpec) (pid int, ready *os.File, err error) {
+func (e *emulator) startInit(s *state, spec hostSpec) (pid int, ready *os.File, err error) {
 	b, err := json.Marshal(spec)
 	if err != nil {
 		return 0, nil, err
 	}
-	specPath := t.hostPath(spec.Name, "spec.json")
+	specPath := e.files.hostPath(spec.Name, "spec.json")
 	if err := writeFile(specPath, b, 0o600); err != nil {
 		return 0, nil, err
 	}
@@ -166,12 +171,12 @@ func (t *Testbed) startInit(s *state, spec hostSpec) (pid int, ready *os.File, e
 		return 0, nil, err
 	}
 	defer specFile.Close()
-	control, err := t.listen(spec.Name)
+	control, err := e.listen(spec.Name)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer control.Close()
-	log, err := os.OpenFile(t.hostPath(spec.Name, "log", "host.log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	log, err := os.OpenFile(e.files.hostPath(spec.Name, "log", "host.log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -182,7 +187,7 @@ func (t *Testbed) startInit(s *state, spec hostSpec) (pid int, ready *os.File, e
 	}
 	defer notify.Close()
 	cmd := &exec.Cmd{
-		Path: s.Init, Args: []string{hostArg0, t.name + "/" + spec.Name}, Dir: "/", Env: hostEnv(spec.Path),
+		Path: s.Init, Args: []string{hostArg0, e.files.name + "/" + spec.Name}, Dir: "/", Env: hostEnv(spec.Path),
 		Stdout: log, Stderr: log, ExtraFiles: []*os.File{specFile, control, notify},
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true, Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWUTS |
 			unix.CLONE_NEWIPC | unix.CLONE_NEWPID | unix.CLONE_NEWNET},
@@ -197,10 +202,10 @@ func (t *Testbed) startInit(s *state, spec hostSpec) (pid int, ready *os.File, e
 
 // halt kills a host's processes and removes their remains from the kernel. It is no error if the
 // host is off or partially off.
-func (t *Testbed) halt(ctx context.Context, host string) error {
+func (e *emulator) halt(ctx context.Context, host string) error {
 	ctx, cancel := context.WithTimeout(ctx, offTimeout)
 	defer cancel()
-	p, err := t.readPower(host)
+	p, err := e.files.readPower(host)
 	if err != nil {
 		return err
 	}
@@ -213,31 +218,31 @@ func (t *Testbed) halt(ctx context.Context, host string) error {
 	if err != nil {
 		return err
 	}
-	if err := killProcesses(ctx, trees, t.hostCgroup(host)); err != nil {
+	if err := killProcesses(ctx, trees, e.files.hostCgroup(host)); err != nil {
 		return fmt.Errorf("power off %s: %w", host, err)
 	}
-	if err := removeCgroup(ctx, trees, t.hostCgroup(host)); err != nil {
+	if err := removeCgroup(ctx, trees, e.files.hostCgroup(host)); err != nil {
 		return fmt.Errorf("power off %s: %w", host, err)
 	}
-	if err := t.unplug(host); err != nil {
+	if err := e.unplug(host); err != nil {
 		return err
 	}
-	if err := os.Remove(t.hostPath(host, "control")); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.Remove(e.files.hostPath(host, "control")); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	if p.Pid != 0 {
 		p.Pid, p.Start = 0, 0
-		return t.writePower(host, p)
+		return e.files.writePower(host, p)
 	}
 	return nil
 }
 
 // makeSwitch makes the bridge that connects the hosts, in its own network namespace.
-func (t *Testbed) makeSwitch() error {
-	if _, err := netns.Make(t.switchPin()); err != nil {
+func (e *emulator) makeSwitch() error {
+	if _, err := netns.Make(e.files.switchPin()); err != nil {
 		return err
 	}
-	l, err := link.Open(t.switchPin())
+	l, err := link.Open(e.files.switchPin())
 	if err != nil {
 		return err
 	}
@@ -250,13 +255,13 @@ func (t *Testbed) makeSwitch() error {
 
 // plug connects a host to the switch. The port is named after the host; the host's end is eth0. If
 // the host is cut off, its port stays disconnected.
-func (t *Testbed) plug(h hostState, f Families, pid int, cut bool) error {
+func (e *emulator) plug(h hostState, f Families, pid int, cut bool) error {
 	inside, err := link.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
 	if err != nil {
 		return err
 	}
 	defer inside.Close()
-	l, err := link.Open(t.switchPin())
+	l, err := link.Open(e.files.switchPin())
 	if err != nil {
 		return err
 	}
@@ -288,11 +293,11 @@ func (t *Testbed) plug(h hostState, f Families, pid int, cut bool) error {
 }
 
 // unplug removes a host's link. The kernel also does so when the host's namespace ends, but later.
-func (t *Testbed) unplug(host string) error {
-	if ok, err := netns.Pinned(t.switchPin()); err != nil || !ok {
+func (e *emulator) unplug(host string) error {
+	if ok, err := netns.Pinned(e.files.switchPin()); err != nil || !ok {
 		return err
 	}
-	l, err := link.Open(t.switchPin())
+	l, err := link.Open(e.files.switchPin())
 	if err != nil {
 		return err
 	}
@@ -314,15 +319,15 @@ func (t *Testbed) Heal(ctx context.Context, host string) error {
 func (t *Testbed) setCable(ctx context.Context, host, step string, cut bool) error {
 	return t.withHost(ctx, host, func(*state, hostState) error {
 		t.progress(step)
-		p, err := t.readPower(host)
+		p, err := t.files.readPower(host)
 		if err != nil {
 			return err
 		}
 		p.Cut = cut
-		if err := t.writePower(host, p); err != nil || !alive(p) {
+		if err := t.files.writePower(host, p); err != nil || !alive(p) {
 			return err
 		}
-		l, err := link.Open(t.switchPin())
+		l, err := link.Open(t.files.switchPin())
 		if err != nil {
 			return err
 		}
@@ -334,8 +339,8 @@ func (t *Testbed) setCable(ctx context.Context, host, step string, cut bool) err
 	})
 }
 
-func (t *Testbed) isOn(host string) bool {
-	p, err := t.readPower(host)
+func (b *bedFiles) isOn(host string) bool {
+	p, err := b.readPower(host)
 	return err == nil && alive(p)
 }
 

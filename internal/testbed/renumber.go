@@ -14,12 +14,12 @@ import (
 // host's /etc/hosts. Calling it again restores the previous address. It does not
 // change the daemons' configuration, even if that contains the old address.
 func (t *Testbed) Renumber(ctx context.Context, host string) error {
-	unlock, err := t.lockAll(ctx)
+	unlock, err := t.locks.lockAll(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	s, err := t.readState()
+	s, err := t.files.readState()
 	if err != nil {
 		return err
 	}
@@ -27,12 +27,12 @@ func (t *Testbed) Renumber(ctx context.Context, host string) error {
 	if err != nil {
 		return err
 	}
-	p, err := t.readPower(host)
+	p, err := t.files.readPower(host)
 	if err != nil {
 		return err
 	}
 	if !alive(p) {
-		return t.offError(host)
+		return t.files.offError(host)
 	}
 	if s.Families == IPv6 || s.Families == DualStack {
 		return errors.New("only hosts of a testbed without IPv6 can be renumbered")
@@ -49,7 +49,7 @@ func (t *Testbed) Renumber(ctx context.Context, host string) error {
 			s.Hosts[i].Address = next
 		}
 	}
-	if err := t.writeState(s); err != nil {
+	if err := t.files.writeState(s); err != nil {
 		return err
 	}
 	return t.writeHostsFiles(s)

@@ -55,43 +55,49 @@ type power struct {
 	Cut   bool   `json:"cut"`   // disconnected from the network
 }
 
-func (t *Testbed) path(elem ...string) string {
-	return filepath.Join(append([]string{t.dir}, elem...)...)
+// bedFiles names a testbed's files and cgroups, and reads and writes its state.
+type bedFiles struct {
+	dir  string // the testbed's directory
+	name string
 }
 
-func (t *Testbed) hostPath(host string, elem ...string) string {
-	return t.path(append([]string{"hosts", host}, elem...)...)
+func (b *bedFiles) path(elem ...string) string {
+	return filepath.Join(append([]string{b.dir}, elem...)...)
 }
 
-func (t *Testbed) readState() (*state, error) {
+func (b *bedFiles) hostPath(host string, elem ...string) string {
+	return b.path(append([]string{"hosts", host}, elem...)...)
+}
+
+func (b *bedFiles) readState() (*state, error) {
 	s := &state{}
-	if err := readJSON(t.path("testbed.json"), s); errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("testbed %q is incomplete: `wherry testbed down --name %s` removes it", t.name, t.name)
+	if err := readJSON(b.path("testbed.json"), s); errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("testbed %q is incomplete: `wherry testbed down --name %s` removes it", b.name, b.name)
 	} else if err != nil {
-		return nil, fmt.Errorf("%w; `wherry testbed down --name %s` removes it", err, t.name)
+		return nil, fmt.Errorf("%w; `wherry testbed down --name %s` removes it", err, b.name)
 	}
 	if s.Format != stateFormat {
 		return nil, fmt.Errorf("testbed %q was created by another version (format %d, not %d): "+
-			"remove it with `wherry testbed down --name %s`", t.name, s.Format, stateFormat, t.name)
+			"remove it with `wherry testbed down --name %s`", b.name, s.Format, stateFormat, b.name)
 	}
 	return s, nil
 }
 
-func (t *Testbed) writeState(s *state) error {
-	return writeJSON(t.path("testbed.json"), s)
+func (b *bedFiles) writeState(s *state) error {
+	return writeJSON(b.path("testbed.json"), s)
 }
 
-func (t *Testbed) readPower(host string) (power, error) {
+func (b *bedFiles) readPower(host string) (power, error) {
 	var p power
-	err := readJSON(t.hostPath(host, "power.json"), &p)
+	err := readJSON(b.hostPath(host, "power.json"), &p)
 	if errors.Is(err, fs.ErrNotExist) {
 		return power{}, nil
 	}
 	return p, err
 }
 
-func (t *Testbed) writePower(host string, p power) error {
-	return writeJSON(t.hostPath(host, "power.json"), p)
+func (b *bedFiles) writePower(host string, p power) error {
+	return writeJSON(b.hostPath(host, "power.json"), p)
 }
 
 func (s *state) host(name string) (hostState, error) {

@@ -23,13 +23,13 @@ type HostStatus struct {
 
 // Status returns the state of every host.
 func (t *Testbed) Status(ctx context.Context) ([]HostStatus, error) {
-	s, err := t.readState()
+	s, err := t.files.readState()
 	if err != nil {
 		return nil, err
 	}
 	var out []HostStatus
 	for _, h := range s.Hosts {
-		st, err := t.hostStatus(ctx, h)
+		st, err := t.emulator.hostStatus(ctx, h)
 		if err != nil {
 			return nil, err
 		}
@@ -38,8 +38,8 @@ func (t *Testbed) Status(ctx context.Context) ([]HostStatus, error) {
 	return out, nil
 }
 
-func (t *Testbed) hostStatus(ctx context.Context, h hostState) (HostStatus, error) {
-	p, err := t.readPower(h.Name)
+func (e *emulator) hostStatus(ctx context.Context, h hostState) (HostStatus, error) {
+	p, err := e.files.readPower(h.Name)
 	if err != nil {
 		return HostStatus{}, err
 	}
@@ -49,7 +49,7 @@ func (t *Testbed) hostStatus(ctx context.Context, h hostState) (HostStatus, erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	answer, err := t.ask(ctx, h.Name, request{Op: "status"})
+	answer, err := e.ask(ctx, h.Name, request{Op: "status"})
 	if err != nil {
 		return st, err
 	}
@@ -58,7 +58,7 @@ func (t *Testbed) hostStatus(ctx context.Context, h hostState) (HostStatus, erro
 	if err != nil {
 		return st, err
 	}
-	pids := cgroupProcesses(trees, t.hostCgroup(h.Name))
+	pids := cgroupProcesses(trees, e.files.hostCgroup(h.Name))
 	st.Processes = len(pids)
 	for _, d := range st.Daemons {
 		for _, pid := range pids {

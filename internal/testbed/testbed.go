@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -91,17 +90,29 @@ type Options struct {
 // Testbed is an existing testbed. Its methods are safe for concurrent use by goroutines and
 // processes; conflicting operations wait for each other.
 type Testbed struct {
-	dir      string // the testbed's directory
-	name     string
+	files    *bedFiles
+	locks    *locker
+	emulator *emulator
+	builder  *clusterBuilder
 	progress func(string)
-	stateMu  *sync.Mutex // guards a state that several goroutines change
+}
+
+func assemble(files *bedFiles, progress func(string)) *Testbed {
+	t := &Testbed{
+		files:    files,
+		locks:    &locker{files: files, progress: progress},
+		emulator: &emulator{files: files},
+		progress: progress,
+	}
+	t.builder = &clusterBuilder{hosts: t, files: files, progress: progress}
+	return t
 }
 
 // Name returns the testbed's name.
-func (t *Testbed) Name() string { return t.name }
+func (t *Testbed) Name() string { return t.files.name }
 
 // Dir returns the testbed's directory.
-func (t *Testbed) Dir() string { return t.dir }
+func (t *Testbed) Dir() string { return t.files.dir }
 
 var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$`)
 
@@ -162,9 +173,9 @@ func Open(dir, name string) (*Testbed, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := os.Stat(t.dir); err != nil {
-		known, _ := Names(filepath.Dir(t.dir))
-		return nil, &NoTestbedError{Name: t.name, Known: known}
+	if _, err := os.Stat(t.files.dir); err != nil {
+		known, _ := Names(filepath.Dir(t.files.dir))
+		return nil, &NoTestbedError{Name: t.files.name, Known: known}
 	}
 	return t, nil
 }
@@ -179,7 +190,7 @@ func at(dir, name string) (*Testbed, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Testbed{dir: filepath.Join(dir, name), name: name, progress: func(string) {}, stateMu: new(sync.Mutex)}, nil
+	return assemble(&bedFiles{dir: filepath.Join(dir, name), name: name}, func(string) {}), nil
 }
 
 // NoTestbedError reports that the named testbed does not exist.
@@ -228,12 +239,12 @@ func Abandoned(dir, prefix string) ([]string, error) {
 
 // WithProgress returns a copy of t that calls f at the beginning of each step.
 func (t *Testbed) WithProgress(f func(step string)) *Testbed {
-	return &Testbed{dir: t.dir, name: t.name, progress: f, stateMu: t.stateMu}
+	return assemble(t.files, f)
 }
 
 // Machines returns the hosts: client, members, nodes.
 func (t *Testbed) Machines() ([]Machine, error) {
-	s, err := t.readState()
+	s, err := t.files.readState()
 	if err != nil {
 		return nil, err
 	}
@@ -244,8 +255,8 @@ func (t *Testbed) Machines() ([]Machine, error) {
 	return out, nil
 }
 
-func (t *Testbed) machine(name string) (*state, hostState, error) {
-	s, err := t.readState()
+func (b *bedFiles) machine(name string) (*state, hostState, error) {
+	s, err := b.readState()
 	if err != nil {
 		return nil, hostState{}, err
 	}

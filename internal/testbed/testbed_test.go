@@ -116,14 +116,14 @@ func newBedWithDisk(t *testing.T, members, nodes int, disk int64) *Testbed {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := bed.readState()
+	s, err := bed.files.readState()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range s.Hosts {
 		s.Hosts[i].Joined = s.Hosts[i].Role != RoleClient
 	}
-	if err := bed.writeState(s); err != nil {
+	if err := bed.files.writeState(s); err != nil {
 		t.Fatal(err)
 	}
 	return bed
@@ -138,8 +138,8 @@ func checkClean(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	for _, h := range trees {
-		if _, err := os.Stat(filepath.Join(h.Mount, bed.cgroupBase())); err == nil {
-			t.Errorf("cgroup %s was not removed from %s", bed.cgroupBase(), h.Mount)
+		if _, err := os.Stat(filepath.Join(h.Mount, bed.files.cgroupBase())); err == nil {
+			t.Errorf("cgroup %s was not removed from %s", bed.files.cgroupBase(), h.Mount)
 		}
 	}
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
@@ -216,7 +216,7 @@ func TestHostsArePrivate(t *testing.T) {
 	}
 	for _, h := range trees {
 		must(t, bed, "c1", "mkdir", h.Mount+"/pods")
-		if _, err := os.Stat(filepath.Join(h.Mount, bed.hostCgroup("c1"), "pods")); err != nil {
+		if _, err := os.Stat(filepath.Join(h.Mount, bed.files.hostCgroup("c1"), "pods")); err != nil {
 			t.Error(err)
 		}
 	}
@@ -298,7 +298,8 @@ func TestDaemons(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)); !strings.Contains(string(b), bed.hostCgroup("c1")+"/system/controld") {
+	cgroup := bed.files.hostCgroup("c1") + "/system/controld"
+	if b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)); !strings.Contains(string(b), cgroup) {
 		t.Errorf("cgroups of controld:\n%s", b)
 	}
 	if err := bed.Start(ctx, "c1", "noded"); err == nil || !strings.Contains(err.Error(), "runs controld") {

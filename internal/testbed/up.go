@@ -21,15 +21,15 @@ func Up(ctx context.Context, o Options) (*Testbed, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.progress = o.Progress
-	unlock, err := t.lockAll(ctx)
+	t = t.WithProgress(o.Progress)
+	unlock, err := t.locks.lockAll(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
-	if _, err := os.Lstat(t.dir); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Lstat(t.files.dir); !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("testbed %q exists: use it, remove it with `wherry testbed down --name %s`, or choose another --name",
-			t.name, t.name)
+			t.files.name, t.files.name)
 	}
 	s := &state{
 		Format: stateFormat, Name: o.Name, Bin: o.Bin, Init: o.Init, ReadyTimeout: o.ReadyTimeout,
@@ -39,7 +39,7 @@ func Up(ctx context.Context, o Options) (*Testbed, error) {
 		return t, err
 	}
 	if !o.HostsOnly {
-		if err := t.makeCluster(ctx, s); err != nil {
+		if err := t.builder.makeCluster(ctx, s); err != nil {
 			return t, err
 		}
 	}
@@ -61,19 +61,19 @@ func (t *Testbed) makeHosts(ctx context.Context, s *state, o Options) error {
 			return err
 		}
 	}
-	if err := os.MkdirAll(t.path("hosts"), 0o700); err != nil {
+	if err := os.MkdirAll(t.files.path("hosts"), 0o700); err != nil {
 		return err
 	}
-	if err := t.writeState(s); err != nil { // before the parts that it lists are created
+	if err := t.files.writeState(s); err != nil { // before the parts that it lists are created
 		return err
 	}
-	if err := t.makeSwitch(); err != nil {
+	if err := t.emulator.makeSwitch(); err != nil {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(4)
 	for _, h := range s.Hosts {
-		g.Go(func() error { return t.boot(ctx, s, h) })
+		g.Go(func() error { return t.emulator.boot(ctx, s, h) })
 	}
 	return g.Wait()
 }
@@ -81,12 +81,12 @@ func (t *Testbed) makeHosts(ctx context.Context, s *state, o Options) error {
 // Add makes another member or node and joins it to the cluster. It returns when the new host's
 // daemon is ready.
 func (t *Testbed) Add(ctx context.Context, r Role) (Machine, error) {
-	unlock, err := t.lockAll(ctx)
+	unlock, err := t.locks.lockAll(ctx)
 	if err != nil {
 		return Machine{}, err
 	}
 	defer unlock()
-	s, err := t.readState()
+	s, err := t.files.readState()
 	if err != nil {
 		return Machine{}, err
 	}
@@ -98,10 +98,10 @@ func (t *Testbed) Add(ctx context.Context, r Role) (Machine, error) {
 		return Machine{}, err
 	}
 	t.progress(fmt.Sprintf("create host %s", h.Name))
-	if err := t.writeState(s); err != nil {
+	if err := t.files.writeState(s); err != nil {
 		return Machine{}, err
 	}
-	if err := t.boot(ctx, s, h); err != nil {
+	if err := t.emulator.boot(ctx, s, h); err != nil {
 		return h.Machine, err
 	}
 	if err := t.writeHostsFiles(s); err != nil {
@@ -110,14 +110,14 @@ func (t *Testbed) Add(ctx context.Context, r Role) (Machine, error) {
 	if !s.Cluster {
 		return h.Machine, nil
 	}
-	return h.Machine, t.joinAll(ctx, s, h.Machine)
+	return h.Machine, t.builder.joinAll(ctx, s, h.Machine)
 }
 
 // writeHostsFiles updates /etc/hosts on every running host. A host that is off gets the file when
 // it is powered on.
 func (t *Testbed) writeHostsFiles(s *state) error {
 	for _, h := range s.Hosts {
-		if !t.isOn(h.Name) {
+		if !t.files.isOn(h.Name) {
 			continue
 		}
 		if err := t.WriteFile(h.Name, "/etc/hosts", []byte(s.hostsFile()), 0o644); err != nil {
