@@ -185,6 +185,15 @@ func (b *faultBed) stopRepository() (repair func()) {
 func (b *faultBed) duringBackup(fault func() func(), text string) {
 	b.Helper()
 	b.during("backup now data-db-0", "PUT", b.frozen, fault, func() { b.write(text) })
+	b.awaitSessions()
+}
+
+// awaitSessions waits until the cluster has a leader, and every member reaches the node.
+func (b *faultBed) awaitSessions() {
+	b.Helper()
+	for _, member := range []string{"c1", "c2", "c3"} {
+		b.soon(member, "", "sh", "-c", "wherry backup list && timeout 60 wherry exec db-0 -- true")
+	}
 }
 
 // duringRestore causes a fault while the node fills a new volume.
@@ -201,9 +210,9 @@ func TestBackupFaults(t *testing.T) {
 	b.sh(testbed.Client, unscheduled+" --from-literal=backup-max-pause=10m --from-literal=backup-retention=false")
 	b.sh(testbed.Client, "wherry backup configure "+s3Address+s3Flags)
 	b.write("first")
+	b.awaitSessions()
 	b.duringBackup(b.killNoded, "second")
 	b.duringBackup(b.killLeader, "saved")
-	b.soon(testbed.Client, "", "wherry", "backup", "list") // the cluster has a leader again
 	b.sh(testbed.Client, "wherry backup now data-db-0")
 	b.write("unsaved")
 	b.duringRestore(b.killNoded)
@@ -223,7 +232,7 @@ func TestOffsiteFaults(t *testing.T) {
 	} {
 		t.Log(name)
 		b.duringBackup(fault, name)
-		d.soon(testbed.Client, "", "wherry", "backup", "now", "data-db-0")
+		d.sh(testbed.Client, "wherry backup now data-db-0")
 		b.write("unsaved")
 		b.duringRestore(fault)
 		d.soon(testbed.Client, "", "wherry", "backup", "restore", "data-db-0", "--evict")
