@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -67,6 +68,24 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`).(
 			grant(tt.name, "create", tt.needs)
 			_, err = c.api.As(jane).Update(t.Context(), redirected)
 			wants(t, err, nil, "")
+		})
+	}
+}
+
+// TestTransferCannotEnterAnyState checks that a user does not get a step without the field for which admission asks for rights.
+func TestTransferCannotEnterAnyState(t *testing.T) {
+	c := local(t)
+	claim := c.read("persistentvolumeclaims", `{metadata: {namespace: demo, name: data},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`).(*corev1.PersistentVolumeClaim)
+	for _, tt := range []struct{ name, annotation string }{
+		{"eviction", `{"id": "x", "kind": "Move", "state": "Evicting"}`},
+		{"trash", `{"id": "x", "kind": "Undelete", "state": "Undeleting"}`},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			v := claims.LocalVolume(tt.name, claim, &storagev1.StorageClass{}, "n1")
+			metav1.SetMetaDataAnnotation(&v.ObjectMeta, claims.TransferAnnotation, tt.annotation)
+			_, err := c.api.As(admin).Create(t.Context(), v)
+			wants(t, err, apierr.ErrInvalid, "does not ask for the state")
 		})
 	}
 }

@@ -143,6 +143,8 @@ func ValidateTransfer(v *corev1.PersistentVolume) field.ErrorList {
 		problem = "must have an id"
 	case !known && t.Active() && t.State != Removing:
 		problem = fmt.Sprintf("a transfer of kind %q has no state %q", t.Kind, t.State)
+	case t.skips(): // admission asks for rights by the request's fields, not by its state
+		problem = fmt.Sprintf("the request does not ask for the state %q", t.State)
 	default:
 		return nil
 	}
