@@ -17,6 +17,9 @@ import (
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 )
 
+// stallTimeout limits the wait for the next data of a volume, so that a silent node does not hold up other copies.
+const stallTimeout = 2 * time.Minute
+
 // Client is how the control plane reaches the data of the volumes on one node. Its errors name the node, and
 // are of kind NotFound only if the node lacks the volume.
 type Client struct {
@@ -39,7 +42,11 @@ func (c Client) Read(ctx context.Context, volume string, pause time.Duration) (i
 		return nil, "", c.failed(err)
 	}
 	data := bytestream.NewReader(func() ([]byte, error) {
+		stall := time.AfterFunc(stallTimeout, cancel)
 		m, err := stream.Recv()
+		if !stall.Stop() {
+			return nil, c.failed(apierr.Unavailable("no data of volume %s have arrived for %v", volume, stallTimeout))
+		}
 		if errors.Is(err, io.EOF) {
 			return nil, io.EOF
 		}
