@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"sync"
 
+	"google.golang.org/protobuf/proto"
+
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
@@ -21,6 +23,9 @@ import (
 
 // maxRequests bounds the concurrent requests of one job for its repositories. Further requests wait.
 const maxRequests = 32
+
+// maxHeader bounds the first message of a request, which stays in memory while the request waits, in bytes.
+const maxHeader = 4 << 10
 
 // Transport implements backupscheduler.Transport and wherryv1.JobRepositoriesServer.
 type Transport struct {
@@ -89,6 +94,9 @@ func (t *Transport) AccessRepository(stream wherryv1.JobRepositories_AccessRepos
 	first, err := stream.Recv()
 	if err != nil {
 		return err
+	}
+	if proto.Size(first) > maxHeader {
+		return apierr.BadRequest("the first message has more than %d bytes", maxHeader)
 	}
 	found, _ := t.running.Load(first.GetTarget())
 	g, ok := found.(grant)

@@ -132,6 +132,7 @@ func TestJobAccessesItsRepository(t *testing.T) {
 		{"list", "GET", "/" + repository + "/index/", "", "", http.StatusOK, `[{"name":"` + id + `","size":200000}]` + "\n"},
 		{"remove it", "DELETE", file, "", "", http.StatusForbidden, ""},
 		{"add a key", "POST", "/" + repository + "/keys/" + id, "", content, http.StatusForbidden, ""},
+		{"a huge header", "GET", file, strings.Repeat("x", 5000), "", http.StatusBadGateway, ""},
 		{"another repository", "GET", "/cluster/config", "", "", http.StatusForbidden, ""},
 	}
 	c.runJob(t, newDirectory(t), func(jobID string) {
