@@ -2,6 +2,7 @@ package oidc
 
 import (
 	"context"
+	"time"
 
 	"github.com/google/cel-go/cel"
 	"github.com/google/cel-go/common/types"
@@ -32,8 +33,28 @@ func (c compiler) CompileUserExpression(e authcel.ExpressionAccessor) (authcel.C
 // fails for every token: 'name' in claims, and a mapping to claims.roles.split(',').
 type claimsProgram struct{ cel.Program }
 
-// claimsMap gives the claims the type of a map, which the operator in needs.
-type claimsMap struct{ traits.Mapper }
+// claimsMap gives the claims the type of a map, which the operator in needs. It also shows the token's own
+// expiry, which VerifySignature may have replaced in the payload.
+type claimsMap struct {
+	traits.Mapper
+	expires time.Time
+}
+
+// Find implements traits.Mapper.
+func (c claimsMap) Find(key ref.Val) (ref.Val, bool) {
+	if key == types.String("exp") {
+		return types.Double(c.expires.Unix()), true
+	}
+	return c.Mapper.Find(key)
+}
+
+// Get implements traits.Indexer.
+func (c claimsMap) Get(key ref.Val) ref.Val {
+	if value, found := c.Find(key); found {
+		return value
+	}
+	return c.Mapper.Get(key)
+}
 
 // Type implements ref.Val.
 func (claimsMap) Type() ref.Type { return types.MapType }
@@ -46,7 +67,8 @@ func (p claimsProgram) ContextEval(ctx context.Context, input any) (ref.Val, *ce
 	}
 	value, _ := variables.ResolveName("claims")
 	if claims, ok := value.(traits.Mapper); ok {
-		input = map[string]any{"claims": claimsMap{claims}}
+		a := ctx.Value(attemptKey{}).(*attempt)
+		input = map[string]any{"claims": claimsMap{Mapper: claims, expires: a.expires}}
 	}
 	result, details, err := p.Program.ContextEval(ctx, input)
 	if err != nil {

@@ -344,6 +344,17 @@ func TestRulesApplyToExpiredTokens(t *testing.T) {
 	})
 }
 
+func TestRulesSeeTheRealExpiry(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		s := started(t, `claimValidationRules: [{expression: "claims.exp - claims.nbf <= 100.0"}], `+byEmail, firstKey)
+		now := time.Now().Unix()
+		token := sign(t, jose.ES256, key(1), object{"nbf": now - 90, "exp": now + 10})
+		if err := s.StillValid(t.Context(), token); err != nil {
+			t.Errorf("a token that lives for 100 s is refused in its last minute: %v", err)
+		}
+	})
+}
+
 func TestBadConfigurations(t *testing.T) {
 	jwt := func(issuer, rest string) string { return head + "jwt: [{issuer: {" + issuer + "}, " + rest + "}]" }
 	const good = "url: https://a, audiences: [a]"
